@@ -14,10 +14,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
-// hasty refuses a request as soon as it has the last byte, and keeps the body.
-type hasty struct{ body io.Reader }
+// earlyRejecter rejects a request as soon as it has read the last byte, and keeps the body.
+type earlyRejecter struct{ body io.Reader }
 
-func (h *hasty) Do(r *http.Request) (*http.Response, error) {
+func (h *earlyRejecter) Do(r *http.Request) (*http.Response, error) {
 	if r.ContentLength > 0 {
 		h.body = r.Body
 	}
@@ -25,10 +25,10 @@ func (h *hasty) Do(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusForbidden, Body: io.NopCloser(strings.NewReader("")), Request: r}, err
 }
 
-// TestBodyEndsAfterTheAnswer looks for the end of a request's body as net/http does, and as late as it may: after the SDK
-// has closed the body. Before smithy-go 1.31.2 that was an error.
-func TestBodyEndsAfterTheAnswer(t *testing.T) {
-	ctx, service := t.Context(), &hasty{}
+// The test reads a request body to EOF as net/http does, and as late as net/http may: after the SDK has closed the
+// body. Before smithy-go 1.31.2 that was an error.
+func TestBodyReachesEOFAfterResponse(t *testing.T) {
+	ctx, service := t.Context(), &earlyRejecter{}
 	stores := storesOver(t, service)
 	cfg := aws.Config{Region: "eu-west-1", HTTPClient: service, Credentials: credentials()}
 	for name, call := range map[string]func(){

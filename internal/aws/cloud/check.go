@@ -13,15 +13,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Check finds out whether table and bucket exist, can be used, and are Spillway's: that the table has the right keys, and that
-// its first topic name can be read, if there is one. It costs a query of one record and an empty listing, and needs no
-// permission that serving does not need.
+// Check verifies that the table and the bucket exist and are accessible, that the table has Spillway's keys, and that
+// its first topic name, if any, is readable. It costs a one-record query and an empty listing, and needs no more
+// permissions than serving does.
 //
-// Errors name the table or the bucket and say what to do: NotFound if it is missing; Denied without credentials, or
-// where they lack a right; Corrupt if the table has other keys, or records of another program or a newer version;
-// the store's for everything else.
+// Errors name the table or bucket and say what to do. The kind is NotFound if it is missing, Denied if credentials or a
+// permission are missing, and Corrupt if the table has other keys or holds records of another program or a newer
+// version. Most other errors keep the store's kind.
 func (s *Stores) Check(ctx context.Context) error {
-	// The lower bound has the table compare sort keys, so that one without them shows.
+	// The lower bound makes the table compare sort keys, which exposes a table that has none.
 	names := meta.Range{PK: record.NamespacePK, From: firstName, Limit: 1}
 	if _, err := s.Meta.Query(ctx, names); err != nil {
 		return explain(err, "open table", s.config.Table)
@@ -35,16 +35,16 @@ func (s *Stores) Check(ctx context.Context) error {
 // emptyPrefix has never had an object, so its listing crosses no delete markers.
 const emptyPrefix = blob.PrefixBatches + "none/"
 
-// firstName is below the name of any topic.
+// firstName sorts before every topic name.
 const firstName = "!"
 
-// explain adds to a store's first error what an operator should do.
+// explain adds advice for the operator to a store error.
 func explain(err error, op, subject string) error {
 	e := &queue.Error{Op: op, Subject: subject, Kind: queue.KindOf(err), Err: err}
 	var api smithy.APIError
 	code := ""
 	if errors.As(err, &api) {
-		code, e.Err = api.ErrorCode(), api // what wraps it says nothing that is not said here
+		code, e.Err = api.ErrorCode(), api // the wrapping errors add no information
 	}
 	switch {
 	case code == "ResourceNotFoundException", code == "NoSuchBucket":
@@ -58,7 +58,7 @@ func explain(err error, op, subject string) error {
 	case code == "PermanentRedirect", code == "IllegalLocationConstraintException", code == "AuthorizationHeaderMalformed":
 		e.Kind, e.Message = queue.KindInvalid, "it is in another region"
 	case errors.Is(err, context.DeadlineExceeded):
-		// Without its cause: a command line that sees a deadline takes it for one of its own.
+		// Drop the cause: the CLI would mistake the deadline for one of its own.
 		e.Kind, e.Message, e.Err = queue.KindUnavailable, "no answer in time", nil
 	case strings.Contains(err.Error(), "get identity: "):
 		e.Kind, e.Message = queue.KindDenied, "no AWS credentials were found"

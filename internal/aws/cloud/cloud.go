@@ -1,17 +1,11 @@
-// Package cloud opens the stores of a deployment in AWS: a DynamoDB table and an S3 bucket, with the
-// credentials and the region that AWS programs usually take.
+// Package cloud opens the stores of an AWS deployment, a DynamoDB table and an S3 bucket, with the standard AWS
+// credentials and region. AWS_ENDPOINT_URL selects an emulator.
 //
-// Vocabulary: a deployment is one table and one bucket that belong together; an endpoint is an emulator's
-// address in place of AWS (AWS_ENDPOINT_URL, as the SDK reads it).
+// Opening makes no store call, so that functions start quickly; a wrong table surfaces as an error from Check or from
+// the first call. The SDK's retries are few and short, because internal/engine/segment and other callers know better
+// when to retry.
 //
-// Invariants: opening makes no store call, so that functions start quickly; a wrong table shows as an error of Check or of the
-// first call. The SDK's own retries are few and short: internal/engine/segment and the callers know better when to retry.
-//
-// Traps:
-//   - Functions call New, not Open: that would link the SDK's search for credentials, and add a seventh to their
-//     size.
-//
-// Non-goals: making tables and buckets (infra), reading an environment of our own.
+// Lambda functions must call New, not Open. Open links the SDK's credential chain, which adds a seventh to their size.
 package cloud
 
 import (
@@ -40,9 +34,9 @@ import (
 type Config struct {
 	// Table and Bucket are required.
 	Table, Bucket string
-	// Attempts is how often the SDK sends a request at most, itself included: 1 to 10; 0 means 3.
+	// Attempts is the maximum number of attempts per request, including the first: 1 to 10; 0 means 3.
 	Attempts int
-	// Region overrides that of the environment and the profile.
+	// Region overrides the region from the environment and the profile.
 	Region string
 }
 
@@ -58,22 +52,21 @@ type Stores struct {
 const (
 	defaultAttempts = 3
 	maxAttempts     = 10
-	// answerTimeout bounds the wait for the first byte of a response. DynamoDB's slowest take a fifth of it, and a second
-	// request still has a chance within queue.StoreTimeout.
-	answerTimeout = queue.StoreTimeout / 2
+	// responseTimeout bounds the wait for the first byte of a response. DynamoDB's slowest responses take a fifth of
+	// it, and it leaves time for a second attempt within queue.StoreTimeout.
+	responseTimeout = queue.StoreTimeout / 2
 	// connections bounds the idle connections kept to one store.
 	connections = 256
-	// idle is how long an unused connection is kept. DynamoDB closes it after a minute, which a function that is frozen
-	// meanwhile does not notice: its next request would be lost, and the outcome of a write unknown.
-	idle = 45 * time.Second
+	// idleTimeout is how long an unused connection is kept. DynamoDB closes it after a minute, which a frozen function
+	// does not notice: its next request would be lost, leaving the outcome of a write unknown.
+	idleTimeout = 45 * time.Second
 	// firstDelay and lastDelay bound the wait before a retry.
 	firstDelay = 25 * time.Millisecond
 	lastDelay  = 200 * time.Millisecond
 )
 
-// Open prepares the stores of a deployment with the credentials, the region and the endpoints that AWS programs
-// usually take. Errors: those of New; Invalid where no region is known; Denied where no configuration can be
-// loaded.
+// Open returns the stores of a deployment, using the standard AWS credentials, region and endpoints. Besides the errors
+// of New, it returns Invalid if no region is known and Denied if the configuration cannot be loaded.
 func Open(ctx context.Context, c Config) (*Stores, error) {
 	cfg, err := Load(ctx, c.Region)
 	if err != nil {
@@ -88,7 +81,7 @@ func Open(ctx context.Context, c Config) (*Stores, error) {
 	return New(cfg, c)
 }
 
-// Load finds the configuration that AWS programs usually take. An empty region is the environment's.
+// Load loads the standard AWS configuration. If region is empty, it comes from the environment.
 func Load(ctx context.Context, region string) (aws.Config, error) {
 	cfg, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(HTTPClient()), config.WithRegion(region),
 		config.WithAssumeRoleCredentialOptions(forAnHour))
@@ -106,8 +99,8 @@ func forAnHour(o *stscreds.AssumeRoleOptions) {
 	}
 }
 
-// New prepares the stores of a deployment with the caller's configuration; its HTTPClient should be HTTPClient's, its retryer
-// is replaced. Errors: Invalid for a Config without names or out of range.
+// New returns the stores of a deployment, using the caller's configuration. cfg.HTTPClient should come from HTTPClient;
+// the retryer is replaced. New returns Invalid if c lacks a name or has a value out of range.
 func New(cfg aws.Config, c Config) (*Stores, error) {
 	switch {
 	case c.Table == "":
@@ -129,14 +122,15 @@ func New(cfg aws.Config, c Config) (*Stores, error) {
 	}, nil
 }
 
-// BucketOwner is for finding out whether the bucket is the table's: whoever deletes objects must have claimed it.
+// BucketOwner returns the means to check that the bucket belongs to the table. A process must claim the bucket before
+// it deletes objects.
 func (s *Stores) BucketOwner() *bucketowner.Stores {
 	return &bucketowner.Stores{Meta: s.Meta, Blob: s.Blob, Clock: time.Now, Table: s.config.Table, Bucket: s.config.Bucket}
 }
 
-// retryer retries a throttled request as soon as any other. By default the SDK waits up to a second after the first and two
-// after the second, while the callers, which can do something about it, do not know. Mostly a single partition is throttled,
-// and accepts requests again within a second.
+// retryer retries throttled requests as quickly as any others. By default the SDK waits up to one second and then up to
+// two, which hides the throttling from callers that could react to it. Usually only one partition is throttled, and it
+// recovers within a second.
 func retryer(attempts int) aws.Retryer {
 	return retry.NewStandard(func(s *retry.StandardOptions) {
 		s.MaxAttempts = attempts
@@ -147,11 +141,11 @@ func retryer(attempts int) aws.Retryer {
 	})
 }
 
-// HTTPClient makes the client of the stores: many connections to each host, and a timeout for the first byte of a response.
+// HTTPClient returns an HTTP client for the stores, with many idle connections per host and a response header timeout.
 func HTTPClient() *awshttp.BuildableClient {
 	return awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
-		t.MaxIdleConnsPerHost, t.MaxIdleConns, t.IdleConnTimeout = connections, 2*connections, idle
-		t.ResponseHeaderTimeout = answerTimeout
+		t.MaxIdleConnsPerHost, t.MaxIdleConns, t.IdleConnTimeout = connections, 2*connections, idleTimeout
+		t.ResponseHeaderTimeout = responseTimeout
 	}).WithTimeout(0)
 }
 

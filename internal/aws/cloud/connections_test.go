@@ -12,8 +12,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 )
 
-// TestConnectionsAreKept makes many calls at once, twice: the second time no connection is new.
-func TestConnectionsAreKept(t *testing.T) {
+// The second round of concurrent calls must not open a new connection.
+func TestConnectionsAreReused(t *testing.T) {
 	const calls = 200
 	var opened atomic.Int64
 	var here sync.WaitGroup // until all calls of a round are under way, each on its own connection
@@ -56,8 +56,8 @@ func TestConnectionsAreKept(t *testing.T) {
 	}
 }
 
-// TestIdleConnections: none is kept for as long as DynamoDB keeps its end, a minute.
-func TestIdleConnections(t *testing.T) {
+// DynamoDB closes idle connections after a minute, so the client must close them sooner.
+func TestIdleConnectionsCloseWithinAMinute(t *testing.T) {
 	if d := cloud.HTTPClient().GetTransport().IdleConnTimeout; d <= 0 || d > 50*time.Second {
 		t.Errorf("an idle connection is kept for %v", d)
 	}

@@ -11,15 +11,17 @@ import (
 )
 
 const (
-	// minLife is how long credentials should live: as long as a presigned URL, which ends with them, and some calls.
+	// minLife is the lifetime that credentials should have left: that of a presigned URL, which expires with them, plus
+	// a margin.
 	minLife = queue.PresignTTL + time.Minute
-	// renewEvery bounds how often credentials are renewed that never live for minLife, or that AWS replaces only shortly
-	// before their end, as it does those of an EC2 instance.
+	// renewEvery limits renewals of credentials that never last for minLife, or that AWS replaces only shortly before
+	// they expire, such as those of an EC2 instance.
 	renewEvery = time.Minute
 )
 
-// longLived renews credentials before they live shorter than minLife. The SDK's cache returns them until their last second. Its
-// ExpiryWindow is of no use here: it hides when credentials end, and has them renewed at each request if they stay the same.
+// longLived renews credentials when less than minLife remains. The SDK's cache returns them until their last second.
+// Its ExpiryWindow does not help: it hides the real expiry, and renews on every request if the credentials stay the
+// same.
 type longLived struct {
 	cache *aws.CredentialsCache
 
@@ -28,7 +30,7 @@ type longLived struct {
 	renewed time.Time
 }
 
-// Retrieve implements aws.CredentialsProvider. While one call renews the credentials, others use the old ones; so do all if it
+// Retrieve implements aws.CredentialsProvider. Callers use the old credentials while a renewal is in progress or if it
 // fails.
 func (l *longLived) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	now := time.Now()
@@ -48,7 +50,7 @@ func (l *longLived) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	}
 	next, err := l.cache.Retrieve(ctx)
 	if err != nil && valid {
-		return last, nil // it is tried again before these end
+		return last, nil // a later call retries the renewal
 	}
 	if err == nil {
 		l.mu.Lock()

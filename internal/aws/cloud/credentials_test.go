@@ -13,12 +13,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestCredentialsLiveLong asks for credentials every ten seconds for some hours. They must last as long as a presigned URL if the
-// provider can renew them, never have ended, and not be renewed much more often than needed.
-func TestCredentialsLiveLong(t *testing.T) {
+// The test retrieves credentials every ten seconds for several hours. They must never be expired, must last as long as
+// a presigned URL if the provider can renew them, and must not be renewed much more often than needed.
+func TestCredentialsAreRenewedEarly(t *testing.T) {
 	const hours = 6
 	for name, c := range map[string]struct {
-		// life is that of new credentials. The provider returns the old ones until replaced, the time before their end.
+		// life is the lifetime of new credentials. The provider returns the old ones until only replaced is left.
 		life, replaced time.Duration
 		// down: the provider fails for a quarter of each hour, just when the credentials are due.
 		down  bool

@@ -12,16 +12,16 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 )
 
-// asked keeps the URL of the last request, and fails it for good.
-type asked struct{ url string }
+// urlRecorder records the URL of the last request and fails it permanently.
+type urlRecorder struct{ url string }
 
-func (a *asked) Do(r *http.Request) (*http.Response, error) {
+func (a *urlRecorder) Do(r *http.Request) (*http.Response, error) {
 	a.url = r.URL.String()
 	return nil, errors.New("nobody is there")
 }
 
-// TestPlaceOfTheBucket: names of hosts may have subdomains, one for each bucket; addresses and localhost have none.
-func TestPlaceOfTheBucket(t *testing.T) {
+// Host names can have a subdomain per bucket; IP addresses and localhost cannot.
+func TestPathStyleDependsOnEndpoint(t *testing.T) {
 	for endpoint, want := range map[string]string{
 		"":                          "https://bucket.s3.eu-west-1.amazonaws.com/batches/a",
 		"http://127.0.0.1:4566":     "http://127.0.0.1:4566/bucket/batches/a",
@@ -30,7 +30,7 @@ func TestPlaceOfTheBucket(t *testing.T) {
 		"https://storage.example":   "https://bucket.storage.example/batches/a",
 		"https://localhost.example": "https://bucket.localhost.example/batches/a",
 	} {
-		client := &asked{}
+		client := &urlRecorder{}
 		cfg := aws.Config{Region: "eu-west-1", HTTPClient: client, Credentials: credentials()}
 		if endpoint != "" {
 			cfg.BaseEndpoint = &endpoint

@@ -2,7 +2,7 @@ package cloud
 
 import "github.com/aws/aws-sdk-go-v2/aws"
 
-// LongLived are the credentials that Open makes of a provider's.
+// LongLived wraps a provider as Open does.
 func LongLived(p aws.CredentialsProvider) aws.CredentialsProvider {
 	return &longLived{cache: aws.NewCredentialsCache(p)}
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// busy is a table and a bucket that throttle every request. It counts them.
-type busy struct{ requests int }
+// throttlingClient throttles and counts every request.
+type throttlingClient struct{ requests int }
 
-func (b *busy) Do(r *http.Request) (*http.Response, error) {
+func (b *throttlingClient) Do(r *http.Request) (*http.Response, error) {
 	b.requests++
 	status := http.StatusBadRequest
 	body := `{"__type":"com.amazonaws.dynamodb.v20120810#ProvisionedThroughputExceededException","message":"too much"}`
@@ -50,11 +50,11 @@ func storesOver(t *testing.T, client aws.HTTPClient) *cloud.Stores {
 	return stores
 }
 
-// TestThrottledSoon: a throttled call is retried, and then fails, in a fraction of a second. The SDK's own waits would take
-// 1.5 s on average, and up to 3 s.
-func TestThrottledSoon(t *testing.T) {
+// A throttled call is retried and fails within a fraction of a second. The SDK's default backoff would take 1.5 s on
+// average and up to 3 s.
+func TestThrottledCallFailsQuickly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		table := &busy{}
+		table := &throttlingClient{}
 		stores := storesOver(t, table)
 		const calls = 20
 		for range calls {
@@ -83,10 +83,10 @@ func TestThrottledSoon(t *testing.T) {
 	})
 }
 
-// silent is a table and a bucket that answer no request, each of which the HTTP client gives up after a while.
-type silent struct{}
+// timeoutClient simulates stores that never respond: each request times out after a while.
+type timeoutClient struct{}
 
-func (silent) Do(r *http.Request) (*http.Response, error) {
+func (timeoutClient) Do(r *http.Request) (*http.Response, error) {
 	select {
 	case <-r.Context().Done():
 		return nil, r.Context().Err()
@@ -100,10 +100,10 @@ type timeoutError struct{}
 func (timeoutError) Error() string { return "timeout awaiting response headers" }
 func (timeoutError) Timeout() bool { return true }
 
-// TestSilentStores: an operation has one timeout for all its requests, not one for each. A write may have taken effect then.
-func TestSilentStores(t *testing.T) {
+// An operation has one timeout for all its requests. A write that times out may have taken effect.
+func TestOperationHasOneTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		stores := storesOver(t, silent{})
+		stores := storesOver(t, timeoutClient{})
 		for name, call := range map[string]func() error{
 			"get record": func() error {
 				_, err := stores.Meta.Get(t.Context(), meta.Key{PK: "a", SK: "b"})

@@ -11,9 +11,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 )
 
-// TestRoleIsTakenForLong: presigned URLs end with the credentials of a role that a profile names, which the SDK would take
-// for no longer than the URLs are to live.
-func TestRoleIsTakenForLong(t *testing.T) {
+// Presigned URLs expire with the credentials of a profile's role, and the SDK's default session is no longer than the
+// URLs' lifetime.
+func TestRoleSessionOutlastsPresignedURLs(t *testing.T) {
 	var asked atomic.Value
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.FormValue("Action") == "AssumeRole" {

@@ -18,10 +18,10 @@ import (
 	"github.com/aws/smithy-go"
 )
 
-// Output is the stack's output with its settings, a JSON object.
+// Output is the name of the stack output that holds the settings as a JSON object.
 const Output = "Settings"
 
-// Stack is what is deployed.
+// Stack describes a deployed stack.
 type Stack struct {
 	Name string
 	// Bucket and Table are the store; empty if there is no such stack.
@@ -32,21 +32,21 @@ type Stack struct {
 	partition string // of its ARN: "aws", "aws-cn"
 }
 
-// Account is where stacks are deployed.
+// Account holds the AWS clients for one account and region.
 type Account struct {
 	stacks  *cloudformation.Client
 	tables  *dynamodb.Client
 	buckets *s3.Client
 }
 
-// In gives the account and region of a configuration.
+// In returns the Account for cfg.
 func In(cfg aws.Config) *Account {
 	return &Account{cloudformation.NewFromConfig(cfg), dynamodb.NewFromConfig(cfg), s3.NewFromConfig(cfg, func(o *s3.Options) {
 		o.UsePathStyle = cfg.BaseEndpoint != nil // an emulator's address has no subdomains for buckets
 	})}
 }
 
-// Read reads a stack. One that is not there, or whose creation failed, has no store.
+// Read describes the named stack. A stack that does not exist, or whose creation failed, has no store.
 func (a *Account) Read(ctx context.Context, name string) (*Stack, error) {
 	s := &Stack{Name: name, Settings: map[string]string{}}
 	out, err := a.stacks.DescribeStacks(ctx, &cloudformation.DescribeStacksInput{StackName: &name})
@@ -77,7 +77,7 @@ func (a *Account) Read(ctx context.Context, name string) (*Stack, error) {
 		maps.DeleteFunc(s.Settings, isDefault)
 		return s, nil
 	}
-	// Stacks of earlier versions do not tell their settings, but their template does.
+	// Stacks of earlier versions have no settings output, so infer the settings from the template.
 	tpl, err := a.stacks.GetTemplate(ctx, &cloudformation.GetTemplateInput{StackName: &name})
 	if err == nil {
 		err = s.infer(aws.ToString(tpl.TemplateBody))
@@ -96,8 +96,8 @@ func completed(status types.StackStatus) bool {
 	}, status)
 }
 
-// Next gives the settings of the next deployment: those of the stack, changed by the given ones, of which an empty value stands
-// for the default. The store changes only if replace is the name of the table in use.
+// Next returns the settings for the next deployment: the stack's, overridden by given, where an empty value restores
+// the default. The store may change only if replace names the table in use.
 func (s *Stack) Next(given map[string]string, replace string) (map[string]string, error) {
 	next := maps.Clone(s.Settings)
 	if auth, ok := given["auth"]; ok && auth != "jwt" {
@@ -105,7 +105,7 @@ func (s *Stack) Next(given map[string]string, replace string) (map[string]string
 	}
 	maps.Copy(next, given)
 	if s.Settings["table"] == "" && next["bucket"] == s.Bucket && next["table"] == s.Table {
-		next["bucket"], next["table"] = "", "" // its own: it keeps them
+		next["bucket"], next["table"] = "", "" // the stack keeps its own store instead of adopting it
 	}
 	maps.DeleteFunc(next, isDefault)
 	if s.Table == "" || next["bucket"] == s.Settings["bucket"] && next["table"] == s.Settings["table"] {
@@ -124,7 +124,7 @@ func (s *Stack) Next(given map[string]string, replace string) (map[string]string
 
 func isDefault(_, value string) bool { return value == "" }
 
-// Text lists settings in the form in which they are given.
+// Text formats settings as space-separated KEY=VALUE pairs.
 func Text(settings map[string]string) string {
 	var words []string
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
@@ -133,7 +133,7 @@ func Text(settings map[string]string) string {
 	return strings.Join(words, " ")
 }
 
-// MakeDeploy is the command that deploys with these settings, from a clone.
+// MakeDeploy returns the make command that deploys with these settings from a clone of the repository.
 func MakeDeploy(settings map[string]string) string {
 	var words []string
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
@@ -146,7 +146,7 @@ func MakeDeploy(settings map[string]string) string {
 	return "make deploy CONTEXT='" + strings.Join(words, " ") + "'"
 }
 
-// Flag gives the function of a flag for settings, KEY=VALUE.
+// Flag returns a flag callback that parses KEY=VALUE and passes it to set.
 func Flag(set func(key, value string)) func(string) error {
 	return func(s string) error {
 		key, value, ok := strings.Cut(s, "=")

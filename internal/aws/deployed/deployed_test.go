@@ -18,7 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
-// cloud stands in for AWS: it answers by a word of the request, and notes the requests.
+// cloud is a fake AWS that selects its response by a word in the request, and records the requests.
 type cloud struct {
 	answers map[string]string
 	asked   []string
@@ -50,7 +50,7 @@ func (c *cloud) account(t *testing.T) *deployed.Account {
 	})
 }
 
-// stack is what DescribeStacks answers.
+// stack returns a DescribeStacks response.
 func stack(status string, outputs map[string]string) string {
 	var b bytes.Buffer
 	b.WriteString(`<DescribeStacksResponse><DescribeStacksResult><Stacks><member><StackName>S</StackName>` +
@@ -205,7 +205,7 @@ func TestStore(t *testing.T) {
 	}
 }
 
-// TestTidy: the table of a stack that was never complete goes, that of any other stays.
+// Only the table of a stack that was never completed is deleted.
 func TestTidy(t *testing.T) {
 	for status, want := range map[string]string{"ROLLBACK_COMPLETE": "orphan", "UPDATE_ROLLBACK_COMPLETE": "", "CREATE_COMPLETE": ""} {
 		c := &cloud{answers: map[string]string{

@@ -1,11 +1,7 @@
-// Package deployed knows what a stack of Spillway was deployed with, so that the next deployment changes only what it is told
-// to, whichever program makes it.
+// Package deployed reads the settings that a Spillway stack was deployed with, so that the next deployment changes only
+// what the user asks for, whichever tool runs it.
 //
-// Vocabulary: settings are those of docs/guides/aws.md, by their keys and with values in the form of `-c KEY=VALUE`; those at their
-// default are not among them. The store is the bucket and the table behind the API: the stack's own, or adopted ones, which
-// the settings bucket and table name.
-//
-// Invariants: the API never gets another store unless the caller names the one that it gives up.
-//
-// Non-goals: synthesizing templates (infra), and deploying them.
+// Settings are the `-c KEY=VALUE` pairs of docs/guides/aws.md; those at their default are omitted. The store is the
+// bucket and table behind the API: either the stack's own, or adopted ones named by the settings bucket and table. The
+// API never switches to another store unless the caller names the one being replaced.
 package deployed

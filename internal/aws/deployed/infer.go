@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// places say where a template shows a setting: in the resource of a type whose id contains part, by a path into it. The default,
-// or what the template has for it, is no setting.
-var places = []struct{ key, typ, part, path, byDefault string }{
+// settingPaths locates each setting in a template: at path, in the resource of type typ whose ID contains part. A value
+// equal to byDefault is not recorded as a setting.
+var settingPaths = []struct{ key, typ, part, path, byDefault string }{
 	{"arch", "AWS::Lambda::Function", "Leader", "Properties.Architectures.0", "arm64"},
 	{"data", "AWS::DynamoDB::Table", "Table", "DeletionPolicy", "Retain"},
 	{"uploadExpiryDays", "AWS::S3::Bucket", "Bucket", "Properties.LifecycleConfiguration.Rules.1.ExpirationInDays", ""},
@@ -32,12 +32,12 @@ var places = []struct{ key, typ, part, path, byDefault string }{
 	{"dashboard", "AWS::CloudWatch::Dashboard", "", "Type", "AWS::CloudWatch::Dashboard"},
 }
 
-// spelled are values as settings have them, where a template has others. An absent one is "".
-var spelled = map[string]string{
+// settingValues translates "KEY TEMPLATE-VALUE" to the setting's value where the two differ. An absent value is "".
+var settingValues = map[string]string{
 	"arch x86_64": "amd64", "data Delete": "destroy", "auth JWT": "jwt", "tracing Active": "true", "logRetentionDays ": "0", "dashboard ": "false",
 }
 
-// infer reads the settings out of a template of a version that had no output for them.
+// infer extracts the settings from the template of a version that had no settings output.
 func (s *Stack) infer(template string) error {
 	var tpl struct{ Resources map[string]map[string]any }
 	if err := json.Unmarshal([]byte(template), &tpl); err != nil {
@@ -57,9 +57,9 @@ func (s *Stack) infer(template string) error {
 	if find("AWS::DynamoDB::Table", "") == nil {
 		s.Settings["bucket"], s.Settings["table"] = s.Bucket, s.Table
 	}
-	for _, p := range places {
-		value := text(at(find(p.typ, p.part), p.path))
-		if other, ok := spelled[p.key+" "+value]; ok {
+	for _, p := range settingPaths {
+		value := formatValue(valueAt(find(p.typ, p.part), p.path))
+		if other, ok := settingValues[p.key+" "+value]; ok {
 			value = other
 		}
 		if value == "" || value == p.byDefault {
@@ -73,8 +73,8 @@ func (s *Stack) infer(template string) error {
 	return nil
 }
 
-// at follows a path of keys and indexes into v; nil if it leads nowhere.
-func at(v any, path string) any {
+// valueAt follows a dotted path of keys and indexes into v. It returns nil if the path does not exist.
+func valueAt(v any, path string) any {
 	for key := range strings.SplitSeq(path, ".") {
 		switch node := v.(type) {
 		case map[string]any:
@@ -92,15 +92,15 @@ func at(v any, path string) any {
 	return v
 }
 
-// text writes a value as a setting has it, lists with commas.
-func text(v any) string {
+// formatValue formats a template value as a setting, joining lists with commas.
+func formatValue(v any) string {
 	switch v := v.(type) {
 	case nil:
 		return ""
 	case []any:
 		words := make([]string, len(v))
 		for i := range v {
-			words[i] = text(v[i])
+			words[i] = formatValue(v[i])
 		}
 		return strings.Join(words, ",")
 	case float64:

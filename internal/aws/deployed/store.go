@@ -15,7 +15,7 @@ import (
 	"github.com/aws/smithy-go"
 )
 
-// CheckStore fails if a bucket or table that the settings name cannot be used: an API without its store answers only errors.
+// CheckStore fails if the settings name an unusable bucket or table, because the API would then return only errors.
 func (a *Account) CheckStore(ctx context.Context, settings map[string]string) error {
 	bucket, table := settings["bucket"], settings["table"]
 	switch {
@@ -33,12 +33,12 @@ func (a *Account) CheckStore(ctx context.Context, settings map[string]string) er
 	return nil
 }
 
-// tlsOnly is a bucket's policy that refuses plain HTTP; %[1]s is the bucket's ARN.
+// tlsOnly is a bucket policy that denies plain HTTP; %[1]s is the bucket's ARN.
 const tlsOnly = `{"Version":"2012-10-17","Statement":[{"Effect":"Deny","Principal":{"AWS":"*"},"Action":"s3:*",` +
 	`"Resource":["%[1]s","%[1]s/*"],"Condition":{"Bool":{"aws:SecureTransport":"false"}}}]}`
 
-// SecureBucket gives the stack's bucket a policy that refuses plain HTTP, if it has none: earlier versions removed it together with
-// the stack that had made the bucket.
+// SecureBucket adds a policy that denies plain HTTP if the stack's bucket has no policy. Earlier versions removed the
+// policy together with the stack that had created the bucket.
 func (a *Account) SecureBucket(ctx context.Context, s *Stack) error {
 	_, err := a.buckets.GetBucketPolicy(ctx, &s3.GetBucketPolicyInput{Bucket: &s.Bucket})
 	if api := smithy.APIError(nil); !errors.As(err, &api) || api.ErrorCode() != "NoSuchBucketPolicy" {
@@ -49,11 +49,11 @@ func (a *Account) SecureBucket(ctx context.Context, s *Stack) error {
 	return err
 }
 
-// updateTimeout is for a table that is updated.
+// updateTimeout bounds the wait for a table update.
 const updateTimeout = 5 * time.Minute
 
-// Tidy deletes the table of a stack whose creation failed, and gives its name. CloudFormation removes the rest, but not a table that is
-// protected. Nobody has used it: the stack was never complete.
+// Tidy deletes the table of a stack whose creation failed, and returns the table's name. CloudFormation removes
+// everything except a protected table. The table is unused, because the stack was never complete.
 func (a *Account) Tidy(ctx context.Context, name string) (string, error) {
 	out, err := a.stacks.DescribeStacks(ctx, &cloudformation.DescribeStacksInput{StackName: &name})
 	if err != nil || len(out.Stacks) == 0 || out.Stacks[0].StackStatus != types.StackStatusRollbackComplete {
@@ -69,7 +69,7 @@ func (a *Account) Tidy(ctx context.Context, name string) (string, error) {
 			if e := &page.StackEvents[i]; e.ResourceStatus == types.ResourceStatusDeleteSkipped && aws.ToString(e.ResourceType) == "AWS::DynamoDB::Table" {
 				err := a.deleteTable(ctx, e.PhysicalResourceId)
 				if gone := (*dynamodbtypes.ResourceNotFoundException)(nil); errors.As(err, &gone) {
-					return "", nil // an earlier call did it
+					return "", nil // already deleted
 				}
 				return *e.PhysicalResourceId, err
 			}

@@ -1,11 +1,10 @@
-// Package emf writes the functions' metrics in CloudWatch's embedded metric format: log lines in JSON that CloudWatch turns
-// into metrics, without a request for each call.
+// Package emf formats the functions' metrics in CloudWatch's embedded metric format: JSON log lines that CloudWatch
+// turns into metrics without a request per call.
 //
-// Invariants: dimensions are the deployment (by its table) and the function. Routes and topics are not: each would make metrics
-// of its own, which cost money, and topics would show their names to everyone who can read metrics. Only subscriptions whose age
-// the deployment's settings ask for are named. infra's alarms use the names defined here.
-//
-// Non-goals: writing to CloudWatch directly, metrics of the local server (pkg/local).
+// The dimensions are the deployment (identified by its table) and the function. Routes and topics are not dimensions:
+// each would create billable metrics, and topic names would be visible to everyone who can read metrics. A subscription
+// is a dimension only if the deployment's settings ask for its message age. The alarms in infra use the names defined
+// here.
 package emf
 
 import (
@@ -26,7 +25,7 @@ const (
 
 // The metrics of scheduled runs, under Table and Function.
 const (
-	// Runs is 1 for each run, also for one that failed: without it the schedule does not work.
+	// Runs is 1 for every run, including failed ones. Its absence means that the schedule is not working.
 	Runs = "Runs"
 	// Faults is 1 for a run that failed, or a call that ended in 5xx.
 	Faults = "Faults"
@@ -43,8 +42,8 @@ const (
 	// HotSegments is the number of segments whose load is nearly all on one slot, which cannot be split. The leader writes
 	// it.
 	HotSegments = "HotSegments"
-	// DeadLetters counts messages that were moved to a dead-letter topic. Its Function is consume, whichever moved
-	// them, so that one alarm sees all.
+	// DeadLetters counts messages moved to a dead-letter topic. Its Function dimension is always consume, whichever
+	// function moved them, so that one alarm covers them all.
 	DeadLetters = "DeadLetters"
 	// DroppedMessages counts messages that retention dropped, DroppedUnread those of them that a subscription had not
 	// finished, once for each such subscription. The compactor writes them.
@@ -60,7 +59,7 @@ const (
 	bytes        = "Bytes"
 )
 
-// definition says of a metric what it is; its value is a field of the line.
+// definition declares a metric's name and unit. The value is a top-level field of the line.
 type definition struct {
 	Name string `json:"Name"`
 	Unit string `json:"Unit"`
@@ -81,14 +80,14 @@ func headerOf(at time.Time, dimensions [][]string, metrics []definition) header 
 	return header{at.UnixMilli(), []directive{{Namespace: Namespace, Dimensions: dimensions, Metrics: metrics}}}
 }
 
-// Call is one answered call of the API.
+// Call is one completed API request.
 type Call struct {
 	At              time.Time
 	Table, Function string
 	// Route is method and pattern, Code the error code if any.
 	Route, Code string
 	Status      int
-	// EntryFault says that an entry of an answer 200 failed by a fault of ours.
+	// EntryFault reports that an entry in a 200 response failed with a server-side error.
 	EntryFault     bool
 	Duration       time.Duration
 	Received, Sent int64
@@ -114,7 +113,7 @@ const (
 	firstServerError = 500
 )
 
-// Line is the call's line, with its newline.
+// Line returns the call's log line, including the newline.
 func (c Call) Line() []byte {
 	line := callLine{
 		Meta: headerOf(c.At, [][]string{{Table, Function}}, []definition{
@@ -143,10 +142,10 @@ type Run struct {
 	At              time.Time
 	Table, Function string
 	Failed          bool
-	// Part says that it is a part of a run, or that a producer woke the leader: it does not count in Runs, which shows
-	// that the schedule works.
+	// Part marks a partial run, or one started by a producer waking the leader. It does not count in Runs, which
+	// monitors the schedule.
 	Part bool
-	// What the run did, and of what: Promoted, Changed or Deleted.
+	// What names the metric (Promoted, Changed or Deleted) and Done is its value.
 	What string
 	Done int
 	// Age is OldestMessageAge, if HasAge.
@@ -157,7 +156,7 @@ type Run struct {
 	HasHot bool
 }
 
-// Line is the run's line, with its newline.
+// Line returns the run's log line, including the newline.
 func (r Run) Line() []byte {
 	metrics := []definition{{Faults, count}, {r.What, count}}
 	line := map[string]any{Table: r.Table, Function: r.Function, Faults: 0, r.What: r.Done}
@@ -180,7 +179,8 @@ func (r Run) Line() []byte {
 	return encode(line)
 }
 
-// Age is the line that says for how long the oldest unclaimed message of a subscription, TOPIC/SUBSCRIPTION, has been visible.
+// Age returns the log line that reports how long the oldest unclaimed message of a subscription, given as
+// TOPIC/SUBSCRIPTION, has been visible.
 func Age(at time.Time, table, subscription string, age time.Duration) []byte {
 	return encode(map[string]any{
 		"_aws": headerOf(at, [][]string{{Table, Subscription}}, []definition{{OldestMessageAge, seconds}}),
@@ -191,7 +191,7 @@ func Age(at time.Time, table, subscription string, age time.Duration) []byte {
 func encode(line any) []byte {
 	data, err := json.Marshal(line)
 	if err != nil {
-		return nil // a line is made of numbers and words: it always encodes
+		return nil // unreachable: a line holds only numbers and strings
 	}
 	return append(data, '\n')
 }

@@ -10,14 +10,14 @@ const (
 	TriggerFailed  = "TriggerFailed"
 )
 
-// Trigger is the sum of some calls of one target.
+// Trigger aggregates calls to one trigger target.
 type Trigger struct {
-	// Subscription is TOPIC/SUBSCRIPTION. It is in the line, but no dimension.
+	// Subscription is TOPIC/SUBSCRIPTION. It appears in the line but is not a dimension.
 	Subscription           string
 	Calls, Handled, Failed int
 }
 
-// Line is the sum's line, with its newline.
+// Line returns the log line, including the newline.
 func (t Trigger) Line(at time.Time, table, function string) []byte {
 	return encode(map[string]any{
 		"_aws": headerOf(at, [][]string{{Table, Function}}, []definition{{TriggerCalls, count}, {TriggerHandled, count}, {TriggerFailed, count}}),

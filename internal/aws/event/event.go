@@ -1,25 +1,26 @@
-// Package event has the events, other than API calls, that the functions get from the stack and from each other.
+// Package event defines the events, other than API requests, that the functions receive from the stack and from each
+// other.
 //
-// Traps: during an update a function gets those of the version before and after its own.
+// During a stack update, a function can receive events from the previous or the next version.
 package event
 
 import "github.com/spillway-mq/spillway/internal/engine/trigger"
 
 // The sources of a Leader event.
 const (
-	// Tick comes once a minute.
+	// Tick is sent by the scheduler once a minute.
 	Tick = "aws.scheduler"
-	// Wake comes from a function that has left the leader a request.
+	// Wake is sent by a function that has stored a request for the leader.
 	Wake = "spillway.wake"
 )
 
 // Leader asks for a run of the leader.
 type Leader struct {
 	Source string `json:"source"`
-	// Dispatcher names the function that takes Dispatch. It cannot be in the leader's environment: that function's has the
-	// leader's name, and CloudFormation allows no cycle.
+	// Dispatcher names the function that handles Dispatch events. It cannot be in the leader's environment, because
+	// that function's environment names the leader and CloudFormation forbids cycles.
 	Dispatcher string `json:"dispatcher,omitempty"`
-	// Triggers are all that the stack declares. Nil, as in a tick that somebody sends by hand, leaves them as they are.
+	// Triggers lists all triggers that the stack declares. Nil, as in a manually sent tick, leaves them unchanged.
 	Triggers []Trigger `json:"triggers,omitzero"`
 }
 
@@ -27,7 +28,7 @@ type Leader struct {
 type Trigger struct {
 	Topic        string `json:"topic"`
 	Subscription string `json:"subscription"`
-	// Ordered is for a subscription that has to be created.
+	// Ordered applies if the subscription has to be created.
 	Ordered bool `json:"ordered,omitempty"`
 	trigger.Config
 }

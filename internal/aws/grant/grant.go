@@ -1,13 +1,9 @@
-// Package grant is the second check of the rights that infra/spillway grants. In IAM a wildcard also matches slashes, so the
-// right to GET /v1/topics/shop.* covers /v1/topics/shop.orders/messages, too. The construct therefore stores what it meant, and the
-// functions refuse what a grant covers only by accident.
+// Package grant re-checks the permissions that infra/spillway grants. An IAM wildcard also matches slashes, so
+// permission to GET /v1/topics/shop.* also covers /v1/topics/shop.orders/messages. The construct therefore stores the
+// patterns it intended, and the functions reject requests that a grant covers only by accident.
 //
-// Vocabulary: a pattern is "METHOD PATH" with the wildcards * and ?.
-//
-// Invariants: the check only narrows what IAM has allowed. A request that none of its caller's patterns covers was allowed by another
-// policy, and passes.
-//
-// Non-goals: evaluating IAM policies; callers with tokens.
+// The check only narrows what IAM has allowed. A request that matches none of its caller's patterns was allowed by
+// another policy, and passes. The package does not evaluate IAM policies or handle callers with tokens.
 package grant
 
 import (
@@ -17,13 +13,14 @@ import (
 	"strings"
 )
 
-// Record lists patterns that were granted to one role or user. A principal may have several records.
+// Record lists patterns granted to one role or user. A pattern is "METHOD PATH" with the wildcards * and ?. A principal
+// may have several records.
 type Record struct {
 	// Principal is the ARN of the role or user.
 	Principal string `json:"principal"`
-	// Narrow are the patterns whose wildcards stand for a part of one name.
+	// Narrow lists the patterns whose wildcards must not match a slash.
 	Narrow []string `json:"narrow,omitempty"`
-	// Wide are the patterns that are meant as IAM reads them.
+	// Wide lists the patterns whose wildcards match as in IAM.
 	Wide []string `json:"wide,omitempty"`
 }
 
@@ -38,7 +35,8 @@ func NeedsCheck(route string) bool {
 	return slices.Contains([]string{"subscriptions/{subscription}/pause", "subscriptions/{subscription}/resume", "subscriptions/{subscription}/purge"}, below)
 }
 
-// Permits reports whether a request, "METHOD PATH", that IAM has allowed may go on. caller is the ARN that API Gateway reports.
+// Permits reports whether a request ("METHOD PATH") that IAM has allowed may proceed. caller is the ARN that API
+// Gateway reports.
 func Permits(records []Record, caller, request string) bool {
 	byAccident := false
 	for _, r := range records {

@@ -6,8 +6,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/grant"
 )
 
-// TestCallers: a record binds the sessions of its role, or its user, and nobody else. infra/spillway tests the patterns.
-func TestCallers(t *testing.T) {
+// A record applies only to its user or to the sessions of its role. infra/spillway tests the patterns.
+func TestRecordAppliesOnlyToItsPrincipal(t *testing.T) {
 	narrow := []string{"GET /v1/topics/shop.*"}
 	records := []grant.Record{
 		{Principal: "arn:aws:iam::111111111111:role/team/Shop", Narrow: narrow},

@@ -1,10 +1,8 @@
-// Package invoke calls Lambda functions. Lambda's own client would be a tenth of a function's program, so the one request is
-// signed and sent here.
+// Package invoke calls Lambda functions, identified by name or ARN with an optional version or alias. It signs and
+// sends the request itself, because the SDK's Lambda client would make up a tenth of a function's binary.
 //
-// Vocabulary: a function is a name or an ARN, with or without a version or alias.
-//
-// Invariants: a request is sent once, and only its context bounds it. It carries no trace header, by which Lambda would count
-// and stop functions that call themselves: callers bound their own loops.
+// A request is sent once and is bounded only by its context. It carries no trace header, which Lambda would use to
+// detect and stop recursive invocations; callers must bound their own loops.
 package invoke
 
 import (
@@ -30,7 +28,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/partition"
 )
 
-// MaxBytes is Lambda's limit for the event of a Call, and about that for its answer.
+// MaxBytes is Lambda's size limit for the event of a Call, and approximately the limit for its response.
 const MaxBytes = 6 << 20
 
 // Client calls functions. Safe for concurrent use.
@@ -40,15 +38,16 @@ type Client struct {
 	signer   *v4.Signer
 }
 
-// New makes a client with the credentials, region and HTTP client of config. endpoint is an emulator's, or empty.
+// New returns a client that uses the credentials, region and HTTP client of config. endpoint is an emulator's URL, or
+// empty.
 func New(config aws.Config, endpoint string) *Client {
-	if client, ok := config.HTTPClient.(*awshttp.BuildableClient); ok { // the stores' gives up after seconds
+	if client, ok := config.HTTPClient.(*awshttp.BuildableClient); ok { // the stores' client times out after seconds
 		config.HTTPClient = client.WithTransportOptions(func(t *http.Transport) { t.ResponseHeaderTimeout = 0 })
 	}
 	return &Client{config: config, endpoint: strings.TrimSuffix(endpoint, "/"), signer: v4.NewSigner()}
 }
 
-// Endpoint is the emulator that the environment names; empty if it names none.
+// Endpoint returns the emulator URL set in the environment, or "".
 func Endpoint(getenv func(string) string) string {
 	return cmp.Or(getenv("AWS_ENDPOINT_URL_LAMBDA"), getenv("AWS_ENDPOINT_URL"))
 }
@@ -56,7 +55,7 @@ func Endpoint(getenv func(string) string) string {
 // ErrNoCredentials says that a request could not be signed.
 var ErrNoCredentials = errors.New("no AWS credentials")
 
-// Refusal is an error of Lambda itself.
+// Refusal is an error from the Lambda service, as opposed to one from the function.
 type Refusal struct {
 	Status int
 	// Type is the name of the error in Lambda's API, such as ResourceNotReadyException; empty if the response has none.
@@ -74,7 +73,7 @@ type FunctionError struct{ Type string }
 
 func (e *FunctionError) Error() string { return fmt.Sprintf("the function failed: %.100s", e.Type) }
 
-// Call runs a function and returns its answer.
+// Call invokes a function synchronously and returns its response.
 func (c *Client) Call(ctx context.Context, function string, event []byte) ([]byte, error) {
 	return c.do(ctx, "RequestResponse", function, event)
 }
@@ -94,7 +93,7 @@ func (c *Client) DryRun(ctx context.Context, function string) error {
 // arnRegion is strict, since the region becomes part of a host name.
 var arnRegion = regexp.MustCompile(`^arn:[a-z-]+:lambda:([a-z]+(?:-[a-z]+)+-\d+):`)
 
-// Region is that of the function's ARN, or else the client's.
+// Region returns the region in the function's ARN, or else the client's region.
 func (c *Client) Region(function string) string {
 	if m := arnRegion.FindStringSubmatch(function); m != nil {
 		return m[1]
@@ -129,16 +128,16 @@ func (c *Client) do(ctx context.Context, kind, function string, event []byte) ([
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	answer, err := io.ReadAll(io.LimitReader(resp.Body, 2*MaxBytes))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, 2*MaxBytes))
 	failed := resp.Header.Get("X-Amz-Function-Error")
 	if resp.StatusCode < http.StatusMultipleChoices && failed == "" {
-		return answer, err
+		return body, err
 	}
-	var said struct{ Message, ErrorType string }
-	_ = json.Unmarshal(answer, &said) // status and header say enough without it
+	var details struct{ Message, ErrorType string }
+	_ = json.Unmarshal(body, &details) // the status and headers suffice if the body is not JSON
 	if failed != "" {
-		return nil, &FunctionError{cmp.Or(said.ErrorType, failed)}
+		return nil, &FunctionError{cmp.Or(details.ErrorType, failed)}
 	}
 	errorType, _, _ := strings.Cut(resp.Header.Get("X-Amzn-ErrorType"), ":") // a URL may follow the name
-	return nil, &Refusal{Status: resp.StatusCode, Type: errorType, Message: said.Message}
+	return nil, &Refusal{Status: resp.StatusCode, Type: errorType, Message: details.Message}
 }

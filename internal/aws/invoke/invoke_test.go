@@ -14,7 +14,7 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 )
 
-// config has an HTTP client that would wait for no answer.
+// config has an HTTP client whose timeout is too short for any response.
 func config() aws.Config {
 	return aws.Config{
 		Region:     "eu-west-1",
@@ -43,7 +43,7 @@ func TestRequestsGoToTheRegionOfTheFunction(t *testing.T) {
 	}
 }
 
-func TestAnswers(t *testing.T) {
+func TestResponsesAreClassified(t *testing.T) {
 	lambda := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch strings.Split(r.URL.Path, "/")[3] {
 		case "echo":
@@ -60,8 +60,8 @@ func TestAnswers(t *testing.T) {
 	}))
 	defer lambda.Close()
 	c, ctx := New(config(), lambda.URL+"/"), t.Context()
-	if answer, err := c.Call(ctx, "echo", []byte("[1]")); err != nil || string(answer) != "[1]" {
-		t.Errorf("%s, %v", answer, err)
+	if body, err := c.Call(ctx, "echo", []byte("[1]")); err != nil || string(body) != "[1]" {
+		t.Errorf("%s, %v", body, err)
 	}
 	_, raised := c.Call(ctx, "raises", nil)
 	_, denied := c.Call(ctx, "denied", nil)

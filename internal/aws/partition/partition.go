@@ -1,10 +1,9 @@
-// Package partition builds the URLs of regional AWS services, for the requests that Spillway signs and sends without a service client.
+// Package partition builds the URLs of regional AWS services, for requests that Spillway signs and sends without a
+// service client. A partition is a group of regions with its own DNS suffix, such as China or the European Sovereign
+// Cloud.
 //
-// Vocabulary: a partition is a group of regions with its own DNS suffix, such as China or the European Sovereign Cloud.
-//
-// Invariants: the suffixes are those of the SDK's partitions.json, which the SDK does not export; a test compares them.
-//
-// Non-goals: FIPS and dual-stack endpoints.
+// The suffixes are copied from the SDK's unexported partitions.json; a test compares them. FIPS and dual-stack
+// endpoints are not supported.
 package partition
 
 import "strings"

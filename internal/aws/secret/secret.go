@@ -1,11 +1,8 @@
-// Package secret reads a secret of AWS Secrets Manager, and parameters of Parameter Store. The requests are signed and sent here,
-// which keeps the clients of those services out of the functions.
+// Package secret reads secrets from AWS Secrets Manager and parameters from Parameter Store. It signs and sends the
+// requests itself, which keeps those services' clients out of the function binaries.
 //
-// Vocabulary: a secret is named by its ARN, and is in the caller's region.
-//
-// Invariants: no error has the secret's value.
-//
-// Non-goals: caching.
+// A secret is identified by its ARN and must be in the caller's region. Errors never contain its value. Nothing is
+// cached.
 package secret
 
 import (
@@ -28,11 +25,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxAnswerBytes is ample for a secret of 64 KB in JSON.
-const maxAnswerBytes = 1 << 20
+// maxResponseBytes is ample for a secret of 64 KB in JSON.
+const maxResponseBytes = 1 << 20
 
-// Read gives the current value of a secret. endpoint is an emulator's, or empty. Errors: Denied if the secret is gone or may not be
-// read, else Unavailable.
+// Read returns the current value of a secret. endpoint is an emulator's URL, or empty. The error is Denied if the
+// secret is missing or access is denied, and Unavailable otherwise.
 func Read(ctx context.Context, config aws.Config, endpoint, arn string) (string, error) {
 	var out struct {
 		SecretString string
@@ -45,7 +42,7 @@ func Read(ctx context.Context, config aws.Config, endpoint, arn string) (string,
 	return cmp.Or(out.SecretString, string(out.SecretBinary)), err
 }
 
-// ReadParameters gives the values of all parameters directly below a path in Parameter Store. Its errors are those of Read.
+// ReadParameters returns the values of all parameters directly below a path in Parameter Store. It fails like Read.
 func ReadParameters(ctx context.Context, config aws.Config, endpoint, path string) (values []string, _ error) {
 	r := request{
 		op: "read parameters", subject: path, title: "Parameter Store", service: "ssm", target: "AmazonSSM.GetParametersByPath",
@@ -69,7 +66,7 @@ func ReadParameters(ctx context.Context, config aws.Config, endpoint, path strin
 	}
 }
 
-// request is one in AWS's JSON protocol. op, subject and title are for its errors.
+// request is a request in AWS's JSON protocol. op, subject and title are used in errors.
 type request struct {
 	op, subject, title string
 	service, target    string
@@ -94,20 +91,20 @@ func (r request) attempt(ctx context.Context, config aws.Config, endpoint string
 		return failure
 	}
 	defer func() { _ = resp.Body.Close() }()
-	var refusal struct {
+	var apiError struct {
 		Type    string `json:"__type"`
 		Message string
 	}
-	body := json.NewDecoder(io.LimitReader(resp.Body, maxAnswerBytes))
+	body := json.NewDecoder(io.LimitReader(resp.Body, maxResponseBytes))
 	if resp.StatusCode != http.StatusOK {
-		_ = body.Decode(&refusal) // the status alone is reported otherwise
+		_ = body.Decode(&apiError) // the status alone is reported otherwise
 	} else if body.Decode(out) == nil {
 		return nil
 	}
-	if refusal.Type != "" && resp.StatusCode < http.StatusTooManyRequests && !strings.Contains(refusal.Type, "Throttling") {
+	if apiError.Type != "" && resp.StatusCode < http.StatusTooManyRequests && !strings.Contains(apiError.Type, "Throttling") {
 		failure.Kind = queue.KindDenied
 	}
-	failure.Message = strings.TrimSpace(fmt.Sprintf("%s answers %d %s %s", r.title, resp.StatusCode, refusal.Type, refusal.Message))
+	failure.Message = strings.TrimSpace(fmt.Sprintf("%s answers %d %s %s", r.title, resp.StatusCode, apiError.Type, apiError.Message))
 	return failure
 }
 

@@ -11,14 +11,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Assumptions are what the model takes for granted because a run in memory cannot tell: how long things
-// take on AWS, one after another as if nothing overlapped. Milliseconds; measured medians (p50) where any
-// were to be had, of DynamoDB and S3 from Lambda in the same region.
+// Assumptions are the inputs that an in-memory run cannot measure, chiefly latencies on AWS. Times are in milliseconds
+// and are summed as if nothing overlapped. Where available, they are measured medians for DynamoDB and S3 from Lambda
+// in the same region.
 type Assumptions struct {
-	// CallMillis is a call's own work, MillisPerMB what each megabyte in or out adds.
+	// CallMillis is the processing time of an API call; MillisPerMB is added for each megabyte in or out.
 	CallMillis  float64 `json:"call_ms"`
 	MillisPerMB float64 `json:"ms_per_mb"`
-	// ReadMillis to GetMillis are one request each.
+	// ReadMillis through GetMillis are the latencies of one store request.
 	ReadMillis     float64 `json:"read_ms"`
 	WriteMillis    float64 `json:"write_ms"`
 	TransactMillis float64 `json:"transact_ms"`
@@ -30,11 +30,11 @@ type Assumptions struct {
 	APIGB       float64 `json:"api_gb"`
 	LeaderGB    float64 `json:"leader_gb"`
 	CompactorGB float64 `json:"compactor_gb"`
-	// AccessLogBytes is a line of API Gateway's access log.
+	// AccessLogBytes is the size of one line in API Gateway's access log.
 	AccessLogBytes float64 `json:"access_log_bytes"`
 }
 
-// Assumed are the assumptions of every bill.
+// Assumed returns the assumptions that every bill uses.
 func Assumed() Assumptions {
 	return Assumptions{
 		CallMillis: 3, MillisPerMB: 15, ReadMillis: 5, WriteMillis: 7.6, TransactMillis: 25, PutMillis: 75, GetMillis: 30, InvokeMillis: 15,
@@ -42,10 +42,10 @@ func Assumed() Assumptions {
 	}
 }
 
-// logPrice is that of a GB of logs which are kept for 30 days, as the stack's are.
+// logPrice is the price of one GB of logs retained for 30 days, as in the stack.
 const logPrice = logGB + logKeptGB
 
-// callLog is what a call's lines in the logs cost: the function's, with its metrics, and API Gateway's.
+// callLog returns the cost of one call's log lines: the function's metrics line and API Gateway's access log line.
 func (a Assumptions) callLog() float64 {
 	return (float64(len(callLine())) + a.AccessLogBytes) / gb * logPrice
 }
@@ -57,8 +57,8 @@ func callLine() []byte {
 	}.Line()
 }
 
-// inUse is what a deployment costs a month more than an idle one as soon as it serves any request: the metrics of each function
-// that does, and for the SQS API the secret with its keys.
+// inUse returns the monthly cost that any traffic adds to an idle deployment: the metrics of each function that serves
+// requests and, for the SQS API, the secret that holds its keys.
 func inUse(w Workload) float64 {
 	metrics := float64(bytes.Count(callLine(), []byte(`"Unit"`))) * metric
 	if w.API == SQS {
@@ -67,14 +67,14 @@ func inUse(w Workload) float64 {
 	return metrics * float64(1+min(w.Groups, 1))
 }
 
-// seconds is how long a function runs for what it used.
+// seconds estimates a function's run time from its usage.
 func (a Assumptions) seconds(u *FunctionUsage) float64 {
 	ms := float64(u.Calls)*a.CallMillis + float64(u.CallBytes)/1e6*a.MillisPerMB
 	for _, r := range u.Meter.Rows {
 		n := float64(r.Calls)
 		switch {
 		case r.Op == "put payload":
-			ms += float64(r.Ops) * a.WriteMillis // a request of its own, counted in its append's call
+			ms += float64(r.Ops) * a.WriteMillis // a separate request, but metered as part of the append's call
 		case r.Op == "transact":
 			ms += n * a.TransactMillis
 		case strings.HasSuffix(r.Op, " object"), strings.HasSuffix(r.Op, " objects"):
@@ -93,7 +93,7 @@ func (a Assumptions) seconds(u *FunctionUsage) float64 {
 	return ms / 1000
 }
 
-// Part is what one thing costs, in US dollars for a million messages, by who uses it.
+// Part is one line of a bill, in US dollars per million messages, broken down by function.
 type Part struct {
 	Name    string  `json:"name"`
 	Produce float64 `json:"produce"`
@@ -106,30 +106,31 @@ type Part struct {
 type Bill struct {
 	Workload Workload `json:"workload"`
 	KeepDays float64  `json:"keep_days"`
-	// CallMessages is how many messages a call carries: fewer than a batch where that is over the limits of a request.
+	// CallMessages is the number of messages per call. It is less than the batch size if a batch exceeds the request
+	// limits.
 	CallMessages int    `json:"call_messages"`
 	Region       string `json:"region"`
 	PricesOf     string `json:"prices_of"`
-	// Parts add up to PerMillion, dollars for a million messages. PerGB is for 10^9 bytes of bodies.
+	// Parts add up to PerMillion, in dollars per million messages. PerGB is per 10^9 bytes of bodies.
 	Parts      []Part  `json:"parts"`
 	PerMillion float64 `json:"usd_per_million_messages"`
 	PerGB      float64 `json:"usd_per_gb"`
-	// Floor is one S3 put and one write unit a call.
+	// Floor is the minimum cost of a durable queue on an object store: one S3 put and one write unit per call.
 	Floor float64 `json:"floor_usd_per_million_messages"`
-	// Rivals are the same load elsewhere, at the workload's rate.
+	// Rivals prices the same load on other services, at the workload's rate.
 	Rivals []Rival `json:"rivals"`
 	Idle   Idle    `json:"idle"`
-	// InUse is paid each month beside Idle, at any rate above 0.
+	// InUse is the monthly cost added to Idle at any rate above 0.
 	InUse float64 `json:"in_use_usd_per_month"`
 	// Triggered is not part of PerMillion.
 	Triggered Triggered `json:"triggered"`
-	// WriteUnitsPerCommit is of the head's update alone.
+	// WriteUnitsPerCommit counts only the update of the head.
 	WriteUnitsPerCommit float64     `json:"head_write_units_per_commit"`
 	Assumptions         Assumptions `json:"assumptions"`
 	Usage               *Usage      `json:"usage"`
 }
 
-// Of runs a workload and bills it.
+// Of runs a workload and returns its bill.
 func Of(ctx context.Context, w Workload) (*Bill, error) {
 	u, err := Run(ctx, w)
 	if err != nil {
@@ -141,7 +142,7 @@ func Of(ctx context.Context, w Workload) (*Bill, error) {
 	}
 	a := Assumed()
 	b := &Bill{
-		Workload: w, KeepDays: w.Keep.Hours() / 24, CallMessages: w.call(), Region: Region, PricesOf: Date,
+		Workload: w, KeepDays: w.Keep.Hours() / 24, CallMessages: w.callMessages(), Region: Region, PricesOf: Date,
 		Rivals: Rivals(w), Idle: idle, InUse: inUse(w), Assumptions: a, Usage: u,
 	}
 	if b.Triggered, err = triggered(ctx, w); err != nil {
@@ -168,40 +169,40 @@ func Of(ctx context.Context, w Workload) (*Bill, error) {
 	sweeps := per(a.sweeps(w, u))
 	add(Part{Name: "sweeps for orphans", Compact: sweeps, Total: sweeps})
 	add(Part{Name: "kept bytes", Total: per(keptBytes(w, u))})
-	add(Part{Name: "deleted versions", Total: per(stored(u.WrittenObjectBytes, time.Duration(w.RecoveryDays)*24*time.Hour, objectGB))})
+	add(Part{Name: "deleted versions", Total: per(storageCost(u.WrittenObjectBytes, time.Duration(w.RecoveryDays)*24*time.Hour, objectGB))})
 	b.PerGB = b.PerMillion / (million * float64(w.Size)) * decimalGB
-	b.Floor = (requests().Puts + requests().WriteUnits) / float64(w.call())
+	b.Floor = (requests().Puts + requests().WriteUnits) / float64(w.callMessages())
 	if app := u.Produce.Meter.Row("append"); app.Ops > 0 {
 		b.WriteUnitsPerCommit = float64(app.WriteUnits) / float64(app.Ops)
 	}
 	return b, nil
 }
 
-// stored is what bytes cost for a time, at a price for a GB and month.
-func stored(n int64, d time.Duration, price float64) float64 {
+// storageCost returns the cost of storing n bytes for d, at a price per GB-month.
+func storageCost(n int64, d time.Duration, price float64) float64 {
 	return float64(n) / gb * d.Hours() / hoursPerMonth * price
 }
 
-// keptBytes is what the run's messages cost until they are deleted.
+// keptBytes returns the cost of storing the run's messages until they are deleted.
 func keptBytes(w Workload, u *Usage) float64 {
 	const untilReplaced, tablePrice = queue.CompactAge + queue.GracePeriod, tableGB + backupGB
 	age := w.Keep
 	if w.API == SQS {
 		age = queueRetention
 	}
-	return stored(u.ObjectBytes, w.Keep+queue.GracePeriod, objectGB) + stored(u.WrittenObjectBytes-u.ObjectBytes, untilReplaced, objectGB) +
-		stored(u.TableBytes, w.Keep, tablePrice) + stored(u.ExpiringBytes, age+2*queue.GracePeriod, tablePrice)
+	return storageCost(u.ObjectBytes, w.Keep+queue.GracePeriod, objectGB) + storageCost(u.WrittenObjectBytes-u.ObjectBytes, untilReplaced, objectGB) +
+		storageCost(u.TableBytes, w.Keep, tablePrice) + storageCost(u.ExpiringBytes, age+2*queue.GracePeriod, tablePrice)
 }
 
-// sweeps is what it costs to check the run's bytes: once when they are new, and in each weekly full sweep while they are kept. Both
-// sweeps list all uploads each time.
+// sweeps returns the cost of checking the run's bytes for orphans: once when they are new, and in every weekly full
+// sweep while they are retained. Both sweeps list all uploads each time.
 func (a Assumptions) sweeps(w Workload, u *Usage) float64 {
 	once := u.Sweep.stores().Total + a.seconds(&u.Sweep)*a.CompactorGB*lambdaGBs
 	lists := 2 * float64(u.Produce.ClientPuts) / queue.MaxPageSize * float64(w.Keep/sweepEvery)
 	return once*(1+float64(w.Keep)/float64(fullSweepEvery)) + lists*(requests().Puts/million+a.PutMillis/1000*a.CompactorGB*lambdaGBs)
 }
 
-// stores is what a function's requests to the stores cost.
+// stores returns the cost of a function's store requests.
 func (u *FunctionUsage) stores() meter.Cost {
 	t := u.Meter.Total()
 	t.ReadUnits += u.Beside.ReadUnits

@@ -9,8 +9,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// drain lets each group claim and ack while it has at least so many messages to claim.
-func (v *world) drain(ctx context.Context, atLeast int) error {
+// drain makes each group claim and ack while at least atLeast messages are ready for it.
+func (v *simulation) drain(ctx context.Context, atLeast int) error {
 	for len(v.later) > 0 && !v.later[0].at.After(v.now) {
 		for g := range v.ready {
 			v.ready[g] += v.later[0].n
@@ -37,9 +37,9 @@ func (v *world) drain(ctx context.Context, atLeast int) error {
 }
 
 // receive claims once for group g, and acknowledges the messages now or with its next claim.
-func (v *world) receive(ctx context.Context, g int) (int, error) {
+func (v *simulation) receive(ctx context.Context, g int) (int, error) {
 	req := consume.ClaimRequest{
-		Topic: topicName, Subscription: groupName(g), MaxMessages: v.claim(), ByReference: v.byReference(),
+		Topic: topicName, Subscription: groupName(g), MaxMessages: v.claimMessages(), ByReference: v.byReference(),
 		Ack: v.unacked[g], Visibility: queue.MaxVisibilityTimeout,
 	}
 	got, err := v.consume.Consume.Claim(ctx, req)
@@ -56,21 +56,21 @@ func (v *world) receive(ctx context.Context, g int) (int, error) {
 		n += d.Count
 		v.unacked[g] = append(v.unacked[g], queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + queue.Offset(d.Count)})
 	}
-	v.consume.call(callHead+len(req.Ack)*perMessage, callHead+n*(v.inlineBytes()+perMessage))
+	v.consume.countCall(callOverhead+len(req.Ack)*perMessage, callOverhead+n*(v.inlineBytes()+perMessage))
 	if v.PiggybackAcks && len(v.unacked[g]) <= queue.MaxClaimReceipts {
 		return n, nil
 	}
 	return n, v.ack(ctx, g)
 }
 
-// ack acknowledges the receipts of group g in a request of their own.
-func (v *world) ack(ctx context.Context, g int) error {
+// ack acknowledges the receipts of group g in a separate request.
+func (v *simulation) ack(ctx context.Context, g int) error {
 	receipts := v.unacked[g]
 	if len(receipts) == 0 {
 		return nil
 	}
 	v.unacked[g] = nil
-	v.consume.call(callHead+len(receipts)*perMessage, callHead)
+	v.consume.countCall(callOverhead+len(receipts)*perMessage, callOverhead)
 	lost, err := v.consume.Consume.Ack(ctx, topicName, groupName(g), receipts)
 	if err = errors.Join(append(lost, err)...); err != nil {
 		return fmt.Errorf("ack: %w", err)

@@ -53,9 +53,8 @@ func part(t *testing.T, b *cost.Bill, name string) cost.Part {
 	return cost.Part{}
 }
 
-// TestByHand holds a bill against sums that were worked out by hand: one message of 1,000 bytes a call,
-// without a producer's id, consumed once.
-func TestByHand(t *testing.T) {
+// The workload is one 1,000-byte message per call, without a producer ID, consumed once.
+func TestBillMatchesHandCalculation(t *testing.T) {
 	w := workload(1, 1000)
 	w.Keep = 10 * week // too long to leave payloads to DynamoDB's TTL
 	b := bill(t, w)
@@ -95,9 +94,9 @@ func TestByHand(t *testing.T) {
 	near(t, "a GB of messages of 1,000 bytes is a million of them", b.PerGB, b.PerMillion)
 }
 
-// TestObjectsByHand: ten of 1,000 bytes go to S3, one put and two gets, one of them the compactor's. It also reads from each
-// merged object which ones that replaced.
-func TestObjectsByHand(t *testing.T) {
+// A batch of ten 1,000-byte messages goes to S3: one put and two gets, one of them by the compactor. The compactor also
+// reads from each merged object which objects it replaced.
+func TestObjectRequestsMatchHandCalculation(t *testing.T) {
 	b := bill(t, workload(10, 1000))
 	u := b.Usage
 	calls := u.Produce.Calls
@@ -113,9 +112,8 @@ func TestObjectsByHand(t *testing.T) {
 	near(t, "floor", b.Floor, 5.625/10)
 }
 
-// TestBillIsTheMeters: what is billed for the stores is what their meters priced, and what the drivers do
-// beside.
-func TestBillIsTheMeters(t *testing.T) {
+// The bill for the stores equals what the meters priced plus the drivers' extra requests.
+func TestBillMatchesMeters(t *testing.T) {
 	for _, w := range []cost.Workload{
 		workload(1, 100), workload(7, 333),
 		{Batch: 15, Size: 4000, Segments: 3, Keyed: true, Groups: 2, Claim: 9, Producers: 4, Delayed: 0.3, Rate: 2, Keep: week},
@@ -142,8 +140,8 @@ func TestBillIsTheMeters(t *testing.T) {
 	}
 }
 
-// TestRunIsTheServers: a server that gets the same calls by HTTP asks the same of its stores.
-func TestRunIsTheServers(t *testing.T) {
+// A server that receives the same calls over HTTP makes the same store calls.
+func TestRunMatchesRealServer(t *testing.T) {
 	const size, of, calls = 1000, 10, 64
 	s, err := local.Start(t.Context(), local.Options{Dir: t.TempDir(), Listen: "127.0.0.1:0"})
 	if err != nil {
@@ -199,8 +197,7 @@ func TestRunIsTheServers(t *testing.T) {
 	}
 }
 
-// TestRivals holds the rivals against sums by hand.
-func TestRivals(t *testing.T) {
+func TestRivalsMatchHandCalculation(t *testing.T) {
 	const gb = 1e9 / float64(1<<30) // a million messages of 1,000 bytes, in the gigabytes of AWS
 	const sixDays = 0.10 * 6 * 24 / 730
 	perMonth := 100.0 * 730 * 3600 / 1e6 // millions of messages at 100 a second
@@ -237,8 +234,8 @@ func TestRivals(t *testing.T) {
 	}
 }
 
-// TestIdle: an idle stack's runs, by hand: 60 and 12 an hour.
-func TestIdle(t *testing.T) {
+// An idle stack runs the leader 60 times and the compactor 12 times an hour.
+func TestIdleBillMatchesHandCalculation(t *testing.T) {
 	idle, err := cost.IdleOf(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -263,8 +260,8 @@ func TestIdle(t *testing.T) {
 		t.Errorf("missing: %v", want)
 	}
 	near(t, "sum", idle.Total, sum)
-	// 3 long polls a minute, 20 s of half a GB each, and that is most of it; each is a call, and 43 looks of 2 reads, and
-	// now and then of 4.
+	// There are 3 long polls a minute, each 20 s at half a GB, which dominates the cost. Each is one call and 43 polls
+	// of 2 reads, occasionally 4.
 	least := 730 * 180 * 20 * 0.5 * 0.0000133334
 	if most := least + 730*180*(43*2.5*0.125+2.5)/1e6; idle.Waiter < least || idle.Waiter > most {
 		t.Errorf("a waiting consumer costs %.2f, want a little more than %.2f", idle.Waiter, least)
@@ -272,8 +269,7 @@ func TestIdle(t *testing.T) {
 	near(t, "SQS long poll", idle.SQSWaiter, 730*180*0.40/1e6)
 }
 
-// TestSameEachTime: a bill follows from the workload alone.
-func TestSameEachTime(t *testing.T) {
+func TestBillIsDeterministic(t *testing.T) {
 	w := cost.Workload{Batch: 12, Size: 5000, Segments: 2, Keyed: true, Groups: 2, Producers: 5, Delayed: 0.5, Rate: 1}
 	var first string
 	for range 2 {
@@ -321,8 +317,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestExtremes: the ends of what is allowed end, and in numbers.
-func TestExtremes(t *testing.T) {
+// Workloads at the limits must terminate and produce valid numbers.
+func TestExtremeWorkloadsTerminate(t *testing.T) {
 	for _, w := range []cost.Workload{
 		{Batch: 1, Size: 1, Segments: 1, Rate: 0.001},
 		{Batch: 1, Size: 1 << 20, Segments: 1, Groups: 1, Rate: 1e7},
@@ -341,7 +337,7 @@ func TestExtremes(t *testing.T) {
 	}
 }
 
-// TestCompactionShare: merging what was produced, and deleting what that replaces, costs less than a tenth of producing it.
+// Compaction, including deleting what it replaces, costs less than a tenth of producing.
 func TestCompactionShare(t *testing.T) {
 	u := bill(t, workload(100, 1000)).Usage
 	dollars := func(f *cost.FunctionUsage) float64 {

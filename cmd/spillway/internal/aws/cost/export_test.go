@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// partitions counts the write units that each partition key of a table takes.
+// partitions counts the write units that each partition key consumes.
 type partitions struct {
 	meta.Store
 	t     testing.TB
@@ -34,7 +34,7 @@ func (p *partitions) size(ctx context.Context, key meta.Key) int {
 	return size
 }
 
-// counted makes a write of several records, each of which costs factor times the larger of its sizes before and after.
+// counted performs a write of several records and charges each factor times the larger of its old and new size.
 func (p *partitions) counted(ctx context.Context, factor int64, write func(), ops ...meta.Op) {
 	var keys []meta.Key
 	for _, op := range ops {
@@ -67,10 +67,10 @@ func (p *partitions) Transact(ctx context.Context, ops []meta.Op) (res []meta.Re
 	return res, err
 }
 
-// UnitsByPartition runs a workload to the end of its compaction and gives, for each kind of partition key, the write units that
-// the busiest one takes for each produce call. The kind is what the key begins with: "s" for a segment's.
+// UnitsByPartition runs a workload through compaction. For each kind of partition key, it returns the write units per
+// produce call of the busiest key. The kind is the key's prefix, such as "s" for a segment.
 func UnitsByPartition(t testing.TB, w Workload) map[string]float64 {
-	return unitsByPartition(t, w, func(v *world) (calls int, err error) {
+	return unitsByPartition(t, w, func(v *simulation) (calls int, err error) {
 		for calls = range v.calls() {
 			if err := v.step(t.Context(), calls); err != nil {
 				return 0, err
@@ -81,12 +81,12 @@ func UnitsByPartition(t testing.TB, w Workload) map[string]float64 {
 	})
 }
 
-// UnitsOfDelayed is as UnitsByPartition, for each edit or, with cancel, each cancellation of a delayed message.
+// UnitsOfDelayed is like UnitsByPartition, per edit or, with cancel, per cancellation of a delayed message.
 func UnitsOfDelayed(t testing.TB, cancel bool) map[string]float64 {
 	const calls = 100
-	return unitsByPartition(t, Workload{Batch: 1, Size: 300, Segments: 1, Delayed: 1}, func(v *world) (int, error) {
+	return unitsByPartition(t, Workload{Batch: 1, Size: 300, Segments: 1, Delayed: 1}, func(v *simulation) (int, error) {
 		for range calls {
-			answer, err := v.bare.Produce.Produce(t.Context(), produce.Request{Topic: topicName, Messages: []produce.Message{{Body: v.body}}})
+			answer, err := v.unmetered.Produce.Produce(t.Context(), produce.Request{Topic: topicName, Messages: []produce.Message{{Body: v.body}}})
 			if err != nil {
 				return 0, err
 			}
@@ -103,9 +103,9 @@ func UnitsOfDelayed(t testing.TB, cancel bool) map[string]float64 {
 	})
 }
 
-func unitsByPartition(t testing.TB, w Workload, run func(*world) (calls int, err error)) map[string]float64 {
+func unitsByPartition(t testing.TB, w Workload, run func(*simulation) (calls int, err error)) map[string]float64 {
 	t.Helper()
-	v := newWorld(w)
+	v := newSimulation(w)
 	if err := v.prepare(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +114,7 @@ func unitsByPartition(t testing.TB, w Workload, run func(*world) (calls int, err
 	v.produce, v.consume, v.compact = v.function(), v.function(), v.function()
 	calls, err := run(v)
 	if err == nil {
-		err = v.keepOrder(t.Context())
+		err = v.compactAll(t.Context())
 	}
 	if err != nil {
 		t.Fatal(err)

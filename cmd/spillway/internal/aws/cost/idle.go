@@ -16,10 +16,10 @@ import (
 type Idle struct {
 	Parts []IdlePart `json:"parts"`
 	Total float64    `json:"usd_per_month"`
-	// FreeTier is what of it AWS's always free tier covers, in an account that uses none of it elsewhere.
+	// FreeTier is the share of Total that AWS's always-free tier covers, if the account uses none of it elsewhere.
 	FreeTier float64 `json:"free_tier_usd_per_month"`
-	// Waiter is what one consumer costs that asks with a long poll all the time, Poller one that asks
-	// every ten seconds without waiting; SQSWaiter what the long poll costs there.
+	// Waiter is the cost of one consumer that long-polls continuously, and Poller of one that polls every ten seconds
+	// without waiting. SQSWaiter is the cost of the same long poll on SQS.
 	Waiter    float64 `json:"long_poll_usd_per_month"`
 	Poller    float64 `json:"poll_each_10s_usd_per_month"`
 	SQSWaiter float64 `json:"sqs_long_poll_usd_per_month"`
@@ -31,25 +31,25 @@ type IdlePart struct {
 	USD   float64 `json:"usd_per_month"`
 	Count float64 `json:"count"`
 	Unit  string  `json:"unit"`
-	// Free is what of USD the free tier covers.
+	// Free is the share of USD that the free tier covers.
 	Free float64 `json:"free_tier_usd"`
 }
 
-// What infra deploys: the schedules' rates, and the alarms.
+// The schedule rates and the number of alarms that infra deploys.
 const (
 	leaderRuns    = hoursPerMonth * 60
 	compactorRuns = hoursPerMonth * 12
 	idleAlarms    = 17
-	// idleTopics are in the deployment that is measured, each with a subscription and a trigger.
+	// idleTopics is the number of topics in the measured deployment. Each has a subscription and a trigger.
 	idleTopics = 10
-	// longPoll is queue.MaxWait; longPollLooks is how often a long poll on one segment looks in that time
-	// (internal/engine/consume: pauses of 0.1 to 0.5 s).
+	// longPoll is queue.MaxWait in seconds. longPollReads is how often a long poll reads one segment in that time
+	// (internal/engine/consume pauses for 0.1 to 0.5 s).
 	longPoll      = 20.0
-	longPollLooks = 43
+	longPollReads = 43
 	pollEvery     = 10.0
 )
 
-// IdleOf measures the scheduled runs of an idle deployment, and prices them with all that stands.
+// IdleOf measures the scheduled runs of an idle deployment and prices them together with its fixed costs.
 func IdleOf(ctx context.Context) (Idle, error) {
 	runs, err := idleRuns(ctx)
 	if err != nil {
@@ -57,7 +57,7 @@ func IdleOf(ctx context.Context) (Idle, error) {
 	}
 	a := Assumed()
 	var out Idle
-	// add takes a count, of which the first free are free, at a price each.
+	// add records count units at usd each; the free tier covers up to free units.
 	add := func(name, unit string, count, free, usd float64) {
 		part := IdlePart{Name: name, Unit: unit, Count: count, USD: count * usd, Free: min(count, free) * usd}
 		out.Parts = append(out.Parts, part)
@@ -65,18 +65,18 @@ func IdleOf(ctx context.Context) (Idle, error) {
 		out.FreeTier += part.Free
 	}
 	calls := float64(leaderRuns + compactorRuns)
-	lead, tidy := runs.leader.Meter.Total(), runs.compactor.Meter.Total()
-	// monthly takes what the measured runs of the leader and of the compactor used, and gives a month's.
+	lead, compaction := runs.leader.Meter.Total(), runs.compactor.Meter.Total()
+	// monthly scales the measured usage of the leader and the compactor to a month.
 	monthly := func(l, c float64) float64 { return (leaderRuns*l + compactorRuns*c) / idleMeasured }
-	changes, leads, tidies := runLine("leader", emf.Changed, false), runLine("leader", emf.Promoted, true), runLine("compactor", emf.Deleted, false)
-	logs := leaderRuns*float64(len(changes)+len(leads)) + compactorRuns*float64(len(tidies))
-	metrics := bytes.Count(leads, []byte(`"Unit"`)) + bytes.Count(tidies, []byte(`"Unit"`)) + 1 // Changed; the leader's others are in both its lines
+	changes, leads, compactions := runLine("leader", emf.Changed, false), runLine("leader", emf.Promoted, true), runLine("compactor", emf.Deleted, false)
+	logs := leaderRuns*float64(len(changes)+len(leads)) + compactorRuns*float64(len(compactions))
+	metrics := bytes.Count(leads, []byte(`"Unit"`)) + bytes.Count(compactions, []byte(`"Unit"`)) + 1 // +1 for Changed; the leader's other metrics are in both of its lines
 	add("schedules", "invocations", calls, 14e6, schedule)
 	add("Lambda calls", "calls", calls, 1e6, lambdaCall)
 	add("Lambda time (assumed)", "GB-s", monthly(a.seconds(runs.leader)*a.LeaderGB, a.seconds(runs.compactor)*a.CompactorGB), 400_000, lambdaGBs)
-	add(fmt.Sprintf("DynamoDB reads (%d topics)", idleTopics), "units", monthly(float64(lead.ReadUnits), float64(tidy.ReadUnits)), 0, requests().ReadUnits/million)
-	add("DynamoDB writes", "units", monthly(float64(lead.WriteUnits), float64(tidy.WriteUnits)), 0, requests().WriteUnits/million)
-	add("S3 lists", "requests", monthly(float64(lead.Puts), float64(tidy.Puts)), 0, requests().Puts/million)
+	add(fmt.Sprintf("DynamoDB reads (%d topics)", idleTopics), "units", monthly(float64(lead.ReadUnits), float64(compaction.ReadUnits)), 0, requests().ReadUnits/million)
+	add("DynamoDB writes", "units", monthly(float64(lead.WriteUnits), float64(compaction.WriteUnits)), 0, requests().WriteUnits/million)
+	add("S3 lists", "requests", monthly(float64(lead.Puts), float64(compaction.Puts)), 0, requests().Puts/million)
 	add("logs", "MB", logs/1e6, 5*gb/1e6, logPrice*1e6/gb)
 	add("metrics of runs", "metrics", float64(metrics), 10, metric)
 	add("alarms", "alarms", idleAlarms, 10, alarm)
@@ -84,36 +84,38 @@ func IdleOf(ctx context.Context) (Idle, error) {
 
 	const month = hoursPerMonth * 3600.0
 	perCall := apiRequest + lambdaCall + a.callLog()
-	reading := func(look *FunctionUsage) float64 { return look.Meter.Total().Cost(requests()).ReadUnits / idleMeasured }
-	out.Waiter = month / longPoll * (perCall + longPoll*a.APIGB*lambdaGBs + longPollLooks*reading(runs.wait))
+	reading := func(usage *FunctionUsage) float64 {
+		return usage.Meter.Total().Cost(requests()).ReadUnits / idleMeasured
+	}
+	out.Waiter = month / longPoll * (perCall + longPoll*a.APIGB*lambdaGBs + longPollReads*reading(runs.wait))
 	out.Poller = month / pollEvery * (perCall + a.seconds(runs.poll)/idleMeasured*a.APIGB*lambdaGBs + reading(runs.poll))
 	out.SQSWaiter = month / longPoll * sqsRequest
 	return out, nil
 }
 
-// runLine is the line of metrics that a scheduled run leaves.
+// runLine returns the metrics line that a scheduled run logs.
 func runLine(function, what string, age bool) []byte {
 	return emf.Run{At: time.Unix(1_800_000_000, 0), Table: "Spillway-Table0000000-000000000000", Function: function, What: what, HasAge: age}.Line()
 }
 
-// idleMeasured is how many runs, and polls, are measured, after idleSettling others.
+// idleMeasured runs or polls are measured, after idleWarmup unmeasured ones.
 const (
 	idleMeasured = 60
-	idleSettling = 30
+	idleWarmup   = 30
 )
 
-// idleUsage is what runs of the leader and of the compactor used, empty claims, and looks of a long poll.
+// idleUsage is the usage of leader runs, compactor runs, empty claims and the reads of a long poll.
 type idleUsage struct{ leader, compactor, poll, wait *FunctionUsage }
 
-// idleRuns measures all of it in a deployment whose topics are quiet.
+// idleRuns measures a deployment whose topics have no traffic.
 func idleRuns(ctx context.Context) (u idleUsage, err error) {
-	v := newWorld(Workload{Batch: 1, Size: 1, Segments: 1, Rate: 1})
+	v := newSimulation(Workload{Batch: 1, Size: 1, Segments: 1, Rate: 1})
 	for i := range idleTopics {
 		name := fmt.Sprintf("topic-%d", i)
-		if _, _, err := v.bare.Topics.Create(ctx, name, topics.Config{}); err != nil {
+		if _, _, err := v.unmetered.Topics.Create(ctx, name, topics.Config{}); err != nil {
 			return u, err
 		}
-		sub, _, err := v.bare.Topics.CreateSubscription(ctx, name, "s", topics.SubscriptionConfig{}, topics.Start{})
+		sub, _, err := v.unmetered.Topics.CreateSubscription(ctx, name, "s", topics.SubscriptionConfig{}, topics.Start{})
 		if err == nil {
 			err = v.addTrigger(ctx, sub)
 		}
@@ -146,18 +148,18 @@ func idleRuns(ctx context.Context) (u idleUsage, err error) {
 	if u.poll, err = v.measure(v.consume, pollEvery*time.Second, claim); err != nil {
 		return u, err
 	}
-	u.wait, err = v.measure(v.consume, longPoll*time.Second/longPollLooks, claim)
+	u.wait, err = v.measure(v.consume, longPoll*time.Second/longPollReads, claim)
 	return u, err
 }
 
-// measure makes runs of a function, some time apart, and gives what idleMeasured of them used together.
-func (v *world) measure(f *function, apart time.Duration, run func(*function) error) (*FunctionUsage, error) {
+// measure runs a function at intervals and returns the total usage of the idleMeasured runs after the warm-up.
+func (v *simulation) measure(f *function, interval time.Duration, run func(*function) error) (*FunctionUsage, error) {
 	var before FunctionUsage
-	for i := range idleSettling + idleMeasured {
-		if i == idleSettling {
+	for i := range idleWarmup + idleMeasured {
+		if i == idleWarmup {
 			before = f.used()
 		}
-		v.now = v.now.Add(apart)
+		v.now = v.now.Add(interval)
 		if err := run(f); err != nil {
 			return nil, err
 		}

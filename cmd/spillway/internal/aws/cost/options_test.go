@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
 )
 
-// about allows for the framing of bodies, and for a run's last messages.
+// about compares with a tolerance for the framing of bodies and for a run's last messages.
 func about(t *testing.T, what string, got, want float64) {
 	t.Helper()
 	if math.Abs(got-want) > 0.02*want {
@@ -18,8 +18,8 @@ func about(t *testing.T, what string, got, want float64) {
 // inBucket is what a million bodies of a size cost in S3 for some days.
 func inBucket(size, days float64) float64 { return 1e6 * size / (1 << 30) * 0.023 * days * 24 / 730 }
 
-// TestVersions: a batch stays as a version after compaction, and its merged copy after retention.
-func TestVersions(t *testing.T) {
+// A batch remains as a noncurrent version after compaction, and so does its merged copy after retention.
+func TestDeletedVersionsAreBilled(t *testing.T) {
 	b := bill(t, workload(1, 100_000))
 	about(t, "versions", part(t, b, "deleted versions").Total, 2*inBucket(100_000, 35))
 	about(t, "kept bytes", part(t, b, "kept bytes").Total, inBucket(100_000, 7+2.33/24))

@@ -2,36 +2,36 @@ package cost
 
 import "github.com/spillway-mq/spillway/internal/store/meter"
 
-// Region and Date are where and when the prices are of.
+// Region and Date identify the price list.
 const (
 	Region = "us-east-1"
 	Date   = "November 2026"
 )
 
-// List prices in US dollars; those of requests to DynamoDB and S3 are internal/store/meter's. No price page could be read
-// live when they were collected, so each group says what it was checked against.
+// List prices in US dollars. DynamoDB and S3 request prices are in internal/store/meter. The live price pages were not
+// available when these were collected, so each group names what it was checked against.
 const (
-	// Stored copies of the price pages, of 2026, say the same.
+	// Checked against archived 2026 copies of the price pages.
 	apiRequest = 1.00 / million // API Gateway, HTTP API, each 512 KB of a request: aws.amazon.com/api-gateway/pricing
 	schedule   = 1.00 / million // an invocation by EventBridge Scheduler: aws.amazon.com/eventbridge/pricing
-	logGB      = 0.50           // taken in by CloudWatch Logs: aws.amazon.com/cloudwatch/pricing
-	metric     = 0.30           // CloudWatch, a month, as the two below
+	logGB      = 0.50           // per GB ingested by CloudWatch Logs: aws.amazon.com/cloudwatch/pricing
+	metric     = 0.30           // CloudWatch, per month, like the next two
 	alarm      = 0.10
 	dashboard  = 3.00
 	sqsRequest = 0.40 / million // each 64 KB of a request: aws.amazon.com/sqs/pricing
-	fifo       = 0.50 / million // the same of a FIFO queue
+	fifo       = 0.50 / million // the same for a FIFO queue
 	shardHour  = 0.015          // Kinesis provisioned: aws.amazon.com/kinesis/data-streams/pricing; a third party's page
 
-	// Design notes of this project.
+	// Taken from this project's design notes.
 	lambdaCall = 0.20 / million // aws.amazon.com/lambda/pricing
 	lambdaGBs  = 0.0000133334   // a GB-second on arm64
 
-	// NOT verified: from memory of the price pages. Of the first two a third party tells other figures.
+	// NOT verified: recalled from the price pages. A third party reports different figures for the first two.
 	kinesisIn     = 0.08 // a GB, on demand
 	kinesisOut    = 0.04
 	streamHour    = 0.04            // Kinesis on demand
 	kinesisPut    = 0.014 / million // each 25 KB of a record, provisioned
-	tableGB       = 0.25            // DynamoDB, a month, and 0.20 of it again for point-in-time recovery
+	tableGB       = 0.25            // DynamoDB, per month; point-in-time recovery adds backupGB
 	backupGB      = 0.20
 	objectGB      = 0.023 // S3 Standard, a month
 	logKeptGB     = 0.03  // CloudWatch Logs, a month
@@ -47,14 +47,14 @@ const (
 	brokerHour    = 0.0456 // kafka.t3.small
 )
 
-// requests are the prices of a million requests to the stores.
+// requests returns the prices per million store requests.
 func requests() meter.Prices { return meter.USEast1() }
 
 const (
 	million       = 1e6
 	hoursPerMonth = 730
 	daysPerMonth  = hoursPerMonth / 24.0
-	// gb is the gigabyte of AWS's prices. Prices for a gigabyte of bodies are given for decimalGB.
+	// gb is the gigabyte in AWS's prices. The cost per gigabyte of bodies is reported per decimalGB.
 	gb        = 1 << 30
 	decimalGB = 1e9
 )

@@ -12,18 +12,19 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 )
 
-// presignedBytes is about the length of a URL that a function presigns, with its session token.
+// presignedBytes is the approximate length of a presigned URL, including the session token.
 const presignedBytes = 1500
 
-// sendReferences makes call i by reference: it asks for URLs, uploads each body as an object and submits the objects.
-func (v *world) sendReferences(ctx context.Context, i int) error {
-	n := v.call()
+// sendReferences performs call i by reference: it requests URLs, uploads each body as an object and submits the
+// references.
+func (v *simulation) sendReferences(ctx context.Context, i int) error {
+	n := v.callMessages()
 	uploads, err := v.produce.Produce.Uploads(ctx, topicName, slices.Repeat([]blob.Expected{{Size: int64(v.Size)}}, n))
 	if err != nil {
 		return err
 	}
-	v.produce.call(callHead+n*perMessage, callHead+n*presignedBytes)
-	req := produce.ReferencesRequest{Topic: topicName, Idempotency: v.guard(i)}
+	v.produce.countCall(callOverhead+n*perMessage, callOverhead+n*presignedBytes)
+	req := produce.ReferencesRequest{Topic: topicName, Idempotency: v.idempotency(i)}
 	for j, upload := range uploads {
 		if _, err := v.objects.Put(ctx, upload.Object, strings.NewReader(""), blob.Expected{}); err != nil {
 			return err
@@ -32,7 +33,7 @@ func (v *world) sendReferences(ctx context.Context, i int) error {
 		req.References = append(req.References, produce.Reference{Object: upload.Object, Key: v.keyOf(k), HasDelay: v.Delayed > 0, Delay: v.delayOf(k)})
 	}
 	v.produce.usage.ClientPuts += int64(n)
-	v.produce.call(callHead+2*n*perMessage, callHead)
+	v.produce.countCall(callOverhead+2*n*perMessage, callOverhead)
 	result, err := v.produce.Produce.References(ctx, req)
 	if err != nil {
 		return err
@@ -44,7 +45,7 @@ func (v *world) sendReferences(ctx context.Context, i int) error {
 type objects struct {
 	blob.Store
 	uploadBytes int64
-	// written adds up the sizes of all objects that were put.
+	// written is the total size of all objects written.
 	written atomic.Int64
 }
 
@@ -82,7 +83,7 @@ func (o *objects) Get(ctx context.Context, key string, span blob.Span, dst []byt
 	return o.Store.Get(ctx, key, span, dst)
 }
 
-// PresignPut implements blob.Presigner. No client of a run follows a URL.
+// PresignPut implements blob.Presigner. The simulation never uses the URL.
 func (o *objects) PresignPut(context.Context, string, blob.Expected, time.Time) (blob.Request, error) {
 	return blob.Request{}, nil
 }

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// Rival is what the same load costs elsewhere.
+// Rival is the cost of the same load on another service.
 type Rival struct {
 	Name string `json:"name"`
-	// PerMillion is dollars for a million messages at the workload's rate, its part of Monthly included;
-	// PerGB for 10^9 bytes of bodies. Monthly is what is paid however little comes. Not set where Beyond.
+	// PerMillion is in dollars per million messages at the workload's rate, including their share of Monthly. PerGB is
+	// per 10^9 bytes of bodies. Monthly is the fixed cost. All are zero if Beyond is set.
 	PerMillion float64 `json:"usd_per_million_messages"`
 	PerGB      float64 `json:"usd_per_gb"`
 	Monthly    float64 `json:"usd_per_month_fixed"`
-	// Beyond: the load is more than this one bears.
+	// Beyond reports that the load exceeds the service's capacity.
 	Beyond bool `json:"beyond_capacity,omitempty"`
 }
 
@@ -26,29 +26,29 @@ const (
 	kinesisRound     = 1 << 10
 	kinesisPutUnit   = 25 << 10
 	kinesisMaxRecord = 1 << 20
-	// kinesisLimit and mskLimit are the largest messages that the services take.
+	// kinesisLimit and mskLimit are the services' maximum message sizes.
 	kinesisLimit, mskLimit = 10 << 20, 8 << 20
 	shardIn                = 1 << 20
 	shardOut               = 2 << 20
 	shardRecords           = 1000
 
-	// mskBrokers is the least that a provisioned cluster has; mskSmallIn what two brokers of the smallest
-	// kind are taken to bear, in bytes a second (an assumption, no promise of AWS).
+	// mskBrokers is the minimum size of a provisioned cluster. mskSmallIn is the assumed capacity of two of the
+	// smallest brokers, in bytes per second; AWS does not guarantee it.
 	mskBrokers    = 2
 	mskSmallIn    = 4e6
 	mskReplicas   = 2
 	mskPartitions = 1
-	// mskLeastGB is the storage of each broker at least.
-	mskLeastGB = 10
-	// mskServerlessIn is the most that a serverless cluster takes in.
+	// mskMinGB is the minimum storage per broker.
+	mskMinGB = 10
+	// mskServerlessIn is the maximum ingress of a serverless cluster.
 	mskServerlessIn = 200e6
 )
 
-// Rivals bills a workload elsewhere. Each is taken at its best: SQS in full batches of ten, or of what the
-// batch has; Kinesis with the messages of a batch joined into one record.
+// Rivals prices a workload on other services, each in its cheapest usage: SQS with batches of up to ten, and Kinesis
+// with the messages of a batch aggregated into one record.
 func Rivals(w Workload) []Rival {
 	perMonth := w.Rate * hoursPerMonth * 3600 // messages
-	bytes := w.Rate * float64(w.Size)         // a second
+	bytes := w.Rate * float64(w.Size)         // per second
 	out := []Rival{
 		{Name: "SQS standard", PerMillion: sqs(w, sqsRequest*million)},
 		{Name: "SQS FIFO", PerMillion: sqs(w, fifo*million)},
@@ -60,7 +60,7 @@ func Rivals(w Workload) []Rival {
 		},
 		{
 			Name:    "MSK, 2 x kafka.t3.small",
-			Monthly: mskBrokers * (hoursPerMonth*brokerHour + math.Max(mskLeastGB, bytes*w.Keep.Seconds()*mskReplicas/mskBrokers/gb)*mskGB),
+			Monthly: mskBrokers * (hoursPerMonth*brokerHour + math.Max(mskMinGB, bytes*w.Keep.Seconds()*mskReplicas/mskBrokers/gb)*mskGB),
 			Beyond:  bytes > mskSmallIn || w.Size > mskLimit,
 		},
 	}
@@ -78,15 +78,16 @@ func Rivals(w Workload) []Rival {
 
 func months(w Workload) float64 { return w.Keep.Hours() / hoursPerMonth }
 
-// monthsBetween is how long a message is kept between two ages in days. Kinesis includes one day in its price.
+// monthsBetween returns how many months a message is retained between two ages, given in days. Kinesis includes the
+// first day in its price.
 func monthsBetween(w Workload, from, to float64) float64 {
 	return max(0, min(w.Keep.Hours()/24, to)-from) / daysPerMonth
 }
 
 func ceil(n, unit float64) float64 { return math.Ceil(n / unit) }
 
-// sqs is a queue for each group: a send, a receive and a delete for each batch, each group.
-// A larger body goes through S3, as with AWS's extended client, and is deleted when it was received.
+// sqs prices one queue per group, with a send, a receive and a delete for each batch. An oversized body goes through
+// S3, as with AWS's extended client, and is deleted once received.
 func sqs(w Workload, usd float64) float64 {
 	if w.Size > sqsCallBytes {
 		w.Size = presignedBytes
@@ -97,14 +98,14 @@ func sqs(w Workload, usd float64) float64 {
 	return float64(w.Groups) * (2*chunks + 1) / float64(n) * usd
 }
 
-// rec is how many messages are joined into one Kinesis record, and its bytes.
-func rec(w Workload) (n, bytes float64) {
+// kinesisRecord returns the number of messages aggregated into one Kinesis record, and the record's size.
+func kinesisRecord(w Workload) (n, bytes float64) {
 	joined := min(w.Batch, max(1, kinesisMaxRecord/w.Size))
 	return float64(joined), float64(joined * w.Size)
 }
 
 func kinesisOnDemand(w Workload) Rival {
-	n, bytes := rec(w)
+	n, bytes := kinesisRecord(w)
 	perMessage := ceil(bytes, kinesisRound) * kinesisRound / n
 	return Rival{
 		Name: "Kinesis on demand", Monthly: hoursPerMonth * streamHour,
@@ -113,9 +114,9 @@ func kinesisOnDemand(w Workload) Rival {
 	}
 }
 
-// kinesisProvisioned has as many shards as the load needs, in and out, and no room beside.
+// kinesisProvisioned prices exactly the shards that the load needs for writes and reads, with no spare capacity.
 func kinesisProvisioned(w Workload) Rival {
-	n, bytes := rec(w)
+	n, bytes := kinesisRecord(w)
 	records := w.Rate / n
 	shards := math.Max(1, math.Max(ceil(records, shardRecords), math.Max(ceil(records*bytes, shardIn), ceil(float64(w.Groups)*records*bytes, shardOut))))
 	perHour := shardHour

@@ -31,7 +31,7 @@ type sqsEntry struct {
 	ReceiptHandle          string `json:",omitempty"`
 }
 
-// queueName is that of a FIFO queue if messages have keys.
+// queueName returns the queue's name, which is a FIFO name if messages have keys.
 func (w *Workload) queueName() string {
 	if w.Keyed {
 		return topicName + ".fifo"
@@ -39,7 +39,7 @@ func (w *Workload) queueName() string {
 	return topicName
 }
 
-func (v *world) createQueue(ctx context.Context) error {
+func (v *simulation) createQueue(ctx context.Context) error {
 	attributes := map[string]string{}
 	if v.Keyed {
 		attributes["FifoQueue"] = "true"
@@ -47,16 +47,16 @@ func (v *world) createQueue(ctx context.Context) error {
 	if _, err := v.callSQS(ctx, v.function(), "CreateQueue", map[string]any{"QueueName": v.queueName(), "Attributes": attributes}); err != nil {
 		return err
 	}
-	if _, err := v.bare.Topics.Update(ctx, v.queueName(), wire.TopicPatch{Retention: &wire.Retention{Consumed: new(v.retention().Seconds())}}); err != nil {
+	if _, err := v.unmetered.Topics.Update(ctx, v.queueName(), wire.TopicPatch{Retention: &wire.Retention{Consumed: new(v.retention().Seconds())}}); err != nil {
 		return err
 	}
 	var err error
-	v.topic, err = v.bare.Topics.Reload(ctx, v.queueName())
+	v.topic, err = v.unmetered.Topics.Reload(ctx, v.queueName())
 	return err
 }
 
-func (v *world) sendSQS(ctx context.Context, i int) error {
-	entries := make([]sqsEntry, v.call())
+func (v *simulation) sendSQS(ctx context.Context, i int) error {
+	entries := make([]sqsEntry, v.callMessages())
 	for j := range entries {
 		k := i*len(entries) + j
 		entries[j] = sqsEntry{ID: strconv.Itoa(j), MessageBody: strings.Repeat("x", v.Size), DelaySeconds: int(v.delayOf(k).Seconds())}
@@ -68,8 +68,8 @@ func (v *world) sendSQS(ctx context.Context, i int) error {
 	return err
 }
 
-func (v *world) receiveSQS(ctx context.Context, _ int) (int, error) {
-	messages, err := v.callSQS(ctx, v.consume, "ReceiveMessage", map[string]any{"MaxNumberOfMessages": v.claim()})
+func (v *simulation) receiveSQS(ctx context.Context, _ int) (int, error) {
+	messages, err := v.callSQS(ctx, v.consume, "ReceiveMessage", map[string]any{"MaxNumberOfMessages": v.claimMessages()})
 	if err != nil || len(messages) == 0 {
 		return 0, err
 	}
@@ -81,7 +81,7 @@ func (v *world) receiveSQS(ctx context.Context, _ int) (int, error) {
 }
 
 // callSQS makes a request in the JSON protocol, and returns the messages of its response.
-func (v *world) callSQS(ctx context.Context, f *function, action string, in map[string]any) ([]sqsEntry, error) {
+func (v *simulation) callSQS(ctx context.Context, f *function, action string, in map[string]any) ([]sqsEntry, error) {
 	if in["QueueName"] == nil {
 		in["QueueUrl"] = "http://localhost/000000000000/" + v.queueName()
 	}
@@ -93,7 +93,7 @@ func (v *world) callSQS(ctx context.Context, f *function, action string, in map[
 	request.Header.Set("Content-Type", "application/x-amz-json-1.0")
 	request.Header.Set("X-Amz-Target", "AmazonSQS."+action)
 	f.sqs.ServeHTTP(response, request)
-	f.call(callHead+len(body), callHead+response.Body.Len())
+	f.countCall(callOverhead+len(body), callOverhead+response.Body.Len())
 	var out struct{ Messages, Failed []sqsEntry }
 	if err := json.Unmarshal(response.Body.Bytes(), &out); err != nil || response.Code != http.StatusOK || len(out.Failed) > 0 {
 		return nil, fmt.Errorf("%s: status %d: %.300s", action, response.Code, response.Body)

@@ -12,23 +12,24 @@ import (
 )
 
 const (
-	// compactionTime is how far keepOrder moves the clock.
+	// compactionTime is how far compactAll advances the clock.
 	compactionTime = queue.CompactAge + 2*queue.GracePeriod + 6*queue.ClockSlack
-	// sweepAge is the age at which both sweeps have checked an upload; sweepEvery and fullSweepEvery are internal/jobs/compact's.
+	// sweepAge is the age by which both sweeps have checked an upload. sweepEvery and fullSweepEvery mirror
+	// internal/jobs/compact.
 	sweepAge       = 27 * time.Hour
 	sweepEvery     = 6 * time.Hour
 	fullSweepEvery = 7 * 24 * time.Hour
 )
 
-// retention is that of the run's topic. A run compacts only at its end, so it is longer than Keep by the run's own time: otherwise
-// messages would be dropped that a deployment merges first.
-func (v *world) retention() time.Duration {
+// retention returns the retention of the run's topic: Keep plus the duration of the run. A run compacts only at its
+// end, and would otherwise drop messages that a real deployment merges first.
+func (v *simulation) retention() time.Duration {
 	return (v.Keep + time.Duration(v.calls())*v.gap() + 2*delayTime + compactionTime).Truncate(time.Second)
 }
 
-// keepOrder compacts what was rolled, and deletes what that replaced. One roll in queue.WorkRolls leaves a
-// note; for what came after the last one, a note is put, so that no page is left out.
-func (v *world) keepOrder(ctx context.Context) error {
+// compactAll compacts the rolled pages and deletes the replaced objects. Only one roll in queue.WorkRolls writes a work
+// record, so compactAll adds one per segment to cover the remaining pages.
+func (v *simulation) compactAll(ctx context.Context) error {
 	v.now = v.now.Add(queue.CompactAge + 2*queue.ClockSlack)
 	for _, seg := range v.topic.Segments {
 		work := &record.Work{Due: queue.MillisOf(v.now), Segment: seg.ID}
@@ -39,8 +40,8 @@ func (v *world) keepOrder(ctx context.Context) error {
 	return v.runCompactor(ctx, v.compact, 2)
 }
 
-// runCompactor runs it so many times, with a grace period after each.
-func (v *world) runCompactor(ctx context.Context, f *function, times int) error {
+// runCompactor runs the compactor repeatedly, advancing the clock by a grace period after each run.
+func (v *simulation) runCompactor(ctx context.Context, f *function, times int) error {
 	for range times {
 		if _, err := f.Compact.Run(ctx); err != nil {
 			return err
@@ -50,8 +51,8 @@ func (v *world) runCompactor(ctx context.Context, f *function, times int) error 
 	return nil
 }
 
-// weigh adds up what is stored after compaction.
-func (v *world) weigh(ctx context.Context, u *Usage) (err error) {
+// measureStorage adds up what is stored after compaction.
+func (v *simulation) measureStorage(ctx context.Context, u *Usage) (err error) {
 	u.WrittenObjectBytes = v.objects.written.Load()
 	if u.ObjectBytes, err = v.objectBytes(ctx); err != nil {
 		return err
@@ -91,7 +92,7 @@ func (v *world) weigh(ctx context.Context, u *Usage) (err error) {
 	return nil
 }
 
-func (v *world) objectBytes(ctx context.Context) (sum int64, err error) {
+func (v *simulation) objectBytes(ctx context.Context) (sum int64, err error) {
 	for after, more := "", true; more; {
 		page, err := v.objects.List(ctx, "", after, queue.MaxPageSize)
 		if err != nil {
@@ -105,8 +106,8 @@ func (v *world) objectBytes(ctx context.Context) (sum int64, err error) {
 	return sum, nil
 }
 
-// expire lets the messages grow old: the sweeps check them, and retention drops them, whichever comes first.
-func (v *world) expire(ctx context.Context, u *Usage) error {
+// expire ages the messages, so that the sweeps check them and retention drops them, in the order that Keep implies.
+func (v *simulation) expire(ctx context.Context, u *Usage) error {
 	steps := []func(context.Context, *Usage) error{v.sweep, v.drop}
 	if v.Keep < sweepAge {
 		steps[0], steps[1] = steps[1], steps[0]
@@ -119,7 +120,7 @@ func (v *world) expire(ctx context.Context, u *Usage) error {
 	return nil
 }
 
-func (v *world) drop(ctx context.Context, u *Usage) error {
+func (v *simulation) drop(ctx context.Context, u *Usage) error {
 	v.now = v.now.Add(v.retention() + sweepAge) // retention drops an open segment's newest messages up to a day late
 	f := v.function()
 	if err := v.runCompactor(ctx, f, 3); err != nil {
@@ -133,10 +134,10 @@ func (v *world) drop(ctx context.Context, u *Usage) error {
 	return err
 }
 
-// sweep counts what a sweep costs more than one in an empty deployment, which the idle bill has.
-func (v *world) sweep(ctx context.Context, u *Usage) error {
+// sweep measures a sweep minus the cost of one in an empty deployment, which the idle bill already includes.
+func (v *simulation) sweep(ctx context.Context, u *Usage) error {
 	v.now = v.now.Add(sweepAge)
-	f, idle := v.function(), newWorld(Workload{Batch: 1, Size: 1, Segments: 1}).function()
+	f, idle := v.function(), newSimulation(Workload{Batch: 1, Size: 1, Segments: 1}).function()
 	for _, each := range []*function{f, idle} {
 		if _, err := each.Compact.Sweep(ctx); err != nil {
 			return fmt.Errorf("sweep: %w", err)

@@ -14,18 +14,19 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Beside counts the requests that the drivers make besides an op's own. DynamoDB's package comment lists
-// its: a read before a Trim and, in a transaction, after an Append, and a write that clears a cursor of stale entries.
+// Beside counts the extra requests that the drivers send in addition to an op's own. The DynamoDB driver's package
+// comment lists them: a read before a Trim, a read after an Append in a transaction, and a write that clears stale
+// entries from a cursor.
 type Beside struct {
 	Reads      int64 `json:"reads"`
 	ReadUnits  int64 `json:"read_units"`
 	Writes     int64 `json:"writes"`
 	WriteUnits int64 `json:"write_units"`
-	// Puts are what the S3 driver makes of one put that goes in parts, beyond the one.
+	// Puts counts the requests of multipart uploads beyond the one metered put.
 	Puts int64 `json:"puts"`
 }
 
-// table is the memory store with sizes as DynamoDB has them. Several share what they know of stale entries.
+// table wraps the in-memory store to report DynamoDB's item sizes. The tables of a run share one staleEntries.
 type table struct {
 	meta.Store
 	stale *staleEntries
@@ -34,8 +35,8 @@ type table struct {
 	beside Beside
 }
 
-// staleEntries are what acks leave in a cursor's item until dynamometa clears it, which it does once they pass a multiple
-// of clearEvery. An ack of a whole claim leaves two, the claim and what of it is done.
+// staleEntries counts the entries that acks leave in a cursor's item. dynamometa clears them when the count passes a
+// multiple of clearEvery. Acking a whole claim leaves two: the claim and its done range.
 type staleEntries struct {
 	mu      sync.Mutex // guards entries
 	entries map[meta.Key]int
@@ -43,7 +44,7 @@ type staleEntries struct {
 
 const (
 	clearEvery = 16
-	// entryBytes is about what one of the two entries takes in the item: a claim 75 bytes, a done range 25.
+	// entryBytes is the approximate average size of the two entries: 75 bytes for a claim, 25 for a done range.
 	entryBytes = 50
 	readUnit   = 4 << 10
 	writeUnit  = 1 << 10
@@ -55,7 +56,7 @@ func (l *staleEntries) of(key meta.Key) int {
 	return l.entries[key]
 }
 
-// add notes an ack of a whole claim, and reports whether it makes the driver clear the item.
+// add records the ack of a whole claim and reports whether the driver would then clear the item.
 func (l *staleEntries) add(key meta.Key) (clears bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -69,7 +70,7 @@ func (l *staleEntries) add(key meta.Key) (clears bool) {
 
 func units(size, unit int) int64 { return int64(max(1, (size+unit-1)/unit)) }
 
-// resize gives an item the size that it has in DynamoDB.
+// resize sets an item's size to its size in DynamoDB.
 func (t *table) resize(item *meta.Item) error {
 	if item.Record == nil {
 		return nil
@@ -112,7 +113,7 @@ func (t *table) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
 // Apply implements meta.Store.
 func (t *table) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	if _, ok := op.(record.Trim); ok {
-		t.reads(ctx, op.Target())
+		t.countRead(ctx, op.Target())
 	}
 	before, err := t.size(ctx, op.Target())
 	if err != nil {
@@ -123,12 +124,12 @@ func (t *table) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 		return res, err
 	}
 	if s, ok := op.(record.AckUpdate); ok && endsClaim(s, &res) && t.stale.add(op.Target()) {
-		t.cleared(before)
+		t.countClear(before)
 	}
-	return res, t.weigh(&res.Item, before)
+	return res, t.sizeWritten(&res.Item, before)
 }
 
-// size is a record's size in the table; 0 if it is not there.
+// size returns a record's size in the table, or 0 if it does not exist.
 func (t *table) size(ctx context.Context, key meta.Key) (int, error) {
 	item, err := t.Get(ctx, key)
 	if queue.Is(err, queue.KindNotFound) {
@@ -137,9 +138,9 @@ func (t *table) size(ctx context.Context, key meta.Key) (int, error) {
 	return item.Size, err
 }
 
-// weigh gives a written item its size. What was deleted has the size that it had, which a meter that never
-// read it would not know; other writes find what they change in the meter's memory.
-func (t *table) weigh(item *meta.Item, before int) error {
+// sizeWritten sets the size of a written item. A deleted item gets its previous size, which the meter would not know if
+// it never read the item. For other writes the meter remembers the previous size.
+func (t *table) sizeWritten(item *meta.Item, before int) error {
 	if item.Record == nil {
 		item.Size = before
 		return nil
@@ -147,7 +148,7 @@ func (t *table) weigh(item *meta.Item, before int) error {
 	return t.resize(item)
 }
 
-// endsClaim reports whether a settle left nothing of its claim.
+// endsClaim reports whether an ack completed its claim.
 func endsClaim(s record.AckUpdate, res *meta.Result) bool {
 	c, ok := res.Item.Record.(*record.Cursor)
 	if !ok {
@@ -162,7 +163,7 @@ func (t *table) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, err
 	for _, op := range ops {
 		switch op.(type) {
 		case record.Trim, record.Touch, record.Truncate, record.ClaimUpdate, record.AckUpdate:
-			t.reads(ctx, op.Target())
+			t.countRead(ctx, op.Target())
 		}
 	}
 	before := make([]int, len(ops))
@@ -177,21 +178,21 @@ func (t *table) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, err
 		return results, err
 	}
 	for i, op := range ops {
-		if err := t.weigh(&results[i].Item, before[i]); err != nil {
+		if err := t.sizeWritten(&results[i].Item, before[i]); err != nil {
 			return nil, err
 		}
 		switch op.(type) {
 		case record.Append, record.Seal:
-			t.reads(ctx, op.Target())
+			t.countRead(ctx, op.Target())
 		}
 	}
 	return results, nil
 }
 
-func (t *table) reads(ctx context.Context, key meta.Key) {
+func (t *table) countRead(ctx context.Context, key meta.Key) {
 	size, err := t.size(ctx, key)
 	if err != nil {
-		return // the op itself will say so
+		return // the op itself reports the error
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -199,21 +200,21 @@ func (t *table) reads(ctx context.Context, key meta.Key) {
 	t.beside.ReadUnits += units(size, readUnit)
 }
 
-func (t *table) cleared(size int) {
+func (t *table) countClear(size int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.beside.Writes++
 	t.beside.WriteUnits += units(size, writeUnit)
 }
 
-func (t *table) besides() Beside {
+func (t *table) extraRequests() Beside {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.beside
 }
 
-// bucket is the memory store, counting the requests of puts that S3 takes in parts: one that begins them,
-// one for each part, one that ends them.
+// bucket wraps the in-memory store to count the requests of multipart uploads: one to start, one per part and one to
+// complete.
 type bucket struct {
 	blob.Store
 	extra atomic.Int64

@@ -30,7 +30,7 @@ func usd(v float64) string {
 	return "0"
 }
 
-// TestTables holds the tables of docs/internals/performance.md to what the model gives.
+// TestTables compares the tables in docs/internals/performance.md with the model.
 func TestTables(t *testing.T) {
 	const page = "../../../../../docs/internals/performance.md"
 	w := cost.Workload{Size: 1000, Segments: 1, Groups: 1, Producers: 1, Rate: 100, Keep: week, RecoveryDays: cost.DefaultRecoveryDays}
@@ -85,7 +85,7 @@ func TestTables(t *testing.T) {
 	doctable.Check(t, page, "cost by rate", doctable.Render(byRate), *update)
 }
 
-// TestTableWorkloads holds the table of other sizes and ways to call.
+// TestTableWorkloads checks the table of other message sizes and call patterns.
 func TestTableWorkloads(t *testing.T) {
 	rows := [][]string{{"workload", "flags of `spillway cost`", "Spillway", "with `recoveryDays=1`", "SQS standard"}}
 	for _, c := range []struct {
@@ -112,7 +112,8 @@ func TestTableWorkloads(t *testing.T) {
 	doctable.Check(t, "../../../../../docs/internals/performance.md", "cost by workload", doctable.Render(rows), *update)
 }
 
-// TestTablePartitions holds the table of docs/guides/scaling.md: how many calls reach what DynamoDB takes for one partition key.
+// TestTablePartitions checks the table in docs/guides/scaling.md: the call rate that reaches DynamoDB's limit for one
+// partition key.
 func TestTablePartitions(t *testing.T) {
 	w := cost.Workload{Batch: 1, Size: 300, Segments: 1, Groups: 1, Rate: 100, Keep: week}
 	plain := cost.UnitsByPartition(t, w)

@@ -11,12 +11,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Triggered is what one subscription's trigger costs in place of its consumer, in US dollars for a million messages. Each produce
-// call wakes a dispatcher and is one batch, on one segment without delays. A dispatcher that stays awake costs less.
+// Triggered is the cost of consuming one subscription with a trigger instead of a consumer, in US dollars per million
+// messages. It assumes one segment, no delays, and that each produce call wakes a dispatcher for one batch. A
+// dispatcher that stays awake costs less.
 type Triggered struct {
-	// Requests are those to the stores, and the invocations of dispatcher and target.
+	// Requests is the cost of the store requests and of invoking the dispatcher and the target.
 	Requests float64 `json:"requests_usd_per_million_messages"`
-	// Time is the dispatcher's, which waits for the handler.
+	// Time is the dispatcher's run time, including its wait for the handler.
 	Time []DispatcherTime `json:"dispatcher_time"`
 }
 
@@ -27,7 +28,7 @@ type DispatcherTime struct {
 	PerMillion    float64 `json:"usd_per_million_messages"`
 }
 
-// handler is a target that takes everything.
+// handler is a target that accepts every message.
 type handler struct{ calls, messages int64 }
 
 // Deliver implements trigger.Target.
@@ -37,9 +38,10 @@ func (h *handler) Deliver(_ context.Context, b trigger.Batch) trigger.Result {
 	return trigger.Result{}
 }
 
-// addTrigger gives a subscription one without internal/engine/trigger, which would wait for other processes by the real clock.
-func (v *world) addTrigger(ctx context.Context, of *record.Subscription) error {
-	config, err := trigger.Normalize(trigger.Config{Function: "handler", BatchSize: v.call()})
+// addTrigger writes a subscription's trigger directly, because internal/engine/trigger would wait for other processes
+// in real time.
+func (v *simulation) addTrigger(ctx context.Context, of *record.Subscription) error {
+	config, err := trigger.Normalize(trigger.Config{Function: "handler", BatchSize: v.callMessages()})
 	if err != nil {
 		return err
 	}
@@ -50,9 +52,9 @@ func (v *world) addTrigger(ctx context.Context, of *record.Subscription) error {
 }
 
 func triggered(ctx context.Context, w Workload) (Triggered, error) {
-	w.Batch = min(w.call(), max(1, maxCallBytes/w.Size)) // what fits into one invocation
+	w.Batch = min(w.callMessages(), max(1, maxCallBytes/w.Size)) // what fits into one invocation
 	w.Segments, w.Groups, w.Delayed, w.API = 1, 1, 0, Native
-	v, target := newWorld(w), &handler{}
+	v, target := newSimulation(w), &handler{}
 	if err := v.prepare(ctx); err != nil {
 		return Triggered{}, err
 	}
@@ -63,11 +65,11 @@ func triggered(ctx context.Context, w Workload) (Triggered, error) {
 	v.consume.Triggers.Target = func(trigger.Config) (trigger.Target, error) { return target, nil }
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Minute)
 	defer cancel()
-	for i := range min(queue.RollRefs, max(4, groupBytes/(w.call()*(w.Size+callHead)))) {
+	for i := range min(queue.RollRefs, max(4, groupBytes/(w.callMessages()*(w.Size+callOverhead)))) {
 		if err := v.step(ctx, i); err != nil {
 			return Triggered{}, err
 		}
-		v.consume.call(callHead, min(w.call()*(w.Size+callHead), maxCallBytes))
+		v.consume.countCall(callOverhead, min(w.callMessages()*(w.Size+callOverhead), maxCallBytes))
 		if err := v.consume.Triggers.Dispatch(ctx, trigger.Event{TopicID: v.topic.ID(), Topic: topicName, Subscription: groupName(0)}); err != nil {
 			return Triggered{}, err
 		}

@@ -10,23 +10,24 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Workload is how messages come and go, steadily.
+// Workload describes a steady load of producers and consumers.
 type Workload struct {
-	// Batch is messages of a produce call, Size bytes of a body.
+	// Batch is the number of messages per produce call, and Size the bytes per body.
 	Batch int `json:"batch_messages"`
 	Size  int `json:"size_bytes"`
-	// Segments of the topic. Keyed: each message has a key of its own, so that a call of many goes to
-	// many segments; without keys a call goes to one.
+	// Segments is the topic's segment count. If Keyed is set, each message has its own key, so one call spreads over
+	// many segments; otherwise a call goes to one segment.
 	Segments int  `json:"segments"`
 	Keyed    bool `json:"keyed"`
-	// Groups are subscriptions: each takes every message, by claims of up to Claim messages (0: Batch).
+	// Groups is the number of subscriptions. Each consumes every message, in claims of up to Claim messages (0 means
+	// Batch).
 	Groups int `json:"groups"`
 	Claim  int `json:"claim_messages"`
-	// Producers write with an id and a sequence each; 0 for calls without.
+	// Producers is the number of producers with an ID and a sequence; 0 means that calls carry neither.
 	Producers int `json:"producers"`
 	// Delayed is the share of messages, 0 to 1, that are delayed by a minute.
 	Delayed float64 `json:"delayed_share"`
-	// Rate is messages a second.
+	// Rate is in messages per second.
 	Rate float64 `json:"rate_per_second"`
 	// Keep is the topic's retention.
 	Keep time.Duration `json:"-"`
@@ -34,9 +35,9 @@ type Workload struct {
 	RecoveryDays int `json:"recovery_days"`
 	// API is Native, or SQS for a queue: a FIFO queue if Keyed. Empty is Native.
 	API string `json:"api"`
-	// ByReference: each body is an upload of its own, as it has to be above queue.DefaultMaxMessageBytes.
+	// ByReference uploads each body as a separate object, as is required above queue.DefaultMaxMessageBytes.
 	ByReference bool `json:"by_reference"`
-	// PiggybackAcks: a claim carries the acknowledgements of the one before it, as those of the Go consumer do.
+	// PiggybackAcks sends the acks of a claim with the next claim, as the Go consumer does.
 	PiggybackAcks bool `json:"piggyback_acks"`
 }
 
@@ -46,11 +47,11 @@ const (
 	SQS    = "sqs"
 )
 
-// DefaultRecoveryDays is that of the default stack, and the most that a stack can have.
+// DefaultRecoveryDays is the stack's default recovery window, and also its maximum.
 const DefaultRecoveryDays = 35
 
-// maxCallBytes is the most of bodies in a call: Lambda takes 6 MB, of which base 64 leaves three quarters,
-// and an answer goes by reference above 3 MiB (functions/internal/host). A larger batch is several calls.
+// maxCallBytes bounds the bodies in one call. Lambda accepts 6 MB, of which base64 leaves three quarters, and responses
+// above 3 MiB go by reference (functions/internal/host). A larger batch becomes several calls.
 const maxCallBytes = 3 << 20
 
 // The bounds of a workload, so that a run takes seconds.
@@ -62,7 +63,7 @@ const (
 	maxKeep      = 10 * 366 * 24 * time.Hour
 )
 
-// Check tells what is out of bounds: the flag, its bounds and its value.
+// Check validates the workload. The error names the flag, its bounds and its value.
 func (w *Workload) Check() error {
 	for _, r := range []struct {
 		flag        string
@@ -81,7 +82,7 @@ func (w *Workload) Check() error {
 		}
 	}
 	switch {
-	case !(w.Delayed >= 0 && w.Delayed <= 1): // NaN is neither
+	case !(w.Delayed >= 0 && w.Delayed <= 1): // also rejects NaN
 		return fmt.Errorf("--delayed: must be 0 to 1, not %g", w.Delayed)
 	case !(w.Rate >= 0.001 && w.Rate <= maxRate):
 		return fmt.Errorf("--rate: must be 0.001 to %g messages a second, not %g", float64(maxRate), w.Rate)
@@ -94,7 +95,7 @@ func (w *Workload) Check() error {
 	case w.API == SQS && w.Keyed && w.Delayed > 0:
 		return errors.New("--api sqs: single messages of a FIFO queue (--keyed) cannot be delayed")
 	}
-	if calls, _ := w.perRoll(); calls*w.work() > mostWork {
+	if calls, _ := w.perRoll(); calls*w.work() > maxWork {
 		return fmt.Errorf("--batch, --claim, --groups, --segments: together they are too large for a run of some seconds; make the batch smaller or the claim larger")
 	}
 	return nil
@@ -121,8 +122,8 @@ func (w *Workload) maxMessages() int {
 	return max(1, maxCallBytes/w.Size)
 }
 
-// call is how many messages one produce call carries.
-func (w *Workload) call() int { return min(w.Batch, w.maxMessages()) }
+// callMessages returns the number of messages per produce call.
+func (w *Workload) callMessages() int { return min(w.Batch, w.maxMessages()) }
 
-// claim is how many one claim asks for.
-func (w *Workload) claim() int { return min(cmp.Or(w.Claim, w.Batch), w.maxMessages()) }
+// claimMessages returns the number of messages that one claim requests.
+func (w *Workload) claimMessages() int { return min(cmp.Or(w.Claim, w.Batch), w.maxMessages()) }

@@ -19,12 +19,12 @@ import (
 type changeSet struct {
 	id    string
 	stack *stack
-	// created says that the stack has nothing but this plan, empty that nothing would change.
+	// created means that the stack exists only for this change set; empty means that nothing would change.
 	created, empty bool
 	changes        []Change
 }
 
-// plan has CloudFormation find out what would change.
+// plan creates a change set and waits for CloudFormation to list its changes.
 func (d *Deployer) plan(ctx context.Context, name string, before *stack, template string, parameters []types.Parameter) (*changeSet, error) {
 	id := token()
 	in := &cloudformation.CreateChangeSetInput{
@@ -34,23 +34,23 @@ func (d *Deployer) plan(ctx context.Context, name string, before *stack, templat
 	if before == nil {
 		in.ChangeSetType = types.ChangeSetTypeCreate
 	}
-	made, err := d.cloudformation.CreateChangeSet(ctx, in)
-	var refused smithy.APIError
+	created, err := d.cloudformation.CreateChangeSet(ctx, in)
+	var apiErr smithy.APIError
 	switch {
-	case errors.As(err, &refused) && strings.Contains(refused.ErrorMessage(), "_IN_PROGRESS"):
-		return nil, conflict(name, "somebody else deploys: %s", refused.ErrorMessage())
-	case errors.As(err, &refused) && refused.ErrorCode() == "ValidationError": // of a parameter
-		return nil, &queue.Error{Op: "plan the deployment", Kind: queue.KindInvalid, Message: refused.ErrorMessage()}
+	case errors.As(err, &apiErr) && strings.Contains(apiErr.ErrorMessage(), "_IN_PROGRESS"):
+		return nil, conflict(name, "somebody else deploys: %s", apiErr.ErrorMessage())
+	case errors.As(err, &apiErr) && apiErr.ErrorCode() == "ValidationError": // invalid parameter
+		return nil, &queue.Error{Op: "plan the deployment", Kind: queue.KindInvalid, Message: apiErr.ErrorMessage()}
 	case err != nil:
-		return nil, failed("plan the deployment", err)
+		return nil, awsError("plan the deployment", err)
 	}
-	set := &changeSet{id: *made.Id, stack: &stack{StackName: &name, StackId: made.StackId}, created: before == nil}
-	ask := &cloudformation.DescribeChangeSetInput{ChangeSetName: made.Id}
+	set := &changeSet{id: *created.Id, stack: &stack{StackName: &name, StackId: created.StackId}, created: before == nil}
+	input := &cloudformation.DescribeChangeSetInput{ChangeSetName: created.Id}
 	for {
-		page, err := d.cloudformation.DescribeChangeSet(ctx, ask)
+		page, err := d.cloudformation.DescribeChangeSet(ctx, input)
 		if err != nil {
 			d.discard(ctx, set)
-			return nil, failed("plan the deployment", err)
+			return nil, awsError("plan the deployment", err)
 		}
 		switch page.Status {
 		case types.ChangeSetStatusCreateComplete:
@@ -76,13 +76,14 @@ func (d *Deployer) plan(ctx context.Context, name string, before *stack, templat
 				})
 			}
 		}
-		if ask.NextToken = page.NextToken; page.NextToken == nil {
+		if input.NextToken = page.NextToken; page.NextToken == nil {
 			return set, nil
 		}
 	}
 }
 
-// discard removes a plan, and the stack that was only made for it. What stays if that fails is in nobody's way.
+// discard deletes a change set, and the stack if it was created only for it. Errors are ignored: leftovers are
+// harmless.
 func (d *Deployer) discard(ctx context.Context, set *changeSet) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()

@@ -18,14 +18,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Options are what a caller decides.
+// Options configures a deployment.
 type Options struct {
 	Stack string
 	// Set changes settings; an empty value stands for the default. The others stay as they are.
 	Set map[string]string
-	// ReplaceStore names the table that may go out of use, with its bucket.
+	// ReplaceStore names the table that may be taken out of use, together with its bucket.
 	ReplaceStore string
-	// CodeBucket has the releases; empty for the account's own, which is made if necessary.
+	// CodeBucket holds the releases. If empty, the account's default bucket is used, and created if necessary.
 	CodeBucket string
 	// DryRun only finds out what would change.
 	DryRun bool
@@ -38,30 +38,30 @@ type Deployer struct {
 	s3             *s3.Client
 	sts            *sts.Client
 	region         string
-	// say tells the user what goes on, pause is the time between two looks at a stack.
-	say   func(string)
-	pause time.Duration
+	// progress reports to the user; pollInterval is the time between polls of a stack.
+	progress     func(string)
+	pollInterval time.Duration
 }
 
-// New makes a Deployer. An emulator may need the bucket in the path.
-func New(cfg aws.Config, pathStyle bool, say func(string), pause time.Duration) *Deployer {
+// New returns a Deployer. Emulators may need pathStyle, which puts the bucket in the URL path.
+func New(cfg aws.Config, pathStyle bool, progress func(string), pollInterval time.Duration) *Deployer {
 	return &Deployer{
 		account:        deployed.In(cfg),
 		cloudformation: cloudformation.NewFromConfig(cfg),
 		s3:             s3.NewFromConfig(cfg, func(o *s3.Options) { o.UsePathStyle = pathStyle }),
 		sts:            sts.NewFromConfig(cfg),
-		region:         cfg.Region, say: say, pause: pause,
+		region:         cfg.Region, progress: progress, pollInterval: pollInterval,
 	}
 }
 
-// Outcome is what a deployment came to.
+// Outcome is the result of a deployment or removal.
 type Outcome struct {
 	Stack   string            `json:"stack"`
 	Changes []Change          `json:"changes,omitempty"`
 	Outputs map[string]string `json:"outputs,omitempty"`
 	// Settings are those of a stack that was removed, with its store.
 	Settings map[string]string `json:"settings,omitempty"`
-	// ByMake: it was deployed by `make deploy`, which knows more settings than a release.
+	// ByMake reports that the stack was deployed by `make deploy`, which supports more settings than a release.
 	ByMake bool `json:"-"`
 }
 
@@ -81,7 +81,7 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 	if _, err := topics.ParseRetention(o.Set["defaultRetention"]); err != nil {
 		return nil, err
 	}
-	before, err := d.settle(ctx, o)
+	before, err := d.prepareStack(ctx, o)
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +99,7 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 	if err := d.account.CheckStore(ctx, settings); err != nil {
 		return nil, err
 	}
-	parameters, err := r.fill(settings)
+	parameters, err := r.parameterValues(settings)
 	if err != nil {
 		return nil, err
 	}
@@ -113,14 +113,14 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 		return nil, err
 	}
 	done := &Outcome{Stack: o.Stack, Changes: set.changes, Outputs: before.outputs()}
-	if err := keepsStore(current, set.changes, o.ReplaceStore); err != nil || o.DryRun {
+	if err := checkStoreKept(current, set.changes, o.ReplaceStore); err != nil || o.DryRun {
 		d.discard(ctx, set)
 		return done, err
 	}
 	if set.empty {
-		d.say("nothing to change")
+		d.progress("nothing to change")
 	} else {
-		d.say(fmt.Sprintf("deploying version %v to stack %s: %d changes", r.Outputs.Version.Value, o.Stack, len(set.changes)))
+		d.progress(fmt.Sprintf("deploying version %v to stack %s: %d changes", r.Outputs.Version.Value, o.Stack, len(set.changes)))
 		after, err := d.execute(ctx, set)
 		if err != nil {
 			return nil, err
@@ -130,7 +130,7 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 	return done, d.secure(ctx, o.Stack, settings)
 }
 
-// secure has a bucket of an earlier deployment refuse plain HTTP, as one of the stack does.
+// secure makes an adopted bucket deny plain HTTP, as the stack's own bucket does.
 func (d *Deployer) secure(ctx context.Context, name string, settings map[string]string) error {
 	if settings["bucket"] == "" {
 		return nil
@@ -142,15 +142,15 @@ func (d *Deployer) secure(ctx context.Context, name string, settings map[string]
 	return d.account.SecureBucket(ctx, s)
 }
 
-// dropDefaults removes from the settings what is at the default of the deployed template: another release may have another
-// default, or no such setting.
+// dropDefaults removes the settings that equal the deployed template's defaults, because another release may have a
+// different default or lack the setting.
 func (d *Deployer) dropDefaults(ctx context.Context, s *stack, settings map[string]string) error {
 	if s == nil {
 		return nil
 	}
 	summary, err := d.cloudformation.GetTemplateSummary(ctx, &cloudformation.GetTemplateSummaryInput{StackName: s.StackId})
 	if err != nil {
-		return failed("read the template of "+*s.StackName, err)
+		return awsError("read the template of "+*s.StackName, err)
 	}
 	defaults := map[string]string{}
 	for _, p := range summary.Parameters {
@@ -164,13 +164,13 @@ func (d *Deployer) dropDefaults(ctx context.Context, s *stack, settings map[stri
 	return nil
 }
 
-// keepsStore refuses a plan that replaces or removes the table or the bucket in use, unless the table is named.
-func keepsStore(s *deployed.Stack, changes []Change, replace string) error {
+// checkStoreKept rejects a plan that replaces or removes the table or bucket in use, unless replace names the table.
+func checkStoreKept(s *deployed.Stack, changes []Change, replace string) error {
 	if s.Table == "" || replace == s.Table {
 		return nil
 	}
 	for _, c := range changes {
-		// One that is added takes no other's place: the settings say which is used.
+		// An added resource replaces nothing: the settings decide which one is used.
 		if (c.Type == "AWS::DynamoDB::Table" || c.Type == "AWS::S3::Bucket") && c.Action != string(types.ChangeActionAdd) &&
 			(c.Action != string(types.ChangeActionModify) || c.Replaced != "") {
 			return conflict(s.Name, "nothing was changed, because the API would no longer serve the messages in table %s and bucket %s (%s %s)",
@@ -180,7 +180,7 @@ func keepsStore(s *deployed.Stack, changes []Change, replace string) error {
 	return nil
 }
 
-// Remove deletes a stack. The store stays; the outcome has the settings that deploy the same again.
+// Remove deletes a stack but keeps its store. The outcome has the settings needed to redeploy it.
 func (d *Deployer) Remove(ctx context.Context, name string) (*Outcome, error) {
 	s, err := d.describe(ctx, name)
 	if err != nil {
@@ -206,7 +206,7 @@ func (d *Deployer) Remove(ctx context.Context, name string) (*Outcome, error) {
 	if current.Table != "" {
 		done.Settings["table"], done.Settings["bucket"] = current.Table, current.Bucket
 	}
-	if s, err = d.idle(ctx, name); err != nil || s == nil || s.StackStatus == types.StackStatusDeleteComplete {
+	if s, err = d.waitIdle(ctx, name); err != nil || s == nil || s.StackStatus == types.StackStatusDeleteComplete {
 		return done, err // it was being removed already
 	}
 	return done, d.delete(ctx, s)

@@ -19,9 +19,9 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
 )
 
-// world is an account with one stack at most, and what S3, STS and CloudFormation do with it. A template stands for a deployment:
-// its table and bucket exist unless the parameters name others.
-type world struct {
+// fakeAWS simulates S3, STS and CloudFormation for an account with at most one stack. A deployed template has its own
+// table and bucket unless the parameters name others.
+type fakeAWS struct {
 	mu      sync.Mutex
 	stack   *fakeStack
 	gone    map[string]*fakeStack // removed, by ID
@@ -30,13 +30,14 @@ type world struct {
 	objects map[string]string
 	n       int
 	calls   []string
-	// broken is the call, counted from 1, that answers an error; done says that it takes effect nevertheless.
+	// broken is the number of the call, from 1, that returns an error; done means that the call still takes effect.
 	broken int
 	done   bool
-	// fail is why the next operation on the stack fails, before what happens before that call; replaces says that templates
-	// replace the table, and adds that plans list a resource whose condition is false, as some emulators do.
+	// fail is the reason why the next stack operation fails, and before holds hooks that run before a call. replaces
+	// makes templates replace the table. adds makes plans list a resource whose condition is false, as some emulators
+	// do.
 	fail     string
-	before   map[string]func(*world)
+	before   map[string]func(*fakeAWS)
 	replaces bool
 	adds     bool
 }
@@ -57,23 +58,23 @@ type fakePlan struct {
 	version               int
 }
 
-type refusal struct{ code, message string }
+type apiError struct{ code, message string }
 
-func newWorld() *world {
-	return &world{gone: map[string]*fakeStack{}, plans: map[string]*fakePlan{}, buckets: map[string]string{"b": "123456789012", "c": "123456789012"}, objects: map[string]string{}, before: map[string]func(*world){}}
+func newFakeAWS() *fakeAWS {
+	return &fakeAWS{gone: map[string]*fakeStack{}, plans: map[string]*fakePlan{}, buckets: map[string]string{"b": "123456789012", "c": "123456789012"}, objects: map[string]string{}, before: map[string]func(*fakeAWS){}}
 }
 
-func (w *world) deployer(t *testing.T, say func(string)) *deploy.Deployer {
+func (w *fakeAWS) deployer(t *testing.T, progress func(string)) *deploy.Deployer {
 	t.Helper()
 	server := httptest.NewServer(w)
 	t.Cleanup(server.Close)
 	cfg := aws.Config{
 		Region: "eu-west-1", BaseEndpoint: &server.URL, RetryMaxAttempts: 1, Credentials: credentials.NewStaticCredentialsProvider("A", "s", ""),
 	}
-	return deploy.New(cfg, true, say, time.Millisecond)
+	return deploy.New(cfg, true, progress, time.Millisecond)
 }
 
-func (w *world) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
+func (w *fakeAWS) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	body, _ := io.ReadAll(r.Body)
@@ -99,36 +100,36 @@ func (w *world) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	}
 	broken := len(w.calls) == w.broken
 	if broken && !w.done {
-		answer(rw, r, name, "", &refusal{"Broken", "the wire is cut"})
+		respond(rw, r, name, "", &apiError{"Broken", "the wire is cut"})
 		return
 	}
 	var out string
-	var refused *refusal
+	var apiErr *apiError
 	if form.Get("Action") == "" {
-		refused = w.s3(name, r, string(body))
+		apiErr = w.s3(name, r, string(body))
 	} else {
-		out, refused = w.query(name, form)
+		out, apiErr = w.query(name, form)
 	}
 	if w.stack != nil && w.stack.status == "DELETE_COMPLETE" {
 		w.stack = nil
 	}
 	if broken {
-		refused = &refusal{"Broken", "the wire is cut"}
+		apiErr = &apiError{"Broken", "the wire is cut"}
 	}
-	answer(rw, r, name, out, refused)
+	respond(rw, r, name, out, apiErr)
 }
 
-func answer(rw http.ResponseWriter, r *http.Request, name, out string, refused *refusal) {
+func respond(rw http.ResponseWriter, r *http.Request, name, out string, apiErr *apiError) {
 	rw.Header().Set("Content-Type", "text/xml")
 	switch {
-	case refused != nil:
-		status := map[string]int{"NotFound": http.StatusNotFound, "Forbidden": http.StatusForbidden}[refused.code]
+	case apiErr != nil:
+		status := map[string]int{"NotFound": http.StatusNotFound, "Forbidden": http.StatusForbidden}[apiErr.code]
 		if status == 0 {
 			status = http.StatusBadRequest
 		}
 		rw.WriteHeader(status)
 		if r.Method != http.MethodHead {
-			text := fmt.Sprintf("<Error><Code>%s</Code><Message>%s</Message></Error>", refused.code, refused.message)
+			text := fmt.Sprintf("<Error><Code>%s</Code><Message>%s</Message></Error>", apiErr.code, apiErr.message)
 			if !strings.Contains(name, " ") { // not S3
 				text = "<ErrorResponse>" + text + "</ErrorResponse>"
 			}
@@ -139,7 +140,7 @@ func answer(rw http.ResponseWriter, r *http.Request, name, out string, refused *
 	}
 }
 
-func (w *world) s3(name string, r *http.Request, body string) *refusal {
+func (w *fakeAWS) s3(name string, r *http.Request, body string) *apiError {
 	bucket, key, _ := strings.Cut(strings.Trim(r.URL.Path, "/"), "/")
 	owner, ok := w.buckets[bucket]
 	switch {
@@ -147,22 +148,22 @@ func (w *world) s3(name string, r *http.Request, body string) *refusal {
 		w.buckets[bucket] = "123456789012"
 		return nil
 	case !ok:
-		return &refusal{"NotFound", ""}
+		return &apiError{"NotFound", ""}
 	case r.Header.Get("X-Amz-Expected-Bucket-Owner") != "" && owner != r.Header.Get("X-Amz-Expected-Bucket-Owner"):
-		return &refusal{"Forbidden", ""}
+		return &apiError{"Forbidden", ""}
 	case name == "PUT policy":
 		w.objects["policy of "+bucket] = body
 	case name == "GET policy" && w.objects["policy of "+bucket] == "":
-		return &refusal{"NoSuchBucketPolicy", ""}
+		return &apiError{"NoSuchBucketPolicy", ""}
 	case name == "PUT object":
 		w.objects[bucket+"/"+key] = body
 	case name == "HEAD object" && w.objects[bucket+"/"+key] == "":
-		return &refusal{"NotFound", ""}
+		return &apiError{"NotFound", ""}
 	}
 	return nil
 }
 
-func (w *world) query(name string, form url.Values) (string, *refusal) {
+func (w *fakeAWS) query(name string, form url.Values) (string, *apiError) {
 	switch name {
 	case "GetCallerIdentity":
 		return "<Account>123456789012</Account>", nil
@@ -171,7 +172,7 @@ func (w *world) query(name string, form url.Values) (string, *refusal) {
 	case "DescribeChangeSet":
 		p := w.plans[form.Get("ChangeSetName")]
 		if p == nil {
-			return "", &refusal{"ChangeSetNotFound", "no plan"}
+			return "", &apiError{"ChangeSetNotFound", "no plan"}
 		}
 		if p.changes == "" {
 			return "<Status>FAILED</Status><StatusReason>The submitted information didn't contain changes.</StatusReason>", nil
@@ -183,14 +184,14 @@ func (w *world) query(name string, form url.Values) (string, *refusal) {
 	case "ExecuteChangeSet":
 		p := w.plans[form.Get("ChangeSetName")]
 		if p == nil || w.stack != p.stack || len(w.stack.events) != p.version {
-			return "", &refusal{"InvalidChangeSetStatus", "obsolete"}
+			return "", &apiError{"InvalidChangeSetStatus", "obsolete"}
 		}
 		w.begin(p)
 		return " ", nil
 	}
 	s := w.find(form.Get("StackName"))
 	if s == nil {
-		return "", &refusal{"ValidationError", "Stack with id " + form.Get("StackName") + " does not exist"}
+		return "", &apiError{"ValidationError", "Stack with id " + form.Get("StackName") + " does not exist"}
 	}
 	switch name {
 	case "DescribeStacks":
@@ -210,22 +211,22 @@ func (w *world) query(name string, form url.Values) (string, *refusal) {
 		s.change("UPDATE_ROLLBACK", "UPDATE_ROLLBACK_COMPLETE", w.failure())
 		return " ", nil
 	}
-	return "", &refusal{"Unknown", name}
+	return "", &apiError{"Unknown", name}
 }
 
-func (w *world) failure() string {
+func (w *fakeAWS) failure() string {
 	defer func() { w.fail = "" }()
 	return w.fail
 }
 
-func (w *world) find(name string) *fakeStack {
+func (w *fakeAWS) find(name string) *fakeStack {
 	if w.stack != nil && (name == "Spillway" || name == w.stack.id) {
 		return w.stack
 	}
 	return w.gone[name]
 }
 
-// describe tells the state, and then lets the operation end.
+// describe returns the current state and then completes the running operation.
 func (s *fakeStack) describe() string {
 	outputs, parameters := "", ""
 	for k, v := range s.outputs {
@@ -242,7 +243,7 @@ func (s *fakeStack) describe() string {
 	return out
 }
 
-// change begins an operation, whose events are there at once.
+// change starts an operation and records its events immediately.
 func (s *fakeStack) change(what, next, failure string) {
 	s.status, s.next = what+"_IN_PROGRESS", next
 	s.event("Spillway", s.status, "")
@@ -261,13 +262,13 @@ func (s *fakeStack) event(resource, status, reason string) {
 		"<ResourceStatus>%s</ResourceStatus><ResourceStatusReason>%s</ResourceStatusReason></member>", s.id, len(s.events), resource, status, reason)}, s.events...)
 }
 
-func (w *world) plan(form url.Values) (string, *refusal) {
+func (w *fakeAWS) plan(form url.Values) (string, *apiError) {
 	if w.stack != nil && strings.HasSuffix(w.stack.status, "_IN_PROGRESS") && w.stack.status != "REVIEW_IN_PROGRESS" {
-		return "", &refusal{"ValidationError", "Stack is in " + w.stack.status + " state"}
+		return "", &apiError{"ValidationError", "Stack is in " + w.stack.status + " state"}
 	}
 	_, object, _ := strings.Cut(strings.TrimPrefix(form.Get("TemplateURL"), "http://"), "/")
 	if w.objects[object] == "" {
-		return "", &refusal{"ValidationError", "no template at " + form.Get("TemplateURL")}
+		return "", &apiError{"ValidationError", "no template at " + form.Get("TemplateURL")}
 	}
 	w.n++
 	p := &fakePlan{id: fmt.Sprint("plan-", w.n), template: w.objects[object], parameters: map[string]string{}, create: form.Get("ChangeSetType") == "CREATE"}
@@ -275,7 +276,7 @@ func (w *world) plan(form url.Values) (string, *refusal) {
 		p.parameters[form.Get(fmt.Sprintf("Parameters.member.%d.ParameterKey", i))] = form.Get(fmt.Sprintf("Parameters.member.%d.ParameterValue", i))
 	}
 	if p.create != (w.stack == nil || w.stack.status == "REVIEW_IN_PROGRESS") {
-		return "", &refusal{"ValidationError", "wrong type of change set"}
+		return "", &apiError{"ValidationError", "wrong type of change set"}
 	}
 	if w.stack == nil {
 		w.stack = &fakeStack{id: fmt.Sprint("arn:stack-", w.n), status: "REVIEW_IN_PROGRESS"}
@@ -302,7 +303,7 @@ func (w *world) plan(form url.Values) (string, *refusal) {
 	return "<Id>" + p.id + "</Id><StackId>" + w.stack.id + "</StackId>", nil
 }
 
-func (w *world) begin(p *fakePlan) {
+func (w *fakeAWS) begin(p *fakePlan) {
 	delete(w.plans, p.id)
 	s, failure := w.stack, w.failure()
 	if p.create {

@@ -1,13 +1,10 @@
-// Package deploy puts a release of Spillway onto AWS as a CloudFormation stack, and removes it.
+// Package deploy deploys a Spillway release to AWS as a CloudFormation stack, and removes it.
 //
-// Vocabulary: a release is what `make release` packs: a template, and archives of the functions that are named by their content.
-// Settings are the template's parameters; the stack tells them in its output Settings, in the form of `make deploy`, so that
-// either way of deploying keeps what the other one set. The store is the bucket and table with the messages.
+// Settings are the template's parameters. The stack reports them in its Settings output in the format of `make deploy`,
+// so each way of deploying preserves what the other set. Settings that are not template parameters require the CDK.
 //
-// Invariants: a store that serves an API is replaced only on demand, by its name. Whatever stopped an earlier attempt, the same
-// command goes on from there.
-//
-// Non-goals: settings that the template does not have as parameters; those need the CDK.
+// The store (the bucket and table with the messages) of a live API is replaced only if the user names it. Rerunning an
+// interrupted command resumes it, wherever it stopped.
 package deploy
 
 import (
@@ -27,7 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Release is what can be deployed.
+// Release is the output of `make release`: a template and content-addressed function archives.
 type Release struct {
 	files fs.FS
 	close func() error
@@ -77,11 +74,11 @@ func (r *Release) Close() error { return r.close() }
 // codeBucket is the parameter that names the bucket with the archives.
 const codeBucket = "codeBucket"
 
-// fill gives each parameter its value: the setting, or else the default.
-func (r *Release) fill(settings map[string]string) (list []types.Parameter, err error) {
+// parameterValues returns the value of each parameter: its setting, or else its default.
+func (r *Release) parameterValues(settings map[string]string) (list []types.Parameter, err error) {
 	unknown := slices.DeleteFunc(slices.Sorted(maps.Keys(settings)), func(name string) bool {
 		_, ok := r.Parameters[name]
-		return ok || name+"="+settings[name] == "data=keep" // which a release always does
+		return ok || name+"="+settings[name] == "data=keep" // a release always keeps the data
 	})
 	if len(unknown) > 0 {
 		return nil, queue.Invalid(strings.Join(unknown, ", "), nil, "this release has only the settings %s; make deploy keeps others, and --set %s= gives them up",
@@ -94,7 +91,7 @@ func (r *Release) fill(settings map[string]string) (list []types.Parameter, err 
 			value = fmt.Sprint(p.Default)
 		}
 		if p.Type == "Number" {
-			// 15m, as `make deploy` has it.
+			// Accept durations such as 15m, as `make deploy` does.
 			if d, err := time.ParseDuration(value); err == nil {
 				value = strconv.FormatFloat(d.Seconds(), 'f', -1, 64)
 			}

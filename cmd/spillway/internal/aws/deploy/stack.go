@@ -17,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// stack is one as CloudFormation describes it; nil if there is none.
+// stack is CloudFormation's description of a stack. A nil *stack means that it does not exist.
 type stack types.Stack
 
 func (s *stack) outputs() map[string]string {
@@ -30,7 +30,7 @@ func (s *stack) outputs() map[string]string {
 	return all
 }
 
-// busy reports whether an operation runs. Under review is a stack that has a change set and nothing else.
+// busy reports whether an operation is running. A stack under review has only a change set, and is not busy.
 func (s *stack) busy() bool {
 	return strings.HasSuffix(string(s.StackStatus), "_IN_PROGRESS") && s.StackStatus != types.StackStatusReviewInProgress
 }
@@ -39,8 +39,8 @@ func conflict(name, format string, args ...any) error {
 	return &queue.Error{Op: "stack", Subject: name, Kind: queue.KindConflict, Message: fmt.Sprintf(format, args...)}
 }
 
-// failed says which call of AWS failed, without the SDK's own account of it.
-func failed(what string, err error) error {
+// awsError describes a failed AWS call without the SDK's verbose wrapping.
+func awsError(what string, err error) error {
 	var e smithy.APIError
 	switch {
 	case errors.As(err, &e):
@@ -52,7 +52,7 @@ func failed(what string, err error) error {
 	}
 }
 
-// token marks a call, so that AWS knows its repetition.
+// token returns an idempotency token, by which AWS recognizes a retry.
 func token() *string { return aws.String(fmt.Sprintf("spillway-%d", time.Now().UnixNano())) }
 
 // describe finds a stack by its name or, even when it is deleted, its ID.
@@ -63,19 +63,19 @@ func (d *Deployer) describe(ctx context.Context, name string) (*stack, error) {
 	case errors.As(err, &e) && e.ErrorCode() == "ValidationError" && strings.Contains(e.ErrorMessage(), "does not exist"):
 		return nil, nil
 	case err != nil:
-		return nil, failed("describe stack "+name, err)
+		return nil, awsError("describe stack "+name, err)
 	case len(out.Stacks) == 0:
 		return nil, nil
 	}
 	return (*stack)(&out.Stacks[0]), nil
 }
 
-// idle finds a stack, and waits while somebody else's operation runs.
-func (d *Deployer) idle(ctx context.Context, name string) (*stack, error) {
+// waitIdle returns a stack once no operation is running on it.
+func (d *Deployer) waitIdle(ctx context.Context, name string) (*stack, error) {
 	s, err := d.describe(ctx, name)
 	for waiting := false; err == nil && s != nil && s.busy(); waiting = true {
 		if !waiting {
-			d.say(fmt.Sprintf("waiting for another operation on stack %s (%s)", *s.StackName, s.StackStatus))
+			d.progress(fmt.Sprintf("waiting for another operation on stack %s (%s)", *s.StackName, s.StackStatus))
 		}
 		if err = d.sleep(ctx); err == nil {
 			s, err = d.describe(ctx, *s.StackId)
@@ -88,14 +88,15 @@ func (d *Deployer) sleep(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return context.Cause(ctx)
-	case <-time.After(d.pause):
+	case <-time.After(d.pollInterval):
 		return nil
 	}
 }
 
-// settle gives the stack in a state that can be updated, after it has repaired what an earlier failure left. Nil has to be created.
-func (d *Deployer) settle(ctx context.Context, o Options) (*stack, error) {
-	s, err := d.idle(ctx, o.Stack)
+// prepareStack repairs what an earlier failure left behind and returns a stack that can be updated, or nil if the stack
+// has to be created.
+func (d *Deployer) prepareStack(ctx context.Context, o Options) (*stack, error) {
+	s, err := d.waitIdle(ctx, o.Stack)
 	if err != nil || s == nil {
 		return nil, err
 	}
@@ -103,7 +104,7 @@ func (d *Deployer) settle(ctx context.Context, o Options) (*stack, error) {
 		if o.DryRun {
 			return conflict(o.Stack, "an earlier deployment failed (%s): without --dry-run, the next one %s first", s.StackStatus, how)
 		}
-		d.say(fmt.Sprintf("an earlier deployment failed (%s): %s", s.StackStatus, how))
+		d.progress(fmt.Sprintf("an earlier deployment failed (%s): %s", s.StackStatus, how))
 		return nil
 	}
 	switch s.StackStatus {
@@ -125,7 +126,7 @@ func (d *Deployer) settle(ctx context.Context, o Options) (*stack, error) {
 		})
 	case types.StackStatusDeleteFailed:
 		return nil, conflict(o.Stack, "it was not removed completely: finish that with spillway undeploy, then deploy again")
-	case types.StackStatusDeleteComplete: // while this waited
+	case types.StackStatusDeleteComplete: // deleted during the wait
 		out := s.outputs()
 		if out["TableName"] == "" {
 			return nil, nil // it was only a plan
@@ -140,7 +141,7 @@ func (d *Deployer) settle(ctx context.Context, o Options) (*stack, error) {
 // delete deletes a stack, and the protected table of one that could not be created.
 func (d *Deployer) delete(ctx context.Context, s *stack) error {
 	if _, err := d.account.Tidy(ctx, *s.StackName); err != nil {
-		return failed("delete the table of "+*s.StackName, err)
+		return awsError("delete the table of "+*s.StackName, err)
 	}
 	_, err := d.operate(ctx, s, 0, types.StackStatusDeleteComplete, func() error {
 		_, err := d.cloudformation.DeleteStack(ctx, &cloudformation.DeleteStackInput{StackName: s.StackId})
@@ -149,25 +150,26 @@ func (d *Deployer) delete(ctx context.Context, s *stack) error {
 	return err
 }
 
-// operate starts an operation and waits until the stack has the wanted state. An error tells the first resource that failed.
+// operate starts an operation and waits for it to end. If the stack does not reach the wanted state, the error names
+// the first resource that failed.
 func (d *Deployer) operate(ctx context.Context, s *stack, total int, want types.StackStatus, start func() error) (*stack, error) {
 	earlier, err := d.cloudformation.DescribeStackEvents(ctx, &cloudformation.DescribeStackEventsInput{StackName: s.StackId})
 	if err != nil {
-		return nil, failed("read the events of "+*s.StackName, err)
+		return nil, awsError("read the events of "+*s.StackName, err)
 	}
 	last := ""
 	if len(earlier.StackEvents) > 0 {
 		last = aws.ToString(earlier.StackEvents[0].EventId)
 	}
 	if err := start(); err != nil {
-		return nil, failed("change "+*s.StackName, err)
+		return nil, awsError("change "+*s.StackName, err)
 	}
 	defer func() {
 		if ctx.Err() != nil {
-			d.say("CloudFormation goes on by itself; the same command waits for it")
+			d.progress("CloudFormation goes on by itself; the same command waits for it")
 		}
 	}()
-	said := 0
+	reported := 0
 	for {
 		now, err := d.describe(ctx, *s.StackId)
 		if err != nil {
@@ -185,9 +187,9 @@ func (d *Deployer) operate(ctx context.Context, s *stack, total int, want types.
 			}
 			return now, nil
 		}
-		if done := resourcesDone(events); total > 0 && done > said {
-			said = done
-			d.say(fmt.Sprintf("%d of %d resources", min(done, total), total))
+		if done := resourcesDone(events); total > 0 && done > reported {
+			reported = done
+			d.progress(fmt.Sprintf("%d of %d resources", min(done, total), total))
 		}
 		if err := d.sleep(ctx); err != nil {
 			return nil, err
@@ -195,13 +197,13 @@ func (d *Deployer) operate(ctx context.Context, s *stack, total int, want types.
 	}
 }
 
-// events gives those since the last one, newest first.
+// events returns the events after the one with ID last, newest first.
 func (d *Deployer) events(ctx context.Context, id, last string) (list []types.StackEvent, err error) {
 	pages := cloudformation.NewDescribeStackEventsPaginator(d.cloudformation, &cloudformation.DescribeStackEventsInput{StackName: &id})
 	for pages.HasMorePages() {
 		page, err := pages.NextPage(ctx)
 		if err != nil {
-			return nil, failed("read the events of "+id, err)
+			return nil, awsError("read the events of "+id, err)
 		}
 		for _, e := range page.StackEvents {
 			if aws.ToString(e.EventId) == last {

@@ -19,17 +19,17 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 )
 
-// upload puts the template and the archives that the parameters choose where CloudFormation reads them. What is there is not sent
-// again: names tell the content.
+// upload stores the template and the archives for the chosen architecture in the code bucket. Names are
+// content-addressed, so existing objects are skipped.
 func (d *Deployer) upload(ctx context.Context, r *Release, parameters []types.Parameter, bucket string) (code, template string, err error) {
 	caller, err := d.sts.GetCallerIdentity(ctx, &sts.GetCallerIdentityInput{})
 	if err != nil {
-		return "", "", failed("find out the AWS account", err)
+		return "", "", awsError("find out the AWS account", err)
 	}
 	if bucket == "" {
 		bucket = fmt.Sprintf("spillway-releases-%s-%s", *caller.Account, d.region)
 	}
-	if err := d.haveBucket(ctx, bucket, *caller.Account); err != nil {
+	if err := d.ensureBucket(ctx, bucket, *caller.Account); err != nil {
 		return "", "", err
 	}
 	arch := ""
@@ -69,9 +69,9 @@ func (d *Deployer) upload(ctx context.Context, r *Release, parameters []types.Pa
 	return bucket, url, nil
 }
 
-// haveBucket makes the bucket if it is missing. New buckets are private and encrypted. The names of buckets are the whole world's:
-// one of another account would have other code.
-func (d *Deployer) haveBucket(ctx context.Context, bucket, account string) error {
+// ensureBucket creates the bucket if it is missing. New buckets are private and encrypted. Bucket names are global, so
+// the owner is verified: another account's bucket could hold foreign code.
+func (d *Deployer) ensureBucket(ctx context.Context, bucket, account string) error {
 	_, err := d.s3.HeadBucket(ctx, &s3.HeadBucketInput{Bucket: &bucket, ExpectedBucketOwner: &account})
 	switch exit.StatusOf(err) {
 	case 0:
@@ -80,17 +80,17 @@ func (d *Deployer) haveBucket(ctx context.Context, bucket, account string) error
 	case http.StatusForbidden:
 		return fmt.Errorf("bucket %s belongs to another account, or you may not use it: name another one with --code-bucket", bucket)
 	default:
-		return failed("look for bucket "+bucket, err)
+		return awsError("look for bucket "+bucket, err)
 	}
-	d.say("creating bucket " + bucket + " for releases")
+	d.progress("creating bucket " + bucket + " for releases")
 	in := &s3.CreateBucketInput{Bucket: &bucket}
 	if d.region != "us-east-1" {
 		in.CreateBucketConfiguration = &s3types.CreateBucketConfiguration{LocationConstraint: s3types.BucketLocationConstraint(d.region)}
 	}
 	_, err = d.s3.CreateBucket(ctx, in)
-	var mine *s3types.BucketAlreadyOwnedByYou // by somebody who deploys at the same time
+	var mine *s3types.BucketAlreadyOwnedByYou // created by a concurrent deployment
 	if err != nil && !errors.As(err, &mine) {
-		return failed("create bucket "+bucket, err)
+		return awsError("create bucket "+bucket, err)
 	}
 	return nil
 }
@@ -99,10 +99,10 @@ func (d *Deployer) put(ctx context.Context, bucket, account, name string, data [
 	if _, err := d.s3.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &bucket, Key: &name, ExpectedBucketOwner: &account}); err == nil {
 		return nil
 	}
-	d.say(fmt.Sprintf("uploading %s (%.1f MB)", name, float64(len(data))/1e6))
+	d.progress(fmt.Sprintf("uploading %s (%.1f MB)", name, float64(len(data))/1e6))
 	_, err := d.s3.PutObject(ctx, &s3.PutObjectInput{Bucket: &bucket, Key: &name, ExpectedBucketOwner: &account, Body: bytes.NewReader(data)})
 	if err != nil {
-		return failed("upload "+name, err)
+		return awsError("upload "+name, err)
 	}
 	return nil
 }

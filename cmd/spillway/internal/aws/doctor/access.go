@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// again fixes most of what is not as it was deployed.
-const again = "deploy again: make deploy, or spillway deploy with a release"
+// fixRedeploy is the fix for most drift from the deployed configuration.
+const fixRedeploy = "deploy again: make deploy, or spillway deploy with a release"
 
 func checkCaller(f *Facts) []Finding {
 	c := check{"caller", ""}
@@ -21,9 +21,9 @@ func checkCaller(f *Facts) []Finding {
 }
 
 const (
-	// skewWarn is well above what a clock that is kept right is off; a Date is in whole seconds.
+	// skewWarn is well above the error of a synchronized clock, given that the Date header has whole seconds.
 	skewWarn = 30 * time.Second
-	// skewFail is where AWS refuses signatures.
+	// skewFail is the skew at which AWS rejects signatures.
 	skewFail = 5 * time.Minute
 )
 
@@ -67,12 +67,12 @@ func checkAPI(f *Facts) []Finding {
 	var out []Finding
 	for _, fn := range Answering() {
 		c := check{"api." + string(fn), f.API.URL}
-		answer := f.API.Answers[fn]
-		switch t := answer.Trouble; {
-		case t == nil && answer.Value == "":
+		response := f.API.Answers[fn]
+		switch t := response.Trouble; {
+		case t == nil && response.Value == "":
 			out = append(out, c.ok("answers"))
 		case t == nil:
-			out = append(out, c.bad(Fail, fmt.Sprintf("read the log of the function %s", fn), "returns an error: %s", answer.Value))
+			out = append(out, c.bad(Fail, fmt.Sprintf("read the log of the function %s", fn), "returns an error: %s", response.Value))
 		case t.Kind == Denied:
 			out = append(out, c.bad(Fail, "allow yourself execute-api:Invoke on the API; with tokens: --auth token --token-file FILE", "denies access: %s", t.Text))
 		case t.Kind == Unasked:
@@ -84,7 +84,7 @@ func checkAPI(f *Facts) []Finding {
 	return append(out, checkInvoke(f), checkGrowth(f))
 }
 
-// checkGrowth says which topics grow without bound. That may be what their owner wants, so it is no warning.
+// checkGrowth reports topics that grow without bound. That may be intended, so it is not a warning.
 func checkGrowth(f *Facts) Finding {
 	c, g := check{"topics.retention", ""}, f.API.Growth.Value
 	text := "no topic grows without bound"
@@ -95,13 +95,13 @@ func checkGrowth(f *Facts) Finding {
 	if g.Partial {
 		text = "of the topics that were looked at, " + text
 	}
-	return c.of(f.API.Growth.Trouble, "execute-api:Invoke", true, Finding{}, text)
+	return c.expect(f.API.Growth.Trouble, "execute-api:Invoke", true, Finding{}, text)
 }
 
 func checkInvoke(f *Facts) Finding {
 	c := check{"rights.caller", f.Caller.Value.ARN}
 	denied := c.bad(Fail, "allow yourself execute-api:Invoke on the API", "IAM does not allow you to call the API")
-	return c.of(f.Invoke.Trouble, "iam:SimulatePrincipalPolicy", f.Invoke.Value, denied, "IAM allows you to call the API")
+	return c.expect(f.Invoke.Trouble, "iam:SimulatePrincipalPolicy", f.Invoke.Value, denied, "IAM allows you to call the API")
 }
 
 const sameVersion = "deploy this program's version, or use the program of the deployed version"
@@ -129,14 +129,14 @@ func sameDocument(f *Facts) Finding {
 		return c.bad(Unknown, "see api.leader", "not checked: the API denies access")
 	}
 	differs := c.bad(Warn, sameVersion, "the API differs from the one that this program knows")
-	return c.of(f.API.Same.Trouble, "execute-api:Invoke", f.API.Same.Value, differs, "the API is the one that this program knows")
+	return c.expect(f.API.Same.Trouble, "execute-api:Invoke", f.API.Same.Value, differs, "the API is the one that this program knows")
 }
 
 // shortCommit is how many characters of a commit git describe shows at least.
 const shortCommit = 7
 
-// SameVersion reports whether two versions name the same source: they are equal, or the one is what git
-// describe says of a commit that the other, Go's pseudo-version, has.
+// SameVersion reports whether two versions identify the same source: they are equal, or deployed is git describe output
+// for the commit in program's Go pseudo-version.
 func SameVersion(deployed, program string) bool {
 	if deployed == program {
 		return true
@@ -145,7 +145,7 @@ func SameVersion(deployed, program string) bool {
 	dirty := commit != deployed
 	pseudo, changed := strings.CutSuffix(program, "+dirty")
 	if dirty || changed {
-		return false // what was changed is not known
+		return false // uncommitted changes cannot be compared
 	}
 	if i := strings.LastIndex(commit, "-g"); i >= 0 {
 		commit = commit[i+2:]

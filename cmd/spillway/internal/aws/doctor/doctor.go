@@ -1,10 +1,7 @@
-// Package doctor says what is wrong with a deployment in AWS, and how to fix it.
+// Package doctor diagnoses an AWS deployment and says how to fix its problems.
 //
-// Vocabulary: facts are what package survey found out about a deployment, each a value or the trouble that there was in
-// getting it; a finding is the result of one check.
-//
-// Invariants: checks are pure functions of facts. What could not be checked is unknown, never ok. A finding that is
-// not ok says how to fix it, on one line.
+// Checks are pure functions of the Facts that package survey collects. A check that lacks its facts reports Unknown,
+// never OK. Every finding other than OK has a one-line fix.
 package doctor
 
 import (
@@ -18,9 +15,9 @@ type Status string
 // The statuses, best first.
 const (
 	OK Status = "ok"
-	// Unknown: it could not be checked; Fix says what is missing for that.
+	// Unknown means that the check could not run; Fix says what it needs.
 	Unknown Status = "unknown"
-	// Warn: it works, but is not as it should be.
+	// Warn means that the deployment works but needs attention.
 	Warn Status = "warn"
 	// Fail: something does not work, or data is at risk.
 	Fail Status = "fail"
@@ -39,7 +36,7 @@ type Finding struct {
 	Fix string `json:"fix,omitempty"`
 }
 
-// Examine makes all checks.
+// Examine runs all checks.
 func Examine(f *Facts) []Finding {
 	return slices.Concat(
 		checkCaller(f), checkClock(f), checkStack(f), checkAPI(f), checkVersion(f),
@@ -58,7 +55,7 @@ func Count(list []Finding, s Status) int {
 	return n
 }
 
-// check is a check under way: its name and what it looks at.
+// check builds the findings for one check name and subject.
 type check struct{ name, subject string }
 
 func (c check) ok(format string, args ...any) Finding {
@@ -69,8 +66,8 @@ func (c check) bad(s Status, fix, format string, args ...any) Finding {
 	return Finding{Check: c.name, Status: s, Subject: c.subject, Message: fmt.Sprintf(format, args...), Fix: fix}
 }
 
-// of is the finding about a fact that is either right or wrong; permission is the IAM action that reading it takes.
-func (c check) of(t *Trouble, permission string, right bool, wrong Finding, ok string) Finding {
+// expect returns the finding for a pass-or-fail fact. permission is the IAM action needed to read the fact.
+func (c check) expect(t *Trouble, permission string, right bool, wrong Finding, ok string) Finding {
 	switch {
 	case t != nil:
 		return c.unchecked(t, permission, "")
@@ -80,8 +77,8 @@ func (c check) of(t *Trouble, permission string, right bool, wrong Finding, ok s
 	return c.ok("%s", ok)
 }
 
-// unchecked is the finding about a fact with a trouble. Absent, if not empty, is what to do where the thing does not
-// exist, which then is a failure; permission is the IAM action that reading it takes.
+// unchecked returns the finding for a fact that could not be read. If absent is not empty, a missing resource is a
+// failure and absent is its fix. permission is the IAM action needed to read the fact.
 func (c check) unchecked(t *Trouble, permission, absent string) Finding {
 	switch {
 	case t.Kind == Absent && absent != "":

@@ -20,7 +20,7 @@ func trouble[T any](kind doctor.TroubleKind, text string) doctor.Fact[T] {
 	return doctor.Fact[T]{Trouble: &doctor.Trouble{Kind: kind, Text: text}}
 }
 
-// healthy are the facts of a deployment as it should be.
+// healthy returns the facts of a correct deployment.
 func healthy() *doctor.Facts {
 	f := &doctor.Facts{
 		Now: now, Program: "v0.0.0-20261130101112-0123456789ab", Region: "eu-west-1",
@@ -61,7 +61,7 @@ func healthy() *doctor.Facts {
 	return f
 }
 
-func TestHealthy(t *testing.T) {
+func TestHealthyDeploymentPassesAllChecks(t *testing.T) {
 	t.Parallel()
 	list := doctor.Examine(healthy())
 	for _, f := range list {
@@ -92,12 +92,12 @@ func reschedule(fn doctor.Function, change func(*doctor.Schedule)) func(*doctor.
 	}
 }
 
-// TestBroken: each thing that can be wrong gives just the findings that are listed, besides what is ok.
-func TestBroken(t *testing.T) {
+// Each misconfiguration must produce exactly the listed findings, apart from those that are OK.
+func TestMisconfigurationsAreReported(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		breaks func(*doctor.Facts)
-		want   string // "status check", by commas, in order
+		want   string // comma-separated "status check" pairs, in order
 		says   string // in a message or fix
 	}{
 		"no credentials":      {func(f *doctor.Facts) { f.Caller = trouble[doctor.Caller](doctor.Unasked, "set AWS_PROFILE") }, "fail caller", "set AWS_PROFILE"},
@@ -231,8 +231,7 @@ func TestBroken(t *testing.T) {
 	}
 }
 
-// TestNothingKnown: without any fact nothing is ok.
-func TestNothingKnown(t *testing.T) {
+func TestNothingIsOKWithoutFacts(t *testing.T) {
 	t.Parallel()
 	f := &doctor.Facts{Now: now}
 	none := &doctor.Trouble{Kind: doctor.Failed, Text: "unplugged"}
@@ -249,7 +248,7 @@ func TestNothingKnown(t *testing.T) {
 	}
 }
 
-func TestPolicies(t *testing.T) {
+func TestBucketPolicyMustDenyPlainHTTP(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		policy string

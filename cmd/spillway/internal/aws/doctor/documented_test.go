@@ -12,7 +12,8 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/doctor"
 )
 
-// awsDoc is docs/guides/aws.md, which tests of infra hold against what is deployed: so it ties this package to that.
+// awsDoc returns docs/guides/aws.md. The infra tests compare that guide with the stack, which ties this package to the
+// stack.
 func awsDoc(t *testing.T) string {
 	t.Helper()
 	doc, err := os.ReadFile("../../../../../docs/guides/aws.md")

@@ -4,7 +4,7 @@ import "time"
 
 // Expected is what a function is deployed with. docs/guides/aws.md says the same; a test compares.
 type Expected struct {
-	// Timeout is the least.
+	// Timeout is the minimum timeout.
 	Timeout time.Duration
 	// Rate is its schedule; empty for none.
 	Rate string
@@ -12,8 +12,8 @@ type Expected struct {
 	Rights []Right
 }
 
-// Right is what a function may do with one resource: "table", "bucket", a prefix of objects as "batches/*",
-// or "its log".
+// Right lists the IAM actions that a function needs on one resource: "table", "bucket", an object prefix such as
+// "batches/*", another function, or "its log".
 type Right struct {
 	On      string
 	Actions []string
@@ -22,13 +22,13 @@ type Right struct {
 // All lists the functions.
 func All() []Function { return []Function{Produce, Consume, SQS, Leader, Compactor} }
 
-// Answering lists those that answer calls of the API.
+// Answering lists the functions that the survey probes through the API.
 func Answering() []Function { return []Function{Produce, Consume, Leader} }
 
 // Scheduled lists those that have a schedule.
 func Scheduled() []Function { return []Function{Leader, Compactor} }
 
-// ExpectedOf gives what f is deployed with.
+// ExpectedOf returns the expected configuration of f.
 func ExpectedOf(f Function) Expected {
 	const (
 		get, query, put = "dynamodb:GetItem", "dynamodb:Query", "dynamodb:PutItem"

@@ -7,13 +7,13 @@ type TroubleKind int
 
 // The kinds of trouble.
 const (
-	// Failed: the call that asks went wrong.
+	// Failed means that the lookup failed.
 	Failed TroubleKind = iota
-	// Absent: what was asked about does not exist.
+	// Absent means that the resource does not exist.
 	Absent
-	// Denied: the caller may not ask.
+	// Denied means that the caller lacks permission for the lookup.
 	Denied
-	// Unasked: it cannot be asked, for want of a name; Text says which.
+	// Unasked means that the lookup was skipped because an input is missing; Text says which.
 	Unasked
 )
 
@@ -24,7 +24,7 @@ type Trouble struct {
 	Text string
 }
 
-// Fact is something found out, or why it was not: Trouble is nil if Value holds.
+// Fact is the result of a lookup. Value is valid if Trouble is nil.
 type Fact[T any] struct {
 	Value   T
 	Trouble *Trouble
@@ -51,7 +51,7 @@ type Facts struct {
 
 	Region string
 	Caller Fact[Caller]
-	// Skew is what the clock of AWS is ahead of this machine's.
+	// Skew is how far AWS's clock is ahead of the local one.
 	Skew  Fact[time.Duration]
 	Stack Fact[Stack]
 
@@ -66,9 +66,9 @@ type Facts struct {
 
 	BucketName string
 	Bucket     Fact[struct{}]
-	// Pair is why the bucket cannot be the table's; empty if it can.
+	// Pair is the reason why the bucket does not belong to the table; empty if there is none.
 	Pair Fact[string]
-	// Blocked: the public's access is blocked in all four ways.
+	// Blocked reports whether all four public access blocks are on.
 	Blocked    Fact[bool]
 	Encryption Fact[string]
 	Lifecycle  Fact[[]Rule]
@@ -78,15 +78,15 @@ type Facts struct {
 	Policy Fact[string]
 
 	Functions map[Function]Fact[Lambda]
-	// Concurrency is how many functions without a share of their own may run at once in the account.
+	// Concurrency is the account's unreserved Lambda concurrency.
 	Concurrency Fact[int]
 	Schedules   map[Function]Fact[Schedule]
-	// LeaderRan is when the leader last told of a scheduled run, within LogWindow of Now; zero if never.
+	// LeaderRan is when the leader last logged a scheduled run, or zero if it did not within LogWindow of Now.
 	LeaderRan Fact[time.Time]
-	// Alarms are those of the stack, by the ends of their ids in it: "LeaderNotRun".
+	// Alarms holds the stack's alarms, keyed by logical ID suffix, such as "LeaderNotRun".
 	Alarms Fact[map[string]Alarm]
 
-	// Refused are the rights that a function lacks.
+	// Refused lists the permissions that each function lacks.
 	Refused map[Function]Fact[[]Permission]
 	// Invoke: IAM lets the caller call the API.
 	Invoke Fact[bool]
@@ -95,7 +95,7 @@ type Facts struct {
 // LogWindow is how far back LeaderRan looks.
 const LogWindow = 15 * time.Minute
 
-// Caller is who calls.
+// Caller is the AWS identity that runs the checks.
 type Caller struct{ Account, ARN string }
 
 // Stack is the CloudFormation stack.
@@ -107,14 +107,14 @@ type Stack struct {
 	Changed time.Time
 }
 
-// API is what the API answers.
+// API holds the results of probing the API.
 type API struct {
 	URL string
 	// Same: it serves the same OpenAPI document as this program has.
 	Same Fact[bool]
-	// Answers are those of a function behind the API: the answer's error, empty if it is as it should be.
+	// Answers holds the error that each function returned to its probe; empty if it responded as expected.
 	Answers map[Function]Fact[string]
-	// Growth is what topics keep that nothing limits.
+	// Growth describes the topics without a retention limit.
 	Growth Fact[Growth]
 }
 
@@ -124,13 +124,13 @@ type Growth struct {
 	Bytes  uint64
 	// Largest is the one that keeps the most.
 	Largest string
-	// Partial: there are more topics than were looked at.
+	// Partial reports that not all topics were inspected.
 	Partial bool
 }
 
-// Table is the table.
+// Table describes the DynamoDB table.
 type Table struct {
-	// Keys are "pk:S HASH, sk:S RANGE" in a good one.
+	// Keys is the key schema; "pk:S HASH, sk:S RANGE" for a Spillway table.
 	Keys               string
 	Status             string
 	OnDemand           bool
@@ -141,11 +141,11 @@ type Table struct {
 type Rule struct {
 	ID, Prefix string
 	Enabled    bool
-	// ExpireDays deletes objects, AbortDays incomplete uploads; 0 if it does not.
+	// ExpireDays is when the rule deletes objects, and AbortDays when it aborts incomplete uploads; 0 means never.
 	ExpireDays, AbortDays int
 }
 
-// Lambda is a function.
+// Lambda describes a Lambda function.
 type Lambda struct {
 	Name, ARN, Role    string
 	State, StateReason string
@@ -156,16 +156,16 @@ type Lambda struct {
 	Table, Bucket      string
 }
 
-// Schedule is a schedule.
+// Schedule describes an EventBridge schedule.
 type Schedule struct {
 	Name, State, Rate string
 	Target, Input     string
 }
 
-// Alarm is an alarm.
+// Alarm describes a CloudWatch alarm.
 type Alarm struct {
 	Name, State string
-	// ActionsOn: it may tell someone.
+	// ActionsOn reports whether the alarm's actions are enabled.
 	ActionsOn bool
 }
 

@@ -22,12 +22,12 @@ func checkTable(f *Facts) []Finding {
 	}
 	keys, billing, protection, recovery := check{"table.keys", name}, check{"table.billing", name}, check{"table.protection", name}, check{"table.recovery", name}
 	return []Finding{
-		c.of(nil, "", t.Status == "ACTIVE", c.bad(Fail, "wait until it is active; if it is archived or its KMS key is missing, see the console", "is %s", t.Status), "active"),
-		keys.of(nil, "", t.Keys == tableKeys, keys.bad(Fail, "give the name of a Spillway table", "not a Spillway table: its keys are %s, not %s", t.Keys, tableKeys), t.Keys),
-		billing.of(nil, "", t.OnDemand, billing.bad(Warn, update("--billing-mode PAY_PER_REQUEST"), "provisioned capacity throttles traffic spikes"), "on demand"),
-		protection.of(nil, "", t.DeletionProtection, protection.bad(Warn, update("--deletion-protection-enabled"), "deletion protection is off"), "deletion protection is on"),
+		c.expect(nil, "", t.Status == "ACTIVE", c.bad(Fail, "wait until it is active; if it is archived or its KMS key is missing, see the console", "is %s", t.Status), "active"),
+		keys.expect(nil, "", t.Keys == tableKeys, keys.bad(Fail, "give the name of a Spillway table", "not a Spillway table: its keys are %s, not %s", t.Keys, tableKeys), t.Keys),
+		billing.expect(nil, "", t.OnDemand, billing.bad(Warn, update("--billing-mode PAY_PER_REQUEST"), "provisioned capacity throttles traffic spikes"), "on demand"),
+		protection.expect(nil, "", t.DeletionProtection, protection.bad(Warn, update("--deletion-protection-enabled"), "deletion protection is off"), "deletion protection is on"),
 		checkTTL(f),
-		recovery.of(f.Backups.Trouble, "dynamodb:DescribeContinuousBackups", f.Backups.Value, recovery.bad(Warn,
+		recovery.expect(f.Backups.Trouble, "dynamodb:DescribeContinuousBackups", f.Backups.Value, recovery.bad(Warn,
 			fmt.Sprintf("aws dynamodb update-continuous-backups --table-name %s --point-in-time-recovery-specification PointInTimeRecoveryEnabled=true", name),
 			"point-in-time recovery is off: data deleted by mistake is lost"), "point-in-time recovery is on"),
 	}
@@ -40,7 +40,7 @@ func checkTTL(f *Facts) Finding {
 	if f.TTL.Value != "" {
 		wrong = c.bad(Fail, "turn it off, then run: "+fix, "records expire by the attribute %q, not by ttl", f.TTL.Value)
 	}
-	return c.of(f.TTL.Trouble, "dynamodb:DescribeTimeToLive", f.TTL.Value == "ttl", wrong, "records expire by ttl")
+	return c.expect(f.TTL.Trouble, "dynamodb:DescribeTimeToLive", f.TTL.Value == "ttl", wrong, "records expire by ttl")
 }
 
 func checkBucket(f *Facts) []Finding {
@@ -51,9 +51,9 @@ func checkBucket(f *Facts) []Finding {
 	public, encryption, tls := check{"bucket.public", f.BucketName}, check{"bucket.encryption", f.BucketName}, check{"bucket.tls", f.BucketName}
 	open := public.bad(Fail, fmt.Sprintf("aws s3api put-public-access-block --bucket %s --public-access-block-configuration "+
 		"BlockPublicAcls=true,IgnorePublicAcls=true,BlockPublicPolicy=true,RestrictPublicBuckets=true", f.BucketName), "public access is not blocked")
-	plain, kms := encryption.bad(Warn, again, "encryption is not configured"), strings.HasPrefix(f.Encryption.Value, "aws:kms")
+	plain, kms := encryption.bad(Warn, fixRedeploy, "encryption is not configured"), strings.HasPrefix(f.Encryption.Value, "aws:kms")
 	if kms {
-		plain = encryption.bad(Warn, "allow every function to use the key, or go back to SSE-S3: "+again, "encrypted with a KMS key that the functions' roles do not name")
+		plain = encryption.bad(Warn, "allow every function to use the key, or go back to SSE-S3: "+fixRedeploy, "encrypted with a KMS key that the functions' roles do not name")
 	}
 	versions := check{"bucket.versions", f.BucketName}
 	gone := versions.bad(Warn, fmt.Sprintf("aws s3api put-bucket-versioning --bucket %s --versioning-configuration Status=Enabled; "+
@@ -61,12 +61,12 @@ func checkBucket(f *Facts) []Finding {
 	pair := check{"bucket.table", f.BucketName}
 	return []Finding{
 		c.ok("exists"),
-		pair.of(f.Pair.Trouble, "dynamodb:GetItem, dynamodb:Query and s3:GetObject", f.Pair.Value == "",
+		pair.expect(f.Pair.Trouble, "dynamodb:GetItem, dynamodb:Query and s3:GetObject", f.Pair.Value == "",
 			pair.bad(Fail, "use the table and the bucket of one deployment (docs/guides/aws.md, One bucket for each table)", "%s", f.Pair.Value), "belongs to the table"),
-		public.of(set(f.Blocked.Trouble), "s3:GetBucketPublicAccessBlock", f.Blocked.Value, open, "public access is blocked"),
-		encryption.of(set(f.Encryption.Trouble), "s3:GetEncryptionConfiguration", f.Encryption.Value != "" && !kms, plain, f.Encryption.Value),
-		tls.of(set(f.Policy.Trouble), "s3:GetBucketPolicy", refusesPlainHTTP(f.Policy.Value, f.BucketName), allowsHTTP(f, tls), "plain HTTP is denied"),
-		versions.of(f.Versions.Trouble, "s3:GetBucketVersioning", f.Versions.Value, gone, "deleted objects are kept for a while"),
+		public.expect(ignoreAbsent(f.Blocked.Trouble), "s3:GetBucketPublicAccessBlock", f.Blocked.Value, open, "public access is blocked"),
+		encryption.expect(ignoreAbsent(f.Encryption.Trouble), "s3:GetEncryptionConfiguration", f.Encryption.Value != "" && !kms, plain, f.Encryption.Value),
+		tls.expect(ignoreAbsent(f.Policy.Trouble), "s3:GetBucketPolicy", deniesPlainHTTP(f.Policy.Value, f.BucketName), allowsHTTP(f, tls), "plain HTTP is denied"),
+		versions.expect(f.Versions.Trouble, "s3:GetBucketVersioning", f.Versions.Value, gone, "deleted objects are kept for a while"),
 		checkLifecycle(f),
 	}
 }
@@ -87,35 +87,35 @@ func allowsHTTP(f *Facts, c check) Finding {
 		"it has no policy that denies plain HTTP")
 }
 
-// set drops the trouble of a setting that is absent: its value is the default.
-func set(t *Trouble) *Trouble {
+// ignoreAbsent returns nil for an absent setting, which has its default value.
+func ignoreAbsent(t *Trouble) *Trouble {
 	if t != nil && t.Kind == Absent {
 		return nil
 	}
 	return t
 }
 
-// words is one string or a list of them, as policies have both.
-type words []string
+// stringList is a policy field that holds either one string or a list of strings.
+type stringList []string
 
 // UnmarshalJSON takes both forms.
-func (w *words) UnmarshalJSON(data []byte) error {
+func (w *stringList) UnmarshalJSON(data []byte) error {
 	var one string
 	if json.Unmarshal(data, &one) == nil {
-		*w = words{one}
+		*w = stringList{one}
 		return nil
 	}
 	return json.Unmarshal(data, (*[]string)(w))
 }
 
-// refusesPlainHTTP reports whether a policy denies everyone everything that does not come over TLS.
-func refusesPlainHTTP(policy, bucket string) bool {
+// deniesPlainHTTP reports whether a policy denies everyone everything that does not come over TLS.
+func deniesPlainHTTP(policy, bucket string) bool {
 	var doc struct {
 		Statement []struct {
 			Effect    string
 			Principal json.RawMessage
-			Action    words
-			Resource  words
+			Action    stringList
+			Resource  stringList
 			Condition map[string]map[string]any
 		}
 	}
@@ -141,10 +141,11 @@ func refusesPlainHTTP(policy, bucket string) bool {
 	return false
 }
 
-// checkLifecycle: a rule that deletes what messages are in loses acknowledged messages.
+// checkLifecycle looks for rules that expire message objects, which would lose acknowledged messages, and for a rule
+// that aborts incomplete uploads.
 func checkLifecycle(f *Facts) Finding {
 	c := check{"bucket.lifecycle", f.BucketName}
-	if t := set(f.Lifecycle.Trouble); t != nil {
+	if t := ignoreAbsent(f.Lifecycle.Trouble); t != nil {
 		return c.unchecked(t, "s3:GetLifecycleConfiguration", "")
 	}
 	aborts := false

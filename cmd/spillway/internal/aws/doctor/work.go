@@ -19,22 +19,23 @@ func checkFunctions(f *Facts) []Finding {
 	c := check{"functions.architecture", ""}
 	switch {
 	case mixed:
-		out = append(out, c.bad(Warn, again, "the functions have different architectures: they were not deployed together"))
+		out = append(out, c.bad(Warn, fixRedeploy, "the functions have different architectures: they were not deployed together"))
 	case arch != "":
 		out = append(out, c.ok("%s", arch))
 	}
 	return append(out, checkConcurrency(f))
 }
 
-// fewFunctions are soon taken by consumers: each that waits for messages occupies one. New accounts have 10, others 1,000.
-const fewFunctions = 100
+// minConcurrency is the limit below which consumers soon exhaust the account's concurrency, since each waiting consumer
+// occupies a function. New accounts have 10, others 1,000.
+const minConcurrency = 100
 
 // invocationsPerSecond is how many synchronous invocations Lambda allows for each unit of the account's concurrency.
 const invocationsPerSecond = 10
 
 func checkConcurrency(f *Facts) Finding {
 	c, n := check{"functions.concurrency", ""}, f.Concurrency.Value
-	return c.of(f.Concurrency.Trouble, "lambda:GetAccountSettings", n >= fewFunctions,
+	return c.expect(f.Concurrency.Trouble, "lambda:GetAccountSettings", n >= minConcurrency,
 		c.bad(Warn, `raise "Concurrent executions" of AWS Lambda in Service Quotas`,
 			"only %d functions can run at once, and only %d requests a second are served. Each waiting consumer takes a function, and a trigger "+
 				"up to 11 by default; requests beyond that fail with 500 or 503", n, n*invocationsPerSecond),
@@ -44,32 +45,32 @@ func checkConcurrency(f *Facts) Finding {
 // gatewayTimeout is how long an HTTP API waits for a function.
 const gatewayTimeout = 30 * time.Second
 
-// checkFunction gives the worst finding about a function.
+// checkFunction returns the first problem found with a function, or OK.
 func checkFunction(f *Facts, fn Function) Finding {
 	fact := f.Functions[fn]
 	l := fact.Value
 	c := check{"function." + string(fn), l.Name}
 	if fact.Trouble != nil {
-		return c.unchecked(fact.Trouble, "lambda:GetFunctionConfiguration", again)
+		return c.unchecked(fact.Trouble, "lambda:GetFunctionConfiguration", fixRedeploy)
 	}
 	want := ExpectedOf(fn)
 	switch {
 	case l.State == "Pending" || l.LastUpdate == "InProgress":
 		return c.bad(Warn, "wait until it has finished, then run this again", "is being updated")
 	case l.State != "Active" && l.State != "":
-		return c.bad(Fail, "look it up in the console, then "+again, "is %s: %s", l.State, l.StateReason)
+		return c.bad(Fail, "look it up in the console, then "+fixRedeploy, "is %s: %s", l.State, l.StateReason)
 	case l.LastUpdate == "Failed":
-		return c.bad(Fail, again, "its last update failed")
+		return c.bad(Fail, fixRedeploy, "its last update failed")
 	case l.Table != f.TableName && f.TableName != "":
-		return c.bad(Fail, again, "uses the table %q, not %q", l.Table, f.TableName)
+		return c.bad(Fail, fixRedeploy, "uses the table %q, not %q", l.Table, f.TableName)
 	case l.Bucket != f.BucketName && f.BucketName != "":
-		return c.bad(Fail, again, "uses the bucket %q, not %q", l.Bucket, f.BucketName)
+		return c.bad(Fail, fixRedeploy, "uses the bucket %q, not %q", l.Bucket, f.BucketName)
 	case !strings.HasPrefix(l.Runtime, "provided."):
-		return c.bad(Fail, again, "its runtime is %q, not provided.al2023", l.Runtime)
+		return c.bad(Fail, fixRedeploy, "its runtime is %q, not provided.al2023", l.Runtime)
 	case l.Timeout < want.Timeout:
-		return c.bad(Warn, again, "its timeout is %v, not %v", l.Timeout, want.Timeout)
+		return c.bad(Warn, fixRedeploy, "its timeout is %v, not %v", l.Timeout, want.Timeout)
 	case want.Timeout < gatewayTimeout && l.Timeout > gatewayTimeout:
-		return c.bad(Warn, again, "its timeout is %v, but the API stops waiting after %v", l.Timeout, gatewayTimeout)
+		return c.bad(Warn, fixRedeploy, "its timeout is %v, but the API stops waiting after %v", l.Timeout, gatewayTimeout)
 	}
 	return c.ok("active, %s, timeout %v", l.Arch, l.Timeout)
 }
@@ -84,15 +85,15 @@ func checkSchedules(f *Facts) []Finding {
 		want := ExpectedOf(fn).Rate
 		switch {
 		case fact.Trouble != nil:
-			out = append(out, c.unchecked(fact.Trouble, "scheduler:GetSchedule", again))
+			out = append(out, c.unchecked(fact.Trouble, "scheduler:GetSchedule", fixRedeploy))
 		case s.State != "ENABLED":
-			out = append(out, c.bad(Fail, "enable it: "+again, "is %s: the %s does not run", strings.ToLower(s.State), fn))
+			out = append(out, c.bad(Fail, "enable it: "+fixRedeploy, "is %s: the %s does not run", strings.ToLower(s.State), fn))
 		case known && s.Target != function.Value.ARN:
-			out = append(out, c.bad(Fail, again, "starts %s, not the %s", s.Target, fn))
+			out = append(out, c.bad(Fail, fixRedeploy, "starts %s, not the %s", s.Target, fn))
 		case fn == Leader && !strings.Contains(s.Input, `"aws.scheduler"`):
-			out = append(out, c.bad(Fail, again, "its input does not say that it comes from the scheduler"))
+			out = append(out, c.bad(Fail, fixRedeploy, "its input does not say that it comes from the scheduler"))
 		case s.Rate != want:
-			out = append(out, c.bad(Warn, again, "its rate is %s, not %s", s.Rate, want))
+			out = append(out, c.bad(Warn, fixRedeploy, "its rate is %s, not %s", s.Rate, want))
 		default:
 			out = append(out, c.ok("enabled, %s", s.Rate))
 		}
@@ -100,7 +101,7 @@ func checkSchedules(f *Facts) []Finding {
 	return out
 }
 
-// leaderLate is several runs of a schedule of a minute.
+// leaderLate allows for several missed runs of the one-minute schedule.
 const leaderLate = 5 * time.Minute
 
 func checkLeaderRan(f *Facts) []Finding {
@@ -144,7 +145,7 @@ func checkAlarms(f *Facts) []Finding {
 	}
 	var out []Finding
 	if len(missing) > 0 {
-		out = append(out, c.bad(Warn, again, "missing: %s", strings.Join(missing, ", ")))
+		out = append(out, c.bad(Warn, fixRedeploy, "missing: %s", strings.Join(missing, ", ")))
 	} else {
 		out = append(out, c.ok("all %d exist", len(Alarms())))
 	}
@@ -175,7 +176,7 @@ func checkRights(f *Facts) []Finding {
 			if n := len(fact.Value) - 1; n > 0 {
 				more = fmt.Sprintf(", and %d more", n)
 			}
-			out = append(out, c.bad(Fail, again+"; if that does not help, look for a policy that denies it, such as one of the organization", "lacks %s on %s%s", first.Action, first.Resource, more))
+			out = append(out, c.bad(Fail, fixRedeploy+"; if that does not help, look for a policy that denies it, such as one of the organization", "lacks %s on %s%s", first.Action, first.Resource, more))
 		default:
 			out = append(out, c.ok("has all permissions"))
 		}

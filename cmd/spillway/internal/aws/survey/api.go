@@ -12,10 +12,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// nothing is the name of a topic that nobody has: a function that says so has read its table.
-const nothing = "spillway.doctor.no-such-topic"
+// probeTopic is a topic that does not exist. A function that reports it missing has read its table.
+const probeTopic = "spillway.doctor.no-such-topic"
 
-// api asks each function for what is not there. Nothing is written, even where it is.
+// api probes each function with a request for a missing topic. The probes write nothing, even if the topic exists.
 func (s *surveyor) api(ctx context.Context) {
 	f := s.facts
 	s.invoke(ctx)
@@ -39,15 +39,15 @@ func (s *surveyor) api(ctx context.Context) {
 		return
 	}
 	defer c.Close()
-	_, leader := c.GetTopic(ctx, nothing)
-	_, consume := c.GetSubscription(ctx, nothing, "doctor")
-	_, produce := c.Reference(ctx, nothing, []client.Reference{{Object: client.Object{Name: "uploads/none"}}}, client.Guard{IdempotencyKey: "spillway-doctor"})
+	_, leader := c.GetTopic(ctx, probeTopic)
+	_, consume := c.GetSubscription(ctx, probeTopic, "doctor")
+	_, produce := c.Reference(ctx, probeTopic, []client.Reference{{Object: client.Object{Name: "uploads/none"}}}, client.Guard{IdempotencyKey: "spillway-doctor"})
 	f.API.Answers = map[doctor.Function]doctor.Fact[string]{
-		doctor.Leader: answerOf(leader), doctor.Consume: answerOf(consume), doctor.Produce: answerOf(produce),
+		doctor.Leader: probeResult(leader), doctor.Consume: probeResult(consume), doctor.Produce: probeResult(produce),
 	}
 	f.API.Growth = growthOf(ctx, c)
 	document, err := c.Document(ctx)
-	if f.API.Same.Trouble = answerOf(err).Trouble; err == nil {
+	if f.API.Same.Trouble = probeResult(err).Trouble; err == nil {
 		f.API.Same.Value = bytes.Equal(document, s.o.Document)
 	} else if f.API.Same.Trouble == nil {
 		f.API.Same.Trouble = &doctor.Trouble{Text: oneLine(err)}
@@ -57,26 +57,26 @@ func (s *surveyor) api(ctx context.Context) {
 // maxTopics bounds the topics that growthOf looks at.
 const maxTopics = 100
 
-// growthOf asks for each topic, but for those after the first ones.
+// growthOf sums up the unbounded topics among the first maxTopics.
 func growthOf(ctx context.Context, c *client.Client) (fact doctor.Fact[doctor.Growth]) {
-	g, looked, largest := &fact.Value, 0, uint64(0)
+	g, inspected, largest := &fact.Value, 0, uint64(0)
 	for entry, err := range c.ListTopics(ctx, "") {
 		if err == nil && entry.Link != nil {
 			continue // counted under its own name
 		}
-		if err == nil && looked == maxTopics {
+		if err == nil && inspected == maxTopics {
 			g.Partial = true
 			return fact
 		}
 		var topic *client.Topic
 		if err == nil {
-			looked++
+			inspected++
 			topic, err = c.GetTopic(ctx, entry.Name)
 		}
 		switch {
 		case errors.Is(err, client.ErrTopicNotFound): // deleted since
 		case err != nil:
-			fact.Trouble = answerOf(err).Trouble
+			fact.Trouble = probeResult(err).Trouble
 			if fact.Trouble == nil {
 				fact.Trouble = &doctor.Trouble{Text: oneLine(err)}
 			}
@@ -92,8 +92,8 @@ func growthOf(ctx context.Context, c *client.Client) (fact doctor.Fact[doctor.Gr
 	return fact
 }
 
-// answerOf makes a fact of what a call for something that is not there came to.
-func answerOf(err error) (fact doctor.Fact[string]) {
+// probeResult converts the error of a probe into a fact. "Not found" is the expected response.
+func probeResult(err error) (fact doctor.Fact[string]) {
 	var api *client.APIError
 	switch {
 	case err == nil, errors.Is(err, client.ErrTopicNotFound), errors.Is(err, client.ErrSubscriptionNotFound):

@@ -21,11 +21,11 @@ func (s *surveyor) rights(ctx context.Context) {
 			s.facts.Refused[fn] = doctor.Fact[[]doctor.Permission]{Trouble: unasked("see function." + string(fn))}
 			continue
 		}
-		s.facts.Refused[fn] = s.refused(ctx, fn, &fact.Value)
+		s.facts.Refused[fn] = s.missingPermissions(ctx, fn, &fact.Value)
 	}
 }
 
-func (s *surveyor) refused(ctx context.Context, fn doctor.Function, l *doctor.Lambda) (fact doctor.Fact[[]doctor.Permission]) {
+func (s *surveyor) missingPermissions(ctx context.Context, fn doctor.Function, l *doctor.Lambda) (fact doctor.Fact[[]doctor.Permission]) {
 	for _, right := range doctor.ExpectedOf(fn).Rights {
 		resource := s.resourceOf(right.On, l)
 		allowed, err := s.simulate(ctx, l.Role, right.Actions, resource)
@@ -41,7 +41,7 @@ func (s *surveyor) refused(ctx context.Context, fn doctor.Function, l *doctor.La
 	return fact
 }
 
-// resourceOf gives the ARN of what a right is on; the table's partition is the function's.
+// resourceOf returns the ARN of the resource that a Right names, in the function's partition.
 func (s *surveyor) resourceOf(on string, l *doctor.Lambda) string {
 	a, err := arn.Parse(l.ARN)
 	if err != nil {
@@ -63,7 +63,7 @@ func (s *surveyor) resourceOf(on string, l *doctor.Lambda) string {
 	return a.String()
 }
 
-// simulate tells which actions, in lower case, IAM allows a principal on a resource.
+// simulate returns which actions, keyed in lower case, IAM allows a principal on a resource.
 func (s *surveyor) simulate(ctx context.Context, principal string, actions []string, resource string) (map[string]bool, error) {
 	allowed := map[string]bool{}
 	pages := iam.NewSimulatePrincipalPolicyPaginator(s.iam, &iam.SimulatePrincipalPolicyInput{
@@ -99,7 +99,7 @@ func (s *surveyor) invoke(ctx context.Context) {
 		return
 	}
 	if caller.Resource == "root" {
-		fact.Value = true // IAM does not bind it
+		fact.Value = true // IAM does not restrict the root user
 		return
 	}
 	principal := caller.String()

@@ -24,9 +24,9 @@ func (s *surveyor) table(ctx context.Context) {
 		return
 	}
 	table, err := s.dynamodb.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &f.TableName})
-	f.Table = ask(table, err, func(out *dynamodb.DescribeTableOutput) doctor.Table { return tableOf(out.Table) })
+	f.Table = factOf(table, err, func(out *dynamodb.DescribeTableOutput) doctor.Table { return tableOf(out.Table) })
 	ttl, err := s.dynamodb.DescribeTimeToLive(ctx, &dynamodb.DescribeTimeToLiveInput{TableName: &f.TableName})
-	f.TTL = ask(ttl, err, func(out *dynamodb.DescribeTimeToLiveOutput) string {
+	f.TTL = factOf(ttl, err, func(out *dynamodb.DescribeTimeToLiveOutput) string {
 		d := out.TimeToLiveDescription
 		if d == nil || d.TimeToLiveStatus != dynamotypes.TimeToLiveStatusEnabled && d.TimeToLiveStatus != dynamotypes.TimeToLiveStatusEnabling {
 			return ""
@@ -34,7 +34,7 @@ func (s *surveyor) table(ctx context.Context) {
 		return aws.ToString(d.AttributeName)
 	})
 	backups, err := s.dynamodb.DescribeContinuousBackups(ctx, &dynamodb.DescribeContinuousBackupsInput{TableName: &f.TableName})
-	f.Backups = ask(backups, err, func(out *dynamodb.DescribeContinuousBackupsOutput) bool {
+	f.Backups = factOf(backups, err, func(out *dynamodb.DescribeContinuousBackupsOutput) bool {
 		d := out.ContinuousBackupsDescription
 		return d != nil && d.PointInTimeRecoveryDescription != nil &&
 			d.PointInTimeRecoveryDescription.PointInTimeRecoveryStatus == dynamotypes.PointInTimeRecoveryStatusEnabled
@@ -70,14 +70,14 @@ func (s *surveyor) bucket(ctx context.Context) {
 	}
 	name := &f.BucketName
 	head, err := s.s3.HeadBucket(ctx, &s3.HeadBucketInput{Bucket: name})
-	f.Bucket = ask(head, err, func(*s3.HeadBucketOutput) struct{} { return struct{}{} })
+	f.Bucket = factOf(head, err, func(*s3.HeadBucketOutput) struct{} { return struct{}{} })
 	block, err := s.s3.GetPublicAccessBlock(ctx, &s3.GetPublicAccessBlockInput{Bucket: name})
-	f.Blocked = ask(block, err, func(out *s3.GetPublicAccessBlockOutput) bool {
+	f.Blocked = factOf(block, err, func(out *s3.GetPublicAccessBlockOutput) bool {
 		c := out.PublicAccessBlockConfiguration
 		return c != nil && aws.ToBool(c.BlockPublicAcls) && aws.ToBool(c.BlockPublicPolicy) && aws.ToBool(c.IgnorePublicAcls) && aws.ToBool(c.RestrictPublicBuckets)
 	})
 	encryption, err := s.s3.GetBucketEncryption(ctx, &s3.GetBucketEncryptionInput{Bucket: name})
-	f.Encryption = ask(encryption, err, func(out *s3.GetBucketEncryptionOutput) string {
+	f.Encryption = factOf(encryption, err, func(out *s3.GetBucketEncryptionOutput) string {
 		if c := out.ServerSideEncryptionConfiguration; c != nil {
 			for _, r := range c.Rules {
 				if d := r.ApplyServerSideEncryptionByDefault; d != nil {
@@ -88,13 +88,13 @@ func (s *surveyor) bucket(ctx context.Context) {
 		return ""
 	})
 	versions, err := s.s3.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: name})
-	f.Versions = ask(versions, err, func(out *s3.GetBucketVersioningOutput) bool {
+	f.Versions = factOf(versions, err, func(out *s3.GetBucketVersioningOutput) bool {
 		return out.Status == s3types.BucketVersioningStatusEnabled
 	})
 	policy, err := s.s3.GetBucketPolicy(ctx, &s3.GetBucketPolicyInput{Bucket: name})
-	f.Policy = ask(policy, err, func(out *s3.GetBucketPolicyOutput) string { return aws.ToString(out.Policy) })
+	f.Policy = factOf(policy, err, func(out *s3.GetBucketPolicyOutput) string { return aws.ToString(out.Policy) })
 	rules, err := s.s3.GetBucketLifecycleConfiguration(ctx, &s3.GetBucketLifecycleConfigurationInput{Bucket: name})
-	f.Lifecycle = ask(rules, err, func(out *s3.GetBucketLifecycleConfigurationOutput) []doctor.Rule { return rulesOf(out.Rules) })
+	f.Lifecycle = factOf(rules, err, func(out *s3.GetBucketLifecycleConfigurationOutput) []doctor.Rule { return rulesOf(out.Rules) })
 }
 
 func rulesOf(list []s3types.LifecycleRule) []doctor.Rule {
@@ -116,7 +116,7 @@ func rulesOf(list []s3types.LifecycleRule) []doctor.Rule {
 		if e := r.Expiration; e != nil {
 			rule.ExpireDays = int(aws.ToInt32(e.Days))
 			if e.Date != nil {
-				rule.ExpireDays = 1 // everything, from that day on
+				rule.ExpireDays = 1 // a date rule expires everything from that day on
 			}
 		}
 		if a := r.AbortIncompleteMultipartUpload; a != nil {
@@ -127,8 +127,8 @@ func rulesOf(list []s3types.LifecycleRule) []doctor.Rule {
 	return out
 }
 
-// pair asks as the compactor does, and changes nothing.
-func (s *surveyor) pair(ctx context.Context) {
+// bucketOwnership runs the compactor's ownership check, which is read-only.
+func (s *surveyor) bucketOwnership(ctx context.Context) {
 	f := s.facts
 	if f.TableName == "" || f.BucketName == "" {
 		f.Pair.Trouble = unasked("name both with --table and --bucket, or the stack with --stack")
@@ -142,5 +142,5 @@ func (s *surveyor) pair(ctx context.Context) {
 	if e, ok := errors.AsType[*queue.Error](err); ok && e.Kind == queue.KindConflict {
 		why, err = e.Message, nil
 	}
-	f.Pair = ask(why, err, func(why string) string { return why })
+	f.Pair = factOf(why, err, func(why string) string { return why })
 }

@@ -1,11 +1,7 @@
-// Package survey finds out about a deployment in AWS what package doctor judges.
+// Package survey collects the facts about an AWS deployment that package doctor evaluates.
 //
-// Vocabulary: a place is where the deployment is, by names; facts are doctor's.
-//
-// Invariants: it only reads. Each fact is asked for by itself, so that what one answer lacks takes nothing from the
-// others; the parts are asked side by side. A trouble's text is one line, without request ids.
-//
-// Non-goals: judging (package doctor), waiting for anything to change.
+// It only reads, and never waits for a change. Each fact is looked up separately, so that one failure does not hide
+// other facts; independent lookups run concurrently. The text of a doctor.Trouble is one line without request IDs.
 package survey
 
 import (
@@ -36,11 +32,11 @@ import (
 
 // Place says where the deployment is.
 type Place struct {
-	// Stack is the CloudFormation stack; empty for none. Its outputs stand in for what follows.
+	// Stack is the CloudFormation stack, or empty. Its outputs are the defaults for Table, Bucket and URL.
 	Stack string
-	// Table, Bucket and URL win over the stack's.
+	// Table, Bucket and URL override the stack's outputs.
 	Table, Bucket, URL string
-	// Emulated: AWS is an emulator, so the stack's URL leads to nobody.
+	// Emulated means that AWS is emulated, so the stack's URL is not usable.
 	Emulated bool
 	// PathStyle puts the bucket into the path of S3's URLs.
 	PathStyle bool
@@ -50,7 +46,7 @@ type Place struct {
 type Options struct {
 	// Program is this program's version.
 	Program string
-	// Dial gives a client of the API at a URL.
+	// Dial returns a client for the API at a URL.
 	Dial func(ctx context.Context, url string) (*client.Client, error)
 	// Document is the OpenAPI document that this program knows.
 	Document []byte
@@ -58,7 +54,7 @@ type Options struct {
 	Clock func() time.Time
 }
 
-// surveyor asks. What its fields hold is set before the parts are asked side by side.
+// surveyor performs the lookups. Its fields are set before the concurrent lookups start.
 type surveyor struct {
 	o         Options
 	place     Place
@@ -76,7 +72,7 @@ type surveyor struct {
 	scheduler      *scheduler.Client
 }
 
-// Survey finds the facts. It does not fail: what cannot be found out is a trouble in them.
+// Survey collects the facts. It never fails: a failed lookup is recorded in the fact's Trouble.
 func Survey(ctx context.Context, cfg aws.Config, p Place, o Options) *doctor.Facts {
 	s := &surveyor{
 		o: o, place: p, cfg: cfg,
@@ -95,21 +91,21 @@ func Survey(ctx context.Context, cfg aws.Config, p Place, o Options) *doctor.Fac
 	}
 	s.whoAmI(ctx)
 	if s.facts.Caller.Trouble != nil {
-		// Every other call would fail for the same reason, and take its time to.
-		s.forsake()
+		// Every other call would fail for the same reason, only slowly.
+		s.skipRemaining()
 		return s.facts
 	}
 	s.stack(ctx)
 	var g errgroup.Group
-	for _, part := range []func(context.Context){s.api, s.table, s.bucket, s.pair, s.functions, s.schedules, s.alarms} {
+	for _, part := range []func(context.Context){s.api, s.table, s.bucket, s.bucketOwnership, s.functions, s.schedules, s.alarms} {
 		g.Go(func() error { part(ctx); return nil })
 	}
-	_ = g.Wait() // the parts give no errors
+	_ = g.Wait() // the lookups record their errors in the facts
 	return s.facts
 }
 
-// forsake gives every fact but the caller the same trouble.
-func (s *surveyor) forsake() {
+// skipRemaining marks the facts other than the caller as not looked up.
+func (s *surveyor) skipRemaining() {
 	t := unasked("see caller")
 	f := s.facts
 	f.Skew.Trouble, f.Stack.Trouble, f.API.Same.Trouble, f.API.Growth.Trouble, f.Table.Trouble, f.Bucket.Trouble = t, t, t, t, t, t
@@ -149,7 +145,7 @@ func (s *surveyor) whoAmI(ctx context.Context) {
 	}
 }
 
-// suffix is the hash that the CDK puts behind the ids of resources.
+// suffix matches the hash that the CDK appends to logical IDs.
 var suffix = regexp.MustCompile(`[0-9A-F]{8}$`)
 
 func (s *surveyor) stack(ctx context.Context) {
@@ -198,7 +194,8 @@ func (s *surveyor) stack(ctx context.Context) {
 	}
 }
 
-// resource finds the stack's resource of a type whose id ends in end: constructs around it come first.
+// resource returns the physical ID of the stack resource of a type whose logical ID ends in end. Enclosing constructs
+// add a prefix to the ID.
 func (s *surveyor) resource(kind, end string) (physical string, t *doctor.Trouble) {
 	if st := s.facts.Stack.Trouble; st != nil {
 		if st.Kind == doctor.Unasked {
@@ -220,13 +217,13 @@ func unasked(text string) *doctor.Trouble {
 	return &doctor.Trouble{Kind: doctor.Unasked, Text: text}
 }
 
-// absentCodes are what services say where something is not there. CloudFormation has only a ValidationError.
+// absentCodes matches the error codes for a missing resource. CloudFormation reports only ValidationError.
 var absentCodes = regexp.MustCompile(`NotFound|NoSuch|^ValidationError$|^404$`)
 
-// deniedCodes are what services say to those who may not.
+// deniedCodes matches the error codes for a missing permission.
 var deniedCodes = regexp.MustCompile(`AccessDenied|Unauthorized|NotAuthorized|Forbidden|^403$`)
 
-// troubleOf makes a trouble of an error.
+// troubleOf classifies an error.
 func troubleOf(err error) *doctor.Trouble {
 	t := &doctor.Trouble{Text: strings.Join(strings.Fields(err.Error()), " ")}
 	var e smithy.APIError
@@ -252,8 +249,8 @@ func troubleOf(err error) *doctor.Trouble {
 	return t
 }
 
-// ask makes a fact of a call and of what it is read by.
-func ask[Out, T any](out Out, err error, read func(Out) T) doctor.Fact[T] {
+// factOf converts the result of an AWS call into a fact, using read to extract the value.
+func factOf[Out, T any](out Out, err error, read func(Out) T) doctor.Fact[T] {
 	if err != nil {
 		return doctor.Fact[T]{Trouble: troubleOf(err)}
 	}

@@ -23,8 +23,9 @@ import (
 const identity = `<GetCallerIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><GetCallerIdentityResult>` +
 	`<Arn>arn:aws:sts::123456789012:assumed-role/ops/me</Arn><UserId>A:me</UserId><Account>123456789012</Account></GetCallerIdentityResult></GetCallerIdentityResponse>`
 
-// refusing answers every call but the one for who calls with a status and, in each protocol's way, a code.
-func refusing(t *testing.T, status int, code string, skew time.Duration) aws.Config {
+// rejecting returns a configuration whose endpoint fails every call except GetCallerIdentity, with the given status and
+// error code in each protocol's format.
+func rejecting(t *testing.T, status int, code string, skew time.Duration) aws.Config {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
@@ -70,10 +71,10 @@ func statuses(f *doctor.Facts) map[string]doctor.Status {
 
 var place = survey.Place{Stack: "Spillway", Table: "t", Bucket: "b", URL: "https://api.example", PathStyle: true}
 
-// TestMayNotLook: what the caller may not ask is unknown, and says which right is missing.
-func TestMayNotLook(t *testing.T) {
+// A denied lookup is reported as unknown, and the finding names the missing permission.
+func TestDeniedLookupsAreUnknown(t *testing.T) {
 	t.Parallel()
-	f := survey.Survey(t.Context(), refusing(t, http.StatusForbidden, "AccessDeniedException", 0), place, options())
+	f := survey.Survey(t.Context(), rejecting(t, http.StatusForbidden, "AccessDeniedException", 0), place, options())
 	got := statuses(f)
 	for _, check := range []string{"stack", "version", "table", "bucket", "function.leader", "schedule.leader", "alarms", "rights.produce", "rights.caller", "leader.ran", "functions.concurrency"} {
 		if got[check] != doctor.Unknown {
@@ -90,11 +91,10 @@ func TestMayNotLook(t *testing.T) {
 	}
 }
 
-// TestNothingThere: what does not exist fails.
-func TestNothingThere(t *testing.T) {
+func TestMissingResourcesFail(t *testing.T) {
 	t.Parallel()
 	for _, code := range []string{"ResourceNotFoundException", "NoSuchBucket", "ValidationError"} {
-		got := statuses(survey.Survey(t.Context(), refusing(t, http.StatusNotFound, code, 0), place, options()))
+		got := statuses(survey.Survey(t.Context(), rejecting(t, http.StatusNotFound, code, 0), place, options()))
 		for _, check := range []string{"stack", "table", "bucket"} {
 			if got[check] != doctor.Fail {
 				t.Errorf("%s: %s is %q", code, check, got[check])
@@ -103,10 +103,9 @@ func TestNothingThere(t *testing.T) {
 	}
 }
 
-// TestOutage: what fails is unknown.
-func TestOutage(t *testing.T) {
+func TestFailedLookupsAreUnknown(t *testing.T) {
 	t.Parallel()
-	got := statuses(survey.Survey(t.Context(), refusing(t, http.StatusInternalServerError, "InternalError", 0), place, options()))
+	got := statuses(survey.Survey(t.Context(), rejecting(t, http.StatusInternalServerError, "InternalError", 0), place, options()))
 	for _, check := range []string{"stack", "table", "bucket", "alarms"} {
 		if got[check] != doctor.Unknown {
 			t.Errorf("%s is %q", check, got[check])
@@ -114,18 +113,18 @@ func TestOutage(t *testing.T) {
 	}
 }
 
-func TestClockOfAWS(t *testing.T) {
+func TestClockSkewIsMeasured(t *testing.T) {
 	t.Parallel()
-	f := survey.Survey(t.Context(), refusing(t, http.StatusForbidden, "AccessDenied", 3*time.Hour), place, options())
+	f := survey.Survey(t.Context(), rejecting(t, http.StatusForbidden, "AccessDenied", 3*time.Hour), place, options())
 	if off := (f.Skew.Value - 3*time.Hour).Abs(); f.Skew.Trouble != nil || off > time.Minute {
 		t.Errorf("%+v", f.Skew)
 	}
 }
 
-// TestNobody: without credentials nothing else is asked, and nothing is ok.
-func TestNobody(t *testing.T) {
+// Without credentials, no other lookup is made and no finding is OK.
+func TestMissingCredentialsSkipLookups(t *testing.T) {
 	t.Parallel()
-	cfg := refusing(t, http.StatusForbidden, "AccessDenied", 0)
+	cfg := rejecting(t, http.StatusForbidden, "AccessDenied", 0)
 	cfg.Credentials = aws.NewCredentialsCache(aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 		return aws.Credentials{}, errors.New("no EC2 IMDS role found")
 	}))
@@ -138,8 +137,8 @@ func TestNobody(t *testing.T) {
 	}
 }
 
-// TestEmulator: the stack's URL leads to AWS itself, so it is not called.
-func TestEmulator(t *testing.T) {
+// The stack's URL points to real AWS, so the survey must not call it.
+func TestStackURLIsIgnoredWithEmulator(t *testing.T) {
 	t.Parallel()
 	o := options()
 	o.Dial = func(context.Context, string) (*client.Client, error) {
@@ -148,13 +147,13 @@ func TestEmulator(t *testing.T) {
 	}
 	p := place
 	p.URL, p.Emulated = "", true
-	f := survey.Survey(t.Context(), refusing(t, http.StatusForbidden, "AccessDenied", 0), p, o)
+	f := survey.Survey(t.Context(), rejecting(t, http.StatusForbidden, "AccessDenied", 0), p, o)
 	if tr := f.API.Answers[doctor.Leader].Trouble; tr == nil || tr.Kind != doctor.Unasked || !strings.Contains(tr.Text, "--endpoint") {
 		t.Errorf("%+v", tr)
 	}
 }
 
-// TestGrowth asks a server for its topics: those that nothing limits are counted, with what they keep.
+// Topics without a retention limit are counted, together with their stored bytes.
 func TestGrowth(t *testing.T) {
 	t.Parallel()
 	server, err := local.Start(t.Context(), local.Options{Dir: t.TempDir(), Listen: "127.0.0.1:0"})
@@ -189,7 +188,7 @@ func TestGrowth(t *testing.T) {
 	}
 	o := options()
 	o.Dial = dial
-	f := survey.Survey(t.Context(), refusing(t, http.StatusForbidden, "AccessDenied", 0), place, o)
+	f := survey.Survey(t.Context(), rejecting(t, http.StatusForbidden, "AccessDenied", 0), place, o)
 	if want := (doctor.Growth{Topics: 2, Bytes: 30, Largest: "b"}); f.API.Growth.Value != want || f.API.Growth.Trouble != nil {
 		t.Errorf("%+v, want %+v", f.API.Growth, want)
 	}

@@ -28,12 +28,12 @@ func (s *surveyor) functions(ctx context.Context) {
 			continue
 		}
 		out, err := s.lambda.GetFunctionConfiguration(ctx, &lambda.GetFunctionConfigurationInput{FunctionName: &name})
-		fact := ask(out, err, lambdaOf)
+		fact := factOf(out, err, lambdaOf)
 		fact.Value.Name = name
 		f.Functions[fn] = fact
 	}
 	account, err := s.lambda.GetAccountSettings(ctx, &lambda.GetAccountSettingsInput{})
-	f.Concurrency = ask(account, err, func(out *lambda.GetAccountSettingsOutput) int {
+	f.Concurrency = factOf(account, err, func(out *lambda.GetAccountSettingsOutput) int {
 		if out.AccountLimit == nil {
 			return 0
 		}
@@ -109,7 +109,7 @@ func (s *surveyor) schedules(ctx context.Context) {
 		// CloudFormation's id may have the group in front.
 		name = name[strings.LastIndexAny(name, "|/")+1:]
 		out, err := s.scheduler.GetSchedule(ctx, &scheduler.GetScheduleInput{Name: &name})
-		fact := ask(out, err, func(out *scheduler.GetScheduleOutput) doctor.Schedule {
+		fact := factOf(out, err, func(out *scheduler.GetScheduleOutput) doctor.Schedule {
 			sc := doctor.Schedule{State: string(out.State), Rate: aws.ToString(out.ScheduleExpression)}
 			if out.Target != nil {
 				sc.Target, sc.Input = aws.ToString(out.Target.Arn), aws.ToString(out.Target.Input)
