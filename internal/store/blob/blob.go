@@ -1,18 +1,16 @@
-// Package blob is the contract of the object store, which keeps message bytes. Its drivers are memblob, fileblob and s3blob;
-// blobtest is the conformance suite that all of them pass.
-//
-// Vocabulary: an object is an immutable string of bytes under a key; a span is a byte range of one.
+// Package blob defines the interface of the object store, which holds message bytes as immutable objects. Its drivers
+// are memblob, fileblob and s3blob, and all of them pass the conformance suite in blobtest.
 //
 // Invariants every driver keeps:
 //   - An object never changes. A key is written once, and never again after a delete: keys have random nonces.
-//   - When Create or Put returns nil the bytes are durable: they survive the process and the power.
+//   - When Create or Put returns nil the bytes are durable: they survive a crash or a power failure.
 //   - A reader sees all of an object or NotFound; never a part of one.
 //   - Keys are opaque to callers, except for the prefix that they chose.
 //
 // Errors are *queue.Error. Kinds used: NotFound, Exists, Invalid (key, span), TooLarge, Corrupt
 // (bytes differ from their checksum), Full, Throttled, Unavailable (nothing changed),
 // OutcomeUnknown (the write may have taken effect), Canceled. A canceled context never leaves a
-// part of an object to be seen.
+// partial object visible.
 //
 // All methods of all types here are safe for concurrent use.
 //
@@ -29,16 +27,15 @@ import (
 
 // Store keeps immutable objects.
 type Store interface {
-	// Create stores data as a new object under a key that the store chooses: prefix, which ends
-	// in "/", and a unique rest of at most 64 bytes. Small objects may share a file or an fsync
-	// with others; that is why the store has the choice of key. data is not kept after return.
+	// Create stores data as a new object and returns its key: prefix, which must end in "/", followed by a unique
+	// suffix of at most 64 bytes. The store chooses the key so that small objects can share a file or an fsync. Create
+	// does not retain data.
 	Create(ctx context.Context, prefix string, data []byte) (key string, err error)
 
-	// Put streams r into a new object under key, put-if-absent: Exists if the key is taken, and
-	// then the object there is untouched. It reads at most terms.Size bytes and one more, in
-	// constant memory. A size or checksum that differs from terms is Corrupt with
-	// CodeObjectInvalid, and nothing is stored.
-	Put(ctx context.Context, key string, r io.Reader, terms Expected) (Info, error)
+	// Put streams r into a new object under key. If the key is taken, it returns Exists and leaves the existing object
+	// untouched. It reads at most want.Size+1 bytes, in constant memory. If the size or checksum differs from want, it
+	// stores nothing and returns Corrupt with CodeObjectInvalid.
+	Put(ctx context.Context, key string, r io.Reader, want Expected) (Info, error)
 
 	// Get appends the bytes of span to dst and returns the longer slice. The span must lie
 	// inside the object (KindInvalid otherwise), but Span{} means the whole object.
@@ -47,12 +44,12 @@ type Store interface {
 	// Open streams the bytes of span, in constant memory. The caller closes the reader.
 	Open(ctx context.Context, key string, span Span) (io.ReadCloser, Info, error)
 
-	// Head gives size, checksum and time without the bytes.
+	// Head returns an object's size, checksum and modification time without its content.
 	Head(ctx context.Context, key string) (Info, error)
 
-	// List gives objects whose key starts with prefix and is greater than after, in key order,
-	// at most limit (1 to queue.MaxPageSize). after is "", a key, or Page.Next of the page before.
-	// Fewer than limit, or none at all, does not mean the end: More does.
+	// List returns, in key order, at most limit (1 to queue.MaxPageSize) objects whose keys start with prefix and sort
+	// after the cursor after, which is "", a key, or the previous Page.Next. A short or empty page does not mean that
+	// the listing is complete: check Page.More.
 	List(ctx context.Context, prefix, after string, limit int) (Page, error)
 
 	// Delete removes objects, durably on return. A key that is not there is not an error. On
@@ -68,7 +65,7 @@ type Span struct {
 // Whole reports whether the span means the whole object.
 func (s Span) Whole() bool { return s == Span{} }
 
-// Expected bind an object that is put to what was announced.
+// Expected holds the size and checksum that an uploaded object must match.
 type Expected struct {
 	// Size is the exact size in bytes, 0 to queue.MaxUploadBytes.
 	Size int64
@@ -90,11 +87,12 @@ type Info struct {
 type Page struct {
 	Objects []Info
 	More    bool
-	// Resume is set if there are More but no Objects: S3 returns such pages while it crosses delete markers.
+	// Resume is the cursor of a page that has More set but no Objects. S3 returns such pages while it skips delete
+	// markers.
 	Resume string
 }
 
-// Next is the value of after that lists the following page, or "" at the end. It may be stored for another process.
+// Next returns the value of after for the next page, or "" on the last page. Another process may use the value later.
 func (p Page) Next() string {
 	switch {
 	case !p.More:
@@ -105,29 +103,30 @@ func (p Page) Next() string {
 	return p.Objects[len(p.Objects)-1].Key
 }
 
-// Presigner makes URLs that let a client without credentials write or read one object.
+// Presigner creates URLs that let a client without credentials write or read one object.
 type Presigner interface {
-	// PresignPut lets its holder put one object under key by one HTTP request until expires, or
-	// Request.Ends. Key, size and checksum (if any) are bound into the URL or its headers: a
-	// request that differs is refused with 403.
-	PresignPut(ctx context.Context, key string, terms Expected, expires time.Time) (Request, error)
-	// PresignGet lets its holder read the object (ranges allowed) until expires, or Request.Ends.
+	// PresignPut returns an HTTP request that uploads one object under key. It is valid until expires or
+	// Request.CredentialsExpire. The signature covers the key, the size and the checksum (if any), and a request that
+	// differs is rejected with 403.
+	PresignPut(ctx context.Context, key string, want Expected, expires time.Time) (Request, error)
+	// PresignGet returns an HTTP request that reads the object or a range of it. It is valid until expires or
+	// Request.CredentialsExpire.
 	PresignGet(ctx context.Context, key string, expires time.Time) (Request, error)
 }
 
 // Request is a presigned HTTP request.
 type Request struct {
 	Method string
-	// URL is absolute, or (local server) a path with query that the edge completes with the
-	// address that its caller used.
+	// URL is absolute, except on the local server. There it is a path and query, which the HTTP API resolves against
+	// the address that the client used.
 	URL string
-	// Headers must be sent exactly so.
+	// Headers must be sent unchanged.
 	Headers map[string]string
-	// CredentialsExpire is set if the URL ends before the time that was asked for, as the credentials that signed it do.
+	// CredentialsExpire is set if the signing credentials, and with them the URL, expire before the requested time.
 	CredentialsExpire time.Time
 }
 
-// Expires is when the URL ends, if it was asked for until then.
+// Expires returns when the URL actually expires, given the requested expiry time.
 func (r *Request) Expires(asked time.Time) queue.Millis {
 	if !r.CredentialsExpire.IsZero() {
 		asked = r.CredentialsExpire
@@ -135,7 +134,7 @@ func (r *Request) Expires(asked time.Time) queue.Millis {
 	return queue.MillisOf(asked)
 }
 
-// Prefixes of keys; what lies below each is said in docs/internals/formats.md.
+// Key prefixes. docs/internals/formats.md describes what is stored under each.
 const (
 	PrefixBatches  = "batches/"
 	PrefixUploads  = "uploads/"
@@ -145,14 +144,15 @@ const (
 	PrefixFiles = "files/"
 )
 
-// OwnerMarkerKey is the key of the object that says which metadata store the objects belong to (internal/store/bucketowner). No ref leads to it.
+// OwnerMarkerKey is the key of the object that records which metadata store owns the bucket (see package bucketowner).
+// No ref points to it.
 const OwnerMarkerKey = PrefixSegments + "table"
 
 // MaxKeyBytes bounds an object key (S3's bound is 1,024).
 const MaxKeyBytes = 256
 
-// ValidateKey refuses keys that a file system, a URL or S3 could read in two ways: it allows
-// "/"-separated, non-empty parts of a-z A-Z 0-9 _ - = and inner dots, no part starting with a dot.
+// ValidateKey rejects keys that would be ambiguous in a file system, a URL or S3. A valid key consists of non-empty
+// parts separated by "/". A part may contain a-z A-Z 0-9 _ - = and dots, but must not start with a dot.
 func ValidateKey(field, key string) error {
 	if key == "" || len(key) > MaxKeyBytes {
 		return queue.Invalid(field, queue.Bound(len(key), 1, MaxKeyBytes), "must have 1 to %d bytes", MaxKeyBytes)

@@ -16,13 +16,13 @@ const (
 	checksumDigits = 8
 )
 
-// CRC32C is the Castagnoli checksum of data.
+// CRC32C returns the Castagnoli checksum of data.
 func CRC32C(data []byte) uint32 {
-	// MakeTable gives the one shared table of the polynomial, so this costs no memory.
+	// MakeTable returns a shared table for this polynomial, so the call does not allocate.
 	return crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli))
 }
 
-// NewCRC32C computes the same checksum over a stream.
+// NewCRC32C returns a hash that computes the Castagnoli checksum of a stream.
 func NewCRC32C() hash.Hash32 { return crc32.New(crc32.MakeTable(crc32.Castagnoli)) }
 
 // FormatChecksum renders sum as "crc32c:" and 8 hexadecimal digits in lower case.
@@ -31,8 +31,8 @@ func FormatChecksum(sum uint32) string {
 	return checksumPrefix + "00000000"[len(digits):] + digits
 }
 
-// ParseChecksum reads what FormatChecksum renders; anything else, upper case included, is a
-// KindInvalid error on field. One value has one text, so a text may be signed or compared.
+// ParseChecksum parses the output of FormatChecksum. Any other input, including upper-case digits, is a KindInvalid
+// error on field. Each checksum has exactly one text form, so the text can be signed or compared.
 func ParseChecksum(field, text string) (uint32, error) {
 	bad := queue.Invalid(field, nil, "must be crc32c: and 8 lower-case hexadecimal digits")
 	if len(text) != len(checksumPrefix)+checksumDigits || text[:len(checksumPrefix)] != checksumPrefix {

@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// What drivers share: the checks of inputs, the errors, and the reader that checks an upload against its terms.
+// This file holds what the drivers share: input validation, errors, and the reader that verifies an upload.
 
 // MaxKeySuffixBytes bounds the part of a key that Create chooses, after the prefix.
 const MaxKeySuffixBytes = 64
@@ -46,8 +46,8 @@ func (t Expected) Validate() error {
 	return nil
 }
 
-// Resolve gives the bytes that s means in an object of size bytes: all for the zero Span. A span
-// that does not lie inside is a KindInvalid error.
+// Resolve returns the byte range that s selects in an object of size bytes. The zero Span selects the whole object. A
+// span that is out of bounds is a KindInvalid error.
 func (s Span) Resolve(size int64) (Span, error) {
 	if s.Whole() {
 		return Span{0, size}, nil
@@ -59,12 +59,12 @@ func (s Span) Resolve(size int64) (Span, error) {
 	return s, nil
 }
 
-// NotFound is the error for a key that holds no object.
+// NotFound returns the error for a key that has no object.
 func NotFound(op, key string) *queue.Error {
 	return &queue.Error{Op: op, Subject: key, Kind: queue.KindNotFound, Code: queue.CodeObjectNotFound}
 }
 
-// Exists is the error for a Put to a key that is taken.
+// Exists returns the error for a Put to a key that is taken.
 func Exists(key string) *queue.Error {
 	return &queue.Error{
 		Op: "put object", Subject: key, Kind: queue.KindExists,
@@ -72,7 +72,7 @@ func Exists(key string) *queue.Error {
 	}
 }
 
-// Canceled translates the end of ctx; nil while ctx goes on.
+// Canceled returns a KindCanceled error if ctx is done, and nil otherwise.
 func Canceled(ctx context.Context, op, key string) error {
 	if err := ctx.Err(); err != nil {
 		return &queue.Error{Op: op, Subject: key, Kind: queue.KindCanceled, Err: err}
@@ -80,28 +80,28 @@ func Canceled(ctx context.Context, op, key string) error {
 	return nil
 }
 
-// VerifyingReader reads the bytes of one Put and checks them against its terms. It returns io.EOF only after exactly terms.Size bytes
-// with the announced checksum; before that a driver must not make the object visible. Not safe for concurrent use.
+// VerifyingReader reads the content of one Put and verifies its size and checksum. It returns io.EOF only if both
+// match, and a driver must not make the object visible before then. It is not safe for concurrent use.
 type VerifyingReader struct {
-	ctx   context.Context
-	key   string
-	r     io.Reader
-	terms Expected
-	read  int64
-	sum   hash.Hash32
-	err   error
+	ctx  context.Context
+	key  string
+	r    io.Reader
+	want Expected
+	read int64
+	sum  hash.Hash32
+	err  error
 }
 
 // NewVerifyingReader wraps the reader of a Put.
-func NewVerifyingReader(ctx context.Context, key string, r io.Reader, terms Expected) *VerifyingReader {
-	return &VerifyingReader{ctx: ctx, key: key, r: r, terms: terms, sum: NewCRC32C()}
+func NewVerifyingReader(ctx context.Context, key string, r io.Reader, want Expected) *VerifyingReader {
+	return &VerifyingReader{ctx: ctx, key: key, r: r, want: want, sum: NewCRC32C()}
 }
 
-// Sum is the checksum of what was read so far.
+// Sum returns the checksum of the bytes read so far.
 func (in *VerifyingReader) Sum() uint32 { return in.sum.Sum32() }
 
-// Err is the error, never io.EOF, that ended reading; nil if there is none. It tells a failure of
-// the source apart from one of the destination after io.Copy.
+// Err returns the read error other than io.EOF, if any. After io.Copy, it distinguishes a failure of the source from a
+// failure of the destination.
 func (in *VerifyingReader) Err() error {
 	if errors.Is(in.err, io.EOF) {
 		return nil
@@ -121,12 +121,12 @@ func (in *VerifyingReader) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
-	left := in.terms.Size - in.read
-	// One byte past the announced size shows that there is more; it is never given on.
+	left := in.want.Size - in.read
+	// Read one byte past the expected size to detect excess data. That byte is never returned.
 	p = p[:min(int64(len(p)), left+1)]
 	n, err := in.r.Read(p)
 	if int64(n) > left {
-		in.err = in.mismatch("has more than the %d bytes announced", in.terms.Size)
+		in.err = in.mismatch("has more than the %d bytes announced", in.want.Size)
 		return 0, in.err
 	}
 	in.read += int64(n)
@@ -142,11 +142,11 @@ func (in *VerifyingReader) Read(p []byte) (int, error) {
 
 func (in *VerifyingReader) finish() error {
 	switch {
-	case in.read != in.terms.Size:
-		return in.mismatch("has %d bytes, not the %d announced", in.read, in.terms.Size)
-	case in.terms.HasCRC32C && in.Sum() != in.terms.CRC32C:
+	case in.read != in.want.Size:
+		return in.mismatch("has %d bytes, not the %d announced", in.read, in.want.Size)
+	case in.want.HasCRC32C && in.Sum() != in.want.CRC32C:
 		return in.mismatch("has checksum %s, not the announced %s",
-			FormatChecksum(in.Sum()), FormatChecksum(in.terms.CRC32C))
+			FormatChecksum(in.Sum()), FormatChecksum(in.want.CRC32C))
 	}
 	return io.EOF
 }
@@ -159,8 +159,8 @@ func (in *VerifyingReader) mismatch(format string, args ...any) error {
 }
 
 func (in *VerifyingReader) sourceError(err error) error {
-	// A body that breaks off because its caller went away ends the context as well, often a
-	// moment later than the read; the cancellation is the better answer if it is known.
+	// A client disconnect breaks the body and also cancels the context, often slightly later. Prefer the cancellation
+	// error if it is already known.
 	if canceled := Canceled(in.ctx, "put object", in.key); canceled != nil {
 		return canceled
 	}

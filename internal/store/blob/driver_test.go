@@ -57,7 +57,7 @@ func FuzzSpan(f *testing.F) {
 	})
 }
 
-func TestIntakeTellsSourceFromDestination(t *testing.T) {
+func TestVerifyingReaderReportsSourceErrors(t *testing.T) {
 	in := blob.NewVerifyingReader(context.Background(), "uploads/a", strings.NewReader("abc"), blob.Expected{Size: 3})
 	if _, err := io.Copy(io.Discard, in); err != nil || in.Err() != nil || in.Sum() != blob.CRC32C([]byte("abc")) {
 		t.Fatal(err, in.Err())

@@ -1,7 +1,5 @@
-// Package blobtest is the one conformance suite of the object store: every driver of package blob
-// passes it, concurrency cases included.
-//
-// Vocabulary: a harness makes stores of one driver; a case is one named promise of the contract.
+// Package blobtest is the conformance suite of the object store. Every driver of package blob must pass it,
+// including the concurrency cases.
 //
 // Invariants: a case uses nothing but blob.Store and only the key prefixes of package blob; each
 // runs on a store of its own, so cases do not depend on each other.
@@ -21,15 +19,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Harness makes stores of the driver under test.
+// Harness creates stores of the driver under test.
 type Harness struct {
-	// New makes an empty store and cleans it up when the test ends.
+	// New returns an empty store and cleans it up when the test ends.
 	New func(t testing.TB) blob.Store
 	// Reopen closes s and opens the same data again, as a restart does. Nil for a driver that
 	// does not outlive its process.
 	Reopen func(t testing.TB, s blob.Store) blob.Store
-	// HugeBytes is the size of the object that is streamed to show that memory stays constant;
-	// 0 means 64 MiB, less than 0 means that the driver keeps objects in memory by its nature.
+	// HugeBytes is the size of the object streamed to check that memory use is constant. 0 means 64 MiB. A negative
+	// value skips the check, for drivers that keep objects in memory.
 	HugeBytes int64
 }
 
@@ -58,7 +56,7 @@ func Run(t *testing.T, h Harness) {
 	}
 }
 
-// pattern is size bytes that differ from those of another seed and from their neighbours.
+// pattern returns size pseudo-random bytes determined by seed.
 func pattern(seed, size int) []byte {
 	b := make([]byte, size)
 	x := uint32(seed)*2654435761 + 1
@@ -80,14 +78,14 @@ func mustCreate(t testing.TB, s blob.Store, prefix string, data []byte) string {
 
 func mustPut(t testing.TB, s blob.Store, key string, data []byte) blob.Info {
 	t.Helper()
-	info, err := s.Put(context.Background(), key, bytes.NewReader(data), termsOf(data))
+	info, err := s.Put(context.Background(), key, bytes.NewReader(data), expectedFor(data))
 	if err != nil {
 		t.Fatalf("put %s: %v", key, err)
 	}
 	return info
 }
 
-func termsOf(data []byte) blob.Expected {
+func expectedFor(data []byte) blob.Expected {
 	return blob.Expected{Size: int64(len(data)), CRC32C: blob.CRC32C(data), HasCRC32C: true}
 }
 
@@ -164,7 +162,7 @@ func wantGone(t testing.TB, s blob.Store, key string) {
 	}
 }
 
-// listAll pages through prefix and checks that each page keeps its promises.
+// listAll lists all pages under prefix and checks each page's size, order and cursor.
 func listAll(t testing.TB, s blob.Store, prefix string, limit int) []blob.Info {
 	t.Helper()
 	var all []blob.Info

@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// badKeys are keys that a file system, a URL or S3 could read in two ways.
+// badKeys returns keys that would be ambiguous in a file system, a URL or S3.
 func badKeys() []string {
 	return []string{
 		"", "/", "/a", "a/", "a//b", "..", "../a", "a/../b", "a/..", ".", "a/./b", ".hidden", "a/.hidden",
@@ -25,8 +25,8 @@ func badKeys() []string {
 
 func createCases() []testCase {
 	return []testCase{
-		{"create gives back what was stored", func(t *testing.T, s blob.Store) {
-			// 1 MiB and its neighbours stand for the sizes at which drivers change their ways.
+		{"create returns what was stored", func(t *testing.T, s blob.Store) {
+			// The sizes around 1 MiB cover the threshold at which drivers switch storage strategy.
 			for i, size := range []int{1, 7, 64, 4095, 4096, 100_000, 1 << 20, 1<<20 + 1, 3 << 20} {
 				data := pattern(i, size)
 				wantObject(t, s, mustCreate(t, s, blob.PrefixBatches, data), data)
@@ -60,7 +60,7 @@ func createCases() []testCase {
 				}
 			}
 		}},
-		{"create refuses a bad prefix", func(t *testing.T, s blob.Store) {
+		{"create rejects a bad prefix", func(t *testing.T, s blob.Store) {
 			for _, prefix := range []string{"", "/", "batches", "../", "a//", "a/../", "/a/", "a b/", strings.Repeat("p", blob.MaxKeyBytes) + "/"} {
 				_, err := s.Create(context.Background(), prefix, []byte("x"))
 				wantKind(t, err, queue.KindInvalid)
@@ -89,7 +89,7 @@ func readCases() []testCase {
 			}
 			got, err = s.Get(context.Background(), "uploads/none", blob.Span{}, []byte("kept"))
 			if err == nil || string(got) != "kept" {
-				t.Fatalf("a failed get gives dst %q, %v", got, err)
+				t.Fatalf("a failed get returns dst %q, %v", got, err)
 			}
 		}},
 		{"a missing object is NotFound", func(t *testing.T, s blob.Store) {
@@ -109,14 +109,14 @@ func readCases() []testCase {
 					}
 					got, err := s.Get(context.Background(), forged, blob.Span{Pos: 0, Len: 4}, nil)
 					if err == nil || len(got) > 0 {
-						t.Fatalf("forged key %s gives %d bytes, %v", forged, len(got), err)
+						t.Fatalf("forged key %s returns %d bytes, %v", forged, len(got), err)
 					}
 					wantKind(t, err, queue.KindNotFound)
 				}
 			}
 			wantGone(t, s, "segments/"+key[len(blob.PrefixBatches):])
 		}},
-		{"reads refuse bad keys", func(t *testing.T, s blob.Store) {
+		{"reads reject bad keys", func(t *testing.T, s blob.Store) {
 			for _, key := range badKeys() {
 				_, err := s.Get(context.Background(), key, blob.Span{}, nil)
 				wantKind(t, err, queue.KindInvalid)
@@ -126,7 +126,7 @@ func readCases() []testCase {
 				wantKind(t, err, queue.KindInvalid)
 			}
 		}},
-		{"a canceled read gives nothing", func(t *testing.T, s blob.Store) {
+		{"a canceled read returns nothing", func(t *testing.T, s blob.Store) {
 			key := mustCreate(t, s, blob.PrefixBatches, []byte("x"))
 			_, err := s.Get(canceled(), key, blob.Span{}, nil)
 			wantKind(t, err, queue.KindCanceled)
@@ -191,19 +191,19 @@ func spans(t *testing.T, s blob.Store) {
 
 func listCases() []testCase {
 	return []testCase{
-		{"list gives keys in order, by prefix, in pages", func(t *testing.T, s blob.Store) { listPages(t, s) }},
-		{"list of nothing is empty", func(t *testing.T, s blob.Store) {
+		{"list returns keys in order, by prefix, in pages", func(t *testing.T, s blob.Store) { listPages(t, s) }},
+		{"list without matches is empty", func(t *testing.T, s blob.Store) {
 			if got := listAll(t, s, "", 10); len(got) != 0 {
 				t.Fatalf("there are %d objects", len(got))
 			}
 			mustCreate(t, s, blob.PrefixBatches, []byte("x"))
 			for _, prefix := range []string{"uploads/", "batches/~", "batches//", "/", "c", "batcher"} {
 				if got := listAll(t, s, prefix, 10); len(got) != 0 {
-					t.Fatalf("list %q gives %d objects", prefix, len(got))
+					t.Fatalf("list %q returns %d objects", prefix, len(got))
 				}
 			}
 		}},
-		{"list refuses a bad limit", func(t *testing.T, s blob.Store) {
+		{"list rejects a bad limit", func(t *testing.T, s blob.Store) {
 			for _, limit := range []int{-1, 0, queue.MaxPageSize + 1} {
 				_, err := s.List(context.Background(), "", "", limit)
 				wantKind(t, err, queue.KindInvalid)
@@ -222,7 +222,7 @@ func listPages(t *testing.T, s blob.Store) {
 		if i < 8 {
 			want[mustCreate(t, s, blob.PrefixBatches, pattern(i, 2<<20))] = pattern(i, 2<<20)
 		}
-		// Parts whose order as keys differs from that as paths: "-" and "." sort before "/".
+		// These sort differently as keys and as paths, because "-" and "." sort before "/".
 		for _, form := range []string{"uploads/%02d", "uploads/%02d/x", "uploads/%02d-x", "uploads/%02d.x", "uploads/%02dX", "batches/q%02d", "batches/Q%02d"} {
 			key := fmt.Sprintf(form, i)
 			mustPut(t, s, key, data)
@@ -248,7 +248,7 @@ func listPages(t *testing.T, s blob.Store) {
 				wantInfo(t, info, info.Key, want[info.Key])
 			}
 			if !slices.Equal(got, wantKeys) {
-				t.Fatalf("list %q by %d gives %d keys, want %d", prefix, limit, len(got), len(wantKeys))
+				t.Fatalf("list %q by %d returns %d keys, want %d", prefix, limit, len(got), len(wantKeys))
 			}
 		}
 	}
@@ -315,7 +315,7 @@ func deleteCases() []testCase {
 				t.Fatalf("%d objects are listed, want %d", len(got), len(kept))
 			}
 		}},
-		{"delete of nothing is no error", func(t *testing.T, s blob.Store) {
+		{"delete of missing keys succeeds", func(t *testing.T, s blob.Store) {
 			key := mustCreate(t, s, blob.PrefixBatches, []byte("x"))
 			if err := s.Delete(context.Background()); err != nil {
 				t.Fatal(err)
@@ -325,7 +325,7 @@ func deleteCases() []testCase {
 			}
 			wantGone(t, s, key)
 		}},
-		{"delete refuses bad keys and a canceled context", func(t *testing.T, s blob.Store) {
+		{"delete rejects bad keys and a canceled context", func(t *testing.T, s blob.Store) {
 			key := mustCreate(t, s, blob.PrefixBatches, []byte("x"))
 			for _, bad := range badKeys() {
 				wantKind(t, s.Delete(context.Background(), bad), queue.KindInvalid)

@@ -12,12 +12,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// fileCases are for objects that other programs read, which a driver may keep in a way of its own.
+// fileCases covers objects that other programs read, which a driver may store differently.
 func fileCases() []testCase {
 	const day = blob.PrefixFiles + "t/day=2026-12-22/"
 	return []testCase{
 		{"a file is an object like others", func(t *testing.T, s blob.Store) {
-			// Some of these look like files and are none: a folder cannot have the name of a file, nor two files differ by case only.
+			// Some of these keys look like plain files but cannot be: a folder cannot share a file's name, and two file
+			// names cannot differ only by case.
 			keys := []string{day + "a.parquet", day + "b.parquet", day + "B.parquet", day + "a.parquet/c.parquet", day + "a.txt", blob.PrefixFiles + "t.parquet", blob.PrefixFiles + "t/x.parquet"}
 			for i, key := range keys {
 				mustPut(t, s, key, pattern(i, 100_000*i))
@@ -48,7 +49,7 @@ func fileCases() []testCase {
 						got = append(got, info.Key)
 					}
 					if !slices.Equal(got, want) {
-						t.Errorf("list %q by %d gives %q, want %q", prefix, limit, got, want)
+						t.Errorf("list %q by %d returns %q, want %q", prefix, limit, got, want)
 					}
 				}
 			}
@@ -59,7 +60,7 @@ func fileCases() []testCase {
 				wantGone(t, s, key)
 			}
 		}},
-		{"of concurrent puts of a file one succeeds, whatever is deleted beside it", func(t *testing.T, s blob.Store) {
+		{"exactly one concurrent put of a file succeeds despite deletes in its folder", func(t *testing.T, s blob.Store) {
 			for i := range 20 {
 				key := day + string(rune('a'+i)) + ".parquet"
 				var wg sync.WaitGroup
@@ -67,7 +68,7 @@ func fileCases() []testCase {
 				for w := range errs {
 					wg.Go(func() {
 						data := pattern(w, 1000)
-						_, errs[w] = s.Put(context.Background(), key, bytes.NewReader(data), termsOf(data))
+						_, errs[w] = s.Put(context.Background(), key, bytes.NewReader(data), expectedFor(data))
 					})
 				}
 				wg.Go(func() { _ = s.Delete(context.Background(), day+"other.parquet") })

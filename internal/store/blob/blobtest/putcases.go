@@ -15,7 +15,7 @@ import (
 
 func putCases() []testCase {
 	return []testCase{
-		{"put gives back what was stored", func(t *testing.T, s blob.Store) {
+		{"put returns what was stored", func(t *testing.T, s blob.Store) {
 			for _, size := range []int{0, 1, 4096, 1 << 20, 3<<20 + 1} {
 				data := pattern(size, size)
 				key := "uploads/" + string(rune('a'+size%26))
@@ -49,7 +49,7 @@ func putCases() []testCase {
 			old := pattern(1, 1000)
 			before := mustPut(t, s, "uploads/a", old)
 			for _, data := range [][]byte{pattern(2, 1000), pattern(2, 10), nil, old} {
-				_, err := s.Put(context.Background(), "uploads/a", bytes.NewReader(data), termsOf(data))
+				_, err := s.Put(context.Background(), "uploads/a", bytes.NewReader(data), expectedFor(data))
 				wantKind(t, err, queue.KindExists)
 				wantObject(t, s, "uploads/a", old)
 			}
@@ -63,7 +63,7 @@ func putCases() []testCase {
 			}
 			wantObject(t, s, key, old)
 		}},
-		{"put stores nothing that differs from its terms", func(t *testing.T, s blob.Store) { mismatches(t, s) }},
+		{"put stores nothing that differs from the expected size or checksum", func(t *testing.T, s blob.Store) { mismatches(t, s) }},
 		{"put reads at most one byte too many", func(t *testing.T, s blob.Store) {
 			src := &counter{r: rand.NewChaCha8([32]byte{})}
 			_, err := s.Put(context.Background(), "uploads/endless", src, blob.Expected{Size: 100_000})
@@ -73,7 +73,7 @@ func putCases() []testCase {
 			}
 			wantGone(t, s, "uploads/endless")
 		}},
-		{"put refuses bad keys and sizes", func(t *testing.T, s blob.Store) {
+		{"put rejects bad keys and sizes", func(t *testing.T, s blob.Store) {
 			for _, key := range badKeys() {
 				_, err := s.Put(context.Background(), key, bytes.NewReader(nil), blob.Expected{})
 				wantKind(t, err, queue.KindInvalid)
@@ -99,8 +99,8 @@ func mismatches(t *testing.T, s blob.Store) {
 		"checksum zero":      {Size: 5000, HasCRC32C: true},
 		"long with checksum": {Size: 4999, CRC32C: blob.CRC32C(data[:4999]), HasCRC32C: true},
 	}
-	for name, terms := range cases {
-		_, err := s.Put(context.Background(), "uploads/a", bytes.NewReader(data), terms)
+	for name, expected := range cases {
+		_, err := s.Put(context.Background(), "uploads/a", bytes.NewReader(data), expected)
 		if !queue.Is(err, queue.KindCorrupt) || queue.CodeOf(err) != queue.CodeObjectInvalid {
 			t.Fatalf("%s: got %v (code %s)", name, err, queue.CodeOf(err))
 		}
@@ -113,7 +113,7 @@ func mismatches(t *testing.T, s blob.Store) {
 
 func brokenPuts(t *testing.T, s blob.Store) {
 	data := pattern(1, 300_000)
-	_, err := s.Put(canceled(), "uploads/a", bytes.NewReader(data), termsOf(data))
+	_, err := s.Put(canceled(), "uploads/a", bytes.NewReader(data), expectedFor(data))
 	wantKind(t, err, queue.KindCanceled)
 	wantGone(t, s, "uploads/a")
 
@@ -122,17 +122,17 @@ func brokenPuts(t *testing.T, s blob.Store) {
 		cancel()
 		return 0, context.Cause(ctx)
 	}))
-	_, err = s.Put(ctx, "uploads/a", half, termsOf(data))
+	_, err = s.Put(ctx, "uploads/a", half, expectedFor(data))
 	wantKind(t, err, queue.KindCanceled)
 	wantGone(t, s, "uploads/a")
 
 	broken := io.MultiReader(bytes.NewReader(data[:150_000]), iotest.ErrReader(errors.New("connection reset")))
-	_, err = s.Put(context.Background(), "uploads/a", broken, termsOf(data))
+	_, err = s.Put(context.Background(), "uploads/a", broken, expectedFor(data))
 	wantKind(t, err, queue.KindUnavailable)
 	wantGone(t, s, "uploads/a")
 
 	own := &queue.Error{Kind: queue.KindDenied}
-	_, err = s.Put(context.Background(), "uploads/a", iotest.ErrReader(own), termsOf(data))
+	_, err = s.Put(context.Background(), "uploads/a", iotest.ErrReader(own), expectedFor(data))
 	wantKind(t, err, queue.KindDenied)
 	mustPut(t, s, "uploads/a", data)
 	wantObject(t, s, "uploads/a", data)

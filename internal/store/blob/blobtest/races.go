@@ -19,10 +19,10 @@ const racers = 64
 
 func raceCases() []testCase {
 	return []testCase{
-		{"of many puts of one key exactly one wins, whole", func(t *testing.T, s blob.Store) { racingPuts(t, s) }},
+		{"exactly one concurrent put of a key succeeds", func(t *testing.T, s blob.Store) { racingPuts(t, s) }},
 		{"concurrent creates all survive", func(t *testing.T, s blob.Store) { racingCreates(t, s) }},
-		{"readers beside a delete see all or NotFound", func(t *testing.T, s blob.Store) { racingDeletes(t, s) }},
-		{"lists beside writes see whole objects in order", func(t *testing.T, s blob.Store) { racingLists(t, s) }},
+		{"readers during a delete see all or NotFound", func(t *testing.T, s blob.Store) { racingDeletes(t, s) }},
+		{"lists during writes see whole objects in order", func(t *testing.T, s blob.Store) { racingLists(t, s) }},
 	}
 }
 
@@ -36,7 +36,7 @@ func racingPuts(t *testing.T, s blob.Store) {
 		for i := range racers {
 			wg.Go(func() {
 				data := pattern(i, size+i)
-				_, err := s.Put(context.Background(), key, bytes.NewReader(data), termsOf(data))
+				_, err := s.Put(context.Background(), key, bytes.NewReader(data), expectedFor(data))
 				switch {
 				case err == nil:
 					winners.Add(1)
@@ -167,7 +167,7 @@ func racingLists(t *testing.T, s blob.Store) {
 					return
 				}
 				name := fmt.Sprintf("uploads/%d-%d", w, i)
-				if _, err = s.Put(context.Background(), name, bytes.NewReader(data), termsOf(data)); err != nil {
+				if _, err = s.Put(context.Background(), name, bytes.NewReader(data), expectedFor(data)); err != nil {
 					t.Errorf("put: %v", err)
 				}
 				if i%3 == 0 {
@@ -181,7 +181,7 @@ func racingLists(t *testing.T, s blob.Store) {
 	for writing.Load() > 0 {
 		for _, info := range listAll(t, s, "", 10) {
 			if info.Size != 2000 || info.Modified.IsZero() {
-				t.Fatalf("listed beside writes: %+v", info)
+				t.Fatalf("listed during writes: %+v", info)
 			}
 		}
 	}

@@ -18,7 +18,8 @@ const (
 	maxGroupCreates = 500
 )
 
-// appender writes the creates of one prefix to its open pack. Its goroutine runs only while creates are queued.
+// appender appends the objects of one prefix to its open pack. Creates that share one write and one sync form a group.
+// The appender's goroutine runs only while creates are queued.
 type appender struct {
 	s      *Store
 	prefix string
@@ -27,15 +28,16 @@ type appender struct {
 	queue   []*pendingCreate
 	running bool
 
-	// What follows belongs to the goroutine; running hands it from one to the next.
+	// The fields below are owned by the goroutine. The running flag ensures that there is only one at a time.
 	pack *pack
-	f    file // a handle of its own, which reports its own failed write-backs
+	f    file // not shared, so that this handle sees its own write-back errors
 	end  int64
 	meta []byte
 	vec  [][]byte
 }
 
-// The states of a pendingCreate. It leaves createWaiting once: the goroutine takes it, or its caller cancels.
+// The states of a pendingCreate. It leaves createWaiting exactly once, when the goroutine takes it or its caller
+// cancels.
 const (
 	createWaiting int32 = iota
 	createTaken
@@ -51,8 +53,8 @@ type pendingCreate struct {
 	done  chan struct{} // closed when key and err are set
 }
 
-// create queues data and waits for its group. A context that ends before the group is written gives Canceled; once the
-// write has begun data is in use, and the result is waited for.
+// create queues data and waits until its group is written. It returns Canceled if ctx ends before the write starts.
+// After that the write is using data, so create waits for the result.
 func (l *appender) create(ctx context.Context, data []byte) (string, error) {
 	c := &pendingCreate{data: data, done: make(chan struct{})}
 	c.entry = entry{
@@ -62,7 +64,7 @@ func (l *appender) create(ctx context.Context, data []byte) (string, error) {
 	l.queue = append(l.queue, c)
 	if !l.running {
 		l.running = true
-		l.s.writers.Add(1) // Close cannot have passed its Wait yet: the caller is counted, too
+		l.s.writers.Add(1) // safe against Close's Wait, because the caller is still counted in writers
 		go l.run()
 	}
 	l.mu.Unlock()
@@ -80,7 +82,7 @@ func (l *appender) create(ctx context.Context, data []byte) (string, error) {
 func (l *appender) run() {
 	defer l.s.writers.Done()
 	for {
-		group := l.take()
+		group := l.nextGroup()
 		if group == nil {
 			return
 		}
@@ -97,8 +99,8 @@ func (l *appender) run() {
 	}
 }
 
-// take takes the next group from the queue; nil, which ends the goroutine, if it is empty.
-func (l *appender) take() []*pendingCreate {
+// nextGroup dequeues the next group. If the queue is empty it returns nil, and the goroutine must exit.
+func (l *appender) nextGroup() []*pendingCreate {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var group []*pendingCreate
@@ -132,10 +134,10 @@ func (l *appender) write(group []*pendingCreate) error {
 		l.finishPack()
 	}
 	if l.pack == nil {
-		if err := l.begin(); err != nil {
+		if err := l.startPack(); err != nil {
 			return err
 		}
-	} else if err := l.inPlace(); err != nil {
+	} else if err := l.checkInPlace(); err != nil {
 		return err
 	}
 	l.encode(group)
@@ -199,8 +201,8 @@ func (l *appender) undo(cause error) error {
 	return err
 }
 
-// begin makes a new pack and syncs its header and name, so that a pack with entries always has a valid header.
-func (l *appender) begin() error {
+// startPack creates a pack and syncs its header and name, so that a pack with entries always has a valid header.
+func (l *appender) startPack() error {
 	p := l.s.newPack(l.prefix)
 	f, err := l.s.disk.Open(p.name(), true)
 	if err != nil {
@@ -215,7 +217,7 @@ func (l *appender) begin() error {
 		err = l.s.syncDir(packsDir)
 	}
 	if err != nil {
-		// A pack without entries holds nothing; what remains of it is removed by the next load.
+		// The pack has no entries. If removing it fails, the next load removes it.
 		return ioError("create pack", p.name(), errors.Join(err, f.Close(), l.s.disk.Remove(p.name())))
 	}
 	l.pack, l.f, l.end = p, f, packHeader
@@ -223,9 +225,9 @@ func (l *appender) begin() error {
 	return nil
 }
 
-// inPlace refuses to write to a pack that is no longer at its path, where the next start would not find it. The next
-// group then begins a new pack.
-func (l *appender) inPlace() error {
+// checkInPlace returns an error if the open pack is no longer at its path, because a restart would not find it. The
+// next group then starts a new pack.
+func (l *appender) checkInPlace() error {
 	name := l.pack.name()
 	found, err := l.s.disk.InPlace(name, l.f)
 	if err != nil {
@@ -241,7 +243,7 @@ func (l *appender) inPlace() error {
 	}
 }
 
-// finishPack ends the open pack.
+// finishPack closes and seals the open pack.
 func (l *appender) finishPack() {
 	p := l.pack
 	// Everything acknowledged is synced; a failed close does not change that.
@@ -250,7 +252,7 @@ func (l *appender) finishPack() {
 	l.s.seal(p)
 }
 
-// close runs after all writers have ended.
+// close closes the open pack. All writers must have finished.
 func (l *appender) close() error {
 	if l.f == nil {
 		return nil

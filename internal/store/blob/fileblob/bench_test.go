@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 )
 
-// BenchmarkCreate measures durable creates: every one is synced when it is answered.
+// BenchmarkCreate measures durable creates: each one is synced before it returns.
 func BenchmarkCreate(b *testing.B) {
 	for _, size := range []int{1 << 10, 100 << 10, 1 << 20} {
 		for _, callers := range []int{1, 8, 16, 64} {
@@ -22,7 +22,7 @@ func BenchmarkCreate(b *testing.B) {
 	}
 }
 
-// BenchmarkCreateFile stores the same sizes in object files, to place the threshold.
+// BenchmarkCreateFile stores objects in separate files, as a comparison for choosing Options.SmallBytes.
 func BenchmarkCreateFile(b *testing.B) {
 	for _, size := range []int{100 << 10, 1 << 20, 4 << 20} {
 		for _, callers := range []int{1, 16} {

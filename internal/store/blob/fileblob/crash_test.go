@@ -25,7 +25,7 @@ func openMem(t testing.TB, d *memDisk) *Store {
 	return s
 }
 
-// TestMemDiskConformance shows that the disk of the tests below behaves as a real one.
+// TestMemDiskConformance checks that memDisk, which the tests below use, behaves like a real disk.
 func TestMemDiskConformance(t *testing.T) {
 	var d *memDisk
 	blobtest.Run(t, blobtest.Harness{
@@ -44,12 +44,12 @@ func TestMemDiskConformance(t *testing.T) {
 	})
 }
 
-// history is what callers were told.
+// history records the results that the store returned to its callers.
 type history struct {
 	mu      sync.Mutex
 	stored  map[string][]byte
-	deleted map[string]bool // asked for
-	gone    map[string]bool // confirmed
+	deleted map[string]bool // deletion was requested
+	gone    map[string]bool // deletion was acknowledged
 }
 
 func newHistory() *history {
@@ -72,7 +72,7 @@ func (h *history) snapshot() *history {
 	return c
 }
 
-// check holds a store to a history that was taken before the crash it went through.
+// check verifies s against a history recorded before the crash.
 func (h *history) check(s *Store) error {
 	ctx := context.Background()
 	for key, data := range h.stored {
@@ -87,7 +87,7 @@ func (h *history) check(s *Store) error {
 			return fmt.Errorf("%s was acknowledged, but reads %d bytes, %w", key, len(got), err)
 		}
 	}
-	// Whatever is listed beyond that must at least be read in whole or be known as damaged.
+	// No deleted object may be listed, and every listed object that can be read must match its checksum.
 	after := ""
 	for {
 		page, err := s.List(ctx, "", after, 100)
@@ -113,14 +113,14 @@ func (h *history) check(s *Store) error {
 	}
 }
 
-// work runs callers that create, put and delete until stop.
-func work(s *Store, h *history, seed uint64, callers int, stop <-chan struct{}) *sync.WaitGroup {
+// startWorkload starts goroutines that create, put and delete objects until stop is closed.
+func startWorkload(s *Store, h *history, seed uint64, callers int, stop <-chan struct{}) *sync.WaitGroup {
 	var wg sync.WaitGroup
 	for c := range callers {
 		wg.Go(func() {
 			rng := rand.New(rand.NewPCG(seed, uint64(c)))
 			var mine []string
-			// Bounded, since each look at what is left reads all of it.
+			// Bound the number of objects, because each check reads all of them.
 			for i := range 150 {
 				select {
 				case <-stop:
@@ -138,7 +138,7 @@ func step(s *Store, h *history, rng *rand.Rand, mine []string, name string) []st
 	ctx := context.Background()
 	size := rng.IntN(6000)
 	if rng.IntN(8) == 0 {
-		size = 33_000 + rng.IntN(5000) // past SmallBytes of these tests
+		size = 33_000 + rng.IntN(5000) // larger than SmallBytes in these tests
 	}
 	data := make([]byte, size)
 	for i := range data {
@@ -175,9 +175,9 @@ func step(s *Store, h *history, rng *rand.Rand, mine []string, name string) []st
 	return append(mine, key)
 }
 
-// TestCrashUnderLoad cuts the power at arbitrary moments while callers work, loses any part of what
-// was not synced, and holds what comes up again to what was answered before the cut. Then the work
-// goes on and the power is cut again.
+// TestCrashUnderLoad simulates power failures at random moments under load, each losing an arbitrary part of the
+// unsynced data. The recovered store must have everything acknowledged before the failure. The workload then resumes on
+// the recovered disk.
 func TestCrashUnderLoad(t *testing.T) {
 	const rounds, lives = 4, 3
 	const seed = 1
@@ -201,18 +201,18 @@ func TestCrashUnderLoad(t *testing.T) {
 	}
 }
 
-// cutPower looks at what would be left of d, again and again while callers work.
+// cutPower repeatedly takes a crash image of d under load and verifies it.
 func cutPower(t *testing.T, d *memDisk, s *Store, h *history, rng *rand.Rand) error {
 	const cuts = 10
 	stop := make(chan struct{})
-	wg := work(s, h, rng.Uint64(), 4, stop)
+	wg := startWorkload(s, h, rng.Uint64(), 4, stop)
 	defer wg.Wait()
 	defer close(stop)
 	for range cuts {
 		time.Sleep(time.Duration(rng.IntN(3000)) * time.Microsecond)
 		before := h.snapshot()
 		after := d.crash(rng)
-		// A delete that was asked for between the two looks may have happened.
+		// A delete requested between the snapshot and the crash may have taken effect.
 		h.mu.Lock()
 		for key := range h.deleted {
 			before.deleted[key] = true
@@ -225,8 +225,8 @@ func cutPower(t *testing.T, d *memDisk, s *Store, h *history, rng *rand.Rand) er
 	return nil
 }
 
-// TestFaultAtEveryStep fails each change to the disk in turn, in each way, in the middle of a fixed
-// run of calls. What was answered well must hold, at once and after a crash; the store must go on.
+// TestFaultAtEveryStep injects each kind of fault into each disk change of a fixed workload. Acknowledged results must
+// hold both immediately and after a crash, and the store must remain usable.
 func TestFaultAtEveryStep(t *testing.T) {
 	kinds := map[string]faultKind{
 		"before": faultBefore, "after": faultAfter, "half": faultHalf, "full": faultFullBefore, "full halfway": faultFullHalf,
@@ -245,7 +245,7 @@ func TestFaultAtEveryStep(t *testing.T) {
 	}
 }
 
-// faultRun fails the step number at; it reports whether the run has that many.
+// faultRun runs the workload with a fault at step number at. It reports whether the workload reached that step.
 func faultRun(t *testing.T, kind faultKind, at int) bool {
 	t.Helper()
 	d := newMemDisk()

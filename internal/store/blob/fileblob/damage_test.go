@@ -43,8 +43,8 @@ func mustLocate(t testing.TB, key string) location {
 	return loc
 }
 
-// TestTornTail cuts and damages the last entry of a pack at every byte: the earlier entries are
-// unharmed, the last one is never read with other bytes, and the store goes on.
+// TestTornTail truncates or damages the last entry of a pack at every byte. Earlier entries must stay intact, the last
+// one must never return wrong bytes, and the store must remain usable.
 func TestTornTail(t *testing.T) {
 	first, second := bytes.Repeat([]byte("first "), 30), bytes.Repeat([]byte("second"), 30)
 	d := newMemDisk()
@@ -107,12 +107,12 @@ func TestDamageHidesOneEntryOnly(t *testing.T) {
 	if got := kindOfGet(s, keys[4], blob.Span{Pos: 1, Len: 1}); got != queue.KindCorrupt {
 		t.Fatalf("the damaged entry is %v", got)
 	}
-	// Damaged bytes are found by whole reads; a span is the caller's to check.
+	// A whole read detects damaged data. The caller must verify a span itself.
 	d.edit(t, "00000001.pack", func(b []byte) []byte { b[mustLocate(t, keys[5]).pos+entryHeader+9] ^= 1; return b })
 	if got := kindOfGet(s, keys[5], blob.Span{}); got != queue.KindCorrupt {
 		t.Fatalf("the entry with damaged bytes is %v", got)
 	}
-	// A damaged pack header makes what the pack holds Corrupt, not NotFound, and stops nobody else.
+	// With a damaged pack header, the pack's objects are Corrupt rather than NotFound, and other calls still work.
 	d.edit(t, "00000001.pack", func(b []byte) []byte { b[30] ^= 1; return b })
 	_ = s.Close()
 	s = openMem(t, d)
@@ -125,7 +125,7 @@ func TestDamageHidesOneEntryOnly(t *testing.T) {
 	}
 }
 
-// TestMessagesCannotPoseAsEntries stores bytes that look like an entry and asks for them.
+// TestMessagesCannotPoseAsEntries stores data that looks like an entry and tries to read it with forged keys.
 func TestMessagesCannotPoseAsEntries(t *testing.T) {
 	d := newMemDisk()
 	s := openMem(t, d)
@@ -205,7 +205,7 @@ func TestDamagedObjectFile(t *testing.T) {
 	}
 }
 
-// TestFailedSyncPoisonsThePack: after it nothing unsynced is shown and nothing more is appended.
+// After a failed sync, the pack must not expose unsynced entries or accept new ones.
 func TestFailedSyncPoisonsThePack(t *testing.T) {
 	d := newMemDisk()
 	s := openMem(t, d)
@@ -239,7 +239,7 @@ func TestFailedSyncPoisonsThePack(t *testing.T) {
 	if mustLocate(t, after).seq == mustLocate(t, before).seq {
 		t.Fatal("the poisoned pack was appended to")
 	}
-	// The retry must reach the disk, though the byte is set already in the system's memory.
+	// The retry must reach the disk, although the state byte is already set in the page cache.
 	if err = s.Delete(context.Background(), before); err != nil {
 		t.Fatal(err)
 	}
@@ -252,8 +252,8 @@ func TestFailedSyncPoisonsThePack(t *testing.T) {
 	}
 }
 
-// TestNoRoom: a limit of the file size, of the process or of the file system, is as a full disk.
-func TestNoRoom(t *testing.T) {
+// Exceeding the file size limit of the process or file system is reported like a full disk.
+func TestSizeLimitIsReportedAsFull(t *testing.T) {
 	for _, cause := range []syscall.Errno{syscall.ENOSPC, syscall.EFBIG} {
 		if err := ioError("write", "pack", &os.PathError{Op: "write", Err: cause}); queue.CodeOf(err) != queue.CodeStorageFull {
 			t.Errorf("%v: %v", cause, err)
@@ -292,7 +292,7 @@ func TestFullDisk(t *testing.T) {
 		d.setFault(nil)
 		second := create(t, s, []byte("second"))
 		if mustLocate(t, second).seq != mustLocate(t, first).seq {
-			t.Fatal("a full disk cost the pack")
+			t.Fatal("a full disk caused a new pack to be started")
 		}
 		for _, store := range []*Store{s, openMem(t, d.crash(newRand(3)))} {
 			page, err := store.List(context.Background(), "", "", 10)
@@ -308,7 +308,7 @@ func TestReadOnlyFolder(t *testing.T) {
 	if !queue.Is(err, queue.KindUnavailable) || !strings.Contains(err.Error(), "cannot be written") {
 		t.Fatal(err)
 	}
-	// A file in the place of the folder cannot be written to by anyone, whoever runs the test.
+	// Use a regular file as the folder, because that fails for every user, including root.
 	path := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -320,8 +320,8 @@ func TestReadOnlyFolder(t *testing.T) {
 	}
 }
 
-// TestFolderIsTakenAway: nothing is acknowledged that went to files which the next start will not find.
-func TestFolderIsTakenAway(t *testing.T) {
+// The store must not acknowledge writes to files that it would not find after a restart.
+func TestCreateFailsIfFilesWereMoved(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "objects")
 	s := openStore(t, dir, Options{})
 	create(t, s, []byte("before"))
@@ -356,7 +356,7 @@ func TestFolderIsTakenAway(t *testing.T) {
 	create(t, s, []byte("into a new pack"))
 }
 
-func TestSecondOpenIsRefused(t *testing.T) {
+func TestSecondOpenFails(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "made", "on", "the", "way")
 	s := openStore(t, dir, Options{})
 	_, err := Open(dir, time.Now, Options{})
@@ -404,14 +404,14 @@ func TestEmptyPacksAreRemoved(t *testing.T) {
 	d := newMemDisk()
 	s := openMem(t, d)
 	var keys []string
-	for i := range 40 { // some packs of 64 KiB
+	for i := range 40 { // fills several 64 KiB packs
 		keys = append(keys, create(t, s, bytes.Repeat([]byte{byte(i)}, 6000)))
 	}
 	full := s.Stats().Packs
 	if full < 4 {
 		t.Fatalf("%d packs", full)
 	}
-	// A reader that holds the pack open reads on while it is removed.
+	// A reader with an open handle can still read the pack after its removal.
 	h, err := s.handles.acquire(1)
 	if err != nil {
 		t.Fatal(err)
@@ -426,7 +426,7 @@ func TestEmptyPacksAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.release()
-	// The pack in use is removed once it is sealed: here by the restart after it.
+	// The open pack is removed only after it is sealed, which the restart does.
 	if err = s.Delete(context.Background(), keys[39]); err != nil {
 		t.Fatal(err)
 	}
@@ -479,7 +479,7 @@ func TestManyPrefixes(t *testing.T) {
 	}
 }
 
-// TestCanceledWhileWaiting gives up on a create that has not been taken by the writer.
+// TestCanceledWhileWaiting cancels a create that the appender has not dequeued yet.
 func TestCanceledWhileWaiting(t *testing.T) {
 	d := newMemDisk()
 	s := openMem(t, d)
@@ -493,10 +493,10 @@ func TestCanceledWhileWaiting(t *testing.T) {
 			<-release
 		}
 	})
-	answered := make(chan error, 1)
+	result := make(chan error, 1)
 	go func() {
 		_, err := s.Create(context.Background(), blob.PrefixBatches, []byte("under way"))
-		answered <- err
+		result <- err
 	}()
 	<-reached
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
@@ -506,7 +506,7 @@ func TestCanceledWhileWaiting(t *testing.T) {
 		t.Fatal(err)
 	}
 	close(release)
-	if err = <-answered; err != nil {
+	if err = <-result; err != nil {
 		t.Fatal(err)
 	}
 	d.setGate(nil)

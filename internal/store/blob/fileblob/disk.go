@@ -12,32 +12,31 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// disk is the file system below the store's folder, with the few calls that the store makes. It is
-// an interface so that tests can fail each call, or lose what was not synced, as a power cut does.
-// Names are relative and use "/".
+// disk is the file system under the store's folder. It is an interface so that tests can fail any call, or discard
+// unsynced data as a power failure does. Names are relative and use "/".
 type disk interface {
 	// Open opens a file for reading and writing; with create it must not exist before.
 	Open(name string, create bool) (file, error)
-	// Link gives old a further name; fs.ErrExist if that is taken, decided atomically.
+	// Link creates name as a hard link to old. It fails atomically with fs.ErrExist if name exists.
 	Link(old, name string) error
 	// Remove removes a file or an empty folder.
 	Remove(name string) error
-	// Mkdir makes a folder; one that exists is no error.
+	// Mkdir creates a folder. It is not an error if the folder exists.
 	Mkdir(name string) error
 	// SyncDir makes the names in a folder durable.
 	SyncDir(name string) error
-	// ReadDir gives the names in a folder, in no particular order.
+	// ReadDir returns the names in a folder, in no particular order.
 	ReadDir(name string) ([]string, error)
 	// InPlace reports whether name is still the path of the open file f. Writes to a file that was moved or removed,
 	// alone or with its folder, would be lost at the next start.
 	InPlace(name string, f file) (bool, error)
 }
 
-// file is one open file. Reads and writes at offsets are safe beside each other.
+// file is an open file. ReadAt and WriteAt are safe for concurrent use.
 type file interface {
 	io.ReaderAt
 	io.WriterAt
-	// WriteVec writes bufs one after the other from off on, in as few calls as possible.
+	// WriteVec writes bufs consecutively, starting at off, in as few system calls as possible.
 	WriteVec(bufs [][]byte, off int64) error
 	Truncate(size int64) error
 	// Sync makes content and size durable. Each handle reports a failed write-back on its own.
@@ -145,7 +144,7 @@ func ioError(op, subject string, err error) error {
 	return &queue.Error{Op: op, Subject: subject, Kind: kind, Message: message, Err: err}
 }
 
-// unknownOutcome is the error for a write whose sync failed: its bytes may be on disk or not.
+// unknownOutcome returns the error for a write whose sync failed, so that its bytes may or may not be on disk.
 func unknownOutcome(op, subject string, err error) error {
 	return &queue.Error{
 		Op: op, Subject: subject, Kind: queue.KindOutcomeUnknown,
@@ -157,4 +156,6 @@ func corrupt(op, subject, message string, err error) error {
 	return &queue.Error{Op: op, Subject: subject, Kind: queue.KindCorrupt, Message: message, Err: err}
 }
 
-func short(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }
+func isShortRead(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+}

@@ -1,8 +1,6 @@
-// Package fileblob keeps objects in local files, durably: the object store of the local server.
-//
-// Vocabulary: a pack is an append-only file of many small objects with one key prefix; an entry is one object in a
-// pack, a header and its bytes; an appender writes the open pack of one prefix; a group is the creates that share one
-// write and one sync; an object file holds one large or named object and ends in a footer.
+// Package fileblob is the object store of the local server. It stores objects durably in local files. Small objects
+// are appended to shared pack files as entries. Each large or caller-named object has its own object file, which ends
+// in a footer.
 //
 // Layout of the folder (docs/internals/formats.md, "Local object files"):
 //
@@ -15,8 +13,8 @@
 // Invariants:
 //   - Group commit without a timer: Create returns after its bytes are synced; creates that arrive during a sync
 //     share the next one.
-//   - There is no index: the key of a packed object is its location, which the entry's header must confirm. An
-//     invented key is NotFound, whatever bytes it points at.
+//   - There is no index: the key of a packed object is its location, which the entry's header must confirm. A
+//     forged key is NotFound, whatever bytes it points at.
 //   - Entries past the last sync are not readable. After a failed sync a pack takes no more entries, and only those
 //     up to its last good sync can be read: the kernel may have dropped the dirty pages.
 //   - A pack is never appended to after a restart, so a torn write damages only its own entry.
@@ -52,7 +50,8 @@ const (
 	// directory changes, which are negligible only for larger objects.
 	defaultSmallBytes = 1 << 20
 	maxSmallBytes     = 8 << 20
-	// maxAppenders bounds the packs open for writing. Prefixes are few; objects of further ones become object files.
+	// maxAppenders bounds the packs open for writing. There are few prefixes in practice; objects under any additional
+	// prefix are stored as object files.
 	maxAppenders = 64
 	// maxHandles bounds the packs that are kept open for reading.
 	maxHandles = 64
@@ -60,13 +59,13 @@ const (
 
 // Options are the optional arguments of Open.
 type Options struct {
-	// IDs makes nonces and salts; nil means random ones. Two stores must not be given equal ones.
+	// IDs generates nonces and salts; nil means random. Two stores must not generate the same sequence.
 	IDs *queue.IDs
 	// PackBytes is the size at which a pack is full: 64 KiB to 1 GiB; 0 means 256 MiB.
 	PackBytes int64
 	// SmallBytes is the size up to which an object goes to a pack: 1 to 8 MiB; 0 means 1 MiB.
 	SmallBytes int64
-	// ReadOnly opens a folder that exists and changes nothing in it. Writes and deletes end with errors.
+	// ReadOnly opens an existing folder without modifying it. Writes and deletes return errors.
 	ReadOnly bool
 
 	// disk replaces the folder in tests.
@@ -92,7 +91,7 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// Stats are figures for metrics, counted since Open but for Packs.
+// Stats holds values for metrics. The counters start at Open; Packs and OpenPacks are gauges.
 type Stats struct {
 	BytesWritten int64 // bytes handed to the file system, headers included
 	Fsyncs       int64 // syncs of files and folders
@@ -113,8 +112,8 @@ type Store struct {
 	// shards remembers which folders of object files are known to exist durably.
 	shards  [256]atomic.Bool
 	handles *handles
-	// gate is what a Hold closes.
-	gate *semaphore.Weighted
+	// holdSem is acquired in full by Hold, and with weight 1 by each change that must wait for holds.
+	holdSem *semaphore.Weighted
 
 	mu        sync.Mutex // guards all below; never held during a file operation
 	packs     map[uint32]*pack
@@ -126,15 +125,15 @@ type Store struct {
 
 var _ blob.Store = (*Store)(nil)
 
-// Open opens the folder dir, making it if it does not exist, and removes what a crash left in tmp.
-// Unavailable if another process uses the folder or it cannot be written. The caller must Close.
+// Open opens the folder dir, creating it if necessary, and removes temporary files left by a crash. It returns
+// Unavailable if another process is using the folder or it is not writable. The caller must call Close.
 func Open(dir string, clock queue.Clock, opts Options) (*Store, error) {
 	opts, err := opts.withDefaults()
 	if err != nil {
 		return nil, err
 	}
 	s := &Store{
-		dir: dir, disk: opts.disk, clock: clock, opts: opts, gate: semaphore.NewWeighted(wholeGate),
+		dir: dir, disk: opts.disk, clock: clock, opts: opts, holdSem: semaphore.NewWeighted(holdWeight),
 		packs: map[uint32]*pack{}, appenders: map[string]*appender{},
 	}
 	if s.disk == nil {
@@ -155,13 +154,13 @@ func Open(dir string, clock queue.Clock, opts Options) (*Store, error) {
 	return s, nil
 }
 
-// makeFolder makes dir and its missing parents, and makes their names durable by sync, each before anything is put into it. The
-// name of an empty folder may not be durable yet, whoever made it.
+// makeFolder creates dir and its missing parents, and syncs each name before it creates anything inside. It also syncs
+// the name of an existing empty folder, because whoever created it may not have done so.
 func makeFolder(dir string, sync func(string) error) error {
 	parent := filepath.Dir(dir)
 	if f, err := os.Open(dir); err == nil {
 		if _, err := f.Readdirnames(1); errors.Is(err, io.EOF) {
-			_ = sync(parent) // this user may lack the right to, as of a volume's mount point
+			_ = sync(parent) // best effort: the parent of a mount point, for example, may be inaccessible
 		}
 		return f.Close()
 	}
@@ -217,7 +216,7 @@ func (s *Store) begin(ctx context.Context, op, key string) (done func(), err err
 	return s.writers.Done, nil
 }
 
-// Stats gives figures for metrics.
+// Stats returns the current metric values.
 func (s *Store) Stats() Stats {
 	s.mu.Lock()
 	packs := len(s.packs)
@@ -246,12 +245,12 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 		}
 	}
 	key := prefix + "o" + s.opts.IDs.ID()
-	terms := blob.Expected{Size: size, CRC32C: blob.CRC32C(data), HasCRC32C: true}
-	_, err = s.putFile(ctx, key, bytes.NewReader(data), terms)
+	want := blob.Expected{Size: size, CRC32C: blob.CRC32C(data), HasCRC32C: true}
+	_, err = s.putFile(ctx, key, bytes.NewReader(data), want)
 	return key, err
 }
 
-// appender finds or makes the one of prefix; nil if there are too many.
+// appender returns the appender for prefix, creating it if necessary. It returns nil if there are too many.
 func (s *Store) appender(prefix string) *appender {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -263,12 +262,12 @@ func (s *Store) appender(prefix string) *appender {
 	return l
 }
 
-// Put implements blob.Store. A key in the form of a packed object's is Invalid.
-func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
+// Put implements blob.Store. It returns Invalid for a key that has the format of a packed object's key.
+func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
 	if err := blob.ValidateKey("key", key); err != nil {
 		return blob.Info{}, err
 	}
-	if err := terms.Validate(); err != nil {
+	if err := want.Validate(); err != nil {
 		return blob.Info{}, err
 	}
 	if _, packed := parseLocation(key); packed {
@@ -279,10 +278,11 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Exp
 		return blob.Info{}, err
 	}
 	defer done()
-	return s.putFile(ctx, key, r, terms)
+	return s.putFile(ctx, key, r, want)
 }
 
-// Delete implements blob.Store. It waits for a Hold. OutcomeUnknown if a sync failed: any number of the keys may be gone.
+// Delete implements blob.Store. It blocks during a Hold. If a sync fails it returns OutcomeUnknown, and any number of
+// the keys may have been deleted.
 func (s *Store) Delete(ctx context.Context, keys ...string) error {
 	packed := map[uint32][]location{}
 	var files []string

@@ -25,7 +25,7 @@ func openStore(t testing.TB, dir string, opts Options) *Store {
 func TestConformance(t *testing.T) {
 	sizes := map[string]Options{
 		"default packs": {},
-		// Packs that are full after a few objects, so that the suite crosses their ends.
+		// These packs fill up after a few objects, so the suite crosses pack boundaries.
 		"tiny packs":  {PackBytes: minPackBytes},
 		"large packs": {SmallBytes: 4 << 20},
 	}

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestFoldersAreDurable: after a power loss the names are there of all folders that lead to the objects, even if an earlier start
-// stopped between making a folder and syncing its name.
+// TestFoldersAreDurable checks that the name of every folder on the path to the store is synced, even if an earlier
+// start stopped between creating a folder and syncing its name.
 func TestFoldersAreDurable(t *testing.T) {
 	for name, made := range map[string]string{"the first start": "", "after a stop": "a/b", "made by hand": "a/b/c"} {
 		t.Run(name, func(t *testing.T) {

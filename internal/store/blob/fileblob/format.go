@@ -14,7 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The forms of a pack and of a packed key; docs/internals/formats.md, "Local object files", has the tables.
+// This file encodes packs and the keys of packed objects. See "Local object files" in docs/internals/formats.md.
 
 const (
 	packMagic   = "SPLWPCK1"
@@ -28,12 +28,12 @@ const (
 	saltBytes  = 32
 	tagBytes   = 8
 
-	// stateAt is the place of the state byte in an entry header; the tag leaves it out.
+	// stateAt is the offset of the state byte in an entry header. The tag does not cover this byte.
 	stateAt      = 4
 	stateLive    = 1
 	stateDeleted = 0
 
-	// maxEntryBytes is what the six digits of a length in a key can say.
+	// maxEntryBytes is the largest length that fits in a key's six hexadecimal digits.
 	maxEntryBytes = 1<<24 - 1
 )
 
@@ -42,8 +42,8 @@ type packInfo struct {
 	seq     uint32
 	prefix  string
 	created queue.Millis
-	// salt is the secret that entry tags and key checks are made with. It never leaves the
-	// folder, so bytes of a message cannot pose as an entry, nor an invented key as a real one.
+	// salt is the secret key for entry tags and key checks. It never leaves the folder, so neither an entry nor a key
+	// can be forged.
 	salt [saltBytes]byte
 }
 
@@ -76,17 +76,17 @@ func decodePack(b []byte) (packInfo, bool) {
 	return p, blob.ValidatePrefix("prefix", p.prefix) == nil
 }
 
-// entry is the content of an entry's header.
+// entry is the header of one object in a pack. The object's bytes follow it.
 type entry struct {
 	nonce   string
-	pos     int64 // of the header in its pack, bytes
-	size    int64 // of the data, bytes
+	pos     int64 // byte offset of the header in its pack
+	size    int64 // length of the data in bytes
 	sum     uint32
 	created queue.Millis
 	deleted bool
 }
 
-// stride is the room that an entry of size bytes takes in a pack.
+// stride returns the space that an entry of size bytes takes in a pack, including header and padding.
 func stride(size int64) int64 {
 	return (entryHeader + size + entryAlign - 1) / entryAlign * entryAlign
 }
@@ -118,7 +118,7 @@ func entryTag(salt *[saltBytes]byte, b []byte) [tagBytes]byte {
 	return [tagBytes]byte(sum[:tagBytes])
 }
 
-// decodeEntry reads the header that should stand at pos of the pack with salt.
+// decodeEntry decodes and authenticates the entry header at pos in the pack with the given salt.
 func decodeEntry(b []byte, pos int64, salt *[saltBytes]byte) (entry, bool) {
 	if len(b) < entryHeader || string(b[:4]) != entryMagic || b[stateAt] > stateLive {
 		return entry{}, false
@@ -137,7 +137,7 @@ func decodeEntry(b []byte, pos int64, salt *[saltBytes]byte) (entry, bool) {
 	return e, ok
 }
 
-// location is what the key of a packed object says.
+// location is the parsed key of a packed object.
 type location struct {
 	prefix string
 	seq    uint32
@@ -164,8 +164,8 @@ func (l *location) String() string {
 	return fmt.Sprintf("%sp%08x-%08x-%06x-%s%s", l.prefix, l.seq, l.pos, l.size, l.nonce, l.check)
 }
 
-// checkFor is a keyed hash of the key: it tells an invented key from a real one whose entry is
-// damaged, which are NotFound and Corrupt.
+// checkFor returns a keyed hash of the key. It distinguishes a forged key (NotFound) from a real key whose entry is
+// damaged (Corrupt).
 func (l *location) checkFor(salt *[saltBytes]byte) string {
 	var in [saltBytes + 20 + nonceChars]byte
 	copy(in[:], salt[:])
@@ -177,7 +177,7 @@ func (l *location) checkFor(salt *[saltBytes]byte) string {
 	return hex.EncodeToString(sum[:checkChars/2])
 }
 
-func (l *location) genuine(salt *[saltBytes]byte) bool {
+func (l *location) isAuthentic(salt *[saltBytes]byte) bool {
 	return subtle.ConstantTimeCompare([]byte(l.check), []byte(l.checkFor(salt))) == 1
 }
 
@@ -199,7 +199,7 @@ func parseLocation(key string) (loc location, ok bool) {
 	return loc, ok1 && ok2 && ok3 && ok4 && queue.ValidID(loc.nonce)
 }
 
-// parseHex takes lower-case digits only: one value has one text.
+// parseHex accepts only lower-case digits, so that each value has one text form.
 func parseHex(s string) (uint64, bool) {
 	for i := range len(s) {
 		if c := s[i]; (c < '0' || c > '9') && (c < 'a' || c > 'f') {

@@ -23,7 +23,7 @@ func samplePack() (packInfo, entry) {
 	return p, entry{nonce: "0123456789abcdef", pos: 256, size: 300, sum: 0xdeadbeef, created: 1_800_000_000_123}
 }
 
-// TestFormatIsPinned holds the bytes that docs/internals/formats.md describes.
+// TestFormatIsPinned checks the encodings that docs/internals/formats.md describes against golden values.
 func TestFormatIsPinned(t *testing.T) {
 	p, e := samplePack()
 	b := make([]byte, entryHeader)
@@ -57,17 +57,17 @@ func TestObjectNames(t *testing.T) {
 		seen[base] = key
 		got, hashed := keyOfName(base)
 		if hashed != (len(key) > 99) || (!hashed && got != key) {
-			t.Errorf("name %s gives %q, %v", base, got, hashed)
+			t.Errorf("name %s returns %q, %v", base, got, hashed)
 		}
 	}
-	for _, stranger := range []string{"", ".obj", "k.obj", "x", "ka", ".DS_Store", "k..obj", "k+a.obj", "kA.obj", "k^.obj", "k^0.obj", "ka .obj", "k" + strings.Repeat("a", 250) + ".obj"} {
-		if key, hashed := keyOfName(stranger); key != "" || hashed {
-			t.Errorf("%q passes as %q", stranger, key)
+	for _, foreign := range []string{"", ".obj", "k.obj", "x", "ka", ".DS_Store", "k..obj", "k+a.obj", "kA.obj", "k^.obj", "k^0.obj", "ka .obj", "k" + strings.Repeat("a", 250) + ".obj"} {
+		if key, hashed := keyOfName(foreign); key != "" || hashed {
+			t.Errorf("%q passes as %q", foreign, key)
 		}
 	}
 }
 
-// FuzzEntry: a header that decodes encodes to the same bytes, and no other salt accepts it.
+// FuzzEntry checks that a valid header round-trips, and that it is invalid with a different salt.
 func FuzzEntry(f *testing.F) {
 	p, e := samplePack()
 	b := make([]byte, entryHeader)
@@ -91,7 +91,7 @@ func FuzzEntry(f *testing.F) {
 	})
 }
 
-// FuzzLocation: a key that parses renders to itself.
+// FuzzLocation checks that a parsed key round-trips.
 func FuzzLocation(f *testing.F) {
 	p, e := samplePack()
 	f.Add(p.key(&e))
@@ -104,7 +104,7 @@ func FuzzLocation(f *testing.F) {
 	})
 }
 
-// FuzzPackHeader and FuzzFooter: no input panics, and what decodes encodes to the same bytes.
+// FuzzPackHeader checks that no input makes decodePack panic.
 func FuzzPackHeader(f *testing.F) {
 	p, _ := samplePack()
 	f.Add(p.encode())

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
-// handles keeps the packs that were used last open, for reading and for marking deletions.
+// handles is an LRU cache of open packs, used for reading and for marking entries deleted.
 type handles struct {
 	disk disk
 
@@ -14,16 +14,16 @@ type handles struct {
 	open *simplelru.LRU[uint32, *handle]
 }
 
-// handle is an open pack. It is closed when its last user is done with it and it is no longer kept.
+// handle is a reference-counted open pack. It is closed once it has no users and has left the cache.
 type handle struct {
 	owner *handles
 	f     file
-	refs  int // its users, and one while it is kept
+	refs  int // number of users, plus one while cached
 }
 
 func newHandles(d disk, limit int) *handles {
-	// The error is of a limit that is not positive.
-	open, _ := simplelru.NewLRU(limit, func(_ uint32, h *handle) { h.drop() })
+	// NewLRU fails only if limit is not positive.
+	open, _ := simplelru.NewLRU(limit, func(_ uint32, h *handle) { h.unref() })
 	return &handles{disk: d, open: open}
 }
 
@@ -33,13 +33,13 @@ func (hs *handles) count() int {
 	return hs.open.Len()
 }
 
-// acquire gives an open handle of a pack; the caller must release it. The error is the disk's.
+// acquire returns an open handle for a pack, which the caller must release. Disk errors are returned unwrapped.
 func (hs *handles) acquire(seq uint32) (*handle, error) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	h, ok := hs.open.Get(seq)
 	if !ok {
-		// Opening under the lock makes others wait some microseconds, and never opens a pack twice.
+		// Opening under the lock delays other callers by microseconds, but ensures that a pack is opened only once.
 		f, err := hs.disk.Open(packName(seq), false)
 		if err != nil {
 			return nil, err
@@ -51,21 +51,21 @@ func (hs *handles) acquire(seq uint32) (*handle, error) {
 	return h, nil
 }
 
-// drop gives up one ref; the caller holds the lock.
-func (h *handle) drop() {
+// unref releases one reference. The caller must hold the lock.
+func (h *handle) unref() {
 	if h.refs--; h.refs == 0 {
-		_ = h.f.Close() // it was read, or synced before; there is nothing to lose
+		_ = h.f.Close() // writes were already synced, so no data can be lost
 	}
 }
 
 func (h *handle) release() {
 	h.owner.mu.Lock()
 	defer h.owner.mu.Unlock()
-	h.drop()
+	h.unref()
 }
 
-// forget no longer keeps the handle of a pack that is removed.
-func (hs *handles) forget(seq uint32) {
+// evict drops the handle of a removed pack from the cache.
+func (hs *handles) evict(seq uint32) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	hs.open.Remove(seq)

@@ -15,23 +15,24 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 )
 
-// wholeGate is the weight of a hold; a change that waits for holds has 1.
-const wholeGate = math.MaxInt32
+// holdWeight is the semaphore weight of a Hold. A change that waits for holds has weight 1.
+const holdWeight = math.MaxInt32
 
-// Hold keeps every object as it is until release is called: deletions wait. So do new plain files, because other programs
-// take each one for valid, whether a record names it or not. All other writes go on. What waits comes before the next hold.
+// Hold blocks deletions until release is called. It also blocks new plain files, because other programs treat every
+// such file as valid, whether or not a record refers to it. All other writes continue. Blocked calls run before the
+// next hold starts.
 func (s *Store) Hold(ctx context.Context) (release func(), err error) {
-	return s.enter(ctx, "hold objects", wholeGate)
+	return s.enter(ctx, "hold objects", holdWeight)
 }
 
 func (s *Store) enter(ctx context.Context, op string, weight int64) (leave func(), err error) {
-	if s.gate.Acquire(ctx, weight) != nil {
+	if s.holdSem.Acquire(ctx, weight) != nil {
 		return nil, blob.Canceled(ctx, op, "")
 	}
-	return func() { s.gate.Release(weight) }, nil
+	return func() { s.holdSem.Release(weight) }, nil
 }
 
-// CreateTemp makes a file on the store's disk. The caller removes it; after a crash Open does.
+// CreateTemp creates a temporary file on the store's disk. The caller must remove it; after a crash, Open does.
 func (s *Store) CreateTemp() (*os.File, error) {
 	f, err := os.CreateTemp(filepath.Join(s.dir, tmpDir), "")
 	if err != nil {
@@ -40,7 +41,7 @@ func (s *Store) CreateTemp() (*os.File, error) {
 	return f, nil
 }
 
-// Listing is the files of a store at one time.
+// Listing is a snapshot of a store's files.
 type Listing struct {
 	s     *Store
 	files []listed
@@ -48,12 +49,12 @@ type Listing struct {
 
 type listed struct {
 	name string
-	// pack is nil for other files; size is how much of it was synced.
+	// pack is nil unless the file is a pack. size is the pack's synced length.
 	pack *pack
 	size int64
 }
 
-// Files lists the files of all objects that were stored before the call. The listing is good while the caller has a Hold.
+// Files lists the files of all objects stored before the call. The listing is valid while the caller has a Hold.
 func (s *Store) Files() (*Listing, error) {
 	l := &Listing{s: s}
 	s.mu.Lock()
@@ -81,22 +82,23 @@ func (s *Store) Files() (*Listing, error) {
 	return l, err
 }
 
-// Copy hands each file to a function, with its name below the store's folder. Together they are a folder that Open accepts.
+// Copy calls to for each file, with its name relative to the store's folder. Together, the files form a folder that
+// Open accepts.
 func (l *Listing) Copy(to func(name string, size int64, modified time.Time, content io.Reader) error) error {
-	for _, one := range l.files {
-		f, err := l.s.disk.Open(one.name, false)
+	for _, item := range l.files {
+		f, err := l.s.disk.Open(item.name, false)
 		if err != nil {
-			if one.pack != nil && one.pack.reclaimed() {
-				continue // all of it was deleted before the hold
+			if item.pack != nil && item.pack.reclaimed() {
+				continue // all its entries were deleted before the hold
 			}
-			return ioError("copy objects", one.name, err)
+			return ioError("copy objects", item.name, err)
 		}
 		size, modified, err := f.Stat()
-		if one.pack != nil {
-			size = one.size
+		if item.pack != nil {
+			size = item.size
 		}
 		if err == nil {
-			err = to(one.name, size, modified, io.NewSectionReader(f, 0, size))
+			err = to(item.name, size, modified, io.NewSectionReader(f, 0, size))
 		}
 		_ = f.Close() // only read
 		if err != nil {

@@ -13,9 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// List implements blob.Store. Packs are walked header by header and go on where the last page ended; for object files
-// every name in the folder is looked at, once per page. Memory is bounded by limit and by the names of one of 256
-// folders.
+// List implements blob.Store. It scans packs header by header, resuming where the last page ended, and reads the names
+// of all object files once per page. Memory use is bounded by limit and by the names in one of the 256 shard folders.
 func (s *Store) List(ctx context.Context, prefix, after string, limit int) (blob.Page, error) {
 	const op = "list objects"
 	if err := blob.ValidateLimit(limit); err != nil {
@@ -36,11 +35,11 @@ func (s *Store) List(ctx context.Context, prefix, after string, limit int) (blob
 				return blob.Page{}, err
 			}
 			if len(found) > limit && fmt.Sprintf("%sp%08x", p.prefix, p.seq) > found[limit].Key {
-				continue // all of it comes later
+				continue // all keys in this pack sort after the page
 			}
-			var some []blob.Info
-			some, err = s.listPack(p, prefix, after, limit+1)
-			found = least(append(found, some...), limit+1)
+			var packed []blob.Info
+			packed, err = s.listPack(p, prefix, after, limit+1)
+			found = smallestKeys(append(found, packed...), limit+1)
 		}
 		if err != nil {
 			return blob.Page{}, err
@@ -48,13 +47,13 @@ func (s *Store) List(ctx context.Context, prefix, after string, limit int) (blob
 		page := blob.Page{More: len(found) > limit}
 		for _, info := range found[:min(limit, len(found))] {
 			after = info.Key
-			if info.Modified.IsZero() { // a file, of which only the name is known
+			if info.Modified.IsZero() { // an object file or plain file: only its name is known so far
 				src, err := s.openObject(op, info.Key)
 				switch {
 				case queue.Is(err, queue.KindNotFound):
 					continue // deleted since its name was read
 				case queue.Is(err, queue.KindCorrupt):
-					// Listed with what is known, so that it can be found, read with an error, and deleted.
+					// List the corrupt object by key only, so that callers can find and delete it.
 				case err != nil:
 					return blob.Page{}, err
 				default:
@@ -70,13 +69,13 @@ func (s *Store) List(ctx context.Context, prefix, after string, limit int) (blob
 	}
 }
 
-// least sorts objects by key and gives the first n.
-func least(found []blob.Info, n int) []blob.Info {
+// smallestKeys sorts objects by key and returns the first n.
+func smallestKeys(found []blob.Info, n int) []blob.Info {
 	slices.SortFunc(found, func(a, b blob.Info) int { return strings.Compare(a.Key, b.Key) })
 	return found[:min(n, len(found))]
 }
 
-// listFiles gives the first n keys of object files after a key.
+// listFiles returns the first n keys of object files and plain files that sort after the given key.
 func (s *Store) listFiles(prefix, after string, n int) (found []blob.Info, err error) {
 	if found, err = s.plainKeys(prefix, after); err != nil {
 		return nil, err
@@ -104,21 +103,21 @@ func (s *Store) listFiles(prefix, after string, n int) (found []blob.Info, err e
 			}
 		}
 		if len(found) > 2*n {
-			found = least(found, n)
+			found = smallestKeys(found, n)
 		}
 	}
-	return least(found, n), nil
+	return smallestKeys(found, n), nil
 }
 
-// listPack gives the first n objects of a pack after a key.
+// listPack returns the first n objects of a pack that sort after the given key.
 func (s *Store) listPack(p *pack, prefix, after string, n int) (found []blob.Info, err error) {
 	from := int64(packHeader)
 	if loc, ok := parseLocation(after); ok && loc.prefix == p.prefix {
 		if loc.seq > p.seq {
 			return nil, nil
 		}
-		// A real key is the start of an entry: the listing goes on behind it.
-		if loc.seq == p.seq && loc.genuine(&p.salt) {
+		// An authentic key marks the start of an entry, so the scan can resume after that entry.
+		if loc.seq == p.seq && loc.isAuthentic(&p.salt) {
 			from = loc.pos + stride(loc.size)
 		}
 	}
@@ -146,7 +145,8 @@ func (s *Store) listPack(p *pack, prefix, after string, n int) (found []blob.Inf
 		}
 	}
 	if from == packHeader && !live {
-		// A crash kept it from being removed after its last deletion, and nobody will delete anything of it again.
+		// A crash prevented the pack's removal after its last entry was deleted. No later Delete will touch the pack,
+		// so remove it here.
 		p.mu.Lock()
 		if p.live == liveUnknown {
 			p.live = 0
@@ -163,13 +163,13 @@ const (
 	scanDense = 8 << 10
 )
 
-// entries gives the entries of a pack from a position on, deleted ones too. Where no sound header is, it looks for the
-// next one: a damaged header hides its own entry and no other, and the salt keeps bytes of a message from being taken
-// for one.
+// entries iterates over a pack's entries from pos, including deleted ones. At an invalid header it scans forward for
+// the next valid one, so a damaged header hides only its own entry. The salt prevents message bytes from being mistaken
+// for a header.
 func (p *pack) entries(f file, pos int64) iter.Seq2[entry, error] {
 	return func(yield func(entry, error) bool) {
 		var window []byte
-		var start int64 // of window in the pack
+		var start int64 // offset of window in the pack
 		dense := false  // entries are small: read ahead
 		for limit := p.limit.Load(); pos+entryHeader <= limit; {
 			if pos+entryHeader > start+int64(len(window)) {

@@ -16,14 +16,14 @@ import (
 	"time"
 )
 
-// memDisk is a disk in memory that knows what was synced: after crash only that is certain to be
-// there, and any part of the rest. It can also fail each call.
+// memDisk is an in-memory disk that tracks what was synced. A crash keeps the synced data and an arbitrary part of the
+// rest. It can also inject a fault into any change.
 type memDisk struct {
 	mu sync.Mutex
-	// names and durable are by folder, then by name; durable has the names as of the last SyncDir.
+	// names and durable are indexed by folder, then by name. durable is the state as of the last SyncDir.
 	names   tree
 	durable tree
-	// fault, if not nil, is asked before each call that changes something.
+	// fault, if not nil, is called before each change and selects the fault to inject.
 	fault func(op, name string) faultKind
 	// gate, if not nil, may block each call before it takes the lock.
 	gate func(op string)
@@ -86,7 +86,7 @@ func (d *memDisk) check(op, name string) faultKind {
 	return d.fault(op, name)
 }
 
-// change runs a change of names under the lock and its fault.
+// change runs do under the lock and applies any injected fault.
 func (d *memDisk) change(op, name string, do func() error) error {
 	d.mu.Lock()
 	gate := d.gate
@@ -198,7 +198,7 @@ func (d *memDisk) InPlace(name string, f file) (bool, error) {
 	return ok && d.names.get(name) == own.ino, nil
 }
 
-// crash gives a disk as a power cut may leave it: what was synced, and of the rest anything.
+// crash returns the disk as a power failure might leave it: all synced data and a random part of the rest.
 func (d *memDisk) crash(rng *rand.Rand) *memDisk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -265,7 +265,7 @@ func (f *memFile) ReadAt(p []byte, off int64) (int, error) {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
 	if len(p) == 0 {
-		return 0, nil // as os.File does, at the end too
+		return 0, nil // like os.File, even at EOF
 	}
 	if off >= int64(len(f.ino.data)) {
 		return 0, io.EOF
@@ -327,7 +327,7 @@ func (f *memFile) Stat() (size int64, modified time.Time, err error) {
 
 func (f *memFile) Close() error { return nil }
 
-// edit changes a stored file behind the store's back.
+// edit modifies the one file whose path contains part, bypassing the store.
 func (d *memDisk) edit(t testing.TB, part string, change func(b []byte) []byte) {
 	t.Helper()
 	d.mu.Lock()

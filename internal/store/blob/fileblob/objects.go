@@ -24,13 +24,13 @@ const (
 	copyBytes   = 128 << 10
 
 	nameSuffix = ".obj"
-	// hashedMark begins the names of keys that are too long for a file name; "k" begins others.
+	// hashedMark starts the file name of a key that is too long to spell out. plainMark starts all other names.
 	hashedMark   = "h"
 	plainMark    = "k"
 	maxNameBytes = 200
 
-	// maxTries bounds how often a folder is made again for one file.
-	maxTries = 10
+	// maxLinkAttempts bounds how often publish recreates a folder that a concurrent delete removed.
+	maxLinkAttempts = 10
 )
 
 // objectName is the file of key: a folder chosen by hash, so that folders stay small, and the key with "/" written as
@@ -58,7 +58,7 @@ func objectName(key string) (shard byte, name string) {
 	return sum[0], shardDir(sum[0]) + "/" + name + nameSuffix
 }
 
-// fileOf is the file of a key, and its folder.
+// fileOf returns the folder and file name of key.
 func fileOf(key string) (dir, name string) {
 	if isPlain(key) {
 		return path.Dir(key), key
@@ -69,8 +69,8 @@ func fileOf(key string) (dir, name string) {
 
 func shardDir(shard byte) string { return fmt.Sprintf("%s/%02x", objectsDir, shard) }
 
-// keyOfName is the inverse of objectName for a name without folder. It gives "" for hashed names and for files that
-// the store did not make; hashed distinguishes the two.
+// keyOfName is the inverse of objectName for a base name. It returns "" for hashed names and for files that the store
+// did not create; hashed distinguishes the two.
 func keyOfName(name string) (key string, hashed bool) {
 	body, ok := strings.CutSuffix(name, nameSuffix)
 	if !ok || body == "" {
@@ -92,7 +92,7 @@ func keyOfName(name string) (key string, hashed bool) {
 		}
 	}
 	key = b.String()
-	// Ignore files that the store did not make.
+	// Ignore files that the store did not create.
 	if _, own := objectName(key); !strings.HasSuffix(own, "/"+name) || blob.ValidateKey("key", key) != nil {
 		return "", false
 	}
@@ -138,8 +138,8 @@ func decodeFooter(tail []byte, fileSize int64) (blob.Info, bool) {
 
 // putFile stores an object in a file of its own. It is written and synced in tmp and then linked to its name, which
 // fails if the name exists: of concurrent puts exactly one succeeds, and readers never see a partial object.
-func (s *Store) putFile(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
-	// Checked before gigabytes are read; the link below is what decides.
+func (s *Store) putFile(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
+	// Fail early, before reading a possibly large body. The link below is the authoritative check.
 	if src, err := s.openObject("put object", key); err == nil {
 		src.release()
 		return blob.Info{}, s.exists(key)
@@ -149,7 +149,7 @@ func (s *Store) putFile(ctx context.Context, key string, r io.Reader, terms blob
 	if err != nil {
 		return blob.Info{}, ioError("put object", key, err)
 	}
-	info, err := s.fill(ctx, f, key, r, terms)
+	info, err := s.writeTemp(ctx, f, key, r, want)
 	if closeErr := f.Close(); err == nil && closeErr != nil {
 		err = ioError("put object", key, closeErr)
 	}
@@ -164,19 +164,19 @@ func (s *Store) putFile(ctx context.Context, key string, r io.Reader, terms blob
 	return info, nil
 }
 
-// fill writes and syncs the whole file. Nothing is visible yet, so no error leaves a trace.
-func (s *Store) fill(ctx context.Context, f file, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
-	intake := blob.NewVerifyingReader(ctx, key, r, terms)
+// writeTemp writes and syncs the temporary file. The object is not visible yet, so an error has no effect on the store.
+func (s *Store) writeTemp(ctx context.Context, f file, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
+	verifier := blob.NewVerifyingReader(ctx, key, r, want)
 	// The wrapper hides WriterTo, which would bring a buffer of its own.
-	n, err := io.CopyBuffer(io.NewOffsetWriter(f, 0), struct{ io.Reader }{intake}, make([]byte, copyBytes))
+	n, err := io.CopyBuffer(io.NewOffsetWriter(f, 0), struct{ io.Reader }{verifier}, make([]byte, copyBytes))
 	s.written.Add(n)
-	if intake.Err() != nil {
-		return blob.Info{}, intake.Err()
+	if verifier.Err() != nil {
+		return blob.Info{}, verifier.Err()
 	}
 	if err != nil {
 		return blob.Info{}, ioError("put object", key, err)
 	}
-	info := blob.Info{Key: key, Size: terms.Size, CRC32C: intake.Sum(), Modified: s.clock.Millis().Time()}
+	info := blob.Info{Key: key, Size: want.Size, CRC32C: verifier.Sum(), Modified: s.clock.Millis().Time()}
 	if !isPlain(key) {
 		footer := encodeFooter(info)
 		if _, err = f.WriteAt(footer, n); err != nil {
@@ -200,12 +200,12 @@ func (s *Store) publish(ctx context.Context, tmp, key string) error {
 	}
 	dir, name := fileOf(key)
 	var err error
-	for range maxTries {
-		if err = s.ensure(dir); err == nil {
+	for range maxLinkAttempts {
+		if err = s.ensureDir(dir); err == nil {
 			err = s.disk.Link(tmp, name)
 		}
 		if !isPlain(key) || !errors.Is(err, fs.ErrNotExist) {
-			break // else a delete has removed the folder, which was empty
+			break // ErrNotExist for a plain file is retried: a delete removed its empty folder
 		}
 	}
 	if errors.Is(err, fs.ErrExist) {
@@ -224,7 +224,7 @@ func (s *Store) publish(ctx context.Context, tmp, key string) error {
 // rely on Exists to mean that the object is stored, so the name is synced here as well.
 func (s *Store) exists(key string) error {
 	dir, _ := fileOf(key)
-	err := s.ensure(dir)
+	err := s.ensureDir(dir)
 	if err == nil {
 		err = s.syncDir(dir)
 	}
@@ -234,8 +234,9 @@ func (s *Store) exists(key string) error {
 	return blob.Exists(key)
 }
 
-// ensure makes a folder of object files durably. Those of plain files are not remembered, as they come and go.
-func (s *Store) ensure(dir string) error {
+// ensureDir creates a folder durably. It caches the result for shard folders only, because the folders of plain files
+// are removed when they become empty.
+func (s *Store) ensureDir(dir string) error {
 	if strings.HasPrefix(dir+"/", blob.PrefixFiles) {
 		return s.ensurePlain(dir)
 	}
@@ -262,7 +263,7 @@ func (s *Store) deleteFiles(keys []string) error {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return ioError(op, key, err)
 		}
-		// Also if it was gone: another delete may have removed it and not synced yet.
+		// Sync even if the file was already gone: a concurrent delete may not have synced its removal yet.
 		dirty[dir] = true
 	}
 	for _, dir := range slices.Sorted(maps.Keys(dirty)) {

@@ -20,21 +20,22 @@ const (
 	tmpDir     = "tmp"
 	packSuffix = ".pack"
 
-	// liveUnknown says that a pack of an earlier run has not been counted yet.
+	// liveUnknown marks a pack from an earlier run whose live entries have not been counted yet.
 	liveUnknown = -1
 )
 
-// pack is what is kept in memory of a pack file; its size does not depend on the number of entries.
+// pack is the in-memory state of a pack: an append-only file of small objects that share a key prefix. The state's size
+// does not depend on the number of entries.
 type pack struct {
 	packInfo
-	// damaged packs have no readable header: their entries are Corrupt. They are never removed.
+	// damaged is set if the pack header is unreadable. Reads then return Corrupt, and the pack is never removed.
 	damaged bool
 	// limit is the end of what can be read: the last good sync, or the size found at Open.
 	limit atomic.Int64
-	// syncFailed packs take no more entries.
+	// syncFailed is set once the pack must not receive more entries.
 	syncFailed atomic.Bool
 
-	mu     sync.Mutex // guards what follows, and that a deleted entry is subtracted from live once
+	mu     sync.Mutex // guards the fields below; ensures that each deletion decrements live once
 	live   int64      // entries not deleted, or liveUnknown
 	sealed bool
 	gone   bool
@@ -90,7 +91,8 @@ func (s *Store) load() error {
 	return nil
 }
 
-// loadShards syncs the names of object files, for the reason that loadPack gives.
+// loadShards syncs the names of object files and plain files. A killed process may have left them unsynced, and
+// whatever is readable from now on must survive a power failure.
 func (s *Store) loadShards() error {
 	names, err := s.disk.ReadDir(objectsDir)
 	if err != nil {
@@ -138,11 +140,11 @@ func (s *Store) loadPack(seq uint32) error {
 	if closeErr := f.Close(); err == nil {
 		err = closeErr
 	}
-	if err != nil && !short(err) {
+	if err != nil && !isShortRead(err) {
 		return ioError("read pack", p.name(), err)
 	}
 	if size <= packHeader {
-		// It was made and never got an entry.
+		// The pack was created but never received an entry.
 		if err = s.disk.Remove(p.name()); err != nil {
 			return ioError("remove empty pack", p.name(), err)
 		}
@@ -187,7 +189,7 @@ func (s *Store) pack(seq uint32) *pack {
 	return s.packs[seq]
 }
 
-// packsUnder gives the sound packs that may hold keys with prefix, in key order.
+// packsUnder returns the undamaged packs that may hold keys with prefix, in key order.
 func (s *Store) packsUnder(prefix string) []*pack {
 	s.mu.Lock()
 	var out []*pack
@@ -222,7 +224,7 @@ func (s *Store) reclaim(p *pack) {
 	if !p.sealed || p.live != 0 || p.gone {
 		return
 	}
-	s.handles.forget(p.seq)
+	s.handles.evict(p.seq)
 	if err := s.disk.Remove(p.name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -232,8 +234,8 @@ func (s *Store) reclaim(p *pack) {
 	s.mu.Unlock()
 }
 
-// locate finds the entry that loc means. The handle is the caller's to release, also if the entry is
-// deleted; on error there is none.
+// locate returns the entry at loc. Unless it returns an error, the caller must release the handle, even if the entry is
+// deleted.
 func (s *Store) locate(op, key string, loc location) (*handle, entry, error) {
 	p := s.pack(loc.seq)
 	switch {
@@ -241,16 +243,16 @@ func (s *Store) locate(op, key string, loc location) (*handle, entry, error) {
 		return nil, entry{}, blob.NotFound(op, key)
 	case p.damaged:
 		return nil, entry{}, corrupt(op, key, "the header of its pack is damaged", nil)
-	case p.prefix != loc.prefix, !loc.genuine(&p.salt):
+	case p.prefix != loc.prefix, !loc.isAuthentic(&p.salt):
 		return nil, entry{}, blob.NotFound(op, key)
 	}
 	if loc.pos+stride(loc.size) > p.limit.Load() {
-		// The key is genuine, so the entry was acknowledged: the end of the file is lost.
+		// The key is authentic, so the entry was acknowledged and the file has since been truncated.
 		return nil, entry{}, corrupt(op, key, "its pack is shorter than when it was written", nil)
 	}
 	h, err := s.handles.acquire(p.seq)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, entry{}, blob.NotFound(op, key) // removed since the look at the map
+		return nil, entry{}, blob.NotFound(op, key) // removed since the map lookup
 	}
 	if err != nil {
 		return nil, entry{}, ioError(op, key, err)
@@ -269,7 +271,7 @@ func (s *Store) locate(op, key string, loc location) (*handle, entry, error) {
 }
 
 func readError(op, key string, err error) error {
-	if short(err) {
+	if isShortRead(err) {
 		return corrupt(op, key, "its file is shorter than when it was written", err)
 	}
 	return ioError(op, key, err)
@@ -294,7 +296,7 @@ func (s *Store) deletePacked(seq uint32, locs []location) error {
 		return ioError(op, packName(seq), err)
 	}
 	defer h.release()
-	marked, err := s.mark(p, h, locs)
+	marked, err := s.markDeleted(p, h, locs)
 	if marked {
 		if syncErr := s.sync(h.f); syncErr != nil {
 			p.syncFailed.Store(true)
@@ -308,9 +310,9 @@ func (s *Store) deletePacked(seq uint32, locs []location) error {
 	return nil
 }
 
-// mark writes the state bytes, also of entries that are deleted already: the first deletion's sync may be running or
-// may have failed, and a sync covers only what was written since.
-func (s *Store) mark(p *pack, h *handle, locs []location) (marked bool, err error) {
+// markDeleted writes the state byte of each entry, even if the entry is already deleted. The earlier deletion's sync
+// may still be running or may have failed, and a new sync covers only what was written since.
+func (s *Store) markDeleted(p *pack, h *handle, locs []location) (marked bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.live == liveUnknown && !p.damaged {

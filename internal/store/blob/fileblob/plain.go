@@ -13,9 +13,9 @@ import (
 // plainSuffix ends the names of plain files.
 const plainSuffix = ".parquet"
 
-// isPlain reports whether the object of a key is a plain file, for other programs: its bytes and nothing else, under the key as
-// path. Folders have no dot in their names, so that none can stand where a file should, and letters have one case, as some file
-// systems ignore it.
+// isPlain reports whether key is stored as a plain file for other programs to read: without a footer, and with the key
+// as its path. Folder names must have no dots, so that a folder cannot collide with a file. The key must be lower case,
+// because some file systems ignore case.
 func isPlain(key string) bool {
 	body, ok := strings.CutSuffix(key, plainSuffix)
 	return ok && strings.HasPrefix(key, blob.PrefixFiles) && !strings.Contains(body, ".") && strings.ToLower(key) == key
@@ -35,7 +35,7 @@ func (s *Store) openPlain(op, key string) (source, error) {
 	return source{f: f, info: info, plain: true, release: func() { _ = f.Close() }}, nil
 }
 
-// ensurePlain makes a folder of plain files and those above it.
+// ensurePlain durably creates a folder for plain files, including its parents.
 func (s *Store) ensurePlain(dir string) error {
 	parent := path.Dir(dir)
 	if parent != "." {
@@ -56,7 +56,8 @@ func (s *Store) removeEmpty(dir string) {
 	}
 }
 
-// walkPlain visits the folders of plain files, with the names in them. What others have put there is passed over.
+// walkPlain calls visit for each folder of plain files, with the names in it. It does not descend into foreign files or
+// into names with a dot.
 func (s *Store) walkPlain(dir string, visit func(dir string, names []string) error) error {
 	names, err := s.disk.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
@@ -73,14 +74,14 @@ func (s *Store) walkPlain(dir string, visit func(dir string, names []string) err
 	return err
 }
 
-// plainKeys gives the keys of plain files that start with prefix and come after another.
+// plainKeys returns the keys of plain files that start with prefix and sort after the given key.
 func (s *Store) plainKeys(prefix, after string) (found []blob.Info, err error) {
 	if n := min(len(prefix), len(blob.PrefixFiles)); prefix[:n] != blob.PrefixFiles[:n] {
 		return nil, nil
 	}
 	from := path.Clean(blob.PrefixFiles)
 	if strings.HasPrefix(prefix, blob.PrefixFiles) {
-		from = path.Dir(prefix + "x") // the folder that all of them are in
+		from = path.Dir(prefix + "x") // the deepest folder that contains all matches
 	}
 	err = s.walkPlain(from, func(dir string, names []string) error {
 		for _, name := range names {

@@ -11,13 +11,13 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 )
 
-// source is where the bytes of an object are: in an entry of a pack, or in a file of its own. It stays readable when
-// the object is deleted: the bytes of an entry stay in place, and an open file outlives its name.
+// source locates an object's bytes, in a pack entry or in a separate file. It stays readable after the object is
+// deleted, because an entry's bytes stay in place and an open file outlives its name.
 type source struct {
 	f       file
-	at      int64 // of the first byte in f
+	at      int64 // offset of the first byte in f
 	info    blob.Info
-	plain   bool   // the file has no footer, and so the object no known checksum
+	plain   bool   // the file has no footer, so the checksum is unknown
 	release func() // to be called once
 }
 
@@ -88,7 +88,7 @@ func readFooter(f file) (blob.Info, error) {
 	}
 	info, ok := decodeFooter(tail, size)
 	if !ok {
-		return blob.Info{}, io.ErrUnexpectedEOF // the file is not whole
+		return blob.Info{}, io.ErrUnexpectedEOF // the file is truncated or damaged
 	}
 	return info, nil
 }
@@ -147,7 +147,7 @@ func (s *Store) Open(ctx context.Context, key string, span blob.Span) (io.ReadCl
 type reader struct {
 	source
 	pos, end int64
-	sum      hash.Hash32 // nil for a part, whose checksum is not known
+	sum      hash.Hash32 // nil if the checksum is unknown: for a partial read or a plain file
 	closed   bool
 }
 

@@ -6,7 +6,7 @@ import (
 	"syscall"
 )
 
-// readOnlyDisk changes nothing: what Open would make, remove or sync stays as it is.
+// readOnlyDisk never modifies the folder. The mkdir, remove and sync calls that Open makes are no-ops.
 type readOnlyDisk struct{ osDisk }
 
 func (d readOnlyDisk) Open(name string, create bool) (file, error) {
@@ -29,7 +29,7 @@ type readOnlyFile struct{ osFile }
 
 func (f readOnlyFile) Sync() error { return nil }
 
-// File is where the object of a key lies, below the store's folder.
+// File returns the path of the file that holds key, relative to the store's folder.
 func File(key string) string {
 	if loc, packed := parseLocation(key); packed {
 		return filepath.FromSlash(packName(loc.seq))

@@ -11,8 +11,7 @@ import (
 // maxVec is the kernel's IOV_MAX.
 const maxVec = 1024
 
-// dataSync flushes content and size, but not the times, which nobody reads here: on a journaling
-// file system that saves a write.
+// dataSync flushes content and size but not timestamps, which saves a write on a journaling file system.
 func dataSync(f *os.File) error {
 	return onFD(f, unix.Fdatasync)
 }
@@ -34,7 +33,7 @@ func onFD(f *os.File, call func(fd int) error) error {
 }
 
 func writeVec(f *os.File, bufs [][]byte, off int64) error {
-	// The caller's slice is consumed below.
+	// Copy bufs, because the loop modifies the slice.
 	bufs = append([][]byte(nil), bufs...)
 	for len(bufs) > 0 {
 		var n int

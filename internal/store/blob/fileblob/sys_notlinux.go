@@ -4,8 +4,7 @@ package fileblob
 
 import "os"
 
-// dataSync on macOS is F_FULLFSYNC: the os package does that, since fsync there does not reach the
-// platter.
+// dataSync calls f.Sync. On macOS that uses F_FULLFSYNC, because plain fsync does not flush the drive's cache.
 func dataSync(f *os.File) error { return f.Sync() }
 
 func writeVec(f *os.File, bufs [][]byte, off int64) error { return writeEach(f, bufs, off) }

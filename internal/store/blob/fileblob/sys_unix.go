@@ -18,8 +18,8 @@ func syncDir(path string) error {
 	return errors.Join(err, f.Close())
 }
 
-// lockFile takes the lock or answers errLocked at once. The kernel drops it when the file is
-// closed, so a killed process leaves none behind.
+// lockFile acquires the lock or returns errLocked immediately. The kernel releases the lock when the file is closed, so
+// a killed process leaves no stale lock.
 func lockFile(f *os.File) error {
 	err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	if errors.Is(err, unix.EWOULDBLOCK) {

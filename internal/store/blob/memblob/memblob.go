@@ -1,11 +1,8 @@
 // Package memblob keeps objects in memory: the object store of tests and of the simulator.
 //
-// Vocabulary: as in package blob; a reporter is the test that uses the store.
-//
-// Invariants: those of package blob, durability apart. Beyond them the store watches its callers: a
-// key that is put again with other bytes, or put again after a delete, breaks the rule that objects
-// are immutable, and the store reports it to the test. A repeated put of the same bytes is a retry
-// and is only refused.
+// It keeps the invariants of package blob, except durability, and also checks its callers. Writing a key again with
+// different bytes, or after a delete, violates immutability, and the store reports that to the test. Writing the same
+// bytes again is a retry, which only returns Exists.
 //
 // Non-goals: durability, and speed with very many objects (a listing sorts all keys).
 package memblob
@@ -32,17 +29,16 @@ type Reporter interface {
 type Options struct {
 	// IDs chooses the keys of Create; nil means random ones.
 	IDs *queue.IDs
-	// MaxBytes is the room for the bytes of all objects; a write past it is Full. 0 means no
-	// limit.
+	// MaxBytes is the total capacity. A write that would exceed it returns Full. 0 means no limit.
 	MaxBytes int64
 }
 
 // Store implements blob.Store. Safe for concurrent use.
 type Store struct {
-	report Reporter
-	clock  queue.Clock
-	ids    *queue.IDs
-	room   int64
+	report   Reporter
+	clock    queue.Clock
+	ids      *queue.IDs
+	capacity int64
 
 	mu      sync.RWMutex // guards all below
 	objects map[string]object
@@ -58,14 +54,14 @@ type object struct {
 
 var _ blob.Store = (*Store)(nil)
 
-// New makes an empty store. report may be nil: then nothing is reported, as a test needs that
-// breaks the rules on purpose.
+// New returns an empty store. If report is nil, violations are not reported, which suits tests that break the rules on
+// purpose.
 func New(report Reporter, clock queue.Clock, opts Options) *Store {
 	if opts.IDs == nil {
 		opts.IDs = queue.NewIDs(nil)
 	}
 	return &Store{
-		report: report, clock: clock, ids: opts.IDs, room: opts.MaxBytes,
+		report: report, clock: clock, ids: opts.IDs, capacity: opts.MaxBytes,
 		objects: map[string]object{}, deleted: map[string]struct{}{},
 	}
 }
@@ -87,19 +83,19 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 }
 
 // Put implements blob.Store.
-func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
+func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
 	if err := blob.ValidateKey("key", key); err != nil {
 		return blob.Info{}, err
 	}
-	if err := terms.Validate(); err != nil {
+	if err := want.Validate(); err != nil {
 		return blob.Info{}, err
 	}
-	intake := blob.NewVerifyingReader(ctx, key, r, terms)
-	data, err := io.ReadAll(intake)
+	verifier := blob.NewVerifyingReader(ctx, key, r, want)
+	data, err := io.ReadAll(verifier)
 	if err != nil {
 		return blob.Info{}, err
 	}
-	return s.add(key, data, intake.Sum())
+	return s.add(key, data, verifier.Sum())
 }
 
 func (s *Store) add(key string, data []byte, sum uint32) (blob.Info, error) {
@@ -107,14 +103,14 @@ func (s *Store) add(key string, data []byte, sum uint32) (blob.Info, error) {
 	defer s.mu.Unlock()
 	if old, ok := s.objects[key]; ok {
 		if !bytes.Equal(old.data, data) {
-			s.complain("object %q is written again with other bytes", key)
+			s.reportViolation("object %q is written again with other bytes", key)
 		}
 		return blob.Info{}, blob.Exists(key)
 	}
 	if _, ok := s.deleted[key]; ok {
-		s.complain("object %q is written again after its deletion", key)
+		s.reportViolation("object %q is written again after its deletion", key)
 	}
-	if s.room > 0 && s.bytes+int64(len(data)) > s.room {
+	if s.capacity > 0 && s.bytes+int64(len(data)) > s.capacity {
 		return blob.Info{}, &queue.Error{Op: "put object", Subject: key, Kind: queue.KindFull}
 	}
 	info := blob.Info{Key: key, Size: int64(len(data)), CRC32C: sum, Modified: s.clock.Millis().Time()}
@@ -123,7 +119,7 @@ func (s *Store) add(key string, data []byte, sum uint32) (blob.Info, error) {
 	return info, nil
 }
 
-func (s *Store) complain(format string, args ...any) {
+func (s *Store) reportViolation(format string, args ...any) {
 	if s.report != nil {
 		s.report.Helper()
 		s.report.Errorf("memblob: "+format, args...)

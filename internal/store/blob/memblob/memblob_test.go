@@ -24,12 +24,12 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-type recorder struct{ complaints []string }
+type recorder struct{ reports []string }
 
 func (r *recorder) Helper() {}
 
 func (r *recorder) Errorf(format string, args ...any) {
-	r.complaints = append(r.complaints, fmt.Sprintf(format, args...))
+	r.reports = append(r.reports, fmt.Sprintf(format, args...))
 }
 
 func put(s blob.Store, key, data string) error {
@@ -39,9 +39,9 @@ func put(s blob.Store, key, data string) error {
 
 func TestReportsBrokenRules(t *testing.T) {
 	cases := []struct {
-		name     string
-		run      func(t *testing.T, s blob.Store)
-		complain string
+		name string
+		run  func(t *testing.T, s blob.Store)
+		want string
 	}{
 		{"retry of the same bytes", func(t *testing.T, s blob.Store) {
 			if err := put(s, "uploads/a", "x"); !queue.Is(err, queue.KindExists) {
@@ -70,9 +70,9 @@ func TestReportsBrokenRules(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.run(t, s)
-			got := strings.Join(rec.complaints, "; ")
-			if (c.complain == "") != (got == "") || !strings.Contains(got, c.complain) {
-				t.Fatalf("reported %q, want %q", got, c.complain)
+			got := strings.Join(rec.reports, "; ")
+			if (c.want == "") != (got == "") || !strings.Contains(got, c.want) {
+				t.Fatalf("reported %q, want %q", got, c.want)
 			}
 		})
 	}

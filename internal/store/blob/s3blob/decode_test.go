@@ -29,17 +29,17 @@ func TestParseSum(t *testing.T) {
 	if sum, ok := parseSum(formatSum(0xe3069283)); *formatSum(0xe3069283) != checkValue || !ok || sum != 0xe3069283 {
 		t.Fatalf("%s %08x %v", *formatSum(0xe3069283), sum, ok)
 	}
-	// A checksum of the checksums of parts is none of the object's bytes.
+	// A composite checksum is not a checksum of the object's bytes.
 	composite := checkValue + "-3"
 	if _, ok := parseSum(&composite); ok {
-		t.Fatal("took a composite checksum")
+		t.Fatal("accepted a composite checksum")
 	}
 	if _, ok := parseSum(nil); ok {
-		t.Fatal("took no checksum")
+		t.Fatal("accepted a missing checksum")
 	}
 }
 
-// FuzzContentRange: no answer makes the driver believe in bytes that it did not ask for.
+// FuzzContentRange checks that the driver never accepts a range that it did not request.
 func FuzzContentRange(f *testing.F) {
 	f.Add("bytes 10-19/100", int64(10), int64(10), int64(10))
 	f.Add("bytes 10-19/*", int64(10), int64(10), int64(10))
@@ -48,8 +48,8 @@ func FuzzContentRange(f *testing.F) {
 	f.Add("/9223372036854775807", int64(1), int64(9223372036854775807), int64(1))
 	f.Fuzz(func(t *testing.T, contentRange string, want, pos, length int64) {
 		b := &stream{call: call{context.Background(), "get object", "a", reading}, want: want}
-		if err := b.inRange(blob.Span{Pos: pos, Len: length}, contentRange); err == nil && (want != length || pos < 0 || length < 0 || !strings.HasPrefix(contentRange, "bytes "+rangeOf(blob.Span{Pos: pos, Len: length})+"/")) {
-			t.Fatalf("believed %q and %d bytes for %d+%d", contentRange, want, pos, length)
+		if err := b.validateRange(blob.Span{Pos: pos, Len: length}, contentRange); err == nil && (want != length || pos < 0 || length < 0 || !strings.HasPrefix(contentRange, "bytes "+rangeOf(blob.Span{Pos: pos, Len: length})+"/")) {
+			t.Fatalf("accepted %q and %d bytes for %d+%d", contentRange, want, pos, length)
 		}
 	})
 }

@@ -1,31 +1,27 @@
-// Package s3blob keeps objects in one bucket of Amazon S3, or of a store that speaks its protocol
-// strictly: conditional writes, CRC32C checksums of the whole object, ranged reads.
-//
-// Vocabulary: as in package blob. A part is a piece of an upload that is too large for one request. An attempt is one HTTP
-// request; a call of the SDK makes several if it retries. An attempt is doubtful if it may have taken effect without a response
-// that says so. The nonce is 16 random bytes in an object's user metadata, by which a writer recognises its own object.
+// Package s3blob stores objects in one bucket of Amazon S3, or of a compatible store that supports conditional writes,
+// full-object CRC32C checksums and ranged reads.
 //
 // Invariants: those of package blob. Beyond them:
 //   - Every write has If-None-Match: * and the CRC32C of its bytes, which S3 checks before it stores them.
-//   - Retries have the bytes, nonce and condition of the first attempt, so that a write takes effect at most once. A
-//     refusal that may be due to an attempt of our own, and every doubtful result, is resolved by one HeadObject.
+//   - Retries reuse the bytes, nonce and condition of the first attempt, so a write takes effect at most once. One
+//     HeadObject resolves an unknown outcome, or a failed condition that an earlier attempt may have caused.
 //   - Reads of a whole object are checked against the checksum that S3 keeps. Spans are not: S3 has no checksum for
 //     them, and batches have their own.
 //   - A presigned put binds method, key, length, condition, and the checksum if one was announced.
 //
-// Where S3 forces a choice:
+// Limitations of S3:
 //   - S3's listings have no checksums, so Page.Objects have CRC32C 0; Head has it.
-//   - An object that was put through a URL made without a checksum has no CRC32C in S3. Head and Open
-//     then read it all to compute one, each time: announce checksums for what is large.
-//   - Without s3:ListBucket S3 answers 403, not 404, for a missing object. Grant it to every reader.
-//   - HeadObject's refusals have no body, so a missing bucket is NotFound there, but a fault
+//   - An object that was put through a URL signed without a checksum has no CRC32C in S3. Head and Open
+//     then read the whole object on every call to compute one, so sign checksums for large objects.
+//   - Without s3:ListBucket S3 responds with 403, not 404, for a missing object. Grant it to every reader.
+//   - HeadObject's error responses have no body, so a missing bucket is NotFound there, but an internal error
 //     (KindInternal) everywhere else.
 //
 // Cost of a call in requests (put-class and get-class as in package meter, which counts one for each
-// call; attempts that S3 turned away as throttled are free):
+// call; attempts that S3 throttled are free):
 //
 //	Create             1 put
-//	Put, one request   1 put, 1 get (the Head that tells time and checksum as S3 has them)
+//	Put, one request   1 put, 1 get (a Head for the stored time and checksum)
 //	Put, in N parts    N+2 puts, 1 get
 //	Get                1 get; of no bytes: 1 get
 //	Open, whole        1 get
@@ -35,11 +31,11 @@
 //	Delete             free; one request for each 1,000 keys
 //	PresignPut/Get     none
 //
-// A write that was refused or ended in doubt costs one get more.
+// A write whose condition failed or whose outcome is unknown costs one more get.
 //
 // Memory: Put holds one part at a time (Options.PartBytes), Open a read buffer of the SDK's.
 //
-// Non-goals: directory buckets (S3 Express One Zone), whose listings have no order; making buckets or their rules (an
+// Non-goals: directory buckets (S3 Express One Zone), whose listings have no order; creating buckets or their rules (an
 // incomplete upload that could not be aborted is left to the bucket's lifecycle rule), credentials, versioned buckets,
 // objects over 5 GiB.
 package s3blob

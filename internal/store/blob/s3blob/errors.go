@@ -26,71 +26,72 @@ const (
 	codeSlowDown     = "SlowDown"
 )
 
-// effect says what a call with a doubtful result may have done.
+// effect is what a call may have changed if its outcome is unknown.
 type effect bool
 
 const (
-	// reading: the call changes nothing that anyone can see.
+	// reading marks a call that has no visible effect.
 	reading effect = false
-	// writing: the call may have taken effect.
+	// writing marks a call that may have taken effect.
 	writing effect = true
 )
 
-// watch is the Retryer of one call of the SDK. It only notes whether a failed attempt was doubtful, because the SDK returns just
-// the error of the last one. Not safe for concurrent use: attempts are sequential.
-type watch struct {
+// attemptTracker is the Retryer of one SDK call. It records whether any failed attempt was ambiguous, because the SDK
+// returns only the last attempt's error. It needs no lock, since attempts are sequential.
+type attemptTracker struct {
 	aws.RetryerV2
-	doubt bool
+	ambiguous bool
 }
 
-func (w *watch) over(inner aws.Retryer) aws.Retryer {
+func (w *attemptTracker) wrap(inner aws.Retryer) aws.Retryer {
 	v2, ok := inner.(aws.RetryerV2)
 	if !ok {
-		// Nothing in the SDK is so. Attempts that are not seen may have been doubtful.
-		w.doubt = true
+		// All of the SDK's retryers implement RetryerV2. With any other, attempts cannot be observed, so assume that
+		// one was ambiguous.
+		w.ambiguous = true
 		return inner
 	}
 	w.RetryerV2 = v2
 	return w
 }
 
-// IsErrorRetryable is asked once for each attempt that failed.
-func (w *watch) IsErrorRetryable(err error) bool {
-	w.doubt = w.doubt || doubtful(err)
+// IsErrorRetryable is called once for each failed attempt.
+func (w *attemptTracker) IsErrorRetryable(err error) bool {
+	w.ambiguous = w.ambiguous || isAmbiguous(err)
 	return w.RetryerV2.IsErrorRetryable(err)
 }
 
-// believe rejects a response to a write that is not from S3, which sends an ETag with each, but from a proxy that answers 200
-// to everything.
-func (w *watch) believe(etag *string) error {
+// requireETag rejects a write response without an ETag. S3 always sends one, so such a response comes from something
+// else, such as a proxy that responds 200 to everything.
+func (w *attemptTracker) requireETag(etag *string) error {
 	if aws.ToString(etag) != "" {
 		return nil
 	}
-	w.doubt = true
-	return errors.New("the answer has no ETag: it is not from S3")
+	w.ambiguous = true
+	return errors.New("the response has no ETag: it is not from S3")
 }
 
-// doubtful reports whether the attempt that ended with err may have taken effect.
-func doubtful(err error) bool {
-	if status, code := answerOf(err); status != 0 {
-		// S3 answers SlowDown before it does anything. Any other 5xx, or an answer that cannot
-		// be understood, says nothing.
+// isAmbiguous reports whether the attempt that failed with err may have taken effect.
+func isAmbiguous(err error) bool {
+	if status, code := statusOf(err); status != 0 {
+		// S3 responds with SlowDown before it does any work. After any other 5xx, or a response that cannot be parsed,
+		// the outcome is unknown.
 		return code != codeSlowDown && (status < http.StatusBadRequest || status >= http.StatusInternalServerError)
 	}
 	var send *smithyhttp.RequestSendError
 	if !errors.As(err, &send) {
-		// It failed before it was sent, for lack of credentials for example.
+		// The request failed before it was sent, for example for lack of credentials.
 		return false
 	}
 	var netErr *net.OpError
 	return !errors.As(send.Err, &netErr) || netErr.Op != "dial"
 }
 
-// answerOf is the HTTP status and S3's code of an answer; 0 if none came.
-func answerOf(err error) (status int, code string) {
-	var answer *smithyhttp.ResponseError
-	if errors.As(err, &answer) {
-		status = answer.HTTPStatusCode()
+// statusOf returns the HTTP status and S3 error code in err. The status is 0 if there was no response.
+func statusOf(err error) (status int, code string) {
+	var resp *smithyhttp.ResponseError
+	if errors.As(err, &resp) {
+		status = resp.HTTPStatusCode()
 	}
 	var api smithy.APIError
 	if errors.As(err, &api) {
@@ -99,7 +100,7 @@ func answerOf(err error) (status int, code string) {
 	return status, code
 }
 
-// call is what an error is about.
+// call describes a store call, for use in its errors.
 type call struct {
 	ctx    context.Context // a call lives no longer than its context
 	op     string
@@ -107,12 +108,12 @@ type call struct {
 	effect effect
 }
 
-// fail translates the end of a call of the SDK.
-func (c call) fail(w *watch, err error) *queue.Error {
-	status, code := answerOf(err)
+// fail translates the error of an SDK call.
+func (c call) fail(w *attemptTracker, err error) *queue.Error {
+	status, code := statusOf(err)
 	e := &queue.Error{Op: c.op, Subject: c.key, Err: err}
 	if c.ctx.Err() != nil && !queue.StoreTimedOut(c.ctx) {
-		// errors.Is does not always find this in the SDK's error.
+		// The SDK's error does not always wrap the context's error.
 		e.Kind, e.Err = queue.KindCanceled, c.ctx.Err()
 		return e
 	}
@@ -123,17 +124,17 @@ func (c call) fail(w *watch, err error) *queue.Error {
 	case e.Kind == queue.KindExists:
 		e.Message = blob.Exists(c.key).Message
 	case c.effect == writing && (e.Kind == queue.KindUnavailable || e.Kind == queue.KindThrottled) &&
-		(w.doubt || doubtful(err)):
+		(w.ambiguous || isAmbiguous(err)):
 		e.Kind = queue.KindOutcomeUnknown
 	}
 	return e
 }
 
-// refusedKey is the error of a DeleteObjects that was carried out for some keys only.
-func (c call) refusedKey(one *types.Error, failed, of int) *queue.Error {
-	code := aws.ToString(one.Code)
+// partialDeleteError returns the error for a DeleteObjects call that failed for some keys.
+func (c call) partialDeleteError(keyErr *types.Error, failed, of int) *queue.Error {
+	code := aws.ToString(keyErr.Code)
 	e := &queue.Error{
-		Op: c.op, Subject: aws.ToString(one.Key),
+		Op: c.op, Subject: aws.ToString(keyErr.Key),
 		Message: fmt.Sprintf("%d of %d keys were not deleted, this one for %s", failed, of, code),
 	}
 	switch code {
@@ -145,8 +146,8 @@ func (c call) refusedKey(one *types.Error, failed, of int) *queue.Error {
 	return e
 }
 
-// kindOf is the kind of a response, apart from doubt, and a message if the code alone does not say what to do. status is 0 if
-// there was no response.
+// kindOf classifies a response, without regard to ambiguous attempts. It also returns a message if the code alone is
+// not actionable. status is 0 if there was no response.
 func kindOf(status int, code string) (queue.Kind, string) {
 	if _, ok := retry.DefaultThrottleErrorCodes[code]; ok || code == codeSlowDown || status == http.StatusTooManyRequests {
 		return queue.KindThrottled, ""
@@ -157,8 +158,8 @@ func kindOf(status int, code string) (queue.Kind, string) {
 	case codeNoSuchUpload:
 		return queue.KindUnavailable, "the upload in parts has ended without an object"
 	case "BadDigest", "InvalidDigest", "XAmzContentChecksumMismatch", "XAmzContentSHA256Mismatch", "IncompleteBody":
-		// The bytes were checked here before they were sent.
-		return queue.KindUnavailable, "the bytes changed on their way"
+		// The bytes were verified before they were sent, so they were corrupted in transit.
+		return queue.KindUnavailable, "the bytes were corrupted in transit"
 	case "RequestTimeout", codeConflict, "OperationAborted":
 		return queue.KindUnavailable, ""
 	case "EntityTooLarge":
@@ -181,7 +182,7 @@ func kindOf(status int, code string) (queue.Kind, string) {
 		return queue.KindFull, ""
 	case status == 0, status < http.StatusBadRequest, status >= http.StatusInternalServerError:
 		if status == http.StatusNotImplemented {
-			return queue.KindInternal, "the store cannot do what we need of S3"
+			return queue.KindInternal, "the store does not implement a required S3 feature"
 		}
 		return queue.KindUnavailable, ""
 	}

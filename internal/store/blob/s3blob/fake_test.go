@@ -18,7 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 )
 
-// startFake starts gofakes3 in this process, made stricter.
+// startFake starts an in-process gofakes3, wrapped in strictFake.
 func startFake(t testing.TB) endpoint {
 	t.Helper()
 	backend := s3mem.New()
@@ -33,13 +33,13 @@ func startFake(t testing.TB) endpoint {
 
 const checksumHeader = "X-Amz-Checksum-Crc32c"
 
-// strictFake adds what the driver needs and gofakes3 lacks: it compares the checksums that are sent
-// with what they are of, and completes an upload in parts on condition, with a checksum of the whole.
+// strictFake adds what the driver needs and gofakes3 lacks: checksum verification, and conditional completion of a
+// multipart upload with a full-object checksum.
 type strictFake struct {
 	inner   http.Handler
 	backend gofakes3.Backend
 
-	mu   sync.Mutex // guards sums, and the condition of a completion until it is carried out
+	mu   sync.Mutex // guards sums, and makes a completion atomic with its condition check
 	sums map[string]string
 }
 
@@ -51,7 +51,7 @@ func (f *strictFake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		if want := r.Header.Get(checksumHeader); want != "" && want != sumOf(body) {
-			refuse(w, http.StatusBadRequest, "BadDigest")
+			writeS3Error(w, http.StatusBadRequest, "BadDigest")
 			return
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
@@ -60,7 +60,7 @@ func (f *strictFake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer f.mu.Unlock()
 		bucket, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 		if _, err := f.backend.HeadObject(bucket, key); err == nil && r.Header.Get("If-None-Match") == "*" {
-			refuse(w, http.StatusPreconditionFailed, "PreconditionFailed")
+			writeS3Error(w, http.StatusPreconditionFailed, "PreconditionFailed")
 			return
 		}
 		if sum := r.Header.Get(checksumHeader); sum != "" {
@@ -76,8 +76,8 @@ func (f *strictFake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.inner.ServeHTTP(w, r)
 }
 
-// refuse answers as S3 refuses.
-func refuse(w http.ResponseWriter, status int, code string) {
+// writeS3Error writes an error response in S3's format.
+func writeS3Error(w http.ResponseWriter, status int, code string) {
 	w.WriteHeader(status)
 	_, _ = io.WriteString(w, errorText(code))
 }
@@ -90,7 +90,7 @@ func sumOf(data []byte) string {
 	return base64.StdEncoding.EncodeToString(binary.BigEndian.AppendUint32(nil, blob.CRC32C(data)))
 }
 
-// randomBytes are the same each time.
+// randomBytes returns size deterministic pseudo-random bytes.
 func randomBytes(size int64) []byte {
 	data := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{7}).Read(data) // never fails

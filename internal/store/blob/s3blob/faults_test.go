@@ -17,18 +17,18 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
 )
 
-// A fault stands between the driver and S3 for one request; send lets the request through.
+// A fault intercepts one request from the driver. Calling send forwards the request to S3.
 type fault func(r *http.Request, send func() (*http.Response, error)) (*http.Response, error)
 
-// faults is the transport of a client under test. It knows a request by its op, as opOf names it.
+// faults is an http.RoundTripper that injects faults by operation, as named by opOf.
 type faults struct {
 	mu   sync.Mutex // guards all below
 	byOp map[string]fault
-	left map[string]int // how many requests still meet the fault; no entry means all
+	left map[string]int // remaining requests that get the fault; no entry means all
 	seen []string       // the ops of all requests
 }
 
-// on makes the next n requests of op meet f; n of 0 means all.
+// on applies do to the next n requests of op, or to all of them if n is 0.
 func (f *faults) on(op string, n int, do fault) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -38,14 +38,14 @@ func (f *faults) on(op string, n int, do fault) {
 	}
 }
 
-// heal removes all faults and forgets what was seen.
-func (f *faults) heal() {
+// reset removes all faults and clears the recorded requests.
+func (f *faults) reset() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.byOp, f.left, f.seen = map[string]fault{}, map[string]int{}, nil
 }
 
-// ops are the requests seen, in order.
+// ops returns the operations of the recorded requests, in order.
 func (f *faults) ops() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -97,7 +97,7 @@ func opOf(r *http.Request) string {
 	return "other"
 }
 
-// lost: the request is carried out and its answer never comes.
+// lost forwards the request and drops the response.
 func lost(_ *http.Request, send func() (*http.Response, error)) (*http.Response, error) {
 	resp, err := send()
 	if err != nil {
@@ -108,7 +108,7 @@ func lost(_ *http.Request, send func() (*http.Response, error)) (*http.Response,
 	return nil, &net.OpError{Op: "read", Net: "tcp", Err: syscall.ECONNRESET}
 }
 
-// cutOff: the connection breaks before all of the request is there. Nobody knows that from here.
+// cutOff resets the connection before the request reaches S3. The driver cannot know whether it arrived.
 func cutOff(r *http.Request, _ func() (*http.Response, error)) (*http.Response, error) {
 	if r.Body != nil {
 		_ = r.Body.Close()
@@ -116,7 +116,7 @@ func cutOff(r *http.Request, _ func() (*http.Response, error)) (*http.Response, 
 	return nil, &net.OpError{Op: "write", Net: "tcp", Err: syscall.ECONNRESET}
 }
 
-// down: nobody listens.
+// down refuses the connection.
 func down(r *http.Request, _ func() (*http.Response, error)) (*http.Response, error) {
 	if r.Body != nil {
 		_ = r.Body.Close()
@@ -124,14 +124,14 @@ func down(r *http.Request, _ func() (*http.Response, error)) (*http.Response, er
 	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 }
 
-// slow: no answer comes for as long as the caller waits.
+// slow blocks until the request's context is done.
 func slow(r *http.Request, _ func() (*http.Response, error)) (*http.Response, error) {
 	<-r.Context().Done()
 	return nil, r.Context().Err()
 }
 
-// answer: S3 refuses, or says what text says, without carrying out the request.
-func answer(status int, text string) fault {
+// respond returns a fault that responds with status and text without forwarding the request.
+func respond(status int, text string) fault {
 	return func(r *http.Request, _ func() (*http.Response, error)) (*http.Response, error) {
 		if r.Body != nil {
 			_, _ = io.Copy(io.Discard, r.Body)
@@ -150,11 +150,11 @@ func answer(status int, text string) fault {
 	}
 }
 
-// says: S3 refuses with a code.
-func says(status int, code string) fault { return answer(status, errorText(code)) }
+// s3Error returns a fault that responds with an S3 error code.
+func s3Error(status int, code string) fault { return respond(status, errorText(code)) }
 
-// body: the answer's body is changed.
-func body(change func(data []byte) io.Reader) fault {
+// changeBody returns a fault that modifies the response body.
+func changeBody(change func(data []byte) io.Reader) fault {
 	return func(_ *http.Request, send func() (*http.Response, error)) (*http.Response, error) {
 		resp, err := send()
 		if err != nil {
@@ -170,21 +170,21 @@ func body(change func(data []byte) io.Reader) fault {
 	}
 }
 
-// breakOff: the connection breaks after half of the body.
+// breakOff returns a fault that resets the connection halfway through the body.
 func breakOff() fault {
-	return body(func(data []byte) io.Reader {
+	return changeBody(func(data []byte) io.Reader {
 		return io.MultiReader(bytes.NewReader(data[:len(data)/2]), failing{errors.New("connection reset by peer")})
 	})
 }
 
-// endEarly: the body ends after half of it, as if that were all.
+// endEarly returns a fault that ends the body halfway with a clean EOF.
 func endEarly() fault {
-	return body(func(data []byte) io.Reader { return bytes.NewReader(data[:len(data)/2]) })
+	return changeBody(func(data []byte) io.Reader { return bytes.NewReader(data[:len(data)/2]) })
 }
 
-// flip: one bit of the body is wrong.
+// flip returns a fault that flips one bit of the body.
 func flip() fault {
-	return body(func(data []byte) io.Reader {
+	return changeBody(func(data []byte) io.Reader {
 		data[len(data)/2] ^= 1
 		return bytes.NewReader(data)
 	})
@@ -194,21 +194,21 @@ type failing struct{ err error }
 
 func (f failing) Read([]byte) (int, error) { return 0, f.err }
 
-// world is a store whose requests meet faults, over a fake S3.
-type world struct {
+// fixture is a store that reaches a fake S3 through a fault-injecting transport.
+type fixture struct {
 	*s3blob.Store
 	faults *faults
-	// client goes straight to the S3.
+	// client bypasses the faults.
 	client *s3.Client
 	bucket string
 }
 
-func newWorld(t testing.TB) *world {
+func newFixture(t testing.TB) *fixture {
 	t.Helper()
 	e := startFake(t)
 	f := &faults{}
-	f.heal()
+	f.reset()
 	bucket := newBucket(t, e)
 	store := newStore(t, e.client(f), bucket, s3blob.Options{PartBytes: s3blob.MinPartBytes})
-	return &world{Store: store, faults: f, client: e.client(nil), bucket: bucket}
+	return &fixture{Store: store, faults: f, client: e.client(nil), bucket: bucket}
 }

@@ -17,8 +17,9 @@ import (
 // into the bucket, but a listing cannot have this character.
 const tokenSeparator = "\x00"
 
-// List implements blob.Store, but for the checksums, which S3 does not list: they are 0. An empty page is returned and not followed,
-// because a versioned bucket can have more delete markers in a row than any timeout allows to cross.
+// List implements blob.Store, except that checksums are 0 because S3 does not list them. It returns an empty page
+// instead of fetching the next one, because a versioned bucket can have more consecutive delete markers than can be
+// skipped within any timeout.
 func (s *Store) List(ctx context.Context, prefix, after string, limit int) (_ blob.Page, err error) {
 	const op = "list objects"
 	ctx, end := queue.StoreOperation(ctx, 0)
@@ -36,10 +37,10 @@ func (s *Store) List(ctx context.Context, prefix, after string, limit int) (_ bl
 	} else if lastKey != "" {
 		in.StartAfter = &lastKey
 	}
-	w := &watch{}
-	out, err := s.client.ListObjectsV2(ctx, in, with(w))
+	w := &attemptTracker{}
+	out, err := s.client.ListObjectsV2(ctx, in, callOptions(w))
 	if api, ok := errors.AsType[smithy.APIError](err); ok && token != "" && api.ErrorCode() == "InvalidArgument" {
-		// A stored token may have expired, or be that of the bucket from which this one was copied.
+		// A stored token may have expired, or may belong to the bucket that this one was copied from.
 		return s.List(ctx, prefix, lastKey, limit)
 	}
 	if err != nil {

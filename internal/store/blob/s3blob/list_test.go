@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
 )
 
-// TestListResumesAcrossEmptyPages: each call makes one request, and its position works in another process.
+// TestListResumesAcrossEmptyPages checks that List returns empty pages, and that their cursors work with a new Store.
 func TestListResumesAcrossEmptyPages(t *testing.T) {
 	const (
 		object = "<Contents><Key>%s</Key></Contents>"

@@ -17,16 +17,16 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// TestPutInConstantMemory streams to an S3 that keeps nothing, so that the heap is the driver's own.
-// The strict lane does the same against a real one.
+// TestPutInConstantMemory streams to a stub that discards the data, so that only the driver uses the heap.
+// TestConformanceStrict checks the same against a real server.
 func TestPutInConstantMemory(t *testing.T) {
 	const size = 20 * s3blob.MinPartBytes
 	f := &faults{}
-	f.heal()
-	f.on("start", 0, answer(200, "<InitiateMultipartUploadResult><UploadId>u</UploadId></InitiateMultipartUploadResult>"))
+	f.reset()
+	f.on("start", 0, respond(200, "<InitiateMultipartUploadResult><UploadId>u</UploadId></InitiateMultipartUploadResult>"))
 	var peak uint64
 	f.on("part", 0, func(r *http.Request, send func() (*http.Response, error)) (*http.Response, error) {
-		resp, err := answer(200, "")(r, send)
+		resp, err := respond(200, "")(r, send)
 		resp.Header.Set("ETag", `"part"`)
 		runtime.GC()
 		var m runtime.MemStats
@@ -34,8 +34,8 @@ func TestPutInConstantMemory(t *testing.T) {
 		peak = max(peak, m.HeapAlloc)
 		return resp, err
 	})
-	f.on("complete", 0, answer(200, `<CompleteMultipartUploadResult><ETag>"whole"</ETag></CompleteMultipartUploadResult>`))
-	f.on("head", 0, answer(404, ""))
+	f.on("complete", 0, respond(200, `<CompleteMultipartUploadResult><ETag>"whole"</ETag></CompleteMultipartUploadResult>`))
+	f.on("head", 0, respond(404, ""))
 	s := newStore(t, endpoint{url: "http://127.0.0.1:1", key: "key", secret: "secret"}.client(f), "bucket", s3blob.Options{PartBytes: s3blob.MinPartBytes})
 	runtime.GC()
 	var before runtime.MemStats
@@ -56,10 +56,10 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// TestWithoutCredentials: nothing is sent, so nothing is in doubt.
-func TestWithoutCredentials(t *testing.T) {
+// Without credentials no request is sent, so the error is Unavailable rather than OutcomeUnknown.
+func TestMissingCredentialsSendNothing(t *testing.T) {
 	f := &faults{}
-	f.heal()
+	f.reset()
 	e := endpoint{url: "http://127.0.0.1:1", adapt: func(o *s3.Options) {
 		o.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 			return aws.Credentials{}, errors.New("no role")

@@ -16,7 +16,7 @@ import (
 // abortTimeout bounds the removal of the parts of an upload that failed.
 const abortTimeout = 10 * time.Second
 
-// upload is one object that is sent in parts. Nothing of it can be seen before it is complete.
+// upload is a multipart upload. The object is not visible until the upload is complete.
 type upload struct {
 	store *Store
 	object
@@ -24,9 +24,9 @@ type upload struct {
 	parts []types.CompletedPart
 }
 
-// putParts stores an object in parts: first, then what in holds. The header is empty unless S3 had to
-// be asked for it.
-func (s *Store) putParts(ctx context.Context, o object, in *source, first []byte) (header, error) {
+// putParts uploads first and then the rest of in as a multipart upload. The returned header is empty unless the outcome
+// had to be resolved with HeadObject.
+func (s *Store) putParts(ctx context.Context, o object, in *partReader, first []byte) (header, error) {
 	up := &upload{store: s, object: o}
 	if err := up.start(ctx); err != nil {
 		return header{}, err
@@ -39,7 +39,7 @@ func (s *Store) putParts(ctx context.Context, o object, in *source, first []byte
 			return h, nil
 		}
 	}
-	// Also after a doubtful result: either the upload is complete and there is nothing to abort, or it must not stay.
+	// Abort even if the outcome is unknown: a completed upload is unaffected, and an incomplete one must not remain.
 	up.abort(ctx)
 	return header{}, err
 }
@@ -47,23 +47,22 @@ func (s *Store) putParts(ctx context.Context, o object, in *source, first []byte
 func (up *upload) start(ctx context.Context) (err error) {
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	w := &watch{}
+	w := &attemptTracker{}
 	out, err := up.store.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
 		Bucket: up.store.bucket, Key: &up.key, Metadata: up.metadata(),
-		// A checksum of the whole, not one made of those of the parts: it is the one that
-		// everybody else computes.
+		// Request a full-object checksum instead of a composite one, because that is what all other code computes.
 		ChecksumAlgorithm: types.ChecksumAlgorithmCrc32c, ChecksumType: types.ChecksumTypeFullObject,
-	}, with(w))
+	}, callOptions(w))
 	if err != nil {
-		// In doubt or not, no object can come of it: hence reading.
+		// This call cannot create an object whatever its outcome, so it counts as reading.
 		return call{ctx, up.op, up.key, reading}.fail(w, err)
 	}
 	up.id = out.UploadId
 	return nil
 }
 
-// sendAll sends part by part, one after the other: only one is in memory.
-func (up *upload) sendAll(ctx context.Context, in *source, part []byte) error {
+// sendAll uploads the parts sequentially, so that only one is in memory.
+func (up *upload) sendAll(ctx context.Context, in *partReader, part []byte) error {
 	buf := part
 	for {
 		if err := up.send(ctx, part); err != nil {
@@ -87,14 +86,14 @@ func (up *upload) send(ctx context.Context, part []byte) (err error) {
 	}
 	number := aws.Int32(int32(len(up.parts) + 1))
 	sum := formatSum(blob.CRC32C(part))
-	w := &watch{}
+	w := &attemptTracker{}
 	out, err := up.store.client.UploadPart(ctx, &s3.UploadPartInput{
 		Bucket: up.store.bucket, Key: &up.key, UploadId: up.id, PartNumber: number,
 		Body: bytes.NewReader(part), ContentLength: aws.Int64(int64(len(part))),
 		ChecksumAlgorithm: types.ChecksumAlgorithmCrc32c, ChecksumCRC32C: sum,
-	}, with(w))
+	}, callOptions(w))
 	if err != nil {
-		// A part that is sent again replaces itself, and is not visible: hence reading.
+		// Uploading a part is idempotent and has no visible effect, so it counts as reading.
 		return call{ctx, up.op, up.key, reading}.fail(w, err)
 	}
 	up.size += int64(len(part))
@@ -108,14 +107,14 @@ func (up *upload) complete(ctx context.Context) (_ header, err error) {
 	if err := blob.Canceled(ctx, up.op, up.key); err != nil {
 		return header{}, err
 	}
-	w := &watch{}
+	w := &attemptTracker{}
 	out, err := up.store.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
 		Bucket: up.store.bucket, Key: &up.key, UploadId: up.id, IfNoneMatch: aws.String(noneMatch),
 		MultipartUpload: &types.CompletedMultipartUpload{Parts: up.parts},
 		ChecksumCRC32C:  formatSum(up.sum), ChecksumType: types.ChecksumTypeFullObject, MpuObjectSize: &up.size,
-	}, with(w))
+	}, callOptions(w))
 	if err == nil {
-		err = w.believe(out.ETag)
+		err = w.requireETag(out.ETag)
 	}
 	if err == nil {
 		return header{}, nil
@@ -130,5 +129,5 @@ func (up *upload) abort(ctx context.Context) {
 	defer cancel()
 	_, _ = up.store.client.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{
 		Bucket: up.store.bucket, Key: &up.key, UploadId: up.id,
-	}, with(&watch{}))
+	}, callOptions(&attemptTracker{}))
 }

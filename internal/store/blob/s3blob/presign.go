@@ -14,42 +14,42 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// maxPresign is the longest that S3 lets a URL live.
+// maxPresign is the longest lifetime that S3 allows for a presigned URL.
 const maxPresign = 7 * 24 * time.Hour
 
 // PresignPut implements blob.Presigner. The length, If-None-Match and the checksum are in the
 // request's headers, and signed.
-func (s *Store) PresignPut(ctx context.Context, key string, terms blob.Expected, expires time.Time) (blob.Request, error) {
+func (s *Store) PresignPut(ctx context.Context, key string, want blob.Expected, expires time.Time) (blob.Request, error) {
 	const op = "presign put"
-	if err := terms.Validate(); err != nil {
+	if err := want.Validate(); err != nil {
 		return blob.Request{}, err
 	}
-	life, ends, err := s.life(ctx, op, key, expires)
+	life, ends, err := s.lifetime(ctx, op, key, expires)
 	if err != nil {
 		return blob.Request{}, err
 	}
 	in := &s3.PutObjectInput{
-		Bucket: s.bucket, Key: &key, ContentLength: &terms.Size, IfNoneMatch: aws.String(noneMatch),
+		Bucket: s.bucket, Key: &key, ContentLength: &want.Size, IfNoneMatch: aws.String(noneMatch),
 	}
-	if terms.HasCRC32C {
-		in.ChecksumCRC32C = formatSum(terms.CRC32C)
-	} else if terms.Size == 0 {
-		// Signature version 4 leaves a length of 0 unsigned, which would allow any length. The
-		// checksum of no bytes allows only them.
+	if want.HasCRC32C {
+		in.ChecksumCRC32C = formatSum(want.CRC32C)
+	} else if want.Size == 0 {
+		// Signature Version 4 does not sign a length of 0, which would allow any length. Signing the checksum of the
+		// empty body closes that gap.
 		in.ChecksumCRC32C = formatSum(0)
 	}
 	out, err := s.presigner.PresignPutObject(ctx, in, s3.WithPresignExpires(life))
 	if err != nil {
-		return blob.Request{}, call{ctx, op, key, reading}.fail(&watch{}, err)
+		return blob.Request{}, call{ctx, op, key, reading}.fail(&attemptTracker{}, err)
 	}
-	return request(out, ends), nil
+	return toRequest(out, ends), nil
 }
 
-// PresignGet implements blob.Presigner. The answer never runs in a browser, whatever Content-Type the
-// object was put with.
+// PresignGet implements blob.Presigner. The response is served as an attachment, so a browser never renders it,
+// whatever Content-Type the object was uploaded with.
 func (s *Store) PresignGet(ctx context.Context, key string, expires time.Time) (blob.Request, error) {
 	const op = "presign get"
-	life, ends, err := s.life(ctx, op, key, expires)
+	life, ends, err := s.lifetime(ctx, op, key, expires)
 	if err != nil {
 		return blob.Request{}, err
 	}
@@ -59,15 +59,15 @@ func (s *Store) PresignGet(ctx context.Context, key string, expires time.Time) (
 		ResponseContentDisposition: aws.String("attachment"),
 	}, s3.WithPresignExpires(life))
 	if err != nil {
-		return blob.Request{}, call{ctx, op, key, reading}.fail(&watch{}, err)
+		return blob.Request{}, call{ctx, op, key, reading}.fail(&attemptTracker{}, err)
 	}
-	return request(out, ends), nil
+	return toRequest(out, ends), nil
 }
 
-// life is how long a URL lives that is made now; whole seconds, as S3 counts. ends is set if the credentials end before
-// expires: the URL ends with them.
-func (s *Store) life(ctx context.Context, op, key string, expires time.Time) (life time.Duration, ends time.Time, err error) {
-	if err := ready(ctx, op, key); err != nil {
+// lifetime returns how long a URL signed now is valid, in whole seconds as S3 requires. If the credentials expire
+// before expires, the URL expires with them, and ends is set to that time.
+func (s *Store) lifetime(ctx context.Context, op, key string, expires time.Time) (life time.Duration, ends time.Time, err error) {
+	if err := validateCall(ctx, op, key); err != nil {
 		return 0, ends, err
 	}
 	now := s.clock()
@@ -80,7 +80,7 @@ func (s *Store) life(ctx context.Context, op, key string, expires time.Time) (li
 	}
 	creds, err := s.credentials.Retrieve(ctx)
 	if err != nil {
-		return 0, ends, call{ctx, op, key, reading}.fail(&watch{}, err)
+		return 0, ends, call{ctx, op, key, reading}.fail(&attemptTracker{}, err)
 	}
 	if creds.CanExpire && creds.Expires.Before(expires) {
 		life, ends = max(left(creds.Expires), time.Second), creds.Expires
@@ -88,8 +88,8 @@ func (s *Store) life(ctx context.Context, op, key string, expires time.Time) (li
 	return life, ends, nil
 }
 
-// request takes out of the SDK's answer what a client has to send. Host follows from the URL.
-func request(out *v4.PresignedHTTPRequest, ends time.Time) blob.Request {
+// toRequest converts the SDK's result to the request that a client must send. It omits Host, which the URL implies.
+func toRequest(out *v4.PresignedHTTPRequest, ends time.Time) blob.Request {
 	req := blob.Request{Method: out.Method, URL: out.URL, CredentialsExpire: ends}
 	for name, values := range out.SignedHeader {
 		if name = http.CanonicalHeaderKey(name); name == "Host" {
@@ -108,7 +108,7 @@ func newPresignClient(client *s3.Client, clock queue.Clock) *s3.PresignClient {
 		o.Presigner = &presigner{clock: clock, signer: v4.NewSigner(func(o *v4.SignerOptions) {
 			// S3 signs the path as it is sent.
 			o.DisableURIPathEscaping = true
-			// Whatever binds the request stays a header, which the client has to send.
+			// Keep signed headers as headers that the client must send, instead of moving them to the query.
 			o.DisableHeaderHoisting = true
 		})}
 	})

@@ -21,10 +21,10 @@ func TestPresignedForm(t *testing.T) {
 	s := newStore(t, e.client(nil), "bucket", s3blob.Options{Clock: func() time.Time { return now }})
 	ctx := context.Background()
 	cases := []struct {
-		name    string
-		terms   blob.Expected
-		headers map[string]string
-		signed  string
+		name     string
+		expected blob.Expected
+		headers  map[string]string
+		signed   string
 	}{
 		{
 			"with a checksum",
@@ -47,7 +47,7 @@ func TestPresignedForm(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			req, err := s.PresignPut(ctx, "uploads/a.b", c.terms, now.Add(90*time.Second))
+			req, err := s.PresignPut(ctx, "uploads/a.b", c.expected, now.Add(90*time.Second))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -86,29 +86,28 @@ func TestPresignedForm(t *testing.T) {
 	}
 }
 
-// call makes a presigned request. A server may answer a put that it refuses before it has read the body, and
-// hang up; whether the client then sees the answer or the broken connection is a race, so what broke is
-// tried again.
-func call(t *testing.T, req blob.Request, body []byte) (status int, answer []byte, head http.Header) {
+// call sends a presigned request and retries connection errors. A server may reject a PUT and disconnect before it has
+// read the body, and the client may then see either the response or a broken connection.
+func call(t *testing.T, req blob.Request, body []byte) (status int, respBody []byte, head http.Header) {
 	t.Helper()
-	const tries = 20
+	const maxAttempts = 20
 	var err error
-	for range tries {
-		if status, answer, head, err = callOnce(req, body); err == nil {
-			return status, answer, head
+	for range maxAttempts {
+		if status, respBody, head, err = callOnce(req, body); err == nil {
+			return status, respBody, head
 		}
 	}
 	t.Fatal(err)
 	return 0, nil, nil
 }
 
-func callOnce(req blob.Request, body []byte) (status int, answer []byte, head http.Header, err error) {
+func callOnce(req blob.Request, body []byte) (status int, respBody []byte, head http.Header, err error) {
 	r, err := http.NewRequestWithContext(context.Background(), req.Method, req.URL, bytes.NewReader(body))
 	if err != nil {
 		return 0, nil, nil, err
 	}
 	for name, value := range req.Headers {
-		if name != "Content-Length" { // net/http writes that of the body
+		if name != "Content-Length" { // net/http sets it from the body
 			r.Header.Set(name, value)
 		}
 	}
@@ -117,12 +116,12 @@ func callOnce(req blob.Request, body []byte) (status int, answer []byte, head ht
 		return 0, nil, nil, err
 	}
 	defer resp.Body.Close() //nolint:errcheck // only read
-	answer, err = io.ReadAll(resp.Body)
-	return resp.StatusCode, answer, resp.Header, err
+	respBody, err = io.ReadAll(resp.Body)
+	return resp.StatusCode, respBody, resp.Header, err
 }
 
-// TestPresigned uses URLs as they are meant to be used.
-func TestPresigned(t *testing.T) { eachLane(t, presigned) }
+// TestPresigned uploads and downloads objects with valid URLs.
+func TestPresigned(t *testing.T) { eachEndpoint(t, presigned) }
 
 func presigned(t *testing.T, e endpoint) {
 	ctx := context.Background()
@@ -133,28 +132,28 @@ func presigned(t *testing.T, e endpoint) {
 			if !hasSum {
 				key += "-free"
 			}
-			terms := blob.Expected{Size: int64(len(data)), CRC32C: blob.CRC32C(data), HasCRC32C: hasSum}
-			req, err := s.PresignPut(ctx, key, terms, expires)
+			expected := blob.Expected{Size: int64(len(data)), CRC32C: blob.CRC32C(data), HasCRC32C: hasSum}
+			req, err := s.PresignPut(ctx, key, expected, expires)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if status, answer, _ := call(t, req, data); status != http.StatusOK {
-				t.Fatalf("put %s: %d %s", key, status, answer)
+			if status, respBody, _ := call(t, req, data); status != http.StatusOK {
+				t.Fatalf("put %s: %d %s", key, status, respBody)
 			}
 			info, err := s.Head(ctx, key)
-			if err != nil || info.Size != terms.Size || info.CRC32C != terms.CRC32C {
+			if err != nil || info.Size != expected.Size || info.CRC32C != expected.CRC32C {
 				t.Fatalf("head %s: %+v, %v", key, info, err)
 			}
-			if status, answer, _ := call(t, req, data); status != http.StatusPreconditionFailed {
-				t.Fatalf("put %s again: %d %s", key, status, answer)
+			if status, respBody, _ := call(t, req, data); status != http.StatusPreconditionFailed {
+				t.Fatalf("put %s again: %d %s", key, status, respBody)
 			}
 			get, err := s.PresignGet(ctx, key, expires)
 			if err != nil {
 				t.Fatal(err)
 			}
-			status, answer, head := call(t, get, nil)
-			if status != http.StatusOK || !bytes.Equal(answer, data) {
-				t.Fatalf("get %s: %d, %d bytes", key, status, len(answer))
+			status, respBody, head := call(t, get, nil)
+			if status != http.StatusOK || !bytes.Equal(respBody, data) {
+				t.Fatalf("get %s: %d, %d bytes", key, status, len(respBody))
 			}
 			if head.Get("Content-Type") != "application/octet-stream" || head.Get("Content-Disposition") != "attachment" {
 				t.Errorf("a browser may run it: %v", head)
@@ -163,15 +162,15 @@ func presigned(t *testing.T, e endpoint) {
 				continue
 			}
 			get.Headers = map[string]string{"Range": "bytes=3-5"}
-			if status, answer, _ = call(t, get, nil); status != http.StatusPartialContent || !bytes.Equal(answer, data[3:6]) {
-				t.Fatalf("get a range of %s: %d %q", key, status, answer)
+			if status, respBody, _ = call(t, get, nil); status != http.StatusPartialContent || !bytes.Equal(respBody, data[3:6]) {
+				t.Fatalf("get a range of %s: %d %q", key, status, respBody)
 			}
 		}
 	}
 }
 
-// TestTamperedURLs sends what differs from what was signed to a store that looks: versitygw, for
-// gofakes3 does not.
+// TestTamperedURLs sends requests that differ from what was signed. It needs versitygw, because gofakes3 does not
+// verify signatures.
 func TestTamperedURLs(t *testing.T) {
 	e, ok := startStrict(t)
 	if !ok {
@@ -184,14 +183,14 @@ func TestTamperedURLs(t *testing.T) {
 	past := newStore(t, client, bucket, s3blob.Options{Clock: func() time.Time { return time.Now().Add(-time.Hour) }})
 	data := []byte("123456789")
 	other := []byte("987654321")
-	terms := blob.Expected{Size: 9, CRC32C: blob.CRC32C(data), HasCRC32C: true}
+	expected := blob.Expected{Size: 9, CRC32C: blob.CRC32C(data), HasCRC32C: true}
 	expires := time.Now().Add(time.Minute)
 	key, err := s.Create(ctx, blob.PrefixBatches, data)
 	if err != nil {
 		t.Fatal(err)
 	}
-	put := func(s *s3blob.Store, terms blob.Expected, expires time.Time) blob.Request {
-		req, err := s.PresignPut(ctx, "uploads/a", terms, expires)
+	put := func(s *s3blob.Store, expected blob.Expected, expires time.Time) blob.Request {
+		req, err := s.PresignPut(ctx, "uploads/a", expected, expires)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -221,20 +220,20 @@ func TestTamperedURLs(t *testing.T) {
 		body []byte
 		want int
 	}{
-		{"put: another key", url(put(s, terms, expires), "uploads", "batches"), data, 403},
-		{"put: signature", url(put(s, terms, expires), "X-Amz-Signature=", "X-Amz-Signature=0"), data, 403},
-		{"put: later expiry", url(put(s, terms, expires), "X-Amz-Expires=", "X-Amz-Expires=1"), data, 403},
-		{"put: expired", put(past, terms, time.Now().Add(-time.Minute)), data, 403},
+		{"put: another key", url(put(s, expected, expires), "uploads", "batches"), data, 403},
+		{"put: signature", url(put(s, expected, expires), "X-Amz-Signature=", "X-Amz-Signature=0"), data, 403},
+		{"put: later expiry", url(put(s, expected, expires), "X-Amz-Expires=", "X-Amz-Expires=1"), data, 403},
+		{"put: expired", put(past, expected, time.Now().Add(-time.Minute)), data, 403},
 		{"put: longer", put(s, free, expires), append([]byte("more"), data...), 403},
 		{"put: shorter", put(s, free, expires), data[:8], 403},
 		{"put: empty", put(s, free, expires), nil, 403},
 		{"put: more than nothing", put(s, blob.Expected{}, expires), data, 400},
-		{"put: other bytes", put(s, terms, expires), other, 400},
-		{"put: other bytes and their checksum", header(put(s, terms, expires), checksumHeader, sumOf(other)), other, 403},
-		{"put: no checksum", without(put(s, terms, expires), checksumHeader), other, 403},
-		{"put: no condition", without(put(s, terms, expires), "If-None-Match"), data, 403},
-		{"put: as a get", method(put(s, terms, expires), http.MethodGet), nil, 403},
-		{"put: as a delete", method(put(s, terms, expires), http.MethodDelete), nil, 403},
+		{"put: other bytes", put(s, expected, expires), other, 400},
+		{"put: other bytes and their checksum", header(put(s, expected, expires), checksumHeader, sumOf(other)), other, 403},
+		{"put: no checksum", without(put(s, expected, expires), checksumHeader), other, 403},
+		{"put: no condition", without(put(s, expected, expires), "If-None-Match"), data, 403},
+		{"put: as a get", method(put(s, expected, expires), http.MethodGet), nil, 403},
+		{"put: as a delete", method(put(s, expected, expires), http.MethodDelete), nil, 403},
 		{"get: another key", url(get(s, expires), "batches", "segments"), nil, 403},
 		{"get: signature", url(get(s, expires), "X-Amz-Signature=", "X-Amz-Signature=0"), nil, 403},
 		{"get: later expiry", url(get(s, expires), "X-Amz-Expires=", "X-Amz-Expires=1"), nil, 403},
@@ -245,12 +244,12 @@ func TestTamperedURLs(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			status, answer, _ := call(t, c.req, c.body)
+			status, respBody, _ := call(t, c.req, c.body)
 			if status != c.want {
-				t.Errorf("answered %d, want %d: %s", status, c.want, answer)
+				t.Errorf("got status %d, want %d: %s", status, c.want, respBody)
 			}
-			if bytes.Equal(answer, data) {
-				t.Error("gave the object away")
+			if bytes.Equal(respBody, data) {
+				t.Error("the response leaked the object")
 			}
 			if _, err := s.Head(ctx, "uploads/a"); !queue.Is(err, queue.KindNotFound) {
 				t.Fatalf("head: %v", err)
@@ -260,8 +259,8 @@ func TestTamperedURLs(t *testing.T) {
 	if got, err := s.Get(ctx, key, blob.Span{}, nil); err != nil || !bytes.Equal(got, data) {
 		t.Fatalf("the object became %q, %v", got, err)
 	}
-	// The test itself would fail if all were refused.
-	if status, answer, _ := call(t, put(s, terms, expires), data); status != http.StatusOK {
-		t.Fatalf("%d %s", status, answer)
+	// An unmodified request must succeed, or the rejections above would prove nothing.
+	if status, respBody, _ := call(t, put(s, expected, expires), data); status != http.StatusOK {
+		t.Fatalf("%d %s", status, respBody)
 	}
 }

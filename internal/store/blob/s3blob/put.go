@@ -20,11 +20,12 @@ import (
 const (
 	// nonceName is the name of the user metadata that holds the nonce.
 	nonceName = "spillway-nonce"
-	// noneMatch makes a write put-if-absent; S3 takes nothing but * here.
+	// noneMatch is the If-None-Match value for put-if-absent. S3 accepts only "*".
 	noneMatch = "*"
 )
 
-// object is an object that is being written. Its nonce and sum identify it.
+// object is an object being written. Its nonce, 16 random bytes in the user metadata, lets the writer recognize its own
+// object.
 type object struct {
 	op, key string
 	nonce   string
@@ -37,21 +38,21 @@ func (s *Store) newObject(op, key string) object {
 	return object{op: op, key: key, nonce: hex.EncodeToString(nonce[:])}
 }
 
-// metadata is what the object carries to be recognized by.
+// metadata returns the user metadata that identifies the object.
 func (o object) metadata() map[string]string { return map[string]string{nonceName: o.nonce} }
 
-// is reports whether h is this very object.
-func (o object) is(h header) bool {
+// matches reports whether h describes this object.
+func (o object) matches(h header) bool {
 	return h.nonce == o.nonce && h.info.Size == o.size && (!h.hasSum || h.info.CRC32C == o.sum)
 }
 
-// formatSum renders a checksum as S3 does: base64 of its 4 bytes, the highest first.
+// formatSum formats a checksum as S3 does: its 4 big-endian bytes in base64.
 func formatSum(sum uint32) *string {
 	return aws.String(base64.StdEncoding.EncodeToString(binary.BigEndian.AppendUint32(nil, sum)))
 }
 
-// parseSum reads a checksum; ok is false if there is none, or if it is one made of the checksums of
-// parts ("…-3"), which says nothing of the bytes.
+// parseSum parses a checksum. ok is false if it is missing or is a composite checksum ("…-3"), which cannot be compared
+// with the CRC32C of the content.
 func parseSum(text *string) (sum uint32, ok bool) {
 	b, err := base64.StdEncoding.DecodeString(aws.ToString(text))
 	if err != nil || len(b) != 4 {
@@ -69,8 +70,7 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 	if err := (blob.Expected{Size: int64(len(data))}).Validate(); err != nil {
 		return "", err
 	}
-	// The id is random from its first character on, so that keys spread over the partitions that
-	// S3 makes of a prefix.
+	// The ID is random from its first character, so keys spread evenly over S3's partitions of a prefix.
 	key := prefix + s.ids.ID()
 	if err := blob.Canceled(ctx, op, key); err != nil {
 		return "", err
@@ -83,19 +83,19 @@ func (s *Store) Create(ctx context.Context, prefix string, data []byte) (string,
 	return key, nil
 }
 
-// Put implements blob.Store. What fits Options.PartBytes goes in one request, the rest in parts; in
-// both cases the bytes of a request are in memory, so that it can be repeated.
-func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
+// Put implements blob.Store. An object of up to Options.PartBytes takes one request, and a larger one a multipart
+// upload. Each request's body is buffered in memory so that it can be retried.
+func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
 	const op = "put object"
 	if err := blob.ValidateKey("key", key); err != nil {
 		return blob.Info{}, err
 	}
-	if err := terms.Validate(); err != nil {
+	if err := want.Validate(); err != nil {
 		return blob.Info{}, err
 	}
-	in := &source{VerifyingReader: blob.NewVerifyingReader(ctx, key, r, terms), left: terms.Size}
-	buf := make([]byte, min(terms.Size, s.partBytes))
-	// Before anything is sent, so that most errors of a source cost no request.
+	in := &partReader{VerifyingReader: blob.NewVerifyingReader(ctx, key, r, want), left: want.Size}
+	buf := make([]byte, min(want.Size, s.partBytes))
+	// Read before sending anything, so that most reader errors cost no request.
 	part, err := in.next(buf)
 	if err != nil {
 		return blob.Info{}, err
@@ -114,18 +114,18 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, terms blob.Exp
 	if h.info.Key != "" {
 		return h.info, nil
 	}
-	return s.verified(ctx, o, blob.Info{Key: key, Size: terms.Size, CRC32C: in.Sum()})
+	return s.verifyStored(ctx, o, blob.Info{Key: key, Size: want.Size, CRC32C: in.Sum()})
 }
 
-// source is an Intake that is cut into parts.
-type source struct {
+// partReader splits a VerifyingReader into parts.
+type partReader struct {
 	*blob.VerifyingReader
 	left int64
 }
 
-// next fills buf with the next bytes, fewer only at the end. With the last byte it makes sure that
-// the source ends there and has the checksum announced.
-func (in *source) next(buf []byte) ([]byte, error) {
+// next fills buf with the next part, which is shorter only at the end. After the last byte it verifies that the input
+// ends there and has the expected checksum.
+func (in *partReader) next(buf []byte) ([]byte, error) {
 	buf = buf[:min(int64(len(buf)), in.left)]
 	n, err := io.ReadFull(in.VerifyingReader, buf)
 	in.left -= int64(n)
@@ -149,18 +149,19 @@ func (in *source) next(buf []byte) ([]byte, error) {
 	return buf, nil
 }
 
-// putWhole stores an object by one request. The header is empty unless S3 had to be asked for it.
+// putWhole stores an object with one request. The returned header is empty unless the outcome had to be resolved with
+// HeadObject.
 func (s *Store) putWhole(ctx context.Context, o object, data []byte) (_ header, err error) {
 	o.size = int64(len(data))
 	ctx, end := queue.StoreOperation(ctx, o.size)
 	defer end(&err)
-	w := &watch{}
+	w := &attemptTracker{}
 	out, err := s.client.PutObject(ctx, &s3.PutObjectInput{
 		Bucket: s.bucket, Key: &o.key, Body: bytes.NewReader(data), ContentLength: &o.size,
 		ChecksumCRC32C: formatSum(o.sum), IfNoneMatch: aws.String(noneMatch), Metadata: o.metadata(),
-	}, with(w))
+	}, callOptions(w))
 	if err == nil {
-		err = w.believe(out.ETag)
+		err = w.requireETag(out.ETag)
 	}
 	if err == nil {
 		return header{}, nil
@@ -168,12 +169,13 @@ func (s *Store) putWhole(ctx context.Context, o object, data []byte) (_ header, 
 	return s.resolve(ctx, o, w, err)
 }
 
-// resolve finds out the result of a write that ended with err: nil if S3 has our object. It asks S3 if the key exists, because
-// an earlier attempt of ours may have succeeded; if all attempts met a conflict; and after a doubtful result. There, another
-// object under the key proves that ours was refused, but a free key proves nothing: the write may still be in flight.
-func (s *Store) resolve(ctx context.Context, o object, w *watch, err error) (header, error) {
+// resolve determines the outcome of a write that failed with err, and returns a nil error if S3 has our object. It
+// calls HeadObject if the key exists (an earlier attempt may have succeeded), if all attempts hit a conflict, or if the
+// outcome is unknown. A different object under the key proves that our write failed. A missing object proves nothing,
+// because the write may still be in flight.
+func (s *Store) resolve(ctx context.Context, o object, w *attemptTracker, err error) (header, error) {
 	e := call{ctx, o.op, o.key, writing}.fail(w, err)
-	_, code := answerOf(err)
+	_, code := statusOf(err)
 	switch {
 	case e.Kind == queue.KindExists, e.Kind == queue.KindOutcomeUnknown, code == codeConflict, code == codeNoSuchUpload:
 	default:
@@ -181,9 +183,9 @@ func (s *Store) resolve(ctx context.Context, o object, w *watch, err error) (hea
 	}
 	h, headErr := s.head(ctx, o.op, o.key)
 	switch {
-	case headErr == nil && o.is(h):
+	case headErr == nil && o.matches(h):
 		if !h.hasSum {
-			// The bytes were sent with their checksum; only an S3 that keeps none comes here.
+			// The bytes were sent with their checksum, so this happens only with a store that does not keep checksums.
 			h.info.CRC32C = o.sum
 		}
 		return h, nil
@@ -193,16 +195,16 @@ func (s *Store) resolve(ctx context.Context, o object, w *watch, err error) (hea
 		return header{}, taken
 	case queue.Is(headErr, queue.KindCanceled):
 		return header{}, headErr
-	case e.Kind == queue.KindExists && w.doubt && !queue.Is(headErr, queue.KindNotFound):
+	case e.Kind == queue.KindExists && w.ambiguous && !queue.Is(headErr, queue.KindNotFound):
 		// The key exists, but it is unknown whose object it is.
 		e.Kind, e.Message = queue.KindOutcomeUnknown, ""
 	}
 	return header{}, e
 }
 
-// verified completes the result of Put with S3's time, and compares S3's size and checksum with what was sent. The object is
-// durable by now, so an error here does not fail the put: the time is then that of our clock.
-func (s *Store) verified(ctx context.Context, o object, info blob.Info) (blob.Info, error) {
+// verifyStored compares the size and checksum in S3 with what was sent, and adds S3's modification time to info. The
+// object is already durable, so if HeadObject fails, the put still succeeds and uses the local clock.
+func (s *Store) verifyStored(ctx context.Context, o object, info blob.Info) (blob.Info, error) {
 	h, err := s.head(ctx, o.op, o.key)
 	if err != nil {
 		info.Modified = s.clock().UTC().Truncate(time.Second)
@@ -210,7 +212,7 @@ func (s *Store) verified(ctx context.Context, o object, info blob.Info) (blob.In
 	}
 	if h.info.Size != info.Size || h.hasSum && h.info.CRC32C != info.CRC32C {
 		return blob.Info{}, &queue.Error{
-			Op: o.op, Subject: o.key, Kind: queue.KindCorrupt, Message: "the store holds other bytes than were sent",
+			Op: o.op, Subject: o.key, Kind: queue.KindCorrupt, Message: "the store holds bytes that differ from those sent",
 		}
 	}
 	info.Modified = h.info.Modified

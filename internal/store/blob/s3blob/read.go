@@ -20,16 +20,17 @@ import (
 )
 
 const (
-	// readTries is how often Get retries when a body breaks off; the SDK retries only what fails before the body.
-	readTries = 3
-	// copyBytes is the buffer of a reading that keeps nothing.
+	// maxReadAttempts bounds the attempts of a Get whose response body is cut short. The SDK retries only failures that
+	// occur before the body.
+	maxReadAttempts = 3
+	// copyBytes is the buffer size for reading an object only to compute its checksum.
 	copyBytes = 64 << 10
 )
 
 // Get implements blob.Store.
 func (s *Store) Get(ctx context.Context, key string, span blob.Span, dst []byte) (_ []byte, err error) {
 	const op = "get object"
-	if err := ready(ctx, op, key); err != nil {
+	if err := validateCall(ctx, op, key); err != nil {
 		return dst, err
 	}
 	if _, err := span.Resolve(math.MaxInt64); err != nil {
@@ -42,25 +43,25 @@ func (s *Store) Get(ctx context.Context, key string, span blob.Span, dst []byte)
 	ctx, end := queue.StoreOperation(ctx, size)
 	defer end(&err)
 	if !span.Whole() && span.Len == 0 {
-		// HTTP has no range of no bytes.
+		// HTTP cannot express an empty range.
 		h, err := s.head(ctx, op, key)
 		if err == nil {
 			_, err = span.Resolve(h.info.Size)
 		}
 		return dst, err
 	}
-	for try := 1; ; try++ {
+	for attempt := 1; ; attempt++ {
 		out, broken, err := s.getOnce(ctx, op, key, span, dst)
 		if err == nil {
 			return out, nil
 		}
-		if !broken || try == readTries || !queue.Is(err, queue.KindUnavailable) {
+		if !broken || attempt == maxReadAttempts || !queue.Is(err, queue.KindUnavailable) {
 			return dst, err
 		}
 	}
 }
 
-// getOnce makes one request; broken says that its body broke off.
+// getOnce makes one request. broken reports whether the error occurred while reading the body.
 func (s *Store) getOnce(ctx context.Context, op, key string, span blob.Span, dst []byte) (out []byte, broken bool, err error) {
 	body, err := s.fetch(ctx, op, key, span)
 	if err != nil {
@@ -71,11 +72,11 @@ func (s *Store) getOnce(ctx context.Context, op, key string, span blob.Span, dst
 	out = slices.Grow(dst, int(body.want))
 	out = out[:pos+int(body.want)]
 	if _, err = io.ReadFull(body, out[pos:]); err != nil {
-		return dst, true, body.unexpected(err)
+		return dst, true, body.readError(err)
 	}
-	// The end is where the checksum is compared.
+	// Read to EOF, where the checksum is verified.
 	if _, err = body.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
-		return dst, true, body.unexpected(err)
+		return dst, true, body.readError(err)
 	}
 	return out, false, nil
 }
@@ -83,7 +84,7 @@ func (s *Store) getOnce(ctx context.Context, op, key string, span blob.Span, dst
 // Open implements blob.Store.
 func (s *Store) Open(ctx context.Context, key string, span blob.Span) (io.ReadCloser, blob.Info, error) {
 	const op = "open object"
-	if err := ready(ctx, op, key); err != nil {
+	if err := validateCall(ctx, op, key); err != nil {
 		return nil, blob.Info{}, err
 	}
 	if span.Whole() {
@@ -94,14 +95,14 @@ func (s *Store) Open(ctx context.Context, key string, span blob.Span) (io.ReadCl
 		if body.hasSum {
 			return body, body.info, nil
 		}
-		info, err := s.summed(ctx, body.info)
+		info, err := s.computeChecksum(ctx, body.info)
 		if err != nil {
 			_ = body.Close()
 			return nil, blob.Info{}, err
 		}
 		return body, info, nil
 	}
-	// A ranged answer has no checksum of the object.
+	// A ranged response does not include the object's checksum.
 	info, err := s.Head(ctx, key)
 	if err != nil {
 		return nil, blob.Info{}, err
@@ -119,8 +120,8 @@ func (s *Store) Open(ctx context.Context, key string, span blob.Span) (io.ReadCl
 	return body, info, nil
 }
 
-// summed completes info of an object that S3 has no CRC32C of, by reading it all.
-func (s *Store) summed(ctx context.Context, info blob.Info) (blob.Info, error) {
+// computeChecksum reads a whole object for which S3 has no CRC32C, and returns info with the checksum set.
+func (s *Store) computeChecksum(ctx context.Context, info blob.Info) (blob.Info, error) {
 	body, err := s.fetch(ctx, "head object", info.Key, blob.Span{})
 	if err != nil {
 		return blob.Info{}, err
@@ -134,22 +135,22 @@ func (s *Store) summed(ctx context.Context, info blob.Info) (blob.Info, error) {
 	return info, nil
 }
 
-// stream is the body of one answer. It checks length and, of a whole object, the checksum. Not safe
-// for concurrent use.
+// stream is a response body. It verifies the length and, for a whole object, the checksum. It is not safe for
+// concurrent use.
 type stream struct {
 	call
 	body io.ReadCloser
-	// want and got are bytes: of the answer, and read so far.
+	// want is the length of the body, and got is the number of bytes read so far.
 	want, got int64
 	sum       hash.Hash32
-	// info is of the object; its checksum is there if hasSum.
+	// info describes the object. Its checksum is valid if hasSum is set.
 	info   blob.Info
 	hasSum bool
 	err    error
 }
 
-// fetch begins to read the bytes of span, which is whole or has bytes. A span that does not lie in
-// the object is KindInvalid.
+// fetch starts reading span, which must be the whole object or a non-empty range. It returns KindInvalid if the span is
+// out of bounds.
 func (s *Store) fetch(ctx context.Context, op, key string, span blob.Span) (*stream, error) {
 	in := &s3.GetObjectInput{Bucket: s.bucket, Key: &key}
 	if span.Whole() {
@@ -157,9 +158,9 @@ func (s *Store) fetch(ctx context.Context, op, key string, span blob.Span) (*str
 	} else {
 		in.Range = aws.String("bytes=" + rangeOf(span))
 	}
-	w := &watch{}
+	w := &attemptTracker{}
 	c := call{ctx, op, key, reading}
-	out, err := s.client.GetObject(ctx, in, with(w))
+	out, err := s.client.GetObject(ctx, in, callOptions(w))
 	if err != nil {
 		return nil, c.fail(w, err)
 	}
@@ -169,21 +170,21 @@ func (s *Store) fetch(ctx context.Context, op, key string, span blob.Span) (*str
 		b.info.CRC32C, b.hasSum = parseSum(out.ChecksumCRC32C)
 		return b, nil
 	}
-	if err = b.inRange(span, aws.ToString(out.ContentRange)); err != nil {
+	if err = b.validateRange(span, aws.ToString(out.ContentRange)); err != nil {
 		_ = out.Body.Close()
 		return nil, err
 	}
 	return b, nil
 }
 
-// rangeOf is the form of HTTP, whose last byte is inside.
+// rangeOf formats span as an HTTP range, whose end is inclusive.
 func rangeOf(span blob.Span) string {
 	return strconv.FormatInt(span.Pos, 10) + "-" + strconv.FormatInt(span.Pos+span.Len-1, 10)
 }
 
-// inRange checks the response to a ranged request. For a range that ends past the object S3 sends what there is, and the
-// object's size.
-func (b *stream) inRange(span blob.Span, contentRange string) error {
+// validateRange checks the response to a ranged request. If the range extends past the end of the object, S3 sends the
+// available bytes and the object's size.
+func (b *stream) validateRange(span blob.Span, contentRange string) error {
 	got, total, found := strings.Cut(contentRange, "/")
 	size, err := strconv.ParseInt(total, 10, 64)
 	if found && err == nil {
@@ -194,14 +195,14 @@ func (b *stream) inRange(span blob.Span, contentRange string) error {
 	if !found || err != nil || b.want != span.Len || got != "bytes "+rangeOf(span) {
 		return &queue.Error{
 			Op: b.op, Subject: b.key, Kind: queue.KindUnavailable,
-			Message: fmt.Sprintf("asked for bytes %d+%d, the store answered range %q of %d bytes", span.Pos, span.Len, contentRange, b.want),
+			Message: fmt.Sprintf("asked for bytes %d+%d, the store returned range %q of %d bytes", span.Pos, span.Len, contentRange, b.want),
 		}
 	}
 	return nil
 }
 
-// Read implements io.Reader. Errors other than io.EOF are *queue.Error: Unavailable (the body broke
-// off), Corrupt (the checksum does not fit), Canceled.
+// Read implements io.Reader. Errors other than io.EOF are *queue.Error: Unavailable (truncated body), Corrupt (checksum
+// mismatch) or Canceled.
 func (b *stream) Read(p []byte) (int, error) {
 	if b.err != nil {
 		return 0, b.err
@@ -212,7 +213,7 @@ func (b *stream) Read(p []byte) (int, error) {
 	switch {
 	case err == nil:
 		return n, nil
-	// Before the error is examined: the SDK checks the sum, too, and has its own error type for it.
+	// Check this before examining err, because the SDK also verifies the checksum and has its own error type for it.
 	case b.hasSum && b.got == b.want && b.sum.Sum32() != b.info.CRC32C:
 		b.err = &queue.Error{
 			Op: b.op, Subject: b.key, Kind: queue.KindCorrupt,
@@ -222,7 +223,7 @@ func (b *stream) Read(p []byte) (int, error) {
 	case errors.Is(err, io.EOF) && b.got == b.want:
 		b.err = io.EOF
 	default:
-		b.err = b.broke(err)
+		b.err = b.truncatedError(err)
 	}
 	return n, b.err
 }
@@ -235,22 +236,22 @@ func (b *stream) Close() error {
 	return b.body.Close()
 }
 
-// broke is the error of a body that ended too early.
-func (b *stream) broke(cause error) error {
+// truncatedError returns the error for a body that ended early.
+func (b *stream) truncatedError(cause error) error {
 	if err := blob.Canceled(b.ctx, b.op, b.key); err != nil {
 		return err
 	}
 	return &queue.Error{
 		Op: b.op, Subject: b.key, Kind: queue.KindUnavailable,
-		Message: fmt.Sprintf("the answer broke off after %d of %d bytes", b.got, b.want), Err: cause,
+		Message: fmt.Sprintf("the response was truncated after %d of %d bytes", b.got, b.want), Err: cause,
 	}
 }
 
-// unexpected keeps an error of Read's own and translates what io made of an early end.
-func (b *stream) unexpected(err error) error {
+// readError returns an error from Read unchanged, and treats any other error as a truncated body.
+func (b *stream) readError(err error) error {
 	var known *queue.Error
 	if errors.As(err, &known) {
 		return err
 	}
-	return b.broke(err)
+	return b.truncatedError(err)
 }

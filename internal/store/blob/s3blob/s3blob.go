@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	// DefaultPartBytes is Options.PartBytes where it is 0: the compactor's objects, 8 MiB and more,
-	// then cost mostly one request instead of four.
+	// DefaultPartBytes is the default for Options.PartBytes. With it, most of the compactor's objects (8 MiB and up)
+	// cost one request instead of four.
 	DefaultPartBytes = 16 << 20
-	// MinPartBytes is S3's bound for every part but the last.
+	// MinPartBytes is S3's minimum size for every part but the last.
 	MinPartBytes = 5 << 20
 	// MaxPartBytes bounds what a Put holds in memory.
 	MaxPartBytes = 256 << 20
 
-	// directoryBucket ends the name of each directory bucket, and of no other.
+	// directoryBucket is the name suffix that identifies a directory bucket.
 	directoryBucket = "--x-s3"
 
 	// deleteBatch is the most keys that S3 takes in one DeleteObjects.
@@ -57,9 +57,9 @@ var (
 	_ blob.Presigner = (*Store)(nil)
 )
 
-// New makes a store over a bucket that exists; it sends nothing. How often attempts are repeated is
-// the client's setting (its Retryer); how long one may last, its HTTP client's. Errors: Invalid, if
-// bucket is empty or a directory bucket, or an option is out of range.
+// New returns a store for an existing bucket without sending a request. The client's Retryer controls retries, and its
+// HTTP client controls the timeout of an attempt. New returns Invalid if bucket is empty or a directory bucket, or if
+// an option is out of range.
 func New(client *s3.Client, bucket string, opts Options) (*Store, error) {
 	if bucket == "" {
 		return nil, queue.Invalid("bucket", nil, "must not be empty")
@@ -85,13 +85,13 @@ func New(client *s3.Client, bucket string, opts Options) (*Store, error) {
 	}, nil
 }
 
-// with gives the options of one call of the SDK, whose attempts w watches.
-func with(w *watch) func(*s3.Options) {
+// callOptions returns the options for one SDK call, whose attempts w tracks.
+func callOptions(w *attemptTracker) func(*s3.Options) {
 	return func(o *s3.Options) {
 		// Two writers raced for the key; S3 says to retry.
-		o.Retryer = w.over(retry.AddWithErrorCodes(o.Retryer, codeConflict))
-		// We send and check the checksums ourselves. The SDK would send them in a trailer, and fails on stores that answer a
-		// ranged read with the checksum of the whole object.
+		o.Retryer = w.wrap(retry.AddWithErrorCodes(o.Retryer, codeConflict))
+		// The driver sends and verifies checksums itself. The SDK would send them in a trailer, and it fails on stores
+		// that respond to a ranged read with the checksum of the whole object.
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 		o.DisableLogOutputChecksumValidationSkipped = true
@@ -101,7 +101,7 @@ func with(w *watch) func(*s3.Options) {
 // Head implements blob.Store.
 func (s *Store) Head(ctx context.Context, key string) (blob.Info, error) {
 	const op = "head object"
-	if err := ready(ctx, op, key); err != nil {
+	if err := validateCall(ctx, op, key); err != nil {
 		return blob.Info{}, err
 	}
 	head, err := s.head(ctx, op, key)
@@ -109,20 +109,20 @@ func (s *Store) Head(ctx context.Context, key string) (blob.Info, error) {
 		return blob.Info{}, err
 	}
 	if !head.hasSum {
-		return s.summed(ctx, head.info)
+		return s.computeChecksum(ctx, head.info)
 	}
 	return head.info, nil
 }
 
-// ready refuses a bad key and a context that has ended.
-func ready(ctx context.Context, op, key string) error {
+// validateCall returns an error if key is invalid or ctx is done.
+func validateCall(ctx context.Context, op, key string) error {
 	if err := blob.ValidateKey("key", key); err != nil {
 		return err
 	}
 	return blob.Canceled(ctx, op, key)
 }
 
-// header is what HeadObject gives.
+// header is the result of HeadObject.
 type header struct {
 	info   blob.Info
 	hasSum bool // info.CRC32C is the object's checksum, not just 0
@@ -132,10 +132,10 @@ type header struct {
 func (s *Store) head(ctx context.Context, op, key string) (_ header, err error) {
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	w := &watch{}
+	w := &attemptTracker{}
 	out, err := s.client.HeadObject(ctx, &s3.HeadObjectInput{
 		Bucket: s.bucket, Key: &key, ChecksumMode: types.ChecksumModeEnabled,
-	}, with(w))
+	}, callOptions(w))
 	if err != nil {
 		return header{}, call{ctx, op, key, reading}.fail(w, err)
 	}
@@ -159,7 +159,7 @@ func (s *Store) Delete(ctx context.Context, keys ...string) error {
 			return err
 		}
 		n := min(len(keys), deleteBatch)
-		if err := s.deleteSome(call{ctx, op, keys[0], writing}, keys[:n]); err != nil {
+		if err := s.deleteChunk(call{ctx, op, keys[0], writing}, keys[:n]); err != nil {
 			return err
 		}
 		keys = keys[n:]
@@ -167,7 +167,7 @@ func (s *Store) Delete(ctx context.Context, keys ...string) error {
 	return nil
 }
 
-func (s *Store) deleteSome(c call, keys []string) (err error) {
+func (s *Store) deleteChunk(c call, keys []string) (err error) {
 	ctx, end := queue.StoreOperation(c.ctx, 0)
 	defer end(&err)
 	c.ctx = ctx
@@ -175,16 +175,16 @@ func (s *Store) deleteSome(c call, keys []string) (err error) {
 	for i := range keys {
 		ids[i].Key = &keys[i]
 	}
-	w := &watch{}
+	w := &attemptTracker{}
 	out, err := s.client.DeleteObjects(ctx, &s3.DeleteObjectsInput{
 		Bucket: s.bucket, Delete: &types.Delete{Objects: ids, Quiet: aws.Bool(true)},
-	}, with(w))
+	}, callOptions(w))
 	if err != nil {
 		return c.fail(w, err)
 	}
 	for i := range out.Errors {
-		if one := &out.Errors[i]; aws.ToString(one.Code) != codeNoSuchKey {
-			return c.refusedKey(one, len(out.Errors), len(keys))
+		if keyErr := &out.Errors[i]; aws.ToString(keyErr.Code) != codeNoSuchKey {
+			return c.partialDeleteError(keyErr, len(out.Errors), len(keys))
 		}
 	}
 	return nil

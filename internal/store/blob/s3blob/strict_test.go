@@ -25,8 +25,7 @@ const (
 	startTimeout   = 20 * time.Second
 )
 
-// startStrict starts versitygw on a port of its own; ok is false if it is not installed and need not
-// be.
+// startStrict starts versitygw on a free port. ok is false if versitygw is not installed and not required.
 func startStrict(t testing.TB) (e endpoint, ok bool) {
 	t.Helper()
 	binary := strictBinary(t)
@@ -40,7 +39,7 @@ func startStrict(t testing.TB) (e endpoint, ok bool) {
 	address := freeAddress(t)
 	root, sidecar := t.TempDir(), t.TempDir()
 	log := &bytes.Buffer{}
-	// The sidecar stands for extended attributes, which not every file system has.
+	// The sidecar replaces extended attributes, which some file systems lack.
 	cmd := exec.Command(binary, "--access", strictAccess, "--secret", strictSecret, "--port", address,
 		"--region", "us-east-1", "--health", "/health", "posix", "--sidecar", sidecar, root)
 	cmd.Stdout, cmd.Stderr = log, log
@@ -65,7 +64,7 @@ func startStrict(t testing.TB) (e endpoint, ok bool) {
 			}
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("versitygw does not answer on %s: %v", address, err)
+			t.Fatalf("versitygw does not respond on %s: %v", address, err)
 		}
 	}
 }
@@ -85,7 +84,7 @@ func freeAddress(t testing.TB) string {
 	return address
 }
 
-// strictBinary is where tools/versitygw installs to.
+// strictBinary returns the path at which tools/versitygw installs the binary.
 func strictBinary(t testing.TB) string {
 	t.Helper()
 	dir, err := os.Getwd()
@@ -103,11 +102,10 @@ func strictBinary(t testing.TB) string {
 	}
 }
 
-// versitygw keeps an object as a file at the key's path, so that "a" and "a/b" cannot both be, and no
-// part of a key can have more than 255 bytes. renameKeys gives the keys of all calls another form on
-// their way out, and back in a listing: folders get an end that no object's name has, and long names
-// are cut. The new form keeps the order of keys and their prefixes: ".~/" sorts where "/" does, after
-// "-" and "." and before "0", for no valid key holds a "~".
+// renameKeys escapes the keys in all requests and unescapes them in listings. versitygw stores an object as a file at
+// the key's path, so "a" and "a/b" cannot coexist, and no part of a key can exceed 255 bytes. The escaping adds a
+// suffix to folder names and splits long names. It preserves key order and prefixes: no valid key contains "~", and
+// ".~/" sorts where "/" does, after "-" and "." and before "0".
 func renameKeys(o *s3.Options) {
 	o.APIOptions = append(o.APIOptions, func(stack *middleware.Stack) error {
 		return stack.Initialize.Add(middleware.InitializeMiddlewareFunc("renameKeys", rename), middleware.Before)
@@ -134,31 +132,31 @@ func rename(ctx context.Context, in middleware.InitializeInput, next middleware.
 	return out, meta, err
 }
 
-// renamed is a copy: the parameters are the caller's.
+// renamed returns a copy of parameters with escaped keys. The original belongs to the caller.
 func renamed(parameters any) any {
 	switch p := parameters.(type) {
 	case *s3.PutObjectInput:
-		return with(*p, func(p *s3.PutObjectInput) { p.Key = form(p.Key) })
+		return with(*p, func(p *s3.PutObjectInput) { p.Key = escapeKey(p.Key) })
 	case *s3.GetObjectInput:
-		return with(*p, func(p *s3.GetObjectInput) { p.Key = form(p.Key) })
+		return with(*p, func(p *s3.GetObjectInput) { p.Key = escapeKey(p.Key) })
 	case *s3.HeadObjectInput:
-		return with(*p, func(p *s3.HeadObjectInput) { p.Key = form(p.Key) })
+		return with(*p, func(p *s3.HeadObjectInput) { p.Key = escapeKey(p.Key) })
 	case *s3.CreateMultipartUploadInput:
-		return with(*p, func(p *s3.CreateMultipartUploadInput) { p.Key = form(p.Key) })
+		return with(*p, func(p *s3.CreateMultipartUploadInput) { p.Key = escapeKey(p.Key) })
 	case *s3.UploadPartInput:
-		return with(*p, func(p *s3.UploadPartInput) { p.Key = form(p.Key) })
+		return with(*p, func(p *s3.UploadPartInput) { p.Key = escapeKey(p.Key) })
 	case *s3.CompleteMultipartUploadInput:
-		return with(*p, func(p *s3.CompleteMultipartUploadInput) { p.Key = form(p.Key) })
+		return with(*p, func(p *s3.CompleteMultipartUploadInput) { p.Key = escapeKey(p.Key) })
 	case *s3.AbortMultipartUploadInput:
-		return with(*p, func(p *s3.AbortMultipartUploadInput) { p.Key = form(p.Key) })
+		return with(*p, func(p *s3.AbortMultipartUploadInput) { p.Key = escapeKey(p.Key) })
 	case *s3.ListObjectsV2Input:
-		return with(*p, func(p *s3.ListObjectsV2Input) { p.Prefix, p.StartAfter = form(p.Prefix), form(p.StartAfter) })
+		return with(*p, func(p *s3.ListObjectsV2Input) { p.Prefix, p.StartAfter = escapeKey(p.Prefix), escapeKey(p.StartAfter) })
 	case *s3.DeleteObjectsInput:
 		return with(*p, func(p *s3.DeleteObjectsInput) {
 			d := *p.Delete
 			d.Objects = append(d.Objects[:0:0], d.Objects...)
 			for i := range d.Objects {
-				d.Objects[i].Key = form(d.Objects[i].Key)
+				d.Objects[i].Key = escapeKey(d.Objects[i].Key)
 			}
 			p.Delete = &d
 		})
@@ -173,7 +171,7 @@ func with[T any](p T, change func(*T)) *T {
 	return &p
 }
 
-func form(key *string) *string {
+func escapeKey(key *string) *string {
 	if key == nil {
 		return nil
 	}

@@ -15,8 +15,8 @@ import (
 // copyBytes is the buffer of one download.
 const copyBytes = 64 << 10
 
-// Handler serves PUT, GET and HEAD below BasePath out of store, to requests that signer has signed.
-// PUT answers 201, or 409 if the key is taken; GET takes one range. Errors have the API's form.
+// Handler serves PUT, GET and HEAD requests under BasePath from store, if signer signed them. PUT responds with 201, or
+// 409 if the key is taken. GET supports a single range. Errors use the API's error format.
 func Handler(store blob.Store, signer *Signer, clock queue.Clock) http.Handler {
 	return &handler{store, signer, clock}
 }
@@ -60,7 +60,7 @@ func (h *handler) put(w http.ResponseWriter, r *http.Request, t Terms) error {
 		// RFC 9110, 14.5: a partial put must not succeed.
 		return queue.Invalid("Content-Range", nil, "is not taken: an object is put whole")
 	}
-	// A checksum that was not announced still says what the client means to send.
+	// Verify a checksum that the client sends, even if the URL was signed without one.
 	if sent := r.Header.Values(blob.ChecksumHeader); len(sent) > 0 && !t.Put.HasCRC32C {
 		sum, err := blob.ParseChecksum(blob.ChecksumHeader, sent[0])
 		if err != nil {
@@ -87,7 +87,7 @@ func describe(head http.Header, info blob.Info) {
 	head.Set("Last-Modified", info.Modified.UTC().Format(http.TimeFormat))
 }
 
-// etag needs to be unique only among objects of one key, and a key never has two.
+// etag returns the object's entity tag. It only has to be unique per key, and a key is never reused.
 func etag(info blob.Info) string {
 	return `"` + digits(info.CRC32C) + "-" + strconv.FormatInt(info.Size, 16) + `"`
 }
@@ -105,7 +105,7 @@ func (h *handler) get(w http.ResponseWriter, r *http.Request, key string) error 
 		return nil
 	}
 	span, status := blob.Span{}, http.StatusOK
-	if mayRange(r, info) {
+	if rangeApplies(r, info) {
 		var ok, partial bool
 		if span, partial, ok = parseRange(r.Header.Get("Range"), info.Size); !ok {
 			head.Set("Content-Range", "bytes */"+strconv.FormatInt(info.Size, 10))
@@ -118,8 +118,8 @@ func (h *handler) get(w http.ResponseWriter, r *http.Request, key string) error 
 	return h.send(w, r, info, span, status)
 }
 
-// mayRange: If-Range asks for the range only if the object is still the one that the client has.
-func mayRange(r *http.Request, info blob.Info) bool {
+// rangeApplies reports whether r has a Range header and its If-Range condition, if any, holds.
+func rangeApplies(r *http.Request, info blob.Info) bool {
 	cond := r.Header.Get("If-Range")
 	return r.Header.Get("Range") != "" && (cond == "" || cond == etag(info))
 }
@@ -156,8 +156,8 @@ func (h *handler) send(w http.ResponseWriter, r *http.Request, info blob.Info, s
 	return nil
 }
 
-// errorBody is the error form of the API; docs/openapi.yaml describes it. The edge's wire types lie
-// above this package, so the form is repeated here, and a test there may compare the two.
+// errorBody is the API's error format, described in docs/openapi.yaml. It is duplicated here because the wire types are
+// in a higher layer than this package.
 type errorBody struct {
 	Error errorFields `json:"error"`
 }
@@ -180,11 +180,11 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	fields, status := fieldsOf(err)
 	head := w.Header()
 	if d := fields.Details; d != nil && d.RetryAfter > 0 {
-		// Rounded up: a client that comes too early is sent away again.
+		// Round up, because a client that retries too early is rejected again.
 		head.Set("Retry-After", strconv.FormatInt(int64(math.Ceil(d.RetryAfter)), 10))
 	}
 	if r.Method == http.MethodPut && r.ContentLength != 0 {
-		// Do not read the rest of a refused upload.
+		// Do not read the rest of a rejected upload.
 		head.Set("Connection", "close")
 	}
 	head.Set("Content-Type", "application/json")
@@ -195,7 +195,8 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	}
 }
 
-// fieldsOf omits operation and cause, which may name files of the server. For internal errors it has the code only.
+// fieldsOf returns the response fields and status for err. It omits the operation and cause, which may contain server
+// paths. For internal errors it reveals only the code.
 func fieldsOf(err error) (errorFields, int) {
 	code := queue.CodeOf(err)
 	fields := errorFields{Code: code, Message: code.Info().Doc, Retryable: code.Retryable()}

@@ -13,9 +13,9 @@ import (
 
 const keyPerm = 0o600
 
-// LoadOrCreateKey reads the key file at path, or makes one of bytes from random, which only the
-// owner may read and which is durable on return. Of processes that start at the same time all get
-// the same key. A file of another length is Corrupt; one that others may read is Invalid.
+// LoadOrCreateKey reads the key file at path. If there is none, it durably creates one from random, readable only by
+// the owner. Processes that start concurrently all get the same key. It returns Corrupt if the file has the wrong
+// length, and Invalid if other users can access it.
 func LoadOrCreateKey(path string, random io.Reader) ([KeyBytes]byte, error) {
 	key, err := loadKey(path)
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -50,8 +50,8 @@ func loadKey(path string) (key [KeyBytes]byte, err error) {
 	return key, nil
 }
 
-// createKey writes a file beside path and links it there: a crash leaves a whole key or none, and a
-// key that is there is never replaced.
+// createKey writes a temporary file and links it to path, so a crash leaves either a complete key or none, and an
+// existing key is never replaced.
 func createKey(path string, random io.Reader) error {
 	var key [KeyBytes]byte
 	if _, err := io.ReadFull(random, key[:]); err != nil {

@@ -2,8 +2,8 @@ package signedurl
 
 import "io/fs"
 
-// othersMayRead is false: access lists, not mode bits, say so there, and a new file inherits the
-// folder's.
+// othersMayRead returns false. Windows uses access control lists instead of mode bits, and a new file inherits its
+// folder's list.
 func othersMayRead(fs.FileMode) bool { return false }
 
 // syncDir does nothing: NTFS journals names itself and offers no such call.

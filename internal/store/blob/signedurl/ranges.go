@@ -14,9 +14,8 @@ func errRange(size int64) error {
 	return queue.Invalid(rangeField, size, "does not lie in an object of %d bytes", size)
 }
 
-// parseRange reads a Range header (RFC 9110, section 14). As it demands, a header that is malformed,
-// has another unit or, which it allows, several ranges, is ignored: the whole object is the answer.
-// ok is false for a range that lies outside of the object.
+// parseRange parses a Range header (RFC 9110, section 14). It selects the whole object if the header is malformed, uses
+// another unit or lists several ranges, as the RFC requires or allows. ok is false if the range is outside the object.
 func parseRange(header string, size int64) (span blob.Span, partial, ok bool) {
 	spec, found := strings.CutPrefix(header, "bytes=")
 	first, last, dash := strings.Cut(strings.TrimSpace(spec), "-")
@@ -43,7 +42,7 @@ func parseRange(header string, size int64) (span blob.Span, partial, ok bool) {
 	return blob.Span{Pos: lo, Len: min(hi, size-1) - lo + 1}, true, true
 }
 
-// parseDigits takes digits only; a number past int64 is the largest one.
+// parseDigits parses a string of digits. On overflow it returns the largest int64.
 func parseDigits(s string) (int64, bool) {
 	if s == "" || strings.Trim(s, "0123456789") != "" {
 		return 0, false

@@ -1,17 +1,14 @@
-// Package signedurl makes and serves presigned URLs for the local server, by which a client without credentials can write or
-// read one object.
-//
-// Vocabulary: the terms of a URL are what it is bound to: method, key, expiry, and for a put the
-// size and the checksum, if one was announced; the signature is an HMAC-SHA256 of the terms.
+// Package signedurl creates and serves presigned URLs for the local server, which let a client without credentials
+// write or read one object. The signature is an HMAC-SHA256 of the Terms of the URL: method, key, expiry and, for a PUT,
+// the size and optional checksum.
 //
 // Invariants:
-//   - A request that differs from the terms in anything is refused with 403 before a byte of it is
-//     read or stored: tampered, expired, another method, another length, parameters twice or more
-//     of them.
+//   - A request that does not match the terms is rejected with 403 before its body is read. This covers tampering,
+//     expiry, a different method or length, and repeated or extra parameters.
 //   - A set of terms has exactly one URL.
-//   - Answers never run in a browser: they are octet-stream, nosniff.
+//   - A browser never renders an object, because it is served as application/octet-stream with nosniff.
 //
-// Non-goals: credentials of the API itself, rotation of keys (a new key voids the URLs made before,
+// Non-goals: credentials of the API itself, rotation of keys (a new key invalidates earlier URLs,
 // which live for minutes), browser uploads by form.
 package signedurl
 
@@ -46,7 +43,7 @@ const (
 	paramSignature = "signature"
 )
 
-// Terms are what a URL is bound to.
+// Terms are the properties of a request that a URL's signature covers.
 type Terms struct {
 	// Method is PUT, or GET, which also allows HEAD.
 	Method  string
@@ -56,7 +53,7 @@ type Terms struct {
 	Put blob.Expected
 }
 
-// Signer makes and verifies URLs; it implements blob.Presigner. Safe for concurrent use.
+// Signer creates and verifies presigned URLs. It implements blob.Presigner and is safe for concurrent use.
 type Signer struct{ key [KeyBytes]byte }
 
 var _ blob.Presigner = (*Signer)(nil)
@@ -65,14 +62,14 @@ var _ blob.Presigner = (*Signer)(nil)
 func NewSigner(key [KeyBytes]byte) *Signer { return &Signer{key} }
 
 // PresignPut implements blob.Presigner. The request's URL is a path with query; its headers carry
-// the checksum, if terms have one. The body's length must be sent as Content-Length.
-func (s *Signer) PresignPut(ctx context.Context, key string, terms blob.Expected, expires time.Time) (blob.Request, error) {
-	if err := terms.Validate(); err != nil {
+// the checksum, if want has one. The body's length must be sent as Content-Length.
+func (s *Signer) PresignPut(ctx context.Context, key string, want blob.Expected, expires time.Time) (blob.Request, error) {
+	if err := want.Validate(); err != nil {
 		return blob.Request{}, err
 	}
-	req, err := s.presign(ctx, Terms{Method: http.MethodPut, Key: key, Expires: expires, Put: terms})
-	if err == nil && terms.HasCRC32C {
-		req.Headers = map[string]string{blob.ChecksumHeader: blob.FormatChecksum(terms.CRC32C)}
+	req, err := s.presign(ctx, Terms{Method: http.MethodPut, Key: key, Expires: expires, Put: want})
+	if err == nil && want.HasCRC32C {
+		req.Headers = map[string]string{blob.ChecksumHeader: blob.FormatChecksum(want.CRC32C)}
 	}
 	return req, err
 }
@@ -92,11 +89,11 @@ func (s *Signer) presign(ctx context.Context, t Terms) (blob.Request, error) {
 	if err := blob.Canceled(ctx, "presign", t.Key); err != nil {
 		return blob.Request{}, err
 	}
-	// No character of keys, numbers, digits and signatures is ever escaped in a URL.
+	// Keys, numbers, checksums and signatures contain no characters that need escaping.
 	return blob.Request{Method: t.Method, URL: BasePath + t.Key + "?" + query(t, s.sign(t))}, nil
 }
 
-// query renders terms and signature, in the one order and form that Verify takes.
+// query formats the terms and signature in the canonical form, the only one that Verify accepts.
 func query(t Terms, signature string) string {
 	var b strings.Builder
 	b.WriteString(paramExpires + "=" + strconv.FormatInt(t.Expires.Unix(), 10))
@@ -127,7 +124,7 @@ func (s *Signer) sign(t Terms) string {
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
-// Attempt is a request that claims to be presigned, as net/http gives it.
+// Attempt holds the parts of an HTTP request that Verify checks.
 type Attempt struct {
 	Method string
 	// EscapedPath is the path as it was sent: url.URL.EscapedPath.
@@ -139,14 +136,13 @@ type Attempt struct {
 	Header        http.Header
 }
 
-// AttemptOf takes an Attempt out of r.
+// AttemptOf extracts an Attempt from r.
 func AttemptOf(r *http.Request) Attempt {
 	return Attempt{r.Method, r.URL.EscapedPath(), r.URL.RawQuery, r.ContentLength, r.Header}
 }
 
-// Verify gives the terms that a request was signed with. Everything that does not fit, in form, in
-// content or in time, is a KindDenied error with CodeForbidden; it does not say which, but for
-// expiry and length, which honest clients run into.
+// Verify returns the terms that a request was signed with. Any mismatch is a KindDenied error with CodeForbidden. The
+// error names the cause only for expiry, length and checksum, which legitimate clients run into.
 func (s *Signer) Verify(a Attempt, now time.Time) (Terms, error) {
 	t, signature, ok := parse(a)
 	// The signature is compared first: without a valid one the error reveals nothing.
@@ -180,7 +176,7 @@ func deniedFor(field, what string) error {
 	}
 }
 
-// parse reads the terms out of a request; ok is false unless it is written exactly as presign does.
+// parse extracts the terms from a request. ok is false unless the URL has exactly the form that presign produces.
 func parse(a Attempt) (t Terms, signature string, ok bool) {
 	t.Method = a.Method
 	if a.Method == http.MethodHead {
@@ -200,7 +196,7 @@ func parse(a Attempt) (t Terms, signature string, ok bool) {
 			return t, "", false
 		}
 	}
-	// Rebuilding the query is what refuses parameters that are missing, repeated or out of order.
+	// Comparing with the rebuilt query rejects missing, repeated and reordered parameters.
 	return t, signature, t.Put.Validate() == nil && a.RawQuery == query(t, signature)
 }
 

@@ -27,7 +27,7 @@ func start() time.Time { return time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC) }
 
 func newSigner() *signedurl.Signer { return signedurl.NewSigner([32]byte{1, 2, 3}) }
 
-// server is a handler with a clock that tests move.
+// server is a test server with a clock that tests can advance.
 type server struct {
 	*httptest.Server
 	signer *signedurl.Signer
@@ -54,7 +54,7 @@ func (s *server) advance(d time.Duration) {
 	s.now = s.now.Add(d)
 }
 
-// do sends a request and gives the answer with its body read.
+// do sends a request and returns the response and its body.
 func (s *server) do(t *testing.T, method, target string, body string, headers map[string]string) (*http.Response, string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, s.URL+target, strings.NewReader(body))
@@ -172,7 +172,7 @@ func TestRanges(t *testing.T) {
 		{"bytes=15-", "", "bytes */15", 416},
 		{"bytes=99999999999999999999-", "", "bytes */15", 416},
 		{"bytes=-0", "", "bytes */15", 416},
-		// Ignored, as RFC 9110 says: malformed, several, another unit.
+		// Malformed ranges, multiple ranges and other units are ignored, as RFC 9110 specifies.
 		{"bytes=5-2", payload, "", 200},
 		{"bytes=a-b", payload, "", 200},
 		{"bytes=--1", payload, "", 200},
@@ -213,7 +213,7 @@ func TestPutMismatch(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestRejectsRequestsThatDifferFromSignature(t *testing.T) {
 	s := newServer(t)
 	put := presignPut(t, s.signer, true)
 	get := presignGet(t, s.signer, "uploads/a-1/b.bin")
@@ -263,7 +263,7 @@ func TestRefusals(t *testing.T) {
 		})
 	}
 	if page, err := s.store.List(t.Context(), "", "", 1); err != nil || len(page.Objects) > 0 {
-		t.Fatalf("a refused request stored %+v, %v", page, err)
+		t.Fatalf("a rejected request stored %+v, %v", page, err)
 	}
 	resp, body := s.do(t, http.MethodDelete, get, "", nil)
 	wantError(t, resp, body, http.StatusMethodNotAllowed, queue.CodeMethodNotAllowed)
@@ -272,8 +272,7 @@ func TestRefusals(t *testing.T) {
 	wantError(t, resp, body, http.StatusForbidden, queue.CodeForbidden)
 }
 
-// TestPutOfAPart: a client that means to write a part of an object is told that it cannot.
-func TestPutOfAPart(t *testing.T) {
+func TestPartialPutIsRejected(t *testing.T) {
 	s := newServer(t)
 	req := presignPut(t, s.signer, false)
 	resp, body := s.do(t, req.Method, req.URL, payload, map[string]string{"Content-Range": "bytes 0-14/30"})
@@ -283,8 +282,7 @@ func TestPutOfAPart(t *testing.T) {
 	}
 }
 
-// TestRefusalNamesTheHeader that differs from what was announced.
-func TestRefusalNamesTheHeader(t *testing.T) {
+func TestRejectionNamesTheHeader(t *testing.T) {
 	s := newServer(t)
 	req := presignPut(t, s.signer, true)
 	for field, send := range map[string]func() (*http.Response, string){
@@ -299,7 +297,7 @@ func TestRefusalNamesTheHeader(t *testing.T) {
 	}
 }
 
-func TestUnknownLengthIsRefused(t *testing.T) {
+func TestUnknownLengthIsRejected(t *testing.T) {
 	s := newServer(t)
 	put := presignPut(t, s.signer, false)
 	req, err := http.NewRequestWithContext(t.Context(), put.Method, s.URL+put.URL, io.MultiReader(strings.NewReader(payload)))
@@ -315,7 +313,7 @@ func TestUnknownLengthIsRefused(t *testing.T) {
 	wantError(t, resp, string(body), http.StatusForbidden, queue.CodeForbidden)
 }
 
-func TestPresignRefusesBadInput(t *testing.T) {
+func TestPresignRejectsBadInput(t *testing.T) {
 	s := newSigner()
 	later := start().Add(time.Minute)
 	if _, err := s.PresignGet(context.Background(), "../x", later); !queue.Is(err, queue.KindInvalid) {
@@ -355,7 +353,7 @@ type errReader struct{}
 
 func (errReader) Read([]byte) (int, error) { return 0, &queue.Error{Kind: queue.KindCorrupt} }
 
-func TestBrokenDownloadIsNotTakenForWhole(t *testing.T) {
+func TestFailedDownloadAbortsConnection(t *testing.T) {
 	store := memblob.New(t, start, memblob.Options{})
 	if _, err := store.Put(t.Context(), "uploads/a", strings.NewReader(payload), blob.Expected{Size: int64(len(payload))}); err != nil {
 		t.Fatal(err)
@@ -368,7 +366,7 @@ func TestBrokenDownloadIsNotTakenForWhole(t *testing.T) {
 	}
 	resp, err := srv.Client().Do(req)
 	if err != nil {
-		return // broken off before the headers came
+		return // the connection closed before the headers arrived
 	}
 	defer resp.Body.Close() //nolint:errcheck // only read
 	if body, err := io.ReadAll(resp.Body); err == nil {
@@ -387,7 +385,7 @@ func TestKeyFile(t *testing.T) {
 	if err != nil || info.Mode().Perm() != 0o600 {
 		t.Fatal(info.Mode(), err)
 	}
-	again, err := signedurl.LoadOrCreateKey(path, random) // the source has run dry
+	again, err := signedurl.LoadOrCreateKey(path, random) // random is exhausted, so the key must come from the file
 	if err != nil || again != key {
 		t.Fatal(again, err)
 	}
@@ -435,7 +433,7 @@ func TestKeyFileRace(t *testing.T) {
 	}
 }
 
-// FuzzVerify: whatever comes, Verify either refuses it or gives terms that sign to the same URL.
+// FuzzVerify checks that Verify rejects every request except those with a URL that was signed.
 func FuzzVerify(f *testing.F) {
 	signer := newSigner()
 	now := start()

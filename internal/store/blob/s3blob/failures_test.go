@@ -17,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// success stands where a kind of error does, for none.
+// success is the expected kind for a call that returns no error.
 const success = queue.Kind(255)
 
 func wantKind(t testing.TB, err error, kind queue.Kind) {
@@ -50,45 +50,45 @@ func TestPutUnderFaults(t *testing.T) {
 		ops string
 	}{
 		{name: "no fault", want: success, stored: true, ops: "put head"},
-		{name: "the answer is lost, and the retry meets its own first write", on: []on{{"put", 1, lost}}, want: success, stored: true, ops: "put put head"},
-		{name: "all answers are lost", on: []on{{"put", 0, lost}}, want: success, stored: true, ops: "put put put head"},
+		{name: "response lost, retry finds its own write", on: []on{{"put", 1, lost}}, want: success, stored: true, ops: "put put head"},
+		{name: "all responses are lost", on: []on{{"put", 0, lost}}, want: success, stored: true, ops: "put put put head"},
 		{
-			name: "the answer is lost, and so are those that would settle it", on: []on{{"put", 1, lost}, {"head", 0, lost}},
+			name: "the response is lost, and HeadObject fails", on: []on{{"put", 1, lost}, {"head", 0, lost}},
 			want: queue.KindOutcomeUnknown, stored: true, ops: "put put head head head",
 		},
 		{name: "cut off once", on: []on{{"put", 1, cutOff}}, want: success, stored: true, ops: "put put head"},
 		{name: "cut off each time", on: []on{{"put", 0, cutOff}}, want: queue.KindOutcomeUnknown, ops: "put put put head"},
-		{name: "nobody listens", on: []on{{"put", 0, down}}, want: queue.KindUnavailable, ops: "put put put"},
-		{name: "cut off, then nobody listens", on: []on{{"put", 0, sequence(cutOff, down)}}, want: queue.KindOutcomeUnknown, ops: "put put put head"},
-		{name: "carried out, then nobody listens", on: []on{{"put", 0, sequence(lost, down)}}, want: success, stored: true, ops: "put put put head"},
-		{name: "throttled once", on: []on{{"put", 1, says(503, "SlowDown")}}, want: success, stored: true, ops: "put put head"},
-		{name: "throttled each time", on: []on{{"put", 0, says(503, "SlowDown")}}, want: queue.KindThrottled, ops: "put put put"},
-		{name: "carried out, then throttled", on: []on{{"put", 0, sequence(lost, says(503, "SlowDown"))}}, want: success, stored: true, ops: "put put put head"},
-		{name: "cut off, then throttled", on: []on{{"put", 0, sequence(cutOff, says(503, "SlowDown"))}}, want: queue.KindOutcomeUnknown, ops: "put put put head"},
-		{name: "500 once", on: []on{{"put", 1, says(500, "InternalError")}}, want: success, stored: true, ops: "put put head"},
-		{name: "500 each time", on: []on{{"put", 0, says(500, "InternalError")}}, want: queue.KindOutcomeUnknown, ops: "put put put head"},
-		{name: "500 though carried out", on: []on{{"put", 0, sequence(lost, says(500, "InternalError"))}}, want: success, stored: true, ops: "put put put head"},
-		{name: "503 without a code", on: []on{{"put", 0, answer(503, "")}}, want: queue.KindOutcomeUnknown, ops: "put put put head"},
-		{name: "a race once", on: []on{{"put", 1, says(409, "ConditionalRequestConflict")}}, want: success, stored: true, ops: "put put head"},
-		{name: "a race each time", on: []on{{"put", 0, says(409, "ConditionalRequestConflict")}}, want: queue.KindUnavailable, ops: "put put put head"},
-		{name: "a race lost", before: true, on: []on{{"put", 0, says(409, "ConditionalRequestConflict")}}, want: queue.KindExists, ops: "put put put head"},
+		{name: "connection refused", on: []on{{"put", 0, down}}, want: queue.KindUnavailable, ops: "put put put"},
+		{name: "cut off, then connection refused", on: []on{{"put", 0, sequence(cutOff, down)}}, want: queue.KindOutcomeUnknown, ops: "put put put head"},
+		{name: "applied, then connection refused", on: []on{{"put", 0, sequence(lost, down)}}, want: success, stored: true, ops: "put put put head"},
+		{name: "throttled once", on: []on{{"put", 1, s3Error(503, "SlowDown")}}, want: success, stored: true, ops: "put put head"},
+		{name: "throttled each time", on: []on{{"put", 0, s3Error(503, "SlowDown")}}, want: queue.KindThrottled, ops: "put put put"},
+		{name: "applied, then throttled", on: []on{{"put", 0, sequence(lost, s3Error(503, "SlowDown"))}}, want: success, stored: true, ops: "put put put head"},
+		{name: "cut off, then throttled", on: []on{{"put", 0, sequence(cutOff, s3Error(503, "SlowDown"))}}, want: queue.KindOutcomeUnknown, ops: "put put put head"},
+		{name: "500 once", on: []on{{"put", 1, s3Error(500, "InternalError")}}, want: success, stored: true, ops: "put put head"},
+		{name: "500 each time", on: []on{{"put", 0, s3Error(500, "InternalError")}}, want: queue.KindOutcomeUnknown, ops: "put put put head"},
+		{name: "500 though applied", on: []on{{"put", 0, sequence(lost, s3Error(500, "InternalError"))}}, want: success, stored: true, ops: "put put put head"},
+		{name: "503 without a code", on: []on{{"put", 0, respond(503, "")}}, want: queue.KindOutcomeUnknown, ops: "put put put head"},
+		{name: "conflict once", on: []on{{"put", 1, s3Error(409, "ConditionalRequestConflict")}}, want: success, stored: true, ops: "put put head"},
+		{name: "conflict each time", on: []on{{"put", 0, s3Error(409, "ConditionalRequestConflict")}}, want: queue.KindUnavailable, ops: "put put put head"},
+		{name: "conflict, another writer wins", before: true, on: []on{{"put", 0, s3Error(409, "ConditionalRequestConflict")}}, want: queue.KindExists, ops: "put put put head"},
 		{name: "taken", before: true, want: queue.KindExists, ops: "put head"},
-		{name: "taken, and nobody says by whom", before: true, on: []on{{"head", 0, cutOff}}, want: queue.KindExists, ops: "put head head head"},
-		{name: "taken, after a doubt", before: true, on: []on{{"put", 1, cutOff}}, want: queue.KindExists, ops: "put put head"},
-		{name: "taken, all in doubt", before: true, on: []on{{"put", 0, cutOff}}, want: queue.KindExists, ops: "put put put head"},
+		{name: "taken, and HeadObject fails", before: true, on: []on{{"head", 0, cutOff}}, want: queue.KindExists, ops: "put head head head"},
+		{name: "taken, after an ambiguous attempt", before: true, on: []on{{"put", 1, cutOff}}, want: queue.KindExists, ops: "put put head"},
+		{name: "taken, all attempts ambiguous", before: true, on: []on{{"put", 0, cutOff}}, want: queue.KindExists, ops: "put put put head"},
 		{name: "stored, and the head fails", on: []on{{"head", 0, cutOff}}, want: success, stored: true, ops: "put head head head"},
-		{name: "bytes changed on their way", on: []on{{"put", 0, says(400, "BadDigest")}}, want: queue.KindUnavailable, ops: "put"},
-		{name: "access denied", on: []on{{"put", 0, says(403, "AccessDenied")}}, want: queue.KindUnavailable, ops: "put"},
-		{name: "credentials expired", on: []on{{"put", 0, says(400, "ExpiredToken")}}, want: queue.KindUnavailable, ops: "put"},
-		{name: "no such bucket", on: []on{{"put", 0, says(404, "NoSuchBucket")}}, want: queue.KindInternal, ops: "put"},
-		{name: "full", on: []on{{"put", 0, says(507, "InsufficientStorage")}}, want: queue.KindFull, ops: "put"},
-		{name: "a 200 that is not S3's", on: []on{{"put", 0, answer(200, "<html>sign in</html>")}}, want: queue.KindOutcomeUnknown, ops: "put head"},
-		{name: "a 200 that is not S3's, though carried out", on: []on{{"put", 0, sequence(lost, answer(200, ""))}}, want: success, stored: true, ops: "put put head"},
+		{name: "corrupted in transit", on: []on{{"put", 0, s3Error(400, "BadDigest")}}, want: queue.KindUnavailable, ops: "put"},
+		{name: "access denied", on: []on{{"put", 0, s3Error(403, "AccessDenied")}}, want: queue.KindUnavailable, ops: "put"},
+		{name: "credentials expired", on: []on{{"put", 0, s3Error(400, "ExpiredToken")}}, want: queue.KindUnavailable, ops: "put"},
+		{name: "no such bucket", on: []on{{"put", 0, s3Error(404, "NoSuchBucket")}}, want: queue.KindInternal, ops: "put"},
+		{name: "full", on: []on{{"put", 0, s3Error(507, "InsufficientStorage")}}, want: queue.KindFull, ops: "put"},
+		{name: "a 200 that is not S3's", on: []on{{"put", 0, respond(200, "<html>sign in</html>")}}, want: queue.KindOutcomeUnknown, ops: "put head"},
+		{name: "a 200 that is not S3's, though applied", on: []on{{"put", 0, sequence(lost, respond(200, ""))}}, want: success, stored: true, ops: "put put head"},
 	}
 	data := []byte("the bytes")
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			ctx := context.Background()
 			const key = "uploads/a"
 			if c.before {
@@ -96,7 +96,7 @@ func TestPutUnderFaults(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			w.faults.heal()
+			w.faults.reset()
 			for _, each := range c.on {
 				w.faults.on(each.op, each.n, each.do)
 			}
@@ -108,7 +108,7 @@ func TestPutUnderFaults(t *testing.T) {
 			if err == nil && (info.Key != key || info.Size != int64(len(data)) || info.CRC32C != blob.CRC32C(data) || info.Modified.IsZero()) {
 				t.Errorf("info %+v", info)
 			}
-			w.faults.heal()
+			w.faults.reset()
 			got, err := w.Get(ctx, key, blob.Span{}, nil)
 			switch {
 			case c.stored && (err != nil || !bytes.Equal(got, data)):
@@ -122,7 +122,7 @@ func TestPutUnderFaults(t *testing.T) {
 	}
 }
 
-// sequence meets the first requests one by one; the last fault stays.
+// sequence applies one fault per request, in order, and repeats the last one.
 func sequence(each ...fault) fault {
 	next := 0
 	return func(r *http.Request, send func() (*http.Response, error)) (*http.Response, error) {
@@ -132,18 +132,18 @@ func sequence(each ...fault) fault {
 	}
 }
 
-// TestCreateUnderFaults: each call that succeeds left one object, each that was refused none.
+// TestCreateUnderFaults checks that a successful Create leaves one object and a throttled one leaves none.
 func TestCreateUnderFaults(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	ctx := context.Background()
 	w.faults.on("put", 0, lost)
 	key, err := w.Create(ctx, blob.PrefixBatches, []byte("x"))
 	wantKind(t, err, success)
-	w.faults.heal()
-	w.faults.on("put", 0, says(503, "SlowDown"))
+	w.faults.reset()
+	w.faults.on("put", 0, s3Error(503, "SlowDown"))
 	_, err = w.Create(ctx, blob.PrefixBatches, []byte("y"))
 	wantKind(t, err, queue.KindThrottled)
-	w.faults.heal()
+	w.faults.reset()
 	page, err := w.List(ctx, "", "", 10)
 	if err != nil || len(page.Objects) != 1 || page.Objects[0].Key != key {
 		t.Fatalf("%+v, %v", page, err)
@@ -156,27 +156,27 @@ func TestReadsUnderFaults(t *testing.T) {
 		name string
 		n    int
 		do   fault
-		// get, span and open are what ends Get of all, Get of a span, and Open read to the end.
+		// get, span and open are the expected results of a whole Get, a ranged Get, and reading Open to the end.
 		get, span, open queue.Kind
 	}{
 		{"breaks off once", 1, breakOff(), success, success, queue.KindUnavailable},
 		{"breaks off each time", 0, breakOff(), queue.KindUnavailable, queue.KindUnavailable, queue.KindUnavailable},
 		{"ends early", 0, endEarly(), queue.KindUnavailable, queue.KindUnavailable, queue.KindUnavailable},
 		{"a wrong bit", 0, flip(), queue.KindCorrupt, success, queue.KindCorrupt},
-		{"throttled once", 1, says(503, "SlowDown"), success, success, success},
-		{"throttled", 0, says(503, "SlowDown"), queue.KindThrottled, queue.KindThrottled, queue.KindThrottled},
-		{"500", 0, says(500, "InternalError"), queue.KindUnavailable, queue.KindUnavailable, queue.KindUnavailable},
-		{"the answer is lost once", 1, lost, success, success, success},
-		{"the answer is lost", 0, lost, queue.KindUnavailable, queue.KindUnavailable, queue.KindUnavailable},
-		{"nobody listens", 0, down, queue.KindUnavailable, queue.KindUnavailable, queue.KindUnavailable},
-		{"no such key", 0, says(404, "NoSuchKey"), queue.KindNotFound, queue.KindNotFound, queue.KindNotFound},
-		{"no such bucket", 0, says(404, "NoSuchBucket"), queue.KindInternal, queue.KindInternal, queue.KindInternal},
-		{"access denied", 0, says(403, "AccessDenied"), queue.KindUnavailable, queue.KindUnavailable, queue.KindUnavailable},
-		{"ranges ignored", 0, answer(200, string(data)), success, queue.KindUnavailable, success},
+		{"throttled once", 1, s3Error(503, "SlowDown"), success, success, success},
+		{"throttled", 0, s3Error(503, "SlowDown"), queue.KindThrottled, queue.KindThrottled, queue.KindThrottled},
+		{"500", 0, s3Error(500, "InternalError"), queue.KindUnavailable, queue.KindUnavailable, queue.KindUnavailable},
+		{"the response is lost once", 1, lost, success, success, success},
+		{"the response is lost", 0, lost, queue.KindUnavailable, queue.KindUnavailable, queue.KindUnavailable},
+		{"connection refused", 0, down, queue.KindUnavailable, queue.KindUnavailable, queue.KindUnavailable},
+		{"no such key", 0, s3Error(404, "NoSuchKey"), queue.KindNotFound, queue.KindNotFound, queue.KindNotFound},
+		{"no such bucket", 0, s3Error(404, "NoSuchBucket"), queue.KindInternal, queue.KindInternal, queue.KindInternal},
+		{"access denied", 0, s3Error(403, "AccessDenied"), queue.KindUnavailable, queue.KindUnavailable, queue.KindUnavailable},
+		{"ranges ignored", 0, respond(200, string(data)), success, queue.KindUnavailable, success},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			ctx := context.Background()
 			key, err := w.Create(ctx, blob.PrefixBatches, data)
 			wantKind(t, err, success)
@@ -184,13 +184,13 @@ func TestReadsUnderFaults(t *testing.T) {
 			got, err := w.Get(ctx, key, blob.Span{}, []byte("dst"))
 			wantKind(t, err, c.get)
 			if want := len("dst") + len(data); err == nil && len(got) != want || err != nil && string(got) != "dst" {
-				t.Fatalf("get gave %d bytes, %v", len(got), err)
+				t.Fatalf("get returned %d bytes, %v", len(got), err)
 			}
-			w.faults.heal()
+			w.faults.reset()
 			w.faults.on("get", c.n, c.do)
 			_, err = w.Get(ctx, key, blob.Span{Pos: 10, Len: 50_000}, nil)
 			wantKind(t, err, c.span)
-			w.faults.heal()
+			w.faults.reset()
 			w.faults.on("get", c.n, c.do)
 			r, _, err := w.Open(ctx, key, blob.Span{})
 			if err == nil {
@@ -220,21 +220,21 @@ func TestPartsUnderFaults(t *testing.T) {
 		{name: "start is lost", op: "start", do: lost, want: queue.KindUnavailable, ops: "start start start"},
 		{name: "a part is lost once", op: "part", n: 1, do: lost, want: success, stored: true, ops: "start part part part part complete head"},
 		{name: "parts are lost", op: "part", do: lost, want: queue.KindUnavailable, ops: "start part part part abort"},
-		{name: "parts are throttled", op: "part", do: says(503, "SlowDown"), want: queue.KindThrottled, ops: "start part part part abort"},
+		{name: "parts are throttled", op: "part", do: s3Error(503, "SlowDown"), want: queue.KindThrottled, ops: "start part part part abort"},
 		{name: "completion is lost once", op: "complete", n: 1, do: lost, want: success, stored: true},
 		{name: "completion is lost", op: "complete", do: lost, want: success, stored: true},
 		{name: "completion is cut off", op: "complete", do: cutOff, want: queue.KindOutcomeUnknown, ops: "start part part part complete complete complete head abort"},
-		{name: "completion fails behind a 200", op: "complete", n: 1, do: says(200, "InternalError"), want: success, stored: true},
-		{name: "completion fails behind each 200", op: "complete", do: says(200, "InternalError"), want: queue.KindOutcomeUnknown},
-		{name: "completion is refused", op: "complete", do: says(400, "InvalidPart"), want: queue.KindInternal, ops: "start part part part complete abort"},
-		{name: "the upload is gone", op: "complete", do: says(404, "NoSuchUpload"), want: queue.KindUnavailable, ops: "start part part part complete head abort"},
+		{name: "completion fails behind a 200", op: "complete", n: 1, do: s3Error(200, "InternalError"), want: success, stored: true},
+		{name: "completion fails behind each 200", op: "complete", do: s3Error(200, "InternalError"), want: queue.KindOutcomeUnknown},
+		{name: "completion is rejected", op: "complete", do: s3Error(400, "InvalidPart"), want: queue.KindInternal, ops: "start part part part complete abort"},
+		{name: "the upload is gone", op: "complete", do: s3Error(404, "NoSuchUpload"), want: queue.KindUnavailable, ops: "start part part part complete head abort"},
 		{name: "the source fails", source: io.MultiReader(bytes.NewReader(data[:size-200]), iotest.ErrReader(errors.New("reset"))), want: queue.KindUnavailable, ops: "start part abort"},
 		{name: "the source is short", source: bytes.NewReader(data[:size-1]), want: queue.KindCorrupt, ops: "start part part abort"},
 		{name: "the source is short of a part", source: bytes.NewReader(data[:100]), want: queue.KindCorrupt, ops: ""},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			ctx := context.Background()
 			if c.do != nil {
 				w.faults.on(c.op, c.n, c.do)
@@ -247,7 +247,7 @@ func TestPartsUnderFaults(t *testing.T) {
 			if got := w.faults.ops(); c.ops != "" && got != c.ops {
 				t.Errorf("requests %q, want %q", got, c.ops)
 			}
-			w.faults.heal()
+			w.faults.reset()
 			got, err := w.Get(ctx, "uploads/a", blob.Span{}, nil)
 			if c.stored && (err != nil || !bytes.Equal(got, data)) {
 				t.Errorf("stored %d bytes, %v", len(got), err)
@@ -256,17 +256,17 @@ func TestPartsUnderFaults(t *testing.T) {
 				t.Errorf("found %d bytes, %v", len(got), err)
 			}
 			if c.name != "start is lost" && c.name != "start is lost once" {
-				// A start whose answer was lost has an id that nobody knows: the lifecycle
-				// rule is for those.
+				// If the response to the start request is lost, the upload ID is unknown, and only the bucket's
+				// lifecycle rule can remove the upload.
 				wantNoUploads(t, w.client, w.bucket)
 			}
 		})
 	}
 }
 
-// TestCanceledParts: the parts are removed though the caller has gone.
-func TestCanceledParts(t *testing.T) {
-	w := newWorld(t)
+// The parts must be removed even though the caller's context is done.
+func TestCanceledUploadIsAborted(t *testing.T) {
+	w := newFixture(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	w.faults.on("part", 0, func(r *http.Request, send func() (*http.Response, error)) (*http.Response, error) {
 		cancel()
@@ -280,9 +280,9 @@ func TestCanceledParts(t *testing.T) {
 	wantNoUploads(t, w.client, w.bucket)
 }
 
-// TestSlow: calls end with their context, whatever S3 does.
-func TestSlow(t *testing.T) {
-	w := newWorld(t)
+// Calls must return when their context ends, even if S3 never responds.
+func TestCallsEndWithTheirContext(t *testing.T) {
+	w := newFixture(t)
 	key, err := w.Create(context.Background(), blob.PrefixBatches, []byte("x"))
 	wantKind(t, err, success)
 	for _, op := range []string{"put", "get", "head", "list", "delete", "start"} {
@@ -314,7 +314,7 @@ func TestSlow(t *testing.T) {
 			err := call(ctx)
 			wantKind(t, err, queue.KindCanceled)
 			if !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("%v does not say that the time ran out", err)
+				t.Errorf("%v does not wrap context.DeadlineExceeded", err)
 			}
 		})
 	}
@@ -322,7 +322,7 @@ func TestSlow(t *testing.T) {
 
 func TestDeleteUnderFaults(t *testing.T) {
 	result := func(code string) fault {
-		return answer(200, `<?xml version="1.0" encoding="UTF-8"?><DeleteResult><Error><Key>uploads/b</Key><Code>`+code+`</Code></Error></DeleteResult>`)
+		return respond(200, `<?xml version="1.0" encoding="UTF-8"?><DeleteResult><Error><Key>uploads/b</Key><Code>`+code+`</Code></Error></DeleteResult>`)
 	}
 	cases := []struct {
 		name string
@@ -333,13 +333,13 @@ func TestDeleteUnderFaults(t *testing.T) {
 		{"one key is throttled", result("SlowDown"), queue.KindThrottled},
 		{"one key is denied", result("AccessDenied"), queue.KindInternal},
 		{"one key is not there", result("NoSuchKey"), success},
-		{"the answer is lost", lost, queue.KindOutcomeUnknown},
-		{"throttled", says(503, "SlowDown"), queue.KindThrottled},
-		{"nobody listens", down, queue.KindUnavailable},
+		{"the response is lost", lost, queue.KindOutcomeUnknown},
+		{"throttled", s3Error(503, "SlowDown"), queue.KindThrottled},
+		{"connection refused", down, queue.KindUnavailable},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.faults.on("delete", 0, c.do)
 			err := w.Delete(context.Background(), "uploads/a", "uploads/b")
 			wantKind(t, err, c.want)
@@ -351,9 +351,9 @@ func TestDeleteUnderFaults(t *testing.T) {
 	}
 }
 
-// TestRequests holds the table of costs in the package comment against what is sent.
-func TestRequests(t *testing.T) {
-	w := newWorld(t)
+// TestRequestsMatchCostTable compares the requests sent with the cost table in the package comment.
+func TestRequestsMatchCostTable(t *testing.T) {
+	w := newFixture(t)
 	ctx := context.Background()
 	data := []byte("0123456789")
 	key, err := w.Create(ctx, blob.PrefixBatches, data)
@@ -394,7 +394,7 @@ func TestRequests(t *testing.T) {
 		}, ""},
 	}
 	for _, c := range cases {
-		w.faults.heal()
+		w.faults.reset()
 		wantKind(t, c.call(), success)
 		if got := w.faults.ops(); got != c.ops {
 			t.Errorf("%s sends %q, want %q", c.name, got, c.ops)

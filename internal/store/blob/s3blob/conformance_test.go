@@ -25,7 +25,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// attempts is how often the client of the tests sends a request at most.
+// attempts is the test client's maximum number of attempts per request.
 const attempts = 3
 
 // endpoint is one S3 that tests run against.
@@ -33,13 +33,13 @@ type endpoint struct {
 	url, key, secret string
 	// huge is blobtest.Harness.HugeBytes.
 	huge int64
-	// adapt changes the client's options further; nil for nothing.
+	// adapt, if not nil, modifies the client's options.
 	adapt func(o *s3.Options)
-	// noParts: it has no checksum of the whole for an object made of parts, as MiniStack 1.5.33.
+	// noParts is set if the endpoint lacks full-object checksums for multipart uploads, as MiniStack 1.5.33 does.
 	noParts bool
 }
 
-// client makes a client whose requests go through transport; nil means straight to the endpoint.
+// client returns a client that uses transport, or the default transport if that is nil.
 func (e endpoint) client(transport http.RoundTripper) *s3.Client {
 	if transport == nil {
 		transport = http.DefaultTransport
@@ -58,7 +58,7 @@ func (e endpoint) client(transport http.RoundTripper) *s3.Client {
 	})
 }
 
-// newBucket makes an empty bucket and removes it when the test ends.
+// newBucket creates an empty bucket and removes it when the test ends.
 func newBucket(t testing.TB, e endpoint) string {
 	t.Helper()
 	ctx := context.Background()
@@ -101,8 +101,7 @@ func newStore(t testing.TB, client *s3.Client, bucket string, opts s3blob.Option
 	return s
 }
 
-// summedLists completes listings: S3 lists no checksums, which this driver says of itself and the
-// suite does not know.
+// summedLists adds checksums to listings, because the suite expects them and S3 does not list them.
 type summedLists struct{ *s3blob.Store }
 
 func (s summedLists) List(ctx context.Context, prefix, after string, limit int) (blob.Page, error) {
@@ -110,7 +109,7 @@ func (s summedLists) List(ctx context.Context, prefix, after string, limit int) 
 	for i := range page.Objects {
 		info, headErr := s.Head(ctx, page.Objects[i].Key)
 		if queue.Is(headErr, queue.KindNotFound) {
-			continue // deleted since
+			continue // deleted since it was listed
 		}
 		if headErr != nil {
 			return page, headErr
@@ -146,7 +145,7 @@ func TestConformanceEndpoint(t *testing.T) {
 	}
 }
 
-// external is the S3 at AWS_ENDPOINT_URL; the fixed credentials are those of emulators.
+// external returns the endpoint at AWS_ENDPOINT_URL. The default credentials are the ones that emulators accept.
 func external(t testing.TB) (endpoint, bool) {
 	e := endpoint{url: os.Getenv("AWS_ENDPOINT_URL"), key: os.Getenv("AWS_ACCESS_KEY_ID"), secret: os.Getenv("AWS_SECRET_ACCESS_KEY")}
 	if e.url == "" {
@@ -160,14 +159,14 @@ func external(t testing.TB) (endpoint, bool) {
 	_, err := s.Put(context.Background(), "uploads/probe", bytes.NewReader(randomBytes(s3blob.MinPartBytes+1)), blob.Expected{Size: s3blob.MinPartBytes + 1})
 	var known smithy.APIError
 	if errors.As(err, &known) && known.ErrorCode() == "BadDigest" {
-		t.Log("this endpoint refuses the checksum of an object made of parts: such objects are left out")
+		t.Log("this endpoint rejects the checksum of an object made of parts: such objects are left out")
 		e.noParts, e.huge = true, -1
 	}
 	return e, true
 }
 
-// eachLane runs test against every S3 that is there.
-func eachLane(t *testing.T, test func(t *testing.T, e endpoint)) {
+// eachEndpoint runs test against every available S3 implementation.
+func eachEndpoint(t *testing.T, test func(t *testing.T, e endpoint)) {
 	t.Run("fake", func(t *testing.T) { test(t, startFake(t)) })
 	t.Run("strict", func(t *testing.T) {
 		if e, ok := startStrict(t); ok {
@@ -181,8 +180,8 @@ func eachLane(t *testing.T, test func(t *testing.T, e endpoint)) {
 	})
 }
 
-// TestPartsConform covers what the suite is too small for: an object of several parts.
-func TestPartsConform(t *testing.T) { eachLane(t, partsConform) }
+// TestPartsConform covers multipart uploads, which the suite's objects are too small for.
+func TestPartsConform(t *testing.T) { eachEndpoint(t, partsConform) }
 
 func partsConform(t *testing.T, e endpoint) {
 	if e.noParts {
@@ -195,23 +194,23 @@ func partsConform(t *testing.T, e endpoint) {
 	for _, size := range []int64{s3blob.MinPartBytes + 1, 2 * s3blob.MinPartBytes, 2*s3blob.MinPartBytes + 7} {
 		key := fmt.Sprintf("uploads/%d", size)
 		data := randomBytes(size)
-		terms := blob.Expected{Size: size, CRC32C: blob.CRC32C(data), HasCRC32C: true}
-		info, err := s.Put(ctx, key, bytes.NewReader(data), terms)
-		if err != nil || info.Size != size || info.CRC32C != terms.CRC32C || info.Modified.IsZero() {
+		expected := blob.Expected{Size: size, CRC32C: blob.CRC32C(data), HasCRC32C: true}
+		info, err := s.Put(ctx, key, bytes.NewReader(data), expected)
+		if err != nil || info.Size != size || info.CRC32C != expected.CRC32C || info.Modified.IsZero() {
 			t.Fatalf("put %d: %+v, %v", size, info, err)
 		}
 		if head, err := s.Head(ctx, key); err != nil || head != info {
 			t.Fatalf("head %+v, %v; want %+v", head, err, info)
 		}
 		got, err := s.Get(ctx, key, blob.Span{}, nil)
-		if err != nil || blob.CRC32C(got) != terms.CRC32C {
+		if err != nil || blob.CRC32C(got) != expected.CRC32C {
 			t.Fatalf("get: %d bytes, %v", len(got), err)
 		}
 		got, err = s.Get(ctx, key, blob.Span{Pos: s3blob.MinPartBytes - 5, Len: 6}, nil)
 		if err != nil || !bytes.Equal(got, data[s3blob.MinPartBytes-5:s3blob.MinPartBytes+1]) {
 			t.Fatalf("get over the border of parts: %q, %v", got, err)
 		}
-		if _, err = s.Put(ctx, key, bytes.NewReader(data), terms); !queue.Is(err, queue.KindExists) {
+		if _, err = s.Put(ctx, key, bytes.NewReader(data), expected); !queue.Is(err, queue.KindExists) {
 			t.Fatalf("put again: %v", err)
 		}
 		for name, bad := range map[string]blob.Expected{
@@ -234,7 +233,7 @@ func wantNoUploads(t testing.TB, client *s3.Client, bucket string) {
 	out, err := client.ListMultipartUploads(context.Background(), &s3.ListMultipartUploadsInput{Bucket: &bucket})
 	var known smithy.APIError
 	if errors.As(err, &known) && known.ErrorCode() == "NoSuchUpload" {
-		return // gofakes3, of a bucket that never had one
+		return // gofakes3 returns this for a bucket that never had an upload
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -244,8 +243,9 @@ func wantNoUploads(t testing.TB, client *s3.Client, bucket string) {
 	}
 }
 
-// TestForeignChecksums reads objects that S3 has no CRC32C of, as of a URL made without one.
-func TestForeignChecksums(t *testing.T) { eachLane(t, foreignChecksums) }
+// TestForeignChecksums reads objects for which S3 has no CRC32C, such as those uploaded with a URL that was signed
+// without one.
+func TestForeignChecksums(t *testing.T) { eachEndpoint(t, foreignChecksums) }
 
 func foreignChecksums(t *testing.T, e endpoint) {
 	ctx := context.Background()
@@ -270,7 +270,7 @@ func foreignChecksums(t *testing.T, e endpoint) {
 	if err = r.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// Made of parts by somebody else, with a checksum of checksums.
+	// A multipart upload by another program, with a composite checksum.
 	up, err := client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
 		Bucket: &bucket, Key: aws.String("uploads/composite"), ChecksumAlgorithm: types.ChecksumAlgorithmCrc32c,
 	})
@@ -301,14 +301,14 @@ func foreignChecksums(t *testing.T, e endpoint) {
 	}
 }
 
-func TestNewRefusesBadOptions(t *testing.T) {
+func TestNewRejectsBadOptions(t *testing.T) {
 	client := endpoint{url: "http://127.0.0.1:1"}.client(nil)
 	for _, bad := range []s3blob.Options{{PartBytes: s3blob.MinPartBytes - 1}, {PartBytes: s3blob.MaxPartBytes + 1}, {PartBytes: -1}} {
 		if _, err := s3blob.New(client, "b", bad); !queue.Is(err, queue.KindInvalid) {
 			t.Errorf("%+v: %v", bad, err)
 		}
 	}
-	for _, bucket := range []string{"", "orders--use1-az4--x-s3"} { // the latter is of S3 Express One Zone
+	for _, bucket := range []string{"", "orders--use1-az4--x-s3"} { // the second is an S3 Express One Zone bucket
 		if _, err := s3blob.New(client, bucket, s3blob.Options{}); !queue.Is(err, queue.KindInvalid) {
 			t.Errorf("%q: %v", bucket, err)
 		}
