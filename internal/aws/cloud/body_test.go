@@ -44,7 +44,7 @@ func TestBodyReachesEOFAfterResponse(t *testing.T) {
 			t.Fatalf("%s sent no body", name)
 		}
 		if _, err := io.Copy(io.Discard, service.body); err != nil {
-			t.Errorf("%s: %v: the connection would be closed while the answer is read", name, err)
+			t.Errorf("%s: %v: the connection would be closed while the response is read", name, err)
 		}
 	}
 }

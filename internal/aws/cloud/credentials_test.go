@@ -32,10 +32,10 @@ func TestCredentialsAreRenewedEarly(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				began, asked := time.Now(), 0
+				began, requested := time.Now(), 0
 				var last aws.Credentials
 				provider := cloud.LongLived(aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
-					asked++
+					requested++
 					if since := time.Since(began); c.down && since%time.Hour >= 40*time.Minute && since%time.Hour < 55*time.Minute {
 						return aws.Credentials{}, errors.New("STS is down")
 					}
@@ -51,8 +51,8 @@ func TestCredentialsAreRenewedEarly(t *testing.T) {
 					}
 					time.Sleep(10 * time.Second)
 				}
-				if asked > c.most {
-					t.Errorf("renewed %d times in %d hours", asked, hours)
+				if requested > c.most {
+					t.Errorf("renewed %d times in %d hours", requested, hours)
 				}
 			})
 		})

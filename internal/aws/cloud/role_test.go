@@ -14,10 +14,10 @@ import (
 // Presigned URLs expire with the credentials of a profile's role, and the SDK's default session is no longer than the
 // URLs' lifetime.
 func TestRoleSessionOutlastsPresignedURLs(t *testing.T) {
-	var asked atomic.Value
+	var requested atomic.Value
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.FormValue("Action") == "AssumeRole" {
-			asked.Store(r.FormValue("DurationSeconds"))
+			requested.Store(r.FormValue("DurationSeconds"))
 		}
 		http.Error(w, "no", http.StatusForbidden)
 	}))
@@ -40,9 +40,9 @@ func TestRoleSessionOutlastsPresignedURLs(t *testing.T) {
 	}
 	checked := stores.Check(t.Context())
 	if checked == nil {
-		t.Error("a role that was refused is good enough")
+		t.Error("Check succeeded although the role could not be assumed")
 	}
-	if got := asked.Load(); got != "3600" {
-		t.Errorf("the role was asked for %v seconds, and the check ended with %v", got, checked)
+	if got := requested.Load(); got != "3600" {
+		t.Errorf("requested session duration = %v seconds, want 3600; Check returned %v", got, checked)
 	}
 }

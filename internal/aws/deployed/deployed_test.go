@@ -20,15 +20,15 @@ import (
 
 // cloud is a fake AWS that selects its response by a word in the request, and records the requests.
 type cloud struct {
-	answers map[string]string
-	asked   []string
+	responses map[string]string
+	requests  []string
 }
 
 func (c *cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	request := r.Method + " " + r.URL.String() + " " + r.Header.Get("X-Amz-Target") + " " + string(body)
-	c.asked = append(c.asked, request)
-	for word, answer := range c.answers {
+	c.requests = append(c.requests, request)
+	for word, answer := range c.responses {
 		if strings.Contains(request, word) {
 			if status, text, ok := strings.Cut(answer, "|"); ok {
 				code, _ := strconv.Atoi(status)
@@ -96,7 +96,7 @@ func TestRead(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := &cloud{answers: map[string]string{"Action=DescribeStacks": tc.answer}}
+			c := &cloud{responses: map[string]string{"Action=DescribeStacks": tc.answer}}
 			if tc.template != "" {
 				body, err := os.ReadFile("testdata/" + tc.template)
 				if err != nil {
@@ -104,7 +104,7 @@ func TestRead(t *testing.T) {
 				}
 				var text bytes.Buffer
 				_ = xml.EscapeText(&text, body)
-				c.answers["Action=GetTemplate"] = "<GetTemplateResponse><GetTemplateResult><TemplateBody>" + text.String() + "</TemplateBody></GetTemplateResult></GetTemplateResponse>"
+				c.responses["Action=GetTemplate"] = "<GetTemplateResponse><GetTemplateResult><TemplateBody>" + text.String() + "</TemplateBody></GetTemplateResult></GetTemplateResponse>"
 			}
 			s, err := c.account(t).Read(t.Context(), "S")
 			if tc.fails != "" {
@@ -165,13 +165,13 @@ func TestNext(t *testing.T) {
 	}
 	nothing := &deployed.Stack{Name: "S", Settings: given{}}
 	if next, err := nothing.Next(adopted, ""); err != nil || !maps.Equal(next, adopted) {
-		t.Errorf("a new stack: %v, %v", next, err)
+		t.Errorf("Next for a new stack = %v, %v; want the given settings", next, err)
 	}
 }
 
 func TestStore(t *testing.T) {
 	const noPolicy = `404|<Error><Code>NoSuchBucketPolicy</Code><Message>none</Message></Error>`
-	c := &cloud{answers: map[string]string{
+	c := &cloud{responses: map[string]string{
 		"Action=DescribeStacks":  stack("CREATE_COMPLETE", names("Settings", "{}")),
 		"GET /old-bucket?policy": noPolicy, "PUT /old-bucket?policy": "", "HEAD /old-bucket": "", "HEAD /gone": "404|",
 		`{"TableName":"gone"}`:                        `400|{"__type":"ResourceNotFoundException","message":"no"}`,
@@ -185,30 +185,30 @@ func TestStore(t *testing.T) {
 	if err := a.SecureBucket(t.Context(), s); err != nil {
 		t.Fatal(err)
 	}
-	if put := c.asked[len(c.asked)-1]; !strings.HasPrefix(put, "PUT") || !strings.Contains(put, `"arn:aws-cn:s3:::old-bucket/*"`) || !strings.Contains(put, `"aws:SecureTransport":"false"`) {
-		t.Errorf("the policy: %s", put)
+	if put := c.requests[len(c.requests)-1]; !strings.HasPrefix(put, "PUT") || !strings.Contains(put, `"arn:aws-cn:s3:::old-bucket/*"`) || !strings.Contains(put, `"aws:SecureTransport":"false"`) {
+		t.Errorf("last request = %s, want a PUT of the TLS-only policy", put)
 	}
-	c.answers["GET /old-bucket?policy"], c.asked = "{}", nil
-	if err := a.SecureBucket(t.Context(), s); err != nil || len(c.asked) != 1 {
-		t.Errorf("a bucket with a policy: %v, calls %v", err, c.asked)
+	c.responses["GET /old-bucket?policy"], c.requests = "{}", nil
+	if err := a.SecureBucket(t.Context(), s); err != nil || len(c.requests) != 1 {
+		t.Errorf("SecureBucket with an existing policy = %v, calls %v; want one call and no error", err, c.requests)
 	}
 	if err := a.CheckStore(t.Context(), map[string]string{"bucket": "old-bucket", "table": "old-table"}); err != nil {
 		t.Error(err)
 	}
 	for _, settings := range []map[string]string{{"bucket": "gone", "table": "old-table"}, {"bucket": "old-bucket", "table": "gone"}} {
 		if err := a.CheckStore(t.Context(), settings); err == nil || !strings.Contains(err.Error(), `"gone" cannot be used`) {
-			t.Errorf("%v: %v", settings, err)
+			t.Errorf("CheckStore(%v) = %v, want an error that names the missing resource", settings, err)
 		}
 	}
 	if err := a.CheckStore(t.Context(), map[string]string{"bucket": "old-bucket"}); err == nil || !strings.Contains(err.Error(), "give both") {
-		t.Errorf("a bucket without its table: %v", err)
+		t.Errorf("CheckStore with only a bucket = %v, want an error that asks for both", err)
 	}
 }
 
 // Only the table of a stack that was never completed is deleted.
 func TestTidy(t *testing.T) {
 	for status, want := range map[string]string{"ROLLBACK_COMPLETE": "orphan", "UPDATE_ROLLBACK_COMPLETE": "", "CREATE_COMPLETE": ""} {
-		c := &cloud{answers: map[string]string{
+		c := &cloud{responses: map[string]string{
 			"Action=DescribeStacks": stack(status, nil),
 			"Action=DescribeStackEvents": `<DescribeStackEventsResponse><DescribeStackEventsResult><StackEvents><member><ResourceType>AWS::S3::Bucket</ResourceType>` +
 				`<ResourceStatus>DELETE_COMPLETE</ResourceStatus><PhysicalResourceId>b</PhysicalResourceId></member><member><ResourceType>AWS::DynamoDB::Table</ResourceType><ResourceStatus>DELETE_SKIPPED</ResourceStatus><PhysicalResourceId>orphan</PhysicalResourceId>` +
@@ -220,14 +220,14 @@ func TestTidy(t *testing.T) {
 			t.Errorf("%s: deleted %q, %v, want %q", status, table, err, want)
 		}
 		if want != "" {
-			c.answers[`UpdateTable {"DeletionProtectionEnabled":false,"TableName":"orphan"}`] = `400|{"__type":"ResourceNotFoundException","message":"no"}`
+			c.responses[`UpdateTable {"DeletionProtectionEnabled":false,"TableName":"orphan"}`] = `400|{"__type":"ResourceNotFoundException","message":"no"}`
 			if table, err := c.account(t).Tidy(t.Context(), "S"); err != nil || table != "" {
-				t.Errorf("again: deleted %q, %v", table, err)
+				t.Errorf("second Tidy = %q, %v; want nothing deleted and no error", table, err)
 			}
 			continue
 		}
-		if last := c.asked[len(c.asked)-1]; strings.Contains(last, "DeleteTable") {
-			t.Errorf("%s: the last call was %s", status, last)
+		if last := c.requests[len(c.requests)-1]; strings.Contains(last, "DeleteTable") {
+			t.Errorf("%s: last call = %s, want no DeleteTable", status, last)
 		}
 	}
 }

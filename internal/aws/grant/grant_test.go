@@ -26,7 +26,7 @@ func TestRecordAppliesOnlyToItsPrincipal(t *testing.T) {
 			t.Errorf("%s may read messages: %t, want %t", caller, got, want)
 		}
 		if !grant.Permits(records, caller, "GET /v1/topics/bank/messages") {
-			t.Errorf("%s lost a right that another policy gives", caller)
+			t.Errorf("%s was denied a request that another policy allows", caller)
 		}
 	}
 }

@@ -38,7 +38,7 @@ func TestRequestsGoToTheRegionOfTheFunction(t *testing.T) {
 		}
 		if req.URL.String() != "https://"+row.host+"/2015-03-31/functions/"+row.escaped+"/invocations" ||
 			!strings.Contains(req.Header.Get("Authorization"), "/"+row.region+"/lambda/aws4_request") {
-			t.Errorf("%s: %s %v", row.function, req.URL, req.Header)
+			t.Errorf("%s: URL %s, headers %v; want host %s and region %s", row.function, req.URL, req.Header, row.host, row.region)
 		}
 	}
 }
@@ -61,7 +61,7 @@ func TestResponsesAreClassified(t *testing.T) {
 	defer lambda.Close()
 	c, ctx := New(config(), lambda.URL+"/"), t.Context()
 	if body, err := c.Call(ctx, "echo", []byte("[1]")); err != nil || string(body) != "[1]" {
-		t.Errorf("%s, %v", body, err)
+		t.Errorf("Call = %s, %v; want [1]", body, err)
 	}
 	_, raised := c.Call(ctx, "raises", nil)
 	_, denied := c.Call(ctx, "denied", nil)

@@ -280,7 +280,7 @@ func TestBillIsDeterministic(t *testing.T) {
 		if first == "" {
 			first = string(data)
 		} else if string(data) != first {
-			t.Fatalf("two bills of one workload:\n%s\n%s", first, data)
+			t.Fatalf("bills of the same workload differ:\n%s\n%s", first, data)
 		}
 	}
 }

@@ -58,7 +58,7 @@ func (w *fakeAWS) mustDeploy(t *testing.T, r *deploy.Release, o deploy.Options) 
 	return done.Outputs["TableName"]
 }
 
-func (w *fakeAWS) apiErr(t *testing.T, r *deploy.Release, o deploy.Options, code exit.Code, text string) {
+func (w *fakeAWS) mustFail(t *testing.T, r *deploy.Release, o deploy.Options, code exit.Code, text string) {
 	t.Helper()
 	_, err := w.deployer(t, func(string) {}).Deploy(t.Context(), r, o)
 	if err == nil || exit.CodeOf(err) != code || !strings.Contains(err.Error(), text) {
@@ -83,31 +83,31 @@ func TestRedeployKeepsSettingsAndStore(t *testing.T) {
 		{"the default", first, options("logLevel="), "info"},
 	} {
 		if got := w.mustDeploy(t, step.r, step.o); got != table {
-			t.Errorf("%s: the table is %s, was %s", step.name, got, table)
+			t.Errorf("%s: table = %s, want %s", step.name, got, table)
 		}
 		if got := w.stack.parameters; got["logLevel"] != step.level || got["age"] != "900" {
-			t.Errorf("%s: the settings are %v", step.name, got)
+			t.Errorf("%s: settings = %v, want logLevel=%s and age=900", step.name, got, step.level)
 		}
 	}
 
 	before := len(w.calls)
 	w.mustDeploy(t, first, options())
 	if calls := w.calls[before:]; slices.Contains(calls, "ExecuteChangeSet") || slices.Contains(calls, "PUT object") {
-		t.Errorf("nothing to change, but %v", calls)
+		t.Errorf("calls = %v, want no upload or execution for an unchanged stack", calls)
 	}
 
 	done, err := w.deployer(t, func(string) {}).Remove(t.Context(), "Spillway")
 	if err != nil || w.stack != nil || done.ByMake {
-		t.Errorf("removed: %+v, %v", done, err)
+		t.Errorf("Remove = %+v, %v; want the stack removed and ByMake false", done, err)
 	}
 	if want := "age=900 bucket=bucket-of-" + table + " logLevel=info table=" + table; deployed.Text(done.Settings) != want {
-		t.Errorf("to deploy it again: %v, want %s", done.Settings, want)
+		t.Errorf("settings for redeploying = %v, want %s", done.Settings, want)
 	}
 	if got := w.mustDeploy(t, first, deploy.Options{Stack: "Spillway", Set: done.Settings}); got != table {
-		t.Errorf("deployed again: the table is %s, was %s", got, table)
+		t.Errorf("deployed again: table = %s, want %s", got, table)
 	}
 	if got := w.mustDeploy(t, second, options()); got != table {
-		t.Errorf("updated: the table is %s, was %s", got, table)
+		t.Errorf("updated: table = %s, want %s", got, table)
 	}
 }
 
@@ -126,11 +126,11 @@ func TestStoreIsReplacedOnlyByName(t *testing.T) {
 			w := newFakeAWS()
 			table := w.mustDeploy(t, r, options(tc.first...))
 			o := options(tc.then...)
-			w.apiErr(t, r, o, exit.Conflict, table)
+			w.mustFail(t, r, o, exit.Conflict, table)
 			o.ReplaceStore = "other"
-			w.apiErr(t, r, o, exit.Conflict, "--replace-store "+table)
+			w.mustFail(t, r, o, exit.Conflict, "--replace-store "+table)
 			if got := w.stack.outputs["TableName"]; got != table || len(w.plans) != 0 {
-				t.Errorf("the table is %s, was %s; plans: %v", got, table, w.plans)
+				t.Errorf("table = %s, want %s; plans: %v", got, table, w.plans)
 			}
 			o.ReplaceStore = table
 			w.mustDeploy(t, r, o)
@@ -147,9 +147,9 @@ func TestStoreIsReplacedOnlyByName(t *testing.T) {
 	w := newFakeAWS()
 	w.mustDeploy(t, r, options())
 	w.replaces = true
-	w.apiErr(t, release(t, "two"), options(), exit.Conflict, "would no longer serve the messages")
+	w.mustFail(t, release(t, "two"), options(), exit.Conflict, "would no longer serve the messages")
 	if len(w.plans) != 0 {
-		t.Errorf("plans: %v", w.plans)
+		t.Errorf("remaining plans = %v, want none", w.plans)
 	}
 }
 
@@ -163,20 +163,20 @@ func TestUnknownSettingsAndForeignStacksAreRejected(t *testing.T) {
 	}
 	w.mustDeploy(t, r, options())
 	w.stack.outputs["Settings"] = `{"tracing":"true","corsOrigins":"*"}`
-	w.apiErr(t, r, options(), exit.Usage, "--set corsOrigins= --set tracing=")
+	w.mustFail(t, r, options(), exit.Usage, "--set corsOrigins= --set tracing=")
 	w.mustDeploy(t, r, options("tracing=", "corsOrigins="))
 
 	w.stack.outputs["Settings"] = `{"data":"destroy"}`
 	if err := remove(); exit.CodeOf(err) != exit.Conflict || w.stack == nil {
-		t.Errorf("removed, with all messages: %v", err)
+		t.Errorf("Remove with data=destroy = %v, want a conflict and the stack kept", err)
 	}
-	w.apiErr(t, r, options(), exit.Usage, "data")
+	w.mustFail(t, r, options(), exit.Usage, "data")
 	w.mustDeploy(t, r, options("data=keep"))
 
 	w.stack.outputs = map[string]string{"Url": "https://shop.example"}
-	w.apiErr(t, r, options(), exit.Failure, "not a deployment of Spillway")
+	w.mustFail(t, r, options(), exit.Failure, "not a deployment of Spillway")
 	if err := remove(); err == nil || w.stack == nil {
-		t.Errorf("removed a stack of another program: %v", err)
+		t.Errorf("Remove of a foreign stack = %v, want an error and the stack kept", err)
 	}
 }
 
@@ -217,7 +217,7 @@ func TestRerunResumesAfterAnyCall(t *testing.T) {
 					first := tc.command(t, w)
 					if len(w.calls) < w.broken {
 						if at < 4 || first != nil {
-							t.Errorf("only %d calls, %v", at-1, first)
+							t.Errorf("uninterrupted run: %d calls, error %v; want at least 3 calls and no error", at-1, first)
 						}
 						return
 					}
@@ -231,7 +231,7 @@ func TestRerunResumesAfterAnyCall(t *testing.T) {
 							t.Errorf("call %d: the stack is still there", at)
 						}
 					case w.stack == nil || w.stack.outputs["TableName"] == "" || tc.exists && (w.stack.outputs["TableName"] != table || w.stack.parameters["logLevel"] != "warn"):
-						t.Errorf("call %d: %+v", at, w.stack)
+						t.Errorf("call %d: stack = %+v, want a complete deployment", at, w.stack)
 					case name == "adopt" && !strings.Contains(w.objects["policy of b"], "SecureTransport"):
 						t.Errorf("call %d: the adopted bucket allows plain HTTP", at)
 					}
@@ -247,26 +247,26 @@ func TestFailedDeploymentIsRepaired(t *testing.T) {
 	r, two := release(t, "one"), release(t, "two")
 	w := newFakeAWS()
 	w.fail = "table limit exceeded"
-	w.apiErr(t, r, options(), exit.Conflict, "ROLLBACK_COMPLETE: Table (T): table limit exceeded")
+	w.mustFail(t, r, options(), exit.Conflict, "ROLLBACK_COMPLETE: Table (T): table limit exceeded")
 	dry := options()
 	dry.DryRun = true
-	w.apiErr(t, r, dry, exit.Conflict, "ROLLBACK_COMPLETE")
+	w.mustFail(t, r, dry, exit.Conflict, "ROLLBACK_COMPLETE")
 	table := w.mustDeploy(t, r, options())
 
 	w.fail = "no such role"
-	w.apiErr(t, two, options(), exit.Conflict, "no such role")
+	w.mustFail(t, two, options(), exit.Conflict, "no such role")
 	w.stack.status = "UPDATE_ROLLBACK_FAILED"
 	w.fail = "still no such role"
-	w.apiErr(t, two, options(), exit.Conflict, "still no such role")
+	w.mustFail(t, two, options(), exit.Conflict, "still no such role")
 	w.stack.status = "UPDATE_ROLLBACK_FAILED"
 	if got := w.mustDeploy(t, two, options()); got != table {
-		t.Errorf("the table is %s, was %s", got, table)
+		t.Errorf("table = %s, want %s", got, table)
 	}
 	w.stack.status = "DELETE_FAILED"
-	w.apiErr(t, two, options(), exit.Conflict, "spillway undeploy")
+	w.mustFail(t, two, options(), exit.Conflict, "spillway undeploy")
 	w.stack.change("DELETE", "DELETE_COMPLETE", "")
 	w.gone[w.stack.id] = w.stack
-	w.apiErr(t, two, options(), exit.Conflict, "--set table="+table)
+	w.mustFail(t, two, options(), exit.Conflict, "--set table="+table)
 }
 
 // The second deployment waits for the first, or fails because its plan is out of date.
@@ -275,9 +275,9 @@ func TestConcurrentDeployments(t *testing.T) {
 	w, r := newFakeAWS(), release(t, "one")
 	w.mustDeploy(t, r, options())
 	w.before["ExecuteChangeSet"] = func(w *fakeAWS) { w.stack.event("Api", "UPDATE_COMPLETE", "") }
-	w.apiErr(t, r, options("logLevel=warn"), exit.Conflict, "deploy again")
+	w.mustFail(t, r, options("logLevel=warn"), exit.Conflict, "deploy again")
 	w.before["CreateChangeSet"] = func(w *fakeAWS) { w.stack.change("UPDATE", "UPDATE_COMPLETE", "") }
-	w.apiErr(t, r, options("logLevel=warn"), exit.Conflict, "somebody else deploys")
+	w.mustFail(t, r, options("logLevel=warn"), exit.Conflict, "somebody else deploys")
 
 	w.stack.change("UPDATE", "UPDATE_COMPLETE", "")
 	var reported []string
@@ -285,10 +285,10 @@ func TestConcurrentDeployments(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(reported) == 0 || !strings.Contains(reported[0], "waiting") {
-		t.Errorf("it said %q", reported)
+		t.Errorf("progress = %q, want it to start with a waiting notice", reported)
 	}
 	if w.stack.parameters["logLevel"] != "warn" {
-		t.Errorf("%v", w.stack.parameters)
+		t.Errorf("unexpected logLevel in parameters %v", w.stack.parameters)
 	}
 }
 
@@ -301,10 +301,10 @@ func TestInterruptReportsThatDeploymentContinues(t *testing.T) {
 	w.before["ExecuteChangeSet"] = func(w *fakeAWS) { w.before["DescribeStacks"] = func(*fakeAWS) { cancel() } }
 	reported := ""
 	if _, err := w.deployer(t, func(text string) { reported = text }).Deploy(ctx, r, options()); err == nil || !strings.Contains(reported, "goes on by itself") {
-		t.Errorf("error %v, last said %q", err, reported)
+		t.Errorf("error %v, last progress %q; want an error and a notice that CloudFormation continues", err, reported)
 	}
 	if w.mustDeploy(t, r, options()) == "" {
-		t.Error("the next one found no deployment")
+		t.Error("the next deployment reported no table")
 	}
 }
 
@@ -316,14 +316,14 @@ func TestDryRunChangesNothing(t *testing.T) {
 	o.DryRun = true
 	w.mustDeploy(t, r, o)
 	if w.stack.status != "DELETE_IN_PROGRESS" || len(w.plans) != 0 {
-		t.Errorf("it left %+v, %v", w.stack, w.plans)
+		t.Errorf("dry run left stack %+v and plans %v, want both deleted", w.stack, w.plans)
 	}
 	w.mustDeploy(t, r, options()) // at once
 	o = options("logLevel=warn")
 	o.DryRun = true
 	w.mustDeploy(t, r, o)
 	if w.stack.parameters["logLevel"] != "info" {
-		t.Errorf("%v", w.stack.parameters)
+		t.Errorf("unexpected logLevel in parameters %v", w.stack.parameters)
 	}
 }
 
@@ -332,9 +332,9 @@ func TestForeignCodeBucketIsRejected(t *testing.T) {
 	t.Parallel()
 	w := newFakeAWS()
 	w.buckets["spillway-releases-123456789012-eu-west-1"] = "666666666666"
-	w.apiErr(t, release(t, "one"), options(), exit.Failure, "--code-bucket")
+	w.mustFail(t, release(t, "one"), options(), exit.Failure, "--code-bucket")
 	if len(w.objects) != 0 || w.stack != nil {
-		t.Errorf("%v, %v", w.objects, w.stack)
+		t.Errorf("objects %v, stack %v; want neither", w.objects, w.stack)
 	}
 }
 
@@ -343,9 +343,9 @@ func TestBucketLookupWithoutResponseFails(t *testing.T) {
 	t.Parallel()
 	w := newFakeAWS()
 	w.before["HEAD bucket"] = func(*fakeAWS) { panic(http.ErrAbortHandler) }
-	w.apiErr(t, release(t, "one"), options(), exit.Failure, "look for bucket")
+	w.mustFail(t, release(t, "one"), options(), exit.Failure, "look for bucket")
 	if len(w.objects) != 0 {
-		t.Errorf("%v were put", w.objects)
+		t.Errorf("uploaded %v, want nothing", w.objects)
 	}
 }
 
@@ -353,14 +353,14 @@ func TestInvalidReleaseIsRejected(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "spillway-aws.zip")
 	if _, err := deploy.Open(file); exit.CodeOf(err) != exit.NotFound {
-		t.Errorf("no file: %v", err)
+		t.Errorf("Open of a missing file = %v, want not found", err)
 	}
 	if err := os.WriteFile(file, []byte("PK, but not more"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{file, t.TempDir()} {
 		if _, err := deploy.Open(path); err == nil || !strings.Contains(err.Error(), "not a release") {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("Open(%s) = %v, want it rejected as not a release", path, err)
 		}
 	}
 }

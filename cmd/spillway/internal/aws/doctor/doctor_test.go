@@ -66,11 +66,11 @@ func TestHealthyDeploymentPassesAllChecks(t *testing.T) {
 	list := doctor.Examine(healthy())
 	for _, f := range list {
 		if f.Status != doctor.OK || f.Fix != "" || f.Message == "" {
-			t.Errorf("%+v", f)
+			t.Errorf("finding = %+v, want OK with a message and no fix", f)
 		}
 	}
 	if len(list) < 30 {
-		t.Errorf("%d findings", len(list))
+		t.Errorf("got %d findings, want at least 30", len(list))
 	}
 }
 
@@ -210,13 +210,13 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 			text := ""
 			for _, found := range doctor.Examine(f) {
 				if strings.ContainsAny(found.Message+found.Fix, "\n\r") {
-					t.Errorf("more than a line: %+v", found)
+					t.Errorf("finding spans several lines: %+v", found)
 				}
 				if found.Status == doctor.OK {
 					continue
 				}
 				if found.Fix == "" {
-					t.Errorf("says nothing to do: %+v", found)
+					t.Errorf("finding has no fix: %+v", found)
 				}
 				got = append(got, string(found.Status)+" "+found.Check)
 				text += found.Message + " " + found.Fix + "\n"
@@ -225,7 +225,7 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 				t.Errorf("findings %v, want %s", got, c.want)
 			}
 			if !strings.Contains(text, c.says) {
-				t.Errorf("does not say %q:\n%s", c.says, text)
+				t.Errorf("findings do not contain %q:\n%s", c.says, text)
 			}
 		})
 	}
@@ -244,7 +244,7 @@ func TestNothingIsOKWithoutFacts(t *testing.T) {
 		f.Schedules[fn], f.Refused[fn] = doctor.Fact[doctor.Schedule]{Trouble: none}, doctor.Fact[[]doctor.Permission]{Trouble: none}
 	}
 	if list := doctor.Examine(f); slices.ContainsFunc(list, func(f doctor.Finding) bool { return f.Status == doctor.OK }) {
-		t.Errorf("%+v", list)
+		t.Errorf("findings = %+v, want none that is OK", list)
 	}
 }
 
@@ -270,7 +270,7 @@ func TestBucketPolicyMustDenyPlainHTTP(t *testing.T) {
 		f.Policy = fact(c.policy)
 		for _, found := range doctor.Examine(f) {
 			if found.Check == "bucket.tls" && (found.Status == doctor.OK) != c.ok {
-				t.Errorf("%s: %+v", name, found)
+				t.Errorf("%s: finding = %+v, want OK to be %t", name, found, c.ok)
 			}
 		}
 	}
@@ -297,7 +297,7 @@ func TestSameVersion(t *testing.T) {
 		{"0123456", "", false},
 	} {
 		if got := doctor.SameVersion(c.deployed, c.program); got != c.same {
-			t.Errorf("%q, %q: %v", c.deployed, c.program, got)
+			t.Errorf("SameVersion(%q, %q) = %v, want %v", c.deployed, c.program, got, c.same)
 		}
 	}
 }

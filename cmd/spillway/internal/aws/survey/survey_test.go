@@ -78,15 +78,15 @@ func TestDeniedLookupsAreUnknown(t *testing.T) {
 	got := statuses(f)
 	for _, check := range []string{"stack", "version", "table", "bucket", "function.leader", "schedule.leader", "alarms", "rights.produce", "rights.caller", "leader.ran", "functions.concurrency"} {
 		if got[check] != doctor.Unknown {
-			t.Errorf("%s is %q", check, got[check])
+			t.Errorf("%s = %q, want unknown", check, got[check])
 		}
 	}
 	if got["caller"] != doctor.OK || got["clock"] != doctor.OK || got["api.leader"] != doctor.Fail {
-		t.Errorf("%v", got)
+		t.Errorf("statuses = %v, want caller and clock ok, and api.leader fail", got)
 	}
 	for _, tr := range []*doctor.Trouble{f.Stack.Trouble, f.Table.Trouble, f.TTL.Trouble, f.Bucket.Trouble, f.Blocked.Trouble, f.Policy.Trouble} {
 		if tr == nil || tr.Kind != doctor.Denied {
-			t.Errorf("%+v is not a refusal", tr)
+			t.Errorf("trouble = %+v, want Denied", tr)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestMissingResourcesFail(t *testing.T) {
 		got := statuses(survey.Survey(t.Context(), rejecting(t, http.StatusNotFound, code, 0), place, options()))
 		for _, check := range []string{"stack", "table", "bucket"} {
 			if got[check] != doctor.Fail {
-				t.Errorf("%s: %s is %q", code, check, got[check])
+				t.Errorf("%s: %s = %q, want fail", code, check, got[check])
 			}
 		}
 	}
@@ -108,7 +108,7 @@ func TestFailedLookupsAreUnknown(t *testing.T) {
 	got := statuses(survey.Survey(t.Context(), rejecting(t, http.StatusInternalServerError, "InternalError", 0), place, options()))
 	for _, check := range []string{"stack", "table", "bucket", "alarms"} {
 		if got[check] != doctor.Unknown {
-			t.Errorf("%s is %q", check, got[check])
+			t.Errorf("%s = %q, want unknown", check, got[check])
 		}
 	}
 }
@@ -117,7 +117,7 @@ func TestClockSkewIsMeasured(t *testing.T) {
 	t.Parallel()
 	f := survey.Survey(t.Context(), rejecting(t, http.StatusForbidden, "AccessDenied", 3*time.Hour), place, options())
 	if off := (f.Skew.Value - 3*time.Hour).Abs(); f.Skew.Trouble != nil || off > time.Minute {
-		t.Errorf("%+v", f.Skew)
+		t.Errorf("skew = %+v, want about 3h", f.Skew)
 	}
 }
 
@@ -130,10 +130,10 @@ func TestMissingCredentialsSkipLookups(t *testing.T) {
 	}))
 	list := doctor.Examine(survey.Survey(t.Context(), cfg, place, options()))
 	if list[0].Check != "caller" || list[0].Status != doctor.Fail || !strings.Contains(list[0].Fix, "AWS_PROFILE") {
-		t.Errorf("%+v", list[0])
+		t.Errorf("first finding = %+v, want a failed caller check that mentions AWS_PROFILE", list[0])
 	}
 	if slices.ContainsFunc(list, func(f doctor.Finding) bool { return f.Status == doctor.OK }) {
-		t.Errorf("%+v", list)
+		t.Errorf("findings = %+v, want none that is OK", list)
 	}
 }
 
@@ -142,14 +142,14 @@ func TestStackURLIsIgnoredWithEmulator(t *testing.T) {
 	t.Parallel()
 	o := options()
 	o.Dial = func(context.Context, string) (*client.Client, error) {
-		t.Error("it was called")
+		t.Error("the survey dialed the stack's URL")
 		return nil, errors.New("unplugged")
 	}
 	p := place
 	p.URL, p.Emulated = "", true
 	f := survey.Survey(t.Context(), rejecting(t, http.StatusForbidden, "AccessDenied", 0), p, o)
 	if tr := f.API.Answers[doctor.Leader].Trouble; tr == nil || tr.Kind != doctor.Unasked || !strings.Contains(tr.Text, "--endpoint") {
-		t.Errorf("%+v", tr)
+		t.Errorf("trouble = %+v, want Unasked with a hint about --endpoint", tr)
 	}
 }
 
