@@ -1,11 +1,11 @@
-// Command bench puts the same workloads on Spillway and on other message queues, side by side on one machine, and
-// writes what it measured as a page.
+// Command bench runs the same workloads against Spillway and other message queues, side by side on one machine, and
+// writes the results as a page.
 //
-//	bench run     the runs, in turn; goes on where it was cut off
-//	bench page    the tables of docs/internals/performance.md and docs/internals/bench/README.md, from the runs
-//	bench list    the peers and workloads
+//	bench run     execute the runs in rotation, resuming after an interruption
+//	bench page    write the tables of docs/internals/performance.md and docs/internals/bench/README.md, from the runs
+//	bench list    list the peers and workloads
 //
-// It is a module of its own so that other systems' clients do not come into Spillway's.
+// It is a separate module so that other systems' clients do not become dependencies of Spillway.
 package main
 
 import (

@@ -49,7 +49,7 @@ func TestPageFromRuns(t *testing.T) {
 	out, docs := t.TempDir(), t.TempDir()
 	args := []string{"page", "--out", out, "--docs", docs}
 	if err := Run(t.Context(), args, os.Stdout, os.Stderr); err == nil {
-		t.Error("a page was made of nothing")
+		t.Error("page succeeded without any runs, want an error")
 	}
 	for _, r := range []result.Run{
 		{Workload: "batch", Peer: "spillway", Scale: 1, Status: result.OK, Sent: 10, In: 1000, Out: 900},
@@ -92,7 +92,7 @@ func TestPageFromRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	if again, err := os.ReadFile(results); err != nil || !bytes.Equal(again, text) {
-		t.Errorf("from the medians the results are others: %v", err)
+		t.Errorf("results rebuilt from the medians differ: %v", err)
 	}
 	// Every peer has a row in the table, even if its run failed.
 	_, table, _ := strings.Cut(string(text), "## batch:")
@@ -105,7 +105,7 @@ func TestPageFromRuns(t *testing.T) {
 }
 
 // Runs from a different commit are not mixed with existing runs.
-func TestOneSeries(t *testing.T) {
+func TestRunsOfDifferentCommitsAreNotMixed(t *testing.T) {
 	out := t.TempDir()
 	run := func(commit string) error {
 		return Run(t.Context(), []string{"run", "--out", out, "--commit", commit, "--peers", "goaws", "--workloads", "batch", "--pairs", "1", "--tools", t.TempDir()}, os.Stdout, os.Stderr)

@@ -33,7 +33,7 @@ func TestUseOfThisProcess(t *testing.T) {
 		t.Errorf("twice: %+v, %v", both, err)
 	}
 	if _, err := Used([]int{1 << 30}); err == nil {
-		t.Error("a process that is not there has used something")
+		t.Error("Used succeeded for a nonexistent process, want an error")
 	}
 }
 
@@ -52,7 +52,7 @@ func TestStartAndStop(t *testing.T) {
 	}
 }
 
-func TestAwaitSaysWhyItEnded(t *testing.T) {
+func TestAwaitReportsWhyProcessExited(t *testing.T) {
 	p, err := Start(Options{Name: "failing", Dir: t.TempDir(), Path: "/bin/sh", Args: []string{"-c", "echo no such disk; exit 4"}})
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func TestAwaitSaysWhyItEnded(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	if _, err := Start(Options{Name: "absent", Dir: t.TempDir(), Path: "/no/such/program"}); err == nil {
-		t.Error("a program that is not there was started")
+		t.Error("Start succeeded for a nonexistent program, want an error")
 	}
 }
 

@@ -29,7 +29,7 @@ func TestFileGrows(t *testing.T) {
 }
 
 // A run whose result was only partly written before a crash is repeated.
-func TestCutLineIsDropped(t *testing.T) {
+func TestTruncatedLineIsDropped(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "runs.jsonl")
 	whole, next := Run{Workload: "w", Peer: "a", Status: OK}, Run{Workload: "w", Peer: "b", Status: OK}
 	if err := Append(path, &whole); err != nil {

@@ -24,7 +24,7 @@ func plan(t *testing.T, script string) *Plan {
 	}
 }
 
-const answer = `printf '{"workload":"%s","peer":"%s","scale":1,"status":"ok","sent":1}' "$3" "$1"`
+const printResult = `printf '{"workload":"%s","peer":"%s","scale":1,"status":"ok","sent":1}' "$3" "$1"`
 
 func peers(t *testing.T, p *Plan) (names []string, statuses map[string]string) {
 	t.Helper()
@@ -40,8 +40,8 @@ func peers(t *testing.T, p *Plan) (names []string, statuses map[string]string) {
 	return names, statuses
 }
 
-func TestRoundsAreInTurnAndGoOn(t *testing.T) {
-	p := plan(t, answer)
+func TestRoundsRotateAndResume(t *testing.T) {
+	p := plan(t, printResult)
 	if err := result.Append(p.File, &result.Run{Workload: "w", Peer: "b", Round: 0, Scale: 1, Status: result.OK}); err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestRoundsAreInTurnAndGoOn(t *testing.T) {
 }
 
 func TestFailedRunIsAResult(t *testing.T) {
-	p := plan(t, `if [ "$1" = b ]; then echo "panic: b" >&2; exit 3; fi; `+answer)
+	p := plan(t, `if [ "$1" = b ]; then echo "panic: b" >&2; exit 3; fi; `+printResult)
 	if err := p.Run(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestHungRunIsKilled(t *testing.T) {
 		t.Errorf("%v after %s", statuses, time.Since(began))
 	}
 	if left, err := os.ReadDir(p.Scratch); err != nil || len(left) != 0 {
-		t.Errorf("its data is left: %v, %v", left, err)
+		t.Errorf("the run's data was not removed: %v, %v", left, err)
 	}
 	pid, err := os.ReadFile(pidFile)
 	if err != nil {
@@ -100,12 +100,12 @@ func TestHungRunIsKilled(t *testing.T) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("what the run has started lives on: %s", stat)
+			t.Fatalf("the run's child process is still alive: %s", stat)
 		}
 	}
 }
 
-func TestAbsentFeatureIsAskedForOnce(t *testing.T) {
+func TestMissingFeatureIsAttemptedOnce(t *testing.T) {
 	t.Run("absent", func(t *testing.T) { askedOnce(t, "no such feature: x") })
 	t.Run("silent", func(t *testing.T) { askedOnce(t, "failed: nothing arrived: x") })
 }
@@ -127,9 +127,9 @@ func askedOnce(t *testing.T, status string) {
 	}
 }
 
-func TestInterruptKeepsWhatIsThere(t *testing.T) {
+func TestInterruptKeepsRecordedRuns(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	p := plan(t, `if [ "$1" = b ]; then sleep 600; fi; `+answer)
+	p := plan(t, `if [ "$1" = b ]; then sleep 600; fi; `+printResult)
 	p.Report = func(line string) {
 		if strings.Contains(line, "1/6") {
 			time.AfterFunc(100*time.Millisecond, cancel)

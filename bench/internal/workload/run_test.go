@@ -34,12 +34,12 @@ func TestFlowIsMeasured(t *testing.T) {
 		t.Errorf("figures are missing: %+v", r)
 	}
 	if f.reused {
-		t.Error("two senders had the same number, so a system that knows repetitions would have dropped messages")
+		t.Error("two senders had the same index, so a deduplicating system would drop messages")
 	}
 }
 
 // The send rate excludes what a client does after its last acknowledgement.
-func TestClosingIsNotSending(t *testing.T) {
+func TestSendRateExcludesClosing(t *testing.T) {
 	r := run1(t, &fake{closing: 100 * time.Millisecond}, small(backlog))
 	// Three senders that close in 0.1 s each would leave at most 10,000 a second.
 	if r.Status != result.OK || r.In < 20_000 {
@@ -123,7 +123,7 @@ func TestLossIsFound(t *testing.T) {
 	}
 }
 
-func TestWarmUpFindsWhatDoesNotWork(t *testing.T) {
+func TestWarmUpDetectsBrokenPeer(t *testing.T) {
 	for want, from := range map[string]int{"failed: nothing arrived: of ": 0, "failed: warm-up: 200 of ": 100} {
 		f := &fake{on: func(n int, body []byte) [][]byte {
 			if n >= from {
@@ -173,7 +173,7 @@ func TestStallIsNotHidden(t *testing.T) {
 	}
 }
 
-func TestWhatCannotRunSaysWhy(t *testing.T) {
+func TestFailedStartReportsReason(t *testing.T) {
 	cases := map[string]struct {
 		fake *fake
 		want string
@@ -201,7 +201,7 @@ func TestBody(t *testing.T) {
 	for at := range body {
 		body[at]++
 		if _, _, ok := read(body); ok {
-			t.Fatalf("a change of byte %d is not seen", at)
+			t.Fatalf("corruption of byte %d was not detected", at)
 		}
 		body[at]--
 	}
@@ -217,7 +217,7 @@ func TestTimes(t *testing.T) {
 	}
 }
 
-func TestWorkloadsAreWhole(t *testing.T) {
+func TestWorkloadDefinitionsAreValid(t *testing.T) {
 	seen := map[string]bool{}
 	for _, w := range All() {
 		if seen[w.Name] || w.Title == "" || w.Senders < 1 || w.Receivers < 1 || w.Groups < 1 || w.Batch < 1 || w.Size < minBody || w.Time <= 0 {

@@ -36,7 +36,7 @@ func sample(t testing.TB, more ...*tar.Header) string {
 func TestFormatIsPinned(t *testing.T) {
 	file := sample(t)
 	if seal := file[len(file)-3*blockBytes:][:sealBytes]; seal != "0cc88e24\n" {
-		t.Errorf("the seal is %q: other bytes need another version", seal)
+		t.Errorf("seal = %q: a format change requires a new version", seal)
 	}
 	if sum, err := Read(t.Context(), strings.NewReader(file), nil); err != nil || sum.Files != 1 || sum.Bytes != 4096 || sum.Created.Unix() != 1_800_000_000 {
 		t.Errorf("%+v, %v", sum, err)
@@ -80,12 +80,12 @@ func FuzzRead(f *testing.F) {
 	f.Fuzz(func(t *testing.T, file string) {
 		sum, err := Read(t.Context(), strings.NewReader(file), func(name string, _ int64, _ time.Time, _ io.Reader) error {
 			if !filepath.IsLocal(name) {
-				t.Errorf("%q leads out", name)
+				t.Errorf("accepted %q, which escapes the directory", name)
 			}
 			return nil
 		})
 		if err == nil && sum.Bytes != int64(len(file)) {
-			t.Errorf("%d of %d bytes are taken for all", sum.Bytes, len(file))
+			t.Errorf("Summary.Bytes = %d for a file of %d bytes", sum.Bytes, len(file))
 		}
 	})
 }

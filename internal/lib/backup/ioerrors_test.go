@@ -49,11 +49,11 @@ func TestWriterReportsFullDisk(t *testing.T) {
 		}
 		for _, room := range []int64{0, whole.Bytes / 2, whole.Bytes - 1} {
 			if _, err := writeOne(t, &fullDisk{room}, size, strings.NewReader(content)); !errors.Is(err, errDisk) {
-				t.Errorf("room for %d of %d bytes: %v", room, whole.Bytes, err)
+				t.Errorf("disk capacity %d of %d bytes: %v", room, whole.Bytes, err)
 			}
 		}
 		if _, err := writeOne(t, &fullDisk{whole.Bytes}, size, strings.NewReader(content)); err != nil {
-			t.Errorf("room for all %d bytes: %v", whole.Bytes, err)
+			t.Errorf("disk capacity for all %d bytes: %v", whole.Bytes, err)
 		}
 	}
 }

@@ -53,7 +53,7 @@ func TestGroupCancellation(t *testing.T) {
 				began := time.Now()
 				err := g.Do(ctx, "a", item, func(ctx context.Context, items []int) {
 					if slices.Contains(items, 2) {
-						t.Error("served one that had gone away")
+						t.Error("served the item of a canceled call")
 					}
 					select {
 					case <-time.After(time.Second):

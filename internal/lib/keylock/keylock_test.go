@@ -56,7 +56,7 @@ func TestWaitEndsWithTheContext(t *testing.T) {
 		}
 		again()
 		if n := turns.Len(); n != 0 {
-			t.Errorf("%d keys are held by nobody", n)
+			t.Errorf("Len() = %d after all unlocks, want 0", n)
 		}
 	})
 }

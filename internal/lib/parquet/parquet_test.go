@@ -71,7 +71,7 @@ func TestRowsRoundTrip(t *testing.T) {
 		t.Errorf("got  %+v\nwant %+v", got, rows)
 	}
 	if !bytes.Equal(file, write(t, rows)) {
-		t.Error("equal rows gave different files")
+		t.Error("equal rows produced different files")
 	}
 }
 

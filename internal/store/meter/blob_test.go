@@ -102,11 +102,11 @@ func (presigning) PresignGet(context.Context, string, time.Time) (blob.Request, 
 func TestBlobKeepsPresigner(t *testing.T) {
 	m := meter.New()
 	if _, ok := m.Blob(newBlob(t)).(blob.Presigner); ok {
-		t.Error("a store that does not presign seems to, once it is wrapped")
+		t.Error("the wrapper is a Presigner, but the inner store is not")
 	}
 	p, ok := m.Blob(presigning{newBlob(t)}).(blob.Presigner)
 	if !ok {
-		t.Fatal("a store that presigns does not any more, once it is wrapped")
+		t.Fatal("the inner store is a Presigner, but the wrapper is not")
 	}
 	r, err := p.PresignGet(context.Background(), "uploads/a", time.Time{})
 	if err != nil || r.Method != "GET" || m.Snapshot().Calls() != 0 {

@@ -170,7 +170,7 @@ func TestRecordUnits(t *testing.T) {
 			[]meter.Row{{Op: "seal", Calls: 1, Ops: 1, Errors: 1}},
 		},
 		{
-			"a lost answer is charged", 2000,
+			"a lost response is charged", 2000,
 			canned{err: storeError(queue.KindOutcomeUnknown)},
 			apply(seal),
 			[]meter.Row{{Op: "seal", Calls: 1, Ops: 1, Errors: 1, WriteUnits: 2}},

@@ -122,11 +122,11 @@ func NewQueue(ctx context.Context, broker string, spec peer.Spec, parts int32) (
 	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = spec.Name, parts, 1
 	request := kmsg.NewPtrCreateTopicsRequest()
 	request.Topics, request.TimeoutMillis = append(request.Topics, topic), 30_000
-	answer, err := request.RequestWith(ctx, control)
+	resp, err := request.RequestWith(ctx, control)
 	if err != nil {
 		return nil, fmt.Errorf("create topic: %w", err)
 	}
-	if err := kerr.ErrorForCode(answer.Topics[0].ErrorCode); err != nil {
+	if err := kerr.ErrorForCode(resp.Topics[0].ErrorCode); err != nil {
 		return nil, fmt.Errorf("create topic: %w", err)
 	}
 	return &queue{broker: broker, spec: spec}, nil

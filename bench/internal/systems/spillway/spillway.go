@@ -186,13 +186,13 @@ func (s *sender) refer(ctx context.Context, bodies [][]byte) error {
 		}
 		references = append(references, client.Reference{Object: object})
 	}
-	answers, err := s.client.Reference(ctx, s.spec.Name, references, s.guard)
+	responses, err := s.client.Reference(ctx, s.spec.Name, references, s.guard)
 	if err != nil {
 		return err
 	}
 	var failures []error
-	for _, answer := range answers {
-		failures = append(failures, failed(answer.Results))
+	for _, resp := range responses {
+		failures = append(failures, failed(resp.Results))
 	}
 	return errors.Join(failures...)
 }

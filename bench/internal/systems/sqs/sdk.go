@@ -49,14 +49,14 @@ func (s *sdk) send(ctx context.Context, url string, bodies [][]byte, seconds int
 	for i, body := range bodies {
 		entries[i] = types.SendMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), MessageBody: aws.String(string(body)), DelaySeconds: delay}
 	}
-	answer, err := s.client.SendMessageBatch(ctx, &awssqs.SendMessageBatchInput{QueueUrl: &url, Entries: entries})
+	resp, err := s.client.SendMessageBatch(ctx, &awssqs.SendMessageBatchInput{QueueUrl: &url, Entries: entries})
 	if err != nil {
 		return err
 	}
-	return refused(answer.Failed)
+	return batchError(resp.Failed)
 }
 
-func refused(entries []types.BatchResultErrorEntry) error {
+func batchError(entries []types.BatchResultErrorEntry) error {
 	if len(entries) == 0 {
 		return nil
 	}
@@ -64,13 +64,13 @@ func refused(entries []types.BatchResultErrorEntry) error {
 }
 
 func (s *sdk) receive(ctx context.Context, url string) ([]message, error) {
-	answer, err := s.client.ReceiveMessage(ctx, &awssqs.ReceiveMessageInput{QueueUrl: &url, MaxNumberOfMessages: maxEntries, WaitTimeSeconds: waitSeconds})
+	resp, err := s.client.ReceiveMessage(ctx, &awssqs.ReceiveMessageInput{QueueUrl: &url, MaxNumberOfMessages: maxEntries, WaitTimeSeconds: waitSeconds})
 	if err != nil {
 		return nil, err
 	}
-	messages := make([]message, len(answer.Messages))
-	for i := range answer.Messages {
-		messages[i] = message{Body: aws.ToString(answer.Messages[i].Body), Receipt: aws.ToString(answer.Messages[i].ReceiptHandle)}
+	messages := make([]message, len(resp.Messages))
+	for i := range resp.Messages {
+		messages[i] = message{Body: aws.ToString(resp.Messages[i].Body), Receipt: aws.ToString(resp.Messages[i].ReceiptHandle)}
 	}
 	return messages, nil
 }
@@ -80,9 +80,9 @@ func (s *sdk) remove(ctx context.Context, url string, messages []message) error 
 	for i := range messages {
 		entries[i] = types.DeleteMessageBatchRequestEntry{Id: aws.String(strconv.Itoa(i)), ReceiptHandle: &messages[i].Receipt}
 	}
-	answer, err := s.client.DeleteMessageBatch(ctx, &awssqs.DeleteMessageBatchInput{QueueUrl: &url, Entries: entries})
+	resp, err := s.client.DeleteMessageBatch(ctx, &awssqs.DeleteMessageBatchInput{QueueUrl: &url, Entries: entries})
 	if err != nil {
 		return err
 	}
-	return refused(answer.Failed)
+	return batchError(resp.Failed)
 }

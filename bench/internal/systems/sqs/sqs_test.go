@@ -15,7 +15,7 @@ import (
 )
 
 // A request carries at most 10 messages and 256 KiB in total.
-func TestCallsKeepToTheLimits(t *testing.T) {
+func TestRequestsStayWithinLimits(t *testing.T) {
 	sizes := func(n, size int) [][]byte {
 		return slices.Repeat([][]byte{make([]byte, size)}, n)
 	}
@@ -33,7 +33,7 @@ func TestCallsKeepToTheLimits(t *testing.T) {
 	}
 }
 
-func TestLargeBodiesAreRefused(t *testing.T) {
+func TestLargeBodiesAreRejected(t *testing.T) {
 	_, err := (&server{}).Queue(t.Context(), peer.Spec{Size: maxBytes + 1, Groups: 1})
 	if !errors.Is(err, peer.ErrNoFeature) {
 		t.Errorf("%v", err)
@@ -114,7 +114,7 @@ func TestQueryProtocol(t *testing.T) {
 	}
 	// A message that was not deleted would be redelivered.
 	if _, err := receiver.Receive(ctx, func([]byte) {}); err == nil {
-		t.Error("a delete that did nothing was taken for one that did")
+		t.Error("an incomplete delete was reported as successful")
 	}
 	if err := client.ready(ctx); err == nil || !strings.Contains(err.Error(), "Unknown") {
 		t.Errorf("an error: %v", err)
