@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// refusedCalls never reach a function.
-func refusedCalls(t *testing.T, d *deployment) {
+// rejectedRequests sends requests that are rejected before they reach a function.
+func rejectedRequests(t *testing.T, d *deployment) {
 	for _, c := range []struct{ name, method, path string }{
 		{"no such path", "GET", "/nothing"},
 		{"no such method", "POST", "/v1/topics"},
@@ -30,8 +30,8 @@ func refusedCalls(t *testing.T, d *deployment) {
 	}
 }
 
-// oddCalls reach a function, which answers each in the API's own words.
-func oddCalls(t *testing.T, d *deployment) {
+// unusualRequests sends unusual requests that reach a function, which must respond in the API's own format.
+func unusualRequests(t *testing.T, d *deployment) {
 	d.topic(t, "odd", object{}, object{})
 	const text = "Content-Type"
 	for _, c := range []struct {
@@ -58,14 +58,14 @@ func oddCalls(t *testing.T, d *deployment) {
 			t.Errorf("%s: %v, request id %q", c.name, a, a.header.Get("X-Request-Id"))
 		}
 	}
-	// A text type of another name goes to the function in base 64.
+	// API Gateway passes other text content types to the function in base64.
 	a := d.call(t, "POST", "/v1/topics/odd/messages", `{"messages":[{"body":"x"}]}`, text, "application/octet-stream")
 	if a.status != 200 && a.status != 400 && a.status != 415 {
 		t.Errorf("JSON as octets: %v", a)
 	}
 }
 
-// document: the API says what it is.
+// document checks that the API serves its OpenAPI document.
 func document(t *testing.T, d *deployment) {
 	a := d.call(t, "GET", "/v1/openapi.yaml", nil)
 	if a.status != 200 || !strings.HasPrefix(string(a.body), "openapi: 3.1") {
@@ -78,8 +78,8 @@ func document(t *testing.T, d *deployment) {
 	}
 }
 
-// schedules: leader and compactor are run by nobody but their schedules, and the leader promotes what no claim
-// has. Their metrics tell.
+// schedules checks, using metrics, that the schedules alone run the leader and the compactor, and that the leader
+// promotes messages that no claim has promoted.
 func schedules(t *testing.T, d *deployment) {
 	d.topic(t, "nobody", object{"default_delay": 1}, object{})
 	d.produce(t, "nobody", object{"body": "promoted by the schedule"})
@@ -119,8 +119,8 @@ func schedules(t *testing.T, d *deployment) {
 	})
 }
 
-// sideBySide: a second deployment shares nothing with the first.
-func sideBySide(t *testing.T, w *workshop, one *deployment) *deployment {
+// sideBySide checks that a second deployment shares nothing with the first.
+func sideBySide(t *testing.T, w *deployer, one *deployment) *deployment {
 	two := w.deploy(t, "SpillwayTwo")
 	if two.TableName == one.TableName || two.BucketName == one.BucketName || two.api == one.api {
 		t.Fatalf("shared: %+v, %+v", one, two)
@@ -138,7 +138,7 @@ func sideBySide(t *testing.T, w *workshop, one *deployment) *deployment {
 			t.Errorf("%s claimed %+v", d.stack, got)
 			continue
 		}
-		// Even a receipt is good for its own deployment only.
+		// A receipt is valid only in its own deployment.
 		if d == one {
 			if r := two.settle(t, "shared", "ack", object{"receipts": []string{got[0].Receipt}}); r[0].OK {
 				t.Error("the second deployment took the first one's receipt")
@@ -149,8 +149,8 @@ func sideBySide(t *testing.T, w *workshop, one *deployment) *deployment {
 	return two
 }
 
-// redeployed: all that was there before is there after a change of every function.
-func redeployed(t *testing.T, w *workshop, one *deployment) {
+// redeployed checks that all data survives an update of every function.
+func redeployed(t *testing.T, w *deployer, one *deployment) {
 	one.topic(t, "kept", object{"default_delay": 0}, object{"visibility_timeout": 600})
 	one.topic(t, "kept-later", object{"default_delay": 600}, object{})
 	one.produce(t, "kept", object{"body": "a"}, object{"body": "b"}, object{"body": "c"})

@@ -14,19 +14,19 @@ import (
 	"time"
 )
 
-// hasty is how the compactor of the tests' deployment is tuned: it merges and deletes within minutes. Nobody
-// reads these deployments by a page that is older.
-const hasty = "compact=age=5s,grace=5s,target=2048"
+// fastCompaction tunes the compactor to merge and delete within minutes. That is safe because no reader in these tests
+// uses an older page.
+const fastCompaction = "compact=age=5s,grace=5s,target=2048"
 
-// compacted: the compactor, run by its schedule, merges small batches for real, deletes what it has replaced,
-// and removes a deleted topic; what readers see stays the same to the last byte.
+// compacted checks that the scheduled compactor merges small batches, deletes the objects it replaced, and removes a
+// deleted topic, while readers keep seeing the same bytes.
 func compacted(t *testing.T, d *deployment) {
 	const calls, each = 100, 5 // the second roll of such calls leaves a note
 	d.topic(t, "compacted", object{}, object{})
 	for i := range calls {
 		var messages []object
 		for j := range each {
-			// Now and then a call whose bytes go to an object.
+			// Some requests are large enough to be stored as an object.
 			size := 20
 			if i%10 == 0 {
 				size = 2500
@@ -45,7 +45,7 @@ func compacted(t *testing.T, d *deployment) {
 		t.Fatalf("delete: %v", a)
 	}
 	before := d.stored(t, "batches/")
-	// The first run merges, the next one deletes; a removal takes some more.
+	// The first run merges and the next one deletes. Removing a topic takes a few more.
 	const patience = 6 * time.Minute
 	eventually(t, patience, "batches are merged", func() bool { return d.stored(t, "segments/") > 1 }) // one is the marker
 	eventually(t, patience, "what was replaced is deleted", func() bool { return d.stored(t, "batches/") < before-1 })
@@ -61,7 +61,7 @@ func compacted(t *testing.T, d *deployment) {
 	}
 }
 
-// everything reads a topic through the gateway: the body of each message by its id.
+// everything reads a topic through the gateway and returns the bodies by message ID.
 func (d *deployment) everything(t *testing.T, topic string) map[string]string {
 	t.Helper()
 	var segments struct{ Segments []struct{ ID string } }

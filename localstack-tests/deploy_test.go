@@ -18,33 +18,33 @@ import (
 	"time"
 )
 
-// workshop is what deployments are made with: the built functions, and the CDK's command line.
-type workshop struct {
+// deployer holds what a deployment needs: the built functions and the CDK command line.
+type deployer struct {
 	*endpoint
 	root, dir string
 }
 
-// newWorkshop builds the functions for this machine and bootstraps the account.
-func newWorkshop(t *testing.T) *workshop {
+// newDeployer builds the functions for this machine and bootstraps the account.
+func newDeployer(t *testing.T) *deployer {
 	t.Helper()
 	root, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &workshop{endpoint: newEndpoint(t), root: root, dir: t.TempDir()}
+	w := &deployer{endpoint: newEndpoint(t), root: root, dir: t.TempDir()}
 	w.command(t, 5*time.Minute, "go", "run", "./tools/functions", "-arch", runtime.GOARCH, "-starts", "0", "-out", w.code())
-	// It runs the app, which wants the functions.
+	// This runs the CDK app, which needs the built functions.
 	w.command(t, deployTimeout, filepath.Join(root, "tools", "cdk"), "bootstrap", "aws://"+account+"/"+region, "-c", "code="+w.code())
 	return w
 }
 
-func (w *workshop) code() string { return filepath.Join(w.dir, "build") }
+func (w *deployer) code() string { return filepath.Join(w.dir, "build") }
 
 // deployTimeout is needed because an emulator that does not know a resource may leave it in progress for ever.
 const deployTimeout = 6 * time.Minute
 
 // command runs a program in the module's folder, and ends it and its children if it takes too long.
-func (w *workshop) command(t *testing.T, patience time.Duration, name string, args ...string) (text string) {
+func (w *deployer) command(t *testing.T, patience time.Duration, name string, args ...string) (text string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -69,8 +69,8 @@ type deployment struct {
 	ApiUrl, TableName, BucketName, Version, Settings string //nolint:revive // the stack's outputs have these names
 }
 
-// deploy makes or changes a deployment. More settings, KEY=VALUE, and flags go to infra/deploy.
-func (w *workshop) deploy(t *testing.T, stack string, context ...string) *deployment {
+// deploy creates or updates a deployment. Extra KEY=VALUE settings and flags are passed to infra/deploy.
+func (w *deployer) deploy(t *testing.T, stack string, context ...string) *deployment {
 	t.Helper()
 	outputs := filepath.Join(w.dir, stack+".json")
 	args := []string{"run", "./infra/deploy", "-bootstrap=false", "-c", "arch=" + runtime.GOARCH, "-c", "code=" + w.code(), "-c", "stack=" + stack}
@@ -94,13 +94,13 @@ func (w *workshop) deploy(t *testing.T, stack string, context ...string) *deploy
 }
 
 // locate finds the API of a deployment by its outputs.
-func (w *workshop) locate(t *testing.T, stack string, d *deployment) *deployment {
+func (w *deployer) locate(t *testing.T, stack string, d *deployment) *deployment {
 	t.Helper()
 	if d == nil || d.TableName == "" || d.BucketName == "" || d.Version == "" {
 		t.Fatalf("outputs of %s: %+v", stack, d)
 	}
-	// The URL that the stack tells is AWS's, or a name under the emulator's domain: what emulators have in
-	// common is the path below their own address, with the API's id.
+	// The stack outputs an AWS URL or a host under the emulator's domain. The form that all emulators support is a path
+	// with the API's ID under their own address.
 	u, err := url.Parse(d.ApiUrl)
 	if err != nil {
 		t.Fatal(err)
@@ -110,8 +110,8 @@ func (w *workshop) locate(t *testing.T, stack string, d *deployment) *deployment
 	return d
 }
 
-// call makes a signed call of the API.
-func (d *deployment) call(t *testing.T, method, path string, in any, headers ...string) answer {
+// call sends a signed API request.
+func (d *deployment) call(t *testing.T, method, path string, in any, headers ...string) response {
 	t.Helper()
 	var body []byte
 	switch in := in.(type) {
@@ -147,8 +147,8 @@ func (d *deployment) request(t *testing.T, method, path string, body []byte, hea
 	return req
 }
 
-// fetch does what a presigned URL is for, without credentials.
-func (e *endpoint) fetch(t *testing.T, method, address string, headers map[string]string, body []byte) answer {
+// fetch sends a request to a presigned URL, without credentials.
+func (e *endpoint) fetch(t *testing.T, method, address string, headers map[string]string, body []byte) response {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, address, bytes.NewReader(body))
 	if err != nil {

@@ -1,11 +1,9 @@
-// Package localstack deploys Spillway with the real CDK to an emulator of AWS and then drives it from outside
-// only: calls of the API Gateway, presigned URLs, the functions' logs, the schedules.
+// Package localstack deploys Spillway to an AWS emulator with the real CDK and tests it from the outside only: through
+// API Gateway, presigned URLs, the functions' logs and the schedules.
 //
-// Vocabulary: the endpoint is the emulator's address (AWS_ENDPOINT_URL); a deployment is one stack on it.
+// The tests work with any emulator at AWS_ENDPOINT_URL. They need the build tag localstack, because they require an
+// emulator and Node.js and take minutes. `make test-aws` starts an emulator if AWS_ENDPOINT_URL is not set.
 //
-// The tests do not know which emulator it is. They are built with the tag localstack alone, since they want an
-// endpoint, Node.js and minutes: `make test-aws` starts one where AWS_ENDPOINT_URL names none.
-//
-// Non-goals: what no emulator has (limits of memory and concurrency, freezing): tests/sim, the
-// assertions on the template in infra, and real AWS have those.
+// Emulators do not implement memory limits, concurrency limits or freezing. Those are covered by tests/sim, the
+// template assertions in infra, and real AWS.
 package localstack

@@ -23,8 +23,8 @@ import (
 	schedulertypes "github.com/aws/aws-sdk-go-v2/service/scheduler/types"
 )
 
-// surgery changes a deployment behind CloudFormation's back.
-type surgery struct {
+// resourceEditor modifies a deployment's resources directly, bypassing CloudFormation.
+type resourceEditor struct {
 	*deployment
 	dynamodb  *dynamodb.Client
 	s3        *s3.Client
@@ -34,19 +34,19 @@ type surgery struct {
 	alarms    *cloudwatch.Client
 }
 
-func operate(t *testing.T, d *deployment) *surgery {
+func operate(t *testing.T, d *deployment) *resourceEditor {
 	t.Helper()
 	cfg, err := config.LoadDefaultConfig(t.Context(), config.WithRegion(region), config.WithBaseEndpoint(d.url))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &surgery{
+	return &resourceEditor{
 		d, dynamodb.NewFromConfig(cfg), s3.NewFromConfig(cfg, func(o *s3.Options) { o.UsePathStyle = true }), scheduler.NewFromConfig(cfg),
 		lambda.NewFromConfig(cfg), iam.NewFromConfig(cfg), cloudwatch.NewFromConfig(cfg),
 	}
 }
 
-// done takes what an SDK's call gives, of which only the error matters.
+// done returns a function that checks the error of an SDK call and discards its result.
 func done[T any](t *testing.T) func(T, error) {
 	return func(_ T, err error) {
 		t.Helper()
@@ -56,24 +56,24 @@ func done[T any](t *testing.T) func(T, error) {
 	}
 }
 
-func (s *surgery) ttl(t *testing.T, on bool) {
+func (s *resourceEditor) ttl(t *testing.T, on bool) {
 	done[*dynamodb.UpdateTimeToLiveOutput](t)(s.dynamodb.UpdateTimeToLive(t.Context(), &dynamodb.UpdateTimeToLiveInput{
 		TableName: &s.TableName, TimeToLiveSpecification: &dynamotypes.TimeToLiveSpecification{AttributeName: aws.String("ttl"), Enabled: &on},
 	}))
 }
 
-func (s *surgery) recovery(t *testing.T, on bool) {
+func (s *resourceEditor) recovery(t *testing.T, on bool) {
 	done[*dynamodb.UpdateContinuousBackupsOutput](t)(s.dynamodb.UpdateContinuousBackups(t.Context(), &dynamodb.UpdateContinuousBackupsInput{
 		TableName: &s.TableName, PointInTimeRecoverySpecification: &dynamotypes.PointInTimeRecoverySpecification{PointInTimeRecoveryEnabled: &on},
 	}))
 }
 
-func (s *surgery) protection(t *testing.T, on bool) {
+func (s *resourceEditor) protection(t *testing.T, on bool) {
 	done[*dynamodb.UpdateTableOutput](t)(s.dynamodb.UpdateTable(t.Context(), &dynamodb.UpdateTableInput{TableName: &s.TableName, DeletionProtectionEnabled: &on}))
 }
 
-// lifecycle sets the rules of the stack, and one more that deletes if days is not 0.
-func (s *surgery) lifecycle(t *testing.T, days int32) {
+// lifecycle sets the stack's lifecycle rules, plus an expiration rule if days is not 0.
+func (s *resourceEditor) lifecycle(t *testing.T, days int32) {
 	rules := []s3types.LifecycleRule{{
 		ID: aws.String("abort-incomplete-multipart-uploads"), Status: s3types.ExpirationStatusEnabled, Filter: &s3types.LifecycleRuleFilter{Prefix: aws.String("")},
 		AbortIncompleteMultipartUpload: &s3types.AbortIncompleteMultipartUpload{DaysAfterInitiation: aws.Int32(1)},
@@ -89,7 +89,7 @@ func (s *surgery) lifecycle(t *testing.T, days int32) {
 	}))
 }
 
-func (s *surgery) blocked(t *testing.T, on bool) {
+func (s *resourceEditor) blocked(t *testing.T, on bool) {
 	done[*s3.PutPublicAccessBlockOutput](t)(s.s3.PutPublicAccessBlock(t.Context(), &s3.PutPublicAccessBlockInput{
 		Bucket: &s.BucketName, PublicAccessBlockConfiguration: &s3types.PublicAccessBlockConfiguration{
 			BlockPublicAcls: &on, BlockPublicPolicy: aws.Bool(true), IgnorePublicAcls: aws.Bool(true), RestrictPublicBuckets: aws.Bool(true),
@@ -98,7 +98,7 @@ func (s *surgery) blocked(t *testing.T, on bool) {
 }
 
 // schedule changes rate and state of a function's schedule.
-func (s *surgery) schedule(t *testing.T, function, rate string, state schedulertypes.ScheduleState) {
+func (s *resourceEditor) schedule(t *testing.T, function, rate string, state schedulertypes.ScheduleState) {
 	t.Helper()
 	now := s.scheduleOf(t, function)
 	done[*scheduler.UpdateScheduleOutput](t)(s.scheduler.UpdateSchedule(t.Context(), &scheduler.UpdateScheduleInput{
@@ -106,7 +106,7 @@ func (s *surgery) schedule(t *testing.T, function, rate string, state schedulert
 	}))
 }
 
-func (s *surgery) scheduleOf(t *testing.T, function string) *scheduler.GetScheduleOutput {
+func (s *resourceEditor) scheduleOf(t *testing.T, function string) *scheduler.GetScheduleOutput {
 	t.Helper()
 	all, err := s.scheduler.ListSchedules(t.Context(), &scheduler.ListSchedulesInput{})
 	if err != nil {
@@ -127,7 +127,7 @@ func (s *surgery) scheduleOf(t *testing.T, function string) *scheduler.GetSchedu
 }
 
 // function finds one of the deployment's functions.
-func (s *surgery) function(t *testing.T, function string) *lambdatypes.FunctionConfiguration {
+func (s *resourceEditor) function(t *testing.T, function string) *lambdatypes.FunctionConfiguration {
 	t.Helper()
 	all, err := s.lambda.ListFunctions(t.Context(), &lambda.ListFunctionsInput{})
 	if err != nil {
@@ -142,8 +142,8 @@ func (s *surgery) function(t *testing.T, function string) *lambdatypes.FunctionC
 	return nil
 }
 
-// environ sets one variable of a function, and gives what it was before.
-func (s *surgery) environ(t *testing.T, function, name, value string) (before string) {
+// environ sets one environment variable of a function and returns its previous value.
+func (s *resourceEditor) environ(t *testing.T, function, name, value string) (before string) {
 	t.Helper()
 	f := s.function(t, function)
 	before = f.Environment.Variables[name]
@@ -158,8 +158,8 @@ func (s *surgery) environ(t *testing.T, function, name, value string) (before st
 	return before
 }
 
-// policy replaces the policy of a function's role on its data, and gives the one before.
-func (s *surgery) policy(t *testing.T, function, text string) (before string) {
+// policy replaces the data access policy of a function's role and returns the previous one.
+func (s *resourceEditor) policy(t *testing.T, function, text string) (before string) {
 	t.Helper()
 	role := aws.ToString(s.function(t, function).Role)
 	role = role[strings.LastIndex(role, "/")+1:]
@@ -176,7 +176,8 @@ func (s *surgery) policy(t *testing.T, function, text string) (before string) {
 	return before
 }
 
-// diagnose runs `spillway doctor`, and gives what is not ok, besides the version, which is that of a checkout.
+// diagnose runs `spillway doctor` and returns the findings that are not ok. It ignores the version check, because the
+// build comes from a checkout.
 func (p *program) diagnose(t *testing.T, code int, args ...string) map[string]string {
 	t.Helper()
 	out, _ := p.run(t, code, "", append([]string{"doctor", "--output", "json"}, args...)...)
@@ -199,11 +200,11 @@ func (p *program) diagnose(t *testing.T, code int, args ...string) map[string]st
 	return found
 }
 
-// doctor: a healthy deployment has no findings; each thing that is broken has its own.
+// doctor checks that a healthy deployment has no findings, and that each defect produces its own finding.
 func doctor(t *testing.T, p *program, d *deployment) {
 	s := operate(t, d)
-	// The other parts made the compactor run more often. The rest is what emulators leave undone of a template;
-	// the doctor finds it, too.
+	// Restore the compactor's schedule, which other subtests sped up. Then apply the parts of the template that
+	// emulators ignore, which the doctor would also report.
 	s.schedule(t, "Compactor", "rate(5 minutes)", schedulertypes.ScheduleStateEnabled)
 	s.ttl(t, true)
 	s.recovery(t, true)

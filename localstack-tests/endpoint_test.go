@@ -56,26 +56,26 @@ func newEndpoint(t *testing.T) *endpoint {
 	return &endpoint{url: raw, client: &http.Client{Timeout: time.Minute, Transport: transport}}
 }
 
-// environment is what programs that speak to the endpoint are given.
+// environment returns the environment for programs that use the emulator.
 func (e *endpoint) environment() []string {
 	return append(os.Environ(),
 		"AWS_ENDPOINT_URL="+e.url, "AWS_ENDPOINT_URL_S3="+e.url, "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
 		"AWS_REGION="+region, "AWS_DEFAULT_REGION="+region, "CDK_DEFAULT_ACCOUNT="+account, "CDK_DEFAULT_REGION="+region)
 }
 
-// answer is what an HTTP call came to.
-type answer struct {
+// response is an HTTP response.
+type response struct {
 	status int
 	header http.Header
 	body   []byte
 }
 
-func (a answer) String() string {
+func (a response) String() string {
 	return fmt.Sprintf("%d %.600s", a.status, a.body)
 }
 
-// into decodes the answer, which must have the status 200 or 201.
-func (a answer) into(t *testing.T, out any) {
+// into decodes the response, which must have status 200 or 201.
+func (a response) into(t *testing.T, out any) {
 	t.Helper()
 	if a.status != http.StatusOK && a.status != http.StatusCreated {
 		t.Fatalf("answer: %v", a)
@@ -85,8 +85,8 @@ func (a answer) into(t *testing.T, out any) {
 	}
 }
 
-// code is the answer's error code; empty if it has none.
-func (a answer) code() string {
+// code returns the response's error code, or "" if it has none.
+func (a response) code() string {
 	var e struct {
 		Error struct{ Code string }
 	}
@@ -101,20 +101,20 @@ func sign(ctx context.Context, service string, req *http.Request, hash string) e
 }
 
 // send makes a request, signed for the service unless that is empty.
-func (e *endpoint) send(ctx context.Context, service string, req *http.Request, body []byte) (answer, error) {
+func (e *endpoint) send(ctx context.Context, service string, req *http.Request, body []byte) (response, error) {
 	if service != "" {
 		sum := sha256.Sum256(body)
 		if err := sign(ctx, service, req, hex.EncodeToString(sum[:])); err != nil {
-			return answer{}, err
+			return response{}, err
 		}
 	}
 	resp, err := e.client.Do(req)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	defer func() { _ = resp.Body.Close() }()
 	data, err := io.ReadAll(resp.Body)
-	return answer{resp.StatusCode, resp.Header, data}, err
+	return response{resp.StatusCode, resp.Header, data}, err
 }
 
 // service calls one of AWS's own APIs; target is empty for those that are plain REST.
@@ -179,7 +179,7 @@ func (e *endpoint) logs(t *testing.T, stack, function string) []string {
 	return lines
 }
 
-// run is a scheduled run as the function's metrics tell of it.
+// run is a scheduled run as reported by the function's metrics.
 type run struct {
 	Runs, Faults, Promoted, Deleted int
 	Table                           string
@@ -199,8 +199,7 @@ func (e *endpoint) runs(t *testing.T, stack, function string) []run {
 	return out
 }
 
-// hasten makes the deployment's schedule of a function fire every minute, which is as often as it can, after
-// checking what it was deployed with.
+// hasten checks the deployed rate of a function's schedule, and then sets it to the fastest rate, once a minute.
 func (e *endpoint) hasten(t *testing.T, stack, function, deployed string) {
 	t.Helper()
 	var all struct {
@@ -228,7 +227,7 @@ func (e *endpoint) hasten(t *testing.T, stack, function, deployed string) {
 	t.Errorf("%s has no schedule of %s among %v", stack, function, all.Schedules)
 }
 
-// eventually waits for what happens by schedule.
+// eventually polls until a condition holds, such as the effect of a scheduled run.
 func eventually(t *testing.T, patience time.Duration, what string, done func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(patience); ; time.Sleep(time.Second) {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// everyCall makes each call of the API that the other parts do not, once, with success: its route is there, leads to
-// the function that knows it, and that function has the rights.
+// everyCall sends one successful request to each API operation that the other subtests do not use. This shows that the
+// route exists, leads to the right function, and that the function has the permissions it needs.
 func everyCall(t *testing.T, d *deployment) {
 	const topic = "/v1/topics/every"
 	d.topic(t, "every", object{"default_delay": 900}, object{})
@@ -33,7 +33,7 @@ func everyCall(t *testing.T, d *deployment) {
 		{"GET", topic + "/delayed?limit=5", nil},
 		{"GET", topic + "/delayed/" + delayed[0].DelayedID, nil},
 		{"PATCH", topic + "/delayed/" + delayed[0].DelayedID, object{"body": "edited", "delay": 800}},
-		// A body that becomes an object, and headers that want its bytes read.
+		// The body is stored as an object, and changing the headers requires reading it.
 		{"PATCH", topic + "/delayed/" + delayed[0].DelayedID, object{"body": strings.Repeat("long ", 4000), "delay": 700}},
 		{"PATCH", topic + "/delayed/" + delayed[0].DelayedID, object{"headers": object{"h": "1"}}},
 		{"DELETE", topic + "/delayed/" + delayed[0].DelayedID, nil},

@@ -17,13 +17,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 
-// TestExportToS3: a topic goes to a bucket and back. What cannot work is refused before anything is copied.
+// TestExportToS3 exports a topic to a bucket and imports it again. Invalid targets are rejected before anything is
+// copied.
 func TestExportToS3(t *testing.T) {
 	root, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &workshop{endpoint: newEndpoint(t), root: root, dir: t.TempDir()}
+	w := &deployer{endpoint: newEndpoint(t), root: root, dir: t.TempDir()}
 	server, err := local.Start(t.Context(), local.Options{Dir: t.TempDir(), Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

@@ -11,14 +11,14 @@ import (
 	"time"
 )
 
-// sequenced is a produce call of one message under a sequence; its body is larger than what stays beside the head.
+// sequenced returns a produce request with a sequence number and one message that is too large to be stored inline.
 func sequenced(producer string) (call object, body string) {
 	body = strings.Repeat(producer+" ", 20_000/len(producer))
 	return object{"messages": []object{{"body": body}}, "producer": object{"id": producer, "sequence": 1}}, body
 }
 
-// retried makes a call again, as a client does, until its one message is accepted. API Gateway's own answers to a
-// function that died are worth a retry, too.
+// retried repeats a request, as a client would, until its message is accepted. It also retries the errors that API
+// Gateway returns for a crashed function.
 func (d *deployment) retried(t *testing.T, topic string, in object) (id string, calls int) {
 	t.Helper()
 	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(300 * time.Millisecond) {
@@ -51,7 +51,7 @@ func (d *deployment) retried(t *testing.T, topic string, in object) (id string, 
 	return "", 0
 }
 
-// once claims all there is: just the message, once.
+// once claims everything and expects exactly one copy of the message.
 func (d *deployment) once(t *testing.T, topic, id, body string) {
 	t.Helper()
 	got := d.claim(t, topic, object{"max_messages": 10, "wait": 2})
@@ -61,7 +61,8 @@ func (d *deployment) once(t *testing.T, topic, id, body string) {
 	d.ack(t, topic, got...)
 }
 
-// storeRefuses: for seconds the table throttles, or S3 says SlowDown; then the message is there, once.
+// storeRefuses checks that a message is stored exactly once after a few seconds of DynamoDB throttling or S3 SlowDown
+// errors.
 func storeRefuses(t *testing.T, d *deployment) {
 	p, _, restore := d.behind(t, "Produce")
 	defer restore()
@@ -94,9 +95,9 @@ func storeRefuses(t *testing.T, d *deployment) {
 	}
 }
 
-// killedInMidCall kills the function's process at each of its requests to a store, once before and once after the
-// store did it. The client's retry under its sequence makes one message of it, and nothing that was acknowledged is
-// lost.
+// killedInMidCall kills the function's process at each of its store calls, once before and once after the call takes
+// effect. The client's retry with the same sequence number must result in one message, and no acknowledged message may
+// be lost.
 func killedInMidCall(t *testing.T, d *deployment) {
 	p, f, restore := d.behind(t, "Produce")
 	defer restore()
@@ -146,7 +147,7 @@ func killedInMidCall(t *testing.T, d *deployment) {
 	}
 }
 
-// consumerKilled: a claim or an ack whose function dies leaves the message to be claimed again.
+// consumerKilled checks that a message can be claimed again after the function crashes during a claim or an ack.
 func consumerKilled(t *testing.T, d *deployment) {
 	d.topic(t, "claim-killed", object{}, object{"visibility_timeout": 3})
 	p, f, restore := d.behind(t, "Consume")
@@ -196,7 +197,8 @@ func consumerKilled(t *testing.T, d *deployment) {
 	}
 }
 
-// wrongSettings: a function whose table is not there, or not its own, says so and to whom it can.
+// wrongSettings checks how a function reports a table that is missing or that it may not use, to the client and in its
+// log.
 func wrongSettings(t *testing.T, d *deployment) {
 	f := d.function(t, "Produce")
 	defer d.with(t, f, map[string]string{"SPILLWAY_TABLE": "no-such-table"})()
@@ -209,20 +211,21 @@ func wrongSettings(t *testing.T, d *deployment) {
 	}
 	eventually(t, 20*time.Second, "a line in the log that tells of the table", func() bool {
 		for _, line := range d.logs(t, d.stack, "Produce") {
-			// A role that may use just its own table is not told that another one is missing.
+			// A role that may use only its own table gets an access error, not a missing-table error.
 			tells := strings.Contains(line, "the table is missing") || strings.Contains(line, "DynamoDB does not accept the credentials")
 			if tells && strings.Contains(line, `"status":503`) {
 				return true
 			}
 		}
-		// The emulator takes a function's lines along with its next call.
+		// The emulator collects a function's log lines on its next invocation.
 		d.call(t, "POST", "/v1/topics/any/messages", object{"messages": []object{{"body": "x"}}})
 		return false
 	})
 }
 
-// bodies near the bounds of Lambda (6 MB, what is not text a third more) and of API Gateway (10 MB): each is taken
-// as a whole, or refused as a whole with 4xx. Whose bound it is differs between AWS and its emulators.
+// bodies sends bodies near the limits of Lambda (6 MB, with binary data a third larger) and API Gateway (10 MB). Each
+// must be accepted in full or rejected in full with a 4xx status. Which limit applies differs between AWS and the
+// emulators.
 func bodies(t *testing.T, d *deployment) {
 	d.topic(t, "bodies", object{"max_message_bytes": 8 << 20}, object{})
 	for _, c := range []struct {

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// TestDeployed is one test because its parts share what takes long: two deployments.
+// TestDeployed is a single test because its subtests share two deployments, which are slow to create.
 func TestDeployed(t *testing.T) {
-	w := newWorkshop(t)
-	one := w.deploy(t, "SpillwayOne", hasty, "triggers=declared/s="+goHandler, w.sqsKeys(t))
+	w := newDeployer(t)
+	one := w.deploy(t, "SpillwayOne", fastCompaction, "triggers=declared/s="+goHandler, w.sqsKeys(t))
 	one.hasten(t, one.stack, "Leader", "rate(1 minute)")
 	one.hasten(t, one.stack, "Compactor", "rate(5 minutes)")
 	t.Run("triggers", func(t *testing.T) { triggers(t, w, one) })
@@ -24,8 +24,8 @@ func TestDeployed(t *testing.T) {
 		"upload":           upload,
 		"large claim":      largeClaim,
 		"sizes":            sizes,
-		"refused calls":    refusedCalls,
-		"odd calls":        oddCalls,
+		"refused calls":    rejectedRequests,
+		"odd calls":        unusualRequests,
 		"the SDK":          sdk,
 		"limits":           limits,
 		"every call":       everyCall,
@@ -41,7 +41,7 @@ func TestDeployed(t *testing.T) {
 	for name, part := range map[string]func(*testing.T, *program){"formats": formats, "commands": commands, "refusals": refusals, "one topic": oneTopic(one)} {
 		t.Run("the program, "+name, func(t *testing.T) { part(t, p) })
 	}
-	// One after another: each changes a function's settings for its time.
+	// These run sequentially, because each temporarily changes a function's settings.
 	t.Run("a store that refuses", func(t *testing.T) { storeRefuses(t, one) })
 	t.Run("killed in mid-call", func(t *testing.T) { killedInMidCall(t, one) })
 	t.Run("consumer killed", func(t *testing.T) { consumerKilled(t, one) })
@@ -102,7 +102,7 @@ type results struct {
 
 type object = map[string]any
 
-// topic makes a topic and a subscription "s" on it.
+// topic creates a topic with a subscription "s".
 func (d *deployment) topic(t *testing.T, name string, config, subscription object) {
 	t.Helper()
 	d.call(t, "PUT", "/v1/topics/"+name, config).into(t, &object{})
@@ -134,7 +134,7 @@ func (d *deployment) claim(t *testing.T, topic string, in object) []message {
 	return out.Messages
 }
 
-// settle acks or releases; the answer is per receipt.
+// settle acks or releases messages and returns a result per receipt.
 func (d *deployment) settle(t *testing.T, topic, how string, in object) []result {
 	t.Helper()
 	var out results
@@ -142,7 +142,7 @@ func (d *deployment) settle(t *testing.T, topic, how string, in object) []result
 	return out.Results
 }
 
-// ack acks what was claimed, and must be told so.
+// ack acks claimed messages and expects each ack to succeed.
 func (d *deployment) ack(t *testing.T, topic string, messages ...message) {
 	t.Helper()
 	for _, m := range messages {
@@ -188,7 +188,7 @@ func journey(t *testing.T, d *deployment) {
 	if len(peeked.Messages) != 2 {
 		t.Errorf("a peek sees %+v", peeked.Messages)
 	}
-	// A long poll is answered when a message comes, and empty when none does.
+	// A long poll returns when a message arrives, and returns empty if none does.
 	began := time.Now()
 	if late := d.claim(t, "orders", object{"wait": 2}); len(late) != 0 {
 		t.Errorf("claimed %+v after all was acked", late)
@@ -200,7 +200,7 @@ func journey(t *testing.T, d *deployment) {
 
 func idempotency(t *testing.T, d *deployment) {
 	d.topic(t, "once", object{}, object{})
-	send := func(body string) answer {
+	send := func(body string) response {
 		return d.call(t, "POST", "/v1/topics/once/messages", object{"messages": []object{{"body": body}}}, "Idempotency-Key", "k-1")
 	}
 	var first, second results

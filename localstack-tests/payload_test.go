@@ -36,7 +36,8 @@ func (d *deployment) download(t *testing.T, m message) []byte {
 	return a.body
 }
 
-// upload takes a body past the functions: presigned PUT, reference, claim by reference, presigned GET.
+// upload transfers a body without passing it through the functions: presigned PUT, produce by reference, claim by
+// reference, presigned GET.
 func upload(t *testing.T, d *deployment) {
 	d.topic(t, "files", object{}, object{})
 	payload := bytes.Repeat([]byte("0123456789abcdef"), 1<<19) // 8 MiB: more than any call could carry
@@ -81,8 +82,8 @@ func upload(t *testing.T, d *deployment) {
 	d.ack(t, "files", got...)
 }
 
-// largeClaim: no answer passes Lambda's 6 MB. A claim gives fewer messages than asked for, and one whose body alone
-// is too large comes by reference though inline was asked for.
+// largeClaim checks that no response exceeds Lambda's 6 MB limit. A claim returns fewer messages than requested, and a
+// body that is too large on its own is returned by reference even if inline delivery was requested.
 func largeClaim(t *testing.T, d *deployment) {
 	d.topic(t, "large", object{"max_message_bytes": 8 << 20}, object{})
 	bodies := map[string]string{}
@@ -106,7 +107,7 @@ func largeClaim(t *testing.T, d *deployment) {
 				body = d.download(t, m)
 				referred++
 			}
-			// By reference it may be the batch that holds the body.
+			// A reference may point to the whole batch that contains the body.
 			if !bytes.Contains(body, []byte(bodies[m.ID])) {
 				t.Errorf("%s came back otherwise: %d bytes for %d", m.ID, len(body), len(bodies[m.ID]))
 			}
@@ -118,7 +119,7 @@ func largeClaim(t *testing.T, d *deployment) {
 	}
 }
 
-// sizes are bodies on both sides of the bounds.
+// sizes sends bodies just below and just above the limits.
 func sizes(t *testing.T, d *deployment) {
 	d.topic(t, "sizes", object{"max_message_bytes": 8 << 20}, object{})
 	body := strings.Repeat("x", 4<<20)
@@ -127,8 +128,7 @@ func sizes(t *testing.T, d *deployment) {
 	if len(got) != 1 || got[0].Body != body && got[0].Reference == nil {
 		t.Errorf("a message of 4 MiB: %.300v", got)
 	}
-	// Lambda takes 6 MB, API Gateway 10 MB. What is above either is refused, by whom is theirs to say, and
-	// never accepted in part.
+	// Lambda accepts 6 MB and API Gateway 10 MB. Either may reject a larger request, but it is never accepted in part.
 	over := object{"messages": []object{{"body": strings.Repeat("x", 11<<20)}}}
 	if a := d.call(t, "POST", "/v1/topics/sizes/messages", over); a.status < 400 {
 		t.Errorf("a body of 11 MiB: %.300v", a)

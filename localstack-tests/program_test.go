@@ -20,14 +20,14 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/iam"
 )
 
-// program is the built CLI, set up to speak to a deployment.
+// program is the built CLI, configured for a deployment.
 type program struct {
 	path, dir string
 	env       []string
 }
 
 // newProgram builds the CLI. It signs with the credentials of the environment, as a user's does.
-func newProgram(t *testing.T, w *workshop, d *deployment) *program {
+func newProgram(t *testing.T, w *deployer, d *deployment) *program {
 	t.Helper()
 	p := &program{path: filepath.Join(w.dir, "spillway"), dir: t.TempDir()}
 	w.command(t, 5*time.Minute, "go", "build", "-o", p.path, "./cmd/spillway")
@@ -35,7 +35,7 @@ func newProgram(t *testing.T, w *workshop, d *deployment) *program {
 	return p
 }
 
-// with gives the program more environment.
+// with returns the program with additional environment variables.
 func (p *program) with(env ...string) *program {
 	return &program{p.path, p.dir, append(slices.Clone(p.env), env...)}
 }
@@ -70,7 +70,7 @@ func checksums(text string) string {
 	return ""
 }
 
-// formats: what goes in, in each format, comes out the same.
+// formats checks that messages in each input format are consumed unchanged.
 func formats(t *testing.T, p *program) {
 	random := make([]byte, 3<<19)
 	for i := range random {
@@ -111,7 +111,7 @@ func formats(t *testing.T, p *program) {
 	}
 }
 
-// commands: each kind of command, by the built program, with AWS credentials.
+// commands runs each kind of command with the built CLI and AWS credentials.
 func commands(t *testing.T, p *program) {
 	p.run(t, 0, "", "topic", "create", "cli", "--default-delay", "10m")
 	p.run(t, 0, "", "topic", "update", "cli", "--attribute", "team=a")
@@ -164,11 +164,12 @@ func commands(t *testing.T, p *program) {
 	}
 }
 
-// refusals: whoever may not call is told why, and what to do, in a line without secrets.
+// refusals checks that a failure to authenticate or connect prints one line with the cause and the remedy, and no
+// secrets.
 func refusals(t *testing.T, p *program) {
 	none := filepath.Join(t.TempDir(), "none")
 	files := []string{"AWS_CONFIG_FILE=" + none, "AWS_SHARED_CREDENTIALS_FILE=" + none, "AWS_EC2_METADATA_DISABLED=true"}
-	// The bundle is AWS's variable: without signing, the program trusts what the system does.
+	// AWS_CA_BUNDLE applies only to signed requests. Without signing, the CLI uses the system's trust store.
 	bundle := "SSL_CERT_FILE=" + os.Getenv("AWS_CA_BUNDLE")
 	for name, c := range map[string]struct {
 		env  []string
@@ -193,7 +194,8 @@ func refusals(t *testing.T, p *program) {
 	}
 }
 
-// oneTopic: who has the rights that docs/guides/aws.md lists for one topic can produce to it and consume from it, and nothing else.
+// oneTopic checks that the single-topic permissions in docs/guides/aws.md allow producing to and consuming from that
+// topic, and nothing else.
 func oneTopic(d *deployment) func(*testing.T, *program) {
 	return func(t *testing.T, p *program) {
 		d.topic(t, "mine", object{}, object{})

@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-// proxy stands between one function and its stores, and fails the function's requests as it is told.
+// proxy sits between one function and its stores, and fails the function's requests according to a rule.
 type proxy struct {
 	url string
 
@@ -30,12 +30,13 @@ type proxy struct {
 
 // verdict is what happens to a request. The zero verdict lets it pass.
 type verdict struct {
-	// body, if any, is a store's refusal, with the status.
+	// status and body, if set, are returned as the store's error response.
 	status int
 	body   string
-	// held, if any, is closed when the request is under way; the request is then let go by release, unanswered.
+	// held, if set, is closed when the request is in flight. The request then blocks until release and gets no
+	// response.
 	held, release chan struct{}
-	// done lets the store do what a held request asks.
+	// done lets a held request take effect in the store.
 	done bool
 }
 
@@ -44,7 +45,7 @@ const (
 	slowDown  = `<?xml version="1.0" encoding="UTF-8"?><Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>`
 )
 
-// ofTable tells a request to the table from one to the bucket.
+// ofTable reports whether a request is for the table rather than the bucket.
 func ofTable(r *http.Request) bool { return r.Header.Get("X-Amz-Target") != "" }
 
 func newProxy(t *testing.T, e *endpoint) *proxy {
@@ -97,14 +98,15 @@ func (p *proxy) judge(r *http.Request) verdict {
 	return p.rule(p.seen, r)
 }
 
-// set gives the proxy a rule, which is told each request's number since then; nil lets all pass.
+// set installs a rule, which receives each request with its number since the call to set. A nil rule passes every
+// request.
 func (p *proxy) set(rule func(n int, r *http.Request) verdict) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.rule, p.seen = rule, 0
 }
 
-// lambdaFunction is what Lambda's API tells of a function.
+// lambdaFunction is a function as the Lambda API describes it.
 type lambdaFunction struct {
 	FunctionName string
 	Environment  struct{ Variables map[string]string }
@@ -131,8 +133,8 @@ func (d *deployment) function(t *testing.T, id string) lambdaFunction {
 	}
 }
 
-// with changes variables of a function's environment, and gives what puts them back: to be deferred, since at a
-// test's cleanup its context is over.
+// with changes a function's environment variables and returns a function that restores them. Defer it, because the
+// test's context is already canceled during cleanup.
 func (d *deployment) with(t *testing.T, f lambdaFunction, variables map[string]string) (restore func()) {
 	t.Helper()
 	path := "/2015-03-31/functions/" + f.FunctionName + "/configuration"
@@ -156,8 +158,8 @@ func (d *deployment) behind(t *testing.T, id string) (p *proxy, f lambdaFunction
 	return p, f, d.with(t, f, map[string]string{"AWS_ENDPOINT_URL_DYNAMODB": p.url, "AWS_ENDPOINT_URL_S3": p.url})
 }
 
-// kill ends the processes that run a function, as a machine that goes down does, and tells how many there were. They
-// are known by their environment: the deployment's table and the function's name.
+// kill kills the processes that run a function and returns their number. It identifies them by the table and the
+// function name in their environment.
 func (d *deployment) kill(t *testing.T, f lambdaFunction) (killed int) {
 	t.Helper()
 	found, err := filepath.Glob("/proc/[0-9]*/environ")
@@ -185,15 +187,15 @@ func (d *deployment) kill(t *testing.T, f lambdaFunction) (killed int) {
 	return killed
 }
 
-// start makes a call beside the test. An answer without a status is that of a call that failed.
-func (d *deployment) start(t *testing.T, method, path string, in any) <-chan answer {
+// start sends a request in the background. A response without a status means that the request failed.
+func (d *deployment) start(t *testing.T, method, path string, in any) <-chan response {
 	t.Helper()
 	body, err := json.Marshal(in)
 	if err != nil {
 		t.Fatal(err)
 	}
 	req := d.request(t, method, path, body)
-	out := make(chan answer, 1)
+	out := make(chan response, 1)
 	go func() {
 		a, err := d.send(t.Context(), "execute-api", req, body)
 		if err != nil {

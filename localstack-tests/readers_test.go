@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// readerGroups reads through a split, alone and in a group, which makes each call that readers have.
+// readerGroups reads across a split, alone and in a group, which exercises every reader operation.
 func readerGroups(t *testing.T, d *deployment) {
 	const topic = "readers"
 	c, ctx := sdkClient(t, d), t.Context()

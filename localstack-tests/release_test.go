@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// TestReleased goes the way of somebody who has downloaded a release: it deploys, updates and removes it, and deploys it again on the
-// messages that stayed. In between `make deploy` updates the same stack.
+// TestReleased follows the steps of a user who downloaded a release: deploy, update, remove, and deploy again on the
+// retained messages. In between, `make deploy` updates the same stack.
 func TestReleased(t *testing.T) {
 	const stack = "Released"
-	w := newWorkshop(t)
+	w := newDeployer(t)
 	out, system := filepath.Join(w.dir, "release"), runtime.GOOS+"-"+runtime.GOARCH
 	w.command(t, 15*time.Minute, "go", "run", "./tools/release", "-version", "v1.2.3", "-systems", strings.Replace(system, "-", "/", 1), "-out", out)
 	p := &program{path: filepath.Join(out, "spillway-"+system), dir: t.TempDir(), env: w.environment()}

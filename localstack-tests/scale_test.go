@@ -9,9 +9,8 @@ import (
 	"time"
 )
 
-// scaled: a topic that takes more than its segment should carry is split, by a leader that a producer has
-// woken; nothing is lost, and a subscription in order by key has each key's messages in order across the
-// change.
+// scaled checks that a producer wakes the leader to split an overloaded segment, that no message is lost, and that a
+// key-ordered subscription stays in order across the split.
 func scaled(t *testing.T, d *deployment) {
 	d.topic(t, "flood", object{"scaling": object{"target_messages_per_second": 1}}, object{"ordering": "key"})
 	const keys, patience = 5, 120 * time.Second
@@ -36,7 +35,7 @@ func scaled(t *testing.T, d *deployment) {
 	if len(open.Segments) < 2 {
 		t.Fatalf("%d open segments", len(open.Segments))
 	}
-	// What the new segments take comes after the old one's.
+	// Messages in the new segments are delivered after those in the old one.
 	d.produce(t, "flood", object{"key": "k0", "body": strconv.Itoa(sent)}, object{"key": "k1", "body": strconv.Itoa(sent + 1)})
 	sent += 2
 	last, got := make(map[string]int), 0

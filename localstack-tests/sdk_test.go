@@ -17,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// sdkClient gives the SDK's client of a deployment, which signs with the credentials of the tests.
+// sdkClient returns an SDK client for a deployment. It signs with the tests' credentials.
 func sdkClient(t *testing.T, d *deployment) *client.Client {
 	t.Helper()
 	signer, err := sigv4.New(credentials.NewStaticCredentialsProvider("test", "test", ""), sigv4.Options{Region: region})
@@ -31,8 +31,8 @@ func sdkClient(t *testing.T, d *deployment) *client.Client {
 	return c
 }
 
-// limits: the largest call that the SDK makes goes through API Gateway and Lambda, what is larger goes by
-// reference, and what comes back is bounded.
+// limits checks that the SDK's largest request passes through API Gateway and Lambda, that larger messages are sent by
+// reference, and that responses are bounded.
 func limits(t *testing.T, d *deployment) {
 	c := sdkClient(t, d)
 	defer c.Close()
@@ -64,7 +64,7 @@ func limits(t *testing.T, d *deployment) {
 	}
 	seen := map[int]bool{}
 	for range 10 {
-		// A claim may ask for more than an answer holds.
+		// A claim may ask for more than fits in a response.
 		got, err := c.Claim(t.Context(), "limits", "s", client.ClaimOptions{MaxMessages: 10, MaxBytes: 32 << 20, Wait: time.Second})
 		if err != nil {
 			t.Fatal(err)
@@ -85,8 +85,8 @@ func limits(t *testing.T, d *deployment) {
 	t.Errorf("came back: %v, want four", seen)
 }
 
-// sdk: producer and consumer speak the batch format, which API Gateway carries in base 64 both ways; nothing is
-// lost between them with several of each function at work.
+// sdk checks that the producer and consumer lose nothing while several instances of each function run. They use the
+// batch format, which API Gateway carries in base64 in both directions.
 func sdk(t *testing.T, d *deployment) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -111,7 +111,7 @@ func sdk(t *testing.T, d *deployment) {
 	if err := p.Close(ctx); err != nil {
 		t.Fatal(err)
 	}
-	// A large object takes the way past the functions.
+	// A large object bypasses the functions.
 	large := bytes.Repeat([]byte{0, 1, 2, 0xff}, 2<<20)
 	object, err := c.UploadBytes(ctx, "sdk", large)
 	if err != nil {

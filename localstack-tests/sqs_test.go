@@ -15,7 +15,7 @@ import (
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 )
 
-// sqsKeys stores a key for the SQS API, and gives the setting that names it.
+// sqsKeys stores a key for the SQS API and returns the setting that refers to it.
 func (e *endpoint) sqsKeys(t *testing.T) string {
 	t.Helper()
 	var secret struct{ ARN string }
@@ -26,8 +26,8 @@ func (e *endpoint) sqsKeys(t *testing.T) string {
 	return "sqsKeys=" + secret.ARN
 }
 
-// sqs makes a call of the SQS API. It signs the path that the function sees: without the emulator's part in front.
-func (d *deployment) sqs(t *testing.T, secret, path, action string, in object) answer {
+// sqs sends an SQS API request. It signs the path that the function sees, without the emulator's prefix.
+func (d *deployment) sqs(t *testing.T, secret, path, action string, in object) response {
 	t.Helper()
 	body, _ := json.Marshal(in)
 	req := d.request(t, "POST", path, body, "Content-Type", "application/x-amz-json-1.0", "X-Amz-Target", "AmazonSQS."+action)
@@ -45,7 +45,8 @@ func (d *deployment) sqs(t *testing.T, secret, path, action string, in object) a
 	return a
 }
 
-// sqsAPI takes a message that is large enough for the bucket through a FIFO queue, with the rights of the function.
+// sqsAPI sends a message that is large enough to be stored in the bucket through a FIFO queue, which exercises the
+// function's permissions.
 func sqsAPI(t *testing.T, d *deployment) {
 	const path = "/" + account + "/jobs.fifo"
 	if a := d.sqs(t, "wrong", "/", "ListQueues", object{}); a.status != http.StatusForbidden || !strings.Contains(a.header.Get("X-Amzn-Query-Error"), "SignatureDoesNotMatch") {

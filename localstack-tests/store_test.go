@@ -17,9 +17,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 )
 
-// destroyed: the stack goes, bucket and table stay, and a deployment on them finds all that there was. So does the next one,
-// which is told nothing of them.
-func destroyed(t *testing.T, w *workshop, d *deployment) {
+// destroyed checks that the bucket and the table survive the stack's removal, and that a new deployment on them finds
+// all the data. A later update keeps them without naming them again.
+func destroyed(t *testing.T, w *deployer, d *deployment) {
 	small, large := d.produce(t, "shared", object{"body": "small"}), d.produce(t, "shared", object{"body": strings.Repeat("L", 50_000)})
 	text := w.command(t, deployTimeout, "go", "run", "./infra/deploy", "destroy", "-c", "stack="+d.stack, "-c", "code="+w.code(), "--", "--force")
 	if !strings.Contains(text, "-c bucket="+d.BucketName) || !strings.Contains(text, "-c table="+d.TableName) {
@@ -30,7 +30,7 @@ func destroyed(t *testing.T, w *workshop, d *deployment) {
 	}
 	s := operate(t, d)
 	s.refusesHTTP(t)
-	// Earlier versions took the policy with them.
+	// Earlier versions deleted the bucket policy together with the stack.
 	done[*s3.DeleteBucketPolicyOutput](t)(s.s3.DeleteBucketPolicy(t.Context(), &s3.DeleteBucketPolicyInput{Bucket: &d.BucketName}))
 	again := w.deploy(t, "SpillwayThree", "bucket="+d.BucketName, "table="+d.TableName, "rateLimit=500")
 	if again.TableName != d.TableName || again.BucketName != d.BucketName || again.api == d.api {
@@ -46,7 +46,7 @@ func destroyed(t *testing.T, w *workshop, d *deployment) {
 }
 
 // refusesHTTP checks the bucket's policy.
-func (s *surgery) refusesHTTP(t *testing.T) {
+func (s *resourceEditor) refusesHTTP(t *testing.T) {
 	t.Helper()
 	policy, err := s.s3.GetBucketPolicy(t.Context(), &s3.GetBucketPolicyInput{Bucket: &s.BucketName})
 	if err != nil || !strings.Contains(*policy.Policy, "aws:SecureTransport") {
@@ -54,9 +54,9 @@ func (s *surgery) refusesHTTP(t *testing.T) {
 	}
 }
 
-// restored takes the steps of docs/guides/aws.md, "Restoring lost data". The emulator restores a table as it is now, so the loss comes
-// after that.
-func restored(t *testing.T, w *workshop, d *deployment) {
+// restored takes the steps of docs/guides/aws.md, "Restoring lost data". The emulator restores a table as it is now, so
+// the loss comes after that.
+func restored(t *testing.T, w *deployer, d *deployment) {
 	s := operate(t, d)
 	d.produce(t, "shared", object{"body": strings.Repeat("R", 50_000)})
 	at := time.Now().Add(-time.Second)
@@ -93,7 +93,7 @@ func restored(t *testing.T, w *workshop, d *deployment) {
 	}
 }
 
-// TestFailedCreation: of a stack that could not be created no table stays, though it was protected.
+// TestFailedCreation checks that a failed stack creation leaves no table behind, despite deletion protection.
 func TestFailedCreation(t *testing.T) {
 	e := newEndpoint(t)
 	cfg, err := config.LoadDefaultConfig(t.Context(), config.WithRegion(region), config.WithBaseEndpoint(e.url))

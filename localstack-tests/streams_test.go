@@ -21,7 +21,7 @@ type stream struct {
 	last client.MessageID
 }
 
-// streams uses each primitive of a log through API Gateway, whose functions have caches and rights of their own.
+// streams uses each log operation through API Gateway, where each function has its own caches and permissions.
 func streams(t *testing.T, d *deployment) {
 	c := sdkClient(t, d)
 	defer c.Close()
@@ -71,7 +71,7 @@ func (s *stream) refuses(ctx context.Context, guard client.Guard, want error) {
 	}
 }
 
-// has consumes from the subscription s of a topic until it has had as many messages as it wants.
+// has consumes from the subscription s of a topic until it has received the expected number of messages.
 func (s *stream) has(ctx context.Context, topic string, want ...string) {
 	s.t.Helper()
 	var got []string
@@ -91,7 +91,7 @@ func (s *stream) has(ctx context.Context, topic string, want ...string) {
 	}
 }
 
-// another makes a further topic, with the subscription s.
+// another creates another topic with the subscription s.
 func (s *stream) another(ctx context.Context) string {
 	s.t.Helper()
 	name := s.name + "2"

@@ -26,8 +26,9 @@ import (
 // The functions that triggers call.
 const goHandler, pythonHandler = "handler-go", "handler-python"
 
-// triggers has stock handlers of SQS called: one by a trigger that the stack declares, one by a trigger that is added.
-func triggers(t *testing.T, w *workshop, d *deployment) {
+// triggers invokes ordinary SQS handlers: one from a trigger that the stack declares, and one from a trigger that is
+// added later.
+func triggers(t *testing.T, w *deployer, d *deployment) {
 	s, c, ctx := operate(t, d), sdkClient(t, d), t.Context()
 	defer c.Close()
 	built := t.TempDir()
@@ -39,7 +40,7 @@ func triggers(t *testing.T, w *workshop, d *deployment) {
 
 	d.topic(t, "added", object{}, object{})
 	_, err := c.SetTrigger(ctx, "added", "s", client.TriggerConfig{Lambda: pythonHandler})
-	// An emulator that checks no rights lets it pass.
+	// An emulator that does not enforce permissions accepts the trigger.
 	if grant := regexp.MustCompile(`add-permission .*--statement-id (\S+) --action (\S+) --principal (\S+)`).FindStringSubmatch(fmt.Sprint(err)); grant != nil {
 		t.Log(err)
 		done[*lambda.AddPermissionOutput](t)(s.lambda.AddPermission(ctx, &lambda.AddPermissionInput{
@@ -95,8 +96,8 @@ func triggers(t *testing.T, w *workshop, d *deployment) {
 	})
 }
 
-// asleep logs how long a message takes from the start of its produce call to the handler, while no dispatcher runs.
-func (s *surgery) asleep(t *testing.T, headers map[string]string) {
+// asleep logs the latency from the start of a produce request to the handler when no dispatcher is running.
+func (s *resourceEditor) asleep(t *testing.T, headers map[string]string) {
 	var took []int64
 	for i := range 10 {
 		body, began := fmt.Sprint("timed ", i), time.Now()
@@ -108,7 +109,7 @@ func (s *surgery) asleep(t *testing.T, headers map[string]string) {
 	t.Logf("produce to handler when asleep: p50 %d ms; all, the first with cold starts: %v", warm[len(warm)/2], took)
 }
 
-func (s *surgery) addHandler(t *testing.T, name string, runtime lambdatypes.Runtime, dir string) {
+func (s *resourceEditor) addHandler(t *testing.T, name string, runtime lambdatypes.Runtime, dir string) {
 	t.Helper()
 	var code bytes.Buffer
 	archive := zip.NewWriter(&code)
@@ -131,7 +132,7 @@ type handling struct {
 }
 
 // handled waits until a handler has got a body n times.
-func (s *surgery) handled(t *testing.T, handler, body string, n int) (all []handling) {
+func (s *resourceEditor) handled(t *testing.T, handler, body string, n int) (all []handling) {
 	t.Helper()
 	eventually(t, 2*time.Minute, handler+" gets "+body, func() bool {
 		all = nil
@@ -150,7 +151,7 @@ func (s *surgery) handled(t *testing.T, handler, body string, n int) (all []hand
 }
 
 // tick sends the leader the event of its schedule now.
-func (s *surgery) tick(t *testing.T) {
+func (s *resourceEditor) tick(t *testing.T) {
 	t.Helper()
 	target := s.scheduleOf(t, "Leader").Target
 	out, err := s.lambda.Invoke(t.Context(), &lambda.InvokeInput{FunctionName: target.Arn, Payload: []byte(*target.Input)})

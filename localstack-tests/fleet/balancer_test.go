@@ -16,14 +16,14 @@ import (
 	"time"
 )
 
-// lookEvery is how often the balancer looks at /readyz; drainDelay gives it ten looks.
+// pollInterval is how often the balancer polls /readyz. drainDelay allows for ten polls.
 const (
-	lookEvery  = 100 * time.Millisecond
-	drainDelay = 10 * lookEvery
+	pollInterval = 100 * time.Millisecond
+	drainDelay   = 10 * pollInterval
 )
 
-// balancer sends each call to one of the processes that are ready, as a load balancer would: whichever, so that
-// a call that is made again most likely goes to another. It notes the calls that should not have failed.
+// balancer sends each request to a random ready process, like a load balancer, so a retry usually reaches another
+// process. It records unexpected failures.
 type balancer struct {
 	client *http.Client // whose calls it sees
 	inner  http.RoundTripper
@@ -32,14 +32,15 @@ type balancer struct {
 	rng   *rand.Rand
 	all   []*process
 	wrong []string
-	// lost are calls to killed processes that had no answer; strained are answers of 500 and more.
+	// lost counts requests to killed processes that got no response. strained records responses with status 500 or
+	// above.
 	lost     int
 	strained map[string]int
-	// slowest is how long the slowest call took that was answered, the wait of a poll included.
+	// slowest is the longest time to a response, including the wait of a long poll.
 	slowest time.Duration
 }
 
-// newBalancer looks at its processes until the test ends.
+// newBalancer returns a balancer that polls its processes until the test ends.
 func newBalancer(t *testing.T, seed uint64) *balancer {
 	t.Helper()
 	b := &balancer{inner: newClient(t).Transport, rng: rand.New(rand.NewPCG(seed, 7)), strained: make(map[string]int)}
@@ -47,7 +48,7 @@ func newBalancer(t *testing.T, seed uint64) *balancer {
 	ctx, stop := context.WithCancel(context.Background())
 	var looking sync.WaitGroup
 	looking.Go(func() {
-		for ticker := time.NewTicker(lookEvery); ctx.Err() == nil; <-ticker.C {
+		for ticker := time.NewTicker(pollInterval); ctx.Err() == nil; <-ticker.C {
 			for _, p := range b.processes() {
 				p.green.Store(p.ready(ctx, &http.Client{Transport: b.inner}))
 			}
@@ -66,13 +67,13 @@ func (b *balancer) processes() []*process {
 	return slices.Clone(b.all)
 }
 
-// add takes a process in and waits until calls may go to it.
+// add registers a process and waits until it is ready.
 func (b *balancer) add(t *testing.T, p *process) {
 	t.Helper()
 	b.mu.Lock()
 	b.all = append(b.all, p)
 	b.mu.Unlock()
-	for deadline := time.Now().Add(patience); !p.green.Load(); time.Sleep(lookEvery / 4) {
+	for deadline := time.Now().Add(patience); !p.green.Load(); time.Sleep(pollInterval / 4) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%s is not ready", p.name)
 		}
@@ -81,7 +82,7 @@ func (b *balancer) add(t *testing.T, p *process) {
 
 // url is the process that the next call goes to.
 func (b *balancer) url() string {
-	for deadline := time.Now().Add(patience); ; time.Sleep(lookEvery / 4) {
+	for deadline := time.Now().Add(patience); ; time.Sleep(pollInterval / 4) {
 		var green []*process
 		for _, p := range b.processes() {
 			if p.green.Load() {
@@ -104,7 +105,7 @@ func (b *balancer) below(n int) int {
 	return b.rng.IntN(n)
 }
 
-// RoundTrip implements http.RoundTripper. What is not for a process is a presigned URL.
+// RoundTrip implements http.RoundTripper. Requests that are not for a process are for presigned URLs.
 func (b *balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 	began := time.Now()
 	resp, err := b.inner.RoundTrip(req)

@@ -1,10 +1,8 @@
-// Package fleet runs `spillway serve --aws` as many processes on one table and bucket of an emulator, behind a
-// balancer that looks at /readyz, kills some and replaces the others while clients work with all of them, and checks
-// what the clients saw (tests/crash/linearizability). Two more processes serve clients of SQS.
+// Package fleet runs many `spillway serve --aws` processes on one table and bucket of an emulator, behind a load
+// balancer that polls /readyz. While clients use all of them, it kills some without warning and replaces the others by
+// a rolling restart. It then checks the clients' history with tests/crash/linearizability. Two more processes serve SQS
+// clients.
 //
-// Vocabulary: a process that is rolled is replaced first and then told to stop; one that is killed is not told.
-//
-// Built with the tag localstack alone, as the package above is: `make test-aws` runs it.
-//
-// Non-goals: the functions (localstack-tests), throttling and latencies of AWS, which no emulator has.
+// The tests need the build tag localstack, and `make test-aws` runs them. They do not cover the Lambda functions (see
+// localstack-tests), or AWS throttling and latency, which emulators do not implement.
 package fleet

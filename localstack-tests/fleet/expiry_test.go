@@ -60,7 +60,7 @@ func TestTableExpiresPayloads(t *testing.T) {
 	}
 }
 
-// removeExpired asks LocalStack for what it does once an hour. MiniStack has no such call, and does it every minute.
+// removeExpired triggers LocalStack's hourly TTL sweep. MiniStack has no such endpoint and sweeps every minute.
 func removeExpired(ctx context.Context, client *http.Client) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodDelete, os.Getenv("AWS_ENDPOINT_URL")+"/_aws/dynamodb/expired", http.NoBody)
 	if err != nil {

@@ -19,19 +19,18 @@ import (
 )
 
 const (
-	// visibility is how long a claim of the load holds; longestPause is between two looks of a long poll
-	// (pollMax of internal/engine/consume); slack is for the calls in between.
+	// visibility is how long the load's claims last. longestPause is the longest interval between two reads of a long
+	// poll (see internal/engine/consume). slack allows for the requests in between.
 	visibility   = 4 * time.Second
 	longestPause = 5 * time.Second
 	slack        = 6 * time.Second
-	// pace is what the emulator can take beside the consumers: messages must wait for nothing but leases.
+	// pace keeps the load within the emulator's capacity, so that messages wait only for leases.
 	pace = 600 * time.Millisecond
 )
 
-// TestFleet is one story: four processes, a load through all; two are killed and replaced while it runs, and the
-// others rolled one by one. Then all that was acknowledged is there, once and in order, and was consumed; no
-// message waited longer than a lease; and no call failed but of those that were killed. SPILLWAY_SEED decides the
-// load.
+// TestFleet runs a load through four processes, kills and replaces two, and restarts the others one by one. Every
+// acknowledged message must be stored once and in order, and be consumed. No message may wait longer than a lease, and
+// only requests to killed processes may fail. SPILLWAY_SEED determines the load.
 func TestFleet(t *testing.T) {
 	seed := uint64(time.Now().UnixNano() & 0xffffff)
 	if text := os.Getenv("SPILLWAY_SEED"); text != "" {
@@ -98,8 +97,9 @@ func TestFleet(t *testing.T) {
 	t.Run("SQS", func(t *testing.T) { sqsAPI(t, w) })
 }
 
-// longestWait is the longest time for which a message that could be delivered was not, and which. A message is taken to
-// be held as long as the last claim of it that a consumer heard of; so a claim whose answer was lost counts as waiting.
+// longestWait returns the longest time for which a deliverable message was not delivered, and that message. A message
+// counts as held only during the last claim that a consumer received, so a claim whose response was lost counts as
+// waiting.
 func longestWait(h *history.History) (longest time.Duration, which string) {
 	free := make(map[string]time.Duration) // since when, by message, and then by subscription and message
 	for _, p := range h.Produces {

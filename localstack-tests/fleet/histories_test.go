@@ -26,14 +26,15 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/proxy"
 )
 
-// What the environment says to a test's binary that is to be a holder: the table, the process' number and the seed.
+// These environment variables make the test binary act as a holder. They contain the table, the process number and the
+// seed.
 const (
 	envTable  = "SPILLWAY_HOLD_TABLE"
 	envNumber = "SPILLWAY_HOLD_NUMBER"
 	envSeed   = "SPILLWAY_SEED"
 )
 
-// leaseTTL is short, so that it ends often on an emulator that takes its time.
+// leaseTTL is as short as a slow emulator allows, so that the lease expires often.
 const leaseTTL = 2 * time.Second
 
 func TestMain(m *testing.M) {
@@ -66,8 +67,8 @@ func holdTable(table string) error {
 	return linearizability.Hold(ctx, store, os.Stdout, linearizability.LeaseUsers{Count: 2, Process: number, Seed: seed, TTL: leaseTTL})
 }
 
-// behind is a process, server or holder, with a proxy between it and its stores.
-type behind struct {
+// proxiedProcess is a process, server or holder, with a proxy between it and its stores.
+type proxiedProcess struct {
 	way  *proxy.Proxy
 	stop func(syscall.Signal)
 	kill func()
@@ -75,13 +76,13 @@ type behind struct {
 
 // scene is a fleet of servers, and one of holders.
 type scene struct {
-	*works
+	*launcher
 	t        *testing.T
 	seed     uint64
 	emulator *url.URL
 	made     int
 	// servers and holders are those that run; past are holders that ended.
-	servers, holders []*behind
+	servers, holders []*proxiedProcess
 	past             []*linearizability.Holder
 
 	mu   sync.Mutex // guards urls
@@ -100,7 +101,7 @@ func (s *scene) throughProxy(environment []string) (*proxy.Proxy, []string) {
 func (s *scene) server(n int) {
 	way, environment := s.throughProxy(s.environment)
 	p := s.startAs(s.t, environment)
-	s.servers[n] = &behind{way: way, kill: p.kill, stop: func(sig syscall.Signal) { s.signal(p.cmd, sig) }}
+	s.servers[n] = &proxiedProcess{way: way, kill: p.kill, stop: func(sig syscall.Signal) { s.signal(p.cmd, sig) }}
 	for client, until := newClient(s.t), time.Now().Add(patience); !p.ready(s.t.Context(), client); time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(until) {
 			s.t.Fatalf("%s is not ready", p.name)
@@ -124,7 +125,7 @@ func (s *scene) holder(n int) {
 	s.made++
 	h := linearizability.StartHolder(s.t, cmd)
 	s.past = append(s.past, h)
-	s.holders[n] = &behind{way: way, kill: h.Kill, stop: func(sig syscall.Signal) { s.signal(cmd, sig) }}
+	s.holders[n] = &proxiedProcess{way: way, kill: h.Kill, stop: func(sig syscall.Signal) { s.signal(cmd, sig) }}
 }
 
 func (s *scene) signal(cmd *exec.Cmd, sig syscall.Signal) {
@@ -134,15 +135,15 @@ func (s *scene) signal(cmd *exec.Cmd, sig syscall.Signal) {
 	}
 }
 
-// endpoint is where a client's calls go: to whichever process has its place now.
+// endpoint returns the URL of the process that currently serves the given client.
 func (s *scene) endpoint(client int) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.urls[client%len(s.urls)]
 }
 
-// disturb does one thing to a process for a while; again starts another in its place, if it was killed.
-func (s *scene) disturb(rng *rand.Rand, list []*behind, again func(n int)) {
+// disturb injects one temporary fault into a process. If it kills the process, again starts a replacement.
+func (s *scene) disturb(rng *rand.Rand, list []*proxiedProcess, again func(n int)) {
 	n := rng.IntN(len(list))
 	b := list[n]
 	switch rng.IntN(5) {
@@ -166,9 +167,9 @@ func (s *scene) disturb(rng *rand.Rand, list []*behind, again func(n int)) {
 	b.way.Heal()
 }
 
-// TestHistories: three servers and two holders, each with a proxy between it and the emulator, are killed, stopped and
-// cut off for half a minute, or SPILLWAY_HISTORY_SECONDS, and what clients and holders saw is held against the
-// models of tests/support/history. SPILLWAY_SEED decides what is done, though not when.
+// TestHistories kills, pauses and partitions three servers and two holders, each behind its own proxy to the emulator,
+// for SPILLWAY_HISTORY_SECONDS (default 30). It checks the histories of clients and holders against the models of
+// tests/support/history. SPILLWAY_SEED determines the actions, but not their timing.
 func TestHistories(t *testing.T) {
 	seed, seconds := uint64(time.Now().UnixNano()&0xffffff), uint64(30)
 	for name, to := range map[string]*uint64{envSeed: &seed, "SPILLWAY_HISTORY_SECONDS": &seconds} {
@@ -180,7 +181,7 @@ func TestHistories(t *testing.T) {
 		}
 	}
 	t.Logf("%s=%d", envSeed, seed)
-	s := &scene{works: newWorks(t), t: t, seed: seed, servers: make([]*behind, 3), urls: make([]string, 3), holders: make([]*behind, 2)}
+	s := &scene{launcher: newWorks(t), t: t, seed: seed, servers: make([]*proxiedProcess, 3), urls: make([]string, 3), holders: make([]*proxiedProcess, 2)}
 	var err error
 	if s.emulator, err = url.Parse(os.Getenv("AWS_ENDPOINT_URL")); err != nil || !strings.Contains(s.emulator.Host, ":") {
 		t.Fatalf("AWS_ENDPOINT_URL: %q has no port, %v", s.emulator, err)

@@ -18,7 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/restclient"
 )
 
-// direct is the way to one process.
+// direct returns a client that bypasses the balancer and talks to one process.
 func direct(t *testing.T, p *process) *restclient.Client {
 	t.Helper()
 	return &restclient.Client{HTTP: newClient(t), URL: func() string { return p.url }}
@@ -53,7 +53,7 @@ func claim(t *testing.T, to *restclient.Client, topic string, req wire.ClaimRequ
 	return got.Messages
 }
 
-// foreignMessage: a long poll at one process finds what comes through another, by looking.
+// foreignMessage checks that a long poll on one process finds a message that was produced through another.
 func foreignMessage(t *testing.T, one, other *process) {
 	topic(t, direct(t, one), "foreign")
 	got := make(chan []wire.Message, 1)
@@ -75,8 +75,8 @@ func foreignMessage(t *testing.T, one, other *process) {
 	t.Logf("a poll of %v heard of a message %v after it came through another process", time.Since(began), time.Since(sent))
 }
 
-// refused: a process whose table or bucket is not what it should be does not start, and says which and why.
-func refused(t *testing.T, w *works) {
+// refused checks that a process with an unusable table or bucket does not start, and reports which one and why.
+func refused(t *testing.T, w *launcher) {
 	other, half := newForeignTables(t)
 	for _, c := range []struct {
 		name, table, bucket string
@@ -102,7 +102,7 @@ func refused(t *testing.T, w *works) {
 	}
 }
 
-// presigned: a claim by reference gives a URL of the object store, of no process.
+// presigned checks that a claim by reference returns a URL of the object store, not of a process.
 func presigned(t *testing.T, b *balancer) {
 	to := &restclient.Client{HTTP: b.client, URL: b.url}
 	topic(t, to, "presigned")
@@ -140,7 +140,7 @@ func presigned(t *testing.T, b *balancer) {
 	}
 }
 
-// orphans are messages that were claimed at a process, by somebody who forgot them.
+// orphans are messages that were claimed through one process and then abandoned.
 type orphans struct {
 	topic   string
 	claimed []wire.Message
@@ -163,7 +163,7 @@ func claimAndForget(t *testing.T, victim *process) orphans {
 	return o
 }
 
-// comeBack: another process hands them out when their claims have expired, not before and not much later.
+// comeBack checks that another process redelivers the messages soon after their claims expire, and not before.
 func (o orphans) comeBack(t *testing.T, from *restclient.Client, b *balancer) {
 	back := make(map[string]bool)
 	var first, last time.Duration
@@ -180,7 +180,7 @@ func (o orphans) comeBack(t *testing.T, from *restclient.Client, b *balancer) {
 			call(t, from, "POST", "/v1/topics/"+o.topic+"/subscriptions/s/ack", wire.ReceiptsRequest{Receipts: []string{m.Receipt}}, &done)
 		}
 	}
-	// Of an expired claim ever smaller runs come back, here by one call for each message.
+	// An expired claim is redelivered in ever smaller runs, which here takes one request per message.
 	if bound := visibility + longestPause + slack + 3*b.slowestCall(); last > bound {
 		t.Errorf("the last came back after %v, later than %v", last, bound)
 	}

@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// patience bounds what should take a second on a machine that has other things to do.
+// patience is the timeout for steps that should take about a second. It allows for a busy machine.
 const patience = 30 * time.Second
 
 // process is one `spillway serve --aws`.
@@ -25,22 +25,23 @@ type process struct {
 	cmd       *exec.Cmd
 	log       string
 	ended     chan struct{}
-	// green is what the balancer saw last; killed is set before the process is; served counts answers.
+	// green is the result of the last readiness check. killed is set before the process is killed. served counts
+	// responses.
 	green, killed atomic.Bool
 	served        atomic.Int64
 }
 
-// works is what processes are made of.
-type works struct {
+// launcher holds what is needed to start a process.
+type launcher struct {
 	dir, binary   string
 	table, bucket string
 	environment   []string
 	count         int
 }
 
-func newWorks(t *testing.T) *works {
+func newWorks(t *testing.T) *launcher {
 	t.Helper()
-	w := &works{dir: t.TempDir()}
+	w := &launcher{dir: t.TempDir()}
 	w.binary = filepath.Join(w.dir, "spillway")
 	if out, err := exec.Command("go", "build", "-o", w.binary, "github.com/spillway-mq/spillway/cmd/spillway").CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
@@ -51,13 +52,13 @@ func newWorks(t *testing.T) *works {
 }
 
 // start runs one more process and waits until it listens.
-func (w *works) start(t *testing.T) *process {
+func (w *launcher) start(t *testing.T) *process {
 	t.Helper()
 	return w.startAs(t, w.environment)
 }
 
 // startAs is start with an environment and flags of the process' own.
-func (w *works) startAs(t *testing.T, environment []string, flags ...string) *process {
+func (w *launcher) startAs(t *testing.T, environment []string, flags ...string) *process {
 	t.Helper()
 	w.count++
 	p := &process{name: fmt.Sprintf("process %d", w.count), ended: make(chan struct{})}
@@ -124,7 +125,7 @@ func (p *process) kill() {
 	<-p.ended
 }
 
-// stop tells the process to stop, and wants it to end well: ready no more while it still answers, then exit code 0.
+// stop shuts the process down gracefully. It must report not ready while it still responds, and then exit with code 0.
 func (p *process) stop(t *testing.T) {
 	t.Helper()
 	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {

@@ -21,8 +21,8 @@ import (
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 )
 
-// asDocumented makes a user with the rights that docs/guides/aws.md lists for a process, for this table and bucket, and gives
-// the environment of a process that runs as that user.
+// asDocumented creates a user with the permissions that docs/guides/aws.md lists for a process, on this table and
+// bucket. It returns the environment for running as that user.
 func asDocumented(t *testing.T, table, bucket string) []string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "guides", "aws.md"))

@@ -32,7 +32,7 @@ const (
 )
 
 // sqsAPI starts two processes with keys and declared queues, and uses each queue through both.
-func sqsAPI(t *testing.T, w *works) {
+func sqsAPI(t *testing.T, w *launcher) {
 	keys, config := filepath.Join(w.dir, "keys"), filepath.Join(w.dir, "queues.yaml")
 	if err := errors.Join(os.WriteFile(keys, []byte(sqsKeys), 0o600), os.WriteFile(config, []byte(sqsQueues), 0o600)); err != nil {
 		t.Fatal(err)
@@ -156,7 +156,7 @@ func openQueue(t *testing.T, client *sqs.Client, name string) sqsQueue {
 	return sqsQueue{client, out.QueueUrl}
 }
 
-// send gives the sequence number. On a FIFO queue the body is the deduplication ID, too.
+// send returns the sequence number. On a FIFO queue the body is also the deduplication ID.
 func (q sqsQueue) send(t *testing.T, body string) string {
 	t.Helper()
 	in := &sqs.SendMessageInput{QueueUrl: q.url, MessageBody: &body}

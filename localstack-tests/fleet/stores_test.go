@@ -22,7 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
 )
 
-// newStores makes a table and a bucket on the emulator, whose endpoint and credentials are in the environment.
+// newStores creates a table and a bucket on the emulator, whose endpoint and credentials are in the environment.
 func newStores(t *testing.T) (table, bucket string) {
 	t.Helper()
 	u, err := url.Parse(os.Getenv("AWS_ENDPOINT_URL"))

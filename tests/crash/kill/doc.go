@@ -1,5 +1,5 @@
-// Package kill is the durability loop: it loads a server, ends it with kill -9 at random moments,
-// starts it again on the same data, and checks that it kept what it had acknowledged.
+// Package kill tests durability. It puts a server under load, kills it with SIGKILL at random moments, restarts it on
+// the same data, and checks that everything it acknowledged is still there.
 //
-// Non-goals: power loss (the embedded drivers' own tests cut unsynced bytes), speed.
+// It does not test performance or power loss. The tests of the embedded drivers cover the loss of unsynced bytes.
 package kill

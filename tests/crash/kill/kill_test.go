@@ -19,10 +19,10 @@ import (
 // pace keeps the load to what the final check can read quickly.
 const pace = 4 * time.Millisecond
 
-// TestKillLoop ends the server SPILLWAY_KILLS times (4 unless set; CI sets 30) while the clients of tests/crash/linearizability
-// work, and then holds what they were answered against the models of tests/support/history. SQS clients (tests/support/sqsload) use a
-// standard and a FIFO queue meanwhile. The seed is printed; SPILLWAY_SEED
-// sets it (the moments of the kills remain the machine's).
+// TestKillLoop kills the server SPILLWAY_KILLS times (default 4; CI sets 30) while the clients of
+// tests/crash/linearizability run, and then checks their history against the models of tests/support/history. SQS
+// clients (tests/support/sqsload) use a standard and a FIFO queue at the same time. The test prints its seed, and
+// SPILLWAY_SEED sets it. The exact timing of the kills is not reproducible.
 func TestKillLoop(t *testing.T) {
 	kills := process.Number(t, "SPILLWAY_KILLS", 4)
 	seed := uint64(process.Number(t, "SPILLWAY_SEED", int(time.Now().UnixNano()&0xffffff)))

@@ -24,9 +24,9 @@ const (
 	churned = "churned"
 )
 
-// TestKillMix is TestKillLoop with what changes rarely: messages that go to a dead-letter topic, edits
-// and cancellations of delayed ones, subscriptions that are made, moved and deleted, topics that come
-// and go. SPILLWAY_KILLS and SPILLWAY_SEED are as there.
+// TestKillMix is like TestKillLoop, but covers the less common operations: dead-lettering, editing and canceling
+// delayed messages, creating, seeking and deleting subscriptions, and creating and deleting topics. It also reads
+// SPILLWAY_KILLS and SPILLWAY_SEED.
 func TestKillMix(t *testing.T) {
 	kills := process.Number(t, "SPILLWAY_KILLS", 4)
 	seed := uint64(process.Number(t, "SPILLWAY_SEED", int(time.Now().UnixNano()&0xffffff)))
@@ -66,13 +66,13 @@ func TestKillMix(t *testing.T) {
 	m.verify(ctx, t)
 }
 
-// kinds are the kinds of work that the mix must have done, or it shows nothing.
+// kinds returns the kinds of operation that must have occurred for the run to be meaningful.
 func kinds() []string {
 	return []string{"dead letters", "left alone", "cancelled", "edited", "subscriptions", "topics"}
 }
 
-// await lets the load go on until it has done some of everything: on a slow machine a few kills are too
-// soon over.
+// await keeps the load running until every kind of operation has occurred. On a slow machine the kills may end before
+// that.
 func (m *mix) await(ctx context.Context) {
 	const patience = 30 * time.Second
 	for deadline := time.Now().Add(patience); time.Now().Before(deadline) && ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
@@ -85,17 +85,17 @@ func (m *mix) await(ctx context.Context) {
 	}
 }
 
-// mix is the load, and what it knows for certain.
+// mix generates the load and records the outcomes that are certain.
 type mix struct {
 	api  *restclient.Client
 	stop chan struct{}
 
 	mu sync.Mutex // guards all below
-	// poison and sound are bodies acknowledged by the topic fragile; acked those of it that a
-	// consumer asked to have acked.
+	// poison and sound are the bodies that the topic fragile accepted. acked holds those for which a consumer sent an
+	// ack.
 	poison, sound []string
 	acked         map[string]bool
-	// must have to be in the topic edited exactly once, mustNot not at all.
+	// The topic edited must contain each body of must exactly once, and no body of mustNot.
 	must, mustNot []string
 	rounds        map[string]int
 }
@@ -107,8 +107,9 @@ func (m *mix) note(what string, change func()) {
 	change()
 }
 
-// sure makes a call until it has an answer; a refusal ends it with an error that names its status.
-func (m *mix) sure(ctx context.Context, method, path string, in, out any) (repeated bool, err error) {
+// callWithRetry retries a request until it gets a definite response. If the server rejects it, the error contains the
+// status.
+func (m *mix) callWithRetry(ctx context.Context, method, path string, in, out any) (repeated bool, err error) {
 	for {
 		err := m.api.Call(ctx, method, path, in, out)
 		if err == nil || !restclient.Retryable(err) || ctx.Err() != nil {
@@ -149,7 +150,7 @@ func (m *mix) setUp(ctx context.Context, t *testing.T) {
 	}
 }
 
-// produce sends one message once; ok says that it was acknowledged.
+// produce sends one message without retrying. ok reports whether it was acknowledged.
 func (m *mix) produce(ctx context.Context, topic, body string) (made wire.ProduceResult, ok bool) {
 	var out wire.ProduceAnswer
 	in := wire.ProduceRequest{Messages: []wire.MessageIn{{Key: body, Body: wire.Text(body)}}}
@@ -160,7 +161,7 @@ func (m *mix) produce(ctx context.Context, topic, body string) (made wire.Produc
 	return out.Results[0], true
 }
 
-// deadLetters produces what failing consumes: every third message is poison.
+// deadLetters produces the messages that failing consumes. Every third one is a poison message.
 func (m *mix) deadLetters(ctx context.Context, _ *rand.Rand) error {
 	for n := 0; !m.stopped(); n++ {
 		body := fmt.Sprintf("sound/%d", n)
@@ -180,15 +181,16 @@ func (m *mix) deadLetters(ctx context.Context, _ *rand.Rand) error {
 	return nil
 }
 
-// quiet is how many empty claims in a row end the consumer: longer than any claim holds.
+// quiet is the number of consecutive empty claims after which the consumer stops. They take longer than any claim
+// lasts.
 const quiet = 4
 
-// failing acks what is sound and releases what is poison, until nothing has come for a while.
+// failing acks good messages and releases poison messages, until none has arrived for a while.
 func (m *mix) failing(ctx context.Context, stop <-chan struct{}) error {
 	path := "/v1/topics/" + fragile + "/subscriptions/s/"
 	for empty := 0; empty < quiet; {
 		var got wire.MessageList
-		if _, err := m.sure(ctx, http.MethodPost, path+"claims", wire.ClaimRequest{MaxMessages: wire.Of(20), Wait: wire.Of(0.5)}, &got); err != nil {
+		if _, err := m.callWithRetry(ctx, http.MethodPost, path+"claims", wire.ClaimRequest{MaxMessages: wire.Of(20), Wait: wire.Of(0.5)}, &got); err != nil {
 			return err
 		}
 		var acks, releases []string
@@ -237,7 +239,7 @@ func (m *mix) edits(ctx context.Context, rng *rand.Rand) error {
 		case 0:
 			m.note("left alone", func() { m.must = append(m.must, body) })
 		case 1:
-			repeated, err := m.sure(ctx, http.MethodDelete, at, nil, nil)
+			repeated, err := m.callWithRetry(ctx, http.MethodDelete, at, nil, nil)
 			switch {
 			case err == nil:
 				m.note("cancelled", func() { m.mustNot = append(m.mustNot, body) })
@@ -250,7 +252,7 @@ func (m *mix) edits(ctx context.Context, rng *rand.Rand) error {
 			}
 		default:
 			patch := wire.DelayedPatch{Body: wire.Text(changed), Delay: wire.Of(0.3 + float64(rng.IntN(8))/10)}
-			repeated, err := m.sure(ctx, http.MethodPatch, at, patch, nil)
+			repeated, err := m.callWithRetry(ctx, http.MethodPatch, at, patch, nil)
 			switch {
 			case err == nil:
 				m.note("edited", func() { m.must, m.mustNot = append(m.must, changed), append(m.mustNot, body) })
@@ -265,7 +267,8 @@ func (m *mix) edits(ctx context.Context, rng *rand.Rand) error {
 	return nil
 }
 
-// subscriptions makes, moves and deletes one; what was acknowledged stays with it or is gone with it.
+// subscriptions creates, seeks and deletes a subscription. Acknowledged changes must last until it is deleted, and no
+// longer.
 func (m *mix) subscriptions(ctx context.Context, rng *rand.Rand) error {
 	const path = "/v1/topics/" + churned + "/subscriptions/s"
 	count := 0
@@ -273,17 +276,17 @@ func (m *mix) subscriptions(ctx context.Context, rng *rand.Rand) error {
 		if _, ok := m.produce(ctx, churned, fmt.Sprintf("churned/%d", n)); ok {
 			count++
 		}
-		if _, err := m.sure(ctx, http.MethodPut, path, wire.SubscriptionConfig{}, nil); err != nil {
+		if _, err := m.callWithRetry(ctx, http.MethodPut, path, wire.SubscriptionConfig{}, nil); err != nil {
 			return err
 		}
-		if _, err := m.sure(ctx, http.MethodPost, path+"/claims", wire.ClaimRequest{MaxMessages: wire.Of(5)}, nil); err != nil {
+		if _, err := m.callWithRetry(ctx, http.MethodPost, path+"/claims", wire.ClaimRequest{MaxMessages: wire.Of(5)}, nil); err != nil {
 			return err
 		}
 		to, least := "earliest", count
 		if rng.IntN(2) == 0 {
 			to, least = "latest", 0
 		}
-		if _, err := m.sure(ctx, http.MethodPost, path+"/seek", map[string]any{"to": to}, nil); err != nil {
+		if _, err := m.callWithRetry(ctx, http.MethodPost, path+"/seek", map[string]any{"to": to}, nil); err != nil {
 			return err
 		}
 		var st struct {
@@ -292,7 +295,7 @@ func (m *mix) subscriptions(ctx context.Context, rng *rand.Rand) error {
 				InFlight int `json:"in_flight"`
 			} `json:"status"`
 		}
-		if _, err := m.sure(ctx, http.MethodGet, path, nil, &st); err != nil {
+		if _, err := m.callWithRetry(ctx, http.MethodGet, path, nil, &st); err != nil {
 			return err
 		}
 		if st.Status.Ready < least || to == "latest" && st.Status.Ready > 0 || st.Status.InFlight != 0 {
@@ -301,10 +304,10 @@ func (m *mix) subscriptions(ctx context.Context, rng *rand.Rand) error {
 		if rng.IntN(2) == 0 {
 			continue
 		}
-		if repeated, err := m.sure(ctx, http.MethodDelete, path, nil, nil); err != nil && (!repeated || !is(err, http.StatusNotFound)) {
+		if repeated, err := m.callWithRetry(ctx, http.MethodDelete, path, nil, nil); err != nil && (!repeated || !is(err, http.StatusNotFound)) {
 			return err
 		}
-		if _, err := m.sure(ctx, http.MethodGet, path, nil, nil); !is(err, http.StatusNotFound) {
+		if _, err := m.callWithRetry(ctx, http.MethodGet, path, nil, nil); !is(err, http.StatusNotFound) {
 			return fmt.Errorf("a deleted subscription is answered with %w", err)
 		}
 		m.note("subscriptions", func() {})
@@ -312,12 +315,12 @@ func (m *mix) subscriptions(ctx context.Context, rng *rand.Rand) error {
 	return nil
 }
 
-// topics makes and deletes one: a new one of its name holds nothing of the old one.
+// topics creates and deletes a topic. A new topic with the same name must contain nothing of the old one.
 func (m *mix) topics(ctx context.Context, rng *rand.Rand) error {
 	const path = "/v1/topics/passing"
 	for n := 0; !m.stopped(); n++ {
 		cfg := wire.TopicConfig{Scaling: &wire.Scaling{MinSegments: wire.Of(1 + rng.IntN(4))}}
-		if _, err := m.sure(ctx, http.MethodPut, path, cfg, nil); err != nil {
+		if _, err := m.callWithRetry(ctx, http.MethodPut, path, cfg, nil); err != nil {
 			return err
 		}
 		ok := 0
@@ -327,16 +330,16 @@ func (m *mix) topics(ctx context.Context, rng *rand.Rand) error {
 			}
 		}
 		var st wire.Topic
-		if _, err := m.sure(ctx, http.MethodGet, path, nil, &st); err != nil {
+		if _, err := m.callWithRetry(ctx, http.MethodGet, path, nil, &st); err != nil {
 			return err
 		}
 		if ready := int(st.Messages.Ready); ready < ok || ready > 3 {
 			return fmt.Errorf("a new topic with %d to 3 messages has %d", ok, ready)
 		}
-		if repeated, err := m.sure(ctx, http.MethodDelete, path, nil, nil); err != nil && (!repeated || !is(err, http.StatusNotFound)) {
+		if repeated, err := m.callWithRetry(ctx, http.MethodDelete, path, nil, nil); err != nil && (!repeated || !is(err, http.StatusNotFound)) {
 			return err
 		}
-		if _, err := m.sure(ctx, http.MethodGet, path, nil, nil); !is(err, http.StatusNotFound) {
+		if _, err := m.callWithRetry(ctx, http.MethodGet, path, nil, nil); !is(err, http.StatusNotFound) {
 			return fmt.Errorf("a deleted topic is answered with %w", err)
 		}
 		m.note("topics", func() {})

@@ -12,11 +12,11 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/leases"
 )
 
-// producer makes one call after another, each again until it has an answer if it has a guard.
+// producer sends produce requests one at a time. It retries a guarded request until it gets a response.
 type producer struct {
 	id    string
 	topic string
-	// upload: the bodies are uploaded, once, and their references submitted.
+	// upload makes the producer upload each body once and submit references.
 	upload bool
 	calls  uint64
 }
@@ -56,7 +56,7 @@ func (p *producer) call(ctx context.Context, u *user) {
 		} else {
 			results, err = u.client().Produce(ctx, p.topic, messages, guard)
 		}
-		again := p.judge(u, fates, results, err, try)
+		again := p.recordAttempt(u, fates, results, err, try)
 		if !again || guard == (client.Guard{}) || ctx.Err() != nil || time.Now().After(end) {
 			break
 		}
@@ -68,7 +68,7 @@ func (p *producer) call(ctx context.Context, u *user) {
 	}
 }
 
-// refer uploads what is not uploaded yet and submits references to all.
+// refer uploads the bodies that are not uploaded yet and submits references to all of them.
 func (p *producer) refer(ctx context.Context, u *user, messages []client.Message, references *[]client.Reference, guard client.Guard) ([]client.Result, error) {
 	for _, m := range messages[len(*references):] {
 		object, err := u.client().UploadBytes(ctx, p.topic, m.Body)
@@ -85,9 +85,9 @@ func (p *producer) refer(ctx context.Context, u *user, messages []client.Message
 	return results, err
 }
 
-// judge takes the answers of one try down. A message that a try before may have put somewhere is not refused
-// by what a later one says; of one that waits for its time it is not known where it will be.
-func (p *producer) judge(u *user, fates []history.Sent, results []client.Result, err error, try int) (again bool) {
+// recordAttempt records the results of one attempt. If an earlier attempt may have stored a message, a later rejection
+// does not mark it as rejected. The position of a delayed message is unknown.
+func (p *producer) recordAttempt(u *user, fates []history.Sent, results []client.Result, err error, try int) (again bool) {
 	for i := range fates {
 		f := &fates[i]
 		of := err
@@ -120,18 +120,18 @@ func (p *producer) judge(u *user, fates []history.Sent, results []client.Result,
 	return again
 }
 
-// consumer claims, and acks, releases, extends or forgets what it gets.
+// consumer claims messages and then acks, releases, extends or abandons them.
 type consumer struct {
 	topic, sub string
-	// all: ack everything.
+	// all makes the consumer ack every message.
 	all bool
-	// got is how many messages the last call brought.
+	// got is the number of messages that the last claim returned.
 	got int
 }
 
 func (c *consumer) call(ctx context.Context, u *user) { _ = c.claim(ctx, u) }
 
-// claim makes one claim call and settles what it brings. Its error is the claim's.
+// claim sends one claim request and settles the messages. It returns the error of the claim request.
 func (c *consumer) claim(ctx context.Context, u *user) error {
 	hold := u.o.Visibility
 	o := client.ClaimOptions{MaxMessages: 1 + u.rng.IntN(u.o.MaxMessages), VisibilityTimeout: hold, Wait: time.Duration(u.rng.IntN(2)) * u.o.Interval}
@@ -191,7 +191,7 @@ func (c *consumer) settle(ctx context.Context, u *user, got []*client.Received) 
 	}
 }
 
-// ackLate acks after a while, on the side.
+// ackLate acks in the background after a delay.
 func (c *consumer) ackLate(ctx context.Context, u *user, r client.Receipt) {
 	other := u.Clients.user(u.number)
 	wait := time.Duration(u.rng.Int64N(int64(2 * u.o.Visibility)))
@@ -278,7 +278,7 @@ func (r *reader) segments(ctx context.Context, u *user) ([]queue.SegmentID, erro
 	return out, nil
 }
 
-// read reads on in a segment; more says that its end was not seen.
+// read continues reading a segment. more reports that the end has not been reached.
 func (r *reader) read(ctx context.Context, u *user, id queue.SegmentID) (more bool, _ error) {
 	from := r.next[id]
 	began := u.rec.Now()
@@ -303,8 +303,9 @@ func (r *reader) read(ctx context.Context, u *user, id queue.SegmentID) (more bo
 	return !op.AtEnd && !op.Sealed, nil
 }
 
-// toEnd reads all segments from the beginning to the end. What fails is tried again, as a process may just have begun; what
-// keeps failing is an error that says how far it came: a history without its end would be easier to satisfy.
+// toEnd reads all segments from start to end. It retries failures, because a server may only just have started. A
+// persistent failure returns an error that includes the progress, because a truncated history would pass the check too
+// easily.
 func (r *reader) toEnd(ctx context.Context, u *user) error {
 	r.next = make(map[queue.SegmentID]queue.Offset)
 	var list []queue.SegmentID

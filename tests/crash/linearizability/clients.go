@@ -23,22 +23,23 @@ const (
 	Later = "history.later"
 )
 
-// Subscriptions are the clients', by topic.
+// Subscriptions returns the subscriptions that the clients use, by topic.
 func Subscriptions() map[string][]string {
 	return map[string][]string{Topic: {"workers", "audit"}, Later: {"workers"}}
 }
 
-// Options say how clients go about it.
+// Options configures the clients.
 type Options struct {
 	Seed uint64
-	// Endpoint gives where the next call of a client goes, by the client's number; HTTPClient makes the calls, if set.
+	// Endpoint returns the URL for the next request of the given client. HTTPClient, if set, sends the requests.
 	Endpoint   func(client int) string
 	HTTPClient *http.Client
-	// Interval is the pause between two calls of a client, Patience how long a call may take, Visibility how long claims hold.
+	// Interval is the pause between two requests of a client, Timeout limits a request, and Visibility is how long
+	// claims last.
 	Interval, Timeout, Visibility time.Duration
-	// MaxMessages bounds what one claim takes; 12 unless set.
+	// MaxMessages limits the messages per claim. The default is 12.
 	MaxMessages int
-	// NameLifetime is for how long clients use a name, so that no history of one becomes long.
+	// NameLifetime is how long clients use a name. It keeps the history of each name short.
 	NameLifetime time.Duration
 }
 
@@ -51,18 +52,18 @@ type Clients struct {
 	all   sync.WaitGroup
 
 	mu sync.Mutex // guards what follows
-	// faults are answers that no server may give.
+	// faults lists responses that a correct server never returns.
 	faults []string
-	// accepted are acknowledged messages, with their topics; delivered are those that some claim handed out, after the
-	// topic and subscription.
+	// accepted maps acknowledged messages to their topics. delivered holds the messages that a claim returned, prefixed
+	// with the topic and subscription.
 	accepted  map[string]string
 	delivered map[string]bool
 	counts    map[string]int
-	// refusals are the errors after which a call is taken to have had no effect, with their times.
+	// refusals lists, with timestamps, the errors after which a request is assumed to have had no effect.
 	refusals []string
 }
 
-// New makes clients that have not begun.
+// New returns clients that have not been started.
 func New(o Options) *Clients {
 	o.MaxMessages = cmp.Or(o.MaxMessages, 12)
 	began := time.Now()
@@ -85,7 +86,7 @@ func (c *Clients) user(number int) *user {
 	return &user{c, number, rng, make(map[string]*client.Client)}
 }
 
-// client is the SDK's client for the next call: one try, whose outcome is then recorded as it is.
+// client returns the SDK client for the next request. It does not retry, so the outcome of each attempt is recorded.
 func (u *user) client() *client.Client {
 	at := u.o.Endpoint(u.number)
 	if u.sdk[at] == nil {
@@ -118,7 +119,7 @@ func (c *Clients) count(what string, a history.Outcome) {
 	c.counts[what+" "+[...]string{"unknown", "ok", "refused", "void"}[a]]++
 }
 
-// noteError notes an answer that no fault of these tests explains, and what a refusal said.
+// noteError records rejections, and errors that the injected faults cannot explain.
 func (u *user) noteError(what string, err error) {
 	if err != nil && history.OutcomeOf(err) == history.NoEffect && !errors.Is(err, client.ErrClaimLost) {
 		u.mu.Lock()
@@ -135,7 +136,7 @@ func configOf(segments int) client.TopicConfig {
 	return client.TopicConfig{Scaling: &client.Scaling{MinSegments: &segments}}
 }
 
-// SetUp makes the topics and subscriptions.
+// SetUp creates the topics and subscriptions.
 func (c *Clients) SetUp(ctx context.Context, t *testing.T, segments int) {
 	t.Helper()
 	u := c.user(0)
@@ -157,11 +158,11 @@ func (c *Clients) SetUp(ctx context.Context, t *testing.T, segments int) {
 	}
 }
 
-// Kinds is how many clients there are for each of Start's.
+// Kinds is the number of clients in each set that Start starts.
 const Kinds = 9
 
-// Start lets the clients begin, Kinds of them for each: producers of messages, of references and of delayed messages,
-// a consumer for each subscription, and who reads, makes and deletes topics and subscriptions.
+// Start starts the given number of client sets. A set has Kinds clients: producers of messages, references and delayed
+// messages, a consumer for each subscription, and clients that read, create and delete topics and subscriptions.
 func (c *Clients) Start(ctx context.Context, each int) {
 	number := 1
 	run := func(do func(context.Context, *user)) {
@@ -224,10 +225,11 @@ func (c *Clients) Split(ctx context.Context, t *testing.T) {
 	}
 }
 
-// retryTimeouts is for how many Patiences something that fails is tried, where nothing is disturbed.
+// retryTimeouts is how long a failing request is retried once the faults have stopped, as a multiple of
+// Options.Timeout.
 const retryTimeouts = 10
 
-// retry makes a call until it does not fail; the last error if it goes on failing.
+// retry repeats call until it succeeds. If it keeps failing, retry returns the last error.
 func (c *Clients) retry(ctx context.Context, call func() error) error {
 	for end := time.Now().Add(retryTimeouts * c.o.Timeout); ; {
 		err := call()
@@ -258,7 +260,7 @@ func (u *user) drain(ctx context.Context, topic, sub string) error {
 	return nil
 }
 
-// Judge reads and consumes what is left, without faults, and checks everything by the models.
+// Judge reads and consumes the remaining messages, without faults, and checks the whole history against the models.
 func (c *Clients) Judge(ctx context.Context, t *testing.T, o history.Options, repeat string) *history.History {
 	t.Helper()
 	var last sync.WaitGroup

@@ -11,13 +11,13 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-// Ledger is what the clients knew at one time.
+// Ledger is a snapshot of what the clients have observed.
 type Ledger struct {
 	*history.History
 	accepted map[string]string
 }
 
-// Ledger is what the clients know now.
+// Ledger returns a snapshot of what the clients have observed so far.
 func (c *Clients) Ledger() Ledger {
 	c.mu.Lock()
 	accepted := maps.Clone(c.accepted)
@@ -25,7 +25,8 @@ func (c *Clients) Ledger() Ledger {
 	return Ledger{c.rec.History(), accepted}
 }
 
-// acks has the bodies that a consumer of a subscription tried to acknowledge, and whether it is known to have done so.
+// acks returns the bodies that a consumer of the subscription tried to ack, and whether each ack is known to have
+// succeeded.
 func (l Ledger) acks(topic, sub string) map[string]bool {
 	bodies := make(map[queue.MessageID]string)
 	for _, claim := range l.Claims {
@@ -44,8 +45,9 @@ func (l Ledger) acks(topic, sub string) map[string]bool {
 	return acks
 }
 
-// JudgeCopy consumes from a server whose data was copied from the clients' own between two ledgers. It has every message
-// that was accepted before. Each subscription gets those that it had not acknowledged after, and none that it had before.
+// JudgeCopy consumes from a server whose data was copied between two ledger snapshots. The copy must contain every
+// message accepted before the first snapshot. Each subscription must deliver those still unacked at the second
+// snapshot, and none that was acked at the first.
 func JudgeCopy(ctx context.Context, t *testing.T, c *client.Client, before, after Ledger) {
 	t.Helper()
 	for topic, subs := range Subscriptions() {

@@ -20,11 +20,11 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/process"
 )
 
-// failing stands before a server and fails calls whose path ends as asked, after so many that it lets through.
+// failing wraps a server and fails requests whose path has a given suffix.
 type failing struct {
 	server *httputil.ReverseProxy
 	suffix string
-	// through are let through, then fails fail, then all go through again.
+	// The first through requests succeed, the next fails requests fail, and all later ones succeed.
 	through, fails, seen atomic.Int64
 }
 
@@ -39,7 +39,7 @@ func (f *failing) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.server.ServeHTTP(w, r)
 }
 
-// TestLastLookFails: what looks for the last time, when nothing is disturbed, says so if it cannot, and goes on where it can again.
+// TestLastLookFails checks that the final read and drain retry transient failures and report persistent ones.
 func TestLastLookFails(t *testing.T) {
 	t.Parallel()
 	s := process.New(t)
@@ -67,8 +67,8 @@ func TestLastLookFails(t *testing.T) {
 		name, suffix   string
 		through, fails int64
 		look           func(*user) error
-		// told is in the error; "" is none.
-		told string
+		// wantErr is a substring of the expected error, or "" if no error is expected.
+		wantErr string
 	}{
 		{"nothing", "/none", 0, 0, toEnd, ""},
 		{"segments", "/segments", 0, 1 << 40, toEnd, "list the segments"},
@@ -87,15 +87,15 @@ func TestLastLookFails(t *testing.T) {
 			front := httptest.NewServer(f)
 			defer front.Close()
 			o := Options{Endpoint: func(int) string { return front.URL }, Interval: 5 * time.Millisecond, Timeout: 50 * time.Millisecond, Visibility: time.Second}
-			if c.told == "" {
+			if c.wantErr == "" {
 				o.Timeout = 10 * time.Second
 			}
 			clients := New(o)
 			u := clients.user(0)
 			defer u.close()
 			err := c.look(u)
-			if (err == nil) != (c.told == "") || err != nil && !strings.Contains(err.Error(), c.told) {
-				t.Errorf("%v, want %q", err, c.told)
+			if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
+				t.Errorf("%v, want %q", err, c.wantErr)
 			}
 			seen := 0
 			for _, r := range clients.rec.History().Reads {
@@ -108,7 +108,7 @@ func TestLastLookFails(t *testing.T) {
 	}
 }
 
-// TestNotesThatBreakOff: what a holder did is all there, or the test knows.
+// TestNotesThatBreakOff checks that an incomplete holder log is reported as an error.
 func TestNotesThatBreakOff(t *testing.T) {
 	const whole = `{"Number":1}` + "\n"
 	for _, c := range []struct {

@@ -16,15 +16,15 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/proxy"
 )
 
-// drawings is where histories that are not right are drawn.
+// drawings is the directory for visualizations of histories that fail the check.
 var drawings = filepath.Join("..", "..", "..", "out", "histories") //checks:state it is never changed
 
-// round is how long one of a test's rounds is disturbed and then left alone.
+// round is the duration of one round: a fault, then a recovery period.
 const round = 800 * time.Millisecond
 
-// TestServer kills, stops and cuts off one server on the embedded store for SPILLWAY_HISTORY_ROUNDS rounds (6), while
-// clients, each behind a proxy of its own, record what they are answered. SPILLWAY_SEED decides what they do, and
-// the faults; their moments are the machine's.
+// TestServer kills, pauses and partitions one server on the embedded store for SPILLWAY_HISTORY_ROUNDS rounds (default
+// 6), while clients, each behind its own proxy, record the responses. SPILLWAY_SEED determines the requests and the
+// faults, but not their timing.
 func TestServer(t *testing.T) {
 	t.Parallel()
 	seed := process.Number(t, "SPILLWAY_SEED", int(time.Now().UnixNano()&0xffffff))
@@ -82,9 +82,9 @@ func TestServer(t *testing.T) {
 		}
 	}
 	c.Stop()
-	h := c.Judge(ctx, t, history.Options{Tolerance: clocks, Dir: drawings, Label: fmt.Sprintf("server-%d", seed)},
+	h := c.Judge(ctx, t, history.Options{Tolerance: clockTolerance, Dir: drawings, Label: fmt.Sprintf("server-%d", seed)},
 		fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_HISTORY_ROUNDS=%d go test ./tests/crash/linearizability -run TestServer", seed, rounds))
-	wanted(t, h)
+	checkCoverage(t, h)
 }
 
 func signal(t *testing.T, s *process.Server, sig syscall.Signal) {
@@ -94,11 +94,11 @@ func signal(t *testing.T, s *process.Server, sig syscall.Signal) {
 	}
 }
 
-// clocks is how far the times of one machine are apart: the server tells milliseconds.
-const clocks = 5 * time.Millisecond
+// clockTolerance is the tolerance for timestamps on one machine. The server reports them in milliseconds.
+const clockTolerance = 5 * time.Millisecond
 
-// wanted holds that the run was worth something: calls of all kinds were answered, and some were not.
-func wanted(t *testing.T, h *history.History) {
+// checkCoverage checks that the run was meaningful: requests of every kind got a response, and some requests got none.
+func checkCoverage(t *testing.T, h *history.History) {
 	t.Helper()
 	lost := 0
 	for _, p := range h.Produces {

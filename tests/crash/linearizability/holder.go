@@ -29,7 +29,7 @@ import (
 // leaseName is the lease that holders take.
 const leaseName = "history"
 
-// logEntry is a line that a holder writes: an operation that began, or, under the same number, ended.
+// logEntry is a line of a holder's log. It records the start or, under the same number, the end of an operation.
 type logEntry struct {
 	Number int
 	Ended  bool
@@ -46,12 +46,13 @@ func monotonic() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// LeaseUsers say who takes leases in one process.
+// LeaseUsers configures the lease users of one process.
 type LeaseUsers struct {
-	// Count is how many there are, Process the number of their process; what they do is drawn by Seed and their numbers.
+	// Count is the number of users and Process identifies their process. Seed and these numbers determine their
+	// actions.
 	Count, Process int
 	Seed           uint64
-	// TTL is the lease's.
+	// TTL is the lease's time to live.
 	TTL time.Duration
 }
 
@@ -84,7 +85,7 @@ func Hold(ctx context.Context, store meta.Store, out io.Writer, k LeaseUsers) er
 	return h.failed()
 }
 
-// holder writes the notes of one process.
+// holder writes the log of one process.
 type holder struct {
 	stop   context.CancelFunc
 	mu     sync.Mutex // guards what follows
@@ -99,7 +100,7 @@ func (h *holder) failed() error {
 	return h.broken
 }
 
-// step notes that a step begins, makes it, and notes what it answered.
+// step logs the start of an operation, runs it, and logs its result.
 func (h *holder) step(op history.Lease, do func(*history.Lease)) {
 	h.mu.Lock()
 	h.number++
@@ -119,7 +120,7 @@ func (h *holder) write(n logEntry) {
 		_, err = h.out.Write(append(line, '\n')) // one write: a line is whole, or its end is missing
 	}
 	if err != nil {
-		// What goes on unnoted would be judged as if it had not been.
+		// An operation that is missing from the log would be treated as if it had never run.
 		h.broken = fmt.Errorf("write a note: %w", err)
 		h.stop()
 	}
@@ -131,11 +132,11 @@ type Holder struct {
 	cmd  *exec.Cmd
 	read sync.WaitGroup
 	log  []logEntry
-	// broken is the first thing in its output that is no note, and not the cut end of one.
+	// broken is the error for the first output that is neither a log entry nor a truncated last entry.
 	broken error
 }
 
-// StartHolder starts a process that writes Hold's notes to its standard output. It ends with the test at the latest.
+// StartHolder starts a process that writes Hold's log to its standard output. The process does not outlive the test.
 func StartHolder(t *testing.T, cmd *exec.Cmd) *Holder {
 	t.Helper()
 	h := &Holder{t: t, cmd: cmd}
@@ -154,8 +155,8 @@ func StartHolder(t *testing.T, cmd *exec.Cmd) *Holder {
 	return h
 }
 
-// readLog reads notes to their end. The last line of a process that was killed may be cut; anything else that is not
-// a note is an error, as notes would be missing.
+// readLog reads log entries until EOF. The last line of a killed process may be truncated. Any other invalid line is an
+// error, because entries would be missing.
 func readLog(out io.Reader) ([]logEntry, error) {
 	var notes []logEntry
 	for lines := bufio.NewReader(out); ; {
@@ -182,8 +183,8 @@ func (h *Holder) Signal(t *testing.T, sig syscall.Signal) {
 	}
 }
 
-// Kill ends the process as a power cut would. It fails the test if the process had ended by itself, or its notes cannot be read: what
-// it did is then not all there.
+// Kill kills the process. It fails the test if the process had already exited or its log is unreadable, because the
+// history would then be incomplete.
 func (h *Holder) Kill() {
 	h.t.Helper()
 	if h.cmd.ProcessState != nil {
@@ -200,7 +201,7 @@ func (h *Holder) Kill() {
 	}
 }
 
-// Leases are what holders did that have ended.
+// Leases returns the combined history of holders that have exited.
 func Leases(holders ...*Holder) *history.History {
 	out := &history.History{}
 	for _, h := range holders {
@@ -222,7 +223,7 @@ func Leases(holders ...*Holder) *history.History {
 	return out
 }
 
-// JudgeLeases checks what holders did by the model.
+// JudgeLeases checks the holders' history against the lease model.
 func JudgeLeases(t *testing.T, h *history.History, o history.Options, least int) {
 	t.Helper()
 	rep, err := history.Check(h, o)

@@ -19,7 +19,8 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/process"
 )
 
-// What the environment says to a test's binary that is to be a holder: the store's file, the process' number and the seed.
+// These environment variables make the test binary act as a holder. They contain the store's file, the process number
+// and the seed.
 const (
 	envStore  = "SPILLWAY_HOLD_STORE"
 	envNumber = "SPILLWAY_HOLD_NUMBER"
@@ -55,7 +56,7 @@ func holdStore(file string) error {
 	return errors.Join(err, store.Close())
 }
 
-// leaseTTL is short, so that it ends often.
+// leaseTTL is short so that the lease expires often.
 const leaseTTL = 150 * time.Millisecond
 
 // TestLeases kills and stops a process whose keepers take a lease in the embedded store, for as many rounds as

@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 )
 
-// namer makes, deletes, finds and lists names that nothing else uses.
+// namer creates, deletes, gets and lists names that no other kind of client uses.
 type namer struct{}
 
 func (*namer) call(ctx context.Context, u *user) {
@@ -47,14 +47,13 @@ func (*namer) call(ctx context.Context, u *user) {
 	pending.End(func(op *history.Name) { op.Outcome, op.ID = a, string(id) })
 }
 
-// subscriber makes, deletes, finds and lists a subscription that nothing else uses, and makes and deletes the topic
-// that it is in.
+// subscriber creates, deletes, gets and lists a dedicated subscription, and creates and deletes its topic.
 type subscriber struct {
-	// made counts its creations; config is what the last one asked for.
+	// made counts the create requests. config is the configuration of the last one.
 	made, config int
 }
 
-// perSubscriber is how many creations of one client differ from one another.
+// perSubscriber is the number of distinct configurations that one client uses.
 const perSubscriber = 1000
 
 func (s *subscriber) call(ctx context.Context, u *user) {
@@ -106,8 +105,8 @@ func (s *subscriber) call(ctx context.Context, u *user) {
 	pending.End(func(op *history.Name) { op.Outcome, op.ID = a, id })
 }
 
-// identity tells a subscription from others of its name: the API shows no id of it. Those of one config are made by one client, some
-// milliseconds apart.
+// identity distinguishes subscriptions with the same name, since the API exposes no ID. Subscriptions with the same
+// configuration are created by one client, at least milliseconds apart.
 func identity(s *client.Subscription) string {
 	if s == nil || s.Config.MaxInFlight == nil {
 		return ""
@@ -115,7 +114,7 @@ func identity(s *client.Subscription) string {
 	return fmt.Sprintf("%d/%d", s.CreatedAt, *s.Config.MaxInFlight)
 }
 
-// topic makes or deletes a subscriber's topic, a name like any other.
+// topic creates or deletes a subscriber's topic, and records it like any other name operation.
 func (*subscriber) topic(ctx context.Context, u *user, op history.Name) error {
 	pending := u.rec.Name(op)
 	var id queue.TopicID

@@ -25,7 +25,7 @@ type changer struct {
 	made []*client.SegmentChange
 }
 
-// run changes until stop is closed. A change may be refused for what others have changed, and for the bounds.
+// run changes segments until stop is closed. The server may reject a change because of a concurrent change or a limit.
 func (c *changer) run(ctx context.Context, stop <-chan struct{}) error {
 	for !closed(stop) {
 		open, err := openSegments(ctx, c.client, c.topic)
@@ -97,14 +97,14 @@ func policies(ctx context.Context, c *client.Client, topic string, rng *rand.Ran
 	return nil
 }
 
-// seeks moves a subscription that nobody reads of to its beginning, in one way after another.
+// seeks repeatedly rewinds an unconsumed subscription to its beginning, using each kind of seek in turn.
 func seeks(ctx context.Context, c *client.Client, sub string, began time.Time, rng *rand.Rand, stop <-chan struct{}) error {
 	for !closed(stop) {
 		to := client.Position{Word: client.Earliest}
 		if rng.IntN(2) == 0 {
 			to = client.Position{Time: wire.Time(queue.MillisOf(began))}
 		}
-		if err := c.Seek(ctx, work, sub, to); err != nil && !over(err) {
+		if err := c.Seek(ctx, work, sub, to); err != nil && !isRetryable(err) {
 			return fmt.Errorf("seek of %s: %w", sub, err)
 		}
 		_ = pause(ctx, time.Duration(rng.IntN(300))*time.Millisecond)
@@ -124,7 +124,7 @@ func openSegments(ctx context.Context, c *client.Client, topic string) ([]client
 	return out, nil
 }
 
-// tiles says whether open segments own each slot exactly once.
+// tiles returns an error unless the open segments own each slot exactly once.
 func tiles(open []client.Segment) error {
 	next := uint32(0)
 	for _, seg := range open {
@@ -147,8 +147,7 @@ func ranges(open []client.Segment) []queue.SlotRange {
 	return out
 }
 
-// readAll reads the whole log of a topic, segment by segment, and checks offsets, lineage and events on the
-// way. It says what is wrong.
+// readAll reads the whole log of a topic, segment by segment, and reports violations in offsets, lineage and events.
 func readAll(ctx context.Context, c *client.Client, topic string) (log map[string][]found, wrong []string, err error) {
 	log = map[string][]found{}
 	byID := map[queue.SegmentID]*client.Segment{}
@@ -193,8 +192,8 @@ func readAll(ctx context.Context, c *client.Client, topic string) (log map[strin
 	return log, append(wrong, told...), err
 }
 
-// lineage holds segments and events against one another: each sealed segment was replaced by exactly one
-// change, each that has predecessors was made by one, and all agree.
+// lineage checks that segments and events agree: exactly one change replaced each sealed segment, and exactly one
+// created each segment that has predecessors.
 func lineage(ctx context.Context, c *client.Client, topic string, byID map[queue.SegmentID]*client.Segment) (wrong []string, err error) {
 	sealedBy, madeBy := map[queue.SegmentID]string{}, map[queue.SegmentID]string{}
 	for e, err := range c.Events(ctx, topic) {

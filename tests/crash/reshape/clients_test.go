@@ -11,9 +11,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// over reports whether a call that failed with err was cut off by the end of the server, or met what such a one
-// has left: it may be made again.
-func over(err error) bool {
+// isRetryable reports whether err was caused by a server kill or by the state it left behind, so that the request may
+// be retried.
+func isRetryable(err error) bool {
 	var api *client.APIError
 	return err != nil && (!errors.As(err, &api) || api.Code == queue.CodeIdempotencyInProgress)
 }
@@ -29,7 +29,7 @@ type producer struct {
 	delay  time.Duration
 }
 
-// batch makes the next messages.
+// batch returns the next messages.
 func (p *producer) batch(most int, guarded bool) (keys []string, ns []int, out []client.Message) {
 	for range 1 + p.rng.IntN(most) {
 		key := "-" + p.name
@@ -52,8 +52,8 @@ func (p *producer) batch(most int, guarded bool) (keys []string, ns []int, out [
 	return keys, ns, out
 }
 
-// calls makes one guarded call after another. Each is made until it has an answer; once it has one it is now
-// and then made again, as if the answer had been lost, and has to be answered the same.
+// calls sends guarded requests one at a time and retries each until it gets a response. It sometimes repeats a
+// completed request, as if the response had been lost, and expects the same response.
 func (p *producer) calls(ctx context.Context, stop <-chan struct{}, guard func(n uint64) client.Guard) error {
 	for call := uint64(1); !closed(stop); call++ {
 		keys, ns, messages := p.batch(12, true)
@@ -76,7 +76,7 @@ func (p *producer) calls(ctx context.Context, stop <-chan struct{}, guard func(n
 				_ = pause(ctx, time.Duration(p.rng.IntN(300))*time.Millisecond)
 				continue
 			}
-			if !over(err) {
+			if !isRetryable(err) {
 				return fmt.Errorf("%s: call %d: %w", p.name, call, err)
 			}
 			if closed(stop) && errors.Is(err, client.CodeError(queue.CodeIdempotencyInProgress)) {
@@ -98,12 +98,12 @@ func (p *producer) calls(ctx context.Context, stop <-chan struct{}, guard func(n
 	return nil
 }
 
-// loose makes calls without a guard; one whose answer is lost is not made again.
+// loose sends unguarded requests and does not retry them.
 func (p *producer) loose(ctx context.Context, stop <-chan struct{}) error {
 	for !closed(stop) {
 		keys, ns, messages := p.batch(5, false)
 		results, err := p.client.Produce(ctx, p.ledger.topic, messages, client.Guard{})
-		if err != nil && !over(err) {
+		if err != nil && !isRetryable(err) {
 			return fmt.Errorf("%s: %w", p.name, err)
 		}
 		for i := range results {
@@ -150,8 +150,7 @@ const (
 	claimWait  = 300 * time.Millisecond
 )
 
-// consumer claims, and acks, releases or forgets what it gets, until everything that was acknowledged is
-// consumed.
+// consumer claims messages and acks, releases or abandons them, until every acknowledged message is consumed.
 type consumer struct {
 	ledger *ledger
 	sub    string
@@ -171,7 +170,7 @@ func (c *consumer) run(ctx context.Context, stop <-chan struct{}) error {
 		}
 		got, err := c.client.Claim(ctx, c.ledger.topic, c.sub, o)
 		c.ledger.deliver(c.sub, got)
-		if err != nil && !over(err) {
+		if err != nil && !isRetryable(err) {
 			return fmt.Errorf("claim of %s: %w", c.sub, err)
 		}
 		if err := c.settle(ctx, got, drain); err != nil {
@@ -201,7 +200,7 @@ func (c *consumer) settle(ctx context.Context, got []*client.Received, drain boo
 	}
 	if len(acks) > 0 {
 		results, err := c.client.Ack(ctx, c.ledger.topic, c.sub, acks)
-		if err != nil && !over(err) {
+		if err != nil && !isRetryable(err) {
 			return err
 		}
 		for i := range results {
@@ -210,7 +209,7 @@ func (c *consumer) settle(ctx context.Context, got []*client.Received, drain boo
 	}
 	if len(releases) > 0 {
 		o := client.ReleaseOptions{HasDelay: true, Delay: time.Duration(c.rng.IntN(200)) * time.Millisecond}
-		if _, err := c.client.Release(ctx, c.ledger.topic, c.sub, releases, o); err != nil && !over(err) {
+		if _, err := c.client.Release(ctx, c.ledger.topic, c.sub, releases, o); err != nil && !isRetryable(err) {
 			return err
 		}
 	}

@@ -15,7 +15,8 @@ import (
 
 const contested = "contested"
 
-// TestContradictions makes changes that cannot all be: of the same segments at once, and of a topic that goes.
+// TestContradictions makes conflicting changes: concurrent changes to the same segments, and changes to a topic that is
+// being deleted.
 func TestContradictions(t *testing.T) {
 	s := newServer(t)
 	s.Start()
@@ -23,8 +24,8 @@ func TestContradictions(t *testing.T) {
 	t.Run("deleted topic", func(t *testing.T) { deleteUnderSplits(t, s.client(1)) })
 }
 
-// changeTheSame: of many who would change the same segments at once one does, others are told why not, and
-// the ring is whole.
+// changeTheSame checks that one of several concurrent changes to the same segments succeeds, that the others are
+// rejected with a reason, and that the ring stays complete.
 func changeTheSame(t *testing.T, c *client.Client) {
 	if _, err := c.CreateTopic(t.Context(), contested, client.TopicConfig{Scaling: &client.Scaling{MinSegments: client.Of(4), MaxSegments: client.Of(9)}}); err != nil {
 		t.Fatal(err)
@@ -79,8 +80,7 @@ func changeTheSame(t *testing.T, c *client.Client) {
 	}
 }
 
-// allAtOnce makes changes at once and gives those that were made; the rest must be refused with a reason that
-// says so.
+// allAtOnce runs changes concurrently and returns those that succeeded. The others must be rejected as conflicts.
 func allAtOnce(t *testing.T, changes []func() (*client.SegmentChange, error)) []*client.SegmentChange {
 	t.Helper()
 	var mu sync.Mutex
@@ -104,8 +104,8 @@ func allAtOnce(t *testing.T, changes []func() (*client.SegmentChange, error)) []
 	return made
 }
 
-// deleteUnderSplits deletes topics under splits, producers and a seek. A name that is made anew has
-// nothing of the old one, and the deleted topic's calls are told that it is gone.
+// deleteUnderSplits deletes topics during splits, produce requests and a seek. A re-created topic must contain nothing
+// of the old one, and requests to the deleted topic must report that it is gone.
 func deleteUnderSplits(t *testing.T, c *client.Client) {
 	gone := []error{client.ErrTopicNotFound, client.ErrTopicSealed, client.ErrSubscriptionNotFound, client.ErrSegmentSealed, client.ErrSegmentNotFound, client.CodeError(queue.CodeConflict), client.ErrSegmentBounds}
 	var unexpected atomic.Int32
@@ -162,7 +162,7 @@ func deleteUnderSplits(t *testing.T, c *client.Client) {
 		check("delete", c.DeleteTopic(t.Context(), work))
 		close(stop)
 		wg.Wait()
-		// One may have been half-way when the topic went.
+		// A request may have been in progress when the topic was deleted.
 		if _, err := c.GetTopic(t.Context(), work); !errors.Is(err, client.ErrTopicNotFound) {
 			t.Errorf("round %d: after the delete: %v", round, err)
 		}

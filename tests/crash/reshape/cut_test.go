@@ -7,14 +7,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// cut is a subscription that was made from the latest message on while segments changed.
+// cut is a subscription that was created at the latest message while segments were changing.
 type cut struct {
 	name     string
-	from, to time.Time // when its making was asked for, and answered
+	from, to time.Time // when the create request was sent, and when it returned
 	ready    chan struct{}
 }
 
-// laterSubscription makes one after a while.
+// laterSubscription creates such a subscription after a delay.
 func (r *run) laterSubscription(after time.Duration) *cut {
 	c := &cut{name: "cut", ready: make(chan struct{})}
 	r.work.subscribe(c.name, true)
@@ -31,8 +31,8 @@ func (r *run) laterSubscription(after time.Duration) *cut {
 	return c
 }
 
-// check takes everything that the subscription has: all that was sent after it was made, nothing that was
-// acknowledged before.
+// check drains the subscription. It must deliver every message sent after its creation, and none acknowledged before
+// it.
 func (c *cut) check(r *run) {
 	r.t.Helper()
 	<-c.ready
@@ -66,9 +66,9 @@ func (c *cut) check(r *run) {
 		}
 	}
 	if len(early) > 0 {
-		r.work.fault("cut: %d messages of before it, such as %s", len(early), strings.Join(early[:min(5, len(early))], " "))
+		r.work.violation("cut: %d messages of before it, such as %s", len(early), strings.Join(early[:min(5, len(early))], " "))
 	}
 	if len(lost) > 0 {
-		r.work.fault("cut: %d messages of after it are missing, such as %s", len(lost), strings.Join(lost[:min(5, len(lost))], " "))
+		r.work.violation("cut: %d messages of after it are missing, such as %s", len(lost), strings.Join(lost[:min(5, len(lost))], " "))
 	}
 }

@@ -1,4 +1,4 @@
-// Package reshape changes the segments of a topic all the time, by hand and by the leader, while producers and
-// consumers work and the server is killed, and holds what they saw against the promises of docs/guides/scaling.md:
-// nothing lost or doubled, each key in order, no call refused because of a change, every change told.
+// Package reshape continuously splits and merges a topic's segments, manually and through the leader, while producers
+// and consumers run and the server is killed. It checks the guarantees of docs/guides/scaling.md: no message is lost or
+// duplicated, each key stays in order, no request is rejected because of a change, and every change is reported.
 package reshape

@@ -15,11 +15,12 @@ import (
 type sent struct {
 	key string
 	n   int // its place among those of the key, from 0; the key's are sent one after another
-	// id is the answer's; acked says that there was one. due is when a delayed one may be seen.
+	// id comes from the response, and acked reports that there was one. due is when a delayed message may become
+	// visible.
 	id    client.MessageID
 	acked bool
 	due   time.Time
-	// from and to are when it was sent for the first time, and when it was answered.
+	// from is the time of the first attempt, and to the time of the response.
 	from, to time.Time
 	guarded  bool
 }
@@ -33,11 +34,11 @@ type ledger struct {
 	wrong []string
 }
 
-// seen is what a subscription gave.
+// seen records what a subscription delivered.
 type seen struct {
 	keyed bool
-	// claims are the unsettled deliveries by body; done those whose ack was sent; acked those whose ack was
-	// answered; got the number of deliveries.
+	// claims holds the unsettled deliveries by body, done those whose ack was sent, and acked those whose ack was
+	// confirmed. got counts deliveries.
 	claims map[string]client.Received
 	done   map[string]queue.ClaimID
 	acked  map[string]bool
@@ -65,8 +66,8 @@ func (l *ledger) subscribe(name string, keyed bool) {
 
 const maxWrong = 30
 
-// fault notes what breaks a promise. The caller has the lock.
-func (l *ledger) fault(format string, args ...any) {
+// violation records a violated guarantee. The caller holds the lock.
+func (l *ledger) violation(format string, args ...any) {
 	if len(l.wrong) < maxWrong {
 		l.wrong = append(l.wrong, l.topic+": "+fmt.Sprintf(format, args...))
 	}
@@ -85,14 +86,14 @@ func (l *ledger) answer(key string, n int, r *client.Result, delay time.Duration
 	defer l.mu.Unlock()
 	m := l.sent[bodyOf(key, n)]
 	if r.Err != nil {
-		l.fault("message %s/%d was refused: %v", key, n, r.Err)
+		l.violation("message %s/%d was refused: %v", key, n, r.Err)
 		return
 	}
 	m.acked, m.to, m.id = true, time.Now(), r.ID
 	m.due = m.from.Add(delay)
 }
 
-// deliver judges a claim's messages.
+// deliver validates the messages of a claim.
 func (l *ledger) deliver(sub string, got []*client.Received) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,23 +105,23 @@ func (l *ledger) deliver(sub string, got []*client.Received) {
 		of := l.sent[body]
 		switch {
 		case m.Err != nil:
-			l.fault("%s: message %s: %v", sub, m.ID, m.Err)
+			l.violation("%s: message %s: %v", sub, m.ID, m.Err)
 			continue
 		case of == nil:
-			l.fault("%s: a message that nobody sent: %q", sub, body)
+			l.violation("%s: a message that nobody sent: %q", sub, body)
 			continue
 		case of.key[0] != '-' && of.key != string(m.Key):
-			l.fault("%s: %s has the key %q", sub, body, m.Key)
+			l.violation("%s: %s has the key %q", sub, body, m.Key)
 		case of.acked && of.id != (client.MessageID{}) && of.id != m.ID:
-			l.fault("%s: %s is %s, was acknowledged as %s", sub, body, m.ID, of.id)
+			l.violation("%s: %s is %s, was acknowledged as %s", sub, body, m.ID, of.id)
 		case now.Before(of.due):
-			l.fault("%s: %s came %v early", sub, body, of.due.Sub(now))
+			l.violation("%s: %s came %v early", sub, body, of.due.Sub(now))
 		}
 		if s.acked[body] {
-			l.fault("%s: %s comes again after its ack", sub, body)
+			l.violation("%s: %s comes again after its ack", sub, body)
 		}
 		if c, held := s.claims[body]; held && c.Receipt.Claim != m.Receipt.Claim && c.ClaimExpires.After(now) {
-			l.fault("%s: %s is in two claims", sub, body)
+			l.violation("%s: %s is in two claims", sub, body)
 		}
 		if s.keyed && of.key[0] != '-' {
 			l.inOrder(sub, s, of, m, here, now)
@@ -131,8 +132,7 @@ func (l *ledger) deliver(sub string, got []*client.Received) {
 	}
 }
 
-// inOrder judges a delivery to a subscription in order by key. here are the messages that came before it in
-// the same answer.
+// inOrder validates a delivery on a key-ordered subscription. here holds the earlier messages of the same response.
 func (l *ledger) inOrder(sub string, s *seen, of *sent, m *client.Received, here map[string]bool, now time.Time) {
 	for s.done[bodyOf(of.key, s.next[of.key])] != (queue.ClaimID{}) {
 		s.next[of.key]++
@@ -140,14 +140,14 @@ func (l *ledger) inOrder(sub string, s *seen, of *sent, m *client.Received, here
 	for n := s.next[of.key]; n < of.n; n++ {
 		earlier := bodyOf(of.key, n)
 		if s.done[earlier] == (queue.ClaimID{}) && !here[earlier] && l.sent[earlier] != nil {
-			l.fault("%s: %s comes before %s is done (deliveries of that: %d)", sub, m.Body, earlier, s.got[earlier])
+			l.violation("%s: %s comes before %s is done (deliveries of that: %d)", sub, m.Body, earlier, s.got[earlier])
 		}
 	}
 	for n := s.next[of.key]; n <= of.n+64; n++ {
 		other := bodyOf(of.key, n)
-		// Several of a key may come together, in one answer.
+		// One response may contain several messages of a key.
 		if c, held := s.claims[other]; held && !here[other] && c.Receipt.Claim != m.Receipt.Claim && c.ClaimExpires.After(now) {
-			l.fault("%s: %s comes while %s of its key is claimed", sub, m.Body, other)
+			l.violation("%s: %s comes while %s of its key is claimed", sub, m.Body, other)
 		}
 	}
 }
@@ -163,8 +163,7 @@ func (l *ledger) settle(sub string, m *client.Received, ack bool) {
 	}
 }
 
-// ack notes the answer to an ack. One that did not count is as if it had not been sent, so that the message is
-// to come again.
+// ack records the result of an ack. An ack that had no effect counts as not sent, so the message must be redelivered.
 func (l *ledger) ack(sub string, m *client.Received, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -179,7 +178,7 @@ func (l *ledger) ack(sub string, m *client.Received, err error) {
 	}
 }
 
-// missing gives the messages that were acknowledged to their producers and are not done.
+// missing returns the messages that were acknowledged to their producers and are not done.
 func (l *ledger) missing(sub string) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -199,18 +198,18 @@ type found struct {
 	epoch queue.Epoch
 }
 
-// balance holds the log against what was sent.
+// balance compares the log with the messages that were sent.
 func (l *ledger) balance(log map[string][]found) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for body, places := range log {
 		switch m := l.sent[body]; {
 		case m == nil:
-			l.fault("the log has %q, which nobody sent", body)
+			l.violation("the log has %q, which nobody sent", body)
 		case len(places) > 1:
-			l.fault("%s is in the log %d times: %v", body, len(places), places)
+			l.violation("%s is in the log %d times: %v", body, len(places), places)
 		case m.acked && m.id != (client.MessageID{}) && m.id != places[0].id:
-			l.fault("%s is at %v, was acknowledged as %v", body, places[0].id, m.id)
+			l.violation("%s is at %v, was acknowledged as %v", body, places[0].id, m.id)
 		}
 	}
 	last := map[string]found{}
@@ -219,14 +218,14 @@ func (l *ledger) balance(log map[string][]found) {
 		m, places := l.sent[body], log[body]
 		if len(places) == 0 {
 			if m.acked {
-				l.fault("%s was acknowledged as %v and is lost", body, m.id)
+				l.violation("%s was acknowledged as %v and is lost", body, m.id)
 			}
 			continue
 		}
 		at, before := places[0], last[m.key]
 		same := at.id.Segment == before.id.Segment
 		if m.key[0] != '-' && m.due.Equal(m.from) && (at.epoch < before.epoch || same && at.id.Offset <= before.id.Offset) {
-			l.fault("%s is at %v of epoch %d, the one before it at %v of epoch %d", body, at.id, at.epoch, before.id, before.epoch)
+			l.violation("%s is at %v of epoch %d, the one before it at %v of epoch %d", body, at.id, at.epoch, before.id, before.epoch)
 		}
 		last[m.key] = at
 	}

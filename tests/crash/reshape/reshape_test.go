@@ -18,9 +18,9 @@ const (
 	later = "later"
 )
 
-// TestReshape works on two topics, of which one is delayed, for SPILLWAY_RESHAPE seconds (5 unless set), with
-// a kill every one to three seconds, while segments split and merge. The seed is printed; SPILLWAY_SEED sets it (who
-// comes first remains the machine's).
+// TestReshape loads two topics, one of them delayed, for SPILLWAY_RESHAPE seconds (default 5) while segments split and
+// merge. It kills the server every one to three seconds. The test prints its seed, and SPILLWAY_SEED sets it. The
+// scheduling order is not reproducible.
 func TestReshape(t *testing.T) {
 	span := time.Duration(process.Number(t, "SPILLWAY_RESHAPE", 5)) * time.Second
 	seed := uint64(process.Number(t, "SPILLWAY_SEED", int(time.Now().UnixNano()&0xffffff)))
@@ -48,7 +48,7 @@ func TestReshape(t *testing.T) {
 	cut.check(r)
 	close(r.drain)
 	r.consumers.Wait()
-	r.judge()
+	r.verify()
 }
 
 // run is one run of the test.
@@ -67,7 +67,7 @@ type run struct {
 	streams              uint64
 }
 
-// rng gives a source of random numbers of its own.
+// rng returns an independent source of random numbers.
 func (r *run) rng() *rand.Rand {
 	r.streams++
 	return rand.New(rand.NewPCG(r.seed, 100+r.streams))
@@ -107,7 +107,7 @@ func (r *run) subscribe(l *ledger, name string, keyed bool, start string) {
 	r.must(err)
 }
 
-// start runs f on its own; its error fails the test.
+// start runs f in a goroutine. An error from f fails the test.
 func (r *run) start(wg *sync.WaitGroup, f func() error) {
 	wg.Go(func() {
 		if err := f(); err != nil {
@@ -174,10 +174,10 @@ func (r *run) changeAll() {
 	r.start(&r.producers, func() error { return seeks(r.ctx, c, "afterwards", began, rng, r.stop) })
 }
 
-// judge reads everything and holds it against the ledgers.
-func (r *run) judge() {
+// verify reads everything and compares it with the ledgers.
+func (r *run) verify() {
 	r.t.Helper()
-	// A subscription that nobody has read of, over all that has happened.
+	// This subscription has not been consumed yet, so it crosses every change.
 	r.consume(r.work, "afterwards", 3, r.drain)
 	r.consumers.Wait()
 	changes := 0
@@ -205,7 +205,7 @@ func (r *run) judge() {
 	}
 }
 
-// ledChanges counts the changes of which the leader's events tell.
+// ledChanges counts the changes that the events attribute to the leader.
 func (r *run) ledChanges() (n int) {
 	for e, err := range r.admin.Events(r.ctx, "") {
 		r.must(err)
@@ -216,8 +216,8 @@ func (r *run) ledChanges() (n int) {
 	return n
 }
 
-// awaitLeader goes on, without kills, until the leader has made a change. One that was killed under its lease
-// keeps the next one from acting for the lease's time, and kills may have come faster than that.
+// awaitLeader continues, without kills, until the leader has made a change. A killed leader blocks its successor until
+// its lease expires, and the kills may have been more frequent than that.
 func (r *run) awaitLeader() {
 	const patience = 3 * scale.LeaderTTL
 	for end := time.Now().Add(patience); r.ledChanges() == 0 && time.Now().Before(end); {

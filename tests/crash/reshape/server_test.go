@@ -15,7 +15,8 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/process"
 )
 
-// server is a process that is killed. It notes every answer of 400 or above to calls that no change may fail.
+// server is the process that the test kills. It records every status of 400 or above for requests that a segment change
+// must not fail.
 type server struct {
 	*process.Server
 	t *testing.T
@@ -29,7 +30,7 @@ func newServer(t *testing.T) *server {
 	return &server{Server: process.New(t), t: t}
 }
 
-// client gives a client of the server that tries each call as often as attempts says.
+// client returns a client that makes the given number of attempts per request.
 func (s *server) client(attempts int) *client.Client {
 	s.t.Helper()
 	c, err := client.New(s.URL(), client.Options{
@@ -43,8 +44,8 @@ func (s *server) client(attempts int) *client.Client {
 	return c
 }
 
-// neverRefused are the ends of paths of calls that no change of segments may fail.
-var neverRefused = []string{"/messages", "/claims", "/ack", "/release", "/records", "/segments", "/events", "/seek"}
+// neverRejected lists the path suffixes of requests that a segment change must not fail.
+var neverRejected = []string{"/messages", "/claims", "/ack", "/release", "/records", "/segments", "/events", "/seek"}
 
 // RoundTrip implements http.RoundTripper.
 func (s *server) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -52,7 +53,7 @@ func (s *server) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil || resp.StatusCode < http.StatusBadRequest {
 		return resp, err
 	}
-	if slices.ContainsFunc(neverRefused, func(end string) bool { return strings.HasSuffix(r.URL.Path, end) }) {
+	if slices.ContainsFunc(neverRejected, func(end string) bool { return strings.HasSuffix(r.URL.Path, end) }) {
 		body, _ := io.ReadAll(resp.Body)
 		_ = resp.Body.Close()
 		resp.Body = io.NopCloser(strings.NewReader(string(body)))

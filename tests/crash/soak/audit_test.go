@@ -20,8 +20,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// audit looks into the data folder of a server that has ended: everything that can be reached must be there. What is
-// there and cannot be reached is for the compactor to remove.
+// audit inspects the data folder of a stopped server. Everything that is referenced must exist. Unreferenced data is
+// left for the compactor to remove.
 func audit(ctx context.Context, dir string, now time.Time) (f compacttest.Findings, err error) {
 	records, err := allRecords(filepath.Join(dir, "meta.db"))
 	if err != nil {
@@ -31,7 +31,7 @@ func audit(ctx context.Context, dir string, now time.Time) (f compacttest.Findin
 	return compacttest.Audit(records, objects, queue.MillisOf(now)), err
 }
 
-// allRecords reads every record of the metadata, and with that holds each against its checksum.
+// allRecords reads every metadata record, which also verifies its checksum.
 func allRecords(path string) (out []meta.Item, err error) {
 	db, err := bolt.Open(path, 0o600, &bolt.Options{ReadOnly: true, Timeout: time.Second})
 	if err != nil {
@@ -56,7 +56,7 @@ func allRecords(path string) (out []meta.Item, err error) {
 	return out, err
 }
 
-// allObjects lists all objects, and reads each, which holds it against its checksum.
+// allObjects lists and reads all objects, which also verifies their checksums.
 func allObjects(ctx context.Context, dir string) (out []string, err error) {
 	store, err := fileblob.Open(dir, time.Now, fileblob.Options{})
 	if err != nil {

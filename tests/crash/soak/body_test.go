@@ -14,7 +14,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// name is a message's: its key, and its number among those of the key. Without a partition key the key begins with "-".
+// name identifies a message by its key and its number within that key. The key starts with "-" if the message has no
+// partition key.
 type name struct {
 	key string
 	n   int
@@ -31,7 +32,7 @@ func parseName(s string) (name, error) {
 	return name{key, n}, nil
 }
 
-// bodyOf makes a body of about size bytes that tells its name and holds its own checksum.
+// bodyOf returns a body of about size bytes that contains its name and its own checksum.
 func bodyOf(of name, size int, rng *rand.Rand) []byte {
 	filler := make([]byte, size)
 	for i := range filler {
@@ -41,7 +42,7 @@ func bodyOf(of name, size int, rng *rand.Rand) []byte {
 	return append(fmt.Appendf(nil, "%s %08x\n", of, sum), filler...)
 }
 
-// parseBody gives the name of a whole body.
+// parseBody verifies a body and returns its name.
 func parseBody(body []byte) (name, error) {
 	head, filler, _ := bytes.Cut(body, []byte("\n"))
 	text, sum, _ := strings.Cut(string(head), " ")
@@ -51,7 +52,7 @@ func parseBody(body []byte) (name, error) {
 	return parseName(text)
 }
 
-// size draws the size of a body: most are small, few are larger than what fits a record of the metadata.
+// size returns a random body size. Most are small; a few are too large for a metadata record.
 func size(rng *rand.Rand) int {
 	switch dice := rng.IntN(100); {
 	case dice < 90:
@@ -69,7 +70,7 @@ type delivered struct {
 	wrong string
 }
 
-// open reads the names of messages. A body that cannot be fetched now leaves its message out.
+// open parses the names of messages. It skips messages whose body cannot be fetched now.
 func open(ctx context.Context, got []*client.Received) []delivered {
 	out := make([]delivered, 0, len(got))
 	for _, m := range got {

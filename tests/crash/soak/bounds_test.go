@@ -12,9 +12,9 @@ import (
 	"time"
 )
 
-// Bounds of what the server may hold once a round has ended, however long it has run: memory of its own (not the
-// mapped file), open files, goroutines. Of the disk it may have three quarters: what nobody reaches any more stays until
-// the compactor has come by, and its files until all in them is as old.
+// Limits on the server's resources after a round, however long it has run: anonymous memory (excluding the mapped
+// file), open files and goroutines. It may use three quarters of the disk, because unreferenced data stays until the
+// compactor runs, and a file stays until everything in it is old enough.
 const (
 	maxMemory     = 400 << 20
 	maxFiles      = 256
@@ -22,7 +22,7 @@ const (
 	reportEvery   = time.Minute
 )
 
-// usage is what the process holds.
+// usage is the resource usage of the process.
 type usage struct{ memory, files, goroutines int64 }
 
 func (s *soak) usage() (u usage) {
@@ -60,7 +60,7 @@ func (s *soak) usage() (u usage) {
 	return u
 }
 
-// bounds holds what the server holds at rest against what it may.
+// bounds checks the idle server's resource usage against the limits.
 func (s *soak) bounds() {
 	s.server.Pool.CloseIdleConnections()
 	_ = pause(s.ctx, 200*time.Millisecond)
@@ -123,15 +123,15 @@ func (s *soak) outLocked() int {
 	return n
 }
 
-// settle is how long the compactor gets, at the end of a run of at least settleAfter, to remove everything that nobody
-// reaches any more.
+// settle is the time that the compactor gets to remove all unreferenced data, at the end of a run of at least
+// settleAfter.
 const (
 	settleAfter = 30 * time.Minute
 	settleFor   = 10 * time.Minute
 )
 
-// close deletes everything, and looks into what is left: nothing that can be reached may be missing, and after a long
-// run nothing else may be there.
+// close deletes everything and audits the data folder. Nothing referenced may be missing, and after a long run nothing
+// unreferenced may remain.
 func (s *soak) close(span time.Duration) {
 	for _, l := range s.long {
 		s.remove(l)
@@ -162,8 +162,8 @@ func (s *soak) close(span time.Duration) {
 	}
 }
 
-// settle lets the compactor look several times, two minutes apart, each time more than a day later: an upload is kept
-// for a day, what is replaced for an hour.
+// settle lets the compactor run several times, two minutes apart, and advances the clock by more than a day each time.
+// Uploads are kept for a day, and replaced data for an hour.
 func (s *soak) settle() {
 	for end := time.Now().Add(settleFor); time.Now().Before(end); _ = pause(s.ctx, 2*time.Minute) {
 		now, most := s.clock.shift()

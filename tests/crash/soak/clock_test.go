@@ -16,8 +16,8 @@ import (
 	"unsafe"
 )
 
-// clock is the server's wall clock: this machine's, off by a shift that the test sets and remembers. Safe for concurrent
-// use.
+// clock is the server's wall clock: the real time plus a shift that the test sets and records. It is safe for
+// concurrent use.
 type clock struct {
 	path string
 	mem  []byte
@@ -27,7 +27,7 @@ type clock struct {
 	most   time.Duration
 }
 
-// shifted is a time in which the shift was by; the last one has no end.
+// shifted is a period with a constant shift. The last period has no end.
 type shifted struct {
 	from, to time.Time
 	by       time.Duration
@@ -50,7 +50,7 @@ func newClock(t *testing.T) *clock {
 	return c
 }
 
-// set jumps, to whole seconds.
+// set changes the shift, in whole seconds.
 func (c *clock) set(by time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -62,14 +62,14 @@ func (c *clock) set(by time.Duration) {
 	c.most = max(c.most, by)
 }
 
-// shift is how far the clock is off now, and the most it ever was.
+// shift returns the current shift and the largest shift so far.
 func (c *clock) shift() (now, most time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.shifts[len(c.shifts)-1].by, c.most
 }
 
-// latest is the latest time that the server's clock can have shown from one time of the machine's clock to another.
+// latest returns the latest time that the server's clock can have shown between two real times.
 func (c *clock) latest(from, to time.Time) time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -90,7 +90,7 @@ func (c *clock) latest(from, to time.Time) time.Time {
 	return latest
 }
 
-// spread is how far apart the least and the most shift from a time until now are.
+// spread returns the difference between the largest and the smallest shift since from.
 func (c *clock) spread(from time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -102,7 +102,7 @@ func (c *clock) spread(from time.Time) time.Duration {
 	return most - least
 }
 
-// forget drops what was before a time.
+// forget drops the periods before the given time.
 func (c *clock) forget(before time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -111,8 +111,8 @@ func (c *clock) forget(before time.Time) {
 	}
 }
 
-// overlay writes what go build -overlay takes: the standard library's time.Now gets a name of its own, and shift.go
-// is added beside it.
+// overlay writes a file for go build -overlay that renames the standard library's time.Now and adds shift.go next to
+// it.
 func overlay(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -18,15 +18,14 @@ const (
 	claimWait  = 500 * time.Millisecond
 )
 
-// consumer claims, and acks, releases, extends or forgets what it gets, until everything that was acknowledged is
-// done.
+// consumer claims messages and acks, releases, extends or abandons them, until every acknowledged message is done.
 type consumer struct {
 	ledger *ledger
 	sub    string
 	client *client.Client
 	rng    *rand.Rand
 	count  *counters
-	// poison is the share of messages, in hundredths, that are given back whatever happens, until they are dead.
+	// poison is the percentage of messages that are always released, until they are dead-lettered.
 	poison int
 }
 
@@ -43,7 +42,7 @@ func (c *consumer) run(ctx context.Context, drain <-chan struct{}) error {
 		asked := time.Now()
 		got, err := c.client.Claim(ctx, c.ledger.topic, c.sub, o)
 		c.count.refuse(err)
-		if err != nil && !passing(err) && !errors.Is(err, client.ErrTooManyInFlight) {
+		if err != nil && !isTransient(err) && !errors.Is(err, client.ErrTooManyInFlight) {
 			return fmt.Errorf("claim of %s/%s: %w", c.ledger.topic, c.sub, err)
 		}
 		messages := open(ctx, got)
@@ -58,7 +57,7 @@ func (c *consumer) run(ctx context.Context, drain <-chan struct{}) error {
 	return nil // judged by what is missing
 }
 
-// settle does with each message what chance says.
+// settle applies a random action to each message.
 func (c *consumer) settle(ctx context.Context, got []delivered, draining bool) error {
 	var acks, releases, extends []*delivered
 	forget := !draining && c.rng.IntN(20) == 0
@@ -80,7 +79,7 @@ func (c *consumer) settle(ctx context.Context, got []delivered, draining bool) e
 		for _, m := range extends {
 			c.ledger.extended(c.sub, m)
 		}
-		if _, err := c.client.Extend(ctx, c.ledger.topic, c.sub, receipts(extends), visibility); err != nil && !passing(err) {
+		if _, err := c.client.Extend(ctx, c.ledger.topic, c.sub, receipts(extends), visibility); err != nil && !isTransient(err) {
 			return err
 		}
 		acks = append(acks, extends...)
@@ -109,7 +108,7 @@ func (c *consumer) release(ctx context.Context, of []*delivered) error {
 	o := client.ReleaseOptions{HasDelay: true, Delay: time.Duration(c.rng.IntN(200)) * time.Millisecond, Uncounted: c.poison == 0, Reason: "chance"}
 	_, err := c.client.Release(ctx, c.ledger.topic, c.sub, receipts(of), o)
 	c.count.refuse(err)
-	if err != nil && !passing(err) {
+	if err != nil && !isTransient(err) {
 		return err
 	}
 	return nil
@@ -128,14 +127,14 @@ func (c *consumer) ack(ctx context.Context, of []*delivered) error {
 		for _, m := range of {
 			c.ledger.ack(c.sub, m, err, !unchanged(err))
 		}
-		if !passing(err) {
+		if !isTransient(err) {
 			return err
 		}
 		return nil
 	}
 	for i, m := range of {
 		one := results[i]
-		if one != nil && !passing(one) && !errors.Is(one, client.ErrClaimLost) {
+		if one != nil && !isTransient(one) && !errors.Is(one, client.ErrClaimLost) {
 			return one
 		}
 		c.ledger.ack(c.sub, m, one, one != nil && !unchanged(one))
@@ -143,18 +142,18 @@ func (c *consumer) ack(ctx context.Context, of []*delivered) error {
 	return nil
 }
 
-// undertaker reads the dead-letter topic of a subscription.
-type undertaker struct {
+// deadLetterReader reads the dead-letter topic of a subscription.
+type deadLetterReader struct {
 	of     *ledger
 	sub    string // of the topic whose messages die
 	topic  string
 	client *client.Client
 }
 
-func (u *undertaker) run(ctx context.Context, drain <-chan struct{}) error {
+func (u *deadLetterReader) run(ctx context.Context, drain <-chan struct{}) error {
 	for ctx.Err() == nil && (!closed(drain) || len(u.of.missing(u.sub)) > 0) {
 		got, err := u.client.Claim(ctx, u.topic, deadSub, client.ClaimOptions{MaxMessages: 100, Wait: claimWait, VisibilityTimeout: visibility})
-		if err != nil && !passing(err) {
+		if err != nil && !isTransient(err) {
 			return fmt.Errorf("claim of %s: %w", u.topic, err)
 		}
 		messages := open(ctx, got)
@@ -164,11 +163,11 @@ func (u *undertaker) run(ctx context.Context, drain <-chan struct{}) error {
 			if m.wrong != "" {
 				return fmt.Errorf("%s: %s: %s", u.topic, m.ID, m.wrong)
 			}
-			u.of.bury(u.sub, m.name)
+			u.of.deadLettered(u.sub, m.name)
 			all = append(all, m.Receipt)
 		}
 		if len(all) > 0 {
-			if _, err := u.client.Ack(ctx, u.topic, deadSub, all); err != nil && !passing(err) {
+			if _, err := u.client.Ack(ctx, u.topic, deadSub, all); err != nil && !isTransient(err) {
 				return fmt.Errorf("ack of %s: %w", u.topic, err)
 			}
 		}
@@ -205,11 +204,11 @@ func handled(ctx context.Context, c *client.Client, l *ledger, sub string, drain
 				return errors.New("the body did not come")
 			}
 			l.deliver(sub, one, asked)
-			// The Consumer does not tell whether its ack was confirmed.
+			// The Consumer does not report whether its ack was confirmed.
 			l.settle(sub, &one[0], true)
 			return nil
 		})
-		if err != nil && ctx.Err() == nil && !passing(err) {
+		if err != nil && ctx.Err() == nil && !isTransient(err) {
 			return fmt.Errorf("consumer of %s/%s: %w", l.topic, sub, err)
 		}
 		_ = pause(ctx, retryPause)
@@ -217,13 +216,13 @@ func handled(ctx context.Context, c *client.Client, l *ledger, sub string, drain
 	return nil
 }
 
-// seeks sets a subscription back to its beginning now and then.
+// seeks periodically rewinds a subscription to its beginning.
 func seeks(ctx context.Context, c *client.Client, l *ledger, sub string, rng *rand.Rand, stop <-chan struct{}) error {
 	for !closed(stop) {
 		_ = pause(ctx, time.Duration(2000+rng.IntN(6000))*time.Millisecond)
 		back := l.seek(sub)
 		if err := c.Seek(ctx, l.topic, sub, client.Position{Word: client.Earliest}); err != nil {
-			if !passing(err) {
+			if !isTransient(err) {
 				return fmt.Errorf("seek of %s/%s: %w", l.topic, sub, err)
 			}
 			back()
@@ -232,10 +231,10 @@ func seeks(ctx context.Context, c *client.Client, l *ledger, sub string, rng *ra
 	return nil
 }
 
-// changes splits and merges at random, and sets policies by which the leader does.
+// changes splits and merges segments at random, and sets policies that make the leader do so too.
 func changes(ctx context.Context, c *client.Client, topic string, rng *rand.Rand, stop <-chan struct{}) error {
 	mayRefuse := func(err error) bool {
-		return err == nil || passing(err) || errors.Is(err, client.ErrSegmentSealed) || errors.Is(err, client.ErrSegmentBounds)
+		return err == nil || isTransient(err) || errors.Is(err, client.ErrSegmentSealed) || errors.Is(err, client.ErrSegmentBounds)
 	}
 	for !closed(stop) {
 		_ = pause(ctx, time.Duration(1000+rng.IntN(4000))*time.Millisecond)

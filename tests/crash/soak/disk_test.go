@@ -18,15 +18,15 @@ import (
 )
 
 const (
-	// insideEnv says to the test binary that it runs in a mount namespace of its own.
+	// insideEnv tells the test binary that it runs in its own mount namespace.
 	insideEnv = "SPILLWAY_SOAK_INSIDE"
 	// mountOptions are those of the small file system.
 	mountOptions = "size=%d,mode=0700"
 )
 
-// TestMain runs the tests in a mount namespace of their own, so that they can mount a small file system that nobody
-// else sees and that is gone with them, whatever ends them. Root makes one at once; others, in a user namespace, if the
-// system lets them.
+// TestMain runs the tests in their own mount namespace, so that they can mount a small private file system that
+// disappears however they exit. Root creates the namespace directly; other users need a user namespace, if the system
+// allows it.
 func TestMain(m *testing.M) {
 	if os.Getenv(insideEnv) != "" {
 		os.Exit(m.Run())
@@ -58,8 +58,8 @@ func TestMain(m *testing.M) {
 	os.Exit(1)
 }
 
-// disk is where the data folder is: a file system of its own, or, where none can be mounted, a folder and a limit of
-// the server's file size.
+// disk holds the data folder. It is a dedicated file system or, if none can be mounted, a folder combined with a file
+// size limit on the server.
 type disk struct {
 	dir     string
 	size    int64
@@ -68,12 +68,12 @@ type disk struct {
 	limited int
 }
 
-// newDisk makes one of size bytes.
+// newDisk creates a disk of size bytes.
 func newDisk(t *testing.T, size int64) *disk {
 	t.Helper()
 	d := &disk{dir: t.TempDir(), size: size}
 	if os.Getenv(insideEnv) != "" {
-		// What is mounted from here on stays in here.
+		// Keep later mounts private to this namespace.
 		err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "")
 		if err == nil {
 			err = unix.Mount("soak", d.dir, "tmpfs", 0, fmt.Sprintf(mountOptions, size))
@@ -91,7 +91,7 @@ func newDisk(t *testing.T, size int64) *disk {
 func (d *disk) data() string   { return filepath.Join(d.dir, "data") }
 func (d *disk) filler() string { return filepath.Join(d.dir, "filler") }
 
-// fill leaves about spare bytes; pid is the server that writes there.
+// fill fills the disk until about spare bytes are left. pid is the server that writes to it.
 func (d *disk) fill(pid int, spare int64) error {
 	if !d.mounted {
 		return d.limit(pid, spare)
@@ -109,14 +109,14 @@ func (d *disk) fill(pid int, spare int64) error {
 	if n <= 0 {
 		return nil
 	}
-	// Beside a writer the end may come early.
+	// A concurrent writer may fill the disk first.
 	if _, err := io.CopyN(f, zeros{}, n); err != nil && !errors.Is(err, unix.ENOSPC) {
 		return err
 	}
 	return nil
 }
 
-// limit lets no file be written past its first spare bytes: what is in use of the metadata lies further back.
+// limit blocks writes beyond the first spare bytes of any file. The metadata pages in use lie beyond that offset.
 func (d *disk) limit(pid int, spare int64) error {
 	if pid == 0 {
 		return nil // nobody writes
@@ -125,7 +125,7 @@ func (d *disk) limit(pid int, spare int64) error {
 	return unix.Prlimit(pid, unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: uint64(spare), Max: unix.RLIM_INFINITY}, nil)
 }
 
-// free gives the room back.
+// free undoes fill.
 func (d *disk) free(pid int) error {
 	if d.mounted {
 		return os.Remove(d.filler())

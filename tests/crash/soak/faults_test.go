@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// healed bounds how long it may take after a fault until messages go through again.
-	healed = 20 * time.Second
-	// stopPatience bounds an ordered stop.
+	// recoveryTimeout is the maximum time from a fault until messages flow again.
+	recoveryTimeout = 20 * time.Second
+	// stopPatience is the timeout for a graceful shutdown.
 	stopPatience = 20 * time.Second
 )
 
-// fault is a kind of fault. A restarting one ends the process, which begins the compactor's interval anew.
+// fault is a kind of injected fault. A fault that restarts the process also resets the compactor's interval.
 type fault struct {
 	name     string
 	restarts bool
@@ -42,8 +42,8 @@ func faults() []fault {
 	}
 }
 
-// strike carries a fault out, notes it, and sees that messages go through afterwards.
-func (s *soak) strike(f fault) {
+// inject injects a fault, records it, and checks that messages flow afterwards.
+func (s *soak) inject(f fault) {
 	at, in, out := time.Now(), s.in(), s.out()
 	what := f.do(s)
 	s.note(f.name, fmt.Sprintf("%s %s%s", at.Format(time.TimeOnly), f.name, what))
@@ -52,11 +52,11 @@ func (s *soak) strike(f fault) {
 		s.fail("after %s%s, with the clock at %v: no message goes through: %v", f.name, what, now, err)
 		return
 	}
-	// The load goes through, too: producers are answered and consumers acked.
+	// The load must progress too: both produce requests and acks succeed.
 	in, out = max(in, s.in()), max(out, s.out())
-	for end := time.Now().Add(healed); s.in() == in || s.out() == out; time.Sleep(retryPause) {
+	for end := time.Now().Add(recoveryTimeout); s.in() == in || s.out() == out; time.Sleep(retryPause) {
 		if time.Now().After(end) {
-			s.fail("after %s%s: %v later the load stands still: %d more messages in, %d out", f.name, what, healed, s.in()-in, s.out()-out)
+			s.fail("after %s%s: %v later the load stands still: %d more messages in, %d out", f.name, what, recoveryTimeout, s.in()-in, s.out()-out)
 			return
 		}
 	}
@@ -70,7 +70,7 @@ func (s *soak) kill() string {
 
 func (s *soak) startServer() {
 	if err := s.server.TryStart(); err != nil {
-		s.t.Fatalf("the server does not start: %v\n%s", err, s.story())
+		s.t.Fatalf("the server does not start: %v\n%s", err, s.failureReport())
 	}
 }
 
@@ -82,7 +82,7 @@ func (s *soak) restart() string {
 	return ""
 }
 
-// freeze stops the process in the middle of whatever it does.
+// freeze pauses the process at an arbitrary point.
 func (s *soak) freeze() string {
 	d := time.Duration(500+s.dice.IntN(int(s.longest/time.Millisecond))) * time.Millisecond
 	s.must(s.server.Signal(syscall.SIGSTOP))
@@ -91,7 +91,7 @@ func (s *soak) freeze() string {
 	return " for " + d.String()
 }
 
-// steps are by how much the clock jumps.
+// steps are the sizes of clock jumps.
 var steps = []time.Duration{3 * time.Second, 90 * time.Second, 20 * time.Minute, time.Hour, 5 * time.Hour}
 
 // jump sets the clock forward or back, from where the round began.
@@ -115,7 +115,7 @@ func (s *soak) jumpWhileDown() string {
 	return what
 }
 
-// fillUp leaves little or no room on the disk for some seconds.
+// fillUp leaves little or no free disk space for a few seconds.
 func (s *soak) fillUp() string {
 	spare := []int64{0, 0, 4 << 10, 64 << 10, 1 << 20}[s.dice.IntN(5)]
 	s.must(s.disk.fill(s.server.PID(), spare))
@@ -151,8 +151,8 @@ func (s *soak) fillAndRestart() string {
 	return what
 }
 
-// beginFull starts the server for the first time, on a disk that has no room for a data folder: it says so and ends,
-// and what it has left is no hindrance once there is room.
+// beginFull starts the server for the first time, on a disk with no space for a data folder. The server must report
+// that and exit, and its leftovers must not prevent a start once there is space.
 func (s *soak) beginFull() {
 	if !s.disk.mounted {
 		s.server.Start()
@@ -170,8 +170,8 @@ func (s *soak) beginFull() {
 	s.server.Start()
 }
 
-// whileFull sees for a time how the server answers on a full disk: what is there is read, what is new is taken or
-// refused by its name.
+// whileFull checks the responses on a full disk for the duration d. Existing data must be readable, and writes must
+// succeed or fail with the specific error code.
 func (s *soak) whileFull(d time.Duration) {
 	c, refused, out := s.client(), 0, s.out()
 	defer func() { s.acked += s.out() - out }()
@@ -198,8 +198,8 @@ func (s *soak) whileFull(d time.Duration) {
 
 const probeSub = "probe"
 
-// renewProbe has the probes go to a topic of their own for each round: kept for ever, they would hold the files that they share
-// with what is deleted.
+// renewProbe creates a new probe topic for each round. Probes that were kept forever would pin the files that they
+// share with deleted data.
 func (s *soak) renewProbe(name string) {
 	old := s.probeTopic
 	s.probeTopic = name
@@ -213,9 +213,9 @@ func (s *soak) renewProbe(name string) {
 	}
 }
 
-// probe sends a message and waits until it comes and is acked, all within healed.
+// probe produces, claims and acks one message, all within recoveryTimeout.
 func (s *soak) probe() error {
-	ctx, cancel := context.WithTimeout(s.ctx, healed)
+	ctx, cancel := context.WithTimeout(s.ctx, recoveryTimeout)
 	defer cancel()
 	s.probes++
 	body := fmt.Sprintf("probe %d", s.probes)
@@ -223,7 +223,7 @@ func (s *soak) probe() error {
 	again := func(what string, f func() error) error {
 		for {
 			err := f()
-			if err == nil || !passing(err) {
+			if err == nil || !isTransient(err) {
 				return err
 			}
 			if pause(ctx, retryPause) != nil {

@@ -14,28 +14,28 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// story is a topic with a keyed subscription and a loose one, and what happens to it.
-type story struct {
+// scenario is a test scenario: a topic with a key-ordered and an unordered subscription.
+type scenario struct {
 	*ledger
 	t *testing.T
 }
 
-func (s story) id(n int) client.MessageID {
+func (s scenario) id(n int) client.MessageID {
 	return client.MessageID{Segment: "0123456789abcdef", Offset: queue.Offset(n)}
 }
 
-// sends has messages 0 to n-1 of key k sent and acknowledged, visible at once.
-func (s story) sends(n int) {
+// sends records messages 0 to n-1 of key k as sent, acknowledged and immediately visible.
+func (s scenario) sends(n int) {
 	for i := range n {
 		of := name{"k", i}
 		s.send(of, false)
 		now := s.clock.latest(time.Now(), time.Now())
-		s.answer(of, &client.Result{ID: s.id(i), Created: now, Visible: now}, time.Now())
+		s.recordResult(of, &client.Result{ID: s.id(i), Created: now, Visible: now}, time.Now())
 	}
 }
 
 // comes delivers a message under a claim of its own.
-func (s story) comes(sub string, n int, claim byte) delivered {
+func (s scenario) comes(sub string, n int, claim byte) delivered {
 	now := s.clock.latest(time.Now(), time.Now())
 	d := delivered{name: name{"k", n}, Received: &client.Received{
 		ID: s.id(n), Key: []byte("k"), Visible: s.sent[name{"k", n}.String()].visible,
@@ -45,13 +45,13 @@ func (s story) comes(sub string, n int, claim byte) delivered {
 	return d
 }
 
-func (s story) acks(sub string, d delivered) {
+func (s scenario) acks(sub string, d delivered) {
 	s.settle(sub, &d, true)
 	s.ack(sub, &d, nil, false)
 }
 
-// log is what the log has if all is well.
-func (s story) log(n int) map[string][]found {
+// log returns the contents of a correct log.
+func (s scenario) log(n int) map[string][]found {
 	out := map[string][]found{}
 	for i := range n {
 		out[name{"k", i}.String()] = []found{{s.id(i), i}}
@@ -59,10 +59,10 @@ func (s story) log(n int) map[string][]found {
 	return out
 }
 
-// TestLedger: each broken promise is found, and what may happen is not taken for one.
+// TestLedger checks that the ledger detects each kind of violation and accepts permitted behavior.
 func TestLedger(t *testing.T) {
-	for want, play := range map[string]func(s story) []string{
-		"": func(s story) []string {
+	for want, play := range map[string]func(s scenario) []string{
+		"": func(s scenario) []string {
 			s.sends(2)
 			s.acks("keyed", s.comes("keyed", 0, 1))
 			s.acks("keyed", s.comes("keyed", 1, 2))
@@ -71,65 +71,65 @@ func TestLedger(t *testing.T) {
 			s.acks("loose", s.comes("loose", 0, 4))
 			s.clock.set(-time.Hour)
 			s.acks("loose", s.comes("loose", 1, 5))
-			s.send(name{"k", 2}, false) // its call has no answer yet, and is tried over a long jump
+			s.send(name{"k", 2}, false) // its request has no response yet and is retried across a long jump
 			s.acks("loose", s.comes("loose", 2, 6))
 			s.clock.set(time.Hour)
 			s.comes("loose", 2, 7)
 			return s.balance(s.log(2))
 		},
-		"is lost": func(s story) []string { s.sends(2); return s.balance(s.log(1)) },
-		"in the log 2 times": func(s story) []string {
+		"is lost": func(s scenario) []string { s.sends(2); return s.balance(s.log(1)) },
+		"in the log 2 times": func(s scenario) []string {
 			s.sends(1)
 			log := s.log(1)
 			log["k#0"] = append(log["k#0"], found{s.id(7), 7})
 			return s.balance(log)
 		},
-		"which nobody sent in this round": func(s story) []string { s.sends(1); return s.balance(s.log(2)) },
-		"was acknowledged as": func(s story) []string {
+		"which nobody sent in this round": func(s scenario) []string { s.sends(1); return s.balance(s.log(2)) },
+		"was acknowledged as": func(s scenario) []string {
 			s.sends(1)
 			return s.balance(map[string][]found{"k#0": {{s.id(5), 0}}})
 		},
-		"is before k#0 in the log": func(s story) []string {
+		"is before k#0 in the log": func(s scenario) []string {
 			s.sends(2)
 			log := s.log(2)
 			log["k#0"][0].at, log["k#1"][0].at = 1, 0
 			return s.balance(log)
 		},
-		"after its ack": func(s story) []string {
+		"after its ack": func(s scenario) []string {
 			s.sends(1)
 			s.acks("loose", s.comes("loose", 0, 1))
 			s.comes("loose", 0, 2)
 			return s.wrong
 		},
-		"in two claims": func(s story) []string {
+		"in two claims": func(s scenario) []string {
 			s.sends(1)
 			s.comes("loose", 0, 1)
 			s.comes("loose", 0, 2)
 			return s.wrong
 		},
-		"before k#0": func(s story) []string { s.sends(2); s.comes("keyed", 1, 1); return s.wrong },
-		"before its time": func(s story) []string {
+		"before k#0": func(s scenario) []string { s.sends(2); s.comes("keyed", 1, 1); return s.wrong },
+		"before its time": func(s scenario) []string {
 			s.sends(1)
 			s.sent["k#0"].visible = time.Now().Add(time.Minute)
 			s.comes("loose", 0, 1)
 			return s.wrong
 		},
-		"done in a round before": func(s story) []string {
+		"done in a round before": func(s scenario) []string {
 			s.sends(1)
 			d := s.comes("loose", 0, 1)
 			s.balance(s.log(1))
 			s.deliver("loose", []delivered{d}, time.Now())
 			return s.wrong
 		},
-		"was acked and is in the dead-letter topic": func(s story) []string {
+		"was acked and is in the dead-letter topic": func(s scenario) []string {
 			s.sends(1)
-			s.bury("loose", name{"k", 0})
+			s.deadLettered("loose", name{"k", 0})
 			s.acks("loose", s.comes("loose", 0, 1))
 			return s.wrong
 		},
 	} {
 		t.Run(want, func(t *testing.T) {
-			s := story{newLedger("t", newClock(t)), t}
+			s := scenario{newLedger("t", newClock(t)), t}
 			s.subscribe("keyed", true, false)
 			s.subscribe("loose", false, false)
 			switch wrong := play(s); {
@@ -142,13 +142,13 @@ func TestLedger(t *testing.T) {
 	}
 }
 
-// TestMissing: what was acknowledged and has not come is missing, until it is acked or dead.
+// TestMissing checks that an acknowledged message counts as missing until it is acked or dead-lettered.
 func TestMissing(t *testing.T) {
-	s := story{newLedger("t", newClock(t)), t}
+	s := scenario{newLedger("t", newClock(t)), t}
 	s.subscribe("loose", false, false)
 	s.sends(3)
 	s.acks("loose", s.comes("loose", 0, 1))
-	s.bury("loose", name{"k", 1})
+	s.deadLettered("loose", name{"k", 1})
 	d := s.comes("loose", 2, 2)
 	s.settle("loose", &d, true)
 	s.ack("loose", &d, client.ErrClaimLost, false)
@@ -157,12 +157,12 @@ func TestMissing(t *testing.T) {
 	}
 }
 
-// TestSeek: after a seek everything has to come again, but for what is acked while it is made; after one that may not
-// have taken effect nothing has to.
+// TestSeek checks that a seek requires redelivery of every message, except those acked during the seek. A seek with an
+// unknown outcome requires none.
 func TestSeek(t *testing.T) {
 	for name, worked := range map[string]bool{"worked": true, "perhaps not": false} {
 		t.Run(name, func(t *testing.T) {
-			s := story{newLedger("t", newClock(t)), t}
+			s := scenario{newLedger("t", newClock(t)), t}
 			s.subscribe("again", false, true)
 			s.sends(2)
 			s.acks("again", s.comes("again", 0, 1))
@@ -201,7 +201,7 @@ func TestClock(t *testing.T) {
 	}
 }
 
-// TestDisk: a full disk takes nothing, and takes it again afterwards.
+// TestDisk checks that writes fail while the disk is full and succeed afterwards.
 func TestDisk(t *testing.T) {
 	d := newDisk(t, 1<<20)
 	if !d.mounted {

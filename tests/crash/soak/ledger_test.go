@@ -18,7 +18,7 @@ import (
 type ledger struct {
 	topic string
 	clock *clock
-	// delayed: messages wait, so that their order is that of their visible times.
+	// delayed means that messages are ordered by the time at which they become visible.
 	delayed bool
 
 	mu    sync.Mutex // guards all below
@@ -38,17 +38,17 @@ type sent struct {
 	acked   bool // it was acknowledged to its producer
 	visible time.Time
 	from    time.Time // when it was sent first
-	// loose: a call without a guard, which may have worked although it was not acknowledged. It is never made again.
+	// loose marks an unguarded request. It is never retried, and may have succeeded without being acknowledged.
 	loose bool
-	// twice: its call was tried over a jump of the clock that is longer than retries are known for, so that it may be
-	// there twice. The promise ends with that time (queue.IdempotencyWindow, queue.ProducerWindow).
+	// twice marks a message that may be stored twice, because its request was retried across a clock jump longer than
+	// the deduplication window (queue.IdempotencyWindow, queue.ProducerWindow).
 	twice bool
 }
 
-// seen is what a subscription gave.
+// seen records what a subscription delivered.
 type seen struct {
 	keyed bool
-	// replayed: it is set back now and then, so that what was acked comes again.
+	// replayed means that the subscription is rewound periodically, so acked messages are redelivered.
 	replayed bool
 	holds    map[string]hold
 	done     map[string]queue.ClaimID // by which claim an ack was sent
@@ -79,8 +79,8 @@ func (l *ledger) subscribe(name string, keyed, replayed bool) {
 
 const maxWrong = 20
 
-// fault notes what breaks a promise. The caller has the lock.
-func (l *ledger) fault(format string, args ...any) {
+// violation records a violated guarantee. The caller holds the lock.
+func (l *ledger) violation(format string, args ...any) {
 	if len(l.wrong) < maxWrong {
 		l.wrong = append(l.wrong, time.Now().Format(time.TimeOnly)+" "+l.topic+": "+fmt.Sprintf(format, args...))
 	}
@@ -92,8 +92,8 @@ func (l *ledger) send(of name, loose bool) {
 	l.sent[of.String()] = &sent{key: of.key, n: of.n, loose: loose, from: time.Now()}
 }
 
-// answer notes a message's result. tried is when its call was tried first.
-func (l *ledger) answer(of name, r *client.Result, tried time.Time) {
+// recordResult records a message's result. tried is the time of the first attempt.
+func (l *ledger) recordResult(of name, r *client.Result, tried time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.sent[of.String()]
@@ -102,10 +102,10 @@ func (l *ledger) answer(of name, r *client.Result, tried time.Time) {
 	l.in++
 }
 
-// remembered is less than how long a retry is known for sure: queue.IdempotencyWindow is 10 minutes.
+// remembered is a lower bound on how long the server recognizes a retry. queue.IdempotencyWindow is 10 minutes.
 const remembered = 3 * time.Minute
 
-// deliver judges a claim's messages. asked is when the call began.
+// deliver validates the messages of a claim. asked is when the request started.
 func (l *ledger) deliver(sub string, got []delivered, asked time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -115,7 +115,7 @@ func (l *ledger) deliver(sub string, got []delivered, asked time.Time) {
 	for i := range got {
 		m := &got[i]
 		if m.wrong != "" {
-			l.fault("%s: message %s: %s", sub, m.ID, m.wrong)
+			l.violation("%s: message %s: %s", sub, m.ID, m.wrong)
 			continue
 		}
 		of := l.known(sub, s, m)
@@ -125,13 +125,13 @@ func (l *ledger) deliver(sub string, got []delivered, asked time.Time) {
 		body, twice := m.name.String(), l.twice(of)
 		latest := l.clock.latest(of.from, now)
 		if latest.Before(m.Visible) || latest.Before(of.visible) {
-			l.fault("%s: %s came before its time: visible at %v, the server's clock was at most %v", sub, body, m.Visible, latest)
+			l.violation("%s: %s came before its time: visible at %v, the server's clock was at most %v", sub, body, m.Visible, latest)
 		}
 		if at, ok := s.acked[body]; ok && at.Before(asked) && !s.replayed && !twice {
-			l.fault("%s: %s (%s) comes again %v after its ack", sub, body, m.ID, now.Sub(at))
+			l.violation("%s: %s (%s) comes again %v after its ack", sub, body, m.ID, now.Sub(at))
 		}
 		if h, held := s.holds[body]; held && h.receipt.Claim != m.Receipt.Claim && !s.replayed && !twice && l.clock.latest(h.granted, now).Before(h.until) {
-			l.fault("%s: %s is in two claims: one holds it until %v, the server's clock was at most %v", sub, body, h.until, l.clock.latest(h.granted, now))
+			l.violation("%s: %s is in two claims: one holds it until %v, the server's clock was at most %v", sub, body, h.until, l.clock.latest(h.granted, now))
 		}
 		if s.keyed {
 			l.inOrder(sub, s, of, m, here)
@@ -141,32 +141,31 @@ func (l *ledger) deliver(sub string, got []delivered, asked time.Time) {
 	}
 }
 
-// twice reports whether a message may be there twice. A call that has no answer yet may have been carried out in part,
-// and is still being tried again.
+// twice reports whether a message may be stored twice. A request without a response may have been partly applied, and
+// is still being retried.
 func (l *ledger) twice(of *sent) bool {
 	return of.twice || !of.loose && !of.acked && l.clock.spread(of.from) >= remembered
 }
 
-// known gives the message that was sent, if it may come.
+// known returns the record of the sent message, if its delivery is permitted.
 func (l *ledger) known(sub string, s *seen, m *delivered) *sent {
 	of := l.sent[m.name.String()]
 	switch {
 	case of == nil && m.name.n < l.base[m.name.key]:
 		if !s.replayed {
-			l.fault("%s: %s (%s) comes again, which was done in a round before", sub, m.name, m.ID)
+			l.violation("%s: %s (%s) comes again, which was done in a round before", sub, m.name, m.ID)
 		}
 	case of == nil:
-		l.fault("%s: %s (%s), which nobody sent", sub, m.name, m.ID)
+		l.violation("%s: %s (%s), which nobody sent", sub, m.name, m.ID)
 	case string(m.Key) != of.key && of.key[0] != '-':
-		l.fault("%s: %s has the key %q", sub, m.name, m.Key)
+		l.violation("%s: %s has the key %q", sub, m.name, m.Key)
 	case of.acked && of.id != (client.MessageID{}) && of.id != m.ID && !of.twice && !l.delayed:
-		l.fault("%s: %s is %s, was acknowledged as %s", sub, m.name, m.ID, of.id)
+		l.violation("%s: %s is %s, was acknowledged as %s", sub, m.name, m.ID, of.id)
 	}
 	return of
 }
 
-// inOrder judges a delivery to a subscription in order by key. here are the messages that came before it in the same
-// answer.
+// inOrder validates a delivery on a key-ordered subscription. here holds the earlier messages of the same response.
 func (l *ledger) inOrder(sub string, s *seen, of *sent, m *delivered, here map[string]bool) {
 	if of.key[0] == '-' {
 		return
@@ -178,14 +177,14 @@ func (l *ledger) inOrder(sub string, s *seen, of *sent, m *delivered, here map[s
 		s.next[of.key]++
 	}
 	for n := s.next[of.key]; n < of.n; n++ {
-		// A loose one that was not acknowledged may not be there at all.
+		// An unguarded message that was not acknowledged may not exist.
 		if before := l.sent[at(n)]; before != nil && before.acked && !over(n) && !here[at(n)] {
-			l.fault("%s: %s (%s) comes before %s (%s) is done", sub, m.name, m.ID, at(n), before.id)
+			l.violation("%s: %s (%s) comes before %s (%s) is done", sub, m.name, m.ID, at(n), before.id)
 		}
 	}
 }
 
-// settle notes that messages are about to be acked or given back.
+// settle records that a message is about to be acked or released.
 func (l *ledger) settle(sub string, m *delivered, ack bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -203,7 +202,7 @@ func (l *ledger) extended(sub string, m *delivered) {
 	delete(l.subs[sub].holds, m.name.String()) // it holds for at least as long; how long is not told
 }
 
-// ack notes the answer to an ack. What was not confirmed is to come again, unless nobody knows.
+// ack records the result of an ack. After a failed ack the message must be redelivered, unless the outcome is unknown.
 func (l *ledger) ack(sub string, m *delivered, err error, unknown bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -211,7 +210,7 @@ func (l *ledger) ack(sub string, m *delivered, err error, unknown bool) {
 	switch {
 	case err == nil:
 		if s.dead[body] && l.sent[body] != nil && !l.sent[body].twice {
-			l.fault("%s: %s was acked and is in the dead-letter topic", sub, body)
+			l.violation("%s: %s was acked and is in the dead-letter topic", sub, body)
 		}
 		s.acked[body] = time.Now()
 		l.out++
@@ -223,26 +222,26 @@ func (l *ledger) ack(sub string, m *delivered, err error, unknown bool) {
 	}
 }
 
-// bury notes that a message of sub came to its dead-letter topic.
-func (l *ledger) bury(sub string, of name) {
+// deadLettered records that a message of sub arrived in its dead-letter topic.
+func (l *ledger) deadLettered(sub string, of name) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.sent[of.String()]
 	if m == nil {
 		if of.n >= l.base[of.key] {
-			l.fault("%s: %s is in the dead-letter topic, and nobody sent it", sub, of)
+			l.violation("%s: %s is in the dead-letter topic, and nobody sent it", sub, of)
 		}
 		return
 	}
 	if _, ok := l.subs[sub].acked[of.String()]; ok && !m.twice {
-		l.fault("%s: %s is in the dead-letter topic, and was acked", sub, of)
+		l.violation("%s: %s is in the dead-letter topic, and was acked", sub, of)
 	}
 	l.subs[sub].dead[of.String()] = true
 }
 
-// seek notes that a subscription is about to be set back to its beginning: nothing is done any more. What is acked from
-// now on may be so before or after that; it need not come again. back takes it back, for a seek that may not have taken
-// effect.
+// seek records that a subscription is about to be rewound, so no message counts as done. An ack from now on may take
+// effect before or after the seek, so its message need not be redelivered. back undoes the change, for a seek that may
+// not have taken effect.
 func (l *ledger) seek(sub string) (back func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -259,7 +258,7 @@ func (l *ledger) seek(sub string) (back func()) {
 	}
 }
 
-// missing gives the messages that were acknowledged to their producers and are neither acked nor dead.
+// missing returns the messages that were acknowledged to their producers and are neither acked nor dead-lettered.
 func (l *ledger) missing(sub string) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -282,24 +281,24 @@ type found struct {
 	at int
 }
 
-// balance holds the log since the last round against what was sent, and forgets it.
+// balance compares the log since the last round with the messages that were sent, and then forgets them.
 func (l *ledger) balance(log map[string][]found) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for body, places := range log {
 		switch m := l.sent[body]; {
 		case m == nil:
-			l.fault("the log has %q, which nobody sent in this round", body)
+			l.violation("the log has %q, which nobody sent in this round", body)
 		case len(places) > 1 && !m.twice:
-			l.fault("%s is in the log %d times: %v", body, len(places), places)
+			l.violation("%s is in the log %d times: %v", body, len(places), places)
 		case m.acked && m.id != (client.MessageID{}) && !slices.ContainsFunc(places, func(f found) bool { return f.id == m.id }):
-			l.fault("%s is at %v, was acknowledged as %v", body, places[0].id, m.id)
+			l.violation("%s is at %v, was acknowledged as %v", body, places[0].id, m.id)
 		}
 	}
 	byKey := map[string][]*sent{}
 	for body, m := range l.sent {
 		if m.acked && len(log[body]) == 0 {
-			l.fault("%s was acknowledged as %v and is lost", body, m.id)
+			l.violation("%s was acknowledged as %v and is lost", body, m.id)
 		}
 		byKey[m.key] = append(byKey[m.key], m)
 		l.base[m.key] = max(l.base[m.key], m.n+1)
@@ -321,7 +320,7 @@ func (l *ledger) balance(log map[string][]found) []string {
 	return wrong
 }
 
-// ordered judges the order of one key's messages in the log.
+// ordered validates the order of one key's messages in the log.
 func (l *ledger) ordered(list []*sent, log map[string][]found) {
 	slices.SortFunc(list, func(a, b *sent) int { return a.n - b.n })
 	last, before := -1, name{}
@@ -332,7 +331,7 @@ func (l *ledger) ordered(list []*sent, log map[string][]found) {
 			continue // lost, not acknowledged, or there twice for a reason
 		}
 		if places[0].at < last {
-			l.fault("%s at %v is before %s in the log", of, places[0].id, before)
+			l.violation("%s at %v is before %s in the log", of, places[0].id, before)
 		}
 		last, before = places[0].at, of
 	}

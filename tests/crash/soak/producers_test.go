@@ -15,13 +15,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// expected are the answers that faults may bring about: each says that nothing was changed, or that it is not known.
+// expected lists the error codes that faults may cause. Each means that nothing changed or that the outcome is unknown.
 var expected = []queue.Code{
 	queue.CodeStorageFull, queue.CodeUnavailable, queue.CodeOutcomeUnknown, queue.CodeIdempotencyInProgress, queue.CodeThrottled, queue.CodeConflict,
 }
 
-// passing reports whether err is one that a fault may bring about.
-func passing(err error) bool {
+// isTransient reports whether an injected fault can cause err.
+func isTransient(err error) bool {
 	var api *client.APIError
 	if !errors.As(err, &api) {
 		var own *queue.Error
@@ -51,7 +51,7 @@ type producer struct {
 	ledger *ledger // of the topic that it sends to now
 }
 
-// batch makes the next messages.
+// batch returns the next messages.
 func (p *producer) batch(most int, loose bool) ([]name, []client.Message) {
 	var names []name
 	var out []client.Message
@@ -76,10 +76,10 @@ func (p *producer) batch(most int, loose bool) ([]name, []client.Message) {
 	return names, out
 }
 
-// send is one way to send messages: it gives their results in their order.
+// send is one method of sending messages. It returns their results in order.
 type send func(ctx context.Context, messages []client.Message, guard client.Guard) ([]client.Result, error)
 
-// guarded makes one guarded call after another, each until it has worked.
+// guarded sends guarded requests one at a time and retries each until it succeeds.
 func (p *producer) guarded(ctx context.Context, stop <-chan struct{}, how func() send, guard func(n uint64) client.Guard) error {
 	for !closed(stop) {
 		p.calls++
@@ -92,12 +92,12 @@ func (p *producer) guarded(ctx context.Context, stop <-chan struct{}, how func()
 			}
 			if err == nil {
 				for i := range results {
-					p.ledger.answer(names[i], &results[i], tried)
+					p.ledger.recordResult(names[i], &results[i], tried)
 				}
 				break
 			}
 			p.count.refuse(err)
-			if !passing(err) {
+			if !isTransient(err) {
 				return fmt.Errorf("%s: call %d: %w", p.name, p.calls, err)
 			}
 			if pause(ctx, retryPause) != nil {
@@ -121,7 +121,7 @@ func firstOf(results []client.Result) error {
 	return nil
 }
 
-// loose makes calls without a guard, which are not made again.
+// loose sends unguarded requests and does not retry them.
 func (p *producer) loose(ctx context.Context, stop <-chan struct{}) error {
 	for !closed(stop) {
 		names, messages := p.batch(3, true)
@@ -130,13 +130,13 @@ func (p *producer) loose(ctx context.Context, stop <-chan struct{}) error {
 		if err == nil {
 			for i := range results {
 				if results[i].Err == nil {
-					p.ledger.answer(names[i], &results[i], tried)
+					p.ledger.recordResult(names[i], &results[i], tried)
 				}
 			}
 			err = firstOf(results)
 		}
 		p.count.refuse(err)
-		if err != nil && !passing(err) {
+		if err != nil && !isTransient(err) {
 			return fmt.Errorf("%s: %w", p.name, err)
 		}
 		_ = pause(ctx, p.pace)
@@ -171,7 +171,7 @@ func (p *producer) stream(ctx context.Context, stop <-chan struct{}) error {
 			if r.Err != nil {
 				return fmt.Errorf("%s: %s: %w", p.name, names[i], r.Err)
 			}
-			p.ledger.answer(names[i], &r, tried)
+			p.ledger.recordResult(names[i], &r, tried)
 		}
 		_ = pause(ctx, 3*p.pace)
 	}
@@ -271,11 +271,11 @@ func (p *producer) references() send {
 	}
 }
 
-// upload puts one object. A URL that a jump of the clock made too old is one more reason to ask for another.
+// upload uploads one object. If a clock jump has expired the URL, a new one is requested.
 func (p *producer) upload(ctx context.Context, data []byte) (client.Object, error) {
 	for {
 		object, err := p.client.UploadBytes(ctx, p.ledger.topic, data)
-		if err == nil || !passing(err) && !errors.Is(err, client.ErrForbidden) {
+		if err == nil || !isTransient(err) && !errors.Is(err, client.ErrForbidden) {
 			return object, err
 		}
 		p.count.refuse(err)

@@ -19,9 +19,9 @@ import (
 type lane struct {
 	ledger *ledger
 	subs   []subscription
-	// from is up to where each segment has been verified.
+	// from is the offset up to which each segment has been verified.
 	from map[queue.SegmentID]queue.Offset
-	// producers go on over the rounds, so that the numbers of their keys do.
+	// producers are kept across rounds so that the numbering of their keys continues.
 	producers []*producer
 }
 
@@ -66,7 +66,7 @@ func (s *soak) makeLane(topic string, delay time.Duration, subs ...subscription)
 	return l
 }
 
-// makeProducers makes one of each kind for a topic.
+// makeProducers creates one producer of each kind for a topic.
 func (s *soak) makeProducers(l *lane, delay time.Duration) []*producer {
 	kinds := []struct {
 		name string
@@ -89,7 +89,7 @@ func (s *soak) makeProducers(l *lane, delay time.Duration) []*producer {
 	return out
 }
 
-// pace is the pause between two calls of a producer: the load is for hours and beside others.
+// pace is the pause between two requests of a producer. The load is light because it runs for hours next to other work.
 const pace = 250 * time.Millisecond
 
 // run is the load of one round.
@@ -150,7 +150,7 @@ func (r *run) consume(l *lane, sub subscription) {
 	c := &consumer{ledger: l.ledger, sub: sub.name, client: r.client(), rng: r.rng(), count: r.count}
 	if sub.dead {
 		c.poison = 3
-		u := &undertaker{of: l.ledger, sub: sub.name, topic: l.grave(), client: r.client()}
+		u := &deadLetterReader{of: l.ledger, sub: sub.name, topic: l.grave(), client: r.client()}
 		r.start(&r.consumers, func() error { return u.run(r.ctx, r.drain) })
 	}
 	if sub.handled {
@@ -164,7 +164,7 @@ func (r *run) consume(l *lane, sub subscription) {
 	r.start(&r.consumers, func() error { return c.run(r.ctx, r.drain) })
 }
 
-// churn makes topics with subscriptions and deletes them.
+// churn repeatedly creates and deletes topics with subscriptions.
 func churn(ctx context.Context, c *client.Client, prefix string, rng *rand.Rand, stop <-chan struct{}) error {
 	steps := func(topic string) []func() error {
 		return []func() error{
@@ -183,10 +183,10 @@ func churn(ctx context.Context, c *client.Client, prefix string, rng *rand.Rand,
 		for i, step := range steps(fmt.Sprintf("%s.%d", prefix, n)) {
 			for {
 				err := step()
-				if err == nil || i >= 4 && queue.Is(err, queue.KindNotFound) { // a deletion whose answer was lost
+				if err == nil || i >= 4 && queue.Is(err, queue.KindNotFound) { // a deletion whose response was lost
 					break
 				}
-				if !passing(err) {
+				if !isTransient(err) {
 					return fmt.Errorf("churn, step %d: %w", i, err)
 				}
 				if pause(ctx, 4*retryPause) != nil {
@@ -199,7 +199,7 @@ func churn(ctx context.Context, c *client.Client, prefix string, rng *rand.Rand,
 	return nil
 }
 
-// finish lets the load end, drains it and verifies all of it. Faults are over.
+// finish stops the load, drains the topics and verifies them. No faults are active.
 func (r *run) finish(lanes []*lane) {
 	close(r.stop)
 	r.producers.Wait()
@@ -222,8 +222,8 @@ func (r *run) finish(lanes []*lane) {
 	}
 }
 
-// read reads what the log of a lane has got since it was last read, in order, and checks that offsets are dense and that
-// the open segments tile the ring.
+// read reads the new part of a lane's log in order. It checks that offsets have no gaps and that the open segments
+// cover the ring.
 func (l *lane) read(ctx context.Context, c *client.Client) (log map[string][]found, wrong []string, err error) {
 	log = map[string][]found{}
 	var segments []*client.Segment

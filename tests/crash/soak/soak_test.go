@@ -23,19 +23,19 @@ import (
 )
 
 const (
-	// smallDisk is enough for some minutes, largeDisk for any time; a full disk is that much memory.
+	// smallDisk is enough for a few minutes, and largeDisk for any duration. A full disk uses that much memory.
 	smallDisk, largeDisk = 256 << 20, 1 << 30
-	// stormy and calm are how long the load of a round lasts. In a calm one the process lives, so that the compactor,
-	// which looks every two minutes, works under load.
+	// stormy and calm are the load durations of the two kinds of round. A calm round has no restarts, so the compactor,
+	// which runs every two minutes, works under load.
 	stormy, calm = 40 * time.Second, 130 * time.Second
-	// patience bounds the rest of a round: what is held is free after its visibility, at the clock's most.
+	// patience limits the drain phase of a round. It must cover the visibility timeout at the largest clock shift.
 	patience = 90 * time.Second
 	// longRounds is how many rounds a long topic lives for.
 	longRounds = 4
 )
 
-// TestSoak runs for SPILLWAY_SOAK (10s unless set). The seed is printed; SPILLWAY_SEED sets it (who comes first
-// remains the machine's).
+// TestSoak runs for SPILLWAY_SOAK (default 10s). It prints its seed, and SPILLWAY_SEED sets it. The scheduling order is
+// not reproducible.
 func TestSoak(t *testing.T) {
 	span, err := time.ParseDuration(cmpOr(os.Getenv("SPILLWAY_SOAK"), "10s"))
 	if err != nil {
@@ -56,7 +56,7 @@ func TestSoak(t *testing.T) {
 		s.makeLane("long.later", s.slow, subscription{name: "loose"}),
 	}
 	for time.Now().Before(end) && !t.Failed() {
-		s.play(end)
+		s.runRound(end)
 	}
 	s.close(span)
 	s.line("end")
@@ -65,7 +65,7 @@ func TestSoak(t *testing.T) {
 		s.fail("too little happened: %d in, %d out, %d refused on a full disk", s.in(), s.out(), s.full)
 	}
 	if t.Failed() {
-		t.Log(s.story())
+		t.Log(s.failureReport())
 	}
 }
 
@@ -95,7 +95,7 @@ type soak struct {
 	disk   *disk
 	admin  *client.Client
 	count  *counters
-	// dice decides the faults; the streams of the load are apart.
+	// dice chooses the faults. The load uses separate random streams.
 	dice    *rand.Rand
 	streams uint64
 	longest time.Duration // of a freeze
@@ -105,9 +105,9 @@ type soak struct {
 	// probeTopic is where probes go.
 	probeTopic string
 	deck       []fault // that come next
-	// full counts refusals of a full disk, acked the acks confirmed while it was.
+	// full counts rejections caused by a full disk, and acked the acks confirmed while it was full.
 	full, acked int
-	// slow is how long delayed messages of the long topic wait at most.
+	// slow is the maximum delay of messages on the long topic.
 	slow time.Duration
 	long []*lane
 
@@ -140,8 +140,8 @@ func newSoak(t *testing.T, seed uint64, span time.Duration) *soak {
 	return s
 }
 
-// play is one round.
-func (s *soak) play(end time.Time) {
+// runRound runs one round.
+func (s *soak) runRound(end time.Time) {
 	s.mu.Lock()
 	s.round++
 	round := s.round
@@ -170,7 +170,8 @@ func (s *soak) play(end time.Time) {
 	defer cancel()
 	r := s.begin(ctx, lanes)
 	s.storm(until, restarts)
-	// So that nothing is held by a claim of a time that has not come yet, and what the last round dropped is due.
+	// Advance the clock so that no claim is dated in the future, and the data that the last round deleted is due for
+	// removal.
 	_, most := s.clock.shift()
 	s.clock.set(most + queue.GracePeriod + time.Minute)
 	if err := s.probe(); err != nil {
@@ -194,7 +195,7 @@ func (s *soak) play(end time.Time) {
 	s.bounds()
 }
 
-// storm strikes one fault after another.
+// storm injects one fault after another.
 func (s *soak) storm(until time.Time, restarts bool) {
 	for !s.t.Failed() {
 		rest := time.Duration(1000+s.dice.IntN(4000)) * time.Millisecond
@@ -203,12 +204,12 @@ func (s *soak) storm(until time.Time, restarts bool) {
 			return
 		}
 		_ = pause(s.ctx, rest)
-		s.strike(s.deal(restarts))
+		s.inject(s.nextFault(restarts))
 	}
 }
 
-// deal gives the next fault of a shuffled deck, so that a short run has each of them.
-func (s *soak) deal(restarts bool) fault {
+// nextFault returns the next fault from a shuffled list, so that even a short run includes every kind.
+func (s *soak) nextFault(restarts bool) fault {
 	for {
 		if len(s.deck) == 0 {
 			s.deck = faults()
@@ -250,7 +251,7 @@ func without(all []*lane, l *lane) []*lane {
 	return out
 }
 
-// client gives a client that tries each call once: what the SDK would hide must not be hidden here.
+// client returns a client without retries, because retries would hide errors that this test must see.
 func (s *soak) client() *client.Client { return s.clientTrying(1) }
 
 func (s *soak) clientTrying(attempts int) *client.Client {
@@ -262,7 +263,7 @@ func (s *soak) clientTrying(attempts int) *client.Client {
 	return c
 }
 
-// rng gives a source of random numbers of its own.
+// rng returns an independent source of random numbers.
 func (s *soak) rng() *rand.Rand {
 	s.streams++
 	return rand.New(rand.NewPCG(s.seed, 100+s.streams))
@@ -271,11 +272,11 @@ func (s *soak) rng() *rand.Rand {
 func (s *soak) must(err error) {
 	s.t.Helper()
 	if err != nil {
-		s.t.Fatalf("%v\n%s", err, s.story())
+		s.t.Fatalf("%v\n%s", err, s.failureReport())
 	}
 }
 
-// fail notes what broke a promise.
+// fail records a violated guarantee.
 func (s *soak) fail(format string, args ...any) {
 	s.mu.Lock()
 	round := s.round
@@ -283,7 +284,7 @@ func (s *soak) fail(format string, args ...any) {
 	s.t.Errorf("round %d, %s: %s", round, time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }
 
-// note keeps the last faults for the story.
+// note records a fault for the failure report, which keeps the most recent ones.
 func (s *soak) note(name, what string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -293,14 +294,14 @@ func (s *soak) note(name, what string) {
 	s.events = s.events[max(0, len(s.events)-enough):]
 }
 
-// story is what a failure prints.
-func (s *soak) story() string {
+// failureReport returns the report that a failure prints.
+func (s *soak) failureReport() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return fmt.Sprintf("SPILLWAY_SEED=%d; the last faults:\n%s", s.seed, strings.Join(s.events, "\n"))
 }
 
-// counters count the refusals that clients met, by code. Safe for concurrent use.
+// counters counts the errors that clients received, by code. It is safe for concurrent use.
 type counters struct {
 	mu sync.Mutex // guards by
 	by map[string]int
@@ -326,7 +327,7 @@ func (c *counters) String() string {
 	return listed(c.by)
 }
 
-// listed is "a 1, b 2".
+// listed formats counts as "a 1, b 2".
 func listed(counts map[string]int) string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(counts)) {

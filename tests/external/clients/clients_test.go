@@ -21,7 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/restclient"
 )
 
-// printed is what each worker says that it did.
+// printed is the expected output of every worker.
 const printed = `good: produced
 flaky: produced
 refused: invalid_argument ttl
@@ -31,12 +31,12 @@ c2 old flaky 2: acknowledged
 missing: not there
 `
 
-// TestWorkers makes a client for each language, checks the types of its worker, and runs it.
+// TestWorkers generates a client for each language, type-checks its worker, and runs it.
 func TestWorkers(t *testing.T) {
 	t.Parallel()
 	server := process.New(t)
 	server.Start()
-	later := httptest.NewServer(tomorrow(t, server.URL()))
+	later := httptest.NewServer(laterVersion(t, server.URL()))
 	defer later.Close()
 	tools, python, node := installed(t)
 	spec := absolute(t, "../../../docs/openapi.yaml")
@@ -89,7 +89,7 @@ func TestWorkers(t *testing.T) {
 	}
 }
 
-// installed gives the folder of tools/clients, and in it those of Python's programs and Node's modules.
+// installed returns the folder of tools/clients, and its folders of Python programs and Node modules.
 func installed(t *testing.T) (tools, python, node string) {
 	t.Helper()
 	tools = absolute(t, "../../../.tools/clients")
@@ -105,7 +105,7 @@ func absolute(t *testing.T, path string) string {
 	return out
 }
 
-// run returns what a command prints; one that fails ends the test.
+// run returns a command's output. A failing command ends the test.
 func run(t *testing.T, dir string, args []string, env ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...) // #nosec G204 -- the tests' own
@@ -119,8 +119,8 @@ func run(t *testing.T, dir string, args []string, env ...string) string {
 	return out.String()
 }
 
-// tomorrow is the server of a later version: the objects in its answers have one more field.
-func tomorrow(t *testing.T, server string) http.Handler {
+// laterVersion simulates a later server version by adding an unknown field to the objects in each response.
+func laterVersion(t *testing.T, server string) http.Handler {
 	t.Helper()
 	target, err := url.Parse(server)
 	if err != nil {
@@ -139,7 +139,7 @@ func tomorrow(t *testing.T, server string) http.Handler {
 			if err := json.NewDecoder(resp.Body).Decode(&v); err != nil {
 				return err
 			}
-			grow(v)
+			addUnknownField(v)
 			body, err := json.Marshal(v)
 			if err != nil {
 				return err
@@ -152,17 +152,17 @@ func tomorrow(t *testing.T, server string) http.Handler {
 	}
 }
 
-// grow adds a field to every object but those whose names the caller chose.
-func grow(v any) {
+// addUnknownField adds a field to every object, except those whose keys the caller chose.
+func addUnknownField(v any) {
 	switch v := v.(type) {
 	case []any:
 		for _, entry := range v {
-			grow(entry)
+			addUnknownField(entry)
 		}
 	case map[string]any:
 		for name, field := range v {
 			if name != "headers" && name != "attributes" {
-				grow(field)
+				addUnknownField(field)
 			}
 		}
 		v["added_later"] = map[string]any{"since": 2}

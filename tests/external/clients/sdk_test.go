@@ -95,7 +95,7 @@ func write(t *testing.T, path, text string) {
 	}
 }
 
-// built is the one file that matches.
+// built returns the only file that matches pattern.
 func built(t *testing.T, dir, pattern string) string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(dir, pattern))
@@ -116,7 +116,7 @@ func sdkRepository(t *testing.T) string {
 	return dir
 }
 
-// runExample waits for the example's output, and expects it to stop in order on SIGTERM.
+// runExample waits for the example's output and expects it to exit cleanly on SIGTERM.
 func runExample(t *testing.T, args, env []string) {
 	t.Helper()
 	runUntilOutput(t, args, env, "log: placed paid shipped\norder-17 placed\norder-17 paid\norder-17 shipped\n")
@@ -153,7 +153,7 @@ func serveWith(t *testing.T, flag, secrets string) *process.Server {
 	return server
 }
 
-// sdkServer starts a server behind faulty, and gives the environment that leads to it.
+// sdkServer starts a server behind faulty and returns the environment that points to it.
 func sdkServer(t *testing.T) []string {
 	t.Helper()
 	token := strings.Repeat("t", 32)
@@ -163,7 +163,7 @@ func sdkServer(t *testing.T) []string {
 	return []string{"SPILLWAY_ENDPOINT=" + proxy.URL, "SPILLWAY_TOKEN=" + token}
 }
 
-// faulty treats a request as its header X-Fault asks.
+// faulty injects the fault that a request's X-Fault header names.
 func faulty(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // the server refuses one that is cut off
@@ -184,7 +184,7 @@ func faulty(next http.Handler) http.HandlerFunc {
 		case "lose":
 			next.ServeHTTP(httptest.NewRecorder(), r)
 			panic(http.ErrAbortHandler)
-		case "by-reference": // as Lambda answers a claim of large batches
+		case "by-reference": // as Lambda responds to a claim of large batches
 			body = bytes.Replace(body, []byte("{"), []byte(`{"deliver": "reference",`), 1)
 			r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 			next.ServeHTTP(w, r)

@@ -15,10 +15,11 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// The tests of kombu have these built in.
+// kombu's tests hard-code these credentials.
 const accessKey, signingKey = "TestUsername", "TestPassword"
 
-// sqsServer starts a server that checks signatures, and gives its URL and an environment in which AWS clients know of nothing else.
+// sqsServer starts a server that verifies signatures. It returns the URL and an environment that points AWS clients to
+// that server only.
 func sqsServer(t *testing.T) (url string, env []string) {
 	t.Helper()
 	server := serveWith(t, "--aws-keys", "[clients]\nrights = admin\naws_access_key_id = "+accessKey+"\naws_secret_access_key = "+signingKey)

@@ -1,7 +1,7 @@
-// Package duckdb reads the Parquet files of topics with DuckDB, as the users of docs/guides/files.md do: in the data folder of a local
-// server, as one table by day.
+// Package duckdb reads a topic's Parquet files with DuckDB, as docs/guides/files.md describes: from the data folder of
+// a local server, as one table partitioned by day. The tests of internal/jobs/compact cover how and when the files are
+// written.
 //
-// The tests are built with the tag clients alone, since they want Node.js and what tools/duckdb installs: `make test-duckdb`.
-//
-// Non-goals: how files are written and when, which internal/jobs/compact tests.
+// The tests need the build tag clients, because they require Node.js and what tools/duckdb installs. Run them with
+// `make test-duckdb`.
 package duckdb

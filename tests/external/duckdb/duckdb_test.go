@@ -24,8 +24,8 @@ import (
 
 const perDay = 1500
 
-// history produces messages on three days, in JSON and with bytes that are no text, and gives the folder of the topic's files after
-// the last day has ended.
+// history produces JSON and binary messages on three days, and returns the folder of the topic's files after the last
+// day has ended.
 func history(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -71,7 +71,7 @@ func history(t *testing.T) string {
 	return filepath.Join(dir, "files", string(topic.Topic.ID))
 }
 
-// query runs queries on the files, which are t in them, and tx if their bytes are text.
+// query runs queries on the files. The queries refer to them as t, or as tx to read bytes as text.
 func query(t *testing.T, dir string, queries ...string) []string {
 	t.Helper()
 	tools, err := filepath.Abs("../../../.tools/duckdb/package.json")

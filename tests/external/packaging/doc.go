@@ -1,9 +1,6 @@
-// Package packaging tests the Dockerfile, the compose file and the systemd unit: `make test-packaging`, on Linux.
+// Package packaging tests the Dockerfile, the compose file and the systemd unit. Run it on Linux with `make
+// test-packaging`. It does not run systemd or Compose themselves.
 //
-// Vocabulary: an engine is Docker or Podman.
-//
-// Invariants: without an engine the same checks run in a chroot that has only what the Dockerfile copies, as its user. An
-// instruction that the chroot cannot follow fails the test.
-//
-// Non-goals: running systemd or Compose themselves.
+// Without Docker or Podman, the same checks run as the image's user in a chroot that contains only what the Dockerfile
+// copies. An instruction that the chroot cannot emulate fails the test.
 package packaging

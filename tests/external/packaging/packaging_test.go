@@ -35,7 +35,7 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-// prints wants a command to succeed, with a match in its output.
+// prints checks that a command succeeds and that its output matches pattern.
 func prints(t *testing.T, pattern string, cmd *exec.Cmd) {
 	t.Helper()
 	if out, err := cmd.CombinedOutput(); err != nil || !regexp.MustCompile(pattern).Match(out) {
@@ -43,10 +43,11 @@ func prints(t *testing.T, pattern string, cmd *exec.Cmd) {
 	}
 }
 
-// image makes the command that runs a container. All have the same volumes, and this machine's network.
+// image returns the command that runs a container. All containers share the same volumes and the host network.
 type image func(env []string, args ...string) *exec.Cmd
 
-// TestContainer runs the image with the environment and the volumes of the compose file, and as the README does for SQS clients.
+// TestContainer runs the image with the environment and the volumes of the compose file, and as the README does for SQS
+// clients.
 func TestContainer(t *testing.T) {
 	t.Chdir("../../..")
 	var compose struct {
@@ -84,7 +85,8 @@ func asComposed(t *testing.T, run image, env, volumes []string) {
 	}
 }
 
-// asInTheREADME gives each call a container of its own, with the arguments of the one-liner but on the loopback interface.
+// asInTheREADME runs each command in its own container, with the arguments of the README's one-liner but on the
+// loopback interface.
 func asInTheREADME(t *testing.T, run image) {
 	line := regexp.MustCompile(`docker run .* -v spillway:(\S+) "\$\(docker build -q \.\)" (serve.*)`).FindStringSubmatch(read(t, "README.md"))
 	if line == nil {
@@ -124,7 +126,7 @@ func serving(t *testing.T, server *exec.Cmd, use func(url, volume string)) {
 	use(url, filepath.Dir(strings.TrimPrefix(data, "Data is in ")))
 }
 
-// build uses an engine if one answers.
+// build builds the image with Docker or Podman if one is available, and as a chroot otherwise.
 func build(t *testing.T, context string, volumes []string) image {
 	for _, engine := range []string{"docker", "podman"} {
 		if exec.Command(engine, "info").Run() != nil {

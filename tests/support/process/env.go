@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Number is the whole number that an environment variable has, or otherwise if it is not set.
+// Number returns the integer value of an environment variable, or otherwise if it is not set.
 func Number(t *testing.T, name string, otherwise int) int {
 	t.Helper()
 	text := os.Getenv(name)

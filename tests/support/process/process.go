@@ -1,6 +1,6 @@
-// Package process runs the built server as a process of its own, for tests that end it the hard way.
+// Package process runs the built server as a separate process, for tests that kill it.
 //
-// Invariants: one server process after another, on one address and one data folder; none outlives its test.
+// Restarts reuse the same address and data folder, and only one process runs at a time. No process outlives its test.
 package process
 
 import (
@@ -20,15 +20,15 @@ import (
 const (
 	// startTimeout bounds the wait for a server that starts.
 	startTimeout = 20 * time.Second
-	// logShown is how many bytes of the log's end a test that fails shows.
+	// logShown is the number of bytes from the end of the log that a failed test prints.
 	logShown = 8000
 )
 
-// Server is one spillway process after another. Not safe for concurrent use, but for Pool and PID.
+// Server is a spillway process that can be restarted. Only Pool and PID are safe for concurrent use.
 type Server struct {
 	// Addr is where it listens: "127.0.0.1:8080".
 	Addr string
-	// Pool has the connections of the test's clients; those to a process that was killed are closed.
+	// Pool holds the connections of the test's clients. Connections to a killed process are closed.
 	Pool *http.Transport
 
 	t      *testing.T
@@ -40,17 +40,17 @@ type Server struct {
 	ended  chan struct{} // closed when cmd has ended
 }
 
-// Options are how a server differs from `spillway serve` on a folder of the test's own, which the zero value is.
+// Options configures a Server. The zero value runs `spillway serve` on a temporary folder.
 type Options struct {
 	// Build are the arguments of go build, after its -o.
 	Build []string
-	// Args are the arguments of the program, given where to listen and where the data is.
+	// Args returns the program's arguments for a listen address and a data folder.
 	Args func(addr, data string) []string
 	// Data is the data folder.
 	Data string
 }
 
-// New is NewWith the zero Options.
+// New calls NewWith with the default options.
 func New(t *testing.T) *Server {
 	t.Helper()
 	return NewWith(t, Options{})
@@ -101,7 +101,7 @@ func freeAddress(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// URL is where the server answers.
+// URL returns the server's base URL.
 func (s *Server) URL() string { return "http://" + s.Addr }
 
 // Start runs the server and waits until it is ready.
@@ -112,7 +112,7 @@ func (s *Server) Start() {
 	}
 }
 
-// TryStart is Start for a server that may be unable to; then it has ended.
+// TryStart is like Start, but returns an error if the server fails to start. The process has then exited.
 func (s *Server) TryStart() error {
 	s.cmd = exec.CommandContext(s.t.Context(), s.binary, s.o.Args(s.Addr, s.o.Data)...) // #nosec G204 -- what NewWith built
 	s.cmd.Stdout, s.cmd.Stderr = s.log, s.log
@@ -151,10 +151,10 @@ func (s *Server) TryStart() error {
 	return fmt.Errorf("the server is not ready after %v", startTimeout)
 }
 
-// PID is the process that runs; 0 if none does. It may be called at any time.
+// PID returns the ID of the running process, or 0 if there is none. It may be called at any time.
 func (s *Server) PID() int { return int(s.pid.Load()) }
 
-// Log is the file that the server's log goes to.
+// Log returns the path of the server's log file.
 func (s *Server) Log() string { return s.log.Name() }
 
 // Signal sends the process a signal.
@@ -165,8 +165,8 @@ func (s *Server) Signal(sig syscall.Signal) error {
 	return s.cmd.Process.Signal(sig)
 }
 
-// Stop ends the server in order, by SIGTERM. One that does not end in time is killed, which is an error, as is
-// one that ends with another code than 0.
+// Stop shuts the server down gracefully with SIGTERM. It returns an error if the exit code is not 0, or if the server
+// does not exit in time and has to be killed.
 func (s *Server) Stop(within time.Duration) error {
 	if err := s.Signal(syscall.SIGTERM); err != nil {
 		return err
@@ -185,7 +185,7 @@ func (s *Server) Stop(within time.Duration) error {
 	return nil
 }
 
-// Kill ends the server as a power cut would end the process: no handler runs.
+// Kill kills the server with SIGKILL, so no handler runs.
 func (s *Server) Kill() {
 	if s.cmd == nil {
 		return

@@ -1,12 +1,10 @@
-// Package proxy stands between a client and a server on the loopback interface, and cuts them apart.
+// Package proxy is a loopback TCP proxy that simulates network partitions between a client and a server.
 //
-// Vocabulary: a way is one direction of all connections; a way that is held takes bytes and passes them on when it is
-// let go, as TCP does after a partition, so that a request may arrive long after its client gave up; a cut
-// closes what is open, and whatever is opened while it lasts.
+// A stalled direction accepts bytes and forwards them after Heal, as TCP does after a partition, so a request may
+// arrive long after its client gave up. A cut closes all open connections, and every new one until Heal. The bytes of a
+// connection stay in order, and only a cut loses any. A proxy stops when its test ends.
 //
-// Invariants: bytes of a connection keep their order and none is lost but by a cut; a proxy ends with its test.
-//
-// Non-goals: what is in the bytes (functions/internal/cloudtest and localstack-tests fail single requests), speed.
+// The proxy does not inspect the bytes. To fail single requests, see functions/internal/cloudtest and localstack-tests.
 package proxy
 
 import (
@@ -18,17 +16,17 @@ import (
 	"testing"
 )
 
-// Direction is one direction.
+// Direction is one direction of traffic, across all connections.
 type Direction int
 
-// The ways.
+// The directions.
 const (
 	ToServer Direction = iota
 	ToClient
 	directions
 )
 
-// Proxy passes connections to one server on. Safe for concurrent use.
+// Proxy forwards connections to one server. It is safe for concurrent use.
 type Proxy struct {
 	// Addr is where it listens.
 	Addr string
@@ -45,7 +43,7 @@ type Proxy struct {
 	open    map[net.Conn]bool
 }
 
-// New makes a proxy to target, an address. It ends with the test.
+// New starts a proxy to the address target. It stops when the test ends.
 func New(t testing.TB, target string) *Proxy {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
@@ -63,7 +61,7 @@ func New(t testing.TB, target string) *Proxy {
 	return p
 }
 
-// Stall stops ways until Heal.
+// Stall holds back traffic in the given directions until Heal.
 func (p *Proxy) Stall(which ...Direction) {
 	p.set(func() {
 		for _, w := range which {
@@ -75,7 +73,7 @@ func (p *Proxy) Stall(which ...Direction) {
 // Cut closes all connections, and each new one, until Heal.
 func (p *Proxy) Cut() { p.set(func() { p.cut = true }) }
 
-// Heal lets everything pass again; what was held comes first.
+// Heal resumes forwarding, starting with the bytes that were held back.
 func (p *Proxy) Heal() { p.set(func() { p.cut, p.stalled = false, [directions]bool{} }) }
 
 func (p *Proxy) set(change func()) {
@@ -100,7 +98,7 @@ func (p *Proxy) serve() {
 	}
 }
 
-// join passes one connection on until both of its ways have ended.
+// join forwards one connection until both of its directions have ended.
 func (p *Proxy) join(client net.Conn) {
 	server, err := new(net.Dialer).DialContext(context.Background(), "tcp", p.target)
 	if err != nil {
@@ -124,8 +122,8 @@ func (p *Proxy) join(client net.Conn) {
 	_, _ = client.Close(), server.Close() // they may be closed already
 }
 
-// pass carries the bytes of one way, and its end. What was read before the way was held, or while it is, goes on
-// when it is let go, though its sender may have left.
+// pass forwards the bytes and the EOF of one direction. Bytes read before or during a stall are forwarded when it ends,
+// even if the sender has disconnected.
 func (p *Proxy) pass(way Direction, to, from net.Conn) {
 	buf := make([]byte, 64<<10)
 	for {
@@ -150,7 +148,7 @@ func (p *Proxy) pass(way Direction, to, from net.Conn) {
 	}
 }
 
-// wait waits until a way is let go; false if the connection is cut instead.
+// wait blocks while the direction is stalled. It returns false if the connection is cut.
 func (p *Proxy) wait(way Direction) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

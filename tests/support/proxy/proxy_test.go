@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// echo is a server that answers each line with it.
+// echo starts a server that echoes each line.
 func echo(t *testing.T) string {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -60,7 +60,7 @@ func (c *talk) say(t *testing.T, text string) {
 	}
 }
 
-// hear waits for a line; "" if the connection ended or nothing came.
+// hear waits for a line. It returns "" if the connection ended or nothing arrived.
 func (c *talk) hear(t *testing.T, within time.Duration) (string, error) {
 	t.Helper()
 	if err := c.SetReadDeadline(time.Now().Add(within)); err != nil {
@@ -82,7 +82,7 @@ func TestPass(t *testing.T) {
 	}
 }
 
-// TestHold: what one way holds arrives when it is let go.
+// TestHold checks that stalled bytes arrive after Heal.
 func TestHold(t *testing.T) {
 	for _, way := range []Direction{ToServer, ToClient} {
 		p := New(t, echo(t))
@@ -104,7 +104,7 @@ func TestHold(t *testing.T) {
 	}
 }
 
-// TestCut: connections end, new ones too, and after it they last.
+// TestCut checks that Cut closes existing and new connections, and that connections work again after Heal.
 func TestCut(t *testing.T) {
 	p := New(t, echo(t))
 	old := dial(t, p)

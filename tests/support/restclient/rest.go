@@ -12,16 +12,16 @@ import (
 	"strings"
 )
 
-// ErrDown says that a server did not answer, so that whether it did what it was asked is not known.
+// ErrDown means that the server did not respond, so the outcome of the request is unknown.
 var ErrDown = errors.New("no answer")
 
-// Client makes calls to the server that is at URL now.
+// Client sends each request to the server that URL currently returns.
 type Client struct {
 	HTTP *http.Client
 	URL  func() string
 }
 
-// Call makes one API call. Its error is ErrDown, or says what the server refused.
+// Call sends one API request. The error is ErrDown or describes the server's rejection.
 func (c *Client) Call(ctx context.Context, method, path string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
@@ -56,7 +56,7 @@ func (c *Client) Call(ctx context.Context, method, path string, in, out any) err
 	return nil
 }
 
-// Retryable reports whether a call is worth another try.
+// Retryable reports whether a request that failed with err should be retried.
 func Retryable(err error) bool {
 	text := err.Error()
 	return errors.Is(err, ErrDown) || strings.Contains(text, `"retryable":true`) || strings.Contains(text, "503") || strings.Contains(text, "in_progress")

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// entry has the fields of a message in all requests and answers.
+// entry has the message fields of all requests and responses.
 type entry struct {
 	ID         string            `json:"Id,omitempty"`
 	Send       string            `json:"MessageBody,omitempty"`
@@ -28,7 +28,7 @@ type answer struct{ Successful, Messages []entry }
 
 type fields = map[string]any
 
-// call makes one try of an action. An error that an SDK would not try again fails the test.
+// call makes one attempt at an action. An error that an SDK would not retry fails the test.
 func (l *Load) call(ctx context.Context, action string, in fields) (out answer, err error) {
 	defer func() {
 		if err != nil {

@@ -23,7 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/process"
 )
 
-// fleet is three servers on the same stores. A tenth of their store calls go wrong, and each dies in the midst of one.
+// fleet is three servers on the same stores. A tenth of their store calls fail, and each server crashes during one.
 type fleet struct {
 	records *memmeta.Store
 	objects *memblob.Store
@@ -41,8 +41,8 @@ type server struct {
 	plan *fault.Plan
 }
 
-// some gives a server, a new one in place of one that has died, and a random number.
-func (f *fleet) some() (*server, int) {
+// pick returns a server, replacing it first if it has crashed, and a random number.
+func (f *fleet) pick() (*server, int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	i := f.rng.IntN(len(f.servers))
@@ -76,9 +76,10 @@ func (f *fleet) setFaulty(faulty bool) {
 	f.faulty, f.servers = faulty, [3]*server{}
 }
 
-// RoundTrip implements http.RoundTripper. Late store calls arrive within some three minutes, most of them while the client tries again.
+// RoundTrip implements http.RoundTripper. Delayed store calls take effect within about three minutes, most of them
+// while the client is retrying.
 func (f *fleet) RoundTrip(req *http.Request) (*http.Response, error) {
-	s, n := f.some()
+	s, n := f.pick()
 	w := httptest.NewRecorder()
 	s.ServeHTTP(w, req)
 	if time.AfterFunc(100*time.Millisecond<<(n%12), s.plan.Release); s.plan.Crashed() {
@@ -89,7 +90,7 @@ func (f *fleet) RoundTrip(req *http.Request) (*http.Response, error) {
 
 // maintain splits or merges, and does the background work. All of it may fail.
 func (f *fleet) maintain(ctx context.Context, topic string) (reshaped bool) {
-	s, n := f.some()
+	s, n := f.pick()
 	defer s.plan.Release()
 	f.records.Sweep(queue.MillisOf(time.Now()))
 	m, err := s.Topics.Reload(ctx, topic)
@@ -107,7 +108,8 @@ func (f *fleet) maintain(ctx context.Context, topic string) (reshaped bool) {
 	return err == nil
 }
 
-// TestTwoDaysOfFIFO makes SPILLWAY_FIFO_SEEDS runs, in which each group sends a batch every SPILLWAY_FIFO_INTERVAL seconds.
+// TestTwoDaysOfFIFO makes SPILLWAY_FIFO_SEEDS runs, in which each group sends a batch every SPILLWAY_FIFO_INTERVAL
+// seconds.
 func TestTwoDaysOfFIFO(t *testing.T) {
 	interval := time.Duration(process.Number(t, "SPILLWAY_FIFO_INTERVAL", 600)) * time.Second
 	for seed := range uint64(process.Number(t, "SPILLWAY_FIFO_SEEDS", 1)) {

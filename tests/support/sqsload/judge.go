@@ -5,19 +5,19 @@ import (
 	"time"
 )
 
-// message is what the clients know of one.
+// message is what the clients know about one message.
 type message struct {
 	// previous is the one before it in its group.
 	previous     *message
 	id, sequence string
-	// handled says that a receiver has asked to delete it, deleted when that was answered.
+	// handled reports that a receiver has requested deletion. deleted is when the deletion was confirmed.
 	handled bool
 	deleted time.Time
-	// asked and answered are the times of the last receive that got it.
-	asked, answered time.Time
+	// requestedAt and respondedAt are the request and response times of the last receive that returned the message.
+	requestedAt, respondedAt time.Time
 }
 
-// note counts an event and changes what is known.
+// note counts an event and applies change to the recorded state.
 func (l *Load) note(what string, change func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -25,13 +25,13 @@ func (l *Load) note(what string, change func()) {
 	change()
 }
 
-// fail ends the load: one fault causes many.
+// fail fails the test and stops the load, because one violation causes many more.
 func (l *Load) fail(format string, args ...any) {
 	l.t.Errorf("%s, seed %d, at %s: %s", l.Queue, l.Seed, time.Now().Format(time.StampMilli), fmt.Sprintf(format, args...))
 	l.cancel()
 }
 
-// identify holds that all answers about a body of a FIFO queue tell of the same message.
+// identify checks that all responses for a body on a FIFO queue refer to the same message.
 func (l *Load) identify(body, id, sequence string) {
 	m := l.sent[body]
 	switch {
@@ -54,7 +54,7 @@ func (l *Load) received(got []entry, asked time.Time) {
 		}
 		l.identify(e.Body, e.MessageID, e.Attributes["SequenceNumber"])
 		// Either of the two receives may have been the first.
-		switch apart := max(now.Sub(m.asked), m.answered.Sub(asked)); {
+		switch apart := max(now.Sub(m.requestedAt), m.respondedAt.Sub(asked)); {
 		case !l.fifo:
 		case m.previous != nil && !m.previous.handled && !together[m.previous]:
 			l.fail("disorder or loss: %.20s comes before its predecessor was deleted", e.Body)
@@ -63,7 +63,7 @@ func (l *Load) received(got []entry, asked time.Time) {
 		case apart < l.Visibility-5*time.Millisecond:
 			l.fail("double: %.20s comes twice in %s", e.Body, apart)
 		}
-		m.asked, m.answered, together[m] = asked, now, true
+		m.requestedAt, m.respondedAt, together[m] = asked, now, true
 	}
 }
 
@@ -71,7 +71,7 @@ func (l *Load) missing() (bodies []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for body, m := range l.sent {
-		if m.answered.IsZero() {
+		if m.respondedAt.IsZero() {
 			bodies = append(bodies, body)
 		}
 	}

@@ -1,13 +1,12 @@
-// Package sqsload sends, receives and deletes through the SQS API while a server is disturbed, and judges the answers. The kill loop
-// runs it against a process, and this package's test in simulated time.
+// Package sqsload sends, receives and deletes messages through the SQS API while faults are injected, and validates the
+// responses. The kill loop runs it against a process, and this package's test runs it in simulated time.
 //
-// Vocabulary: a group is the messages of one sender, numbered from 0; a resend repeats a batch that was answered.
+// Each sender has one message group, numbered from 0, and sometimes resends a batch that was already accepted. Every
+// accepted message must be received. On a FIFO queue, a message is stored once however often it is sent within the
+// deduplication window, an ID counts as new after the window, each group is delivered in order and to one receive at a
+// time, and no message is delivered after its deletion.
 //
-// Invariants checked: every message that was answered is received. On a FIFO queue each is stored once however often it is sent
-// within the window, an id counts as new after the window, groups come in order and one answer at a time, and nothing comes after
-// its deletion.
-//
-// Non-goals: the protocols and the other actions (internal/transport/sqsapi), speed.
+// The tests of internal/transport/sqsapi cover the protocols and the other actions.
 package sqsload
 
 import (
@@ -23,7 +22,7 @@ import (
 )
 
 const (
-	// window is SQS's for deduplication. Sends keep a margin from its end.
+	// window is the SQS deduplication window. Sends stay margin away from its end.
 	window, margin = 5 * time.Minute, 20 * time.Second
 	// senders is also the number of groups.
 	senders, receivers = 4, 2
@@ -36,7 +35,7 @@ type Options struct {
 	Transport http.RoundTripper
 	// Queue is created; it is a FIFO queue if its name says so.
 	Queue string
-	// Interval is about the time between two batches of a sender, Retry that before a call is tried again.
+	// Interval is the approximate time between two batches of a sender, and Retry the delay before a retry.
 	Interval, Retry time.Duration
 	// Visibility is the queue's timeout, in whole seconds.
 	Visibility time.Duration
@@ -85,12 +84,13 @@ func (l *Load) end() {
 	l.receiving.Wait()
 }
 
-// Finish stops the senders, waits for all messages as long as more keep coming within patience, and counts what has happened.
+// Finish stops the senders and waits for all messages, giving up if none arrives within patience. It returns the event
+// counts.
 func (l *Load) Finish(patience time.Duration) map[string]int {
 	close(l.stop)
 	l.sending.Wait()
 	left := l.missing()
-	for moved := time.Now(); len(left) > 0 && time.Since(moved) < patience && l.rest(patience/500, nil); {
+	for moved := time.Now(); len(left) > 0 && time.Since(moved) < patience && l.sleep(patience/500, nil); {
 		if now := l.missing(); len(now) < len(left) {
 			left, moved = now, time.Now()
 		}
@@ -101,8 +101,8 @@ func (l *Load) Finish(patience time.Duration) map[string]int {
 	return l.counts
 }
 
-// rest reports whether the time has passed before the end, or before stop.
-func (l *Load) rest(d time.Duration, stop <-chan struct{}) bool {
+// sleep sleeps for d. It returns false if the load ends or stop is closed first.
+func (l *Load) sleep(d time.Duration, stop <-chan struct{}) bool {
 	select {
 	case <-time.After(d):
 		return l.ctx.Err() == nil
@@ -112,7 +112,8 @@ func (l *Load) rest(d time.Duration, stop <-chan struct{}) bool {
 	return false
 }
 
-// send sends batches of a group. Half of them are deduplicated by content, the others by ids that come again after the window.
+// send sends batches of a group. Half of them are deduplicated by content, the others by ids that come again after the
+// window.
 func (l *Load) send(group string, rng *rand.Rand) {
 	var last *message
 	var ids string // begins those of a batch that was last sent at used
@@ -140,20 +141,20 @@ func (l *Load) send(group string, rng *rand.Rand) {
 		}
 		l.sendBatch(entries, began)
 		wait := time.Duration(rng.Int64N(int64(2 * l.Interval)))
-		if part := wait % window; l.fifo && rng.IntN(3) == 0 && time.Since(began)+part < window-margin && l.rest(part, l.stop) {
+		if part := wait % window; l.fifo && rng.IntN(3) == 0 && time.Since(began)+part < window-margin && l.sleep(part, l.stop) {
 			l.note("resends", func() { wait -= part })
 			l.trySend(entries)
 		}
 		if prefix == ids {
 			used = time.Now()
 		}
-		more = l.rest(wait, l.stop)
+		more = l.sleep(wait, l.stop)
 	}
 }
 
-// sendBatch tries until all entries were taken.
+// sendBatch retries until all entries are accepted.
 func (l *Load) sendBatch(entries []entry, began time.Time) {
-	for !l.trySend(entries) && l.rest(l.Retry, nil) {
+	for !l.trySend(entries) && l.sleep(l.Retry, nil) {
 		if time.Since(began) > window-margin {
 			l.fail("%.20s could not be sent within the window", entries[0].Send)
 		}
@@ -171,7 +172,7 @@ func (l *Load) trySend(entries []entry) bool {
 	return len(out.Successful) == len(entries)
 }
 
-// receive deletes what it gets; now and then only the first messages, or none.
+// receive receives messages and deletes them. Sometimes it deletes only the first few, or none.
 func (l *Load) receive(rng *rand.Rand) {
 	for l.ctx.Err() == nil {
 		in, began := fields{"MaxNumberOfMessages": 3 + rng.IntN(8), "MessageSystemAttributeNames": []string{"All"}}, time.Now()
@@ -179,19 +180,19 @@ func (l *Load) receive(rng *rand.Rand) {
 			in["ReceiveRequestAttemptId"] = strconv.FormatUint(rng.Uint64(), 36)
 		}
 		out, err := l.call(l.ctx, "ReceiveMessage", in)
-		for err != nil && l.rest(l.Retry, nil) {
+		for err != nil && l.sleep(l.Retry, nil) {
 			out, err = l.call(l.ctx, "ReceiveMessage", in)
 		}
 		got := out.Messages
 		if len(got) == 0 {
-			l.rest(time.Duration(rng.Int64N(int64(l.Interval))), nil)
+			l.sleep(time.Duration(rng.Int64N(int64(l.Interval))), nil)
 			continue
 		}
 		l.note("receives", func() { l.received(got, began) })
 		if rng.IntN(30) == 0 {
 			l.note("left to expire", func() { got = got[:rng.IntN(len(got))] })
 		}
-		if len(got) > 0 && l.rest(time.Duration(rng.Int64N(int64(l.Retry))), nil) {
+		if len(got) > 0 && l.sleep(time.Duration(rng.Int64N(int64(l.Retry))), nil) {
 			l.delete(got)
 		}
 	}
