@@ -18,15 +18,17 @@ test test-all race: export RAPID_SEED ?= $(SEED)
 test test-all race: export SPILLWAY_SEED ?= $(SEED)
 
 # The packages of `make test-all`, and those that need Node.js (`make test-infra`). `make test` runs all others.
-SLOW_PACKAGES := /tests/(sim|compat|crash|perf)(/|$$)|/cmd/spillway-sim$$|/docs$$
+SLOW_PACKAGES := /tests/(sim|compat|crash|perf)(/|$$)|/cmd/spillway-sim$$|/aws/cost$$|/docs$$
 NODE_PACKAGES := /infra(/|$$)
 # A test in any other package belongs to `make test-all` if its name ends in _Slow.
 SLOW_TESTS := _Slow$$
+# How many packages `make test` runs at once: twice the cores, because many tests wait for servers and timers.
+TEST_PARALLEL ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 # Packages in which the race detector would find nothing: they use one goroutine, measure simulated time, or run
 # programs that are built without it.
 RACELESS := /tests/(compat|perf/flood|perf/latency|system/management|system/streams|crash/soak)$$|/(cost|lineage)$$|/tools/|/docs$$
 # Exhaustive tests that only repeat, many times over, the code paths that their neighbours run under the detector.
-RACELESS_TESTS := Mutations$$|AtEachFault(_Slow)?$$|FaultAtEveryStep(_Slow)?$$|^Test(CrashHolds|RemovalCrashes|LatestCrash|LatestModel)(_Slow)?$$
+RACELESS_TESTS := Mutations$$|(AtEachFault|FaultAtEveryStep)(_Slow)?$$|^Test(ReleasingReferencesSurvivesFaults|RemovalSurvivesFaults|CleanerSurvivesFaults|CleanerMatchesModel|ErrorsReportWhetherAnythingChanged|ArchiveReadSurvivesEachFault)_Slow$$
 
 # The duration of each fuzz target, the kills of `make kill`, and the duration and kills of `make soak`.
 FUZZTIME ?= 20s
@@ -86,7 +88,7 @@ build: ## compile everything; the programs go to bin/
 
 .PHONY: test
 test: ## run the unit and system tests
-	@go test -skip '$(SLOW_TESTS)' $(TESTFLAGS) $(quick_packages)
+	@go test -p $(TEST_PARALLEL) -skip '$(SLOW_TESTS)' $(TESTFLAGS) $(quick_packages)
 
 .PHONY: test-all
 test-all: test ## also run the simulator, the crash, compatibility and performance suites, and the slow tests
@@ -133,7 +135,7 @@ vet: ## run go vet
 	@go vet ./...
 	@go vet -tags localstack ./localstack-tests/...
 	@go vet -tags rie ./functions/contract
-	@go vet -tags clients,moreclients ./tests/external/clients ./tests/external/duckdb
+	@go vet -tags clients,moreclients ./tests/external/clients ./tests/external/duckdb ./tests/compat
 	@go vet -tags packaging ./tests/external/packaging
 	@cd bench && go vet -tags peers ./...
 

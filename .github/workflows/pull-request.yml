@@ -29,4 +29,9 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
+      # The SDKs have baselines too.
+      - uses: actions/setup-node@v5
+        if: matrix.target == 'compat'
+        with:
+          node-version: 22
       - run: make ${{ matrix.target }}

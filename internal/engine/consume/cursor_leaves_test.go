@@ -99,7 +99,7 @@ func (f *fixture) isDone(m *topics.Map, seg *record.Segment, off queue.Offset) b
 }
 
 // The cursor's records are so small that they are split at once.
-func TestFaultsWithLeaves(t *testing.T) {
+func TestFaultsWithLeaves_Slow(t *testing.T) {
 	for _, ordering := range []record.Ordering{record.OrderingNone, record.OrderingKey} {
 		t.Run(cmp.Or(string(ordering), "none"), func(t *testing.T) {
 			eachStep(t, func(t *testing.T, plan *fault.Plan) {

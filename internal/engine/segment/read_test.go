@@ -58,7 +58,7 @@ func TestReadWaitsForPageThatAppearsLate(t *testing.T) {
 
 // A retry finds what the first attempt appended, or that it appended nothing, with a few reads however much the segment
 // has grown since.
-func TestRetryFindsCommitFarBack(t *testing.T) {
+func TestRetryFindsCommitFarBack_Slow(t *testing.T) {
 	const before, after = 100 * queue.RollRefs, 1000 * queue.RollRefs
 	for _, appended := range []bool{true, false} {
 		f := newFixture(t)

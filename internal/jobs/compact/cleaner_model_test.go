@@ -221,7 +221,7 @@ func (m *tableModel) compact(rng *rand.Rand) {
 
 // Whatever happens, the newest message of each key stays readable, and so does every message that a subscription has
 // not finished. Tombstones stay for their grace period.
-func TestCleanerMatchesModel(t *testing.T) {
+func TestCleanerMatchesModel_Slow(t *testing.T) {
 	dropped := 0
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

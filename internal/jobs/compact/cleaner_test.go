@@ -367,7 +367,7 @@ func TestCleanerResumesAcrossRuns(t *testing.T) {
 }
 
 // A compactor fails at each of its store calls, and another one finishes.
-func TestCleanerSurvivesFaults(t *testing.T) {
+func TestCleanerSurvivesFaults_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newFixture(t)
 		f.targetBytes = 200

@@ -87,7 +87,7 @@ func TestDeadLettersKeepSharedBytes(t *testing.T) {
 
 // A compactor fails at each of its store calls while it merges two topics whose dead letters and uploads have object
 // references.
-func TestReleasingReferencesSurvivesFaults(t *testing.T) {
+func TestReleasingReferencesSurvivesFaults_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newFixture(t)
 		f.targetBytes = 120_000

@@ -115,7 +115,7 @@ func TestRollsScheduleMerges(t *testing.T) {
 }
 
 // A compactor fails at each of its store calls, in each way, and another one finishes. Nothing is lost or leaked.
-func TestMergeSurvivesFaults(t *testing.T) {
+func TestMergeSurvivesFaults_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newFixture(t)
 		f.targetBytes = 9_000

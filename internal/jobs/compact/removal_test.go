@@ -123,7 +123,7 @@ func TestDeletedTopicIsRemovedAfterGracePeriod(t *testing.T) {
 
 // The deletion of a topic, and the compactor that removes it, fail at each store call. Other compactors finish: nothing
 // of the topic is left, and nothing else is lost.
-func TestRemovalSurvivesFaults(t *testing.T) {
+func TestRemovalSurvivesFaults_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newSeededFixture(t, 1) // the number of store calls depends on the order of the segment IDs
 		f.createFullTopic("one", "beside")

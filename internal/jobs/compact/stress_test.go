@@ -121,7 +121,7 @@ func (s *stress) claim(from *consume.Service, sub string, byReference bool) {
 	}
 }
 
-// The readers of TestStress do see errors if bytes are deleted without a grace period, usually within the first hours.
+// The readers of TestStress_Slow do see errors if bytes are deleted without a grace period, usually within the first hours.
 func TestStressFailsWithoutGracePeriod(t *testing.T) {
 	for range 12 {
 		f := newFixture(t)
@@ -135,7 +135,7 @@ func TestStressFailsWithoutGracePeriod(t *testing.T) {
 }
 
 // Reads, claims and downloads see no error during merges and retention.
-func TestStress(t *testing.T) {
+func TestStress_Slow(t *testing.T) {
 	for _, age := range []time.Duration{0, time.Hour} {
 		t.Run(fmt.Sprint("retention ", age), func(t *testing.T) {
 			f := newFixture(t)

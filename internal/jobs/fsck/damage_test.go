@@ -361,7 +361,7 @@ func (f *fixture) repair() {
 }
 
 // Several damages are planted at once, because these stores take longer to fill.
-func TestDamageIsFoundInEveryDriver(t *testing.T) {
+func TestDamageIsFoundInEveryDriver_Slow(t *testing.T) {
 	groups := map[string][]string{
 		"lost":   {"object", "delayed payload", "undecodable subscription", "unused object"},
 		"broken": {"undecodable page", "undecodable payload", "slots", "position"},

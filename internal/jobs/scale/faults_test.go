@@ -65,7 +65,7 @@ func (f *fixture) createOverloaded() {
 
 // The leader is interrupted at each store call by each fault. The next leader finishes the work, at the latest once the
 // lease has expired.
-func TestLeaderAtEachFault(t *testing.T) {
+func TestLeaderAtEachFault_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newFixture(t)
 		f.createOverloaded()

@@ -197,7 +197,7 @@ func TestPanicAfterPartialResponseAbortsConnection(t *testing.T) {
 
 // The connection of a client that is still sending is closed gracefully. A reset could overtake the response, and the
 // client would see only the reset.
-func TestResponseSurvivesUnreadBody(t *testing.T) {
+func TestResponseSurvivesUnreadBody_Slow(t *testing.T) {
 	objects := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })
 	s := httptest.NewServer(newAPI(t, func(d *rest.Deps) { d.Objects = objects }).handler)
 	defer s.Close()

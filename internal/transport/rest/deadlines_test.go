@@ -34,7 +34,7 @@ func dialImpatient(t *testing.T, a *api) net.Conn {
 }
 
 // A body that stops or trickles does not hold a goroutine forever.
-func TestStalledBodyIsDisconnected(t *testing.T) {
+func TestStalledBodyIsDisconnected_Slow(t *testing.T) {
 	for name, path := range map[string]string{
 		"read": "/v1/topics/orders/messages", "not read": "/v1/nothing",
 	} {

@@ -14,7 +14,7 @@ import (
 
 // An error that says that nothing was changed must be true, whichever store call failed. That includes the calls that
 // only read the status for the response.
-func TestErrorsReportWhetherAnythingChanged(t *testing.T) {
+func TestErrorsReportWhetherAnythingChanged_Slow(t *testing.T) {
 	const topic, sub = "/v1/topics/orders", "/v1/topics/orders/subscriptions/billing"
 	setup := [][3]string{{"PUT", topic, `{"default_delay":1}`}, {"POST", topic + "/messages", `{"messages":[{"body":"x","delay":0}]}`}}
 	subscribed := slices.Concat(setup, [][3]string{{"PUT", sub, `{}`}})

@@ -205,7 +205,7 @@ func (fx *fixture) readAll(segments []wire.Segment) {
 }
 
 // Whichever store call fails, and whichever process continues, a subscription receives all archived messages.
-func TestArchiveReadSurvivesEachFault(t *testing.T) {
+func TestArchiveReadSurvivesEachFault_Slow(t *testing.T) {
 	for _, ordering := range []string{"none", "key"} {
 		t.Run(ordering, func(t *testing.T) {
 			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {

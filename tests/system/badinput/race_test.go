@@ -33,7 +33,7 @@ func repeatFor(d time.Duration, funcs ...func()) {
 
 // A topic is repeatedly created and deleted while other clients produce to it, claim from it and read it. Creating it
 // always succeeds, and no request gets a server error.
-func TestTopicChurn(t *testing.T) {
+func TestTopicChurn_Slow(t *testing.T) {
 	s := start(t)
 	const topic = "/v1/topics/churn"
 	churn := func() {

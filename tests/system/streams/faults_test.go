@@ -149,7 +149,7 @@ func queueOperations() []operation {
 
 // Whichever store call of an operation fails, and in whatever way, clients see all of the operation or none of it. A
 // retry in another process completes it, and a store request that arrives after that changes nothing.
-func TestOperationsSurviveEachFault(t *testing.T) {
+func TestOperationsSurviveEachFault_Slow(t *testing.T) {
 	for _, op := range append(streamOperations(), queueOperations()...) {
 		before := cmp.Or(op.before, "a:111[l] f:30[] l>a")
 		t.Run(op.name, func(t *testing.T) {

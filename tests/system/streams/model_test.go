@@ -34,7 +34,7 @@ type family struct {
 
 // Over weeks of random operations, no operation on one topic of a family may affect the messages of another, and
 // nothing may be left once all are deleted. SPILLWAY_FAMILIES sets the number of seeds.
-func TestForkFamiliesMatchModel(t *testing.T) {
+func TestForkFamiliesMatchModel_Slow(t *testing.T) {
 	seeds, err := strconv.ParseUint(os.Getenv("SPILLWAY_FAMILIES"), 10, 64)
 	if err != nil {
 		seeds = 6

@@ -175,10 +175,10 @@ func step(s *Store, h *history, rng *rand.Rand, mine []string, name string) []st
 	return append(mine, key)
 }
 
-// TestCrashUnderLoad simulates power failures at random moments under load, each losing an arbitrary part of the
+// TestCrashUnderLoad_Slow simulates power failures at random moments under load, each losing an arbitrary part of the
 // unsynced data. The recovered store must have everything acknowledged before the failure. The workload then resumes on
 // the recovered disk.
-func TestCrashUnderLoad(t *testing.T) {
+func TestCrashUnderLoad_Slow(t *testing.T) {
 	const rounds, lives = 4, 3
 	const seed = 1
 	t.Logf("seed %d", seed)
@@ -225,9 +225,9 @@ func cutPower(t *testing.T, d *memDisk, s *Store, h *history, rng *rand.Rand) er
 	return nil
 }
 
-// TestFaultAtEveryStep injects each kind of fault into each disk change of a fixed workload. Acknowledged results must
+// TestFaultAtEveryStep_Slow injects each kind of fault into each disk change of a fixed workload. Acknowledged results must
 // hold both immediately and after a crash, and the store must remain usable.
-func TestFaultAtEveryStep(t *testing.T) {
+func TestFaultAtEveryStep_Slow(t *testing.T) {
 	kinds := map[string]faultKind{
 		"before": faultBefore, "after": faultAfter, "half": faultHalf, "full": faultFullBefore, "full halfway": faultFullHalf,
 	}

@@ -131,8 +131,8 @@ func conform(t *testing.T, e endpoint) {
 
 func TestConformance(t *testing.T) { conform(t, startFake(t)) }
 
-// TestConformanceStrict runs the suite against versitygw, if tools/versitygw has installed it.
-func TestConformanceStrict(t *testing.T) {
+// TestConformanceStrict_Slow runs the suite against versitygw, if tools/versitygw has installed it.
+func TestConformanceStrict_Slow(t *testing.T) {
 	if e, ok := startStrict(t); ok {
 		conform(t, e)
 	}

@@ -1,5 +1,7 @@
 // Package driver has the code that the drivers of the metadata store share, so that they all reject the same input with
 // the same errors and compute the same effects.
+//
+// A driver validates its input first. One that does not translate ops for its database applies them with Evaluate.
 package driver
 
 import (
