@@ -85,8 +85,14 @@ func (w delayedWriter) writeOnce(ctx context.Context, entries []meta.Op) (err er
 	} else {
 		_, err = w.Meta.Transact(ctx, entries)
 	}
-	first, _ := entries[0].(meta.Put)
-	return meta.Resolve(ctx, w.Meta, first, err)
+	if queue.Is(err, queue.KindOutcomeUnknown) {
+		// The entry's key is unique to this request, so any version proves the write. meta.Resolve would miss an entry
+		// that was edited or partly promoted since.
+		if _, readErr := w.Meta.Get(ctx, entries[0].Target()); readErr == nil {
+			return nil
+		}
+	}
+	return err
 }
 
 // putTracked writes the entries of an idempotent request. Each transaction also records the progress in the attempt

@@ -122,16 +122,22 @@ func (s *Service) Delete(ctx context.Context, topic, name string) error {
 	if err != nil {
 		return err
 	}
-	return s.retry(ctx, record.ReaderGroupKey(m.ID(), name), func(attempt int) error {
+	partial := false // an attempt that is retried may have deleted some members of a large group
+	err = s.retry(ctx, record.ReaderGroupKey(m.ID(), name), func(attempt int) error {
 		g, err := s.load(ctx, topic, m, name)
 		switch {
 		case err != nil:
 			return err
 		case g.version != 0:
-			return g.erase(ctx)
+			err = g.erase(ctx)
+			if _, failed := meta.AsConditionFailed(err); failed && len(g.members) >= meta.MaxTransactOps {
+				partial = true
+			}
+			return err
 		case attempt == 0:
 			return noGroup(name)
 		}
 		return nil
 	})
+	return queue.Unsure(err, partial)
 }

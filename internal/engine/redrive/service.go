@@ -65,10 +65,7 @@ func (s *Service) Start(ctx context.Context, topic string, cfg record.RedriveCon
 	if r, err = s.plan(ctx, topic, cfg); err != nil {
 		return nil, false, err
 	}
-	err = meta.Commit(ctx, s.Meta,
-		meta.Put{Record: r, If: meta.Absent(), Version: meta.NewVersion(s.IDs)},
-		meta.Put{Record: r.Request(), If: meta.Absent(), Version: meta.NewVersion(s.IDs)},
-	)
+	err = s.create(ctx, r)
 	if failed, ok := meta.AsConditionFailed(err); ok && failed.Current != nil {
 		if running, ok := failed.Current.Record.(*record.RedriveRequest); ok {
 			r, err = s.matchRunning(ctx, running, r)
@@ -82,6 +79,25 @@ func (s *Service) Start(ctx context.Context, topic string, cfg record.RedriveCon
 		s.Wake()
 	}
 	return r, true, nil
+}
+
+// create stores a new redrive together with the request that the leader looks for.
+func (s *Service) create(ctx context.Context, r *record.Redrive) error {
+	ops := []meta.Op{
+		meta.Put{Record: r, If: meta.Absent(), Version: meta.NewVersion(s.IDs)},
+		meta.Put{Record: r.Request(), If: meta.Absent(), Version: meta.NewVersion(s.IDs)},
+	}
+	err := meta.Commit(ctx, s.Meta, ops...)
+	if !queue.Is(err, queue.KindOutcomeUnknown) {
+		return err
+	}
+	// The leader may have advanced the redrive already, which replaces its version. Its ID is random, so the existence
+	// of the record proves the write as well.
+	err = meta.Commit(ctx, s.Meta, ops...)
+	if failed, ok := meta.AsConditionFailed(err); ok && failed.Index == 0 {
+		return nil
+	}
+	return queue.Unsure(err, true)
 }
 
 // matchRunning returns the running redrive if it has the requested settings, and a Conflict error otherwise.

@@ -18,9 +18,15 @@ const maxAttempts = 16
 // condition lets only one of the copies succeed.
 //
 // Commit returns a *ConditionFailed only if no attempt took or will take effect. It returns KindOutcomeUnknown if one
-// may have, for example when another writer has replaced the record since.
+// may have, for example when another writer has replaced the record since. The caller may then call Commit again with
+// the same ops, and that call succeeds if it finds their version.
 func Commit(ctx context.Context, s Store, ops ...Op) error {
 	err := send(ctx, s, ops)
+	if failed, ok := AsConditionFailed(err); ok {
+		if put, ok := ops[failed.Index].(Put); ok && put.wrote(failed.Current) {
+			return nil // an earlier Commit of the same ops took effect
+		}
+	}
 	if !queue.Is(err, queue.KindOutcomeUnknown) {
 		return err
 	}
