@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Floods, as an element of Options.Often, makes one key flood its topic, and gives subscriptions filters, fairness and
+// Floods is the element of Options.Often that makes one key flood its topic, and gives subscriptions filters, fairness and
 // per-key limits.
 const Floods = "floods"
 

@@ -279,7 +279,7 @@ func (s *Service) retarget(ctx context.Context, topic, subscription string, grou
 	if err != nil {
 		for _, g := range groups {
 			for _, pos := range g.positions {
-				// Messages that are done may be done because of this request, by an attempt whose response was lost.
+				// An earlier attempt whose response was lost may have settled these messages.
 				errs[pos] = queue.Unsure(err, errs[pos] == nil)
 			}
 		}

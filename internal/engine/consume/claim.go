@@ -18,7 +18,7 @@ import (
 //	scanTopic      promotes delayed messages, and chooses the segments to scan
 //	scanSegments   joins the queue of requests for each segment's cursor in turn
 //	serveClaims    forms a group of the requests that are waiting for one cursor
-//	claimSegment   claims for the group from the cursor's leaves, if any, and from its first record
+//	claimSegment   claims for the group from the cursor's overflow records (leaves), then from its root record
 //	claimRecord    plans an update of one record, and plans again after a conflict
 //	writePlan      writes the update
 //

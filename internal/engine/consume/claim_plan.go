@@ -89,7 +89,8 @@ func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Curso
 		return p, err
 	}
 	if c.req.isFIFO(c.sub) {
-		return p, p.planFIFO(ctx, cand, due, hasNew)
+		err := p.planFIFO(ctx, cand, due, hasNew)
+		return p, err
 	}
 	if err := p.deferFloods(ctx, cand, hasNew); err != nil {
 		return nil, err

@@ -15,7 +15,7 @@
 //     attempt must search the predecessors too (see searchEarlierAttempts).
 //   - After a change of which messages a topic delays, one attempt may append what another delays. Only one of them may
 //     succeed (see producerSequence.pinConfig).
-//   - A delayed entry passes no head, so nothing rejects it when the topic is sealed. The writer must confirm
+//   - Writing a delayed entry updates no head, so it bypasses the check for a seal. The writer must confirm
 //     afterwards that no seal came first (see delayedWriter.confirm).
 //   - Messages with dedup ids are appended under producer ids that belong to the process, not under the caller's.
 //   - A request that exceeds its commit timeout fails as Unavailable. Canceled would mean that the caller went away.
@@ -73,7 +73,7 @@ type Service struct {
 func New(d Deps) *Service { return &Service{Deps: d} }
 
 // Produce encodes, stores and commits messages. The result covers every message, and a rejected message does not fail
-// the others, so every run may have an Err although the error is nil. An error concerns the whole request: nothing was
+// the others, so check the Err of each of Result.Runs. A returned error concerns the whole request: nothing was
 // stored, unless its kind is OutcomeUnknown.
 func (s *Service) Produce(ctx context.Context, req Request) (Result, error) {
 	if err := validateCount("messages", len(req.Messages), queue.MaxBatchRecords); err != nil {
@@ -248,8 +248,8 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 	return nil, errConcurrentAttempt(a.topic.Name, nil)
 }
 
-// attempt is the context that the steps share while a request runs on one topic. What a step computes is not kept here:
-// it is returned.
+// attempt is the context that the steps share while a request runs on one topic. The plan and the results are not kept
+// here: the steps return them.
 type attempt struct {
 	*Service
 	req request

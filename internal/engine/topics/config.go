@@ -187,7 +187,7 @@ func formatValue(v reflect.Value) string {
 // Retention bounds what a topic keeps.
 type Retention = record.Retention
 
-// KeepAll, as Retention.Age, makes Create ignore the deployment's default retention and keep everything.
+// KeepAll is the Retention.Age that makes Create ignore the deployment's default retention and keep everything.
 const KeepAll time.Duration = -1
 
 // none turns off the settings files and compaction.

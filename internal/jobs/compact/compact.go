@@ -31,7 +31,7 @@
 //   - Pages change, although the message at an offset does not. The sum of queue.PageTTL and the lifetime of a
 //     presigned URL must stay below queue.GracePeriod.
 //
-// Batches are copied as they are, and never joined into one.
+// A merge copies batches into one object, in which each stays a separately encoded batch.
 package compact
 
 import (

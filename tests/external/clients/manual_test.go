@@ -30,7 +30,7 @@ func manualWorkers() []manualWorker {
 // address of that server.
 func (w manualWorker) prepare(t *testing.T, language string) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("../../..", w.page))
+	text, err := os.ReadFile(filepath.Join("..", "..", "..", w.page))
 	if err != nil {
 		t.Fatal(err)
 	}

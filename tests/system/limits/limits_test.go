@@ -102,7 +102,7 @@ func TestTable(t *testing.T) {
 		if status == http.StatusOK {
 			where = "per entry"
 		}
-		rows = append(rows, []string{l.name, l.shown, fmt.Sprintf("`%s` (%s)", got.Code, where), l.advice})
+		rows = append(rows, []string{l.name, l.shown, fmt.Sprintf("%#q (%s)", got.Code, where), l.advice})
 	}
 	for _, l := range expiryLimits() {
 		rows = append(rows, []string{l.name, l.shown, l.effect, l.advice})

@@ -65,10 +65,10 @@ func TestConformance(t *testing.T) {
 		Expire: func(t *testing.T, s meta.Store, now queue.Millis) { expire(t, c, tables[s], now) },
 		Faults: []metatest.Fault{
 			httpFault("first response lost", lose),
-			httpFault("every response lost", lose, lose, lose),
+			httpFault("every response lost", lose, lose, lose), //nolint:gocritic // one fault per attempt
 			httpFault("server error after the write", lose500),
-			httpFault("response lost, then throttled", lose, throttle, throttle),
-			httpFault("throttled, then response lost", throttle, throttle, lose),
+			httpFault("response lost, then throttled", lose, throttle, throttle), //nolint:gocritic // one fault per attempt
+			httpFault("throttled, then response lost", throttle, throttle, lose), //nolint:gocritic // one fault per attempt
 			httpFault("first request delayed", delay),
 		},
 	})

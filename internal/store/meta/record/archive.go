@@ -25,7 +25,7 @@ func ArchiveSK(epoch queue.Epoch, id queue.SegmentID) string {
 
 // Key implements meta.Record.
 func (s *ArchivedSegment) Key() meta.Key {
-	return meta.Key{ArchivePK(s.Topic), ArchiveSK(s.Epoch, s.ID)}
+	return meta.Key{PK: ArchivePK(s.Topic), SK: ArchiveSK(s.Epoch, s.ID)}
 }
 
 // Kind implements meta.Record.
@@ -44,7 +44,7 @@ type Archive struct {
 }
 
 // ArchiveKey returns the key of a topic's Archive.
-func ArchiveKey(topic queue.TopicID) meta.Key { return meta.Key{ForwardPK(topic), "archive"} }
+func ArchiveKey(topic queue.TopicID) meta.Key { return meta.Key{PK: ForwardPK(topic), SK: "archive"} }
 
 // Key implements meta.Record.
 func (a *Archive) Key() meta.Key { return ArchiveKey(a.Topic) }

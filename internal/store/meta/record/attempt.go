@@ -36,7 +36,7 @@ type Attempt struct {
 
 // AttemptKey returns the key of an Attempt.
 func AttemptKey(topic queue.TopicID, token string) meta.Key {
-	return meta.Key{"i/" + string(topic) + "/" + token, "attempt"}
+	return meta.Key{PK: "i/" + string(topic) + "/" + token, SK: "attempt"}
 }
 
 // Key implements meta.Record.

@@ -76,7 +76,7 @@ type CleanerPass struct {
 
 // CleanerKey returns the key of a topic's CleanerCheckpoint. Like the Archive, it is stored with the topic's forwards,
 // so that a compactor that does not know the kind fails before it deletes anything.
-func CleanerKey(topic queue.TopicID) meta.Key { return meta.Key{ForwardPK(topic), "cleaner"} }
+func CleanerKey(topic queue.TopicID) meta.Key { return meta.Key{PK: ForwardPK(topic), SK: "cleaner"} }
 
 // Key implements meta.Record.
 func (c *CleanerCheckpoint) Key() meta.Key { return CleanerKey(c.Topic) }

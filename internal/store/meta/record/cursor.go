@@ -89,7 +89,7 @@ func cursorKey(sub queue.SubscriptionID, segment queue.SegmentID, leaf string) m
 	if leaf != "" {
 		sk = leafPrefix + leaf
 	}
-	return meta.Key{"c/" + string(sub) + "/" + string(segment), sk}
+	return meta.Key{PK: "c/" + string(sub) + "/" + string(segment), SK: sk}
 }
 
 // Key implements meta.Record.

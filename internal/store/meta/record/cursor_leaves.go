@@ -84,7 +84,7 @@ type ChainMark struct {
 
 // ChainMarkKey returns the key of a chain's mark.
 func ChainMarkKey(sub queue.SubscriptionID, segment queue.SegmentID, chain Chain) meta.Key {
-	return meta.Key{CursorPK(sub, segment), chainPrefix + string(chain)}
+	return meta.Key{PK: CursorPK(sub, segment), SK: chainPrefix + string(chain)}
 }
 
 // Key implements meta.Record.
@@ -111,7 +111,7 @@ func NewLeafDue(leaf *Cursor, at queue.Millis) *LeafDue {
 
 // Key implements meta.Record.
 func (d *LeafDue) Key() meta.Key {
-	return meta.Key{CursorPK(d.Subscription, d.Segment), fmt.Sprintf("%s%015d/%s", duePrefix, d.At, d.Leaf)}
+	return meta.Key{PK: CursorPK(d.Subscription, d.Segment), SK: fmt.Sprintf("%s%015d/%s", duePrefix, d.At, d.Leaf)}
 }
 
 // Kind implements meta.Record.

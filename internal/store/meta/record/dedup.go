@@ -50,7 +50,7 @@ func (c DedupCommit) Outcome(topic queue.TopicID) *DedupOutcome {
 
 // DedupKey returns the key of a dedup ID's record.
 func DedupKey(topic queue.TopicID, hash string) meta.Key {
-	return meta.Key{dedupPrefix + string(topic) + "/" + hash, "id"}
+	return meta.Key{PK: dedupPrefix + string(topic) + "/" + hash, SK: "id"}
 }
 
 func splitDedupKey(key meta.Key) (topic queue.TopicID, name string) {
@@ -101,7 +101,7 @@ type DedupOutcome struct {
 
 // Key implements meta.Record.
 func (o *DedupOutcome) Key() meta.Key {
-	return meta.Key{dedupPrefix + string(o.Topic) + "/" + o.Commit, "outcome"}
+	return meta.Key{PK: dedupPrefix + string(o.Topic) + "/" + o.Commit, SK: "outcome"}
 }
 
 // Kind implements meta.Record.

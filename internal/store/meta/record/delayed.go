@@ -54,7 +54,7 @@ const DelayedEnd = "a"
 
 // DelayedKey returns the key of an entry.
 func DelayedKey(topic queue.TopicID, shard int, visible queue.Millis, id queue.EntryID) meta.Key {
-	return meta.Key{DelayedPK(topic, shard), DelayedSK(visible, id)}
+	return meta.Key{PK: DelayedPK(topic, shard), SK: DelayedSK(visible, id)}
 }
 
 // Key implements meta.Record.
@@ -78,7 +78,7 @@ func ForwardPK(topic queue.TopicID) string { return "f/" + string(topic) }
 
 // ForwardKey returns the key of a delayed message's forward.
 func ForwardKey(topic queue.TopicID, home queue.DelayedID) meta.Key {
-	return meta.Key{ForwardPK(topic), DelayedSK(home.Visible, home.Entry) + "/" + strconv.FormatUint(uint64(home.Index), 10)}
+	return meta.Key{PK: ForwardPK(topic), SK: DelayedSK(home.Visible, home.Entry) + "/" + strconv.FormatUint(uint64(home.Index), 10)}
 }
 
 // Key implements meta.Record.

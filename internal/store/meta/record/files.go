@@ -35,7 +35,7 @@ type FilesRange struct {
 
 // FilesKey returns the key of a topic's FilesCheckpoint. It is stored with the topic's forwards for the same reason as
 // the CleanerCheckpoint.
-func FilesKey(topic queue.TopicID) meta.Key { return meta.Key{ForwardPK(topic), "files"} }
+func FilesKey(topic queue.TopicID) meta.Key { return meta.Key{PK: ForwardPK(topic), SK: "files"} }
 
 // Key implements meta.Record.
 func (c *FilesCheckpoint) Key() meta.Key { return FilesKey(c.Topic) }

@@ -36,7 +36,7 @@ const ForkPrefix = "fork/"
 
 // ForkKey returns the key of one of a topic's Fork records.
 func ForkKey(topic queue.TopicID, depth int) meta.Key {
-	return meta.Key{TopicPK(topic), fmt.Sprintf("%s%02d", ForkPrefix, depth)}
+	return meta.Key{PK: TopicPK(topic), SK: fmt.Sprintf("%s%02d", ForkPrefix, depth)}
 }
 
 // Key implements meta.Record.
@@ -144,7 +144,7 @@ func (l Lineage) Find(ctx context.Context, s meta.Store, heads []*Head) (out []*
 	for _, key := range []func(*Head) meta.Key{
 		func(h *Head) meta.Key { return (&Segment{Topic: l.owner(h.Epoch).Parent, ID: h.Segment}).Key() },
 		func(h *Head) meta.Key {
-			return meta.Key{ArchivePK(l.owner(h.Epoch).Parent), ArchiveSK(h.Epoch, h.Segment)}
+			return meta.Key{PK: ArchivePK(l.owner(h.Epoch).Parent), SK: ArchiveSK(h.Epoch, h.Segment)}
 		},
 	} {
 		items, err := meta.GetEach(ctx, s, heads, key)

@@ -83,7 +83,7 @@ func (g *Garbage) PageMove() *PageMove {
 }
 
 // Key implements meta.Record.
-func (g *Garbage) Key() meta.Key { return meta.Key{WorkPK(0), WorkSK(g.Due, g.ID)} }
+func (g *Garbage) Key() meta.Key { return meta.Key{PK: WorkPK(0), SK: WorkSK(g.Due, g.ID)} }
 
 // Kind implements meta.Record.
 func (g *Garbage) Kind() meta.Kind { return meta.KindGarbage }
@@ -137,7 +137,7 @@ func (r *ObjectReference) Key() meta.Key { return ObjectReferenceKey(r.Object, r
 
 // ObjectReferenceKey returns the key of an ObjectReference.
 func ObjectReferenceKey(object string, inline bool, id string) meta.Key {
-	return meta.Key{ObjectPK(object, inline), referencePrefix + id}
+	return meta.Key{PK: ObjectPK(object, inline), SK: referencePrefix + id}
 }
 
 // Kind implements meta.Record.
@@ -151,7 +151,7 @@ type ObjectRelease struct {
 // Key implements meta.Record.
 func (f *ObjectRelease) Key() meta.Key {
 	r := &f.Run
-	return meta.Key{ObjectPK(r.Object, r.Inline), fmt.Sprintf("%s%s/%d/%d", releasePrefix, r.Reference, r.Pos, r.First)}
+	return meta.Key{PK: ObjectPK(r.Object, r.Inline), SK: fmt.Sprintf("%s%s/%d/%d", releasePrefix, r.Reference, r.Pos, r.First)}
 }
 
 // Kind implements meta.Record.
@@ -174,7 +174,7 @@ type Tombstone struct {
 
 // TombstoneKey returns the key of an object's tombstone.
 func TombstoneKey(object string, inline bool) meta.Key {
-	return meta.Key{ObjectPK(object, inline), tombstoneSK}
+	return meta.Key{PK: ObjectPK(object, inline), SK: tombstoneSK}
 }
 
 // Key implements meta.Record.

@@ -46,7 +46,7 @@ type Load struct {
 }
 
 // HeadKey returns the key of a segment's head.
-func HeadKey(segment queue.SegmentID) meta.Key { return meta.Key{HeadPK(segment), "head"} }
+func HeadKey(segment queue.SegmentID) meta.Key { return meta.Key{PK: HeadPK(segment), SK: "head"} }
 
 // Key implements meta.Record.
 func (h *Head) Key() meta.Key { return HeadKey(h.Segment) }

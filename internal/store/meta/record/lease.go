@@ -21,7 +21,7 @@ type Lease struct {
 }
 
 // LeaseKey returns the key of a lease.
-func LeaseKey(name string) meta.Key { return meta.Key{"l/" + name, "lease"} }
+func LeaseKey(name string) meta.Key { return meta.Key{PK: "l/" + name, SK: "lease"} }
 
 // Key implements meta.Record.
 func (l *Lease) Key() meta.Key { return LeaseKey(l.Name) }

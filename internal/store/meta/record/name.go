@@ -30,7 +30,7 @@ type Name struct {
 const NamespacePK = "n"
 
 // NameKey returns the key of a name.
-func NameKey(name string) meta.Key { return meta.Key{NamespacePK, name} }
+func NameKey(name string) meta.Key { return meta.Key{PK: NamespacePK, SK: name} }
 
 // Key implements meta.Record.
 func (n *Name) Key() meta.Key { return NameKey(n.Name) }

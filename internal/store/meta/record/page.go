@@ -24,7 +24,7 @@ const pagePrefix = "page/"
 
 // PageKey returns the key of the page that begins at first. The offset has a fixed width, so pages sort by offset.
 func PageKey(segment queue.SegmentID, first queue.Offset) meta.Key {
-	return meta.Key{HeadPK(segment), fmt.Sprintf("%s%016x", pagePrefix, uint64(first))}
+	return meta.Key{PK: HeadPK(segment), SK: fmt.Sprintf("%s%016x", pagePrefix, uint64(first))}
 }
 
 // PagesFrom returns the range of a segment's pages that start at or after first.

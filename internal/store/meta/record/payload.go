@@ -108,5 +108,5 @@ func PayloadKey(id string) meta.Key {
 	x ^= x >> 16 // FNV alone mixes the last bytes badly
 	x *= 0x85ebca6b
 	x ^= x >> 13
-	return meta.Key{PayloadPK(int(x % PayloadShards)), id}
+	return meta.Key{PK: PayloadPK(int(x % PayloadShards)), SK: id}
 }

@@ -44,7 +44,7 @@ func ProducersPK(segment queue.SegmentID) string { return "q/" + string(segment)
 
 // ProducerKey returns the key of a ProducerRecord.
 func ProducerKey(segment queue.SegmentID, id string) meta.Key {
-	return meta.Key{ProducersPK(segment), id}
+	return meta.Key{PK: ProducersPK(segment), SK: id}
 }
 
 // ProducersOf returns a range that contains the records that Producers.Of would select, and possibly a few others.

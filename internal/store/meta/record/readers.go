@@ -68,7 +68,7 @@ func ReadersPK(topic queue.TopicID) string { return readersPrefix + string(topic
 
 // ReaderGroupKey returns the key of a group.
 func ReaderGroupKey(topic queue.TopicID, name string) meta.Key {
-	return meta.Key{ReadersPK(topic), groupPrefix + name}
+	return meta.Key{PK: ReadersPK(topic), SK: groupPrefix + name}
 }
 
 // ReaderGroupsAfter returns the range of a topic's groups whose names sort after name, which may be empty.
@@ -78,7 +78,7 @@ func ReaderGroupsAfter(topic queue.TopicID, name string) meta.Range {
 
 // ReaderMemberKey returns the key of a member.
 func ReaderMemberKey(topic queue.TopicID, group, id string) meta.Key {
-	return meta.Key{ReadersPK(topic), memberPrefix + group + "/" + id}
+	return meta.Key{PK: ReadersPK(topic), SK: memberPrefix + group + "/" + id}
 }
 
 // ReaderMembers returns the range of a group's members.

@@ -27,7 +27,7 @@ type RebalanceRequest struct {
 const RebalancePK = "watch"
 
 // Key implements meta.Record.
-func (r *RebalanceRequest) Key() meta.Key { return meta.Key{RebalancePK, string(r.Topic)} }
+func (r *RebalanceRequest) Key() meta.Key { return meta.Key{PK: RebalancePK, SK: string(r.Topic)} }
 
 // Kind implements meta.Record.
 func (r *RebalanceRequest) Kind() meta.Kind { return meta.KindRebalanceRequest }
@@ -93,7 +93,7 @@ func LoadSamplePK(topic queue.TopicID) string { return "g/" + string(topic) }
 
 // LoadSampleKey returns the key of a sample.
 func LoadSampleKey(topic queue.TopicID, number int) meta.Key {
-	return meta.Key{LoadSamplePK(topic), fmt.Sprintf("%05d", number)}
+	return meta.Key{PK: LoadSamplePK(topic), SK: fmt.Sprintf("%05d", number)}
 }
 
 // Key implements meta.Record.
@@ -141,7 +141,7 @@ const (
 
 // EventKey returns the key of an event.
 func EventKey(at queue.Millis, id string) meta.Key {
-	return meta.Key{EventPK, fmt.Sprintf("%015d/%s", at, id)}
+	return meta.Key{PK: EventPK, SK: fmt.Sprintf("%015d/%s", at, id)}
 }
 
 // Key implements meta.Record.

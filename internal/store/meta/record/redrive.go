@@ -86,7 +86,9 @@ const RedriveTTL = 14 * 24 * time.Hour
 func RedrivePK(topic queue.TopicID) string { return "redrive/" + string(topic) }
 
 // RedriveKey returns the key of a redrive.
-func RedriveKey(topic queue.TopicID, id string) meta.Key { return meta.Key{RedrivePK(topic), id} }
+func RedriveKey(topic queue.TopicID, id string) meta.Key {
+	return meta.Key{PK: RedrivePK(topic), SK: id}
+}
 
 // Key implements meta.Record.
 func (r *Redrive) Key() meta.Key { return RedriveKey(r.Topic, r.ID) }
@@ -130,7 +132,7 @@ func RedriveRequests() meta.Range {
 
 // Key implements meta.Record.
 func (r *RedriveRequest) Key() meta.Key {
-	return meta.Key{RebalancePK, RedrivePK(r.Topic) + "/" + r.Subscription}
+	return meta.Key{PK: RebalancePK, SK: RedrivePK(r.Topic) + "/" + r.Subscription}
 }
 
 // Kind implements meta.Record.

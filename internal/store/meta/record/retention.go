@@ -31,7 +31,7 @@ type RetentionWork struct {
 
 // Key implements meta.Record.
 func (w *RetentionWork) Key() meta.Key {
-	return meta.Key{WorkPK(0), WorkSK(w.Due, "retain/"+string(w.Topic))}
+	return meta.Key{PK: WorkPK(0), SK: WorkSK(w.Due, "retain/"+string(w.Topic))}
 }
 
 // Kind implements meta.Record.
@@ -85,7 +85,9 @@ type Dropped struct {
 func RetainedPK(topic queue.TopicID) string { return "r/" + string(topic) }
 
 // RetainedKey returns the key of a topic's Retained record.
-func RetainedKey(topic queue.TopicID) meta.Key { return meta.Key{RetainedPK(topic), "retained"} }
+func RetainedKey(topic queue.TopicID) meta.Key {
+	return meta.Key{PK: RetainedPK(topic), SK: "retained"}
+}
 
 // Key implements meta.Record.
 func (r *Retained) Key() meta.Key { return RetainedKey(r.Topic) }

@@ -44,7 +44,7 @@ type ScheduledMessage struct {
 // ScheduleKey returns the key of a schedule. Schedules share the partition of the topic's reader groups, which is
 // removed with the topic but is not read when the topic's map is loaded.
 func ScheduleKey(topic queue.TopicID, name string) meta.Key {
-	return meta.Key{ReadersPK(topic), "schedule/" + name}
+	return meta.Key{PK: ReadersPK(topic), SK: "schedule/" + name}
 }
 
 // SchedulesAfter returns the range of a topic's schedules whose names sort after name, which may be empty.
@@ -81,9 +81,9 @@ const OccurrencesPK = "occurrences"
 // Key implements meta.Record.
 func (o *Occurrence) Key() meta.Key {
 	if o.At == 0 {
-		return meta.Key{RebalancePK, "schedules"}
+		return meta.Key{PK: RebalancePK, SK: "schedules"}
 	}
-	return meta.Key{OccurrencesPK, fmt.Sprintf("%015d/%s/%s", o.At, o.Topic, o.Name)}
+	return meta.Key{PK: OccurrencesPK, SK: fmt.Sprintf("%015d/%s/%s", o.At, o.Topic, o.Name)}
 }
 
 // Kind implements meta.Record.

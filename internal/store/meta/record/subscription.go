@@ -138,7 +138,7 @@ func (c *SubscriptionConfig) TracksKeys() bool {
 
 // SubscriptionKey returns the key of a subscription.
 func SubscriptionKey(topic queue.TopicID, name string) meta.Key {
-	return meta.Key{TopicPK(topic), SubscriptionPrefix + name}
+	return meta.Key{PK: TopicPK(topic), SK: SubscriptionPrefix + name}
 }
 
 // Key implements meta.Record.

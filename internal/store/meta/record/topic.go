@@ -204,7 +204,7 @@ func SegmentsOf(id queue.TopicID) meta.Range {
 }
 
 // TopicKey returns the key of a topic's record.
-func TopicKey(id queue.TopicID) meta.Key { return meta.Key{TopicPK(id), topicSK} }
+func TopicKey(id queue.TopicID) meta.Key { return meta.Key{PK: TopicPK(id), SK: topicSK} }
 
 // Key implements meta.Record.
 func (t *Topic) Key() meta.Key { return TopicKey(t.ID) }
@@ -228,7 +228,9 @@ type Segment struct {
 }
 
 // Key implements meta.Record.
-func (s *Segment) Key() meta.Key { return meta.Key{TopicPK(s.Topic), SegmentPrefix + string(s.ID)} }
+func (s *Segment) Key() meta.Key {
+	return meta.Key{PK: TopicPK(s.Topic), SK: SegmentPrefix + string(s.ID)}
+}
 
 // Kind implements meta.Record.
 func (s *Segment) Kind() meta.Kind { return meta.KindSegment }

@@ -91,7 +91,7 @@ type FailedKey struct {
 }
 
 // TriggerStateKey returns the key of a trigger's state.
-func TriggerStateKey(trigger string) meta.Key { return meta.Key{"trigger/" + trigger, "state"} }
+func TriggerStateKey(trigger string) meta.Key { return meta.Key{PK: "trigger/" + trigger, SK: "state"} }
 
 // Key implements meta.Record.
 func (s *TriggerState) Key() meta.Key { return TriggerStateKey(s.Trigger) }

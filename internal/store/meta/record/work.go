@@ -25,7 +25,7 @@ type Work struct {
 }
 
 // Key implements meta.Record.
-func (w *Work) Key() meta.Key { return meta.Key{WorkPK(0), WorkSK(w.Due, string(w.Segment))} }
+func (w *Work) Key() meta.Key { return meta.Key{PK: WorkPK(0), SK: WorkSK(w.Due, string(w.Segment))} }
 
 // Kind implements meta.Record.
 func (w *Work) Kind() meta.Kind { return meta.KindWork }
@@ -56,7 +56,7 @@ func (r *Removal) Key() meta.Key {
 	if r.Subscription != "" {
 		id += "/" + string(r.Subscription)
 	}
-	return meta.Key{WorkPK(0), WorkSK(r.Due, id)}
+	return meta.Key{PK: WorkPK(0), SK: WorkSK(r.Due, id)}
 }
 
 // Kind implements meta.Record.

@@ -233,7 +233,7 @@ func ImportFormat(name, format string) (_ Format, framed bool, _ error) {
 		return Table, compressed, nil
 	case "parquet", "parq", "pq":
 		if compressed {
-			return "", false, errors.New("Parquet files have built-in compression and cannot be read from a compressed file: decompress it first")
+			return "", false, errors.New("a Parquet file has built-in compression and cannot be read from a compressed file: decompress it first")
 		}
 		return Parquet, true, nil
 	case "xlsx", "xlsm", "xls", "ods", "numbers":

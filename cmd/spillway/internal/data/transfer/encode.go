@@ -58,7 +58,7 @@ func FormOf(name, format string) (f Form, err error) {
 	case "parquet":
 		f.Format = Parquet
 		if f.Pack != "" {
-			return f, fmt.Errorf("Parquet files have built-in compression: remove the .%s extension", f.Pack)
+			return f, fmt.Errorf("a Parquet file has built-in compression: remove the .%s extension", f.Pack)
 		}
 	default:
 		if format != "" {

@@ -45,7 +45,7 @@ func (d *crashingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // Wherever an import crashes, the next one resumes, and each message is stored once, in order per key. This also holds
 // if the step in flight was short, and if segments split in between.
-func TestKilledImportResumes(t *testing.T) {
+func TestKilledImportResumes_Slow(t *testing.T) {
 	server, _ := serve(t, 0)
 	const messages = 7_000 // two steps, the last of them short
 	var file bytes.Buffer
