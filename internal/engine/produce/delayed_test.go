@@ -172,3 +172,27 @@ func TestThrottlingAddsIndexShards(t *testing.T) {
 		}
 	}
 }
+
+// editingStore loses the response to each write of a delayed entry, after another process has rewritten the entry.
+type editingStore struct{ meta.Store }
+
+func (s editingStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+	res, err := s.Store.Apply(ctx, op)
+	put, ok := op.(meta.Put)
+	if err != nil || !ok || put.Record.Kind() != meta.KindDelayed {
+		return res, err
+	}
+	if _, err := s.Store.Apply(ctx, meta.Put{Record: put.Record, If: meta.At(put.Version), Version: put.Version + 1}); err != nil {
+		return meta.Result{}, err
+	}
+	return meta.Result{}, &queue.Error{Kind: queue.KindOutcomeUnknown}
+}
+
+func TestEditedEntryProvesALostWrite(t *testing.T) {
+	f := newFixture(t)
+	f.createTopic("t", topics.Config{DefaultDelay: time.Minute})
+	result, err := f.newProducer(testsys.WithMeta(editingStore{f.Meta})).Produce(t.Context(), produce.Request{Topic: "t", Messages: messages(1, "x", 1)})
+	if err != nil || result.Runs[0].Err != nil || len(f.entries("t")) != 1 {
+		t.Errorf("got %+v, %v and %d entries, want success and 1 entry", result, err, len(f.entries("t")))
+	}
+}

@@ -1,7 +1,9 @@
 package readers_test
 
 import (
+	"context"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -266,5 +269,31 @@ func TestCheckpointOnlyGrowsWithinItsSegment(t *testing.T) {
 		if seg := f.status().Segments[0]; seg.Offset != 5 || seg.End != 9 {
 			f.T.Errorf("the status has %+v, want 5 of 9", seg)
 		}
+	})
+}
+
+// failingStore executes its first transaction, fails the condition of the second, and is unavailable for all later ones.
+type failingStore struct {
+	meta.Store
+	transactions int
+}
+
+func (s *failingStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+	switch s.transactions++; s.transactions {
+	case 1:
+		return s.Store.Transact(ctx, ops)
+	case 2:
+		return nil, meta.FailCondition(ops[0], nil, meta.ReasonVersion)
+	}
+	return nil, &queue.Error{Kind: queue.KindUnavailable}
+}
+
+func TestPartlyDeletedGroupIsAnUnknownOutcome(t *testing.T) {
+	withTopic(t, topics.Config{}, func(f *fixture) {
+		for i := range meta.MaxTransactOps {
+			f.join("m" + strconv.Itoa(i))
+		}
+		err := f.NewProcess(testsys.WithMeta(&failingStore{Store: f.Meta})).Readers.Delete(f.T.Context(), "t", "g")
+		teststore.WantCode(t, err, queue.CodeOutcomeUnknown)
 	})
 }

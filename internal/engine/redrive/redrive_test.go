@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -170,5 +171,19 @@ func TestMovedMessageOutlivesItsFirstTimeToLive(t *testing.T) {
 		time.Sleep(time.Hour)
 		f.redrive(record.RedriveConfig{}, "done, moved 2, skipped 0")
 		f.wantMessages("orders", "worker", "brief", "lasting")
+	})
+}
+
+func TestStartSucceedsIfTheResponseAndTheReadBackAreLost(t *testing.T) {
+	withDeadLetterTopic(t, func(f *fixture) {
+		f.Subscribe("dead", "redrive", topics.SubscriptionConfig{})
+		f.deadLetter(message("a"))
+		plan := fault.NewPlan(fault.Options{},
+			fault.Rule{Op: "put redrive", Nth: 1, Fault: fault.FailAfter},
+			fault.Rule{Op: "get", Key: record.RedriveKey(f.Topic("dead").ID(), "x").PK, Nth: 1, Fault: fault.FailBefore})
+		_, created, err := f.NewProcess(testsys.WithFaults(plan)).Redrive.Start(f.T.Context(), "dead", record.RedriveConfig{Subscription: "redrive"})
+		if fired := len(plan.Fired()); err != nil || !created || fired != 2 {
+			f.T.Errorf("got created %v, error %v after %d faults, want a new redrive after 2\n%s", created, err, fired, plan.Trace())
+		}
 	})
 }

@@ -295,3 +295,14 @@ func TestRetryStopsWhenTheContextEnds(t *testing.T) {
 		}
 	})
 }
+
+func TestCommitOfTheSameOpsAgainSucceeds(t *testing.T) {
+	plan := fault.NewPlan(fault.Options{}, fault.Rule{Nth: 1, Fault: fault.FailAfter}, fault.Rule{Op: "get", Fault: fault.FailBefore})
+	store := fault.Meta(memmeta.New(t), plan)
+	put := meta.Put{Record: counter(1), If: meta.Absent(), Version: 7}
+	for _, want := range []string{queue.KindOutcomeUnknown.String(), "ok"} {
+		if got := outcome(meta.Commit(t.Context(), store, put)); got != want {
+			t.Fatalf("got %s, want %s", got, want)
+		}
+	}
+}
