@@ -18,7 +18,8 @@ import (
 // and package fleet pass it on unchanged.
 type Config struct {
 	Access
-	// BaseURL completes presigned URLs that are paths. If it is empty, the address that the client used does.
+	// BaseURL completes presigned URLs that are paths. If it is empty, they are completed with the address that the
+	// client used.
 	BaseURL string
 	// Prepare, if not nil, may call the API without a token, before any other request is served and before background
 	// jobs start. If it fails, so does Start. The handler stays usable until Close.

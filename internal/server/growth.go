@@ -110,10 +110,10 @@ func newDropMetrics() *dropMetrics {
 	}
 }
 
-func (r *dropMetrics) dropped(by map[record.DropReason]record.Dropped, unread uint64) {
+func (m *dropMetrics) dropped(by map[record.DropReason]record.Dropped, unread uint64) {
 	for reason, d := range by {
-		r.messages.WithLabelValues(string(reason)).Add(float64(d.Messages))
-		r.bytes.WithLabelValues(string(reason)).Add(float64(d.Bytes))
+		m.messages.WithLabelValues(string(reason)).Add(float64(d.Messages))
+		m.bytes.WithLabelValues(string(reason)).Add(float64(d.Bytes))
 	}
-	r.unread.Add(float64(unread))
+	m.unread.Add(float64(unread))
 }

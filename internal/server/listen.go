@@ -30,24 +30,24 @@ func newLimitListener(l net.Listener, n int) *limitListener {
 }
 
 // Accept implements net.Listener.
-func (b *limitListener) Accept() (net.Conn, error) {
+func (l *limitListener) Accept() (net.Conn, error) {
 	select {
-	case b.slots <- struct{}{}:
-	case <-b.closed:
+	case l.slots <- struct{}{}:
+	case <-l.closed:
 		return nil, net.ErrClosed
 	}
-	conn, err := b.Listener.Accept()
+	conn, err := l.Listener.Accept()
 	if err != nil {
-		<-b.slots
+		<-l.slots
 		return nil, err
 	}
-	return &limitedConn{Conn: conn, release: sync.OnceFunc(func() { <-b.slots })}, nil
+	return &limitedConn{Conn: conn, release: sync.OnceFunc(func() { <-l.slots })}, nil
 }
 
 // Close implements net.Listener.
-func (b *limitListener) Close() error {
-	b.once.Do(func() { close(b.closed) })
-	return b.Listener.Close()
+func (l *limitListener) Close() error {
+	l.once.Do(func() { close(l.closed) })
+	return l.Listener.Close()
 }
 
 type limitedConn struct {

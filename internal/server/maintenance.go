@@ -30,7 +30,7 @@ type Maintenance struct {
 }
 
 // checkHandler returns the handler of POST /fsck. A check is aborted when base ends.
-func (c *Maintenance) checkHandler(base context.Context, sys *system.System) http.Handler {
+func (m *Maintenance) checkHandler(base context.Context, sys *system.System) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()
@@ -38,13 +38,13 @@ func (c *Maintenance) checkHandler(base context.Context, sys *system.System) htt
 		w.Header().Set("Content-Type", "application/x-ndjson")
 		out := &fsck.Stream{W: w, Flush: http.NewResponseController(w).Flush}
 		q := r.URL.Query()
-		if dir := q.Get("folder"); dir != "" && !sameFile(dir, c.Folder) {
+		if dir := q.Get("folder"); dir != "" && !sameFile(dir, m.Folder) {
 			_ = out.End(nil, &queue.Error{
-				Op: "check", Subject: dir, Kind: queue.KindConflict, Message: "another process uses it: this server's data is in " + c.Folder,
+				Op: "check", Subject: dir, Kind: queue.KindConflict, Message: "another process uses it: this server's data is in " + m.Folder,
 			})
 			return
 		}
-		sum, err := sys.Check(ctx, c.Records, c.File, fsck.Options{Data: q.Get("bodies") == "true", Repair: q.Get("repair") == "true"}, out)
+		sum, err := sys.Check(ctx, m.Records, m.File, fsck.Options{Data: q.Get("bodies") == "true", Repair: q.Get("repair") == "true"}, out)
 		_ = out.End(sum, err) // fails only if the client has disconnected
 	})
 }
@@ -63,12 +63,12 @@ const (
 )
 
 // backupHandler returns the handler of POST /backup. A backup is aborted when base ends.
-func (c *Maintenance) backupHandler(base context.Context, log *slog.Logger) func(http.ResponseWriter, *http.Request) error {
+func (m *Maintenance) backupHandler(base context.Context, log *slog.Logger) func(http.ResponseWriter, *http.Request) error {
 	var running sync.Mutex // overlapping backups could hold up deletions forever
 	return func(w http.ResponseWriter, r *http.Request) error {
 		reject := func(kind queue.Kind, why string) error { return &queue.Error{Op: "back up", Kind: kind, Message: why} }
-		if dir := r.URL.Query().Get("folder"); dir != "" && !sameFile(dir, c.Folder) {
-			return reject(queue.KindConflict, "another process uses that folder: this server's data is in "+c.Folder)
+		if dir := r.URL.Query().Get("folder"); dir != "" && !sameFile(dir, m.Folder) {
+			return reject(queue.KindConflict, "another process uses that folder: this server's data is in "+m.Folder)
 		}
 		if !running.TryLock() {
 			return reject(queue.KindConflict, "another backup is in progress: try again when it has finished")
@@ -80,7 +80,7 @@ func (c *Maintenance) backupHandler(base context.Context, log *slog.Logger) func
 		w.Header().Set("Content-Type", "application/x-tar")
 		w.Header().Set("Cache-Control", "no-store")
 		start, sent := time.Now(), 0
-		err := c.Backup(ctx, writerFunc(func(b []byte) (int, error) {
+		err := m.Backup(ctx, writerFunc(func(b []byte) (int, error) {
 			if time.Since(start) > backupTime+time.Duration(sent/backupRate)*time.Second {
 				return 0, errors.New("the client reads too slowly")
 			}

@@ -42,7 +42,7 @@ func (api *reloadableAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (api *reloadableAPI) install(o *Options) {
 	d := api.fixed
 	d.Token, d.Tokens, d.Origins, d.CrossOrigin, d.AllowHost = o.Token, o.Tokens, o.Origins, o.crossOrigin(), o.hostCheck(api.cert)
-	d.SQS = sqsapi.Over(api.system, sqsapi.Deps{Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown})
+	d.SQS = sqsapi.ForSystem(api.system, sqsapi.Deps{Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown})
 	if review := o.Review; review != nil {
 		d.Review = func(ctx context.Context, change rest.Change) string { return review(ctx, api.records, change) }
 	}

@@ -122,7 +122,7 @@ func (s *Server) serve(listener net.Listener) error {
 	})
 	s.hub = sys.Hub
 	if o.Prepare != nil {
-		sqs := sqsapi.Over(sys, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true})
+		sqs := sqsapi.ForSystem(sys, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true})
 		if err := o.Prepare(rest.New(sys, rest.Deps{SQS: sqs, Logger: slog.New(slog.DiscardHandler)})); err != nil {
 			return err
 		}

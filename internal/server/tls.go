@@ -22,7 +22,7 @@ type certificate struct {
 	files  TLS
 	logger *slog.Logger
 
-	mu      sync.Mutex // guards the fields below
+	mu      sync.Mutex // guards files and the fields below
 	current *tls.Certificate
 	sum     [sha256.Size]byte // hash of the files that current was loaded from
 	warned  string            // the last error logged

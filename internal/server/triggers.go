@@ -21,22 +21,22 @@ type triggerRunner struct {
 }
 
 func newTriggerRunner(o *Options, url string) *triggerRunner {
-	allowed := o.Triggers
-	allowed.BaseURL = cmp.Or(allowed.BaseURL, o.BaseURL, url)
-	d := &triggerRunner{targets: target.New(allowed), grace: allowed.StopGrace, done: make(chan struct{})}
-	d.calls = prometheus.NewHistogramVec(prometheus.HistogramOpts{
+	options := o.Triggers
+	options.BaseURL = cmp.Or(options.BaseURL, o.BaseURL, url)
+	runner := &triggerRunner{targets: target.New(options), grace: options.StopGrace, done: make(chan struct{})}
+	runner.calls = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "spillway_trigger_call_duration_seconds",
 		Help:    "Calls of targets by this process, by whether none, some or all of their messages failed.",
 		Buckets: []float64{.005, .025, .1, .25, 1, 2.5, 10, 30, 120, 600},
 	}, []string{"failed"})
-	return d
+	return runner
 }
 
-func (d *triggerRunner) hooks() trigger.Hooks {
-	return trigger.Hooks{Check: d.targets.Check, OnCall: d.observeCall, Target: d.targets.Target, StopGrace: d.grace}
+func (runner *triggerRunner) hooks() trigger.Hooks {
+	return trigger.Hooks{Check: runner.targets.Check, OnCall: runner.observeCall, Target: runner.targets.Target, StopGrace: runner.grace}
 }
 
-func (d *triggerRunner) observeCall(c trigger.Call) {
+func (runner *triggerRunner) observeCall(c trigger.Call) {
 	failed := "some"
 	switch c.Failed {
 	case 0:
@@ -44,11 +44,11 @@ func (d *triggerRunner) observeCall(c trigger.Call) {
 	case c.Messages:
 		failed = "all"
 	}
-	d.calls.WithLabelValues(failed).Observe(c.Duration.Seconds())
+	runner.calls.WithLabelValues(failed).Observe(c.Duration.Seconds())
 }
 
-func (d *triggerRunner) run(ctx context.Context, triggers *trigger.Service) {
-	defer close(d.done)
-	defer d.targets.Close()
+func (runner *triggerRunner) run(ctx context.Context, triggers *trigger.Service) {
+	defer close(runner.done)
+	defer runner.targets.Close()
 	triggers.Run(ctx)
 }

@@ -35,7 +35,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Deps are the dependencies and settings of a system. Meta, Blob and Presigner are required.
+// Deps are the dependencies and settings of a system. Meta and Blob are required. Presigner is required for uploads and
+// for delivery by reference.
 type Deps struct {
 	Meta      meta.Store
 	Blob      blob.Store
@@ -77,7 +78,7 @@ type Deps struct {
 	// PayloadsSweptUntil is passed on as record.PayloadExpiry.SweptUntil.
 	PayloadTTL         bool
 	PayloadsSweptUntil queue.Millis
-	// DueTracker, if not nil, is told when delayed messages become due. A process with background jobs needs one.
+	// DueTracker, if not nil, records when delayed messages become due. A process with background jobs needs one.
 	DueTracker *delay.DueTracker
 	// Triggers are the hooks through which triggers reach their targets.
 	Triggers trigger.Hooks

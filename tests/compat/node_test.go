@@ -69,7 +69,7 @@ func openNode(t *testing.T, dir string, table *dynamotest.Server, now time.Time)
 		Meta: records, Blob: files, Presigner: signer, Clock: clock, PaidRequests: table != nil, Compact: compact.Tuning{TargetBytes: 1 << 10},
 		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 	})
-	sqs := sqsapi.Over(n.system, sqsapi.Deps{Authenticate: sqsapi.Anyone})
+	sqs := sqsapi.ForSystem(n.system, sqsapi.Deps{Authenticate: sqsapi.Anyone})
 	n.Handler = rest.New(n.system, rest.Deps{SQS: sqs, Objects: signedurl.Handler(files, signer, clock)})
 	n.close = func() {
 		n.system.Hub.Close()

@@ -15,7 +15,7 @@ import (
 
 // API serves the callers who have one of the keys in c.SQSKeys.
 func API(h *host.Host, c host.Config) *host.API {
-	sqs := sqsapi.Over(h.System, sqsapi.Deps{})
+	sqs := sqsapi.ForSystem(h.System, sqsapi.Deps{})
 	if c.SQSKeys != "" {
 		keys := &sqsauth.Rotating{Clock: sqs.Clock, Logger: h.Logger, Load: func(ctx context.Context) (string, error) {
 			return secret.Read(ctx, c.AWS, c.SecretsURL, c.SQSKeys)

@@ -25,13 +25,13 @@ const (
 // (docs/internals/decisions/0033).
 //
 // A pass first indexes the keys of the messages that are new since the last pass, and then scans all older messages. It
-// may take several runs. What an interrupted pass has dropped stays dropped, and only the removal of tombstones depends
-// on a pass being complete.
+// may take several runs. Messages that an interrupted pass has dropped stay dropped, and only the removal of tombstones
+// depends on a pass being complete.
 type cleaner struct {
 	*Service
 	topic *record.Topic
-	// forksUnchanged is the check that the topic has no descendants other than forks. sharedEnd is the offset up to
-	// which they read the segment that is being cleaned.
+	// forksUnchanged checks that the topic record is unchanged, so that the forks field still lists all descendants.
+	// sharedEnd is the offset up to which the descendants read the segment that is being cleaned.
 	forksUnchanged meta.Op
 	forks          descendants
 	sharedEnd      queue.Offset
@@ -293,26 +293,26 @@ func (c *cleaner) cleanSegment(ctx context.Context, seg *record.Segment) (wait t
 		if !c.hasTime(ctx) {
 			return 0, false, nil
 		}
-		t, err := c.cleanPages(ctx, seg, pass.Offset, mark)
+		cleaned, err := c.cleanPages(ctx, seg, pass.Offset, mark)
 		if err != nil {
 			return 0, false, err
 		}
-		if t.dropped > 0 && held.Held == nil {
+		if cleaned.dropped > 0 && held.Held == nil {
 			if held, err = c.acquire(ctx, seg); err != nil || held.Held == nil {
 				return time.Minute, false, err
 			}
 		}
-		if t.dropped > 0 {
-			if t.lastDropped >= held.finished { // a subscription was created or moved back since the pass began
-				pass.Unread = t.lastDropped + 1
+		if cleaned.dropped > 0 {
+			if cleaned.lastDropped >= held.finished { // a subscription was created or moved back since the pass began
+				pass.Unread = cleaned.lastDropped + 1
 				return c.idleInterval(), false, nil
 			}
-			if done, err := c.apply(ctx, &held, t); err != nil || !done {
+			if done, err := c.apply(ctx, &held, cleaned); err != nil || !done {
 				return time.Minute, false, err
 			}
 		}
-		pass.Offset, pass.Kept, pass.Tombstones = t.next, pass.Kept+t.kept, pass.Tombstones+t.tombstones
-		c.checkpoint.Pinned = c.checkpoint.Pinned || t.pinned
+		pass.Offset, pass.Kept, pass.Tombstones = cleaned.next, pass.Kept+cleaned.kept, pass.Tombstones+cleaned.tombstones
+		c.checkpoint.Pinned = c.checkpoint.Pinned || cleaned.pinned
 	}
 	return 0, true, nil
 }
@@ -336,10 +336,10 @@ func (c *cleaner) acquire(ctx context.Context, seg *record.Segment) (held segmen
 	return held, err
 }
 
-// apply replaces pages by their cleaned versions. It subtracts the freed bytes from the head first. If it stops in
-// between, the topic seems smaller than it is, so a size limit never drops messages too early.
-func (c *cleaner) apply(ctx context.Context, held *segmentLease, t *cleanedPages) (done bool, err error) {
-	freed := uint64(t.freed)
+// apply replaces pages by their cleaned versions. It subtracts the freed bytes from the head first. If the process
+// stops between the two writes, the topic seems smaller than it is, so a size limit never drops messages too early.
+func (c *cleaner) apply(ctx context.Context, held *segmentLease, cleaned *cleanedPages) (done bool, err error) {
+	freed := uint64(cleaned.freed)
 	ops := []meta.Op{
 		record.Truncate{Segment: held.head.Segment, Start: held.head.Start, Dropped: min(held.head.Bytes, held.head.Dropped+freed)},
 		c.forksUnchanged,
@@ -360,7 +360,7 @@ func (c *cleaner) apply(ctx context.Context, held *segmentLease, t *cleanedPages
 	if head, ok := counted[0].Item.Record.(*record.Head); ok {
 		held.head = head
 	}
-	change, err := t.rewrite(c.Service, held.head.Segment)
+	change, err := cleaned.rewrite(c.Service, held.head.Segment)
 	if err != nil {
 		return false, err
 	}
@@ -438,19 +438,19 @@ func (c *cleaner) indexSegment(
 
 // endPass completes a pass.
 func (c *cleaner) endPass() {
-	p := c.checkpoint
+	checkpoint := c.checkpoint
 	// The grace period of tombstones starts when the messages that they delete are gone. Tombstones of later passes
 	// wait for the next grace period.
-	settle := p.Pass.Expire || p.Tombstones == 0
-	for id, mark := range p.Marks {
+	settle := checkpoint.Pass.Expire || checkpoint.Tombstones == 0
+	for id, mark := range checkpoint.Marks {
 		if mark.Clean = mark.Upto; settle {
 			mark.Settled = mark.Upto
 		}
-		p.Marks[id] = mark
+		checkpoint.Marks[id] = mark
 	}
-	p.Ended = c.Clock.Millis()
+	checkpoint.Ended = c.Clock.Millis()
 	if settle {
-		p.Settled = p.Ended
+		checkpoint.Settled = checkpoint.Ended
 	}
-	p.Kept, p.Tombstones, p.Pass = p.Pass.Kept, p.Pass.Tombstones, nil
+	checkpoint.Kept, checkpoint.Tombstones, checkpoint.Pass = checkpoint.Pass.Kept, checkpoint.Pass.Tombstones, nil
 }

@@ -42,7 +42,7 @@ func (p position) before(o position) bool {
 	return p.epoch < o.epoch || p.epoch == o.epoch && p.offset < o.offset
 }
 
-// message is what the cleaner needs to know about a message. An expired message with no key and no body is the
+// message holds the properties of a message that the cleaner needs. An expired message with no key and no body is the
 // placeholder for one that was dropped earlier.
 type message struct {
 	key                   messageKey
@@ -146,34 +146,34 @@ type cleanedPages struct {
 
 // full reports whether r belongs in the next object. The refs of one old object stay together where possible, so that
 // the old object can be deleted.
-func (t *cleanedPages) full(r *record.Ref, by *Tuning) bool {
-	return t.bytes >= by.TargetBytes && (r.Object != t.object || t.bytes >= 2*by.TargetBytes) || t.read >= maxReadBytes ||
-		t.scanned >= by.MaxRefs
+func (cleaned *cleanedPages) full(r *record.Ref, tuning *Tuning) bool {
+	return cleaned.bytes >= tuning.TargetBytes && (r.Object != cleaned.object || cleaned.bytes >= 2*tuning.TargetBytes) ||
+		cleaned.read >= maxReadBytes || cleaned.scanned >= tuning.MaxRefs
 }
 
 // cleanPages scans the messages of a segment from an offset, until the messages that are kept fill an object.
 func (c *cleaner) cleanPages(ctx context.Context, seg *record.Segment, from queue.Offset, mark record.CleanerMark) (*cleanedPages, error) {
-	t, span := &cleanedPages{next: mark.Upto}, maxSpan(c.config.Retention)
+	cleaned, span := &cleanedPages{next: mark.Upto}, maxSpan(c.config.Retention)
 	for item, err := range c.pages(ctx, seg.ID, from, mark.Upto) {
 		if err != nil {
 			return nil, err
 		}
-		if len(t.pages) > 0 && span > 0 && item.page.Rolled.Sub(t.pages[0].page.Refs[0].VisibleAt()) > span {
-			t.next = min(t.next, item.page.First)
+		if len(cleaned.pages) > 0 && span > 0 && item.page.Rolled.Sub(cleaned.pages[0].page.Refs[0].VisibleAt()) > span {
+			cleaned.next = min(cleaned.next, item.page.First)
 		}
-		if t.next < mark.Upto {
+		if cleaned.next < mark.Upto {
 			break
 		}
-		t.pages, t.refs, t.data = append(t.pages, item), append(t.refs, nil), append(t.data, nil)
+		cleaned.pages, cleaned.refs, cleaned.data = append(cleaned.pages, item), append(cleaned.refs, nil), append(cleaned.data, nil)
 		offset := item.page.First
 		for refs := item.page.Refs; len(refs) > 0; {
 			end := offset + queue.Offset(refs[0].Count)
-			inside := end > from && offset < t.next
-			if inside && t.full(&refs[0], &c.Tuning) {
-				t.next, inside = offset, false
+			inside := end > from && offset < cleaned.next
+			if inside && cleaned.full(&refs[0], &c.Tuning) {
+				cleaned.next, inside = offset, false
 			}
 			if !inside {
-				t.add(refs[0], nil)
+				cleaned.add(refs[0], nil)
 				refs, offset = refs[1:], end
 				continue
 			}
@@ -182,36 +182,36 @@ func (c *cleaner) cleanPages(ctx context.Context, seg *record.Segment, from queu
 				return nil, err
 			}
 			for i := range scanned {
-				c.cleanRef(ctx, t, seg.Epoch, &scanned[i], mark)
+				c.cleanRef(ctx, cleaned, seg.Epoch, &scanned[i], mark)
 			}
 			last := scanned[len(scanned)-1]
 			refs, offset = refs[len(scanned):], last.offset+queue.Offset(last.ref.Count)
 		}
 	}
-	return t, nil
+	return cleaned, nil
 }
 
 // add appends a ref to the last page, joining adjacent dropped refs.
-func (t *cleanedPages) add(r record.Ref, data []byte) {
-	i := len(t.refs) - 1
-	if n := len(t.refs[i]); n > 0 && r.Dropped() {
-		if p := &t.refs[i][n-1]; p.Dropped() && p.Count+r.Count <= queue.MaxBatchRecords {
+func (cleaned *cleanedPages) add(r record.Ref, data []byte) {
+	i := len(cleaned.refs) - 1
+	if n := len(cleaned.refs[i]); n > 0 && r.Dropped() {
+		if p := &cleaned.refs[i][n-1]; p.Dropped() && p.Count+r.Count <= queue.MaxBatchRecords {
 			*p = record.DroppedRef(p.Count+r.Count, max(p.Created, r.Created))
 			return
 		}
 	}
-	t.refs[i], t.data[i] = append(t.refs[i], r), append(t.data[i], data)
+	cleaned.refs[i], cleaned.data[i] = append(cleaned.refs[i], r), append(cleaned.data[i], data)
 	if data != nil {
-		t.bytes += bytesOf(&r)
+		cleaned.bytes += bytesOf(&r)
 	}
 }
 
 // cleanRef appends a ref to the last page, without the messages that can be dropped.
-func (c *cleaner) cleanRef(ctx context.Context, t *cleanedPages, epoch queue.Epoch, s *scannedRef, mark record.CleanerMark) {
-	t.object, t.read, t.scanned = s.ref.Object, t.read+s.ref.Bytes, t.scanned+1
+func (c *cleaner) cleanRef(ctx context.Context, cleaned *cleanedPages, epoch queue.Epoch, s *scannedRef, mark record.CleanerMark) {
+	cleaned.object, cleaned.read, cleaned.scanned = s.ref.Object, cleaned.read+s.ref.Bytes, cleaned.scanned+1
 	keep := make([]bool, len(s.messages))
 	dropped, kept, tombstones := uint64(0), uint64(0), uint64(0)
-	last := t.lastDropped
+	last := cleaned.lastDropped
 	for i := range s.messages {
 		m, at := &s.messages[i], position{epoch, s.offset + queue.Offset(i)}
 		switch {
@@ -232,24 +232,25 @@ func (c *cleaner) cleanRef(ctx context.Context, t *cleanedPages, epoch queue.Epo
 		if !isMerged(s.ref.Object) && !c.worthMoving(s.ref) {
 			data = nil
 		}
-		t.add(*s.ref, data)
+		cleaned.add(*s.ref, data)
 	} else {
-		refs, data, err := c.splitRef(s, keep, max(1, maxPieces/len(t.pages[len(t.pages)-1].page.Refs)))
+		refs, data, err := c.splitRef(s, keep, max(1, maxPieces/len(cleaned.pages[len(cleaned.pages)-1].page.Refs)))
 		if err != nil {
 			c.Logger.LogAttrs(ctx, slog.LevelError, "replaced messages cannot be dropped, so the topic keeps its tombstones",
 				slog.String("object", s.ref.Object), slog.Any("error", err))
-			t.pinned = true
-			t.kept += dropped + kept
-			t.add(*s.ref, nil)
+			cleaned.pinned = true
+			cleaned.kept += dropped + kept
+			cleaned.add(*s.ref, nil)
 			return
 		}
-		t.freed += s.ref.Bytes
+		cleaned.freed += s.ref.Bytes
 		for i := range refs {
-			t.freed -= refs[i].Bytes
-			t.add(refs[i], data[i])
+			cleaned.freed -= refs[i].Bytes
+			cleaned.add(refs[i], data[i])
 		}
 	}
-	t.lastDropped, t.dropped, t.kept, t.tombstones = last, t.dropped+dropped, t.kept+kept, t.tombstones+tombstones
+	cleaned.lastDropped, cleaned.dropped, cleaned.kept, cleaned.tombstones = last, cleaned.dropped+dropped,
+		cleaned.kept+kept, cleaned.tombstones+tombstones
 }
 
 // canDrop reports whether a message can be dropped: it has expired, a newer message replaces it, or it is a tombstone
@@ -356,17 +357,17 @@ func encodePiece(s *scannedRef, keep []bool, p piece, nonce [batch.NonceSize]byt
 }
 
 // rewrite returns the rewrite that replaces the pages by their cleaned versions.
-func (t *cleanedPages) rewrite(s *Service, id queue.SegmentID) (*pageRewrite, error) {
-	c := s.newRewrite(id, t.pages, t.bytes >= s.TargetBytes)
-	c.refs = t.refs
-	for i := range t.data {
-		for j, data := range t.data[i] {
+func (cleaned *cleanedPages) rewrite(s *Service, id queue.SegmentID) (*pageRewrite, error) {
+	rw := s.newRewrite(id, cleaned.pages, cleaned.bytes >= s.TargetBytes)
+	rw.refs = cleaned.refs
+	for i := range cleaned.data {
+		for j, data := range cleaned.data[i] {
 			if data != nil {
-				if err := s.addBatch(c, &c.refs[i][j], data); err != nil {
+				if err := s.addBatch(rw, &rw.refs[i][j], data); err != nil {
 					return nil, err
 				}
 			}
 		}
 	}
-	return c, nil
+	return rw, nil
 }

@@ -57,7 +57,7 @@ const (
 	maxPages = 64
 	// maxRuns bounds the runs in one garbage record.
 	maxRuns = 1500
-	// maxGroupBytes bounds the total size of the page records in a mergeGroup. Keys and headers can make pages large.
+	// maxGroupBytes bounds the total size of the page records in a pageGroup. Keys and headers can make pages large.
 	maxGroupBytes = 4 << 20
 	// leaseTTL is how long a segment stays locked after its compactor crashed.
 	leaseTTL = 2 * time.Minute
@@ -86,8 +86,8 @@ type Deps struct {
 	PaidRequests bool
 	// Payloads says whether the store deletes payload records by itself.
 	Payloads record.PayloadExpiry
-	// OnDrop, if not nil, is called with what a topic's retention has dropped, by reason. unread is the number of these
-	// messages that a subscription had not finished, summed over all subscriptions.
+	// OnDrop, if not nil, is called with the messages and bytes that a topic's retention has dropped, by reason. unread
+	// is the number of these messages that a subscription had not finished, summed over all subscriptions.
 	OnDrop func(by map[record.DropReason]record.Dropped, unread uint64)
 	// NewFileWriter starts an exported file that is written to w. If it is nil, this process leaves topics that export
 	// files to other processes.
@@ -108,7 +108,7 @@ func New(d Deps) *Service {
 
 // Report counts what a run has done.
 type Report struct {
-	// Pages and Refs count what was replaced. NewPages and Objects count what replaced it.
+	// Pages and Refs count the pages and refs that were replaced. NewPages and Objects count their replacements.
 	Pages, NewPages, Refs, Objects int
 	// Deleted counts the deleted objects and payload records.
 	Deleted int
@@ -167,7 +167,7 @@ func (s *Service) hasTime(ctx context.Context) bool {
 
 // runState is the state of one Run.
 type runState struct {
-	// merged has the segments that this run has tried to merge. The value is false if the merge is incomplete.
+	// merged has the segments for which this run has attempted a merge. The value is false if the merge is incomplete.
 	merged map[queue.SegmentID]bool
 	// topicDone has the topics whose retention and compaction by key this run has handled.
 	topicDone map[queue.TopicID]bool
@@ -180,8 +180,8 @@ type runState struct {
 }
 
 // mustWait reports whether g must be left for the next run.
-func (p *runState) mustWait(g *record.Garbage) bool {
-	return p.intentPending || slices.ContainsFunc(g.Runs, func(r record.Run) bool { return p.damaged[r.Object] })
+func (state *runState) mustWait(g *record.Garbage) bool {
+	return state.intentPending || slices.ContainsFunc(g.Runs, func(r record.Run) bool { return state.damaged[r.Object] })
 }
 
 // process processes one record of the work index.

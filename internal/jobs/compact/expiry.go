@@ -9,7 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// fullMinute marks the work records that are about expiry.
+// fullMinute is one minute. A work record whose due time is a multiple of it also triggers dropExpired.
 //
 // Messages with a TTL must free their bytes even in a topic without a retention, which gets no retention passes. So a
 // merge that finds such messages schedules the segment for when the first of them expire, with a work record that is
@@ -44,7 +44,7 @@ func (s *Service) dropExpired(ctx context.Context, topic queue.TopicID, id queue
 		return rp.report, err
 	}
 	wait := max(minInterval, min(next.MaxExpires.Sub(next.VisibleAt())/intervalShare, maxInterval)).Round(time.Minute)
-	if s.expired(next.Ref) { // it waits for the cleaner, which may take long
+	if s.expired(next.Ref) { // the ref waits for the cleaner, which may take long
 		wait = maxInterval
 	}
 	grid := queue.Millis(wait / time.Millisecond)
@@ -84,7 +84,7 @@ const firstEpoch = 1
 // cleanedUpTo returns the offset below which no message of a segment replaces a message that is still stored.
 func (rp *retentionPass) cleanedUpTo(ctx context.Context, sc *segmentCut) (queue.Offset, error) {
 	config := rp.topic.Config
-	if rp.topic.ID == "" { // expire has not read the topic
+	if rp.topic.ID == "" { // dropExpired does not read the topic
 		var err error
 		if config, err = rp.configOf(ctx, sc.Topic); err != nil {
 			return 0, err

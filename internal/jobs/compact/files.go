@@ -71,7 +71,7 @@ func (s *Service) export(ctx context.Context, w *record.Work) (r Report, done bo
 		start: topic.Start,
 	}
 	if s.NewFileWriter == nil {
-		return r, false, nil // leave it to another process
+		return r, false, nil // leave the export to another process
 	}
 	due := ex.checkpoint.Due <= s.horizon(ex.now)
 	if !due && len(ex.checkpoint.Plan) == 0 {
@@ -204,7 +204,7 @@ func (ex *exporter) finishPeriod(ctx context.Context, w *record.Work) (done bool
 	return ex.reschedule(ctx, w, ex.checkpoint.Due)
 }
 
-// reschedule saves the checkpoint together with a work record that succeeds w.
+// reschedule saves the checkpoint together with a new work record that takes the place of w.
 func (ex *exporter) reschedule(ctx context.Context, w *record.Work, due queue.Millis) (saved bool, err error) {
 	next := &record.Work{Due: due, Segment: w.Segment, Topic: w.Topic}
 	return ex.save(ctx, meta.Put{Record: next, Version: meta.NewVersion(ex.IDs)})
@@ -314,7 +314,7 @@ const (
 func filePrefix(topic queue.TopicID) string { return blob.PrefixFiles + string(topic) + "/" }
 
 // fileKey returns the key of the file for those messages of a range that became visible on one day. The key contains
-// the range, so the same plan produces the same keys, and retention can tell a file's last message from its key.
+// the range, so the same plan produces the same keys, and retention can determine a file's last message from its key.
 func fileKey(topic queue.TopicID, day queue.Millis, r record.FilesRange) string {
 	return fmt.Sprintf("%sday=%s/%s-%012d-%012d.parquet", filePrefix(topic), day.Time().Format("2006-01-02"), r.Segment, r.From, r.To-1)
 }
@@ -338,24 +338,24 @@ type chunkBuffer struct {
 }
 
 // Write implements io.Writer.
-func (p *chunkBuffer) Write(b []byte) (int, error) {
-	p.size += int64(len(b))
+func (buf *chunkBuffer) Write(b []byte) (int, error) {
+	buf.size += int64(len(b))
 	for rest := b; len(rest) > 0; {
-		last := len(p.chunks) - 1
-		if last < 0 || len(p.chunks[last]) == chunkBytes {
-			p.chunks = append(p.chunks, make([]byte, 0, chunkBytes))
+		last := len(buf.chunks) - 1
+		if last < 0 || len(buf.chunks[last]) == chunkBytes {
+			buf.chunks = append(buf.chunks, make([]byte, 0, chunkBytes))
 			last++
 		}
-		n := min(len(rest), chunkBytes-len(p.chunks[last]))
-		p.chunks[last], rest = append(p.chunks[last], rest[:n]...), rest[n:]
+		n := min(len(rest), chunkBytes-len(buf.chunks[last]))
+		buf.chunks[last], rest = append(buf.chunks[last], rest[:n]...), rest[n:]
 	}
 	return len(b), nil
 }
 
-func (p *chunkBuffer) reader() io.Reader {
-	readers := make([]io.Reader, len(p.chunks))
+func (buf *chunkBuffer) reader() io.Reader {
+	readers := make([]io.Reader, len(buf.chunks))
 	for i := range readers {
-		readers[i] = bytes.NewReader(p.chunks[i])
+		readers[i] = bytes.NewReader(buf.chunks[i])
 	}
 	return io.MultiReader(readers...)
 }
@@ -493,18 +493,18 @@ func (ex *exporter) readLarge(ctx context.Context, m refSlice, write func(*queue
 	if err != nil {
 		return err
 	}
-	percent, bytes := m, int64(0)
-	percent.count = 0
+	part, bytes := m, int64(0)
+	part.count = 0
 	for _, entry := range index.EntriesOf(int(m.Ref.First+m.first), int(m.count)) {
-		if bytes += entry.BodyLen; bytes > maxFileBody && percent.count > 0 {
-			if err := ex.readPart(ctx, percent, write); err != nil {
+		if bytes += entry.BodyLen; bytes > maxFileBody && part.count > 0 {
+			if err := ex.readPart(ctx, part, write); err != nil {
 				return err
 			}
-			percent.first, percent.count, bytes = percent.first+percent.count, 0, entry.BodyLen
+			part.first, part.count, bytes = part.first+part.count, 0, entry.BodyLen
 		}
-		percent.count++
+		part.count++
 	}
-	return ex.readPart(ctx, percent, write)
+	return ex.readPart(ctx, part, write)
 }
 
 func (ex *exporter) readPart(ctx context.Context, m refSlice, write func(*queue.Row) error) error {

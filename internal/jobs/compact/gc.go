@@ -37,9 +37,9 @@ func (o object) isUpload() bool { return !o.inline && strings.HasPrefix(o.key, b
 // idempotent: the record is deleted last, so after a crash the next run processes all of it again.
 func (s *Service) collectGarbage(ctx context.Context, g *record.Garbage, version meta.Version) (deleted int, err error) {
 	runs := g.Runs
-	switch c := g.PageMove(); {
-	case c != nil:
-		if runs, err = s.processIntent(ctx, g, c); err != nil || runs == nil {
+	switch move := g.PageMove(); {
+	case move != nil:
+		if runs, err = s.processIntent(ctx, g, move); err != nil || runs == nil {
 			return 0, err
 		}
 	case g.Pending:
@@ -84,13 +84,13 @@ func (s *Service) releaseAll(ctx context.Context, all []record.Run) (deleted int
 	g.SetLimit(concurrency(len(order)))
 	for _, o := range order {
 		g.Go(func() error {
-			free, records, err := s.release(gctx, o, runs[o])
+			free, hasReleases, err := s.release(gctx, o, runs[o])
 			mu.Lock()
 			defer mu.Unlock()
 			if free {
 				unowned = append(unowned, o)
 			}
-			if records {
+			if hasReleases {
 				recorded = append(recorded, o)
 			}
 			return err
@@ -168,22 +168,22 @@ func (u *usage) released(reference string) (n, total uint32) {
 }
 
 // release records that runs of an object were released. free reports whether the object now has neither owners nor
-// references, and records whether it has release records that must be deleted with it.
+// references, and hasReleases whether it has release records that must be deleted with it.
 //
 // It writes before it reads. So if several compactors release the last runs at once, the one that reads last sees all
 // releases.
-func (s *Service) release(ctx context.Context, o object, runs []record.Run) (free, records bool, err error) {
+func (s *Service) release(ctx context.Context, o object, runs []record.Run) (free, hasReleases bool, err error) {
 	// A stale read is enough: references were created while the runs had owners, at least a grace period ago.
 	u, err := s.queryUsage(ctx, meta.Range{PK: record.ObjectPK(o.key, o.inline), Stale: true})
 	if err != nil {
 		return false, false, err
 	}
 	if coversObject(runs) && len(u.references) == 0 {
-		if records = len(u.releases) > 0; len(runs) == 1 {
-			return true, records, nil // the common case: one owner, and no records except of former references
+		if hasReleases = len(u.releases) > 0; len(runs) == 1 {
+			return true, hasReleases, nil // the common case: one owner, and no records except of former references
 		}
 		free, err = s.putTombstone(ctx, o) // prevents a later release of only some of the runs
-		return free, records, err
+		return free, hasReleases, err
 	}
 	for _, r := range runs {
 		if err := s.releaseRun(ctx, u, r); err != nil {
@@ -316,7 +316,7 @@ type deleteBatch struct {
 	commit commitFunc
 	// found is set once something was deleted, or was found and cannot be deleted yet.
 	found bool
-	// ops are the deletions of the next transaction, and runs are what their refs own.
+	// ops are the deletions of the next transaction, and runs are the runs that the deleted refs own.
 	ops  []meta.Op
 	runs []record.Run
 }

@@ -33,7 +33,7 @@ type pageGroup struct {
 	pages   []pageItem
 	// next is the offset after the last scanned page.
 	next queue.Offset
-	// bytes and refs measure what will be moved.
+	// bytes and refs are the size and number of the refs that will be moved.
 	bytes int64
 	refs  int
 	// recordBytes is the total size of the page records.
@@ -64,8 +64,8 @@ func (g *pageGroup) add(item pageItem, moves func(*record.Ref) bool) {
 	}
 }
 
-// bytesOf returns what a ref counts towards the size of an object: the size of its bodies, or half of its encoded size
-// if that is more. Otherwise an object of tiny messages would grow too large.
+// bytesOf returns the bytes that a ref contributes to the size of an object: the size of its bodies, or half of its
+// encoded size if that is more. Otherwise an object of tiny messages would grow too large.
 func bytesOf(r *record.Ref) int64 {
 	return max(r.Bytes, r.Len*int64(r.Count)/int64(max(r.Total, r.Count))/2)
 }
@@ -169,7 +169,7 @@ func (s *Service) nextGroup(
 //   - payload refs (uploaded bodies), and refs that were merged before
 //   - a large batch that has its object to itself
 //   - a ref without a Total, because its old bytes could not be released
-//   - a ref that has expired or is about to be gone, because what readers consider expired must not come back
+//   - a ref that has expired or is about to be gone, because messages that readers consider expired must not reappear
 func (s *Service) worthMoving(r *record.Ref) bool {
 	gone := s.Payloads.GoneAt(r)
 	switch {
@@ -266,12 +266,12 @@ func (s *Service) undersizedGroups(ctx context.Context, id queue.SegmentID, end 
 func (s *Service) mergeGroup(
 	ctx context.Context, g *pageGroup, config *record.TopicConfig, final bool, moves func(*record.Ref) bool,
 ) (Report, bool, error) {
-	c := s.newRewrite(g.segment, g.pages, final)
+	rw := s.newRewrite(g.segment, g.pages, final)
 	var refs []*record.Ref
-	for _, page := range c.refs {
+	for _, page := range rw.refs {
 		for i := range page {
 			if r := &page[i]; s.expired(r) && !r.Dropped() && config.Compaction != record.LatestPerKey {
-				*r = record.DroppedRef(r.Count, r.VisibleAt()) // it expired behind messages that have not
+				*r = record.DroppedRef(r.Count, r.VisibleAt()) // dropExpired cannot reach it behind unexpired messages
 			} else if moves(r) {
 				refs = append(refs, r)
 			}
@@ -285,10 +285,10 @@ func (s *Service) mergeGroup(
 		if data[i] == nil {
 			continue // unreadable, so it stays where it is
 		}
-		if err := s.addBatch(c, r, data[i]); err != nil {
+		if err := s.addBatch(rw, r, data[i]); err != nil {
 			return Report{}, false, err
 		}
 		data[i] = nil
 	}
-	return s.commitRewrite(ctx, c)
+	return s.commitRewrite(ctx, rw)
 }

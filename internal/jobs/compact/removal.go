@@ -117,14 +117,15 @@ func (r *removalPass) completeDeletion(ctx context.Context) error {
 			return err
 		}
 	}
-	// Retention passes free what ancestors kept for this topic, and what its own forks do not need.
+	// Schedule retention passes. They free the messages that ancestors kept for this topic, and those of its own
+	// messages that its forks do not need.
 	now := r.Clock.Millis()
-	visits := r.lineage.WakeAncestors(now, r.IDs)
+	wakeups := r.lineage.WakeAncestors(now, r.IDs)
 	if r.forked {
 		work := &record.RetentionWork{Due: now.Add(queue.GracePeriod), Topic: r.removal.Topic}
-		visits = append(visits, meta.Put{Record: work, Version: meta.NewVersion(r.IDs)})
+		wakeups = append(wakeups, meta.Put{Record: work, Version: meta.NewVersion(r.IDs)})
 	}
-	return r.reschedule(ctx, false, visits...)
+	return r.reschedule(ctx, false, wakeups...)
 }
 
 func (r *removalPass) seal(ctx context.Context, head *record.Head) error {
@@ -163,7 +164,7 @@ func (r *removalPass) readTopic(ctx context.Context) (segments []queue.SegmentID
 	return slices.Compact(segments), subs, nil
 }
 
-// run deletes what it finds. complete is false if time ran out before the end.
+// run deletes the records and files of the topic or subscription ID. complete is false if time ran out before the end.
 func (r *removalPass) run(ctx context.Context) (complete bool, err error) {
 	segments, subs, err := r.readTopic(ctx)
 	if err != nil {

@@ -31,7 +31,7 @@ const (
 )
 
 // retentionPass is one application of a topic's retention limits to all its segments (docs/internals/decisions/0029).
-// It also frees what truncation or the deletion of a forked topic has made unreadable.
+// It also frees the messages that truncation or the deletion of a forked topic has made unreadable.
 type retentionPass struct {
 	*Service
 	topic       *record.Topic
@@ -40,17 +40,17 @@ type retentionPass struct {
 	forks       descendants
 	subs        []*record.Subscription
 	subVersions map[string]meta.Version
-	// retained counts what retention has dropped so far. retainedUnchanged is the condition that this record is
-	// unchanged.
+	// retained counts the messages that retention has dropped so far. retainedUnchanged is the condition that this
+	// record is unchanged.
 	retained          record.Retained
 	retainedUnchanged meta.Condition
 	// previousDue is the due time of the topic's work record when the pass began.
 	previousDue queue.Millis
 	now         queue.Millis
-	// mustStay has the segments whose successors must not be removed, because readers would not find what follows them.
-	// retired caches the IDs of deleted or moved subscriptions that still have cursors.
-	mustStay map[queue.SegmentID]bool
-	retired  []queue.SubscriptionID
+	// blocksRemoval has the segments whose successors must not be removed, because readers could then not find the later
+	// segments. retired caches the IDs of deleted or moved subscriptions that still have cursors.
+	blocksRemoval map[queue.SegmentID]bool
+	retired       []queue.SubscriptionID
 	// excess is the number of bytes that must still be dropped to meet the size limit.
 	excess uint64
 	// firstExpiry is the earliest time at which a remaining message expires or ages out, or 0 for never.
@@ -65,7 +65,7 @@ type retentionPass struct {
 
 func (s *Service) newRetentionPass() *retentionPass {
 	return &retentionPass{
-		Service: s, now: s.Clock.Millis(), subVersions: make(map[string]meta.Version), mustStay: make(map[queue.SegmentID]bool),
+		Service: s, now: s.Clock.Millis(), subVersions: make(map[string]meta.Version), blocksRemoval: make(map[queue.SegmentID]bool),
 	}
 }
 
@@ -349,8 +349,8 @@ func (rp *retentionPass) finishSegment(ctx context.Context, sc *segmentCut) erro
 			}
 		}
 	}
-	follows := slices.ContainsFunc(sc.Predecessors, func(id queue.SegmentID) bool { return rp.mustStay[id] })
-	rp.mustStay[sc.ID] = follows || !sc.empty() || !rp.lineage.Inherits(sc.Epoch)
+	follows := slices.ContainsFunc(sc.Predecessors, func(id queue.SegmentID) bool { return rp.blocksRemoval[id] })
+	rp.blocksRemoval[sc.ID] = follows || !sc.empty() || !rp.lineage.Inherits(sc.Epoch)
 	switch {
 	case sc.shared: // raiseStart handles it
 	case sc.cut > sc.head.Start || sc.hasLeftovers || sc.bytesBelowStart > sc.head.Dropped:
@@ -501,9 +501,9 @@ func (sc *segmentCut) clip(r *record.Ref, end queue.Offset) locatedRef {
 	if end <= sc.head.Next {
 		return locatedRef{r, end}
 	}
-	percent, rest := *r, end-sc.head.Next
-	percent.Count, percent.Bytes = r.Count-uint32(rest), r.Bytes-int64(r.BytesOfLast(rest))
-	return locatedRef{&percent, sc.head.Next}
+	clipped, rest := *r, end-sc.head.Next
+	clipped.Count, clipped.Bytes = r.Count-uint32(rest), r.Bytes-int64(r.BytesOfLast(rest))
+	return locatedRef{&clipped, sc.head.Next}
 }
 
 // advanceCut moves a segment's cut past all refs that nothing keeps.

@@ -78,15 +78,15 @@ func (rp *retentionPass) truncate(ctx context.Context, commit commitFunc, sc *se
 
 // commitCounted calls commit with the ops that count the messages dropped from the segments. If any are dropped because
 // they were consumed, the ops also check that the subscriptions are unchanged.
-func (rp *retentionPass) commitCounted(ctx context.Context, logs []*segmentCut, commit commitFunc) error {
-	unread, err := rp.countUnread(ctx, logs)
+func (rp *retentionPass) commitCounted(ctx context.Context, segments []*segmentCut, commit commitFunc) error {
+	unread, err := rp.countUnread(ctx, segments)
 	if err != nil {
 		return err
 	}
 	// Claims count the aged-out messages that they skip in the same record. A consumer that lags by the whole retention
 	// age does so constantly, and must not prevent the compactor from dropping anything.
 	for attempt := 1; ; attempt++ {
-		err = rp.commitCounts(ctx, logs, unread, commit)
+		err = rp.commitCounts(ctx, segments, unread, commit)
 		failed, ok := meta.AsConditionFailed(err)
 		if !ok || failed.Key != rp.retained.Key() || attempt == maxCountAttempts {
 			return err
@@ -98,7 +98,7 @@ func (rp *retentionPass) commitCounted(ctx context.Context, logs []*segmentCut, 
 		if slices.ContainsFunc(rp.subs, func(sub *record.Subscription) bool {
 			return unread[sub.Name] > 0 && rp.retained.Unread[sub.Name] != before[sub.Name] // a claim may have counted the same messages
 		}) {
-			if unread, err = rp.countUnread(ctx, logs); err != nil {
+			if unread, err = rp.countUnread(ctx, segments); err != nil {
 				return err
 			}
 		}
@@ -121,7 +121,7 @@ func (rp *retentionPass) adoptUnread(ctx context.Context) bool {
 }
 
 // commitCounts makes one attempt for commitCounted. unread is the number of messages that each subscription loses.
-func (rp *retentionPass) commitCounts(ctx context.Context, logs []*segmentCut, unread map[string]uint64, commit commitFunc) error {
+func (rp *retentionPass) commitCounts(ctx context.Context, segments []*segmentCut, unread map[string]uint64, commit commitFunc) error {
 	retained, added, lost := rp.retained, record.Retained{}, uint64(0)
 	retained.Unread = make(map[string]uint64)
 	for _, sub := range rp.subs { // this omits the counts of deleted subscriptions
@@ -130,7 +130,7 @@ func (rp *retentionPass) commitCounts(ctx context.Context, logs []*segmentCut, u
 		}
 		lost += unread[sub.Name]
 	}
-	for _, sc := range logs {
+	for _, sc := range segments {
 		for reason, n := range sc.dropped {
 			retained, added = retained.With(reason, n, rp.now), added.With(reason, n, 0)
 		}
@@ -277,9 +277,9 @@ func (rp *retentionPass) consumedOffset(ctx context.Context, sc *segmentCut) (qu
 }
 
 // countUnread counts the unfinished messages that each subscription loses, by subscription name.
-func (rp *retentionPass) countUnread(ctx context.Context, logs []*segmentCut) (map[string]uint64, error) {
+func (rp *retentionPass) countUnread(ctx context.Context, segments []*segmentCut) (map[string]uint64, error) {
 	out := make(map[string]uint64)
-	for _, sc := range logs {
+	for _, sc := range segments {
 		if err := rp.addUnread(ctx, sc, out); err != nil {
 			return nil, err
 		}
@@ -412,6 +412,6 @@ func (rp *retentionPass) removeSegment(ctx context.Context, sc *segmentCut) erro
 		meta.Delete{Key: record.LeaseKey(LeaseName(sc.ID)), Kind: meta.KindLease},
 		meta.Put{Record: &totals, If: meta.At(version), Version: meta.NewVersion(rp.IDs)},
 	})
-	rp.mustStay[sc.ID] = err != nil
+	rp.blocksRemoval[sc.ID] = err != nil
 	return ignoreConditionFailed(err)
 }

@@ -119,7 +119,7 @@ type movePlan struct {
 	// pages are consecutive, starting with the first page that has a payload at risk.
 	pages  []pageItem
 	atRisk []refPosition
-	// bytes is what the refs at risk add to the new object. recordBytes is the size of the page records.
+	// bytes is the size of the refs at risk in the new object. recordBytes is the size of the page records.
 	bytes       int64
 	recordBytes int
 }
@@ -194,13 +194,13 @@ func (rp *retentionPass) planPage(plan *movePlan, item pageItem) {
 		if end += queue.Offset(r.Count); end <= plan.Next {
 			continue
 		}
-		fate := rp.Payloads.Status(r, rp.topic.Config.Retention, now)
-		if movable := r.VisibleAt().Add(rp.Age + queue.ClockSlack); fate == record.PayloadAtRisk && now < movable {
+		status := rp.Payloads.Status(r, rp.topic.Config.Retention, now)
+		if movable := r.VisibleAt().Add(rp.Age + queue.ClockSlack); status == record.PayloadAtRisk && now < movable {
 			plan.stopped = true
 			rp.requestPass(movable)
 			break
 		}
-		switch fate {
+		switch status {
 		case record.PayloadLost:
 			plan.Lost.Add(plan.head, first, r)
 		case record.PayloadAtRisk:
@@ -229,10 +229,10 @@ func (rp *retentionPass) moveLocked(ctx context.Context, plan *movePlan) (done b
 }
 
 func (rp *retentionPass) move(ctx context.Context, plan *movePlan) (done bool, err error) {
-	c := rp.newRewrite(plan.head.Segment, plan.pages, plan.bytes >= rp.TargetBytes)
+	rw := rp.newRewrite(plan.head.Segment, plan.pages, plan.bytes >= rp.TargetBytes)
 	refs := make([]*record.Ref, len(plan.atRisk))
 	for i, at := range plan.atRisk {
-		refs[i] = &c.refs[at.page][at.ref]
+		refs[i] = &rw.refs[at.page][at.ref]
 	}
 	data, err := rp.Service.readBatches(ctx, refs)
 	if err != nil {
@@ -241,12 +241,12 @@ func (rp *retentionPass) move(ctx context.Context, plan *movePlan) (done bool, e
 	for i, r := range refs {
 		if data[i] == nil { // missing or damaged
 			plan.Lost.Add(plan.head, plan.atRisk[i].first, r)
-		} else if err := rp.addBatch(c, r, data[i]); err != nil {
+		} else if err := rp.addBatch(rw, r, data[i]); err != nil {
 			return false, err
 		}
 		data[i] = nil
 	}
-	report, done, err := rp.commitRewrite(ctx, c)
+	report, done, err := rp.commitRewrite(ctx, rw)
 	rp.report.add(report)
 	return done, err
 }

@@ -189,8 +189,8 @@ var errForksChanged = errors.New("the topic's forks are changing")
 
 // descendantsOf reads the descendants of a topic. It makes no store call if the topic has no forks.
 //
-// The result is safe to use however stale it becomes: what these topics do not need is never needed again. Starts only
-// rise, and a later fork sees no more than its parent did in the record that does not list that fork yet.
+// The result is safe to use however stale it becomes: messages that these topics do not need are never needed again.
+// Starts only rise, and a later fork sees no more than its parent did in the record that does not list that fork yet.
 func (s *Service) descendantsOf(ctx context.Context, topic *record.Topic) (descendants, error) {
 	all := descendants{{topic: topic}}
 	for i := 0; i < len(all); i++ {
@@ -218,16 +218,16 @@ func (s *Service) descendantsOf(ctx context.Context, topic *record.Topic) (desce
 // inheritEpoch reports whether any descendant inherits the topic's segments of an epoch, even if it sees no messages in
 // them.
 func (all descendants) inheritEpoch(epoch queue.Epoch) bool {
-	return slices.ContainsFunc(all, func(h descendant) bool { return epoch <= h.lineage[0].Epoch })
+	return slices.ContainsFunc(all, func(fork descendant) bool { return epoch <= fork.lineage[0].Epoch })
 }
 
 // views returns the head as each descendant sees it, for the descendants that can read any of its messages.
 func (all descendants) views(head *record.Head) (out []*record.Head) {
-	for _, h := range all {
-		if h.topic.State == record.TopicDeleting || head.Epoch > h.lineage[0].Epoch {
+	for _, fork := range all {
+		if fork.topic.State == record.TopicDeleting || head.Epoch > fork.lineage[0].Epoch {
 			continue
 		}
-		if seen := h.lineage.Bounded(head, h.topic.Start); seen.Start < seen.Next {
+		if seen := fork.lineage.Bounded(head, fork.topic.Start); seen.Start < seen.Next {
 			out = append(out, seen)
 		}
 	}

@@ -20,9 +20,9 @@ const (
 	maxPageRefs   = 256
 	maxPageBytes  = 64 << 10
 	maxPageBodies = 4 << 20
-	// A rewrite has 1/rewriteShare of the grace period to complete. Its intent record is due two such parts early, so
-	// that it is processed before any garbage that drops the new refs, even by a clock that is behind. That matters
-	// because the list of runs to release is deleted with the new object.
+	// A rewrite has 1/rewriteShare of the grace period to complete. Its intent record is due twice that time before the
+	// grace period ends, so that it is processed before any garbage that drops the new refs, even by a clock that is
+	// behind. That matters because the list of runs to release is deleted with the new object.
 	rewriteShare = 60
 )
 
@@ -41,20 +41,20 @@ type pageRewrite struct {
 // newRewrite starts a rewrite whose refs are copies of the current ones. If final is set, the new object is never
 // merged again.
 func (s *Service) newRewrite(id queue.SegmentID, pages []pageItem, final bool) *pageRewrite {
-	c := &pageRewrite{segment: id, pages: pages, refs: make([][]record.Ref, len(pages)), object: blob.PrefixSegments + s.IDs.ID()}
+	rw := &pageRewrite{segment: id, pages: pages, refs: make([][]record.Ref, len(pages)), object: blob.PrefixSegments + s.IDs.ID()}
 	if final {
-		c.object += finalSuffix
+		rw.object += finalSuffix
 	}
 	for i := range pages {
-		c.refs[i] = slices.Clone(pages[i].page.Refs)
+		rw.refs[i] = slices.Clone(pages[i].page.Refs)
 	}
-	return c
+	return rw
 }
 
-// addBatch appends an encoded batch to the new object and points r, one of c.refs, at it.
-func (s *Service) addBatch(c *pageRewrite, r *record.Ref, data []byte) (err error) {
-	if c.data, err = s.Log.Extract(c.data, data, 0, r); err == nil {
-		r.Object, r.Inline, r.Reference = c.object, false, record.RefID{}
+// addBatch appends an encoded batch to the new object and points r, one of rw.refs, at it.
+func (s *Service) addBatch(rw *pageRewrite, r *record.Ref, data []byte) (err error) {
+	if rw.data, err = s.Log.Extract(rw.data, data, 0, r); err == nil {
+		r.Object, r.Inline, r.Reference = rw.object, false, record.RefID{}
 	}
 	return err
 }
@@ -67,7 +67,7 @@ type pageSwap struct {
 
 // swaps returns the page replacements of a rewrite. It joins pages where that saves reads, and omits pages that do not
 // change. A new page always starts at the offset of an old one.
-func (c *pageRewrite) swaps() (out []pageSwap) {
+func (rw *pageRewrite) swaps() (out []pageSwap) {
 	var buf []byte
 	size := func(refs []record.Ref) (encoded int, bodies int64) {
 		for i := range refs {
@@ -77,22 +77,22 @@ func (c *pageRewrite) swaps() (out []pageSwap) {
 		}
 		return encoded, bodies
 	}
-	for i := 0; i < len(c.pages); {
-		p := *c.pages[i].page
-		p.Refs = c.refs[i]
+	for i := 0; i < len(rw.pages); {
+		p := *rw.pages[i].page
+		p.Refs = rw.refs[i]
 		encoded, bodies := size(p.Refs)
 		from := i
-		for i++; i < len(c.pages) && i-from < meta.MaxTransactOps; i++ {
-			more, moreBodies := size(c.refs[i])
+		for i++; i < len(rw.pages) && i-from < meta.MaxTransactOps; i++ {
+			more, moreBodies := size(rw.refs[i])
 			encoded, bodies = encoded+more, bodies+moreBodies
-			if len(p.Refs)+len(c.refs[i]) > maxPageRefs || encoded > maxPageBytes || bodies > maxPageBodies {
+			if len(p.Refs)+len(rw.refs[i]) > maxPageRefs || encoded > maxPageBytes || bodies > maxPageBodies {
 				break
 			}
-			p.Refs = append(p.Refs, c.refs[i]...)
-			p.Rolled = max(p.Rolled, c.pages[i].page.Rolled)
+			p.Refs = append(p.Refs, rw.refs[i]...)
+			p.Rolled = max(p.Rolled, rw.pages[i].page.Rolled)
 		}
-		if i-from > 1 || !slices.Equal(runsOf(p.Refs), runsOf(c.pages[from].page.Refs)) {
-			out = append(out, pageSwap{&p, c.pages[from:i]})
+		if i-from > 1 || !slices.Equal(runsOf(p.Refs), runsOf(rw.pages[from].page.Refs)) {
+			out = append(out, pageSwap{&p, rw.pages[from:i]})
 		}
 	}
 	return out
@@ -106,9 +106,9 @@ func (c *pageRewrite) swaps() (out []pageSwap) {
 //
 // If the process stops in between, another compactor finds the pending intent record and recovers the rewrite. This is
 // safe without a lease. done is false if another process changed the pages in the meantime.
-func (s *Service) commitRewrite(ctx context.Context, c *pageRewrite) (r Report, done bool, err error) {
-	lists := c.assignOwnership()
-	swaps := c.swaps()
+func (s *Service) commitRewrite(ctx context.Context, rw *pageRewrite) (r Report, done bool, err error) {
+	lists := rw.assignOwnership()
+	swaps := rw.swaps()
 	if len(lists.Old) == 0 || len(swaps) == 0 {
 		return r, true, nil
 	}
@@ -116,19 +116,19 @@ func (s *Service) commitRewrite(ctx context.Context, c *pageRewrite) (r Report, 
 	if err != nil {
 		return r, false, err
 	}
-	first, last := c.pages[0].page, c.pages[len(c.pages)-1].page
+	first, last := rw.pages[0].page, rw.pages[len(rw.pages)-1].page
 	intent := &record.PageMove{
-		Segment: c.segment, First: first.First, Next: last.Next(), Object: c.object, Pos: int64(len(c.data)), Len: uint32(len(list)),
+		Segment: rw.segment, First: first.First, Next: last.Next(), Object: rw.object, Pos: int64(len(rw.data)), Len: uint32(len(list)),
 	}
-	c.data = append(c.data, list...)
+	rw.data = append(rw.data, list...)
 	began := s.Clock.Millis()
 	due := began.Add(queue.GracePeriod - 2*s.Grace/rewriteShare)
 	put := meta.Put{Record: intent.Garbage(due, s.IDs.ID(), true), If: meta.Absent(), Version: meta.NewVersion(s.IDs)}
 	if _, err := s.Meta.Apply(ctx, put); err != nil {
 		return r, false, fmt.Errorf("put intent record: %w", err)
 	}
-	expected := blob.Expected{Size: int64(len(c.data)), CRC32C: blob.CRC32C(c.data), HasCRC32C: true}
-	if _, err := s.Blob.Put(ctx, c.object, bytes.NewReader(c.data), expected); err != nil {
+	expected := blob.Expected{Size: int64(len(rw.data)), CRC32C: blob.CRC32C(rw.data), HasCRC32C: true}
+	if _, err := s.Blob.Put(ctx, rw.object, bytes.NewReader(rw.data), expected); err != nil {
 		return r, false, fmt.Errorf("put merged object: %w", err)
 	}
 	for i := range swaps {
@@ -150,20 +150,20 @@ func (s *Service) commitRewrite(ctx context.Context, c *pageRewrite) (r Report, 
 }
 
 // assignOwnership sets Total in the refs to the new object, and returns the runs that the rewrite drops and adds.
-func (c *pageRewrite) assignOwnership() *segment.RunLists {
+func (rw *pageRewrite) assignOwnership() *segment.RunLists {
 	total := uint32(0)
-	for _, refs := range c.refs {
+	for _, refs := range rw.refs {
 		for i := range refs {
-			if refs[i].Object == c.object {
+			if refs[i].Object == rw.object {
 				total += refs[i].Count
 			}
 		}
 	}
 	lists := &segment.RunLists{}
 	kept := make(map[record.Run]bool)
-	for _, refs := range c.refs {
+	for _, refs := range rw.refs {
 		for i := range refs {
-			if r := &refs[i]; r.Object == c.object {
+			if r := &refs[i]; r.Object == rw.object {
 				r.Total = total
 				lists.New = append(lists.New, r.Owned())
 			} else {
@@ -171,7 +171,7 @@ func (c *pageRewrite) assignOwnership() *segment.RunLists {
 			}
 		}
 	}
-	for _, item := range c.pages {
+	for _, item := range rw.pages {
 		for _, run := range runsOf(item.page.Refs) {
 			if !kept[run] {
 				lists.Old = append(lists.Old, run)
@@ -184,9 +184,9 @@ func (c *pageRewrite) assignOwnership() *segment.RunLists {
 // swapPages replaces the old pages by the new one. It reports false if one of them has changed since it was read, or if
 // the outcome is unknown. In both cases recoverRewrite finds out what the pages hold, and makes a late copy of the
 // write fail.
-func (s *Service) swapPages(ctx context.Context, w *pageSwap) (ok bool, err error) {
-	ops := []meta.Op{meta.Put{Record: w.page, If: meta.At(w.old[0].version), Version: meta.NewVersion(s.IDs)}}
-	for _, item := range w.old[1:] {
+func (s *Service) swapPages(ctx context.Context, swap *pageSwap) (ok bool, err error) {
+	ops := []meta.Op{meta.Put{Record: swap.page, If: meta.At(swap.old[0].version), Version: meta.NewVersion(s.IDs)}}
+	for _, item := range swap.old[1:] {
 		ops = append(ops, meta.Delete{Key: item.page.Key(), If: meta.At(item.version), Kind: meta.KindPage})
 	}
 	err = meta.Commit(ctx, s.Meta, ops...)
@@ -196,15 +196,15 @@ func (s *Service) swapPages(ctx context.Context, w *pageSwap) (ok bool, err erro
 	return err == nil, ignoreConditionFailed(err)
 }
 
-// recoverRewrite ends a rewrite that may be incomplete. It gives every page that has not moved a new version, so that a
-// stalled writer can no longer replace it. Then it puts garbage records for all old and new runs that no page refers
-// to. If lists is nil, it is read from the new object.
+// recoverRewrite ends a rewrite that may be incomplete. It writes a new version of every page that has not moved, so
+// that a stalled writer can no longer replace it. Then it puts garbage records for all old and new runs that no page
+// refers to. If lists is nil, it is read from the new object.
 //
 // It is idempotent, and several compactors may run it at once. It returns a failed condition if a page changes in the
 // meantime.
-func (s *Service) recoverRewrite(ctx context.Context, c *record.PageMove, lists *segment.RunLists, intent meta.Record) error {
+func (s *Service) recoverRewrite(ctx context.Context, move *record.PageMove, lists *segment.RunLists, intent meta.Record) error {
 	live := make(map[record.Run]bool)
-	for item, err := range s.pages(ctx, c.Segment, c.First, c.Next) { // the first page may have been joined to its predecessor
+	for item, err := range s.pages(ctx, move.Segment, move.First, move.Next) { // the first page may have been joined to its predecessor
 		if err != nil {
 			return err
 		}
@@ -212,7 +212,7 @@ func (s *Service) recoverRewrite(ctx context.Context, c *record.PageMove, lists 
 		for i := range item.page.Refs {
 			r := &item.page.Refs[i]
 			live[r.Owned()] = true
-			moved = moved || r.Object == c.Object
+			moved = moved || r.Object == move.Object
 		}
 		if !moved {
 			if _, err := s.Meta.Apply(ctx, meta.Put{Record: item.page, If: meta.At(item.version), Version: meta.NewVersion(s.IDs)}); err != nil {
@@ -224,14 +224,14 @@ func (s *Service) recoverRewrite(ctx context.Context, c *record.PageMove, lists 
 		// Only now does a missing object prove that no page refers to it. Until the pages had new versions, its writer
 		// could still put the object and replace them.
 		var err error
-		if lists, err = s.Log.RunLists(ctx, c); queue.Is(err, queue.KindNotFound) {
+		if lists, err = s.Log.RunLists(ctx, move); queue.Is(err, queue.KindNotFound) {
 			lists = &segment.RunLists{} // the object may still be put later
 		} else if err != nil {
 			return err
 		}
 	}
 	if len(lists.New) == 0 { // no ref will ever point into the object
-		lists.New = []record.Run{{Object: c.Object, Count: 1, Total: 1}}
+		lists.New = []record.Run{{Object: move.Object, Count: 1, Total: 1}}
 	}
 	dropped := slices.DeleteFunc(slices.Concat(lists.Old, lists.New), func(r record.Run) bool { return live[r] })
 	for runs := range slices.Chunk(dropped, maxRuns) {
@@ -244,11 +244,11 @@ func (s *Service) recoverRewrite(ctx context.Context, c *record.PageMove, lists 
 
 // processIntent processes an intent record that is due. It recovers a pending rewrite, and returns the dropped runs of
 // a complete one.
-func (s *Service) processIntent(ctx context.Context, g *record.Garbage, c *record.PageMove) (runs []record.Run, err error) {
+func (s *Service) processIntent(ctx context.Context, g *record.Garbage, move *record.PageMove) (runs []record.Run, err error) {
 	if g.Pending {
-		return nil, s.recoverRewrite(ctx, c, nil, g)
+		return nil, s.recoverRewrite(ctx, move, nil, g)
 	}
-	lists, err := s.Log.RunLists(ctx, c)
+	lists, err := s.Log.RunLists(ctx, move)
 	switch {
 	case queue.Is(err, queue.KindNotFound):
 		return nil, s.deleteRecord(ctx, g) // the orphan sweep finds the runs that it listed
@@ -256,7 +256,7 @@ func (s *Service) processIntent(ctx context.Context, g *record.Garbage, c *recor
 		return nil, err
 	}
 	if len(lists.New) == 0 {
-		return append(lists.Old, record.Run{Object: c.Object, Count: 1, Total: 1}), nil
+		return append(lists.Old, record.Run{Object: move.Object, Count: 1, Total: 1}), nil
 	}
 	return lists.Old, nil
 }
@@ -274,8 +274,8 @@ func (s *Service) lockSegment(ctx context.Context, id queue.SegmentID) (*lease.H
 		if err != nil {
 			return nil, err
 		}
-		if c := g.PageMove(); c != nil && g.Pending && c.Segment == id {
-			_, err = s.processIntent(ctx, g, c)
+		if move := g.PageMove(); move != nil && g.Pending && move.Segment == id {
+			_, err = s.processIntent(ctx, g, move)
 		}
 		if _, failed := meta.AsConditionFailed(err); failed {
 			err = &queue.Error{

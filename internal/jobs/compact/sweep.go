@@ -21,7 +21,7 @@ const (
 	sweepOrphans = "orphans"
 )
 
-// Sweep deletes what has neither an owner nor a garbage record. That is uploads that were not submitted within
+// Sweep deletes data that has neither an owner nor a garbage record: uploads that were not submitted within
 // Tuning.UploadAge, and the objects, payload records and upload references that crashed requests left behind.
 //
 // Sweep continues where the last call stopped, and returns when it is done or the deadline of ctx is near. A complete
@@ -157,7 +157,7 @@ const (
 	// garbage record is that much older than the trace.
 	orphanAge = 2 * queue.GracePeriod
 	// fullSweepInterval is the interval between sweeps that check everything, not only what is new since the last
-	// sweep. They find what a writer put with an old timestamp.
+	// sweep. They find objects that a writer put with an old timestamp.
 	fullSweepInterval = 7 * 24 * time.Hour
 	// maxListTime bounds the time that one step spends listing, after which the position is saved. A listing that
 	// crosses delete markers can take hours without finding a candidate.
@@ -344,19 +344,19 @@ type ownedRanges struct {
 
 // add records a run that has an owner, or whose owner has released it.
 func (c candidate) add(r *record.Run) {
-	a := c[r.Reference]
-	if a == nil {
-		a = &ownedRanges{runs: make(map[int64][]record.OffsetRange)}
-		c[r.Reference] = a
+	owned := c[r.Reference]
+	if owned == nil {
+		owned = &ownedRanges{runs: make(map[int64][]record.OffsetRange)}
+		c[r.Reference] = owned
 	}
-	a.total = max(a.total, r.Total)
-	a.unknown = a.unknown || r.Total == 0
+	owned.total = max(owned.total, r.Total)
+	owned.unknown = owned.unknown || r.Total == 0
 	first := queue.Offset(r.First)
-	a.runs[r.Pos] = record.JoinRanges(append(a.runs[r.Pos], record.OffsetRange{Lo: first, Hi: first + queue.Offset(r.Count)}))
+	owned.runs[r.Pos] = record.JoinRanges(append(owned.runs[r.Pos], record.OffsetRange{Lo: first, Hi: first + queue.Offset(r.Count)}))
 }
 
-func (a *ownedRanges) count() (n uint32) {
-	for _, ranges := range a.runs {
+func (owned *ownedRanges) count() (n uint32) {
+	for _, ranges := range owned.runs {
 		for _, r := range ranges {
 			n += uint32(r.Len())
 		}
@@ -366,8 +366,8 @@ func (a *ownedRanges) count() (n uint32) {
 
 // complete reports whether all expected owners of a candidate were found.
 func (c candidate) complete() bool {
-	a := c[""]
-	return a != nil && (a.unknown || a.count() >= a.total)
+	owned := c[""]
+	return owned != nil && (owned.unknown || owned.count() >= owned.total)
 }
 
 // missingPos is the position in runs that stand for messages whose refs were never committed.
@@ -376,20 +376,20 @@ const missingPos = -1
 // missing returns a run for the messages that should have owners under a reference but have none. total is the number
 // that the reference states, or 0 if only the refs state it.
 func (c candidate) missing(o object, reference string, total uint32) []record.Run {
-	a := c[reference]
-	if a == nil {
-		a = &ownedRanges{}
+	owned := c[reference]
+	if owned == nil {
+		owned = &ownedRanges{}
 	}
-	total = max(total, a.total)
-	if a.unknown || a.count() >= total {
+	total = max(total, owned.total)
+	if owned.unknown || owned.count() >= total {
 		return nil
 	}
 	first := uint32(0)
-	for _, r := range a.runs[missingPos] {
+	for _, r := range owned.runs[missingPos] {
 		first = max(first, uint32(r.Hi))
 	}
 	return []record.Run{{
-		Object: o.key, Inline: o.inline, Reference: reference, Pos: missingPos, First: first, Count: total - a.count(), Total: total,
+		Object: o.key, Inline: o.inline, Reference: reference, Pos: missingPos, First: first, Count: total - owned.count(), Total: total,
 	}}
 }
 
@@ -439,15 +439,15 @@ func (t *trace) run(ctx context.Context) error {
 		}
 	}
 	incomplete := false // most candidates are complete by now
-	for _, c := range t.candidates {
-		incomplete = incomplete || !c.complete()
+	for _, move := range t.candidates {
+		incomplete = incomplete || !move.complete()
 	}
 	for g, err := range meta.Records[*record.Garbage](ctx, t.Meta, meta.Range{PK: record.WorkPK(0)}) {
 		if err != nil {
 			return err
 		}
-		if c := g.PageMove(); c != nil && incomplete {
-			err = t.scanRewrite(ctx, c)
+		if move := g.PageMove(); move != nil && incomplete {
+			err = t.scanRewrite(ctx, move)
 		} else if !g.Recheck {
 			t.markOwned(g.Runs...)
 		}
@@ -460,8 +460,8 @@ func (t *trace) run(ctx context.Context) error {
 
 // scanRewrite records the runs that a rewrite drops. A pending rewrite may have no object yet, and has then dropped
 // nothing.
-func (t *trace) scanRewrite(ctx context.Context, c *record.PageMove) error {
-	lists, err := t.Log.RunLists(ctx, c)
+func (t *trace) scanRewrite(ctx context.Context, move *record.PageMove) error {
+	lists, err := t.Log.RunLists(ctx, move)
 	switch {
 	case err == nil:
 		t.markOwned(lists.Old...)

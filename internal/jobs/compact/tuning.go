@@ -35,8 +35,8 @@ type Tuning struct {
 // ParseTuning parses text such as "age=1m,grace=2m,target=4096,uploads=1h,files=1h". Every part is optional. Any other
 // text returns an Invalid error that names the part.
 func ParseTuning(s string) (t Tuning, err error) {
-	for percent := range strings.SplitSeq(s, ",") {
-		name, value, _ := strings.Cut(strings.TrimSpace(percent), "=")
+	for setting := range strings.SplitSeq(s, ",") {
+		name, value, _ := strings.Cut(strings.TrimSpace(setting), "=")
 		switch name {
 		case "":
 		case "target":

@@ -6,7 +6,7 @@
 //   - A check may run while any number of processes use the stores. Data moves during a scan, so a problem is reported
 //     only if two consecutive scans find it. Unreferenced bytes are reported only when they are old, because newer ones
 //     may be about to be committed.
-//   - A repair never deletes what a message needs. It hands leftovers to the compactor, which searches for owners
+//   - A repair never deletes data that a message needs. It hands leftovers to the compactor, which searches for owners
 //     itself.
 //
 // Memory use is about 100 bytes for each object and each unmerged small batch, 500 bytes for each segment, and 200
@@ -27,7 +27,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Compactor deletes what nothing refers to. *compact.Service implements it.
+// Compactor deletes unreferenced objects and records. *compact.Service implements it.
 type Compactor interface {
 	// CollectAll processes all work that is due, and sweeps everything for leftovers.
 	CollectAll(ctx context.Context) error
@@ -68,7 +68,7 @@ type Summary struct {
 	Messages uint64 `json:"messages"`
 	// Again means that the first scan found something suspect, so everything is scanned again.
 	Again bool `json:"again,omitempty"`
-	// Harm counts the findings that affect messages, and Harmless those that only waste space.
+	// Harm counts the findings that affect messages, and Room those that only waste space.
 	Harm uint64 `json:"harm"`
 	Room uint64 `json:"room"`
 	// Young counts the unreferenced objects that may belong to a request in flight. Whether they are leftovers is known

@@ -31,7 +31,7 @@ type object struct {
 	reference string
 }
 
-// account is what a scan has learned about an object.
+// account collects the state of an object and the counts of its owners during a scan.
 type account struct {
 	// total is the number of messages that should have owners. live of them are owned by refs, and released by refs
 	// that were dropped.
@@ -47,15 +47,15 @@ type flags uint8
 
 const (
 	exists flags = 1 << iota
-	// needed means that it holds a readable message.
+	// needed means that the object holds a readable message.
 	needed
-	// known means that a ref, an object reference or one of the compactor's records names it.
+	// known means that a ref, an object reference or one of the compactor's records names the object.
 	known
-	// inGarbage means that a garbage record names it, so the compactor will process it.
+	// inGarbage means that a garbage record names the object, so the compactor will process it.
 	inGarbage
-	// damaged means that it does not match its checksum.
+	// damaged means that the object does not match its checksum.
 	damaged
-	// aged means that it is older than any request that may still be in flight.
+	// aged means that the object is older than any request that may still be in flight.
 	aged
 	// totalUnknown means that a ref does not state how many messages are owned in total.
 	totalUnknown
@@ -157,10 +157,10 @@ func (sc *scan) addOwnership(rec meta.Record) error {
 
 func (sc *scan) addGarbage(g *record.Garbage) error {
 	runs, gone := g.Runs, !g.Pending && !g.Recheck
-	if c := g.PageMove(); c != nil {
-		a, _ := sc.account(object{key: c.Object})
+	if move := g.PageMove(); move != nil {
+		a, _ := sc.account(object{key: move.Object})
 		a.flags |= known | inGarbage
-		lists, err := sc.log.RunLists(sc.ctx, c)
+		lists, err := sc.log.RunLists(sc.ctx, move)
 		if queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindCorrupt) {
 			return nil // the object was never put or is already deleted; if it is damaged, that is reported separately
 		} else if err != nil {
@@ -450,12 +450,12 @@ func (sc *scan) findUnreadable(r *record.Ref) (bad []record.OffsetRange, kind qu
 		}
 	}
 	for first := uint32(0); first < r.Count; first += step {
-		damaged, why, err := sc.bisect(r, first, min(step, r.Count-first))
+		damaged, cause, err := sc.bisect(r, first, min(step, r.Count-first))
 		if err != nil {
 			return nil, 0, err
 		}
 		if len(damaged) > 0 {
-			bad, kind = append(bad, damaged...), why
+			bad, kind = append(bad, damaged...), cause
 		}
 	}
 	return record.JoinRanges(bad), kind, nil
@@ -477,9 +477,9 @@ func (sc *scan) bisect(r *record.Ref, first, count uint32) (bad []record.OffsetR
 	if err != nil {
 		return nil, 0, err
 	}
-	more, why, err := sc.bisect(r, first+half, count-half)
+	more, cause, err := sc.bisect(r, first+half, count-half)
 	if len(more) > 0 {
-		kind = why
+		kind = cause
 	}
 	return append(bad, more...), kind, err
 }

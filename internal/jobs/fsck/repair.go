@@ -8,7 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// lostName returns the name that a repair gives to a topic that has lost its name.
+// lostName returns the name that a repair assigns to a topic that has lost its name.
 func lostName(id queue.TopicID) string { return "lost." + string(id) }
 
 // fixName returns the repair that names a topic that has no name.

@@ -60,7 +60,7 @@ type topic struct {
 	archived     int
 }
 
-// segmentInfo is what a scan has learned about a segment. The scan reads its pages in order.
+// segmentInfo collects the state of a segment during a scan. The scan reads the segment's pages in order.
 type segmentInfo struct {
 	topic    queue.TopicID
 	desc     *record.Segment

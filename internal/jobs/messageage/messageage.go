@@ -3,7 +3,7 @@
 //
 // It tracks one backlog per subscription and segment. A backlog is settled if none of its messages is waiting, in
 // flight or due for a retry. A scan reads all backlogs, topic by topic, and takes several runs if there are many.
-// Producers write an activity marker (ActivityListener), which tells a run whether anything was appended recently.
+// Producers write an activity marker (ActivityListener), which shows whether anything was appended recently.
 //
 // The cost of a run:
 //   - If nothing was appended since the last scan and all backlogs are settled, a run reads the activity marker. It
@@ -133,9 +133,9 @@ func (s *Service) Measure(ctx context.Context) (Report, error) {
 	r.advanceScan(ctx, budget, now)
 	report := Report{Reads: len(r.seen), BySubscription: make(map[string]time.Duration)}
 	now = s.Clock.Millis()
-	for p, st := range s.known {
+	for key, st := range s.known {
 		if seen != nil && st.open {
-			seen.open[p.sub] = true
+			seen.open[key.sub] = true
 		}
 		if st.oldest != 0 {
 			report.Waiting++

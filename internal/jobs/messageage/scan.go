@@ -54,22 +54,22 @@ func (r *run) err() error { return errors.Join(r.errs...) }
 // rereadUnsettled reads the unsettled backlogs again: first those whose messages have waited longest, then those whose
 // messages are in flight or due for a later retry.
 func (r *run) rereadUnsettled(ctx context.Context) {
-	since := func(p backlogKey) queue.Millis { return cmp.Or(r.known[p].oldest, math.MaxInt64) }
+	since := func(key backlogKey) queue.Millis { return cmp.Or(r.known[key].oldest, math.MaxInt64) }
 	var open []backlogKey
-	for p, st := range r.known {
+	for key, st := range r.known {
 		if st.open {
-			open = append(open, p)
+			open = append(open, key)
 		}
 	}
 	slices.SortFunc(open, func(a, b backlogKey) int {
 		return cmp.Or(cmp.Compare(since(a), since(b)), cmp.Compare(r.known[a].lastRun, r.known[b].lastRun),
 			cmp.Compare(a.seg, b.seg), cmp.Compare(a.sub, b.sub))
 	})
-	for _, p := range open[:min(len(open), maxReads)] {
+	for _, key := range open[:min(len(open), maxReads)] {
 		if ctx.Err() != nil {
 			return
 		}
-		st := r.known[p]
+		st := r.known[key]
 		m, err := r.openTopic(ctx, st.topic)
 		if err != nil {
 			r.addError(err)
@@ -84,11 +84,11 @@ func (r *run) rereadUnsettled(ctx context.Context) {
 					r.addError(err)
 					continue
 				}
-				seg = view.Segment(p.seg)
+				seg = view.Segment(key.seg)
 			}
 		}
-		if sub == nil || seg == nil || sub.ID != p.sub {
-			delete(r.known, p) // deleted, or moved by a seek: the scan finds the current state
+		if sub == nil || seg == nil || sub.ID != key.sub {
+			delete(r.known, key) // deleted, or moved by a seek: the scan finds the current state
 			continue
 		}
 		r.readBacklog(ctx, m, sub, seg)
@@ -98,13 +98,13 @@ func (r *run) rereadUnsettled(ctx context.Context) {
 // advanceScan advances the scan within a budget of topics and backlogs. If it completes a scan that an earlier run
 // began, it starts another, so that a run with enough budget reads every backlog.
 func (r *run) advanceScan(ctx context.Context, budget int, now queue.Millis) {
-	w := &r.scan
-	inProgress := w.after != "" || w.sub != "" || w.skip != 0
+	pos := &r.scan
+	inProgress := pos.after != "" || pos.sub != "" || pos.skip != 0
 	if !inProgress {
-		w.began = now
+		pos.began = now
 	}
 	for budget > 0 {
-		listed, more, err := r.Topics.List(ctx, "", w.after, min(budget, queue.MaxPageSize))
+		listed, more, err := r.Topics.List(ctx, "", pos.after, min(budget, queue.MaxPageSize))
 		if err != nil {
 			r.addError(err)
 			return
@@ -113,16 +113,16 @@ func (r *run) advanceScan(ctx context.Context, budget int, now queue.Millis) {
 			if !listed[i].IsLink() && !r.scanTopic(ctx, listed[i].Name, &budget) {
 				return
 			}
-			w.after, w.sub, w.skip = listed[i].Name, "", 0
+			pos.after, pos.sub, pos.skip = listed[i].Name, "", 0
 		}
 		if more != "" {
 			continue
 		}
-		w.after, w.lastComplete = "", w.began
+		pos.after, pos.lastComplete = "", pos.began
 		if !inProgress {
 			return
 		}
-		inProgress, w.began = false, now
+		inProgress, pos.began = false, now
 	}
 }
 
@@ -180,12 +180,12 @@ func (r *run) openTopic(ctx context.Context, name string) (*topics.Map, error) {
 // readBacklog reads a backlog, unless this run has already read it or it can no longer change. It reports whether it
 // made a read.
 func (r *run) readBacklog(ctx context.Context, m *topics.Map, sub *record.Subscription, seg *record.Segment) bool {
-	p := backlogKey{sub.ID, seg.ID}
-	st := r.known[p]
-	if r.seen[p] || st != nil && st.ended {
+	key := backlogKey{sub.ID, seg.ID}
+	st := r.known[key]
+	if r.seen[key] || st != nil && st.ended {
 		return false
 	}
-	r.seen[p] = true
+	r.seen[key] = true
 	if st == nil {
 		st = &backlogState{sub: sub.Name}
 	}
@@ -193,7 +193,7 @@ func (r *run) readBacklog(ctx context.Context, m *topics.Map, sub *record.Subscr
 	b, err := r.Backlogs.Backlog(ctx, m, sub, seg, st.settled)
 	switch {
 	case queue.Is(err, queue.KindNotFound):
-		delete(r.known, p) // the topic was deleted in the meantime
+		delete(r.known, key) // the topic was deleted in the meantime
 		return true
 	case err != nil:
 		r.addError(err)
@@ -206,6 +206,6 @@ func (r *run) readBacklog(ctx context.Context, m *topics.Map, sub *record.Subscr
 	if b.Settled {
 		st.settled = b.End
 	}
-	r.known[p] = st
+	r.known[key] = st
 	return true
 }

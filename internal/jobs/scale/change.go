@@ -86,7 +86,7 @@ func (s *Service) commit(ctx context.Context, c *change, write func(context.Cont
 		if unknown {
 			unknownErr = err
 		}
-		// A late copy of an earlier attempt can be what made the condition fail.
+		// A late copy of an earlier attempt may have caused the failed condition.
 		if unknown || failed && unknownErr != nil {
 			switch committed, readErr := s.tookEffect(ctx, c); {
 			case readErr != nil:

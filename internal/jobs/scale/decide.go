@@ -88,6 +88,8 @@ func (d *decider) peakScore(i int) float64 { return peakScore(d.Policy, &d.Open[
 
 func (d *decider) age(i int) time.Duration { return d.Now.Sub(d.Open[i].Segment.Created) }
 
+// splitLoaded splits the overloaded segments. A segment with a single slot cannot be split, and is reported as hot
+// once.
 func (d *decider) splitLoaded() {
 	for _, i := range d.byScore() {
 		m := &d.Open[i]

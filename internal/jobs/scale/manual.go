@@ -16,7 +16,7 @@ import (
 type Change struct {
 	Topic  string
 	Action record.Action
-	// Segments are replaced by the new segments in Made, which own Ranges. Successors is empty after a dry run.
+	// Segments are replaced by the new segments in Successors, which own Ranges. Successors is empty after a dry run.
 	Segments, Successors []queue.SegmentID
 	Ranges               []queue.SlotRange
 	DryRun               bool

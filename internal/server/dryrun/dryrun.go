@@ -40,5 +40,5 @@ func New(records Records, o Options) http.Handler {
 		Meta: overlaymeta.New(records), Blob: memblob.New(nil, time.Now, memblob.Options{}),
 		Retention: o.Retention, Triggers: trigger.Hooks{Check: o.CheckTrigger},
 	})
-	return rest.New(sys, rest.Deps{SQS: sqsapi.Over(sys, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true})})
+	return rest.New(sys, rest.Deps{SQS: sqsapi.ForSystem(sys, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true})})
 }

@@ -55,11 +55,11 @@ func Start(ctx context.Context, storage cloud.Config, config server.Config) (*se
 	})
 }
 
-// Check runs fsck on a deployment's table and bucket, which may be in use. It first calls say with an estimate of the
-// cost.
+// Check runs fsck on a deployment's table and bucket, which may be in use. It first calls onEstimate with an estimate
+// of the cost.
 //
 // Errors are those of cloud.Stores.Check, of verifying the bucket's ownership, and of fsck.Check.
-func Check(ctx context.Context, c cloud.Config, options fsck.Options, say func(string), sink fsck.Sink) (*fsck.Summary, error) {
+func Check(ctx context.Context, c cloud.Config, options fsck.Options, onEstimate func(string), sink fsck.Sink) (*fsck.Summary, error) {
 	stores, err := cloud.Open(ctx, c)
 	if err != nil {
 		return nil, err
@@ -74,7 +74,7 @@ func Check(ctx context.Context, c cloud.Config, options fsck.Options, say func(s
 	if err := verifyOwner(ctx); err != nil {
 		return nil, err
 	}
-	say(estimateCost(ctx, stores, options))
+	onEstimate(estimateCost(ctx, stores, options))
 	return system.New(system.Deps{Meta: stores.Meta, Blob: stores.Blob, PayloadTTL: true}).Check(ctx, stores.Meta, nil, options, sink)
 }
 

@@ -33,9 +33,9 @@ type Token struct {
 	// Name identifies the token in the log and in errors.
 	Name, Secret string
 	Rights       []Right
-	// Prefixes, if not empty, limit the rights to names that begin with one of them. What counts is the name in the
-	// request, so a link lets the tokens that cover the link's name use its topic. They cannot manage that topic, or
-	// derive anything from it that outlives the link (see record.Scope).
+	// Prefixes, if not empty, limit the rights to names that begin with one of them. Prefixes are matched against the
+	// name in the request, so a token that covers a link's name can use the linked topic. Such a token cannot manage
+	// that topic, or derive anything from it that outlives the link (see record.Scope).
 	Prefixes []string
 	Targets
 }
@@ -232,8 +232,8 @@ func (s *server) authorizeThroughLink(route *route, c *requestContext) error {
 	return s.sys.Topics.CheckScopeOf(c.Context(), what, c.topic)
 }
 
-// topicName returns the name to show for the request's topic: its own name, or the link's if the client may not see the
-// own name.
+// topicName returns the name to show for the request's topic: the topic's own name if the client may see it, and
+// otherwise the name of the link.
 func (c *requestContext) topicName(own string) string {
 	if c.scope().Covers(own) {
 		return own

@@ -55,7 +55,7 @@ func (s *server) handleGuarded(c *requestContext, in any, handle func() error) e
 	case *wire.SealRequest:
 		body.Reset() // a dry run has no message bodies, so it cannot move delayed messages to a dead-letter topic
 	}
-	return s.admit(c.w, c.token(), Proposal{names, replayOf(c.Request, body.Bytes())}, handle)
+	return s.runGuarded(c.w, c.token(), Proposal{names, replayOf(c.Request, body.Bytes())}, handle)
 }
 
 // Guarded calls change, which modifies the named queue, if Deps.Guard accepts the request.
@@ -63,12 +63,12 @@ func (x *Exchange) Guarded(token *Token, queue string, change func() error) erro
 	if !x.s.isGuarded(token) {
 		return change()
 	}
-	return x.s.admit(x.Writer.(*responseWriter), token, Proposal{[]string{queue}, replayOf(x.Request, x.Body)}, change)
+	return x.s.runGuarded(x.Writer.(*responseWriter), token, Proposal{[]string{queue}, replayOf(x.Request, x.Body)}, change)
 }
 
-// admit calls change if Deps.Guard accepts the request. Requests with the same prefixes are serialized, because two
-// changes that are harmless separately may conflict when combined.
-func (s *server) admit(rw *responseWriter, token *Token, p Proposal, change func() error) error {
+// runGuarded calls change if Deps.Guard accepts the request. Requests with the same prefixes are serialized, because
+// two changes that are harmless separately may conflict when combined.
+func (s *server) runGuarded(rw *responseWriter, token *Token, p Proposal, change func() error) error {
 	ctx, names := p.Request.Context(), p.Names
 	stored, _ := s.guardLocks.LoadOrStore(token.Scope(), make(chan struct{}, 1))
 	lock := stored.(chan struct{})

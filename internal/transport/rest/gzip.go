@@ -58,7 +58,7 @@ func newGzipWriter() any {
 // rawWriter sends the output of the gzip writer to the client.
 type rawWriter struct{ rw *responseWriter }
 
-func (s rawWriter) Write(b []byte) (int, error) { return s.rw.writeRaw(b) }
+func (w rawWriter) Write(b []byte) (int, error) { return w.rw.writeRaw(b) }
 
 // FlushError is called by http.ResponseController. It ends the gzip stream, so handlers must flush only complete
 // responses.
@@ -104,9 +104,9 @@ type errorRecorder struct {
 }
 
 // Read implements io.Reader.
-func (s *errorRecorder) Read(p []byte) (int, error) {
-	n, err := s.Reader.Read(p)
-	s.err = err
+func (r *errorRecorder) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	r.err = err
 	return n, err
 }
 
@@ -118,18 +118,18 @@ type gzipBody struct {
 }
 
 // Read implements io.Reader. It passes on connection errors, and reports any other error as invalid gzip.
-func (u *gzipBody) Read(p []byte) (n int, err error) {
-	if u.gz == nil {
-		u.gz, err = gzip.NewReader(u.source)
+func (b *gzipBody) Read(p []byte) (n int, err error) {
+	if b.gz == nil {
+		b.gz, err = gzip.NewReader(b.source)
 	}
 	if err == nil {
-		n, err = u.gz.Read(p)
+		n, err = b.gz.Read(p)
 	}
 	switch {
-	case err == nil, err == io.EOF && u.gz != nil: //nolint:errorlint // as io.Reader has it
+	case err == nil, err == io.EOF && b.gz != nil: //nolint:errorlint // as io.Reader has it
 		return n, err
-	case u.source.err != nil && !errors.Is(u.source.err, io.EOF):
-		return n, u.source.err
+	case b.source.err != nil && !errors.Is(b.source.err, io.EOF):
+		return n, b.source.err
 	}
 	return n, queue.Invalid("request", nil, "is not gzip, which Content-Encoding says, or is cut off")
 }

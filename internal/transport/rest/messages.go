@@ -99,6 +99,7 @@ func (s *server) shrink(f *wire.Frame, exact bool) (*bytes.Buffer, error) {
 	return buf, err
 }
 
+// slice implements shrink. It returns a nil buffer if the frame is left unchanged.
 func (s *server) slice(f *wire.Frame, always bool) (*bytes.Buffer, error) {
 	if f.Kind != wire.FrameBatch || f.Reference != nil {
 		return nil, nil
@@ -131,7 +132,7 @@ func (s *server) slice(f *wire.Frame, always bool) (*bytes.Buffer, error) {
 }
 
 // A claim returns the messages that fit in the response and releases the rest. A read-only request ends its page early
-// or, if the limit is Deps.MaxResponseBytes, fails and tells the client to ask for fewer messages.
+// or, if the limit is Deps.MaxResponseBytes, fails with an error that asks the client to request fewer messages.
 
 // trailerBytes is reserved for the fields after a list of messages, such as the results of a claim's piggybacked acks.
 const trailerBytes = 16 << 10
@@ -317,14 +318,14 @@ func (s *server) newJSONStream(w http.ResponseWriter) *jsonStream {
 }
 
 // size returns the length of the response so far.
-func (p *jsonStream) size() int { return p.sent + p.Len() }
+func (js *jsonStream) size() int { return js.sent + js.Len() }
 
 // flush sends the buffered bytes followed by part, and returns the emptied buffer.
-func (p *jsonStream) flush(part []byte) []byte {
-	p.Write(part)
-	p.sent += p.Len()
-	p.err = cmp.Or(p.err, emit(p.to, p.Buffer))
-	return p.AvailableBuffer()
+func (js *jsonStream) flush(part []byte) []byte {
+	js.Write(part)
+	js.sent += js.Len()
+	js.err = cmp.Or(js.err, emit(js.to, js.Buffer))
+	return js.AvailableBuffer()
 }
 
 func emit(w http.ResponseWriter, buf *bytes.Buffer) error {

@@ -246,7 +246,8 @@ type resultRef struct {
 	k   int
 }
 
-// locateResults finds the result of each message. want is the number of messages, or 0 if only the result can tell.
+// locateResults finds the result of each message. want is the number of messages, or 0 to take that number from the
+// result.
 func locateResults(result produce.Result, want int) ([]resultRef, error) {
 	total := 0
 	for i := range result.Runs {

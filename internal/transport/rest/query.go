@@ -63,7 +63,7 @@ func (q query) integer(name string, def, lo, hi uint64) (uint64, error) {
 
 // parseInteger parses an integer from lo to hi in a parameter or a header.
 func parseInteger(name, text string, lo, hi uint64) (uint64, error) {
-	digits, ok := strictjson.Whole(text)
+	digits, ok := strictjson.IntegerDigits(text)
 	n, err := strconv.ParseUint(digits, 10, 64)
 	if err != nil || n < lo || n > hi || !ok || !json.Valid([]byte(text)) {
 		limit := hi

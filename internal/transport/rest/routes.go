@@ -18,8 +18,8 @@ type handlerFunc func(s *server, c *requestContext) error
 type endpoint struct {
 	handle handlerFunc
 	review reviewMode
-	// audit is the message that is logged after a success. It is set for changes after which somebody may ask where
-	// messages went.
+	// audit is the message that is logged after a success. It is set for changes that remove, move or hold back
+	// messages, so that operators can trace them.
 	audit string
 }
 

@@ -102,10 +102,10 @@ func (s *server) mergeSegments(c *requestContext, in *wire.MergeRequest) error {
 	return s.writeJSON(c.w, http.StatusOK, segmentChange(c, change))
 }
 
-func segmentChange(c *requestContext, p scale.Change) wire.SegmentChange {
+func segmentChange(c *requestContext, change scale.Change) wire.SegmentChange {
 	return wire.SegmentChange{
-		Topic: c.topicName(p.Topic), Action: string(p.Action), DryRun: p.DryRun,
-		Segments: orEmpty(p.Segments), Made: orEmpty(p.Successors), Ranges: orEmpty(p.Ranges),
+		Topic: c.topicName(change.Topic), Action: string(change.Action), DryRun: change.DryRun,
+		Segments: orEmpty(change.Segments), Made: orEmpty(change.Successors), Ranges: orEmpty(change.Ranges),
 	}
 }
 

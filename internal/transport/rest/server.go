@@ -36,7 +36,7 @@ type server struct {
 	buffers sync.Pool
 	// gzipWriters holds *gzip.Writer.
 	gzipWriters sync.Pool
-	// guardLocks holds a mutex (a chan struct{}) for each record.Scope; see admit.
+	// guardLocks holds a mutex (a chan struct{}) for each record.Scope; see runGuarded.
 	guardLocks sync.Map
 }
 
@@ -95,7 +95,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 	}
 	r.Body = body
 	rw.Header().Set(wire.HeaderRequestID, rw.requestID)
-	known := isCanonicalPath(r.URL.EscapedPath())
+	canonical := isCanonicalPath(r.URL.EscapedPath())
 	defer func() {
 		abort := s.handlePanic(rw, r, recover())
 		if !abort {
@@ -121,14 +121,14 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 	case s.CrossOrigin != nil && s.CrossOrigin.Check(r) != nil:
 		s.fail(rw, r, crossOriginError())
 	case !s.tokens.authenticate(rw, r):
-		if known {
+		if canonical {
 			_, r.Pattern = s.mux.Handler(r)
 		}
 		rw.Header().Set("WWW-Authenticate", "Bearer")
 		s.fail(rw, r, &queue.Error{
 			Kind: queue.KindDenied, Code: queue.CodeUnauthorized, Message: "a valid bearer token is required",
 		})
-	case !known:
+	case !canonical:
 		s.noRoute(rw, r)
 	default:
 		s.mux.ServeHTTP(rw, r)

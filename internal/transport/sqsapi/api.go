@@ -259,9 +259,9 @@ func (c *request) changedQueue() string {
 	return ""
 }
 
-// Over returns an API on the services of s. It uses only Authenticate and NoCooldown of d. It is not in
+// ForSystem returns an API on the services of s. It uses only Authenticate and NoCooldown of d. It is not in
 // internal/system, because all Lambda functions link that package.
-func Over(s *system.System, d Deps) *API {
+func ForSystem(s *system.System, d Deps) *API {
 	d.Topics, d.Produce, d.Consume, d.Delay, d.Redrive = s.Topics, s.Produce, s.Consume, s.Delay, s.Redrive
 	d.Meta, d.IDs, d.Clock, d.Logger = s.Shared()
 	return New(d)

@@ -82,30 +82,30 @@ func (ch change) apply(c *topics.SubscriptionConfig, now queue.Millis) error {
 	if text, ok := ch.set[attrRedrive]; ok {
 		c.DeadLetterTopic, c.MaxDeliveries = parseRedrive(text)
 	}
-	return editSQSSettings(c, func(k *record.SQSQueue) error {
-		k.Modified = now
+	return editSQSSettings(c, func(stored *record.SQSQueue) error {
+		stored.Modified = now
 		if ch.set[attrKMSKey] != "" {
-			delete(k.Attributes, attrManagedSSE)
+			delete(stored.Attributes, attrManagedSSE)
 		} else if ch.set[attrManagedSSE] == "true" {
-			delete(k.Attributes, attrKMSKey)
-			delete(k.Attributes, attrKMSReuse)
+			delete(stored.Attributes, attrKMSKey)
+			delete(stored.Attributes, attrKMSReuse)
 		}
-		hadKey, wasPerGroup := k.Attributes[attrKMSKey] != "", k.Attributes[attrDedupScope] == scopeGroup
-		maps.Copy(k.Attributes, ch.set)
-		if hadKey && k.Attributes[attrKMSKey] == "" {
-			delete(k.Attributes, attrKMSReuse)
+		hadKey, wasPerGroup := stored.Attributes[attrKMSKey] != "", stored.Attributes[attrDedupScope] == scopeGroup
+		maps.Copy(stored.Attributes, ch.set)
+		if hadKey && stored.Attributes[attrKMSKey] == "" {
+			delete(stored.Attributes, attrKMSReuse)
 		}
-		if perGroup := k.Attributes[attrDedupScope] == scopeGroup; perGroup != wasPerGroup && now != 0 {
-			setTime(k, attrScopeChanged, now)
+		if perGroup := stored.Attributes[attrDedupScope] == scopeGroup; perGroup != wasPerGroup && now != 0 {
+			setTime(stored, attrScopeChanged, now)
 		}
-		maps.DeleteFunc(k.Attributes, func(name, value string) bool { // drop the attributes that native settings hold
+		maps.DeleteFunc(stored.Attributes, func(name, value string) bool { // drop the attributes that native settings hold
 			return value == "" || name == attrDelay || name == attrMaxBytes || name == attrRetention || name == attrFIFO ||
 				name == attrVisibility && value != "0"
 		})
-		if k.Attributes[attrThroughput] == limitPerGroup && k.Attributes[attrDedupScope] != scopeGroup {
+		if stored.Attributes[attrThroughput] == limitPerGroup && stored.Attributes[attrDedupScope] != scopeGroup {
 			return badValue(attrThroughput, "To set FifoThroughputLimit to perMessageGroupId, the DeduplicationScope must be messageGroup")
 		}
-		return addTags(k, ch.name, ch.tags)
+		return addTags(stored, ch.name, ch.tags)
 	})
 }
 

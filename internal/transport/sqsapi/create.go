@@ -27,40 +27,40 @@ type creation struct {
 	config topics.SubscriptionConfig
 }
 
-func newCreation(name string, given, tags map[string]string) (n creation, err error) {
-	n.name, n.tags, given = name, tags, maps.Clone(given)
+func newCreation(name string, given, tags map[string]string) (spec creation, err error) {
+	spec.name, spec.tags, given = name, tags, maps.Clone(given)
 	if text, ok := given[attrFIFO]; ok {
 		if text, err = ruleOf(attrFIFO, true)(attrFIFO, strings.TrimSpace(text)); err != nil {
-			return n, err
+			return spec, err
 		}
-		if n.fifo = text == "true"; !n.fifo {
+		if spec.fifo = text == "true"; !spec.fifo {
 			delete(given, attrFIFO)
 		}
 	}
-	if n.set, err = checkAttributes(given, n.fifo); err != nil {
+	if spec.set, err = checkAttributes(given, spec.fifo); err != nil {
 		if e, ok := errors.AsType[*Error](err); ok && e.Code == errOverLimit.code { // CreateQueue does not declare OverLimit
 			err = errParameter.with("%s", e.Message)
 		}
-		return n, err
+		return spec, err
 	}
-	n.config = topics.SubscriptionConfig{MaxInFlight: maxInFlight, Fair: true, KeepFirstDelivery: true, NoIsolation: true}
-	if n.fifo {
-		n.config.Ordering = record.OrderingKey
+	spec.config = topics.SubscriptionConfig{MaxInFlight: maxInFlight, Fair: true, KeepFirstDelivery: true, NoIsolation: true}
+	if spec.fifo {
+		spec.config.Ordering = record.OrderingKey
 	}
-	err = n.apply(&n.config, 0)
-	return n, err
+	err = spec.apply(&spec.config, 0)
+	return spec, err
 }
 
 // maxInFlight is SQS's limit on the messages in flight per queue.
 const maxInFlight = 120_000
 
 // checkName validates the name by SQS's rules. The name of an existing topic may contain dots and be longer.
-func (n *creation) checkName(topicExists bool) error {
-	base, suffixed := strings.CutSuffix(n.name, ".fifo")
+func (spec *creation) checkName(topicExists bool) error {
+	base, suffixed := strings.CutSuffix(spec.name, ".fifo")
 	switch {
-	case suffixed == n.fifo && (topicExists || isWord(base) && len(n.name) <= maxNameBytes):
+	case suffixed == spec.fifo && (topicExists || isWord(base) && len(spec.name) <= maxNameBytes):
 		return nil
-	case n.fifo:
+	case spec.fifo:
 		return errParameter.with("The name of a FIFO queue can only include alphanumeric characters, hyphens, or underscores, must end with .fifo suffix and be 1 to 80 in length.")
 	}
 	return errParameter.with("Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length")
@@ -68,25 +68,25 @@ func (n *creation) checkName(topicExists bool) error {
 
 // CheckQueue returns the *Error with which CreateQueue would reject a new queue regardless of the stored state.
 func CheckQueue(name string, attributes, tags map[string]string) error {
-	n, err := newCreation(name, attributes, tags)
-	return cmp.Or(err, n.checkName(false))
+	spec, err := newCreation(name, attributes, tags)
+	return cmp.Or(err, spec.checkName(false))
 }
 
 func (c *request) createQueue() error {
 	name := c.in.QueueName
-	n, err := newCreation(name, c.in.Attributes, c.in.FirstTags)
+	spec, err := newCreation(name, c.in.Attributes, c.in.FirstTags)
 	if err := cmp.Or(c.token.Authorize(name, c.action.rights...), err); err != nil {
 		return err
 	}
 	q, err := c.open(c.ctx, name, fresh)
 	if isNoQueue(err) {
-		if err := cmp.Or(c.token.Authorize(name), c.authorizeRedrive(n.set)); err != nil {
+		if err := cmp.Or(c.token.Authorize(name), c.authorizeRedrive(spec.set)); err != nil {
 			return err
 		}
 		if err := c.checkNotJustDeleted(name); err != nil {
 			return err
 		}
-		if err := c.create(c.ctx, q.m, &n); err != nil {
+		if err := c.create(c.ctx, q.m, &spec); err != nil {
 			return err
 		}
 		q, err = c.open(c.ctx, name, fresh) // a concurrent request may have created the queue first
@@ -95,7 +95,7 @@ func (c *request) createQueue() error {
 		return err
 	}
 	c.out.text("QueueUrl", c.url(name))
-	return cmp.Or(n.checkName(true), c.checkMatches(q, n.set, n.tags), c.awaitDelay(q))
+	return cmp.Or(spec.checkName(true), c.checkMatches(q, spec.set, spec.tags), c.awaitDelay(q))
 }
 
 // checkMatches rejects attributes and tags that differ from the queue's. Those that the request omits are not compared.
@@ -120,43 +120,43 @@ func (c *request) checkMatches(q sqsQueue, want attributes, tags map[string]stri
 // create creates a queue on the topic m, or on a new topic if m is nil. The subscription and the topic's settings are
 // written in one transaction, so the settings of concurrent requests never mix. Losing to a concurrent request is not
 // an error.
-func (a *API) create(ctx context.Context, m *topics.Map, n *creation) error {
-	if err := n.checkName(m != nil); err != nil {
+func (a *API) create(ctx context.Context, m *topics.Map, spec *creation) error {
+	if err := spec.checkName(m != nil); err != nil {
 		return err
 	}
-	if err := a.checkDeadLetterQueue(ctx, n.change, n.fifo); err != nil {
+	if err := a.checkDeadLetterQueue(ctx, spec.change, spec.fifo); err != nil {
 		return err
 	}
 	set := attributes{attrDelay: "0", attrMaxBytes: strconv.Itoa(maxMessageBytes), attrRetention: strconv.Itoa(defaultRetention)}
-	maps.Copy(set, n.set)
+	maps.Copy(set, spec.set)
 	var start topics.Start
 	if m == nil {
 		config := topics.Defaults()
 		config.Attributes = map[string]string{originAttribute: Subscription}
-		config, err := topics.PatchConfig(config, *set.topicPatch(&config, n.fifo))
+		config, err := topics.PatchConfig(config, *set.topicPatch(&config, spec.fifo))
 		if err == nil {
-			_, _, err = a.Topics.Create(ctx, n.name, config)
+			_, _, err = a.Topics.Create(ctx, spec.name, config)
 		}
 		if err != nil && !queue.Is(err, queue.KindExists) {
 			return err
 		}
 	} else if createdAsQueue(&m.Topic.Config) && len(m.Subscriptions) > 0 {
 		start.Kind = topics.StartLatest // the topic's messages belonged to a deleted queue
-		if n.fifo {
-			if err := a.forgetDedupIDs()(&n.config); err != nil {
+		if spec.fifo {
+			if err := a.forgetDedupIDs()(&spec.config); err != nil {
 				return err
 			}
 		}
 	}
-	sub := topics.NewSubscription{Name: Subscription, Config: n.config, Start: start}
-	_, _, err := a.Topics.CreateSubscriptionWith(ctx, n.name, sub, func(current *topics.Map) *wire.TopicPatch {
+	sub := topics.NewSubscription{Name: Subscription, Config: spec.config, Start: start}
+	_, _, err := a.Topics.CreateSubscriptionWith(ctx, spec.name, sub, func(current *topics.Map) *wire.TopicPatch {
 		if createdAsQueue(&current.Topic.Config) && len(current.Subscriptions) == 0 { // a new topic, possibly from a concurrent request
-			return set.topicPatch(&current.Topic.Config, n.fifo)
+			return set.topicPatch(&current.Topic.Config, spec.fifo)
 		}
-		return n.set.topicPatch(&current.Topic.Config, n.fifo) // SQS's defaults could drop messages that others need
+		return spec.set.topicPatch(&current.Topic.Config, spec.fifo) // SQS's defaults could drop messages that others need
 	})
 	if isNoQueue(err) {
-		return errUnavailable.with("The topic %s was just deleted, or is a link that leads nowhere.", n.name)
+		return errUnavailable.with("The topic %s was just deleted, or is a link that leads nowhere.", spec.name)
 	}
 	return ignoreCode(err, queue.CodeSubscriptionExists)
 }

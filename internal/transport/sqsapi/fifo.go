@@ -27,8 +27,8 @@ func (q sqsQueue) timeAttribute(name string) queue.Millis {
 	return queue.Millis(at)
 }
 
-func setTime(k *record.SQSQueue, name string, at queue.Millis) {
-	k.Attributes[name] = strconv.FormatInt(int64(at), 10)
+func setTime(stored *record.SQSQueue, name string, at queue.Millis) {
+	stored.Attributes[name] = strconv.FormatInt(int64(at), 10)
 }
 
 // scopeJustChanged reports whether IDs that were used under the other DeduplicationScope may still be within their
@@ -44,8 +44,8 @@ func (a *API) forgetDedupIDs() func(*topics.SubscriptionConfig) error {
 	since := a.Clock.Millis() + 1
 	time.Sleep(time.Millisecond)
 	return func(c *topics.SubscriptionConfig) error {
-		return editSQSSettings(c, func(k *record.SQSQueue) error {
-			setTime(k, attrDedupSince, since)
+		return editSQSSettings(c, func(stored *record.SQSQueue) error {
+			setTime(stored, attrDedupSince, since)
 			return nil
 		})
 	}

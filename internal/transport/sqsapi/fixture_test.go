@@ -73,7 +73,7 @@ func newFixture(t testing.TB) *fixture {
 func (f *fixture) process(records meta.Store, deps rest.Deps) *fixture {
 	s := f.shared.NewProcess(func(d *system.Deps) { d.Meta, d.Blob, d.Logger = records, f.objects, deps.Logger }).System
 	p := &fixture{TB: f.TB, shared: f.shared, records: f.records, objects: f.objects, system: s}
-	p.api = sqsapi.Over(s, sqsapi.Deps{Authenticate: sqsapi.Anyone})
+	p.api = sqsapi.ForSystem(s, sqsapi.Deps{Authenticate: sqsapi.Anyone})
 	deps.SQS = p.api
 	p.handler = rest.New(s, deps)
 	p.Client = sqs.New(sqs.Options{

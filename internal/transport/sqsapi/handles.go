@@ -88,7 +88,7 @@ func (c *request) settle(list []parsedEntry, action settleFunc) ([]error, error)
 	}
 	for i := range errs {
 		if claimLost(errs[i]) && list[i].fingerprint != 0 {
-			errs[i] = c.settleOld(list[i].handle, action, errs[i])
+			errs[i] = c.settleCurrentClaim(list[i].handle, action, errs[i])
 		}
 	}
 	return errs, nil
@@ -96,8 +96,9 @@ func (c *request) settle(list []parsedEntry, action settleFunc) ([]error, error)
 
 func claimLost(err error) bool { return err != nil && queue.CodeOf(err) == queue.CodeClaimLost }
 
-// settleOld applies an action to the message of a handle whose claim has ended. It returns lost if the message is gone.
-func (c *request) settleOld(h handle, action settleFunc, lost error) error {
+// settleCurrentClaim applies an action to the message of a handle whose claim has ended. It returns the error lostErr
+// if the message is gone.
+func (c *request) settleCurrentClaim(h handle, action settleFunc, lostErr error) error {
 	q, err := c.open(c.ctx, c.q.name, cached) // the failed action has already reloaded the topic
 	if err != nil {
 		return err
@@ -106,14 +107,14 @@ func (c *request) settleOld(h handle, action settleFunc, lost error) error {
 	if same, err := c.hasFingerprint(q, id, h.fingerprint); err != nil {
 		return err
 	} else if !same {
-		return lost
+		return lostErr
 	}
 	for range maxTakeovers {
 		receipt, ok, err := c.Consume.CurrentReceipt(c.ctx, q.m, q.sub, id)
 		if err != nil {
 			return err
 		} else if !ok {
-			return lost
+			return lostErr
 		}
 		errs, err := action([]queue.Receipt{receipt})
 		if err != nil {

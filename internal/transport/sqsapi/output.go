@@ -164,7 +164,7 @@ func (o *output) quote(text []byte, after byte) {
 	const digits = "0123456789abcdef"
 	o.buf = append(o.buf, '"')
 	for {
-		n := strictjson.Plain(text)
+		n := strictjson.PlainPrefixLen(text)
 		if o.buf = append(o.buf, text[:n]...); n == len(text) {
 			break
 		}

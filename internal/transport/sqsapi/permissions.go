@@ -145,8 +145,8 @@ func (c *request) editPolicy(edit func(statements []any, labeled int) ([]any, er
 	if !isName(c.in.Label) {
 		return invalid("Label", c.in.Label, "Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length")
 	}
-	return c.updateSQSSettings(func(k *record.SQSQueue) error {
-		policy := decodePolicy[object](k.Attributes[attrPolicy])
+	return c.updateSQSSettings(func(stored *record.SQSQueue) error {
+		policy := decodePolicy[object](stored.Attributes[attrPolicy])
 		if policy == nil {
 			policy = object{"Version": "2008-10-17", "Id": c.arn(c.q.name) + "/SQSDefaultPolicy"}
 		}
@@ -154,10 +154,10 @@ func (c *request) editPolicy(edit func(statements []any, labeled int) ([]any, er
 		statements, err := edit(statements, slices.IndexFunc(statements, func(s any) bool {
 			return slices.Contains(listIn(s, "Sid"), any(c.in.Label))
 		}))
-		delete(k.Attributes, attrPolicy)
-		if k.Modified = c.Clock.Millis(); len(statements) > 0 {
+		delete(stored.Attributes, attrPolicy)
+		if stored.Modified = c.Clock.Millis(); len(statements) > 0 {
 			policy["Statement"] = statements
-			k.Attributes[attrPolicy], err = checkPolicy(jsonText(policy))
+			stored.Attributes[attrPolicy], err = checkPolicy(jsonText(policy))
 		}
 		return err
 	})

@@ -203,6 +203,8 @@ func (c *request) requestTrace() string {
 	return ""
 }
 
+// delayedMark returns the value of sqsmsg.HeaderDelayed for a message. It is derived from the deduplication ID, if
+// there is one, so that duplicates get the same MessageId.
 func (c *request) delayedMark(position int, m *produce.Message) string {
 	switch {
 	case m.DedupID == "":

@@ -25,7 +25,7 @@ func checkTagKey(key string) error {
 	return nil
 }
 
-func addTags(k *record.SQSQueue, queueName string, tags map[string]string) error {
+func addTags(stored *record.SQSQueue, queueName string, tags map[string]string) error {
 	foreign := func(r rune) bool {
 		return !unicode.In(r, unicode.L, unicode.M, unicode.N, unicode.Z) && !strings.ContainsRune("_.:/=+-@", r)
 	}
@@ -41,9 +41,9 @@ func addTags(k *record.SQSQueue, queueName string, tags map[string]string) error
 		case strings.ContainsFunc(value, foreign):
 			return errParameter.with("Tag values " + tagCharacters)
 		}
-		k.Tags[key] = value
+		stored.Tags[key] = value
 	}
-	if len(k.Tags) > maxTags {
+	if len(stored.Tags) > maxTags {
 		return errParameter.with("Too many tags added for queue %s.", queueName)
 	}
 	return nil
@@ -53,19 +53,19 @@ func (c *request) tagQueue() error {
 	if len(c.in.Tags) == 0 {
 		return missing("Tags")
 	}
-	return c.updateSQSSettings(func(k *record.SQSQueue) error { return addTags(k, c.q.name, c.in.Tags) })
+	return c.updateSQSSettings(func(stored *record.SQSQueue) error { return addTags(stored, c.q.name, c.in.Tags) })
 }
 
 func (c *request) untagQueue() error {
 	if len(c.in.TagKeys) == 0 {
 		return missing("TagKeys")
 	}
-	return c.updateSQSSettings(func(k *record.SQSQueue) error {
+	return c.updateSQSSettings(func(stored *record.SQSQueue) error {
 		for _, key := range c.in.TagKeys {
 			if err := checkTagKey(key); err != nil {
 				return err
 			}
-			delete(k.Tags, key)
+			delete(stored.Tags, key)
 		}
 		return nil
 	})

@@ -13,7 +13,7 @@ func TestPlainFindsEveryByteAtEveryPosition(t *testing.T) {
 			if text[at] = c; c < ' ' || c == '"' || c == '\\' {
 				want = at
 			}
-			if got := Plain(text); got != want {
+			if got := PlainPrefixLen(text); got != want {
 				t.Fatalf("%q: %d, want %d", text, got, want)
 			}
 		}

@@ -241,7 +241,7 @@ func (s *scanner) stringBytes() (b []byte, copied bool, err error) {
 		return nil, false, s.mismatch("a string")
 	}
 	start := s.pos + 1
-	end := start + Plain(s.data[start:])
+	end := start + PlainPrefixLen(s.data[start:])
 	if end < len(s.data) && s.data[end] == '\\' {
 		b, err = s.unescape(start, end)
 		return b, true, err
@@ -250,8 +250,8 @@ func (s *scanner) stringBytes() (b []byte, copied bool, err error) {
 	return b, false, err
 }
 
-// Plain returns the length of the longest prefix of b without quotes, backslashes and control characters.
-func Plain(b []byte) int {
+// PlainPrefixLen returns the length of the longest prefix of b without quotes, backslashes and control characters.
+func PlainPrefixLen(b []byte) int {
 	const ones = 0x0101010101010101
 	i := 0
 	for ; i+8 <= len(b); i += 8 { // eight bytes at once: only a matching byte starts a borrow
@@ -295,7 +295,7 @@ func (s *scanner) unescape(start, i int) ([]byte, error) {
 		}
 		buf = utf8.AppendRune(buf, r)
 		i += 1 + n
-		run := Plain(s.data[i:])
+		run := PlainPrefixLen(s.data[i:])
 		buf = append(buf, s.data[i:i+run]...)
 		i += run
 	}

@@ -237,7 +237,7 @@ func (s *decodeState) decodeNumber(v reflect.Value) error {
 		return err
 	}
 	if !whole && v.Kind() != reflect.Float64 {
-		if text, whole = Whole(text); !whole {
+		if text, whole = IntegerDigits(text); !whole {
 			return s.mismatch("an integer")
 		}
 	}
@@ -261,9 +261,9 @@ func (s *decodeState) decodeNumber(v reflect.Value) error {
 	return &queue.Error{Op: "decode JSON", Kind: queue.KindInternal, Message: fmt.Sprintf("no rule for %v", v.Type())}
 }
 
-// Whole rewrites a JSON number such as 10.0 or 1e3, which JSON Schema counts as an integer, as plain digits. ok is
-// false if the number has a fraction.
-func Whole(number string) (digits string, ok bool) {
+// IntegerDigits rewrites a JSON number such as 10.0 or 1e3, which JSON Schema counts as an integer, as plain digits. ok
+// is false if the number has a fraction.
+func IntegerDigits(number string) (digits string, ok bool) {
 	if !strings.ContainsAny(number, ".eE") {
 		return number, true
 	}

@@ -89,8 +89,8 @@ func (f *function) dryRun(ctx context.Context) error {
 	if err == nil || status == http.StatusTooManyRequests || status == http.StatusConflict { // busy, or still being created
 		return nil
 	}
-	if who := callerARN.FindStringSubmatch(err.Error()); who != nil && status == http.StatusForbidden {
-		principal := "arn:" + who[1] + ":iam::" + who[2] + ":" + strings.TrimPrefix(who[3], "assumed-")
+	if match := callerARN.FindStringSubmatch(err.Error()); match != nil && status == http.StatusForbidden {
+		principal := "arn:" + match[1] + ":iam::" + match[2] + ":" + strings.TrimPrefix(match[3], "assumed-")
 		return queue.Invalid("function", nil, "the server may not invoke it. Grant the right, and try again: %s", f.grantCommand(principal))
 	}
 	if status/100 == 4 || errors.Is(err, invoke.ErrNoCredentials) {

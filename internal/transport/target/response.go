@@ -49,7 +49,7 @@ func (o *Options) deliver(b *trigger.Batch, call func(event) trigger.Result) tri
 }
 
 // checkUnreported validates a response in which no batchItemFailures were found. It fails if the handler appears to
-// have tried to report some, because acknowledging would lose those messages.
+// have attempted to report failures, because acknowledging would lose those messages.
 func checkUnreported(response []byte) error {
 	if mentionsFailures.Match(bytes.ReplaceAll(response, []byte{0}, nil)) { // UTF-16, which PowerShell writes, has NUL bytes
 		return errors.New("the response mentions batchItemFailures, but is not one JSON object with that field; a command must log to standard error")

@@ -60,7 +60,7 @@ func newFixture(t *testing.T) *fixture {
 		Triggers: trigger.Hooks{Target: func(trigger.Config) (trigger.Target, error) { return fx, nil }},
 	})
 	tenant := rest.Token{Name: "tenant", Secret: fx.tenant.secret, Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{"ads-", "shop-"}}
-	sqs := sqsapi.Over(fx.Process.System, sqsapi.Deps{NoCooldown: true, Authenticate: func(req *http.Request, _ []byte) (*rest.Token, error) {
+	sqs := sqsapi.ForSystem(fx.Process.System, sqsapi.Deps{NoCooldown: true, Authenticate: func(req *http.Request, _ []byte) (*rest.Token, error) {
 		if req.Header.Get("Authorization") == "Bearer "+tenant.Secret {
 			return &tenant, nil
 		}

@@ -35,7 +35,7 @@ func (fx *fixture) request(method, path, body string, out any, headers ...string
 		req.Header.Set(pair[0], pair[1])
 	}
 	response := httptest.NewRecorder()
-	rest.New(fx.Process.System, rest.Deps{SQS: sqsapi.Over(fx.Process.System, sqsapi.Deps{Authenticate: sqsapi.Anyone})}).ServeHTTP(response, req)
+	rest.New(fx.Process.System, rest.Deps{SQS: sqsapi.ForSystem(fx.Process.System, sqsapi.Deps{Authenticate: sqsapi.Anyone})}).ServeHTTP(response, req)
 	if response.Code >= http.StatusMultipleChoices {
 		fx.T.Fatalf("%s %s: %d %s", method, path, response.Code, response.Body)
 	}

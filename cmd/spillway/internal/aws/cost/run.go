@@ -172,7 +172,7 @@ func (v *simulation) function() *function {
 	f := &function{meter: meter.New(), table: &table{Store: v.records, stale: v.stale}, bucket: &bucket{Store: v.objects}}
 	f.System = v.system(f.meter.Meta(f.table), f.meter.Blob(f.bucket))
 	if v.API == SQS {
-		f.sqs = rest.New(f.System, rest.Deps{SQS: sqsapi.Over(f.System, sqsapi.Deps{Authenticate: sqsapi.Anyone})})
+		f.sqs = rest.New(f.System, rest.Deps{SQS: sqsapi.ForSystem(f.System, sqsapi.Deps{Authenticate: sqsapi.Anyone})})
 	}
 	return f
 }
