@@ -35,7 +35,7 @@ type appOptions struct {
 
 // synth writes the template. Findings of cdk-nag are written to w, and are an error.
 func synth(given map[string]any, o appOptions, w io.Writer) (err error) {
-	defer recoverAsError(&err) // such as that a bucket cannot have this name
+	defer recoverAsError(&err) // the CDK panics on invalid input, such as a bad bucket name
 	app, err := newApp(given, o)
 	if err != nil {
 		return err
@@ -71,7 +71,7 @@ func recoverAsError(err *error) {
 
 // findings lists the warnings and errors of the constructs.
 //
-//nolint:staticcheck // deprecated for a package that has no form in Go
+//nolint:staticcheck // deprecated in favor of a package that has no Go binding
 func findings(assembly cxapi.CloudAssembly) []string {
 	var out []string
 	for _, stack := range *assembly.Stacks() {

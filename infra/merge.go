@@ -103,21 +103,21 @@ func sameForm(a, b object) bool {
 
 // substitute replaces the strings and numbers in v that are keys of others. An Fn::Split replaces the whole enclosing
 // list.
-func substitute(v any, others map[any]any) any {
+func substitute(v any, replacements map[any]any) any {
 	switch v := v.(type) {
 	case object:
 		for key := range v {
-			v[key] = substitute(v[key], others)
+			v[key] = substitute(v[key], replacements)
 		}
 	case []any:
 		for i := range v {
-			v[i] = substitute(v[i], others)
+			v[i] = substitute(v[i], replacements)
 			if to, ok := v[i].(object); ok && to["Fn::Split"] != nil {
 				return to
 			}
 		}
 	default:
-		if to, ok := others[v]; ok {
+		if to, ok := replacements[v]; ok {
 			return to
 		}
 	}

@@ -44,7 +44,7 @@ type parameter struct {
 const limit = `((age|bytes|consumed)=)?[0-9]+([mhd]|[MGT]i?B)`
 
 func parameters() []parameter {
-	own := func(name string) string { return *awscdk.Fn_Ref(jsii.String(name)) }
+	paramRef := func(name string) string { return *awscdk.Fn_Ref(jsii.String(name)) }
 	return []parameter{
 		{name: "arch", about: "Processor of the functions", def: "arm64", allowed: []string{"arm64", "amd64"}},
 		{
@@ -63,17 +63,17 @@ func parameters() []parameter {
 			name: "oldestMessageAge", about: "Age of an unconsumed message that raises an alarm, in seconds", def: "900",
 			given: "7130003s", leaf: 7130003.0, unit: "s",
 		},
-		{name: "alarmTopic", about: "ARN of an SNS topic that gets the alarms", given: own("alarmTopic"), pattern: `(arn:[^"\\\s]+)?`},
+		{name: "alarmTopic", about: "ARN of an SNS topic that gets the alarms", given: paramRef("alarmTopic"), pattern: `(arn:[^"\\\s]+)?`},
 		{name: "auth", about: "Callers are authorized by IAM or by tokens (JWT)", def: "iam", allowed: []string{"iam", "jwt"}, given: "jwt"},
-		{name: "jwtIssuer", about: "With auth=jwt: https URL of the issuer", given: own("jwtIssuer")},
+		{name: "jwtIssuer", about: "With auth=jwt: https URL of the issuer", given: paramRef("jwtIssuer")},
 		{name: "jwtAudience", about: "With auth=jwt: accepted audiences, separated by commas without spaces", given: "placeholder-audience", leaf: "placeholder-audience", list: true},
-		{name: "sqsKeys", about: "Complete ARN of a secret with the keys that may call the SQS API", given: own("sqsKeys"), pattern: "(" + spillway.SecretPattern + ")?"},
-		{name: "bucket", about: "Bucket of an earlier deployment to use, together with its table", given: own("bucket")},
-		{name: "table", about: "Table of an earlier deployment to use, together with its bucket", given: own("table")},
+		{name: "sqsKeys", about: "Complete ARN of a secret with the keys that may call the SQS API", given: paramRef("sqsKeys"), pattern: "(" + spillway.SecretPattern + ")?"},
+		{name: "bucket", about: "Bucket of an earlier deployment to use, together with its table", given: paramRef("bucket")},
+		{name: "table", about: "Table of an earlier deployment to use, together with its bucket", given: paramRef("table")},
 	}
 }
 
-// variant is a condition, and the parameters that only matter if it holds.
+// variant is a template condition, together with the parameters that apply only when it is true.
 type variant struct {
 	condition string
 	holds     object
@@ -98,7 +98,7 @@ func isSet(parameter string) object { return object{"Fn::Not": []any{equals(para
 // codeBucket is the parameter that names the bucket of the archives.
 const codeBucket = "codeBucket"
 
-// writeRelease writes template.json for the archives that dir has, named FUNCTION-ARCH-HASH.zip.
+// writeRelease writes template.json for the archives in dir, which are named FUNCTION-ARCH-HASH.zip.
 func writeRelease(given map[string]any, dir string, w io.Writer) error {
 	archives, err := findArchives(dir)
 	if err != nil {

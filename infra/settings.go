@@ -28,7 +28,7 @@ type config struct {
 	triggers []declaredTrigger
 }
 
-// declaredTrigger is an item of the setting triggers. Its timeout is 0 unless given.
+// declaredTrigger is one item of the "triggers" setting. Its timeout is 0 if the item has none.
 type declaredTrigger struct {
 	topic, subscription, function string
 	timeout                       time.Duration
@@ -117,7 +117,7 @@ func readTriggers(c *config, value string) error {
 	return nil
 }
 
-// readConfig parses the context. Unknown keys in the form of a setting are errors, so that typing errors are not ignored.
+// readConfig parses the context. An unknown key that looks like a setting is an error, so that typos are not ignored.
 func readConfig(node constructs.Node) (*config, error) {
 	c := &config{stack: "Spillway", kept: map[string]string{}}
 	known := settings()
@@ -241,7 +241,7 @@ func list(v string) []string {
 	return out
 }
 
-// retention converts a number of days, of which CloudWatch accepts only some.
+// retention converts a number of days to a log retention. CloudWatch accepts only certain values.
 func retention(v string) (awslogs.RetentionDays, error) {
 	known := map[string]awslogs.RetentionDays{
 		"1": awslogs.RetentionDays_ONE_DAY, "7": awslogs.RetentionDays_ONE_WEEK, "14": awslogs.RetentionDays_TWO_WEEKS,

@@ -114,7 +114,7 @@ func TestFailedCreation(t *testing.T) {
 	if out, err := tables.DescribeTable(t.Context(), &dynamodb.DescribeTableInput{TableName: aws.String("orphan")}); err != nil {
 		t.Fatalf("there is nothing to tidy up: %v, %v", out, err)
 	}
-	if table, err := deployed.In(cfg).Tidy(t.Context(), name); err != nil || table != "orphan" {
+	if table, err := deployed.In(cfg).DeleteLeftoverTable(t.Context(), name); err != nil || table != "orphan" {
 		t.Errorf("tidied up %q, %v", table, err)
 	}
 	if _, err := tables.DescribeTable(t.Context(), &dynamodb.DescribeTableInput{TableName: aws.String("orphan")}); err == nil {

@@ -1,5 +1,5 @@
-// Command compactor is the scheduled Lambda function that merges small batches and deletes unreachable objects. It stops when
-// its time is up; the next run continues.
+// Command compactor is the scheduled Lambda function that merges small batches and deletes unreachable objects. It
+// stops before its deadline, and the next run continues the work.
 package main
 
 import (

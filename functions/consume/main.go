@@ -17,10 +17,10 @@ import (
 func main() {
 	config := host.Must(host.FromEnvironment("consume", os.Getenv))
 	logger := config.Logger(os.Stdout)
-	after := extension.Register(config.RuntimeAPI, logger)
-	config.Background = after.Background()
+	ext := extension.Register(config.RuntimeAPI, logger)
+	config.Background = ext.Background()
 	api := host.Must(host.Open(config.WithTargets(logger).WithGrants(), os.Stdout)).API()
-	lambda.Start(after.Handler(func(ctx context.Context, e invocationEvent) (any, error) {
+	lambda.Start(ext.Handler(func(ctx context.Context, e invocationEvent) (any, error) {
 		if e.Trigger != nil {
 			return nil, api.Dispatch(ctx, *e.Trigger)
 		}

@@ -1,6 +1,7 @@
-// Command leader is the Lambda function of the control plane. It serves the API calls on topics. On a schedule, or when a
-// producer wakes it, it splits and merges segments by their load. On the schedule it also runs the topics' schedules, applies and
-// wakes triggers, promotes delayed messages and measures the age of the oldest message. Redrives get the rest of its time.
+// Command leader is the Lambda function of the control plane. It serves the API requests for topics. On a schedule, or
+// when a producer wakes it, it splits and merges segments according to their load. A scheduled run also runs the
+// topics' schedules, applies and wakes triggers, promotes delayed messages and measures the age of the oldest message.
+// Redrives use the remaining time.
 package main
 
 import (

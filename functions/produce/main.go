@@ -13,8 +13,8 @@ import (
 
 func main() {
 	config := host.Must(host.FromEnvironment("produce", os.Getenv))
-	after := extension.Register(config.RuntimeAPI, config.Logger(os.Stdout))
-	config.Background = after.Background()
+	ext := extension.Register(config.RuntimeAPI, config.Logger(os.Stdout))
+	config.Background = ext.Background()
 	h := host.Must(host.Open(config, os.Stdout))
-	lambda.Start(after.Handler(h.API().HTTP))
+	lambda.Start(ext.Handler(h.API().HTTP))
 }

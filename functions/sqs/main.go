@@ -1,4 +1,5 @@
-// Command sqs is the Lambda function that serves the SQS API, and nothing else: API Gateway does not check its callers.
+// Command sqs is the Lambda function that serves the SQS API. It serves no other API, because API Gateway does not
+// authenticate its callers.
 package main
 
 import (
@@ -13,8 +14,8 @@ import (
 
 func main() {
 	config := host.Must(host.FromEnvironment("sqs", os.Getenv))
-	after := extension.Register(config.RuntimeAPI, config.Logger(os.Stdout))
-	config.Background = after.Background()
+	ext := extension.Register(config.RuntimeAPI, config.Logger(os.Stdout))
+	config.Background = ext.Background()
 	h := host.Must(host.Open(config, os.Stdout))
-	lambda.Start(after.Handler(sqshost.API(h, config).HTTP))
+	lambda.Start(ext.Handler(sqshost.API(h, config).HTTP))
 }

@@ -19,7 +19,7 @@ type deployment struct {
 	given   map[string]string
 	// replace names a table that the stack is allowed to stop using.
 	replace string
-	// bootstrap runs `cdk bootstrap` first. more holds extra arguments for the CDK.
+	// bootstrap runs `cdk bootstrap` first. cdkArgs holds extra arguments for the CDK.
 	bootstrap bool
 	cdkArgs   []string
 	w         io.Writer
@@ -52,7 +52,7 @@ func (d *deployment) deploy(ctx context.Context) error {
 		}
 	}
 	if err := d.command(ctx, "tools/cdk", slices.Concat([]string{"deploy"}, context, d.cdkArgs)...); err != nil {
-		table, cleanupErr := d.account.Tidy(ctx, d.stack.Name)
+		table, cleanupErr := d.account.DeleteLeftoverTable(ctx, d.stack.Name)
 		if table != "" {
 			d.printf("deleted the table %s of the stack that could not be created", table)
 		}

@@ -57,7 +57,7 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 		account: deployed.In(cfg), given: given, replace: *replace, bootstrap: *bootstrap, cdkArgs: flags.Args(), w: w,
 		command: func(ctx context.Context, name string, args ...string) error {
 			cmd := exec.CommandContext(ctx, name, args...)           // #nosec G204 -- go, or tools/cdk
-			cmd.Env = append(os.Environ(), "AWS_REGION="+cfg.Region) // the CDK would look for it in its own way
+			cmd.Env = append(os.Environ(), "AWS_REGION="+cfg.Region) // the CDK might otherwise resolve a different region
 			cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, w, os.Stderr
 			return cmd.Run()
 		},

@@ -15,7 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/emf"
 )
 
-// alarm compares a metric with a threshold in the last periods.
+// alarm fires when a metric is beyond a threshold for a number of consecutive periods.
 type alarm struct {
 	id, description string
 	metric          awscloudwatch.IMetric

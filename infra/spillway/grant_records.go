@@ -17,8 +17,9 @@ import (
 // maxRecordBytes leaves space in a parameter's 4 KB for resolved tokens, such as the principal's ARN.
 const maxRecordBytes = 3000
 
-// grantParameter is a parameter in Parameter Store with a record for the functions' second check (package grant). It belongs to
-// the stack of its principal: if the functions' settings named a role of another stack, the two stacks would depend on each other.
+// grantParameter is a Parameter Store parameter that holds one record for the functions' grant check (package grant).
+// It belongs to the principal's stack: if the functions' settings named a role of another stack, the two stacks would
+// depend on each other.
 type grantParameter struct {
 	resource awsssm.CfnParameter
 	record   grant.Record
@@ -52,7 +53,8 @@ func (s *Spillway) recordGrant(principal awsiam.IPrincipal, r grant.Record) {
 	}
 }
 
-// grantScope returns the construct and the ARN of a principal, or nil if the functions could not recognize it or read its parameters.
+// grantScope returns the construct and the ARN of a principal. It returns nil if the functions could not identify the
+// principal in a request or could not read its parameters.
 func (s *Spillway) grantScope(principal awsiam.IPrincipal) (scope constructs.IConstruct, arn string) {
 	if _, isGroup := principal.(awsiam.IGroup); isGroup || !*constructs.Construct_IsConstruct(principal) {
 		return nil, ""

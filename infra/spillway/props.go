@@ -44,7 +44,7 @@ const (
 type Props struct {
 	// CodeDir is the directory with NAME/bootstrap of each function, as built by tools/functions.
 	CodeDir string
-	// Architecture is what they were built for; ARM64 if empty.
+	// Architecture is the architecture that the functions were built for. The default is ARM64.
 	Architecture Architecture
 
 	// Existing, if set, names the bucket and table of an earlier deployment to use instead of
@@ -56,16 +56,16 @@ type Props struct {
 	// submitted by reference need their upload, so a time shorter than the retention of any topic loses acknowledged
 	// messages. The compactor deletes abandoned uploads in any case.
 	UploadExpiry time.Duration
-	// RecoveryDays is for how many days the table can be restored to an earlier time, and deleted objects are kept for that;
-	// 1 to 35, and 35 if 0.
+	// RecoveryDays is the table's point-in-time recovery window, 1 to 35 days. The bucket keeps deleted objects for the
+	// same time. The default is 35.
 	RecoveryDays int
 
-	// JWT, if set, authorizes calls by bearer tokens; nil is IAM (SigV4).
+	// JWT, if set, authorizes requests with bearer tokens. If it is nil, the API uses IAM (SigV4).
 	JWT *JWT
 	// SQSKeys is the complete ARN of a secret in the stack's region with the keys that may call the SQS API. Without it that API has
 	// no routes.
 	SQSKeys string
-	// CORSOrigins, if any, may call the API and use presigned URLs from a browser.
+	// CORSOrigins lists the origins that may call the API and use presigned URLs from a browser.
 	CORSOrigins []string
 	// RateLimit (requests a second, steady) and BurstLimit bound each route of the native API separately; 2000 and 1250 if 0.
 	RateLimit, BurstLimit float64
@@ -121,7 +121,7 @@ type Existing struct {
 
 // FunctionProps tunes one function.
 type FunctionProps struct {
-	// MemoryMiB is 128 to 10,240; the function's default if 0. CPU comes in proportion.
+	// MemoryMiB is 128 to 10,240; 0 selects the function's default. Lambda allocates CPU in proportion to memory.
 	MemoryMiB int
 	// Timeout is 1 second to 15 minutes; the function's default if 0.
 	Timeout time.Duration

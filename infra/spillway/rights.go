@@ -10,7 +10,7 @@ import (
 	"github.com/cdklabs/cdk-nag-go/cdknag/v2"
 )
 
-// Right is what one function may do with one resource.
+// Right lists the actions that a function may perform on one resource.
 type Right struct {
 	// On is "table", "bucket", a function, or a prefix of the bucket's objects: "batches/*".
 	On string

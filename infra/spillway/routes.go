@@ -65,8 +65,8 @@ func (s *Spillway) addAPI() {
 	s.addStage()
 }
 
-// routeLanes is how many routes CloudFormation creates at once. API Gateway's control plane takes ten requests a second, and fails
-// a stack that creates all routes together.
+// routeLanes is the number of routes that CloudFormation creates concurrently. API Gateway's control plane accepts ten
+// requests a second, so a stack that creates all routes at once fails.
 const routeLanes = 4
 
 // addRoutes adds routes, chaining their dependencies so that at most routeLanes are created at once.
@@ -92,8 +92,7 @@ func (s *Spillway) integration(f Function) awsapigatewayv2.HttpRouteIntegration 
 	return awsapigatewayv2integrations.NewHttpLambdaIntegration(jsii.String(f.id()), s.Functions[f],
 		&awsapigatewayv2integrations.HttpLambdaIntegrationProps{
 			PayloadFormatVersion: awsapigatewayv2.PayloadFormatVersion_VERSION_2_0(),
-			// One permission for each function: one for each route would outgrow the 20 KB
-			// that a function's policy may have.
+			// Use one permission per function. One per route would exceed the 20 KB limit of a function's policy.
 			ScopePermissionToRoute: jsii.Bool(false),
 		})
 }
@@ -114,8 +113,8 @@ func (s *Spillway) addStage() {
 		Retention:     s.props.LogRetention,
 		RemovalPolicy: awscdk.RemovalPolicy_DESTROY,
 	})
-	// Set on the resource itself, because the construct requires an object with callbacks, and gives API Gateway an ARN that
-	// ends in :*.
+	// Configure the access log on the CloudFormation resource, because the stage construct requires an object with
+	// callbacks and passes API Gateway an ARN that ends in :*.
 	s.stageResource().SetAccessLogSettings(&awsapigatewayv2.CfnStage_AccessLogSettingsProperty{
 		DestinationArn: s.stack.FormatArn(&awscdk.ArnComponents{
 			Service: jsii.String("logs"), Resource: jsii.String("log-group"),

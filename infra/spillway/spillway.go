@@ -37,7 +37,8 @@ type Spillway struct {
 
 	props *Props
 	stack awscdk.Stack
-	// tick carries the triggers to the leader; targets is the newest policy with the right to invoke their functions.
+	// tick is the leader's schedule, whose event carries the triggers. targets is the newest of the policies that allow
+	// invoking the triggers' functions.
 	tick     awsscheduler.CfnSchedule
 	triggers []event.Trigger
 	targets  interface {

@@ -10,7 +10,7 @@ import (
 	"github.com/aws/jsii-runtime-go"
 )
 
-// SecretPattern matches the complete ARN of a secret. With a partial one the function's permission would not apply.
+// SecretPattern matches the complete ARN of a secret. A partial ARN would not match in the function's IAM policy.
 const SecretPattern = `arn:[a-z-]+:secretsmanager:[a-z0-9-]+:[0-9]{12}:secret:[A-Za-z0-9/_+=.@-]+-[A-Za-z0-9]{6}` // #nosec G101 -- a pattern
 
 func isSecret(arn string) bool {
@@ -41,7 +41,8 @@ func (s *Spillway) addSQS() {
 			ids = append(ids, *route.RouteId())
 		}
 	}
-	// A route must exist before its settings. A reference orders them, and unlike DependsOn it can be conditional in a release's template.
+	// A route must exist before its settings, so the description refers to the routes to order their creation. Unlike
+	// DependsOn, a reference can be conditional in the release template.
 	s.stageResource().SetDescription(jsii.String("With limits for the SQS routes " + strings.Join(ids, " ")))
 	s.stageResource().SetRouteSettings(limits)
 }

@@ -40,8 +40,8 @@ const (
 	coldStart = 10 * time.Second
 	// dispatcherReserve is the time that a dispatcher needs in addition to the target's timeout.
 	dispatcherReserve = maxTimeout - trigger.MaxTimeout
-	// targetsPerPolicy statements of up to 240 characters fit into the 6,144 of a managed policy, and beside the role's other
-	// inline policies into 10,240.
+	// targetsPerPolicy is the number of statements per policy. At up to 240 characters each, they fit both the
+	// 6,144-character limit of a managed policy and the 10,240-character limit that a role's inline policies share.
 	targetsPerPolicy = 25
 )
 
@@ -66,7 +66,7 @@ func (s *Spillway) allowTarget(arn string) {
 	}
 	role := s.Functions[Consume].Role()
 	if n := len(s.targetARNs); n == 0 {
-		s.targets = s.laterPolicy("Targets", role)
+		s.targets = s.independentPolicy("Targets", role)
 	} else if n%targetsPerPolicy == 0 {
 		s.targets = awsiam.NewManagedPolicy(s.Construct, jsii.Sprintf("Targets%d", n/targetsPerPolicy), &awsiam.ManagedPolicyProps{
 			Roles: &[]awsiam.IRole{role},
@@ -121,20 +121,20 @@ func (s *Spillway) tickInput() string {
 	return string(input)
 }
 
-// allowDispatch grants the rights on the consume function, which does not exist yet when the roles are made.
+// allowDispatch grants the rights to invoke the consume function, which does not exist yet when the roles are created.
 func (s *Spillway) allowDispatch() {
 	for _, f := range Functions() {
 		for _, r := range Rights(f) {
 			if r.On == string(Consume) {
-				s.laterPolicy(f.id()+"Dispatch", s.Functions[f].Role()).AddStatements(allow(r.Actions, s.Functions[Consume].FunctionArn()))
+				s.independentPolicy(f.id()+"Dispatch", s.Functions[f].Role()).AddStatements(allow(r.Actions, s.Functions[Consume].FunctionArn()))
 			}
 		}
 	}
 }
 
-// laterPolicy returns a policy that the role's function does not depend on, unlike the default policy that CDK grants
-// extend.
-func (s *Spillway) laterPolicy(id string, role awsiam.IRole) awsiam.Policy {
+// independentPolicy returns a policy that the role's function does not depend on, unlike the default policy that CDK
+// grants extend.
+func (s *Spillway) independentPolicy(id string, role awsiam.IRole) awsiam.Policy {
 	p := awsiam.NewPolicy(s.Construct, &id, nil)
 	p.AttachToRole(role)
 	return p

@@ -75,7 +75,7 @@ func (c *Cloud) RoundTrip(r *http.Request) (*http.Response, error) {
 	return c.S3.RoundTrip(r)
 }
 
-// Outcome is what happens to a request.
+// Outcome determines how a Proxy handles a request.
 type Outcome struct {
 	kind   kind
 	status int
@@ -122,33 +122,33 @@ type Proxy struct {
 
 // Set installs a rule that decides each request's outcome, and clears the recorded requests. The rule receives the
 // request's number since Set, starting at 1. A nil rule passes every request.
-func (d *Proxy) Set(rule func(n int, r *http.Request) Outcome) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.rule, d.times = rule, nil
+func (p *Proxy) Set(rule func(n int, r *http.Request) Outcome) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.rule, p.times = rule, nil
 }
 
 // Seen returns the arrival times of the requests since Set.
-func (d *Proxy) Seen() []time.Time {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return append([]time.Time(nil), d.times...)
+func (p *Proxy) Seen() []time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return append([]time.Time(nil), p.times...)
 }
 
-func (d *Proxy) evaluate(r *http.Request) Outcome {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.times = append(d.times, time.Now())
-	if d.rule == nil {
+func (p *Proxy) evaluate(r *http.Request) Outcome {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.times = append(p.times, time.Now())
+	if p.rule == nil {
 		return Pass
 	}
-	return d.rule(len(d.times), r)
+	return p.rule(len(p.times), r)
 }
 
 // do applies the rule to a request. ok is false if the connection must be dropped.
-func (d *Proxy) do(r *http.Request) (rec *httptest.ResponseRecorder, ok bool) {
+func (p *Proxy) do(r *http.Request) (rec *httptest.ResponseRecorder, ok bool) {
 	rec = httptest.NewRecorder()
-	switch o := d.evaluate(r); o.kind {
+	switch o := p.evaluate(r); o.kind {
 	case reject:
 		rec.Header().Set("Content-Type", "application/x-amz-json-1.0")
 		if strings.HasPrefix(o.body, "<") {
@@ -162,16 +162,16 @@ func (d *Proxy) do(r *http.Request) (rec *httptest.ResponseRecorder, ok bool) {
 		<-r.Context().Done()
 		return rec, false
 	case lose:
-		d.store.ServeHTTP(rec, r)
+		p.store.ServeHTTP(rec, r)
 		return rec, false
 	}
-	d.store.ServeHTTP(rec, r)
+	p.store.ServeHTTP(rec, r)
 	return rec, true
 }
 
 // ServeHTTP implements http.Handler.
-func (d *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	rec, ok := d.do(r)
+func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	rec, ok := p.do(r)
 	if !ok {
 		panic(http.ErrAbortHandler)
 	}
@@ -183,7 +183,7 @@ func (d *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // RoundTrip implements http.RoundTripper.
-func (d *Proxy) RoundTrip(r *http.Request) (*http.Response, error) {
+func (p *Proxy) RoundTrip(r *http.Request) (*http.Response, error) {
 	in := r.Clone(r.Context())
 	in.RequestURI, in.Host = r.URL.RequestURI(), r.URL.Host
 	if in.Body == nil {
@@ -192,7 +192,7 @@ func (d *Proxy) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.ContentLength > 0 {
 		in.Header.Set("Content-Length", fmt.Sprint(r.ContentLength))
 	}
-	rec, ok := d.do(in)
+	rec, ok := p.do(in)
 	if err := r.Context().Err(); err != nil {
 		return nil, err
 	}

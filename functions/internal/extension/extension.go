@@ -47,8 +47,8 @@ const (
 	extensionName = "spillway-afterwards"
 	// registerTimeout bounds the registration request, to which Lambda responds immediately.
 	registerTimeout = 2 * time.Second
-	// nextAttempts bounds the attempts to get the next event. After that the process exits, as it does when the runtime
-	// fails to, and Lambda restarts it.
+	// nextAttempts bounds the attempts to get the next event. If all fail, the process exits, as it does when the
+	// runtime cannot get an event, and Lambda restarts it.
 	nextAttempts = 3
 	// maxEnded bounds the invocations that only the runtime or only the extension has received. Lambda runs one at a
 	// time.
@@ -63,30 +63,30 @@ func Register(runtimeAPI string, logger *slog.Logger) *Extension {
 	if runtimeAPI == "" {
 		return nil
 	}
-	a := &Extension{
+	e := &Extension{
 		api: "http://" + runtimeAPI + "/2020-01-01/extension", logger: logger, ended: make(map[string]chan struct{}),
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), registerTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, a.api+"/register", bytes.NewReader([]byte(`{"events":["INVOKE"]}`)))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, e.api+"/register", bytes.NewReader([]byte(`{"events":["INVOKE"]}`)))
 	if err == nil {
 		req.Header.Set("Lambda-Extension-Name", extensionName)
 		req.Header.Set("Content-Type", "application/json")
 		var header http.Header
-		if header, _, err = a.do(req); err == nil {
-			a.id = header.Get("Lambda-Extension-Identifier")
+		if header, _, err = e.do(req); err == nil {
+			e.id = header.Get("Lambda-Extension-Identifier")
 		}
 	}
-	if a.id == "" {
+	if e.id == "" {
 		logger.Debug("no extension: background work is done before the response", "error", fmt.Sprint(err))
 		return nil
 	}
-	return a
+	return e
 }
 
 // do sends a request and reads its small response.
-func (a *Extension) do(req *http.Request) (http.Header, []byte, error) {
-	resp, err := a.http.Do(req)
+func (e *Extension) do(req *http.Request) (http.Header, []byte, error) {
+	resp, err := e.http.Do(req)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -107,26 +107,26 @@ type invocation struct {
 
 // run requests the next event whenever the previous invocation and its background work are done. It returns when Lambda
 // no longer responds.
-func (a *Extension) run() error {
+func (e *Extension) run() error {
 	for {
-		call, err := a.next()
+		call, err := e.next()
 		if err != nil {
 			return err
 		}
-		a.finish(call)
+		e.finish(call)
 	}
 }
 
-func (a *Extension) next() (call invocation, err error) {
+func (e *Extension) next() (call invocation, err error) {
 	for range nextAttempts {
 		var req *http.Request
 		// No timeout: the response arrives with the next invocation, which may be hours later.
-		if req, err = http.NewRequestWithContext(context.Background(), http.MethodGet, a.api+"/event/next", http.NoBody); err != nil {
+		if req, err = http.NewRequestWithContext(context.Background(), http.MethodGet, e.api+"/event/next", http.NoBody); err != nil {
 			return call, err
 		}
-		req.Header.Set("Lambda-Extension-Identifier", a.id)
+		req.Header.Set("Lambda-Extension-Identifier", e.id)
 		var data []byte
-		if _, data, err = a.do(req); err == nil {
+		if _, data, err = e.do(req); err == nil {
 			if err = json.Unmarshal(data, &call); err == nil {
 				return call, nil
 			}
@@ -136,72 +136,72 @@ func (a *Extension) next() (call invocation, err error) {
 }
 
 // finish waits for an invocation and its background work, at most until shortly before the deadline.
-func (a *Extension) finish(call invocation) {
+func (e *Extension) finish(call invocation) {
 	ctx, cancel := context.WithDeadline(context.Background(), time.UnixMilli(call.Deadline).Add(-reserve))
 	defer cancel()
-	defer a.forget(call.RequestID)
+	defer e.forget(call.RequestID)
 	select {
-	case <-a.end(call.RequestID):
+	case <-e.end(call.RequestID):
 	case <-ctx.Done():
 		return
 	}
-	if err := a.Wait(ctx); err != nil {
-		a.logger.Warn("background work was not done in time", "request_id", call.RequestID)
+	if err := e.Wait(ctx); err != nil {
+		e.logger.Warn("background work was not done in time", "request_id", call.RequestID)
 	}
 }
 
 // end returns the channel that is closed when the invocation ends.
-func (a *Extension) end(requestID string) chan struct{} {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	done := a.ended[requestID]
+func (e *Extension) end(requestID string) chan struct{} {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	done := e.ended[requestID]
 	if done == nil {
-		if len(a.ended) >= maxEnded {
-			clear(a.ended)
+		if len(e.ended) >= maxEnded {
+			clear(e.ended)
 		}
 		done = make(chan struct{})
-		a.ended[requestID] = done
+		e.ended[requestID] = done
 	}
 	return done
 }
 
-func (a *Extension) forget(requestID string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	delete(a.ended, requestID)
+func (e *Extension) forget(requestID string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	delete(e.ended, requestID)
 }
 
 // Background returns a function that runs work without delaying the response, or nil if there is no extension.
-func (a *Extension) Background() func(work func()) {
-	if a == nil {
+func (e *Extension) Background() func(work func()) {
+	if e == nil {
 		return nil
 	}
-	return a.Go
+	return e.Go
 }
 
 // Handler wraps handle, which has any signature that lambda.Start accepts, and starts the extension. Call it only once.
-func (a *Extension) Handler(handle any) lambda.Handler {
+func (e *Extension) Handler(handle any) lambda.Handler {
 	inner := lambda.NewHandler(handle)
-	if a == nil {
+	if e == nil {
 		return inner
 	}
 	go func() {
-		a.logger.Error("extension", "error", a.run().Error())
+		e.logger.Error("extension", "error", e.run().Error())
 		os.Exit(1)
 	}()
-	return notifyingHandler{inner, a}
+	return notifyingHandler{inner, e}
 }
 
 // notifyingHandler notifies the extension when an invocation ends.
 type notifyingHandler struct {
 	lambda.Handler
-	after *Extension
+	extension *Extension
 }
 
 // Invoke implements lambda.Handler.
 func (h notifyingHandler) Invoke(ctx context.Context, payload []byte) ([]byte, error) {
 	if call, ok := lambdacontext.FromContext(ctx); ok {
-		defer close(h.after.end(call.AwsRequestID))
+		defer close(h.extension.end(call.AwsRequestID))
 	}
 	return h.Handler.Invoke(ctx, payload)
 }

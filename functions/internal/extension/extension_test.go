@@ -95,12 +95,12 @@ func newFunction(t *testing.T, status int) *function {
 	}
 	server := httptest.NewServer(f.api) // never closed: the extension exits the process if Lambda disappears
 	config := host.Config{Function: "produce", LogLevel: slog.LevelDebug}
-	after := extension.Register(strings.TrimPrefix(server.URL, "http://"), config.Logger(f.out))
-	config.Background = after.Background()
+	ext := extension.Register(strings.TrimPrefix(server.URL, "http://"), config.Logger(f.out))
+	config.Background = ext.Background()
 	h := host.New(config, system.Deps{
 		Meta: f.store, Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: nil,
 	}, f.out).API()
-	f.handler = after.Handler(h.HTTP)
+	f.handler = ext.Handler(h.HTTP)
 	if a := f.invoke("PUT", "/v1/topics/orders", `{}`); a.StatusCode != http.StatusCreated {
 		t.Fatalf("%d %s", a.StatusCode, a.Body)
 	}

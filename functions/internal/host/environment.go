@@ -55,8 +55,9 @@ func FromEnvironment(function string, getenv func(string) string) (Config, error
 	return c, err
 }
 
-// readAWS replaces the SDK's config package, which supports a dozen other sources of credentials and links the clients of four
-// services for them: a seventh of the program, loaded at each cold start and never used.
+// readAWS builds the AWS configuration from the environment. It avoids the SDK's config package, which links four
+// service clients for credential sources that Lambda never uses. They would make up a seventh of the binary and slow
+// every cold start.
 func (c *Config) readAWS(getenv func(string) string) error {
 	c.AWS.Credentials = environment(getenv)
 	c.AWS.ConfigSources = []any{endpoints(getenv)}

@@ -61,7 +61,8 @@ func (g *grants) check(ctx context.Context, event *events.APIGatewayV2HTTPReques
 		"the caller's grants do not include this route, though a wildcard in them matches it; the construct's GrantRoutes allows it"))
 }
 
-// current returns the records, or the last ones that were read if Parameter Store fails. ok is false if there are none yet.
+// current returns the grant records, reloading them if they are stale. If Parameter Store fails, it returns the
+// previous records. ok is false if no load has succeeded yet.
 func (g *grants) current(ctx context.Context) (_ []grant.Record, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -141,8 +141,8 @@ func New(c Config, d system.Deps, out io.Writer) *Host {
 	return h
 }
 
-// wallClock is time.Now without the monotonic clock, which stops while Lambda freezes the process: what was cached hours ago
-// would look new.
+// wallClock is time.Now without the monotonic reading. The monotonic clock stops while Lambda freezes the process, so
+// cache entries that are hours old would appear fresh.
 func wallClock() time.Time { return time.Now().Round(0) }
 
 const (
@@ -216,7 +216,8 @@ func Budget(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(ctx, deadline.Add(-reserve))
 }
 
-// Must exits with a line on stderr if a function cannot start: Lambda reports that and restarts it.
+// Must returns v, or logs err to stderr and exits. It is for startup errors: Lambda reports the exit and restarts the
+// function.
 func Must[T any](v T, err error) T {
 	if err != nil {
 		slog.New(slog.NewJSONHandler(os.Stderr, nil)).Error("start", "error", err.Error())

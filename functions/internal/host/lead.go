@@ -35,7 +35,7 @@ func (h *Host) RunSchedules(ctx context.Context) error {
 	defer cancel()
 	rep, err := h.System.Schedules.Tick(ctx)
 	if rep.Appended == 0 && err == nil {
-		return nil // a metric costs money
+		return nil // metrics are billed, so an idle run writes none
 	}
 	return h.recordRun(ctx, emf.Run{Part: true, What: emf.Scheduled, Done: rep.Appended}, err)
 }

@@ -25,7 +25,7 @@ func (h *Host) Run(ctx context.Context, e event.Leader) error {
 	return errors.Join(h.Lead(ctx), h.RunSchedules(ctx), h.declare(ctx, e.Triggers), h.Promote(ctx), h.wakeTriggers(ctx), h.Redrive(ctx))
 }
 
-// wakeTriggers recovers from lost wake events, using the state that Promote read.
+// wakeTriggers wakes the dispatchers whose wake events were lost, using the state that Promote read.
 func (h *Host) wakeTriggers(ctx context.Context) error {
 	ctx, cancel := Budget(ctx)
 	defer cancel()

@@ -13,7 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 )
 
-// API serves the callers who have one of the keys in c.SQSKeys.
+// API returns the SQS API. It accepts requests signed with a key from the secret c.SQSKeys.
 func API(h *host.Host, c host.Config) *host.API {
 	sqs := sqsapi.ForSystem(h.System, sqsapi.Deps{})
 	if c.SQSKeys != "" {

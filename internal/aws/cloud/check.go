@@ -32,7 +32,7 @@ func (s *Stores) Check(ctx context.Context) error {
 	return nil
 }
 
-// emptyPrefix has never had an object, so its listing crosses no delete markers.
+// emptyPrefix is a prefix that never holds objects, so listing it does not scan delete markers.
 const emptyPrefix = blob.PrefixBatches + "none/"
 
 // firstName sorts before every topic name.

@@ -84,16 +84,17 @@ func Open(ctx context.Context, c Config) (*Stores, error) {
 // Load loads the standard AWS configuration. If region is empty, it comes from the environment.
 func Load(ctx context.Context, region string) (aws.Config, error) {
 	cfg, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(HTTPClient()), config.WithRegion(region),
-		config.WithAssumeRoleCredentialOptions(forAnHour))
+		config.WithAssumeRoleCredentialOptions(assumeRoleForAnHour))
 	if err != nil {
 		return cfg, &queue.Error{Op: "load AWS configuration", Kind: queue.KindDenied, Code: queue.CodeUnauthorized, Err: err}
 	}
 	return cfg, nil
 }
 
-// forAnHour assumes the role of a profile for an hour, the longest that every role allows, unless the profile says otherwise.
-// The SDK's default is 15 minutes, and presigned URLs, which expire with the credentials, would expire early.
-func forAnHour(o *stscreds.AssumeRoleOptions) {
+// assumeRoleForAnHour sets the session duration of an assumed role to one hour, the longest that every role allows,
+// unless the profile sets a duration. With the SDK's default of 15 minutes, presigned URLs would expire early, because
+// they expire with the credentials.
+func assumeRoleForAnHour(o *stscreds.AssumeRoleOptions) {
 	if o.Duration == 0 {
 		o.Duration = time.Hour
 	}
@@ -122,8 +123,8 @@ func New(cfg aws.Config, c Config) (*Stores, error) {
 	}, nil
 }
 
-// BucketOwner returns the means to check that the bucket belongs to the table. A process must claim the bucket before
-// it deletes objects.
+// BucketOwner returns the checker that verifies that the bucket belongs to the table. A process must claim the bucket
+// before it deletes objects.
 func (s *Stores) BucketOwner() *bucketowner.Stores {
 	return &bucketowner.Stores{Meta: s.Meta, Blob: s.Blob, Clock: time.Now, Table: s.config.Table, Bucket: s.config.Bucket}
 }

@@ -26,10 +26,10 @@ type Stack struct {
 	Name string
 	// Bucket and Table are the store; empty if there is no such stack.
 	Bucket, Table string
-	// Settings are what it was deployed with.
+	// Settings holds the settings that the stack was deployed with.
 	Settings map[string]string
 
-	partition string // of its ARN: "aws", "aws-cn"
+	partition string // from the stack's ARN, such as "aws" or "aws-cn"
 }
 
 // Account holds the AWS clients for one account and region.

@@ -28,14 +28,14 @@ func (c *cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	request := r.Method + " " + r.URL.String() + " " + r.Header.Get("X-Amz-Target") + " " + string(body)
 	c.requests = append(c.requests, request)
-	for word, answer := range c.responses {
+	for word, response := range c.responses {
 		if strings.Contains(request, word) {
-			if status, text, ok := strings.Cut(answer, "|"); ok {
+			if status, text, ok := strings.Cut(response, "|"); ok {
 				code, _ := strconv.Atoi(status)
 				w.WriteHeader(code)
-				answer = text
+				response = text
 			}
-			_, _ = io.WriteString(w, answer)
+			_, _ = io.WriteString(w, response)
 			return
 		}
 	}
@@ -74,29 +74,29 @@ func names(more ...string) map[string]string {
 
 func TestRead(t *testing.T) {
 	for name, tc := range map[string]struct {
-		answer, template string
-		want, fails      string
-		absent           bool
+		response, template string
+		want, fails        string
+		absent             bool
 	}{
 		"settings": {
-			answer: stack("UPDATE_ROLLBACK_COMPLETE", names("Settings", `{"auth":"jwt","jwtIssuer":"https://i","table":""}`)), want: "auth=jwt jwtIssuer=https://i",
+			response: stack("UPDATE_ROLLBACK_COMPLETE", names("Settings", `{"auth":"jwt","jwtIssuer":"https://i","table":""}`)), want: "auth=jwt jwtIssuer=https://i",
 		},
-		"no stack":           {answer: `400|<ErrorResponse><Error><Code>ValidationError</Code><Message>Stack with id S does not exist</Message></Error></ErrorResponse>`, absent: true},
-		"creation failed":    {answer: stack("ROLLBACK_COMPLETE", nil), absent: true},
-		"not allowed":        {answer: `400|<ErrorResponse><Error><Code>AccessDenied</Code><Message>no</Message></Error></ErrorResponse>`, fails: "AccessDenied"},
-		"of another program": {answer: stack("CREATE_COMPLETE", map[string]string{"Url": "x"}), fails: "not a deployment of Spillway"},
-		"broken settings":    {answer: stack("CREATE_COMPLETE", names("Settings", "{")), fails: "output Settings"},
-		"earlier, defaults":  {answer: stack("CREATE_COMPLETE", names()), template: "defaults.json"},
-		"earlier, adopted":   {answer: stack("CREATE_COMPLETE", names()), template: "adopted.json", want: "bucket=old-bucket table=old-table"},
+		"no stack":           {response: `400|<ErrorResponse><Error><Code>ValidationError</Code><Message>Stack with id S does not exist</Message></Error></ErrorResponse>`, absent: true},
+		"creation failed":    {response: stack("ROLLBACK_COMPLETE", nil), absent: true},
+		"not allowed":        {response: `400|<ErrorResponse><Error><Code>AccessDenied</Code><Message>no</Message></Error></ErrorResponse>`, fails: "AccessDenied"},
+		"of another program": {response: stack("CREATE_COMPLETE", map[string]string{"Url": "x"}), fails: "not a deployment of Spillway"},
+		"broken settings":    {response: stack("CREATE_COMPLETE", names("Settings", "{")), fails: "output Settings"},
+		"earlier, defaults":  {response: stack("CREATE_COMPLETE", names()), template: "defaults.json"},
+		"earlier, adopted":   {response: stack("CREATE_COMPLETE", names()), template: "adopted.json", want: "bucket=old-bucket table=old-table"},
 		"earlier, all changed": {
-			answer: stack("CREATE_COMPLETE", names()), template: "changed.json",
+			response: stack("CREATE_COMPLETE", names()), template: "changed.json",
 			want: "alarmTopic=arn:aws:sns:us-east-1:000000000000:ops arch=amd64 auth=jwt burstLimit=6 compact=age=1m compactorConcurrency=2 " +
 				"corsOrigins=https://app.example,https://b.example dashboard=false data=destroy jwtAudience=a,b jwtIssuer=https://issuer.example " +
 				"jwtScopes=queue leaderConcurrency=1 logLevel=debug logRetentionDays=0 oldestMessageAge=3600s rateLimit=5.5 tracing=true uploadExpiryDays=400",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := &cloud{responses: map[string]string{"Action=DescribeStacks": tc.answer}}
+			c := &cloud{responses: map[string]string{"Action=DescribeStacks": tc.response}}
 			if tc.template != "" {
 				body, err := os.ReadFile("testdata/" + tc.template)
 				if err != nil {
@@ -215,13 +215,13 @@ func TestTidy(t *testing.T) {
 				`</member></StackEvents></DescribeStackEventsResult></DescribeStackEventsResponse>`,
 			`UpdateTable {"DeletionProtectionEnabled":false,"TableName":"orphan"}`: "{}", "DescribeTable": `{"Table":{"TableStatus":"ACTIVE"}}`, `DeleteTable {"TableName":"orphan"}`: "{}",
 		}}
-		table, err := c.account(t).Tidy(t.Context(), "S")
+		table, err := c.account(t).DeleteLeftoverTable(t.Context(), "S")
 		if err != nil || table != want {
 			t.Errorf("%s: deleted %q, %v, want %q", status, table, err, want)
 		}
 		if want != "" {
 			c.responses[`UpdateTable {"DeletionProtectionEnabled":false,"TableName":"orphan"}`] = `400|{"__type":"ResourceNotFoundException","message":"no"}`
-			if table, err := c.account(t).Tidy(t.Context(), "S"); err != nil || table != "" {
+			if table, err := c.account(t).DeleteLeftoverTable(t.Context(), "S"); err != nil || table != "" {
 				t.Errorf("second Tidy = %q, %v; want nothing deleted and no error", table, err)
 			}
 			continue

@@ -52,9 +52,9 @@ func (a *Account) SecureBucket(ctx context.Context, s *Stack) error {
 // updateTimeout bounds the wait for a table update.
 const updateTimeout = 5 * time.Minute
 
-// Tidy deletes the table of a stack whose creation failed, and returns the table's name. CloudFormation removes
-// everything except a protected table. The table is unused, because the stack was never complete.
-func (a *Account) Tidy(ctx context.Context, name string) (string, error) {
+// DeleteLeftoverTable deletes the table of a stack whose creation failed, and returns the table's name. CloudFormation
+// removes everything except a protected table. The table is unused, because the stack was never complete.
+func (a *Account) DeleteLeftoverTable(ctx context.Context, name string) (string, error) {
 	out, err := a.stacks.DescribeStacks(ctx, &cloudformation.DescribeStacksInput{StackName: &name})
 	if err != nil || len(out.Stacks) == 0 || out.Stacks[0].StackStatus != types.StackStatusRollbackComplete {
 		return "", err

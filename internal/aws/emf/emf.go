@@ -84,7 +84,7 @@ func headerOf(at time.Time, dimensions [][]string, metrics []definition) header 
 type Call struct {
 	At              time.Time
 	Table, Function string
-	// Route is method and pattern, Code the error code if any.
+	// Route is the method and the path pattern. Code is the error code, if any.
 	Route, Code string
 	Status      int
 	// EntryFault reports that an entry in a 200 response failed with a server-side error.
@@ -145,7 +145,7 @@ type Run struct {
 	// Part marks a partial run, or one started by a producer waking the leader. It does not count in Runs, which
 	// monitors the schedule.
 	Part bool
-	// What names the metric (Promoted, Changed or Deleted) and Done is its value.
+	// What names the metric, such as Promoted or Deleted, and Done is its value.
 	What string
 	Done int
 	// Age is OldestMessageAge, if HasAge.

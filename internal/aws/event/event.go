@@ -14,7 +14,7 @@ const (
 	Wake = "spillway.wake"
 )
 
-// Leader asks for a run of the leader.
+// Leader is the event that starts a run of the leader.
 type Leader struct {
 	Source string `json:"source"`
 	// Dispatcher names the function that handles Dispatch events. It cannot be in the leader's environment, because
@@ -33,7 +33,7 @@ type Trigger struct {
 	trigger.Config
 }
 
-// Dispatch asks for a dispatcher.
+// Dispatch is the event that starts a trigger's dispatcher.
 type Dispatch struct {
 	Trigger *trigger.Event `json:"spillway.dispatch"`
 }

@@ -24,8 +24,8 @@ type Record struct {
 	Wide []string `json:"wide,omitempty"`
 }
 
-// NeedsCheck reports whether a narrow pattern for another route can cover this one, given as in API Gateway's route key. Sending,
-// claiming and acknowledging need no check, and so do not depend on the stored records.
+// NeedsCheck reports whether a narrow pattern meant for another route can match route, an API Gateway route key.
+// Producing, claiming and acknowledging need no check, so they do not depend on the stored records.
 func NeedsCheck(route string) bool {
 	method, pattern, _ := strings.Cut(route, " ")
 	below, ok := strings.CutPrefix(pattern, "/v1/topics/{topic}/")
@@ -62,8 +62,9 @@ func matchWide(pattern, request string) bool {
 	return matchNarrow(strings.ReplaceAll(pattern, "/", "\x00"), strings.ReplaceAll(request, "/", "\x00"))
 }
 
-// identity is what the ARN of a role or user has in common with that of its sessions, which lacks the path:
-// arn:aws:iam::ACCOUNT:role/PATH/NAME and arn:aws:sts::ACCOUNT:assumed-role/NAME/SESSION. IAM ignores the case of names.
+// identity reduces an ARN to the account, kind and name, so that a role compares equal to its sessions:
+// arn:aws:iam::ACCOUNT:role/PATH/NAME and arn:aws:sts::ACCOUNT:assumed-role/NAME/SESSION have the same identity. The
+// result is in lower case, because IAM ignores the case of names.
 func identity(arn string) string {
 	fields := strings.SplitN(strings.ToLower(arn), ":", 6)
 	if len(fields) < 6 {

@@ -52,23 +52,23 @@ func Endpoint(getenv func(string) string) string {
 	return cmp.Or(getenv("AWS_ENDPOINT_URL_LAMBDA"), getenv("AWS_ENDPOINT_URL"))
 }
 
-// ErrNoCredentials says that a request could not be signed.
+// ErrNoCredentials means that a request could not be signed because no credentials are available.
 var ErrNoCredentials = errors.New("no AWS credentials")
 
-// Refusal is an error from the Lambda service, as opposed to one from the function.
-type Refusal struct {
+// ServiceError is an error from the Lambda service, as opposed to one from the function.
+type ServiceError struct {
 	Status int
 	// Type is the name of the error in Lambda's API, such as ResourceNotReadyException; empty if the response has none.
 	Type    string
 	Message string
 }
 
-func (e *Refusal) Error() string {
+func (e *ServiceError) Error() string {
 	name := cmp.Or(e.Type, http.StatusText(e.Status))
 	return strings.TrimSuffix(fmt.Sprintf("Lambda answers %d %.100s: %s", e.Status, name, e.Message), ": ")
 }
 
-// FunctionError says that the function ran and failed. Its message is left out, as it may quote the event.
+// FunctionError means that the function ran and failed. It omits the function's message, which may quote the event.
 type FunctionError struct{ Type string }
 
 func (e *FunctionError) Error() string { return fmt.Sprintf("the function failed: %.100s", e.Type) }
@@ -139,5 +139,5 @@ func (c *Client) do(ctx context.Context, kind, function string, event []byte) ([
 		return nil, &FunctionError{cmp.Or(details.ErrorType, failed)}
 	}
 	errorType, _, _ := strings.Cut(resp.Header.Get("X-Amzn-ErrorType"), ":") // a URL may follow the name
-	return nil, &Refusal{Status: resp.StatusCode, Type: errorType, Message: details.Message}
+	return nil, &ServiceError{Status: resp.StatusCode, Type: errorType, Message: details.Message}
 }

@@ -79,7 +79,7 @@ func TestLambdaErrorsBeforeTheHandlerUseNoDelivery(t *testing.T) {
 		for refusal := range strings.FieldsSeq(refusals) {
 			code, name, _ := strings.Cut(refusal, "-")
 			status, _ := strconv.Atoi(code)
-			if got := blame(invokeFailure(t.Context(), &invoke.Refusal{Status: status, Type: name + "Exception"})); got != want {
+			if got := blame(invokeFailure(t.Context(), &invoke.ServiceError{Status: status, Type: name + "Exception"})); got != want {
 				t.Errorf("%s: got %s, want %s", refusal, got, want)
 			}
 		}

@@ -64,7 +64,7 @@ func (f *function) Deliver(ctx context.Context, b trigger.Batch) trigger.Result 
 // never accept this event. Lambda's other errors concern the function's state, network, keys or quotas, and can have
 // almost any status.
 func invokeFailure(ctx context.Context, err error) trigger.Result {
-	if refusal, ok := errors.AsType[*invoke.Refusal](err); ok {
+	if refusal, ok := errors.AsType[*invoke.ServiceError](err); ok {
 		badEvent := refusal.Status == http.StatusRequestEntityTooLarge || refusal.Type == "InvalidRequestContentException"
 		return trigger.Result{Err: err, Rejected: badEvent, Throttled: !badEvent}
 	}
@@ -75,7 +75,7 @@ func invokeFailure(ctx context.Context, err error) trigger.Result {
 
 // statusOf returns the HTTP status with which Lambda rejected a request, or 0 for other errors.
 func statusOf(err error) int {
-	if refusal, ok := errors.AsType[*invoke.Refusal](err); ok {
+	if refusal, ok := errors.AsType[*invoke.ServiceError](err); ok {
 		return refusal.Status
 	}
 	return 0

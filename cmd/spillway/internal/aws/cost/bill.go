@@ -24,7 +24,7 @@ type Assumptions struct {
 	TransactMillis float64 `json:"transact_ms"`
 	PutMillis      float64 `json:"put_ms"`
 	GetMillis      float64 `json:"get_ms"`
-	// InvokeMillis is what Lambda adds to the time of a trigger's handler.
+	// InvokeMillis is the overhead that Lambda adds to each invocation of a trigger's handler.
 	InvokeMillis float64 `json:"invoke_ms"`
 	// APIGB, LeaderGB and CompactorGB are the functions' memory, as deployed.
 	APIGB       float64 `json:"api_gb"`
@@ -102,7 +102,7 @@ type Part struct {
 	Total   float64 `json:"total"`
 }
 
-// Bill is what a workload costs.
+// Bill is the estimated cost of a workload.
 type Bill struct {
 	Workload Workload `json:"workload"`
 	KeepDays float64  `json:"keep_days"`
@@ -122,7 +122,7 @@ type Bill struct {
 	Idle   Idle    `json:"idle"`
 	// InUse is the monthly cost added to Idle at any rate above 0.
 	InUse float64 `json:"in_use_usd_per_month"`
-	// Triggered is not part of PerMillion.
+	// Triggered is the cost of consuming with a trigger instead of a consumer. It is not included in PerMillion.
 	Triggered Triggered `json:"triggered"`
 	// WriteUnitsPerCommit counts only the update of the head.
 	WriteUnitsPerCommit float64     `json:"head_write_units_per_commit"`

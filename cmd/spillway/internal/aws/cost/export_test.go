@@ -86,11 +86,11 @@ func UnitsOfDelayed(t testing.TB, cancel bool) map[string]float64 {
 	const calls = 100
 	return unitsByPartition(t, Workload{Batch: 1, Size: 300, Segments: 1, Delayed: 1}, func(v *simulation) (int, error) {
 		for range calls {
-			answer, err := v.unmetered.Produce.Produce(t.Context(), produce.Request{Topic: topicName, Messages: []produce.Message{{Body: v.body}}})
+			response, err := v.unmetered.Produce.Produce(t.Context(), produce.Request{Topic: topicName, Messages: []produce.Message{{Body: v.body}}})
 			if err != nil {
 				return 0, err
 			}
-			if id := *answer.Runs[0].Delayed; cancel {
+			if id := *response.Runs[0].Delayed; cancel {
 				err = v.consume.Delay.Cancel(t.Context(), topicName, id)
 			} else {
 				_, err = v.consume.Delay.Edit(t.Context(), topicName, id, delay.Edit{Body: &v.body})

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 )
 
-// Idle is what a deployment costs a month while nothing is produced or consumed, in US dollars.
+// Idle is the monthly cost of a deployment while nothing is produced or consumed, in US dollars.
 type Idle struct {
 	Parts []IdlePart `json:"parts"`
 	Total float64    `json:"usd_per_month"`
@@ -98,7 +98,7 @@ func runLine(function, what string, age bool) []byte {
 	return emf.Run{At: time.Unix(1_800_000_000, 0), Table: "Spillway-Table0000000-000000000000", Function: function, What: what, HasAge: age}.Line()
 }
 
-// idleMeasured runs or polls are measured, after idleWarmup unmeasured ones.
+// A measurement covers idleMeasured runs or polls, which follow idleWarmup unmeasured ones.
 const (
 	idleMeasured = 60
 	idleWarmup   = 30

@@ -15,7 +15,7 @@ const (
 	apiRequest = 1.00 / million // API Gateway, HTTP API, each 512 KB of a request: aws.amazon.com/api-gateway/pricing
 	schedule   = 1.00 / million // an invocation by EventBridge Scheduler: aws.amazon.com/eventbridge/pricing
 	logGB      = 0.50           // per GB ingested by CloudWatch Logs: aws.amazon.com/cloudwatch/pricing
-	metric     = 0.30           // CloudWatch, per month, like the next two
+	metric     = 0.30           // per CloudWatch metric and month; alarm and dashboard are also monthly
 	alarm      = 0.10
 	dashboard  = 3.00
 	sqsRequest = 0.40 / million // each 64 KB of a request: aws.amazon.com/sqs/pricing
@@ -27,23 +27,23 @@ const (
 	lambdaGBs  = 0.0000133334   // a GB-second on arm64
 
 	// NOT verified: recalled from the price pages. A third party reports different figures for the first two.
-	kinesisIn     = 0.08 // a GB, on demand
+	kinesisIn     = 0.08 // per GB, on demand
 	kinesisOut    = 0.04
 	streamHour    = 0.04            // Kinesis on demand
 	kinesisPut    = 0.014 / million // each 25 KB of a record, provisioned
 	tableGB       = 0.25            // DynamoDB, per month; point-in-time recovery adds backupGB
 	backupGB      = 0.20
-	objectGB      = 0.023 // S3 Standard, a month
-	logKeptGB     = 0.03  // CloudWatch Logs, a month
+	objectGB      = 0.023 // S3 Standard, per GB-month
+	logKeptGB     = 0.03  // CloudWatch Logs, per GB-month
 	secretMonth   = 0.40  // Secrets Manager
-	kinesisWeekGB = 0.10  // on demand, a month, for what is kept from the second to the seventh day
-	shardWeekHour = 0.02  // provisioned, for a shard that keeps more than a day
-	kinesisLongGB = 0.023 // both, a month, after the seventh day
-	mskHour       = 0.75  // MSK serverless, a cluster: aws.amazon.com/msk/pricing
+	kinesisWeekGB = 0.10  // on demand, per GB-month, for data retained from day 2 to day 7
+	shardWeekHour = 0.02  // provisioned, for a shard that retains data longer than a day
+	kinesisLongGB = 0.023 // either mode, per GB-month, after day 7
+	mskHour       = 0.75  // MSK serverless, per cluster: aws.amazon.com/msk/pricing
 	partitionHour = 0.0015
-	mskIn         = 0.10 // a GB
+	mskIn         = 0.10 // per GB
 	mskOut        = 0.05
-	mskGB         = 0.10   // storage, a month
+	mskGB         = 0.10   // storage, per GB-month
 	brokerHour    = 0.0456 // kafka.t3.small
 )
 

@@ -63,9 +63,9 @@ func (o *objects) Create(ctx context.Context, prefix string, data []byte) (strin
 }
 
 // Put implements blob.Store.
-func (o *objects) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
-	o.written.Add(o.sizeOf(key, terms.Size))
-	return o.Store.Put(ctx, key, r, terms)
+func (o *objects) Put(ctx context.Context, key string, r io.Reader, expected blob.Expected) (blob.Info, error) {
+	o.written.Add(o.sizeOf(key, expected.Size))
+	return o.Store.Put(ctx, key, r, expected)
 }
 
 // Head implements blob.Store.

@@ -24,9 +24,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Usage is what a run counted.
+// Usage holds the requests and stored bytes that a run counted.
 type Usage struct {
-	// Messages were produced, and then consumed by each group.
+	// Messages is the number of messages produced. Each group consumed all of them.
 	Messages int64 `json:"messages"`
 	// Produce, Consume and Compact are the usage of each function.
 	Produce FunctionUsage `json:"produce"`
@@ -40,7 +40,7 @@ type Usage struct {
 	TableBytes  int64 `json:"table_bytes"`
 	// WrittenObjectBytes includes the objects that compaction replaced. Each stays as a version after its deletion.
 	WrittenObjectBytes int64 `json:"written_object_bytes"`
-	// ExpiringBytes are payload records that were merged and wait for DynamoDB's TTL.
+	// ExpiringBytes is the size of the merged payload records that DynamoDB's TTL has yet to delete.
 	ExpiringBytes int64 `json:"expiring_bytes"`
 }
 
@@ -52,7 +52,7 @@ type FunctionUsage struct {
 	APIUnits  int64          `json:"api_units"`
 	CallBytes int64          `json:"call_bytes"`
 	Meter     meter.Snapshot `json:"meter"`
-	Beside    Beside         `json:"beside"`
+	Beside    ExtraRequests  `json:"beside"`
 	// ClientPuts and ClientGets count the requests that clients send directly to S3 with presigned URLs.
 	ClientPuts int64 `json:"client_puts"`
 	ClientGets int64 `json:"client_gets"`
@@ -74,11 +74,11 @@ const (
 	maxWork   = 4_000_000
 	claimWork = 300
 	callWork  = 200
-	// cacheBytes is a function's cache (functions/internal/host).
+	// cacheBytes is the size of a function's cache, as in functions/internal/host.
 	cacheBytes = 8 << 20
 	// maxGap bounds the simulated time between two produce calls. No cache entry or delay in a run lasts longer.
 	maxGap = 2 * delayTime
-	// apiUnit is what API Gateway counts as one request.
+	// apiUnit is the number of bytes that API Gateway bills as one request.
 	apiUnit = 512 << 10
 	// callOverhead approximates the bytes of a call's headers and of a response without bodies. perMessage approximates
 	// the overhead of one message.

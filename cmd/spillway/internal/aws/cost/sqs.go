@@ -14,10 +14,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// A queue's default retention, and how long it keeps deleted messages (internal/transport/sqsapi).
+// These constants mirror internal/transport/sqsapi. queueRetention is a queue's default retention.
 const (
 	queueRetention = 4 * 24 * time.Hour
-	// QueueKeep is the Keep of a workload that uses the SQS API.
+	// QueueKeep is how long a queue keeps deleted messages, and thus the Keep of a workload that uses the SQS API.
 	QueueKeep = time.Hour
 )
 
@@ -80,7 +80,7 @@ func (v *simulation) receiveSQS(ctx context.Context, _ int) (int, error) {
 	return len(messages), err
 }
 
-// callSQS makes a request in the JSON protocol, and returns the messages of its response.
+// callSQS sends a request in the JSON protocol and returns the messages in the response.
 func (v *simulation) callSQS(ctx context.Context, f *function, action string, in map[string]any) ([]sqsEntry, error) {
 	if in["QueueName"] == nil {
 		in["QueueUrl"] = "http://localhost/000000000000/" + v.queueName()

@@ -51,7 +51,7 @@ func (v *simulation) runCompactor(ctx context.Context, f *function, times int) e
 	return nil
 }
 
-// measureStorage adds up what is stored after compaction.
+// measureStorage records in u how many bytes are stored after compaction.
 func (v *simulation) measureStorage(ctx context.Context, u *Usage) (err error) {
 	u.WrittenObjectBytes = v.objects.written.Load()
 	if u.ObjectBytes, err = v.objectBytes(ctx); err != nil {
@@ -75,7 +75,7 @@ func (v *simulation) measureStorage(ctx context.Context, u *Usage) (err error) {
 			refs = r.Refs
 		case *record.ObjectReference:
 		default:
-			continue // does not grow with the messages
+			continue // other records do not grow with the number of messages
 		}
 		u.TableBytes += int64(size)
 		for i := range refs {

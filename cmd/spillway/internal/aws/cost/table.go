@@ -14,10 +14,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Beside counts the extra requests that the drivers send in addition to an op's own. The DynamoDB driver's package
-// comment lists them: a read before a Trim, a read after an Append in a transaction, and a write that clears stale
-// entries from a cursor.
-type Beside struct {
+// ExtraRequests counts the extra requests that the drivers send in addition to an op's own. The DynamoDB driver's
+// package comment lists them: a read before a Trim, a read after an Append in a transaction, and a write that clears
+// stale entries from a cursor.
+type ExtraRequests struct {
 	Reads      int64 `json:"reads"`
 	ReadUnits  int64 `json:"read_units"`
 	Writes     int64 `json:"writes"`
@@ -31,8 +31,8 @@ type table struct {
 	meta.Store
 	stale *staleEntries
 
-	mu     sync.Mutex // guards what follows
-	beside Beside
+	mu    sync.Mutex // guards what follows
+	extra ExtraRequests
 }
 
 // staleEntries counts the entries that acks leave in a cursor's item. dynamometa clears them when the count passes a
@@ -196,21 +196,21 @@ func (t *table) countRead(ctx context.Context, key meta.Key) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.beside.Reads++
-	t.beside.ReadUnits += units(size, readUnit)
+	t.extra.Reads++
+	t.extra.ReadUnits += units(size, readUnit)
 }
 
 func (t *table) countClear(size int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.beside.Writes++
-	t.beside.WriteUnits += units(size, writeUnit)
+	t.extra.Writes++
+	t.extra.WriteUnits += units(size, writeUnit)
 }
 
-func (t *table) extraRequests() Beside {
+func (t *table) extraRequests() ExtraRequests {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.beside
+	return t.extra
 }
 
 // bucket wraps the in-memory store to count the requests of multipart uploads: one to start, one per part and one to
@@ -221,10 +221,10 @@ type bucket struct {
 }
 
 // Put implements blob.Store.
-func (b *bucket) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
-	if terms.Size > s3blob.DefaultPartBytes {
-		parts := (terms.Size + s3blob.DefaultPartBytes - 1) / s3blob.DefaultPartBytes
+func (b *bucket) Put(ctx context.Context, key string, r io.Reader, expected blob.Expected) (blob.Info, error) {
+	if expected.Size > s3blob.DefaultPartBytes {
+		parts := (expected.Size + s3blob.DefaultPartBytes - 1) / s3blob.DefaultPartBytes
 		b.extra.Add(parts + 1)
 	}
-	return b.Store.Put(ctx, key, r, terms)
+	return b.Store.Put(ctx, key, r, expected)
 }

@@ -21,7 +21,7 @@ type Triggered struct {
 	Time []DispatcherTime `json:"dispatcher_time"`
 }
 
-// DispatcherTime is how long a dispatcher runs for one batch, and what that costs.
+// DispatcherTime is a dispatcher's run time and cost for one batch, given the handler's run time.
 type DispatcherTime struct {
 	HandlerMillis float64 `json:"handler_ms"`
 	Millis        float64 `json:"ms"`
@@ -52,7 +52,7 @@ func (v *simulation) addTrigger(ctx context.Context, of *record.Subscription) er
 }
 
 func triggered(ctx context.Context, w Workload) (Triggered, error) {
-	w.Batch = min(w.callMessages(), max(1, maxCallBytes/w.Size)) // what fits into one invocation
+	w.Batch = min(w.callMessages(), max(1, maxCallBytes/w.Size)) // the batch must fit into one invocation
 	w.Segments, w.Groups, w.Delayed, w.API = 1, 1, 0, Native
 	v, target := newSimulation(w), &handler{}
 	if err := v.prepare(ctx); err != nil {
@@ -61,7 +61,7 @@ func triggered(ctx context.Context, w Workload) (Triggered, error) {
 	if err := v.addTrigger(ctx, v.topic.Subscriptions[groupName(0)]); err != nil {
 		return Triggered{}, err
 	}
-	v.ready = nil // nobody else claims
+	v.ready = nil // only the trigger consumes
 	v.consume.Triggers.Target = func(trigger.Config) (trigger.Target, error) { return target, nil }
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Minute)
 	defer cancel()

@@ -103,7 +103,7 @@ func (w *Workload) Check() error {
 
 func (w *Workload) byReference() bool { return w.ByReference || w.Size > queue.DefaultMaxMessageBytes }
 
-// inlineBytes is what a message's body, or its URL, adds to a response.
+// inlineBytes returns the bytes that a message's body, or its URL, adds to a response.
 func (w *Workload) inlineBytes() int {
 	if w.byReference() {
 		return presignedBytes

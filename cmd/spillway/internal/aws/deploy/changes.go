@@ -91,13 +91,13 @@ func (d *Deployer) discard(ctx context.Context, set *changeSet) {
 	if !set.created {
 		return
 	}
-	// Somebody else may have planned and begun a deployment of the same name.
+	// Check the status first: another user may have started deploying a stack with the same name.
 	if s, err := d.describe(ctx, *set.stack.StackId); err == nil && s != nil && s.StackStatus == types.StackStatusReviewInProgress {
 		_, _ = d.cloudformation.DeleteStack(ctx, &cloudformation.DeleteStackInput{StackName: set.stack.StackId})
 	}
 }
 
-// execute makes the planned changes.
+// execute applies the change set and waits for the result.
 func (d *Deployer) execute(ctx context.Context, set *changeSet) (*stack, error) {
 	want := types.StackStatusUpdateComplete
 	if set.created {

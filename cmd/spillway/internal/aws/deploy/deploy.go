@@ -21,13 +21,13 @@ import (
 // Options configures a deployment.
 type Options struct {
 	Stack string
-	// Set changes settings; an empty value stands for the default. The others stay as they are.
+	// Set holds the settings to change; an empty value restores the default. Other settings keep their values.
 	Set map[string]string
-	// ReplaceStore names the table that may be taken out of use, together with its bucket.
+	// ReplaceStore names a table that the stack is allowed to stop using, together with its bucket.
 	ReplaceStore string
 	// CodeBucket holds the releases. If empty, the account's default bucket is used, and created if necessary.
 	CodeBucket string
-	// DryRun only finds out what would change.
+	// DryRun reports the changes without applying them.
 	DryRun bool
 }
 
@@ -59,20 +59,20 @@ type Outcome struct {
 	Stack   string            `json:"stack"`
 	Changes []Change          `json:"changes,omitempty"`
 	Outputs map[string]string `json:"outputs,omitempty"`
-	// Settings are those of a stack that was removed, with its store.
+	// Settings holds the settings of a removed stack, including its table and bucket.
 	Settings map[string]string `json:"settings,omitempty"`
 	// ByMake reports that the stack was deployed by `make deploy`, which supports more settings than a release.
 	ByMake bool `json:"-"`
 }
 
-// Change is what happens to one resource.
+// Change is the planned change to one resource.
 type Change struct {
 	Action   string `json:"action"`
 	Resource string `json:"resource"`
 	Type     string `json:"type"`
-	// Replaced is True or Conditional if a new resource may take the place of this one.
+	// Replaced is "True" or "Conditional" if the change may replace the resource, and empty otherwise.
 	Replaced string `json:"replaced,omitempty"`
-	// Policy is what happens to the old one.
+	// Policy is CloudFormation's action on the old resource, such as "Retain" or "Delete".
 	Policy string `json:"policy,omitempty"`
 }
 
@@ -207,7 +207,7 @@ func (d *Deployer) Remove(ctx context.Context, name string) (*Outcome, error) {
 		done.Settings["table"], done.Settings["bucket"] = current.Table, current.Bucket
 	}
 	if s, err = d.waitIdle(ctx, name); err != nil || s == nil || s.StackStatus == types.StackStatusDeleteComplete {
-		return done, err // it was being removed already
+		return done, err // unless err is set, a concurrent removal has deleted the stack
 	}
 	return done, d.delete(ctx, s)
 }

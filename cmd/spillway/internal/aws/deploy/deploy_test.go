@@ -292,7 +292,7 @@ func TestConcurrentDeployments(t *testing.T) {
 	}
 }
 
-// A user who interrupts the command is told that the deployment continues.
+// After an interrupt, the command reports that the deployment continues.
 func TestInterruptReportsThatDeploymentContinues(t *testing.T) {
 	t.Parallel()
 	w, r := newFakeAWS(), release(t, "one")

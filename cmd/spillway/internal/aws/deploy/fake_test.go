@@ -321,9 +321,9 @@ func (w *fakeAWS) begin(p *fakePlan) {
 	} else if table == "" {
 		table = fmt.Sprint("table-", w.n)
 	}
-	told := maps.Clone(p.parameters)
-	delete(told, "codeBucket")
-	settings, _ := json.Marshal(told)
+	reported := maps.Clone(p.parameters)
+	delete(reported, "codeBucket")
+	settings, _ := json.Marshal(reported)
 	s.template, s.parameters = p.template, p.parameters
 	s.outputs = map[string]string{"TableName": table, "BucketName": "bucket-of-" + table, "ApiUrl": "https://api.example/", "Settings": string(settings)}
 	if p.parameters["bucket"] != "" {

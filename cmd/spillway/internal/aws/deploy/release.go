@@ -40,7 +40,7 @@ type Release struct {
 
 const templateName = "template.json"
 
-// Open reads a release: spillway-aws.zip, or a folder with what it holds.
+// Open reads a release from spillway-aws.zip, or from a directory with the archive's contents.
 func Open(path string) (*Release, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -101,7 +101,7 @@ func (r *Release) parameterValues(settings map[string]string) (list []types.Para
 	return list, nil
 }
 
-// settings lists what can be set, in alphabetical order.
+// settings returns the names of the release's settings in alphabetical order.
 func (r *Release) settings() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.Parameters)), func(name string) bool { return name == codeBucket })
 }

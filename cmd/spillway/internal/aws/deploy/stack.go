@@ -55,7 +55,7 @@ func awsError(what string, err error) error {
 // token returns an idempotency token, by which AWS recognizes a retry.
 func token() *string { return aws.String(fmt.Sprintf("spillway-%d", time.Now().UnixNano())) }
 
-// describe finds a stack by its name or, even when it is deleted, its ID.
+// describe looks up a stack by name or ID, and returns nil if there is none. Only the ID finds a deleted stack.
 func (d *Deployer) describe(ctx context.Context, name string) (*stack, error) {
 	out, err := d.cloudformation.DescribeStacks(ctx, &cloudformation.DescribeStacksInput{StackName: &name})
 	var e smithy.APIError
@@ -111,7 +111,7 @@ func (d *Deployer) prepareStack(ctx context.Context, o Options) (*stack, error) 
 	case types.StackStatusReviewInProgress:
 		return nil, nil
 	case types.StackStatusRollbackComplete, types.StackStatusRollbackFailed, types.StackStatusCreateFailed:
-		// Its creation failed, so it never had an API, nor messages.
+		// The stack's creation failed, so it never served the API and holds no messages.
 		if err := repair("removes what is left of it"); err != nil {
 			return nil, err
 		}
@@ -129,7 +129,7 @@ func (d *Deployer) prepareStack(ctx context.Context, o Options) (*stack, error) 
 	case types.StackStatusDeleteComplete: // deleted during the wait
 		out := s.outputs()
 		if out["TableName"] == "" {
-			return nil, nil // it was only a plan
+			return nil, nil // the stack only ever had a change set
 		}
 		return nil, conflict(o.Stack, "it has just been removed: deploy again, and with --set table=%s --set bucket=%s if its messages are to be used",
 			out["TableName"], out["BucketName"])
@@ -138,9 +138,9 @@ func (d *Deployer) prepareStack(ctx context.Context, o Options) (*stack, error) 
 	}
 }
 
-// delete deletes a stack, and the protected table of one that could not be created.
+// delete deletes a stack. If the stack's creation failed, delete also removes the protected table that was left behind.
 func (d *Deployer) delete(ctx context.Context, s *stack) error {
-	if _, err := d.account.Tidy(ctx, *s.StackName); err != nil {
+	if _, err := d.account.DeleteLeftoverTable(ctx, *s.StackName); err != nil {
 		return awsError("delete the table of "+*s.StackName, err)
 	}
 	_, err := d.operate(ctx, s, 0, types.StackStatusDeleteComplete, func() error {
@@ -181,7 +181,7 @@ func (d *Deployer) operate(ctx context.Context, s *stack, total int, want types.
 			return nil, err
 		case now == nil:
 			return nil, conflict(*s.StackName, "it is gone")
-		case len(events) > 0 && !now.busy() && now.StackStatus != types.StackStatusReviewInProgress: // it may take a moment to begin
+		case len(events) > 0 && !now.busy() && now.StackStatus != types.StackStatusReviewInProgress: // without a new event, the operation has not started yet
 			if now.StackStatus != want {
 				return nil, conflict(*s.StackName, "%s: %s", now.StackStatus, cause(events))
 			}
@@ -215,7 +215,7 @@ func (d *Deployer) events(ctx context.Context, id, last string) (list []types.St
 	return list, nil
 }
 
-// cause is the first failure; the others follow from it.
+// cause describes the earliest failure in events. Later failures are consequences of it.
 func cause(events []types.StackEvent) string {
 	for _, e := range slices.Backward(events) {
 		reason := aws.ToString(e.ResourceStatusReason)

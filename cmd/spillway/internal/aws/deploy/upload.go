@@ -60,7 +60,7 @@ func (d *Deployer) upload(ctx context.Context, r *Release, parameters []types.Pa
 			return "", "", err
 		}
 	}
-	// The SDK knows how the address of an object is built; the signature is not needed.
+	// Presigning makes the SDK build the object's URL. The signature is discarded.
 	signed, err := s3.NewPresignClient(d.s3).PresignGetObject(ctx, &s3.GetObjectInput{Bucket: &bucket, Key: &template})
 	if err != nil {
 		return "", "", err

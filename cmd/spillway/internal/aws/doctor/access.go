@@ -65,7 +65,7 @@ func checkStack(f *Facts) []Finding {
 
 func checkAPI(f *Facts) []Finding {
 	var out []Finding
-	for _, fn := range Answering() {
+	for _, fn := range Probed() {
 		c := check{"api." + string(fn), f.API.URL}
 		response := f.API.Answers[fn]
 		switch t := response.Trouble; {
@@ -104,7 +104,7 @@ func checkInvoke(f *Facts) Finding {
 	return c.expect(f.Invoke.Trouble, "iam:SimulatePrincipalPolicy", f.Invoke.Value, denied, "IAM allows you to call the API")
 }
 
-const sameVersion = "deploy this program's version, or use the program of the deployed version"
+const fixVersion = "deploy this program's version, or use the program of the deployed version"
 
 func checkVersion(f *Facts) []Finding {
 	out := []Finding{sameDocument(f)}
@@ -120,7 +120,7 @@ func checkVersion(f *Facts) []Finding {
 	case SameVersion(deployed, f.Program):
 		return append(out, c.ok("deployed version %s, the same as this program", deployed))
 	}
-	return append(out, c.bad(Warn, sameVersion, "deployed version %s, this program %s", deployed, f.Program))
+	return append(out, c.bad(Warn, fixVersion, "deployed version %s, this program %s", deployed, f.Program))
 }
 
 func sameDocument(f *Facts) Finding {
@@ -128,11 +128,11 @@ func sameDocument(f *Facts) Finding {
 	if t := f.API.Same.Trouble; t != nil && t.Kind == Denied {
 		return c.bad(Unknown, "see api.leader", "not checked: the API denies access")
 	}
-	differs := c.bad(Warn, sameVersion, "the API differs from the one that this program knows")
+	differs := c.bad(Warn, fixVersion, "the API differs from the one that this program knows")
 	return c.expect(f.API.Same.Trouble, "execute-api:Invoke", f.API.Same.Value, differs, "the API is the one that this program knows")
 }
 
-// shortCommit is how many characters of a commit git describe shows at least.
+// shortCommit is the minimum length of the commit hash that git describe prints.
 const shortCommit = 7
 
 // SameVersion reports whether two versions identify the same source: they are equal, or deployed is git describe output

@@ -9,7 +9,7 @@ import (
 	"slices"
 )
 
-// Status is the result of a check in a word.
+// Status classifies the result of a check.
 type Status string
 
 // The statuses, best first.
@@ -19,20 +19,20 @@ const (
 	Unknown Status = "unknown"
 	// Warn means that the deployment works but needs attention.
 	Warn Status = "warn"
-	// Fail: something does not work, or data is at risk.
+	// Fail means that something does not work or that data is at risk.
 	Fail Status = "fail"
 )
 
 // Finding is the result of one check.
 type Finding struct {
-	// Check names it, as in "table.ttl".
+	// Check is the name of the check, such as "table.ttl".
 	Check  string `json:"check"`
 	Status Status `json:"status"`
-	// Subject is what was checked, such as a table's name; empty where there is just one.
+	// Subject identifies the checked resource, such as a table. It is empty if the check needs no subject.
 	Subject string `json:"subject,omitempty"`
-	// Message says what was found, on one line.
+	// Message describes the result in one line.
 	Message string `json:"message"`
-	// Fix says how to fix it, on one line; empty if Status is OK.
+	// Fix describes the remedy in one line. It is empty if Status is OK.
 	Fix string `json:"fix,omitempty"`
 }
 
@@ -44,7 +44,7 @@ func Examine(f *Facts) []Finding {
 	)
 }
 
-// Count counts the findings of a status.
+// Count returns the number of findings with status s.
 func Count(list []Finding, s Status) int {
 	n := 0
 	for i := range list {
@@ -67,12 +67,12 @@ func (c check) bad(s Status, fix, format string, args ...any) Finding {
 }
 
 // expect returns the finding for a pass-or-fail fact. permission is the IAM action needed to read the fact.
-func (c check) expect(t *Trouble, permission string, right bool, wrong Finding, ok string) Finding {
+func (c check) expect(t *Trouble, permission string, passed bool, failure Finding, ok string) Finding {
 	switch {
 	case t != nil:
 		return c.unchecked(t, permission, "")
-	case !right:
-		return wrong
+	case !passed:
+		return failure
 	}
 	return c.ok("%s", ok)
 }

@@ -2,13 +2,13 @@ package doctor
 
 import "time"
 
-// Expected is what a function is deployed with. docs/guides/aws.md says the same; a test compares.
+// Expected is the configuration that a function should have. A test compares it with docs/guides/aws.md.
 type Expected struct {
 	// Timeout is the minimum timeout.
 	Timeout time.Duration
-	// Rate is its schedule; empty for none.
+	// Rate is the function's schedule expression, or empty if it has no schedule.
 	Rate string
-	// Rights are what it may do.
+	// Rights lists the permissions that the function needs.
 	Rights []Right
 }
 
@@ -22,10 +22,10 @@ type Right struct {
 // All lists the functions.
 func All() []Function { return []Function{Produce, Consume, SQS, Leader, Compactor} }
 
-// Answering lists the functions that the survey probes through the API.
-func Answering() []Function { return []Function{Produce, Consume, Leader} }
+// Probed lists the functions that the survey probes through the API.
+func Probed() []Function { return []Function{Produce, Consume, Leader} }
 
-// Scheduled lists those that have a schedule.
+// Scheduled lists the functions that have a schedule.
 func Scheduled() []Function { return []Function{Leader, Compactor} }
 
 // ExpectedOf returns the expected configuration of f.
@@ -34,7 +34,7 @@ func ExpectedOf(f Function) Expected {
 		get, query, put = "dynamodb:GetItem", "dynamodb:Query", "dynamodb:PutItem"
 		update, remove  = "dynamodb:UpdateItem", "dynamodb:DeleteItem"
 		condition       = "dynamodb:ConditionCheckItem"
-		several         = "dynamodb:BatchGetItem"
+		batchGet        = "dynamodb:BatchGetItem"
 		fetch, store    = "s3:GetObject", "s3:PutObject"
 		discard         = "s3:DeleteObject"
 	)
@@ -45,7 +45,7 @@ func ExpectedOf(f Function) Expected {
 	switch f {
 	case Produce:
 		return Expected{29 * time.Second, "", []Right{
-			{"table", []string{get, several, query, put, update, condition}},
+			{"table", []string{get, batchGet, query, put, update, condition}},
 			list,
 			{"batches/*", []string{store, fetch}},
 			{"uploads/*", []string{store, fetch}},
@@ -55,7 +55,7 @@ func ExpectedOf(f Function) Expected {
 		}}
 	case Consume:
 		return Expected{900 * time.Second, "", []Right{
-			{"table", []string{get, several, query, put, update, remove, condition}},
+			{"table", []string{get, batchGet, query, put, update, remove, condition}},
 			list,
 			{"batches/*", []string{fetch}},
 			{"uploads/*", []string{fetch}},
@@ -71,7 +71,7 @@ func ExpectedOf(f Function) Expected {
 		return e
 	case Leader:
 		return Expected{55 * time.Second, "rate(1 minute)", []Right{
-			{"table", []string{get, several, query, put, update, remove, condition}},
+			{"table", []string{get, batchGet, query, put, update, remove, condition}},
 			list,
 			{"batches/*", []string{fetch}},
 			{"uploads/*", []string{fetch}},
@@ -81,7 +81,7 @@ func ExpectedOf(f Function) Expected {
 		}}
 	case Compactor:
 		return Expected{270 * time.Second, "rate(5 minutes)", []Right{
-			{"table", []string{get, several, query, put, update, remove, condition}},
+			{"table", []string{get, batchGet, query, put, update, remove, condition}},
 			list,
 			{"batches/*", []string{fetch, discard}},
 			{"uploads/*", []string{fetch, discard}},

@@ -17,10 +17,10 @@ const (
 	Unasked
 )
 
-// Trouble is why a fact has no value.
+// Trouble describes why a lookup produced no value.
 type Trouble struct {
 	Kind TroubleKind
-	// Text is one line.
+	// Text is a one-line description.
 	Text string
 }
 
@@ -42,9 +42,10 @@ const (
 	Compactor Function = "compactor"
 )
 
-// Facts are what is known of a deployment. Maps have an entry for each Function that the fact is about.
+// Facts holds the results of all lookups for a deployment. Each map has an entry for every Function that the lookup
+// applies to.
 type Facts struct {
-	// Now is when the facts were found.
+	// Now is when the facts were collected.
 	Now time.Time
 	// Program is this program's version.
 	Program string
@@ -59,20 +60,21 @@ type Facts struct {
 
 	TableName string
 	Table     Fact[Table]
-	// TTL is the attribute by which records expire; empty if they do not.
+	// TTL is the name of the table's time-to-live attribute, or empty if TTL is disabled.
 	TTL Fact[string]
-	// Backups: point-in-time recovery is on.
+	// Backups reports whether point-in-time recovery is enabled.
 	Backups Fact[bool]
 
 	BucketName string
 	Bucket     Fact[struct{}]
-	// Pair is the reason why the bucket does not belong to the table; empty if there is none.
+	// Pair is the result of the bucket ownership check: empty if the bucket belongs to the table, otherwise the reason
+	// why it does not.
 	Pair Fact[string]
 	// Blocked reports whether all four public access blocks are on.
 	Blocked    Fact[bool]
 	Encryption Fact[string]
 	Lifecycle  Fact[[]Rule]
-	// Versions: the bucket keeps deleted objects.
+	// Versions reports whether versioning is enabled, so that the bucket keeps deleted objects.
 	Versions Fact[bool]
 	// Policy is the bucket's policy, in JSON.
 	Policy Fact[string]
@@ -88,11 +90,11 @@ type Facts struct {
 
 	// Refused lists the permissions that each function lacks.
 	Refused map[Function]Fact[[]Permission]
-	// Invoke: IAM lets the caller call the API.
+	// Invoke reports whether IAM allows the caller to invoke the API.
 	Invoke Fact[bool]
 }
 
-// LogWindow is how far back LeaderRan looks.
+// LogWindow is how much of the leader's recent log is searched for Facts.LeaderRan.
 const LogWindow = 15 * time.Minute
 
 // Caller is the AWS identity that runs the checks.
@@ -101,16 +103,16 @@ type Caller struct{ Account, ARN string }
 // Stack is the CloudFormation stack.
 type Stack struct {
 	Name, Status string
-	// Version is what the stack says that it was deployed from.
+	// Version is the stack's Version output.
 	Version string
-	// Changed is when it was last deployed.
+	// Changed is when the stack was last deployed.
 	Changed time.Time
 }
 
 // API holds the results of probing the API.
 type API struct {
 	URL string
-	// Same: it serves the same OpenAPI document as this program has.
+	// Same reports whether the API serves the same OpenAPI document as this program.
 	Same Fact[bool]
 	// Answers holds the error that each function returned to its probe; empty if it responded as expected.
 	Answers map[Function]Fact[string]
@@ -122,7 +124,7 @@ type API struct {
 type Growth struct {
 	Topics int
 	Bytes  uint64
-	// Largest is the one that keeps the most.
+	// Largest names the topic that stores the most bytes.
 	Largest string
 	// Partial reports that not all topics were inspected.
 	Partial bool
@@ -169,5 +171,5 @@ type Alarm struct {
 	ActionsOn bool
 }
 
-// Permission is a right that is missing.
+// Permission is an IAM action on a resource.
 type Permission struct{ Action, Resource string }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// tableKeys is what internal/store/meta/dynamometa wants.
+// tableKeys is the key schema that internal/store/meta/dynamometa requires.
 const tableKeys = "pk:S HASH, sk:S RANGE"
 
 func checkTable(f *Facts) []Finding {
@@ -36,11 +36,11 @@ func checkTable(f *Facts) []Finding {
 func checkTTL(f *Facts) Finding {
 	c := check{"table.ttl", f.TableName}
 	fix := fmt.Sprintf("aws dynamodb update-time-to-live --table-name %s --time-to-live-specification Enabled=true,AttributeName=ttl", f.TableName)
-	wrong := c.bad(Fail, fix, "records do not expire: the table keeps growing")
+	failure := c.bad(Fail, fix, "records do not expire: the table keeps growing")
 	if f.TTL.Value != "" {
-		wrong = c.bad(Fail, "turn it off, then run: "+fix, "records expire by the attribute %q, not by ttl", f.TTL.Value)
+		failure = c.bad(Fail, "turn it off, then run: "+fix, "records expire by the attribute %q, not by ttl", f.TTL.Value)
 	}
-	return c.expect(f.TTL.Trouble, "dynamodb:DescribeTimeToLive", f.TTL.Value == "ttl", wrong, "records expire by ttl")
+	return c.expect(f.TTL.Trouble, "dynamodb:DescribeTimeToLive", f.TTL.Value == "ttl", failure, "records expire by ttl")
 }
 
 func checkBucket(f *Facts) []Finding {
@@ -71,8 +71,8 @@ func checkBucket(f *Facts) []Finding {
 	}
 }
 
-// allowsHTTP is the finding about a policy that lacks a statement. A policy can only be replaced as a whole, so the command is for a
-// bucket that has none.
+// allowsHTTP returns the finding for a bucket that does not deny plain HTTP. put-bucket-policy replaces the whole
+// policy, so the fix suggests that command only if the bucket has no policy.
 func allowsHTTP(f *Facts, c check) Finding {
 	partition := "aws"
 	if parts := strings.Split(f.Caller.Value.ARN, ":"); len(parts) > 1 {
@@ -98,17 +98,17 @@ func ignoreAbsent(t *Trouble) *Trouble {
 // stringList is a policy field that holds either one string or a list of strings.
 type stringList []string
 
-// UnmarshalJSON takes both forms.
+// UnmarshalJSON accepts a string or a list of strings.
 func (w *stringList) UnmarshalJSON(data []byte) error {
-	var one string
-	if json.Unmarshal(data, &one) == nil {
-		*w = stringList{one}
+	var single string
+	if json.Unmarshal(data, &single) == nil {
+		*w = stringList{single}
 		return nil
 	}
 	return json.Unmarshal(data, (*[]string)(w))
 }
 
-// deniesPlainHTTP reports whether a policy denies everyone everything that does not come over TLS.
+// deniesPlainHTTP reports whether a policy denies all requests that do not use TLS.
 func deniesPlainHTTP(policy, bucket string) bool {
 	var doc struct {
 		Statement []struct {

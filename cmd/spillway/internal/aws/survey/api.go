@@ -34,7 +34,7 @@ func (s *surveyor) api(ctx context.Context) {
 		}
 	}
 	if t != nil {
-		f.API.Answers = each(doctor.Answering(), doctor.Fact[string]{Trouble: t})
+		f.API.Answers = each(doctor.Probed(), doctor.Fact[string]{Trouble: t})
 		f.API.Same.Trouble, f.API.Growth.Trouble = t, t
 		return
 	}
@@ -54,7 +54,7 @@ func (s *surveyor) api(ctx context.Context) {
 	}
 }
 
-// maxTopics bounds the topics that growthOf looks at.
+// maxTopics bounds the number of topics that growthOf inspects.
 const maxTopics = 100
 
 // growthOf sums up the unbounded topics among the first maxTopics.
@@ -62,7 +62,7 @@ func growthOf(ctx context.Context, c *client.Client) (fact doctor.Fact[doctor.Gr
 	g, inspected, largest := &fact.Value, 0, uint64(0)
 	for entry, err := range c.ListTopics(ctx, "") {
 		if err == nil && entry.Link != nil {
-			continue // counted under its own name
+			continue // a link's target is counted under its own name
 		}
 		if err == nil && inspected == maxTopics {
 			g.Partial = true
@@ -74,7 +74,7 @@ func growthOf(ctx context.Context, c *client.Client) (fact doctor.Fact[doctor.Gr
 			topic, err = c.GetTopic(ctx, entry.Name)
 		}
 		switch {
-		case errors.Is(err, client.ErrTopicNotFound): // deleted since
+		case errors.Is(err, client.ErrTopicNotFound): // deleted since it was listed
 		case err != nil:
 			fact.Trouble = probeResult(err).Trouble
 			if fact.Trouble == nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/doctor"
 )
 
-// rights asks IAM what each function's role lets it do.
+// rights uses IAM's policy simulator to find the permissions that each function's role lacks.
 func (s *surveyor) rights(ctx context.Context) {
 	s.facts.Refused = map[doctor.Function]doctor.Fact[[]doctor.Permission]{}
 	for _, fn := range doctor.All() {
@@ -104,7 +104,8 @@ func (s *surveyor) invoke(ctx context.Context) {
 	}
 	principal := caller.String()
 	if rest, ok := strings.CutPrefix(caller.Resource, "assumed-role/"); ok {
-		// A session: the policies are the role's, whose ARN has a path that the session's lacks.
+		// The caller is a session, whose policies belong to its role. The session's ARN lacks the role's path, so look
+		// up the role's ARN.
 		name, _, _ := strings.Cut(rest, "/")
 		role, err := s.iam.GetRole(ctx, &iam.GetRoleInput{RoleName: &name})
 		if err != nil {

@@ -103,7 +103,7 @@ func rulesOf(list []s3types.LifecycleRule) []doctor.Rule {
 		r := &list[i]
 		rule := doctor.Rule{
 			ID: aws.ToString(r.ID), Enabled: r.Status == s3types.ExpirationStatusEnabled,
-			Prefix: aws.ToString(r.Prefix), //nolint:staticcheck // deprecated, and still what old rules have
+			Prefix: aws.ToString(r.Prefix), //nolint:staticcheck // deprecated, but old rules still use it
 		}
 		if fl := r.Filter; fl != nil {
 			switch {

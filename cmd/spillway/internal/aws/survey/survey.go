@@ -30,7 +30,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
-// Place says where the deployment is.
+// Place identifies the deployment to survey.
 type Place struct {
 	// Stack is the CloudFormation stack, or empty. Its outputs are the defaults for Table, Bucket and URL.
 	Stack string
@@ -48,9 +48,9 @@ type Options struct {
 	Program string
 	// Dial returns a client for the API at a URL.
 	Dial func(ctx context.Context, url string) (*client.Client, error)
-	// Document is the OpenAPI document that this program knows.
+	// Document is this program's OpenAPI document.
 	Document []byte
-	// Clock tells the time.
+	// Clock returns the current time.
 	Clock func() time.Time
 }
 
@@ -60,7 +60,7 @@ type surveyor struct {
 	place     Place
 	cfg       aws.Config
 	facts     *doctor.Facts
-	resources map[string]string // physical ids of the stack's resources, by the ends of their logical ids
+	resources map[string]string // physical IDs, keyed by "TYPE LOGICAL-ID" without the CDK's hash
 
 	cloudformation *cloudformation.Client
 	cloudwatch     *cloudwatch.Client
@@ -110,7 +110,7 @@ func (s *surveyor) skipRemaining() {
 	f := s.facts
 	f.Skew.Trouble, f.Stack.Trouble, f.API.Same.Trouble, f.API.Growth.Trouble, f.Table.Trouble, f.Bucket.Trouble = t, t, t, t, t, t
 	f.LeaderRan.Trouble, f.Alarms.Trouble, f.Invoke.Trouble, f.Concurrency.Trouble = t, t, t, t
-	f.API.Answers = each(doctor.Answering(), doctor.Fact[string]{Trouble: t})
+	f.API.Answers = each(doctor.Probed(), doctor.Fact[string]{Trouble: t})
 	f.Functions = each(doctor.All(), doctor.Fact[doctor.Lambda]{Trouble: t})
 	f.Schedules = each(doctor.Scheduled(), doctor.Fact[doctor.Schedule]{Trouble: t})
 	f.Refused = each(doctor.All(), doctor.Fact[[]doctor.Permission]{Trouble: t})

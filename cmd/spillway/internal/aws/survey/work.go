@@ -15,7 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/doctor"
 )
 
-// id is a function's construct id in the stack.
+// id returns a function's construct ID in the stack.
 func id(fn doctor.Function) string { return strings.ToUpper(string(fn[:1])) + string(fn[1:]) }
 
 func (s *surveyor) functions(ctx context.Context) {
@@ -61,10 +61,10 @@ func lambdaOf(out *lambda.GetFunctionConfigurationOutput) doctor.Lambda {
 	return l
 }
 
-// maxLogPages bounds what is read of a log.
+// maxLogPages bounds the number of log pages that leaderRan reads.
 const maxLogPages = 20
 
-// leaderRan looks for the metrics that a scheduled run leaves in the log.
+// leaderRan finds the time of the leader's last scheduled run from the metrics lines in its log.
 func (s *surveyor) leaderRan(ctx context.Context) {
 	fact := &s.facts.LeaderRan
 	leader := s.facts.Functions[doctor.Leader]
@@ -106,7 +106,7 @@ func (s *surveyor) schedules(ctx context.Context) {
 			f.Schedules[fn] = doctor.Fact[doctor.Schedule]{Trouble: t}
 			continue
 		}
-		// CloudFormation's id may have the group in front.
+		// CloudFormation may prefix the physical ID with the schedule group.
 		name = name[strings.LastIndexAny(name, "|/")+1:]
 		out, err := s.scheduler.GetSchedule(ctx, &scheduler.GetScheduleInput{Name: &name})
 		fact := factOf(out, err, func(out *scheduler.GetScheduleOutput) doctor.Schedule {
@@ -123,7 +123,7 @@ func (s *surveyor) schedules(ctx context.Context) {
 
 func (s *surveyor) alarms(ctx context.Context) {
 	fact := &s.facts.Alarms
-	ids := map[string]string{} // by name
+	ids := map[string]string{} // logical ID suffixes, keyed by alarm name
 	var names []string
 	for _, want := range doctor.Alarms() {
 		name, t := s.resource("AWS::CloudWatch::Alarm", want)

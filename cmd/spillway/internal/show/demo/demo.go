@@ -162,7 +162,7 @@ func (d *demo) result() Result {
 
 // watch periodically shows the state and polls the server for the in-flight and delayed counts.
 func (d *demo) watch(ctx context.Context) {
-	const every, ask = 200 * time.Millisecond, time.Second
+	const every, pollEvery = 200 * time.Millisecond, time.Second
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()
 	var lastPoll time.Time
@@ -172,7 +172,7 @@ func (d *demo) watch(ctx context.Context) {
 			d.show()
 			return
 		case now := <-ticker.C:
-			if now.Sub(lastPoll) >= ask {
+			if now.Sub(lastPoll) >= pollEvery {
 				lastPoll = now
 				d.pollServer(ctx)
 			}
