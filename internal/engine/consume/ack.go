@@ -88,8 +88,8 @@ func (s *Service) settleGroup(
 // ackGroup is the settleFunc of an ack. Many consumers may share one claim, so requests that arrive while the claim is
 // being updated share the next update.
 func (s *Service) ackGroup(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
-	own := &ackWaiter{done: g.ranges}
-	err := s.acks.Do(ctx, claimLocation{g.key(), g.claim}, own, func(ctx context.Context, waiters []*ackWaiter) {
+	waiter := &ackWaiter{done: g.ranges}
+	err := s.acks.Do(ctx, claimLocation{g.key(), g.claim}, waiter, func(ctx context.Context, waiters []*ackWaiter) {
 		if len(waiters) > 1 {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, coalescedTimeout)
@@ -112,11 +112,11 @@ func (s *Service) ackGroup(ctx context.Context, g *receiptGroup) (*record.Cursor
 	if err != nil {
 		return nil, nil, meta.Canceled(ctx, "ack")
 	}
-	if own.err != nil {
-		return nil, nil, own.err
+	if waiter.err != nil {
+		return nil, nil, waiter.err
 	}
 	s.wakeBlockedPolls(g.m, g.sub)
-	return own.before, append(heldBy(own.before, g.claim), doneIn(own.before)...), nil
+	return waiter.before, append(heldBy(waiter.before, g.claim), doneIn(waiter.before)...), nil
 }
 
 // writeSettle writes an update of a claim, and returns the cursor record as it was before, or nil if there was none.
@@ -269,8 +269,8 @@ func (g *receiptGroup) report(errs []error, before *record.Cursor, settled []rec
 
 // retarget handles groups whose claim the cursor does not have. Usually the claim has simply ended. But another process
 // may have moved or recreated the subscription, which changes its ID, and the cursor under the old ID then says nothing
-// about the claim. In that case retarget points the groups at the new ID and returns true. If it cannot tell, it puts
-// the error into errs.
+// about the claim. In that case retarget points the groups at the new ID and returns true. If it cannot reload the
+// subscription, it puts the error into errs.
 func (s *Service) retarget(ctx context.Context, topic, subscription string, groups []*receiptGroup, errs []error) bool {
 	m, err := s.Topics.Reload(ctx, topic)
 	if err == nil && m.Subscriptions[subscription] == nil {

@@ -89,7 +89,7 @@ func (s *Service) findLeaf(
 func (s *Service) findLeafByKey(ctx context.Context, g *receiptGroup, off queue.Offset) (*record.Cursor, []record.OffsetRange, error) {
 	message := []record.OffsetRange{{Lo: off, Hi: off + 1}}
 	var chain record.Chain
-	sc := newScanner(s.newView(g.m, g.seg, s.Clock.Millis()), 0, budget{messages: 1})
+	sc := newScanner(s.newView(g.m, g.seg, s.Clock.Millis()), 0, budget{messagesLeft: 1})
 	err := sc.eachKey(ctx, message, func(_ queue.Offset, keys []keyHash) { chain = chainOf(keys[0], off) })
 	if err != nil || chain == "" { // a truncated message has no key to read
 		return nil, message, err

@@ -141,7 +141,7 @@ func (s *Service) releaseToDeadLetter(
 	from := source{m: g.m, sub: g.sub, seg: g.seg, cursor: g.key(), view: v}
 	after, err := s.deadLetter(ctx, from, cur, func(cur *record.Cursor, limit int) (meta.Op, []movedMessage, error) {
 		sel := &selection{limit: limit}
-		sc := newScanner(v, v.now, budget{messages: limit})
+		sc := newScanner(v, v.now, budget{messagesLeft: limit})
 		for _, r := range intersect(heldBy(cur, g.claim), g.ranges) {
 			if _, err := sc.scanRange(ctx, sel, r); err != nil {
 				return nil, nil, err

@@ -63,7 +63,7 @@ func (c *segmentCache) raiseLeafEnd(id cursorID, end queue.Offset) queue.Offset 
 	return end
 }
 
-// addDrained records that a cursor is drained, and reports whether that is news.
+// addDrained records that a cursor is drained, and reports whether that was not cached yet.
 func (c *segmentCache) addDrained(id cursorID) bool {
 	known, _ := c.drained.ContainsOrAdd(id, struct{}{})
 	return !known

@@ -18,7 +18,7 @@ import (
 //	scanTopic      promotes delayed messages, and chooses the segments to scan
 //	scanSegments   joins the queue of requests for each segment's cursor in turn
 //	serveClaims    forms a group of the requests that are waiting for one cursor
-//	claimSegment   claims for the group from the cursor's overflow records (leaves), then from its root record
+//	claimSegment   claims for the group from the cursor's overflow records (leaves), then from its first record
 //	claimRecord    plans an update of one record, and plans again after a conflict
 //	writePlan      writes the update
 //
@@ -26,7 +26,7 @@ import (
 
 // Claim returns messages of a subscription and hides them from other consumers for the visibility timeout. It scans the
 // topic's segments, starting at a random one, until the request's limits are reached. If no message is available, or
-// only the in-flight limit holds messages back, it waits up to req.Wait. An empty result is not an error.
+// only the in-flight limit holds messages back, it waits up to in.Wait. An empty result is not an error.
 //
 // A message whose payload is missing or damaged is not delivered, and affects no other message. It is retried after a
 // delay, and each attempt counts as a delivery, so it eventually reaches the dead-letter topic.
@@ -228,7 +228,7 @@ func (g *claimGroup) claimSegment(ctx context.Context, cand *candidate) error {
 	}
 	g.startNewSegment()
 	for range maxAttempts {
-		wanted := g.messages
+		wanted := g.messagesLeft
 		leavesHaveMore, err := g.claimLeaves(ctx, cand, true)
 		if err != nil {
 			return err
@@ -258,7 +258,7 @@ func (g *claimGroup) claimSegment(ctx context.Context, cand *candidate) error {
 			}
 		}
 		// Repeat only if the scan stopped early without claiming anything.
-		if !cand.scanTruncated || g.messages < wanted || g.skipLimitReached() {
+		if !cand.scanTruncated || g.messagesLeft < wanted || g.skipLimitReached() {
 			return nil
 		}
 	}
@@ -303,7 +303,7 @@ func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.
 			cand.scanTruncated = p.scanTruncated
 			return cur, nil
 		}
-		if !p.scanTruncated || g.messages <= 0 || g.skipLimitReached() {
+		if !p.scanTruncated || g.messagesLeft <= 0 || g.skipLimitReached() {
 			return cur, nil
 		}
 	}

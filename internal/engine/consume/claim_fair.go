@@ -16,7 +16,7 @@ import (
 // file decide only what comes first; no guarantee depends on them.
 
 const (
-	// A claim looks beyond the first keyProbeLen messages only if one of them has a key, and beyond the first
+	// A claim reads beyond the first keyProbeLen messages only if one of them has a key, and beyond the first
 	// floodSampleLen only if one key has a tenth of those.
 	keyProbeLen    = 10
 	floodSampleLen = 100
@@ -25,7 +25,7 @@ const (
 	floodWindow = 1000
 	minFlood    = 20
 	// certainFlood is how many messages in a window put a key behind another key's backlog, if both have to share one
-	// line.
+	// queue of deferred messages.
 	certainFlood = floodWindow / 4
 	// maxLookahead limits the messages of a segment that a request examines, and maxDeferredRanges the entries that
 	// deferring adds to a cursor.
@@ -57,11 +57,11 @@ type lookahead struct {
 	backlogRead bool
 }
 
-// deferFloods sets p.floods to the new messages of flooding keys, if the subscription is fair. It looks only as far as
+// deferFloods sets p.floods to the new messages of flooding keys, if the subscription is fair. It reads only as far as
 // it takes to find enough other messages to fill the response.
 func (p *plan) deferFloods(ctx context.Context, cand *candidate, hasNew bool) error {
 	v, from := p.view, p.cur.Next
-	if !hasNew || !p.sub.Fair || from < v.start || v.head != nil && v.countFrom(from) < max(minFlood, p.messages+1) {
+	if !hasNew || !p.sub.Fair || from < v.start || v.head != nil && v.countFrom(from) < max(minFlood, p.messagesLeft+1) {
 		return nil
 	}
 	l := lookahead{plan: p, reader: newScanner(v, p.pass.now, p.budget)}
@@ -83,7 +83,7 @@ func (l *lookahead) floodLikely(ctx context.Context) (bool, error) {
 	if loc, ok, _, err := l.view.locate(ctx, rest.Lo); err != nil || !ok || l.view.unavailable(loc.Ref, l.pass.now) {
 		return false, err
 	}
-	keys, err := l.firstKeys(ctx, rest, min(max(l.messages, 1), keyProbeLen))
+	keys, err := l.firstKeys(ctx, rest, min(max(l.messagesLeft, 1), keyProbeLen))
 	if err != nil || !slices.ContainsFunc(keys, func(key keyHash) bool { return key != noKey }) {
 		return false, err
 	}
@@ -123,10 +123,11 @@ func (l *lookahead) search(ctx context.Context, h *horizon) error {
 	return nil
 }
 
-func (l *lookahead) foundEnough() bool { return l.quiet >= max(l.messages, 1) }
+func (l *lookahead) foundEnough() bool { return l.quiet >= max(l.messagesLeft, 1) }
 
 // classify returns the keys that flood one window. With chains, keys take turns, so a wrong guess costs a key nothing.
-// Without chains all deferred messages share one line, and a mere burst must not end up behind another key's backlog.
+// Without chains all deferred messages wait in one queue, and a mere burst must not end up behind another key's
+// backlog.
 func (l *lookahead) classify(ctx context.Context, keys []keyHash) (map[keyHash]bool, error) {
 	if s := l.pass.req.selector; s.isProbe() && len(s.ExceptKeys) > 0 {
 		return s.excludedKeys(), nil
@@ -226,7 +227,7 @@ func countKeys(keys []keyHash) (counts map[keyHash]int, largest int) {
 func isDeferred(r record.Retry) bool { return r.Attempts == 0 && r.NotBefore == 0 }
 
 // fairWithoutChains reports whether a subscription defers floods but keeps no chain per key. All deferred messages then
-// share one line, and redeliveries must not wait behind them.
+// wait in one queue, and redeliveries must not wait behind them.
 func fairWithoutChains(sub *record.Subscription) bool { return sub.Fair && !sub.TracksKeys() }
 
 // afterDeferredLeaves returns the sort key that follows the LeafDue records of deferred messages, which are due at time

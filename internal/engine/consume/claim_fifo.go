@@ -56,12 +56,12 @@ func (q *groupQuota) use(id groupID) (complete bool) {
 func (p *plan) planFIFO(ctx context.Context, cand *candidate, due []dueEntry, hasNew bool) (err error) {
 	var sc *scanner
 	switch cont := cand.continuation; {
-	case p.messages <= 0, cont != nil && cont.leaves != p.cur.Leaves:
+	case p.messagesLeft <= 0, cont != nil && cont.leaves != p.cur.Leaves:
 		return nil
 	case cont != nil:
 		id := groupID(cont.key)
 		quota := &groupQuota{
-			left: map[groupID]int{id: p.messages}, last: id, maxSkips: maxWaiting + groupLookahead, maxRefs: groupLookaheadRefs,
+			left: map[groupID]int{id: p.messagesLeft}, last: id, maxSkips: maxWaiting + groupLookahead, maxRefs: groupLookaheadRefs,
 		}
 		sc, err = p.scan(ctx, due, hasNew, scanOptions{quota: quota})
 	default:
@@ -91,7 +91,7 @@ func (p *plan) scanByGroup(ctx context.Context, due []dueEntry, hasNew bool) (*s
 	}
 	if slices.ContainsFunc(inLogOrder.selections, failing) && p.pass.s.random(2) == 0 {
 		others, err := p.scan(ctx, due, hasNew, scanOptions{skipFailing: true})
-		if err != nil || others.messages < p.messages && !others.filled {
+		if err != nil || others.messagesLeft < p.messagesLeft && !others.filled {
 			return others, err
 		}
 		if others.filled {
@@ -118,7 +118,7 @@ func (p *plan) chooseGroups(ctx context.Context, due []dueEntry, hasNew bool, o 
 		o.quota.left[g.id] = size
 	}
 	wide := *p
-	wide.messages, wide.limitsBytes = size*len(groups), false
+	wide.messagesLeft, wide.limitsBytes = size*len(groups), false
 	ahead, err := wide.scan(ctx, due, hasNew, o)
 	if isUnreadable(err) {
 		return nil, nil // the claim that reaches the damaged page handles it

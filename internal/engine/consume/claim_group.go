@@ -25,13 +25,14 @@ type claimWaiter struct {
 // Otherwise the group is coalesced, and merges its members' acks and plans into one update.
 type claimGroup struct {
 	s *Service
-	// progress is the pass's own in a single group. In a coalesced group it is a total, which reportTo hands on.
+	// In a single group, progress points to the pass's progress. In a coalesced group it is separate: messagesLeft
+	// starts as the sum over all members and counts down, and reportTo copies the findings to the members.
 	*progress
 	single  *claimPass   // nil in a coalesced group
 	members []*claimPass // in order of arrival; unused in a single group
 
-	// lead is the request that arrived first. It decides whether the group claims in FIFO order.
-	lead *claimRequest
+	// firstRequest is the request that arrived first. It decides whether the group claims in FIFO order.
+	firstRequest *claimRequest
 	// newMessagesFirst is set if every request excludes failed messages.
 	newMessagesFirst bool
 	// conflicts counts the updates that did not take effect because another process had changed the record.
@@ -39,16 +40,16 @@ type claimGroup struct {
 }
 
 func singleGroup(c *claimPass) claimGroup {
-	return claimGroup{s: c.s, progress: &c.progress, single: c, lead: &c.req, newMessagesFirst: c.req.selector.excludesFailed()}
+	return claimGroup{s: c.s, progress: &c.progress, single: c, firstRequest: &c.req, newMessagesFirst: c.req.selector.excludesFailed()}
 }
 
 func coalescedGroup(waiters []*claimWaiter) claimGroup {
 	first := waiters[0].pass
-	g := claimGroup{s: first.s, progress: &progress{m: first.m, sub: first.sub}, lead: &first.req, newMessagesFirst: true}
+	g := claimGroup{s: first.s, progress: &progress{m: first.m, sub: first.sub}, firstRequest: &first.req, newMessagesFirst: true}
 	for _, w := range waiters {
 		g.members = append(g.members, w.pass)
 		g.now = max(g.now, w.pass.now)
-		g.messages += w.pass.messages
+		g.messagesLeft += w.pass.messagesLeft
 		g.newMessagesFirst = g.newMessagesFirst && w.pass.req.selector.excludesFailed()
 	}
 	for _, c := range g.members {
@@ -58,7 +59,7 @@ func coalescedGroup(waiters []*claimWaiter) claimGroup {
 	return g
 }
 
-// reportTo hands a coalesced group's findings and error to its requests.
+// reportTo copies a coalesced group's findings and error to its requests.
 func (g *claimGroup) reportTo(waiters []*claimWaiter, err error) {
 	first, seg := waiters[0].pass, waiters[0].cand.seg.ID
 	first.unrecorded = append(first.unrecorded, g.unrecorded...)
@@ -76,7 +77,7 @@ func (g *claimGroup) reportTo(waiters []*claimWaiter, err error) {
 	}
 }
 
-func (g *claimGroup) fifo() bool { return g.lead.isFIFO(g.sub) }
+func (g *claimGroup) fifo() bool { return g.firstRequest.isFIFO(g.sub) }
 
 // plan plans the group's update of the record cur, which is nil if the cursor does not exist yet.
 //
@@ -102,7 +103,7 @@ func (g *claimGroup) plan(ctx context.Context, cand *candidate, cur *record.Curs
 		if member.satisfied() {
 			continue
 		}
-		p, err := member.planAsMember(ctx, cand, pending, merged.messages)
+		p, err := member.planAsMember(ctx, cand, pending, merged.messagesLeft)
 		if err != nil {
 			if !merged.hasChanges() {
 				return nil, err
@@ -130,7 +131,7 @@ func (g *claimGroup) plan(ctx context.Context, cand *candidate, cur *record.Curs
 			return nil, err
 		}
 		merged.merge(p)
-		merged.messages -= member.messages - p.messages
+		merged.messagesLeft -= member.messagesLeft - p.messagesLeft
 		merged.skipped += p.skipped - member.skipped
 		if merged.skipLimitReached() {
 			break
@@ -146,18 +147,19 @@ func (c *claimPass) planAsMember(ctx context.Context, cand *candidate, pending *
 		cur, _ = pending.Record.(*record.Cursor)
 	}
 	limited := c.budget
-	limited.messages = min(c.messages, limit)
+	limited.messagesLeft = min(c.messagesLeft, limit)
 	p, err := c.plan(ctx, cand, cur, limited)
 	if err != nil {
 		return nil, err
 	}
-	p.messages += c.messages - limited.messages
+	p.messagesLeft += c.messagesLeft - limited.messagesLeft
 	return p, nil
 }
 
 // shareClaim adds the single message of a member's plan to an earlier member's claim that differs only in its messages,
-// so that the cursor needs one entry for both. This costs nothing in isolation: expired claims are redelivered in
-// smaller and smaller runs to find the message that fails, and a single message is as small as a run gets.
+// so that the cursor needs one entry for both. Sharing does not hinder the isolation of poison messages: expired claims
+// are redelivered in smaller and smaller runs to find the message that fails, and a single message is as small as a run
+// gets.
 func (p *plan) shareClaim(member *plan) {
 	if member.pass.s.separateClaims || len(member.claims) != 1 {
 		return
@@ -233,7 +235,7 @@ func (g *claimGroup) accept(p *plan) {
 	}
 }
 
-// noteFindings records what a plan has found out about its segment.
+// noteFindings records a plan's findings: the next due time, the in-flight limit, a stale map or a drained segment.
 func (g *claimGroup) noteFindings(p *plan) {
 	g.noteDue(p.nextDue)
 	g.atInFlightLimit = g.atInFlightLimit || p.atInFlightLimit
@@ -261,15 +263,15 @@ func (g *claimGroup) reserve(messages int, bytes int64) reservation {
 	}
 	for n := len(r.members) - 1; n >= 0 && r.messages < messages; n-- {
 		g.members = r.members[:n]
-		r.messages += r.members[n].messages
+		r.messages += r.members[n].messagesLeft
 	}
-	g.messages -= r.messages
-	g.bytes -= r.bytes
+	g.messagesLeft -= r.messages
+	g.bytesLeft -= r.bytes
 	return r
 }
 
 func (g *claimGroup) unreserve(r reservation) {
 	g.members = r.members
-	g.messages += r.messages
-	g.bytes += r.bytes
+	g.messagesLeft += r.messages
+	g.bytesLeft += r.bytes
 }

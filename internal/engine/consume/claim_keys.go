@@ -87,7 +87,7 @@ func (sc *scanner) blockChains(ctx context.Context, keys []keyHash, i int) error
 			lookup = append(lookup, key)
 			sc.chainChecked[key] = true
 		}
-		if len(lookup) >= min(sc.messages, meta.MaxGetKeys) {
+		if len(lookup) >= min(sc.messagesLeft, meta.MaxGetKeys) {
 			break
 		}
 	}
@@ -169,7 +169,7 @@ func (sc *scanner) keysOf(ctx context.Context, loc segment.Located, r record.Off
 	messages, bytes := int(loc.Ref.Count), loc.Ref.Bytes
 	for _, next := range v.loadedRefsFrom(loc.End()) {
 		bytes += next.Ref.Bytes
-		enough := messages >= sc.messages || sc.limitsBytes && bytes > sc.bytes
+		enough := messages >= sc.messagesLeft || sc.limitsBytes && bytes > sc.bytesLeft
 		if next.Offset >= end || len(wave) == maxKeyReadAhead || enough && len(wave) >= sc.readAhead {
 			break
 		}

@@ -21,8 +21,9 @@ const (
 	slowCount = 50 * time.Millisecond
 )
 
-// claimLeaves splits the cursor's first record if it is too large, and claims what is due in the leaves. With share it
-// leaves part of the response to the first record, and more then reports that the leaves may have more to give.
+// claimLeaves splits the cursor's first record if it is too large, and claims what is due in the leaves. If share is
+// set, it reserves part of the response for the first record, and more then reports that the leaves may have further
+// messages due.
 func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share bool) (more bool, err error) {
 	if cand.cur == nil {
 		return false, nil
@@ -32,7 +33,7 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 		return false, err
 	}
 	s.cache.raiseLeafEnd(id, cand.cur.Leaves.End)
-	if cand.inFlightElsewhere, err = s.inFlightInLeaves(ctx, g.sub, cand.cur, g.now, g.messages); err != nil {
+	if cand.inFlightElsewhere, err = s.inFlightInLeaves(ctx, g.sub, cand.cur, g.now, g.messagesLeft); err != nil {
 		return false, err
 	}
 	hasNew, err := cand.hasNewMessages(ctx, cand.cur)
@@ -63,7 +64,7 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 		}
 		return false, g.claimDueLeaves(ctx, cand)
 	}
-	reserved := g.reserve(min((g.messages+s.random(2))/2, inFirstRecord), g.bytes/2)
+	reserved := g.reserve(min((g.messagesLeft+s.random(2))/2, inFirstRecord), g.bytesLeft/2)
 	defer g.unreserve(reserved)
 	err = g.claimDueLeaves(ctx, cand)
 	return g.satisfied(), err
@@ -159,7 +160,7 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, cand *candidate, d *dueLe
 	if d.leaf != nil && roundRobin(g.sub) {
 		return g.claimChain(ctx, cand, d)
 	}
-	s, wanted := g.s, g.messages
+	s, wanted := g.s, g.messagesLeft
 	leaf, err := g.claimFromLeaf(ctx, cand, d.leaf, 0)
 	if err != nil {
 		return err
@@ -175,7 +176,7 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, cand *candidate, d *dueLe
 		at = redeliveriesDue(g.sub, leaf)
 	}
 	if at != 0 && at <= g.now { // still due, so its LeafDue records stay
-		if g.messages == wanted {
+		if g.messagesLeft == wanted {
 			cand.emptyLeaves++
 		}
 		return nil
@@ -193,13 +194,13 @@ func (g *claimGroup) claimFromLeaf(ctx context.Context, cand *candidate, leaf *r
 	if leaf == nil || leaf.Due(g.sub) == 0 {
 		return leaf, nil
 	}
-	wanted := g.messages
+	wanted := g.messagesLeft
 	elsewhere := cand.inFlightElsewhere + countAgainstLimit(g.sub, cand.cur, g.now) - countAgainstLimit(g.sub, leaf, g.now)
 	leaf, err := g.claimRecord(ctx, &candidate{seg: cand.seg, cur: leaf, view: cand.view, inFlightElsewhere: elsewhere, aheadOfLeaf: ahead})
 	if err != nil {
 		return nil, err
 	}
-	claimed := wanted - g.messages
+	claimed := wanted - g.messagesLeft
 	cand.inFlightElsewhere += claimed
 	cand.leafClaims += uint64(claimed)
 	// A leaf that holds a deferred flood can collect any number of claims, even after fairness has been turned off.
@@ -285,9 +286,9 @@ func (s *Service) nextTurn(sub *record.Subscription, due queue.Millis) queue.Mil
 }
 
 // claimChain is claimDueLeaf for a round-robin subscription. It claims from one key's chain, and then moves the chain
-// to the back of the line.
+// behind the other due chains.
 func (g *claimGroup) claimChain(ctx context.Context, cand *candidate, d *dueLeaf) error {
-	s, chain, wanted := g.s, d.chain(), g.messages
+	s, chain, wanted := g.s, d.chain(), g.messagesLeft
 	ahead, err := s.countInAncestors(ctx, g.sub, cand.ancestors, chain)
 	if err != nil {
 		return err
@@ -305,7 +306,7 @@ func (g *claimGroup) claimChain(ctx context.Context, cand *candidate, d *dueLeaf
 		}
 		return s.deleteLeafDues(ctx, d.items)
 	}
-	if dueAt <= g.now && g.messages == wanted {
+	if dueAt <= g.now && g.messagesLeft == wanted {
 		// A chain that yielded nothing keeps its place, unless so many do that they would hide the others.
 		if cand.emptyLeaves++; cand.emptyLeaves <= maxDueLeaves/2 {
 			return nil

@@ -49,7 +49,7 @@ func (s *Service) newClaimRequest(in *ClaimRequest) (claimRequest, error) {
 	return claimRequest{
 		topic: in.Topic, subscription: in.Subscription,
 		// Bodies that are not part of the response are limited only if the caller asks for that.
-		limits:     budget{messages: messages, bytes: bytes, limitsBytes: !in.ByReference || in.MaxBytes != 0},
+		limits:     budget{messagesLeft: messages, bytesLeft: bytes, limitsBytes: !in.ByReference || in.MaxBytes != 0},
 		visibility: in.Visibility, stayVisible: in.StayVisible, fifo: in.FIFO, byReference: in.ByReference, selector: in.Selector,
 	}, nil
 }
@@ -73,12 +73,12 @@ func (r *claimRequest) visibilityTimeout(sub *record.Subscription) time.Duration
 // isFIFO reports whether the request selects messages by group, as claim_fifo.go describes.
 func (r *claimRequest) isFIFO(sub *record.Subscription) bool { return r.fifo && sub.OrderedByKey() }
 
-// budget is what a response can still take.
+// budget is the remaining capacity of a response. messagesLeft and bytesLeft count down as messages are selected.
 type budget struct {
-	messages int
-	// bytes applies only if limitsBytes is set and the response is nonEmpty: the first message is taken whatever its
-	// size.
-	bytes       int64
+	messagesLeft int
+	// bytesLeft applies only if limitsBytes is set and the response is nonEmpty: the first message is taken whatever
+	// its size.
+	bytesLeft   int64
 	limitsBytes bool
 	nonEmpty    bool
 	// hasIsolated is set once the response has a piece of a run that was split after a failure, and hasExpiredFirst
@@ -92,7 +92,7 @@ type budget struct {
 
 // satisfied reports whether the response can take no more.
 func (b *budget) satisfied() bool {
-	return b.messages <= 0 || b.skipLimitReached() || b.limitsBytes && b.nonEmpty && b.bytes <= 0
+	return b.messagesLeft <= 0 || b.skipLimitReached() || b.limitsBytes && b.nonEmpty && b.bytesLeft <= 0
 }
 
 // skipLimitReached reports whether the filter has skipped as many messages as one pass may.
@@ -102,7 +102,7 @@ func (b *budget) skipLimitReached() bool { return b.skipped >= maxSkipped }
 func (b *budget) startNewSegment() { b.hasIsolated, b.hasExpiredFirst = false, false }
 
 // progress is the running total that a claimPass keeps for one request, and a claimGroup for all of its requests: the
-// budget that is left, and what the scans have found out besides messages.
+// remaining budget, and the findings of the scans other than messages.
 type progress struct {
 	m   *topics.Map
 	sub *record.Subscription
@@ -187,7 +187,7 @@ func (c *claimPass) accept(p *plan) {
 // is reported to the caller. Other errors are only logged, because one entry that cannot be promoted must not fail
 // every claim on the topic.
 func (c *claimPass) promoteDelayed(ctx context.Context) {
-	_, next, err := c.s.Delay.Promote(ctx, c.m, c.now, c.messages)
+	_, next, err := c.s.Delay.Promote(ctx, c.m, c.now, c.messagesLeft)
 	c.noteDue(next)
 	switch {
 	case err == nil:
@@ -210,8 +210,8 @@ func tooManyInFlight(sub *record.Subscription) error {
 
 func isTooManyInFlight(err error) bool { return queue.CodeOf(err) == queue.CodeTooManyInFlight }
 
-// candidate is a cursor record to claim from, with what has been read of its segment. The record is the cursor's first
-// one, except in the short-lived candidates that claimFromLeaf creates.
+// candidate is a cursor record to claim from, with a view of its segment. The record is the cursor's first one, except
+// in the short-lived candidates that claimFromLeaf creates.
 type candidate struct {
 	seg  *record.Segment
 	cur  *record.Cursor // nil if the cursor does not exist yet

@@ -12,7 +12,7 @@ import (
 
 // plan is an update of one cursor record, with the claims that it creates. Planning reads the stores but never writes.
 type plan struct {
-	// budget is what is left once the plan is written.
+	// budget is the capacity that remains once the plan is written.
 	budget
 	// pass is the request that the plan is for. It is nil in a coalesced group's plan, which has members instead.
 	pass *claimPass
@@ -54,7 +54,7 @@ type plannedClaim struct {
 	seg   *record.Segment
 	claim record.Claim
 	runs  []run
-	// revertTo is the retry that the messages become if the delivery is undone. The user sets its range.
+	// revertTo is the retry that the messages become if the delivery is undone. Its range is filled in when it is used.
 	revertTo record.Retry
 	// undelivered are retries for the messages that could not be delivered.
 	undelivered []record.Retry
@@ -105,12 +105,12 @@ func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Curso
 
 // scanWithReserve selects messages so that redeliveries leave half of the response to new messages. Each kind can use
 // what the other leaves, so neither a flood of failures nor a flood of new messages starves the other. For an odd
-// number of messages, such as one, chance decides who gets the last.
+// number of messages, such as one, a random choice decides which kind gets the last one.
 func (p *plan) scanWithReserve(ctx context.Context, due []dueEntry, hasNew bool) (*scanner, error) {
 	var o scanOptions
 	if hasNew {
-		o.reservedMessages = min((p.messages+p.pass.s.random(2))/2, p.view.countFrom(p.cur.Next))
-		o.reservedBytes = p.bytes / 2
+		o.reservedMessages = min((p.messagesLeft+p.pass.s.random(2))/2, p.view.countFrom(p.cur.Next))
+		o.reservedBytes = p.bytesLeft / 2
 	}
 	sc, err := p.scan(ctx, due, hasNew, o)
 	if err == nil && sc.hitReserve && !sc.filled { // reserve only as much as the new messages used
@@ -181,7 +181,7 @@ func (p *plan) scan(ctx context.Context, due []dueEntry, hasNew bool, o scanOpti
 	}
 
 	for _, r := range ranges {
-		if sel := r.sel; sel != nil && sel.count == 0 && (sc.mustIsolate(sel.due) || p.pass.overlaps(p.seg, sel.due)) {
+		if sel := r.sel; sel != nil && sel.count == 0 && (sc.mustIsolate(sel.due) || p.pass.needsOtherResponse(p.seg, sel.due)) {
 			r.sel = nil
 		}
 		if _, err := sc.scanRange(ctx, r.sel, r.OffsetRange); err != nil {
@@ -225,7 +225,7 @@ func (p *plan) scanNew(ctx context.Context, sc *scanner) error {
 		// Excluded messages that earlier claims deferred must not use up the limits and hide new ones.
 		sc.refsLeft, sc.skipsLeft = maxScanRefs, maxScanSkips
 	}
-	sel, at := &selection{limit: p.messages}, p.cur.Next
+	sel, at := &selection{limit: p.messagesLeft}, p.cur.Next
 	for i := 0; ; i++ {
 		flood := record.OffsetRange{Lo: queue.MaxOffset}
 		if i < len(p.floods) {
@@ -259,9 +259,9 @@ func (p *plan) scanNew(ctx context.Context, sc *scanner) error {
 	return nil
 }
 
-// overlaps reports whether d must go to another response, because this one already has a piece of the same expired
-// claim or, if the request leaves messages visible, the same messages.
-func (c *claimPass) overlaps(seg *record.Segment, d *dueEntry) bool {
+// needsOtherResponse reports whether d must go to another response, because this one already has a piece of the same
+// expired claim or, if the request leaves messages visible, the same messages.
+func (c *claimPass) needsOtherResponse(seg *record.Segment, d *dueEntry) bool {
 	if d.claim != nil && c.takenOver[d.claim.ID] && !d.keepWhole {
 		return true
 	}

@@ -119,7 +119,7 @@ type scanner struct {
 
 func newScanner(v *segmentView, now queue.Millis, b budget) *scanner {
 	return &scanner{
-		budget: b, view: v, now: now, capacity: b.messages, takeoverCapacity: b.messages,
+		budget: b, view: v, now: now, capacity: b.messagesLeft, takeoverCapacity: b.messagesLeft,
 		refsLeft: maxScanRefs, skipsLeft: maxScanSkips, readAhead: 1,
 	}
 }
@@ -176,7 +176,7 @@ func (sc *scanner) scanRef(ctx context.Context, sel *selection, loc segment.Loca
 	} else if keys, err = sc.keysOf(ctx, loc, inRef, r.Hi); err != nil {
 		return r.Lo, err
 	}
-	// The index is needed only if the ref's messages can have different fates.
+	// The index is needed only if the ref's messages may have to be handled differently from each other.
 	var entries []indexEntry
 	perMessage := filtering || loc.Ref.Count > 1 && (loc.Ref.PartlyExpired(sc.now) || sc.limitsBytes && loc.Ref.Bytes > sc.bytesFor(sel))
 	if perMessage {
@@ -251,9 +251,9 @@ func (sc *scanner) isRedelivery(sel *selection) bool {
 // bytesFor returns how many more bytes sel may take.
 func (sc *scanner) bytesFor(sel *selection) int64 {
 	if sc.isRedelivery(sel) {
-		return sc.bytes - sc.reservedBytes
+		return sc.bytesLeft - sc.reservedBytes
 	}
-	return sc.bytes
+	return sc.bytesLeft
 }
 
 // allowed returns how many more messages sel may take, whatever their size. It records which limit holds others back.
@@ -261,13 +261,13 @@ func (sc *scanner) allowed(sel *selection) int {
 	if sel == nil {
 		return 0
 	}
-	n, capacity := min(sc.messages, sel.limit), sc.capacity
+	n, capacity := min(sc.messagesLeft, sel.limit), sc.capacity
 	if sel.due != nil && sel.due.claim != nil {
 		capacity = sc.takeoverCapacity
 	}
 	if sc.isRedelivery(sel) {
-		sc.hitReserve = sc.hitReserve || n > 0 && sc.messages <= sc.reservedMessages
-		n = min(n, sc.messages-sc.reservedMessages)
+		sc.hitReserve = sc.hitReserve || n > 0 && sc.messagesLeft <= sc.reservedMessages
+		n = min(n, sc.messagesLeft-sc.reservedMessages)
 	}
 	switch {
 	case n <= 0:
@@ -285,7 +285,7 @@ func (sc *scanner) fitting(sel *selection, bytes int64) int {
 	if n == 0 || !sc.limitsBytes || !sc.nonEmpty || bytes <= available {
 		return n
 	}
-	sc.filled = available == sc.bytes
+	sc.filled = available == sc.bytesLeft
 	sc.hitReserve = sc.hitReserve || !sc.filled
 	return 0
 }
@@ -305,16 +305,16 @@ func (sc *scanner) register(sel *selection) {
 func (sc *scanner) add(sel *selection, r run) {
 	sc.register(sel)
 	n := r.Len()
-	sc.messages -= n
+	sc.messagesLeft -= n
 	sc.capacity -= n
 	sc.takeoverCapacity -= n
-	sc.bytes -= r.bytes
+	sc.bytesLeft -= r.bytes
 	sel.limit -= n
 	sel.count += n
 	if sc.sub != nil && sc.sub.MaxInFlightPerKey > 0 && r.keys[0] != noKey {
 		sc.perKey[r.keys[0]]++
 	}
-	sc.nonEmpty, sc.filled, sc.readAhead = true, sc.messages <= 0, 1
+	sc.nonEmpty, sc.filled, sc.readAhead = true, sc.messagesLeft <= 0, 1
 	if sc.quota != nil && sc.quota.use(chainNumber(r.keys[0], r.Lo)) {
 		sc.filled = true
 	}

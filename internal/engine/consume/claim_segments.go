@@ -261,7 +261,7 @@ func (s *Service) countInAncestors(ctx context.Context, sub *record.Subscription
 }
 
 // openedEarly reports whether a segment still has undrained ancestors. It must not count as drained then, because its
-// successors would stop looking at those ancestors.
+// successors would stop checking those ancestors.
 func (g *claimGroup) openedEarly(seg *record.Segment) bool {
 	if !roundRobin(g.sub) {
 		return false

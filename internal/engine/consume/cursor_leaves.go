@@ -131,7 +131,7 @@ func keysToMove(ctx context.Context, cand *candidate, now queue.Millis, minMessa
 	ranges := make(map[uint64][]record.OffsetRange, cur.InFlight())
 	weights := make(map[uint64]int)
 	var onlyInRuns []uint64 // keys that appear only in claims of several messages, oldest first
-	sc := newScanner(cand.view, now, budget{messages: queue.MaxClaimMessages})
+	sc := newScanner(cand.view, now, budget{messagesLeft: queue.MaxClaimMessages})
 	gather := func(offsets []record.OffsetRange, weight int) error {
 		return sc.eachKey(ctx, union(offsets), func(first queue.Offset, keys []keyHash) {
 			for i, key := range keys {
@@ -255,7 +255,7 @@ func (s *Service) pruneLeaf(
 func (s *Service) pruneLeafIndex(ctx context.Context, cand *candidate, notDue []meta.Item) error {
 	if len(notDue) == 0 {
 		// Without any LeafDue, everything that was in leaves is done. Record that the cursor has no leaves; if that
-		// fails, the next claim tries again.
+		// fails, the next claim retries.
 		u := emptyUpdate(cand.cur)
 		u.Split = record.Leaves{Version: cand.cur.Leaves.Version + 1}
 		if next, _ := cursorAfter(s.Meta.Apply(ctx, u)); next != nil {
@@ -263,7 +263,7 @@ func (s *Service) pruneLeafIndex(ctx context.Context, cand *candidate, notDue []
 		}
 		return nil
 	}
-	// Whoever waits for the segment to be drained should not have to wait for the LeafDue records of deleted leaves.
+	// Claims that wait for the segment to be drained should not have to wait for the LeafDue records of deleted leaves.
 	if h := cand.view.head; h == nil || !h.Sealed || cand.cur.Committed < h.Next {
 		return nil
 	}

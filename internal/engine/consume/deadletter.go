@@ -75,7 +75,7 @@ func exhaustedEntries(sub *record.Subscription, cur *record.Cursor, now queue.Mi
 // planExhausted returns up to limit exhausted messages, and the update that marks them as done. The update is nil if
 // there is nothing to do. Messages that have expired are marked as done without being moved.
 func planExhausted(ctx context.Context, from source, cur *record.Cursor, now queue.Millis, limit int) (meta.Op, []movedMessage, error) {
-	sc := newScanner(from.view, now, budget{messages: limit})
+	sc := newScanner(from.view, now, budget{messagesLeft: limit})
 	for _, d := range exhaustedEntries(from.sub, cur, now) {
 		sel := &selection{due: &d, limit: d.count}
 		for _, r := range d.ranges {

@@ -19,10 +19,10 @@ import (
 // bodies that exceed the default response size by reference. With separateClaims no two responses share a claim, so
 // that counting claims counts responses.
 func (s *Service) ForDispatcher(t Topics, separateClaims bool) *Service {
-	own := *s
-	own.Topics, own.MaxInlineBytes, own.separateClaims = t, min(s.MaxInlineBytes, queue.DefaultClaimBytes), separateClaims
-	own.batchReads = keylock.New[record.RefID]()
-	return &own
+	clone := *s
+	clone.Topics, clone.MaxInlineBytes, clone.separateClaims = t, min(s.MaxInlineBytes, queue.DefaultClaimBytes), separateClaims
+	clone.batchReads = keylock.New[record.RefID]()
+	return &clone
 }
 
 // lockBatch makes a dispatcher's claims read a batch one after another. They arrive at the same moment, so each would
@@ -40,8 +40,8 @@ func (s *Service) lockBatch(ctx context.Context, ref *record.Ref) (unlock func()
 // segment's head, the number of responses in flight, and the number of responses that the waiting messages would fill.
 // No new message is claimed between those counts and this claim.
 //
-// Unless the result has More set, nothing else is waiting, and nothing will become due except those claims. req.Wait
-// and req.Ack are ignored. Errors are as for Claim.
+// Unless the result has More set, nothing else is waiting, and nothing will become due except those claims. in.Wait and
+// in.Ack are ignored. Errors are as for Claim.
 func (s *Service) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admit func(h *record.Head, claims, waiting int) bool) (Claimed, error) {
 	declined := Claimed{More: true}
 	req, err := s.newClaimRequest(&in)
@@ -75,7 +75,7 @@ func (s *Service) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admit func(
 	if !s.separateClaims {
 		claims = cur.InFlight()
 	}
-	waiting := (cand.view.countFrom(cur.Next) + pass.messages - 1) / pass.messages
+	waiting := (cand.view.countFrom(cur.Next) + pass.messagesLeft - 1) / pass.messagesLeft
 	if head.Sealed || !onlyLiveClaims(cur, now) || !admit(head, claims, waiting) {
 		return declined, nil
 	}

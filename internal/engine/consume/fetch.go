@@ -41,10 +41,10 @@ type run struct {
 	unfiltered bool
 }
 
-// firstRecord returns the position of the run's first message in its batch.
-func (r *run) firstRecord() uint32 { return r.loc.Ref.First + uint32(r.Lo-r.loc.Offset) }
+// firstBatchRecord returns the position of the run's first message in its batch.
+func (r *run) firstBatchRecord() uint32 { return r.loc.Ref.First + uint32(r.Lo-r.loc.Offset) }
 
-// fetch is the reading of one run, and its result.
+// fetch is a run whose bodies are to be read, together with the result of that read.
 type fetch struct {
 	claim *plannedClaim // nil for a read without a claim
 	run   *run
@@ -157,7 +157,7 @@ func (s *Service) fetchRun(
 
 // readRun returns inline deliveries for a run.
 func (s *Service) readRun(ctx context.Context, r *run) (deliveries []Delivery, damaged []record.OffsetRange, err error) {
-	data, first, err := s.Log.Data(ctx, r.loc.Ref, r.firstRecord(), uint32(r.Len()))
+	data, first, err := s.Log.Data(ctx, r.loc.Ref, r.firstBatchRecord(), uint32(r.Len()))
 	if err != nil {
 		if !queue.Is(err, queue.KindCorrupt) || r.Len() == 1 {
 			return nil, nil, err
@@ -238,7 +238,7 @@ func (d *Delivery) appendPart(dst []Delivery, from, to int) []Delivery {
 
 // presignRun returns a delivery by reference for a run.
 func (s *Service) presignRun(ctx context.Context, r *run, urls *presignCache) ([]Delivery, error) {
-	d := Delivery{Offset: r.Lo, Count: r.Len(), Ref: r.loc.Ref, First: r.firstRecord()}
+	d := Delivery{Offset: r.Lo, Count: r.Len(), Ref: r.loc.Ref, First: r.firstBatchRecord()}
 	var err error
 	if r.loc.Ref.Kind == record.RefBatch {
 		var index *batch.Index

@@ -30,7 +30,7 @@ type source struct {
 	view   *segmentView
 }
 
-// movedMessage is a message on its way to another topic.
+// movedMessage is a message that is being moved to another topic.
 type movedMessage struct {
 	loc segment.Located
 	off queue.Offset

@@ -68,7 +68,7 @@ func (s *Service) Peek(ctx context.Context, req PeekRequest) (Peeked, error) {
 			page.Next = queue.MessageID{Segment: seg.ID, Offset: res.next}.String()
 			return page, nil
 		}
-		if sc.messages <= 0 && i+1 < len(segs) {
+		if sc.messagesLeft <= 0 && i+1 < len(segs) {
 			page.Next = queue.MessageID{Segment: segs[i+1].ID}.String()
 			return page, nil
 		}
@@ -263,7 +263,9 @@ func (s *Service) successors(ctx context.Context, m *topics.Map, seg *record.Seg
 
 // newReadScanner returns a scanner for reading without a claim.
 func (s *Service) newReadScanner(v *segmentView, limit int) *scanner {
-	return newScanner(v, s.Clock.Millis(), budget{messages: limit, bytes: min(queue.DefaultClaimBytes, s.MaxInlineBytes), limitsBytes: true})
+	return newScanner(v, s.Clock.Millis(), budget{
+		messagesLeft: limit, bytesLeft: min(queue.DefaultClaimBytes, s.MaxInlineBytes), limitsBytes: true,
+	})
 }
 
 // readResult is the result of readFrom.
@@ -280,7 +282,7 @@ type readResult struct {
 // readFrom reads messages starting at an offset, within the scanner's budget. The scanner's view must have its head
 // loaded.
 func (s *Service) readFrom(ctx context.Context, sc *scanner, from queue.Offset) (readResult, error) {
-	sel := &selection{limit: sc.messages}
+	sel := &selection{limit: sc.messagesLeft}
 	next, err := sc.scanRange(ctx, sel, record.OffsetRange{Lo: max(from, sc.view.start), Hi: sc.view.head.Next})
 	if err != nil {
 		return readResult{}, err

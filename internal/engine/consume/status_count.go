@@ -129,7 +129,7 @@ func (c *backlogCounter) count(ctx context.Context, ranges []unfinishedRange) er
 	return nil
 }
 
-// countPrefix counts the messages that exist from the start of r up to an end of its choice, usually that of one ref.
+// countPrefix counts the existing messages in a prefix of r, usually one ref, and returns where that prefix ends.
 func (c *backlogCounter) countPrefix(ctx context.Context, r unfinishedRange) (n, end queue.Offset, _ error) {
 	v := c.view
 	if r.state == stateInFlight && c.oldest != 0 {

@@ -216,7 +216,7 @@ func (t *Transfer) scanRecord(ctx context.Context, upTo queue.Offset) error {
 // handled.
 func (t *Transfer) routeRange(ctx context.Context, sel *selection, r record.OffsetRange) (err error) {
 	found := &selection{limit: maxExamined - t.examined}
-	sc := newScanner(t.view, t.view.now, budget{messages: found.limit})
+	sc := newScanner(t.view, t.view.now, budget{messagesLeft: found.limit})
 	sc.filter = t.req.Subscription.Filter.Headers
 	if t.Next, err = sc.scanRange(ctx, found, r); err != nil {
 		return err

@@ -204,7 +204,7 @@ func (s *Service) readIndexEntries(
 	}
 	messages := run{loc: loc, OffsetRange: r}
 	entries = make([]indexEntry, 0, r.Len())
-	for _, e := range index.EntriesOf(int(messages.firstRecord()), r.Len()) {
+	for _, e := range index.EntriesOf(int(messages.firstBatchRecord()), r.Len()) {
 		entries = append(entries, indexEntry{
 			bytes: e.BodyLen, expires: expiryOf(loc.Ref, &e.Record), slot: e.Slot, key: hashKey(e.Key), headers: e.Headers,
 		})

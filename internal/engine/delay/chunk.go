@@ -123,15 +123,15 @@ func (c *chunk) countFitting(e *record.Delayed, runs []run, indexOps int) int {
 	refs := make(map[queue.SegmentID]int)
 	bytes := len(e.Ref.Key) + len(e.Ref.Headers)
 	for i, r := range runs {
-		have, taken := 0, 0
+		usedRefs, usedBytes := 0, 0
 		if d := c.appends[r.segment.ID]; d != nil {
-			have, taken = len(d.op.Refs), d.bytes
+			usedRefs, usedBytes = len(d.op.Refs), d.bytes
 		}
 		n := refs[r.segment.ID]
-		if have+n == 0 {
+		if usedRefs+n == 0 {
 			capacity--
 		}
-		if capacity < 0 || have+n >= maxAppendRefs || have+n > 0 && taken+(n+1)*bytes > maxAppendBytes {
+		if capacity < 0 || usedRefs+n >= maxAppendRefs || usedRefs+n > 0 && usedBytes+(n+1)*bytes > maxAppendBytes {
 			return i
 		}
 		refs[r.segment.ID] = n + 1

@@ -16,8 +16,8 @@ type promotionResult struct {
 }
 
 // promoteCoalesced promotes due messages of a topic, together with the other callers in this process. One promotion
-// runs at a time for each topic. Callers that arrive meanwhile share the next one, which promotes the sum of what they
-// want. They never join one that has begun, because its query may precede the entries that they know of.
+// runs at a time for each topic. Callers that arrive meanwhile share the next one, whose quota is the sum of theirs.
+// They never join one that has begun, because its query may precede the entries that they know of.
 //
 // It differs from keylock.Group in that the work runs on a goroutine of its own, so every caller can leave when its
 // context ends.
@@ -40,7 +40,7 @@ func (s *Service) promoteCoalesced(ctx context.Context, m *topics.Map, now queue
 			p := promotion{service: s, topic: m, quota: s.takeWanted(key), promotionResult: promotionResult{now: now}}
 			err = p.run(ctx)
 			if queue.Is(err, queue.KindCanceled) && ctx.Err() != nil {
-				// The promotion has timed out. Canceled would tell the callers that they went away.
+				// The promotion has timed out. Canceled would wrongly imply that the callers' contexts have ended.
 				err = &queue.Error{
 					Op: "promote", Subject: m.Name, Kind: queue.KindUnavailable, Err: err,
 					Message: fmt.Sprintf("the stores did not respond within %v", promoteTimeout),
@@ -63,7 +63,7 @@ func (s *Service) promoteCoalesced(ctx context.Context, m *topics.Map, now queue
 	return total, 0, &queue.Error{Op: "promote", Subject: m.Name, Kind: queue.KindCanceled, Err: context.Cause(ctx)}
 }
 
-// addWanted adds to what the next promotion of a topic is to promote.
+// addWanted adds to the quota of a topic's next promotion.
 func (s *Service) addWanted(topic string, more quota) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -71,7 +71,7 @@ func (s *Service) addWanted(topic string, more quota) {
 	s.wanted[topic] = quota{sum.messages + more.messages, sum.skipProbe || more.skipProbe}
 }
 
-// takeWanted returns what a promotion is to promote, and resets it.
+// takeWanted returns the quota of a topic's next promotion, and resets it.
 func (s *Service) takeWanted(topic string) quota {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -43,14 +43,14 @@ func (s *Service) Edit(ctx context.Context, topic string, id queue.DelayedID, e 
 	}
 	var unknownErr error
 	for n := range maxAttempts {
-		p, err := s.find(ctx, m, id)
+		loc, err := s.find(ctx, m, id)
 		if err != nil {
 			if unknownErr != nil && queue.CodeOf(err) == queue.CodeAlreadyPromoted {
 				return Message{}, unknownErr
 			}
 			return Message{}, err
 		}
-		moved, err := s.applyEdit(ctx, m, id, p, e)
+		moved, err := s.applyEdit(ctx, m, id, loc, e)
 		switch {
 		case err == nil:
 			return s.readMessage(ctx, moved, 0, nil, false), nil
@@ -99,9 +99,9 @@ func isTransient(err error) bool {
 	}
 }
 
-// applyEdit makes one attempt to edit the message at p.
-func (s *Service) applyEdit(ctx context.Context, m *topics.Map, id queue.DelayedID, p location, e Edit) (*record.Delayed, error) {
-	next, payload, err := s.editedEntry(ctx, m, id, p, e)
+// applyEdit makes one attempt to edit the message at loc.
+func (s *Service) applyEdit(ctx context.Context, m *topics.Map, id queue.DelayedID, loc location, e Edit) (*record.Delayed, error) {
+	next, payload, err := s.editedEntry(ctx, m, id, loc, e)
 	if err == nil {
 		err = s.Topics.ExpectDelayed(ctx, m, next.Visible)
 	}
@@ -112,17 +112,17 @@ func (s *Service) applyEdit(ctx context.Context, m *topics.Map, id queue.Delayed
 	forward := &record.Forward{Topic: m.ID(), Home: id, Visible: next.Visible, Entry: next.ID}
 	var ops []meta.Op
 	switch {
-	case p.entry.Home == nil:
-		ops = append(ops, s.markRemoved(p), put, meta.Put{Record: forward, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
-	case next.Visible == p.entry.Visible:
-		next.ID, next.Shard = p.entry.ID, p.entry.Shard
-		put.If = meta.At(p.version)
+	case loc.entry.Home == nil:
+		ops = append(ops, s.markRemoved(loc), put, meta.Put{Record: forward, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
+	case next.Visible == loc.entry.Visible:
+		next.ID, next.Shard = loc.entry.ID, loc.entry.Shard
+		put.If = meta.At(loc.version)
 		ops = append(ops, put)
 	default:
 		// The forward needs no condition, because whoever changes it changes the entry in the same transaction.
-		ops = append(ops, s.markRemoved(p), put, meta.Put{Record: forward, Version: meta.NewVersion(s.IDs)})
+		ops = append(ops, s.markRemoved(loc), put, meta.Put{Record: forward, Version: meta.NewVersion(s.IDs)})
 	}
-	if old := refOf(p.entry, int(p.index), 1); next.Ref.Object != old.Object {
+	if old := refOf(loc.entry, int(loc.index), 1); next.Ref.Object != old.Object {
 		ops = append(ops, record.PutGarbage(s.Clock.Millis(), s.IDs, old.Owned()))
 		if !next.Ref.Inline {
 			// If this process has stalled for hours, the orphan sweep may have deleted the new object.
@@ -141,23 +141,23 @@ func (s *Service) applyEdit(ctx context.Context, m *topics.Map, id queue.Delayed
 
 // removeMessage returns the op that removes a message from its entry, or deletes the entry if that was its last
 // message.
-func (s *Service) removeMessage(p location) meta.Op {
-	if len(p.entry.Removed)+1 >= len(p.entry.Slots) {
-		return meta.Delete{Key: p.entry.Key(), If: meta.At(p.version), Kind: p.entry.Kind()}
+func (s *Service) removeMessage(loc location) meta.Op {
+	if len(loc.entry.Removed)+1 >= len(loc.entry.Slots) {
+		return meta.Delete{Key: loc.entry.Key(), If: meta.At(loc.version), Kind: loc.entry.Kind()}
 	}
-	return s.markRemoved(p)
+	return s.markRemoved(loc)
 }
 
 // markRemoved returns the op that marks a message as removed from its entry. An emptied entry stays until it is due and
 // a promotion deletes it, so an edit needs no permission to delete. An emptied entry loses its Home, so that its
 // promotion leaves the forward alone.
-func (s *Service) markRemoved(p location) meta.Op {
-	rest := *p.entry
-	rest.Removed = withRemoved(rest.Removed, p.index)
+func (s *Service) markRemoved(loc location) meta.Op {
+	rest := *loc.entry
+	rest.Removed = withRemoved(rest.Removed, loc.index)
 	if len(rest.Removed) >= len(rest.Slots) {
 		rest.Home = nil
 	}
-	return meta.Put{Record: &rest, If: meta.At(p.version), Version: meta.NewVersion(s.IDs)}
+	return meta.Put{Record: &rest, If: meta.At(loc.version), Version: meta.NewVersion(s.IDs)}
 }
 
 // Cancel removes a message that has not been promoted, so that it never becomes claimable. The compactor deletes its
@@ -171,13 +171,13 @@ func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID) 
 	}
 	var writeErr error
 	for n := range maxAttempts {
-		p, err := s.find(ctx, m, id)
+		loc, err := s.find(ctx, m, id)
 		if err != nil {
 			return cancelResult(err, writeErr, id.Visible > s.Clock.Millis().Add(clockSlack))
 		}
-		ref := refOf(p.entry, int(p.index), 1)
-		ops := []meta.Op{s.removeMessage(p), record.PutGarbage(s.Clock.Millis(), s.IDs, ref.Owned())}
-		if p.entry.Home != nil {
+		ref := refOf(loc.entry, int(loc.index), 1)
+		ops := []meta.Op{s.removeMessage(loc), record.PutGarbage(s.Clock.Millis(), s.IDs, ref.Owned())}
+		if loc.entry.Home != nil {
 			ops = append(ops, meta.Delete{Key: record.ForwardKey(m.ID(), id), Kind: meta.KindForward})
 		}
 		_, err = s.Meta.Transact(ctx, ops)
@@ -224,12 +224,12 @@ func cancelResult(findErr, writeErr error, early bool) error {
 // editedEntry returns the entry that an edit moves a message to. It stores large new bytes in the blob store. Small
 // ones are returned as a payload, to be written with the entry.
 func (s *Service) editedEntry(
-	ctx context.Context, m *topics.Map, id queue.DelayedID, p location, e Edit,
+	ctx context.Context, m *topics.Map, id queue.DelayedID, loc location, e Edit,
 ) (*record.Delayed, *record.Payload, error) {
-	i := int(p.index)
+	i := int(loc.index)
 	next := &record.Delayed{
-		Topic: p.entry.Topic, Visible: p.entry.Visible, ID: s.IDs.Entry(),
-		Ref: refOf(p.entry, i, 1), Slots: []queue.Slot{p.entry.Slots[i]}, Home: &id, Purges: p.entry.Purges,
+		Topic: loc.entry.Topic, Visible: loc.entry.Visible, ID: s.IDs.Entry(),
+		Ref: refOf(loc.entry, i, 1), Slots: []queue.Slot{loc.entry.Slots[i]}, Home: &id, Purges: loc.entry.Purges,
 	}
 	next.Shard = record.DelayShard(next.ID, m.Topic.DelayShards)
 	if e.Delay != nil {

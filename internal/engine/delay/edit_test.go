@@ -252,7 +252,7 @@ func TestCancellingLastMessageDeletesEntry(t *testing.T) {
 }
 
 // A message that is edited to be visible sooner leaves a tombstone from its promotion until its original visible time.
-// Without it, a late edit would be told that the message never existed.
+// Without it, a late edit would report that the message never existed.
 func TestEarlyPromotionLeavesTombstone(t *testing.T) {
 	f := newFixture(t, delayedTopic(1))
 	ids := f.put(t, entrySpec{visible: f.in(60), name: "a"})

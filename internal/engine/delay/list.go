@@ -51,14 +51,14 @@ type ListOptions struct {
 // last. It includes messages that are due but not yet promoted. A topic that was never delayed costs no store call.
 //
 // Errors: NotFound with CodeTopicNotFound; Invalid for the options; those of the store.
-func (s *Service) List(ctx context.Context, topic string, l ListOptions) ([]Message, string, error) {
-	if l.Limit < 1 || l.Limit > queue.MaxPageSize {
+func (s *Service) List(ctx context.Context, topic string, opts ListOptions) ([]Message, string, error) {
+	if opts.Limit < 1 || opts.Limit > queue.MaxPageSize {
 		return nil, "", queue.Invalid("limit", queue.MaxPageSize, "must be 1 to %d", queue.MaxPageSize)
 	}
 	var after queue.DelayedID
-	if l.Cursor != "" {
+	if opts.Cursor != "" {
 		var err error
-		if after, err = queue.ParseDelayedID(l.Cursor); err != nil {
+		if after, err = queue.ParseDelayedID(opts.Cursor); err != nil {
 			return nil, "", queue.Invalid("cursor", nil, "was not returned by a listing")
 		}
 	}
@@ -66,11 +66,11 @@ func (s *Service) List(ctx context.Context, topic string, l ListOptions) ([]Mess
 	if err != nil || !m.Topic.EverDelayed() {
 		return nil, "", err
 	}
-	q := meta.Range{To: record.DelayedEnd, Limit: min(l.Limit, scanSize)}
-	if l.Cursor != "" {
+	q := meta.Range{To: record.DelayedEnd, Limit: min(opts.Limit, scanSize)}
+	if opts.Cursor != "" {
 		q.From = record.DelayedSK(after.Visible, after.Entry)
 	}
-	page := pageBuilder{service: s, ListOptions: l, after: after}
+	page := pageBuilder{service: s, ListOptions: opts, after: after}
 	for {
 		items, err := record.QueryDelayed(ctx, s.Meta, m.ID(), m.Topic.DelayShards, q)
 		if err != nil {
@@ -136,14 +136,14 @@ func (s *Service) Get(ctx context.Context, topic string, id queue.DelayedID) (Me
 	if err != nil {
 		return Message{}, err
 	}
-	p, err := s.find(ctx, m, id)
+	loc, err := s.find(ctx, m, id)
 	if err != nil {
 		return Message{}, err
 	}
-	if p.entry.Ref.Expired(s.Clock.Millis()) {
+	if loc.entry.Ref.Expired(s.Clock.Millis()) {
 		return Message{}, errUnknownID(id)
 	}
-	msg := s.readMessage(ctx, p.entry, p.index, nil, true)
+	msg := s.readMessage(ctx, loc.entry, loc.index, nil, true)
 	return msg, msg.Err
 }
 
@@ -248,8 +248,8 @@ func (s *Service) tally(ctx context.Context, m *topics.Map, q meta.Range, limit 
 // samples is the number of intervals into which Estimate divides the time that it does not count.
 const samples = 100
 
-// Estimate counts the waiting messages exactly up to limit. Beyond that, it estimates those that become visible by
-// until from samples, which together hold about limit messages again.
+// Estimate counts the waiting messages exactly up to limit. Beyond that, it samples the index to estimate the messages
+// that become visible no later than until. The samples together hold about limit further messages.
 func (s *Service) Estimate(ctx context.Context, m *topics.Map, limit int, until queue.Millis) (int, error) {
 	if !m.Topic.EverDelayed() {
 		return 0, nil

@@ -42,7 +42,7 @@ func (s *Service) Promote(ctx context.Context, m *topics.Map, now queue.Millis, 
 	return promoted, next, err
 }
 
-// quota says how much a promotion is to promote. It stops earlier if nothing more is due.
+// quota is the number of messages after which a promotion stops. The promotion stops earlier if nothing more is due.
 type quota struct {
 	messages int
 	// skipProbe says that an earlier promotion has left due messages, so the first read should be a full one.
@@ -262,7 +262,7 @@ func (p *promotion) onConditionFailed(ctx context.Context, c *chunk, due []*dueE
 		return nil, errReread
 	}
 	switch r.Reason {
-	case meta.ReasonTrim, meta.ReasonExists: // another writer has appended to a head that the chunk took for empty
+	case meta.ReasonTrim, meta.ReasonExists: // another writer has appended to a head that the chunk assumed to be empty
 		return due, nil
 	case meta.ReasonTailFull:
 		if h, ok := r.Current.Record.(*record.Head); ok {

@@ -61,7 +61,7 @@ type Service struct {
 	remaining chan *topics.Map
 
 	mu sync.Mutex // guards wanted
-	// wanted has, by topic, what the callers of the next promotion ask for in total.
+	// wanted holds, by topic, the total quota that the callers of the next promotion have requested.
 	wanted map[string]quota
 }
 

@@ -150,7 +150,7 @@ func (s *Service) PromoteDue(ctx context.Context, t *DueTracker) (promoted int, 
 	return promoted, errors.Join(errs...)
 }
 
-// Rescan is PromoteAll, and also tells the tracker of all topics and their next due times.
+// Rescan is like PromoteAll, and also records all topics and their next due times in the tracker.
 func (s *Service) Rescan(ctx context.Context, t *DueTracker) (promoted int, err error) {
 	t.beginRescan()
 	promoted, err = s.eachTopic(ctx, func(id queue.TopicID, name string) (int, error) {

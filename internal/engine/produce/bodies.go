@@ -75,7 +75,7 @@ func newPayload(a *attempt, p *plan) *record.Payload {
 }
 
 // putPayload writes a payload record. An existing record with the same id has the same bytes, whichever attempt wrote
-// it. So an unknown outcome needs no read: sending the put again settles it.
+// it. So an unknown outcome needs no read: resending the put resolves it.
 func putPayload(ctx context.Context, a *attempt, payload *record.Payload) error {
 	put := meta.Put{Record: payload, If: meta.Absent(), Version: meta.NewVersion(a.IDs)}
 	_, err := a.Meta.Apply(ctx, put)
@@ -110,10 +110,10 @@ func setLocation(p *plan, object string, inline bool) {
 	}
 }
 
-// setOwnerCounts sets Total in each batch's ref: the number of messages that keep the object alive, so that whoever
-// drops the last of them can tell (docs/internals/decisions/0007). For the plan's object these are all accepted
-// messages. An upload can be submitted several times, so each submission counts its own messages under an object
-// reference.
+// setOwnerCounts sets Total in each batch's ref: the number of messages that keep the object alive, so that the
+// compactor can detect when the last of them is dropped (docs/internals/decisions/0007). For the plan's object these
+// are all accepted messages. An upload can be submitted several times, so each submission counts its own messages under
+// an object reference.
 func setOwnerCounts(p *plan) {
 	accepted := make(map[*encodedBatch]uint32)
 	for _, pt := range slices.Concat(p.immediate, p.delayed) {

@@ -23,7 +23,7 @@ import (
 //
 // A request works in rounds. Each round reads the records of the ids, reports the messages that are already stored as
 // duplicates, and then reserves the other ids and commits their messages (dedup_round.go). Another round follows if the
-// request loses a race or meets a split.
+// request loses a race or a segment is split.
 
 const (
 	maxDedupRounds = 12

@@ -117,7 +117,7 @@ func (r *dedupRound) run(ctx context.Context) error {
 
 func (r *dedupRound) delayedWriter() delayedWriter { return delayedWriter{r.attempt, r.plan} }
 
-// ignoreIfRecoverable returns nil for a lost race or an unknown outcome, which the next round sorts out.
+// ignoreIfRecoverable returns nil for a lost race or an unknown outcome, which the next round resolves.
 func ignoreIfRecoverable(err error) error {
 	if _, failed := meta.AsConditionFailed(err); failed || queue.Is(err, queue.KindOutcomeUnknown) {
 		return nil

@@ -30,7 +30,7 @@ func (w delayedWriter) put(ctx context.Context, idem idempotency) error {
 	return idem.putDelayed(ctx, w.plan)
 }
 
-// announce records in the topic until when entries may be waiting, so that claims look for them. It fails if the topic
+// announce records in the topic until when entries may be waiting, so that claims check for them. It fails if the topic
 // no longer admits the request, unless that may be a retry whose entries are written already.
 func (w delayedWriter) announce(ctx context.Context) error {
 	if w.Clock.Millis() > w.deadline {
@@ -124,14 +124,15 @@ func (w delayedWriter) putTracked(ctx context.Context, tracker *attemptRecord, e
 			return tracker.write(ctx, w.attempt, &next, w.newEntries(from, progress.Put)...)
 		})
 		if err == nil {
-			// Nothing is withdrawn, because another attempt may have reported these entries. A retry learns their fate.
+			// Nothing is withdrawn, because another attempt may have reported these entries. A retry reports whether
+			// they will be promoted.
 			err = w.confirm(ctx, nil)
 		}
 		if failed, ok := meta.AsConditionFailed(err); ok {
 			err = errConcurrentAttempt(w.topic.Name, failed)
 		}
 		if from > 0 && queue.Retryable(err) {
-			// The caller must not be told that nothing has changed.
+			// Earlier transactions have committed, so the error must not imply that nothing was stored.
 			err = &queue.Error{
 				Op: "produce", Subject: w.topic.Name, Kind: queue.KindOutcomeUnknown, Err: err,
 				Message: "some of the messages are stored; a retry with the same sequence or Idempotency-Key stores the rest",
@@ -190,8 +191,8 @@ func (w delayedWriter) addShardsIfThrottled(ctx context.Context, write func() er
 
 // confirm returns nil if the entries that were just written came before any seal, fence or deletion of the topic.
 //
-// If they came too late, confirm tries to withdraw the given entries, so that it can reject the request outright. Their
-// bodies are later swept as orphans. Entries that stay may be promoted, so the outcome is then unknown.
+// If they came too late, confirm attempts to withdraw the given entries, so that it can reject the request outright.
+// Their bodies are later swept as orphans. Entries that stay may be promoted, so the outcome is then unknown.
 func (w delayedWriter) confirm(ctx context.Context, withdrawable []meta.Op) error {
 	cause := w.recheckAdmission(ctx)
 	if cause == nil {
@@ -203,7 +204,7 @@ func (w delayedWriter) confirm(ctx context.Context, withdrawable []meta.Op) erro
 	return errPossiblyLate(w.topic.Name, cause)
 }
 
-// withdraw marks all messages of the entries as removed, provided that nobody has touched the entries.
+// withdraw marks all messages of the entries as removed, provided that the entries are unchanged.
 func (w delayedWriter) withdraw(ctx context.Context, entries []meta.Op) error {
 	ops := make([]meta.Op, len(entries))
 	for i, op := range entries {
@@ -219,8 +220,8 @@ func (w delayedWriter) withdraw(ctx context.Context, entries []meta.Op) error {
 	return err
 }
 
-// replay sets the results of a request that is not admitted, of whose entries earlier attempts have written the given
-// number. Those entries may have come too late for a seal, and their attempt may have stopped before it noticed.
+// replay sets the results of a request that is not admitted. written is the number of entries that earlier attempts
+// wrote. Those entries may have come too late for a seal, and their attempt may have stopped before it noticed.
 func (w delayedWriter) replay(ctx context.Context, written int) error {
 	parts := w.plan.delayed
 	w.plan.fail(parts[written:], w.admissionErr())
@@ -269,7 +270,8 @@ type delayedProgress struct {
 	Digest string `json:"digest"`
 }
 
-// resume adopts the progress that an earlier attempt has stored. It returns false if that is of other messages.
+// resume adopts the progress that an earlier attempt has stored. It returns false if that progress belongs to different
+// messages.
 func (p *delayedProgress) resume(stored []byte, parts []part) bool {
 	if stored[0] == '[' {
 		return p.resumeLegacy(stored, parts)

@@ -11,8 +11,8 @@ import (
 // A retry of an idempotent request still gets the results of the messages that an earlier attempt stored before the
 // seal or fence (docs/internals/decisions/0038).
 //
-// The checks here use the attempt's map, which may be stale. The heads have the last word: they reject an append with
-// an old fence epoch.
+// The checks here use the attempt's map, which may be stale. The heads are authoritative: they reject an append with an
+// old fence epoch.
 
 // admissionErr returns the reason why the topic does not admit the request, or nil if it does.
 func (a *attempt) admissionErr() error { return a.topic.CheckWriter("produce", a.req.fencingToken) }

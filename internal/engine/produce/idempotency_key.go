@@ -99,15 +99,16 @@ func (k *idempotencyKey) skipCommitted(ctx context.Context, p *plan, parts []par
 // sequence returns nil. The heads recognize a repeated append by its refs.
 func (k *idempotencyKey) sequence(*plan, int) *record.Sequence { return nil }
 
-// finish stores the result in the attempt record. If a retry could do better, it clears the deadline instead, so that
-// the next attempt can begin at once. That is safe because all store calls of this attempt have returned.
+// finish stores the result in the attempt record. If a retry could store messages that have failed, it clears the
+// deadline instead, so that the next attempt can begin at once. That is safe because all store calls of this attempt
+// have returned.
 //
 // A failure of either write is ignored. A retry then takes over after the deadline, and finds the messages by the
 // nonce.
 func (k *idempotencyKey) finish(ctx context.Context, result Result, err error) {
 	next := *k.current
-	mayImprove := func(run Run) bool { return queue.Retryable(run.Err) || queue.Is(run.Err, queue.KindFenced) }
-	if err != nil || slices.ContainsFunc(result.Runs, mayImprove) {
+	worthRetrying := func(run Run) bool { return queue.Retryable(run.Err) || queue.Is(run.Err, queue.KindFenced) }
+	if err != nil || slices.ContainsFunc(result.Runs, worthRetrying) {
 		next.Deadline = 0
 		ctx = context.WithoutCancel(ctx)
 	} else if next.Response, err = encodeResult(result); err != nil {

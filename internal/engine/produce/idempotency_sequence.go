@@ -246,7 +246,7 @@ func (s *producerSequence) isBarrier(name record.Producer) bool {
 	return isPlain && name.Sequence == s.number && name.Count == 0
 }
 
-// appendPastBarrier handles the n-th write to a segment, which has met a barrier. It repeats the commit under another
+// appendPastBarrier handles the n-th write to a segment, which has hit a barrier. It repeats the commit under another
 // name if the whole request is to be appended, and fails as onBarrier does otherwise.
 func (s *producerSequence) appendPastBarrier(ctx context.Context, p *plan, commit segment.Commit, n int) (segment.Committed, error) {
 	if !s.appendsAll() {
@@ -264,7 +264,7 @@ func (s *producerSequence) onBarrier(p *plan) error {
 		return errSequenceReused(s.a.topic.Name)
 	}
 	s.sawBarrier.Store(true)
-	p.metBarrier.Store(true)
+	p.hitBarrier.Store(true)
 	return errConcurrentAttempt(s.a.topic.Name, nil)
 }
 

@@ -47,9 +47,9 @@ type plan struct {
 	// barrierOnly says that the appends carry no refs, and only set sequence barriers (see
 	// producerSequence.setBarriers).
 	barrierOnly bool
-	// metBarrier is set if an append finds a sequence barrier of another attempt. The request must then be planned
+	// hitBarrier is set if an append finds a sequence barrier of another attempt. The request must then be planned
 	// again.
-	metBarrier atomic.Bool
+	hitBarrier atomic.Bool
 }
 
 // encodedBatch is a range of bytes that holds messages: an encoded batch, or the uploaded body of a single message.

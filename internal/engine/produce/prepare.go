@@ -40,8 +40,8 @@ func (s *Service) Prepare(topic *topics.Map, message Message) (record.Append, er
 	}, nil
 }
 
-// AfterCommit takes the result of a prepared append. It wakes long polls, counts the message, and rolls the head if
-// needed.
+// AfterCommit must be called with the result of a prepared append. It wakes long polls, counts the message, and rolls
+// the head if needed.
 func (s *Service) AfterCommit(ctx context.Context, topic *topics.Map, result meta.Result) {
 	s.Hub.Signal(topic.ID())
 	if s.Produced != nil {

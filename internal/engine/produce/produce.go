@@ -40,7 +40,7 @@ const (
 	// maxReroutes bounds how often a request follows a change of its link or of the topic's segments.
 	maxReroutes = 5
 	// maxPlans bounds how often an attempt is planned. Only a producer's request is planned again, and only after a
-	// config change: when it meets a sequence barrier, loses the race for its attempt record, or sets a barrier too
+	// config change: when it hits a sequence barrier, loses the race for its attempt record, or sets a barrier too
 	// late.
 	maxPlans = 5
 )
@@ -239,7 +239,7 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 		}
 		awaitRolls(ctx, rolls)
 		appender{a, p, idem, payload}.append(ctx, p.immediate)
-		if p.metBarrier.Load() {
+		if p.hitBarrier.Load() {
 			continue
 		}
 		a.Hub.Signal(a.topic.ID()) // wakes the long polls of this process

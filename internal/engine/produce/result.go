@@ -33,7 +33,7 @@ type Run struct {
 	Duplicate bool
 	// OtherScope says that the originals were produced with the opposite DedupPerKey.
 	OtherScope bool
-	// Err is set if the messages failed. Then only First and Count are set besides.
+	// Err is set if the messages failed. The only other fields that are set then are First and Count.
 	Err error
 }
 

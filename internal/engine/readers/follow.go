@@ -128,12 +128,12 @@ func (s *Service) Poll(ctx context.Context, t Topic, offsets map[queue.SegmentID
 	}
 	end, n := s.Clock().Add(wait), time.Duration(max(1, len(offsets)))
 	for interval := firstPollInterval; ; interval = min(2*interval, n*pollIntervalPerSegment, maxPollInterval) {
-		signal, leave := s.Hub.Wait(t.ID)
+		signal, unsubscribe := s.Hub.Wait(t.ID)
 		updates, err := s.checkSegments(ctx, t, offsets)
 		left := end.Sub(s.Clock())
 		minGap := min(n*minPollGapPerSegment, left)
 		again := err == nil && len(updates) == 0 && left > 0 && s.sleep(ctx, nil, minGap) && s.sleep(ctx, signal, min(interval, left-minGap))
-		leave()
+		unsubscribe()
 		if ctx.Err() != nil && err == nil {
 			return nil, canceled(ctx)
 		}

@@ -76,11 +76,11 @@ func (g *group) member(id string) *Member {
 	return nil
 }
 
-// release ends the member's leases that ends selects, and keeps their checkpoints in the group's record.
-func (g *group) release(m *Member, ends func(queue.SegmentID) bool) {
+// release ends the member's leases whose segments match, and keeps their checkpoints in the group's record.
+func (g *group) release(m *Member, match func(queue.SegmentID) bool) {
 	offsets := make(map[queue.SegmentID]queue.Offset)
 	m.Leases = slices.DeleteFunc(slices.Clone(m.Leases), func(l record.SegmentLease) bool {
-		if !ends(l.Segment) {
+		if !match(l.Segment) {
 			return false
 		}
 		offsets[l.Segment], g.changed = l.Offset, true
@@ -137,8 +137,8 @@ func (g *group) acquire(self *Member) {
 }
 
 // put returns a put that is conditional on *version (0 means absent), and sets *version to the new version.
-func (s *Service) put(record meta.Record, version *meta.Version) meta.Put {
-	put := meta.Put{Record: record, If: meta.At(*version), Version: meta.NewVersion(s.IDs)}
+func (s *Service) put(rec meta.Record, version *meta.Version) meta.Put {
+	put := meta.Put{Record: rec, If: meta.At(*version), Version: meta.NewVersion(s.IDs)}
 	if *version == 0 {
 		put.If = meta.Absent()
 	}

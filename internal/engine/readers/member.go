@@ -66,7 +66,7 @@ func (s *Service) Join(ctx context.Context, req JoinRequest) (out Assignment, _ 
 	if err := cmp.Or(validateNames(req.Group, req.Member), queue.Within("lease", req.Lease, queue.MinReaderLease, queue.MaxReaderLease)); err != nil {
 		return out, err
 	}
-	m, err := s.Topics.Reload(ctx, req.Topic) // another process may have told the caller that the topic was replaced
+	m, err := s.Topics.Reload(ctx, req.Topic) // the caller may already know that the topic was replaced
 	if err != nil {
 		return out, err
 	}

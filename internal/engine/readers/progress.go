@@ -156,13 +156,13 @@ func (p *progress) ready() (out []record.PendingSegment) {
 
 // heads reads the heads of distinct segments. Segments that retention has removed are missing from the result.
 func (p *progress) heads(ctx context.Context, ids []queue.SegmentID) (map[queue.SegmentID]*record.Head, error) {
-	for again := false; ; again = true {
+	for reloaded := false; ; reloaded = true {
 		segs, err := p.m.FindEach(ctx, ids)
 		if err != nil {
 			return nil, err
 		}
 		heads, err := p.s.Topics.Heads(ctx, p.m, segs)
-		if !again && (len(segs) < len(ids) || queue.Is(err, queue.KindCorrupt)) { // perhaps created or removed since the Map was read
+		if !reloaded && (len(segs) < len(ids) || queue.Is(err, queue.KindCorrupt)) { // perhaps created or removed since the Map was read
 			if err := p.reload(ctx); err != nil {
 				return nil, err
 			}

@@ -41,7 +41,7 @@ type candidate struct {
 
 // originTopic returns the name and ID of the topic in which a message failed at the given time, or the zero Name if the
 // message cannot go back.
-func (j *job) originTopic(ctx context.Context, from origin, failed queue.Millis) (_ record.Name, err error) {
+func (j *job) originTopic(ctx context.Context, from origin, failedAt queue.Millis) (_ record.Name, err error) {
 	found, known := j.routes.origins[from]
 	if !known {
 		if found, err = j.candidates(ctx, from); err != nil {
@@ -53,10 +53,10 @@ func (j *job) originTopic(ctx context.Context, from origin, failed queue.Millis)
 		j.routes.origins[from] = found
 	}
 	if len(found) > 1 {
-		if i := slices.IndexFunc(found, func(c candidate) bool { return c.namedSince != 0 && c.namedSince <= failed }); i >= 0 {
+		if i := slices.IndexFunc(found, func(c candidate) bool { return c.namedSince != 0 && c.namedSince <= failedAt }); i >= 0 {
 			return found[i].Name, nil
 		}
-		if found = slices.DeleteFunc(slices.Clone(found), func(c candidate) bool { return c.Created > failed }); len(found) != 1 {
+		if found = slices.DeleteFunc(slices.Clone(found), func(c candidate) bool { return c.Created > failedAt }); len(found) != 1 {
 			return record.Name{}, &permanentError{queue.CodeConflict, fmt.Sprintf(
 				"several topics may have been called %q when the message failed; name a topic to move the message to", from.topic)}
 		}

@@ -35,21 +35,21 @@ const mapTTLMillis = 2000
 
 // route returns the destination of a message. If the message is not to be moved, it returns the zero Destination and
 // counts the message in r.
-func (j *job) route(ctx context.Context, r *record.Redrive, o *consume.TransferCandidate) (to consume.Destination, err error) {
+func (j *job) route(ctx context.Context, r *record.Redrive, msg *consume.TransferCandidate) (to consume.Destination, err error) {
 	switch {
-	case o.Unreadable:
+	case msg.Unreadable:
 		err = &permanentError{queue.CodeCorrupt, "the key and headers of the message cannot be read"}
-	case !matches(&r.Filter, o):
+	case !matches(&r.Filter, msg):
 		r.Unmatched++
 	case r.ToID == "":
-		to, err = j.routeToOrigin(ctx, o)
+		to, err = j.routeToOrigin(ctx, msg)
 	default:
 		if to.Topic, err = j.openDestination(ctx, r.To, r.ToID); err != nil {
 			return to, err // ends the redrive: no other message could go there either
 		}
 	}
 	if err == nil && to.Topic != nil {
-		err = checkRecipients(ctx, o, to)
+		err = checkRecipients(ctx, msg, to)
 	}
 	if cause, skipped := errors.AsType[*permanentError](err); skipped {
 		r.Skipped, r.Cause, r.Reason = r.Skipped+1, cause.code, cause.text
@@ -60,18 +60,18 @@ func (j *job) route(ctx context.Context, r *record.Redrive, o *consume.TransferC
 
 // routeToOrigin returns the subscription in which a message failed, or an error that explains why the message cannot go
 // back there.
-func (j *job) routeToOrigin(ctx context.Context, o *consume.TransferCandidate) (to consume.Destination, err error) {
+func (j *job) routeToOrigin(ctx context.Context, msg *consume.TransferCandidate) (to consume.Destination, err error) {
 	var from origin
-	from.topic, _ = o.Labels.Get(queue.HeaderDeadSourceTopic)
-	from.subscription, _ = o.Labels.Get(queue.HeaderDeadSubscription)
-	text, _ := o.Labels.Get(queue.HeaderDeadSourceID)
+	from.topic, _ = msg.Labels.Get(queue.HeaderDeadSourceTopic)
+	from.subscription, _ = msg.Labels.Get(queue.HeaderDeadSubscription)
+	text, _ := msg.Labels.Get(queue.HeaderDeadSourceID)
 	if id, err := queue.ParseMessageID(text); err == nil { // the ID of a delayed message names no segment
 		from.segment = id.Segment
 	}
 	if named := queue.ValidateTopicName("", from.topic) == nil && queue.ValidateSubscriptionName("", from.subscription) == nil; !named {
 		return to, &permanentError{queue.CodeInvalidArgument, "the message is not a dead letter; name a topic to move it to"}
 	}
-	found, err := j.originTopic(ctx, from, o.Visible)
+	found, err := j.originTopic(ctx, from, msg.Visible)
 	if err != nil {
 		return to, err
 	}
@@ -122,18 +122,18 @@ func validateFilter(f *record.RedriveFilter) error {
 	return f.Headers.Validate("filter.headers")
 }
 
-func matches(f *record.RedriveFilter, o *consume.TransferCandidate) bool {
-	reason, _ := o.Labels.Get(queue.HeaderDeadReason)
-	return o.Visible >= f.From && (f.Until == 0 || o.Visible < f.Until) &&
+func matches(f *record.RedriveFilter, msg *consume.TransferCandidate) bool {
+	reason, _ := msg.Labels.Get(queue.HeaderDeadReason)
+	return msg.Visible >= f.From && (f.Until == 0 || msg.Visible < f.Until) &&
 		(f.Reason == "" || f.Reason == reason) &&
-		(len(f.Key) == 0 || bytes.Equal(f.Key, o.Key)) &&
-		f.Headers.Match(o.Headers.Get)
+		(len(f.Key) == 0 || bytes.Equal(f.Key, msg.Key)) &&
+		f.Headers.Match(msg.Headers.Get)
 }
 
 // checkRecipients returns a permanentError if the filters of all subscriptions at the destination would skip the
 // message. Moving it would remove the dead letter although nobody would receive it. A topic without subscriptions is
 // read as a log, so it accepts every message.
-func checkRecipients(ctx context.Context, o *consume.TransferCandidate, to consume.Destination) error {
+func checkRecipients(ctx context.Context, msg *consume.TransferCandidate, to consume.Destination) error {
 	recipients := slices.Collect(maps.Keys(to.Topic.Subscriptions))
 	if to.Subscription != "" {
 		recipients = []string{to.Subscription}
@@ -142,7 +142,7 @@ func checkRecipients(ctx context.Context, o *consume.TransferCandidate, to consu
 	if len(recipients) == 0 || slices.ContainsFunc(recipients, func(name string) bool { return len(filterOf(name)) == 0 }) {
 		return nil
 	}
-	headers, readable, err := o.HeadersAt(ctx, to)
+	headers, readable, err := msg.HeadersAt(ctx, to)
 	switch {
 	case err != nil:
 		return err

@@ -117,7 +117,7 @@ type permanentError struct {
 }
 
 // Error implements error.
-func (o *permanentError) Error() string { return o.text }
+func (e *permanentError) Error() string { return e.text }
 
 func topicDeleted(topic string) error {
 	return &permanentError{queue.CodeTopicNotFound, fmt.Sprintf("the topic %q was deleted", topic)}
@@ -194,8 +194,8 @@ func (j *job) move(ctx context.Context) (more bool, _ error) {
 		return false, err
 	}
 	req.Indexed = len(next.Filter.Key)+len(next.Filter.Headers) > 0
-	req.Route = func(ctx context.Context, o *consume.TransferCandidate) (consume.Destination, error) {
-		return j.route(ctx, &next, o)
+	req.Route = func(ctx context.Context, msg *consume.TransferCandidate) (consume.Destination, error) {
+		return j.route(ctx, &next, msg)
 	}
 	if req.Limit = consume.MaxTransfer; j.single {
 		req.Limit = 1

@@ -188,11 +188,11 @@ func notFound(name string) error {
 	}
 }
 
-// change updates a schedule and its occurrence record by compare-and-swap. For to, nil stands for no schedule, and
-// returning its argument means that there is nothing to write.
-func (s *Service) change(ctx context.Context, key meta.Key, to func(*record.Schedule) *record.Schedule) (*record.Schedule, error) {
+// change updates a schedule and its occurrence record by compare-and-swap. The argument and the result of update are
+// nil for no schedule. If update returns its argument, nothing is written.
+func (s *Service) change(ctx context.Context, key meta.Key, update func(*record.Schedule) *record.Schedule) (*record.Schedule, error) {
 	changed, err := meta.UpdateWith(ctx, s.Meta, s.IDs, key, func(old *record.Schedule) (*record.Schedule, []meta.Op, error) {
-		next := to(old)
+		next := update(old)
 		return next, s.moveOccurrence(old, next), nil
 	})
 	if queue.Is(err, queue.KindConflict) {

@@ -191,8 +191,8 @@ func (c *appendCall) rollFullTail(ctx context.Context, head *record.Head) error 
 				return err
 			}
 			// Reading is cheaper than repeating a roll that another writer has made.
-			now, rerr := c.log.Head(ctx, head.Segment)
-			if rerr == nil && (now.TailFirst != head.TailFirst || now.Sealed) {
+			latest, rerr := c.log.Head(ctx, head.Segment)
+			if rerr == nil && (latest.TailFirst != head.TailFirst || latest.Sealed) {
 				return nil
 			}
 		}
@@ -333,7 +333,7 @@ func (c *appendCall) searchFailed(err error) error {
 	return c.log.appendError(c.commit, queue.KindOutcomeUnknown, "reading after a lost response", err)
 }
 
-// findInTail looks for the commit in a head's tail. The refs are appended together, so the first one's offset is the
+// findInTail searches for the commit in a head's tail. The refs are appended together, so the first one's offset is the
 // commit's. A barrier has no refs and is recognized by its sequence instead.
 func (c *appendCall) findInTail(head *record.Head) (Committed, bool) {
 	if len(c.op.Refs) == 0 {

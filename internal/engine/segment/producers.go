@@ -49,22 +49,22 @@ func (l *Log) cacheIfEvicting(head *record.Head) {
 // pickEvictions returns the producers that leave head when its whole tail is rolled, and those among them that get a
 // record. Idle producers are forgotten, and the oldest of the others get records. Retry markers never get one. A
 // barrier behind the last message stays, because the new tail will not begin after it.
-func (l *Log) pickEvictions(head *record.Head, now queue.Millis) (leave, moved record.Producers) {
-	horizon := now.Add(-queue.ProducerWindow)
+func (l *Log) pickEvictions(head *record.Head, now queue.Millis) (removed, moved record.Producers) {
+	idleBefore := now.Add(-queue.ProducerWindow)
 	for _, p := range head.Producers {
 		switch {
 		case p.First >= head.Next:
-		case p.At < horizon:
-			leave = append(leave, p)
+		case p.At < idleBefore:
+			removed = append(removed, p)
 		case !record.IsRetryMarker(p.ID):
 			moved = append(moved, p)
 		}
 	}
 	slices.SortFunc(moved, func(a, b record.Producer) int { return cmp.Compare(a.First, b.First) })
 	moved = moved[:min(max(0, len(moved)-l.producers), maxEvictions)]
-	leave = append(leave[:min(len(leave), maxEvictions-len(moved))], moved...)
-	slices.SortFunc(leave, func(a, b record.Producer) int { return cmp.Compare(a.ID, b.ID) })
-	return leave, moved
+	removed = append(removed[:min(len(removed), maxEvictions-len(moved))], moved...)
+	slices.SortFunc(removed, func(a, b record.Producer) int { return cmp.Compare(a.ID, b.ID) })
+	return removed, moved
 }
 
 // checkEvicted looks the producer up before the first attempt, if the head is known to have evicted producers and this
@@ -93,11 +93,11 @@ func (c *appendCall) findSequence(ctx context.Context, head *record.Head) (Commi
 	c.op.SeenFrom = nil
 	last, known := head.Producers.Get(c.commit.Producer.ID)
 	if !known && head.ProducersEvicted {
-		record, _, err := meta.Fetch[*record.ProducerRecord](ctx, c.log.meta, record.ProducerKey(head.Segment, c.commit.Producer.ID))
+		rec, _, err := meta.Fetch[*record.ProducerRecord](ctx, c.log.meta, record.ProducerKey(head.Segment, c.commit.Producer.ID))
 		switch {
 		case err == nil:
-			if record.ExpiresAt() > c.log.clock.Millis() { // DynamoDB may keep an expired record for days
-				last = record.ProducerState
+			if rec.ExpiresAt() > c.log.clock.Millis() { // DynamoDB may keep an expired record for days
+				last = rec.ProducerState
 			}
 		case !queue.Is(err, queue.KindNotFound):
 			return Committed{}, false, err
@@ -122,11 +122,11 @@ func (l *Log) ProducersOf(ctx context.Context, head *record.Head, id string) (re
 	key := evictedKey{head.Segment, head.TailFirst, id}
 	moved, ok := l.evicted.Get(key)
 	if !ok {
-		for record, err := range meta.Records[*record.ProducerRecord](ctx, l.meta, record.ProducersOf(head.Segment, id)) {
+		for rec, err := range meta.Records[*record.ProducerRecord](ctx, l.meta, record.ProducersOf(head.Segment, id)) {
 			if err != nil {
 				return nil, err
 			}
-			moved = moved.With(record.ID, record.ProducerState)
+			moved = moved.With(rec.ID, rec.ProducerState)
 		}
 		if moved = moved.Of(id); head.Sealed {
 			l.evicted.Add(key, moved)

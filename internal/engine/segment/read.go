@@ -57,7 +57,7 @@ func TailOf(head *record.Head) []Located {
 
 // Relocate returns the current location of a ref whose object is gone: the compactor may have moved the bytes since the
 // page was read. moved is false if they have not moved.
-func (l *Log) Relocate(ctx context.Context, loc Located) (now Located, moved bool, err error) {
+func (l *Log) Relocate(ctx context.Context, loc Located) (current Located, moved bool, err error) {
 	l.Forget(loc.segment, loc.Offset)
 	refs, err := l.PageRefs(ctx, loc.segment, loc.Offset)
 	if err != nil {

@@ -25,14 +25,14 @@ func (l *Log) Roll(ctx context.Context, head *record.Head) error {
 
 func (l *Log) roll(ctx context.Context, head *record.Head) error {
 	n := len(head.Tail)
-	leave, moved := l.pickEvictions(head, l.clock.Millis())
+	removed, moved := l.pickEvictions(head, l.clock.Millis())
 	ops := append(l.newPage(head, head.Tail[:n:n], head.LastAppend), record.Trim{
 		Segment: head.Segment, First: head.TailFirst, Count: n,
-		Evict: leave, ProducersEvicted: len(moved) > 0, Seen: head,
+		Evict: removed, ProducersEvicted: len(moved) > 0, Seen: head,
 	})
 	for _, p := range moved {
-		record := &record.ProducerRecord{Segment: head.Segment, ID: p.ID, ProducerState: p.ProducerState}
-		ops = append(ops, meta.Put{Record: record, Version: meta.NewVersion(l.ids)})
+		rec := &record.ProducerRecord{Segment: head.Segment, ID: p.ID, ProducerState: p.ProducerState}
+		ops = append(ops, meta.Put{Record: rec, Version: meta.NewVersion(l.ids)})
 	}
 	results, err := l.meta.Transact(ctx, ops)
 	if err == nil {
@@ -126,7 +126,7 @@ func needsWorkRecord(first queue.Offset) bool {
 	return x%queue.WorkRolls == 0
 }
 
-// AfterAppend takes the results of a transaction and rolls its long or large heads in parallel, as Append does after a
+// AfterAppend rolls, in parallel, the long or large heads among the results of a transaction, as Append does after a
 // commit. If a roll fails, the next writer rolls.
 func (l *Log) AfterAppend(ctx context.Context, results []meta.Result) {
 	var rolls sync.WaitGroup

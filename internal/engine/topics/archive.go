@@ -76,11 +76,11 @@ func (m *Map) ViewFor(ctx context.Context, sub *record.Subscription) (*Map, *rec
 		return m, sub, nil
 	}
 	slices.Sort(named) // the simulator needs the same store calls in each run
-	made, err := m.buildView(ctx, sub, named)
+	extended, err := m.buildView(ctx, sub, named)
 	if err == nil {
-		m.views.Store(sub.ID, view{made, sub})
+		m.views.Store(sub.ID, view{extended, sub})
 	}
-	return made, sub, err
+	return extended, sub, err
 }
 
 func (m *Map) buildView(ctx context.Context, sub *record.Subscription, named []queue.SegmentID) (*Map, error) {
@@ -112,10 +112,10 @@ func (m *Map) archivedSegments(ctx context.Context, from string, limit int) iter
 }
 
 // withArchived returns a copy of the Map with the given archived segments added, except those that it still contains.
-func (m *Map) withArchived(more []*record.ArchivedSegment, of archiveState) (*Map, error) {
+func (m *Map) withArchived(more []*record.ArchivedSegment, state archiveState) (*Map, error) {
 	n := &Map{
 		Name: m.Name, Via: m.Via, Lineage: m.Lineage, Topic: m.Topic, Version: m.Version,
-		Segments: slices.Clone(m.Segments), Subscriptions: m.Subscriptions, versions: m.versions, archiveState: of,
+		Segments: slices.Clone(m.Segments), Subscriptions: m.Subscriptions, versions: m.versions, archiveState: state,
 	}
 	for _, seg := range more {
 		if m.byID[seg.ID] == nil {
@@ -289,7 +289,7 @@ func (m *Map) MarkDrained(ctx context.Context, sub *record.Subscription, drained
 }
 
 // passedSegments returns the sealed segments that all subscriptions have passed, ordered by epoch. The positions must
-// also reach up to the epochs of their successors, so that ViewFor can tell from the Map alone that a subscription
+// also reach up to the epochs of their successors, so that ViewFor can determine from the Map alone that a subscription
 // needs no archived segment.
 func (m *Map) passedSegments() []*record.Segment {
 	if len(m.Segments) == len(m.Open) {
@@ -360,7 +360,7 @@ func (s *Service) advanceIdleSubscriptions(ctx context.Context, m *Map) (*Map, e
 }
 
 // Archive archives the oldest segments if more than Deps.KeepSealed have been passed by all subscriptions. It stops
-// without an error if another process got there first. After a store error, the next call continues.
+// without an error if another process has archived them first. After a store error, the next call continues.
 func (s *Service) Archive(ctx context.Context, m *Map) error {
 	m, err := s.advanceIdleSubscriptions(ctx, m)
 	if err != nil {
@@ -389,7 +389,7 @@ func (s *Service) archiveBatch(ctx context.Context, m *Map, segs []*record.Segme
 	if err != nil {
 		return err
 	}
-	sum, found, err := s.readArchiveTotals(ctx, m)
+	sum, unchanged, err := s.readArchiveTotals(ctx, m)
 	if err != nil {
 		return err
 	}
@@ -404,7 +404,7 @@ func (s *Service) archiveBatch(ctx context.Context, m *Map, segs []*record.Segme
 	if _, err := s.meta.Transact(ctx, puts); err != nil {
 		return err
 	}
-	_, err = s.meta.Transact(ctx, append(moves, meta.Put{Record: &sum, If: found, Version: meta.NewVersion(s.ids)}))
+	_, err = s.meta.Transact(ctx, append(moves, meta.Put{Record: &sum, If: unchanged, Version: meta.NewVersion(s.ids)}))
 	return err
 }
 

@@ -129,11 +129,11 @@ func (c *cache) reloadShared(ctx context.Context, name string, load loadFunc) (*
 		return nil, canceledError(ctx, name)
 	}
 	got, err := await(ctx, name, c.reloads.DoChan(name, func() (any, error) {
-		end, err := c.locks.Lock(context.WithoutCancel(ctx), name) // not canceled with ctx: other callers share this load
+		unlock, err := c.locks.Lock(context.WithoutCancel(ctx), name) // not canceled with ctx: other callers share this load
 		if err != nil {
 			return nil, err
 		}
-		defer end()
+		defer unlock()
 		c.reloads.Forget(name)
 		return c.fill(ctx, name, load)
 	}))

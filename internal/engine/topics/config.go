@@ -47,8 +47,8 @@ func normalizeConfig(c Config) (Config, error) {
 	if len(c.Attributes) == 0 {
 		c.Attributes = nil
 	}
-	c, badStorage := normalizeStorage(c)
-	_, badKey := ParseRule("partition_key", c.PartitionKey)
+	c, storageErr := normalizeStorage(c)
+	_, keyErr := ParseRule("partition_key", c.PartitionKey)
 	err := cmp.Or(
 		queue.Within("max_delay", c.MaxDelay, time.Millisecond, queue.MaxMaxDelay),
 		queue.Within("default_ttl", c.DefaultTTL, 0, queue.MaxTTL),
@@ -57,7 +57,7 @@ func normalizeConfig(c Config) (Config, error) {
 		queue.Whole("scaling.min_segments", c.MinSegments, 1, queue.MaxSegments),
 		queue.Whole("scaling.target_messages_per_second", c.TargetMessages, 0, maxTarget),
 		queue.Whole("scaling.target_bytes_per_second", c.TargetBytes, 0, maxTarget),
-		badKey, badStorage, queue.ValidateEntries("attributes", c.Attributes, queue.MaxAttributes, queue.MaxAttributesBytes),
+		keyErr, storageErr, queue.ValidateEntries("attributes", c.Attributes, queue.MaxAttributes, queue.MaxAttributesBytes),
 	)
 	switch {
 	case err != nil:
@@ -196,11 +196,11 @@ const none = "none"
 // normalizeStorage is the part of normalizeConfig for retention, compaction and files.
 func normalizeStorage(c Config) (Config, error) {
 	c.TombstoneGrace = c.TombstoneGrace.Round(time.Millisecond)
-	var badFiles, badCompaction, badRetention error
-	c.Files, badFiles = normalizeChoice("files", c.Files, record.FilesParquet)
-	c.Compaction, badCompaction = normalizeChoice("compaction", c.Compaction, record.LatestPerKey)
-	c.Retention, badRetention = NormalizeRetention(c.Retention)
-	err := cmp.Or(badFiles, badCompaction, badRetention, queue.Within("tombstone_grace", c.TombstoneGrace, 0, queue.MaxTTL))
+	var filesErr, compactionErr, retentionErr error
+	c.Files, filesErr = normalizeChoice("files", c.Files, record.FilesParquet)
+	c.Compaction, compactionErr = normalizeChoice("compaction", c.Compaction, record.LatestPerKey)
+	c.Retention, retentionErr = NormalizeRetention(c.Retention)
+	err := cmp.Or(filesErr, compactionErr, retentionErr, queue.Within("tombstone_grace", c.TombstoneGrace, 0, queue.MaxTTL))
 	switch compacted := c.Compaction == record.LatestPerKey; {
 	case err != nil:
 		return c, err

@@ -29,19 +29,19 @@ func (s *Service) openDeadLetterTopic(ctx context.Context, sub *record.Subscript
 	if m := s.cache.get(key); m != nil {
 		return m, nil
 	}
-	named, missing := s.Open(ctx, sub.DeadLetterTopic)
-	if missing == nil && isBoundTopic(named, sub) || missing != nil && !queue.Is(missing, queue.KindNotFound) {
-		return named, missing
+	named, openErr := s.Open(ctx, sub.DeadLetterTopic)
+	if openErr == nil && isBoundTopic(named, sub) || openErr != nil && !queue.Is(openErr, queue.KindNotFound) {
+		return named, openErr
 	}
 	return s.cache.loadShared(ctx, key, func(ctx context.Context, _ string) (*Map, error) {
 		m, err := s.loadBoundTopic(ctx, sub)
 		if !queue.Is(err, queue.KindNotFound) {
 			return m, err
 		}
-		if missing == nil && named.ID() == sub.Topic { // the source topic has taken the name: messages would loop
+		if openErr == nil && named.ID() == sub.Topic { // the source topic has taken the name: messages would loop
 			return nil, err
 		}
-		return named, missing
+		return named, openErr
 	})
 }
 
@@ -98,9 +98,9 @@ func (s *Service) withDeadLetterName(ctx context.Context, m *Map, sub *record.Su
 	if err != nil {
 		return nil, err
 	}
-	now := *sub
-	now.DeadLetterTopic, now.DeadLetterID = dead.Name, dead.ID()
-	return &now, nil
+	updated := *sub
+	updated.DeadLetterTopic, updated.DeadLetterID = dead.Name, dead.ID()
+	return &updated, nil
 }
 
 // bindDeadLetterTopic resolves the subscription's dead-letter topic, following a link, and stores its name and ID in

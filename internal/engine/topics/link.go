@@ -205,16 +205,16 @@ func (s *Service) planRename(ctx context.Context, name, to string, leaveLink boo
 	topic, moved := old.topic.Revised(now), *old.Name
 	topic.Name = to
 	moved.Name, moved.First, moved.Former = to, cmp.Or(moved.First, name), name
-	left := meta.Op(meta.Delete{Key: old.Key(), If: meta.At(old.version), Kind: meta.KindName})
+	oldNameOp := meta.Op(meta.Delete{Key: old.Key(), If: meta.At(old.version), Kind: meta.KindName})
 	if leaveLink {
 		if topic.Links, err = withLink(topic, name); err != nil {
 			return "", nil, err
 		}
-		left = s.putAt(&record.Name{Name: name, Target: topic.ID, Link: to, Created: now, Scope: ScopeOf(ctx)}, old.version)
+		oldNameOp = s.putAt(&record.Name{Name: name, Target: topic.ID, Link: to, Created: now, Scope: ScopeOf(ctx)}, old.version)
 	}
 	links, err := s.relink(ctx, old.topic.Links, to)
 	return topic.ID, append([]meta.Op{
-		s.putAt(topic, old.topicVersion), s.putNew(&moved), left,
+		s.putAt(topic, old.topicVersion), s.putNew(&moved), oldNameOp,
 		meta.Put{Record: record.RenameMarker(), Version: meta.NewVersion(s.ids)},
 	}, links...), err
 }

@@ -183,18 +183,18 @@ func (s *Service) resolve(ctx context.Context, name string) (*Map, error) {
 		if attempt == maxAttempts {
 			return nil, contentionError("open topic", name)
 		}
-		was := *rec
-		successorName, successor, missing := s.readName(ctx, was.Link)
-		if missing == nil && !successorName.Scope.Covers(successor.Name) {
-			missing = suspended("link", was.Link)
+		previous := *rec
+		successorName, successor, successorErr := s.readName(ctx, previous.Link)
+		if successorErr == nil && !successorName.Scope.Covers(successor.Name) {
+			successorErr = suspended("link", previous.Link)
 		}
 		// Read the link again: it may have been repointed before its topic was deleted, or before another topic took
 		// the name.
-		if rec, m, err = s.readName(ctx, name); rec == nil || *rec != was || !queue.Is(err, queue.KindNotFound) {
+		if rec, m, err = s.readName(ctx, name); rec == nil || *rec != previous || !queue.Is(err, queue.KindNotFound) {
 			continue
 		}
-		if m, err = successor, missing; queue.Is(err, queue.KindNotFound) {
-			return nil, dangling(name, was.Link)
+		if m, err = successor, successorErr; queue.Is(err, queue.KindNotFound) {
+			return nil, dangling(name, previous.Link)
 		}
 	}
 	if err == nil && rec.IsLink() {
@@ -221,11 +221,11 @@ func (s *Service) readName(ctx context.Context, name string) (*record.Name, *Map
 
 // Refresh reloads a Map's topic, even if it has been renamed or its name leads elsewhere. Errors are as for Open.
 func (s *Service) Refresh(ctx context.Context, m *Map) (*Map, error) {
-	now, err := s.Reload(ctx, cmp.Or(m.Via, m.Name))
-	if err == nil && now.ID() != m.ID() || queue.Is(err, queue.KindNotFound) {
+	latest, err := s.Reload(ctx, cmp.Or(m.Via, m.Name))
+	if err == nil && latest.ID() != m.ID() || queue.Is(err, queue.KindNotFound) {
 		return s.loadID(ctx, m.Name, m.ID())
 	}
-	return now, err
+	return latest, err
 }
 
 // reloadDirect reloads a topic for an irreversible change. It rejects a link, which might lead to a different topic

@@ -55,9 +55,9 @@ func (s *Service) walkRefs(ctx context.Context, h *record.Head, r record.OffsetR
 func (s *Service) readPage(ctx context.Context, h *record.Head, off queue.Offset) (*record.RefPage, error) {
 	page, _, err := record.FetchPage(ctx, s.meta, h.Segment, off)
 	if queue.Is(err, queue.KindCorrupt) {
-		if now, _, rerr := meta.Fetch[*record.Head](ctx, s.meta, record.HeadKey(h.Segment)); rerr != nil {
+		if latest, _, rerr := meta.Fetch[*record.Head](ctx, s.meta, record.HeadKey(h.Segment)); rerr != nil {
 			return nil, rerr
-		} else if now.Start > off {
+		} else if latest.Start > off {
 			return nil, errTornRead
 		}
 	}
@@ -67,7 +67,7 @@ func (s *Service) readPage(ctx context.Context, h *record.Head, off queue.Offset
 // bytesBelow returns the total size of the bodies below an offset, assuming that the messages of a ref have equal
 // sizes. It reads the refs between the offset and the nearer end of the segment. After maxRefs refs (0 means no limit),
 // it estimates the rest from the average message size.
-func (s *Service) bytesBelow(ctx context.Context, m *Map, h *record.Head, off queue.Offset, limit int) (uint64, error) {
+func (s *Service) bytesBelow(ctx context.Context, m *Map, h *record.Head, off queue.Offset, maxRefs int) (uint64, error) {
 	if off >= h.Next {
 		return h.Bytes, nil
 	}
@@ -85,8 +85,8 @@ func (s *Service) bytesBelow(ctx context.Context, m *Map, h *record.Head, off qu
 	err := s.walkRefs(ctx, h, r, func(first queue.Offset, ref *record.Ref) bool {
 		end := first + queue.Offset(ref.Count)
 		sum += ref.BytesOfLast(end-next) - ref.BytesOfLast(end-min(end, r.Hi))
-		next, limit = min(end, r.Hi), limit-1
-		return limit != 0
+		next, maxRefs = min(end, r.Hi), maxRefs-1
+		return maxRefs != 0
 	})
 	sum = min(sum+h.RetainedBytes()/uint64(h.Next-h.Start)*uint64(r.Hi-next), h.RetainedBytes())
 	if backwards {

@@ -43,7 +43,7 @@ func overSizeLimit(m *Map, head *record.Head) bool {
 }
 
 // refilled reports whether a commit, whose first message is at offset first, went to an empty segment. The compactor
-// rarely checks an empty topic, so it needs to be told.
+// rarely checks an empty topic, so the commit has to request a pass.
 func refilled(m *Map, head *record.Head, first queue.Offset) bool {
 	r := m.Topic.Config.Retention
 	return (r.Bytes > 0 || r.Consumed > 0) && m.VisibleHead(head).Start == first
@@ -80,15 +80,15 @@ func (m *Map) DroppedBelow(ctx context.Context, h *record.Head, from queue.Offse
 	if h.Start <= max(from, truncated) {
 		return truncated, nil
 	}
-	kept, err := retained(ctx, m)
-	if err != nil || !droppedByRetention(kept) {
+	counts, err := retained(ctx, m)
+	if err != nil || !droppedByRetention(counts) {
 		return truncated, err
 	}
 	return h.Start, nil
 }
 
-func droppedByRetention(kept *record.Retained) bool {
-	return kept.Dropped[record.DropAge].Messages+kept.Dropped[record.DropBytes].Messages+kept.Dropped[record.DropConsumed].Messages > 0
+func droppedByRetention(r *record.Retained) bool {
+	return r.Dropped[record.DropAge].Messages+r.Dropped[record.DropBytes].Messages+r.Dropped[record.DropConsumed].Messages > 0
 }
 
 // FirstReadable returns the first offset of a segment, at or after from, whose message has not been dropped and is
@@ -115,8 +115,8 @@ func (s *Service) hasHadRetention(ctx context.Context, m *Map) (bool, error) {
 	case t.Modified == t.Created:
 		return false, nil
 	}
-	kept, err := s.Retained(ctx, m)
-	return err == nil && droppedByRetention(kept), err
+	retained, err := s.Retained(ctx, m)
+	return err == nil && droppedByRetention(retained), err
 }
 
 // readableCut is like resolveStart, but skips messages that were already dropped: a new reader has not missed those.

@@ -79,8 +79,8 @@ func (p Policy) overTarget(head *record.Head) bool {
 	if n == 0 {
 		return false
 	}
-	pace, ok := head.RecentRate(head.Tail[n-1].VisibleAt())
-	return ok && p.Score(pace) > 1
+	rate, ok := head.RecentRate(head.Tail[n-1].VisibleAt())
+	return ok && p.Score(rate) > 1
 }
 
 // RequestRebalance asks the leader to rebalance a topic, and wakes it. Its writes are rate-limited per topic. Errors
@@ -91,12 +91,12 @@ func (s *Service) RequestRebalance(ctx context.Context, m *Map, throttled bool) 
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
-	w := s.newRebalanceRequest(m)
-	found := meta.Absent() // must not replace a request that reports throttling
+	request := s.newRebalanceRequest(m)
+	cond := meta.Absent() // must not replace a request that reports throttling
 	if throttled {
-		w.LastContention, found = w.Written, meta.Any()
+		request.LastContention, cond = request.Written, meta.Any()
 	}
-	if s.putRebalanceRequest(ctx, w, found) == nil {
+	if s.putRebalanceRequest(ctx, request, cond) == nil {
 		s.wakeLeader()
 	}
 }
@@ -106,8 +106,8 @@ func (s *Service) newRebalanceRequest(m *Map) *record.RebalanceRequest {
 }
 
 // putRebalanceRequest writes a request if cond holds. An existing request that cond protects is not an error.
-func (s *Service) putRebalanceRequest(ctx context.Context, w *record.RebalanceRequest, found meta.Condition) error {
-	_, err := s.meta.Apply(ctx, meta.Put{Record: w, If: found, Version: meta.NewVersion(s.ids)})
+func (s *Service) putRebalanceRequest(ctx context.Context, request *record.RebalanceRequest, cond meta.Condition) error {
+	_, err := s.meta.Apply(ctx, meta.Put{Record: request, If: cond, Version: meta.NewVersion(s.ids)})
 	if meta.IsConditionFailed(err, meta.ReasonExists) {
 		return nil
 	}

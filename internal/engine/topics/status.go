@@ -31,7 +31,8 @@ type Status struct {
 	Bytes uint64
 	// Retained counts what the topic's retention has dropped. It is nil if nothing can have been dropped.
 	Retained *record.Retained
-	// Lost are the messages that a raised retention age cannot save, until retention has dropped them.
+	// Lost are the messages whose payloads expire although the retention age was raised. They are listed until
+	// retention has dropped them.
 	Lost Loss
 	// MovingPayloads means that the compactor has not yet moved all payloads that would expire by a former, shorter
 	// age.
@@ -90,23 +91,23 @@ func (s *Service) status(ctx context.Context, m *Map) (_ Status, err error) {
 // reloadWithTotals returns the Map together with the totals of its archive, such that each segment is in exactly one of
 // the two. It reloads the Map if there is an archive. The returned condition holds while the totals are unchanged.
 func (s *Service) reloadWithTotals(ctx context.Context, m *Map) (*Map, record.Archive, meta.Condition, error) {
-	sum, found, err := s.readArchiveTotals(ctx, m)
-	if err == nil && found == meta.Absent() {
-		return m, sum, found, nil
+	sum, unchanged, err := s.readArchiveTotals(ctx, m)
+	if err == nil && unchanged == meta.Absent() {
+		return m, sum, unchanged, nil
 	}
 	for range maxAttempts {
 		if err != nil {
-			return nil, sum, found, err
+			return nil, sum, unchanged, err
 		}
 		before := sum
 		if m, err = s.Refresh(ctx, m); err != nil {
-			return nil, sum, found, err
+			return nil, sum, unchanged, err
 		}
-		if sum, found, err = s.readArchiveTotals(ctx, m); err == nil && sum == before {
-			return m, sum, found, nil
+		if sum, unchanged, err = s.readArchiveTotals(ctx, m); err == nil && sum == before {
+			return m, sum, unchanged, nil
 		}
 	}
-	return nil, sum, found, contentionError("read topic", m.Name)
+	return nil, sum, unchanged, contentionError("read topic", m.Name)
 }
 
 // List returns up to limit (1 to queue.MaxPageSize) topics and links whose names start with prefix, ordered by name. It
@@ -161,19 +162,19 @@ func (s *Service) countAfterCompaction(ctx context.Context, m *Map, heads []*rec
 	if m.Topic.Config.Compaction != record.LatestPerKey {
 		return total, nil
 	}
-	point, _, err := meta.Fetch[*record.CleanerCheckpoint](ctx, s.meta, record.CleanerKey(m.ID()))
+	checkpoint, _, err := meta.Fetch[*record.CleanerCheckpoint](ctx, s.meta, record.CleanerKey(m.ID()))
 	if queue.Is(err, queue.KindNotFound) {
 		return total, nil
 	}
 	if err != nil {
 		return 0, err
 	}
-	n := point.Kept
+	n := checkpoint.Kept
 	if m.Origin() != nil {
 		n += archived // inherited segments are never compacted
 	}
 	for i, h := range heads {
-		n += uint64(h.Next - min(h.Next, max(h.Start, point.Mark(m.Segments[i]).Clean)))
+		n += uint64(h.Next - min(h.Next, max(h.Start, checkpoint.Mark(m.Segments[i]).Clean)))
 	}
 	return min(n, total), nil
 }

@@ -152,8 +152,8 @@ func (s *Service) CreateSubscriptionWith(
 			next, err := s.patched(m.Topic, patch)
 			return append([]meta.Op{s.putNew(sub), s.putAt(next, m.Version)}, s.compactorWork(m, patch)...), err
 		}
-		// Give the topic record a new version. Otherwise a delayed store call could restore a subscription that has
-		// been deleted in the meantime. This also makes the limit on subscriptions exact.
+		// Give the topic record a new version. Otherwise a store call that arrives late could restore a subscription
+		// that has been deleted in the meantime. This also makes the limit on subscriptions exact.
 		return []meta.Op{s.putNew(sub), s.putAt(m.Topic, m.Version)}, err
 	})
 	if err != nil {
@@ -317,24 +317,24 @@ type subscriptionCall struct{ op, topic, name string }
 // changeSubscription reloads the topic and updates the subscription by compare-and-swap. The extra ops join the same
 // transaction.
 func (s *Service) changeSubscription(
-	ctx context.Context, of subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op,
+	ctx context.Context, call subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op,
 ) (*record.Subscription, error) {
-	m, err := s.Reload(ctx, of.topic)
+	m, err := s.Reload(ctx, call.topic)
 	if err != nil {
 		return nil, err
 	}
-	return s.changeSubscriptionOf(ctx, m, of, change, extra...)
+	return s.changeSubscriptionOf(ctx, m, call, change, extra...)
 }
 
 // changeSubscriptionOf is changeSubscription for a topic that has just been read.
 func (s *Service) changeSubscriptionOf(
-	ctx context.Context, m *Map, of subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op,
+	ctx context.Context, m *Map, call subscriptionCall, change func(*record.Subscription) error, extra ...meta.Op,
 ) (*record.Subscription, error) {
-	if err := queue.ValidateSubscriptionName("subscription", of.name); err != nil {
+	if err := queue.ValidateSubscriptionName("subscription", call.name); err != nil {
 		return nil, err
 	}
 	defer s.cache.invalidate(m.Name)
-	key := record.SubscriptionKey(m.ID(), of.name)
+	key := record.SubscriptionKey(m.ID(), call.name)
 	sub, err := meta.Update(ctx, s.meta, s.ids, key, func(old *record.Subscription) (*record.Subscription, error) {
 		old, err := s.withDeadLetterName(ctx, m, old)
 		if err != nil {
@@ -345,7 +345,7 @@ func (s *Service) changeSubscriptionOf(
 		return &next, change(&next)
 	}, extra...)
 	if queue.Is(err, queue.KindNotFound) {
-		return nil, noSubscription(of.op, of.name)
+		return nil, noSubscription(call.op, call.name)
 	}
 	return sub, err
 }
@@ -362,7 +362,8 @@ func (s *Service) DeleteSubscription(ctx context.Context, topic, name string) er
 		return err
 	}
 	defer s.cache.invalidate(m.Name)
-	// The delete is conditional on the version, so a delayed copy cannot delete a new subscription with the same name.
+	// The delete is conditional on the version, so a duplicate that arrives late cannot delete a new subscription with
+	// the same name.
 	var target *record.Subscription // as the previous attempt read it
 	_, err = meta.UpdateWith(ctx, s.meta, s.ids, record.SubscriptionKey(m.ID(), name),
 		func(old *record.Subscription) (*record.Subscription, []meta.Op, error) {

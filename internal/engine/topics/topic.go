@@ -146,10 +146,10 @@ func (s *Service) initialSegments(m *Map, n int, before []*record.Segment) (ops 
 
 // initialWork returns the compactor's work records for a new topic, if its config needs any. retentionDue is the time
 // of the first retention pass.
-func (s *Service) initialWork(m *Map, visit queue.Millis) (ops []meta.Op) {
+func (s *Service) initialWork(m *Map, retentionDue queue.Millis) (ops []meta.Op) {
 	config := &m.Topic.Config
 	if config.Retention != (Retention{}) || m.Topic.AgeRaised != 0 {
-		ops = append(ops, s.retentionWork(m.ID(), visit))
+		ops = append(ops, s.retentionWork(m.ID(), retentionDue))
 	}
 	if config.Compaction == record.LatestPerKey || config.Files != "" {
 		ops = append(ops, s.compactionWork(m, m.Topic.Created.Add(queue.CompactAge+queue.ClockSlack)))
@@ -319,7 +319,8 @@ func (s *Service) finishDelete(ctx context.Context, name *record.Name, version m
 	defer s.cache.invalidate(name.Name)
 	err = s.applyIdempotent(ctx, meta.Delete{Key: name.Key(), If: meta.At(version), Kind: name.Kind()})
 	if r, ok := meta.AsConditionFailed(err); ok && r.Current != nil {
-		if now, ok := r.Current.Record.(*record.Name); ok && now.Topic == name.Topic { // the name record changed before the topic was marked
+		if current, ok := r.Current.Record.(*record.Name); ok && current.Topic == name.Topic {
+			// The name record changed before the topic was marked.
 			err = s.applyIdempotent(ctx, meta.Delete{Key: name.Key(), If: meta.At(r.Current.Version), Kind: name.Kind()})
 		}
 	}

@@ -40,12 +40,12 @@ func (s *Service) Truncate(ctx context.Context, name string, before Start) (Stat
 // true, it also drops all delayed messages.
 func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, delayed bool) ([]meta.Op, uint64, error) {
 	// Retention updates the same counters. So read them before the heads, and write them only if they are unchanged.
-	kept, keptAt, err := s.readRetained(ctx, m)
+	retained, retainedCond, err := s.readRetained(ctx, m)
 	if err != nil {
 		return nil, 0, err
 	}
 	name := m.Name
-	m, sum, sumAt, err := s.reloadWithTotals(ctx, m)
+	m, sum, sumCond, err := s.reloadWithTotals(ctx, m)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -83,13 +83,13 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, dela
 	if topic.Start, err = p.cut(); err != nil {
 		return nil, 0, err
 	}
-	sums := meta.Op(meta.Put{Record: &sum, If: sumAt, Version: meta.NewVersion(s.ids)})
+	sums := meta.Op(meta.Put{Record: &sum, If: sumCond, Version: meta.NewVersion(s.ids)})
 	if m.HasAllSegments() {
-		sums = meta.Check{Key: sum.Key(), If: sumAt, Kind: sum.Kind()}
+		sums = meta.Check{Key: sum.Key(), If: sumCond, Kind: sum.Kind()}
 	}
-	counted := kept.With(record.DropTruncated, dropped, now)
+	counted := retained.With(record.DropTruncated, dropped, now)
 	ops := []meta.Op{
-		s.putAt(topic, m.Version), sums, meta.Put{Record: &counted, If: keptAt, Version: meta.NewVersion(s.ids)}, s.retentionWork(m.ID(), now),
+		s.putAt(topic, m.Version), sums, meta.Put{Record: &counted, If: retainedCond, Version: meta.NewVersion(s.ids)}, s.retentionWork(m.ID(), now),
 	}
 	return append(ops, m.WakeAncestors(now, s.ids)...), dropped.Messages, nil
 }

@@ -53,8 +53,8 @@ func (s *Service) putAt(r meta.Record, version meta.Version) meta.Put {
 	return meta.Put{Record: r, If: meta.At(version), Version: meta.NewVersion(s.ids)}
 }
 
-// putNew returns a put that creates a record. Without its condition, a delayed copy of the put could, for example,
-// replace a head that has messages by an empty one.
+// putNew returns a put that creates a record. Without its condition, a duplicate of the put that arrives late could,
+// for example, replace a head that has messages by an empty one.
 func (s *Service) putNew(r meta.Record) meta.Put {
 	return meta.Put{Record: r, If: meta.Absent(), Version: meta.NewVersion(s.ids)}
 }

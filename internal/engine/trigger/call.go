@@ -30,10 +30,10 @@ type job struct {
 	// subscription is the ID under which the job was claimed. suspect is set if its next batch is expected to fail.
 	subscription queue.SubscriptionID
 	suspect      bool
-	// probe is the scope of the job's message if it was claimed during a cooldown. untried is set if that message has
-	// never failed, and early if it was claimed before all messages could be probed.
-	probe          scope
-	untried, early bool
+	// probe is the scope of the job's message if it was claimed during a cooldown. neverFailed is set if that message
+	// has never failed, and early if the probe was restricted to a scope narrower than allMessages.
+	probe              scope
+	neverFailed, early bool
 	// These fields describe the job's call. cancel is nil unless the call is running, and configModified identifies the
 	// trigger config that the call uses.
 	started, configModified queue.Millis
@@ -64,13 +64,13 @@ func hopsOf(m *wire.Delivered) int {
 	return min(max(n, 0), MaxMaxHops)
 }
 
-// addDeliveries adds claimed messages to a job. It releases those that cannot be delivered, and reports whether there
-// were any.
+// addDeliveries adds claimed messages to a job. It releases those that cannot be delivered, and reports whether it
+// released any.
 func (d *dispatcher) addDeliveries(ctx context.Context, j *job, deliveries []consume.Delivery) (released bool) {
 	now, toRelease := d.Clock.Millis(), releases{ordered: d.sub.OrderedByKey()}
 	reject := func(m *Message, opts consume.ReleaseOptions, problem string) {
 		toRelease.add(m, opts)
-		d.called, d.health.LastFailure, d.health.LastError = true, now, fmt.Sprintf("message %s %s", m.ID, problem)
+		d.healthRecorded, d.health.LastFailure, d.health.LastError = true, now, fmt.Sprintf("message %s %s", m.ID, problem)
 	}
 	for i := range deliveries {
 		f := framing.FromDelivery(&deliveries[i])
@@ -166,7 +166,7 @@ func (d *dispatcher) startCall(ctx context.Context, j *job) {
 		}
 		return func() {
 			d.running, j.cancel = d.running-1, nil
-			if d.quick = took < quickCall; stopped {
+			if d.lastCallQuick = took < quickCall; stopped {
 				d.removeJob(j)
 				d.settle(ctx, receiptsOf(j.messages), undoClaim())
 				return
@@ -177,7 +177,7 @@ func (d *dispatcher) startCall(ctx context.Context, j *job) {
 			if d.settleCall(ctx, j, o); cleared || d.sub.Fair && len(d.health.FailedKeys) < failedKeys {
 				d.reevaluateSuspects()
 			}
-			if d.sub.Fair && o.Err != nil && !d.quick {
+			if d.sub.Fair && o.Err != nil && !d.lastCallQuick {
 				d.findNewSuspects()
 			}
 		}

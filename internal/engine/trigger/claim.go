@@ -23,26 +23,26 @@ const (
 	minClaimDuration = 10 * time.Second
 )
 
-// backlogEstimate estimates what can be claimed, so that few claims come back empty.
+// backlogEstimate estimates the number of claimable messages, so that few claims come back empty.
 type backlogEstimate struct {
 	// ready is the number of messages to claim. If unbounded is set there may be any number more, and each claim that
 	// fills its batch leads to two further claims.
 	ready     int
 	unbounded bool
-	// changes increases with each reason to claim, so that a claim can tell what happened while it ran.
+	// changes increases whenever messages may have become claimable, so that a claim can detect changes during its run.
 	changes int
 	// empty is set if a claim found nothing, and nothing has happened since that claim started.
 	empty bool
-	// exhausted is the scope in which a claim last found nothing, unless that scope was allMessages.
-	exhausted scope
-	// onlySuspects is when a search last found no messages other than suspects, or 0 if some may have arrived since.
+	// emptyScope is the scope in which a claim last found nothing, unless that scope was allMessages.
+	emptyScope scope
+	// onlySuspectsAt is when a search last found no messages other than suspects, or 0 if some may have arrived since.
 	// arrivals counts the calls of noteArrival.
-	onlySuspects queue.Millis
-	arrivals     int
-	// claimed is set once a claim of this lease term has succeeded or hit max_in_flight, and full if the last claim hit
-	// max_in_flight. bytes is the size of the last batch.
-	claimed, full bool
-	bytes         int64
+	onlySuspectsAt queue.Millis
+	arrivals       int
+	// claimed is set once a claim of this lease term has succeeded or hit max_in_flight, and atInFlightLimit if the
+	// last claim hit max_in_flight. lastBatchBytes is the size of the last batch.
+	claimed, atInFlightLimit bool
+	lastBatchBytes           int64
 }
 
 // add records n committed messages.
@@ -54,13 +54,13 @@ func (b *backlogEstimate) invalidate() {
 }
 
 // noteArrival records that messages which are not suspect may have become claimable.
-func (b *backlogEstimate) noteArrival() { b.onlySuspects, b.arrivals = 0, b.arrivals+1 }
+func (b *backlogEstimate) noteArrival() { b.onlySuspectsAt, b.arrivals = 0, b.arrivals+1 }
 
 // widen records that claims may now take the messages of a scope. It invalidates the estimate if the last empty claim
 // searched a narrower scope.
 func (b *backlogEstimate) widen(to scope) {
-	if b.exhausted != noScope && b.exhausted < to {
-		b.exhausted = noScope
+	if b.emptyScope != noScope && b.emptyScope < to {
+		b.emptyScope = noScope
 		b.invalidate()
 	}
 }
@@ -117,7 +117,7 @@ func (d *dispatcher) startClaims(ctx context.Context, now queue.Millis) {
 		return
 	}
 	// Prefetch. If the dispatcher dies, a prefetched message has used up a delivery, which must not be its only one.
-	if d.quick && d.health.Failures == 0 && !d.sub.Exhausted(1) {
+	if d.lastCallQuick && d.health.Failures == 0 && !d.sub.Exhausted(1) {
 		calls *= 2
 	}
 	if suspectsBlocked { // suspects beyond their share do not count against the other messages
@@ -129,11 +129,11 @@ func (d *dispatcher) startClaims(ctx context.Context, now queue.Millis) {
 		}
 		calls = len(d.jobs) + 1
 	}
-	held := int64(d.claiming) * b.bytes
+	held := int64(d.claiming) * b.lastBatchBytes
 	for _, j := range d.jobs {
 		held += j.bytes
 	}
-	for ; b.ready > 0 && len(searches) > 0 && len(d.jobs) < calls && d.claiming < maxClaiming && held < maxHeldBytes; held += b.bytes {
+	for ; b.ready > 0 && len(searches) > 0 && len(d.jobs) < calls && d.claiming < maxClaiming && held < maxHeldBytes; held += b.lastBatchBytes {
 		j := &job{}
 		d.claimFor(ctx, j, size, searches)
 		d.jobs = append(d.jobs, j)
@@ -172,16 +172,16 @@ func (d *dispatcher) claimFor(ctx context.Context, j *job, size int, searches []
 		return func() {
 			d.claiming--
 			d.settle(ctx, unsettled(req.Ack, got.Acked), nil)
-			if b.full = queue.CodeOf(err) == queue.CodeTooManyInFlight; b.full || err == nil {
+			if b.atInFlightLimit = queue.CodeOf(err) == queue.CodeTooManyInFlight; b.atInFlightLimit || err == nil {
 				d.err, b.claimed = nil, true
 			} else {
 				d.recordStoreError(err)
 			}
 			if j.probe != noScope {
-				j.probe, j.untried = last.scope, last.selector != nil && last.selector.ExceptFailed
+				j.probe, j.neverFailed = last.scope, last.selector != nil && last.selector.ExceptFailed
 			}
 			if searches[0].selector != nil && (last.selector == nil || len(got.Deliveries) == 0 && !got.More) && b.arrivals == arrivals {
-				b.onlySuspects = d.Clock.Millis()
+				b.onlySuspectsAt = d.Clock.Millis()
 			}
 			had := len(j.messages)
 			d.addDeliveries(ctx, j, got.Deliveries)
@@ -195,7 +195,7 @@ func (d *dispatcher) claimFor(ctx context.Context, j *job, size int, searches []
 			default:
 				b.ready, b.unbounded = min(b.ready, b.changes-changes), false
 				if last.scope != allMessages {
-					b.exhausted = last.scope
+					b.emptyScope = last.scope
 				}
 				if b.empty = idle && d.err == nil && b.changes == changes; b.empty {
 					d.due = 0
@@ -214,7 +214,7 @@ func (d *dispatcher) updateWindow(j *job) {
 		d.removeJob(j)
 		return
 	}
-	d.backlog.bytes = j.bytes
+	d.backlog.lastBatchBytes = j.bytes
 	// The window starts when the first message became claimable, so a backlog does not wait, and a handover does not
 	// restart the window.
 	j.windowEnd = earlier(j.windowEnd, min(now, j.messages[0].Visible).Add(d.config.BatchWindow))

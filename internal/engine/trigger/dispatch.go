@@ -43,9 +43,11 @@ type dispatcher struct {
 	state     *state
 	leaseEnds queue.Millis
 	health    record.TriggerHealth
-	// called is set once the dispatcher has recorded a call or an undeliverable message, and quick if its last call was
-	// shorter than quickCall.
-	called, quick bool
+	// healthRecorded is set once the dispatcher has recorded a call or an undeliverable message in health. From then on
+	// it keeps its own health instead of adopting the stored one.
+	healthRecorded bool
+	// lastCallQuick is set if the last call was shorter than quickCall.
+	lastCallQuick bool
 	// suspectSucceeded is set if the last call with suspects succeeded. Until suspectsYieldUntil, other messages are
 	// claimed first.
 	suspectSucceeded   bool
@@ -132,7 +134,7 @@ func (d *dispatcher) run(ctx context.Context) error {
 	if sub := d.topic.last.Load().Subscriptions[d.sub.Name]; sub != nil && sub.Trigger != nil && sub.Trigger.ID != d.sub.Trigger.ID {
 		d.Waker.wake(d.topic.event) // the trigger was recreated, and Run has routed its events to this dispatcher
 	}
-	if d.called && !d.gone && d.healthChanged() {
+	if d.healthRecorded && !d.gone && d.healthChanged() {
 		err = cmp.Or(err, d.saveState(ctx, false))
 	}
 	return err
@@ -153,10 +155,10 @@ func (d *dispatcher) dispatchWithoutLease(ctx context.Context) (more bool) {
 		admitted := false
 		got, err := d.consumer.ClaimIfQuiet(ctx, d.claimRequest(d.config.BatchSize), func(h *record.Head, claims, waiting int) bool {
 			// Read the lease after the cursor: a dispatcher that takes the lease later either finds this claim or has
-			// made it fail.
+			// caused it to conflict.
 			admitted = h.AwakeUntil[d.sub.Trigger.ID] == 0 && claims+waiting <= min(d.config.Concurrency, maxLeaselessCalls) &&
 				(waiting == 0 || d.fetchState(ctx) == nil && d.state.Owner == 0 && d.health.Failures <= toleratedFailures &&
-					!deferred(&d.health, d.Clock.Millis()))
+					!retryAfterActive(&d.health, d.Clock.Millis()))
 			return admitted
 		})
 		j := &job{subscription: d.sub.ID}
@@ -214,7 +216,7 @@ func (d *dispatcher) runTerm(ctx context.Context) (more bool, _ error) {
 	return d.finalPoll(ctx)
 }
 
-// finalPoll looks for messages that arrived while the marks or the lease kept other dispatchers away.
+// finalPoll checks for messages that arrived while the marks or the lease kept other dispatchers away.
 func (d *dispatcher) finalPoll(ctx context.Context) (more bool, _ error) {
 	if err := d.load(ctx); err != nil || !d.active {
 		d.due = 0
@@ -238,7 +240,7 @@ func (d *dispatcher) drain(ctx context.Context) {
 		now := d.runResults()
 		d.releaseWaiting(ctx)
 		d.flushAcks(ctx)
-		if d.called && !d.gone && d.health.DeferredUntil > d.state.DeferredUntil {
+		if d.healthRecorded && !d.gone && d.health.DeferredUntil > d.state.DeferredUntil {
 			_ = d.saveState(ctx, false) // publish a Retry-After now, not after the remaining calls; run retries on failure
 		}
 		if d.extend(ctx, now); d.pending == 0 {

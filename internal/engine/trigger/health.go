@@ -40,9 +40,9 @@ func reconfigured(h record.TriggerHealth) record.TriggerHealth {
 	return recovered(h)
 }
 
-// deferred reports whether the target's Retry-After applies. One that ends impossibly late was stored by a process with
-// a wrong clock, and is ignored.
-func deferred(h *record.TriggerHealth, now queue.Millis) bool {
+// retryAfterActive reports whether the target's Retry-After applies. One that ends impossibly late was stored by a
+// process with a wrong clock, and is ignored.
+func retryAfterActive(h *record.TriggerHealth, now queue.Millis) bool {
 	return now < h.DeferredUntil && h.DeferredUntil <= now.Add(MaxRetryAfter+horizon)
 }
 
@@ -54,7 +54,7 @@ func (d *dispatcher) inCooldown() bool { return d.health.Cooldown > 0 }
 // few messages; claimProbe decides when.
 func (d *dispatcher) limits(now queue.Millis) (calls, size int) {
 	switch h := &d.health; {
-	case !d.active || deferred(h, now):
+	case !d.active || retryAfterActive(h, now):
 		return 0, 0
 	case d.inCooldown():
 		return d.config.Concurrency, 1
@@ -67,7 +67,7 @@ func (d *dispatcher) limits(now queue.Millis) (calls, size int) {
 // dispatcher to wait. Otherwise it returns 0.
 func (d *dispatcher) downUntil(now queue.Millis) queue.Millis {
 	switch h := &d.health; {
-	case deferred(h, now) && h.DeferredUntil.Sub(now) > maxCooldown:
+	case retryAfterActive(h, now) && h.DeferredUntil.Sub(now) > maxCooldown:
 		return h.DeferredUntil
 	case h.ProbeCooldown == maxCooldown && unexpired(h.ProbeAt, now) && !d.fewKeysFail():
 		return h.ProbeAt
@@ -80,7 +80,7 @@ func (d *dispatcher) down(now queue.Millis) bool { return d.downUntil(now) != 0 
 // recordCall updates the health with the outcome of a job's call.
 func (d *dispatcher) recordCall(j *job, o *outcome) {
 	h, now := &d.health, d.Clock.Millis()
-	if d.called = true; o.reason != "" {
+	if d.healthRecorded = true; o.reason != "" {
 		h.LastFailure, h.LastError = now, o.reason
 	}
 	if j.configModified != d.sub.Trigger.Modified { // the call says nothing about the current target
@@ -154,7 +154,7 @@ func (d *dispatcher) recordFailure(j *job, o *outcome, now queue.Millis) {
 		h.ProbeCooldown, h.ProbeAt = h.Cooldown, h.RetryAt
 	case d.inCooldown() && j.probe != noScope && !blamesMessages:
 		h.Cooldown = min(2*h.Cooldown, maxCooldown)
-		if h.RetryAt = now.Add(h.Cooldown); j.untried {
+		if h.RetryAt = now.Add(h.Cooldown); j.neverFailed {
 			h.ProbeCooldown = min(max(2*h.ProbeCooldown, minCooldown), maxCooldown)
 			h.ProbeAt = now.Add(h.ProbeCooldown)
 		}
@@ -178,7 +178,7 @@ func (d *dispatcher) recordFailedKeys(j *job, messages []Message, now queue.Mill
 	for _, hash := range hashes {
 		key := d.removeFailedKey(hash)
 		switch {
-		case j.probe == otherKeys && !j.untried:
+		case j.probe == otherKeys && !j.neverFailed:
 			key.Retried = true
 		case len(hashes) == 1 || key.Failures == 0:
 			key.Failures = min(key.Failures+1, failingAfter)

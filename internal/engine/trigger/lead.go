@@ -34,12 +34,12 @@ func (d *dispatcher) lead(ctx context.Context) error {
 	d.backlog.invalidate()
 	// In Run, the hub announces this process's commits, so they need not wait for a poll.
 	var signal <-chan struct{}
-	leave := func() {}
-	defer func() { leave() }()
+	unsubscribe := func() {}
+	defer func() { unsubscribe() }()
 	for d.leaseEnds != 0 {
 		if d.stop != nil && (signal == nil || signaled(signal)) {
-			leave()
-			signal, leave = d.Consume.Hub.Wait(d.m.ID())
+			unsubscribe()
+			signal, unsubscribe = d.Consume.Hub.Wait(d.m.ID())
 			d.polledAt = 0
 		}
 		d.runResults()
@@ -160,7 +160,7 @@ func (d *dispatcher) startCalls(ctx context.Context, now queue.Millis) {
 		limit = calls
 	}
 	if slices.ContainsFunc(d.jobs, func(j *job) bool {
-		blocksOthers := j.suspect && suspects >= limit && d.backlog.full // the job uses up max_in_flight
+		blocksOthers := j.suspect && suspects >= limit && d.backlog.atInFlightLimit // the job uses up max_in_flight
 		return j.waiting() && (len(j.messages) > size || j.claimExpiring(now) || d.inCooldown() && j.probe == noScope || blocksOthers)
 	}) {
 		d.releaseWaiting(ctx)
@@ -195,10 +195,10 @@ func (d *dispatcher) lingerUntil() queue.Millis {
 // done reports whether the dispatcher has nothing left to wait for.
 func (d *dispatcher) done(now queue.Millis) bool {
 	waits := beforeNextTick(d.due, now)
-	if d.backlog.exhausted != noScope { // retries may be due, but wait for the end of the cooldown
+	if d.backlog.emptyScope != noScope { // retries may be due, but wait for the end of the cooldown
 		waits = d.probeWait(now) == 0 || unexpired(d.nextDelayed, now)
 	}
-	drained := d.backlog.empty && !d.backlog.full && !unexpired(d.lingerUntil(), now) && !waits && len(d.foreign) == 0
+	drained := d.backlog.empty && !d.backlog.atInFlightLimit && !unexpired(d.lingerUntil(), now) && !waits && len(d.foreign) == 0
 	return d.idle() && (drained || !d.active || d.down(now))
 }
 

@@ -56,13 +56,13 @@ func (st *state) healthOf(t *record.Trigger) record.TriggerHealth {
 	return st.TriggerHealth
 }
 
-// fetchState reads the state, and adopts its health unless the dispatcher has recorded calls of its own.
+// fetchState reads the state, and adopts its health unless the dispatcher has recorded outcomes of its own.
 func (d *dispatcher) fetchState(ctx context.Context) error {
 	st, err := d.readState(ctx, d.sub.Trigger.ID)
 	if err != nil {
 		return err
 	}
-	if d.state = st; !d.called {
+	if d.state = st; !d.healthRecorded {
 		d.health = st.healthOf(d.sub.Trigger)
 	}
 	d.adoptDeferral()
@@ -72,7 +72,7 @@ func (d *dispatcher) fetchState(ctx context.Context) error {
 // adoptDeferral adopts a Retry-After that another dispatcher has stored.
 func (d *dispatcher) adoptDeferral() {
 	stored := d.state.healthOf(d.sub.Trigger)
-	if stored.DeferredUntil > d.health.DeferredUntil && deferred(&stored, d.Clock.Millis()) {
+	if stored.DeferredUntil > d.health.DeferredUntil && retryAfterActive(&stored, d.Clock.Millis()) {
 		d.health.DeferredUntil = stored.DeferredUntil
 	}
 }
@@ -113,9 +113,9 @@ func (d *dispatcher) saveState(ctx context.Context, lead bool) (err error) {
 			next.DeferredUntil = d.health.DeferredUntil
 		}
 		if !leasedByOther {
-			own := d.health
-			own.LastSuccess, own.LastFailure, own.LastError = next.LastSuccess, next.LastFailure, next.LastError
-			next.TriggerHealth = own
+			health := d.health
+			health.LastSuccess, health.LastFailure, health.LastError = next.LastSuccess, next.LastFailure, next.LastError
+			next.TriggerHealth = health
 			if next.Modified, next.Owner, next.Until = d.sub.Trigger.Modified, 0, 0; lead {
 				next.Owner, next.Until = d.id, now.Add(leaseDuration)
 			}
@@ -197,7 +197,7 @@ func (d *dispatcher) poll(ctx context.Context) (unmarked []queue.SegmentID, _ er
 // renewMarks keeps commits from waking dispatchers during a Retry-After, which may last longer than any one mark.
 func (d *dispatcher) renewMarks(ctx context.Context) error {
 	now := d.Clock.Millis()
-	if !deferred(&d.health, now) {
+	if !retryAfterActive(&d.health, now) {
 		return nil
 	}
 	if _, err := d.poll(ctx); err != nil {

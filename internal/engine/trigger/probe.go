@@ -20,8 +20,8 @@ const (
 	noScope scope = iota
 	// otherKeys are the messages of keys that are not failing. They are probed at once as long as fewKeysFail is true.
 	otherKeys
-	// untriedMessages have never failed. They are probed from the health's ProbeAt on.
-	untriedMessages
+	// neverFailedMessages have not failed before. They are probed from the health's ProbeAt on.
+	neverFailedMessages
 	// allMessages are probed from the health's RetryAt on.
 	allMessages
 )
@@ -57,8 +57,8 @@ func (d *dispatcher) probeScope(now queue.Millis) scope {
 	switch h := &d.health; {
 	case !unexpired(h.RetryAt, now) && len(d.jobs)+len(d.foreign) == 0:
 		return allMessages
-	case !unexpired(h.ProbeAt, now) && probes[otherKeys]+probes[untriedMessages] == 0:
-		return untriedMessages
+	case !unexpired(h.ProbeAt, now) && probes[otherKeys]+probes[neverFailedMessages] == 0:
+		return neverFailedMessages
 	case d.fewKeysFail() && d.keysFailedAlone()+probes[otherKeys] <= fewKeys:
 		return otherKeys
 	}
@@ -68,10 +68,10 @@ func (d *dispatcher) probeScope(now queue.Millis) scope {
 // probeSearches returns the searches for a probe within a scope, starting with the messages most likely to succeed.
 func (d *dispatcher) probeSearches(widest scope) (searches []search) {
 	var skippable []uint64
-	add := func(s scope, untried bool, except ...[]uint64) {
-		selector := &consume.Selector{ExceptFailed: untried, ExceptKeys: slices.Concat(except...), Probe: true, SkippableKeys: skippable}
+	add := func(s scope, neverFailed bool, except ...[]uint64) {
+		selector := &consume.Selector{ExceptFailed: neverFailed, ExceptKeys: slices.Concat(except...), Probe: true, SkippableKeys: skippable}
 		repeats := slices.ContainsFunc(searches, func(o search) bool {
-			return o.scope == s && o.selector.ExceptFailed == untried && slices.Equal(o.selector.ExceptKeys, selector.ExceptKeys)
+			return o.scope == s && o.selector.ExceptFailed == neverFailed && slices.Equal(o.selector.ExceptKeys, selector.ExceptKeys)
 		})
 		if s <= widest && !repeats {
 			searches = append(searches, search{s, selector})
@@ -91,10 +91,10 @@ func (d *dispatcher) probeSearches(widest scope) (searches []search) {
 		// A good message may have failed only because it shared a batch with another key.
 		add(otherKeys, false, d.failingKeys(), busy, d.failedKeys(func(k record.FailedKey) bool { return k.Retried }))
 	}
-	add(untriedMessages, true, failed)
+	add(neverFailedMessages, true, failed)
 	skippable = failed // the remaining searches choose among the messages of failed keys
-	add(untriedMessages, true, failed[max(0, len(failed)-1):])
-	add(untriedMessages, true)
+	add(neverFailedMessages, true, failed[max(0, len(failed)-1):])
+	add(neverFailedMessages, true)
 	if widest == allMessages {
 		searches = append(searches, search{scope: allMessages})
 	}
@@ -119,7 +119,7 @@ func (d *dispatcher) claimProbe(ctx context.Context, now queue.Millis, calls int
 // place for this wait.
 func (d *dispatcher) probeWait(now queue.Millis) queue.Millis {
 	switch h := &d.health; {
-	case d.backlog.exhausted == noScope || h.Cooldown != maxCooldown:
+	case d.backlog.emptyScope == noScope || h.Cooldown != maxCooldown:
 		return 0
 	case !unexpired(h.ProbeAt, now):
 		return h.RetryAt

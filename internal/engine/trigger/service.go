@@ -146,7 +146,7 @@ func (s *Service) Describe(ctx context.Context, m *topics.Map, sub *record.Subsc
 	}
 	out := toTrigger(m, sub)
 	h := st.healthOf(sub.Trigger)
-	if h.Failures += h.Rejections; deferred(&h, s.Clock.Millis()) {
+	if h.Failures += h.Rejections; retryAfterActive(&h, s.Clock.Millis()) {
 		h.RetryAt = max(h.RetryAt, h.DeferredUntil)
 	}
 	out.Health.TriggerHealth = h

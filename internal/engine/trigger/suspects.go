@@ -12,8 +12,9 @@ import (
 // A message is suspect if it has failed before, or if its key is failing in a fair subscription. Suspects may fail
 // slowly, by timing out, so they get batches of their own and only a share of the concurrency.
 
-// suspectKeys returns the failing keys of a fair subscription. A key that has failed only once is allowed one job, not
-// counting except, which shows whether the cause was a single bad message. The same applies to a key on probation.
+// suspectKeys returns the failing keys of a fair subscription. A key that has failed only once is allowed one job,
+// whose call shows whether the cause was a single bad message. The same applies to a key on probation. The job except
+// does not count towards that limit.
 func (d *dispatcher) suspectKeys(except *job) []uint64 {
 	failing := d.failedKeys(func(k record.FailedKey) bool {
 		hasKey := func(j *job) bool {
@@ -129,7 +130,7 @@ func (d *dispatcher) recordSuspect(j *job, o *outcome, now queue.Millis) {
 // the cursor, so it is not repeated at once if it found nothing.
 func (d *dispatcher) searches(now queue.Millis, suspectsBlocked bool) (searches []search) {
 	wanted := suspectsBlocked || d.health.Failures+d.health.Rejections > toleratedFailures || now < d.suspectsYieldUntil
-	if wanted && elapsed(d.backlog.onlySuspects, recheckInterval, now) {
+	if wanted && elapsed(d.backlog.onlySuspectsAt, recheckInterval, now) {
 		searches = append(searches, search{otherKeys, &consume.Selector{ExceptFailed: true, ExceptKeys: d.suspectKeys(nil)}})
 	}
 	if !suspectsBlocked {

@@ -23,9 +23,9 @@ const forgetAfter = time.Hour
 type Waker struct {
 	wake  func(Event)
 	clock queue.Clock
-	// used is set once a trigger has been seen, so that commits take no lock in a process without triggers.
-	used atomic.Bool
-	// workReady tells Run that there are new events or scanned topics.
+	// seenTrigger is set once a trigger has been seen, so that commits take no lock in a process without triggers.
+	seenTrigger atomic.Bool
+	// workReady signals to Run that there are new events or scanned topics.
 	workReady chan struct{}
 	changes   topicChanges
 
@@ -33,7 +33,7 @@ type Waker struct {
 	topics   map[queue.TopicID]*watchedTopic
 	segments map[queue.SegmentID]*watchedTopic
 	swept    time.Time
-	// events are queued for Run, and scanned for Tick.
+	// events holds the events that are queued for Run, and scanned the topics that are queued for Tick.
 	events  map[Event]struct{}
 	scanned map[queue.TopicID]scannedTopic
 }
@@ -77,10 +77,10 @@ func (w *Waker) OnChanged(m *topics.Map, sub *record.Subscription) {
 // OnLoaded records a topic's triggers and segments as read at the given time. It implements topics.Deps.Loaded.
 func (w *Waker) OnLoaded(m *topics.Map, at time.Time) {
 	subs := m.Triggered()
-	if len(subs) == 0 && !w.used.Load() {
+	if len(subs) == 0 && !w.seenTrigger.Load() {
 		return
 	}
-	w.used.Store(true)
+	w.seenTrigger.Store(true)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	t := w.topics[m.ID()]
@@ -121,7 +121,7 @@ func (w *Waker) Listener() meta.Listener {
 		for op := range write.Ops() {
 			w.changes.record(op)
 		}
-		if w.used.Load() {
+		if w.seenTrigger.Load() {
 			w.wakeAfter(write)
 		}
 	}}
@@ -244,21 +244,21 @@ func (s *Service) Tick(ctx context.Context) error {
 	w.mu.Unlock()
 	var errs []error
 	for _, id := range slices.Sorted(maps.Keys(scanned)) {
-		v, now := scanned[id], s.Clock.Millis()
+		topic, now := scanned[id], s.Clock.Millis()
 		known, settled := w.swapSettled(id, nil), make(map[queue.SubscriptionID]queue.Millis)
-		for _, sub := range v.m.Triggered() {
+		for _, sub := range topic.m.Triggered() {
 			switch since, wasSettled := known[sub.ID]; {
-			case paused(v.m, sub):
-			case beforeNextTick(v.next, now):
-				w.OnChanged(v.m, sub)
+			case paused(topic.m, sub):
+			case beforeNextTick(topic.next, now):
+				w.OnChanged(topic.m, sub)
 			case wasSettled && s.Quiet(sub.ID, since):
 				settled[sub.ID] = since
 			default:
-				b, err := s.Consume.TotalBacklog(ctx, v.m, sub)
+				b, err := s.Consume.TotalBacklog(ctx, topic.m, sub)
 				if errs = append(errs, err); b.Settled {
 					settled[sub.ID] = now
 				} else {
-					w.OnChanged(v.m, sub)
+					w.OnChanged(topic.m, sub)
 				}
 			}
 		}
