@@ -168,13 +168,13 @@ func (r *consumerRun) parkFailed(ds []*delivery) []*delivery {
 func (r *consumerRun) releaseParked(delay time.Duration) bool {
 	r.tryOnce.mu.Lock()
 	defer r.tryOnce.mu.Unlock()
-	kept := r.tryOnce.parked
+	deliveries := r.tryOnce.parked
 	r.tryOnce.parked = nil
-	for _, d := range kept {
+	for _, d := range deliveries {
 		r.leases.unpark(d)
 		r.release(d, ReleaseOptions{Delay: delay, HasDelay: true, Uncounted: true, Reason: "it has failed before"})
 	}
-	return len(kept) > 0
+	return len(deliveries) > 0
 }
 
 // The server checks a message's time to live when it sends the message. Consumers and readers check it again before a

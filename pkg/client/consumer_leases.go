@@ -39,73 +39,73 @@ type leases struct {
 }
 
 // hasUnsettled reports whether any message that is not parked remains to be settled.
-func (h *leases) hasUnsettled() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.open > h.parked
+func (l *leases) hasUnsettled() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.open > l.parked
 }
 
 // park holds a message until the run ends. It keeps only the id and the receipt, to free the body.
-func (h *leases) park(d *delivery) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (l *leases) park(d *delivery) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	d.message = &Received{ID: d.message.ID, Receipt: d.message.Receipt}
 	if !d.finished {
 		d.parked = true
-		h.parked++
+		l.parked++
 	}
 }
 
 // unpark makes a parked message count as unsettled again.
-func (h *leases) unpark(d *delivery) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (l *leases) unpark(d *delivery) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if d.parked && !d.finished {
 		d.parked = false
-		h.parked--
+		l.parked--
 	}
 }
 
-// finish records that a message is settled or lost. The caller holds h.mu.
-func (h *leases) finish(d *delivery) {
+// finish records that a message is settled or lost. The caller holds l.mu.
+func (l *leases) finish(d *delivery) {
 	if d.finished {
 		return
 	}
 	d.finished = true
-	h.open--
+	l.open--
 	if d.parked {
-		h.parked--
+		l.parked--
 	}
 }
 
 // requeueCount returns the number of events that may have made a message claimable again: lost claims, releases, and
 // acks that unblock a key.
-func (h *leases) requeueCount() int {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.requeues
+func (l *leases) requeueCount() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.requeues
 }
 
 // add starts tracking the messages of a claim request that was sent at began.
-func (h *leases) add(messages []*Received, began time.Time) []*delivery {
+func (l *leases) add(messages []*Received, began time.Time) []*delivery {
 	out := make([]*delivery, len(messages))
 	for i, m := range messages {
-		out[i] = &delivery{message: m, bytes: int64(len(m.Body)), expires: expiryOfClaimed(m, h.visibility), until: began.Add(h.visibility)}
+		out[i] = &delivery{message: m, bytes: int64(len(m.Body)), expires: expiryOfClaimed(m, l.visibility), until: began.Add(l.visibility)}
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.open += len(out)
-	if h.held = append(h.held, out...); len(h.held) > 2*h.open {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.open += len(out)
+	if l.held = append(l.held, out...); len(l.held) > 2*l.open {
 		// Prune when more than half are finished, which bounds both the memory and the amortized cost.
-		h.held = slices.DeleteFunc(h.held, func(d *delivery) bool { return d.finished })
+		l.held = slices.DeleteFunc(l.held, func(d *delivery) bool { return d.finished })
 	}
 	return out
 }
 
 // start returns the context for the message's handler, or false if the claim is already lost.
-func (h *leases) start(parent context.Context, d *delivery) (context.Context, bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (l *leases) start(parent context.Context, d *delivery) (context.Context, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if d.lost {
 		return nil, false
 	}
@@ -115,40 +115,40 @@ func (h *leases) start(parent context.Context, d *delivery) (context.Context, bo
 }
 
 // stop cancels the handler's context, and reports whether the claim was lost.
-func (h *leases) stop(d *delivery) (lost bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (l *leases) stop(d *delivery) (lost bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	d.cancel(context.Canceled)
 	d.cancel = nil
 	return d.lost
 }
 
-// settle stops tracking a message. requeued says that the message, or another with its key, may be claimable now.
-func (h *leases) settle(d *delivery, requeued bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.finish(d)
+// settle stops tracking a message. requeued indicates that the message, or another with its key, may be claimable now.
+func (l *leases) settle(d *delivery, requeued bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.finish(d)
 	if requeued {
-		h.requeues++
+		l.requeues++
 	}
 }
 
-// lose marks the claim on a message as lost and cancels its handler. The caller holds h.mu.
-func (h *leases) lose(d *delivery) {
+// lose marks the claim on a message as lost and cancels its handler. The caller holds l.mu.
+func (l *leases) lose(d *delivery) {
 	if d.finished {
 		return
 	}
-	h.finish(d)
+	l.finish(d)
 	d.lost = true
-	h.requeues++
+	l.requeues++
 	if d.cancel != nil {
 		d.cancel(ErrClaimLost)
 	}
 }
 
 // run extends claims until ctx ends.
-func (h *leases) run(ctx context.Context) {
-	ticker := time.NewTicker(h.visibility / 16)
+func (l *leases) run(ctx context.Context) {
+	ticker := time.NewTicker(l.visibility / 16)
 	defer ticker.Stop()
 	for {
 		select {
@@ -156,9 +156,9 @@ func (h *leases) run(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		for due := h.due(); len(due) > 0; {
+		for due := l.due(); len(due) > 0; {
 			n := min(len(due), queue.MaxReceipts)
-			h.extend(ctx, due[:n])
+			l.extend(ctx, due[:n])
 			due = due[n:]
 		}
 	}
@@ -167,51 +167,51 @@ func (h *leases) run(ctx context.Context) {
 // due marks expired claims as lost, and returns the messages to extend now. Nothing is due until some claim has used
 // half of its time. Claims that are nearly at that point are then included, so that consecutive claims soon share their
 // extend requests.
-func (h *leases) due() (due []*delivery) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	first := false
-	for _, d := range h.held {
+func (l *leases) due() (due []*delivery) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	anyHalfUsed := false
+	for _, d := range l.held {
 		left := time.Until(d.until)
 		switch {
 		case d.finished:
 		case left <= 0:
-			h.lose(d)
-		case !h.c.options.NoAutoExtend && left <= h.visibility*5/8:
+			l.lose(d)
+		case !l.c.options.NoAutoExtend && left <= l.visibility*5/8:
 			due = append(due, d)
-			first = first || left <= h.visibility/2
+			anyHalfUsed = anyHalfUsed || left <= l.visibility/2
 		}
 	}
-	if !first {
+	if !anyHalfUsed {
 		return nil
 	}
 	return due
 }
 
 // extend extends the claims of the given messages. Those that fail are retried at the next tick.
-func (h *leases) extend(ctx context.Context, due []*delivery) {
-	until := time.Now().Add(h.visibility)
+func (l *leases) extend(ctx context.Context, due []*delivery) {
+	until := time.Now().Add(l.visibility)
 	// Half of the visibility timeout is left, so a request that hangs leaves time for another.
-	attemptCtx, cancel := context.WithTimeout(ctx, h.visibility/4)
+	attemptCtx, cancel := context.WithTimeout(ctx, l.visibility/4)
 	defer cancel()
-	results, err := h.c.client.Extend(attemptCtx, h.c.topic, h.c.subscription, receiptsOf(due), h.visibility)
+	results, err := l.c.client.Extend(attemptCtx, l.c.topic, l.c.subscription, receiptsOf(due), l.visibility)
 	if ctx.Err() != nil {
 		return // the run has ended
 	}
-	h.mu.Lock()
+	l.mu.Lock()
 	for i := range results {
 		switch d, result := due[i], results[i]; {
 		case result == nil:
 			d.until = until
 		case claimLost(result):
-			h.lose(d) // the loss is reported by the message's worker
+			l.lose(d) // the loss is reported by the message's worker
 		default:
 			err = &MessageError{ID: d.message.ID, Err: result}
 		}
 	}
-	h.mu.Unlock()
+	l.mu.Unlock()
 	if err != nil {
-		h.c.options.OnError(err)
+		l.c.options.OnError(err)
 	}
 }
 

@@ -133,7 +133,7 @@ func (r *consumerRun) fail(err error) {
 	r.stop()
 }
 
-// enforceShutdownTimeouts waits until the run is told to stop. It then cancels the claims in flight after claimGrace,
+// enforceShutdownTimeouts waits until r.ctx ends. It then cancels the claims in flight after claimGrace,
 // and the handlers after DrainTimeout. It returns when lifetime ends.
 func (r *consumerRun) enforceShutdownTimeouts(lifetime context.Context, endClaims context.CancelFunc) {
 	select {
@@ -287,10 +287,10 @@ func (r *consumerRun) claim(ctx context.Context, n int) claimResult {
 	}
 }
 
-// reserve returns how many messages to claim now, or 0 if a request is not worthwhile. A request is worthwhile if a
-// handler is idle, or if there is capacity for half a claim; replacing each message as it finishes would cost one
-// request per message. Large bodies are not prefetched, to bound memory. more reports whether there may be something to
-// claim later.
+// reserve reserves capacity for a claim request. It returns how many messages to claim now, or 0 if a request is not
+// worthwhile. A request is worthwhile if a handler is idle, or if there is capacity for half a claim; replacing each
+// message as it finishes would cost one request per message. Large bodies are not prefetched, to bound memory. more
+// reports whether there may be something to claim later.
 func (r *consumerRun) reserve() (n int, more bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -306,7 +306,7 @@ func (r *consumerRun) reserve() (n int, more bool) {
 	return n, n > 0 || r.remaining > 0 || reserved > 0
 }
 
-// await waits for d, or until r.changed is signaled or the run is told to stop.
+// await waits for d, or until r.changed is signaled or r.ctx ends.
 func (r *consumerRun) await(d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -156,8 +156,8 @@ type Records struct {
 	clockOffset time.Duration
 }
 
-// ReadRecords reads a segment as a log. It claims no messages and does not move subscriptions. A Reader does
-// that for a whole topic.
+// ReadRecords reads a segment as a log. It claims no messages and does not move subscriptions. Use a Reader to read a
+// whole topic.
 func (c *Client) ReadRecords(ctx context.Context, topic string, o RecordsOptions) (*Records, error) {
 	return c.records(ctx, topic, o, 0)
 }

@@ -105,8 +105,9 @@ func NewReader(c *Client, topic string, o ReaderOptions) (*Reader, error) {
 // ErrGroupNotFound after the group was deleted. Before it returns, it waits for handlers, stores its positions and
 // leaves the group. A message whose handler failed is the next one that the group reads from that segment.
 //
-// The handler's context ends when ctx ends or the lease is lost (ErrLeaseLost). An error that the handler returns after
-// that only means that the message was not read. A member that was removed from its group rejoins.
+// The handler's context ends when ctx ends or the lease is lost (ErrLeaseLost). If the handler returns an error after
+// that, Run does not return the error, and the message counts as unread. A member that was removed from its group
+// rejoins.
 //
 // If the name starts to refer to another topic, for example because a link was changed, Run continues on that topic. It
 // starts from the checkpoints of that topic's group, or else from Start. In that case Latest means the time when Run

@@ -50,10 +50,10 @@ func (c *Client) onGroup(ctx context.Context, topic, group string, r *request) e
 }
 
 const (
-	// beatsPerLease is the number of heartbeats per lease. Other members see a dead member's last heartbeat within one
-	// heartbeat interval, remove the member one lease and at most one interval later, and own all its segments after
-	// one more interval. A takeover therefore needs at most 1.75 leases.
-	beatsPerLease = 4
+	// heartbeatsPerLease is the number of heartbeats per lease. Other members see a dead member's last heartbeat within
+	// one heartbeat interval, remove the member one lease and at most one interval later, and own all its segments
+	// after one more interval. A takeover therefore needs at most 1.75 leases.
+	heartbeatsPerLease = 4
 	// minGroupTimeout is the timeout of a group request when half a lease would be shorter.
 	minGroupTimeout = 5 * time.Second
 )
@@ -83,7 +83,7 @@ func (t *term) end() {
 // renewTerm extends the term, or starts a new one. For safety it measures the lease from when the renewing request was
 // sent, and ends the term one heartbeat interval early.
 func (s *readSession) renewTerm(ctx context.Context, sentAt time.Time) {
-	until := sentAt.Add(s.o.Lease - s.o.Lease/beatsPerLease)
+	until := sentAt.Add(s.o.Lease - s.o.Lease/heartbeatsPerLease)
 	if s.term != nil && s.term.timer.Stop() && s.term.ctx.Err() == nil {
 		s.term.timer.Reset(time.Until(until))
 	} else {
@@ -118,10 +118,10 @@ func (m *membership) observe(members []wire.GroupMember, own time.Duration) {
 	// against their leases.
 	unobserved := max(0, now.Sub(m.observed)-2*m.interval)
 	others := make(map[string]peerState, len(members))
-	m.interval = own / beatsPerLease
+	m.interval = own / heartbeatsPerLease
 	for _, other := range members {
 		lease := max(time.Duration(other.Lease*float64(time.Second)), queue.MinReaderLease)
-		m.interval = min(m.interval, lease/beatsPerLease)
+		m.interval = min(m.interval, lease/heartbeatsPerLease)
 		if seen, ok := m.others[other.Member]; ok && seen.beat == other.Beat {
 			others[other.Member] = peerState{seen.beat, seen.expires.Add(unobserved)}
 		} else {
@@ -158,13 +158,13 @@ func (s *readSession) withGroupTimeout(ctx context.Context, op string, send func
 	return err
 }
 
-func (s *readSession) postToGroup(ctx context.Context, c *request) error {
-	return s.withGroupTimeout(ctx, c.op, func(ctx context.Context) error { return s.post(ctx, c, "readers", s.o.Group, c.op) })
+func (s *readSession) postToGroup(ctx context.Context, r *request) error {
+	return s.withGroupTimeout(ctx, r.op, func(ctx context.Context) error { return s.post(ctx, r, "readers", s.o.Group, r.op) })
 }
 
-func (t *heldSegment) checkpoint() wire.Checkpoint {
-	at := wire.Checkpoint{Segment: t.id, Epoch: t.epoch, Offset: t.offset()}
-	if before := queue.Offset(t.droppedBefore.Load()); before > t.stored {
+func (seg *heldSegment) checkpoint() wire.Checkpoint {
+	at := wire.Checkpoint{Segment: seg.id, Epoch: seg.epoch, Offset: seg.offset()}
+	if before := queue.Offset(seg.droppedBefore.Load()); before > seg.stored {
 		at.DroppedBefore = before
 	}
 	return at
@@ -173,9 +173,9 @@ func (t *heldSegment) checkpoint() wire.Checkpoint {
 // checkpointRequest returns a request with the positions that have advanced since they were last stored.
 func (s *readSession) checkpointRequest() *wire.CheckpointRequest {
 	out := &wire.CheckpointRequest{TopicID: s.topicID, Member: s.member.name, Epoch: s.member.epoch}
-	for _, t := range s.segments {
-		if t.offset() > t.stored {
-			out.Positions = append(out.Positions, t.checkpoint())
+	for _, seg := range s.segments {
+		if seg.offset() > seg.stored {
+			out.Positions = append(out.Positions, seg.checkpoint())
 		}
 	}
 	return out
@@ -193,8 +193,8 @@ func (s *readSession) heartbeat(ctx context.Context) {
 		in := &wire.HeartbeatRequest{
 			TopicID: s.topicID, Member: m.name, Epoch: m.epoch, Positions: s.checkpointRequest().Positions, Expired: m.expired(sentAt),
 		}
-		for _, t := range s.ended {
-			in.Release = append(in.Release, t.checkpoint())
+		for _, seg := range s.ended {
+			in.Release = append(in.Release, seg.checkpoint())
 		}
 		if err := s.postToGroup(ctx, &request{op: "heartbeat", in: in, out: out}); !s.recordResult(context.WithoutCancel(ctx), &s.syncs, err) {
 			if latest := time.Now().Add(m.interval); latest.Before(s.syncs.retry) {
@@ -222,23 +222,23 @@ func outOfGroup(err error) bool {
 func (s *readSession) releaseExcess(a *wire.Assignment) {
 	var busy, others []*heldSegment
 	for _, g := range a.Segments {
-		switch t := s.segments[g.Segment]; {
-		case t.ending.Load():
-		case t.busy:
-			busy = append(busy, t)
+		switch seg := s.segments[g.Segment]; {
+		case seg.ending.Load():
+		case seg.busy:
+			busy = append(busy, seg)
 		default:
-			others = append(others, t)
+			others = append(others, seg)
 		}
 	}
-	for i, t := range slices.Concat(busy, others) {
+	for i, seg := range slices.Concat(busy, others) {
 		if i < a.Share {
 			continue
 		}
-		if t.ending.Store(true); !t.busy {
-			s.ended = append(s.ended, t)
+		if seg.ending.Store(true); !seg.busy {
+			s.ended = append(s.ended, seg)
 		}
 	}
-	s.ready = slices.DeleteFunc(s.ready, func(t *heldSegment) bool { return t.ending.Load() })
+	s.ready = slices.DeleteFunc(s.ready, func(seg *heldSegment) bool { return seg.ending.Load() })
 }
 
 func (s *readSession) checkpoint(ctx context.Context) {

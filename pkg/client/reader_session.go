@@ -44,7 +44,7 @@ type heldSegment struct {
 	queued, busy bool
 }
 
-func (t *heldSegment) offset() queue.Offset { return queue.Offset(t.next.Load()) }
+func (seg *heldSegment) offset() queue.Offset { return queue.Offset(seg.next.Load()) }
 
 // retryState tracks the consecutive failures of one kind of request.
 type retryState struct {
@@ -88,7 +88,7 @@ type readSession struct {
 func newReadSession(r *Reader, from Position, handle func(context.Context, *Received) error) *readSession {
 	s := &readSession{Reader: r, from: from, handle: handle, segments: make(map[queue.SegmentID]*heldSegment), events: make(chan func())}
 	if r.o.Group != "" {
-		s.member = &membership{name: r.o.Member + "-" + r.c.ids.ID(), interval: r.o.Lease / beatsPerLease}
+		s.member = &membership{name: r.o.Member + "-" + r.c.ids.ID(), interval: r.o.Lease / heartbeatsPerLease}
 	}
 	return s
 }
@@ -132,7 +132,7 @@ func (s *readSession) end(err error) {
 	s.stop(err)
 }
 
-// due reports whether all the given times have passed. If not, it arranges for await to return when they have.
+// due reports whether all the given times have passed. If not, it schedules await to return at the latest of them.
 func (s *readSession) due(times ...time.Time) bool {
 	at := slices.MaxFunc(times, time.Time.Compare)
 	if !time.Now().Before(at) {
@@ -157,22 +157,22 @@ func (s *readSession) await(done <-chan struct{}) {
 	}
 }
 
-// recordResult updates b with the result of a request made under ctx, and reports whether the request succeeded. It
+// recordResult updates state with the result of a request made under ctx, and reports whether the request succeeded. It
 // ends the session on a permanent error or after OutageTimeout.
-func (s *readSession) recordResult(ctx context.Context, b *retryState, err error) bool {
+func (s *readSession) recordResult(ctx context.Context, state *retryState, err error) bool {
 	if err == nil {
-		*b = retryState{}
+		*state = retryState{}
 		return true
 	}
 	if ctx.Err() != nil {
 		return false
 	}
 	now := time.Now()
-	if b.failed++; b.failed == 1 {
-		b.since = now
+	if state.failed++; state.failed == 1 {
+		state.since = now
 	}
-	b.retry = now.Add(s.c.retryDelay(b.failed, err))
-	if !retryable(err, true) || s.o.OutageTimeout > 0 && now.Sub(b.since) >= s.o.OutageTimeout {
+	state.retry = now.Add(s.c.retryDelay(state.failed, err))
+	if !retryable(err, true) || s.o.OutageTimeout > 0 && now.Sub(state.since) >= s.o.OutageTimeout {
 		s.end(err)
 	} else {
 		s.o.OnError(err)
@@ -187,9 +187,9 @@ func (s *readSession) gap(minimum time.Duration) time.Duration {
 }
 
 // post sends a request to a path below the topic. It makes one attempt unless the request asks for more.
-func (s *readSession) post(ctx context.Context, c *request, path ...string) error {
-	c.method, c.path, c.attempts = http.MethodPost, topicPath(s.topic, path...), orDefault(c.attempts, 1)
-	return s.c.onTopic(ctx, s.topic, c)
+func (s *readSession) post(ctx context.Context, r *request, path ...string) error {
+	r.method, r.path, r.attempts = http.MethodPost, topicPath(s.topic, path...), orDefault(r.attempts, 1)
+	return s.c.onTopic(ctx, s.topic, r)
 }
 
 // sync reports finished segments and positions to the server and fetches the assigned segments, if that is due.
@@ -218,8 +218,8 @@ func (s *readSession) follow(ctx context.Context) {
 	if s.cursor == "" {
 		in.Start = &s.from
 	}
-	for _, t := range s.ended {
-		in.Finished = append(in.Finished, t.id)
+	for _, seg := range s.ended {
+		in.Finished = append(in.Finished, seg.id)
 	}
 	if s.recordResult(ctx, &s.syncs, s.post(ctx, &request{op: "follow topic", in: in, out: out}, "follow")) {
 		s.topicID, s.cursor, s.term = out.TopicID, out.Cursor, &term{ctx: ctx}
@@ -232,17 +232,17 @@ func (s *readSession) follow(ctx context.Context) {
 func (s *readSession) applyGrants(grants []wire.SegmentGrant, sealed bool) {
 	segments := make(map[queue.SegmentID]*heldSegment, len(grants))
 	for _, g := range grants {
-		t := s.segments[g.Segment]
-		if t == nil || t.epoch != g.Epoch {
-			t = &heldSegment{id: g.Segment, epoch: g.Epoch, end: g.Offset, closed: g.Closed, graceEnds: s.graceEnds()}
-			t.next.Store(uint64(g.Offset))
-			if s.enqueue(t); !t.closed && s.stopPoll != nil {
+		seg := s.segments[g.Segment]
+		if seg == nil || seg.epoch != g.Epoch {
+			seg = &heldSegment{id: g.Segment, epoch: g.Epoch, end: g.Offset, closed: g.Closed, graceEnds: s.graceEnds()}
+			seg.next.Store(uint64(g.Offset))
+			if s.enqueue(seg); !seg.closed && s.stopPoll != nil {
 				s.stopPoll() // the running poll does not include this segment
 			}
 		}
-		t.stored, segments[t.id] = g.Offset, t
+		seg.stored, segments[seg.id] = g.Offset, seg
 	}
-	s.ended = slices.DeleteFunc(s.ended, func(t *heldSegment) bool { return segments[t.id] != t })
+	s.ended = slices.DeleteFunc(s.ended, func(seg *heldSegment) bool { return segments[seg.id] != seg })
 	s.segments, s.synced, s.caughtUp = segments, time.Now(), false
 	if sealed {
 		s.end(ErrEndOfTopic)
@@ -250,17 +250,17 @@ func (s *readSession) applyGrants(grants []wire.SegmentGrant, sealed bool) {
 }
 
 // enqueue queues a segment for a readTask if it has something to read.
-func (s *readSession) enqueue(t *heldSegment) {
-	if !t.queued && !t.busy && !t.ending.Load() && (t.closed || t.offset() < t.end) {
-		t.queued, s.ready = true, append(s.ready, t)
+func (s *readSession) enqueue(seg *heldSegment) {
+	if !seg.queued && !seg.busy && !seg.ending.Load() && (seg.closed || seg.offset() < seg.end) {
+		seg.queued, s.ready = true, append(s.ready, seg)
 	}
 }
 
 func (s *readSession) startTasks() {
 	for len(s.ready) > 0 && s.running < s.o.Parallelism && s.term.valid() && s.due(s.reads.retry) {
-		t := s.ready[0]
-		s.ready, s.running, t.queued, t.busy = s.ready[1:], s.running+1, false, true
-		task := &readTask{heldSegment: t, term: s.term, topicID: s.topicID, inGrace: time.Now().Before(t.graceEnds)}
+		seg := s.ready[0]
+		s.ready, s.running, seg.queued, seg.busy = s.ready[1:], s.running+1, false, true
+		task := &readTask{heldSegment: seg, term: s.term, topicID: s.topicID, inGrace: time.Now().Before(seg.graceEnds)}
 		go func() {
 			s.runTask(task)
 			s.events <- func() { s.finishTask(task) }
@@ -374,9 +374,9 @@ func (s *readSession) startPoll(ctx context.Context) {
 		return
 	}
 	in, out := &wire.PollRequest{TopicID: s.topicID, Wait: wait.Seconds()}, new(wire.PollAnswer)
-	for _, t := range s.segments {
-		if !t.closed && !t.ending.Load() {
-			in.Segments = append(in.Segments, wire.SegmentOffset{Segment: t.id, Offset: max(t.end, t.offset())})
+	for _, seg := range s.segments {
+		if !seg.closed && !seg.ending.Load() {
+			in.Segments = append(in.Segments, wire.SegmentOffset{Segment: seg.id, Offset: max(seg.end, seg.offset())})
 		}
 	}
 	polling, stop := context.WithCancel(ctx)
@@ -397,9 +397,9 @@ func (s *readSession) startPoll(ctx context.Context) {
 
 func (s *readSession) applyPoll(ctx context.Context, updates []wire.SegmentNews) {
 	for _, n := range updates {
-		if t := s.segments[n.Segment]; t != nil {
-			t.end, t.closed = max(t.end, n.End), t.closed || n.Closed
-			s.enqueue(t)
+		if seg := s.segments[n.Segment]; seg != nil {
+			seg.end, seg.closed = max(seg.end, n.End), seg.closed || n.Closed
+			s.enqueue(seg)
 		}
 	}
 	if s.caughtUp = s.o.StopAtEnd && s.idle() && len(s.ended) == 0; s.caughtUp && (s.member == nil || s.groupAtEnd(ctx)) {

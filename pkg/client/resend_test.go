@@ -69,7 +69,7 @@ func (d *retryGate) RoundTrip(r *http.Request) (*http.Response, error) {
 	return send(), nil
 }
 
-// rejectingStore is a store that can be told to reject commits to one segment.
+// rejectingStore is a store that can be configured to reject commits to one segment.
 type rejectingStore struct {
 	meta.Store
 	segment atomic.Pointer[queue.SegmentID]

@@ -120,10 +120,10 @@ func (c *Client) LatestEvents(ctx context.Context, topic string, limit int) ([]E
 }
 
 func listEvents(topic string) (*request, error) {
-	c := &request{op: "list events", path: "/v1/events", query: url.Values{}}
+	r := &request{op: "list events", path: "/v1/events", query: url.Values{}}
 	if topic == "" {
-		return c, nil
+		return r, nil
 	}
-	c.query.Set("topic", topic)
-	return c, queue.ValidateTopicName("topic", topic)
+	r.query.Set("topic", topic)
+	return r, queue.ValidateTopicName("topic", topic)
 }

@@ -20,7 +20,7 @@ type Signer interface {
 	Sign(req *http.Request, body []byte) error
 	// Refused is called when the gateway, not the server, responds with status 401 or 403, so the request had no
 	// effect. again asks the client to sign and send the request once more without delay, for example after the signer
-	// has corrected its clock. advice, if not empty, briefly tells the user what to do, and becomes APIError.Advice.
+	// has corrected its clock. advice, if not empty, is a short suggestion for the user, and becomes APIError.Advice.
 	Refused(r Refusal) (again bool, advice string)
 }
 

@@ -78,9 +78,9 @@ type ForkOptions struct {
 	At *Position
 }
 
-// ForkTopic creates the topic to as a fork of the topic name, sharing its messages without copying them. If an
-// identical request has already created the fork, ForkTopic returns it with its original cut. If the name is otherwise
-// taken, the error is ErrTopicExists.
+// ForkTopic creates a fork that shares the messages of a topic without copying them. name is the existing topic, and to
+// is the name of the fork. If an identical request has already created the fork, ForkTopic returns it with its original
+// cut. If the name is otherwise taken, the error is ErrTopicExists.
 func (c *Client) ForkTopic(ctx context.Context, name, to string, o ForkOptions) (*Topic, error) {
 	return c.changeTopic(ctx, name, "fork", &wire.ForkRequest{To: to, At: o.At})
 }

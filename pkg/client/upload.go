@@ -180,7 +180,7 @@ type ReferenceResult struct {
 }
 
 // Reference submits uploaded objects as messages: 1 to queue.MaxReferences, at most one of them a batch. It
-// returns a result for each, in order. Guard and error are as for Produce.
+// returns a result for each, in order. The guard and the returned error work as in Produce.
 func (c *Client) Reference(ctx context.Context, topic string, references []Reference, guard Guard) ([]ReferenceResult, error) {
 	batches := 0
 	for i := range references {

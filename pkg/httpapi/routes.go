@@ -48,7 +48,7 @@ func Routes() []Route {
 		link         = "/v1/links/{link}"
 
 		// The Lambda functions. Only produce may write objects, so it handles every route that stores message bodies.
-		// Few instances of leader run at once, so it handles no route that may wait for seconds.
+		// Only a few instances of the leader function run at once, so it handles no route that may wait for seconds.
 		produce, consume, leader, serverOnly = "produce", "consume", "leader", ""
 	)
 	var (
@@ -148,5 +148,5 @@ func Routes() []Route {
 	}
 }
 
-// paged returns the query parameters of a paginated listing with further parameters.
+// paged returns the pagination query parameters, followed by more.
 func paged(more ...string) []string { return append([]string{"limit", "cursor"}, more...) }

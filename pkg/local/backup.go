@@ -25,8 +25,9 @@ func Backup(ctx context.Context, dir string, w io.Writer) (*BackupSummary, error
 }
 
 // backup writes a backup of stores that are in use. An object is stored before any record refers to it, and deleted
-// after the last such record. Deletions are held from before the snapshot, so a listing after the snapshot contains
-// every object that the snapshot refers to. The backup equals what a crash at that moment could have left.
+// after the last such record. Object deletions are suspended before the snapshot is taken, so a listing after the
+// snapshot contains every object that the snapshot refers to. The backup is therefore a state that a crash at that
+// moment could have left on disk.
 func (s *stores) backup(ctx context.Context, w io.Writer) error {
 	began := time.Now()
 	release, err := s.files.Hold(ctx)

@@ -50,7 +50,7 @@ type Options struct {
 	// Origins are the origins that CORS allows, such as "https://example.com", or "*" for all.
 	Origins []string
 	// Hosts are additional names allowed in the Host header: "queue.example.com", "*.example.com", or "*" for all. The
-	// header is checked if there are any, and on a server that has neither a token, Keys nor Insecure.
+	// header is checked if Hosts is not empty, or if the server has no token, no Keys and no Insecure.
 	Hosts []string
 	// BaseURL is the address in presigned URLs. Empty means the address that each client used.
 	BaseURL string

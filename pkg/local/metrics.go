@@ -14,17 +14,17 @@ type sample struct {
 }
 
 // Describe implements prometheus.Collector. It describes nothing, which makes the collector unchecked.
-func (f storeCollector) Describe(chan<- *prometheus.Desc) {}
+func (c storeCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
-func (f storeCollector) Collect(out chan<- prometheus.Metric) {
-	for _, metric := range f.read() {
+func (c storeCollector) Collect(out chan<- prometheus.Metric) {
+	for _, metric := range c.read() {
 		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(metric.name, metric.help, nil, nil), metric.kind, metric.value)
 	}
 }
 
-func (f storeCollector) read() []sample {
-	m, o := f.s.meta.Stats(), f.s.files.Stats()
+func (c storeCollector) read() []sample {
+	m, o := c.s.meta.Stats(), c.s.files.Stats()
 	const counter, gauge = prometheus.CounterValue, prometheus.GaugeValue
 	return []sample{
 		{

@@ -29,7 +29,7 @@ import (
 const (
 	contactName         = "server.json"
 	headerRecordsSecret = "Spillway-Records-Secret" // #nosec G101 -- the name of a header
-	// maxRecordsRequest is more than meta.MaxGetKeys keys of the greatest length need.
+	// maxRecordsRequest limits a request body. It is enough for meta.MaxGetKeys keys of the maximum length.
 	maxRecordsRequest = 1 << 20
 )
 
@@ -182,8 +182,8 @@ func (s *recordSharing) publish(address string) error {
 	return os.WriteFile(s.file, text, 0o600)
 }
 
-// withdraw removes the contact file. The caller must still hold the folder's lock, or the file may be the next
-// server's.
+// withdraw removes the contact file. The caller must still hold the folder's lock, because otherwise it could remove
+// the file of a server that has started since.
 func (s *recordSharing) withdraw() error {
 	if err := os.Remove(s.file); !errors.Is(err, os.ErrNotExist) {
 		return err

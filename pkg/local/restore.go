@@ -93,7 +93,7 @@ func checkEmpty(dir, allowed string) error {
 	return err
 }
 
-// missingFolders returns dir and its ancestors, innermost first, as far as they do not exist.
+// missingFolders returns those of dir and its ancestors that do not exist, innermost first.
 func missingFolders(dir string) []string {
 	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
 		return nil

@@ -103,7 +103,7 @@ const (
 	MaxMaxInFlight     = 120_000
 	// MaxMaxInFlightPerKey bounds a subscription's max_in_flight_per_key.
 	MaxMaxInFlightPerKey = 1_000
-	// MaxCursorEntries bounded what one cursor held.
+	// MaxCursorEntries was the limit on the entries of one cursor.
 	//
 	// Deprecated: there is no such limit any more.
 	MaxCursorEntries = 4096

@@ -32,9 +32,9 @@ func synonyms(name string) []string {
 
 // addSynonyms adds the synonyms of all commands below c as aliases.
 func addSynonyms(c *cobra.Command) {
-	for _, below := range c.Commands() {
-		below.Aliases = append(below.Aliases, slices.DeleteFunc(synonyms(below.Name()), below.HasAlias)...)
-		addSynonyms(below)
+	for _, child := range c.Commands() {
+		child.Aliases = append(child.Aliases, slices.DeleteFunc(synonyms(child.Name()), child.HasAlias)...)
+		addSynonyms(child)
 	}
 }
 

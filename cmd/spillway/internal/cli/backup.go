@@ -58,10 +58,10 @@ type backupResult struct {
 	*backup.Summary
 }
 
-func (r *backupRun) printSummary(w io.Writer, did string, b backupResult) error {
+func (r *backupRun) printSummary(w io.Writer, verb string, b backupResult) error {
 	return r.printResult(w, b, func() string {
 		return fmt.Sprintf("%s %s to %s: %s, %s, as of %s\n",
-			did, b.From, b.To, plural(b.Files, "file"), units.FormatBytes(float64(b.Bytes)), b.Created.Local().Format(time.RFC3339))
+			verb, b.From, b.To, plural(b.Files, "file"), units.FormatBytes(float64(b.Bytes)), b.Created.Local().Format(time.RFC3339))
 	})
 }
 
@@ -242,7 +242,8 @@ func isBackup(path string) bool {
 	return string(start) == backup.Magic
 }
 
-// create writes a backup to w. It reads the data folder directly if it can, and otherwise asks the server.
+// create writes a backup to w. It reads the data folder directly if the user named one and no server is using it.
+// Otherwise it downloads the backup from the server.
 func (r *backupRun) create(ctx context.Context, w io.Writer) (from string, sum *backup.Summary, err error) {
 	if !r.dataGiven { // a folder in the default location may be stale: the server may use another one
 		sum, err = r.fetch(ctx, nil, w)
@@ -267,9 +268,9 @@ func (r *backupRun) create(ctx context.Context, w io.Writer) (from string, sum *
 
 // fetch downloads a backup from the server to w, and verifies it while copying.
 func (r *backupRun) fetch(ctx context.Context, query url.Values, w io.Writer) (*backup.Summary, error) {
-	none := exit.Usagef("%s has no data folder to back up, or its version does not support backups; %s", r.endpoint, backupsOnAWS)
+	unsupported := exit.Usagef("%s has no data folder to back up, or its version does not support backups; %s", r.endpoint, backupsOnAWS)
 	if r.auth == authIAM {
-		return nil, none
+		return nil, unsupported
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -287,7 +288,7 @@ func (r *backupRun) fetch(ctx context.Context, query url.Values, w io.Writer) (*
 	var failure wire.ErrorAnswer
 	switch {
 	case resp.StatusCode == http.StatusNotFound:
-		return nil, none
+		return nil, unsupported
 	case json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&failure) != nil || failure.Error.Code == "":
 		return nil, fmt.Errorf("back up: %s responded with %s", r.endpoint, resp.Status)
 	}

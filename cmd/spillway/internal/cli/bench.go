@@ -95,9 +95,9 @@ func (f *benchFlags) check() error {
 	); err != nil {
 		return err
 	}
-	if call := int64(f.o.Batch) * (f.size.Bytes + 64); !f.o.ByReference && call > queue.MaxRequestBytes {
+	if requestBytes := int64(f.o.Batch) * (f.size.Bytes + 64); !f.o.ByReference && requestBytes > queue.MaxRequestBytes {
 		return exit.Usagef("--batch times --size: a request of about %s is over the limit of %d bytes; use --by-reference",
-			units.FormatBytes(float64(call)), queue.MaxRequestBytes)
+			units.FormatBytes(float64(requestBytes)), queue.MaxRequestBytes)
 	}
 	return nil
 }
@@ -111,9 +111,9 @@ func (a *app) bench(ctx context.Context, f benchFlags) (err error) {
 		return err
 	}
 	report := benchReport{CPUs: runtime.GOMAXPROCS(0)}
-	own := a.globals.endpoint == ""
+	inProcessServer := a.globals.endpoint == ""
 	var server *tempServer
-	if own {
+	if inProcessServer {
 		if server, err = a.startTempServer(ctx, f.dir); err != nil {
 			return err
 		}
@@ -137,7 +137,7 @@ func (a *app) bench(ctx context.Context, f benchFlags) (err error) {
 	}
 	defer c.Close()
 	var before meter.Snapshot
-	if own {
+	if inProcessServer {
 		before = server.Meter()
 	}
 	cpu := bench.CPU()
@@ -145,7 +145,7 @@ func (a *app) bench(ctx context.Context, f benchFlags) (err error) {
 		return err
 	}
 	report.CPUSeconds = (bench.CPU() - cpu).Seconds()
-	if own {
+	if inProcessServer {
 		report.Store = storeReportOf(server.Meter().Sub(before), report.Produced)
 	}
 	return cfg.printResult(a.Stdout, report, report.text)
@@ -218,8 +218,8 @@ disk, except by sharing one sync among several messages.`,
 			if err != nil {
 				return err
 			}
-			const mostBytes = 1 << 40
-			if size.Bytes < 1<<20 || size.Bytes > mostBytes || each.D <= 0 || each.D > time.Hour {
+			const maxBytes = 1 << 40
+			if size.Bytes < 1<<20 || size.Bytes > maxBytes || each.D <= 0 || each.D > time.Hour {
 				return exit.Usagef("--size must be 1MiB to 1TiB, --each above 0 and at most 1h")
 			}
 			disk, err := bench.ProbeDisk(bench.DiskOptions{Dir: dir, SequentialBytes: size.Bytes, Each: each.D})

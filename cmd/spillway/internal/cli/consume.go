@@ -146,7 +146,7 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 	case o.Wait == 0:
 		o.Wait = -1 // the SDK's value for "do not wait"
 	}
-	t := &consumeStats{retryDelay: f.retryDelay.D, checksum: f.checksum, start: time.Now(), report: a.reporter("message", s.endpoint)}
+	stats := &consumeStats{retryDelay: f.retryDelay.D, checksum: f.checksum, start: time.Now(), report: a.reporter("message", s.endpoint)}
 	// Catch SIGPIPE, so that a reader that exits early, such as `head`, causes a write error before the ack instead of
 	// killing the process with open claims. Ignoring the signal would not do: child commands would inherit that.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
@@ -155,9 +155,9 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 			Shell: shell(), Line: f.exec, Topic: topic, Subscription: subscription,
 			Environ: os.Environ(), Stdout: a.Stdout, Stderr: terminal.Unfiltered(a.Stderr),
 		}
-		leave := c.Terminate
-		a.beforeExit.Store(&leave)
-		t.handle = func(ctx context.Context, m *client.Received, body io.Reader) error {
+		terminate := c.Terminate
+		a.beforeExit.Store(&terminate)
+		stats.handle = func(ctx context.Context, m *client.Received, body io.Reader) error {
 			err := c.Handle(ctx, m, body)
 			if gone := readerGone(a.Stdout); err != nil && gone != nil {
 				return client.Stop(gone) // the command failed because of the closed output
@@ -167,22 +167,22 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 	} else {
 		out := newStdoutWriter(a.Stdout)
 		p := &printer{out: out, w: bufio.NewWriterSize(out, 64<<10), format: f.output}
-		t.handle, o.BeforeAck = p.handle, p.flush
+		stats.handle, o.BeforeAck = p.handle, p.flush
 	}
-	o.OnResult, o.OnError, o.OnPause = t.onResult, t.onError, a.onPause(topic, subscription)
+	o.OnResult, o.OnError, o.OnPause = stats.onResult, stats.onError, a.onPause(topic, subscription)
 	consumer, err := client.NewConsumer(s.client, topic, subscription, o)
 	if err != nil {
 		return err
 	}
-	if err = consumer.Run(ctx, t.message); err == nil && ctx.Err() == nil && !f.follow && (f.max == 0 || t.done.Load() < f.max) {
-		t.unreadable, err = a.countUnreadable(ctx, s, topic, subscription)
+	if err = consumer.Run(ctx, stats.message); err == nil && ctx.Err() == nil && !f.follow && (f.max == 0 || stats.done.Load() < f.max) {
+		stats.unreadable, err = a.countUnreadable(ctx, s, topic, subscription)
 	}
 	if errors.Is(err, client.ErrEndOfTopic) {
 		if err = nil; !f.quiet {
 			a.notify("topic %s is sealed, and all of it was consumed", topic)
 		}
 	}
-	return a.finishConsume(ctx, t, err, f)
+	return a.finishConsume(ctx, stats, err, f)
 }
 
 // unreadableHint is printed after the number of messages whose data is missing or damaged.
@@ -232,19 +232,19 @@ func (a *app) ensureSubscription(ctx context.Context, s *connection, topic, subs
 }
 
 // finishConsume prints the summary and returns the command's result. err is the error that ended the run early, if any.
-func (a *app) finishConsume(ctx context.Context, t *consumeStats, err error, f consumeFlags) error {
-	done, failed, sum := t.done.Load(), t.failed(), t.sum.Sum()
-	t.report.end()
+func (a *app) finishConsume(ctx context.Context, stats *consumeStats, err error, f consumeFlags) error {
+	done, failed, sum := stats.done.Load(), stats.failed(), stats.sum.Sum()
+	stats.report.end()
 	gone := errors.Is(cmp.Or(err, context.Cause(ctx)), errReaderGone)
 	if err != nil && done+failed == 0 && !gone {
 		return err
 	}
 	if !f.quiet {
-		elapsed := time.Duration(t.elapsed.Load())
+		elapsed := time.Duration(stats.elapsed.Load())
 		_, _ = fmt.Fprintf(a.Stderr, "consumed %s, %s in %s\n", messagesText(done, failed, elapsed),
-			units.FormatBytes(float64(t.bytes.Load())), elapsed.Round(time.Millisecond))
+			units.FormatBytes(float64(stats.bytes.Load())), elapsed.Round(time.Millisecond))
 	}
-	if n := t.expired.Load(); n > 0 && !f.quiet {
+	if n := stats.expired.Load(); n > 0 && !f.quiet {
 		a.notify("skipped %s that expired while waiting for a worker", messageCount(n))
 	}
 	if f.checksum {
@@ -255,11 +255,11 @@ func (a *app) finishConsume(ctx context.Context, t *consumeStats, err error, f c
 		return errReaderGone
 	case err != nil:
 		return err
-	case failed+t.unreadable > 0:
-		if t.unreadable > 0 {
-			_, _ = fmt.Fprintf(a.Stderr, "spillway: %s cannot be read%s\n", messageCount(t.unreadable), unreadableHint)
+	case failed+stats.unreadable > 0:
+		if stats.unreadable > 0 {
+			_, _ = fmt.Fprintf(a.Stderr, "spillway: %s cannot be read%s\n", messageCount(stats.unreadable), unreadableHint)
 		}
-		return &exit.PartialError{Failed: failed + t.unreadable, Total: done + failed + t.unreadable, What: "consumed"}
+		return &exit.PartialError{Failed: failed + stats.unreadable, Total: done + failed + stats.unreadable, What: "consumed"}
 	}
 	return context.Cause(ctx)
 }
@@ -292,38 +292,38 @@ type consumeStats struct {
 	evicted uint64
 }
 
-// message implements client.Handler.
-func (t *consumeStats) message(ctx context.Context, m *client.Received) error {
+// message is the client.Handler of the run.
+func (s *consumeStats) message(ctx context.Context, m *client.Received) error {
 	body, err := m.Open(ctx)
 	if err != nil {
-		return client.RetryAfter(t.retryDelay, fmt.Errorf("fetch the body: %w", err))
+		return client.RetryAfter(s.retryDelay, fmt.Errorf("fetch the body: %w", err))
 	}
 	defer body.Close() //nolint:errcheck // it was only read
 	read := io.Reader(body)
 	var sum *digest.Body
-	if t.checksum {
+	if s.checksum {
 		sum = digest.NewBody()
 		read = io.TeeReader(body, sum)
 	}
-	err = t.handle(ctx, m, read)
-	if err == nil && t.checksum {
+	err = s.handle(ctx, m, read)
+	if err == nil && s.checksum {
 		// The handler may not have read to the end, but the checksum covers the whole body.
 		if _, err = io.Copy(io.Discard, read); err == nil {
-			t.handled.Store(m, sum.Sum())
+			s.handled.Store(m, sum.Sum())
 		}
 	}
 	if err != nil {
-		return client.RetryAfter(t.retryDelay, err)
+		return client.RetryAfter(s.retryDelay, err)
 	}
 	return nil
 }
 
 // onResult counts a message that was acknowledged or has failed.
-func (t *consumeStats) onResult(m *client.Received, err error) {
-	t.elapsed.Store(int64(time.Since(t.start)))
-	sum, summed := t.handled.LoadAndDelete(m)
+func (s *consumeStats) onResult(m *client.Received, err error) {
+	s.elapsed.Store(int64(time.Since(s.start)))
+	sum, summed := s.handled.LoadAndDelete(m)
 	if err != nil {
-		t.fail(m.ID)
+		s.fail(m.ID)
 		var retry *client.RetryError
 		switch {
 		case errors.Is(err, client.ErrClaimLost):
@@ -331,58 +331,58 @@ func (t *consumeStats) onResult(m *client.Received, err error) {
 		case errors.As(err, &retry):
 			err = retry.Err
 		}
-		t.report.failed(m.ID.String(), err)
+		s.report.failed(m.ID.String(), err)
 		return
 	}
-	t.done.Add(1)
-	t.mu.Lock()
-	delete(t.failing, m.ID)
-	t.mu.Unlock()
-	t.report.recovered()
-	t.bytes.Add(uint64(m.Size))
+	s.done.Add(1)
+	s.mu.Lock()
+	delete(s.failing, m.ID)
+	s.mu.Unlock()
+	s.report.recovered()
+	s.bytes.Add(uint64(m.Size))
 	if summed {
-		t.sum.Merge(sum.(digest.Sum)) //nolint:forcetypeassert // the map holds nothing else
+		s.sum.Merge(sum.(digest.Sum)) //nolint:forcetypeassert // the map holds nothing else
 	}
 }
 
 // maxFailing limits the size of consumeStats.failing, and so the memory of a command that runs for months.
 const maxFailing = 100_000
 
-func (t *consumeStats) fail(id client.MessageID) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.failing) == maxFailing {
-		t.evicted += maxFailing
-		t.failing = nil
+func (s *consumeStats) fail(id client.MessageID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.failing) == maxFailing {
+		s.evicted += maxFailing
+		s.failing = nil
 	}
-	if t.failing == nil {
-		t.failing = make(map[client.MessageID]struct{})
+	if s.failing == nil {
+		s.failing = make(map[client.MessageID]struct{})
 	}
-	t.failing[id] = struct{}{}
+	s.failing[id] = struct{}{}
 }
 
 // failed returns the number of messages that were delivered but never succeeded.
-func (t *consumeStats) failed() uint64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.evicted + uint64(len(t.failing))
+func (s *consumeStats) failed() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.evicted + uint64(len(s.failing))
 }
 
 var errClaimLost = errors.New("its claim ended before it was acknowledged, so it will be delivered again")
 
 // onError reports failed requests that the consumer retries, and counts expired messages.
-func (t *consumeStats) onError(err error) {
-	var item *client.MessageError
+func (s *consumeStats) onError(err error) {
+	var messageErr *client.MessageError
 	if errors.Is(err, client.ErrExpired) {
-		t.expired.Add(1)
-	} else if !errors.As(err, &item) { // onResult reports those
-		t.report.unavailable(err)
+		s.expired.Add(1)
+	} else if !errors.As(err, &messageErr) { // onResult reports those
+		s.report.unavailable(err)
 	}
 }
 
 // printer writes messages to standard output. It is safe for concurrent use.
 type printer struct {
-	mu            sync.Mutex // guards w and titled
+	mu            sync.Mutex // guards w and headerPrinted
 	out           *stdoutWriter
 	w             *bufio.Writer // writes to out
 	headerPrinted bool
@@ -404,7 +404,7 @@ func (p *printer) handle(_ context.Context, m *client.Received, body io.Reader) 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.format == outputJSON {
-		return p.ignoreWriteError(writeLine(p.w, input.MakeMessage(m, text, time.Now())))
+		return p.ignoreWriteError(writeLine(p.w, input.NewMessage(m, text, time.Now())))
 	}
 	if !p.headerPrinted {
 		p.headerPrinted = true

@@ -58,7 +58,8 @@ type resource struct {
 	// missingDependency is set if the entry depends on something that the file does not declare, so that it is valid
 	// only if the server's data has it.
 	missingDependency error
-	// inspect compares the resource on the server with the declared settings. It returns NotFound if there is none.
+	// inspect compares the resource on the server with the declared settings. It returns a KindNotFound error if the
+	// resource does not exist.
 	inspect                func(context.Context, apiClient) (resourceState, error)
 	create, update, remove func(context.Context, apiClient) error
 	// replace is used instead of update when only the server can detect a change, for example of a secret.
@@ -79,34 +80,34 @@ type resourceState struct {
 // read sets the registered flags from the entry, validates its name, and returns the entries of the given sections.
 func (r *resource) read(validate func(field, name string) error, sections ...string) (map[string][]setting.Entry, error) {
 	r.flags.BoolVar(&r.deleted, "delete", false, "")
-	below, err := r.sources.FromFile(r.flags, r.Entry, sections...)
+	children, err := r.sources.FromFile(r.flags, r.Entry, sections...)
 	switch {
 	case err != nil:
 		return nil, err
-	case r.deleted && len(r.sources)+len(below) > 1: // otherwise a line with too little indentation would delete the topic above it
+	case r.deleted && len(r.sources)+len(children) > 1: // otherwise a line with too little indentation would delete the topic above it
 		return nil, r.locate(exit.Usagef("--delete: must be the only setting of the %s %s", r.kind, r.name))
 	}
-	return below, r.locate(validate(r.kind, r.Key))
+	return children, r.locate(validate(r.kind, r.Key))
 }
 
-// resources returns the declared resources in the order in which to apply them. Each follows the resources that it can
-// refer to, and deletions come last, so that a rejected file has deleted nothing.
+// resources returns the declared resources in the order in which to apply them. Each comes after the resources that it
+// can refer to, and deletions come last, so that nothing is deleted if another entry is rejected.
 func (a *app) resources(sections map[string][]setting.Entry) ([]*resource, error) {
 	var names, parts []*resource
 	for _, e := range sections["topics"] {
-		topic, below, err := declaredTopic(e)
+		topic, children, err := declaredTopic(e)
 		if err != nil {
 			return nil, err
 		}
 		names = append(names, topic)
-		for _, e := range below["schedules"] {
+		for _, e := range children["schedules"] {
 			schedule, err := declaredSchedule(topic.name, e)
 			if err != nil {
 				return nil, err
 			}
 			parts = append(parts, schedule)
 		}
-		for _, e := range below["subscriptions"] {
+		for _, e := range children["subscriptions"] {
 			sub, err := a.declaredSubscription(topic.name, e)
 			if err != nil {
 				return nil, err
@@ -132,16 +133,16 @@ func (a *app) resources(sections map[string][]setting.Entry) ([]*resource, error
 		links = append(links, link)
 	}
 	early, late := splitAtLinks(parts, links)
-	var wanted, unwanted []*resource
+	var kept, deletions []*resource
 	for _, r := range slices.Concat(names, queues, early, links, late) {
 		if r.deleted {
-			unwanted = append(unwanted, r)
+			deletions = append(deletions, r)
 		} else {
-			wanted = append(wanted, r)
+			kept = append(kept, r)
 		}
 	}
-	slices.Reverse(unwanted)
-	return append(wanted, unwanted...), nil
+	slices.Reverse(deletions)
+	return append(kept, deletions...), nil
 }
 
 // splitAtLinks separates the subscriptions, triggers and schedules that refer to a declared link (late) from the others
@@ -167,7 +168,7 @@ func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, erro
 	r := &resource{declaration: declare(e), kind: "topic", name: e.Key, topics: []string{e.Key}}
 	var f topicFlags
 	f.register(r.flags, true)
-	below, err := r.read(queue.ValidateTopicName, "subscriptions", "schedules")
+	children, err := r.read(queue.ValidateTopicName, "subscriptions", "schedules")
 	if err != nil {
 		return nil, nil, err
 	}
@@ -179,9 +180,9 @@ func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, erro
 		if err != nil {
 			return resourceState{}, err
 		}
-		now := resourceState{changes: r.differences("", asJSON(t.Config), asJSON(config)), counts: []any{"messages", t.Messages.Stored, "delayed", t.Messages.Delayed}}
+		state := resourceState{changes: r.differences("", asJSON(t.Config), asJSON(config)), counts: []any{"messages", t.Messages.Stored, "delayed", t.Messages.Delayed}}
 		if r.deleted {
-			now.affects = func() []string {
+			state.affects = func() []string {
 				lines := findDependents(ctx, c.Client, e.Key, dependentsTimeout).afterDelete()
 				if n := t.Messages.Stored + t.Messages.Delayed; n > 0 {
 					lines = append(lines, "its messages are deleted, read or not: "+units.Group(n))
@@ -189,12 +190,12 @@ func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, erro
 				return lines
 			}
 		}
-		return now, nil
+		return state, nil
 	}
 	r.create = func(ctx context.Context, c apiClient) error { return errorOf(c.CreateTopic(ctx, e.Key, config)) }
 	r.update = func(ctx context.Context, c apiClient) error { return errorOf(c.UpdateTopic(ctx, e.Key, patch)) }
 	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTopic(ctx, e.Key) }
-	return r, below, r.locate(err)
+	return r, children, r.locate(err)
 }
 
 func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, error) {
@@ -228,11 +229,11 @@ func (a *app) declaredSubscription(topic string, e setting.Entry) (*resource, er
 		}
 		sub.Config.Fair, sub.Config.MaxInFlightPerKey = cmp.Or(sub.Config.Fair, new(bool)), cmp.Or(sub.Config.MaxInFlightPerKey, new(int))
 		sub.Config.Filter = cmp.Or(sub.Config.Filter, new(client.Filter))
-		now := resourceState{changes: r.differences("", asJSON(sub.Config), asJSON(patch))}
+		state := resourceState{changes: r.differences("", asJSON(sub.Config), asJSON(patch))}
 		if st := sub.Status; st != nil {
-			now.counts = []any{"messages", st.Ready + st.InFlight + st.Delayed}
+			state.counts = []any{"messages", st.Ready + st.InFlight + st.Delayed}
 		}
-		return now, nil
+		return state, nil
 	}
 	r.create = func(ctx context.Context, c apiClient) error {
 		return errorOf(c.CreateSubscription(ctx, topic, e.Key, config))
@@ -273,8 +274,8 @@ func (a *app) declaredTrigger(topic string, sub setting.Entry) (*resource, error
 		if err != nil {
 			return false, err
 		}
-		now, err := c.SetTrigger(ctx, topic, sub.Key, config)
-		return err == nil && now.ModifiedAt != previous.ModifiedAt, f.flagError(err)
+		updated, err := c.SetTrigger(ctx, topic, sub.Key, config)
+		return err == nil && updated.ModifiedAt != previous.ModifiedAt, f.flagError(err)
 	}
 	r.create = func(ctx context.Context, c apiClient) error {
 		return f.flagError(errorOf(c.SetTrigger(ctx, topic, sub.Key, config)))
@@ -315,8 +316,8 @@ func declaredSchedule(topic string, e setting.Entry) (*resource, error) {
 		if err != nil {
 			return false, err
 		}
-		now, err := c.SetSchedule(ctx, topic, e.Key, config)
-		return err == nil && !reflect.DeepEqual(now.ScheduleConfig, previous.ScheduleConfig), err
+		updated, err := c.SetSchedule(ctx, topic, e.Key, config)
+		return err == nil && !reflect.DeepEqual(updated.ScheduleConfig, previous.ScheduleConfig), err
 	}
 	return r, r.locate(err)
 }
@@ -334,13 +335,13 @@ func declaredLink(e setting.Entry) (*resource, error) {
 		if err != nil || r.deleted || resolvesTo(ctx, c, *target, link.Target) {
 			return resourceState{}, err
 		}
-		now := resourceState{changes: r.differences("target", link.Target, *target)}
+		state := resourceState{changes: r.differences("target", link.Target, *target)}
 		if !link.Dangling {
-			now.affects = func() []string {
+			state.affects = func() []string {
 				return findDependents(ctx, c.Client, link.Target, dependentsTimeout).afterSwitch(ctx, c.Client, *target)
 			}
 		}
-		return now, nil
+		return state, nil
 	}
 	r.create = func(ctx context.Context, c apiClient) error { return errorOf(c.SetLink(ctx, e.Key, *target)) }
 	r.update = r.create

@@ -50,7 +50,7 @@ func (a appliedChange) describe() string {
 type applyOptions struct {
 	// report, if not nil, is called after each change.
 	report func(appliedChange)
-	// consequences enables applied.consequences, which requires a scan of all topics.
+	// consequences enables appliedChange.consequences, which requires a scan of all topics.
 	consequences bool
 }
 
@@ -96,15 +96,15 @@ func applyAll(ctx context.Context, api http.Handler, all []*resource, o applyOpt
 
 // apply creates, updates or deletes the resource so that the server matches the declaration.
 func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (appliedChange, error) {
-	now, err := r.inspect(ctx, c)
-	change, getErr := appliedChange{resource: r, resourceState: now}, queue.Is(err, queue.KindNotFound)
-	if err == nil && o.consequences && now.affects != nil {
-		change.consequences = now.affects()
+	current, err := r.inspect(ctx, c)
+	change, notFound := appliedChange{resource: r, resourceState: current}, queue.Is(err, queue.KindNotFound)
+	if err == nil && o.consequences && current.affects != nil {
+		change.consequences = current.affects()
 	}
 	switch {
-	case getErr && r.deleted:
+	case notFound && r.deleted:
 		return change, nil
-	case getErr:
+	case notFound:
 		change.action, err = "created", r.create(ctx, c)
 	case err != nil:
 	case r.deleted:
@@ -114,7 +114,7 @@ func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (appl
 		if changed, err = r.replace(ctx, c); changed {
 			change.action = "changed"
 		}
-	case len(now.changes) > 0:
+	case len(current.changes) > 0:
 		change.action, err = "changed", r.update(ctx, c)
 	}
 	return change, err

@@ -96,7 +96,7 @@ func guard(declared []*resource, retention topics.Retention) server.Guard {
 	}
 	options := dryrun.Options{Retention: retention}
 	return func(ctx context.Context, records meta.Store, p rest.Proposal) (string, error) {
-		concerned := entriesAbout(declared, p.Names)
+		concerned := entriesReferringTo(declared, p.Names)
 		if len(concerned) == 0 {
 			return "", nil
 		}
@@ -130,9 +130,9 @@ func guard(declared []*resource, retention topics.Retention) server.Guard {
 	}
 }
 
-// entriesAbout returns the entries that refer to one of the names, directly or through a declared link. It includes all
-// parts of a topic, because one subscription or schedule can use up the limit that another needs.
-func entriesAbout(declared []*resource, names []string) []*resource {
+// entriesReferringTo returns the entries that refer to one of the names, directly or through a declared link. It
+// includes all parts of a topic, because one subscription or schedule can use up the limit that another needs.
+func entriesReferringTo(declared []*resource, names []string) []*resource {
 	names = slices.Clone(names)
 	refers := func(r *resource) bool { return r.concerns(rest.Change{Names: names}) }
 	for _, r := range declared {

@@ -26,7 +26,7 @@ type sqsQueue struct {
 
 // declaredQueues reads the file's queues, and orders them so that each follows its dead-letter queue.
 func declaredQueues(entries, topics []setting.Entry) (ordered []*resource, _ error) {
-	left := make(map[string]*sqsQueue)
+	pending := make(map[string]*sqsQueue)
 	for _, e := range entries {
 		q := &sqsQueue{resource: resource{declaration: declare(e), kind: "queue", name: e.Key}, attributes: map[string]string{}, tags: map[string]string{}}
 		if err := q.parse(slices.ContainsFunc(topics, func(t setting.Entry) bool { return t.Key == e.Key })); err != nil {
@@ -37,13 +37,13 @@ func declaredQueues(entries, topics []setting.Entry) (ordered []*resource, _ err
 		q.remove = func(ctx context.Context, c apiClient) error {
 			return errorOf(q.call(ctx, c, "DeleteQueue", sqsFields{}))
 		}
-		left[e.Key] = q
+		pending[e.Key] = q
 	}
-	all := maps.Clone(left)
+	all := maps.Clone(pending)
 	var add func(name string)
 	add = func(name string) {
-		if q := left[name]; q != nil {
-			delete(left, name)
+		if q := pending[name]; q != nil {
+			delete(pending, name)
 			add(q.deadLetter)
 			q.checkDeadLetterQueue(all[q.deadLetter], ordered)
 			ordered = append(ordered, &q.resource)
@@ -141,20 +141,20 @@ func withARN(policy string) (_, target string) {
 	return string(text), target
 }
 
-func (q *sqsQueue) compare(ctx context.Context, c apiClient) (now resourceState, _ error) {
+func (q *sqsQueue) compare(ctx context.Context, c apiClient) (state resourceState, _ error) {
 	have, err := q.call(ctx, c, "GetQueueAttributes", sqsFields{"AttributeNames": []string{"All"}})
 	if err != nil || q.deleted {
 		return resourceState{counts: []any{"messages", have.Attributes["ApproximateNumberOfMessages"]}}, err
 	}
 	// Let CreateQueue compare the attributes, because it knows which spellings are equivalent.
 	if _, err := q.call(ctx, c, "CreateQueue", sqsFields{"QueueName": q.name, "Attributes": q.attributes}); queue.Is(err, queue.KindExists) {
-		now.changes = q.differences("", asJSON(have.Attributes), asJSON(q.attributes))
+		state.changes = q.differences("", asJSON(have.Attributes), asJSON(q.attributes))
 	} else if err != nil {
-		return now, err
+		return state, err
 	}
 	have, err = q.call(ctx, c, "ListQueueTags", sqsFields{})
-	now.changes = append(now.changes, q.differences("tag", asJSON(have.Tags), asJSON(q.tags))...)
-	return now, err
+	state.changes = append(state.changes, q.differences("tag", asJSON(have.Tags), asJSON(q.tags))...)
+	return state, err
 }
 
 func (q *sqsQueue) createQueue(ctx context.Context, c apiClient) error {

@@ -126,8 +126,8 @@ func emulator(base *string) (emulated, pathStyle bool) {
 	if err != nil {
 		return true, false
 	}
-	_, ip := netip.ParseAddr(u.Hostname())
-	return true, ip == nil || u.Hostname() == "localhost"
+	_, parseErr := netip.ParseAddr(u.Hostname())
+	return true, parseErr == nil || u.Hostname() == "localhost"
 }
 
 // text formats the findings, each followed by its fix, and the totals.

@@ -68,7 +68,8 @@ func (a *app) showEvents(ctx context.Context, s *connection, topic string, limit
 		if !follow {
 			return nil
 		}
-		// A full page misses nothing: all topics together have at most a few events per second.
+		// One page of the maximum size covers a polling interval, because all topics together have at most a few events
+		// per second.
 		first, limit = false, queue.MaxPageSize
 		select {
 		case <-ctx.Done():

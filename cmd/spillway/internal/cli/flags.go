@@ -60,11 +60,11 @@ func showDefaults(root *cobra.Command) {
 	usage := root.UsageFunc()
 	root.SetUsageFunc(func(c *cobra.Command) error {
 		c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
-			_, none := c.Annotations[changesOnly]
-			if none {
+			_, isUpdate := c.Annotations[changesOnly]
+			if isUpdate {
 				f.Usage = defaultNote.ReplaceAllString(f.Usage, "")
 			}
-			if !none && f.DefValue != "" && f.DefValue != "[]" {
+			if !isUpdate && f.DefValue != "" && f.DefValue != "[]" {
 				return
 			}
 			// pflag omits a default that is the zero value of the flag's type.
@@ -88,8 +88,8 @@ func checkHelp(root *cobra.Command) {
 	help, _, _ := root.Find([]string{"help"})
 	show := help.Run
 	help.Run, help.RunE = nil, func(c *cobra.Command, args []string) error {
-		if above, rest, err := root.Find(args); err != nil || len(rest) > 0 {
-			return unknownCommand(above, rest[0])
+		if parent, rest, err := root.Find(args); err != nil || len(rest) > 0 {
+			return unknownCommand(parent, rest[0])
 		}
 		show(c, args)
 		return nil

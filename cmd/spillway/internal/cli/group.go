@@ -64,11 +64,11 @@ func groupText(g *client.ReaderGroup) string {
 	if len(g.Segments) > 0 {
 		segments := newTable("SEGMENT", "OFFSET", "END", "LAG", "MEMBER")
 		for _, seg := range g.Segments {
-			nobody := "(free)"
+			unassigned := "(free)"
 			if seg.Waiting {
-				nobody = "(after its predecessors)"
+				unassigned = "(after its predecessors)"
 			}
-			segments.add(seg.Segment, seg.Offset, seg.End, seg.End-seg.Offset, cmp.Or(seg.Member, nobody))
+			segments.add(seg.Segment, seg.Offset, seg.End, seg.End-seg.Offset, cmp.Or(seg.Member, unassigned))
 		}
 		text += "\n" + segments.String()
 	}

@@ -189,19 +189,19 @@ func (s *produceSettings) fingerprinter(ctx context.Context, src *source, topic 
 	}
 }
 
-// explainResume tells the user how to resume an import that stopped at its first failure or at a truncated input.
+// explainResume prints how to resume an import that stopped at its first failure or at a truncated input.
 // before is the progress at the start of this run.
-func (j *produceJob) explainResume(before load.Progress, cutOff bool) error {
+func (j *produceJob) explainResume(before load.Progress, isTruncated bool) error {
 	at := j.journal.Progress
 	if at.Read == 0 {
 		return nil // no progress was saved
 	}
 	hint := "the same command continues the import"
 	// The file can be corrected only if the failed record is not among those already saved as done.
-	if at.Cut == 0 && (cutOff || at.Read-before.Read == j.counts.Sent.Load()) {
+	if at.Cut == 0 && (isTruncated || at.Read-before.Read == j.counts.Sent.Load()) {
 		fix := "correct it in the file, and the same command continues the import; without --fail-fast it is skipped"
 		hint = "without --fail-fast the same command skips it and continues the import"
-		if cutOff {
+		if isTruncated {
 			fix = "copy the file again, and the same command continues the import"
 			hint = fix
 		}

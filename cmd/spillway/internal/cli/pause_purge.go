@@ -81,7 +81,8 @@ func pausedText(sub *client.Subscription) string {
 	return strings.Join(by, ",")
 }
 
-// onPause returns a callback that tells the user of consume why no messages arrive.
+// onPause returns a callback that prints a notice when the subscription is paused or resumed, so that the user of
+// consume knows why no messages arrive.
 func (a *app) onPause(topic, subscription string) func(bool) {
 	return func(paused bool) {
 		if paused {

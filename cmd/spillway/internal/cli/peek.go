@@ -97,7 +97,7 @@ func (s *connection) printMessages(ctx context.Context, all iter.Seq2[*client.Re
 			body, err = m.Bytes(ctx)
 		}
 		if err == nil {
-			err = writeLine(out, input.MakeMessage(m, body, time.Now()))
+			err = writeLine(out, input.NewMessage(m, body, time.Now()))
 		}
 		if err != nil {
 			return errors.Join(err, out.Flush())

@@ -151,7 +151,8 @@ type produceSettings struct {
 	folder []input.File
 	// isImport is set for import: the input may be an export, and every message in it must be stored.
 	isImport bool
-	// framed is set if even an input without messages has some bytes, so that an empty file is a failed copy.
+	// framed is set if the format has a header even when there are no messages. An empty file then indicates a failed
+	// copy.
 	framed bool
 	// body, if not nil, is the value of --body, which replaces the input.
 	body *string

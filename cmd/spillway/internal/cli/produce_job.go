@@ -53,10 +53,10 @@ func (j *produceJob) checkInput(ctx context.Context, f inputFlags) (err error) {
 			return exit.Usagef("--timezone: %q is not a zone such as Europe/Berlin, UTC or Local", f.timezone)
 		}
 	}
-	said := make(map[string]bool)
+	printed := make(map[string]bool)
 	in.Notice = func(text string) {
-		if !said[text] {
-			said[text] = true
+		if !printed[text] {
+			printed[text] = true
 			j.notify("%s: %s", j.src.name, text)
 		}
 	}
@@ -78,13 +78,13 @@ func (j *produceJob) checkInput(ctx context.Context, f inputFlags) (err error) {
 		return nil
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case errors.As(err, new(*input.FileFault)):
+	case errors.As(err, new(*input.FileError)):
 		err = fmt.Errorf("%w; nothing was sent (--no-precheck sends the records that can be read)", err)
 	}
 	return inputError(j.src, err)
 }
 
-// findTopic calls topicFor, and retries while the server is unavailable.
+// findTopic returns the topic, creating it if --create is set. It retries while the server is unavailable.
 func (j *produceJob) findTopic(ctx context.Context, f *produceFlags) (t *client.Topic, err error) {
 	err = j.retryUnavailable(ctx, j.s, false, func() (err error) {
 		t, err = f.topicFor(ctx, j.app, j.s, j.topic)
@@ -170,8 +170,8 @@ func (j *produceJob) prepare() (total int64, send func(context.Context) (digest.
 		if err == nil {
 			return sum, j.journal.Remove()
 		}
-		if cutOff := errors.Is(err, load.ErrCutOff); cutOff || errors.Is(err, load.ErrFailFast) {
-			return sum, cmp.Or(j.explainResume(j.before, cutOff), err)
+		if isTruncated := errors.Is(err, load.ErrTruncated); isTruncated || errors.Is(err, load.ErrFailFast) {
+			return sum, cmp.Or(j.explainResume(j.before, isTruncated), err)
 		}
 		if j.counts.Sent.Load() > 0 {
 			_, _ = fmt.Fprintln(j.Stderr, "spillway: the same command continues the import")
@@ -283,12 +283,12 @@ type collector struct {
 }
 
 // SendFunc implements load.Sender.
-func (g *collector) SendFunc(_ context.Context, m client.Message, done func(client.Result)) error {
-	if g.bytes += len(m.Body); len(g.messages) == queue.MaxBatchRecords || g.bytes > queue.MaxRequestBytes {
+func (c *collector) SendFunc(_ context.Context, m client.Message, done func(client.Result)) error {
+	if c.bytes += len(m.Body); len(c.messages) == queue.MaxBatchRecords || c.bytes > queue.MaxRequestBytes {
 		return fmt.Errorf("with %s the input is sent in one request, which is limited to %d messages and %d bytes",
 			expectedFlag, queue.MaxBatchRecords, queue.MaxRequestBytes)
 	}
-	g.messages = append(g.messages, m)
+	c.messages = append(c.messages, m)
 	done(client.Result{})
 	return nil
 }

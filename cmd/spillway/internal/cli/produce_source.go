@@ -108,7 +108,7 @@ func (f *fifo) Read(p []byte) (n int, err error) {
 	return f.file.Read(p)
 }
 
-func (a *app) openInput(ctx context.Context, to *connection, args []string, set *produceSettings) (*source, error) {
+func (a *app) openInput(ctx context.Context, conn *connection, args []string, set *produceSettings) (*source, error) {
 	if set.body != nil {
 		return &source{name: "--body", r: strings.NewReader(*set.body), size: -1, close: func() {}}, nil
 	}
@@ -126,7 +126,7 @@ func (a *app) openInput(ctx context.Context, to *connection, args []string, set 
 		if err != nil {
 			return nil, err
 		}
-		r, err := o.Open(ctx, func(ctx context.Context, call func() error) error { return a.retryUnavailable(ctx, to, false, call) })
+		r, err := o.Open(ctx, func(ctx context.Context, call func() error) error { return a.retryUnavailable(ctx, conn, false, call) })
 		if err != nil {
 			return nil, err
 		}

@@ -22,7 +22,7 @@ const maxReported = 10
 // reporter prints the failures and outages that do not stop a command.
 type reporter struct {
 	w io.Writer
-	// noun is the noun for a failed item, such as "message" or "line".
+	// noun names a failed item, such as "message" or "line".
 	noun, endpoint string
 
 	mu    sync.Mutex // guards the fields below
@@ -33,8 +33,8 @@ type reporter struct {
 	lastFailure, recoveredAt time.Time
 }
 
-func (a *app) reporter(what, endpoint string) *reporter {
-	return &reporter{w: a.Stderr, noun: what, endpoint: endpoint, suppressed: make(map[string]uint64)}
+func (a *app) reporter(itemNoun, endpoint string) *reporter {
+	return &reporter{w: a.Stderr, noun: itemNoun, endpoint: endpoint, suppressed: make(map[string]uint64)}
 }
 
 // failed prints the first maxReported failures and counts the rest by reason. It also prints the first failure with
@@ -44,9 +44,9 @@ func (r *reporter) failed(id string, err error) {
 	defer r.mu.Unlock()
 	line := exit.Line(err, r.endpoint)
 	reason := line
-	var resp *client.APIError
-	if errors.As(err, &resp) {
-		bare := *resp
+	var apiErr *client.APIError
+	if errors.As(err, &apiErr) {
+		bare := *apiErr
 		bare.RequestID = "" // it differs between failures with the same reason
 		reason = exit.Line(&bare, r.endpoint)
 	}

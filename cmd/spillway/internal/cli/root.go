@@ -85,7 +85,7 @@ func Main(p Program) int {
 	var silent *exit.SilentError
 	if !errors.As(err, &silent) {
 		endpoint := ""
-		// These commands connect to AWS and not to --endpoint, so their errors must not mention it.
+		// serve, deploy and undeploy do not connect to --endpoint, so their errors must not mention it.
 		if c, err := configure(a.globals, p.LookupEnv); err == nil && !slices.Contains([]string{serveName, "deploy", "undeploy"}, cmd.Name()) {
 			endpoint = c.endpoint
 		}
@@ -125,8 +125,8 @@ func (a *app) signals() (context.Context, func()) {
 				continue
 			}
 			_, _ = fmt.Fprintln(a.Stderr, "spillway: second signal received, exiting immediately")
-			if leave := a.beforeExit.Load(); leave != nil {
-				(*leave)()
+			if cleanup := a.beforeExit.Load(); cleanup != nil {
+				(*cleanup)()
 			}
 			os.Exit(int(exit.Interrupted))
 		}

@@ -110,11 +110,11 @@ func (a *app) showSegments(ctx context.Context, s *connection, topic string, f s
 }
 
 func joinIDs(ids []queue.SegmentID) string {
-	args := make([]string, len(ids))
+	texts := make([]string, len(ids))
 	for i, id := range ids {
-		args[i] = string(id)
+		texts[i] = string(id)
 	}
-	return strings.Join(args, ",")
+	return strings.Join(texts, ",")
 }
 
 // draw writes a chart of a topic's segments to --out.

@@ -51,7 +51,7 @@ type StartFunc func(context.Context, ServerOptions) (Server, error)
 const (
 	serveName = "serve"
 	// drainTimeout is how long in-flight requests may take after the server stops listening. It allows for the slowest
-	// kind, a large body on a slow connection.
+	// request, a large body on a slow connection.
 	drainTimeout = 25 * time.Second
 	// awsDrainDelay is the default of --drain-delay with --aws. It covers two health checks of a load balancer that
 	// checks every two seconds, plus one second.
@@ -136,7 +136,7 @@ func (a *app) serveCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			cfg.warnOfOverride(cfg.options.Logger)
+			cfg.warnAboutOverride(cfg.options.Logger)
 			if cfg.flags.check {
 				return cfg.sources.Locate(a.checkServer(c.Context(), cfg))
 			}
@@ -211,8 +211,8 @@ func (a *app) serve(ctx context.Context, cfg *serverConfig, reloads <-chan os.Si
 	}
 	err = errors.Join(err, closeServer(ctx, server, o.DrainDelay))
 	if f.addressFile != "" {
-		if gone := os.Remove(f.addressFile); !errors.Is(gone, os.ErrNotExist) {
-			err = errors.Join(err, gone)
+		if removeErr := os.Remove(f.addressFile); !errors.Is(removeErr, os.ErrNotExist) {
+			err = errors.Join(err, removeErr)
 		}
 	}
 	return err

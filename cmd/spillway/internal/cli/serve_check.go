@@ -46,11 +46,11 @@ func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
 		return a.notifyOnSuccess(err, "the configuration is valid for the data in %s", o.where())
 	}
 	err = a.ReadRecords(ctx, *o, compare)
-	getErr := o.AWS == nil && queue.Is(err, queue.KindNotFound) && errors.Is(err, os.ErrNotExist)
+	noData := o.AWS == nil && queue.Is(err, queue.KindNotFound) && errors.Is(err, os.ErrNotExist)
 	switch {
 	case compared, queue.Is(err, queue.KindCorrupt), queue.Is(err, queue.KindConflict):
 		return err
-	case cfg.flags.storageNamed && !getErr:
+	case cfg.flags.storageNamed && !noData:
 		return fmt.Errorf("the configuration cannot be compared with the data: %w", err)
 	case cfg.flags.storageNamed:
 		if err := checkAsNew(cfg.declared); err != nil { // its errors are more specific

@@ -197,8 +197,8 @@ func (a *app) newLogger(f *serveFlags, level *slog.LevelVar) (*slog.Logger, erro
 	return nil, exit.Usagef("--log-format: %q is neither text nor json", f.logFormat)
 }
 
-// warnOfOverride warns that editing the file's token has no effect, because a variable overrides it.
-func (cfg *serverConfig) warnOfOverride(logger *slog.Logger) {
+// warnAboutOverride warns that editing the file's token has no effect, because a variable overrides it.
+func (cfg *serverConfig) warnAboutOverride(logger *slog.Logger) {
 	if name := cfg.flags.overriding; name != "" {
 		logger.Warn("a variable overrides the token-file of the configuration file", "variable", name)
 	}

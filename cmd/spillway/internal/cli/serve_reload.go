@@ -52,7 +52,7 @@ func (a *app) reload(ctx context.Context, s *runningServer) {
 		return
 	}
 	s.started.level.Set(next.level.Level())
-	next.warnOfOverride(logger)
+	next.warnAboutOverride(logger)
 	if conflict != nil {
 		logger.Error("reload is incomplete: tokens, keys and other settings were replaced, but the declarations were not applied; "+
 			"resolve this error and reload again, because it would also stop the next start", "error", exit.Line(conflict, ""))

@@ -207,7 +207,7 @@ func (a *app) topicDelete() *cobra.Command {
 	var ifEmpty bool
 	c := a.apiCommand("delete TOPIC", "Delete a topic with its messages and subscriptions",
 		func(ctx context.Context, s *connection, args []string) error {
-			remove, had := s.client.DeleteTopic, s.contents(ctx, args[0])
+			remove, contents := s.client.DeleteTopic, s.contents(ctx, args[0])
 			if ifEmpty {
 				remove = s.client.DeleteTopicIfEmpty
 			}
@@ -217,9 +217,9 @@ func (a *app) topicDelete() *cobra.Command {
 			}
 			defer a.notifyAll(dependents.afterDelete())
 			if !s.json {
-				return a.notifyOnSuccess(nil, "deleted topic %s", had.text())
+				return a.notifyOnSuccess(nil, "deleted topic %s", contents.text())
 			}
-			return s.print(had, nil)
+			return s.print(contents, nil)
 		})
 	c.Flags().BoolVar(&ifEmpty, "if-empty", false, "fail if the topic has stored or delayed messages, even consumed ones")
 	return c

@@ -109,7 +109,7 @@ func (a *app) updateRetention(ctx context.Context, s *connection, topic string, 
 		return err
 	}
 	after := limitsOf(t)
-	// Messages that the former age had made unreadable, and that the compactor had not dropped yet, are readable again.
+	// Raising the age makes expired messages readable again if the compactor has not dropped them yet.
 	revived := stricter(before.age, after.age) && t.OldestAt != 0 &&
 		t.ModifiedAt.Millis().Sub(t.OldestAt.Millis()) >= time.Duration(before.age*float64(time.Second))
 	if revived || stricter(after.age, before.age) || stricter(after.bytes, before.bytes) {

@@ -239,11 +239,11 @@ func Key(field string) string {
 // WithKeys returns err as a usage error, with the API fields that are flags of fs replaced by their keys. Quoted text
 // is left unchanged.
 func WithKeys(fs *pflag.FlagSet, err error) error {
-	return exit.Usagef("%s", regexp.MustCompile(`"[^"]*"|[\w./-]+`).ReplaceAllStringFunc(err.Error(), func(arg string) string {
-		if key := Key(arg); fs.Lookup(key) != nil {
+	return exit.Usagef("%s", regexp.MustCompile(`"[^"]*"|[\w./-]+`).ReplaceAllStringFunc(err.Error(), func(word string) string {
+		if key := Key(word); fs.Lookup(key) != nil {
 			return key
 		}
-		return arg
+		return word
 	}))
 }
 
@@ -272,11 +272,11 @@ func (s Sources) FromFile(fs *pflag.FlagSet, e Entry, sections ...string) (map[s
 	if err != nil {
 		return nil, err
 	}
-	below := make(map[string][]Entry)
+	bySection := make(map[string][]Entry)
 	for _, child := range entries {
 		switch f := fs.Lookup(child.Key); {
 		case slices.Contains(sections, child.Key):
-			below[child.Key], err = child.Entries()
+			bySection[child.Key], err = child.Entries()
 		case f == nil:
 			known := slices.Clone(sections)
 			fs.VisitAll(func(f *pflag.Flag) { known = append(known, f.Name) })
@@ -291,7 +291,7 @@ func (s Sources) FromFile(fs *pflag.FlagSet, e Entry, sections ...string) (map[s
 			return nil, err
 		}
 	}
-	return below, nil
+	return bySection, nil
 }
 
 func (s Sources) set(fs *pflag.FlagSet, f *pflag.Flag, source string, args ...string) error {

@@ -140,11 +140,11 @@ func threeDigits(n float64) string {
 
 // Group formats n with thousands separators, as in "1,234,567".
 func Group[N int | int64 | uint64](n N) string {
-	digits, sign := strings.CutPrefix(fmt.Sprint(n), "-")
+	digits, negative := strings.CutPrefix(fmt.Sprint(n), "-")
 	for at := len(digits) - 3; at > 0; at -= 3 {
 		digits = digits[:at] + "," + digits[at:]
 	}
-	if sign {
+	if negative {
 		return "-" + digits
 	}
 	return digits

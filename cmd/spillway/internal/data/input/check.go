@@ -21,18 +21,18 @@ const (
 	minMajority = 10
 )
 
-// FileFault is an error in the input as a whole. Reading such an input anyway would send some records and skip others,
+// FileError is an error in the input as a whole. Reading such an input anyway would send some records and skip others,
 // and a second run with the corrected input would send the first group again.
-type FileFault struct{ Err error }
+type FileError struct{ Err error }
 
 // Error returns the message of the underlying error.
-func (e *FileFault) Error() string { return e.Err.Error() }
+func (e *FileError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the underlying error.
-func (e *FileFault) Unwrap() error { return e.Err }
+func (e *FileError) Unwrap() error { return e.Err }
 
 // Check validates files before anything is sent, and returns the options with which they must be read. It returns a
-// *FileFault for
+// *FileError for
 //
 //   - text whose encoding does not match the options,
 //   - a column with several values that cannot be converted (in Parquet, even one),
@@ -77,9 +77,9 @@ type findings struct {
 func (f *findings) err() error {
 	switch {
 	case f.repeated != nil:
-		return &FileFault{fmt.Errorf("%s %d: %w", f.unit, f.repeated.Line, f.repeated.Err)}
+		return &FileError{fmt.Errorf("%s %d: %w", f.unit, f.repeated.Line, f.repeated.Err)}
 	case f.malformed >= minMajority && 2*f.malformed > f.records:
-		return &FileFault{fmt.Errorf("%d of %d records cannot be read; the first is in %s %d: %w",
+		return &FileError{fmt.Errorf("%d of %d records cannot be read; the first is in %s %d: %w",
 			f.malformed, f.records, f.unit, f.firstMalformed.Line, f.firstMalformed.Err)}
 	}
 	return nil
@@ -92,7 +92,7 @@ func examine(ctx context.Context, files []File, o Options) (*findings, error) {
 	for i := range files {
 		err := found.examineFile(ctx, &files[i], files[i].optionsFor(o))
 		if errors.Is(err, io.ErrUnexpectedEOF) { // before the first record
-			err = ErrCutOff
+			err = ErrTruncated
 		}
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, files[i].annotate(err)
@@ -139,17 +139,17 @@ func (f *findings) examineText(ctx context.Context, file *File, content *io.Sect
 		_, err = io.Copy(io.Discard, text)
 	}
 	f.backslashCSV = f.backslashCSV || isCSV && scan.backslash
-	switch cutOff := errors.Is(err, io.ErrUnexpectedEOF); {
-	case cutOff && !o.Resumable:
-		return &FileFault{ErrCutOff}
-	case err != nil && !cutOff && text.compressed && ctx.Err() == nil:
-		return &FileFault{err}
-	case err != nil && !cutOff:
+	switch truncated := errors.Is(err, io.ErrUnexpectedEOF); {
+	case truncated && !o.Resumable:
+		return &FileError{ErrTruncated}
+	case err != nil && !truncated && text.compressed && ctx.Err() == nil:
+		return &FileError{err}
+	case err != nil && !truncated:
 		return err
-	case !anyBytes && scan.wrongEncoding(cutOff):
-		return &FileFault{fmt.Errorf("line %d %w", cmp.Or(scan.firstInvalid, scan.newlines+1), text.encodingError())}
+	case !anyBytes && scan.wrongEncoding(truncated):
+		return &FileError{fmt.Errorf("line %d %w", cmp.Or(scan.firstInvalid, scan.newlines+1), text.encodingError())}
 	case text.singleByte && isUTF8(ctx, io.NewSectionReader(content, 0, content.Size())):
-		return &FileFault{fmt.Errorf("is UTF-8, and --encoding %s would garble its characters: leave that flag out", o.Encoding)}
+		return &FileError{fmt.Errorf("is UTF-8, and --encoding %s would garble its characters: leave that flag out", o.Encoding)}
 	}
 	return nil
 }
@@ -240,6 +240,6 @@ func (s *encodingScan) Write(p []byte) (int, error) {
 
 // wrongEncoding reports whether the text is in another encoding. A single invalid line is tolerated if other non-ASCII
 // characters confirm the encoding. Truncated text may end in the middle of a character.
-func (s *encodingScan) wrongEncoding(cutOff bool) bool {
-	return s.invalidLines > 1 || !s.nonASCII && (s.invalidLines == 1 || len(s.partial) > 0 && !cutOff)
+func (s *encodingScan) wrongEncoding(truncated bool) bool {
+	return s.invalidLines > 1 || !s.nonASCII && (s.invalidLines == 1 || len(s.partial) > 0 && !truncated)
 }

@@ -42,7 +42,7 @@ func TestCheckRejectsInvalidFiles(t *testing.T) {
 		"empty":                         {input.Options{Format: input.Table}, "", ""},
 	} {
 		_, err := input.Check(t.Context(), filesOf(c.text), c.options)
-		if c.wantErr == "" && err != nil || c.wantErr != "" && (!errors.As(err, new(*input.FileFault)) || !strings.Contains(err.Error(), c.wantErr)) {
+		if c.wantErr == "" && err != nil || c.wantErr != "" && (!errors.As(err, new(*input.FileError)) || !strings.Contains(err.Error(), c.wantErr)) {
 			t.Errorf("%s: got %v, want %q", name, err, c.wantErr)
 		}
 	}

@@ -9,7 +9,8 @@
 // are, unless a byte order mark or Options.Encoding specifies an encoding. Messages in JSON, CSV and Parquet share one
 // decoder (decode.go), so a column has the same meaning in all three.
 //
-// The package does not guess what a bad record meant, or which legacy encoding a text without a byte order mark uses.
+// The package does not repair bad records, apart from trailing commas in JSON, and does not guess which legacy encoding
+// a text without a byte order mark uses.
 package input
 
 import (
@@ -91,8 +92,8 @@ type Record struct {
 	File string `json:"-"`
 }
 
-// ErrCutOff is the error for truncated compressed input.
-var ErrCutOff = errors.New("the compressed input ends too early: was it copied whole?")
+// ErrTruncated is the error for truncated compressed input.
+var ErrTruncated = errors.New("the compressed input ends too early: was it copied whole?")
 
 // Reader reads records in order. Next returns io.EOF at the end.
 type Reader interface {
@@ -207,7 +208,7 @@ func prepareText(ctx context.Context, r io.Reader, o Options) (*text, Options, e
 }
 
 func newReader(text *text, o Options) (Reader, error) {
-	src := &lineReader{src: text, limit: o.MaxRecordBytes, bytes: o.Format == Lines && text.encoding == ""}
+	src := &lineReader{src: text, limit: o.MaxRecordBytes, binary: o.Format == Lines && text.encoding == ""}
 	switch o.Format {
 	case Lines:
 		if o.Key != "" {

@@ -14,9 +14,9 @@ import (
 type lineReader struct {
 	src   *text
 	limit int
-	// bytes is set if lines may contain arbitrary bytes. Only LF ends a line then.
-	bytes bool
-	buf   []byte
+	// binary is set if lines may contain arbitrary bytes. Only LF ends a line then.
+	binary bool
+	buf    []byte
 	// line is the 1-based number of the last line read. before is the line ending that preceded it.
 	line   int
 	before string
@@ -67,7 +67,7 @@ func (l *lineReader) cut(part []byte) (line, end []byte) {
 	if at < 0 {
 		at = len(part)
 	}
-	if !l.bytes {
+	if !l.binary {
 		if cr := bytes.IndexByte(part[:at], '\r'); cr >= 0 {
 			at, l.cr = cr, true
 		}
@@ -76,13 +76,13 @@ func (l *lineReader) cut(part []byte) (line, end []byte) {
 }
 
 func (l *lineReader) check(line []byte) ([]byte, error, error) {
-	if l.bytes {
+	if l.binary {
 		line = bytes.TrimSuffix(line, []byte("\r"))
 	}
 	switch {
 	case len(line) > l.limit:
 		return line, tooLong(l.limit), nil
-	case l.bytes:
+	case l.binary:
 		return line, nil, nil
 	}
 	return line, l.src.check(line), nil

@@ -34,10 +34,11 @@ type Message struct {
 	TTL   *float64 `json:"ttl,omitempty"`
 }
 
-// MakeMessage converts a received message and its body to a Message. The remaining delay and TTL are measured from now.
-func MakeMessage(m *client.Received, body []byte, now time.Time) *Message {
+// NewMessage converts a received message and its body to a Message. The remaining delay and TTL are measured from now.
+func NewMessage(m *client.Received, body []byte, now time.Time) *Message {
 	timeOf := func(t time.Time) wire.Time { return wire.Time(queue.MillisOf(t)) }
-	// The TTL is at least a millisecond, so that a message that expired after it was read does not become immortal.
+	// The TTL is at least a millisecond, so that a message that expired after it was read is not imported without a
+	// TTL.
 	left := func(t time.Time, minimum time.Duration) *float64 {
 		return client.Of(max(t.Sub(now).Round(time.Millisecond), minimum).Seconds())
 	}

@@ -53,7 +53,7 @@ func TestPrintedMessagesRoundTrip(t *testing.T) {
 		time.Hour: time.Hour, time.Millisecond: time.Millisecond, time.Microsecond: time.Millisecond, 0: time.Millisecond, -time.Hour: time.Millisecond,
 	} {
 		m := &client.Received{Key: []byte("k"), Body: []byte("hello"), Size: 5, Created: now.Add(-time.Minute), Visible: now.Add(left), Expires: now.Add(left)}
-		line, err := json.Marshal(input.MakeMessage(m, m.Body, now))
+		line, err := json.Marshal(input.NewMessage(m, m.Body, now))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -209,13 +209,13 @@ func (l *run) loop(ctx context.Context, src io.Reader, s Sender) error {
 	}
 }
 
-// ErrCutOff is returned when the input is truncated.
-var ErrCutOff = input.ErrCutOff
+// ErrTruncated is returned when the input is truncated.
+var ErrTruncated = input.ErrTruncated
 
-// inputError maps an unexpected EOF to ErrCutOff.
+// inputError maps an unexpected EOF to ErrTruncated.
 func inputError(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return ErrCutOff
+		return ErrTruncated
 	}
 	return err
 }

@@ -13,8 +13,8 @@ type Progress struct {
 	// Read is the number of completed records. Sent is the number of messages sent for them.
 	Read uint64 `json:"read"`
 	Sent uint64 `json:"sent"`
-	// Cut, if not 0, is the number of messages in the next step. That step ended early and must end at the same message
-	// when it is resent, because the server deduplicates by step.
+	// Cut, if not 0, is the number of messages in the next step, which was sent before it was full. A resumed run must
+	// end that step at the same message, because the server deduplicates by step.
 	Cut int `json:"cut,omitempty"`
 	// Failed and Duplicates count the completed records that were not stored, so that the final run can report them.
 	Failed     uint64 `json:"failed,omitempty"`
@@ -126,7 +126,7 @@ func (s *Steps) deliver(step []stepMessage) error {
 		}
 	}
 	ctx := context.Background() // the producer has its own delivery timeout
-	var lost atomic.Pointer[error]
+	var fatalErr atomic.Pointer[error]
 	var stored atomic.Uint64
 	var mu sync.Mutex // guards where
 	where := s.at.Stored.clone()
@@ -134,7 +134,7 @@ func (s *Steps) deliver(step []stepMessage) error {
 	for _, m := range step {
 		err := s.producer.SendFunc(ctx, m.Message, func(r client.Result) {
 			if r.Err != nil && isFatal(r.Err) {
-				lost.Store(&r.Err)
+				fatalErr.Store(&r.Err)
 			}
 			if r.Err == nil {
 				stored.Add(1)
@@ -151,7 +151,7 @@ func (s *Steps) deliver(step []stepMessage) error {
 		s.at.Sent++
 	}
 	_ = s.producer.Flush(ctx) // only repeats the errors of the per-message results
-	if err := lost.Load(); err != nil {
+	if err := fatalErr.Load(); err != nil {
 		return *err
 	}
 	read := step[len(step)-1].read

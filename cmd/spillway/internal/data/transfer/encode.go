@@ -130,7 +130,7 @@ type lineEncoder struct {
 }
 
 func (e *lineEncoder) write(m *client.Received, body []byte) error {
-	return e.lines.Encode(input.MakeMessage(m, body, e.began))
+	return e.lines.Encode(input.NewMessage(m, body, e.began))
 }
 
 func (*lineEncoder) close() error { return nil }
@@ -141,7 +141,7 @@ type tableEncoder struct {
 }
 
 func (e *tableEncoder) write(m *client.Received, body []byte) error {
-	return e.table.Write(input.MakeMessage(m, body, e.began))
+	return e.table.Write(input.NewMessage(m, body, e.began))
 }
 
 func (e *tableEncoder) close() error { return e.table.Flush() }

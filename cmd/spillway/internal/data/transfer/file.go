@@ -41,7 +41,7 @@ func (f *File) load(context.Context) (*state, error) {
 		return nil, err
 	case existing.IsDir():
 		return nil, queue.Invalid("output", nil, "%s is a folder", f.Path)
-	case f.Overwrite || s != nil && s.Complete && existing.Size() == s.Size: // or interrupted just after the final rename
+	case f.Overwrite || s != nil && s.Complete && existing.Size() == s.Size: // the latter: a run was interrupted after the final rename
 		return s, nil
 	}
 	return nil, exists(f.Path)

@@ -34,10 +34,10 @@ type Journal struct {
 // OpenJournal loads the journal of the same import, or returns a new one if the file does not exist. stale reports that
 // the import was interrupted so long ago that the server may no longer deduplicate the step that was in flight.
 // beginning computes Journal.Beginning for the current input.
-func OpenJournal(path, what string, beginning func(records uint64) (string, error)) (j *Journal, stale bool, err error) {
+func OpenJournal(path, identity string, beginning func(records uint64) (string, error)) (j *Journal, stale bool, err error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
-		j = &Journal{Import: what, Producer: "import-" + queue.NewIDs(nil).ID(), Began: time.Now(), path: path}
+		j = &Journal{Import: identity, Producer: "import-" + queue.NewIDs(nil).ID(), Began: time.Now(), path: path}
 		return j, false, nil
 	}
 	if err != nil {
@@ -47,19 +47,19 @@ func OpenJournal(path, what string, beginning func(records uint64) (string, erro
 	if err := json.Unmarshal(text, j); err != nil {
 		return nil, false, fmt.Errorf("%s is damaged; --restart imports everything again: %w", path, err)
 	}
-	if j.Import != what && j.Beginning != "" {
-		now, err := beginning(j.Read)
+	if j.Import != identity && j.Beginning != "" {
+		checksum, err := beginning(j.Read)
 		if err != nil {
 			return nil, false, err
 		}
-		if now == j.Beginning {
-			j.Import = what
+		if checksum == j.Beginning {
+			j.Import = identity
 		}
 	}
-	if j.Import != what {
+	if j.Import != identity {
 		return nil, false, &queue.Error{
 			Op: "import", Kind: queue.KindExists,
-			Message: fmt.Sprintf("%s belongs to another import, or the input has changed since; --restart imports everything: %s, now %s", path, j.Import, what),
+			Message: fmt.Sprintf("%s belongs to another import, or the input has changed since; --restart imports everything: %s, now %s", path, j.Import, identity),
 		}
 	}
 	info, err := os.Stat(path)

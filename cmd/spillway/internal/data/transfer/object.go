@@ -227,7 +227,7 @@ func codeOf(err error) string {
 	return ""
 }
 
-// wrapError converts an S3 error to a queue.Error that tells the user what to do.
+// wrapError converts an S3 error to a queue.Error whose message suggests a fix.
 func (o *Object) wrapError(op string, err error) error {
 	e := &queue.Error{Op: op, Subject: o.String(), Kind: queue.KindInternal, Err: err}
 	code, status := codeOf(err), exit.StatusOf(err)

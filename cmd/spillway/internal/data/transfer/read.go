@@ -25,7 +25,8 @@ const (
 type page struct {
 	segment  queue.SegmentID
 	messages []*client.Received
-	// next is the offset before which the page contains every existing message.
+	// next is the end of the offset range that the page covers. Offsets in that range without a message no longer
+	// exist.
 	next queue.Offset
 	// removed is the number of messages, starting at the requested offset, that a purge, truncation or retention
 	// removed. It may include messages at or after next.

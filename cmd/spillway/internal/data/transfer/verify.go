@@ -88,7 +88,8 @@ func (j *Journal) verifySegments(ctx context.Context, c *client.Client, t *clien
 	return "", nil
 }
 
-// verifyCounts uses only the topic's totals, so it misses a loss that other messages offset.
+// verifyCounts uses only the topic's totals, so it misses a loss if other messages have taken the place of the lost
+// ones.
 func (j *Journal) verifyCounts(t *client.Topic) (reason string) {
 	since := min(queue.MillisOf(j.Began), queue.MillisOf(j.saved))
 	imported := j.Read - j.Failed - j.Duplicates
