@@ -166,7 +166,7 @@ func redeployed(t *testing.T, w *deployer, one *deployment) {
 	if two.api != one.api || two.TableName != one.TableName || two.BucketName != one.BucketName {
 		t.Fatalf("moved: from %+v to %+v", one, two)
 	}
-	operate(t, two).tick(t)
+	newResourceEditor(t, two).tick(t)
 	if a := two.call(t, "GET", "/v1/topics/declared/subscriptions/s/trigger", nil); a.code() != "trigger_not_found" {
 		t.Errorf("a trigger that is no longer declared: %v", a)
 	}

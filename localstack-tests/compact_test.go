@@ -21,7 +21,7 @@ const fastCompaction = "compact=age=5s,grace=5s,target=2048"
 // compacted checks that the scheduled compactor merges small batches, deletes the objects it replaced, and removes a
 // deleted topic, while readers keep seeing the same bytes.
 func compacted(t *testing.T, d *deployment) {
-	const calls, each = 100, 5 // the second roll of such calls leaves a note
+	const calls, each = 100, 5 // enough for two rolls; the second leaves a note for the compactor
 	d.topic(t, "compacted", object{}, object{})
 	for i := range calls {
 		var messages []object
@@ -35,7 +35,7 @@ func compacted(t *testing.T, d *deployment) {
 		}
 		d.produce(t, "compacted", messages...)
 	}
-	want := d.everything(t, "compacted")
+	want := d.readAll(t, "compacted")
 	if len(want) != calls*each {
 		t.Fatalf("%d messages, want %d", len(want), calls*each)
 	}
@@ -49,7 +49,7 @@ func compacted(t *testing.T, d *deployment) {
 	const patience = 6 * time.Minute
 	eventually(t, patience, "batches are merged", func() bool { return d.stored(t, "segments/") > 1 }) // one is the marker
 	eventually(t, patience, "what was replaced is deleted", func() bool { return d.stored(t, "batches/") < before-1 })
-	if got := d.everything(t, "compacted"); !maps.Equal(got, want) {
+	if got := d.readAll(t, "compacted"); !maps.Equal(got, want) {
 		t.Errorf("after compaction readers see %d messages that differ from the %d before", len(got), len(want))
 	}
 	deleted := 0
@@ -61,8 +61,8 @@ func compacted(t *testing.T, d *deployment) {
 	}
 }
 
-// everything reads a topic through the gateway and returns the bodies by message ID.
-func (d *deployment) everything(t *testing.T, topic string) map[string]string {
+// readAll reads a topic through the gateway and returns the bodies by message ID.
+func (d *deployment) readAll(t *testing.T, topic string) map[string]string {
 	t.Helper()
 	var segments struct{ Segments []struct{ ID string } }
 	d.call(t, "GET", "/v1/topics/"+topic+"/segments", nil).into(t, &segments)

@@ -24,11 +24,11 @@ import (
 )
 
 const (
-	account = "000000000000" // every emulator's, unless told otherwise
+	account = "000000000000" // the default account of every emulator
 	region  = "us-east-1"
 )
 
-// endpoint is the emulator: what all deployments on it share.
+// endpoint is the connection to the emulator, which all deployments share.
 type endpoint struct {
 	url    string
 	client *http.Client
@@ -100,7 +100,7 @@ func sign(ctx context.Context, service string, req *http.Request, hash string) e
 	return v4.NewSigner().SignHTTP(ctx, credentials, req, hash, service, region, time.Now())
 }
 
-// send makes a request, signed for the service unless that is empty.
+// send sends a request, signed for service unless service is empty.
 func (e *endpoint) send(ctx context.Context, service string, req *http.Request, body []byte) (response, error) {
 	if service != "" {
 		sum := sha256.Sum256(body)
@@ -199,8 +199,8 @@ func (e *endpoint) runs(t *testing.T, stack, function string) []run {
 	return out
 }
 
-// hasten checks the deployed rate of a function's schedule, and then sets it to the fastest rate, once a minute.
-func (e *endpoint) hasten(t *testing.T, stack, function, deployed string) {
+// speedUpSchedule checks the deployed rate of a function's schedule, then sets it to the fastest rate, once a minute.
+func (e *endpoint) speedUpSchedule(t *testing.T, stack, function, deployed string) {
 	t.Helper()
 	var all struct {
 		Schedules []struct{ Name, GroupName string }

@@ -31,7 +31,7 @@ func TestExportToS3(t *testing.T) {
 	}
 	defer func() { _ = server.Close(context.Background()) }()
 	p := newProgram(t, w, &deployment{endpoint: w.endpoint, api: server.URL()}).with("SPILLWAY_AUTH=none")
-	s := operate(t, &deployment{endpoint: w.endpoint})
+	s := newResourceEditor(t, &deployment{endpoint: w.endpoint})
 	done[*s3.CreateBucketOutput](t)(s.s3.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: aws.String("backups")}))
 
 	p.run(t, 0, "", "topic", "create", "orders", "--segments", "3")

@@ -61,9 +61,9 @@ func (d *deployment) once(t *testing.T, topic, id, body string) {
 	d.ack(t, topic, got...)
 }
 
-// storeRefuses checks that a message is stored exactly once after a few seconds of DynamoDB throttling or S3 SlowDown
+// storeThrottles checks that a message is stored exactly once after a few seconds of DynamoDB throttling or S3 SlowDown
 // errors.
-func storeRefuses(t *testing.T, d *deployment) {
+func storeThrottles(t *testing.T, d *deployment) {
 	p, _, restore := d.behind(t, "Produce")
 	defer restore()
 	for name, c := range map[string]struct {
@@ -179,8 +179,8 @@ func consumerKilled(t *testing.T, d *deployment) {
 				if a := await(t, "an answer", call); a.status < 500 {
 					t.Errorf("%s, request %d: %v", how, n, a)
 				}
-				acked = how == "ack" // may be
-			case a := <-call: // it has fewer requests
+				acked = how == "ack" // the ack may have taken effect
+			case a := <-call: // the call finished in fewer than n store calls
 				acked = how == "ack" && a.status == http.StatusOK
 			}
 			p.set(nil)
@@ -212,8 +212,8 @@ func wrongSettings(t *testing.T, d *deployment) {
 	eventually(t, 20*time.Second, "a line in the log that tells of the table", func() bool {
 		for _, line := range d.logs(t, d.stack, "Produce") {
 			// A role that may use only its own table gets an access error, not a missing-table error.
-			tells := strings.Contains(line, "the table is missing") || strings.Contains(line, "DynamoDB does not accept the credentials")
-			if tells && strings.Contains(line, `"status":503`) {
+			mentionsTable := strings.Contains(line, "the table is missing") || strings.Contains(line, "DynamoDB does not accept the credentials")
+			if mentionsTable && strings.Contains(line, `"status":503`) {
 				return true
 			}
 		}
@@ -230,7 +230,7 @@ func bodies(t *testing.T, d *deployment) {
 	d.topic(t, "bodies", object{"max_message_bytes": 8 << 20}, object{})
 	for _, c := range []struct {
 		size  int
-		taken bool // must be
+		taken bool // the body must be accepted
 		kind  string
 	}{
 		{5_900_000, true, "application/json"},

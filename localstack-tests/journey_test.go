@@ -13,8 +13,8 @@ import (
 func TestDeployed(t *testing.T) {
 	w := newDeployer(t)
 	one := w.deploy(t, "SpillwayOne", fastCompaction, "triggers=declared/s="+goHandler, w.sqsKeys(t))
-	one.hasten(t, one.stack, "Leader", "rate(1 minute)")
-	one.hasten(t, one.stack, "Compactor", "rate(5 minutes)")
+	one.speedUpSchedule(t, one.stack, "Leader", "rate(1 minute)")
+	one.speedUpSchedule(t, one.stack, "Compactor", "rate(5 minutes)")
 	t.Run("triggers", func(t *testing.T) { triggers(t, w, one) })
 	for name, part := range map[string]func(*testing.T, *deployment){
 		"journey":          journey,
@@ -38,11 +38,11 @@ func TestDeployed(t *testing.T) {
 		t.Run(name, func(t *testing.T) { part(t, one) })
 	}
 	p := newProgram(t, w, one)
-	for name, part := range map[string]func(*testing.T, *program){"formats": formats, "commands": commands, "refusals": refusals, "one topic": oneTopic(one)} {
+	for name, part := range map[string]func(*testing.T, *program){"formats": formats, "commands": commands, "refusals": connectionErrors, "one topic": oneTopic(one)} {
 		t.Run("the program, "+name, func(t *testing.T) { part(t, p) })
 	}
 	// These run sequentially, because each temporarily changes a function's settings.
-	t.Run("a store that refuses", func(t *testing.T) { storeRefuses(t, one) })
+	t.Run("a store that refuses", func(t *testing.T) { storeThrottles(t, one) })
 	t.Run("killed in mid-call", func(t *testing.T) { killedInMidCall(t, one) })
 	t.Run("consumer killed", func(t *testing.T) { consumerKilled(t, one) })
 	t.Run("wrong settings", func(t *testing.T) { wrongSettings(t, one) })
@@ -85,13 +85,13 @@ type message struct {
 }
 
 type result struct {
-	ID        string `json:"id"`
-	DelayedID string `json:"delayed_id"`
-	OK        bool   `json:"ok"`
-	Error     *fault `json:"error"`
+	ID        string    `json:"id"`
+	DelayedID string    `json:"delayed_id"`
+	OK        bool      `json:"ok"`
+	Error     *apiError `json:"error"`
 }
 
-type fault struct {
+type apiError struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
 }
@@ -235,7 +235,7 @@ func delayed(t *testing.T, d *deployment) {
 	if a := d.call(t, "DELETE", "/v1/topics/later/delayed/"+sent[1].DelayedID, nil); a.status/100 != 2 {
 		t.Errorf("cancel: %v", a)
 	}
-	// The claim promotes: the schedule is too slow for this.
+	// The claim itself must promote the message, because the leader's schedule runs only once a minute.
 	got := d.claim(t, "later", object{"max_messages": 10, "wait": 15})
 	if len(got) != 1 || got[0].Body != "due" {
 		t.Fatalf("claimed %+v", got)

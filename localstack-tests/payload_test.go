@@ -15,7 +15,7 @@ func checksum(data []byte) string {
 	return fmt.Sprintf("crc32c:%08x", crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)))
 }
 
-// download gets what a claim's reference points to and checks it against the reference.
+// download fetches the bytes that a message's reference points to, and verifies their length and checksum.
 func (d *deployment) download(t *testing.T, m message) []byte {
 	t.Helper()
 	r := m.Reference

@@ -40,7 +40,7 @@ func (p *program) with(env ...string) *program {
 	return &program{p.path, p.dir, append(slices.Clone(p.env), env...)}
 }
 
-// run runs the program, which must end with that code.
+// run runs the program and expects the given exit code.
 func (p *program) run(t *testing.T, code int, stdin string, args ...string) (stdout, stderr string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -60,7 +60,7 @@ func (p *program) run(t *testing.T, code int, stdin string, args ...string) (std
 	return out.String(), diagnostics.String()
 }
 
-// checksums finds the lines of --checksum.
+// checksums returns the first line that --checksum printed, or "".
 func checksums(text string) string {
 	for line := range strings.Lines(text) {
 		if strings.HasPrefix(line, "checksum ") {
@@ -164,9 +164,9 @@ func commands(t *testing.T, p *program) {
 	}
 }
 
-// refusals checks that a failure to authenticate or connect prints one line with the cause and the remedy, and no
+// connectionErrors checks that a failure to authenticate or connect prints one line with the cause and remedy, and no
 // secrets.
-func refusals(t *testing.T, p *program) {
+func connectionErrors(t *testing.T, p *program) {
 	none := filepath.Join(t.TempDir(), "none")
 	files := []string{"AWS_CONFIG_FILE=" + none, "AWS_SHARED_CREDENTIALS_FILE=" + none, "AWS_EC2_METADATA_DISABLED=true"}
 	// AWS_CA_BUNDLE applies only to signed requests. Without signing, the CLI uses the system's trust store.
@@ -204,7 +204,7 @@ func oneTopic(d *deployment) func(*testing.T, *program) {
 		api = "arn:aws:execute-api:" + region + ":" + account + ":" + api
 		as := func(who string, routes ...string) *program {
 			t.Helper()
-			client := operate(t, d).iam
+			client := newResourceEditor(t, d).iam
 			for i := range routes {
 				routes[i] = api + "/" + routes[i]
 			}
@@ -228,7 +228,7 @@ func oneTopic(d *deployment) func(*testing.T, *program) {
 		producer.run(t, 0, "b\n", "produce", "mine", "--by-reference")
 		producer.run(t, 1, "c\n", "produce", "theirs")
 		producer.run(t, 1, "", "consume", "mine", "s")
-		consumer.run(t, 6, "d\n", "produce", "mine") // it may read the topic, so each message fails by itself
+		consumer.run(t, 6, "d\n", "produce", "mine") // the topic lookup succeeds, so the failure is per message
 		consumer.run(t, 1, "", "consume", "theirs", "s")
 		if out, _ := consumer.run(t, 0, "", "consume", "mine", "s"); out != "a\nb\n" {
 			t.Errorf("consumed %q", out)

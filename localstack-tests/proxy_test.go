@@ -28,7 +28,7 @@ type proxy struct {
 	seen int
 }
 
-// verdict is what happens to a request. The zero verdict lets it pass.
+// verdict describes how the proxy handles a request. The zero value forwards it.
 type verdict struct {
 	// status and body, if set, are returned as the store's error response.
 	status int
@@ -59,11 +59,11 @@ func newProxy(t *testing.T, e *endpoint) *proxy {
 		Transport: e.client.Transport,
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(target)
-			r.Out.Host = r.In.Host // it is signed
+			r.Out.Host = r.In.Host // the signature covers the host
 		},
 	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		v := p.judge(r)
+		v := p.decide(r)
 		switch {
 		case v.body != "":
 			w.Header().Set("Content-Type", "application/x-amz-json-1.0")
@@ -88,7 +88,7 @@ func newProxy(t *testing.T, e *endpoint) *proxy {
 	return p
 }
 
-func (p *proxy) judge(r *http.Request) verdict {
+func (p *proxy) decide(r *http.Request) verdict {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.seen++
@@ -206,7 +206,7 @@ func (d *deployment) start(t *testing.T, method, path string, in any) <-chan res
 	return out
 }
 
-// await waits for what must happen soon.
+// await receives from c, and fails the test after 40 seconds.
 func await[T any](t *testing.T, what string, c <-chan T) (v T) {
 	t.Helper()
 	select {

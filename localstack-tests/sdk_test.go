@@ -54,7 +54,7 @@ func limits(t *testing.T, d *deployment) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range 3 { // 9 MB in one batch: a file
+	for i := range 3 { // 9 MB in one batch, which is uploaded and sent by reference
 		if _, err := p.Send(t.Context(), client.Message{Body: noise[i : 3<<20+i]}); err != nil {
 			t.Fatal(err)
 		}

@@ -28,15 +28,15 @@ func destroyed(t *testing.T, w *deployer, d *deployment) {
 	if a := d.call(t, "GET", "/v1/topics", nil); a.status < 400 {
 		t.Errorf("the API is still there: %v", a)
 	}
-	s := operate(t, d)
-	s.refusesHTTP(t)
+	s := newResourceEditor(t, d)
+	s.requiresTLS(t)
 	// Earlier versions deleted the bucket policy together with the stack.
 	done[*s3.DeleteBucketPolicyOutput](t)(s.s3.DeleteBucketPolicy(t.Context(), &s3.DeleteBucketPolicyInput{Bucket: &d.BucketName}))
 	again := w.deploy(t, "SpillwayThree", "bucket="+d.BucketName, "table="+d.TableName, "rateLimit=500")
 	if again.TableName != d.TableName || again.BucketName != d.BucketName || again.api == d.api {
 		t.Fatalf("deployed on %+v: %+v", d, again)
 	}
-	s.refusesHTTP(t)
+	s.requiresTLS(t)
 	got := again.claim(t, "shared", object{"max_messages": 10, "wait": 5})
 	if len(got) != 2 || got[0].ID != small[0].ID && got[1].ID != small[0].ID || got[0].ID != large[0].ID && got[1].ID != large[0].ID {
 		t.Errorf("sent %v and %v, claimed %.300v", small, large, got)
@@ -45,8 +45,8 @@ func destroyed(t *testing.T, w *deployer, d *deployment) {
 	restored(t, w, again)
 }
 
-// refusesHTTP checks the bucket's policy.
-func (s *resourceEditor) refusesHTTP(t *testing.T) {
+// requiresTLS checks that the bucket's policy has a condition on TLS.
+func (s *resourceEditor) requiresTLS(t *testing.T) {
 	t.Helper()
 	policy, err := s.s3.GetBucketPolicy(t.Context(), &s3.GetBucketPolicyInput{Bucket: &s.BucketName})
 	if err != nil || !strings.Contains(*policy.Policy, "aws:SecureTransport") {
@@ -57,7 +57,7 @@ func (s *resourceEditor) refusesHTTP(t *testing.T) {
 // restored takes the steps of docs/guides/aws.md, "Restoring lost data". The emulator restores a table as it is now, so
 // the loss comes after that.
 func restored(t *testing.T, w *deployer, d *deployment) {
-	s := operate(t, d)
+	s := newResourceEditor(t, d)
 	d.produce(t, "shared", object{"body": strings.Repeat("R", 50_000)})
 	at := time.Now().Add(-time.Second)
 	table := d.TableName + "-restored"

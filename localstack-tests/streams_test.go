@@ -50,9 +50,9 @@ func plainMessages(texts ...string) (out []client.Message) {
 	return out
 }
 
-func (s *stream) ok(answer any, err error) {
+func (s *stream) ok(value any, err error) {
 	s.t.Helper()
-	if results, is := answer.([]client.Result); is && err == nil {
+	if results, is := value.([]client.Result); is && err == nil {
 		err = results[0].Err
 	}
 	if err != nil {
@@ -60,7 +60,7 @@ func (s *stream) ok(answer any, err error) {
 	}
 }
 
-func (s *stream) refuses(ctx context.Context, guard client.Guard, want error) {
+func (s *stream) wantRejected(ctx context.Context, guard client.Guard, want error) {
 	s.t.Helper()
 	results, err := s.Produce(ctx, s.name, plainMessages("refused"), guard)
 	if err == nil {
@@ -105,7 +105,7 @@ func (s *stream) sealed(ctx context.Context) {
 	s.ok(s.UpdateSubscription(ctx, s.name, "s", client.SubscriptionConfig{MaxDeliveries: client.Of(5), DeadLetterTopic: &dead}))
 	s.ok(s.Produce(ctx, s.name, []client.Message{{Body: []byte("late"), Delay: client.Of(10 * time.Minute)}}, client.Guard{}))
 	s.ok(s.SealTopic(ctx, s.name, client.SealOptions{DeadLetter: true}))
-	s.refuses(ctx, client.Guard{}, client.ErrTopicSealed)
+	s.wantRejected(ctx, client.Guard{}, client.ErrTopicSealed)
 	s.has(ctx, dead, "late")
 	s.has(ctx, s.name, "a", "b", "c")
 	if _, err := s.Claim(ctx, s.name, "s", client.ClaimOptions{Wait: 15 * time.Second}); !errors.Is(err, client.ErrEndOfTopic) {
@@ -155,10 +155,10 @@ func (s *stream) forked(ctx context.Context) {
 func (s *stream) fenced(ctx context.Context) {
 	const token = "writer 1, 100%"
 	s.ok(s.FenceTopic(ctx, s.name, token, client.FenceOptions{}))
-	s.refuses(ctx, client.Guard{}, client.ErrFenced)
+	s.wantRejected(ctx, client.Guard{}, client.ErrFenced)
 	guard := client.Guard{Fence: token, ExpectedOffset: &client.Offsets{s.last.Segment: 3}}
 	s.ok(s.Produce(ctx, s.name, plainMessages("d"), guard))
-	s.refuses(ctx, guard, client.ErrOffsetMismatch)
+	s.wantRejected(ctx, guard, client.ErrOffsetMismatch)
 	s.ok(s.Produce(ctx, s.name, plainMessages("e"), client.Guard{Fence: token}))
 	s.has(ctx, s.name, "a", "b", "c", "d", "e")
 }

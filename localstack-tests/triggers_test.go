@@ -29,7 +29,7 @@ const goHandler, pythonHandler = "handler-go", "handler-python"
 // triggers invokes ordinary SQS handlers: one from a trigger that the stack declares, and one from a trigger that is
 // added later.
 func triggers(t *testing.T, w *deployer, d *deployment) {
-	s, c, ctx := operate(t, d), sdkClient(t, d), t.Context()
+	s, c, ctx := newResourceEditor(t, d), sdkClient(t, d), t.Context()
 	defer c.Close()
 	built := t.TempDir()
 	w.command(t, 5*time.Minute, "env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-tags=localstack,lambda.norpc", "-ldflags=-s",
@@ -52,18 +52,18 @@ func triggers(t *testing.T, w *deployer, d *deployment) {
 		t.Fatal(err)
 	}
 
-	// Of each batch one message fails twice, and becomes a dead letter.
+	// One message of each batch fails twice and is dead-lettered.
 	handlers, kind := map[string]string{"declared": goHandler, "added": pythonHandler}, map[string]string{"kind": "test"}
 	d.topic(t, "unhandled", object{}, object{})
 	for topic := range handlers {
 		d.call(t, "PATCH", "/v1/topics/"+topic+"/subscriptions/s", object{"max_deliveries": 2, "dead_letter_topic": "unhandled"}).into(t, &object{})
 	}
-	s.asleep(t, kind)
+	s.logIdleLatency(t, kind)
 	for topic := range handlers {
 		d.produce(t, topic, object{"body": "größer", "headers": kind}, object{"body": "fail", "headers": kind})
 	}
 	dead := func(n int) {
-		eventually(t, 2*time.Minute, "dead letters", func() bool { return len(d.everything(t, "unhandled")) == n })
+		eventually(t, 2*time.Minute, "dead letters", func() bool { return len(d.readAll(t, "unhandled")) == n })
 	}
 	dead(2)
 	done[*client.Redrive](t)(c.StartRedrive(ctx, "unhandled", client.RedriveRequest{}))
@@ -96,8 +96,8 @@ func triggers(t *testing.T, w *deployer, d *deployment) {
 	})
 }
 
-// asleep logs the latency from the start of a produce request to the handler when no dispatcher is running.
-func (s *resourceEditor) asleep(t *testing.T, headers map[string]string) {
+// logIdleLatency logs the latency from the start of a produce request to the handler when no dispatcher is running.
+func (s *resourceEditor) logIdleLatency(t *testing.T, headers map[string]string) {
 	var took []int64
 	for i := range 10 {
 		body, began := fmt.Sprint("timed ", i), time.Now()
@@ -131,7 +131,7 @@ type handling struct {
 	Body, Count, Kind, Source string
 }
 
-// handled waits until a handler has got a body n times.
+// handled waits until a handler has received a body n times, and returns the log entries in time order.
 func (s *resourceEditor) handled(t *testing.T, handler, body string, n int) (all []handling) {
 	t.Helper()
 	eventually(t, 2*time.Minute, handler+" gets "+body, func() bool {

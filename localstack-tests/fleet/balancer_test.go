@@ -25,17 +25,17 @@ const (
 // balancer sends each request to a random ready process, like a load balancer, so a retry usually reaches another
 // process. It records unexpected failures.
 type balancer struct {
-	client *http.Client // whose calls it sees
+	client *http.Client // sends its requests through the balancer
 	inner  http.RoundTripper
 
 	mu    sync.Mutex // guards all below
 	rng   *rand.Rand
 	all   []*process
 	wrong []string
-	// lost counts requests to killed processes that got no response. strained records responses with status 500 or
+	// lost counts requests to killed processes that got no response. serverErrors counts responses with status 500 or
 	// above.
-	lost     int
-	strained map[string]int
+	lost         int
+	serverErrors map[string]int
 	// slowest is the longest time to a response, including the wait of a long poll.
 	slowest time.Duration
 }
@@ -43,11 +43,11 @@ type balancer struct {
 // newBalancer returns a balancer that polls its processes until the test ends.
 func newBalancer(t *testing.T, seed uint64) *balancer {
 	t.Helper()
-	b := &balancer{inner: newClient(t).Transport, rng: rand.New(rand.NewPCG(seed, 7)), strained: make(map[string]int)}
+	b := &balancer{inner: newClient(t).Transport, rng: rand.New(rand.NewPCG(seed, 7)), serverErrors: make(map[string]int)}
 	b.client = &http.Client{Transport: b}
 	ctx, stop := context.WithCancel(context.Background())
-	var looking sync.WaitGroup
-	looking.Go(func() {
+	var polling sync.WaitGroup
+	polling.Go(func() {
 		for ticker := time.NewTicker(pollInterval); ctx.Err() == nil; <-ticker.C {
 			for _, p := range b.processes() {
 				p.green.Store(p.ready(ctx, &http.Client{Transport: b.inner}))
@@ -56,7 +56,7 @@ func newBalancer(t *testing.T, seed uint64) *balancer {
 	})
 	t.Cleanup(func() {
 		stop()
-		looking.Wait()
+		polling.Wait()
 	})
 	return b
 }
@@ -80,7 +80,7 @@ func (b *balancer) add(t *testing.T, p *process) {
 	}
 }
 
-// url is the process that the next call goes to.
+// url returns the URL of a random ready process.
 func (b *balancer) url() string {
 	for deadline := time.Now().Add(patience); ; time.Sleep(pollInterval / 4) {
 		var green []*process
@@ -90,7 +90,7 @@ func (b *balancer) url() string {
 			}
 		}
 		if len(green) > 0 {
-			return green[b.below(len(green))].url
+			return green[b.intN(len(green))].url
 		}
 		if time.Now().After(deadline) {
 			return "http://127.0.0.1:1"
@@ -98,8 +98,8 @@ func (b *balancer) url() string {
 	}
 }
 
-// below is a random number in [0, n).
-func (b *balancer) below(n int) int {
+// intN returns a random number in [0, n).
+func (b *balancer) intN(n int) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.rng.IntN(n)
@@ -130,7 +130,7 @@ func (b *balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 		to.served.Add(1)
 		b.slowest = max(b.slowest, took)
 		if resp.StatusCode >= http.StatusInternalServerError {
-			b.strained[fmt.Sprintf("%s: %.150s", req.URL.Path, data)]++
+			b.serverErrors[fmt.Sprintf("%s: %.150s", req.URL.Path, data)]++
 		}
 	case to.killed.Load():
 		b.lost++
@@ -146,7 +146,7 @@ func (b *balancer) slowestCall() time.Duration {
 	return b.slowest
 }
 
-// check reports what went wrong between the balancer and the processes.
+// check fails the test if a live process did not respond to a request, or if a process served none.
 func (b *balancer) check(t *testing.T) {
 	t.Helper()
 	b.mu.Lock()
@@ -160,5 +160,5 @@ func (b *balancer) check(t *testing.T) {
 			t.Errorf("%s was sent nothing", p.name)
 		}
 	}
-	t.Logf("%d calls were lost with the processes that were killed; answers of 500 and more: %v", b.lost, b.strained)
+	t.Logf("%d calls were lost with the processes that were killed; answers of 500 and more: %v", b.lost, b.serverErrors)
 }

@@ -66,7 +66,7 @@ func removeExpired(ctx context.Context, client *http.Client) {
 	if err != nil {
 		return
 	}
-	if answer, err := client.Do(req); err == nil {
-		_ = answer.Body.Close()
+	if resp, err := client.Do(req); err == nil {
+		_ = resp.Body.Close()
 	}
 }

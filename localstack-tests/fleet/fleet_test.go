@@ -40,7 +40,7 @@ func TestFleet(t *testing.T) {
 		}
 	}
 	t.Logf("SPILLWAY_SEED=%d", seed)
-	w, b := newWorks(t), newBalancer(t, seed)
+	w, b := newLauncher(t), newBalancer(t, seed)
 	var fleet []*process
 	add := func() {
 		p := w.start(t)
@@ -58,19 +58,19 @@ func TestFleet(t *testing.T) {
 	defer cancel()
 	c.SetUp(ctx, t, 3)
 	t.Run("a poll hears of other processes", func(t *testing.T) { foreignMessage(t, fleet[0], fleet[1]) })
-	t.Run("what is refused", func(t *testing.T) { refused(t, w) })
+	t.Run("what is refused", func(t *testing.T) { startupErrors(t, w) })
 	t.Run("presigned", func(t *testing.T) { presigned(t, b) })
 
 	began := time.Now()
 	c.Start(ctx, 1)
 	var returns sync.WaitGroup
-	for _, victim := range fleet[:2] { // the first leads
+	for _, victim := range fleet[:2] { // the first process is the leader
 		time.Sleep(2 * time.Second)
 		orphaned := claimAndForget(t, victim)
 		victim.kill()
 		add()
 		last := fleet[len(fleet)-1]
-		heir := &restclient.Client{HTTP: b.client, URL: func() string { return last.url }} // which stays to the end
+		heir := &restclient.Client{HTTP: b.client, URL: func() string { return last.url }} // this process is never stopped
 		returns.Go(func() {
 			t.Run("claims of "+victim.name+" come back", func(t *testing.T) { orphaned.comeBack(t, heir, b) })
 		})
@@ -82,12 +82,12 @@ func TestFleet(t *testing.T) {
 	}
 	returns.Wait()
 	c.Stop()
-	h := c.Judge(ctx, t, history.Options{Tolerance: 5 * time.Millisecond, Stale: 2 * time.Second, LossyStores: true}, fmt.Sprintf("SPILLWAY_SEED=%d", seed))
+	h := c.Verify(ctx, t, history.Options{Tolerance: 5 * time.Millisecond, Stale: 2 * time.Second, LossyStores: true}, fmt.Sprintf("SPILLWAY_SEED=%d", seed))
 	b.check(t)
 	waited, which := longestWait(h)
-	// An emulator on a busy machine takes seconds for a call, and a message waits for some of them: the poll that
-	// is under way; the claim and the ack of each half that comes before it, as what an expired claim held
-	// comes back in ever smaller runs; and its own claim.
+	// On a busy machine an emulator call takes seconds, and a message may wait for several calls. An expired claim
+	// is redelivered in ever smaller runs, so the message waits for the poll in progress, for the claim and the ack of
+	// each run before it, and for its own claim.
 	const calls = 6
 	bound := visibility + longestPause + slack + calls*b.slowestCall()
 	t.Logf("the load took %v; the slowest call %v; the longest that a message waited though it could be delivered: %v", time.Since(began), b.slowestCall(), waited)
@@ -101,7 +101,7 @@ func TestFleet(t *testing.T) {
 // counts as held only during the last claim that a consumer received, so a claim whose response was lost counts as
 // waiting.
 func longestWait(h *history.History) (longest time.Duration, which string) {
-	free := make(map[string]time.Duration) // since when, by message, and then by subscription and message
+	free := make(map[string]time.Duration) // deliverable since, by body or by subscription and body
 	for _, p := range h.Produces {
 		for _, m := range p.Messages {
 			if m.Outcome == history.OK {
@@ -109,7 +109,7 @@ func longestWait(h *history.History) (longest time.Duration, which string) {
 			}
 		}
 	}
-	ends := make(map[string]time.Duration) // of what was extended or released, by claim and message
+	ends := make(map[string]time.Duration) // new end of an extended or released claim, by claim and message
 	for _, s := range h.Settles {
 		for _, r := range s.Receipts {
 			ends[r.Claim.String()+r.ID.String()] = s.Return + s.For

@@ -69,39 +69,39 @@ func holdTable(table string) error {
 
 // proxiedProcess is a process, server or holder, with a proxy between it and its stores.
 type proxiedProcess struct {
-	way  *proxy.Proxy
-	stop func(syscall.Signal)
-	kill func()
+	proxy  *proxy.Proxy
+	signal func(syscall.Signal)
+	kill   func()
 }
 
-// scene is a fleet of servers, and one of holders.
-type scene struct {
+// cluster is a set of server processes and a set of lease holder processes.
+type cluster struct {
 	*launcher
 	t        *testing.T
 	seed     uint64
 	emulator *url.URL
 	made     int
-	// servers and holders are those that run; past are holders that ended.
+	// servers and holders are the running processes. allHolders lists every holder ever started.
 	servers, holders []*proxiedProcess
-	past             []*linearizability.Holder
+	allHolders       []*linearizability.Holder
 
 	mu   sync.Mutex // guards urls
 	urls []string   // of the servers
 }
 
-// throughProxy is an environment whose stores are behind a proxy of their own.
-func (s *scene) throughProxy(environment []string) (*proxy.Proxy, []string) {
+// throughProxy starts a proxy to the emulator, and returns it with a copy of environment that points to it.
+func (s *cluster) throughProxy(environment []string) (*proxy.Proxy, []string) {
 	p := proxy.New(s.t, s.emulator.Host)
 	at := *s.emulator
 	at.Host = p.Addr
 	return p, append(environment[:len(environment):len(environment)], "AWS_ENDPOINT_URL="+at.String(), "AWS_ENDPOINT_URL_S3="+at.String())
 }
 
-// server runs one more server, in the place n of the fleet.
-func (s *scene) server(n int) {
+// startServer starts a server at index n and waits until it is ready.
+func (s *cluster) startServer(n int) {
 	way, environment := s.throughProxy(s.environment)
 	p := s.startAs(s.t, environment)
-	s.servers[n] = &proxiedProcess{way: way, kill: p.kill, stop: func(sig syscall.Signal) { s.signal(p.cmd, sig) }}
+	s.servers[n] = &proxiedProcess{proxy: way, kill: p.kill, signal: func(sig syscall.Signal) { s.signal(p.cmd, sig) }}
 	for client, until := newClient(s.t), time.Now().Add(patience); !p.ready(s.t.Context(), client); time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(until) {
 			s.t.Fatalf("%s is not ready", p.name)
@@ -112,8 +112,8 @@ func (s *scene) server(n int) {
 	s.urls[n] = p.url
 }
 
-// holder runs one more holder, in the place n.
-func (s *scene) holder(n int) {
+// startHolder starts a holder at index n.
+func (s *cluster) startHolder(n int) {
 	self, err := os.Executable()
 	if err != nil {
 		s.t.Fatal(err)
@@ -124,11 +124,11 @@ func (s *scene) holder(n int) {
 	cmd.Env = environment
 	s.made++
 	h := linearizability.StartHolder(s.t, cmd)
-	s.past = append(s.past, h)
-	s.holders[n] = &proxiedProcess{way: way, kill: h.Kill, stop: func(sig syscall.Signal) { s.signal(cmd, sig) }}
+	s.allHolders = append(s.allHolders, h)
+	s.holders[n] = &proxiedProcess{proxy: way, kill: h.Kill, signal: func(sig syscall.Signal) { s.signal(cmd, sig) }}
 }
 
-func (s *scene) signal(cmd *exec.Cmd, sig syscall.Signal) {
+func (s *cluster) signal(cmd *exec.Cmd, sig syscall.Signal) {
 	s.t.Helper()
 	if err := cmd.Process.Signal(sig); err != nil {
 		s.t.Fatal(err)
@@ -136,14 +136,14 @@ func (s *scene) signal(cmd *exec.Cmd, sig syscall.Signal) {
 }
 
 // endpoint returns the URL of the process that currently serves the given client.
-func (s *scene) endpoint(client int) string {
+func (s *cluster) endpoint(client int) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.urls[client%len(s.urls)]
 }
 
 // disturb injects one temporary fault into a process. If it kills the process, again starts a replacement.
-func (s *scene) disturb(rng *rand.Rand, list []*proxiedProcess, again func(n int)) {
+func (s *cluster) disturb(rng *rand.Rand, list []*proxiedProcess, again func(n int)) {
 	n := rng.IntN(len(list))
 	b := list[n]
 	switch rng.IntN(5) {
@@ -151,20 +151,20 @@ func (s *scene) disturb(rng *rand.Rand, list []*proxiedProcess, again func(n int
 		b.kill()
 		again(n)
 	case 1:
-		b.stop(syscall.SIGSTOP)
+		b.signal(syscall.SIGSTOP)
 		time.Sleep(2 * leaseTTL)
-		b.stop(syscall.SIGCONT)
+		b.signal(syscall.SIGCONT)
 	case 2:
-		b.way.Cut()
+		b.proxy.Cut()
 		time.Sleep(leaseTTL)
 	case 3:
-		b.way.Stall(proxy.ToServer)
+		b.proxy.Stall(proxy.ToServer)
 		time.Sleep(3 * leaseTTL / 2)
 	default:
-		b.way.Stall(proxy.ToClient)
+		b.proxy.Stall(proxy.ToClient)
 		time.Sleep(3 * leaseTTL / 2)
 	}
-	b.way.Heal()
+	b.proxy.Heal()
 }
 
 // TestHistories kills, pauses and partitions three servers and two holders, each behind its own proxy to the emulator,
@@ -181,20 +181,20 @@ func TestHistories(t *testing.T) {
 		}
 	}
 	t.Logf("%s=%d", envSeed, seed)
-	s := &scene{launcher: newWorks(t), t: t, seed: seed, servers: make([]*proxiedProcess, 3), urls: make([]string, 3), holders: make([]*proxiedProcess, 2)}
+	s := &cluster{launcher: newLauncher(t), t: t, seed: seed, servers: make([]*proxiedProcess, 3), urls: make([]string, 3), holders: make([]*proxiedProcess, 2)}
 	var err error
 	if s.emulator, err = url.Parse(os.Getenv("AWS_ENDPOINT_URL")); err != nil || !strings.Contains(s.emulator.Host, ":") {
 		t.Fatalf("AWS_ENDPOINT_URL: %q has no port, %v", s.emulator, err)
 	}
 	for n := range s.servers {
-		s.server(n)
+		s.startServer(n)
 	}
 	for n := range s.holders {
-		s.holder(n)
+		s.startHolder(n)
 	}
 	c := linearizability.New(linearizability.Options{
 		Seed: seed, Endpoint: s.endpoint, Interval: 150 * time.Millisecond, Timeout: 5 * time.Second, Visibility: visibility, NameLifetime: 4 * time.Second,
-		HTTPClient: newClient(t), // uploads go to the emulator, by its certificate
+		HTTPClient: newClient(t), // trusts the emulator's certificate, for uploads
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute+time.Duration(seconds)*time.Second)
 	defer cancel()
@@ -203,21 +203,21 @@ func TestHistories(t *testing.T) {
 	rng := rand.New(rand.NewPCG(seed, 1<<32))
 	for began := time.Now(); time.Since(began) < time.Duration(seconds)*time.Second; {
 		if rng.IntN(3) > 0 {
-			s.disturb(rng, s.servers, s.server)
+			s.disturb(rng, s.servers, s.startServer)
 		} else {
-			s.disturb(rng, s.holders, s.holder)
+			s.disturb(rng, s.holders, s.startHolder)
 		}
 		time.Sleep(time.Duration(rng.Int64N(int64(time.Second))))
 	}
 	c.Split(ctx, t)
 	c.Stop()
-	for _, h := range s.past {
+	for _, h := range s.allHolders {
 		h.Kill()
 	}
 	o := history.Options{
 		Tolerance: 5 * time.Millisecond, Stale: 2 * time.Second, LossyStores: true,
 		Dir: filepath.Join("..", "..", "out", "histories"), Label: fmt.Sprintf("fleet-%d", seed),
 	}
-	c.Judge(ctx, t, o, fmt.Sprintf("repeat: %s=%d make test-aws TESTFLAGS='-run TestHistories'", envSeed, seed))
-	linearizability.JudgeLeases(t, linearizability.Leases(s.past...), o, 3)
+	c.Verify(ctx, t, o, fmt.Sprintf("repeat: %s=%d make test-aws TESTFLAGS='-run TestHistories'", envSeed, seed))
+	linearizability.VerifyLeases(t, linearizability.Leases(s.allHolders...), o, 3)
 }

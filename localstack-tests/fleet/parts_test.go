@@ -75,8 +75,8 @@ func foreignMessage(t *testing.T, one, other *process) {
 	t.Logf("a poll of %v heard of a message %v after it came through another process", time.Since(began), time.Since(sent))
 }
 
-// refused checks that a process with an unusable table or bucket does not start, and reports which one and why.
-func refused(t *testing.T, w *launcher) {
+// startupErrors checks that a process with an unusable table or bucket does not start, and reports which one and why.
+func startupErrors(t *testing.T, w *launcher) {
 	other, half := newForeignTables(t)
 	for _, c := range []struct {
 		name, table, bucket string

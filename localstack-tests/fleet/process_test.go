@@ -39,7 +39,7 @@ type launcher struct {
 	count         int
 }
 
-func newWorks(t *testing.T) *launcher {
+func newLauncher(t *testing.T) *launcher {
 	t.Helper()
 	w := &launcher{dir: t.TempDir()}
 	w.binary = filepath.Join(w.dir, "spillway")
@@ -57,7 +57,7 @@ func (w *launcher) start(t *testing.T) *process {
 	return w.startAs(t, w.environment)
 }
 
-// startAs is start with an environment and flags of the process' own.
+// startAs is like start, but with the given environment and additional flags.
 func (w *launcher) startAs(t *testing.T, environment []string, flags ...string) *process {
 	t.Helper()
 	w.count++
@@ -104,7 +104,7 @@ func (w *launcher) startAs(t *testing.T, environment []string, flags ...string) 
 	}
 }
 
-// ready asks /readyz.
+// ready reports whether /readyz returns 200.
 func (p *process) ready(ctx context.Context, c *http.Client) bool {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.url+"/readyz", nil)
 	if err != nil {

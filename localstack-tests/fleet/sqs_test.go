@@ -61,7 +61,7 @@ func sqsAPI(t *testing.T, w *launcher) {
 }
 
 func sendAndDelete(t *testing.T, a, b sqsQueue) {
-	var large string // enough for the bucket
+	var large string // large enough to be stored in the bucket
 	for range 1000 {
 		large += rand.Text()
 	}
@@ -81,11 +81,11 @@ func deduplicate(t *testing.T, a, b sqsQueue) {
 		}
 	}
 	b.consume(t, bodies...)
-	a.send(t, bodies[0]) // the ID outlasts its message
+	a.send(t, bodies[0]) // still deduplicated after the message is deleted
 	a.wantEmpty(t)
 }
 
-// lowerDelay has two messages wait, so that the next ones must find the later of them.
+// lowerDelay removes the queue's delay while two messages are delayed. Later messages must be ordered after both.
 func lowerDelay(t *testing.T, a, b sqsQueue) {
 	began := time.Now()
 	numbers := []string{a.send(t, "1"), a.send(t, "2")}

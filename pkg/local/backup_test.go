@@ -173,7 +173,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	c, err := client.New(restored.URL(), client.Options{})
 	succeeds(t, err)
 	defer c.Close()
-	linearizability.JudgeCopy(ctx, t, c, before, after)
+	linearizability.VerifyCopy(ctx, t, c, before, after)
 }
 
 // After a crash, the latest messages are only in the write-ahead log.

@@ -13,9 +13,9 @@ import (
 
 // Problem is one violation of a rule.
 type Problem struct {
-	// Path is where it is, relative to the module's root, with forward slashes.
+	// Path is the file or directory, relative to the module's root, with forward slashes.
 	Path string
-	// Line is counted from 1; 0 if the problem is of the whole file or folder.
+	// Line starts at 1. It is 0 if the problem concerns the whole file or directory.
 	Line int
 	// What describes the violation and, unless it is obvious, the fix.
 	What string

@@ -127,7 +127,7 @@ func (s *stateCheck) changes(n ast.Node) bool {
 	return true
 }
 
-// target reports e if what it assigns to belongs to a package variable.
+// target reports a problem if the assignment target e is a package variable or a part of one.
 func (s *stateCheck) target(e ast.Expr) {
 	for {
 		switch x := e.(type) {

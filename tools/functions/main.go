@@ -1,10 +1,10 @@
-// Functions builds the AWS Lambda functions: build/NAME/bootstrap for the deployment, build/NAME.zip
-// to see what it weighs. It prints the sizes and the time from the start of each process to its
-// first request of the runtime API, and fails if a zip is too big.
+// Functions builds the AWS Lambda functions: build/NAME/bootstrap for infra, and build/NAME.zip for releases and the
+// size check. It prints the sizes and the time from the start of each process to its first runtime API request, and
+// fails if a zip exceeds its size limit.
 //
 //	go run ./tools/functions -arch amd64
 //
-// In a module that uses the construct infra/spillway it builds those of the version that the module requires:
+// In a module that uses the construct infra/spillway, it builds the functions of the required Spillway version:
 //
 //	go run github.com/spillway-mq/spillway/tools/functions
 package main
@@ -34,10 +34,10 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	o := options{
 		MaxZipBytes: 5_650_000, Names: []string{"produce", "consume", "sqs", "leader", "compactor"},
 		SlowStart: 40 * time.Millisecond, MaxOf: map[string]int64{
-			"compactor": 7_000_000, // which writes Parquet files
-			"consume":   5_800_000, // which has the dispatcher and its targets
-			"sqs":       5_850_000, // which has a second API
-			"leader":    5_850_000, // which has the time zones of schedules
+			"compactor": 7_000_000, // links the Parquet writer
+			"consume":   5_800_000, // links the dispatcher and its targets
+			"sqs":       5_850_000, // links the SQS API
+			"leader":    5_850_000, // embeds the time zone database, for schedules
 		},
 	}
 	flags := flag.NewFlagSet("functions", flag.ContinueOnError)
@@ -51,7 +51,7 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 		return fmt.Errorf("-arch must be arm64 or amd64, not %q", o.Arch)
 	}
 	if runtime.GOOS != "linux" {
-		o.Starts = 0 // what is built runs on Linux only
+		o.Starts = 0 // the binaries run only on Linux
 	}
 	var err error
 	if o.Root, err = sourceOf(ctx, "github.com/spillway-mq/spillway"); err != nil {

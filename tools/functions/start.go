@@ -47,7 +47,7 @@ func start(ctx context.Context, program string) (time.Duration, error) {
 		<-r.Context().Done() // there is no event
 	})
 	mux.HandleFunc("POST /2018-06-01/runtime/init/error", func(_ http.ResponseWriter, r *http.Request) {
-		text, _ := io.ReadAll(io.LimitReader(r.Body, 4096)) // what came is shown
+		text, _ := io.ReadAll(io.LimitReader(r.Body, 4096)) // report whatever could be read
 		select {
 		case failed <- string(text):
 		default:

@@ -1,5 +1,5 @@
-// Release builds what people need who have neither Go nor Node.js: the spillway program for each system, and
-// spillway-aws.zip, with the CloudFormation template and the functions' archives, which `spillway deploy` takes.
+// Release builds the artifacts for users without Go or Node.js: the spillway binary for each platform, and
+// spillway-aws.zip, which holds the CloudFormation template and the function archives for `spillway deploy`.
 //
 //	go run ./tools/release -version v1.2.3 -out out/release
 package main

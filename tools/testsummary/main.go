@@ -1,13 +1,13 @@
-// Testsummary reads the streams of `go test -json` and says in a few lines what happened: one line
-// per package as it ends, the output of each test that failed, each test that was skipped, and the
-// counts; with -total only the counts, alone on a line, which is how a run of several streams ends.
+// Testsummary summarizes the output of `go test -json`. It prints one line per finished package, the output of each
+// failed or skipped test, and the totals. With -total it prints only the totals, on one line, which is meant for
+// combining the streams of several runs.
 //
 //	go test -json ./... | testsummary
 //	testsummary -total test.json race.json
 //
 // It exits with 1 if a test failed or was skipped, or if no test ran at all: a suite that runs
 // nothing must not look like one that passes. A test in several streams counts once, with its worst
-// result. A test that only holds subtests counts only where it failed by itself. Lines that are not
+// result. A parent test is counted only if no subtest explains its failure or skip. Lines that are not
 // JSON are passed through.
 package main
 

@@ -34,7 +34,7 @@ const (
 // key identifies a test. An empty test name stands for the package itself.
 type key struct{ pkg, test string }
 
-// result is what is known of one test.
+// result holds the outcome and the output of one test.
 type result struct {
 	outcome outcome
 	// running is true between a test's start and its end in the stream being read.
@@ -191,7 +191,7 @@ func (s *suite) counted(o outcome) []key {
 	redundant := s.explained()
 	var keys []key
 	for k, r := range s.results {
-		// A package counts only when it failed and no test of it did: it did not compile, or died.
+		// A package counts only if it failed without a failing test, as after a build error or a crash.
 		if r.outcome == o && !redundant[k] && (k.test != "" || o == failed) {
 			keys = append(keys, k)
 		}

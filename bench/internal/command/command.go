@@ -79,10 +79,11 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 }
 
-// choose returns the elements of all whose names appear in list.
-func choose[T any](list string, all []T, name func(*T) string, unless func(*T) bool) ([]T, error) {
+// choose returns the elements of all whose names appear in the comma-separated list. An empty list selects every
+// element except the extra ones.
+func choose[T any](list string, all []T, name func(*T) string, isExtra func(*T) bool) ([]T, error) {
 	if list == "" {
-		return slices.DeleteFunc(slices.Clone(all), func(t T) bool { return unless(&t) }), nil
+		return slices.DeleteFunc(slices.Clone(all), func(t T) bool { return isExtra(&t) }), nil
 	}
 	var chosen []T
 	for word := range strings.SplitSeq(list, ",") {

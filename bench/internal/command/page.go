@@ -115,7 +115,7 @@ func (o *options) saveMedians(dir string) error {
 type section struct{ page, name, text string }
 
 func sections(m machine.Machine, rows []result.Row) []section {
-	peers, _ := choosePeers("") // only a name can be wrong
+	peers, _ := choosePeers("") // cannot fail without a list of names
 	p := page.Page{Machine: m, Rows: rows, Peers: peers, Workloads: workload.All()}
 	return []section{{"performance.md", "other queues", p.Summary()}, {resultsFile, "results", p.Results()}}
 }

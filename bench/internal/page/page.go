@@ -1,7 +1,7 @@
-// Package page puts what the runs gave into tables.
+// Package page formats the benchmark results as Markdown tables.
 //
-// Invariants: the same rows give the same bytes. Every peer has a line in every workload's table, with the reason where
-// it has no figures; no line is left out for being unfavourable.
+// The output is deterministic. Every peer appears in every workload's table, with the reason if it has no results, so
+// an unfavourable result is never omitted.
 package page
 
 import (
@@ -17,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/doctable"
 )
 
-// Page is what is written.
+// Page holds the data that the tables are rendered from.
 type Page struct {
 	Machine   machine.Machine
 	Rows      []result.Row
@@ -25,7 +25,7 @@ type Page struct {
 	Workloads []workload.Workload
 }
 
-// row gives a peer's row; nil if there is none.
+// row returns a peer's row for a workload, or nil if there is none.
 func (p *Page) row(w *workload.Workload, name string) *result.Row {
 	for i := range p.Rows {
 		if p.Rows[i].Workload == w.Name && p.Rows[i].Peer == name {
@@ -35,16 +35,16 @@ func (p *Page) row(w *workload.Workload, name string) *result.Row {
 	return nil
 }
 
-// reached is what a peer's runs came to: p99 of times, or a rate.
-func reached(w *workload.Workload, r *result.Row) string {
+// headline formats a peer's main result: the p99 latency for a latency workload, and the receive rate otherwise.
+func headline(w *workload.Workload, r *result.Row) string {
 	if w.Trickle() {
 		return duration(r.EndP99.Median)
 	}
 	return count(r.Out.Median) + "/s"
 }
 
-// faster is by how much the first peer was faster than that of the row: at p99 of times, or in rates.
-func faster(w *workload.Workload, r *result.Row) string {
+// speedup formats how many times faster the first peer was than the row's peer, by p99 latency or by receive rate.
+func speedup(w *workload.Workload, r *result.Row) string {
 	v := r.RatioOut.Median
 	if w.Trickle() && r.RatioEnd.Median > 0 {
 		v = 1 / r.RatioEnd.Median
@@ -58,16 +58,16 @@ func faster(w *workload.Workload, r *result.Row) string {
 	return fmt.Sprintf("%.2g×", v)
 }
 
-// Summary has the first peer's figures, and how much faster it was than each other.
+// Summary returns a table with the first peer's results and its speedup over each other peer.
 func (p *Page) Summary() string {
 	rows := [][]string{{"system"}}
 	for i := range p.Workloads {
 		rows[0] = append(rows[0], p.Workloads[i].Name)
 	}
 	for i, x := range p.Peers {
-		title, figure := x.Title, faster
+		title, figure := x.Title, speedup
 		if i == 0 {
-			title, figure = "**"+x.Title+"**", reached
+			title, figure = "**"+x.Title+"**", headline
 		}
 		cells := []string{title}
 		for j := range p.Workloads {
@@ -84,7 +84,7 @@ func (p *Page) Summary() string {
 	return doctable.Render(rows)
 }
 
-// Results are the machine, the peers, and a table for each workload.
+// Results returns a description of the machine, a table of the peers, and a table for each workload.
 func (p *Page) Results() string {
 	m := &p.Machine
 	text := fmt.Sprintf("%s, %d cores, %.0f GB of memory, %s, %s; %.0f durable appends of 4 KB a second, one after another; load average before %.2f. %s, commit %s.\n\n",
@@ -126,7 +126,7 @@ func (p *Page) table(w *workload.Workload) [][]string {
 				p50, p99 = r.EndP50, r.EndP99
 			}
 			cells = []string{
-				x.Title, spread(r.In, count), spread(r.Out, count), duration(p50.Median), spread(p99, duration), faster(w, r),
+				x.Title, spread(r.In, count), spread(r.Out, count), duration(p50.Median), spread(p99, duration), speedup(w, r),
 				count(r.ServerCPU.Median) + " + " + count(r.ClientCPU.Median), fmt.Sprintf("%.0f", r.Peak.Median/1e6), note(w, x, r),
 			}
 		}
@@ -135,7 +135,7 @@ func (p *Page) table(w *workload.Workload) [][]string {
 	return rows
 }
 
-// note is what a line's reader has to know.
+// note returns the caveats for a table row: failed runs, duplicates and adaptations of the workload.
 func note(w *workload.Workload, x *peer.Peer, r *result.Row) string {
 	var notes []string
 	if r.Status != "" {
@@ -168,7 +168,7 @@ func duration(seconds float64) string {
 	}
 }
 
-// count writes a number with commas, below 100 with a digit more.
+// count formats a number with thousands separators. A fractional number below 100 gets one decimal place.
 func count(v float64) string {
 	if v < 100 && v != float64(int64(v)) {
 		return fmt.Sprintf("%.1f", v)

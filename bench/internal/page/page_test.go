@@ -68,7 +68,7 @@ func TestNoLineIsLeftOut(t *testing.T) {
 			t.Errorf("the results lack %q", want)
 		}
 	}
-	// A rate of a quarter, and a p99 of a twelfth, of the other's.
+	// The first peer has a quarter of the other peer's rate and twelve times its p99 latency.
 	for _, want := range []string{"| **Base** | 12,000/s |", "| Fast | 0.25× |", "| 0.083× |", "| Poor | no such feature |", "| Gone | not run |"} {
 		if !strings.Contains(p.Summary(), want) {
 			t.Errorf("the summary lacks %q:\n%s", want, p.Summary())

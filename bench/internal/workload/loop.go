@@ -11,8 +11,8 @@ type nextFunc func(calls int) (first, n int64, due time.Duration, more bool)
 
 // closedLoop returns batches on demand until the sequence numbers or the time run out. Every sender gets at least one
 // batch, however slowly it started.
-func (r *run) closedLoop(limit int64, long time.Duration) nextFunc {
-	over := r.now() + long
+func (r *run) closedLoop(limit int64, duration time.Duration) nextFunc {
+	over := r.now() + duration
 	return func(calls int) (int64, int64, time.Duration, bool) {
 		now := r.now()
 		if now >= over && calls > 0 {
@@ -32,8 +32,8 @@ const lag = 3
 
 // openLoop dispatches count messages at fixed intervals, whether or not earlier ones have been acknowledged. A message
 // that has to wait for a sender is stamped with its due time.
-func (r *run) openLoop(ctx context.Context, count int64, long time.Duration) nextFunc {
-	count = min(count, int64(long.Seconds()*float64(r.workload.Rate)))
+func (r *run) openLoop(ctx context.Context, count int64, duration time.Duration) nextFunc {
+	count = min(count, int64(duration.Seconds()*float64(r.workload.Rate)))
 	began := r.now()
 	due := make(chan time.Duration, count)
 	go func() {
@@ -52,7 +52,7 @@ func (r *run) openLoop(ctx context.Context, count int64, long time.Duration) nex
 	}()
 	return func(int) (int64, int64, time.Duration, bool) {
 		at, more := <-due
-		if !more || r.now() > began+lag*long {
+		if !more || r.now() > began+lag*duration {
 			return 0, 0, 0, false
 		}
 		first, n := r.ledger.reserve(1)

@@ -289,7 +289,7 @@ func (r *run) arrived(n int, end []time.Duration, early int64) {
 }
 
 // send runs the senders until count messages are sent or the time runs out.
-func (r *run) send(ctx context.Context, fail context.CancelCauseFunc, count int64, long time.Duration) error {
+func (r *run) send(ctx context.Context, fail context.CancelCauseFunc, count int64, duration time.Duration) error {
 	// Sequence numbers continue from the end of the warm-up.
 	limit := min(r.ledger.next.Load()+count, r.ledger.limit)
 	senders := make([]peer.Sender, 0, r.workload.Senders)
@@ -306,9 +306,9 @@ func (r *run) send(ctx context.Context, fail context.CancelCauseFunc, count int6
 		senders = append(senders, sender)
 		r.senderCount++
 	}
-	next := r.closedLoop(limit, long)
+	next := r.closedLoop(limit, duration)
 	if r.workload.kind == trickle {
-		next = r.openLoop(ctx, count, long)
+		next = r.openLoop(ctx, count, duration)
 	}
 	var wg sync.WaitGroup
 	for i, sender := range senders {

@@ -1,6 +1,6 @@
 //go:build localstack
 
-// Command go is a handler as one writes it for SQS. It logs what it gets, and fails messages that say so.
+// Command go is an ordinary SQS handler for Lambda. It logs each message, and fails those whose body is "fail".
 package main
 
 import (

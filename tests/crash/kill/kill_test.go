@@ -53,7 +53,7 @@ func TestKillLoop(t *testing.T) {
 	for _, q := range queues {
 		t.Logf("%s: %v", q.Queue, q.Finish(30*time.Second))
 	}
-	h := c.Judge(ctx, t, history.Options{
+	h := c.Verify(ctx, t, history.Options{
 		Tolerance: 5 * time.Millisecond, Dir: filepath.Join("..", "..", "..", "out", "histories"), Label: fmt.Sprintf("kill-%d", seed),
 	}, fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_KILLS=%d go test ./tests/crash/kill -run TestKillLoop", seed, kills))
 	if len(h.Produces) < 20 || len(h.Settles) < 20 {

@@ -245,7 +245,7 @@ func (m *mix) edits(ctx context.Context, rng *rand.Rand) error {
 				m.note("cancelled", func() { m.mustNot = append(m.mustNot, body) })
 			case is(err, http.StatusConflict):
 				m.note("promoted before", func() { m.must = append(m.must, body) })
-			case repeated && is(err, http.StatusNotFound): // the first try had cancelled it
+			case repeated && is(err, http.StatusNotFound): // the first attempt cancelled it
 				m.note("cancelled", func() { m.mustNot = append(m.mustNot, body) })
 			default:
 				return err
@@ -258,7 +258,7 @@ func (m *mix) edits(ctx context.Context, rng *rand.Rand) error {
 				m.note("edited", func() { m.must, m.mustNot = append(m.must, changed), append(m.mustNot, body) })
 			case is(err, http.StatusConflict) && !repeated:
 				m.note("promoted before", func() { m.must, m.mustNot = append(m.must, body), append(m.mustNot, changed) })
-			case is(err, http.StatusConflict): // the first try may have been in time
+			case is(err, http.StatusConflict): // the first attempt may have preceded the promotion
 			default:
 				return err
 			}

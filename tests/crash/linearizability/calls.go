@@ -28,7 +28,7 @@ func (p *producer) call(ctx context.Context, u *user) {
 	for i := range 1 + u.rng.IntN(4) {
 		body := fmt.Sprintf("%s.%d.%d", p.id, p.calls, i)
 		if u.rng.IntN(40) == 0 {
-			body += "-" + strings.Repeat("x", 9000) // too large for a record beside the head
+			body += "-" + strings.Repeat("x", 9000) // too large for a payload record
 		}
 		m := client.Message{Key: []byte{'a' + byte(u.rng.IntN(16))}, Body: []byte(body)}
 		if p.topic == Later {
@@ -45,10 +45,10 @@ func (p *producer) call(ctx context.Context, u *user) {
 		guard = client.Guard{IdempotencyKey: fmt.Sprintf("%s-%d", p.id, p.calls)}
 	}
 	pending := u.rec.Produce(op)
-	fates := make([]history.Sent, len(messages))
-	copy(fates, op.Messages)
+	outcomes := make([]history.Sent, len(messages))
+	copy(outcomes, op.Messages)
 	var references []client.Reference
-	for try, end := 0, time.Now().Add(2*u.o.Timeout); ; try++ {
+	for attempt, end := 0, time.Now().Add(2*u.o.Timeout); ; attempt++ {
 		var results []client.Result
 		var err error
 		if p.upload {
@@ -56,15 +56,15 @@ func (p *producer) call(ctx context.Context, u *user) {
 		} else {
 			results, err = u.client().Produce(ctx, p.topic, messages, guard)
 		}
-		again := p.recordAttempt(u, fates, results, err, try)
+		again := p.recordAttempt(u, outcomes, results, err, attempt)
 		if !again || guard == (client.Guard{}) || ctx.Err() != nil || time.Now().After(end) {
 			break
 		}
-		leases.Sleep(ctx, u.o.Interval<<min(try, 4))
+		leases.Sleep(ctx, u.o.Interval<<min(attempt, 4))
 	}
-	pending.End(func(op *history.Produce) { copy(op.Messages, fates) })
-	for i := range fates {
-		u.count("produce", fates[i].Outcome)
+	pending.End(func(op *history.Produce) { copy(op.Messages, outcomes) })
+	for i := range outcomes {
+		u.count("produce", outcomes[i].Outcome)
 	}
 }
 
@@ -77,19 +77,19 @@ func (p *producer) refer(ctx context.Context, u *user, messages []client.Message
 		}
 		*references = append(*references, client.Reference{Object: object, Message: client.Message{Key: m.Key}})
 	}
-	answers, err := u.client().Reference(ctx, p.topic, *references, guard)
+	responses, err := u.client().Reference(ctx, p.topic, *references, guard)
 	var results []client.Result
-	for i := range answers {
-		results = append(results, answers[i].Results...)
+	for i := range responses {
+		results = append(results, responses[i].Results...)
 	}
 	return results, err
 }
 
 // recordAttempt records the results of one attempt. If an earlier attempt may have stored a message, a later rejection
 // does not mark it as rejected. The position of a delayed message is unknown.
-func (p *producer) recordAttempt(u *user, fates []history.Sent, results []client.Result, err error, try int) (again bool) {
-	for i := range fates {
-		f := &fates[i]
+func (p *producer) recordAttempt(u *user, outcomes []history.Sent, results []client.Result, err error, attempt int) (again bool) {
+	for i := range outcomes {
+		f := &outcomes[i]
 		of := err
 		if of == nil {
 			of = results[i].Err
@@ -103,11 +103,11 @@ func (p *producer) recordAttempt(u *user, fates []history.Sent, results []client
 		case of == nil && results[i].Delayed != (client.DelayedID{}):
 			f.Outcome = history.Unknown
 		case a == history.OK && f.Outcome == history.OK && f.At != results[i].ID:
-			u.fault("%s was at %s and then at %s", f.Body, f.At, results[i].ID)
+			u.violation("%s was at %s and then at %s", f.Body, f.At, results[i].ID)
 		case a == history.OK:
 			f.Outcome, f.At = history.OK, results[i].ID
 		case f.Outcome == history.OK:
-		case a == history.Unknown || try > 0 && f.Outcome == history.Unknown:
+		case a == history.Unknown || attempt > 0 && f.Outcome == history.Unknown:
 			f.Outcome = history.Unknown
 		default:
 			f.Outcome = history.NoEffect
@@ -144,7 +144,7 @@ func (c *consumer) claim(ctx context.Context, u *user) error {
 	c.got = len(got)
 	a := history.OutcomeOf(err)
 	if err != nil {
-		a = history.Unknown // it may have taken some before it failed
+		a = history.Unknown // the request may have claimed messages before it failed
 	}
 	u.count("claim", a)
 	pending.End(func(op *history.Claim) {
@@ -157,7 +157,7 @@ func (c *consumer) claim(ctx context.Context, u *user) error {
 	})
 	for _, m := range got {
 		if early := time.Until(m.Visible); early > 0 {
-			u.fault("%s was delivered %v before its visible time", bodyOf(m), early)
+			u.violation("%s was delivered %v before its visible time", bodyOf(m), early)
 		}
 		u.mu.Lock()
 		u.delivered[c.topic+"/"+c.sub+" "+bodyOf(m)] = true
@@ -254,18 +254,18 @@ const page = 50
 
 func (r *reader) call(ctx context.Context, u *user) {
 	if r.next == nil || u.rng.IntN(40) == 0 {
-		r.next = make(map[queue.SegmentID]queue.Offset) // all of it once more
+		r.next = make(map[queue.SegmentID]queue.Offset) // read again from the start
 	}
 	list, err := r.segments(ctx, u)
 	if err != nil {
-		return // while faults last, what fails shows nothing
+		return // errors are expected while faults are injected
 	}
 	for _, id := range list {
 		_, _ = r.read(ctx, u, id)
 	}
 }
 
-// segments lists the topic's segments: all of them, or an error.
+// segments lists all of the topic's segments. It never returns a partial list.
 func (r *reader) segments(ctx context.Context, u *user) ([]queue.SegmentID, error) {
 	var out []queue.SegmentID
 	for seg, err := range u.client().Segments(ctx, r.topic) {
@@ -296,7 +296,7 @@ func (r *reader) read(ctx context.Context, u *user, id queue.SegmentID) (more bo
 		op.Seen = append(op.Seen, history.Seen{Offset: m.ID.Offset, Body: bodyOf(m)})
 	}
 	if got.NextOffset < from {
-		u.fault("a read of %s from %d goes back to %d", id, from, got.NextOffset)
+		u.violation("a read of %s from %d goes back to %d", id, from, got.NextOffset)
 	}
 	u.rec.Read(began, op)
 	r.next[id] = got.NextOffset

@@ -52,15 +52,15 @@ type Clients struct {
 	all   sync.WaitGroup
 
 	mu sync.Mutex // guards what follows
-	// faults lists responses that a correct server never returns.
-	faults []string
+	// violations lists responses that a correct server never returns.
+	violations []string
 	// accepted maps acknowledged messages to their topics. delivered holds the messages that a claim returned, prefixed
 	// with the topic and subscription.
 	accepted  map[string]string
 	delivered map[string]bool
 	counts    map[string]int
-	// refusals lists, with timestamps, the errors after which a request is assumed to have had no effect.
-	refusals []string
+	// rejections lists, with timestamps, the errors after which a request is assumed to have had no effect.
+	rejections []string
 }
 
 // New returns clients that have not been started.
@@ -93,7 +93,7 @@ func (u *user) client() *client.Client {
 		o := client.Options{HTTPClient: u.o.HTTPClient, Retry: client.RetryPolicy{Attempts: 1, AttemptTimeout: u.o.Timeout}}
 		c, err := client.New(at, o)
 		if err != nil {
-			u.fault("make a client: %v", err)
+			u.violation("make a client: %v", err)
 			return nil
 		}
 		u.sdk[at] = c
@@ -107,10 +107,10 @@ func (u *user) close() {
 	}
 }
 
-func (c *Clients) fault(format string, args ...any) {
+func (c *Clients) violation(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.faults = append(c.faults, fmt.Sprintf(format, args...))
+	c.violations = append(c.violations, fmt.Sprintf(format, args...))
 }
 
 func (c *Clients) count(what string, a history.Outcome) {
@@ -123,12 +123,12 @@ func (c *Clients) count(what string, a history.Outcome) {
 func (u *user) noteError(what string, err error) {
 	if err != nil && history.OutcomeOf(err) == history.NoEffect && !errors.Is(err, client.ErrClaimLost) {
 		u.mu.Lock()
-		u.refusals = append(u.refusals, fmt.Sprintf("%.6f client %d: %s: %v", time.Since(u.began).Seconds(), u.number, what, err))
+		u.rejections = append(u.rejections, fmt.Sprintf("%.6f client %d: %s: %v", time.Since(u.began).Seconds(), u.number, what, err))
 		u.mu.Unlock()
 	}
 	var api *client.APIError
 	if errors.As(err, &api) && (api.Code == queue.CodeInternal || api.Code == queue.CodeCorrupt || api.Code == queue.CodeInvalidArgument) {
-		u.fault("%s: %v", what, err)
+		u.violation("%s: %v", what, err)
 	}
 }
 
@@ -260,8 +260,8 @@ func (u *user) drain(ctx context.Context, topic, sub string) error {
 	return nil
 }
 
-// Judge reads and consumes the remaining messages, without faults, and checks the whole history against the models.
-func (c *Clients) Judge(ctx context.Context, t *testing.T, o history.Options, repeat string) *history.History {
+// Verify reads and consumes the remaining messages, without faults, and checks the whole history against the models.
+func (c *Clients) Verify(ctx context.Context, t *testing.T, o history.Options, repeat string) *history.History {
 	t.Helper()
 	var last sync.WaitGroup
 	for topic, subs := range Subscriptions() {
@@ -292,11 +292,11 @@ func (c *Clients) Judge(ctx context.Context, t *testing.T, o history.Options, re
 	for _, v := range rep.Violations {
 		t.Errorf("%s%s", v, repeat)
 	}
-	for _, f := range c.faults {
+	for _, f := range c.violations {
 		t.Error(f)
 	}
 	if t.Failed() {
-		for _, r := range c.refusals {
+		for _, r := range c.rejections {
 			t.Log(r)
 		}
 	}

@@ -45,10 +45,10 @@ func (l Ledger) acks(topic, sub string) map[string]bool {
 	return acks
 }
 
-// JudgeCopy consumes from a server whose data was copied between two ledger snapshots. The copy must contain every
+// VerifyCopy consumes from a server whose data was copied between two ledger snapshots. The copy must contain every
 // message accepted before the first snapshot. Each subscription must deliver those still unacked at the second
 // snapshot, and none that was acked at the first.
-func JudgeCopy(ctx context.Context, t *testing.T, c *client.Client, before, after Ledger) {
+func VerifyCopy(ctx context.Context, t *testing.T, c *client.Client, before, after Ledger) {
 	t.Helper()
 	for topic, subs := range Subscriptions() {
 		if _, err := c.CreateSubscription(ctx, topic, "everything", client.SubscriptionConfig{}); err != nil {

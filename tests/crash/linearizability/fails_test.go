@@ -66,7 +66,7 @@ func TestLastLookFails(t *testing.T) {
 	for _, c := range []struct {
 		name, suffix   string
 		through, fails int64
-		look           func(*user) error
+		finalRead      func(*user) error
 		// wantErr is a substring of the expected error, or "" if no error is expected.
 		wantErr string
 	}{
@@ -93,7 +93,7 @@ func TestLastLookFails(t *testing.T) {
 			clients := New(o)
 			u := clients.user(0)
 			defer u.close()
-			err := c.look(u)
+			err := c.finalRead(u)
 			if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 				t.Errorf("%v, want %q", err, c.wantErr)
 			}
@@ -122,9 +122,9 @@ func TestNotesThatBreakOff(t *testing.T) {
 		{"the pipe breaks", io.MultiReader(strings.NewReader(whole+whole), broken{}), true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			notes, err := readLog(c.out)
-			if (err != nil) != c.wrong || len(notes) == 0 || !c.wrong && len(notes) != 2 {
-				t.Errorf("%d notes, %v", len(notes), err)
+			entries, err := readLog(c.out)
+			if (err != nil) != c.wrong || len(entries) == 0 || !c.wrong && len(entries) != 2 {
+				t.Errorf("%d notes, %v", len(entries), err)
 			}
 		})
 	}

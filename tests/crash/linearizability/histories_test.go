@@ -16,8 +16,8 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/proxy"
 )
 
-// drawings is the directory for visualizations of histories that fail the check.
-var drawings = filepath.Join("..", "..", "..", "out", "histories") //checks:state it is never changed
+// visualizationDir is the directory for visualizations of histories that fail the check.
+var visualizationDir = filepath.Join("..", "..", "..", "out", "histories") //checks:state it is never changed
 
 // round is the duration of one round: a fault, then a recovery period.
 const round = 800 * time.Millisecond
@@ -70,7 +70,7 @@ func TestServer(t *testing.T) {
 			}
 			time.Sleep(round)
 			if what == 3 {
-				s.Kill() // while it is cut off from some
+				s.Kill() // while some clients are partitioned from the server
 				s.Start()
 			}
 			for _, n := range some {
@@ -82,7 +82,7 @@ func TestServer(t *testing.T) {
 		}
 	}
 	c.Stop()
-	h := c.Judge(ctx, t, history.Options{Tolerance: clockTolerance, Dir: drawings, Label: fmt.Sprintf("server-%d", seed)},
+	h := c.Verify(ctx, t, history.Options{Tolerance: clockTolerance, Dir: visualizationDir, Label: fmt.Sprintf("server-%d", seed)},
 		fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_HISTORY_ROUNDS=%d go test ./tests/crash/linearizability -run TestServer", seed, rounds))
 	checkCoverage(t, h)
 }

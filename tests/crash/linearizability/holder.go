@@ -41,7 +41,7 @@ type logEntry struct {
 func monotonic() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
-		panic(err) // there is such a clock; a step without its time would be judged wrong
+		panic(err) // this clock always exists, and a step cannot be checked without its time
 	}
 	return time.Duration(ts.Nano())
 }
@@ -117,7 +117,7 @@ func (h *holder) step(op history.Lease, do func(*history.Lease)) {
 func (h *holder) write(n logEntry) {
 	line, err := json.Marshal(n)
 	if err == nil {
-		_, err = h.out.Write(append(line, '\n')) // one write: a line is whole, or its end is missing
+		_, err = h.out.Write(append(line, '\n')) // a single write, so a kill can only truncate the line
 	}
 	if err != nil {
 		// An operation that is missing from the log would be treated as if it had never run.
@@ -158,20 +158,20 @@ func StartHolder(t *testing.T, cmd *exec.Cmd) *Holder {
 // readLog reads log entries until EOF. The last line of a killed process may be truncated. Any other invalid line is an
 // error, because entries would be missing.
 func readLog(out io.Reader) ([]logEntry, error) {
-	var notes []logEntry
+	var entries []logEntry
 	for lines := bufio.NewReader(out); ; {
 		line, err := lines.ReadBytes('\n')
 		if errors.Is(err, io.EOF) {
-			return notes, nil
+			return entries, nil
 		}
 		if err != nil {
-			return notes, fmt.Errorf("after %d notes: %w", len(notes), err)
+			return entries, fmt.Errorf("after %d notes: %w", len(entries), err)
 		}
 		var n logEntry
 		if err := json.Unmarshal(line, &n); err != nil {
-			return notes, fmt.Errorf("after %d notes: %q: %w", len(notes), line, err)
+			return entries, fmt.Errorf("after %d notes: %q: %w", len(entries), line, err)
 		}
-		notes = append(notes, n)
+		entries = append(entries, n)
 	}
 }
 
@@ -223,8 +223,8 @@ func Leases(holders ...*Holder) *history.History {
 	return out
 }
 
-// JudgeLeases checks the holders' history against the lease model.
-func JudgeLeases(t *testing.T, h *history.History, o history.Options, least int) {
+// VerifyLeases checks the holders' history against the lease model.
+func VerifyLeases(t *testing.T, h *history.History, o history.Options, least int) {
 	t.Helper()
 	rep, err := history.Check(h, o)
 	if err != nil {

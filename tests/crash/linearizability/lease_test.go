@@ -86,5 +86,5 @@ func TestLeases(t *testing.T) {
 		h.Kill()
 		all = append(all, h)
 	}
-	JudgeLeases(t, Leases(all...), history.Options{Dir: drawings, Label: fmt.Sprintf("leases-%d", seed)}, 2*rounds)
+	VerifyLeases(t, Leases(all...), history.Options{Dir: visualizationDir, Label: fmt.Sprintf("leases-%d", seed)}, 2*rounds)
 }

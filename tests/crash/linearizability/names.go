@@ -63,7 +63,7 @@ func (s *subscriber) call(ctx context.Context, u *user) {
 	case 0:
 		op.Kind = history.Clear
 	case 1, 2:
-		_ = s.topic(ctx, u, history.Name{Span: op.Span, Name: topic, Kind: history.Create, Config: "1"}) // it is in the record
+		_ = s.topic(ctx, u, history.Name{Span: op.Span, Name: topic, Kind: history.Create, Config: "1"}) // the history records the outcome
 		return
 	}
 	if op.Kind == history.Create && (s.made == 0 || u.rng.IntN(3) > 0) {
@@ -94,7 +94,7 @@ func (s *subscriber) call(ctx context.Context, u *user) {
 			}
 		}
 		if errors.Is(err, client.CodeError(queue.CodeTopicNotFound)) {
-			err = nil // nothing is listed where there is no topic
+			err = nil // a missing topic counts as an empty list
 		}
 	case history.Clear:
 		err = s.topic(ctx, u, history.Name{Span: op.Span, Name: topic, Kind: history.Delete})

@@ -37,7 +37,7 @@ func (c *changer) run(ctx context.Context, stop <-chan struct{}) error {
 			err = c.once(ctx, open)
 		}
 		var api *client.APIError
-		if errors.As(err, &api) && !slices.Contains(mayRefuse, api.Code) {
+		if errors.As(err, &api) && !slices.Contains(allowedRejections, api.Code) {
 			return fmt.Errorf("change of %s: %w", c.topic, err)
 		}
 		_ = pause(ctx, time.Duration(c.rng.IntN(120))*time.Millisecond)
@@ -45,7 +45,7 @@ func (c *changer) run(ctx context.Context, stop <-chan struct{}) error {
 	return nil
 }
 
-var mayRefuse = []queue.Code{queue.CodeSegmentSealed, queue.CodeSegmentBounds, queue.CodeConflict}
+var allowedRejections = []queue.Code{queue.CodeSegmentSealed, queue.CodeSegmentBounds, queue.CodeConflict}
 
 func (c *changer) once(ctx context.Context, open []client.Segment) error {
 	at := c.rng.IntN(len(open))
@@ -188,8 +188,8 @@ func readAll(ctx context.Context, c *client.Client, topic string) (log map[strin
 	if err := tiles(open); err != nil {
 		wrong = append(wrong, err.Error())
 	}
-	told, err := lineage(ctx, c, topic, byID)
-	return log, append(wrong, told...), err
+	lineageProblems, err := lineage(ctx, c, topic, byID)
+	return log, append(wrong, lineageProblems...), err
 }
 
 // lineage checks that segments and events agree: exactly one change replaced each sealed segment, and exactly one

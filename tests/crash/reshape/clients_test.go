@@ -80,7 +80,7 @@ func (p *producer) calls(ctx context.Context, stop <-chan struct{}, guard func(n
 				return fmt.Errorf("%s: call %d: %w", p.name, call, err)
 			}
 			if closed(stop) && errors.Is(err, client.CodeError(queue.CodeIdempotencyInProgress)) {
-				return nil // what became of it does not matter any more
+				return nil // the run is over, so the outcome no longer matters
 			}
 			if pause(ctx, 20*time.Millisecond) != nil {
 				return fmt.Errorf("%s: call %d: %w", p.name, call, err)
@@ -91,7 +91,7 @@ func (p *producer) calls(ctx context.Context, stop <-chan struct{}, guard func(n
 			if messages[i].Delay != nil {
 				d = *messages[i].Delay
 			}
-			p.ledger.answer(keys[i], ns[i], &results[i], d)
+			p.ledger.recordResult(keys[i], ns[i], &results[i], d)
 		}
 		_ = pause(ctx, 10*time.Millisecond)
 	}
@@ -107,7 +107,7 @@ func (p *producer) loose(ctx context.Context, stop <-chan struct{}) error {
 			return fmt.Errorf("%s: %w", p.name, err)
 		}
 		for i := range results {
-			p.ledger.answer(keys[i], ns[i], &results[i], 0)
+			p.ledger.recordResult(keys[i], ns[i], &results[i], 0)
 		}
 		_ = pause(ctx, 10*time.Millisecond)
 	}
@@ -138,7 +138,7 @@ func (p *producer) stream(ctx context.Context, stop <-chan struct{}) error {
 			if !ok {
 				return fmt.Errorf("%s: Flush came back without an outcome", p.name)
 			}
-			p.ledger.answer(keys[i], ns[i], &r, 0)
+			p.ledger.recordResult(keys[i], ns[i], &r, 0)
 		}
 		_ = pause(ctx, 10*time.Millisecond)
 	}

@@ -95,7 +95,7 @@ func allAtOnce(t *testing.T, changes []func() (*client.SegmentChange, error)) []
 				mu.Lock()
 				made = append(made, m)
 				mu.Unlock()
-			case !errors.As(err, &api) || !slices.Contains(mayRefuse, api.Code):
+			case !errors.As(err, &api) || !slices.Contains(allowedRejections, api.Code):
 				t.Error(err)
 			}
 		})

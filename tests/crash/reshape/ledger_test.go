@@ -11,10 +11,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// sent is what is known of a message that was sent.
+// sent records a message that a producer has sent.
 type sent struct {
 	key string
-	n   int // its place among those of the key, from 0; the key's are sent one after another
+	n   int // index within the key, from 0; a key's messages are sent sequentially
 	// id comes from the response, and acked reports that there was one. due is when a delayed message may become
 	// visible.
 	id    client.MessageID
@@ -25,7 +25,7 @@ type sent struct {
 	guarded  bool
 }
 
-// ledger is the record of a topic, kept outside of the server. Safe for concurrent use.
+// ledger records what the clients of one topic sent and received. It is safe for concurrent use.
 type ledger struct {
 	topic string
 	mu    sync.Mutex // guards all
@@ -81,7 +81,7 @@ func (l *ledger) send(key string, n int, guarded bool) {
 	l.sent[bodyOf(key, n)] = &sent{key: key, n: n, guarded: guarded, from: time.Now()}
 }
 
-func (l *ledger) answer(key string, n int, r *client.Result, delay time.Duration) {
+func (l *ledger) recordResult(key string, n int, r *client.Result, delay time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.sent[bodyOf(key, n)]
@@ -198,8 +198,8 @@ type found struct {
 	epoch queue.Epoch
 }
 
-// balance compares the log with the messages that were sent.
-func (l *ledger) balance(log map[string][]found) {
+// reconcile compares the log with the messages that were sent.
+func (l *ledger) reconcile(log map[string][]found) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for body, places := range log {

@@ -184,7 +184,7 @@ func (r *run) verify() {
 	for _, l := range []*ledger{r.work, r.later} {
 		log, wrong, err := readAll(r.ctx, r.admin, l.topic)
 		r.must(err)
-		l.balance(log)
+		l.reconcile(log)
 		for _, w := range append(wrong, l.wrong...) {
 			r.t.Error(w)
 		}
@@ -194,9 +194,9 @@ func (r *run) verify() {
 		changes += len(c.made)
 	}
 	leader := r.ledChanges()
-	for i, refused := range r.server.refused {
+	for i, rejected := range r.server.rejected {
 		if i < maxWrong {
-			r.t.Errorf("refused: %s", refused)
+			r.t.Errorf("refused: %s", rejected)
 		}
 	}
 	r.t.Logf("%d changes by hand, %d by the leader", changes, leader)

@@ -21,8 +21,8 @@ type server struct {
 	*process.Server
 	t *testing.T
 
-	mu      sync.Mutex // guards refused
-	refused []string
+	mu       sync.Mutex // guards refused
+	rejected []string
 }
 
 func newServer(t *testing.T) *server {
@@ -58,10 +58,10 @@ func (s *server) RoundTrip(r *http.Request) (*http.Response, error) {
 		_ = resp.Body.Close()
 		resp.Body = io.NopCloser(strings.NewReader(string(body)))
 		if strings.Contains(string(body), string(queue.CodeIdempotencyInProgress)) {
-			return resp, err // what is left of a call that a kill cut off
+			return resp, err // expected after a kill interrupted an earlier attempt
 		}
 		s.mu.Lock()
-		s.refused = append(s.refused, fmt.Sprintf("%s %s: %d %s", r.Method, r.URL.Path, resp.StatusCode, body))
+		s.rejected = append(s.rejected, fmt.Sprintf("%s %s: %d %s", r.Method, r.URL.Path, resp.StatusCode, body))
 		s.mu.Unlock()
 	}
 	return resp, err

@@ -63,7 +63,7 @@ func size(rng *rand.Rand) int {
 	return rng.IntN(150 << 10)
 }
 
-// delivered is a message with its name, or with what is wrong with it.
+// delivered is a received message with its parsed name, or with a description of its defect.
 type delivered struct {
 	*client.Received
 	name  name

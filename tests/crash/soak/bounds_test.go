@@ -86,11 +86,11 @@ func (s *soak) line(what string) {
 	defer s.mu.Unlock()
 	now, most := s.clock.shift()
 	s.t.Logf("%s %v: round %d; %d messages in, %d out; faults: %s; clock %v (at most %v); refused: %s; memory %d MB, files %d, goroutines %d, disk %d MB",
-		what, time.Since(s.start).Round(time.Second), s.round, s.inLocked(), s.outLocked(), listed(s.struck), now, most, s.count,
+		what, time.Since(s.start).Round(time.Second), s.round, s.inLocked(), s.outLocked(), listed(s.faultCounts), now, most, s.count,
 		u.memory>>20, u.files, u.goroutines, s.disk.used()>>20)
 }
 
-// in and out are the messages that were acknowledged to their producers, and the acks that were confirmed.
+// in returns the number of messages acknowledged to their producers. Its counterpart out counts the confirmed acks.
 func (s *soak) in() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,7 +123,7 @@ func (s *soak) outLocked() int {
 	return n
 }
 
-// settle is the time that the compactor gets to remove all unreferenced data, at the end of a run of at least
+// settleFor is the time that the compactor gets to remove all unreferenced data, at the end of a run of at least
 // settleAfter.
 const (
 	settleAfter = 30 * time.Minute

@@ -39,14 +39,14 @@ func (c *consumer) run(ctx context.Context, drain <-chan struct{}) error {
 		if draining {
 			o.MaxMessages = 500
 		}
-		asked := time.Now()
+		requestedAt := time.Now()
 		got, err := c.client.Claim(ctx, c.ledger.topic, c.sub, o)
-		c.count.refuse(err)
+		c.count.addError(err)
 		if err != nil && !isTransient(err) && !errors.Is(err, client.ErrTooManyInFlight) {
 			return fmt.Errorf("claim of %s/%s: %w", c.ledger.topic, c.sub, err)
 		}
 		messages := open(ctx, got)
-		c.ledger.deliver(c.sub, messages, asked)
+		c.ledger.deliver(c.sub, messages, requestedAt)
 		if err := c.settle(ctx, messages, draining); err != nil {
 			return fmt.Errorf("settle of %s/%s: %w", c.ledger.topic, c.sub, err)
 		}
@@ -54,7 +54,7 @@ func (c *consumer) run(ctx context.Context, drain <-chan struct{}) error {
 			_ = pause(ctx, retryPause)
 		}
 	}
-	return nil // judged by what is missing
+	return nil // finish reports any missing messages
 }
 
 // settle applies a random action to each message.
@@ -107,7 +107,7 @@ func (c *consumer) release(ctx context.Context, of []*delivered) error {
 	}
 	o := client.ReleaseOptions{HasDelay: true, Delay: time.Duration(c.rng.IntN(200)) * time.Millisecond, Uncounted: c.poison == 0, Reason: "chance"}
 	_, err := c.client.Release(ctx, c.ledger.topic, c.sub, receipts(of), o)
-	c.count.refuse(err)
+	c.count.addError(err)
 	if err != nil && !isTransient(err) {
 		return err
 	}
@@ -122,7 +122,7 @@ func (c *consumer) ack(ctx context.Context, of []*delivered) error {
 		c.ledger.settle(c.sub, m, true)
 	}
 	results, err := c.client.Ack(ctx, c.ledger.topic, c.sub, receipts(of))
-	c.count.refuse(err)
+	c.count.addError(err)
 	if err != nil {
 		for _, m := range of {
 			c.ledger.ack(c.sub, m, err, !unchanged(err))
@@ -145,7 +145,7 @@ func (c *consumer) ack(ctx context.Context, of []*delivered) error {
 // deadLetterReader reads the dead-letter topic of a subscription.
 type deadLetterReader struct {
 	of     *ledger
-	sub    string // of the topic whose messages die
+	sub    string // the source subscription
 	topic  string
 	client *client.Client
 }
@@ -198,12 +198,12 @@ func handled(ctx context.Context, c *client.Client, l *ledger, sub string, drain
 	}()
 	for ctx.Err() == nil {
 		err = runner.Run(ctx, func(ctx context.Context, m *client.Received) error {
-			asked := time.Now().Add(-visibility) // when its claim was made is the Consumer's to know
+			requestedAt := time.Now().Add(-visibility) // the Consumer does not expose the time of the claim
 			one := open(ctx, []*client.Received{m})
 			if len(one) == 0 {
 				return errors.New("the body did not come")
 			}
-			l.deliver(sub, one, asked)
+			l.deliver(sub, one, requestedAt)
 			// The Consumer does not report whether its ack was confirmed.
 			l.settle(sub, &one[0], true)
 			return nil
@@ -233,7 +233,7 @@ func seeks(ctx context.Context, c *client.Client, l *ledger, sub string, rng *ra
 
 // changes splits and merges segments at random, and sets policies that make the leader do so too.
 func changes(ctx context.Context, c *client.Client, topic string, rng *rand.Rand, stop <-chan struct{}) error {
-	mayRefuse := func(err error) bool {
+	acceptable := func(err error) bool {
 		return err == nil || isTransient(err) || errors.Is(err, client.ErrSegmentSealed) || errors.Is(err, client.ErrSegmentBounds)
 	}
 	for !closed(stop) {
@@ -264,7 +264,7 @@ func changes(ctx context.Context, c *client.Client, topic string, rng *rand.Rand
 				}
 			}
 		}
-		if !mayRefuse(err) {
+		if !acceptable(err) {
 			return fmt.Errorf("change of %s: %w", topic, err)
 		}
 	}

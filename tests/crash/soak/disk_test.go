@@ -37,8 +37,8 @@ func TestMain(m *testing.M) {
 		attr.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getuid(), Size: 1}}
 		attr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getgid(), Size: 1}}
 	}
-	runtime.LockOSThread()                                // the child's life hangs on this thread's
-	cmd := exec.Command("/proc/self/exe", os.Args[1:]...) // its end is this one's, by Pdeathsig
+	runtime.LockOSThread()                                // Pdeathsig fires when the starting thread exits
+	cmd := exec.Command("/proc/self/exe", os.Args[1:]...) // Pdeathsig kills the child when this process exits
 	cmd.Args[0] = os.Args[0]
 	cmd.Env = append(os.Environ(), insideEnv+"=1")
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = os.Stdin, os.Stdout, os.Stderr, attr
@@ -131,7 +131,7 @@ func (d *disk) free(pid int) error {
 		return os.Remove(d.filler())
 	}
 	if pid == 0 || pid != d.limited {
-		return nil // the limit went with its process
+		return nil // the limited process has exited
 	}
 	return unix.Prlimit(pid, unix.RLIMIT_FSIZE, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY}, nil)
 }

@@ -26,7 +26,7 @@ const (
 type fault struct {
 	name     string
 	restarts bool
-	do       func(*soak) string // what it did, for the list of faults
+	do       func(*soak) string // returns details for the failure report
 }
 
 func faults() []fault {
@@ -94,7 +94,7 @@ func (s *soak) freeze() string {
 // steps are the sizes of clock jumps.
 var steps = []time.Duration{3 * time.Second, 90 * time.Second, 20 * time.Minute, time.Hour, 5 * time.Hour}
 
-// jump sets the clock forward or back, from where the round began.
+// jump sets the clock forward or back, relative to its shift at the start of the round.
 func (s *soak) jump() string {
 	before, _ := s.clock.shift()
 	by := steps[s.dice.IntN(len(steps))]
@@ -137,7 +137,7 @@ func (s *soak) fillAndRestart() string {
 			s.fail("ordered stop on a full disk: %v", err)
 		}
 	}
-	s.must(s.disk.fill(0, 0)) // the rest that its end may have left
+	s.must(s.disk.fill(0, 0)) // fill any space that the exit freed
 	if err := s.server.TryStart(); err != nil {
 		what += ", does not start: " + err.Error()
 	} else {
@@ -158,7 +158,7 @@ func (s *soak) beginFull() {
 		s.server.Start()
 		return
 	}
-	s.must(s.disk.fill(0, int64(s.dice.IntN(5))<<12)) // none, or some of the first pages
+	s.must(s.disk.fill(0, int64(s.dice.IntN(5))<<12)) // leave 0 to 4 pages free
 	if err := s.server.TryStart(); err == nil {
 		s.fail("it started a new data folder on a full disk")
 		s.server.Kill()
@@ -178,7 +178,7 @@ func (s *soak) whileFull(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end) && s.ctx.Err() == nil; _ = pause(s.ctx, 200*time.Millisecond) {
 		results, err := c.Produce(s.ctx, s.probeTopic, []client.Message{{Body: make([]byte, 100<<10)}}, client.Guard{})
 		if err == nil {
-			err = firstOf(results)
+			err = firstError(results)
 		}
 		var api *client.APIError
 		switch {
@@ -233,7 +233,7 @@ func (s *soak) probe() error {
 	}
 	err := again("produce", func() error {
 		results, err := c.Produce(ctx, s.probeTopic, []client.Message{{Body: []byte(body)}}, client.Guard{})
-		return errors.Join(err, firstOf(results))
+		return errors.Join(err, firstError(results))
 	})
 	for found := false; err == nil && !found; {
 		err = again("claim", func() error {

@@ -34,8 +34,8 @@ func (s scenario) sends(n int) {
 	}
 }
 
-// comes delivers a message under a claim of its own.
-func (s scenario) comes(sub string, n int, claim byte) delivered {
+// receives records the delivery of message n under the given claim.
+func (s scenario) receives(sub string, n int, claim byte) delivered {
 	now := s.clock.latest(time.Now(), time.Now())
 	d := delivered{name: name{"k", n}, Received: &client.Received{
 		ID: s.id(n), Key: []byte("k"), Visible: s.sent[name{"k", n}.String()].visible,
@@ -64,67 +64,67 @@ func TestLedger(t *testing.T) {
 	for want, play := range map[string]func(s scenario) []string{
 		"": func(s scenario) []string {
 			s.sends(2)
-			s.acks("keyed", s.comes("keyed", 0, 1))
-			s.acks("keyed", s.comes("keyed", 1, 2))
-			s.comes("loose", 0, 3)
+			s.acks("keyed", s.receives("keyed", 0, 1))
+			s.acks("keyed", s.receives("keyed", 1, 2))
+			s.receives("loose", 0, 3)
 			s.clock.set(time.Hour) // its claim is over
-			s.acks("loose", s.comes("loose", 0, 4))
+			s.acks("loose", s.receives("loose", 0, 4))
 			s.clock.set(-time.Hour)
-			s.acks("loose", s.comes("loose", 1, 5))
+			s.acks("loose", s.receives("loose", 1, 5))
 			s.send(name{"k", 2}, false) // its request has no response yet and is retried across a long jump
-			s.acks("loose", s.comes("loose", 2, 6))
+			s.acks("loose", s.receives("loose", 2, 6))
 			s.clock.set(time.Hour)
-			s.comes("loose", 2, 7)
-			return s.balance(s.log(2))
+			s.receives("loose", 2, 7)
+			return s.reconcile(s.log(2))
 		},
-		"is lost": func(s scenario) []string { s.sends(2); return s.balance(s.log(1)) },
+		"is lost": func(s scenario) []string { s.sends(2); return s.reconcile(s.log(1)) },
 		"in the log 2 times": func(s scenario) []string {
 			s.sends(1)
 			log := s.log(1)
 			log["k#0"] = append(log["k#0"], found{s.id(7), 7})
-			return s.balance(log)
+			return s.reconcile(log)
 		},
-		"which nobody sent in this round": func(s scenario) []string { s.sends(1); return s.balance(s.log(2)) },
+		"which nobody sent in this round": func(s scenario) []string { s.sends(1); return s.reconcile(s.log(2)) },
 		"was acknowledged as": func(s scenario) []string {
 			s.sends(1)
-			return s.balance(map[string][]found{"k#0": {{s.id(5), 0}}})
+			return s.reconcile(map[string][]found{"k#0": {{s.id(5), 0}}})
 		},
 		"is before k#0 in the log": func(s scenario) []string {
 			s.sends(2)
 			log := s.log(2)
 			log["k#0"][0].at, log["k#1"][0].at = 1, 0
-			return s.balance(log)
+			return s.reconcile(log)
 		},
 		"after its ack": func(s scenario) []string {
 			s.sends(1)
-			s.acks("loose", s.comes("loose", 0, 1))
-			s.comes("loose", 0, 2)
+			s.acks("loose", s.receives("loose", 0, 1))
+			s.receives("loose", 0, 2)
 			return s.wrong
 		},
 		"in two claims": func(s scenario) []string {
 			s.sends(1)
-			s.comes("loose", 0, 1)
-			s.comes("loose", 0, 2)
+			s.receives("loose", 0, 1)
+			s.receives("loose", 0, 2)
 			return s.wrong
 		},
-		"before k#0": func(s scenario) []string { s.sends(2); s.comes("keyed", 1, 1); return s.wrong },
+		"before k#0": func(s scenario) []string { s.sends(2); s.receives("keyed", 1, 1); return s.wrong },
 		"before its time": func(s scenario) []string {
 			s.sends(1)
 			s.sent["k#0"].visible = time.Now().Add(time.Minute)
-			s.comes("loose", 0, 1)
+			s.receives("loose", 0, 1)
 			return s.wrong
 		},
 		"done in a round before": func(s scenario) []string {
 			s.sends(1)
-			d := s.comes("loose", 0, 1)
-			s.balance(s.log(1))
+			d := s.receives("loose", 0, 1)
+			s.reconcile(s.log(1))
 			s.deliver("loose", []delivered{d}, time.Now())
 			return s.wrong
 		},
 		"was acked and is in the dead-letter topic": func(s scenario) []string {
 			s.sends(1)
 			s.deadLettered("loose", name{"k", 0})
-			s.acks("loose", s.comes("loose", 0, 1))
+			s.acks("loose", s.receives("loose", 0, 1))
 			return s.wrong
 		},
 	} {
@@ -147,9 +147,9 @@ func TestMissing(t *testing.T) {
 	s := scenario{newLedger("t", newClock(t)), t}
 	s.subscribe("loose", false, false)
 	s.sends(3)
-	s.acks("loose", s.comes("loose", 0, 1))
+	s.acks("loose", s.receives("loose", 0, 1))
 	s.deadLettered("loose", name{"k", 1})
-	d := s.comes("loose", 2, 2)
+	d := s.receives("loose", 2, 2)
 	s.settle("loose", &d, true)
 	s.ack("loose", &d, client.ErrClaimLost, false)
 	if got := s.missing("loose"); len(got) != 1 || !strings.HasPrefix(got[0], "k#2 ") {
@@ -165,9 +165,9 @@ func TestSeek(t *testing.T) {
 			s := scenario{newLedger("t", newClock(t)), t}
 			s.subscribe("again", false, true)
 			s.sends(2)
-			s.acks("again", s.comes("again", 0, 1))
+			s.acks("again", s.receives("again", 0, 1))
 			back := s.seek("again")
-			s.acks("again", s.comes("again", 1, 2))
+			s.acks("again", s.receives("again", 1, 2))
 			want := 1
 			if !worked {
 				back()
@@ -205,7 +205,7 @@ func TestClock(t *testing.T) {
 func TestDisk(t *testing.T) {
 	d := newDisk(t, 1<<20)
 	if !d.mounted {
-		return // it has said so; a limit is of a server's process
+		return // newDisk has logged this; the fallback limit needs a server process
 	}
 	put := func() error { return os.WriteFile(filepath.Join(d.dir, "file"), make([]byte, 64<<10), 0o600) }
 	for range 2 {

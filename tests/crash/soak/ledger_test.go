@@ -13,7 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// ledger is the record of one topic, kept outside of the server. What was verified is forgotten (settled). Safe for
+// ledger records what the clients of one topic sent and received, and forgets messages once verified. It is safe for
 // concurrent use.
 type ledger struct {
 	topic string
@@ -30,10 +30,10 @@ type ledger struct {
 	in, out int
 }
 
-// sent is what is known of a message that was sent.
+// sent records a message that a producer has sent.
 type sent struct {
 	key     string
-	n       int // its place among those of the key; they are sent one after another
+	n       int // index within the key; a key's messages are sent sequentially
 	id      client.MessageID
 	acked   bool // it was acknowledged to its producer
 	visible time.Time
@@ -51,17 +51,17 @@ type seen struct {
 	// replayed means that the subscription is rewound periodically, so acked messages are redelivered.
 	replayed bool
 	holds    map[string]hold
-	done     map[string]queue.ClaimID // by which claim an ack was sent
-	acked    map[string]time.Time     // an ack was confirmed
-	dead     map[string]bool          // it came to the dead-letter topic
+	done     map[string]queue.ClaimID // the claim under which an ack was sent
+	acked    map[string]time.Time     // when an ack was confirmed
+	dead     map[string]bool          // arrived in the dead-letter topic
 	next     map[string]int           // by key: the first that is not done
 }
 
-// hold is a claim as its consumer knows it.
+// hold is a consumer's view of a claim.
 type hold struct {
 	receipt client.Receipt
 	granted time.Time // by this machine's clock
-	until   time.Time // by the server's
+	until   time.Time // by the server's clock
 }
 
 func newLedger(topic string, c *clock) *ledger {
@@ -93,12 +93,12 @@ func (l *ledger) send(of name, loose bool) {
 }
 
 // recordResult records a message's result. tried is the time of the first attempt.
-func (l *ledger) recordResult(of name, r *client.Result, tried time.Time) {
+func (l *ledger) recordResult(of name, r *client.Result, firstAttempt time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.sent[of.String()]
 	m.acked, m.id, m.visible = true, r.ID, r.Visible
-	m.twice = l.clock.spread(tried) >= remembered
+	m.twice = l.clock.spread(firstAttempt) >= remembered
 	l.in++
 }
 
@@ -106,7 +106,7 @@ func (l *ledger) recordResult(of name, r *client.Result, tried time.Time) {
 const remembered = 3 * time.Minute
 
 // deliver validates the messages of a claim. asked is when the request started.
-func (l *ledger) deliver(sub string, got []delivered, asked time.Time) {
+func (l *ledger) deliver(sub string, got []delivered, requestedAt time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
@@ -127,7 +127,7 @@ func (l *ledger) deliver(sub string, got []delivered, asked time.Time) {
 		if latest.Before(m.Visible) || latest.Before(of.visible) {
 			l.violation("%s: %s came before its time: visible at %v, the server's clock was at most %v", sub, body, m.Visible, latest)
 		}
-		if at, ok := s.acked[body]; ok && at.Before(asked) && !s.replayed && !twice {
+		if at, ok := s.acked[body]; ok && at.Before(requestedAt) && !s.replayed && !twice {
 			l.violation("%s: %s (%s) comes again %v after its ack", sub, body, m.ID, now.Sub(at))
 		}
 		if h, held := s.holds[body]; held && h.receipt.Claim != m.Receipt.Claim && !s.replayed && !twice && l.clock.latest(h.granted, now).Before(h.until) {
@@ -136,7 +136,7 @@ func (l *ledger) deliver(sub string, got []delivered, asked time.Time) {
 		if s.keyed {
 			l.inOrder(sub, s, of, m, here)
 		}
-		s.holds[body] = hold{m.Receipt, asked, m.ClaimExpires}
+		s.holds[body] = hold{m.Receipt, requestedAt, m.ClaimExpires}
 		here[body] = true
 	}
 }
@@ -199,7 +199,7 @@ func (l *ledger) settle(sub string, m *delivered, ack bool) {
 func (l *ledger) extended(sub string, m *delivered) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.subs[sub].holds, m.name.String()) // it holds for at least as long; how long is not told
+	delete(l.subs[sub].holds, m.name.String()) // the new expiry is unknown
 }
 
 // ack records the result of an ack. After a failed ack the message must be redelivered, unless the outcome is unknown.
@@ -281,8 +281,8 @@ type found struct {
 	at int
 }
 
-// balance compares the log since the last round with the messages that were sent, and then forgets them.
-func (l *ledger) balance(log map[string][]found) []string {
+// reconcile compares the log since the last round with the messages that were sent, and then forgets them.
+func (l *ledger) reconcile(log map[string][]found) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for body, places := range log {
@@ -328,7 +328,7 @@ func (l *ledger) ordered(list []*sent, log map[string][]found) {
 		of := name{m.key, m.n}
 		places := log[of.String()]
 		if len(places) != 1 {
-			continue // lost, not acknowledged, or there twice for a reason
+			continue // lost, unacknowledged or duplicated, which reconcile checks
 		}
 		if places[0].at < last {
 			l.violation("%s at %v is before %s in the log", of, places[0].id, before)

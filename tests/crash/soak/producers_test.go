@@ -48,7 +48,7 @@ type producer struct {
 	calls  uint64
 	count  *counters
 
-	ledger *ledger // of the topic that it sends to now
+	ledger *ledger // of the target topic
 }
 
 // batch returns the next messages.
@@ -84,24 +84,24 @@ func (p *producer) guarded(ctx context.Context, stop <-chan struct{}, how func()
 	for !closed(stop) {
 		p.calls++
 		names, messages := p.batch(12, false)
-		tried, send := time.Now(), how()
+		firstAttempt, send := time.Now(), how()
 		for {
 			results, err := send(ctx, messages, guard(p.calls))
 			if err == nil {
-				err = firstOf(results)
+				err = firstError(results)
 			}
 			if err == nil {
 				for i := range results {
-					p.ledger.recordResult(names[i], &results[i], tried)
+					p.ledger.recordResult(names[i], &results[i], firstAttempt)
 				}
 				break
 			}
-			p.count.refuse(err)
+			p.count.addError(err)
 			if !isTransient(err) {
 				return fmt.Errorf("%s: call %d: %w", p.name, p.calls, err)
 			}
 			if pause(ctx, retryPause) != nil {
-				return fmt.Errorf("%s: call %d, first tried %v ago: %w", p.name, p.calls, time.Since(tried).Round(time.Second), err)
+				return fmt.Errorf("%s: call %d, first tried %v ago: %w", p.name, p.calls, time.Since(firstAttempt).Round(time.Second), err)
 			}
 		}
 		_ = pause(ctx, p.pace)
@@ -111,8 +111,8 @@ func (p *producer) guarded(ctx context.Context, stop <-chan struct{}, how func()
 
 const retryPause = 50 * time.Millisecond
 
-// firstOf is the first error of results.
-func firstOf(results []client.Result) error {
+// firstError returns the first error in results, or nil.
+func firstError(results []client.Result) error {
 	for i := range results {
 		if results[i].Err != nil {
 			return results[i].Err
@@ -125,17 +125,17 @@ func firstOf(results []client.Result) error {
 func (p *producer) loose(ctx context.Context, stop <-chan struct{}) error {
 	for !closed(stop) {
 		names, messages := p.batch(3, true)
-		tried := time.Now()
+		firstAttempt := time.Now()
 		results, err := p.client.Produce(ctx, p.ledger.topic, messages, client.Guard{})
 		if err == nil {
 			for i := range results {
 				if results[i].Err == nil {
-					p.ledger.recordResult(names[i], &results[i], tried)
+					p.ledger.recordResult(names[i], &results[i], firstAttempt)
 				}
 			}
-			err = firstOf(results)
+			err = firstError(results)
 		}
-		p.count.refuse(err)
+		p.count.addError(err)
 		if err != nil && !isTransient(err) {
 			return fmt.Errorf("%s: %w", p.name, err)
 		}
@@ -154,7 +154,7 @@ func (p *producer) stream(ctx context.Context, stop <-chan struct{}) error {
 	}
 	for !closed(stop) {
 		names, messages := p.batch(30, false)
-		tried := time.Now()
+		firstAttempt := time.Now()
 		var futures []*client.Future
 		for i := range messages {
 			f, err := producer.Send(ctx, messages[i])
@@ -164,14 +164,14 @@ func (p *producer) stream(ctx context.Context, stop <-chan struct{}) error {
 			futures = append(futures, f)
 		}
 		if err := producer.Flush(ctx); err != nil {
-			return fmt.Errorf("%s: flush, first tried %v ago: %w", p.name, time.Since(tried).Round(time.Second), err)
+			return fmt.Errorf("%s: flush, first tried %v ago: %w", p.name, time.Since(firstAttempt).Round(time.Second), err)
 		}
 		for i, f := range futures {
 			r, _ := f.Result()
 			if r.Err != nil {
 				return fmt.Errorf("%s: %s: %w", p.name, names[i], r.Err)
 			}
-			p.ledger.recordResult(names[i], &r, tried)
+			p.ledger.recordResult(names[i], &r, firstAttempt)
 		}
 		_ = pause(ctx, 3*p.pace)
 	}
@@ -205,15 +205,15 @@ func (p *producer) encoded() send {
 					return nil, err
 				}
 			}
-			var answer []client.ReferenceResult
-			if answer, err = p.client.Reference(ctx, p.ledger.topic, []client.Reference{{Object: object, Batch: true}}, guard); err == nil {
-				results = answer[0].Results
+			var responses []client.ReferenceResult
+			if responses, err = p.client.Reference(ctx, p.ledger.topic, []client.Reference{{Object: object, Batch: true}}, guard); err == nil {
+				results = responses[0].Results
 			}
 		} else {
 			results, err = p.client.ProduceBatch(ctx, p.ledger.topic, data, guard)
 		}
 		if err == nil {
-			err = firstOf(results) // of a batch that is refused as a whole there is one
+			err = firstError(results) // a batch that is rejected as a whole has a single result
 		}
 		if err != nil {
 			return nil, err
@@ -259,13 +259,13 @@ func (p *producer) references() send {
 			m.Body = nil
 			refs = append(refs, client.Reference{Object: object, Message: m})
 		}
-		answer, err := p.client.Reference(ctx, p.ledger.topic, refs, guard)
+		responses, err := p.client.Reference(ctx, p.ledger.topic, refs, guard)
 		if err != nil {
 			return nil, err
 		}
 		var out []client.Result
-		for i := range answer {
-			out = append(out, answer[i].Results...)
+		for i := range responses {
+			out = append(out, responses[i].Results...)
 		}
 		return out, nil
 	}
@@ -278,7 +278,7 @@ func (p *producer) upload(ctx context.Context, data []byte) (client.Object, erro
 		if err == nil || !isTransient(err) && !errors.Is(err, client.ErrForbidden) {
 			return object, err
 		}
-		p.count.refuse(err)
+		p.count.addError(err)
 		if pause(ctx, retryPause) != nil {
 			return object, err
 		}

@@ -33,8 +33,8 @@ type subscription struct {
 	handled  bool // it is read by the SDK's Consumer
 }
 
-func (l *lane) topic() string { return l.ledger.topic }
-func (l *lane) grave() string { return l.ledger.topic + ".dead" }
+func (l *lane) topic() string           { return l.ledger.topic }
+func (l *lane) deadLetterTopic() string { return l.ledger.topic + ".dead" }
 
 // makeLane creates a topic with its subscriptions. No fault is under way.
 func (s *soak) makeLane(topic string, delay time.Duration, subs ...subscription) *lane {
@@ -53,11 +53,11 @@ func (s *soak) makeLane(topic string, delay time.Duration, subs ...subscription)
 			cfg.Ordering = client.Of(client.OrderingKey)
 		}
 		if sub.dead {
-			_, err := s.admin.CreateTopic(s.ctx, l.grave(), client.TopicConfig{})
+			_, err := s.admin.CreateTopic(s.ctx, l.deadLetterTopic(), client.TopicConfig{})
 			s.must(err)
-			_, err = s.admin.CreateSubscription(s.ctx, l.grave(), deadSub, client.SubscriptionConfig{})
+			_, err = s.admin.CreateSubscription(s.ctx, l.deadLetterTopic(), deadSub, client.SubscriptionConfig{})
 			s.must(err)
-			cfg.MaxDeliveries, cfg.DeadLetterTopic = client.Of(4), client.Of(l.grave())
+			cfg.MaxDeliveries, cfg.DeadLetterTopic = client.Of(4), client.Of(l.deadLetterTopic())
 		}
 		_, err := s.admin.CreateSubscription(s.ctx, topic, sub.name, cfg)
 		s.must(err)
@@ -79,10 +79,10 @@ func (s *soak) makeProducers(l *lane, delay time.Duration) []*producer {
 	for _, k := range kinds {
 		attempts := 1
 		if k.name == "stream" {
-			attempts = 5 // as the Producer's callers have it
+			attempts = 5 // the SDK's Producer normally runs with retries
 		}
 		out = append(out, &producer{
-			name: k.name, client: s.clientTrying(attempts), rng: s.rng(), pace: pace, next: map[string]int{}, keys: k.keys, delay: delay,
+			name: k.name, client: s.clientWithAttempts(attempts), rng: s.rng(), pace: pace, next: map[string]int{}, keys: k.keys, delay: delay,
 			count: s.count, ledger: l.ledger,
 		})
 	}
@@ -150,7 +150,7 @@ func (r *run) consume(l *lane, sub subscription) {
 	c := &consumer{ledger: l.ledger, sub: sub.name, client: r.client(), rng: r.rng(), count: r.count}
 	if sub.dead {
 		c.poison = 3
-		u := &deadLetterReader{of: l.ledger, sub: sub.name, topic: l.grave(), client: r.client()}
+		u := &deadLetterReader{of: l.ledger, sub: sub.name, topic: l.deadLetterTopic(), client: r.client()}
 		r.start(&r.consumers, func() error { return u.run(r.ctx, r.drain) })
 	}
 	if sub.handled {
@@ -216,7 +216,7 @@ func (r *run) finish(lanes []*lane) {
 			r.fail("read %s: %v", l.topic(), err)
 			continue
 		}
-		for _, w := range append(wrong, l.ledger.balance(log)...) {
+		for _, w := range append(wrong, l.ledger.reconcile(log)...) {
 			r.fail("%s", w)
 		}
 	}

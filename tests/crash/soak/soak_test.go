@@ -50,7 +50,7 @@ func TestSoak(t *testing.T) {
 	var reporter sync.WaitGroup
 	reporter.Go(s.report)
 	defer func() { s.cancel(); reporter.Wait() }()
-	end := s.start.Add(span - min(25*time.Second, span/8)) // the last round rests, too
+	end := s.start.Add(span - min(25*time.Second, span/8)) // leave time for the last round to drain
 	s.long = []*lane{
 		s.makeLane("long.work", 0, subscription{name: "keyed", keyed: true}, subscription{name: "loose"}),
 		s.makeLane("long.later", s.slow, subscription{name: "loose"}),
@@ -61,7 +61,7 @@ func TestSoak(t *testing.T) {
 	s.close(span)
 	s.line("end")
 	t.Logf("on full disks %d produce calls were refused, %d acks went through", s.full, s.acked)
-	if s.in() == 0 || s.out() == 0 || s.full == 0 && s.struck["full"] > 0 && s.disk.mounted {
+	if s.in() == 0 || s.out() == 0 || s.full == 0 && s.faultCounts["full"] > 0 && s.disk.mounted {
 		s.fail("too little happened: %d in, %d out, %d refused on a full disk", s.in(), s.out(), s.full)
 	}
 	if t.Failed() {
@@ -104,25 +104,25 @@ type soak struct {
 	probes int
 	// probeTopic is where probes go.
 	probeTopic string
-	deck       []fault // that come next
+	deck       []fault // the upcoming faults
 	// full counts rejections caused by a full disk, and acked the acks confirmed while it was full.
 	full, acked int
 	// slow is the maximum delay of messages on the long topic.
 	slow time.Duration
 	long []*lane
 
-	mu     sync.Mutex // guards all below
-	round  int
-	live   []*lane
-	done   [2]int // messages in and out of lanes that are gone
-	struck map[string]int
-	events []string
+	mu          sync.Mutex // guards all below
+	round       int
+	live        []*lane
+	done        [2]int // messages in and out of lanes that are gone
+	faultCounts map[string]int
+	events      []string
 }
 
 func newSoak(t *testing.T, seed uint64, span time.Duration) *soak {
 	s := &soak{
 		t: t, start: time.Now(), seed: seed, dice: rand.New(rand.NewPCG(seed, 0)), clock: newClock(t), disk: newDisk(t, diskFor(span)),
-		count: &counters{by: map[string]int{}}, struck: map[string]int{}, longest: min(time.Minute, max(2*time.Second, span/30)),
+		count: &counters{by: map[string]int{}}, faultCounts: map[string]int{}, longest: min(time.Minute, max(2*time.Second, span/30)),
 		slow: min(20*time.Second, max(2*time.Second, span/10)),
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -233,7 +233,7 @@ func (s *soak) remove(l *lane) {
 	topics := []string{l.topic()}
 	for _, sub := range l.subs {
 		if sub.dead {
-			topics = append(topics, l.grave())
+			topics = append(topics, l.deadLetterTopic())
 		}
 	}
 	for _, topic := range topics {
@@ -252,9 +252,9 @@ func without(all []*lane, l *lane) []*lane {
 }
 
 // client returns a client without retries, because retries would hide errors that this test must see.
-func (s *soak) client() *client.Client { return s.clientTrying(1) }
+func (s *soak) client() *client.Client { return s.clientWithAttempts(1) }
 
-func (s *soak) clientTrying(attempts int) *client.Client {
+func (s *soak) clientWithAttempts(attempts int) *client.Client {
 	c, err := client.New(s.server.URL(), client.Options{
 		HTTPClient: &http.Client{Transport: s.server.Pool},
 		Retry:      client.RetryPolicy{Attempts: attempts, MinDelay: 10 * time.Millisecond, MaxDelay: time.Second},
@@ -288,7 +288,7 @@ func (s *soak) fail(format string, args ...any) {
 func (s *soak) note(name, what string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.struck[name]++
+	s.faultCounts[name]++
 	const enough = 60
 	s.events = append(s.events, what)
 	s.events = s.events[max(0, len(s.events)-enough):]
@@ -307,7 +307,7 @@ type counters struct {
 	by map[string]int
 }
 
-func (c *counters) refuse(err error) {
+func (c *counters) addError(err error) {
 	if err == nil {
 		return
 	}

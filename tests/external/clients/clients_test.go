@@ -109,7 +109,7 @@ func absolute(t *testing.T, path string) string {
 func run(t *testing.T, dir string, args []string, env ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...) // #nosec G204 -- the tests' own
-	// tools/clients leaves compiling to the first import.
+	// tools/clients does not precompile bytecode, so let the first import cache it.
 	cmd.Env = append(append(cmd.Environ(), "PYTHONDONTWRITEBYTECODE="), env...)
 	var out, complaints bytes.Buffer
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &out, &complaints
@@ -129,7 +129,7 @@ func laterVersion(t *testing.T, server string) http.Handler {
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(target)
-			r.Out.Header.Del("Accept-Encoding") // the transport's own is undone for ModifyResponse
+			r.Out.Header.Del("Accept-Encoding") // the transport then decompresses the body for ModifyResponse
 		},
 		ModifyResponse: func(resp *http.Response) error {
 			if media, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type")); media != "application/json" {

@@ -135,7 +135,7 @@ func runUntilOutput(t *testing.T, args, env []string, want string) {
 		t.Fatal(err)
 	}
 	got, _ := io.ReadAll(io.LimitReader(out, int64(len(want))))
-	_ = cmd.Process.Signal(syscall.SIGTERM) // Wait tells if it has ended by itself
+	_ = cmd.Process.Signal(syscall.SIGTERM) // Wait reports the result if the process has already exited
 	if err := cmd.Wait(); err != nil || string(got) != want {
 		t.Errorf("the example ends with %v and says\n%s\nwant\n%s", err, got, want)
 	}
@@ -166,7 +166,7 @@ func sdkServer(t *testing.T) []string {
 // faulty injects the fault that a request's X-Fault header names.
 func faulty(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body) // the server refuses one that is cut off
+		body, _ := io.ReadAll(r.Body) // the server rejects a truncated body
 		r.Body = io.NopCloser(bytes.NewReader(body))
 		switch r.Header.Get("X-Fault") {
 		case "throttle":

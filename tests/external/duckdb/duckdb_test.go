@@ -96,7 +96,7 @@ func query(t *testing.T, dir string, queries ...string) []string {
 	return strings.Split(strings.TrimSpace(string(out)), "\n")[len(lines):]
 }
 
-// A topic is one table, partitioned by day, with each message once. Its columns have the types that they mean.
+// A topic is one table, partitioned by day, with each message once. Each column has its logical type.
 func TestATopicIsATable(t *testing.T) {
 	cases := []struct{ query, want string }{
 		{
@@ -122,11 +122,11 @@ func TestATopicIsATable(t *testing.T) {
 	for i, c := range cases {
 		queries[i] = c.query
 	}
-	answers := query(t, history(t), queries...)
-	if len(answers) != len(cases) {
-		t.Fatalf("%d answers to %d queries", len(answers), len(cases))
+	results := query(t, history(t), queries...)
+	if len(results) != len(cases) {
+		t.Fatalf("%d answers to %d queries", len(results), len(cases))
 	}
-	for i, got := range answers {
+	for i, got := range results {
 		if got != cases[i].want {
 			t.Errorf("%s\ngives %s\nwant  %s", cases[i].query, got, cases[i].want)
 		}

@@ -71,7 +71,7 @@ func asComposed(t *testing.T, run image, env, volumes []string) {
 	if out, err := run(nil).CombinedOutput(); err == nil || !strings.Contains(string(out), "set a bearer token") {
 		t.Fatalf("without a token: %v\n%s", err, out)
 	}
-	// The second server has what the first one stored.
+	// The second server must find the data that the first one stored.
 	for _, step := range [][]string{
 		{"", "produce", "t", "/etc/spillway/spillway.yaml", "--create"},
 		{`(?s)12:00:00\+09:00.*log-format`, "consume", "t", "s", "--create", "--start", "2020-01-31 12:00"},
@@ -96,11 +96,11 @@ func asInTheREADME(t *testing.T, run image) {
 		{"CreateQueue&QueueName=jobs", "/jobs<"}, {"SendMessage&QueueUrl=jobs&MessageBody=kept", "<MessageId>"}, {"ReceiveMessage&QueueUrl=jobs", ">kept<"},
 	} {
 		serving(t, run([]string{"SPILLWAY_LISTEN=127.0.0.1:0"}, strings.Fields(line[2])...), func(url, volume string) {
-			answer, err := http.Get(url + "/?Action=" + step[0])
+			resp, err := http.Get(url + "/?Action=" + step[0])
 			check(t, err)
-			body, err := io.ReadAll(answer.Body)
+			body, err := io.ReadAll(resp.Body)
 			check(t, err)
-			check(t, answer.Body.Close())
+			check(t, resp.Body.Close())
 			if volume != line[1] || !strings.Contains(string(body), step[1]) {
 				t.Errorf("%s, with the data in %s: %s", step[0], volume, body)
 			}

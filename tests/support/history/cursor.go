@@ -101,14 +101,14 @@ func (t *cursorStep) maybeRepeated() bool {
 // String implements step.
 func (t *cursorStep) String() string {
 	verb := [...]string{"claimed", "ack", "release", "extend", "reset"}[t.kind]
-	answer := [...]string{"unknown", "ok", "claim lost", "no effect"}[t.outcome]
+	result := [...]string{"unknown", "ok", "claim lost", "no effect"}[t.outcome]
 	switch t.kind {
 	case delivered:
 		return fmt.Sprintf("claimed by %.6s, delivery %d, until %.6f", t.claim, t.attempt, t.ends.Seconds())
 	case released, extended:
-		return fmt.Sprintf("%s of %.6s for %v: %s", verb, t.claim, t.wait, answer)
+		return fmt.Sprintf("%s of %.6s for %v: %s", verb, t.claim, t.wait, result)
 	case acked:
-		return fmt.Sprintf("%s of %.6s: %s", verb, t.claim, answer)
+		return fmt.Sprintf("%s of %.6s: %s", verb, t.claim, result)
 	}
 	return verb
 }

@@ -36,19 +36,19 @@ func (t leaseStep) readOnly() bool { return t.Kind == Holds || t.Outcome == Reje
 
 // String implements step.
 func (t leaseStep) String() string {
-	answer := [...]string{"unknown", "ok", "rejected", "no effect"}[t.Outcome]
+	result := [...]string{"unknown", "ok", "rejected", "no effect"}[t.Outcome]
 	switch t.Kind {
 	case Acquire:
 		if t.Outcome == OK {
 			return fmt.Sprintf("acquire: epoch %d, finds %d", t.Epoch, t.Value)
 		}
-		return "acquire: " + answer
+		return "acquire: " + result
 	case Commit:
-		return fmt.Sprintf("commit %d under epoch %d: %s", t.Value, t.Epoch, answer)
+		return fmt.Sprintf("commit %d under epoch %d: %s", t.Value, t.Epoch, result)
 	case Holds:
 		return fmt.Sprintf("valid in epoch %d", t.Epoch)
 	}
-	return fmt.Sprintf("release epoch %d: %s", t.Epoch, answer)
+	return fmt.Sprintf("release epoch %d: %s", t.Epoch, result)
 }
 
 func nextLease(s leaseState, t leaseStep) []leaseState {

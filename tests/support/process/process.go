@@ -26,7 +26,7 @@ const (
 
 // Server is a spillway process that can be restarted. Only Pool and PID are safe for concurrent use.
 type Server struct {
-	// Addr is where it listens: "127.0.0.1:8080".
+	// Addr is the server's listen address, such as "127.0.0.1:8080".
 	Addr string
 	// Pool holds the connections of the test's clients. Connections to a killed process are closed.
 	Pool *http.Transport

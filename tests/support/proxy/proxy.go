@@ -28,7 +28,7 @@ const (
 
 // Proxy forwards connections to one server. It is safe for concurrent use.
 type Proxy struct {
-	// Addr is where it listens.
+	// Addr is the proxy's listen address.
 	Addr string
 
 	target string
@@ -36,7 +36,7 @@ type Proxy struct {
 	ends   sync.WaitGroup
 
 	mu      sync.Mutex // guards what follows
-	change  *sync.Cond // of what follows
+	change  *sync.Cond // signals a change of the fields below
 	stalled [directions]bool
 	cut     bool
 	closed  bool

@@ -97,7 +97,7 @@ func TestHold(t *testing.T) {
 			t.Fatalf("way %d is held, and %q came, %v", way, got, err)
 		}
 		p.Heal()
-		c.lines = bufio.NewScanner(c) // the old one has given up
+		c.lines = bufio.NewScanner(c) // a Scanner stops after its first error
 		if got, err := c.hear(t, 10*time.Second); got != "held" {
 			t.Fatalf("way %d: heard %q, %v", way, got, err)
 		}

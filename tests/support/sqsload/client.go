@@ -24,12 +24,12 @@ type entry struct {
 	Attributes map[string]string `json:"Attributes,omitempty"`
 }
 
-type answer struct{ Successful, Messages []entry }
+type response struct{ Successful, Messages []entry }
 
 type fields = map[string]any
 
 // call makes one attempt at an action. An error that an SDK would not retry fails the test.
-func (l *Load) call(ctx context.Context, action string, in fields) (out answer, err error) {
+func (l *Load) call(ctx context.Context, action string, in fields) (out response, err error) {
 	defer func() {
 		if err != nil {
 			l.note("failed calls", func() {})

@@ -133,7 +133,7 @@ func twoDays(t *testing.T, seed uint64, interval time.Duration) {
 	}
 	f.setFaulty(false)
 	counts := l.Finish(10*interval + time.Hour)
-	time.Sleep(time.Hour) // for what is late
+	time.Sleep(time.Hour) // let delayed store calls take effect
 	counts["splits and merges"], counts["restarts"], counts["faults"] = reshaped, f.counts["restarts"], f.counts["faults"]
 	t.Log(counts)
 	for _, what := range []string{"deleted", "resends", "ids used again", "left to expire", "failed calls", "splits and merges", "restarts"} {

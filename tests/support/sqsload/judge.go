@@ -7,7 +7,7 @@ import (
 
 // message is what the clients know about one message.
 type message struct {
-	// previous is the one before it in its group.
+	// previous is the preceding message of the same group.
 	previous     *message
 	id, sequence string
 	// handled reports that a receiver has requested deletion. deleted is when the deletion was confirmed.

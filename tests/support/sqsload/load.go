@@ -33,7 +33,7 @@ type Options struct {
 	Seed      uint64
 	Endpoint  string
 	Transport http.RoundTripper
-	// Queue is created; it is a FIFO queue if its name says so.
+	// Queue names the queue to create. A name that ends in ".fifo" selects a FIFO queue.
 	Queue string
 	// Interval is the approximate time between two batches of a sender, and Retry the delay before a retry.
 	Interval, Retry time.Duration
@@ -112,11 +112,11 @@ func (l *Load) sleep(d time.Duration, stop <-chan struct{}) bool {
 	return false
 }
 
-// send sends batches of a group. Half of them are deduplicated by content, the others by ids that come again after the
+// send sends the batches of one group. Half are deduplicated by content, the others by IDs that are reused after the
 // window.
 func (l *Load) send(group string, rng *rand.Rand) {
 	var last *message
-	var ids string // begins those of a batch that was last sent at used
+	var ids string // prefix of the deduplication IDs to reuse, last sent at the time used
 	var used time.Time
 	for n, more := 0, true; more; {
 		prefix, began := "", time.Now()

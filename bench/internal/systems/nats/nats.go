@@ -296,7 +296,7 @@ func (r *receiver) Receive(ctx context.Context, take func([]byte)) (int, error) 
 	n := 0
 	for m := first; ; {
 		n++
-		if err := r.hand(ctx, m, take); err != nil {
+		if err := r.deliver(ctx, m, take); err != nil {
 			return 0, err
 		}
 		var next jetstream.Msg
@@ -316,7 +316,7 @@ func (r *receiver) Receive(ctx context.Context, take func([]byte)) (int, error) 
 	}
 }
 
-func (r *receiver) hand(ctx context.Context, m jetstream.Msg, take func([]byte)) error {
+func (r *receiver) deliver(ctx context.Context, m jetstream.Msg, take func([]byte)) error {
 	if r.objects == nil {
 		take(m.Data())
 		return nil

@@ -125,26 +125,26 @@ func (s *server) Queue(ctx context.Context, spec peer.Spec) (peer.Queue, error) 
 			}
 		}
 	}
-	return &line{server: s, spec: spec}, nil
+	return &topicQueue{server: s, spec: spec}, nil
 }
 
 func groupName(i int) string { return "group" + strconv.Itoa(i) }
 
-type line struct {
+type topicQueue struct {
 	server *server
 	spec   peer.Spec
 }
 
-func (l *line) Receivers(n int) int { return max(n, len(l.server.clients)) }
+func (l *topicQueue) Receivers(n int) int { return max(n, len(l.server.clients)) }
 
-func (l *line) Sender(_ context.Context, i int) (peer.Sender, error) {
+func (l *topicQueue) Sender(_ context.Context, i int) (peer.Sender, error) {
 	return &sender{
 		client: l.server.clients[i%len(l.server.clients)], spec: l.spec,
 		guard: client.Guard{ProducerID: "sender" + strconv.Itoa(i)},
 	}, nil
 }
 
-func (l *line) Receiver(_ context.Context, group, i int) (peer.Receiver, error) {
+func (l *topicQueue) Receiver(_ context.Context, group, i int) (peer.Receiver, error) {
 	return &receiver{client: l.server.clients[i%len(l.server.clients)], topic: l.spec.Name, group: groupName(group)}, nil
 }
 

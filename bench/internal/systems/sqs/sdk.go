@@ -20,7 +20,7 @@ func newSDK(endpoint string, client *http.Client) api {
 	})
 	return &sdk{client: awssqs.New(awssqs.Options{
 		BaseEndpoint: aws.String(endpoint), Region: "us-east-1", Credentials: credentials, HTTPClient: client,
-		RetryMaxAttempts: 1, // a failure is to be seen
+		RetryMaxAttempts: 1, // retries would hide failures
 	})}
 }
 

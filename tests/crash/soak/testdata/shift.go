@@ -1,10 +1,10 @@
-// Part of the standard library's package time in the server of the soak, by an overlay (clock_test.go), in which the
-// library's own Now is called unshifted.
+// An overlay (see clock_test.go) adds this file to the standard library's package time in the soak server, and
+// renames the original Now to unshifted.
 package time
 
 import "sync/atomic"
 
-// Shift points to what is added to the wall clock, in seconds. Nil adds nothing.
+// Shift points to the number of seconds to add to the wall clock. Nil adds nothing.
 var Shift atomic.Pointer[int64]
 
 // Now returns the current local time, on the shifted wall clock. Its monotonic reading is the real one, as it is when

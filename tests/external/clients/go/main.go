@@ -1,5 +1,5 @@
-// Command worker runs on the client that oapi-codegen makes of docs/openapi.yaml; package client of this project needs no
-// generator and does more.
+// Command worker uses the client that oapi-codegen generates from docs/openapi.yaml. This project's own package client
+// needs no generator and has more features.
 //
 // It produces messages, handles each, acknowledges what succeeded and releases what failed.
 package main
@@ -16,12 +16,12 @@ import (
 	"github.com/spillway-mq/spillway/tests/external/clients/go/api"
 )
 
-// callError is a call that the server refused.
+// callError is an error response from the server.
 type callError struct{ why api.Error }
 
 func (e callError) Error() string { return fmt.Sprintf("%s: %s", e.why.Code, e.why.Message) }
 
-// doer returns the error of a refused call as an error.
+// doer is an HTTP client that turns error responses into a callError.
 type doer struct{ http.Client }
 
 func (d *doer) Do(r *http.Request) (*http.Response, error) {

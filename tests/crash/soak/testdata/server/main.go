@@ -1,8 +1,8 @@
 // Command server is `spillway serve` for the soak: pkg/local, on a wall clock that the test sets.
 //
-// It is built with an overlay (clock.go of the test) that gives the standard library's time.Now a shift. So every
-// reader of the wall clock in the process sees a jump, as when an administrator or NTP sets the machine's; the
-// monotonic clock goes on, as it does then. The product has no switch for it.
+// It is built with an overlay (see clock_test.go) that shifts the standard library's time.Now. Every reader of the
+// wall clock in the process sees a jump while the monotonic clock is unaffected, as when an administrator or NTP sets
+// the system clock. The product therefore needs no test switch.
 package main
 
 import (
@@ -17,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 
-// stopTimeout is how long calls under way may take to end.
+// stopTimeout is how long shutdown waits for requests in progress.
 const stopTimeout = 15 * time.Second
 
 // main takes the address, the data folder and the clock's file.
@@ -49,7 +49,7 @@ func main() {
 	logger.Info("stopped")
 }
 
-// shiftBy has the wall clock be off by the seconds that the first eight bytes of a file hold, from call to call.
+// shiftBy maps the file at path into memory. Each later time.Now adds the seconds in its first eight bytes.
 func shiftBy(path string) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
