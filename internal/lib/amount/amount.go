@@ -46,8 +46,8 @@ func Duration(s string) (time.Duration, error) {
 	return d, nil
 }
 
-// FromSeconds converts seconds, as the API has them, to a duration rounded to milliseconds. Values beyond the range of
-// a duration saturate. Negative values stay negative, so that the caller's validation can reject them.
+// FromSeconds converts seconds, the API's unit of time, to a duration rounded to milliseconds. Values beyond the range
+// of a duration saturate. Negative values stay negative, so that the caller's validation can reject them.
 func FromSeconds(seconds float64) time.Duration {
 	const limit = float64(math.MaxInt64 / time.Millisecond)
 	return time.Duration(max(-limit, min(math.Round(seconds*1000), limit))) * time.Millisecond

@@ -193,7 +193,8 @@ func scaled(n *big.Int, scale int) string {
 	return sign + digits[:len(digits)-scale] + "." + digits[len(digits)-scale:]
 }
 
-// floatValue formats a float as encoding/json does. The float's type represents every integer below exact.
+// floatValue formats a float as encoding/json does. exact is the limit below which the float's type can represent every
+// integer.
 func floatValue(f float64, bits int, exact float64) Value {
 	if math.IsNaN(f) || math.IsInf(f, 0) {
 		return Value{Kind: Number, Err: fmt.Errorf("%v is not a finite number: replace it with null or text", f)}

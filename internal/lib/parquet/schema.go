@@ -92,8 +92,8 @@ func (n *node) classifyGroup(e *format.SchemaElement) {
 	}
 }
 
-// element is the node of a list's elements. Older writers repeat the element itself instead of a group around it; the rules are
-// those of "Backward-compatibility rules" in Parquet's LogicalTypes.md.
+// element returns the node of a list's elements. Older writers repeat the element itself instead of a group around it;
+// see "Backward-compatibility rules" in Parquet's LogicalTypes.md.
 func (n *node) element() *node {
 	repeated := n.children[0]
 	if len(repeated.children) != 1 || repeated.children[0].repeated || repeated.name == "array" || repeated.name == n.name+"_tuple" {

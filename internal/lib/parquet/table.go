@@ -23,9 +23,9 @@ const (
 	Number
 	// JSON is a JSON column, or a struct, list or map rendered as JSON.
 	JSON
-	// Date is as in 2026-01-02.
+	// Date is a calendar date, such as 2026-01-02.
 	Date
-	// TimeOfDay is as in 03:04:05.678.
+	// TimeOfDay is a time without a date, such as 03:04:05.678.
 	TimeOfDay
 	// Timestamp is RFC 3339. The final Z is absent if the column has no time zone.
 	Timestamp

@@ -52,8 +52,8 @@ type Store interface {
 	// the listing is complete: check Page.More.
 	List(ctx context.Context, prefix, after string, limit int) (Page, error)
 
-	// Delete removes objects, durably on return. A key that is not there is not an error. On
-	// error any number of the keys may be gone.
+	// Delete removes objects, and the removal is durable when it returns. A missing key is not an error. After an
+	// error, any number of the objects may have been removed.
 	Delete(ctx context.Context, keys ...string) error
 }
 
@@ -139,8 +139,8 @@ const (
 	PrefixBatches  = "batches/"
 	PrefixUploads  = "uploads/"
 	PrefixSegments = "segments/"
-	// PrefixFiles is for objects that other programs read: a store on a file system keeps each KEY.parquet below it as a plain
-	// file with that path, if the key has no upper-case letter and no other dot.
+	// PrefixFiles is for objects that other programs read. A file-based store keeps an object with this prefix as a
+	// plain file whose path is the key, if the key ends in ".parquet" and has no other dot and no upper-case letter.
 	PrefixFiles = "files/"
 )
 

@@ -15,8 +15,8 @@ import (
 // MaxKeySuffixBytes bounds the part of a key that Create chooses, after the prefix.
 const MaxKeySuffixBytes = 64
 
-// ValidatePrefix checks the prefix of a Create: it ends in "/", is a valid key before that, and
-// leaves room for MaxKeySuffixBytes more.
+// ValidatePrefix checks the prefix of a Create. It must be a valid key followed by "/", and short enough for a suffix
+// of MaxKeySuffixBytes.
 func ValidatePrefix(field, prefix string) error {
 	if prefix == "" || prefix[len(prefix)-1] != '/' {
 		return queue.Invalid(field, nil, "must end in /")

@@ -10,7 +10,7 @@
 //     somebody notices.
 //   - Each step of Claim depends only on what the stores hold, so any process can continue where another one stopped.
 //
-// Two tables with the same ID, such as a table and its restored copy, are not told apart.
+// Two tables with the same ID, such as a table and its restored copy, cannot be distinguished.
 package bucketowner
 
 import (

@@ -38,7 +38,7 @@ const (
 	maxAttempts = 6
 	// maxSeen bounds the leases of other holders that a Keeper observes. Forgetting one delays its takeover by a TTL.
 	maxSeen = 10_000
-	// A holder stops 1/slack of the TTL before the lease ends.
+	// The holder treats the last 1/safetyShare of the TTL as expired, as a safety margin.
 	safetyShare = 4
 	// minWait is the minimum RetryAfter. The TTL may have ended during a slow read.
 	minWait = time.Millisecond
@@ -200,7 +200,7 @@ func (k *Keeper) wait(l *record.Lease, version meta.Version, readStart time.Time
 	if end := s.at.Add(l.TTL); readStart.Before(end) {
 		return max(end.Sub(readEnd), minWait)
 	}
-	// Keep the sighting. If our write gets no response and fails, the next attempt should not have to wait again.
+	// Keep the observation. If our write gets no response and fails, the next attempt should not have to wait again.
 	return 0
 }
 
@@ -318,8 +318,8 @@ func (h *Held) commit(ctx context.Context, next *record.Lease, ops []meta.Op) er
 			h.renewed(next, stored, start)
 			return nil
 		case stored != h.version:
-			// The lease was taken over. An attempt without a response may have succeeded before that, which only the
-			// other records of the transaction can tell.
+			// The lease was taken over. An attempt without a response may have succeeded before that, but only the
+			// other records of the transaction would show it.
 			return unknown(err)
 		}
 	}

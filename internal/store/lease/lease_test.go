@@ -233,7 +233,7 @@ func (s *slowStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) 
 }
 
 // The time that a read is in flight does not count as observing the lease. The observer starts a read long before the
-// holder renews, sees the renewed version, and tries again one TTL after it started.
+// holder renews, sees the renewed version, and retries one TTL after it started.
 func TestSlowReadDoesNotCountAsObservation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memmeta.New(t)

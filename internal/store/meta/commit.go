@@ -55,8 +55,9 @@ func Commit(ctx context.Context, s Store, ops ...Op) error {
 	}
 }
 
-// Resolve settles err, the error of a write that included put. If the outcome is unknown, Resolve reads the record and
-// returns nil if it has the put's version. In all other cases it returns err. Unlike Commit, it never writes.
+// Resolve resolves an unknown outcome. err is the error of a write that included put. If the outcome is unknown,
+// Resolve reads the record and returns nil if it has the put's version. In all other cases it returns err. Unlike
+// Commit, it never writes.
 func Resolve(ctx context.Context, s Store, put Put, err error) error {
 	if !queue.Is(err, queue.KindOutcomeUnknown) {
 		return err

@@ -157,8 +157,8 @@ func (l *appender) write(group []*pendingCreate) error {
 	return nil
 }
 
-// encode prepares the vectors of the group: for each entry the padding of the one before it and its header, then its
-// data.
+// encode prepares the write vectors of the group. Each entry takes two: one for the previous entry's padding and its
+// own header, and one for its data.
 func (l *appender) encode(group []*pendingCreate) {
 	const room = entryHeader + entryAlign
 	if need := len(group)*room + entryAlign; cap(l.meta) < need {

@@ -125,7 +125,7 @@ func TestDamageHidesOneEntryOnly(t *testing.T) {
 	}
 }
 
-// TestMessagesCannotPoseAsEntries stores data that looks like an entry and tries to read it with forged keys.
+// TestMessagesCannotPoseAsEntries stores data that looks like an entry and attempts to read it with forged keys.
 func TestMessagesCannotPoseAsEntries(t *testing.T) {
 	d := newMemDisk()
 	s := openMem(t, d)

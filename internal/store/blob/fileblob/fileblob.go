@@ -63,7 +63,8 @@ type Options struct {
 	IDs *queue.IDs
 	// PackBytes is the size at which a pack is full: 64 KiB to 1 GiB; 0 means 256 MiB.
 	PackBytes int64
-	// SmallBytes is the size up to which an object goes to a pack: 1 to 8 MiB; 0 means 1 MiB.
+	// SmallBytes is the size up to which an object goes into a pack. It ranges from 1 byte to 8 MiB, and is at most
+	// half of PackBytes. 0 means 1 MiB, or half of PackBytes if that is less.
 	SmallBytes int64
 	// ReadOnly opens an existing folder without modifying it. Writes and deletes return errors.
 	ReadOnly bool

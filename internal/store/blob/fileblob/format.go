@@ -149,7 +149,8 @@ type location struct {
 
 const (
 	checkChars = 8
-	// chosenChars is "p", 8 digits pack, 8 position, 6 length, nonce and check, and 3 dashes.
+	// chosenChars is the length of a packed object's key after its prefix: "p", the pack number (8 digits), the
+	// position (8), the length (6), the nonce, the check, and 3 dashes.
 	chosenChars = 1 + 8 + 1 + 8 + 1 + 6 + 1 + nonceChars + checkChars
 )
 

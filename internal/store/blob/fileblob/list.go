@@ -159,7 +159,7 @@ func (s *Store) listPack(p *pack, prefix, after string, n int) (found []blob.Inf
 
 const (
 	scanWindow = 64 << 10
-	// scanDense is the stride below which reading many headers at once is cheaper than each.
+	// scanDense is the entry size below which reading a whole window is cheaper than reading each header separately.
 	scanDense = 8 << 10
 )
 

@@ -33,9 +33,9 @@ const (
 	maxLinkAttempts = 10
 )
 
-// objectName is the file of key: a folder chosen by hash, so that folders stay small, and the key with "/" written as
-// "+" and "A" as "^a", since some file systems ignore case. A key that is too long for a file name is replaced by its
-// hash; the footer holds it in full.
+// objectName returns the shard and file name for key. The shard folder is chosen by hash, so that folders stay small.
+// The name is the key with "/" written as "+" and "A" as "^a", since some file systems ignore case. A key that is too
+// long for a file name is replaced by its hash; the footer holds it in full.
 func objectName(key string) (shard byte, name string) {
 	sum := sha256.Sum256([]byte(key))
 	var b strings.Builder
@@ -99,7 +99,7 @@ func keyOfName(name string) (key string, hashed bool) {
 	return key, false
 }
 
-// encodeFooter renders what follows the bytes of an object in its file: the key and the footer.
+// encodeFooter returns the bytes that follow the content in an object file: the key and the footer.
 func encodeFooter(info blob.Info) []byte {
 	b := make([]byte, len(info.Key)+footerBytes)
 	copy(b, info.Key)
@@ -167,7 +167,7 @@ func (s *Store) putFile(ctx context.Context, key string, r io.Reader, want blob.
 // writeTemp writes and syncs the temporary file. The object is not visible yet, so an error has no effect on the store.
 func (s *Store) writeTemp(ctx context.Context, f file, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
 	verifier := blob.NewVerifyingReader(ctx, key, r, want)
-	// The wrapper hides WriterTo, which would bring a buffer of its own.
+	// The wrapper hides WriterTo, which would allocate its own buffer.
 	n, err := io.CopyBuffer(io.NewOffsetWriter(f, 0), struct{ io.Reader }{verifier}, make([]byte, copyBytes))
 	s.written.Add(n)
 	if verifier.Err() != nil {
@@ -220,8 +220,8 @@ func (s *Store) publish(ctx context.Context, tmp, key string) error {
 	return nil
 }
 
-// exists is the result of a put to an existing key. The other put may not have synced the name yet, but callers may
-// rely on Exists to mean that the object is stored, so the name is synced here as well.
+// exists returns the error for a put to an existing key. The other put may not have synced the name yet, but callers
+// may rely on Exists to mean that the object is stored, so the name is synced here as well.
 func (s *Store) exists(key string) error {
 	dir, _ := fileOf(key)
 	err := s.ensureDir(dir)

@@ -30,7 +30,7 @@ type pack struct {
 	packInfo
 	// damaged is set if the pack header is unreadable. Reads then return Corrupt, and the pack is never removed.
 	damaged bool
-	// limit is the end of what can be read: the last good sync, or the size found at Open.
+	// limit is the readable length of the pack: its size at the last successful sync, or at Open.
 	limit atomic.Int64
 	// syncFailed is set once the pack must not receive more entries.
 	syncFailed atomic.Bool
@@ -216,8 +216,8 @@ func (s *Store) seal(p *pack) {
 	s.reclaim(p)
 }
 
-// reclaim removes a sealed pack without live entries. The removal need not be durable, since the deletions are; after
-// a failure the next deletion or listing tries again.
+// reclaim removes a sealed pack without live entries. The removal need not be durable, because the deletions are. If it
+// fails, the next deletion or listing retries it.
 func (s *Store) reclaim(p *pack) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -103,7 +103,7 @@ func (s *Store) Head(ctx context.Context, key string) (blob.Info, error) {
 	return src.info, nil
 }
 
-// Get implements blob.Store. Corrupt if the bytes of a whole object differ from its checksum.
+// Get implements blob.Store. It returns Corrupt if a whole object is read and does not match its checksum.
 func (s *Store) Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error) {
 	const op = "get object"
 	src, err := s.find(ctx, op, key)

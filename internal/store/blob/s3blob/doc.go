@@ -23,7 +23,7 @@
 //	Create             1 put
 //	Put, one request   1 put, 1 get (a Head for the stored time and checksum)
 //	Put, in N parts    N+2 puts, 1 get
-//	Get                1 get; of no bytes: 1 get
+//	Get                1 get, even for an empty span
 //	Open, whole        1 get
 //	Open, a span       2 gets (Head, then the bytes)
 //	Head               1 get

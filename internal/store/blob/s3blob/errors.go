@@ -26,7 +26,7 @@ const (
 	codeSlowDown     = "SlowDown"
 )
 
-// effect is what a call may have changed if its outcome is unknown.
+// effect distinguishes calls that may change an object from those that cannot.
 type effect bool
 
 const (

@@ -26,7 +26,7 @@ const (
 	// directoryBucket is the name suffix that identifies a directory bucket.
 	directoryBucket = "--x-s3"
 
-	// deleteBatch is the most keys that S3 takes in one DeleteObjects.
+	// deleteBatch is the maximum number of keys in one DeleteObjects request.
 	deleteBatch = 1000
 )
 
@@ -36,8 +36,8 @@ type Options struct {
 	IDs *queue.IDs
 	// Clock dates presigned URLs; nil means time.Now.
 	Clock queue.Clock
-	// PartBytes is the most that Put sends in one request, and holds in memory: MinPartBytes to
-	// MaxPartBytes; 0 means DefaultPartBytes. Larger objects go in parts.
+	// PartBytes is the maximum number of bytes that Put sends in one request and holds in memory. It ranges from
+	// MinPartBytes to MaxPartBytes; 0 means DefaultPartBytes. Larger objects use a multipart upload.
 	PartBytes int64
 }
 

@@ -33,7 +33,7 @@ const (
 	// KeyBytes is the length of a Signer's key.
 	KeyBytes = 32
 
-	// version is the first part of what is signed, so that the form can change later.
+	// version is the first field of the signed text, so that its format can change later.
 	version = "spillway-url-1"
 
 	paramExpires = "expires"
@@ -109,8 +109,7 @@ func query(t Terms, signature string) string {
 
 func digits(sum uint32) string { return fmt.Sprintf("%08x", sum) }
 
-// sign computes the signature of t. No field can hold a newline, so the fields cannot run into one
-// another.
+// sign computes the signature of t. No field can contain a newline, so the joined text is unambiguous.
 func (s *Signer) sign(t Terms) string {
 	fields := []string{version, t.Method, t.Key, strconv.FormatInt(t.Expires.Unix(), 10), "", ""}
 	if t.Method == http.MethodPut {
@@ -185,7 +184,7 @@ func parse(a Attempt) (t Terms, signature string, ok bool) {
 	if t.Method != http.MethodGet && t.Method != http.MethodPut {
 		return t, "", false
 	}
-	// A valid key has no character that is ever escaped, so an escaped path cannot hold one.
+	// A valid key has no character that needs escaping, so a path with escapes fails validation.
 	t.Key, ok = strings.CutPrefix(a.EscapedPath, BasePath)
 	if !ok || blob.ValidateKey("key", t.Key) != nil {
 		return t, "", false

@@ -17,8 +17,8 @@ const (
 	maxRewritten = 16 << 20
 	// reserveBytes is the file space that a checkpoint needs: maxRewritten, plus the changes in half-full pages.
 	reserveBytes = maxRewritten + 2*walBytes
-	// The mark in the file says that the WAL continues it. It consists of the salt and the ID of the transaction that
-	// wrote it.
+	// The mark is an entry in the bbolt file that indicates that the WAL may hold later changes. It consists of the
+	// WAL's salt and the ID of the transaction that wrote the mark.
 	bucketWAL, keyMark = "wal", "mark"
 )
 

@@ -75,7 +75,8 @@ type Store struct {
 
 	queue   requestQueue
 	stopped chan struct{} // closed when the committer has exited
-	// endRequests asks the committer to end the WAL. It does not start a new one while snapshots are in progress.
+	// endRequests asks the committer to checkpoint and remove the WAL. The committer does not start a new WAL while
+	// snapshots, the number of snapshots in progress, is positive.
 	endRequests chan chan<- error
 	snapshots   atomic.Int32
 

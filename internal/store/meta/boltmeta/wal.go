@@ -145,7 +145,8 @@ func parseChanges(b []byte) (changes []change, ok bool) {
 	return changes, true
 }
 
-// readWAL reads and parses the WAL. It also tries to sync the file, which a killed process may have left unsynced.
+// readWAL reads and parses the WAL. It also syncs the file on a best-effort basis, because a killed process may have
+// left it unsynced.
 func readWAL(path string, s salt) ([]change, error) {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {

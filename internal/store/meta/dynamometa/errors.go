@@ -21,7 +21,7 @@ import (
 type call struct {
 	op, subject string
 	write       bool
-	// seen means that the SDK reported at least one failed attempt, and lost that one of them may have taken effect.
+	// seen is set once the SDK has reported a failed attempt. lost is set if a failed attempt may have taken effect.
 	seen, lost bool
 	// noResend forbids the SDK to resend the request once an attempt may have taken effect.
 	noResend bool
@@ -77,7 +77,7 @@ func (c *call) fail(ctx context.Context, err error) error {
 	case c.write && c.lost:
 		kind = queue.KindOutcomeUnknown
 	case ctx.Err() != nil:
-		// No write is in flight, because it would count as lost.
+		// No write is in flight, because the case above covers every write that may be.
 		kind, err = queue.KindCanceled, errors.Join(context.Cause(ctx), err)
 	}
 	return &queue.Error{Op: c.op, Subject: c.subject, Kind: kind, Message: message, Err: err}

@@ -64,7 +64,7 @@ func writeCases() []writeCase {
 	}
 }
 
-// testWriteOutcomes checks that a write's error tells the truth, without faults and under each fault of the harness.
+// testWriteOutcomes checks that a write's error matches its effect, without faults and under each fault of the harness.
 // Success means that the write took effect exactly once, and an unknown outcome at most once. Any other error, above
 // all a failed condition, means that no copy of the write ever takes effect.
 func testWriteOutcomes(t *testing.T, h Harness) {

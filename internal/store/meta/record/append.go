@@ -133,7 +133,8 @@ func (a Append) overtaken(h *Head) bool {
 	return marked
 }
 
-// admitted checks the conditions that do not depend on earlier appends of the same refs or producer.
+// admitted checks the conditions that do not depend on earlier appends of the same refs or producer. It returns the
+// reason for the first one that fails, or 0.
 func (a Append) admitted(h *Head) meta.Reason {
 	switch {
 	case h.Sealed:

@@ -21,7 +21,8 @@ type CleanerCheckpoint struct {
 	// LastChecked is when the compactor last checked the topic. Due is the next check, for which a Work record exists.
 	LastChecked queue.Millis `json:"looked,omitempty"`
 	Due         queue.Millis `json:"due"`
-	// Marks has the segments of epochs up to Behind, except those that are fully compacted.
+	// Marks has the progress in each segment. A segment without a mark is fully compacted if its epoch is at most
+	// Behind, and not started otherwise.
 	Behind queue.Epoch                     `json:"behind,omitempty"`
 	Marks  map[queue.SegmentID]CleanerMark `json:"marks,omitempty"`
 	// Kept is the number of messages that the last pass left, and Tombstones how many of them have a key and no body.
@@ -29,8 +30,8 @@ type CleanerCheckpoint struct {
 	Kept       uint64       `json:"kept,omitempty"`
 	Tombstones uint64       `json:"tombstones,omitempty"`
 	Ended      queue.Millis `json:"ended,omitempty"`
-	// Settled is the time since which the tombstones below CleanerMark.Settled are the only messages of their keys
-	// there.
+	// Settled is the time since which each tombstone below CleanerMark.Settled has been the only message with its key
+	// in that range.
 	Settled queue.Millis `json:"settled,omitempty"`
 	// Pinned means that some messages could not be dropped, because their batch is damaged or too large to rewrite.
 	// Tombstones must then be kept.

@@ -279,7 +279,7 @@ func (c *Cursor) setKey(key meta.Key) bool {
 	return true // decodeFrame compares the keys
 }
 
-// offsets codes a range as its distance from an offset and its length.
+// offsets codes a range as two numbers: its start relative to from, and its length.
 func (c *coder) offsets(r *OffsetRange, from queue.Offset) {
 	lo, n := r.Lo-from, r.Hi-r.Lo
 	number(c, &lo)

@@ -72,7 +72,7 @@ type Retry struct {
 	Isolate bool
 	// Reason is the text that the consumer sent with its release, at most MaxReasonBytes long.
 	Reason string
-	// FirstDelivered is as in a Claim.
+	// FirstDelivered has the same meaning as Claim.FirstDelivered.
 	FirstDelivered queue.Millis
 }
 

@@ -37,7 +37,8 @@ type DedupCommit struct {
 	First      uint32
 }
 
-// expires allows for the retries of an idempotent request, which evaluate the window at the time of the first attempt.
+// expires returns when the commit's records may be deleted. They outlive the dedup window, because the retries of an
+// idempotent request evaluate the window at the time of the first attempt.
 func (c DedupCommit) expires() queue.Millis {
 	return c.Until.Add(queue.ProducerWindow + queue.ClockSlack)
 }

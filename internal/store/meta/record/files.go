@@ -10,7 +10,8 @@ type FilesCheckpoint struct {
 	Topic queue.TopicID `json:"topic"`
 	// Due is when the compactor next checks the topic. A Work record exists for that time.
 	Due queue.Millis `json:"due,omitempty"`
-	// Marks has the segments of epochs up to Behind, except those that are fully exported.
+	// Marks has the export position in each segment. A segment without a mark is fully exported if its epoch is at most
+	// Behind, and not started otherwise.
 	Behind queue.Epoch                   `json:"behind,omitempty"`
 	Marks  map[queue.SegmentID]FilesMark `json:"marks,omitempty"`
 	// Plan has the ranges whose files are being written. The marks advance only when all of those files exist. After a

@@ -22,8 +22,8 @@ func (r Retention) Expired(ref *Ref, now queue.Millis) bool {
 	return until != 0 && until <= now
 }
 
-// RetentionWork tells the compactor that a topic's retention is due. A topic with retention has one at Retained.Due.
-// Anyone who wants an immediate retention pass writes an additional, short-lived one.
+// RetentionWork schedules a retention pass of the compactor over a topic. A topic with retention has one at
+// Retained.Due. A caller that needs an immediate pass writes an additional, short-lived one.
 type RetentionWork struct {
 	Due   queue.Millis  `json:"due"`
 	Topic queue.TopicID `json:"topic"`

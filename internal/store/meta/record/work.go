@@ -16,7 +16,7 @@ const WorkShards = 1
 // WorkSK returns a sort key in the work index. WorkSK(t, "") is below all work that is due at t or later.
 func WorkSK(due queue.Millis, id string) string { return fmt.Sprintf("%015d/%s", due, id) }
 
-// Work tells the compactor that a segment may have pages to compact from Due on.
+// Work schedules the compactor to check a segment for pages to compact, at or after Due.
 type Work struct {
 	Due     queue.Millis    `json:"due"`
 	Segment queue.SegmentID `json:"segment"`
@@ -30,8 +30,9 @@ func (w *Work) Key() meta.Key { return meta.Key{PK: WorkPK(0), SK: WorkSK(w.Due,
 // Kind implements meta.Record.
 func (w *Work) Kind() meta.Kind { return meta.KindWork }
 
-// Removal tells the compactor to remove a topic, or only the cursors of one subscription ID, from Due on. It is written
-// in the transaction that ends the topic or the ID, and deleted once a full pass has found nothing more to remove.
+// Removal schedules the compactor to remove a topic, or only the cursors of one subscription ID, at or after Due. It is
+// written in the transaction that ends the topic or the ID, and deleted once a full pass has found nothing more to
+// remove.
 type Removal struct {
 	Due   queue.Millis  `json:"due"`
 	Topic queue.TopicID `json:"topic"`
@@ -40,7 +41,7 @@ type Removal struct {
 	Subscription queue.SubscriptionID `json:"subscription,omitempty"`
 	// Pending means that the topic is about to be created; see Garbage.Pending.
 	Pending bool `json:"intent,omitempty"`
-	// Dead means that the topic accepts no commits and its name is free, for at least a grace period.
+	// Dead means that the topic has accepted no commits, and its name has been free, for at least a grace period.
 	Dead bool `json:"dead,omitempty"`
 	// HeldByForks means that only segments are left, which must stay until the last fork is removed.
 	HeldByForks bool `json:"held,omitempty"`
