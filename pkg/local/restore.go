@@ -109,7 +109,7 @@ func (rs restorer) unpack(ctx context.Context, r io.Reader, dir string) (*Backup
 	}
 	sum, err := backup.Read(ctx, r, func(name string, _ int64, modified time.Time, content io.Reader) error {
 		if name != metaName && name != walName && name != keyName && !strings.HasPrefix(name, objectsName+"/") {
-			return backup.Refuse("%q is not a file of a data folder", name)
+			return backup.Corruptf("%q is not a file of a data folder", name)
 		}
 		return rs.createFile(filepath.Join(dir, name), modified, content)
 	})
@@ -117,7 +117,7 @@ func (rs restorer) unpack(ctx context.Context, r io.Reader, dir string) (*Backup
 		return nil, err
 	}
 	if info, err := os.Stat(at.meta); err != nil || info.Size() == 0 {
-		return nil, backup.Refuse("it has no %s", metaName)
+		return nil, backup.Corruptf("it has no %s", metaName)
 	}
 	opened := new(stores)
 	if err := errors.Join(opened.open(dir, false), opened.close()); err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Refuse returns the Corrupt error for a file that is not a complete, valid backup.
-func Refuse(format string, args ...any) error {
+// Corruptf returns the Corrupt error for a file that is not a complete, valid backup.
+func Corruptf(format string, args ...any) error {
 	return &queue.Error{Op: "read backup", Kind: queue.KindCorrupt, Message: fmt.Sprintf(format, args...)}
 }
 
@@ -33,9 +33,9 @@ func Read(ctx context.Context, from io.Reader, each FileFunc) (*Summary, error) 
 	sum, err := read(io.TeeReader(in, hashed), hashed, each)
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return nil, Refuse("it is cut off after %d bytes", hashed.bytes)
+		return nil, Corruptf("it is cut off after %d bytes", hashed.bytes)
 	case errors.Is(err, tar.ErrHeader), errors.Is(err, tar.ErrFieldTooLong):
-		return nil, Refuse("it is damaged before byte %d", hashed.bytes)
+		return nil, Corruptf("it is damaged before byte %d", hashed.bytes)
 	}
 	return sum, err
 }
@@ -46,11 +46,11 @@ func checkMagic(in *bufio.Reader) error {
 	case err != nil && !errors.Is(err, io.EOF):
 		return err
 	case len(start) == 0:
-		return Refuse("it is empty")
+		return Corruptf("it is empty")
 	case bytes.HasPrefix(start, []byte("\x1f\x8b")), bytes.HasPrefix(start, []byte("\x28\xb5\x2f\xfd")):
-		return Refuse("it is compressed: pipe it through gzip -dc or zstd -dc, and give - as the file")
+		return Corruptf("it is compressed: pipe it through gzip -dc or zstd -dc, and give - as the file")
 	case string(start) != Magic[:len(start)]:
-		return Refuse("it was not made by spillway backup")
+		return Corruptf("it was not made by spillway backup")
 	}
 	return nil
 }
@@ -72,7 +72,7 @@ func read(in io.Reader, hashed *digest, each FileFunc) (*Summary, error) {
 			return sum, err
 		}
 		if _, err := filepath.Localize(h.Name); err != nil || h.Typeflag != tar.TypeReg {
-			return nil, Refuse("%q is not a file of a data folder", h.Name)
+			return nil, Corruptf("%q is not a file of a data folder", h.Name)
 		}
 		if each != nil {
 			if err := each(h.Name, h.Size, h.ModTime, entries); err != nil {
@@ -92,9 +92,9 @@ func readLabel(entries *tar.Reader) (*Summary, error) {
 	case err != nil:
 		return nil, err
 	case json.Unmarshal(text, &l) != nil || l.Version < 1:
-		return nil, Refuse("it is damaged in %s", Magic)
+		return nil, Corruptf("it is damaged in %s", Magic)
 	case l.Version > version:
-		return nil, Refuse("it has version %d, and this program reads up to %d: use a newer spillway", l.Version, version)
+		return nil, Corruptf("it has version %d, and this program reads up to %d: use a newer spillway", l.Version, version)
 	}
 	return &Summary{Created: l.Created}, nil
 }
@@ -108,11 +108,11 @@ func readSeal(in io.Reader, seal string) error {
 		return err
 	}
 	if got != want {
-		return Refuse("it is damaged: its checksum does not match")
+		return Corruptf("it is damaged: its checksum does not match")
 	}
 	more, err := io.ReadAll(io.LimitReader(in, 1))
 	if len(more) > 0 {
-		return Refuse("something was appended to it")
+		return Corruptf("something was appended to it")
 	}
 	return err
 }

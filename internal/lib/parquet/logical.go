@@ -42,7 +42,8 @@ func (t logicalType) value(v pq.Value) Value {
 	return t.render(v)
 }
 
-// leafType finds the type of a leaf from its annotation. An annotation that does not fit the physical type is not supported.
+// leafType finds the type of a leaf from its annotation. An annotation that does not fit the physical type is not
+// supported.
 func leafType(e *format.SchemaElement) logicalType {
 	physical := e.Type.V
 	isBytes := physical == format.ByteArray || physical == format.FixedLenByteArray

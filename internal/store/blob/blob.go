@@ -78,7 +78,8 @@ type Expected struct {
 type Info struct {
 	Key  string
 	Size int64
-	// CRC32C is the checksum that the store verified or computed when the object was written. It may be 0 below PrefixFiles.
+	// CRC32C is the checksum that the store verified or computed when the object was written. It may be 0 below
+	// PrefixFiles.
 	CRC32C   uint32
 	Modified time.Time
 }

@@ -38,8 +38,8 @@ const (
 	maxAttempts = 6
 	// maxSeen bounds the leases of other holders that a Keeper observes. Forgetting one delays its takeover by a TTL.
 	maxSeen = 10_000
-	// The holder treats the last 1/safetyShare of the TTL as expired, as a safety margin.
-	safetyShare = 4
+	// The holder treats the last 1/safetyDivisor of the TTL as expired, as a safety margin.
+	safetyDivisor = 4
 	// minWait is the minimum RetryAfter. The TTL may have ended during a slow read.
 	minWait = time.Millisecond
 )
@@ -151,7 +151,7 @@ type acquisition struct {
 }
 
 func (a *acquisition) held(l *record.Lease, v meta.Version, began time.Time) *Held {
-	return &Held{keeper: a.keeper, lease: l, version: v, validUntil: began.Add(a.ttl - a.ttl/safetyShare), tookOver: a.tookOver}
+	return &Held{keeper: a.keeper, lease: l, version: v, validUntil: began.Add(a.ttl - a.ttl/safetyDivisor), tookOver: a.tookOver}
 }
 
 // wrapUnknown returns err, wrapped as OutcomeUnknown if the outcome of an attempt is unknown.
@@ -251,7 +251,7 @@ func (h *Held) SetValue(value uint64) {
 
 // KeepAlive calls SetValue, and renews the lease if half of its TTL has passed.
 func (h *Held) KeepAlive(ctx context.Context, value uint64) error {
-	if h.SetValue(value); h.validUntil.Sub(h.keeper.clock()) > h.lease.TTL/2-h.lease.TTL/safetyShare {
+	if h.SetValue(value); h.validUntil.Sub(h.keeper.clock()) > h.lease.TTL/2-h.lease.TTL/safetyDivisor {
 		return nil
 	}
 	return h.Commit(ctx, value)
@@ -327,5 +327,5 @@ func (h *Held) commit(ctx context.Context, next *record.Lease, ops []meta.Op) er
 }
 
 func (h *Held) renewed(l *record.Lease, v meta.Version, start time.Time) {
-	h.lease, h.version, h.validUntil = l, v, start.Add(l.TTL-l.TTL/safetyShare)
+	h.lease, h.version, h.validUntil = l, v, start.Add(l.TTL-l.TTL/safetyDivisor)
 }

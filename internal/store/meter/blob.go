@@ -61,8 +61,8 @@ func (s *blobStore) Create(ctx context.Context, prefix string, data []byte) (str
 }
 
 // Put implements blob.Store.
-func (s *blobStore) Put(ctx context.Context, key string, r io.Reader, terms blob.Expected) (blob.Info, error) {
-	info, err := s.inner.Put(ctx, key, r, terms)
+func (s *blobStore) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
+	info, err := s.inner.Put(ctx, key, r, want)
 	n := info.Size
 	if err != nil {
 		n = 0

@@ -4,8 +4,7 @@
 // Invariants: a case uses nothing but blob.Store and only the key prefixes of package blob; each
 // runs on a store of its own, so cases do not depend on each other.
 //
-// Non-goals: what only one driver promises (formats, crashes, limits of a service) is tested beside
-// that driver.
+// Non-goals: guarantees of a single driver (formats, crashes, service limits), which that driver's own tests cover.
 package blobtest
 
 import (

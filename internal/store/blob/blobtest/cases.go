@@ -299,7 +299,7 @@ func deleteCases() []testCase {
 				kept = append(kept, mustPut(t, s, fmt.Sprintf("uploads/kept-%d", i), pattern(i, 1000)).Key)
 			}
 			gone = append(gone, mustCreate(t, s, blob.PrefixBatches, pattern(1, 2<<20)))
-			// The second round deletes what is not there.
+			// The second round deletes keys that no longer exist.
 			for range 2 {
 				if err := s.Delete(context.Background(), gone...); err != nil {
 					t.Fatal(err)

@@ -160,8 +160,8 @@ func (l *appender) write(group []*pendingCreate) error {
 // encode prepares the write vectors of the group. Each entry takes two: one for the previous entry's padding and its
 // own header, and one for its data.
 func (l *appender) encode(group []*pendingCreate) {
-	const room = entryHeader + entryAlign
-	if need := len(group)*room + entryAlign; cap(l.meta) < need {
+	const maxOverhead = entryHeader + entryAlign
+	if need := len(group)*maxOverhead + entryAlign; cap(l.meta) < need {
 		l.meta = make([]byte, need)
 	}
 	meta := l.meta[:0]

@@ -297,7 +297,7 @@ func (s *Store) Delete(ctx context.Context, keys ...string) error {
 			files = append(files, key)
 		}
 	}
-	leave, err := s.enter(ctx, "delete objects", 1)
+	leave, err := s.acquireHoldSem(ctx, "delete objects", 1)
 	if err != nil {
 		return err
 	}

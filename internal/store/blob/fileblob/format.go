@@ -149,9 +149,9 @@ type location struct {
 
 const (
 	checkChars = 8
-	// chosenChars is the length of a packed object's key after its prefix: "p", the pack number (8 digits), the
+	// packedSuffixChars is the length of a packed object's key after its prefix: "p", the pack number (8 digits), the
 	// position (8), the length (6), the nonce, the check, and 3 dashes.
-	chosenChars = 1 + 8 + 1 + 8 + 1 + 6 + 1 + nonceChars + checkChars
+	packedSuffixChars = 1 + 8 + 1 + 8 + 1 + 6 + 1 + nonceChars + checkChars
 )
 
 // key renders the key of e in a pack. Fixed widths make key order the order of packs and positions.
@@ -186,7 +186,7 @@ func (l *location) isAuthentic(salt *[saltBytes]byte) bool {
 func parseLocation(key string) (loc location, ok bool) {
 	cut := strings.LastIndexByte(key, '/') + 1
 	rest := key[cut:]
-	if cut == 0 || len(rest) != chosenChars || rest[0] != 'p' || rest[9] != '-' || rest[18] != '-' || rest[25] != '-' {
+	if cut == 0 || len(rest) != packedSuffixChars || rest[0] != 'p' || rest[9] != '-' || rest[18] != '-' || rest[25] != '-' {
 		return loc, false
 	}
 	seq, ok1 := parseHex(rest[1:9])

@@ -22,10 +22,10 @@ const holdWeight = math.MaxInt32
 // such file as valid, whether or not a record refers to it. All other writes continue. Blocked calls run before the
 // next hold starts.
 func (s *Store) Hold(ctx context.Context) (release func(), err error) {
-	return s.enter(ctx, "hold objects", holdWeight)
+	return s.acquireHoldSem(ctx, "hold objects", holdWeight)
 }
 
-func (s *Store) enter(ctx context.Context, op string, weight int64) (leave func(), err error) {
+func (s *Store) acquireHoldSem(ctx context.Context, op string, weight int64) (leave func(), err error) {
 	if s.holdSem.Acquire(ctx, weight) != nil {
 		return nil, blob.Canceled(ctx, op, "")
 	}

@@ -24,9 +24,9 @@ const (
 	copyBytes   = 128 << 10
 
 	nameSuffix = ".obj"
-	// hashedMark starts the file name of a key that is too long to spell out. plainMark starts all other names.
+	// hashedMark starts the file name of a key that is too long to spell out. escapedMark starts all other names.
 	hashedMark   = "h"
-	plainMark    = "k"
+	escapedMark  = "k"
 	maxNameBytes = 200
 
 	// maxLinkAttempts bounds how often publish recreates a folder that a concurrent delete removed.
@@ -39,7 +39,7 @@ const (
 func objectName(key string) (shard byte, name string) {
 	sum := sha256.Sum256([]byte(key))
 	var b strings.Builder
-	b.WriteString(plainMark)
+	b.WriteString(escapedMark)
 	for i := range len(key) {
 		switch c := key[i]; {
 		case c == '/':
@@ -80,7 +80,7 @@ func keyOfName(name string) (key string, hashed bool) {
 		return "", true
 	}
 	var b strings.Builder
-	for i := len(plainMark); i < len(body); i++ {
+	for i := len(escapedMark); i < len(body); i++ {
 		switch c := body[i]; {
 		case c == '+':
 			b.WriteByte('/')
@@ -142,7 +142,7 @@ func (s *Store) putFile(ctx context.Context, key string, r io.Reader, want blob.
 	// Fail early, before reading a possibly large body. The link below is the authoritative check.
 	if src, err := s.openObject("put object", key); err == nil {
 		src.release()
-		return blob.Info{}, s.exists(key)
+		return blob.Info{}, s.existsError(key)
 	}
 	tmp := tmpDir + "/" + s.opts.IDs.ID()
 	f, err := s.disk.Open(tmp, true)
@@ -192,7 +192,7 @@ func (s *Store) writeTemp(ctx context.Context, f file, key string, r io.Reader, 
 
 func (s *Store) publish(ctx context.Context, tmp, key string) error {
 	if isPlain(key) {
-		leave, err := s.enter(ctx, "put object", 1)
+		leave, err := s.acquireHoldSem(ctx, "put object", 1)
 		if err != nil {
 			return err
 		}
@@ -209,7 +209,7 @@ func (s *Store) publish(ctx context.Context, tmp, key string) error {
 		}
 	}
 	if errors.Is(err, fs.ErrExist) {
-		return s.exists(key)
+		return s.existsError(key)
 	}
 	if err != nil {
 		return ioError("put object", key, err)
@@ -220,9 +220,9 @@ func (s *Store) publish(ctx context.Context, tmp, key string) error {
 	return nil
 }
 
-// exists returns the error for a put to an existing key. The other put may not have synced the name yet, but callers
-// may rely on Exists to mean that the object is stored, so the name is synced here as well.
-func (s *Store) exists(key string) error {
+// existsError returns the error for a put to an existing key. The other put may not have synced the name yet, but
+// callers may rely on Exists to mean that the object is stored, so the name is synced here as well.
+func (s *Store) existsError(key string) error {
 	dir, _ := fileOf(key)
 	err := s.ensureDir(dir)
 	if err == nil {

@@ -24,7 +24,7 @@ func (s *Store) PresignPut(ctx context.Context, key string, want blob.Expected, 
 	if err := want.Validate(); err != nil {
 		return blob.Request{}, err
 	}
-	life, ends, err := s.lifetime(ctx, op, key, expires)
+	life, credsExpire, err := s.lifetime(ctx, op, key, expires)
 	if err != nil {
 		return blob.Request{}, err
 	}
@@ -42,14 +42,14 @@ func (s *Store) PresignPut(ctx context.Context, key string, want blob.Expected, 
 	if err != nil {
 		return blob.Request{}, call{ctx, op, key, reading}.fail(&attemptTracker{}, err)
 	}
-	return toRequest(out, ends), nil
+	return toRequest(out, credsExpire), nil
 }
 
 // PresignGet implements blob.Presigner. The response is served as an attachment, so a browser never renders it,
 // whatever Content-Type the object was uploaded with.
 func (s *Store) PresignGet(ctx context.Context, key string, expires time.Time) (blob.Request, error) {
 	const op = "presign get"
-	life, ends, err := s.lifetime(ctx, op, key, expires)
+	life, credsExpire, err := s.lifetime(ctx, op, key, expires)
 	if err != nil {
 		return blob.Request{}, err
 	}
@@ -61,36 +61,36 @@ func (s *Store) PresignGet(ctx context.Context, key string, expires time.Time) (
 	if err != nil {
 		return blob.Request{}, call{ctx, op, key, reading}.fail(&attemptTracker{}, err)
 	}
-	return toRequest(out, ends), nil
+	return toRequest(out, credsExpire), nil
 }
 
 // lifetime returns how long a URL signed now is valid, in whole seconds as S3 requires. If the credentials expire
-// before expires, the URL expires with them, and ends is set to that time.
-func (s *Store) lifetime(ctx context.Context, op, key string, expires time.Time) (life time.Duration, ends time.Time, err error) {
+// before expires, the URL expires with them, and credsExpire is set to that time.
+func (s *Store) lifetime(ctx context.Context, op, key string, expires time.Time) (life time.Duration, credsExpire time.Time, err error) {
 	if err := validateCall(ctx, op, key); err != nil {
-		return 0, ends, err
+		return 0, credsExpire, err
 	}
 	now := s.clock()
 	left := func(until time.Time) time.Duration { return time.Duration(until.Unix()-now.Unix()) * time.Second }
 	if life = left(expires); life <= 0 {
-		return 0, ends, queue.Invalid("expires", nil, "must be at least a second ahead")
+		return 0, credsExpire, queue.Invalid("expires", nil, "must be at least a second ahead")
 	}
 	if life > maxPresign {
-		return 0, ends, queue.Invalid("expires", maxPresign.Seconds(), "must be at most 7 days ahead")
+		return 0, credsExpire, queue.Invalid("expires", maxPresign.Seconds(), "must be at most 7 days ahead")
 	}
 	creds, err := s.credentials.Retrieve(ctx)
 	if err != nil {
-		return 0, ends, call{ctx, op, key, reading}.fail(&attemptTracker{}, err)
+		return 0, credsExpire, call{ctx, op, key, reading}.fail(&attemptTracker{}, err)
 	}
 	if creds.CanExpire && creds.Expires.Before(expires) {
-		life, ends = max(left(creds.Expires), time.Second), creds.Expires
+		life, credsExpire = max(left(creds.Expires), time.Second), creds.Expires
 	}
-	return life, ends, nil
+	return life, credsExpire, nil
 }
 
 // toRequest converts the SDK's result to the request that a client must send. It omits Host, which the URL implies.
-func toRequest(out *v4.PresignedHTTPRequest, ends time.Time) blob.Request {
-	req := blob.Request{Method: out.Method, URL: out.URL, CredentialsExpire: ends}
+func toRequest(out *v4.PresignedHTTPRequest, credsExpire time.Time) blob.Request {
+	req := blob.Request{Method: out.Method, URL: out.URL, CredentialsExpire: credsExpire}
 	for name, values := range out.SignedHeader {
 		if name = http.CanonicalHeaderKey(name); name == "Host" {
 			continue

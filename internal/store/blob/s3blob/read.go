@@ -51,18 +51,18 @@ func (s *Store) Get(ctx context.Context, key string, span blob.Span, dst []byte)
 		return dst, err
 	}
 	for attempt := 1; ; attempt++ {
-		out, broken, err := s.getOnce(ctx, op, key, span, dst)
+		out, bodyFailed, err := s.getOnce(ctx, op, key, span, dst)
 		if err == nil {
 			return out, nil
 		}
-		if !broken || attempt == maxReadAttempts || !queue.Is(err, queue.KindUnavailable) {
+		if !bodyFailed || attempt == maxReadAttempts || !queue.Is(err, queue.KindUnavailable) {
 			return dst, err
 		}
 	}
 }
 
 // getOnce makes one request. broken reports whether the error occurred while reading the body.
-func (s *Store) getOnce(ctx context.Context, op, key string, span blob.Span, dst []byte) (out []byte, broken bool, err error) {
+func (s *Store) getOnce(ctx context.Context, op, key string, span blob.Span, dst []byte) (out []byte, bodyFailed bool, err error) {
 	body, err := s.fetch(ctx, op, key, span)
 	if err != nil {
 		return dst, false, err

@@ -46,9 +46,9 @@ func (b buckets) get(key meta.Key) []byte {
 	return b.file[k[0]].Get(append(buf[:0], k[1:]...))
 }
 
-// rewrittenWith estimates the maximum number of bytes that a change of key adds to a checkpoint, besides its value: one
-// branch page and one leaf. bbolt does not split a leaf with fewer than five values, however large they are.
-func (b buckets) rewrittenWith(key string) int {
+// estimateRewriteBytes estimates the maximum number of bytes that a change of key adds to a checkpoint, besides its
+// value: one branch page and one leaf. bbolt does not split a leaf with fewer than five values, however large they are.
+func (b buckets) estimateRewriteBytes(key string) int {
 	const neighbours = 4
 	if _, counted := b.recent.Get(key); counted {
 		return 0

@@ -38,7 +38,7 @@ func (s *Store) persist(b *batch, changes []change) error {
 	}
 	// The entry may or may not be on disk. A checkpoint makes it obsolete either way.
 	if err := s.checkpoint(b, changes, false); err != nil {
-		return s.unknown(err)
+		return s.unknownOutcome(err)
 	}
 	return nil
 }
@@ -50,7 +50,7 @@ func (s *Store) fits(b *batch, changes []change) bool {
 	}
 	damaged, _ := guarded("commit", func() error {
 		for _, c := range changes {
-			s.wal.rewritten += b.buckets.rewrittenWith(c.key)
+			s.wal.rewritten += b.buckets.estimateRewriteBytes(c.key)
 		}
 		return nil
 	})

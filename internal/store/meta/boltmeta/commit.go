@@ -111,7 +111,7 @@ func (s *Store) process(b *batch, requests []*request) int {
 		grew := b.grew
 		err = s.commitBatch(b)
 		if grew && queue.Is(err, queue.KindFull) {
-			err = s.withoutGrowth(b, requests[:n], err)
+			err = s.retryWithoutGrowth(b, requests[:n], err)
 		}
 	}
 	for _, r := range requests[:n] {
@@ -128,10 +128,10 @@ func (s *Store) process(b *batch, requests []*request) int {
 	return n
 }
 
-// withoutGrowth retries a batch that did not fit on the disk, leaving out the requests that grow the file: messages
-// must stay consumable when the disk is full. A non-nil error applies to all requests. Otherwise each has its own
-// result.
-func (s *Store) withoutGrowth(b *batch, requests []*request, full error) error {
+// retryWithoutGrowth retries a batch that did not fit on the disk, leaving out the requests that grow the file:
+// messages must stay consumable when the disk is full. A non-nil error applies to all requests. Otherwise each has its
+// own result.
+func (s *Store) retryWithoutGrowth(b *batch, requests []*request, full error) error {
 	b.clear()
 	rest := 0
 	for _, r := range requests {

@@ -42,12 +42,12 @@ func (s *Store) writable() (growthErr, err error) {
 	if s.db == nil { // only the committer writes db while it runs
 		return growthErr, s.reopen(nil)
 	}
-	return growthErr, inPlace(s.path, s.file)
+	return growthErr, checkInPlace(s.path, s.file)
 }
 
-// inPlace checks that path still refers to the open file. Otherwise all further writes would be lost when the process
-// exits.
-func inPlace(path string, file os.FileInfo) error {
+// checkInPlace checks that path still refers to the open file. Otherwise all further writes would be lost when the
+// process exits.
+func checkInPlace(path string, file os.FileInfo) error {
 	at, err := os.Stat(path)
 	if err == nil && os.SameFile(at, file) || err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -65,7 +65,7 @@ func (s *Store) Ready() error {
 	if s.db == nil {
 		return s.down
 	}
-	return inPlace(s.path, s.file)
+	return checkInPlace(s.path, s.file)
 }
 
 // abandon ends the transaction of a batch that changed nothing. While the WAL is in use, the transaction is kept for
@@ -128,10 +128,10 @@ func (s *Store) failed(tx *bolt.Tx, f *failure, err error) error {
 			return err
 		}
 	}
-	return s.unknown(err)
+	return s.unknownOutcome(err)
 }
 
-func (s *Store) unknown(err error) error {
+func (s *Store) unknownOutcome(err error) error {
 	return &queue.Error{
 		Op: "commit", Subject: s.path, Kind: queue.KindOutcomeUnknown,
 		Message: "the commit may or may not have been written", Err: err,
@@ -292,7 +292,7 @@ func openAt(path string, lockTimeout time.Duration) (*bolt.DB, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := inPlace(path, opened); err != nil {
+	if err := checkInPlace(path, opened); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
 	return db, nil

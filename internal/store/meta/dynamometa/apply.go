@@ -75,7 +75,7 @@ func (s *Store) send(ctx context.Context, op string, w *write) (outcome, *call, 
 			TableName: &s.table, Item: w.put, ConditionExpression: w.condition(),
 			ExpressionAttributeNames: w.names, ExpressionAttributeValues: w.vals,
 			ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal, ReturnValuesOnConditionCheckFailure: allOld,
-		}, c.watch)
+		}, c.trackAttempts)
 		if err == nil {
 			used = out.ConsumedCapacity
 		}
@@ -85,7 +85,7 @@ func (s *Store) send(ctx context.Context, op string, w *write) (outcome, *call, 
 			TableName: &s.table, Key: keyAttrs(w.key), ConditionExpression: w.condition(),
 			ExpressionAttributeNames: w.names, ExpressionAttributeValues: w.vals,
 			ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal, ReturnValuesOnConditionCheckFailure: allOld,
-		}, c.watch)
+		}, c.trackAttempts)
 		if err == nil {
 			used = out.ConsumedCapacity
 		}
@@ -95,7 +95,7 @@ func (s *Store) send(ctx context.Context, op string, w *write) (outcome, *call, 
 			TableName: &s.table, Key: keyAttrs(w.key), ConditionExpression: w.condition(), UpdateExpression: w.update(),
 			ExpressionAttributeNames: w.names, ExpressionAttributeValues: w.vals, ReturnValues: w.returnValues,
 			ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal, ReturnValuesOnConditionCheckFailure: allOld,
-		}, c.watch)
+		}, c.trackAttempts)
 		if err == nil {
 			used, raw = out.ConsumedCapacity, out.Attributes
 		}
@@ -158,7 +158,7 @@ func (s *Store) execute(ctx context.Context, op meta.Op) (outcome, error) {
 		}
 		out, c, err := s.send(ctx, op.Name(), w)
 		switch {
-		case err != nil && conflicted(err) && !c.lost:
+		case err != nil && isWriteConflict(err) && !c.ambiguous:
 			last = err
 			if !backoff(ctx, n) {
 				return outcome{}, c.fail(ctx, err)
@@ -168,18 +168,18 @@ func (s *Store) execute(ctx context.Context, op meta.Op) (outcome, error) {
 			return outcome{}, err
 		case err != nil:
 			return outcome{}, c.fail(ctx, err)
-		case out.write != nil && c.lost && mayShowOwnAck(op, out.got):
+		case out.write != nil && c.ambiguous && mayShowOwnAck(op, out.got):
 			return outcome{}, c.unknown(nil)
 		case out.write != nil:
 			return out, nil
 		}
 		if cur, err = s.explainFailure(ctx, op, out.got); err != nil {
-			if c.lost {
+			if c.ambiguous {
 				return outcome{got: *cur}, resolveResend(op, cur, c, err)
 			}
 			return outcome{}, err
 		}
-		if c.lost {
+		if c.ambiguous {
 			return outcome{}, c.unknown(nil)
 		}
 		// The first failure only means that the blind guess was wrong. Later ones mean contention.
@@ -187,7 +187,7 @@ func (s *Store) execute(ctx context.Context, op meta.Op) (outcome, error) {
 			return outcome{}, meta.Canceled(ctx, op.Name())
 		}
 	}
-	return outcome{}, contended(op.Name(), op.Target().String(), last)
+	return outcome{}, contentionError(op.Name(), op.Target().String(), last)
 }
 
 // mayShowOwnAck reports whether op is an AckUpdate whose messages were no longer all held in before, the cursor that
@@ -263,7 +263,7 @@ func (s *Store) putPayload(ctx context.Context, p *record.Payload) error {
 		switch {
 		case err == nil:
 			return nil
-		case !conflicted(err) || c.lost:
+		case !isWriteConflict(err) || c.ambiguous:
 			if err = c.fail(ctx, err); queue.Is(err, queue.KindOutcomeUnknown) {
 				// The head was not written yet, so the append itself cannot have taken effect.
 				return &queue.Error{Op: "put payload", Subject: w.key.String(), Kind: queue.KindUnavailable, Err: err}
@@ -273,7 +273,7 @@ func (s *Store) putPayload(ctx context.Context, p *record.Payload) error {
 			return c.fail(ctx, err)
 		}
 	}
-	return contended("put payload", w.key.String(), nil)
+	return contentionError("put payload", w.key.String(), nil)
 }
 
 func payloadWrite(p *record.Payload) (*write, error) {
@@ -318,13 +318,13 @@ func (s *Store) result(ctx context.Context, op meta.Op, out outcome) (meta.Resul
 		if out.write != nil {
 			s.compact(ctx, out.got, next)
 		}
-		return sized(res, next), nil
+		return withSizedItem(res, next), nil
 	}
 	return meta.Result{Item: *out.got.item}, nil
 }
 
-// sized sets the result's item to next, with the size of the cursor filled in.
-func sized(res meta.Result, next *meta.Item) meta.Result {
+// withSizedItem sets the result's item to next, with the size of the cursor filled in.
+func withSizedItem(res meta.Result, next *meta.Item) meta.Result {
 	if c, ok := next.Record.(*record.Cursor); ok {
 		next.Size = cursorSize(c)
 	}

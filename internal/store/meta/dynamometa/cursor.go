@@ -100,7 +100,7 @@ func nextChange(old types.AttributeValue) uint64 {
 	if old == nil {
 		return 0
 	}
-	f := fields{m: claimFields(old)}
+	f := fields{m: mapFields(old)}
 	return f.optUint(claimChanges) + 1
 }
 

@@ -167,7 +167,7 @@ func planAck(s record.AckUpdate, cur *stored, next *record.Cursor) *expr {
 	change := edit{name: name, old: objectOf(cur.raw, curClaims)[name]}
 	claim, kept := next.Claims[s.Claim]
 	if kept {
-		change.next = claimAttr(asRun(claim, next), nextChange(change.old))
+		change.next = claimAttr(joinClaimParts(claim, next), nextChange(change.old))
 	}
 	before := make(map[record.Retry]bool, len(old.Retries))
 	for _, r := range old.Retries {
@@ -201,7 +201,7 @@ func planAck(s record.AckUpdate, cur *stored, next *record.Cursor) *expr {
 	if len(s.Extend) == 0 {
 		change.next = nil
 	}
-	prev, updated := claimFields(change.old), claimFields(change.next)
+	prev, updated := mapFields(change.old), mapFields(change.next)
 	for _, field := range []string{claimLo, claimHi, claimParts, claimExpires} {
 		path := []string{curClaims, name, field}
 		if v := prev[field]; v != nil && (updated != nil || field != claimExpires) {
@@ -260,9 +260,9 @@ func (e *expr) ack(claim string, done []edit) {
 	e.set = append(e.set, changes+" = "+changes+" + "+e.val(number(1)))
 }
 
-// asRun joins a claim's parts into one if they expire together and everything between them is done, as after a partial
-// ack and an extension. Acks of the claim then need no read.
-func asRun(claim record.Claim, c *record.Cursor) record.Claim {
+// joinClaimParts joins a claim's parts into one if they expire together and everything between them is done, as after a
+// partial ack and an extension. Acks of the claim then need no read.
+func joinClaimParts(claim record.Claim, c *record.Cursor) record.Claim {
 	run := record.Part{OffsetRange: span{Lo: claim.Parts[0].Lo, Hi: claim.Parts[len(claim.Parts)-1].Hi}, Expires: claim.Parts[0].Expires}
 	sameEnd := !slices.ContainsFunc(claim.Parts, func(p record.Part) bool { return p.Expires != run.Expires })
 	if sameEnd && slices.Equal(rangesOf(claim), subtract(run.OffsetRange, c.Committed, c.Done)) {
@@ -279,14 +279,14 @@ func rangesOf(c record.Claim) []span {
 	return out
 }
 
-func claimFields(v types.AttributeValue) attrs {
+func mapFields(v types.AttributeValue) attrs {
 	if m, ok := v.(*types.AttributeValueMemberM); ok {
 		return m.Value
 	}
 	return nil
 }
 
-func objectOf(raw attrs, name string) attrs { return claimFields(raw[name]) }
+func objectOf(raw attrs, name string) attrs { return mapFields(raw[name]) }
 
 // staleEntries counts the redundant entries of a stored cursor: done entries that could be joined or lie below the
 // committed offset, and claims that hold nothing any more.

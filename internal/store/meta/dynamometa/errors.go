@@ -21,38 +21,39 @@ import (
 type call struct {
 	op, subject string
 	write       bool
-	// seen is set once the SDK has reported a failed attempt. lost is set if a failed attempt may have taken effect.
-	seen, lost bool
+	// attemptFailed is set once the SDK has reported a failed attempt. ambiguous is set if a failed attempt may have
+	// taken effect.
+	attemptFailed, ambiguous bool
 	// noResend forbids the SDK to resend the request once an attempt may have taken effect.
 	noResend bool
 }
 
-// watch is an SDK option that records how each attempt ended. The final error alone is not enough, because it says
-// nothing about an earlier attempt whose response was lost.
-func (c *call) watch(o *dynamodb.Options) {
+// trackAttempts is an SDK option that records how each attempt ended. The final error alone is not enough, because it
+// says nothing about an earlier attempt whose response was lost.
+func (c *call) trackAttempts(o *dynamodb.Options) {
 	if o.Retryer == nil {
 		return
 	}
-	o.Retryer = &watcher{Retryer: o.Retryer, call: c}
+	o.Retryer = &attemptTracker{Retryer: o.Retryer, call: c}
 }
 
-// watcher wraps the SDK's retryer to observe the attempts.
-type watcher struct {
+// attemptTracker wraps the SDK's retryer to observe the attempts.
+type attemptTracker struct {
 	aws.Retryer
 	call *call
 }
 
 // IsErrorRetryable implements aws.Retryer. The SDK calls it for every failed attempt.
-func (w *watcher) IsErrorRetryable(err error) bool {
+func (w *attemptTracker) IsErrorRetryable(err error) bool {
 	w.call.recordAttempt(err)
-	if w.call.noResend && w.call.lost {
+	if w.call.noResend && w.call.ambiguous {
 		return false
 	}
 	return w.Retryer.IsErrorRetryable(err)
 }
 
 // GetAttemptToken implements aws.RetryerV2.
-func (w *watcher) GetAttemptToken(ctx context.Context) (func(error) error, error) {
+func (w *attemptTracker) GetAttemptToken(ctx context.Context) (func(error) error, error) {
 	if v2, ok := w.Retryer.(aws.RetryerV2); ok {
 		return v2.GetAttemptToken(ctx)
 	}
@@ -60,21 +61,21 @@ func (w *watcher) GetAttemptToken(ctx context.Context) (func(error) error, error
 }
 
 func (c *call) recordAttempt(err error) {
-	c.seen = true
+	c.attemptFailed = true
 	if _, definite := classify(err); !definite {
-		c.lost = true
+		c.ambiguous = true
 	}
 }
 
 // fail translates the final error of the call.
 func (c *call) fail(ctx context.Context, err error) error {
-	if !c.seen {
+	if !c.attemptFailed {
 		c.recordAttempt(err)
 	}
 	kind, _ := classify(err)
 	message := messageOf(err)
 	switch {
-	case c.write && c.lost:
+	case c.write && c.ambiguous:
 		kind = queue.KindOutcomeUnknown
 	case ctx.Err() != nil:
 		// No write is in flight, because the case above covers every write that may be.
@@ -160,7 +161,7 @@ func messageOf(err error) string {
 	case "ResourceNotFoundException":
 		return "the table is missing: check its name, region and that the stack is deployed"
 	case "ValidationException":
-		if wrongKeys(strings.ToLower(api.ErrorMessage())) {
+		if isKeySchemaMismatch(strings.ToLower(api.ErrorMessage())) {
 			return "the table's keys are not pk and sk: it is another program's table, or an older version's; correct the setting"
 		}
 	case "AccessDeniedException", "UnrecognizedClientException", "ExpiredTokenException", "MissingAuthenticationTokenException":
@@ -169,15 +170,15 @@ func messageOf(err error) string {
 	return ""
 }
 
-// wrongKeys recognizes DynamoDB's messages for a request whose keys do not match the table. They have no error code of
-// their own, and differ by operation.
-func wrongKeys(message string) bool {
+// isKeySchemaMismatch recognizes DynamoDB's messages for a request whose keys do not match the table. They have no
+// error code of their own, and differ by operation.
+func isKeySchemaMismatch(message string) bool {
 	return strings.Contains(message, "key element") || strings.Contains(message, "key schema") ||
 		strings.Contains(message, "missing the key") || strings.Contains(message, "conditions on the keys")
 }
 
-// conflicted reports whether a write was rejected because a transaction held its record at that moment.
-func conflicted(err error) bool {
+// isWriteConflict reports whether a write was rejected because a transaction held its record at that moment.
+func isWriteConflict(err error) bool {
 	var c *types.TransactionConflictException
 	var r *types.ReplicatedWriteConflictException
 	return errors.As(err, &c) || errors.As(err, &r)

@@ -39,7 +39,7 @@ func planWrite(op meta.Op, cur *stored) (*write, error) {
 	case record.Trim:
 		last := headIn(cur)
 		if last == nil {
-			last = seenBy(op)
+			last = seenHead(op)
 		}
 		if last == nil {
 			return nil, nil
@@ -79,9 +79,9 @@ func headIn(cur *stored) *record.Head {
 	return h
 }
 
-// seenBy returns the head for which a trim can be planned without a read, or nil. An old head is good enough, because
+// seenHead returns the head for which a trim can be planned without a read, or nil. An old head is good enough, because
 // the ref at an offset never changes and the state of each evicted producer is part of the condition.
-func seenBy(t record.Trim) *record.Head {
+func seenHead(t record.Trim) *record.Head {
 	if t.Seen == nil || t.Seen.TailFirst != t.First || len(t.Seen.Tail) < t.Count {
 		return nil
 	}

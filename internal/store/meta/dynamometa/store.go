@@ -98,7 +98,8 @@ func jitter(d time.Duration) time.Duration {
 	return d/2 + rand.N(d/2) // #nosec G404 -- jitter needs no secrecy
 }
 
-// contended returns the error for an op whose attempts all conflicted with concurrent changes. Nothing was changed.
-func contended(op, subject string, err error) error {
+// contentionError returns the error for an op whose attempts all conflicted with concurrent changes. Nothing was
+// changed.
+func contentionError(op, subject string, err error) error {
 	return &queue.Error{Op: op, Subject: subject, Kind: queue.KindThrottled, Message: "too much contention on the record", Err: err}
 }

@@ -39,7 +39,7 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) (_ []meta.Result, e
 	t := &transaction{store: s, ops: ops, found: make([]*stored, len(ops))}
 	for i, op := range ops {
 		if trim, ok := op.(record.Trim); ok {
-			if seen := seenBy(trim); seen != nil {
+			if seen := seenHead(trim); seen != nil {
 				t.found[i] = &stored{item: &meta.Item{Record: seen}}
 			}
 		}
@@ -56,7 +56,7 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) (_ []meta.Result, e
 			return nil, meta.Canceled(ctx, "transact") // no request is in flight
 		}
 	}
-	return nil, contended("transact", ops[0].Target().String(), nil)
+	return nil, contentionError("transact", ops[0].Target().String(), nil)
 }
 
 // maxThrottled is how often a throttled transaction is retried. The SDK retries all other throttled requests by itself.
@@ -99,19 +99,19 @@ func (t *transaction) attempt(ctx context.Context) (done bool, err error) {
 	t.store.stats.requests.Add(1)
 	out, err := t.store.api.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{
 		TransactItems: t.items, ReturnConsumedCapacity: types.ReturnConsumedCapacityTotal,
-	}, c.watch)
+	}, c.trackAttempts)
 	if err == nil {
 		t.store.countWrite(out.ConsumedCapacity...)
 		return true, nil
 	}
 	var canceled *types.TransactionCanceledException
 	if !errors.As(err, &canceled) {
-		if conflicted(err) && !c.lost {
+		if isWriteConflict(err) && !c.ambiguous {
 			return false, nil
 		}
 		return false, c.fail(ctx, err)
 	}
-	if err = t.canceled(ctx, canceled.CancellationReasons, c.fail(ctx, err)); c.lost {
+	if err = t.explainCancellation(ctx, canceled.CancellationReasons, c.fail(ctx, err)); c.ambiguous {
 		// The attempt whose response was lost may have succeeded.
 		return false, c.unknown(err)
 	}
@@ -196,7 +196,7 @@ func (t *transaction) planOp(i int, op meta.Op) (*write, error) {
 			w.exists()
 		}
 	default:
-		res = sized(res, next)
+		res = withSizedItem(res, next)
 	}
 	t.results[i] = res
 	return w, nil
@@ -231,9 +231,9 @@ func (t *transaction) add(i int, w *write) {
 	t.items, t.owner = append(t.items, item), append(t.owner, i)
 }
 
-// canceled determines why a transaction was canceled, and returns nil if it should be retried. other is the error for
-// reasons other than conditions and conflicts.
-func (t *transaction) canceled(ctx context.Context, reasons []types.CancellationReason, other error) error {
+// explainCancellation determines why a transaction was canceled, and returns nil if it should be retried. other is the
+// error for reasons other than conditions and conflicts.
+func (t *transaction) explainCancellation(ctx context.Context, reasons []types.CancellationReason, other error) error {
 	found := make([]*stored, len(t.ops))
 	again := false
 	var throttled error
@@ -263,9 +263,9 @@ func (t *transaction) canceled(ctx context.Context, reasons []types.Cancellation
 		case "TransactionConflict":
 			again = true
 		case "ProvisionedThroughputExceeded", "ThrottlingError":
-			throttled = t.reason(op, code, aws.ToString(reason.Message), other)
+			throttled = t.reasonError(op, code, aws.ToString(reason.Message), other)
 		default:
-			return t.reason(op, code, aws.ToString(reason.Message), other)
+			return t.reasonError(op, code, aws.ToString(reason.Message), other)
 		}
 	}
 	if throttled != nil {
@@ -281,7 +281,7 @@ func (t *transaction) canceled(ctx context.Context, reasons []types.Cancellation
 	return nil
 }
 
-func (t *transaction) reason(op meta.Op, code, message string, other error) error {
+func (t *transaction) reasonError(op meta.Op, code, message string, other error) error {
 	e := &queue.Error{Op: op.Name(), Subject: op.Target().String(), Kind: queue.KindInternal, Err: other}
 	switch code {
 	case "ProvisionedThroughputExceeded", "ThrottlingError":

@@ -60,7 +60,7 @@ func testAppend(t *testing.T, h Harness) {
 }
 
 // testAppendRolled checks that refs which go straight into a page leave the tail empty, and that they are accepted only
-// by a head that is as the caller saw it.
+// by a head that is unchanged since the caller read it.
 func testAppendRolled(t *testing.T, h Harness) {
 	s := open(t, h)
 	s.must(putHead(newHead()))

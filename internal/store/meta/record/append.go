@@ -124,8 +124,8 @@ func IsRetryMarker(id string) bool {
 	return len(id) > slash && id[0] == '~' && id[slash] == '/'
 }
 
-// overtaken reports whether a later attempt of the same append has taken effect.
-func (a Append) overtaken(h *Head) bool {
+// superseded reports whether a later attempt of the same append has taken effect.
+func (a Append) superseded(h *Head) bool {
 	if a.Producer != nil || len(h.Producers) == 0 {
 		return false
 	}
@@ -133,9 +133,9 @@ func (a Append) overtaken(h *Head) bool {
 	return marked
 }
 
-// admitted checks the conditions that do not depend on earlier appends of the same refs or producer. It returns the
-// reason for the first one that fails, or 0.
-func (a Append) admitted(h *Head) meta.Reason {
+// checkPreconditions checks the conditions that do not depend on earlier appends of the same refs or producer. It
+// returns the reason for the first one that fails, or 0.
+func (a Append) checkPreconditions(h *Head) meta.Reason {
 	switch {
 	case h.Sealed:
 		return meta.ReasonSealed
@@ -150,10 +150,10 @@ func (a Append) admitted(h *Head) meta.Reason {
 }
 
 func (a Append) check(h *Head) meta.Reason {
-	switch reason := a.admitted(h); {
+	switch reason := a.checkPreconditions(h); {
 	case reason != 0:
 		return reason
-	case a.Deadline != 0 && h.LastAppend > a.Deadline, a.overtaken(h):
+	case a.Deadline != 0 && h.LastAppend > a.Deadline, a.superseded(h):
 		return meta.ReasonLate
 	case a.SeenFrom != nil && h.TailFirst > *a.SeenFrom:
 		return meta.ReasonUnseen

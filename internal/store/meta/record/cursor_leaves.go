@@ -196,7 +196,7 @@ func (c *Cursor) EstimatedSize() (bytes int) {
 // removes them from the record, and the leaves; both must be written in one transaction. When a leaf is split, its
 // first part stays in place. There are no leaves if there is nothing to move.
 func (c *Cursor) Split(bytes, limit int) (ClaimUpdate, []*Cursor) {
-	starts, end := c.cuts(bytes, limit)
+	starts, end := c.splitPoints(bytes, limit)
 	if len(starts) == 0 {
 		return ClaimUpdate{}, nil
 	}
@@ -211,7 +211,7 @@ func (c *Cursor) Split(bytes, limit int) (ClaimUpdate, []*Cursor) {
 	if c.Leaf != "" {
 		end = starts[0]
 	}
-	return c.removal([]OffsetRange{{starts[0], windows[len(windows)-1].Hi}}, end), c.leaves(c.Chain(), windows, nil)
+	return c.removalUpdate([]OffsetRange{{starts[0], windows[len(windows)-1].Hi}}, end), c.leaves(c.Chain(), windows, nil)
 }
 
 // SplitKeys is like Split, but moves all messages of some keys. It applies to the root record of a subscription that
@@ -226,17 +226,18 @@ func (c *Cursor) SplitKeys(keys map[Chain][]OffsetRange, bytes int) (ClaimUpdate
 		const maxLeaves = 50 // per chain; a longer chain gets larger leaves
 		each := max(1, bytes/perRange, len(ranges)/maxLeaves+1)
 		// All messages in flight go into the first leaf, because that leaf alone decides whether the key is in flight.
-		for n := max(each, c.claimed(ranges)); len(ranges) > 0; n = each {
+		for n := max(each, c.claimedPrefixLen(ranges)); len(ranges) > 0; n = each {
 			part := ranges[:min(n, len(ranges))]
 			ranges = ranges[len(part):]
 			leaves = append(leaves, c.leaves(chain, []OffsetRange{{part[0].Lo, part[len(part)-1].Hi}}, part)...)
 		}
 	}
-	return c.removal(JoinRanges(all), c.Next), leaves
+	return c.removalUpdate(JoinRanges(all), c.Next), leaves
 }
 
-// claimed returns the length of the shortest prefix of the ascending ranges that contains all their claimed messages.
-func (c *Cursor) claimed(ranges []OffsetRange) (n int) {
+// claimedPrefixLen returns the length of the shortest prefix of the ascending ranges that contains all their claimed
+// messages.
+func (c *Cursor) claimedPrefixLen(ranges []OffsetRange) (n int) {
 	for _, cl := range c.Claims {
 		for i := len(ranges) - 1; i >= n; i-- {
 			if _, cut := cutParts(cl.Parts, ranges[i]); len(cut) > 0 {
@@ -247,8 +248,8 @@ func (c *Cursor) claimed(ranges []OffsetRange) (n int) {
 	return n
 }
 
-// cuts returns where each new leaf of a Split begins, and where the last one ends.
-func (c *Cursor) cuts(bytes, limit int) (starts []queue.Offset, end queue.Offset) {
+// splitPoints returns where each new leaf of a Split begins, and where the last one ends.
+func (c *Cursor) splitPoints(bytes, limit int) (starts []queue.Offset, end queue.Offset) {
 	all := c.entries()
 	slices.SortFunc(all, func(a, b entry) int { return cmp.Compare(a.Lo, b.Lo) })
 	starts = []queue.Offset{c.Committed}
@@ -332,9 +333,9 @@ func cutAll(parts []Part, ranges []OffsetRange) (rest, cut []Part) {
 	return rest, joinParts(cut)
 }
 
-// removal returns the update that removes the claims and retries in the given ranges from the record, by marking them
-// as done. end becomes the record's Leaves.End.
-func (c *Cursor) removal(ranges []OffsetRange, end queue.Offset) ClaimUpdate {
+// removalUpdate returns the update that removes the claims and retries in the given ranges from the record, by marking
+// them as done. end becomes the record's Leaves.End.
+func (c *Cursor) removalUpdate(ranges []OffsetRange, end queue.Offset) ClaimUpdate {
 	u := ClaimUpdate{
 		Subscription: c.Subscription, Segment: c.Segment, Leaf: c.Leaf, From: c.Next, To: c.Next,
 		Split: Leaves{Version: c.Leaves.Version + 1, End: end},

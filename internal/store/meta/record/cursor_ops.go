@@ -99,28 +99,28 @@ func (u ClaimUpdate) Validate() error {
 	if u.From > u.To || u.To > queue.MaxOffset {
 		return queue.Invalid("claim", nil, "[%d,%d) is not a valid range of offsets", u.From, u.To)
 	}
-	used := []OffsetRange{{u.From, u.To}}
-	var made []OffsetRange
+	replaced := []OffsetRange{{u.From, u.To}}
+	var added []OffsetRange
 	for _, c := range u.Drop {
-		used = appendParts(used, c)
+		replaced = appendParts(replaced, c)
 	}
 	for _, r := range u.DropRetries {
-		used = append(used, r.OffsetRange)
+		replaced = append(replaced, r.OffsetRange)
 	}
 	for _, c := range u.Add {
 		if len(c.Parts) == 0 || c.Attempt == 0 {
 			return queue.Invalid("claim", nil, "adds a claim without messages or with attempt 0")
 		}
-		made = appendParts(made, c)
+		added = appendParts(added, c)
 	}
 	for _, r := range u.AddRetries {
-		made = append(made, r.OffsetRange)
+		added = append(added, r.OffsetRange)
 	}
-	made = append(made, u.Done...)
-	used, ok1 := disjoint(used)
-	made, ok2 := disjoint(made)
-	if !ok1 || !ok2 || !slices.Equal(used, made) {
-		return queue.Invalid("claim", nil, "does not account for each offset exactly once: replaces %v, adds %v", used, made)
+	added = append(added, u.Done...)
+	replaced, ok1 := disjoint(replaced)
+	added, ok2 := disjoint(added)
+	if !ok1 || !ok2 || !slices.Equal(replaced, added) {
+		return queue.Invalid("claim", nil, "does not account for each offset exactly once: replaces %v, adds %v", replaced, added)
 	}
 	return nil
 }

@@ -85,26 +85,26 @@ func (m *cursorModel) claim(t *rapid.T, c *record.Cursor) record.ClaimUpdate {
 	id := queue.ClaimID{m.claims}
 	fresh := record.OffsetRange{Lo: c.Next, Hi: c.Next + queue.Offset(rapid.IntRange(0, 8).Draw(t, "fresh"))}
 	op := record.ClaimUpdate{Subscription: subID, Segment: segID, From: fresh.Lo, To: fresh.Hi}
-	var used []record.OffsetRange
+	var replaced []record.OffsetRange
 	if fresh.Len() > 0 {
-		used = append(used, fresh)
+		replaced = append(replaced, fresh)
 	}
 	if len(c.Claims) > 0 && rapid.Bool().Draw(t, "take over a claim") {
 		ids := slices.SortedFunc(maps.Keys(c.Claims), func(a, b queue.ClaimID) int { return int(a[0]) - int(b[0]) })
 		d := c.Claims[rapid.SampledFrom(ids).Draw(t, "claim")]
 		op.Drop = append(op.Drop, d)
 		for _, p := range d.Parts {
-			used = append(used, p.OffsetRange)
+			replaced = append(replaced, p.OffsetRange)
 		}
 	}
 	if len(c.Retries) > 0 && rapid.Bool().Draw(t, "take over a retry") {
 		d := rapid.SampledFrom(c.Retries).Draw(t, "retry")
 		op.DropRetries = append(op.DropRetries, d)
-		used = append(used, d.OffsetRange)
+		replaced = append(replaced, d.OffsetRange)
 	}
-	slices.SortFunc(used, func(a, b record.OffsetRange) int { return int(a.Lo) - int(b.Lo) })
+	slices.SortFunc(replaced, func(a, b record.OffsetRange) int { return int(a.Lo) - int(b.Lo) })
 	cl := record.Claim{ID: id, Attempt: 1}
-	for _, r := range used {
+	for _, r := range replaced {
 		cut := r.Lo + queue.Offset(rapid.IntRange(0, r.Len()).Draw(t, "cut"))
 		first, second := record.OffsetRange{Lo: r.Lo, Hi: cut}, record.OffsetRange{Lo: cut, Hi: r.Hi}
 		expires := queue.Millis(rapid.IntRange(1, 9).Draw(t, "expires"))

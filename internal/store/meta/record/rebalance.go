@@ -70,7 +70,7 @@ type Rate struct {
 }
 
 // RecentRate estimates the rate from the refs in the tail. It reports false if the tail is too short.
-func (h *Head) RecentRate(now queue.Millis) (pace Rate, ok bool) {
+func (h *Head) RecentRate(now queue.Millis) (rate Rate, ok bool) {
 	const (
 		minRefs = 8
 		minSpan = 500 * time.Millisecond // lower bound for the time in which the refs arrived
@@ -81,11 +81,11 @@ func (h *Head) RecentRate(now queue.Millis) (pace Rate, ok bool) {
 	seconds := float32(max(minSpan, now.Sub(h.Tail[0].VisibleAt())).Seconds())
 	for i := range h.Tail[1:] {
 		r := &h.Tail[i+1]
-		pace.Messages += float32(r.Count) / seconds
-		pace.Bytes += float32(r.Bytes) / seconds
-		pace.Commits += 1 / seconds
+		rate.Messages += float32(r.Count) / seconds
+		rate.Bytes += float32(r.Bytes) / seconds
+		rate.Commits += 1 / seconds
 	}
-	return pace, true
+	return rate, true
 }
 
 // LoadSamplePK returns the partition of a topic's samples.

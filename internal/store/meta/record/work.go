@@ -41,7 +41,7 @@ type Removal struct {
 	Subscription queue.SubscriptionID `json:"subscription,omitempty"`
 	// Pending means that the topic is about to be created; see Garbage.Pending.
 	Pending bool `json:"intent,omitempty"`
-	// Dead means that the topic has accepted no commits, and its name has been free, for at least a grace period.
+	// Dead means that the compactor has sealed all heads of the topic and freed its name.
 	Dead bool `json:"dead,omitempty"`
 	// HeldByForks means that only segments are left, which must stay until the last fork is removed.
 	HeldByForks bool `json:"held,omitempty"`
