@@ -126,8 +126,11 @@ func findArchives(dir string) (object, error) {
 		row := object{"processor": arch.lambda}
 		for _, f := range spillway.Functions() {
 			found, err := filepath.Glob(filepath.Join(dir, string(f)+"-"+arch.name+"-*.zip"))
-			if err != nil || len(found) != 1 {
-				return nil, fmt.Errorf("%d archives of %s for %s in %s, want 1: %w", len(found), f, arch.name, dir, err)
+			if err != nil {
+				return nil, err
+			}
+			if len(found) != 1 {
+				return nil, fmt.Errorf("%d archives of %s for %s in %s, want 1", len(found), f, arch.name, dir)
 			}
 			row[string(f)] = filepath.Base(found[0])
 		}

@@ -160,6 +160,7 @@ func (a *app) segmentsSplit() *cobra.Command {
 			case into && len(at) > 0:
 				return exit.Usagef("--into cannot be used with --at")
 			}
+			o.At = nil // this function runs again on a retry
 			for _, slot := range at {
 				if slot >= queue.Slots {
 					return exit.Usagef("--at: slot %d does not exist; slots are 0 to %d", slot, queue.Slots-1)

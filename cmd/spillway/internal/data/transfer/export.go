@@ -167,11 +167,14 @@ func (e *Export) begin(ctx context.Context) error {
 		s.Spans, err = e.plan(ctx)
 		return err
 	})
+	if err != nil {
+		return err // a state without spans would resume as a complete, empty export
+	}
 	for _, sp := range s.Spans {
 		s.Total += uint64(sp.Hi - sp.Lo)
 	}
 	e.state = s
-	return cmp.Or(err, e.Persist(ctx, func() error { return e.Target.begin(ctx, s) }))
+	return e.Persist(ctx, func() error { return e.Target.begin(ctx, s) })
 }
 
 // copy writes the remaining messages in parts. Part boundaries depend only on the messages.

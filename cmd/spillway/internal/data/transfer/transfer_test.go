@@ -218,6 +218,26 @@ func TestEmptyObjectSurvivesLostResponse(t *testing.T) {
 }
 
 // An empty topic still produces a readable output.
+func TestFailedPlanLeavesNothingToResume(t *testing.T) {
+	_, c := serve(t, 50)
+	down := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}))
+	defer down.Close()
+	path, form := filepath.Join(t.TempDir(), "output"), Form{JSONL, ""}
+	target, _ := file(path)
+	if _, err := run(t.Context(), newExport(connect(t, down.URL, nil), target, form)); err == nil {
+		t.Fatal("the export from an unavailable server succeeded")
+	}
+	target, read := file(path)
+	if _, err := run(t.Context(), newExport(c, target, form)); err != nil {
+		t.Fatal(err)
+	}
+	if got := bytes.Count(read(), []byte("\n")); got != 50 {
+		t.Errorf("the second run exported %d messages, want 50", got)
+	}
+}
+
 func TestExportOfEmptyTopic(t *testing.T) {
 	_, c := serve(t, 0)
 	store := bucket(t)
