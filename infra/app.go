@@ -141,7 +141,7 @@ func addStack(app awscdk.App) (awscdk.Stack, error) {
 		id, what string
 		value    *string
 	}{
-		{"ApiUrl", "Where the API answers", s.URL()},
+		{"ApiUrl", "The URL of the API", s.URL()},
 		{"TableName", "The table: records of topics, segments and subscriptions", s.Table.TableName()},
 		{"BucketName", "The bucket: messages", s.Bucket.BucketName()},
 		{"Version", "What was deployed", jsii.String(cfg.version)},

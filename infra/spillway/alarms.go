@@ -48,11 +48,11 @@ func (s *Spillway) addAlarms() {
 		// Two alarms instead of a sum, because emulators do not support metric math in alarms.
 		{
 			id: "TableReadsThrottled", metric: s.tableMetric("ReadThrottleEvents"), threshold: 0, periods: 3,
-			description: "DynamoDB refuses reads. If it goes on, look for a topic that is polled too often, and at the table's limits.",
+			description: "DynamoDB is throttling reads. If this continues, look for a topic that is polled too often, and check the table's limits.",
 		},
 		{
 			id: "TableWritesThrottled", metric: s.tableMetric("WriteThrottleEvents"), threshold: 0, periods: 3,
-			description: "DynamoDB refuses writes. A hot segment splits by itself; if it goes on, look at the table's limits.",
+			description: "DynamoDB is throttling writes. A hot segment splits automatically; if this continues, check the table's limits.",
 		},
 		{
 			id: "ApiErrors", metric: s.apiMetric("5xx", "Sum", 5*time.Minute), threshold: 4, periods: 2,

@@ -84,8 +84,8 @@ func startupErrors(t *testing.T, w *launcher) {
 		code                int
 		says                string
 	}{
-		{"no table", "missing-table", w.bucket, os.Environ(), 3, `table "missing-table": there is none of that name`},
-		{"no bucket", w.table, "missing-bucket", os.Environ(), 3, `bucket "missing-bucket": there is none of that name`},
+		{"no table", "missing-table", w.bucket, os.Environ(), 3, `table "missing-table": it does not exist`},
+		{"no bucket", w.table, "missing-bucket", os.Environ(), 3, `bucket "missing-bucket": it does not exist`},
 		{"other keys", other, w.bucket, os.Environ(), 1, "its keys must be the strings pk and sk"},
 		{"no sort key", half, w.bucket, os.Environ(), 1, "its keys must be the strings pk and sk"},
 		{"no region", w.table, w.bucket, append(os.Environ(), "AWS_REGION=", "AWS_DEFAULT_REGION="), 2, "region"},

@@ -93,7 +93,7 @@ func (e *Extension) do(req *http.Request) (http.Header, []byte, error) {
 	defer func() { _ = resp.Body.Close() }()
 	data, err := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
 	if err == nil && resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("extensions API answers %d", resp.StatusCode)
+		err = fmt.Errorf("extensions API responded with %d", resp.StatusCode)
 	}
 	return resp.Header, data, err
 }

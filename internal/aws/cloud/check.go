@@ -49,7 +49,7 @@ func explain(err error, op, subject string) error {
 	switch {
 	case code == "ResourceNotFoundException", code == "NoSuchBucket":
 		e.Kind, e.Code = queue.KindNotFound, queue.CodeNotFound
-		e.Message = "there is none of that name here: check name, region and account"
+		e.Message = "it does not exist: check the name, region and account"
 	case code == "ValidationException", code == "ValidationError":
 		e.Kind = queue.KindCorrupt
 		e.Message = "it is not a table of Spillway: its keys must be the strings pk and sk"
@@ -59,7 +59,7 @@ func explain(err error, op, subject string) error {
 		e.Kind, e.Message = queue.KindInvalid, "it is in another region"
 	case errors.Is(err, context.DeadlineExceeded):
 		// Drop the cause: the CLI would mistake the deadline for one of its own.
-		e.Kind, e.Message, e.Err = queue.KindUnavailable, "no answer in time", nil
+		e.Kind, e.Message, e.Err = queue.KindUnavailable, "no response in time", nil
 	case strings.Contains(err.Error(), "get identity: "):
 		e.Kind, e.Message = queue.KindDenied, "no AWS credentials were found"
 	case strings.Contains(code, "AccessDenied"), strings.Contains(code, "Token"), strings.Contains(code, "Signature"),

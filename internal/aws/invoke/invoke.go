@@ -65,7 +65,7 @@ type ServiceError struct {
 
 func (e *ServiceError) Error() string {
 	name := cmp.Or(e.Type, http.StatusText(e.Status))
-	return strings.TrimSuffix(fmt.Sprintf("Lambda answers %d %.100s: %s", e.Status, name, e.Message), ": ")
+	return strings.TrimSuffix(fmt.Sprintf("Lambda responded with %d %.100s: %s", e.Status, name, e.Message), ": ")
 }
 
 // FunctionError means that the function ran and failed. It omits the function's message, which may quote the event.

@@ -67,11 +67,11 @@ func TestResponsesAreClassified(t *testing.T) {
 	_, denied := c.Call(ctx, "denied", nil)
 	_, idle := c.Call(ctx, "idle", nil)
 	for want, err := range map[string]error{
-		"Lambda answers 502 ResourceNotReadyException":     idle,
+		"Lambda responded with 502 ResourceNotReadyException":     idle,
 		"the function failed: KeyError":                    raised,
-		"Lambda answers 403 Forbidden: no RequestResponse": denied,
-		"Lambda answers 403 Forbidden: no Event":           c.Send(ctx, "denied", nil),
-		"Lambda answers 403 Forbidden: no DryRun":          c.DryRun(ctx, "denied"),
+		"Lambda responded with 403 Forbidden: no RequestResponse": denied,
+		"Lambda responded with 403 Forbidden: no Event":           c.Send(ctx, "denied", nil),
+		"Lambda responded with 403 Forbidden: no DryRun":          c.DryRun(ctx, "denied"),
 	} {
 		if fmt.Sprint(err) != want {
 			t.Errorf("%v, want %s", err, want)

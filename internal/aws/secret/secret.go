@@ -104,7 +104,7 @@ func (r request) attempt(ctx context.Context, config aws.Config, endpoint string
 	if apiError.Type != "" && resp.StatusCode < http.StatusTooManyRequests && !strings.Contains(apiError.Type, "Throttling") {
 		failure.Kind = queue.KindDenied
 	}
-	failure.Message = strings.TrimSpace(fmt.Sprintf("%s answers %d %s %s", r.title, resp.StatusCode, apiError.Type, apiError.Message))
+	failure.Message = strings.TrimSpace(fmt.Sprintf("%s responded with %d %s %s", r.title, resp.StatusCode, apiError.Type, apiError.Message))
 	return failure
 }
 

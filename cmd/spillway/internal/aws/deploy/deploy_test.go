@@ -300,7 +300,7 @@ func TestInterruptReportsThatDeploymentContinues(t *testing.T) {
 	defer cancel()
 	w.before["ExecuteChangeSet"] = func(w *fakeAWS) { w.before["DescribeStacks"] = func(*fakeAWS) { cancel() } }
 	reported := ""
-	if _, err := w.deployer(t, func(text string) { reported = text }).Deploy(ctx, r, options()); err == nil || !strings.Contains(reported, "goes on by itself") {
+	if _, err := w.deployer(t, func(text string) { reported = text }).Deploy(ctx, r, options()); err == nil || !strings.Contains(reported, "continues on its own") {
 		t.Errorf("error %v, last progress %q; want an error and a notice that CloudFormation continues", err, reported)
 	}
 	if w.mustDeploy(t, r, options()) == "" {

@@ -166,7 +166,7 @@ func (d *Deployer) operate(ctx context.Context, s *stack, total int, want types.
 	}
 	defer func() {
 		if ctx.Err() != nil {
-			d.progress("CloudFormation goes on by itself; the same command waits for it")
+			d.progress("CloudFormation continues on its own; run the same command to wait for it")
 		}
 	}()
 	reported := 0

@@ -11,8 +11,8 @@ const fixRedeploy = "deploy again: make deploy, or spillway deploy with a releas
 
 func checkCaller(f *Facts) []Finding {
 	c := check{"caller", ""}
-	if t := f.Caller.Trouble; t != nil {
-		if t.Kind == Unasked {
+	if t := f.Caller.Failure; t != nil {
+		if t.Kind == NotLookedUp {
 			return []Finding{c.bad(Fail, t.Text, "no AWS credentials found")}
 		}
 		return []Finding{c.bad(Fail, "find the cause with: aws sts get-caller-identity", "AWS rejects your credentials: %s", t.Text)}
@@ -29,7 +29,7 @@ const (
 
 func checkClock(f *Facts) []Finding {
 	c := check{"clock", ""}
-	if t := f.Skew.Trouble; t != nil {
+	if t := f.Skew.Failure; t != nil {
 		return []Finding{c.unchecked(t, "sts:GetCallerIdentity", "")}
 	}
 	const fix = "synchronize this machine's clock: timedatectl set-ntp true"
@@ -51,7 +51,7 @@ func checkClock(f *Facts) []Finding {
 func checkStack(f *Facts) []Finding {
 	s := f.Stack.Value
 	c := check{"stack", s.Name}
-	if t := f.Stack.Trouble; t != nil {
+	if t := f.Stack.Failure; t != nil {
 		return []Finding{c.unchecked(t, "cloudformation:DescribeStacks", "give its name with --stack and its region with --region, or deploy one: make deploy")}
 	}
 	switch {
@@ -67,15 +67,15 @@ func checkAPI(f *Facts) []Finding {
 	var out []Finding
 	for _, fn := range Probed() {
 		c := check{"api." + string(fn), f.API.URL}
-		response := f.API.Answers[fn]
-		switch t := response.Trouble; {
+		response := f.API.Probes[fn]
+		switch t := response.Failure; {
 		case t == nil && response.Value == "":
 			out = append(out, c.ok("answers"))
 		case t == nil:
 			out = append(out, c.bad(Fail, fmt.Sprintf("read the log of the function %s", fn), "returns an error: %s", response.Value))
 		case t.Kind == Denied:
 			out = append(out, c.bad(Fail, "allow yourself execute-api:Invoke on the API; with tokens: --auth token --token-file FILE", "denies access: %s", t.Text))
-		case t.Kind == Unasked:
+		case t.Kind == NotLookedUp:
 			out = append(out, c.unchecked(t, "", ""))
 		default:
 			out = append(out, c.bad(Fail, "check the URL and the network", "cannot be reached: %s", t.Text))
@@ -95,13 +95,13 @@ func checkGrowth(f *Facts) Finding {
 	if g.Partial {
 		text = "of the topics that were looked at, " + text
 	}
-	return c.expect(f.API.Growth.Trouble, "execute-api:Invoke", true, Finding{}, text)
+	return c.expect(f.API.Growth.Failure, "execute-api:Invoke", true, Finding{}, text)
 }
 
 func checkInvoke(f *Facts) Finding {
 	c := check{"rights.caller", f.Caller.Value.ARN}
 	denied := c.bad(Fail, "allow yourself execute-api:Invoke on the API", "IAM does not allow you to call the API")
-	return c.expect(f.Invoke.Trouble, "iam:SimulatePrincipalPolicy", f.Invoke.Value, denied, "IAM allows you to call the API")
+	return c.expect(f.Invoke.Failure, "iam:SimulatePrincipalPolicy", f.Invoke.Value, denied, "IAM allows you to call the API")
 }
 
 const fixVersion = "deploy this program's version, or use the program of the deployed version"
@@ -111,10 +111,10 @@ func checkVersion(f *Facts) []Finding {
 	c := check{"version", ""}
 	deployed := f.Stack.Value.Version
 	switch {
-	case f.Stack.Trouble != nil && f.Stack.Trouble.Kind == Absent:
+	case f.Stack.Failure != nil && f.Stack.Failure.Kind == Absent:
 		return append(out, c.bad(Unknown, "see stack", "not checked"))
-	case f.Stack.Trouble != nil:
-		return append(out, c.unchecked(f.Stack.Trouble, "cloudformation:DescribeStacks", ""))
+	case f.Stack.Failure != nil:
+		return append(out, c.unchecked(f.Stack.Failure, "cloudformation:DescribeStacks", ""))
 	case deployed == "" || deployed == "devel" || f.Program == "devel":
 		return append(out, c.bad(Unknown, "build both from a git commit", "deployed version %q, this program %q", deployed, f.Program))
 	case SameVersion(deployed, f.Program):
@@ -125,11 +125,11 @@ func checkVersion(f *Facts) []Finding {
 
 func sameDocument(f *Facts) Finding {
 	c := check{"api.document", f.API.URL}
-	if t := f.API.Same.Trouble; t != nil && t.Kind == Denied {
+	if t := f.API.Same.Failure; t != nil && t.Kind == Denied {
 		return c.bad(Unknown, "see api.leader", "not checked: the API denies access")
 	}
 	differs := c.bad(Warn, fixVersion, "the API differs from the one that this program knows")
-	return c.expect(f.API.Same.Trouble, "execute-api:Invoke", f.API.Same.Value, differs, "the API is the one that this program knows")
+	return c.expect(f.API.Same.Failure, "execute-api:Invoke", f.API.Same.Value, differs, "the API is the one that this program knows")
 }
 
 // shortCommit is the minimum length of the commit hash that git describe prints.

@@ -67,7 +67,7 @@ func (c check) bad(s Status, fix, format string, args ...any) Finding {
 }
 
 // expect returns the finding for a pass-or-fail fact. permission is the IAM action needed to read the fact.
-func (c check) expect(t *Trouble, permission string, passed bool, failure Finding, ok string) Finding {
+func (c check) expect(t *LookupError, permission string, passed bool, failure Finding, ok string) Finding {
 	switch {
 	case t != nil:
 		return c.unchecked(t, permission, "")
@@ -79,13 +79,13 @@ func (c check) expect(t *Trouble, permission string, passed bool, failure Findin
 
 // unchecked returns the finding for a fact that could not be read. If absent is not empty, a missing resource is a
 // failure and absent is its fix. permission is the IAM action needed to read the fact.
-func (c check) unchecked(t *Trouble, permission, absent string) Finding {
+func (c check) unchecked(t *LookupError, permission, absent string) Finding {
 	switch {
 	case t.Kind == Absent && absent != "":
 		return c.bad(Fail, absent, "does not exist")
 	case t.Kind == Denied:
 		return c.bad(Unknown, "allow yourself "+permission, "not checked: permission denied")
-	case t.Kind == Unasked:
+	case t.Kind == NotLookedUp:
 		return c.bad(Unknown, t.Text, "not checked")
 	}
 	return c.bad(Unknown, "run this again; if it fails again, check that AWS can be reached", "not checked: %s", t.Text)

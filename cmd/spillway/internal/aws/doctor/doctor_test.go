@@ -17,7 +17,7 @@ const policy = `{"Version":"2012-10-17","Statement":[{"Action":"s3:*","Condition
 func fact[T any](v T) doctor.Fact[T] { return doctor.Fact[T]{Value: v} }
 
 func trouble[T any](kind doctor.TroubleKind, text string) doctor.Fact[T] {
-	return doctor.Fact[T]{Trouble: &doctor.Trouble{Kind: kind, Text: text}}
+	return doctor.Fact[T]{Failure: &doctor.LookupError{Kind: kind, Text: text}}
 }
 
 // healthy returns the facts of a correct deployment.
@@ -27,7 +27,7 @@ func healthy() *doctor.Facts {
 		Caller: fact(doctor.Caller{Account: "1", ARN: "arn:aws:iam::1:user/u"}),
 		Skew:   fact(2 * time.Second),
 		Stack:  fact(doctor.Stack{Name: "Spillway", Status: "UPDATE_COMPLETE", Version: "v1.2-3-g0123456", Changed: now.Add(-time.Hour)}),
-		API:    doctor.API{URL: "https://x.example", Same: fact(true), Answers: map[doctor.Function]doctor.Fact[string]{}},
+		API:    doctor.API{URL: "https://x.example", Same: fact(true), Probes: map[doctor.Function]doctor.Fact[string]{}},
 
 		TableName: "table", Table: fact(doctor.Table{Keys: "pk:S HASH, sk:S RANGE", Status: "ACTIVE", OnDemand: true, DeletionProtection: true}),
 		TTL: fact("ttl"), Backups: fact(true),
@@ -49,10 +49,10 @@ func healthy() *doctor.Facts {
 				Name: string(fn), State: "ENABLED", Rate: want.Rate, Target: "arn:" + string(fn), Input: `{"source":"aws.scheduler"}`,
 			})
 		} else {
-			f.API.Answers[fn] = fact("")
+			f.API.Probes[fn] = fact("")
 		}
 	}
-	f.API.Answers[doctor.Leader] = fact("")
+	f.API.Probes[doctor.Leader] = fact("")
 	alarms := map[string]doctor.Alarm{}
 	for _, id := range doctor.Alarms() {
 		alarms[id] = doctor.Alarm{Name: id, State: "OK", ActionsOn: true}
@@ -100,14 +100,14 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 		want   string // comma-separated "status check" pairs, in order
 		says   string // in a message or fix
 	}{
-		"no credentials":      {func(f *doctor.Facts) { f.Caller = trouble[doctor.Caller](doctor.Unasked, "set AWS_PROFILE") }, "fail caller", "set AWS_PROFILE"},
+		"no credentials":      {func(f *doctor.Facts) { f.Caller = trouble[doctor.Caller](doctor.NotLookedUp, "set AWS_PROFILE") }, "fail caller", "set AWS_PROFILE"},
 		"expired credentials": {func(f *doctor.Facts) { f.Caller = trouble[doctor.Caller](doctor.Denied, "ExpiredToken") }, "fail caller", "ExpiredToken"},
 		"clock a bit behind":  {func(f *doctor.Facts) { f.Skew = fact(40 * time.Second) }, "warn clock", "40s behind"},
 		"clock ahead":         {func(f *doctor.Facts) { f.Skew = fact(-time.Hour) }, "fail clock", "1h0m0s ahead"},
 		"no clock":            {func(f *doctor.Facts) { f.Skew = trouble[time.Duration](doctor.Failed, "no date") }, "unknown clock", "no date"},
 
 		"no stack":          {func(f *doctor.Facts) { f.Stack = trouble[doctor.Stack](doctor.Absent, "") }, "fail stack, unknown version", "--stack"},
-		"no stack named":    {func(f *doctor.Facts) { f.Stack = trouble[doctor.Stack](doctor.Unasked, "give --stack") }, "unknown stack, unknown version", "give --stack"},
+		"no stack named":    {func(f *doctor.Facts) { f.Stack = trouble[doctor.Stack](doctor.NotLookedUp, "give --stack") }, "unknown stack, unknown version", "give --stack"},
 		"stack changing":    {func(f *doctor.Facts) { f.Stack.Value.Status = "UPDATE_IN_PROGRESS" }, "warn stack", "wait"},
 		"stack failed":      {func(f *doctor.Facts) { f.Stack.Value.Status = "UPDATE_ROLLBACK_COMPLETE" }, "fail stack", "describe-stack-events"},
 		"stack undeletable": {func(f *doctor.Facts) { f.Stack.Value.Status = "DELETE_FAILED" }, "fail stack", "DELETE_FAILED"},
@@ -116,19 +116,19 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 		"growing topics": {func(f *doctor.Facts) {
 			f.API.Growth = fact(doctor.Growth{Topics: 2, Bytes: 3e9, Largest: "orders", Partial: true})
 		}, "", ""},
-		"topics not read":     {func(f *doctor.Facts) { f.API.Growth.Trouble = &doctor.Trouble{Kind: doctor.Denied} }, "unknown topics.retention", "execute-api:Invoke"},
+		"topics not read":     {func(f *doctor.Facts) { f.API.Growth.Failure = &doctor.LookupError{Kind: doctor.Denied} }, "unknown topics.retention", "execute-api:Invoke"},
 		"other API":           {func(f *doctor.Facts) { f.API.Same = fact(false) }, "warn api.document", ""},
-		"function in trouble": {func(f *doctor.Facts) { f.API.Answers[doctor.Consume] = fact("corrupt") }, "fail api.consume", "corrupt"},
+		"function in trouble": {func(f *doctor.Facts) { f.API.Probes[doctor.Consume] = fact("corrupt") }, "fail api.consume", "corrupt"},
 		"API refuses": {func(f *doctor.Facts) {
-			f.API.Answers[doctor.Produce] = trouble[string](doctor.Denied, "Forbidden")
+			f.API.Probes[doctor.Produce] = trouble[string](doctor.Denied, "Forbidden")
 			f.Invoke = fact(false)
 		}, "fail api.produce, fail rights.caller", "execute-api:Invoke"},
-		"API is not there": {func(f *doctor.Facts) { f.API.Answers[doctor.Leader] = trouble[string](doctor.Failed, "no such host") }, "fail api.leader", "no such host"},
+		"API is not there": {func(f *doctor.Facts) { f.API.Probes[doctor.Leader] = trouble[string](doctor.Failed, "no such host") }, "fail api.leader", "no such host"},
 		"no URL": {func(f *doctor.Facts) {
-			for fn := range f.API.Answers {
-				f.API.Answers[fn] = trouble[string](doctor.Unasked, "give --endpoint")
+			for fn := range f.API.Probes {
+				f.API.Probes[fn] = trouble[string](doctor.NotLookedUp, "give --endpoint")
 			}
-			f.API.Same = trouble[bool](doctor.Unasked, "give --endpoint")
+			f.API.Same = trouble[bool](doctor.NotLookedUp, "give --endpoint")
 		}, "unknown api.produce, unknown api.consume, unknown api.leader, unknown api.document", "give --endpoint"},
 
 		"no table":         {func(f *doctor.Facts) { f.Table = trouble[doctor.Table](doctor.Absent, "") }, "fail table", "does not exist"},
@@ -234,14 +234,14 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 func TestNothingIsOKWithoutFacts(t *testing.T) {
 	t.Parallel()
 	f := &doctor.Facts{Now: now}
-	none := &doctor.Trouble{Kind: doctor.Failed, Text: "unplugged"}
-	f.Caller.Trouble, f.Skew.Trouble, f.Stack.Trouble, f.API.Same.Trouble, f.API.Growth.Trouble, f.Table.Trouble, f.Bucket.Trouble = none, none, none, none, none, none, none
-	f.LeaderRan.Trouble, f.Alarms.Trouble, f.Invoke.Trouble = none, none, none
-	f.API.Answers, f.Functions = map[doctor.Function]doctor.Fact[string]{}, map[doctor.Function]doctor.Fact[doctor.Lambda]{}
+	none := &doctor.LookupError{Kind: doctor.Failed, Text: "unplugged"}
+	f.Caller.Failure, f.Skew.Failure, f.Stack.Failure, f.API.Same.Failure, f.API.Growth.Failure, f.Table.Failure, f.Bucket.Failure = none, none, none, none, none, none, none
+	f.LeaderRan.Failure, f.Alarms.Failure, f.Invoke.Failure = none, none, none
+	f.API.Probes, f.Functions = map[doctor.Function]doctor.Fact[string]{}, map[doctor.Function]doctor.Fact[doctor.Lambda]{}
 	f.Schedules, f.Refused = map[doctor.Function]doctor.Fact[doctor.Schedule]{}, map[doctor.Function]doctor.Fact[[]doctor.Permission]{}
 	for _, fn := range doctor.All() {
-		f.API.Answers[fn], f.Functions[fn] = doctor.Fact[string]{Trouble: none}, doctor.Fact[doctor.Lambda]{Trouble: none}
-		f.Schedules[fn], f.Refused[fn] = doctor.Fact[doctor.Schedule]{Trouble: none}, doctor.Fact[[]doctor.Permission]{Trouble: none}
+		f.API.Probes[fn], f.Functions[fn] = doctor.Fact[string]{Failure: none}, doctor.Fact[doctor.Lambda]{Failure: none}
+		f.Schedules[fn], f.Refused[fn] = doctor.Fact[doctor.Schedule]{Failure: none}, doctor.Fact[[]doctor.Permission]{Failure: none}
 	}
 	if list := doctor.Examine(f); slices.ContainsFunc(list, func(f doctor.Finding) bool { return f.Status == doctor.OK }) {
 		t.Errorf("findings = %+v, want none that is OK", list)

@@ -13,21 +13,21 @@ const (
 	Absent
 	// Denied means that the caller lacks permission for the lookup.
 	Denied
-	// Unasked means that the lookup was skipped because an input is missing; Text says which.
-	Unasked
+	// NotLookedUp means that the lookup was skipped because an input is missing; Text says which.
+	NotLookedUp
 )
 
-// Trouble describes why a lookup produced no value.
-type Trouble struct {
+// LookupError describes why a lookup produced no value.
+type LookupError struct {
 	Kind TroubleKind
 	// Text is a one-line description.
 	Text string
 }
 
-// Fact is the result of a lookup. Value is valid if Trouble is nil.
+// Fact is the result of a lookup. Value is valid if Failure is nil.
 type Fact[T any] struct {
 	Value   T
-	Trouble *Trouble
+	Failure *LookupError
 }
 
 // Function names one of the functions of a deployment.
@@ -114,8 +114,8 @@ type API struct {
 	URL string
 	// Same reports whether the API serves the same OpenAPI document as this program.
 	Same Fact[bool]
-	// Answers holds the error that each function returned to its probe; empty if it responded as expected.
-	Answers map[Function]Fact[string]
+	// Probes holds the error that each function returned to its probe; empty if it responded as expected.
+	Probes map[Function]Fact[string]
 	// Growth describes the topics without a retention limit.
 	Growth Fact[Growth]
 }

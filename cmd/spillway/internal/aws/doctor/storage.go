@@ -13,7 +13,7 @@ const tableKeys = "pk:S HASH, sk:S RANGE"
 func checkTable(f *Facts) []Finding {
 	name := f.TableName
 	c := check{"table", name}
-	if t := f.Table.Trouble; t != nil {
+	if t := f.Table.Failure; t != nil {
 		return []Finding{c.unchecked(t, "dynamodb:DescribeTable", "check its name and region; a deleted table can be restored from its backup")}
 	}
 	t := f.Table.Value
@@ -27,7 +27,7 @@ func checkTable(f *Facts) []Finding {
 		billing.expect(nil, "", t.OnDemand, billing.bad(Warn, update("--billing-mode PAY_PER_REQUEST"), "provisioned capacity throttles traffic spikes"), "on demand"),
 		protection.expect(nil, "", t.DeletionProtection, protection.bad(Warn, update("--deletion-protection-enabled"), "deletion protection is off"), "deletion protection is on"),
 		checkTTL(f),
-		recovery.expect(f.Backups.Trouble, "dynamodb:DescribeContinuousBackups", f.Backups.Value, recovery.bad(Warn,
+		recovery.expect(f.Backups.Failure, "dynamodb:DescribeContinuousBackups", f.Backups.Value, recovery.bad(Warn,
 			fmt.Sprintf("aws dynamodb update-continuous-backups --table-name %s --point-in-time-recovery-specification PointInTimeRecoveryEnabled=true", name),
 			"point-in-time recovery is off: data deleted by mistake is lost"), "point-in-time recovery is on"),
 	}
@@ -40,12 +40,12 @@ func checkTTL(f *Facts) Finding {
 	if f.TTL.Value != "" {
 		failure = c.bad(Fail, "turn it off, then run: "+fix, "records expire by the attribute %q, not by ttl", f.TTL.Value)
 	}
-	return c.expect(f.TTL.Trouble, "dynamodb:DescribeTimeToLive", f.TTL.Value == "ttl", failure, "records expire by ttl")
+	return c.expect(f.TTL.Failure, "dynamodb:DescribeTimeToLive", f.TTL.Value == "ttl", failure, "records expire by ttl")
 }
 
 func checkBucket(f *Facts) []Finding {
 	c := check{"bucket", f.BucketName}
-	if t := f.Bucket.Trouble; t != nil {
+	if t := f.Bucket.Failure; t != nil {
 		return []Finding{c.unchecked(t, "s3:ListBucket", "check its name and region; the messages of a deleted bucket are lost")}
 	}
 	public, encryption, tls := check{"bucket.public", f.BucketName}, check{"bucket.encryption", f.BucketName}, check{"bucket.tls", f.BucketName}
@@ -61,12 +61,12 @@ func checkBucket(f *Facts) []Finding {
 	pair := check{"bucket.table", f.BucketName}
 	return []Finding{
 		c.ok("exists"),
-		pair.expect(f.Pair.Trouble, "dynamodb:GetItem, dynamodb:Query and s3:GetObject", f.Pair.Value == "",
+		pair.expect(f.Pair.Failure, "dynamodb:GetItem, dynamodb:Query and s3:GetObject", f.Pair.Value == "",
 			pair.bad(Fail, "use the table and the bucket of one deployment (docs/guides/aws.md, One bucket for each table)", "%s", f.Pair.Value), "belongs to the table"),
-		public.expect(ignoreAbsent(f.Blocked.Trouble), "s3:GetBucketPublicAccessBlock", f.Blocked.Value, open, "public access is blocked"),
-		encryption.expect(ignoreAbsent(f.Encryption.Trouble), "s3:GetEncryptionConfiguration", f.Encryption.Value != "" && !kms, plain, f.Encryption.Value),
-		tls.expect(ignoreAbsent(f.Policy.Trouble), "s3:GetBucketPolicy", deniesPlainHTTP(f.Policy.Value, f.BucketName), allowsHTTP(f, tls), "plain HTTP is denied"),
-		versions.expect(f.Versions.Trouble, "s3:GetBucketVersioning", f.Versions.Value, gone, "deleted objects are kept for a while"),
+		public.expect(ignoreAbsent(f.Blocked.Failure), "s3:GetBucketPublicAccessBlock", f.Blocked.Value, open, "public access is blocked"),
+		encryption.expect(ignoreAbsent(f.Encryption.Failure), "s3:GetEncryptionConfiguration", f.Encryption.Value != "" && !kms, plain, f.Encryption.Value),
+		tls.expect(ignoreAbsent(f.Policy.Failure), "s3:GetBucketPolicy", deniesPlainHTTP(f.Policy.Value, f.BucketName), allowsHTTP(f, tls), "plain HTTP is denied"),
+		versions.expect(f.Versions.Failure, "s3:GetBucketVersioning", f.Versions.Value, gone, "deleted objects are kept for a while"),
 		checkLifecycle(f),
 	}
 }
@@ -88,7 +88,7 @@ func allowsHTTP(f *Facts, c check) Finding {
 }
 
 // ignoreAbsent returns nil for an absent setting, which has its default value.
-func ignoreAbsent(t *Trouble) *Trouble {
+func ignoreAbsent(t *LookupError) *LookupError {
 	if t != nil && t.Kind == Absent {
 		return nil
 	}
@@ -145,7 +145,7 @@ func deniesPlainHTTP(policy, bucket string) bool {
 // that aborts incomplete uploads.
 func checkLifecycle(f *Facts) Finding {
 	c := check{"bucket.lifecycle", f.BucketName}
-	if t := ignoreAbsent(f.Lifecycle.Trouble); t != nil {
+	if t := ignoreAbsent(f.Lifecycle.Failure); t != nil {
 		return c.unchecked(t, "s3:GetLifecycleConfiguration", "")
 	}
 	aborts := false

@@ -11,7 +11,7 @@ func checkFunctions(f *Facts) []Finding {
 	arch, mixed := "", false
 	for _, fn := range All() {
 		out = append(out, checkFunction(f, fn))
-		if l := f.Functions[fn]; l.Trouble == nil {
+		if l := f.Functions[fn]; l.Failure == nil {
 			mixed = mixed || arch != "" && arch != l.Value.Arch
 			arch = l.Value.Arch
 		}
@@ -35,7 +35,7 @@ const invocationsPerSecond = 10
 
 func checkConcurrency(f *Facts) Finding {
 	c, n := check{"functions.concurrency", ""}, f.Concurrency.Value
-	return c.expect(f.Concurrency.Trouble, "lambda:GetAccountSettings", n >= minConcurrency,
+	return c.expect(f.Concurrency.Failure, "lambda:GetAccountSettings", n >= minConcurrency,
 		c.bad(Warn, `raise "Concurrent executions" of AWS Lambda in Service Quotas`,
 			"only %d functions can run at once, and only %d requests a second are served. Each waiting consumer takes a function, and a trigger "+
 				"up to 11 by default; requests beyond that fail with 500 or 503", n, n*invocationsPerSecond),
@@ -50,8 +50,8 @@ func checkFunction(f *Facts, fn Function) Finding {
 	fact := f.Functions[fn]
 	l := fact.Value
 	c := check{"function." + string(fn), l.Name}
-	if fact.Trouble != nil {
-		return c.unchecked(fact.Trouble, "lambda:GetFunctionConfiguration", fixRedeploy)
+	if fact.Failure != nil {
+		return c.unchecked(fact.Failure, "lambda:GetFunctionConfiguration", fixRedeploy)
 	}
 	want := ExpectedOf(fn)
 	switch {
@@ -81,11 +81,11 @@ func checkSchedules(f *Facts) []Finding {
 		fact := f.Schedules[fn]
 		s := fact.Value
 		c := check{"schedule." + string(fn), s.Name}
-		function, known := f.Functions[fn], f.Functions[fn].Trouble == nil
+		function, known := f.Functions[fn], f.Functions[fn].Failure == nil
 		want := ExpectedOf(fn).Rate
 		switch {
-		case fact.Trouble != nil:
-			out = append(out, c.unchecked(fact.Trouble, "scheduler:GetSchedule", fixRedeploy))
+		case fact.Failure != nil:
+			out = append(out, c.unchecked(fact.Failure, "scheduler:GetSchedule", fixRedeploy))
 		case s.State != "ENABLED":
 			out = append(out, c.bad(Fail, "enable it: "+fixRedeploy, "is %s: the %s does not run", strings.ToLower(s.State), fn))
 		case known && s.Target != function.Value.ARN:
@@ -106,8 +106,8 @@ const leaderLate = 5 * time.Minute
 
 func checkLeaderRan(f *Facts) []Finding {
 	c := check{"leader.ran", ""}
-	t := f.LeaderRan.Trouble
-	fresh := f.Stack.Trouble == nil && f.Now.Sub(f.Stack.Value.Changed) < leaderLate
+	t := f.LeaderRan.Failure
+	fresh := f.Stack.Failure == nil && f.Now.Sub(f.Stack.Value.Changed) < leaderLate
 	fix := "see schedule.leader, function.leader and the function's log"
 	switch {
 	case t != nil && t.Kind == Absent:
@@ -127,7 +127,7 @@ func checkLeaderRan(f *Facts) []Finding {
 
 func checkAlarms(f *Facts) []Finding {
 	c := check{"alarms", ""}
-	if t := f.Alarms.Trouble; t != nil {
+	if t := f.Alarms.Failure; t != nil {
 		return []Finding{c.unchecked(t, "cloudwatch:DescribeAlarms", "")}
 	}
 	var missing, silent, on []string
@@ -168,8 +168,8 @@ func checkRights(f *Facts) []Finding {
 		fact := f.Refused[fn]
 		c := check{"rights." + string(fn), f.Functions[fn].Value.Role}
 		switch {
-		case fact.Trouble != nil:
-			out = append(out, c.unchecked(fact.Trouble, "iam:SimulatePrincipalPolicy", ""))
+		case fact.Failure != nil:
+			out = append(out, c.unchecked(fact.Failure, "iam:SimulatePrincipalPolicy", ""))
 		case len(fact.Value) > 0:
 			first := fact.Value[0]
 			more := ""

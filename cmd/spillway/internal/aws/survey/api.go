@@ -19,38 +19,38 @@ const probeTopic = "spillway.doctor.no-such-topic"
 func (s *surveyor) api(ctx context.Context) {
 	f := s.facts
 	s.invoke(ctx)
-	var t *doctor.Trouble
+	var t *doctor.LookupError
 	var c *client.Client
 	switch u, err := url.Parse(f.API.URL); {
 	case f.API.URL == "" && s.place.Emulated:
-		t = unasked("AWS_ENDPOINT_URL names an emulator: give the API's address there with --endpoint")
+		t = notLookedUp("AWS_ENDPOINT_URL names an emulator: give the API's address there with --endpoint")
 	case f.API.URL == "":
-		t = unasked("give the API's URL with --endpoint, or name the stack with --stack")
+		t = notLookedUp("give the API's URL with --endpoint, or name the stack with --stack")
 	case err != nil || u.Host == "":
-		t = unasked("--endpoint is not a URL")
+		t = notLookedUp("--endpoint is not a URL")
 	default:
 		if c, err = s.o.Dial(ctx, f.API.URL); err != nil {
-			t = &doctor.Trouble{Text: oneLine(err)}
+			t = &doctor.LookupError{Text: oneLine(err)}
 		}
 	}
 	if t != nil {
-		f.API.Answers = each(doctor.Probed(), doctor.Fact[string]{Trouble: t})
-		f.API.Same.Trouble, f.API.Growth.Trouble = t, t
+		f.API.Probes = each(doctor.Probed(), doctor.Fact[string]{Failure: t})
+		f.API.Same.Failure, f.API.Growth.Failure = t, t
 		return
 	}
 	defer c.Close()
 	_, leader := c.GetTopic(ctx, probeTopic)
 	_, consume := c.GetSubscription(ctx, probeTopic, "doctor")
 	_, produce := c.Reference(ctx, probeTopic, []client.Reference{{Object: client.Object{Name: "uploads/none"}}}, client.Guard{IdempotencyKey: "spillway-doctor"})
-	f.API.Answers = map[doctor.Function]doctor.Fact[string]{
+	f.API.Probes = map[doctor.Function]doctor.Fact[string]{
 		doctor.Leader: probeResult(leader), doctor.Consume: probeResult(consume), doctor.Produce: probeResult(produce),
 	}
 	f.API.Growth = growthOf(ctx, c)
 	document, err := c.Document(ctx)
-	if f.API.Same.Trouble = probeResult(err).Trouble; err == nil {
+	if f.API.Same.Failure = probeResult(err).Failure; err == nil {
 		f.API.Same.Value = bytes.Equal(document, s.o.Document)
-	} else if f.API.Same.Trouble == nil {
-		f.API.Same.Trouble = &doctor.Trouble{Text: oneLine(err)}
+	} else if f.API.Same.Failure == nil {
+		f.API.Same.Failure = &doctor.LookupError{Text: oneLine(err)}
 	}
 }
 
@@ -76,9 +76,9 @@ func growthOf(ctx context.Context, c *client.Client) (fact doctor.Fact[doctor.Gr
 		switch {
 		case errors.Is(err, client.ErrTopicNotFound): // deleted since it was listed
 		case err != nil:
-			fact.Trouble = probeResult(err).Trouble
-			if fact.Trouble == nil {
-				fact.Trouble = &doctor.Trouble{Text: oneLine(err)}
+			fact.Failure = probeResult(err).Failure
+			if fact.Failure == nil {
+				fact.Failure = &doctor.LookupError{Text: oneLine(err)}
 			}
 			return fact
 		case topic.Unbounded && topic.Messages.Bytes > 0:
@@ -98,11 +98,11 @@ func probeResult(err error) (fact doctor.Fact[string]) {
 	switch {
 	case err == nil, errors.Is(err, client.ErrTopicNotFound), errors.Is(err, client.ErrSubscriptionNotFound):
 	case queue.Is(err, queue.KindDenied):
-		fact.Trouble = &doctor.Trouble{Kind: doctor.Denied, Text: oneLine(err)}
+		fact.Failure = &doctor.LookupError{Kind: doctor.Denied, Text: oneLine(err)}
 	case errors.As(err, &api) && api.RequestID != "":
 		fact.Value = oneLine(err)
 	default:
-		fact.Trouble = &doctor.Trouble{Text: oneLine(err)}
+		fact.Failure = &doctor.LookupError{Text: oneLine(err)}
 	}
 	return fact
 }

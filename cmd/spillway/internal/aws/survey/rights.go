@@ -17,8 +17,8 @@ func (s *surveyor) rights(ctx context.Context) {
 	s.facts.Refused = map[doctor.Function]doctor.Fact[[]doctor.Permission]{}
 	for _, fn := range doctor.All() {
 		fact := s.facts.Functions[fn]
-		if fact.Trouble != nil {
-			s.facts.Refused[fn] = doctor.Fact[[]doctor.Permission]{Trouble: unasked("see function." + string(fn))}
+		if fact.Failure != nil {
+			s.facts.Refused[fn] = doctor.Fact[[]doctor.Permission]{Failure: notLookedUp("see function." + string(fn))}
 			continue
 		}
 		s.facts.Refused[fn] = s.missingPermissions(ctx, fn, &fact.Value)
@@ -30,7 +30,7 @@ func (s *surveyor) missingPermissions(ctx context.Context, fn doctor.Function, l
 		resource := s.resourceOf(right.On, l)
 		allowed, err := s.simulate(ctx, l.Role, right.Actions, resource)
 		if err != nil {
-			return doctor.Fact[[]doctor.Permission]{Trouble: troubleOf(err)}
+			return doctor.Fact[[]doctor.Permission]{Failure: lookupErrorOf(err)}
 		}
 		for _, action := range right.Actions {
 			if !allowed[strings.ToLower(action)] {
@@ -90,12 +90,12 @@ func (s *surveyor) invoke(ctx context.Context) {
 	fact := &s.facts.Invoke
 	api, t := s.resource("AWS::ApiGatewayV2::Api", "Api")
 	if t != nil {
-		fact.Trouble = t
+		fact.Failure = t
 		return
 	}
 	caller, err := arn.Parse(s.facts.Caller.Value.ARN)
 	if err != nil {
-		fact.Trouble = &doctor.Trouble{Text: "your ARN cannot be read"}
+		fact.Failure = &doctor.LookupError{Text: "your ARN cannot be read"}
 		return
 	}
 	if caller.Resource == "root" {
@@ -109,7 +109,7 @@ func (s *surveyor) invoke(ctx context.Context) {
 		name, _, _ := strings.Cut(rest, "/")
 		role, err := s.iam.GetRole(ctx, &iam.GetRoleInput{RoleName: &name})
 		if err != nil {
-			fact.Trouble = troubleOf(err)
+			fact.Failure = lookupErrorOf(err)
 			return
 		}
 		principal = aws.ToString(role.Role.Arn)
@@ -120,7 +120,7 @@ func (s *surveyor) invoke(ctx context.Context) {
 	}
 	allowed, err := s.simulate(ctx, principal, []string{action}, resource.String())
 	if err != nil {
-		fact.Trouble = troubleOf(err)
+		fact.Failure = lookupErrorOf(err)
 		return
 	}
 	fact.Value = allowed[strings.ToLower(action)]

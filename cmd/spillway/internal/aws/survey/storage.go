@@ -20,7 +20,7 @@ import (
 func (s *surveyor) table(ctx context.Context) {
 	f := s.facts
 	if f.TableName == "" {
-		f.Table.Trouble = unasked("name the table with --table, or the stack with --stack")
+		f.Table.Failure = notLookedUp("name the table with --table, or the stack with --stack")
 		return
 	}
 	table, err := s.dynamodb.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: &f.TableName})
@@ -65,7 +65,7 @@ func tableOf(d *dynamotypes.TableDescription) doctor.Table {
 func (s *surveyor) bucket(ctx context.Context) {
 	f := s.facts
 	if f.BucketName == "" {
-		f.Bucket.Trouble = unasked("name the bucket with --bucket, or the stack with --stack")
+		f.Bucket.Failure = notLookedUp("name the bucket with --bucket, or the stack with --stack")
 		return
 	}
 	name := &f.BucketName
@@ -131,7 +131,7 @@ func rulesOf(list []s3types.LifecycleRule) []doctor.Rule {
 func (s *surveyor) bucketOwnership(ctx context.Context) {
 	f := s.facts
 	if f.TableName == "" || f.BucketName == "" {
-		f.Pair.Trouble = unasked("name both with --table and --bucket, or the stack with --stack")
+		f.Pair.Failure = notLookedUp("name both with --table and --bucket, or the stack with --stack")
 		return
 	}
 	stores, err := cloud.New(s.cfg, cloud.Config{Table: f.TableName, Bucket: f.BucketName})

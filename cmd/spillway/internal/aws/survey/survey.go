@@ -1,7 +1,7 @@
 // Package survey collects the facts about an AWS deployment that package doctor evaluates.
 //
 // It only reads, and never waits for a change. Each fact is looked up separately, so that one failure does not hide
-// other facts; independent lookups run concurrently. The text of a doctor.Trouble is one line without request IDs.
+// other facts; independent lookups run concurrently. The text of a doctor.Failure is one line without request IDs.
 package survey
 
 import (
@@ -72,7 +72,7 @@ type surveyor struct {
 	scheduler      *scheduler.Client
 }
 
-// Survey collects the facts. It never fails: a failed lookup is recorded in the fact's Trouble.
+// Survey collects the facts. It never fails: a failed lookup is recorded in the fact's Failure.
 func Survey(ctx context.Context, cfg aws.Config, p Place, o Options) *doctor.Facts {
 	s := &surveyor{
 		o: o, place: p, cfg: cfg,
@@ -90,7 +90,7 @@ func Survey(ctx context.Context, cfg aws.Config, p Place, o Options) *doctor.Fac
 		scheduler:      scheduler.NewFromConfig(cfg),
 	}
 	s.whoAmI(ctx)
-	if s.facts.Caller.Trouble != nil {
+	if s.facts.Caller.Failure != nil {
 		// Every other call would fail for the same reason, only slowly.
 		s.skipRemaining()
 		return s.facts
@@ -106,14 +106,14 @@ func Survey(ctx context.Context, cfg aws.Config, p Place, o Options) *doctor.Fac
 
 // skipRemaining marks the facts other than the caller as not looked up.
 func (s *surveyor) skipRemaining() {
-	t := unasked("see caller")
+	t := notLookedUp("see caller")
 	f := s.facts
-	f.Skew.Trouble, f.Stack.Trouble, f.API.Same.Trouble, f.API.Growth.Trouble, f.Table.Trouble, f.Bucket.Trouble = t, t, t, t, t, t
-	f.LeaderRan.Trouble, f.Alarms.Trouble, f.Invoke.Trouble, f.Concurrency.Trouble = t, t, t, t
-	f.API.Answers = each(doctor.Probed(), doctor.Fact[string]{Trouble: t})
-	f.Functions = each(doctor.All(), doctor.Fact[doctor.Lambda]{Trouble: t})
-	f.Schedules = each(doctor.Scheduled(), doctor.Fact[doctor.Schedule]{Trouble: t})
-	f.Refused = each(doctor.All(), doctor.Fact[[]doctor.Permission]{Trouble: t})
+	f.Skew.Failure, f.Stack.Failure, f.API.Same.Failure, f.API.Growth.Failure, f.Table.Failure, f.Bucket.Failure = t, t, t, t, t, t
+	f.LeaderRan.Failure, f.Alarms.Failure, f.Invoke.Failure, f.Concurrency.Failure = t, t, t, t
+	f.API.Probes = each(doctor.Probed(), doctor.Fact[string]{Failure: t})
+	f.Functions = each(doctor.All(), doctor.Fact[doctor.Lambda]{Failure: t})
+	f.Schedules = each(doctor.Scheduled(), doctor.Fact[doctor.Schedule]{Failure: t})
+	f.Refused = each(doctor.All(), doctor.Fact[[]doctor.Permission]{Failure: t})
 }
 
 func each[T any](list []doctor.Function, v T) map[doctor.Function]T {
@@ -127,11 +127,11 @@ func each[T any](list []doctor.Function, v T) map[doctor.Function]T {
 func (s *surveyor) whoAmI(ctx context.Context) {
 	out, err := sts.NewFromConfig(s.cfg).GetCallerIdentity(ctx, nil)
 	if err != nil {
-		t := troubleOf(err)
-		s.facts.Caller.Trouble = t
+		t := lookupErrorOf(err)
+		s.facts.Caller.Failure = t
 		var e smithy.APIError
 		if !errors.As(err, &e) && strings.Contains(err.Error(), "get identity") {
-			t.Kind = doctor.Unasked
+			t.Kind = doctor.NotLookedUp
 			t.Text = "set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or run: aws configure (or: aws sso login)"
 		}
 		return
@@ -141,7 +141,7 @@ func (s *surveyor) whoAmI(ctx context.Context) {
 		got, _ := awsmiddleware.GetResponseAt(out.ResultMetadata)
 		s.facts.Skew.Value = at.Sub(got)
 	} else {
-		s.facts.Skew.Trouble = &doctor.Trouble{Text: "the answer has no date"}
+		s.facts.Skew.Failure = &doctor.LookupError{Text: "the response has no Date header"}
 	}
 }
 
@@ -151,7 +151,7 @@ var suffix = regexp.MustCompile(`[0-9A-F]{8}$`)
 func (s *surveyor) stack(ctx context.Context) {
 	f := s.facts
 	if s.place.Stack == "" {
-		f.Stack.Trouble = unasked("name the stack with --stack")
+		f.Stack.Failure = notLookedUp("name the stack with --stack")
 		return
 	}
 	f.Stack.Value.Name = s.place.Stack
@@ -160,7 +160,7 @@ func (s *surveyor) stack(ctx context.Context) {
 		err = errAbsent
 	}
 	if err != nil {
-		f.Stack.Trouble = troubleOf(err)
+		f.Stack.Failure = lookupErrorOf(err)
 		return
 	}
 	stack := &out.Stacks[0]
@@ -184,7 +184,7 @@ func (s *surveyor) stack(ctx context.Context) {
 	for pages.HasMorePages() {
 		page, err := pages.NextPage(ctx)
 		if err != nil {
-			f.Stack.Trouble = troubleOf(err)
+			f.Stack.Failure = lookupErrorOf(err)
 			return
 		}
 		for _, r := range page.StackResourceSummaries {
@@ -196,25 +196,25 @@ func (s *surveyor) stack(ctx context.Context) {
 
 // resource returns the physical ID of the stack resource of a type whose logical ID ends in end. Enclosing constructs
 // add a prefix to the ID.
-func (s *surveyor) resource(kind, end string) (physical string, t *doctor.Trouble) {
-	if st := s.facts.Stack.Trouble; st != nil {
-		if st.Kind == doctor.Unasked {
+func (s *surveyor) resource(kind, end string) (physical string, t *doctor.LookupError) {
+	if st := s.facts.Stack.Failure; st != nil {
+		if st.Kind == doctor.NotLookedUp {
 			return "", st
 		}
-		return "", unasked("see stack")
+		return "", notLookedUp("see stack")
 	}
 	for id, physical := range s.resources {
 		if strings.HasPrefix(id, kind+" ") && strings.HasSuffix(id, end) {
 			return physical, nil
 		}
 	}
-	return "", &doctor.Trouble{Kind: doctor.Absent, Text: "the stack has none"}
+	return "", &doctor.LookupError{Kind: doctor.Absent, Text: "the stack has none"}
 }
 
 var errAbsent = errors.New("there is none")
 
-func unasked(text string) *doctor.Trouble {
-	return &doctor.Trouble{Kind: doctor.Unasked, Text: text}
+func notLookedUp(text string) *doctor.LookupError {
+	return &doctor.LookupError{Kind: doctor.NotLookedUp, Text: text}
 }
 
 // absentCodes matches the error codes for a missing resource. CloudFormation reports only ValidationError.
@@ -223,9 +223,9 @@ var absentCodes = regexp.MustCompile(`NotFound|NoSuch|^ValidationError$|^404$`)
 // deniedCodes matches the error codes for a missing permission.
 var deniedCodes = regexp.MustCompile(`AccessDenied|Unauthorized|NotAuthorized|Forbidden|^403$`)
 
-// troubleOf classifies an error.
-func troubleOf(err error) *doctor.Trouble {
-	t := &doctor.Trouble{Text: strings.Join(strings.Fields(err.Error()), " ")}
+// lookupErrorOf classifies an error.
+func lookupErrorOf(err error) *doctor.LookupError {
+	t := &doctor.LookupError{Text: strings.Join(strings.Fields(err.Error()), " ")}
 	var e smithy.APIError
 	var status *awshttp.ResponseError
 	code := ""
@@ -252,7 +252,7 @@ func troubleOf(err error) *doctor.Trouble {
 // factOf converts the result of an AWS call into a fact, using read to extract the value.
 func factOf[Out, T any](out Out, err error, read func(Out) T) doctor.Fact[T] {
 	if err != nil {
-		return doctor.Fact[T]{Trouble: troubleOf(err)}
+		return doctor.Fact[T]{Failure: lookupErrorOf(err)}
 	}
 	return doctor.Fact[T]{Value: read(out)}
 }

@@ -84,7 +84,7 @@ func TestDeniedLookupsAreUnknown(t *testing.T) {
 	if got["caller"] != doctor.OK || got["clock"] != doctor.OK || got["api.leader"] != doctor.Fail {
 		t.Errorf("statuses = %v, want caller and clock ok, and api.leader fail", got)
 	}
-	for _, tr := range []*doctor.Trouble{f.Stack.Trouble, f.Table.Trouble, f.TTL.Trouble, f.Bucket.Trouble, f.Blocked.Trouble, f.Policy.Trouble} {
+	for _, tr := range []*doctor.LookupError{f.Stack.Failure, f.Table.Failure, f.TTL.Failure, f.Bucket.Failure, f.Blocked.Failure, f.Policy.Failure} {
 		if tr == nil || tr.Kind != doctor.Denied {
 			t.Errorf("trouble = %+v, want Denied", tr)
 		}
@@ -116,7 +116,7 @@ func TestFailedLookupsAreUnknown(t *testing.T) {
 func TestClockSkewIsMeasured(t *testing.T) {
 	t.Parallel()
 	f := survey.Survey(t.Context(), rejecting(t, http.StatusForbidden, "AccessDenied", 3*time.Hour), place, options())
-	if off := (f.Skew.Value - 3*time.Hour).Abs(); f.Skew.Trouble != nil || off > time.Minute {
+	if off := (f.Skew.Value - 3*time.Hour).Abs(); f.Skew.Failure != nil || off > time.Minute {
 		t.Errorf("skew = %+v, want about 3h", f.Skew)
 	}
 }
@@ -148,8 +148,8 @@ func TestStackURLIsIgnoredWithEmulator(t *testing.T) {
 	p := place
 	p.URL, p.Emulated = "", true
 	f := survey.Survey(t.Context(), rejecting(t, http.StatusForbidden, "AccessDenied", 0), p, o)
-	if tr := f.API.Answers[doctor.Leader].Trouble; tr == nil || tr.Kind != doctor.Unasked || !strings.Contains(tr.Text, "--endpoint") {
-		t.Errorf("trouble = %+v, want Unasked with a hint about --endpoint", tr)
+	if tr := f.API.Probes[doctor.Leader].Failure; tr == nil || tr.Kind != doctor.NotLookedUp || !strings.Contains(tr.Text, "--endpoint") {
+		t.Errorf("failure = %+v, want NotLookedUp with a hint about --endpoint", tr)
 	}
 }
 
@@ -189,7 +189,7 @@ func TestGrowth(t *testing.T) {
 	o := options()
 	o.Dial = dial
 	f := survey.Survey(t.Context(), rejecting(t, http.StatusForbidden, "AccessDenied", 0), place, o)
-	if want := (doctor.Growth{Topics: 2, Bytes: 30, Largest: "b"}); f.API.Growth.Value != want || f.API.Growth.Trouble != nil {
+	if want := (doctor.Growth{Topics: 2, Bytes: 30, Largest: "b"}); f.API.Growth.Value != want || f.API.Growth.Failure != nil {
 		t.Errorf("%+v, want %+v", f.API.Growth, want)
 	}
 }

@@ -24,7 +24,7 @@ func (s *surveyor) functions(ctx context.Context) {
 	for _, fn := range doctor.All() {
 		name, t := s.resource("AWS::Lambda::Function", id(fn))
 		if t != nil {
-			f.Functions[fn] = doctor.Fact[doctor.Lambda]{Trouble: t}
+			f.Functions[fn] = doctor.Fact[doctor.Lambda]{Failure: t}
 			continue
 		}
 		out, err := s.lambda.GetFunctionConfiguration(ctx, &lambda.GetFunctionConfigurationInput{FunctionName: &name})
@@ -68,8 +68,8 @@ const maxLogPages = 20
 func (s *surveyor) leaderRan(ctx context.Context) {
 	fact := &s.facts.LeaderRan
 	leader := s.facts.Functions[doctor.Leader]
-	if t := leader.Trouble; t != nil {
-		fact.Trouble = unasked("see function.leader")
+	if t := leader.Failure; t != nil {
+		fact.Failure = notLookedUp("see function.leader")
 		return
 	}
 	pages := cloudwatchlogs.NewFilterLogEventsPaginator(s.logs, &cloudwatchlogs.FilterLogEventsInput{
@@ -79,13 +79,13 @@ func (s *surveyor) leaderRan(ctx context.Context) {
 	for n := 0; pages.HasMorePages(); n++ {
 		if n == maxLogPages {
 			if fact.Value.IsZero() {
-				fact.Trouble = &doctor.Trouble{Text: "the leader's log is too long to look through"}
+				fact.Failure = &doctor.LookupError{Text: "the leader's log is too long to look through"}
 			}
 			return
 		}
 		page, err := pages.NextPage(ctx)
 		if err != nil {
-			fact.Trouble = troubleOf(err)
+			fact.Failure = lookupErrorOf(err)
 			return
 		}
 		for _, e := range page.Events {
@@ -103,7 +103,7 @@ func (s *surveyor) schedules(ctx context.Context) {
 	for _, fn := range doctor.Scheduled() {
 		name, t := s.resource("AWS::Scheduler::Schedule", id(fn)+"Schedule")
 		if t != nil {
-			f.Schedules[fn] = doctor.Fact[doctor.Schedule]{Trouble: t}
+			f.Schedules[fn] = doctor.Fact[doctor.Schedule]{Failure: t}
 			continue
 		}
 		// CloudFormation may prefix the physical ID with the schedule group.
@@ -132,7 +132,7 @@ func (s *surveyor) alarms(ctx context.Context) {
 			ids[name] = want
 			names = append(names, name)
 		case t.Kind != doctor.Absent:
-			fact.Trouble = t
+			fact.Failure = t
 			return
 		}
 	}
@@ -144,7 +144,7 @@ func (s *surveyor) alarms(ctx context.Context) {
 	for pages.HasMorePages() {
 		page, err := pages.NextPage(ctx)
 		if err != nil {
-			fact.Trouble = troubleOf(err)
+			fact.Failure = lookupErrorOf(err)
 			return
 		}
 		for i := range page.MetricAlarms {
