@@ -68,7 +68,7 @@ func TestResponsesAreClassified(t *testing.T) {
 	_, idle := c.Call(ctx, "idle", nil)
 	for want, err := range map[string]error{
 		"Lambda responded with 502 ResourceNotReadyException":     idle,
-		"the function failed: KeyError":                    raised,
+		"the function failed: KeyError":                           raised,
 		"Lambda responded with 403 Forbidden: no RequestResponse": denied,
 		"Lambda responded with 403 Forbidden: no Event":           c.Send(ctx, "denied", nil),
 		"Lambda responded with 403 Forbidden: no DryRun":          c.DryRun(ctx, "denied"),
