@@ -58,6 +58,7 @@ type Options struct {
 	Logger *slog.Logger
 	// OnWarning is called with the warning of a successful response, for example that the server's configuration file
 	// will undo the change, and once per topic with each of Result.Warnings. By default the warning goes to Logger.
+	// Several goroutines may call it at the same time.
 	OnWarning func(text string)
 	// Tracer, if set, records a span for each message that is sent or passed to a Consumer's handler. See package oteltrace.
 	Tracer Tracer

@@ -14,6 +14,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 	"unicode/utf8"
 )
@@ -46,21 +47,27 @@ func Line(s string) string { return strings.Map(filterInLine, s) }
 // Text filters multi-line text.
 func Text(s string) string { return strings.Map(filterInText, s) }
 
-// Filter returns a writer that applies Text before writing to w. Each write must end on a character boundary.
-func Filter(w io.Writer) io.Writer { return textWriter{w} }
+// Filter returns a writer that applies Text before writing to w. Each write must end on a character boundary. The
+// writer is safe for concurrent use, even if w is not.
+func Filter(w io.Writer) io.Writer { return &textWriter{to: w} }
 
 // Unfiltered returns the writer behind a Filter, or else w itself.
 func Unfiltered(w io.Writer) io.Writer {
-	if filtered, ok := w.(textWriter); ok {
+	if filtered, ok := w.(*textWriter); ok {
 		return filtered.to
 	}
 	return w
 }
 
-type textWriter struct{ to io.Writer }
+type textWriter struct {
+	mu sync.Mutex // serializes writes
+	to io.Writer
+}
 
 // Write implements io.Writer.
-func (w textWriter) Write(p []byte) (int, error) {
+func (w *textWriter) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	if _, err := w.to.Write(bytes.Map(filterInText, p)); err != nil {
 		return 0, err
 	}

@@ -1,9 +1,11 @@
 package terminal_test
 
 import (
+	"bytes"
 	"encoding/json"
 	"io"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
@@ -35,5 +37,24 @@ func TestJSONKeepsItsValue(t *testing.T) {
 	var decoded string
 	if err := json.Unmarshal([]byte(written.String()), &decoded); err != nil || decoded != value || terminal.Text(written.String()) != written.String() {
 		t.Errorf("%q decodes to %q: %v", written.String(), decoded, err)
+	}
+}
+
+// The command line prints notices from several goroutines, such as the lanes of a producer.
+func TestFilterSerializesConcurrentWrites(t *testing.T) {
+	const writers, lines, line = 8, 1000, "a notice\n"
+	var written bytes.Buffer
+	w := terminal.Filter(&written)
+	var wg sync.WaitGroup
+	for range writers {
+		wg.Go(func() {
+			for range lines {
+				_, _ = io.WriteString(w, line)
+			}
+		})
+	}
+	wg.Wait()
+	if got := strings.Count(written.String(), line); got != writers*lines {
+		t.Errorf("got %d whole lines, want %d", got, writers*lines)
 	}
 }
