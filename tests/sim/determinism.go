@@ -13,6 +13,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/petermattis/goid"
+
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -27,18 +29,19 @@ import (
 // randomizes the order of runnable goroutines, so run TestSameSeedSameHistory with -race to find a missing call.
 type runToken struct {
 	mu       sync.Mutex // guards the fields below
-	holder   string
+	holder   int64      // a goroutine ID
 	waiting  []*tokenWaiter
 	released bool
 }
 
 type tokenWaiter struct {
-	label, id string
-	granted   chan struct{}
+	label   string
+	id      int64
+	granted chan struct{}
 }
 
 // wait blocks until the calling goroutine holds the token.
-func (b *runToken) wait(label, id string) {
+func (b *runToken) wait(label string, id int64) {
 	if label == scheduler {
 		return
 	}
@@ -54,7 +57,7 @@ func (b *runToken) wait(label, id string) {
 }
 
 // grant makes a goroutine the holder.
-func (b *runToken) grant(id string) {
+func (b *runToken) grant(id int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.holder = id
@@ -69,7 +72,7 @@ func (b *runToken) grantNext() bool {
 		return false
 	}
 	slices.SortFunc(b.waiting, func(a, o *tokenWaiter) int {
-		return cmp.Or(cmp.Compare(a.label, o.label), cmp.Compare(len(a.id), len(o.id)), cmp.Compare(a.id, o.id))
+		return cmp.Or(cmp.Compare(a.label, o.label), cmp.Compare(a.id, o.id))
 	})
 	w := b.waiting[0]
 	b.waiting = b.waiting[1:]
@@ -148,14 +151,14 @@ type idSource struct {
 	token *runToken
 
 	mu      sync.Mutex // guards the fields below
-	labels  map[string]string
+	labels  map[int64]string
 	streams map[string]*rand.Rand
 	// unowned counts draws by goroutines that belong to no op. The seed does not determine their order.
 	unowned int
 }
 
 func newIDSource(seed uint64, b *runToken) *idSource {
-	return &idSource{seed: seed, token: b, labels: make(map[string]string), streams: make(map[string]*rand.Rand)}
+	return &idSource{seed: seed, token: b, labels: make(map[int64]string), streams: make(map[string]*rand.Rand)}
 }
 
 var _ io.Reader = (*idSource)(nil)
@@ -182,9 +185,10 @@ func (s *idSource) Read(b []byte) (int, error) {
 
 func (s *idSource) ids() *queue.IDs { return queue.NewIDs(s) }
 
-// register assigns the calling goroutine to the op with the given label, and returns the goroutine's ID.
-func (s *idSource) register(label string) string {
-	id, _ := goroutine(false)
+// register assigns the calling goroutine to the op with the given label, and returns the goroutine's ID. A process never
+// reuses a goroutine ID.
+func (s *idSource) register(label string) int64 {
+	id := goid.Get()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.labels[id] = label
@@ -192,43 +196,31 @@ func (s *idSource) register(label string) string {
 }
 
 // lookup returns the op label and the ID of the calling goroutine.
-func (s *idSource) lookup() (label, id string) {
-	id, _ = goroutine(false)
-	s.mu.Lock()
-	label, ok := s.labels[id]
-	s.mu.Unlock()
-	if ok {
-		return label, id
-	}
-	_, parent := goroutine(true)
+func (s *idSource) lookup() (label string, id int64) {
+	id = goid.Get()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	label = s.labels[parent]
-	s.labels[id] = label
+	label, ok := s.labels[id]
+	if !ok {
+		label = s.labels[parentGoroutine()]
+		s.labels[id] = label
+	}
 	return label, id
 }
 
-// goroutine returns the ID of the calling goroutine and, if creator is set, that of its parent. It parses a stack
-// trace, the only place that exposes them. A process never reuses a goroutine ID.
-func goroutine(creator bool) (id, parent string) {
-	size := 64
-	if creator {
-		size = 64 << 10
+// parentGoroutine returns the ID of the goroutine that started the calling one, or 0 if there is none. Only a stack trace
+// exposes it, which is too slow to take on every call.
+func parentGoroutine() int64 {
+	const marker = " in goroutine "
+	trace := make([]byte, 64<<10)
+	trace = trace[:runtime.Stack(trace, false)]
+	at := bytes.LastIndex(trace, []byte(marker))
+	if at < 0 {
+		return 0
 	}
-	buf := make([]byte, size)
-	buf = buf[:runtime.Stack(buf, false)]
-	id = firstWord(bytes.TrimPrefix(buf, []byte("goroutine ")))
-	if at := bytes.LastIndex(buf, []byte(" in goroutine ")); at >= 0 {
-		parent = firstWord(buf[at+len(" in goroutine "):])
-	}
-	return id, parent
-}
-
-func firstWord(b []byte) string {
-	if i := bytes.IndexAny(b, " \n"); i >= 0 {
-		b = b[:i]
-	}
-	return string(b)
+	digits, _, _ := bytes.Cut(trace[at+len(marker):], []byte("\n"))
+	id, _ := strconv.ParseInt(string(digits), 10, 64)
+	return id
 }
 
 func hash(parts ...string) uint64 {

@@ -45,3 +45,18 @@ func TestSimultaneousFailuresDoNotDeadlock(t *testing.T) {
 		}
 	})
 }
+
+// The ID of a goroutine comes from the runtime's internal structure, and that of its parent from a stack trace. This test
+// fails if a new version of Go changes either.
+func TestChildGoroutineBelongsToTheOpOfItsParent(t *testing.T) {
+	ids := newIDSource(1, &runToken{})
+	parent := ids.register("op")
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if label, child := ids.lookup(); label != "op" || child == parent {
+			t.Errorf("got the label %q and the ID %d, want the label op and another ID than %d", label, child, parent)
+		}
+	}()
+	<-done
+}

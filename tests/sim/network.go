@@ -39,7 +39,7 @@ type request struct {
 	detail string
 	nth    int
 	// goroutine is the ID of the calling goroutine.
-	goroutine string
+	goroutine int64
 	write     bool
 	// noResend means that a store's client never resends the request, or that the store would recognize the copy.
 	noResend bool
@@ -66,7 +66,7 @@ type request struct {
 func (r *request) compare(o *request) int {
 	return cmp.Or(
 		cmp.Compare(r.label, o.label), cmp.Compare(r.name, o.name), cmp.Compare(r.key, o.key),
-		cmp.Compare(r.detail, o.detail), cmp.Compare(len(r.goroutine), len(o.goroutine)), cmp.Compare(r.goroutine, o.goroutine),
+		cmp.Compare(r.detail, o.detail), cmp.Compare(r.goroutine, o.goroutine),
 	)
 }
 
