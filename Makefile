@@ -136,7 +136,7 @@ clean: ## remove build output, but keep the installed tools
 
 .PHONY: race
 race: ## run the tests of test-all under the race detector, except RACELESS and RACELESS_TESTS
-	@GORACE=atexit_sleep_ms=10 go test -race -skip '$(RACELESS_TESTS)' $(TESTFLAGS) $$(go list ./... | grep -vE '$(NODE_PACKAGES)|$(RACELESS)')
+	@CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 go test -race -skip '$(RACELESS_TESTS)' $(TESTFLAGS) $$(go list ./... | grep -vE '$(NODE_PACKAGES)|$(RACELESS)')
 
 .PHONY: compat
 compat: tools-oasdiff need-node ## check the APIs, SDKs, command line, settings and metrics against their baselines
@@ -261,7 +261,7 @@ test-bench: need-node ## test the bench module, with a short run of Spillway, it
 
 .PHONY: race-all
 race-all: ## run the race detector also on the simulator and the exhaustive tests
-	@GORACE=atexit_sleep_ms=10 go test -race -timeout 2h $(TESTFLAGS) $$(go list ./... | grep -vE '$(NODE_PACKAGES)|$(NEVER_RACE)')
+	@CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 go test -race -timeout 2h $(TESTFLAGS) $$(go list ./... | grep -vE '$(NODE_PACKAGES)|$(NEVER_RACE)')
 
 .PHONY: sim
 sim: ## run every workload of the simulator on fresh seeds (SIM_SEEDS, SIM_FIRST); a failure prints its seed

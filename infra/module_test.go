@@ -38,7 +38,7 @@ func TestOtherModule(t *testing.T) {
 	}
 	out := filepath.Join(dir, "out")
 	for _, args := range [][]string{
-		{"run", "github.com/spillway-mq/spillway/tools/functions", "-starts", "0", "-arch", runtime.GOARCH},
+		{"run", "github.com/spillway-mq/spillway/tools/functions", "-zip=false", "-starts", "0", "-arch", runtime.GOARCH},
 		{"run", "."},
 	} {
 		cmd := exec.CommandContext(t.Context(), "go", args...)

@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -22,6 +23,15 @@ import (
 type deployer struct {
 	*endpoint
 	root, dir string
+	// validatesTemplate runs the CDK's check of the template, which takes three times the CPU of the rest of a synthesis.
+	validatesTemplate bool
+}
+
+// validating returns a deployer that has the CDK check the template. Once for each form of the stack is enough.
+func (w *deployer) validating() *deployer {
+	c := *w
+	c.validatesTemplate = true
+	return &c
 }
 
 // newDeployer builds the functions for this machine and bootstraps the account.
@@ -32,7 +42,7 @@ func newDeployer(t *testing.T) *deployer {
 		t.Fatal(err)
 	}
 	w := &deployer{endpoint: newEndpoint(t), root: root, dir: t.TempDir()}
-	w.command(t, 5*time.Minute, "go", "run", "./tools/functions", "-arch", runtime.GOARCH, "-starts", "0", "-out", w.code())
+	w.command(t, 5*time.Minute, "go", "run", "./tools/functions", "-arch", runtime.GOARCH, "-zip=false", "-starts", "0", "-out", w.code())
 	// This runs the CDK app, which needs the built functions.
 	w.command(t, deployTimeout, filepath.Join(root, "tools", "cdk"), "bootstrap", "aws://"+account+"/"+region, "-c", "code="+w.code())
 	return w
@@ -59,7 +69,7 @@ func (w *deployer) attempt(t *testing.T, patience time.Duration, name string, ar
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Dir, cmd.Env = w.root, w.environment()
+	cmd.Dir, cmd.Env = w.root, append(w.environment(), "CDK_VALIDATION="+strconv.FormatBool(w.validatesTemplate))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	var output bytes.Buffer

@@ -14,7 +14,7 @@ import (
 func TestDeployed(t *testing.T) {
 	w := newDeployer(t)
 	keys := w.sqsKeys(t)
-	one := w.deploy(t, "SpillwayOne", fastCompaction, declaredTrigger("SpillwayOne"), keys)
+	one := w.validating().deploy(t, "SpillwayOne", fastCompaction, declaredTrigger("SpillwayOne"), keys)
 	one.speedUpSchedule(t, one.stack, "Leader", "rate(1 minute)")
 	one.speedUpSchedule(t, one.stack, "Compactor", "rate(5 minutes)")
 	testAPI(t, w, one)
@@ -36,7 +36,7 @@ func TestDeployed(t *testing.T) {
 	t.Run("the doctor", func(t *testing.T) { doctor(t, p, one) })
 	t.Run("a checked configuration", func(t *testing.T) { checkedConfiguration(t, p, one) })
 
-	two := w.deploy(t, "SpillwayTwo", "preset=lean", declaredTrigger("SpillwayTwo"), keys)
+	two := w.validating().deploy(t, "SpillwayTwo", "preset=lean", declaredTrigger("SpillwayTwo"), keys)
 	t.Run("lean", func(t *testing.T) { lean(t, w, p.with("SPILLWAY_ENDPOINT="+two.api), two) })
 	t.Run("side by side", func(t *testing.T) { sideBySide(t, one, two) })
 	t.Run("switched to the standard form", func(t *testing.T) { two = switchedToStandard(t, w, two) })

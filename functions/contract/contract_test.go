@@ -52,7 +52,7 @@ func build(t *testing.T) (code, tool string) {
 	if _, err := os.Stat(tool); err != nil {
 		t.Fatalf("%v: `make test-rie` installs it", err)
 	}
-	cmd := exec.CommandContext(t.Context(), "go", "run", "./tools/functions", "-arch", runtime.GOARCH, "-starts", "0", "-out", code)
+	cmd := exec.CommandContext(t.Context(), "go", "run", "./tools/functions", "-arch", runtime.GOARCH, "-zip=false", "-starts", "0", "-out", code)
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)

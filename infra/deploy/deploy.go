@@ -123,7 +123,7 @@ func (d *deployment) build(ctx context.Context, arch string) error {
 		return nil
 	}
 	d.printf("building the functions")
-	if err := d.command(ctx, "go", "run", "./tools/functions", "-arch", cmp.Or(arch, "arm64")); err != nil {
+	if err := d.command(ctx, "go", "run", "./tools/functions", "-zip=false", "-arch", cmp.Or(arch, "arm64")); err != nil {
 		return fmt.Errorf("build the functions: %w", err)
 	}
 	return nil

@@ -96,7 +96,7 @@ func TestPlainDeployKeepsSettings(t *testing.T) {
 	if err := w.run(t, false, nil, "rateLimit=5"); err != nil {
 		t.Fatal(err)
 	}
-	want := []string{"go run ./tools/functions -arch amd64", "tools/cdk deploy -c arch=amd64 -c auth=jwt -c rateLimit=5 --force"}
+	want := []string{"go run ./tools/functions -zip=false -arch amd64", "tools/cdk deploy -c arch=amd64 -c auth=jwt -c rateLimit=5 --force"}
 	if strings.Join(w.ran, "\n") != strings.Join(want, "\n") {
 		t.Errorf("ran %q, want %q", w.ran, want)
 	}

@@ -22,6 +22,8 @@ type options struct {
 	// Arch is a GOARCH.
 	Arch  string
 	Names []string
+	// Zip selects whether to write an archive of each function and check its size.
+	Zip bool
 	// MaxZipBytes is the default size limit of an archive. MaxOf overrides it per function.
 	MaxZipBytes int64
 	MaxOf       map[string]int64
@@ -55,14 +57,22 @@ func build(ctx context.Context, o options, w io.Writer) error {
 // buildOne builds, packs and starts one function, and returns its row of the report.
 func buildOne(ctx context.Context, o options, name, native string) (row string, err error) {
 	file, archive := filepath.Join(o.Out, name, "bootstrap"), filepath.Join(o.Out, name+".zip")
-	if err := compile(ctx, o.Root, name, o.Arch, file); err != nil {
+	// An archive of an earlier build must not pass for this one.
+	if err := os.Remove(archive); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return "", err
 	}
-	if err := pack(file, archive); err != nil {
+	if err := compile(ctx, o.Root, name, o.Arch, file); err != nil {
 		return "", err
 	}
 	binary, err := os.Stat(file)
 	if err != nil {
+		return "", err
+	}
+	if !o.Zip {
+		start, err := startTime(ctx, o, name, file, native)
+		return fmt.Sprintf("%15d %14s  %s", binary.Size(), "-", start), err
+	}
+	if err := pack(file, archive); err != nil {
 		return "", err
 	}
 	zipped, err := os.Stat(archive)

@@ -45,7 +45,7 @@ const asks = `
 func opts(root string) options {
 	return options{
 		Root: root, Out: filepath.Join(root, "build"), Arch: runtime.GOARCH, Names: []string{"one"},
-		MaxZipBytes: 5_500_000, Starts: 2, SlowStart: time.Minute,
+		Zip: true, MaxZipBytes: 5_500_000, Starts: 2, SlowStart: time.Minute,
 	}
 }
 
@@ -87,6 +87,24 @@ func TestBuild(t *testing.T) {
 	}
 	if bytes.Contains(binary, []byte(root)) {
 		t.Error("the binary holds the path of the source")
+	}
+}
+
+func TestBuildWithoutZipRemovesAnOldArchive(t *testing.T) {
+	o := opts(module(t, asks))
+	o.Zip, o.Starts, o.Out = false, 0, t.TempDir()
+	archive := filepath.Join(o.Out, "one.zip")
+	if err := os.WriteFile(archive, []byte("old"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := build(t.Context(), o, new(strings.Builder)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(filepath.Join(o.Out, "one", "bootstrap")); err != nil {
+		t.Errorf("the function was not built: %v", err)
+	}
+	if _, err := os.Stat(archive); !os.IsNotExist(err) {
+		t.Errorf("got %v for the archive, want it not to exist", err)
 	}
 }
 

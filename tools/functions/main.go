@@ -43,6 +43,7 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	flags := flag.NewFlagSet("functions", flag.ContinueOnError)
 	flags.StringVar(&o.Arch, "arch", "arm64", "build for `arm64 or amd64`")
 	flags.StringVar(&o.Out, "out", "build", "write to this `folder`")
+	flags.BoolVar(&o.Zip, "zip", true, "write NAME.zip and check its size; a deployment with the CDK needs no archives")
 	flags.IntVar(&o.Starts, "starts", 10, "how often to start each; the fastest counts. 0 measures nothing")
 	if err := flags.Parse(args); err != nil {
 		return err
