@@ -23,11 +23,11 @@ import (
 type deployer struct {
 	*endpoint
 	root, dir string
-	// validatesTemplate runs the CDK's check of the template, which takes three times the CPU of the rest of a synthesis.
+	// validatesTemplate enables the CDK's template validation, which takes about three quarters of a synthesis's CPU time.
 	validatesTemplate bool
 }
 
-// validating returns a deployer that has the CDK check the template. Once for each form of the stack is enough.
+// validating returns a deployer that validates the template. The tests use it once for each preset.
 func (w *deployer) validating() *deployer {
 	c := *w
 	c.validatesTemplate = true

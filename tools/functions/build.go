@@ -57,7 +57,7 @@ func build(ctx context.Context, o options, w io.Writer) error {
 // buildOne builds, packs and starts one function, and returns its row of the report.
 func buildOne(ctx context.Context, o options, name, native string) (row string, err error) {
 	file, archive := filepath.Join(o.Out, name, "bootstrap"), filepath.Join(o.Out, name+".zip")
-	// An archive of an earlier build must not pass for this one.
+	// Remove a stale archive, which would otherwise remain if this build writes none.
 	if err := os.Remove(archive); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return "", err
 	}
