@@ -13,6 +13,9 @@ import (
 // fetchRetry is how long a message stays hidden after the object store failed to return its body.
 const fetchRetry = time.Second
 
+// reasonKeyFailed is the release reason of a message that must wait for a failed one in an ordered subscription.
+const reasonKeyFailed = "an earlier message with the same key failed"
+
 // handleChain handles d and the messages chained to it, in order. After one message fails, the rest are released, so
 // that they are redelivered after the failed one.
 func (r *consumerRun) handleChain(d *delivery) {
@@ -36,7 +39,7 @@ func (r *consumerRun) handleChain(d *delivery) {
 			r.options.OnError(&MessageError{ID: d.message.ID, Err: ErrClaimLost})
 		}
 		if !claimed || !r.handle(ctx, d) {
-			releaseReason = "an earlier message with the same key failed"
+			releaseReason = reasonKeyFailed
 		}
 		r.dropHeld(d, claimed)
 	}
@@ -72,7 +75,7 @@ func (r *consumerRun) handle(ctx context.Context, d *delivery) bool {
 	o.Uncounted = o.Uncounted || r.handlers.Err() != nil // DrainTimeout interrupted the handler
 	if !o.Uncounted {
 		r.applyDefaultBackoff(d, &o)
-		r.markFailed(d)
+		r.markFailed(d, o.Reason)
 	}
 	r.reportFailure(d, err)
 	r.release(d, o)
@@ -111,8 +114,9 @@ func (r *consumerRun) callHandler(ctx context.Context, m *Received) error {
 
 // tryOnceState implements ConsumerOptions.TryOnce: it remembers the messages that have failed during a run.
 type tryOnceState struct {
-	mu     sync.Mutex // guards the fields below
-	failed map[MessageID]struct{}
+	mu sync.Mutex // guards the fields below
+	// failed has the reason of each failure. A release replaces the stored reason, so later releases must repeat it.
+	failed map[MessageID]string
 	// parked are failed messages that were redelivered. If they were released at once, they would be redelivered in a
 	// loop.
 	parked []*delivery
@@ -125,16 +129,16 @@ func (r *consumerRun) freeInFlightCapacity() bool {
 }
 
 // markFailed records that the handler of a message failed. It must be called before the message is released.
-func (r *consumerRun) markFailed(d *delivery) {
+func (r *consumerRun) markFailed(d *delivery, reason string) {
 	if !r.options.TryOnce {
 		return
 	}
 	r.tryOnce.mu.Lock()
 	defer r.tryOnce.mu.Unlock()
 	if r.tryOnce.failed == nil {
-		r.tryOnce.failed = make(map[MessageID]struct{})
+		r.tryOnce.failed = make(map[MessageID]string)
 	}
-	r.tryOnce.failed[d.message.ID] = struct{}{}
+	r.tryOnce.failed[d.message.ID] = reason
 }
 
 // parkFailed parks the deliveries that have failed before, and returns the others. In an ordered run it also parks the
@@ -169,7 +173,11 @@ func (r *consumerRun) releaseParked(delay time.Duration) bool {
 	r.tryOnce.parked = nil
 	for _, d := range deliveries {
 		r.leases.unpark(d)
-		r.release(d, ReleaseOptions{Delay: delay, HasDelay: true, Uncounted: true, Reason: "it has failed before"})
+		reason, failed := r.tryOnce.failed[d.message.ID]
+		if !failed {
+			reason = reasonKeyFailed
+		}
+		r.release(d, ReleaseOptions{Delay: delay, HasDelay: true, Uncounted: true, Reason: reason})
 	}
 	return len(deliveries) > 0
 }

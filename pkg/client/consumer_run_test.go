@@ -364,7 +364,7 @@ func TestProducerByReference(t *testing.T) {
 }
 
 // With TryOnce, a message that always fails is handled once however often it is redelivered, and the run ends.
-// Redelivered messages are released uncounted.
+// Redelivered messages are released uncounted, and keep the reason of their failure.
 func TestTryOnceHandlesFailedMessagesOnce(t *testing.T) {
 	t.Parallel()
 	for name, delay := range map[string]time.Duration{"at once": 0, "in the middle": 100 * time.Millisecond, "later": time.Hour} {
@@ -415,6 +415,9 @@ func TestTryOnceHandlesFailedMessagesOnce(t *testing.T) {
 					for _, release := range s.releases {
 						if release.CountDelivery != nil {
 							uncounted += len(release.Receipts)
+						}
+						if release.Reason != "never" {
+							t.Errorf("got a release with the reason %q, want the handler's", release.Reason)
 						}
 					}
 					if uncounted != 20-waiting {
