@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -17,10 +18,12 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
+const stallTimeout = 200 * time.Millisecond
+
 // dialImpatient opens a connection to a server with a short stall timeout.
 func dialImpatient(t *testing.T, a *api) net.Conn {
 	t.Helper()
-	s := httptest.NewServer(rest.New(a.Process.System, rest.Deps{StallTimeout: 200 * time.Millisecond}))
+	s := httptest.NewServer(rest.New(a.Process.System, rest.Deps{StallTimeout: stallTimeout}))
 	t.Cleanup(s.Close)
 	conn, err := net.Dial("tcp", s.Listener.Addr().String())
 	if err != nil {
@@ -69,90 +72,127 @@ func TestStalledBodyIsDisconnected_Slow(t *testing.T) {
 
 // A connection still serves requests, long polls included, after the stall timeout of earlier requests has passed.
 func TestDeadlinesEndWithTheirRequest(t *testing.T) {
-	a := newSystem(t)
-	a.CreateTopic("orders", topics.Config{})
-	a.CreateTopic("idle", topics.Config{})
-	a.Subscribe("idle", "billing", topics.SubscriptionConfig{})
-	conn := dialImpatient(t, a)
-	in := bufio.NewReader(conn)
-	for i := range 3 {
-		for path, body := range map[string]string{
-			"/v1/topics/orders/messages":                   `{"messages":[{}]}`,
-			"/v1/topics/idle/subscriptions/billing/claims": `{"wait":0.5}`, // longer than the stall timeout
-		} {
-			_, _ = fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n", path, len(body))
-			if line, err := in.ReadString('\n'); err != nil || line != "HTTP/1.1 100 Continue\r\n" {
-				t.Fatalf("%d %s: got %q, %v, want 100 Continue", i, path, line, err)
+	synctest.Test(t, func(t *testing.T) {
+		a := newSystem(t)
+		a.CreateTopic("orders", topics.Config{})
+		a.CreateTopic("idle", topics.Config{})
+		a.Subscribe("idle", "billing", topics.SubscriptionConfig{})
+		conn := serveInMemory(t, rest.New(a.Process.System, rest.Deps{StallTimeout: stallTimeout})).dial()
+		in := bufio.NewReader(conn)
+		for i := range 3 {
+			for path, body := range map[string]string{
+				"/v1/topics/orders/messages":                   `{"messages":[{}]}`,
+				"/v1/topics/idle/subscriptions/billing/claims": `{"wait":0.5}`, // longer than the stall timeout
+			} {
+				_, _ = fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n", path, len(body))
+				if line, err := in.ReadString('\n'); err != nil || line != "HTTP/1.1 100 Continue\r\n" {
+					t.Fatalf("%d %s: got %q, %v, want 100 Continue", i, path, line, err)
+				}
+				_, _ = in.ReadString('\n')
+				_, _ = io.WriteString(conn, body)
+				if status := readStatus(t, in); status != http.StatusOK {
+					t.Errorf("%d %s: got %d, want 200", i, path, status)
+				}
+				time.Sleep(2 * stallTimeout)
 			}
-			_, _ = in.ReadString('\n')
-			_, _ = io.WriteString(conn, body)
-			resp, err := http.ReadResponse(in, nil)
-			if err != nil {
-				t.Fatalf("%d %s: %v", i, path, err)
-			}
-			_, _ = io.Copy(io.Discard, resp.Body)
-			_ = resp.Body.Close()
-			if resp.StatusCode != http.StatusOK {
-				t.Errorf("%d %s: got %d, want 200", i, path, resp.StatusCode)
-			}
-			time.Sleep(300 * time.Millisecond)
 		}
-	}
+	})
 }
 
 // A client that sends a large body slowly loses its memory to a request that waits for it.
 func TestSlowBodyYieldsItsMemory(t *testing.T) {
-	d := rest.Deps{StallTimeout: 200 * time.Millisecond, BodyBytes: 1 << 20}
-	s := httptest.NewServer(rest.New(newAPI(t).Process.System, d))
-	defer s.Close()
-	conn, err := net.Dial("tcp", s.Listener.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = conn.Close() }()
-	const sent = 64 << 10 // buys 8 s if no request waits, and 1 s otherwise
-	_, _ = fmt.Fprintf(conn, "POST /v1/topics/orders/messages HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", d.BodyBytes, strings.Repeat(" ", sent))
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		for {
-			if _, err := conn.Write([]byte(" ")); err != nil {
-				return
+	synctest.Test(t, func(t *testing.T) {
+		const request = "POST /v1/topics/orders/messages HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s"
+		d := rest.Deps{StallTimeout: stallTimeout, BodyBytes: 1 << 20}
+		s := serveInMemory(t, rest.New(newAPI(t).Process.System, d))
+		slow := s.dial()
+		const sent = 64 << 10 // buys 8 s if no request waits, and 1 s otherwise
+		_, _ = fmt.Fprintf(slow, request, d.BodyBytes, strings.Repeat(" ", sent))
+		go func() { _, _ = io.Copy(io.Discard, slow) }()
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			for {
+				if _, err := slow.Write([]byte(" ")); err != nil {
+					return
+				}
+				time.Sleep(20 * time.Millisecond)
 			}
-			time.Sleep(20 * time.Millisecond)
+		}()
+		select {
+		case <-ended:
+			t.Fatal("the slow client was disconnected although no request was waiting")
+		case <-time.After(3 * time.Second):
 		}
-	}()
-	time.Sleep(300 * time.Millisecond)
-	select {
-	case <-ended:
-		t.Fatal("the slow client was disconnected although no request was waiting")
-	default:
-	}
-	body := `{"messages":[{"body":"` + strings.Repeat("x", int(d.BodyBytes)) + `"}]}`
-	resp, err := http.Post(s.URL+"/v1/topics/orders/messages", "application/json", strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		t.Errorf("the waiting request: got %d, want 200", resp.StatusCode)
-	}
-	<-ended
+		waiting, began := s.dial(), time.Now()
+		body := `{"messages":[{"body":"` + strings.Repeat("x", int(d.BodyBytes)) + `"}]}`
+		_, _ = fmt.Fprintf(waiting, request, len(body), body)
+		if status, took := readStatus(t, bufio.NewReader(waiting)), time.Since(began); status != http.StatusOK || took > time.Second {
+			t.Errorf("the waiting request: got %d after %v, want 200 within a second", status, took)
+		}
+		<-ended
+	})
 }
 
 func TestClaimIsReleasedIfClientStopsReading(t *testing.T) {
-	a := newAPI(t)
-	a.ok(t, nil, "PATCH", orders, `{"max_message_bytes":8388608}`)
-	a.Send("orders", produce.Message{Body: noise(8 << 20)})
-	conn := dialImpatient(t, a)
-	_, _ = fmt.Fprint(conn, "POST "+claims+" HTTP/1.1\r\nHost: x\r\n\r\n")
-	a.Must(conn.Read(make([]byte, 1))) // the message is claimed by now
-	// The fixture's clock stands still, so the claim cannot expire.
-	for deadline := time.Now().Add(10 * time.Second); get[wire.Subscription](t, a, billing).Status.InFlight > 0; {
-		if time.Now().After(deadline) {
-			t.Fatal("the message is still claimed by a client that does not read it")
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	a.wantUndelivered(t, 0)
+	synctest.Test(t, func(t *testing.T) {
+		a := newAPI(t) // its clock stands still, so the claim cannot expire
+		a.Send("orders", produce.Message{Body: noise(512 << 10)})
+		conn := serveInMemory(t, rest.New(a.Process.System, rest.Deps{StallTimeout: stallTimeout})).dial()
+		_, _ = fmt.Fprint(conn, "POST "+claims+" HTTP/1.1\r\nHost: x\r\n\r\n")
+		a.Must(conn.Read(make([]byte, 1)))
+		wantEqual(t, "in flight while the client reads", get[wire.Subscription](t, a, billing).Status.InFlight, 1)
+		time.Sleep(2 * stallTimeout)
+		wantEqual(t, "in flight after the client has stopped", get[wire.Subscription](t, a, billing).Status.InFlight, 0)
+		a.wantUndelivered(t, 0)
+	})
 }
+
+// readStatus reads a whole response and returns its status.
+func readStatus(t *testing.T, in *bufio.Reader) int {
+	t.Helper()
+	resp, err := http.ReadResponse(in, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, _ = io.Copy(io.Discard, resp.Body)
+	_ = resp.Body.Close()
+	return resp.StatusCode
+}
+
+// pipeListener accepts in-memory connections. Under synctest their deadlines follow the fake clock, so a busy machine
+// cannot make them expire.
+type pipeListener struct {
+	conns chan net.Conn
+}
+
+func serveInMemory(t *testing.T, h http.Handler) *pipeListener {
+	l := &pipeListener{conns: make(chan net.Conn)}
+	s := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
+	go func() { _ = s.Serve(l) }()
+	t.Cleanup(func() {
+		_ = s.Close()
+		time.Sleep(time.Second) // net/http waits before it closes a connection with an unread body
+	})
+	return l
+}
+
+func (l *pipeListener) dial() net.Conn {
+	client, server := net.Pipe()
+	l.conns <- server
+	return client
+}
+
+func (l *pipeListener) Accept() (net.Conn, error) {
+	if conn, ok := <-l.conns; ok {
+		return conn, nil
+	}
+	return nil, net.ErrClosed
+}
+
+func (l *pipeListener) Close() error {
+	close(l.conns)
+	return nil
+}
+
+func (*pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
