@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -136,8 +137,10 @@ func Configure(ctx context.Context, file string, n int, text func(ports []int) s
 	return ports, os.WriteFile(file, []byte(text(ports)), 0o600)
 }
 
-// FreePorts returns n unused loopback ports.
+// FreePorts returns n unused loopback ports. They are below the ephemeral range, so that no outgoing connection takes
+// one before its server listens.
 func FreePorts(ctx context.Context, n int) ([]int, error) {
+	const firstPort, portCount, maxFailures = 12000, 20000, 100
 	var ports []int
 	// Keep every listener open until all ports are found, so that the ports are distinct.
 	var held []net.Listener
@@ -146,13 +149,14 @@ func FreePorts(ctx context.Context, n int) ([]int, error) {
 			_ = l.Close()
 		}
 	}()
-	for range n {
-		l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
-		if err != nil {
-			return nil, err
+	for failures := 0; len(ports) < n; {
+		port := firstPort + rand.IntN(portCount) // #nosec G404 -- not a secret
+		l, err := new(net.ListenConfig).Listen(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", port))
+		if err == nil {
+			held, ports = append(held, l), append(ports, port)
+		} else if failures++; failures == maxFailures {
+			return nil, fmt.Errorf("find a free port: %w", err)
 		}
-		held = append(held, l)
-		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
 	}
 	return ports, nil
 }
