@@ -98,8 +98,8 @@ func schedules(t *testing.T, d *deployment) {
 			runs := d.runs(t, d.stack, function)
 			for _, r := range runs {
 				if r.Faults != 0 || r.Table != d.TableName {
-					t.Errorf("%s: got run %+v, want no faults and table %s; its log:\n%s",
-						function, r, d.TableName, strings.Join(d.logs(t, d.stack, function), "\n"))
+					t.Errorf("%s: got run %+v, want no faults and table %s; its errors:\n%s",
+						function, r, d.TableName, strings.Join(d.loggedErrors(t, d.stack, function), "\n"))
 				}
 			}
 			return len(runs) > 0

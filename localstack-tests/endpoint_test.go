@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -177,6 +178,14 @@ func (e *endpoint) logs(t *testing.T, stack, function string) []string {
 		}
 	}
 	return lines
+}
+
+// loggedErrors returns the lines of a function's log that contain an error: its own, and those of the Lambda runtime.
+func (e *endpoint) loggedErrors(t *testing.T, stack, function string) []string {
+	t.Helper()
+	return slices.DeleteFunc(e.logs(t, stack, function), func(line string) bool {
+		return !strings.Contains(line, `"error":`) && !strings.Contains(line, `"errorMessage":`)
+	})
 }
 
 // run is a scheduled run as reported by the function's metrics.
