@@ -20,8 +20,8 @@ import (
 
 const stallTimeout = 200 * time.Millisecond
 
-// dialImpatient opens a connection to a server with a short stall timeout.
-func dialImpatient(t *testing.T, a *api) net.Conn {
+// dialTCP starts a server with a short stall timeout and opens a TCP connection to it.
+func dialTCP(t *testing.T, a *api) net.Conn {
 	t.Helper()
 	s := httptest.NewServer(rest.New(a.Process.System, rest.Deps{StallTimeout: stallTimeout}))
 	t.Cleanup(s.Close)
@@ -42,7 +42,7 @@ func TestStalledBodyIsDisconnected_Slow(t *testing.T) {
 		"read": "/v1/topics/orders/messages", "not read": "/v1/nothing",
 	} {
 		for _, trickles := range []bool{false, true} {
-			conn := dialImpatient(t, newAPI(t))
+			conn := dialTCP(t, newAPI(t))
 			begin := time.Now()
 			_, _ = fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n{", path)
 			stop := make(chan struct{})
@@ -106,7 +106,7 @@ func TestSlowBodyYieldsItsMemory(t *testing.T) {
 		d := rest.Deps{StallTimeout: stallTimeout, BodyBytes: 1 << 20}
 		s := serveInMemory(t, rest.New(newAPI(t).Process.System, d))
 		slow := s.dial()
-		const sent = 64 << 10 // buys 8 s if no request waits, and 1 s otherwise
+		const sent = 64 << 10 // extends the deadline by 8 s, or by 1 s while another request waits
 		_, _ = fmt.Fprintf(slow, request, d.BodyBytes, strings.Repeat(" ", sent))
 		go func() { _, _ = io.Copy(io.Discard, slow) }()
 		ended := make(chan struct{})
@@ -166,6 +166,7 @@ type pipeListener struct {
 	conns chan net.Conn
 }
 
+// serveInMemory serves h on a pipeListener until the test ends.
 func serveInMemory(t *testing.T, h http.Handler) *pipeListener {
 	l := &pipeListener{conns: make(chan net.Conn)}
 	s := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
