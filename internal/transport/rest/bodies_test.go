@@ -85,7 +85,7 @@ func (b neverEnding) Read(p []byte) (int, error) {
 // A client that never stops sending gets the error while it sends, and is disconnected.
 func TestEndlessBodyIsRejected(t *testing.T) {
 	for _, length := range []string{"Transfer-Encoding: chunked", "Content-Length: 1000000000000"} {
-		conn := dialTCP(t, newAPI(t))
+		conn := dialTCP(t, newAPI(t), 2*time.Second) // long enough that a busy machine does not cause a stall
 		_, _ = fmt.Fprintf(conn, "POST /v1/topics/orders/messages HTTP/1.1\r\nHost: x\r\n%s\r\n\r\n", length)
 		sent := make(chan struct{})
 		go func() {

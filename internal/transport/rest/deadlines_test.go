@@ -20,10 +20,10 @@ import (
 
 const stallTimeout = 200 * time.Millisecond
 
-// dialTCP starts a server with a short stall timeout and opens a TCP connection to it.
-func dialTCP(t *testing.T, a *api) net.Conn {
+// dialTCP starts a server with the given stall timeout and opens a TCP connection to it.
+func dialTCP(t *testing.T, a *api, stall time.Duration) net.Conn {
 	t.Helper()
-	s := httptest.NewServer(rest.New(a.Process.System, rest.Deps{StallTimeout: stallTimeout}))
+	s := httptest.NewServer(rest.New(a.Process.System, rest.Deps{StallTimeout: stall}))
 	t.Cleanup(s.Close)
 	conn, err := net.Dial("tcp", s.Listener.Addr().String())
 	if err != nil {
@@ -42,7 +42,7 @@ func TestStalledBodyIsDisconnected_Slow(t *testing.T) {
 		"read": "/v1/topics/orders/messages", "not read": "/v1/nothing",
 	} {
 		for _, trickles := range []bool{false, true} {
-			conn := dialTCP(t, newAPI(t))
+			conn := dialTCP(t, newAPI(t), stallTimeout)
 			begin := time.Now()
 			_, _ = fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n{", path)
 			stop := make(chan struct{})
