@@ -56,7 +56,7 @@ type options struct {
 
 func newFixture(t *testing.T, o options) *fixture {
 	t.Helper()
-	stores := teststore.New(t, teststore.Options{RealTime: o.realTime, Seed: o.seed})
+	stores := teststore.New(t, teststore.Options{RealTime: o.realTime, Stream: o.seed})
 	f := &fixture{
 		Stores: stores, bare: stores.Records, hub: notify.NewHub(), delay: &promoter{},
 		registry: &registry{maps: make(map[string]*topics.Map)},

@@ -39,7 +39,7 @@ func (s dynamoSizes) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result
 
 // newBilledFixture returns a fixture whose meter counts DynamoDB's write units. It has the topic t.
 func newBilledFixture(t *testing.T, paidRequests bool) *fixture {
-	stores := teststore.New(t, teststore.Options{Seed: 1})
+	stores := teststore.New(t, teststore.Options{})
 	deps := system.Deps{Meta: stores.Meter.Meta(dynamoSizes{stores.Records}), PayloadTTL: true, PaidRequests: paidRequests}
 	f := &fixture{testsys.New(stores, deps), t}
 	f.createTopic("t", topics.Config{Delays: record.DelaysAllowed, Retention: topics.Retention{Age: 24 * time.Hour}})

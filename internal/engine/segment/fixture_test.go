@@ -29,7 +29,7 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	f := &fixture{
-		Stores: teststore.New(t, teststore.Options{Seed: 1}), t: t,
+		Stores: teststore.New(t, teststore.Options{}), t: t,
 		segment: &record.Segment{ID: segID, Range: queue.Ring(), Epoch: 1},
 	}
 	f.log = f.newLog(f.Records, f.Objects)

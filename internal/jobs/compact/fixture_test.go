@@ -43,7 +43,7 @@ func newFixture(t *testing.T) *fixture { return newSeededFixture(t, 0) }
 
 // newSeededFixture returns a fixture whose IDs are reproducible, unless seed is 0.
 func newSeededFixture(t *testing.T, seed byte) *fixture {
-	stores := teststore.New(t, teststore.Options{Tick: true, Seed: seed})
+	stores := teststore.New(t, teststore.Options{Tick: true, Stream: seed})
 	deps := system.Deps{Meta: stores.Records, Blob: blobtest.Checked(t, stores.Objects), PayloadTTL: true}
 	return &fixture{System: testsys.New(stores, deps), targetBytes: 60_000}
 }

@@ -64,7 +64,7 @@ func newFixture(t testing.TB) *fixture { return newSeededFixture(t, 0) }
 
 // newSeededFixture returns a fixture whose IDs and random choices are reproducible, unless seed is 0.
 func newSeededFixture(t testing.TB, seed byte) *fixture {
-	shared := testsys.New(teststore.New(t, teststore.Options{RealTime: true, Seed: seed}), system.Deps{
+	shared := testsys.New(teststore.New(t, teststore.Options{RealTime: true, Stream: seed}), system.Deps{
 		Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 	})
 	f := &fixture{TB: t, shared: shared, records: shared.Records, objects: shared.Objects}

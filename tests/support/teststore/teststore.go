@@ -7,7 +7,6 @@ package teststore
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -24,21 +23,19 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // TB is the part of testing.TB that *rapid.T also implements.
 type TB interface {
-	Cleanup(func())
+	seed.TB
 	Context() context.Context
 	Error(args ...any)
 	Errorf(format string, args ...any)
 	Fatal(args ...any)
-	Fatalf(format string, args ...any)
-	Helper()
-	Logf(format string, args ...any)
 }
 
-// Options configure New. The zero value selects random ids and a clock that only Advance and SetTime move.
+// Options configure New. The zero value selects a clock that only Advance and SetTime move.
 type Options struct {
 	// Start is the clock's initial time. The default is noon UTC on 30 November 2026.
 	Start time.Time
@@ -48,8 +45,9 @@ type Options struct {
 	Running bool
 	// RealTime uses time.Now, and makes Advance sleep. It is meant for synctest bubbles. Start and Tick are ignored.
 	RealTime bool
-	// Seed, unless 0, makes ids reproducible as long as they are drawn in the same order.
-	Seed byte
+	// Stream selects one of several sequences of IDs. Under one seed (see package seed), stores with the same Stream
+	// draw the same IDs, so a scenario can be repeated call for call.
+	Stream byte
 }
 
 // Stores is a metadata store and an object store in memory, with their clock. It is safe for concurrent use.
@@ -72,10 +70,7 @@ type Stores struct {
 
 // New returns empty stores. They fail t if a caller violates a store contract.
 func New(t TB, o Options) *Stores {
-	s := &Stores{T: t, IDs: queue.NewIDs(nil), Meter: meter.New(), options: o, now: o.Start}
-	if o.Seed != 0 {
-		s.IDs = queue.NewIDs(rand.NewChaCha8([32]byte{o.Seed}))
-	}
+	s := &Stores{T: t, IDs: queue.NewIDs(seed.Stream(t, o.Stream)), Meter: meter.New(), options: o, now: o.Start}
 	if o.Start.IsZero() {
 		s.now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	}

@@ -57,7 +57,7 @@ func New(stores *teststore.Stores, deps system.Deps) *System {
 func Simulate(t *testing.T, deps system.Deps, test func(s *System)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		test(New(teststore.New(t, teststore.Options{RealTime: true, Seed: 1}), deps))
+		test(New(teststore.New(t, teststore.Options{RealTime: true}), deps))
 	})
 }
 

@@ -33,7 +33,7 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T) *fixture {
-	fx := &fixture{System: testsys.New(teststore.New(t, teststore.Options{Seed: 1}), system.Deps{KeepSealed: 4})}
+	fx := &fixture{System: testsys.New(teststore.New(t, teststore.Options{}), system.Deps{KeepSealed: 4})}
 	fx.api = rest.New(fx.Process.System, rest.Deps{})
 	fx.do("PUT", orders, `{}`, nil)
 	fx.do("PUT", orders+"/subscriptions/steady", `{"ordering":"key"}`, nil)

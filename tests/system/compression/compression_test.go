@@ -31,7 +31,7 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T) *fixture {
-	stores := teststore.New(t, teststore.Options{Seed: 1})
+	stores := teststore.New(t, teststore.Options{})
 	signer := signedurl.NewSigner([signedurl.KeyBytes]byte{1})
 	s := testsys.New(stores, system.Deps{Presigner: signer, PaidRequests: true, Compact: compact.Tuning{TargetBytes: 50_000}})
 	server := httptest.NewServer(rest.New(s.System, rest.Deps{

@@ -66,7 +66,7 @@ func (s *seeded) Read(b []byte) (int, error) {
 func withTopic(t *testing.T, segments int, test func(*testing.T, *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		stores := teststore.New(t, teststore.Options{RealTime: true, Seed: 2})
+		stores := teststore.New(t, teststore.Options{RealTime: true})
 		random := &seeded{src: rand.NewChaCha8([32]byte{1})}
 		fx := &fixture{
 			System: testsys.New(stores, system.Deps{IDs: queue.NewIDs(random), KeepSealed: 4}), ctx: t.Context(), random: random,

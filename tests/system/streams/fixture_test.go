@@ -32,7 +32,7 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T) *fixture {
-	stores := teststore.New(t, teststore.Options{Seed: 1})
+	stores := teststore.New(t, teststore.Options{})
 	deps := system.Deps{KeepSealed: 4, Compact: compact.Tuning{TargetBytes: 2_000}}
 	return &fixture{System: testsys.New(stores, deps), bodySize: defaultBodySize}
 }
