@@ -73,7 +73,7 @@ var (
 		"README.md: go test ./tests/compat -r":  {"./tests/compat", "writes to the checkout"},
 		"testing.md: go run ./cmd/spillway-sim": {"./cmd/spillway-sim", minutes},
 		"testing.md: go test ./tests/sim":       {"./tests/sim", minutes},
-		"testing.md: make model":                {"./tests/system/management", minutes},
+		"testing.md: make model":                {"./tests/system/engine", minutes},
 		"aws.md: make deploy ":                  {"make test-aws", account},
 		"aws.md: export SPILLWAY_ENDPOINT":      {"make test-aws", account},
 		"aws.md: aws dynamodb create-table":     {"make test-aws", account},

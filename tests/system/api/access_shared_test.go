@@ -1,0 +1,83 @@
+package api
+
+import (
+	"encoding/base64"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// sharedRoutes are the routes, besides GET, that a token may call through a link to a topic outside its prefixes. It
+// may call ownedRoutes there only for a subscription or reader group whose name has one of its prefixes. All other
+// routes are forbidden.
+const (
+	sharedRoutes = `
+		PUT:T POST:T/messages POST:T/uploads POST:T/references PATCH:T/delayed/{id} DELETE:T/delayed/{id}
+		PUT:S POST:S/claims POST:S/ack POST:S/release POST:S/extend
+		POST:T/follow POST:T/poll POST:G/join POST:G/heartbeat POST:G/checkpoint POST:G/leave`
+	ownedRoutes = `PATCH:S DELETE:S POST:S/seek POST:S/pause POST:S/resume POST:S/purge POST:S/pending DELETE:G`
+)
+
+func TestRoutesThroughALink(t *testing.T) {
+	shared, owned := expandRoutes(sharedRoutes), expandRoutes(ownedRoutes)
+	runAccessCase(t, "native", func(fx *accessFixture) {
+		fx.link("shop-view", "payroll-a")
+		fx.link("shop-alias", "shop-a")
+		for _, route := range httpapi.Routes() {
+			name := route.Method + " " + route.Pattern
+			if route.Method == http.MethodGet || !strings.HasPrefix(route.Pattern, topicPath) {
+				continue
+			}
+			// The body is malformed and the subscription or group does not exist, so a permitted request changes
+			// nothing.
+			expect := func(link, part string, permitted bool) {
+				line := strings.ReplaceAll(requestLine(route, link, fx.firstSegment(link)), "/sqs", "/"+part)
+				if got := fx.tenant.do("%s {", line); (got.status != http.StatusForbidden) != permitted {
+					fx.T.Errorf("%s: %v, want permitted: %t", line, got, permitted)
+				}
+			}
+			expect("shop-view", "theirs", slices.Contains(shared, name))
+			expect("shop-view", "shop-mine", slices.Contains(shared, name) || slices.Contains(owned, name))
+			expect("shop-alias", "theirs", true)
+		}
+	})
+	runAccessCase(t, "SQS", func(fx *accessFixture) {
+		fx.link("shop-view", "payroll-a")
+		handle := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, `{"taskId":"x","sourceArn":%q}`, arn("shop-view")))
+		for action, permitted := range map[string]bool{
+			"SendMessage": true, "ReceiveMessage": true, "GetQueueAttributes": true, "ListQueueTags": true,
+			"SetQueueAttributes": false, "PurgeQueue": false, "DeleteQueue": false, "TagQueue": false, "UntagQueue": false,
+			"AddPermission": false, "RemovePermission": false, "CancelMessageMoveTask": false,
+		} {
+			got := fx.tenant.do(`SQS %s {"QueueUrl":"/shop-view","MessageBody":"x","TaskHandle":%q}`, action, handle)
+			if got.succeeded() != permitted || !permitted && got.status != http.StatusForbidden {
+				fx.T.Errorf("%s: %v, want permitted: %t", action, got, permitted)
+			}
+		}
+	})
+}
+
+func TestOwnerIsUnaffectedAfterALink(t *testing.T) {
+	runAccessCase(t, "fence, pause and trigger", func(fx *accessFixture) {
+		fx.operator.must("PUT /v1/topics/payroll-a/subscriptions/sqs/trigger %s", webhookTrigger)
+		fx.link("shop-view", "payroll-a")
+		fx.tenant.do(`PUT /v1/topics/shop-view/fence {"token":"mine"}`)
+		fx.tenant.do("POST /v1/topics/shop-view/pause {}")
+		fx.tenant.do("DELETE /v1/topics/shop-view/subscriptions/sqs/trigger")
+		fx.tenant.do("DELETE /v1/topics/shop-view/subscriptions/sqs")
+		fx.tenant.must("PUT /v1/topics/shop-view/subscriptions/shop-mine {}")
+		fx.tenant.must("DELETE /v1/topics/shop-view/subscriptions/shop-mine")
+		fx.operator.must("DELETE /v1/links/shop-view")
+		if got := decode[wire.Topic](fx.T, fx.operator.must("GET /v1/topics/payroll-a")); got.Fence != nil || got.Paused {
+			fx.T.Errorf("got %+v, want a topic that is neither fenced nor paused", got)
+		}
+		if fx.produce("payroll-a"); !strings.Contains(fx.deliveries(), fx.marker()) {
+			fx.T.Error("the operator's trigger no longer delivers")
+		}
+	})
+}

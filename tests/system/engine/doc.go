@@ -1,0 +1,24 @@
+// Package engine tests features that span several packages of the engine, on whole systems and without the HTTP API.
+// Each subject has its own files and fixture. They share one package because every test binary takes seconds to link.
+//
+// # Seals
+//
+// The files seal*_test.go test seals, fences and conditional appends. Several processes, each with its own cached topic
+// maps, share memory stores in simulated time. The tests inject a fault, or run a competing operation, at every store
+// call. Random schedules are left to tests/sim.
+//
+// # Streams
+//
+// The files stream_*_test.go test renames, links, truncations, forks, purges and redrives: against a model of each
+// topic's contents, with a fault injected into every store call, and for their store call counts. Concurrent requests
+// are covered by tests/sim.
+//
+// # Management model
+//
+// The files management*_test.go test random sequences of management operations (fork, truncate, rename, link, retention
+// changes, redrive, purge, backup and restore) over several topics, against a model of what every subscription must
+// receive. Each operation changes both the model and a deployment, which is the real code on embedded or memory stores
+// in simulated time. Concurrent requests and store faults are covered by tests/sim and the tests of streams.
+//
+// `make model` selects these tests by the prefix TestManagementModel.
+package engine
