@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"log/slog"
+	"net"
 	"net/http"
 	"time"
 
@@ -106,6 +107,8 @@ type Options struct {
 	Maintenance *Maintenance
 	// Intercept, if not nil, wraps the API, outside its authentication.
 	Intercept func(api http.Handler) http.Handler
+	// Listener, if not nil, is used instead of a socket on Listen. Tests set it to serve on in-memory connections.
+	Listener net.Listener
 	// CloseStores, if not nil, is called after the last request has finished.
 	CloseStores func() error
 }

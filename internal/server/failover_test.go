@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/server"
@@ -21,6 +23,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // fault handles a request in place of a server's API.
@@ -37,7 +41,9 @@ func breakConnection(http.Handler, http.ResponseWriter, *http.Request) { panic(h
 // process is a server that can be given a fault.
 type process struct {
 	*server.Server
-	fault atomic.Pointer[fault]
+	// client reaches a server on an in-memory network. It is nil for a server on a socket.
+	client *http.Client
+	fault  atomic.Pointer[fault]
 	// cutOff makes the server's writes to the metadata store fail.
 	cutOff atomic.Bool
 }
@@ -54,15 +60,24 @@ func (p *process) fail(f fault) { p.fault.Store(&f) }
 // startDeployment starts n servers on one pair of stores, which has the topic t and its subscription s.
 func startDeployment(t *testing.T, name string, n int) []*process {
 	t.Helper()
+	return startDeploymentOn(t, nil, name, n)
+}
+
+// startDeploymentOn is startDeployment on an in-memory network, or on sockets if that is nil.
+func startDeploymentOn(t *testing.T, memory *network, name string, n int) []*process {
+	t.Helper()
 	records, signer := memmeta.New(t), signedurl.NewSigner([signedurl.KeyBytes]byte{})
 	o := server.Options{
-		Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signer, Shared: true, Deployment: name,
+		Blob: memblob.New(t, time.Now, memblob.Options{IDs: seed.IDs(t)}), Presigner: signer, Shared: true, Deployment: name,
 		Objects: func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 	}
 	o.Listen = "127.0.0.1:0"
 	all := make([]*process, n)
 	for i := range all {
 		p := new(process)
+		if memory != nil {
+			o.Listener, p.client = memory.listen(), memory.client
+		}
 		o.Meta = meta.Observe(records, meta.Listener{BeforeWrite: p.beforeWrite})
 		o.Intercept = func(api http.Handler) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -78,20 +93,26 @@ func startDeployment(t *testing.T, name string, n int) []*process {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = p.Close(context.Background()) })
-		if all[i] = p; i == 0 {
-			setUp(t, p.Server)
+		all[i] = p
+		if i == 0 {
+			setUpWith(t, cmp.Or(p.client, http.DefaultClient), p.Server)
 		}
 	}
 	return all
 }
 
-// connect returns a client that has checked its endpoints.
-func connect(t *testing.T, all ...*process) *client.Client {
+// connect returns a client that has checked its endpoints and selected the first. A client skips a server whose check
+// takes over a second, so on a busy machine that may take several attempts.
+func connect(t *testing.T, all ...*process) (c *client.Client) {
 	t.Helper()
-	c := newClient(t, all...)
-	if _, err := c.Endpoint(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	wait.For(t, "a client to select the first endpoint", func() bool {
+		c = newClient(t, all...)
+		selected, err := c.Endpoint(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return selected == all[0].URL()
+	})
 	return c
 }
 
@@ -101,7 +122,9 @@ func newClient(t *testing.T, all ...*process) *client.Client {
 	for _, p := range all {
 		urls = append(urls, p.URL())
 	}
-	c, err := client.New(strings.Join(urls, ","), client.Options{Retry: client.RetryPolicy{MinDelay: time.Millisecond}})
+	c, err := client.New(strings.Join(urls, ","), client.Options{
+		HTTPClient: all[0].client, Retry: client.RetryPolicy{MinDelay: time.Millisecond}, Random: seed.Source(t),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,17 +151,21 @@ func TestFailoverOfAProducerStoresNothingTwice(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var lost atomic.Int32
+	// Only the first response is lost, so that a producer that stays at this server does not retry for minutes.
+	var attempts atomic.Int32
 	all[0].fail(func(api http.Handler, w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodPost {
-			lost.Add(1)
+		if r.Method == http.MethodPost && attempts.Add(1) == 1 {
 			loseResponse(api, w, r)
 		}
 		api.ServeHTTP(w, r)
 	})
-	_, err = producer.SendSync(t.Context(), client.Message{Body: []byte("x")})
-	if err = errors.Join(err, producer.Close(t.Context())); err != nil || lost.Load() != 1 {
-		t.Fatalf("got %v after %d lost responses, want success after one", err, lost.Load())
+	ctx := wait.Context(t)
+	_, err = producer.SendSync(ctx, client.Message{Body: []byte("x")})
+	if err = errors.Join(err, producer.Close(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	if n := attempts.Load(); n != 1 {
+		t.Fatalf("the first server received %d attempts, want 1: the retry must go to the second server", n)
 	}
 	wantStored(t, all[1], 1)
 }
@@ -161,27 +188,29 @@ func TestFailoverRepeatsAnUnguardedProduceOnlyIfItWasNotSent(t *testing.T) {
 }
 
 func TestFailoverLeavesAServerThatIsCutOffFromItsStorage(t *testing.T) {
-	t.Parallel() // it waits for the server's retries
-	all := startDeployment(t, "shop", 3)
-	c, ctx := connect(t, all...), t.Context()
-	wantAt := func(p *process, err error) {
-		t.Helper()
-		if at, _ := c.Endpoint(ctx); at != p.URL() || !errors.Is(err, client.ErrUnavailable) {
-			t.Fatalf("the client is at %s after %v, want %s after unavailable", at, err, p.URL())
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		all := startDeploymentOn(t, newNetwork(t), "shop", 3)
+		c, ctx := connect(t, all...), t.Context()
+		wantAt := func(p *process, err error) {
+			t.Helper()
+			if at, _ := c.Endpoint(ctx); at != p.URL() || !errors.Is(err, client.ErrUnavailable) {
+				t.Fatalf("the client is at %s after %v, want %s after unavailable", at, err, p.URL())
+			}
 		}
-	}
-	succeeds(t)(nil, produceOne(t, c))
-	all[0].cutOff.Store(true)
-	results, err := c.Produce(ctx, "t", []client.Message{{}}, client.Guard{})
-	succeeds(t)(results, err)
-	wantAt(all[1], results[0].Err)
+		succeeds(t)(nil, produceOne(t, c))
+		all[0].cutOff.Store(true)
+		results, err := c.Produce(ctx, "t", []client.Message{{}}, client.Guard{})
+		succeeds(t)(results, err)
+		wantAt(all[1], results[0].Err)
 
-	claimed, err := c.Claim(ctx, "t", "s", client.ClaimOptions{})
-	succeeds(t)(claimed, err)
-	all[1].cutOff.Store(true)
-	acks, err := c.Ack(ctx, "t", "s", []client.Receipt{claimed[0].Receipt})
-	succeeds(t)(acks, err)
-	wantAt(all[2], acks[0])
+		claimed, err := c.Claim(ctx, "t", "s", client.ClaimOptions{})
+		succeeds(t)(claimed, err)
+		all[1].cutOff.Store(true)
+		acks, err := c.Ack(ctx, "t", "s", []client.Receipt{claimed[0].Receipt})
+		succeeds(t)(acks, err)
+		wantAt(all[2], acks[0])
+	})
 }
 
 func TestFailoverOfALongPoll(t *testing.T) {
@@ -227,36 +256,40 @@ func TestFailoverOfPresignedURLs(t *testing.T) {
 }
 
 func TestFailoverRefusesAnotherDeployment(t *testing.T) {
-	ours, theirs := startDeployment(t, "shop", 1)[0], startDeployment(t, "bank", 1)[0]
-	wantRefused := func(c *client.Client) {
-		t.Helper()
-		err := produceOne(t, c)
-		if !errors.Is(err, client.ErrWrongDeployment) || queue.Retryable(err) ||
-			!strings.Contains(err.Error(), ours.URL()+" and "+theirs.URL()) {
-			t.Errorf("got %v, want wrong_deployment with both addresses", err)
+	synctest.Test(t, func(t *testing.T) {
+		memory := newNetwork(t)
+		ours, theirs := startDeploymentOn(t, memory, "shop", 1)[0], startDeploymentOn(t, memory, "bank", 1)[0]
+		wantRefused := func(c *client.Client) {
+			t.Helper()
+			err := produceOne(t, c)
+			if !errors.Is(err, client.ErrWrongDeployment) || queue.Retryable(err) ||
+				!strings.Contains(err.Error(), ours.URL()+" and "+theirs.URL()) {
+				t.Errorf("got %v, want wrong_deployment with both addresses", err)
+			}
 		}
-	}
-	var concurrent sync.WaitGroup
-	for c, i := newClient(t, ours, theirs), 0; i < 3; i++ {
-		concurrent.Go(func() { wantRefused(c) })
-	}
-	concurrent.Wait()
-	wantStored(t, ours, 0)
+		var concurrent sync.WaitGroup
+		for c, i := newClient(t, ours, theirs), 0; i < 3; i++ {
+			concurrent.Go(func() { wantRefused(c) })
+		}
+		concurrent.Wait()
+		wantStored(t, ours, 0)
 
-	// The other server is away at first, and ours later.
-	theirs.fail(breakConnection)
-	c := connect(t, ours, theirs)
-	theirs.fault.Store(nil)
-	ours.fail(loseResponse)
-	if _, err := c.GetTopic(t.Context(), "t"); !errors.Is(err, client.ErrWrongDeployment) {
-		t.Errorf("got %v, want wrong_deployment", err)
-	}
-	if ours.fault.Store(nil); produceOne(t, c) != nil {
-		t.Error("the client has not returned to its own deployment")
-	}
-	if err := ours.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	wantRefused(c)
-	wantStored(t, theirs, 0)
+		// The other server is away at first, and ours later.
+		theirs.fail(breakConnection)
+		c := connect(t, ours, theirs)
+		theirs.fault.Store(nil)
+		ours.fail(loseResponse)
+		if _, err := c.GetTopic(t.Context(), "t"); !errors.Is(err, client.ErrWrongDeployment) {
+			t.Errorf("got %v, want wrong_deployment", err)
+		}
+		ours.fault.Store(nil)
+		if produceOne(t, c) != nil {
+			t.Error("the client has not returned to its own deployment")
+		}
+		if err := ours.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		wantRefused(c)
+		wantStored(t, theirs, 0)
+	})
 }

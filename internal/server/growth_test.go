@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // Even when store calls cost money, the topics of a new deployment appear in the metrics within minutes. The metric is
@@ -22,7 +23,9 @@ import (
 func TestUnboundedTopicsAppearInMetricsSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		plan := fault.NewPlan(fault.Options{})
-		sys := system.New(system.Deps{Meta: fault.Meta(memmeta.New(t), plan), Blob: memblob.New(t, time.Now, memblob.Options{})})
+		sys := system.New(system.Deps{
+			Meta: fault.Meta(memmeta.New(t), plan), Blob: memblob.New(t, time.Now, memblob.Options{}), IDs: seed.IDs(t),
+		})
 		g := &growthCollector{s: &Server{options: Options{PaidRequests: true, Config: Config{Logger: slog.New(slog.DiscardHandler)}}}, topics: sys.Topics, start: time.Now()}
 		registry := prometheus.NewPedanticRegistry()
 		registry.MustRegister(g)
@@ -63,8 +66,9 @@ func TestUnboundedTopicsAppearInMetricsSoon(t *testing.T) {
 				measurements, last = measurements+1, g.at
 			}
 		}
+		// The interval doubles from a minute to an hour within seven measurements.
 		if measurements > 24+7 {
-			t.Errorf("got %d measurements in a day, want at limit 31", measurements)
+			t.Errorf("got %d measurements in a day, want at most 31", measurements)
 		}
 	})
 }

@@ -6,16 +6,16 @@ import (
 	"net/http"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/server"
-	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 func TestCommitIntervalIsValidated(t *testing.T) {
@@ -33,61 +33,49 @@ func TestCommitIntervalCoalescesRequestsAndDrains(t *testing.T) {
 	for _, fleet := range []bool{false, true} {
 		t.Run(fmt.Sprintf("fleet=%t", fleet), func(t *testing.T) {
 			t.Parallel()
-			coalesceAndDrain(t, fleet)
+			synctest.Test(t, func(t *testing.T) { coalesceAndDrain(t, fleet) })
 		})
 	}
 }
 
 func coalesceAndDrain(t *testing.T, fleet bool) {
-	const waiting = 8
+	const interval, late = server.MaxCommitInterval, 6
 	store := &heldAppends{Store: memmeta.New(t), held: make(chan struct{}), release: make(chan struct{})}
-	var arrived atomic.Int64
-	s, err := server.Start(t.Context(), server.Options{
-		Config: server.Config{Access: server.Access{Listen: "127.0.0.1:0"}, CommitInterval: server.MaxCommitInterval},
-		Meta:   store, Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: presigner{},
+	n := newNetwork(t)
+	s := start(t, server.Options{
+		Config: server.Config{CommitInterval: interval}, Listener: n.listen(), Meta: store,
 		Shared: fleet, PaidRequests: fleet, PayloadTTL: fleet,
-		Intercept: func(api http.Handler) http.Handler {
-			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if r.Method == http.MethodPost {
-					arrived.Add(1)
-				}
-				api.ServeHTTP(w, r)
-			})
-		},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	setUp(t, s)
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	setUpWith(t, n.client, s)
 	var senders sync.WaitGroup
 	send := func() {
-		before := arrived.Load()
 		senders.Go(func() {
-			got := call(client, "POST", s.URL()+"/v1/topics/t/messages", strings.NewReader(`{"messages":[{}]}`))
+			got := call(n.client, "POST", s.URL()+"/v1/topics/t/messages", strings.NewReader(`{"messages":[{}]}`))
 			if got.status != http.StatusOK || strings.Contains(got.body, `"error"`) {
 				t.Errorf("produce: got %+v, want success", got)
 			}
 		})
-		eventually(t, "the request has arrived", func() bool { return arrived.Load() > before })
+		synctest.Wait()
 	}
 
 	send()
-	<-store.held
+	wait.Receive(t, "the first commit", store.held)
 	send()
 	send()
-	time.Sleep(time.Second) // lets the requests reach the queue, even on a busy machine
 	close(store.release)
-	for range waiting - 2 {
+	senders.Wait()
+	for range late {
 		send()
+	}
+	if got := s.Meter().Ops("append"); got != 2 {
+		t.Errorf("got %d commits before the interval has passed, want 2", got)
 	}
 	if err := s.Close(t.Context()); err != nil {
 		t.Errorf("Close: %v", err)
 	}
 	senders.Wait()
-	// On a busy machine, the last requests may join the second commit or miss the first interval.
-	if got := s.Meter().Ops("append"); got < 2 || got > 4 {
-		t.Errorf("%d requests made %d commits, want 3", 1+waiting, got)
+	if got := s.Meter().Ops("append"); got != 3 {
+		t.Errorf("%d requests made %d commits, want 3", 3+late, got)
 	}
 }
 

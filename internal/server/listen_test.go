@@ -4,62 +4,53 @@ import (
 	"errors"
 	"net"
 	"testing"
-	"time"
+	"testing/synctest"
+
+	"github.com/spillway-mq/spillway/tests/support/memnet"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // Connections beyond the limit wait, and are accepted as others close.
 func TestConnectionsBeyondTheLimitWait(t *testing.T) {
-	inner, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	l := newLimitListener(inner, 2)
-	accepted := make(chan net.Conn)
-	ended := make(chan error, 1)
-	go func() {
-		for {
-			conn, err := l.Accept()
-			if err != nil {
-				ended <- err
-				return
+	synctest.Test(t, func(t *testing.T) {
+		const clients = 4
+		inner := memnet.Listen()
+		l := newLimitListener(inner, 2)
+		accepted, ended := make(chan net.Conn, clients), make(chan error, 1)
+		go func() {
+			for {
+				conn, err := l.Accept()
+				if err != nil {
+					ended <- err
+					return
+				}
+				accepted <- conn
 			}
-			accepted <- conn
+		}()
+		for range clients {
+			go func() { _, _ = inner.DialContext(t.Context(), "", "") }() // the last one is refused
 		}
-	}()
-	for range 4 {
-		c, err := net.Dial("tcp", inner.Addr().String())
-		if err != nil {
+		synctest.Wait()
+		if len(accepted) != 2 {
+			t.Fatalf("accepted %d connections with a limit of two", len(accepted))
+		}
+		first, second := <-accepted, <-accepted
+		for range 2 { // closing twice frees one slot
+			_ = first.Close()
+		}
+		synctest.Wait()
+		if len(accepted) != 1 {
+			t.Fatalf("accepted %d more connections after one was closed, want 1", len(accepted))
+		}
+		third := <-accepted
+		if err := l.Close(); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = c.Close() })
-	}
-	first, second := <-accepted, <-accepted
-	select {
-	case <-accepted:
-		t.Fatal("accepted a third connection with a limit of two")
-	case <-time.After(50 * time.Millisecond):
-	}
-	for range 2 { // closing twice frees one slot
-		_ = first.Close()
-	}
-	third := <-accepted
-	select {
-	case <-accepted:
-		t.Fatal("accepted a fourth connection while two are open")
-	case <-time.After(50 * time.Millisecond):
-	}
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
-	select {
-	case err := <-ended:
-		if !errors.Is(err, net.ErrClosed) {
+		if err := wait.Receive(t, "Accept to return after Close", ended); !errors.Is(err, net.ErrClosed) {
 			t.Error(err)
 		}
-	case <-time.After(5 * time.Second):
-		t.Fatal("Accept still blocks after Close")
-	}
-	_, _ = second.Close(), third.Close()
+		_, _ = second.Close(), third.Close()
+	})
 	if n := maxOpenFiles(); n < 0 {
 		t.Error(n)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/server"
@@ -15,6 +16,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/memnet"
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 type presigner struct{}
@@ -30,13 +34,16 @@ func (presigner) PresignGet(context.Context, string, time.Time) (blob.Request, e
 func start(t *testing.T, o server.Options) *server.Server {
 	t.Helper()
 	o.Listen = "127.0.0.1:0"
-	o.Meta, o.Blob, o.Presigner = memmeta.New(t), memblob.New(t, time.Now, memblob.Options{}), presigner{}
+	if o.Meta == nil {
+		o.Meta = memmeta.New(t)
+	}
+	o.Blob, o.Presigner = memblob.New(t, time.Now, memblob.Options{IDs: seed.IDs(t)}), presigner{}
 	s, err := server.Start(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), wait.Limit)
 		defer cancel()
 		_ = s.Close(ctx)
 	})
@@ -70,21 +77,17 @@ func call(c *http.Client, method, url string, body io.Reader) response {
 	return response{resp.StatusCode, resp.Close, string(data), err}
 }
 
+// setUp creates the topic t and its subscription s.
 func setUp(t *testing.T, s *server.Server) {
 	t.Helper()
-	for _, path := range []string{"/v1/topics/t", "/v1/topics/t/subscriptions/s"} {
-		if a := call(http.DefaultClient, "PUT", s.URL()+path, strings.NewReader(`{}`)); a.status/100 != 2 {
-			t.Fatalf("%s: got %+v, want success", path, a)
-		}
-	}
+	setUpWith(t, http.DefaultClient, s)
 }
 
-// eventually polls until done returns true.
-func eventually(t *testing.T, what string, done func() bool) {
+func setUpWith(t *testing.T, c *http.Client, s *server.Server) {
 	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !done(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
+	for _, path := range []string{"/v1/topics/t", "/v1/topics/t/subscriptions/s"} {
+		if a := call(c, "PUT", s.URL()+path, strings.NewReader(`{}`)); a.status/100 != 2 {
+			t.Fatalf("%s: got %+v, want success", path, a)
 		}
 	}
 }
@@ -93,50 +96,50 @@ func eventually(t *testing.T, what string, done func() bool) {
 // closes, the long poll returns empty, and the request in progress finishes. The stores are closed last.
 func TestCloseShutsDownInOrder(t *testing.T) {
 	for _, fleet := range []bool{false, true} {
-		t.Run(map[bool]string{false: "alone", true: "fleet"}[fleet], func(t *testing.T) { stopInOrder(t, fleet) })
+		t.Run(map[bool]string{false: "alone", true: "fleet"}[fleet], func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { stopInOrder(t, fleet) })
+		})
 	}
 }
 
 func stopInOrder(t *testing.T, fleet bool) {
-	t.Parallel()
-	const delay = 3 * time.Second // the checks during the delay must fit in it on a busy machine
+	const delay = 3 * time.Second
 	var storesClosed atomic.Bool
-	s := start(t, server.Options{Config: server.Config{DrainDelay: delay}, Shared: fleet, CloseStores: func() error {
+	n := newNetwork(t)
+	s := start(t, server.Options{Config: server.Config{DrainDelay: delay}, Listener: n.listen(), Shared: fleet, CloseStores: func() error {
 		storesClosed.Store(true)
 		return errors.New("closing the stores failed")
 	}})
-	setUp(t, s)
+	setUpWith(t, n.client, s)
 	messages, claims := s.URL()+"/v1/topics/t/messages", s.URL()+"/v1/topics/t/subscriptions/s/claims"
-	if a := call(http.DefaultClient, "GET", s.URL()+"/readyz", nil); a.status != 200 || a.closed {
+	if a := call(n.client, "GET", s.URL()+"/readyz", nil); a.status != 200 || a.closed {
 		t.Fatalf("/readyz before Close: got %+v, want 200", a)
 	}
 	polled, produced := make(chan response, 1), make(chan response, 1)
-	go func() { polled <- call(http.DefaultClient, "POST", claims, strings.NewReader(`{"wait":20}`)) }()
+	go func() { polled <- call(n.client, "POST", claims, strings.NewReader(`{"wait":20}`)) }()
 	rest, body := io.Pipe()
-	slow := &http.Client{Transport: &http.Transport{}}
-	go func() { produced <- call(slow, "POST", messages, rest) }()
+	go func() { produced <- call(n.client, "POST", messages, rest) }()
 	if _, err := io.WriteString(body, `{"messages":[`); err != nil { // blocks until the request has started
 		t.Fatal(err)
 	}
-	time.Sleep(100 * time.Millisecond)
+	synctest.Wait()
 
 	start, closed := time.Now(), make(chan error, 1)
 	go func() { closed <- s.Close(context.Background()) }()
-	eventually(t, "/readyz fails", func() bool { return call(http.DefaultClient, "GET", s.URL()+"/readyz", nil).status == 503 })
-	if a := call(http.DefaultClient, "POST", claims, strings.NewReader(`{}`)); a.status != 200 || !a.closed {
+	synctest.Wait()
+	if a := call(n.client, "GET", s.URL()+"/readyz", nil); a.status != 503 {
+		t.Errorf("/readyz after Close: got %+v, want 503", a)
+	}
+	if a := call(n.client, "POST", claims, strings.NewReader(`{}`)); a.status != 200 || !a.closed {
 		t.Errorf("a request while draining: got %+v, want 200 and a closed connection", a)
 	}
-	select {
-	case a := <-polled:
-		t.Errorf("the long poll ended %v after Close, within the drain delay: %+v", time.Since(start), a)
-	default:
-	}
-	if a := <-polled; a.status != 200 || !strings.Contains(a.body, `"messages":[]`) || time.Since(start) < delay {
+	if a := <-polled; a.status != 200 || !strings.Contains(a.body, `"messages":[]`) || time.Since(start) != delay {
 		t.Errorf("the long poll after %v: got %+v, want an empty list after the drain delay", time.Since(start), a)
 	}
-	eventually(t, "the listener is closed", func() bool {
-		return call(&http.Client{Transport: &http.Transport{}}, "GET", s.URL()+"/readyz", nil).err != nil
-	})
+	synctest.Wait()
+	if a := call(n.client, "GET", s.URL()+"/readyz", nil); a.err == nil {
+		t.Errorf("a request after the drain delay: got %+v, want a closed listener", a)
+	}
 	if storesClosed.Load() {
 		t.Error("the stores were closed before the last request finished")
 	}
@@ -157,24 +160,30 @@ func stopInOrder(t *testing.T, fleet bool) {
 
 // When the context of Close ends, so do the drain delay and the remaining requests.
 func TestCloseAbortsRequestsWhenItsContextEnds(t *testing.T) {
-	s := startWith(t, server.Config{DrainDelay: server.MaxDrainDelay})
-	setUp(t, s)
-	rest, body := io.Pipe()
-	defer func() { _ = body.Close() }()
-	produced := make(chan response, 1)
-	go func() { produced <- call(http.DefaultClient, "POST", s.URL()+"/v1/topics/t/messages", rest) }()
-	if _, err := io.WriteString(body, `{"messages":[`); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	if err := s.Close(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Close: got %v, want DeadlineExceeded", err)
-	}
-	_ = body.CloseWithError(errors.New("aborted")) // the client would keep sending
-	if a := <-produced; a.err == nil && a.status < 400 {
-		t.Errorf("the aborted request: got %+v, want a failure", a)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t)
+		s := start(t, server.Options{Config: server.Config{DrainDelay: server.MaxDrainDelay}, Listener: n.listen()})
+		setUpWith(t, n.client, s)
+		rest, body := io.Pipe()
+		defer func() { _ = body.Close() }()
+		produced := make(chan response, 1)
+		go func() { produced <- call(n.client, "POST", s.URL()+"/v1/topics/t/messages", rest) }()
+		if _, err := io.WriteString(body, `{"messages":[`); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		const timeout = 200 * time.Millisecond
+		began := time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		if err := s.Close(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != timeout {
+			t.Errorf("Close: got %v after %v, want DeadlineExceeded after %v", err, time.Since(began), timeout)
+		}
+		_ = body.CloseWithError(errors.New("aborted")) // the client would keep sending
+		if a := <-produced; a.err == nil && a.status < 400 {
+			t.Errorf("the aborted request: got %+v, want a failure", a)
+		}
+	})
 }
 
 // Without a token, any page that a user visits could claim messages, because browsers send a POST without a body
@@ -221,7 +230,7 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 		"a negative delay":           {Access: loopback, DrainDelay: -1},
 		"a long delay":               {Access: loopback, DrainDelay: server.MaxDrainDelay + 1},
 	} {
-		o := server.Options{Config: config}
+		o := server.Options{Config: config, Listener: memnet.Listen()}
 		o.Meta, o.Blob, o.Presigner = memmeta.New(t), memblob.New(t, time.Now, memblob.Options{}), presigner{}
 		s, err := server.Start(t.Context(), o)
 		if err == nil {

@@ -1,7 +1,7 @@
 package server_test
 
 import (
-	"crypto/rand"
+	"encoding/base64"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
@@ -15,6 +15,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 const (
@@ -49,28 +51,36 @@ func TestTraceSurvivesDelayDeadLetteringAndRedrive(t *testing.T) {
 	ok(c.CreateTopic(ctx, "dead", client.TopicConfig{}))
 	ok(c.CreateSubscription(ctx, "dead", "watch", client.SubscriptionConfig{}))
 	ok(c.CreateSubscription(ctx, "t", "s", client.SubscriptionConfig{MaxDeliveries: new(1), DeadLetterTopic: new("dead")}))
-	ok(c.SetTrigger(ctx, "t", "s", client.TriggerConfig{Webhook: &wire.Webhook{URL: hook.URL, Secret: "whsec_" + rand.Text() + "AAAAAA"}}))
+	secret := "whsec_" + base64.StdEncoding.EncodeToString(seed.Bytes(t, 24))
+	ok(c.SetTrigger(ctx, "t", "s", client.TriggerConfig{Webhook: &wire.Webhook{URL: hook.URL, Secret: secret}}))
 	headers := map[string]string{"traceparent": traceParent, "tracestate": traceState}
 	results, err := c.Produce(ctx, "t", []client.Message{{Headers: headers, Delay: new(100 * time.Millisecond)}}, client.Guard{})
 	if err != nil || results[0].Err != nil || len(results[0].Warnings) > 0 {
 		t.Fatalf("got %+v, %v, want a delayed message", results, err)
 	}
-	if got := <-traces; got != traceParent+" "+traceState {
+	if got := wait.Receive(t, "the delayed message", traces); got != traceParent+" "+traceState {
 		t.Errorf("after the delay: got %q", got)
 	}
 	dead := wantClaimedTrace(t, c, "dead", "watch")
 	ok(c.Release(ctx, "dead", "watch", []client.Receipt{dead.Receipt}, client.ReleaseOptions{})) // the redrive takes it from there
 	ok(c.StartRedrive(ctx, "dead", client.RedriveRequest{}))
-	if got := <-traces; got != traceParent+" "+traceState {
+	if got := wait.Receive(t, "the redriven message", traces); got != traceParent+" "+traceState {
 		t.Errorf("after the redrive: got %q", got)
 	}
 }
 
 func wantClaimedTrace(t *testing.T, c *client.Client, topic, subscription string) *client.Received {
 	t.Helper()
-	got, err := c.Claim(t.Context(), topic, subscription, client.ClaimOptions{Wait: 20 * time.Second})
-	if err != nil || len(got) != 1 {
-		t.Fatalf("got %v, %v, want one message", got, err)
+	var got []*client.Received
+	wait.For(t, "a message in "+topic, func() bool {
+		var err error
+		if got, err = c.Claim(t.Context(), topic, subscription, client.ClaimOptions{Wait: time.Second}); err != nil {
+			t.Fatal(err)
+		}
+		return len(got) > 0
+	})
+	if len(got) != 1 {
+		t.Fatalf("got %v, want one message", got)
 	}
 	if h := got[0].Headers(); h["traceparent"] != traceParent || h["tracestate"] != traceState {
 		t.Errorf("topic %s: got the headers %v, want the trace", topic, h)

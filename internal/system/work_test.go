@@ -12,12 +12,13 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // The work record of a roll names its topic only if the compactor needs the topic's config.
 func TestRollWorkNamesTopicOnlyIfCompactorNeedsIt(t *testing.T) {
 	store := memmeta.New(t)
-	s := system.New(system.Deps{Meta: store, Blob: memblob.New(t, time.Now, memblob.Options{})})
+	s := system.New(system.Deps{Meta: store, Blob: memblob.New(t, time.Now, memblob.Options{}), IDs: seed.IDs(t)})
 	want := make(map[queue.SegmentID]queue.TopicID)
 	for _, name := range []string{"plain", "kept"} {
 		st, _, err := s.Topics.Create(t.Context(), name, topics.Config{})

@@ -20,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 func TestMain(m *testing.M) { servers.Main(m) }
@@ -105,15 +106,6 @@ func mustSend(t *testing.T, method, url, body string) string {
 	return response
 }
 
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("gave up waiting for %s", what)
-		}
-	}
-}
-
 // presignUpload creates the topic t, and returns an upload of 4 bytes to it.
 func presignUpload(t *testing.T, s *server.Server) wire.Upload {
 	t.Helper()
@@ -184,7 +176,7 @@ func TestStartWaitsForTheDatabaseAndReadinessFollowsIt(t *testing.T) {
 		starting sync.WaitGroup
 	)
 	starting.Go(func() { s, err = tryStart(t, storage, &log) })
-	await(t, "the log line about the wait", func() bool { return log.count("waiting for it") > 0 })
+	wait.For(t, "the log line about the wait", func() bool { return log.count("waiting for it") > 0 })
 	database.Start()
 	if starting.Wait(); err != nil {
 		t.Fatal(err)
@@ -195,7 +187,7 @@ func TestStartWaitsForTheDatabaseAndReadinessFollowsIt(t *testing.T) {
 
 	awaitReadiness := func(want int, metric string) {
 		t.Helper()
-		await(t, http.StatusText(want), func() bool {
+		wait.For(t, http.StatusText(want), func() bool {
 			status, _ := send(t, http.MethodGet, s.URL()+"/readyz", "")
 			return status == want
 		})
