@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -26,7 +27,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
-	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 func succeeds(t *testing.T, err error) {
@@ -45,7 +47,7 @@ type laggingProcess struct {
 	hours, deletes atomic.Int64
 }
 
-func newLaggingProcess(t *testing.T, s *local.Server) *laggingProcess {
+func newLaggingProcess(t *testing.T, s *server) *laggingProcess {
 	t.Helper()
 	records, objects := s.Stores()
 	p, began := &laggingProcess{Store: objects, t: t}, time.Now().Add(-100*time.Hour)
@@ -57,6 +59,8 @@ func newLaggingProcess(t *testing.T, s *local.Server) *laggingProcess {
 }
 
 // Delete times out if deletions are being held.
+//
+//checks:realtime no test needs a deletion to succeed, and a held one outlasts any timeout
 func (p *laggingProcess) Delete(ctx context.Context, keys ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 	defer cancel()
@@ -103,51 +107,75 @@ func (s *backupHooks) Write(b []byte) (int, error) {
 	return s.out.Write(b)
 }
 
-// The backup runs while the workload of the crash tests is running, and a compactor tries to delete objects that the
-// backup has yet to copy.
-func TestBackupUnderLoad(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+// A compactor tries to delete objects that the backup has yet to copy.
+func TestBackupDuringCompaction(t *testing.T) {
+	s := start(t, local.Options{})
+	p := populateForBackup(t, s)
+	restoreAndVerify(t, s, backUpWhileCompacting(t, s, p, func() {}))
+}
+
+// The backup also runs while the workload of the crash tests is running.
+func TestBackupUnderLoad_Slow(t *testing.T) {
+	ctx, cancel := context.WithCancel(wait.Context(t))
 	defer cancel()
 	s := start(t, local.Options{})
-	files := func(dir string) string { return filepath.Join(dir, "objects", "files") }
-	p := newLaggingProcess(t, s)
-	p.produce("filed", topics.Config{Files: record.FilesParquet}, 300_000)
-	p.compactUntil("write a file", func() bool { _, err := os.Stat(files(s.Dir())); return err == nil })
-	_, _, err := p.sys.Topics.Fork(ctx, "filed", "forked", topics.Start{Kind: topics.StartLatest})
-	succeeds(t, err)
-	p.produce("doomed", topics.Config{}, 20_000) // in a pack
-	p.produce("doomed", topics.Config{}, 1<<20)  // in a file
-
-	seed := uint64(process.Number(t, "SPILLWAY_SEED", 1))
-	t.Logf("SPILLWAY_SEED=%d", seed)
+	p := populateForBackup(t, s)
 	load := linearizability.New(linearizability.Options{
-		Seed: seed, Endpoint: func(int) string { return s.URL() },
+		Seed: seed.Value(t), Endpoint: func(int) string { return s.URL() },
 		Interval: 4 * time.Millisecond, Timeout: time.Minute, Visibility: time.Second, NameLifetime: time.Second,
 	})
 	load.SetUp(ctx, t, 3)
 	load.Start(ctx, 2)
 	work := func(calls int) {
-		for calls += len(load.Ledger().Settles); len(load.Ledger().Settles) < calls; time.Sleep(5 * time.Millisecond) {
-			succeeds(t, ctx.Err())
-		}
+		want := len(load.Ledger().Settles) + calls
+		wait.For(t, "the clients to settle messages", func() bool { return len(load.Ledger().Settles) >= want })
 	}
 	work(150)
 	before := load.Ledger()
-	taken := &backupHooks{Context: ctx, early: func() { p.produce("busy", topics.Config{}, 20_000) }, writing: func() {
-		p.deletes.Store(0)
-		succeeds(t, p.sys.Topics.Delete(ctx, "doomed"))
-		p.compactUntil("delete", func() bool { return p.deletes.Load() > 0 })
-		work(20) // clients do not wait for the backup
-	}}
-	succeeds(t, s.Backup(taken, taken))
+	file := backUpWhileCompacting(t, s, p, func() { work(20) }) // clients do not wait for the backup
 	after := load.Ledger()
 	cancel()
 	load.Stop()
 
-	ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	dir := t.TempDir()
-	_, err = local.Restore(ctx, &taken.out, dir)
+	c, err := client.New(restoreAndVerify(t, s, file).URL(), client.Options{})
+	succeeds(t, err)
+	defer c.Close()
+	linearizability.VerifyCopy(wait.Context(t), t, c, before, after)
+}
+
+func parquetFolder(dir string) string { return filepath.Join(dir, "objects", "files") }
+
+// populateForBackup creates the topic "filed" with a Parquet file, its fork "forked", and "doomed" with two objects.
+func populateForBackup(t *testing.T, s *server) *laggingProcess {
+	t.Helper()
+	p := newLaggingProcess(t, s)
+	p.produce("filed", topics.Config{Files: record.FilesParquet}, 300_000)
+	p.compactUntil("write a file", func() bool { _, err := os.Stat(parquetFolder(s.Dir())); return err == nil })
+	_, _, err := p.sys.Topics.Fork(t.Context(), "filed", "forked", topics.Start{Kind: topics.StartLatest})
+	succeeds(t, err)
+	p.produce("doomed", topics.Config{}, 20_000) // in a pack
+	p.produce("doomed", topics.Config{}, 1<<20)  // in a file
+	return p
+}
+
+// backUpWhileCompacting returns a backup. At its first write, "doomed" is deleted and compacted, and meanwhile is called.
+func backUpWhileCompacting(t *testing.T, s *server, p *laggingProcess, meanwhile func()) io.Reader {
+	t.Helper()
+	taken := &backupHooks{Context: wait.Context(t), early: func() { p.produce("busy", topics.Config{}, 20_000) }, writing: func() {
+		p.deletes.Store(0)
+		succeeds(t, p.sys.Topics.Delete(t.Context(), "doomed"))
+		p.compactUntil("delete", func() bool { return p.deletes.Load() > 0 })
+		meanwhile()
+	}}
+	succeeds(t, s.Backup(taken, taken))
+	return &taken.out
+}
+
+// restoreAndVerify restores a backup of s, checks that it has the data of populateForBackup, and returns a server on it.
+func restoreAndVerify(t *testing.T, s *server, file io.Reader) *server {
+	t.Helper()
+	ctx, dir := wait.Context(t), t.TempDir()
+	_, err := local.Restore(ctx, file, dir)
 	succeeds(t, err)
 	var found findings
 	_, err = local.Check(ctx, dir, local.CheckOptions{Data: true}, &found)
@@ -155,7 +183,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	if len(found) > 0 {
 		t.Fatalf("fsck has %d findings: %+v", len(found), found[0])
 	}
-	written, _ := filepath.Glob(filepath.Join(files(dir), "*", "*", "*.parquet"))
+	written, _ := filepath.Glob(filepath.Join(parquetFolder(dir), "*", "*", "*.parquet"))
 	if len(written) != 1 {
 		t.Fatalf("got the Parquet files %v, want one", written)
 	}
@@ -170,63 +198,72 @@ func TestBackupUnderLoad(t *testing.T) {
 			t.Errorf("%s has %d messages, want %d", topic, len(list.Messages), want)
 		}
 	}
-	c, err := client.New(restored.URL(), client.Options{})
-	succeeds(t, err)
-	defer c.Close()
-	linearizability.VerifyCopy(ctx, t, c, before, after)
+	return restored
 }
 
 // After a crash, the latest messages are only in the write-ahead log.
 func TestBackupAfterCrash(t *testing.T) {
-	s, crashed, dir := start(t, local.Options{}), t.TempDir(), t.TempDir()
-	for p, n := newLaggingProcess(t, s), 0; n < 100; n++ {
-		p.produce("t", topics.Config{}, 10)
-	}
-	succeeds(t, os.CopyFS(crashed, os.DirFS(s.Dir())))
-	if _, err := os.Stat(filepath.Join(crashed, "meta.db-wal")); runtime.GOOS == "linux" {
+	synctest.Test(t, func(t *testing.T) {
+		s, crashed, dir := startInMemory(t, local.Options{}), t.TempDir(), t.TempDir()
+		for p, n := newLaggingProcess(t, s), 0; n < 100; n++ {
+			p.produce("t", topics.Config{}, 10)
+		}
+		synctest.Wait() // the files must not change while they are copied
+		succeeds(t, os.CopyFS(crashed, os.DirFS(s.Dir())))
+		if _, err := os.Stat(filepath.Join(crashed, "meta.db-wal")); runtime.GOOS == "linux" {
+			succeeds(t, err)
+		}
+		var file bytes.Buffer
+		_, err := local.Backup(t.Context(), crashed, &file)
 		succeeds(t, err)
-	}
-	var file bytes.Buffer
-	_, err := local.Backup(t.Context(), crashed, &file)
-	succeeds(t, err)
-	_, err = local.Restore(t.Context(), &file, dir)
-	succeeds(t, err)
-	var list wire.MessageList
-	if call(t, start(t, local.Options{Dir: dir}), "GET", "/v1/topics/t/messages?limit=1000", nil, &list); len(list.Messages) != 100 {
-		t.Errorf("%d messages, want 100", len(list.Messages))
-	}
+		_, err = local.Restore(t.Context(), &file, dir)
+		succeeds(t, err)
+		var list wire.MessageList
+		if call(t, startInMemory(t, local.Options{Dir: dir}), "GET", "/v1/topics/t/messages?limit=1000", nil, &list); len(list.Messages) != 100 {
+			t.Errorf("%d messages, want 100", len(list.Messages))
+		}
+	})
 }
 
 // A client that does not read its backup blocks neither writes nor shutdown, and stops blocking deletions once it
 // disconnects.
 func TestUnreadBackupBlocksNothing(t *testing.T) {
-	s := start(t, local.Options{})
-	_, objects := s.Stores()
-	_, err := objects.Create(t.Context(), blob.PrefixBatches, make([]byte, 32<<20)) // more than the connection's buffers hold
-	succeeds(t, err)
-	begin := func(query string) *http.Response {
-		resp, err := http.Post(s.URL()+"/backup"+query, "", nil)
+	synctest.Test(t, func(t *testing.T) {
+		s := startInMemory(t, local.Options{})
+		_, objects := s.Stores()
+		_, err := objects.Create(t.Context(), blob.PrefixBatches, make([]byte, 1<<20)) // more than the connection's buffers hold
 		succeeds(t, err)
-		t.Cleanup(func() { _ = resp.Body.Close() })
-		return resp
-	}
-	foreign, first, second := begin("?folder=elsewhere"), begin(""), begin("")
-	if foreign.StatusCode != http.StatusConflict || first.StatusCode != http.StatusOK || second.StatusCode != http.StatusConflict {
-		t.Fatalf("got %s for another folder, %s for the first backup and %s for the second, want 409, 200 and 409", foreign.Status, first.Status, second.Status)
-	}
-	newLaggingProcess(t, s).produce("t", topics.Config{}, 20_000)
-	succeeds(t, first.Body.Close())
-	succeeds(t, objects.Delete(t.Context(), "batches/any"))
-	for second.StatusCode == http.StatusConflict {
+		begin := func(query string) *http.Response {
+			resp, err := s.client.Post(s.URL()+"/backup"+query, "", nil)
+			succeeds(t, err)
+			t.Cleanup(func() { _ = resp.Body.Close() })
+			return resp
+		}
+		foreign, first, second := begin("?folder=elsewhere"), begin(""), begin("")
+		if foreign.StatusCode != http.StatusConflict || first.StatusCode != http.StatusOK || second.StatusCode != http.StatusConflict {
+			t.Fatalf("got %s for another folder, %s for the first backup and %s for the second, want 409, 200 and 409", foreign.Status, first.Status, second.Status)
+		}
+		began := time.Now()
+		newLaggingProcess(t, s).produce("t", topics.Config{}, 20_000)
+		succeeds(t, first.Body.Close())
+		succeeds(t, objects.Delete(t.Context(), "batches/any"))
+		synctest.Wait()
 		second = begin("")
-	}
-	stop(t, s)
-	if _, err := io.Copy(io.Discard, second.Body); err == nil {
-		t.Errorf("an aborted response (%s) looks complete", second.Status)
-	}
-	if left, err := os.ReadDir(filepath.Join(s.Dir(), "objects", "tmp")); err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v, %v", left, err)
-	}
+		if second.StatusCode != http.StatusOK {
+			t.Fatalf("a backup after the first was aborted: got %s, want 200", second.Status)
+		}
+		stop(t, s)
+		// The server disconnects a stalled client eventually, which must not be what ended the waits.
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("the write, the deletion and the shutdown took %v, want at most 1 s", took)
+		}
+		if _, err := io.Copy(io.Discard, second.Body); err == nil {
+			t.Errorf("an aborted response (%s) looks complete", second.Status)
+		}
+		if left, err := os.ReadDir(filepath.Join(s.Dir(), "objects", "tmp")); err != nil || len(left) > 0 {
+			t.Errorf("left behind: %v, %v", left, err)
+		}
+	})
 }
 
 func TestRejectedRestoreLeavesNothing(t *testing.T) {

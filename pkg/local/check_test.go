@@ -23,7 +23,7 @@ func (f *findings) Found(one *local.Finding) error     { *f = append(*f, one); r
 func (f *findings) Progress(*local.CheckSummary) error { return nil }
 
 // checkOnline asks a running server to check its folder.
-func checkOnline(t *testing.T, s *local.Server, query url.Values) (findings, *local.CheckSummary, error) {
+func checkOnline(t *testing.T, s *server, query url.Values) (findings, *local.CheckSummary, error) {
 	t.Helper()
 	resp, err := http.Post(s.URL()+"/fsck?"+query.Encode(), "", nil)
 	if err != nil {

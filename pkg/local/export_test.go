@@ -3,11 +3,17 @@ package local
 import (
 	"context"
 	"io"
+	"net"
 	"os"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
+
+// StartOn is Start with a listener instead of a socket.
+func StartOn(ctx context.Context, o Options, listener net.Listener) (*Server, error) {
+	return start(ctx, o, listener)
+}
 
 // Stores lets a test run its own compactor, because the server's takes hours to delete anything.
 func (s *Server) Stores() (meta.Store, blob.Store) { return s.stores.meta, s.stores.files }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
@@ -37,9 +38,9 @@ func TestFolderWithLostPartIsRejected(t *testing.T) {
 			if err := tc.damage(dir); err != nil {
 				t.Fatal(err)
 			}
-			s, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0"})
+			restarted, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0"})
 			if err == nil {
-				stop(t, s)
+				stop(t, restarted)
 			}
 			if (err == nil) != tc.ok || !tc.ok && !queue.Is(err, queue.KindCorrupt) {
 				t.Errorf("Start: got %v, want success: %t, and otherwise Corrupt", err, tc.ok)
@@ -50,36 +51,38 @@ func TestFolderWithLostPartIsRejected(t *testing.T) {
 
 // A server whose folder has disappeared acknowledges nothing and is not ready.
 func TestServerWithoutItsFolderAcknowledgesNothing(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "data")
-	s := start(t, local.Options{Dir: dir})
-	call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
-	produce := func(size int) queue.Code {
-		var created wire.ProduceAnswer
-		call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text(strings.Repeat("x", size))}}}, &created)
-		if e := created.Results[0].Error; e != nil {
-			return e.Code
+	synctest.Test(t, func(t *testing.T) {
+		dir := filepath.Join(t.TempDir(), "data")
+		s := startInMemory(t, local.Options{Dir: dir})
+		call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
+		produce := func(size int) queue.Code {
+			var created wire.ProduceAnswer
+			call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text(strings.Repeat("x", size))}}}, &created)
+			if e := created.Results[0].Error; e != nil {
+				return e.Code
+			}
+			return ""
 		}
-		return ""
-	}
-	if code := produce(10) + produce(20_000); code != "" {
-		t.Fatal(code)
-	}
-	if err := os.Rename(dir, dir+".away"); err != nil {
-		t.Fatal(err)
-	}
-	for _, size := range []int{10, 20_000} {
-		status, data := raw(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text(strings.Repeat("x", size))}}})
-		if !strings.Contains(string(data), `"unavailable"`) {
-			t.Errorf("%d bytes while the folder is gone: got %d %s, want unavailable", size, status, data)
+		if code := produce(10) + produce(20_000); code != "" {
+			t.Fatal(code)
 		}
-	}
-	if status, _ := raw(t, s, "GET", "/readyz", nil); status != http.StatusServiceUnavailable {
-		t.Errorf("/readyz: got %d, want 503", status)
-	}
-	if err := os.Rename(dir+".away", dir); err != nil {
-		t.Fatal(err)
-	}
-	if code := produce(10) + produce(20_000); code != "" {
-		t.Errorf("after the folder is back: got %s, want success", code)
-	}
+		if err := os.Rename(dir, dir+".away"); err != nil {
+			t.Fatal(err)
+		}
+		for _, size := range []int{10, 20_000} {
+			status, data := raw(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text(strings.Repeat("x", size))}}})
+			if !strings.Contains(string(data), `"unavailable"`) {
+				t.Errorf("%d bytes while the folder is gone: got %d %s, want unavailable", size, status, data)
+			}
+		}
+		if status, _ := raw(t, s, "GET", "/readyz", nil); status != http.StatusServiceUnavailable {
+			t.Errorf("/readyz: got %d, want 503", status)
+		}
+		if err := os.Rename(dir+".away", dir); err != nil {
+			t.Fatal(err)
+		}
+		if code := produce(10) + produce(20_000); code != "" {
+			t.Errorf("after the folder is back: got %s, want success", code)
+		}
+	})
 }

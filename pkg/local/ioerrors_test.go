@@ -30,7 +30,7 @@ func (d *fullDisk) Write(b []byte) (int, error) {
 }
 
 // serverWithObjects has one message in a pack and one in a file of its own.
-func serverWithObjects(t *testing.T) *local.Server {
+func serverWithObjects(t *testing.T) *server {
 	t.Helper()
 	s := start(t, local.Options{})
 	p := newLaggingProcess(t, s)

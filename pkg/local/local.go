@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"net/http"
 	"time"
 
@@ -109,7 +110,10 @@ func (s *Server) Dir() string { return s.stores.paths.dir }
 //
 // Errors are *queue.Error: Invalid for invalid options; Unavailable if another process uses the folder or the address;
 // Denied, Full or Corrupt if the folder cannot be opened.
-func Start(ctx context.Context, o Options) (*Server, error) {
+func Start(ctx context.Context, o Options) (*Server, error) { return start(ctx, o, nil) }
+
+// start serves on listener, or on a socket at o.Listen if listener is nil.
+func start(ctx context.Context, o Options, listener net.Listener) (*Server, error) {
 	if o.Dir == "" {
 		o.Dir = DefaultDir
 	}
@@ -131,7 +135,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	signer := signedurl.NewSigner(opened.key)
 	options := server.Options{
 		Config: config, Meta: opened.meta, Blob: opened.files, Presigner: signer, Targets: topics.LocalTargets(), PayloadsSweptUntil: swept,
-		Ready: opened.meta.Ready, StoreMetrics: storeCollector{opened}, CloseStores: opened.close,
+		Ready: opened.meta.Ready, StoreMetrics: storeCollector{opened}, CloseStores: opened.close, Listener: listener,
 		Deployment:  server.DeploymentID(opened.key[:]),
 		Objects:     func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 		Maintenance: &server.Maintenance{Records: opened.meta, Folder: absolute(o.Dir), File: objectPaths(o.Dir), Backup: opened.backup},

@@ -7,38 +7,63 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/memnet"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
-func start(t *testing.T, o local.Options) *local.Server {
+// server is a running server with a client that reaches it.
+type server struct {
+	*local.Server
+	client *http.Client
+}
+
+// start starts a server on a loopback socket.
+func start(t *testing.T, o local.Options) *server {
 	t.Helper()
-	if o.Listen == "" {
-		o.Listen = "127.0.0.1:0"
-	}
+	return startOn(t, o, nil, http.DefaultClient)
+}
+
+// startInMemory starts a server in a synctest bubble, and waits until its background jobs are idle.
+func startInMemory(t *testing.T, o local.Options) *server {
+	t.Helper()
+	listener := memnet.Listen()
+	client := &http.Client{Transport: &http.Transport{DialContext: listener.DialContext}}
+	t.Cleanup(client.CloseIdleConnections)
+	s := startOn(t, o, listener, client)
+	synctest.Wait()
+	return s
+}
+
+func startOn(t *testing.T, o local.Options, listener net.Listener, client *http.Client) *server {
+	t.Helper()
+	o.Listen = "127.0.0.1:0"
 	if o.Dir == "" {
 		o.Dir = t.TempDir()
 	}
-	s, err := local.Start(t.Context(), o)
+	s, err := local.StartOn(t.Context(), o, listener)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { stop(t, s) })
-	return s
+	return &server{s, client}
 }
 
-func stop(t *testing.T, s *local.Server) {
+func stop(t *testing.T, s interface{ Close(context.Context) error }) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Limit)
 	defer cancel()
 	if err := s.Close(ctx); err != nil {
 		t.Error(err)
@@ -46,7 +71,7 @@ func stop(t *testing.T, s *local.Server) {
 }
 
 // call makes a request, and decodes the response into out unless that is nil.
-func call(t *testing.T, s *local.Server, method, path string, in, out any) int {
+func call(t *testing.T, s *server, method, path string, in, out any) int {
 	t.Helper()
 	status, data := raw(t, s, method, path, in)
 	if out != nil {
@@ -60,7 +85,7 @@ func call(t *testing.T, s *local.Server, method, path string, in, out any) int {
 	return status
 }
 
-func raw(t *testing.T, s *local.Server, method, path string, in any) (int, []byte) {
+func raw(t *testing.T, s *server, method, path string, in any) (int, []byte) {
 	t.Helper()
 	var body io.Reader
 	if in != nil {
@@ -75,7 +100,7 @@ func raw(t *testing.T, s *local.Server, method, path string, in any) (int, []byt
 		t.Fatal(err)
 	}
 	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := s.client.Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,23 +169,22 @@ func TestPublicAddressesAreRejected(t *testing.T) {
 		{"example.com:0", "", false, false},
 		{"localhost.example.com:0", "", false, false},
 		{"127.0.0.1", "", false, false},
-		{"", "", false, true},
+		{"", "", false, true}, // the default address
+		{"0.0.0.0:0", "secret", false, true},
+		{"0.0.0.0:0", "", true, true},
 	} {
 		o := local.Options{Dir: filepath.Join(t.TempDir(), "d"), Listen: tc.listen, Token: tc.token, Insecure: tc.insecure}
-		if tc.listen == "" {
-			continue // the default port may be in use on a developer's machine
-		}
-		s, err := local.Start(t.Context(), o)
+		// With an in-memory listener, no case depends on a free port or on IPv6, and none opens a public address.
+		s, err := local.StartOn(t.Context(), o, memnet.Listen())
 		if err == nil {
 			stop(t, s)
 		}
-		// A machine without IPv6 cannot listen on [::1], which is not a rejection of the options.
 		rejected := queue.CodeOf(err) == queue.CodeInvalidArgument
-		if err != nil && rejected == tc.ok {
+		if tc.ok && err != nil {
 			t.Errorf("listen %q: %v", tc.listen, err)
 		}
-		if err == nil && !tc.ok {
-			t.Errorf("listen %q was not rejected", tc.listen)
+		if !tc.ok && !rejected {
+			t.Errorf("listen %q: got %v, want invalid_argument", tc.listen, err)
 		}
 		if _, serr := os.Stat(o.Dir); rejected && serr == nil {
 			t.Errorf("listen %q was rejected, but the folder was created", tc.listen)
@@ -185,7 +209,7 @@ func TestTokenIsRequired(t *testing.T) {
 		if tc.auth != "" {
 			req.Header.Set("Authorization", tc.auth)
 		}
-		resp, err := http.DefaultClient.Do(req)
+		resp, err := s.client.Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -197,12 +221,14 @@ func TestTokenIsRequired(t *testing.T) {
 }
 
 func TestSecondServerOnTheFolderIsRejected(t *testing.T) {
-	dir := t.TempDir()
-	start(t, local.Options{Dir: dir})
-	_, err := local.Start(t.Context(), local.Options{Dir: dir, Listen: "127.0.0.1:0"})
-	if !queue.Is(err, queue.KindUnavailable) && queue.KindOf(err) != queue.KindUnavailable || !strings.Contains(err.Error(), dir) {
-		t.Errorf("a second server on %s: got %v, want Unavailable with the folder's name", dir, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		startInMemory(t, local.Options{Dir: dir})
+		_, err := local.StartOn(t.Context(), local.Options{Dir: dir}, memnet.Listen())
+		if !queue.Is(err, queue.KindUnavailable) || !strings.Contains(err.Error(), dir) {
+			t.Errorf("a second server on %s: got %v, want Unavailable with the folder's name", dir, err)
+		}
+	})
 }
 
 func TestPortInUseReleasesTheFolder(t *testing.T) {
@@ -217,65 +243,68 @@ func TestPortInUseReleasesTheFolder(t *testing.T) {
 
 // A long poll returns immediately, and empty, when the server stops.
 func TestCloseEndsLongPolls(t *testing.T) {
-	s := start(t, local.Options{})
-	call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
-	call(t, s, "PUT", "/v1/topics/t/subscriptions/s", struct{}{}, &map[string]any{})
-	type response struct {
-		status int
-		data   string
-	}
-	polled := make(chan response, 1)
-	go func() {
-		resp, err := http.Post(s.URL()+"/v1/topics/t/subscriptions/s/claims", "application/json", strings.NewReader(`{"wait":20}`))
-		if err != nil {
-			polled <- response{0, err.Error()}
-			return
+	synctest.Test(t, func(t *testing.T) {
+		s := startInMemory(t, local.Options{})
+		call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
+		call(t, s, "PUT", "/v1/topics/t/subscriptions/s", struct{}{}, &map[string]any{})
+		type response struct {
+			status int
+			data   string
 		}
-		defer func() { _ = resp.Body.Close() }()
-		data, _ := io.ReadAll(resp.Body)
-		polled <- response{resp.StatusCode, string(data)}
-	}()
-	time.Sleep(100 * time.Millisecond)
-	began := time.Now()
-	stop(t, s)
-	if a := <-polled; a.status != 200 || !strings.Contains(a.data, `"messages":[]`) {
-		t.Errorf("the long poll: got %d %s, want an empty list", a.status, a.data)
-	}
-	if d := time.Since(began); d > 5*time.Second {
-		t.Errorf("Close took %v, want at most 5 s", d)
-	}
+		polled := make(chan response, 1)
+		go func() {
+			resp, err := s.client.Post(s.URL()+"/v1/topics/t/subscriptions/s/claims", "application/json", strings.NewReader(`{"wait":20}`))
+			if err != nil {
+				polled <- response{0, err.Error()}
+				return
+			}
+			defer func() { _ = resp.Body.Close() }()
+			data, _ := io.ReadAll(resp.Body)
+			polled <- response{resp.StatusCode, string(data)}
+		}()
+		synctest.Wait()
+		began := time.Now()
+		stop(t, s)
+		if a := <-polled; a.status != 200 || !strings.Contains(a.data, `"messages":[]`) {
+			t.Errorf("the long poll: got %d %s, want an empty list", a.status, a.data)
+		}
+		// net/http looks for idle connections at intervals of at most half a second.
+		if d := time.Since(began); d > time.Second {
+			t.Errorf("Close took %v, want at most 1 s", d)
+		}
+	})
 }
 
 // A long poll returns when a delayed message becomes due: not before, and not much later.
 func TestDelayedMessageWakesLongPoll(t *testing.T) {
-	s := start(t, local.Options{})
-	delay, wait := 0.5, 10.0
-	call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{DefaultDelay: &delay}, &wire.Topic{})
-	call(t, s, "PUT", "/v1/topics/t/subscriptions/s", struct{}{}, &map[string]any{})
-	began := time.Now()
-	call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text("x")}}}, &wire.ProduceAnswer{})
-	var got wire.MessageList
-	call(t, s, "POST", "/v1/topics/t/subscriptions/s/claims", wire.ClaimRequest{Wait: &wait}, &got)
-	if d := time.Since(began); len(got.Messages) != 1 || d < 500*time.Millisecond || d > 5*time.Second {
-		t.Errorf("%d messages after %v, want one after half a second", len(got.Messages), d)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := startInMemory(t, local.Options{})
+		delay, poll := 0.5, 10.0
+		call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{DefaultDelay: &delay}, &wire.Topic{})
+		call(t, s, "PUT", "/v1/topics/t/subscriptions/s", struct{}{}, &map[string]any{})
+		began := time.Now()
+		call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text("x")}}}, &wire.ProduceAnswer{})
+		var got wire.MessageList
+		call(t, s, "POST", "/v1/topics/t/subscriptions/s/claims", wire.ClaimRequest{Wait: &poll}, &got)
+		if d := time.Since(began); len(got.Messages) != 1 || d < 500*time.Millisecond || d > 5*time.Second {
+			t.Errorf("%d messages after %v, want one after half a second", len(got.Messages), d)
+		}
+	})
 }
 
 func TestDelayedMessageIsPromotedWithoutConsumers(t *testing.T) {
-	s := start(t, local.Options{})
-	delay := 0.1
-	call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{DefaultDelay: &delay}, &wire.Topic{})
-	call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text("x")}}}, &wire.ProduceAnswer{})
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(50 * time.Millisecond) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startInMemory(t, local.Options{})
+		delay := 0.1
+		call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{DefaultDelay: &delay}, &wire.Topic{})
+		call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text("x")}}}, &wire.ProduceAnswer{})
+		time.Sleep(10 * time.Second)
 		var st wire.Topic
 		call(t, s, "GET", "/v1/topics/t", nil, &st)
-		if st.Messages.Ready == 1 && st.Messages.Delayed == 0 {
-			return
+		if st.Messages.Ready != 1 || st.Messages.Delayed != 0 {
+			t.Errorf("got %+v, want 1 ready and none delayed", st.Messages)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("got %+v, want 1 ready and none delayed", st.Messages)
-		}
-	}
+	})
 }
 
 // A payload is uploaded to one presigned URL and downloaded from another. The server verifies the upload's length.
@@ -291,7 +320,7 @@ func TestUploadByReference(t *testing.T) {
 		for k, v := range up.Uploads[0].Headers {
 			req.Header.Set(k, v)
 		}
-		resp, err := http.DefaultClient.Do(req)
+		resp, err := s.client.Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -316,7 +345,7 @@ func TestUploadByReference(t *testing.T) {
 	ref := got.Messages[0].Reference
 	req, _ := http.NewRequest("GET", ref.URL, nil)
 	req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", ref.Offset, ref.Offset+ref.Length-1))
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := s.client.Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -327,63 +356,67 @@ func TestUploadByReference(t *testing.T) {
 }
 
 func TestMetrics(t *testing.T) {
-	s := start(t, local.Options{Version: "1.2.3"})
-	call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
-	call(t, s, "PUT", "/v1/topics/t/subscriptions/s", wire.SubscriptionConfig{}, &wire.Subscription{})
-	if _, before := raw(t, s, "GET", "/metrics", nil); !strings.Contains(string(before), "\nspillway_oldest_message_age_seconds 0\n") {
-		t.Error("the age of the oldest message is not 0 for an empty topic")
-	}
-	call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text("x")}}}, &wire.ProduceAnswer{})
-	time.Sleep(5 * time.Millisecond) // for the message to have an age
-	status, data := raw(t, s, "GET", "/metrics", nil)
-	if status != 200 {
-		t.Fatal(status)
-	}
-	if !regexp.MustCompile(`\nspillway_oldest_message_age_seconds (0\.\d|[1-9])`).Match(data) {
-		t.Errorf("the waiting message has no age in the metrics:\n%s", data)
-	}
-	for _, want := range []string{
-		`spillway_build_info{version="1.2.3"} 1`, `spillway_store_operations_total{operation="append"} 1`,
-		`route="/v1/topics/{topic}/messages"`, "spillway_meta_commits_total", "go_goroutines",
-	} {
-		if !strings.Contains(string(data), want) {
-			t.Errorf("no %s in the metrics", want)
+	synctest.Test(t, func(t *testing.T) {
+		s := startInMemory(t, local.Options{Version: "1.2.3"})
+		call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
+		call(t, s, "PUT", "/v1/topics/t/subscriptions/s", wire.SubscriptionConfig{}, &wire.Subscription{})
+		if _, before := raw(t, s, "GET", "/metrics", nil); !strings.Contains(string(before), "\nspillway_oldest_message_age_seconds 0\n") {
+			t.Error("the age of the oldest message is not 0 for an empty topic")
 		}
-	}
+		call(t, s, "POST", "/v1/topics/t/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text("x")}}}, &wire.ProduceAnswer{})
+		time.Sleep(5 * time.Millisecond) // for the message to have an age
+		status, data := raw(t, s, "GET", "/metrics", nil)
+		if status != 200 {
+			t.Fatal(status)
+		}
+		if !regexp.MustCompile(`\nspillway_oldest_message_age_seconds (0\.\d|[1-9])`).Match(data) {
+			t.Errorf("the waiting message has no age in the metrics:\n%s", data)
+		}
+		for _, want := range []string{
+			`spillway_build_info{version="1.2.3"} 1`, `spillway_store_operations_total{operation="append"} 1`,
+			`route="/v1/topics/{topic}/messages"`, "spillway_meta_commits_total", "go_goroutines",
+		} {
+			if !strings.Contains(string(data), want) {
+				t.Errorf("no %s in the metrics", want)
+			}
+		}
+	})
 }
 
 // Topics that grow without bound are reported in one log line at startup, and in the metrics.
 func TestUnboundedTopicsAreReported(t *testing.T) {
-	var log bytes.Buffer
-	o := local.Options{Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil)), Retention: local.Retention{Age: time.Hour}}
-	s := start(t, o)
-	for name, body := range map[string]string{
-		"old": `{"retention":{"age":0}}`, "larger": `{"retention":{"age":0}}`, "empty": `{"retention":{"age":0}}`, "limited": `{}`, "by-key": `{"compaction":"latest_per_key"}`,
-		"unread": `{"retention":{"consumed":3600}}`,
-	} {
-		if status, response := raw(t, s, "PUT", "/v1/topics/"+name, json.RawMessage(body)); status != 201 {
-			t.Fatalf("got %s, want 201", response)
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		o := local.Options{Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil)), Retention: local.Retention{Age: time.Hour}}
+		s := startInMemory(t, o)
+		for name, body := range map[string]string{
+			"old": `{"retention":{"age":0}}`, "larger": `{"retention":{"age":0}}`, "empty": `{"retention":{"age":0}}`, "limited": `{}`, "by-key": `{"compaction":"latest_per_key"}`,
+			"unread": `{"retention":{"consumed":3600}}`,
+		} {
+			if status, response := raw(t, s, "PUT", "/v1/topics/"+name, json.RawMessage(body)); status != 201 {
+				t.Fatalf("got %s, want 201", response)
+			}
+			if name != "empty" {
+				text := map[bool]string{true: "a long message", false: "short"}[name == "larger"]
+				call(t, s, "POST", "/v1/topics/"+name+"/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text(text)}}}, &wire.ProduceAnswer{})
+			}
 		}
-		if name != "empty" {
-			text := map[bool]string{true: "a long message", false: "short"}[name == "larger"]
-			call(t, s, "POST", "/v1/topics/"+name+"/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Body: wire.Text(text)}}}, &wire.ProduceAnswer{})
+		stop(t, s)
+		if strings.Contains(log.String(), "without bound") {
+			t.Errorf("a new server logged unbounded topics:\n%s", log.String())
 		}
-	}
-	stop(t, s)
-	if strings.Contains(log.String(), "without bound") {
-		t.Errorf("a new server logged unbounded topics:\n%s", log.String())
-	}
-	s = start(t, o)
-	_, data := raw(t, s, "GET", "/metrics", nil)
-	for _, want := range []string{"\nspillway_unbounded_topics 3\n", "\nspillway_unbounded_topics_bytes 24\n", "\nspillway_dropped_unread_messages_total 0\n"} {
-		if !strings.Contains(string(data), want) {
-			t.Errorf("the metrics lack %q:\n%s", want, data)
+		s = startInMemory(t, o)
+		_, data := raw(t, s, "GET", "/metrics", nil)
+		for _, want := range []string{"\nspillway_unbounded_topics 3\n", "\nspillway_unbounded_topics_bytes 24\n", "\nspillway_dropped_unread_messages_total 0\n"} {
+			if !strings.Contains(string(data), want) {
+				t.Errorf("the metrics lack %q:\n%s", want, data)
+			}
 		}
-	}
-	stop(t, s)
-	if n := strings.Count(log.String(), "without bound"); n != 1 || !strings.Contains(log.String(), "topics=3 bytes=24 largest=larger") {
-		t.Errorf("got %d lines about unbounded topics, want one with their totals:\n%s", n, log.String())
-	}
+		stop(t, s)
+		if n := strings.Count(log.String(), "without bound"); n != 1 || !strings.Contains(log.String(), "topics=3 bytes=24 largest=larger") {
+			t.Errorf("got %d lines about unbounded topics, want one with their totals:\n%s", n, log.String())
+		}
+	})
 }
 
 func TestDeploymentIDBelongsToTheFolder(t *testing.T) {
