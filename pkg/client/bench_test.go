@@ -10,11 +10,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	testwait "github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // sink responds to produce requests immediately and stores nothing, so that only the client is measured.
@@ -134,7 +134,7 @@ func TestNoGoroutineLeft(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(testwait.Context(t))
 	var handled atomic.Int32
 	if err := consumer.Run(ctx, func(context.Context, *Received) error {
 		if handled.Add(1) == 100 {
@@ -147,11 +147,8 @@ func TestNoGoroutineLeft(t *testing.T) {
 	cancel()
 	c.Close()
 	srv.Close()
-	for range 100 {
-		if runtime.NumGoroutine() <= before {
-			return
-		}
-		time.Sleep(20 * time.Millisecond)
+	if testwait.Until(func() bool { return runtime.NumGoroutine() <= before }) {
+		return
 	}
 	buf := make([]byte, 1<<16)
 	t.Errorf("%d goroutines before, %d after:\n%s", before, runtime.NumGoroutine(), buf[:runtime.Stack(buf, true)])

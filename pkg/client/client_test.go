@@ -244,7 +244,7 @@ func TestConnectionsAreReused(t *testing.T) {
 	if n := len(s.bodies()); n != 1000 {
 		t.Errorf("%d messages stored, want 1000", n)
 	}
-	if n := opened.Load(); n > 16 {
+	if n, resets := opened.Load(), calls.Load()/10; n > 1+resets {
 		t.Errorf("got %d connections for one lane and %d requests, of which one in ten was reset", n, calls.Load())
 	}
 }

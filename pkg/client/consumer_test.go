@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -86,12 +85,12 @@ func allDone(n int) func(*fakeServer) bool {
 func TestConsumerUnderFaults(t *testing.T) {
 	t.Parallel()
 	pick := func(list ...fault) func(string, int) fault {
+		random := randomFaults(t, list...)
 		return func(verb string, call int) fault {
 			if verb == "billing" { // the subscription's config is requested only once
 				return fault{}
 			}
-			r := rand.New(rand.NewPCG(7, uint64(call)))
-			return list[r.IntN(len(list))]
+			return random(verb, call)
 		}
 	}
 	for name, faults := range map[string]func(string, int) fault{
@@ -188,7 +187,9 @@ func TestConsumerCoalescesAcks(t *testing.T) {
 		for _, r := range s.acks {
 			receipts += len(r)
 		}
-		if len(s.acks) > 20 || receipts > 20 {
+		// A claim asks for at least 50 messages, so at most 8 claims return some. Acks go with those, with the first empty
+		// claim and in one last request. They are consecutive, so only the end of a request or a claim ends a receipt.
+		if len(s.acks) > 8+2 || receipts > 8+2+8 {
 			t.Errorf("got %d ack requests with %d receipts for 400 messages in 4 or more claims", len(s.acks), receipts)
 		}
 	})
@@ -318,7 +319,8 @@ func consumerExtends(t *testing.T, bad fault) {
 		if err := r.stop(); err != nil {
 			t.Error(err)
 		}
-		if s.extended < 24 || s.extended > 80 {
+		// In 4 minutes, the claim is extended at least once per visibility timeout, and at most twice.
+		if s.extended < 24 || s.extended > 48 {
 			t.Errorf("got %d extensions in 4 minutes, want about one every 5 s", s.extended)
 		}
 	})
@@ -551,9 +553,14 @@ func TestShortOutageCausesNoRedelivery(t *testing.T) {
 func TestIdleConsumerBacksOff(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
-		wait time.Duration
-		most int
-	}{"long poll": {0, 8}, "no wait": {-1, 30}} {
+		wait        time.Duration
+		least, most int
+	}{
+		// Each poll takes 10 s, and the seventh starts as the minute ends.
+		"long poll": {0, 6, 7},
+		// The delay doubles 13 times from 1 ms, which takes 8.2 s, and then stays at 5 s. Jitter reduces it by up to half.
+		"no wait": {-1, 1 + 13 + 10, 1 + 13 + 22},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -563,8 +570,8 @@ func TestIdleConsumerBacksOff(t *testing.T) {
 				if err := r.stop(); err != nil {
 					t.Error(err)
 				}
-				if n := s.count("claims"); n < 5 || n > row.most {
-					t.Errorf("%d claims in an idle minute, want at most %d", n, row.most)
+				if n := s.count("claims"); n < row.least || n > row.most {
+					t.Errorf("%d claims in an idle minute, want %d to %d", n, row.least, row.most)
 				}
 			})
 		})

@@ -32,8 +32,7 @@ func serve() (url string, stop func()) {
 func Example() {
 	url, stop := serve()
 	defer stop()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
+	ctx := context.Background()
 
 	c, err := client.New(url, client.Options{})
 	if err != nil {
@@ -77,8 +76,7 @@ func Example() {
 func ExampleProducer() {
 	url, stop := serve()
 	defer stop()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
+	ctx := context.Background()
 	c, err := client.New(url, client.Options{})
 	if err != nil {
 		fmt.Println(err)
@@ -120,7 +118,7 @@ func ExampleProducer() {
 func ExampleConsumer() {
 	url, stop := serve()
 	defer stop()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	c, err := client.New(url, client.Options{})
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -39,7 +40,7 @@ func simulated(t *testing.T, skew time.Duration, config client.TopicConfig, test
 	synctest.Test(t, func(t *testing.T) {
 		s := testsys.New(teststore.New(t, teststore.Options{Start: time.Now().Add(skew), Running: true}), system.Deps{})
 		transport := inProcess{rest.New(s.Process.System, rest.Deps{}), s.Now}
-		c, err := client.New("http://127.0.0.1:8080", client.Options{HTTPClient: &http.Client{Transport: transport}})
+		c, err := client.New("http://127.0.0.1:8080", client.Options{HTTPClient: &http.Client{Transport: transport}, Random: seed.Source(t)})
 		noError(t, err)
 		defer c.Close()
 		_, err = c.CreateTopic(t.Context(), "t", config)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -19,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // fault is the failure to inject into one request.
@@ -39,6 +41,15 @@ type fault struct {
 	// rejectHalf stores the first half of a batch and throttles the second, as if they went to two segments. A guarded
 	// request must be retried for the second half.
 	rejectHalf bool
+}
+
+// randomFaults returns a value for fakeServer.faults that picks from list. The choice depends only on the run's seed and
+// on the number of the request.
+func randomFaults(t testing.TB, list ...fault) func(string, int) fault {
+	runSeed := seed.Value(t)
+	return func(_ string, n int) fault {
+		return list[rand.New(rand.NewPCG(runSeed, uint64(n))).IntN(len(list))]
+	}
 }
 
 var errLost = errors.New("connection reset")
@@ -109,6 +120,9 @@ func newFake(t testing.TB) *fakeServer {
 func (s *fakeServer) client(o Options) *Client {
 	s.t.Helper()
 	o.HTTPClient = &http.Client{Transport: s}
+	if o.Random == nil {
+		o.Random = seed.Source(s.t)
+	}
 	if o.Retry.MinDelay == 0 {
 		o.Retry.MinDelay = time.Millisecond
 	}
@@ -120,6 +134,8 @@ func (s *fakeServer) client(o Options) *Client {
 }
 
 // RoundTrip implements http.RoundTripper.
+//
+//checks:realtime only tests in a synctest bubble inject delays
 func (s *fakeServer) RoundTrip(req *http.Request) (*http.Response, error) {
 	body, err := io.ReadAll(req.Body)
 	if err != nil {
@@ -410,6 +426,8 @@ func (s *fakeServer) fill(n int) {
 }
 
 // claim waits for messages as the server does, and streams them as frames of one record each claim.
+//
+//checks:realtime a long poll that ends late is still a valid response
 func (s *fakeServer) claim(w http.ResponseWriter, r *http.Request, body []byte) {
 	var in wire.ClaimRequest
 	if err := json.Unmarshal(body, &in); err != nil {

@@ -20,10 +20,13 @@ func TestAcksPiggybackOnClaims(t *testing.T) {
 		options      ConsumerOptions
 		claims, acks int // at most
 	}{
-		{"one worker", false, ConsumerOptions{Parallelism: 1, Prefetch: -1}, 102, 1},
-		{"four workers", false, ConsumerOptions{Parallelism: 4, Claims: 4}, 140, 20},
-		{"an old server", true, ConsumerOptions{Parallelism: 1, Prefetch: -1}, 102, 100},
-		{"no acks", false, ConsumerOptions{Parallelism: 1, Prefetch: -1, NoAck: true}, 102, 0},
+		// After the last message, one claim carries its ack and one finds the subscription empty.
+		{"one worker", false, ConsumerOptions{Parallelism: 1, Prefetch: -1}, 100 + 1 + 1, 0},
+		// The last five acks go with claims that return nothing, and then each of the four claims finds it empty.
+		{"four workers", false, ConsumerOptions{Parallelism: 4, Claims: 4}, 100 + 5 + 4, 0},
+		// One claim is rejected because of its ack.
+		{"an old server", true, ConsumerOptions{Parallelism: 1, Prefetch: -1}, 100 + 1 + 1, 100},
+		{"no acks", false, ConsumerOptions{Parallelism: 1, Prefetch: -1, NoAck: true}, 100 + 1, 0},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -31,7 +34,7 @@ func TestAcksPiggybackOnClaims(t *testing.T) {
 				s := newFake(t)
 				s.fill(total)
 				s.old = row.old
-				// Responses arrive at different instants, so that the counts depend less on which goroutine runs first.
+				// Responses arrive and handlers finish at distinct instants, which fixes the order of events.
 				s.faults = func(_ string, n int) fault {
 					return fault{delay: 10*time.Millisecond + time.Duration(n)*time.Microsecond}
 				}
@@ -44,14 +47,17 @@ func TestAcksPiggybackOnClaims(t *testing.T) {
 					}
 					results.Add(1)
 				}
-				r := consume(t, s, o, func(context.Context, *Received) error { return nil })
+				r := consume(t, s, o, func(context.Context, *Received) error {
+					time.Sleep(time.Nanosecond)
+					return nil
+				})
 				if err := <-r.done; err != nil || len(r.errors()) > 0 {
 					t.Errorf("Run returned %v with errors %v, want none", err, r.errors())
 				}
 				if !row.options.NoAck && len(s.done) != total || results.Load() != total {
 					t.Errorf("%d done, %d results", len(s.done), results.Load())
 				}
-				if s.calls["claims"] > row.claims+4 || s.calls["ack"] > row.acks {
+				if s.calls["claims"] > row.claims || s.calls["ack"] > row.acks {
 					t.Errorf("too many requests: %d claims, %d acks", s.calls["claims"], s.calls["ack"])
 				}
 			})

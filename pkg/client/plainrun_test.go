@@ -20,7 +20,7 @@ func encodeRuns(t testing.TB, runs ...wire.Run) string {
 }
 
 func plainRun() wire.Run {
-	return wire.Run{Count: 3, Segment: queue.NewIDs(nil).Segment(), Offset: 70, CreatedAt: 1_800_000_000_001, VisibleAt: 1_800_000_000_002}
+	return wire.Run{Count: 3, Segment: fakeSegment, Offset: 70, CreatedAt: 1_800_000_000_001, VisibleAt: 1_800_000_000_002}
 }
 
 func TestParsePlainRun(t *testing.T) {

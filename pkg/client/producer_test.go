@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -56,19 +55,16 @@ func TestProducerUnderFaults(t *testing.T) {
 		"slow":                   every(1, fault{delay: 200 * time.Millisecond}),
 		"slower than an attempt": every(3, fault{delay: time.Minute}),
 		"second half throttled":  every(2, fault{rejectHalf: true}),
-		"all of these": func(_ string, call int) fault {
-			r := rand.New(rand.NewPCG(1, uint64(call)))
-			return []fault{
-				{},
-				{lostBefore: true},
-				{lostAfter: true},
-				{cut: 9},
-				{status: 503, code: queue.CodeUnavailable},
-				{rejectHalf: true},
-				{rejectHalf: true, lostAfter: true},
-				{delay: 50 * time.Millisecond},
-			}[r.IntN(8)]
-		},
+		"all of these": randomFaults(t,
+			fault{},
+			fault{lostBefore: true},
+			fault{lostAfter: true},
+			fault{cut: 9},
+			fault{status: 503, code: queue.CodeUnavailable},
+			fault{rejectHalf: true},
+			fault{rejectHalf: true, lostAfter: true},
+			fault{delay: 50 * time.Millisecond},
+		),
 	} {
 		for _, codec := range []batch.Codec{batch.CodecNone, batch.CodecZstd} {
 			t.Run(name+"/"+codec.String(), func(t *testing.T) {

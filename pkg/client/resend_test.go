@@ -21,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -217,7 +218,7 @@ func newRetryBlocker(t *testing.T) (*retryBlocker, *rejectingStore, *client.Clie
 		handler: rest.New(s.Process.System, rest.Deps{}),
 		failed:  make(chan struct{}), again: make(chan struct{}), letIn: make(chan struct{}),
 	}
-	c, err := client.New("http://queue.test", client.Options{HTTPClient: &http.Client{Transport: d}})
+	c, err := client.New("http://queue.test", client.Options{HTTPClient: &http.Client{Transport: d}, Random: seed.Source(t)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -49,7 +50,7 @@ func twoProcesses(t *testing.T, test func(t *testing.T, a, b *process)) {
 		for i := range both {
 			p := &both[i]
 			p.handler = rest.New(s.NewProcess().System, rest.Deps{})
-			p.Client = must(client.New("http://127.0.0.1", client.Options{HTTPClient: &http.Client{Transport: p}}))(t)
+			p.Client = must(client.New("http://127.0.0.1", client.Options{HTTPClient: &http.Client{Transport: p}, Random: seed.Source(t)}))(t)
 		}
 		topic(t, both[0].Client, "blue", client.TopicConfig{})
 		test(t, &both[0], &both[1])

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,6 +20,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	testprocess "github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // These tests run against a whole server in this process.
@@ -29,7 +32,7 @@ func start(t testing.TB) *client.Client {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.New(srv.URL(), client.Options{Token: "secret"})
+	c, err := client.New(srv.URL(), client.Options{Token: "secret", Random: seed.Source(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +175,7 @@ func consumeAll(t *testing.T, c *client.Client, name string, total int, o client
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // only ends a test that hangs
+	ctx, cancel := context.WithCancel(wait.Context(t))
 	defer cancel()
 	var mu sync.Mutex
 	got := map[string]bool{}
@@ -308,7 +311,7 @@ func TestSystemRestart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.New(srv.URL(), client.Options{})
+	c, err := client.New(srv.URL(), client.Options{Random: seed.Source(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -319,23 +322,22 @@ func TestSystemRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	const total = 3000
-	restarted := make(chan *local.Server, 1)
+	var retried atomic.Bool
+	p.OnRetry(func(error) { retried.Store(true) })
 	for i := range total {
 		if i == total/2 {
 			if err := srv.Close(ctx); err != nil {
 				t.Fatal(err)
 			}
-			time.AfterFunc(300*time.Millisecond, func() {
-				again, err := local.Start(ctx, options)
-				if err != nil {
-					t.Error(err)
-				}
-				restarted <- again
-			})
 		}
 		if _, err := p.Send(ctx, client.Message{Key: fmt.Appendf(nil, "k%d", i%50), Body: []byte(strconv.Itoa(i))}); err != nil {
 			t.Fatal(err)
 		}
+	}
+	wait.For(t, "the producer to retry", retried.Load)
+	restarted, err := local.Start(ctx, options)
+	if err != nil {
+		t.Fatal(err)
 	}
 	if err := p.Close(ctx); err != nil {
 		t.Fatal(err)
@@ -345,7 +347,7 @@ func TestSystemRestart(t *testing.T) {
 		t.Errorf("%+v, %v, want %d messages", status, err, total)
 	}
 	checkKeyOrder(t, c, total)
-	if err := (<-restarted).Close(context.Background()); err != nil {
+	if err := restarted.Close(context.Background()); err != nil {
 		t.Error(err)
 	}
 }

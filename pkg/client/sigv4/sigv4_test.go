@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -23,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/client/sigv4"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
 
 const region = "eu-west-1"
@@ -156,15 +158,26 @@ func keys(name string) aws.Credentials {
 // setup returns a client of a gateway whose clock is ahead of the client's by skew.
 func setup(t *testing.T, skew time.Duration, p *provider) (*client.Client, *gateway, *sigv4.Signer, *clock) {
 	t.Helper()
+	return setupWith(t, skew, p, func(h http.Handler) (string, *http.Client) {
+		server := httptest.NewServer(h)
+		t.Cleanup(server.Close)
+		return server.URL, nil
+	})
+}
+
+// setupWith is setup with a function that serves the gateway. Its HTTP client may be nil for the default one.
+func setupWith(
+	t *testing.T, skew time.Duration, p *provider, serve func(http.Handler) (url string, c *http.Client),
+) (*client.Client, *gateway, *sigv4.Signer, *clock) {
+	t.Helper()
 	ours := &clock{at: start}
 	g := &gateway{clock: &clock{at: start.Add(skew)}, known: map[string]aws.Credentials{"A": keys("A"), "B": keys("B")}}
-	server := httptest.NewServer(g)
-	t.Cleanup(server.Close)
+	url, httpClient := serve(g)
 	s, err := sigv4.New(p, sigv4.Options{Region: region, Clock: ours.now})
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.New(server.URL+"/stage", client.Options{Signer: s, Retry: client.RetryPolicy{MinDelay: time.Millisecond}})
+	c, err := client.New(url+"/stage", client.Options{HTTPClient: httpClient, Signer: s, Retry: client.RetryPolicy{MinDelay: time.Millisecond}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -244,23 +257,28 @@ func TestScopeFollowsAddress(t *testing.T) {
 // A retry is signed with the time and the credentials of that moment.
 func TestRetryIsSignedAgain(t *testing.T) {
 	t.Parallel()
-	first := keys("A")
-	first.CanExpire, first.Expires = true, time.Now().Add(50*time.Millisecond)
-	p := &provider{list: []aws.Credentials{first, keys("B")}}
-	c, g, _, ours := setup(t, 0, p)
-	g.fail = 2
-	g.after = func() {
-		ours.move(time.Minute)
-		g.clock.move(time.Minute)
-		time.Sleep(60 * time.Millisecond) // until the first credentials have expired
-	}
-	if err := create(t, c); err != nil {
-		t.Fatal(err)
-	}
-	want := []string{"20261130T120000Z", "20261130T120100Z", "20261130T120200Z"}
-	if !slices.Equal(g.times, want) || p.asked != 2 {
-		t.Errorf("signed at %v, want %v; credentials were fetched %d times", g.times, want, p.asked)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		first := keys("A")
+		first.CanExpire, first.Expires = true, time.Now().Add(50*time.Millisecond)
+		p := &provider{list: []aws.Credentials{first, keys("B")}}
+		c, g, _, ours := setupWith(t, 0, p, func(h http.Handler) (string, *http.Client) {
+			server := memnet.Serve(t, h)
+			return server.URL, server.Client()
+		})
+		g.fail = 2
+		g.after = func() {
+			ours.move(time.Minute)
+			g.clock.move(time.Minute)
+			time.Sleep(60 * time.Millisecond) // until the first credentials have expired
+		}
+		if err := create(t, c); err != nil {
+			t.Fatal(err)
+		}
+		want := []string{"20261130T120000Z", "20261130T120100Z", "20261130T120200Z"}
+		if !slices.Equal(g.times, want) || p.asked != 2 {
+			t.Errorf("signed at %v, want %v; credentials were fetched %d times", g.times, want, p.asked)
+		}
+	})
 }
 
 // Clock skew is detected once, by any kind of request, and then remembered.

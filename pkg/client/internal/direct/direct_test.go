@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // fixture is a server and a Transport for it.
@@ -57,7 +59,7 @@ func newFixture(t *testing.T, secure bool, handler http.HandlerFunc) *fixture {
 			return new(net.Dialer).DialContext(ctx, network, address)
 		},
 		TLSClientConfig:     f.server.Client().Transport.(*http.Transport).TLSClientConfig,
-		MaxIdleConnsPerHost: 2, IdleConnTimeout: time.Hour, ReadBufferSize: 4096,
+		MaxIdleConnsPerHost: 2, IdleConnTimeout: wait.Limit, ReadBufferSize: 4096,
 	})
 	t.Cleanup(f.CloseIdleConnections)
 	return f
@@ -207,7 +209,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	f := newFixture(t, false, echo)
 	f.mustEcho(t, "closed by the caller")
 	f.CloseIdleConnections()
-	<-f.closed
+	wait.Receive(t, "the connection to close", f.closed)
 	resp, err := f.Do(f.request(t.Context(), "in flight during the close"))
 	if err != nil {
 		t.Fatal(err)
@@ -215,10 +217,10 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	f.CloseIdleConnections()
 	_, _ = io.Copy(io.Discard, resp.Body)
 	_ = resp.Body.Close()
-	<-f.closed
+	wait.Receive(t, "the connection to close", f.closed)
 	f.idle.timeout = time.Millisecond
 	f.mustEcho(t, "closed by the timeout")
-	<-f.closed
+	wait.Receive(t, "the connection to close", f.closed)
 	f.idle.limit = 0
 	if f.mustEcho(t, "closed by the limit"); f.idle.get() != nil {
 		t.Error("the pool exceeds its limit")
