@@ -1,18 +1,18 @@
 package batch_test
 
 import (
-	"math/rand/v2"
 	"testing"
 
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 const benchRecords, benchBody = 100, 1000
 
 // benchMessages returns 100 keyed messages of about 1 KB, half random bytes and half text.
-func benchMessages() []batch.Record {
-	random := rand.New(rand.NewPCG(1, 2))
+func benchMessages(tb testing.TB) []batch.Record {
+	random := seed.Rand(tb)
 	records := make([]batch.Record, benchRecords)
 	for i := range records {
 		body := compressible(benchBody)
@@ -55,7 +55,7 @@ func decodeOnce(tb testing.TB, r *batch.Reader, rec *batch.Record, data []byte) 
 }
 
 func BenchmarkEncode(b *testing.B) {
-	records := benchMessages()
+	records := benchMessages(b)
 	for _, codec := range codecs() {
 		b.Run(codec.String(), func(b *testing.B) {
 			e := batch.NewEncoder(batch.Options{Codec: codec})
@@ -73,7 +73,7 @@ func BenchmarkEncode(b *testing.B) {
 func BenchmarkDecode(b *testing.B) {
 	for _, codec := range codecs() {
 		b.Run(codec.String(), func(b *testing.B) {
-			data := encodeOnce(b, batch.NewEncoder(batch.Options{Codec: codec}), nil, benchMessages())
+			data := encodeOnce(b, batch.NewEncoder(batch.Options{Codec: codec}), nil, benchMessages(b))
 			var r batch.Reader
 			var rec batch.Record
 			decodeOnce(b, &r, &rec, data)
@@ -88,7 +88,7 @@ func BenchmarkDecode(b *testing.B) {
 
 // BenchmarkOpenIndex measures a server's work on an uploaded batch, which reads no bodies.
 func BenchmarkOpenIndex(b *testing.B) {
-	data := encodeOnce(b, batch.NewEncoder(batch.Options{}), nil, benchMessages())
+	data := encodeOnce(b, batch.NewEncoder(batch.Options{}), nil, benchMessages(b))
 	var x batch.Index
 	b.ReportAllocs()
 	for b.Loop() {

@@ -3,7 +3,6 @@ package batch_test
 import (
 	"bytes"
 	"errors"
-	"math/rand/v2"
 	"strconv"
 	"strings"
 	"testing"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 func TestAddRejectsRecordsOverLimits(t *testing.T) {
@@ -181,8 +181,7 @@ func TestNonceMakesEqualContentDiffer(t *testing.T) {
 
 // This test pins how records are grouped into blocks, and when a block is stored uncompressed.
 func TestRecordsAreGroupedIntoBlocks(t *testing.T) {
-	noise := make([]byte, batch.MaxBlockBytes+1)
-	rand.NewChaCha8([32]byte{1}).Read(noise) //nolint:errcheck // never fails
+	noise := seed.Bytes(t, batch.MaxBlockBytes+1)
 	zeros := make([]byte, batch.MaxBlockBytes+1)
 	cases := []struct {
 		name   string

@@ -15,7 +15,7 @@ import (
 )
 
 func TestNoAllocations(t *testing.T) {
-	records := benchMessages()
+	records := benchMessages(t)
 	for _, codec := range codecs() {
 		e := batch.NewEncoder(batch.Options{Codec: codec})
 		dst := encodeOnce(t, e, nil, records)

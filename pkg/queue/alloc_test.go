@@ -12,6 +12,7 @@ import (
 
 // Functions that run once per message may allocate only their result.
 func TestAllocations(t *testing.T) {
+	//checks:random the allocations of the default source are what is measured
 	ids := queue.NewIDs(nil)
 	id := queue.MessageID{Segment: ids.Segment(), Offset: queue.MaxOffset}
 	receipt := queue.Receipt{Segment: id.Segment, Claim: ids.Claim(), Lo: queue.MaxOffset - 1, Hi: queue.MaxOffset}

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 func TestSlotVectors(t *testing.T) {
@@ -59,7 +60,7 @@ func TestTile(t *testing.T) {
 }
 
 func TestIDsRoundTrip(t *testing.T) {
-	ids := queue.NewIDs(nil)
+	ids := seed.IDs(t)
 	rapid.Check(t, func(t *rapid.T) {
 		off := rapid.Uint64Range(0, uint64(queue.MaxOffset)).Draw(t, "offset")
 		m := queue.MessageID{Segment: ids.Segment(), Offset: queue.Offset(off)}
@@ -96,7 +97,7 @@ func TestBadIDs(t *testing.T) {
 			t.Errorf("delayed id %q: %v", s, err)
 		}
 	}
-	good := queue.Receipt{Segment: queue.NewIDs(nil).Segment(), Hi: 1}.String()
+	good := queue.Receipt{Segment: seed.IDs(t).Segment(), Hi: 1}.String()
 	for _, s := range []string{"", "x", good[:len(good)-1], good + "A", strings.Repeat("A", 1000), good + "=", " " + good} {
 		if _, err := queue.ParseReceipt(s); queue.CodeOf(err) != queue.CodeInvalidArgument {
 			t.Errorf("receipt %q: %v", s, err)
