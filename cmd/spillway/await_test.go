@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -8,35 +9,49 @@ import (
 	"net/url"
 	"os"
 	"regexp"
-	"time"
+	"strings"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
-// awaitTimeout is how long a script waits for an event. Only a failing script waits that long.
-const awaitTimeout = time.Minute
-
 // await implements two script commands. "await PATTERN FILE" waits until the file matches, as with grep. "await PATTERN
-// exec PROGRAM ARGS..." runs the program until it succeeds and its output matches.
+// exec PROGRAM ARGS..." runs the program until it succeeds and its output matches. Later commands can check the
+// stdout and stderr of that run.
 func await(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 || len(args) > 2 && args[1] != "exec" {
 		ts.Fatalf("usage: await PATTERN FILE, or await PATTERN exec PROGRAM ARGS...")
 	}
 	pattern, err := regexp.Compile("(?m)" + args[0])
 	ts.Check(err)
-	read := func() ([]byte, error) { return os.ReadFile(ts.MkAbs(args[1])) }
-	if len(args) > 2 {
-		read = func() ([]byte, error) { return scriptCommand(ts, args[2], args[3:]...).CombinedOutput() }
+	what := fmt.Sprintf("a match for %#q", args[0])
+	if len(args) == 2 {
+		wait.NoError(ts, what, func() error {
+			text, err := os.ReadFile(ts.MkAbs(args[1]))
+			if err == nil && !pattern.Match(text) {
+				return fmt.Errorf("the file contains:\n%s", text)
+			}
+			return err
+		})
+		return
 	}
-	for end := time.Now().Add(awaitTimeout); ; time.Sleep(20 * time.Millisecond) {
-		text, err := read()
-		if err == nil && pattern.Match(text) {
-			return
+	wait.NoError(ts, what, func() error {
+		var stdout, stderr strings.Builder
+		cmd := scriptCommand(ts, args[2], args[3:]...)
+		cmd.Stdout, cmd.Stderr = &stdout, &stderr
+		err := cmd.Run()
+		output := stdout.String() + stderr.String()
+		if err != nil {
+			return fmt.Errorf("%w:\n%s", err, output)
 		}
-		if time.Now().After(end) {
-			ts.Fatalf("no match for %#q after %v (error: %v) in:\n%s", args[0], awaitTimeout, err, text)
+		if !pattern.MatchString(output) {
+			return fmt.Errorf("the output is:\n%s", output)
 		}
-	}
+		_, _ = io.WriteString(ts.Stdout(), stdout.String())
+		_, _ = io.WriteString(ts.Stderr(), stderr.String())
+		return nil
+	})
 }
 
 // stall implements "stall PATTERN FILE". It sets $STALLING to a proxy for the server that stops forwarding requests

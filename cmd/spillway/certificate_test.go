@@ -2,11 +2,11 @@ package main
 
 import (
 	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/sha256"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"math/big"
 	"net"
 	"os"
 	"time"
@@ -19,8 +19,11 @@ import (
 func certificate(ts *testscript.TestScript, _ bool, args []string) {
 	seed := sha256.Sum256([]byte(args[0]))
 	key := ed25519.NewKeyFromSeed(seed[:])
-	c := &x509.Certificate{Subject: pkix.Name{CommonName: args[0]}, IPAddresses: []net.IP{{127, 0, 0, 1}}, NotAfter: time.Now().AddDate(1, 0, 0)}
-	public, err := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
+	c := &x509.Certificate{
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: args[0]},
+		IPAddresses: []net.IP{{127, 0, 0, 1}}, NotAfter: time.Now().AddDate(1, 0, 0),
+	}
+	public, err := x509.CreateCertificate(nil, c, c, key.Public(), key) // Ed25519 needs no randomness
 	ts.Check(err)
 	private, err := x509.MarshalPKCS8PrivateKey(key)
 	ts.Check(err)

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // randomMessage returns a random message with bytes and strings that file formats tend to corrupt.
@@ -86,9 +87,7 @@ func program(t *testing.T) (spillway func(stdin []byte, args ...string) []byte, 
 // message survives the round trip unchanged.
 func TestExportAndImport(t *testing.T) {
 	spillway, url := program(t)
-	const seed = 1
-	t.Logf("seed %d", seed)
-	r := rand.New(rand.NewPCG(seed, 0))
+	r := seed.Rand(t)
 	c, err := client.New(url, client.Options{})
 	if err != nil {
 		t.Fatal(err)

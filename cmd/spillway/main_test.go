@@ -21,6 +21,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // TestMain lets the test binary act as the spillway program, which the scripts run as separate processes.
@@ -33,6 +36,14 @@ func TestScripts(t *testing.T) {
 	testscript.Run(t, scriptParams("script"))
 }
 
+// TestScripts_Slow runs the scripts of testdata/slow. They take long, or need something to happen within a few seconds.
+func TestScripts_Slow(t *testing.T) {
+	testscript.Run(t, scriptParams("slow"))
+}
+
+// testKey is the key of a script's test in testscript.Env.Values.
+type testKey struct{}
+
 // scriptParams returns the parameters that run the scripts in a folder of testdata.
 func scriptParams(folder string) testscript.Params {
 	// Under nohup SIGHUP is ignored, and the processes that the scripts start would inherit that.
@@ -44,12 +55,15 @@ func scriptParams(folder string) testscript.Params {
 			env.Setenv("SPILLWAY_ENDPOINT", "http://127.0.0.1:1")
 			// By default the race detector sleeps for a second before a process exits.
 			env.Setenv("GORACE", "atexit_sleep_ms=10")
+			// By default every process collects garbage while it initializes, which is a third of a short command's CPU time.
+			env.Setenv("GOGC", "400")
+			env.Values[testKey{}] = env.T()
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits": exits, "certificate": certificate, "endpoint": endpoint, "httpget": httpGet, "samechecksum": sameChecksum,
 			"run-suggested": runSuggested, "stanzas": stanzas, "await-not-ready": awaitNotReady,
-			"await": await, "stall": stall, "targets": targets,
+			"await": await, "stall": stall, "targets": targets, "randomfile": randomFile,
 		},
 	}
 }
@@ -91,7 +105,7 @@ func scriptCommand(ts *testscript.TestScript, name string, args ...string) *exec
 	}
 	cmd := exec.Command(path, args...)
 	cmd.Dir = ts.MkAbs(".")
-	for _, name := range []string{"PATH", "WORK", "HOME", "TMPDIR", "GORACE", "SPILLWAY_ENDPOINT", "SPILLWAY_TOKEN"} {
+	for _, name := range []string{"PATH", "WORK", "HOME", "TMPDIR", "GORACE", "GOGC", "SPILLWAY_ENDPOINT", "SPILLWAY_TOKEN"} {
 		cmd.Env = append(cmd.Env, name+"="+ts.Getenv(name))
 	}
 	return cmd
@@ -99,18 +113,13 @@ func scriptCommand(ts *testscript.TestScript, name string, args ...string) *exec
 
 // endpoint implements "endpoint FILE". It waits for a server's address file and directs later commands to that server.
 func endpoint(ts *testscript.TestScript, _ bool, args []string) {
-	end := time.Now().Add(awaitTimeout)
-	for {
+	wait.NoError(ts, "the server's address file", func() error {
 		text, err := os.ReadFile(ts.MkAbs(args[0]))
 		if err == nil {
 			ts.Setenv("SPILLWAY_ENDPOINT", strings.TrimSpace(string(text)))
-			return
 		}
-		if time.Now().After(end) {
-			ts.Fatalf("no server after %v: %v", awaitTimeout, err)
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
+		return err
+	})
 }
 
 // httpGet implements "httpget PATH STATUS [KEY SECRET]". It checks the status of a request, signed as an SQS client if
@@ -135,17 +144,12 @@ func httpGet(ts *testscript.TestScript, _ bool, args []string) {
 // awaitNotReady implements "await-not-ready". It waits until the server still responds but reports that it is not
 // ready.
 func awaitNotReady(ts *testscript.TestScript, _ bool, _ []string) {
-	for end := time.Now().Add(awaitTimeout); ; time.Sleep(5 * time.Millisecond) {
+	wait.For(ts, "/readyz to respond with 503", func() bool {
 		resp, err := http.Get(ts.Getenv("SPILLWAY_ENDPOINT") + "/readyz")
 		ts.Check(err)
 		_ = resp.Body.Close()
-		if resp.StatusCode == http.StatusServiceUnavailable {
-			return
-		}
-		if time.Now().After(end) {
-			ts.Fatalf("/readyz still returns %d, want 503", resp.StatusCode)
-		}
-	}
+		return resp.StatusCode == http.StatusServiceUnavailable
+	})
 }
 
 // sameChecksum implements "samechecksum FILE FILE". It compares the lines that start with "checksum".
@@ -181,6 +185,14 @@ func runSuggested(ts *testscript.TestScript, _ bool, args []string) {
 	if n != 3 {
 		ts.Fatalf("got %d commands, want 3", n)
 	}
+}
+
+// randomFile implements "randomfile FILE SIZE". It writes bytes that do not compress.
+func randomFile(ts *testscript.TestScript, _ bool, args []string) {
+	size, err := strconv.Atoi(args[1])
+	ts.Check(err)
+	t := ts.Value(testKey{}).(seed.TB)
+	ts.Check(os.WriteFile(ts.MkAbs(args[0]), seed.Bytes(t, size), 0o600))
 }
 
 // stanzas implements "stanzas FILE COUNT". It writes a package index in the format of `apt-cache dumpavail`.
