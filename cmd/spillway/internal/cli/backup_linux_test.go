@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // redirect makes an open file refer to a device. Writes to /dev/full fail with ENOSPC, and fsync of /dev/null with
@@ -65,7 +66,7 @@ func TestBackupFromServerReportsFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer full.Close() //nolint:errcheck // nothing was written
-	stream := &backupStream{from: strings.NewReader("a response"), to: full, silence: time.NewTimer(time.Hour), timeout: time.Hour}
+	stream := &backupStream{from: strings.NewReader("a response"), to: full, silence: time.NewTimer(wait.Limit), timeout: wait.Limit}
 	if _, err := io.ReadAll(stream); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("got %v", err)
 	}

@@ -63,6 +63,7 @@ func (a *app) connect(ctx context.Context) (*connection, error) {
 		return nil, err
 	}
 	c.warnings = a
+	c.httpClient = a.httpClient
 	cl, err := c.newClient(ctx, a.version)
 	if err != nil {
 		return nil, err

@@ -10,6 +10,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"strings"
@@ -65,6 +66,8 @@ type config struct {
 	timeout time.Duration
 	// warnings, if not nil, receives the server's warnings.
 	warnings interface{ warn(text string) }
+	// httpClient is app.httpClient.
+	httpClient *http.Client
 }
 
 // withScheme turns HOST:PORT into a URL, with https for port 443 and http otherwise.
@@ -244,6 +247,7 @@ func (c *config) newClient(ctx context.Context, version string) (*client.Client,
 			}
 		}
 	}
+	o.HTTPClient = c.httpClient
 	// Only three attempts: the user is waiting, and should learn quickly that there is no server.
 	o.Retry = client.RetryPolicy{Attempts: 3, AttemptTimeout: c.timeout}
 	return client.New(c.endpoint, o)

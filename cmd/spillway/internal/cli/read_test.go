@@ -12,11 +12,13 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 func TestReadersReportSealedTopic(t *testing.T) {
 	sys := system.New(system.Deps{
 		Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
+		IDs: seed.IDs(t),
 	})
 	server := httptest.NewServer(rest.New(sys, rest.Deps{}))
 	defer server.Close()

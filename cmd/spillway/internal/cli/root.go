@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/signal"
 	"slices"
@@ -53,6 +54,8 @@ type app struct {
 	// serveFlags are kept here, and not in the closure of their command, because a reload parses them again.
 	serveFlags serveFlags
 	version    string
+	// httpClient, if not nil, replaces the HTTP client of the SDK. Tests use it for in-memory connections.
+	httpClient *http.Client
 	// usesDatabase is set if the command works directly on PostgreSQL instead of calling a server.
 	usesDatabase bool
 	// reloads is set once serve handles SIGHUP itself, as a request to reload.

@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // A setting exists in three forms: a flag, a field of the API and a field of the stored record. The tests in this file
@@ -202,7 +203,7 @@ func flatten(config any) fieldValues {
 // startSettingsServer serves the API over memory stores. run executes a command line and decodes its JSON output.
 func startSettingsServer(t *testing.T) (sys *system.System, run func(command string, output any)) {
 	t.Helper()
-	sys = system.New(system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{})})
+	sys = system.New(system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), IDs: seed.IDs(t)})
 	server := httptest.NewServer(rest.New(sys, rest.Deps{}))
 	t.Cleanup(server.Close)
 	return sys, func(command string, output any) {

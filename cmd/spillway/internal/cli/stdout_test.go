@@ -10,7 +10,9 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -36,50 +38,65 @@ func TestStdoutWriterDetectsUnreadOutput(t *testing.T) {
 		"exits after the last byte": {100, 0, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			r, w, err := os.Pipe()
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer func() { _ = w.Close() }()
-			out := newStdoutWriter(w)
-			buffered := bufio.NewWriterSize(out, 16)
-			read := make(chan string, 1)
-			go func() {
-				defer func() { _ = r.Close() }()
-				text, block := "", make([]byte, 64)
-				for row.takes == 0 || len(text) < row.takes {
-					n, err := r.Read(block)
-					if text += string(block[:n]); err != nil {
-						break
-					}
-					if row.takes == 0 {
-						time.Sleep(row.think)
-					}
+			synctest.Test(t, func(t *testing.T) {
+				r, w, err := os.Pipe()
+				if err != nil {
+					t.Fatal(err)
 				}
-				time.Sleep(row.think)
-				read <- text
-			}()
-			var sent strings.Builder
-			for i := range 10 {
-				line := fmt.Sprintf("line %04d\n", i)
-				sent.WriteString(line)
-				_, err = buffered.WriteString(line)
-			}
-			if err == nil {
-				err = errors.Join(buffered.Flush(), out.flush())
-			}
-			if (err == nil) != (row.want == nil) || !errors.Is(err, row.want) {
-				t.Errorf("got error %v, want %v", err, row.want)
-			}
-			_ = w.Close()
-			if row.takes == 0 || row.takes == 100 {
-				if text := <-read; text != sent.String() {
+				defer func() { _ = w.Close() }()
+				out := newStdoutWriter(w)
+				buffered := bufio.NewWriterSize(out, 16)
+				read := make(chan string, 1)
+				var finished atomic.Bool
+				go func() {
+					defer func() { _ = r.Close() }()
+					text, block := "", make([]byte, 64)
+					for row.takes == 0 || len(text) < row.takes {
+						// A blocked read would stop the bubble's clock, so the reader polls.
+						for unreadBytes(t, r) == 0 && !finished.Load() {
+							time.Sleep(time.Millisecond)
+						}
+						n, err := r.Read(block)
+						if text += string(block[:n]); err != nil {
+							break
+						}
+						if row.takes == 0 {
+							time.Sleep(row.think)
+						}
+					}
+					time.Sleep(row.think)
+					read <- text
+				}()
+				var sent strings.Builder
+				for i := range 10 {
+					line := fmt.Sprintf("line %04d\n", i)
+					sent.WriteString(line)
+					_, err = buffered.WriteString(line)
+				}
+				if err == nil {
+					err = errors.Join(buffered.Flush(), out.flush())
+				}
+				if (err == nil) != (row.want == nil) || !errors.Is(err, row.want) {
+					t.Errorf("got error %v, want %v", err, row.want)
+				}
+				_ = w.Close()
+				finished.Store(true)
+				text := <-read
+				if (row.takes == 0 || row.takes == 100) && text != sent.String() {
 					t.Errorf("the reader got %q", text)
 				}
-			}
+			})
 		})
 	}
+}
+
+// unreadBytes returns the number of bytes in a pipe.
+func unreadBytes(t *testing.T, pipe *os.File) int {
+	n, err := unix.IoctlGetInt(int(pipe.Fd()), unix.TIOCINQ)
+	if err != nil {
+		t.Error(err)
+	}
+	return n
 }
 
 // TestStdoutWriterDoesNotBufferFiles verifies that writes to a file or a buffer are not held back.

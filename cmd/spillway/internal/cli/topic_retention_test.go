@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // agingServer starts a server whose clock is ahead by days. run checks a command's exit code and output, and returns
@@ -20,7 +21,9 @@ func agingServer(t *testing.T, payloadTTL bool) (days *atomic.Int64, run func(co
 	t.Helper()
 	days = new(atomic.Int64)
 	clock := func() time.Time { return time.Now().AddDate(0, 0, int(days.Load())) }
-	sys := system.New(system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, clock, memblob.Options{}), Clock: clock, PayloadTTL: payloadTTL})
+	sys := system.New(system.Deps{
+		Meta: memmeta.New(t), Blob: memblob.New(t, clock, memblob.Options{}), IDs: seed.IDs(t), Clock: clock, PayloadTTL: payloadTTL,
+	})
 	server := httptest.NewServer(rest.New(sys, rest.Deps{}))
 	t.Cleanup(server.Close)
 	return days, func(command string, wantCode int, want ...string) string {

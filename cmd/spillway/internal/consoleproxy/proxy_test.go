@@ -131,6 +131,7 @@ func gateway(w http.ResponseWriter, r *http.Request) {
 		sum = mac.Sum(nil)
 	}
 	at, _ := time.Parse("20060102T150405Z", date)
+	//checks:realtime like AWS, the fake accepts a signature for five minutes, which is longer than wait.Limit
 	if signature != fmt.Sprintf("%x", sum) || time.Since(at).Abs() > 5*time.Minute {
 		respond(http.StatusForbidden, fmt.Sprintf(`{"message": %q}`, "Invalid signature for "+canonical))(w, r)
 		return

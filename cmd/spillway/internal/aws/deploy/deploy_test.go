@@ -216,7 +216,7 @@ func TestUnknownSettingsAndForeignStacksAreRejected(t *testing.T) {
 
 // Each command is interrupted at each of its calls, before and after the call takes effect. Rerunning it must finish
 // the job.
-func TestRerunResumesAfterAnyCall(t *testing.T) {
+func TestRerunResumesAfterAnyCall_Slow(t *testing.T) {
 	t.Parallel()
 	one, two := release(t, "one"), release(t, "two")
 	remove := func(t *testing.T, w *fakeAWS) error {

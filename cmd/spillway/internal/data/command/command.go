@@ -6,6 +6,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -35,6 +36,10 @@ type Command struct {
 	// Environ is the environment that the command inherits.
 	Environ        []string
 	Stdout, Stderr io.Writer
+
+	// outputWait, if not zero, replaces killDelay, stderrWait and stderrWaitOnFailure. Tests set it so that a busy machine
+	// cannot cut the output short.
+	outputWait time.Duration
 
 	mu         sync.Mutex // guards the fields below
 	running    map[*os.Process]struct{}
@@ -68,7 +73,7 @@ func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout
 	cmd.Stdin, cmd.Stdout, cmd.Env = stdin, stdout, slices.Concat(c.Environ, env)
 	setProcessGroup(cmd)
 	cmd.Cancel = func() error { return terminate(cmd.Process) }
-	cmd.WaitDelay = killDelay
+	cmd.WaitDelay = cmp.Or(c.outputWait, killDelay)
 	// Use our own pipe, because Wait would wait on exec's pipe for the command's child processes too.
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -94,7 +99,7 @@ func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout
 	}
 	select {
 	case <-stderrDone:
-	case <-time.After(limit):
+	case <-time.After(cmp.Or(c.outputWait, limit)):
 	}
 	switch cause := context.Cause(ctx); {
 	case err == nil || errors.Is(err, exec.ErrWaitDelay): // Wait only returns ErrWaitDelay after a successful exit

@@ -12,12 +12,12 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // output collects a command's output. It is safe for concurrent use.
@@ -39,7 +39,23 @@ func (o *output) String() string {
 }
 
 func newCommand(line string, out *output) *command.Command {
-	return &command.Command{Shell: []string{"sh", "-c"}, Line: line, Topic: "orders", Environ: os.Environ(), Stdout: out, Stderr: out}
+	c := &command.Command{Shell: []string{"sh", "-c"}, Line: line, Topic: "orders", Environ: os.Environ(), Stdout: out, Stderr: out}
+	c.SetOutputWait(wait.Limit)
+	return c
+}
+
+// checkHandle runs c for one message. wantErr is a part of the expected error, or empty for success.
+func checkHandle(t *testing.T, c *command.Command, out *output, wantOut, wantErr string) {
+	t.Helper()
+	done := make(chan error, 1)
+	go func() { done <- c.Handle(t.Context(), &client.Received{}, strings.NewReader("body")) }()
+	err := wait.Receive(t, "Handle to return", done)
+	if wantErr == "" && err != nil || wantErr != "" && (err == nil || !strings.Contains(err.Error(), wantErr)) {
+		t.Errorf("got error %v, want %q", err, wantErr)
+	}
+	if out.String() != wantOut {
+		t.Errorf("got output %q, want %q", out.String(), wantOut)
+	}
 }
 
 func TestHandle(t *testing.T) {
@@ -47,14 +63,11 @@ func TestHandle(t *testing.T) {
 	for name, row := range map[string]struct {
 		line, out, err string
 	}{
-		"body and variables":       {line: `echo "$SPILLWAY_TOPIC $(cat)"`, out: "orders body\n"},
-		"failure includes stderr":  {line: `echo first >&2; echo why >&2; exit 3`, out: "first\nwhy\n", err: "exit status 3: why"},
-		"failure without output":   {line: `exit 3`, err: "exit status 3"},
-		"leaves a child behind":    {line: `sleep 30 & exit 0`},
-		"fails and leaves a child": {line: `echo why >&2; sleep 30 & exit 3`, out: "why\n", err: "exit status 3: why"},
-		"child inherits stdin":     {line: `exec 3<&0; sleep 30 <&3 & exit 0`},
-		"reads nothing":            {line: `true`},
-		"missing shell":            {line: "", err: "no such file"},
+		"body and variables":      {line: `echo "$SPILLWAY_TOPIC $(cat)"`, out: "orders body\n"},
+		"failure includes stderr": {line: `echo first >&2; echo why >&2; exit 3`, out: "first\nwhy\n", err: "exit status 3: why"},
+		"failure without output":  {line: `exit 3`, err: "exit status 3"},
+		"reads nothing":           {line: `true`},
+		"missing shell":           {line: "", err: "no such file"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -63,16 +76,58 @@ func TestHandle(t *testing.T) {
 			if row.line == "" {
 				c.Shell[0] = filepath.Join(t.TempDir(), "none")
 			}
-			began := time.Now()
-			err := c.Handle(t.Context(), &client.Received{}, strings.NewReader("body"))
-			if row.err == "" && err != nil || row.err != "" && (err == nil || !strings.Contains(err.Error(), row.err)) {
-				t.Errorf("got error %v, want %q", err, row.err)
-			}
-			if out.String() != row.out || time.Since(began) > 20*time.Second {
-				t.Errorf("output %q after %v, want %q", out.String(), time.Since(began), row.out)
-			}
+			checkHandle(t, c, &out, row.out, row.err)
 		})
 	}
+}
+
+// commandWithChild returns a command with the default waits. line must start a child that outlasts wait.Limit, and write
+// its process ID to $PID_FILE. The child is killed when the test ends.
+func commandWithChild(t *testing.T, line string, out *output) *command.Command {
+	pidFile := filepath.Join(t.TempDir(), "pid")
+	c := newCommand(line, out)
+	c.SetOutputWait(0)
+	c.Environ = append(c.Environ, "PID_FILE="+pidFile)
+	t.Cleanup(func() { _ = syscall.Kill(readPID(t, pidFile), syscall.SIGKILL) })
+	return c
+}
+
+// readPID waits until a file contains a process ID.
+func readPID(t *testing.T, file string) (pid int) {
+	t.Helper()
+	wait.NoError(t, "the child's process ID", func() error {
+		text, err := os.ReadFile(file)
+		if err == nil {
+			pid, err = strconv.Atoi(strings.TrimSpace(string(text)))
+		}
+		return err
+	})
+	return pid
+}
+
+func TestHandleDoesNotWaitForChildProcesses(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]struct {
+		line, err string
+	}{
+		"success":              {line: `sleep 600 & echo $! >"$PID_FILE"`},
+		"failure":              {line: `sleep 600 & echo $! >"$PID_FILE"; exit 3`, err: "exit status 3"},
+		"child inherits stdin": {line: `exec 3<&0; sleep 600 <&3 & echo $! >"$PID_FILE"`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var out output
+			checkHandle(t, commandWithChild(t, row.line, &out), &out, "", row.err)
+		})
+	}
+}
+
+// The child keeps standard error open, so the reason must be read before Handle stops waiting for it.
+func TestFailureWithChildIncludesStderr_Slow(t *testing.T) {
+	t.Parallel()
+	var out output
+	c := commandWithChild(t, `echo why >&2; sleep 600 & echo $! >"$PID_FILE"; exit 3`, &out)
+	checkHandle(t, c, &out, "why\n", "exit status 3: why")
 }
 
 func TestCommandSucceedsWhenStderrIsClosed(t *testing.T) {
@@ -107,31 +162,19 @@ func TestStopTerminatesChildProcesses(t *testing.T) {
 			defer cancel(nil)
 			started := filepath.Join(t.TempDir(), "started")
 			var out output
-			c := newCommand("sleep 60 & echo $! >"+started+".tmp; mv "+started+".tmp "+started+"; wait", &out)
+			c := newCommand("sleep 600 & echo $! >"+started+".tmp; mv "+started+".tmp "+started+"; wait", &out)
 			done := make(chan error, 1)
 			go func() { done <- c.Handle(ctx, &client.Received{}, strings.NewReader("")) }()
-			child := 0
-			for end := time.Now().Add(20 * time.Second); child == 0 && time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
-				text, _ := os.ReadFile(started)
-				for _, digit := range strings.TrimSpace(string(text)) {
-					child = 10*child + int(digit-'0')
-				}
-			}
-			if child == 0 {
-				t.Fatal("the command did not start")
-			}
+			child := readPID(t, started)
 			row.end(c, cancel)
-			if err := <-done; err == nil || row.want != nil && !errors.Is(err, row.want) {
+			if err := wait.Receive(t, "Handle to return", done); err == nil || row.want != nil && !errors.Is(err, row.want) {
 				t.Errorf("got error %v, want %v", err, row.want)
 			}
-			for end := time.Now().Add(20 * time.Second); syscall.Kill(child, 0) == nil; time.Sleep(5 * time.Millisecond) {
-				if state, _ := os.ReadFile("/proc/" + strconv.Itoa(child) + "/stat"); strings.Contains(string(state), ") Z ") {
-					break // a zombie: it has exited but was not reaped
-				}
-				if time.Now().After(end) {
-					t.Fatal("the command's child process is still running")
-				}
-			}
+			wait.For(t, "the command's child process to exit", func() bool {
+				state, _ := os.ReadFile("/proc/" + strconv.Itoa(child) + "/stat")
+				zombie := strings.Contains(string(state), ") Z ") // it has exited but was not reaped
+				return zombie || syscall.Kill(child, 0) != nil
+			})
 		})
 	}
 }

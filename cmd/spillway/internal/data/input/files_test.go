@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 	"unicode/utf16"
 
@@ -183,26 +184,29 @@ func TestIrregularFilesAreReadOrReported(t *testing.T) {
 
 // TestRecordsAreReturnedWithoutReadAhead checks that a complete record is returned without waiting for more input.
 func TestRecordsAreReturnedWithoutReadAhead(t *testing.T) {
-	for format, text := range map[input.Format]string{
-		input.Auto: "a\n", input.Lines: compress(t, "a\n", func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) }), input.JSONL: "{}\n", input.JSON: "{\n}", input.CSV: "a\n1\n", input.Deb822: "A: 1\n\n",
-	} {
-		src, slow := io.Pipe()
-		go func() { _, _ = io.WriteString(slow, text) }()
-		ctx, end := context.WithCancelCause(t.Context())
-		late := time.AfterFunc(10*time.Second, func() { end(errors.New("timed out waiting for the record")) })
-		r, err := input.New(ctx, src, input.Options{Format: format})
-		if err == nil {
-			err = r.Next(new(input.Record))
+	synctest.Test(t, func(t *testing.T) {
+		for format, text := range map[input.Format]string{
+			input.Auto: "a\n", input.Lines: compress(t, "a\n", func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) }), input.JSONL: "{}\n", input.JSON: "{\n}", input.CSV: "a\n1\n", input.Deb822: "A: 1\n\n",
+		} {
+			src, slow := io.Pipe()
+			t.Cleanup(func() { _ = slow.Close() })
+			go func() { _, _ = io.WriteString(slow, text) }()
+			ctx, end := context.WithCancelCause(t.Context())
+			late := time.AfterFunc(10*time.Second, func() { end(errors.New("timed out waiting for the record")) })
+			r, err := input.New(ctx, src, input.Options{Format: format})
+			if err == nil {
+				err = r.Next(new(input.Record))
+			}
+			if err != nil {
+				t.Errorf("%s: %v", format, err)
+				continue
+			}
+			late.Stop()
+			signal := errors.New("interrupted")
+			time.AfterFunc(10*time.Millisecond, func() { end(signal) })
+			if err := r.Next(new(input.Record)); !errors.Is(err, signal) {
+				t.Errorf("%s: %v, want the context's cancellation cause", format, err)
+			}
 		}
-		if err != nil {
-			t.Errorf("%s: %v", format, err)
-			continue
-		}
-		late.Stop()
-		signal := errors.New("interrupted")
-		time.AfterFunc(10*time.Millisecond, func() { end(signal) })
-		if err := r.Next(new(input.Record)); !errors.Is(err, signal) {
-			t.Errorf("%s: %v, want the context's cancellation cause", format, err)
-		}
-	}
+	})
 }

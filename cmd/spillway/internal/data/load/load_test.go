@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/digest"
@@ -127,24 +128,30 @@ func TestUnavailableServerStopsRun(t *testing.T) {
 
 // Whatever stops a run also interrupts its wait for the next line.
 func TestIdleInputDoesNotBlockStop(t *testing.T) {
-	idle, writer := io.Pipe()
-	go func() { _, _ = io.WriteString(writer, strings.Repeat("x", 500_000)+"\n") }()
-	var counts load.Counts
-	if _, err := load.Run(t.Context(), idle, &slowSender{}, load.Options{Input: lines, FailFast: true}, &counts); !errors.Is(err, load.ErrFailFast) {
-		t.Errorf("%v after a bad record", err)
-	}
-	idle, writer = io.Pipe()
-	go func() { _, _ = io.WriteString(writer, "a\n") }()
-	if _, err := load.Run(t.Context(), idle, &unavailableSender{}, load.Options{Input: lines}, &counts); !queue.Is(err, queue.KindUnavailable) {
-		t.Errorf("got %v after the server became unavailable", err)
-	}
-	idle, _ = io.Pipe()
-	ctx, cancel := context.WithCancelCause(t.Context())
-	cause := errors.New("interrupted")
-	time.AfterFunc(10*time.Millisecond, func() { cancel(cause) })
-	if _, err := load.Run(ctx, idle, &slowSender{}, load.Options{Input: lines}, &counts); !errors.Is(err, cause) {
-		t.Errorf("%v after a signal", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		// idleAfter returns an input that has text, and then blocks.
+		idleAfter := func(text string) io.Reader {
+			r, w := io.Pipe()
+			t.Cleanup(func() { _ = w.Close() })
+			return io.MultiReader(strings.NewReader(text), r)
+		}
+		idle := idleAfter(strings.Repeat("x", 500_000) + "\n")
+		var counts load.Counts
+		if _, err := load.Run(t.Context(), idle, &slowSender{}, load.Options{Input: lines, FailFast: true}, &counts); !errors.Is(err, load.ErrFailFast) {
+			t.Errorf("%v after a bad record", err)
+		}
+		idle = idleAfter("a\n")
+		if _, err := load.Run(t.Context(), idle, &unavailableSender{}, load.Options{Input: lines}, &counts); !queue.Is(err, queue.KindUnavailable) {
+			t.Errorf("got %v after the server became unavailable", err)
+		}
+		idle = idleAfter("")
+		ctx, cancel := context.WithCancelCause(t.Context())
+		cause := errors.New("interrupted")
+		time.AfterFunc(10*time.Millisecond, func() { cancel(cause) })
+		if _, err := load.Run(ctx, idle, &slowSender{}, load.Options{Input: lines}, &counts); !errors.Is(err, cause) {
+			t.Errorf("%v after a signal", err)
+		}
+	})
 }
 
 func TestCanceledContextStopsRun(t *testing.T) {

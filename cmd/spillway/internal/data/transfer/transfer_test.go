@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -28,6 +27,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 const topic = "orders"
@@ -53,6 +53,9 @@ func connect(t *testing.T, url string, transport http.RoundTripper) *client.Clie
 	o := client.Options{Retry: client.RetryPolicy{Attempts: 1}}
 	if transport != nil {
 		o.HTTPClient = &http.Client{Transport: transport}
+		// The transports wrap http.DefaultTransport. A connection that it has opened but never used would delay the
+		// server's shutdown by five seconds.
+		t.Cleanup(http.DefaultClient.CloseIdleConnections)
 	}
 	c, err := client.New(url, o)
 	if err != nil {
@@ -73,9 +76,7 @@ func produce(t *testing.T, c *client.Client, from, to int) {
 		for ; from < to && len(list) < 100; from++ {
 			m := client.Message{Key: fmt.Appendf(nil, "k%d", from%keys), Body: strconv.AppendInt(nil, int64(from), 10)}
 			if from%5 == 0 {
-				random := make([]byte, 6000)
-				_, _ = rand.NewChaCha8([32]byte{byte(from), byte(from >> 8)}).Read(random)
-				m.Headers = map[string]string{"random": hex.EncodeToString(random)}
+				m.Headers = map[string]string{"random": hex.EncodeToString(seed.Bytes(t, 6000))}
 			}
 			list = append(list, m)
 		}
@@ -260,6 +261,14 @@ func TestExportOfEmptyTopic(t *testing.T) {
 
 // Wherever an export crashes, the next one resumes and produces the same bytes as an uninterrupted export.
 func TestKilledExportResumes(t *testing.T) {
+	testKilledExportResumes(t, []Form{{JSONL, ""}}, []string{"file"})
+}
+
+func TestKilledExportResumesInEveryForm_Slow(t *testing.T) {
+	testKilledExportResumes(t, []Form{{JSONL, ""}, {JSONL, "zst"}, {CSV, "gz"}, {Parquet, ""}}, []string{"file", "object"})
+}
+
+func testKilledExportResumes(t *testing.T, forms []Form, kinds []string) {
 	_, c := serve(t, 300)
 	store := bucket(t)
 	var first *client.Segment
@@ -269,8 +278,8 @@ func TestKilledExportResumes(t *testing.T) {
 		}
 		first = s
 	}
-	for _, f := range []Form{{JSONL, ""}, {JSONL, "zst"}, {CSV, "gz"}, {Parquet, ""}} {
-		for _, kind := range []string{"file", "object"} {
+	for _, f := range forms {
+		for _, kind := range kinds {
 			if kind == "object" && f.Pack != "" {
 				continue
 			}
@@ -383,13 +392,12 @@ func TestPlanWhileSegmentsSplit(t *testing.T) {
 }
 
 // The output has every message that existed at the start, and a later message only if it has its predecessors too.
-func TestExportWhileSegmentsSplit(t *testing.T) {
+func TestExportWhileSegmentsSplit_Slow(t *testing.T) {
 	_, c := serve(t, 2000)
-	const seed = 1
-	t.Logf("seed %d", seed)
-	r := rand.New(rand.NewPCG(seed, 0))
+	r := seed.Rand(t)
 	next := 2000
-	for round := range 4 {
+	for range 4 {
+		least := next
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() {
@@ -405,10 +413,6 @@ func TestExportWhileSegmentsSplit(t *testing.T) {
 			}
 		}()
 		time.Sleep(time.Duration(r.IntN(20)) * time.Millisecond)
-		least := 2000
-		if round > 0 {
-			least = 2050
-		}
 		var out bytes.Buffer
 		_, err := run(t.Context(), newExport(c, &Stream{W: &out}, Form{Format: JSONL}))
 		stop()
