@@ -36,6 +36,7 @@ type Extension struct {
 	id     string // assigned by Lambda at registration
 	http   http.Client
 	logger *slog.Logger
+	exit   func(code int) // os.Exit, except in tests
 
 	mu sync.Mutex // guards ended
 	// ended holds a channel for each invocation in progress, closed when it ends. Lambda delivers each invocation to
@@ -60,11 +61,16 @@ const (
 // Register registers the internal extension. It must be called before the runtime requests its first event. It returns
 // nil outside Lambda (runtimeAPI is empty) or if the registration fails.
 func Register(runtimeAPI string, logger *slog.Logger) *Extension {
+	return register(runtimeAPI, logger, http.DefaultTransport, os.Exit)
+}
+
+func register(runtimeAPI string, logger *slog.Logger, transport http.RoundTripper, exit func(code int)) *Extension {
 	if runtimeAPI == "" {
 		return nil
 	}
 	e := &Extension{
 		api: "http://" + runtimeAPI + "/2020-01-01/extension", logger: logger, ended: make(map[string]chan struct{}),
+		http: http.Client{Transport: transport}, exit: exit,
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), registerTimeout)
 	defer cancel()
@@ -187,7 +193,7 @@ func (e *Extension) Handler(handle any) lambda.Handler {
 	}
 	go func() {
 		e.logger.Error("extension", "error", e.run().Error())
-		os.Exit(1)
+		e.exit(1)
 	}()
 	return notifyingHandler{inner, e}
 }

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-lambda-go/events"
@@ -23,6 +23,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/memnet"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // extensions fakes the part of the Lambda Extensions API that an internal extension uses.
@@ -93,14 +95,14 @@ func newFunction(t *testing.T, status int) *function {
 		t: t, out: new(bytes.Buffer), store: &slowRolls{Store: memmeta.New(t), started: make(chan struct{}), release: make(chan struct{})},
 		api: &extensions{t: t, status: status, asked: make(chan struct{}), events: make(chan string)},
 	}
-	server := httptest.NewServer(f.api) // never closed: the extension exits the process if Lambda disappears
+	server := memnet.Serve(t, f.api)
 	config := host.Config{Function: "produce", LogLevel: slog.LevelDebug}
-	ext := extension.Register(strings.TrimPrefix(server.URL, "http://"), config.Logger(f.out))
+	ext := extension.RegisterOver(server.Client().Transport, strings.TrimPrefix(server.URL, "http://"), config.Logger(f.out))
 	config.Background = ext.Background()
 	// The clock stands still, because time between appends enlarges the head, which is then rolled before queue.RollRefs.
 	now := time.Now()
 	h := host.New(config, system.Deps{
-		Meta: f.store, Blob: memblob.New(t, time.Now, memblob.Options{}), Clock: func() time.Time { return now },
+		Meta: f.store, Blob: memblob.New(t, time.Now, memblob.Options{}), Clock: func() time.Time { return now }, IDs: seed.IDs(t),
 	}, f.out).API()
 	f.handler = ext.Handler(h.HTTP)
 	if a := f.invoke("PUT", "/v1/topics/orders", `{}`); a.StatusCode != http.StatusCreated {
@@ -153,63 +155,67 @@ func (f *function) awaitRoll() {
 // The extension must not request the next event until the roll is done, whether Lambda notifies the runtime or the
 // extension first.
 func TestRollContinuesAfterResponse(t *testing.T) {
-	f := newFunction(t, http.StatusOK)
-	<-f.api.asked
-	f.api.events <- invokeEvent(f.calls) // for the invocation that created the topic, which has already ended
-	for n := range queue.RollRefs - 1 {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFunction(t, http.StatusOK)
 		<-f.api.asked
-		if n%2 == 0 {
-			f.api.events <- invokeEvent(f.calls + 1)
+		f.api.events <- invokeEvent(f.calls) // for the invocation that created the topic, which has already ended
+		for n := range queue.RollRefs - 1 {
+			<-f.api.asked
+			if n%2 == 0 {
+				f.api.events <- invokeEvent(f.calls + 1)
+			}
+			f.produce()
+			if n%2 == 1 {
+				f.api.events <- invokeEvent(f.calls)
+			}
 		}
-		f.produce()
-		if n%2 == 1 {
-			f.api.events <- invokeEvent(f.calls)
+		<-f.api.asked
+		f.api.events <- invokeEvent(f.calls + 1)
+		f.store.slow = true
+		f.produce() // returns while the roll is blocked
+		f.awaitRoll()
+		select {
+		case <-f.api.asked:
+			t.Error("Lambda may freeze the process before the roll is done")
+		case <-time.After(50 * time.Millisecond):
 		}
-	}
-	<-f.api.asked
-	f.api.events <- invokeEvent(f.calls + 1)
-	f.store.slow = true
-	f.produce() // returns while the roll is blocked
-	f.awaitRoll()
-	select {
-	case <-f.api.asked:
-		t.Error("Lambda may freeze the process before the roll is done")
-	case <-time.After(50 * time.Millisecond):
-	}
-	f.store.slow = false
-	close(f.store.release)
-	<-f.api.asked
-	// If the runtime rejects an invocation before it starts, the extension still requests the next event before the
-	// deadline.
-	deadline := time.Now().Add(700 * time.Millisecond)
-	f.api.events <- fmt.Sprintf(`{"eventType":"INVOKE","requestId":"never","deadlineMs":%d}`, deadline.UnixMilli())
-	<-f.api.asked
-	if late := time.Since(deadline); late >= 0 {
-		t.Errorf("asked for the next event %v after the deadline", late)
-	}
+		f.store.slow = false
+		close(f.store.release)
+		<-f.api.asked
+		// If the runtime rejects an invocation before it starts, the extension still requests the next event before the
+		// deadline.
+		deadline := time.Now().Add(700 * time.Millisecond)
+		f.api.events <- fmt.Sprintf(`{"eventType":"INVOKE","requestId":"never","deadlineMs":%d}`, deadline.UnixMilli())
+		<-f.api.asked
+		if late := time.Since(deadline); late >= 0 {
+			t.Errorf("asked for the next event %v after the deadline", late)
+		}
+	})
 }
 
 // Without the Extensions API, the roll must finish before the response.
 func TestRollPrecedesResponseWithoutExtension(t *testing.T) {
-	f := newFunction(t, http.StatusForbidden)
-	for range queue.RollRefs - 1 {
-		f.produce()
-	}
-	f.store.slow = true
-	responded := make(chan struct{})
-	go func() {
-		defer close(responded)
-		f.produce()
-	}()
-	f.awaitRoll()
-	select {
-	case <-responded:
-		t.Error("responded before the roll")
-	case <-time.After(50 * time.Millisecond):
-	}
-	close(f.store.release)
-	<-responded
-	if !strings.Contains(f.out.String(), "no extension") {
-		t.Errorf("the log lacks the expected line:\n%s", f.out)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFunction(t, http.StatusForbidden)
+		for range queue.RollRefs - 1 {
+			f.produce()
+		}
+		f.store.slow = true
+		responded := make(chan struct{})
+		go func() {
+			defer close(responded)
+			f.produce()
+		}()
+		f.awaitRoll()
+		select {
+		case <-responded:
+			t.Error("responded before the roll")
+		case <-time.After(50 * time.Millisecond):
+		}
+		close(f.store.release)
+		<-responded
+		if !strings.Contains(f.out.String(), "no extension") {
+			t.Errorf("the log lacks the expected line:\n%s", f.out)
+		}
+	})
 }

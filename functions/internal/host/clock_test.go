@@ -40,7 +40,10 @@ func TestClockHasNoMonotonicReading(t *testing.T) {
 		event("POST", "/v1/topics/t/messages", `{"messages":[{"body":"`+secretBody+`"}]}`, nil),
 		event("POST", "/v1/topics/t/subscriptions/s/claims", `{"deliver":"reference"}`, nil),
 	} {
-		call(t, h, e)
+		// The test runs in real time, because the clock of a bubble never has a monotonic reading.
+		if _, err := h.HTTP(t.Context(), e); err != nil {
+			t.Fatal(err)
+		}
 	}
 	if end.IsZero() || strings.Contains(end.String(), " m=") {
 		t.Errorf("time %v has a monotonic reading", end)

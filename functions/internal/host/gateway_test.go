@@ -35,23 +35,25 @@ func routed(method, pattern, front string, names map[string]string, body string)
 // API Gateway decodes /v1/topics/orders%23old to /v1/topics/orders#old, and orders%2Fsegments to two path segments.
 // Neither may reach a different topic or route than the caller named.
 func TestNamesAreDecoded(t *testing.T) {
-	h, _ := newHost(t)
-	call(t, h, event("PUT", "/v1/topics/orders", `{}`, nil))
-	call(t, h, event("PUT", "/v1/topics/orders/subscriptions/billing", `{}`, nil))
-	for _, name := range []string{
-		"orders#old", "orders?old", "orders old", "100%", "\x00", "λ", "", "..",
-		"orders/subscriptions/billing", "x/v1/topics/orders", "../topics/orders", "orders%2Fsubscriptions%2Fbilling",
-	} {
-		for _, front := range []string{"", "/queue"} {
-			e := routed("DELETE", "/v1/topics/{topic}", front, map[string]string{"topic": name}, "")
-			if a := call(t, h, e); a.StatusCode != http.StatusBadRequest && a.StatusCode != http.StatusNotFound || errorOf(a).Code == "" {
-				t.Errorf("%q: %d %s", name, a.StatusCode, a.Body)
+	synctest.Test(t, func(t *testing.T) {
+		h, _ := newHost(t)
+		call(t, h, event("PUT", "/v1/topics/orders", `{}`, nil))
+		call(t, h, event("PUT", "/v1/topics/orders/subscriptions/billing", `{}`, nil))
+		for _, name := range []string{
+			"orders#old", "orders?old", "orders old", "100%", "\x00", "λ", "", "..",
+			"orders/subscriptions/billing", "x/v1/topics/orders", "../topics/orders", "orders%2Fsubscriptions%2Fbilling",
+		} {
+			for _, front := range []string{"", "/queue"} {
+				e := routed("DELETE", "/v1/topics/{topic}", front, map[string]string{"topic": name}, "")
+				if a := call(t, h, e); a.StatusCode != http.StatusBadRequest && a.StatusCode != http.StatusNotFound || errorOf(a).Code == "" {
+					t.Errorf("%q: %d %s", name, a.StatusCode, a.Body)
+				}
 			}
 		}
-	}
-	if a := call(t, h, event("GET", "/v1/topics/orders/subscriptions/billing", "", nil)); a.StatusCode != http.StatusOK {
-		t.Errorf("after all that: %d %s", a.StatusCode, a.Body)
-	}
+		if a := call(t, h, event("GET", "/v1/topics/orders/subscriptions/billing", "", nil)); a.StatusCode != http.StatusOK {
+			t.Errorf("after all that: %d %s", a.StatusCode, a.Body)
+		}
+	})
 }
 
 // Every request must have the same result behind a custom domain's base path or a named stage as without one.
@@ -89,20 +91,22 @@ func testPathPrefix(t *testing.T) {
 
 // An idempotency key must not be split at commas.
 func TestHeaderWithComma(t *testing.T) {
-	h, _ := newHost(t)
-	call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
-	ids := map[string]bool{}
-	for _, key := range []string{"order 1,a", "order 1, a", "order 1,b", "order 1,a"} {
-		a := call(t, h, event("POST", "/v1/topics/t/messages", `{"messages":[{"body":"x"}]}`, map[string]string{"idempotency-key": key}))
-		id, e := outcome(a)
-		if id == "" {
-			t.Fatalf("%q: %d %+v", key, a.StatusCode, e)
+	synctest.Test(t, func(t *testing.T) {
+		h, _ := newHost(t)
+		call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
+		ids := map[string]bool{}
+		for _, key := range []string{"order 1,a", "order 1, a", "order 1,b", "order 1,a"} {
+			a := call(t, h, event("POST", "/v1/topics/t/messages", `{"messages":[{"body":"x"}]}`, map[string]string{"idempotency-key": key}))
+			id, e := outcome(a)
+			if id == "" {
+				t.Fatalf("%q: %d %+v", key, a.StatusCode, e)
+			}
+			ids[id] = true
 		}
-		ids[id] = true
-	}
-	if len(ids) != 3 {
-		t.Errorf("%d messages of 3 keys", len(ids))
-	}
+		if len(ids) != 3 {
+			t.Errorf("%d messages of 3 keys", len(ids))
+		}
+	})
 }
 
 // claimAll claims all messages and returns their number. Each response must fit Lambda's limit, and each message must
@@ -138,7 +142,11 @@ func claimAll(t *testing.T, h *host.API) (n int) {
 }
 
 // Lambda fails an invocation whose response exceeds 6 MB, and by then the messages are already claimed.
-func TestResponsesFitLambdaLimit(t *testing.T) {
+func TestResponseWithEscapedBodiesFitsLambdaLimit(t *testing.T) {
+	testResponsesFitLambdaLimit(t, strings.Repeat("\x01", 600_000), 2, 1)
+}
+
+func TestResponsesFitLambdaLimit_Slow(t *testing.T) {
 	for name, c := range map[string]struct {
 		body            string
 		calls, messages int
@@ -147,53 +155,60 @@ func TestResponsesFitLambdaLimit(t *testing.T) {
 		"quotes":             {strings.Repeat(`"`, 700_000), 6, 1},
 		"control characters": {strings.Repeat("\x01", 1_000_000), 2, 1},
 	} {
-		t.Run(name, func(t *testing.T) {
-			h, _ := newHost(t)
-			call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
-			call(t, h, event("PUT", "/v1/topics/t/subscriptions/s", `{}`, nil))
-			type message struct {
-				Body string `json:"body"`
-			}
-			given, err := json.Marshal(map[string]any{"messages": slices.Repeat([]message{{c.body}}, c.messages)})
-			if err != nil {
-				t.Fatal(err)
-			}
-			for range c.calls {
-				if a := call(t, h, event("POST", "/v1/topics/t/messages", string(given), nil)); a.StatusCode != http.StatusOK {
-					t.Fatalf("produce: %d %.300s", a.StatusCode, a.Body)
-				}
-			}
-			if n := claimAll(t, h); n != c.calls*c.messages {
-				t.Errorf("%d messages, want %d", n, c.calls*c.messages)
-			}
-		})
+		t.Run(name, func(t *testing.T) { testResponsesFitLambdaLimit(t, c.body, c.calls, c.messages) })
 	}
+}
+
+// testResponsesFitLambdaLimit produces the given number of messages in each of several calls, and claims them all.
+func testResponsesFitLambdaLimit(t *testing.T, body string, calls, messages int) {
+	synctest.Test(t, func(t *testing.T) {
+		h, _ := newHost(t)
+		call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
+		call(t, h, event("PUT", "/v1/topics/t/subscriptions/s", `{}`, nil))
+		type message struct {
+			Body string `json:"body"`
+		}
+		given, err := json.Marshal(map[string]any{"messages": slices.Repeat([]message{{body}}, messages)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range calls {
+			if a := call(t, h, event("POST", "/v1/topics/t/messages", string(given), nil)); a.StatusCode != http.StatusOK {
+				t.Fatalf("produce: %d %.300s", a.StatusCode, a.Body)
+			}
+		}
+		if n := claimAll(t, h); n != calls*messages {
+			t.Errorf("%d messages, want %d", n, calls*messages)
+		}
+	})
 }
 
 // Compressed bodies are binary, so they pass through API Gateway as base64 in both directions.
 func TestCompressed(t *testing.T) {
-	h, _ := newHost(t)
-	call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
-	var body bytes.Buffer
-	zip := gzip.NewWriter(&body)
-	if _, err := fmt.Fprintf(zip, `{"messages":[{}%s]}`, strings.Repeat(",{}", 99)); err != nil || zip.Close() != nil {
-		t.Fatal(err)
-	}
-	e := event("POST", "/v1/topics/t/messages", base64.StdEncoding.EncodeToString(body.Bytes()),
-		map[string]string{"content-encoding": "gzip", "accept-encoding": "gzip, deflate"})
-	e.IsBase64Encoded = true
-	a := call(t, h, e)
-	if a.StatusCode != http.StatusOK || a.Headers["Content-Encoding"] != "gzip" || !a.IsBase64Encoded {
-		t.Fatalf("%d %v %.300s", a.StatusCode, a.Headers, a.Body)
-	}
-	var out struct{ Results []struct{ ID string } }
-	unzip, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(a.Body)))
-	if err == nil {
-		err = json.NewDecoder(unzip).Decode(&out)
-	}
-	if err != nil || len(out.Results) != 100 || out.Results[99].ID == "" {
-		t.Errorf("%d results: %v", len(out.Results), err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		h, _ := newHost(t)
+		call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
+		var body bytes.Buffer
+		zip := gzip.NewWriter(&body)
+		if _, err := fmt.Fprintf(zip, `{"messages":[{}%s]}`, strings.Repeat(",{}", 99)); err != nil || zip.Close() != nil {
+			t.Fatal(err)
+		}
+		e := event("POST", "/v1/topics/t/messages", base64.StdEncoding.EncodeToString(body.Bytes()),
+			map[string]string{"content-encoding": "gzip", "accept-encoding": "gzip, deflate"})
+		e.IsBase64Encoded = true
+		a := call(t, h, e)
+		if a.StatusCode != http.StatusOK || a.Headers["Content-Encoding"] != "gzip" || !a.IsBase64Encoded {
+			t.Fatalf("%d %v %.300s", a.StatusCode, a.Headers, a.Body)
+		}
+		var out struct{ Results []struct{ ID string } }
+		unzip, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(a.Body)))
+		if err == nil {
+			err = json.NewDecoder(unzip).Decode(&out)
+		}
+		if err != nil || len(out.Results) != 100 || out.Results[99].ID == "" {
+			t.Errorf("%d results: %v", len(out.Results), err)
+		}
+	})
 }
 
 // The leader's Lambda timeout is longer than API Gateway's.

@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // metricsIn empties a log and returns the metrics that it declared, as "Calls=1 Faults=0; Problems=1" for two lines. It
@@ -178,7 +179,7 @@ func TestDeadLettersAreAProblem(t *testing.T) {
 
 func TestOverdueCompactionIsAProblem(t *testing.T) {
 	inLeanAccount(t, func(t *testing.T, a *account, log *bytes.Buffer) {
-		work := &record.RetentionWork{Due: queue.MillisOf(time.Now().Add(-3 * time.Hour)), Topic: queue.NewIDs(nil).Topic()}
+		work := &record.RetentionWork{Due: queue.MillisOf(time.Now().Add(-3 * time.Hour)), Topic: seed.IDs(t).Topic()}
 		if _, err := a.deps.Meta.Apply(t.Context(), meta.Put{Record: work, Version: 1}); err != nil {
 			t.Fatal(err)
 		}

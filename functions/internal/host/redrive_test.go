@@ -4,20 +4,23 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 )
 
 func TestLeaderRunsPendingRedrives(t *testing.T) {
-	h, _ := newHost(t)
-	call(t, h, event("PUT", "/v1/topics/a", "", nil))
-	call(t, h, event("PUT", "/v1/topics/b", "", nil))
-	call(t, h, event("POST", "/v1/topics/a/messages", `{"messages":[{"body":"x"}]}`, nil))
-	call(t, h, event("POST", "/v1/topics/a/redrive", `{"to":"b"}`, nil))
-	for _, want := range []string{`"moved":0`, `"moved":1`} { // the first run does not check for redrives
-		if err := errors.Join(h.Redrive(t.Context()), h.Lead(t.Context())); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		h, _ := newHost(t)
+		call(t, h, event("PUT", "/v1/topics/a", "", nil))
+		call(t, h, event("PUT", "/v1/topics/b", "", nil))
+		call(t, h, event("POST", "/v1/topics/a/messages", `{"messages":[{"body":"x"}]}`, nil))
+		call(t, h, event("POST", "/v1/topics/a/redrive", `{"to":"b"}`, nil))
+		for _, want := range []string{`"moved":0`, `"moved":1`} { // the first run does not check for redrives
+			if err := errors.Join(h.Redrive(t.Context()), h.Lead(t.Context())); err != nil {
+				t.Fatal(err)
+			}
+			if a := call(t, h, event("GET", "/v1/topics/a/redrive", "", nil)); !strings.Contains(a.Body, want) {
+				t.Errorf("no %s in %s", want, a.Body)
+			}
 		}
-		if a := call(t, h, event("GET", "/v1/topics/a/redrive", "", nil)); !strings.Contains(a.Body, want) {
-			t.Errorf("no %s in %s", want, a.Body)
-		}
-	}
+	})
 }

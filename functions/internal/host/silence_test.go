@@ -16,7 +16,11 @@ import (
 
 // A store stops responding partway through a request. Regardless of retries and cleanup, every request must end soon
 // after queue.StoreTimeout with a retryable error.
-func TestRequestsTimeOutWhenStoreHangs(t *testing.T) {
+func TestProduceTimesOutWhenStoreHangs(t *testing.T) {
+	hangAtEachStoreCall(t, "POST", "/v1/topics/t/messages", sequenced)
+}
+
+func TestRequestsTimeOutWhenStoreHangs_Slow(t *testing.T) {
 	const subscription = "/v1/topics/t/subscriptions/s"
 	for _, c := range []struct{ method, path, body string }{
 		{"POST", subscription + "/claims", `{}`},
@@ -32,14 +36,19 @@ func TestRequestsTimeOutWhenStoreHangs(t *testing.T) {
 		{"PUT", subscription + "2", `{}`},
 		{"DELETE", "/v1/topics/t", ""},
 	} {
-		for _, store := range []string{"table", "bucket"} {
-			for passed, silent := 0, true; silent; passed++ {
-				t.Run(fmt.Sprint(c.method, c.path, c.body[:min(len(c.body), 10)], store, passed), func(t *testing.T) {
-					simulated(t, func(r *fixture) {
-						silent = r.callWithHangingStore(c.method, c.path, c.body, store, passed)
-					})
+		hangAtEachStoreCall(t, c.method, c.path, c.body)
+	}
+}
+
+// hangAtEachStoreCall repeats a request, and lets the table or the bucket hang one call later each time.
+func hangAtEachStoreCall(t *testing.T, method, path, body string) {
+	for _, store := range []string{"table", "bucket"} {
+		for passed, silent := 0, true; silent; passed++ {
+			t.Run(fmt.Sprint(method, path, body[:min(len(body), 10)], store, passed), func(t *testing.T) {
+				simulated(t, func(r *fixture) {
+					silent = r.callWithHangingStore(method, path, body, store, passed)
 				})
-			}
+			})
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-lambda-go/events"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/functions/internal/sqshost"
+	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
 
 // createQueue returns a signed SQS CreateQueue request.
@@ -38,47 +40,48 @@ func createQueue(t *testing.T, method, path, secret string) events.APIGatewayV2H
 }
 
 func TestSQSFunction(t *testing.T) {
-	const keys = `{"SecretString":"[a]\naws_access_key_id=A\naws_secret_access_key=hush\nrights=admin"}`
-	for _, c := range []struct {
-		arn            string
-		status         int
-		response, used string
-		reads          int32
-		want           string
-	}{
-		{"arn", 200, keys, "hush", 1, "https://queues.example/000000000000/jobs"},
-		{"arn", 200, keys, "wrong", 1, "InvalidSignature"},
-		{"", 200, keys, "hush", 0, "AccessDenied"},
-		{"arn", 200, `{"SecretString":"hush"}`, "hush", 1, "UnrecognizedClient"},
-		{"arn", 400, `{"__type":"ResourceNotFoundException"}`, "hush", 1, "UnrecognizedClient"},
-		{"arn", 400, `{"__type":"ThrottlingException"}`, "hush", 3, "ServiceUnavailable"},
-		{"arn", 502, "", "hush", 3, "ServiceUnavailable"},
-	} {
-		var reads atomic.Int32
-		secrets := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			reads.Add(1)
-			w.WriteHeader(c.status)
-			_, _ = io.WriteString(w, c.response)
-		}))
-		t.Cleanup(secrets.Close)
-		own, log := newHost(t)
-		h := sqshost.API(own.Host, host.Config{SQSKeys: c.arn, SecretsURL: secrets.URL, AWS: aws.Config{
-			Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), HTTPClient: secrets.Client(),
-		}})
-		if a := call(t, h, createQueue(t, "POST", "/", c.used)); !strings.Contains(a.Body, c.want) || reads.Load() != c.reads {
-			t.Errorf("%+v: %d %s after %d reads", c, a.StatusCode, a.Body, reads.Load())
-		}
-		for _, path := range []string{"/v1/topics", "/v1/events", "/000000000000/../v1/topics", "/v1/topics/jobs/purge"} {
-			for _, method := range []string{"GET", "POST"} {
-				if a := call(t, h, createQueue(t, method, path, c.used)); a.StatusCode != http.StatusNotFound {
-					t.Errorf("%s %s: %d %s", method, path, a.StatusCode, a.Body)
+	synctest.Test(t, func(t *testing.T) {
+		const keys = `{"SecretString":"[a]\naws_access_key_id=A\naws_secret_access_key=hush\nrights=admin"}`
+		for _, c := range []struct {
+			arn            string
+			status         int
+			response, used string
+			reads          int32
+			want           string
+		}{
+			{"arn", 200, keys, "hush", 1, "https://queues.example/000000000000/jobs"},
+			{"arn", 200, keys, "wrong", 1, "InvalidSignature"},
+			{"", 200, keys, "hush", 0, "AccessDenied"},
+			{"arn", 200, `{"SecretString":"hush"}`, "hush", 1, "UnrecognizedClient"},
+			{"arn", 400, `{"__type":"ResourceNotFoundException"}`, "hush", 1, "UnrecognizedClient"},
+			{"arn", 400, `{"__type":"ThrottlingException"}`, "hush", 3, "ServiceUnavailable"},
+			{"arn", 502, "", "hush", 3, "ServiceUnavailable"},
+		} {
+			var reads atomic.Int32
+			secrets := memnet.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				reads.Add(1)
+				w.WriteHeader(c.status)
+				_, _ = io.WriteString(w, c.response)
+			}))
+			own, log := newHost(t)
+			h := sqshost.API(own.Host, host.Config{SQSKeys: c.arn, SecretsURL: secrets.URL, AWS: aws.Config{
+				Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), HTTPClient: secrets.Client(),
+			}})
+			if a := call(t, h, createQueue(t, "POST", "/", c.used)); !strings.Contains(a.Body, c.want) || reads.Load() != c.reads {
+				t.Errorf("%+v: %d %s after %d reads", c, a.StatusCode, a.Body, reads.Load())
+			}
+			for _, path := range []string{"/v1/topics", "/v1/events", "/000000000000/../v1/topics", "/v1/topics/jobs/purge"} {
+				for _, method := range []string{"GET", "POST"} {
+					if a := call(t, h, createQueue(t, method, path, c.used)); a.StatusCode != http.StatusNotFound {
+						t.Errorf("%s %s: %d %s", method, path, a.StatusCode, a.Body)
+					}
 				}
 			}
+			if strings.Contains(log.String(), "hush") {
+				t.Errorf("the secret is in the log: %s", log)
+			}
 		}
-		if strings.Contains(log.String(), "hush") {
-			t.Errorf("the secret is in the log: %s", log)
-		}
-	}
+	})
 }
 
 // throughURL converts a signed request to the event of a function URL without authentication. It joins repeated headers,
@@ -101,57 +104,58 @@ func throughURL(r *http.Request, body string) events.APIGatewayV2HTTPRequest {
 }
 
 func TestSQSAtFunctionURL(t *testing.T) {
-	secrets := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, `{"SecretString":"[a]\naws_access_key_id=A\naws_secret_access_key=hush\nrights=admin"}`)
-	}))
-	defer secrets.Close()
-	start := func(settings map[string]string) *host.API {
-		return sqshost.API(newURLFunction(t, "sqs", settings).Host, host.Config{SQSKeys: "arn", SecretsURL: secrets.URL, AWS: aws.Config{
-			Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), HTTPClient: secrets.Client(),
-		}})
-	}
-	const origin, jobs = "https://abc.lambda-url.us-east-1.on.aws", "/000000000000/jobs"
-	signed := func(secret, method, target, action, body string) events.APIGatewayV2HTTPRequest {
-		r := httptest.NewRequestWithContext(t.Context(), method, origin+target, strings.NewReader(body))
-		r.Header = http.Header{
-			"Content-Type": {"application/x-www-form-urlencoded"}, "X-Repeated": {"a", "b, c"}, "Cookie": {"a=1; b=2"}, "X-Amzn-Trace-Id": {"Root=1-own"},
+	synctest.Test(t, func(t *testing.T) {
+		secrets := memnet.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = io.WriteString(w, `{"SecretString":"[a]\naws_access_key_id=A\naws_secret_access_key=hush\nrights=admin"}`)
+		}))
+		start := func(settings map[string]string) *host.API {
+			return sqshost.API(newURLFunction(t, "sqs", settings).Host, host.Config{SQSKeys: "arn", SecretsURL: secrets.URL, AWS: aws.Config{
+				Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), HTTPClient: secrets.Client(),
+			}})
 		}
-		if action != "" {
-			r.Header.Set("Content-Type", "application/x-amz-json-1.0")
-			r.Header.Set("X-Amz-Target", "AmazonSQS."+action)
+		const origin, jobs = "https://abc.lambda-url.us-east-1.on.aws", "/000000000000/jobs"
+		signed := func(secret, method, target, action, body string) events.APIGatewayV2HTTPRequest {
+			r := httptest.NewRequestWithContext(t.Context(), method, origin+target, strings.NewReader(body))
+			r.Header = http.Header{
+				"Content-Type": {"application/x-www-form-urlencoded"}, "X-Repeated": {"a", "b, c"}, "Cookie": {"a=1; b=2"}, "X-Amzn-Trace-Id": {"Root=1-own"},
+			}
+			if action != "" {
+				r.Header.Set("Content-Type", "application/x-amz-json-1.0")
+				r.Header.Set("X-Amz-Target", "AmazonSQS."+action)
+			}
+			query, hash := r.URL.RawQuery, fmt.Sprintf("%x", sha256.Sum256([]byte(body)))
+			key := aws.Credentials{AccessKeyID: "A", SecretAccessKey: secret}
+			if err := v4.NewSigner().SignHTTP(t.Context(), key, r, hash, "sqs", "us-east-1", time.Now()); err != nil {
+				t.Fatal(err)
+			}
+			if r.URL.RawQuery = query; secret == "" { // the signer rewrites the query in its canonical form
+				r.Header.Del("Authorization")
+			}
+			return throughURL(r, body)
 		}
-		query, hash := r.URL.RawQuery, fmt.Sprintf("%x", sha256.Sum256([]byte(body)))
-		key := aws.Credentials{AccessKeyID: "A", SecretAccessKey: secret}
-		if err := v4.NewSigner().SignHTTP(t.Context(), key, r, hash, "sqs", "us-east-1", time.Now()); err != nil {
-			t.Fatal(err)
+		h := start(map[string]string{"SPILLWAY_URL_ADMINS": "*"})
+		for _, c := range []struct {
+			secret, method, target, action, body string
+			status                               int
+			want                                 string
+		}{
+			{"hush", "POST", "/", "CreateQueue", `{"QueueName":"jobs"}`, 200, origin + jobs},
+			{"hush", "GET", jobs + "?MessageBody=a+b%20c%2Bd%2F%C3%BC&Action=SendMessage&Version", "", "", 200, "<MessageId>"},
+			{"hush", "POST", jobs + "/", "", "Action=ReceiveMessage", 200, "a b c+d/ü"},
+			{"wrong", "POST", "/", "ListQueues", `{}`, 403, "InvalidSignature"},
+			{"", "POST", "/", "ListQueues", `{}`, 403, "MissingAuthenticationToken"},
+			{"hush", "GET", "/v1/topics?Action=ListQueues", "", "", 404, ""},
+			{"hush", "POST", "/v1/topics/jobs/purge", "ListQueues", `{}`, 404, ""},
+			{"hush", "GET", "/healthz", "", "", 404, ""},
+			{"hush", "DELETE", jobs + "?Action=DeleteQueue", "", "", 404, ""},
+		} {
+			if a := call(t, h, signed(c.secret, c.method, c.target, c.action, c.body)); a.StatusCode != c.status || !strings.Contains(a.Body, c.want) {
+				t.Errorf("%+v: %d %s", c, a.StatusCode, a.Body)
+			}
 		}
-		if r.URL.RawQuery = query; secret == "" { // the signer rewrites the query in its canonical form
-			r.Header.Del("Authorization")
+		off := start(map[string]string{"SPILLWAY_FUNCTION_URL": ""})
+		if a := call(t, off, signed("hush", "POST", "/", "ListQueues", `{}`)); a.StatusCode != http.StatusForbidden {
+			t.Errorf("without the option: %d %s", a.StatusCode, a.Body)
 		}
-		return throughURL(r, body)
-	}
-	h := start(map[string]string{"SPILLWAY_URL_ADMINS": "*"})
-	for _, c := range []struct {
-		secret, method, target, action, body string
-		status                               int
-		want                                 string
-	}{
-		{"hush", "POST", "/", "CreateQueue", `{"QueueName":"jobs"}`, 200, origin + jobs},
-		{"hush", "GET", jobs + "?MessageBody=a+b%20c%2Bd%2F%C3%BC&Action=SendMessage&Version", "", "", 200, "<MessageId>"},
-		{"hush", "POST", jobs + "/", "", "Action=ReceiveMessage", 200, "a b c+d/ü"},
-		{"wrong", "POST", "/", "ListQueues", `{}`, 403, "InvalidSignature"},
-		{"", "POST", "/", "ListQueues", `{}`, 403, "MissingAuthenticationToken"},
-		{"hush", "GET", "/v1/topics?Action=ListQueues", "", "", 404, ""},
-		{"hush", "POST", "/v1/topics/jobs/purge", "ListQueues", `{}`, 404, ""},
-		{"hush", "GET", "/healthz", "", "", 404, ""},
-		{"hush", "DELETE", jobs + "?Action=DeleteQueue", "", "", 404, ""},
-	} {
-		if a := call(t, h, signed(c.secret, c.method, c.target, c.action, c.body)); a.StatusCode != c.status || !strings.Contains(a.Body, c.want) {
-			t.Errorf("%+v: %d %s", c, a.StatusCode, a.Body)
-		}
-	}
-	off := start(map[string]string{"SPILLWAY_FUNCTION_URL": ""})
-	if a := call(t, off, signed("hush", "POST", "/", "ListQueues", `{}`)); a.StatusCode != http.StatusForbidden {
-		t.Errorf("without the option: %d %s", a.StatusCode, a.Body)
-	}
+	})
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // account is a deployment's functions with a Lambda in memory, in which every other function is a handler.
@@ -54,7 +55,9 @@ const lifetime, sending = time.Minute, 30 * time.Millisecond
 func inAccount(t *testing.T, test func(*testing.T, *account)) {
 	synctest.Test(t, func(t *testing.T) {
 		a := &account{t: t, counts: meter.New()}
-		a.deps = system.Deps{Meta: a.counts.Meta(memmeta.New(t)), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: presigner{}}
+		a.deps = system.Deps{
+			Meta: a.counts.Meta(memmeta.New(t)), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: presigner{}, IDs: seed.IDs(t),
+		}
 		a.produce, a.consume, a.leader = a.start("produce", io.Discard), a.start("consume", io.Discard), a.start("leader", io.Discard)
 		defer a.running.Wait()
 		test(t, a)

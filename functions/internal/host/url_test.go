@@ -23,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 const (
@@ -70,7 +71,7 @@ func newURLFunction(t *testing.T, function string, settings map[string]string, r
 	}
 	f := &urlFunction{t: t, records: records, failure: func() string { return "" }}
 	config.AWS.HTTPClient = f
-	deps := system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: presigner{}}
+	deps := system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: presigner{}, IDs: seed.IDs(t)}
 	f.API = host.New(config.WithGrants(), deps, &f.log).API()
 	return f
 }
@@ -145,77 +146,83 @@ func TestURLServesTheGatewayRoutes(t *testing.T) {
 }
 
 func TestURLAppliesTheSettingsOfProduceAndLeader(t *testing.T) {
-	f := newURLFunction(t, "consume", map[string]string{"SPILLWAY_DEFAULT_RETENTION": "2h", "SPILLWAY_PRODUCER_LINGER": "70ms"})
-	if a := f.expect(http.StatusCreated, "Admin", "PUT /v1/topics/t", `{}`); !strings.Contains(a.Body, ":7200") {
-		t.Errorf("no default retention: %s", a.Body)
-	}
-	a := f.expect(http.StatusOK, "Admin", "POST /v1/topics/t/messages", `{"messages":[{"body":"x","key":"a b+c"}]}`)
-	if linger := a.Headers[wire.HeaderLinger]; !strings.Contains(linger, "7") {
-		t.Errorf("linger %q", linger)
-	}
-	for _, key := range []string{"a%20b%2Bc", "a+b%2Bc", "a b%2Bc"} { // a function URL can turn + into a space
-		if a := f.expect(http.StatusOK, "Admin", "GET /v1/topics/t/messages?key="+key, ""); !strings.Contains(a.Body, `"a b+c"`) {
-			t.Errorf("key=%s: %s", key, a.Body)
+	synctest.Test(t, func(t *testing.T) {
+		f := newURLFunction(t, "consume", map[string]string{"SPILLWAY_DEFAULT_RETENTION": "2h", "SPILLWAY_PRODUCER_LINGER": "70ms"})
+		if a := f.expect(http.StatusCreated, "Admin", "PUT /v1/topics/t", `{}`); !strings.Contains(a.Body, ":7200") {
+			t.Errorf("no default retention: %s", a.Body)
 		}
-	}
+		a := f.expect(http.StatusOK, "Admin", "POST /v1/topics/t/messages", `{"messages":[{"body":"x","key":"a b+c"}]}`)
+		if linger := a.Headers[wire.HeaderLinger]; !strings.Contains(linger, "7") {
+			t.Errorf("linger %q", linger)
+		}
+		for _, key := range []string{"a%20b%2Bc", "a+b%2Bc", "a b%2Bc"} { // a function URL can turn + into a space
+			if a := f.expect(http.StatusOK, "Admin", "GET /v1/topics/t/messages?key="+key, ""); !strings.Contains(a.Body, `"a b+c"`) {
+				t.Errorf("key=%s: %s", key, a.Body)
+			}
+		}
+	})
 }
 
 func TestURLRejectsCallersByDefault(t *testing.T) {
-	everyone := map[string]string{"SPILLWAY_URL_ADMINS": "*"}
-	for name, c := range map[string]struct {
-		function, role, account string
-		settings                map[string]string
-		status, reads           int
-	}{
-		"an admin":                  {role: "Admin", status: 200},
-		"anyone that IAM admits":    {settings: everyone, status: 200},
-		"no authorizer on AWS":      {settings: map[string]string{"SPILLWAY_URL_ADMINS": "*", "AWS_ENDPOINT_URL": ""}, status: 403},
-		"an admin on AWS":           {role: "Admin", settings: map[string]string{"AWS_ENDPOINT_URL": ""}, status: 200},
-		"an anonymous caller":       {settings: everyone, account: "anonymous", status: 403},
-		"a caller without an ARN":   {status: 403},
-		"a caller without a grant":  {role: "Other", status: 403, reads: 1},
-		"a stack without grants":    {role: "Other", settings: map[string]string{"SPILLWAY_GRANTS": "", "SPILLWAY_URL_ADMINS": ""}, status: 403},
-		"an invalid list of admins": {role: "Admin", settings: map[string]string{"SPILLWAY_URL_ADMINS": roles + "team/*"}, status: 403, reads: 1},
-		"the option is off":         {role: "Admin", settings: map[string]string{"SPILLWAY_FUNCTION_URL": ""}, status: 403},
-		"the produce function":      {function: "produce", role: "Admin", status: 403},
-		"the leader function":       {function: "leader", role: "Admin", status: 403},
-	} {
-		f := newURLFunction(t, cmp.Or(c.function, "consume"), c.settings, shop())
-		e := atURL(c.role, "GET", "/v1/topics", "")
-		e.RequestContext.AccountID = cmp.Or(c.account, e.RequestContext.AccountID)
-		if a := call(t, f.API, e); a.StatusCode != c.status || f.reads != c.reads {
-			t.Errorf("%s: %d %s after %d reads", name, a.StatusCode, a.Body, f.reads)
+	synctest.Test(t, func(t *testing.T) {
+		everyone := map[string]string{"SPILLWAY_URL_ADMINS": "*"}
+		for name, c := range map[string]struct {
+			function, role, account string
+			settings                map[string]string
+			status, reads           int
+		}{
+			"an admin":                  {role: "Admin", status: 200},
+			"anyone that IAM admits":    {settings: everyone, status: 200},
+			"no authorizer on AWS":      {settings: map[string]string{"SPILLWAY_URL_ADMINS": "*", "AWS_ENDPOINT_URL": ""}, status: 403},
+			"an admin on AWS":           {role: "Admin", settings: map[string]string{"AWS_ENDPOINT_URL": ""}, status: 200},
+			"an anonymous caller":       {settings: everyone, account: "anonymous", status: 403},
+			"a caller without an ARN":   {status: 403},
+			"a caller without a grant":  {role: "Other", status: 403, reads: 1},
+			"a stack without grants":    {role: "Other", settings: map[string]string{"SPILLWAY_GRANTS": "", "SPILLWAY_URL_ADMINS": ""}, status: 403},
+			"an invalid list of admins": {role: "Admin", settings: map[string]string{"SPILLWAY_URL_ADMINS": roles + "team/*"}, status: 403, reads: 1},
+			"the option is off":         {role: "Admin", settings: map[string]string{"SPILLWAY_FUNCTION_URL": ""}, status: 403},
+			"the produce function":      {function: "produce", role: "Admin", status: 403},
+			"the leader function":       {function: "leader", role: "Admin", status: 403},
+		} {
+			f := newURLFunction(t, cmp.Or(c.function, "consume"), c.settings, shop())
+			e := atURL(c.role, "GET", "/v1/topics", "")
+			e.RequestContext.AccountID = cmp.Or(c.account, e.RequestContext.AccountID)
+			if a := call(t, f.API, e); a.StatusCode != c.status || f.reads != c.reads {
+				t.Errorf("%s: %d %s after %d reads", name, a.StatusCode, a.Body, f.reads)
+			}
 		}
-	}
+	})
 }
 
 func TestURLAuthorizesThePathThatItRoutes(t *testing.T) {
-	f := newURLFunction(t, "consume", nil, shop(), grant.Record{Principal: roles + "Owner", Wide: []string{"* /v1/topics/shop.*"}})
-	f.expect(http.StatusCreated, "Admin", "PUT /v1/topics/bank", `{}`)
-	f.expect(http.StatusCreated, "Owner", "PUT /v1/topics/shop.a", `{}`)
-	f.expect(http.StatusOK, "Shop", "POST /v1/topics/shop.a/messages", oneBody)
-	f.expect(http.StatusOK, "Shop", "GET /v1/topics/%73hop%2Ea", "")
-	f.expect(http.StatusOK, "Owner", "GET /v1/topics/shop.a/messages", "")
-	denied := f.expect(http.StatusForbidden, "Shop", "GET /v1/topics/shop.a/messages", "")
-	if caller := sessions + "Shop/s"; !strings.Contains(denied.Body, caller) || !strings.Contains(f.log.String(), caller) {
-		t.Errorf("the caller is not named in both %s and\n%s", denied.Body, &f.log)
-	}
-	for path, status := range map[string]int{
-		"bank": 403, "bank?x=/v1/topics/shop.a": 403, "%2573hop.a": 403, "bank/redrive/x%20%00v1%00topics%00shop.a": 403,
-		"shop.a%2Fmessages": 400, "shop.a%2f..%2fbank": 400, "shop.a%252Fmessages": 400, "shop.a%": 400, "shop.a%3Fx": 400, "shop.a%23x": 400,
-		"shop.a/../bank": 404, "shop.a/%2e%2e/bank": 404, "shop.a/messages/..": 404, "shop.a/messages/%2E": 404,
-		"shop.a/": 404, "shop.a//messages": 404, "/shop.a": 404, "shop.a/messages/": 404,
-	} {
-		for _, role := range []string{"Shop", "Owner"} {
-			f.expect(status, role, "GET /v1/topics/"+path, "")
+	synctest.Test(t, func(t *testing.T) {
+		f := newURLFunction(t, "consume", nil, shop(), grant.Record{Principal: roles + "Owner", Wide: []string{"* /v1/topics/shop.*"}})
+		f.expect(http.StatusCreated, "Admin", "PUT /v1/topics/bank", `{}`)
+		f.expect(http.StatusCreated, "Owner", "PUT /v1/topics/shop.a", `{}`)
+		f.expect(http.StatusOK, "Shop", "POST /v1/topics/shop.a/messages", oneBody)
+		f.expect(http.StatusOK, "Shop", "GET /v1/topics/%73hop%2Ea", "")
+		f.expect(http.StatusOK, "Owner", "GET /v1/topics/shop.a/messages", "")
+		denied := f.expect(http.StatusForbidden, "Shop", "GET /v1/topics/shop.a/messages", "")
+		if caller := sessions + "Shop/s"; !strings.Contains(denied.Body, caller) || !strings.Contains(f.log.String(), caller) {
+			t.Errorf("the caller is not named in both %s and\n%s", denied.Body, &f.log)
 		}
-	}
+		for path, status := range map[string]int{
+			"bank": 403, "bank?x=/v1/topics/shop.a": 403, "%2573hop.a": 403, "bank/redrive/x%20%00v1%00topics%00shop.a": 403,
+			"shop.a%2Fmessages": 400, "shop.a%2f..%2fbank": 400, "shop.a%252Fmessages": 400, "shop.a%": 400, "shop.a%3Fx": 400, "shop.a%23x": 400,
+			"shop.a/../bank": 404, "shop.a/%2e%2e/bank": 404, "shop.a/messages/..": 404, "shop.a/messages/%2E": 404,
+			"shop.a/": 404, "shop.a//messages": 404, "/shop.a": 404, "shop.a/messages/": 404,
+		} {
+			for _, role := range []string{"Shop", "Owner"} {
+				f.expect(status, role, "GET /v1/topics/"+path, "")
+			}
+		}
 
-	// As at the gateway, a grant applies to the name in the request.
-	f.expect(http.StatusCreated, "Admin", "PUT /v1/links/shop.link", `{"target":"bank"}`)
-	f.expect(http.StatusCreated, "Admin", "PUT /v1/links/other", `{"target":"shop.a"}`)
-	f.expect(http.StatusOK, "Shop", "POST /v1/topics/shop.link/messages", oneBody)
-	f.expect(http.StatusForbidden, "Shop", "POST /v1/topics/other/messages", oneBody)
+		// As at the gateway, a grant applies to the name in the request.
+		f.expect(http.StatusCreated, "Admin", "PUT /v1/links/shop.link", `{"target":"bank"}`)
+		f.expect(http.StatusCreated, "Admin", "PUT /v1/links/other", `{"target":"shop.a"}`)
+		f.expect(http.StatusOK, "Shop", "POST /v1/topics/shop.link/messages", oneBody)
+		f.expect(http.StatusForbidden, "Shop", "POST /v1/topics/other/messages", oneBody)
+	})
 }
 
 func TestURLFollowsChangesOfGrants(t *testing.T) {
@@ -263,6 +270,8 @@ func TestURLWhileParameterStoreFails(t *testing.T) {
 	})
 }
 
+// The result holds for any jitter. A function retries at most 4 s apart for over 10 s, and the other 99 can use up the
+// rate only in the first second and in one later period of under 2 s.
 func TestColdStartsShareParameterStoreRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const functions, perSecond = 100, 40
@@ -294,25 +303,27 @@ func TestColdStartsShareParameterStoreRate(t *testing.T) {
 }
 
 func TestIdentityAtURL(t *testing.T) {
-	producer := shop()
-	producer.Narrow = append(producer.Narrow, "GET /v1/identity")
-	f := newURLFunction(t, "consume", nil, producer,
-		grant.Record{Principal: roles + "Janitor", Wide: []string{"GET /v1/identity", "DELETE /v1/topics/tmp.*/s*"}})
-	for role, want := range map[string]string{
-		"Shop":    "[send] [getIdentity getTopic produce]",
-		"Janitor": "[admin] [deleteSchedule deleteSubscription deleteTrigger getIdentity]",
-		"Admin":   "",
-	} {
-		var id wire.Identity
-		if err := json.Unmarshal([]byte(f.expect(http.StatusOK, role, "GET /v1/identity", "").Body), &id); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		producer := shop()
+		producer.Narrow = append(producer.Narrow, "GET /v1/identity")
+		f := newURLFunction(t, "consume", nil, producer,
+			grant.Record{Principal: roles + "Janitor", Wide: []string{"GET /v1/identity", "DELETE /v1/topics/tmp.*/s*"}})
+		for role, want := range map[string]string{
+			"Shop":    "[send] [getIdentity getTopic produce]",
+			"Janitor": "[admin] [deleteSchedule deleteSubscription deleteTrigger getIdentity]",
+			"Admin":   "",
+		} {
+			var id wire.Identity
+			if err := json.Unmarshal([]byte(f.expect(http.StatusOK, role, "GET /v1/identity", "").Body), &id); err != nil {
+				t.Fatal(err)
+			}
+			correct := fmt.Sprint(id.Rights, id.Operations) == want
+			if role == "Admin" {
+				correct = slices.Contains(id.Operations, "deleteTopic") && !slices.Contains(id.Operations, "fsck")
+			}
+			if !correct || id.Name != sessions+role+"/s" || id.Authentication != wire.AuthenticationIAM {
+				t.Errorf("%s: %+v", role, id)
+			}
 		}
-		correct := fmt.Sprint(id.Rights, id.Operations) == want
-		if role == "Admin" {
-			correct = slices.Contains(id.Operations, "deleteTopic") && !slices.Contains(id.Operations, "fsck")
-		}
-		if !correct || id.Name != sessions+role+"/s" || id.Authentication != wire.AuthenticationIAM {
-			t.Errorf("%s: %+v", role, id)
-		}
-	}
+	})
 }
