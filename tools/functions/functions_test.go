@@ -49,7 +49,7 @@ func opts(root string) options {
 	}
 }
 
-func TestBuild(t *testing.T) {
+func TestBuild_Slow(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Log("what is built does not run here: not started")
 	}
@@ -90,7 +90,7 @@ func TestBuild(t *testing.T) {
 	}
 }
 
-func TestBuildWithoutZipRemovesAnOldArchive(t *testing.T) {
+func TestBuildWithoutZipRemovesAnOldArchive_Slow(t *testing.T) {
 	o := opts(module(t, asks))
 	o.Zip, o.Starts, o.Out = false, 0, t.TempDir()
 	archive := filepath.Join(o.Out, "one.zip")
@@ -152,8 +152,8 @@ func TestArguments(t *testing.T) {
 	}
 }
 
-// OpenTelemetry is for programs that import pkg/client/oteltrace. TestLinked keeps it out of the functions.
-func TestOpenTelemetryIsOptional(t *testing.T) {
+// OpenTelemetry is for programs that import pkg/client/oteltrace. TestLinked_Slow keeps it out of the functions.
+func TestOpenTelemetryIsOptional_Slow(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "../../cmd/spillway", "../../pkg/client", "../../pkg/local").Output()
 	if err != nil {
 		t.Fatal(err)
@@ -163,8 +163,8 @@ func TestOpenTelemetryIsOptional(t *testing.T) {
 	}
 }
 
-// TestLinked pins the modules that the functions link, since each one increases archive size and cold start time.
-func TestLinked(t *testing.T) {
+// TestLinked_Slow pins the modules that the functions link, since each one increases archive size and cold start time.
+func TestLinked_Slow(t *testing.T) {
 	known := []string{
 		"github.com/aws/aws-lambda-go", "github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go", "github.com/awslabs/aws-lambda-go-api-proxy",
 		"github.com/cespare/xxhash", "github.com/hashicorp/golang-lru", "github.com/klauspost/compress", "github.com/spillway-mq/spillway", "golang.org/x/sync",

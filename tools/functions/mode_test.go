@@ -11,7 +11,7 @@ import (
 )
 
 // Lambda runs the binary as another user, with the file mode that it had at build time.
-func TestBinaryIsExecutableByLambda(t *testing.T) {
+func TestBinaryIsExecutableByLambda_Slow(t *testing.T) {
 	root := module(t, "")
 	o := opts(root)
 	o.Starts = 0
