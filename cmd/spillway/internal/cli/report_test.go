@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"syscall"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
 
 // TestReporterPrintsFirstFailuresAndCountsRest verifies that the first ten failures and each new reason are printed,
@@ -81,6 +83,27 @@ func TestReporterReportsEachOutageOnce(t *testing.T) {
 			}
 			r.recovered()
 			r.unavailable(gone) // a request that was sent during the outage
+		}
+	})
+}
+
+// TestCommandWaitsForAServerUntilTimeout verifies that a command reports the wait once, however often it retries.
+func TestCommandWaitsForAServerUntilTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := memnet.Serve(t, http.NotFoundHandler())
+		server.Close()
+		var out, errs bytes.Buffer
+		a := &app{
+			Program:    Program{Stdout: &out, Stderr: &errs, LookupEnv: func(string) (string, bool) { return "", false }},
+			httpClient: server.Client(),
+		}
+		root := a.root()
+		root.SetArgs([]string{"topic", "list", "--endpoint", server.URL, "--timeout", "10s"})
+		if err := root.ExecuteContext(t.Context()); exit.CodeOf(err) != exit.Unavailable {
+			t.Errorf("got %v, want an error with exit code %d", err, exit.Unavailable)
+		}
+		if want := "spillway: waiting: no server at " + server.URL + " : start one with: spillway serve\n"; errs.String() != want {
+			t.Errorf("got %q, want %q", errs.String(), want)
 		}
 	})
 }
