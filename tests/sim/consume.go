@@ -121,9 +121,10 @@ func (l *workload) checkDelivery(o *op, d *consume.Delivery, req *consume.ClaimR
 	for i, got := range l.decode(o, d) {
 		id := queue.MessageID{Segment: d.Segment, Offset: d.Offset + queue.Offset(i)}
 		want := m.logs[d.Segment].msgs[id.Offset]
+		m.countCompressedRead("claims", id)
 		switch {
-		case got.uid != want.uid || got.edit != want.edit:
-			l.w.violation("delivery", "%s got %q as %s, which is %q", o.label, got.uid, id, want.uid)
+		case !got.sameBody(&want):
+			l.w.violation("delivery", "%s got a wrong body of %q as %s, which is %q", o.label, got.uid, id, want.uid)
 		case want.expires != 0 && want.expires <= now, m.tooOld(m.logs[d.Segment], id.Offset, now):
 			l.w.violation("expired", "%s got %s, which had expired at %d, at %d", o.label, id, want.expires, now)
 		case want.visible > by.at.Add(tolerance):
@@ -150,8 +151,7 @@ func (l *workload) decode(o *op, d *consume.Delivery) []loggedMessage {
 		}
 	}
 	if d.Ref.Kind == record.RefPayload {
-		uid, edit := uidOf(data)
-		return []loggedMessage{{uid: uid, edit: edit}}
+		return []loggedMessage{messageOf(nil, data)}
 	}
 	r, err := batch.Open(data)
 	if err == nil {
@@ -160,8 +160,7 @@ func (l *workload) decode(o *op, d *consume.Delivery) []loggedMessage {
 	var out []loggedMessage
 	var rec batch.Record
 	for err == nil && r.Next(&rec) {
-		uid, edit := uidOf(rec.Body)
-		out = append(out, loggedMessage{uid: uid, edit: edit, key: string(rec.Key)})
+		out = append(out, messageOf(rec.Key, rec.Body))
 	}
 	if len(out) != d.Count {
 		l.w.violation("delivery", "%s got %s-%d, which does not decode: %v", o.label, d.Segment, d.Offset, err)

@@ -97,7 +97,7 @@ func (w *world) drawProfile() {
 			}
 		}
 	}
-	s.paidRequests = w.opts.Mutation == nil && w.opts.Seed/profilePeriod%3 == 1
+	s.paidRequests = w.opts.Mutation == nil && w.opts.Seed/profilePeriod%3 == 1 || w.frequent(Compression)
 	w.drawGroupCommit(&s)
 	for k, name := range faultNames {
 		if w.frequent(name) {
@@ -154,6 +154,11 @@ var faultNames = [faultKinds]string{
 func (w *world) drawFault(r *request) faultKind {
 	if w.healed.Load() {
 		return none
+	}
+	if w.isOperatorWrite(r) && w.rng.IntN(3) == 0 { // these writes are too few to meet the profile's faults often
+		if k := []faultKind{lost, late, doubled, echoed, slow}[w.rng.IntN(5)]; !w.disabled(faultNames[k]) {
+			return k
+		}
 	}
 	total := 0
 	for _, n := range w.profile.faults {
@@ -214,6 +219,7 @@ func (w *world) handle(r *request) {
 	if k != none {
 		w.count("fault " + faultNames[k])
 		w.countGroup(r, "with fault "+faultNames[k])
+		w.countOperatorWrite(r, "with fault "+faultNames[k])
 	}
 	if r.inst.frozen {
 		// The request was already in flight when the process froze.

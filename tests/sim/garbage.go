@@ -51,9 +51,13 @@ func (w *world) compactor(i *instance, clock queue.Clock) *compact.Service {
 	i.log = segment.New(segment.Deps{
 		Meta: store, Blob: objects, IDs: ids, Clock: clock, CacheBytes: 1 << 16, Producers: w.profile.producers,
 	})
+	tuning := compact.Tuning{TargetBytes: 100, MinListed: 3}
+	if w.frequent(Compression) {
+		tuning = compressionTuning()
+	}
 	return compact.New(compact.Deps{
 		Meta: store, Blob: objects, IDs: ids, Clock: clock, Lease: lease.New(store, ids, clock), Logger: slog.New(slog.DiscardHandler),
-		Log: i.log, Tuning: compact.Tuning{TargetBytes: 100, MinListed: 3}, PaidRequests: w.profile.paidCompactor && i.number%3 != 2,
+		Log: i.log, Tuning: tuning, PaidRequests: w.profile.paidCompactor && i.number%3 != 2,
 	})
 }
 
@@ -318,7 +322,9 @@ func (w *world) reclaimAll() {
 		if round == 3 {
 			time.Sleep(36 * time.Hour) // long enough for uploads to expire and for the sweep to examine every object
 		}
-		if round == 4 && w.profile.paidCompactor {
+		// Only the compression theme merges objects a second time. If the second merge deletes an object before the intent
+		// record of the first is processed, the runs that it listed are left to the weekly sweep (compact.processIntent).
+		if round == 4 && (w.profile.paidCompactor || w.frequent(Compression)) {
 			w.compactAll()
 			time.Sleep(23 * 24 * time.Hour) // longer than compact.Service.OrphanDelay
 		}

@@ -135,6 +135,15 @@ func carriedMessages(a *record.Append, ref *record.Ref) []loggedMessage {
 	return msgs
 }
 
+// appendedMessages decodes the messages of a ref from the payload of its append, or else from the stores.
+func (w *world) appendedMessages(a *record.Append, ref *record.Ref) []loggedMessage {
+	msgs := carriedMessages(a, ref)
+	if msgs == nil {
+		msgs, _ = w.model.read(ref)
+	}
+	return msgs
+}
+
 // groupMessages returns the messages that a request appends if they come from several produce calls, and otherwise nil.
 func (w *world) groupMessages(r *request) []loggedMessage {
 	if r.append == nil {
@@ -142,11 +151,7 @@ func (w *world) groupMessages(r *request) []loggedMessage {
 	}
 	var all []loggedMessage
 	for i := range r.append.Refs {
-		msgs := carriedMessages(r.append, &r.append.Refs[i])
-		if msgs == nil {
-			msgs, _ = w.model.read(&r.append.Refs[i])
-		}
-		all = append(all, msgs...)
+		all = append(all, w.appendedMessages(r.append, &r.append.Refs[i])...)
 	}
 	if !spansCalls(all) {
 		return nil
@@ -172,10 +177,15 @@ func (w *world) countGroupOutcome(r *request, late bool, err error) {
 		reason = failed.Reason
 	}
 	a, appended := r.append, err == nil
-	var successors int
-	if seg := w.model.segments[a.Segment]; seg != nil {
-		successors = len(seg.Successors)
+	var sealedBy string
+	switch seg := w.model.segments[a.Segment]; {
+	case reason != meta.ReasonSealed || seg == nil:
+	case len(seg.Successors) > 1:
+		sealedBy = "split"
+	case len(seg.Successors) == 1:
+		sealedBy = "merge"
 	}
+	w.countLargeGroup(r, appended, sealedBy)
 	head, _, _ := meta.Fetch[*record.Head](w.background(), w.rawMeta, a.Target())
 	for event, occurred := range map[string]bool{
 		"appended":                  appended,
@@ -189,8 +199,8 @@ func (w *world) countGroupOutcome(r *request, late bool, err error) {
 		"after evictions":           appended && len(a.Members) > 0 && head != nil && head.ProducersEvicted,
 		"that arrive late":          late,
 		"rejected for a retry":      reason == meta.ReasonMemberSequence,
-		"rejected after a split":    reason == meta.ReasonSealed && successors > 1,
-		"rejected after a merge":    reason == meta.ReasonSealed && successors == 1,
+		"rejected after a split":    sealedBy == "split",
+		"rejected after a merge":    sealedBy == "merge",
 		"rejected by a fence epoch": reason == meta.ReasonFenceEpoch,
 	} {
 		if occurred {

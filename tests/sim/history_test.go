@@ -32,14 +32,11 @@ func recordAndCheck(t *testing.T, opts Options) (*Result, *history.Report) {
 	return res, rep
 }
 
-// TestHistories checks the recorded histories of fixed seeds, or of SPILLWAY_HISTORY_SEEDS seeds from
-// SPILLWAY_SIM_SEED, against the models of tests/support/history.
-func TestHistories(t *testing.T) {
-	first := envNumber(t, "SPILLWAY_SIM_SEED", 101)
-	var seeds []uint64
-	for i := range envNumber(t, "SPILLWAY_HISTORY_SEEDS", 6) {
-		seeds = append(seeds, first+i)
-	}
+// TestSeedsHistories checks the recorded histories of fixed seeds, or of SPILLWAY_HISTORY_SEEDS or SPILLWAY_SIM_SEEDS seeds
+// from SPILLWAY_SIM_SEED, against the models of tests/support/history.
+func TestSeedsHistories(t *testing.T) {
+	n := envNumber(t, "SPILLWAY_HISTORY_SEEDS", envNumber(t, "SPILLWAY_SIM_SEEDS", 6))
+	seeds := seedRange(envNumber(t, "SPILLWAY_SIM_SEED", 101), n)
 	if os.Getenv("SPILLWAY_SIM_SEED") == "" {
 		// These seeds use retention. In the second, retention empties a segment before the final read.
 		seeds = append(seeds, 107, 1797949123147)
@@ -47,7 +44,7 @@ func TestHistories(t *testing.T) {
 	all := history.Report{Parts: make(map[string]int), Operations: make(map[string]int)}
 	for _, seed := range seeds {
 		res, rep := recordAndCheck(t, Options{Seed: seed, Steps: int(envNumber(t, "SPILLWAY_SIM_STEPS", 0))})
-		repeat := fmt.Sprintf("repeat: SPILLWAY_HISTORY_SEEDS=1 SPILLWAY_SIM_SEED=%d go test ./tests/sim -run TestHistories", seed)
+		repeat := fmt.Sprintf("repeat: SPILLWAY_HISTORY_SEEDS=1 SPILLWAY_SIM_SEED=%d go test ./tests/sim -run TestSeedsHistories", seed)
 		if res.Finding != nil {
 			t.Errorf("seed %d: %s\n%s", seed, res.Finding, repeat)
 		}
@@ -115,9 +112,9 @@ var keptSubscriptions = mutateOps("subscription deletions report success but are
 	return d
 })
 
-// TestHistoriesShowMutations checks that the clients' history alone reveals these mutations, with the simulator's own
-// model disabled. The same seed must pass without the mutation.
-func TestHistoriesShowMutations(t *testing.T) {
+// TestHistoriesShowMutations_Slow checks that the clients' history alone reveals these mutations, with the simulator's
+// own model disabled. The same seed must pass without the mutation.
+func TestHistoriesShowMutations_Slow(t *testing.T) {
 	const attempts = 60
 	byName := map[string]Mutation{unfencedLeases.Name: unfencedLeases, keptSubscriptions.Name: keptSubscriptions}
 	for _, m := range Mutations() {

@@ -1,7 +1,9 @@
 package sim
 
 import (
+	"bytes"
 	"context"
+	"hash/crc32"
 	"slices"
 	"strings"
 
@@ -115,6 +117,7 @@ type placedRef struct {
 type loggedMessage struct {
 	uid        string
 	edit       int
+	checksum   uint32 // of the whole body
 	visible    queue.Millis
 	expires    queue.Millis
 	key        string
@@ -148,8 +151,13 @@ type model struct {
 	lastAppend queue.Millis
 	// deadLettered holds the offsets that were moved to a dead-letter topic, by cursor.
 	deadLettered map[meta.Key]map[queue.Offset]bool
+	// compressed holds the messages that were stored in a compressed batch of several blocks, and compressedIDs lists
+	// them in the order of their commits.
+	compressed    map[queue.MessageID]*compressedOrigin
+	compressedIDs []queue.MessageID
 	reclaim
 	lineage
+	operatorModel
 }
 
 func newModel(w *world) *model {
@@ -158,6 +166,7 @@ func newModel(w *world) *model {
 		topics: make(map[queue.TopicID]*record.Topic), subs: make(map[queue.SubscriptionID]*record.Subscription),
 		claims: make(map[queue.ClaimID]claimOrigin), acked: make(map[queue.ClaimID]map[queue.Offset]bool),
 		deadLettered: make(map[meta.Key]map[queue.Offset]bool), reclaim: newReclaim(), lineage: newLineage(),
+		compressed: make(map[queue.MessageID]*compressedOrigin), operatorModel: newOperatorModel(),
 	}
 }
 
@@ -263,10 +272,9 @@ func (m *model) read(ref *record.Ref) ([]loggedMessage, string) {
 // decode is like read, but is given the bytes of the ref.
 func decode(ref *record.Ref, data []byte) ([]loggedMessage, string) {
 	if ref.Kind == record.RefPayload {
-		uid, edit := uidOf(data)
-		return []loggedMessage{{
-			uid: uid, edit: edit, visible: ref.VisibleAt(), expires: ref.MinExpires, key: string(ref.Key), kind: kindIn(ref.Headers),
-		}}, ""
+		msg := messageOf(ref.Key, data)
+		msg.visible, msg.expires, msg.kind = ref.VisibleAt(), ref.MinExpires, kindIn(ref.Headers)
+		return []loggedMessage{msg}, ""
 	}
 	r, err := batch.Open(data)
 	if err != nil {
@@ -278,11 +286,9 @@ func decode(ref *record.Ref, data []byte) ([]loggedMessage, string) {
 	var out []loggedMessage
 	var rec batch.Record
 	for r.Next(&rec) {
-		uid, edit := uidOf(rec.Body)
-		out = append(out, loggedMessage{
-			uid: uid, edit: edit, visible: ref.VisibleAt(), expires: expiryOf(ref, &rec),
-			key: string(rec.Key), kind: kindIn(ref.Headers, rec.Headers),
-		})
+		msg := messageOf(rec.Key, rec.Body)
+		msg.visible, msg.expires, msg.kind = ref.VisibleAt(), expiryOf(ref, &rec), kindIn(ref.Headers, rec.Headers)
+		out = append(out, msg)
 	}
 	if r.Err() != nil {
 		return nil, "its batch is corrupt: " + r.Err().Error()
@@ -323,10 +329,21 @@ func expiryOf(ref *record.Ref, rec *batch.Record) queue.Millis {
 	return 0
 }
 
+// messageOf returns the part of a loggedMessage that follows from its key and body.
+func messageOf(key, body []byte) loggedMessage {
+	uid, edit := uidOf(body)
+	return loggedMessage{uid: uid, edit: edit, checksum: crc32.ChecksumIEEE(body), key: string(key)}
+}
+
+// sameBody reports whether two messages have the same body.
+func (msg *loggedMessage) sameBody(other *loggedMessage) bool {
+	return msg.uid == other.uid && msg.edit == other.edit && msg.checksum == other.checksum
+}
+
 // uidOf parses the message UID and the edit number at the start of a body such as "m12.3~4|...".
 func uidOf(body []byte) (string, int) {
-	head, _, _ := strings.Cut(string(body), "|")
-	uid, edit, _ := strings.Cut(head, "~")
+	head, _, _ := bytes.Cut(body, []byte("|"))
+	uid, edit, _ := strings.Cut(string(head), "~")
 	n := 0
 	for _, c := range edit {
 		n = 10*n + int(c-'0')
@@ -383,6 +400,13 @@ func (m *model) withinDeadline() bool {
 func (m *model) checkEdit(msg *loggedMessage) {
 	if l := m.sent[msg.uid]; l != nil && msg.edit < l.edit {
 		m.w.violation("edit", "%s has edit %d, but edit %d was acknowledged", msg.uid, msg.edit, l.edit)
+	}
+}
+
+// checkBody checks that a message that was never edited has the body that its producer sent.
+func (m *model) checkBody(msg *loggedMessage) {
+	if l := m.sent[msg.uid]; l != nil && l.call != nil && msg.edit == 0 && msg.checksum != crc32.ChecksumIEEE(l.call.messages[l.pos].Body) {
+		m.w.violation("content", "%s is stored with a different body than was produced", msg.uid)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -143,11 +144,19 @@ func (t *txn) checkCursor(c *cursorChange) {
 		over = append(over, off)
 	}
 	slices.Sort(over)
+	if t.m.w.frequent(Operators) {
+		t.m.noteExpiries(c)
+	}
+	operator := t.m.operatorCalls[t.m.cause.label]
+	if operator != nil {
+		t.checkOperatorWrite(operator, c, over)
+	}
 	for _, off := range over {
 		if _, still := c.after[off]; still {
 			continue
 		}
 		f := finishedMsg{cursor: fresh, off: off, expired: t.m.mayBeGone(log, off, t.now) || filteredOut(t.m.subs[c.sub], &log.msgs[off])}
+		f.skipped = operator != nil && operator.req.Action == consume.ActionSkip
 		if cl := c.before[off].claim; cl != nil {
 			f.claim = cl.ID
 		}
@@ -237,6 +246,8 @@ func (t *txn) checkRetry(c *record.Cursor, off queue.Offset, was offsetState, is
 	case was.retry != nil && was.retry.Attempts == is.Attempts:
 	case was == offsetState{} && is.Attempts == 0 && (t.m.subs[c.Subscription].TracksKeys() || t.m.subs[c.Subscription].Fair):
 		// The message was skipped because of its key.
+	case was == offsetState{} && is.Attempts == 0 && t.m.operatorCalls[t.m.cause.label] != nil:
+		// An operator finished a later message.
 	case was.claim != nil && (is.Attempts == was.claim.Attempt || is.Attempts+1 == was.claim.Attempt):
 	default:
 		t.violation("claim", "%s-%d is released with the wrong attempt count %d", c.Segment, off, is.Attempts)

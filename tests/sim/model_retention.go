@@ -180,4 +180,5 @@ func (m *model) checkRewrittenRef(log *segmentLog, off queue.Offset, ref, was *r
 	if what != "" {
 		m.w.violation("log", "%s-%d was moved to %s: %s", log.id, off, ref.Object, what)
 	}
+	m.noteCompression(log, off, ref)
 }

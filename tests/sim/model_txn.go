@@ -46,6 +46,8 @@ type finishedMsg struct {
 	claim  queue.ClaimID // zero if no claim held it
 	// expired means that the message may leave without an ack.
 	expired bool
+	// skipped means that an operator's skip finished the message.
+	skipped bool
 }
 
 func (t *txn) violation(rule, format string, args ...any) { t.m.w.violation(rule, format, args...) }
@@ -122,6 +124,7 @@ func (t *txn) applyAppends(log *segmentLog, before, after *record.Head) {
 			msgs = make([]loggedMessage, ref.Count)
 		}
 		log.refs = append(log.refs, placedRef{*ref, off})
+		t.m.noteCompression(log, off, ref)
 		for _, msg := range msgs {
 			at := queue.MessageID{Segment: log.id, Offset: off}
 			log.msgs = append(log.msgs, msg)
@@ -277,11 +280,12 @@ func (t *txn) checkPlaced(a *appendedMsg) {
 	s.placed, s.at = true, a.at
 	t.m.checkNotRejected(a.msg.uid)
 	t.m.checkEdit(&a.msg)
+	t.m.checkBody(&a.msg)
 	t.m.checkRouting(a)
 }
 
 // checkDeadLetters checks a transaction that changes a cursor. Every appended dead letter must match one message that
-// became done, and every message that became done must be dead-lettered, acked or expired.
+// became done, and every message that became done must be dead-lettered, acked, skipped or expired.
 func (t *txn) checkDeadLetters(letters []appendedMsg) {
 	moved := make(map[queue.MessageID]*appendedMsg)
 	for i := range letters {
@@ -298,14 +302,14 @@ func (t *txn) checkDeadLetters(letters []appendedMsg) {
 	for _, f := range t.finished {
 		id := queue.MessageID{Segment: f.cursor.Segment, Offset: f.off}
 		if a := moved[id]; a != nil {
-			if want := t.m.logs[id.Segment].msgs[id.Offset].uid; a.msg.uid != want {
-				t.violation("dead letter", "%s moved as %s, but is %s", id, a.msg.uid, want)
+			if want := &t.m.logs[id.Segment].msgs[id.Offset]; !a.msg.sameBody(want) {
+				t.violation("dead letter", "%s moved with a wrong body of %s, and is %s", id, a.msg.uid, want.uid)
 			}
 			delete(moved, id)
 			t.m.moveToDeadLetters(f.cursor.Key(), f.off)
 			continue
 		}
-		if !f.expired && !t.m.acked[f.claim][f.off] {
+		if !f.expired && !f.skipped && !t.m.acked[f.claim][f.off] {
 			t.violation("left", "%s left subscription %s without an ack (claim %s)", id, f.cursor.Subscription, f.claim)
 		}
 	}

@@ -284,9 +284,17 @@ func (m *metaNet) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	return send(ctx, m.net, r, func(late bool) (meta.Result, error) {
 		m.net.world.model.cause = cause{label: r.label, inst: m.inst, late: late, op: op}
 		res, err := m.net.world.records.Apply(context.Background(), op)
-		m.net.world.countGroupOutcome(r, late, err)
+		m.net.world.countOutcome(r, late, err)
 		return res, err
 	})
+}
+
+// countOutcome counts the situations that a write has met in the store.
+func (w *world) countOutcome(r *request, late bool, err error) {
+	w.countGroupOutcome(r, late, err)
+	if _, conflict := meta.AsConditionFailed(err); conflict && !late {
+		w.countOperatorWrite(r, "that conflict")
+	}
 }
 
 // asAppend returns op if it is an append, and otherwise nil.
@@ -334,7 +342,7 @@ func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 		if r.append != nil && err == nil {
 			m.net.world.count("handoffs")
 		}
-		m.net.world.countGroupOutcome(r, late, err)
+		m.net.world.countOutcome(r, late, err)
 		return res, err
 	})
 }

@@ -33,6 +33,8 @@ type producer struct {
 	busy        bool
 	// bursts means that the producer sends its requests in bursts with others (see groups.go).
 	bursts bool
+	// inLargeGroups means that the producer sends only in large bursts (see groups_large.go).
+	inLargeGroups bool
 	// call is the call to retry, or nil if the last call is finished.
 	call *produceCall
 	// last holds the ID of the last acknowledged message, by topic and key.
@@ -143,7 +145,7 @@ func (l *workload) newCall(p *producer) *produceCall {
 		uid := fmt.Sprintf("m%d.%d", c.number, i)
 		m := produce.Message{Body: []byte(uid + "|" + strings.Repeat("x", pad+rng.IntN(20)))}
 		if rng.IntN(3) > 0 {
-			m.Key = []byte{byte('a' + rng.IntN(6))}
+			m.Key = l.drawKey()
 		}
 		if rng.IntN(4) == 0 {
 			m.HasDelay, m.Delay = true, time.Duration(rng.IntN(4)*rng.IntN(12))*time.Second
@@ -162,8 +164,14 @@ func (l *workload) newCall(p *producer) *produceCall {
 	if l.w.frequent(Floods) {
 		l.flood(c)
 	}
+	if l.w.frequent(Compression) {
+		l.inflate(c)
+	}
 	if p.bursts {
 		l.makeGroupable(c)
+	}
+	if p.inLargeGroups {
+		l.makeLargeGroupMember(c)
 	}
 	l.setIdempotency(c)
 	if c.form == asBatch || c.form == asBatchFile {

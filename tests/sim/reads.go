@@ -123,11 +123,12 @@ func (l *workload) checkRead(o *op, all []consume.Delivery) {
 		log := l.w.model.logs[d.Segment]
 		for j, got := range l.decode(o, d) {
 			at := int(d.Offset) + j
-			if log == nil || at >= len(log.msgs) || log.msgs[at].uid != got.uid || log.msgs[at].edit != got.edit {
+			if log == nil || at >= len(log.msgs) || !got.sameBody(&log.msgs[at]) {
 				l.w.violation("read", "%s reads %q at %s-%d", o.label, got.uid, d.Segment, at)
 			} else if l.w.model.tooOld(log, queue.Offset(at), queue.MillisOf(o.began.Add(o.inst.skew))) {
 				l.w.violation("expired", "%s reads %s-%d, which is too old", o.label, d.Segment, at)
 			}
+			l.w.model.countCompressedRead("reads", queue.MessageID{Segment: d.Segment, Offset: queue.Offset(at)})
 			n++
 		}
 	}

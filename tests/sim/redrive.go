@@ -39,6 +39,10 @@ func newRedrives(w *world) scenario {
 		}
 		r.topics = append(r.topics, spec)
 	}
+	splits := 1
+	if w.frequent(Operators) {
+		splits = 8 // so that the IDs of a redrive come from several generations of segments
+	}
 	for _, a := range []struct {
 		name   string
 		weight int
@@ -54,7 +58,7 @@ func newRedrives(w *world) scenario {
 		{"pause", 2, func() bool { return r.pause(r.randomScope(), true) }},
 		{"resume", 8, func() bool { return r.pause(r.randomScope(), false) }},
 		{"purge", 2, r.purge},
-		{"split", 1, r.split},
+		{"split", splits, r.split},
 		{"merge", 1, r.merge},
 		{"lead", 1, r.lead},
 		{"compact", 3, r.compact},
@@ -152,11 +156,39 @@ func (r *redrives) startRandom() bool {
 	if r.w.rng.IntN(2) == 0 {
 		cfg.Filter.Key = r.randomKey()
 	}
+	if r.w.frequent(Operators) && r.w.rng.IntN(4) > 0 {
+		cfg.Filter.IDs = r.drawDeadLetters()
+	}
 	return r.start(cfg)
 }
 
+// drawDeadLetters draws IDs of dead letters, in random order and with duplicates. Some have already been moved or acked.
+func (r *redrives) drawDeadLetters() (ids []string) {
+	var all, unsettled []string
+	for _, id := range sortedKeys(r.copies) {
+		if c := r.copies[id]; c.topic == deadLetterTopic {
+			all = append(all, id)
+			if len(c.settled) == 0 {
+				unsettled = append(unsettled, id)
+			}
+		}
+	}
+	for range min(2*len(all), 1+r.w.rng.IntN(40)) {
+		if len(unsettled) > 0 && r.w.rng.IntN(4) > 0 {
+			ids = append(ids, pick(r.workload, unsettled))
+		} else {
+			ids = append(ids, pick(r.workload, all))
+		}
+	}
+	return ids
+}
+
 func (r *redrives) start(cfg record.RedriveConfig) bool {
-	return r.call(fmt.Sprintf("start-redrive to %q, key %q", cfg.To, cfg.Filter.Key), func(ctx context.Context, s *system.System) error {
+	what := fmt.Sprintf("start-redrive to %q, key %q", cfg.To, cfg.Filter.Key)
+	if cfg.Filter.IDs != nil {
+		what += fmt.Sprintf(", IDs %v", cfg.Filter.IDs)
+	}
+	return r.call(what, func(ctx context.Context, s *system.System) error {
 		_, _, err := s.Redrive.Start(ctx, deadLetterTopic, cfg)
 		return err
 	}, nil)

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"reflect"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
@@ -22,11 +23,14 @@ type ledger struct {
 	started     map[string]int
 	newest      map[[3]string]int
 	lastRedrive string
+	// lastSegment holds the segment of the last dead letter that was moved by ID, with the same keys as newest.
+	lastSegment map[[3]string]queue.SegmentID
 }
 
 // ledgerCopy is one stored copy of a message.
 type ledgerCopy struct {
 	loggedMessage
+	id    queue.MessageID
 	topic string
 	at    int
 	// only is the subscription that the copy is restricted to, or "". origin is where a dead letter failed.
@@ -52,7 +56,7 @@ func (p completedCall) appliesTo(of scope, began int) bool {
 func newLedger() ledger {
 	return ledger{
 		copies: make(map[string]*ledgerCopy), resumed: make(map[scope]int), purged: make(map[scope]int),
-		started: make(map[string]int), newest: make(map[[3]string]int),
+		started: make(map[string]int), newest: make(map[[3]string]int), lastSegment: make(map[[3]string]queue.SegmentID),
 	}
 }
 
@@ -102,6 +106,30 @@ func (r *redrives) changed(all []change) {
 	if moved != counted {
 		r.w.violation("redrive: one transaction", "a step counts %d messages, but appends %d", counted, moved)
 	}
+	if step != nil && step.State == record.RedriveDone && step.Filter.IDs != nil {
+		r.checkDoneByID(step)
+	}
+}
+
+// checkDoneByID checks that a finished redrive has moved each of its IDs, unless it reports the ID as skipped or its filter
+// excludes the message.
+func (r *redrives) checkDoneByID(step *record.Redrive) {
+	moved := uint64(0)
+	for _, id := range step.Filter.IDs {
+		dead, key := r.copies[id], string(step.Filter.Key)
+		switch {
+		case slices.Contains(step.SkippedIDs, id):
+			r.w.count("IDs skipped by a redrive")
+		case key != "" && key != dead.key:
+		case dead.movedFrom[step.SubscriptionID]:
+			moved++
+		default:
+			r.w.violation("redrive: by ID", "%s is done, but has neither moved nor skipped %s", step.ID, id)
+		}
+	}
+	if moved != step.Moved || step.Examined() != uint64(len(step.Filter.IDs)) {
+		r.w.violation("redrive: by ID", "%s has moved %d of %d IDs, but counts %d of %d", step.ID, moved, len(step.Filter.IDs), step.Moved, step.Examined())
+	}
 }
 
 func (r *redrives) note(of scope, resumed, purged bool) {
@@ -126,7 +154,7 @@ func (r *redrives) appended(h *record.Head, from queue.Offset, step *record.Redr
 		headers, id := batch.Headers(loc.Ref.Headers).Map(), queue.MessageID{Segment: h.Segment, Offset: loc.Offset}
 		for _, msg := range msgs {
 			c := &ledgerCopy{
-				loggedMessage: msg, topic: r.nameOf(r.w.model.log(h.Segment).topic), at: r.tick(),
+				loggedMessage: msg, id: id, topic: r.nameOf(r.w.model.log(h.Segment).topic), at: r.tick(),
 				settled: make(map[string]bool), movedFrom: make(map[queue.SubscriptionID]bool),
 			}
 			if r.copies[id.String()] = c; !h.Range.Contains(queue.SlotOf([]byte(c.key))) {
@@ -155,12 +183,21 @@ func (r *redrives) checkRedriven(c, dead *ledgerCopy, step *record.Redrive) {
 	switch filter := string(step.Filter.Key); {
 	case dead.movedFrom[step.SubscriptionID]:
 		r.w.violation("redrive: once", "%s is moved again", c.uid)
-	case c.uid != dead.uid || c.key != dead.key || c.topic != to.topic:
+	case !c.sameBody(&dead.loggedMessage) || c.key != dead.key || c.topic != to.topic:
 		r.w.violation("redrive: destination", "%s for %v arrives as %s in %s", dead.uid, to, c.uid, c.topic)
 	case filter != "" && filter != c.key || dead.at > r.started[step.ID]:
 		r.w.violation("redrive: selection", "%s does not match, or failed after the start", c.uid)
+	case step.Filter.IDs != nil && !slices.Contains(step.Filter.IDs, dead.id.String()):
+		r.w.violation("redrive: selection", "%s is not among the IDs of %s", dead.id, step.ID)
 	case dead.at < r.newest[key]:
 		r.w.violation("redrive: order", "%s comes after a later dead letter of its key", c.uid)
+	}
+	if step.Filter.IDs != nil {
+		r.w.count("messages redriven by ID")
+		if last, ok := r.lastSegment[key]; ok && last != dead.id.Segment {
+			r.w.count("keys redriven by ID from several segments")
+		}
+		r.lastSegment[key] = dead.id.Segment
 	}
 	c.only, r.newest[key] = to.sub, dead.at
 	dead.settled[step.Subscription], dead.movedFrom[step.SubscriptionID] = true, true

@@ -149,8 +149,8 @@ func (s *schedules) read(topic string) error {
 	}
 }
 
-// TestSchedules simulates SPILLWAY_SIM_SEEDS runs from SPILLWAY_SIM_SEED.
-func TestSchedules(t *testing.T) {
+// TestSeedsSchedules simulates SPILLWAY_SIM_SEEDS runs from SPILLWAY_SIM_SEED.
+func TestSeedsSchedules(t *testing.T) {
 	counts := make(map[string]int)
 	for n := range envNumber(t, "SPILLWAY_SIM_SEEDS", 6) {
 		seed := envNumber(t, "SPILLWAY_SIM_SEED", 1) + n

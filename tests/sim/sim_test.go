@@ -50,8 +50,8 @@ func report(t *testing.T, opts Options, res *Result) {
 		}
 		t.Logf("both histories are in %s", file)
 	}
-	t.Errorf("seed %d, %s times: %s\nrepeat: go run ./cmd/spillway-sim --seed %d --steps %d --times %s --streams=%v --workload=%s",
-		opts.Seed, res.Times, res.Finding, opts.Seed, opts.Steps, res.Times, opts.Streams, opts.Workload)
+	t.Errorf("seed %d, %s times: %s\nrepeat: go run ./cmd/spillway-sim --seed %d --steps %d --times %s --streams=%v --workload=%s --often=%s",
+		opts.Seed, res.Times, res.Finding, opts.Seed, opts.Steps, res.Times, opts.Streams, opts.Workload, strings.Join(opts.Often, ","))
 }
 
 // TestSeed simulates the single run that SPILLWAY_SIM_SEED and SPILLWAY_SIM_STEPS select. If it fails, the histories
@@ -65,12 +65,27 @@ func TestSeed(t *testing.T) {
 	}
 }
 
-// TestSeeds simulates fixed seeds, or SPILLWAY_SIM_SEEDS seeds from SPILLWAY_SIM_SEED.
-func TestSeeds(t *testing.T) {
-	var seeds []uint64
-	for i := range envNumber(t, "SPILLWAY_SIM_SEEDS", 30) {
-		seeds = append(seeds, envNumber(t, "SPILLWAY_SIM_SEED", 1)+i)
+// TestSeedsQueues simulates one seed of each profile, or SPILLWAY_SIM_SEEDS seeds from SPILLWAY_SIM_SEED. `make sim` runs
+// all tests whose names begin with TestSeeds on fresh seeds, so each of them must honor these two variables.
+func TestSeedsQueues(t *testing.T) {
+	simulateQueues(t, seedRange(envNumber(t, "SPILLWAY_SIM_SEED", 1), envNumber(t, "SPILLWAY_SIM_SEEDS", profilePeriod)))
+}
+
+// TestMoreQueueSeeds_Slow simulates the fixed seeds that follow those of TestSeedsQueues. They include runs with paid requests.
+func TestMoreQueueSeeds_Slow(t *testing.T) {
+	simulateQueues(t, seedRange(profilePeriod+1, 14))
+}
+
+// seedRange returns n consecutive seeds.
+func seedRange(first, n uint64) (seeds []uint64) {
+	for i := range n {
+		seeds = append(seeds, first+i)
 	}
+	return seeds
+}
+
+func simulateQueues(t *testing.T, seeds []uint64) {
+	t.Helper()
 	counts := make(map[string]int)
 	failed := make(map[string][]uint64)
 	for _, seed := range seeds {
@@ -131,13 +146,24 @@ func (m *Mutation) seed(attempt uint64) uint64 {
 	return max(1, m.From) + attempt*profilePeriod
 }
 
-// TestMutations checks that the simulator detects each mutation whose name contains SPILLWAY_SIM_MUTATION. A finding
-// counts only if the same run passes without the mutation. If SPILLWAY_SIM_UPDATE is set, the test records the seeds
-// that it found in mutation_seeds.txt.
+// TestMutations checks that the simulator detects each mutation whose name contains SPILLWAY_SIM_MUTATION. If
+// SPILLWAY_SIM_UPDATE is set, the test records the seeds that it found in mutation_seeds.txt.
 func TestMutations(t *testing.T) {
+	findMutations(t, os.Getenv("SPILLWAY_SIM_UPDATE") != "")
+}
+
+// TestMutationsAgainstBaselines_Slow also checks that each run that detects a mutation passes without it.
+func TestMutationsAgainstBaselines_Slow(t *testing.T) {
+	findMutations(t, true)
+}
+
+// findMutations searches for a run that detects each mutation. With checkBaselines, a finding counts only if the same run
+// passes without the mutation. That takes most of the time, because a run that passes does not end early.
+func findMutations(t *testing.T, checkBaselines bool) {
+	t.Helper()
 	const attempts = 300
 	var table strings.Builder
-	baseline := make(map[string]*Result)
+	baseline := make(map[string]*Finding)
 	seeds := make(map[string]uint64)
 	for _, m := range Mutations() {
 		seeds[m.Name] = m.From
@@ -152,10 +178,11 @@ func TestMutations(t *testing.T) {
 			if res.Finding == nil || m.Rule != "" && res.Finding.Rule != m.Rule {
 				continue
 			}
-			if opts.Mutation = nil; baseline[key] == nil {
-				baseline[key] = simulate(t, opts)
+			if _, known := baseline[key]; checkBaselines && !known {
+				opts.Mutation = nil
+				baseline[key] = simulate(t, opts).Finding
 			}
-			if f := baseline[key].Finding; f != nil {
+			if f := baseline[key]; f != nil {
 				t.Errorf("%s: seed %d also fails without the mutation: %s", m.Name, seed, f)
 			} else {
 				found, seeds[m.Name] = true, seed

@@ -22,7 +22,9 @@ type workload struct {
 	// bursting are the producers of bursts. During a burst, pinned is the process that gets all requests.
 	bursting []*producer
 	pinned   *instance
-	claimed  []*heldClaim
+	// large is nil unless the run has LargeGroups.
+	large   *largeGroups
+	claimed []*heldClaim
 	// delayed holds the delayed messages whose IDs a client knows.
 	delayed []*delayedMessage
 	calls   int
@@ -80,6 +82,16 @@ func newWorkload(w *world) *workload {
 	if w.rec.enabled() {
 		l.actions = slices.Concat(actions, recordedActions)
 	}
+	if w.frequent(Operators) {
+		l.actions = slices.Concat(l.actions, operatorActions())
+	}
+	if w.frequent(Compression) {
+		l.actions = slices.Concat(l.actions, compressionActions())
+	}
+	if w.frequent(LargeGroups) {
+		l.addLargeGroupProducers()
+		l.actions = slices.Concat(l.actions, largeGroupActions())
+	}
 	l.weights = make([]int, len(l.actions))
 	for i, a := range l.actions {
 		if l.weights[i] = a.weight; w.disabled(a.name) {
@@ -93,6 +105,9 @@ func newWorkload(w *world) *workload {
 		}
 		if w.profile.producers > 0 && a.name == "compact" {
 			l.weights[i] *= 10
+		}
+		if a.name == "delete-topic" && w.opts.Seed%4 != 0 && slices.ContainsFunc([]string{Operators, Compression, LargeGroups}, w.frequent) {
+			l.weights[i] = 0 // these themes need topics that live long enough to collect messages
 		}
 		if a.rare && w.rng.IntN(2) == 0 {
 			l.weights[i] = 0
@@ -149,6 +164,9 @@ func (l *workload) newSub(t *topicSpec, name string) *subSpec {
 	}
 	if l.w.frequent(Floods) {
 		l.drawFloodSettings(&s.config)
+	}
+	if l.w.frequent(Operators) && rng.IntN(3) > 0 {
+		s.config.Backoff = []time.Duration{5 * time.Minute} // so that messages wait long enough for an operator to retry them
 	}
 	return s
 }

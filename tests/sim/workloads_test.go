@@ -2,13 +2,12 @@ package sim
 
 import (
 	"os"
-	"slices"
 	"testing"
 )
 
-// TestStreams simulates one run per theme, and more until every race has occurred. If SPILLWAY_SIM_SEEDS is set, it
+// TestSeedsStreams simulates one run per theme, and more until every race has occurred. If SPILLWAY_SIM_SEEDS is set, it
 // simulates that many runs from SPILLWAY_SIM_SEED.
-func TestStreams(t *testing.T) {
+func TestSeedsStreams(t *testing.T) {
 	const maximum = 100
 	first, minimum := envNumber(t, "SPILLWAY_SIM_SEED", 1), envNumber(t, "SPILLWAY_SIM_SEEDS", uint64(len(streamThemes())))
 	fixed := os.Getenv("SPILLWAY_SIM_SEEDS") == ""
@@ -35,9 +34,9 @@ func TestStreams(t *testing.T) {
 	t.Logf("%d runs: %v", runs, seen)
 }
 
-// TestFloods simulates at least SPILLWAY_SIM_SEEDS runs from SPILLWAY_SIM_SEED, and more until each expected event has
+// TestSeedsFloods simulates at least SPILLWAY_SIM_SEEDS runs from SPILLWAY_SIM_SEED, and more until each expected event has
 // occurred.
-func TestFloods(t *testing.T) {
+func TestSeedsFloods(t *testing.T) {
 	const maximum = 100
 	missing := map[string]bool{"kills": true, "freezes": true, "flood messages skipped": true, "claims from segments that opened early": true}
 	first, minimum := envNumber(t, "SPILLWAY_SIM_SEED", 1), envNumber(t, "SPILLWAY_SIM_SEEDS", 5)
@@ -46,7 +45,7 @@ func TestFloods(t *testing.T) {
 		res := simulate(t, opts)
 		if res.Finding != nil {
 			report(t, opts, res)
-			t.Fatal("add --often floods to that command")
+			return
 		}
 		for what := range res.Counts {
 			delete(missing, what)
@@ -57,26 +56,33 @@ func TestFloods(t *testing.T) {
 	}
 }
 
-func TestRedrives(t *testing.T) {
-	runWorkload(t, "redrive", 3, "messages redriven", "redrivers killed", "freezes", "redrives canceled", "paused claims", "purges")
+// scenarioSteps is the length of a run of Options.Workload.
+const scenarioSteps = 1500
+
+func TestSeedsRedrives(t *testing.T) {
+	runSeeds(t, Options{Workload: "redrive", Steps: scenarioSteps}, 3,
+		"messages redriven", "redrivers killed", "freezes", "redrives canceled", "paused claims", "purges")
 }
 
-func TestTriggers(t *testing.T) {
-	runWorkload(t, "triggers", 2, "calls of targets", "kills", "freezes", "lost events", "doubled events")
+func TestSeedsTriggers(t *testing.T) {
+	runSeeds(t, Options{Workload: "triggers", Steps: scenarioSteps}, 2, "calls of targets", "kills", "freezes", "lost events", "doubled events")
 }
 
-// runWorkload simulates at least SPILLWAY_SIM_SEEDS runs from SPILLWAY_SIM_SEED, and more until each wanted event has
-// occurred.
-func runWorkload(t *testing.T, workload string, seeds uint64, wanted ...string) {
+// runSeeds simulates at least SPILLWAY_SIM_SEEDS runs from SPILLWAY_SIM_SEED, and more until each wanted event has
+// occurred. seeds is the default number of runs.
+func runSeeds(t *testing.T, base Options, seeds uint64, wanted ...string) {
 	t.Helper()
 	first, minimum := envNumber(t, "SPILLWAY_SIM_SEED", 1), envNumber(t, "SPILLWAY_SIM_SEEDS", seeds)
+	base.Steps = int(envNumber(t, "SPILLWAY_SIM_STEPS", uint64(base.Steps)))
 	counts := make(map[string]int)
-	for runs := uint64(0); runs < minimum || len(wanted) > 0; runs++ {
+	runs := uint64(0)
+	for ; runs < minimum || len(missing(counts, wanted)) > 0; runs++ {
 		if runs > minimum+100 {
-			t.Fatalf("no run covered %q", wanted)
+			t.Fatalf("no run covered %q", missing(counts, wanted))
 		}
-		opts := Options{Seed: first + runs, Workload: workload, Steps: int(envNumber(t, "SPILLWAY_SIM_STEPS", 1500))}
-		if runs < 3 || runs >= minimum { // runs with published times take several times as long
+		opts := base
+		opts.Seed = first + runs
+		if runs < max(3, seeds) || runs >= minimum { // runs with published times take several times as long
 			opts.Times = TimesCoarse
 		}
 		res := simulate(t, opts)
@@ -84,13 +90,12 @@ func runWorkload(t *testing.T, workload string, seeds uint64, wanted ...string) 
 			report(t, opts, res)
 			return
 		}
-		if runs%10 == 0 && simulate(t, opts).Text() != res.Text() {
-			t.Errorf("seed %d produced two different histories", opts.Seed)
+		if runs%10 == 0 {
+			checkRepeatable(t, opts, res)
 		}
 		for what, n := range res.Counts {
 			counts[what] += n
 		}
-		wanted = slices.DeleteFunc(wanted, func(what string) bool { return counts[what] > 0 })
 	}
-	t.Log(counts)
+	t.Logf("%d runs: %v", runs, counts)
 }

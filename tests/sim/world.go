@@ -38,7 +38,8 @@ type Options struct {
 	Times Times
 	// Without disables kinds of faults and ops by name (see Kinds). Shrink uses it.
 	Without []string
-	// Often makes kinds of faults, and ops of the queue workload, more frequent, by name.
+	// Often makes kinds of faults, and ops of the queue workload, more frequent, by name. It also selects the themes
+	// Floods, Groups, LargeGroups, Operators and Compression.
 	Often []string
 	// Skip lists request faults to omit, numbered from 1 in the order in which they occur.
 	Skip []int
@@ -491,6 +492,9 @@ type op struct {
 	summary string
 }
 
+// opLabel returns the label of an op. Labels sort like the numbers.
+func opLabel(number int) string { return fmt.Sprintf("op%05d", number) }
+
 // ok reports whether the client received a successful response.
 func (o *op) ok() bool { return !o.killed && o.err == nil }
 
@@ -507,7 +511,7 @@ func (o *op) ended() bool {
 func (w *world) begin(inst *instance, what string, do func(ctx context.Context) error, then func(o *op)) {
 	w.opCount++
 	o := &op{
-		number: w.opCount, label: fmt.Sprintf("op%05d", w.opCount), description: what, inst: inst,
+		number: w.opCount, label: opLabel(w.opCount), description: what, inst: inst,
 		began: time.Now(), done: make(chan struct{}), onDone: then,
 	}
 	ctx := context.WithValue(context.Background(), labelKey{}, o.label)

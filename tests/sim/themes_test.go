@@ -1,0 +1,40 @@
+package sim
+
+import "testing"
+
+// TestSeedsOperators checks operators' actions on pending messages, in races with consumers and faults.
+func TestSeedsOperators(t *testing.T) {
+	runSeeds(t, Options{Often: []string{Operators}}, 4,
+		"operator release by ID", "operator retry by ID", "operator skip by ID", "operator dead_letter by ID",
+		"operator release of all", "operator retry of all", "operator skip of all", "operator dead_letter of all",
+		"messages excluded by the state waiting", "messages excluded by the state in_flight", "operator dry runs", "pending messages listed",
+		"operator changes of undelivered messages", "messages passed by an operator", "operator changes in a leaf",
+		"operator changes in a split or merged segment", "operator changes in an ordered subscription", "operator changes of messages that get acked",
+		"operator writes that conflict", "operator writes with fault lost", "operator writes with fault doubled", "operator changes that arrive late",
+	)
+}
+
+func TestSeedsRedrivesByID(t *testing.T) {
+	runSeeds(t, Options{Workload: "redrive", Steps: scenarioSteps, Often: []string{Operators}}, 1,
+		"messages redriven by ID", "IDs skipped by a redrive", "keys redriven by ID from several segments",
+	)
+}
+
+// TestSeedsCompression checks the bodies in compressed batches of several blocks, before and after the compactor moves them.
+func TestSeedsCompression(t *testing.T) {
+	runSeeds(t, Options{Often: []string{Compression}}, 3,
+		"claims of large batches compressed by a server", "reads of large batches compressed by a server",
+		"moves of large batches compressed by a server", "claims of moved batches compressed by a server", "reads of moved batches compressed by a server",
+		"claims of large batches compressed by a client", "moves of large batches compressed by a client",
+		"large compressed batches in several segments",
+	)
+}
+
+// TestSeedsLargeGroups checks groups that take several appends, when their segment is sealed before or between those.
+func TestSeedsLargeGroups(t *testing.T) {
+	runSeeds(t, Options{Often: []string{LargeGroups}}, 3,
+		"large groups appended", "large groups with three appends",
+		"large groups rejected after a split", "large groups rejected after a merge",
+		"large groups interrupted by a split", "large groups interrupted by a merge",
+	)
+}
