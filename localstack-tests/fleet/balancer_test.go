@@ -14,6 +14,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // pollInterval is how often the balancer polls /readyz. drainDelay allows for ten polls.
@@ -73,11 +75,7 @@ func (b *balancer) add(t *testing.T, p *process) {
 	b.mu.Lock()
 	b.all = append(b.all, p)
 	b.mu.Unlock()
-	for deadline := time.Now().Add(patience); !p.green.Load(); time.Sleep(pollInterval / 4) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s is not ready", p.name)
-		}
-	}
+	wait.For(t, p.name+" to become ready", p.green.Load)
 }
 
 // url returns the URL of a random ready process.

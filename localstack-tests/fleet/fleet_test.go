@@ -6,9 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -16,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/restclient"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 const (
@@ -32,15 +31,8 @@ const (
 // acknowledged message must be stored once and in order, and be consumed. No message may wait longer than a lease, and
 // only requests to killed processes may fail. SPILLWAY_SEED determines the load.
 func TestFleet(t *testing.T) {
-	seed := uint64(time.Now().UnixNano() & 0xffffff)
-	if text := os.Getenv("SPILLWAY_SEED"); text != "" {
-		var err error
-		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("SPILLWAY_SEED=%d", seed)
-	w, b := newLauncher(t), newBalancer(t, seed)
+	runSeed := seed.Fresh(t)
+	w, b := newLauncher(t), newBalancer(t, runSeed)
 	var fleet []*process
 	add := func() {
 		p := w.start(t)
@@ -51,7 +43,7 @@ func TestFleet(t *testing.T) {
 		add()
 	}
 	c := linearizability.New(linearizability.Options{
-		Seed: seed, Endpoint: func(int) string { return b.url() }, HTTPClient: b.client,
+		Seed: runSeed, Endpoint: func(int) string { return b.url() }, HTTPClient: b.client,
 		Interval: pace, Timeout: patience, Visibility: visibility, NameLifetime: 4 * time.Second, MaxMessages: 200,
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
@@ -82,7 +74,7 @@ func TestFleet(t *testing.T) {
 	}
 	returns.Wait()
 	c.Stop()
-	h := c.Verify(ctx, t, history.Options{Tolerance: 5 * time.Millisecond, Stale: 2 * time.Second, LossyStores: true}, fmt.Sprintf("SPILLWAY_SEED=%d", seed))
+	h := c.Verify(ctx, t, history.Options{Tolerance: 5 * time.Millisecond, Stale: 2 * time.Second, LossyStores: true}, fmt.Sprintf("SPILLWAY_SEED=%d", runSeed))
 	b.check(t)
 	waited, which := longestWait(h)
 	// On a busy machine an emulator call takes seconds, and a message may wait for several calls. An expired claim

@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -24,6 +25,8 @@ import (
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/proxy"
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // These environment variables make the test binary act as a holder. They contain the table, the process number and the
@@ -54,7 +57,7 @@ func holdTable(table string) error {
 	if err != nil {
 		return err
 	}
-	seed, err := strconv.ParseUint(os.Getenv(envSeed), 10, 64)
+	runSeed, err := strconv.ParseUint(os.Getenv(envSeed), 10, 64)
 	if err != nil {
 		return err
 	}
@@ -64,7 +67,7 @@ func holdTable(table string) error {
 		return err
 	}
 	store := dynamometa.New(dynamodb.NewFromConfig(cfg), table, dynamometa.Options{})
-	return linearizability.Hold(ctx, store, os.Stdout, linearizability.LeaseUsers{Count: 2, Process: number, Seed: seed, TTL: leaseTTL})
+	return linearizability.Hold(ctx, store, os.Stdout, linearizability.LeaseUsers{Count: 2, Process: number, Seed: runSeed, TTL: leaseTTL})
 }
 
 // proxiedProcess is a process, server or holder, with a proxy between it and its stores.
@@ -102,11 +105,8 @@ func (s *cluster) startServer(n int) {
 	way, environment := s.throughProxy(s.environment)
 	p := s.startAs(s.t, environment)
 	s.servers[n] = &proxiedProcess{proxy: way, kill: p.kill, signal: func(sig syscall.Signal) { s.signal(p.cmd, sig) }}
-	for client, until := newClient(s.t), time.Now().Add(patience); !p.ready(s.t.Context(), client); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(until) {
-			s.t.Fatalf("%s is not ready", p.name)
-		}
-	}
+	client := newClient(s.t)
+	wait.For(s.t, p.name+" to become ready", func() bool { return p.ready(s.t.Context(), client) })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.urls[n] = p.url
@@ -171,18 +171,12 @@ func (s *cluster) disturb(rng *rand.Rand, list []*proxiedProcess, again func(n i
 // for SPILLWAY_HISTORY_SECONDS (default 30). It checks the histories of clients and holders against the models of
 // tests/support/history. SPILLWAY_SEED determines the actions, but not their timing.
 func TestHistories(t *testing.T) {
-	seed, seconds := uint64(time.Now().UnixNano()&0xffffff), uint64(30)
-	for name, to := range map[string]*uint64{envSeed: &seed, "SPILLWAY_HISTORY_SECONDS": &seconds} {
-		if text := os.Getenv(name); text != "" {
-			var err error
-			if *to, err = strconv.ParseUint(text, 10, 64); err != nil {
-				t.Fatalf("%s: %v", name, err)
-			}
-		}
+	runSeed := seed.Fresh(t)
+	seconds, err := strconv.ParseUint(cmp.Or(os.Getenv("SPILLWAY_HISTORY_SECONDS"), "30"), 10, 64)
+	if err != nil {
+		t.Fatalf("SPILLWAY_HISTORY_SECONDS: %v", err)
 	}
-	t.Logf("%s=%d", envSeed, seed)
-	s := &cluster{launcher: newLauncher(t), t: t, seed: seed, servers: make([]*proxiedProcess, 3), urls: make([]string, 3), holders: make([]*proxiedProcess, 2)}
-	var err error
+	s := &cluster{launcher: newLauncher(t), t: t, seed: runSeed, servers: make([]*proxiedProcess, 3), urls: make([]string, 3), holders: make([]*proxiedProcess, 2)}
 	if s.emulator, err = url.Parse(os.Getenv("AWS_ENDPOINT_URL")); err != nil || !strings.Contains(s.emulator.Host, ":") {
 		t.Fatalf("AWS_ENDPOINT_URL: %q has no port, %v", s.emulator, err)
 	}
@@ -193,14 +187,14 @@ func TestHistories(t *testing.T) {
 		s.startHolder(n)
 	}
 	c := linearizability.New(linearizability.Options{
-		Seed: seed, Endpoint: s.endpoint, Interval: 150 * time.Millisecond, Timeout: 5 * time.Second, Visibility: visibility, NameLifetime: 4 * time.Second,
+		Seed: runSeed, Endpoint: s.endpoint, Interval: 150 * time.Millisecond, Timeout: 5 * time.Second, Visibility: visibility, NameLifetime: 4 * time.Second,
 		HTTPClient: newClient(t), // trusts the emulator's certificate, for uploads
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute+time.Duration(seconds)*time.Second)
 	defer cancel()
 	c.SetUp(ctx, t, 2)
 	c.Start(ctx, len(s.servers))
-	rng := rand.New(rand.NewPCG(seed, 1<<32))
+	rng := rand.New(rand.NewPCG(runSeed, 1<<32))
 	for began := time.Now(); time.Since(began) < time.Duration(seconds)*time.Second; {
 		if rng.IntN(3) > 0 {
 			s.disturb(rng, s.servers, s.startServer)
@@ -216,8 +210,8 @@ func TestHistories(t *testing.T) {
 	}
 	o := history.Options{
 		Tolerance: 5 * time.Millisecond, Stale: 2 * time.Second, LossyStores: true,
-		Dir: filepath.Join("..", "..", "out", "histories"), Label: fmt.Sprintf("fleet-%d", seed),
+		Dir: filepath.Join("..", "..", "out", "histories"), Label: fmt.Sprintf("fleet-%d", runSeed),
 	}
-	c.Verify(ctx, t, o, fmt.Sprintf("repeat: %s=%d make test-aws TESTFLAGS='-run TestHistories'", envSeed, seed))
+	c.Verify(ctx, t, o, fmt.Sprintf("repeat: %s=%d make test-aws TESTFLAGS='-run TestHistories'", envSeed, runSeed))
 	linearizability.VerifyLeases(t, linearizability.Leases(s.allHolders...), o, 3)
 }

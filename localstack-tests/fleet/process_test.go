@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // patience is the timeout for steps that should take about a second. It allows for a busy machine.
@@ -88,20 +90,17 @@ func (w *launcher) startAs(t *testing.T, environment []string, flags ...string) 
 			t.Logf("the log of %s ends:\n%s", p.name, text[max(0, len(text)-3000):])
 		}
 	})
-	for deadline := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
-		if text, err := os.ReadFile(address); err == nil {
-			p.url = strings.TrimSpace(string(text))
-			return p
-		}
+	wait.For(t, p.name+" to listen", func() bool {
 		select {
 		case <-p.ended:
 			t.Fatalf("%s has ended", p.name)
 		default:
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s does not listen", p.name)
-		}
-	}
+		text, err := os.ReadFile(address)
+		p.url = strings.TrimSpace(string(text))
+		return err == nil
+	})
+	return p
 }
 
 // ready reports whether /readyz returns 200.

@@ -17,6 +17,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/aws/smithy-go"
+
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 const (
@@ -107,7 +109,7 @@ func failAndMove(t *testing.T, a, b sqsQueue) {
 		t.Fatal(err)
 	}
 	failed := openQueue(t, b.Client, "failed")
-	eventually(t, "the dead letter", func() bool {
+	wait.For(t, "the dead letter", func() bool {
 		if len(a.receive(t, 0)) > 0 {
 			t.Fatal("a message was received more often than maxReceiveCount")
 		}
@@ -118,7 +120,7 @@ func failAndMove(t *testing.T, a, b sqsQueue) {
 		t.Fatal(err)
 	}
 	a.consume(t, "poison")
-	eventually(t, "the end of the move task", func() bool {
+	wait.For(t, "the end of the move task", func() bool {
 		tasks, err := a.ListMessageMoveTasks(t.Context(), &sqs.ListMessageMoveTasksInput{SourceArn: &arn})
 		if err != nil || len(tasks.Results) != 1 {
 			t.Fatalf("%+v, %v", tasks, err)
@@ -126,15 +128,6 @@ func failAndMove(t *testing.T, a, b sqsQueue) {
 		return *tasks.Results[0].Status == "COMPLETED" && tasks.Results[0].ApproximateNumberOfMessagesMoved == 1
 	})
 	failed.wantEmpty(t)
-}
-
-func eventually(t *testing.T, what string, happened func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !happened(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
 }
 
 func (p *process) sqs(id, secret string) *sqs.Client {
@@ -182,7 +175,7 @@ func (q sqsQueue) receive(t *testing.T, seconds int32) []types.Message {
 
 func (q sqsQueue) await(t *testing.T) (got []types.Message) {
 	t.Helper()
-	eventually(t, "a message", func() bool {
+	wait.For(t, "a message", func() bool {
 		got = q.receive(t, 1)
 		return len(got) > 0
 	})

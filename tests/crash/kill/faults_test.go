@@ -22,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // TestCheckDetectsGroupFaults shows that the check of TestKillLoop detects what a faulty group commit would do. The
@@ -51,11 +52,7 @@ func TestCheckDetectsGroupFaults(t *testing.T) {
 			clients.StartBursts(t.Context(), burstProducers)
 			awaitGroup(t, clients)
 			if c.fault != nil {
-				select {
-				case <-transport.planted:
-				case <-time.After(patience):
-					t.Error("the load gave no opportunity to plant the fault")
-				}
+				wait.Receive(t, "an opportunity to plant the fault", transport.planted)
 			}
 			clients.Stop()
 			s.Kill()

@@ -13,7 +13,9 @@ import (
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/sqsload"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 const (
@@ -21,8 +23,6 @@ const (
 	pace = 4 * time.Millisecond
 	// burstProducers is the number of producers that send at the same moment, so that groups form.
 	burstProducers = 8
-	// patience bounds the wait for something that the load is expected to cause.
-	patience = 30 * time.Second
 	// clockTolerance is the tolerance for timestamps. The server reports them in milliseconds.
 	clockTolerance = 5 * time.Millisecond
 )
@@ -35,24 +35,19 @@ func serveArgs(addr, data string) []string {
 func awaitGroup(t *testing.T, c *linearizability.Clients) {
 	t.Helper()
 	before := c.Grouped()
-	for deadline := time.Now().Add(patience); c.Grouped() == before; time.Sleep(pace) {
-		if time.Now().After(deadline) {
-			t.Error("the producers' requests do not share group commits")
-			return
-		}
-	}
+	wait.For(t, "the producers' requests to share a group commit", func() bool { return c.Grouped() != before })
 }
 
-// TestKillLoop kills the server SPILLWAY_KILLS times (default 4; CI sets 30) while the clients of
+// TestKillLoop kills the server SPILLWAY_KILLS times (default 4) while the clients of
 // tests/crash/linearizability run, and then checks their history against the models of tests/support/history. SQS
 // clients (tests/support/sqsload) use a standard and a FIFO queue at the same time. Each server process must
 // commit groups before it is killed, and every second one has a commit interval. The test prints its seed, and
 // SPILLWAY_SEED sets it. The exact timing of the kills is not reproducible.
 func TestKillLoop(t *testing.T) {
 	kills := process.Number(t, "SPILLWAY_KILLS", 4)
-	seed := uint64(process.Number(t, "SPILLWAY_SEED", int(time.Now().UnixNano()&0xffffff)))
-	t.Logf("%d kills, SPILLWAY_SEED=%d", kills, seed)
-	rng := rand.New(rand.NewPCG(seed, 0))
+	runSeed := seed.Fresh(t)
+	t.Logf("%d kills", kills)
+	rng := rand.New(rand.NewPCG(runSeed, 0))
 	starts := 0
 	s := process.NewWith(t, process.Options{Args: func(addr, data string) []string {
 		if starts++; starts%2 == 0 {
@@ -64,7 +59,7 @@ func TestKillLoop(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute+time.Duration(kills)*20*time.Second)
 	defer cancel()
 	c := linearizability.New(linearizability.Options{
-		Seed: seed, Endpoint: func(int) string { return s.URL() },
+		Seed: runSeed, Endpoint: func(int) string { return s.URL() },
 		Interval: pace * time.Duration(1+kills/30), Timeout: 5 * time.Second, Visibility: 2 * time.Second, NameLifetime: time.Second,
 	})
 	c.SetUp(ctx, t, 3)
@@ -73,7 +68,7 @@ func TestKillLoop(t *testing.T) {
 	var queues []*sqsload.Load
 	for _, name := range []string{"sqs", "sqs.fifo"} {
 		queues = append(queues, sqsload.Start(ctx, t, sqsload.Options{
-			Seed: seed, Endpoint: s.URL(), Transport: s.Pool, Queue: name, Interval: 10 * pace, Retry: 5 * pace, Visibility: time.Second,
+			Seed: runSeed, Endpoint: s.URL(), Transport: s.Pool, Queue: name, Interval: 10 * pace, Retry: 5 * pace, Visibility: time.Second,
 		}))
 	}
 	for range kills {
@@ -88,8 +83,8 @@ func TestKillLoop(t *testing.T) {
 		t.Logf("%s: %v", q.Queue, q.Finish(30*time.Second))
 	}
 	h := c.Verify(ctx, t, history.Options{
-		Tolerance: clockTolerance, Dir: filepath.Join("..", "..", "..", "out", "histories"), Label: fmt.Sprintf("kill-%d", seed),
-	}, fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_KILLS=%d go test ./tests/crash/kill -run TestKillLoop", seed, kills))
+		Tolerance: clockTolerance, Dir: filepath.Join("..", "..", "..", "out", "histories"), Label: fmt.Sprintf("kill-%d", runSeed),
+	}, fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_KILLS=%d go test ./tests/crash/kill -run TestKillLoop", runSeed, kills))
 	if len(h.Produces) < 20 || len(h.Settles) < 20 {
 		t.Errorf("%d produces and %d settles are too few for a meaningful test", len(h.Produces), len(h.Settles))
 	}

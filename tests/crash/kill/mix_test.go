@@ -14,6 +14,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/restclient"
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // The topics of TestKillMix.
@@ -29,9 +31,9 @@ const (
 // SPILLWAY_KILLS and SPILLWAY_SEED.
 func TestKillMix(t *testing.T) {
 	kills := process.Number(t, "SPILLWAY_KILLS", 4)
-	seed := uint64(process.Number(t, "SPILLWAY_SEED", int(time.Now().UnixNano()&0xffffff)))
-	t.Logf("%d kills, SPILLWAY_SEED=%d", kills, seed)
-	rng := rand.New(rand.NewPCG(seed, 1))
+	runSeed := seed.Fresh(t)
+	t.Logf("%d kills", kills)
+	rng := rand.New(rand.NewPCG(runSeed, 1))
 	s := process.New(t)
 	s.Start()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
@@ -42,7 +44,7 @@ func TestKillMix(t *testing.T) {
 	var working, draining sync.WaitGroup
 	for i, work := range []func(context.Context, *rand.Rand) error{m.deadLetters, m.edits, m.edits, m.subscriptions, m.topics} {
 		working.Go(func() {
-			if err := work(ctx, rand.New(rand.NewPCG(seed, uint64(10+i)))); err != nil {
+			if err := work(ctx, rand.New(rand.NewPCG(runSeed, uint64(10+i)))); err != nil {
 				t.Error(err)
 			}
 		})
@@ -58,7 +60,8 @@ func TestKillMix(t *testing.T) {
 		s.Kill()
 		s.Start()
 	}
-	m.await(ctx)
+	// On a slow machine the kills may end before every kind of operation has occurred. verify reports a missing kind.
+	wait.Until(m.hasAllKinds)
 	close(m.stop)
 	working.Wait()
 	close(stopDraining)
@@ -71,17 +74,11 @@ func kinds() []string {
 	return []string{"dead letters", "left alone", "cancelled", "edited", "subscriptions", "topics"}
 }
 
-// await keeps the load running until every kind of operation has occurred. On a slow machine the kills may end before
-// that.
-func (m *mix) await(ctx context.Context) {
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline) && ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
-		m.mu.Lock()
-		missing := slices.ContainsFunc(kinds(), func(what string) bool { return m.rounds[what] == 0 })
-		m.mu.Unlock()
-		if !missing {
-			return
-		}
-	}
+// hasAllKinds reports whether every kind of operation has occurred.
+func (m *mix) hasAllKinds() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return !slices.ContainsFunc(kinds(), func(what string) bool { return m.rounds[what] == 0 })
 }
 
 // mix generates the load and records the outcomes that are certain.
@@ -378,18 +375,13 @@ func (m *mix) bodies(ctx context.Context, t *testing.T, topic string) map[string
 
 func (m *mix) verify(ctx context.Context, t *testing.T) {
 	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(100 * time.Millisecond) {
+	wait.For(t, "delayed messages to be promoted without a consumer (invariant 8)", func() bool {
 		var list wire.DelayedList
 		if err := m.api.Call(ctx, http.MethodGet, "/v1/topics/"+edited+"/delayed?limit=1", nil, &list); err != nil {
 			t.Fatal(err)
 		}
-		if len(list.Messages) == 0 {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("invariant 8: delayed messages are not promoted without a consumer")
-		}
-	}
+		return len(list.Messages) == 0
+	})
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	t.Logf("%v; %d poison, %d sound", m.rounds, len(m.poison), len(m.sound))

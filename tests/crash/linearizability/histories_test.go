@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/proxy"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // visualizationDir is the directory for visualizations of histories that fail the check.
@@ -27,10 +28,9 @@ const round = 800 * time.Millisecond
 // faults, but not their timing.
 func TestServer(t *testing.T) {
 	t.Parallel()
-	seed := process.Number(t, "SPILLWAY_SEED", int(time.Now().UnixNano()&0xffffff))
+	runSeed := seed.Fresh(t)
 	rounds := process.Number(t, "SPILLWAY_HISTORY_ROUNDS", 6)
-	t.Logf("SPILLWAY_SEED=%d", seed)
-	rng := rand.New(rand.NewPCG(uint64(seed), 1<<32))
+	rng := rand.New(rand.NewPCG(runSeed, 1<<32))
 	s := process.New(t)
 	s.Start()
 	const each = 3
@@ -39,7 +39,7 @@ func TestServer(t *testing.T) {
 		proxies[i] = proxy.New(t, s.Addr)
 	}
 	c := New(Options{
-		Seed: uint64(seed), Endpoint: func(i int) string { return "http://" + proxies[i].Addr },
+		Seed: runSeed, Endpoint: func(i int) string { return "http://" + proxies[i].Addr },
 		Interval: 15 * time.Millisecond, Timeout: time.Second, Visibility: time.Second, NameLifetime: time.Second,
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(rounds)*time.Minute)
@@ -48,7 +48,7 @@ func TestServer(t *testing.T) {
 	c.Start(ctx, each)
 	for i := range rounds {
 		time.Sleep(round / 2)
-		switch what := (i + seed) % 4; what {
+		switch what := (uint64(i) + runSeed) % 4; what {
 		case 0:
 			s.Kill()
 			s.Start()
@@ -82,8 +82,8 @@ func TestServer(t *testing.T) {
 		}
 	}
 	c.Stop()
-	h := c.Verify(ctx, t, history.Options{Tolerance: clockTolerance, Dir: visualizationDir, Label: fmt.Sprintf("server-%d", seed)},
-		fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_HISTORY_ROUNDS=%d go test ./tests/crash/linearizability -run TestServer", seed, rounds))
+	h := c.Verify(ctx, t, history.Options{Tolerance: clockTolerance, Dir: visualizationDir, Label: fmt.Sprintf("server-%d", runSeed)},
+		fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_HISTORY_ROUNDS=%d go test ./tests/crash/linearizability -run TestServer", runSeed, rounds))
 	checkCoverage(t, h)
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // These environment variables make the test binary act as a holder. They contain the store's file, the process number
@@ -44,7 +45,7 @@ func holdStore(file string) error {
 	if err != nil {
 		return err
 	}
-	seed, err := strconv.ParseUint(os.Getenv(envSeed), 10, 64)
+	runSeed, err := strconv.ParseUint(os.Getenv(envSeed), 10, 64)
 	if err != nil {
 		return err
 	}
@@ -52,7 +53,7 @@ func holdStore(file string) error {
 	if err != nil {
 		return err
 	}
-	err = Hold(context.Background(), store, os.Stdout, LeaseUsers{Count: 4, Process: number, Seed: seed, TTL: leaseTTL})
+	err = Hold(context.Background(), store, os.Stdout, LeaseUsers{Count: 4, Process: number, Seed: runSeed, TTL: leaseTTL})
 	return errors.Join(err, store.Close())
 }
 
@@ -63,9 +64,8 @@ const leaseTTL = 150 * time.Millisecond
 // TestServer.
 func TestLeases(t *testing.T) {
 	t.Parallel()
-	seed := process.Number(t, envSeed, int(time.Now().UnixNano()&0xffffff))
+	runSeed := seed.Fresh(t)
 	rounds := process.Number(t, "SPILLWAY_HISTORY_ROUNDS", 6)
-	t.Logf("%s=%d", envSeed, seed)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -74,7 +74,7 @@ func TestLeases(t *testing.T) {
 	var all []*Holder
 	for i := range rounds {
 		cmd := exec.CommandContext(t.Context(), self)
-		cmd.Env = append(os.Environ(), envStore+"="+file, fmt.Sprintf("%s=%d", envNumber, i), fmt.Sprintf("%s=%d", envSeed, seed))
+		cmd.Env = append(os.Environ(), envStore+"="+file, fmt.Sprintf("%s=%d", envNumber, i), fmt.Sprintf("%s=%d", envSeed, runSeed))
 		h := StartHolder(t, cmd)
 		time.Sleep(round)
 		if i%2 == 1 {
@@ -86,5 +86,5 @@ func TestLeases(t *testing.T) {
 		h.Kill()
 		all = append(all, h)
 	}
-	VerifyLeases(t, Leases(all...), history.Options{Dir: visualizationDir, Label: fmt.Sprintf("leases-%d", seed)}, 2*rounds)
+	VerifyLeases(t, Leases(all...), history.Options{Dir: visualizationDir, Label: fmt.Sprintf("leases-%d", runSeed)}, 2*rounds)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 const (
@@ -23,20 +24,20 @@ const (
 // scheduling order is not reproducible.
 func TestReshape(t *testing.T) {
 	span := time.Duration(process.Number(t, "SPILLWAY_RESHAPE", 5)) * time.Second
-	seed := uint64(process.Number(t, "SPILLWAY_SEED", int(time.Now().UnixNano()&0xffffff)))
-	t.Logf("%v, SPILLWAY_SEED=%d", span, seed)
+	runSeed := seed.Fresh(t)
+	t.Logf("duration: %v", span)
 	s := newServer(t)
 	s.Start()
 	ctx, cancel := context.WithTimeout(t.Context(), span+90*time.Second)
 	defer cancel()
-	r := &run{t: t, ctx: ctx, server: s, seed: seed, admin: s.client(40), stop: make(chan struct{}), drain: make(chan struct{})}
+	r := &run{t: t, ctx: ctx, server: s, seed: runSeed, admin: s.client(40), stop: make(chan struct{}), drain: make(chan struct{})}
 	r.setUp()
 	r.produceAll()
 	r.consumeAll()
 	r.changeAll()
 	cut := r.laterSubscription(span / 3)
 
-	rng := rand.New(rand.NewPCG(seed, 1))
+	rng := rand.New(rand.NewPCG(runSeed, 1))
 	for end := time.Now().Add(span); time.Now().Before(end); {
 		time.Sleep(time.Duration(1000+rng.IntN(2000)) * time.Millisecond)
 		s.Kill()

@@ -3,6 +3,7 @@
 package soak
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +12,6 @@ import (
 	"net/http"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -20,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 const (
@@ -37,16 +38,12 @@ const (
 // TestSoak runs for SPILLWAY_SOAK (default 10s). It prints its seed, and SPILLWAY_SEED sets it. The scheduling order is
 // not reproducible.
 func TestSoak(t *testing.T) {
-	span, err := time.ParseDuration(cmpOr(os.Getenv("SPILLWAY_SOAK"), "10s"))
+	span, err := time.ParseDuration(cmp.Or(os.Getenv("SPILLWAY_SOAK"), "10s"))
 	if err != nil {
 		t.Fatalf("SPILLWAY_SOAK: %v", err)
 	}
-	seed, err := strconv.ParseUint(cmpOr(os.Getenv("SPILLWAY_SEED"), strconv.FormatInt(time.Now().UnixNano()&0xffffff, 10)), 10, 64)
-	if err != nil {
-		t.Fatalf("SPILLWAY_SEED: %v", err)
-	}
-	s := newSoak(t, seed, span)
-	t.Logf("%v, SPILLWAY_SEED=%d", span, seed)
+	s := newSoak(t, seed.Fresh(t), span)
+	t.Logf("duration: %v", span)
 	var reporter sync.WaitGroup
 	reporter.Go(s.report)
 	defer func() { s.cancel(); reporter.Wait() }()
@@ -74,13 +71,6 @@ func diskFor(span time.Duration) int64 {
 		return smallDisk
 	}
 	return largeDisk
-}
-
-func cmpOr(a, b string) string {
-	if a != "" {
-		return a
-	}
-	return b
 }
 
 // soak is one run of the test.
