@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/proxy"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 const (
@@ -31,7 +32,7 @@ func holds(t *testing.T, conn *pgx.Conn, condition string) (result bool) {
 
 func awaitUnavailable(t *testing.T, db *postgres.DB, reason string) {
 	t.Helper()
-	eventually(t, "Ready reports "+reason, func() bool {
+	wait.For(t, "Ready to report "+reason, func() bool {
 		err := db.Ready()
 		return err != nil && strings.Contains(err.Error(), reason)
 	})
@@ -43,7 +44,7 @@ func awaitUnavailable(t *testing.T, db *postgres.DB, reason string) {
 
 func awaitRecovery(t *testing.T, db *postgres.DB) {
 	t.Helper()
-	eventually(t, "a write succeeds", func() bool { return db.Ready() == nil && commit(t.Context(), db, lockRow) == nil })
+	wait.For(t, "a write to succeed", func() bool { return db.Ready() == nil && commit(t.Context(), db, lockRow) == nil })
 }
 
 func TestOutagesEndByThemselves(t *testing.T) {
@@ -80,7 +81,7 @@ func TestAbandonedReadDoesNotWaitForATableLock(t *testing.T) {
 	if _, err := db.Setting(ctx, "row", nil); !queue.Is(err, queue.KindCanceled) {
 		t.Errorf("got %v, want kind Canceled", err)
 	}
-	eventually(t, "no session waits", func() bool {
+	wait.For(t, "all sessions to stop waiting", func() bool {
 		return holds(t, observer, `NOT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock')`)
 	})
 }
@@ -113,13 +114,13 @@ func TestCommitThatWaitsForItsStandby(t *testing.T) {
 	start := func(sql string) <-chan error {
 		result := make(chan error, 1)
 		go func() { result <- commit(t.Context(), db, sql) }()
-		eventually(t, "the commit waits", func() bool { return holds(t, admin, `EXISTS (SELECT`+waiting+`)`) })
+		wait.For(t, "the commit to block", func() bool { return holds(t, admin, `EXISTS (SELECT`+waiting+`)`) })
 		return result
 	}
 
 	canceled := start(`INSERT INTO spillway.settings VALUES ('canceled', 'value')`)
 	exec(t, admin, `SELECT pg_cancel_backend(pid)`+waiting)
-	eventually(t, "the canceled commit is visible", func() bool {
+	wait.For(t, "the canceled commit to become visible", func() bool {
 		return holds(t, admin, `EXISTS (SELECT FROM spillway.settings WHERE name = 'canceled')`)
 	})
 	if err := <-start(insertRow); !queue.Is(err, queue.KindOutcomeUnknown) {

@@ -58,15 +58,6 @@ func commit(ctx context.Context, db *postgres.DB, sql string) error {
 	})
 }
 
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 func changeURL(t *testing.T, text string, change func(*url.URL)) string {
 	t.Helper()
 	u, err := url.Parse(text)

@@ -14,14 +14,11 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
-const (
-	// waitTimeout bounds the wait for a server to start, stop or change its role.
-	waitTimeout = time.Minute
-	// logTailBytes is how much of the end of a server's log a failed test prints.
-	logTailBytes = 4000
-)
+// logTailBytes is how much of the end of a server's log a failed test prints.
+const logTailBytes = 4000
 
 // startDir is the test binary's initial working directory, which is inside the repository.
 var startDir, _ = os.Getwd()
@@ -62,27 +59,35 @@ func startDaemon(t testing.TB, cmd *exec.Cmd, log string, onExit syscall.Signal)
 	return &daemon{cmd: cmd, log: log, exited: exited}
 }
 
-// await calls check until it succeeds. It fails the test if the process exits first, or after waitTimeout.
+// await calls check until it succeeds. It fails the test if the process exits first.
 func (d *daemon) await(t testing.TB, what string, check func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Limit)
 	defer cancel()
-	for {
-		err := check(ctx)
-		if err == nil {
-			return
-		}
-		select {
-		case <-d.exited:
-			t.Fatalf("wait for %s: the server exited with %s\n%s", what, d.cmd.ProcessState, logTail(d.log))
-		case <-ctx.Done():
-			t.Fatalf("wait for %s: %v\n%s", what, err, logTail(d.log))
-		case <-time.After(10 * time.Millisecond):
-		}
+	var err error
+	wait.Until(func() bool {
+		err = check(ctx)
+		return err == nil || d.hasExited()
+	})
+	switch {
+	case err == nil:
+	case d.hasExited():
+		t.Fatalf("wait for %s: the server exited with %s\n%s", what, d.cmd.ProcessState, logTail(d.log))
+	default:
+		t.Fatalf("wait for %s: %v\n%s", what, err, logTail(d.log))
 	}
 }
 
-// stop sends sig and waits for the process to exit. It kills a process that takes longer than waitTimeout.
+func (d *daemon) hasExited() bool {
+	select {
+	case <-d.exited:
+		return true
+	default:
+		return false
+	}
+}
+
+// stop sends sig and waits for the process to exit. It kills a process that takes longer than wait.Limit.
 func (d *daemon) stop(sig syscall.Signal) {
 	if d == nil {
 		return
@@ -90,7 +95,7 @@ func (d *daemon) stop(sig syscall.Signal) {
 	_ = d.cmd.Process.Signal(sig)
 	select {
 	case <-d.exited:
-	case <-time.After(waitTimeout):
+	case <-time.After(wait.Limit):
 		_ = d.cmd.Process.Kill()
 		<-d.exited
 	}

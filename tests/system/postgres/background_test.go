@@ -23,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/tests/support/proxy"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // The leader loses the database for good, which looks like a kill to the others. Package jobs tests how long the move takes.
@@ -37,7 +38,7 @@ func TestLeaderMoves(t *testing.T) {
 	leads := func(n *node) bool { return strings.Contains(n.logged(), "leading:") }
 	leader := startNode(t, proxied.String())
 	atLeader := newUser(t, adminToken, leader)
-	atLeader.eventually("the first leader", func() bool { return leads(leader) })
+	wait.For(atLeader, "the first leader", func() bool { return leads(leader) })
 	followers := []*node{startNode(t, database), startNode(t, database)}
 
 	atLeader.must(atLeader.CreateTopic(t.Context(), "later", client.TopicConfig{DefaultDelay: new(3.0)}))
@@ -47,9 +48,9 @@ func TestLeaderMoves(t *testing.T) {
 	link.Cut()
 
 	u := newUser(t, adminToken, followers...)
-	u.eventually("another leader", func() bool { return slices.ContainsFunc(followers, leads) })
+	wait.For(u, "another leader", func() bool { return slices.ContainsFunc(followers, leads) })
 	ticks := len(u.stored("ticks"))
-	u.eventually("the schedule and the delayed message", func() bool {
+	wait.For(u, "the schedule and the delayed message", func() bool {
 		topic, err := u.GetTopic(t.Context(), "later")
 		u.must(err)
 		return topic.Messages.Stored == 1 && len(u.stored("ticks")) > ticks
@@ -64,7 +65,7 @@ func TestSendingNotifiesOtherServers(t *testing.T) {
 	t.Parallel()
 	database := servers.Database(t)
 	u := newUser(t, adminToken, startNodes(t, database, 2)...)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Limit)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, database)
 	check(t, err)

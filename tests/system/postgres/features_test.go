@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 var features = map[string]func(*user){
@@ -78,7 +79,7 @@ func triggers(u *user) {
 	u.must(u.SetTrigger(u.Context(), "pushed", subscription, client.TriggerConfig{Webhook: webhook}))
 	for i := range 4 {
 		u.send("pushed", fmt.Sprint(i))
-		u.eventually("a call of the webhook", func() bool { return len(delivered) > 0 })
+		wait.For(u, "a call of the webhook", func() bool { return len(delivered) > 0 })
 		if got := <-delivered; got != fmt.Sprint(i) {
 			u.Fatalf("the webhook got %q, want %d", got, i)
 		}
@@ -94,7 +95,7 @@ func schedules(u *user) {
 	for i := range u.nodes {
 		u.must(u.SetSchedule(u.Context(), "ticks", fmt.Sprint("s", i), client.ScheduleConfig{Interval: new(1.0)}))
 	}
-	u.eventually("three occurrences of each schedule", func() bool {
+	wait.For(u, "three occurrences of each schedule", func() bool {
 		times := make(map[string][]string)
 		for m, err := range u.PeekAll(u.Context(), "ticks", client.PeekOptions{}) {
 			u.must(err)
@@ -128,7 +129,7 @@ func delays(u *user) {
 		u.must(u.trySend("later", client.Message{Body: []byte("due"), Delay: new(time.Second)}))
 		want = append(want, "due")
 	}
-	u.eventually("the promotion without a consumer", func() bool {
+	wait.For(u, "the promotion without a consumer", func() bool {
 		topic, err := u.GetTopic(u.Context(), "later")
 		u.must(err)
 		return topic.Messages.Delayed == 0
@@ -207,7 +208,7 @@ func redrive(u *user) {
 	for range 2 {
 		u.must(u.Release(u.Context(), "jobs", subscription, u.claim("jobs", "poison"), client.ReleaseOptions{HasDelay: true}))
 	}
-	u.eventually("the dead letter", func() bool { return len(u.stored("jobs-dead")) == 1 })
+	wait.For(u, "the dead letter", func() bool { return len(u.stored("jobs-dead")) == 1 })
 	started, err := u.StartRedrive(u.Context(), "jobs-dead", client.RedriveRequest{})
 	u.must(err)
 	if done, err := u.WaitForRedrive(u.Context(), "jobs-dead", started.ID, nil); err != nil || done.Moved != 1 {

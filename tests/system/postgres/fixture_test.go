@@ -21,12 +21,10 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/tests/support/proxy"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 func TestMain(m *testing.M) { servers.Main(m) }
-
-// patience only ends a test that would otherwise hang.
-const patience = time.Minute
 
 const (
 	adminToken  = "admin-token-of-at-least-32-characters"
@@ -183,7 +181,7 @@ func (u *user) send(topic string, bodies ...string) {
 func (u *user) claim(topic, want string) []client.Receipt {
 	u.Helper()
 	var got []*client.Received
-	u.eventually("a message in "+topic, func() bool {
+	wait.For(u, "a message in "+topic, func() bool {
 		var err error
 		got, err = u.Claim(u.Context(), topic, subscription, client.ClaimOptions{MaxMessages: 1, Wait: 10 * time.Second})
 		u.must(err)
@@ -224,14 +222,5 @@ func (u *user) expectStored(topic string, want ...string) {
 	u.Helper()
 	if got := u.stored(topic); !slices.Equal(got, want) {
 		u.Fatalf("%s holds %.40q, want %.40q", topic, got, want)
-	}
-}
-
-func (u *user) eventually(what string, done func() bool) {
-	u.Helper()
-	for deadline := time.Now().Add(patience); !done(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			u.Fatalf("gave up waiting for %s", what)
-		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // A failover to a lagging standby gives the offsets of lost messages to new ones. A server that has kept running must not
@@ -39,15 +40,15 @@ func TestServerForgetsMessagesThatAFailoverHasLost(t *testing.T) {
 	u.createQueue("topic", client.TopicConfig{}, client.SubscriptionConfig{})
 	u.must(admin.Exec(t.Context(), `CREATE TEMPORARY TABLE standby AS TABLE spillway.records`))
 	u.send("topic", slices.Repeat([]string{"lost"}, count)...)
-	u.eventually("the first messages", holdsOnly("lost"))
+	wait.For(u, "the first messages", holdsOnly("lost"))
 
 	u.must(admin.Exec(t.Context(), `TRUNCATE spillway.records; INSERT INTO spillway.records TABLE standby`))
 	u.must(admin.Exec(t.Context(), `SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
 		WHERE datname = current_database() AND application_name = 'spillway'`))
-	u.eventually("the server to reconnect", func() bool {
+	wait.For(u, "the server to reconnect", func() bool {
 		_, err := u.Peek(t.Context(), "topic", client.PeekOptions{})
 		return err == nil
 	})
 	u.send("topic", slices.Repeat([]string{"new"}, count)...)
-	u.eventually("the new messages", holdsOnly("new"))
+	wait.For(u, "the new messages", holdsOnly("new"))
 }

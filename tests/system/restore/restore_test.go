@@ -16,13 +16,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/restclient"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 func TestMain(m *testing.M) { servers.Main(m) }
@@ -212,13 +212,14 @@ func connect(t *testing.T, url string) *pgx.Conn {
 	return conn
 }
 
-func await(t *testing.T, conn *pgx.Conn, condition string) {
+// awaitSQL waits until an SQL condition is true.
+func awaitSQL(t *testing.T, conn *pgx.Conn, condition string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	for met := false; !met; time.Sleep(5 * time.Millisecond) {
-		must(t, conn.QueryRow(ctx, "SELECT "+condition).Scan(&met))
-	}
+	wait.For(t, condition, func() bool {
+		var met bool
+		must(t, conn.QueryRow(t.Context(), "SELECT "+condition).Scan(&met))
+		return met
+	})
 }
 
 // killRestore kills a restore that has copied its objects and records. Until then it excludes other restores.
@@ -236,13 +237,13 @@ func killRestore(t *testing.T, p program, file string, storage []string) {
 	cmd := p.command(t, append([]string{"restore", file, "--temp-dir", t.TempDir()}, storage...)...)
 	must(t, cmd.Start())
 	const locks = `EXISTS (SELECT FROM pg_locks JOIN pg_database d ON d.oid = database WHERE datname = current_database() AND locktype = 'advisory'`
-	await(t, conn, locks+` AND NOT granted)`)
+	awaitSQL(t, conn, locks+` AND NOT granted)`)
 	p.wantFailure(t, "another restore", append([]string{"restore", file}, storage...)...)
 	must(t, cmd.Process.Kill())
 	_ = cmd.Wait() // it was killed
 	_, err = conn.Exec(t.Context(), `SELECT pg_advisory_unlock(1)`)
 	must(t, err)
-	await(t, conn, `NOT `+locks+`)`)
+	awaitSQL(t, conn, `NOT `+locks+`)`)
 	_, err = conn.Exec(t.Context(), `DROP FUNCTION pause CASCADE`)
 	must(t, err)
 }
@@ -305,7 +306,7 @@ func TestRestore(t *testing.T) {
 		url, dir := servers.Database(t), t.TempDir()
 		program{p.binary, []string{"SPILLWAY_POSTGRES=" + url}}.run(t, "restore", first.file, "--data", dir)
 		p.run(t, "fsck", "--data", dir)
-		await(t, connect(t, url), `to_regnamespace('spillway') IS NULL`)
+		awaitSQL(t, connect(t, url), `to_regnamespace('spillway') IS NULL`)
 		p.wantFailure(t, "cannot be used with --postgres", "restore", first.file, "--data", t.TempDir(), "--postgres", url)
 	})
 }

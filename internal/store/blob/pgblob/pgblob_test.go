@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 const (
@@ -200,9 +201,9 @@ func TestSweepSkipsUploadThatIsBeingPublished(t *testing.T) {
 	must(t, err)
 	done := make(chan error, 1)
 	go func() { done <- putWithPauses(s, data, func(int) {}) }()
-	for count(t, late, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'`) == 0 {
-		time.Sleep(time.Millisecond)
-	}
+	wait.For(t, "the last transaction to block", func() bool {
+		return count(t, late, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'`) > 0
+	})
 	must(t, late.sweep(t.Context()))
 	_, err = rival.Exec(t.Context(), `ROLLBACK`)
 	must(t, err)

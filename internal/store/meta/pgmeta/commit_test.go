@@ -9,7 +9,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -17,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/proxy"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // name returns a record of the partition that all names share, so that writes of names go to one committer.
@@ -49,20 +49,15 @@ func start(ctx context.Context, s *Store, ops ...meta.Op) <-chan error {
 	return result
 }
 
-func waitUntil(condition func() bool) {
-	for !condition() {
-		time.Sleep(time.Millisecond)
-	}
-}
-
 // pausedStore is a store whose only committer runs when the test says so.
 type pausedStore struct {
 	*Store
+	t       *testing.T
 	waiting chan *request
 }
 
 func newPausedStore(t *testing.T, db *postgres.DB) pausedStore {
-	s := pausedStore{newStore(t, db), make(chan *request, maxBatchKeys)}
+	s := pausedStore{newStore(t, db), t, make(chan *request, maxBatchKeys)}
 	s.stop()
 	s.workers.Wait()
 	for i := range s.queues {
@@ -75,7 +70,7 @@ func newPausedStore(t *testing.T, db *postgres.DB) pausedStore {
 func (s pausedStore) enqueue(ctx context.Context, ops ...meta.Op) <-chan error {
 	before := len(s.waiting)
 	result := start(ctx, s.Store, ops...)
-	waitUntil(func() bool { return len(s.waiting) > before })
+	wait.For(s.t, "the transaction to be queued", func() bool { return len(s.waiting) > before })
 	return result
 }
 
@@ -294,7 +289,7 @@ func TestRowInsertedDuringLockWait(t *testing.T) {
 		once.Do(func() {
 			loser = start(t.Context(), newStore(t, db), create(name(2)), update)
 			const blocked = `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`
-			waitUntil(func() bool { return count(t, db, blocked) > 0 })
+			wait.For(t, "the other transaction to block", func() bool { return count(t, db, blocked) > 0 })
 		})
 	}})
 	err := <-loser

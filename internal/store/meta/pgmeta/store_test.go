@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 func execute(t *testing.T, db *postgres.DB, sql string, args ...any) {
@@ -63,14 +64,14 @@ func TestSweep(t *testing.T) {
 
 	background := New(db, Options{SweepEvery: time.Millisecond, Clock: func() time.Time { return time.UnixMilli(1001) }})
 	defer background.Close()
-	waitUntil(func() bool { return !exists(t, s, attempt(-1, 0).Key()) })
+	wait.For(t, "the sweeper to delete the expired record", func() bool { return !exists(t, s, attempt(-1, 0).Key()) })
 	if !exists(t, s, attempt(0, 0).Key()) {
 		t.Error("the sweeper has removed a record before its time")
 	}
 
 	withDefaultClock := New(db, Options{SweepEvery: time.Millisecond})
 	defer withDefaultClock.Close()
-	waitUntil(func() bool { return !exists(t, s, attempt(0, 0).Key()) })
+	wait.For(t, "the sweeper to delete the expired record", func() bool { return !exists(t, s, attempt(0, 0).Key()) })
 }
 
 func TestLoadAndPagesOfLargeRecords(t *testing.T) {

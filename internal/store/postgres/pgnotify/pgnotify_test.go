@@ -18,12 +18,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/postgres/pgnotify"
 	"github.com/spillway-mq/spillway/tests/support/proxy"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 func TestMain(m *testing.M) { servers.Main(m) }
-
-// patience only ends a test that would otherwise hang.
-const patience = 30 * time.Second
 
 var gap = notify.Hint{Kind: notify.KindGap}
 
@@ -50,7 +48,7 @@ func (l logLines) Write(line []byte) (int, error) {
 
 func (p *peer) expectLog(want string) {
 	p.t.Helper()
-	if line := await(p.t, "a log line", p.log); !strings.Contains(line, want) {
+	if line := wait.Receive(p.t, "a log line", p.log); !strings.Contains(line, want) {
 		p.t.Fatalf("logged %q, want %q", line, want)
 	}
 }
@@ -84,19 +82,9 @@ func listening(t *testing.T, databaseURL string) *peer {
 	return p
 }
 
-func await[T any](t *testing.T, what string, ch <-chan T) (value T) {
-	t.Helper()
-	select {
-	case value = <-ch:
-	case <-time.After(patience):
-		t.Fatalf("gave up waiting for %s", what)
-	}
-	return value
-}
-
 func (p *peer) expect(want notify.Hint) {
 	p.t.Helper()
-	if got := await(p.t, "a hint", p.received); got != want {
+	if got := wait.Receive(p.t, "a hint", p.received); got != want {
 		p.t.Fatalf("received %c%s, want %c%s", got.Kind, got.Subject, want.Kind, want.Subject)
 	}
 }
@@ -104,7 +92,7 @@ func (p *peer) expect(want notify.Hint) {
 func (p *peer) send(h notify.Hint) {
 	p.t.Helper()
 	p.Publish(h)
-	await(p.t, "the confirmation", p.Delivered())
+	wait.Receive(p.t, "the confirmation", p.Delivered())
 }
 
 func connect(t *testing.T, databaseURL string) *pgx.Conn {
@@ -159,9 +147,9 @@ func TestDeliveryIsConfirmedByEveryListener(t *testing.T) {
 	default:
 	}
 	for range 5 {
-		await(t, "a hint", slow.received)
+		wait.Receive(t, "a hint", slow.received)
 	}
-	await(t, "the confirmation", delivered)
+	wait.Receive(t, "the confirmation", delivered)
 }
 
 func TestHintsAreCoalescedWithinThePayloadLimit(t *testing.T) {
@@ -178,7 +166,7 @@ func TestHintsAreCoalescedWithinThePayloadLimit(t *testing.T) {
 	}
 	sender.run()
 	for range topics {
-		delete(missing, await(t, "a hint", receiver.received))
+		delete(missing, wait.Receive(t, "a hint", receiver.received))
 	}
 	if len(missing) > 0 {
 		t.Errorf("%d hints are missing", len(missing))
@@ -197,7 +185,7 @@ func TestHintsAreCoalescedWithinThePayloadLimit(t *testing.T) {
 
 func nextPayload(t *testing.T, listener *pgx.Conn) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Limit)
 	defer cancel()
 	n, err := listener.WaitForNotification(ctx)
 	if err != nil {
@@ -287,7 +275,7 @@ func TestHintsNeedNoStandbyAndSurviveAFailover(t *testing.T) {
 	sender.expect(gap)
 	receiver.expect(gap)
 	sender.send(messages("after"))
-	for await(t, "the hint after the failover", receiver.received) != messages("after") {
+	for wait.Receive(t, "the hint after the failover", receiver.received) != messages("after") {
 		t.Log("the listener was back in time for the hint that had waited")
 	}
 }
