@@ -16,13 +16,14 @@ import (
 
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 const (
 	// pace keeps the load to what the final check can read quickly.
 	pace = 20 * time.Millisecond
-	// patience bounds the wait for something that must happen.
-	patience = 30 * time.Second
+	// drainTimeout bounds the time in which the SQS clients must receive the remaining messages.
+	drainTimeout = 30 * time.Second
 	// clockTolerance is the tolerance for timestamps. The server reports them in milliseconds.
 	clockTolerance = 5 * time.Millisecond
 	// balancerURL stands for the load balancer. It is never dialed, because RoundTrip replaces its host.
@@ -88,16 +89,7 @@ func (c *cluster) awaitService(clients *linearizability.Clients) {
 	c.t.Helper()
 	for _, s := range c.processes {
 		if s != c.excluded.Load() {
-			await(c.t, "the process at "+s.Addr+" to acknowledge a batch", func() bool { return clients.Probe(withTarget(c.t.Context(), s)) })
-		}
-	}
-}
-
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !done(); time.Sleep(pace) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
+			wait.For(c.t, "the process at "+s.Addr+" to acknowledge a batch", func() bool { return clients.Probe(withTarget(c.t.Context(), s)) })
 		}
 	}
 }

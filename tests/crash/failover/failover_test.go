@@ -3,6 +3,7 @@
 package failover
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -10,11 +11,21 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 func TestMain(m *testing.M) { servers.Main(m) }
 
-// TestFailover runs the tests of this package on one build of the program.
+// TestOneFailover_Smoke crashes the primary once, under the load and with the checks of the kill loop.
+func TestOneFailover_Smoke(t *testing.T) {
+	k := startKillLoop(t, process.Build(t))
+	k.awaitLoad()
+	k.inject(k.failOver)
+	k.awaitLoad()
+	k.finish(fmt.Sprintf("repeat: SPILLWAY_SEED=%d go test -tags postgres -run %s ./tests/crash/failover", k.seed, t.Name()))
+}
+
+// TestFailover runs the other tests of this package on one build of the program.
 func TestFailover(t *testing.T) {
 	binary := process.Build(t)
 	t.Run("KillLoop", func(t *testing.T) { testKillLoop(t, binary) })
@@ -36,7 +47,7 @@ func testAsynchronousStandby(t *testing.T, binary string) {
 	}
 
 	c.awaitService(clients)
-	await(t, "the standby to catch up", func() bool {
+	wait.For(t, "the standby to catch up", func() bool {
 		return primary.Holds("(SELECT flush_lsn >= pg_current_wal_flush_lsn() FROM pg_stat_replication)")
 	})
 	standby.Stop()

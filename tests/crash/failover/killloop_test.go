@@ -13,14 +13,21 @@ import (
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/servers"
 	"github.com/spillway-mq/spillway/tests/support/sqsload"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
+
+// minCalls is how many produce requests, and how many settle requests, a meaningful history has at least.
+const minCalls = 20
 
 // killLoop injects faults into a cluster under load.
 type killLoop struct {
 	*cluster
+	seed             uint64
 	rng              *rand.Rand
+	queues           []*sqsload.Load
 	clients          *linearizability.Clients
 	primary, standby *servers.PostgresServer
 }
@@ -31,43 +38,63 @@ type killLoop struct {
 // stored twice, and offsets are dense. The test prints its seed, and SPILLWAY_SEED sets it. Timing is not reproducible.
 func testKillLoop(t *testing.T, binary string) {
 	rounds := process.Number(t, "SPILLWAY_FAILOVERS", 2)
-	seed := uint64(process.Number(t, "SPILLWAY_SEED", int(time.Now().UnixNano()&0xffffff)))
-	repeat := fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_FAILOVERS=%d go test -tags postgres ./tests/crash/failover", seed, rounds)
-	t.Log(repeat)
-	ctx := t.Context()
-
-	k := &killLoop{rng: rand.New(rand.NewPCG(seed, 0)), primary: servers.Postgres(t)}
-	k.standby = k.primary.Standby(t, true)
-	k.cluster = startCluster(t, binary, servers.FailoverURL(k.primary, k.standby), 3)
-	k.clients = k.newClients(seed)
-	k.clients.Start(ctx, 2)
-	k.clients.StartBursts(ctx, 8)
-	k.clients.StartLargeBatches(ctx)
-	var queues []*sqsload.Load
-	for _, name := range []string{"sqs", "sqs.fifo"} {
-		queues = append(queues, sqsload.Start(ctx, t, sqsload.Options{
-			Seed: seed, Endpoint: balancerURL, Transport: k.cluster, Queue: name, Interval: 10 * pace, Retry: 2 * pace, Visibility: time.Second,
-		}))
-	}
-
+	k := startKillLoop(t, binary)
 	for range rounds {
 		faults := []func(){k.killProcess, k.killProcess, k.freezeProcess, k.failOver}
 		for _, i := range k.rng.Perm(len(faults)) {
-			time.Sleep(time.Duration(100+k.rng.IntN(500)) * time.Millisecond)
-			faults[i]()
-			k.awaitService(k.clients)
+			k.inject(faults[i])
 		}
 	}
+	k.finish(fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_FAILOVERS=%d go test -tags postgres ./tests/crash/failover", k.seed, rounds))
+}
 
-	k.clients.Stop()
-	for _, q := range queues {
-		t.Logf("%s: %v", q.Queue, q.Finish(patience))
+// startKillLoop starts the databases, the processes and the load.
+func startKillLoop(t *testing.T, binary string) *killLoop {
+	t.Helper()
+	ctx := t.Context()
+	k := &killLoop{seed: seed.Fresh(t), primary: servers.Postgres(t)}
+	k.rng = rand.New(rand.NewPCG(k.seed, 0))
+	k.standby = k.primary.Standby(t, true)
+	k.cluster = startCluster(t, binary, servers.FailoverURL(k.primary, k.standby), 3)
+	k.clients = k.newClients(k.seed)
+	k.clients.Start(ctx, 2)
+	k.clients.StartBursts(ctx, 8)
+	k.clients.StartLargeBatches(ctx)
+	for _, name := range []string{"sqs", "sqs.fifo"} {
+		k.queues = append(k.queues, sqsload.Start(ctx, t, sqsload.Options{
+			Seed: k.seed, Endpoint: balancerURL, Transport: k.cluster, Queue: name, Interval: 10 * pace, Retry: 2 * pace, Visibility: time.Second,
+		}))
 	}
-	h := k.clients.Verify(ctx, t, history.Options{
-		Tolerance: clockTolerance, Dir: filepath.Join("..", "..", "..", "out", "histories"), Label: fmt.Sprintf("failover-%d", seed),
+	return k
+}
+
+// awaitLoad waits until the clients have made minCalls more requests of each kind.
+func (k *killLoop) awaitLoad() {
+	producesBefore, settlesBefore := k.clients.Calls()
+	wait.For(k.t, "the clients to produce and settle messages", func() bool {
+		produces, settles := k.clients.Calls()
+		return produces >= producesBefore+minCalls && settles >= settlesBefore+minCalls
+	})
+}
+
+// inject lets the load run for a random time, injects a fault, and waits until the cluster has recovered.
+func (k *killLoop) inject(fault func()) {
+	time.Sleep(time.Duration(100+k.rng.IntN(500)) * time.Millisecond)
+	fault()
+	k.awaitService(k.clients)
+}
+
+// finish stops the load, and checks its history and the stored data. A failure prints repeat.
+func (k *killLoop) finish(repeat string) {
+	k.clients.Stop()
+	for _, q := range k.queues {
+		k.t.Logf("%s: %v", q.Queue, q.Finish(drainTimeout))
+	}
+	h := k.clients.Verify(k.t.Context(), k.t, history.Options{
+		Tolerance: clockTolerance, Dir: filepath.Join("..", "..", "..", "out", "histories"), Label: fmt.Sprintf("failover-%d", k.seed),
 	}, repeat)
-	if len(h.Produces) < 20 || len(h.Settles) < 20 {
-		t.Errorf("%d produces and %d settles are too few for a meaningful test", len(h.Produces), len(h.Settles))
+	if len(h.Produces) < minCalls || len(h.Settles) < minCalls {
+		k.t.Errorf("%d produces and %d settles are too few for a meaningful test", len(h.Produces), len(h.Settles))
 	}
 	k.fsck()
 }
@@ -89,7 +116,7 @@ const holdsLocks = `EXISTS (SELECT FROM pg_stat_activity
 // it has lost its locks.
 func (k *killLoop) freezeProcess() {
 	s := k.randomProcess()
-	await(k.t, "a process to freeze inside a transaction", func() bool {
+	wait.For(k.t, "a process to freeze inside a transaction", func() bool {
 		k.signal(s, syscall.SIGSTOP)
 		time.Sleep(50 * time.Millisecond)
 		if k.primary.Holds(holdsLocks) {
@@ -103,7 +130,7 @@ func (k *killLoop) freezeProcess() {
 	k.awaitService(k.clients)
 	k.t.Logf("freeze: the other processes had acknowledged a batch after %v", time.Since(frozen).Round(time.Millisecond))
 	// The locks may be on records that a producer does not need.
-	await(k.t, "the frozen process to lose its locks", func() bool { return !k.primary.Holds(holdsLocks) })
+	wait.For(k.t, "the frozen process to lose its locks", func() bool { return !k.primary.Holds(holdsLocks) })
 	k.excluded.Store(nil)
 	k.signal(s, syscall.SIGCONT)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/restclient"
 	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // testOutage stops the database in two ways. Each time, requests fail with a retryable error and /readyz fails, and service
@@ -28,13 +29,13 @@ func testOutage(t *testing.T, binary string) {
 	for _, stop := range []func(){database.Stop, database.Crash} {
 		c.awaitService(clients)
 		stop()
-		await(t, "/readyz to fail", func() bool { return isUnavailable(get("/readyz")) })
+		wait.For(t, "/readyz to fail", func() bool { return isUnavailable(get("/readyz")) })
 		if err := get("/healthz"); err != nil {
 			t.Errorf("/healthz must succeed, or a supervisor would restart the process: %v", err)
 		}
 		checkRequestsFail(t, api)
 		database.Start()
-		await(t, "/readyz to succeed", func() bool { return get("/readyz") == nil })
+		wait.For(t, "/readyz to succeed", func() bool { return get("/readyz") == nil })
 	}
 
 	c.awaitService(clients)

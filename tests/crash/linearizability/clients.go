@@ -78,6 +78,12 @@ func New(o Options) *Clients {
 	}
 }
 
+// Calls returns how many produce and settle requests the clients have begun.
+func (c *Clients) Calls() (produces, settles int) {
+	h := c.rec.History()
+	return len(h.Produces), len(h.Settles)
+}
+
 // user is one client.
 type user struct {
 	*Clients

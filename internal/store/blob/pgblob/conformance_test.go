@@ -86,7 +86,7 @@ func runSuite(t *testing.T, url string, n int) {
 	})
 }
 
-func TestConformance(t *testing.T) { runSuite(t, servers.Database(t), 1) }
+func TestConformance_Smoke(t *testing.T) { runSuite(t, servers.Database(t), 1) }
 
 func TestConformanceWithThreeStores(t *testing.T) { runSuite(t, servers.Database(t), 3) }
 

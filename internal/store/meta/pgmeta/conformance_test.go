@@ -80,7 +80,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func TestConformance(t *testing.T) {
+func TestConformance_Smoke(t *testing.T) {
 	t.Parallel()
 	address := servers.Database(t)
 	db := openDB(t, address)
