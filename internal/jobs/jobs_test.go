@@ -24,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -111,11 +112,11 @@ func newFleet(t *testing.T, n int) []*process {
 
 func startFleet(t *testing.T, n int, freeReads bool) []*process {
 	t.Helper()
-	records, objects := memmeta.New(t), memblob.New(t, time.Now, memblob.Options{})
+	records, objects := memmeta.New(t), memblob.New(t, time.Now, memblob.Options{IDs: seed.IDs(t)})
 	var fleet []*process
 	for range n {
 		p := &process{meter: meter.New(), connection: &connection{Store: records}, log: new(lockedBuffer)}
-		tracker, ids := delay.NewDueTracker(), queue.NewIDs(nil)
+		tracker, ids := delay.NewDueTracker(), seed.IDs(t)
 		store := meta.Observe(p.meter.Meta(p.connection), tracker.Listener())
 		logger := slog.New(slog.NewTextHandler(p.log, nil))
 		p.System = system.New(system.Deps{

@@ -22,10 +22,10 @@ func fairKinds() map[string]record.SubscriptionConfig {
 	}
 }
 
-// newFixtureWithConfig returns a seeded fixture, and its topic "a" with one segment and a subscription with the given
+// newFixtureWithConfig returns a fixture, and its topic "a" with one segment and a subscription with the given
 // config.
 func newFixtureWithConfig(t *testing.T, c record.SubscriptionConfig) (*fixture, *topics.Map) {
-	f := newFixture(t, options{seed: 1})
+	f := newFixture(t, options{})
 	m := f.createTopic("a", 1, func(_ *record.Topic, s *record.Subscription) {
 		c.VisibilityTimeout, c.MaxInFlight = s.VisibilityTimeout, max(c.MaxInFlight, s.MaxInFlight)
 		s.SubscriptionConfig = c

@@ -2,7 +2,6 @@ package consume_test
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"testing"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -49,7 +49,7 @@ func TestFIFOLookaheadReadsAreBounded(t *testing.T) {
 func TestFIFOSparseGroupsAreNotMovedToLeaves(t *testing.T) {
 	f := newFixture(t, options{})
 	_, seg := f.createOrdered(fifoQueue)
-	rng := rand.New(rand.NewPCG(1, 1))
+	rng := seed.Rand(t)
 	var all []string
 	for range 1500 {
 		all = append(all, fmt.Sprintf("k%dk1", rng.IntN(1000)))

@@ -3,7 +3,6 @@ package consume_test
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -14,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -240,8 +240,8 @@ func TestMessagesOfCanceledClaimsGoToOthersAtOnce(t *testing.T) {
 		h := &holdTracker{t: t, held: make(map[queue.MessageID]queue.ClaimID), acked: make(map[queue.MessageID]bool)}
 		var wg sync.WaitGroup
 		ctx, end := context.WithCancel(t.Context())
-		for c := range 40 {
-			rng := rand.New(rand.NewPCG(uint64(c), 11))
+		for range 40 {
+			rng := seed.Rand(t)
 			wg.Go(func() {
 				for ctx.Err() == nil {
 					limit, stop := context.WithTimeout(ctx, time.Duration(rng.IntN(100_000))*time.Microsecond)

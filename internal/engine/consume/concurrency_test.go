@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // holdTracker checks that no message is held by two consumers at once, or comes back after its ack.
@@ -76,7 +77,8 @@ func TestConcurrentConsumersNeverShareAMessage(t *testing.T) {
 		if c%2 == 0 {
 			svc = other
 		}
-		wg.Go(func() { consumeAll(t, svc, h, total, rand.New(rand.NewPCG(uint64(c), 7))) })
+		rng := seed.Rand(t)
+		wg.Go(func() { consumeAll(t, svc, h, total, rng) })
 	}
 	wg.Wait()
 	if len(h.acked) != total {

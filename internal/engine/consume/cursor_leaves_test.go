@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // checkCursor verifies the invariants across all records of a cursor: no message is in two of them, and each leaf with
@@ -103,8 +103,7 @@ func TestFaultsWithLeaves_Slow(t *testing.T) {
 	for _, ordering := range []record.Ordering{record.OrderingNone, record.OrderingKey} {
 		t.Run(cmp.Or(string(ordering), "none"), func(t *testing.T) {
 			eachStep(t, func(t *testing.T, plan *fault.Plan) {
-				// The seed makes each run issue the same store calls.
-				f := newFixture(t, options{plan: plan, seed: 1, change: func(d *consume.Deps) { d.MaxCursorBytes = 60 }})
+				f := newFixture(t, options{plan: plan, change: func(d *consume.Deps) { d.MaxCursorBytes = 60 }})
 				m := f.createTopic("a", 1, func(_ *record.Topic, s *record.Subscription) { s.Ordering = ordering })
 				const n = 8
 				for i := range n {
@@ -163,7 +162,7 @@ func TestStaleLeafDueRecordsDoNotHideMessages(t *testing.T) {
 		f.Advance(time.Millisecond)
 		held = append(held, f.claim("a", 1)...)
 	}
-	rand.New(rand.NewPCG(1, 2)).Shuffle(len(held), func(i, j int) { held[i], held[j] = held[j], held[i] })
+	seed.Rand(t).Shuffle(len(held), func(i, j int) { held[i], held[j] = held[j], held[i] })
 	for i := range 150 {
 		f.Advance(time.Millisecond)
 		f.release("a", held[i:i+1], consume.ReleaseOptions{})

@@ -45,9 +45,9 @@ type fixture struct {
 type options struct {
 	// plan injects faults into the service's store calls.
 	plan *fault.Plan
-	// realTime and seed are as in teststore.Options.
+	// realTime and stream are as in teststore.Options.
 	realTime bool
-	seed     byte
+	stream   byte
 	// change modifies the service's dependencies.
 	change func(*consume.Deps)
 	// records, unless nil, replaces the metadata store in memory.
@@ -56,7 +56,7 @@ type options struct {
 
 func newFixture(t *testing.T, o options) *fixture {
 	t.Helper()
-	stores := teststore.New(t, teststore.Options{RealTime: o.realTime, Stream: o.seed})
+	stores := teststore.New(t, teststore.Options{RealTime: o.realTime, Stream: o.stream})
 	f := &fixture{
 		Stores: stores, bare: stores.Records, hub: notify.NewHub(), delay: &promoter{},
 		registry: &registry{maps: make(map[string]*topics.Map)},
@@ -169,7 +169,7 @@ func (r *registry) Reload(ctx context.Context, name string) (*topics.Map, error)
 	return r.Open(ctx, name)
 }
 
-// SkipAll is not supported. tests/system/streams tests purges with the real topics service.
+// SkipAll is not supported. tests/system/engine tests purges with the real topics service.
 func (*registry) SkipAll(context.Context, *topics.Map, string) error { return errors.ErrUnsupported }
 
 func (r *registry) drop(name string) {

@@ -286,9 +286,9 @@ func TestFIFOModel(t *testing.T) { checkKeyedModel(t, true) }
 
 func checkKeyedModel(t *testing.T, fifo bool) {
 	rapid.Check(t, func(rt *rapid.T) {
-		seed := byte(rapid.IntRange(1, 255).Draw(rt, "seed"))
+		stream := rapid.Byte().Draw(rt, "stream of IDs")
 		small := rapid.SampledFrom([]int{0, 20, 50}).Draw(rt, "bytes of a cursor")
-		f := newFixture(t, options{seed: seed, change: func(d *consume.Deps) { d.MaxCursorBytes = small }})
+		f := newFixture(t, options{stream: stream, change: func(d *consume.Deps) { d.MaxCursorBytes = small }})
 		f.createTopic("dead", 1, nil)
 		m, _ := f.createOrdered(func(s *record.Subscription) { s.MaxDeliveries, s.DeadLetterTopic = modelDeliveries, "dead" })
 		m.Subscriptions["sub"].Backoff = rapid.SampledFrom(modelBackoff).Draw(rt, "backoff")

@@ -242,9 +242,9 @@ func (x *model) finish(t *rapid.T) {
 // TestModel checks random requests against the model, and verifies the cursor after each.
 func TestModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		seed := byte(rapid.IntRange(1, 255).Draw(rt, "seed"))
+		stream := rapid.Byte().Draw(rt, "stream of IDs")
 		small := rapid.SampledFrom([]int{0, 60, 200}).Draw(rt, "bytes of a cursor")
-		f := newFixture(t, options{seed: seed, change: func(d *consume.Deps) { d.MaxCursorBytes = small }})
+		f := newFixture(t, options{stream: stream, change: func(d *consume.Deps) { d.MaxCursorBytes = small }})
 		m, _ := f.createWithDeadLetters(modelDeliveries, 2)
 		m.Subscriptions["sub"].Backoff = rapid.SampledFrom(modelBackoff).Draw(rt, "backoff")
 		x := &model{f: f, m: m, sizes: make(map[queue.ClaimID]int)}

@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // Each store call of each action fails. a0 waits and b0 is in flight, in the first record or in chains, and a1 and b1 are
@@ -38,7 +39,7 @@ func TestFaultsDuringChangePending(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%s in %d bytes", tc.action, tc.maxCursorBytes), func(t *testing.T) {
 			eachStep(t, func(t *testing.T, plan *fault.Plan) {
-				f := newFixture(t, options{plan: plan, seed: 1})
+				f := newFixture(t, options{plan: plan})
 				faulty, bare := f.svc, f.depsOn(f.bare, f.Objects)
 				bare.MaxCursorBytes = tc.maxCursorBytes
 				f.svc = consume.New(bare)
@@ -181,9 +182,9 @@ func TestChangePendingRacesWithAConsumer(t *testing.T) {
 // in the dead-letter topic once, and the operator's counts add up to the dead letters.
 func TestOperatorLosesNoMessage(t *testing.T) {
 	const total = 300
-	for seed, config := range []record.SubscriptionConfig{{}, {Ordering: record.OrderingKey}, {Fair: true, MaxInFlightPerKey: 2}} {
+	for i, config := range []record.SubscriptionConfig{{}, {Ordering: record.OrderingKey}, {Fair: true, MaxInFlightPerKey: 2}} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFixture(t, options{seed: byte(seed + 1), realTime: true, change: func(d *consume.Deps) {
+			f := newFixture(t, options{realTime: true, change: func(d *consume.Deps) {
 				d.MaxCursorBytes, d.Meta = 100, slowWrites{d.Meta}
 			}})
 			f.createTopic("dead", 1, nil)
@@ -191,16 +192,16 @@ func TestOperatorLosesNoMessage(t *testing.T) {
 				s.Ordering, s.Fair, s.MaxInFlightPerKey, s.DeadLetterTopic = config.Ordering, config.Fair, config.MaxInFlightPerKey, "dead"
 			})
 			var list strings.Builder
-			for i := range total {
-				fmt.Fprintf(&list, "%dk%d ", i%40, i)
+			for n := range total {
+				fmt.Fprintf(&list, "%dk%d ", n%40, n)
 			}
 			f.addKeys(m.Open[0], false, list.String())
 
 			var mu sync.Mutex // guards acked
 			acked := make(map[string]bool)
 			var wg sync.WaitGroup
-			for c := range 3 {
-				rng := rand.New(rand.NewPCG(uint64(seed), uint64(c)))
+			for range 3 {
+				rng := seed.Rand(t)
 				wg.Go(func() {
 					for range 25 {
 						for _, body := range f.consumeAtRandom(rng) {
@@ -211,7 +212,7 @@ func TestOperatorLosesNoMessage(t *testing.T) {
 					}
 				})
 			}
-			counted := f.operateAtRandom(rand.New(rand.NewPCG(uint64(seed), 9)), m.Open[0], total)
+			counted := f.operateAtRandom(seed.Rand(t), m.Open[0], total)
 			wg.Wait()
 			if config.MaxInFlightPerKey == 0 { // checkCursor takes messages behind a key's limit for due
 				f.Must(f.checkCursor(m, m.Open[0]))
@@ -227,11 +228,11 @@ func TestOperatorLosesNoMessage(t *testing.T) {
 			}
 			dead := sortedBodies(f.deadLetters())
 			if distinct := len(slices.Compact(slices.Clone(dead))); distinct != len(dead) || counted != len(dead) || counted == 0 {
-				t.Errorf("seed %d: %d dead letters, %d distinct, %d counted", seed, len(dead), distinct, counted)
+				t.Errorf("config %d: %d dead letters, %d distinct, %d counted", i, len(dead), distinct, counted)
 			}
 			for body := range strings.FieldsSeq(list.String()) {
 				if !acked[body] && !slices.Contains(dead, body) {
-					t.Errorf("seed %d: %s was lost", seed, body)
+					t.Errorf("config %d: %s was lost", i, body)
 				}
 			}
 		})

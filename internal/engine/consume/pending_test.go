@@ -104,7 +104,7 @@ func (f *fixture) countLeaves(m *topics.Map, seg *record.Segment) (n int) {
 // newStuckKeys returns an ordered subscription in which a0 waits for an hour, a1 was skipped behind it, b0 is in flight,
 // and no claim has reached c0 and d0. held has the receipt of b0.
 func newStuckKeys(t *testing.T) (f *fixture, seg *record.Segment, held []received) {
-	f = newFixture(t, options{seed: 1})
+	f = newFixture(t, options{})
 	f.createTopic("dead", 1, nil)
 	_, seg = f.createOrdered(func(s *record.Subscription) { s.DeadLetterTopic, s.Backoff = "dead", []time.Duration{time.Hour} })
 	f.addKeys(seg, true, "a0 a1 b0 c0 d0")
@@ -232,7 +232,7 @@ func TestChangeBeforeTheFirstClaim(t *testing.T) {
 
 func TestUnreadableMessageInAChain(t *testing.T) {
 	for _, action := range []consume.PendingAction{consume.ActionSkip, consume.ActionDeadLetter} {
-		f := newFixture(t, options{seed: 1, change: func(d *consume.Deps) { d.MaxCursorBytes = 10 }})
+		f := newFixture(t, options{change: func(d *consume.Deps) { d.MaxCursorBytes = 10 }})
 		f.createTopic("dead", 1, nil)
 		m, seg := f.createOrdered(func(s *record.Subscription) { s.DeadLetterTopic = "dead" })
 		f.addKeys(seg, true, "a0")
@@ -302,7 +302,7 @@ func TestChangePendingWakesALongPoll(t *testing.T) {
 func TestPendingAcrossSegmentsAndLeaves(t *testing.T) {
 	const perSegment, keys = 600, 300
 	for _, ordering := range []record.Ordering{record.OrderingNone, record.OrderingKey} {
-		f := newFixture(t, options{seed: 1})
+		f := newFixture(t, options{})
 		f.createTopic("dead", 1, nil)
 		m := f.createTopic("a", 70, func(_ *record.Topic, s *record.Subscription) { s.Ordering, s.DeadLetterTopic = ordering, "dead" })
 		used := []*record.Segment{m.Open[0], m.Open[69]}
@@ -376,7 +376,7 @@ func TestAllEndsWhileConsumersClaim(t *testing.T) {
 // 10,000 messages in flight take more leaves than one page may read, and more claims than one request may change.
 func TestPendingPagesAreBounded(t *testing.T) {
 	const total, perClaim = 10_000, 8
-	f := newFixture(t, options{seed: 1, change: func(d *consume.Deps) { d.MaxCursorBytes = 10 }})
+	f := newFixture(t, options{change: func(d *consume.Deps) { d.MaxCursorBytes = 10 }})
 	m := f.createTopic("a", 1, func(_ *record.Topic, s *record.Subscription) { s.MaxInFlight = 2 * total })
 	for range total / 100 {
 		f.add(m.Open[0], false, numbered(100)...)

@@ -49,7 +49,7 @@ func delayedTopic(segments int) topics.Config {
 
 // serviceOn returns the service of another process, on the given stores.
 func (f *fixture) serviceOn(m meta.Store, b blob.Store) *Service {
-	ids := queue.NewIDs(nil)
+	ids := f.stores.IDs
 	return New(Deps{
 		Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now, Hub: notify.NewHub(),
 		Log:    segment.New(segment.Deps{Meta: m, Blob: b, IDs: ids, Clock: f.stores.Now}),

@@ -3,7 +3,6 @@ package delay
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // Two processes promote while others edit, cancel and split segments, and time passes. Each message that was not
@@ -47,9 +47,9 @@ func TestPromoteEditCancelAndSplitRace(t *testing.T) {
 	}
 	var mu sync.Mutex
 	cancelled := map[string]bool{}
-	change := func(seed uint64, do func(s *Service, i int) error) {
+	change := func(do func(s *Service, i int) error) {
 		s := f.newService()
-		rng := rand.New(rand.NewPCG(seed, 1))
+		rng := seed.Rand(t)
 		changers.Go(func() {
 			for range 60 {
 				if err := do(s, rng.IntN(len(ids))); err != nil && !queue.Retryable(err) &&
@@ -61,15 +61,15 @@ func TestPromoteEditCancelAndSplitRace(t *testing.T) {
 		})
 	}
 	body := func(i int) string { return fmt.Sprintf("g%02d-%d", i/size, i%size) }
-	change(1, func(s *Service, i int) error {
+	change(func(s *Service, i int) error {
 		_, err := s.Edit(t.Context(), topicName, ids[i], Edit{Delay: new(time.Duration(i%20) * time.Second)})
 		return err
 	})
-	change(2, func(s *Service, i int) error {
+	change(func(s *Service, i int) error {
 		_, err := s.Edit(t.Context(), topicName, ids[i], Edit{Headers: &map[string]string{"edited": "yes"}})
 		return err
 	})
-	change(3, func(s *Service, i int) error {
+	change(func(s *Service, i int) error {
 		if i%3 != 0 {
 			return nil
 		}

@@ -3,7 +3,6 @@ package produce_test
 import (
 	"bytes"
 	"fmt"
-	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -16,13 +15,14 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 // compressible returns n different messages of the given size. Each compresses to little more than its random bytes.
-func compressible(n, size, random int) []produce.Message {
-	source := rand.NewChaCha8([32]byte{byte(n), byte(size)})
+func compressible(tb testing.TB, n, size, random int) []produce.Message {
+	source := seed.Source(tb)
 	out := make([]produce.Message, n)
 	for i := range out {
 		out[i].Body = bytes.Repeat([]byte{'x'}, size)
@@ -62,19 +62,19 @@ func TestPayloadsAreCompressedWhereThatSaves(t *testing.T) {
 		want           bodyWrites
 		compressed     int
 	}{
-		"one unit anyway":          {messages: compressible(1, 800, 0), age: day, want: bodyWrites{1, 1, 0}},
-		"saves a unit":             {messages: compressible(1, 1000, 500), age: day, want: bodyWrites{1, 1, 0}, compressed: 1},
-		"smaller, with same units": {messages: compressible(1, 1800, 1200), age: day, want: bodyWrites{1, 2, 0}},
-		"incompressible":           {messages: compressible(1, 1000, 1000), age: day, want: bodyWrites{1, 2, 0}},
-		"saves the object":         {messages: compressible(10, 1000, 650), age: day, want: bodyWrites{1, 7, 0}, compressed: 1},
-		"the object is cheaper":    {messages: compressible(10, 1000, 750), age: day, want: object},
-		"several blocks":           {messages: compressible(100, 1000, 20), age: day, want: bodyWrites{1, 4, 0}, compressed: 1},
-		"too large to try":         {messages: compressible(1, 200_000, 0), age: day, want: object},
-		"no expiry, few units":     {messages: compressible(10, 1000, 250), want: bodyWrites{1, 3, 0}, compressed: 1},
-		"no expiry, many units":    {messages: compressible(10, 1000, 350), want: object},
-		"late expiry, many units":  {messages: compressible(10, 1000, 350), age: 30 * day, want: object},
-		"requests are free":        {messages: compressible(10, 1000, 0), age: day, free: true, want: object},
-		"Idempotency-Key":          {messages: compressible(1, 1000, 0), age: day, idempotencyKey: "k", want: bodyWrites{1, 2, 0}},
+		"one unit anyway":          {messages: compressible(t, 1, 800, 0), age: day, want: bodyWrites{1, 1, 0}},
+		"saves a unit":             {messages: compressible(t, 1, 1000, 500), age: day, want: bodyWrites{1, 1, 0}, compressed: 1},
+		"smaller, with same units": {messages: compressible(t, 1, 1800, 1200), age: day, want: bodyWrites{1, 2, 0}},
+		"incompressible":           {messages: compressible(t, 1, 1000, 1000), age: day, want: bodyWrites{1, 2, 0}},
+		"saves the object":         {messages: compressible(t, 10, 1000, 650), age: day, want: bodyWrites{1, 7, 0}, compressed: 1},
+		"the object is cheaper":    {messages: compressible(t, 10, 1000, 750), age: day, want: object},
+		"several blocks":           {messages: compressible(t, 100, 1000, 20), age: day, want: bodyWrites{1, 4, 0}, compressed: 1},
+		"too large to try":         {messages: compressible(t, 1, 200_000, 0), age: day, want: object},
+		"no expiry, few units":     {messages: compressible(t, 10, 1000, 250), want: bodyWrites{1, 3, 0}, compressed: 1},
+		"no expiry, many units":    {messages: compressible(t, 10, 1000, 350), want: object},
+		"late expiry, many units":  {messages: compressible(t, 10, 1000, 350), age: 30 * day, want: object},
+		"requests are free":        {messages: compressible(t, 10, 1000, 0), age: day, free: true, want: object},
+		"Idempotency-Key":          {messages: compressible(t, 1, 1000, 0), age: day, idempotencyKey: "k", want: bodyWrites{1, 2, 0}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newBilledFixture(t, !tc.free)
@@ -114,7 +114,7 @@ func TestClientBatchIsCompressedOnce(t *testing.T) {
 	for _, codec := range []batch.Codec{batch.CodecNone, batch.CodecZstd} {
 		f := newBilledFixture(t, true)
 		enc := batch.NewEncoder(batch.Options{Codec: codec})
-		for _, m := range compressible(10, 1000, 150) {
+		for _, m := range compressible(t, 10, 1000, 150) {
 			f.Must(enc.Add(&batch.Record{Body: m.Body}))
 		}
 		data, err := enc.Finish(nil, f.IDs.Nonce())
@@ -134,7 +134,7 @@ func TestClientBatchIsCompressedOnce(t *testing.T) {
 func TestDelayedMessagesAreCompressed(t *testing.T) {
 	f := newBilledFixture(t, true)
 	f.Subscribe("t", "s", topics.SubscriptionConfig{})
-	sent := append(compressible(3, 4000, 100), produce.Message{Body: []byte("short")})
+	sent := append(compressible(t, 3, 4000, 100), produce.Message{Body: []byte("short")})
 	for i := range sent {
 		sent[i].Delay, sent[i].HasDelay = time.Duration(i)*time.Minute, true
 	}
@@ -145,7 +145,7 @@ func TestDelayedMessagesAreCompressed(t *testing.T) {
 
 	// One edit reads a compressed body and keeps it, and the other replaces it.
 	headers := map[string]string{"edited": "yes"}
-	sent[2].Body = compressible(1, 9000, 200)[0].Body
+	sent[2].Body = compressible(t, 1, 9000, 200)[0].Body
 	edits := f.Count(func() {
 		f.Must(f.Delay.Edit(t.Context(), "t", *result.Runs[1].Delayed, delay.Edit{Headers: &headers}))
 		f.Must(f.Delay.Edit(t.Context(), "t", *result.Runs[2].Delayed, delay.Edit{Body: &sent[2].Body}))
@@ -166,7 +166,7 @@ func TestDelayedMessagesAreCompressed(t *testing.T) {
 
 func TestPreparedMessageIsCompressed(t *testing.T) {
 	f := newBilledFixture(t, true)
-	message := compressible(1, 5000, 100)[0]
+	message := compressible(t, 1, 5000, 100)[0]
 	op, err := f.Produce.Prepare(f.Topic("t"), message)
 	f.Must(err)
 	if got, want := bodyWritesOf(f.Count(func() { f.Must(f.Meta.Apply(t.Context(), op)) })), (bodyWrites{1, 1, 0}); got != want {
@@ -180,7 +180,7 @@ func TestPreparedMessageIsCompressed(t *testing.T) {
 func TestDeduplicatedMessagesAreCompressed(t *testing.T) {
 	f := newBilledFixture(t, true)
 	f.createTopic("once", topics.Config{DedupWindow: time.Hour})
-	sent := compressible(3, 4000, 100)
+	sent := compressible(t, 3, 4000, 100)
 	for i := range sent {
 		sent[i].DedupID = fmt.Sprint("id", i)
 	}
@@ -208,7 +208,7 @@ func TestGroupsAreCompressed(t *testing.T) {
 			config := topics.Config{MinSegments: 2, Retention: topics.Retention{Age: time.Hour}}
 			withGroups(t, system.Deps{PaidRequests: true, CommitInterval: tc.interval}, config, func(f *groupFixture) {
 				// The requests with a producer have several keys, so the group stores their batches separately.
-				all := compressible(24, 1000, tc.random)
+				all := compressible(t, 24, 1000, tc.random)
 				var requests []produce.Request
 				for i := range len(all) / 2 {
 					req := produce.Request{Topic: "t", Messages: all[2*i : 2*i+2]}
@@ -235,7 +235,7 @@ func BenchmarkCompression(b *testing.B) {
 			b.Run(fmt.Sprintf("messages=%d/size=%d/random=%d/paid=%v", shape[0], shape[1], shape[2], paid), func(b *testing.B) {
 				s := testsys.New(teststore.New(b, teststore.Options{}), system.Deps{PaidRequests: paid})
 				s.CreateTopic("t", topics.Config{Retention: topics.Retention{Age: time.Hour}})
-				sent := compressible(shape[0], shape[1], shape[2])
+				sent := compressible(b, shape[0], shape[1], shape[2])
 				b.ReportAllocs()
 				for b.Loop() {
 					s.Send("t", sent...)

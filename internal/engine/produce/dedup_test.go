@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -273,7 +273,8 @@ func TestDedupAcrossRacingProcesses(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		l := &ledger{fixture: newDedupFixture(t, window), idOf: make(map[string]string)}
-		slow := fault.Options{Before: func(context.Context) { time.Sleep(rand.N(10 * time.Millisecond)) }}
+		rng := seed.Rand(t)
+		slow := fault.Options{Before: func(context.Context) { time.Sleep(time.Duration(rng.Int64N(int64(10 * time.Millisecond)))) }}
 		var wg sync.WaitGroup
 		for size := 3; size < 11; size++ {
 			plan := fault.NewPlan(slow, fault.Rule{Op: "append", Nth: size / 2, Fault: fault.FailAfter}, fault.Rule{Fault: fault.Delay})

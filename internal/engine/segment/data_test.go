@@ -3,7 +3,6 @@ package segment_test
 import (
 	"bytes"
 	"fmt"
-	"math/rand/v2"
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -11,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // The index of a cached batch is validated only when its first message is read.
@@ -176,7 +176,7 @@ func TestDataReturnsRequestedRecords(t *testing.T) {
 		for size, body := range map[string]int{"small": 100, "large": 200 << 10} {
 			t.Run(name+" "+size, func(t *testing.T) {
 				enc := batch.NewEncoder(batch.Options{Codec: codec})
-				src := rand.NewChaCha8([32]byte{3})
+				src := seed.Source(t)
 				for i := range 10 {
 					b := make([]byte, body)
 					_, _ = src.Read(b)

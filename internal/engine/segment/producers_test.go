@@ -231,7 +231,7 @@ func TestConcurrentSameSequenceIsStoredOnce(t *testing.T) {
 	f := newFixture(t)
 	logs := make([]*segment.Log, 2)
 	for i := range logs {
-		logs[i] = segment.New(segment.Deps{Meta: f.Records, Blob: f.Objects, IDs: queue.NewIDs(nil), Clock: f.Now, Producers: 1})
+		logs[i] = segment.New(segment.Deps{Meta: f.Records, Blob: f.Objects, IDs: f.IDs, Clock: f.Now, Producers: 1})
 	}
 	var all sync.WaitGroup
 	for p := range producers {

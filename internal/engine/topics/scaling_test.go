@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // failingRequests fails the puts of rebalance requests while fails is set.
@@ -33,7 +34,7 @@ func TestRebalanceRequestsKeepReportsOfThrottling(t *testing.T) {
 	store := &failingRequests{Store: memmeta.New(t)}
 	woken := 0
 	process := func() *topics.Service {
-		return topics.New(topics.Deps{Meta: store, IDs: queue.NewIDs(nil), Clock: func() time.Time { return now }, Wake: func() { woken++ }})
+		return topics.New(topics.Deps{Meta: store, IDs: seed.IDs(t), Clock: func() time.Time { return now }, Wake: func() { woken++ }})
 	}
 	a := process()
 	if _, _, err := a.Create(t.Context(), "t", topics.Config{}); err != nil {

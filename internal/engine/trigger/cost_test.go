@@ -2,7 +2,6 @@ package trigger_test
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"testing"
@@ -11,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // Single messages arrive at random times, and the handler takes 100 ms.
@@ -25,7 +25,7 @@ func TestCostAndLatencyByRate(t *testing.T) {
 			simulate(t, setup{
 				awsLatency: true, callTime: 100 * ms, topic: topics.Config{MinSegments: c.segments}, trigger: trigger.Config{BatchSize: 1, Concurrency: 20},
 			}, func(f *fixture) {
-				rng := rand.New(rand.NewPCG(1, 2))
+				rng := seed.Rand(f.t)
 				for range n {
 					f.goroutines.Go(func() { f.send(1) })
 					time.Sleep(time.Duration(rng.ExpFloat64() / c.rate * float64(sec)))

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -92,8 +93,8 @@ func simulate(t *testing.T, s setup, test func(*fixture)) {
 			stores.Must(f.goroutines.Wait(context.Background()))
 		}()
 		if s.awsLatency {
-			f.records = storetimes.NewTable(f.records, storetimes.DynamoDB(), 1000, storetimes.NewSource(1, 1))
-			f.objects = storetimes.NewBucket(f.objects, storetimes.S3Standard(), storetimes.NewSource(1, 2))
+			f.records = storetimes.NewTable(f.records, storetimes.DynamoDB(), 1000, storetimes.NewSource(seed.Value(t), 1))
+			f.objects = storetimes.NewBucket(f.objects, storetimes.S3Standard(), storetimes.NewSource(seed.Value(t), 2))
 		}
 		if s.timeLimit == 0 {
 			f.timeLimit = 15 * time.Minute

@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // tableModel tracks what readers of a topic with record.LatestPerKey may expect, based on what they have read. It knows
@@ -223,11 +224,11 @@ func (m *tableModel) compact(rng *rand.Rand) {
 // not finished. Tombstones stay for their grace period.
 func TestCleanerMatchesModel_Slow(t *testing.T) {
 	dropped := 0
-	for seed := range uint64(12) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			rng := rand.New(rand.NewPCG(seed, 13))
+	for run := range 12 {
+		t.Run(fmt.Sprint("run ", run), func(t *testing.T) {
+			rng := seed.Rand(t)
 			m := &tableModel{
-				fixture: newSeededFixture(t, byte(seed)+1), topic: "table", grace: 5 * time.Hour,
+				fixture: newFixture(t), topic: "table", grace: 5 * time.Hour,
 				log: make(map[queue.MessageID]readMessage), epochs: make(map[queue.SegmentID]queue.Epoch),
 				replaced: make(map[string]queue.Millis), owed: make(map[string]map[queue.MessageID]bool),
 			}
@@ -302,6 +303,6 @@ func TestCleanerMatchesModel_Slow(t *testing.T) {
 		})
 	}
 	if dropped < 3000 {
-		t.Errorf("the seeds dropped only %d messages, want at least 3000", dropped)
+		t.Errorf("the runs dropped only %d messages, want at least 3000", dropped)
 	}
 }

@@ -75,7 +75,7 @@ func (noFindings) Progress(*fsck.Summary) error { return nil }
 // With several segments, each ref is a part of a compressed batch.
 func TestMergingDecompressesPayloads(t *testing.T) {
 	for _, segments := range []int{1, 3} {
-		f := newSeededFixture(t, 1)
+		f := newFixture(t)
 		f.newTopic("t", topics.Config{MinSegments: segments})
 		f.sendCompressed("t", 40)
 		before := f.read("t")
@@ -89,7 +89,7 @@ func TestMergingDecompressesPayloads(t *testing.T) {
 
 // A client that compresses its batches does so to save storage too.
 func TestMergingKeepsCompressionOfClients(t *testing.T) {
-	f := newSeededFixture(t, 1)
+	f := newFixture(t)
 	f.newTopic("t", topics.Config{})
 	producer := f.NewProcess(func(d *system.Deps) { d.PaidRequests = true })
 	enc := batch.NewEncoder(batch.Options{Codec: batch.CodecZstd})
@@ -109,7 +109,7 @@ func TestMergingKeepsCompressionOfClients(t *testing.T) {
 
 func TestCleanerReadsCompressedPayloads(t *testing.T) {
 	const rounds = 5
-	f := newSeededFixture(t, 1)
+	f := newFixture(t)
 	f.newTopic("t", table(2))
 	f.sendCompressed("t", rounds)
 	f.Advance(day)
@@ -123,7 +123,7 @@ func TestCleanerReadsCompressedPayloads(t *testing.T) {
 }
 
 func TestFilesHoldCompressedPayloads(t *testing.T) {
-	f := newSeededFixture(t, 1)
+	f := newFixture(t)
 	m := f.newTopic("t", topics.Config{Files: record.FilesParquet, MinSegments: 2})
 	f.sendCompressed("t", 5)
 	want := f.readWithoutSlots("t")
@@ -134,7 +134,7 @@ func TestFilesHoldCompressedPayloads(t *testing.T) {
 
 // Raising the retention moves expiring payloads to objects.
 func TestMovedPayloadsAreDecompressed(t *testing.T) {
-	f := newSeededFixture(t, 1)
+	f := newFixture(t)
 	f.newTopic("t", topics.Config{Retention: topics.Retention{Age: day}})
 	f.sendCompressed("t", 5)
 	before := f.read("t")
@@ -149,7 +149,7 @@ func TestMovedPayloadsAreDecompressed(t *testing.T) {
 // A size limit counts the bodies as they were sent, although all of them together take less space than the limit.
 func TestSizeLimitCountsUncompressedBytes(t *testing.T) {
 	const rounds, limit = 200, 1 << 20
-	f := newSeededFixture(t, 1)
+	f := newFixture(t)
 	f.newTopic("t", topics.Config{Retention: topics.Retention{Bytes: limit}})
 	f.sendCompressed("t", rounds)
 	f.collectAll()

@@ -23,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -162,9 +163,9 @@ func (k *trackedMessage) stays(now queue.Millis) bool {
 // random. Each message is readable exactly once until its time is up, and no process finds a record missing.
 func TestPayloadsNeverExpireEarly_Slow(t *testing.T) {
 	merged := 0
-	for seed := range uint64(15) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			a := newExpiryModel(t, seed)
+	for run := range 15 {
+		t.Run(fmt.Sprint("run ", run), func(t *testing.T) {
+			a := newExpiryModel(t)
 			for range 80 {
 				a.step()
 				a.Records.Sweep(a.Millis().Add(storeLead))
@@ -180,8 +181,8 @@ func TestPayloadsNeverExpireEarly_Slow(t *testing.T) {
 	}
 }
 
-func newExpiryModel(t *testing.T, seed uint64) *expiryModel {
-	a := &expiryModel{fixture: newFixture(t), rng: rand.New(rand.NewPCG(seed, 13)), ages: map[string]time.Duration{"a": 0, "dead": 0}}
+func newExpiryModel(t *testing.T) *expiryModel {
+	a := &expiryModel{fixture: newFixture(t), rng: seed.Rand(t), ages: map[string]time.Duration{"a": 0, "dead": 0}}
 	for i := range 3 {
 		skew := time.Duration(i) * queue.ClockSlack / 2
 		clock := func() time.Time { return a.Now().Add(skew) }

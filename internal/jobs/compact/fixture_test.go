@@ -39,11 +39,8 @@ type fixture struct {
 	paidRequests bool
 }
 
-func newFixture(t *testing.T) *fixture { return newSeededFixture(t, 0) }
-
-// newSeededFixture returns a fixture whose IDs are reproducible, unless seed is 0.
-func newSeededFixture(t *testing.T, seed byte) *fixture {
-	stores := teststore.New(t, teststore.Options{Tick: true, Stream: seed})
+func newFixture(t *testing.T) *fixture {
+	stores := teststore.New(t, teststore.Options{Tick: true})
 	deps := system.Deps{Meta: stores.Records, Blob: blobtest.Checked(t, stores.Objects), PayloadTTL: true}
 	return &fixture{System: testsys.New(stores, deps), targetBytes: 60_000}
 }
@@ -85,10 +82,10 @@ func (f *fixture) tunedCompactor(m meta.Store, b blob.Store, tuning compact.Tuni
 
 // fill sends requests of all sizes, with keys, headers and TTLs. Some are stored inline, and some in one object for
 // several segments. Each request advances the clock a little.
-func (f *fixture) fill(topic string, calls, seed int) {
+func (f *fixture) fill(topic string, calls, first int) {
 	f.T.Helper()
 	for i := range calls {
-		n := i + seed
+		n := i + first
 		var msgs []produce.Message
 		for j := range n%4 + 1 {
 			msg := produce.Message{Key: fmt.Appendf(nil, "k%d", (n+j)%16), Body: fmt.Appendf(nil, "%s %d/%d", topic, n, j)}

@@ -21,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
@@ -210,8 +211,8 @@ func TestMergeSpeedsUpColdReads(t *testing.T) {
 			f.rollAll("one")
 			cold := func() (int64, time.Duration) {
 				m := meter.New()
-				table := storetimes.NewTable(f.Records, storetimes.DynamoDB(), 1000, storetimes.NewSource(1, 1))
-				bucket := storetimes.NewBucket(f.Objects, storetimes.S3Standard(), storetimes.NewSource(1, 2))
+				table := storetimes.NewTable(f.Records, storetimes.DynamoDB(), 1000, storetimes.NewSource(seed.Value(t), 1))
+				bucket := storetimes.NewBucket(f.Objects, storetimes.S3Standard(), storetimes.NewSource(seed.Value(t), 2))
 				sys := f.NewProcess(func(d *system.Deps) { d.Meta, d.Blob = table, bucket }, withMeter(m))
 				begin := time.Now()
 				if got := len(f.readWith(sys, "one")); got != pages*queue.RollRefs*n {

@@ -125,7 +125,7 @@ func TestDeletedTopicIsRemovedAfterGracePeriod(t *testing.T) {
 // of the topic is left, and nothing else is lost.
 func TestRemovalSurvivesFaults_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		f := newSeededFixture(t, 1) // the number of store calls depends on the order of the segment IDs
+		f := newFixture(t)
 		f.createFullTopic("one", "beside")
 		m, err := f.Topics.Open(t.Context(), "one")
 		f.Must(err)

@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // stress runs readers that must not notice the compactor. Time passes a few thousand times faster than usual, so page
@@ -25,6 +26,7 @@ import (
 type stress struct {
 	*fixture
 	topic string
+	rng   *rand.Rand
 	// lasts is the duration of the test by the fixture's clock, unless something fails. grace is the compactor's grace
 	// period.
 	lasts, grace time.Duration
@@ -73,7 +75,7 @@ func (s *stress) run() {
 			if err != nil {
 				s.failed("read", err)
 			}
-			if from = got.Next; len(got.Deliveries) == 0 || rand.IntN(4) == 0 {
+			if from = got.Next; len(got.Deliveries) == 0 || s.rng.IntN(4) == 0 {
 				from = 0
 			}
 			s.reads.Add(1)
@@ -105,7 +107,7 @@ func (s *stress) claim(from *consume.Service, sub string, byReference bool) {
 		return
 	}
 	s.claims.Add(1)
-	wait := time.Duration(rand.IntN(int(queue.PresignTTL/time.Minute)-1)) * time.Minute
+	wait := time.Duration(s.rng.IntN(int(queue.PresignTTL/time.Minute)-1)) * time.Minute
 	for end := int64(s.Millis()) + wait.Milliseconds(); int64(s.Millis()) < end; {
 		time.Sleep(time.Millisecond)
 	}
@@ -126,7 +128,7 @@ func TestStressFailsWithoutGracePeriod(t *testing.T) {
 	for range 12 {
 		f := newFixture(t)
 		f.CreateTopic("one", withRetention(topics.Retention{}))
-		s := &stress{fixture: f, topic: "one", lasts: 3 * time.Hour, grace: time.Second}
+		s := &stress{fixture: f, topic: "one", rng: seed.Rand(t), lasts: 3 * time.Hour, grace: time.Second}
 		if s.run(); s.errors.Load() > 0 {
 			return
 		}
@@ -140,7 +142,7 @@ func TestStress_Slow(t *testing.T) {
 		t.Run(fmt.Sprint("retention ", age), func(t *testing.T) {
 			f := newFixture(t)
 			f.CreateTopic("one", withRetention(topics.Retention{Age: age}))
-			s := &stress{fixture: f, topic: "one", lasts: 150 * time.Minute, grace: queue.GracePeriod}
+			s := &stress{fixture: f, topic: "one", rng: seed.Rand(t), lasts: 150 * time.Minute, grace: queue.GracePeriod}
 			s.run()
 			t.Logf("%d reads, %d claims, %d downloads, %d errors", s.reads.Load(), s.claims.Load(), s.downloads.Load(), s.errors.Load())
 			if first := s.first.Load(); first != nil {
@@ -214,16 +216,16 @@ func TestConcurrentCompactionLosesNothing(t *testing.T) {
 	f.Audit()
 }
 
-// Each seed mixes requests of all sizes, delayed messages that are edited, cancelled or expire, dead letters, acks,
+// Each run mixes requests of all sizes, delayed messages that are edited, cancelled or expire, dead letters, acks,
 // compactions and passing time. Nothing is lost, and in the end nothing is left over.
 func TestRandomWorkloadLosesNothing_Slow(t *testing.T) {
-	for seed := range uint64(12) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { runRandomWorkload(t, rand.New(rand.NewPCG(seed, 1))) })
+	for run := range 12 {
+		t.Run(fmt.Sprint("run ", run), runRandomWorkload)
 	}
 }
 
-func runRandomWorkload(t *testing.T, rng *rand.Rand) {
-	f := newSeededFixture(t, byte(rng.Uint32()))
+func runRandomWorkload(t *testing.T) {
+	f, rng := newFixture(t), seed.Rand(t)
 	f.targetBytes = 10_000
 	f.CreateTopic("one", topics.Config{MinSegments: 3})
 	f.CreateTopic("late", topics.Config{MinSegments: 2, DefaultDelay: time.Minute, MaxDelay: time.Hour})
@@ -248,7 +250,7 @@ func runRandomWorkload(t *testing.T, rng *rand.Rand) {
 	report := compact.Report{}
 	defer func() {
 		if report.Refs == 0 {
-			t.Errorf("the seed merges nothing: %+v", report)
+			t.Errorf("the run merged nothing: %+v", report)
 		}
 	}()
 	for step := range 70 {

@@ -193,7 +193,7 @@ func TestSweepKeepsCopiedObjects(t *testing.T) {
 	f.Must(f.Objects.Create(t.Context(), blob.PrefixBatches, []byte("orphan")))
 	f.Advance(30 * 24 * time.Hour)
 
-	copied := memblob.New(t, f.Now, memblob.Options{})
+	copied := memblob.New(t, f.Now, memblob.Options{IDs: f.IDs})
 	page, err := f.Objects.List(t.Context(), "", "", queue.MaxPageSize)
 	f.Must(err)
 	for _, info := range page.Objects {

@@ -29,6 +29,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -81,8 +82,8 @@ func (s *corruptingStore) Get(ctx context.Context, key string, span blob.Span, d
 
 // drivers open the stores of each driver.
 var drivers = map[string]func(t *testing.T, clock queue.Clock) (scannable, blob.Store){
-	"memory": func(_ *testing.T, clock queue.Clock) (scannable, blob.Store) {
-		return memmeta.New(nil), memblob.New(nil, clock, memblob.Options{})
+	"memory": func(t *testing.T, clock queue.Clock) (scannable, blob.Store) {
+		return memmeta.New(nil), memblob.New(nil, clock, memblob.Options{IDs: seed.IDs(t)})
 	},
 	"folder": func(t *testing.T, clock queue.Clock) (scannable, blob.Store) {
 		return teststore.OpenEmbedded(t, clock)
@@ -104,7 +105,7 @@ var drivers = map[string]func(t *testing.T, clock queue.Clock) (scannable, blob.
 		if err != nil {
 			t.Fatal(err)
 		}
-		return &dynamoStore{stores.Meta, table}, memblob.New(nil, clock, memblob.Options{})
+		return &dynamoStore{stores.Meta, table}, memblob.New(nil, clock, memblob.Options{IDs: seed.IDs(t)})
 	},
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -21,12 +20,13 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // sendBatch appends nine messages in one object, and returns its key and the ID of the first one.
 func (f *fixture) sendBatch(bodyBytes int) (string, queue.MessageID) {
 	f.T.Helper()
-	req, random := produce.Request{Topic: "orders"}, rand.NewChaCha8([32]byte{})
+	req, random := produce.Request{Topic: "orders"}, seed.Source(f.t)
 	for range 9 {
 		body := make([]byte, bodyBytes)
 		_, _ = random.Read(body)

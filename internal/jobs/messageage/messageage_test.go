@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -224,7 +225,7 @@ func TestFailedReadKeepsLastKnownState(t *testing.T) {
 	f.produce("b", 0)
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		waiting := messageage.New(messageage.Deps{
-			Topics:   topics.New(topics.Deps{Meta: fault.Meta(f.Records, plan), IDs: queue.NewIDs(nil), Clock: f.Now}),
+			Topics:   topics.New(topics.Deps{Meta: fault.Meta(f.Records, plan), IDs: f.IDs, Clock: f.Now}),
 			Backlogs: f.Consume, Clock: f.Now, Meta: fault.Meta(f.Records, plan),
 		})
 		got, err := waiting.Measure(t.Context())
@@ -247,7 +248,7 @@ func TestMarkerIsWrittenOnceAMinute(t *testing.T) {
 	clock := func() time.Time { return now }
 	m := meter.New()
 	inner := m.Meta(memmeta.New(t))
-	s := meta.Observe(inner, messageage.ActivityListener(inner, queue.NewIDs(nil), clock))
+	s := meta.Observe(inner, messageage.ActivityListener(inner, seed.IDs(t), clock))
 	head := &record.Head{Segment: "0123456789abcdef", Range: queue.Ring()}
 	if _, err := s.Apply(t.Context(), meta.Put{Record: head, Version: 1}); err != nil {
 		t.Fatal(err)

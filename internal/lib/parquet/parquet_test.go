@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"reflect"
 	"runtime"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 func write(t testing.TB, rows []queue.Row) []byte {
@@ -105,7 +105,7 @@ func TestSeek(t *testing.T) {
 // groups, not for the whole file.
 func TestLargeFilesTakeLittleMemory_Slow(t *testing.T) {
 	const size, count = 1 << 20, 256
-	random := rand.NewChaCha8([32]byte{})
+	random := seed.Source(t)
 	body := make([]byte, size)
 	var file bytes.Buffer
 	file.Grow(size*count + size)
@@ -166,7 +166,7 @@ func TestNonParquetInputIsCorrupt(t *testing.T) {
 // A damaged file yields rows or an error, never a panic.
 func TestDamagedFiles_Slow(t *testing.T) {
 	file := write(t, []queue.Row{{Segment: "s", Key: []byte("k"), Body: []byte("body"), Size: 4, Headers: map[string]string{"a": "b"}}})
-	random := rand.New(rand.NewPCG(1, 2))
+	random := seed.Rand(t)
 	for range 2000 {
 		damaged := bytes.Clone(file)
 		for range 1 + random.IntN(3) {
