@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"testing"
 )
 
@@ -32,6 +33,16 @@ func TestModule(t *testing.T) {
 			}
 		})
 	}
+	quick := LoadQuickTests(src, slowPackages(t, fsys))
+	for name, rule := range map[string]func(*QuickTests) []Problem{"real time": RealTime, "randomness": Randomness} {
+		t.Run(name, func(t *testing.T) {
+			for _, tests := range quick {
+				for _, p := range rule(tests) {
+					t.Error(p)
+				}
+			}
+		})
+	}
 	tracked := trackedFiles(t, root)
 	for name, rule := range map[string]func(fs.FS, []string) ([]Problem, error){
 		"home paths": HomePaths,
@@ -47,6 +58,19 @@ func TestModule(t *testing.T) {
 			}
 		})
 	}
+}
+
+func slowPackages(t *testing.T, fsys fs.FS) *regexp.Regexp {
+	t.Helper()
+	makefile, err := fs.ReadFile(fsys, "Makefile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	slow, err := SlowPackages(string(makefile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slow
 }
 
 // moduleRoot is the folder above this package that holds go.mod.

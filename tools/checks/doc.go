@@ -4,11 +4,14 @@
 //   - no package has a generic name (util, common, types, helpers);
 //   - no package variable is mutated (read-only tables are allowed);
 //   - no tracked text file contains a machine-specific directory;
-//   - every link between Markdown files leads to a file, and to a heading if it names one.
+//   - every link between Markdown files leads to a file, and to a heading if it names one;
+//   - the tests of `make test` do not depend on real time, and take their randomness from the run's seed.
 //
 // Declare an exception in place, with its reason:
 //
-//	//checks:state REASON   above the declaration of a variable that may change
+//	//checks:state REASON      above the declaration of a variable that may change
+//	//checks:realtime REASON   above a use of real time that cannot fail the test, or in its function's doc comment
+//	//checks:random REASON     the same for randomness that must not come from the seed
 //
 // Each rule is a function from files to problems, so that it is itself tested on small trees.
 package checks
