@@ -12,31 +12,26 @@ OUT   := out
 
 # Extra flags for every `go test` below: make test TESTFLAGS='-run TestHead -v'
 TESTFLAGS ?=
-# The seed of property tests and fault schedules. It is fixed, so that a failure comes from a change and not from chance.
+# The seed of fixtures, property tests and fault schedules. It is fixed, so that a failure comes from a change and not from chance.
 SEED ?= 1
-test test-all test-postgres race race-all: export RAPID_SEED ?= $(SEED)
-test test-all test-postgres race race-all: export SPILLWAY_SEED ?= $(SEED)
+seeded := test test-slow test-drivers test-postgres smoke-postgres race race-all
+$(seeded): export RAPID_SEED ?= $(SEED)
+$(seeded): export SPILLWAY_SEED ?= $(SEED)
 
-# The packages of `make test-all`, and those that need Node.js (`make test-infra`). `make test` runs all others.
+# A marker in its name says where a test runs (docs/internals/testing.md).
+SLOW := _Slow$$
+SMOKE := _Smoke$$
+# The packages in which every test is slow, and those that need Node.js. `make test` runs all others; tools/checks reads these lines.
 SLOW_PACKAGES := /tests/(sim|compat|crash|perf)(/|$$)|/cmd/spillway-sim$$|/aws/cost$$|/docs$$|/(dynamometa|s3blob)$$
 NODE_PACKAGES := /infra(/|$$)
-# A test in any other package belongs to `make test-all` if its name ends in _Slow. So do the longest scripts of the
-# command line.
-SLOW_TESTS := _Slow$$|^TestScripts$$/^(transfer|cost|exec|messages|signals|outage|order|import_resume)$$
-# How many packages `make test` runs at once: twice the cores, because many tests wait for servers and timers.
+# The packages of `make race`: those whose goroutines share state in a server or a client.
+CONCURRENT_PACKAGES := /internal/(server|system|jobs|transport/(rest|sqsapi)|lib/(keylock|notify|tasks))$$|/pkg/client(/internal/direct)?$$
+CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/engine/(produce|consume|segment|topics|trigger)$$|/(boltmeta|fileblob|lease|meter)$$
+# The packages that `make race-all` leaves out, because the race detector would find nothing: they use one goroutine,
+# measure simulated time, or run programs that are built without it.
+NEVER_RACE := /tests/(compat|perf/flood|perf/latency|crash/soak)$$|/(cost|lineage)$$|/tools/|/docs$$
+# How many packages, and parallel tests of a package, run at once: twice the cores, because many tests wait for disks and processes.
 TEST_PARALLEL ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
-# Packages in which the race detector would find nothing: they use one goroutine, measure simulated time, or run
-# programs that are built without it.
-NEVER_RACE := /tests/(compat|perf/flood|perf/latency|system/management|system/streams|crash/soak)$$|/(cost|lineage)$$|/tools/|/docs$$
-# Packages that `make race` leaves to `make race-all`, because they take long and seldom run goroutines in parallel.
-RACELESS := $(NEVER_RACE)|/tests/(sim|perf/growth|system/limits|support/sqsload)$$|/(parquet|spillway-sim)$$
-# Tests that it leaves out because they only repeat, many times over, the code paths that their neighbours run under the detector.
-RACELESS_TESTS := (AtEachFault|FaultAtEveryStep|Survives?(Each)?Faults?)(_Slow)?$$|^TestScripts$$/^(transfer|cost)$$
-RACELESS_TESTS := $(RACELESS_TESTS)|^Test(CleanerMatchesModel|ErrorsReportWhetherAnythingChanged|DamageIsFoundInEveryDriver|FaultsWithLeaves)_Slow$$
-RACELESS_TESTS := $(RACELESS_TESTS)|^Test(PayloadsNeverExpireEarly|RetryFindsCommitFarBack|KilledImportResumes|ConformanceStrict)_Slow$$
-RACELESS_TESTS := $(RACELESS_TESTS)|^Test(MalformedBodiesAreRejected|InvalidNamesInPathsAreRejected|DeduplicationWhenTheRetryFailsToo)_Slow$$
-RACELESS_TESTS := $(RACELESS_TESTS)|^Test(StartStaysSmallOverALongHistory|StoreCallsDoNotGrowWithTheArchive|BytesAreCopiedAtMostTwice)_Slow$$
-RACELESS_TESTS := $(RACELESS_TESTS)|^Test(RandomWorkloadLosesNothing|DamagedFiles)_Slow$$|^Test(PartsUnderFaults|ResponsesFitLambdaLimit)$$
 
 # The duration of each fuzz target, the kills of `make kill`, and the duration and kills of `make soak`.
 FUZZTIME ?= 20s
@@ -79,14 +74,24 @@ export JSII_SILENCE_WARNING_END_OF_LIFE_NODE_VERSION ?= 20
 
 version = $$(git describe --always --dirty --tags 2>/dev/null || echo devel)
 settings = $(if $(ARCH),-c arch=$(ARCH)) -c version=$(version) $(CONTEXT)
-quick_packages = $$(go list ./... | grep -vE '$(NODE_PACKAGES)|$(SLOW_PACKAGES)')
-slow_packages = $$(go list ./... | grep -E '$(SLOW_PACKAGES)')
+# `make check` runs vet, which would double the time of a first `make test`.
+go_test = go test -vet=off -toolexec '"$(CURDIR)/tools/toolexec"'
+# Some tests build the server. -exec turns cgo off for them, so that they reuse the build of .ci/run.
+go_test_race = CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(go_test) -race -exec 'env CGO_ENABLED=0'
+# -find keeps go from downloading the dependencies of packages that a target leaves out.
+list_tested = go list -find -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...
+quick_packages = $$($(list_tested) | grep -vE '$(NODE_PACKAGES)|$(SLOW_PACKAGES)')
+slow_packages = $$($(list_tested) | grep -E '$(SLOW_PACKAGES)')
 # Naming only these packages saves linking the test binaries of all the others a second time.
-packages_with_slow_tests = $$(grep -lE '^func Test(.*_Slow|Scripts)\(' $$(go list -f '{{range .TestGoFiles}}{{$$.Dir}}/{{.}} {{end}}{{range .XTestGoFiles}}{{$$.Dir}}/{{.}} {{end}}' $(quick_packages)) | xargs -n 1 dirname | sort -u)
+packages_with_slow_tests = $$(grep -lE '^func Test.*_Slow\(' $$(go list -find -f '{{range .TestGoFiles}}{{$$.Dir}}/{{.}} {{end}}{{range .XTestGoFiles}}{{$$.Dir}}/{{.}} {{end}}' $(quick_packages)) | xargs -n 1 dirname | sort -u)
 # The test files with the build tag postgres. Naming their tests keeps the other tests of their packages from running again.
 postgres_files = $$(grep -rlx --include='*_test.go' '//go:build postgres' cmd docs internal pkg tests)
 postgres_packages = $$(dirname $(postgres_files) | sort -u | sed 's|^|./|')
+postgres_smoke_packages = $$(dirname $$(grep -lE '^func Test.*_Smoke\(' $(postgres_files)) | sort -u | sed 's|^|./|')
 postgres_tests = ^($$(sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t .*/\1/p' $(postgres_files) | paste -sd '|'))$$
+with_emulator = $(if $(AWS_ENDPOINT_URL),,tools/ministack with)
+# With fewer garbage collections the linter takes less time. The limit keeps it within the memory of a small machine.
+lint = GOGC=400 GOMEMLIMIT=5GiB $(TOOLS)/golangci-lint run
 # Hidden folders, testdata and installed packages are not ours to format.
 go_files = find . \( -name '.?*' -o -name testdata -o -name node_modules -o -name cdk.out \) -prune -o -name '*.go' -print
 
@@ -103,14 +108,11 @@ build: ## compile everything; the programs go to bin/
 
 .PHONY: test
 test: ## run the unit and system tests
-	@go test -p $(TEST_PARALLEL) -skip '$(SLOW_TESTS)' $(TESTFLAGS) $(quick_packages)
+	@echo "testing with SEED=$(SPILLWAY_SEED)"
+	@$(go_test) -p $(TEST_PARALLEL) -parallel $(TEST_PARALLEL) -skip '$(SLOW)' $(TESTFLAGS) $(quick_packages)
 
 .PHONY: test-all
-test-all: test ## also run the simulator, the crash, compatibility and performance suites, and the slow tests
-	@status=0; \
-	go test $(TESTFLAGS) $(slow_packages) || status=$$?; \
-	go test -run '$(SLOW_TESTS)' $(TESTFLAGS) $(packages_with_slow_tests) || status=$$?; \
-	exit $$status
+test-all: test test-slow ## also run the simulator, the crash, compatibility and performance suites, and the slow tests
 
 .PHONY: check
 check: vet fmt-check lint lint-workflows tidy-check generate-check ## run all static checks
@@ -134,15 +136,34 @@ clean: ## remove build output, but keep the installed tools
 
 ##@ Single checks
 
+.PHONY: test-slow
+test-slow: ## run the tests that test-all adds to test
+	@status=0; \
+	$(go_test) -timeout 30m $(TESTFLAGS) $(slow_packages) || status=$$?; \
+	$(go_test) -timeout 30m -run '$(SLOW)' $(TESTFLAGS) $(packages_with_slow_tests) || status=$$?; \
+	exit $$status
+
+.PHONY: test-drivers
+test-drivers: ## run the conformance suites of the DynamoDB and S3 drivers against stand-ins
+	@$(go_test) -skip '$(SLOW)' $(TESTFLAGS) ./internal/store/meta/dynamometa ./internal/store/blob/s3blob
+
+.PHONY: sim-fixed
+sim-fixed: ## run every workload of the simulator on fixed seeds, and find the planted faults
+	@$(go_test) -skip '$(SLOW)' $(TESTFLAGS) ./tests/sim
+
+.PHONY: kill-short
+kill-short: ## run the kill loop with five kills
+	@$(MAKE) kill SPILLWAY_KILLS=5
+
 .PHONY: race
-race: ## run the tests of test-all under the race detector, except RACELESS and RACELESS_TESTS
-	@CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 go test -race -skip '$(RACELESS_TESTS)' $(TESTFLAGS) $$(go list ./... | grep -vE '$(NODE_PACKAGES)|$(RACELESS)')
+race: ## run the quick tests of the concurrent packages under the race detector
+	@$(go_test_race) -timeout 20m -skip '$(SLOW)' $(TESTFLAGS) $$($(list_tested) | grep -E '$(CONCURRENT_PACKAGES)')
 
 .PHONY: compat
-compat: tools-oasdiff need-node ## check the APIs, SDKs, command line, settings and metrics against their baselines
-	@tools/clients
-	@go test -tags clients -count=1 $(TESTFLAGS) -skip 'TestStored|TestServe' ./tests/compat
-	@go test -count=1 $(TESTFLAGS) -run TestCompatible ./cmd/spillway/internal/cli
+compat: tools-oasdiff need-node ## check the APIs, SDKs, command line, settings, metrics and stored data against their baselines
+	@tools/clients compat
+	@go test -tags clients -count=1 $(TESTFLAGS) ./tests/compat
+	@go test -count=1 $(TESTFLAGS) -run '^TestCompatible' ./cmd/spillway/internal/cli
 	@tests/compat/openapi
 
 .PHONY: vet
@@ -158,8 +179,8 @@ vet: ## run go vet
 
 .PHONY: lint
 lint: tools-lint ## run golangci-lint
-	@$(TOOLS)/golangci-lint run ./...
-	@cd bench && $(TOOLS)/golangci-lint run --config ../.golangci.yml ./...
+	@$(lint) ./...
+	@cd bench && $(lint) --config ../.golangci.yml ./...
 
 .PHONY: lint-workflows
 lint-workflows: tools-actionlint ## check the GitHub workflows with actionlint
@@ -197,11 +218,28 @@ tools: ## install the pinned linters into .tools/bin
 
 ##@ Tests against other software (installed on first use; most need Node.js or Python)
 
+.PHONY: smoke-aws
+smoke-aws: need-node ## run one short scenario on a deployment in the emulator
+	@$(with_emulator) go test -tags localstack -count=1 -run '$(SMOKE)' $(TESTFLAGS) ./localstack-tests
+
+.PHONY: smoke-postgres
+smoke-postgres: ## run the conformance suites and one failover on PostgreSQL
+	@tools/servers postgresql
+	@go test -tags postgres -count=1 -p 1 -run '$(SMOKE)' $(TESTFLAGS) $(postgres_smoke_packages)
+
+.PHONY: smoke-sdks
+smoke-sdks: need-node ## lint and type-check the SDKs, and run their basic scenarios against a server
+	@tools/clients smoke
+	@go test -tags clients -count=1 -run '$(SMOKE)' $(TESTFLAGS) ./tests/external/clients
+
+.PHONY: smoke-console
+smoke-console: console-check ## lint and type-check the web console, and run one scenario in Chromium
+	@go test -tags browser -count=1 -run '$(SMOKE)' $(TESTFLAGS) ./tests/external/console
+
 .PHONY: test-aws
 test-aws: need-node ## deploy to an AWS emulator and test from outside (AWS_ENDPOINT_URL, or tools/ministack starts one)
 	@echo "deploying to an emulator of AWS, and testing it there: 6 to 15 minutes"
-	@run=(); if [ -z "$${AWS_ENDPOINT_URL:-}" ]; then run=(tools/ministack with); fi; \
-	"$${run[@]}" go test -tags localstack -count=1 -timeout 30m -v $(TESTFLAGS) ./localstack-tests/...
+	@$(with_emulator) go test -tags localstack -count=1 -timeout 30m -v $(TESTFLAGS) ./localstack-tests/...
 
 .PHONY: test-infra
 test-infra: need-node ## test the CDK app
@@ -213,10 +251,7 @@ test-postgres: ## test on real PostgreSQL, PgBouncer and S3-compatible servers, 
 	@go test -tags postgres -count=1 -p $(TEST_PARALLEL) -timeout 20m -run "$(postgres_tests)" $(TESTFLAGS) $(postgres_packages)
 
 .PHONY: test-console
-test-console: need-node ## lint and type-check the web console, and test it in Chromium
-	@tools/console check >&2
-	@tools/chromium
-	@cd tests/external/console && npm run --silent check >&2
+test-console: console-check ## lint and type-check the web console, and test it in Chromium
 	@go test -tags browser -count=1 -timeout 15m $(TESTFLAGS) ./tests/external/console
 
 .PHONY: test-s3
@@ -238,7 +273,7 @@ test-clients: need-node ## run the SDKs, SQS clients and clients generated from 
 .PHONY: test-sqs-more
 test-sqs-more: need-node ## run Spring Cloud AWS and kombu's own tests against a server (needs Java and Maven)
 	@tools/clients more
-	@go test -tags clients,moreclients -count=1 -run TestMore $(TESTFLAGS) ./tests/external/clients
+	@go test -tags clients,moreclients -count=1 -run '^TestMore' $(TESTFLAGS) ./tests/external/clients
 
 .PHONY: test-duckdb
 test-duckdb: need-node ## read a topic's Parquet files with DuckDB
@@ -260,13 +295,13 @@ test-bench: need-node ## test the bench module, with a short run of Spillway, it
 ##@ Long runs and benchmarks
 
 .PHONY: race-all
-race-all: ## run the race detector also on the simulator and the exhaustive tests
-	@CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 go test -race -timeout 2h $(TESTFLAGS) $$(go list ./... | grep -vE '$(NODE_PACKAGES)|$(NEVER_RACE)')
+race-all: ## run the tests of test-all under the race detector
+	@$(go_test_race) -timeout 2h $(TESTFLAGS) $$($(list_tested) | grep -vE '$(NODE_PACKAGES)|$(NEVER_RACE)')
 
 .PHONY: sim
 sim: ## run every workload of the simulator on fresh seeds (SIM_SEEDS, SIM_FIRST); a failure prints its seed
 	@SPILLWAY_SIM_SEEDS=$(SIM_SEEDS) SPILLWAY_HISTORY_SEEDS=$(SIM_SEEDS) SPILLWAY_SIM_SEED=$(SIM_FIRST) \
-		go test -count=1 -timeout 24h $(TESTFLAGS) -run 'Test(Seeds|Histories|Streams|Redrives|Floods|Triggers)$$' ./tests/sim
+		go test -count=1 -timeout 24h $(TESTFLAGS) -run '^TestSeeds' ./tests/sim
 
 .PHONY: sim-compare
 sim-compare: ## check that a refactoring reproduces the simulator's histories of a commit (BASE)
@@ -278,11 +313,11 @@ mutations: ## find each planted fault with the simulator, print the run and rule
 
 .PHONY: model
 model: ## check random sequences of management operations against a model (MODEL_RUNS, MODEL_SEED)
-	@RAPID_CHECKS=$(MODEL_RUNS) RAPID_SEED=$(MODEL_SEED) go test -count=1 -timeout 24h $(TESTFLAGS) ./tests/system/management
+	@RAPID_CHECKS=$(MODEL_RUNS) RAPID_SEED=$(MODEL_SEED) go test -count=1 -timeout 24h -run '^TestManagementModel' $(TESTFLAGS) ./tests/system/engine
 
 .PHONY: kill
 kill: ## kill -9 a server under load and check that nothing is lost (SPILLWAY_KILLS)
-	@SPILLWAY_KILLS=$(SPILLWAY_KILLS) go test -count=1 -timeout $(or $(KILL_TIMEOUT),15m) -run '^TestKill(Loop|Mix)$$' $(TESTFLAGS) ./tests/crash/kill
+	@SPILLWAY_KILLS=$(SPILLWAY_KILLS) go test -count=1 -timeout $(or $(KILL_TIMEOUT),15m) -run '^TestKill' $(TESTFLAGS) ./tests/crash/kill
 
 .PHONY: failover
 failover: ## kill and freeze servers and fail their PostgreSQL over, and check that nothing is lost (FAILOVERS)
@@ -388,6 +423,12 @@ release: need-node ## build the binaries and the archive for `spillway deploy` i
 bench-build:
 	@go build -o $(BIN)/ ./cmd/spillway
 	@cd bench && go build -o ../$(BIN)/bench .
+
+.PHONY: console-check
+console-check: need-node
+	@tools/console check >&2
+	@tools/chromium
+	@cd tests/external/console && npm run --silent check >&2
 
 .PHONY: need-node
 need-node:

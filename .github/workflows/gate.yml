@@ -1,17 +1,44 @@
-# .ci/run: test, test-all, the static checks, the race detector, the clients, PostgreSQL and the AWS emulator.
+# Runs the steps of .ci/run, or of `.ci/run --full`, as parallel jobs.
 name: Gate
 
 on:
   workflow_call:
+    inputs:
+      full:
+        type: boolean
+        default: false
   workflow_dispatch:
+    inputs:
+      full:
+        description: Run every check and every suite
+        type: boolean
+        default: false
 
 permissions:
   contents: read
 
 jobs:
-  gate:
+  plan:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 5
+    outputs:
+      steps: ${{ steps.list.outputs.steps }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        run: echo "steps=$(.ci/run ${{ inputs.full && '--full' || '' }} --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  step:
+    name: ${{ matrix.step }}
+    needs: plan
+    runs-on: ubuntu-24.04
+    timeout-minutes: ${{ inputs.full && 120 || 30 }}
+    strategy:
+      fail-fast: false
+      matrix:
+        step: ${{ fromJSON(needs.plan.outputs.steps) }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -25,11 +52,11 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.12"
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.step }}
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: test-output
+          name: output-of-${{ matrix.step }}
           path: |
             out/ci
             out/histories

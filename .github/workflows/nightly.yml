@@ -1,4 +1,4 @@
-# The whole gate, and the long runs on fresh seeds. A failure prints the seed that reproduces it.
+# The steps of `.ci/run --full`, and the long runs on fresh seeds. A failure prints the seed that reproduces it.
 name: Nightly
 
 on:
@@ -12,6 +12,8 @@ permissions:
 jobs:
   gate:
     uses: ./.github/workflows/gate.yml
+    with:
+      full: true
 
   long:
     name: make ${{ matrix.target }}
@@ -21,7 +23,6 @@ jobs:
       fail-fast: false
       matrix:
         target:
-          - race-all
           - sim SIM_SEEDS=300
           - model
           - kill SPILLWAY_KILLS=200 KILL_TIMEOUT=2h

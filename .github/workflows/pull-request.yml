@@ -1,4 +1,4 @@
-# The quick checks, for every pull request and every push to main. nightly.yml runs the rest.
+# The gate, for every pull request and every push to main. nightly.yml runs the rest.
 name: Pull request
 
 on:
@@ -14,24 +14,5 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  make:
-    name: make ${{ matrix.target }}
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    strategy:
-      fail-fast: false
-      matrix:
-        target: [check, test, race, compat]
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: actions/setup-go@v6
-        with:
-          go-version: "1.26"
-      # The SDKs have baselines too.
-      - uses: actions/setup-node@v5
-        if: matrix.target == 'compat'
-        with:
-          node-version: 22
-      - run: make ${{ matrix.target }}
+  gate:
+    uses: ./.github/workflows/gate.yml

@@ -11,6 +11,8 @@ permissions:
 jobs:
   gate:
     uses: ./.github/workflows/gate.yml
+    with:
+      full: true
 
   binaries:
     needs: gate
