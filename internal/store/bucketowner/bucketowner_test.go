@@ -87,7 +87,7 @@ func (f *fixture) restored(m *memmeta.Store) *memmeta.Store {
 	f.T.Helper()
 	out := memmeta.New(f.T)
 	for _, item := range m.All() {
-		f.Must(out.Apply(f.T.Context(), meta.Put{Record: item.Record, Version: meta.NewVersion(queue.NewIDs(nil))}))
+		f.Must(out.Apply(f.T.Context(), meta.Put{Record: item.Record, Version: meta.NewVersion(f.IDs)}))
 	}
 	return out
 }
@@ -157,7 +157,7 @@ func TestEachKindOfEvidenceProvesOwnership(t *testing.T) {
 		"garbage": func(f *fixture, m meta.Store, b blob.Store) {
 			put(f, b, blob.PrefixBatches+"x")
 			run := record.Run{Object: blob.PrefixBatches + "x", Count: 1, Total: 1}
-			f.Must(m.Apply(f.T.Context(), record.PutGarbage(f.Millis(), queue.NewIDs(nil), run)))
+			f.Must(m.Apply(f.T.Context(), record.PutGarbage(f.Millis(), f.IDs, run)))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

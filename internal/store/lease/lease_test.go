@@ -13,11 +13,12 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 const ttl = time.Minute
 
-func keeper(s meta.Store) *lease.Keeper { return lease.New(s, queue.NewIDs(nil), time.Now) }
+func keeper(t *testing.T, s meta.Store) *lease.Keeper { return lease.New(s, seed.IDs(t), time.Now) }
 
 func putName(name string) meta.Op {
 	return meta.Put{Record: &record.Name{Name: name}, If: meta.Absent(), Version: 1}
@@ -28,7 +29,7 @@ func putName(name string) meta.Op {
 func TestTakeOverNeedsAFullTTLAndFences(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memmeta.New(t)
-		old, err := keeper(store).Acquire(t.Context(), "x", ttl)
+		old, err := keeper(t, store).Acquire(t.Context(), "x", ttl)
 		if err != nil || old.Epoch() != 1 || !old.Valid() {
 			t.Fatalf("got %+v, %v; want a valid lease of epoch 1", old, err)
 		}
@@ -36,7 +37,7 @@ func TestTakeOverNeedsAFullTTLAndFences(t *testing.T) {
 		if old.Valid() {
 			t.Error("an expired lease is still valid")
 		}
-		other := keeper(store)
+		other := keeper(t, store)
 		if _, err := other.Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindConflict) {
 			t.Fatalf("first observation: got %v, want Conflict", err)
 		}
@@ -75,7 +76,7 @@ func TestTakeOverNeedsAFullTTLAndFences(t *testing.T) {
 // A released lease can be acquired at once, with a higher epoch.
 func TestReleasedLeaseIsAcquiredAtOnce(t *testing.T) {
 	store := memmeta.New(t)
-	a, b := keeper(store), keeper(store)
+	a, b := keeper(t, store), keeper(t, store)
 	for i := range 5 {
 		k := a
 		if i%2 == 1 {
@@ -101,7 +102,7 @@ func TestOneOfConcurrentAcquirersWins(t *testing.T) {
 	won := 0
 	for range 16 {
 		wg.Go(func() {
-			if _, err := keeper(store).Acquire(t.Context(), "x", ttl); err == nil {
+			if _, err := keeper(t, store).Acquire(t.Context(), "x", ttl); err == nil {
 				mu.Lock()
 				won++
 				mu.Unlock()
@@ -117,7 +118,7 @@ func TestOneOfConcurrentAcquirersWins(t *testing.T) {
 // A failed condition of one of the caller's ops is reported with its index among them, and the lease stays usable.
 func TestFailedOpKeepsTheLease(t *testing.T) {
 	store := memmeta.New(t)
-	held, err := keeper(store).Acquire(t.Context(), "x", ttl)
+	held, err := keeper(t, store).Acquire(t.Context(), "x", ttl)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +140,7 @@ func TestFaultsNeverYieldTwoWriters(t *testing.T) {
 		now := time.Unix(1000, 0)
 		clock := func() time.Time { return now }
 		bare := memmeta.New(t)
-		k := lease.New(fault.Meta(bare, plan), queue.NewIDs(nil), clock)
+		k := lease.New(fault.Meta(bare, plan), seed.IDs(t), clock)
 		held, err := k.Acquire(t.Context(), "x", ttl)
 		committed := false
 		if err == nil {
@@ -147,7 +148,7 @@ func TestFaultsNeverYieldTwoWriters(t *testing.T) {
 			committed = err == nil
 			_ = held.Release(t.Context())
 		}
-		next := lease.New(bare, queue.NewIDs(nil), clock)
+		next := lease.New(bare, seed.IDs(t), clock)
 		second, err := next.Acquire(t.Context(), "x", ttl)
 		if queue.Is(err, queue.KindConflict) {
 			now = now.Add(ttl)
@@ -179,7 +180,7 @@ func TestChecksApplyOnlyToNewLease(t *testing.T) {
 	store := memmeta.New(t)
 	head := &record.Head{Segment: "s"}
 	headExists := meta.Check{Key: head.Key(), If: meta.Present(), Kind: meta.KindHead}
-	k := keeper(store)
+	k := keeper(t, store)
 	if _, err := k.Acquire(t.Context(), "x", ttl, headExists); !queue.Is(err, queue.KindNotFound) {
 		t.Errorf("the lease of a missing record: got %v, want NotFound", err)
 	}
@@ -237,12 +238,12 @@ func (s *slowStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) 
 func TestSlowReadDoesNotCountAsObservation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memmeta.New(t)
-		held, err := keeper(store).Acquire(t.Context(), "x", ttl)
+		held, err := keeper(t, store).Acquire(t.Context(), "x", ttl)
 		if err != nil {
 			t.Fatal(err)
 		}
 		slow := &slowStore{Store: store, get: ttl - time.Second}
-		other := keeper(slow)
+		other := keeper(t, slow)
 		var reading sync.WaitGroup
 		reading.Go(func() {
 			if _, err := other.Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindConflict) {
@@ -284,7 +285,7 @@ func TestHolderStopsBeforeTakeOver(t *testing.T) {
 		for _, renewed := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
 				store := memmeta.New(t)
-				other := keeper(store)
+				other := keeper(t, store)
 				taken := make(chan struct{})
 				go func() {
 					defer close(taken)
@@ -296,7 +297,7 @@ func TestHolderStopsBeforeTakeOver(t *testing.T) {
 						time.Sleep(100 * time.Millisecond)
 					}
 				}()
-				held, err := keeper(lateResponses{store, late}).Acquire(t.Context(), "x", ttl)
+				held, err := keeper(t, lateResponses{store, late}).Acquire(t.Context(), "x", ttl)
 				if err == nil && renewed {
 					err = held.Commit(t.Context(), 1)
 				}
@@ -317,7 +318,7 @@ func TestHolderStopsBeforeTakeOver(t *testing.T) {
 func TestAcquireRecognizesItsLateWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &slowStore{Store: memmeta.New(t), lose: 1}
-		held, err := keeper(store).Acquire(t.Context(), "x", ttl)
+		held, err := keeper(t, store).Acquire(t.Context(), "x", ttl)
 		if err != nil || held.Epoch() != 1 {
 			t.Fatalf("got %+v, %v; want the lease with the next epoch", held, err)
 		}
@@ -328,7 +329,7 @@ func TestAcquireRecognizesItsLateWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 		store.lose = 1000
-		if _, err := keeper(droppingStore{store}).Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindOutcomeUnknown) {
+		if _, err := keeper(t, droppingStore{store}).Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindOutcomeUnknown) {
 			t.Errorf("no write got a response: got %v, want OutcomeUnknown", err)
 		}
 	})
@@ -360,19 +361,21 @@ func (s *scriptedStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Res
 // An attempt without a response may still take effect, whatever the next attempt returns. Commit must not report that
 // nothing changed, and the lease must become invalid.
 func TestCommitStaysUnknownAfterLostResponse(t *testing.T) {
-	store := &scriptedStore{Store: memmeta.New(t)}
-	held, err := keeper(store).Acquire(t.Context(), "x", ttl)
-	if err != nil {
-		t.Fatal(err)
-	}
-	store.failures = []queue.Kind{queue.KindUnavailable}
-	if err := held.Commit(t.Context(), 1, putName("a")); !queue.Is(err, queue.KindUnavailable) {
-		t.Errorf("got %v, want Unavailable", err)
-	}
-	store.failures = []queue.Kind{queue.KindOutcomeUnknown, queue.KindUnavailable}
-	if err := held.Commit(t.Context(), 2, putName("a")); !queue.Is(err, queue.KindOutcomeUnknown) || held.Valid() {
-		t.Errorf("got valid %v and error %v, want false and OutcomeUnknown", held.Valid(), err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		store := &scriptedStore{Store: memmeta.New(t)}
+		held, err := keeper(t, store).Acquire(t.Context(), "x", ttl)
+		if err != nil {
+			t.Fatal(err)
+		}
+		store.failures = []queue.Kind{queue.KindUnavailable}
+		if err := held.Commit(t.Context(), 1, putName("a")); !queue.Is(err, queue.KindUnavailable) {
+			t.Errorf("got %v, want Unavailable", err)
+		}
+		store.failures = []queue.Kind{queue.KindOutcomeUnknown, queue.KindUnavailable}
+		if err := held.Commit(t.Context(), 2, putName("a")); !queue.Is(err, queue.KindOutcomeUnknown) || held.Valid() {
+			t.Errorf("got valid %v and error %v, want false and OutcomeUnknown", held.Valid(), err)
+		}
+	})
 }
 
 // resendingStore sends a write twice. The second copy fails its condition, so it reports an unknown outcome, as the
@@ -398,7 +401,9 @@ func (s *resendingStore) Get(ctx context.Context, key meta.Key) (meta.Item, erro
 
 // An Acquire whose write may have succeeded, and that cannot read the lease, must not report that nothing changed.
 func TestAcquireStaysUnknownIfItCannotRead(t *testing.T) {
-	if held, err := keeper(&resendingStore{Store: memmeta.New(t)}).Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindOutcomeUnknown) {
-		t.Errorf("got %+v, %v; want OutcomeUnknown", held, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		if held, err := keeper(t, &resendingStore{Store: memmeta.New(t)}).Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindOutcomeUnknown) {
+			t.Errorf("got %+v, %v; want OutcomeUnknown", held, err)
+		}
+	})
 }

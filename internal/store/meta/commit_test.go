@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // outcome classifies the error of a write as the contract does.
@@ -222,7 +223,7 @@ func TestUpdateWritesOnceUnderEveryFault(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		store := memmeta.New(t)
 		setCounter(t, store, 1)
-		got, err := meta.Update(t.Context(), fault.Meta(store, plan), queue.NewIDs(nil), counterKey, increment)
+		got, err := meta.Update(t.Context(), fault.Meta(store, plan), seed.IDs(t), counterKey, increment)
 		plan.Release()
 		want := uint64(2)
 		if err != nil {
@@ -268,7 +269,7 @@ func TestUpdateRetries(t *testing.T) {
 				setCounter(t, store, 1)
 				var plan *fault.Plan
 				plan = fault.NewPlan(fault.Options{Before: func(context.Context) { tc.interleave(t, store, plan) }}, tc.rules...)
-				_, err := meta.Update(t.Context(), fault.Meta(store, plan), queue.NewIDs(nil), counterKey, increment)
+				_, err := meta.Update(t.Context(), fault.Meta(store, plan), seed.IDs(t), counterKey, increment)
 				stored, _, _ := meta.Fetch[*record.Lease](t.Context(), store, counterKey)
 				if outcome(err) != tc.want || stored.Value != tc.value {
 					t.Errorf("Update = %v with stored value %d, want %s with %d", err, stored.Value, tc.want, tc.value)
@@ -279,7 +280,7 @@ func TestUpdateRetries(t *testing.T) {
 }
 
 func TestUpdateWithoutAWrite(t *testing.T) {
-	store, plan, ids := memmeta.New(t), fault.NewPlan(fault.Options{}), queue.NewIDs(nil)
+	store, plan, ids := memmeta.New(t), fault.NewPlan(fault.Options{}), seed.IDs(t)
 	counted := fault.Meta(store, plan)
 	if _, err := meta.Update(t.Context(), counted, ids, counterKey, increment); !queue.Is(err, queue.KindNotFound) {
 		t.Errorf("Update of an absent record = %v, want NotFound", err)
@@ -298,7 +299,7 @@ func TestUpdateWithoutAWrite(t *testing.T) {
 
 func TestUpdateWithCreatesAndDeletes(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		store, ids := memmeta.New(t), queue.NewIDs(nil)
+		store, ids := memmeta.New(t), seed.IDs(t)
 		index := &record.Lease{Name: "index"}
 		for _, step := range []struct {
 			next    *record.Lease
@@ -325,12 +326,14 @@ func TestRetryStopsWhenTheContextEnds(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		attempts := 0
-		err := meta.Retry(ctx, queue.NewIDs(nil), "topic", 100, func() error {
+		err := meta.Retry(ctx, seed.IDs(t), "topic", 100, func() error {
 			attempts++
 			return fmt.Errorf("read topic: %w", meta.ErrStale)
 		})
-		if !queue.Is(err, queue.KindCanceled) || attempts < 7 || attempts > 20 {
-			t.Errorf("Retry = %v after %d attempts, want Canceled after 7 to 20", err, attempts)
+		// The waits are 5, 10, 20, 40, 80, 160 and then 250 ms, and jitter shortens each by up to half. So 8 to 12 of them
+		// fit into a second, each followed by an attempt.
+		if !queue.Is(err, queue.KindCanceled) || attempts < 9 || attempts > 13 {
+			t.Errorf("Retry = %v after %d attempts, want Canceled after 9 to 13", err, attempts)
 		}
 	})
 }

@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"io"
-	"math/rand/v2"
 	"strings"
 	"testing"
 	"testing/iotest"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 func putCases() []testCase {
@@ -68,7 +68,7 @@ func putCases() []testCase {
 		}},
 		{"put stores nothing that differs from the expected size or checksum", func(t *testing.T, s blob.Store) { mismatches(t, s) }},
 		{"put reads at most one byte too many", func(t *testing.T, s blob.Store) {
-			src := &counter{r: rand.NewChaCha8([32]byte{})}
+			src := &counter{r: seed.Source(t)}
 			_, err := s.Put(context.Background(), "uploads/t/endless", src, blob.Expected{Size: 100_000})
 			wantKind(t, err, queue.KindCorrupt)
 			if src.n > 100_001 {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 const racers = 64
@@ -201,7 +201,7 @@ func hugeObject(t *testing.T, s blob.Store, size int64) {
 	const allowed = 8 << 20
 	watch := newHeapWatch()
 	sum := blob.NewCRC32C()
-	source := io.TeeReader(io.LimitReader(rand.NewChaCha8([32]byte{1}), size), sum)
+	source := io.TeeReader(io.LimitReader(seed.Source(t), size), sum)
 	info, err := s.Put(context.Background(), "uploads/t/huge", watch.reader(source), blob.Expected{Size: size})
 	if err != nil {
 		t.Fatal(err)

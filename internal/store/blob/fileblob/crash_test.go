@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/blobtest"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 func openMem(t testing.TB, d *memDisk) *Store {
@@ -37,7 +38,7 @@ func TestMemDiskConformance(t *testing.T) {
 			if err := s.(*Store).Close(); err != nil {
 				t.Fatal(err)
 			}
-			d = d.crash(rand.New(rand.NewPCG(1, 2)))
+			d = d.crash(seed.Rand(t))
 			return openMem(t, d)
 		},
 		HugeBytes: -1,
@@ -114,11 +115,11 @@ func (h *history) check(s *Store) error {
 }
 
 // startWorkload starts goroutines that create, put and delete objects until stop is closed.
-func startWorkload(s *Store, h *history, seed uint64, callers int, stop <-chan struct{}) *sync.WaitGroup {
+func startWorkload(s *Store, h *history, run uint64, callers int, stop <-chan struct{}) *sync.WaitGroup {
 	var wg sync.WaitGroup
 	for c := range callers {
 		wg.Go(func() {
-			rng := rand.New(rand.NewPCG(seed, uint64(c)))
+			rng := rand.New(rand.NewPCG(run, uint64(c)))
 			var mine []string
 			// Bound the number of objects, because each check reads all of them.
 			for i := range 150 {
@@ -127,7 +128,7 @@ func startWorkload(s *Store, h *history, seed uint64, callers int, stop <-chan s
 					return
 				default:
 				}
-				mine = step(s, h, rng, mine, fmt.Sprintf("uploads/%d-%d-%d", seed, c, i))
+				mine = step(s, h, rng, mine, fmt.Sprintf("uploads/%d-%d-%d", run, c, i))
 			}
 		})
 	}
@@ -180,9 +181,7 @@ func step(s *Store, h *history, rng *rand.Rand, mine []string, name string) []st
 // the recovered disk.
 func TestCrashUnderLoad_Slow(t *testing.T) {
 	const rounds, lives = 4, 3
-	const seed = 1
-	t.Logf("seed %d", seed)
-	rng := rand.New(rand.NewPCG(seed, 0))
+	rng := seed.Rand(t)
 	for range rounds {
 		d, h := newMemDisk(), newHistory()
 		for range lives {
@@ -262,7 +261,7 @@ func faultRun(t *testing.T, kind faultKind, at int) bool {
 	}
 	d.mu.Unlock()
 	h := newHistory()
-	rng := rand.New(rand.NewPCG(7, 7))
+	rng := rand.New(seed.Stream(t, 0)) // every run has the same workload
 	var mine []string
 	for i := range 40 {
 		mine = step(s, h, rng, mine, fmt.Sprintf("uploads/%d", i))
@@ -279,8 +278,8 @@ func faultRun(t *testing.T, kind faultKind, at int) bool {
 	} else {
 		h.stored[key] = []byte("on")
 	}
-	for i := range 2 {
-		if err := h.check(openMem(t, d.crash(rand.New(rand.NewPCG(uint64(at), uint64(i)))))); err != nil {
+	for range 2 {
+		if err := h.check(openMem(t, d.crash(seed.Rand(t)))); err != nil {
 			t.Fatalf("after failing step %d (%s) and a crash: %v", at, failed, err)
 		}
 	}

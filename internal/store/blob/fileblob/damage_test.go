@@ -11,10 +11,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 func create(t testing.TB, s *Store, data []byte) string {
@@ -59,7 +61,7 @@ func TestTornTail(t *testing.T) {
 	}
 	for name, damage := range damages {
 		for at := loc.pos; at < end; at++ {
-			torn := d.crash(newRand(at))
+			torn := d.crash(seed.Rand(t))
 			torn.edit(t, "00000001.pack", func(b []byte) []byte { return damage(b, at) })
 			s := openMem(t, torn)
 			if got, err := s.Get(context.Background(), key1, blob.Span{}, nil); err != nil || !bytes.Equal(got, first) {
@@ -243,7 +245,7 @@ func TestFailedSyncPoisonsThePack(t *testing.T) {
 	if err = s.Delete(context.Background(), before); err != nil {
 		t.Fatal(err)
 	}
-	again := openMem(t, d.crash(newRand(1)))
+	again := openMem(t, d.crash(seed.Rand(t)))
 	if got := kindOfGet(again, before, blob.Span{}); got != queue.KindNotFound {
 		t.Fatalf("the deleted object is %v", got)
 	}
@@ -294,7 +296,7 @@ func TestFullDisk(t *testing.T) {
 		if mustLocate(t, second).seq != mustLocate(t, first).seq {
 			t.Fatal("a full disk caused a new pack to be started")
 		}
-		for _, store := range []*Store{s, openMem(t, d.crash(newRand(3)))} {
+		for _, store := range []*Store{s, openMem(t, d.crash(seed.Rand(t)))} {
 			page, err := store.List(context.Background(), "", "", 10)
 			if err != nil || len(page.Objects) != 2 || page.Objects[0].Key != first || page.Objects[1].Key != second {
 				t.Fatalf("%+v, %v", page, err)
@@ -481,38 +483,40 @@ func TestManyPrefixes(t *testing.T) {
 
 // TestCanceledWhileWaiting cancels a create that the appender has not dequeued yet.
 func TestCanceledWhileWaiting(t *testing.T) {
-	d := newMemDisk()
-	s := openMem(t, d)
-	reached, release := make(chan struct{}), make(chan struct{})
-	create(t, s, []byte("first"))
-	blocked := false
-	d.setHook(func(op string) {
-		if op == "sync" && !blocked {
-			blocked = true
-			close(reached)
-			<-release
+	synctest.Test(t, func(t *testing.T) {
+		d := newMemDisk()
+		s := openMem(t, d)
+		reached, release := make(chan struct{}), make(chan struct{})
+		create(t, s, []byte("first"))
+		blocked := false
+		d.setHook(func(op string) {
+			if op == "sync" && !blocked {
+				blocked = true
+				close(reached)
+				<-release
+			}
+		})
+		result := make(chan error, 1)
+		go func() {
+			_, err := s.Create(context.Background(), blob.PrefixBatches, []byte("under way"))
+			result <- err
+		}()
+		<-reached
+		ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
+		defer cancel()
+		_, err := s.Create(ctx, blob.PrefixBatches, []byte("waiting"))
+		if !queue.Is(err, queue.KindCanceled) {
+			t.Fatal(err)
+		}
+		close(release)
+		if err = <-result; err != nil {
+			t.Fatal(err)
+		}
+		d.setHook(nil)
+		if page, err := s.List(context.Background(), "", "", 10); err != nil || len(page.Objects) != 2 {
+			t.Fatalf("%+v, %v", page, err)
 		}
 	})
-	result := make(chan error, 1)
-	go func() {
-		_, err := s.Create(context.Background(), blob.PrefixBatches, []byte("under way"))
-		result <- err
-	}()
-	<-reached
-	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
-	defer cancel()
-	_, err := s.Create(ctx, blob.PrefixBatches, []byte("waiting"))
-	if !queue.Is(err, queue.KindCanceled) {
-		t.Fatal(err)
-	}
-	close(release)
-	if err = <-result; err != nil {
-		t.Fatal(err)
-	}
-	d.setHook(nil)
-	if page, err := s.List(context.Background(), "", "", 10); err != nil || len(page.Objects) != 2 {
-		t.Fatalf("%+v, %v", page, err)
-	}
 }
 
 func TestOptions(t *testing.T) {

@@ -24,26 +24,34 @@ func openStore(t testing.TB, dir string, opts Options) *Store {
 	return s
 }
 
+// TestConformance uses packs that fill up after a few objects, so that the suite crosses pack boundaries.
 func TestConformance(t *testing.T) {
+	h := harness(Options{PackBytes: minPackBytes})
+	h.HugeBytes = -1
+	blobtest.Run(t, h)
+}
+
+func TestConformanceWithEachPackSize_Slow(t *testing.T) {
 	sizes := map[string]Options{
 		"default packs": {},
-		// These packs fill up after a few objects, so the suite crosses pack boundaries.
-		"tiny packs":  {PackBytes: minPackBytes},
-		"large packs": {SmallBytes: 4 << 20},
+		"tiny packs":    {PackBytes: minPackBytes},
+		"large packs":   {SmallBytes: 4 << 20},
 	}
 	for name, opts := range sizes {
-		t.Run(name, func(t *testing.T) {
-			blobtest.Run(t, blobtest.Harness{
-				New: func(t testing.TB) blob.Store { return openStore(t, t.TempDir(), opts) },
-				Reopen: func(t testing.TB, s blob.Store) blob.Store {
-					old := s.(*Store)
-					if err := old.Close(); err != nil {
-						t.Fatal(err)
-					}
-					return openStore(t, old.dir, opts)
-				},
-			})
-		})
+		t.Run(name, func(t *testing.T) { blobtest.Run(t, harness(opts)) })
+	}
+}
+
+func harness(opts Options) blobtest.Harness {
+	return blobtest.Harness{
+		New: func(t testing.TB) blob.Store { return openStore(t, t.TempDir(), opts) },
+		Reopen: func(t testing.TB, s blob.Store) blob.Store {
+			old := s.(*Store)
+			if err := old.Close(); err != nil {
+				t.Fatal(err)
+			}
+			return openStore(t, old.dir, opts)
+		},
 	}
 }
 

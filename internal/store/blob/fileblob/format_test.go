@@ -3,17 +3,12 @@ package fileblob
 import (
 	"bytes"
 	"encoding/hex"
-	"math/rand/v2"
 	"strings"
 	"testing"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
-
-func newRand(seed int64) *rand.Rand {
-	return rand.New(rand.NewPCG(uint64(seed), 1))
-}
 
 func samplePack() (packInfo, entry) {
 	p := packInfo{seq: 0x1a2b, prefix: "batches/", created: 1_800_000_000_000}

@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/metatest"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 func TestConformance(t *testing.T) { conform(t, math.MaxInt) }
@@ -61,9 +62,10 @@ func conform(t *testing.T, walAfter int) {
 			}
 			now.Store(int64(at))
 			defer now.Store(0)
-			for err := error(nil); err == nil; _, err = s.Get(t.Context(), last.Key()) {
-				time.Sleep(time.Millisecond)
-			}
+			wait.For(t, "the sweep", func() bool {
+				_, err := s.Get(t.Context(), last.Key())
+				return err != nil
+			})
 		},
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // childEnv makes the test binary run as a test's child process. Its value is "<role> <path>".
@@ -36,7 +37,7 @@ func TestMain(m *testing.M) {
 		err = fillUp(path)
 	case "shrink":
 		_, err = boltmeta.Open(path, boltmeta.Options{ShrinkAbove: shrinkAbove})
-		time.Sleep(time.Minute) // until it is killed
+		time.Sleep(wait.Limit) // until it is killed
 	case "shrink-full":
 		err = shrinkFull(path)
 	default:

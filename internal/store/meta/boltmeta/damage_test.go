@@ -2,7 +2,6 @@ package boltmeta
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // sample returns a file with a few hundred records. If closed is set, the file includes its free list.
@@ -45,10 +45,10 @@ func sample(t *testing.T, closed bool) []byte {
 func TestDamagedFiles_Slow(t *testing.T) {
 	for _, closed := range []bool{true, false} {
 		whole := sample(t, closed)
-		for seed := range uint64(24) {
-			rng := rand.New(rand.NewPCG(seed, 1))
+		rng := seed.Rand(t)
+		for round := range 24 {
 			data := append([]byte(nil), whole...)
-			switch seed % 4 {
+			switch round % 4 {
 			case 0:
 				data = data[:rng.IntN(len(data))]
 			case 1:
@@ -62,7 +62,7 @@ func TestDamagedFiles_Slow(t *testing.T) {
 					page[i] = byte(rng.Uint32())
 				}
 			}
-			t.Run(fmt.Sprintf("closed %v/seed %d", closed, seed), func(t *testing.T) { useDamaged(t, data) })
+			t.Run(fmt.Sprintf("closed %v/round %d", closed, round), func(t *testing.T) { useDamaged(t, data) })
 		}
 	}
 }

@@ -12,12 +12,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // createOnFullDisk opens a new file when there is space for only some of its first pages, or none.
@@ -83,11 +83,10 @@ func fillUp(path string) error {
 	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit); err != nil {
 		return err
 	}
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(20 * time.Millisecond) {
-		if err = put(n); err == nil || !queue.Is(err, queue.KindFull) || time.Now().After(deadline) {
-			break
-		}
-	}
+	wait.Until(func() bool { // the store pauses after a failed commit
+		err = put(n)
+		return !queue.Is(err, queue.KindFull)
+	})
 	if err != nil {
 		return fmt.Errorf("put after space came back: %w", err)
 	}

@@ -27,9 +27,9 @@ func residentFile(t *testing.T) int {
 	return kib
 }
 
-// TestOpenAfterCrashTakesNoMemory checks that the walk of a file that was not closed leaves no pages resident, and that
+// TestOpenAfterCrashTakesNoMemory_Slow checks that the walk of a file that was not closed leaves no pages resident, and that
 // pages which were read can be dropped.
-func TestOpenAfterCrashTakesNoMemory(t *testing.T) {
+func TestOpenAfterCrashTakesNoMemory_Slow(t *testing.T) {
 	const payloads, size = 100, 300 << 10
 	path := filepath.Join(t.TempDir(), "meta.db")
 	s, err := Open(path, Options{})

@@ -3,9 +3,8 @@ package boltmeta
 import (
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	bolt "go.etcd.io/bbolt"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -13,19 +12,17 @@ import (
 // TestWaitsForReplacedFile checks that a process which waits for the lock while shrink replaces the file does not write
 // to the removed file.
 func TestWaitsForReplacedFile(t *testing.T) {
-	rejected := 0
-	for range 5 {
+	synctest.Test(t, func(t *testing.T) {
 		s := openTest(t, Options{})
-		ended := make(chan error)
+		ended := make(chan error, 1)
 		go func() {
 			db, err := openAt(s.path, 10*time.Second)
 			if err == nil {
-				err = db.Update(func(tx *bolt.Tx) error { _, err := tx.CreateBucket([]byte("mine")); return err })
 				_ = db.Close()
 			}
 			ended <- err
 		}()
-		time.Sleep(100 * time.Millisecond) // usually long enough for the goroutine to block on the lock
+		synctest.Wait() // the goroutine has opened the file, and sleeps between attempts to lock it
 		if err := copyFile(s.db, s.path+shrinkSuffix); err != nil {
 			t.Fatal(err)
 		}
@@ -35,29 +32,8 @@ func TestWaitsForReplacedFile(t *testing.T) {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if err := <-ended; queue.Is(err, queue.KindUnavailable) {
-			rejected++
-			continue
-		} else if err != nil {
-			t.Fatal(err)
+		if err := <-ended; !queue.Is(err, queue.KindUnavailable) {
+			t.Errorf("opening the removed file: %v, want KindUnavailable", err)
 		}
-		db, err := bolt.Open(s.path, 0o600, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := db.View(func(tx *bolt.Tx) error {
-			if tx.Bucket([]byte("mine")) == nil {
-				t.Error("the write was lost")
-			}
-			return nil
-		}); err != nil {
-			t.Fatal(err)
-		}
-		if err := db.Close(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if rejected == 0 {
-		t.Error("no goroutine waited for the lock, so the test proves nothing")
-	}
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 const (
@@ -126,9 +127,7 @@ func TestShrink(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for deadline := time.Now().Add(10 * time.Second); s.Stats().Swept < shrinkRecords/100 && time.Now().Before(deadline); {
-			time.Sleep(time.Millisecond)
-		}
+		wait.For(t, "the sweep", func() bool { return s.Stats().Swept >= shrinkRecords/100 })
 		if n := s.Stats().Swept; n != shrinkRecords/100 {
 			t.Errorf("%d records expired, want %d", n, shrinkRecords/100)
 		}
@@ -155,8 +154,8 @@ func TestShrinkIsNotRepeated(t *testing.T) {
 	}
 }
 
-// TestKillDuringShrink kills processes while they shrink a file. The next process must find all records.
-func TestKillDuringShrink(t *testing.T) {
+// TestKillDuringShrink_Slow kills processes while they shrink a file. The next process must find all records.
+func TestKillDuringShrink_Slow(t *testing.T) {
 	dir := t.TempDir()
 	original := filepath.Join(dir, "original")
 	mostlyDeleted(t, original, true)
@@ -175,7 +174,7 @@ func TestKillDuringShrink(t *testing.T) {
 			t.Fatal(err)
 		}
 		// The copy takes a few milliseconds once it has appeared.
-		for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline); time.Sleep(100 * time.Microsecond) {
+		for deadline := time.Now().Add(wait.Limit); time.Now().Before(deadline); time.Sleep(100 * time.Microsecond) {
 			if _, err := os.Stat(path + ".new"); err == nil || size(t, path) < int64(len(data)) {
 				break
 			}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -16,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 func openTest(t *testing.T, opts Options) *Store {
@@ -48,16 +50,13 @@ func must(t *testing.T, s *Store, op meta.Op) {
 	}
 }
 
-// eventually applies op until it succeeds, because the store pauses after a failed commit.
-func eventually(t *testing.T, s *Store, op meta.Op) {
+// applyAfterPause applies op until it succeeds, because the store pauses after a failed commit.
+func applyAfterPause(t *testing.T, s *Store, op meta.Op) {
 	t.Helper()
-	for range 200 {
-		if _, err := s.Apply(t.Context(), op); err == nil {
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	t.Fatalf("%s keeps failing", op.Name())
+	wait.NoError(t, op.Name()+" to succeed", func() error {
+		_, err := s.Apply(t.Context(), op)
+		return err
+	})
 }
 
 // TestFailedCommit makes a commit fail at each stage, with a head in the cache. It checks the error, what reads return
@@ -106,7 +105,7 @@ func TestFailedCommit(t *testing.T) {
 			if err != nil || len(h.Tail) != int(want) {
 				t.Errorf("unexpected head: %+v, %v", h, err)
 			}
-			eventually(t, s, topic(3))
+			applyAfterPause(t, s, topic(3))
 			if got := epochOf(t, s); got != 3 {
 				t.Errorf("got epoch %d, want 3", got)
 			}
@@ -147,9 +146,7 @@ func TestCancelWhileQueued(t *testing.T) {
 		_, err := s.Apply(ctx, topic(3))
 		queued <- err
 	}()
-	for s.Stats().Queued == 0 {
-		time.Sleep(time.Millisecond)
-	}
+	wait.For(t, "the request to be queued", func() bool { return s.Stats().Queued > 0 })
 	if _, err := s.Apply(t.Context(), topic(4)); !queue.Is(err, queue.KindThrottled) {
 		t.Errorf("with a full queue: %v, want KindThrottled", err)
 	}
@@ -165,7 +162,7 @@ func TestCancelWhileQueued(t *testing.T) {
 		t.Errorf("canceled while the commit ran: %v", err)
 	}
 	// The queue has capacity again once the committer has skipped the canceled request.
-	eventually(t, s, meta.Put{Record: &record.Name{Name: "later"}, Version: 1})
+	applyAfterPause(t, s, meta.Put{Record: &record.Name{Name: "later"}, Version: 1})
 	if got := epochOf(t, s); got != 2 {
 		t.Errorf("got epoch %d, want 2", got)
 	}
@@ -174,40 +171,42 @@ func TestCancelWhileQueued(t *testing.T) {
 // TestReadBetweenMetaPageAndSync reads in the window that watermark guards: the meta page is written, but its fsync has
 // not returned.
 func TestReadBetweenMetaPageAndSync(t *testing.T) {
-	s := openTest(t, Options{})
-	must(t, s, topic(1))
-	written, end := make(chan struct{}), make(chan struct{})
-	commit := s.commit
-	s.commit = func(tx *bolt.Tx) error {
-		s.commit = commit
-		err := commit(tx)
-		close(written)
-		<-end
-		return err
-	}
-	put := make(chan error)
-	go func() {
-		_, err := s.Apply(context.Background(), topic(2))
-		put <- err
-	}()
-	<-written
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	if item, err := s.Get(ctx, record.TopicKey("t")); !queue.Is(err, queue.KindCanceled) {
-		t.Errorf("a read before the fsync returned %+v, %v, want KindCanceled", item.Record, err)
-	}
-	read := make(chan error)
-	go func() {
-		_, err := s.Get(context.Background(), record.TopicKey("t"))
-		read <- err
-	}()
-	close(end)
-	if err := errors.Join(<-put, <-read); err != nil {
-		t.Error(err)
-	}
-	if got := epochOf(t, s); got != 2 {
-		t.Errorf("got epoch %d, want 2", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := openTest(t, Options{})
+		must(t, s, topic(1))
+		written, end := make(chan struct{}), make(chan struct{})
+		commit := s.commit
+		s.commit = func(tx *bolt.Tx) error {
+			s.commit = commit
+			err := commit(tx)
+			close(written)
+			<-end
+			return err
+		}
+		put := make(chan error)
+		go func() {
+			_, err := s.Apply(context.Background(), topic(2))
+			put <- err
+		}()
+		<-written
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		if item, err := s.Get(ctx, record.TopicKey("t")); !queue.Is(err, queue.KindCanceled) {
+			t.Errorf("a read before the fsync returned %+v, %v, want KindCanceled", item.Record, err)
+		}
+		read := make(chan error)
+		go func() {
+			_, err := s.Get(context.Background(), record.TopicKey("t"))
+			read <- err
+		}()
+		close(end)
+		if err := errors.Join(<-put, <-read); err != nil {
+			t.Error(err)
+		}
+		if got := epochOf(t, s); got != 2 {
+			t.Errorf("got epoch %d, want 2", got)
+		}
+	})
 }
 
 func TestSweep(t *testing.T) {
@@ -231,9 +230,7 @@ func TestSweep(t *testing.T) {
 	mu.Lock()
 	now = now.Add(2 * time.Millisecond)
 	mu.Unlock()
-	for s.Stats().Swept == 0 {
-		time.Sleep(time.Millisecond)
-	}
+	wait.For(t, "the sweep", func() bool { return s.Stats().Swept > 0 })
 	for token, there := range map[string]bool{"a": true, "b": true, "c": false, "never": true} {
 		if _, err := s.Get(t.Context(), record.AttemptKey("t", token)); (err == nil) != there {
 			t.Errorf("%s: %v", token, err)
@@ -274,12 +271,14 @@ func TestClose(t *testing.T) {
 }
 
 func TestSecondOpen(t *testing.T) {
-	s := openTest(t, Options{})
-	began := time.Now()
-	_, err := Open(s.path, Options{LockTimeout: 100 * time.Millisecond})
-	if !queue.Is(err, queue.KindUnavailable) || time.Since(began) > 5*time.Second {
-		t.Errorf("got %v after %v", err, time.Since(began))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := openTest(t, Options{})
+		began := time.Now()
+		_, err := Open(s.path, Options{LockTimeout: 100 * time.Millisecond})
+		if !queue.Is(err, queue.KindUnavailable) || time.Since(began) > 100*time.Millisecond {
+			t.Errorf("got %v after %v", err, time.Since(began))
+		}
+	})
 }
 
 func TestOpenRejectsBadPaths(t *testing.T) {
@@ -347,9 +346,7 @@ func TestFullDiskAllowsDeletes(t *testing.T) {
 		_, err := s.Apply(t.Context(), meta.Delete{Key: name(0).Key(), Kind: meta.KindName})
 		removed <- err
 	}()
-	for s.Stats().Queued < 2 {
-		time.Sleep(time.Millisecond)
-	}
+	wait.For(t, "both requests to be queued", func() bool { return s.Stats().Queued == 2 })
 	commit := s.commit // safe to read, because the committer is blocked
 	attempts := 0
 	s.commit = func(tx *bolt.Tx) error {

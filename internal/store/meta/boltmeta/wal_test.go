@@ -7,7 +7,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -16,6 +15,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -24,6 +24,8 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 func check(t *testing.T, err error) {
@@ -215,7 +217,7 @@ func TestFailedWALAppend(t *testing.T) {
 					t.Errorf("after a crash the epoch went back to %d", got)
 				}
 				for range 3 {
-					eventually(t, s, meta.Put{Record: &record.Name{Name: "later"}, Version: 1})
+					applyAfterPause(t, s, meta.Put{Record: &record.Name{Name: "later"}, Version: 1})
 					wantEpoch(t, reopened(t, crashed(t, s), Options{}), tc.epoch)
 				}
 			})
@@ -226,16 +228,18 @@ func TestFailedWALAppend(t *testing.T) {
 // TestWALOutlastsFailedCheckpoints checks that the WAL is kept while checkpoints fail, because it has the only copy of
 // acknowledged writes.
 func TestWALOutlastsFailedCheckpoints(t *testing.T) {
-	s := withWAL(t, 3)
-	s.commit, s.wal.end = func(*bolt.Tx) error { return syscall.EIO }, walBytes
-	for s.Stats().FailedCommits < 2 {
-		if _, err := s.Apply(t.Context(), topic(4)); !queue.Is(err, queue.KindUnavailable) {
-			t.Fatalf("got %v, want KindUnavailable", err)
+	synctest.Test(t, func(t *testing.T) {
+		s := withWAL(t, 3)
+		s.commit, s.wal.end = func(*bolt.Tx) error { return syscall.EIO }, walBytes
+		for s.Stats().FailedCommits < 2 {
+			if _, err := s.Apply(t.Context(), topic(4)); !queue.Is(err, queue.KindUnavailable) {
+				t.Fatalf("got %v, want KindUnavailable", err)
+			}
+			time.Sleep(10 * time.Millisecond)
 		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	check(t, s.Close())
-	wantEpoch(t, reopened(t, s.path, Options{}), 3)
+		check(t, s.Close())
+		wantEpoch(t, reopened(t, s.path, Options{}), 3)
+	})
 }
 
 // TestEntryIsSynced uses a file that accepts writes and fails syncs, because killing a process cannot reveal a missing
@@ -259,9 +263,9 @@ func TestRemovedWALLosesNothing(t *testing.T) {
 	}
 }
 
-// TestCheckpointFitsItsReserve covers deletions, which take a few bytes in the WAL but make the checkpoint rewrite
+// TestCheckpointFitsItsReserve_Slow covers deletions, which take a few bytes in the WAL but make the checkpoint rewrite
 // their large neighbors.
-func TestCheckpointFitsItsReserve(t *testing.T) {
+func TestCheckpointFitsItsReserve_Slow(t *testing.T) {
 	const records = 5000
 	s := openTest(t, Options{WALAfter: 1, SweepEvery: -1})
 	every := func(step int, op func(id string) meta.Op) {
@@ -290,25 +294,26 @@ func TestCheckpointFitsItsReserve(t *testing.T) {
 
 // TestFileIsCompleteWithoutWAL checks that a snapshot, an idle store and a closed store need no WAL.
 func TestFileIsCompleteWithoutWAL(t *testing.T) {
-	s, path := withWAL(t, 3), filepath.Join(t.TempDir(), "copy.db")
-	var snapshot bytes.Buffer
-	check(t, s.Snapshot(t.Context(), &snapshot))
-	check(t, os.WriteFile(path, snapshot.Bytes(), 0o600))
-	wantEpoch(t, reopened(t, path, Options{}), 3)
+	synctest.Test(t, func(t *testing.T) {
+		s, path := withWAL(t, 3), filepath.Join(t.TempDir(), "copy.db")
+		var snapshot bytes.Buffer
+		check(t, s.Snapshot(t.Context(), &snapshot))
+		check(t, os.WriteFile(path, snapshot.Bytes(), 0o600))
+		wantEpoch(t, reopened(t, path, Options{}), 3)
 
-	s = withWAL(t, 3)
-	if check(t, s.Close()); hasWAL(s.path) {
-		t.Error("the WAL still exists after Close")
-	}
-	s = reopened(t, s.path, Options{WALAfter: 1, SweepEvery: 20 * time.Millisecond})
-	wantEpoch(t, s, 3)
-	for !hasWAL(s.path) {
-		must(t, s, topic(4))
-	}
-	for must(t, s, topic(5)); hasWAL(s.path); {
-		time.Sleep(time.Millisecond)
-	}
-	wantEpoch(t, reopened(t, crashed(t, s), Options{}), 5)
+		s = withWAL(t, 3)
+		if check(t, s.Close()); hasWAL(s.path) {
+			t.Error("the WAL still exists after Close")
+		}
+		s = reopened(t, s.path, Options{WALAfter: 1, SweepEvery: 20 * time.Millisecond})
+		wantEpoch(t, s, 3)
+		for !hasWAL(s.path) {
+			must(t, s, topic(4))
+		}
+		must(t, s, topic(5))
+		wait.For(t, "the idle store to remove its WAL", func() bool { return !hasWAL(s.path) })
+		wantEpoch(t, reopened(t, crashed(t, s), Options{}), 5)
+	})
 }
 
 func scanAll(t *testing.T, s meta.Scanner, limit int) map[meta.Key]meta.Version {
@@ -330,7 +335,7 @@ func scanAll(t *testing.T, s meta.Scanner, limit int) map[meta.Key]meta.Version 
 // TestReadsMergeWALAndFile compares the store with memmeta while its records are partly in the WAL and partly in the
 // file.
 func TestReadsMergeWALAndFile(t *testing.T) {
-	s, model, rng := openTest(t, Options{WALAfter: 1}), memmeta.New(t), rand.New(rand.NewPCG(1, 2))
+	s, model, rng := openTest(t, Options{WALAfter: 1}), memmeta.New(t), seed.Rand(t)
 	record := func(kind int) meta.Record {
 		id := fmt.Sprint(rng.IntN(14))
 		return []meta.Record{&record.Name{Name: id}, &record.Payload{ID: id, Data: []byte(id)}, &record.Attempt{Topic: "t", Token: id, Expires: 1 << 50}}[kind]
@@ -404,8 +409,8 @@ func TestReadDuringCheckpoint(t *testing.T) {
 		s.commit = (*bolt.Tx).Commit
 		err := tx.Commit()
 		go func() { item, _ := s.Get(t.Context(), record.TopicKey("t")); read <- item }()
-		for s.db.Stats().OpenTxN == 0 {
-			time.Sleep(time.Millisecond)
+		if !wait.Until(func() bool { return s.db.Stats().OpenTxN > 0 }) {
+			t.Error("the read did not begin")
 		}
 		return err
 	}
@@ -416,7 +421,7 @@ func TestReadDuringCheckpoint(t *testing.T) {
 }
 
 func TestParseChangesOfAnyBytes(t *testing.T) {
-	rng := rand.New(rand.NewPCG(3, 4))
+	rng := seed.Rand(t)
 	for range 20_000 {
 		b := make([]byte, rng.IntN(14))
 		for i := range b {

@@ -2,7 +2,6 @@ package metatest
 
 import (
 	"context"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // everyKind returns records of many kinds, with most fields set.
@@ -162,10 +162,11 @@ func testInvalidInput(t *testing.T, h Harness) {
 // the entries of an index.
 func testLongestKeys(t *testing.T, h Harness) {
 	s := open(t, h)
+	rng := seed.Rand(t)
 	random := func(n int) string {
 		text := make([]byte, n)
 		for i := range text {
-			text[i] = byte('!' + rand.N('~'-'!'+1))
+			text[i] = byte('!' + rng.IntN('~'-'!'+1))
 		}
 		return string(text)
 	}

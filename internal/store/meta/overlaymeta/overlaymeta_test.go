@@ -2,7 +2,6 @@ package overlaymeta
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"reflect"
 	"slices"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/metatest"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 func TestConformance(t *testing.T) {
@@ -32,8 +32,8 @@ func TestConformance(t *testing.T) {
 // TestOverlayReadsLikeACopy applies the same writes to an overlay and to a copy of its base, and compares pages of
 // various sizes.
 func TestOverlayReadsLikeACopy(t *testing.T) {
-	for seed := range uint64(30) {
-		random := rand.New(rand.NewPCG(seed, 0))
+	random := seed.Rand(t)
+	for round := range 30 {
 		name := func() string { return fmt.Sprintf("%02d", random.IntN(20)) }
 		write := func(stores ...meta.Store) {
 			record := &record.Name{Name: name(), Topic: "t"}
@@ -59,11 +59,11 @@ func TestOverlayReadsLikeACopy(t *testing.T) {
 				q.From, q.To = name(), name()
 			}
 			if got, want := list(t, overlay, q), list(t, model, q); !slices.Equal(got, want) {
-				t.Fatalf("seed %d, %+v: got %v, want %v", seed, q, got, want)
+				t.Fatalf("round %d, %+v: got %v, want %v", round, q, got, want)
 			}
 		}
 		if !reflect.DeepEqual(base.All(), before) {
-			t.Fatalf("seed %d: the base has changed", seed)
+			t.Fatalf("round %d: the base has changed", round)
 		}
 	}
 }

@@ -9,14 +9,15 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // TestNoFieldIsLost fills every field of every kind of record with random values and checks that they survive a round
 // trip. It catches a field that was added to a record but not to its codec.
 func TestNoFieldIsLost(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 2))
 	for _, rec := range record.OneOfEachKind() {
 		t.Run(rec.Kind().String(), func(t *testing.T) {
+			rng := seed.Rand(t)
 			for range 100 {
 				v := reflect.ValueOf(rec).Elem()
 				v.SetZero()
