@@ -37,7 +37,7 @@ func withToken(t *testing.T, token rest.Token) *api {
 
 // statusFor returns the status of a request to a route for a topic.
 func (a *api) statusFor(secret string, route httpapi.Route, topic, body string) int {
-	id := queue.NewIDs(nil).ID()
+	id := a.IDs.ID()
 	path := strings.NewReplacer(
 		"{topic}", topic, "{link}", topic, "messages/{id}", "messages/"+id+"-0", "delayed/{id}", "delayed/1700000000000-"+id+"-0", "/events", "/events?topic="+topic,
 	).Replace(route.Pattern)

@@ -19,10 +19,14 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/memnet"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // Some clients, such as Python's, read nothing until they have sent the whole request.
-func TestRejectionReachesClientThatSendsBeforeReading(t *testing.T) {
+//
+// The test needs the buffers of a real socket, and the server closes the connection if the client pauses for two seconds.
+func TestRejectionReachesClientThatSendsBeforeReading_Slow(t *testing.T) {
 	s := httptest.NewServer(newAPI(t, func(d *rest.Deps) { d.Token = "secret" }).handler)
 	defer s.Close()
 	for _, c := range []struct {
@@ -40,7 +44,7 @@ func TestRejectionReachesClientThatSendsBeforeReading(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
+			_ = conn.SetDeadline(time.Now().Add(wait.Limit))
 			length, body := fmt.Sprintf("Content-Length: %d", c.size), io.WriteCloser(nopCloser{conn})
 			if chunked {
 				length, body = "Transfer-Encoding: chunked", httputil.NewChunkedWriter(conn)
@@ -85,26 +89,34 @@ func (b neverEnding) Read(p []byte) (int, error) {
 // A client that never stops sending gets the error while it sends, and is disconnected.
 func TestEndlessBodyIsRejected(t *testing.T) {
 	for _, length := range []string{"Transfer-Encoding: chunked", "Content-Length: 1000000000000"} {
-		conn := dialTCP(t, newAPI(t), 2*time.Second) // long enough that a busy machine does not cause a stall
-		_, _ = fmt.Fprintf(conn, "POST /v1/topics/orders/messages HTTP/1.1\r\nHost: x\r\n%s\r\n\r\n", length)
-		sent := make(chan struct{})
-		go func() {
-			body := io.Writer(conn)
-			if strings.HasSuffix(length, "chunked") {
-				body = httputil.NewChunkedWriter(conn)
+		synctest.Test(t, func(t *testing.T) {
+			conn := memnet.Serve(t, rest.New(newAPI(t).Process.System, rest.Deps{StallTimeout: stallTimeout})).Dial()
+			_, _ = fmt.Fprintf(conn, "POST /v1/topics/orders/messages HTTP/1.1\r\nHost: x\r\n%s\r\n\r\n", length)
+			sent := make(chan struct{})
+			go func() {
+				defer close(sent)
+				body := io.Writer(conn)
+				if strings.HasSuffix(length, "chunked") {
+					body = httputil.NewChunkedWriter(conn)
+				}
+				for {
+					if _, err := io.CopyN(body, neverEnding(' '), 1<<20); err != nil {
+						return
+					}
+					time.Sleep(stallTimeout / 20) // the bubble's clock stands still while the client sends
+				}
+			}()
+			resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+			if err != nil || resp.StatusCode != http.StatusRequestEntityTooLarge {
+				t.Errorf("%s: got %v, %v, want 413", length, resp, err)
 			}
-			defer close(sent)
-			_, _ = io.Copy(body, neverEnding(' '))
-		}()
-		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-		if err != nil || resp.StatusCode != http.StatusRequestEntityTooLarge {
-			t.Fatalf("%s: got %v, %v, want 413", length, resp, err)
-		}
-		select {
-		case <-sent:
-		case <-time.After(10 * time.Second):
-			t.Errorf("%s: the client was not disconnected", length)
-		}
+			go func() { _, _ = io.Copy(io.Discard, conn) }()
+			select {
+			case <-sent:
+			case <-time.After(10 * stallTimeout):
+				t.Errorf("%s: the client was not disconnected", length)
+			}
+		})
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"reflect"
@@ -25,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 func frames(t testing.TB, body []byte) (out []*wire.Frame) {
@@ -41,13 +41,10 @@ func frames(t testing.TB, body []byte) (out []*wire.Frame) {
 	}
 }
 
-// noise returns n incompressible bytes.
-func noise(n int) []byte {
-	r := rand.New(rand.NewPCG(1, 2))
+// noise returns n incompressible bytes. Calls with the same n return the same bytes.
+func noise(t testing.TB, n int) []byte {
 	b := make([]byte, n)
-	for i := range b {
-		b[i] = byte(r.Uint32())
-	}
+	_, _ = seed.Stream(t, 1).Read(b) // never fails
 	return b
 }
 
@@ -56,7 +53,7 @@ func TestFramesCarryWholeAndSlicedBatches(t *testing.T) {
 		a := newAPI(t)
 		var records []batch.Record
 		for i := range 100 {
-			records = append(records, batch.Record{Slot: queue.Slot(i), Key: []byte("k" + strconv.Itoa(i)), Body: noise(2000)})
+			records = append(records, batch.Record{Slot: queue.Slot(i), Key: []byte("k" + strconv.Itoa(i)), Body: noise(t, 2000)})
 		}
 		data := encoded(t, codec, records...)
 		whole, part := deliver(data, 100), deliver(data, 10)
@@ -80,7 +77,7 @@ func TestFramesCarryWholeAndSlicedBatches(t *testing.T) {
 		}
 		i := 40
 		for d, err := range fs[1].Messages() {
-			if err != nil || string(d.Key) != "k"+strconv.Itoa(i) || !bytes.Equal(d.Body, noise(2000)) || d.ID.Offset != queue.Offset(100+i) {
+			if err != nil || string(d.Key) != "k"+strconv.Itoa(i) || !bytes.Equal(d.Body, noise(t, 2000)) || d.ID.Offset != queue.Offset(100+i) {
 				t.Errorf("%v: message %d: got %v, %v, want its key, body and offset", codec, i, d.ID, err)
 			}
 			i++
@@ -427,7 +424,7 @@ func TestClaimIsReleasedIfClientDisconnectsBeforeResponse(t *testing.T) {
 func TestClaimIsReleasedIfClientDisconnectsDuringResponse(t *testing.T) {
 	for _, accept := range []string{wire.MediaTypeJSON, wire.MediaTypeBatch} {
 		a := newAPI(t)
-		a.Send("orders", produce.Message{Body: noise(1 << 20)})
+		a.Send("orders", produce.Message{Body: noise(t, 1<<20)})
 		r := httptest.NewRequest("POST", claims, nil)
 		r.Header.Set("Accept", accept)
 		a.handler.ServeHTTP(&brokenWriter{httptest.NewRecorder(), 100}, r)
@@ -447,7 +444,7 @@ func TestClaimIsKeptIfClientDisconnectsAfterResponse(t *testing.T) {
 func BenchmarkBinaryClaim(b *testing.B) {
 	var records []batch.Record
 	for range 1000 {
-		records = append(records, batch.Record{Body: noise(1000)})
+		records = append(records, batch.Record{Body: noise(b, 1000)})
 	}
 	a := newAPI(b)
 	a.deliveries = []consume.Delivery{deliver(encoded(b, batch.CodecNone, records...), 1000)}

@@ -16,14 +16,15 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
 
 const stallTimeout = 200 * time.Millisecond
 
-// dialTCP starts a server with the given stall timeout and opens a TCP connection to it.
-func dialTCP(t *testing.T, a *api, stall time.Duration) net.Conn {
+// dialTCP starts a server with a short stall timeout and opens a TCP connection to it.
+func dialTCP(t *testing.T, a *api) net.Conn {
 	t.Helper()
-	s := httptest.NewServer(rest.New(a.Process.System, rest.Deps{StallTimeout: stall}))
+	s := httptest.NewServer(rest.New(a.Process.System, rest.Deps{StallTimeout: stallTimeout}))
 	t.Cleanup(s.Close)
 	conn, err := net.Dial("tcp", s.Listener.Addr().String())
 	if err != nil {
@@ -42,7 +43,7 @@ func TestStalledBodyIsDisconnected_Slow(t *testing.T) {
 		"read": "/v1/topics/orders/messages", "not read": "/v1/nothing",
 	} {
 		for _, trickles := range []bool{false, true} {
-			conn := dialTCP(t, newAPI(t), stallTimeout)
+			conn := dialTCP(t, newAPI(t))
 			begin := time.Now()
 			_, _ = fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n{", path)
 			stop := make(chan struct{})
@@ -77,7 +78,7 @@ func TestDeadlinesEndWithTheirRequest(t *testing.T) {
 		a.CreateTopic("orders", topics.Config{})
 		a.CreateTopic("idle", topics.Config{})
 		a.Subscribe("idle", "billing", topics.SubscriptionConfig{})
-		conn := serveInMemory(t, rest.New(a.Process.System, rest.Deps{StallTimeout: stallTimeout})).dial()
+		conn := memnet.Serve(t, rest.New(a.Process.System, rest.Deps{StallTimeout: stallTimeout})).Dial()
 		in := bufio.NewReader(conn)
 		for i := range 3 {
 			for path, body := range map[string]string{
@@ -104,8 +105,8 @@ func TestSlowBodyYieldsItsMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const request = "POST /v1/topics/orders/messages HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s"
 		d := rest.Deps{StallTimeout: stallTimeout, BodyBytes: 1 << 20}
-		s := serveInMemory(t, rest.New(newAPI(t).Process.System, d))
-		slow := s.dial()
+		s := memnet.Serve(t, rest.New(newAPI(t).Process.System, d))
+		slow := s.Dial()
 		const sent = 64 << 10 // extends the deadline by 8 s, or by 1 s while another request waits
 		_, _ = fmt.Fprintf(slow, request, d.BodyBytes, strings.Repeat(" ", sent))
 		go func() { _, _ = io.Copy(io.Discard, slow) }()
@@ -124,7 +125,7 @@ func TestSlowBodyYieldsItsMemory(t *testing.T) {
 			t.Fatal("the slow client was disconnected although no request was waiting")
 		case <-time.After(3 * time.Second):
 		}
-		waiting, began := s.dial(), time.Now()
+		waiting, began := s.Dial(), time.Now()
 		body := `{"messages":[{"body":"` + strings.Repeat("x", int(d.BodyBytes)) + `"}]}`
 		_, _ = fmt.Fprintf(waiting, request, len(body), body)
 		if status, took := readStatus(t, bufio.NewReader(waiting)), time.Since(began); status != http.StatusOK || took > time.Second {
@@ -137,8 +138,8 @@ func TestSlowBodyYieldsItsMemory(t *testing.T) {
 func TestClaimIsReleasedIfClientStopsReading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI(t) // its clock stands still, so the claim cannot expire
-		a.Send("orders", produce.Message{Body: noise(512 << 10)})
-		conn := serveInMemory(t, rest.New(a.Process.System, rest.Deps{StallTimeout: stallTimeout})).dial()
+		a.Send("orders", produce.Message{Body: noise(t, 512<<10)})
+		conn := memnet.Serve(t, rest.New(a.Process.System, rest.Deps{StallTimeout: stallTimeout})).Dial()
 		_, _ = fmt.Fprint(conn, "POST "+claims+" HTTP/1.1\r\nHost: x\r\n\r\n")
 		a.Must(conn.Read(make([]byte, 1)))
 		wantEqual(t, "in flight while the client reads", get[wire.Subscription](t, a, billing).Status.InFlight, 1)
@@ -159,41 +160,3 @@ func readStatus(t *testing.T, in *bufio.Reader) int {
 	_ = resp.Body.Close()
 	return resp.StatusCode
 }
-
-// pipeListener accepts in-memory connections. Under synctest their deadlines follow the fake clock, so a busy machine
-// cannot make them expire.
-type pipeListener struct {
-	conns chan net.Conn
-}
-
-// serveInMemory serves h on a pipeListener until the test ends.
-func serveInMemory(t *testing.T, h http.Handler) *pipeListener {
-	l := &pipeListener{conns: make(chan net.Conn)}
-	s := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
-	go func() { _ = s.Serve(l) }()
-	t.Cleanup(func() {
-		_ = s.Close()
-		time.Sleep(time.Second) // net/http waits before it closes a connection with an unread body
-	})
-	return l
-}
-
-func (l *pipeListener) dial() net.Conn {
-	client, server := net.Pipe()
-	l.conns <- server
-	return client
-}
-
-func (l *pipeListener) Accept() (net.Conn, error) {
-	if conn, ok := <-l.conns; ok {
-		return conn, nil
-	}
-	return nil, net.ErrClosed
-}
-
-func (l *pipeListener) Close() error {
-	close(l.conns)
-	return nil
-}
-
-func (*pipeListener) Addr() net.Addr { return &net.TCPAddr{} }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -30,15 +31,17 @@ func largeResponse(t *testing.T, a *api, method, target string) []byte {
 }
 
 func TestDelayedPageEndsByItsEncodedSize(t *testing.T) {
-	a := newSystem(t)
-	a.ok(t, nil, "PUT", "/v1/topics/later", `{"default_delay":60}`)
-	message := `{"body_base64":"` + base64.StdEncoding.EncodeToString(make([]byte, 750_000)) + `"}`
-	a.ok(t, nil, "POST", "/v1/topics/later/messages", `{"messages":[`+message+`,`+message+`]}`)
-	for _, target := range []string{"/v1/topics/later/delayed", "/v1/topics/later/messages?include_delayed=true"} {
-		if got := string(largeResponse(t, a, "GET", target)); strings.Count(got, `"delayed_id"`) != 1 || !strings.Contains(got, `"next_cursor"`) {
-			t.Errorf("%s: got %d messages in %d bytes, want one and a cursor", target, strings.Count(got, `"delayed_id"`), len(got))
+	synctest.Test(t, func(t *testing.T) {
+		a := newSystem(t)
+		a.ok(t, nil, "PUT", "/v1/topics/later", `{"default_delay":60}`)
+		message := `{"body_base64":"` + base64.StdEncoding.EncodeToString(make([]byte, 750_000)) + `"}`
+		a.ok(t, nil, "POST", "/v1/topics/later/messages", `{"messages":[`+message+`,`+message+`]}`)
+		for _, target := range []string{"/v1/topics/later/delayed", "/v1/topics/later/messages?include_delayed=true"} {
+			if got := string(largeResponse(t, a, "GET", target)); strings.Count(got, `"delayed_id"`) != 1 || !strings.Contains(got, `"next_cursor"`) {
+				t.Errorf("%s: got %d messages in %d bytes, want one and a cursor", target, strings.Count(got, `"delayed_id"`), len(got))
+			}
 		}
-	}
+	})
 }
 
 func TestExpiredDelayedMessageIsNotListed(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
@@ -66,38 +67,40 @@ func TestErrorsReportWhetherAnythingChanged_Slow(t *testing.T) {
 // Another client may delete a resource after a request has changed it and before the request reads its status. The
 // change must still be reported as a success.
 func TestChangeSucceedsThoughItsResourceIsDeletedRightAfter(t *testing.T) {
-	for _, c := range []struct {
-		method, resource, action, body string
-		want                           int
-	}{
-		{"PUT", "/v1/topics/new", "", `{}`, http.StatusCreated},
-		{"PUT", orders + "/subscriptions/new", "", `{}`, http.StatusCreated},
-		{"PATCH", billing, "", `{"max_in_flight":7}`, http.StatusOK},
-		{"POST", billing, "/seek", `{"to":"latest"}`, http.StatusOK},
-		{"GET", billing, "", "", http.StatusNotFound},
-	} {
-		// Delete after each store call in turn. The last iteration deletes nothing.
-		vanished := false
-		for n, calls := 1, 1; n <= calls+1; n++ {
-			a := newAPI(t)
-			a.produce(t, `{}`)
-			written, deleted := false, false
-			calls = 0
-			got := a.withHook(func(write bool) {
-				written = written || write
-				if calls++; calls == n && (written || c.method == "GET") {
-					a.Advance(time.Minute) // expires the caches of both processes
-					deleted = a.do(t, "DELETE", c.resource, "").StatusCode == http.StatusNoContent
+	synctest.Test(t, func(t *testing.T) {
+		for _, c := range []struct {
+			method, resource, action, body string
+			want                           int
+		}{
+			{"PUT", "/v1/topics/new", "", `{}`, http.StatusCreated},
+			{"PUT", orders + "/subscriptions/new", "", `{}`, http.StatusCreated},
+			{"PATCH", billing, "", `{"max_in_flight":7}`, http.StatusOK},
+			{"POST", billing, "/seek", `{"to":"latest"}`, http.StatusOK},
+			{"GET", billing, "", "", http.StatusNotFound},
+		} {
+			// Delete after each store call in turn. The last iteration deletes nothing.
+			vanished := false
+			for n, calls := 1, 1; n <= calls+1; n++ {
+				a := newAPI(t)
+				a.produce(t, `{}`)
+				written, deleted := false, false
+				calls = 0
+				got := a.withHook(func(write bool) {
+					written = written || write
+					if calls++; calls == n && (written || c.method == "GET") {
+						a.Advance(time.Minute) // expires the caches of both processes
+						deleted = a.do(t, "DELETE", c.resource, "").StatusCode == http.StatusNoContent
+					}
+				}).do(t, c.method, c.resource+c.action, c.body)
+				emptyStatus := !strings.Contains(string(got.body), `"ready":1`)
+				vanished = vanished || deleted && emptyStatus
+				if deleted && got.StatusCode != c.want && (c.method != "GET" || emptyStatus) {
+					t.Errorf("%s %s, deleted after store call %d: got %d %s, want %d", c.method, c.resource, n, got.StatusCode, got.body, c.want)
 				}
-			}).do(t, c.method, c.resource+c.action, c.body)
-			emptyStatus := !strings.Contains(string(got.body), `"ready":1`)
-			vanished = vanished || deleted && emptyStatus
-			if deleted && got.StatusCode != c.want && (c.method != "GET" || emptyStatus) {
-				t.Errorf("%s %s, deleted after store call %d: got %d %s, want %d", c.method, c.resource, n, got.StatusCode, got.body, c.want)
+			}
+			if !vanished {
+				t.Errorf("%s %s: no deletion came before the status was read", c.method, c.resource)
 			}
 		}
-		if !vanished {
-			t.Errorf("%s %s: no deletion came before the status was read", c.method, c.resource)
-		}
-	}
+	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -66,7 +67,8 @@ func newAPIOn(stores *teststore.Stores, options ...func(*rest.Deps)) *api {
 	return a
 }
 
-// newSystem returns an API without topics that uses the real clock.
+// newSystem returns an API without topics on time.Now. A test whose results depend on time must call it in a
+// synctest bubble.
 func newSystem(t *testing.T, options ...func(*rest.Deps)) *api {
 	return newAPIOn(teststore.New(t, teststore.Options{RealTime: true}), options...)
 }
@@ -123,7 +125,7 @@ func newPopulatedAPI(t *testing.T) *api {
 
 // newSystemOn returns the API of a process on a metadata store that other processes may share.
 func newSystemOn(t *testing.T, store meta.Store, clock queue.Clock) *api {
-	sys := system.New(system.Deps{Meta: store, Blob: memblob.New(t, clock, memblob.Options{}), Clock: clock})
+	sys := system.New(system.Deps{Meta: store, Blob: memblob.New(t, clock, memblob.Options{}), Clock: clock, IDs: seed.IDs(t)})
 	return &api{handler: rest.New(sys, rest.Deps{})}
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -285,25 +286,27 @@ func deadLettersTo(topic string) string {
 }
 
 func TestStatusNamesBlockedDeadLetterTopic(t *testing.T) {
-	a := newSystem(t)
-	a.ok(t, nil, "PUT", "/v1/topics/orders", "")
-	a.ok(t, nil, "PUT", "/v1/topics/dead", "")
-	a.ok(t, nil, "PUT", "/v1/topics/orders/subscriptions/s", deadLettersTo("dead"))
-	for _, step := range []struct{ method, path, body, want string }{
-		{"PUT", "dead/fence", `{"token": "me"}`, wire.DeadLetterFenced},
-		{"PUT", "dead/fence", `{"token": ""}`, ""},
-		{"DELETE", "dead", "", wire.DeadLetterDeleted},
-		{"PUT", "dead", "", ""},
-		{"POST", "dead/seal", "", wire.DeadLetterSealed},
-		{"PATCH", "orders/subscriptions/s", `{"max_deliveries": 0, "dead_letter_topic": ""}`, ""},
-	} {
-		a.ok(t, nil, step.method, "/v1/topics/"+step.path, step.body)
-		var sub wire.Subscription
-		a.ok(t, &sub, "GET", "/v1/topics/orders/subscriptions/s", "")
-		if got := sub.Status.DeadLetterBlocked; got != step.want {
-			t.Errorf("after %s %s %s: dead_letter_blocked is %q, want %q", step.method, step.path, step.body, got, step.want)
+	synctest.Test(t, func(t *testing.T) {
+		a := newSystem(t)
+		a.ok(t, nil, "PUT", "/v1/topics/orders", "")
+		a.ok(t, nil, "PUT", "/v1/topics/dead", "")
+		a.ok(t, nil, "PUT", "/v1/topics/orders/subscriptions/s", deadLettersTo("dead"))
+		for _, step := range []struct{ method, path, body, want string }{
+			{"PUT", "dead/fence", `{"token": "me"}`, wire.DeadLetterFenced},
+			{"PUT", "dead/fence", `{"token": ""}`, ""},
+			{"DELETE", "dead", "", wire.DeadLetterDeleted},
+			{"PUT", "dead", "", ""},
+			{"POST", "dead/seal", "", wire.DeadLetterSealed},
+			{"PATCH", "orders/subscriptions/s", `{"max_deliveries": 0, "dead_letter_topic": ""}`, ""},
+		} {
+			a.ok(t, nil, step.method, "/v1/topics/"+step.path, step.body)
+			var sub wire.Subscription
+			a.ok(t, &sub, "GET", "/v1/topics/orders/subscriptions/s", "")
+			if got := sub.Status.DeadLetterBlocked; got != step.want {
+				t.Errorf("after %s %s %s: dead_letter_blocked is %q, want %q", step.method, step.path, step.body, got, step.want)
+			}
 		}
-	}
+	})
 }
 
 // The status already reads the dead-letter topic for its name, so its state costs no further store call.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/base64"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -151,7 +151,7 @@ func TestBodyBytesReadsPartsOfABatch(t *testing.T) {
 }
 
 func TestBodyBytesReadsLongCompressedBodiesAFewAtATime(t *testing.T) {
-	records, random := make([]batch.Record, 4), rand.NewChaCha8([32]byte{})
+	records, random := make([]batch.Record, 4), seed.Source(t)
 	for i := range records {
 		records[i].Body = make([]byte, 600_000)
 		_, _ = random.Read(records[i].Body) // never fails

@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // asJSON returns the output of encoding/json with the API's settings.
@@ -59,7 +60,7 @@ func anyBytes(t *rapid.T, name string) []byte {
 }
 
 func TestRenderedMessagesMatchEncodingJSON(t *testing.T) {
-	ids := queue.NewIDs(nil)
+	ids := seed.IDs(t)
 	rapid.Check(t, func(t *rapid.T) {
 		f := &wire.Frame{Claimed: rapid.Bool().Draw(t, "claimed")}
 		headers, err := batch.MakeHeaders(rapid.MapOfN(
@@ -112,7 +113,7 @@ func TestLargeBodiesAreStreamed(t *testing.T) {
 }
 
 func TestRenderedResultsMatchEncodingJSON(t *testing.T) {
-	ids := queue.NewIDs(nil)
+	ids := seed.IDs(t)
 	rapid.Check(t, func(t *rapid.T) {
 		run := produce.Run{
 			Count: 9, ID: queue.MessageID{Segment: ids.Segment(), Offset: queue.Offset(rapid.Uint32().Draw(t, "offset"))},

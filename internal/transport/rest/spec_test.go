@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/getkin/kin-openapi/openapi3"
@@ -276,18 +277,20 @@ func TestSpecExamplesAreAccepted_Slow(t *testing.T) {
 
 // A request without a body is rejected exactly if the spec requires one.
 func TestRequiredBodiesMatchTheSpec(t *testing.T) {
-	for path, item := range spec(t).Paths.Map() {
-		for method, op := range item.Operations() {
-			if op.RequestBody == nil {
-				continue
-			}
-			a := newPopulatedAPI(t)
-			got := a.do(t, method, a.fill(path), "")
-			if rejected := got.StatusCode == 400; rejected != op.RequestBody.Value.Required {
-				t.Errorf("%s %s: required: %t, without a body: %d %s", method, path, op.RequestBody.Value.Required, got.StatusCode, got.body)
+	synctest.Test(t, func(t *testing.T) {
+		for path, item := range spec(t).Paths.Map() {
+			for method, op := range item.Operations() {
+				if op.RequestBody == nil {
+					continue
+				}
+				a := newPopulatedAPI(t)
+				got := a.do(t, method, a.fill(path), "")
+				if rejected := got.StatusCode == 400; rejected != op.RequestBody.Value.Required {
+					t.Errorf("%s %s: required: %t, without a body: %d %s", method, path, op.RequestBody.Value.Required, got.StatusCode, got.body)
+				}
 			}
 		}
-	}
+	})
 }
 
 // prepareExample creates the state that the spec's example for an operation presumes.

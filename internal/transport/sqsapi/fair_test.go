@@ -4,15 +4,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
 func TestQuietTenantDoesNotWaitForANoisyOne(t *testing.T) {
 	for _, backlog := range []int{200, 2000} {
-		synctest.Test(t, func(t *testing.T) {
-			f := newSeededFixture(t, 1) // the number of receives depends on segment IDs and other random choices
+		simulate(t, func(f *fixture) {
 			q := f.create("q")
 			for range backlog / 10 {
 				f.send(q, slices.Repeat([]string{"noisy/"}, 10)...)

@@ -60,11 +60,8 @@ func simulate(t *testing.T, test func(f *fixture)) {
 	synctest.Test(t, func(t *testing.T) { test(newFixture(t)) })
 }
 
-func newFixture(t testing.TB) *fixture { return newSeededFixture(t, 0) }
-
-// newSeededFixture returns a fixture whose IDs and random choices are reproducible, unless seed is 0.
-func newSeededFixture(t testing.TB, seed byte) *fixture {
-	shared := testsys.New(teststore.New(t, teststore.Options{RealTime: true, Stream: seed}), system.Deps{
+func newFixture(t testing.TB) *fixture {
+	shared := testsys.New(teststore.New(t, teststore.Options{RealTime: true}), system.Deps{
 		Presigner: signedurl.NewSigner([signedurl.KeyBytes]byte{1}),
 	})
 	f := &fixture{TB: t, shared: shared, records: shared.Records, objects: shared.Objects}

@@ -265,7 +265,7 @@ func TestInFlightLimitCoversAllSegments(t *testing.T) {
 }
 
 // The test sends 30 times as many messages as are counted exactly.
-func TestManyDelayedMessagesAreEstimated(t *testing.T) {
+func TestManyDelayedMessagesAreEstimated_Slow(t *testing.T) {
 	const calls, limit = 3000, 1000
 	for name, pause := range map[string]func(n int) int{
 		"steady":     func(int) int { return 100 },

@@ -85,7 +85,7 @@ func TestStoreCalls(t *testing.T) {
 }
 
 // Whichever store call fails, the error is one that SDKs retry, and another process then completes the request.
-func TestRequestsCanBeRetriedAfterAnyStoreFailure(t *testing.T) {
+func TestRequestsCanBeRetriedAfterAnyStoreFailure_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		simulate(t, func(f *fixture) {
 			first, q := f.process(fault.Meta(f.records, plan), rest.Deps{}), new(queues+"q.fifo")

@@ -180,6 +180,7 @@ func TestCommandsReceiveABodyOrAnEvent(t *testing.T) {
 	if got := target.Deliver(t.Context(), batchOf("a", "b")); outcome(got) != "[1]" || len(records[any](t, event{json: input})) != 2 {
 		t.Errorf("got %+v for input %q, want message 1 to fail in an event of 2 records", got, input)
 	}
+	//checks:realtime the deadline has always passed
 	late, cancel := context.WithDeadline(t.Context(), time.Unix(0, 0))
 	defer cancel()
 	if got := target.Deliver(late, batchOf("a", "b")); fmt.Sprint(got.Err) != "no response within the timeout" {
