@@ -52,6 +52,7 @@ func TestConcurrentUse(t *testing.T) {
 			select {
 			case <-done:
 				return
+			//checks:realtime the test passes however often the plan is released
 			case <-time.After(time.Millisecond):
 				plan.Release()
 				_ = plan.Trace()

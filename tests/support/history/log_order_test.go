@@ -10,11 +10,17 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
-// TestConcurrentReadsAreCheckedQuickly checks a history with many concurrent reads of a growing log. A plain search can
-// take over a minute for about a hundred such operations.
-func TestConcurrentReadsAreCheckedQuickly(t *testing.T) {
+// TestConcurrentReadsAreCheckedQuickly_Slow checks a history with many concurrent reads of a growing log. A plain search
+// can take over a minute for about a hundred such operations.
+func TestConcurrentReadsAreCheckedQuickly_Slow(t *testing.T) { checkConcurrentReads(t, time.Second) }
+
+func TestConcurrentReadsGetTheRightVerdict(t *testing.T) { checkConcurrentReads(t, wait.Limit) }
+
+func checkConcurrentReads(t *testing.T, limit time.Duration) {
 	const seen, readers = 20, 25
 	for _, sent := range []int{24, 30, 40} {
 		var h History
@@ -33,11 +39,11 @@ func TestConcurrentReadsAreCheckedQuickly(t *testing.T) {
 			if illegal {
 				h.Reads = append(h.Reads, read(at(2, 6020, 6030), 0, true, bodies[:sent-1]...))
 			}
-			rep, err := Check(&h, Options{Limit: time.Second})
+			rep, err := Check(&h, Options{Limit: limit})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := len(rep.Violations) > 0; got != illegal || rep.Slowest >= time.Second {
+			if got := len(rep.Violations) > 0; got != illegal || rep.Slowest >= limit {
 				t.Errorf("%d messages: rejected = %v, want %v, in %v: %v", sent, got, illegal, rep.Slowest, rep.Violations)
 			}
 			if n := rep.Operations[logModel]; n != sent+len(h.Reads) {
@@ -49,8 +55,8 @@ func TestConcurrentReadsAreCheckedQuickly(t *testing.T) {
 
 // TestReduceLogKeepsVerdict compares the verdicts for small legal and illegal logs with and without reduceLog.
 func TestReduceLogKeepsVerdict(t *testing.T) {
-	const seed, rounds = 1, 10_000
-	rng := rand.New(rand.NewPCG(seed, 0)) // #nosec G404 -- must be repeatable, not secret
+	const rounds = 10_000
+	rng := seed.Rand(t)
 	model := deterministic(&logState{}, nextLog, equalLogs)
 	verdicts := make(map[bool]int)
 	for round := range rounds {
@@ -62,7 +68,7 @@ func TestReduceLogKeepsVerdict(t *testing.T) {
 		left := reduceLog(steps)
 		verdicts[want]++
 		if got := porcupine.CheckOperations(model, operations(left)); got != want {
-			t.Errorf("round %d of seed %d: full history is legal: %v; reduced history is legal: %v", round, seed, want, got)
+			t.Errorf("round %d: full history is legal: %v; reduced history is legal: %v", round, want, got)
 			for _, s := range steps {
 				t.Logf("kept %v %s", slices.Contains(left, s), line(s))
 			}

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // echo starts a server that echoes each line.
@@ -69,6 +71,8 @@ func (c *lineConn) send(t *testing.T, text string) {
 }
 
 // receive waits for a line. It returns "" if the connection ended or nothing arrived.
+//
+//checks:realtime callers pass wait.Limit, or a short time in which they expect nothing to arrive
 func (c *lineConn) receive(t *testing.T, within time.Duration) (string, error) {
 	t.Helper()
 	if err := c.SetReadDeadline(time.Now().Add(within)); err != nil {
@@ -84,7 +88,7 @@ func TestForwardsTraffic(t *testing.T) {
 	c := dial(t, New(t, echo(t)))
 	for _, text := range []string{"one", "two"} {
 		c.send(t, text)
-		if got, err := c.receive(t, 10*time.Second); got != text {
+		if got, err := c.receive(t, wait.Limit); got != text {
 			t.Fatalf("received %q, %v", got, err)
 		}
 	}
@@ -96,7 +100,7 @@ func TestHold(t *testing.T) {
 		p := New(t, echo(t))
 		c := dial(t, p)
 		c.send(t, "before")
-		if got, err := c.receive(t, 10*time.Second); got != "before" {
+		if got, err := c.receive(t, wait.Limit); got != "before" {
 			t.Fatalf("received %q, %v", got, err)
 		}
 		p.Stall(way)
@@ -106,7 +110,7 @@ func TestHold(t *testing.T) {
 		}
 		p.Heal()
 		c.lines = bufio.NewScanner(c) // a Scanner stops after its first error
-		if got, err := c.receive(t, 10*time.Second); got != "held" {
+		if got, err := c.receive(t, wait.Limit); got != "held" {
 			t.Fatalf("way %d: heard %q, %v", way, got, err)
 		}
 	}
@@ -117,20 +121,20 @@ func TestCut(t *testing.T) {
 	p := New(t, echo(t))
 	old := dial(t, p)
 	old.send(t, "before")
-	if got, err := old.receive(t, 10*time.Second); got != "before" {
+	if got, err := old.receive(t, wait.Limit); got != "before" {
 		t.Fatalf("received %q, %v", got, err)
 	}
 	p.Cut()
-	if got, err := old.receive(t, 10*time.Second); got != "" || errors.Is(err, os.ErrDeadlineExceeded) {
+	if got, err := old.receive(t, wait.Limit); got != "" || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("a cut connection lasts: %q, %v", got, err)
 	}
-	if got, err := dial(t, p).receive(t, 10*time.Second); got != "" || errors.Is(err, os.ErrDeadlineExceeded) {
+	if got, err := dial(t, p).receive(t, wait.Limit); got != "" || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("a new connection lasts: %q, %v", got, err)
 	}
 	p.Heal()
 	c := dial(t, p)
 	c.send(t, "after")
-	if got, err := c.receive(t, 10*time.Second); got != "after" {
+	if got, err := c.receive(t, wait.Limit); got != "after" {
 		t.Errorf("received %q, %v", got, err)
 	}
 }
@@ -149,18 +153,18 @@ func TestCutAtRequest(t *testing.T) {
 			p.CutAfter("commit", "commit")
 		}
 		c.send(t, "begin")
-		if got, err := c.receive(t, 10*time.Second); got != "begin" {
+		if got, err := c.receive(t, wait.Limit); got != "begin" {
 			t.Fatalf("received %q, %v", got, err)
 		}
 		c.send(t, "commit")
-		if got, err := c.receive(t, 10*time.Second); got != "" || errors.Is(err, os.ErrDeadlineExceeded) {
+		if got, err := c.receive(t, wait.Limit); got != "" || errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("after %v: received %q, %v, want a closed connection", after, got, err)
 		}
 		if waiting := p.Disarm(); waiting || (executed.Load() == 1) != after {
 			t.Errorf("after %v: the server got the request %d times; still waiting: %v", after, executed.Load(), waiting)
 		}
 		other.send(t, "commit")
-		if got, err := other.receive(t, 10*time.Second); got != "commit" || p.RoundTrips() != 3 {
+		if got, err := other.receive(t, wait.Limit); got != "commit" || p.RoundTrips() != 3 {
 			t.Errorf("another connection received %q, %v, after %d round trips, want 3", got, err, p.RoundTrips())
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // fleet is three servers on the same stores. A tenth of their store calls fail, and each server crashes during one.
@@ -112,17 +113,17 @@ func (f *fleet) maintain(ctx context.Context, topic string) (reshaped bool) {
 // seconds.
 func TestTwoDaysOfFIFO_Slow(t *testing.T) {
 	interval := time.Duration(process.Number(t, "SPILLWAY_FIFO_INTERVAL", 600)) * time.Second
-	for seed := range uint64(process.Number(t, "SPILLWAY_FIFO_SEEDS", 1)) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { twoDays(t, seed, interval) })
+	for run := range uint64(process.Number(t, "SPILLWAY_FIFO_SEEDS", 1)) {
+		t.Run(fmt.Sprint(run), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { twoDays(t, seed.Value(t)+run, interval) })
 		})
 	}
 }
 
-func twoDays(t *testing.T, seed uint64, interval time.Duration) {
-	f := &fleet{records: memmeta.New(t), objects: memblob.New(t, time.Now, memblob.Options{}), rng: rand.New(rand.NewPCG(seed, 99)), counts: make(map[string]int)}
+func twoDays(t *testing.T, runSeed uint64, interval time.Duration) {
+	f := &fleet{records: memmeta.New(t), objects: memblob.New(t, time.Now, memblob.Options{}), rng: rand.New(rand.NewPCG(runSeed, 99)), counts: make(map[string]int)}
 	l := Start(t.Context(), t, Options{
-		Seed: seed, Endpoint: "http://127.0.0.1", Transport: f, Queue: "orders.fifo", Interval: interval, Retry: time.Second, Visibility: 30 * time.Second,
+		Seed: runSeed, Endpoint: "http://127.0.0.1", Transport: f, Queue: "orders.fifo", Interval: interval, Retry: time.Second, Visibility: 30 * time.Second,
 	})
 	f.setFaulty(true)
 	reshaped := 0

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
@@ -31,7 +32,7 @@ func TestCurveMatchesPublishedPercentiles(t *testing.T) {
 	for _, f := range allFigures() {
 		c := f.Curve()
 		const draws = 200_000
-		rng := rand.New(rand.NewPCG(1, 2))
+		rng := rand.New(seed.Source(t))
 		drawn := make([]time.Duration, draws)
 		for i := range drawn {
 			drawn[i] = c.Draw(rng)
@@ -43,7 +44,12 @@ func TestCurveMatchesPublishedPercentiles(t *testing.T) {
 			}
 			name, d := f.Service, time.Duration(want*float64(time.Millisecond))
 			within(t, name, c.At(at), d, 1e-6)
-			within(t, name+", drawn", drawn[int(at*draws)], d, 0.03)
+			// The number of samples below a percentile is binomial. It is off by six standard deviations for fewer than one
+			// seed in a hundred million.
+			below, _ := slices.BinarySearch(drawn, d)
+			if deviation := math.Sqrt(draws * at * (1 - at)); math.Abs(float64(below)-at*draws) > 6*deviation {
+				t.Errorf("%s: %d of %d samples are below %v, want a share of %v", name, below, draws, d, at)
+			}
 		}
 		if minimum := time.Duration(f.Least * float64(time.Millisecond)); drawn[0] < minimum {
 			t.Errorf("%+v: sampled %v, want at least %v", f, drawn[0], minimum)

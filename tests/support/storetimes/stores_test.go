@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
 
@@ -24,7 +25,7 @@ func flat(ms float64) storetimes.Figure {
 func table(t *testing.T, limit float64) *storetimes.Table {
 	return storetimes.NewTable(memmeta.New(t), storetimes.TableFigures{
 		Read: flat(1), Many: flat(10), Write: flat(100), Transact: flat(1000), TransactMany: flat(10_000),
-	}, limit, storetimes.NewSource(1, 1))
+	}, limit, storetimes.NewSource(seed.Value(t), 1))
 }
 
 func took(f func()) time.Duration {
@@ -111,7 +112,7 @@ func TestTableSimulatesDriverRequests(t *testing.T) {
 func TestTableThrottlesPerPartitionKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit, seconds = 5, 20
-		s := storetimes.NewTable(memmeta.New(t), storetimes.TableFigures{Write: flat(1)}, limit, storetimes.NewSource(1, 1))
+		s := storetimes.NewTable(memmeta.New(t), storetimes.TableFigures{Write: flat(1)}, limit, storetimes.NewSource(seed.Value(t), 1))
 		done := 0
 		for end := time.Now().Add(seconds * time.Second); time.Now().Before(end); {
 			_, err := s.Apply(t.Context(), meta.Put{Record: head(1), Version: 1})
@@ -140,7 +141,7 @@ func TestBucketAddsLatencyAndTransferTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := storetimes.BucketFigures{Get: flat(10), Put: flat(100)}
 		f.Put.Bytes, f.Put.PerSecond, f.Get.PerSecond = 1000, 1000, 1000
-		b := storetimes.NewBucket(memblob.New(t, time.Now, memblob.Options{}), f, storetimes.NewSource(1, 1))
+		b := storetimes.NewBucket(memblob.New(t, time.Now, memblob.Options{}), f, storetimes.NewSource(seed.Value(t), 1))
 		ctx, key := t.Context(), ""
 		for _, c := range []struct {
 			name string
@@ -178,9 +179,9 @@ func TestBucketAddsLatencyAndTransferTime(t *testing.T) {
 func TestSourcesAreIndependent(t *testing.T) {
 	draws := func(between bool) (out []time.Duration) {
 		synctest.Test(t, func(t *testing.T) {
-			s := storetimes.NewTable(memmeta.New(t), storetimes.DynamoDB(), storetimes.PartitionUnits, storetimes.NewSource(1, 1))
-			mine := storetimes.With(t.Context(), storetimes.NewSource(5, 5))
-			other := storetimes.With(t.Context(), storetimes.NewSource(5, 6))
+			s := storetimes.NewTable(memmeta.New(t), storetimes.DynamoDB(), storetimes.PartitionUnits, storetimes.NewSource(seed.Value(t), 1))
+			mine := storetimes.With(t.Context(), storetimes.NewSource(seed.Value(t), 5))
+			other := storetimes.With(t.Context(), storetimes.NewSource(seed.Value(t), 6))
 			for range 100 {
 				out = append(out, took(func() { read(mine, t, s) }))
 				if between {
