@@ -85,8 +85,8 @@ func document(t *testing.T, d *deployment) {
 func schedules(t *testing.T, d *deployment) {
 	d.topic(t, "nobody", object{"default_delay": 1}, object{})
 	d.produce(t, "nobody", object{"body": "promoted by the schedule"})
-	const patience = 150 * time.Second
-	eventually(t, patience, "a delayed message is promoted", func() bool {
+	const patience = 150 * time.Second // more than two periods of the schedules
+	within(t, patience, "a delayed message is promoted", func() bool {
 		var status struct {
 			Messages struct{ Ready, Delayed int }
 		}
@@ -94,7 +94,7 @@ func schedules(t *testing.T, d *deployment) {
 		return status.Messages.Ready == 1 && status.Messages.Delayed == 0
 	})
 	for _, function := range []string{"Leader", "Compactor"} {
-		eventually(t, patience, "a run of "+function, func() bool {
+		within(t, patience, "a run of "+function, func() bool {
 			runs := d.runs(t, d.stack, function)
 			for _, r := range runs {
 				if r.Faults != 0 || r.Table != d.TableName {
@@ -112,7 +112,7 @@ func schedules(t *testing.T, d *deployment) {
 		}
 	}
 	// The promoted message waits for a subscription that nobody claims from.
-	eventually(t, patience, "the leader reports a waiting message", func() bool {
+	within(t, patience, "the leader reports a waiting message", func() bool {
 		return slices.ContainsFunc(d.runs(t, d.stack, "Leader"), func(r run) bool { return r.OldestMessageAge != nil && *r.OldestMessageAge > 0 })
 	})
 }
@@ -121,7 +121,7 @@ func schedules(t *testing.T, d *deployment) {
 // the run ends, which can be long after the promotion.
 func (d *deployment) awaitReportedPromotion(t *testing.T) {
 	t.Helper()
-	eventually(t, time.Minute, "the leader's metrics report a promotion", func() bool {
+	eventually(t, "the leader's metrics report a promotion", func() bool {
 		return slices.ContainsFunc(d.logs(t, d.stack, "Leader"), func(line string) bool {
 			var r run
 			return json.Unmarshal([]byte(line), &r) == nil && r.Promoted > 0

@@ -25,8 +25,9 @@ import (
 const fastCompaction = "compact=age=5s,grace=5s,target=32768"
 
 // compacted checks that the scheduled compactor merges small batches, deletes the objects it replaced, and removes a
-// deleted topic, while readers keep seeing the same bytes.
-func compacted(t *testing.T, d *deployment) {
+// deleted topic, while readers keep seeing the same bytes. It calls beforePoll each time before it checks the compactor's
+// progress, so that a test can run the compactor instead of waiting for the schedule.
+func compacted(t *testing.T, d *deployment, beforePoll func()) {
 	const each = 5
 	s := newResourceEditor(t, d)
 	d.topic(t, "compacted", object{}, object{})
@@ -60,12 +61,18 @@ func compacted(t *testing.T, d *deployment) {
 	before := d.stored(t, "batches/")
 	// The first run merges and the next one deletes. Removing a topic takes a few more.
 	const patience = 6 * time.Minute
-	eventually(t, patience, "batches are merged", func() bool { return d.stored(t, "segments/") > 1 }) // one is the marker
-	eventually(t, patience, "replaced objects are deleted", func() bool { return d.stored(t, "batches/") < before-1 })
+	within(t, patience, "batches are merged", func() bool {
+		beforePoll()
+		return d.stored(t, "segments/") > 1 // one is the marker
+	})
+	within(t, patience, "replaced objects are deleted", func() bool {
+		beforePoll()
+		return d.stored(t, "batches/") < before-1
+	})
 	if got := d.readAll(t, "compacted"); !maps.Equal(got, want) {
 		t.Errorf("after compaction readers see %d messages that differ from the %d before", len(got), len(want))
 	}
-	eventually(t, time.Minute, "the compactor's metrics report a deletion", func() bool { // its run may not have ended yet
+	eventually(t, "the compactor's metrics report a deletion", func() bool { // its run may not have ended yet
 		return slices.ContainsFunc(d.runs(t, d.stack, "Compactor"), func(r run) bool { return r.Deleted > 0 })
 	})
 }

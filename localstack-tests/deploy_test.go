@@ -34,21 +34,36 @@ func (w *deployer) validating() *deployer {
 	return &c
 }
 
-// newDeployer builds the functions for this machine and bootstraps the account.
+// newDeployer builds the functions for this machine as a release does, and bootstraps the account.
 func newDeployer(t *testing.T) *deployer {
+	t.Helper()
+	w := newEmptyDeployer(t)
+	w.command(t, buildTimeout, "go", "run", "./tools/functions", "-arch", runtime.GOARCH, "-zip=false", "-starts", "0", "-out", w.code())
+	w.bootstrap(t, "-c", "code="+w.code()) // this runs the CDK app, which needs the built functions
+	return w
+}
+
+// newEmptyDeployer returns a deployer that has built nothing yet.
+func newEmptyDeployer(t *testing.T) *deployer {
 	t.Helper()
 	root, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &deployer{endpoint: newEndpoint(t), root: root, dir: t.TempDir()}
-	w.command(t, 5*time.Minute, "go", "run", "./tools/functions", "-arch", runtime.GOARCH, "-zip=false", "-starts", "0", "-out", w.code())
-	// This runs the CDK app, which needs the built functions.
-	w.command(t, deployTimeout, filepath.Join(root, "tools", "cdk"), "bootstrap", "aws://"+account+"/"+region, "-c", "code="+w.code())
-	return w
+	return &deployer{endpoint: newEndpoint(t), root: root, dir: t.TempDir()}
+}
+
+// bootstrap prepares the account for the CDK.
+func (w *deployer) bootstrap(t *testing.T, flags ...string) {
+	t.Helper()
+	args := append([]string{"bootstrap", "aws://" + account + "/" + region}, flags...)
+	w.command(t, deployTimeout, filepath.Join(w.root, "tools", "cdk"), args...)
 }
 
 func (w *deployer) code() string { return filepath.Join(w.dir, "build") }
+
+// buildTimeout allows for an empty build cache.
+const buildTimeout = 5 * time.Minute
 
 // deployTimeout is needed because an emulator that does not know a resource may leave it in progress for ever.
 const deployTimeout = 6 * time.Minute

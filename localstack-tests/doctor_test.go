@@ -7,7 +7,6 @@ import (
 	"net/url"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/config"
@@ -151,7 +150,7 @@ func (s *resourceEditor) environ(t *testing.T, function, name, value string) (be
 	done[*lambda.UpdateFunctionConfigurationOutput](t)(s.lambda.UpdateFunctionConfiguration(t.Context(), &lambda.UpdateFunctionConfigurationInput{
 		FunctionName: f.FunctionName, Environment: &lambdatypes.Environment{Variables: f.Environment.Variables},
 	}))
-	eventually(t, 30*time.Second, function+" is updated", func() bool {
+	eventually(t, function+" is updated", func() bool {
 		f := s.function(t, function)
 		return f.State != lambdatypes.StatePending && f.LastUpdateStatus != lambdatypes.LastUpdateStatusInProgress
 	})

@@ -22,6 +22,8 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 const (
@@ -236,15 +238,21 @@ func (e *endpoint) speedUpSchedule(t *testing.T, stack, function, deployed strin
 	t.Errorf("%s has no schedule of %s among %v", stack, function, all.Schedules)
 }
 
-// eventually polls until a condition holds, such as the effect of a scheduled run.
-func eventually(t *testing.T, patience time.Duration, what string, done func() bool) {
+// pollInterval is the pause between two checks of a condition. Faster polling would slow the emulator down.
+const pollInterval = time.Second
+
+// eventually waits for a condition, and reports an error if it does not hold within wait.Limit.
+func eventually(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(time.Second) {
-		if done() {
-			return
-		}
+	within(t, wait.Limit, what, done)
+}
+
+// within is like eventually, for a limit that follows from the deployment's schedules or timeouts.
+func within(t *testing.T, limit time.Duration, what string, done func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(limit); !done(); time.Sleep(pollInterval) {
 		if time.Now().After(deadline) {
-			t.Errorf("timed out after %v waiting for: %s", patience, what)
+			t.Errorf("timed out after %v waiting for: %s", limit, what)
 			return
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // sequenced returns a produce request with a sequence number and one message that is too large to be stored inline.
@@ -129,7 +131,7 @@ func killedInMidCall(t *testing.T, d *deployment) {
 					t.Fatal("the emulator runs the functions where this test cannot kill them")
 				}
 				close(release)
-				if a := await(t, "the response to the request whose function was killed", first); a.status < 500 {
+				if a := wait.Receive(t, "the response to the request whose function was killed", first); a.status < 500 {
 					t.Errorf("request %d, done %v: %v", n, done, a)
 				}
 			}
@@ -176,7 +178,7 @@ func consumerKilled(t *testing.T, d *deployment) {
 			case <-held:
 				d.kill(t, f)
 				close(release)
-				if a := await(t, "a response", call); a.status < 500 {
+				if a := wait.Receive(t, "a response", call); a.status < 500 {
 					t.Errorf("%s, request %d: %v", how, n, a)
 				}
 				acked = how == "ack" // the ack may have taken effect
@@ -185,7 +187,7 @@ func consumerKilled(t *testing.T, d *deployment) {
 			}
 			p.set(nil)
 			var got []message
-			eventually(t, 20*time.Second, "the message can be claimed again, or is acked", func() bool {
+			within(t, 20*time.Second, "the message can be claimed again, or is acked", func() bool {
 				got = d.claim(t, "claim-killed", object{"wait": 4})
 				return len(got) > 0 || acked
 			})
@@ -209,7 +211,7 @@ func wrongSettings(t *testing.T, d *deployment) {
 	if strings.Contains(string(a.body), "no-such-table") {
 		t.Errorf("the response reveals the table's name: %v", a)
 	}
-	eventually(t, 20*time.Second, "a log line that names the table", func() bool {
+	eventually(t, "a log line that names the table", func() bool {
 		for _, line := range d.logs(t, d.stack, "Produce") {
 			// A role that may use only its own table gets an access error, not a missing-table error.
 			mentionsTable := strings.Contains(line, "the table is missing") || strings.Contains(line, "DynamoDB does not accept the credentials")

@@ -28,7 +28,7 @@ func TestDeployed(t *testing.T) {
 	t.Run("consumer killed", func(t *testing.T) { consumerKilled(t, one) })
 	t.Run("wrong settings", func(t *testing.T) { wrongSettings(t, one) })
 	t.Run("schedules", func(t *testing.T) { schedules(t, one) })
-	t.Run("compacted", func(t *testing.T) { compacted(t, one) })
+	t.Run("compacted", func(t *testing.T) { compacted(t, one, func() {}) })
 	t.Run("scaled", func(t *testing.T) { scaled(t, one) })
 	t.Run("everything fits together", func(t *testing.T) {
 		p.run(t, 0, "", "fsck", "--aws", "--table", one.TableName, "--bucket", one.BucketName, "--bodies")

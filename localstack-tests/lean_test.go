@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/cloudwatch"
 	cloudwatchtypes "github.com/aws/aws-sdk-go-v2/service/cloudwatch/types"
@@ -73,7 +72,7 @@ func onlySQS(t *testing.T, d *deployment) {
 func leanTick(t *testing.T, s *resourceEditor) {
 	s.topic(t, "nobody", object{"default_delay": 1}, object{})
 	s.produce(t, "nobody", object{"body": "promoted by the tick"})
-	eventually(t, 2*time.Minute, "a delayed message is promoted", func() bool {
+	eventually(t, "a delayed message is promoted", func() bool {
 		s.tick(t)
 		var status struct{ Messages struct{ Ready, Delayed int } }
 		s.call(t, "GET", "/v1/topics/nobody", nil).into(t, &status)

@@ -16,7 +16,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // proxy sits between one function and its stores, and fails the function's requests according to a rule.
@@ -204,15 +203,4 @@ func (d *deployment) start(t *testing.T, method, path string, in any) <-chan res
 		out <- a
 	}()
 	return out
-}
-
-// await receives from c, and fails the test after 40 seconds.
-func await[T any](t *testing.T, what string, c <-chan T) (v T) {
-	t.Helper()
-	select {
-	case v = <-c:
-	case <-time.After(40 * time.Second):
-		t.Fatalf("timed out after 40 s waiting for: %s", what)
-	}
-	return v
 }

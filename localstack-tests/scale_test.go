@@ -6,16 +6,15 @@ import (
 	"fmt"
 	"strconv"
 	"testing"
-	"time"
 )
 
 // scaled checks that a producer wakes the leader to split an overloaded segment, that no message is lost, and that a
 // key-ordered subscription stays in order across the split.
 func scaled(t *testing.T, d *deployment) {
 	d.topic(t, "flood", object{"scaling": object{"target_messages_per_second": 1}}, object{"ordering": "key"})
-	const keys, patience = 5, 120 * time.Second
+	const keys = 5
 	sent := 0
-	eventually(t, patience, "a split by the leader", func() bool {
+	eventually(t, "a split by the leader", func() bool {
 		for range 5 {
 			var messages []object
 			for i := range 4 * keys {

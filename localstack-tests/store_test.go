@@ -107,7 +107,7 @@ func TestFailedCreation(t *testing.T) {
 		"Handle": {"Type": "AWS::CloudFormation::WaitConditionHandle"},
 		"Never": {"Type": "AWS::CloudFormation::WaitCondition", "DependsOn": "Table", "Properties": {"Handle": {"Ref": "Handle"}, "Timeout": "1"}}}}`
 	done[*cloudformation.CreateStackOutput](t)(stacks.CreateStack(t.Context(), &cloudformation.CreateStackInput{StackName: aws.String(name), TemplateBody: aws.String(template)}))
-	eventually(t, time.Minute, "the creation fails", func() bool {
+	eventually(t, "the creation fails", func() bool {
 		out, err := stacks.DescribeStacks(t.Context(), &cloudformation.DescribeStacksInput{StackName: aws.String(name)})
 		return err == nil && out.Stacks[0].StackStatus == cloudformationtypes.StackStatusRollbackComplete
 	})

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 )
 
 // switchedToLean switches a deployment with the default settings to the lean preset, which needs confirmation. The same
@@ -29,7 +28,7 @@ func switchedToLean(t *testing.T, w *deployer, old *deployment) {
 		t.Errorf("a trigger that is no longer declared: %v", a)
 	}
 	// Debug lines show that the functions are the new ones.
-	eventually(t, 20*time.Second, "a line of level DEBUG", func() bool {
+	eventually(t, "a line of level DEBUG", func() bool {
 		old.produce(t, "kept", object{"body": "for the log"})
 		return strings.Contains(strings.Join(d.logs(t, d.stack, "Produce"), ""), `"level":"DEBUG"`)
 	})

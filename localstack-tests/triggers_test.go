@@ -68,13 +68,13 @@ func triggers(t *testing.T, w *deployer, d *deployment) {
 		d.call(t, "PATCH", "/v1/topics/"+topic+"/subscriptions/s", object{"max_deliveries": 2, "dead_letter_topic": "unhandled"}).into(t, &object{})
 	}
 	if d.FunctionUrl == "" {
-		s.logIdleLatency(t, goHandler, kind)
+		s.checkIdleLatency(t, goHandler, kind)
 	}
 	for topic := range handlers {
 		d.produce(t, topic, object{"body": "größer", "headers": kind}, object{"body": "fail", "headers": kind})
 	}
 	dead := func(n int) {
-		eventually(t, 2*time.Minute, "dead letters", func() bool { return len(d.readAll(t, "unhandled")) == n })
+		eventually(t, "dead letters", func() bool { return len(d.readAll(t, "unhandled")) == n })
 	}
 	dead(2)
 	done[*client.Redrive](t)(c.StartRedrive(ctx, "unhandled", client.RedriveRequest{}))
@@ -100,15 +100,16 @@ func triggers(t *testing.T, w *deployer, d *deployment) {
 	if err := c.DeleteSchedule(ctx, "added", "beat"); err != nil {
 		t.Error(err)
 	}
-	eventually(t, time.Minute, "the trigger's health and metrics", func() bool {
+	eventually(t, "the trigger's health and metrics", func() bool {
 		got, err := c.GetTrigger(ctx, "declared", "s")
 		return err == nil && got.Health.LastSuccessAt != 0 && got.Health.LastError != "" &&
 			strings.Contains(strings.Join(d.logs(t, d.stack, "Consume"), ""), `"TriggerHandled":1`)
 	})
 }
 
-// logIdleLatency logs the latency from the start of a produce request to the handler when no dispatcher is running.
-func (s *resourceEditor) logIdleLatency(t *testing.T, goHandler string, headers map[string]string) {
+// checkIdleLatency checks that a produce request wakes the dispatcher, and logs the latency from the start of the request
+// to the handler.
+func (s *resourceEditor) checkIdleLatency(t *testing.T, goHandler string, headers map[string]string) {
 	var took []int64
 	for i := range 10 {
 		body, began := fmt.Sprint("timed ", i), time.Now()
@@ -118,6 +119,10 @@ func (s *resourceEditor) logIdleLatency(t *testing.T, goHandler string, headers 
 	}
 	warm := slices.Sorted(slices.Values(took[1:]))
 	t.Logf("produce to handler when asleep: p50 %d ms; all, the first with cold starts: %v", warm[len(warm)/2], took)
+	// Without the wake, each message would wait for the leader's next tick, most of a minute after the previous message.
+	if median := time.Duration(warm[len(warm)/2]) * time.Millisecond; median > 20*time.Second {
+		t.Errorf("the median latency is %v, so the produce requests do not wake the dispatcher", median)
+	}
 }
 
 func (s *resourceEditor) addHandler(t *testing.T, name string, runtime lambdatypes.Runtime, dir string) {
@@ -145,7 +150,7 @@ type handling struct {
 // handled waits until a handler has received a body n times, and returns the log entries in time order.
 func (s *resourceEditor) handled(t *testing.T, handler, body string, n int) (all []handling) {
 	t.Helper()
-	eventually(t, 2*time.Minute, handler+" gets "+body, func() bool {
+	eventually(t, handler+" gets "+body, func() bool {
 		all = nil
 		for _, line := range s.logs(t, s.stack, handler) {
 			if h := (handling{}); json.Unmarshal([]byte(line), &h) == nil && h.Body == body {
@@ -164,9 +169,15 @@ func (s *resourceEditor) handled(t *testing.T, handler, body string, n int) (all
 // tick sends the leader the event of its schedule now.
 func (s *resourceEditor) tick(t *testing.T) {
 	t.Helper()
-	target := s.scheduleOf(t, "Leader").Target
+	s.runScheduled(t, "Leader")
+}
+
+// runScheduled sends a function the event of its schedule, and waits for the run to end.
+func (s *resourceEditor) runScheduled(t *testing.T, function string) {
+	t.Helper()
+	target := s.scheduleOf(t, function).Target
 	out, err := s.lambda.Invoke(t.Context(), &lambda.InvokeInput{FunctionName: target.Arn, Payload: []byte(*target.Input)})
 	if done[any](t)(nil, err); out.FunctionError != nil {
-		t.Fatalf("the tick %s: %s", *target.Input, out.Payload)
+		t.Fatalf("%s failed on the event %s: %s", function, *target.Input, out.Payload)
 	}
 }
