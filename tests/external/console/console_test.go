@@ -17,8 +17,16 @@ type result struct {
 	Seconds     float64
 }
 
-func TestInBrowser(t *testing.T) {
-	cmd := exec.CommandContext(t.Context(), "node", "--test-reporter", "./support/reporter.js", "main.js")
+func TestInBrowser(t *testing.T) { runInBrowser(t) }
+
+// TestInBrowser_Smoke runs one short scenario, which needs only what tools/chromium installs.
+func TestInBrowser_Smoke(t *testing.T) { runInBrowser(t, "smoke.test.js") }
+
+// runInBrowser runs the tests of the given files, or of all files, and reports each as a subtest.
+func runInBrowser(t *testing.T, files ...string) {
+	t.Helper()
+	args := append([]string{"--test-reporter", "./support/reporter.js", "main.js"}, files...)
+	cmd := exec.CommandContext(t.Context(), "node", args...) // #nosec G204 -- the arguments are constants
 	var stderr bytes.Buffer
 	cmd.Env, cmd.Stderr = append(cmd.Environ(), "SPILLWAY_BINARY="+process.Build(t)), &stderr
 	out, err := cmd.Output()
