@@ -26,8 +26,8 @@ func openMem(t testing.TB, d *memDisk) *Store {
 	return s
 }
 
-// TestMemDiskConformance checks that memDisk, which the tests below use, behaves like a real disk.
-func TestMemDiskConformance(t *testing.T) {
+// TestMemDiskConformance_Slow checks that memDisk, which the tests below use, behaves like a real disk.
+func TestMemDiskConformance_Slow(t *testing.T) {
 	var d *memDisk
 	blobtest.Run(t, blobtest.Harness{
 		New: func(t testing.TB) blob.Store {
