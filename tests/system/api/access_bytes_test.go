@@ -1,22 +1,19 @@
 package api
 
 import (
-	"crypto/rand"
+	"encoding/base32"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // randomText returns at least n bytes of text that compresses poorly, so that its batch is stored as an object.
-func randomText(n int) string {
-	var b strings.Builder
-	for b.Len() < n {
-		b.WriteString(rand.Text())
-	}
-	return b.String()
+func randomText(t seed.TB, n int) string {
+	return base32.StdEncoding.EncodeToString(seed.Bytes(t, n*5/8+5))
 }
 
 // The operator passes one message to the tenant. It is stored in the same batch as messages that the tenant must not
@@ -42,7 +39,7 @@ func TestSharedBatchesStayHidden(t *testing.T) {
 		},
 	} {
 		runAccessCase(t, name, func(fx *accessFixture) {
-			body := randomText(32 << 10)
+			body := randomText(fx.T, 32<<10)
 			fx.operator.must(`POST /v1/topics/payroll-a/messages {"messages":[{"key":"k","body":%q},{"key":"k","headers":{"from":%q},"body":"not passed on"}]}`, body, hiddenWord)
 			path := "/v1/topics/" + passOn(fx) + "/subscriptions/"
 			claim := func(c caller, subscription string) wire.Message {
@@ -68,7 +65,7 @@ func TestSharedBatchesStayHidden(t *testing.T) {
 func TestInlineBodiesOfAClaimByReferenceAreBounded(t *testing.T) {
 	runAccessCase(t, "a fork", func(fx *accessFixture) {
 		const messages = 6
-		body := randomText(900 << 10)
+		body := randomText(fx.T, 900<<10)
 		for range messages {
 			fx.tenant.must(`POST /v1/topics/shop-a/messages {"messages":[{"key":"k","body":%q}]}`, body)
 		}

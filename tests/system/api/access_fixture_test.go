@@ -103,7 +103,7 @@ func (fx *accessFixture) failDeliveries(err error) {
 
 // deliveries waits for the triggers, and returns all that their targets have received.
 func (fx *accessFixture) deliveries() string {
-	time.Sleep(5 * time.Second)
+	fx.Advance(5 * time.Second)
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
 	return fx.delivered
@@ -207,6 +207,6 @@ func (fx *accessFixture) runRedrives() {
 }
 
 func (fx *accessFixture) runSchedules() {
-	time.Sleep(time.Minute)
+	fx.Advance(time.Minute)
 	fx.Must(fx.Schedules.Run(fx.T.Context()))
 }

@@ -127,9 +127,12 @@ func (fx *archiveFixture) listSegments() (out []wire.Segment) {
 }
 
 // A topic with a long history of splits and merges has few segments in its map, and all readers still find the others.
-func TestArchivedSegmentsStayReadable(t *testing.T) {
+func TestArchivedSegmentsStayReadable(t *testing.T) { checkArchivedSegments(t, 40) }
+
+func TestManyArchivedSegmentsStayReadable_Slow(t *testing.T) { checkArchivedSegments(t, 400) }
+
+func checkArchivedSegments(t *testing.T, changes int) {
 	fx := newArchiveFixture(t)
-	const changes = 400
 	fx.addHistory(changes)
 	m := fx.Topic("orders")
 	if len(m.Segments) > 20 {
@@ -137,7 +140,7 @@ func TestArchivedSegmentsStayReadable(t *testing.T) {
 	}
 	var st wire.Topic
 	fx.do("GET", ordersPath, "", &st)
-	if st.Segments.Sealed < 2*changes || st.Messages.Ready != 4*changes {
+	if st.Segments.Sealed < 2*changes || st.Messages.Ready != uint64(4*changes) {
 		t.Errorf("got %+v and %+v, want at least %d sealed segments and %d ready messages", st.Segments, st.Messages, 2*changes, 4*changes)
 	}
 	segments := fx.listSegments()

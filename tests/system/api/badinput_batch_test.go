@@ -82,12 +82,17 @@ func (s *testServer) upload(topic string, data []byte) string {
 
 // The server reads only the index of an uploaded batch, so it rejects a flipped bit there. A flipped bit in a body
 // withholds the damaged messages from consumers, and no others.
-func TestDamagedUploadsAreRejectedOrWithheld(t *testing.T) {
+func TestDamagedUploadsAreRejectedOrWithheld(t *testing.T) { checkDamagedUploads(t, 7) }
+
+func TestUploadsDamagedAtEveryByte_Slow(t *testing.T) { checkDamagedUploads(t, 1) }
+
+// checkDamagedUploads flips a bit in one of every stride bytes.
+func checkDamagedUploads(t *testing.T, stride int) {
 	s := startServer(t)
 	for _, codec := range []batch.Codec{batch.CodecNone, batch.CodecZstd} {
 		topic := "flipped-" + codec.String()
 		s.must("PUT", "/v1/topics/"+topic, nil, nil)
-		s.must("PUT", "/v1/topics/"+topic+"/subscriptions/all", nil, nil)
+		s.must("PUT", "/v1/topics/"+topic+"/subscriptions/all", map[string]any{"visibility_timeout": 3600}, nil)
 		intact := encodeBatch(t, codec, []byte(secretPayload), bytes.Repeat([]byte(secretPayload), 20), nil)
 		header, err := batch.ParseHeader(intact)
 		if err != nil {
@@ -102,6 +107,9 @@ func TestDamagedUploadsAreRejectedOrWithheld(t *testing.T) {
 		bad = append(bad, intact[:len(intact)-1], append(bytes.Clone(intact), 0), intact[:header.PrefixLen()], intact[:1], nil)
 		accepted := 0
 		for i, b := range bad {
+			if i < len(intact) && i%stride != 0 {
+				continue
+			}
 			reference := map[string]any{"object": s.upload(topic, b), "format": "batch"}
 			var out wire.ProduceAnswer
 			s.must("POST", "/v1/topics/"+topic+"/references", map[string]any{"references": []any{reference}}, &out)

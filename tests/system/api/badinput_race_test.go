@@ -3,7 +3,6 @@ package api
 import (
 	"encoding/json"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"slices"
@@ -15,6 +14,8 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // repeatFor runs each function in a loop, all concurrently, for the given duration.
@@ -36,12 +37,13 @@ func repeatFor(d time.Duration, funcs ...func()) {
 func TestTopicChurn_Slow(t *testing.T) {
 	s := startServer(t)
 	const topic = "/v1/topics/churn"
+	rng := seed.Rand(t)
 	churn := func() {
 		if status, data := s.json("PUT", topic, nil); status != http.StatusOK && status != http.StatusCreated {
 			t.Errorf("create: %d %s", status, data)
 		}
 		s.json("PUT", topic+"/subscriptions/all", nil)
-		time.Sleep(time.Duration(rand.IntN(20)) * time.Millisecond)
+		time.Sleep(time.Duration(rng.IntN(20)) * time.Millisecond)
 		s.json("DELETE", topic, nil)
 	}
 	sequence := 0
@@ -73,9 +75,10 @@ func TestTopicChurn_Slow(t *testing.T) {
 
 // Delayed messages are edited, rescheduled and cancelled while they become due. Each message that was not cancelled is
 // delivered once, with one of the bodies that it was given. No cancelled message is delivered.
-func TestEditsRacePromotion(t *testing.T) {
+func TestEditsRacePromotion_Slow(t *testing.T) {
 	s := startServer(t)
 	const topic, messages = "/v1/topics/race", 100
+	rng := seed.Rand(t)
 	s.must("PUT", topic, map[string]any{"default_delay": 0.2, "max_delay": 60}, nil)
 	s.must("PUT", topic+"/subscriptions/all", nil, nil)
 	var mu sync.Mutex // guards the variables below
@@ -97,13 +100,13 @@ func TestEditsRacePromotion(t *testing.T) {
 	for i := range messages {
 		body := strconv.Itoa(i) + " " + secretPayload
 		var out wire.ProduceAnswer
-		s.must("POST", topic+"/messages", map[string]any{"messages": []any{map[string]any{"body": body, "delay": 0.1 + rand.Float64()/2}}}, &out)
+		s.must("POST", topic+"/messages", map[string]any{"messages": []any{map[string]any{"body": body, "delay": 0.1 + rng.Float64()/2}}}, &out)
 		ids[i], bodies[i] = out.Results[0].DelayedID, []string{body}
 	}
 	edit := func() {
-		i := rand.IntN(messages)
+		i := rng.IntN(messages)
 		path := topic + "/delayed/" + ids[i]
-		switch rand.IntN(8) {
+		switch rng.IntN(8) {
 		case 0:
 			mu.Lock()
 			defer mu.Unlock()
@@ -111,9 +114,9 @@ func TestEditsRacePromotion(t *testing.T) {
 				cancelled[i] = true
 			}
 		case 1:
-			s.json("PATCH", path, map[string]any{"delay": rand.Float64()})
+			s.json("PATCH", path, map[string]any{"delay": rng.Float64()})
 		default:
-			body := fmt.Sprint(i, " ", rand.Int(), secretPayload)
+			body := fmt.Sprint(i, " ", rng.Int(), secretPayload)
 			mu.Lock()
 			bodies[i] = append(bodies[i], body) // before the request: the message may be delivered before the response arrives
 			mu.Unlock()
@@ -139,7 +142,7 @@ func TestEditsRacePromotion(t *testing.T) {
 		}
 	}
 	repeatFor(3*time.Second, edit, edit, consume, consume)
-	for deadline := time.Now().Add(10 * time.Second); remaining() > 0 && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(wait.Limit); remaining() > 0 && time.Now().Before(deadline); {
 		consume()
 	}
 	for i := range messages {
@@ -155,7 +158,7 @@ func TestEditsRacePromotion(t *testing.T) {
 }
 
 // Several hundred clients abandon their long polls at once. The polls claim nothing and leak no goroutines.
-func TestAbandonedLongPollsLeaveNothingBehind(t *testing.T) {
+func TestAbandonedLongPollsLeaveNothingBehind_Slow(t *testing.T) {
 	s := startServer(t)
 	s.must("PUT", "/v1/topics/crowd", nil, nil)
 	s.must("PUT", "/v1/topics/crowd/subscriptions/all", nil, nil)
@@ -171,11 +174,11 @@ func TestAbandonedLongPollsLeaveNothingBehind(t *testing.T) {
 		_, _ = fmt.Fprintf(conn, "POST /v1/topics/crowd/subscriptions/all/claims HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s",
 			len(body), body)
 	}
-	s.eventually("all long polls are waiting", func() bool { return s.goroutines() >= before+polls })
+	wait.For(t, "all long polls to begin", func() bool { return s.goroutines() >= before+polls })
 	for _, conn := range conns {
 		_ = conn.Close()
 	}
-	s.eventually("all long polls have ended", func() bool { return s.goroutines() < before+polls/10 })
+	wait.For(t, "all long polls to end", func() bool { return s.goroutines() < before+polls/10 })
 	s.must("POST", "/v1/topics/crowd/messages", map[string]any{"messages": []any{map[string]any{"body": secretPayload}}}, nil)
 	var got wire.MessageList
 	s.must("POST", "/v1/topics/crowd/subscriptions/all/claims", map[string]any{"wait": 5}, &got)
@@ -199,14 +202,4 @@ func (s *testServer) goroutines() int {
 	}
 	s.t.Error("the metrics do not count goroutines")
 	return 0
-}
-
-// eventually waits until cond is true.
-func (s *testServer) eventually(what string, cond func() bool) {
-	s.t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !cond(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			s.t.Fatalf("timed out waiting until %s", what)
-		}
-	}
 }

@@ -1,18 +1,18 @@
 package api
 
 import (
-	"context"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // Each message of a batch may have a different delay, even in the idempotent requests of the SDK's Producer.
 func TestProducerBatchWithDifferentDelays(t *testing.T) {
 	s := startServer(t)
-	s.must("PUT", "/v1/topics/later", map[string]any{"default_delay": 1, "max_delay": 1000}, nil)
+	s.must("PUT", "/v1/topics/later", map[string]any{"default_delay": 1, "max_delay": 2000}, nil)
 	c, err := client.New(s.url, client.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -23,14 +23,12 @@ func TestProducerBatchWithDifferentDelays(t *testing.T) {
 	}
 	const messages = 500
 	for i := range messages {
-		delay := time.Duration(i+100) * time.Second
+		delay := time.Duration(i+1000) * time.Second
 		if _, err := p.Send(t.Context(), client.Message{Body: []byte(secretPayload), Delay: &delay}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	if err := p.Close(ctx); err != nil {
+	if err := p.Close(wait.Context(t)); err != nil {
 		t.Error(err)
 	}
 	var st wire.Topic

@@ -166,7 +166,7 @@ func TestGroupStoreCalls(t *testing.T) {
 }
 
 // An operation takes effect completely or not at all, and a retry in another process completes it.
-func TestGroupOperationsSurviveEachFault(t *testing.T) {
+func TestGroupOperationsSurviveEachFault_Slow(t *testing.T) {
 	for _, c := range groupOperations {
 		t.Run(c.name, func(t *testing.T) {
 			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {

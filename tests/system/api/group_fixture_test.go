@@ -23,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -67,7 +68,7 @@ func withGroupFixture(t *testing.T, segments int, test func(*testing.T, *groupFi
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		stores := teststore.New(t, teststore.Options{RealTime: true})
-		random := &seeded{src: rand.NewChaCha8([32]byte{1})}
+		random := &seeded{src: seed.Stream(t, 1)}
 		fx := &groupFixture{
 			System: testsys.New(stores, system.Deps{IDs: queue.NewIDs(random), KeepSealed: 4}), ctx: t.Context(), random: random,
 			sent: make(map[string]int), read: make(map[string]int),

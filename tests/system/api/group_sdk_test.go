@@ -21,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -159,6 +160,9 @@ func TestFailingHandlerStopsReaderAtLastFlush(t *testing.T) {
 }
 
 // After an outage, the first member that reaches a server must not evict the others.
+//
+// An outage counts as two heartbeat intervals, or half a lease, against the other members, and a member retries at least
+// once per interval. So a member is safe if it is cut off for less than a quarter of a lease longer than the first one.
 func TestMembersSurviveOutage(t *testing.T) {
 	withGroupFixture(t, 4, func(t *testing.T, fx *groupFixture) {
 		fx.member()
@@ -172,7 +176,7 @@ func TestMembersSurviveOutage(t *testing.T) {
 			fx.restartServers()
 			later.cutOff.Store(true)
 			fx.down.Store(false)
-			advance(lease / 3)
+			advance(lease/4 - time.Millisecond)
 			later.cutOff.Store(false)
 			advance(lease + i*lease/9)
 			fx.wantState(before)
@@ -439,7 +443,7 @@ func TestRenamedTopicKeepsGroups(t *testing.T) {
 }
 
 // With the maximum number of segments, idle members make a few requests, not one per segment.
-func TestIdleMembersAreCheapWithMaxSegments(t *testing.T) {
+func TestIdleMembersAreCheapWithMaxSegments_Slow(t *testing.T) {
 	withGroupFixture(t, queue.MaxSegments, func(t *testing.T, fx *groupFixture) {
 		fx.send(200)
 		for range 3 {
@@ -457,15 +461,22 @@ func TestIdleMembersAreCheapWithMaxSegments(t *testing.T) {
 	})
 }
 
-// Members join and leave while segments split and merge. With odd seeds members also die and requests fail; with even
-// seeds no message may be read twice. SPILLWAY_READER_SEEDS sets the number of runs.
-func TestRandomMembershipChanges(t *testing.T) {
-	seeds, _ := strconv.ParseUint(os.Getenv("SPILLWAY_READER_SEEDS"), 10, 32)
-	for seed := range cmp.Or(seeds, 4) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+// Members join and leave while segments split and merge. In odd runs members also die and requests fail; in even runs
+// no message may be read twice.
+func TestRandomMembershipChanges(t *testing.T) { changeMembership(t, 2, 40) }
+
+// SPILLWAY_READER_SEEDS sets the number of runs.
+func TestManyRandomMembershipChanges_Slow(t *testing.T) {
+	runs, _ := strconv.ParseUint(os.Getenv("SPILLWAY_READER_SEEDS"), 10, 32)
+	changeMembership(t, cmp.Or(runs, 4), 120)
+}
+
+func changeMembership(t *testing.T, runs uint64, steps int) {
+	for run := range runs {
+		t.Run(fmt.Sprint("run ", run), func(t *testing.T) {
 			withGroupFixture(t, 2, func(_ *testing.T, fx *groupFixture) {
-				w := &membershipRun{groupFixture: fx, rng: rand.New(rand.NewPCG(seed, 0)), faulty: seed%2 == 1}
-				for range 120 {
+				w := &membershipRun{groupFixture: fx, rng: seed.Rand(fx.T), faulty: run%2 == 1}
+				for range steps {
 					w.step()
 					advance(time.Duration(w.rng.IntN(1500)) * time.Millisecond)
 				}

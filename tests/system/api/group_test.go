@@ -218,7 +218,7 @@ func TestInvalidReaderRequestsAreRejected(t *testing.T) {
 
 // A group reads through archived segments in order, while its record stays small. SPILLWAY_READER_HISTORY sets the
 // number of segments.
-func TestGroupReadsThroughLongHistory(t *testing.T) {
+func TestGroupReadsThroughLongHistory_Slow(t *testing.T) {
 	const wide = 125
 	segments, _ := strconv.ParseUint(os.Getenv("SPILLWAY_READER_HISTORY"), 10, 32)
 	epochs := queue.Epoch(max(segments, 10_000) / wide)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
@@ -70,44 +71,46 @@ func letters(n int) string { return strings.Repeat("x", n) }
 
 // TestLimitsTable exceeds each limit, and compares docs/reference/limits.md with the server's errors.
 func TestLimitsTable(t *testing.T) {
-	s := testsys.New(teststore.New(t, teststore.Options{RealTime: true}), system.Deps{})
-	handler := rest.New(s.Process.System, rest.Deps{})
-	// Set up a topic with the maximum number of subscriptions, one of which has the maximum number of messages in
-	// flight.
-	setup := []limitRequest{put(ordersPath, `{"delays":"allowed"}`), put(billingPath, `{}`)}
-	for i := 1; i < queue.MaxSubscriptions; i++ {
-		setup = append(setup, put(fmt.Sprintf("%s/subscriptions/s%d", ordersPath, i), `{"start":"latest"}`))
-	}
-	for range queue.DefaultMaxInFlight / queue.MaxBatchRecords {
-		setup = append(setup, post(messagesPath, `{"messages":[%s]}`, entries(queue.MaxBatchRecords, "{}")),
-			post(billingPath+"/claims", `{"max_messages":%d}`, queue.MaxClaimMessages))
-	}
-	setup = append(setup, post(messagesPath, `{"messages":[{}]}`))
-	for _, r := range append(setup, linksAndForks()...) {
-		if got, _ := sendLimitRequest(t, handler, r); got != nil {
-			t.Fatalf("%s %s: %+v", r.method, r.path, got)
+	synctest.Test(t, func(t *testing.T) {
+		s := testsys.New(teststore.New(t, teststore.Options{RealTime: true}), system.Deps{})
+		handler := rest.New(s.Process.System, rest.Deps{})
+		// Set up a topic with the maximum number of subscriptions, one of which has the maximum number of messages in
+		// flight.
+		setup := []limitRequest{put(ordersPath, `{"delays":"allowed"}`), put(billingPath, `{}`)}
+		for i := 1; i < queue.MaxSubscriptions; i++ {
+			setup = append(setup, put(fmt.Sprintf("%s/subscriptions/s%d", ordersPath, i), `{"start":"latest"}`))
 		}
-	}
-	rows := [][]string{{"what", "limit", "error", "what to do"}}
-	for _, l := range slices.Concat(messageLimits(), otherLimits(), diagnosisLimits(), streamLimits()) {
-		got, status := sendLimitRequest(t, handler, l.over)
-		if got == nil {
-			t.Errorf("%s: exceeding the limit caused no error", l.name)
-			continue
+		for range queue.DefaultMaxInFlight / queue.MaxBatchRecords {
+			setup = append(setup, post(messagesPath, `{"messages":[%s]}`, entries(queue.MaxBatchRecords, "{}")),
+				post(billingPath+"/claims", `{"max_messages":%d}`, queue.MaxClaimMessages))
 		}
-		if got.Details == nil || got.Details.Limit != l.value {
-			t.Errorf("%s: got error %q with details %+v, want the limit %s", l.name, got.Message, got.Details, queue.Plain(l.value))
+		setup = append(setup, post(messagesPath, `{"messages":[{}]}`))
+		for _, r := range append(setup, linksAndForks()...) {
+			if got, _ := sendLimitRequest(t, handler, r); got != nil {
+				t.Fatalf("%s %s: %+v", r.method, r.path, got)
+			}
 		}
-		where := fmt.Sprint(status)
-		if status == http.StatusOK {
-			where = "per entry"
+		rows := [][]string{{"what", "limit", "error", "what to do"}}
+		for _, l := range slices.Concat(messageLimits(), otherLimits(), diagnosisLimits(), streamLimits()) {
+			got, status := sendLimitRequest(t, handler, l.over)
+			if got == nil {
+				t.Errorf("%s: exceeding the limit caused no error", l.name)
+				continue
+			}
+			if got.Details == nil || got.Details.Limit != l.value {
+				t.Errorf("%s: got error %q with details %+v, want the limit %s", l.name, got.Message, got.Details, queue.Plain(l.value))
+			}
+			where := fmt.Sprint(status)
+			if status == http.StatusOK {
+				where = "per entry"
+			}
+			rows = append(rows, []string{l.name, l.shown, fmt.Sprintf("%#q (%s)", got.Code, where), l.advice})
 		}
-		rows = append(rows, []string{l.name, l.shown, fmt.Sprintf("%#q (%s)", got.Code, where), l.advice})
-	}
-	for _, l := range expiryLimits() {
-		rows = append(rows, []string{l.name, l.shown, l.effect, l.advice})
-	}
-	doctable.Check(t, "../../../docs/reference/limits.md", "limits", doctable.Render(rows), *update)
+		for _, l := range expiryLimits() {
+			rows = append(rows, []string{l.name, l.shown, l.effect, l.advice})
+		}
+		doctable.Check(t, "../../../docs/reference/limits.md", "limits", doctable.Render(rows), *update)
+	})
 }
 
 // sendLimitRequest makes a request and returns its error, or that of its first failed entry, and the HTTP status.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"testing"
@@ -22,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa/dynamotest"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -143,7 +143,7 @@ func subscribeToEvents(fx *retentionFixture, name string) {
 
 // consumeEvents claims all messages of a subscription, releases the fraction failing with a delay, and acks the rest.
 func consumeEvents(fx *retentionFixture, name string, failing float64) {
-	rng := rand.New(rand.NewPCG(1, uint64(fx.Now().Unix())))
+	rng := seed.Rand(fx.T)
 	for {
 		got := fx.Claim(eventsTopic, name, 100)
 		if len(got.Deliveries) == 0 {
@@ -200,7 +200,7 @@ func (fx *retentionFixture) simulate(ctx context.Context, sc retentionScenario, 
 		sc.begin(fx, 0)
 	}
 	body := make([]byte, 1000)
-	rng := rand.NewChaCha8([32]byte{1})
+	rng := seed.Source(fx.T)
 	for minute := 1; minute <= int(span/time.Minute); minute++ {
 		fx.Advance(time.Minute)
 		_, _ = rng.Read(body)
@@ -222,7 +222,7 @@ func (fx *retentionFixture) simulate(ctx context.Context, sc retentionScenario, 
 }
 
 // A topic stores only about one retention period of data, however long it lives and whatever its subscriptions do.
-func TestYear(t *testing.T) {
+func TestYear_Slow(t *testing.T) {
 	const day = 24 * time.Hour
 	kinds := map[string][2]time.Duration{"memory": {day, 5 * day}, "memory without TTL": {day, 3 * day}}
 	if os.Getenv("SPILLWAY_YEAR") != "" {
