@@ -2,7 +2,6 @@ package engine
 
 import (
 	"errors"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -39,7 +39,7 @@ type deployment struct {
 func newDeployment(t *rapid.T, dir string) *deployment {
 	// With small objects and few sealed segments, even short histories cause merges and archiving.
 	d := &deployment{t: t, dir: dir, deps: system.Deps{
-		IDs: queue.NewIDs(rand.NewChaCha8([32]byte{1})), KeepSealed: 2, Compact: compact.Tuning{TargetBytes: 20_000},
+		IDs: queue.NewIDs(seed.Stream(t, 0)), KeepSealed: 2, Compact: compact.Tuning{TargetBytes: 20_000},
 	}}
 	if dir == "" {
 		d.table = memmeta.New(t)

@@ -28,8 +28,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// TestManagementModelOnEmbeddedStores runs a tenth of the sequences, because each commit waits for the disk.
-func TestManagementModelOnEmbeddedStores(t *testing.T) {
+// TestManagementModelOnEmbeddedStores_Slow runs a tenth of the sequences, because each commit waits for the disk.
+func TestManagementModelOnEmbeddedStores_Slow(t *testing.T) {
 	checks := flag.Lookup("rapid.checks").Value
 	all, err := strconv.Atoi(checks.String())
 	if err == nil {

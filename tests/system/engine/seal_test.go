@@ -43,7 +43,7 @@ func TestSealStoreCalls(t *testing.T) {
 	}
 }
 
-func TestSealSurvivesEachFault(t *testing.T) {
+func TestSealSurvivesEachFault_Slow(t *testing.T) {
 	for _, delayed := range []string{"none", "keep", "dead letter"} {
 		for _, retry := range []bool{true, false} {
 			t.Run(fmt.Sprint(delayed, ", retry ", retry), func(t *testing.T) {

@@ -13,22 +13,23 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 // After any random history, a consumer receives exactly as many messages as the status reported as ready.
 func TestReadyCountMatchesDrain_Slow(t *testing.T) {
-	for seed := range uint64(36) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			c := &randomTopic{streamFixture: newStreamFixture(t), rnd: rand.New(rand.NewPCG(seed, 0)), topic: "t"}
+	for run := range 36 {
+		t.Run(fmt.Sprint("run ", run), func(t *testing.T) {
+			c := &randomTopic{streamFixture: newStreamFixture(t), rnd: seed.Rand(t), topic: "t"}
 			c.Restart(func(d *system.Deps) { d.MaxCursorBytes = 200 })
 			c.CreateTopic("dead", topics.Config{})
 			c.CreateTopic("t", []topics.Config{
 				{}, {DefaultTTL: time.Hour}, {Retention: topics.Retention{Age: time.Hour}}, {Compaction: record.LatestPerKey, CompactUnread: true},
-			}[seed%4])
+			}[run%4])
 			c.sub = []topics.SubscriptionConfig{
 				{Backoff: []time.Duration{0, time.Minute}}, {MaxDeliveries: 2, DeadLetterTopic: "dead"}, {Ordering: record.OrderingKey},
-			}[seed%3]
+			}[run%3]
 			c.Must(c.Topics.CreateSubscription(t.Context(), "t", "s", c.sub, topics.Start{}))
 			for range 3 {
 				c.sendMixed()
@@ -117,8 +118,12 @@ func (c *randomTopic) checkStatus() {
 	c.Must(err)
 	var drained uint64
 	var age time.Duration
-	for empty := 0; empty < 5; empty++ { // a claim may return nothing after skipping only dropped messages
-		got := c.Claim(c.topic, "s", 1000)
+	// A claim may return nothing after skipping only dropped messages, so only claims that also write nothing show the end.
+	for idle := 0; idle < 5; idle++ {
+		var got consume.Claimed
+		if used := c.Count(func() { got = c.Claim(c.topic, "s", 1000) }); used.Total().WriteUnits > 0 {
+			idle = 0
+		}
 		for _, d := range got.Deliveries {
 			if slices.ContainsFunc(st.Segments, func(s consume.SegmentStatus) bool { return s.Segment == d.Segment && s.Committed > d.Offset }) {
 				c.T.Fatalf("%s-%d was delivered, but is committed according to the status %+v", d.Segment, d.Offset, st)
@@ -126,7 +131,6 @@ func (c *randomTopic) checkStatus() {
 			drained, age = drained+uint64(d.Count), max(age, c.Now().Sub(d.Ref.VisibleAt().Time()))
 		}
 		if len(got.Deliveries) > 0 {
-			empty = 0
 			c.Must(c.Consume.Ack(ctx, c.topic, "s", testsys.Receipts(got)))
 		}
 	}

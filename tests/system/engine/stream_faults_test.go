@@ -181,7 +181,7 @@ func TestStreamOperationsSurviveEachFault_Slow(t *testing.T) {
 
 // A compactor crashes while it frees the data of a deleted parent and a deleted fork. Other compactors finish the job,
 // and the remaining fork loses nothing.
-func TestFreeingForksSurvivesEachFault(t *testing.T) {
+func TestFreeingForksSurvivesEachFault_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		fx, ctx := newStreamFixture(t), t.Context()
 		fx.CreateTopic("a", topics.Config{})

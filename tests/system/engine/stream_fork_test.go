@@ -58,7 +58,7 @@ func TestTruncationFreesAndMovesSubscriptions(t *testing.T) {
 
 // An idle fork keeps its part of a shared segment for a month, while each kind of retention keeps the parent bounded.
 // Then the fork's own retention drops that part.
-func TestIdleForkDoesNotBlockParentRetention(t *testing.T) {
+func TestIdleForkDoesNotBlockParentRetention_Slow(t *testing.T) {
 	const day, size = 40, 4_000
 	for name, patch := range map[string]wire.TopicPatch{
 		"age":      {Retention: &wire.Retention{Age: new((48 * time.Hour).Seconds())}},

@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // familyMember is the model of one topic of a family.
@@ -39,10 +40,10 @@ func TestForkFamiliesMatchModel_Slow(t *testing.T) {
 	if err != nil {
 		seeds = 6
 	}
-	for seed := range seeds {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+	for run := range seeds {
+		t.Run(fmt.Sprint("run ", run), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := &family{streamFixture: newStreamFixture(t), rng: rand.New(rand.NewPCG(seed, 14)), members: []*familyMember{{name: "root"}}}
+				f := &family{streamFixture: newStreamFixture(t), rng: seed.Rand(t), members: []*familyMember{{name: "root"}}}
 				f.CreateTopic("root", topics.Config{})
 				for range 120 {
 					f.step(f.members[f.rng.IntN(len(f.members))])

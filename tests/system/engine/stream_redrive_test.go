@@ -332,7 +332,9 @@ func TestRedriveKeepsItsRateUntilCanceled(t *testing.T) {
 		id := fx.startRedrive(record.RedriveConfig{Rate: 10})
 		time.Sleep(time.Until(fx.Now()))
 		for range 3 { // the rate limit applies to all processes together
-			go func() { _ = system.New(system.Deps{Meta: fx.Records, Blob: fx.Objects}).Redrive.Run(fx.T.Context()) }()
+			go func() {
+				_ = system.New(system.Deps{Meta: fx.Records, Blob: fx.Objects, IDs: fx.IDs}).Redrive.Run(fx.T.Context())
+			}()
 			time.Sleep(1100 * time.Millisecond)
 		}
 		fx.Must(fx.Redrive.Cancel(fx.T.Context(), "dead", id))
@@ -360,7 +362,7 @@ func TestRedriveStoreCalls(t *testing.T) {
 	})
 }
 
-func TestRedriveSurvivesEachFault(t *testing.T) {
+func TestRedriveSurvivesEachFault_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		withDeadLetterTopic(t, topics.Config{}, func(fx *streamFixture) {
 			ctx, sent := fx.T.Context(), fx.deadLetters(1)
