@@ -95,7 +95,7 @@ func TestFilterAppliesToClaimsPeeksStatusAndTransfers(t *testing.T) {
 }
 
 // One message in 10,000 matches, and each request goes to a new process.
-func TestFilterWithRareMatchesHasBoundedCost(t *testing.T) {
+func TestFilterWithRareMatchesHasBoundedCost_Slow(t *testing.T) {
 	for kind, config := range map[string]record.SubscriptionConfig{"unordered": {}, "ordered": {Ordering: record.OrderingKey}} {
 		t.Run(kind, func(t *testing.T) {
 			config.Filter = kindIs("y")
@@ -147,7 +147,7 @@ func TestFilterSkipLimitCoversAllSegments(t *testing.T) {
 }
 
 // Every other message matches.
-func TestFilterKeepsCursorsSmall(t *testing.T) {
+func TestFilterKeepsCursorsSmall_Slow(t *testing.T) {
 	f, m := newFixtureWithConfig(t, record.SubscriptionConfig{Filter: kindIs("y")})
 	f.addKinds(m.Open[0], strings.Repeat("yn", 1200))
 	for left := 1200; left > 0; {

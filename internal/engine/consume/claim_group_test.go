@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -93,17 +94,23 @@ func TestCoalescedClaimsShareOneUpdateAndOneCursorEntry(t *testing.T) {
 	})
 }
 
-// 100 waiting claims read as much as one, and 100 messages that arrive together reach them in a few updates.
+// 100 waiting claims read as much as one, and 100 messages that arrive together reach them in a few updates: each
+// claim that finds messages wakes two more. The claims take turns, so the counts are the same in every run.
 func TestManyLongPollsCostAsMuchAsOne(t *testing.T) {
 	inBubbleWithSlowWrites(t, func(t *testing.T, f *fixture) {
 		const n = 100
 		m := f.createTopic("a", 1, nil)
 		got := make(chan []received, n)
-		claim := func() {
-			got <- f.claimWith(consume.ClaimRequest{Topic: "a", MaxMessages: 1, Wait: queue.MaxWait})
-		}
-		for range n {
-			go claim()
+		for i := range n {
+			go func() {
+				ctx := inTurn(t.Context(), i)
+				keylock.Yield(ctx)
+				claimed, err := f.svc.Claim(ctx, consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 1, Wait: queue.MaxWait})
+				if err != nil {
+					t.Error(err)
+				}
+				got <- messages(t, claimed.Deliveries)
+			}()
 		}
 		time.Sleep(time.Second)
 		idle := f.Count(func() { time.Sleep(10 * time.Second) })

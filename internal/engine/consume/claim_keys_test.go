@@ -325,7 +325,7 @@ func TestKeyedScanIsBoundedAndResumes(t *testing.T) {
 	f.wantClaim("the hot one's turn", 1, "hot1")
 }
 
-func TestInterleavedHotKeyDoesNotBlockOthers(t *testing.T) {
+func TestInterleavedHotKeyDoesNotBlockOthers_Slow(t *testing.T) {
 	f := newFixture(t, options{})
 	m, seg := f.createOrdered(nil)
 	for i := range 3 {

@@ -2,6 +2,7 @@ package consume_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
@@ -52,6 +54,14 @@ func (s paced) send(n int) {
 
 func (s paced) claim(n int) []queue.Receipt {
 	return testsys.Receipts(s.consumers.Claim("a", "sub", n))
+}
+
+// ack acknowledges a response. It takes ctx for the consumer's turn, and ignores its cancellation.
+func (s paced) ack(ctx context.Context, got consume.Claimed) {
+	errs, err := s.consumers.Consume.Ack(context.WithoutCancel(ctx), "a", "sub", testsys.Receipts(got))
+	if err := errors.Join(append(errs, err)...); err != nil {
+		s.T.Error(err)
+	}
 }
 
 // startInterval makes three claims overlap, so that the cursor is paced. They take four messages in two updates, and it
@@ -116,8 +126,10 @@ func TestFewConsumersDoNotFallBehind(t *testing.T) {
 				var wg sync.WaitGroup
 				var acked atomic.Int64
 				req := consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 1, Wait: tc.wait}
-				for range 4 {
+				for n := range 4 {
 					wg.Go(func() {
+						ctx := inTurn(ctx, n)
+						keylock.Yield(ctx)
 						for ctx.Err() == nil {
 							got, _ := s.consumers.Consume.Claim(ctx, req) // a failure shows in the count of acks
 							if len(got.Deliveries) == 0 {
@@ -126,7 +138,7 @@ func TestFewConsumersDoNotFallBehind(t *testing.T) {
 							if delay := s.Millis().Sub(got.Deliveries[0].Ref.Created); delay > tc.maxDelay {
 								s.T.Errorf("a message waited %v, want at most %v", delay, tc.maxDelay)
 							}
-							s.consumers.Ack("a", "sub", testsys.Receipts(got)...)
+							s.ack(ctx, got)
 							acked.Add(1)
 						}
 					})
@@ -238,31 +250,44 @@ func TestEmptyPollsAreNotPaced(t *testing.T) {
 	})
 }
 
-// TestPacedConsumersKeepUp sends 1,000 messages a second, as the group commits of an interval would.
-//
-// The number of updates depends on which goroutines are first. One segment needs about 23 with pacing and at least 40
-// without; four segments need about 107 and 310. The limits lie between these.
+// The consumers take turns, so the counts are the same in every run. Pacing allows one update for each of the 20
+// intervals, and a few while it starts and for the last acks. Without pacing, claims and acks need at least 40.
 func TestPacedConsumersKeepUp(t *testing.T) {
-	const intervals, perInterval = 20, 100
-	for _, tc := range []struct {
-		segments, consumers, take int
-		maxUpdates                int64
-		maxDelay                  time.Duration
-	}{
-		{segments: 1, consumers: 300, take: 1, maxUpdates: 30, maxDelay: 130 * time.Millisecond},
-		{segments: 1, consumers: 30, take: 10, maxUpdates: 30, maxDelay: 130 * time.Millisecond},
-		{segments: 1, consumers: 4, take: 100, maxUpdates: 30, maxDelay: 130 * time.Millisecond},
-		{segments: 4, consumers: 40, take: 10, maxUpdates: 180, maxDelay: 250 * time.Millisecond},
+	checkConsumersKeepUp(t, []pacedLoad{
+		{segments: 1, consumers: 300, take: 1, maxUpdates: 24, maxDelay: 130 * time.Millisecond},
+		{segments: 1, consumers: 30, take: 10, maxUpdates: 24, maxDelay: 130 * time.Millisecond},
+		{segments: 1, consumers: 4, take: 100, maxUpdates: 24, maxDelay: 130 * time.Millisecond},
 		{segments: 1, consumers: 50, take: 1, maxUpdates: 200, maxDelay: 800 * time.Millisecond}, // too few while paced
-	} {
+	})
+}
+
+// Each claim starts at a random segment, so these limits are statistical. Four segments need about 100 updates with
+// pacing, and about 310 without.
+func TestPacedConsumersKeepUpOnSeveralSegments_Slow(t *testing.T) {
+	checkConsumersKeepUp(t, []pacedLoad{{segments: 4, consumers: 40, take: 10, maxUpdates: 180, maxDelay: 250 * time.Millisecond}})
+}
+
+// pacedLoad describes long-polling consumers, and the limits that they must keep.
+type pacedLoad struct {
+	segments, consumers, take int
+	maxUpdates                int64
+	maxDelay                  time.Duration
+}
+
+// checkConsumersKeepUp sends 1,000 messages a second, as the group commits of an interval would.
+func checkConsumersKeepUp(t *testing.T, loads []pacedLoad) {
+	const intervals, perInterval = 20, 100
+	for _, tc := range loads {
 		t.Run(fmt.Sprintf("%d segments, %d consumers of %d", tc.segments, tc.consumers, tc.take), func(t *testing.T) {
 			withPaced(t, tc.segments, nil, func(s paced) {
 				ctx, cancel := context.WithCancel(s.T.Context())
 				var wg sync.WaitGroup
 				var acked atomic.Int64
 				req := consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: tc.take, Wait: queue.MaxWait}
-				for range tc.consumers {
+				for n := range tc.consumers {
 					wg.Go(func() {
+						ctx := inTurn(ctx, n)
+						keylock.Yield(ctx)
 						for {
 							got, err := s.consumers.Consume.Claim(ctx, req)
 							if err != nil {
@@ -271,7 +296,7 @@ func TestPacedConsumersKeepUp(t *testing.T) {
 							if delay := s.Millis().Sub(got.Deliveries[0].Ref.Created); delay > tc.maxDelay {
 								s.T.Errorf("a message waited %v, want at most %v", delay, tc.maxDelay)
 							}
-							s.consumers.Ack("a", "sub", testsys.Receipts(got)...)
+							s.ack(ctx, got)
 							for _, d := range got.Deliveries {
 								acked.Add(int64(d.Count))
 							}

@@ -486,7 +486,7 @@ func TestStayVisibleCountsDeliveriesWithoutHiding(t *testing.T) {
 
 // Claims with several keys each must move out of the first record. With SPILLWAY_GROWTH set, the test goes up to the
 // in-flight limit.
-func TestManyKeysInFlight(t *testing.T) {
+func TestManyKeysInFlight_Slow(t *testing.T) {
 	messages, each := 1040, 2
 	var o options
 	if os.Getenv("SPILLWAY_GROWTH") != "" {

@@ -56,43 +56,45 @@ func (h *holdTracker) drop(ms []received, acked bool) {
 
 // 16 consumers in two processes work on 4 segments while messages arrive. Each message is acknowledged once.
 func TestConcurrentConsumersNeverShareAMessage(t *testing.T) {
-	const consumers, segments, batches, perBatch = 16, 4, 30, 5
-	const total = segments * batches * perBatch
-	f := newFixture(t, options{})
-	m := f.createTopic("a", segments, nil)
-	otherDeps := f.depsOn(f.Meta, f.Blob)
-	otherDeps.Hub = notify.NewHub()
-	other := consume.New(otherDeps)
-	h := &holdTracker{t: t, held: make(map[queue.MessageID]queue.ClaimID), acked: make(map[queue.MessageID]bool)}
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for i := range batches {
-			for _, seg := range m.Open {
-				f.add(seg, i%7 == 0, numbered(perBatch)...)
+	synctest.Test(t, func(t *testing.T) {
+		const consumers, segments, batches, perBatch = 16, 4, 30, 5
+		const total = segments * batches * perBatch
+		f := newFixture(t, options{})
+		m := f.createTopic("a", segments, nil)
+		otherDeps := f.depsOn(f.Meta, f.Blob)
+		otherDeps.Hub = notify.NewHub()
+		other := consume.New(otherDeps)
+		h := &holdTracker{t: t, held: make(map[queue.MessageID]queue.ClaimID), acked: make(map[queue.MessageID]bool)}
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			for i := range batches {
+				for _, seg := range m.Open {
+					f.add(seg, i%7 == 0, numbered(perBatch)...)
+				}
+			}
+		})
+		for c := range consumers {
+			svc := f.svc
+			if c%2 == 0 {
+				svc = other
+			}
+			rng := seed.Rand(t)
+			wg.Go(func() { consumeAll(t, svc, h, total, rng) })
+		}
+		wg.Wait()
+		if len(h.acked) != total {
+			t.Errorf("%d messages were acked, want %d", len(h.acked), total)
+		}
+		for _, seg := range m.Open {
+			cur := f.cursor(m, seg)
+			if err := cur.Check(); err != nil {
+				t.Error(err)
+			}
+			if cur.Committed != batches*perBatch || len(cur.Claims)+len(cur.Retries)+len(cur.Done) != 0 {
+				t.Errorf("cursor = %+v, want Committed = %d, len(Claims)+len(Retries)+len(Done) = 0", cur, batches*perBatch)
 			}
 		}
 	})
-	for c := range consumers {
-		svc := f.svc
-		if c%2 == 0 {
-			svc = other
-		}
-		rng := seed.Rand(t)
-		wg.Go(func() { consumeAll(t, svc, h, total, rng) })
-	}
-	wg.Wait()
-	if len(h.acked) != total {
-		t.Errorf("%d messages were acked, want %d", len(h.acked), total)
-	}
-	for _, seg := range m.Open {
-		cur := f.cursor(m, seg)
-		if err := cur.Check(); err != nil {
-			t.Error(err)
-		}
-		if cur.Committed != batches*perBatch || len(cur.Claims)+len(cur.Retries)+len(cur.Done) != 0 {
-			t.Errorf("cursor = %+v, want Committed = %d, len(Claims)+len(Retries)+len(Done) = 0", cur, batches*perBatch)
-		}
-	}
 }
 
 func consumeAll(t *testing.T, svc *consume.Service, h *holdTracker, total int, rng *rand.Rand) {
@@ -327,8 +329,8 @@ func (h *keyTracker) finished(n int) bool {
 
 // Consumers in three processes claim and acknowledge concurrently across a split, with and without leaves.
 func TestConcurrentConsumersKeepKeyOrder(t *testing.T) {
-	t.Run("one record", func(t *testing.T) { runKeyedConsumers(t, 0) })
-	t.Run("leaves", func(t *testing.T) { runKeyedConsumers(t, 20) })
+	t.Run("one record", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { runKeyedConsumers(t, 0) }) })
+	t.Run("leaves", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { runKeyedConsumers(t, 20) }) })
 }
 
 func runKeyedConsumers(t *testing.T, bytes int) {
@@ -368,6 +370,7 @@ func runKeyedConsumers(t *testing.T, bytes int) {
 				hand.take(who, ms)
 				hand.drop(ms)
 				if len(ms) == 0 {
+					time.Sleep(time.Millisecond) // lets the bubble's clock advance for consumers that back off
 					continue
 				}
 				if errs, err := svc.Ack(context.Background(), "a", "sub", receipts(ms)); err != nil || errs[0] != nil {

@@ -187,9 +187,9 @@ func TestStaleLeafDueRecordsDoNotHideMessages(t *testing.T) {
 	}
 }
 
-// TestLeavesCost asserts the write units of a message while others are in flight, all claimed one at a time. Once
+// TestLeavesCost_Slow asserts the write units of a message while others are in flight, all claimed one at a time. Once
 // there are leaves, their number makes no difference.
-func TestLeavesCost(t *testing.T) {
+func TestLeavesCost_Slow(t *testing.T) {
 	const n = 400
 	for inFlight, most := range map[int]int64{10: 2 * n, 100: 2*n + n/2, 1000: 2*n + n/2} {
 		f := newFixture(t, options{})
@@ -214,7 +214,7 @@ func TestLeavesCost(t *testing.T) {
 }
 
 // Messages whose claims expired twice come one per response. The claim must not read all the others.
-func TestIsolatedRedeliveryDoesNotReadAllLeaves(t *testing.T) {
+func TestIsolatedRedeliveryDoesNotReadAllLeaves_Slow(t *testing.T) {
 	f := newFixture(t, options{})
 	m := f.createTopic("a", 1, nil)
 	f.add(m.Open[0], false, numbered(2000)...)

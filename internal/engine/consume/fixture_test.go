@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -79,6 +80,16 @@ func newFixture(t *testing.T, o options) *fixture {
 // inBubble runs test in a synctest bubble, with a fixture that uses the bubble's clock.
 func inBubble(t *testing.T, test func(t *testing.T, f *fixture)) {
 	synctest.Test(t, func(t *testing.T) { test(t, newFixture(t, options{realTime: true})) })
+}
+
+// inTurn returns a context for the nth of up to 999 concurrent consumers in a bubble. Consumers that are woken together
+// continue one at a time, in the order of their numbers, because each first sleeps until its own nanosecond of the next
+// microsecond. Call keylock.Yield before a consumer's first request.
+func inTurn(ctx context.Context, n int) context.Context {
+	return keylock.WithYield(ctx, func() {
+		turn := time.Now().Truncate(time.Microsecond).Add(time.Microsecond + time.Duration(n+1))
+		time.Sleep(time.Until(turn))
+	})
 }
 
 func (f *fixture) newLog(records meta.Store, objects blob.Store) *segment.Log {

@@ -299,7 +299,7 @@ func TestChangePendingWakesALongPoll(t *testing.T) {
 }
 
 // Pages end within claims, leaves and chains, and at the limits of a request.
-func TestPendingAcrossSegmentsAndLeaves(t *testing.T) {
+func TestPendingAcrossSegmentsAndLeaves_Slow(t *testing.T) {
 	const perSegment, keys = 600, 300
 	for _, ordering := range []record.Ordering{record.OrderingNone, record.OrderingKey} {
 		f := newFixture(t, options{})
@@ -374,7 +374,7 @@ func TestAllEndsWhileConsumersClaim(t *testing.T) {
 }
 
 // 10,000 messages in flight take more leaves than one page may read, and more claims than one request may change.
-func TestPendingPagesAreBounded(t *testing.T) {
+func TestPendingPagesAreBounded_Slow(t *testing.T) {
 	const total, perClaim = 10_000, 8
 	f := newFixture(t, options{change: func(d *consume.Deps) { d.MaxCursorBytes = 10 }})
 	m := f.createTopic("a", 1, func(_ *record.Topic, s *record.Subscription) { s.MaxInFlight = 2 * total })

@@ -126,7 +126,7 @@ func TestBacklogFindsAMessageBeforeAnExpiredOne(t *testing.T) {
 }
 
 // Counting millions of messages takes a bounded number of reads, and the result says when those were too few.
-func TestStatusReadsAreBounded(t *testing.T) {
+func TestStatusReadsAreBounded_Slow(t *testing.T) {
 	f := newFixture(t, options{})
 	seg := f.createTopic("a", 1, nil).Open[0]
 	var sent uint64

@@ -65,7 +65,7 @@ func TestPromoteStopsNearItsQuota(t *testing.T) {
 
 // Whichever store call of a stepwise promotion fails, and whichever process continues, no message is lost, duplicated
 // or reordered.
-func TestStepwisePromotionAtEachFault(t *testing.T) {
+func TestStepwisePromotionAtEachFault_Slow(t *testing.T) {
 	const n = 2*scanSize + 20
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newFixture(t, delayedTopic(2))

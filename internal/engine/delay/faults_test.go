@@ -24,9 +24,17 @@ func (f *fixture) faultyService(plan *fault.Plan) *Service {
 	return f.serviceOn(f.stores.Faulty(plan))
 }
 
+func TestPromoteSurvivesLostResponses(t *testing.T) {
+	checkPromoteUnderFaults(t, fault.FailAfter)
+}
+
+func TestPromoteAtEachFault_Slow(t *testing.T) {
+	checkPromoteUnderFaults(t, everyFault()...)
+}
+
 // Whichever store call of a promotion fails, and however, the next promotion continues. Each message is promoted once,
 // none early, and none that has expired.
-func TestPromoteAtEachFault(t *testing.T) {
+func checkPromoteUnderFaults(t *testing.T, faults ...fault.Fault) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newFixture(t, delayedTopic(3))
 		f.put(t, entrySpec{visible: f.in(10), slots: spread(7), name: "a"})
@@ -69,7 +77,7 @@ func TestPromoteAtEachFault(t *testing.T) {
 			t.Errorf("got %d entries and %d forwards, want 1 of each", f.entries(t), f.forwards(t))
 		}
 		teststore.WantCode(t, f.Cancel(t.Context(), topicName, moved[0]), queue.CodeAlreadyPromoted)
-	}, everyFault()...)
+	}, faults...)
 }
 
 // A promotion in parts makes several transactions on one entry.

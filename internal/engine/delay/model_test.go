@@ -150,7 +150,7 @@ func (m *model) check(t *rapid.T) {
 	}
 }
 
-func TestServiceMatchesModel(t *testing.T) {
+func TestServiceMatchesModel_Slow(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &model{fixture: newFixture(t, delayedTopic(rapid.IntRange(1, 4).Draw(t, "segments")))}
 		t.Repeat(map[string]func(*rapid.T){

@@ -199,8 +199,16 @@ func TestDedupCost(t *testing.T) {
 	}
 }
 
+func TestDedupSurvivesLostResponses(t *testing.T) {
+	checkDedupUnderFaults(t, fault.FailAfter)
+}
+
+func TestDedupSurvivesFaultAtEachStep_Slow(t *testing.T) {
+	checkDedupUnderFaults(t, append(fault.DefaultFaults(), fault.Late, fault.Repeat, fault.Throttle)...)
+}
+
 // A request fails at each of its store calls. Then an overlapping request runs, and then the first one is retried.
-func TestDedupSurvivesFaultAtEachStep(t *testing.T) {
+func checkDedupUnderFaults(t *testing.T, faults ...fault.Fault) {
 	nothing := func(*fixture) {}
 	setWindow := func(to time.Duration) func(*fixture) {
 		return func(f *fixture) {
@@ -237,7 +245,7 @@ func TestDedupSurvivesFaultAtEachStep(t *testing.T) {
 					plan.Release()
 					l.check(5)
 				})
-			}, append(fault.DefaultFaults(), fault.Late, fault.Repeat, fault.Throttle)...)
+			}, faults...)
 		})
 	}
 }

@@ -32,7 +32,7 @@ var manyConfig = topics.Config{DefaultDelay: time.Minute, MaxDelay: time.Hour} /
 
 // Every fault is injected at every store call, and another process retries later. Each message must wait exactly once,
 // with the id and the times that were reported.
-func TestManyDelaysAtEachFault(t *testing.T) {
+func TestManyDelaysAtEachFault_Slow(t *testing.T) {
 	for name, idem := range map[string]produce.Idempotency{
 		"producer":        {ProducerID: "p", Sequence: 3},
 		"idempotency key": {IdempotencyKey: "k", BodyHash: "h"},

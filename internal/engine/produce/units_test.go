@@ -46,7 +46,7 @@ func newBilledFixture(t *testing.T, paidRequests bool) *fixture {
 	return f
 }
 
-func TestEarlyRollsSaveWriteUnits(t *testing.T) {
+func TestEarlyRollsSaveWriteUnits_Slow(t *testing.T) {
 	const commits = 192
 	type usage struct{ appendUnits, rolls, rollUnits int64 }
 	for name, tc := range map[string]struct {

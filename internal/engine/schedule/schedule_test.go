@@ -147,7 +147,7 @@ func TestCronOccurrences(t *testing.T) {
 
 // A year of occurrences is compared with a model that watches the zone's clocks. The 10th to 12th of each month are an
 // outage.
-func TestYearOfOccurrencesMatchesWallClock(t *testing.T) {
+func TestYearOfOccurrencesMatchesWallClock_Slow(t *testing.T) {
 	for _, name := range []string{"Europe/Berlin", "Australia/Lord_Howe", "America/Havana"} {
 		f := newFixture(t)
 		zone, err := time.LoadLocation(name)
@@ -258,26 +258,28 @@ func TestTickCostWithManySchedules(t *testing.T) {
 
 func TestScheduleSurvivesFaultAtEachStep(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		f, ctx := newFixture(t), t.Context()
-		failing := f.NewProcess(testsys.WithFaults(plan)).Schedules
-		if _, _, err := failing.Put(ctx, "t", "s", hourly, record.ScheduledMessage{}); err != nil {
-			f.put("s", hourly, "")
-		}
-		f.Advance(time.Hour)
-		if _, err := failing.Run(ctx); err == nil {
-			f.wantOccurrences("t", "01:00")
-		}
-		f.runAfter(0)
-		f.runAfter(time.Hour)
-		plan.Release()
-		if failing.Delete(ctx, "t", "s") != nil {
-			_ = f.Schedules.Delete(ctx, "t", "s") // it may be gone
-		}
-		plan.Release()
-		f.runAfter(time.Hour)
-		if f.wantOccurrences("t", "01:00", "02:00"); f.stored() != 0 {
-			t.Errorf("%d records are left", f.stored())
-		}
+		synctest.Test(t, func(t *testing.T) {
+			f, ctx := newFixture(t), t.Context()
+			failing := f.NewProcess(testsys.WithFaults(plan)).Schedules
+			if _, _, err := failing.Put(ctx, "t", "s", hourly, record.ScheduledMessage{}); err != nil {
+				f.put("s", hourly, "")
+			}
+			f.Advance(time.Hour)
+			if _, err := failing.Run(ctx); err == nil {
+				f.wantOccurrences("t", "01:00")
+			}
+			f.runAfter(0)
+			f.runAfter(time.Hour)
+			plan.Release()
+			if failing.Delete(ctx, "t", "s") != nil {
+				_ = f.Schedules.Delete(ctx, "t", "s") // it may be gone
+			}
+			plan.Release()
+			f.runAfter(time.Hour)
+			if f.wantOccurrences("t", "01:00", "02:00"); f.stored() != 0 {
+				t.Errorf("%d records are left", f.stored())
+			}
+		})
 	}, append(fault.DefaultFaults(), fault.Throttle, fault.Late, fault.Repeat)...)
 }
 

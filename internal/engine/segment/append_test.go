@@ -214,24 +214,26 @@ func TestAppendRejectsOtherEpochAndSealedSegment(t *testing.T) {
 }
 
 func TestConcurrentAppends(t *testing.T) {
-	f := newFixture(t)
-	var wg sync.WaitGroup
-	for g := range 8 {
-		wg.Go(func() {
-			for i := range 40 {
-				c := f.commit(byte(g), 1)
-				c.Refs[0].ID[1] = byte(i)
-				if _, err := f.log.Append(t.Context(), c); err != nil {
-					t.Errorf("writer %d: %v", g, err)
-					return
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		var wg sync.WaitGroup
+		for g := range 8 {
+			wg.Go(func() {
+				for i := range 40 {
+					c := f.commit(byte(g), 1)
+					c.Refs[0].ID[1] = byte(i)
+					if _, err := f.log.Append(t.Context(), c); err != nil {
+						t.Errorf("writer %d: %v", g, err)
+						return
+					}
 				}
-			}
-		})
-	}
-	wg.Wait()
-	if got := f.layout(); len(got) != 320 {
-		t.Errorf("%d messages, want 320", len(got))
-	}
+			})
+		}
+		wg.Wait()
+		if got := f.layout(); len(got) != 320 {
+			t.Errorf("%d messages, want 320", len(got))
+		}
+	})
 }
 
 // failingStore fails every Apply with err.
@@ -246,14 +248,16 @@ func (d failingStore) Apply(context.Context, meta.Op) (meta.Result, error) {
 
 // If the store fails all attempts of a commit, the caller gets the store's error.
 func TestAppendReturnsPersistentStoreError(t *testing.T) {
-	f := newFixture(t)
-	for _, kind := range []queue.Kind{queue.KindUnavailable, queue.KindThrottled} {
-		own := &queue.Error{Op: "commit", Kind: kind, Message: "the file was moved"}
-		_, err := f.newLog(failingStore{f.Records, own}, f.Objects).Append(t.Context(), f.commit(1, 1))
-		if !queue.Is(err, kind) || !errors.Is(err, own) {
-			t.Errorf("got %v, want %v", err, own)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		for _, kind := range []queue.Kind{queue.KindUnavailable, queue.KindThrottled} {
+			own := &queue.Error{Op: "commit", Kind: kind, Message: "the file was moved"}
+			_, err := f.newLog(failingStore{f.Records, own}, f.Objects).Append(t.Context(), f.commit(1, 1))
+			if !queue.Is(err, kind) || !errors.Is(err, own) {
+				t.Errorf("got %v, want %v", err, own)
+			}
 		}
-	}
+	})
 }
 
 // hookedStore calls before ahead of each append, with the append's number.
@@ -302,22 +306,24 @@ func TestLateWriteBeforeSealIsReportedAsSuccess(t *testing.T) {
 // A write with an unknown outcome takes effect and is rolled into a page. The retry is therefore rejected, and then the
 // search fails. Append must not claim that nothing was appended.
 func TestOutcomeStaysUnknownIfSearchFails(t *testing.T) {
-	f := newFixture(t)
-	plan := fault.NewPlan(fault.Options{},
-		fault.Rule{Op: "append", Nth: 1, Fault: fault.Late}, fault.Rule{Op: "query", Fault: fault.FailBefore})
-	roll := func(n int) {
-		if n != 2 {
-			return
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		plan := fault.NewPlan(fault.Options{},
+			fault.Rule{Op: "append", Nth: 1, Fault: fault.Late}, fault.Rule{Op: "query", Fault: fault.FailBefore})
+		roll := func(n int) {
+			if n != 2 {
+				return
+			}
+			plan.Release()
+			if head, err := f.log.Head(t.Context(), segID); err != nil || f.log.Roll(t.Context(), head) != nil {
+				t.Fatal("the head could not be rolled")
+			}
 		}
-		plan.Release()
-		if head, err := f.log.Head(t.Context(), segID); err != nil || f.log.Roll(t.Context(), head) != nil {
-			t.Fatal("the head could not be rolled")
+		log := f.newLog(hookedStore{fault.Meta(f.Records, plan), roll, new(int)}, f.Objects)
+		if _, err := log.Append(t.Context(), f.commit(1, 3)); !queue.Is(err, queue.KindOutcomeUnknown) {
+			t.Error(err)
 		}
-	}
-	log := f.newLog(hookedStore{fault.Meta(f.Records, plan), roll, new(int)}, f.Objects)
-	if _, err := log.Append(t.Context(), f.commit(1, 3)); !queue.Is(err, queue.KindOutcomeUnknown) {
-		t.Error(err)
-	}
+	})
 }
 
 // An append that took effect succeeds even if its response is lost.

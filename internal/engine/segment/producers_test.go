@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
@@ -35,7 +36,7 @@ func (f *fixture) mustAppend(log *segment.Log, c segment.Commit) segment.Committ
 
 // No producer is rejected because of the others, the head stays small, and each producer's last sequence is remembered
 // for the producer window.
-func TestManyProducersKeepHeadSmall(t *testing.T) {
+func TestManyProducersKeepHeadSmall_Slow(t *testing.T) {
 	const producers = 2000
 	f := newFixture(t)
 	last := make([]segment.Committed, producers)
@@ -227,38 +228,40 @@ func TestLargeHeadOfEarlierVersionShrinks(t *testing.T) {
 // Two processes send each sequence at the same time, to a segment whose head keeps one producer. Both get the same
 // offset, and the commit is stored once.
 func TestConcurrentSameSequenceIsStoredOnce(t *testing.T) {
-	const producers, sequences = 24, 40
-	f := newFixture(t)
-	logs := make([]*segment.Log, 2)
-	for i := range logs {
-		logs[i] = segment.New(segment.Deps{Meta: f.Records, Blob: f.Objects, IDs: f.IDs, Clock: f.Now, Producers: 1})
-	}
-	var all sync.WaitGroup
-	for p := range producers {
-		all.Go(func() {
-			for n := range uint64(sequences) {
-				var offsets [2]queue.Offset
-				var both sync.WaitGroup
-				for i, log := range logs {
-					both.Go(func() {
-						c := f.commit(byte(n), 1)
-						c.Refs[0].ID[1], c.Refs[0].ID[2] = byte(p), byte(i)
-						c.Producer = &record.Sequence{ID: fmt.Sprint("p", p), Number: n + 1}
-						done, err := log.Append(t.Context(), c)
-						if err != nil {
-							t.Error(err)
-						}
-						offsets[i] = done.Offset
-					})
+	synctest.Test(t, func(t *testing.T) {
+		const producers, sequences = 24, 40
+		f := newFixture(t)
+		logs := make([]*segment.Log, 2)
+		for i := range logs {
+			logs[i] = segment.New(segment.Deps{Meta: f.Records, Blob: f.Objects, IDs: f.IDs, Clock: f.Now, Producers: 1})
+		}
+		var all sync.WaitGroup
+		for p := range producers {
+			all.Go(func() {
+				for n := range uint64(sequences) {
+					var offsets [2]queue.Offset
+					var both sync.WaitGroup
+					for i, log := range logs {
+						both.Go(func() {
+							c := f.commit(byte(n), 1)
+							c.Refs[0].ID[1], c.Refs[0].ID[2] = byte(p), byte(i)
+							c.Producer = &record.Sequence{ID: fmt.Sprint("p", p), Number: n + 1}
+							done, err := log.Append(t.Context(), c)
+							if err != nil {
+								t.Error(err)
+							}
+							offsets[i] = done.Offset
+						})
+					}
+					if both.Wait(); offsets[0] != offsets[1] {
+						t.Errorf("sequence %d of producer %d got different offsets %v", n+1, p, offsets)
+					}
 				}
-				if both.Wait(); offsets[0] != offsets[1] {
-					t.Errorf("sequence %d of producer %d got different offsets %v", n+1, p, offsets)
-				}
-			}
-		})
-	}
-	all.Wait()
-	if head, err := f.log.Head(t.Context(), segID); err != nil || head.Next != producers*sequences || !head.ProducersEvicted {
-		t.Errorf("%d messages, want %d, %v", head.Next, producers*sequences, err)
-	}
+			})
+		}
+		all.Wait()
+		if head, err := f.log.Head(t.Context(), segID); err != nil || head.Next != producers*sequences || !head.ProducersEvicted {
+			t.Errorf("%d messages, want %d, %v", head.Next, producers*sequences, err)
+		}
+	})
 }

@@ -38,7 +38,7 @@ func (f *fixture) createWithHistory(t *testing.T, rounds int) (all map[queue.Seg
 }
 
 // Wherever the leader stops, no segment is lost or counted twice, and the next run continues.
-func TestArchiveAtEachFault(t *testing.T) {
+func TestArchiveAtEachFault_Slow(t *testing.T) {
 	const rounds = 40 // more than fit into one transaction
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newFixture(t)

@@ -3,6 +3,7 @@ package topics_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -30,55 +31,57 @@ func (u *failingRequests) Apply(ctx context.Context, op meta.Op) (meta.Result, e
 // A request because of load does not replace one that reports throttling, but one that reports throttling replaces any.
 // New scaling bounds are never stored without a request of their own.
 func TestRebalanceRequestsKeepReportsOfThrottling(t *testing.T) {
-	now := time.UnixMilli(1_700_000_000_000)
-	store := &failingRequests{Store: memmeta.New(t)}
-	woken := 0
-	process := func() *topics.Service {
-		return topics.New(topics.Deps{Meta: store, IDs: seed.IDs(t), Clock: func() time.Time { return now }, Wake: func() { woken++ }})
-	}
-	a := process()
-	if _, _, err := a.Create(t.Context(), "t", topics.Config{}); err != nil {
-		t.Fatal(err)
-	}
-	m, err := a.Open(t.Context(), "t")
-	if err != nil {
-		t.Fatal(err)
-	}
-	request := func() *record.RebalanceRequest {
-		w, _, err := meta.Fetch[*record.RebalanceRequest](t.Context(), store, meta.Key{PK: record.RebalancePK, SK: string(m.ID())})
+	synctest.Test(t, func(t *testing.T) {
+		now := time.UnixMilli(1_700_000_000_000)
+		store := &failingRequests{Store: memmeta.New(t)}
+		woken := 0
+		process := func() *topics.Service {
+			return topics.New(topics.Deps{Meta: store, IDs: seed.IDs(t), Clock: func() time.Time { return now }, Wake: func() { woken++ }})
+		}
+		a := process()
+		if _, _, err := a.Create(t.Context(), "t", topics.Config{}); err != nil {
+			t.Fatal(err)
+		}
+		m, err := a.Open(t.Context(), "t")
 		if err != nil {
 			t.Fatal(err)
 		}
-		return w
-	}
-	a.RequestRebalance(t.Context(), m, false)
-	if w := request(); w.LastContention != 0 || woken != 1 {
-		t.Errorf("after a request for load: got %+v and %d wake-ups, want no contention and 1", w, woken)
-	}
-	now = now.Add(time.Second)
-	process().RequestRebalance(t.Context(), m, true)
-	first := queue.MillisOf(now)
-	if w := request(); w.LastContention != first || woken != 2 {
-		t.Errorf("after a request for throttling: got %+v and %d wake-ups, want contention and 2", w, woken)
-	}
-	now = now.Add(time.Second)
-	process().RequestRebalance(t.Context(), m, false)
-	if w := request(); w.LastContention != first {
-		t.Errorf("a request for load cleared the contention: %+v", w)
-	}
-	minSegments := 3
-	store.fails = true
-	_, err = a.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &minSegments}})
-	if !queue.Is(err, queue.KindUnavailable) {
-		t.Errorf("Update with a failing rebalance request: got %v, want Unavailable", err)
-	}
-	if m, err = a.Reload(t.Context(), "t"); err != nil || m.Topic.Config.MinSegments != 1 {
-		t.Errorf("got %+v, %v; want unchanged bounds", m.Topic.Config, err)
-	}
-	store.fails = false
-	now = now.Add(time.Second)
-	_, err = a.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &minSegments}})
-	if err != nil || request().Written != queue.MillisOf(now) || request().LastContention != 0 {
-		t.Errorf("got %v and the request %+v, want a fresh request without contention", err, request())
-	}
+		request := func() *record.RebalanceRequest {
+			w, _, err := meta.Fetch[*record.RebalanceRequest](t.Context(), store, meta.Key{PK: record.RebalancePK, SK: string(m.ID())})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return w
+		}
+		a.RequestRebalance(t.Context(), m, false)
+		if w := request(); w.LastContention != 0 || woken != 1 {
+			t.Errorf("after a request for load: got %+v and %d wake-ups, want no contention and 1", w, woken)
+		}
+		now = now.Add(time.Second)
+		process().RequestRebalance(t.Context(), m, true)
+		first := queue.MillisOf(now)
+		if w := request(); w.LastContention != first || woken != 2 {
+			t.Errorf("after a request for throttling: got %+v and %d wake-ups, want contention and 2", w, woken)
+		}
+		now = now.Add(time.Second)
+		process().RequestRebalance(t.Context(), m, false)
+		if w := request(); w.LastContention != first {
+			t.Errorf("a request for load cleared the contention: %+v", w)
+		}
+		minSegments := 3
+		store.fails = true
+		_, err = a.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &minSegments}})
+		if !queue.Is(err, queue.KindUnavailable) {
+			t.Errorf("Update with a failing rebalance request: got %v, want Unavailable", err)
+		}
+		if m, err = a.Reload(t.Context(), "t"); err != nil || m.Topic.Config.MinSegments != 1 {
+			t.Errorf("got %+v, %v; want unchanged bounds", m.Topic.Config, err)
+		}
+		store.fails = false
+		now = now.Add(time.Second)
+		_, err = a.Update(t.Context(), "t", wire.TopicPatch{Scaling: &wire.Scaling{MinSegments: &minSegments}})
+		if err != nil || request().Written != queue.MillisOf(now) || request().LastContention != 0 {
+			t.Errorf("got %v and the request %+v, want a fresh request without contention", err, request())
+		}
+	})
 }

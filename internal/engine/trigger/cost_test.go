@@ -13,8 +13,9 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
-// Single messages arrive at random times, and the handler takes 100 ms.
-func TestCostAndLatencyByRate(t *testing.T) {
+// Single messages arrive at random times, and the handler takes 100 ms. The limits apply to the median and the mean of
+// 400 random samples, so they are statistical. TestStoreCallsOfCommitDispatchAndTick counts the store calls exactly.
+func TestCostAndLatencyByRate_Slow(t *testing.T) {
 	const n, invocation = 400, 0.20
 	for _, c := range []struct {
 		rate, dollars float64
@@ -42,7 +43,7 @@ func TestCostAndLatencyByRate(t *testing.T) {
 }
 
 // With SPILLWAY_GROWTH set, the backlog has a million messages.
-func TestBacklogDrainTimeAndReads(t *testing.T) {
+func TestBacklogDrainTimeAndReads_Slow(t *testing.T) {
 	n, concurrency := 30_000, 20
 	if os.Getenv("SPILLWAY_GROWTH") != "" {
 		n, concurrency = 1_000_000, 100

@@ -93,7 +93,7 @@ func TestOrderByKeySurvivesFailures(t *testing.T) {
 		for range 10 {
 			f.send(21)
 		}
-		wantBetween(f, "calls at once", f.after(20*sec).peak, 2, 7)
+		wantBetween(f, "calls at once", f.after(20*sec).peak, 2, 7) // at most one for each key
 		f.locked(func() { f.want("handled", next, "[30 30 30 30 30 30 30]") })
 	})
 }
@@ -145,6 +145,8 @@ func TestFailingTargetCoolsDownAndRecovers(t *testing.T) {
 		f.setHandler(failing)
 		f.send(1000)
 		first := f.after(time.Minute)
+		// The cooldown starts after 5 to 14 calls: five must fail, ten may run at once, and four are replaced. Probes
+		// follow after 1, 3, 7, 15 and 31 s.
 		wantBetween(f, "calls in the first minute", len(first.calls), 10, 25)
 		f.runMinutes(10)
 		s, h := f.after(0), f.health()

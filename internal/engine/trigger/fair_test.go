@@ -34,7 +34,7 @@ func staggered() func(trigger.Batch) trigger.Result {
 	}
 }
 
-func TestKeysThatTimeOutLeaveCallsForOtherKeys(t *testing.T) {
+func TestKeysThatTimeOutLeaveCallsForOtherKeys_Slow(t *testing.T) {
 	for _, keys := range []int{2, 4} {
 		inServerAndLambda(t, fmt.Sprint(keys, " keys"), fairSetup(), func(f *fixture) {
 			f.setHandler(staggered())

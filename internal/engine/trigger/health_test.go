@@ -91,6 +91,8 @@ func TestHundredsOfRejectionsAreAnOutage(t *testing.T) {
 		f.setHandler(byBody)
 		f.sendBodies(2000, "", "400")
 		f.runMinutes(5)
+		// After 300 rejections, five failures start the cooldown, with at most one more call in flight. Five probes
+		// follow while it doubles, and then at most two a minute.
 		wantBetween(f, "calls", len(f.after(0).calls), 300, 330)
 		f.want("cooldown, dead letters", []any{f.health().Cooldown, f.remaining("dead")}, "[30s 0]")
 	})
@@ -101,6 +103,7 @@ func TestHundredsOfRejectionsAreAnOutage(t *testing.T) {
 			f.sendBodies(1, "", "400")
 			time.Sleep(sec)
 		}
+		// 300 rejections and five failures leave 16 s, in which the cooldown allows four probes.
 		wantBetween(f, "calls", len(f.after(0).calls), 300, 310)
 	})
 }
@@ -115,8 +118,16 @@ func TestRejectedProbesDoNotLengthenACooldown(t *testing.T) {
 	})
 }
 
-func TestGoodMessagesDoNotWaitForRetries(t *testing.T) {
-	for name, sub := range subscriptions() {
+func TestGoodMessagesOfAPlainSubscriptionDoNotWaitForRetries(t *testing.T) {
+	checkGoodMessagesDoNotWaitForRetries(t, map[string]topics.SubscriptionConfig{"plain": {}})
+}
+
+func TestGoodMessagesDoNotWaitForRetries_Slow(t *testing.T) {
+	checkGoodMessagesDoNotWaitForRetries(t, subscriptions())
+}
+
+func checkGoodMessagesDoNotWaitForRetries(t *testing.T, subs map[string]topics.SubscriptionConfig) {
+	for name, sub := range subs {
 		for _, c := range []struct{ body, badKey, goodKey string }{{"500", "k*", "good"}, {"hang", "k*", "good"}, {"500", "", ""}} {
 			inServerAndLambda(t, fmt.Sprint(name, " ", c), setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
 				f.setHandler(byBody)
@@ -195,7 +206,9 @@ func TestProbesFindGoodMessagesInLeaves(t *testing.T) {
 		})
 		f.sendBodies(1500, "", "500")
 		f.sendBodies(100, "", "good")
-		f.after(90 * sec)
+		for end := time.Now().Add(90 * sec); attempted.Load() < 100 && time.Now().Before(end); {
+			f.after(100 * ms)
+		}
 		f.want("good messages attempted", attempted.Load(), 100)
 	})
 }
@@ -212,8 +225,16 @@ func TestProbesPreferOtherKeys(t *testing.T) {
 	})
 }
 
-func TestFairKeysDoNotWaitForAFailingKey(t *testing.T) {
-	for name, sub := range subscriptions() {
+func TestFairOrderedKeysDoNotWaitForAFailingKey(t *testing.T) {
+	checkFairKeysDoNotWaitForAFailingKey(t, map[string]topics.SubscriptionConfig{"fair and ordered": {Fair: true, Ordering: record.OrderingKey}})
+}
+
+func TestFairKeysDoNotWaitForAFailingKey_Slow(t *testing.T) {
+	checkFairKeysDoNotWaitForAFailingKey(t, subscriptions())
+}
+
+func checkFairKeysDoNotWaitForAFailingKey(t *testing.T, subs map[string]topics.SubscriptionConfig) {
+	for name, sub := range subs {
 		for _, c := range []struct {
 			body  string
 			batch int
@@ -235,7 +256,7 @@ func TestFairKeysDoNotWaitForAFailingKey(t *testing.T) {
 	}
 }
 
-func TestFairKeyBehindALargeBacklogOfRejections(t *testing.T) {
+func TestFairKeyBehindALargeBacklogOfRejections_Slow(t *testing.T) {
 	sub := topics.SubscriptionConfig{Fair: true, MaxDeliveries: 1, DeadLetterTopic: "dead"}
 	simulate(t, setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
 		f.setHandler(byBody)
@@ -300,9 +321,33 @@ func TestKeysThatFailedBeforeASuccessDoNotCountAsAnOutage(t *testing.T) {
 	})
 }
 
+// No two calls end at the same instant, so the dispatcher sees their failures in one order. Ten calls start at once, and
+// the four tolerated failures are replaced. Five probes follow while the cooldown doubles, the last after 31 s. From
+// 61 s on, a server probes every 30 s, and Lambda at each tick.
+func TestCallsDuringAnOutage(t *testing.T) {
+	const untilLongestCooldown = 10 + 4 + 5
+	sub := topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}
+	inServerAndLambda(t, "five minutes", setup{sub: sub, trigger: trigger.Config{BatchSize: 1}}, func(f *fixture) {
+		var calls atomic.Int64
+		f.setHandler(func(b trigger.Batch) trigger.Result {
+			time.Sleep(50*ms + time.Duration(calls.Add(1))*ms)
+			return failing(b)
+		})
+		f.send(100)
+		f.after(time.Minute)
+		f.want("calls in the first minute", calls.Load(), untilLongestCooldown)
+		f.runMinutes(4)
+		want := untilLongestCooldown + 3 // the first tick comes during the cooldown
+		if strings.HasSuffix(f.t.Name(), "server") {
+			want = untilLongestCooldown + 8
+		}
+		f.want("calls, dead letters", []int{int(calls.Load()), f.remaining("dead")}, []int{want, want})
+	})
+}
+
 // The bounds on dead letters are the counts after a 20-minute outage with probes that take any message, one at a time.
 // Where that count varies between runs, the bound is at most its median.
-func TestOutageMakesFewCallsAndDeadLetters(t *testing.T) {
+func TestOutageMakesFewCallsAndDeadLetters_Slow(t *testing.T) {
 	for _, c := range []struct {
 		kind                       string
 		deliveries, batch, backlog int

@@ -83,7 +83,7 @@ func TestPayloadsAreLeftToExpire(t *testing.T) {
 // This adds up the cost of store calls for single messages of 1 KB, from produce to deletion, on a topic that keeps
 // them for a week. The cost is lower where payload records are left to expire, because neither they nor their
 // bookkeeping need more calls.
-func TestMessageLifetimeCost(t *testing.T) {
+func TestMessageLifetimeCost_Slow(t *testing.T) {
 	const calls = 2048
 	cost := func(paid bool) (all, compaction float64) {
 		f := newFixture(t)

@@ -121,7 +121,7 @@ func TestFilesAreWrittenAfterEachDay(t *testing.T) {
 }
 
 // A compactor fails at each of its store calls, in each way. In the end each message is in exactly one file.
-func TestFilesSurviveFaults(t *testing.T) {
+func TestFilesSurviveFaults_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newFixture(t)
 		m := f.newTopic("t", topics.Config{Files: record.FilesParquet})
@@ -140,7 +140,7 @@ func TestFilesSurviveFaults(t *testing.T) {
 }
 
 // Whatever a second compactor does between two store calls of the first, each message is in exactly one file.
-func TestFilesSurviveConcurrentCompactors(t *testing.T) {
+func TestFilesSurviveConcurrentCompactors_Slow(t *testing.T) {
 	for at := 1; ; at++ {
 		f := newFixture(t)
 		m := f.newTopic("t", topics.Config{Files: record.FilesParquet})

@@ -199,7 +199,7 @@ func TestBytesAreCopiedAtMostTwice_Slow(t *testing.T) {
 }
 
 // Merged history takes a twentieth of the requests to read and, with AWS latencies, a fifth of the time.
-func TestMergeSpeedsUpColdReads(t *testing.T) {
+func TestMergeSpeedsUpColdReads_Slow(t *testing.T) {
 	for _, n := range []int{1, 10} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t)
@@ -238,8 +238,16 @@ func TestMergeSpeedsUpColdReads(t *testing.T) {
 	}
 }
 
+func TestSecondMergeSurvivesLostResponses(t *testing.T) {
+	checkSecondMergeUnderFaults(t, fault.FailAfter)
+}
+
+func TestSecondMergeSurvivesFaults_Slow(t *testing.T) {
+	checkSecondMergeUnderFaults(t, append(fault.DefaultFaults(), fault.Repeat)...)
+}
+
 // A compactor fails at each store call of a run that merges batches and then merges the resulting small objects.
-func TestSecondMergeSurvivesFaults(t *testing.T) {
+func checkSecondMergeUnderFaults(t *testing.T, faults ...fault.Fault) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newFixture(t)
 		f.CreateTopic("one", topics.Config{})
@@ -266,7 +274,7 @@ func TestSecondMergeSurvivesFaults(t *testing.T) {
 			f.wantMessages("after another compactor ran", f.read("one"), want)
 		}
 		f.Audit()
-	}, append(fault.DefaultFaults(), fault.Repeat)...)
+	}, faults...)
 }
 
 // corruptMerged is an object store in which every read of a merged object fails as corrupt.

@@ -333,8 +333,16 @@ func TestMoveMarginProtectsCachedPages(t *testing.T) {
 	}
 }
 
+func TestMoveSurvivesLostResponses(t *testing.T) {
+	checkMoveUnderFaults(t, fault.FailAfter)
+}
+
+func TestMoveSurvivesFaults_Slow(t *testing.T) {
+	checkMoveUnderFaults(t, append(fault.DefaultFaults(), fault.Repeat)...)
+}
+
 // A move that fails at any store call is completed in time by later runs, and leaks nothing.
-func TestMoveSurvivesFaults(t *testing.T) {
+func checkMoveUnderFaults(t *testing.T, faults ...fault.Fault) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newTTLFixture(t)
 		f.CreateTopic("one", withRetention(topics.Retention{Age: day}))
@@ -361,7 +369,7 @@ func TestMoveSurvivesFaults(t *testing.T) {
 		f.collectAll()
 		f.wantSaved("one", want)
 		f.Audit()
-	}, append(fault.DefaultFaults(), fault.Repeat)...)
+	}, faults...)
 }
 
 // A lower age, or another limit, leaves the payloads to the store's TTL without reading them.

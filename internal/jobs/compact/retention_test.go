@@ -373,7 +373,7 @@ func TestRetentionAppliesSizeLimitWithinMinutes(t *testing.T) {
 
 // This bounds what a year of retention passes costs for an idle topic. Only the first message of an empty topic costs
 // its producer an extra store call.
-func TestRetentionYearlyCost(t *testing.T) {
+func TestRetentionYearlyCost_Slow(t *testing.T) {
 	const days = 20
 	for name, tc := range map[string]struct {
 		retention topics.Retention

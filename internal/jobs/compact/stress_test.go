@@ -124,7 +124,7 @@ func (s *stress) claim(from *consume.Service, sub string, byReference bool) {
 }
 
 // The readers of TestStress_Slow do see errors if bytes are deleted without a grace period, usually within the first hours.
-func TestStressFailsWithoutGracePeriod(t *testing.T) {
+func TestStressFailsWithoutGracePeriod_Slow(t *testing.T) {
 	for range 12 {
 		f := newFixture(t)
 		f.CreateTopic("one", withRetention(topics.Retention{}))

@@ -229,7 +229,7 @@ func (f *fixture) wantOnlyOrphanDeleted(before []string) {
 }
 
 // Whichever store call of a trace fails, the same process continues it without missing a ref.
-func TestContinuedTraceSurvivesFaults(t *testing.T) {
+func TestContinuedTraceSurvivesFaults_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := newMixedFixture(t)
 		before := f.ObjectKeys()

@@ -284,7 +284,7 @@ func TestUnmergedRetentionStoreCalls(t *testing.T) {
 
 // Whichever call of a pass fails, no object is deleted within the grace period and none is left after it. The compactor
 // that continues uses only what earlier versions know.
-func TestListedDeletionSurvivesFaults(t *testing.T) {
+func TestListedDeletionSurvivesFaults_Slow(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 		f := expiredPages(t, 2, objectBody)
 		old := f.ObjectKeys()
@@ -392,7 +392,7 @@ func TestBacklogsTakeTurns(t *testing.T) {
 }
 
 // A cut stops when its turn is over, and the following passes skip the pages that are left below the start.
-func TestLongCutTakesSeveralTurns(t *testing.T) {
+func TestLongCutTakesSeveralTurns_Slow(t *testing.T) {
 	const requests = 4500 // more than one turn's minimum
 	f := newTTLFixture(t)
 	f.CreateTopic("one", withRetention(topics.Retention{Age: 4 * day}))

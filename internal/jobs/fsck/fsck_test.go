@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -242,42 +243,35 @@ func TestReadUnitsLimitTheScan(t *testing.T) {
 	})
 }
 
-// A check finds nothing while messages are produced, consumed and compacted, and topics are created and deleted.
-func TestBusySystemHasNoFindings(t *testing.T) {
+func TestBusySystemHasNoFindings(t *testing.T) { checkBusySystem(t, 5) }
+
+func TestBusySystemHasNoFindingsInALongRun_Slow(t *testing.T) { checkBusySystem(t, 50) }
+
+// checkBusySystem runs checks, which must find nothing, while messages are produced, consumed and compacted, and topics
+// are created and deleted.
+func checkBusySystem(t *testing.T, checks int) {
 	f := newFixture(t, "memory")
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-	defer cancel()
-	var workers sync.WaitGroup
-	defer workers.Wait()
-	loop := func(work func() error) {
-		workers.Go(func() {
-			for ctx.Err() == nil {
-				if err := work(); err != nil && ctx.Err() == nil && !queue.Is(err, queue.KindConflict) {
-					t.Error(err)
-					return
-				}
-			}
-		})
-	}
+	ctx := t.Context()
+	var jobs []func() error
 	for range 2 {
-		loop(func() error {
+		jobs = append(jobs, func() error {
 			_, err := f.Produce.Produce(ctx, produce.Request{Topic: "orders", Messages: []produce.Message{{Body: make([]byte, 5000)}}})
 			return err
 		})
 	}
-	loop(func() error {
+	jobs = append(jobs, func() error {
 		_, err := f.Consume.Claim(ctx, consume.ClaimRequest{Topic: "orders", Subscription: "billing", MaxMessages: 100, MaxBytes: 1 << 20})
 		if queue.KindOf(err) == queue.KindThrottled { // too many in flight
 			return nil
 		}
 		return err
 	})
-	loop(func() error {
+	jobs = append(jobs, func() error {
 		_, _, err := f.Topics.Create(ctx, "short", topics.Config{})
 		return errors.Join(err, f.Topics.Delete(ctx, "short"))
 	})
 	segment := f.head("orders").Segment
-	loop(func() error {
+	jobs = append(jobs, func() error {
 		f.Advance(100 * time.Millisecond)
 		_, err := f.meta.Apply(ctx, meta.Put{Record: &record.Work{Due: f.Millis(), Segment: segment}, Version: 1})
 		if err == nil {
@@ -285,31 +279,44 @@ func TestBusySystemHasNoFindings(t *testing.T) {
 		}
 		return err
 	})
-	checks, again := 0, 0
-	for ctx.Err() == nil {
-		found, sum := f.check(fsck.Options{})
-		if len(found) > 0 {
-			t.Fatalf("check %d: %+v", checks, found[0])
+	for round := range checks {
+		var workers sync.WaitGroup
+		for _, job := range jobs {
+			workers.Go(func() {
+				for range 20 {
+					if err := job(); err != nil && !queue.Is(err, queue.KindConflict) {
+						t.Error(err)
+						return
+					}
+					runtime.Gosched() // interleaves the jobs with the check even on one core
+				}
+			})
 		}
-		if checks++; sum.Again {
-			again++
+		runtime.Gosched()
+		found, _ := f.check(fsck.Options{})
+		workers.Wait()
+		if len(found) > 0 {
+			t.Fatalf("check %d: %+v", round, found[0])
 		}
 	}
-	t.Logf("%d checks, %d of them scanned twice", checks, again)
 }
 
-func TestHealthySystemHasNoFindings(t *testing.T) {
+func TestHealthySystemHasNoFindings(t *testing.T) { checkHealthySystem(t, "memory") }
+
+func TestHealthySystemHasNoFindingsInEveryDriver_Slow(t *testing.T) {
 	for driver := range drivers {
-		t.Run(driver, func(t *testing.T) {
-			f := newFixture(t, driver)
-			found, sum := f.check(fsck.Options{Data: true})
-			for _, finding := range found {
-				t.Errorf("unexpected finding: %+v", finding)
-			}
-			if sum.Topics < 3 || sum.Messages < 70 || sum.Objects < 2 || sum.Again || sum.Young > 0 {
-				t.Errorf("unexpected summary: %+v", sum)
-			}
-		})
+		t.Run(driver, func(t *testing.T) { checkHealthySystem(t, driver) })
+	}
+}
+
+func checkHealthySystem(t *testing.T, driver string) {
+	f := newFixture(t, driver)
+	found, sum := f.check(fsck.Options{Data: true})
+	for _, finding := range found {
+		t.Errorf("unexpected finding: %+v", finding)
+	}
+	if sum.Topics < 3 || sum.Messages < 70 || sum.Objects < 2 || sum.Again || sum.Young > 0 {
+		t.Errorf("unexpected summary: %+v", sum)
 	}
 }
 

@@ -159,7 +159,7 @@ func TestStoreCallsOfProduceAfterASplit(t *testing.T) {
 //
 // The test runs in simulated time. Loading the topic and saving its samples have timeouts of a few seconds, which a busy
 // machine can exceed with the race detector.
-func TestStoreCallsOfALeaderRunWithManySegments(t *testing.T) {
+func TestStoreCallsOfALeaderRunWithManySegments_Slow(t *testing.T) {
 	synctest.Test(t, testLeaderRunWithManySegments)
 }
 

@@ -293,10 +293,18 @@ func TestPromotionSurvivesAChangeAtEachCall(t *testing.T) {
 	})
 }
 
-// After the first attempt, its segment receives many more messages and is split. The retry must return the original IDs
+func TestRetryAfterSplitOfARolledSegment(t *testing.T) {
+	checkRetryAfterSplit(t, 3*queue.RollRefs)
+}
+
+func TestRetryAfterSplitOfABusySegment_Slow(t *testing.T) {
+	checkRetryAfterSplit(t, 300*queue.RollRefs)
+}
+
+// After the first attempt, its segment receives further messages and is split. The retry must return the original IDs
 // at once and append nothing.
-func TestRetryAfterSplitOfABusySegment(t *testing.T) {
-	const n, since = 12, 300 * queue.RollRefs
+func checkRetryAfterSplit(t *testing.T, since uint64) {
+	const n = 12
 	for _, idem := range []produce.Idempotency{{ProducerID: "p", Sequence: 7}, {IdempotencyKey: "k", BodyHash: "h"}} {
 		f := newFixture(t)
 		f.CreateTopic("t", topics.Config{})

@@ -18,7 +18,7 @@ import (
 
 // The producer requests rebalancing during a burst, and the leader splits. After the burst it merges everything again
 // and stops watching the topic.
-func TestRunFollowsLoad(t *testing.T) {
+func TestRunFollowsLoad_Slow(t *testing.T) {
 	f := newFixture(t)
 	f.CreateTopic("t", topics.Config{TargetMessages: 100})
 	if rep := f.runLeader(); rep.Led {
@@ -109,7 +109,7 @@ func (e *failingHotEvents) Transact(ctx context.Context, ops []meta.Op) ([]meta.
 
 // A key with more load than a segment should carry ends up in a segment of one slot. Exactly one event reports it, even
 // if the first writes of that event fail.
-func TestHotSlotIsReportedOnce(t *testing.T) {
+func TestHotSlotIsReportedOnce_Slow(t *testing.T) {
 	f := newFixture(t)
 	store := &failingHotEvents{Store: f.Records, fails: true}
 	f.Restart(testsys.WithMeta(store))
