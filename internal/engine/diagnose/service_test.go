@@ -106,7 +106,7 @@ func TestHealthySubscriptionCostsOnlyItsStatus(t *testing.T) {
 	setup{topic: topics.Config{MinSegments: 2}, sub: sub}.run(t, func(f *fixture) {
 		f.send("a", "a", "b", "c", "d")
 		f.fail("once is normal")
-		f.claim(2)
+		f.claim(5) // a claim starts at a random segment, so only a claim of everything creates both cursors
 		p := f.NewProcess()
 		m := p.Topic("orders")
 		f.Must(p.Topics.Subscription(f.T.Context(), "orders", "worker")) // caches the dead-letter topic, as a GET does
