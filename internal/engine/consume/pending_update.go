@@ -28,8 +28,14 @@ func (c *segmentChange) changeRecord(
 	before, wrote := cur, false
 	isLeaf := cur != nil && cur.Leaf != ""
 	limit := maxMovedMessages
-	for conflicts, failures := 0, 0; cur != nil || !isLeaf; {
-		batch := c.nextBatch(cur, wanted)
+	var now queue.Millis
+	for conflicts, failures, stale := 0, 0, false; cur != nil || !isLeaf; {
+		// After an update with an unknown outcome, cur may be stale. The time stands still until a response replaces cur, so
+		// that the update is repeated even if the claim has expired since. Otherwise its messages would count as unchanged.
+		if !stale {
+			now = c.s.Clock.Millis()
+		}
+		batch := c.nextBatch(cur, wanted, now)
 		if len(batch) == 0 {
 			break
 		}
@@ -37,19 +43,20 @@ func (c *segmentChange) changeRecord(
 		failed, conflict := meta.AsConditionFailed(err)
 		switch {
 		case err == nil:
+			stale = stale && after == cur
 			cur, wrote, conflicts, failures = after, wrote || after != cur, 0, 0
 		case conflict, errors.Is(err, errRelocated):
 			if conflicts++; conflicts > maxOperatorConflicts {
 				return nil, nil, c.tooManyConflicts()
 			}
 			if conflict {
-				cur = currentCursor(failed)
+				cur, stale = currentCursor(failed), false
 			}
 		case queue.Is(err, queue.KindTooLarge) && c.req.Action == ActionDeadLetter && limit > 1:
 			limit = 1 // the messages' headers do not fit into one head together
 		default:
 			if queue.Is(err, queue.KindOutcomeUnknown) || queue.Is(err, queue.KindCanceled) {
-				c.uncertain, wrote = append(c.uncertain, batch...), true
+				c.uncertain, wrote, stale = append(c.uncertain, batch...), true, true
 			}
 			if failures++; !queue.Retryable(err) || queue.Is(err, queue.KindCanceled) || failures > maxAttempts || !waitToRetry(ctx, failures-1) {
 				return nil, nil, err
@@ -70,11 +77,10 @@ func (c *segmentChange) remaining(wanted []record.OffsetRange) []record.OffsetRa
 
 // nextBatch returns wanted messages to which the action applies and which one update can change: those of one claim, or
 // all that are in no claim.
-func (c *segmentChange) nextBatch(cur *record.Cursor, wanted []record.OffsetRange) (batch []pendingRange) {
+func (c *segmentChange) nextBatch(cur *record.Cursor, wanted []record.OffsetRange, now queue.Millis) (batch []pendingRange) {
 	if cur = cmp.Or(cur, c.initial); cur == nil {
 		return nil
 	}
-	now := c.s.Clock.Millis()
 	ranges := pendingRanges(c.sub, cur, now)
 	if unclaimed := (record.OffsetRange{Lo: max(cur.Next, c.view.start), Hi: c.unclaimedEnd}); cur.Leaf == "" && unclaimed.Lo < unclaimed.Hi {
 		ranges = append(ranges, pendingRange{OffsetRange: unclaimed, state: PendingReady})
