@@ -23,9 +23,10 @@ const (
 	serverNonce = "SPWZ"
 )
 
-// compressionTuning makes a compactor move every batch of the workload, and do so soon enough for clients to read the copy.
+// compressionTuning makes a compactor move every batch of the workload. It keeps the default Age, because
+// a retry with an idempotency key does not recognize a ref that was moved.
 func compressionTuning() compact.Tuning {
-	return compact.Tuning{TargetBytes: 1 << 20, MaxRefs: 2, MinListed: 3, Age: time.Second}
+	return compact.Tuning{TargetBytes: 1 << 20, MaxRefs: 2, MinListed: 3}
 }
 
 func compressionActions() []action {
@@ -40,6 +41,10 @@ func (l *workload) compactCompressed() bool {
 	ids := l.w.model.compressedIDs
 	if len(ids) == 0 {
 		return false
+	}
+	if l.w.rng.IntN(4) == 0 { // so that the pages of earlier rolls are old enough
+		time.Sleep(queue.CompactAge + tolerance)
+		l.w.quiesce()
 	}
 	inst, seg := l.instance(), pick(l, ids).Segment
 	l.w.scheduleCompaction(seg)
