@@ -15,6 +15,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // The workers in scenarios/ have these values built in.
@@ -156,7 +157,7 @@ func (f *fixture) next(consumer *program) (d delivery) {
 	case d = <-f.deliveries:
 	case <-consumer.exited:
 		f.t.Fatalf("the consumer ended with %s", consumer.cmd.ProcessState)
-	case <-time.After(patience):
+	case <-time.After(wait.Limit):
 		f.t.Fatal("waiting for a delivery: timed out")
 	}
 	return d

@@ -12,13 +12,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
-
-// patience bounds every wait. It only ends a test that hangs, so it is far longer than any step takes.
-const patience = 2 * time.Minute
 
 // command is a program with its first arguments and its additional environment.
 type command struct{ args, env []string }
@@ -70,19 +67,17 @@ func (p *program) writeLines(lines []string) {
 // await polls until done returns true. It fails the test if the program exits first.
 func (p *program) await(what string, done func() bool) {
 	p.t.Helper()
-	for deadline := time.Now().Add(patience); !done(); {
+	wait.For(p.t, what, func() bool {
 		select {
 		case <-p.exited:
 			if !done() {
 				p.t.Fatalf("waiting for %s: the program ended with %s", what, p.cmd.ProcessState)
 			}
-			return
-		case <-time.After(20 * time.Millisecond):
-			if time.Now().After(deadline) {
-				p.t.Fatalf("waiting for %s: timed out", what)
-			}
+			return true
+		default:
+			return done()
 		}
-	}
+	})
 }
 
 func (p *program) awaitOutput(text string) {
@@ -94,7 +89,7 @@ func (p *program) awaitOutput(text string) {
 func (p *program) wait() int {
 	p.t.Helper()
 	_ = p.stdin.Close() // already closed if the program has exited
-	receive(p.t, "the program to exit", p.exited)
+	wait.Receive(p.t, "the program to exit", p.exited)
 	return p.cmd.ProcessState.ExitCode()
 }
 
@@ -115,16 +110,6 @@ func (p *program) stop() {
 	p.t.Helper()
 	p.terminate()
 	p.expectExit(0)
-}
-
-func receive[T any](t *testing.T, what string, from <-chan T) (value T) {
-	t.Helper()
-	select {
-	case value = <-from:
-	case <-time.After(patience):
-		t.Fatalf("waiting for %s: timed out", what)
-	}
-	return value
 }
 
 func must(t *testing.T, err error) {

@@ -25,20 +25,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/proxy"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // TestScenarios runs every scenario with every SDK, and then the tests that need the same builds.
 func TestScenarios(t *testing.T) {
 	t.Parallel()
 	server := process.Build(t)
-	typescript := buildTypeScript(t, "scenarios/worker.ts", "scenarios/traced.ts")
-	goWorker := process.Build(t, "-tags", "clients", "./scenarios/goworker")
-	for language, s := range map[string]sdk{
-		"go":         {command{args: []string{goWorker}}, "*main.rejectedError: status 500"},
-		"python":     {pythonCommand(t, "scenarios/worker.py"), "ValueError: status 500"},
-		"asyncio":    {pythonCommand(t, "scenarios/worker_async.py"), "ValueError: status 500"},
-		"typescript": {command{args: []string{"node", typescript + "/worker.js"}}, "RangeError: status 500"},
-	} {
+	w := buildWorkers(t)
+	for language, s := range w.sdks() {
 		for name, scenario := range map[string]func(*testing.T, *fixture){
 			"failing handlers":      failingHandlers,
 			"slow key":              slowKey,
@@ -59,14 +54,56 @@ func TestScenarios(t *testing.T) {
 		t.Parallel()
 		oneTrace(t, startDeployment(t, server), [...]command{
 			pythonCommand(t, "scenarios/traced.py"),
-			{args: []string{"node", typescript + "/traced.js"}},
-			{args: []string{goWorker, "traced"}},
+			{args: []string{"node", w.typescript + "/traced.js"}},
+			{args: []string{w.goWorker, "traced"}},
 		})
 	})
 	t.Run("FastAPI example", func(t *testing.T) {
 		t.Parallel()
 		fastAPIExample(t, startDeployment(t, server))
 	})
+}
+
+// TestScenarios_Smoke runs two scenarios with every SDK.
+func TestScenarios_Smoke(t *testing.T) {
+	t.Parallel()
+	server := process.Build(t)
+	for language, s := range buildWorkers(t).sdks() {
+		for name, scenario := range map[string]func(*testing.T, *fixture){"slow key": slowKey, "server restart": serverRestart} {
+			t.Run(language+"/"+name, func(t *testing.T) {
+				t.Parallel()
+				scenario(t, newFixture(t, server, s))
+			})
+		}
+	}
+}
+
+// workers holds the programs of scenarios/.
+type workers struct {
+	// typescript is the folder with the compiled TypeScript workers.
+	typescript            string
+	goWorker              string
+	python, pythonAsyncio command
+}
+
+func buildWorkers(t *testing.T) workers {
+	t.Helper()
+	return workers{
+		typescript:    buildTypeScript(t, "scenarios/worker.ts", "scenarios/traced.ts"),
+		goWorker:      process.Build(t, "-tags", "clients", "./scenarios/goworker"),
+		python:        pythonCommand(t, "scenarios/worker.py"),
+		pythonAsyncio: pythonCommand(t, "scenarios/worker_async.py"),
+	}
+}
+
+// sdks returns the SDKs by name.
+func (w workers) sdks() map[string]sdk {
+	return map[string]sdk{
+		"go":         {command{args: []string{w.goWorker}}, "*main.rejectedError: status 500"},
+		"python":     {w.python, "ValueError: status 500"},
+		"asyncio":    {w.pythonAsyncio, "ValueError: status 500"},
+		"typescript": {command{args: []string{"node", w.typescript + "/worker.js"}}, "RangeError: status 500"},
+	}
 }
 
 // failingHandlers fails 5% of the messages twice, on a subscription without a backoff.
@@ -164,7 +201,7 @@ func serverRestart(t *testing.T, f *fixture) {
 	running := f.next(consumer)
 	loseResponse.Store(true)
 	producer.writeLines(messages[50:100])
-	receive(t, "a batch to be stored", stored)
+	wait.Receive(t, "a batch to be stored", stored)
 
 	f.Kill()
 	close(killed)

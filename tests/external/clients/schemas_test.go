@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// TestTypeScriptSchemas checks each object type in the SDK's schemas.ts against the schema of the same name in openapi.yaml: the names
+// TestTypeScriptSchemas_Smoke checks each object type in the SDK's schemas.ts against the schema of the same name in openapi.yaml: the names
 // of its fields, whether they are optional, and their types. The compiler's errors name the fields that differ.
-func TestTypeScriptSchemas(t *testing.T) {
+func TestTypeScriptSchemas_Smoke(t *testing.T) {
 	t.Parallel()
 	_, _, node := installed(t)
 	const source = "../../../sdk/typescript/src"

@@ -88,8 +88,8 @@ func TestTypeScriptSDK(t *testing.T) {
 	run(t, tests, []string{"sh", "-c", "node --test *.test.js"}, env...)
 }
 
-// TestLint runs the linters, and Python's strict type checker. The tests that run TypeScript check its types when they compile it.
-func TestLint(t *testing.T) {
+// TestLint_Smoke runs the linters, and Python's strict type checker.
+func TestLint_Smoke(t *testing.T) {
 	t.Parallel()
 	_, python, node := installed(t)
 	const sdk = "../../../sdk/python"
@@ -105,6 +105,30 @@ func TestLint(t *testing.T) {
 		"sdk", "examples", "bench/clients", "tests/external/clients/sqs", "tests/external/clients/scenarios",
 		"tests/external/clients/schemas",
 	})
+}
+
+// TestPythonSDK_Smoke runs the package's tests on its source, without an installation.
+func TestPythonSDK_Smoke(t *testing.T) {
+	t.Parallel()
+	unittest := pythonCommand(t, "-m", "unittest", "discover")
+	run(t, "../../../sdk/python/tests", unittest.args, append(sdkServer(t), unittest.env...)...)
+}
+
+// TestTypeScriptSDK_Smoke checks the types of the SDK and of the programs that use it, and runs its tests without an installation.
+// TestScenarios_Smoke compiles the workers in scenarios/.
+func TestTypeScriptSDK_Smoke(t *testing.T) {
+	t.Parallel()
+	_, _, node := installed(t)
+	dir := t.TempDir()
+	run(t, "../../../sdk/typescript", []string{"sh", "-c", `cp -R src examples tests *.json "$0"`, dir})
+	run(t, "../../..", []string{
+		"cp", "examples/node-worker/worker.js", "bench/clients/move.mts", "tests/external/clients/sqs/with_javascript.mts", dir,
+	})
+	run(t, dir, []string{"ln", "-s", node, "node_modules"})
+	run(t, dir, []string{"npm", "run", "prepare"})
+	run(t, dir, []string{node + "/.bin/tsc", "--project", "tsconfig.web.json"})
+	run(t, dir, []string{"sh", "-c", `"$0" --checkJs --rootDir . --outDir out examples/*.ts tests/*.ts *.mts worker.js ` + tscFlags, node + "/.bin/tsc"})
+	run(t, dir+"/out/tests", []string{"sh", "-c", "node --test *.test.js"}, sdkServer(t)...)
 }
 
 const tscFlags = "--strict --skipLibCheck --module nodenext --lib es2023 --types node"

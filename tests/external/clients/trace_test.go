@@ -13,6 +13,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // span is what the traced programs in scenarios/ print.
@@ -49,7 +50,7 @@ func oneTrace(t *testing.T, d *deployment, commands [3]command) {
 	headers := map[string]string{"traceparent": fmt.Sprintf("00-%s-%s-01", traceID, rootSpan), "tracestate": state}
 	_, err = d.client.Produce(t.Context(), topics[0], []client.Message{{Body: []byte("order"), Headers: headers}}, client.Guard{})
 	must(t, err)
-	call := receive(t, "the webhook's call", calls)
+	call := wait.Receive(t, "the webhook's call", calls)
 
 	parent := rootSpan
 	for i, relay := range relays {
