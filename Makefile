@@ -300,7 +300,7 @@ race-all: ## run the tests of test-all under the race detector
 
 .PHONY: sim
 sim: ## run every workload of the simulator on fresh seeds (SIM_SEEDS, SIM_FIRST); a failure prints its seed
-	@SPILLWAY_SIM_SEEDS=$(SIM_SEEDS) SPILLWAY_HISTORY_SEEDS=$(SIM_SEEDS) SPILLWAY_SIM_SEED=$(SIM_FIRST) \
+	@SPILLWAY_SIM_SEEDS=$(SIM_SEEDS) SPILLWAY_SIM_SEED=$(SIM_FIRST) \
 		go test -count=1 -timeout 24h $(TESTFLAGS) -run '^TestSeeds' ./tests/sim
 
 .PHONY: sim-compare
