@@ -131,7 +131,7 @@ linters:
           allow: [*queue, *batch, &lib github.com/spillway-mq/spillway/internal/lib]
         store:
           list-mode: lax
-          files: ["${config-path}/internal/store/**", "!$test"]
+          files: ["${config-path}/internal/store/**", "!$test", "!**/metatest/**", "!**/blobtest/**"] # the conformance suites are tests
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "store imports only lib"}]
           allow: [*queue, *lib, &store github.com/spillway-mq/spillway/internal/store]
         engine:

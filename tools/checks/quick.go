@@ -47,7 +47,7 @@ func LoadQuickTests(src *Source, slow *regexp.Regexp) []*QuickTests {
 		byName := map[string][]*File{}
 		var names []string
 		for _, f := range p.Files {
-			if !(f.Test || suite) || needsBuildTag(f) {
+			if !f.Test && !suite || needsBuildTag(f) {
 				continue
 			}
 			name := f.AST.Name.Name

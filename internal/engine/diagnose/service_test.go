@@ -89,7 +89,8 @@ func (f *fixture) want(problems ...string) diagnose.Report {
 func (f *fixture) wantMessage(m *consume.PendingMessage, want string) {
 	f.T.Helper()
 	if m == nil {
-		f.T.Fatalf("got no message, want %q", want)
+		f.T.Errorf("got no message, want %q", want)
+		return
 	}
 	if got := strings.TrimSpace(fmt.Sprintf("%d %s %s %d %s", m.ID.Offset, m.Key, m.State, m.Attempts, m.Reason)); got != want {
 		f.T.Errorf("got the message %q, want %q", got, want)

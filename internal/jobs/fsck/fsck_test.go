@@ -265,8 +265,7 @@ func checkBusySystem(t *testing.T, checks int) {
 			return nil
 		}
 		return err
-	})
-	jobs = append(jobs, func() error {
+	}, func() error {
 		_, _, err := f.Topics.Create(ctx, "short", topics.Config{})
 		return errors.Join(err, f.Topics.Delete(ctx, "short"))
 	})
