@@ -245,12 +245,15 @@ func TestFailedSyncPoisonsThePack(t *testing.T) {
 	if err = s.Delete(context.Background(), before); err != nil {
 		t.Fatal(err)
 	}
-	again := openMem(t, d.crash(seed.Rand(t)))
-	if got := kindOfGet(again, before, blob.Span{}); got != queue.KindNotFound {
-		t.Fatalf("the deleted object is %v", got)
-	}
-	if got := kindOfGet(again, after, blob.Span{}); got != 255 {
-		t.Fatalf("the new object is %v", got)
+	rng := seed.Rand(t)
+	for range 64 { // each crash keeps another part of what was not synced
+		again := openMem(t, d.crash(rng))
+		if got := kindOfGet(again, before, blob.Span{}); got != queue.KindNotFound {
+			t.Fatalf("the deleted object is %v", got)
+		}
+		if got := kindOfGet(again, after, blob.Span{}); got != 255 {
+			t.Fatalf("the new object is %v", got)
+		}
 	}
 }
 

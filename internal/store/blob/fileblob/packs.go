@@ -216,8 +216,8 @@ func (s *Store) seal(p *pack) {
 	s.reclaim(p)
 }
 
-// reclaim removes a sealed pack without live entries. The removal need not be durable, because the deletions are. If it
-// fails, the next deletion or listing retries it.
+// reclaim removes a sealed pack without live entries. The removal need not be durable, because the deletions that have
+// succeeded are. If it fails, the next deletion or listing retries it.
 func (s *Store) reclaim(p *pack) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -286,11 +286,11 @@ func (s *Store) deletePacked(seq uint32, locs []location) error {
 	const op = "delete objects"
 	p := s.pack(seq)
 	if p == nil {
-		return nil
+		return s.syncRemoval(seq)
 	}
 	h, err := s.handles.acquire(seq)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return s.syncRemoval(seq)
 	}
 	if err != nil {
 		return ioError(op, packName(seq), err)
@@ -306,7 +306,19 @@ func (s *Store) deletePacked(seq uint32, locs []location) error {
 	if err != nil {
 		return err
 	}
+	if !marked && s.pack(seq) == nil {
+		return s.syncRemoval(seq)
+	}
 	s.reclaim(p)
+	return nil
+}
+
+// syncRemoval makes the removal of a pack durable, for a deletion that finds the pack gone. The deletion may repeat one
+// whose sync failed, and a power failure would then bring the pack back with that entry.
+func (s *Store) syncRemoval(seq uint32) error {
+	if err := s.syncDir(packsDir); err != nil {
+		return unknownOutcome("delete objects", packName(seq), err)
+	}
 	return nil
 }
 
