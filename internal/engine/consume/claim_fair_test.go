@@ -1,6 +1,7 @@
 package consume_test
 
 import (
+	"encoding/binary"
 	"fmt"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -39,14 +41,34 @@ func (f *fixture) flood(m *topics.Map, key string, n int) {
 	}
 }
 
+// fixedChoice is a source of IDs that makes the service choose alternative number choice % n out of any n. The service
+// derives a random choice from the first half of a nonce. The second half stays random, so nonces stay unique.
+type fixedChoice struct {
+	choice uint64
+	ids    *queue.IDs
+}
+
+func (c fixedChoice) Read(b []byte) (int, error) {
+	nonce := c.ids.Nonce()
+	if len(b) == len(nonce) {
+		binary.BigEndian.PutUint64(nonce[:], c.choice)
+	}
+	return copy(b, nonce[:]), nil
+}
+
 // claimUntil claims n messages at a time until it receives body, which must happen within most claims. It acknowledges
-// all other messages. Each request goes to a new process, which is the worst case on Lambda.
+// all other messages. Each request goes to a new process, which is the worst case on Lambda. The service's random
+// choices are made round-robin, so that most can be a bound for every seed.
 func (f *fixture) claimUntil(body string, n, most int) (found []received, claims int) {
 	f.T.Helper()
+	ids, choice := f.deps.IDs, uint64(seed.Rand(f.T).Uint32())
+	defer func() { f.deps.IDs, f.svc.IDs = ids, ids }()
 	for len(found) == 0 {
 		if claims++; claims > most {
 			f.T.Fatalf("%s was not delivered within %d claims", body, most)
 		}
+		choice++
+		f.deps.IDs = queue.NewIDs(fixedChoice{choice, ids})
 		f.Advance(time.Millisecond)
 		f.restart()
 		var others []received
@@ -102,7 +124,7 @@ func TestQuietKeyDoesNotWait(t *testing.T) {
 
 				f.flood(m, "noisy", 500)
 				f.send(m, "single1")
-				_, single := f.claimUntil("single1", 1, 10) // chance decides who gets a response of one message
+				_, single := f.claimUntil("single1", 1, 2) // a choice between two decides who gets a response of one message
 
 				f.flood(m, "noisy", 500)
 				m = f.publish(f.split(m, m.Open[0]))
@@ -110,7 +132,9 @@ func TestQuietKeyDoesNotWait(t *testing.T) {
 				m = f.publish(f.merge(m, m.Open[0], m.Open[1]))
 				f.flood(m, "noisy", 500)
 				f.send(m, "quiet2")
-				_, across := f.claimUntil("quiet2", 10, 20) // and at which segment a claim starts
+				// If the subscription tracks keys, claims must visit each of the four segments after its predecessors. Each
+				// segment is the first to be scanned once in four claims.
+				_, across := f.claimUntil("quiet2", 10, 4*4)
 				t.Logf("%d store calls; claims: %d for a burst, %d one by one, %d across segments", calls, burst, single, across)
 			})
 		}
