@@ -223,8 +223,10 @@ func (m *tableModel) compact(rng *rand.Rand) {
 // Whatever happens, the newest message of each key stays readable, and so does every message that a subscription has
 // not finished. Tombstones stay for their grace period.
 func TestCleanerMatchesModel_Slow(t *testing.T) {
+	// A run drops anything from no messages to over a thousand, so the test adds runs until enough drops were checked.
+	const minRuns, maxRuns, wantDropped = 12, 120, 3000
 	dropped := 0
-	for run := range 12 {
+	for run := 0; run < minRuns || dropped < wantDropped && run < maxRuns; run++ {
 		t.Run(fmt.Sprint("run ", run), func(t *testing.T) {
 			rng := seed.Rand(t)
 			m := &tableModel{
@@ -302,7 +304,7 @@ func TestCleanerMatchesModel_Slow(t *testing.T) {
 			m.Audit()
 		})
 	}
-	if dropped < 3000 {
-		t.Errorf("the runs dropped only %d messages, want at least 3000", dropped)
+	if dropped < wantDropped {
+		t.Errorf("%d runs dropped only %d messages, want at least %d", maxRuns, dropped, wantDropped)
 	}
 }
