@@ -213,7 +213,7 @@ func TestFailedSyncPoisonsThePack(t *testing.T) {
 	s := openMem(t, d)
 	before := create(t, s, []byte("before"))
 	noSync := func(op, name string) faultKind {
-		if op == "sync" && strings.HasPrefix(name, packsDir) {
+		if (op == "sync" || op == "syncdir") && strings.HasPrefix(name, packsDir) {
 			return faultBefore
 		}
 		return faultNone
@@ -242,11 +242,16 @@ func TestFailedSyncPoisonsThePack(t *testing.T) {
 		t.Fatal("the poisoned pack was appended to")
 	}
 	// The retry must reach the disk, although the state byte is already set in the page cache.
+	d.setFault(noSync)
+	if err = s.Delete(context.Background(), before); !queue.Is(err, queue.KindOutcomeUnknown) {
+		t.Fatalf("retry while syncs fail: %v", err)
+	}
+	d.setFault(nil)
 	if err = s.Delete(context.Background(), before); err != nil {
 		t.Fatal(err)
 	}
 	rng := seed.Rand(t)
-	for range 64 { // each crash keeps another part of what was not synced
+	for range 64 { // each simulated crash keeps a random part of the unsynced changes
 		again := openMem(t, d.crash(rng))
 		if got := kindOfGet(again, before, blob.Span{}); got != queue.KindNotFound {
 			t.Fatalf("the deleted object is %v", got)

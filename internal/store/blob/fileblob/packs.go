@@ -216,8 +216,8 @@ func (s *Store) seal(p *pack) {
 	s.reclaim(p)
 }
 
-// reclaim removes a sealed pack without live entries. The removal need not be durable, because the deletions that have
-// succeeded are. If it fails, the next deletion or listing retries it.
+// reclaim removes a sealed pack without live entries. It does not sync the removal, because every successful deletion
+// is already durable. If the removal fails, the next deletion or listing retries it.
 func (s *Store) reclaim(p *pack) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -281,7 +281,8 @@ func (e *entry) info(key string) blob.Info {
 	return blob.Info{Key: key, Size: e.size, CRC32C: e.sum, Modified: e.created.Time()}
 }
 
-// deletePacked marks entries of one pack deleted, in place, and syncs once.
+// deletePacked marks entries of one pack deleted, in place, and syncs once. If the pack has been removed, it syncs the
+// removal instead.
 func (s *Store) deletePacked(seq uint32, locs []location) error {
 	const op = "delete objects"
 	p := s.pack(seq)
@@ -306,15 +307,15 @@ func (s *Store) deletePacked(seq uint32, locs []location) error {
 	if err != nil {
 		return err
 	}
-	if !marked && s.pack(seq) == nil {
+	if !marked && s.pack(seq) == nil { // removed since the first lookup
 		return s.syncRemoval(seq)
 	}
 	s.reclaim(p)
 	return nil
 }
 
-// syncRemoval makes the removal of a pack durable, for a deletion that finds the pack gone. The deletion may repeat one
-// whose sync failed, and a power failure would then bring the pack back with that entry.
+// syncRemoval makes the removal of a pack durable. The caller may be retrying a deletion whose sync failed. Without this
+// sync, a power failure could restore the pack with the entry not marked as deleted.
 func (s *Store) syncRemoval(seq uint32) error {
 	if err := s.syncDir(packsDir); err != nil {
 		return unknownOutcome("delete objects", packName(seq), err)
