@@ -319,8 +319,8 @@ func consumerExtends(t *testing.T, bad fault) {
 		if err := r.stop(); err != nil {
 			t.Error(err)
 		}
-		// In 4 minutes, the claim is extended at least once per visibility timeout, and at most twice. Each of the first
-		// three acks may overtake an extension that covers its message, which is then sent again with individual receipts.
+		// In 4 minutes, the claim is extended at least once per visibility timeout, and at most twice. If an ack
+		// overtakes an extension of several messages, the client resends that extension. This can happen for three of the four acks.
 		if s.extended < 24 || s.extended > 48+3 {
 			t.Errorf("got %d extensions in 4 minutes, want about one every 5 s", s.extended)
 		}
