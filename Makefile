@@ -91,7 +91,8 @@ postgres_smoke_packages = $$(dirname $$(grep -lE '^func Test.*_Smoke\(' $(postgr
 postgres_tests = ^($$(sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t .*/\1/p' $(postgres_files) | paste -sd '|'))$$
 with_emulator = $(if $(AWS_ENDPOINT_URL),,tools/ministack with)
 # With fewer garbage collections the linter takes less time. The limit keeps it within the memory of a small machine.
-lint = GOGC=400 GOMEMLIMIT=5GiB $(TOOLS)/golangci-lint run
+# Each checkout has its own cache: cached findings carry absolute paths, and those of another checkout match no exclusion.
+lint = GOGC=400 GOMEMLIMIT=5GiB GOLANGCI_LINT_CACHE="$(CURDIR)/.tools/lint-cache" $(TOOLS)/golangci-lint run
 # Hidden folders, testdata and installed packages are not ours to format.
 go_files = find . \( -name '.?*' -o -name testdata -o -name node_modules -o -name cdk.out \) -prune -o -name '*.go' -print
 
