@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"io"
+	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -12,6 +14,9 @@ const (
 	recapLines   = 12
 	recapColumns = 400
 )
+
+// serverLog matches a line of a server's log. Tests print that log last, where it would displace the failure's message.
+var serverLog = regexp.MustCompile(`^\s*time=\S+ level=`)
 
 // printRecap names the failed tests in the files, and prints the end of the output of the first few.
 func printRecap(w io.Writer, files []string) error {
@@ -28,6 +33,7 @@ func printRecap(w io.Writer, files []string) error {
 			continue
 		}
 		lines := strings.Split(strings.TrimRight(s.results[k].output.String(), "\n"), "\n")
+		lines = slices.DeleteFunc(lines, serverLog.MatchString)
 		for _, line := range lines[max(0, len(lines)-recapLines):] {
 			fmt.Fprintf(&text, "  %.*s\n", recapColumns, line)
 		}

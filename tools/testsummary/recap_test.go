@@ -15,6 +15,7 @@ func TestRecapNamesEveryFailureAndShortensTheOutput(t *testing.T) {
 		for i := range 20 {
 			fmt.Fprintf(&stream, `{"Action":"output","Package":"p","Test":%q,"Output":"%s line %d.\n"}`+"\n", test, test, i)
 		}
+		fmt.Fprintf(&stream, `{"Action":"output","Package":"p","Test":%q,"Output":"  time=now level=INFO msg=sealed\n"}`+"\n", test)
 		fmt.Fprintf(&stream, `{"Action":"fail","Package":"p","Test":%q}`+"\n", test)
 	}
 	file := filepath.Join(t.TempDir(), "test.json")
@@ -27,7 +28,7 @@ func TestRecapNamesEveryFailureAndShortensTheOutput(t *testing.T) {
 	}
 	for text, want := range map[string]bool{
 		"failed: p TestA\n": true, "TestA line 7.": false, "TestA line 8.": true, "TestC line 19.": true,
-		"failed: p TestD\n": true, "TestD line": false, "TestGood": false,
+		"failed: p TestD\n": true, "TestD line": false, "TestGood": false, "sealed": false,
 	} {
 		if strings.Contains(out.String(), text) != want {
 			t.Errorf("contains %q: got %v, want %v, in:\n%s", text, !want, want, &out)
