@@ -212,6 +212,9 @@ func (c *claimPass) claimInTurn(ctx context.Context, cand *candidate) (err error
 func (s *Service) claimTogether(ctx context.Context, waiters []*claimWaiter, acks []*piggybackedAcks) (_ *candidate, wrote bool) {
 	first := waiters[0]
 	cand := first.cand
+	for _, w := range waiters {
+		w.pass.enterSegment(cand.seg.ID)
+	}
 	if len(waiters) == 1 && first.pass.acks == nil && len(acks) == 0 {
 		g := singleGroup(first.pass)
 		first.err = g.claimSegment(ctx, cand)
@@ -251,7 +254,6 @@ func (g *claimGroup) claimSegment(ctx context.Context, cand *candidate) error {
 			return err
 		}
 	}
-	g.startNewSegment()
 	for range maxAttempts {
 		wanted := g.messagesLeft
 		leavesHaveMore, err := g.claimLeaves(ctx, cand, true)

@@ -64,7 +64,6 @@ func coalescedGroup(waiters []*claimWaiter, acks []*piggybackedAcks) claimGroup 
 	}
 	for _, c := range g.members {
 		c.now = g.now
-		c.startNewSegment()
 	}
 	return g
 }

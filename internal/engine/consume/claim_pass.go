@@ -91,11 +91,8 @@ type budget struct {
 	bytesLeft   int64
 	limitsBytes bool
 	nonEmpty    bool
-	// hasIsolated is set once the response has a piece of a run that was split after a failure, and hasExpiredFirst
-	// once it has messages whose first delivery expired. The cursor does not record which run a piece came from, and
-	// extended messages of a first delivery may belong to a run that has been split since. To keep suspects apart, a
-	// response therefore has at most one such piece per segment, and never both kinds.
-	hasIsolated, hasExpiredFirst bool
+	// suspects describes the segment that is being claimed from.
+	suspects
 	// skipped is the cost of the messages that the filter has skipped, in the units of maxSkipped.
 	skipped int
 }
@@ -108,8 +105,14 @@ func (b *budget) satisfied() bool {
 // skipLimitReached reports whether the filter has skipped as many messages as one pass may.
 func (b *budget) skipLimitReached() bool { return b.skipped >= maxSkipped }
 
-// startNewSegment resets the limits that apply per segment.
-func (b *budget) startNewSegment() { b.hasIsolated, b.hasExpiredFirst = false, false }
+// suspects says which messages that may be poison a response has from one segment. The cursor does not record which run
+// a piece came from, and extended messages of a first delivery may belong to a run that has been split since. To keep
+// suspects apart, a response therefore has at most one such piece per segment, and never both kinds.
+type suspects struct {
+	// hasIsolated is set once the response has a piece of a run that was split after a failure, and hasExpiredFirst
+	// once it has messages whose first delivery expired.
+	hasIsolated, hasExpiredFirst bool
+}
 
 // progress is the running total that a claimPass keeps for one request, and a claimGroup for all of its requests: the
 // remaining budget, and the findings of the scans other than messages.
@@ -170,6 +173,8 @@ type claimPass struct {
 	// takenOver holds the expired claims that the response has a piece of. The rest of such a claim, which may be in
 	// another leaf, must go to another response.
 	takenOver map[queue.ClaimID]bool
+	// suspectsBySegment outlasts the visit of a segment, because a pass may return to one that it has opened early.
+	suspectsBySegment map[queue.SegmentID]suspects
 	// signaled is set if a signal of the topic started the pass, and waited once the pass has waited in the queue of a
 	// paced cursor.
 	signaled, waited bool
@@ -186,6 +191,9 @@ func (s *Service) newClaimPass(req *claimRequest, m *topics.Map, sub *record.Sub
 
 func (c *claimPass) paused() bool { return c.sub.Paused || c.m.Topic.Paused }
 
+// enterSegment selects the limits that apply per segment.
+func (c *claimPass) enterSegment(id queue.SegmentID) { c.suspects = c.suspectsBySegment[id] }
+
 // accept adds the claims of a plan that was written to the response.
 func (c *claimPass) accept(p *plan) {
 	c.charge(p)
@@ -195,6 +203,12 @@ func (c *claimPass) accept(p *plan) {
 			c.takenOver = make(map[queue.ClaimID]bool)
 		}
 		c.takenOver[expired.ID] = true
+	}
+	if c.suspects != (suspects{}) {
+		if c.suspectsBySegment == nil {
+			c.suspectsBySegment = make(map[queue.SegmentID]suspects)
+		}
+		c.suspectsBySegment[p.seg.ID] = c.suspects
 	}
 }
 

@@ -104,6 +104,28 @@ func TestExpiredRunComesBackInHalvesThenSingly(t *testing.T) {
 	}
 }
 
+// A pass that finds a segment drained returns to the successors, which it has already claimed from.
+func TestPiecesOfARunStayApartWhenAPassReturnsToASegment(t *testing.T) {
+	for stream := range byte(8) { // a pass visits the segments in random order
+		f := newFixture(t, options{stream: stream})
+		m, parent := f.createOrdered(func(s *record.Subscription) { s.Fair = true })
+		f.send(m, "a0")
+		old := f.claim("a", 1)
+		m = f.publish(f.split(m, parent))
+		f.send(m, "b0 e0")
+		if run := f.claim("a", 2); len(byClaim(run)) != 1 || len(run) != 2 {
+			t.Fatalf("first delivery: got %+v, want one claim of two messages", run)
+		}
+		f.ack("a", old)
+		f.Advance(time.Minute)
+		for range 2 {
+			if got := f.claim("a", 100); len(got) != 1 {
+				t.Fatalf("second delivery: got %+v, want one message", got)
+			}
+		}
+	}
+}
+
 func TestSecondDeliveryIsAtMostHalfOfTheRun(t *testing.T) {
 	for _, tc := range []struct {
 		name string
