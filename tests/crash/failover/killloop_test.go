@@ -30,6 +30,8 @@ type killLoop struct {
 	queues           []*sqsload.Load
 	clients          *linearizability.Clients
 	primary, standby *servers.PostgresServer
+	// crashes are the intervals in which a primary was being stopped.
+	crashes []history.Span
 }
 
 // testKillLoop runs three processes on a primary with a synchronous standby, under the clients of tests/crash/linearizability and
@@ -91,7 +93,8 @@ func (k *killLoop) finish(repeat string) {
 		k.t.Logf("%s: %v", q.Queue, q.Finish(drainTimeout))
 	}
 	h := k.clients.Verify(k.t.Context(), k.t, history.Options{
-		Tolerance: clockTolerance, Dir: filepath.Join("..", "..", "..", "out", "histories"), Label: fmt.Sprintf("failover-%d", k.seed),
+		Tolerance: clockTolerance, Outages: k.crashes,
+		Dir: filepath.Join("..", "..", "..", "out", "histories"), Label: fmt.Sprintf("failover-%d", k.seed),
 	}, repeat)
 	if len(h.Produces) < minCalls || len(h.Settles) < minCalls {
 		k.t.Errorf("%d produces and %d settles are too few for a meaningful test", len(h.Produces), len(h.Settles))
@@ -143,7 +146,9 @@ func (k *killLoop) signal(s *process.Server, sig syscall.Signal) {
 
 // failOver crashes the primary and promotes the standby. The old primary then becomes the new synchronous standby.
 func (k *killLoop) failOver() {
+	began := k.clients.Now()
 	k.primary.Crash()
+	k.crashes = append(k.crashes, history.Span{Call: began, Return: k.clients.Now()})
 	time.Sleep(time.Duration(k.rng.IntN(500)) * time.Millisecond)
 	k.standby.Promote()
 	k.primary, k.standby = k.standby, k.primary

@@ -78,6 +78,9 @@ func New(o Options) *Clients {
 	}
 }
 
+// Now returns the current time of the history.
+func (c *Clients) Now() time.Duration { return c.rec.Now() }
+
 // Calls returns how many produce and settle requests the clients have begun.
 func (c *Clients) Calls() (produces, settles int) {
 	h := c.rec.History()

@@ -25,6 +25,9 @@ type Options struct {
 	// LossyStores means that responses from the stores may be lost. Any claim call may then have created a claim that no
 	// client received, and a release may succeed although its claim had expired, or be rejected after it took effect.
 	LossyStores bool
+	// Outages are the intervals in which a store stopped. A claim call that overlaps one may succeed with the messages of
+	// one segment, after its write to another segment has created a claim that no client receives.
+	Outages []Span
 	// Limit is the time limit for checking one part. The default is a minute.
 	Limit time.Duration
 	// Dir, if set, is the directory for visualizations of violations, and is created if needed. Label prefixes their

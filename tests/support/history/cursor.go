@@ -309,7 +309,8 @@ func rulesOf(h *History, o *Options) map[string]*cursorRules {
 	}
 	for _, c := range h.Claims {
 		r := of(c.Topic + "/" + c.Subscription)
-		if c.Outcome != OK || o.LossyStores {
+		overlaps := func(outage Span) bool { return c.Call <= outage.Return && outage.Call <= c.Return }
+		if c.Outcome != OK || o.LossyStores || slices.ContainsFunc(o.Outages, overlaps) {
 			r.lostClaims, r.visibility = append(r.lostClaims, c.Call), min(r.visibility, c.Visibility)
 		}
 	}

@@ -30,6 +30,10 @@ func uncounted(s *Settle) *Settle {
 func TestCursor(t *testing.T) {
 	sent := []*Produce{put(at(1, 0, 1), 0, "a")}
 	lost := &Claim{Span: at(9, 1050, -1), Topic: "t", Subscription: "s", Visibility: ms(1000)}
+	partial := History{Claims: []*Claim{
+		claim(at(1, 10, 20), 1, 1), {Span: at(9, 1050, 1080), Topic: "t", Subscription: "s", Visibility: ms(1000), Outcome: OK},
+		claim(at(2, 2100, 2110), 2, 3),
+	}}
 	seek := func(a Outcome) []*Reset {
 		return []*Reset{{Span: at(3, 30, 40), Topic: "t", Subscription: "s", Outcome: a}}
 	}
@@ -83,6 +87,9 @@ func TestCursor(t *testing.T) {
 		{name: "a lost delivery takes a receipt's claim", h: History{
 			Claims: []*Claim{claim(at(1, 10, 20), 1, 1), lost, claim(at(2, 2100, 2110), 2, 3)}, Settles: []*Settle{settle(at(1, 2000, 2010), Ack, 1, Rejected)},
 		}},
+		{name: "a successful claim loses a delivery in an outage", o: Options{Outages: []Span{at(0, 1060, 1070)}}, h: partial},
+		{name: "a successful claim loses a delivery before an outage", illegal: true, o: Options{Outages: []Span{at(0, 1090, 1100)}}, h: partial},
+		{name: "a successful claim loses a delivery after an outage", illegal: true, o: Options{Outages: []Span{at(0, 1030, 1040)}}, h: partial},
 		{name: "an attempt without a claim call", illegal: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), claim(at(2, 2100, 2110), 2, 3)}}},
 		{name: "a lost delivery ends early", illegal: true, h: History{Claims: []*Claim{claim(at(1, 10, 20), 1, 1), lost, claim(at(2, 1500, 1510), 2, 3)}}},
 		{name: "done and delivered after a seek", h: History{
