@@ -185,9 +185,11 @@ class Consuming:
                 Client(ENDPOINT, token=TOKEN).seek(self.topic, "s", "earliest")
                 seen = len(self.proxy.bodies("claims"))
                 await self.until(lambda: len(self.proxy.bodies("claims")) > seen + 1)  # one of them has redelivered it
+            else:
+                await self.until(lambda: logs.output)  # the first ack fails, unless the second one overtakes it
             events.append("end")
 
-        with self.assertLogs("spillway"):  # the first ack fails
+        with self.assertLogs("spillway") as logs:
             await self.consume(handle, concurrency=2)
         self.assertEqual(events, ["start", "end"] * 2)
 
