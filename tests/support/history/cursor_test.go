@@ -31,7 +31,8 @@ func TestCursor(t *testing.T) {
 	sent := []*Produce{put(at(1, 0, 1), 0, "a")}
 	lost := &Claim{Span: at(9, 1050, -1), Topic: "t", Subscription: "s", Visibility: ms(1000)}
 	partial := History{Claims: []*Claim{
-		claim(at(1, 10, 20), 1, 1), {Span: at(9, 1050, 1080), Topic: "t", Subscription: "s", Visibility: ms(1000), Outcome: OK},
+		claim(at(1, 10, 20), 1, 1),
+		{Span: at(9, 1050, 1080), Topic: "t", Subscription: "s", Visibility: ms(1000), Outcome: OK},
 		claim(at(2, 2100, 2110), 2, 3),
 	}}
 	seek := func(a Outcome) []*Reset {
