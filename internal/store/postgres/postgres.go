@@ -93,6 +93,7 @@ func Connect(ctx context.Context, url string, o Options) (*DB, error) {
 		return nil, db.startError(err)
 	}
 	configureStatements(config, db.pooled)
+	db.replaceDeadConnections(config)
 	if db.pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config); err != nil {
 		return nil, db.startError(err)
 	}
