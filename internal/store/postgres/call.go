@@ -86,11 +86,11 @@ func (db *DB) call(caller context.Context, op string, f func(context.Context, *p
 
 // attempt calls f once, and reports whether the connection was lost or could not be made.
 func (db *DB) attempt(ctx context.Context, f func(context.Context, *pgx.Conn) error) (lost bool, _ error) {
-	conn, err := db.pool.Acquire(ctx)
+	conn, err := db.acquire(ctx)
 	if err != nil {
 		return ctx.Err() == nil, err
 	}
-	defer conn.Release()
+	defer db.release(conn)
 	err = f(ctx, conn.Conn())
 	if codeOf(err) == codeReadOnly { // a session keeps that state after the database has left it
 		closeConn(ctx, conn.Conn())

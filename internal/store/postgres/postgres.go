@@ -36,6 +36,7 @@ type Options struct {
 // DB is a pool of connections to one database. It is safe for concurrent use.
 type DB struct {
 	pool   *pgxpool.Pool
+	slots  slots
 	config *pgx.ConnConfig
 	name   string
 	pooled bool
@@ -94,6 +95,7 @@ func Connect(ctx context.Context, url string, o Options) (*DB, error) {
 	}
 	configureStatements(config, db.pooled)
 	db.replaceDeadConnections(config)
+	db.slots.taken = make(chan struct{}, config.MaxConns)
 	if db.pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config); err != nil {
 		return nil, db.startError(err)
 	}
