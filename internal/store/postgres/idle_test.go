@@ -50,7 +50,7 @@ func TestSilentIdleConnectionsFailNoCall(t *testing.T) {
 		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
+		t.Cleanup(func() { _ = syscall.Kill(pid, syscall.SIGCONT) })
 	}
 	time.Sleep(1100 * time.Millisecond) // only idle connections are pinged
 	if _, err := db.Setting(t.Context(), "schema_version", nil); err != nil {
