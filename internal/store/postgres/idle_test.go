@@ -18,6 +18,8 @@ import (
 // fillPool opens all connections of the pool, and returns the process IDs of their sessions.
 func fillPool(t *testing.T, db *postgres.DB) []int {
 	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // only ends a hang
+	defer cancel()
 	pids := make([]int, db.Stats().MaxConnections)
 	var connected, finished sync.WaitGroup
 	connected.Add(len(pids))
@@ -25,7 +27,7 @@ func fillPool(t *testing.T, db *postgres.DB) []int {
 		finished.Go(func() {
 			arrive := sync.OnceFunc(connected.Done)
 			defer arrive()
-			err := db.Read(t.Context(), "hold a connection", func(_ context.Context, conn *pgx.Conn) error {
+			err := db.Read(ctx, "hold a connection", func(_ context.Context, conn *pgx.Conn) error {
 				pids[i] = int(conn.PgConn().PID())
 				arrive()
 				connected.Wait()

@@ -50,8 +50,8 @@ func TestCallsShareTheConnectionsThatALimitAllows(t *testing.T) {
 		})
 	}
 	calls.Wait()
-	if !strings.Contains(log.String(), "lower pool_max_conns") {
-		t.Errorf("the log does not name the limit:\n%s", &log)
+	if warnings := strings.Count(log.String(), "lower pool_max_conns"); warnings != 1 {
+		t.Errorf("got %d warnings about the limit, want 1:\n%s", warnings, &log)
 	}
 
 	// Without any connection there is nothing to wait for.
@@ -60,4 +60,8 @@ func TestCallsShareTheConnectionsThatALimitAllows(t *testing.T) {
 	if err := db.Read(t.Context(), "read", hold); !queue.Is(err, queue.KindUnavailable) {
 		t.Errorf("with a limit of 0: got %v, want kind Unavailable", err)
 	}
+
+	// The pool returns to its full size once the limit is lifted.
+	server.Exec(`ALTER ROLE limited CONNECTION LIMIT -1`)
+	fillPool(t, db)
 }
