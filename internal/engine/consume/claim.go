@@ -213,7 +213,7 @@ func (s *Service) claimTogether(ctx context.Context, waiters []*claimWaiter, ack
 	first := waiters[0]
 	cand := first.cand
 	for _, w := range waiters {
-		w.pass.enterSegment(cand.seg.ID)
+		w.pass.restoreIsolation(cand.seg.ID)
 	}
 	if len(waiters) == 1 && first.pass.acks == nil && len(acks) == 0 {
 		g := singleGroup(first.pass)

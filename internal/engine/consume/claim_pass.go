@@ -91,8 +91,8 @@ type budget struct {
 	bytesLeft   int64
 	limitsBytes bool
 	nonEmpty    bool
-	// suspects describes the segment that is being claimed from.
-	suspects
+	// isolationState applies to the segment that the request is currently claiming from.
+	isolationState
 	// skipped is the cost of the messages that the filter has skipped, in the units of maxSkipped.
 	skipped int
 }
@@ -105,10 +105,11 @@ func (b *budget) satisfied() bool {
 // skipLimitReached reports whether the filter has skipped as many messages as one pass may.
 func (b *budget) skipLimitReached() bool { return b.skipped >= maxSkipped }
 
-// suspects says which messages that may be poison a response has from one segment. The cursor does not record which run
-// a piece came from, and extended messages of a first delivery may belong to a run that has been split since. To keep
-// suspects apart, a response therefore has at most one such piece per segment, and never both kinds.
-type suspects struct {
+// isolationState records which kinds of redelivery a response has from one segment, so that possible poison messages
+// go to separate responses. The cursor does not record which run a piece came from, and extended messages of a first
+// delivery may belong to a run that has been split since. A response therefore has at most one piece of a split run per
+// segment, and never both kinds.
+type isolationState struct {
 	// hasIsolated is set once the response has a piece of a run that was split after a failure, and hasExpiredFirst
 	// once it has messages whose first delivery expired.
 	hasIsolated, hasExpiredFirst bool
@@ -173,8 +174,8 @@ type claimPass struct {
 	// takenOver holds the expired claims that the response has a piece of. The rest of such a claim, which may be in
 	// another leaf, must go to another response.
 	takenOver map[queue.ClaimID]bool
-	// suspectsBySegment outlasts the visit of a segment, because a pass may return to one that it has opened early.
-	suspectsBySegment map[queue.SegmentID]suspects
+	// isolationBySegment keeps the state of each segment, because a pass can claim from the same segment twice.
+	isolationBySegment map[queue.SegmentID]isolationState
 	// signaled is set if a signal of the topic started the pass, and waited once the pass has waited in the queue of a
 	// paced cursor.
 	signaled, waited bool
@@ -191,8 +192,8 @@ func (s *Service) newClaimPass(req *claimRequest, m *topics.Map, sub *record.Sub
 
 func (c *claimPass) paused() bool { return c.sub.Paused || c.m.Topic.Paused }
 
-// enterSegment selects the limits that apply per segment.
-func (c *claimPass) enterSegment(id queue.SegmentID) { c.suspects = c.suspectsBySegment[id] }
+// restoreIsolation loads the isolationState of the segment that the pass is about to claim from.
+func (c *claimPass) restoreIsolation(id queue.SegmentID) { c.isolationState = c.isolationBySegment[id] }
 
 // accept adds the claims of a plan that was written to the response.
 func (c *claimPass) accept(p *plan) {
@@ -204,11 +205,11 @@ func (c *claimPass) accept(p *plan) {
 		}
 		c.takenOver[expired.ID] = true
 	}
-	if c.suspects != (suspects{}) {
-		if c.suspectsBySegment == nil {
-			c.suspectsBySegment = make(map[queue.SegmentID]suspects)
+	if c.isolationState != (isolationState{}) {
+		if c.isolationBySegment == nil {
+			c.isolationBySegment = make(map[queue.SegmentID]isolationState)
 		}
-		c.suspectsBySegment[p.seg.ID] = c.suspects
+		c.isolationBySegment[p.seg.ID] = c.isolationState
 	}
 }
 

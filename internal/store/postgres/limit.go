@@ -9,27 +9,29 @@ import (
 )
 
 const (
-	// withholdFor is how long the pool stays smaller by one connection after the database has refused one.
-	withholdFor = 5 * time.Second
-	// limitWarningInterval is the least time between two warnings about refused connections.
+	// refusalBackoff is how long the limiter allows one call fewer after PostgreSQL has refused a connection.
+	refusalBackoff = 5 * time.Second
+	// limitWarningInterval is the minimum time between two warnings about refused connections.
 	limitWarningInterval = time.Minute
 )
 
-// slots limits the concurrent calls to the number of connections that the database grants. The pool alone would dial for
-// every call that finds no idle connection, and fail that call if the database refuses.
-type slots struct {
-	taken    chan struct{}
-	withheld atomic.Int32
+// limiter limits the concurrent calls to the number of connections that PostgreSQL allows. Without it, the pool would
+// dial for every call that finds no idle connection, and that call would fail if PostgreSQL refused the connection.
+type limiter struct {
+	// permits is a semaphore of the pool's size. A send takes a permit, and a receive returns it.
+	permits chan struct{}
+	// suspended counts the permits that are in their backoff, and belong to no call.
+	suspended atomic.Int32
 	// warnedAt is the Unix time of the last warning.
 	warnedAt atomic.Int64
 }
 
-// acquire returns a connection of the pool, which the caller passes to release. If the database has reached a connection
-// limit, acquire waits for one of the connections that this process already has.
+// acquire returns a connection of the pool, which the caller must pass to release. If PostgreSQL has reached a
+// connection limit, acquire waits for one of the connections that this process already has.
 func (db *DB) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	for {
 		select {
-		case db.slots.taken <- struct{}{}:
+		case db.limiter.permits <- struct{}{}:
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
@@ -37,8 +39,8 @@ func (db *DB) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 		if err == nil {
 			return conn, nil
 		}
-		if codeOf(err) != codeTooManyConnections || !db.slots.withhold() {
-			<-db.slots.taken
+		if codeOf(err) != codeTooManyConnections || !db.limiter.trySuspend() {
+			<-db.limiter.permits
 			return nil, err
 		}
 		db.warnAboutLimit(err)
@@ -47,28 +49,29 @@ func (db *DB) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 
 func (db *DB) release(conn *pgxpool.Conn) {
 	conn.Release()
-	<-db.slots.taken
+	<-db.limiter.permits
 }
 
-// withhold keeps the caller's slot taken for a while. It refuses the last slot: there is then no connection to wait for.
-func (s *slots) withhold() bool {
-	if int(s.withheld.Add(1)) >= cap(s.taken) {
-		s.withheld.Add(-1)
+// trySuspend takes over the caller's permit and returns it after refusalBackoff. It reports false if all other permits
+// are already suspended, because the process then has no connection that the caller could wait for.
+func (l *limiter) trySuspend() bool {
+	if int(l.suspended.Add(1)) >= cap(l.permits) {
+		l.suspended.Add(-1)
 		return false
 	}
-	time.AfterFunc(withholdFor, func() {
-		s.withheld.Add(-1)
-		<-s.taken
+	time.AfterFunc(refusalBackoff, func() {
+		l.suspended.Add(-1)
+		<-l.permits
 	})
 	return true
 }
 
 func (db *DB) warnAboutLimit(cause error) {
-	now, last := time.Now(), db.slots.warnedAt.Load()
-	if now.Sub(time.Unix(last, 0)) < limitWarningInterval || !db.slots.warnedAt.CompareAndSwap(last, now.Unix()) {
+	now, last := time.Now(), db.limiter.warnedAt.Load()
+	if now.Sub(time.Unix(last, 0)) < limitWarningInterval || !db.limiter.warnedAt.CompareAndSwap(last, now.Unix()) {
 		return
 	}
 	db.logger.Warn("PostgreSQL refuses more connections, so requests wait for the open ones: "+
 		"raise its connection limit, or lower pool_max_conns in the URL",
-		"database", db.name, "pool_max_conns", cap(db.slots.taken), "error", cause)
+		"database", db.name, "pool_max_conns", cap(db.limiter.permits), "error", cause)
 }

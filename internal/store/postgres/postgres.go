@@ -35,12 +35,12 @@ type Options struct {
 
 // DB is a pool of connections to one database. It is safe for concurrent use.
 type DB struct {
-	pool   *pgxpool.Pool
-	slots  slots
-	config *pgx.ConnConfig
-	name   string
-	pooled bool
-	logger *slog.Logger
+	pool    *pgxpool.Pool
+	limiter limiter
+	config  *pgx.ConnConfig
+	name    string
+	pooled  bool
+	logger  *slog.Logger
 
 	health atomic.Pointer[health]
 	// suspect asks the monitor for an early check.
@@ -94,8 +94,8 @@ func Connect(ctx context.Context, url string, o Options) (*DB, error) {
 		return nil, db.startError(err)
 	}
 	configureStatements(config, db.pooled)
-	db.replaceDeadConnections(config)
-	db.slots.taken = make(chan struct{}, config.MaxConns)
+	db.configureIdlePing(config)
+	db.limiter.permits = make(chan struct{}, config.MaxConns)
 	if db.pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), config); err != nil {
 		return nil, db.startError(err)
 	}
