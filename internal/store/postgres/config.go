@@ -106,7 +106,7 @@ func safeReason(err error) string {
 	if i := strings.LastIndex(text, "`: "); i >= 0 {
 		text = text[i+len("`: "):]
 	}
-	for _, start := range []string{"failed to configure TLS", "invalid connect_timeout", "unknown target_session_attrs", "cannot parse pool_"} {
+	for _, start := range []string{"failed to configure TLS", "invalid connect_timeout", "unknown target_session_attrs", "cannot parse pool_", "pool_"} {
 		if strings.HasPrefix(text, start) {
 			return text
 		}

@@ -51,6 +51,7 @@ func TestInvalidURLIsExplained(t *testing.T) {
 		"db.example/queue": "must look like postgres://",
 		"postgres://db.example/queue?sslmode=wrong":      "sslmode",
 		"postgres://db.example/queue?pool_max_conns=ten": "pool_max_conns",
+		"postgres://db.example/queue?pool_max_conns=0":   "pool_max_conns too small",
 	} {
 		if err := postgres.Validate(url); !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), want) {
 			t.Errorf("Validate(%q) = %v, want an Invalid error with %q", url, err, want)
