@@ -236,6 +236,23 @@ class Consuming:
         self.assertEqual([len(claim.get("ack", [])) for claim in claims()], [0, 3, 3, 3, 3])
         self.assertEqual(self.proxy.bodies("ack"), [])
 
+    async def test_ack_that_fails_in_a_claim_is_not_added_to_another_claim(self) -> None:
+        await self.fill("a", "b")
+        self.enterContext(patch.multiple("spillway.claims", ACK_WAIT_BUSY=600, ACK_WAIT_IDLE=600))
+
+        async def handle(_: Message) -> None:
+            if len(self.proxy.bodies("claims")) == 1:
+                Client(ENDPOINT, token=TOKEN).seek(self.topic, "s", "earliest")  # invalidates the first receipt
+            else:
+                await self.until(lambda: logs.output)
+
+        with self.assertLogs("spillway") as logs:
+            await self.consume(handle, max_messages=1)
+        receipts = [receipt for claim in self.proxy.bodies("claims") for receipt in claim.get("ack", [])]
+        self.assertEqual(receipts.count(receipts[0]), 1)
+        self.assertEqual(self.proxy.bodies("ack"), [{"receipts": receipts[:1]}])
+        self.assertIn("ack failed: claim_lost", logs.output[0])
+
     async def test_ack_does_not_wait_for_a_slow_handler_and_stop_releases_the_rest(self) -> None:
         await self.fill("k1", "k2", "k3")
 

@@ -67,6 +67,7 @@ class Claims:
         self._client, self._path, self._timeout, self._is_idle = client, path, visibility_timeout, is_idle
         self._held: set[Delivery] = set()
         self._handled: deque[Delivery] = deque()  # to acknowledge
+        self._failed_acks: deque[Delivery] = deque()  # failed in a claim, and need an ack request of their own
         self._expired: deque[Delivery] = deque()  # to release
         self._abandoned: set[Delivery] = set()  # neither acknowledged nor released before the deadline
         self._deadline = Deadline(client)
@@ -101,7 +102,8 @@ class Claims:
             self._claim_in_flight = False
         for delivery, result in zip(acks, response.get("acked", []), strict=True):
             if "error" in result:  # a separate request retries or reports it
-                self.ack(delivery)
+                self._failed_acks.append(delivery)
+                self._settler.set()
             else:
                 self._held.discard(delivery)
         deliveries = [
@@ -176,7 +178,7 @@ class Claims:
         since = None  # when the oldest queued ack was first seen
         while not self._closing:
             self._settler_is_idle = True  # set before the check, so that no ack goes unnoticed
-            if not self._handled and not self._expired:
+            if not self._handled and not self._expired and not self._failed_acks:
                 await self._settler.wait()
                 since = None
                 continue
@@ -185,7 +187,7 @@ class Claims:
             if not self._expired and len(self._handled) <= MAX_ACKS_IN_CLAIM:
                 since = max(since, self._claimed_at)  # that claim has carried the earlier acks
             remaining = since + (ACK_WAIT_IDLE if self._is_idle() else ACK_WAIT_BUSY) - now
-            if remaining > 0:
+            if remaining > 0 and not self._failed_acks:
                 await self._settler.wait(remaining)
             else:
                 await self._flush()
@@ -193,7 +195,7 @@ class Claims:
         await self._flush()
 
     async def _flush(self) -> None:
-        acks = take(self._handled, len(self._handled))
+        acks = take(self._failed_acks, len(self._failed_acks)) + take(self._handled, len(self._handled))
         await self._settle("ack", acks)
         self._held.difference_update(acks)
         await self.release_unhandled(take(self._expired, len(self._expired)))
