@@ -63,6 +63,9 @@ func (w delayedWriter) putUntracked(ctx context.Context) error {
 			entries = w.newEntries(from, to)
 			return w.writeOnce(ctx, entries)
 		})
+		if err != nil && from > 0 {
+			return errPartlyStored(w.topic.Name, "a retry stores them again", err)
+		}
 		if err != nil {
 			return err
 		}
@@ -128,12 +131,8 @@ func (w delayedWriter) putTracked(ctx context.Context, tracker *attemptRecord, e
 		if failed, ok := meta.AsConditionFailed(err); ok {
 			err = errConcurrentAttempt(w.topic.Name, failed)
 		}
-		if from > 0 && queue.Retryable(err) {
-			// Earlier transactions have committed, so the error must not imply that nothing was stored.
-			err = &queue.Error{
-				Op: "produce", Subject: w.topic.Name, Kind: queue.KindOutcomeUnknown, Err: err,
-				Message: "some of the messages are stored; a retry with the same sequence or Idempotency-Key stores the rest",
-			}
+		if err != nil && from > 0 {
+			return errPartlyStored(w.topic.Name, "a retry with the same sequence or Idempotency-Key stores the rest", err)
 		}
 		if err != nil {
 			return err
@@ -249,6 +248,15 @@ func isWaiting(ctx context.Context, a *attempt, visible queue.Millis, id queue.E
 		return false, nil
 	}
 	return err == nil && len(entry.Removed) < len(entry.Slots), err
+}
+
+// errPartlyStored reports a failure after earlier transactions of the request have committed. Its kind is
+// OutcomeUnknown, because any other kind would imply that nothing was stored.
+func errPartlyStored(topic, retryEffect string, cause error) error {
+	return &queue.Error{
+		Op: "produce", Subject: topic, Kind: queue.KindOutcomeUnknown, Err: cause,
+		Message: "some of the messages are stored; " + retryEffect,
+	}
 }
 
 func errPossiblyLate(topic string, cause error) error {

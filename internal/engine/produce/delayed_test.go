@@ -77,6 +77,50 @@ func TestManyDelaysAtEachFault_Slow(t *testing.T) {
 	}
 }
 
+// failingEntriesStore accepts a number of transactions with delayed entries, and fails the rest without effect.
+type failingEntriesStore struct {
+	meta.Store
+	accept int
+	kind   queue.Kind
+}
+
+func (s *failingEntriesStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+	if slices.ContainsFunc(ops, func(op meta.Op) bool { return op.Name() == "put delayed" }) {
+		if s.accept == 0 {
+			return nil, &queue.Error{Op: "transact", Kind: s.kind}
+		}
+		s.accept--
+	}
+	return s.Store.Transact(ctx, ops)
+}
+
+// A request whose entries need several transactions is reported as rejected only if the first one fails.
+func TestPartlyStoredDelaysAreNotReportedAsRejected(t *testing.T) {
+	for name, idem := range map[string]produce.Idempotency{
+		"plain":           {},
+		"producer":        {ProducerID: "p", Sequence: 3},
+		"idempotency key": {IdempotencyKey: "k", BodyHash: "h"},
+	} {
+		for _, kind := range []queue.Kind{queue.KindCanceled, queue.KindUnavailable, queue.KindThrottled, queue.KindFull, queue.KindTooLarge} {
+			for accept := range 2 {
+				t.Run(fmt.Sprintf("%s/%v after %d", name, kind, accept), func(t *testing.T) {
+					f := newFixture(t)
+					f.createTopic("t", manyConfig)
+					store := &failingEntriesStore{Store: f.Records, accept: accept, kind: kind}
+					_, err := f.newProducer(testsys.WithMeta(store)).Produce(t.Context(), manyDelays(idem))
+					stored := len(f.entries("t"))
+					if want := accept * (meta.MaxTransactOps - 1); stored != want {
+						t.Fatalf("%d entries are stored, want %d", stored, want)
+					}
+					if err == nil || queue.Is(err, queue.KindOutcomeUnknown) != (stored > 0) {
+						t.Errorf("got error %v with %d entries stored", err, stored)
+					}
+				})
+			}
+		}
+	}
+}
+
 // A used sequence is rejected for other messages, whether they need several transactions or one.
 func TestReusedSequenceIsRejectedForOtherDelayedMessages(t *testing.T) {
 	f := newFixture(t)
