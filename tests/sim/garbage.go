@@ -322,9 +322,7 @@ func (w *world) reclaimAll() {
 		if round == 3 {
 			time.Sleep(36 * time.Hour) // long enough for uploads to expire and for the sweep to examine every object
 		}
-		// Only the compression theme merges objects a second time. If the second merge deletes an object before the intent
-		// record of the first is processed, the runs that it listed are left to the weekly sweep (compact.processIntent).
-		if round == 4 && (w.profile.paidCompactor || w.frequent(Compression)) {
+		if round == 4 && w.profile.paidCompactor {
 			w.compactAll()
 			time.Sleep(23 * 24 * time.Hour) // longer than compact.Service.OrphanDelay
 		}

@@ -42,6 +42,9 @@ func (s *Service) collectGarbage(ctx context.Context, g *record.Garbage, version
 		if runs, err = s.processIntent(ctx, g, move); err != nil || runs == nil {
 			return 0, err
 		}
+		if deleted, err = s.collectEarlierIntents(ctx, g, runs); err != nil {
+			return deleted, err
+		}
 	case g.Pending:
 		// After this write, the transaction that would make the object reachable fails its condition.
 		next := *g
@@ -57,10 +60,46 @@ func (s *Service) collectGarbage(ctx context.Context, g *record.Garbage, version
 		}
 		return 0, s.deleteRecord(ctx, g)
 	}
-	if deleted, err = s.releaseAll(ctx, runs); err != nil {
-		return 0, err
+	n, err := s.releaseAll(ctx, runs)
+	if err != nil {
+		return deleted, err
 	}
-	return deleted, s.deleteRecord(ctx, g)
+	return deleted + n, s.deleteRecord(ctx, g)
+}
+
+// collectEarlierIntents processes the remaining intent records of the merged objects that intent is about to release.
+// Each of those objects holds the list of runs for its own record, and the runs would leak if it were deleted first.
+//
+// The work index does not ensure that order: two rewrites may begin in the same millisecond, or the clock of the second
+// may be behind. The first rewrite dropped its runs before the second did, so its grace period is over too.
+func (s *Service) collectEarlierIntents(ctx context.Context, intent *record.Garbage, runs []record.Run) (deleted int, _ error) {
+	merged := make(map[string]bool)
+	for _, r := range runs {
+		if strings.HasPrefix(r.Object, blob.PrefixSegments) {
+			merged[r.Object] = true
+		}
+	}
+	delete(merged, intent.PageMove().Object) // an object that holds only a list is released with that list
+	if len(merged) == 0 {
+		return 0, nil
+	}
+	until := intent.Due.Add(s.intentLead())
+	work := meta.Range{PK: record.WorkPK(0), To: record.WorkSK(until+1, ""), Limit: listLimit, IncludeDamaged: true}
+	for item, err := range meta.Items(ctx, s.Meta, work) {
+		if err != nil {
+			return deleted, err
+		}
+		earlier, ok := item.Record.(*record.Garbage)
+		if !ok || earlier.PageMove() == nil || !merged[earlier.PageMove().Object] {
+			continue
+		}
+		n, err := s.collectGarbage(ctx, earlier, item.Version)
+		deleted += n
+		if err != nil {
+			return deleted, err
+		}
+	}
+	return deleted, nil
 }
 
 func byObject(all []record.Run) (order []object, runs map[object][]record.Run) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -25,6 +26,10 @@ const (
 	// behind. That matters because the list of runs to release is deleted with the new object.
 	rewriteShare = 60
 )
+
+// intentLead returns how long before the end of the grace period an intent record is due. It is also the largest
+// difference between clocks with which such a record is still processed before its object is deleted.
+func (s *Service) intentLead() time.Duration { return 2 * s.Grace / rewriteShare }
 
 // pageRewrite replaces the refs of consecutive pages of a segment. The new refs may point into a new object.
 type pageRewrite struct {
@@ -129,7 +134,7 @@ func (s *Service) commitSwaps(
 	}
 	rw.data = append(rw.data, list...)
 	began := s.Clock.Millis()
-	due := began.Add(queue.GracePeriod - 2*s.Grace/rewriteShare)
+	due := began.Add(queue.GracePeriod - s.intentLead())
 	put := meta.Put{Record: intent.Garbage(due, s.IDs.ID(), true), If: meta.Absent(), Version: meta.NewVersion(s.IDs)}
 	if _, err := s.Meta.Apply(ctx, put); err != nil {
 		return r, false, fmt.Errorf("put intent record: %w", err)
@@ -270,7 +275,7 @@ func (s *Service) processIntent(ctx context.Context, g *record.Garbage, move *re
 	lists, err := s.Log.RunLists(ctx, move)
 	switch {
 	case queue.Is(err, queue.KindNotFound):
-		return nil, s.deleteRecord(ctx, g) // the orphan sweep finds the runs that it listed
+		return nil, s.deleteRecord(ctx, g) // the list is deleted only after its runs were released
 	case err != nil:
 		return nil, err
 	}

@@ -306,3 +306,59 @@ func TestObjectPutDuringRecoveryIsKept(t *testing.T) {
 		})
 	}
 }
+
+// reorderedIntents returns a fixture in which dead letters were merged twice. The intent record of the second merge
+// comes first in the work index, and is due now. Those of the first merges are due later by skew.
+func reorderedIntents(t *testing.T, skew time.Duration) *fixture {
+	f := newFixture(t)
+	f.CreateTopic("dead", topics.Config{})
+	f.CreateTopic("one", topics.Config{})
+	f.Subscribe("one", "sub", topics.SubscriptionConfig{DeadLetterTopic: "dead", MaxDeliveries: 5})
+	for range 3 {
+		f.sendRequests("one", 4, 1, 100)
+		f.deadLetter(f.Process, "one", 4)
+		f.rollAll("dead")
+	}
+	f.Advance(queue.CompactAge + time.Minute)
+	f.scheduleMerge("dead")
+	got, err := f.tunedCompactor(f.Records, f.Objects, compact.Tuning{TargetBytes: 1000, MaxRefs: 4}).Run(t.Context())
+	if err != nil || got.Refs != 24 || got.Objects != 4 {
+		t.Fatalf("the scenario merges nothing again: %+v, %v", got, err)
+	}
+	f.Advance(queue.GracePeriod)
+	now := f.Millis()
+	for _, item := range f.QueryAll(record.WorkPK(0)) {
+		g, ok := item.Record.(*record.Garbage)
+		if !ok {
+			continue
+		}
+		f.Must(f.Records.Apply(t.Context(), meta.Delete{Key: g.Key(), Kind: g.Kind()}))
+		if move := g.PageMove(); strings.HasSuffix(move.Object, "-f") {
+			f.PutRecord(move.Garbage(now, "0", false))
+		} else {
+			f.PutRecord(move.Garbage(now.Add(skew), g.ID, false))
+		}
+	}
+	return f
+}
+
+// The objects of the first merges list the dead letters' object references, which no sweep would release.
+func TestReorderedIntentsLeakNothing(t *testing.T) {
+	for name, skew := range map[string]time.Duration{"same millisecond": 0, "clock behind": 2 * time.Minute} {
+		t.Run(name, func(t *testing.T) {
+			f := reorderedIntents(t, skew)
+			want := f.read("dead")
+			f.wantClean()
+			f.wantMessages("dead letters", f.read("dead"), want)
+		})
+	}
+}
+
+func TestReorderedIntentsSurviveFaults_Slow(t *testing.T) {
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		f := reorderedIntents(t, time.Minute)
+		_, _ = f.compactor(fault.Meta(f.Records, plan), fault.Blob(f.Objects, plan)).Run(t.Context())
+		plan.Heal()
+		f.wantClean()
+	})
+}
