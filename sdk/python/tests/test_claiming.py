@@ -191,6 +191,7 @@ class Claiming:
     async def test_claim_expires_by_the_local_clock_after_failed_extensions(self) -> None:
         await self.fill("a", visibility_timeout=60)
         advance, handler, timeouts = self.inject_clock(), self.hanging_handler(), self.record_timeouts()
+        self.enterContext(patch("spillway.base.SLOWEST_UPLOAD", float("inf")))  # adds no time for the request's body
 
         def fail_extensions(action: str, _body: bytes) -> Reply | None:
             return (502, {}, PAGE) if action == "extend" else None
