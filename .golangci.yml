@@ -208,6 +208,10 @@ linters:
       # Tests use fixed paths, weak randomness and short-lived connections on purpose.
       - path: _test\.go$
         linters: [gosec, noctx, bodyclose]
+      # The CDK deprecates its cloud assembly API in favor of a package that has no Go binding.
+      - path: ^infra/(app|spillway/preset_test)\.go$
+        linters: [staticcheck]
+        text: SA1019
       # The project's tools run what a developer names; that is their purpose.
       - path: ^tools/
         linters: [gosec]

@@ -70,8 +70,6 @@ func recoverAsError(err *error) {
 }
 
 // findings lists the warnings and errors of the constructs.
-//
-//nolint:staticcheck // deprecated in favor of a package that has no Go binding
 func findings(assembly cxapi.CloudAssembly) []string {
 	var out []string
 	for _, stack := range *assembly.Stacks() {

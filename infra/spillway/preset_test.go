@@ -55,7 +55,6 @@ func synthPresets(t *testing.T) *presetStacks {
 		if extend != nil {
 			extend(app, stack, s)
 		}
-		//nolint:staticcheck // deprecated in favor of a package that has no Go binding
 		for _, m := range *app.Synth(nil).GetStackByName(stack.StackName()).Messages() {
 			stacks.messages[name] = append(stacks.messages[name], fmt.Sprint(m.Level, ": ", m.Entry.Data))
 		}
