@@ -173,6 +173,10 @@ func serveGroup(ctx context.Context, members []*member) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, queue.CommitTimeout)
 	defer cancel()
+	members = rejectOverdue(members)
+	if len(members) == 0 {
+		return
+	}
 	g, err := encodeGroup(members)
 	if err == nil {
 		err = g.commit(ctx)
@@ -180,6 +184,21 @@ func serveGroup(ctx context.Context, members []*member) {
 	for _, m := range members {
 		m.served, m.err = true, err
 	}
+}
+
+// rejectOverdue fails the members whose deadline passed while they waited, and returns the others. A group has a deadline of
+// its own, so it could otherwise append a retry after a long suspension, when the heads have forgotten its producer.
+func rejectOverdue(members []*member) []*member {
+	now := members[0].Clock.Millis()
+	timely := make([]*member, 0, len(members))
+	for _, m := range members {
+		if now > m.deadline {
+			m.served, m.err = true, errTookTooLong(m.topic.Name)
+			continue
+		}
+		timely = append(timely, m)
+	}
+	return timely
 }
 
 // hasRecentAncestors reports whether a producer's earlier attempt may be in a segment that is sealed by now.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -429,6 +430,27 @@ func TestGroupLooksUpEvictedProducersAtOnce(t *testing.T) {
 			requests[i].Idempotency.Sequence++
 		}
 		f.WantOps("the group", "append 1, get all producer 1, put payload 1", func() { f.together(requests...) })
+	})
+}
+
+// After a long suspension, the heads may no longer recognize a request as a retry.
+func TestGroupRejectsRequestsThatWaitedThroughASuspension(t *testing.T) {
+	withGroups(t, system.Deps{}, topics.Config{}, func(f *groupFixture) {
+		var suspended atomic.Int64
+		f.startGrouping(func(d *system.Deps) {
+			d.Clock = func() time.Time { return time.Now().Add(time.Duration(suspended.Load())) }
+		})
+		requests := requestShape{producers: true}.requests("m", 3)
+		outcomes := f.concurrently(f.call(f.t.Context(), requests[0]), f.call(f.t.Context(), requests[1]), func() (produce.Result, error) {
+			suspended.Store(int64(queue.ProducerWindow))
+			return f.grouping.Produce.Produce(f.t.Context(), requests[2])
+		})
+		for _, overdue := range outcomes[:2] {
+			if !queue.Is(overdue.err, queue.KindUnavailable) {
+				f.t.Errorf("an overdue request got the error %v, want Unavailable", overdue.err)
+			}
+		}
+		f.wantStored(requests[2:], outcomes[2:])
 	})
 }
 
