@@ -29,11 +29,19 @@ func (p *pinnedTopic) Open(context.Context, string) (*topics.Map, error) { retur
 
 // Reload implements consume.Topics.
 func (p *pinnedTopic) Reload(ctx context.Context, _ string) (*topics.Map, error) {
-	return p.Refresh(ctx, nil)
+	return p.load(ctx)
 }
 
-// Refresh implements consume.Topics.
-func (p *pinnedTopic) Refresh(ctx context.Context, _ *topics.Map) (*topics.Map, error) {
+// Refresh implements consume.Topics. m may also be the map of the dead-letter topic.
+func (p *pinnedTopic) Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error) {
+	if m.ID() != p.event.TopicID {
+		return p.Service.Refresh(ctx, m)
+	}
+	return p.load(ctx)
+}
+
+// load reads the pinned topic.
+func (p *pinnedTopic) load(ctx context.Context) (*topics.Map, error) {
 	changes := p.changes.Load()
 	m, err := p.OpenID(ctx, p.event.Topic, p.event.TopicID)
 	p.mu.Lock()
@@ -48,7 +56,7 @@ func (p *pinnedTopic) Refresh(ctx context.Context, _ *topics.Map) (*topics.Map, 
 // load reads the topic, and applies any changes of the subscription and its trigger.
 func (d *dispatcher) load(ctx context.Context) error {
 	began, changes := d.Clock.Millis(), d.topic.changes.Load()
-	m, err := d.topic.Refresh(ctx, nil)
+	m, err := d.topic.load(ctx)
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		return err
 	}

@@ -2,6 +2,7 @@ package trigger_test
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -153,6 +154,31 @@ func TestDeadLettersWakeTheirTrigger(t *testing.T) {
 		s := f.wantIdle(0, 1)
 		f.want("waits", []any{s.calls[1].at.Sub(s.calls[0].at), s.calls[2].at.Sub(s.calls[1].at)}, sub.Backoff)
 		wantBetween(f, "awake", s.billed, 14*sec, 20*sec)
+	})
+}
+
+// beforeTransact calls a function before each transaction.
+type beforeTransact struct {
+	meta.Store
+	do func()
+}
+
+func (s beforeTransact) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
+	s.do()
+	return s.Store.Transact(ctx, ops)
+}
+
+func TestDeadLetterFollowsASplitOfItsTopic(t *testing.T) {
+	simulate(t, setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}, func(f *fixture) {
+		split := sync.OnceFunc(func() {
+			f.Must(f.Scale.Split(f.ctx, scale.SplitRequest{Topic: "dead", Segment: f.Topic("dead").Open[0].ID}))
+		})
+		f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return beforeTransact{s, split} } })
+		f.setHandler(failing)
+		f.send(1)
+		f.runMinutes(2)
+		f.want("calls", len(f.after(0).calls), 1)
+		f.want("dead letters", f.remaining("dead"), 1)
 	})
 }
 
