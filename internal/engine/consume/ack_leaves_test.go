@@ -184,3 +184,24 @@ func TestRepeatedAckInADeletedLeafWaitsForTheStandby(t *testing.T) {
 		}
 	}
 }
+
+// The key of a truncated message cannot be read, but its ack must still reach the leaf and unblock the key.
+func TestAckOfATruncatedMessageInAChain(t *testing.T) {
+	f := consumetest.New(t, consumetest.Options{Change: func(d *consume.Deps) { d.MaxCursorBytes = 1 }})
+	m, seg := f.CreateOrdered(nil)
+	f.AddKeys(seg, true, "a0 a1 b0 a2 c0")
+	held := f.WantClaim("first", 1, "a0")
+	f.Ack("a", f.WantClaim("second", 1, "b0"))
+	f.Ack("a", f.WantClaim("third", 1, "c0"))
+	f.Ack("a", held)
+	held = f.WantClaim("from the leaf", 1, "a1")
+	if f.CountLeaves(m, seg) == 0 {
+		t.Fatal("the cursor was not split")
+	}
+	f.Truncate(seg, 2)
+	f.Restart() // forget the cached keys
+	f.Ack("a", held)
+	f.Ack("a", held) // a repeated ack succeeds too
+	f.WantClaim("after the ack", 1, "a2")
+	f.Must(f.CheckCursor(m, seg))
+}

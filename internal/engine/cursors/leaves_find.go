@@ -27,7 +27,7 @@ func (s *Store) FindLeaf(
 	ctx context.Context, g LeafSearch, r record.OffsetRange, leafEnd queue.Offset,
 ) (_ *record.Cursor, covered []record.OffsetRange, _ error) {
 	if g.Subscription.TracksKeys() {
-		return s.findLeafByKey(ctx, g, r.Lo)
+		return s.findLeafByKey(ctx, g, r)
 	}
 	leaf, err := s.QueryLeaf(ctx, record.LeafOf(g.Subscription.ID, g.Segment.ID, "", r.Lo))
 	if err != nil {
@@ -51,19 +51,43 @@ func (s *Store) FindLeaf(
 
 // findLeafByKey is FindLeaf for a subscription that tracks keys, where the message's key determines its chain of
 // leaves.
-func (s *Store) findLeafByKey(ctx context.Context, g LeafSearch, off queue.Offset) (*record.Cursor, []record.OffsetRange, error) {
+func (s *Store) findLeafByKey(ctx context.Context, g LeafSearch, r record.OffsetRange) (*record.Cursor, []record.OffsetRange, error) {
+	off := r.Lo
 	message := []record.OffsetRange{{Lo: off, Hi: off + 1}}
 	var chain record.Chain
 	sc := NewScanner(s.Views.NewView(g.Map, g.Segment, s.Clock.Millis()), 0, Budget{MessagesLeft: 1})
 	err := sc.EachKey(ctx, message, func(_ queue.Offset, keys []logview.KeyHash) { chain = ChainOf(keys[0], off) })
-	if err != nil || chain == "" { // a truncated message has no key to read
+	if err != nil {
 		return nil, message, err
+	}
+	if chain == "" { // a truncated message has no key to read
+		if g.Claim == (queue.ClaimID{}) {
+			return nil, message, nil
+		}
+		return s.findLeafByScan(ctx, g, r) // the claim may still hold it
 	}
 	leaf, err := s.QueryLeaf(ctx, record.LeafOf(g.Subscription.ID, g.Segment.ID, chain, off))
 	if err != nil || leaf == nil || leaf.LeafRange().Hi <= off {
 		return nil, message, err
 	}
 	return leaf, rangeset.Union(append(message, HeldBy(leaf, g.Claim)...)), nil
+}
+
+// findLeafByScan is FindLeaf for a message whose chain is unknown. It searches the leaves of all chains.
+func (s *Store) findLeafByScan(ctx context.Context, g LeafSearch, r record.OffsetRange) (*record.Cursor, []record.OffsetRange, error) {
+	message := record.OffsetRange{Lo: r.Lo, Hi: r.Lo + 1}
+	done := []record.OffsetRange{r}
+	for leaf, err := range meta.Records[*record.Cursor](ctx, s.Meta, record.AllLeaves(g.Subscription.ID, g.Segment.ID)) {
+		if err != nil {
+			return nil, nil, err
+		}
+		unfinished := UnfinishedIn(leaf)
+		if rangeset.Covers(unfinished, message) {
+			return leaf, unfinished, nil
+		}
+		done = rangeset.Subtract(done, unfinished)
+	}
+	return nil, done, nil
 }
 
 // QueryLeaf returns the first leaf that q finds, or nil.
