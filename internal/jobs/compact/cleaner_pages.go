@@ -196,7 +196,9 @@ func (cleaned *cleanedPages) add(r record.Ref, data []byte) {
 	i := len(cleaned.refs) - 1
 	if n := len(cleaned.refs[i]); n > 0 && r.Dropped() {
 		if p := &cleaned.refs[i][n-1]; p.Dropped() && p.Count+r.Count <= queue.MaxBatchRecords {
-			*p = record.DroppedRef(p.Count+r.Count, max(p.Created, r.Created))
+			joined := record.DroppedRef(p.Count+r.Count, max(p.Created, r.Created))
+			joined.Bytes = p.Bytes + r.Bytes // see expiredPlaceholder
+			*p = joined
 			return
 		}
 	}

@@ -335,6 +335,14 @@ func (s *Service) undersizedGroups(ctx context.Context, id queue.SegmentID, end 
 	return groups, nil
 }
 
+// expiredPlaceholder returns the ref that replaces an expired one. It keeps the size of the bodies, because the head
+// counts them until the segment's start passes the ref.
+func expiredPlaceholder(r *record.Ref) record.Ref {
+	placeholder := record.DroppedRef(r.Count, r.VisibleAt())
+	placeholder.Bytes = r.Bytes
+	return placeholder
+}
+
 // mergeGroup moves the bytes of a group's refs into one new object. It drops expired refs, unless the cleaner needs
 // their keys.
 func (s *Service) mergeGroup(
@@ -345,7 +353,7 @@ func (s *Service) mergeGroup(
 	for _, page := range rw.refs {
 		for i := range page {
 			if r := &page[i]; s.expired(r) && !r.Dropped() && config.Compaction != record.LatestPerKey {
-				*r = record.DroppedRef(r.Count, r.VisibleAt()) // dropExpired cannot reach it behind unexpired messages
+				*r = expiredPlaceholder(r) // dropExpired cannot reach it behind unexpired messages
 			} else if moves(r) {
 				refs = append(refs, r)
 			}

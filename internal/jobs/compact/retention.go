@@ -562,16 +562,16 @@ func (rp *retentionPass) advanceCut(ctx context.Context, sc *segmentCut) error {
 
 // cutAt moves the cut to end, an offset within the current ref or at its end, and counts the dropped messages.
 func (rp *retentionPass) cutAt(sc *segmentCut, reason record.DropReason, end queue.Offset) {
-	if sc.ref.Dropped() { // already dropped by compaction
-		sc.cut, sc.ref = sc.ref.end, locatedRef{}
-		return
-	}
 	bytes := sc.ref.bytesFrom(sc.cut)
-	if end < sc.ref.end {
+	if end < sc.ref.end && !sc.ref.Dropped() {
 		bytes -= sc.ref.bytesFrom(end)
 	}
 	rp.excess -= min(rp.excess, bytes)
 	sc.cutBytes += bytes
+	if sc.ref.Dropped() { // already dropped by compaction
+		sc.cut, sc.ref = sc.ref.end, locatedRef{}
+		return
+	}
 	previous := sc.dropped[reason]
 	sc.dropped[reason] = record.Dropped{Messages: previous.Messages + uint64(end-sc.cut), Bytes: previous.Bytes + bytes}
 	if reason == record.DropAge || reason == record.DropBytes {

@@ -142,6 +142,32 @@ func TestRetentionDropsOldestOverSizeLimit(t *testing.T) {
 	f.Audit()
 }
 
+// Expired messages that a merge has deleted must not take up a part of the size limit forever.
+func TestRetentionSubtractsExpiredBytesAfterMerge(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic("one", withRetention(topics.Retention{Bytes: 1_000_000}))
+	body := make([]byte, 10_000)
+	for range 40 {
+		f.Send("one", produce.Message{Body: body})
+		f.Send("one", produce.Message{Body: body, TTL: time.Minute})
+	}
+	f.Advance(queue.CompactAge + time.Minute)
+	f.scheduleMerge("one")
+	if merged := f.run(); merged.Refs == 0 {
+		t.Fatal("nothing was merged")
+	}
+	for range 100 {
+		f.Send("one", produce.Message{Body: body})
+	}
+	f.runForHours(2)
+	st, err := f.Topics.Status(t.Context(), "one")
+	f.Must(err)
+	if left := len(f.read("one")); left != 100 || st.Bytes != 1_000_000 {
+		t.Errorf("%d messages of %d bytes are left, want 100 messages of 1 MB", left, st.Bytes)
+	}
+	f.Audit()
+}
+
 func TestRetentionKeepsEndOfOversizedRequest(t *testing.T) {
 	f := newFixture(t)
 	f.CreateTopic("one", withRetention(topics.Retention{Bytes: 1_000_000}))

@@ -11,7 +11,8 @@ func DroppedRef(count uint32, at queue.Millis) Ref {
 	return Ref{Kind: RefBatch, Count: count, Created: at, MinExpires: at + 1, MaxExpires: at + 1}
 }
 
-// Dropped reports whether the ref is a DroppedRef, which has no bytes.
+// Dropped reports whether the ref is a DroppedRef, which has no stored bytes. Its Bytes are those that the head still
+// counts for it.
 func (r *Ref) Dropped() bool { return r.Object == "" }
 
 // CleanerCheckpoint is the progress of compaction by key in a topic with LatestPerKey (docs/internals/decisions/0033).
