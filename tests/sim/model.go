@@ -105,6 +105,8 @@ type segmentLog struct {
 	start queue.Offset
 	// removed means that the topic was deleted and the compactor is removing the segment.
 	removed bool
+	// sizeCut is the latest truncation for the size limit.
+	sizeCut sizeCut
 }
 
 // placedRef is a ref with the offset of its first message.

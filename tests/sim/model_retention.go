@@ -75,13 +75,41 @@ func (m *model) finished(log *segmentLog, off queue.Offset) bool {
 	return len(subs) > 0
 }
 
-// size returns the total size of the bodies that a topic retains.
-func (m *model) size(topic queue.TopicID) (n int64) {
+// sizeCut records the first offset that an op dropped from a segment to meet the size limit.
+type sizeCut struct {
+	by   string // the label of the op
+	from queue.Offset
+}
+
+// sizeBeforeDrop returns the size of a topic just before the ref with the given offset is dropped. A pass chooses the
+// oldest messages first, but commits one segment at a time. So the size includes newer messages that the same pass has
+// already dropped from other segments.
+func (m *model) sizeBeforeDrop(log *segmentLog, oldStart, off queue.Offset) int64 {
+	next, _ := slices.BinarySearchFunc(log.refs, off+1, placedRef.compare)
+	n := log.bytesFrom(max(oldStart, log.refs[next-1].off))
 	for _, id := range m.order {
-		for i := range m.logs[id].refs {
-			if r := &m.logs[id].refs[i]; m.logs[id].topic == topic && r.off >= m.logs[id].start {
-				n += r.ref.Bytes
-			}
+		other := m.logs[id]
+		if other == log || other.topic != log.topic {
+			continue
+		}
+		from := other.start
+		if other.sizeCut.by == m.cause.label {
+			from = other.sizeCut.from
+		}
+		for from < other.start && other.msgs[from].visible < log.msgs[off].visible {
+			from++
+		}
+		n += other.bytesFrom(from)
+	}
+	return n
+}
+
+// bytesFrom returns the size of the bodies from an offset on. The messages of a ref count as equally large.
+func (log *segmentLog) bytesFrom(start queue.Offset) (n int64) {
+	for i := range log.refs {
+		r := &log.refs[i]
+		if end := r.off + queue.Offset(r.ref.Count); end > start {
+			n += int64(r.ref.BytesOfLast(end - start))
 		}
 	}
 	return n
@@ -103,15 +131,16 @@ func (t *txn) checkTruncation(log *segmentLog, start queue.Offset) {
 		return
 	}
 	t.m.w.count("truncations")
-	last, _ := slices.BinarySearchFunc(log.refs, start, placedRef.compare)
-	tooLarge := retention.Bytes > 0 && t.m.size(log.topic)+log.refs[last-1].ref.Bytes > retention.Bytes
 	for off := was; off < start; off++ {
 		msg := &log.msgs[off]
 		switch {
 		case msg.dropped, msg.expires != 0 && msg.expires <= t.now, t.m.tooOld(log, off, t.now):
 		case retention.Consumed > 0 && msg.visible.Add(retention.Consumed) <= t.now && t.m.finished(log, off):
 			t.m.w.count("messages dropped once finished")
-		case tooLarge:
+		case retention.Bytes > 0 && t.m.sizeBeforeDrop(log, was, off) > retention.Bytes:
+			if log.sizeCut.by != t.m.cause.label || log.sizeCut.from < was {
+				log.sizeCut = sizeCut{t.m.cause.label, off}
+			}
 			t.m.w.count("messages dropped for their bytes")
 		default:
 			t.violation("retention", "%s-%d is dropped, but had to be retained", log.id, off)
