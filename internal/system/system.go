@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/readers"
 	"github.com/spillway-mq/spillway/internal/engine/redrive"
@@ -75,6 +76,8 @@ type Deps struct {
 	Wake       func()
 	// Relay, if not nil, carries hints to the other processes. System.StartRelay starts it.
 	Relay notify.Relay
+	// Router, if not nil, passes the work of a segment to the server that owns it. System.ServeCall is the other end.
+	Router ownership.Router
 	// Background and Producers are passed on to segment.Deps.
 	Background func(work func())
 	Producers  int
@@ -204,7 +207,7 @@ func New(d Deps) *System {
 		Meta: d.Meta, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
 		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Payloads: payloads, Logger: d.Logger,
 		CommitInterval: d.Profile.commitInterval, NoGroupCommit: d.Profile.noGroupCommit, GroupPayload: d.Profile.GroupPayload,
-		SaveWriteUnits: d.Profile.SaveWriteUnits, CacheWrites: d.Profile.CacheWrites, Handoff: handoff,
+		SaveWriteUnits: d.Profile.SaveWriteUnits, CacheWrites: d.Profile.CacheWrites, Handoff: handoff, Router: d.Router,
 	})
 	s.Schedules = schedule.New(schedule.Deps{Meta: d.Meta, Topics: s.Topics, Produce: s.Produce, IDs: d.IDs, Clock: d.Clock})
 	s.Redrive = redrive.New(redrive.Deps{

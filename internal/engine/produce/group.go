@@ -61,6 +61,27 @@ type member struct {
 
 func (m *member) messages() []plannedMessage { return m.plan.batches[0].messages }
 
+func (m *member) groupKey() groupKey {
+	topic := m.topic.Topic
+	return groupKey{topic.ID, topic.Epoch, topic.FenceEpoch, m.plan.times}
+}
+
+// requests returns the number of clients' requests that the member stands for.
+func (m *member) requests() int {
+	if m.req.forwarded != nil {
+		return m.req.forwarded.Requests
+	}
+	return 1
+}
+
+// small reports whether each of those requests alone would keep its bodies in the metadata store.
+func (m *member) small() bool {
+	if m.req.forwarded != nil {
+		return m.req.forwarded.Small
+	}
+	return len(m.plan.object) <= queue.InlinePayloadBytes
+}
+
 // firstError returns the first error among the messages that passed validation.
 func (m *member) firstError() error {
 	for _, message := range m.messages() {
@@ -73,7 +94,7 @@ func (m *member) firstError() error {
 
 func newGroups(interval time.Duration) *keylock.Group[groupKey, *member] {
 	return keylock.NewGroup[groupKey](keylock.GroupOptions[*member]{
-		MaxBatch: maxGroupRequests, Fits: fitsGroup, Interval: interval, MaxWait: maxGroupWait,
+		MaxBatch: maxGroupRequests, Fits: fitsGroup, Interval: interval, MaxWait: maxGroupWait, Weight: (*member).requests,
 	})
 }
 
@@ -85,7 +106,7 @@ func canJoinGroup(a *attempt, p *plan, idem idempotency) bool {
 		return false
 	}
 	limit := maxMemberBytes
-	if a.CommitInterval > 0 {
+	if a.CommitInterval > 0 || a.req.forwarded != nil {
 		limit = maxPacedMemberBytes
 	}
 	if len(p.object) > limit || len(p.batches) != 1 || p.batches[0].uploaded || !p.isWhole(p.immediate) || a.req.conditional() {
@@ -137,13 +158,12 @@ func commitInGroup(ctx context.Context, a *attempt, p *plan, idem idempotency) e
 	}
 	m.ownBatch = needsOwnBatch(m)
 
-	topic := a.topic.Topic
-	if a.groups.Do(ctx, groupKey{topic.ID, topic.Epoch, topic.FenceEpoch, p.times}, m, serveGroup) != nil {
+	if a.groups.Do(ctx, m.groupKey(), m, serveGroup) != nil {
 		return meta.Canceled(ctx, "produce")
 	}
 	switch {
 	case !m.served:
-		return &queue.Error{Op: "produce", Subject: a.topic.Name, Kind: queue.KindOutcomeUnknown, Message: "the group commit did not finish"}
+		return errGroupUnfinished(a.topic.Name)
 	case len(m.remaining) == 0:
 		return m.err
 	case p.idempotent && p.anyFailed(p.immediate):
@@ -151,6 +171,10 @@ func commitInGroup(ctx context.Context, a *attempt, p *plan, idem idempotency) e
 		return nil
 	}
 	return commitRemaining(ctx, m, m.remaining)
+}
+
+func errGroupUnfinished(topic string) error {
+	return &queue.Error{Op: "produce", Subject: topic, Kind: queue.KindOutcomeUnknown, Message: "the group commit did not finish"}
 }
 
 // commitRemaining commits some parts of a request alone.
@@ -166,7 +190,7 @@ func commitRemaining(ctx context.Context, m *member, parts []part) error {
 
 // serveGroup commits the requests of one group. It runs on the goroutine of the first, while the others wait.
 func serveGroup(ctx context.Context, members []*member) {
-	if m := members[0]; len(members) == 1 {
+	if m := members[0]; len(members) == 1 && m.requests() == 1 {
 		m.err = commit(ctx, m.attempt, m.plan, m.idem)
 		m.served = true
 		return

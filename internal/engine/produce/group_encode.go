@@ -80,7 +80,7 @@ func (g *group) addMergedBatch() error {
 	enc := batch.NewEncoder(batch.Options{})
 	enc.Grow(cap(g.origins))
 	added := make([]plannedMessage, 0, cap(g.origins))
-	keylessSlot := queue.SlotOf(g.plan.nonce[:])
+	keylessSlot := g.keylessSlot()
 	var reader batch.Reader
 	var rec batch.Record
 	for _, m := range g.members {
@@ -121,6 +121,17 @@ func (g *group) addMergedBatch() error {
 	return g.addBatch(mergedBatch, 0, sorted)
 }
 
+// keylessSlot returns the slot for the merged messages that have no key. The members were routed by their own slots, so
+// where segments have owners, the group keeps to a segment that it writes anyway.
+func (g *group) keylessSlot() queue.Slot {
+	random, first := queue.SlotOf(g.plan.nonce[:]), g.members[0].messages()[0].slot
+	if !g.isOwned(random) && !g.isOwned(first) {
+		return random
+	}
+	r := g.topic.Route(first).Range
+	return queue.Slot(r.Lo + uint32(random)%(r.Hi-r.Lo))
+}
+
 // adopt returns message i of a member's batch as a message of the group.
 func (g *group) adopt(m *member, i int) plannedMessage {
 	message := m.messages()[i]
@@ -156,5 +167,5 @@ func ungroupedRef(p *plan, loc segment.Located, state record.ProducerState) segm
 
 // allSmall reports whether each member alone would have kept its bodies in the metadata store.
 func (g *group) allSmall() bool {
-	return !slices.ContainsFunc(g.members, func(m *member) bool { return len(m.plan.object) > queue.InlinePayloadBytes })
+	return !slices.ContainsFunc(g.members, func(m *member) bool { return !m.small() })
 }

@@ -134,13 +134,18 @@ func (s *producerSequence) finish(context.Context, Result, error) {}
 // itself may have been in flight for one producer window, and a client retries for another.
 const configChangeWindow = 2*queue.ProducerWindow + 2*queue.ClockSlack
 
+// timesChangedRecently reports whether the topic is within its configChangeWindow.
+func (a *attempt) timesChangedRecently() bool {
+	changedAt := a.topic.Topic.TimesChanged
+	return changedAt != 0 && a.Clock.Millis() < changedAt.Add(configChangeWindow)
+}
+
 // appendAllNote is the value of the attempt record's Delayed field if an append was faster than the barriers. The whole
 // request is then appended, past the barriers that other heads may have.
 const appendAllNote = `"segments"`
 
 func (s *producerSequence) pinConfig(ctx context.Context, p *plan) (*planParams, error) {
-	changedAt := s.a.topic.Topic.TimesChanged
-	changed := s.sawBarrier.Load() || changedAt != 0 && s.a.Clock.Millis() < changedAt.Add(configChangeWindow)
+	changed := s.sawBarrier.Load() || s.a.timesChangedRecently()
 	bypassesHeads := len(p.delayed) > 0 || p.hasDedupIDs
 	if !bypassesHeads && !changed {
 		return nil, nil

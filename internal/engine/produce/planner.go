@@ -48,6 +48,10 @@ func (p planner) addMessages(messages []Message) error {
 	p.results = make([]messageResult, len(messages))
 	byTiming := make(map[timing][]int)
 	records := make([]batch.Record, len(messages))
+	keylessSlot := p.keylessSlot()
+	if !p.idempotent && !p.req.conditional() && p.isOwned(keylessSlot) {
+		keylessSlot = p.forwarder.stickySlot(keylessSlot, p.created)
+	}
 	for i := range messages {
 		if len(p.only) > 0 && !p.only[i] {
 			continue
@@ -61,6 +65,9 @@ func (p planner) addMessages(messages []Message) error {
 		if err != nil {
 			p.results[i].err = withIndex("messages", i, err)
 			continue
+		}
+		if len(rec.Key) == 0 && !m.hasSlot {
+			rec.Slot = keylessSlot
 		}
 		p.accept(i, t, warnings)
 		scope, otherScope := []byte(nil), rec.Key
@@ -270,7 +277,11 @@ func (p planner) addBatch(data []byte) error {
 	if err != nil {
 		return errNotABatch(err)
 	}
-	if p.topic.Rule.IsSet() && anyKeyless(index) || slices.Contains(p.only, false) {
+	applyRule, maxBodyBytes := p.topic.Rule.IsSet(), p.topic.Topic.Config.MaxMessageBytes
+	if p.req.forwarded != nil { // the sender has applied both, and all attempts must agree whatever has changed since
+		applyRule, maxBodyBytes = false, batch.MaxBodyBytes
+	}
+	if applyRule && anyKeyless(index) || slices.Contains(p.only, false) {
 		messages, err := decodeMessages(data)
 		if err != nil {
 			return err
@@ -279,7 +290,7 @@ func (p planner) addBatch(data []byte) error {
 	}
 	p.results = make([]messageResult, index.Count())
 	p.object = data
-	p.addEncoded(index.Header(), 0, p.validateIndex(index, 0, p.topic.Topic.Config.MaxMessageBytes))
+	p.addEncoded(index.Header(), 0, p.validateIndex(index, 0, maxBodyBytes))
 	return nil
 }
 

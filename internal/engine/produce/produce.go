@@ -3,7 +3,8 @@
 //
 // This file has the main path. Each step has a file of its own: plan.go, group*.go, bodies.go, delayed.go and
 // append.go. The optional protocols are in idempotency*.go, dedup*.go, fencing.go and conditional.go, and
-// docs/internals/idempotency.md explains how they fit together. prepare.go appends a batch in a caller's transaction.
+// docs/internals/idempotency.md explains how they fit together. prepare.go appends a batch in a caller's transaction,
+// and forward*.go lets the owner of a segment commit the groups of other servers.
 //
 // Invariants:
 //   - A message that is reported without an error is durable.
@@ -33,6 +34,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
@@ -83,18 +85,23 @@ type Deps struct {
 	// Handoff, unless nil, makes the first attempt of a commit that goes to a single segment. It may add the claim of a
 	// waiting consumer to the write.
 	Handoff segment.ApplyFunc
+	// Router, unless nil, passes groups to the servers that own their segments.
+	Router ownership.Router
 }
 
 // Service accepts messages. It is safe for concurrent use.
 type Service struct {
 	Deps
 	groups         *keylock.Group[groupKey, *member]
+	forwarder      *forwarder
 	dedupProducers producerPool
 	warnedAboutTTL sync.Map // of queue.TopicID
 }
 
 // New returns a Service.
-func New(d Deps) *Service { return &Service{Deps: d, groups: newGroups(d.CommitInterval)} }
+func New(d Deps) *Service {
+	return &Service{Deps: d, groups: newGroups(d.CommitInterval), forwarder: newForwarder(d.CommitInterval)}
+}
 
 // Produce encodes, stores and commits messages. The result covers every message, and a rejected message does not fail
 // the others, so check the Err of each of Result.Runs. A returned error concerns the whole request: nothing was
@@ -189,17 +196,17 @@ func (s *Service) produceTo(ctx context.Context, topic *topics.Map, req *request
 		return *replayed, nil
 	}
 
+	commitCtx, cancel := context.WithTimeout(ctx, queue.CommitTimeout)
+	defer cancel()
 	now := s.Clock.Millis()
-	if now.Sub(began) > queue.MaxCommitDelay {
+	if now.Sub(began) > queue.MaxCommitDelay || req.forwarded != nil && now.Sub(req.forwarded.sent) > maxForwardAge {
 		// The process was suspended. A commit with so old a timestamp would look older than its object, and the orphan
-		// sweep could delete the object.
+		// sweep could delete the object. A forwarded batch may have been stored by another server long ago.
 		err := errTookTooLong(req.topic)
 		idem.finish(ctx, Result{}, err)
 		return Result{}, err
 	}
 	a.deadline = now.Add(queue.CommitTimeout)
-	commitCtx, cancel := context.WithTimeout(ctx, queue.CommitTimeout)
-	defer cancel()
 
 	var result Result
 	p, err := a.write(commitCtx, idem, params)
@@ -252,6 +259,11 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 
 		// Store and commit, together with other requests if a commit to the topic is under way.
 		if canJoinGroup(a, p, idem) {
+			if owner := chooseOwner(a, p); owner != "" {
+				err = commitAtOwner(ctx, a, p, idem, owner)
+				a.Hub.SignalLocal(a.topic.ID()) // the server that commits signals the others
+				return p, err
+			}
 			err = commitInGroup(ctx, a, p, idem)
 		} else {
 			err = commit(ctx, a, p, idem)

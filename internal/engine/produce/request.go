@@ -120,6 +120,8 @@ type request struct {
 	batch      []byte
 	// entryErrors has the transport's errors for messages or references (see Request.Errors).
 	entryErrors []error
+	// forwarded is set if batch belongs to a forwarded group. Such a request is never passed on.
+	forwarded *forwardedBatch
 }
 
 // conditional reports whether the request expects offsets.

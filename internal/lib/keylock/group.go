@@ -24,6 +24,8 @@ type GroupOptions[T any] struct {
 	// Interval is the shortest time between the starts of two batches of a paced key. A key is paced for five intervals
 	// after three calls were running or waiting at once. A batch that is full does not wait for the interval.
 	Interval time.Duration
+	// Weight, unless nil, returns the number of calls that an item stands for. It decides only whether a key is paced.
+	Weight func(item T) int
 	// StartsInterval, unless nil, reports whether a batch that has been served counts for Interval. If it does not, the
 	// next batch does not wait for it. It runs under the Group's mutex.
 	StartsInterval func(batch []T) bool
@@ -86,11 +88,14 @@ func (g *Group[K, T]) Do(ctx context.Context, key K, item T, serve func(ctx cont
 	}
 	now := time.Now()
 	g.mu.Lock()
-	prev, calls := g.latest[key], g.countCalls(key, 1)
+	prev, calls := g.latest[key], g.countCalls(key, g.weight(item))
 	if prev == nil || prev.finished && !now.Before(g.nextStart(prev)) {
 		b := &batch[T]{started: now, firstItem: [1]T{item}}
 		if prev != nil {
 			b.pacedUntil = prev.pacedUntil
+		}
+		if g.opts.Interval > 0 && g.weight(item) >= contentionCalls {
+			b.pacedUntil = now.Add(contentionIntervals * g.opts.Interval)
 		}
 		g.latest[key] = b
 		g.mu.Unlock()
@@ -146,6 +151,17 @@ func (g *Group[K, T]) countCalls(key K, delta int) int {
 		g.calls[key] = n
 	}
 	return n
+}
+
+// weight returns the number of calls that items stand for.
+func (g *Group[K, T]) weight(items ...T) (calls int) {
+	if g.opts.Weight == nil {
+		return len(items)
+	}
+	for _, item := range items {
+		calls += g.opts.Weight(item)
+	}
+	return calls
 }
 
 func (g *Group[K, T]) fits(b *batch[T], item T) bool {
@@ -238,7 +254,7 @@ func (g *Group[K, T]) finish(key K, b *batch[T], items []T) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	b.finished = true
-	g.countCalls(key, -len(items))
+	g.countCalls(key, -g.weight(items...))
 	b.exempt = g.opts.StartsInterval != nil && (len(items) == 0 || !g.opts.StartsInterval(items))
 	if b.done != nil {
 		close(b.done)
@@ -268,7 +284,7 @@ func (g *Group[K, T]) withdraw(key K, b *batch[T], item T) bool {
 	}
 	i := slices.Index(b.items, item)
 	b.items, b.ctxs = slices.Delete(b.items, i, i+1), slices.Delete(b.ctxs, i, i+1)
-	g.countCalls(key, -1)
+	g.countCalls(key, -g.weight(item))
 	return true
 }
 

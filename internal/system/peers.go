@@ -1,0 +1,21 @@
+package system
+
+import (
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// ServeCall is the ownership.Handler of the system. The transport must have verified that the call comes from another
+// server of the deployment.
+func (s *System) ServeCall(ctx context.Context, method ownership.Method, request []byte) ([]byte, error) {
+	switch method {
+	case ownership.MethodAppend:
+		return s.Produce.ServeAppend(ctx, request)
+	case ownership.MethodPing:
+		return nil, nil
+	default:
+		return nil, queue.Invalid("method", nil, "is not supported by this version")
+	}
+}
