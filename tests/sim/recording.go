@@ -74,6 +74,10 @@ func (r *recording) attemptEnded(c *produceCall, over bool) {
 			m := &op.Messages[i]
 			switch at, ok := c.ids[i]; {
 			case ok:
+				// A topic that is deleted and created again does not know the earlier attempts.
+				if logs := r.w.model.logs; m.Outcome == history.OK && logs[m.At.Segment].topic != logs[at.Segment].topic {
+					m.AlsoAt = append(m.AlsoAt, m.At)
+				}
 				m.Outcome, m.At = history.OK, at
 			case c.rejected(i):
 				m.Outcome = history.NoEffect

@@ -303,6 +303,9 @@ func (g *segmentView) append(span Span, at queue.Offset, records []record) {
 func (s *observations) addAppends(p *Produce) {
 	var placed []*sentMessage
 	for i := range p.Messages {
+		for _, at := range p.Messages[i].AlsoAt {
+			s.segment(at.Segment, p.Topic).append(p.Span, at.Offset, []record{s.recordOf(p, &p.Messages[i])})
+		}
 		switch f := s.sent[sentKey(p.Topic, p.Messages[i].Body)]; {
 		case f.placed && f.msg.Outcome != NoEffect:
 			placed = append(placed, f)
@@ -326,14 +329,19 @@ func (s *observations) addAppends(p *Produce) {
 		}
 		records := make([]record, n)
 		for i, f := range placed[:n] {
-			records[i] = record{body: f.msg.Body, mayExpire: f.msg.MayExpire}
-			if f.msg.Retention > 0 {
-				records[i].keptUntil = p.Call + f.msg.Retention - s.o.Tolerance
-			}
+			records[i] = s.recordOf(p, f.msg)
 		}
 		s.segment(first.at.Segment, p.Topic).append(p.Span.forOutcome(first.msg.Outcome), first.at.Offset, records)
 		placed = placed[n:]
 	}
+}
+
+func (s *observations) recordOf(p *Produce, m *Sent) record {
+	r := record{body: m.Body, mayExpire: m.MayExpire}
+	if m.Retention > 0 {
+		r.keptUntil = p.Call + m.Retention - s.o.Tolerance
+	}
+	return r
 }
 
 // fillUnseen adds appends for the offsets that no read or response covers. They must hold messages with an unknown

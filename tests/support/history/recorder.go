@@ -82,6 +82,8 @@ type Sent struct {
 	// Outcome is OK (with At set), Unknown or NoEffect. A delayed message is Unknown.
 	Outcome Outcome
 	At      queue.MessageID
+	// AlsoAt is where other attempts stored the message, in other topics of the same name.
+	AlsoAt []queue.MessageID
 }
 
 // Read is a response with a range of a segment.
