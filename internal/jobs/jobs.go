@@ -87,6 +87,9 @@ type Worker struct {
 // New returns a Worker.
 func New(d Deps) *Worker { return &Worker{Deps: d, timing: timingFor(&d)} }
 
+// Leading reports whether this process does the background work for all.
+func (w *Worker) Leading() bool { return w.leading.Load() }
+
 // Run works until ctx ends. With Leases, the process is part of a fleet and does the shared work only while it leads.
 // Without Leases, no other process may write to the stores.
 func (w *Worker) Run(ctx context.Context) {

@@ -98,6 +98,9 @@ var simpleLosses = map[meta.Kind]string{
 	meta.KindTriggerState:     "the health and the last error of a trigger",
 	meta.KindRedriveRequest:   "a running redrive; cancel it and start it again",
 	meta.KindFormat:           "the format level; raise it again with spillway format-level",
+	meta.KindServer:           "the registration of a server, which its next heartbeat repeats",
+	meta.KindAssignments:      "the owners of busy segments, which are assigned again",
+	meta.KindPeerSecret:       "the secret for calls between servers, which create a new one",
 }
 
 // replacementFor returns the repair of a damaged record. It reports false if a repair would lose intact messages, reuse

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/jobs"
+	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -214,6 +215,9 @@ func (a *archiver) convertRecords(ctx context.Context, spoolPath, metaPath strin
 		}
 		if item.Record.Key() == record.BucketOwnershipKey() {
 			continue // the restored data has another bucket, or none
+		}
+		if item.Record.Key().PK == record.ClusterPK || item.Record.Key() == record.LeaseKey(cluster.LeaseName) {
+			continue // the restored data has other servers, which must not know the secret of these
 		}
 		if held, ok := item.Record.(*record.Lease); ok && held.Name == jobs.LeaseName {
 			free := *held // otherwise the first server on the restored data would wait for a leader that never comes

@@ -70,6 +70,9 @@ const (
 	KindSchedule         Kind = 50
 	KindOccurrence       Kind = 51
 	KindFormat           Kind = 61
+	KindServer           Kind = 62
+	KindAssignments      Kind = 63
+	KindPeerSecret       Kind = 64
 )
 
 // kindNames appear in errors and metric labels, so they must not change.
@@ -116,6 +119,9 @@ var kindNames = [...]string{
 	KindRedrive:          "redrive",
 	KindRedriveRequest:   "redrive request",
 	KindFormat:           "format",
+	KindServer:           "server",
+	KindAssignments:      "assignments",
+	KindPeerSecret:       "peer secret",
 }
 
 // String returns the name of the kind.

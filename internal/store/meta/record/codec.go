@@ -241,6 +241,9 @@ var constructors = [...]func() meta.Record{
 	meta.KindRedrive:          newRecord[Redrive],
 	meta.KindRedriveRequest:   newRecord[RedriveRequest],
 	meta.KindFormat:           newRecord[Format],
+	meta.KindServer:           newRecord[Server],
+	meta.KindAssignments:      newRecord[Assignments],
+	meta.KindPeerSecret:       newRecord[PeerSecret],
 }
 
 func newRecord[T any, P interface {

@@ -8,7 +8,7 @@ import (
 )
 
 // FormatLevel says which stored formats every program of a deployment can read, and therefore which ones may be written.
-// Only an operator raises it, because servers do not announce their versions (docs/internals/decisions/0067).
+// A new store starts at FormatLatest. Only an operator raises the level of any other (docs/internals/decisions/0067).
 type FormatLevel int
 
 // The format levels. Each one includes those below it. The numbers are stored.
@@ -17,9 +17,11 @@ const (
 	FormatBase FormatLevel = 1
 	// FormatAdvisory also allows advisory sections.
 	FormatAdvisory FormatLevel = 2
+	// FormatOwnership also allows the records of ClusterPK.
+	FormatOwnership FormatLevel = 3
 
 	// FormatLatest is the highest level that this program can read.
-	FormatLatest = FormatAdvisory
+	FormatLatest = FormatOwnership
 )
 
 // Format holds the format level of a store. It is an ordinary record, so that a backup has the level that its other

@@ -56,6 +56,9 @@ var keyPatterns = [...]keyPattern{
 	{"redrive", "", meta.KindRedrive},
 	{"trigger", "", meta.KindTriggerState},
 	{formatPK, "", meta.KindFormat},
+	{ClusterPK, serverPrefix, meta.KindServer},
+	{ClusterPK, assignmentsSK, meta.KindAssignments},
+	{ClusterPK, peerSecretSK, meta.KindPeerSecret},
 }
 
 // KindAt returns the kind of record that belongs under a key, for a record that cannot be decoded. It returns

@@ -1,0 +1,95 @@
+package record
+
+import (
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// ClusterPK is the partition that describes the running servers, so that one query reads all of it. Its records need
+// FormatOwnership. Servers create them again if they are lost, and backups omit them.
+const ClusterPK = "cluster"
+
+const (
+	serverPrefix  = "server/"
+	assignmentsSK = "assignments"
+	peerSecretSK  = "secret"
+)
+
+// Server is the registration of one run of a server. Each heartbeat overwrites it.
+type Server struct {
+	ID string `json:"id"`
+	// Address is the base URL for calls from other servers. A server without one owns no segments.
+	Address   string       `json:"address,omitempty"`
+	Version   string       `json:"version,omitempty"`
+	Started   queue.Millis `json:"started"`
+	Heartbeat queue.Millis `json:"heartbeat"`
+	// Interval is the longest planned time until the next heartbeat.
+	Interval time.Duration `json:"interval"`
+	// Leader is set while the server runs the background jobs.
+	Leader bool `json:"leader,omitempty"`
+	// Disabled is set if the server neither forwards requests nor owns segments.
+	Disabled bool `json:"disabled,omitempty"`
+	// Leaving is set while the server hands over its segments.
+	Leaving bool `json:"leaving,omitempty"`
+	// Load is the number of client requests per second. A request counts once for each segment that it uses.
+	Load int `json:"load,omitempty"`
+	// Busiest has the segments that contribute most to Load, in descending order.
+	Busiest []BusySegment `json:"busiest,omitempty"`
+	// Unreachable has the IDs of the servers that this one has repeatedly failed to call.
+	Unreachable []string `json:"unreachable,omitempty"`
+}
+
+// BusySegment has the number of client requests per second that one server receives for a segment.
+type BusySegment struct {
+	Topic   queue.TopicID   `json:"topic"`
+	Segment queue.SegmentID `json:"segment"`
+	Load    int             `json:"load"`
+	// Inherited is the owner of a predecessor, if the segment has no assignment yet.
+	Inherited string `json:"inherited,omitempty"`
+}
+
+// ServerKey returns the key of a server's registration.
+func ServerKey(id string) meta.Key { return meta.Key{PK: ClusterPK, SK: serverPrefix + id} }
+
+// Key implements meta.Record.
+func (s *Server) Key() meta.Key { return ServerKey(s.ID) }
+
+// Kind implements meta.Record.
+func (s *Server) Kind() meta.Kind { return meta.KindServer }
+
+// Assignments lists all segments that have an owner, ordered by segment ID.
+type Assignments struct {
+	Segments []Assignment `json:"segments,omitempty"`
+}
+
+// Assignment names the server that owns a segment.
+type Assignment struct {
+	Topic   queue.TopicID   `json:"topic"`
+	Segment queue.SegmentID `json:"segment"`
+	Owner   string          `json:"owner"`
+}
+
+// AssignmentsKey returns the key of the only Assignments record.
+func AssignmentsKey() meta.Key { return meta.Key{PK: ClusterPK, SK: assignmentsSK} }
+
+// Key implements meta.Record.
+func (a *Assignments) Key() meta.Key { return AssignmentsKey() }
+
+// Kind implements meta.Record.
+func (a *Assignments) Kind() meta.Kind { return meta.KindAssignments }
+
+// PeerSecret holds the key with which the servers of a deployment sign their calls to each other.
+type PeerSecret struct {
+	Secret []byte `json:"secret"`
+}
+
+// Key implements meta.Record.
+func (s *PeerSecret) Key() meta.Key { return meta.Key{PK: ClusterPK, SK: peerSecretSK} }
+
+// Kind implements meta.Record.
+func (s *PeerSecret) Kind() meta.Kind { return meta.KindPeerSecret }
+
+// String keeps the secret out of formatted messages.
+func (s *PeerSecret) String() string { return "peer secret (redacted)" }
