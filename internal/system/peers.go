@@ -13,6 +13,10 @@ func (s *System) ServeCall(ctx context.Context, method ownership.Method, request
 	switch method {
 	case ownership.MethodAppend:
 		return s.Produce.ServeAppend(ctx, request)
+	case ownership.MethodClaim:
+		return s.Consume.ServeClaim(ctx, request)
+	case ownership.MethodAck:
+		return s.Consume.ServeAck(ctx, request)
 	case ownership.MethodPing:
 		return nil, nil
 	default:

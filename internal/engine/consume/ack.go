@@ -18,6 +18,7 @@ import (
 //
 //	Ack             settles the receipts with ackGroup
 //	settleReceipts  groups the receipts by claim, and collects a result for each receipt
+//	ackRouted       has the segment's owner do the rest, if that is another server (forward.go)
 //	settleGroup     finds the cursor record that holds a group's claim
 //	ackGroup        coalesces concurrent acks of one claim
 //	writeSettle     writes the update, and resends it if the response is lost
@@ -38,7 +39,7 @@ const maxCoalescedAcks = 40
 // The second result is an error of the whole request: NotFound for the topic or the subscription, or Invalid unless
 // there are 1 to queue.MaxReceipts receipts.
 func (s *Service) Ack(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]error, error) {
-	return s.settleReceipts(ctx, topic, subscription, receipts, s.ackGroup, s.pacer != nil)
+	return s.settleReceipts(ctx, topic, subscription, receipts, s.ackGroup, true)
 }
 
 // settleFunc acknowledges, releases or extends a group's messages in one cursor record. It returns the record as it was
@@ -50,9 +51,10 @@ func (s *Service) settle(ctx context.Context, topic, subscription string, receip
 	return s.settleReceipts(ctx, topic, subscription, receipts, f, false)
 }
 
-// settleReceipts is settle with the option of first trying to acknowledge the receipts in paced updates.
+// settleReceipts is settle with the option of first trying to acknowledge the receipts at their owners or in paced
+// updates.
 func (s *Service) settleReceipts(
-	ctx context.Context, topic, subscription string, receipts []queue.Receipt, f settleFunc, pacedAck bool,
+	ctx context.Context, topic, subscription string, receipts []queue.Receipt, f settleFunc, isAck bool,
 ) ([]error, error) {
 	if n := len(receipts); n < 1 || n > queue.MaxReceipts {
 		return nil, queue.Invalid("receipts", queue.MaxReceipts, "must be 1 to %d, not %d", queue.MaxReceipts, n)
@@ -65,23 +67,35 @@ func (s *Service) settleReceipts(
 	if err != nil {
 		return nil, err
 	}
-	settleAll := func(groups []*receiptGroup) {
-		parallel.For(len(groups), func(i int) {
-			before, settled, err := s.settleGroup(ctx, groups[i], f)
-			groups[i].report(errs, before, settled, err)
-		})
-	}
-	if pacedAck {
-		s.ackPaced(ctx, groups, settleAll)
+	if isAck {
+		s.ackRouted(ctx, groups, errs)
 	} else {
-		settleAll(groups)
+		s.settleAll(ctx, groups, errs, f)
 	}
 
 	missing := slices.DeleteFunc(groups, func(g *receiptGroup) bool { return !g.claimMissing })
 	if len(missing) > 0 && s.retarget(ctx, topic, subscription, missing, errs) {
-		settleAll(missing)
+		s.settleAll(ctx, missing, errs, f)
 	}
 	return errs, nil
+}
+
+// ackLocally acknowledges groups in this process, and puts the results into errs.
+func (s *Service) ackLocally(ctx context.Context, groups []*receiptGroup, errs []error) {
+	ordinary := func(groups []*receiptGroup) { s.settleAll(ctx, groups, errs, s.ackGroup) }
+	if s.pacer != nil {
+		s.ackPaced(ctx, groups, ordinary)
+	} else {
+		ordinary(groups)
+	}
+}
+
+// settleAll settles groups in parallel, and puts the results into errs.
+func (s *Service) settleAll(ctx context.Context, groups []*receiptGroup, errs []error, f settleFunc) {
+	parallel.For(len(groups), func(i int) {
+		before, settled, err := s.settleGroup(ctx, groups[i], f)
+		groups[i].report(errs, before, settled, queue.Unsure(err, groups[i].unconfirmed))
+	})
 }
 
 // settleGroup applies f to each cursor record that holds messages of the group. That is usually the first record alone.
@@ -169,9 +183,13 @@ func (s *Service) writeSettle(
 // wakeBlockedPolls wakes the topic's long polls after messages are done, if a poll may have been waiting for that: for
 // earlier messages of a key, for the end of a sealed topic, or for capacity under the in-flight limit.
 func (s *Service) wakeBlockedPolls(m *topics.Map, sub *record.Subscription) {
-	if sub.TracksKeys() || logview.IsSealed(m) || s.polls.waitsForCapacity(sub.ID) {
+	if s.pollsMayBeBlocked(m, sub) {
 		s.Hub.Signal(m.ID())
 	}
+}
+
+func (s *Service) pollsMayBeBlocked(m *topics.Map, sub *record.Subscription) bool {
+	return sub.TracksKeys() || logview.IsSealed(m) || s.polls.waitsForCapacity(sub.ID)
 }
 
 // claimLocation identifies a claim in one cursor record.
@@ -207,6 +225,8 @@ type receiptGroup struct {
 	released []record.OffsetRange
 	// claimMissing is set if the cursor turned out not to have the claim.
 	claimMissing bool
+	// unconfirmed is set if the segment's owner may have acknowledged the messages, or still may.
+	unconfirmed bool
 }
 
 // newUpdate returns an empty update of the group's claim.
@@ -270,6 +290,30 @@ func (s *Service) groupReceipts(
 		g.ranges = rangeset.Union(g.ranges)
 	}
 	return groups, errs, nil
+}
+
+// groupByCursor partitions the groups of a request by segment.
+func groupByCursor(groups []*receiptGroup) [][]*receiptGroup {
+	var byCursor [][]*receiptGroup
+	for _, g := range groups {
+		i := slices.IndexFunc(byCursor, func(others []*receiptGroup) bool { return others[0].seg.ID == g.seg.ID })
+		if i < 0 {
+			i, byCursor = len(byCursor), append(byCursor, nil)
+		}
+		byCursor[i] = append(byCursor[i], g)
+	}
+	return byCursor
+}
+
+// mergedReceipts returns a receipt for each range of the groups.
+func mergedReceipts(groups []*receiptGroup) []queue.Receipt {
+	var receipts []queue.Receipt
+	for _, g := range groups {
+		for _, r := range g.ranges {
+			receipts = append(receipts, queue.Receipt{Segment: g.seg.ID, Claim: g.claim, Lo: r.Lo, Hi: r.Hi})
+		}
+	}
+	return receipts
 }
 
 // report turns the result of settleGroup into an entry in errs for each of the group's receipts.

@@ -23,6 +23,7 @@ import (
 //	poll           makes one pass over the topic, and delivers what it claimed
 //	scanTopic      promotes delayed messages, and chooses the segments to scan
 //	scanSegments   visits the segments in turn
+//	claimRouted    has the segment's owner run claimInTurn, if that is another server (forward.go)
 //	claimInTurn    joins the queue of requests for a segment's cursor (doc.go compares the ways to the store)
 //	claimTogether  forms a group of the requests that are waiting for one cursor
 //	claimSegment   claims for the group from the cursor's overflow records (leaves), then from its first record
@@ -77,6 +78,11 @@ func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
 			}
 		}
 
+		if pass.superseded && empty && !failed {
+			unsubscribe()
+			continue // the next pass opens the subscription as it is now
+		}
+
 		end := err == nil && empty && !pass.paused() && pass.atEnd(ctx)
 		if !empty || failed || end || wait.Expired() {
 			unsubscribe()
@@ -113,7 +119,7 @@ func (s *Service) poll(
 		pass = s.newClaimPass(req, m, sub, acks)
 		pass.signaled = wait.Signaled
 		pass.scanTopic(ctx)
-		if pass.staleMap && len(pass.claims) == 0 { // the messages may be in segments that the map lacks
+		if pass.staleMap && !pass.superseded && len(pass.claims) == 0 { // the messages may be in segments that the map lacks
 			if refreshed, err := s.Topics.Refresh(ctx, pass.m); err == nil {
 				pass.m = refreshed
 				pass.scanTopic(ctx)
@@ -172,11 +178,15 @@ func (c *claimPass) scanSegments(ctx context.Context, segs []*record.Segment) bo
 		var wave []*candidate
 		for ; i < len(segs) && len(wave) < width; i++ {
 			if seg := segs[(first+i)%len(segs)]; !s.Cursors.IsDrained(c.sub, seg) && c.req.selector.admitsSegment(seg.ID) {
-				wave = append(wave, &candidate{seg: seg})
+				wave = append(wave, &candidate{seg: seg, owner: c.remoteOwner(seg)})
 			}
 		}
 		if len(wave) > 1 {
-			parallel.For(len(wave), func(j int) { wave[j].err = s.readCandidate(ctx, c.m, c.sub, c.now, wave[j]) })
+			parallel.For(len(wave), func(j int) {
+				if wave[j].owner == "" {
+					wave[j].err = s.readCandidate(ctx, c.m, c.sub, c.now, wave[j])
+				}
+			})
 		}
 		claimsBefore := len(c.claims)
 		for _, cand := range wave {
@@ -187,7 +197,7 @@ func (c *claimPass) scanSegments(ctx context.Context, segs []*record.Segment) bo
 				c.fail(cand.err)
 				continue
 			}
-			c.fail(c.claimInTurn(ctx, cand))
+			c.fail(c.claimRouted(ctx, cand))
 		}
 		// While segments are empty, read more of them at once, so that a topic with many segments is quick to poll.
 		// After a segment with messages, read the next one alone, because it may not be needed. Passes that have waited

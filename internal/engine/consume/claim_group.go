@@ -66,6 +66,9 @@ func coalescedGroup(waiters []*claimWaiter, acks []*piggybackedAcks) claimGroup 
 	}
 	for _, c := range g.members {
 		c.now = g.now
+		if len(g.members) > 1 && c.MessagesLeft == 1 {
+			c.tag = nil // its claim may be shared (see shareClaim), and then no single sender may revert it
+		}
 	}
 	return g
 }
@@ -172,7 +175,7 @@ func (c *claimPass) planAsMember(ctx context.Context, cand *candidate, pending *
 // are redelivered in smaller and smaller runs to find the message that fails, and a single message is as small as a run
 // gets.
 func (p *plan) shareClaim(member *plan) {
-	if member.pass.s.separateClaims || len(member.claims) != 1 {
+	if member.pass.s.separateClaims || member.pass.tag != nil || len(member.claims) != 1 {
 		return
 	}
 	own := &member.claims[0]

@@ -65,11 +65,10 @@ func (c *claimPass) claimPaced(ctx context.Context, w *claimWaiter) error {
 	busy, paced := s.pacer.queues.State(id)
 	if busy {
 		w.cand = &candidate{seg: w.cand.seg} // what the pass has read will be out of date
-		deadline, hasDeadline := ctx.Deadline()
 		switch {
-		case len(c.claims) > 0:
+		case len(c.claims) > 0, c.senderHasClaims:
 			return nil
-		case c.waited, hasDeadline && time.Until(deadline) < s.CommitInterval+longpoll.ResponseMargin:
+		case c.waited, s.tooLateToWait(ctx):
 			return s.claims.Do(ctx, id, w, func(ctx context.Context, waiters []*claimWaiter) { s.serveLocked(ctx, id, waiters, nil) })
 		case paced, c.signaled:
 			// Sleeping long polls can share the update for free. Woken afterwards, they would wait another interval.
@@ -80,26 +79,19 @@ func (c *claimPass) claimPaced(ctx context.Context, w *claimWaiter) error {
 	return s.pacer.queues.Do(ctx, id, &pacedWaiter{claim: w}, func(ctx context.Context, batch []*pacedWaiter) { s.servePaced(ctx, id, batch) })
 }
 
+// tooLateToWait reports whether a request's deadline leaves no time to wait for a paced cursor.
+func (s *Service) tooLateToWait(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return s.pacer != nil && ok && time.Until(deadline) < s.CommitInterval+longpoll.ResponseMargin
+}
+
 // ackPaced acknowledges receipt groups through their cursors' queues. It calls ordinary for the groups that the shared
 // updates did not cover, for example because their messages are in a leaf or already done.
 func (s *Service) ackPaced(ctx context.Context, groups []*receiptGroup, ordinary func([]*receiptGroup)) {
-	var byCursor [][]*receiptGroup
-	for _, g := range groups {
-		i := slices.IndexFunc(byCursor, func(others []*receiptGroup) bool { return others[0].seg.ID == g.seg.ID })
-		if i < 0 {
-			i, byCursor = len(byCursor), append(byCursor, nil)
-		}
-		byCursor[i] = append(byCursor[i], g)
-	}
+	byCursor := groupByCursor(groups)
 	parallel.For(len(byCursor), func(i int) {
 		groups := byCursor[i]
-		var receipts []queue.Receipt
-		for _, g := range groups {
-			for _, r := range g.ranges {
-				receipts = append(receipts, queue.Receipt{Segment: g.seg.ID, Claim: g.claim, Lo: r.Lo, Hi: r.Hi})
-			}
-		}
-		w := &pacedWaiter{acks: newPiggybackedAcks(receipts), group: groups[0]}
+		w := &pacedWaiter{acks: newPiggybackedAcks(mergedReceipts(groups)), group: groups[0]}
 		if len(groups) == 1 {
 			w.ackAlone = func() {
 				ordinary(groups)

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -153,6 +154,13 @@ type claimPass struct {
 	signaled, waited bool
 	// ends are the segments in which the pass found no new messages. They are recorded only for a handoff.
 	ends []segmentEnd
+
+	// superseded is set if a segment's owner has revealed that the subscription was paused, moved or replaced.
+	superseded bool
+	// tag and senderHasClaims are set in a pass for another server. The IDs of its claims begin with tag, so that the sender
+	// can find them if the response is lost.
+	tag             []byte
+	senderHasClaims bool
 }
 
 func (s *Service) newClaimPass(req *claimRequest, m *topics.Map, sub *record.Subscription, acks *piggybackedAcks) *claimPass {
@@ -219,6 +227,8 @@ type candidate struct {
 	cur  *record.Cursor // nil if the cursor does not exist yet
 	view *logview.View  // nil until readCandidate has run
 	err  error          // from readCandidate
+	// owner is the other server that owns the segment, if any.
+	owner ownership.ServerID
 
 	// scanTruncated is set if the last scan stopped at one of its limits, so that another scan may find more.
 	scanTruncated bool

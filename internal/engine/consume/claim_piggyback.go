@@ -14,6 +14,8 @@ import (
 type piggybackedAcks struct {
 	receipts []queue.Receipt
 	done     []bool
+	// unconfirmed is set if a segment's owner may have acknowledged further receipts, or still may.
+	unconfirmed bool
 }
 
 // newPiggybackedAcks returns nil if there are no receipts.
@@ -21,11 +23,24 @@ func newPiggybackedAcks(receipts []queue.Receipt) *piggybackedAcks {
 	if len(receipts) == 0 {
 		return nil
 	}
-	return &piggybackedAcks{receipts, make([]bool, len(receipts))}
+	return &piggybackedAcks{receipts: receipts, done: make([]bool, len(receipts))}
 }
 
 // pending reports whether any receipt is still to be acknowledged.
 func (a *piggybackedAcks) pending() bool { return slices.Contains(a.done, false) }
+
+// pendingIn returns the positions of a segment's receipts that are still to be acknowledged. a may be nil.
+func (a *piggybackedAcks) pendingIn(seg queue.SegmentID) (positions []int) {
+	if a == nil {
+		return nil
+	}
+	for i, r := range a.receipts {
+		if r.Segment == seg && !a.done[i] {
+			positions = append(positions, i)
+		}
+	}
+	return positions
+}
 
 // startSegment returns the index of the segment at which a scan starts. That is a random one, except that a request
 // with acks usually starts at their segment, where one update does both. It still starts at random now and then, so
@@ -106,6 +121,7 @@ func (s *Service) finishAcks(ctx context.Context, req *claimRequest, acks *piggy
 		if errs[pos] = err; err == nil {
 			errs[pos] = results[i]
 		}
+		errs[pos] = queue.Unsure(errs[pos], acks.unconfirmed)
 	}
 	return errs
 }

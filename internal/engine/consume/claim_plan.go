@@ -267,6 +267,7 @@ func (p *plan) adopt(sc *cursors.Scanner) {
 func (p *plan) addClaim(sel *cursors.Selection) {
 	c := p.pass
 	pc := plannedClaim{m: c.m, sub: p.sub, seg: p.seg, claim: record.Claim{ID: c.s.IDs.Claim(), Attempt: 1}, runs: sel.Runs}
+	copy(pc.claim.ID[:claimTagBytes], c.tag)
 	if sel.Due != nil {
 		pc.claim.Attempt, pc.revertTo = sel.Due.Attempts+1, sel.Due.AsRetry()
 		if cursors.IsMarkedUnreached(&pc.revertTo) {

@@ -22,6 +22,7 @@ import (
 func (s *Service) ForDispatcher(t Topics, separateClaims bool) *Service {
 	clone := *s
 	clone.Topics = t
+	clone.Router = nil // a dispatcher's requests come from one process, so they share their updates already
 	clone.separateClaims = separateClaims
 	clone.Views = s.Views.ForDispatcher(t)
 	clone.Mover = move.New(s.Mover.Deps)

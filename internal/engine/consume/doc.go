@@ -29,7 +29,7 @@
 // # Ways to the store
 //
 // A cursor record takes one update at a time, and each update costs a sync or a paid request. Requests therefore share
-// updates in four ways:
+// updates in five ways:
 //
 //   - Coalesced (claim_group.go, and ackGroup in ack.go) is the default. A request writes at once, and those that
 //     arrive meanwhile share the next update. Claims queue by cursor, and acks by claim.
@@ -39,11 +39,15 @@
 //     update, whether that is coalesced or paced.
 //   - Handed off (claim_handoff.go) applies with Deps.Handoff. A producer claims its own messages for a sleeping long
 //     poll, in the transaction that appends them.
+//   - Forwarded (forward.go) applies if Deps.Router names another server as the segment's owner. There, claims and acks
+//     are coalesced, paced and piggybacked with those of all servers. The long poll, the choice of segments and the
+//     delivery stay here. So do releases, extensions, dispatchers, claims with a Selector, and the claims of a
+//     subscription that reads archived segments.
 //
 // The ways differ in who waits and who writes, but not in the rules of delivery. Every claim is planned by
 // claimPass.plan, coalesced and paced claims both go through claimTogether, and paced and piggybacked acks are both
 // planned by planAcks. A receipt that a shared update does not cover becomes a coalesced ack, and after a failed
-// handoff the poll claims for itself.
+// handoff the poll claims for itself. After a failed call to an owner, the request takes one of the other ways.
 //
 // Coalescing is not the same as pacing with an interval of zero. A coalesced ack changes one claim, so it needs no read
 // of the cursor and does not wait for claims. In the paced queue, acks that share an update need that read.

@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/move"
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
@@ -69,6 +70,8 @@ type Deps struct {
 	CommitInterval time.Duration
 	// Handoff says that the producers of this process append through Service.ApplyAppend.
 	Handoff bool
+	// Router, unless nil, passes claims and acks to the server that owns their segment.
+	Router ownership.Router
 	// Payloads says whether the store expires payload records by itself.
 	Payloads record.PayloadExpiry
 }

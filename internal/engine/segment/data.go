@@ -122,6 +122,16 @@ func (l *Log) IsCached(ref *record.Ref) bool {
 	return ok
 }
 
+// Cached returns a ref's whole batch or payload if it is in the cache. The bytes must not be modified.
+func (l *Log) Cached(ref *record.Ref) ([]byte, bool) { return l.cache.bytes(cacheKey(ref, 'd')) }
+
+// AddToCache caches a copy of what Cached returned in another process, unless it does not match the ref.
+func (l *Log) AddToCache(ref *record.Ref, data []byte) {
+	if !l.IsCached(ref) && verify(ref, data) == nil {
+		l.cache.putBytes(cacheKey(ref, 'd'), bytes.Clone(data))
+	}
+}
+
 func (l *Log) readCached(ctx context.Context, ref *record.Ref) ([]byte, error) {
 	key := cacheKey(ref, 'd')
 	if data, ok := l.cache.bytes(key); ok {

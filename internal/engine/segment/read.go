@@ -2,6 +2,7 @@ package segment
 
 import (
 	"context"
+	"encoding/json"
 	"iter"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -25,6 +26,29 @@ type source struct {
 	first   queue.Offset
 	page    meta.Version
 	paged   bool
+}
+
+// locatedJSON is a Located in a call between servers. It includes the source, which Relocate needs.
+type locatedJSON struct {
+	Offset  queue.Offset    `json:"offset"`
+	Ref     *record.Ref     `json:"ref"`
+	Segment queue.SegmentID `json:"segment"`
+	First   queue.Offset    `json:"first"`
+	Page    meta.Version    `json:"page,omitempty"`
+	Paged   bool            `json:"paged,omitempty"`
+}
+
+// MarshalJSON implements json.Marshaler.
+func (l Located) MarshalJSON() ([]byte, error) {
+	return json.Marshal(locatedJSON{l.Offset, l.Ref, l.segment, l.first, l.page, l.paged})
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (l *Located) UnmarshalJSON(data []byte) error {
+	var j locatedJSON
+	err := json.Unmarshal(data, &j)
+	*l = Located{j.Offset, j.Ref, source{j.Segment, j.First, j.Page, j.Paged}}
+	return err
 }
 
 func tailSource(head *record.Head) source {

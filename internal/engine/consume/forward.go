@@ -1,0 +1,229 @@
+package consume
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/cursors"
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file passes the claims and acks of a segment to the server that owns it. forward_serve.go is the owner's side.
+//
+// The owner only updates the cursor. It returns the claims that it wrote, with the batches that it has cached, and the
+// sender delivers those claims like its own. Presigned URLs, memory limits and cancellation therefore work as they do
+// without an owner. After any failure, the sender does the work itself.
+
+// claimTagBytes is the length of claimPass.tag. The rest of a claim's ID distinguishes the claims of one call.
+const claimTagBytes = 7
+
+// routable reports whether the pass may use the owners of segments.
+func (c *claimPass) routable() bool {
+	return c.s.Router != nil && c.req.selector == nil && !c.m.IsView()
+}
+
+// remoteOwner returns the server that claims from a segment for this pass, or "" if this one does.
+func (c *claimPass) remoteOwner(seg *record.Segment) ownership.ServerID {
+	if !c.routable() {
+		return ""
+	}
+	return c.s.Router.Route(seg).Remote
+}
+
+// claimRouted claims from one segment, through its owner if that is another server.
+func (c *claimPass) claimRouted(ctx context.Context, cand *candidate) (err error) {
+	if !c.routable() {
+		return c.claimInTurn(ctx, cand)
+	}
+	inSegment := func(pc plannedClaim) bool { return pc.seg.ID == cand.seg.ID }
+	if slices.ContainsFunc(c.claims, inSegment) {
+		return nil // a second visit needs the isolation state of the first, which calls do not carry
+	}
+	served := false
+	if cand.owner != "" {
+		served = c.claimAtOwner(ctx, cand)
+	}
+	if !served {
+		err = c.claimInTurn(ctx, cand)
+	}
+	if slices.ContainsFunc(c.claims, inSegment) {
+		c.s.Router.Observe(cand.seg)
+	}
+	return err
+}
+
+// claimAtOwner has the owner claim from a segment, and reports whether that succeeded.
+func (c *claimPass) claimAtOwner(ctx context.Context, cand *candidate) bool {
+	s, seg := c.s, cand.seg
+	random := s.IDs.Claim()
+	call := claimCall{
+		cursorCall: s.newCursorCall(ctx, c.m, c.sub, seg), Tag: random[:claimTagBytes], Budget: c.Budget,
+		Visibility: c.req.visibility, StayVisible: c.req.stayVisible, FIFO: c.req.fifo,
+		HasClaims: len(c.claims) > 0, Waited: c.waited || s.tooLateToWait(ctx), Drained: c.drainedAncestors(seg),
+	}
+	positions := c.acks.pendingIn(seg.ID)
+	for _, pos := range positions {
+		call.Acks = append(call.Acks, c.acks.receipts[pos])
+	}
+
+	// The call outlasts a caller that cancels, because deliver needs the response to revert the claims.
+	var reply claimReply
+	batches, err := s.callOwner(context.WithoutCancel(ctx), cand.owner, ownership.MethodClaim, &call, &reply)
+	if err != nil || !reply.Served || len(reply.Acked) != len(positions) || len(reply.Cached) != len(batches) {
+		if len(positions) > 0 {
+			c.acks.unconfirmed = true
+		}
+		c.now = max(c.now, s.Clock.Millis()) // the wait must not shorten the visibility timeout
+		c.revertTagged(ctx, seg, call.Tag)
+		return false
+	}
+
+	for i, pos := range positions {
+		c.acks.done[pos] = reply.Acked[i]
+	}
+	if slices.Contains(reply.Acked, true) {
+		s.wakeLocalBlockedPolls(c.m, c.sub)
+	}
+	for i, data := range batches {
+		s.Log.AddToCache(reply.Cached[i], data)
+	}
+	c.acceptReply(seg, &reply)
+	if reply.Outdated {
+		c.refreshOutdated(ctx)
+	}
+	return true
+}
+
+// acceptReply adds the owner's claims and findings to the pass.
+func (c *claimPass) acceptReply(seg *record.Segment, reply *claimReply) {
+	for _, fc := range reply.Claims {
+		c.claims = append(c.claims, plannedClaim{m: c.m, sub: c.sub, seg: seg, claim: fc.Claim, runs: fc.Runs, revertTo: fc.RevertTo})
+	}
+	c.Budget = reply.Budget
+	c.noteDue(reply.NextDue)
+	c.advanced = c.advanced || reply.Advanced
+	c.atInFlightLimit = c.atInFlightLimit || reply.AtInFlightLimit
+	c.staleMap = c.staleMap || reply.StaleMap || reply.Outdated
+	c.waited = c.waited || reply.Waited
+	if reply.Drained {
+		c.s.markDrained(&c.progress, seg.ID)
+	}
+	if reply.Waited && c.Satisfied() {
+		c.s.polls.wake(c.sub.ID, maxCoalescedClaims) // woken two at a time, they would need several intervals
+	}
+}
+
+// refreshOutdated replaces the cached map after the owner has reported a newer one. If that fails, the owner's next
+// response reports it again.
+func (c *claimPass) refreshOutdated(ctx context.Context) {
+	if m, err := c.s.Topics.Refresh(ctx, c.m); err == nil {
+		sub := m.Subscriptions[c.sub.Name]
+		c.superseded = sub == nil || sub.ID != c.sub.ID || sub.Paused || m.Topic.Paused
+	}
+}
+
+// drainedAncestors returns the drained segments at which the owner can end its search for a segment's ancestors.
+func (c *claimPass) drainedAncestors(seg *record.Segment) (drained []queue.SegmentID) {
+	if !cursors.RoundRobin(c.sub) {
+		return nil
+	}
+	undrained, _ := c.s.undrainedAncestors(&c.progress, seg)
+	for _, successor := range append(undrained, seg) {
+		for _, id := range successor.Predecessors {
+			if c.drained[id] || c.s.Cursors.KnownDrained(c.sub.ID, id) {
+				drained = append(drained, id)
+			}
+		}
+	}
+	return drained
+}
+
+// revertTagged reverts the claims that a failed call has left in the cursor's first record. The owner reverts those
+// that it writes later. Any others expire, as they do when the response to a client is lost.
+func (c *claimPass) revertTagged(ctx context.Context, seg *record.Segment, tag []byte) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	defer cancel()
+	cur, err := c.s.Cursors.Read(ctx, record.CursorKey(c.sub.ID, seg.ID))
+	if err != nil || cur == nil {
+		return
+	}
+	var lost []plannedClaim
+	for id, claim := range cur.Claims {
+		if bytes.HasPrefix(id[:], tag) {
+			retry := record.Retry{Attempts: claim.Attempt - 1, NotBefore: c.now, Reason: claim.Reason, FirstDelivered: claim.FirstDelivered}
+			lost = append(lost, plannedClaim{m: c.m, sub: c.sub, seg: seg, claim: claim, revertTo: retry})
+		}
+	}
+	// The simulator needs the same store calls in each run.
+	slices.SortFunc(lost, func(a, b plannedClaim) int { return bytes.Compare(a.claim.ID[:], b.claim.ID[:]) })
+	c.s.revertClaims(ctx, lost)
+}
+
+// ackRouted acknowledges groups through the owners of their segments, and in this process if there is no owner or it
+// does not confirm them.
+func (s *Service) ackRouted(ctx context.Context, groups []*receiptGroup, errs []error) {
+	if s.Router == nil {
+		s.ackLocally(ctx, groups, errs)
+		return
+	}
+	byCursor := groupByCursor(groups)
+	parallel.For(len(byCursor), func(i int) {
+		rest, seg := byCursor[i], byCursor[i][0].seg
+		s.Router.Observe(seg)
+		if owner := s.Router.Route(seg).Remote; owner != "" {
+			rest = s.ackAtOwner(ctx, owner, rest)
+		}
+		s.ackLocally(ctx, rest, errs)
+	})
+}
+
+// ackAtOwner sends groups of one cursor to its owner, and returns those that the owner did not confirm.
+func (s *Service) ackAtOwner(ctx context.Context, owner ownership.ServerID, groups []*receiptGroup) (rest []*receiptGroup) {
+	first := groups[0]
+	call := s.newCursorCall(ctx, first.m, first.sub, first.seg)
+	call.Acks = mergedReceipts(groups)
+	var reply ackReply
+	_, err := s.callOwner(ctx, owner, ownership.MethodAck, &call, &reply)
+	for _, g := range groups {
+		if err != nil || !slices.Contains(reply.Confirmed, g.claim) {
+			g.unconfirmed = true
+			rest = append(rest, g)
+		}
+	}
+	if len(rest) < len(groups) {
+		s.wakeLocalBlockedPolls(first.m, first.sub)
+	}
+	return rest
+}
+
+// wakeLocalBlockedPolls is wakeBlockedPolls after an ack by the owner, whose signal may not reach this process.
+func (s *Service) wakeLocalBlockedPolls(m *topics.Map, sub *record.Subscription) {
+	if s.pollsMayBeBlocked(m, sub) {
+		s.Hub.SignalLocal(m.ID())
+	}
+}
+
+func (s *Service) newCursorCall(ctx context.Context, m *topics.Map, sub *record.Subscription, seg *record.Segment) cursorCall {
+	return cursorCall{
+		Topic: m.Name, Subscription: sub.Name, State: stateOf(m, sub), Segment: seg.ID,
+		Scope: topics.ScopeOf(ctx), Sent: s.Clock.Millis(),
+	}
+}
+
+// callOwner decodes the response into reply, and returns its attachments.
+func (s *Service) callOwner(ctx context.Context, owner ownership.ServerID, method ownership.Method, call, reply any) ([][]byte, error) {
+	request, err := ownership.Encode(call)
+	if err != nil {
+		return nil, err
+	}
+	response, err := s.Router.Call(ctx, owner, method, request)
+	if err != nil {
+		return nil, err
+	}
+	return ownership.Decode(response, reply)
+}
