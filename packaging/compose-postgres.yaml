@@ -12,7 +12,7 @@ x-server: &server
   stop_grace_period: 40s
   depends_on:
     postgres: {condition: service_healthy}
-  environment:
+  environment: &environment
     SPILLWAY_CONFIG: /etc/spillway/spillway.yaml
     SPILLWAY_TOKEN: ${SPILLWAY_TOKEN:?set it to a long random text}
     SPILLWAY_POSTGRES: postgres://spillway@postgres:5432/spillway
@@ -40,9 +40,15 @@ services:
   # For other machines remove the addresses, and set up TLS.
   spillway-1:
     <<: *server
+    environment:
+      <<: *environment
+      SPILLWAY_ADVERTISE_URL: spillway-1
     ports: ["127.0.0.1:8080:8080"]
   spillway-2:
     <<: *server
+    environment:
+      <<: *environment
+      SPILLWAY_ADVERTISE_URL: spillway-2
     ports: ["127.0.0.1:8081:8080"]
 
 volumes:

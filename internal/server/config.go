@@ -28,6 +28,11 @@ type Config struct {
 	// BaseURL completes presigned URLs that are paths. If it is empty, they are completed with the address that the
 	// client used.
 	BaseURL string
+	// AdvertiseURL is where other servers on the same storage reach this one. A host name or IP address alone gets the
+	// listener's scheme and port. The default is the listener's URL, unless the server listens on all addresses.
+	AdvertiseURL string
+	// NoOwnership makes a server on shared storage own no segments, and neither make nor serve calls between servers.
+	NoOwnership bool
 	// Prepare, if not nil, may call the API without a token, before any other request is served and before background
 	// jobs start. If it fails, so does Start. The handler stays usable until Close.
 	Prepare func(api http.Handler) error
@@ -60,6 +65,9 @@ type Config struct {
 // Validate returns an Invalid error if Start would reject the configuration.
 func (c *Config) Validate() error {
 	if err := c.Access.Validate(); err != nil {
+		return err
+	}
+	if err := c.validateAdvertiseURL(); err != nil {
 		return err
 	}
 	if err := queue.Within("producer_linger", c.ProducerLinger, 0, wire.MaxLinger); err != nil {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/console"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
@@ -48,6 +49,7 @@ type Server struct {
 	http    *http.Server
 	api     *reloadableAPI
 	meter   *meter.Meter
+	peers   *peers // nil unless the storage is shared
 	// connections is the listener below TLS.
 	connections *limitListener
 
@@ -121,15 +123,18 @@ func (s *Server) serve(listener net.Listener) error {
 	dueTracker, scaleRequests := delay.NewDueTracker(), make(chan struct{}, 1)
 	var leases *lease.Keeper
 	var rollInBackground func(func())
+	var router ownership.Router
 	producers := embeddedProducers
 	if o.Profile.Shared {
 		// Shared stores are remote. On embedded stores a roll takes no longer than a commit, so it runs inline.
 		leases, rollInBackground = lease.New(records, ids, time.Now), s.tasks.Go
 		producers = 0 // the default, because each commit pays for the size of the head
+		s.peers = s.newPeers(records, ids)
+		router = s.peers.member
 	}
 	sys := system.New(system.Deps{
 		Meta: records, Blob: objects, Presigner: o.Presigner, IDs: ids, Logger: o.Logger,
-		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention,
+		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, Router: router,
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: o.Relay,
 		Produced: traffic.produced, Finished: traffic.finished, Dropped: drops.dropped,
 		Triggers: s.triggers.hooks(), DueTracker: dueTracker, Background: rollInBackground, Producers: producers,
@@ -175,6 +180,11 @@ func (s *Server) serve(listener net.Listener) error {
 	if o.Intercept != nil {
 		handler = o.Intercept(handler)
 	}
+	handler = s.limitKeepAlive(handler)
+	if s.peers != nil && !o.NoOwnership {
+		handler = s.peers.handler(sys.ServeCall, handler)
+		metrics.registry.MustRegister(s.peers.calls)
+	}
 	s.connections = newLimitListener(listener, maxConnections(), o.Logger)
 	if listener = s.connections; s.cert != nil {
 		listener = s.cert.secure(listener)
@@ -188,6 +198,9 @@ func (s *Server) serve(listener net.Listener) error {
 		FreeReads: !o.Profile.SaveMonitorCalls,
 	})
 	s.background.Go(func() { worker.Run(base) })
+	if s.peers != nil {
+		s.background.Go(func() { s.peers.member.Run(base) })
+	}
 	go s.triggers.run(base, sys.Triggers)
 	go func() {
 		defer close(s.done)
@@ -213,7 +226,7 @@ func bodyBytes() int64 {
 
 func (s *Server) newHTTPServer(handler http.Handler, logger *slog.Logger) *http.Server {
 	return &http.Server{
-		Handler: s.limitKeepAlive(handler), ConnState: s.connections.trackState,
+		Handler: handler, ConnState: s.connections.trackState,
 		ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 	}
@@ -261,15 +274,21 @@ func (s *Server) Err() error {
 	}
 }
 
-// Close shuts the server down gracefully. First /readyz fails, while the server keeps serving for the drain delay and
-// closes each connection after its response. Then the listener closes, long polls return empty, requests in progress
-// finish, and the stores are closed. If ctx ends first, the remaining requests are aborted. Further calls wait for the
-// first and return its result.
+// Close shuts the server down gracefully. First /readyz fails, while the server keeps serving for the drain delay, hands
+// its segments over and closes each client's connection after its response. Then the listener closes, long polls return
+// empty, requests in progress finish, and the stores are closed. If ctx ends first, the remaining requests are aborted.
+// Further calls wait for the first and return its result.
 func (s *Server) Close(ctx context.Context) error {
 	s.closing.Do(func() {
 		s.draining.Store(true)
 		s.stop()
+		var leaving sync.WaitGroup
+		if s.peers != nil {
+			defer s.peers.client.Close()
+			leaving.Go(func() { s.leave(ctx) })
+		}
 		s.awaitDrainDelay(ctx)
+		leaving.Wait()
 		<-s.triggers.done // takes seconds, during which handlers can still produce and fetch bodies
 		s.hub.Close()
 		err := s.http.Shutdown(ctx)

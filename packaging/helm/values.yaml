@@ -46,6 +46,11 @@ service:
   type: ClusterIP
   port: 8080
 
+networkPolicy:
+  # Create a NetworkPolicy that lets the servers call each other, for a namespace that denies traffic by default. It allows
+  # nothing else, so your own policies must allow clients, DNS, the database and the bucket.
+  allowPeers: false
+
 resources:
   requests: {cpu: 250m, memory: 256Mi}
   limits: {memory: 1Gi}

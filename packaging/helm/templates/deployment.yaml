@@ -86,6 +86,10 @@ spec:
             - name: SPILLWAY_TOKEN
               valueFrom:
                 secretKeyRef: {name: {{ .Values.token.secret | quote }}, key: {{ .Values.token.key | quote }}}
+            # The server adds its scheme and port, and the brackets of an IPv6 address.
+            - name: SPILLWAY_ADVERTISE_URL
+              valueFrom:
+                fieldRef: {fieldPath: status.podIP}
             {{- with .Values.bucket.secret }}
             {{- range $key := list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
             - name: {{ $key }}

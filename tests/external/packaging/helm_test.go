@@ -30,8 +30,13 @@ type manifest struct {
 	Metadata struct{ Name string }
 	Data     map[string]string
 	Spec     struct {
-		Replicas int
-		Selector map[string]any
+		Replicas        int
+		Selector        map[string]any
+		Ingress, Egress []struct {
+			From, To []struct {
+				Pods map[string]any `yaml:"podSelector"`
+			}
+		}
 		Template struct {
 			Metadata struct{ Labels map[string]any }
 			Spec     pod
@@ -50,6 +55,9 @@ type pod struct {
 			Name      string
 			ValueFrom struct {
 				Secret struct{ Name, Key string } `yaml:"secretKeyRef"`
+				Field  struct {
+					Path string `yaml:"fieldPath"`
+				} `yaml:"fieldRef"`
 			} `yaml:"valueFrom"`
 		}
 		Startup   probe   `yaml:"startupProbe"`
@@ -110,6 +118,10 @@ func (r release) container(t *testing.T, program string, secrets map[string]map[
 	spec := pod.Containers[0]
 	c := &container{program: program, dir: t.TempDir(), args: spec.Args}
 	for _, v := range spec.Env {
+		if v.ValueFrom.Field.Path == "status.podIP" {
+			c.env = append(c.env, v.Name+"=127.0.0.1")
+			continue
+		}
 		value, ok := secrets[v.ValueFrom.Secret.Name][v.ValueFrom.Secret.Key]
 		if !ok {
 			t.Fatalf("%s refers to an unknown secret: %+v", v.Name, v.ValueFrom.Secret)
@@ -139,12 +151,18 @@ func (r release) container(t *testing.T, program string, secrets map[string]map[
 func testHelm(t *testing.T, program string) {
 	t.Parallel()
 	r := render(t, "")
+	if _, ok := r["NetworkPolicy"]; ok {
+		t.Error("the default values isolate the pods")
+	}
+	policy := render(t, "networkPolicy: {allowPeers: true}")["NetworkPolicy"].Spec
 	deployment := r["Deployment"].Spec
 	pod := deployment.Template.Spec
 	spec := pod.Containers[0]
 	for kind, selector := range map[string]any{
 		"Deployment":          deployment.Selector["matchLabels"],
 		"PodDisruptionBudget": r["PodDisruptionBudget"].Spec.Selector["matchLabels"],
+		"ingress rule":        policy.Ingress[0].From[0].Pods["matchLabels"],
+		"egress rule":         policy.Egress[0].To[0].Pods["matchLabels"],
 		"Service":             r["Service"].Spec.Selector,
 	} {
 		if labels, _ := selector.(map[string]any); len(labels) == 0 || !maps.Equal(labels, deployment.Template.Metadata.Labels) {
@@ -165,6 +183,9 @@ func testHelm(t *testing.T, program string) {
 	}
 
 	c := r.container(t, program, map[string]map[string]string{"spillway": {"postgres-url": servers.Database(t), "token": token}})
+	if !slices.Contains(c.env, "SPILLWAY_ADVERTISE_URL=127.0.0.1") {
+		t.Error("the server does not advertise the pod's address")
+	}
 	serving(t, c.server(t), func(url, _ string) {
 		for _, p := range []probe{spec.Startup, spec.Readiness, spec.Liveness} {
 			resp, err := http.Get(url + p.Get.Path)

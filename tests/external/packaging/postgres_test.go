@@ -130,7 +130,10 @@ func testCompose(t *testing.T, program string) {
 			service.Ports[0].Published != fmt.Sprint(8080+i) {
 			t.Errorf("%s has the wrong grace period, dependency or port: %+v", name, service)
 		}
-		c := &container{program: program, dir: t.TempDir(), args: []string{"serve"}}
+		c := &container{program: program, dir: t.TempDir(), args: []string{"serve", "--advertise-url=127.0.0.1"}}
+		if got := service.Environment["SPILLWAY_ADVERTISE_URL"]; got != name { // the flag overrides it, because only Compose resolves it
+			t.Errorf("%s advertises %q", name, got)
+		}
 		for name, value := range service.Environment {
 			c.env = append(c.env, name+"="+strings.Replace(value, "@postgres:5432/", "@"+database.Addr()+"/", 1))
 		}

@@ -29,6 +29,16 @@ import (
 type ServerOptions struct {
 	local.Options
 	Shared *fleet.Storage
+	// AdvertiseURL and NoOwnership apply only with Shared; see server.Config.
+	AdvertiseURL string
+	NoOwnership  bool
+}
+
+// Config returns the settings that do not select the storage.
+func (o *ServerOptions) Config() server.Config {
+	config := o.Options.Config()
+	config.AdvertiseURL, config.NoOwnership = o.AdvertiseURL, o.NoOwnership
+	return config
 }
 
 func (o *ServerOptions) usesPostgres() bool { return o.Shared != nil && o.Shared.Postgres != "" }
@@ -67,6 +77,8 @@ type serveFlags struct {
 	producerLinger                                 units.Duration
 	drainDelay, commitInterval                     units.Duration
 	retention                                      string
+	advertiseURL                                   string
+	ownership                                      bool
 	config, awsKeys                                string
 	tls                                            server.TLS
 	targets                                        targetFlags
@@ -80,7 +92,8 @@ type serveFlags struct {
 
 const serveHelp = `Run a server that stores its data in a local folder, in PostgreSQL (--postgres) or on AWS (--aws). With
 PostgreSQL or AWS the process is stateless, and any number of processes can serve the same data behind a load
-balancer that checks /readyz.
+balancer that checks /readyz. The processes pass the work of each busy segment, including message bodies, to the
+one that owns it, which they reach at its --advertise-url.
 
 With --postgres the server creates its tables in the schema "spillway", or in the one that --postgres-schema or
 the URL's search_path selects. Message bodies are stored there too, unless --bucket names a bucket in S3 or a
@@ -173,6 +186,11 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.addressFile, "address-file", "", "`file` to write the server's URL to once it is listening")
 	f.storage.registerPostgres(fs)
 	f.storage.registerAWS(fs, "store the data in DynamoDB and S3 instead of a folder")
+	fs.StringVar(&f.advertiseURL, "advertise-url", "",
+		"`URL`, or only the host name or IP address, at which the other servers on the same PostgreSQL or AWS storage reach this one "+
+			"(default: the listen address, if it is specific)")
+	fs.BoolVar(&f.ownership, "ownership", true,
+		"pass the work of a busy segment to the server that owns it; with --ownership=false this server owns nothing and calls no other")
 	fs.BoolVar(&f.sqsNoCooldown, "sqs-no-cooldown", false,
 		"let SQS clients purge a queue again, or recreate a deleted queue, without waiting 60 seconds")
 	fs.Var(&f.drainDelay, "drain-delay",

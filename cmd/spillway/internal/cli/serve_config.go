@@ -115,6 +115,7 @@ func (a *app) resolve(c *cobra.Command, cfg *serverConfig) error {
 		DrainDelay: f.drainDelay.D, Version: a.version, SQSNoCooldown: f.sqsNoCooldown, ShareRecords: true,
 		ProducerLinger: f.producerLinger.D, CommitInterval: f.commitInterval.D, Console: f.console,
 	}
+	o.AdvertiseURL, o.NoOwnership = f.advertiseURL, !f.ownership
 	if o.Logger, err = a.newLogger(f, cfg.level); err != nil {
 		return err
 	}

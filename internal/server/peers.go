@@ -1,0 +1,119 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/jobs/cluster"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/peer"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// peers connects a server on shared storage to the others (docs/internals/ownership.md).
+type peers struct {
+	member *cluster.Member
+	client *peer.Client
+	calls  *prometheus.CounterVec
+}
+
+func (s *Server) newPeers(records meta.Store, ids *queue.IDs) *peers {
+	o := &s.options
+	p := &peers{calls: prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "spillway_peer_calls_total", Help: "Calls to other servers, by method and by whether they failed.",
+	}, []string{"method", "failed"})}
+	address := advertisedURL(o.AdvertiseURL, s.url)
+	// The address of a test's listener is not that of a socket, so nothing may dial it.
+	disabled := o.NoOwnership || o.Listener != nil
+	if address == "" && !disabled {
+		o.Logger.Info("this server listens on all addresses, so it owns no segments; with several servers, set --advertise-url")
+	}
+	p.member = cluster.New(cluster.Deps{
+		Meta: records, IDs: ids, Clock: time.Now, Logger: o.Logger, Transport: p,
+		Address: address, Version: o.Version, CommitInterval: o.CommitInterval, Disabled: disabled,
+	})
+	deps := peer.Deps{Identity: p.member, Clock: time.Now}
+	if s.cert != nil {
+		deps.Certificate = func() *tls.Certificate {
+			current, _ := s.cert.get(nil) // it never fails
+			return current
+		}
+	}
+	p.client = peer.NewClient(deps)
+	return p
+}
+
+// Send implements cluster.Transport.
+func (p *peers) Send(ctx context.Context, to *record.Server, method ownership.Method, request []byte) ([]byte, error) {
+	response, err := p.client.Send(ctx, to, method, request)
+	p.calls.WithLabelValues(string(method), strconv.FormatBool(err != nil)).Inc()
+	return response, err
+}
+
+// handler serves the calls of other servers, and passes all other requests to api. Calls have their own authentication,
+// so the tokens, Host checks and metrics of the API do not apply to them.
+func (p *peers) handler(serve ownership.Handler, api http.Handler) http.Handler {
+	calls := peer.NewHandler(p.member, serve, time.Now)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, peer.Path) {
+			calls.ServeHTTP(w, r)
+			return
+		}
+		api.ServeHTTP(w, r)
+	})
+}
+
+// leave hands this server's segments over to the others.
+func (s *Server) leave(ctx context.Context) {
+	if err := s.peers.member.Leave(ctx); err != nil {
+		s.options.Logger.Warn("hand over this server's segments; the other servers will take them by themselves", "error", err)
+	}
+}
+
+// advertisedURL returns the URL at which other servers reach this one, given Config.AdvertiseURL and the listener's URL.
+// It returns "" if neither names a specific host.
+func advertisedURL(setting, listening string) string {
+	if strings.Contains(setting, "://") {
+		return strings.TrimSuffix(setting, "/")
+	}
+	scheme, address, _ := strings.Cut(listening, "://")
+	host, port, _ := net.SplitHostPort(address) // after an error, the host is empty
+	if host = cmp.Or(setting, host); !isSpecificHost(host) {
+		return ""
+	}
+	return (&url.URL{Scheme: scheme, Host: net.JoinHostPort(host, port)}).String()
+}
+
+func isSpecificHost(host string) bool {
+	if addr, err := netip.ParseAddr(host); err == nil {
+		return !addr.IsUnspecified()
+	}
+	return hostPattern.MatchString(host) && !strings.Contains(host, "*")
+}
+
+func (c *Config) validateAdvertiseURL() error {
+	if c.AdvertiseURL == "" || isSpecificHost(c.AdvertiseURL) {
+		return nil
+	}
+	u, err := url.Parse(c.AdvertiseURL)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || !isSpecificHost(u.Hostname()) ||
+		strings.TrimSuffix(c.AdvertiseURL, "/") != u.Scheme+"://"+u.Host {
+		return queue.Invalid("advertise-url", nil, "must be this server's host name or IP address, or a URL such as http://10.0.0.5:8080")
+	}
+	if u.Scheme == "http" && c.TLS != (TLS{}) {
+		return queue.Invalid("advertise-url", nil, "must start with https://, because the server uses TLS")
+	}
+	return nil
+}
