@@ -31,6 +31,9 @@ func (w *world) drain() {
 		w.resume(i)
 	}
 	w.healed.Store(true)
+	if w.peers != nil {
+		w.peers.heal()
+	}
 	w.runUntilIdle()
 	for w.result.Finding == nil && w.deliverLate() {
 		w.runUntilIdle()

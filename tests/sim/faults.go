@@ -198,6 +198,10 @@ func (w *world) handle(r *request) {
 		}
 		return
 	}
+	if r.call != nil {
+		w.peers.handle(r)
+		return
+	}
 	if time.Since(r.since) > maxTravel {
 		w.logf("%s: signature expired", r)
 		w.net.respond(r, nil, requestError(r, queue.KindUnavailable))

@@ -25,6 +25,8 @@ const (
 	publishedOneIn = 3
 	// maxSleep bounds how far time advances at once while a request is in flight, so that sleeping goroutines can run.
 	maxSleep = 20 * time.Millisecond
+	// maxPeerLatency is the longest round trip between two instances.
+	maxPeerLatency = 2 * time.Millisecond
 	// maxSlowDelay is the maximum extra delay of a slow response.
 	maxSlowDelay = 10 * time.Second
 )
@@ -70,6 +72,9 @@ func (t *timing) send(r *request) {
 	}
 	rng := rand.New(rand.NewPCG(t.seed, hash(r.label, r.name, r.key, r.detail, strconv.Itoa(r.nth)))) // #nosec G404 -- repeatable
 	took := time.Duration(0)
+	if r.call != nil {
+		took = time.Duration(rng.Int64N(int64(maxPeerLatency)))
+	}
 	for _, k := range r.kinds {
 		took += t.curves.Draw(k, rng)
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -26,6 +27,8 @@ type Mutation struct {
 	// Records and Objects, if set, wrap the stores. The mutation has its own random generator.
 	Records func(meta.Store, *rand.Rand) meta.Store
 	Objects func(blob.Store, *rand.Rand) blob.Store
+	// Calls, if set, alters the calls that an instance receives from others.
+	Calls func(method ownership.Method, request []byte) []byte
 	// Often is a value of Options.Often that detects the mutation quickly.
 	Often []string
 	// Streams means that the mutation needs Options.Streams.

@@ -18,7 +18,7 @@ import (
 func Mutations() []Mutation {
 	all := slices.Concat(
 		logMutations(), claimMutations(), delayMutations(), collectMutations(), retainMutations(),
-		scaleMutations(), streamMutations(), redriveMutations(), triggerMutations(), groupMutations(),
+		scaleMutations(), streamMutations(), redriveMutations(), triggerMutations(), groupMutations(), ownershipMutations(),
 	)
 	often := map[string][]string{
 		"sequence barriers report success but are not set": {"update-topic", "process"},

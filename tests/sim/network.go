@@ -27,6 +27,8 @@ const (
 	sent stage = iota
 	// served means that the store has executed the request and the response is on its way back.
 	served
+	// accepted means that a call to another instance has left its sender, and has no response yet.
+	accepted
 )
 
 // request is one store call in flight.
@@ -45,8 +47,10 @@ type request struct {
 	noResend bool
 	// append is set if the request may be the append of a group.
 	append *record.Append
-	stage  stage
-	do     func(late bool) (any, error)
+	// call is set if the request goes to another instance instead of a store.
+	call  *peerCall
+	stage stage
+	do    func(late bool) (any, error)
 	// value and err are the response, once the request is served.
 	value any
 	err   error
@@ -212,6 +216,17 @@ func (n *network) withdraw(r *request) bool {
 // serve executes a request without delivering the response.
 func (n *network) serve(r *request) {
 	v, err := r.do(false)
+	n.setResponse(r, v, err)
+}
+
+func (n *network) setStage(r *request, s stage) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	r.stage = s
+}
+
+// setResponse puts a response on its way back.
+func (n *network) setResponse(r *request, v any, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	r.value, r.err, r.stage, r.due = v, err, served, r.responseDue

@@ -167,7 +167,7 @@ func (l *workload) newCall(p *producer) *produceCall {
 	if l.w.frequent(Compression) {
 		l.inflate(c)
 	}
-	if p.bursts {
+	if p.bursts || l.w.peers != nil && rng.IntN(2) == 0 {
 		l.makeGroupable(c)
 	}
 	if p.inLargeGroups {

@@ -40,7 +40,7 @@ func Shrink(opts Options, found *Result, run func(Options) *Result, limit time.D
 
 // Kinds returns the names that Options.Without accepts.
 func Kinds() []string {
-	out := []string{"process", "freeze", "kill", "skew", "delayed topics", "scaling", Groups, "commit interval"}
+	out := []string{"process", "freeze", "kill", "skew", "delayed topics", "scaling", Groups, "commit interval", "partition"}
 	out = append(out, faultNames[1:]...)
 	for _, a := range slices.Concat(actions, operatorActions(), compressionActions(), largeGroupActions()) {
 		if a.name != "produce" {

@@ -39,7 +39,7 @@ type Options struct {
 	// Without disables kinds of faults and ops by name (see Kinds). Shrink uses it.
 	Without []string
 	// Often makes kinds of faults, and ops of the queue workload, more frequent, by name. It also selects the themes
-	// Floods, Groups, LargeGroups, Operators and Compression.
+	// Floods, Groups, LargeGroups, Operators, Compression, Ownership and Cluster.
 	Often []string
 	// Skip lists request faults to omit, numbered from 1 in the order in which they occur.
 	Skip []int
@@ -138,6 +138,7 @@ type world struct {
 	load     *workload
 	streams  *streams // nil unless Options.Streams
 	scenario scenario // nil unless Options.Workload
+	peers    *peers   // nil unless segments have owners
 	rec      *recording
 	timing   *timing
 
@@ -186,7 +187,11 @@ func Run(opts Options) *Result {
 	}
 	w.drawProfile()
 	w.rec = newRecording(w)
+	w.peers = newPeers(w)
 	w.clients = w.newInstance()
+	if w.peers != nil {
+		w.instances = append(w.instances, w.newInstance())
+	}
 	for range 1 + w.rng.IntN(3) {
 		w.instances = append(w.instances, w.newInstance())
 	}
@@ -223,7 +228,7 @@ func (w *world) newInstance() *instance {
 	if w.profile.skew && i.number > 0 {
 		i.skew = (time.Duration(w.rng.Int64N(int64(tolerance))) - maxSkew).Round(time.Millisecond)
 	}
-	skew, shared := i.skew, w.opts.Streams || w.opts.Workload != ""
+	skew, shared := i.skew, w.opts.Streams || w.opts.Workload != "" || w.peers != nil
 	if m := w.opts.Mutation; m != nil && i.number > 0 {
 		skew, shared = skew+m.ClockAhead, shared && !m.Unshared
 	}
@@ -231,6 +236,7 @@ func (w *world) newInstance() *instance {
 		Meta: &metaNet{w.net, i}, Blob: &blobNet{w.net, i}, Presigner: &blobNet{w.net, i},
 		IDs: w.ids.ids(), Clock: w.clock(skew), Producers: w.profile.producers, KeepSealed: w.keepSealed(),
 		MaxCursorBytes: w.profile.cursorBytes, Profile: w.systemProfile(i, shared), Triggers: w.triggerHooks(i),
+		Router: w.peers.newRouter(i),
 	})
 	i.system.Compact = w.compactor(i, w.clock(skew))
 	return i
@@ -322,6 +328,7 @@ func (w *world) count(what string) { w.result.Counts[what]++ }
 // takeStep makes one scheduling decision.
 func (w *world) takeStep() {
 	switch {
+	case w.peers != nil && w.peers.step():
 	case w.rng.IntN(10_000) < w.profile.processFaults:
 		w.injectProcessFault()
 	case w.rng.IntN(100) < w.profile.lateRequests && w.deliverLate():
@@ -360,7 +367,7 @@ func (w *world) requests() []*request {
 	defer w.net.mu.Unlock()
 	var out []*request
 	for _, r := range w.net.parked {
-		if !r.inst.frozen || r.stage == sent {
+		if r.stage == sent || r.stage == served && !r.inst.frozen {
 			out = append(out, r)
 		}
 	}
@@ -407,17 +414,26 @@ func (w *world) injectProcessFault() {
 	case i.frozen:
 		w.resume(i)
 	case w.rng.IntN(2) == 0 && !w.disabled("freeze"):
-		i.mu.Lock()
-		i.frozen, i.running = true, make(chan struct{})
-		i.mu.Unlock()
-		w.count("freezes")
-		w.logf("i%d freezes", i.number)
+		w.freeze(i)
 	case !w.disabled("kill"):
-		w.kill(i)
-		next := w.newInstance()
-		w.instances[slices.Index(w.instances, i)] = next
-		w.logf("i%d starts, clock %s off", next.number, next.skew)
+		w.replace(i)
 	}
+}
+
+func (w *world) freeze(i *instance) {
+	i.mu.Lock()
+	i.frozen, i.running = true, make(chan struct{})
+	i.mu.Unlock()
+	w.count("freezes")
+	w.logf("i%d freezes", i.number)
+}
+
+// replace kills a process and starts another.
+func (w *world) replace(i *instance) {
+	w.kill(i)
+	next := w.newInstance()
+	w.instances[slices.Index(w.instances, i)] = next
+	w.logf("i%d starts, clock %s off", next.number, next.skew)
 }
 
 func (w *world) resume(i *instance) {

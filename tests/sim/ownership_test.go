@@ -1,0 +1,22 @@
+package sim
+
+import "testing"
+
+// TestSeedsOwnership checks the queue workload while calls between instances fail in every way.
+func TestSeedsOwnership(t *testing.T) {
+	runSeeds(t, Options{Often: []string{Ownership, Groups}}, 3,
+		"append calls with a response", "append calls with fault refused", "append calls with fault lost", "append calls with fault late",
+		"calls that arrive twice", "calls that arrive minutes late", "calls served after their sender gave up", "calls to a dead owner",
+		"inbound partitions", "outbound partitions", "two-way partitions", "calls blocked by a partition", "responses blocked by a partition",
+		"owners killed during a call", "owners frozen during a call", "connections closed during a call", "segments with several owners",
+		"topics changed during a failed call",
+	)
+}
+
+func TestSeedsOwnershipWithFloods(t *testing.T) {
+	runSeeds(t, Options{Often: []string{Ownership, Floods}}, 1, "append calls with a response")
+}
+
+func TestSeedsOwnershipWithStreams(t *testing.T) {
+	runSeeds(t, Options{Streams: true, Often: []string{Ownership, Groups}}, 2, "append calls with a response", "append calls with fault lost")
+}
