@@ -248,7 +248,9 @@ func (t *txn) checkRetry(c *record.Cursor, off queue.Offset, was offsetState, is
 		// The message was skipped because of its key.
 	case was == offsetState{} && is.Attempts == 0 && t.m.operatorCalls[t.m.cause.label] != nil:
 		// An operator finished a later message.
-	case was.claim != nil && (is.Attempts == was.claim.Attempt || is.Attempts+1 == was.claim.Attempt):
+	case was.claim != nil && is.Attempts == was.claim.Attempt:
+	case was.claim != nil && is.Attempts+1 == was.claim.Attempt:
+		t.m.w.peers.noteUncountedRelease(claimedMessage{was.claim.ID, off})
 	default:
 		t.violation("claim", "%s-%d is released with the wrong attempt count %d", c.Segment, off, is.Attempts)
 	}

@@ -21,7 +21,9 @@ const Ownership = "ownership"
 type peers struct {
 	w *world
 	// byID holds every instance that has ever run.
-	byID    map[ownership.ServerID]*instance
+	byID map[ownership.ServerID]*instance
+	// An instance has a member in a run with Cluster, and otherwise a router.
+	members map[*instance]*member
 	routers map[*instance]*randomRouter
 	// cut holds the directions in which a partition blocks calls and responses.
 	cut map[direction]bool
@@ -33,18 +35,30 @@ type peers struct {
 	contested bool
 	// faultChance is the percentage of calls that get a fault.
 	faultChance int
+
+	// opKinds holds the kind of each op, by label.
+	opKinds map[string]string
+	fates   map[claimedMessage]claimFate
 }
 
 type direction struct{ from, to *instance }
 
 // newPeers returns nil unless the run has owners.
 func newPeers(w *world) *peers {
-	if !w.frequent(Ownership) {
+	if !w.frequent(Ownership) && !w.frequent(Cluster) {
 		return nil
+	}
+	if err := record.RaiseFormatLevel(w.background(), w.rawMeta, w.ids.ids(), record.FormatOwnership); err != nil {
+		w.violation("simulator", "raise the format level: %v", err)
+	}
+	faultChance := []int{5, 20, 50}[w.rng.IntN(3)]
+	if w.frequent(Cluster) {
+		faultChance /= 3 // a member stops calling an owner that keeps failing
 	}
 	return &peers{
 		w: w, byID: make(map[ownership.ServerID]*instance), routers: make(map[*instance]*randomRouter),
-		cut: make(map[direction]bool), serving: make(map[*op]*request), faultChance: []int{5, 20, 50}[w.rng.IntN(3)],
+		cut: make(map[direction]bool), serving: make(map[*op]*request), faultChance: faultChance,
+		members: make(map[*instance]*member), opKinds: make(map[string]string), fates: make(map[claimedMessage]claimFate),
 	}
 }
 
@@ -52,6 +66,9 @@ func newPeers(w *world) *peers {
 func (p *peers) newRouter(i *instance) ownership.Router {
 	if p == nil {
 		return nil
+	}
+	if p.w.frequent(Cluster) {
+		return p.newMember(i)
 	}
 	r := &randomRouter{peerNet: peerNet{p, i}, id: fmt.Sprint("i", i.number), timeout: 1500 * time.Millisecond}
 	if p.w.rng.IntN(2) == 0 {
@@ -68,14 +85,16 @@ func (p *peers) step() bool {
 	case p.contested:
 		p.contested = false
 		return n < 250 && p.changeTopic()
-	case n < 12 || p.w.step == 1:
-		p.assignOwners()
-	case n < 18:
+	case n < 6:
 		p.togglePartition()
-	case n < 30:
+	case n < 18:
 		return p.disturbOwner()
-	case n < 33:
+	case n < 21:
 		return p.deliverHeld()
+	case p.w.frequent(Cluster):
+		return p.stepMembers()
+	case n < 33 || p.w.step == 1:
+		p.assignOwners()
 	default:
 		return false
 	}
@@ -104,15 +123,8 @@ func (p *peers) changeTopic() bool {
 		return false
 	}
 	w.count("topics changed during a failed call")
-	for {
-		w.quiesce()
-		all := w.requests()
-		at := slices.IndexFunc(all, func(r *request) bool { return r.label == label })
-		if at < 0 {
-			return true
-		}
-		w.handle(all[at])
-	}
+	w.serveAhead(label)
+	return true
 }
 
 // assignment maps segments to servers by a hash.

@@ -76,6 +76,10 @@ func (p *peers) handle(r *request) {
 	}
 	if err := p.deliver(r); err != nil {
 		w.net.setResponse(r, nil, err)
+		return
+	}
+	if !w.timing.published() && w.rng.IntN(2) == 0 {
+		w.serveAhead(opLabel(w.opCount)) // otherwise most calls would time out
 	}
 }
 

@@ -9,14 +9,23 @@ func TestSeedsOwnership(t *testing.T) {
 		"calls that arrive twice", "calls that arrive minutes late", "calls served after their sender gave up", "calls to a dead owner",
 		"inbound partitions", "outbound partitions", "two-way partitions", "calls blocked by a partition", "responses blocked by a partition",
 		"owners killed during a call", "owners frozen during a call", "connections closed during a call", "segments with several owners",
-		"topics changed during a failed call",
+		"topics changed during a failed call", "claim calls with a response", "claim calls with fault lost", "ack calls with a response",
+		"ack calls with fault lost", "messages reverted by claim", "messages reverted by serve-claim",
 	)
 }
 
 func TestSeedsOwnershipWithFloods(t *testing.T) {
-	runSeeds(t, Options{Often: []string{Ownership, Floods}}, 1, "append calls with a response")
+	runSeeds(t, Options{Often: []string{Ownership, Floods}}, 1, "append calls with a response", "claim calls with a response")
 }
 
 func TestSeedsOwnershipWithStreams(t *testing.T) {
 	runSeeds(t, Options{Streams: true, Often: []string{Ownership, Groups}}, 2, "append calls with a response", "append calls with fault lost")
+}
+
+// TestSeedsCluster runs the real members, which must assign owners and reach them for any call to be made.
+func TestSeedsCluster(t *testing.T) {
+	runSeeds(t, Options{Often: []string{Cluster, Groups}}, 2,
+		"append calls with a response", "claim calls with a response", "ack calls with a response", "ping calls with a response",
+		"calls blocked by a partition", "owners killed during a call", "owners frozen during a call", "leave",
+	)
 }

@@ -106,7 +106,7 @@ func newWorkload(w *world) *workload {
 		if w.profile.producers > 0 && a.name == "compact" {
 			l.weights[i] *= 10
 		}
-		if a.name == "delete-topic" && w.opts.Seed%4 != 0 && slices.ContainsFunc([]string{Operators, Compression, LargeGroups, Ownership}, w.frequent) {
+		if a.name == "delete-topic" && w.opts.Seed%4 != 0 && slices.ContainsFunc([]string{Operators, Compression, LargeGroups, Ownership, Cluster}, w.frequent) {
 			l.weights[i] = 0 // these themes need topics that live long enough to collect messages
 		}
 		if a.name == "update-topic" && w.peers != nil && w.opts.Seed%3 != 0 {

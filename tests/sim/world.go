@@ -553,7 +553,11 @@ func (w *world) begin(inst *instance, what string, do func(ctx context.Context) 
 	ctx, o.cancel = context.WithCancel(keylock.WithYield(ctx, w.awaitToken))
 	ctx = &tokenContext{ctx, w}
 	w.ops = append(w.ops, o)
-	w.count(strings.SplitN(what, " ", 2)[0])
+	kind, _, _ := strings.Cut(what, " ")
+	w.count(kind)
+	if w.peers != nil {
+		w.peers.opKinds[o.label] = kind
+	}
 	w.logf("%s i%d begins: %s", o.label, inst.number, what)
 	go func() {
 		defer close(o.done)
