@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/cursors"
+	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -297,6 +300,24 @@ func TestForwardedClaimObeysAChangeThatOneSideHasSeen(t *testing.T) {
 					}
 				})
 			})
+		}
+	}
+}
+
+// These types travel under the names of their fields, so a server of another version would ignore a renamed one.
+func TestForwardedFieldsKeepTheirNames(t *testing.T) {
+	for typ, names := range map[reflect.Type]string{
+		reflect.TypeFor[cursors.Budget](): "MessagesLeft BytesLeft LimitsBytes NonEmpty Skipped",
+		reflect.TypeFor[logview.Run]():    "Segment Loc Lo Hi Bytes Keys Unfiltered",
+		reflect.TypeFor[queue.Receipt]():  "Segment Claim Lo Hi",
+		reflect.TypeFor[record.Claim]():   "ID Attempt Parts FirstDelivered Reason",
+		reflect.TypeFor[record.Part]():    "Lo Hi Expires",
+		reflect.TypeFor[record.Retry]():   "Attempts NotBefore Isolate Reason FirstDelivered",
+	} {
+		for name := range strings.FieldsSeq(names) {
+			if _, ok := typ.FieldByName(name); !ok {
+				t.Errorf("%v has lost the field %s, which calls between servers use", typ, name)
+			}
 		}
 	}
 }

@@ -305,6 +305,9 @@ func checkKeyedModel(t *testing.T, fifo bool) {
 			f.Restart()
 			x.processes = append(x.processes, f.Service)
 		}
+		useSender(f) // a fourth process passes its claims and acks to the third
+		x.processes = append(x.processes, f.Service)
+		f.Deps.Router = nil
 		f.Registry.OnReload = func() {
 			latest := *x.m
 			latest.Subscriptions = f.Registry.Maps["a"].Subscriptions
