@@ -30,6 +30,10 @@ info:
     that share their storage. Any request may send this header. A server with another ID then responds with 421 and
     `wrong_deployment`, before it checks the token or does anything else. The Lambda functions have no ID, and ignore
     the header.
+
+    While segment ownership is on, every response has `Spillway-Server`, an opaque ID of the responding process. If one
+    server owns all open segments of a topic, responses about that topic have its ID in `Spillway-Owner`. A client
+    can save a hop by sending the topic's requests to that server, but every server accepts them.
   license:
     name: Apache-2.0
     identifier: Apache-2.0
@@ -1506,6 +1510,22 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/Overview" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/servers:
+    get:
+      operationId: listServers
+      tags: [operations]
+      summary: List the servers and the segments that they own.
+      description: |
+        The list is the view of the responding server. Embedded servers and Lambda functions do not register, and
+        respond with an empty list. A token with prefixes sees only the segments of its own topics.
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/ServerList" }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/identity:
     get:
@@ -3237,6 +3257,45 @@ components:
         produce_rate: { type: number, format: double, description: Messages per second. Each topic counts once. }
         finish_rate: { type: number, format: double, description: Messages per second. }
         age: { type: number, format: double, description: "The largest age of a row, in seconds." }
+    ServerList:
+      type: object
+      examples:
+        - ownership: {state: "on"}
+          servers:
+            - {id: 5f0c2a9e41d7b386, version: v1.0.0, address: "http://10.0.0.5:8080", load: 840, leader: true, self: true,
+               ownership: {state: "on"}, segments: [{topic: orders, id: 0123456789abcdef}]}
+      required: [ownership, servers]
+      properties:
+        ownership: { $ref: "#/components/schemas/Ownership" }
+        servers: { type: array, items: { $ref: "#/components/schemas/Server" } }
+    Ownership:
+      type: object
+      required: [state]
+      properties:
+        state:
+          type: string
+          description: |
+            `on` if the server takes part in segment ownership. Otherwise the reason why it does not: `embedded`, `lambda`,
+            `format_level`, `disabled`, `no_address`, or `unreachable` from the responding server.
+        message: { type: string, description: Explains any state but `on` to a person. }
+    Server:
+      type: object
+      required: [id, version, load, leader, self, ownership, segments]
+      properties:
+        id: { type: string, description: Identifies one run of the server. }
+        version: { type: string }
+        address: { type: string, description: The URL at which other servers call this one. }
+        load: { type: number, description: The requests per second that the server receives from clients for segments. }
+        leader: { type: boolean, description: Whether the server runs the background jobs. }
+        self: { type: boolean, description: Whether this is the responding server. }
+        ownership: { $ref: "#/components/schemas/Ownership" }
+        segments: { type: array, items: { $ref: "#/components/schemas/OwnedSegment" } }
+    OwnedSegment:
+      type: object
+      required: [topic, id]
+      properties:
+        topic: { type: string }
+        id: { type: string }
     Identity:
       type: object
       examples:

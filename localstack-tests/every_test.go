@@ -45,6 +45,7 @@ func everyCall(t *testing.T, d *deployment) {
 		{"GET", topic + "-dead/dead-letters?body_bytes=2", nil},
 		{"GET", topic + "-dead/dead-letters/reasons", nil},
 		{"GET", topic + "/messages?header=h:1&budget=10&body_bytes=2", nil},
+		{"GET", "/v1/servers", nil},
 		{"GET", "/v1/overview?topic=every", nil},
 		{"POST", topic + "/subscriptions/s/seek", object{"to": "earliest"}},
 		{"DELETE", topic + "/subscriptions/s", nil},

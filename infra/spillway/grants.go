@@ -91,7 +91,7 @@ func (s *Spillway) grantOperations(grantee awsiam.IGrantable, names, operations 
 	}
 	general := []string{"GET /v1/identity"}
 	if slices.Contains(names, "*") {
-		general = append(general, "GET /v1/overview", "GET /v1/topics", "GET /v1/events", "GET /v1/topics/*/dead-letter-sources")
+		general = append(general, "GET /v1/overview", "GET /v1/topics", "GET /v1/events", "GET /v1/servers", "GET /v1/topics/*/dead-letter-sources")
 	}
 	s.allowRoutes(grantee, grant.Record{Narrow: general})
 }

@@ -100,7 +100,7 @@ func TestGrantsAgainstAllRoutes(t *testing.T) {
 			allows, isNamed := allowedTo(t, tpl, stored, role), iamMatch(pattern).MatchString
 			for _, r := range httpapi.Routes() {
 				route := shortRoute(r)
-				aboutAllTopics := slices.Contains([]string{"getOverview", "listTopics", "listEvents", "listDeadLetterSources"}, r.Operation)
+				aboutAllTopics := slices.Contains([]string{"getOverview", "listTopics", "listEvents", "listServers", "listDeadLetterSources"}, r.Operation)
 				general := (name == "Monitor" || name == "Viewer") && (r.Operation == "getIdentity" || aboutAllTopics && pattern == "*")
 				for _, topic := range []string{"shop.eu", "shop.us", "bank.eu", "secret"} {
 					// Other names can be chosen to look like a part of a granted path.

@@ -60,6 +60,13 @@ func (c *cache) get(name string) *Map {
 	return nil
 }
 
+// LastKnown returns the cached Map of a topic even if it has expired, or nil. It reads nothing, and is only for hints.
+func (s *Service) LastKnown(name string) *Map {
+	s.cache.mu.Lock()
+	defer s.cache.mu.Unlock()
+	return s.cache.entries[name].m
+}
+
 // invalidate removes a name and all other names of its topic, and prevents loads in progress from being cached.
 func (c *cache) invalidate(name string) {
 	c.mu.Lock()

@@ -100,7 +100,7 @@ func (c *requestContext) authorize(route *route) error {
 	switch route.Operation {
 	case "openapi", "getIdentity":
 		return t.requireRight(route.Rights)
-	case "listTopics", "getOverview": // the handlers leave out the topics that the token does not cover
+	case "listTopics", "getOverview", "listServers": // the handlers leave out the topics that the token does not cover
 		return t.requireRight(route.Rights)
 	case "listEvents":
 		name = c.query.text("topic")

@@ -56,7 +56,7 @@ func TestEveryRouteRequiresItsRights(t *testing.T) {
 		messages = "GET T/messages, GET T/messages/{id}, GET T/segments/{segment}/records, GET T/delayed, GET T/delayed/{id}, " +
 			"GET T/dead-letters, GET T/dead-letters/reasons, POST T/follow, POST T/poll, "
 		settings = "GET T/schedules, GET T/schedules/{schedule}, GET T/triggers, GET S/trigger, GET T/redrive, GET T/redrive/{id}, " +
-			"GET T/dead-letter-sources"
+			"GET T/dead-letter-sources, GET /v1/servers"
 	)
 	short := strings.NewReplacer("/v1/topics/{topic}/subscriptions/{subscription}", "S", "/v1/topics/{topic}/readers/{group}", "G", "/v1/topics/{topic}", "T")
 	for right, calls := range map[rest.Right]string{
@@ -74,7 +74,7 @@ func TestEveryRouteRequiresItsRights(t *testing.T) {
 			call := route.Method + " " + short.Replace(route.Pattern)
 			open := call == "GET /healthz" || call == "GET /readyz"
 			allowed := right == rest.RightAdmin || slices.Contains(strings.Split(calls, ", "), call)
-			anywhere := slices.Contains([]string{"openapi", "getIdentity", "listTopics", "getOverview"}, route.Operation)
+			anywhere := slices.Contains([]string{"openapi", "getIdentity", "listTopics", "getOverview", "listServers"}, route.Operation)
 			named := strings.Contains(route.Pattern, "{topic}") || strings.Contains(route.Pattern, "{link}") || call == "GET /v1/events"
 			for name, c := range map[string]struct {
 				api           *api

@@ -48,6 +48,7 @@ func (s *server) claim(c *requestContext, in *wire.ClaimRequest) error {
 	if err != nil {
 		return err
 	}
+	s.announceOwner(c) // the owner may have changed during the wait
 	if s.PollPause > 0 {
 		c.w.Header().Set(wire.HeaderPollPause, queue.Plain(s.PollPause.Seconds()))
 	}

@@ -19,13 +19,15 @@ type Deps struct {
 	// every request needs one, except /healthz, /readyz and presigned object URLs.
 	Token  string
 	Tokens []Token
-	// IAM reports that AWS has authorized each request with IAM. It affects only GET /v1/identity.
+	// IAM reports that AWS has authorized each request with IAM. It affects only GET /v1/identity and GET /v1/servers.
 	IAM bool
 	// Identify, if not nil, completes the response to GET /v1/identity with what the host knows about the caller.
 	Identify func(ctx context.Context, identity *wire.Identity)
 	// Deployment is sent in every response as wire.HeaderDeployment, and requests that name another one are rejected. If
 	// it is empty, the header is neither sent nor checked.
 	Deployment string
+	// Cluster is nil for an embedded server and for Lambda functions, which have no segment ownership.
+	Cluster Cluster
 	// Origins are the origins that CORS allows, such as "https://example.com", or "*" for all. The default is none.
 	Origins []string
 	// CrossOrigin, if set, rejects requests from other origins. A server without tokens needs it, because browsers let

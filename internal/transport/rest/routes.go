@@ -132,6 +132,7 @@ func endpoints() map[string]endpoint {
 		"leaveReaderGroup":  {handle: withBody((*server).leaveGroup)},
 
 		"getIdentity": {handle: (*server).getIdentity},
+		"listServers": {handle: (*server).listServers},
 
 		"health":  {handle: (*server).health},
 		"ready":   {handle: (*server).ready},
@@ -217,6 +218,7 @@ func (s *server) serve(route *route, w http.ResponseWriter, r *http.Request) err
 	if err := s.authorizeThroughLink(route, c); err != nil {
 		return err
 	}
+	s.announceOwner(c)
 	s.reviewOnSuccess(route, c)
 	if route.Method != http.MethodGet && !route.noBarrier {
 		s.requireBarrier(c)

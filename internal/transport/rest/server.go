@@ -101,6 +101,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 	if s.Deployment != "" {
 		rw.Header().Set(wire.HeaderDeployment, s.Deployment)
 	}
+	s.announceServer(rw.Header())
 	canonical := isCanonicalPath(r.URL.EscapedPath())
 	defer func() {
 		abort := s.handlePanic(rw, r, recover())

@@ -25,6 +25,10 @@ const (
 	// HeaderDeployment, in every response of a server, identifies its storage: processes that share their storage have
 	// the same value. A request that has the header fails with queue.CodeWrongDeployment at a server with another value.
 	HeaderDeployment = "Spillway-Deployment"
+	// HeaderServer is the opaque ID of the responding server. It is absent while segment ownership is off.
+	HeaderServer = "Spillway-Server"
+	// HeaderOwner, in a response about a topic, is the ID of the server that owns all of its open segments, if any does.
+	HeaderOwner = "Spillway-Owner"
 	// HeaderWarning, in a successful response, holds a warning for the user, for example that the server's
 	// configuration file will undo the change.
 	HeaderWarning = "Spillway-Warning"
@@ -85,6 +89,6 @@ func ResponseHeaders() []string {
 	return []string{
 		"Retry-After", HeaderRequestID, HeaderReplayed, HeaderETag, HeaderNextOffset, HeaderEndOfSegment, HeaderSuccessors,
 		HeaderAcked, HeaderEndOfTopic, HeaderPaused, HeaderMore, HeaderDropped, HeaderWarning, HeaderLinger, HeaderDeployment,
-		HeaderPollPause,
+		HeaderPollPause, HeaderServer, HeaderOwner,
 	}
 }

@@ -1,0 +1,64 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+func (a *app) serversCommand() *cobra.Command {
+	c := a.apiCommand("servers", "List the servers and the segments that they own", func(ctx context.Context, s *connection, _ []string) error {
+		list, err := s.client.Servers(ctx)
+		if err != nil {
+			return err
+		}
+		return s.printResult(s.out, list, func() string { return serversText(list) })
+	})
+	c.Long = c.Short + `.
+
+A segment gets an owner only while several servers use it heavily. LOAD counts the requests per second
+that a server receives from clients for segments. If ownership is off, the output says why.`
+	return c
+}
+
+func serversText(list *wire.ServerList) string {
+	sections := []string{"Segment ownership is on.\n"}
+	if list.Ownership.State != wire.OwnershipOn {
+		sections[0] = fmt.Sprintf("Segment ownership is off: %s.\n", printable(list.Ownership.Message))
+	}
+	servers := newTable("SERVER", "VERSION", "ADDRESS", "LOAD", "SEGMENTS", "ROLE")
+	segments := newTable("TOPIC", "SEGMENT", "OWNER")
+	var warnings []string
+	owned := 0
+	for _, server := range list.Servers {
+		var roles []string
+		if server.Leader {
+			roles = append(roles, "leader")
+		}
+		if server.Self {
+			roles = append(roles, "responding")
+		}
+		servers.add(server.ID, server.Version, server.Address, fmt.Sprintf("%.0f/s", server.Load), len(server.Segments), strings.Join(roles, ", "))
+		for _, segment := range server.Segments {
+			segments.add(segment.Topic, segment.ID, server.ID)
+			owned++
+		}
+		if server.Ownership.State != wire.OwnershipOn {
+			warnings = append(warnings, printable(server.ID+": "+server.Ownership.Message)+".\n")
+		}
+	}
+	if len(list.Servers) > 0 {
+		sections = append(sections, servers.String())
+	}
+	if len(warnings) > 0 {
+		sections = append(sections, strings.Join(warnings, ""))
+	}
+	if owned > 0 {
+		sections = append(sections, segments.String())
+	}
+	return strings.Join(sections, "\n")
+}
