@@ -17,6 +17,7 @@ import { Text } from "./ui/text";
 import { Login } from "./views/login";
 import { NotFound } from "./views/not-found";
 import { Overview } from "./views/overview";
+import { Servers } from "./views/servers";
 import { SubscriptionView } from "./views/subscription";
 import { TopicView } from "./views/topic";
 
@@ -68,6 +69,7 @@ function CurrentView() {
   );
 
   if (!kind) return <Overview />;
+  if (kind === "servers" && !topic) return <Servers />;
   if (!topic || (kind !== "topics" && kind !== "queues")) return <NotFound />;
   if (subscription) return <SubscriptionView key={view} topic={topic} name={subscription} tab={rest[kind === "queues" ? 0 : 2]} />;
   return <TopicView key={view} name={topic} tab={rest[0]} />;

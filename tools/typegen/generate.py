@@ -47,6 +47,7 @@ CONSOLE_SCHEMAS = [
     "RedriveRequest",
     "Schedule",
     "Segment",
+    "ServerList",
     "SubscriptionConfig",
     "SubscriptionStatus",
     "TopicConfig",

@@ -23,6 +23,7 @@ const at = (topic: string, ...rest: string[]) => ["topics", topic, ...rest];
 const target = (topic: string, subscription?: string) => (subscription ? at(topic, "subscriptions", subscription) : at(topic));
 
 export const getIdentity = () => get<T.Identity>(["identity"]);
+export const listServers = () => get<T.ServerList>(["servers"]);
 export const getOverview = (query: Query) => get<T.Overview>(["overview"], query);
 
 export const getTopic = (topic: string) => get<T.Topic>(at(topic));

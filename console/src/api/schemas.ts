@@ -566,6 +566,32 @@ export type OverviewTotals = {
     age: number;
 };
 
+export type ServerList = {
+    ownership: Ownership;
+    servers: Server[];
+};
+
+export type Ownership = {
+    state: string;
+    message?: string;
+};
+
+export type Server = {
+    id: string;
+    version: string;
+    address?: string;
+    load: number;
+    leader: boolean;
+    self: boolean;
+    ownership: Ownership;
+    segments: OwnedSegment[];
+};
+
+export type OwnedSegment = {
+    topic: string;
+    id: string;
+};
+
 export type Identity = {
     authentication: string;
     name?: string;

@@ -7,6 +7,7 @@ import { count, duration, plural } from "../lib/format";
 import { track } from "../lib/history";
 import { usePolling } from "../lib/polling";
 import { navigate, useRoute, withQuery } from "../lib/router";
+import { can } from "../lib/session";
 import { Command, Pager } from "../ui/controls";
 import { ActionButton } from "../ui/dialog";
 import { Icon } from "../ui/icons";
@@ -25,6 +26,11 @@ export function Overview() {
   return (
     <>
       <PageHeader title="Overview">
+        {can("listServers") && (
+          <a class="button" href="#/servers">
+            Servers
+          </a>
+        )}
         <ActionButton needs="createTopic" icon="plus" dialog={<CreateQueue />}>
           Create queue
         </ActionButton>
