@@ -133,6 +133,9 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 			o.Logger.Warn("the last commits were discarded; "+discardedEffect, "file", d.File, "reason", d.Reason)
 		}
 	}
+	if err := record.InitFormatLevelIfEmpty(ctx, opened.meta, opened.meta, queue.NewIDs(nil)); err != nil {
+		return nil, errors.Join(err, opened.close())
+	}
 	swept, err := record.FindSweptUntil(ctx, opened.meta, queue.MillisOf(time.Now()))
 	if err != nil {
 		return nil, errors.Join(err, opened.close())

@@ -75,6 +75,7 @@ func (s *scenario) record(steps ...step) { s.recorded = append(s.recorded, steps
 // run writes the data, and returns the steps of the transcript.
 func (s *scenario) run() []step {
 	s.useAdvisoryData()
+	s.registerServer()
 	s.forksAndLinks()
 	s.compactedAndFileTopics()
 	s.retention()

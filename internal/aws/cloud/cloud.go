@@ -126,7 +126,7 @@ func New(cfg aws.Config, c Config) (*Stores, error) {
 // BucketOwner returns the checker that verifies that the bucket belongs to the table. A process must claim the bucket
 // before it deletes objects.
 func (s *Stores) BucketOwner() *bucketowner.Stores {
-	return &bucketowner.Stores{Meta: s.Meta, Blob: s.Blob, Clock: time.Now, Table: s.config.Table, Bucket: s.config.Bucket}
+	return &bucketowner.Stores{Meta: s.Meta, Blob: s.Blob, Clock: time.Now, Table: s.config.Table, Bucket: s.config.Bucket, InitFormat: true}
 }
 
 // retryer retries throttled requests as quickly as any others. By default the SDK waits up to one second and then up to

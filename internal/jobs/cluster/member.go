@@ -31,7 +31,8 @@ const (
 	// TickInterval is how often Tick must be called. It is also the heartbeat interval of an active server, which is one
 	// that knows of segments that have or need an owner.
 	TickInterval = time.Second
-	// BusyInterval is the heartbeat interval of a server that shares none of its busy segments.
+	// BusyInterval is the heartbeat interval of a server that shares none of its busy segments. If it is alone, it
+	// only looks for new servers that often.
 	BusyInterval = 3 * time.Second
 	// IdleInterval is the heartbeat interval of all other servers. A heartbeat costs one query and one write.
 	IdleInterval = 20 * time.Second
@@ -86,8 +87,11 @@ type Member struct {
 	// lastSync is when the last exchange with the store began, and syncFailed is set if it failed.
 	lastSync   time.Time
 	syncFailed bool
-	active     bool
-	leaving    bool
+	// written is the last heartbeat that succeeded.
+	written record.Server
+
+	active  bool
+	leaving bool
 	// held and planner are set while this server assigns the segments.
 	held    *lease.Held
 	planner *planner
@@ -149,10 +153,12 @@ func (m *Member) Tick(ctx context.Context) error {
 	now := m.deps.Clock()
 	m.loads.update(&m.requests, now)
 	self := m.describe()
-	previous := m.self.Swap(self)
-	// The other servers expect the interval that the last heartbeat has announced, so a change is written at once.
-	changed := self.Interval != previous.Interval || self.Leader != previous.Leader
-	if !changed && !m.active && !m.syncFailed && now.Sub(m.lastSync).Abs() < self.Interval-TickInterval/2 {
+	m.self.Store(self)
+	pollInterval := IdleInterval
+	if m.loads.busy && !m.deps.Disabled {
+		pollInterval = BusyInterval
+	}
+	if !m.syncFailed && !m.heartbeatDue(self) && !elapsed(m.lastSync, now, pollInterval) {
 		return nil
 	}
 	m.lastSync = now
@@ -208,6 +214,11 @@ func (m *Member) handOver(ctx context.Context) error {
 		return err
 	}
 	return backoff.Sleep(ctx, handoverWait)
+}
+
+// elapsed reports whether an interval has passed, to the nearest tick. A clock that jumps back does not extend the wait.
+func elapsed(since, now time.Time, interval time.Duration) bool {
+	return now.Sub(since).Abs() >= interval-TickInterval/2
 }
 
 func (m *Member) lock(ctx context.Context) error {

@@ -103,10 +103,24 @@ func (m *Member) sync(ctx context.Context) (*registry, error) {
 	self := m.describe() // the interval depends on m.active
 	m.self.Store(self)
 	state.setServer(self)
+	if !m.heartbeatDue(self) {
+		return state, nil
+	}
 	if _, err := m.deps.Meta.Apply(ctx, meta.Put{Record: self, Version: meta.NewVersion(m.deps.IDs)}); err != nil {
 		return nil, err
 	}
+	m.written = *self
 	return state, nil
+}
+
+// heartbeatDue reports whether self must be written. The other servers expect the interval that the last heartbeat has
+// announced, so a change of it is written at once.
+func (m *Member) heartbeatDue(self *record.Server) bool {
+	if m.level < record.FormatOwnership {
+		return false
+	}
+	changed := self.Interval != m.written.Interval || self.Leader != m.written.Leader
+	return m.active || changed || elapsed(m.written.Heartbeat.Time(), self.Heartbeat.Time(), self.Interval)
 }
 
 // readLevel reads the format level until it allows ownership.
@@ -193,15 +207,15 @@ func (m *Member) describe() *record.Server {
 	}
 	// New does not call Leading, because the jobs are created after their router.
 	s.Leader = m.self.Load() != nil && m.deps.Leading != nil && m.deps.Leading()
+	v := m.view.Load()
 	switch {
 	case m.active:
 		s.Interval = TickInterval
-	case m.loads.busy && !m.deps.Disabled:
+	case m.loads.busy && !m.deps.Disabled && len(v.peers) > 0:
 		s.Interval = BusyInterval
 	default:
 		return s
 	}
-	v := m.view.Load()
 	for _, average := range m.loads.busiest {
 		load := record.BusySegment{Topic: average.segment.Topic, Segment: average.segment.ID, Load: int(math.Round(average.load))}
 		if v.owners[load.Segment] == "" {

@@ -156,21 +156,21 @@ func (m *Member) publishAssignments(assignments []record.Assignment) {
 // probe pings the possible owners to which there is no link.
 func (m *Member) probe(ctx context.Context) {
 	peers := m.view.Load().peers
+	now := m.deps.Clock()
 	var due []*peer
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
 		p := peers[id]
-		sinceProbe := m.deps.Clock().Sub(p.probed).Abs()
 		switch l := p.link.Load(); {
 		case l == nil:
-			delay := min(time.Duration(p.failures)*TickInterval, maxProbeDelay) - TickInterval/2
-			if p.alive && canOwn(p.server) && sinceProbe >= delay {
+			delay := min(time.Duration(p.failures)*TickInterval, maxProbeDelay)
+			if p.alive && canOwn(p.server) && elapsed(p.probed, now, delay) {
 				due = append(due, p)
 			}
 		case l.ctx.Err() != nil:
 			p.link.Store(nil)
 			p.alive = false
 			m.countFailure(p, context.Cause(l.ctx))
-		case sinceProbe >= stableAfter:
+		case elapsed(p.probed, now, stableAfter):
 			p.failures = 0
 		}
 	}

@@ -203,6 +203,22 @@ func TestRestoredDataHasNoLeaderAndNoBucket(t *testing.T) {
 	}
 }
 
+func TestBackupOmitsTheServersAndTheirSecret(t *testing.T) {
+	s := newBackupSource(t)
+	omitted := []meta.Record{&record.PeerSecret{Secret: []byte("secret")}, &record.Server{ID: "a"}, &record.Assignments{}}
+	for _, r := range omitted {
+		s.PutRecord(r)
+	}
+	var archive bytes.Buffer
+	s.Must(s.backUp(&archive))
+	records, _ := s.restore(&archive)
+	for _, r := range omitted {
+		if _, err := records.Get(t.Context(), r.Key()); !queue.Is(err, queue.KindNotFound) {
+			t.Errorf("reading %s: got %v, want NotFound", r.Key(), err)
+		}
+	}
+}
+
 // silenceMeter records the longest time between two writes.
 type silenceMeter struct {
 	last    time.Time

@@ -103,6 +103,9 @@ func (s *Stores) openPostgres(ctx context.Context, storage Storage, o OpenOption
 		// A restore may have begun before the place of the bodies was recorded. None can begin after that.
 		err = s.refuseUnfinishedRestore(ctx, o.Mode)
 	}
+	if err == nil && o.Mode == ModeServe {
+		err = record.InitFormatLevelIfEmpty(ctx, records, records, queue.NewIDs(nil))
+	}
 	if err == nil {
 		// A restore can bring data from a version that deleted expired payload records.
 		s.options.PayloadsSweptUntil, err = record.FindSweptUntil(ctx, records, queue.MillisOf(time.Now()))

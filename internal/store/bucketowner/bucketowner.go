@@ -48,6 +48,8 @@ type Stores struct {
 	Clock queue.Clock
 	// Table or Database, and Bucket, are the names that appear in errors.
 	Table, Database, Bucket string
+	// InitFormat makes the first claim give a new table the latest format level. On AWS no other step sets up the table.
+	InitFormat bool
 }
 
 // owner returns the kind and the name of the metadata store.
@@ -128,6 +130,9 @@ func mayHaveAdvanced(err error) bool {
 func (p *Stores) step(ctx context.Context, s *state, ids *queue.IDs) error {
 	next, cond := record.BucketOwnership{ID: s.marker}, meta.At(s.version)
 	if s.version == 0 {
+		if err := p.initFormat(ctx, s, ids); err != nil {
+			return err
+		}
 		next.ID, next.ClaimStarted, cond = ids.ID(), p.Clock.Millis(), meta.Absent()
 	} else if err := p.validate(ctx, s); err != nil {
 		return err
@@ -141,6 +146,20 @@ func (p *Stores) step(ctx context.Context, s *state, ids *queue.IDs) error {
 	}
 	_, err := p.Meta.Apply(ctx, meta.Put{Record: next.Record(), If: cond, Version: meta.NewVersion(ids)})
 	return err
+}
+
+// initFormat sets the format level of a table that has never claimed a bucket, unless the marker or the age of a topic
+// shows that the deployment is not new.
+func (p *Stores) initFormat(ctx context.Context, s *state, ids *queue.IDs) error {
+	if !p.InitFormat || s.marker != "" {
+		return nil
+	}
+	for name, err := range meta.Records[*record.Name](ctx, p.Meta, meta.Range{PK: record.NamespacePK, IncludeDamaged: true}) {
+		if err != nil || p.Clock.Millis().Sub(name.Created) > writesBeforeClaim {
+			return err
+		}
+	}
+	return record.InitFormatLevel(ctx, p.Meta, ids)
 }
 
 // readState reads the record and the marker.

@@ -180,6 +180,13 @@ func golden() map[string]meta.Item {
 		"format":          {Version: 61, Record: &record.Format{Level: record.FormatAdvisory}},
 		"redrive_request": {Version: 53, Record: &record.RedriveRequest{Topic: topID, Subscription: "look", ID: "19f9a0c1e00abcde"}},
 
+		"server": {Version: 62, Record: &record.Server{
+			ID: "a", Address: "http://127.0.0.1:1", Version: "v1", Started: 1, Heartbeat: 2, Interval: time.Second, Leader: true, Disabled: true,
+			Leaving: true, Load: 9, Busiest: []record.BusySegment{{Topic: "t", Segment: "s", Load: 8, Inherited: "b"}}, Unreachable: []string{"b"},
+		}},
+		"assignments": {Version: 63, Record: &record.Assignments{Segments: []record.Assignment{{Topic: "t", Segment: "s", Owner: "a"}}}},
+		"peer_secret": {Version: 64, Record: &record.PeerSecret{Secret: []byte("example")}},
+
 		"work_topic": {Version: 11, Record: &record.Work{Due: 1_785_000_900_000, Segment: segID, Topic: topID}},
 
 		"retention_work": {Version: 23, Record: &record.RetentionWork{Due: 1_785_000_900_000, Topic: topID}},

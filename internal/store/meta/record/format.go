@@ -2,6 +2,7 @@ package record
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -74,4 +75,25 @@ func RaiseFormatLevel(ctx context.Context, s meta.Store, ids *queue.IDs, level F
 		return &Format{Level: level}, nil, nil
 	})
 	return err
+}
+
+// InitFormatLevel gives a new store the latest format level. It changes nothing if the store has a level.
+func InitFormatLevel(ctx context.Context, s meta.Store, ids *queue.IDs) error {
+	err := meta.Commit(ctx, s, meta.Put{Record: &Format{Level: FormatLatest}, If: meta.Absent(), Version: meta.NewVersion(ids)})
+	if meta.IsConditionFailed(err, meta.ReasonExists) {
+		return nil
+	}
+	return err
+}
+
+// InitFormatLevelIfEmpty calls InitFormatLevel if the store has no records, apart from its claim on a bucket.
+func InitFormatLevelIfEmpty(ctx context.Context, s meta.Store, scanner meta.Scanner, ids *queue.IDs) error {
+	found, more, err := scanner.Scan(ctx, meta.Key{}, 2)
+	if queue.Is(err, queue.KindCorrupt) {
+		return nil // the store is not empty, and damage must not keep a server from starting
+	}
+	if err != nil || more || slices.ContainsFunc(found, func(r meta.Scanned) bool { return r.Key != BucketOwnershipKey() }) {
+		return err
+	}
+	return InitFormatLevel(ctx, s, ids)
 }
