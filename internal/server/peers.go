@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -27,6 +28,8 @@ type peers struct {
 	member *cluster.Member
 	client *peer.Client
 	calls  *prometheus.CounterVec
+	// worker is set before the member runs.
+	worker *jobs.Worker
 }
 
 func (s *Server) newPeers(records meta.Store, ids *queue.IDs) *peers {
@@ -43,6 +46,7 @@ func (s *Server) newPeers(records meta.Store, ids *queue.IDs) *peers {
 	p.member = cluster.New(cluster.Deps{
 		Meta: records, IDs: ids, Clock: time.Now, Logger: o.Logger, Transport: p,
 		Address: address, Version: o.Version, CommitInterval: o.CommitInterval, Disabled: disabled,
+		Leading: func() bool { return p.worker.Leading() },
 	})
 	deps := peer.Deps{Identity: p.member, Clock: time.Now}
 	if s.cert != nil {

@@ -164,6 +164,9 @@ func (s *Server) serve(listener net.Listener) error {
 
 	// The APIs.
 	deps := rest.Deps{BodyBytes: bodyBytes(), BaseURL: o.BaseURL, Observe: metrics.observe, Ready: s.ready, Metrics: metrics.handler()}
+	if s.peers != nil {
+		deps.Cluster = clusterView{member: s.peers.member, records: records, address: advertisedURL(o.AdvertiseURL, s.url)}
+	}
 	deps.ProducerLinger, deps.Deployment = o.ProducerLinger, o.Deployment
 	if o.Console {
 		deps.Console = console.New()
@@ -199,6 +202,7 @@ func (s *Server) serve(listener net.Listener) error {
 	})
 	s.background.Go(func() { worker.Run(base) })
 	if s.peers != nil {
+		s.peers.worker = worker
 		s.background.Go(func() { s.peers.member.Run(base) })
 	}
 	go s.triggers.run(base, sys.Triggers)

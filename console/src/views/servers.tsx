@@ -14,7 +14,7 @@ export function Servers() {
   const loaded = usePolling([], api.listServers, interval.slow);
   return (
     <>
-      <PageHeader title="Servers" parents={[]} />
+      <PageHeader title="Servers" />
       <Async of={loaded}>{(list) => <Deployment {...list} />}</Async>
     </>
   );
@@ -53,8 +53,8 @@ function ServerTable({ servers }: { servers: Server[] }) {
       rowKey={(server) => server.id}
       columns={[
         { label: "Server", kind: "main", cell: (server) => <ServerName {...server} /> },
+        { label: "Address", kind: "main", cell: (server) => <Code value={server.address} /> },
         { label: "Version", cell: (server) => <Text value={server.version} /> },
-        { label: "Address", cell: (server) => <Code value={server.address} /> },
         {
           label: "Load",
           kind: "number",
@@ -70,7 +70,7 @@ function ServerTable({ servers }: { servers: Server[] }) {
 function ServerName({ id, leader, self, ownership }: Server) {
   return (
     <>
-      <Code value={id} /> {leader && <Badge tone="ok">Leader</Badge>} {self && <Badge>Responding</Badge>}{" "}
+      <Code value={id} /> {leader && <Badge tone="ok">Leader</Badge>} {self && <Badge>This server</Badge>}{" "}
       {ownership.state === "unreachable" && <Badge tone="error">Unreachable</Badge>}
       {ownership.message && (
         <p class="hint">

@@ -40,7 +40,7 @@ func serversText(list *wire.ServerList) string {
 			roles = append(roles, "leader")
 		}
 		if server.Self {
-			roles = append(roles, "responding")
+			roles = append(roles, "this server")
 		}
 		servers.add(server.ID, server.Version, server.Address, fmt.Sprintf("%.0f/s", server.Load), len(server.Segments), strings.Join(roles, ", "))
 		for _, segment := range server.Segments {
