@@ -5,7 +5,9 @@ package failover
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -49,6 +51,43 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 	u.replaceAll(u.previous)
 	finish(u.processes[0])
 	u.finishUpgrade()
+}
+
+// TestRollingUpgradeToOwnership raises the format level after an upgrade, which turns ownership on without a restart.
+// It then replaces the processes again, so that each hands its segments over.
+func TestRollingUpgradeToOwnership(t *testing.T) {
+	u := startUpgrade(t)
+	u.replaceAll(u.current)
+	if u.anyMetric("spillway_peer_calls_total") {
+		t.Error("the servers call each other before the format level is raised")
+	}
+	u.run(u.current, "format-level", "--postgres", u.url, "--raise", "3", "--yes")
+	wait.For(t, "a forwarded group", func() bool {
+		u.awaitLoad()
+		return u.anyMetric(`spillway_peer_calls_total{failed="false",method="append"}`)
+	})
+	for _, s := range u.processes {
+		u.replace(s)
+	}
+	u.finish(u.repeatCommand())
+}
+
+// anyMetric reports whether the metrics of any process contain text.
+func (u *upgrade) anyMetric(text string) bool {
+	for _, s := range u.processes {
+		response, err := (&http.Client{Transport: s.Pool}).Get(s.URL() + "/metrics")
+		if err != nil {
+			u.t.Fatal(err)
+		}
+		metrics, err := io.ReadAll(response.Body)
+		if err := errors.Join(err, response.Body.Close()); err != nil {
+			u.t.Fatal(err)
+		}
+		if strings.Contains(string(metrics), text) {
+			return true
+		}
+	}
+	return false
 }
 
 func startUpgrade(t *testing.T) *upgrade {
@@ -120,8 +159,12 @@ func (u *upgrade) killAndRestart(current, previous *process.Server) {
 // finishUpgrade checks the history. The fsck of each version then decodes every record that the other one has written.
 func (u *upgrade) finishUpgrade() {
 	u.install(u.current)
-	u.finish(fmt.Sprintf("repeat: SPILLWAY_SEED=%d go test -tags postgres -run %s ./tests/crash/failover", u.seed, u.t.Name()))
+	u.finish(u.repeatCommand())
 	u.run(u.previous, "fsck", "--postgres", u.url, "--bodies")
+}
+
+func (u *upgrade) repeatCommand() string {
+	return fmt.Sprintf("repeat: SPILLWAY_SEED=%d go test -tags postgres -run %s ./tests/crash/failover", u.seed, u.t.Name())
 }
 
 func (u *upgrade) run(binary string, args ...string) {

@@ -36,6 +36,9 @@ const (
 // node is one server, with its log.
 type node struct {
 	*server.Server
+	// plainURL leads to the server without TLS.
+	plainURL string
+
 	mu  sync.Mutex // guards log
 	log strings.Builder
 }
@@ -52,17 +55,22 @@ func (n *node) logged() string {
 	return n.log.String()
 }
 
-func startNode(t *testing.T, database string) *node {
+func startNode(t *testing.T, database string, configure ...func(*server.Config)) *node {
 	t.Helper()
 	n := new(node)
 	tenant := rest.Token{Name: "tenant", Secret: tenantToken, Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{"tenant-"}}
-	var err error
-	n.Server, err = fleet.Start(t.Context(), fleet.Storage{Postgres: database}, server.Config{
+	config := server.Config{
 		Access: server.Access{Listen: "127.0.0.1:0", Token: adminToken, Tokens: []rest.Token{tenant}, Keys: sqsKeys(t)},
 		Logger: slog.New(slog.NewTextHandler(n, nil)), SQSNoCooldown: true,
 		Triggers: target.Options{Allow: []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}},
-	})
+	}
+	for _, change := range configure {
+		change(&config)
+	}
+	var err error
+	n.Server, err = fleet.Start(t.Context(), fleet.Storage{Postgres: database}, config)
 	check(t, err)
+	n.plainURL = n.URL()
 	t.Cleanup(func() {
 		if err := n.Close(context.Background()); err != nil {
 			t.Error(err)
@@ -119,7 +127,7 @@ func newUser(t *testing.T, token string, nodes ...*node) *user {
 	t.Helper()
 	var urls []string
 	for _, n := range nodes {
-		urls = append(urls, n.URL())
+		urls = append(urls, n.plainURL)
 	}
 	u := &user{T: t, url: proxy.RoundRobin(t, urls...), nodes: nodes}
 	var err error
