@@ -32,11 +32,9 @@ type peers struct {
 	worker *jobs.Worker
 }
 
-func (s *Server) newPeers(records meta.Store, ids *queue.IDs) *peers {
+func (s *Server) newPeers(records meta.Store, ids *queue.IDs, calls *prometheus.CounterVec) *peers {
 	o := &s.options
-	p := &peers{calls: prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "spillway_peer_calls_total", Help: "Calls to other servers, by method and by whether they failed.",
-	}, []string{"method", "failed"})}
+	p := &peers{calls: calls}
 	address := advertisedURL(o.AdvertiseURL, s.url)
 	// The address of a test's listener is not that of a socket, so nothing may dial it.
 	disabled := o.NoOwnership || o.Listener != nil
@@ -57,6 +55,15 @@ func (s *Server) newPeers(records meta.Store, ids *queue.IDs) *peers {
 	}
 	p.client = peer.NewClient(deps)
 	return p
+}
+
+// newPeerCalls returns the metric of calls. Failed pings start at 0, so that an alert sees the first one.
+func newPeerCalls() *prometheus.CounterVec {
+	calls := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "spillway_peer_calls_total", Help: "Calls to other servers, by method and by whether they failed.",
+	}, []string{"method", "failed"})
+	calls.WithLabelValues(string(ownership.MethodPing), "true")
+	return calls
 }
 
 // Send implements cluster.Transport.

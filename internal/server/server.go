@@ -123,13 +123,14 @@ func (s *Server) serve(listener net.Listener) error {
 	dueTracker, scaleRequests := delay.NewDueTracker(), make(chan struct{}, 1)
 	var leases *lease.Keeper
 	var rollInBackground func(func())
+	peerCalls := newPeerCalls()
 	var router ownership.Router
 	producers := embeddedProducers
 	if o.Profile.Shared {
 		// Shared stores are remote. On embedded stores a roll takes no longer than a commit, so it runs inline.
 		leases, rollInBackground = lease.New(records, ids, time.Now), s.tasks.Go
 		producers = 0 // the default, because each commit pays for the size of the head
-		s.peers = s.newPeers(records, ids)
+		s.peers = s.newPeers(records, ids, peerCalls)
 		router = s.peers.member
 	}
 	sys := system.New(system.Deps{
@@ -159,7 +160,7 @@ func (s *Server) serve(listener net.Listener) error {
 	growth := &growthCollector{s: s, topics: sys.Topics, start: time.Now()}
 	topicMetrics := &topicCollector{cache: sys.Overview, traffic: traffic, logger: o.Logger}
 	metrics.registry.MustRegister(s.readyGauge(), topicMetrics, growth, drops.messages, drops.bytes, drops.unread, s.triggers.calls)
-	metrics.registry.MustRegister(damageCounter(sys.Damage))
+	metrics.registry.MustRegister(damageCounter(sys.Damage), peerCalls)
 	s.background.Go(func() { growth.logUnbounded(base) })
 
 	// The APIs.
@@ -183,16 +184,15 @@ func (s *Server) serve(listener net.Listener) error {
 	if o.Intercept != nil {
 		handler = o.Intercept(handler)
 	}
-	handler = s.limitKeepAlive(handler)
-	if s.peers != nil && !o.NoOwnership {
-		handler = s.peers.handler(sys.ServeCall, handler)
-		metrics.registry.MustRegister(s.peers.calls)
-	}
 	s.connections = newLimitListener(listener, maxConnections(), o.Logger)
 	if listener = s.connections; s.cert != nil {
 		listener = s.cert.secure(listener)
 	}
 	s.http = s.newHTTPServer(handler, o.Logger)
+	if s.peers != nil && !o.NoOwnership {
+		// Calls bypass limitKeepAlive, because a draining server serves them until it has handed over.
+		s.http.Handler = s.peers.handler(sys.ServeCall, s.http.Handler)
+	}
 
 	// The background jobs, the triggers and the listener.
 	worker := jobs.New(jobs.Deps{
@@ -230,7 +230,7 @@ func bodyBytes() int64 {
 
 func (s *Server) newHTTPServer(handler http.Handler, logger *slog.Logger) *http.Server {
 	return &http.Server{
-		Handler: handler, ConnState: s.connections.trackState,
+		Handler: s.limitKeepAlive(handler), ConnState: s.connections.trackState,
 		ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 	}

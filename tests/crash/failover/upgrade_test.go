@@ -58,7 +58,7 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 func TestRollingUpgradeToOwnership(t *testing.T) {
 	u := startUpgrade(t)
 	u.replaceAll(u.current)
-	if u.anyMetric("spillway_peer_calls_total") {
+	if u.anyMetric(`spillway_peer_calls_total{failed="false"`) {
 		t.Error("the servers call each other before the format level is raised")
 	}
 	u.run(u.current, "format-level", "--postgres", u.url, "--raise", "3", "--yes")
