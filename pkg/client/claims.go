@@ -137,7 +137,7 @@ func parsePollPause(value string) time.Duration {
 // that received this request. Older servers and deployments on Lambda return an error. EndPoll makes a single attempt.
 func (c *Client) EndPoll(ctx context.Context, topic, subscription, pollID string) (ended bool, err error) {
 	var response wire.EndPollResult
-	r := &request{op: "end poll", method: http.MethodDelete, out: &response, attempts: 1, noFailover: true}
+	r := &request{op: "end poll", method: http.MethodDelete, out: &response, attempts: 1, noFailover: true, endsPoll: pollID}
 	err = c.onSubscription(ctx, topic, subscription, r, "polls", pollID)
 	return response.Ended, err
 }

@@ -100,6 +100,8 @@ type Client struct {
 // the next when it gets no connection, no response in time, or status 502, 503 or 504. The usual rules decide whether
 // the failed request is retried there. Before its first request the client asks all servers for their deployment, and
 // requests fail with ErrWrongDeployment if two differ. A server that is away at that time is checked when it is used.
+// If the servers assign owners to segments, the client starts at a random one, and sends the requests for a topic with a
+// single owner to that owner, provided that it is in the list.
 func New(endpoint string, o Options) (*Client, error) {
 	addresses, err := parseEndpoints(endpoint)
 	if err != nil {

@@ -35,7 +35,8 @@ type endpoint struct {
 // deployment is the value of wire.HeaderDeployment, and the endpoint that first reported it.
 type deployment struct{ id, source string }
 
-// endpoints are the addresses of a client. It uses one until that fails, and then the next.
+// endpoints are the addresses of a client. It uses one until that fails, and then the next. Requests for a topic
+// with a single owner go to that owner instead.
 type endpoints struct {
 	all     []*endpoint
 	current atomic.Pointer[endpoint]
@@ -46,6 +47,8 @@ type endpoints struct {
 	probing    chan struct{}
 	deployment atomic.Pointer[deployment] // nil until a server has reported one
 	warnOnce   sync.Once
+	affinity   affinity
+	polls      sync.Map // the *endpoint of each claim in progress, by poll ID
 }
 
 // parseEndpoints parses a comma-separated list of URLs.
@@ -99,8 +102,8 @@ func parseEndpoint(endpoint string) (*url.URL, error) {
 
 func (s *endpoints) several() bool { return len(s.all) > 1 }
 
-// Endpoint returns the URL that the next request goes to. With several endpoints, it first checks them as the first
-// request does, and can fail in the same ways.
+// Endpoint returns the URL that the next request goes to, unless its topic has an owner. With several endpoints, it
+// first checks them as the first request does, and can fail in the same ways.
 func (c *Client) Endpoint(ctx context.Context) (string, error) {
 	e, err := c.pickEndpoint(ctx, "find a server")
 	if err != nil {
@@ -136,11 +139,14 @@ type probeResult struct {
 	err  error
 }
 
-// probe verifies that all endpoints that respond belong to one deployment, and selects the first of them. It fails if
-// none responds, because concurrent requests could otherwise be the first to reach two different deployments.
+// probe verifies that all endpoints that respond belong to one deployment, and selects one: a random one of those
+// with segment ownership, so that clients spread over them, or else the first.
+//
+// It fails if none responds, because concurrent requests could otherwise be the first to reach two different deployments.
 func (c *Client) probe(ctx context.Context, op string) error {
 	s, results := c.endpoints, c.probeAll(ctx)
 	var selected *endpoint
+	var withOwnership []*endpoint
 	var found *deployment
 	var failures []error
 	for i, e := range s.all {
@@ -149,6 +155,10 @@ func (c *Client) probe(ctx context.Context, op string) error {
 			continue
 		}
 		selected = orDefault(selected, e)
+		s.affinity.learn(e, "", results[i].resp.Header)
+		if results[i].resp.Header.Get(wire.HeaderServer) != "" {
+			withOwnership = append(withOwnership, e)
+		}
 		switch id := results[i].resp.Header.Get(wire.HeaderDeployment); {
 		case id == "":
 			c.learnDeployment(e, results[i].resp)
@@ -167,6 +177,9 @@ func (c *Client) probe(ctx context.Context, op string) error {
 		return &clientError{&queue.Error{
 			Op: op, Kind: queue.KindUnavailable, Message: "no server can be reached", Err: errors.Join(failures...),
 		}}
+	}
+	if len(withOwnership) > 0 {
+		selected = withOwnership[c.jitter.index(len(withOwnership))]
 	}
 	s.deployment.Store(found)
 	s.current.Store(selected)
@@ -244,7 +257,10 @@ func (c *Client) learnDeployment(e *endpoint, resp *http.Response) {
 }
 
 // failOver moves on to the endpoint after e. Of several requests that fail at e together, only the first moves on.
-func (s *endpoints) failOver(e *endpoint) { s.current.CompareAndSwap(e, e.next) }
+func (s *endpoints) failOver(e *endpoint) {
+	s.affinity.forget(e, time.Now())
+	s.current.CompareAndSwap(e, e.next)
+}
 
 // failOverOnError moves on from e if err shows that e is unavailable or belongs to another deployment.
 func (s *endpoints) failOverOnError(e *endpoint, err error) {

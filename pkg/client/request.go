@@ -43,6 +43,8 @@ type request struct {
 	accept    string
 	guard     Guard
 	pollID    string
+	// endsPoll is the ID of the poll that the request ends.
+	endsPoll string
 	// idempotent means that sending the request twice has the same effect as sending it once. It is false for a produce
 	// without a guard, a split, a merge, a purge and some truncations.
 	idempotent bool
@@ -135,6 +137,13 @@ func (c *Client) attempt(parent context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
+	if c.endpoints.several() {
+		to = c.route(parent, r, to)
+		if r.pollID != "" {
+			c.endpoints.polls.Store(r.pollID, to)
+			defer c.endpoints.polls.Delete(r.pollID)
+		}
+	}
 	ctx, cancel := context.WithTimeout(parent, orDefault(r.timeout, c.retry.AttemptTimeout)+r.wait)
 	defer cancel()
 	signAgain, err := c.send(ctx, parent, to, r)
@@ -185,6 +194,9 @@ func (c *Client) send(ctx, parent context.Context, to *endpoint, r *request) (si
 	}
 	if strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") {
 		return false, malformed(r.op, errors.New("an HTML page, probably from a proxy or another service"))
+	}
+	if c.endpoints.several() {
+		c.endpoints.affinity.learn(to, topicOf(r.path), resp.Header)
 	}
 	if r.op == opProduce || r.op == opReference {
 		c.linger.store(resp.Header.Get(wire.HeaderLinger))

@@ -91,6 +91,13 @@ func (j *jitter) half(d time.Duration) time.Duration {
 	return d/2 + time.Duration(j.rand.Int64N(int64(d/2)+1))
 }
 
+// index returns a random index of a slice of length n.
+func (j *jitter) index(n int) int {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.rand.IntN(n)
+}
+
 // slot returns a random slot in r.
 func (j *jitter) slot(r queue.SlotRange) queue.Slot {
 	j.mu.Lock()

@@ -1,4 +1,5 @@
 // Single attempts of API requests: the choice of an address, credentials, and what responses say about the server.
+import { Affinity } from "./affinity.js";
 import { CertificateError, isRetryable, toError, UnavailableError, unexpectedResponse } from "./errors.js";
 import type { Results, SpillwayError } from "./errors.js";
 import { type Exchange, exchange, origin, parseObject, parseUrl, redirectTarget, responseError, TIMEOUT, validateRequest } from "./http.js";
@@ -8,6 +9,7 @@ import { CredentialsError, detect, type Signer, sigV4 } from "./sigv4.js";
 import { waitAtMost } from "./waiting.js";
 
 const DEPLOYMENT = "spillway-deployment";
+export const POLL_ID = "spillway-poll-id";
 const MAX_PROBE_TIMEOUT = 8;
 /** How often one attempt is sent again after a redirect or a correction of the clock. */
 const MAX_RESENDS = 5;
@@ -37,6 +39,7 @@ export interface ClientOptions {
 const OPTION_NAMES: (keyof ClientOptions)[] = ["token", "sign", "iam", "retry_for", "on_warning", "ca", "ca_file", "fetch"];
 
 type Address = { url: string; server: { host: string; port: number }; signer?: Signer; basicAuth?: string };
+type Target = { address: Address; failOver: () => void };
 /** Where one attempt of an upload or download goes. `failOverOnError` changes the address if the server is unavailable. */
 export type ObjectTarget = { url: string; failOverOnError(error: unknown): void };
 
@@ -47,6 +50,8 @@ export interface RequestOptions {
   headers?: Strings;
   /** With false, a failure does not move the connection to another address. */
   canFailOver?: boolean;
+  /** The ID of the poll that the request ends. The request goes to the address of that poll. */
+  endsPoll?: string;
 }
 
 export type Reply<T> = { json: T; headers: Headers };
@@ -92,13 +97,18 @@ export class Connection {
   clockOffset = 0;
   /** Seconds for which the server wants a batch to wait for more messages. */
   linger: number;
-  /** How many times the connection has moved to another address. */
+  /** Increases with each failure whose retry may go to another address. */
   failovers = 0;
   /** The settings that uploads and downloads share with API requests. */
   readonly transport: Pick<HttpRequest, "ca" | "fetch">;
   /** The milliseconds that are added to the local time in signatures. */
   #signingOffset = 0;
   #current = 0;
+  /** How many times a failure has changed the current address. */
+  #moves = 0;
+  readonly #affinity: Affinity<Address>;
+  /** The address of each claim in progress, by poll ID. */
+  readonly #polls = new Map<string, Address>();
   readonly #addresses: Address[];
   readonly #warned = new Set<string>();
   #deployment?: { id: string; url: string };
@@ -114,6 +124,7 @@ export class Connection {
     if (ca && options.fetch) throw new TypeError("ca and ca_file cannot be combined with fetch, which makes its own connections");
     this.transport = { ca, fetch: options.fetch };
     this.#addresses = urls.map((url) => parseAddress(url.trim(), options));
+    this.#affinity = new Affinity(this.#addresses, (address) => void this.#identify(address));
     // Signed requests go to a cloud gateway that charges for each, so batches wait until the server has said otherwise.
     this.linger = this.#addresses[0]?.signer ? 0.005 : 0;
     this.warnOfUnknownOptions("Client", options, OPTION_NAMES);
@@ -138,7 +149,21 @@ export class Connection {
   async #send(method: string, path: string, body: string | undefined, options: RequestOptions): Promise<Reply<unknown>> {
     if (this.#addresses.length > 1) await (this.#probe ??= this.#probeAll());
     if (this.#mismatch) throw this.#mismatch;
-    const { address, failOver } = this.#pick(options.canFailOver);
+    const target = this.#pick(path, options);
+    const pollId = options.headers?.[POLL_ID];
+    if (pollId) this.#polls.set(pollId, target.address);
+    try {
+      return await this.#sendTo(target, method, path, body, options);
+    } catch (error) {
+      if (isRetryable(error) && this.#affinity.identified.length > 0) this.failovers++; // the owner may change before the retry
+      throw error;
+    } finally {
+      if (pollId) this.#polls.delete(pollId);
+    }
+  }
+
+  async #sendTo(target: Target, method: string, path: string, body: string | undefined, options: RequestOptions): Promise<Reply<unknown>> {
+    const { address, failOver } = target;
     const { response, text } = await this.#exchange(address, method, path, body, options).catch((error: unknown) => {
       if (error instanceof UnavailableError || error instanceof CertificateError) failOver();
       throw error;
@@ -149,6 +174,7 @@ export class Connection {
     if (!response.ok) throw responseError(response, text, request);
     const json: (Partial<Results> & { uploads?: Results["results"] }) | undefined = parseObject(text || "{}");
     if (!json) throw unexpectedResponse(request);
+    this.#affinity.learn(address, path, response);
     const { headers } = response;
     this.clockOffset = clockOffset(headers.get("Date"));
     if (method === "POST" && /\/(messages|references)$/.test(path)) this.linger = Math.min(Number(headers.get("Spillway-Linger")) || 0, 1);
@@ -191,15 +217,30 @@ export class Connection {
     }
   }
 
-  /** Returns the address for an attempt, and a function that switches to the next address. */
-  #pick(canFailOver = true): { address: Address; failOver: () => void } {
-    const { failovers } = this;
+  /** Returns the address for an attempt, and a function that makes later attempts avoid it. */
+  #pick(path = "", { canFailOver = true, endsPoll = "" }: RequestOptions = {}): Target {
+    const moves = this.#moves;
+    const current = this.#addresses[this.#current]!;
+    const address = this.#polls.get(endsPoll) ?? this.#affinity.find(path, current);
     const failOver = (): void => {
-      if (!canFailOver || this.#addresses.length === 1 || this.failovers !== failovers) return; // concurrent failures move only once
+      if (!canFailOver || this.#addresses.length === 1) return;
+      this.#affinity.forget(address);
+      if (address === current && this.#moves !== moves) return; // concurrent failures move only once
       this.failovers++;
+      if (address !== this.#addresses[this.#current]) return; // only an owner has failed
+      this.#moves++;
       this.#current = (this.#current + 1) % this.#addresses.length;
     };
-    return { address: this.#addresses[this.#current]!, failOver };
+    return { address, failOver };
+  }
+
+  async #identify(address: Address): Promise<void> {
+    try {
+      const { response } = await this.#exchange(address, "GET", "/healthz", undefined, { timeout: this.#probeTimeout });
+      this.#affinity.learn(address, "/healthz", response);
+    } catch {
+      // The server is still away. A later search asks it again.
+    }
   }
 
   /** Asks all addresses for their deployment. A server that misses this check validates the header of later requests. */
@@ -207,6 +248,7 @@ export class Connection {
     const probe = async (address: Address): Promise<Response> => {
       const { response, text } = await this.#exchange(address, "GET", "/healthz", undefined, { timeout: this.#probeTimeout });
       if (FAILOVER_STATUSES.includes(response.status)) throw responseError(response, text, origin(address.url));
+      this.#affinity.learn(address, "/healthz", response);
       return response;
     };
     const results = await Promise.allSettled(this.#addresses.map(probe));
@@ -217,7 +259,10 @@ export class Connection {
       this.#probeTimeout = Math.min(2 * this.#probeTimeout, MAX_PROBE_TIMEOUT);
       throw errors.find(isRetryable) ?? errors[0];
     }
-    this.#current = results.findIndex((result) => result.status === "fulfilled");
+    // Clients spread over servers with segment ownership. Other servers work best if all clients use the first.
+    const { identified } = this.#affinity;
+    const random = identified[Math.floor(Math.random() * identified.length)];
+    this.#current = random ? this.#addresses.indexOf(random) : results.findIndex((result) => result.status === "fulfilled");
     for (const [i, result] of results.entries()) {
       if (result.status === "fulfilled") this.#recordDeployment(this.#addresses[i]!, result.value);
     }

@@ -1,5 +1,6 @@
 // A consumer's claim requests, and how a stop ends them.
 import type { Claim, Claims } from "./claims.js";
+import { POLL_ID } from "./connection.js";
 import { isRetryable } from "./errors.js";
 import { platform, sleep } from "./platform.js";
 import type { PollSchedule } from "./poll-schedule.js";
@@ -36,7 +37,7 @@ export class Poller {
     const { signal } = poll.request;
     this.#open = poll;
     try {
-      const { json, headers } = await this.subscription.claim(body, { signal, timeout, headers: id ? { "spillway-poll-id": id } : {} });
+      const { json, headers } = await this.subscription.claim(body, { signal, timeout, headers: id ? { [POLL_ID]: id } : {} });
       acks?.finish(json.acked);
       this.schedule.recordResponse(json.messages.length, json.more ?? false, headers.get("Spillway-Poll-Pause"));
       return { claims: this.claims.add(json.messages, poll.waitEndsAt), end: json.end };

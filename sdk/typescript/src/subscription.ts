@@ -59,9 +59,10 @@ export class Subscription {
 
   /** Asks the server to respond to a long poll now. The request is repeated, because it can overtake the poll. */
   async endPoll(id: string, signal: AbortSignal): Promise<void> {
+    const options = { signal, canFailOver: false, endsPoll: id };
     try {
       for (let i = 0; i < END_POLL_ATTEMPTS; i++) {
-        const { json } = await this.connection.send("DELETE", `${this.#path}/polls/${id}`, undefined, { signal, canFailOver: false });
+        const { json } = await this.connection.send("DELETE", `${this.#path}/polls/${id}`, undefined, options);
         if (json.ended !== false) return;
         await sleep(END_POLL_DELAY * 2 ** i, signal);
       }

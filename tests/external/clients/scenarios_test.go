@@ -21,7 +21,7 @@ type scenario struct {
 
 func scenarios() []scenario {
 	return slices.Concat(deliveryScenarios(), producerScenarios(), claimScenarios(), pollingScenarios(),
-		outageScenarios(), healthScenarios(), stopScenarios(), endpointScenarios())
+		outageScenarios(), healthScenarios(), stopScenarios(), endpointScenarios(), ownerScenarios())
 }
 
 // TestScenarios runs every scenario with every SDK, and then the tests that need the same builds.

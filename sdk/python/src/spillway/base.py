@@ -8,6 +8,7 @@ import re
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field, fields
 from email.utils import parsedate_to_datetime
 from typing import Any, ClassVar, TypeVar
@@ -42,6 +43,7 @@ class Call:
     timeout: float = REQUEST_TIMEOUT  # not counting the wait of a long poll, or the upload of the body
     headers: dict[str, str] = field(default_factory=dict)
     uncertain: set[str] = field(default_factory=set)  # the addresses at which a failed attempt may have taken effect
+    address: str = ""  # where the request was last sent
 
     def wait(self) -> float:
         """Returns how long the server may hold the request as a long poll."""
@@ -227,7 +229,6 @@ class BaseClient:
         started = time.monotonic()
 
         async def attempt() -> None:
-            address = self._endpoints.current
             call = Call(method, path, body, self._attempt_timeout(started), uncertain=uncertain)
             try:
                 decoded, _ = await self._attempt(call)
@@ -236,8 +237,8 @@ class BaseClient:
                 if not (method == "DELETE" and uncertain and "/redrive/" not in path):  # an earlier attempt deleted it
                     raise
             except TooLargeError as error:
-                if uncertain - {address}:  # sending the content again in smaller parts could duplicate it
-                    self._endpoints.fail_over(address)
+                if uncertain - {call.address}:  # sending the content again in smaller parts could duplicate it
+                    self._endpoints.fail_over(call.address)
                     message = "one address rejected the request as too large, after another may have accepted it"
                     raise new_error("outcome_unknown", message, retryable=True) from error
                 raise
@@ -300,10 +301,14 @@ class BaseClient:
         return decoded, response.headers
 
     async def _send(self, call: Call) -> tuple[str, Response]:
-        """Sends a request to the current address, or to the next ones while no connection can be made."""
+        """Sends a request to its topic's owner or the current address, and to the next if it cannot connect."""
         endpoints, untried = self._endpoints, len(self._endpoints.addresses)
+        address = self._address_for(call.path)
+        if address != endpoints.current:
+            untried += 1  # the owner comes before a whole round
         while True:
-            address, untried = endpoints.current, untried - 1
+            untried -= 1
+            call.address = address
             try:
                 response = await self._send_to(address, call)
                 break
@@ -314,6 +319,7 @@ class BaseClient:
                     raise
                 if not untried:
                     raise
+                address = endpoints.current
         if response.status >= 500:
             call.uncertain.add(address)
         if response.status in FAILOVER_STATUSES:
@@ -325,7 +331,19 @@ class BaseClient:
         raise_for_status(response, call.path)
         if endpoints.several and not endpoints.deployment:
             endpoints.deployment = response.headers.get(DEPLOYMENT_HEADER)
+        if endpoints.several:
+            endpoints.affinity.learn(address, call.path, response.headers)
         return address, response
+
+    def _address_for(self, path: str) -> str:
+        endpoints = self._endpoints
+        if found := endpoints.affinity.find(path, endpoints.current):
+            return found
+        if endpoints.affinity.begin_search():  # in threads, which unlike tasks may outlive the caller's event loop
+            for address in endpoints.addresses:
+                view = ThreadedView(self)
+                view._runtime.spawn(view._identify(address))
+        return endpoints.current
 
     async def _send_to(self, address: str, call: Call) -> Response:
         """Sends a request to one address, and signs it again if the rejection shows that the local clock is wrong."""
@@ -343,6 +361,8 @@ class BaseClient:
         async def probe(address: str) -> Response | SpillwayError:
             try:
                 response = await self._send_to(address, Call("GET", "/healthz", timeout=PROBE_TIMEOUT))
+                if response.status == 200:
+                    self._endpoints.affinity.learn(address, "/healthz", response.headers)
                 return raise_for_status(response) if response.status == 429 or response.status >= 500 else response
             except SpillwayError as error:  # if this server recovers, it validates the deployment in each request
                 return error
@@ -453,6 +473,14 @@ class ThreadedView(BaseClient):
     def __init__(self, client: BaseClient) -> None:
         self.__dict__ = client.__dict__
         self._runtime = Threads(client._tls_context)
+
+    async def _identify(self, address: str) -> None:
+        """Learns the ID of a server that has restarted or recovered, and closes the view."""
+        affinity = self._endpoints.affinity
+        with suppress(SpillwayError):
+            response = await self._send_to(address, Call("GET", "/healthz", timeout=PROBE_TIMEOUT))
+            affinity.learn(address, "/healthz", raise_for_status(response).headers)
+        await self._runtime.close()
 
 
 def announced_linger(response: Response) -> float:

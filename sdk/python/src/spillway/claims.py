@@ -69,6 +69,7 @@ class Claims:
         self.visibility_timeout: float = config["visibility_timeout"]
         self.announced_pause: float | None = None
         self.open_poll: Poll | None = None
+        self._last_claim: Call | None = None
         self.held: set[Delivery] = set()  # until the ack or release has ended, or the handler has lost its claim
         self.acks: deque[Delivery] = deque()
         self.releases: deque[tuple[Delivery, Release]] = deque()
@@ -95,6 +96,7 @@ class Claims:
         call = Call("POST", f"{self._path}/claims", request, timeout=clamp(self.visibility_timeout / 2, 10, 30))
         if poll.id:
             call.headers["Spillway-Poll-Id"] = poll.id
+        self._last_claim = call
         try:
             response, headers = run_blocking(self._client._attempt(call))
             failed_acks = errors_of(acks, response.get("acked", []))
@@ -147,7 +149,8 @@ class Claims:
                 time.sleep(delay)
                 if self.open_poll is not poll:
                     return
-                response = run_blocking(self._client._send_to(self._client._endpoints.current, call))
+                address = self._last_claim.address if self._last_claim else ""
+                response = run_blocking(self._client._send_to(address or self._client._endpoints.current, call))
                 if json.loads(raise_for_status(response).body)["ended"]:
                     return
 

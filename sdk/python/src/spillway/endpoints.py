@@ -1,11 +1,13 @@
 """Choosing among the addresses of one deployment."""
 
+import random
 import re
 from base64 import b64encode
 from collections.abc import Sequence
 
 import httpx
 
+from .affinity import Affinity
 from .errors import new_error
 
 DEPLOYMENT_HEADER = "Spillway-Deployment"
@@ -25,9 +27,11 @@ class Endpoints:
         self.several = len(self.addresses) > 1
         self.compared = not self.several
         self.deployment: str | None = None
+        self.affinity = Affinity(self.addresses)
 
     def fail_over(self, address: str) -> None:
         """Switches from a failed address to the next one, unless a concurrent request has already done so."""
+        self.affinity.forget(address)
         if self.current == address:
             self.current = self.addresses[(self.addresses.index(address) + 1) % len(self.addresses)]
 
@@ -39,6 +43,9 @@ class Endpoints:
                 raise new_error("wrong_deployment", f"{known[0][0]} and {address} belong to different deployments")
         if known:
             self.deployment = self.deployment or known[0][1]
+        with_ownership = [address for address in deployments if self.affinity.servers[address]]
+        if with_ownership and not self.compared:  # clients spread over such servers
+            self.current = random.SystemRandom().choice(with_ownership)  # all workers may have set the same seed
         if self.current not in deployments:
             self.current = next(iter(deployments))
         self.compared = True
