@@ -4,9 +4,24 @@ import (
 	"errors"
 	"os"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 func dataSync(f *os.File) error { return syscall.Fdatasync(int(f.Fd())) }
+
+// unchangedAt reports whether path still refers to file, with the same size. It does not ask for timestamps: since Linux
+// 6.13, reading them makes the next write update the inode, and the sync after that write may have to store it.
+func unchangedAt(path string, file os.FileInfo) bool {
+	const fields = unix.STATX_INO | unix.STATX_SIZE
+	var at unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, path, 0, fields, &at)
+	want, ok := file.Sys().(*syscall.Stat_t)
+	if err != nil || !ok || at.Mask&fields != fields {
+		return unchangedByStat(path, file) // old kernels and some sandboxes have no statx
+	}
+	return unix.Mkdev(at.Dev_major, at.Dev_minor) == want.Dev && at.Ino == want.Ino && int64(at.Size) == file.Size()
+}
 
 // reserve preallocates n bytes of a file, unless the disk is nearly full.
 func reserve(path string, from, n int64) error {

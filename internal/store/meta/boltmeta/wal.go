@@ -62,8 +62,13 @@ func createWAL(path string) (*wal, error) {
 // intact reports whether the WAL's path still refers to the open file at its full size, so the next start would find
 // it.
 func (w *wal) intact() bool {
-	at, err := os.Stat(w.f.Name())
-	return err == nil && os.SameFile(at, w.info) && at.Size() == walBytes
+	return unchangedAt(w.f.Name(), w.info)
+}
+
+// unchangedByStat is the portable form of unchangedAt.
+func unchangedByStat(path string, file os.FileInfo) bool {
+	at, err := os.Stat(path)
+	return err == nil && os.SameFile(at, file) && at.Size() == file.Size()
 }
 
 func (w *wal) hasSpace(changes []change) bool {
