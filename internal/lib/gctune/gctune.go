@@ -1,0 +1,70 @@
+// Package gctune makes garbage collections less frequent while the heap is small.
+//
+// By default, Go collects whenever the heap has doubled. A server with 10 MB of live data then collects several times a
+// second under light load, and each collection delays requests by milliseconds.
+//
+// The setting applies to the whole process, so only a program may use this package. GOMEMLIMIT still applies.
+package gctune
+
+import (
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"sync"
+)
+
+const (
+	defaultPercent = 100
+	// runtimeMinHeap is the runtime's smallest heap goal, which it also scales by the percentage.
+	runtimeMinHeap = 4 << 20
+)
+
+// SetMinHeap lets the heap grow to about minBytes before a collection starts. A heap whose live data exceeds half of
+// that is collected as usual. The returned function restores the previous setting.
+func SetMinHeap(minBytes uint64) (restore func()) {
+	t := &tuner{minBytes: minBytes}
+	previous := debug.SetGCPercent(defaultPercent)
+	t.adjust()
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.stopped = true
+		debug.SetGCPercent(previous)
+	}
+}
+
+type tuner struct {
+	minBytes uint64
+
+	mu      sync.Mutex // guards the fields below
+	percent int
+	stopped bool
+}
+
+// adjust sets the percentage for the current live heap, and schedules itself to run after the next collection.
+func (t *tuner) adjust() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.stopped {
+		return
+	}
+	// The object is a pointer because the runtime packs tiny objects without pointers together, and may never free them.
+	runtime.AddCleanup(new(*byte), (*tuner).adjust, t)
+
+	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"}}
+	metrics.Read(samples)
+	var live uint64
+	for _, sample := range samples {
+		live += sample.Value.Uint64()
+	}
+	if percent := percentFor(live, t.minBytes); percent != t.percent {
+		t.percent = percent
+		debug.SetGCPercent(percent) // this stops the world, so it is called only for a change
+	}
+}
+
+// percentFor returns the value of GOGC at which the next collection is due at minBytes or later.
+func percentFor(live, minBytes uint64) int {
+	goalPercent := int(100 * minBytes / max(live, runtimeMinHeap))
+	return max(goalPercent-100, defaultPercent)
+}

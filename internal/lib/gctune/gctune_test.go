@@ -1,0 +1,52 @@
+package gctune
+
+import (
+	"runtime"
+	"runtime/metrics"
+	"testing"
+
+	"github.com/spillway-mq/spillway/tests/support/wait"
+)
+
+const minHeap = 64 << 20
+
+func TestPercentFor(t *testing.T) {
+	for name, c := range map[string]struct {
+		live uint64
+		want int
+	}{
+		"before the first collection": {0, 1500},
+		"small heap":                  {16 << 20, 300},
+		"half of the minimum":         {32 << 20, 100},
+		"above the minimum":           {1 << 30, 100},
+	} {
+		if got := percentFor(c.live, minHeap); got != c.want {
+			t.Errorf("%s: got %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func metric(name string) uint64 {
+	samples := []metrics.Sample{{Name: name}}
+	metrics.Read(samples)
+	return samples[0].Value.Uint64()
+}
+
+func TestSettingFollowsTheLiveHeap(t *testing.T) {
+	t.Cleanup(SetMinHeap(minHeap))
+	goalIsNearMinimum := func() bool {
+		runtime.GC()
+		goal := metric("/gc/heap/goal:bytes")
+		return goal >= minHeap*9/10 && goal <= minHeap
+	}
+	wait.For(t, "the goal of a small heap", goalIsNearMinimum)
+
+	live := make([]byte, minHeap)
+	wait.For(t, "the default setting for a large heap", func() bool {
+		runtime.GC()
+		return metric("/gc/gogc:percent") == defaultPercent
+	})
+	runtime.KeepAlive(live)
+
+	wait.For(t, "the goal of a heap that has shrunk", goalIsNearMinimum)
+}
