@@ -210,7 +210,13 @@ func (l *workload) ack(h *heldClaim) {
 		}
 		acked[r.Claim][r.Lo] = true
 	}
+	// Acks that come with a claim travel to the owner in that claim's call. The client lets the new claim expire.
+	piggybacked := l.w.peers != nil && !l.w.rec.enabled() && !l.w.healed.Load() && l.w.rng.IntN(3) == 0
 	l.settle(h, history.Settle{Kind: history.Ack}, "", func(ctx context.Context, c *consume.Service) ([]error, error) {
+		if piggybacked {
+			got, err := c.Claim(ctx, consume.ClaimRequest{Topic: h.sub.topic.name, Subscription: h.sub.name, MaxMessages: 2, Ack: h.receipts})
+			return got.Acked, err
+		}
 		return c.Ack(ctx, h.sub.topic.name, h.sub.name, h.receipts)
 	}, func(o *op, r *queue.Receipt, err error) {
 		done, holds := l.w.model.done(r.Claim, r.Lo)
