@@ -37,17 +37,24 @@ type cluster struct {
 	url       string
 	processes []*process.Server
 	requests  atomic.Uint64
+	// network is nil if the processes call each other directly.
+	network *peerNetwork
 	// excluded is the process that gets no new requests, or nil.
 	excluded atomic.Pointer[process.Server]
 	// readsBlocked makes GET requests fail.
 	readsBlocked atomic.Bool
 }
 
-func startCluster(t *testing.T, binary, databaseURL string, processes int) *cluster {
+func startCluster(t *testing.T, binary, databaseURL string, processes int, network *peerNetwork) *cluster {
 	t.Helper()
-	c := &cluster{t: t, url: databaseURL}
+	c := &cluster{t: t, url: databaseURL, network: network}
 	for range processes {
-		s := process.NewWith(t, process.Options{Binary: binary, Args: process.PostgresArgs(databaseURL)})
+		var s *process.Server
+		if network != nil {
+			s = network.newServer(t, binary, databaseURL)
+		} else {
+			s = process.NewWith(t, process.Options{Binary: binary, Args: process.PostgresArgs(databaseURL)})
+		}
 		s.Start()
 		c.processes = append(c.processes, s)
 	}

@@ -18,7 +18,7 @@ func TestMain(m *testing.M) { servers.Main(m) }
 
 // TestOneFailover_Smoke crashes a primary with unreplicated commits, under the load and with the checks of the kill loop.
 func TestOneFailover_Smoke(t *testing.T) {
-	k := startKillLoop(t, process.Build(t))
+	k := startKillLoop(t, process.Build(t), newPeerNetwork())
 	k.awaitLoad()
 	k.inject(k.failOverWithUnreplicatedCommits)
 	k.awaitLoad()
@@ -30,6 +30,7 @@ func TestFailover(t *testing.T) {
 	binary := process.Build(t)
 	t.Run("KillLoop", func(t *testing.T) { testKillLoop(t, binary) })
 	t.Run("AsynchronousStandby", func(t *testing.T) { testAsynchronousStandby(t, binary) })
+	t.Run("GroupStoredTwice", testGroupStoredTwice)
 	t.Run("Outage", func(t *testing.T) { testOutage(t, binary) })
 }
 
@@ -38,7 +39,7 @@ func TestFailover(t *testing.T) {
 func testAsynchronousStandby(t *testing.T, binary string) {
 	primary := servers.Postgres(t)
 	standby := primary.Standby(t, false)
-	c := startCluster(t, binary, servers.FailoverURL(primary, standby), 2)
+	c := startCluster(t, binary, servers.FailoverURL(primary, standby), 2, nil)
 	clients := c.newClients(1)
 	check := func() string {
 		recorder := &linearizability.ErrorRecorder{TB: t}

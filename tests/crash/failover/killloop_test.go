@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/process"
@@ -35,29 +36,36 @@ type killLoop struct {
 }
 
 // testKillLoop runs three processes on a primary with a synchronous standby, under the clients of tests/crash/linearizability and
-// tests/support/sqsload. Each of SPILLWAY_FAILOVERS rounds (default 2) kills a process twice, freezes one, and crashes the
-// primary with and without unreplicated commits, in random order. The history must then satisfy the models of tests/support/history: no acknowledged message is lost or
+// tests/support/sqsload. Each of SPILLWAY_FAILOVERS rounds (default 2) kills a process twice, freezes one, crashes the
+// primary with and without unreplicated commits, and injects the ownerFaults, in random order.
+// The history must then satisfy the models of tests/support/history: no acknowledged message is lost or
 // stored twice, and offsets are dense. The test prints its seed, and SPILLWAY_SEED sets it. Timing is not reproducible.
 func testKillLoop(t *testing.T, binary string) {
 	rounds := process.Number(t, "SPILLWAY_FAILOVERS", 2)
-	k := startKillLoop(t, binary)
+	k := startKillLoop(t, binary, newPeerNetwork())
+	k.clients.StartSingleMessages(t.Context(), singleSenders)
+	for _, method := range []ownership.Method{ownership.MethodAppend, ownership.MethodClaim, ownership.MethodAck} {
+		k.awaitCalls(callKind{method, noFault}, 1)
+	}
 	for range rounds {
 		faults := []func(){k.killProcess, k.killProcess, k.freezeProcess, k.failOver, k.failOverWithUnreplicatedCommits}
+		faults = append(faults, k.ownerFaults()...)
 		for _, i := range k.rng.Perm(len(faults)) {
 			k.inject(faults[i])
 		}
 	}
+	t.Logf("calls that owners have served: %v", k.network.servedCalls())
 	k.finish(fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_FAILOVERS=%d go test -tags postgres ./tests/crash/failover", k.seed, rounds))
 }
 
 // startKillLoop starts the databases, the processes and the load.
-func startKillLoop(t *testing.T, binary string) *killLoop {
+func startKillLoop(t *testing.T, binary string, network *peerNetwork) *killLoop {
 	t.Helper()
 	ctx := t.Context()
 	k := &killLoop{seed: seed.Fresh(t), primary: servers.Postgres(t)}
 	k.rng = rand.New(rand.NewPCG(k.seed, 0))
 	k.standby = k.primary.Standby(t, true)
-	k.cluster = startCluster(t, binary, servers.FailoverURL(k.primary, k.standby), 3)
+	k.cluster = startCluster(t, binary, servers.FailoverURL(k.primary, k.standby), 3, network)
 	k.clients = k.newClients(k.seed)
 	k.clients.Start(ctx, 2)
 	k.clients.StartBursts(ctx, 8)
@@ -92,8 +100,12 @@ func (k *killLoop) finish(repeat string) {
 	for _, q := range k.queues {
 		k.t.Logf("%s: %v", q.Queue, q.Finish(drainTimeout))
 	}
+	outages := k.crashes
+	if k.network != nil {
+		outages = append(outages, k.network.claimOutages(k.clients.Now())...)
+	}
 	h := k.clients.Verify(k.t.Context(), k.t, history.Options{
-		Tolerance: clockTolerance, Outages: k.crashes,
+		Tolerance: clockTolerance, Outages: outages,
 		Dir: filepath.Join("..", "..", "..", "out", "histories"), Label: fmt.Sprintf("failover-%d", k.seed),
 	}, repeat)
 	if len(h.Produces) < minCalls || len(h.Settles) < minCalls {

@@ -20,7 +20,7 @@ import (
 // resumes without a restart once the database is back.
 func testOutage(t *testing.T, binary string) {
 	database := servers.Postgres(t)
-	c := startCluster(t, binary, database.URL(), 1)
+	c := startCluster(t, binary, database.URL(), 1, nil)
 	clients := c.newClients(1)
 	// A request that waits for the database, instead of failing at once, exceeds this timeout.
 	api := &restclient.Client{HTTP: &http.Client{Transport: c, Timeout: queue.StoreTimeout / 2}, URL: func() string { return balancerURL }}

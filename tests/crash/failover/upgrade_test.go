@@ -97,7 +97,7 @@ func startUpgrade(t *testing.T) *upgrade {
 	if err := os.Symlink(u.previous, u.installed); err != nil {
 		t.Fatal(err)
 	}
-	u.killLoop = startKillLoop(t, u.installed)
+	u.killLoop = startKillLoop(t, u.installed, nil)
 	u.awaitLoad()
 	return u
 }

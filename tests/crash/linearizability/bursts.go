@@ -36,6 +36,24 @@ func (c *Clients) StartBursts(ctx context.Context, producers int) {
 	})
 }
 
+// firstSingleClient is the client number of the first producer that StartSingleMessages starts.
+const firstSingleClient = 1500
+
+// StartSingleMessages starts producers that send one message at a time. Such a request has only one segment, so a server
+// can always pass it to that segment's owner. Call it at most once.
+func (c *Clients) StartSingleMessages(ctx context.Context, producers int) {
+	for i := range producers {
+		u := c.user(firstSingleClient + i)
+		p := &producer{id: fmt.Sprintf("p%d", u.number), topic: Topic, noKeys: true, single: true}
+		c.all.Go(func() {
+			defer u.close()
+			for u.pause(ctx, 1) {
+				p.call(ctx, u)
+			}
+		})
+	}
+}
+
 // Grouped returns the number of produce requests that are known to have shared a group commit. Most of those that did
 // cannot be recognized from outside, so this is a lower bound.
 func (c *Clients) Grouped() int { return int(c.grouped.Load()) }

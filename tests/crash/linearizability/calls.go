@@ -25,7 +25,9 @@ type producer struct {
 	extra int
 	// large makes every body large. Otherwise only a few are.
 	large bool
-	calls uint64
+	// single makes each request have one message.
+	single bool
+	calls  uint64
 }
 
 func (p *producer) call(ctx context.Context, u *user) { p.send(ctx, u) }
@@ -35,7 +37,11 @@ func (p *producer) send(ctx context.Context, u *user) (acknowledged bool) {
 	p.calls++
 	op := history.Produce{Span: history.Span{Client: u.number}, Topic: p.topic}
 	var messages []client.Message
-	for i := range 1 + p.extra + u.rng.IntN(4) {
+	count := 1
+	if !p.single {
+		count += p.extra + u.rng.IntN(4)
+	}
+	for i := range count {
 		body := fmt.Sprintf("%s.%d.%d", p.id, p.calls, i)
 		if u.rng.IntN(40) == 0 || p.large {
 			body += "-" + strings.Repeat("x", 9000) // too large for a payload record
