@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -334,7 +335,8 @@ func (m *Map) hasManyDrained(sub *record.Subscription) bool {
 // reloaded Map if it changed any.
 func (s *Service) advanceIdleSubscriptions(ctx context.Context, m *Map) (*Map, error) {
 	moved := false
-	for _, sub := range m.Subscriptions {
+	for _, name := range slices.Sorted(maps.Keys(m.Subscriptions)) { // the simulator needs the same order in each run
+		sub := m.Subscriptions[name]
 		if !m.hasManyDrained(sub) {
 			continue
 		}
