@@ -27,6 +27,17 @@ const (
 	maxForwardBytes = maxPacedMemberBytes
 	// minForwardWait is how long a group waits for the previous call to the same owner, unless there is a commit interval.
 	minForwardWait = 5 * time.Millisecond
+	// ownerLinger and senderLinger bound how long a busy group waits for the clients of the previous one, unless there is a
+	// commit interval. Their requests would otherwise reach the owner at different times, and need several commits.
+	ownerLinger  = 6 * time.Millisecond
+	senderLinger = 3 * time.Millisecond
+	// A sticky slot lasts for minStickyPeriod or for stickyIntervals commit intervals, because each change splits a group.
+	minStickyPeriod = 100 * time.Millisecond
+	stickyIntervals = 10
+	// segmentsPerLane is the number of segments for which a topic has one sticky slot.
+	segmentsPerLane = 4
+	// stickyStep is the ring divided by the golden ratio, which spreads consecutive sticky slots evenly.
+	stickyStep = 40503
 	// maxForwardAge is how long after it was sent a batch may start to commit. It allows for the difference between
 	// clocks, and is far below queue.ProducerWindow, so that the heads remember the other attempt.
 	maxForwardAge = 2 * queue.ClockSlack
@@ -45,18 +56,23 @@ type forwarder struct {
 	groups *keylock.Group[forwardKey, *member]
 	// producers has a pool for each destination, so that each head has to remember only a few of them.
 	producers *lru.Cache[forwardKey, *producerPool]
-	// wait is the longest time that a group waits for the previous call.
-	wait time.Duration
+	// stickyPeriod is how long stickySlot returns the same slot.
+	stickyPeriod time.Duration
 
-	mu sync.Mutex // guards slot and slotChosen
-	// slot is the current result of stickySlot.
-	slot       queue.Slot
-	slotChosen queue.Millis
+	mu sync.Mutex // guards period and lane
+	// period numbers the current sticky period, and lane is a random number that was drawn in it.
+	period int64
+	lane   int64
 }
 
 func newForwarder(commitInterval time.Duration) *forwarder {
-	f := &forwarder{wait: max(minForwardWait, commitInterval/2)}
-	f.groups = keylock.NewGroup[forwardKey](keylock.GroupOptions[*member]{MaxBatch: maxGroupRequests, Fits: fitsCall, MaxWait: f.wait})
+	f := &forwarder{stickyPeriod: max(minStickyPeriod, stickyIntervals*commitInterval)}
+	opts := keylock.GroupOptions[*member]{MaxBatch: maxGroupRequests, Fits: fitsCall, MaxWait: max(minForwardWait, commitInterval/2)}
+	if commitInterval == 0 {
+		opts.Linger = senderLinger
+		opts.Weight = func(m *member) int { return m.recurring }
+	}
+	f.groups = keylock.NewGroup[forwardKey](opts)
 	f.producers, _ = lru.New[forwardKey, *producerPool](maxProducerPools) // it fails only for a size below 1
 	return f
 }
@@ -70,15 +86,31 @@ func fitsCall(members []*member, m *member) bool {
 	return bytes <= maxForwardBytes && fitsGroup(members, m)
 }
 
-// stickySlot returns the slot for messages without a key, given a random one. It stays the same for a short time, so
-// that concurrent requests share one call instead of scattering over all owners.
-func (f *forwarder) stickySlot(random queue.Slot, now queue.Millis) queue.Slot {
+// stickySlot returns the slot for messages without a key, given a random one and the number of open segments. The slot
+// follows the clock, so that concurrent requests on different servers share one commit instead of scattering over all owners.
+// A large topic has several such slots, called lanes, so that no owner receives all of its messages at once. A server whose
+// clock is wrong only shares fewer commits.
+func (f *forwarder) stickySlot(random queue.Slot, segments int, now queue.Millis) queue.Slot {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if now.Sub(f.slotChosen).Abs() >= 2*f.wait {
-		f.slot, f.slotChosen = random, now
+	if period := int64(now) / f.stickyPeriod.Milliseconds(); period != f.period {
+		f.period = period
+		f.lane = int64(random)
 	}
-	return f.slot
+	lanes := int64((segments + segmentsPerLane - 1) / segmentsPerLane)
+	return queue.Slot(f.period*stickyStep + f.lane%lanes*queue.Slots/lanes)
+}
+
+// recurringRequests returns the number of clients' requests in a plan whose successors would go to the same owner. A group
+// lingers only for those.
+func recurringRequests(a *attempt, p *plan) int {
+	switch {
+	case a.req.forwarded != nil:
+		return a.req.forwarded.Recurring
+	case p.sticky, len(a.topic.Open) == 1 && a.isOwned(0):
+		return 1
+	}
+	return 0
 }
 
 // isOwned reports whether the segment of a slot has an owner.
@@ -110,7 +142,7 @@ func chooseOwner(a *attempt, p *plan) ownership.ServerID {
 
 // commitAtOwner is like commitInGroup, but another server commits the group.
 func commitAtOwner(ctx context.Context, a *attempt, p *plan, idem idempotency, owner ownership.ServerID) error {
-	m := &member{attempt: a, plan: p, idem: idem, producer: idem.sequence(p, 0)}
+	m := &member{attempt: a, plan: p, idem: idem, producer: idem.sequence(p, 0), recurring: recurringRequests(a, p)}
 	m.ownBatch = needsOwnBatch(m)
 	key := forwardKey{m.groupKey(), owner}
 	serve := func(ctx context.Context, members []*member) { a.forwardGroup(ctx, key, members) }
@@ -189,7 +221,7 @@ func outgoingBatches(members []*member) ([]*outgoingBatch, error) {
 			mergeable = append(mergeable, m)
 			continue
 		}
-		b := &outgoingBatch{forwardedBatch: forwardedBatch{data: m.plan.object, Requests: 1, Small: m.small()}}
+		b := &outgoingBatch{forwardedBatch: forwardedBatch{data: m.plan.object, Requests: 1, Small: m.small(), Recurring: m.recurring}}
 		if m.producer != nil {
 			b.Producer = *m.producer
 		}
@@ -206,6 +238,9 @@ func outgoingBatches(members []*member) ([]*outgoingBatch, error) {
 		return nil, err
 	}
 	merged := &outgoingBatch{forwardedBatch: forwardedBatch{data: g.plan.object, Requests: len(mergeable), Small: g.allSmall()}}
+	for _, m := range mergeable {
+		merged.Recurring += m.recurring
+	}
 	for _, message := range g.plan.batches[mergedBatch].messages {
 		merged.origins = append(merged.origins, g.origins[message.pos])
 	}

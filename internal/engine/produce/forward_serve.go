@@ -31,6 +31,8 @@ type forwardedBatch struct {
 	// Requests is the number of clients' requests in the batch. Small says that each of them fits into a payload record.
 	Requests int  `json:"requests"`
 	Small    bool `json:"small,omitempty"`
+	// Recurring is the sum of recurringRequests.
+	Recurring int `json:"recurring,omitempty"`
 
 	data []byte
 	sent queue.Millis

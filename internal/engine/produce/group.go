@@ -52,6 +52,8 @@ type member struct {
 	producer *record.Sequence
 	// ownBatch says that the messages cannot be merged with those of other members.
 	ownBatch bool
+	// recurring is the result of recurringRequests.
+	recurring int
 
 	// The group sets these. err fails the whole request, and remaining are the parts that the request must commit alone.
 	served    bool
@@ -92,10 +94,15 @@ func (m *member) firstError() error {
 	return nil
 }
 
-func newGroups(interval time.Duration) *keylock.Group[groupKey, *member] {
-	return keylock.NewGroup[groupKey](keylock.GroupOptions[*member]{
-		MaxBatch: maxGroupRequests, Fits: fitsGroup, Interval: interval, MaxWait: maxGroupWait, Weight: (*member).requests,
-	})
+func newGroups(d *Deps) *keylock.Group[groupKey, *member] {
+	opts := keylock.GroupOptions[*member]{
+		MaxBatch: maxGroupRequests, Fits: fitsGroup, Interval: d.CommitInterval, MaxWait: maxGroupWait, Weight: (*member).requests,
+	}
+	if d.Router != nil && d.CommitInterval == 0 {
+		opts.Linger = ownerLinger
+		opts.Weight = func(m *member) int { return m.recurring }
+	}
+	return keylock.NewGroup[groupKey](opts)
 }
 
 // canJoinGroup reports whether a request may share a commit. Uploads, delayed messages and expected offsets need writes
@@ -142,7 +149,7 @@ func fitsGroup(members []*member, m *member) bool {
 
 // commitInGroup is like commit, but shares the store calls with concurrent requests. Without any, it calls commit at once.
 func commitInGroup(ctx context.Context, a *attempt, p *plan, idem idempotency) error {
-	m := &member{attempt: a, plan: p, idem: idem, producer: idem.sequence(p, 0)}
+	m := &member{attempt: a, plan: p, idem: idem, producer: idem.sequence(p, 0), recurring: recurringRequests(a, p)}
 	if m.producer != nil && hasRecentAncestors(a) {
 		// The heads that the group appends to know nothing of an attempt that ran before a split or merge.
 		switch pending := idem.skipCommitted(ctx, p, p.immediate); {

@@ -39,6 +39,8 @@ type plan struct {
 	immediate, delayed []part
 	// results has one entry for each message, in request order.
 	results []messageResult
+	// sticky says that no message has a key, and that all have the slot from stickySlot.
+	sticky bool
 
 	// hasDelays says that some message has a delay. Rejected messages count, because attempts may differ in what they
 	// reject.

@@ -50,7 +50,8 @@ func (p planner) addMessages(messages []Message) error {
 	records := make([]batch.Record, len(messages))
 	keylessSlot := p.keylessSlot()
 	if !p.idempotent && !p.req.conditional() && p.isOwned(keylessSlot) {
-		keylessSlot = p.forwarder.stickySlot(keylessSlot, p.created)
+		keylessSlot = p.forwarder.stickySlot(keylessSlot, len(p.topic.Open), p.created)
+		p.sticky = true
 	}
 	for i := range messages {
 		if len(p.only) > 0 && !p.only[i] {
@@ -68,6 +69,8 @@ func (p planner) addMessages(messages []Message) error {
 		}
 		if len(rec.Key) == 0 && !m.hasSlot {
 			rec.Slot = keylessSlot
+		} else {
+			p.sticky = false
 		}
 		p.accept(i, t, warnings)
 		scope, otherScope := []byte(nil), rec.Key

@@ -100,7 +100,7 @@ type Service struct {
 
 // New returns a Service.
 func New(d Deps) *Service {
-	return &Service{Deps: d, groups: newGroups(d.CommitInterval), forwarder: newForwarder(d.CommitInterval)}
+	return &Service{Deps: d, groups: newGroups(&d), forwarder: newForwarder(d.CommitInterval)}
 }
 
 // Produce encodes, stores and commits messages. The result covers every message, and a rejected message does not fail

@@ -13,6 +13,8 @@ const (
 	contentionCalls = 3
 	// contentionIntervals is for how many intervals a key stays paced after its queue last held contentionCalls.
 	contentionIntervals = 5
+	// lingerCalls is how many calls must be in a key's queue when a batch finishes, for the next batch to linger.
+	lingerCalls = 8
 )
 
 // GroupOptions configure a Group. Only MaxBatch is required.
@@ -24,7 +26,11 @@ type GroupOptions[T any] struct {
 	// Interval is the shortest time between the starts of two batches of a paced key. A key is paced for five intervals
 	// after three calls were running or waiting at once. A batch that is full does not wait for the interval.
 	Interval time.Duration
-	// Weight, unless nil, returns the number of calls that an item stands for. It decides only whether a key is paced.
+	// Linger lets callers that repeat their calls share one batch instead of taking turns. If eight or more calls are running
+	// or waiting when a batch finishes, the next batch waits until there are as many again, but at most this long after the
+	// finish. It cannot be combined with Interval.
+	Linger time.Duration
+	// Weight, unless nil, returns the number of calls that an item stands for. It matters only for Interval and Linger.
 	Weight func(item T) int
 	// StartsInterval, unless nil, reports whether a batch that has been served counts for Interval. If it does not, the
 	// next batch does not wait for it. It runs under the Group's mutex.
@@ -42,7 +48,7 @@ type Group[K, T comparable] struct {
 
 	mu     sync.Mutex // guards the maps and the fields of every batch that has not started
 	latest map[K]*batch[T]
-	// calls counts the running and waiting calls of each key. It is empty without an interval.
+	// calls counts the running and waiting calls of each key. It is empty without Interval and Linger.
 	calls map[K]int
 }
 
@@ -63,9 +69,20 @@ type batch[T any] struct {
 	paced bool
 	// pacedUntil is when the key stops being paced, unless its queue reaches contentionCalls again.
 	pacedUntil time.Time
-	// done is closed when the batch has finished, and full when a call has started the next batch. Each is created by
-	// the first call that waits for it.
+	// callsAtFinish is set if the next batch is to linger, which it does until pacedUntil at most. awaitedCalls has the
+	// same value in that next batch.
+	callsAtFinish, awaitedCalls int
+	// done is closed when the batch has finished, and full when a call has started the next batch or the awaited calls
+	// have arrived. Each is created by the first call that waits for it.
 	done, full chan struct{}
+	isFull     bool
+}
+
+func (b *batch[T]) markFull() {
+	if b.full != nil && !b.isFull {
+		b.isFull = true
+		close(b.full)
+	}
 }
 
 // NewGroup returns a Group that serves callers in arrival order.
@@ -89,7 +106,7 @@ func (g *Group[K, T]) Do(ctx context.Context, key K, item T, serve func(ctx cont
 	now := time.Now()
 	g.mu.Lock()
 	prev, calls := g.latest[key], g.countCalls(key, g.weight(item))
-	if prev == nil || prev.finished && !now.Before(g.nextStart(prev)) {
+	if prev == nil || prev.finished && !now.Before(g.nextStart(key, prev)) {
 		b := &batch[T]{started: now, firstItem: [1]T{item}}
 		if prev != nil {
 			b.pacedUntil = prev.pacedUntil
@@ -104,44 +121,48 @@ func (g *Group[K, T]) Do(ctx context.Context, key K, item T, serve func(ctx cont
 		return nil
 	}
 
-	if calls >= contentionCalls {
+	if g.opts.Interval > 0 && calls >= contentionCalls {
 		prev.pacedUntil = now.Add(contentionIntervals * g.opts.Interval)
 	}
 	if prev.started.IsZero() && g.fits(prev, item) {
 		prev.items, prev.ctxs = append(prev.items, item), append(prev.ctxs, ctx)
+		if prev.awaitedCalls > 0 && calls >= prev.awaitedCalls {
+			prev.markFull()
+		}
 		g.mu.Unlock()
 		return g.follow(ctx, key, prev, item)
 	}
 
 	b := &batch[T]{items: []T{item}, ctxs: []context.Context{ctx}, pacedUntil: prev.pacedUntil, done: make(chan struct{})}
-	if g.opts.Interval > 0 {
+	if g.delays() {
 		b.full = make(chan struct{})
 	}
-	if prev.full != nil {
-		close(prev.full)
-	}
+	prev.markFull()
 	if prev.done == nil && !prev.finished {
 		prev.done = make(chan struct{})
 	}
 	g.latest[key] = b
 	g.mu.Unlock()
 
-	if g.awaitTurn(ctx, prev, b) && ctx.Err() == nil {
+	if g.awaitTurn(ctx, key, prev, b) && ctx.Err() == nil {
 		g.run(key, b, serve)
 		return nil
 	}
 	// This call leaves, but other calls may have joined the batch, and the next batch waits for it.
 	g.withdraw(key, b, item)
 	go func() {
-		g.awaitTurn(context.WithoutCancel(ctx), prev, b)
+		g.awaitTurn(context.WithoutCancel(ctx), key, prev, b)
 		g.run(key, b, serve)
 	}()
 	return context.Cause(ctx)
 }
 
+// delays reports whether a batch may have to wait after its predecessor has finished.
+func (g *Group[K, T]) delays() bool { return g.opts.Interval > 0 || g.opts.Linger > 0 }
+
 // countCalls adds delta to the number of calls in the key's queue, and returns the result. The caller holds g.mu.
 func (g *Group[K, T]) countCalls(key K, delta int) int {
-	if g.opts.Interval == 0 {
+	if !g.delays() {
 		return 0
 	}
 	n := g.calls[key] + delta
@@ -169,8 +190,11 @@ func (g *Group[K, T]) fits(b *batch[T], item T) bool {
 }
 
 // nextStart returns the earliest time at which the batch after b may start. The caller holds g.mu.
-func (g *Group[K, T]) nextStart(b *batch[T]) time.Time {
-	if !b.exempt && b.started.Before(b.pacedUntil) {
+func (g *Group[K, T]) nextStart(key K, b *batch[T]) time.Time {
+	if g.calls[key] < b.callsAtFinish {
+		return b.pacedUntil
+	}
+	if g.opts.Interval > 0 && !b.exempt && b.started.Before(b.pacedUntil) {
 		return b.started.Add(g.opts.Interval)
 	}
 	return time.Time{}
@@ -193,7 +217,7 @@ func (g *Group[K, T]) follow(ctx context.Context, key K, b *batch[T], item T) er
 
 // awaitTurn waits until b may start: prev has finished or taken too long, and the interval has passed or b is full. It
 // returns false if ctx is done first.
-func (g *Group[K, T]) awaitTurn(ctx context.Context, prev, b *batch[T]) bool {
+func (g *Group[K, T]) awaitTurn(ctx context.Context, key K, prev, b *batch[T]) bool {
 	defer Yield(ctx)
 	if prev.done != nil {
 		var stalled <-chan time.Time
@@ -210,12 +234,13 @@ func (g *Group[K, T]) awaitTurn(ctx context.Context, prev, b *batch[T]) bool {
 			return false
 		}
 	}
-	if g.opts.Interval == 0 {
+	if !g.delays() {
 		return true
 	}
 	Yield(ctx)
 	g.mu.Lock()
-	wait := time.Until(g.nextStart(prev))
+	wait := time.Until(g.nextStart(key, prev))
+	b.awaitedCalls = prev.callsAtFinish
 	b.paced = wait > 0
 	g.mu.Unlock()
 	if wait <= 0 {
@@ -254,6 +279,10 @@ func (g *Group[K, T]) finish(key K, b *batch[T], items []T) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	b.finished = true
+	if g.opts.Linger > 0 && g.calls[key] >= lingerCalls {
+		b.callsAtFinish = g.calls[key]
+		b.pacedUntil = time.Now().Add(g.opts.Linger)
+	}
 	g.countCalls(key, -g.weight(items...))
 	b.exempt = g.opts.StartsInterval != nil && (len(items) == 0 || !g.opts.StartsInterval(items))
 	if b.done != nil {
@@ -262,7 +291,7 @@ func (g *Group[K, T]) finish(key K, b *batch[T], items []T) {
 	if g.latest[key] != b {
 		return
 	}
-	if g.opts.Interval == 0 || !time.Now().Before(b.pacedUntil) {
+	if !g.delays() || !time.Now().Before(b.pacedUntil) {
 		delete(g.latest, key)
 		return
 	}
@@ -297,7 +326,7 @@ func (g *Group[K, T]) State(key K) (busy, paced bool) {
 	if b == nil {
 		return false, false
 	}
-	paced = b.paced && b.started.IsZero() || b.finished && time.Now().Before(g.nextStart(b))
+	paced = b.paced && b.started.IsZero() || b.finished && time.Now().Before(g.nextStart(key, b))
 	return paced || !b.finished, paced
 }
 

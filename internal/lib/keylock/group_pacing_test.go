@@ -161,3 +161,23 @@ func TestCallThatLeftDoesNotCountForPacing(t *testing.T) {
 		l.want(t, "0 [0]", "10 [3]", "21 [21]")
 	})
 }
+
+func TestLinger(t *testing.T) {
+	for name, c := range map[string]struct {
+		calls []int
+		want  []string
+	}{
+		"few calls never wait":         {[]int{0, 1, 2}, []string{"0 [0]", "10 [1 2]"}},
+		"ends when the calls are back": {[]int{0, 1, 2, 3, 12}, []string{"0 [0]", "12 [1 2 3 12]"}},
+		"ends at its limit":            {[]int{0, 1, 2, 3}, []string{"0 [0]", "15 [1 2 3]"}},
+		"outlasts an empty queue":      {[]int{0, 1, 2, 3, 4, 26, 27, 41}, []string{"0 [0]", "15 [1 2 3 4]", "30 [26 27]", "41 [41]"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := newTimeline(keylock.GroupOptions[int]{MaxBatch: 100, Linger: 5 * time.Millisecond, Weight: func(int) int { return 2 }})
+				l.callAt(t.Context(), c.calls...)
+				l.want(t, c.want...)
+			})
+		})
+	}
+}
