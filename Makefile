@@ -360,6 +360,19 @@ flood: ## simulate a thousandfold rise in load, and write docs/internals/plots/f
 	@SPILLWAY_FLOOD=full SPILLWAY_FLOOD_PLOT=$(CURDIR)/docs/internals/plots/flood.svg \
 		go test -count=1 -timeout 30m -v $(TESTFLAGS) ./tests/perf/flood
 
+.PHONY: bench-servers
+bench-servers: ## compare one and four servers on PostgreSQL, and write the table of the performance page; takes two minutes
+	@tools/servers postgresql
+	@SPILLWAY_SCALEOUT=full SPILLWAY_SCALEOUT_SECONDS=3 go test -tags postgres -count=1 -v $(TESTFLAGS) -run OnPostgreSQL ./tests/perf/scaleout -update
+
+.PHONY: sim-servers
+sim-servers: ## simulate the throughput of 1 to 32 servers, and write the table of the performance page
+	@SPILLWAY_SCALEOUT=full go test -count=1 -timeout 30m -v $(TESTFLAGS) -run SimulatedServers ./tests/perf/scaleout -update
+
+.PHONY: cost-servers
+cost-servers: ## print the simulated store cost of one and of four processes on AWS
+	@go test -count=1 -v $(TESTFLAGS) -run FourProcesses ./cmd/spillway/internal/aws/cost
+
 .PHONY: growth
 growth: ## print what very large backlogs, producer counts and the like cost (GROWTH); takes an hour
 	@SPILLWAY_GROWTH=full go test -count=1 -timeout 6h -v $(TESTFLAGS) -run 'TestGrowth/$(GROWTH)' ./tests/perf/growth

@@ -37,7 +37,8 @@ that count requests, and prices those requests. It needs no server, AWS account 
 By default it prices the Lambda functions of the standard stack; --preset lean prices the lean one. With
 --server it prices one "serve --aws" process, in which concurrent requests share commits, so the cost per
 message falls as --rate rises. That estimate is for plain requests: without producer IDs, delays or
-piggybacked acks.
+piggybacked acks. With --processes, several processes share the requests evenly, and each busy segment has
+an owner that commits for all of them.
 
 Workers are assumed to have fast handlers and the SDKs' default settings: they claim the messages that have
 arrived, up to 1,000, and send acks with the next claim. Lambda bills the time that they wait for messages, so
@@ -66,9 +67,12 @@ on other services. The advice always uses the lean preset, except for the settin
 			if f.keepConsumed.D > 0 && !c.Flags().Changed("keep") {
 				f.keep.D = 0
 			}
-			if c.Flags().Changed("commit-interval") {
+			for _, flag := range []string{"commit-interval", "processes"} {
+				if !c.Flags().Changed(flag) {
+					continue
+				}
 				if c.Flags().Changed("server") && !f.w.Server {
-					return exit.Usagef("--commit-interval: applies only to a server, so it cannot be used with --server=false")
+					return exit.Usagef("--%s: applies only to a server, so it cannot be used with --server=false", flag)
 				}
 				f.w.Server = true
 			}
@@ -104,7 +108,9 @@ on other services. The advice always uses the lean preset, except for the settin
 		"send acknowledgements with the next claim, as the SDKs do; off with --server or --api sqs")
 	fs.BoolVar(&f.w.Server, "server", false, "price one \"serve --aws\" process instead of the Lambda functions")
 	fs.Var(&f.commitInterval, "commit-interval", "the server's --commit-interval; implies --server (default: off)")
+	fs.IntVar(&f.w.Processes, "processes", 0, "number of server processes; implies --server (default: 1)")
 	f.stack.register(fs)
+	fs.Lookup("processes").DefValue = ""
 	fs.Lookup("claim").DefValue = ""
 	return c
 }

@@ -39,7 +39,15 @@ func billText(b *cost.Bill) string {
 }
 
 func serverBillText(b *cost.ServerBill) string {
-	out := newTable("ONE SERVER PROCESS", "US$ PER MILLION")
+	title, sharing := "ONE SERVER PROCESS", ""
+	if n := b.Workload.Processes; n > 1 {
+		title = fmt.Sprintf("%d SERVER PROCESSES", n)
+		sharing = fmt.Sprintf("The price includes %d such tasks, and assumes that segment ownership is on.\n", n)
+		if !b.Owned {
+			sharing += "At this rate segments get no owner, so the processes share fewer commits and caches than this estimate assumes.\n"
+		}
+	}
+	out := newTable(title, "US$ PER MILLION")
 	addSection := func(name string, s cost.Section) {
 		out.add(name, usd(s.PerMillion))
 		for _, line := range s.Lines {
@@ -60,10 +68,10 @@ func serverBillText(b *cost.ServerBill) string {
 	return fmt.Sprintf("%s\n%s\n%s\n"+
 		"All prices per million include the fixed costs.\n"+
 		"%s, a commit carries %.1f messages on average.\n"+
-		"The process is assumed to be a Fargate task on arm64 with %g vCPU and %g GB, at %g ms of CPU time per request.\n"+
+		"The process is assumed to be a Fargate task on arm64 with %g vCPU and %g GB, at %g ms of CPU time per request.\n%s"+
 		"A standby, a load balancer, logs and traffic between zones are not included.\n",
 		out, rivals, billConditions(b.Workload, b.CallMessages), interval, b.CommitMessages,
-		b.Process.VCPUs, b.Process.GB, b.Process.RequestCPUMillis)
+		b.Process.VCPUs, b.Process.GB, b.Process.RequestCPUMillis, sharing)
 }
 
 func usd(v float64) string { return fmt.Sprintf("%.4f", v) }

@@ -46,9 +46,10 @@ type Advice struct {
 }
 
 // Advise prices a month of the workload on the functions, on one process and on other services. The workload must have
-// passed Check; its field Server makes no difference.
+// passed Check; its fields Server and Processes make no difference.
 func (e *Estimator) Advise(ctx context.Context, w Workload) (*Advice, error) {
 	w.CommitInterval = cmp.Or(w.CommitInterval, AdvisedInterval)
+	w.Processes = 0
 	var process Option
 	var processErr error
 	var running sync.WaitGroup

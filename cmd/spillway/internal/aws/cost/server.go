@@ -9,9 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/jobs"
-	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/store/lease"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -119,34 +117,12 @@ func backgroundPerSecond(ctx context.Context, w Workload) (backgroundJobs, longP
 	if err != nil {
 		return 0, 0, err
 	}
-	if err := record.InitFormatLevel(ctx, f.table, v.ids); err != nil {
-		return 0, 0, err
-	}
-	member := cluster.New(cluster.Deps{Meta: f.meter.Meta(f.table), IDs: v.ids, Clock: v.clock})
-	// The number of requests per segment decides how often the server reads the registry.
-	requestsPerMinute := int(min(w.Rate/float64(w.Batch*w.Segments), 100) * time.Minute.Seconds())
-	registryMinute := func(*function) error {
-		const ticks = int(time.Minute / cluster.TickInterval)
-		segment := &record.Segment{ID: "segment"}
-		v.now = v.now.Add(-time.Minute) // measure has already advanced the clock
-		for range ticks {
-			v.now = v.now.Add(cluster.TickInterval)
-			for range requestsPerMinute / ticks {
-				member.Observe(segment)
-			}
-			if err := member.Tick(ctx); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
 	for _, job := range []struct {
 		every time.Duration
 		total *float64
 		run   func(*function) error
 	}{
 		{jobs.RenewInterval, &backgroundJobs, func(*function) error { return leader.Commit(ctx, leader.Value()) }},
-		{time.Minute, &backgroundJobs, registryMinute},
 		{jobs.ScaleIdleInterval, &backgroundJobs, func(f *function) error { _, err := f.Scale.Run(ctx); return err }},
 		{jobs.FleetScanInterval, &backgroundJobs, func(f *function) error { _, _, err := f.Delay.PromoteAll(ctx); return err }},
 		{jobs.FleetScanInterval, &backgroundJobs, func(f *function) error { _, err := f.Schedules.Run(ctx); return err }},

@@ -31,7 +31,8 @@ func (s *Section) add(name string, perMillion float64) {
 	s.PerMillion += perMillion
 }
 
-// Process is the assumed size and price of the machine that runs the server.
+// Process is the assumed size and price of the machines that run the servers. The size is that of one machine, and the
+// prices are for all.
 type Process struct {
 	RequestCPUMillis float64 `json:"cpu_ms_per_request"`
 	VCPUs            float64 `json:"vcpus"`
@@ -40,7 +41,7 @@ type Process struct {
 	PerMillion       float64 `json:"usd_per_million_messages"`
 }
 
-// ServerBill is the estimated cost of a workload on one "serve --aws" process. Fields that Bill also has mean the same.
+// ServerBill is the estimated cost of a workload on "serve --aws" processes. Fields that Bill also has mean the same.
 type ServerBill struct {
 	Workload             Workload `json:"workload"`
 	KeepDays             float64  `json:"keep_days"`
@@ -50,6 +51,8 @@ type ServerBill struct {
 	CommitMessages float64 `json:"commit_messages"`
 	Region         string  `json:"region"`
 	PricesOf       string  `json:"prices_of"`
+	// Owned says that several processes share the commits of each segment through its owner.
+	Owned bool `json:"segments_owned,omitempty"`
 	// Requests, Storage and Process add up to PerMillion. They include all fixed costs.
 	Requests    Section     `json:"store_requests"`
 	Storage     Section     `json:"storage"`
@@ -73,10 +76,14 @@ func (e *Estimator) OfServer(ctx context.Context, w Workload) (*ServerBill, erro
 	if err != nil {
 		return nil, err
 	}
+	heartbeats, owned, err := heartbeatsPerSecond(ctx, w, w.Rate*float64(u.Server.Calls)/float64(u.Messages))
+	if err != nil {
+		return nil, err
+	}
 	b := &ServerBill{
 		Workload: w, KeepDays: w.lifetime().Hours() / 24, CommitIntervalMillis: millis(w.CommitInterval),
 		CallMessages: w.callMessages(), CommitMessages: float64(u.Messages) / float64(u.Server.Meter.Ops("append")),
-		Region: Region, PricesOf: Date, Process: processFor(w, u), Rivals: Rivals(w), Assumptions: Assumed(), Usage: u,
+		Region: Region, PricesOf: Date, Process: processFor(w, u), Rivals: Rivals(w), Assumptions: Assumed(), Usage: u, Owned: owned,
 	}
 	serving := u.Server.stores(w.Stack)
 	b.Requests.add("produce and consume: DynamoDB writes", u.perMillion(serving.WriteUnits))
@@ -88,7 +95,8 @@ func (e *Estimator) OfServer(ctx context.Context, w Workload) (*ServerBill, erro
 	b.Requests.add("retention", u.perMillion(retention))
 	b.Requests.add("sweeps for orphans", u.perMillion(Assumptions{}.sweeps(w, u))) // without Lambda's time
 	b.Requests.add("background jobs", backgroundJobs/w.Rate*million)
-	b.Requests.add("idle long polls", longPolls/w.Rate*million)
+	b.Requests.add("heartbeats", heartbeats/w.Rate*million)
+	b.Requests.add("idle long polls", float64(w.processes())*longPolls/w.Rate*million)
 	if w.Replays > 0 {
 		b.Requests.add("replays", u.perMillion(u.Replay.stores(w.Stack).Total)*u.replayShare(w))
 	}
@@ -113,9 +121,10 @@ func processFor(w Workload, u *Usage) Process {
 		return float64(f.Calls)*requestCPUMillis + float64(f.CallBytes)/1e6*Assumed().MillisPerMB
 	}
 	millisPerMessage := (cpuMillis(&u.Server) + cpuMillis(&u.Replay)*u.replayShare(w)) / float64(u.Messages)
-	p := Process{RequestCPUMillis: requestCPUMillis, VCPUs: math.Ceil(w.Rate*millisPerMessage/1000/vCPUStep) * vCPUStep}
+	processes := float64(w.processes())
+	p := Process{RequestCPUMillis: requestCPUMillis, VCPUs: math.Ceil(w.Rate/processes*millisPerMessage/1000/vCPUStep) * vCPUStep}
 	p.GB = p.VCPUs * gbPerVCPU
-	hourly := p.VCPUs*fargateVCPUHour + p.GB*fargateGBHour
+	hourly := processes * (p.VCPUs*fargateVCPUHour + p.GB*fargateGBHour)
 	p.Monthly, p.PerMillion = hourly*hoursPerMonth, hourly/(w.Rate*3600)*million
 	return p
 }

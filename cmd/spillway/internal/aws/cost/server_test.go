@@ -55,6 +55,28 @@ func TestServerCostsAtMost15CentsPerMillion(t *testing.T) {
 	}
 }
 
+func TestFourProcessesCostAtMostHalfMoreThanOne_Slow(t *testing.T) {
+	t.Parallel()
+	const period = 7 * time.Second
+	w := singleMessages(1000, interval)
+	one := cost.RunProcesses(t, w, true, period).PerMillion
+	w.Processes = 4
+	owned := cost.RunProcesses(t, w, true, period)
+	competing := cost.RunProcesses(t, w, false, period).PerMillion
+	t.Logf("dollars per million: %.3f on one process; on four, %.3f with ownership and %.3f without", one, owned.PerMillion, competing)
+	if owned.PerMillion > 1.5*one {
+		t.Errorf("four processes cost %.2f times as much as one, want at most 1.5\n%s", owned.PerMillion/one, owned.Usage.Meter)
+	}
+	if competing < 3*one {
+		t.Error("the processes do not compete without ownership, so the load is not spread over them")
+	}
+	b := serverBill(t, w)
+	model := sum(b.Requests, "produce and consume", "idle long polls", "heartbeats")
+	if !b.Owned || math.Abs(model-owned.PerMillion) > 0.1*owned.PerMillion {
+		t.Errorf("the model has $%.3f and Owned = %t, want owners and a cost within 10%%", model, b.Owned)
+	}
+}
+
 func TestServerModelMatchesRealPacing(t *testing.T) {
 	for _, w := range []cost.Workload{singleMessages(10, interval), singleMessages(100, interval), singleMessages(100, 0)} {
 		t.Run(fmt.Sprintf("%g a second, interval %s", w.Rate, w.CommitInterval), func(t *testing.T) {

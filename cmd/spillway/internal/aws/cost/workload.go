@@ -52,10 +52,12 @@ type Workload struct {
 	ByReference bool `json:"by_reference"`
 	// PiggybackAcks sends the acks of a claim with the next claim, as the SDKs do.
 	PiggybackAcks bool `json:"piggyback_acks"`
-	// Server runs the workload on one "serve --aws" process with this CommitInterval, instead of on the functions.
+	// Server runs the workload on "serve --aws" processes with this CommitInterval, instead of on the functions.
 	Server         bool          `json:"server,omitempty"`
 	CommitInterval time.Duration `json:"-"`
-	Stack          Stack         `json:"stack"`
+	// Processes is the number of such processes, over which the requests are spread evenly. 0 means one.
+	Processes int   `json:"processes,omitempty"`
+	Stack     Stack `json:"stack"`
 
 	// batchesPerClaim, if not 0, is the average number of produce calls between two claims. See withAdaptiveClaims.
 	batchesPerClaim float64
@@ -79,6 +81,7 @@ const (
 	maxProducers   = 256
 	maxRate        = 1e7
 	maxServerCalls = 10_000
+	maxProcesses   = 32
 	maxKeep        = 10 * 366 * 24 * time.Hour
 	maxReplays     = 1000
 	// minReplayKeep leaves time to replay the messages after compaction.
@@ -98,6 +101,7 @@ func (w *Workload) Check() error {
 		{"--claim", w.Claim, 0, queue.MaxClaimMessages},
 		{"--workers", w.Workers, 0, maxWorkers},
 		{"--producers", w.Producers, 0, maxProducers},
+		{"--processes", w.processes(), 1, maxProcesses},
 		{"--recovery-days", w.RecoveryDays, 0, preset.MaxRecoveryDays},
 		{"--replays", w.Replays, 0, maxReplays},
 	} {
