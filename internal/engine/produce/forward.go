@@ -25,7 +25,9 @@ import (
 const (
 	// maxForwardBytes bounds the batches of a call.
 	maxForwardBytes = maxPacedMemberBytes
-	// minForwardWait is how long a group waits for the previous call to the same owner, unless there is a commit interval.
+	// forwardWait is how long a group waits for the previous call to the same owner. It is long so that a slow owner receives
+	// fewer calls. With a commit interval, a group waits for half of that instead, but at least for minForwardWait.
+	forwardWait    = 100 * time.Millisecond
 	minForwardWait = 5 * time.Millisecond
 	// ownerLinger and senderLinger bound how long a busy group waits for the clients of the previous one, unless there is a
 	// commit interval. Their requests would otherwise reach the owner at different times, and need several commits.
@@ -36,6 +38,8 @@ const (
 	stickyIntervals = 10
 	// segmentsPerLane is the number of segments for which a topic has one sticky slot.
 	segmentsPerLane = 4
+	// maxOwnSlotProbes bounds the search of preferOwnSlot.
+	maxOwnSlotProbes = 64
 	// stickyStep is the ring divided by the golden ratio, which spreads consecutive sticky slots evenly.
 	stickyStep = 40503
 	// maxForwardAge is how long after it was sent a batch may start to commit. It allows for the difference between
@@ -69,6 +73,7 @@ func newForwarder(commitInterval time.Duration) *forwarder {
 	f := &forwarder{stickyPeriod: max(minStickyPeriod, stickyIntervals*commitInterval)}
 	opts := keylock.GroupOptions[*member]{MaxBatch: maxGroupRequests, Fits: fitsCall, MaxWait: max(minForwardWait, commitInterval/2)}
 	if commitInterval == 0 {
+		opts.MaxWait = forwardWait
 		opts.Linger = senderLinger
 		opts.Weight = func(m *member) int { return m.recurring }
 	}
@@ -99,6 +104,20 @@ func (f *forwarder) stickySlot(random queue.Slot, segments int, now queue.Millis
 	}
 	lanes := int64((segments + segmentsPerLane - 1) / segmentsPerLane)
 	return queue.Slot(f.period*stickyStep + f.lane%lanes*queue.Slots/lanes)
+}
+
+// preferOwnSlot replaces the sticky slot of a large topic with one that this server owns, if it finds any. Such a topic needs
+// the servers' CPU time more than shared commits. With a commit interval, the aim is always to share commits.
+func (a *attempt) preferOwnSlot(sticky queue.Slot) queue.Slot {
+	if len(a.topic.Open) <= segmentsPerLane || a.CommitInterval > 0 {
+		return sticky
+	}
+	for i := range queue.Slot(maxOwnSlotProbes) {
+		if slot := sticky + i*stickyStep; a.Router.Route(a.topic.Route(slot)).Local {
+			return slot
+		}
+	}
+	return sticky
 }
 
 // recurringRequests returns the number of clients' requests in a plan whose successors would go to the same owner. A group

@@ -50,7 +50,7 @@ func (p planner) addMessages(messages []Message) error {
 	records := make([]batch.Record, len(messages))
 	keylessSlot := p.keylessSlot()
 	if !p.idempotent && !p.req.conditional() && p.isOwned(keylessSlot) {
-		keylessSlot = p.forwarder.stickySlot(keylessSlot, len(p.topic.Open), p.created)
+		keylessSlot = p.preferOwnSlot(p.forwarder.stickySlot(keylessSlot, len(p.topic.Open), p.created))
 		p.sticky = true
 	}
 	for i := range messages {

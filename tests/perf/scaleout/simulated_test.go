@@ -26,7 +26,7 @@ const (
 	sendersPerServer   = 64
 	consumersPerServer = 4
 	// During assignmentTime only a few senders run, so that the leader can assign owners at little real cost.
-	assignmentTime = 8 * time.Second
+	assignmentTime = 30 * time.Second
 	earlySenders   = 1
 )
 
