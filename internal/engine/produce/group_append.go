@@ -39,6 +39,9 @@ func (g *group) commit(ctx context.Context) error {
 	g.appendToSegment(ctx, writes[0], payload)
 	_ = others.Wait() // errors are in the members' results
 
+	// The members resume at different times, so signals of their own would take several notifications.
+	g.Hub.SignalRemote(g.topic.ID())
+
 	for _, o := range g.origins {
 		if m := o.member; o.returned {
 			m.remaining = append(m.remaining, part{m.plan.batches[0], o.index, 1})

@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
+	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -430,6 +431,25 @@ func TestGroupLooksUpEvictedProducersAtOnce(t *testing.T) {
 			requests[i].Idempotency.Sequence++
 		}
 		f.WantOps("the group", "append 1, get all producer 1, put payload 1", func() { f.together(requests...) })
+	})
+}
+
+// countingRelay counts the hints about new messages.
+type countingRelay struct {
+	notify.Relay
+	hints atomic.Int64
+}
+
+func (r *countingRelay) Publish(notify.Hint) { r.hints.Add(1) }
+
+func TestGroupSignalsOtherProcessesOnce(t *testing.T) {
+	withGroups(t, system.Deps{}, topics.Config{}, func(f *groupFixture) {
+		relay := new(countingRelay)
+		f.grouping.Hub.Relay = relay
+		f.together(requestShape{}.requests("m", 10)...)
+		if n := relay.hints.Load(); n != 2 {
+			f.t.Errorf("got %d hints, want one for the held request and one for the group", n)
+		}
 	})
 }
 

@@ -274,7 +274,7 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 		if p.hitBarrier.Load() {
 			continue
 		}
-		a.Hub.Signal(a.topic.ID()) // wakes the long polls of this process
+		a.Hub.SignalLocal(a.topic.ID()) // wakes the long polls of this process
 		return p, nil
 	}
 	return nil, errConcurrentAttempt(a.topic.Name, nil)
@@ -298,6 +298,7 @@ func commit(ctx context.Context, a *attempt, p *plan, idem idempotency) error {
 	}
 	awaitRolls(ctx, rolls)
 	appender{attempt: a, plan: p, idem: idem, payload: payload}.append(ctx, p.immediate)
+	a.Hub.SignalRemote(a.topic.ID())
 	return nil
 }
 

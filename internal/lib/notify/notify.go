@@ -66,6 +66,11 @@ func (h *Hub) leave(topic queue.TopicID, w *waiters) {
 // Signal wakes all waiters of the topic, in other processes too if there is a Relay. It is cheap and never blocks.
 func (h *Hub) Signal(topic queue.TopicID) {
 	h.SignalLocal(topic)
+	h.SignalRemote(topic)
+}
+
+// SignalRemote wakes the waiters of the topic in other processes, if there is a Relay.
+func (h *Hub) SignalRemote(topic queue.TopicID) {
 	if h.Relay != nil {
 		h.Relay.Publish(Hint{Kind: KindMessages, Subject: string(topic)})
 	}
