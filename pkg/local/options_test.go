@@ -37,7 +37,8 @@ func setNonZero(t *testing.T, v reflect.Value) {
 func TestConfigCopiesEveryOption(t *testing.T) {
 	var configFields []string
 	for _, field := range reflect.VisibleFields(reflect.TypeOf(new(local.Options).Config())) {
-		if !field.Anonymous {
+		sharedStorageOnly := field.Name == "AdvertiseURL" || field.Name == "NoOwnership"
+		if !field.Anonymous && !sharedStorageOnly {
 			configFields = append(configFields, field.Name)
 		}
 	}

@@ -33,6 +33,10 @@ const shownFields = `
 	Redrive.to SegmentChange.topic Event.topic SubscriptionSettings.dead_letter_topic SubscriptionEntry.topic SubscriptionStatus.topic
 	Trigger.topic ReaderGroup.topic Schedule.topic DeadLetterSource.topic OverviewRow.topic OverviewRow.dead_letter_topic`
 
+// clusterFields hold a topic's name only with several servers. TestServersAndOwnersRespectPrefixes in package rest checks them.
+const clusterFields = `
+	OwnedSegment.topic`
+
 // otherNames are fields that TestEveryReferenceHasARow would mistake for topic names.
 const otherNames = `
 	SubscriptionEntry.name SubscriptionStatus.name ReaderGroup.name ReaderGroupEntry.name`
@@ -48,7 +52,7 @@ func expandRoutes(list string) (routes []string) {
 
 // A new route or field fails this test until someone has decided whether it can lead outside a token's prefixes.
 func TestEveryReferenceHasARow(t *testing.T) {
-	known := expandRoutes(selfContainedRoutes + " " + unlimitedRoutes + shownFields + otherNames)
+	known := expandRoutes(selfContainedRoutes + " " + unlimitedRoutes + shownFields + clusterFields + otherNames)
 	var found []string
 	for _, ref := range references() {
 		known = slices.Concat(known, ref.routes, ref.fields)
