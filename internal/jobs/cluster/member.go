@@ -117,11 +117,6 @@ func (m *Member) ID() ownership.ServerID { return m.id }
 // Secret returns the key that signs calls, or nil while it is unknown. The caller must not modify it.
 func (m *Member) Secret() []byte { return m.view.Load().secret }
 
-// Registered reports whether a server was registered at the last heartbeat of this one.
-func (m *Member) Registered(id ownership.ServerID) bool {
-	return id == m.id || m.view.Load().peers[id] != nil
-}
-
 // Run calls Tick until ctx ends.
 func (m *Member) Run(ctx context.Context) {
 	ticker := time.NewTicker(TickInterval)
@@ -195,7 +190,7 @@ func (m *Member) Leave(ctx context.Context) error {
 	if m.active {
 		err = errors.Join(err, m.handOver(ctx))
 	}
-	m.publishAssignments(nil) // the others reject the calls of a server that is not registered
+	m.publishAssignments(nil) // this server no longer reads them, so they would become stale
 	return errors.Join(err, meta.Commit(ctx, m.deps.Meta, meta.Delete{Key: record.ServerKey(m.id), Kind: meta.KindServer}))
 }
 
