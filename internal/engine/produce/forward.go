@@ -31,10 +31,10 @@ const (
 	minForwardWait = 5 * time.Millisecond
 	// ownerLinger and senderLinger bound how long a busy group waits for the clients of the previous one, unless there is a
 	// commit interval. Their requests would otherwise reach the owner at different times, and need several commits.
-	ownerLinger  = 6 * time.Millisecond
-	senderLinger = 3 * time.Millisecond
+	ownerLinger  = 12 * time.Millisecond
+	senderLinger = 8 * time.Millisecond
 	// A sticky slot lasts for minStickyPeriod or for stickyIntervals commit intervals, because each change splits a group.
-	minStickyPeriod = 100 * time.Millisecond
+	minStickyPeriod = 400 * time.Millisecond
 	stickyIntervals = 10
 	// segmentsPerLane is the number of segments for which a topic has one sticky slot.
 	segmentsPerLane = 4

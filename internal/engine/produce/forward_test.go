@@ -180,7 +180,7 @@ func TestServersSendMessagesWithoutKeysToTheSameSegment(t *testing.T) {
 				f.t.Errorf("the servers chose the segments %s and %s", a, b)
 			}
 			used[a] = true
-			time.Sleep(100 * time.Millisecond)
+			time.Sleep(400 * time.Millisecond)
 		}
 		if len(used) != 4 {
 			f.t.Errorf("%d segments got messages, want all 4", len(used))

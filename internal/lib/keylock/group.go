@@ -15,6 +15,9 @@ const (
 	contentionIntervals = 5
 	// lingerCalls is how many calls must be in a key's queue when a batch finishes, for the next batch to linger.
 	lingerCalls = 8
+	// lingerBatches bounds the linger as a multiple of the time that the previous batch took, so that it is short where
+	// batches are cheap.
+	lingerBatches = 8
 )
 
 // GroupOptions configure a Group. Only MaxBatch is required.
@@ -281,7 +284,7 @@ func (g *Group[K, T]) finish(key K, b *batch[T], items []T) {
 	b.finished = true
 	if g.opts.Linger > 0 && g.calls[key] >= lingerCalls {
 		b.callsAtFinish = g.calls[key]
-		b.pacedUntil = time.Now().Add(g.opts.Linger)
+		b.pacedUntil = time.Now().Add(min(g.opts.Linger, lingerBatches*time.Since(b.started)))
 	}
 	g.countCalls(key, -g.weight(items...))
 	b.exempt = g.opts.StartsInterval != nil && (len(items) == 0 || !g.opts.StartsInterval(items))

@@ -57,7 +57,7 @@ func TestServersOnPostgreSQL(t *testing.T) {
 	var alone postgresSample
 	for _, d := range deployments {
 		t.Run(fmt.Sprintf("segments=%d,servers=%d,%s", d.segments, d.servers, d.ownership), func(t *testing.T) {
-			s := d.measure(t, binary)
+			s := d.measureStarts(t, binary)
 			ratio := ""
 			if d.servers == 1 {
 				alone = s
@@ -71,6 +71,22 @@ func TestServersOnPostgreSQL(t *testing.T) {
 		})
 	}
 	report(t, "servers on PostgreSQL", rows)
+}
+
+// measureStarts returns the median of several fresh starts. The IDs of a topic decide whether its head and cursor share a
+// committer, which changes the number of transactions.
+func (d deployment) measureStarts(t *testing.T, binary string) postgresSample {
+	samples := make([]postgresSample, 1)
+	if full() {
+		samples = make([]postgresSample, 5)
+	}
+	for i := range samples {
+		t.Run(strconv.Itoa(i), func(t *testing.T) {
+			samples[i] = d.measure(t, binary)
+			t.Logf("%.0f transactions", samples[i].transactions)
+		})
+	}
+	return median(samples)
 }
 
 // measure starts the deployment on a new database. Of three samples, it returns the one with the median of transactions.
@@ -121,6 +137,10 @@ func (d deployment) measure(t *testing.T, binary string) postgresSample {
 		thousands := s.messages / 1000
 		samples[i] = postgresSample{s, (transactions - transactionsBefore) / thousands, (notifications - notificationsBefore) / thousands}
 	}
+	return median(samples)
+}
+
+func median(samples []postgresSample) postgresSample {
 	slices.SortFunc(samples, func(a, b postgresSample) int { return cmp.Compare(a.transactions, b.transactions) })
 	return samples[len(samples)/2]
 }
