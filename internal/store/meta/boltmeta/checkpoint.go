@@ -63,6 +63,16 @@ func (s *Store) fits(b *batch, changes []change) bool {
 // checkpoint commits the recent changes and the batch's changes to the file. With useWAL, the WAL then starts over,
 // provided that the disk has space for the next checkpoint. Otherwise the WAL is removed.
 func (s *Store) checkpoint(b *batch, changes []change, useWAL bool) error {
+	if s.flush != nil {
+		if err := s.finishFlush(b); err != nil {
+			return err
+		}
+		if _, err := b.begin(); err != nil {
+			s.closeWAL()
+			return err
+		}
+	}
+	s.durable.beginCheckpoint()
 	tx, txid, began := b.tx, b.tx.ID(), time.Now()
 	b.tx = nil
 	if !useWAL || s.snapshots.Load() > 0 || reserve(s.path, tx.Size(), 2*reserveBytes) != nil { // this checkpoint and the next
@@ -79,6 +89,19 @@ func (s *Store) checkpoint(b *batch, changes []change, useWAL bool) error {
 		}
 		return s.commit(tx)
 	})
+	if err := s.recordCommit(tx, &failure{txid: txid, panicked: panicked, took: time.Since(began), grew: b.grew}, err); err != nil {
+		return err
+	}
+	s.durable.raise(txid, func() { s.cache.publish(&b.overlay) })
+	if s.marked && s.wal == nil {
+		s.marked = false
+		_ = os.Remove(s.path + WALSuffix) // it is never read without a mark
+	}
+	return nil
+}
+
+// recordCommit counts a commit to the file that ended with err, and recovers from it if it failed.
+func (s *Store) recordCommit(tx *bolt.Tx, f *failure, err error) error {
 	err = translate("commit", s.path, err)
 	s.disk.record(err)
 	if err != nil {
@@ -86,12 +109,7 @@ func (s *Store) checkpoint(b *batch, changes []change, useWAL bool) error {
 		if queue.Is(err, queue.KindFull) {
 			s.stats.full.Add(1)
 		}
-		return s.failed(tx, &failure{txid: txid, panicked: panicked, took: time.Since(began), grew: b.grew}, err)
-	}
-	s.durable.raise(txid, func() { s.cache.publish(&b.overlay) })
-	if s.marked && s.wal == nil {
-		s.marked = false
-		_ = os.Remove(s.path + WALSuffix) // it is never read without a mark
+		return s.failed(tx, f, err)
 	}
 	stats := tx.Stats()
 	s.stats.fsyncs.Add(2)
@@ -109,11 +127,15 @@ func (s *Store) mark(tx *bolt.Tx) error {
 	}
 	s.marked, s.wal.end, s.wal.rewritten = true, 0, 0
 	_, _ = rand.Read(s.wal.salt[:]) // it never fails
+	return putMark(tx, s.wal.salt)
+}
+
+func putMark(tx *bolt.Tx, s salt) error {
 	bucket, err := tx.CreateBucketIfNotExists([]byte(bucketWAL))
 	if err != nil {
 		return err
 	}
-	return bucket.Put([]byte(keyMark), binary.BigEndian.AppendUint64(s.wal.salt[:], uint64(tx.ID())))
+	return bucket.Put([]byte(keyMark), binary.BigEndian.AppendUint64(s[:], uint64(tx.ID())))
 }
 
 // closeWAL makes the next commit a checkpoint.

@@ -38,6 +38,7 @@ func (s *Store) newBatch() *batch {
 
 // clear resets the batch for the next requests.
 func (b *batch) clear() {
+	b.endRead()
 	b.store.arena.reset()
 	b.overlay.reset()
 	clear(b.tails)
@@ -62,12 +63,16 @@ func (s *Store) run() {
 		}
 		select {
 		case <-s.queue.wake:
+		case <-s.flushed():
+			s.completeFlush(b)
+			continue
 		case <-probe:
 			if probe = nil; s.needsProbe() {
 				_ = s.checkpointNow(b) // Ready reports the result
 			}
 			continue
 		case <-ticks:
+			s.completeFlush(b)
 			if s.sweep(b); s.recentCommits < s.opts.WALAfter {
 				_ = s.endWAL(b) // retried at the next tick
 			}
@@ -87,6 +92,7 @@ func (s *Store) run() {
 		}
 		clear(requests)
 		if ended {
+			s.completeFlush(b)
 			s.closeWAL()
 			_, _ = s.endWAL(b), b.abandon() // on failure, the next start replays the WAL
 			return
@@ -123,6 +129,7 @@ func (s *Store) process(b *batch, requests []*request) int {
 			err = s.retryWithoutGrowth(b, requests[:n], err)
 		}
 	}
+	s.startFlushIfDue(b)
 	for _, r := range requests[:n] {
 		if err != nil {
 			r.take()
@@ -196,7 +203,7 @@ func (b *batch) begin() (growthErr, err error) {
 	}
 	_, err = guarded("begin commit", func() error {
 		var err error
-		if b.tx, err = b.store.db.Begin(true); err != nil {
+		if b.tx, err = b.store.db.Begin(b.store.flush == nil); err != nil {
 			return err
 		}
 		b.buckets, err = bucketsOf(b.tx, b.store.durable.recent)

@@ -11,7 +11,7 @@
 //
 // Under load, a commit is one WAL entry and costs one fsync. Otherwise it is a checkpoint, which writes the batch and
 // all changes from the WAL to the file. That costs two fsyncs: the data pages, then the meta page that refers to them
-// (docs/internals/decisions/0048).
+// (docs/internals/decisions/0048). Before the WAL is full, a flush does most of that work in the background (flush.go).
 //
 // # Invariants
 //

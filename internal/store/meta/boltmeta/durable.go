@@ -2,6 +2,7 @@ package boltmeta
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"sync"
 
@@ -28,6 +29,8 @@ type watermark struct {
 	// recent is modified only by the committer, which may read it without mu. Readers use shared, a copy made on
 	// demand.
 	recent, shared *recent
+	// unflushed has the changes since the start of a flush. It is nil from the start of the next checkpoint on.
+	unflushed *recent
 }
 
 func newWatermark() *watermark { return &watermark{changed: make(chan struct{}), recent: new(recent)} }
@@ -39,9 +42,24 @@ func (w *watermark) raise(txid int, toCache func()) {
 	defer w.mu.Unlock()
 	toCache()
 	if txid != w.txid && w.recent.Len() > 0 {
-		w.recent, w.shared = new(recent), nil
+		w.recent, w.shared = cmp.Or(w.unflushed, new(recent)), nil
 	}
 	w.set(txid, false)
+}
+
+// beginFlush returns the changes that a flush is to write. Later changes stay recent when the flush is published.
+func (w *watermark) beginFlush() *recent {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.unflushed = new(recent)
+	return w.recent.Copy()
+}
+
+// beginCheckpoint announces that the next transaction has all recent changes.
+func (w *watermark) beginCheckpoint() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.unflushed = nil
 }
 
 // add is like raise for changes that were written to the WAL.
@@ -50,7 +68,11 @@ func (w *watermark) add(changes []change, toCache func()) {
 	defer w.mu.Unlock()
 	toCache()
 	for _, c := range changes {
-		w.recent.Set(c.key, bytes.Clone(c.value))
+		value := bytes.Clone(c.value)
+		w.recent.Set(c.key, value)
+		if w.unflushed != nil {
+			w.unflushed.Set(c.key, value)
+		}
 	}
 	w.shared = nil
 }

@@ -149,18 +149,11 @@ func (s *Store) view(ctx context.Context, op string, fn func(buckets) error) err
 		return &queue.Error{Op: op, Subject: s.path, Kind: queue.KindOf(s.down), Err: s.down}
 	}
 	_, err := guarded(op, func() error {
-		txid, changes := s.durable.now()
-		tx, err := s.db.Begin(false)
+		tx, changes, err := s.beginRead(ctx, op)
 		if err != nil {
 			return err
 		}
 		defer func(tx *bolt.Tx) { _ = tx.Rollback() }(tx)
-		if err := s.durable.wait(ctx, op, tx.ID()); err != nil {
-			return err
-		}
-		if tx.ID() != txid { // a checkpoint in between has written the changes to the file
-			changes = new(recent)
-		}
 		b, err := bucketsOf(tx, changes)
 		if err != nil {
 			return err
@@ -169,4 +162,26 @@ func (s *Store) view(ctx context.Context, op string, fn func(buckets) error) err
 		return fn(b)
 	})
 	return translate(op, s.path, err)
+}
+
+// beginRead returns a read transaction that is published, and the recent changes that belong to it.
+func (s *Store) beginRead(ctx context.Context, op string) (*bolt.Tx, *recent, error) {
+	for {
+		txid, changes := s.durable.now()
+		tx, err := s.db.Begin(false)
+		if err != nil {
+			return nil, nil, err
+		}
+		if tx.ID() <= txid {
+			return tx, changes, nil
+		}
+		if err := s.durable.wait(ctx, op, tx.ID()); err != nil {
+			_ = tx.Rollback()
+			return nil, nil, err
+		}
+		if txid, changes = s.durable.now(); tx.ID() == txid {
+			return tx, changes, nil
+		}
+		_ = tx.Rollback() // the changes already belong to a later transaction
+	}
 }

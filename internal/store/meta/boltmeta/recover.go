@@ -73,6 +73,9 @@ func (b *batch) abandon() error {
 
 // failed is Store.failed for a batch that failed before its commit began.
 func (b *batch) failed(err error) error {
+	if flushErr := b.store.finishFlush(b); flushErr != nil {
+		return flushErr
+	}
 	tx := b.tx
 	b.tx = nil
 	return b.store.failed(tx, nil, err)

@@ -109,6 +109,7 @@ type Store struct {
 	// fit into the pages that the file already has.
 	onlyGrowthPaused bool
 	wal              *wal      // nil if the next commit is a checkpoint
+	flush            *flush    // nil unless one is running
 	marked           bool      // the file may have a mark
 	recentCommits    int       // commits since the last sweep, or since the WAL was closed
 	nextKeyRepair    time.Time // set after a failed repair of keys

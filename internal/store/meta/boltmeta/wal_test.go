@@ -183,9 +183,10 @@ func TestWALStartsOverAfterCheckpoint(t *testing.T) {
 			}
 			_, err := s.Transact(t.Context(), ops)
 			check(t, err)
+			awaitFlush(t, s)
 		}
-		if st := s.Stats(); st.Fsyncs != st.Commits+2 {
-			t.Errorf("%d commits took %d syncs, want two checkpoints", st.Commits, st.Fsyncs)
+		if st := s.Stats(); st.Fsyncs != st.Commits+5 {
+			t.Errorf("%d commits took %d syncs, want a checkpoint as the first commit, and a flush with its checkpoint", st.Commits, st.Fsyncs)
 		}
 		after := reopened(t, crashed(t, s), Options{})
 		wantEpoch(t, after, queue.Epoch(2+commits))
@@ -404,7 +405,9 @@ func TestReadsAreMonotonic(t *testing.T) {
 	})
 	for v := meta.Version(2); v <= last; v++ {
 		if put(v); v%3 == 0 {
-			s.wal.end = walBytes // safe to write, because the committer is idle
+			awaitFlush(t, s)
+			// The next commit is a checkpoint, or starts a flush. This is safe to write, because the committer is idle.
+			s.wal.end = walBytes - int(v%2)*8*blockBytes
 		}
 	}
 	readers.Wait()
