@@ -20,8 +20,8 @@ func (a *app) serversCommand() *cobra.Command {
 	})
 	c.Long = c.Short + `.
 
-A segment gets an owner only while several servers use it heavily. LOAD counts the requests per second
-that a server receives from clients for segments. If ownership is off, the output says why.`
+A segment gets an owner at 20 requests per second through several servers. LOAD counts the sends,
+claims and acks per second that a server receives from clients. If ownership is off, the output says why.`
 	return c
 }
 
