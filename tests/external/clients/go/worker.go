@@ -72,7 +72,7 @@ func handle(m *api.ClaimedMessage) error {
 
 // work handles the messages of one claim; more is false if there were none.
 func work(ctx context.Context, c *api.ClientWithResponses, topic string) (more bool, err error) {
-	claimed, err := c.ClaimWithResponse(ctx, topic, subscription, api.ClaimRequest{MaxMessages: new(10), Wait: new(wait)})
+	claimed, err := c.ClaimWithResponse(ctx, topic, subscription, nil, api.ClaimRequest{MaxMessages: new(10), Wait: new(wait)})
 	if err != nil || len(claimed.JSON200.Messages) == 0 {
 		return false, err
 	}
