@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -199,10 +200,11 @@ func (s *Service) forwardGroup(ctx context.Context, key forwardKey, members []*m
 	call := appendCall{
 		Topic: topic.Name, ID: key.topic, Epoch: key.epoch, FenceEpoch: key.fenceEpoch, Fence: members[0].req.fencingToken, Sent: sent,
 	}
+	var borrowed []record.Sequence
 	for _, b := range batches {
 		if b.Producer.ID == "" {
 			b.Producer = pool.get(s.IDs)
-			defer pool.put(b.Producer)
+			borrowed = append(borrowed, b.Producer)
 		}
 		call.Batches = append(call.Batches, b.forwardedBatch)
 	}
@@ -220,6 +222,9 @@ func (s *Service) forwardGroup(ctx context.Context, key forwardKey, members []*m
 		i := unconfirmed[n]
 		s.commitUnconfirmed(ctx, topic, call.request(i), batches[i], !replies[i].Rejected)
 	})
+	for _, producer := range borrowed {
+		pool.put(producer)
+	}
 }
 
 func (f *forwarder) pool(key forwardKey) *producerPool {

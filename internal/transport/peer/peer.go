@@ -23,7 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Path, followed by the name of a method, is the path of a call.
+// Path is the prefix of the path of a call. The name of the method follows it.
 const Path = "/peer/v1/"
 
 const (
