@@ -98,12 +98,15 @@ func sourceOf(ctx context.Context, module string) (string, error) {
 	return strings.TrimSpace(string(dir)), nil
 }
 
-// tags exclude code that no function uses: the Go 1.x runtime's RPC, and HTTP/2, which the runtime API, DynamoDB and S3
-// do not use.
-const tags = "lambda.norpc,nethttpomithttp2"
+// tags exclude code that no function uses: segment ownership, the Go 1.x runtime's RPC, and HTTP/2, which the runtime API,
+// DynamoDB and S3 do not use.
+const tags = "lambda.norpc,nethttpomithttp2,noownership"
 
 // Without inlining in these libraries, whose calls wait for the network, each archive is over 200 KB smaller.
 const smallAWS, smallHTTP = "github.com/aws/...=-l", "net/http=-l"
+
+// smallDriver does the same for the DynamoDB driver.
+const smallDriver = "github.com/spillway-mq/spillway/internal/store/meta/dynamometa=-l"
 
 // compile builds one function. Trimmed paths and no VCS stamp make the build reproducible, so that a deployment
 // replaces only the functions that changed.
@@ -113,7 +116,8 @@ func compile(ctx context.Context, root, name, arch, file string) error {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, "go", "build", "-buildvcs=false", "-mod=readonly", "-trimpath",
-		"-tags", tags, "-gcflags", smallAWS, "-gcflags", smallHTTP, "-ldflags", "-s -w", "-o", abs, "./functions/"+name)
+		"-tags", tags, "-gcflags", smallAWS, "-gcflags", smallHTTP, "-gcflags", smallDriver,
+		"-ldflags", "-s -w", "-o", abs, "./functions/"+name)
 	cmd.Dir = root
 	cmd.Env = append(os.Environ(), "GOOS=linux", "GOARCH="+arch, "CGO_ENABLED=0", "GOWORK=off")
 	if output, err := cmd.CombinedOutput(); err != nil {
