@@ -99,6 +99,7 @@ func (s *Store) Scan(ctx context.Context, after meta.Key, limit int) (found []me
 func (s *Store) read(ctx context.Context, op, sql string, args ...any) (found []meta.Scanned, more bool, err error) {
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
+	meta.ReadGuardOf(ctx).BeforeRead(s.db.Timeline())
 	err = s.db.Read(ctx, op, func(ctx context.Context, conn *pgx.Conn) error {
 		found, more = nil, false
 		rows, err := conn.Query(ctx, sql, args...)
