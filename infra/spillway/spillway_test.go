@@ -136,7 +136,7 @@ func testRoutes(t *testing.T, tpl *template) {
 	owners := make(map[string]spillway.Function)
 	for _, r := range httpapi.Routes() {
 		f := spillway.Function(r.Function)
-		if (r.Pattern == "/metrics" || r.Pattern == "/fsck" || r.Pattern == "/backup") && f == "" {
+		if (r.Pattern == "/metrics" || r.Pattern == "/fsck" || r.Pattern == "/backup" || r.Operation == "endPoll") && f == "" {
 			continue // only the local server has this route
 		}
 		if !slices.Contains(spillway.Functions(), f) {
