@@ -8,14 +8,10 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
-	"github.com/spillway-mq/spillway/internal/lib/gctune"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
-
-// serverMinHeap is the heap size below which a server does not collect garbage, unless GOGC is set.
-const serverMinHeap = 64 << 20
 
 func main() { os.Exit(run()) }
 
@@ -48,9 +44,7 @@ func readRecords(ctx context.Context, o cli.ServerOptions, read func(dryrun.Reco
 
 // start starts a server on the storage that o names.
 func start(ctx context.Context, o cli.ServerOptions) (cli.Server, error) {
-	if os.Getenv("GOGC") == "" {
-		gctune.SetMinHeap(serverMinHeap)
-	}
+	tuneRuntime(o.Shared == nil)
 	if o.Shared == nil {
 		return asServer(local.Start(ctx, o.Options))
 	}

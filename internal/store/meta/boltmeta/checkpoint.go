@@ -125,7 +125,8 @@ func (s *Store) mark(tx *bolt.Tx) error {
 		}
 		return tx.DeleteBucket([]byte(bucketWAL))
 	}
-	s.marked, s.wal.end, s.wal.rewritten = true, 0, 0
+	s.marked = true
+	s.wal.end, s.wal.entries, s.wal.rewritten = 0, 0, 0
 	_, _ = rand.Read(s.wal.salt[:]) // it never fails
 	return putMark(tx, s.wal.salt)
 }

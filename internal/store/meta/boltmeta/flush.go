@@ -7,14 +7,19 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// A checkpoint blocks commits while it writes. So shortly before the WAL is full, a flush writes the recent changes to
+// A checkpoint blocks commits while it writes. So before the WAL is full, a flush writes the recent changes to
 // the file in the background, while commits continue to go to the WAL. The checkpoint that follows has little left to do.
 //
 // A flush keeps the WAL's salt. After a crash the whole WAL is replayed, which gives the same records whether or not the
 // file has the flush.
 
-// flushAtPercent is how much of the WAL, or of maxRewritten, is used when a flush starts.
-const flushAtPercent = 85
+const (
+	// flushAtPercent is how much of the WAL, or of maxRewritten, is used when a flush starts.
+	flushAtPercent = 85
+	// flushAtEntries starts a flush earlier while commits are small. The disk makes a sync of the WAL wait for the pages
+	// of a flush, so several small flushes delay a commit less than a large one.
+	flushAtEntries = 200
+)
 
 // flush is a commit to the file that runs in the background. It owns bbolt's only write transaction, so batches use a
 // read transaction meanwhile.
@@ -28,10 +33,7 @@ type flush struct {
 
 // startFlushIfDue is called when a batch no longer needs its transaction.
 func (s *Store) startFlushIfDue(b *batch) {
-	if s.flush != nil || s.wal == nil || b.tx == nil {
-		return
-	}
-	if s.wal.end < walBytes/100*flushAtPercent && s.wal.rewritten < maxRewritten/100*flushAtPercent {
+	if s.flush != nil || s.wal == nil || b.tx == nil || !s.wal.needsFlush() {
 		return
 	}
 	if err := reserve(s.path, b.tx.Size(), 2*reserveBytes); err != nil {
@@ -53,6 +55,10 @@ func (s *Store) startFlushIfDue(b *batch) {
 		})
 		f.failure.took = time.Since(began)
 	}()
+}
+
+func (w *wal) needsFlush() bool {
+	return w.entries >= flushAtEntries || w.end >= walBytes/100*flushAtPercent || w.rewritten >= maxRewritten/100*flushAtPercent
 }
 
 // flushed returns a channel that is closed when the flush has ended, or nil if there is none.

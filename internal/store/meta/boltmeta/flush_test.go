@@ -137,3 +137,19 @@ func TestCommitThatOverflowsTheWALWaitsForTheFlush(t *testing.T) {
 	_, err := reopened(t, crashed(t, s), Options{}).Get(t.Context(), last.ops[0].Target())
 	check(t, err)
 }
+
+func TestSmallCommitsAreFlushedBeforeTheWALFills(t *testing.T) {
+	s := withWAL(t, flushAtEntries) // the first commit is no entry: it opens the WAL
+	var commits atomic.Int32
+	s.commit = func(tx *bolt.Tx) error {
+		commits.Add(1)
+		return tx.Commit()
+	}
+	must(t, s, topic(flushAtEntries+1))
+	awaitFlush(t, s)
+	must(t, s, topic(flushAtEntries+2))
+	awaitFlush(t, s)
+	if got := commits.Load(); got != 2 {
+		t.Errorf("the file had %d commits, want a flush and its checkpoint", got)
+	}
+}

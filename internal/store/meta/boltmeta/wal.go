@@ -35,6 +35,8 @@ type wal struct {
 	salt salt
 	end  int
 	buf  []byte
+	// entries counts the commits since the last checkpoint.
+	entries int
 	// rewritten estimates what the next checkpoint writes besides the changes.
 	rewritten int
 }
@@ -99,6 +101,7 @@ func (w *wal) append(changes []change) error {
 		return err
 	}
 	w.end += len(w.buf)
+	w.entries++
 	return dataSync(w.f)
 }
 

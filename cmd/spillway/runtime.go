@@ -1,0 +1,32 @@
+package main
+
+import (
+	"os"
+	"runtime"
+
+	"github.com/spillway-mq/spillway/internal/lib/gctune"
+)
+
+const (
+	// serverMinHeap is the heap size below which a server does not collect garbage.
+	serverMinHeap = 64 << 20
+	// embeddedMinProcs is the lowest GOMAXPROCS of a server with embedded storage. A goroutine that waits for the disk keeps
+	// its scheduler slot until the runtime notices. With two slots, a commit and a flush would leave none for requests.
+	embeddedMinProcs = 4
+)
+
+// tuneRuntime adjusts the Go runtime for a server's tail latency. GOGC and GOMAXPROCS in the environment take precedence.
+func tuneRuntime(embedded bool) {
+	if os.Getenv("GOGC") == "" {
+		gctune.SetMinHeap(serverMinHeap)
+	}
+	if embedded && os.Getenv("GOMAXPROCS") == "" && needsSpareProcs(runtime.NumCPU(), runtime.GOMAXPROCS(0)) {
+		runtime.GOMAXPROCS(embeddedMinProcs)
+	}
+}
+
+// needsSpareProcs reports whether GOMAXPROCS is low because the machine is small. If it is low because of a container's CPU
+// quota, more threads would run in parallel and get the process throttled.
+func needsSpareProcs(cpus, procs int) bool {
+	return procs < embeddedMinProcs && procs >= cpus
+}
