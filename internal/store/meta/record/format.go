@@ -20,9 +20,11 @@ const (
 	FormatAdvisory FormatLevel = 2
 	// FormatOwnership also allows the records of ClusterPK.
 	FormatOwnership FormatLevel = 3
+	// FormatDiagnostics also allows the records that describe the consumers and failures of a subscription.
+	FormatDiagnostics FormatLevel = 4
 
 	// FormatLatest is the highest level that this program can read.
-	FormatLatest = FormatOwnership
+	FormatLatest = FormatDiagnostics
 )
 
 // Format holds the format level of a store. It is an ordinary record, so that a backup has the level that its other
