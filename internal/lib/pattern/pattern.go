@@ -1,0 +1,74 @@
+// Package pattern reduces the reason of a failure to the part that similar failures have in common, so that
+// "Timeout: order 1001" and "Timeout: order 1002" can be counted together.
+//
+// A pattern is one line of printable text, and the pattern of a pattern is the same pattern. An operator can therefore
+// copy a pattern from a table and pass it back. Patterns are a heuristic, and may change between versions.
+package pattern
+
+import (
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// Wildcard replaces the variable parts of a reason.
+const Wildcard = "*"
+
+// Of returns the pattern of a reason. It replaces numbers, IDs, times and addresses with Wildcard, and each run of
+// spaces and control characters with one space. Status codes and names such as "utf-8" are kept, because they tell
+// different failures apart.
+func Of(reason string) string {
+	rest := strings.Join(strings.FieldsFunc(reason, isBlank), " ")
+	var out strings.Builder
+	previous := ""
+	for {
+		start := strings.IndexFunc(rest, isAlphanumeric)
+		if start < 0 {
+			return out.String() + rest
+		}
+		out.WriteString(rest[:start])
+		word := firstWord(rest[start:])
+		rest = rest[start+len(word):]
+		if isVariable(word) && !isStatus(previous, word) {
+			out.WriteString(Wildcard)
+		} else {
+			out.WriteString(word)
+		}
+		previous = word
+	}
+}
+
+// firstWord returns the word with which text starts. Punctuation within a UUID or an address is part of the word.
+func firstWord(text string) string {
+	const joiners = "-_.@+"
+	end := strings.IndexFunc(text, func(r rune) bool { return !isAlphanumeric(r) && !strings.ContainsRune(joiners, r) })
+	if end >= 0 {
+		text = text[:end]
+	}
+	return strings.TrimRight(text, joiners)
+}
+
+// isVariable reports whether a word is likely to differ between two occurrences of one failure.
+func isVariable(word string) bool {
+	if strings.Contains(word, "@") {
+		return true
+	}
+	if !strings.ContainsFunc(word, unicode.IsDigit) || strings.HasSuffix(word, "Error") || strings.HasSuffix(word, "Exception") {
+		return false
+	}
+	names := []string{"base64", "ec2", "float64", "http2", "int32", "int64", "ipv4", "ipv6", "oauth2", "s3", "sha256", "utf-8", "utf8", "x509"}
+	return !slices.Contains(names, strings.ToLower(word))
+}
+
+// isStatus reports whether a word is a status code, judging by the word before it.
+func isStatus(previous, word string) bool {
+	labels := []string{"answered", "code", "errno", "error", "http", "responded", "returned", "signal", "status"}
+	return len(word) <= 3 && slices.Contains(labels, strings.ToLower(previous))
+}
+
+func isAlphanumeric(r rune) bool {
+	// Scripts without spaces between their words are excluded, so that a number does not hide a whole sentence.
+	return unicode.IsDigit(r) || unicode.In(r, unicode.Latin, unicode.Greek, unicode.Cyrillic)
+}
+
+func isBlank(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }
