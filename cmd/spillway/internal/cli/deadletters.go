@@ -65,7 +65,7 @@ func listDeadLetters(ctx context.Context, s *connection, topic string, o client.
 			source += "/" + name
 		}
 		reason := shorten(h[queue.HeaderDeadReason], shownReason)
-		return []any{m.ID, string(m.Key), h[queue.HeaderDeadMoved], source, h[queue.HeaderDeadAttempts], reason, listedBody(m)}
+		return []any{m.ID, keyCell(string(m.Key)), h[queue.HeaderDeadMoved], source, h[queue.HeaderDeadAttempts], reason, listedBody(m)}
 	})
 }
 

@@ -18,7 +18,7 @@ import (
 
 func (a *app) delayedCommand() *cobra.Command {
 	c := asGroup(&cobra.Command{Use: "delayed", Short: "List, change and cancel messages that are not visible yet"})
-	c.AddCommand(a.delayedList(), a.delayedEdit(), a.delayedCancel())
+	c.AddCommand(a.delayedList(), a.delayedEdit(), a.destructive(a.delayedCancel(), cancelLoss))
 	return c
 }
 

@@ -38,7 +38,7 @@ func deadLetterRows(sub *client.Subscription) [][2]any {
 			remedy = "spillway topic create " + dead
 		}
 	}
-	effect := "messages that have used up their deliveries keep waiting"
+	effect := "messages that have used up their deliveries stay in the subscription"
 	if optional(sub.Config.Ordering) == client.OrderingKey {
 		effect += " and block their keys"
 	}

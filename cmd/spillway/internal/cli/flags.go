@@ -124,8 +124,9 @@ func rejectEmpty(fs *pflag.FlagSet, flags ...string) error {
 func asUpdate(c *cobra.Command) *cobra.Command {
 	c.Annotations = map[string]string{changesOnly: ""}
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		notSettings := []string{ifModifiedAt, "dry-run", "yes"}
 		changed := false
-		c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed && f.Name != ifModifiedAt })
+		c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed && !slices.Contains(notSettings, f.Name) })
 		if !changed {
 			return exit.Usagef("nothing to change: specify at least one flag")
 		}

@@ -179,6 +179,12 @@ func shorten(s string, n int) string {
 	return s
 }
 
+// shownKey is the number of characters of a key that a table shows. A UUID with a short prefix fits.
+const shownKey = 48
+
+// keyCell shortens a key, so that one long key does not widen every row of a table.
+func keyCell(key string) string { return shorten(key, shownKey) }
+
 // seconds formats an optional number of seconds. It returns "" for nil and 0, which a table shows as "-".
 func seconds(s *float64) string {
 	if s == nil || *s == 0 {

@@ -22,7 +22,7 @@ only skips its unfinished messages: the topic keeps them, and delayed messages s
 			a.pause("paused", (*client.Client).PauseTopic, (*client.Client).PauseSubscription)),
 		a.apiCommand("resume "+arguments, "Resume the deliveries of "+what,
 			a.pause("resumed", (*client.Client).ResumeTopic, (*client.Client).ResumeSubscription)),
-		purge,
+		a.destructive(purge, purgeLoss),
 	}
 }
 

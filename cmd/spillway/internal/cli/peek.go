@@ -129,7 +129,7 @@ func (s *connection) printMessages(ctx context.Context, all iter.Seq2[*client.Re
 			return err
 		}
 		return printList(s, list, []string{"ID", "KEY", "CREATED", "VISIBLE", "SIZE", "BODY"}, func(m *client.Received) []any {
-			return []any{idOf(m), string(m.Key), timeOf(m.Created), timeOf(m.Visible), m.Size, listedBody(m)}
+			return []any{idOf(m), keyCell(string(m.Key)), timeOf(m.Created), timeOf(m.Visible), m.Size, listedBody(m)}
 		})
 	}
 	out := bufio.NewWriter(s.out)

@@ -90,12 +90,24 @@ func (a *app) pendingList() *cobra.Command {
 				list = list[:limit]
 				defer a.notify("there are more than %s; raise --max to see them", messageCount(uint64(limit)))
 			}
+			maxDeliveries := 0
+			if !s.json && len(list) > 0 {
+				// The list is still useful if the subscription's status cannot be read.
+				if sub, err := s.client.GetSubscription(ctx, args[0], args[1]); err == nil {
+					maxDeliveries = valueOf(sub.Config.MaxDeliveries)
+				}
+			}
 			return printList(s, list, []string{"ID", "KEY", "STATE", "ATTEMPTS", "UNTIL", "REASON"}, func(m *wire.PendingMessage) []any {
 				until := cmp.Or(m.ClaimExpiresAt, m.NextAttemptAt)
-				return []any{m.ID, pendingKey(m), strings.ReplaceAll(m.State, "_", "-"), m.Attempts, until, shorten(m.Reason, shownReason)}
+				shown := strings.ReplaceAll(m.State, "_", "-")
+				if readyAgain(m, maxDeliveries) {
+					shown = wire.PendingReady
+				}
+				return []any{m.ID, keyCell(pendingKey(m)), shown, m.Attempts, until, shorten(m.Reason, shownReason)}
 			})
 		})
-	c.Long = c.Short + ".\n\nUNTIL is when the claim on a message in flight expires, or when a waiting message can be claimed again."
+	c.Long = c.Short + ".\n\nUNTIL is when the claim on a message in flight expires, or when a waiting message can be claimed again.\n" +
+		"From then on a failed message is shown as ready, but --state waiting still selects it."
 	c.Example = "  spillway pending list orders billing --state waiting"
 	c.Flags().StringVar(&stateFlag, "state", "", stateUsage)
 	c.Flags().IntVar(&limit, "max", limit, "maximum number of messages to show")

@@ -19,25 +19,30 @@ func problemCodes(problems []wire.Problem) []string {
 
 // diagnosisText formats a subscription's problems, its oldest unfinished message and its last claim. It returns "" if
 // there is no problem.
-func diagnosisText(st *wire.SubscriptionStatus) string {
+func diagnosisText(st *wire.SubscriptionStatus, maxDeliveries int) string {
 	if len(st.Problems) == 0 {
 		return ""
 	}
 	var sections []string
 	for i := range st.Problems {
 		p := &st.Problems[i]
-		sections = append(sections, section(strings.ToUpper(p.Severity)+": "+p.Code, [][2]string{
-			{"cause", p.Cause}, {"since", timeAndAge(p.Since)}, {"detail", p.Detail}, {"what to do", p.Action}, {"command", p.Command},
-		}))
+		sections = append(sections, problemSection(p, ""))
 		if p.Message != nil && (st.Oldest == nil || p.Message.ID != st.Oldest.ID) {
-			sections = append(sections, section("Message that causes "+p.Code, pendingRows(p.Message)))
+			sections = append(sections, section("Message that causes "+p.Code, pendingRows(p.Message, maxDeliveries)))
 		}
 	}
 	if st.Oldest != nil {
-		sections = append(sections, section("Oldest unfinished message", pendingRows(st.Oldest)))
+		sections = append(sections, section("Oldest unfinished message", pendingRows(st.Oldest, maxDeliveries)))
 	}
 	sections = append(sections, rowsText([][2]any{{"last claim", cmp.Or(timeAndAge(st.LastClaimAt), "none recorded")}}))
 	return strings.Join(sections, "\n") + "\n"
+}
+
+// problemSection formats a problem. where is appended to its heading, and more to its rows.
+func problemSection(p *wire.Problem, where string, more ...[2]string) string {
+	return section(strings.ToUpper(p.Severity)+": "+p.Code+where, append([][2]string{
+		{"cause", p.Cause}, {"since", timeAndAge(p.Since)}, {"detail", p.Detail}, {"what to do", p.Action}, {"command", p.Command},
+	}, more...))
 }
 
 // section formats a heading and the rows that have a value.
@@ -51,10 +56,10 @@ func section(heading string, rows [][2]string) string {
 	return text
 }
 
-func pendingRows(m *wire.PendingMessage) [][2]string {
+func pendingRows(m *wire.PendingMessage, maxDeliveries int) [][2]string {
 	state := strings.NewReplacer(wire.PendingInFlight, "in flight", wire.PendingWaiting, "waiting for a retry").Replace(m.State)
-	if m.NextAttemptAt != 0 && m.NextAttemptAt <= timeOf(time.Now()) {
-		state = "due for a retry, so it counts as ready"
+	if readyAgain(m, maxDeliveries) {
+		state = "ready for its next attempt"
 	}
 	return [][2]string{
 		{"id", m.ID},
@@ -65,6 +70,13 @@ func pendingRows(m *wire.PendingMessage) [][2]string {
 		{"claim expires", timeAndAge(m.ClaimExpiresAt)},
 		{"next attempt", timeAndAge(m.NextAttemptAt)},
 	}
+}
+
+// readyAgain reports whether a failed message can be claimed again. The API still calls it waiting, but a status
+// counts it as ready, so text for people says ready too.
+func readyAgain(m *wire.PendingMessage, maxDeliveries int) bool {
+	exhausted := maxDeliveries > 0 && int(m.Attempts) >= maxDeliveries
+	return !exhausted && m.NextAttemptAt != 0 && m.NextAttemptAt <= timeOf(time.Now())
 }
 
 func pendingKey(m *wire.PendingMessage) string {

@@ -48,7 +48,11 @@ func (a *app) addScheduleCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return s.printSchedule(s.client.SetSchedule(ctx, args[0], cmp.Or(name, f.DefaultName(config)), config))
+			item, err := s.client.SetSchedule(ctx, args[0], cmp.Or(name, f.DefaultName(config)), config)
+			if err != nil {
+				return err
+			}
+			return s.printLine(item, "schedule %s of topic %s is set up: %s, next at %s", item.Name, args[0], timingText(item), item.NextAt)
 		})
 	c.Example = `  spillway schedule add orders '0 9 * * MON-FRI' --zone Europe/Berlin --body report
   spillway schedule add orders --interval 15m --name heartbeat`

@@ -27,30 +27,44 @@ const (
 
 func (a *app) statusCommand() *cobra.Command {
 	wait := units.NewDuration(defaultOverviewWait)
+	var check healthCheck
 	all := a.apiCommand("status", "", func(ctx context.Context, s *connection, _ []string) error {
-		return a.showOverview(ctx, s, min(wait.D, s.timeout/2))
+		return a.showOverview(ctx, s, min(wait.D, s.timeout/2), &check)
+	})
+	topic := a.apiCommand("status TOPIC", "", func(ctx context.Context, s *connection, args []string) error {
+		return a.showTopicStatus(ctx, s, args[0], &check)
+	})
+	subscription := a.apiCommand("status TOPIC SUBSCRIPTION", "", func(ctx context.Context, s *connection, args []string) error {
+		sub, err := s.client.GetSubscription(ctx, args[0], args[1])
+		if err == nil {
+			check.addSubscription(sub)
+		}
+		return s.printSubscription(sub, err)
 	})
 	c := byArguments("status [TOPIC] [SUBSCRIPTION]", "Show all subscriptions, worst first, or the details of a topic or subscription",
-		all, a.topicShow(), a.subscriptionShow())
+		all, topic, subscription)
+	a.addFailOn(c, &check)
 	c.Long = `Without arguments, list all subscriptions with their problems, worst first. WAITING counts the messages that wait for a
 retry. The rows come from the server's cache, and CHECKED gives their age. With --output json, the result is the list of
 topics by name, and each topic that the server has checked has its rows in "subscriptions".
 
-With a topic, show its settings and message counts. With a subscription too, show the cause of each problem, what to do
-about it, and the oldest unfinished message.
+With a topic or an SQS queue, show the problems of its subscriptions, what to do about them, and its settings and message
+counts. With a subscription too, show that subscription's problems, settings and oldest unfinished message.
 
-The exit code is 0 even if there are problems.`
+The exit code is 0 even if there are problems. With --fail-on, it is 7 if there is a problem of at least that severity,
+and otherwise 5 if some subscriptions could not be checked.`
 	c.Example = `  spillway status
   spillway status orders billing`
 	c.Flags().Var(&wait, "wait", "without arguments: how long to wait for the server to check all topics")
 	return c
 }
 
-func (a *app) showOverview(ctx context.Context, s *connection, wait time.Duration) error {
+func (a *app) showOverview(ctx context.Context, s *connection, wait time.Duration, check *healthCheck) error {
 	overview, err := readOverview(ctx, s.client, wait)
 	if ctx.Err() != nil && err != nil || queue.Is(err, queue.KindUnavailable) {
 		return err
 	}
+	check.addOverview(overview)
 	if err == nil && !s.json {
 		if err := printList(s, overview.Rows, overviewColumns, overviewCells); err != nil {
 			return err

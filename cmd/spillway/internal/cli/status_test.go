@@ -168,7 +168,7 @@ func TestDiagnosisFiltersControlCharacters(t *testing.T) {
 	diagnosis, _, _ := strings.Cut(stdout, "\nsubscription ")
 	diagnosis = regexp.MustCompile(` \(\d+ days ago\)`).ReplaceAllString(diagnosis, "")
 	wantLines(t, diagnosis, "ERROR: trigger_failing", "cause It fails.", "detail a·[2J·b·c·", "",
-		"Message that causes trigger_failing", "id x-2", "key base64:/w==", "state due for a retry, so it counts as ready", "attempts 1",
+		"Message that causes trigger_failing", "id x-2", "key base64:/w==", "state ready for its next attempt", "attempts 1",
 		"next attempt 2020-01-01T00:00:00.000Z", "",
 		"Oldest unfinished message", "id x-1", "key a·[2J·b·c·", "state waiting for a retry", "attempts 18", "reason a·[2J·b·c·", "",
 		"last claim none recorded")

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -30,7 +31,18 @@ func (a *app) subscriptionCommand() *cobra.Command {
 
 func (a *app) subscriptionCreate() *cobra.Command {
 	var f resourceflag.Subscription
-	c := a.subscriptionChange("create TOPIC NAME", "Create a subscription (idempotent)", &f, (*client.Client).CreateSubscription)
+	c := a.subscriptionChange("create TOPIC NAME", "Create a subscription (idempotent)", &f,
+		func(ctx context.Context, s *connection, args []string, config client.SubscriptionConfig) error {
+			sub, err := s.client.CreateSubscription(ctx, args[0], args[1], config)
+			if err != nil {
+				return err
+			}
+			counts := ""
+			if sub.Status != nil {
+				counts = "; messages: " + statusCounts(sub.Status)
+			}
+			return s.printLine(sub, "%s is set up%s", subject(args...), counts)
+		})
 	c.Example = "  spillway subscription create shop.orders billing --start earliest --max-deliveries 5 --dead-letter-topic shop.failed"
 	f.RegisterFixed(c.Flags())
 	return c
@@ -38,10 +50,12 @@ func (a *app) subscriptionCreate() *cobra.Command {
 
 func (a *app) subscriptionUpdate() *cobra.Command {
 	return asUpdate(a.subscriptionChange("update TOPIC SUBSCRIPTION", "Change a subscription's settings; omitted settings are left unchanged",
-		new(resourceflag.Subscription), (*client.Client).UpdateSubscription))
+		new(resourceflag.Subscription), func(ctx context.Context, s *connection, args []string, config client.SubscriptionConfig) error {
+			return s.printSubscription(s.client.UpdateSubscription(ctx, args[0], args[1], config))
+		}))
 }
 
-type changeSubscription func(*client.Client, context.Context, string, string, client.SubscriptionConfig) (*client.Subscription, error)
+type changeSubscription func(ctx context.Context, s *connection, args []string, config client.SubscriptionConfig) error
 
 func (a *app) subscriptionChange(use, short string, f *resourceflag.Subscription, do changeSubscription) *cobra.Command {
 	var c *cobra.Command
@@ -50,7 +64,7 @@ func (a *app) subscriptionChange(use, short string, f *resourceflag.Subscription
 		if err != nil {
 			return err
 		}
-		return s.printSubscription(do(s.client, ctx, args[0], args[1], config))
+		return do(ctx, s, args, config)
 	})
 	f.Register(c.Flags())
 	return c
@@ -71,7 +85,7 @@ func (a *app) subscriptionList() *cobra.Command {
 			return printList(s, all, columns, func(sub *client.Subscription) []any {
 				config := &sub.Config
 				row := []any{
-					sub.Name, seconds(config.VisibilityTimeout), optional(config.MaxDeliveries), deadLetterCell(sub),
+					sub.Name, seconds(config.VisibilityTimeout), limitCell(config.MaxDeliveries), deadLetterCell(sub),
 					optional(config.Ordering), sub.CreatedAt,
 				}
 				if st := sub.Status; st != nil {
@@ -81,6 +95,26 @@ func (a *app) subscriptionList() *cobra.Command {
 				return append(row, "?", "?", "?", pausedText(sub))
 			})
 		})
+}
+
+// limitCell formats a limit for which 0 means that there is none.
+func limitCell(limit *int) string {
+	if valueOf(limit) == 0 {
+		return "unlimited"
+	}
+	return strconv.Itoa(*limit)
+}
+
+func statusCounts(st *wire.SubscriptionStatus) string {
+	text := countsText(st.Ready, st.InFlight, st.Delayed)
+	if st.ReadyIsUpperBound {
+		return "at most " + text
+	}
+	return text
+}
+
+func countsText(ready, inFlight, waiting uint64) string {
+	return fmt.Sprintf("%s ready, %s in flight, %s waiting for a retry", units.Group(ready), units.Group(inFlight), units.Group(waiting))
 }
 
 func readyCell(ready uint64, isUpperBound bool) string {
@@ -104,11 +138,13 @@ func (a *app) notifyOfProblems(topic string, all []*client.Subscription) {
 	}
 }
 
+// concurrentReads limits the requests in flight when a command reads every subscription or segment of a topic.
+const concurrentReads = 8
+
 // addCounts fetches the status of each subscription. A subscription whose status cannot be read is still listed.
 func (a *app) addCounts(ctx context.Context, s *connection, all []*client.Subscription) {
-	const calls = 8
 	var g errgroup.Group
-	g.SetLimit(calls)
+	g.SetLimit(concurrentReads)
 	for _, sub := range all {
 		g.Go(func() error {
 			counted, err := s.client.GetSubscription(ctx, sub.Topic, sub.Name)
@@ -143,14 +179,14 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 		{"modified", sub.ModifiedAt},
 		{"ordering", optional(config.Ordering)},
 		{"visibility timeout", seconds(config.VisibilityTimeout)},
-		{"max deliveries", optional(config.MaxDeliveries)},
+		{"max deliveries", limitCell(config.MaxDeliveries)},
 		{"dead letter topic", optional(config.DeadLetterTopic)},
 		{"max in flight", optional(config.MaxInFlight)},
 	}
 	if config.Backoff != nil && len(*config.Backoff) > 0 {
 		steps := make([]string, len(*config.Backoff))
 		for i := range steps {
-			steps[i] = seconds(&(*config.Backoff)[i])
+			steps[i] = cmp.Or(seconds(&(*config.Backoff)[i]), "0s")
 		}
 		rows = append(rows, [2]any{"backoff", strings.Join(steps, ", ")})
 	}
@@ -162,14 +198,7 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 	if st == nil {
 		return s.print(sub, rows)
 	}
-	counts := func(ready, inFlight, waiting uint64) string {
-		return fmt.Sprintf("%s ready, %s in flight, %s waiting for a retry", units.Group(ready), units.Group(inFlight), units.Group(waiting))
-	}
-	bound := ""
-	if st.ReadyIsUpperBound {
-		bound = "at most "
-	}
-	rows = append(rows, [2]any{"messages", bound + counts(st.Ready, st.InFlight, st.Delayed)})
+	rows = append(rows, [2]any{"messages", statusCounts(st)})
 	rows = append(rows, deadLetterRows(sub)...)
 	if st.End {
 		rows = append(rows, [2]any{"ended", "the topic is sealed, and all of it was consumed"})
@@ -195,11 +224,11 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 			consumed++
 			continue
 		}
-		rows = append(rows, [2]any{"segment " + string(seg.Segment), fmt.Sprintf("acked up to %d, next to deliver %d, end of log %d; %s",
-			seg.Floor, seg.Next, seg.End, counts(seg.Ready, seg.InFlight, seg.Delayed))})
+		rows = append(rows, [2]any{"segment " + string(seg.Segment), fmt.Sprintf("%s; unfinished from offset %d, never delivered from %d, ends at %d",
+			countsText(seg.Ready, seg.InFlight, seg.Delayed), seg.Floor, seg.Next, seg.End)})
 	}
 	rows = append(rows, [2]any{"segments fully consumed", fmt.Sprintf("%d of %d", consumed, len(st.Segments))})
-	return s.printResult(s.out, sub, func() string { return diagnosisText(st) + rowsText(rows) })
+	return s.printResult(s.out, sub, func() string { return diagnosisText(st, valueOf(config.MaxDeliveries)) + rowsText(rows) })
 }
 
 // selectionRows returns rows for the settings that select which messages a claim gets, if they are set.
@@ -217,7 +246,7 @@ func selectionRows(c *client.SubscriptionConfig) (rows [][2]any) {
 }
 
 func (a *app) subscriptionDelete() *cobra.Command {
-	return a.apiCommand("delete TOPIC SUBSCRIPTION", "Delete a subscription and its position",
+	c := a.apiCommand("delete TOPIC SUBSCRIPTION", "Delete a subscription and its position",
 		func(ctx context.Context, s *connection, args []string) error {
 			rest := ""
 			if _, err := s.client.GetTrigger(ctx, args[0], args[1]); err == nil {
@@ -226,24 +255,30 @@ func (a *app) subscriptionDelete() *cobra.Command {
 			return a.notifyOnSuccess(s.client.DeleteSubscription(ctx, args[0], args[1]), "deleted subscription %s of topic %s%s",
 				args[1], args[0], rest)
 		})
+	return a.destructive(c, func(ctx context.Context, s *connection, args []string) (loss, error) {
+		return s.subscriptionLoss(ctx, "delete", args[0], args[1])
+	})
 }
 
 func (a *app) subscriptionSeek() *cobra.Command {
 	var to string
+	var position client.Position
 	c := a.apiCommand("seek TOPIC SUBSCRIPTION --to POSITION", "Move a subscription back to replay messages, or forward to skip them",
 		func(ctx context.Context, s *connection, args []string) error {
-			if to == "" {
-				return exit.Usagef("--to is required: specify earliest, latest, a time or how long ago")
-			}
-			position, err := a.parsePosition("--to", to)
-			if err != nil {
-				return err
-			}
 			return a.notifyOnSuccess(s.client.Seek(ctx, args[0], args[1], position), "moved subscription %s of topic %s", args[1], args[0])
 		})
 	c.Example = `  spillway subscription seek orders billing --to earliest
   spillway subscription seek orders billing --to 2h
   spillway subscription seek orders billing --to 2026-01-31T12:00:00Z`
 	c.Flags().StringVar(&to, "to", "", "`position` to move to: "+positionForms)
-	return c
+	c.PreRunE = func(*cobra.Command, []string) (err error) {
+		if to == "" {
+			return exit.Usagef("--to is required: specify earliest, latest, a time or how long ago")
+		}
+		position, err = a.parsePosition("--to", to)
+		return err
+	}
+	return a.destructive(c, func(ctx context.Context, s *connection, args []string) (loss, error) {
+		return s.seekLoss(ctx, args[0], args[1], position)
+	})
 }

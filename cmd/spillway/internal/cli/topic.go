@@ -36,7 +36,11 @@ func (a *app) topicCreate() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return s.printTopic(s.client.CreateTopic(ctx, args[0], config))
+		t, err := s.client.CreateTopic(ctx, args[0], config)
+		if err != nil {
+			return err
+		}
+		return s.printLine(t, "topic %s is set up with %s; retention: %s", t.Name, plural(uint64(t.Segments.Open), "segment"), retentionText(t))
 	})
 	c.Example = "  spillway topic create shop.orders --segments 4 --partition-key '$.customer'"
 	f.Register(c.Flags(), true)
@@ -65,7 +69,13 @@ func (a *app) topicUpdate() *cobra.Command {
 		})
 	f.Register(c.Flags(), false)
 	c.Flags().StringVar(&modified, ifModifiedAt, "", "update only if the topic was last modified at this `time`, as printed by topic show")
-	return asUpdate(c)
+	return a.destructive(asUpdate(c), func(ctx context.Context, s *connection, args []string) (loss, error) {
+		patch, err := f.Patch(c.Flags())
+		if err != nil {
+			return loss{}, err
+		}
+		return s.updateLoss(ctx, args[0], patch)
+	})
 }
 
 // ifModifiedAt is a precondition flag, so it does not count as a change.
@@ -120,7 +130,13 @@ func (a *app) topicDelete() *cobra.Command {
 			return s.print(contents, nil)
 		})
 	c.Flags().BoolVar(&ifEmpty, "if-empty", false, "fail if the topic has stored or delayed messages, even consumed ones")
-	return c
+	return a.destructive(c, func(ctx context.Context, s *connection, args []string) (loss, error) {
+		l, err := s.topicLoss(ctx, "permanently delete", args[0])
+		if ifEmpty && l.Messages > 0 {
+			return loss{Effect: "not delete topic " + args[0] + ", because it is not empty"}, nil
+		}
+		return l, err
+	})
 }
 
 // deletedTopic is the JSON output of `spillway topic delete`. Only Name is set if the topic could not be read.
@@ -138,6 +154,10 @@ func (s *connection) contents(ctx context.Context, topic string) deletedTopic {
 	if err != nil {
 		return deletedTopic{Name: topic}
 	}
+	return s.contentsOf(ctx, topic, t)
+}
+
+func (s *connection) contentsOf(ctx context.Context, topic string, t *client.Topic) deletedTopic {
 	return deletedTopic{topic, &t.Messages, entryNames(s.client.ListSubscriptions(ctx, topic), func(sub *client.Subscription) string { return sub.Name })}
 }
 
@@ -183,18 +203,9 @@ func (a *app) topicSeal() *cobra.Command {
 
 func (a *app) topicTruncate() *cobra.Command {
 	var before string
+	var position client.Position
 	c := a.apiCommand("truncate TOPIC --before POSITION", "Drop all messages before a position, even unread ones",
 		func(ctx context.Context, s *connection, args []string) error {
-			if before == "" {
-				return exit.Usagef("--before is required: specify %s", positionForms)
-			}
-			position, err := a.parseStrictPosition("--before", before)
-			if err != nil {
-				return err
-			}
-			if queue.Millis(position.Time) > queue.MillisOf(time.Now().Add(time.Minute)) {
-				return exit.Usagef("--before: that time is in the future; to drop everything, use latest")
-			}
 			previous, err := s.client.GetTopic(ctx, args[0])
 			if err != nil {
 				return err
@@ -215,7 +226,23 @@ func (a *app) topicTruncate() *cobra.Command {
   spillway topic truncate orders --before f3mnexn90qbfrxs3-1700   # in this segment and its predecessors only
   spillway topic truncate orders --before latest                  # everything`
 	c.Flags().StringVar(&before, "before", "", "first `position` to keep: "+positionForms)
-	return c
+	// The position is parsed once, so that a relative time does not move while the question is open.
+	c.PreRunE = func(*cobra.Command, []string) (err error) {
+		if before == "" {
+			return exit.Usagef("--before is required: specify %s", positionForms)
+		}
+		position, err = a.parseStrictPosition("--before", before)
+		if err != nil {
+			return err
+		}
+		if queue.Millis(position.Time) > queue.MillisOf(time.Now().Add(time.Minute)) {
+			return exit.Usagef("--before: that time is in the future; to drop everything, use latest")
+		}
+		return nil
+	}
+	return a.destructive(c, func(ctx context.Context, s *connection, args []string) (loss, error) {
+		return s.truncationLoss(ctx, args[0], position)
+	})
 }
 
 // truncated returns the total number of messages that truncations have dropped from a topic.

@@ -17,6 +17,10 @@ func (s *connection) printTopic(t *client.Topic, err error) error {
 	if err != nil {
 		return err
 	}
+	return s.print(t, topicRows(t))
+}
+
+func topicRows(t *client.Topic) [][2]any {
 	segments := fmt.Sprintf("%d open, %d sealed", t.Segments.Open, t.Segments.Sealed)
 	if t.Segments.Hot > 0 {
 		segments += fmt.Sprintf(", %d hot (see `spillway segments`)", t.Segments.Hot)
@@ -59,7 +63,7 @@ func (s *connection) printTopic(t *client.Topic, err error) error {
 	for _, name := range slices.Sorted(maps.Keys(config.Attributes)) {
 		rows = append(rows, [2]any{"attribute " + name, config.Attributes[name]})
 	}
-	return s.print(t, rows)
+	return rows
 }
 
 // filesText describes a topic's files setting, with the files' location in the object store.

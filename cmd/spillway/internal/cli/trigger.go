@@ -24,7 +24,12 @@ func (a *app) triggerAdd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return f.FlagError(s.printTrigger(s.client.SetTrigger(ctx, args[0], args[1], config)))
+			t, err := s.client.SetTrigger(ctx, args[0], args[1], config)
+			if err != nil {
+				return f.FlagError(err)
+			}
+			return s.printLine(t, "the trigger of %s calls %s, and is %s",
+				subject(args...), printable(triggerTarget(t)), triggerState(&t.Health, t.Paused, t.Suspended))
 		})
 	c.Aliases = []string{"create", "set"}
 	c.Long = c.Short + `.

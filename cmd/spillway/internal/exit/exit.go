@@ -30,6 +30,7 @@ const (
 	Conflict    Code = 4
 	Unavailable Code = 5
 	Partial     Code = 6
+	Problems    Code = 7
 	Interrupted Code = 130
 )
 
@@ -42,6 +43,7 @@ const Help = `Exit codes:
     4  conflict: exists with different settings, is sealed, or was claimed or changed by another caller
     5  unavailable: no server, a timeout or throttling; a retry may succeed
     6  partial: the command finished, but some messages failed; for fsck, only space is wasted
+    7  problems: status --fail-on found a problem
   130  interrupted by a signal
 `
 

@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// healthCheck collects what status has shown, to derive the exit code of --fail-on.
+type healthCheck struct {
+	// severity is the value of --fail-on.
+	severity string
+	// failed is set if a problem has at least that severity, and incomplete if a subscription has no recent status.
+	failed, incomplete bool
+}
+
+// addFailOn adds --fail-on to a command that reports its findings to check.
+func (a *app) addFailOn(c *cobra.Command, check *healthCheck) {
+	c.Flags().StringVar(&check.severity, "fail-on", "", "exit with 7 if there is a problem of at least this `severity`: warning or error")
+	run := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if !c.Flags().Changed("fail-on") {
+			return run(c, args)
+		}
+		if check.severity != wire.SeverityWarning && check.severity != wire.SeverityError {
+			return exit.Usagef("--fail-on: %q is neither warning nor error", check.severity)
+		}
+		switch err := run(c, args); {
+		case check.failed: // also if the reader of the output has gone, which would otherwise be a success
+			return &exit.SilentError{Code: exit.Problems}
+		case err == nil && check.incomplete:
+			a.notify("some subscriptions have no recent status, so they may have problems")
+			return &exit.SilentError{Code: exit.Unavailable}
+		default:
+			return err
+		}
+	}
+}
+
+// addOverview adds the rows of an overview. o is nil if it could not be read.
+func (h *healthCheck) addOverview(o *wire.Overview) {
+	h.incomplete = o == nil || !isCurrent(&o.Totals)
+	if o == nil {
+		return
+	}
+	for _, row := range o.Rows {
+		h.addProblems(row.Problems)
+		if row.Error != nil {
+			h.incomplete = true
+		}
+	}
+}
+
+func (h *healthCheck) addSubscription(sub *client.Subscription) {
+	if sub.Status == nil {
+		h.incomplete = true
+		return
+	}
+	h.addProblems(sub.Status.Problems)
+}
+
+func (h *healthCheck) addProblems(problems []wire.Problem) {
+	for _, p := range problems {
+		if h.severity == wire.SeverityWarning || p.Severity != wire.SeverityWarning {
+			h.failed = true
+		}
+	}
+}
