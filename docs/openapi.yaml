@@ -552,7 +552,7 @@ paths:
       description: |
         Visible messages come first, then, with `include_delayed`, delayed ones, which have a `delayed_id`.
 
-        With `key`, `key_base64` or `header`, the request is a search: it examines up to `budget` messages and returns
+        With `text`, `key`, `key_base64`, `header` or `newest_first`, the request is a search: it examines up to `budget` messages and returns
         those that match. A page of a search may be empty although it has a `next_cursor`. A search cannot be combined with
         `include_delayed`.
       parameters:
@@ -564,6 +564,18 @@ paths:
         - { name: key, in: query, description: Only messages with this key., schema: { type: string }, example: c42 }
         - { name: key_base64, in: query, description: Used instead of `key` if the bytes are not UTF-8., schema: { type: string } }
         - { name: header, in: query, description: "Only messages that have this header, given as `NAME:VALUE`.", schema: { type: string }, example: "kind:new" }
+        - name: text
+          in: query
+          description: |
+            Only messages whose body contains this text in its first MiB, ignoring case. It implies `newest_first`. A page
+            also ends after about 64 MiB of bodies.
+          schema: { type: string, minLength: 1 }
+        - name: newest_first
+          in: query
+          description: |
+            Start with the newest message, and end at `from` or `offset`. Each segment is read backwards, and up to 128
+            segments at a time are merged by `visible_at`.
+          schema: { type: boolean }
         - $ref: "#/components/parameters/Budget"
         - $ref: "#/components/parameters/BodyBytes"
         - $ref: "#/components/parameters/Limit"
@@ -1016,6 +1028,26 @@ paths:
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/messages/{id}:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+      - $ref: "#/components/parameters/MessageIdPath"
+    get:
+      operationId: getMessageStatus
+      tags: [diagnosis]
+      summary: Get the state of one message in a subscription.
+      description: |
+        Fails with `message_not_found` if the message's segment has not reached its offset. A delayed message has no message
+        ID until it becomes visible, and a redriven message gets a new one.
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/MessageStatus" }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/subscriptions/{subscription}/pending:
     parameters:
@@ -3106,6 +3138,28 @@ components:
         since: { $ref: "#/components/schemas/Time" }
         message: { $ref: "#/components/schemas/PendingMessage" }
         detail: { type: string, description: The last error of a failing trigger. Absent for the `monitor` right. }
+    MessageStatus:
+      type: object
+      description: Where one message stands in a subscription.
+      examples:
+        - {id: f3mnexn90qbfrxs3-0, state: waiting, attempts: 3, reason: the mail server does not respond, next_attempt_at: '2026-12-21T12:05:00.000Z'}
+      required: [id, state]
+      properties:
+        id: { $ref: "#/components/schemas/MessageId" }
+        state:
+          type: string
+          x-extensible-enum: [ready, in_flight, waiting, finished, filtered, not_stored]
+          description: |
+            - `ready`: not delivered yet.
+            - `in_flight`: claimed until `claim_expires_at`.
+            - `waiting`: waiting for a retry at `next_attempt_at`.
+            - `finished`: acknowledged, skipped, dead-lettered, or before the subscription's start. The server does not record which.
+            - `filtered`: does not match the subscription's current filter, or was redriven to another subscription.
+            - `not_stored`: expired or dropped, whether or not it had been finished; or the ID is from another topic.
+        attempts: { type: integer, format: int64, description: "The deliveries of an unfinished message, including one that is in flight." }
+        reason: { type: string, description: Why the last finished attempt failed. Absent for the `monitor` right. }
+        claim_expires_at: { $ref: "#/components/schemas/Time" }
+        next_attempt_at: { $ref: "#/components/schemas/Time" }
     PendingMessage:
       type: object
       description: |

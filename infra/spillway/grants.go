@@ -41,7 +41,7 @@ func (s *Spillway) GrantRead(grantee awsiam.IGrantable, topics ...string) {
 // Each name takes about 2.5 KB of a policy, more than the inline policies of an IAM user can hold. Grant to a role.
 func (s *Spillway) GrantReadOnly(grantee awsiam.IGrantable, topics ...string) {
 	s.grantOperations(grantee, topics, slices.Concat(monitorOperations(), []string{
-		"listSubscriptions", "getSubscription", "listPending", "listSchedules", "getSchedule", "listRedrives", "getRedrive",
+		"listSubscriptions", "getSubscription", "listPending", "getMessageStatus", "listSchedules", "getSchedule", "listRedrives", "getRedrive",
 		"peek", "getMessage", "readRecords", "follow", "pollSegments", "listDelayed", "getDelayed", "listDeadLetters", "listDeadLetterReasons",
 	}))
 }

@@ -32,6 +32,10 @@ type PeekOptions struct {
 	Key string
 	// HeaderName searches for the messages in which this header has the value HeaderValue.
 	HeaderName, HeaderValue string
+	// Text searches the first wire.MaxBodyBytes of each body for this text, ignoring case. It implies NewestFirst.
+	Text string
+	// NewestFirst starts with the newest message, and ends at From or Offset. Budget applies as in a search.
+	NewestFirst bool
 	// Budget is how many messages one page of a search may examine, up to wire.MaxSearchBudget. A page of a search may
 	// be empty without being the last. Default: wire.DefaultSearchBudget.
 	Budget int
@@ -71,6 +75,12 @@ func (c *Client) Peek(ctx context.Context, topic string, o PeekOptions) (*Page, 
 	}
 	if o.HeaderName != "" {
 		q.Set("header", o.HeaderName+":"+o.HeaderValue)
+	}
+	if o.Text != "" {
+		q.Set("text", o.Text)
+	}
+	if o.NewestFirst {
+		q.Set("newest_first", "true")
 	}
 	if o.IncludeDelayed {
 		q.Set("include_delayed", "true")

@@ -77,8 +77,9 @@ func Routes() []Route {
 		observers = []Right{RightConsume, RightRead, RightMonitor}
 		monitors  = []Right{RightMonitor, RightRead}
 
-		anyQuery     = []string{"*"}
-		peekQuery    = paged("segment", "offset", "from", "include_delayed", "subscription", "key", "key_base64", "header", "budget", "body_bytes")
+		anyQuery  = []string{"*"}
+		peekQuery = paged("segment", "offset", "from", "include_delayed", "subscription",
+			"key", "key_base64", "header", "text", "newest_first", "budget", "body_bytes")
 		recordsQuery = []string{"offset", "limit", "wait", "topic_id", "include_redriven", "body_bytes"}
 		messageQuery = []string{"body_bytes"}
 
@@ -142,6 +143,7 @@ func Routes() []Route {
 		{"POST", subscription + "/seek", consume, nil, admins, "seek"},
 		{"GET", subscription + "/pending", consume, paged("state"), observers, "listPending"},
 		{"POST", subscription + "/pending", consume, nil, admins, "changePending"},
+		{"GET", subscription + "/messages/{id}", consume, nil, observers, "getMessageStatus"},
 
 		{"POST", topic + "/pause", consume, nil, admins, "pauseTopic"},
 		{"POST", topic + "/resume", consume, nil, admins, "resumeTopic"},

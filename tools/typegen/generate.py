@@ -17,6 +17,7 @@ import yaml
 Schema = dict[str, Any]
 
 SDK_SCHEMAS = [
+    "MessageStatus",
     "OverviewRow",
     "Position",
     "Redrive",
@@ -38,6 +39,7 @@ CONSOLE_SCHEMAS = [
     "Identity",
     "MessageIn",
     "MessageList",
+    "MessageStatus",
     "Overview",
     "PendingRequest",
     "PendingResult",

@@ -53,6 +53,7 @@ export const purge = (topic: string, subscription?: string) =>
 
 export const peek = (topic: string, query: Query) => get<T.MessageList>(at(topic, "messages"), { ...preview, ...query });
 export const getMessage = (topic: string, id: string, body_bytes: number) => get<T.Message>(at(topic, "messages", id), { body_bytes });
+export const getMessageStatus = (topic: string, name: string, id: string) => get<T.MessageStatus>([...target(topic, name), "messages", id]);
 export const produce = (topic: string, message: T.NewMessage, idempotencyKey: string) =>
   request<{ results: [T.ProduceResult] }>("POST", at(topic, "messages"), {
     body: { messages: [message] },

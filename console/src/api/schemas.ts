@@ -477,6 +477,15 @@ export type Problem = {
     detail?: string;
 };
 
+export type MessageStatus = {
+    id: string;
+    state: "ready" | "in_flight" | "waiting" | "finished" | "filtered" | "not_stored";
+    attempts?: number;
+    reason?: string;
+    claim_expires_at?: string;
+    next_attempt_at?: string;
+};
+
 export type PendingMessage = {
     id: string;
     key?: string;

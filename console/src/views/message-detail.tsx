@@ -12,6 +12,7 @@ import { ActionButton } from "../ui/dialog";
 import { Async, Callout, Facts, Pairs } from "../ui/layout";
 import { Code, Key, Time } from "../ui/text";
 import { MessageBody } from "./message-body";
+import { MessageStatuses } from "./message-status";
 
 const initialBodyBytes = 64 << 10;
 /** The most that the API returns inline. */
@@ -78,6 +79,7 @@ function Detail({ topic, id, actions, deadLetters }: Props & { id: string }) {
             </div>
             <DeadLetterError headers={message.headers} />
             <MessageBody message={message} onMore={bodyBytes < maxBodyBytes ? () => setBodyBytes(maxBodyBytes) : undefined} />
+            {!delayed && !deadLetters && <MessageStatuses topic={topic} id={id} />}
             <Properties message={message} />
           </div>
         )}

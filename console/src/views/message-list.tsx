@@ -15,19 +15,17 @@ import { BodyPreview } from "./message-body";
 /** When more messages are loaded, the first ones leave the list. */
 const maxRows = 500;
 
-type Listing = MessageList & { partial?: boolean };
-
-interface Pages extends Loaded<Listing> {
+interface Pages extends Loaded<MessageList> {
   loadMore: () => void;
   busy: boolean;
   moreError?: Error;
 }
 
 /** Loads the first page as usePolling does. Further pages are appended on request, and stay until the first one changes. */
-export function useMessagePages(key: unknown[], load: (cursor?: string) => Promise<Listing>, every = interval.never): Pages {
+export function useMessagePages(key: unknown[], load: (cursor?: string) => Promise<MessageList>, every = interval.never): Pages {
   const first = usePolling(key, () => load(), every);
   const version = JSON.stringify([key, first.data]);
-  const [extended, setExtended] = useState<{ version: string; data?: Listing; busy?: boolean; error?: Error }>({ version });
+  const [extended, setExtended] = useState<{ version: string; data?: MessageList; busy?: boolean; error?: Error }>({ version });
   const current = extended.version === version ? extended : undefined;
   const data = current?.data ?? first.data;
 
@@ -64,10 +62,10 @@ export function MessageTable({ pages, empty, kind, searching, live }: Props) {
     </a>
   );
 
-  function summary({ messages, examined = 0, next_cursor, partial }: Listing) {
+  function summary({ messages, examined = 0, next_cursor }: MessageList) {
     if (searching) return `Examined ${plural(examined, "message")}${next_cursor ? " so far" : ""}, showing ${count(messages.length)}`;
-    const shown = live ? `Following the newest ${plural(messages.length, "message")}` : `Showing ${plural(messages.length, "message")}`;
-    return partial ? `${shown}, from some of the topic's many segments` : shown;
+    if (messages.length === 0) return "";
+    return live ? `Following the newest ${plural(messages.length, "message")}` : `Showing ${plural(messages.length, "message")}`;
   }
 
   return (
@@ -104,7 +102,7 @@ export function MessageTable({ pages, empty, kind, searching, live }: Props) {
               <ErrorText error={pages.moreError} />
             </Callout>
           )}
-          {(listing.messages.length > 0 || listing.next_cursor || searching) && (
+          {(listing.messages.length > 0 || (listing.next_cursor && !live) || searching) && (
             <div class="card-footer">
               <span>{summary(listing)}</span>
               {listing.next_cursor && !live && (

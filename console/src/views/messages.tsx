@@ -1,6 +1,5 @@
 // Browses, searches and follows the messages of a topic, and lists its delayed messages.
-import { useMemo } from "preact/hooks";
-import { newestMessages } from "../api/newest";
+import { peekPastExpired } from "../api/paging";
 import * as api from "../api/routes";
 import { localTime } from "../lib/format";
 import { interval } from "../lib/polling";
@@ -12,28 +11,35 @@ import { Card, Empty } from "../ui/layout";
 import { WithDetail } from "./message-detail";
 import { MessageTable, useMessagePages } from "./message-list";
 
+const unfiltered = { text: undefined, key: undefined, header: undefined, from: undefined };
+
 export function Messages({ topic }: { topic: string }) {
-  const { key, header, from, order } = useRoute().query;
-  const filtered = Boolean(key || header || from);
-  // The server searches only forwards.
-  const mode = filtered || order === "oldest" ? "oldest" : order === "live" ? "live" : "newest";
-  const newest = useMemo(() => newestMessages(topic), [topic]);
-  const oldest = (cursor?: string) => api.peek(topic, { key, header: header?.replace(/^([^=:]*)=/, "$1:"), from, cursor });
+  const { text, key, header, from, order } = useRoute().query;
+  const searching = Boolean(text || key || header);
+  const filtered = searching || Boolean(from);
+  // The server searches bodies only from the newest. A time alone is where reading starts.
+  const forwards = !text && (order === "oldest" || (Boolean(from) && order !== "newest"));
+  const mode = forwards ? "oldest" : order === "live" && !filtered ? "live" : "newest";
+  // As on the command line, the first "=" ends the header's name, which may contain colons.
+  const query = { text, key, header: header?.replace("=", ":"), from, newest_first: forwards ? undefined : "true" };
   const pages = useMessagePages(
-    [topic, mode, key, header, from],
-    mode === "oldest" ? oldest : newest,
+    [topic, mode, query],
+    (cursor) => (searching ? api.peek : peekPastExpired)(topic, { ...query, cursor }),
     mode === "live" ? interval.fast : undefined,
   );
 
-  const unfiltered = { key: undefined, header: undefined, from: undefined };
   const choices = [
-    { label: "Newest", href: withQuery({ ...unfiltered, order: undefined }), current: mode === "newest" },
-    { label: "Oldest", href: withQuery({ order: "oldest" }), current: mode === "oldest" },
+    { label: "Newest", href: withQuery({ order: from ? "newest" : undefined }), current: mode === "newest" },
+    { label: "Oldest", href: withQuery({ text: undefined, order: "oldest" }), current: mode === "oldest" },
     { label: "Follow live", href: withQuery({ ...unfiltered, order: "live" }), current: mode === "live" },
   ];
   const empty = filtered ? (
     <Empty icon="search" title={pages.data?.next_cursor ? "No match so far" : "No message matches"}>
-      <p>A key or a header must match exactly.</p>
+      <p>A key or a header must match exactly. Text can be anywhere in the first MiB of a body, in upper or lower case.</p>
+    </Empty>
+  ) : pages.data?.next_cursor && mode !== "live" ? (
+    <Empty icon="clock" title="Only expired messages so far">
+      <p>The rest of the topic may have messages that are still stored.</p>
     </Empty>
   ) : (
     <Empty title={mode === "live" ? "Waiting for messages" : "No messages"}>
@@ -45,18 +51,18 @@ export function Messages({ topic }: { topic: string }) {
     <WithDetail topic={topic}>
       <Card title="Stored messages" tools={<Choices label="Order" choices={choices} segmented />}>
         <div class="filters">
-          <SearchForm key={JSON.stringify([key, header, from])} />
+          <SearchForm key={JSON.stringify([text, key, header, from])} />
           <JumpForm />
         </div>
-        <MessageTable pages={pages} empty={empty} searching={Boolean(key || header)} live={mode === "live"} />
+        <MessageTable pages={pages} empty={empty} searching={searching} live={mode === "live"} />
       </Card>
     </WithDetail>
   );
 }
 
 function SearchForm() {
-  const { key = "", header = "", from = "" } = useRoute().query;
-  const [fields, bind] = useFields({ key, header, from: localTime(from).replace(" ", "T") });
+  const { text = "", key = "", header = "", from = "" } = useRoute().query;
+  const [fields, bind] = useFields({ text, key, header, from: localTime(from).replace(" ", "T") });
 
   function submit(event: Event) {
     event.preventDefault();
@@ -66,14 +72,15 @@ function SearchForm() {
   return (
     <search>
       <form onSubmit={submit}>
+        <Field label="Text in body" {...bind("text")} />
         <Field label="Key" {...bind("key")} />
         <Field label="Header" placeholder="name=value" pattern=".+[=:].*" {...bind("header")} />
         <Field label="From" type="datetime-local" step={1} {...bind("from")} />
         <Button type="submit" icon="search">
           Search
         </Button>
-        {(key || header || from) && (
-          <a class="button quiet" href={withQuery({ key: undefined, header: undefined, from: undefined })}>
+        {(text || key || header || from) && (
+          <a class="button quiet" href={withQuery(unfiltered)}>
             Clear
           </a>
         )}

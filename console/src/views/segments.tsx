@@ -1,5 +1,5 @@
 // The segments of a topic: their picture, their load, and the latest splits and merges.
-import { loadSegments } from "../api/newest";
+import { loadSegments } from "../api/paging";
 import * as api from "../api/routes";
 import type { SegmentEvent, Topic } from "../api/types";
 import { bytes, count, plural, sentence } from "../lib/format";

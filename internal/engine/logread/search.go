@@ -35,6 +35,10 @@ type Search struct {
 	Key []byte
 	// Header is a header's name, a colon and its value. Both may contain colons themselves.
 	Header string
+	// Text must occur in the first wire.MaxBodyBytes of the body, ignoring case. It implies NewestFirst.
+	Text string
+	// NewestFirst reads the segments backwards, and merges them by the time at which their messages became visible.
+	NewestFirst bool
 	// Budget is the most messages to examine, 1 to wire.MaxSearchBudget; 0 means wire.DefaultSearchBudget.
 	Budget int
 }
@@ -88,6 +92,9 @@ func (s *Service) searchPeek(ctx context.Context, m *topics.Map, req *PeekReques
 		return Peeked{}, err
 	}
 	q.reader, q.filter = req.Subscription, filter
+	if q.NewestFirst || q.Text != "" {
+		return q.searchNewest(ctx, m, req)
+	}
 	page, err := q.page(ctx, m, req)
 	page.Deliveries = slices.DeleteFunc(page.Deliveries, func(d logview.Delivery) bool { return d.Unreadable })
 	return page, err
@@ -166,22 +173,10 @@ func (q *searcher) excludes(seg *record.Segment) bool {
 func (q *searcher) searchSegment(
 	ctx context.Context, m *topics.Map, seg *record.Segment, from queue.Offset, since queue.Millis,
 ) (next, end queue.Offset, err error) {
-	v := q.s.Views.NewView(m, seg, q.s.Clock.Millis())
-	if q.reader != "" {
-		v.ForReader(q.reader)
-	}
-	if err := v.LoadHead(ctx); err != nil {
+	v, r, err := q.openSegment(ctx, m, seg, from, since)
+	if err != nil {
 		return 0, 0, err
 	}
-	if err := v.SkipAged(ctx); err != nil {
-		return 0, 0, err
-	}
-	if from == 0 && since != 0 {
-		if from, err = q.s.firstVisibleSince(ctx, v.Head, since); err != nil {
-			return 0, 0, err
-		}
-	}
-	r := record.OffsetRange{Lo: max(from, v.Start), Hi: v.Head.Next}
 	switch {
 	case r.Lo >= r.Hi:
 		next = r.Hi
@@ -191,6 +186,28 @@ func (q *searcher) searchSegment(
 		next, err = q.searchRange(ctx, v, r)
 	}
 	return next, r.Hi, err
+}
+
+// openSegment returns a view of a segment, and its messages from an offset or, if that is 0, from the time since.
+func (q *searcher) openSegment(
+	ctx context.Context, m *topics.Map, seg *record.Segment, from queue.Offset, since queue.Millis,
+) (_ *logview.View, r record.OffsetRange, err error) {
+	v := q.s.Views.NewView(m, seg, q.s.Clock.Millis())
+	if q.reader != "" {
+		v.ForReader(q.reader)
+	}
+	if err := v.LoadHead(ctx); err != nil {
+		return nil, r, err
+	}
+	if err := v.SkipAged(ctx); err != nil {
+		return nil, r, err
+	}
+	if from == 0 && since != 0 {
+		if from, err = q.s.firstVisibleSince(ctx, v.Head, since); err != nil {
+			return nil, r, err
+		}
+	}
+	return v, record.OffsetRange{Lo: max(from, v.Start), Hi: v.Head.Next}, nil
 }
 
 // searchRange searches the messages of r, and returns where it stopped.
@@ -273,14 +290,18 @@ func (q *searcher) readIndexes(ctx context.Context, v *logview.View, r record.Of
 			}
 		}
 		if logview.IsUnreadable(errs[i]) {
-			q.s.Logger.LogAttrs(ctx, slog.LevelError, "payload cannot be read", slog.String("segment", string(v.ID)),
-				slog.Uint64("offset", uint64(loc.Offset)), slog.String("object", loc.Ref.Object), slog.Any("error", errs[i]))
+			q.logUnreadable(ctx, v.ID, loc, errs[i])
 		} else if errs[i] != nil {
 			return nil, errs[i]
 		}
 		indexes[logview.LocationOf(loc.Ref)] = found[i]
 	}
 	return indexes, nil
+}
+
+func (q *searcher) logUnreadable(ctx context.Context, seg queue.SegmentID, loc segment.Located, err error) {
+	q.s.Logger.LogAttrs(ctx, slog.LevelError, "payload cannot be read", slog.String("segment", string(seg)),
+		slog.Uint64("offset", uint64(loc.Offset)), slog.String("object", loc.Ref.Object), slog.Any("error", err))
 }
 
 // searchRef visits the matches in r, which lies within the ref at loc, and returns where it stopped. index is nil if

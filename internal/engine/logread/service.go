@@ -1,5 +1,5 @@
 // Package logread reads messages without claiming them: a peek at a topic, one message, a segment as a log, and
-// searches by key or header.
+// searches by key, header or text.
 //
 // Invariants:
 //   - The package writes nothing, so a read never affects a delivery.

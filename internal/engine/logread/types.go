@@ -24,7 +24,7 @@ type PeekRequest struct {
 	Cursor string
 	// Limit is 1 to queue.MaxPageSize; 0 means queue.DefaultPageSize.
 	Limit int
-	// Search, unless nil, restricts the peek to messages with a key or a header. A page may then be empty without being
+	// Search, unless nil, restricts the peek to the messages that it selects. A page may then be empty without being
 	// the last.
 	Search *Search
 	// BodyBytes, unless nil, asks for only that many bytes of each body, in Delivery.Prefixes.
@@ -37,6 +37,19 @@ type Peeked struct {
 	Next       string
 	// Examined counts the messages that a search has compared.
 	Examined uint64
+
+	// backward has the messages of a page that is ordered newest first.
+	backward []candidate
+}
+
+// CursorAt returns the cursor that continues with one of the page's messages, for a response that cannot hold them all.
+func (p *Peeked) CursorAt(id queue.MessageID) string {
+	for _, c := range p.backward {
+		if c.id() == id {
+			return c.cursor()
+		}
+	}
+	return id.String()
 }
 
 // RecordsRequest asks for part of a segment, read as a log.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
@@ -34,7 +35,7 @@ func (s *server) peek(c *requestContext) error {
 		return queue.Invalid("include_delayed", nil, "cannot be combined with subscription: a delayed message has not reached one yet")
 	}
 	if withDelayed && req.Search != nil {
-		return queue.Invalid("include_delayed", nil, "cannot be combined with key, header or budget: delayed messages are not searched")
+		return queue.Invalid("include_delayed", nil, "cannot be combined with key, header, text, newest_first or budget: delayed messages are not searched")
 	}
 	cursor, inDelayed := strings.CutPrefix(req.Cursor, delayedCursor)
 	if inDelayed && !withDelayed {
@@ -58,6 +59,7 @@ func (s *server) peek(c *requestContext) error {
 		fields = examinedField(page.Examined)
 	}
 	list := pageEnvelope(fields, page.Next)
+	list.resume = func(unsent queue.MessageID) string { return fields + cursorField(page.CursorAt(unsent)) }
 	list.trailing = delayed
 	return sendError("send messages", s.sendPage(c, page.Deliveries, list))
 }
@@ -150,10 +152,20 @@ func peekRequest(c *requestContext) (logread.PeekRequest, error) {
 // searchOf returns the search that a peek asks for, or nil if it has no parameter of a search.
 func searchOf(c *requestContext) (_ *logread.Search, err error) {
 	q := c.query
-	if !slices.ContainsFunc([]string{"key", "key_base64", "header", "budget"}, q.has) {
+	newestFirst, err := q.flag("newest_first")
+	if err != nil {
+		return nil, err
+	}
+	if !newestFirst && !slices.ContainsFunc([]string{"key", "key_base64", "header", "text", "budget"}, q.has) {
 		return nil, nil
 	}
-	search := &logread.Search{Header: q.text("header")}
+	search := &logread.Search{Header: q.text("header"), Text: q.text("text"), NewestFirst: newestFirst}
+	if q.has("text") && (search.Text == "" || !utf8.ValidString(search.Text)) {
+		return nil, queue.Invalid("text", nil, "must be UTF-8 and not empty")
+	}
+	if q.has("text") && q.has("newest_first") && !newestFirst {
+		return nil, queue.Invalid("newest_first", nil, "cannot be false with text: bodies are searched from the newest")
+	}
 	// The + of base64 that was not escaped as %2B has become a space.
 	if search.Key, err = keyOf(q.text("key"), strings.ReplaceAll(q.text("key_base64"), " ", "+")); err != nil {
 		return nil, err

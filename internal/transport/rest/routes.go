@@ -105,6 +105,8 @@ func endpoints() map[string]endpoint {
 		"extend":  {handle: withBody((*server).extend), noBarrier: true},
 		"endPoll": {handle: (*server).endPoll, noBarrier: true},
 
+		"getMessageStatus": {handle: (*server).getMessageStatus},
+
 		"listPending":   {handle: (*server).listPending},
 		"changePending": {handle: withBody((*server).changePending)}, // writes its own audit line
 
@@ -145,13 +147,14 @@ func endpoints() map[string]endpoint {
 
 // The paths that get special treatment.
 const (
-	pathTopic   = "/v1/topics/{topic}"
-	pathTrigger = pathTopic + "/subscriptions/{subscription}/trigger"
-	pathMessage = pathTopic + "/messages/{id}"
-	pathDelayed = pathTopic + "/delayed/{id}"
-	pathObjects = "/v1/objects/"
-	pathHealth  = "/healthz"
-	pathReady   = "/readyz"
+	pathTopic         = "/v1/topics/{topic}"
+	pathTrigger       = pathTopic + "/subscriptions/{subscription}/trigger"
+	pathMessageStatus = pathTopic + "/subscriptions/{subscription}/messages/{id}"
+	pathMessage       = pathTopic + "/messages/{id}"
+	pathDelayed       = pathTopic + "/delayed/{id}"
+	pathObjects       = "/v1/objects/"
+	pathHealth        = "/healthz"
+	pathReady         = "/readyz"
 )
 
 // requestContext is a request with its response writer and its parsed path and query parameters. Parameters that the
@@ -253,7 +256,9 @@ func (c *requestContext) parsePath() (err error) {
 		return err
 	}
 	if c.subscription = c.PathValue("subscription"); c.subscription != "" {
-		return queue.ValidateSubscriptionName("subscription", c.subscription)
+		if err := queue.ValidateSubscriptionName("subscription", c.subscription); err != nil {
+			return err
+		}
 	}
 	if c.group = c.PathValue("group"); c.group != "" {
 		return queue.ValidateSubscriptionName("group", c.group)
@@ -262,7 +267,7 @@ func (c *requestContext) parsePath() (err error) {
 		return queue.Invalid("segment", nil, "is not a segment id")
 	}
 	switch c.Pattern {
-	case pathMessage:
+	case pathMessage, pathMessageStatus:
 		c.message, err = queue.ParseMessageID(c.PathValue("id"))
 	case pathDelayed:
 		c.delayed, err = queue.ParseDelayedID(c.PathValue("id"))

@@ -40,6 +40,12 @@ class Requests:
         with self.assertRaises(spillway.NotFoundError):
             await admin.delete_topic(topic)
 
+    async def test_message_status(self) -> None:
+        await self.fill("a")
+        [message] = (await self.admin.call("GET", f"/v1/topics/{self.topic}/messages"))["messages"]
+        status = await self.admin.get_message_status(self.topic, "s", message["id"])
+        self.assertEqual(status, {"id": message["id"], "state": "ready"})
+
     async def test_redrive(self) -> None:
         await self.fill("a", "b", "c")
         await self.admin.create_topic(f"{self.topic}.to")

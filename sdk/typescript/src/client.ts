@@ -105,6 +105,11 @@ export class Client {
     return this.call("GET", subscriptionRoute(topic, subscription));
   }
 
+  /** Returns where a message stands in a subscription. A skipped or dead-lettered message is "finished" too. */
+  async getMessageStatus(topic: string, subscription: string, id: string): Promise<api.MessageStatus> {
+    return this.call("GET", `${subscriptionRoute(topic, subscription)}/messages/${pathPart("id", id)}`);
+  }
+
   /** Changes the given settings of a subscription. */
   async updateSubscription(topic: string, subscription: string, changes: api.SubscriptionPatch): Promise<api.SubscriptionStatus> {
     return this.call("PATCH", subscriptionRoute(topic, subscription), changes);

@@ -373,6 +373,15 @@ export type Problem = {
     detail?: string;
 };
 
+export type MessageStatus = {
+    id: string;
+    state: string;
+    attempts?: number;
+    reason?: string;
+    claim_expires_at?: string;
+    next_attempt_at?: string;
+};
+
 export type PendingMessage = {
     id: string;
     key?: string;

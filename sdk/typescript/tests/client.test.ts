@@ -49,6 +49,12 @@ test("a redrive returns dead letters", async () => {
   assert.deepEqual([(await client.cancelRedrive(dead, id)).moved, (await collect(client.listRedrives(dead)))[0].id], [1, id]);
 });
 
+test("a message has a status", async () => {
+  const { client, topic, producer } = await setUp();
+  const { id = "" } = await producer.send("a");
+  assert.deepEqual(await client.getMessageStatus(topic, "s", id), { id, state: "ready" });
+});
+
 test("errors have classes", async () => {
   const { client, topic, producer, faults } = await setUp({}, { retry_for: 0 });
   faults[topic] = ["throttle", "gateway", "lose"];

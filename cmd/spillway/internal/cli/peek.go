@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -29,7 +30,7 @@ func (a *app) peekCommand() *cobra.Command {
 	var f searchFlags
 	var c *cobra.Command
 	c = a.apiCommand("peek TOPIC", "Show messages without claiming them", func(_ context.Context, s *connection, args []string) (err error) {
-		if err := cmp.Or(f.validate(), rejectEmpty(c.Flags(), "key")); err != nil {
+		if err := cmp.Or(f.validate(), rejectEmpty(c.Flags(), "key"), rejectEmpty(c.Flags(), "text")); err != nil {
 			return err
 		}
 		if o.HeaderName, o.HeaderValue, err = singleHeader(headers); err != nil {
@@ -50,7 +51,7 @@ func (a *app) peekCommand() *cobra.Command {
 			o.From = p.Time.Millis().Time()
 		}
 		ctx := c.Context() // --timeout applies to each page, not to the whole listing
-		if o.Key != "" || o.HeaderName != "" {
+		if o.Key != "" || o.HeaderName != "" || o.Text != "" || o.NewestFirst {
 			return a.searchTopic(ctx, s, args[0], o, f)
 		}
 		o.Limit, o.Cursor = min(f.limit, queue.MaxPageSize), f.cursor
@@ -58,9 +59,13 @@ func (a *app) peekCommand() *cobra.Command {
 	})
 	c.Long = c.Short + `.
 
-With --key or --header, the server searches the topic. A search examines at most --budget messages, reports how many it
-has examined, and prints a --cursor with which to continue if it has not reached the end.`
+With --text, --key or --header, the server searches the topic. A search examines at most --budget messages, reports how
+many it has examined, and prints a --cursor with which to continue if it has not reached the end.
+
+--text searches the first MiB of each body, ignores case, and starts with the newest message. "spillway pending show"
+says what a subscription has done with a message that you have found.`
 	c.Example = `  spillway peek orders --from 1h --max 100 --include-delayed
+  spillway peek orders --text 'order 1001'
   spillway peek orders --key c42 --header kind=refund --budget 50000`
 	fs := c.Flags()
 	fs.StringVar(&segment, "segment", "", "`id` of the segment to read")
@@ -70,9 +75,12 @@ has examined, and prints a --cursor with which to continue if it has not reached
 	fs.BoolVar(&o.IncludeDelayed, "include-delayed", false, "include messages that are not visible yet")
 	fs.StringVar(&o.Key, "key", "", "show only messages with this `key`")
 	fs.StringArrayVar(&headers, "header", nil, "show only messages with this header, as `name=value`")
+	fs.StringVar(&o.Text, "text", "", "show only messages whose body contains this `text`, newest first")
+	fs.BoolVar(&o.NewestFirst, "newest-first", false, "start with the newest message, and end at --from or --offset")
 	f.register(fs, 10)
-	warnIneffective(c, []string{"budget"}, func(fs *pflag.FlagSet) bool { return !fs.Changed("key") && !fs.Changed("header") },
-		"without --key or --header")
+	warnIneffective(c, []string{"budget"}, func(fs *pflag.FlagSet) bool {
+		return !slices.ContainsFunc([]string{"key", "header", "text", "newest-first"}, fs.Changed)
+	}, "without --key, --header, --text or --newest-first")
 	return c
 }
 
@@ -88,7 +96,7 @@ func singleHeader(args []string) (name, value string, err error) {
 	return "", "", err
 }
 
-// searchTopic prints the messages that have the key and the header of o.
+// searchTopic prints the messages that match o.
 func (a *app) searchTopic(ctx context.Context, s *connection, topic string, o client.PeekOptions, f searchFlags) error {
 	found := search{searchFlags: f}
 	err := s.printMessages(ctx, found.messages(func(cursor string, limit, budget int) (*client.Page, error) {

@@ -29,7 +29,7 @@ const inFlightNote = "\nA consumer that holds one of the messages keeps working 
 
 func (a *app) pendingCommand() *cobra.Command {
 	c := asGroup(&cobra.Command{Use: "pending", Short: "List, retry or remove messages that are in flight or waiting for a retry"})
-	c.AddCommand(a.pendingList())
+	c.AddCommand(a.pendingList(), a.pendingShow())
 	for _, action := range []pendingAction{{
 		name: "release", action: wire.ActionRelease, done: "released",
 		short: "End the claims on messages in flight, so that they can be claimed at once",

@@ -9,6 +9,7 @@ from .errors import SpillwayError
 from .runtime import Asyncio, Threads, Work, run_blocking
 from .types import (
     Json,
+    MessageStatus,
     Overview,
     Position,
     Redrive,
@@ -75,6 +76,11 @@ class AsyncClient(BaseClient):
     async def get_subscription(self, topic: str, subscription: str) -> SubscriptionStatus:
         """Returns a subscription's settings, and under `status` its backlog and problems."""
         return cast(SubscriptionStatus, await self._call("GET", subscription_route(topic, subscription)))
+
+    async def get_message_status(self, topic: str, subscription: str, message_id: str) -> MessageStatus:
+        """Return where a message stands in a subscription. A skipped or dead-lettered message is "finished" too."""
+        path = f"{subscription_route(topic, subscription)}/messages/{escape('message', message_id)}"
+        return cast(MessageStatus, await self._call("GET", path))
 
     async def update_subscription(
         self, topic: str, subscription: str, **changes: Unpack[SubscriptionPatch]
@@ -189,6 +195,7 @@ class Client(BaseClient):
     delete_topic = blocking(AsyncClient.delete_topic)
     list_topics = blocking(AsyncClient.list_topics)
     create_subscription = blocking(AsyncClient.create_subscription)
+    get_message_status = blocking(AsyncClient.get_message_status)
     get_subscription = blocking(AsyncClient.get_subscription)
     update_subscription = blocking(AsyncClient.update_subscription)
     delete_subscription = blocking(AsyncClient.delete_subscription)

@@ -263,6 +263,15 @@ class Schedule(TypedDict):
     suspended: NotRequired[bool]
 
 
+class MessageStatus(TypedDict):
+    id: str
+    state: str
+    attempts: NotRequired[int]
+    reason: NotRequired[str]
+    claim_expires_at: NotRequired[str]
+    next_attempt_at: NotRequired[str]
+
+
 class PendingMessage(TypedDict):
     id: str
     key: NotRequired[str]

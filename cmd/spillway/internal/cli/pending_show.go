@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func (a *app) pendingShow() *cobra.Command {
+	c := a.apiCommand("show TOPIC SUBSCRIPTION ID", "Show where one message stands in a subscription",
+		func(ctx context.Context, s *connection, args []string) error {
+			id, err := queue.ParseMessageID(args[2])
+			if err != nil {
+				return exit.Usagef("%q is not a message ID, as printed by spillway peek", args[2])
+			}
+			status, err := s.client.GetMessageStatus(ctx, args[0], args[1], id)
+			if err != nil {
+				return err
+			}
+			text := describeMessageState(status)
+			if status.Reason != "" {
+				text += "; last failure: " + status.Reason
+			}
+			return s.printLine(status, "%s is %s", id, printable(text))
+		})
+	c.Long = c.Short + ".\n\nA message is ready, in flight, waiting for a retry, finished, filtered out, or no longer stored."
+	c.Example = "  spillway pending show orders billing 0123456789abcdef-7"
+	return c
+}
+
+func describeMessageState(m *wire.MessageStatus) string {
+	switch m.State {
+	case wire.PendingInFlight:
+		return fmt.Sprintf("in flight until %s, in attempt %d", m.ClaimExpiresAt, m.Attempts)
+	case wire.PendingWaiting:
+		return fmt.Sprintf("waiting for a retry: attempt %d is due at %s", m.Attempts+1, m.NextAttemptAt)
+	case wire.MessageFinished:
+		return "finished: it was acknowledged, skipped or dead-lettered, or precedes the subscription's start"
+	case wire.MessageFiltered:
+		return "filtered out: this subscription does not receive it"
+	case wire.MessageNotStored:
+		return "no longer stored, or belongs to another topic"
+	}
+	return m.State
+}

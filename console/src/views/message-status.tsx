@@ -1,0 +1,74 @@
+// Shows where one message stands in each subscription of its topic.
+import { useState } from "preact/hooks";
+import * as api from "../api/routes";
+import type { MessageStatus } from "../api/types";
+import { plural } from "../lib/format";
+import { interval, usePolling } from "../lib/polling";
+import { subscriptionHref } from "../lib/router";
+import { Badge, Button } from "../ui/controls";
+import { ErrorText } from "../ui/layout";
+import { Code } from "../ui/text";
+import { NextAttempt, PendingBadge } from "./diagnosis";
+
+/** Each subscription costs a request, so more are shown only on demand. */
+const pageSize = 5;
+
+export function MessageStatuses({ topic, id }: { topic: string; id: string }) {
+  const { data, error } = usePolling([topic], () => api.listSubscriptions(topic), interval.never);
+  const [shown, setShown] = useState(pageSize);
+  const subscriptions = data?.subscriptions ?? [];
+  if (subscriptions.length === 0 && !error) return null;
+  return (
+    <section class="stack tight" aria-label="Delivery">
+      <h3>Delivery</h3>
+      {error && <ErrorText error={error} />}
+      {subscriptions.slice(0, shown).map(({ name }) => (
+        <Status key={name} topic={topic} name={name} id={id} />
+      ))}
+      {subscriptions.length > shown && (
+        <Button small onClick={() => setShown(shown + pageSize)}>
+          More subscriptions
+        </Button>
+      )}
+    </section>
+  );
+}
+
+function Status({ topic, name, id }: { topic: string; name: string; id: string }) {
+  const { data, error } = usePolling([topic, name, id], () => api.getMessageStatus(topic, name, id), interval.slow);
+  return (
+    <div>
+      <div class="row">
+        <a href={subscriptionHref(topic, name)}>{name}</a>
+        {error ? <ErrorText error={error} /> : data && <State status={data} />}
+      </div>
+      {data?.reason && <Code value={data.reason} />}
+    </div>
+  );
+}
+
+function State({ status }: { status: MessageStatus }) {
+  const { state, attempts = 0 } = status;
+  if (state === "filtered") return <Badge>Filtered out</Badge>;
+  if (state === "not_stored") return <Badge>No longer stored</Badge>;
+  if (state === "finished") {
+    return (
+      <>
+        <Badge>Finished</Badge>
+        <span class="muted">acknowledged, skipped or dead-lettered</span>
+      </>
+    );
+  }
+  const message = { ...status, state, attempts };
+  return (
+    <>
+      <PendingBadge message={message} />
+      {state !== "ready" && (
+        <span class="muted">
+          {plural(attempts, "attempt")}, {state === "waiting" && "next "}
+          <NextAttempt message={message} />
+        </span>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,25 @@
+package client
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// MessageStatus says where one message stands in a subscription.
+type MessageStatus = wire.MessageStatus
+
+// GetMessageStatus returns whether a message is ready, in flight, waiting for a retry, finished, filtered or no longer
+// stored. A message that was skipped or became a dead letter is finished too, so that state does not prove success.
+func (c *Client) GetMessageStatus(ctx context.Context, topic, subscription string, id MessageID) (*MessageStatus, error) {
+	out := new(MessageStatus)
+	if err := queue.ValidateSubscriptionName("subscription", subscription); err != nil {
+		return out, err
+	}
+	return out, c.onTopic(ctx, topic, &request{
+		op: "get message status", method: http.MethodGet, out: out,
+		path: topicPath(topic, "subscriptions", subscription, "messages", id.String()),
+	})
+}

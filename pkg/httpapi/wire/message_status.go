@@ -1,0 +1,28 @@
+package wire
+
+// MessageStatus says where one message stands in a subscription.
+type MessageStatus struct {
+	ID string `json:"id"`
+	// State is PendingReady, PendingInFlight, PendingWaiting, MessageFinished, MessageFiltered or MessageNotStored.
+	State string `json:"state"`
+	// Attempts counts the deliveries of an unfinished message, including one that is in flight.
+	Attempts uint32 `json:"attempts,omitempty"`
+	// Reason is why the last finished attempt failed. It is absent unless the caller may read messages.
+	Reason string `json:"reason,omitempty"`
+	// ClaimExpiresAt is set while the message is in flight.
+	ClaimExpiresAt Time `json:"claim_expires_at,omitzero"`
+	// NextAttemptAt is when a waiting message can be claimed again. It is in the past if the message is due.
+	NextAttemptAt Time `json:"next_attempt_at,omitzero"`
+}
+
+// The values of MessageStatus.State for a message that the subscription will not deliver.
+const (
+	// MessageFinished means that the message was acknowledged, skipped or dead-lettered, or that it precedes the
+	// subscription's start. The server does not record which.
+	MessageFinished = "finished"
+	// MessageFiltered means that the message does not match the subscription's filter, or was redriven to another one.
+	MessageFiltered = "filtered"
+	// MessageNotStored means that the message has expired or was dropped, whether or not it had been finished, or that
+	// its ID is from another topic.
+	MessageNotStored = "not_stored"
+)
