@@ -4,7 +4,7 @@ groups:
     rules:
       # Every process reports the same problems, so these rules aggregate over the instances.
       - alert: SpillwaySubscriptionStuck
-        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="error", code!="retention"}) == 1
+        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="error", code!~"retention|dropped"}) == 1
         for: 5m
         labels: {severity: critical}
         annotations: &problem
@@ -19,8 +19,27 @@ groups:
         annotations: *problem
 
       - alert: SpillwaySubscriptionDelayed
-        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="warning", code!="paused"}) == 1
+        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="warning", code!~"paused|falling_behind|dead_letters"}) == 1
         for: 30m
+        labels: {severity: warning}
+        annotations: *problem
+
+      - alert: SpillwaySubscriptionLostMessages
+        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="error", code="dropped"}) == 1
+        labels: {severity: critical}
+        annotations: *problem
+
+      # The range bridges the moments in which a growing backlog shrinks.
+      - alert: SpillwaySubscriptionFallingBehind
+        expr: max by (job, topic, subscription, code) (max_over_time(spillway_subscription_problem{code="falling_behind"}[5m])) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations: *problem
+
+      # SpillwayDeadLetters reports new dead letters. This rule reports those that nobody has dealt with.
+      - alert: SpillwayDeadLettersUnresolved
+        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{code="dead_letters"}) == 1
+        for: 1h
         labels: {severity: warning}
         annotations: *problem
 

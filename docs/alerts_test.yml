@@ -75,6 +75,10 @@ tests:
       - {series: 'spillway_subscription_problem{topic="t", code="unreadable", severity="error"}', values: 1x120}
       - {series: 'spillway_subscription_problem{topic="t", code="retention", severity="error"}', values: 1x120}
       - {series: 'spillway_subscription_problem{topic="ttl", code="retention", severity="warning"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="t", code="dropped", severity="error"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="t", code="dead_letters", severity="warning"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="t", code="falling_behind", severity="warning"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="t", code="key_held", severity="warning"}', values: 1x120}
     promql_expr_test:
       - expr: count by (alertname, code) (ALERTS{alertstate="firing"})
         eval_time: 2h
@@ -89,6 +93,10 @@ tests:
           - {labels: '{alertname="SpillwaySubscriptionStuck", code="unreadable"}', value: 1}
           - {labels: '{alertname="SpillwayMessagesAboutToBeDropped", code="retention"}', value: 1}
           - {labels: '{alertname="SpillwaySubscriptionDelayed", code="retention"}', value: 1}
+          - {labels: '{alertname="SpillwaySubscriptionLostMessages", code="dropped"}', value: 1}
+          - {labels: '{alertname="SpillwayDeadLettersUnresolved", code="dead_letters"}', value: 1}
+          - {labels: '{alertname="SpillwaySubscriptionFallingBehind", code="falling_behind"}', value: 1}
+          - {labels: '{alertname="SpillwaySubscriptionDelayed", code="key_held"}', value: 1}
 
   - name: lost messages, failing servers and a failing database raise alerts
     interval: 1m

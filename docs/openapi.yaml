@@ -1182,6 +1182,30 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionStatus" }
         default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/dismiss:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+    post:
+      operationId: dismissProblem
+      tags: [consume]
+      summary: Dismiss the problem `dropped` or `dead_letters`.
+      description: |
+        The problem returns when further messages are dropped or become dead letters. No message changes, and neither does
+        `dropped_unread`. Below format level 4, the request fails with `conflict`.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/DismissRequest" }
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/SubscriptionStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/subscriptions/{subscription}/purge:
     parameters:
       - $ref: "#/components/parameters/TopicPath"
@@ -3129,7 +3153,8 @@ components:
           type: string
           description: |
             One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`,
-            `trigger_failing`, `unreadable`, `retention` and `wrong_clock`. Later versions may add others.
+            `trigger_failing`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind` and
+            `key_held`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning], description: "`error` if somebody has to act; `warning` if the delay is intended or may end by itself." }
         cause: { type: string, description: "What is wrong, as text for people. It never quotes a message." }
         action: { type: string, description: "What to do about it, as text for people." }
@@ -3137,7 +3162,15 @@ components:
         messages: { type: integer, format: int64, description: "The number of affected messages, if it is known." }
         since: { $ref: "#/components/schemas/Time" }
         message: { $ref: "#/components/schemas/PendingMessage" }
-        detail: { type: string, description: The last error of a failing trigger. Absent for the `monitor` right. }
+        detail: { type: string, description: "The last error of a failing trigger, or the most common reason of dead letters. Absent for the `monitor` right." }
+    DismissRequest:
+      type: object
+      additionalProperties: false
+      examples:
+        - {code: dropped}
+      required: [code]
+      properties:
+        code: { type: string, enum: [dropped, dead_letters], description: The problem to dismiss. }
     MessageStatus:
       type: object
       description: Where one message stands in a subscription.
@@ -3290,8 +3323,8 @@ components:
         topic_delayed: { type: integer, format: int64, description: Messages of the topic that are not visible yet. }
         dead_letter_topic: { $ref: "#/components/schemas/Name" }
         dead_letters: { type: integer, format: int64, description: "Unfinished messages in the dead-letter topic, from all of its sources. Absent if that topic has not been checked, or if the caller may not see it." }
-        produce_rate: { type: number, format: double, description: Messages per second that entered the topic between the last two checks. }
-        finish_rate: { type: number, format: double, description: Messages per second that left the subscription between the last two checks. }
+        produce_rate: { type: number, format: double, description: Messages per second that entered the topic between checks about 10 seconds or more apart. }
+        finish_rate: { type: number, format: double, description: Messages per second that left the subscription between checks about 10 seconds or more apart. }
         checked_at: { $ref: "#/components/schemas/Time" }
         age: { type: number, format: double, description: Seconds since `checked_at`. }
         error: { $ref: "#/components/schemas/Error" }

@@ -218,6 +218,14 @@ func (c *Client) ResumeSubscription(ctx context.Context, topic, name string) (*S
 	return out, c.onSubscription(ctx, topic, name, &request{op: "resume subscription", method: http.MethodPost, out: out}, "resume")
 }
 
+// DismissProblem ends the problem wire.ProblemDropped or wire.ProblemDeadLetters of a subscription, until further messages
+// are dropped or become dead letters.
+func (c *Client) DismissProblem(ctx context.Context, topic, name, code string) (*Subscription, error) {
+	out := new(Subscription)
+	req := &request{op: "dismiss problem", method: http.MethodPost, in: wire.DismissRequest{Code: code}, out: out}
+	return out, c.onSubscription(ctx, topic, name, req, "dismiss")
+}
+
 // Purge reports how many messages a purge dropped.
 type Purge = wire.PurgeAnswer
 

@@ -151,6 +151,7 @@ func Routes() []Route {
 		{"POST", subscription + "/pause", consume, nil, admins, "pauseSubscription"},
 		{"POST", subscription + "/resume", consume, nil, admins, "resumeSubscription"},
 		{"POST", subscription + "/purge", consume, nil, admins, "purgeSubscription"},
+		{"POST", subscription + "/dismiss", consume, nil, admins, "dismissProblem"},
 
 		{"PUT", subscription + "/trigger", consume, nil, admins, "setTrigger"},
 		{"GET", subscription + "/trigger", consume, nil, monitors, "getTrigger"},

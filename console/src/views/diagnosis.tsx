@@ -1,9 +1,10 @@
 // Explains why a subscription does not deliver its messages.
 import { PauseButton } from "../actions/delivery";
+import { DismissButton } from "../actions/dismiss";
 import { PendingButtons } from "../actions/pending";
 import type { PendingMessage, Problem, Subscription } from "../api/types";
 import { now } from "../lib/format";
-import { topicHref } from "../lib/router";
+import { subscriptionHref, topicHref } from "../lib/router";
 import { can } from "../lib/session";
 import { Badge, Command } from "../ui/controls";
 import { Callout, Card, Facts } from "../ui/layout";
@@ -19,6 +20,11 @@ const titles: Record<string, string> = {
   trigger_failing: "Trigger failing",
   unreadable: "Unreadable data",
   retention: "Expiring unread",
+  wrong_clock: "Wrong clock",
+  dropped: "Messages lost",
+  dead_letters: "Dead letters",
+  falling_behind: "Falling behind",
+  key_held: "Key held",
 };
 
 /** A newer server may report codes that have no title here. */
@@ -35,7 +41,8 @@ export function Diagnosis({ subscription }: { subscription: Subscription }) {
         {problems.length === 0 && (
           <Callout tone="ok">
             <p>
-              <strong>No problems found.</strong> {ready + in_flight + delayed === 0 && "All messages are finished."}
+              <strong>No problems found.</strong>{" "}
+              {ready + in_flight + delayed === 0 && !subscription.status.dropped_unread && "All messages are finished."}
             </p>
           </Callout>
         )}
@@ -71,7 +78,10 @@ function ProblemCallout({ subscription, problem }: { subscription: Subscription;
       </p>
       {problem.detail && (
         <div class="inset">
-          <Facts inline facts={{ "Last error": <Code value={problem.detail} /> }} />
+          <Facts
+            inline
+            facts={{ [problem.code === "dead_letters" ? "Most common reason" : "Last error"]: <Code value={problem.detail} /> }}
+          />
         </div>
       )}
       {problem.message && (
@@ -86,6 +96,12 @@ function ProblemCallout({ subscription, problem }: { subscription: Subscription;
         {problem.command && <Command text={problem.command} />}
         {problem.code === "paused" && paused && <PauseButton topic={topic} subscription={name} paused label="Resume deliveries" />}
         {problem.code === "paused" && status.topic_paused && <PauseButton topic={topic} paused label="Resume topic" />}
+        {problem.code === "dead_letters" && problem.command && can("listDeadLetters") && (
+          <a href={subscriptionHref(topic, name, "dead-letters")}>Inspect the failed messages</a>
+        )}
+        {(problem.code === "dropped" || problem.code === "dead_letters") && (
+          <DismissButton subscription={subscription} code={problem.code} />
+        )}
       </div>
     </Callout>
   );

@@ -10,7 +10,7 @@ import { usePolling } from "../lib/polling";
 import { subscriptionHref, topicHref, useRoute } from "../lib/router";
 import { can } from "../lib/session";
 import { Badge, Pager, QueryChoices } from "../ui/controls";
-import { Async, Callout, Card, Empty, PageHeader } from "../ui/layout";
+import { Async, Card, Empty, PageHeader } from "../ui/layout";
 import { PerSecond, Stat } from "../ui/stats";
 import { Table } from "../ui/table";
 import { Code, Count, Key, None, Time } from "../ui/text";
@@ -100,9 +100,7 @@ function Status({ subscription, row }: { subscription: Subscription; row?: Overv
       </dl>
       <Diagnosis subscription={subscription} />
       {status.dropped_unread && (
-        <Callout tone="warning">
-          <p>Retention has dropped {plural(status.dropped_unread, "message")} that consumers had not finished.</p>
-        </Callout>
+        <p class="muted">In total, this subscription has lost {plural(status.dropped_unread, "message")} to retention.</p>
       )}
       <Pending subscription={subscription} />
     </>

@@ -89,6 +89,9 @@ func (s *Service) count(ctx context.Context, m *topics.Map, sub *record.Subscrip
 			return nil, err
 		}
 		total.Dropped = retained.Unread[sub.Name]
+		for _, dropped := range retained.Dropped {
+			e.Progress.LastDrop = max(e.Progress.LastDrop, dropped.Last)
+		}
 	}
 	return e, nil
 }
@@ -122,6 +125,8 @@ type segmentCount struct {
 	ranges    []unfinishedRange
 	counter   backlogCounter
 	lastClaim queue.Millis
+	// firstStored is the view's start before it skipped the messages that have reached the retention age.
+	firstStored queue.Offset
 }
 
 // countSegment counts a subscription's messages in the segment of c.
@@ -135,6 +140,7 @@ func (s *Service) countSegment(ctx context.Context, sub *record.Subscription, c 
 	if err := v.LoadHead(ctx); err != nil {
 		return err
 	}
+	c.firstStored = v.Start
 	if err := v.SkipAged(ctx); err != nil {
 		return err
 	}

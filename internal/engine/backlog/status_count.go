@@ -38,6 +38,9 @@ type unfinishedRange struct {
 	existing    uint64
 	firstOffset queue.Offset
 	firstRef    *record.Ref
+
+	// longInFlight is set by Examination.MarkHolders.
+	longInFlight bool
 }
 
 // appendUnfinished appends the claims and retries of a cursor record to ranges.

@@ -28,12 +28,16 @@ type Examination struct {
 
 	sub      *record.Subscription
 	segments []*segmentCount
+	// hasHolders is the result of MarkHolders.
+	hasHolders bool
 }
 
 // Progress describes how a subscription's unfinished messages are moving. A time is 0 if it is unknown or does not apply.
 type Progress struct {
 	// LastClaim is when a claim last took or skipped messages.
 	LastClaim queue.Millis
+	// LastAppend is when the topic last received messages.
+	LastAppend queue.Millis
 	// ClaimableSince is since when a message has been waiting for a claim, ignoring the rules by key. DeadLetters is set if
 	// that message is a dead letter.
 	ClaimableSince queue.Millis
@@ -65,13 +69,18 @@ type Progress struct {
 	AgeDeadline, TTLDeadline queue.Millis
 	// BacklogBytes estimates the size of all bodies from the oldest unfinished message of each segment on.
 	BacklogBytes uint64
+	// Aged counts the messages, among Status.Dropped, that a longer retention age would bring back. LastDrop is the latest
+	// time at which Status.Dropped can have grown.
+	Aged     uint64
+	LastDrop queue.Millis
 
 	// Clock has what a wrong clock has left behind.
 	Clock ClockErrors
 }
 
-// Examine is like StatusOf, and makes the same store calls. A segment whose cursor or head is corrupt is not an error: it
-// is left out of the Status, and counted in Progress.DamagedSegments.
+// Examine is like StatusOf, but Status.Dropped includes Progress.Aged. It makes the same store calls unless messages were
+// dropped. A segment whose cursor or head is corrupt is not an error:
+// it is left out of the Status, and counted in Progress.DamagedSegments.
 func (s *Service) Examine(ctx context.Context, m *topics.Map, sub *record.Subscription, reads int64) (*Examination, error) {
 	e, err := s.count(ctx, m, sub, reads)
 	if err != nil {
@@ -86,12 +95,13 @@ func (s *Service) Examine(ctx context.Context, m *topics.Map, sub *record.Subscr
 			e.examineSegment(c)
 		}
 	}
-	return e, nil
+	return e, e.examineLoss(ctx, m)
 }
 
 func (e *Examination) examineSegment(c *segmentCount) {
 	p := &e.Progress
 	p.LastClaim = max(p.LastClaim, c.lastClaim)
+	p.LastAppend = max(p.LastAppend, c.view.Head.LastAppend)
 	p.Clock.examine(c, e.Now)
 	atLimit := c.status.InFlight >= uint64(e.sub.MaxInFlight) && c.status.Ready > 0
 	if atLimit {

@@ -30,6 +30,8 @@ type Inspection struct {
 	Oldest, Failing, Exhausted, Unreadable *PendingMessage
 	// Keys is nil unless the subscription has rules by key, and failing messages.
 	Keys *BlockedKeys
+	// Held is like Keys, with the messages that MarkHolders has found in place of failing ones.
+	Held *BlockedKeys
 }
 
 // BlockedKeys describes the messages that wait behind failing ones.
@@ -59,7 +61,10 @@ func (e *Examination) Inspect(ctx context.Context) Inspection {
 		Unreadable: e.oldestMessage(ctx, (*unfinishedRange).unreadable),
 	}
 	if e.sub.TracksKeys() && e.Progress.Failing+e.Progress.Exhausted+e.Status.Unreadable > 0 {
-		in.Keys = e.blockedKeys(ctx)
+		in.Keys = e.blockedKeys(ctx, (*unfinishedRange).failing)
+	}
+	if e.hasHolders {
+		in.Held = e.blockedKeys(ctx, func(r *unfinishedRange) bool { return r.longInFlight })
 	}
 	return in
 }
@@ -150,6 +155,8 @@ func (e *Examination) eachMessage(
 type keyScan struct {
 	BlockedKeys
 	now queue.Millis
+	// isFailing selects the messages that the scan treats as failing.
+	isFailing func(*unfinishedRange) bool
 	// window is how many messages of a key block the later ones, and ahead counts those seen so far.
 	window int
 	ahead  map[logview.KeyHash]int
@@ -161,9 +168,9 @@ type keyScan struct {
 }
 
 // blockedKeys finds the messages that wait behind failing ones.
-func (e *Examination) blockedKeys(ctx context.Context) *BlockedKeys {
+func (e *Examination) blockedKeys(ctx context.Context, isFailing func(*unfinishedRange) bool) *BlockedKeys {
 	sc := keyScan{
-		now: e.Now, window: cursors.KeyWindow(e.sub),
+		now: e.Now, isFailing: isFailing, window: cursors.KeyWindow(e.sub),
 		ahead: make(map[logview.KeyHash]int), failing: make(map[logview.KeyHash]*position), holders: make(map[*position]bool),
 	}
 	segments := e.segmentsByEpoch()
@@ -222,7 +229,7 @@ func (sc *keyScan) visit(m examined) *position {
 	if due := m.in.entry.until; m.in.state != stateInFlight && due <= sc.now {
 		sc.ClaimableSince = earliest(sc.ClaimableSince, max(m.visible, due))
 	}
-	if !m.in.failing() {
+	if !sc.isFailing(m.in) {
 		return nil
 	}
 	failing := new(m.position)

@@ -1,6 +1,7 @@
 package diagnose_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -31,7 +32,8 @@ func (f *fixture) wantCommand(problem, command string) {
 func TestMessagesStoredWithClockBehindCountAsDropped(t *testing.T) {
 	for name, commits := range map[string]uint64{"in the head": 3, "in a page": 20} {
 		t.Run(name, func(t *testing.T) {
-			setup{topic: topics.Config{Retention: topics.Retention{Age: 7 * day}}}.run(t, func(f *fixture) {
+			setup{topic: topics.Config{Retention: topics.Retention{Age: 7 * day}}}.runWithHistory(t, func(f *fixture) {
+				f.Advance(2 * day)
 				behind := f.withClockOff(-30 * day)
 				f.send("before")
 				for range commits {
@@ -41,7 +43,7 @@ func TestMessagesStoredWithClockBehindCountAsDropped(t *testing.T) {
 					f.send("after")
 				}
 				f.claim(100)
-				if st := f.want(); st.InFlight != 1+commits || st.Dropped != commits {
+				if st := f.want(fmt.Sprint("error dropped ", commits)); st.InFlight != 1+commits || st.Dropped != commits {
 					f.T.Errorf("got %d in flight and %d dropped, want %d and %d", st.InFlight, st.Dropped, 1+commits, commits)
 				}
 			})

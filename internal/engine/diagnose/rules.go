@@ -50,7 +50,7 @@ func Problems(f *Facts, topicName string, scope record.Scope) []wire.Problem {
 	var problems []wire.Problem
 	for _, p := range []*wire.Problem{
 		d.paused(), d.unreadable(), d.wrongClock(), d.deadLetterUnusable(), d.triggerFailing(), d.noConsumer(), d.stalledConsumer(),
-		d.keyBlocked(), d.inFlightLimit(), d.backoff(), d.retention(),
+		d.keyBlocked(), d.keyHeld(), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.fallingBehind(), d.retention(), d.dropped(),
 	} {
 		if p != nil {
 			problems = append(problems, *p)
@@ -182,7 +182,7 @@ func (d diagnosis) triggerFailing() *wire.Problem {
 // time ago. Otherwise it returns 0.
 func (d diagnosis) idleSince(threshold time.Duration) queue.Millis {
 	claimable := d.ClaimableSince
-	if keys := d.Inspection.Keys; keys != nil {
+	if keys := cmp.Or(d.Inspection.Keys, d.Inspection.Held); keys != nil {
 		claimable = keys.ClaimableSince
 	}
 	if claimable == 0 || d.isPaused() || d.RetryDueSince != 0 && d.Now.Sub(d.RetryDueSince) < retryGrace {
@@ -200,6 +200,9 @@ func (d diagnosis) noConsumer() *wire.Problem {
 	since := d.idleSince(IdleAfter)
 	if since == 0 || d.InFlight > 0 || d.Trigger != nil || d.DamagedSegments > 0 { // claims fail on damaged records
 		return nil
+	}
+	if d.LastClaim == 0 { // a change of the topic delays the problem, but does not shorten the time without a claim
+		since = max(d.ClaimableSince, d.unlessFuture(d.Subscription.Modified))
 	}
 	waiting, idle := d.Ready+d.Exhausted, d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))
 	p := &wire.Problem{

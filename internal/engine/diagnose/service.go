@@ -1,10 +1,13 @@
-// Package diagnose explains why a subscription does not deliver its messages, or is about to lose some.
+// Package diagnose explains why a subscription does not deliver its messages, falls behind, or loses some.
 //
 // Service gathers Facts, and the pure function Problems applies the rules to them. The diagnosis of a healthy subscription
-// makes no store call beyond those of its status, except for one query of the delayed index if the topic has one. Keys are
-// read only once a rule has found a problem.
+// makes no store call beyond those of its status, except for one query of the delayed index if the topic has one, and reads of
+// the dead-letter topic's newest refs. Keys are read only once a problem is suspected.
 //
-// The package changes nothing, and does not decide who may see keys and failure reasons.
+// No state is kept in memory, so all processes agree. While a subscription has an old backlog or loses messages, a diagnosis
+// stores a short history in its record about once a minute (history.go).
+//
+// The package does not decide who may see keys and failure reasons.
 package diagnose
 
 import (
@@ -34,10 +37,13 @@ type Deps struct {
 }
 
 // Service diagnoses subscriptions. It is safe for concurrent use.
-type Service struct{ Deps }
+type Service struct {
+	Deps
+	level record.FormatLevelCache
+}
 
 // New returns a Service.
-func New(d Deps) *Service { return &Service{d} }
+func New(d Deps) *Service { return &Service{Deps: d} }
 
 // Facts is everything that the rules know about a subscription.
 type Facts struct {
@@ -52,9 +58,15 @@ type Facts struct {
 	Inspection backlog.Inspection
 	// Trigger is nil if the subscription has none.
 	Trigger *trigger.Trigger
-	// DeadLetterBlock is why the dead-letter topic accepts no messages. If it is set, so is that topic's DeadLetterName.
+	// DeadLetterBlock is why the dead-letter topic accepts no messages. If it or DeadLettered is set, so is that topic's
+	// DeadLetterName.
 	DeadLetterBlock topics.DeadLetterBlock
 	DeadLetterName  string
+	DeadLettered    DeadLettered
+	// Loss and Flow compare the subscription with its history. NoHistory is set if the format level is too low to store one.
+	Loss      Loss
+	Flow      Flow
+	NoHistory bool
 }
 
 // Report is the diagnosis of a subscription.
@@ -86,14 +98,24 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	if f.DamagedRecords, err = s.damagedRecords(ctx, m, &f, e.Damaged); err != nil {
 		return Report{}, err
 	}
-	scope := topics.ScopeOf(ctx)
-	if len(Problems(&f, topicName, scope)) == 0 {
-		return Report{Facts: f}, nil
+	h, current := historyOf(sub.Advisory), e.Sample()
+	h.Samples = usableSamples(&f, e, h.Samples)
+	f.Flow = flowSince(h.Samples, current)
+	f.Loss = h.Loss.advance(&f)
+	// A dead-letter topic that is damaged, or was just deleted, must not hide the subscription's status.
+	err = s.findDeadLetters(ctx, m, &f, h.DeadLettersDismissed)
+	if err != nil && !queue.Is(err, queue.KindCorrupt) && !queue.Is(err, queue.KindNotFound) {
+		return Report{}, err
 	}
-	// The problems matter more than their details, above all while a store is failing.
-	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
-	defer cancel()
-	f.Inspection = e.Inspect(ctx)
+	scope := topics.ScopeOf(ctx)
+	hasHolders := e.MarkHolders(h.Samples)
+	if hasHolders || len(Problems(&f, topicName, scope)) > 0 {
+		// The problems matter more than their details, above all while a store is failing.
+		ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+		defer cancel()
+		f.Inspection = e.Inspect(ctx)
+	}
+	s.updateHistory(ctx, m, &f, h, current)
 	return Report{Facts: f, Problems: Problems(&f, topicName, scope)}, nil
 }
 
@@ -103,6 +125,8 @@ func (f *Facts) MessageOf(code string) *backlog.PendingMessage {
 	switch in := &f.Inspection; {
 	case code == wire.ProblemKeyBlocked && in.Keys != nil:
 		return in.Keys.Holder
+	case code == wire.ProblemKeyHeld && in.Held != nil:
+		return in.Held.Holder
 	case code == wire.ProblemBackoff:
 		return in.Failing
 	case code == wire.ProblemDeadLetterUnusable:

@@ -114,7 +114,7 @@ func TestHealthySubscriptionCostsOnlyItsStatus(t *testing.T) {
 		f.Must(p.Topics.Subscription(f.T.Context(), "orders", "worker")) // caches the dead-letter topic, as a GET does
 		const reads = "get cursor 2, get head 2"
 		f.WantOps("status", reads, func() { f.Must(p.Backlog.Status(f.T.Context(), "orders", "worker")) })
-		f.WantOps("diagnosis", reads, func() {
+		f.WantOps("diagnosis", "get cursor 2, get head 3", func() { // also the head of the dead-letter topic
 			report, err := p.Diagnose.Subscription(f.T.Context(), m, m.Subscriptions["worker"], "orders")
 			if err != nil || report.Problems != nil || report.Inspection.Oldest != nil || report.LastClaim != f.Millis() {
 				t.Errorf("got %+v and %v, want a healthy report with the time of the claim", report, err)
@@ -481,7 +481,11 @@ func TestRetentionByTime(t *testing.T) {
 			f.Advance(time.Second)
 			f.want("error no_consumer 1", want)
 			f.Advance(time.Hour)
-			f.want()
+			if config.DefaultTTL == 0 {
+				f.want("error dropped 1")
+			} else {
+				f.want()
+			}
 		})
 	}
 }

@@ -37,3 +37,12 @@ func duration(d time.Duration) string {
 	}
 	return count(uint64(max(1, d.Round(unit)/unit)), name)
 }
+
+// rate formats a number of messages per second, with at least two significant digits.
+func rate(messages uint64, window time.Duration) string {
+	perSecond := float64(messages) / window.Seconds()
+	if perSecond >= 10 {
+		return fmt.Sprintf("%.0f per second", perSecond)
+	}
+	return fmt.Sprintf("%.2g per second", perSecond)
+}

@@ -106,3 +106,50 @@ func (v *View) CountDropped(ctx context.Context, from queue.Offset, discarded []
 	}
 	return uint64(dropped), nil
 }
+
+// maxAgedPages limits the pages that CountAged reads.
+const maxAgedPages = 16
+
+// CountAged counts the messages in ranges that SkipAged has passed, starting at from, which is v.Start before that call.
+// ranges must be ascending and disjoint. Beyond maxAgedPages, messages are assumed to be like the last one examined.
+func (v *View) CountAged(ctx context.Context, from queue.Offset, ranges []record.OffsetRange) (messages uint64, _ error) {
+	whole := *v
+	whole.Start = from
+	pages, aged := 0, false
+	for _, r := range ranges {
+		for off := max(r.Lo, from); off < min(r.Hi, v.Start); {
+			end := min(r.Hi, v.Start)
+			if _, loaded := whole.LoadedRefAt(off); !loaded {
+				pages++
+			}
+			if pages <= maxAgedPages {
+				loc, ok, err := whole.ReadableRefAt(ctx, off)
+				if err != nil || !ok {
+					return messages, err
+				}
+				end = min(end, loc.End())
+				aged = !loc.Ref.Dropped() && v.agedOut(loc.Ref)
+			}
+			if aged {
+				messages += uint64(end - off)
+			}
+			off = end
+		}
+	}
+	return messages, nil
+}
+
+// LastAgedAt returns when the last message that SkipAged has passed reached the retention age, or 0 if there is none. from
+// is as for CountAged.
+func (v *View) LastAgedAt(ctx context.Context, from queue.Offset) (queue.Millis, error) {
+	if from >= v.Start {
+		return 0, nil
+	}
+	whole := *v
+	whole.Start = from
+	loc, ok, err := whole.ReadableRefAt(ctx, v.Start-1)
+	if err != nil || !ok {
+		return v.Now, err
+	}
+	return v.Retention.ExpiresAt(loc.Ref), nil
+}

@@ -14,12 +14,24 @@ import (
 // a flood.
 const minRateInterval = 500 * time.Millisecond
 
+// rateWindow is the time over which frequent samples are averaged, so that a producer that sends every few seconds has a
+// steady rate.
+const rateWindow = 10 * time.Second
+
 // Rate is a number of messages per second. It comes from the stored offsets, so it covers all processes.
 type Rate struct {
 	// PerSecond is nil until there are two comparable samples.
 	PerSecond *float64
 
 	last sample
+	// recent has the intervals that PerSecond covers, newest first.
+	recent []rateInterval
+}
+
+// rateInterval is the difference between two consecutive samples.
+type rateInterval struct {
+	messages int64
+	elapsed  time.Duration
 }
 
 // sample holds a cumulative count of messages for each segment. Samples are compared segment by segment, because a sum
@@ -38,7 +50,7 @@ type segmentCount struct {
 	final bool
 }
 
-// advance returns the rate since the previous sample. counts has all segments that were read; m is their topic.
+// advance returns the rate with a new sample. counts has all segments that were read; m is their topic.
 func (r Rate) advance(now time.Time, m *topics.Map, counts []segmentCount) Rate {
 	elapsed := now.Sub(r.last.at)
 	if !r.last.at.IsZero() && elapsed < minRateInterval {
@@ -61,9 +73,19 @@ func (r Rate) advance(now time.Time, m *topics.Map, counts []segmentCount) Rate 
 	for _, seg := range m.Segments {
 		out.last.epoch = max(out.last.epoch, seg.Epoch)
 	}
-	if !r.last.at.IsZero() {
-		out.PerSecond = new(float64(max(0, messages)) / elapsed.Seconds())
+	if r.last.at.IsZero() {
+		return out
 	}
+	out.recent = []rateInterval{{messages, elapsed}}
+	for _, earlier := range r.recent {
+		if elapsed+earlier.elapsed/2 > rateWindow {
+			break
+		}
+		out.recent = append(out.recent, earlier)
+		messages += earlier.messages
+		elapsed += earlier.elapsed
+	}
+	out.PerSecond = new(float64(max(0, messages)) / elapsed.Seconds())
 	return out
 }
 

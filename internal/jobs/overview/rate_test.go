@@ -69,3 +69,18 @@ func TestRates(t *testing.T) {
 		wantEqual(f.t, "total rates", [2]float64{totals.ProduceRate, totals.FinishRate}, [2]float64{1, 1})
 	})
 }
+
+func TestRateOfAnIntermittentProducerIsSteady(t *testing.T) {
+	simulate(t, system.Deps{}, func(f *fixture) {
+		f.create("t")
+		for second := range 20 {
+			if second%2 == 0 {
+				f.send("t", 14)
+			}
+			f.Advance(time.Second)
+			if rate := f.page(all).Rows[0].ProduceRate; second >= 10 {
+				wantEqual(f.t, "produce rate", show(rate), "7")
+			}
+		}
+	})
+}

@@ -19,12 +19,20 @@ type row struct {
 // rank is the first part of a row's sort key. Cursors contain its values.
 type rank uint8
 
+// The ranks of errors end at rankError, and those of warnings at rankWarning. Each has one for every code in byHarm.
 const (
-	rankFailed rank = iota // the last check failed
-	rankError
-	rankWarning
-	rankHealthy
+	rankFailed  rank = 0 // the last check failed
+	rankError        = rankFailed + rank(len(byHarm))
+	rankWarning      = rankError + rank(len(byHarm))
+	rankHealthy      = rankWarning + 1
 )
+
+// byHarm orders the problems of one severity: messages that are lost, then those that are stuck, then those that are late.
+var byHarm = [...]string{
+	wire.ProblemDropped, wire.ProblemUnreadable, wire.ProblemRetention,
+	wire.ProblemDeadLetters, wire.ProblemTriggerFailing, wire.ProblemNoConsumer, wire.ProblemDeadLetterUnusable, wire.ProblemKeyBlocked,
+	wire.ProblemWrongClock, wire.ProblemFallingBehind, wire.ProblemKeyHeld, wire.ProblemInFlightLimit, wire.ProblemBackoff, wire.ProblemPaused,
+}
 
 func rankOf(t *shownTopic, s *Subscription) rank {
 	switch {
@@ -32,10 +40,16 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 		return rankFailed
 	case s == nil || len(s.Problems) == 0:
 		return rankHealthy
-	case slices.ContainsFunc(s.Problems, func(p wire.Problem) bool { return p.Severity == wire.SeverityError }):
-		return rankError
 	}
-	return rankWarning
+	worst := rankHealthy
+	for _, p := range s.Problems {
+		first := rankError + 1
+		if p.Severity == wire.SeverityError {
+			first = rankFailed + 1
+		}
+		worst = min(worst, first+rank(max(0, slices.Index(byHarm[:], p.Code))))
+	}
+	return worst
 }
 
 func nameOf(s *Subscription) string {

@@ -309,7 +309,7 @@ func TestStatusNamesBlockedDeadLetterTopic(t *testing.T) {
 	})
 }
 
-// The status already reads the dead-letter topic for its name, so its state costs no further store call.
+// The status already reads the dead-letter topic for its name, so only the search for dead letters costs a further call.
 func TestStatusReadsDeadLetterTopicOnce(t *testing.T) {
 	store, at := memmeta.New(t), time.Now()
 	clock := func() time.Time { return at }
@@ -323,8 +323,8 @@ func TestStatusReadsDeadLetterTopicOnce(t *testing.T) {
 		newSystemOn(t, counts.Meta(store), clock).ok(t, nil, "GET", "/v1/topics/orders/subscriptions/"+subscription, "")
 		return counts.Snapshot().Calls()
 	}
-	if extra := storeCalls("s") - storeCalls("plain"); extra != 2 {
-		t.Errorf("a dead-letter topic adds %d store calls, want its name and its partition", extra)
+	if extra := storeCalls("s") - storeCalls("plain"); extra != 3 {
+		t.Errorf("a dead-letter topic adds %d store calls, want its name, its partition and its head", extra)
 	}
 }
 

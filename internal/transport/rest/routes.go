@@ -98,6 +98,7 @@ func endpoints() map[string]endpoint {
 		"pauseSubscription":  {handle: withBody(pauseSubscription(true)), audit: "paused"},
 		"resumeSubscription": {handle: withBody(pauseSubscription(false)), audit: "resumed"},
 		"purgeSubscription":  {handle: withBody((*server).purgeSubscription), audit: "purged"},
+		"dismissProblem":     {handle: withBody((*server).dismissProblem), audit: "dismissed"},
 
 		"claim":   {handle: withBody((*server).claim), noBarrier: true},
 		"ack":     {handle: withBody((*server).ack), noBarrier: true},

@@ -199,6 +199,9 @@ func addDiagnosis(c *requestContext, out *wire.SubscriptionStatus, report *diagn
 		if p.Code == wire.ProblemTriggerFailing && c.mayReadMessages() {
 			p.Detail = out.Trigger.LastError
 		}
+		if p.Code == wire.ProblemDeadLetters && c.mayReadMessages() && topics.ScopeOf(c.Context()).Covers(report.DeadLetterName) {
+			p.Detail = report.DeadLettered.Reason
+		}
 	}
 }
 
@@ -227,6 +230,18 @@ func pauseSubscription(paused bool) func(*server, *requestContext, *noFields) er
 		}
 		return s.writeSubscription(c, http.StatusOK, sub)
 	}
+}
+
+func (s *server) dismissProblem(c *requestContext, req *wire.DismissRequest) error {
+	if err := s.sys.Diagnose.Dismiss(c.Context(), c.topic, c.subscription, req.Code); err != nil {
+		return err
+	}
+	c.outcome = slog.String("problem", req.Code)
+	sub, err := s.sys.Topics.Subscription(c.Context(), c.topic, c.subscription)
+	if err != nil {
+		return queue.Unsure(err, true)
+	}
+	return s.writeSubscription(c, http.StatusOK, sub)
 }
 
 func (s *server) purgeSubscription(c *requestContext, _ *noFields) error {

@@ -18,7 +18,8 @@ type Problem struct {
 	Since Time `json:"since,omitzero"`
 	// Message is the message that causes the problem, if a single one does.
 	Message *PendingMessage `json:"message,omitempty"`
-	// Detail is the last error of a failing trigger. It is absent unless the caller may read messages.
+	// Detail is the last error of a failing trigger, or the most common reason of dead letters.
+	// It is absent unless the caller may read messages.
 	Detail string `json:"detail,omitempty"`
 }
 
@@ -53,4 +54,18 @@ const (
 	// ProblemWrongClock means that a wrong clock has stored times so far ahead that messages stay hidden, or that storage is
 	// not freed.
 	ProblemWrongClock = "wrong_clock"
+	// ProblemDropped means that retention has recently dropped messages that the subscription had not finished.
+	ProblemDropped = "dropped"
+	// ProblemDeadLetters means that the subscription has recently moved messages to its dead-letter topic.
+	ProblemDeadLetters = "dead_letters"
+	// ProblemFallingBehind means that the consumers are working, but the backlog is old and will not be gone soon.
+	ProblemFallingBehind = "falling_behind"
+	// ProblemKeyHeld means that a message has been in flight for long, and holds back the later messages of its key or group.
+	ProblemKeyHeld = "key_held"
 )
+
+// DismissRequest is the body of a request to dismiss a problem.
+type DismissRequest struct {
+	// Code is ProblemDropped or ProblemDeadLetters.
+	Code string `json:"code"`
+}

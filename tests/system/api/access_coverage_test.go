@@ -19,7 +19,7 @@ const selfContainedRoutes = `
 	PUT:T PATCH:T DELETE:T POST:T/truncate PUT:T/fence POST:T/pause POST:T/resume POST:T/purge DELETE:/v1/links/{link}
 	POST:T/segments/{segment}/split POST:T/segments/merge
 	POST:T/messages POST:T/uploads POST:T/references PATCH:T/delayed/{id} DELETE:T/delayed/{id}
-	DELETE:T/schedules/{schedule} DELETE:T/redrive/{id}
+	DELETE:T/schedules/{schedule} DELETE:T/redrive/{id} POST:S/dismiss
 	DELETE:S POST:S/claims POST:S/ack POST:S/extend POST:S/seek POST:S/pause POST:S/resume POST:S/purge DELETE:S/trigger
 	DELETE:S/polls/{poll} POST:T/follow POST:T/poll DELETE:G POST:G/join POST:G/heartbeat POST:G/checkpoint POST:G/leave`
 

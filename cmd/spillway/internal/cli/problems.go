@@ -40,8 +40,12 @@ func diagnosisText(st *wire.SubscriptionStatus, maxDeliveries int) string {
 
 // problemSection formats a problem. where is appended to its heading, and more to its rows.
 func problemSection(p *wire.Problem, where string, more ...[2]string) string {
+	detail := "detail"
+	if p.Code == wire.ProblemDeadLetters {
+		detail = "top reason"
+	}
 	return section(strings.ToUpper(p.Severity)+": "+p.Code+where, append([][2]string{
-		{"cause", p.Cause}, {"since", timeAndAge(p.Since)}, {"detail", p.Detail}, {"what to do", p.Action}, {"command", p.Command},
+		{"cause", p.Cause}, {"since", timeAndAge(p.Since)}, {detail, p.Detail}, {"what to do", p.Action}, {"command", p.Command},
 	}, more...))
 }
 

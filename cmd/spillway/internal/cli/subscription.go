@@ -24,7 +24,7 @@ func (a *app) subscriptionCommand() *cobra.Command {
 		Short: "Manage subscriptions, which track what a group of consumers has processed",
 	})
 	c.AddCommand(a.subscriptionCreate(), a.subscriptionList(), a.subscriptionShow(),
-		a.subscriptionUpdate(), a.subscriptionDelete(), a.subscriptionSeek())
+		a.subscriptionUpdate(), a.subscriptionDelete(), a.subscriptionSeek(), a.subscriptionDismiss())
 	c.AddCommand(a.queueCommands("TOPIC SUBSCRIPTION", "a subscription")...)
 	return c
 }

@@ -1,0 +1,28 @@
+// Dismisses a problem that describes past events.
+import * as api from "../api/routes";
+import type { Subscription } from "../api/types";
+import { command } from "../lib/shell";
+import { notify } from "../lib/toasts";
+import { ActionButton, ActionDialog } from "../ui/dialog";
+
+export function DismissButton({ subscription: { topic, name }, code }: { subscription: Subscription; code: "dropped" | "dead_letters" }) {
+  async function perform() {
+    await api.dismissProblem(topic, name, code);
+    notify("Dismissed the problem.");
+  }
+
+  const line = command("subscription dismiss", [topic, name, code]);
+  const dialog = (
+    <ActionDialog title="Dismiss this problem?" confirm="Dismiss" command={line} perform={perform}>
+      <p>
+        This hides the problem from all users and alerts, and changes no message. It returns when further messages{" "}
+        {code === "dropped" ? "are dropped" : "become dead letters"}.
+      </p>
+    </ActionDialog>
+  );
+  return (
+    <ActionButton needs="dismissProblem" icon="check" dialog={dialog}>
+      Dismiss
+    </ActionButton>
+  );
+}

@@ -1,0 +1,84 @@
+package backlog
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// HeldAfter is how long a message must have been in flight to count as holding back its key.
+const HeldAfter = time.Minute
+
+// Sample is a subscription's position at one time. It comes from the stored offsets, so the difference between two samples
+// covers the requests of all processes. Samples are stored as JSON.
+type Sample struct {
+	At queue.Millis `json:"at"`
+	// Appended is the sum of the segments' ends. Unfinished counts the offsets that the subscription has yet to finish or
+	// skip, so it includes messages outside its filter.
+	Appended   uint64 `json:"appended"`
+	Unfinished uint64 `json:"unfinished"`
+	// Segments is the number of segments in these sums, and Epoch the greatest of their epochs.
+	Segments int         `json:"segments"`
+	Epoch    queue.Epoch `json:"epoch"`
+	// Delivery identifies the delivery of the oldest message in flight, if the subscription has rules by key.
+	Delivery string `json:"delivery,omitempty"`
+}
+
+// Sample returns the subscription's current position.
+func (e *Examination) Sample() Sample {
+	s := Sample{At: e.Now, Segments: len(e.segments)}
+	var oldest queue.Millis
+	for _, c := range e.segments {
+		s.Appended += uint64(c.status.End)
+		s.Epoch = max(s.Epoch, c.seg.Epoch)
+		for i := range c.ranges {
+			r := &c.ranges[i]
+			s.Unfinished += uint64(r.Hi - min(r.Hi, max(r.Lo, c.view.Start)))
+			if e.mayHoldKey(r) && r.firstRef != nil && (oldest == 0 || r.firstRef.VisibleAt() < oldest) {
+				oldest = r.firstRef.VisibleAt()
+				s.Delivery = deliveryID(c, r)
+			}
+		}
+	}
+	return s
+}
+
+// Comparable reports whether an earlier sample covers the same segments, apart from those that were created since.
+func (e *Examination) Comparable(earlier Sample) bool {
+	segments := 0
+	for _, c := range e.segments {
+		if c.seg.Epoch <= earlier.Epoch {
+			segments++
+		}
+	}
+	return segments == earlier.Segments
+}
+
+// MarkHolders marks the messages that have been in flight for HeldAfter, so that Inspect finds what waits for them. It
+// reports whether there are any. A claim does not store when it began, but it is no younger than its segment's last claim,
+// or than a sample that names it.
+func (e *Examination) MarkHolders(earlier []Sample) bool {
+	isOld := func(at queue.Millis) bool { return at != 0 && e.Now.Sub(at) >= HeldAfter }
+	for _, c := range e.segments {
+		for i := range c.ranges {
+			r := &c.ranges[i]
+			sampled := func(s Sample) bool { return isOld(s.At) && s.Delivery == deliveryID(c, r) }
+			if e.mayHoldKey(r) && (isOld(c.lastClaim) || slices.ContainsFunc(earlier, sampled)) {
+				r.longInFlight = true
+				e.hasHolders = true
+			}
+		}
+	}
+	return e.hasHolders
+}
+
+// mayHoldKey reports whether r is in flight without failing, while other messages may be waiting for it.
+func (e *Examination) mayHoldKey(r *unfinishedRange) bool {
+	return e.sub.TracksKeys() && e.Status.Ready > 0 && r.state == stateInFlight && r.existing > 0 && !r.failing()
+}
+
+func deliveryID(c *segmentCount, r *unfinishedRange) string {
+	return fmt.Sprintf("%s-%d/%d", c.seg.ID, r.Lo, r.entry.attempts)
+}

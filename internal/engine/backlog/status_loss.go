@@ -1,0 +1,47 @@
+package backlog
+
+import (
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/engine/rangeset"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
+
+// examineLoss adds the messages to Status.Dropped that have reached the retention age, but that neither a claim nor the
+// compactor has counted yet. It reads nothing unless the subscription has lost messages.
+func (e *Examination) examineLoss(ctx context.Context, m *topics.Map) error {
+	p := &e.Progress
+	for _, c := range e.segments {
+		var waiting []record.OffsetRange
+		for _, r := range c.ranges {
+			if r.state != stateInFlight && r.Lo < min(r.Hi, c.view.Start) { // a consumer can still finish what it holds
+				waiting = append(waiting, r.OffsetRange)
+			}
+		}
+		aged, err := c.view.CountAged(ctx, c.firstStored, rangeset.Union(waiting))
+		if err != nil {
+			return err
+		}
+		p.Aged += aged
+	}
+	e.Status.Dropped += p.Aged
+	if e.Status.Dropped == 0 {
+		return nil
+	}
+	for _, c := range e.segments {
+		if c.err != nil {
+			continue
+		}
+		at, err := c.view.LastAgedAt(ctx, c.firstStored)
+		if err != nil {
+			return err
+		}
+		p.LastDrop = max(p.LastDrop, at)
+	}
+	if p.LastDrop == 0 { // only a claim can have counted the messages
+		p.LastDrop = p.LastClaim
+	}
+	p.LastDrop = max(p.LastDrop, m.Topic.Modified) // lowering the retention age drops messages at once
+	return nil
+}

@@ -1,0 +1,87 @@
+package diagnose
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/pattern"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// reportFinishedFor is how long a dead letter is reported even if it has been finished. Otherwise a consumer of the
+// dead-letter topic would hide that messages keep failing.
+const reportFinishedFor = 5 * time.Minute
+
+// DeadLettered summarizes the recent dead letters of a subscription.
+type DeadLettered struct {
+	// Messages counts them. Partial is set if there may be more.
+	Messages uint64
+	Partial  bool
+	// First and Last are when they were moved.
+	First, Last queue.Millis
+	// Reason is the most common pattern of their reasons, which not every caller may see.
+	Reason string
+}
+
+// findDeadLetters sets f.DeadLettered. It reads the dead-letter topic, so it finds the moves of all processes.
+func (s *Service) findDeadLetters(ctx context.Context, m *topics.Map, f *Facts, dismissed queue.Millis) error {
+	if !f.Subscription.DeadLetters() || f.DeadLetterBlock != "" {
+		return nil
+	}
+	dead, err := s.Topics.DeadLetterTopic(ctx, m, f.Subscription)
+	if err != nil {
+		return err
+	}
+	after := max(f.Now.Add(-reportFor), f.Subscription.Created-1, diagnosis{Facts: f}.unlessFuture(dismissed))
+	letters, partial, err := s.Backlog.RecentDeadLetters(ctx, m, f.Subscription, dead, after)
+	if err != nil {
+		return err
+	}
+	sum := DeadLettered{Partial: partial, First: f.Now}
+	byReason, most := make(map[string]int), 0
+	for _, letter := range letters {
+		if letter.Finished && f.Now.Sub(letter.MovedAt) >= reportFinishedFor {
+			continue
+		}
+		sum.Messages++
+		sum.First, sum.Last = min(sum.First, letter.MovedAt), max(sum.Last, letter.MovedAt)
+		reason := pattern.Of(letter.Reason)
+		byReason[reason]++
+		if n := byReason[reason]; n > most {
+			sum.Reason, most = reason, n
+		}
+	}
+	if sum.Messages > 0 {
+		f.DeadLettered = sum
+		f.DeadLetterName = dead.Name
+	}
+	return nil
+}
+
+func (d diagnosis) deadLetters() *wire.Problem {
+	dead := &d.DeadLettered
+	if dead.Messages == 0 {
+		return nil
+	}
+	p := &wire.Problem{
+		Code: wire.ProblemDeadLetters, Severity: wire.SeverityWarning,
+		Cause:  "Messages have failed and were moved to the dead-letter topic.",
+		Action: "Fix the cause of the failures. Then redrive or discard the dead letters, or dismiss this problem.",
+	}
+	if !d.scope.Covers(d.DeadLetterName) {
+		return p
+	}
+	amount := count(dead.Messages, "message")
+	if dead.Partial {
+		amount = "At least " + amount
+	} else {
+		p.Since = wire.Time(dead.First)
+	}
+	p.Messages = dead.Messages
+	p.Cause = fmt.Sprintf("%s failed and moved to the dead-letter topic, most recently %s ago.", amount, duration(d.Now.Sub(dead.Last)))
+	p.Command = commandLine("dead-letters", []string{d.DeadLetterName}, "--by-reason")
+	return p
+}

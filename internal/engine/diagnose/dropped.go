@@ -1,0 +1,61 @@
+package diagnose
+
+import (
+	"fmt"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Loss tells the recent part of a subscription's count of dropped messages from the rest.
+type Loss struct {
+	// Total is the count, and At the latest time at which it can have grown.
+	Total uint64       `json:"total"`
+	At    queue.Millis `json:"at"`
+	// Dismissed is the part of Total that is no longer reported.
+	Dismissed uint64 `json:"dismissed,omitempty"`
+}
+
+// advance returns the loss with the current count.
+func (l Loss) advance(f *Facts) Loss {
+	if f.Dropped > l.Total {
+		switch {
+		case f.LastDrop < f.Subscription.Created: // the messages were gone before the subscription existed
+			l.Dismissed = f.Dropped
+		case f.Now.Sub(l.At) >= reportFor:
+			l.Dismissed = l.Total
+		}
+		l.At = min(f.LastDrop, f.Now)
+	}
+	// The count falls if a longer retention age makes messages readable again.
+	l.Total = f.Dropped
+	l.Dismissed = min(l.Dismissed, l.Total)
+	return l
+}
+
+func (d diagnosis) dropped() *wire.Problem {
+	lost := d.Loss.Total - d.Loss.Dismissed
+	if lost == 0 || d.Now.Sub(d.Loss.At) >= reportFor {
+		return nil
+	}
+	p := &wire.Problem{
+		Code: wire.ProblemDropped, Severity: wire.SeverityError, Messages: lost,
+		Cause:   fmt.Sprintf("Retention has dropped %s that the subscription had not finished.", count(lost, "message")),
+		Action:  "Raise the topic's retention or consume faster, and send the messages again if you need them.",
+		Command: commandLine("subscription dismiss", []string{d.topic, d.Subscription.Name, wire.ProblemDropped}),
+	}
+	if d.Aged > 0 {
+		p.Action = fmt.Sprintf("Raise the topic's retention age now to recover up to %s from storage.", count(min(lost, d.Aged), "message"))
+		p.Command = commandLine("topic update", []string{d.topic}, "--retention-age", (2 * d.Topic.Config.Retention.Age).String())
+	}
+	if !d.NoHistory {
+		p.Action += " This problem is shown for a day, or until you dismiss it."
+		return p
+	}
+	p.Action += " Below format level 4, the count includes old losses and cannot be dismissed."
+	if d.Aged == 0 {
+		p.Severity = wire.SeverityWarning
+		p.Command = "spillway help format-level"
+	}
+	return p
+}

@@ -1,0 +1,116 @@
+package diagnose
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// historyTag is the entry of a subscription's advisory section that holds its history.
+	historyTag record.AdvisoryTag = 1
+	// historyInterval is the minimum time between two samples, and between two updates of a growing loss.
+	historyInterval = time.Minute
+	// historyTimeout limits how long a diagnosis waits for the history to be written.
+	historyTimeout = time.Second
+	// reportFor is how long lost messages and dead letters are reported, unless they are dismissed.
+	reportFor = 24 * time.Hour
+)
+
+// history is what a diagnosis stores for later ones, which may run in other processes.
+type history struct {
+	Loss Loss `json:"loss,omitzero"`
+	// DeadLettersDismissed is the time up to which dead letters are not reported.
+	DeadLettersDismissed queue.Millis `json:"dead_letters_dismissed,omitempty"`
+	// Samples has the last two samples of a subscription with a backlog, newest first.
+	Samples []backlog.Sample `json:"samples,omitempty"`
+}
+
+// historyOf returns the stored history, or an empty one if it is missing or malformed.
+func historyOf(a record.Advisory) (h history) {
+	if json.Unmarshal([]byte(a.Get(historyTag)), &h) != nil {
+		return history{}
+	}
+	return h
+}
+
+// storeIn returns a with this history. The caller has checked the format level.
+func (h history) storeIn(a record.Advisory) (record.Advisory, error) {
+	encoded, err := json.Marshal(h)
+	if err != nil {
+		return a, err
+	}
+	return a.With(record.FormatDiagnostics, historyTag, string(encoded))
+}
+
+// updateHistory stores the loss and the current sample, if they are due. Errors are ignored: the diagnosis must also work
+// while the store rejects writes, and the next one tries again.
+func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h history, current backlog.Sample) {
+	sampleDue := diagnosis{Facts: f}.needsSamples() && (len(h.Samples) == 0 || f.Now.Sub(h.Samples[0].At) >= historyInterval)
+	lossDue := f.Loss != h.Loss && (f.Loss.Total < h.Loss.Total || f.Now.Sub(h.Loss.At).Abs() >= historyInterval)
+	if f.DamagedSegments > 0 || !sampleDue && !lossDue {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
+	defer cancel()
+	level, err := s.level.Get(ctx, s.Meta, f.Now.Time())
+	if err != nil {
+		return
+	}
+	if level < record.FormatDiagnostics {
+		f.NoHistory = true
+		return
+	}
+	h.Loss = f.Loss
+	if sampleDue {
+		h.Samples = append([]backlog.Sample{current}, h.Samples[:min(1, len(h.Samples))]...)
+	}
+	_ = s.Topics.UpdateAdvisory(ctx, m, f.Subscription, func(stored record.Advisory) (record.Advisory, error) {
+		if stored.Get(historyTag) != f.Subscription.Advisory.Get(historyTag) {
+			return stored, nil // another diagnosis or a dismissal came first
+		}
+		return h.storeIn(stored)
+	})
+}
+
+// Dismiss ends the problem wire.ProblemDropped or wire.ProblemDeadLetters for the messages that it has affected so far.
+//
+// Errors: Invalid for another code; Conflict below record.FormatDiagnostics; those of backlog.Service.Status.
+func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string) error {
+	if code != wire.ProblemDropped && code != wire.ProblemDeadLetters {
+		return queue.Invalid("code", nil, "must be %s or %s; other problems end with their cause", wire.ProblemDropped, wire.ProblemDeadLetters)
+	}
+	m, sub, err := s.Backlog.Views.ReloadSubscription(ctx, topic, subscription)
+	if err != nil {
+		return err
+	}
+	level, err := record.ReadFormatLevel(ctx, s.Meta)
+	if err != nil {
+		return err
+	}
+	if level < record.FormatDiagnostics {
+		return &queue.Error{
+			Op: "dismiss problem", Subject: subscription, Kind: queue.KindConflict,
+			Message: "dismissing a problem needs format level 4; see: spillway help format-level",
+		}
+	}
+	e, err := s.Backlog.Examine(ctx, m, sub, backlog.StatusReads)
+	if err != nil {
+		return err
+	}
+	return s.Topics.UpdateAdvisory(ctx, m, sub, func(stored record.Advisory) (record.Advisory, error) {
+		h := historyOf(stored)
+		if code == wire.ProblemDropped {
+			h.Loss = Loss{Total: e.Status.Dropped, Dismissed: e.Status.Dropped, At: e.Now}
+		} else {
+			h.DeadLettersDismissed = e.Now
+		}
+		return h.storeIn(stored)
+	})
+}
