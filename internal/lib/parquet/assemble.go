@@ -3,6 +3,7 @@ package parquet
 import (
 	"bytes"
 	"cmp"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +20,9 @@ type assembler struct {
 	out    bytes.Buffer
 	// err is the first problem in the current column. Assembly continues, so that all its values are consumed.
 	err error
+	// substituted is set if the current column contains a substitute.
+	substituted      bool
+	allowSubstitutes bool
 }
 
 func (a *assembler) reset(row pq.Row) {
@@ -40,8 +44,9 @@ func (a *assembler) column(n *node) Value {
 	}
 	a.out.Reset()
 	a.err = nil
+	a.substituted = false
 	a.field(n)
-	return Value{Kind: JSON, Text: a.out.String(), Err: a.err}
+	return Value{Kind: JSON, Text: a.out.String(), Substituted: a.substituted, Err: a.err}
 }
 
 // present reports whether n has a value at the current position. If not, it consumes the placeholder nulls.
@@ -136,20 +141,34 @@ func (a *assembler) mapKey(n *node) {
 }
 
 func (a *assembler) scalar(n *node) {
-	switch v := a.leaf(n); {
+	if err := a.encode(a.leaf(n)); err != nil {
+		a.fail(n, err)
+	}
+}
+
+// encode writes a value as JSON.
+func (a *assembler) encode(v Value) error {
+	switch {
+	case a.allowSubstitutes && v.binary:
+		a.substituted = true
+		a.quote(base64.StdEncoding.EncodeToString([]byte(v.Text)))
+	case a.allowSubstitutes && v.substitute != "":
+		a.substituted = true
+		a.out.WriteString(v.substitute)
 	case v.Err != nil:
-		a.fail(n, v.Err)
+		return v.Err
 	case !utf8.ValidString(v.Text):
-		a.fail(n, errors.New("has bytes that are not UTF-8, which JSON cannot hold: encode them as base64"))
+		return errors.New("has bytes that are not UTF-8, which JSON cannot hold: encode them as base64")
 	case v.Kind == Null:
 		a.out.WriteString("null")
 	case v.Kind == JSON && !json.Valid([]byte(v.Text)):
-		a.fail(n, errors.New("is not valid JSON"))
+		return errors.New("is not valid JSON")
 	case v.Kind == JSON, v.Kind == Number, v.Kind == Bool:
 		a.out.WriteString(v.Text)
 	default:
 		a.quote(v.Text)
 	}
+	return nil
 }
 
 func (a *assembler) quote(text string) {

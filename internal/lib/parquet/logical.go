@@ -140,7 +140,7 @@ func physicalType(t format.Type) logicalType {
 	case format.Double:
 		out.render = func(v pq.Value) Value { return floatValue(v.Double(), 64, 1<<53) }
 	case format.ByteArray, format.FixedLenByteArray:
-		out.render = renderBytes
+		out.render = func(v pq.Value) Value { return Value{Kind: Text, Text: string(v.ByteArray()), binary: true} }
 	}
 	return out
 }
@@ -198,7 +198,7 @@ func scaled(n *big.Int, scale int) string {
 // integer.
 func floatValue(f float64, bits int, exact float64) Value {
 	if math.IsNaN(f) || math.IsInf(f, 0) {
-		return Value{Kind: Number, Err: fmt.Errorf("%v is not a finite number: replace it with null or text", f)}
+		return Value{Kind: Number, Err: fmt.Errorf("%v is not a finite number: replace it with null or text", f), substitute: "null"}
 	}
 	notation := byte('f')
 	if abs := math.Abs(f); abs != 0 && (abs < 1e-6 || abs >= 1e21) {
@@ -225,16 +225,27 @@ func renderFloat16(v pq.Value) Value {
 	return floatValue(f, 64, 1<<11)
 }
 
-// calendarValue formats a time. It rejects years outside 1 to 9999, because DuckDB stores infinity as the largest
-// integer.
+// calendarValue formats a time. It rejects years outside 1 to 9999, which RFC 3339 cannot express.
 func calendarValue(kind Kind, t time.Time, layout string) Value {
 	if t = t.UTC(); t.Year() < 1 || t.Year() > 9999 {
-		return Value{Kind: kind, Err: errors.New("is infinite, or not within the years 1 to 9999")}
+		return Value{Kind: kind, Err: errors.New("is not within the years 1 to 9999")}
 	}
 	return Value{Kind: kind, Text: t.Format(layout)}
 }
 
+// infiniteTime is DuckDB's infinite date or timestamp, with the sign of n.
+func infiniteTime(kind Kind, n int64) Value {
+	v := Value{Kind: kind, Err: errors.New("is infinite"), substitute: `"infinity"`}
+	if n < 0 {
+		v.substitute = `"-infinity"`
+	}
+	return v
+}
+
 func renderDate(v pq.Value) Value {
+	if n := signed(v); n == math.MaxInt32 || n == -math.MaxInt32 {
+		return infiniteTime(Date, n)
+	}
 	return calendarValue(Date, time.Unix(signed(v)*secondsPerDay, 0), time.DateOnly)
 }
 
@@ -266,7 +277,7 @@ func timestampLayout(zoned bool) string {
 func timestampType(unit time.Duration, zoned bool) logicalType {
 	return logicalType{"TIMESTAMP", func(v pq.Value) Value {
 		if n := v.Int64(); n == math.MaxInt64 || n <= -math.MaxInt64 { // infinity, which in nanoseconds looks like a date
-			return Value{Kind: Timestamp, Err: errors.New("is infinite")}
+			return infiniteTime(Timestamp, n)
 		}
 		return calendarValue(Timestamp, timeOf(v.Int64(), unit), timestampLayout(zoned))
 	}}

@@ -39,8 +39,15 @@ type Value struct {
 	Text string
 	// Rounded is set for a float so large that its type cannot represent the adjacent integers.
 	Rounded bool
+	// Substituted is set for JSON that contains a substitute; see Table.AllowSubstitutes.
+	Substituted bool
 	// Err explains why the value cannot be rendered accurately, for example NaN or an unsupported type.
 	Err error
+
+	// binary is set for bytes that the schema does not declare as text.
+	binary bool
+	// substitute is the JSON that stands for a value that is not finite; see Table.AllowSubstitutes.
+	substitute string
 }
 
 // Column is a top-level field of a Table's schema.
@@ -89,6 +96,22 @@ func OpenTable(r io.ReaderAt, size int64) (_ *Table, err error) {
 		t.Columns = append(t.Columns, t.rangeIndex.column())
 	}
 	return t, nil
+}
+
+// AllowSubstitutes makes the table write a substitute wherever JSON cannot hold a value: base64 for all binary fields,
+// null for NaN and infinite floats, and "infinity" or "-infinity" for such times.
+func (t *Table) AllowSubstitutes() { t.row.allowSubstitutes = true }
+
+// JSON returns the value that a column has in the current row, encoded as JSON.
+func (t *Table) JSON(column int) Value {
+	v := t.values[column]
+	if column >= len(t.fields) || v.Kind != Null && t.fields[column].shape != leafShape {
+		return v // the range index and nested values are JSON already
+	}
+	t.row.out.Reset()
+	t.row.substituted = v.Substituted
+	err := t.row.encode(v)
+	return Value{Kind: JSON, Text: t.row.out.String(), Substituted: t.row.substituted, Err: err}
 }
 
 // Next returns the next row, with one value per column, or io.EOF after the last. The slice is valid until the next

@@ -183,7 +183,7 @@ func (s *produceSettings) fingerprinter(ctx context.Context, src *source, topic 
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		o := s.load.Input
-		o.Notice, o.EmptyRow = nil, nil
+		o.Notice, o.EmptyRow, o.TrailingRows = nil, nil, nil
 		sum, err := load.Beginning(input.Concat(ctx, src.files, o), records)
 		return string(topic) + " " + sum, err
 	}

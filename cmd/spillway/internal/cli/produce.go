@@ -35,6 +35,7 @@ const maxIDs = 10_000
 
 type produceFlags struct {
 	format, encoding, key, delimiter string
+	file, bodyColumn                 string
 	fence, expected                  string
 	body, keyValue, dedupID          string
 	headers                          []string
@@ -54,11 +55,13 @@ type produceFlags struct {
 // inputFlags are the input flags that produce and import share.
 type inputFlags struct {
 	timezone                   string
+	headerLine                 uint32
 	noPrecheck, skipDuplicates bool
 }
 
 func (f *inputFlags) registerInput(fs *pflag.FlagSet) {
 	fs.StringVar(&f.timezone, "timezone", "", "time `zone` for timestamps that have none, such as Europe/Berlin or Local (default UTC)")
+	fs.Uint32Var(&f.headerLine, "header-line", 0, "`number` of the line that names the CSV columns; the lines above it are skipped (default: detected)")
 	fs.BoolVar(&f.noPrecheck, "no-precheck", false, "do not validate the file before sending; records that cannot be read are skipped")
 	fs.BoolVar(&f.skipDuplicates, "skip-duplicates", false, "exit with 0 even if the topic drops messages because of their dedup_id")
 }
@@ -74,7 +77,9 @@ Formats:
   lines   one message per line; empty lines are skipped
   jsonl   one JSON value per line; --key '$.customer.id' sets the message key
   json    JSON values in any layout; of an array, each element is one message
-  csv     one message per row, as a JSON object; the first row names the columns; --key COLUMN
+  csv     one message per row, as a JSON object; the first row below any title names the columns; --key COLUMN
+  parquet one message per row, as a JSON object with typed values; --key COLUMN or --key '$.customer.id';
+          binary columns become base64, and NaN and infinite numbers become null
   deb822  one message per stanza of "Field: value" lines, as apt-cache dumpavail prints them;
           --key 'Source|Package' uses the first field that exists
   raw     the whole input is one message
@@ -82,7 +87,12 @@ Formats:
           the output of consume and peek with --output json: one JSON object per line with key, body, headers,
           delay, ttl and dedup_id; the original creation time is stored in the header spillway-created-at
   auto    detected from the file name or the first line
-The default is lines, jsonl if --key starts with $, auto with any other --key, or csv with --delimiter.
+The default is lines, jsonl if --key starts with $, auto with any other --key, or csv with --delimiter,
+--header-line or --body-column. A Parquet file is recognized by its content. On a terminal, the command asks
+before it sends a .csv or .tsv file as plain lines, unless you pass --format lines.
+
+--body-column sends one column of a CSV or Parquet file instead of the whole row. Text and bytes are sent
+unchanged, structs and lists as JSON, and null as an empty body. A --key that starts with $ is a path into that body.
 
 Except with raw, input compressed with gzip, zstd or bzip2 is decompressed, and UTF-16 is converted.
 
@@ -96,9 +106,16 @@ is 6. It is also 6 if the topic drops messages as duplicates of a dedup_id in th
 		Example: `  echo 'hello' | spillway produce orders
   spillway produce orders --key-value c42 --body '{"total": 12}'
   spillway produce orders orders.jsonl --key '$.customer'
+  spillway produce orders orders.parquet --key customer --body-column payload
   apt-cache dumpavail | spillway produce debian --format deb822 --key 'Source|Package' --checksum
   spillway consume orders copy --create --output json | spillway produce orders2 --create --format messages`,
 		RunE: func(c *cobra.Command, args []string) error {
+			if c.Flags().Changed("file") {
+				if len(args) > 1 {
+					return exit.Usagef("specify either FILE or --file, not both")
+				}
+				args = []string{args[0], f.file}
+			}
 			set, err := f.settings(c.Flags(), getenv(a.LookupEnv, command.EnvHops))
 			if err := cmp.Or(err, f.applyLiterals(c.Flags(), args, &set)); err != nil {
 				return err
@@ -112,8 +129,10 @@ is 6. It is also 6 if the topic drops messages as duplicates of a dedup_id in th
 
 func (f *produceFlags) registerFlags(c *cobra.Command) {
 	fs := c.Flags()
-	fs.StringVar(&f.format, "format", "", "`format` of the input: lines, jsonl, json, csv, deb822, raw, messages or auto (default lines)")
+	fs.StringVar(&f.format, "format", "", "`format` of the input: lines, jsonl, json, csv, parquet, deb822, raw, messages or auto (default lines)")
 	fs.StringVar(&f.key, "key", "", "source of the message key: a $.path, column or field, depending on the format")
+	fs.StringVar(&f.file, "file", "", "`path` of the input; the same as the argument FILE")
+	fs.StringVar(&f.bodyColumn, "body-column", "", "send this `column` of a CSV or Parquet file as the body, instead of the whole row")
 	fs.StringVar(&f.keyValue, "key-value", "", "the `key` of every message")
 	fs.StringVar(&f.body, "body", "", "send one message with this `text` instead of reading input")
 	fs.StringVar(&f.dedupID, "dedup-id", "",
@@ -161,7 +180,7 @@ type produceSettings struct {
 
 func (f *produceFlags) settings(fs *pflag.FlagSet, hops string) (produceSettings, error) {
 	var s produceSettings
-	in := input.Options{Encoding: f.encoding, Key: f.key, MaxRecordBytes: int(f.maxRecord.Bytes)}
+	in := input.Options{Encoding: f.encoding, Key: f.key, BodyColumn: f.bodyColumn, MaxRecordBytes: int(f.maxRecord.Bytes)}
 	var err error
 	switch {
 	case f.format != "":
@@ -259,6 +278,9 @@ func (a *app) produce(ctx context.Context, args []string, f produceFlags, set pr
 		return exit.Usagef("%s is empty: was it copied completely?", src.name)
 	}
 	j := &produceJob{app: a, s: s, topic: args[0], src: src, produceSettings: set}
+	if err := j.resolveTableFormat(ctx, &f); err != nil {
+		return err
+	}
 	if !f.create && src.size >= slowCheckBytes { // report a misspelled topic before the slow validation
 		if _, err := j.findTopic(ctx, &f); err != nil {
 			return err

@@ -42,16 +42,48 @@ type produceJob struct {
 	// emptyRows counts the CSV rows without any value. firstEmptyRow is the location of the first.
 	emptyRows     uint64
 	firstEmptyRow string
+	// trailingRows counts the empty rows at the end of a file.
+	trailingRows uint64
 }
 
 // slowCheckBytes is the input size from which validation is slow enough to announce.
 const slowCheckBytes = 256 << 20
+
+// resolveTableFormat recognizes Parquet and CSV input for which no format is given, and validates the flags that apply
+// only to tables.
+func (j *produceJob) resolveTableFormat(ctx context.Context, f *produceFlags) error {
+	in := &j.load.Input
+	named := input.FormatOfName(j.src.name)
+	detects := (f.format == "" || in.Format == input.Auto) && j.body == nil
+	switch {
+	case detects && in.Delimiter == 0 && len(j.src.files) == 1 && j.src.files[0].IsParquet():
+		in.Format = input.ParquetRows
+	case detects && (f.bodyColumn != "" || f.headerLine > 0) && named != input.JSON && named != input.JSONL:
+		in.Format = input.CSV
+	}
+	switch {
+	case f.bodyColumn != "" && in.Format != input.CSV && in.Format != input.ParquetRows:
+		return exit.Usagef("--body-column needs --format csv or parquet")
+	case f.headerLine > 0 && in.Format != input.CSV && in.Format != input.Table:
+		return exit.Usagef("--header-line needs --format csv")
+	case f.encoding != "" && in.Format == input.ParquetRows:
+		return exit.Usagef("--encoding cannot be used with Parquet, whose text is always UTF-8")
+	case in.Format == "" && named == input.CSV && isTerminal(j.Stdin):
+		// Without a terminal this is only a warning, because scripts rely on the default format.
+		j.notify("%s looks like CSV: --format csv sends each row as JSON, and --format lines skips this question", j.src.name)
+		in.Format = input.Lines
+		return j.confirmOrFlag(ctx, "send each line unchanged, including the header", "--format lines")
+	}
+	return nil
+}
 
 // checkInput completes the input options. If the input can be read twice, it also looks for problems that affect the
 // whole input, before a topic is created or anything is sent.
 func (j *produceJob) checkInput(ctx context.Context, f inputFlags) (err error) {
 	in := &j.load.Input
 	in.Name, in.Resumable = j.src.name, j.produceSettings.journal != nil
+	in.ReadAhead = j.src.files != nil
+	in.HeaderLine = int(f.headerLine)
 	if f.timezone != "" {
 		if in.Zone, err = time.LoadLocation(f.timezone); err != nil {
 			return exit.Usagef("--timezone: %q is not a zone such as Europe/Berlin, UTC or Local", f.timezone)
@@ -64,7 +96,7 @@ func (j *produceJob) checkInput(ctx context.Context, f inputFlags) (err error) {
 			j.notify("%s: %s", j.src.name, text)
 		}
 	}
-	if in.Format == input.Parquet && j.src.files == nil {
+	if in.Format.IsParquet() && j.src.files == nil {
 		return exit.Usagef("%s: Parquet needs random access and cannot be read from a stream: specify a file", in.Name)
 	}
 	if len(j.folder) > 1 {
@@ -134,12 +166,13 @@ func (j *produceJob) prepare() (total int64, send func(context.Context) (digest.
 			in.Name, f)
 	}
 	in.EmptyRow = j.countEmptyRow
+	in.TrailingRows = func(count int) { j.trailingRows += uint64(count) }
 	j.report = j.reporter("line", j.s.endpoint)
 	j.load.Report = func(line int, err error) { j.report.failed(strconv.Itoa(line), err) }
-	if in.Format == input.Parquet {
+	if in.Format.IsParquet() {
 		j.report.noun = "row"
 	}
-	if in.Format == input.Parquet || j.folder != nil {
+	if in.Format.IsParquet() || j.folder != nil {
 		j.load.Open = func(ctx context.Context) (input.Reader, error) {
 			return input.Concat(ctx, j.src.countedFiles(), *in), nil
 		}
@@ -441,8 +474,11 @@ func (j *produceJob) outcome(f *produceFlags) error {
 	total := j.counts.Read.Load()
 	if j.emptyRows > 0 {
 		j.notify("rows that were skipped because all their values are empty: %s; the first is %s", units.Group(j.emptyRows), j.firstEmptyRow)
-		if j.isImport { // in an import, such a row may be a message with an empty body
-			missing, total = missing+j.emptyRows, total+j.emptyRows
+		if j.isImport {
+			// An empty row between others may be a message with an empty body. Those at the end are a spreadsheet's padding.
+			omitted := j.emptyRows - j.trailingRows
+			missing += omitted
+			total += omitted
 		}
 	}
 	if missing > 0 {

@@ -72,12 +72,17 @@ type findings struct {
 	byColumn     map[string]*BadRecord
 	repeated     *BadRecord
 	backslashCSV bool
+	// mismatched counts the CSV rows that do not have the columns of the header.
+	mismatched int
 }
 
 func (f *findings) err() error {
 	switch {
 	case f.repeated != nil:
 		return &FileError{fmt.Errorf("%s %d: %w", f.unit, f.repeated.Line, f.repeated.Err)}
+	case f.mismatched > 1 && f.mismatched == f.records, f.mismatched >= minMajority && 2*f.mismatched > f.records:
+		return &FileError{fmt.Errorf("%d of %d rows do not match the header: %w; if the header is in another line, use --header-line",
+			f.mismatched, f.records, f.firstMalformed)}
 	case f.malformed >= minMajority && 2*f.malformed > f.records:
 		return &FileError{fmt.Errorf("%d of %d records cannot be read; the first is in %s %d: %w",
 			f.malformed, f.records, f.unit, f.firstMalformed.Line, f.firstMalformed.Err)}
@@ -87,7 +92,7 @@ func (f *findings) err() error {
 
 func examine(ctx context.Context, files []File, o Options) (*findings, error) {
 	o = o.withDefaultLimit()
-	o.Notice, o.Looks, o.EmptyRow = nil, nil, nil // the actual read reports these
+	o.Notice, o.Looks, o.EmptyRow, o.TrailingRows = nil, nil, nil, nil // the actual read reports these
 	found := &findings{unit: "line", byColumn: make(map[string]*BadRecord)}
 	for i := range files {
 		err := found.examineFile(ctx, &files[i], files[i].optionsFor(o))
@@ -108,11 +113,11 @@ func (f *findings) examineFile(ctx context.Context, file *File, o Options) error
 	if err != nil {
 		return err
 	}
-	if o.Format != Parquet {
+	if !o.Format.IsParquet() {
 		return f.examineText(ctx, file, content, o)
 	}
 	f.unit = "row"
-	r, err := newRows(content, content.Size(), o)
+	r, err := openParquet(content, content.Size(), o)
 	if err != nil {
 		return err
 	}
@@ -169,6 +174,9 @@ func (f *findings) parse(ctx context.Context, file *File, r Reader, limit int) e
 			return err
 		}
 		f.records++
+		if errors.As(err, new(mismatchError)) {
+			f.mismatched++
+		}
 		if column, ok := errors.AsType[*invalidValueError](err); ok {
 			first, again := f.byColumn[column.name]
 			if !again {

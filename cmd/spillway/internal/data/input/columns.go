@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 )
 
@@ -80,8 +81,43 @@ func isIndexName(name string) bool {
 		strings.HasPrefix(name, "__index_level_") || strings.HasPrefix(name, "Unnamed: 0")
 }
 
-// findColumn returns the index of the column that --key names. An exact match takes precedence over a normalized one.
-func findColumn(names []string, want string) (int, error) {
+// selection says where the body and the key are in a row of CSV or ParquetRows.
+type selection struct {
+	// body and key are column indexes, or -1.
+	body, key int
+	// keyPath, if not nil, extracts the key from the body.
+	keyPath *topics.Rule
+}
+
+func selectColumns(names []string, o Options) (s selection, err error) {
+	s = selection{body: -1, key: -1}
+	if o.BodyColumn != "" {
+		if s.body, err = findColumn(names, "--body-column", o.BodyColumn); err != nil {
+			return s, err
+		}
+	}
+	isFlat := o.Format == CSV && s.body < 0 // a path can then only name a column
+	switch {
+	case strings.HasPrefix(o.Key, "$") && !isFlat && !slices.Contains(names, o.Key):
+		s.keyPath = new(topics.Rule)
+		*s.keyPath, err = keyOfJSON(o.Key)
+	case o.Key != "":
+		s.key, err = findColumn(names, "--key", o.Key)
+	}
+	return s, err
+}
+
+// keyInBody returns the value at keyPath, or nil if there is none.
+func (s selection) keyInBody(body []byte) []byte {
+	if s.keyPath == nil {
+		return nil
+	}
+	key, _ := s.keyPath.Key(body, nil)
+	return key
+}
+
+// findColumn returns the index of the column that a flag names. An exact match takes precedence over a normalized one.
+func findColumn(names []string, flag, want string) (int, error) {
 	found := slices.Index(names, want)
 	if found >= 0 {
 		return found, nil
@@ -91,12 +127,12 @@ func findColumn(names []string, want string) (int, error) {
 			continue
 		}
 		if found >= 0 {
-			return 0, fmt.Errorf("--key: %q matches the columns %q and %q; use the exact name", want, names[found], name)
+			return 0, fmt.Errorf("%s: %q matches the columns %q and %q; use the exact name", flag, want, names[found], name)
 		}
 		found = i
 	}
 	if found < 0 {
-		return 0, fmt.Errorf("--key: no column is named %q; there are %s", want, strings.Join(names, ", "))
+		return 0, fmt.Errorf("%s: no column is named %q; there are %s", flag, want, strings.Join(names, ", "))
 	}
 	return found, nil
 }

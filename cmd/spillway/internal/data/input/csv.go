@@ -20,7 +20,7 @@ type csvReader struct {
 	src       *lineReader
 	delimiter []byte
 	columns   []string
-	key       int // index of the key column, or -1
+	selection selection
 	// text holds the cells of the current row back to back, and ends holds the end offset of each.
 	text []byte
 	ends []int
@@ -34,14 +34,16 @@ type csvReader struct {
 	backslashEscapes bool
 	// emptyRow, if set, is called with the line number of each skipped row.
 	emptyRow func(line int)
+	// trailingRows is Options.TrailingRows.
+	trailingRows func(count int)
 }
 
 var quote = []byte(`"`)
 
 func newCSV(src *lineReader, o Options) (*csvReader, error) {
-	c := &csvReader{src: src, key: -1, backslashEscapes: o.backslashEscapes}
+	c := &csvReader{src: src, backslashEscapes: o.backslashEscapes}
 	var err error
-	if c.delimiter, err = delimiterOf(src, o); err != nil {
+	if c.delimiter, err = readPreamble(src, o); err != nil {
 		return nil, err
 	}
 	c.blank = strings.Trim(" ", string(c.delimiter))
@@ -65,10 +67,9 @@ func newCSV(src *lineReader, o Options) (*csvReader, error) {
 	if o.EmptyRow != nil {
 		c.emptyRow = func(line int) { o.EmptyRow(o.Name, line) }
 	}
-	if o.Key != "" {
-		if c.key, err = findColumn(c.columns, o.Key); err != nil {
-			return nil, err
-		}
+	c.trailingRows = o.TrailingRows
+	if c.selection, err = selectColumns(c.columns, o); err != nil {
+		return nil, err
 	}
 	return c, nil
 }
@@ -89,9 +90,9 @@ func isSpaced(row, delimiter string) bool {
 	return n > 0 && n == strings.Count(row, delimiter+" ")
 }
 
-// delimiterOf returns the delimiter from the options, or else from a leading "sep=;" line (a spreadsheet convention),
-// or else the one detected in the header row. It skips the "sep=" line and the "#TYPE …" line that PowerShell writes.
-func delimiterOf(src *lineReader, o Options) ([]byte, error) {
+// readPreamble skips what precedes the header: a spreadsheet's "sep=;" line, PowerShell's "#TYPE …" line and a title.
+// It returns the delimiter from the options, or else from the "sep=" line, or else the one detected in the header.
+func readPreamble(src *lineReader, o Options) ([]byte, error) {
 	line, named := bytes.TrimRight(firstLine(src.src.Reader), "\r\n"), ""
 	sep, ok := bytes.CutPrefix(bytes.Trim(line, `"`), []byte("sep="))
 	if ok = ok && len(sep) == 1; ok {
@@ -104,29 +105,36 @@ func delimiterOf(src *lineReader, o Options) ([]byte, error) {
 				return nil, err
 			}
 		}
-		line = bytes.TrimRight(firstLine(src.src.Reader), "\r\n")
 	}
 	if o.Delimiter != 0 {
 		named = string(o.Delimiter)
 	}
+	if err := skipTitle(src, named, o); err != nil {
+		return nil, err
+	}
 	if named != "" {
 		return []byte(named), nil
 	}
+	detected, err := detectDelimiter(firstLine(src.src.Reader), o.Name)
+	return []byte(detected), err
+}
+
+func detectDelimiter(line []byte, fileName string) (string, error) {
 	plain := outsideQuotes(line)
 	commas := strings.Count(plain, ",")
 	for _, other := range []string{"\t", ";", "|"} { // column names never contain tabs
 		n := strings.Count(plain, other)
 		switch {
 		case n > 0 && (commas == 0 || other == "\t"):
-			return []byte(other), nil
+			return other, nil
 		case n > 0 && n >= commas:
-			return nil, fmt.Errorf("the first row contains both commas and %q: choose one with --delimiter", other)
+			return "", fmt.Errorf("the first row contains both commas and %q: choose one with --delimiter", other)
 		}
 	}
-	if ext, _ := extension(o.Name); commas == 0 && (ext == ".tsv" || ext == ".tab") { // a single column
-		return []byte("\t"), nil
+	if ext, _ := extension(fileName); commas == 0 && (ext == ".tsv" || ext == ".tab") { // a single column
+		return "\t", nil
 	}
-	return []byte(","), nil
+	return ",", nil
 }
 
 // Next implements Reader.
@@ -157,14 +165,21 @@ func (c *csvReader) Next(rec *Record) error {
 	}
 	c.body.WriteByte('}')
 	*rec = Record{Body: c.body.Bytes(), Line: line}
-	if c.key >= 0 {
-		rec.Key = c.cell(c.key)
+	if c.selection.body >= 0 {
+		rec.Body = c.cell(c.selection.body)
+		rec.Key = c.selection.keyInBody(rec.Body)
+	}
+	if c.selection.key >= 0 {
+		rec.Key = c.cell(c.selection.key)
 	}
 	return nil
 }
 
+// mismatchError is the error for a row that does not have the columns of the header.
+type mismatchError struct{ error }
+
 func unnamedColumn(i int) error {
-	return fmt.Errorf("column %d has a value, but no name in the first row", i+1)
+	return mismatchError{fmt.Errorf("column %d has a value, but no name in the first row", i+1)}
 }
 
 // write appends the separator before and then text as a JSON string.
@@ -192,7 +207,8 @@ func (c *csvReader) cell(i int) []byte {
 // readFull is like read, but rejects a row with fewer cells than the header.
 func (c *csvReader) readFull() (line int, err error) {
 	if line, err = c.read(); err == nil && len(c.ends) < len(c.columns) {
-		err = &BadRecord{Line: line, Err: fmt.Errorf("has only %d of %d columns (delimiter %q)", len(c.ends), len(c.columns), c.delimiter)}
+		short := fmt.Errorf("has only %d of %d columns (delimiter %q)", len(c.ends), len(c.columns), c.delimiter)
+		err = &BadRecord{Line: line, Err: mismatchError{short}}
 	}
 	return line, err
 }
@@ -238,8 +254,12 @@ func (c *csvReader) read() (start int, err error) {
 // skipEmptyRows returns the next line that has a value, and reports the empty rows before it. A blank line counts as a
 // row only in a single-column file, where Polars and DuckDB write null that way, and only if it is not trailing.
 func (c *csvReader) skipEmptyRows() ([]byte, error) {
+	reported := 0
 	for unreported := c.src.line + 1; ; {
 		line, err := c.next()
+		if errors.Is(err, io.EOF) && c.trailingRows != nil {
+			c.trailingRows(reported)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -247,9 +267,11 @@ func (c *csvReader) skipEmptyRows() ([]byte, error) {
 		if c.emptyRow != nil && len(line) > 0 {
 			for ; single && unreported < c.src.line; unreported++ {
 				c.emptyRow(unreported)
+				reported++
 			}
 			if unreported++; !hasValue && (single || bytes.Contains(line, c.delimiter)) {
 				c.emptyRow(c.src.line)
+				reported++
 			}
 		}
 		if hasValue {

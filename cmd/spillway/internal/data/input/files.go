@@ -28,6 +28,18 @@ func FileOf(content io.ReaderAt, size int64) File {
 	return File{Size: size, Open: func() (io.ReaderAt, func(), error) { return content, func() {}, nil }}
 }
 
+// IsParquet reports whether the file starts like a Parquet file. A read error is left for the reader to report.
+func (f *File) IsParquet() bool {
+	content, release, err := f.Open()
+	if err != nil {
+		return false
+	}
+	defer release()
+	head := make([]byte, len(parquetMagic))
+	n, _ := io.NewSectionReader(content, 0, f.Size).ReadAt(head, 0)
+	return string(head[:n]) == parquetMagic
+}
+
 // ListFolder returns the data files of a dataset written by Spark, DuckDB, Polars or pandas, sorted by name. Like those
 // tools, it skips names that start with "_" or ".", such as _SUCCESS and checksum files.
 func ListFolder(folder string) (files []File, err error) {
@@ -73,6 +85,7 @@ type partitionValue struct {
 
 // optionsFor returns o with the name and partition values of a file in a folder.
 func (f *File) optionsFor(o Options) Options {
+	o.ReadAhead = true
 	if f.Name == "" {
 		return o
 	}
@@ -155,8 +168,8 @@ func (c *concatenation) nextOfFile(rec *Record) error {
 	if err != nil {
 		return err
 	}
-	if o := c.files[0].optionsFor(c.options); o.Format == Parquet {
-		c.reader, err = newRows(content, content.Size(), o)
+	if o := c.files[0].optionsFor(c.options); o.Format.IsParquet() {
+		c.reader, err = openParquet(content, content.Size(), o)
 	} else {
 		c.reader, err = New(ctx, content, o)
 	}

@@ -38,7 +38,7 @@ const (
 	JSONL Format = "jsonl"
 	// JSON reads JSON values in any layout. Each element of a top-level array is a record.
 	JSON Format = "json"
-	// CSV reads each row as a JSON object of strings. The first row holds the column names.
+	// CSV reads each row as a JSON object of strings. The first row below any title holds the column names.
 	CSV Format = "csv"
 	// Deb822 reads stanzas of "Field: value" lines, separated by blank lines.
 	Deb822 Format = "deb822"
@@ -46,15 +46,20 @@ const (
 	Raw Format = "raw"
 	// Messages reads one Message per line.
 	Messages Format = "messages"
-	// Table reads one Message per CSV row. The first row holds the column names. Only import uses it.
+	// Table reads one Message per CSV row. The first row below any title holds the column names. Only import uses it.
 	Table Format = "table"
 	// Parquet reads one Message per row. Only import uses it, and it requires Concat.
-	Parquet Format = "parquet"
+	Parquet Format = "parquet-messages"
+	// ParquetRows reads each row of a Parquet file as a JSON object. It requires Concat.
+	ParquetRows Format = "parquet"
 )
+
+// IsParquet reports whether f reads Parquet files, which need random access.
+func (f Format) IsParquet() bool { return f == Parquet || f == ParquetRows }
 
 // Formats returns the format names, for help texts and errors.
 func Formats() []string {
-	return []string{string(Auto), string(Lines), string(JSONL), string(JSON), string(CSV), string(Deb822), string(Raw), string(Messages)}
+	return []string{string(Auto), string(Lines), string(JSONL), string(JSON), string(CSV), string(ParquetRows), string(Deb822), string(Raw), string(Messages)}
 }
 
 // ParseFormat parses the name of a format.
@@ -143,9 +148,15 @@ type Options struct {
 	Name string
 	// Encoding is the HTML name of the encoding of text without a byte order mark. It defaults to UTF-8.
 	Encoding string
-	// Key selects the record's key: "$.path" for JSON, a column for CSV, and one or more fields separated by "|" for
+	// Key selects the record's key: "$.path" for JSON, a column for CSV and Parquet, and fields separated by "|" for
 	// Deb822. If it is empty, records have no key.
 	Key string
+	// BodyColumn, if set, names the column of CSV or ParquetRows that is the body, instead of the whole row.
+	BodyColumn string
+	// HeaderLine is the 1-based line of a CSV file's header. By default a title above the header is detected.
+	HeaderLine int
+	// ReadAhead is set if the whole input is available, so that reading ahead cannot delay a record.
+	ReadAhead bool
 	// Delimiter separates CSV columns. By default it is detected from the first row.
 	Delimiter rune
 	// MaxRecordBytes limits the size of a record. It defaults to queue.MaxInlineMessageBytes.
@@ -157,12 +168,20 @@ type Options struct {
 	// EmptyRow, if set, is called for each CSV row that is skipped because all its values are empty. Such rows are not
 	// bad records, because that would shift the record numbers in journals written by earlier versions.
 	EmptyRow func(file string, line int)
+	// TrailingRows, if set, is called at the end of a CSV file with the number of those rows that no value followed.
+	TrailingRows func(count int)
 	// Resumable makes Check accept a truncated file, because the run can be resumed with the complete one.
 	Resumable bool
 
 	// backslashEscapes is set by Check for CSV that escapes quotes with a backslash.
 	backslashEscapes bool
 	partition        []partitionValue
+}
+
+func (o Options) notify(text string) {
+	if o.Notice != nil {
+		o.Notice(text)
+	}
 }
 
 func (o Options) withDefaultLimit() Options {
@@ -212,7 +231,7 @@ func newReader(text *text, o Options) (Reader, error) {
 	switch o.Format {
 	case Lines:
 		if o.Key != "" {
-			return nil, errors.New("--key needs --format jsonl, json, csv or deb822: a plain line has no fields")
+			return nil, errors.New("--key needs --format jsonl, json, csv, parquet or deb822: a plain line has no fields")
 		}
 		return &lines{src: src}, nil
 	case JSONL, JSON:

@@ -15,10 +15,14 @@ type rows struct {
 	row     int
 }
 
-func newRows(r io.ReaderAt, size int64, o Options) (Reader, error) {
+// openParquet returns the reader for the format Parquet or ParquetRows.
+func openParquet(r io.ReaderAt, size int64, o Options) (Reader, error) {
 	t, err := parquet.OpenTable(r, size)
 	if err != nil { // not wrapped, because callers would take io.EOF to mean "no rows"
 		return nil, errors.New("is not a complete Parquet file; is it truncated? " + err.Error())
+	}
+	if o.Format == ParquetRows {
+		return newParquetRows(t, o)
 	}
 	out := &rows{table: t, decoder: decoder{options: o}}
 	if out.columns, err = out.decoder.bind(t.Columns, ""); err != nil {

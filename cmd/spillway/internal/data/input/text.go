@@ -29,6 +29,8 @@ const (
 	readBuffer = 256 << 10
 	// maxWindow limits the memory that zstd uses, as the zstd command does.
 	maxWindow = 128 << 20
+	// parquetMagic includes the first byte of the Thrift structure that follows, so that no text matches it.
+	parquetMagic = "PAR1\x15"
 )
 
 // interruptible returns a reader of r that fails when ctx is done, even while blocked on a terminal or an idle pipe.
@@ -65,8 +67,8 @@ func foreignFormat(r *bufio.Reader) error {
 		return errors.New("is a ZIP archive or a spreadsheet: save it as CSV or unpack it" + orRaw)
 	case hasPrefix(r, "\xd0\xcf\x11\xe0"):
 		return errors.New("is an Excel workbook or another Office file: save it as CSV" + orRaw)
-	case hasPrefix(r, "PAR1\x15"):
-		return errors.New("is a Parquet file: spillway import --format parquet reads it" + orRaw)
+	case hasPrefix(r, parquetMagic):
+		return errors.New("is a Parquet file: pass it as an uncompressed file, not through a pipe, with --format parquet" + orRaw)
 	case hasPrefix(r, "ARROW1\x00"), hasPrefix(r, "Obj\x01"):
 		return errors.New("is an Arrow or Avro file: write it as Parquet, CSV or JSON lines" + orRaw)
 	}
@@ -245,8 +247,8 @@ func ImportFormat(name, format string) (_ Format, framed bool, _ error) {
 	return "", false, fmt.Errorf("cannot detect the format from the extension %s: use --format jsonl, parquet or csv", ext)
 }
 
-// detect infers the format from the file name, or else from the first line.
-func detect(name string, r *bufio.Reader) Format {
+// FormatOfName returns the text format that a file's extension implies, or "" if it implies none.
+func FormatOfName(name string) Format {
 	switch ext, _ := extension(name); ext {
 	case ".jsonl", ".ndjson":
 		return JSONL
@@ -258,6 +260,14 @@ func detect(name string, r *bufio.Reader) Format {
 		return Deb822
 	case ".txt", ".log":
 		return Lines
+	}
+	return ""
+}
+
+// detect infers the format from the file name, or else from the first line.
+func detect(name string, r *bufio.Reader) Format {
+	if format := FormatOfName(name); format != "" {
+		return format
 	}
 	line := bytes.TrimSpace(firstLine(r))
 	field, _, _ := bytes.Cut(line, []byte(":"))

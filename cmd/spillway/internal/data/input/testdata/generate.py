@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Writes the Parquet files of decode_test.go into the current folder. Needs: pip install pandas pyarrow duckdb"""
+"""Writes the Parquet files of the tests into the current folder. Needs: pip install pandas pyarrow polars duckdb"""
 import duckdb
 import pandas as pd
+import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
 
@@ -27,3 +28,14 @@ pq.write_table(ranged.slice(2), "range-index-part.parquet")
 
 headers = pa.array([[("a", "1"), ("a", "2")]], pa.map_(pa.string(), pa.string()))
 pq.write_table(pa.table({"body": ["a"], "headers": headers}), "repeated-header.parquet")
+
+# One ordinary table, written by each tool.
+orders = duckdb.sql(r"""FROM (VALUES
+    (9007199254740993, {'name': 'Zoë'}, 12.50, 'inf'::DOUBLE, DATE '2026-01-02', ['a'], '\xFF\x00'::BLOB),
+    (2, NULL, NULL, 0.1, NULL, [], 'ok'::BLOB)
+) AS t(id, customer, total, score, day, tags, payload)""")
+orders.write_parquet("orders-duckdb.parquet")
+pl.read_parquet("orders-duckdb.parquet").write_parquet("orders-polars.parquet")
+pd.read_parquet("orders-duckdb.parquet").to_parquet("orders-pandas.parquet", index=True, write_statistics=False)
+duckdb.sql("""COPY (SELECT 'infinity'::DATE AS until, ['-infinity'::TIMESTAMP] AS since, ['nan'::FLOAT] AS scores)
+    TO 'not-finite.parquet'""")
