@@ -1557,6 +1557,19 @@ paths:
       parameters:
         - { name: search, in: query, description: Only rows whose topic or subscription name contains this text., schema: { type: string }, example: bill }
         - { name: topic, in: query, description: Only the rows of this topic. Link names are not resolved., schema: { $ref: "#/components/schemas/Name" } }
+        - name: filter
+          in: query
+          description: Only rows with problems, or only rows with errors. A failed check counts as an error. The totals ignore this filter.
+          schema: { type: string, enum: [problems, errors] }
+        - name: sort
+          in: query
+          description: |
+            The order of the rows: worst first, by name, or by a field with the largest value first. Rows without the field
+            come last. A row whose value changes between two pages may be in both or in neither.
+          schema:
+            type: string
+            default: harm
+            enum: [harm, name, ready, in_flight, delayed, topic_delayed, dead_letters, oldest_age, produce_rate, finish_rate]
         - $ref: "#/components/parameters/Limit"
         - $ref: "#/components/parameters/Cursor"
       responses:

@@ -5,6 +5,7 @@ import { test } from "node:test";
 import { bytes, duration } from "../src/lib/format";
 import { indentJson } from "../src/lib/json";
 import { command, quote } from "../src/lib/shell";
+import { sparklinePoints } from "../src/lib/sparkline";
 import { bytesOf, codePoints, decodeText, hexDump, invisible } from "../src/lib/text";
 
 const indented = (source, truncated) =>
@@ -80,4 +81,13 @@ test("a hex dump shows offsets, bytes and ASCII", () => {
 test("durations and sizes use readable units", () => {
   assert.deepEqual([0, 0.25, 59.6, 3605, 7500, 90_000].map(duration), ["0s", "250ms", "1m", "1h", "2h 5m", "1d 1h"]);
   assert.deepEqual([0, 1023, 1536, 1 << 20].map(bytes), ["0 B", "1023 B", "1.5 KiB", "1 MiB"]);
+});
+
+test("a small chart shows the growth of a large backlog, and no past that it has not seen", () => {
+  const rounded = (...args) => sparklinePoints(...args).map((point) => point.map(Math.round).join());
+  assert.deepEqual(rounded([]), []);
+  assert.deepEqual(rounded([0]), ["100,23"]);
+  assert.deepEqual(rounded([5000, 5020, 5040]), ["78,23", "89,13", "100,3"]);
+  assert.deepEqual(rounded([5000, 5001]), ["89,14", "100,12"]);
+  assert.deepEqual(rounded([5000, 5040], true), ["89,7", "100,7"]);
 });

@@ -27,6 +27,11 @@ type OverviewOptions struct {
 	Limit int
 	// Cursor is the NextCursor of the previous page.
 	Cursor string
+	// Filter selects the rows with "problems", or only those with "errors". It does not change the totals.
+	Filter string
+	// Sort is "harm" (the default), "name", or a field to sort by, largest first: "ready", "in_flight", "delayed",
+	// "topic_delayed", "dead_letters", "oldest_age", "produce_rate" or "finish_rate".
+	Sort string
 }
 
 // Overview returns one page of all subscriptions that the caller may see, worst first. The rows come from a cache on
@@ -36,7 +41,7 @@ func (c *Client) Overview(ctx context.Context, o OverviewOptions) (*Overview, er
 	out := new(Overview)
 	_, err := c.do(ctx, &request{
 		op: "get overview", method: http.MethodGet, path: "/v1/overview", idempotent: true, out: out,
-		query: queryOf("search", o.Search, "topic", o.Topic, "limit", formatCount(o.Limit), "cursor", o.Cursor),
+		query: queryOf("search", o.Search, "topic", o.Topic, "filter", o.Filter, "sort", o.Sort, "limit", formatCount(o.Limit), "cursor", o.Cursor),
 	})
 	return out, err
 }

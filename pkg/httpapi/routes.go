@@ -98,7 +98,7 @@ func Routes() []Route {
 		{"POST", topic + "/segments/merge", leader, nil, admins, "mergeSegments"},
 		{"GET", "/v1/events", leader, paged("topic"), clients, "listEvents"},
 		// Each instance of a function has its own cache of the overview, and consume may have hundreds of instances.
-		{"GET", "/v1/overview", leader, paged("search", "topic"), observers, "getOverview"},
+		{"GET", "/v1/overview", leader, paged("search", "topic", "filter", "sort"), observers, "getOverview"},
 
 		{"POST", topic + "/seal", consume, nil, admins, "sealTopic"},
 		{"POST", topic + "/truncate", consume, nil, admins, "truncateTopic"},

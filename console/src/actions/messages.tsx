@@ -2,7 +2,7 @@
 import { useMemo, useState } from "preact/hooks";
 import * as api from "../api/routes";
 import type { Message, NewMessage } from "../api/types";
-import { duration, localTime, relativeTime } from "../lib/format";
+import { duration, relativeTime, zonedTime } from "../lib/format";
 import { interval, usePolling } from "../lib/polling";
 import { navigate, topicHref, withQuery } from "../lib/router";
 import { can } from "../lib/session";
@@ -125,7 +125,7 @@ export function EditDelayed({ topic, id, message }: DelayedProps) {
         min={0}
         step="any"
         required
-        hint={`Counted from when the message was sent. It becomes visible at ${localTime(createdAt + Number(delay) * 1000)}.`}
+        hint={`Counted from when the message was sent. It becomes visible at ${zonedTime(createdAt + Number(delay) * 1000)}.`}
         {...bind("delay")}
       />
       <HeaderFields rows={editedRows ?? Object.entries(message.headers ?? {})} onRows={setRows} />

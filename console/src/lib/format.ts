@@ -55,5 +55,20 @@ export function localTime(time: string | number): string {
   return new Date(date.getTime() - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 19).replace("T", " ");
 }
 
+/** Names the browser's zone by its offset at a time, as in "UTC" or "UTC+5:30". The command line prints UTC. */
+export function zoneName(time: string | number = now()): string {
+  const offset = -new Date(time).getTimezoneOffset();
+  if (!offset) return "UTC";
+  const hours = Math.floor(Math.abs(offset) / 60);
+  const minutes = Math.abs(offset) % 60;
+  return `UTC${offset > 0 ? "+" : "-"}${hours}${minutes ? `:${minutes}` : ""}`;
+}
+
+/** Formats a time with the browser's zone, as in "2026-01-31 12:00:00 UTC+1". */
+export function zonedTime(time: string | number): string {
+  const local = localTime(time);
+  return local && `${local} ${zoneName(time)}`;
+}
+
 /** Turns a message of the server into a sentence. */
 export const sentence = (text: string) => text.replace(/^[a-z]+ /, (word) => word.charAt(0).toUpperCase() + word.slice(1));

@@ -1,5 +1,6 @@
 import type { InputHTMLAttributes } from "preact";
 import { useId, useState } from "preact/hooks";
+import { zoneName } from "../lib/format";
 import { Button, IconButton } from "./controls";
 
 interface Binding {
@@ -36,6 +37,7 @@ export function Field({ label, hint, type = "text", options, onValue, ...rest }:
   return (
     <div class="field">
       <label for={id}>{label}</label>
+      {type === "datetime-local" && <span class="hint zone">{zoneName(rest.value || undefined)}</span>}
       {options ? (
         <select {...props}>
           {Object.entries(options).map(([text, value]) => (

@@ -6,11 +6,20 @@ export interface Column<T> {
   /** "main" takes the remaining width, "clip" does so on one line, and "optional" is hidden on narrow screens. */
   kind?: "main" | "clip" | "number" | "optional" | "actions";
   hint?: string;
+  /** The name of the order that the column's heading selects. The largest value comes first, unless ascending is set. */
+  sort?: string;
+  ascending?: boolean;
+}
+
+export interface Sorting {
+  current: string;
+  onSort: (sort: string) => void;
 }
 
 interface Props<T> {
   label: string;
   rows: T[];
+  sorting?: Sorting;
   /** Columns that are false are omitted. */
   columns: (Column<T> | false)[];
   rowKey: (row: T) => string;
@@ -18,7 +27,7 @@ interface Props<T> {
 }
 
 /** On a phone, each row becomes a block whose cells carry their own labels. */
-export function Table<T>({ label, rows, columns, rowKey, selected }: Props<T>) {
+export function Table<T>({ label, rows, sorting, columns, rowKey, selected }: Props<T>) {
   const shown = columns.filter((column) => column !== false);
   return (
     <div class="table">
@@ -26,9 +35,7 @@ export function Table<T>({ label, rows, columns, rowKey, selected }: Props<T>) {
         <thead>
           <tr>
             {shown.map((column) => (
-              <th scope="col" class={column.kind} title={column.hint}>
-                {column.label}
-              </th>
+              <Heading column={column} sorting={sorting} />
             ))}
           </tr>
         </thead>
@@ -45,5 +52,21 @@ export function Table<T>({ label, rows, columns, rowKey, selected }: Props<T>) {
         </tbody>
       </table>
     </div>
+  );
+}
+
+function Heading<T>({ column, sorting }: { column: Column<T>; sorting?: Sorting }) {
+  const { label, kind, hint, sort, ascending } = column;
+  const direction = ascending ? "ascending" : "descending";
+  return (
+    <th scope="col" class={kind} title={hint} aria-sort={sorting && sort === sorting.current ? direction : undefined}>
+      {sorting && sort ? (
+        <button type="button" class="sort" onClick={() => sorting.onSort(sort)}>
+          {label}
+        </button>
+      ) : (
+        label
+      )}
+    </th>
   );
 }

@@ -1,6 +1,6 @@
 // Displays values. Everything that users or their programs wrote goes through Text.
 import type { Keyed } from "../api/types";
-import { compact, count, localTime, relativeTime } from "../lib/format";
+import { compact, count, relativeTime, zonedTime } from "../lib/format";
 import { bytesOf, codePoints, hex, invisible } from "../lib/text";
 
 /** Beyond this many marks, they are plain text, because an element for each would make the page slow. */
@@ -41,7 +41,7 @@ export function Time({ value, absolute }: { value?: string; absolute?: boolean }
   if (!value) return <None />;
   return (
     <time dateTime={value} title={value}>
-      {absolute ? localTime(value) : relativeTime(value)}
+      {absolute ? zonedTime(value) : relativeTime(value)}
     </time>
   );
 }

@@ -6,7 +6,7 @@ import { subscriptionHref, topicHref } from "../lib/router";
 import { can } from "../lib/session";
 import { Badge } from "../ui/controls";
 import { PerSecond, Sparkline } from "../ui/stats";
-import { Table } from "../ui/table";
+import { type Sorting, Table } from "../ui/table";
 import { Count, None, Text } from "../ui/text";
 import { ProblemBadge } from "./diagnosis";
 
@@ -73,18 +73,24 @@ function DeadLetterCount({ row }: { row: OverviewRow }) {
   );
 }
 
-export function OverviewTable({ rows, withinTopic }: { rows: OverviewRow[]; withinTopic?: boolean }) {
+export function OverviewTable({ rows, sorting, withinTopic }: { rows: OverviewRow[]; sorting?: Sorting; withinTopic?: boolean }) {
   const ofSubscription = (row: OverviewRow, value: number) => (row.subscription ? value : undefined);
   return (
     <Table
       label={withinTopic ? "Subscriptions" : "Topics and queues"}
       rows={rows}
+      sorting={sorting}
       rowKey={(row) => `${row.topic}/${row.subscription}`}
       columns={[
-        { label: "Name", kind: "main", cell: (row) => <Name row={row} withinTopic={withinTopic} /> },
-        { label: "Status", cell: (row) => <Status row={row} /> },
-        !withinTopic && { label: "Produced", kind: "number", cell: (row) => <PerSecond value={row.produce_rate} /> },
-        { label: "Finished", kind: "number", cell: (row) => <PerSecond value={row.subscription ? row.finish_rate : undefined} /> },
+        { label: "Name", sort: "name", ascending: true, kind: "main", cell: (row) => <Name row={row} withinTopic={withinTopic} /> },
+        { label: "Status", sort: "harm", cell: (row) => <Status row={row} /> },
+        !withinTopic && { label: "Produced", sort: "produce_rate", kind: "number", cell: (row) => <PerSecond value={row.produce_rate} /> },
+        {
+          label: "Finished",
+          sort: "finish_rate",
+          kind: "number",
+          cell: (row) => <PerSecond value={row.subscription ? row.finish_rate : undefined} />,
+        },
         {
           label: "Backlog",
           kind: "optional",
@@ -93,29 +99,38 @@ export function OverviewTable({ rows, withinTopic }: { rows: OverviewRow[]; with
         },
         {
           label: "Ready",
+          sort: "ready",
           kind: "number",
           cell: (row) => <Count value={ofSubscription(row, row.ready)} atMost={row.ready_is_upper_bound} />,
         },
-        { label: "In flight", kind: "number", cell: (row) => <Count value={ofSubscription(row, row.in_flight)} /> },
+        { label: "In flight", sort: "in_flight", kind: "number", cell: (row) => <Count value={ofSubscription(row, row.in_flight)} /> },
         {
           label: "Waiting",
+          sort: "delayed",
           kind: "number",
           hint: "Failed messages that wait for a retry",
           cell: (row) => <Count value={ofSubscription(row, row.delayed)} />,
         },
         !withinTopic && {
           label: "Delayed",
+          sort: "topic_delayed",
           kind: "number",
           hint: "Messages of the topic that are not visible yet",
           cell: (row) => <Count value={row.topic_delayed} />,
         },
         {
           label: "Dead letters",
+          sort: "dead_letters",
           kind: "number",
           hint: "Unfinished messages in the dead-letter topic, from all of its sources",
           cell: (row) => <DeadLetterCount row={row} />,
         },
-        { label: "Oldest", kind: "number", cell: (row) => (row.oldest_age === undefined ? <None /> : duration(Math.ceil(row.oldest_age))) },
+        {
+          label: "Oldest",
+          sort: "oldest_age",
+          kind: "number",
+          cell: (row) => (row.oldest_age === undefined ? <None /> : duration(Math.ceil(row.oldest_age))),
+        },
       ]}
     />
   );

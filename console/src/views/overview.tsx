@@ -8,7 +8,7 @@ import { track } from "../lib/history";
 import { usePolling } from "../lib/polling";
 import { navigate, useRoute, withQuery } from "../lib/router";
 import { can } from "../lib/session";
-import { Command, Pager } from "../ui/controls";
+import { Command, Pager, QueryChoices } from "../ui/controls";
 import { ActionButton } from "../ui/dialog";
 import { Icon } from "../ui/icons";
 import { Async, Card, Empty, PageHeader } from "../ui/layout";
@@ -16,13 +16,43 @@ import { PerSecond, Stat } from "../ui/stats";
 import { Count } from "../ui/text";
 import { OverviewTable } from "./overview-table";
 
-export function Overview() {
-  const { search = "", cursor } = useRoute().query;
-  const loaded = usePolling([search, cursor], () => api.getOverview({ search, cursor, limit: 50 }));
-  // The totals stay while another page or search is loading, so that the search field does not move.
-  const last = useRef<{ totals: OverviewTotals; search: string }>();
-  if (loaded.data) last.current = { totals: loaded.data.totals, search };
+const defaultSort = "harm";
+const sortOptions = {
+  "Worst first": defaultSort,
+  "By name": "name",
+  "Oldest message": "oldest_age",
+  "Most ready": "ready",
+  "Most in flight": "in_flight",
+  "Most waiting": "delayed",
+  "Most delayed": "topic_delayed",
+  "Most dead letters": "dead_letters",
+  "Most produced": "produce_rate",
+  "Most finished": "finish_rate",
+};
 
+const sortBy = (sort: string) => navigate(withQuery({ sort: sort === defaultSort ? undefined : sort, cursor: undefined }));
+
+export function Overview() {
+  const { search = "", filter, sort, cursor } = useRoute().query;
+  const loaded = usePolling([search, filter, sort, cursor], () => api.getOverview({ search, filter, sort, cursor, limit: 50 }));
+  // The totals stay while another page or search is loading, so that the search field does not move.
+  const last = useRef<RowsProps>();
+  if (loaded.data) last.current = { page: loaded.data, search, filter, sort };
+  const shown = last.current;
+  // The rows stay while another order is loading, so that the column's heading keeps the focus.
+  const rows = shown && shown.sort !== sort && !loaded.error ? { ...loaded, data: shown.page } : loaded;
+
+  const tools = (
+    <>
+      <QueryChoices label="Filter" name="filter" options={{ All: "", Problems: "problems", Errors: "errors" }} />
+      <select class="sort-menu" aria-label="Sort" value={sort ?? defaultSort} onInput={(e) => sortBy(e.currentTarget.value)}>
+        {Object.entries(sortOptions).map(([label, value]) => (
+          <option value={value}>{label}</option>
+        ))}
+      </select>
+      <SearchField search={search} />
+    </>
+  );
   return (
     <>
       <PageHeader title="Overview">
@@ -38,9 +68,9 @@ export function Overview() {
           Create topic
         </ActionButton>
       </PageHeader>
-      {last.current && <Totals {...last.current} />}
-      <Card title="Topics and queues" tools={<SearchField search={search} />}>
-        <Async of={loaded}>{(page) => <Rows page={page} search={search} />}</Async>
+      {shown && <Totals totals={shown.page.totals} search={shown.search} />}
+      <Card title="Topics and queues" tools={tools}>
+        <Async of={rows}>{() => shown && <Rows {...shown} />}</Async>
       </Card>
     </>
   );
@@ -55,10 +85,10 @@ function Totals({ totals, search }: { totals: OverviewTotals; search: string }) 
       <Stat label="With problems" tone={totals.with_problems ? "error" : undefined} note={note}>
         <Count value={totals.with_problems} />
       </Stat>
-      <Stat label="Produced" history={history("produce_rate")}>
+      <Stat label="Produced" history={history("produce_rate")} fromZero>
         <PerSecond value={totals.produce_rate} />
       </Stat>
-      <Stat label="Finished" history={history("finish_rate")}>
+      <Stat label="Finished" history={history("finish_rate")} fromZero>
         <PerSecond value={totals.finish_rate} />
       </Stat>
       <Stat label="Ready" history={history("ready")}>
@@ -106,7 +136,16 @@ function SearchField({ search }: { search: string }) {
   );
 }
 
-function Rows({ page: { rows, totals, next_cursor }, search }: { page: OverviewPage; search: string }) {
+/** A page, with the parameters that it was requested with. */
+interface RowsProps {
+  page: OverviewPage;
+  search: string;
+  filter?: string;
+  sort?: string;
+}
+
+function Rows({ page: { rows, totals, next_cursor }, search, filter, sort = defaultSort }: RowsProps) {
+  const { cursor } = useRoute().query;
   const incomplete = totals.unchecked > 0 || totals.more_topics;
   if (totals.topics === 0 && !search && !incomplete) {
     return (
@@ -119,10 +158,14 @@ function Rows({ page: { rows, totals, next_cursor }, search }: { page: OverviewP
   return (
     <>
       {rows.length > 0 ? (
-        <OverviewTable rows={rows} />
+        <OverviewTable rows={rows} sorting={{ current: sort, onSort: sortBy }} />
       ) : incomplete ? (
         <Empty icon="clock" title="Checking topics">
           <p>The server checks a limited number of topics for each update. Their rows appear as it proceeds.</p>
+        </Empty>
+      ) : filter && totals.topics > 0 ? (
+        <Empty icon="search" title={`No ${cursor ? "more " : ""}${filter}${search && " match the search"}`}>
+          <a href="#/">Show all</a>
         </Empty>
       ) : (
         <Empty icon="search" title="Nothing matches">

@@ -1,9 +1,10 @@
 // Draws each segment as a rectangle over the time that it was open and the slots that it covers, colored by its load.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Rate, Segment } from "../api/types";
-import { count, localTime, now, plural, rate } from "../lib/format";
+import { count, localTime, now, plural, rate, zoneName } from "../lib/format";
 
 const slots = 65_536;
+const height = 300;
 const [left, top] = [46, 18];
 
 /** The upper bounds of the load scores that share a color. The classes load-0 to load-6 define the colors. */
@@ -42,7 +43,6 @@ function timeTicks(from: number, to: number, most: number): { at: number; label:
 /** The span limits the picture to that many seconds before now. */
 export function SegmentChart({ segments, span }: { segments: Segment[]; span?: number }) {
   const [ref, width] = useWidth();
-  const height = segments.length > 1 ? 300 : 150;
   const bottom = height - 24;
   const created = segments.map((segment) => Date.parse(segment.created_at));
   const to = Math.max(now(), ...created) + 500;
@@ -105,7 +105,7 @@ export function SegmentChart({ segments, span }: { segments: Segment[]; span?: n
         ))}
       </svg>
       <div class="legend">
-        <span>Slots over time. A message's key determines its slot.</span>
+        <span>Slots over time ({zoneName()}). A message's key determines its slot.</span>
         <span class="row">
           <span>▼ Split</span>
           <span>◆ Merge</span>

@@ -19,19 +19,23 @@ export function Segments({ topic }: { topic: Topic }) {
   const loaded = usePolling([topic.name], () => loadSegments(topic.name), interval.fast);
   const events = usePolling([topic.name], () => api.listEvents(topic.name), interval.slow);
   const open = (loaded.data?.segments ?? []).filter((segment) => !segment.sealed_at).sort((a, b) => loadOf(b).score - loadOf(a).score);
+  // The picture of a single segment would be one plain box.
+  const hasHistory = (loaded.data?.segments.length ?? topic.segments.open + topic.segments.sealed) > 1;
   const spans = { All: "", "1 day": "86400", "1 hour": "3600", "5 minutes": "300" };
   return (
     <>
-      <Card title="Segments" tools={<QueryChoices label="Time shown" name="span" options={spans} />}>
-        <Async of={loaded}>
-          {({ segments, partial }) => (
-            <div class="card-body stack tight">
-              <SegmentChart segments={segments} span={span} />
-              {partial && <p class="hint">This topic has more sealed segments than the picture shows.</p>}
-            </div>
-          )}
-        </Async>
-      </Card>
+      {(hasHistory || loaded.error) && (
+        <Card title="Segments" tools={<QueryChoices label="Time shown" name="span" options={spans} />}>
+          <Async of={loaded}>
+            {({ segments, partial }) => (
+              <div class="card-body stack tight">
+                <SegmentChart segments={segments} span={span} />
+                {partial && <p class="hint">This topic has more sealed segments than the picture shows.</p>}
+              </div>
+            )}
+          </Async>
+        </Card>
+      )}
       <div class="columns">
         <Card title={open.length > busiestShown ? `Busiest ${busiestShown} of ${count(open.length)} open segments` : "Open segments"}>
           <Table

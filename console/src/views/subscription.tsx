@@ -79,10 +79,10 @@ function Status({ subscription, row }: { subscription: Subscription; row?: Overv
   return (
     <>
       <dl class="stats">
-        <Stat label="Produced" history={trackRow(row, "produce_rate")}>
+        <Stat label="Produced" history={trackRow(row, "produce_rate")} fromZero>
           <PerSecond value={row?.produce_rate} />
         </Stat>
-        <Stat label="Finished" history={trackRow(row, "finish_rate")}>
+        <Stat label="Finished" history={trackRow(row, "finish_rate")} fromZero>
           <PerSecond value={row?.finish_rate} />
         </Stat>
         <Stat label="Ready" history={history("ready")}>

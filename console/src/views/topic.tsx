@@ -70,7 +70,7 @@ function Status({ topic }: { topic: Topic }) {
   return (
     <>
       <dl class="stats">
-        <Stat label="Produced" history={trackRow(firstRow, "produce_rate")}>
+        <Stat label="Produced" history={trackRow(firstRow, "produce_rate")} fromZero>
           <PerSecond value={firstRow?.produce_rate} />
         </Stat>
         <Stat label="Stored" history={track(`${name}/stored`, topic, messages.stored)}>

@@ -21,6 +21,10 @@ type Query struct {
 	// Topic, if not empty, selects one topic. Search selects the rows with that text in the name of the topic or the
 	// subscription, ignoring case.
 	Topic, Search string
+	// Filter, if not empty, selects the rows with "problems" or with "errors". The totals ignore it.
+	Filter string
+	// Sort is one of sortOrders. The default is worst first.
+	Sort string
 	// Cursor is the NextCursor of the previous page. Limit is the maximum number of rows, at least 1.
 	Cursor string
 	Limit  int
@@ -29,13 +33,12 @@ type Query struct {
 // Page refreshes the cache if the scope's budget allows it, and returns a page of rows, worst first. A cursor is the sort
 // key of a row, so it is valid in every process. A row whose rank changes between two pages may be in both or in neither.
 //
-// Errors: Invalid for a malformed cursor; the store's if the topics have never been listed.
+// Errors: Invalid for a malformed cursor, filter or sort; the store's if the topics have never been listed.
 func (c *Cache) Page(ctx context.Context, q Query) (*wire.Overview, error) {
-	after, err := parseCursor(q.Cursor)
+	f, err := parseQuery(q)
 	if err != nil {
 		return nil, err
 	}
-	f := &filter{topic: q.Topic, search: strings.ToLower(q.Search), after: after, limit: q.Limit}
 	v := c.viewOf(viewKey{scope: q.Scope}, pageLimits(c.smallBudgets))
 	if c.acquire(ctx) {
 		c.refreshForPage(v, f)
@@ -130,7 +133,10 @@ func (r *refresh) rowsOnPage(f *filter) selector {
 type filter struct {
 	topic, search string
 	after         *sortKey // nil for the first page
+	afterValue    int64
 	limit         int
+	severity      string
+	order         string
 }
 
 func (f *filter) matches(t *shownTopic, s *Subscription) bool {
@@ -152,7 +158,7 @@ func (f *filter) apply(shown []shownTopic, now time.Time) ([]row, wire.OverviewT
 			if t.Name != t.listedName || uncheckedRows(t, s) || s == nil && !complete && t.Err == nil {
 				complete = false
 			} else if f.matches(t, s) {
-				r := row{t, s, sortKey{rankOf(t, s), t.Name, nameOf(s)}}
+				r := row{topic: t, subscription: s, key: sortKey{rankOf(t, s), t.Name, nameOf(s)}}
 				byRank[r.key.rank], matched = append(byRank[r.key.rank], r), true
 				r.addTo(&totals, now)
 			}
@@ -167,13 +173,13 @@ func (f *filter) apply(shown []shownTopic, now time.Time) ([]row, wire.OverviewT
 			totals.ProduceRate += *t.Produced.PerSecond
 		}
 	}
-	return slices.Concat(byRank[:]...), totals
+	return f.arrange(slices.Concat(byRank[:]...), shown), totals
 }
 
 // page returns the rows after the cursor, and the cursor of the next page.
 func (f *filter) page(rows []row) (page []row, next string) {
 	if f.after != nil {
-		i, found := slices.BinarySearchFunc(rows, *f.after, func(r row, k sortKey) int { return r.key.compare(k) })
+		i, found := slices.BinarySearchFunc(rows, row{key: *f.after, value: f.afterValue}, compareRows)
 		if found {
 			i++
 		}
@@ -183,7 +189,7 @@ func (f *filter) page(rows []row) (page []row, next string) {
 		return rows, ""
 	}
 	k := rows[f.limit-1].key
-	return rows[:f.limit], fmt.Sprintf("%d %s %s", k.rank, k.topic, k.subscription)
+	return rows[:f.limit], f.cursorPrefix(rows[f.limit-1]) + fmt.Sprintf("%d %s %s", k.rank, k.topic, k.subscription)
 }
 
 // sortKey orders the rows. It has no counts, so a row moves only when it gets or loses a problem.

@@ -14,6 +14,8 @@ type row struct {
 	topic        *shownTopic
 	subscription *Subscription
 	key          sortKey
+	// value takes precedence over key if the rows are sorted by a field.
+	value int64
 }
 
 // rank is the first part of a row's sort key. Cursors contain its values.

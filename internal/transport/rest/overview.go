@@ -8,7 +8,10 @@ import (
 )
 
 func (s *server) getOverview(c *requestContext) error {
-	q := overview.Query{Scope: c.scope(), Topic: c.query.text("topic"), Search: c.query.text("search"), Cursor: c.cursor, Limit: c.limit}
+	q := overview.Query{
+		Scope: c.scope(), Topic: c.query.text("topic"), Search: c.query.text("search"),
+		Filter: c.query.text("filter"), Sort: c.query.text("sort"), Cursor: c.cursor, Limit: c.limit,
+	}
 	if q.Topic != "" {
 		if err := queue.ValidateTopicName("topic", q.Topic); err != nil {
 			return err

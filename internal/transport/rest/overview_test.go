@@ -32,7 +32,7 @@ func TestOverview(t *testing.T) {
 	want("search=orders", "shop.orders")
 	want("topic=shop.mail", "shop.mail")
 	want("topic=bank.orders")
-	for field, query := range map[string]string{"topic": "topic=a/b", "cursor": "cursor=MXg"} {
+	for field, query := range map[string]string{"topic": "topic=a/b", "cursor": "cursor=MXg", "sort": "sort=size", "filter": "filter=red"} {
 		wantError(t, query, new(a.do(t, "GET", "/v1/overview?"+query, "", token...).apiError()), queue.CodeInvalidArgument, field)
 	}
 }

@@ -53,8 +53,8 @@ type OverviewRow struct {
 	// has not been checked, or if the caller may not see it.
 	DeadLetterTopic string  `json:"dead_letter_topic,omitempty"`
 	DeadLetters     *uint64 `json:"dead_letters,omitempty"`
-	// ProduceRate and FinishRate are the messages a second that entered the topic and left the subscription between
-	// the last two checks. They are absent after the first check.
+	// ProduceRate and FinishRate are the messages a second that entered the topic and left the subscription in the
+	// last 10 seconds, or between the last two checks if that is longer. They are absent after the first check.
 	ProduceRate *float64 `json:"produce_rate,omitempty"`
 	FinishRate  *float64 `json:"finish_rate,omitempty"`
 

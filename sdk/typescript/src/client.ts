@@ -164,7 +164,9 @@ export class Client {
   }
 
   /** Yields all subscriptions with their counts and problems, worst first. The rows come from the server's cache. */
-  overview(query: { search?: string; topic?: string } = {}): AsyncGenerator<api.OverviewRow, void> {
+  overview(
+    query: { search?: string; topic?: string; filter?: "problems" | "errors"; sort?: string } = {},
+  ): AsyncGenerator<api.OverviewRow, void> {
     return this.#list("/v1/overview", "rows", query);
   }
 

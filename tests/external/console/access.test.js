@@ -12,7 +12,8 @@ const confidential = "confidential-4711";
 const harmless = /^(Copy |Close message|Search$|Open$|Try again$|Load more$|Dismiss$)/;
 
 async function actionButtons(page) {
-  const buttons = page.getByRole("main").getByRole("button");
+  // The buttons in the headings of a table only sort it.
+  const buttons = page.getByRole("main").getByRole("button").and(page.locator(":not(th > .sort)"));
   const names = await buttons.evaluateAll((all) => all.map((each) => each.ariaLabel ?? each.textContent));
   return names.filter((name) => !harmless.test(name));
 }

@@ -28,8 +28,9 @@ const (
 func (a *app) statusCommand() *cobra.Command {
 	wait := units.NewDuration(defaultOverviewWait)
 	var check healthCheck
+	var selection client.OverviewOptions
 	all := a.apiCommand("status", "", func(ctx context.Context, s *connection, _ []string) error {
-		return a.showOverview(ctx, s, min(wait.D, s.timeout/2), &check)
+		return a.showOverview(ctx, s, selection, min(wait.D, s.timeout/2), &check)
 	})
 	topic := a.apiCommand("status TOPIC", "", func(ctx context.Context, s *connection, args []string) error {
 		return a.showTopicStatus(ctx, s, args[0], &check)
@@ -52,15 +53,20 @@ With a topic or an SQS queue, show the problems of its subscriptions, what to do
 counts. With a subscription too, show that subscription's problems, settings and oldest unfinished message.
 
 The exit code is 0 even if there are problems. With --fail-on, it is 7 if there is a problem of at least that severity,
-and otherwise 5 if some subscriptions could not be checked.`
+and otherwise 5 if some subscriptions could not be checked. Rows that --filter or --search omit do not count.`
 	c.Example = `  spillway status
+  spillway status --filter problems --sort oldest_age
   spillway status orders billing`
 	c.Flags().Var(&wait, "wait", "without arguments: how long to wait for the server to check all topics")
+	addSelectionFlags(c, &selection)
 	return c
 }
 
-func (a *app) showOverview(ctx context.Context, s *connection, wait time.Duration, check *healthCheck) error {
-	overview, err := readOverview(ctx, s.client, wait)
+func (a *app) showOverview(ctx context.Context, s *connection, selection client.OverviewOptions, wait time.Duration, check *healthCheck) error {
+	overview, err := readOverview(ctx, s.client, selection, wait)
+	if err != nil && hasSelection(selection) {
+		return err // the topic list cannot replace a selection
+	}
 	if ctx.Err() != nil && err != nil || queue.Is(err, queue.KindUnavailable) {
 		return err
 	}
@@ -69,7 +75,7 @@ func (a *app) showOverview(ctx context.Context, s *connection, wait time.Duratio
 		if err := printList(s, overview.Rows, overviewColumns, overviewCells); err != nil {
 			return err
 		}
-		a.notifyAll(overviewSummary(overview))
+		a.notifyAll(overviewSummary(overview, selection))
 		return nil
 	}
 	// The topic list needs neither a recent server nor a further right, and is what scripts read from the JSON.
@@ -85,13 +91,16 @@ func (a *app) showOverview(ctx context.Context, s *connection, wait time.Duratio
 		a.notify("listing only the topics: %s", reason)
 		return s.printTopics(topics)
 	}
+	if hasSelection(selection) {
+		topics = topicsOfRows(topics, overview.Rows)
+	}
 	return s.printResult(s.out, withSubscriptions(topics, overview.Rows), nil)
 }
 
 // readOverview returns all pages of the overview. It first repeats the request for up to wait, until the server has
 // checked every topic recently.
-func readOverview(ctx context.Context, c *client.Client, wait time.Duration) (*wire.Overview, error) {
-	o := client.OverviewOptions{Limit: queue.MaxPageSize}
+func readOverview(ctx context.Context, c *client.Client, o client.OverviewOptions, wait time.Duration) (*wire.Overview, error) {
+	o.Limit = queue.MaxPageSize
 	end := time.Now().Add(wait)
 	overview, err := c.Overview(ctx, o)
 	for err == nil && !isCurrent(&overview.Totals) && time.Until(end) > overviewInterval {
@@ -164,9 +173,12 @@ func wholeSeconds(age *float64) string {
 }
 
 // overviewSummary returns the notices that follow the table. The last one is the command that explains the worst problem.
-func overviewSummary(o *wire.Overview) []string {
+func overviewSummary(o *wire.Overview, selection client.OverviewOptions) []string {
 	t := &o.Totals
 	if t.Topics == 0 && !t.MoreTopics {
+		if selection.Search != "" {
+			return []string{"no name matches --search"}
+		}
 		return []string{"there are no topics; create one with: spillway topic create NAME"}
 	}
 	lines := []string{fmt.Sprintf("%s in %s, %s with problems; the oldest row was checked %s ago",
@@ -180,7 +192,11 @@ func overviewSummary(o *wire.Overview) []string {
 		lines = append(lines, "not checked yet: "+count+"; run the command again, or raise --wait")
 	}
 	if i := slices.IndexFunc(o.Rows, func(row wire.OverviewRow) bool { return len(row.Problems) > 0 || row.Error != nil }); i >= 0 {
-		lines = append(lines, "to see the cause of the worst problem: "+commandOn("status", o.Rows[i].Topic, o.Rows[i].Subscription))
+		which := "worst"
+		if selection.Sort != "" {
+			which = "first"
+		}
+		lines = append(lines, "to see the cause of the "+which+" problem: "+commandOn("status", o.Rows[i].Topic, o.Rows[i].Subscription))
 	}
 	return lines
 }

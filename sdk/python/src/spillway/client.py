@@ -141,9 +141,13 @@ class AsyncClient(BaseClient):
         """Returns the redrives of a dead-letter topic, newest first."""
         return cast(list[Redrive], (await self._list(f"{route(topic)}/redrive", "redrives"))["redrives"])
 
-    async def overview(self, *, search: str = "", topic: str = "") -> Overview:
-        """Returns the counts and problems of all subscriptions, worst first."""
-        return cast(Overview, await self._list("/v1/overview", "rows", search=search, topic=topic))
+    async def overview(self, *, search: str = "", topic: str = "", filter: str = "", sort: str = "") -> Overview:
+        """Returns the counts and problems of all subscriptions, worst first.
+
+        `filter` is "problems" or "errors". `sort` is "name", or a field such as "ready" to sort by, largest first.
+        """
+        page = await self._list("/v1/overview", "rows", search=search, topic=topic, filter=filter, sort=sort)
+        return cast(Overview, page)
 
     async def call(self, method: str, path: str, body: Json | None = None) -> Json:
         """Sends a request, which must be safe to repeat, and returns the decoded response.
