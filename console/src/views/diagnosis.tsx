@@ -111,7 +111,7 @@ function MessageFacts({ subscription, message }: { subscription: Subscription; m
   const facts = {
     Message: <MessageLink topic={subscription.topic} id={message.id} />,
     Key: can("getMessage") && <Key of={message} />,
-    State: <PendingBadge message={message} />,
+    State: <PendingBadge message={message} subscription={subscription} />,
     Attempts: message.attempts,
     "Next attempt": message.state !== "ready" && <NextAttempt message={message} />,
     "Last failure": message.reason && <Code value={message.reason} />,
@@ -135,8 +135,14 @@ export function MessageLink({ topic, id }: { topic: string; id: string }) {
   );
 }
 
-export function PendingBadge({ message: { state } }: { message: PendingMessage }) {
-  if (state === "ready") return <Badge>Ready</Badge>;
+/** Whether a failed message can be claimed again. The API still lists it as waiting, but counts it as ready. */
+function readyAgain({ attempts, next_attempt_at: at }: PendingMessage, { config }: Subscription) {
+  return at !== undefined && Date.parse(at) <= now() && attempts < (config.max_deliveries || Infinity);
+}
+
+export function PendingBadge({ message, subscription }: { message: PendingMessage; subscription?: Subscription }) {
+  const { state } = message;
+  if (state === "ready" || (subscription && readyAgain(message, subscription))) return <Badge>Ready</Badge>;
   return state === "in_flight" ? <Badge tone="info">In flight</Badge> : <Badge tone="warning">Waiting</Badge>;
 }
 

@@ -144,7 +144,7 @@ function Pending({ subscription }: { subscription: Subscription }) {
                 rowKey={(message) => message.id}
                 columns={[
                   { label: "ID", cell: (message) => <MessageLink topic={topic} id={message.id} /> },
-                  { label: "State", cell: (message) => <PendingBadge message={message} /> },
+                  { label: "State", cell: (message) => <PendingBadge message={message} subscription={subscription} /> },
                   can("getMessage") && { label: "Key", cell: (message) => <Key of={message} /> },
                   { label: "Attempts", kind: "number", cell: (message) => message.attempts },
                   { label: "Next attempt", cell: (message) => <NextAttempt message={message} /> },

@@ -83,7 +83,7 @@ func TestSegmentOfClockAheadIsReportedUntilSplit(t *testing.T) {
 }
 
 func TestFutureTimesDoNotHideAbsentConsumer(t *testing.T) {
-	const absent = "error no_consumer: No consumer has claimed for 10 minutes, with 5 messages waiting."
+	const absent = "error no_consumer: No consumer has claimed for 10 minutes, with 5 messages to process."
 	future := now.Add(365 * day)
 	checkRules(t, row("wrong clock", absent, idle, func(f *facts) {
 		f.LastClaim, f.Subscription.Modified, f.Topic.Modified = future, future, future

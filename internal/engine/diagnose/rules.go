@@ -207,7 +207,7 @@ func (d diagnosis) noConsumer() *wire.Problem {
 	waiting, idle := d.Ready+d.Exhausted, d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))
 	p := &wire.Problem{
 		Code: wire.ProblemNoConsumer, Severity: wire.SeverityError, Messages: waiting, Since: wire.Time(since),
-		Cause:  fmt.Sprintf("No consumer has claimed for %s, with %s waiting.", duration(idle), count(waiting, "message")),
+		Cause:  fmt.Sprintf("No consumer has claimed for %s, with %s to process.", duration(idle), count(waiting, "message")),
 		Action: "Start a consumer, or check the log of the one that should be running. Delete the subscription if it is unused.",
 	}
 	switch {
@@ -233,7 +233,7 @@ func (d diagnosis) stalledConsumer() *wire.Problem {
 	}
 	return &wire.Problem{
 		Code: wire.ProblemNoConsumer, Severity: wire.SeverityWarning, Messages: d.Ready, Since: wire.Time(since),
-		Cause: fmt.Sprintf("No consumer has claimed for %s, with %s waiting and %d still in flight.",
+		Cause: fmt.Sprintf("No consumer has claimed for %s, with %s ready and %d still in flight.",
 			duration(d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))), count(d.Ready, "message"), d.InFlight),
 		Action:  "If the consumers have stopped, restart them and release their messages. If they are only slow, add more of them.",
 		Command: d.command("pending list", "--state", "in-flight"),

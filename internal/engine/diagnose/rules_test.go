@@ -77,7 +77,7 @@ func checkRules(t *testing.T, cases ...ruleCase) {
 }
 
 func TestRulesForConsumers(t *testing.T) {
-	const absent = "error no_consumer: No consumer has claimed for 5 minutes, with 5 messages waiting."
+	const absent = "error no_consumer: No consumer has claimed for 5 minutes, with 5 messages to process."
 	const limit = "warning in_flight_limit: The limit of 50 messages in flight per segment is reached, with 5 more ready. "
 	checkRules(t,
 		row("empty", ""),
@@ -87,7 +87,7 @@ func TestRulesForConsumers(t *testing.T) {
 		row("new or resumed subscription", "", idle, func(f *facts) { f.Subscription.Modified = now - second }),
 		row("resumed topic", "", idle, func(f *facts) { f.Topic.Modified = now - second }),
 		row("busy", "", idle, func(f *facts) { f.InFlight, f.LastClaim = 1, now-119*second }),
-		row("stalled", "warning no_consumer: No consumer has claimed for 5 minutes, with 5 messages waiting and 1 still in flight."+
+		row("stalled", "warning no_consumer: No consumer has claimed for 5 minutes, with 5 messages ready and 1 still in flight."+
 			" $ spillway pending list shop.t s --state in-flight", idle, func(f *facts) { f.InFlight = 1 }),
 		row("retry just due", "", idle, func(f *facts) { f.RetryDueSince = now - second }),
 		row("crashed", absent+" The claims on 2 messages expired without an acknowledgement. $ spillway pending list shop.t s",
