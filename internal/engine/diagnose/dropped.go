@@ -46,7 +46,7 @@ func (d diagnosis) dropped() *wire.Problem {
 	}
 	if d.Aged > 0 {
 		p.Action = fmt.Sprintf("Raise the topic's retention age now to recover up to %s from storage.", count(min(lost, d.Aged), "message"))
-		p.Command = commandLine("topic update", []string{d.topic}, "--retention-age", (2 * d.Topic.Config.Retention.Age).String())
+		p.Command = commandLine("topic update", []string{d.topic}, "--retention-age", (d.Topic.Config.Retention.Age + reportFor).String())
 	}
 	if !d.NoHistory {
 		p.Action += " This problem is shown for a day, or until you dismiss it."

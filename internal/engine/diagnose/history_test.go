@@ -233,3 +233,13 @@ func TestKeyHeld(t *testing.T) {
 		})
 	})
 }
+
+func TestTopicChangeKeepsTheTimeWithoutAConsumer(t *testing.T) {
+	setup{}.run(t, func(f *fixture) {
+		f.send("a")
+		f.Advance(7 * time.Minute)
+		f.Must(f.Topics.Update(f.T.Context(), "orders", wire.TopicPatch{Retention: &wire.Retention{Age: new(7200.0)}}))
+		f.Advance(time.Minute)
+		f.wantCause("error no_consumer 1", "8 minutes")
+	})
+}
