@@ -38,7 +38,7 @@ func (a *app) formatLevelCommand() *cobra.Command {
 		Long: `Show the format level of the stored data, and the highest level that this version supports. Servers write only
 the formats that the level allows, so that the previous version can run beside them during an upgrade.
 New storage starts at the highest level. Segment ownership and the list of servers need level 3.
-The list of consumers and parts of the diagnosis need level 4.
+Parts of the diagnosis need level 4.
 
 Use --raise when every server and function supports the new level and you will not roll back. The command cannot
 detect older servers, and the level cannot be lowered.
