@@ -21,12 +21,12 @@ type row struct {
 // rank is the first part of a row's sort key. Cursors contain its values.
 type rank uint8
 
-// The ranks of errors end at rankError, and those of warnings at rankWarning. Each has one for every code in byHarm.
+// The ranks of errors end at lastErrorRank, and those of warnings at lastWarningRank. Each has one for every code in byHarm.
 const (
-	rankFailed  rank = 0 // the last check failed
-	rankError        = rankFailed + rank(len(byHarm))
-	rankWarning      = rankError + rank(len(byHarm))
-	rankHealthy      = rankWarning + 1
+	rankFailed      rank = 0 // the last check failed
+	lastErrorRank        = rankFailed + rank(len(byHarm))
+	lastWarningRank      = lastErrorRank + rank(len(byHarm))
+	rankHealthy          = lastWarningRank + 1
 )
 
 // byHarm orders the problems of one severity: messages that are lost, then those that are stuck, then those that are late.
@@ -45,7 +45,7 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 	}
 	worst := rankHealthy
 	for _, p := range s.Problems {
-		first := rankError + 1
+		first := lastErrorRank + 1
 		if p.Severity == wire.SeverityError {
 			first = rankFailed + 1
 		}
