@@ -69,7 +69,7 @@ func (d diagnosis) deadLetters() *wire.Problem {
 	p := &wire.Problem{
 		Code: wire.ProblemDeadLetters, Severity: wire.SeverityWarning,
 		Cause:  "Messages have failed and were moved to the dead-letter topic.",
-		Action: "Fix the cause of the failures. Then redrive or discard the dead letters, or dismiss this problem.",
+		Action: "Fix the cause of the failures. Then redrive the dead letters, or dismiss this problem.",
 	}
 	if !d.scope.Covers(d.DeadLetterName) {
 		return p

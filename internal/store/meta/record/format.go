@@ -20,7 +20,7 @@ const (
 	FormatAdvisory FormatLevel = 2
 	// FormatOwnership also allows the records of ClusterPK.
 	FormatOwnership FormatLevel = 3
-	// FormatDiagnostics also allows the records that describe the consumers and failures of a subscription.
+	// FormatDiagnostics also allows the history that the diagnosis keeps in a subscription's advisory section.
 	FormatDiagnostics FormatLevel = 4
 
 	// FormatLatest is the highest level that this program can read.
