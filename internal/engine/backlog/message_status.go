@@ -74,7 +74,7 @@ func (s *Service) MessageStatus(ctx context.Context, topic, subscription string,
 			Op: "get message status", Subject: id.String(), Kind: queue.KindCorrupt, Message: "the message's key is damaged or missing",
 		}
 	case msg.Attempts > 0: // the subscription has received the message, whatever its filter is now
-	case v.ForReader(sub.Name).Unavailable(loc.Ref, v.Now), entries != nil && !logview.Matches(sub.Filter.Headers, loc.Ref, &entries[0]):
+	case v.ForReader(sub.Name).Unavailable(loc.Ref, v.Now), len(entries) > 0 && !logview.Matches(sub.Filter.Headers, loc.Ref, &entries[0]):
 		msg.State = MessageFiltered
 	}
 	return msg, nil

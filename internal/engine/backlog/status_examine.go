@@ -95,7 +95,10 @@ func (s *Service) Examine(ctx context.Context, m *topics.Map, sub *record.Subscr
 			e.examineSegment(c)
 		}
 	}
-	return e, e.examineLoss(ctx, m)
+	if err := e.examineLoss(ctx, m); err != nil {
+		return nil, err
+	}
+	return e, nil
 }
 
 func (e *Examination) examineSegment(c *segmentCount) {
