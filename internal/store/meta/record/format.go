@@ -22,9 +22,11 @@ const (
 	FormatOwnership FormatLevel = 3
 	// FormatDiagnostics also allows the history that the diagnosis keeps in a subscription's advisory section.
 	FormatDiagnostics FormatLevel = 4
+	// FormatConsumers also allows the names of consumers, and the stack traces of their failures.
+	FormatConsumers FormatLevel = 5
 
 	// FormatLatest is the highest level that this program can read.
-	FormatLatest = FormatDiagnostics
+	FormatLatest = FormatConsumers
 )
 
 // Format holds the format level of a store. It is an ordinary record, so that a backup has the level that its other
