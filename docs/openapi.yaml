@@ -223,7 +223,7 @@ paths:
     post:
       operationId: startRedrive
       tags: [consume]
-      summary: Send the messages of a dead-letter topic back, or to another topic.
+      summary: Send the messages of a dead-letter topic back or to another topic, or discard them.
       description: |
         The server makes one pass over the unfinished messages of one of this topic's subscriptions. It appends each
         message to its destination and acknowledges it here in one transaction. A subscription has one redrive at a
@@ -1329,7 +1329,9 @@ paths:
         - $ref: "#/components/parameters/DeadLetterSubscription"
         - $ref: "#/components/parameters/SourceTopic"
         - $ref: "#/components/parameters/SourceSubscription"
-        - { name: reason, in: query, description: Only dead letters with this reason., schema: { type: string }, example: max_deliveries }
+        - $ref: "#/components/parameters/DeadLetterExactReason"
+        - $ref: "#/components/parameters/DeadLetterPattern"
+        - $ref: "#/components/parameters/DeadLetterSearch"
         - $ref: "#/components/parameters/Budget"
         - $ref: "#/components/parameters/BodyBytes"
         - $ref: "#/components/parameters/Limit"
@@ -1356,6 +1358,10 @@ paths:
         - $ref: "#/components/parameters/DeadLetterSubscription"
         - $ref: "#/components/parameters/SourceTopic"
         - $ref: "#/components/parameters/SourceSubscription"
+        - $ref: "#/components/parameters/DeadLetterExactReason"
+        - $ref: "#/components/parameters/DeadLetterPattern"
+        - $ref: "#/components/parameters/DeadLetterSearch"
+        - { name: by_pattern, in: query, description: "Replace the numbers and IDs in reasons with `*` before grouping them.", schema: { type: boolean } }
         - $ref: "#/components/parameters/Budget"
         - $ref: "#/components/parameters/Cursor"
       responses:
@@ -1730,6 +1736,9 @@ components:
         bytes shorter. The parameter cannot be used with a stream of frames.
       schema: { type: integer, minimum: 0, maximum: 1048576 }
       example: 4096
+    DeadLetterExactReason: { name: reason, in: query, description: Only dead letters with this reason., schema: { type: string }, example: max_deliveries }
+    DeadLetterPattern: { name: pattern, in: query, description: "The pattern of the reason, exactly as `by_pattern` reports it.", schema: { type: string, maxLength: 256 }, example: "Timeout: order *" }
+    DeadLetterSearch: { name: search, in: query, description: "A message's whole ID or source ID, or a part of its reason, its key or the first MiB of its body, ignoring case.", schema: { type: string, maxLength: 256 }, example: timeout }
     DeadLetterSubscription: { name: subscription, in: query, description: "The subscription of the dead-letter topic whose position is used, if the topic has several.", schema: { $ref: "#/components/schemas/Name" } }
     SourceTopic: { name: source_topic, in: query, description: Only dead letters that come from this topic., schema: { $ref: "#/components/schemas/Name" } }
     SourceSubscription: { name: source_subscription, in: query, description: Only dead letters that come from a subscription with this name., schema: { $ref: "#/components/schemas/Name" } }
@@ -2112,6 +2121,7 @@ components:
         to: { type: [string, "null"], description: "Send the messages to all subscriptions of this topic. By default, each returns only to the subscription in which it failed." }
         filter: { $ref: "#/components/schemas/RedriveSelection" }
         rate: { type: integer, minimum: 0, maximum: 1000000, description: Maximum messages per second; 0 means no limit. }
+        discard: { type: boolean, description: "Acknowledge the messages instead of moving them. Not with `to`. Messages that were produced directly to the topic are skipped unless `filter.ids` names them." }
     RedriveSelection:
       type: object
       description: >-
@@ -2128,6 +2138,8 @@ components:
         key_base64: { type: string }
         headers: { type: object, additionalProperties: true, description: "Conditions by header, as in a subscription's filter." }
         ids: { type: array, minItems: 1, maxItems: 100, items: { $ref: "#/components/schemas/MessageId" }, description: IDs of messages in the dead-letter topic. }
+        pattern: { type: string, maxLength: 256, description: "The pattern of the reason, exactly as `by_pattern` reports it." }
+        search: { type: string, maxLength: 256, description: "A message's whole ID or source ID, or a part of its reason, its key or the first MiB of its body, ignoring case." }
     Redrive:
       type: object
       examples:
@@ -2138,9 +2150,11 @@ components:
         state: { type: string, x-extensible-enum: [running, done, canceled, failed], description: "One of `running`, `done`, `canceled` and `failed`." }
         subscription: { $ref: "#/components/schemas/Name" }
         to: { $ref: "#/components/schemas/Name" }
-        filter: { type: object, additionalProperties: {}, description: "As in the request. The `monitor` right sees its key, reason and header values as `_hidden`." }
+        filter: { type: object, additionalProperties: {}, description: "As in the request. The `monitor` right sees its key, reason, pattern, search and header values as `_hidden`." }
         rate: { type: integer, format: int64 }
+        discard: { type: boolean }
         moved: { type: integer, format: int64 }
+        discarded: { type: integer, format: int64, description: Takes the place of `moved` if `discard` is set. }
         left: { type: integer, format: int64, description: Estimated number of messages not yet examined. }
         unmatched: { type: integer, format: int64, description: Messages that were not moved because they do not match the filter. }
         skipped: { type: integer, format: int64, description: Messages that were not moved because a consumer has claimed them or their destination cannot take them. }
@@ -2148,7 +2162,7 @@ components:
           type: array
           items: { $ref: "#/components/schemas/MessageId" }
           description: The IDs in `filter.ids` that count as `skipped`. They include unknown messages and those that were already redriven.
-        reason: { type: string, description: "Why it failed, or else why the last message was skipped." }
+        reason: { type: string, description: "Why it failed, why the last message was skipped, or that the filter matched nothing." }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
     RedriveList:

@@ -23,6 +23,8 @@ type DeadLetterSelection struct {
 	Subscription string
 	// SourceTopic and SourceSubscription select the messages that were dead-lettered there.
 	SourceTopic, SourceSubscription string
+	// Pattern and Search are as in RedriveFilter.
+	Pattern, Search string
 	// Budget is how many messages one request may examine, up to wire.MaxSearchBudget. Default: wire.DefaultSearchBudget.
 	Budget int
 	// Cursor is the NextCursor of the previous result.
@@ -30,7 +32,7 @@ type DeadLetterSelection struct {
 }
 
 func (s *DeadLetterSelection) query(more ...string) url.Values {
-	return queryOf(append(more, "subscription", s.Subscription, "source_topic", s.SourceTopic,
+	return queryOf(append(more, "subscription", s.Subscription, "source_topic", s.SourceTopic, "pattern", s.Pattern, "search", s.Search,
 		"source_subscription", s.SourceSubscription, "budget", formatCount(s.Budget), "cursor", s.Cursor)...)
 }
 
@@ -73,8 +75,18 @@ func (c *Client) DeadLetters(ctx context.Context, topic string, o DeadLetterOpti
 // DeadLetterReasons counts the messages in a dead-letter topic by reason. It makes one request. If the budget does not
 // cover all messages, NextCursor is set, and a call with that cursor counts the next ones.
 func (c *Client) DeadLetterReasons(ctx context.Context, topic string, s DeadLetterSelection) (*DeadLetterReasons, error) {
+	return c.groupDeadLetters(ctx, topic, s.query())
+}
+
+// DeadLetterPatterns is like DeadLetterReasons, but counts reasons together if they differ only in numbers and IDs. The
+// Reason of each group is its pattern, such as "Timeout: order *".
+func (c *Client) DeadLetterPatterns(ctx context.Context, topic string, s DeadLetterSelection) (*DeadLetterReasons, error) {
+	return c.groupDeadLetters(ctx, topic, s.query("by_pattern", "true"))
+}
+
+func (c *Client) groupDeadLetters(ctx context.Context, topic string, query url.Values) (*DeadLetterReasons, error) {
 	out := new(DeadLetterReasons)
 	return out, c.onTopic(ctx, topic, &request{
-		op: "list dead-letter reasons", method: http.MethodGet, path: topicPath(topic, "dead-letters", "reasons"), query: s.query(), out: out,
+		op: "list dead-letter reasons", method: http.MethodGet, path: topicPath(topic, "dead-letters", "reasons"), query: query, out: out,
 	})
 }

@@ -83,8 +83,8 @@ func Routes() []Route {
 		recordsQuery = []string{"offset", "limit", "wait", "topic_id", "include_redriven", "body_bytes"}
 		messageQuery = []string{"body_bytes"}
 
-		deadLetterQuery = paged("subscription", "source_topic", "source_subscription", "reason", "budget", "body_bytes")
-		reasonsQuery    = []string{"subscription", "source_topic", "source_subscription", "budget", "cursor"}
+		deadLetterQuery = paged("subscription", "source_topic", "source_subscription", "reason", "pattern", "search", "budget", "body_bytes")
+		reasonsQuery    = []string{"subscription", "source_topic", "source_subscription", "reason", "pattern", "search", "by_pattern", "budget", "cursor"}
 	)
 	return []Route{
 		{"GET", "/v1/topics", leader, paged("prefix"), clients, "listTopics"},

@@ -112,6 +112,23 @@ func (s *scenario) redrives() {
 	s.record(step{Do: "redrive"}, step{Do: "GET" + dead + "/redrive"})
 }
 
+// discards leaves a discard by pattern and search that has not examined anything yet. Each condition excludes one message.
+func (s *scenario) discards() {
+	const topic, dead = " /v1/topics/discarding", " /v1/topics/discarding.dead"
+	const sub = topic + "/subscriptions/worker"
+	s.do("PUT"+dead, "")
+	s.do("PUT"+topic, "")
+	s.do("PUT"+sub, `{"max_deliveries":9,"dead_letter_topic":"discarding.dead"}`)
+	for _, m := range []struct{ body, reason string }{{"trial", "Timeout: order 1"}, {"real", "Timeout: order 2"}, {"trial", "declined"}} {
+		s.do("POST"+topic+"/messages", fmt.Sprintf(`{"messages":[{"body":%q}]}`, m.body))
+		var got wire.MessageList
+		s.mustDo(s.t, &got, "POST"+sub+"/claims", "{}")
+		s.do("POST"+sub+"/release", fmt.Sprintf(`{"receipts":[%q],"dead_letter":true,"reason":%q}`, got.Messages[0].Receipt, m.reason))
+	}
+	s.do("POST"+dead+"/redrive", `{"discard":true,"filter":{"pattern":"Timeout: order *","search":"trial"}}`)
+	s.record(step{Do: "redrive"}, step{Do: "GET" + dead + "/redrive"}, step{Do: "GET" + dead + "/dead-letters"})
+}
+
 // diagnosis leaves a claim that carries the reason of an earlier failure, and a redrive by ID that has not moved anything yet.
 func (s *scenario) diagnosis() {
 	const topic, dead = " /v1/topics/diagnosed", " /v1/topics/diagnosed.dead"

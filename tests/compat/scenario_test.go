@@ -82,6 +82,7 @@ func (s *scenario) run() []step {
 	s.scopedTokens() // runs the redrive job, so it must precede redrives, which leaves a redrive unfinished
 	s.redrives()
 	s.diagnosis()
+	s.discards()
 	s.schedules()
 	s.triggers()
 	s.fencesAndSeals()

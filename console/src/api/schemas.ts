@@ -154,6 +154,7 @@ export type RedriveRequest = {
     to?: string;
     filter?: RedriveSelection;
     rate?: number;
+    discard?: boolean;
 };
 
 export type RedriveSelection = {
@@ -164,6 +165,8 @@ export type RedriveSelection = {
     key_base64?: string;
     headers?: Record<string, unknown>;
     ids?: string[];
+    pattern?: string;
+    search?: string;
 };
 
 export type Redrive = {
@@ -173,7 +176,9 @@ export type Redrive = {
     to?: string;
     filter?: RedriveSelection;
     rate?: number;
+    discard?: boolean;
     moved: number;
+    discarded?: number;
     left: number;
     unmatched: number;
     skipped: number;

@@ -69,7 +69,7 @@ func (d diagnosis) deadLetters() *wire.Problem {
 	p := &wire.Problem{
 		Code: wire.ProblemDeadLetters, Severity: wire.SeverityWarning,
 		Cause:  "Messages have failed and were moved to the dead-letter topic.",
-		Action: "Fix the cause of the failures. Then redrive the dead letters, or dismiss this problem.",
+		Action: "Fix the cause of the failures. Then redrive or discard the dead letters, or dismiss this problem.",
 	}
 	if !d.scope.Covers(d.DeadLetterName) {
 		return p
@@ -82,6 +82,6 @@ func (d diagnosis) deadLetters() *wire.Problem {
 	}
 	p.Messages = dead.Messages
 	p.Cause = fmt.Sprintf("%s failed and moved to the dead-letter topic, most recently %s ago.", amount, duration(d.Now.Sub(dead.Last)))
-	p.Command = commandLine("dead-letters", []string{d.DeadLetterName}, "--by-reason")
+	p.Command = commandLine("dead-letters", []string{d.DeadLetterName}, "--by-pattern")
 	return p
 }

@@ -219,7 +219,7 @@ func (d diagnosis) noConsumer() *wire.Problem {
 		p.Severity = wire.SeverityWarning
 		p.Cause = fmt.Sprintf("The subscription holds %s.", count(waiting, "dead letter"))
 		p.Action = "Find out why they failed. Then redrive them, or purge the subscription."
-		p.Command = commandLine("dead-letters", []string{d.topic}, "--subscription", d.Subscription.Name, "--by-reason")
+		p.Command = commandLine("dead-letters", []string{d.topic}, "--subscription", d.Subscription.Name, "--by-pattern")
 	}
 	return p
 }

@@ -93,7 +93,7 @@ func TestRulesForConsumers(t *testing.T) {
 		row("crashed", absent+" The claims on 2 messages expired without an acknowledgement. $ spillway pending list shop.t s",
 			idle, func(f *facts) { f.RetryDueSince, f.Expired = now-minute, 2 }),
 		row("dead letters",
-			"warning no_consumer: The subscription holds 5 dead letters. $ spillway dead-letters shop.t --subscription s --by-reason",
+			"warning no_consumer: The subscription holds 5 dead letters. $ spillway dead-letters shop.t --subscription s --by-pattern",
 			idle, func(f *facts) { f.DeadLetters = true }),
 		row("at the limit", limit+"The claims expire in 20 seconds to 30 seconds. $ spillway pending list shop.t s --state in-flight", atLimit),
 		row("stalled at the limit",

@@ -65,8 +65,11 @@ type searcher struct {
 	filter queue.HeaderFilter
 	// unfinishedBy, unless nil, restricts the search to the messages that this subscription has not finished.
 	unfinishedBy *record.Subscription
-	// labels must match the headers of a message's ref, which is where a dead letter has its reason and source.
-	labels queue.HeaderFilter
+	// labels, unless nil, must accept the headers of a message's ref, which is where a dead letter has its reason and source.
+	labels func(batch.Headers) bool
+	// accept, unless nil, is a last condition that may read the message. If that fails, it sets acceptErr and stopped.
+	accept    func(msg logview.Run, key []byte) bool
+	acceptErr error
 	// visit receives each match, as a run of one message. It returns false to end the search before that message.
 	visit func(match logview.Run) bool
 
@@ -113,7 +116,7 @@ func (q *searcher) page(ctx context.Context, m *topics.Map, req *PeekRequest) (p
 			return false
 		}
 		sc.Add(sel, match)
-		q.stopped = sc.Filled
+		q.stopped = q.stopped || sc.Filled
 		return true
 	}
 	if page.Next, err = q.searchTopic(ctx, m, req); err != nil {
@@ -246,19 +249,25 @@ func (q *searcher) searchRange(ctx context.Context, v *logview.View, r record.Of
 			q.readsLeft -= 1 + int(loc.Ref.Prefix/indexBytesPerRead)
 		}
 	}
-	return r.Lo, nil
+	return r.Lo, q.acceptErr
 }
 
 // needsIndex reports whether the ref alone does not tell which of its messages match, and how large they are.
 func (q *searcher) needsIndex(v *logview.View, ref *record.Ref) bool {
-	if ref.Kind != record.RefBatch || v.Unavailable(ref, v.Now) || !q.labels.Match(batch.Headers(ref.Headers).Get) {
+	if ref.Kind != record.RefBatch || v.Unavailable(ref, v.Now) || !q.matchesLabels(ref) {
 		return false
 	}
 	return q.comparesEntries() || ref.Count > 1 || ref.PartlyExpired(v.Now)
 }
 
 // comparesEntries reports whether the search has a condition on keys or on the producers' headers.
-func (q *searcher) comparesEntries() bool { return len(q.Key)+len(q.Header)+len(q.filter) > 0 }
+func (q *searcher) comparesEntries() bool {
+	return len(q.Key)+len(q.Header)+len(q.filter) > 0 || q.accept != nil
+}
+
+func (q *searcher) matchesLabels(ref *record.Ref) bool {
+	return q.labels == nil || q.labels(ref.Headers)
+}
 
 // readIndexes reads in parallel the indexes that the first refs of r need. The view must have loaded the ref at r.Lo.
 // The result has nil for an index that is permanently unreadable. It is nil itself if a compactor has moved a batch, so
@@ -308,7 +317,7 @@ func (q *searcher) logUnreadable(ctx context.Context, seg queue.SegmentID, loc s
 // the search does not need it or if it is unreadable.
 func (q *searcher) searchRef(v *logview.View, loc segment.Located, index *batch.Index, r record.OffsetRange) queue.Offset {
 	ref := loc.Ref
-	if !q.labels.Match(batch.Headers(ref.Headers).Get) || ref.Kind == record.RefBatch && index == nil && q.comparesEntries() {
+	if !q.matchesLabels(ref) || ref.Kind == record.RefBatch && index == nil && q.comparesEntries() {
 		return r.Hi
 	}
 	// A batch is sorted by slot, so the messages of a key are within one run.
@@ -329,7 +338,9 @@ func (q *searcher) searchRef(v *logview.View, loc segment.Located, index *batch.
 		if !q.matches(ref, &entry) {
 			continue
 		}
-		if !q.visit(logview.Run{Segment: v.ID, Loc: loc, OffsetRange: record.OffsetRange{Lo: off, Hi: off + 1}, Bytes: entry.BodyLen}) {
+		match := logview.Run{Segment: v.ID, Loc: loc, OffsetRange: record.OffsetRange{Lo: off, Hi: off + 1}, Bytes: entry.BodyLen}
+		accepted := q.accept == nil || q.accept(match, entry.Key)
+		if accepted && !q.visit(match) {
 			q.stopped = true
 			return off
 		}

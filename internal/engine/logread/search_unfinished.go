@@ -20,8 +20,10 @@ type UnfinishedRequest struct {
 	Topic *topics.Map
 	// Subscription may be one that is not stored. Without an ID it has no cursor, so it has finished nothing.
 	Subscription *record.Subscription
-	// Labels must match the headers of a message's ref, which include those of a dead letter.
-	Labels queue.HeaderFilter
+	// Labels, unless nil, must accept the headers of a message's ref, which include those of a dead letter.
+	Labels func(batch.Headers) bool
+	// Text, unless empty, selects the messages for which DeadLetterHasText is true.
+	Text string
 	// Budget has the same meaning as in Search, and Cursor as in PeekRequest.
 	Budget int
 	Cursor string
@@ -32,7 +34,7 @@ type UnfinishedRequest struct {
 //
 // Errors: Invalid for the limit, the budget or the cursor; the stores'.
 func (s *Service) ListUnfinished(ctx context.Context, req UnfinishedRequest, limit int, bodyBytes *int) (Peeked, error) {
-	q, err := s.newUnfinishedSearcher(&req)
+	q, err := s.newUnfinishedSearcher(ctx, &req)
 	if err != nil {
 		return Peeked{}, err
 	}
@@ -40,11 +42,11 @@ func (s *Service) ListUnfinished(ctx context.Context, req UnfinishedRequest, lim
 }
 
 // VisitUnfinished calls visit with the labels and the visible time of the messages that ListUnfinished would return,
-// and reads no bodies. If visit returns false, the result's cursor points to that message. The result has no deliveries.
+// and reads bodies only for Text. If visit returns false, the result's cursor points to that message. The result has no deliveries.
 func (s *Service) VisitUnfinished(
 	ctx context.Context, req UnfinishedRequest, visit func(labels batch.Headers, visible queue.Millis) bool,
 ) (Peeked, error) {
-	q, err := s.newUnfinishedSearcher(&req)
+	q, err := s.newUnfinishedSearcher(ctx, &req)
 	if err != nil {
 		return Peeked{}, err
 	}
@@ -53,11 +55,14 @@ func (s *Service) VisitUnfinished(
 	return Peeked{Next: next, Examined: q.examined}, err
 }
 
-func (s *Service) newUnfinishedSearcher(req *UnfinishedRequest) (*searcher, error) {
+func (s *Service) newUnfinishedSearcher(ctx context.Context, req *UnfinishedRequest) (*searcher, error) {
 	q, err := s.newSearcher(Search{Budget: req.Budget})
 	q.reader, q.filter, q.labels = req.Subscription.Name, req.Subscription.Filter.Headers, req.Labels
 	if req.Subscription.ID != "" {
 		q.unfinishedBy = req.Subscription
+	}
+	if req.Text != "" {
+		q.requireDeadLetterText(ctx, req.Text)
 	}
 	return q, err
 }

@@ -72,7 +72,7 @@ func (j *job) moveByID(ctx context.Context, next *record.Redrive, req transfer.T
 		}
 		if id.Offset < t.SegmentEnd {
 			reason = fmt.Sprintf(
-				"the message %s was already redriven or acknowledged, has expired, or is not meant for the subscription", id)
+				"the message %s was already redriven, discarded or acknowledged, has expired, or is not meant for the subscription", id)
 		}
 	}
 	if next.Examined() == position && (t == nil || t.End) {

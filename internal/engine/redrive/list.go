@@ -16,11 +16,15 @@ import (
 // MaxReasons limits the groups that one call of Reasons returns.
 const MaxReasons = 100
 
-// Listing selects dead letters. A dead letter must match each of Reason, SourceTopic and SourceSubscription that is set.
+// Listing selects dead letters. A dead letter must match each condition that is set.
 type Listing struct {
 	// Topic is the dead-letter topic. Subscription has the same meaning as in record.RedriveConfig.
 	Topic, Subscription                     string
 	Reason, SourceTopic, SourceSubscription string
+	// Pattern and Search have the same meaning as in record.RedriveFilter.
+	Pattern, Search string
+	// ByPattern makes Reasons group by the patterns of the reasons.
+	ByPattern bool
 	// Budget has the same meaning as in logread.Search, and Cursor as in logread.PeekRequest.
 	Budget int
 	Cursor string
@@ -73,9 +77,13 @@ func (s *Service) Reasons(ctx context.Context, l Listing) (groups []ReasonGroup,
 	if err != nil {
 		return nil, page, err
 	}
+	groupOf := reasonOf
+	if l.ByPattern {
+		groupOf = patternOf
+	}
 	positions := make(map[string]int)
 	page.Peeked, err = s.LogRead.VisitUnfinished(ctx, req, func(labels batch.Headers, visible queue.Millis) bool {
-		reason, _ := labels.Get(queue.HeaderDeadReason)
+		reason := groupOf(labels)
 		if _, known := positions[reason]; !known {
 			if len(groups) == MaxReasons {
 				return false
@@ -94,6 +102,9 @@ func (s *Service) Reasons(ctx context.Context, l Listing) (groups []ReasonGroup,
 
 // openListing chooses the subscription as Start does, and names it in page.
 func (s *Service) openListing(ctx context.Context, l *Listing, page *Page) (logread.UnfinishedRequest, error) {
+	if err := cmp.Or(validateText("pattern", l.Pattern), validateText("search", l.Search)); err != nil {
+		return logread.UnfinishedRequest{}, err
+	}
 	// A cached map could lack the subscription that a redrive has just created, and would then show what it has moved.
 	m, err := s.Topics.Reload(ctx, l.Topic)
 	if err != nil {
@@ -105,5 +116,9 @@ func (s *Service) openListing(ctx context.Context, l *Listing, page *Page) (logr
 	} else {
 		sub = &record.Subscription{Name: DefaultSubscription}
 	}
-	return logread.UnfinishedRequest{Topic: m, Subscription: sub, Labels: l.Filter(), Budget: l.Budget, Cursor: l.Cursor}, err
+	filter := l.Filter()
+	matches := func(labels batch.Headers) bool {
+		return filter.Match(labels.Get) && (l.Pattern == "" || l.Pattern == patternOf(labels))
+	}
+	return logread.UnfinishedRequest{Topic: m, Subscription: sub, Labels: matches, Text: l.Search, Budget: l.Budget, Cursor: l.Cursor}, err
 }

@@ -1,7 +1,6 @@
 package redrive
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -36,11 +35,19 @@ const mapTTLMillis = 2000
 // route returns the destination of a message. If the message is not to be moved, it returns the zero Destination and
 // counts the message in r.
 func (j *job) route(ctx context.Context, r *record.Redrive, msg *transfer.TransferCandidate) (to transfer.Destination, err error) {
+	matched, err := j.matches(ctx, &r.Filter, msg)
 	switch {
+	case err != nil:
+		return to, err
 	case msg.Unreadable:
 		err = &permanentError{queue.CodeCorrupt, "the key and headers of the message cannot be read"}
-	case !matches(&r.Filter, msg):
+	case !matched:
 		r.Unmatched++
+	case r.Discard && r.Filter.IDs == nil && reasonOf(msg.Labels) == "":
+		// Otherwise, naming the source topic by mistake would drop its backlog.
+		err = &permanentError{queue.CodeInvalidArgument, "the message is not a dead letter; discard it by its ID, or purge the subscription"}
+	case r.Discard:
+		to.Discard = true
 	case r.ToID == "":
 		to, err = j.routeToOrigin(ctx, msg)
 	default:
@@ -110,24 +117,6 @@ func (j *job) openDestination(ctx context.Context, name string, id queue.TopicID
 
 func sealedMessage(m *topics.Map) string {
 	return fmt.Sprintf("the topic %q is sealed or fenced, and accepts no messages", m.Name)
-}
-
-func validateFilter(f *record.RedriveFilter) error {
-	switch {
-	case f.Until != 0 && f.Until <= f.From:
-		return queue.Invalid("filter.until", nil, "must be later than filter.from")
-	case len(f.Reason) > record.MaxReasonBytes:
-		return queue.Invalid("filter.reason", record.MaxReasonBytes, "is longer than %d bytes", record.MaxReasonBytes)
-	}
-	return f.Headers.Validate("filter.headers")
-}
-
-func matches(f *record.RedriveFilter, msg *transfer.TransferCandidate) bool {
-	reason, _ := msg.Labels.Get(queue.HeaderDeadReason)
-	return msg.Visible >= f.From && (f.Until == 0 || msg.Visible < f.Until) &&
-		(f.Reason == "" || f.Reason == reason) &&
-		(len(f.Key) == 0 || bytes.Equal(f.Key, msg.Key)) &&
-		f.Headers.Match(msg.Headers.Get)
 }
 
 // checkRecipients returns a permanentError if the filters of all subscriptions at the destination would skip the

@@ -215,7 +215,7 @@ func (j *job) move(ctx context.Context) (more bool, _ error) {
 
 // planTransfer plans a transfer from the segment and range of req, and counts its messages in next.
 func (j *job) planTransfer(ctx context.Context, next *record.Redrive, req transfer.TransferRequest) (*transfer.Transfer, error) {
-	req.Indexed = len(next.Filter.Key)+len(next.Filter.Headers) > 0
+	req.Indexed = len(next.Filter.Key)+len(next.Filter.Headers)+len(next.Filter.Search) > 0
 	req.Route = func(ctx context.Context, msg *transfer.TransferCandidate) (transfer.Destination, error) {
 		return j.route(ctx, next, msg)
 	}

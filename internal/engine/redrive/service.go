@@ -1,4 +1,5 @@
 // Package redrive moves dead letters back to the subscription in which they failed, or to a chosen topic.
+// A redrive with Discard only acknowledges them.
 //
 // A redrive makes one pass over the messages that a subscription of the dead-letter topic had not finished when the
 // redrive started. It works segment by segment, predecessors first, in steps of one transaction each. A redrive with IDs
@@ -118,6 +119,9 @@ func (s *Service) matchRunning(ctx context.Context, running *record.RedriveReque
 func (s *Service) plan(ctx context.Context, topic string, cfg record.RedriveConfig) (*record.Redrive, error) {
 	if err := cmp.Or(queue.Whole("rate", cfg.Rate, 0, queue.MaxRedriveRate), validateFilter(&cfg.Filter)); err != nil {
 		return nil, err
+	}
+	if cfg.Discard && cfg.To != "" {
+		return nil, queue.Invalid("to", nil, "cannot be combined with discard")
 	}
 	m, err := s.Topics.Reload(ctx, topic)
 	if err != nil {
@@ -305,5 +309,9 @@ func (s *Service) markEnded(r *record.Redrive) meta.Op {
 }
 
 func (s *Service) logEnd(ctx context.Context, r *record.Redrive) {
-	s.Logger.InfoContext(ctx, "redrive ended", "topic", r.Name, "id", r.ID, "state", r.State, "moved", r.Moved, "skipped", r.Skipped)
+	action := "moved"
+	if r.Discard {
+		action = "discarded"
+	}
+	s.Logger.InfoContext(ctx, "redrive ended", "topic", r.Name, "id", r.ID, "state", r.State, action, r.Moved, "skipped", r.Skipped)
 }

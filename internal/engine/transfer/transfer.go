@@ -45,6 +45,8 @@ type TransferRequest struct {
 type Destination struct {
 	Topic        *topics.Map
 	Subscription string
+	// Discard, instead of a Topic, finishes the message without appending it anywhere.
+	Discard bool
 }
 
 // TransferCandidate is a message that a Transfer could move.
@@ -59,6 +61,14 @@ type TransferCandidate struct {
 
 	transfer *Transfer
 	msg      *move.Message
+}
+
+// Run returns the location of the message. Its size is the average of its ref.
+func (c *TransferCandidate) Run() logview.Run {
+	loc, offset := c.msg.Loc, c.msg.Offset
+	return logview.Run{
+		Segment: c.transfer.view.ID, Loc: loc, OffsetRange: record.OffsetRange{Lo: offset, Hi: offset + 1}, Bytes: loc.Ref.Bytes / int64(loc.Ref.Count),
+	}
 }
 
 // HeadersAt returns the headers that the message would have at a destination, as the filters there would see them. It
@@ -83,7 +93,7 @@ type Transfer struct {
 	End  bool
 	// SegmentEnd is the offset after the segment's last message.
 	SegmentEnd queue.Offset
-	// Moved counts the messages that it moves, and Busy those that it skips because they are in flight or waiting for a
+	// Moved counts the messages that it moves or discards, and Busy those that it skips because they are in flight or waiting for a
 	// retry.
 	Moved, Busy int
 
@@ -257,9 +267,12 @@ func (t *Transfer) routeRange(ctx context.Context, sel *cursors.Selection, r rec
 		if err != nil {
 			return err
 		}
-		if to.Topic != nil {
+		if to.Topic != nil || to.Discard {
 			moved := record.OffsetRange{Lo: msg.Offset, Hi: msg.Offset + 1}
 			sel.Runs, t.update.Done = append(sel.Runs, logview.Run{OffsetRange: moved}), append(t.update.Done, moved)
+			t.Moved++
+		}
+		if to.Topic != nil {
 			t.add(msg, to)
 		}
 	}
@@ -295,7 +308,6 @@ func (t *Transfer) add(msg move.Message, to Destination) {
 	}
 	msg.Redriven, msg.TargetSubscription = true, to.Subscription
 	t.byTopic[i].msgs = append(t.byTopic[i].msgs, msg)
-	t.Moved++
 }
 
 // prefetch reads the messages' batch indexes into the cache, in parallel. It ignores errors, which recur when an index

@@ -29,6 +29,9 @@ func (s *server) listDeadLetterReasons(c *requestContext) error {
 	if err != nil {
 		return err
 	}
+	if listing.ByPattern, err = c.query.flag("by_pattern"); err != nil {
+		return err
+	}
 	groups, page, err := s.sys.Redrive.Reasons(c.Context(), listing)
 	if err != nil {
 		return err
@@ -50,7 +53,7 @@ func (s *server) listDeadLetterReasons(c *requestContext) error {
 func deadLetterListing(c *requestContext) (l redrive.Listing, err error) {
 	q := c.query
 	l = redrive.Listing{
-		Topic: c.topic, Subscription: q.text("subscription"), Cursor: c.cursor,
+		Topic: c.topic, Subscription: q.text("subscription"), Cursor: c.cursor, Pattern: q.text("pattern"), Search: q.text("search"),
 		Reason: q.text("reason"), SourceTopic: q.text("source_topic"), SourceSubscription: q.text("source_subscription"),
 	}
 	if err := queue.ValidateSubscriptionName("subscription", l.Subscription); err != nil && l.Subscription != "" {

@@ -1,7 +1,6 @@
 package rest_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"regexp"
 	"slices"
@@ -53,13 +52,9 @@ func (a *api) deadID(t *testing.T, key string) string {
 }
 
 // redriveIDs runs a redrive of some dead letters to its end.
-func (a *api) redriveIDs(t *testing.T, ids ...string) (r wire.Redrive) {
+func (a *api) redriveIDs(t *testing.T, ids ...string) wire.Redrive {
 	t.Helper()
-	body, err := json.Marshal(wire.RedriveRequest{Filter: wire.RedriveFilter{IDs: ids}})
-	a.Must(err)
-	a.ok(t, &r, "POST", dead+"/redrive", string(body))
-	a.Must(a.Redrive.Run(t.Context()))
-	return get[wire.Redrive](t, a, dead+"/redrive/"+r.ID)
+	return a.runRedrive(t, wire.RedriveRequest{Filter: wire.RedriveFilter{IDs: ids}})
 }
 
 func TestDeadLettersAreListedFromTheSubscriptionOfARedrive(t *testing.T) {
@@ -202,6 +197,7 @@ func TestDeadLettersHideSourcesOutsideThePrefixes(t *testing.T) {
 		var page wire.DeadLetterList
 		a.ok(t, &page, "GET", dead+target, "", "Authorization", "Bearer s")
 		wantEqual(t, target, page.Messages[0].Headers[queue.HeaderDeadSourceTopic], record.HiddenName)
+		wantEqual(t, target, page.Messages[0].Headers[queue.HeaderDeadSubscription], record.HiddenName)
 	}
 	for _, target := range []string{"/dead-letters?source_topic=", "/dead-letters/reasons?source_topic=", bySource} {
 		wantError(t, target, new(a.do(t, "GET", dead+target+"orders", "", "Authorization", "Bearer s").apiError()), queue.CodeForbidden, "")

@@ -34,8 +34,10 @@ func (c *requestContext) redactRedrive(stored *record.Redrive) *record.Redrive {
 	if len(f.Key) > 0 {
 		f.Key = []byte(redactedValue)
 	}
-	if f.Reason != "" {
-		f.Reason = redactedValue
+	for _, text := range []*string{&f.Reason, &f.Pattern, &f.Search} {
+		if *text != "" {
+			*text = redactedValue
+		}
 	}
 	f.Headers = c.redactHeaderFilter(f.Headers)
 	return r

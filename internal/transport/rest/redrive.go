@@ -25,15 +25,19 @@ func (s *server) startRedrive(c *requestContext, in *wire.RedriveRequest) error 
 		return err
 	}
 	r, created, err := s.sys.Redrive.Start(c.Context(), c.topic, record.RedriveConfig{
-		Subscription: in.Subscription, To: in.To, Rate: in.Rate,
+		Subscription: in.Subscription, To: in.To, Rate: in.Rate, Discard: in.Discard,
 		Filter: record.RedriveFilter{
 			From: f.From.Millis(), Until: f.Until.Millis(), Reason: f.Reason, Key: key, Headers: f.Headers, IDs: f.IDs,
+			Pattern: f.Pattern, Search: f.Search,
 		},
 	})
 	if err != nil {
 		return err
 	}
 	c.outcome = slog.String("id", r.ID)
+	if r.Discard {
+		c.outcome = slog.Group("", c.outcome, "discard", true)
+	}
 	return s.writeJSON(c.w, statusOf(created), redriveOf(c, r))
 }
 
@@ -66,16 +70,24 @@ func redriveOf(c *requestContext, r *record.Redrive) wire.Redrive {
 	r = c.redactRedrive(r)
 	f := wire.RedriveFilter{
 		From: wire.Time(r.Filter.From), Until: wire.Time(r.Filter.Until), Reason: r.Filter.Reason,
-		Headers: r.Filter.Headers, IDs: r.Filter.IDs,
+		Headers: r.Filter.Headers, IDs: r.Filter.IDs, Pattern: r.Filter.Pattern, Search: r.Filter.Search,
 	}
 	if key := r.Filter.Key; utf8.Valid(key) {
 		f.Key = string(key)
 	} else {
 		f.KeyBase64 = strictBase64.EncodeToString(key)
 	}
-	return wire.Redrive{
-		ID: r.ID, State: string(r.State), RedriveRequest: wire.RedriveRequest{Subscription: r.Subscription, To: r.To, Filter: f, Rate: r.Rate},
-		Moved: r.Moved, Left: r.Remaining(), Unmatched: r.Unmatched, Skipped: r.Skipped, SkippedIDs: r.SkippedIDs, Reason: r.Reason,
+	out := wire.Redrive{
+		ID: r.ID, State: string(r.State),
+		RedriveRequest: wire.RedriveRequest{Subscription: r.Subscription, To: r.To, Filter: f, Rate: r.Rate, Discard: r.Discard},
+		Moved:          r.Moved, Left: r.Remaining(), Unmatched: r.Unmatched, Skipped: r.Skipped, SkippedIDs: r.SkippedIDs, Reason: r.Reason,
 		CreatedAt: wire.Time(r.Created), ModifiedAt: wire.Time(r.Modified),
 	}
+	if r.Discard {
+		out.Moved, out.Discarded = 0, r.Moved
+	}
+	if out.MatchedNothing() {
+		out.Reason = "no dead letter matches the selection"
+	}
+	return out
 }

@@ -126,7 +126,7 @@ func (c *request) listMessageMoveTasks() (err error) {
 			var page []*record.Redrive
 			page, cursor, err = c.Redrive.List(c.ctx, c.q.name, cursor, maxMoveTasks)
 			for _, r := range page {
-				if r.Subscription == Subscription && wanted > 0 {
+				if r.Subscription == Subscription && !r.Discard && wanted > 0 {
 					c.out.item("ListMessageMoveTasksResultEntry", func() { c.renderTask(c.token.Scope().RedactRedrive(r)) })
 					wanted--
 				}

@@ -12,6 +12,9 @@ type RedriveRequest struct {
 	Filter RedriveFilter `json:"filter,omitzero"`
 	// Rate limits the messages moved per second, up to queue.MaxRedriveRate. Zero means no limit.
 	Rate int `json:"rate,omitempty"`
+	// Discard acknowledges the messages instead of moving them, and cannot be combined with To. Messages that were
+	// produced to the topic directly are skipped, unless Filter.IDs names them.
+	Discard bool `json:"discard,omitempty"`
 }
 
 // RedriveFilter selects the messages that match every field that is set.
@@ -26,6 +29,16 @@ type RedriveFilter struct {
 	// IDs are up to MaxRedriveIDs IDs of messages in the dead-letter topic. A list that is empty but not nil is
 	// rejected, so that an empty selection does not move everything.
 	IDs []string `json:"ids,omitzero"`
+	// Pattern is the pattern of the reason, such as "Timeout: order *", exactly as the server reports it.
+	Pattern string `json:"pattern,omitempty"`
+	// Search is a message's ID or source ID, or a part of its reason, its key or the first MaxBodyBytes of its body,
+	// ignoring case.
+	Search string `json:"search,omitempty"`
+}
+
+// SelectsAll reports whether the filter has no condition.
+func (f *RedriveFilter) SelectsAll() bool {
+	return f.From == 0 && f.Until == 0 && f.Reason+f.Pattern+f.Search+f.Key+f.KeyBase64 == "" && len(f.Headers) == 0 && f.IDs == nil
 }
 
 // MaxRedriveIDs bounds RedriveFilter.IDs.
@@ -45,6 +58,8 @@ type Redrive struct {
 	State string `json:"state"`
 	RedriveRequest
 	Moved uint64 `json:"moved"`
+	// Discarded takes the place of Moved if Discard is set.
+	Discarded uint64 `json:"discarded,omitempty"`
 	// Left estimates the messages that have not been examined yet. Unmatched counts those that the filter excluded, and
 	// Skipped those that were not moved for another reason.
 	Left      uint64 `json:"left"`
@@ -53,10 +68,15 @@ type Redrive struct {
 	// SkippedIDs are those of Filter.IDs that count as Skipped, for example because they are unknown or were already
 	// redriven.
 	SkippedIDs []string `json:"skipped_ids,omitempty"`
-	// Reason is why the redrive failed, or otherwise why the last skipped message was skipped.
+	// Reason is why the redrive failed, why the last skipped message was skipped, or that nothing matched.
 	Reason     string `json:"reason,omitempty"`
 	CreatedAt  Time   `json:"created_at"`
 	ModifiedAt Time   `json:"modified_at"`
+}
+
+// MatchedNothing reports whether a redrive with a filter has ended without finding a message.
+func (r *Redrive) MatchedNothing() bool {
+	return r.State == RedriveDone && r.Moved+r.Discarded+r.Skipped == 0 && !r.Filter.SelectsAll()
 }
 
 // RedriveList is a page of a topic's redrives, the newest first.

@@ -165,6 +165,7 @@ export type RedriveRequest = {
     to?: string;
     filter?: RedriveSelection;
     rate?: number;
+    discard?: boolean;
 };
 
 export type RedriveSelection = {
@@ -175,6 +176,8 @@ export type RedriveSelection = {
     key_base64?: string;
     headers?: Record<string, unknown>;
     ids?: string[];
+    pattern?: string;
+    search?: string;
 };
 
 export type Redrive = {
@@ -184,7 +187,9 @@ export type Redrive = {
     to?: string;
     filter?: Record<string, unknown>;
     rate?: number;
+    discard?: boolean;
     moved: number;
+    discarded?: number;
     left: number;
     unmatched: number;
     skipped: number;

@@ -12,28 +12,37 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+const (
+	patternUsage = "only messages whose reason has this `pattern`, exactly as dead-letters --by-pattern prints it"
+	searchUsage  = "only messages with this `text` in their reason, key or body, ignoring case, or with this ID or source ID"
+)
+
 func (a *app) deadLettersCommand() *cobra.Command {
 	var o client.DeadLetterOptions
 	var f searchFlags
-	var byReason bool
+	var byReason, byPattern bool
 	var c *cobra.Command
 	c = a.apiCommand("dead-letters TOPIC", "List the dead letters that have not been redriven, or count them by reason",
 		func(_ context.Context, s *connection, args []string) error {
-			if err := cmp.Or(f.validate(), rejectEmpty(c.Flags(), "reason", "source-topic", "source-subscription")); err != nil {
+			if err := cmp.Or(f.validate(), rejectEmpty(c.Flags(), "reason", "pattern", "search", "source-topic", "source-subscription")); err != nil {
 				return err
 			}
-			list, found := listDeadLetters, &search{searchFlags: f}
-			if byReason {
-				list = listDeadLetterReasons
+			ctx := c.Context() // see peek
+			found := &search{searchFlags: f}
+			var err error
+			if byReason || byPattern {
+				err = listDeadLetterReasons(ctx, s, args[0], o, found, byPattern)
+			} else {
+				err = listDeadLetters(ctx, s, args[0], o, found)
 			}
-			err := list(c.Context(), s, args[0], o, found) // see peek
 			return a.notifyOnSuccess(err, "%s", found.summary())
 		})
 	c.Long = c.Short + `.
 
 TOPIC is the dead-letter topic. The list omits the messages that its subscription has finished, so it shows what
 "spillway redrive" would consider. With --output json, it has the complete reasons and bodies.`
-	c.Example = `  spillway dead-letters shop.failed --by-reason
+	c.Example = `  spillway dead-letters shop.failed --by-pattern
+  spillway dead-letters shop.failed --pattern 'Timeout: order *' --search customer-7
   spillway dead-letters shop.failed --reason 'card declined' --source-subscription billing`
 	fs := c.Flags()
 	fs.StringVar(&o.Subscription, "subscription", "", "`name` of the subscription of TOPIC whose position to use, if it has several")
@@ -41,8 +50,12 @@ TOPIC is the dead-letter topic. The list omits the messages that its subscriptio
 	fs.StringVar(&o.SourceSubscription, "source-subscription", "", "only messages that failed in a subscription with this `name`")
 	fs.StringVar(&o.Reason, "reason", "", "only messages with this `reason`")
 	fs.BoolVar(&byReason, "by-reason", false, "count the messages of each reason instead of listing them")
+	fs.BoolVar(&byPattern, "by-pattern", false, "like --by-reason, but replace the numbers and IDs in reasons with *")
+	fs.StringVar(&o.Pattern, "pattern", "", patternUsage)
+	fs.StringVar(&o.Search, "search", "", searchUsage)
 	f.register(fs, 100)
 	notWith(c, "by-reason", "max", "reason")
+	notWith(c, "by-pattern", "max", "reason", "by-reason")
 	return c
 }
 
@@ -69,11 +82,15 @@ func listDeadLetters(ctx context.Context, s *connection, topic string, o client.
 	})
 }
 
-func listDeadLetterReasons(ctx context.Context, s *connection, topic string, o client.DeadLetterOptions, found *search) error {
+func listDeadLetterReasons(ctx context.Context, s *connection, topic string, o client.DeadLetterOptions, found *search, byPattern bool) error {
+	group, heading := s.client.DeadLetterReasons, "REASON"
+	if byPattern {
+		group, heading = s.client.DeadLetterPatterns, "PATTERN"
+	}
 	groups, index := []wire.DeadLetterReason{}, make(map[string]int)
 	for more := true; more; {
 		o.Cursor, o.Budget = found.cursor, found.remainingBudget()
-		page, err := s.client.DeadLetterReasons(ctx, topic, o.DeadLetterSelection)
+		page, err := group(ctx, topic, o.DeadLetterSelection)
 		if err != nil {
 			return err
 		}
@@ -90,8 +107,8 @@ func listDeadLetterReasons(ctx context.Context, s *connection, topic string, o c
 		more = found.advance(messages, page.Examined, page.NextCursor)
 	}
 	slices.SortStableFunc(groups, func(a, b wire.DeadLetterReason) int { return cmp.Compare(b.Messages, a.Messages) })
-	// The reason is not shortened, so that it can be passed to --reason.
-	return printList(s, groups, []string{"MESSAGES", "FIRST", "LAST", "REASON"}, func(r wire.DeadLetterReason) []any {
+	// The reason is not shortened, so that it can be passed to --reason or --pattern.
+	return printList(s, groups, []string{"MESSAGES", "FIRST", "LAST", heading}, func(r wire.DeadLetterReason) []any {
 		return []any{r.Messages, r.FirstAt, r.LastAt, r.Reason}
 	})
 }

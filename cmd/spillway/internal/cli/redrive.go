@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"strings"
 	"sync/atomic"
 
@@ -22,39 +23,25 @@ type redriveFlags struct {
 	from, until string
 	headers     []string
 	noWait      bool
+
+	sourceTopic, sourceSubscription string
 }
 
 func (a *app) redriveCommand() *cobra.Command {
 	var f redriveFlags
-	c := a.withArgs(&cobra.Command{
+	c := a.withRedriveFlags(&f, &cobra.Command{
 		Use: "redrive TOPIC", Short: "Send dead letters back to the subscriptions they failed in",
 		Long: `Send each message of a dead-letter topic back to the subscription it failed in. Other subscriptions do not
 receive it again.
 
-The server does the work, and this command waits for it. If the command is interrupted, the redrive continues.`,
+The server does the work, and this command waits for it. If the command is interrupted, the redrive continues.
+The command exits with 3 if its selection matches nothing.`,
 		Example: `  spillway redrive shop.failed
+  spillway redrive shop.failed --pattern 'Timeout: order *'
   spillway redrive shop.failed --from 2h --filter kind=refund --rate 50
   spillway redrive shop.failed --id 0123456789abcdef-7`,
-		RunE: func(c *cobra.Command, args []string) error {
-			if err := rejectEmpty(c.Flags(), "to", "reason", "key", "id", "from", "until"); err != nil {
-				return err
-			}
-			return a.redrive(c.Context(), args[0], &f)
-		},
 	})
-	flags := c.Flags()
-	flags.StringVar(&f.req.To, "to", "", "move the messages to this `topic` instead, for all of its subscriptions")
-	flags.StringVar(&f.req.Subscription, "subscription", "",
-		"`name` of the subscription of TOPIC to take the messages from, if it has several")
-	flags.StringVar(&f.req.Filter.Reason, "reason", "", "only messages with this `reason` in their header spillway-dead-letter-reason")
-	flags.StringVar(&f.req.Filter.Key, "key", "", "only messages with this `key`")
-	flags.StringArrayVar(&f.req.Filter.IDs, "id", nil, "only the message with this `id` in TOPIC, as dead-letters prints it; may be repeated")
-	flags.StringArrayVar(&f.headers, "filter", nil, "only messages whose headers match this `condition`, such as kind=new; may be repeated")
-	flags.StringVar(&f.from, "from", "", "only messages that failed since this `time`, or this long ago")
-	flags.StringVar(&f.until, "until", "", "only messages that failed before this `time`, or this long ago")
-	flags.IntVar(&f.req.Rate, "rate", 0, "move at most this `number` of messages per second")
-	flags.BoolVar(&f.noWait, "no-wait", false, "return as soon as the redrive has started")
-	f.register(c)
+	c.Flags().StringVar(&f.req.To, "to", "", "move the messages to this `topic` instead, for all of its subscriptions")
 	c.AddCommand(
 		a.apiCommand("list TOPIC", "List the redrives of a topic, newest first", listRedrives),
 		a.apiCommand("show TOPIC ID", "Show the progress of a redrive", onRedrive((*client.Client).GetRedrive)),
@@ -64,15 +51,57 @@ The server does the work, and this command waits for it. If the command is inter
 	return c
 }
 
-func (a *app) redrive(ctx context.Context, topic string, f *redriveFlags) error {
+// withRedriveFlags completes the commands redrive and discard, which select messages in the same way.
+func (a *app) withRedriveFlags(f *redriveFlags, c *cobra.Command) *cobra.Command {
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		err := rejectEmpty(c.Flags(), "reason", "pattern", "search", "key", "id", "from", "until", "source-topic", "source-subscription")
+		if !f.req.Discard {
+			err = cmp.Or(err, rejectEmpty(c.Flags(), "to"))
+		}
+		return cmp.Or(err, a.parseRedriveFilter(f))
+	}
+	c.RunE = func(c *cobra.Command, args []string) error { return a.redrive(c.Context(), args[0], f) }
+	flags := c.Flags()
+	flags.StringVar(&f.req.Filter.Pattern, "pattern", "", patternUsage)
+	flags.StringVar(&f.req.Filter.Search, "search", "", searchUsage)
+	flags.StringVar(&f.sourceTopic, "source-topic", "", "only messages that failed in this `topic`")
+	flags.StringVar(&f.sourceSubscription, "source-subscription", "", "only messages that failed in a subscription with this `name`")
+	flags.StringVar(&f.req.Subscription, "subscription", "",
+		"`name` of the subscription of TOPIC to take the messages from, if it has several")
+	flags.StringVar(&f.req.Filter.Reason, "reason", "", "only messages with this `reason` in their header spillway-dead-letter-reason")
+	flags.StringVar(&f.req.Filter.Key, "key", "", "only messages with this `key`")
+	flags.StringArrayVar(&f.req.Filter.IDs, "id", nil, "only the message with this `id` in TOPIC, as dead-letters prints it; may be repeated")
+	flags.StringArrayVar(&f.headers, "filter", nil, "only messages whose headers match this `condition`, such as kind=new; may be repeated")
+	flags.StringVar(&f.from, "from", "", "only messages that failed since this `time`, or this long ago")
+	flags.StringVar(&f.until, "until", "", "only messages that failed before this `time`, or this long ago")
+	flags.IntVar(&f.req.Rate, "rate", 0, "process at most this `number` of messages per second")
+	flags.BoolVar(&f.noWait, "no-wait", false, "return as soon as the server has started")
+	f.register(c)
+	return a.withArgs(c)
+}
+
+// parseRedriveFilter completes the filter of f.req.
+func (a *app) parseRedriveFilter(f *redriveFlags) error {
 	filter, err := queue.ParseFilter(f.headers)
 	if err != nil {
 		return exit.Usagef("--filter: %w", err)
 	}
-	f.req.Filter.Headers = filter.Headers
-	if err := cmp.Or(a.parseTimeBound("--from", f.from, &f.req.Filter.From), a.parseTimeBound("--until", f.until, &f.req.Filter.Until)); err != nil {
-		return err
+	headers := queue.HeaderFilter{}
+	maps.Copy(headers, filter.Headers)
+	for name, value := range map[string]string{queue.HeaderDeadSourceTopic: f.sourceTopic, queue.HeaderDeadSubscription: f.sourceSubscription} {
+		if value == "" {
+			continue
+		}
+		if headers[name] != nil {
+			return exit.Usagef("--filter: a --source flag already selects by the header %s", name)
+		}
+		headers[name] = queue.Conditions{{Equals: &value}}
 	}
+	f.req.Filter.Headers = headers
+	return cmp.Or(a.parseTimeBound("--from", f.from, &f.req.Filter.From), a.parseTimeBound("--until", f.until, &f.req.Filter.Until))
+}
+
+func (a *app) redrive(ctx context.Context, topic string, f *redriveFlags) error {
 	s, err := a.connect(ctx)
 	if err != nil {
 		return err
@@ -92,10 +121,31 @@ func (a *app) redrive(ctx context.Context, topic string, f *redriveFlags) error 
 	if err != nil {
 		return err
 	}
-	if err := s.printRedrive(r); err != nil || f.noWait || r.State == wire.RedriveDone && r.Skipped == 0 {
+	switch err := s.printRedrive(r); {
+	case err != nil || f.noWait:
 		return err
+	case r.MatchedNothing():
+		return nothingMatches(topic, &r.Filter)
+	case r.State != wire.RedriveDone || r.Skipped > 0:
+		return fmt.Errorf("not all messages were %s: %s", redriveVerb(r), cmp.Or(r.Reason, "the redrive was canceled"))
 	}
-	return fmt.Errorf("not all messages were moved: %s", cmp.Or(r.Reason, "the redrive was canceled"))
+	return nil
+}
+
+func nothingMatches(topic string, f *client.RedriveFilter) error {
+	text := "no dead letter matches the selection"
+	if f.Reason != "" || f.Pattern != "" {
+		text += "; --reason and --pattern must match whole: use --search for a part, or pass --pattern a line of: spillway dead-letters " +
+			topic + " --by-pattern"
+	}
+	return &queue.Error{Op: "select dead letters", Subject: topic, Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound, Message: text}
+}
+
+func redriveVerb(r *client.Redrive) string {
+	if r.Discard {
+		return "discarded"
+	}
+	return "moved"
 }
 
 // warnWithoutSubscriptions warns if redriven messages go to a topic that has no subscription to consume them.
@@ -126,7 +176,7 @@ func (a *app) awaitRedrive(ctx context.Context, s *connection, topic string, sta
 	if last.Store(started); shown && started.Left > 0 {
 		bar = startProgress(a.Stderr, int64(started.Left), false, func() (int64, string) {
 			now := last.Load()
-			return int64(started.Left - now.Left), messageCount(now.Moved) + " moved"
+			return int64(started.Left - now.Left), messageCount(now.Moved+now.Discarded) + " " + redriveVerb(now)
 		})
 	}
 	err = a.retryUnavailable(ctx, s, true, func() (err error) {
@@ -150,18 +200,22 @@ func onRedrive(do func(*client.Client, context.Context, string, string) (*client
 }
 
 func (s *connection) printRedrive(r *client.Redrive) error {
+	to := cmp.Or(r.To, "where they failed")
+	if r.Discard {
+		to = "nowhere"
+	}
 	rows := [][2]any{
 		{"redrive", r.ID},
 		{"state", r.State},
 		{"from", "subscription " + r.Subscription},
-		{"to", cmp.Or(r.To, "where they failed")},
-		{"moved", units.Group(r.Moved)},
+		{"to", to},
+		{redriveVerb(r), units.Group(r.Moved + r.Discarded)},
 		{"left", units.Group(r.Left)},
 		{"unmatched", units.Group(r.Unmatched)},
 		{"skipped", units.Group(r.Skipped)},
 	}
 	if len(r.SkippedIDs) > 0 {
-		rows = append(rows, [2]any{"not moved", strings.Join(r.SkippedIDs, " ")})
+		rows = append(rows, [2]any{"not " + redriveVerb(r), strings.Join(r.SkippedIDs, " ")})
 	}
 	if r.Reason != "" {
 		rows = append(rows, [2]any{"reason", r.Reason})
@@ -170,7 +224,7 @@ func (s *connection) printRedrive(r *client.Redrive) error {
 }
 
 func listRedrives(ctx context.Context, s *connection, args []string) error {
-	return printAll(s, s.client.ListRedrives(ctx, args[0]), []string{"ID", "STATE", "MOVED", "LEFT", "SKIPPED", "STARTED"}, func(r *client.Redrive) []any {
-		return []any{r.ID, r.State, r.Moved, r.Left, r.Skipped, r.CreatedAt}
+	return printAll(s, s.client.ListRedrives(ctx, args[0]), []string{"ID", "STATE", "MOVED", "LEFT", "SKIPPED", "STARTED", "DISCARDED"}, func(r *client.Redrive) []any {
+		return []any{r.ID, r.State, r.Moved, r.Left, r.Skipped, r.CreatedAt, r.Discarded}
 	})
 }

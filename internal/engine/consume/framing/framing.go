@@ -44,13 +44,13 @@ func FromDelivery(d *logview.Delivery) *wire.Frame {
 	return f
 }
 
-// HideSource redacts the source topic in the headers of dead letters if that topic is outside the recipient's scope.
+// HideSource redacts the source topic and subscription in the headers of dead letters if that topic is outside the recipient's scope.
 func HideSource(f *wire.Frame, scope record.Scope) {
 	if scope == "" {
 		return
 	}
 	if source, ok := f.Headers.Get(queue.HeaderDeadSourceTopic); ok && !scope.Covers(source) {
-		f.Headers = f.Headers.Merge(map[string]string{queue.HeaderDeadSourceTopic: record.HiddenName})
+		f.Headers = f.Headers.Merge(map[string]string{queue.HeaderDeadSourceTopic: record.HiddenName, queue.HeaderDeadSubscription: record.HiddenName})
 	}
 }
 

@@ -60,6 +60,9 @@ type RedriveConfig struct {
 	Filter RedriveFilter `json:"filter"`
 	// Rate is the maximum number of messages moved per second; 0 means no limit.
 	Rate int `json:"rate,omitempty"`
+	// Discard acknowledges the messages without moving them; Moved then counts them. A program that does not know the
+	// field rejects the record, so it cannot redrive them instead.
+	Discard bool `json:"discard,omitempty"`
 }
 
 // RedriveFilter selects the messages that match all of its non-zero fields.
@@ -73,6 +76,10 @@ type RedriveFilter struct {
 	// IDs are message IDs, in the order in which they are moved. A program that does not know the field rejects the
 	// record, so the list must stay complete while the redrive runs: without it, that program would move everything.
 	IDs []string `json:"ids,omitempty"`
+	// Pattern is the pattern of the reason, as package pattern computes it.
+	Pattern string `json:"pattern,omitempty"`
+	// Search is the message's ID or source ID, or a part of its reason, key or body.
+	Search string `json:"search,omitempty"`
 }
 
 // RedriveState is a redrive's lifecycle state.

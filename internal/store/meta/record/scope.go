@@ -52,20 +52,24 @@ func (s Scope) Redact(name string) string {
 	return HiddenName
 }
 
-var quotedName = regexp.MustCompile(`(subscription )?"[\w.-]+"`)
+var (
+	quotedName           = regexp.MustCompile(`(subscription )?"[\w.-]+"`)
+	subscriptionOfHidden = regexp.MustCompile(`subscription "[\w.-]+"( of the topic "` + HiddenName + `")`)
+)
 
 // RedactText hides the names in a stored error text. Such texts quote every name; all but those of subscriptions count
-// as topics.
+// as topics. A subscription is hidden together with its topic.
 func (s Scope) RedactText(text string) string {
 	if s == "" {
 		return text
 	}
-	return quotedName.ReplaceAllStringFunc(text, func(match string) string {
+	text = quotedName.ReplaceAllStringFunc(text, func(match string) string {
 		if match[0] != '"' {
 			return match
 		}
 		return strconv.Quote(s.Redact(strings.Trim(match, `"`)))
 	})
+	return subscriptionOfHidden.ReplaceAllString(text, `subscription "`+HiddenName+`"$1`)
 }
 
 // CoversFilter reports whether a filter compares the source topic of dead letters only with names in the Scope. Other

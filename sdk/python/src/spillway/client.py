@@ -126,7 +126,10 @@ class AsyncClient(BaseClient):
         return cast(list[Schedule], (await self._list(f"{route(topic)}/schedules", "schedules"))["schedules"])
 
     async def start_redrive(self, topic: str, **request: Unpack[RedriveRequest]) -> Redrive:
-        """Starts to move the messages of a dead-letter topic back to their sources, or to the topic `to`."""
+        """Starts to move the messages of a dead-letter topic back to their sources, or to the topic `to`.
+
+        With `discard=True`, the messages are only acknowledged.
+        """
         return cast(Redrive, await self._call("POST", f"{route(topic)}/redrive", dict(request)))
 
     async def get_redrive(self, topic: str, redrive: str) -> Redrive:

@@ -140,6 +140,8 @@ RedriveSelection = TypedDict(
         "key_base64": NotRequired[str],
         "headers": NotRequired[dict[str, Any]],
         "ids": NotRequired[list[str]],
+        "pattern": NotRequired[str],
+        "search": NotRequired[str],
     },
 )
 
@@ -151,7 +153,9 @@ class Redrive(TypedDict):
     to: NotRequired[str]
     filter: NotRequired[dict[str, Any]]
     rate: NotRequired[int]
+    discard: NotRequired[bool]
     moved: int
+    discarded: NotRequired[int]
     left: int
     unmatched: int
     skipped: int
@@ -317,6 +321,7 @@ class RedriveRequest(TypedDict):
     to: NotRequired[str]
     filter: NotRequired[RedriveSelection]
     rate: NotRequired[int]
+    discard: NotRequired[bool]
 
 
 class Lost(TypedDict):

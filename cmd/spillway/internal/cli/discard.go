@@ -1,0 +1,90 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func (a *app) discardCommand() *cobra.Command {
+	f := &redriveFlags{req: client.RedriveRequest{Discard: true}}
+	c := a.withRedriveFlags(f, &cobra.Command{
+		Use: "discard TOPIC", Short: "Discard dead letters instead of redriving them",
+		Long: `Acknowledge dead letters in a subscription of the dead-letter topic, so that they are no longer listed or redriven.
+They stay stored until retention drops them. Messages that were sent to the topic directly are only discarded by --id.
+
+A discard is a redrive without a destination: "spillway redrive list" shows it, and "spillway redrive cancel" stops it.
+The command exits with 3 if its selection matches nothing.`,
+		Example: `  spillway discard shop.failed --pattern 'Timeout: order *' --dry-run
+  spillway discard shop.failed --search test-customer --until 7d`,
+	})
+	return a.destructive(c, func(ctx context.Context, s *connection, args []string) (loss, error) {
+		n, err := countDiscarded(ctx, s, args[0], &f.req)
+		if err == nil && n == 0 && !f.req.Filter.SelectsAll() {
+			err = nothingMatches(args[0], &f.req.Filter)
+		}
+		return loss{Messages: n, Effect: fmt.Sprintf("discard %s from the dead letters in %s", messageCount(n), args[0])}, err
+	})
+}
+
+// countDiscarded counts the messages that a discard selects. The server counts them if a listing can express the filter.
+func countDiscarded(ctx context.Context, s *connection, topic string, req *client.RedriveRequest) (n uint64, _ error) {
+	f := &req.Filter
+	selection := client.DeadLetterSelection{Subscription: req.Subscription, Pattern: f.Pattern, Search: f.Search}
+	rest := *f
+	rest.Pattern, rest.Search = "", ""
+	if !rest.SelectsAll() {
+		return countListed(ctx, s, topic, selection, f)
+	}
+	for more := true; more; more = selection.Cursor != "" {
+		page, err := s.client.DeadLetterPatterns(ctx, topic, selection)
+		if err != nil {
+			return 0, err
+		}
+		for _, group := range page.Reasons {
+			if group.Reason != "" {
+				n += group.Messages
+			}
+		}
+		selection.Cursor = page.NextCursor
+	}
+	return n, nil
+}
+
+// countListed lists a selection without its bodies, and counts the messages that meet the other conditions of f.
+func countListed(ctx context.Context, s *connection, topic string, selection client.DeadLetterSelection, f *client.RedriveFilter) (n uint64, _ error) {
+	o := client.DeadLetterOptions{DeadLetterSelection: selection, Reason: f.Reason, BodyBytes: new(0), Limit: queue.MaxPageSize}
+	for more := true; more; more = o.Cursor != "" {
+		page, err := s.client.DeadLetters(ctx, topic, o)
+		if err != nil {
+			return 0, err
+		}
+		for _, m := range page.Messages {
+			if isDiscarded(m, f) {
+				n++
+			}
+		}
+		o.Cursor = page.NextCursor
+	}
+	return n, nil
+}
+
+func isDiscarded(m *client.Received, f *client.RedriveFilter) bool {
+	headers := m.Headers()
+	header := func(name string) (string, bool) {
+		value, ok := headers[name]
+		return value, ok
+	}
+	eligible := headers[queue.HeaderDeadReason] != ""
+	if f.IDs != nil {
+		eligible = slices.Contains(f.IDs, m.ID.String())
+	}
+	failedAt := queue.Millis(m.Visible.UnixMilli())
+	return eligible && failedAt >= f.From.Millis() && (f.Until == 0 || failedAt < f.Until.Millis()) &&
+		(f.Key == "" || f.Key == string(m.Key)) && f.Headers.Match(header)
+}
