@@ -1,4 +1,4 @@
-// Starts and cancels redrives, and shows their progress.
+// Starts and cancels redrives and discards, and shows their progress.
 import { useEffect, useRef } from "preact/hooks";
 import * as api from "../api/routes";
 import type { Redrive, RedriveRequest } from "../api/types";
@@ -10,6 +10,7 @@ import { notify } from "../lib/toasts";
 import { Badge, type Tone } from "../ui/controls";
 import { ActionButton, ActionDialog } from "../ui/dialog";
 import { Field, optionalNumber, useFields } from "../ui/form";
+import type { IconName } from "../ui/icons";
 import { Async, Card } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Code, Text, Time } from "../ui/text";
@@ -21,52 +22,109 @@ interface StartProps {
   count: () => Promise<{ messages: number; more: boolean }>;
 }
 
-export function StartRedrive({ topic, request, count: countMessages }: StartProps) {
+interface ButtonsProps extends StartProps {
+  /** Names the selection after the verb. In a row of a table, only screen readers get it. */
+  name: string;
+  inRow?: boolean;
+  primary?: boolean;
+}
+
+/** Offers to redrive or to discard one selection of dead letters. */
+export function RedriveButtons({ name, inRow, primary, ...start }: ButtonsProps) {
+  const labelled = (verb: string, icon: IconName) =>
+    inRow ? { label: `${verb} ${name}`, children: verb } : { icon, children: `${verb} ${name}` };
+  const discard = <StartRedrive {...start} request={{ ...start.request, discard: true }} />;
+  return (
+    <>
+      <ActionButton
+        needs="startRedrive"
+        small
+        kind={primary ? "primary" : undefined}
+        dialog={<StartRedrive {...start} />}
+        {...labelled("Redrive", "redrive")}
+      />
+      <ActionButton needs="startRedrive" small dialog={discard} {...labelled("Discard", "trash")} />
+    </>
+  );
+}
+
+function StartRedrive({ topic, request, count: countMessages }: StartProps) {
   const counted = usePolling([topic, request], countMessages, interval.never);
   const [fields, bind] = useFields({ rate: "" });
   const rate = optionalNumber(fields.rate);
-  const { reason, ids, headers } = request.filter ?? {};
+  const { subscription, discard } = request;
+  const { reason, pattern, search, ids, headers } = request.filter ?? {};
+  const verb = discard ? "Discard" : "Redrive";
 
   async function perform() {
     await api.startRedrive(topic, { ...request, rate });
-    notify("Started the redrive.");
+    notify(`Started the ${kindOf(request)}.`);
     navigate(withQuery({ id: undefined }), true);
   }
 
-  const line = command("redrive", [topic], { subscription: request.subscription, reason, id: ids, filter: pairs(headers), rate });
+  function effect({ messages, more }: { messages: number; more: boolean }) {
+    if (messages === 0) return <p>No dead letter matches any more.</p>;
+    const amount = `${more ? "at least " : ""}${plural(messages, "dead letter")}`;
+    return discard ? (
+      <p>
+        <strong>This discards {amount}.</strong> Discarded messages are no longer listed here or redriven.
+      </p>
+    ) : (
+      <p>
+        <strong>This moves {amount}</strong> back to the subscription in which {messages === 1 ? "it" : "each"} failed. Attempts are counted
+        from zero again.
+      </p>
+    );
+  }
+
+  const line = command(kindOf(request), [topic], { subscription, reason, pattern, search, id: ids, filter: pairs(headers), rate });
   return (
-    <ActionDialog title={`Redrive from ${topic}?`} confirm="Redrive" disabled={!counted.data} command={line} perform={perform}>
-      <Async of={counted}>
-        {({ messages, more }) => (
-          <p>
-            <strong>
-              This moves {more && "at least "}
-              {plural(messages, "dead letter")}
-            </strong>{" "}
-            back to the subscription in which {messages === 1 ? "it" : "each"} failed. Attempts are counted from zero again.
-          </p>
-        )}
-      </Async>
-      {reason && (
-        <p>
-          Only those with the reason <Code value={reason} /> are moved.
-        </p>
+    <ActionDialog
+      title={`${verb} from ${topic}?`}
+      confirm={verb}
+      destructive={discard}
+      disabled={!counted.data?.messages}
+      command={line}
+      perform={perform}
+    >
+      <Async of={counted}>{effect}</Async>
+      {Object.entries({ reason, pattern, text: search }).map(
+        ([label, value]) =>
+          value && (
+            <p>
+              Only those with the {label} <Code value={value} />
+            </p>
+          ),
       )}
-      {!ids && <Field label="Messages per second" type="number" min={1} placeholder="No limit" {...bind("rate")} />}
+      {!ids && !discard && <Field label="Messages per second" type="number" min={1} placeholder="No limit" {...bind("rate")} />}
     </ActionDialog>
   );
+}
+
+const kindOf = ({ discard }: { discard?: boolean }) => (discard ? "discard" : "redrive");
+const outcomeOf = ({ discard }: Redrive) => (discard ? "discarded" : "moved");
+const processed = ({ moved, discarded = 0 }: Redrive) => moved + discarded;
+
+function selectionOf({ filter }: Redrive) {
+  const parts = [...(filter?.ids ?? []), filter?.reason, filter?.pattern, filter?.search && `containing "${filter.search}"`];
+  return parts.filter(Boolean).join(", ") || "All reasons";
 }
 
 function CancelRedrive({ topic, redrive }: { topic: string; redrive: Redrive }) {
   async function perform() {
     await api.cancelRedrive(topic, redrive.id);
-    notify("Stopped the redrive.");
+    notify(`Stopped the ${kindOf(redrive)}.`);
   }
 
   return (
-    <ActionDialog title="Stop the redrive?" confirm="Stop" command={command("redrive cancel", [topic, redrive.id])} perform={perform}>
+    <ActionDialog
+      title={`Stop the ${kindOf(redrive)}?`}
+      confirm="Stop"
+      command={command("redrive cancel", [topic, redrive.id])}
+      perform={perform}
+    >
       <p>
-        The redrive has moved {plural(redrive.moved, "message")}. Up to {count(redrive.left)} more stay in {topic}.
+        It has {outcomeOf(redrive)} {plural(processed(redrive), "message")}. Up to {count(redrive.left)} more stay in {topic}.
       </p>
     </ActionDialog>
   );
@@ -80,15 +138,16 @@ const states: Record<Redrive["state"], [string, Tone]> = {
 };
 
 function Progress({ redrive }: { redrive: Redrive }) {
-  const examined = redrive.moved + redrive.skipped + redrive.unmatched;
+  const examined = processed(redrive) + redrive.skipped + redrive.unmatched;
   const running = redrive.state === "running";
   return (
     <div class="stack tight">
       <span>
-        {count(redrive.moved)} moved{redrive.skipped > 0 && `, ${count(redrive.skipped)} skipped`}
+        {count(processed(redrive))} {outcomeOf(redrive)}
+        {redrive.skipped > 0 && `, ${count(redrive.skipped)} skipped`}
         {running && `, ${count(redrive.left)} left to examine`}
       </span>
-      {running && <progress aria-label="Progress of the redrive" value={examined} max={examined + redrive.left || 1} />}
+      {running && <progress aria-label={`Progress of the ${kindOf(redrive)}`} value={examined} max={examined + redrive.left || 1} />}
       {redrive.reason && <Text value={redrive.reason} />}
     </div>
   );
@@ -107,7 +166,7 @@ export function Redrives({ topic }: { topic: string }) {
 
   if (!redrives?.length) return null;
   return (
-    <Card title="Recent redrives">
+    <Card title="Recent redrives and discards">
       <Table
         label="Redrives"
         rows={redrives}
@@ -119,7 +178,7 @@ export function Redrives({ topic }: { topic: string }) {
           {
             label: "Selection",
             kind: "clip",
-            cell: ({ filter }) => <Text value={filter?.ids?.join(", ") ?? filter?.reason ?? "All reasons"} />,
+            cell: (redrive) => <Text value={selectionOf(redrive)} />,
           },
           redrives.some((redrive) => redrive.state === "running") && {
             label: "Actions",

@@ -1,22 +1,23 @@
-// The dead letters in a topic, with the redrives that return them.
-import { useState } from "preact/hooks";
-import { Redrives, StartRedrive } from "../actions/redrive";
+// The dead letters in a topic, grouped by the patterns of their reasons.
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { RedriveButtons, Redrives } from "../actions/redrive";
+import { loadPatterns } from "../api/dead-letters";
 import * as api from "../api/routes";
-import type { DeadLetterReason, RedriveRequest, Subscription } from "../api/types";
+import type { DeadLetterReason, Subscription } from "../api/types";
 import { plural } from "../lib/format";
 import { interval, usePolling } from "../lib/polling";
-import { subscriptionHref, topicHref, useRoute, withQuery } from "../lib/router";
+import { navigate, subscriptionHref, topicHref, useRoute, withQuery } from "../lib/router";
 import { can } from "../lib/session";
 import { Button, Choices } from "../ui/controls";
-import { ActionButton } from "../ui/dialog";
+import { Field } from "../ui/form";
 import { Async, Card, Empty } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Code, Count, Time } from "../ui/text";
+import { DeadLetterList } from "./dead-letter-list";
 import { WithDetail } from "./message-detail";
-import { MessageTable, useMessagePages } from "./message-list";
 
-/** Reasons that contain IDs or times are all different, and would push the messages off the screen. */
-const maxReasons = 12;
+/** More groups would push the messages off the screen. */
+const initialGroups = 8;
 
 interface Props {
   /** The dead-letter topic. */
@@ -34,34 +35,9 @@ interface ListingProps extends Props {
 
 const displayName = (subscription: string) => (subscription === api.queueSubscription ? "SQS queue" : subscription);
 
-const sum = (groups: DeadLetterReason[]) => groups.reduce((total, group) => total + group.messages, 0);
-
 export function DeadLetters(props: Props) {
   const loaded = usePolling([props.topic], () => api.listSubscriptions(props.topic), interval.never);
   return <Async of={loaded}>{({ subscriptions }) => <Listing {...props} subscriptions={subscriptions} />}</Async>;
-}
-
-/** Merges the groups of up to that many pages, the most frequent first. */
-async function loadReasons(topic: string, scope: Record<string, string | undefined>, pages: number) {
-  const groups = new Map<string, DeadLetterReason>();
-  let examined = 0;
-  let cursor: string | undefined;
-  for (let i = 0; i === 0 || (cursor && i < pages); i++) {
-    const page = await api.listDeadLetterReasons(topic, { ...scope, cursor });
-    // A message without a reason was sent to the topic directly, and is not a dead letter.
-    for (const group of page.reasons.filter((each) => each.reason)) {
-      const { messages, first_at, last_at } = groups.get(group.reason) ?? { ...group, messages: 0 };
-      groups.set(group.reason, {
-        reason: group.reason,
-        messages: messages + group.messages,
-        first_at: first_at.localeCompare(group.first_at) < 0 ? first_at : group.first_at,
-        last_at: last_at.localeCompare(group.last_at) > 0 ? last_at : group.last_at,
-      });
-    }
-    examined += page.examined;
-    cursor = page.next_cursor;
-  }
-  return { groups: [...groups.values()].sort((a, b) => b.messages - a.messages), examined, more: Boolean(cursor) };
 }
 
 function Listing(props: ListingProps) {
@@ -70,29 +46,30 @@ function Listing(props: ListingProps) {
   const names = props.subscriptions.map((subscription) => subscription.name);
   const via = props.via ?? [query.via, "redrive", api.queueSubscription].find((name) => name && names.includes(name)) ?? names[0];
   const scope = { subscription: via, source_topic: source?.topic, source_subscription: source?.name };
+  const conditions = { pattern: query.pattern || undefined, reason: query.reason || undefined, search: query.search || undefined };
+  const filtered = Object.values(conditions).some(Boolean);
+  const listed = { ...scope, ...conditions };
   const [pages, setPages] = useState(1);
-  const reasons = usePolling([topic, scope, pages], () => loadReasons(topic, scope, pages), interval.never);
-  const total = sum(reasons.data?.groups ?? []);
+  const [maxGroups, setMaxGroups] = useState(initialGroups);
+  const patterns = usePolling([topic, listed, pages], () => loadPatterns(topic, listed, pages), interval.never);
+  const total = patterns.data?.messages ?? 0;
+
+  // The heading and the recent redrives could keep the matching messages below the fold.
+  const top = useRef<HTMLDivElement>(null);
+  const reveal = () => filtered && !query.id && top.current?.closest("section")?.scrollIntoView();
 
   const headers = source && { [api.deadLetterHeader.topic]: source.topic, [api.deadLetterHeader.subscription]: source.name };
-  function redrive(filter: NonNullable<RedriveRequest["filter"]>) {
-    async function count() {
-      if (filter.ids) return { messages: filter.ids.length, more: false };
-      const { groups, more } = await loadReasons(topic, scope, pages);
-      return { messages: sum(groups.filter((group) => !filter.reason || group.reason === filter.reason)), more };
-    }
-    return <StartRedrive topic={topic} request={{ subscription: via, filter }} count={count} />;
-  }
-  const redriveOne = (id: string) => (
-    <ActionButton needs="startRedrive" small kind="primary" icon="redrive" dialog={redrive({ ids: [id] })}>
-      Redrive message
-    </ActionButton>
-  );
-  const redriveGroup = ({ reason }: DeadLetterReason) => (
-    <ActionButton needs="startRedrive" small label={`Redrive ${reason}`} dialog={redrive({ reason, headers })}>
-      Redrive
-    </ActionButton>
-  );
+  const matching = (pattern = conditions.pattern) => ({
+    topic,
+    request: { subscription: via, filter: { ...conditions, pattern, headers } },
+    count: () => loadPatterns(topic, { ...listed, pattern }, pages),
+  });
+  const withIDs = (ids: string[]) => ({
+    topic,
+    request: { subscription: via, filter: { ids } },
+    count: async () => ({ messages: ids.length, more: false }),
+  });
+  const groupActions = ({ reason }: DeadLetterReason) => <RedriveButtons name={reason} inRow {...matching(reason)} />;
   const choices = names.map((name) => ({ label: displayName(name), href: withQuery({ via: name, id: undefined }), current: name === via }));
   const tools = (
     <>
@@ -102,15 +79,11 @@ function Listing(props: ListingProps) {
           <Choices label="Subscription" choices={choices} segmented />
         </>
       )}
-      {total > 0 && (
-        <ActionButton needs="startRedrive" small icon="redrive" dialog={redrive({ headers })}>
-          Redrive all
-        </ActionButton>
-      )}
+      {total > 0 && <RedriveButtons name={filtered ? "all matching" : "all"} {...matching()} />}
     </>
   );
-  const reasonLink = ({ reason }: DeadLetterReason) => (
-    <a href={withQuery({ reason, id: undefined })}>
+  const patternLink = ({ reason }: DeadLetterReason) => (
+    <a href={withQuery({ pattern: reason, id: undefined })}>
       <Code value={reason} />
     </a>
   );
@@ -118,34 +91,51 @@ function Listing(props: ListingProps) {
   return (
     <>
       {can("listRedrives") && <Redrives topic={topic} />}
-      <Card title="Dead letters by reason" tools={tools}>
-        <Async of={reasons}>
+      <Card title="Dead letters by pattern" tools={tools}>
+        {(total > 0 || filtered) && (
+          <div class="filters" ref={top}>
+            <SearchForm initial={query.search ?? ""} filtered={filtered} />
+          </div>
+        )}
+        <Async of={patterns}>
           {({ groups, examined, more }) => (
             <>
-              {total === 0 ? (
-                <NoDeadLetters {...props} />
-              ) : (
+              {total === 0 && !filtered && <NoDeadLetters {...props} />}
+              {total === 0 && filtered && (
+                <Empty icon="search" title={more ? "No match so far" : "No dead letter matches"}>
+                  {query.pattern && (
+                    <p>
+                      Only those with the pattern <Code value={query.pattern} /> were considered.
+                    </p>
+                  )}
+                </Empty>
+              )}
+              {total > 0 && (
                 <Table
-                  label="Reasons"
-                  rows={groups.slice(0, maxReasons)}
+                  label="Patterns"
+                  rows={groups.slice(0, maxGroups)}
                   rowKey={(group) => group.reason}
-                  selected={query.reason}
+                  selected={query.pattern}
                   columns={[
-                    { label: "Reason", kind: "main", cell: reasonLink },
+                    { label: "Pattern", kind: "main", cell: patternLink },
                     { label: "Messages", kind: "number", cell: (group) => <Count value={group.messages} /> },
                     { label: "First", kind: "number", cell: (group) => <Time value={group.first_at} /> },
                     { label: "Last", kind: "number", cell: (group) => <Time value={group.last_at} /> },
-                    can("startRedrive") && { label: "Actions", kind: "actions", cell: redriveGroup },
+                    can("startRedrive") && !query.pattern && { label: "Actions", kind: "actions", cell: groupActions },
                   ]}
                 />
               )}
               {(total > 0 || more) && (
                 <div class="card-footer">
                   <span>
-                    {plural(total, "dead letter")} in <a href={topicHref(topic)}>{topic}</a>
+                    {plural(total, filtered ? "matching dead letter" : "dead letter")} in <a href={topicHref(topic)}>{topic}</a>
                     {more && `, among the first ${plural(examined, "message")}`}
-                    {groups.length > maxReasons && `. These are the ${maxReasons} most frequent of ${plural(groups.length, "reason")}.`}
                   </span>
+                  {groups.length > maxGroups && (
+                    <Button small onClick={() => setMaxGroups(groups.length)}>
+                      Show all {plural(groups.length, "pattern")}
+                    </Button>
+                  )}
                   {more && (
                     <Button small onClick={() => setPages(pages * 2)}>
                       Count more
@@ -158,28 +148,44 @@ function Listing(props: ListingProps) {
         </Async>
       </Card>
       {total > 0 && (
-        <WithDetail topic={topic} deadLetters actions={redriveOne}>
-          <DeadLetterList topic={topic} scope={scope} reason={query.reason} />
+        <WithDetail topic={topic} deadLetters actions={(id) => <RedriveButtons name="message" primary {...withIDs([id])} />}>
+          <DeadLetterList
+            key={JSON.stringify(listed)}
+            topic={topic}
+            query={listed}
+            filtered={filtered}
+            onShown={reveal}
+            actions={(ids) => <RedriveButtons name="selected" {...withIDs(ids)} />}
+          />
         </WithDetail>
       )}
     </>
   );
 }
 
-function DeadLetterList({ topic, scope, reason }: { topic: string; scope: Record<string, string | undefined>; reason?: string }) {
-  const pages = useMessagePages([topic, scope, reason], async (cursor) => {
-    const page = await api.listDeadLetters(topic, { ...scope, reason, cursor });
-    return { ...page, messages: page.messages.filter((message) => message.error || message.headers?.[api.deadLetterHeader.reason]) };
-  });
-  const showAll = reason && (
-    <a class="button small" href={withQuery({ reason: undefined })}>
-      Show all reasons
-    </a>
-  );
+function SearchForm({ initial, filtered }: { initial: string; filtered: boolean }) {
+  const [text, setText] = useState(initial);
+  useLayoutEffect(() => setText(initial), [initial]);
+
+  function submit(event: Event) {
+    event.preventDefault();
+    navigate(withQuery({ search: text.trim() || undefined, id: undefined }));
+  }
+
   return (
-    <Card title={reason ? "Dead letters with the selected reason" : "All dead letters"} tools={showAll}>
-      <MessageTable pages={pages} empty={<Empty icon="search" title="None found" />} kind="dead-letters" searching={Boolean(reason)} />
-    </Card>
+    <search>
+      <form onSubmit={submit}>
+        <Field label="Reason, key, body or ID" value={text} onValue={setText} />
+        <Button type="submit" icon="search">
+          Search
+        </Button>
+        {filtered && (
+          <a class="button quiet" href={withQuery({ search: undefined, pattern: undefined, reason: undefined, id: undefined })}>
+            Show all
+          </a>
+        )}
+      </form>
+    </search>
   );
 }
 

@@ -50,16 +50,21 @@ interface Props {
   /** Whether the server examines more messages than it returns. */
   searching?: boolean;
   live?: boolean;
+  /** Returns the control that selects a message. */
+  checkbox?: (message: Message) => ComponentChildren;
 }
 
 const idOf = (message: Message) => message.id ?? message.delayed_id ?? "";
 
-export function MessageTable({ pages, empty, kind, searching, live }: Props) {
+export function MessageTable({ pages, empty, kind, searching, live, checkbox }: Props) {
   const selected = useRoute().query.id;
   const link = (message: Message) => (
-    <a class="id row-link" href={withQuery({ id: idOf(message) })}>
-      {idOf(message)}
-    </a>
+    <>
+      {checkbox?.(message)}
+      <a class="id row-link" href={withQuery({ id: idOf(message) })}>
+        {idOf(message)}
+      </a>
+    </>
   );
 
   function summary({ messages, examined = 0, next_cursor }: MessageList) {

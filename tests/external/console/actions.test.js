@@ -51,6 +51,11 @@ const pending = (verb, which, says, want) => ({
 });
 
 const redrive = { arrange: failed, path: `${workers}/dead-letters`, submit: "Redrive", read: counts };
+const discard = { ...redrive, submit: "Discard" };
+async function selectFirstAndLast(page) {
+  await page.getByRole("checkbox").first().check();
+  await page.getByRole("checkbox").last().check();
+}
 const paused = (path) => async (server) => {
   await busy(server);
   await server.api("POST", `${path}/pause`);
@@ -137,7 +142,7 @@ const actions = {
     afterwards: "3 moved",
     want: "3 ready, 0 in flight, 0 waiting, dead letters:",
   },
-  "redrive by reason": {
+  "redrive by pattern": {
     ...redrive,
     press: `Redrive ${awkward}`,
     says: "moves 2 dead letters",
@@ -149,6 +154,54 @@ const actions = {
     press: "Redrive message",
     says: "moves 1 dead letter",
     want: "1 ready, 0 in flight, 0 waiting, dead letters: bc",
+  },
+  "redrive selected": {
+    ...redrive,
+    before: selectFirstAndLast,
+    press: "Redrive selected",
+    says: "moves 2 dead letters",
+    want: "2 ready, 0 in flight, 0 waiting, dead letters: b",
+  },
+  "redrive all of a search": {
+    ...redrive,
+    path: `${workers}/dead-letters?search=TIME`,
+    press: "Redrive all matching",
+    says: "moves 1 dead letter",
+    want: "1 ready, 0 in flight, 0 waiting, dead letters: ab",
+  },
+  "discard all": {
+    ...discard,
+    afterwards: "3 discarded",
+    press: "Discard all",
+    says: "discards 3 dead letters",
+    want: "0 ready, 0 in flight, 0 waiting, dead letters:",
+  },
+  "discard by pattern": {
+    ...discard,
+    press: `Discard ${awkward}`,
+    says: "discards 2 dead letters",
+    want: "0 ready, 0 in flight, 0 waiting, dead letters: c",
+  },
+  "discard all of a pattern": {
+    ...discard,
+    path: "topics/dead/dead-letters?pattern=timeout",
+    press: "Discard all matching",
+    says: "discards 1 dead letter",
+    want: "0 ready, 0 in flight, 0 waiting, dead letters: ab",
+  },
+  "discard selected": {
+    ...discard,
+    before: selectFirstAndLast,
+    press: "Discard selected",
+    says: "discards 2 dead letters",
+    want: "0 ready, 0 in flight, 0 waiting, dead letters: b",
+  },
+  "discard one": {
+    ...discard,
+    path: ({ letter }) => `topics/dead/dead-letters?id=${letter}`,
+    press: "Discard message",
+    says: "discards 1 dead letter",
+    want: "0 ready, 0 in flight, 0 waiting, dead letters: bc",
   },
   "stop a redrive": {
     async arrange(server) {

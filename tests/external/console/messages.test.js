@@ -105,7 +105,7 @@ test("markup in every field stays text", async (t, open) => {
     await visit(page, path, text);
     await assertText(path);
   }
-  await button(page, `Redrive ${markup}`).click();
+  await button(page, "Redrive all matching").click();
   await shows(page.getByRole("dialog"), markup);
   await assertText("the dialog");
 });
