@@ -34,13 +34,13 @@ type API struct {
 }
 
 // API returns the host's HTTP API.
-func (h *Host) API() *API { return &API{Host: h, handler: h.newHandler(nil)} }
+func (h *Host) API() *API { return &API{Host: h, handler: rest.New(h.System, h.restDeps(nil))} }
 
-func (h *Host) newHandler(sqs rest.SQS) http.Handler {
-	return rest.New(h.System, rest.Deps{
+func (h *Host) restDeps(sqs rest.SQS) rest.Deps {
+	return rest.Deps{
 		SQS: sqs, Observe: h.metrics.observe, MaxResponseBytes: maxResponseBytes / 4 * 3, // allows for base64 encoding
 		ProducerLinger: h.linger, PollPause: h.pollPause, IAM: true, Identify: identify,
-	})
+	}
 }
 
 // HTTP serves one API request, from API Gateway or a function URL. It times out before Lambda and API Gateway do, so the

@@ -46,6 +46,28 @@ const maxPooledBytes = 1 << 20
 
 // New returns the handler of the API for the services of sys.
 func New(sys *system.System, d Deps) http.Handler {
+	s := newServer(sys, d)
+	byPath := make(map[string]map[string]*route)
+	byOperation := endpoints()
+	for _, r := range httpapi.Routes() {
+		if byPath[r.Pattern] == nil {
+			byPath[r.Pattern] = make(map[string]*route)
+		}
+		byPath[r.Pattern][r.Method] = &route{r, byOperation[r.Operation]}
+	}
+	for pattern, methods := range byPath {
+		s.mux.Handle(pattern, s.dispatch(methods))
+	}
+	s.mux.HandleFunc(pathObjects, s.object)
+	s.mux.HandleFunc(strings.TrimSuffix(pathObjects, "/"), s.noRoute)
+	return s
+}
+
+// NewWithoutRoutes returns a handler that serves d.SQS but no route of the native API. A program that never calls New
+// does not link those routes, or the services that only they use.
+func NewWithoutRoutes(sys *system.System, d Deps) http.Handler { return newServer(sys, d) }
+
+func newServer(sys *system.System, d Deps) *server {
 	_, ids, clock, logger := sys.Shared()
 	d.Logger = cmp.Or(d.Logger, logger)
 	if d.StallTimeout == 0 {
@@ -63,19 +85,6 @@ func New(sys *system.System, d Deps) http.Handler {
 		s.memory, s.guardLocks = previous.memory, previous.guardLocks
 		s.Replaces = nil // cleared, or each handler would keep all earlier ones alive
 	}
-	byPath := make(map[string]map[string]*route)
-	byOperation := endpoints()
-	for _, r := range httpapi.Routes() {
-		if byPath[r.Pattern] == nil {
-			byPath[r.Pattern] = make(map[string]*route)
-		}
-		byPath[r.Pattern][r.Method] = &route{r, byOperation[r.Operation]}
-	}
-	for pattern, methods := range byPath {
-		s.mux.Handle(pattern, s.dispatch(methods))
-	}
-	s.mux.HandleFunc(pathObjects, s.object)
-	s.mux.HandleFunc(strings.TrimSuffix(pathObjects, "/"), s.noRoute)
 	s.mux.HandleFunc("/", s.noRoute)
 	return s
 }
