@@ -98,15 +98,25 @@ func sourceOf(ctx context.Context, module string) (string, error) {
 	return strings.TrimSpace(string(dir)), nil
 }
 
-// tags exclude code that no function uses: segment ownership, the Go 1.x runtime's RPC, and HTTP/2, which the runtime API,
-// DynamoDB and S3 do not use.
-const tags = "lambda.norpc,nethttpomithttp2,noownership"
+// tags exclude code that no function uses: segment ownership, the SDK's credential chain, the Go 1.x runtime's RPC, and
+// HTTP/2, which the runtime API, DynamoDB and S3 do not use.
+const tags = "lambda.norpc,nethttpomithttp2,noownership,nocredentialchain"
 
-// Without inlining in these libraries, whose calls wait for the network, each archive is over 200 KB smaller.
-const smallAWS, smallHTTP = "github.com/aws/...=-l", "net/http=-l"
-
-// smallDriver does the same for the DynamoDB driver.
-const smallDriver = "github.com/spillway-mq/spillway/internal/store/meta/dynamometa=-l"
+// withoutInlining returns the patterns of the packages in which inlining costs space and saves no significant time.
+func withoutInlining() []string {
+	const internal = "github.com/spillway-mq/spillway/internal/"
+	return []string{
+		// Their calls wait for the network.
+		"github.com/aws/...", "net", "net/http", "crypto/tls", internal + "store/meta/dynamometa", internal + "store/blob/s3blob",
+		internal + "aws/...", internal + "transport/target",
+		// They serve management requests and scheduled runs.
+		internal + "engine/backlog", internal + "engine/diagnose", internal + "engine/readers", internal + "engine/redrive",
+		internal + "engine/schedule", internal + "engine/transfer", internal + "jobs/overview", internal + "jobs/messageage",
+		internal + "store/bucketowner", "github.com/netresearch/go-cron", "encoding/xml",
+		// The Parquet library links them, but the compactor does not use them.
+		"google.golang.org/protobuf/...", "github.com/andybalholm/brotli/...", "github.com/twpayne/go-geom/...",
+	}
+}
 
 // compile builds one function. Trimmed paths and no VCS stamp make the build reproducible, so that a deployment
 // replaces only the functions that changed.
@@ -115,9 +125,11 @@ func compile(ctx context.Context, root, name, arch, file string) error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, "go", "build", "-buildvcs=false", "-mod=readonly", "-trimpath",
-		"-tags", tags, "-gcflags", smallAWS, "-gcflags", smallHTTP, "-gcflags", smallDriver,
-		"-ldflags", "-s -w", "-o", abs, "./functions/"+name)
+	args := []string{"build", "-buildvcs=false", "-mod=readonly", "-trimpath", "-tags", tags, "-ldflags", "-s -w", "-o", abs}
+	for _, pattern := range withoutInlining() {
+		args = append(args, "-gcflags", pattern+"=-l")
+	}
+	cmd := exec.CommandContext(ctx, "go", append(args, "./functions/"+name)...)
 	cmd.Dir = root
 	cmd.Env = append(os.Environ(), "GOOS=linux", "GOARCH="+arch, "CGO_ENABLED=0", "GOWORK=off")
 	if output, err := cmd.CombinedOutput(); err != nil {

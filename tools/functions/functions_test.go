@@ -192,6 +192,9 @@ func TestLinked_Slow(t *testing.T) {
 				t.Errorf("%s is linked into %s: is it worth its size?", module, name)
 			}
 		}
+		if slices.Contains(found, "github.com/aws/aws-sdk-go-v2/config") {
+			t.Errorf("the SDK's credential chain is linked into %s", name)
+		}
 		if len(found) < 5 {
 			t.Errorf("%s: found only %q", name, found)
 		}

@@ -1,3 +1,5 @@
+//go:build !nocredentialchain
+
 package cloud
 
 import (

@@ -5,11 +5,11 @@
 // the first call. The SDK's retries are few and short, because internal/engine/segment and other callers know better
 // when to retry.
 //
-// Lambda functions must call New, not Open. Open links the SDK's credential chain, which adds a seventh to their size.
+// Lambda functions call New. Their build tag nocredentialchain excludes Open, Load and OpenBucket, because merely
+// importing the SDK's credential chain links the initializers of the STS, SSO and sign-in clients.
 package cloud
 
 import (
-	"context"
 	"math/rand/v2"
 	"net/http"
 	"net/netip"
@@ -19,8 +19,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
-	"github.com/aws/aws-sdk-go-v2/config"
-	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
@@ -64,41 +62,6 @@ const (
 	firstDelay = 25 * time.Millisecond
 	lastDelay  = 200 * time.Millisecond
 )
-
-// Open returns the stores of a deployment, using the standard AWS credentials, region and endpoints. Besides the errors
-// of New, it returns Invalid if no region is known and Denied if the configuration cannot be loaded.
-func Open(ctx context.Context, c Config) (*Stores, error) {
-	cfg, err := Load(ctx, c.Region)
-	if err != nil {
-		return nil, err
-	}
-	if cfg.Region == "" {
-		return nil, queue.Invalid("region", nil, "is unknown: specify one, or set AWS_REGION")
-	}
-	if cache, ok := cfg.Credentials.(*aws.CredentialsCache); ok {
-		cfg.Credentials = &longLived{cache: cache}
-	}
-	return New(cfg, c)
-}
-
-// Load loads the standard AWS configuration. If region is empty, it comes from the environment.
-func Load(ctx context.Context, region string) (aws.Config, error) {
-	cfg, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(HTTPClient()), config.WithRegion(region),
-		config.WithAssumeRoleCredentialOptions(assumeRoleForAnHour))
-	if err != nil {
-		return cfg, &queue.Error{Op: "load AWS configuration", Kind: queue.KindDenied, Code: queue.CodeUnauthorized, Err: err}
-	}
-	return cfg, nil
-}
-
-// assumeRoleForAnHour sets the session duration of an assumed role to one hour, the longest that every role allows,
-// unless the profile sets a duration. With the SDK's default of 15 minutes, presigned URLs would expire early, because
-// they expire with the credentials.
-func assumeRoleForAnHour(o *stscreds.AssumeRoleOptions) {
-	if o.Duration == 0 {
-		o.Duration = time.Hour
-	}
-}
 
 // New returns the stores of a deployment, using the caller's configuration. cfg.HTTPClient should come from HTTPClient;
 // the retryer is replaced. New returns Invalid if c lacks a name or has a value out of range.
