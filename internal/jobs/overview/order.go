@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -66,7 +67,7 @@ func (f *filter) arrange(rows []row, shown []shownTopic) []row {
 		rows[i].value = sortValue(f.order, r, index)
 		rows[i].key = sortKey{topic: r.key.topic, subscription: r.key.subscription} // only names break ties
 	}
-	slices.SortFunc(rows, compareRows)
+	smallsort.Func(rows, compareRows)
 	return rows
 }
 

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+
+	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 )
 
 // Row holds the counts of one op name.
@@ -47,7 +49,7 @@ func (m *Meter) Snapshot() Snapshot {
 			WriteUnits: c.writeUnits.Load(), Gets: c.gets.Load(), Puts: c.puts.Load(),
 		})
 	}
-	slices.SortFunc(rows, func(a, b Row) int { return cmp.Compare(a.Op, b.Op) })
+	smallsort.Func(rows, func(a, b Row) int { return cmp.Compare(a.Op, b.Op) })
 	return Snapshot{rows}
 }
 
