@@ -2899,6 +2899,12 @@ components:
         count_delivery: { type: [boolean, "null"], description: Whether this delivery counts towards max_deliveries. Defaults to true. }
         reason: { type: string, maxLength: 256 }
         dead_letter: { type: boolean, description: Move the messages to the dead-letter topic now. }
+        stack_trace:
+          type: string
+          maxLength: 4096
+          description: >-
+            At most 4,096 bytes. From format level 5, the messages that this release moves to the dead-letter topic keep it
+            in the header `spillway-dead-letter-stack-trace`. It is not stored with messages that will be retried.
     ExtendRequest:
       type: object
       examples:

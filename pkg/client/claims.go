@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"strconv"
@@ -202,6 +203,9 @@ type ReleaseOptions struct {
 	Reason string
 	// DeadLetter moves the messages to the dead-letter topic immediately.
 	DeadLetter bool
+	// StackTrace becomes the header queue.HeaderDeadStackTrace of the messages that this release dead-letters. It is
+	// truncated to queue.MaxStackTraceBytes, and omitted if the server is too old to accept it.
+	StackTrace string
 }
 
 // Release returns messages to the subscription, to be delivered again. Results are as for Ack.
@@ -213,10 +217,18 @@ func (c *Client) Release(ctx context.Context, topic, subscription string, receip
 	if o.Uncounted {
 		req.CountDelivery = Of(false)
 	}
-	return c.settleTraced(ctx, topic, subscription, settlement{"release", receipts, func(texts []string) any {
+	req.StackTrace = queue.TruncateStackTrace(o.StackTrace, queue.MaxStackTraceBytes)
+	release := settlement{"release", receipts, func(texts []string) any {
 		req.Receipts = texts
 		return &req
-	}})
+	}}
+	results, err := c.settleTraced(ctx, topic, subscription, release)
+	if e, ok := errors.AsType[*queue.Error](err); ok && e.Field == "stack_trace" {
+		// An older server rejects the field. The next release tries it again, because it may reach an upgraded server.
+		req.StackTrace = ""
+		return c.settleTraced(ctx, topic, subscription, release)
+	}
+	return results, err
 }
 
 // Extend sets the visibility timeout of claimed messages, counted from now. Results are as for Ack.

@@ -80,6 +80,8 @@ type ConsumerOptions struct {
 	// NoDefaultBackoff redelivers a failed message at once if the subscription has no backoff. By default the message
 	// then waits 1 s, doubled with each attempt up to 10 minutes. Run reads the subscription's config when it starts.
 	NoDefaultBackoff bool
+	// NoStackTraces keeps the stack of a panic, and the trace of a queue.StackTraceError, out of dead letters.
+	NoStackTraces bool
 	// DrainTimeout is how long handlers may continue after Run's context has ended, before their own context
 	// ends. Run waits another 5 s for them to return; see ErrHandlerAbandoned. Default: 30 s.
 	DrainTimeout time.Duration

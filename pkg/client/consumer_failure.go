@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"reflect"
 	"time"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // If the subscription has no backoff, a failed message waits minRetryDelay, doubled with each attempt up to
@@ -50,6 +52,14 @@ func failureReason(err error) string {
 	return fmt.Sprint(err)
 }
 
+// failureStackTrace returns the stack of a panic, or the trace that the handler has added to err.
+func failureStackTrace(err error) string {
+	if p, ok := errors.AsType[*PanicError](err); ok {
+		return fmt.Sprintf("panic: %.500s\n\n%s", fmt.Sprint(p.Value), p.Stack)
+	}
+	return queue.StackTraceOf(err)
+}
+
 // ErrorType returns the name of the outermost type in err's tree that says what went wrong, such as "*fs.PathError". It
 // skips the types of errors.New, errors.Join, fmt.Errorf, RetryAfter, DeadLetter and Stop, and returns "" if there is no
 // other. A Consumer starts the reason of a failure with this name, and it suits a metric's label.
@@ -76,7 +86,7 @@ func isGenericError(t reflect.Type) bool {
 		t = t.Elem()
 	}
 	switch t {
-	case reflect.TypeFor[RetryError](), reflect.TypeFor[DeadLetterError](), reflect.TypeFor[StopError]():
+	case reflect.TypeFor[RetryError](), reflect.TypeFor[DeadLetterError](), reflect.TypeFor[StopError](), reflect.TypeFor[queue.StackTraceError]():
 		return true
 	default:
 		return t.PkgPath() == "errors" || t.PkgPath() == "fmt" || t.Name() == ""

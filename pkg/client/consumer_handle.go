@@ -69,6 +69,9 @@ func (r *consumerRun) releaseFailed(d *delivery, err error) {
 		return
 	}
 	o := releaseOptionsFor(err)
+	if !r.options.NoStackTraces {
+		o.StackTrace = failureStackTrace(err)
+	}
 	if o.Delay > queue.MaxVisibilityTimeout {
 		r.longRetryWarning.Do(func() {
 			r.client.onWarning(fmt.Sprintf("the retry delay of %v exceeds the limit, and is reduced to %v", o.Delay, queue.MaxVisibilityTimeout))

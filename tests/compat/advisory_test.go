@@ -24,7 +24,7 @@ func (s *scenario) useAdvisoryData() {
 }
 
 // checkAdvisory runs before each write of the node. It adds n.newAdvisory to new records, and notes each put that would
-// change the section of an existing record. The conformance suite covers the other ops.
+// change that entry of an existing record. The conformance suite covers the other ops.
 func (n *node) checkAdvisory(ctx context.Context, w meta.Write) error {
 	for op := range w.Ops() {
 		switch op := op.(type) {
@@ -57,7 +57,7 @@ func (n *node) checkAdvisoryOfPut(ctx context.Context, put meta.Put) error {
 	if err != nil {
 		return err
 	}
-	if _, holds := put.If.Holds(&stored); holds && *advisory != *record.AdvisoryOf(stored.Record) {
+	if _, holds := put.If.Holds(&stored); holds && advisory.Get(futureTag) != record.AdvisoryOf(stored.Record).Get(futureTag) {
 		// An error would go unnoticed where the engine ignores a failed write.
 		n.lostAdvisory.Store(new(fmt.Sprintf("%s (%s)", put.Name(), put.Target())))
 	}

@@ -83,6 +83,7 @@ func (s *scenario) run() []step {
 	s.redrives()
 	s.diagnosis()
 	s.discards()
+	s.stackTraces()
 	s.schedules()
 	s.triggers()
 	s.fencesAndSeals()

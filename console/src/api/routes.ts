@@ -8,6 +8,7 @@ export const queueSubscription = "sqs";
 /** The headers that the server adds to a dead letter. */
 export const deadLetterHeader = {
   reason: "spillway-dead-letter-reason",
+  stackTrace: "spillway-dead-letter-stack-trace",
   topic: "spillway-dead-letter-source-topic",
   id: "spillway-dead-letter-source-id",
   subscription: "spillway-dead-letter-subscription",

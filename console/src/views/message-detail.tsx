@@ -10,7 +10,7 @@ import { navigate, subscriptionHref, useRoute, withQuery } from "../lib/router";
 import { CopyButton, IconButton } from "../ui/controls";
 import { ActionButton } from "../ui/dialog";
 import { Async, Callout, Facts, Pairs } from "../ui/layout";
-import { Code, Key, Time } from "../ui/text";
+import { Code, Key, Text, Time } from "../ui/text";
 import { MessageBody } from "./message-body";
 import { MessageStatuses } from "./message-status";
 
@@ -78,6 +78,7 @@ function Detail({ topic, id, actions, deadLetters }: Props & { id: string }) {
               )}
             </div>
             <DeadLetterError headers={message.headers} />
+            <StackTrace trace={message.headers?.[api.deadLetterHeader.stackTrace]} />
             <MessageBody message={message} onMore={bodyBytes < maxBodyBytes ? () => setBodyBytes(maxBodyBytes) : undefined} />
             {!delayed && !deadLetters && <MessageStatuses topic={topic} id={id} />}
             <Properties message={message} />
@@ -103,8 +104,26 @@ function DeadLetterError({ headers = {} }: { headers?: Record<string, string> })
   );
 }
 
+function StackTrace({ trace }: { trace?: string }) {
+  if (!trace) return null;
+  return (
+    <div class="stack tight">
+      <div class="row spread">
+        <h3>Stack trace</h3>
+        <CopyButton text={trace} label="Copy stack trace" />
+      </div>
+      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users need the focus to scroll a long trace */}
+      <section class="body" aria-label="Stack trace" tabIndex={0}>
+        <pre>
+          <Text value={trace.replaceAll("\r\n", "\n")} />
+        </pre>
+      </section>
+    </div>
+  );
+}
+
 function Properties({ message }: { message: Message }) {
-  const headers = Object.entries(message.headers ?? {});
+  const headers = Object.entries(message.headers ?? {}).filter(([name]) => name !== api.deadLetterHeader.stackTrace);
   const facts = {
     Key: <Key of={message} />,
     Sent: <Time value={message.created_at} absolute />,

@@ -68,8 +68,12 @@ func (e *ServiceError) Error() string {
 	return strings.TrimSuffix(fmt.Sprintf("Lambda responded with %d %.100s: %s", e.Status, name, e.Message), ": ")
 }
 
-// FunctionError means that the function ran and failed. It omits the function's message, which may quote the event.
-type FunctionError struct{ Type string }
+// FunctionError means that the function ran and failed. Its text omits the function's message, which may quote the event.
+type FunctionError struct {
+	Type string
+	// StackTrace has the function's message and stack trace. It must not be logged.
+	StackTrace string
+}
 
 func (e *FunctionError) Error() string { return fmt.Sprintf("the function failed: %.100s", e.Type) }
 
@@ -136,7 +140,7 @@ func (c *Client) do(ctx context.Context, kind, function string, event []byte) ([
 	var details struct{ Message, ErrorType string }
 	_ = json.Unmarshal(body, &details) // the status and headers suffice if the body is not JSON
 	if failed != "" {
-		return nil, &FunctionError{cmp.Or(details.ErrorType, failed)}
+		return nil, &FunctionError{Type: cmp.Or(details.ErrorType, failed), StackTrace: stackTraceOf(body)}
 	}
 	errorType, _, _ := strings.Cut(resp.Header.Get("X-Amzn-ErrorType"), ":") // a URL may follow the name
 	return nil, &ServiceError{Status: resp.StatusCode, Type: errorType, Message: details.Message}

@@ -3,6 +3,7 @@ package consume
 import (
 	"cmp"
 	"context"
+	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
@@ -50,6 +51,10 @@ func (o *ReleaseOptions) validate(sub *record.Subscription) error {
 		return queue.Invalid("delay", limit, "must be 0 to %s seconds", queue.Plain(limit))
 	case o.DeadLetter && sub.DeadLetterTopic == "":
 		return queue.Invalid("dead_letter", nil, "the subscription has no dead-letter topic")
+	case len(o.StackTrace) > queue.MaxStackTraceBytes:
+		return queue.Invalid("stack_trace", queue.MaxStackTraceBytes, "is longer than %d bytes", queue.MaxStackTraceBytes)
+	case !utf8.ValidString(o.StackTrace):
+		return queue.Invalid("stack_trace", nil, "is not UTF-8")
 	}
 	return cursors.ValidateReason(o.Reason)
 }
@@ -141,6 +146,7 @@ func (s *Service) releaseToDeadLetter(
 	if opts.DeadLetter {
 		reason = cmp.Or(opts.Reason, move.ReasonRejected)
 	}
+	trace := s.storableStackTrace(ctx, opts.StackTrace)
 	v := s.Views.NewView(g.m, g.seg, s.Clock.Millis())
 	from := move.Source{Map: g.m, Subscription: g.sub, Segment: g.seg, Cursor: g.key(), View: v}
 	u := g.newUpdate()
@@ -156,7 +162,11 @@ func (s *Service) releaseToDeadLetter(
 			return nil, nil, nil
 		}
 		u.Done, u.All = sel.Consumed(), true
-		return u, move.Selected(sel, cur.Claims[g.claim].Attempt, reason), nil
+		msgs := move.Selected(sel, cur.Claims[g.claim].Attempt, reason)
+		for i := range msgs {
+			msgs[i].StackTrace = trace
+		}
+		return u, msgs, nil
 	}
 	after, err := s.deadLetter(ctx, from, cur, plan, func() { g.released = append(g.released, u.Done...) })
 	if err != nil {
@@ -167,4 +177,16 @@ func (s *Service) releaseToDeadLetter(
 	}
 	s.wakeBlockedPolls(g.m, g.sub)
 	return newerIfSplit(cur, after), rangeset.Intersect(cursors.HeldBy(cur, g.claim), cursors.DoneIn(after)), nil
+}
+
+// storableStackTrace returns trace if the format level allows it, and otherwise "". Older programs would leave the trace on
+// a message that they redrive. If the level cannot be read, the release matters more than its trace.
+func (s *Service) storableStackTrace(ctx context.Context, trace string) string {
+	if trace == "" {
+		return ""
+	}
+	if level, err := s.formatLevel.Get(ctx, s.Meta, s.Clock.Millis().Time()); err != nil || level < record.FormatConsumers {
+		return ""
+	}
+	return trace
 }

@@ -109,6 +109,8 @@ type Service struct {
 
 	// separateClaims keeps coalesced requests from sharing a claim. Only ForDispatcher sets it.
 	separateClaims bool
+
+	formatLevel record.FormatLevelCache
 }
 
 // New returns a Service.

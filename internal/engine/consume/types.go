@@ -74,6 +74,9 @@ type ReleaseOptions struct {
 	// Reason stays with the messages, and follows them to the dead-letter topic. It is at most 256 bytes of UTF-8. If
 	// it is empty, the messages keep the reason of their previous failure.
 	Reason string
+	// StackTrace is at most queue.MaxStackTraceBytes of UTF-8. It is stored only with the messages that this release moves
+	// to the dead-letter topic, so a cursor never holds one.
+	StackTrace string
 	// DeadLetter moves the messages to the dead-letter topic now.
 	DeadLetter bool
 }

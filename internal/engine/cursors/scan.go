@@ -110,6 +110,8 @@ type Scanner struct {
 	RefsLeft, SkipsLeft int
 	// MaxCharge, unless 0, is the most that one body counts towards the byte budget, because only its beginning is read.
 	MaxCharge int64
+	// ChargesRefHeaders makes the headers of refs count towards the byte budget, which the last run may then exceed.
+	ChargesRefHeaders bool
 	// readAhead is how many refs to read at once for their keys.
 	readAhead int
 
@@ -331,6 +333,9 @@ func (sc *Scanner) Add(sel *Selection, r logview.Run) {
 	sc.Capacity -= n
 	sc.TakeoverCapacity -= n
 	sc.BytesLeft -= r.Bytes
+	if sc.ChargesRefHeaders {
+		sc.BytesLeft -= int64(n * len(r.Loc.Ref.Headers))
+	}
 	sel.Limit -= n
 	sel.Count += n
 	if sc.Subscription != nil && sc.Subscription.MaxInFlightPerKey > 0 && r.Keys[0] != logview.NoKey {

@@ -280,6 +280,7 @@ func (s *Service) newReadScanner(v *logview.View, limit int, bodyBytes *int) *cu
 		MessagesLeft: limit, BytesLeft: min(queue.DefaultClaimBytes, s.Views.MaxInlineBytes), LimitsBytes: true,
 	})
 	sc.MaxCharge = maxCharge(bodyBytes)
+	sc.ChargesRefHeaders = true // the stack traces of a full page of dead letters would exceed Lambda's response limit
 	return sc
 }
 

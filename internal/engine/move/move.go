@@ -39,6 +39,8 @@ type Message struct {
 	// attempts and reason become headers of a dead letter.
 	attempts uint32
 	reason   string
+	// StackTrace, unless empty, also becomes a header of a dead letter.
+	StackTrace string
 	// copied is set if the message's new ref has its own copy of the bytes.
 	copied bool
 	// Redriven is set if the message is moved by a transfer. TargetSubscription, unless empty, is then its only receiver.
@@ -107,8 +109,10 @@ func (s *Mover) newRef(
 	ref.Count = 1
 	// If the batch is unreadable the message's slot is unknown, so use one of its segment's.
 	slot := queue.Slot(from.Segment.Range.Lo)
+	var own batch.Headers
 	if entries != nil {
 		slot, ref.Bytes = entries[0].Slot, entries[0].Bytes
+		own = entries[0].Headers
 	}
 	// The message becomes visible in its new topic now, and that topic's default TTL applies. When MinExpires equals
 	// MaxExpires, the message's own TTL is ignored.
@@ -120,6 +124,8 @@ func (s *Mover) newRef(
 	if msg.Redriven {
 		// This is a new message. Its segment may still remember the original append under the old ID.
 		ref.ID, ref.Created = s.IDs.Nonce(), at
+	} else {
+		ref.Headers = withStackTrace(ref.Headers, own, msg.StackTrace)
 	}
 	return ref, slot, nil
 }
@@ -148,6 +154,7 @@ func (msg *Message) RefHeaders(from Source, at queue.Millis) batch.Headers {
 	for name := range remove {
 		delete(headers, name)
 	}
+	delete(headers, queue.HeaderDeadStackTrace)
 	maps.Copy(headers, add)
 	if msg.TargetSubscription != "" {
 		headers[queue.HeaderRedriveSubscription] = msg.TargetSubscription

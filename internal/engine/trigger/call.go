@@ -114,9 +114,10 @@ func (d *dispatcher) addDeliveries(ctx context.Context, j *job, deliveries []log
 type outcome struct {
 	Result
 	// fails says for each message whether it failed, and failed counts those that did.
-	fails  []bool
-	failed int
-	reason string
+	fails      []bool
+	failed     int
+	reason     string
+	stackTrace string
 	// uncounted is set if the delivery does not count towards max_deliveries, and noDelay if its messages are claimable
 	// again at once.
 	uncounted, noDelay bool
@@ -136,6 +137,7 @@ func outcomeOf(r Result, messages int) *outcome {
 		text := o.Err.Error()
 		o.fails, o.failed = slices.Repeat([]bool{true}, messages), messages
 		o.reason = strings.ToValidUTF8(text[:min(len(text), record.MaxReasonBytes)], "")
+		o.stackTrace = queue.TruncateStackTrace(queue.StackTraceOf(o.Err), queue.MaxStackTraceBytes)
 	} else if o.failed > o.Unsent {
 		o.reason = "reported as failed"
 	}

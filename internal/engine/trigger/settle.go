@@ -93,7 +93,8 @@ func (d *dispatcher) retryOptions(m *Message, o *outcome) consume.ReleaseOptions
 		wait = min(minRetryDelay<<min(m.Attempt-1, 16), maxRetryDelay)
 	}
 	return consume.ReleaseOptions{
-		Reason: o.reason, Uncounted: o.uncounted, HasDelay: true, Delay: min(max(wait, o.RetryAfter), queue.MaxVisibilityTimeout),
+		Reason: o.reason, StackTrace: o.stackTrace, Uncounted: o.uncounted,
+		HasDelay: true, Delay: min(max(wait, o.RetryAfter), queue.MaxVisibilityTimeout),
 	}
 }
 

@@ -85,7 +85,7 @@ type Message struct {
 // Result is the outcome of delivering a batch. The zero value acknowledges all messages.
 type Result struct {
 	// Err fails all messages. Its text appears in the health and in dead letters, so it must contain no secret or
-	// payload.
+	// payload. The trace of a queue.StackTraceError may quote a payload, and appears only in dead letters.
 	Err error
 	// Response, with Err, is the start of the target's response. It may quote a payload, so it appears only in the health,
 	// and never in a log or a dead letter.

@@ -189,7 +189,7 @@ func (s *server) release(c *requestContext, in *wire.ReleaseRequest) error {
 		return queue.Invalid("delay", nil, "cannot be combined with dead_letter")
 	}
 	options := consume.ReleaseOptions{
-		Delay: deref(delay), HasDelay: delay != nil, Reason: in.Reason, DeadLetter: in.DeadLetter,
+		Delay: deref(delay), HasDelay: delay != nil, Reason: in.Reason, StackTrace: in.StackTrace, DeadLetter: in.DeadLetter,
 		Uncounted: in.CountDelivery != nil && !*in.CountDelivery,
 	}
 	return s.settle(c, in.Receipts, func(receipts []queue.Receipt) ([]error, error) {

@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // blame returns how the dispatcher will treat a failed call.
@@ -124,5 +125,12 @@ func TestWebhookIDIsStableOnlyAcrossRetries(t *testing.T) {
 		if same := id(row.change) == original; same != row.same {
 			t.Errorf("%s: same ID: got %v, want %v", name, same, row.same)
 		}
+	}
+}
+
+func TestFunctionErrorHasItsStackTraceOutsideItsText(t *testing.T) {
+	err := invokeFailure(t.Context(), &invoke.FunctionError{Type: "KeyError", StackTrace: "in charge"}).Err
+	if trace := queue.StackTraceOf(err); trace != "in charge" || strings.Contains(err.Error(), trace) {
+		t.Errorf("got the error %q with the trace %q", err, trace)
 	}
 }

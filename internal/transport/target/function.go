@@ -68,6 +68,9 @@ func invokeFailure(ctx context.Context, err error) trigger.Result {
 		badEvent := refusal.Status == http.StatusRequestEntityTooLarge || refusal.Type == "InvalidRequestContentException"
 		return trigger.Result{Err: err, Rejected: badEvent, Throttled: !badEvent}
 	}
+	if failure, ok := errors.AsType[*invoke.FunctionError](err); ok {
+		err = &queue.StackTraceError{Err: err, StackTrace: failure.StackTrace}
+	}
 	network, ok := errors.AsType[*net.OpError](err)
 	notSent := ok && network.Op == "dial" || errors.Is(err, invoke.ErrNoCredentials)
 	return trigger.Result{Err: sanitize(ctx, err), Throttled: notSent}

@@ -112,6 +112,8 @@ type ReleaseRequest struct {
 	Reason string `json:"reason,omitempty"`
 	// DeadLetter moves the messages to the dead-letter topic now.
 	DeadLetter bool `json:"dead_letter,omitempty"`
+	// StackTrace is at most queue.MaxStackTraceBytes of UTF-8. The messages that this release dead-letters keep it.
+	StackTrace string `json:"stack_trace,omitempty"`
 }
 
 // MaxReasonBytes bounds the reason of a release.

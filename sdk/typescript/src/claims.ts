@@ -107,7 +107,7 @@ export class Claims {
   }
 
   /** Releases a message that has failed, and returns the error if that has not succeeded. */
-  tryRelease(claim: Claim, fields: { reason: string; delay?: number; dead_letter?: boolean }): Promise<unknown> {
+  tryRelease(claim: Claim, fields: { reason: string; stack_trace?: string; delay?: number; dead_letter?: boolean }): Promise<unknown> {
     this.#held.delete(claim);
     return this.#settle("release", [claim.entry.receipt], fields);
   }

@@ -28,6 +28,8 @@ export interface ConsumerOptions<T = unknown> {
   middleware?: Middleware<T>[];
   /** Unless this is false, a failed message waits 1 s, doubled for each attempt, if the subscription has no backoff. */
   default_backoff?: boolean;
+  /** Unless this is false, a dead letter keeps the stack trace of its last failure. */
+  stack_traces?: boolean;
   /** With false, a body that comes by reference is left for `message.stream()`. */
   download?: boolean;
 }
@@ -43,6 +45,7 @@ const OPTIONS: Record<keyof ConsumerOptions, Rule> = {
   drain_timeout: optional(["a number of at least 0", (value) => typeof value === "number" && value >= 0]),
   timeout: ANY, // the constructor throws a RangeError
   default_backoff: ANY,
+  stack_traces: ANY,
   download: ANY,
 };
 

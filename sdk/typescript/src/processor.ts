@@ -7,6 +7,7 @@ import { runMiddleware } from "./middleware.js";
 import { platform } from "./platform.js";
 import { callHook, type FailedAttempt, logFailure } from "./report.js";
 import type { SubscriptionSettings } from "./schemas.js";
+import { stackTraceOf } from "./stack-trace.js";
 import type { Subscription } from "./subscription.js";
 import { traceProcess } from "./tracing.js";
 import { typeTag } from "./validate.js";
@@ -85,20 +86,21 @@ export class Processor<T> {
     this.#reportFailure(claim, error);
     if (!this.claims.holds(claim)) return;
     const reason = failureReason(error);
+    const stack_trace = (this.options.stack_traces ?? true) ? stackTraceOf(error) : undefined;
     if (error instanceof DeadLetter) {
-      const failure = await this.claims.tryRelease(claim, { reason, dead_letter: true });
+      const failure = await this.claims.tryRelease(claim, { reason, stack_trace, dead_letter: true });
       if (!failure) return;
       this.#warnAbout(claim, "dead_letter_unusable", "could not be moved to a dead-letter topic, so it will be retried");
     } else if (error instanceof Retry && !Number.isNaN(Number(error.after))) {
       if (error.after > MAX_RETRY_DELAY) {
         this.#warnAbout(claim, "retry_delay_clamped", `will be retried after the limit of ${MAX_RETRY_DELAY} s, not ${error.after} s`);
       }
-      const failure = await this.claims.tryRelease(claim, { reason, delay: Math.min(error.after, MAX_RETRY_DELAY) });
+      const failure = await this.claims.tryRelease(claim, { reason, stack_trace, delay: Math.min(error.after, MAX_RETRY_DELAY) });
       if (!(failure instanceof InvalidArgumentError)) return; // if the server rejects the delay, the backoff applies
     }
     const useDefault = this.settings.backoff.length === 0 && (this.options.default_backoff ?? true);
     const backoff = useDefault ? Math.min(2 ** (claim.entry.attempt - 1), MAX_BACKOFF) : undefined;
-    await this.claims.tryRelease(claim, { reason, delay: backoff });
+    await this.claims.tryRelease(claim, { reason, stack_trace, delay: backoff });
   }
 
   /** Cancels the downloads for handlers that have not started. */

@@ -1,7 +1,7 @@
 // The requests that a consumer sends to its subscription.
 import { type Client, connection, subscriptionRoute } from "./client.js";
 import type { Connection, Reply, RequestOptions } from "./connection.js";
-import { asConsumerError, isRetryable, type Results, unexpectedResponse } from "./errors.js";
+import { asConsumerError, InvalidArgumentError, isRetryable, type Results, unexpectedResponse } from "./errors.js";
 import type { Entry } from "./messages.js";
 import { type Json, sleep } from "./platform.js";
 import { retry } from "./retry.js";
@@ -53,8 +53,14 @@ export class Subscription {
   /** Makes one attempt to acknowledge, release or extend claims. */
   async update(action: "ack" | "release" | "extend", receipts: string[], fields: Json, options: RequestOptions): Promise<Results> {
     const isValid = ({ results }: Results): boolean => Array.isArray(results) && results.length === receipts.length;
-    const { json } = await this.#post(action, { receipts, ...fields }, options, isValid);
-    return json;
+    try {
+      const { json } = await this.#post(action, { receipts, ...fields }, options, isValid);
+      return json;
+    } catch (error) {
+      const isOlderServer = fields.stack_trace && error instanceof InvalidArgumentError && error.details.field === "stack_trace";
+      if (!isOlderServer) throw error;
+      return this.update(action, receipts, { ...fields, stack_trace: undefined }, options);
+    }
   }
 
   /** Asks the server to respond to a long poll now. The request is repeated, because it can overtake the poll. */

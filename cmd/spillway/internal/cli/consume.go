@@ -169,7 +169,8 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 				return client.Stop(gone) // the command failed because of the closed output
 			}
 			if exited := (*exec.ExitError)(nil); errors.As(err, &exited) {
-				return errors.New(err.Error()) // a Go type does not belong in the reason of a command's failure
+				// A Go type does not belong in the reason of a command's failure.
+				return &queue.StackTraceError{Err: errors.New(err.Error()), StackTrace: queue.StackTraceOf(err)}
 			}
 			return err
 		}

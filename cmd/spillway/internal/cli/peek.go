@@ -24,12 +24,15 @@ import (
 
 func (a *app) peekCommand() *cobra.Command {
 	var o client.PeekOptions
-	var segment, from string
+	var segment, from, id string
 	var headers []string
 	var offset uint64
 	var f searchFlags
 	var c *cobra.Command
-	c = a.apiCommand("peek TOPIC", "Show messages without claiming them", func(_ context.Context, s *connection, args []string) (err error) {
+	c = a.apiCommand("peek TOPIC", "Show messages without claiming them", func(ctx context.Context, s *connection, args []string) (err error) {
+		if c.Flags().Changed("id") {
+			return peekMessage(ctx, s, args[0], id)
+		}
 		if err := cmp.Or(f.validate(), rejectEmpty(c.Flags(), "key"), rejectEmpty(c.Flags(), "text")); err != nil {
 			return err
 		}
@@ -50,7 +53,7 @@ func (a *app) peekCommand() *cobra.Command {
 			}
 			o.From = p.Time.Millis().Time()
 		}
-		ctx := c.Context() // --timeout applies to each page, not to the whole listing
+		ctx = c.Context() // --timeout applies to each page, not to the whole listing
 		if o.Key != "" || o.HeaderName != "" || o.Text != "" || o.NewestFirst {
 			return a.searchTopic(ctx, s, args[0], o, f)
 		}
@@ -65,9 +68,11 @@ many it has examined, and prints a --cursor with which to continue if it has not
 --text searches the first MiB of each body, ignores case, and starts with the newest message. "spillway pending show"
 says what a subscription has done with a message that you have found.`
 	c.Example = `  spillway peek orders --from 1h --max 100 --include-delayed
+  spillway peek orders.failed --id 0123456789abcdef-7
   spillway peek orders --text 'order 1001'
   spillway peek orders --key c42 --header kind=refund --budget 50000`
 	fs := c.Flags()
+	fs.StringVar(&id, "id", "", "show the message with this `id`, its headers, and the stack trace of a dead letter")
 	fs.StringVar(&segment, "segment", "", "`id` of the segment to read")
 	fs.Uint64Var(&offset, "offset", 0, "offset in the segment to start at")
 	fs.StringVar(&from, "from", "", "start with messages created at this `time`, or this long ago")
@@ -78,6 +83,7 @@ says what a subscription has done with a message that you have found.`
 	fs.StringVar(&o.Text, "text", "", "show only messages whose body contains this `text`, newest first")
 	fs.BoolVar(&o.NewestFirst, "newest-first", false, "start with the newest message, and end at --from or --offset")
 	f.register(fs, 10)
+	notWith(c, "id", "segment", "offset", "from", "subscription", "include-delayed", "key", "header", "text", "newest-first", "max", "cursor")
 	warnIneffective(c, []string{"budget"}, func(fs *pflag.FlagSet) bool {
 		return !slices.ContainsFunc([]string{"key", "header", "text", "newest-first"}, fs.Changed)
 	}, "without --key, --header, --text or --newest-first")

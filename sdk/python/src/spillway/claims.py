@@ -304,7 +304,12 @@ class Claims:
                 response, _ = run_blocking(self._client._attempt(call))
                 errors |= errors_of(chunk, response["results"])
             except Exception as error:
-                errors |= dict.fromkeys(chunk, as_spillway_error(error))
+                failure = as_spillway_error(error)
+                if "stack_trace" in fields and failure.details.get("field") == "stack_trace":  # an older server
+                    supported = {name: value for name, value in fields.items() if name != "stack_trace"}
+                    errors |= self._request(action, chunk, supported, timeout)
+                else:
+                    errors |= dict.fromkeys(chunk, failure)
         return errors
 
 

@@ -58,6 +58,8 @@ class BaseConsumer:
     """How many seconds the running handlers may continue after a stop, before they are cancelled. None is no limit."""
     default_backoff: bool = True
     """If the subscription has no backoff, a failed message waits 1 s, doubled with each attempt up to 10 minutes."""
+    stack_traces: bool = True
+    """Whether a dead letter keeps the traceback of its last failure."""
 
     def __post_init__(self) -> None:
         if self.concurrency < 1:

@@ -22,6 +22,7 @@ from .outcomes import (
     Retry,
     completed,
     release_for,
+    stack_trace_of,
 )
 from .pacing import ClaimSizer, PollSchedule
 from .received import Message, receive, receive_inline
@@ -50,6 +51,7 @@ class Settings:
     timeout: float | None
     drain_timeout: float | None
     default_backoff: bool
+    stack_traces: bool
 
 
 class Dispatcher:
@@ -326,6 +328,8 @@ class Dispatcher:
             log.warning("message %s could not be downloaded, and will be redelivered: %s", message_id, error)
             return NOT_DOWNLOADED
         release = release_for(error, attempt, self._uses_default_backoff)
+        if self._settings.stack_traces:
+            release = release._replace(stack_trace=stack_trace_of(error))
         log.warning(
             "message %s (%s) failed in attempt %d: %s; %s",
             message_id,

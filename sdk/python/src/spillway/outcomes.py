@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import traceback
 from concurrent.futures import Future
 from dataclasses import dataclass
 from datetime import timedelta
@@ -12,6 +13,7 @@ from .types import Json
 
 FIRST_BACKOFF, MAX_BACKOFF = 1, 600
 MAX_DELAY = 12 * 3600  # the server's limit
+MAX_STACK_TRACE_BYTES = 4096
 
 
 @dataclass(init=False, unsafe_hash=True)
@@ -46,12 +48,16 @@ class Release(NamedTuple):
     delay: float | None  # None selects the subscription's backoff
     reason: str | None = None  # None for a message that no handler has failed, whose delivery does not count
     dead_letter: bool = False  # `delay` then applies only if the server refuses the move
+    stack_trace: str | None = None
 
     def fields(self) -> Json:
         if self.reason is None:
             return {"delay": self.delay, "count_delivery": False}
         delay = None if self.dead_letter else self.delay
-        return {"reason": self.reason, "delay": delay, "dead_letter": self.dead_letter}
+        fields: Json = {"reason": self.reason, "delay": delay, "dead_letter": self.dead_letter}
+        if self.stack_trace:
+            fields["stack_trace"] = self.stack_trace
+        return fields
 
     def describe(self) -> str:
         if self.dead_letter:
@@ -116,3 +122,23 @@ def reason_of(error: BaseException) -> str:
     if not (text and isinstance(error, DeadLetter)):
         text = f"{type(error).__name__}: {text}" if text else type(error).__name__
     return text.encode(errors="replace")[:256].decode(errors="ignore")
+
+
+def stack_trace_of(error: BaseException) -> str | None:
+    """Returns the traceback of an error and its causes, within the server's limit."""
+    try:
+        parts = traceback.format_exception(error)
+    except Exception:  # the message must be released anyway
+        return None
+    # Each part is limited first, so that a long error message does not displace the frames.
+    text = "".join(truncate_middle(part, MAX_STACK_TRACE_BYTES // 4) for part in parts)
+    return truncate_middle(text.rstrip(), MAX_STACK_TRACE_BYTES)
+
+
+def truncate_middle(text: str, limit: int) -> str:
+    """Returns at most `limit` bytes of UTF-8. Most of them are from the end, where a traceback has the failing call."""
+    data = text.encode(errors="replace")
+    if len(data) > limit:
+        start = data[: limit // 4] + b"\n[truncated]\n"
+        data = start + data[len(start) - limit :]
+    return data.decode(errors="ignore")

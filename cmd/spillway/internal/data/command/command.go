@@ -67,7 +67,8 @@ func (c *Command) Handle(ctx context.Context, m *client.Received, body io.Reader
 	return err
 }
 
-// run runs the command once. If it fails without being canceled, run also returns the last line of its standard error.
+// run runs the command once. If it fails without being canceled, run also returns the last line of its standard error,
+// and the error has the end of that output as its stack trace.
 func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout io.Writer) (last string, _ error) {
 	cmd := exec.CommandContext(ctx, c.Shell[0], slices.Concat(c.Shell[1:], []string{c.Line})...) // #nosec G204 -- the user's own command
 	cmd.Stdin, cmd.Stdout, cmd.Env = stdin, stdout, slices.Concat(c.Environ, env)
@@ -107,7 +108,8 @@ func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout
 	case cause != nil:
 		return "", cause
 	}
-	return tail.lastLine(), err
+	text := tail.text()
+	return lastLine(text), &queue.StackTraceError{Err: err, StackTrace: text}
 }
 
 func (c *Command) start(cmd *exec.Cmd) error {
@@ -195,7 +197,10 @@ type tailWriter struct {
 	tail []byte
 }
 
-const tailBytes = 512
+const (
+	tailBytes     = queue.MaxStackTraceBytes
+	lastLineBytes = 512
+)
 
 // Write implements io.Writer.
 func (t *tailWriter) Write(p []byte) (int, error) {
@@ -209,9 +214,13 @@ func (t *tailWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (t *tailWriter) lastLine() string {
+func (t *tailWriter) text() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	text := strings.TrimSpace(string(t.tail))
+	return strings.TrimSpace(string(t.tail))
+}
+
+func lastLine(text string) string {
+	text = text[max(0, len(text)-lastLineBytes):]
 	return text[strings.LastIndexByte(text, '\n')+1:]
 }

@@ -26,7 +26,7 @@ func WithHops(headers map[string]string, hops string) map[string]string {
 	return all
 }
 
-// Deliver implements target.Command. Its error omits the command's standard error, which may quote a message.
+// Deliver implements target.Command. Its error's text omits the command's standard error, which may quote a message.
 func (c *Command) Deliver(ctx context.Context, b *trigger.Batch, input io.Reader, response io.Writer) error {
 	env := append(sourceEnv(b.Topic, b.Subscription), EnvHops+"="+strconv.Itoa(b.Hops))
 	env = append(env, traceEnv(target.SharedTrace(b.Messages))...)

@@ -1,0 +1,48 @@
+"""The stack traces that dead letters keep, in both flavors."""
+
+import json
+
+from spillway import DeadLetter, Message
+from support import Reply, both_flavors
+
+
+class StackTraces:
+    async def trace_after(self, error: Exception, **options: object) -> str | None:
+        """Fails the only delivery of a message, and returns the trace of its dead letter."""
+
+        async def charge(_: Message) -> None:
+            raise error from KeyError("email")
+
+        dead = f"{self.topic}.dead"
+        await self.admin.create_topic(dead)
+        await self.fill("a", max_deliveries=1, dead_letter_topic=dead)
+        with self.assertLogs("spillway"):
+            await self.consume(charge, **options)
+        await self.admin.call("POST", f"/v1/topics/{dead}/seal")
+        [letter] = await self.read_all(dead)
+        return letter.headers.get("spillway-dead-letter-stack-trace")
+
+    async def test_traceback_and_cause(self) -> None:
+        trace = await self.trace_after(DeadLetter("hopeless"))
+        self.assertRegex(trace, r"(?s)^KeyError: 'email'\n.*in charge\n.*DeadLetter: hopeless$")
+
+    async def test_long_message(self) -> None:
+        trace = await self.trace_after(ValueError("\ud800" + "€" * 5000 + "last"))
+        self.assertRegex(trace, r"(?s)in charge\n.*ValueError: \?€+\n\[truncated\]\n€+last$")
+
+    async def test_turned_off(self) -> None:
+        self.assertIsNone(await self.trace_after(ValueError(), stack_traces=False))
+
+    async def test_older_server(self) -> None:
+        def reject_field(action: str, body: bytes) -> Reply | None:
+            if action != "release" or "stack_trace" not in json.loads(body):
+                return None
+            error = {"code": "invalid_argument", "message": "unknown field", "details": {"field": "stack_trace"}}
+            return 400, {}, json.dumps({"error": error}).encode()
+
+        self.proxy.intercept = reject_field
+        self.assertIsNone(await self.trace_after(DeadLetter("hopeless")))
+        self.assertEqual([request["dead_letter"] for request in self.proxy.bodies("release")], [True, True])
+
+
+ThreadedStackTraces, AsyncStackTraces = both_flavors(StackTraces)
