@@ -108,11 +108,11 @@ func withoutInlining() []string {
 	return []string{
 		// Their calls wait for the network.
 		"github.com/aws/...", "net", "net/http", "crypto/tls", internal + "store/meta/dynamometa", internal + "store/blob/s3blob",
-		internal + "aws/...", internal + "transport/target",
+		internal + "aws/...", internal + "transport/target", internal + "engine/trigger",
 		// They serve management requests and scheduled runs.
 		internal + "engine/backlog", internal + "engine/diagnose", internal + "engine/readers", internal + "engine/redrive",
 		internal + "engine/schedule", internal + "engine/transfer", internal + "jobs/overview", internal + "jobs/messageage",
-		internal + "store/bucketowner", "github.com/netresearch/go-cron", "encoding/xml",
+		internal + "jobs/scale", internal + "jobs/idle", internal + "store/bucketowner", "github.com/netresearch/go-cron", "encoding/xml",
 		// The Parquet library links them, but the compactor does not use them.
 		"google.golang.org/protobuf/...", "github.com/andybalholm/brotli/...", "github.com/twpayne/go-geom/...",
 	}
