@@ -5,7 +5,7 @@ import type { Redrive, RedriveRequest } from "../api/types";
 import { count, plural } from "../lib/format";
 import { interval, reloadAll, usePolling } from "../lib/polling";
 import { navigate, withQuery } from "../lib/router";
-import { command, pairs } from "../lib/shell";
+import { command } from "../lib/shell";
 import { notify } from "../lib/toasts";
 import { Badge, type Tone } from "../ui/controls";
 import { ActionButton, ActionDialog } from "../ui/dialog";
@@ -77,7 +77,11 @@ function StartRedrive({ topic, request, count: countMessages }: StartProps) {
     );
   }
 
-  const line = command(kindOf(request), [topic], { subscription, reason, pattern, search, id: ids, filter: pairs(headers), rate });
+  const source = {
+    "source-topic": headers?.[api.deadLetterHeader.topic],
+    "source-subscription": headers?.[api.deadLetterHeader.subscription],
+  };
+  const line = command(kindOf(request), [topic], { subscription, reason, pattern, search, id: ids, ...source, rate });
   return (
     <ActionDialog
       title={`${verb} from ${topic}?`}
