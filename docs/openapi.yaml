@@ -894,6 +894,7 @@ paths:
         and `acked` has the result for each receipt. If the request fails or gets no response, any of them may have been
         acknowledged. It is safe to send the same receipts again, with the next claim or to `POST .../ack`.
       parameters:
+        - $ref: "#/components/parameters/ConsumerHeader"
         - name: Spillway-Poll-Id
           in: header
           description: A random name for this request, with which `DELETE .../polls/{poll}` can end its wait.
@@ -930,6 +931,8 @@ paths:
       operationId: ack
       tags: [consume]
       summary: Acknowledge messages.
+      parameters:
+        - $ref: "#/components/parameters/ConsumerHeader"
       requestBody:
         required: true
         content:
@@ -951,6 +954,8 @@ paths:
       operationId: release
       tags: [consume]
       summary: Release messages for redelivery.
+      parameters:
+        - $ref: "#/components/parameters/ConsumerHeader"
       requestBody:
         required: true
         content:
@@ -972,6 +977,8 @@ paths:
       operationId: extend
       tags: [consume]
       summary: Extend the visibility timeout of messages.
+      parameters:
+        - $ref: "#/components/parameters/ConsumerHeader"
       requestBody:
         required: true
         content:
@@ -1751,6 +1758,11 @@ components:
         Repeating a request with the same key and body within 10 minutes returns the first response. A different body
         fails with `idempotency_mismatch`. Cannot be combined with a producer.
       schema: { type: string, minLength: 1, maxLength: 255 }
+    ConsumerHeader:
+      name: Spillway-Consumer
+      in: header
+      description: The consumer's name in the subscription's status. The default is the token's name and the client's address.
+      schema: { type: string, pattern: "^[!-~]{1,128}$" }
     FenceHeader: { name: Spillway-Fence, in: header, description: "The `fence` field for an encoded batch, percent-encoded.", schema: { type: string } }
     ExpectedOffsetQuery: { name: expected_offset, in: query, description: "The `expected_offset` field for an encoded batch: a comma-separated list of `<segment id>-<offset>`.", schema: { type: string } }
     ProducerId: { name: Spillway-Producer-Id, in: header, description: The `producer.id` field for an encoded batch., schema: { type: string, minLength: 1, maxLength: 128 } }
@@ -2634,6 +2646,11 @@ components:
         problems: { type: array, items: { $ref: "#/components/schemas/Problem" }, description: "What keeps the subscription from delivering messages, worst first." }
         oldest: { $ref: "#/components/schemas/PendingMessage" }
         last_claim_at: { $ref: "#/components/schemas/Time" }
+        consumers:
+          type: array
+          items: { $ref: "#/components/schemas/ConsumerStatus" }
+          description: Up to 100 consumers that have claims or were seen in the last hour, and the trigger. Only in the response to a GET.
+        consumers_unavailable: { type: string, description: "A sentence that says why the consumers are unknown, such as a format level below 5." }
         segments:
           type: array
           items: { $ref: "#/components/schemas/SegmentCursor" }
@@ -3186,7 +3203,7 @@ components:
           type: string
           description: |
             One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`,
-            `trigger_failing`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind` and
+            `trigger_failing`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `consumer_silent` and
             `key_held`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning], description: "`error` if somebody has to act; `warning` if the delay is intended or may end by itself." }
         cause: { type: string, description: "What is wrong, as text for people. It never quotes a message." }
@@ -3204,6 +3221,18 @@ components:
       required: [code]
       properties:
         code: { type: string, enum: [dropped, dead_letters], description: The problem to dismiss. }
+    ConsumerStatus:
+      type: object
+      description: |
+        A consumer of a subscription. `last_seen_at` is when it last polled, acknowledged, released or extended, and is absent
+        for a trigger. Requests to other servers may take 15 seconds to appear, or 5 minutes on AWS.
+      required: [name, in_flight, expired]
+      properties:
+        name: { type: string, description: "Hidden from a token whose prefixes cover only a link to the topic, and not the subscription's name." }
+        last_seen_at: { $ref: "#/components/schemas/Time" }
+        in_flight: { type: integer, format: int64, description: "The messages that it holds. Single messages that several consumers claimed in one write count for none of them." }
+        expired: { type: integer, format: int64, description: "The messages whose claim it let expire, until they are claimed again." }
+        silent: { type: boolean, description: "It holds messages, but has sent no request for minutes." }
     MessageStatus:
       type: object
       description: Where one message stands in a subscription.
@@ -3226,6 +3255,7 @@ components:
         reason: { type: string, description: Why the last finished attempt failed. Absent for the `monitor` right. }
         claim_expires_at: { $ref: "#/components/schemas/Time" }
         next_attempt_at: { $ref: "#/components/schemas/Time" }
+        consumer: { type: string, description: "The consumer that holds the message or let its claim expire, if that is known." }
     PendingMessage:
       type: object
       description: |
@@ -3242,6 +3272,7 @@ components:
         visible_at: { $ref: "#/components/schemas/Time" }
         claim_expires_at: { $ref: "#/components/schemas/Time" }
         next_attempt_at: { $ref: "#/components/schemas/Time" }
+        consumer: { type: string, description: "The consumer that holds the message or let its claim expire, if that is known." }
     PendingList:
       type: object
       examples:

@@ -201,6 +201,7 @@ func (s *Server) serve(listener net.Listener) error {
 		FreeReads: !o.Profile.SaveMonitorCalls,
 	})
 	s.background.Go(func() { worker.Run(base) })
+	s.background.Go(func() { sys.Presence.Run(base) })
 	if s.peers != nil {
 		s.peers.worker = worker
 		s.background.Go(func() { s.peers.member.Run(base) })

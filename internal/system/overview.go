@@ -14,7 +14,7 @@ func newOverview(d *Deps) *overview.Cache {
 	reader := Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, CacheBytes: overviewCacheBytes, Targets: d.Targets,
 		Profile: Profile{Shared: d.Profile.Shared, PayloadTTL: d.Profile.PayloadTTL}, PayloadsSweptUntil: d.PayloadsSweptUntil,
-		damage: d.damage,
+		damage: d.damage, presence: d.presence,
 	}
 	return overview.New(overview.Deps{Clock: d.Clock, SmallBudgets: d.Profile.SaveMonitorCalls, Open: func() overview.Services {
 		calls := meter.New()

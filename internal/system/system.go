@@ -20,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/engine/presence"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/readers"
 	"github.com/spillway-mq/spillway/internal/engine/redrive"
@@ -78,7 +79,7 @@ type Deps struct {
 	Relay notify.Relay
 	// Router, if not nil, passes the work of a segment to the server that owns it. System.ServeCall is the other end.
 	Router ownership.Router
-	// Background and Producers are passed on to segment.Deps.
+	// Background and Producers are passed on to segment.Deps, and Background also to presence.Deps.
 	Background func(work func())
 	Producers  int
 	// LeaseWait is passed on to scale.Deps.
@@ -93,8 +94,9 @@ type Deps struct {
 	Compact compact.Tuning
 	Files   func(io.Writer) compact.FileWriter
 
-	// damage is set for the overview's system, which shares the tracker of its process.
-	damage *damage.Tracker
+	// damage and presence are set for the overview's system, which shares the trackers of its process.
+	damage   *damage.Tracker
+	presence *presence.Tracker
 }
 
 // System holds the services of one process.
@@ -121,6 +123,8 @@ type System struct {
 	// Diagnose explains why a subscription does not deliver its messages.
 	Diagnose *diagnose.Service
 	Damage   *damage.Tracker
+	// Presence tracks the consumers of each subscription.
+	Presence *presence.Tracker
 	// Hub wakes the system's long polls. Closing it ends them.
 	Hub *notify.Hub
 
@@ -145,7 +149,12 @@ func New(d Deps) *System {
 	if d.damage == nil {
 		d.damage = damage.NewTracker(d.Meta, d.Clock, d.Logger)
 	}
-	s := &System{Hub: notify.NewHub(), Damage: d.damage, Overview: newOverview(&d), ids: d.IDs, clock: d.Clock, logger: d.Logger}
+	if d.presence == nil {
+		d.presence = presence.New(presence.Deps{
+			Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Background: d.Background, SaveCalls: d.Profile.SaveMonitorCalls,
+		})
+	}
+	s := &System{Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, Overview: newOverview(&d), ids: d.IDs, clock: d.Clock, logger: d.Logger}
 	var activity meta.Store
 	if d.Profile.ActivityMarker {
 		activity = d.Meta
@@ -180,7 +189,7 @@ func New(d Deps) *System {
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered,
 		MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes, CommitInterval: d.Profile.commitInterval,
 		Dropped: d.Dropped,
-		Handoff: d.Profile.Handoff, Router: d.Router,
+		Handoff: d.Profile.Handoff, Router: d.Router, Presence: s.Presence,
 	})
 	views, cursors, mover := s.Consume.Views, s.Consume.Cursors, s.Consume.Mover
 	s.LogRead = logread.New(logread.Deps{
@@ -229,7 +238,9 @@ func New(d Deps) *System {
 		Meta: d.Meta, Topics: s.Topics, Consume: s.Consume, Waker: waker, Quiet: s.MessageAge.Quiet, IDs: d.IDs, Clock: d.Clock,
 		Backlog: s.Backlog, Logger: d.Logger, Hooks: d.Triggers,
 	})
-	s.Diagnose = diagnose.New(diagnose.Deps{Meta: d.Meta, Damage: s.Damage, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers})
+	s.Diagnose = diagnose.New(diagnose.Deps{
+		Meta: d.Meta, Damage: s.Damage, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
+	})
 	return s
 }
 

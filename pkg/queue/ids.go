@@ -32,7 +32,7 @@ type Offset uint64
 // Epoch is a fencing token: it only increases and is never reused.
 type Epoch uint64
 
-// ClaimID identifies one claim. Its 96 random bits make a receipt unforgeable.
+// ClaimID identifies one claim. At least 72 of its bits are random, which makes a receipt unforgeable.
 type ClaimID [12]byte
 
 // String returns the id in hexadecimal.

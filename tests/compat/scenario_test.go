@@ -76,6 +76,7 @@ func (s *scenario) record(steps ...step) { s.recorded = append(s.recorded, steps
 func (s *scenario) run() []step {
 	s.useAdvisoryData()
 	s.registerServer()
+	s.namedConsumers()
 	s.forksAndLinks()
 	s.compactedAndFileTopics()
 	s.retention()

@@ -336,6 +336,8 @@ export type SubscriptionCounts = {
     problems?: Problem[];
     oldest?: PendingMessage;
     last_claim_at?: string;
+    consumers?: ConsumerStatus[];
+    consumers_unavailable?: string;
     segments: SegmentCursor[];
 };
 
@@ -482,6 +484,14 @@ export type Problem = {
     detail?: string;
 };
 
+export type ConsumerStatus = {
+    name: string;
+    last_seen_at?: string;
+    in_flight: number;
+    expired: number;
+    silent?: boolean;
+};
+
 export type MessageStatus = {
     id: string;
     state: "ready" | "in_flight" | "waiting" | "finished" | "filtered" | "not_stored";
@@ -489,6 +499,7 @@ export type MessageStatus = {
     reason?: string;
     claim_expires_at?: string;
     next_attempt_at?: string;
+    consumer?: string;
 };
 
 export type PendingMessage = {
@@ -501,6 +512,7 @@ export type PendingMessage = {
     visible_at?: string;
     claim_expires_at?: string;
     next_attempt_at?: string;
+    consumer?: string;
 };
 
 export type PendingRequest = {

@@ -44,7 +44,12 @@ type PendingMessage struct {
 	ClaimExpires queue.Millis
 	// NextAttempt is when a waiting message can be claimed again. It is in the past if the message is due.
 	NextAttempt queue.Millis
+	// Consumer identifies the consumer that holds the message, or whose claim on it has expired.
+	Consumer record.ConsumerHash
 }
+
+// HasConsumer reports whether Consumer is set.
+func (m PendingMessage) HasConsumer() bool { return m.Consumer != record.ConsumerHash{} }
 
 // pendingRange is a part of a claim or a retry: consecutive unfinished messages with the same state.
 type pendingRange struct {
@@ -115,6 +120,9 @@ func (state PendingState) validateFilter() error {
 // message returns what the cursor knows about the message at off. describe adds the rest.
 func (r *pendingRange) message(seg queue.SegmentID, off queue.Offset) PendingMessage {
 	msg := PendingMessage{ID: queue.MessageID{Segment: seg, Offset: off}, State: r.state, Attempts: r.attempts, Reason: r.reason}
+	if r.claim != nil {
+		msg.Consumer = record.ConsumerOf(r.claim.ID)
+	}
 	switch r.state {
 	case PendingInFlight:
 		msg.ClaimExpires = r.until

@@ -46,7 +46,7 @@ func newStuckKeys(t *testing.T) (f *consumetest.Fixture, seg *record.Segment, he
 }
 
 func TestListPending(t *testing.T) {
-	f, seg, _ := newStuckKeys(t)
+	f, seg, held := newStuckKeys(t)
 	f.Restart()
 	var got []backlog.PendingMessage
 	f.WantOps("list", "get cursor 1, get head 1, get object 1", func() { got = f.ListPending("", 100) })
@@ -55,6 +55,7 @@ func TestListPending(t *testing.T) {
 		{ID: ids[0], Key: []byte("a"), State: backlog.PendingWaiting, Attempts: 1, Reason: "boom", Visible: now, NextAttempt: now.Add(time.Hour)},
 		{ID: ids[1], Key: []byte("b"), State: backlog.PendingInFlight, Attempts: 1, Visible: now, ClaimExpires: now.Add(30 * time.Second)},
 	}
+	want[1].Consumer = record.ConsumerOf(held[0].Claim)
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("listed %+v, want %+v", got, want)
 	}

@@ -25,12 +25,17 @@ type Examination struct {
 	Progress Progress
 	// Damaged are the segments that Progress.DamagedSegments counts.
 	Damaged []queue.SegmentID
+	// Claimed counts the messages in claims by their consumer.
+	Claimed map[record.ConsumerHash]ClaimedCount
 
 	sub      *record.Subscription
 	segments []*segmentCount
 	// hasHolders is the result of MarkHolders.
 	hasHolders bool
 }
+
+// ClaimedCount counts the messages in the live and in the expired claims of a consumer.
+type ClaimedCount struct{ InFlight, Expired uint64 }
 
 // Progress describes how a subscription's unfinished messages are moving. A time is 0 if it is unknown or does not apply.
 type Progress struct {
@@ -86,6 +91,7 @@ func (s *Service) Examine(ctx context.Context, m *topics.Map, sub *record.Subscr
 	if err != nil {
 		return nil, err
 	}
+	e.Claimed = make(map[record.ConsumerHash]ClaimedCount)
 	for _, c := range e.segments {
 		if c.err != nil || c.counter.damaged {
 			e.Progress.DamagedSegments++
@@ -118,6 +124,7 @@ func (e *Examination) examineSegment(c *segmentCount) {
 		}
 		first = min(first, r.firstOffset)
 		e.examineFailures(r)
+		e.examineClaim(r)
 		switch {
 		case r.state != stateInFlight && r.firstRef != nil:
 			e.examineWaiting(r, c.view.Retention)
@@ -128,6 +135,20 @@ func (e *Examination) examineSegment(c *segmentCount) {
 	if n := c.counter.refMessages; n > 0 {
 		p.BacklogBytes += uint64(float64(c.counter.refBytes) / float64(n) * float64(c.status.End-first))
 	}
+}
+
+func (e *Examination) examineClaim(r *unfinishedRange) {
+	if r.entry.claim == nil {
+		return
+	}
+	consumer := record.ConsumerOf(r.entry.claim.ID)
+	count := e.Claimed[consumer]
+	if r.state == stateInFlight {
+		count.InFlight += r.existing
+	} else {
+		count.Expired += r.existing
+	}
+	e.Claimed[consumer] = count
 }
 
 func (e *Examination) examineFailures(r *unfinishedRange) {

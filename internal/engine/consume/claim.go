@@ -64,6 +64,7 @@ func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
 		if in.EndIfReplaced && origin.replacedBy(sub) {
 			return Claimed{Acked: acked}, nil
 		}
+		s.Presence.NoteRequest(sub.ID, in.Consumer)
 		signal, unsubscribe := s.Hub.Wait(m.ID()) // before the poll, so that no signal is missed
 		pass, deliveries, err := s.poll(ctx, &req, m, sub, acks, wait)
 		empty, failed := len(deliveries) == 0, err != nil && !isTooManyInFlight(err)
@@ -86,6 +87,9 @@ func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
 		end := err == nil && empty && !pass.paused() && pass.atEnd(ctx)
 		if !empty || failed || end || wait.Expired() {
 			unsubscribe()
+			if empty && err == nil {
+				s.Presence.NoteEmptyPoll(sub.ID, in.Consumer)
+			}
 			return Claimed{
 				Deliveries: deliveries, Subscription: pass.sub.ID, Next: pass.nextDue, Acked: acked, End: end,
 				Paused: empty && pass.paused(),
@@ -99,6 +103,7 @@ func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
 		handed := wait.sleepInGroup(ctx, pass, signal, isTooManyInFlight(err))
 		unsubscribe()
 		if handed != nil {
+			s.Presence.NoteRequest(sub.ID, in.Consumer)
 			if deliveries, err := handed.deliver(ctx); len(deliveries) > 0 || err != nil {
 				return Claimed{Deliveries: deliveries, Subscription: handed.sub.ID, Next: handed.nextDue, Acked: acked}, err
 			}

@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // maxCoalescedClaims limits the requests that share one cursor update, so that none of them waits long for the others.
@@ -190,14 +191,32 @@ func (p *plan) shareClaim(member *plan) {
 			other.claim.Parts[0].Expires == own.claim.Parts[0].Expires
 	})
 	own.shareable = true
+	own.consumer = member.pass.req.consumer
 	if i < 0 {
 		return
 	}
 	earlier := p.claims[i].claim
 	shared := earlier.With(own.claim.Parts[0])
+	if first := p.claims[i].consumer; first != own.consumer && first != (record.ConsumerHash{}) {
+		// An ID can name only one consumer, and separate claims would take more writes, so this claim names none.
+		clear(shared.ID[:len(first)])
+		p.claims[i].consumer = record.ConsumerHash{}
+		p.renameClaim(earlier.ID, shared.ID)
+	}
 	added := slices.IndexFunc(member.update.Add, func(c record.Claim) bool { return c.ID == own.claim.ID })
 	member.update.Add[added], member.update.Drop = shared, append(member.update.Drop, earlier)
-	p.claims[i].claim, own.claim.ID = shared, earlier.ID
+	p.claims[i].claim, own.claim.ID = shared, shared.ID
+}
+
+// renameClaim changes the ID under which the members that are already merged will deliver a claim.
+func (p *plan) renameClaim(from, to queue.ClaimID) {
+	for _, member := range p.members {
+		for i := range member.claims {
+			if claim := &member.claims[i].claim; claim.ID == from {
+				claim.ID = to
+			}
+		}
+	}
 }
 
 // merge appends a member's plan to p. Entries that an earlier member added and this one drops cancel out, and never

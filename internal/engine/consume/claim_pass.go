@@ -28,6 +28,7 @@ type claimRequest struct {
 	byReference bool
 	longPoll    bool
 	selector    *Selector
+	consumer    record.ConsumerHash
 	// opened orders the requests of a process by when they last began to open their subscription.
 	opened uint64
 }
@@ -65,7 +66,7 @@ func (s *Service) newClaimRequest(in *ClaimRequest) (claimRequest, error) {
 		// Bodies that are not part of the response are limited only if the caller asks for that.
 		limits:     cursors.Budget{MessagesLeft: messages, BytesLeft: bytes, LimitsBytes: !in.ByReference || in.MaxBytes != 0},
 		visibility: in.Visibility, stayVisible: in.StayVisible, fifo: in.FIFO, byReference: in.ByReference, selector: in.Selector,
-		longPoll: in.Wait > 0,
+		longPoll: in.Wait > 0, consumer: record.HashConsumer(in.Consumer),
 	}, nil
 }
 

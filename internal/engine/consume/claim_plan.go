@@ -65,6 +65,8 @@ type plannedClaim struct {
 	undelivered []record.Retry
 	// shareable is set if each of the claim's messages goes to a different response; see shareClaim.
 	shareable bool
+	// consumer is the hash in the ID of a shareable claim, or zero if it has none.
+	consumer record.ConsumerHash
 }
 
 // scanWithReserve selects messages so that redeliveries leave half of the response to new messages. Each kind can use
@@ -266,7 +268,7 @@ func (p *plan) adopt(sc *cursors.Scanner) {
 // addClaim adds a new claim for the messages of a selection.
 func (p *plan) addClaim(sel *cursors.Selection) {
 	c := p.pass
-	pc := plannedClaim{m: c.m, sub: p.sub, seg: p.seg, claim: record.Claim{ID: c.s.IDs.Claim(), Attempt: 1}, runs: sel.Runs}
+	pc := plannedClaim{m: c.m, sub: p.sub, seg: p.seg, claim: record.Claim{ID: c.req.consumer.Mark(c.s.IDs.Claim()), Attempt: 1}, runs: sel.Runs}
 	copy(pc.claim.ID[:claimTagBytes], c.tag)
 	if sel.Due != nil {
 		pc.claim.Attempt, pc.revertTo = sel.Due.Attempts+1, sel.Due.AsRetry()

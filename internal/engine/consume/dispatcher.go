@@ -23,6 +23,8 @@ func (s *Service) ForDispatcher(t Topics, separateClaims bool) *Service {
 	clone := *s
 	clone.Topics = t
 	clone.Router = nil // a dispatcher's requests come from one process, so they share their updates already
+	// A status finds the trigger in the subscription, so its name need not be stored.
+	clone.Presence = nil
 	clone.separateClaims = separateClaims
 	clone.Views = s.Views.ForDispatcher(t)
 	clone.Mover = move.New(s.Mover.Deps)

@@ -60,10 +60,10 @@ func (c *claimPass) claimRouted(ctx context.Context, cand *candidate) (err error
 // claimAtOwner has the owner claim from a segment, and reports whether that succeeded.
 func (c *claimPass) claimAtOwner(ctx context.Context, cand *candidate) bool {
 	s, seg := c.s, cand.seg
-	random := s.IDs.Claim()
+	random := c.req.consumer.Mark(s.IDs.Claim()) // the tag becomes the prefix of the claims' IDs
 	call := claimCall{
 		cursorCall: s.newCursorCall(ctx, c.m, c.sub, seg), Tag: random[:claimTagBytes], Budget: c.Budget,
-		Visibility: c.req.visibility, StayVisible: c.req.stayVisible, FIFO: c.req.fifo,
+		Visibility: c.req.visibility, StayVisible: c.req.stayVisible, FIFO: c.req.fifo, Consumer: c.req.consumer,
 		HasClaims: len(c.claims) > 0, Waited: c.waited || s.tooLateToWait(ctx), Drained: c.drainedAncestors(seg),
 	}
 	positions := c.acks.pendingIn(seg.ID)

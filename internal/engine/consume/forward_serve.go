@@ -54,14 +54,15 @@ func stateOf(m *topics.Map, sub *record.Subscription) subscriptionState {
 // claimCall is the request of ownership.MethodClaim. It has the state of the sender's claimPass.
 type claimCall struct {
 	cursorCall
-	Tag         []byte            `json:"tag"`
-	Budget      cursors.Budget    `json:"budget"`
-	Visibility  time.Duration     `json:"visibility,omitempty"`
-	StayVisible bool              `json:"stay_visible,omitempty"`
-	FIFO        bool              `json:"fifo,omitempty"`
-	HasClaims   bool              `json:"has_claims,omitempty"`
-	Waited      bool              `json:"waited,omitempty"`
-	Drained     []queue.SegmentID `json:"drained,omitempty"`
+	Tag         []byte              `json:"tag"`
+	Consumer    record.ConsumerHash `json:"consumer,omitzero"`
+	Budget      cursors.Budget      `json:"budget"`
+	Visibility  time.Duration       `json:"visibility,omitempty"`
+	StayVisible bool                `json:"stay_visible,omitempty"`
+	FIFO        bool                `json:"fifo,omitempty"`
+	HasClaims   bool                `json:"has_claims,omitempty"`
+	Waited      bool                `json:"waited,omitempty"`
+	Drained     []queue.SegmentID   `json:"drained,omitempty"`
 }
 
 // claimReply has the state of the owner's claimPass. It carries no error: unless Served is set, the sender makes an
@@ -129,7 +130,7 @@ func (s *Service) ServeClaim(ctx context.Context, request []byte) ([]byte, error
 func (s *Service) newForwardedPass(ctx context.Context, call *claimCall) *claimPass {
 	req := claimRequest{
 		topic: call.Topic, subscription: call.Subscription, limits: call.Budget,
-		visibility: call.Visibility, stayVisible: call.StayVisible, fifo: call.FIFO,
+		visibility: call.Visibility, stayVisible: call.StayVisible, fifo: call.FIFO, consumer: call.Consumer,
 	}
 	m, sub := s.openForwarded(ctx, &req, call.State)
 	if m == nil || m.ID() != call.State.Topic {

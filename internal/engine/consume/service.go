@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/engine/presence"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
@@ -72,6 +73,8 @@ type Deps struct {
 	Handoff bool
 	// Router, unless nil, passes claims and acks to the server that owns their segment.
 	Router ownership.Router
+	// Presence, unless nil, records the claim requests of consumers.
+	Presence *presence.Tracker
 	// Payloads says whether the store expires payload records by itself.
 	Payloads record.PayloadExpiry
 }

@@ -10,6 +10,8 @@ import (
 // ClaimRequest asks for messages of a subscription.
 type ClaimRequest struct {
 	Topic, Subscription string
+	// Consumer is the caller's name in the subscription's status. It may be empty.
+	Consumer string
 	// MaxMessages is 1 to queue.MaxClaimMessages; 0 means queue.DefaultClaimMessages.
 	MaxMessages int
 	// MaxBytes limits the total size of the bodies, 1 to queue.MaxClaimBytes. 0 means queue.DefaultClaimBytes, or no

@@ -140,6 +140,9 @@ func (d diagnosis) keyHeld() *wire.Problem {
 	default:
 		effect = fmt.Sprintf("It holds back %s of its key.", blocked)
 	}
+	if name := d.Consumers.NameOf(held.Holder.Consumer); name != "" {
+		effect += fmt.Sprintf(" Its consumer is %q.", name)
+	}
 	return &wire.Problem{
 		Code: wire.ProblemKeyHeld, Severity: wire.SeverityWarning, Messages: held.Blocked,
 		Cause: fmt.Sprintf("Message %s has been in flight for at least %s, and its claim expires in %s. %s",

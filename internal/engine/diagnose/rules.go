@@ -50,7 +50,7 @@ func Problems(f *Facts, topicName string, scope record.Scope) []wire.Problem {
 	var problems []wire.Problem
 	for _, p := range []*wire.Problem{
 		d.paused(), d.unreadable(), d.wrongClock(), d.deadLetterUnusable(), d.triggerFailing(), d.noConsumer(), d.stalledConsumer(),
-		d.keyBlocked(), d.keyHeld(), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.fallingBehind(), d.retention(), d.dropped(),
+		d.silentConsumer(), d.keyBlocked(), d.keyHeld(), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.fallingBehind(), d.retention(), d.dropped(),
 	} {
 		if p != nil {
 			problems = append(problems, *p)
@@ -190,7 +190,7 @@ func (d diagnosis) idleSince(threshold time.Duration) queue.Millis {
 	}
 	// Creating, resuming and seeking all set Modified.
 	since := max(claimable, d.unlessFuture(d.LastClaim), d.unlessFuture(d.Subscription.Modified), d.unlessFuture(d.Topic.Modified))
-	if d.Now.Sub(since) < threshold {
+	if d.Now.Sub(since) < threshold || d.isPolling(since) {
 		return 0
 	}
 	return since
@@ -221,6 +221,7 @@ func (d diagnosis) noConsumer() *wire.Problem {
 		p.Action = "Find out why they failed. Then redrive them, or purge the subscription."
 		p.Command = commandLine("dead-letters", []string{d.topic}, "--subscription", d.Subscription.Name, "--by-pattern")
 	}
+	p.Cause += d.mainConsumer()
 	return p
 }
 
@@ -234,7 +235,7 @@ func (d diagnosis) stalledConsumer() *wire.Problem {
 	return &wire.Problem{
 		Code: wire.ProblemNoConsumer, Severity: wire.SeverityWarning, Messages: d.Ready, Since: wire.Time(since),
 		Cause: fmt.Sprintf("No consumer has claimed for %s, with %s ready and %d still in flight.",
-			duration(d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))), count(d.Ready, "message"), d.InFlight),
+			duration(d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))), count(d.Ready, "message"), d.InFlight) + d.mainConsumer(),
 		Action:  "If the consumers have stopped, restart them and release their messages. If they are only slow, add more of them.",
 		Command: d.command("pending list", "--state", "in-flight"),
 	}
@@ -302,7 +303,7 @@ func (d diagnosis) inFlightLimit() *wire.Problem {
 	if last := duration(d.LastClaimEnd.Sub(d.Now)); last != ends {
 		ends += " to " + last
 	}
-	p.Cause += fmt.Sprintf(" The claims expire in %s.", ends)
+	p.Cause += fmt.Sprintf(" The claims expire in %s.", ends) + d.mainConsumer()
 	return p
 }
 

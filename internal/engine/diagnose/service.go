@@ -2,7 +2,7 @@
 //
 // Service gathers Facts, and the pure function Problems applies the rules to them. The diagnosis of a healthy subscription
 // makes no store call beyond those of its status, except for one query of the delayed index if the topic has one, and reads of
-// the dead-letter topic's newest refs. Keys are read only once a problem is suspected.
+// the dead-letter topic's newest refs. Keys and the names of consumers are read only once a problem is suspected.
 //
 // No state is kept in memory, so all processes agree. While a subscription has an old backlog or loses messages, a diagnosis
 // stores a short history in its record about once a minute (history.go).
@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/presence"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/damage"
@@ -34,6 +35,7 @@ type Deps struct {
 	Topics   *topics.Service
 	Backlog  *backlog.Service
 	Triggers *trigger.Service
+	Presence *presence.Tracker
 }
 
 // Service diagnoses subscriptions. It is safe for concurrent use.
@@ -67,6 +69,12 @@ type Facts struct {
 	Loss      Loss
 	Flow      Flow
 	NoHistory bool
+	// Claimed counts the messages in claims by their consumer.
+	Claimed map[record.ConsumerHash]backlog.ClaimedCount
+	// Consumers is empty until Service.ReadConsumers sets hasConsumers. Its times may be behind by consumersLag.
+	Consumers    presence.List
+	hasConsumers bool
+	consumersLag time.Duration
 }
 
 // Report is the diagnosis of a subscription.
@@ -84,7 +92,7 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	if err != nil {
 		return Report{}, err
 	}
-	f := Facts{Now: e.Now, Topic: m.Topic, Subscription: sub, Status: e.Status, Progress: e.Progress}
+	f := Facts{Now: e.Now, Topic: m.Topic, Subscription: sub, Status: e.Status, Progress: e.Progress, Claimed: e.Claimed}
 	if sub.Trigger != nil {
 		t, err := s.Triggers.Describe(ctx, m, sub)
 		if _, damaged := meta.AsDamaged(err); err != nil && !damaged && (f.DamagedSegments == 0 || !queue.Is(err, queue.KindCorrupt)) { // Describe reads the cursors too
@@ -108,8 +116,12 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 		return Report{}, err
 	}
 	scope := topics.ScopeOf(ctx)
+	if f.mayHaveSilentConsumer() {
+		s.ReadConsumers(ctx, m, &f)
+	}
 	hasHolders := e.MarkHolders(h.Samples)
 	if hasHolders || len(Problems(&f, topicName, scope)) > 0 {
+		s.ReadConsumers(ctx, m, &f)
 		// The problems matter more than their details, above all while a store is failing.
 		ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 		defer cancel()

@@ -72,7 +72,9 @@ func (d *dispatcher) claimDuration() time.Duration {
 }
 
 func (d *dispatcher) claimRequest(messages int) consume.ClaimRequest {
-	return consume.ClaimRequest{Topic: d.m.Name, Subscription: d.sub.Name, MaxMessages: messages, Visibility: d.claimDuration()}
+	return consume.ClaimRequest{
+		Topic: d.m.Name, Subscription: d.sub.Name, Consumer: d.config.ConsumerName(), MaxMessages: messages, Visibility: d.claimDuration(),
+	}
 }
 
 // openWindow returns the first job whose batch window is open, or nil.

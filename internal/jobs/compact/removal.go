@@ -201,8 +201,13 @@ func (r *removalPass) run(ctx context.Context) (complete bool, err error) {
 		next.After, next.Found = id, next.Found || r.found
 		r.removal = &next
 	}
+	for _, id := range ids {
+		if err := r.deletePartition(ctx, record.ConsumersKey(id).PK); err != nil {
+			return false, err
+		}
+	}
 	if !whole {
-		return true, nil
+		return true, r.flush(ctx)
 	}
 	if err := r.deleteTopicState(ctx); err != nil {
 		return false, err

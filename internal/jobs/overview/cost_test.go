@@ -32,7 +32,7 @@ func TestStoreCalls(t *testing.T) {
 			f.Advance(interval - time.Millisecond)
 			f.WantOps("a request within the interval", "", func() { f.page(all) })
 			f.Advance(time.Millisecond)
-			later := overview.Query{Cursor: "29 a s"}
+			later := overview.Query{Cursor: "31 a s"}
 			f.WantOps("a later page", "", func() { f.wantRows(later, "b/s") })
 			f.WantOps("the first page", refresh, func() { f.page(all) })
 			f.Advance(5 * interval)

@@ -52,7 +52,7 @@ func TestRowsAreOrderedWorstFirst(t *testing.T) {
 			q.Cursor = f.wantRows(q, row).NextCursor
 		}
 		wantEqual(f.t, "the cursor after the last page", q.Cursor, "")
-		for _, cursor := range []string{"a", "30 a s", "-1 a s", "1 a s x"} {
+		for _, cursor := range []string{"a", "32 a s", "-1 a s", "1 a s x"} {
 			_, err := f.Overview.Page(f.t.Context(), overview.Query{Cursor: cursor, Limit: 1})
 			teststore.WantCode(f.t, err, queue.CodeInvalidArgument)
 		}
@@ -138,7 +138,7 @@ func TestTenantsSeeOnlyTheirOwnTopics(t *testing.T) {
 		page := f.wantRows(shop, "shop.mail/s shop.orders/s")
 		wantEqual(f.t, "totals", page.Totals, wire.OverviewTotals{Topics: 2, Subscriptions: 2})
 		wantHidden(page)
-		wantEqual(f.t, "cursor", f.page(overview.Query{Scope: shop.Scope, Limit: 1}).NextCursor, "29 shop.mail s")
+		wantEqual(f.t, "cursor", f.page(overview.Query{Scope: shop.Scope, Limit: 1}).NextCursor, "31 shop.mail s")
 		wantEqual(f.t, "totals of a foreign topic", f.wantRows(overview.Query{Scope: shop.Scope, Topic: "bank.0000"}, "").Totals, wire.OverviewTotals{})
 
 		f.Must(f.Topics.Delete(ctx, "bank.dead"))

@@ -33,7 +33,8 @@ const (
 var byHarm = [...]string{
 	wire.ProblemDropped, wire.ProblemUnreadable, wire.ProblemRetention,
 	wire.ProblemDeadLetters, wire.ProblemTriggerFailing, wire.ProblemNoConsumer, wire.ProblemDeadLetterUnusable, wire.ProblemKeyBlocked,
-	wire.ProblemWrongClock, wire.ProblemFallingBehind, wire.ProblemKeyHeld, wire.ProblemInFlightLimit, wire.ProblemBackoff, wire.ProblemPaused,
+	wire.ProblemWrongClock, wire.ProblemConsumerSilent,
+	wire.ProblemFallingBehind, wire.ProblemKeyHeld, wire.ProblemInFlightLimit, wire.ProblemBackoff, wire.ProblemPaused,
 }
 
 func rankOf(t *shownTopic, s *Subscription) rank {

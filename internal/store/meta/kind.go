@@ -73,6 +73,7 @@ const (
 	KindServer           Kind = 62
 	KindAssignments      Kind = 63
 	KindPeerSecret       Kind = 64
+	KindConsumers        Kind = 67
 )
 
 // kindNames appear in errors and metric labels, so they must not change.
@@ -122,6 +123,7 @@ var kindNames = [...]string{
 	KindServer:           "server",
 	KindAssignments:      "assignments",
 	KindPeerSecret:       "peer secret",
+	KindConsumers:        "consumers",
 }
 
 // String returns the name of the kind.

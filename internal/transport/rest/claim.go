@@ -30,6 +30,9 @@ func (s *server) claim(c *requestContext, in *wire.ClaimRequest) error {
 		return err
 	}
 	req.Topic, req.Subscription = c.topic, c.subscription
+	if req.Consumer, err = ConsumerName(c.Request, c.token()); err != nil {
+		return err
+	}
 	if !req.ByReference {
 		req.MaxBytes = s.memory.claimBytes(cmp.Or(req.MaxBytes, queue.DefaultClaimBytes))
 	}
@@ -216,10 +219,15 @@ func (s *server) settle(c *requestContext, texts []string, do func([]queue.Recei
 	if err := validateCount("receipts", len(texts), queue.MaxReceipts); err != nil {
 		return err
 	}
+	consumer, err := ConsumerName(c.Request, c.token())
+	if err != nil {
+		return err
+	}
 	r := parseReceipts("receipts", texts)
 	if len(r.valid) > 0 {
 		errs, err := do(r.valid)
 		if err == nil {
+			s.noteConsumer(c, consumer)
 			err = r.setResults(c.w, errs)
 		}
 		if err != nil {

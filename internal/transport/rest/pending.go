@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/presence"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -17,8 +18,9 @@ func (s *server) listPending(c *requestContext) error {
 		return err
 	}
 	out := wire.PendingList{Messages: make([]wire.PendingMessage, len(page.Messages)), NextCursor: encodeCursor(page.Next)}
+	consumers := s.sys.Diagnose.ConsumersOf(c.Context(), c.topic, c.subscription, page.Messages...)
 	for i := range page.Messages {
-		out.Messages[i] = pendingMessageOf(&page.Messages[i], c.mayReadMessages())
+		out.Messages[i] = pendingMessageOf(&page.Messages[i], consumers, c.mayReadMessages())
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
@@ -54,9 +56,9 @@ func (s *server) changePending(c *requestContext, in *wire.PendingRequest) error
 }
 
 // pendingMessageOf converts an unfinished message. The key and the reason are included only with withContent.
-func pendingMessageOf(m *backlog.PendingMessage, withContent bool) wire.PendingMessage {
+func pendingMessageOf(m *backlog.PendingMessage, consumers presence.List, withContent bool) wire.PendingMessage {
 	out := wire.PendingMessage{
-		ID: m.ID.String(), State: string(m.State), Attempts: m.Attempts,
+		ID: m.ID.String(), State: string(m.State), Attempts: m.Attempts, Consumer: consumers.NameOf(m.Consumer),
 		VisibleAt: wire.Time(m.Visible), ClaimExpiresAt: wire.Time(m.ClaimExpires), NextAttemptAt: wire.Time(m.NextAttempt),
 	}
 	if withContent {

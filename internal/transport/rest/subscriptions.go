@@ -177,7 +177,11 @@ func (s *server) diagnose(c *requestContext, subscription string) (diagnose.Repo
 	if err != nil {
 		return diagnose.Report{}, err
 	}
-	return s.sys.Diagnose.Subscription(c.Context(), m, sub, c.topic)
+	report, err := s.sys.Diagnose.Subscription(c.Context(), m, sub, c.topic)
+	if err == nil && c.Method == http.MethodGet {
+		s.sys.Diagnose.ReadConsumers(c.Context(), m, &report.Facts)
+	}
+	return report, err
 }
 
 // addDiagnosis adds the parts of a report that the client may see to a status.
@@ -186,10 +190,13 @@ func addDiagnosis(c *requestContext, out *wire.SubscriptionStatus, report *diagn
 		if m == nil {
 			return nil
 		}
-		return new(pendingMessageOf(m, c.mayReadMessages()))
+		return new(pendingMessageOf(m, report.Consumers, c.mayReadMessages()))
 	}
 	out.Problems, out.Oldest = report.Problems, messageOf(report.Inspection.Oldest)
 	out.LastClaimAt, out.DeadLetterBlocked = wire.Time(report.LastClaim), string(report.DeadLetterBlock)
+	if c.Method == http.MethodGet {
+		out.Consumers, out.ConsumersUnavailable = report.ConsumerStatuses(), report.Consumers.Unavailable
+	}
 	if report.Trigger != nil {
 		out.Trigger = new(triggerOf(c, *report.Trigger).Health)
 	}

@@ -92,6 +92,9 @@ type action struct {
 // isManagement reports whether the action creates, changes or deletes a queue or a move task.
 func (a *action) isManagement() bool { return a.rights == nil || a.name == "CreateQueue" }
 
+// isConsuming reports whether the action receives or settles messages.
+func (a *action) isConsuming() bool { return len(a.rights) == 1 && a.rights[0] == rest.RightConsume }
+
 // lookup says how an action finds the queue that its QueueUrl names.
 type lookup uint8
 
@@ -145,6 +148,8 @@ type request struct {
 	entries [maxEntries]entry
 	out     output
 	q       sqsQueue
+	// consumer is the caller's name in the queue's status. Only the actions of consumers set it.
+	consumer string
 	// account is the account that the request named, if any.
 	account string
 	// batch is set if errors of entries are listed in the response. entryErr is the first server error among them.
@@ -249,6 +254,12 @@ func (c *request) execute() (err error) {
 		if err := topics.CheckScope(c.ctx, "this change", c.q.m); err != nil {
 			return err
 		}
+	}
+	if c.action.isConsuming() {
+		if c.consumer, err = rest.ConsumerName(c.x.Request, c.token); err != nil {
+			return err
+		}
+		c.Consume.Presence.NoteRequest(c.q.sub.ID, c.consumer)
 	}
 	c.out.begin(c.action)
 	if err := c.run(); err != nil {

@@ -62,7 +62,7 @@ func (c *request) receive(r *receiveResult) error {
 	wait, _ := strconv.Atoi(cmp.Or(c.q.attribute(attrWait), "0"))
 	wait = valueOr(c.in.Wait, wait)
 	claimed, err := c.claim(consume.ClaimRequest{
-		Topic: c.q.name, Subscription: Subscription, MaxMessages: valueOr(c.in.MaxMessages, 1),
+		Topic: c.q.name, Subscription: Subscription, Consumer: c.consumer, MaxMessages: valueOr(c.in.MaxMessages, 1),
 		MaxBytes: c.x.ClaimBytes(maxEntries * maxMessageBytes), Wait: seconds(wait),
 		Visibility: seconds(r.Visibility), StayVisible: r.Visibility == 0, FIFO: c.q.fifo(), EndIfReplaced: true,
 	})

@@ -45,6 +45,9 @@ const (
 	// HeaderPollID, in a claim request, names the long poll, so that a consumer that stops can end its wait. The value is
 	// random, and has 1 to MaxPollIDBytes letters, digits, hyphens and underscores.
 	HeaderPollID = "Spillway-Poll-Id"
+	// HeaderConsumer, in a claim, ack, release or extension, names the consumer for the subscription's status. See
+	// queue.ValidateConsumerName.
+	HeaderConsumer = "Spillway-Consumer"
 	// HeaderETag identifies the version of a topic's or subscription's configuration. A PATCH that sends it as
 	// HeaderIfMatch succeeds only if the configuration is unchanged.
 	HeaderETag    = "ETag"
@@ -79,7 +82,7 @@ const (
 func RequestHeaders() []string {
 	return []string{
 		"Authorization", "Content-Type", "Content-Encoding", "Accept", HeaderRequestID, HeaderIdempotencyKey, HeaderIfMatch,
-		HeaderProducerID, HeaderProducerSequence, HeaderFence, HeaderDeployment, HeaderPollID,
+		HeaderProducerID, HeaderProducerSequence, HeaderFence, HeaderDeployment, HeaderPollID, HeaderConsumer,
 	}
 }
 

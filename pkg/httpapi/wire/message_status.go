@@ -13,6 +13,8 @@ type MessageStatus struct {
 	ClaimExpiresAt Time `json:"claim_expires_at,omitzero"`
 	// NextAttemptAt is when a waiting message can be claimed again. It is in the past if the message is due.
 	NextAttemptAt Time `json:"next_attempt_at,omitzero"`
+	// Consumer names the consumer that holds the message or let its claim expire, if that is known.
+	Consumer string `json:"consumer,omitempty"`
 }
 
 // The values of MessageStatus.State for a message that the subscription will not deliver.

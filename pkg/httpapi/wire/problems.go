@@ -62,6 +62,8 @@ const (
 	ProblemFallingBehind = "falling_behind"
 	// ProblemKeyHeld means that a message has been in flight for long, and holds back the later messages of its key or group.
 	ProblemKeyHeld = "key_held"
+	// ProblemConsumerSilent means that a consumer holds messages, but has sent no request for minutes.
+	ProblemConsumerSilent = "consumer_silent"
 )
 
 // DismissRequest is the body of a request to dismiss a problem.

@@ -173,6 +173,10 @@ type SubscriptionStatus struct {
 	Oldest *PendingMessage `json:"oldest,omitempty"`
 	// LastClaimAt is when a consumer last claimed messages. It may be a few seconds behind.
 	LastClaimAt Time `json:"last_claim_at,omitzero"`
+	// Consumers lists up to queue.MaxListedConsumers consumers that have claims or were seen in the last hour, and the trigger.
+	// ConsumersUnavailable is a sentence that says why they are unknown. Only the response to a GET has either.
+	Consumers            []ConsumerStatus `json:"consumers,omitempty"`
+	ConsumersUnavailable string           `json:"consumers_unavailable,omitempty"`
 }
 
 // SegmentCursor is a subscription's state in one segment.

@@ -305,6 +305,8 @@ export type SubscriptionCounts = {
     problems?: Problem[];
     oldest?: PendingMessage;
     last_claim_at?: string;
+    consumers?: ConsumerStatus[];
+    consumers_unavailable?: string;
     segments: SegmentCursor[];
 };
 
@@ -378,6 +380,14 @@ export type Problem = {
     detail?: string;
 };
 
+export type ConsumerStatus = {
+    name: string;
+    last_seen_at?: string;
+    in_flight: number;
+    expired: number;
+    silent?: boolean;
+};
+
 export type MessageStatus = {
     id: string;
     state: string;
@@ -385,6 +395,7 @@ export type MessageStatus = {
     reason?: string;
     claim_expires_at?: string;
     next_attempt_at?: string;
+    consumer?: string;
 };
 
 export type PendingMessage = {
@@ -397,6 +408,7 @@ export type PendingMessage = {
     visible_at?: string;
     claim_expires_at?: string;
     next_attempt_at?: string;
+    consumer?: string;
 };
 
 export type OverviewRow = {

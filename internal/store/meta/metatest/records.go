@@ -66,6 +66,7 @@ func everyKind() []meta.Record {
 		&record.Redrive{Topic: topID, ID: "r", State: record.RedriveRunning, Ends: map[queue.SegmentID]queue.Offset{segID: 9}},
 		&record.RedriveRequest{Topic: topID, Subscription: "s", ID: "r"},
 		&record.CleanerCheckpoint{Topic: topID, Due: 9, Marks: map[queue.SegmentID]record.CleanerMark{segID: {Clean: 3}}, Pass: &record.CleanerPass{Expire: true}},
+		&record.Consumers{Subscription: subID, Recent: []record.Consumer{{Name: "web-1:42", Seen: 9, EmptyPoll: 8}}, Expires: 1 << 45},
 		&record.TriggerState{Trigger: "a", Owner: 1 << 63, Until: 9, Expires: 1 << 45},
 		&record.ReaderGroup{Topic: topID, Name: "g", Epoch: 4, Pending: []record.PendingSegment{{ID: segID, Epoch: 2, Range: queue.Ring(), Offset: 3}}},
 		&record.ReaderMember{Topic: topID, Group: "g", ID: "a", Epoch: 3, Leases: []record.SegmentLease{{Segment: segID, Epoch: 4, Offset: 5}}},

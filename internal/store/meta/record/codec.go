@@ -234,6 +234,7 @@ var constructors = [...]func() meta.Record{
 	meta.KindReaderGroup:      newRecord[ReaderGroup],
 	meta.KindReaderMember:     newRecord[ReaderMember],
 	meta.KindTriggerState:     newRecord[TriggerState],
+	meta.KindConsumers:        newRecord[Consumers],
 	meta.KindDedup:            newRecord[Dedup],
 	meta.KindDedupOutcome:     newRecord[DedupOutcome],
 	meta.KindSchedule:         newRecord[Schedule],

@@ -129,6 +129,9 @@ func golden() map[string]meta.Item {
 			Pending: []record.PendingSegment{{ID: segID, Epoch: 2, Range: queue.SlotRange{Lo: 7, Hi: 900}, Offset: 17}},
 		}},
 		"head_awake": {Version: 4, Record: &record.Head{Segment: segID, LastAppend: 9, AwakeUntil: map[string]queue.Millis{"a": 5, "b": 10_009}}},
+		"consumers": {Version: 67, Record: &record.Consumers{
+			Subscription: "sub", Recent: []record.Consumer{{Name: "web-1:42", Seen: 9, EmptyPoll: 8}}, Expires: 99,
+		}},
 		"trigger_state": {Version: 26, Record: &record.TriggerState{
 			Trigger: "a", Owner: 7, Until: 8, Modified: 1, Expires: 9,
 			TriggerHealth: record.TriggerHealth{LastSuccess: 2, LastFailure: 3, LastError: "status 500", Failures: 5, Cooldown: time.Second, RetryAt: 4},

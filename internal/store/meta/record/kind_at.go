@@ -55,6 +55,7 @@ var keyPatterns = [...]keyPattern{
 	{EventPK, "", meta.KindEvent},
 	{"redrive", "", meta.KindRedrive},
 	{"trigger", "", meta.KindTriggerState},
+	{"consumers", "", meta.KindConsumers},
 	{formatPK, "", meta.KindFormat},
 	{ClusterPK, serverPrefix, meta.KindServer},
 	{ClusterPK, assignmentsSK, meta.KindAssignments},

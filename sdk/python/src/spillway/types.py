@@ -267,6 +267,14 @@ class Schedule(TypedDict):
     suspended: NotRequired[bool]
 
 
+class ConsumerStatus(TypedDict):
+    name: str
+    last_seen_at: NotRequired[str]
+    in_flight: int
+    expired: int
+    silent: NotRequired[bool]
+
+
 class MessageStatus(TypedDict):
     id: str
     state: str
@@ -274,6 +282,7 @@ class MessageStatus(TypedDict):
     reason: NotRequired[str]
     claim_expires_at: NotRequired[str]
     next_attempt_at: NotRequired[str]
+    consumer: NotRequired[str]
 
 
 class PendingMessage(TypedDict):
@@ -286,6 +295,7 @@ class PendingMessage(TypedDict):
     visible_at: NotRequired[str]
     claim_expires_at: NotRequired[str]
     next_attempt_at: NotRequired[str]
+    consumer: NotRequired[str]
 
 
 class OverviewTotals(TypedDict):
@@ -437,6 +447,8 @@ class SubscriptionCounts(TypedDict):
     problems: NotRequired[list[Problem]]
     oldest: NotRequired[PendingMessage]
     last_claim_at: NotRequired[str]
+    consumers: NotRequired[list[ConsumerStatus]]
+    consumers_unavailable: NotRequired[str]
     segments: list[SegmentCursor]
 
 
