@@ -95,7 +95,7 @@ func (c *Client) claim(ctx context.Context, topic, subscription string, o ClaimO
 	var readErr error
 	var acked string
 	err := c.onSubscription(ctx, topic, subscription, &request{
-		op: f.op, method: http.MethodPost, in: &req, accept: wire.MediaTypeBatch, wait: o.Wait, pollID: o.PollID,
+		op: f.op, method: http.MethodPost, in: &req, accept: wire.MediaTypeBatch, wait: o.Wait, pollID: o.PollID, consumes: true,
 		attempts: retry.Attempts, timeout: retry.AttemptTimeout,
 		// A read error must not cause a retry, which would claim different messages.
 		read: func(resp *http.Response) error {
@@ -257,7 +257,7 @@ func (c *Client) settle(ctx context.Context, topic, subscription string, s settl
 	out := make([]error, len(s.receipts))
 	for todo := coalesceReceipts(s.receipts); ; {
 		var response wire.ReceiptsAnswer
-		r := &request{op: s.verb, method: http.MethodPost, in: s.body(encodeReceipts(todo)), out: &response}
+		r := &request{op: s.verb, method: http.MethodPost, in: s.body(encodeReceipts(todo)), out: &response, consumes: true}
 		if err := c.onSubscription(ctx, topic, subscription, r, s.verb); err != nil {
 			return nil, err
 		}

@@ -54,6 +54,9 @@ type Options struct {
 	MaxRequestBytes int
 	// UserAgent is the User-Agent header. Default: DefaultUserAgent.
 	UserAgent string
+	// ConsumerName identifies this client in the status of the subscriptions that it consumes: at most 128 printable ASCII
+	// characters without spaces. Default: "HOST:PID".
+	ConsumerName string
 	// Logger receives warnings, for example once per topic when a topic ignores the delay of messages, and the panics
 	// of hooks. Default: slog.Default(). Use slog.New(slog.DiscardHandler) to silence it.
 	Logger *slog.Logger
@@ -79,6 +82,7 @@ type Client struct {
 	signer       Signer
 	maxBody      int64 // limit on the body of one request, in bytes
 	userAgent    string
+	consumerName string
 	retry        RetryPolicy
 	clock        queue.Clock
 	ids          *queue.IDs
@@ -93,8 +97,8 @@ type Client struct {
 }
 
 // New returns a client of the server at endpoint, such as "http://127.0.0.1:8080". A path in endpoint is used as a
-// prefix. New does not contact the server. The error is of KindInvalid, with Field "endpoint", "retry", "signer" or
-// "max_request_bytes".
+// prefix. New does not contact the server. The error is of KindInvalid, with Field "endpoint", "retry", "signer",
+// "consumer_name" or "max_request_bytes".
 //
 // endpoint may be a comma-separated list of servers that share their storage. The client uses one of them, and moves to
 // the next when it gets no connection, no response in time, or status 502, 503 or 504. The usual rules decide whether
@@ -118,12 +122,16 @@ func New(endpoint string, o Options) (*Client, error) {
 		return nil, queue.Invalid("max_request_bytes", int64(queue.MaxRequestBytes),
 			"must be 1 to %d, not %d", queue.MaxRequestBytes, o.MaxRequestBytes)
 	}
+	name, err := consumerName(o.ConsumerName)
+	if err != nil {
+		return nil, err
+	}
 	source := &lockedReader{r: o.Random}
 	if source.r == nil {
 		source.r = rand.Reader
 	}
 	c := &Client{
-		endpoints: addresses, token: o.Token, signer: o.Signer, userAgent: o.UserAgent,
+		endpoints: addresses, token: o.Token, signer: o.Signer, userAgent: o.UserAgent, consumerName: name,
 		maxBody: int64(orDefault(o.MaxRequestBytes, queue.MaxRequestBytes)),
 		retry:   retry, clock: o.Clock, ids: queue.NewIDs(source), logger: o.Logger,
 	}

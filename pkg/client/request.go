@@ -43,6 +43,7 @@ type request struct {
 	accept    string
 	guard     Guard
 	pollID    string
+	consumes  bool // the request carries the consumer's name
 	// endsPoll is the ID of the poll that the request ends.
 	endsPoll string
 	// idempotent means that sending the request twice has the same effect as sending it once. It is false for a produce
@@ -231,7 +232,7 @@ func requestBody(b []byte) io.Reader {
 
 func (c *Client) setHeaders(h http.Header, r *request) {
 	// The names are canonical, so they need no conversion, and the values share one allocation.
-	values := make([]string, 0, 5)
+	values := make([]string, 0, 6)
 	set := func(name, value string) {
 		values = append(values, value)
 		h[name] = slices.Clip(values[len(values)-1:])
@@ -243,6 +244,9 @@ func (c *Client) setHeaders(h http.Header, r *request) {
 	}
 	if r.guard.IdempotencyKey != "" {
 		set(wire.HeaderIdempotencyKey, r.guard.IdempotencyKey)
+	}
+	if r.consumes {
+		set(wire.HeaderConsumer, c.consumerName)
 	}
 	if r.pollID != "" {
 		set(wire.HeaderPollID, r.pollID)

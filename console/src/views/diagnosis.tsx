@@ -25,6 +25,7 @@ const titles: Record<string, string> = {
   dead_letters: "Dead letters",
   falling_behind: "Falling behind",
   key_held: "Key held",
+  consumer_silent: "Silent consumer",
 };
 
 /** A newer server may report codes that have no title here. */

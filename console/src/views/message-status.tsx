@@ -41,6 +41,11 @@ function Status({ topic, name, id }: { topic: string; name: string; id: string }
       <div class="row">
         <a href={subscriptionHref(topic, name)}>{name}</a>
         {error ? <ErrorText error={error} /> : data && <State status={data} />}
+        {data?.consumer && (
+          <span class="muted">
+            claimed by <Code value={data.consumer} />
+          </span>
+        )}
       </div>
       {data?.reason && <Code value={data.reason} />}
     </div>

@@ -14,6 +14,7 @@ import { Async, Card, Empty, PageHeader } from "../ui/layout";
 import { PerSecond, Stat } from "../ui/stats";
 import { Table } from "../ui/table";
 import { Code, Count, Key, None, Time } from "../ui/text";
+import { Consumers } from "./consumers";
 import { DeadLetters } from "./dead-letters";
 import { Diagnosis, MessageLink, NextAttempt, PendingBadge } from "./diagnosis";
 import { DelayedMessages, Messages } from "./messages";
@@ -102,6 +103,7 @@ function Status({ subscription, row }: { subscription: Subscription; row?: Overv
       {status.dropped_unread && (
         <p class="muted">In total, this subscription has lost {plural(status.dropped_unread, "message")} to retention.</p>
       )}
+      <Consumers status={status} />
       <Pending subscription={subscription} />
     </>
   );
@@ -146,6 +148,10 @@ function Pending({ subscription }: { subscription: Subscription }) {
                   { label: "ID", cell: (message) => <MessageLink topic={topic} id={message.id} /> },
                   { label: "State", cell: (message) => <PendingBadge message={message} subscription={subscription} /> },
                   can("getMessage") && { label: "Key", cell: (message) => <Key of={message} /> },
+                  messages.some((message) => message.consumer) && {
+                    label: "Consumer",
+                    cell: (message) => <Code value={message.consumer} />,
+                  },
                   { label: "Attempts", kind: "number", cell: (message) => message.attempts },
                   { label: "Next attempt", cell: (message) => <NextAttempt message={message} /> },
                   can("getMessage") && { label: "Last failure", kind: "main", cell: (message) => <Code value={message.reason} /> },

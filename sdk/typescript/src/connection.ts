@@ -10,6 +10,8 @@ import { waitAtMost } from "./waiting.js";
 
 const DEPLOYMENT = "spillway-deployment";
 export const POLL_ID = "spillway-poll-id";
+const CONSUMER = "spillway-consumer";
+const CONSUMER_ACTION = /\/(claims|ack|release|extend)$/;
 const MAX_PROBE_TIMEOUT = 8;
 /** How often one attempt is sent again after a redirect or a correction of the clock. */
 const MAX_RESENDS = 5;
@@ -34,9 +36,11 @@ export interface ClientOptions {
   ca_file?: string;
   /** Replaces the global `fetch` for all requests, including uploads and downloads; for example, to use a proxy. */
   fetch?: Fetch;
+  /** Identifies this client in the status of the subscriptions that it consumes. In Node.js, the default is HOST:PID. */
+  consumer_name?: string;
 }
 
-const OPTION_NAMES: (keyof ClientOptions)[] = ["token", "sign", "iam", "retry_for", "on_warning", "ca", "ca_file", "fetch"];
+const OPTION_NAMES: (keyof ClientOptions)[] = ["token", "sign", "iam", "retry_for", "on_warning", "ca", "ca_file", "fetch", "consumer_name"];
 
 type Address = { url: string; server: { host: string; port: number }; signer?: Signer; basicAuth?: string };
 type Target = { address: Address; failOver: () => void };
@@ -122,6 +126,9 @@ export class Connection {
     if ((options.ca || options.ca_file) && !platform.readAuthorities) throw new TypeError("ca and ca_file need Node.js");
     const ca = options.ca_file ? platform.readAuthorities?.(options.ca_file) : options.ca;
     if (ca && options.fetch) throw new TypeError("ca and ca_file cannot be combined with fetch, which makes its own connections");
+    if (options.consumer_name !== undefined && !/^[!-~]{1,128}$/.test(options.consumer_name)) {
+      throw new TypeError("consumer_name must be 1 to 128 printable ASCII characters without spaces");
+    }
     this.transport = { ca, fetch: options.fetch };
     this.#addresses = urls.map((url) => parseAddress(url.trim(), options));
     this.#affinity = new Affinity(this.#addresses, (address) => void this.#identify(address));
@@ -285,6 +292,8 @@ export class Connection {
     const hasCredentials = Boolean(address.signer || address.basicAuth || this.options.token || this.options.sign);
     const ownHeaders: Strings = { "content-type": "application/json", ...options.headers };
     if (this.#deployment && path !== "/healthz") ownHeaders[DEPLOYMENT] = this.#deployment.id;
+    const consumer = method === "POST" && CONSUMER_ACTION.test(path) && (this.options.consumer_name ?? platform.processName?.());
+    if (consumer) ownHeaders[CONSUMER] ??= consumer;
     // AWS and the server agree on the meaning of %20 in a query, but not necessarily on that of +.
     let url = address.url + (address.signer ? path.replace(/\?.*/, (query) => query.replaceAll("+", "%20")) : path);
     for (let resends = 0; ; resends++) {

@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import http, { type IncomingMessage } from "node:http";
 import https from "node:https";
 import { createRequire } from "node:module";
+import { hostname } from "node:os";
 import { pipeline } from "node:stream/promises";
 import tls from "node:tls";
 import { type Authorities, type HttpRequest, platform, type Strings } from "./platform.js";
@@ -23,6 +24,8 @@ export function useNodePlatform(entryPoint: string): void {
   platform.fromBase64 = (text) => Buffer.from(text, "base64");
   platform.toBase64 = (bytes) => (Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes)).toString("base64");
   platform.newPollId = () => crypto.randomUUID();
+  let name: string | undefined;
+  platform.processName = () => (name ??= processName());
   platform.onExit = onExit;
   platform.handling = new AsyncLocalStorage<Strings>();
   platform.loadOpenTelemetry = () => {
@@ -32,6 +35,14 @@ export function useNodePlatform(entryPoint: string): void {
       return undefined; // it is an optional dependency
     }
   };
+}
+
+function processName(): string {
+  try {
+    return `${hostname()}:${process.pid}`.replace(/[^!-~]/g, "_").slice(-128);
+  } catch {
+    return `unknown:${process.pid}`; // a sandbox may deny access to the host name
+  }
 }
 
 // All producers share one listener, because Node.js warns about an event with more than ten.

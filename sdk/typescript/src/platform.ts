@@ -32,6 +32,8 @@ interface Platform {
   readAuthorities?(path: string): Authorities;
   /** Returns a value for Spillway-Poll-Id. Browsers lack it, because a deployment's CORS rules may not allow that header. */
   newPollId?(): string;
+  /** Returns the default name of a consumer. */
+  processName?(): string;
   /** Calls `listener` if the process exits, and returns a function that removes the listener. */
   onExit?(listener: () => void): () => void;
   /** Returns the module `@opentelemetry/api`, if it is installed. */

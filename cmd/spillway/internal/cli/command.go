@@ -58,11 +58,17 @@ type connection struct {
 }
 
 func (a *app) connect(ctx context.Context) (*connection, error) {
+	return a.connectAs(ctx, "")
+}
+
+// connectAs is connect with the name of a consumer. The empty name selects the default.
+func (a *app) connectAs(ctx context.Context, consumerName string) (*connection, error) {
 	c, err := configure(a.globals, a.LookupEnv)
 	if err != nil {
 		return nil, err
 	}
 	c.warnings = a
+	c.consumerName = consumerName
 	c.httpClient = a.httpClient
 	cl, err := c.newClient(ctx, a.version)
 	if err != nil {

@@ -51,6 +51,8 @@ type config struct {
 	endpoint string
 	// auth is the resolved value of --auth. It is never authAuto.
 	auth string
+	// consumerName is the value of consume --name.
+	consumerName string
 	// token is set even if auth does not send it, because serve uses it as the server's own token. tokenFile is the
 	// file it was read from, if any.
 	token, tokenFile string
@@ -209,6 +211,7 @@ func (c *config) newClient(ctx context.Context, version string) (*client.Client,
 		}
 	}
 	o.HTTPClient = c.httpClient
+	o.ConsumerName = c.consumerName
 	// Only three attempts: the user is waiting, and should learn quickly that there is no server.
 	o.Retry = client.RetryPolicy{Attempts: 3, AttemptTimeout: c.timeout}
 	return client.New(c.endpoint, o)

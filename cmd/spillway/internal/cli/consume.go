@@ -38,7 +38,7 @@ const (
 )
 
 type consumeFlags struct {
-	output, exec, start               string
+	output, exec, start, name         string
 	create, follow, noAck             bool
 	checksum, quiet                   bool
 	workers, batch                    int
@@ -77,6 +77,7 @@ Output formats:
 	fs.BoolVar(&f.create, "create", false, "create the subscription if it does not exist")
 	fs.StringVar(&f.start, "start", client.Earliest, "with --create, where to start: earliest, latest, a time or how long ago")
 	fs.BoolVarP(&f.follow, "follow", "f", false, "keep waiting for new messages, also through server outages, until interrupted")
+	fs.StringVar(&f.name, "name", "", "`name` of this consumer in the subscription's status (default HOST:PID)")
 	fs.IntVar(&f.workers, "workers", 1, "number of parallel workers")
 	fs.IntVar(&f.batch, "batch", 0, "maximum number of messages per claim; slow --exec commands get smaller claims (default 1000)")
 	fs.Uint64Var(&f.max, "max", 0, "stop after exactly this many messages; 0 = no limit")
@@ -100,6 +101,8 @@ func (f *consumeFlags) check() error {
 	switch {
 	case f.output != outputRaw && f.output != outputJSON && f.output != outputTable:
 		return exit.Usagef("--output: %q is not one of raw, json, table", f.output)
+	case f.name != queue.SanitizeConsumerName(f.name):
+		return exit.Usagef("--name: must be at most %d printable ASCII characters without spaces", queue.MaxConsumerNameBytes)
 	case f.noAck && f.exec != "":
 		return exit.Usagef("--no-ack cannot be used with --exec: the command's exit code decides whether a message is acknowledged")
 	case f.waitFirst.D > queue.MaxWait:
@@ -127,7 +130,7 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 	if err := f.check(); err != nil {
 		return err
 	}
-	s, err := a.connect(ctx)
+	s, err := a.connectAs(ctx, f.name)
 	if err != nil {
 		return err
 	}

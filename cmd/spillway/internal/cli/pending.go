@@ -97,13 +97,13 @@ func (a *app) pendingList() *cobra.Command {
 					maxDeliveries = valueOf(sub.Config.MaxDeliveries)
 				}
 			}
-			return printList(s, list, []string{"ID", "KEY", "STATE", "ATTEMPTS", "UNTIL", "REASON"}, func(m *wire.PendingMessage) []any {
+			return printList(s, list, []string{"ID", "KEY", "STATE", "ATTEMPTS", "UNTIL", "CONSUMER", "REASON"}, func(m *wire.PendingMessage) []any {
 				until := cmp.Or(m.ClaimExpiresAt, m.NextAttemptAt)
 				shown := strings.ReplaceAll(m.State, "_", "-")
 				if readyAgain(m, maxDeliveries) {
 					shown = wire.PendingReady
 				}
-				return []any{m.ID, keyCell(pendingKey(m)), shown, m.Attempts, until, shorten(m.Reason, shownReason)}
+				return []any{m.ID, keyCell(pendingKey(m)), shown, m.Attempts, until, m.Consumer, shorten(m.Reason, shownReason)}
 			})
 		})
 	c.Long = c.Short + ".\n\nUNTIL is when the claim on a message in flight expires, or when a waiting message can be claimed again.\n" +

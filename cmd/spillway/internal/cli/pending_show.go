@@ -23,6 +23,9 @@ func (a *app) pendingShow() *cobra.Command {
 				return err
 			}
 			text := describeMessageState(status)
+			if status.Consumer != "" {
+				text += "; claimed by " + status.Consumer
+			}
 			if status.Reason != "" {
 				text += "; last failure: " + status.Reason
 			}

@@ -69,6 +69,7 @@ func pendingRows(m *wire.PendingMessage, maxDeliveries int) [][2]string {
 		{"id", m.ID},
 		{"key", pendingKey(m)},
 		{"state", state},
+		{"consumer", m.Consumer},
 		{"attempts", fmt.Sprint(m.Attempts)},
 		{"reason", m.Reason},
 		{"claim expires", timeAndAge(m.ClaimExpiresAt)},

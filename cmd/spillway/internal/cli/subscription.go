@@ -228,7 +228,9 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 			countsText(seg.Ready, seg.InFlight, seg.Delayed), seg.Floor, seg.Next, seg.End)})
 	}
 	rows = append(rows, [2]any{"segments fully consumed", fmt.Sprintf("%d of %d", consumed, len(st.Segments))})
-	return s.printResult(s.out, sub, func() string { return diagnosisText(st, valueOf(config.MaxDeliveries)) + rowsText(rows) })
+	return s.printResult(s.out, sub, func() string {
+		return diagnosisText(st, valueOf(config.MaxDeliveries)) + rowsText(rows) + consumersText(st)
+	})
 }
 
 // selectionRows returns rows for the settings that select which messages a claim gets, if they are set.

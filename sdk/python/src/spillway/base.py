@@ -5,6 +5,7 @@ import logging
 import os
 import random
 import re
+import socket
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -30,6 +31,8 @@ MIN_ATTEMPT_TIMEOUT = 2  # an attempt near the end of `retry_for` still needs a 
 SLOWEST_UPLOAD = 100_000  # bytes per second
 MAX_WAIT = 20  # the longest long poll
 MAX_CLOCK_SKEW = 60  # AWS accepts five minutes
+MAX_CONSUMER_NAME = 128
+CONSUMER_ACTIONS = ("/claims", "/ack", "/release", "/extend")
 RetryHook = Callable[[SpillwayError], None]
 
 
@@ -59,6 +62,11 @@ def backoff_delays(first: float = 0.05) -> Iterator[float]:
     while True:
         yield random.uniform(backoff / 2, backoff)
         backoff = min(2 * backoff, 5)
+
+
+def process_name() -> str:
+    """Returns the default name of a consumer. It is not cached, because a forked process needs its own."""
+    return re.sub("[^!-~]", "_", f"{socket.gethostname()}:{os.getpid()}")[-MAX_CONSUMER_NAME:]
 
 
 def route(topic: str) -> str:
@@ -164,6 +172,8 @@ class BaseClient:
     """A PEM file of certificate authorities to trust in addition to the system's."""
     ssl_context: ssl.SSLContext | None = None
     """Replaces the default TLS settings, for example to present a client certificate."""
+    consumer_name: str | None = None
+    """Identifies this client in the status of the subscriptions that it consumes. The default is HOST:PID."""
 
     _runtime_class: ClassVar[type[Threads] | type[Asyncio]]
 
@@ -172,6 +182,8 @@ class BaseClient:
             raise ValueError("retry_for must be 0 to 600 seconds")
         if self.iam and self.token:
             raise ValueError("iam cannot be combined with a token")
+        if self.consumer_name is not None and not re.fullmatch(f"[!-~]{{1,{MAX_CONSUMER_NAME}}}", self.consumer_name):
+            raise ValueError(f"consumer_name must be 1 to {MAX_CONSUMER_NAME} ASCII characters without spaces")
         self._apply_endpoint()
         self._tls_context = self._tls()
         self._runtime: Runtime = self._runtime_class(self._tls_context)
@@ -384,6 +396,8 @@ class BaseClient:
         body = call.body if call.body is None or isinstance(call.body, bytes) else json.dumps(call.body).encode()
         timeout = call.timeout + call.wait() + len(body or b"") / SLOWEST_UPLOAD
         headers = {"Content-Type": "application/json"} | call.headers
+        if method == "POST" and call.path.endswith(CONSUMER_ACTIONS):
+            headers.setdefault("Spillway-Consumer", self.consumer_name or process_name())
         request = Request(method, address + call.path, headers, body, timeout)
         if self._endpoints.deployment:
             request.headers[DEPLOYMENT_HEADER] = self._endpoints.deployment
