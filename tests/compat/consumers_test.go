@@ -3,15 +3,14 @@ package compat
 import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // namedConsumers stores the names of two consumers, and a claim whose ID has the hash of one of them.
+// It must run late, because names expire after a day.
 func (s *scenario) namedConsumers() {
 	const topic = " /v1/topics/attended"
 	const sub = topic + "/subscriptions/worker"
 	ctx := s.t.Context()
-	must(s.t, record.RaiseFormatLevel(ctx, s.records, queue.NewIDs(nil), record.FormatConsumers))
 	s.do("PUT"+topic, "")
 	s.do("PUT"+sub, `{"visibility_timeout":40000}`)
 	s.do("POST"+topic+"/messages", `{"messages":[{"body":"held"}]}`)

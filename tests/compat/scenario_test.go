@@ -76,7 +76,7 @@ func (s *scenario) record(steps ...step) { s.recorded = append(s.recorded, steps
 func (s *scenario) run() []step {
 	s.useAdvisoryData()
 	s.registerServer()
-	s.namedConsumers()
+	must(s.t, record.RaiseFormatLevel(s.t.Context(), s.records, queue.NewIDs(nil), record.FormatConsumers))
 	s.forksAndLinks()
 	s.compactedAndFileTopics()
 	s.retention()
@@ -89,6 +89,7 @@ func (s *scenario) run() []step {
 	s.triggers()
 	s.fencesAndSeals()
 	if s.table != nil {
+		s.namedConsumers()
 		// The emulator reads all items for each query, so a table gets only the features that need further attributes.
 		return append(s.readSteps(), append(s.recorded, s.finalSteps()...)...)
 	}
@@ -105,6 +106,7 @@ func (s *scenario) run() []step {
 	s.filtersAndFairness()
 	s.claimsInFlight()
 	s.sqsQueues()
+	s.namedConsumers()
 	s.doAndRecord("POST /v1/topics/orders/messages", `{"messages":[{"key":"again","body":"once"}]}`, "Idempotency-Key", "key-1")
 	s.record(step{Do: "POST /v1/topics/orders/messages", Body: `{"messages":[{"key":"again","body":"other"}]}`, Headers: map[string]string{"Idempotency-Key": "key-1"}})
 	return append(s.readSteps(), append(s.recorded, s.finalSteps()...)...)
