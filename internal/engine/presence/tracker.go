@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -161,7 +162,7 @@ func (t *Tracker) takeDue(interval time.Duration) (due []queue.SubscriptionID) {
 			due = append(due, sub)
 		}
 	}
-	slices.Sort(due) // the simulator needs the same store calls in each run
+	smallsort.Func(due, cmp.Compare) // the simulator needs the same store calls in each run
 	return due
 }
 
@@ -210,7 +211,8 @@ func merge(stored *record.Consumers, entries []record.Consumer, now queue.Millis
 			byName[c.Name] = record.Consumer{Name: c.Name, Seen: max(c.Seen, other.Seen), EmptyPoll: max(c.EmptyPoll, other.EmptyPoll)}
 		}
 	}
-	merged := slices.SortedFunc(maps.Values(byName), func(a, b record.Consumer) int {
+	merged := slices.Collect(maps.Values(byName))
+	smallsort.Func(merged, func(a, b record.Consumer) int {
 		return cmp.Or(cmp.Compare(b.Seen, a.Seen), cmp.Compare(a.Name, b.Name))
 	})
 	return merged[:min(len(merged), queue.MaxListedConsumers)]
