@@ -3,15 +3,13 @@ package compat
 import (
 	"fmt"
 
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// stackTraces stores a dead letter with a stack trace.
+// stackTraces stores a dead letter with a stack trace, and a dismissal in the history of the diagnosis.
 func (s *scenario) stackTraces() {
 	const topic, dead = " /v1/topics/crashed", " /v1/topics/crashed.dead"
 	const sub, trace = topic + "/subscriptions/work", "main.work()\n\tmain.go:7"
-	must(s.t, record.RaiseFormatLevel(s.t.Context(), s.records, queue.NewIDs(nil), record.FormatConsumers))
 	s.do("PUT"+dead, "")
 	s.do("PUT"+topic, "")
 	s.do("PUT"+sub, `{"max_deliveries":1,"dead_letter_topic":"crashed.dead"}`)
@@ -26,5 +24,6 @@ func (s *scenario) stackTraces() {
 	if got := letters.Messages[0].Headers[queue.HeaderDeadStackTrace]; got != trace {
 		s.t.Fatalf("the dead letter has the trace %q, want %q", got, trace)
 	}
-	s.record(step{Do: "GET" + dead + "/messages"})
+	s.do("POST"+sub+"/dismiss", `{"code":"dead_letters"}`)
+	s.record(step{Do: "GET" + dead + "/messages"}, step{Do: "GET" + sub})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 
 	"github.com/spillway-mq/spillway/docs"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -306,6 +307,9 @@ func (a *api) prepareExample(t *testing.T, operation string) {
 		a.ok(t, nil, "DELETE", orders, "")
 	case "createSubscription":
 		a.ok(t, nil, "DELETE", billing, "")
+	case "dismissProblem":
+		a.Must(record.RaiseFormatLevel(t.Context(), a.Records, a.IDs, record.FormatDiagnostics))
+		a.Advance(time.Minute) // the level is cached
 	case "fenceTopic":
 		a.ok(t, nil, "PUT", orders+"/fence", `{"token":"writer-1"}`)
 	case "truncateTopic", "seek":
