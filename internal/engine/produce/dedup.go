@@ -50,6 +50,8 @@ type deduplicator struct {
 	plan *plan
 	// hashes has the name of each message's dedup record, or "" if it needs none.
 	hashes []string
+	// firstWith has the position of the first message with each hash.
+	firstWith map[string]int
 	// pending marks the messages that have no result yet.
 	pending []bool
 	// existing has the versions of the dedup records that the round has read. Those of pending messages may be
@@ -60,10 +62,9 @@ type deduplicator struct {
 	inDoubt map[int]*record.Dedup
 }
 
-// deduplicate stores the messages of p whose dedup ids are new, and completes the results of all messages.
-func deduplicate(ctx context.Context, a *attempt, p *plan) {
+func newDeduplicator(a *attempt, p *plan) *deduplicator {
 	d := &deduplicator{attempt: a, plan: p, hashes: make([]string, len(p.results)), pending: make([]bool, len(p.results))}
-	firstWith := make(map[string]int) // the first message with each hash
+	d.firstWith = make(map[string]int)
 	for pos := range p.results {
 		if p.results[pos].err != nil {
 			continue
@@ -74,12 +75,18 @@ func deduplicate(ctx context.Context, a *attempt, p *plan) {
 			// instead.
 			hash = hashDedupID(nil, strconv.AppendInt(p.nonce[:], int64(pos), 10))
 		}
-		if _, seen := firstWith[hash]; !seen || hash == "" {
-			firstWith[hash], d.pending[pos] = pos, true
+		if _, seen := d.firstWith[hash]; !seen || hash == "" {
+			d.firstWith[hash], d.pending[pos] = pos, true
 		}
 		d.hashes[pos] = hash
 	}
 
+	return d
+}
+
+// deduplicate stores the messages of p whose dedup ids are new, and completes the results of all messages.
+func deduplicate(ctx context.Context, a *attempt, p *plan) {
+	d := newDeduplicator(a, p)
 	if err := d.runRounds(ctx); err != nil {
 		for pos, pending := range d.pending {
 			if pending {
@@ -90,8 +97,8 @@ func deduplicate(ctx context.Context, a *attempt, p *plan) {
 
 	// Messages that repeat an id within the request share the result of the first.
 	for pos, hash := range d.hashes {
-		if hash != "" && firstWith[hash] != pos {
-			p.results[pos] = p.results[firstWith[hash]]
+		if hash != "" && d.firstWith[hash] != pos {
+			p.results[pos] = p.results[d.firstWith[hash]]
 			p.results[pos].duplicate = true
 		}
 	}

@@ -166,16 +166,7 @@ func (r *dedupRound) buildRecords(writes []segmentWrite) (commits []record.Dedup
 // racing requests may then each win some of the ids. Later rounds use transactions in key order, so that one request
 // wins all.
 func (r *dedupRound) reserve(ctx context.Context) error {
-	var puts []meta.Op
-	for pos, hash := range r.dedup.hashes {
-		if rec := r.records[pos]; rec != nil && hash != "" {
-			put := meta.Put{Record: rec, If: meta.Absent(), Version: meta.NewVersion(r.IDs)}
-			if version, ok := r.dedup.existing[pos]; ok {
-				put.If = meta.At(version)
-			}
-			puts = append(puts, put)
-		}
-	}
+	puts := r.reservations()
 	if r.number == 0 {
 		return inParallel(len(puts), maxParallelReservations, func(i int) error { return r.commitWithRetries(ctx, puts[i:i+1]) })
 	}
@@ -186,6 +177,21 @@ func (r *dedupRound) reserve(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// reservations returns the conditional puts of the dedup records.
+func (r *dedupRound) reservations() []meta.Op {
+	var puts []meta.Op
+	for pos, hash := range r.dedup.hashes {
+		if rec := r.records[pos]; rec != nil && hash != "" {
+			put := meta.Put{Record: rec, If: meta.Absent(), Version: meta.NewVersion(r.IDs)}
+			if version, ok := r.dedup.existing[pos]; ok {
+				put.If = meta.At(version)
+			}
+			puts = append(puts, put)
+		}
+	}
+	return puts
 }
 
 // commitWithRetries commits puts and retries transient failures. Without that, a request with thousands of ids would

@@ -21,6 +21,12 @@ type Prepared struct {
 	stored bool
 	// payload is written by the transaction. It is nil if the bodies are in an object.
 	payload *record.Payload
+	// round is nil unless messages are deduplicated. commits are those that its records name: one for each append, and
+	// then one for the delayed entries.
+	round   *dedupRound
+	commits []record.DedupCommit
+	// seenFrom has the next offsets of the heads that have asked for record.Append.SeenFrom.
+	seenFrom map[queue.SegmentID]*queue.Offset
 }
 
 // Prepare validates and encodes messages for Prepared.Commit. It makes no store call. The topic's default delay and its
@@ -66,9 +72,9 @@ func (b *Prepared) Topic() *topics.Map { return b.attempt.topic }
 // and does not store the bodies again. A batch that has been appended must not be committed under another guard.
 //
 // Errors:
-//   - *meta.ConditionFailed: the condition of one of ops failed.
+//   - *meta.ConditionFailed: the condition of one of ops failed, or another writer has used a dedup ID.
 //   - Sealed, Fenced, NotFound: the topic no longer accepts the messages.
-//   - TooLarge: the batch spans more segments than fit into the transaction. Prepare fewer messages.
+//   - TooLarge: the batch has more segments and dedup IDs than fit into the transaction. Prepare fewer messages.
 //   - Throttled, Unavailable: nothing was appended. After queue.MaxCommitDelay the batch must be prepared again.
 //   - OutcomeUnknown: the guard's record shows whether the transaction took effect.
 func (b *Prepared) Commit(ctx context.Context, ops ...meta.Op) ([]meta.Result, error) {
@@ -82,11 +88,11 @@ func (b *Prepared) commit(ctx context.Context, ops []meta.Op) ([]meta.Result, er
 	a := b.attempt
 	a.deadline = a.Clock.Millis().Add(queue.CommitTimeout)
 	for n := 0; ; n++ {
-		appends, err := b.storeAndRoute(ctx, meta.MaxTransactOps-len(ops))
+		own, err := b.storeAndRoute(ctx, meta.MaxTransactOps-len(ops))
 		if err != nil {
 			return nil, err
 		}
-		results, outcome, err := a.Log.Transact(ctx, slices.Concat(ops, appends))
+		results, outcome, err := a.Log.Transact(ctx, slices.Concat(ops, own))
 		if err == nil {
 			b.onCommitted(ctx, results[len(ops):])
 			return results[:len(ops)], nil
@@ -95,7 +101,7 @@ func (b *Prepared) commit(ctx context.Context, ops []meta.Op) ([]meta.Result, er
 			return nil, err
 		}
 		// Each head may reject one attempt. Further rejections are due to other writers.
-		contended := n - len(appends)
+		contended := n - len(own)
 		if contended >= maxReroutes {
 			return nil, &queue.Error{Op: "produce", Subject: a.topic.Name, Kind: queue.KindThrottled, Message: "too much contention on the segments"}
 		}
@@ -105,18 +111,23 @@ func (b *Prepared) commit(ctx context.Context, ops []meta.Op) ([]meta.Result, er
 	}
 }
 
-// storeAndRoute stores the bodies unless an earlier attempt has, and returns one append for each segment. capacity is
-// the number of ops that the transaction has left.
+// storeAndRoute stores the bodies unless an earlier attempt has, and returns the batch's ops, beginning with one append
+// for each segment. capacity is the number of ops that the transaction has left.
 func (b *Prepared) storeAndRoute(ctx context.Context, capacity int) ([]meta.Op, error) {
 	a, p := b.attempt, b.plan
 	if err := a.admissionErr(); err != nil {
 		return nil, err
 	}
 	writes := route(a.topic, p.immediate)
-	if limit := capacity - 1; len(writes) > limit { // a payload record counts as an op
-		return nil, queue.TooLarge("segments", int64(limit), int64(len(writes)))
+	dedup := b.dedupOps(writes)
+	needed := len(writes) + len(dedup) + 1 // a payload record counts as an op
+	if len(p.delayed) > 0 {
+		needed += len(p.delayed) + 1
 	}
-	if !b.stored {
+	if needed > capacity {
+		return nil, queue.TooLarge("transaction", int64(capacity), int64(needed))
+	}
+	if !b.stored && len(p.object) > 0 {
 		payload, err := storeObject(ctx, a, p)
 		if err != nil {
 			return nil, err
@@ -127,15 +138,26 @@ func (b *Prepared) storeAndRoute(ctx context.Context, capacity int) ([]meta.Op, 
 	if a.Clock.Millis().Sub(p.created) > queue.MaxCommitDelay {
 		return nil, errTookTooLong(a.topic.Name) // the orphan sweep could delete the object
 	}
+	return slices.Concat(b.appendOps(writes), b.delayedOps(), dedup), nil
+}
+
+// appendOps returns the ops that make the writes and store the payload.
+func (b *Prepared) appendOps(writes []segmentWrite) []meta.Op {
+	if len(writes) == 0 && b.payload != nil {
+		return []meta.Op{meta.Put{Record: b.payload, If: meta.Absent(), Version: meta.NewVersion(b.attempt.IDs)}}
+	}
 	appends := make([]meta.Op, len(writes))
 	for i, w := range writes {
-		commit := appender{attempt: a, plan: p}.newCommit(w, nil)
+		op := appender{attempt: b.attempt, plan: b.plan}.newCommit(w, nil).Op()
 		if i == 0 {
-			commit.Payload = b.payload
+			op.Payload = b.payload
 		}
-		appends[i] = commit.Op()
+		if b.round != nil {
+			op.Producer, op.SeenFrom = new(b.commits[i].Producer), b.seenFrom[op.Segment]
+		}
+		appends[i] = op
 	}
-	return appends, nil
+	return appends
 }
 
 // recoverFrom prepares the next attempt after a failed one. It returns an error if there should be none.
@@ -145,8 +167,14 @@ func (b *Prepared) recoverFrom(ctx context.Context, outcome segment.Outcome, cau
 	switch {
 	case outcome == segment.Retry:
 		return nil
-	case outcome == segment.StaleMap:
+	case outcome == segment.StaleMap, conditionFailed && failed.Key == record.TopicKey(a.topic.ID()):
 		return a.refreshTopic(ctx)
+	case conditionFailed && (failed.Reason == meta.ReasonProducerEvicted || failed.Reason == meta.ReasonUnseen):
+		// The producer's record need not be read, because the guard shows that its sequence is new.
+		if head, ok := failed.Current.Record.(*record.Head); ok {
+			b.seenFrom[head.Segment] = new(head.Next)
+		}
+		return nil
 	case conditionFailed && failed.Reason == meta.ReasonLate:
 		// Another writer's clock is ahead. A later deadline is safe, because the guard blocks late copies.
 		if head, ok := failed.Current.Record.(*record.Head); ok {
@@ -163,7 +191,10 @@ func (b *Prepared) recoverFrom(ctx context.Context, outcome segment.Outcome, cau
 func (b *Prepared) onCommitted(ctx context.Context, results []meta.Result) {
 	a := b.attempt
 	a.Hub.Signal(a.topic.ID())
-	a.countProduced(b.plan.immediate)
+	a.countProduced(slices.Concat(b.plan.immediate, b.plan.delayed))
+	if b.round != nil {
+		b.recordOutcomes(ctx, results)
+	}
 	for _, result := range results {
 		if head, ok := result.Item.Record.(*record.Head); ok {
 			a.Topics.ObserveCommit(ctx, a.topic, head, result.Offset, false)

@@ -2,8 +2,10 @@ package produce
 
 import (
 	"context"
+	"io"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -44,6 +46,13 @@ func (s *Service) Uploads(ctx context.Context, topic string, objects []blob.Expe
 		uploads[i] = Upload{Object: key, Request: req, Expires: req.Expires(expires)}
 	}
 	return uploads, nil
+}
+
+// PutUpload stores an object as if a client had uploaded it to the topic, and returns its key.
+func (s *Service) PutUpload(ctx context.Context, topic *topics.Map, body io.Reader, expected blob.Expected) (string, error) {
+	key := uploadPrefix(topic.ID()) + s.IDs.ID()
+	_, err := s.Blob.Put(ctx, key, body, expected)
+	return key, err
 }
 
 // uploadPrefix returns the key prefix of a topic's uploads. An upload can only be submitted to its own topic.

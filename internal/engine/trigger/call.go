@@ -1,6 +1,7 @@
 package trigger
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,7 +87,7 @@ func (d *dispatcher) addDeliveries(ctx context.Context, j *job, deliveries []log
 		framing.EachMessage(f, func(delivered wire.Delivered, err error) {
 			m := Message{
 				Delivered: delivered, Hops: hopsOf(&delivered) + 1, FirstDelivered: deliveries[i].FirstDelivered,
-				ClaimedFrom: deliveries[i].ClaimedFrom, retainedFrom: deliveries[i].Ref.VisibleAt(),
+				ClaimedFrom: deliveries[i].ClaimedFrom, retainedFrom: deliveries[i].Ref.VisibleAt(), ref: deliveries[i].Ref,
 			}
 			switch {
 			case toRelease.addIfBlocked(&m):
@@ -134,26 +135,37 @@ func outcomeOf(r Result, messages int) *outcome {
 		}
 	}
 	if o.Err != nil {
-		text := o.Err.Error()
 		o.fails, o.failed = slices.Repeat([]bool{true}, messages), messages
-		o.reason = strings.ToValidUTF8(text[:min(len(text), record.MaxReasonBytes)], "")
+		o.reason = truncateReason(o.Err.Error())
 		o.stackTrace = queue.TruncateStackTrace(queue.StackTraceOf(o.Err), queue.MaxStackTraceBytes)
 	} else if o.failed > o.Unsent {
-		o.reason = "reported as failed"
+		o.reason = cmp.Or(truncateReason(r.Reason), "reported as failed")
 	}
 	return o
+}
+
+func truncateReason(text string) string {
+	return strings.ToValidUTF8(text[:min(len(text), record.MaxReasonBytes)], "")
+}
+
+func (d *dispatcher) newTarget() (Target, error) {
+	if d.config.Topic != "" {
+		return topicTarget(d.config.Topic), nil
+	}
+	return d.Target(d.config)
 }
 
 // startCall delivers a job's next batch to the target in a new goroutine, and settles the messages afterwards.
 func (d *dispatcher) startCall(ctx context.Context, j *job) {
 	b := Batch{Topic: d.m.Name, TopicID: d.m.ID(), Subscription: d.sub.Name, Ordered: d.sub.OrderedByKey(), Messages: d.nextBatch(j)}
 	b.Stale = d.staleCheck(b.Messages)
+	b.Forwarder = &Forwarder{Source: d.m, service: d.Service, consumer: d.consumer, sub: d.sub}
 	for i := range b.Messages {
 		b.Hops = max(b.Hops, b.Messages[i].Hops)
 	}
 	var targetErr error
 	if d.target == nil {
-		if d.target, targetErr = d.Target(d.config); targetErr != nil {
+		if d.target, targetErr = d.newTarget(); targetErr != nil {
 			d.target = nil
 		}
 	}

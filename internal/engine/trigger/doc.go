@@ -1,5 +1,5 @@
-// Package trigger pushes a subscription's messages to a target (a function, webhook or command), and runs nothing while
-// there are no messages.
+// Package trigger pushes a subscription's messages to a target (a function, webhook, command or topic), and runs nothing
+// while there are no messages.
 //
 // A commit makes the Waker send an Event, and the event starts a dispatcher. The dispatcher claims messages, calls the
 // target with one batch per call, and settles the messages. Under load it takes the trigger's lease and writes awake
@@ -11,6 +11,7 @@
 // Invariants:
 //   - A message is acknowledged only after the target has handled it. This guarantee and the order within a key depend
 //     on claims alone: events, marks and leases may be lost, duplicated or late.
+//   - A forwarded message is appended exactly once, because the same transaction acknowledges it (forwarder.go).
 //   - Before it exits, a dispatcher removes its marks, releases its lease and polls once more, in that order. So a
 //     commit either wakes a dispatcher that can get the lease, or is seen by that last poll.
 //   - The number of calls with live claims never exceeds the trigger's concurrency, provided that clocks agree within a

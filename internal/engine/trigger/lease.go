@@ -48,6 +48,15 @@ func (s *Service) readState(ctx context.Context, trigger string) (*state, error)
 	return stateOf(&item), nil
 }
 
+// replaceBy returns the op that stores next, provided that the stored state is still st.
+func (st *state) replaceBy(next *record.TriggerState, ids *queue.IDs) meta.Put {
+	put := meta.Put{Record: next, If: meta.At(st.version), Version: meta.NewVersion(ids)}
+	if st.version == 0 {
+		put.If = meta.Absent()
+	}
+	return put
+}
+
 // healthOf returns the stored health, without the failures that occurred under an earlier config of t.
 func (st *state) healthOf(t *record.Trigger) record.TriggerHealth {
 	if st.Modified < t.Modified {
@@ -120,10 +129,7 @@ func (d *dispatcher) saveState(ctx context.Context, lead bool) (err error) {
 				next.Owner, next.Until = d.id, now.Add(leaseDuration)
 			}
 		}
-		put := meta.Put{Record: &next, If: meta.At(d.state.version), Version: meta.NewVersion(d.IDs)}
-		if d.state.version == 0 {
-			put.If = meta.Absent()
-		}
+		put := d.state.replaceBy(&next, d.IDs)
 		_, err = d.Meta.Apply(ctx, put)
 		switch failed, isFailed := meta.AsConditionFailed(err); {
 		case err == nil:

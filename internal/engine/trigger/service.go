@@ -9,6 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -20,6 +21,7 @@ type Deps struct {
 	Meta    meta.Store
 	Topics  *topics.Service
 	Consume *consume.Service
+	Produce *produce.Service
 	Backlog *backlog.Service
 	Waker   *Waker
 	// Quiet is messageage.Service.Quiet.
@@ -95,10 +97,8 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	if err := topics.CheckScope(ctx, "a trigger", m); err != nil {
 		return Trigger{}, false, err
 	}
-	if s.Check != nil {
-		if err := s.Check(ctx, c); err != nil {
-			return Trigger{}, false, err
-		}
+	if err := s.checkTarget(ctx, m, sub, c); err != nil {
+		return Trigger{}, false, err
 	}
 	sub, err = s.Topics.SetTrigger(ctx, m, subscription, func(old *record.Trigger) *record.Trigger {
 		now := s.Clock.Millis()
@@ -111,6 +111,16 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 		return Trigger{}, false, err
 	}
 	return toTrigger(m, sub), current == nil, nil
+}
+
+func (s *Service) checkTarget(ctx context.Context, m *topics.Map, sub *record.Subscription, c Config) error {
+	switch {
+	case c.Topic != "":
+		return s.checkDestination(ctx, m, sub, c.Topic)
+	case s.Check != nil:
+		return s.Check(ctx, c)
+	}
+	return nil
 }
 
 func paused(m *topics.Map, sub *record.Subscription) bool {
@@ -152,7 +162,7 @@ func (s *Service) Describe(ctx context.Context, m *topics.Map, sub *record.Subsc
 	if h.Failures += h.Rejections; retryAfterActive(&h, s.Clock.Millis()) {
 		h.RetryAt = max(h.RetryAt, h.DeferredUntil)
 	}
-	out.Health.TriggerHealth = h
+	out.Health = Health{TriggerHealth: h, Drops: st.Drops}
 	if suspended(m, sub) {
 		out.Health.LastFailure, out.Health.LastError = m.Topic.Modified, topics.SuspensionMessage("trigger")
 	}

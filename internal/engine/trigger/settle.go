@@ -116,7 +116,7 @@ func (d *dispatcher) settleCall(ctx context.Context, j *job, o *outcome) {
 			toRelease.add(m, consume.ReleaseOptions{Uncounted: true, HasDelay: true, Delay: o.RetryAfter})
 		case o.fails[i]:
 			toRelease.add(m, d.retryOptions(m, o))
-		default:
+		case !o.Acked:
 			d.acks = appendReceipt(d.acks, m.Receipt)
 		}
 	}

@@ -30,7 +30,8 @@ type Trigger struct {
 type Health struct {
 	record.TriggerHealth
 	// Lag is how long the oldest deliverable message has waited.
-	Lag time.Duration
+	Lag   time.Duration
+	Drops record.TriggerDrops
 }
 
 // Event requests a dispatcher for a trigger. It may be lost or duplicated.
@@ -60,6 +61,8 @@ type Batch struct {
 	// Stale, unless nil, reports whether messages may have been purged, paused or expired since Deliver began. A target
 	// that needs several requests for the batch checks it between them.
 	Stale func() bool
+	// Forwarder appends to other topics on behalf of the target.
+	Forwarder *Forwarder
 }
 
 // Message is a message of a batch.
@@ -80,6 +83,7 @@ type Message struct {
 	rank         uint64
 	// partSize limits the message's batch after a larger one has failed. It is 0 until then.
 	partSize int
+	ref      *record.Ref
 }
 
 // Result is the outcome of delivering a batch. The zero value acknowledges all messages.
@@ -92,6 +96,10 @@ type Result struct {
 	Response string
 	// Failed are the indexes of the messages that failed, if Err is nil.
 	Failed []int
+	// Reason, with Failed, says why. It must contain no secret or payload.
+	Reason string
+	// Acked says that a Forwarder has already acknowledged the messages that did not fail.
+	Acked bool
 	// Throttled, with Err, says that no handler ran: the delivery does not count towards max_deliveries.
 	Throttled bool
 	// Rejected, with Err, says that the target works and blames the messages, as a webhook does with status 400.
@@ -115,7 +123,7 @@ type Call struct {
 // Hooks connect triggers to the process that they run in. All are optional.
 type Hooks struct {
 	// Target creates the target for a config. It is called for each dispatcher and after each change of the config. An
-	// error counts as a throttled call.
+	// error counts as a throttled call. Neither Target nor Check is called for a config with a Topic.
 	Target func(Config) (Target, error)
 	// Check lets Put reject a config. The config already has its defaults and its secret.
 	Check func(context.Context, Config) error
@@ -150,20 +158,22 @@ const MaxRetryAfter = time.Hour
 // Normalize fills in a config's defaults and validates it. Errors are of KindInvalid.
 func Normalize(c Config) (Config, error) {
 	targets, size := 0, len(c.Secret)
-	for _, target := range []string{c.Function, c.URL, c.Command} {
+	for _, target := range []string{c.Function, c.URL, c.Command, c.Topic, c.SNS.Endpoint} {
 		if size += len(target); target != "" {
 			targets++
 		}
 	}
 	switch {
 	case targets != 1:
-		return c, queue.Invalid("target", nil, "must be exactly one of lambda, webhook and command")
+		return c, queue.Invalid("target", nil, "must be exactly one of lambda, webhook, command and forward")
 	case size > maxTargetBytes:
 		return c, queue.Invalid("target", maxTargetBytes, "is longer than %d bytes", maxTargetBytes)
 	case c.Secret != "" && c.URL == "":
 		return c, queue.Invalid("secret", nil, "is only for webhooks")
 	case c.Function != "":
 		c.BatchSize = cmp.Or(c.BatchSize, 10)
+	case c.Topic != "", c.SNS.Protocol == "sqs":
+		c.BatchSize, c.Concurrency = cmp.Or(c.BatchSize, forwardBatchSize), cmp.Or(c.Concurrency, forwardConcurrency)
 	}
 	c.BatchSize, c.Concurrency, c.MaxHops = cmp.Or(c.BatchSize, 1), cmp.Or(c.Concurrency, 10), cmp.Or(c.MaxHops, 16)
 	c.BatchWindow, c.Timeout = c.BatchWindow.Round(time.Millisecond), cmp.Or(c.Timeout, 30*time.Second).Round(time.Millisecond)

@@ -68,6 +68,10 @@ func (c *TriggerConfig) ConsumerName() string {
 		return "trigger:function"
 	case c.Command != "":
 		return "trigger:command"
+	case c.Topic != "":
+		return "trigger:forward"
+	case c.SNS.Protocol != "":
+		return "trigger:sns"
 	}
 	return "trigger:webhook"
 }

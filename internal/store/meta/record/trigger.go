@@ -22,11 +22,13 @@ type Trigger struct {
 
 // TriggerConfig has the settings of a trigger. Package trigger validates them.
 type TriggerConfig struct {
-	// Exactly one of these is the target: a Lambda function's name or ARN, a webhook's URL, or the name of a server's
-	// command.
-	Function string `json:"function,omitempty"`
-	URL      string `json:"url,omitempty"`
-	Command  string `json:"command,omitempty"`
+	// Exactly one of these is the target: a Lambda function's name or ARN, a webhook's URL, the name of a server's
+	// command, the name of a topic or link to forward to, or a subscriber of an SNS topic.
+	Function string          `json:"function,omitempty"`
+	URL      string          `json:"url,omitempty"`
+	Command  string          `json:"command,omitempty"`
+	Topic    string          `json:"topic,omitempty"`
+	SNS      SNSSubscription `json:"sns,omitzero"`
 	// Secret signs the requests to a webhook.
 	Secret string `json:"secret,omitempty"`
 	// BatchSize is the maximum number of messages per invocation. BatchWindow is how long a smaller batch waits for
@@ -51,9 +53,19 @@ type TriggerState struct {
 	// Modified is the Trigger.Modified that the failures and the cooldown apply to.
 	Modified queue.Millis `json:"modified"`
 	TriggerHealth
+	// Drops is not part of the health, because it is written in the transactions that acknowledge the messages.
+	Drops   TriggerDrops `json:"drops,omitzero"`
 	Expires queue.Millis `json:"expires"`
 
 	Advisory Advisory `json:"-"`
+}
+
+// TriggerDrops counts the messages that a trigger has given up without delivering or dead-lettering them.
+type TriggerDrops struct {
+	Messages uint64 `json:"messages"`
+	// Last is when the last of them was dropped, and Reason is why.
+	Last   queue.Millis `json:"last"`
+	Reason string       `json:"reason"`
 }
 
 // TriggerHealth summarizes the recent invocations of a target.

@@ -1,0 +1,84 @@
+package consume
+
+import (
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/engine/cursors"
+	"github.com/spillway-mq/spillway/internal/engine/rangeset"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// AckInTransaction acknowledges receipts of one claim atomically with the caller's writes. transact must write ack as
+// the first op of one transaction, and return the results. It may be called several times, but at most one of all
+// transactions that acknowledge a message takes effect, because ack fails unless the claim holds all of its messages.
+//
+// It also succeeds if the messages are done already.
+//
+// Errors:
+//   - CodeClaimLost: the claim no longer holds the messages.
+//   - TooLarge: the messages are in several cursor records. Pass fewer receipts.
+//   - Those of transact. After OutcomeUnknown it is safe to repeat the call, or to release the messages.
+func (s *Service) AckInTransaction(
+	ctx context.Context, m *topics.Map, sub *record.Subscription, receipts []queue.Receipt, transact func(ack meta.Op) ([]meta.Result, error),
+) error {
+	groups, _, err := s.groupReceipts(ctx, m, sub, receipts)
+	if err != nil {
+		return err
+	}
+	if len(groups) != 1 || len(groups[0].receipts) != len(receipts) {
+		return claimLost(&receipts[0])
+	}
+	g := groups[0]
+	for range cursors.MaxAttempts {
+		ack := g.newUpdate()
+		ack.Done, ack.All = g.ranges, true
+		results, err := transact(ack)
+		if err == nil {
+			s.onAcked(ctx, g, results[0])
+			return nil
+		}
+		failed, ok := meta.AsConditionFailed(err)
+		if ackFailed := ok && failed.Index == 0; !ackFailed && !queue.Is(err, queue.KindOutcomeUnknown) {
+			return err
+		}
+		if done, err := s.locateClaim(ctx, g); done || err != nil {
+			return err
+		}
+	}
+	return &queue.Error{Op: "settle claim", Subject: string(g.seg.ID), Kind: queue.KindOutcomeUnknown, Message: "the store did not confirm the write"}
+}
+
+func (s *Service) onAcked(ctx context.Context, g *receiptGroup, result meta.Result) {
+	before, _ := result.Before.(*record.Cursor)
+	after, _ := result.Item.Record.(*record.Cursor)
+	s.Cursors.SplitOrPrune(ctx, g.sub, before, after)
+	acked := 0
+	for _, r := range g.ranges {
+		acked += r.Len()
+	}
+	s.Finished(g.sub, acked, 0)
+	s.wakeBlockedPolls(g.m, g.sub)
+}
+
+// locateClaim points g to the cursor record that holds its messages, or reports that they are all done.
+func (s *Service) locateClaim(ctx context.Context, g *receiptGroup) (done bool, _ error) {
+	barrier, first := s.Meta.Barrier(), g.ranges[0].Lo
+	cur, err := s.readRecordOf(ctx, g, first)
+	switch {
+	case err != nil:
+		return false, err
+	case cur == nil:
+		return false, claimLost(&g.receipts[0])
+	case len(rangeset.Subtract(g.ranges, rangeset.Union(cursors.HeldBy(cur, g.claim)))) == 0:
+		g.leaf = cur.Leaf
+		return false, nil
+	case cur.Claims[g.claim].Holds(first):
+		return false, &queue.Error{Op: "settle claim", Subject: string(g.seg.ID), Kind: queue.KindTooLarge, Message: "the claim has been split"}
+	case cur.Leaf == "" && len(rangeset.Subtract(g.ranges, rangeset.Union(cursors.DoneIn(cur)))) == 0:
+		return true, barrier.Wait(ctx)
+	}
+	return false, claimLost(&g.receipts[0])
+}

@@ -1,0 +1,144 @@
+package produce
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file adds delays, deduplication and uploads to a Prepared batch (docs/internals/decisions/0069).
+
+// PrepareRequest is like Prepare, but treats req.Messages as Produce does: they may be delayed, and duplicates are left
+// out. It ignores the request's topic, idempotency, fence and expected offsets.
+//
+// It returns TooLarge if one transaction cannot store the messages in their order. Prepare fewer of them.
+func (s *Service) PrepareRequest(ctx context.Context, topic *topics.Map, req Request) (*Prepared, error) {
+	if err := validateCount("messages", len(req.Messages), queue.MaxBatchRecords); err != nil {
+		return nil, err
+	}
+	return s.prepare(ctx, topic, request{messages: req.Messages, dedupSince: req.DedupSince, dedupBothScopes: req.DedupBothScopes})
+}
+
+// PrepareUpload is PrepareRequest for one message whose body is an uploaded object instead of m.Body.
+func (s *Service) PrepareUpload(ctx context.Context, topic *topics.Map, m *Message, object string) (*Prepared, error) {
+	return s.prepare(ctx, topic, request{references: []Reference{{
+		Object: object, Key: m.Key, Headers: m.Headers, Delay: m.Delay, HasDelay: m.HasDelay, TTL: m.TTL, DedupID: m.DedupID,
+	}}})
+}
+
+// Validate returns the error with which a topic would reject a message for its content. It makes no store call.
+func (s *Service) Validate(topic *topics.Map, m *Message) error {
+	p := planner{attempt: &attempt{Service: s, topic: topic}, plan: &plan{planParams: planParams{times: topic.Topic.Config.Times()}}}
+	_, _, err := p.validateMessage(m, new(batch.Record))
+	return err
+}
+
+func (s *Service) prepare(ctx context.Context, topic *topics.Map, req request) (*Prepared, error) {
+	now := s.Clock.Millis()
+	a := &attempt{Service: s, req: req, topic: topic, deadline: now.Add(queue.CommitTimeout)}
+	if err := a.admissionErr(); err != nil {
+		return nil, err
+	}
+	p, err := buildPlan(ctx, a, planParams{nonce: s.IDs.Nonce(), created: now, times: topic.Topic.Config.Times()}, nil)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.firstError(); err != nil {
+		return nil, err
+	}
+	if hasUnorderedEntries(p) {
+		return nil, queue.TooLarge("delayed entries", 1, int64(len(p.delayed)))
+	}
+	b := &Prepared{attempt: a, plan: p}
+	if p.hasDedupIDs {
+		if err := b.omitDuplicates(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if len(b.plan.delayed) > 0 {
+		if err := (delayedWriter{a, b.plan}).announce(ctx); err != nil {
+			return nil, err
+		}
+		time.Sleep(time.Millisecond) // entries are ordered by time, so a batch that follows this commit must be later
+	}
+	setOwnerCounts(b.plan)
+	return b, retainUploads(ctx, a, b.plan)
+}
+
+// hasUnorderedEntries reports whether two delayed entries are due at the same time, and may be promoted in any order.
+func hasUnorderedEntries(p *plan) bool {
+	for i := 1; i < len(p.delayed); i++ {
+		if p.delayed[i].messages()[0].visible == p.delayed[i-1].messages()[0].visible {
+			return true
+		}
+	}
+	return false
+}
+
+// omitDuplicates replaces the plan by that of a dedup round for the messages that are not stored yet.
+func (b *Prepared) omitDuplicates(ctx context.Context) error {
+	d := newDeduplicator(b.attempt, b.plan)
+	if err := d.findDuplicates(ctx, outcomeWaits); err != nil {
+		return err
+	}
+	round, err := d.newRound(ctx, 0)
+	if err != nil {
+		return err
+	}
+	if err := b.plan.firstError(); err != nil {
+		return err
+	}
+	round.producer = round.dedupProducers.get(round.IDs)
+	b.round, b.plan = round, round.plan
+	b.seenFrom = make(map[queue.SegmentID]*queue.Offset)
+	return nil
+}
+
+// delayedOps returns the ops that store the delayed messages. No head rejects these after a seal, a purge or a deletion,
+// so they are conditional on the topic's record.
+func (b *Prepared) delayedOps() []meta.Op {
+	if len(b.plan.delayed) == 0 {
+		return nil
+	}
+	topic := b.attempt.topic
+	unchanged := meta.Check{Key: record.TopicKey(topic.ID()), If: meta.At(topic.Version), Kind: meta.KindTopic}
+	return append(delayedWriter{b.attempt, b.plan}.newEntries(0, len(b.plan.delayed)), unchanged)
+}
+
+// dedupOps returns the ops that reserve the dedup IDs for the given writes.
+func (b *Prepared) dedupOps(writes []segmentWrite) []meta.Op {
+	r := b.round
+	if r == nil {
+		return nil
+	}
+	b.commits = r.buildRecords(writes)
+	ops := r.reservations()
+	for _, commit := range b.commits[len(writes):] { // delayed entries have no offset, so their outcome is known in advance
+		outcome := commit.Outcome(r.topic.ID())
+		outcome.Stored = true
+		ops = append(ops, meta.Put{Record: outcome, If: meta.Absent(), Version: meta.NewVersion(r.IDs)})
+	}
+	return ops
+}
+
+// recordOutcomes stores the offsets of the appends, whose results come first, for later duplicates. If that fails, those
+// learn the offsets from the heads, provided that the producer is not used again.
+func (b *Prepared) recordOutcomes(ctx context.Context, results []meta.Result) {
+	r := b.round
+	appended := slices.DeleteFunc(b.commits, func(c record.DedupCommit) bool { return c.Segment == "" })
+	err := inParallel(len(appended), maxParallel, func(i int) error {
+		outcome := appended[i].Outcome(r.topic.ID())
+		outcome.Offset, outcome.Stored = results[i].Offset, true
+		_, err := r.dedup.putOutcome(ctx, outcome)
+		return err
+	})
+	if err == nil {
+		r.dedupProducers.put(r.producer)
+	}
+}

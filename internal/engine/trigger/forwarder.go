@@ -1,0 +1,141 @@
+package trigger
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Forwarder lets a target append to topics exactly once. It works in steps. Each step is one transaction that appends
+// some consecutive messages of a batch and acknowledges them (docs/internals/decisions/0069).
+type Forwarder struct {
+	// Source is the trigger's topic.
+	Source *topics.Map
+
+	service  *Service
+	consumer *consume.Service
+	sub      *record.Subscription
+}
+
+// Destination is a topic to which a Forwarder may append.
+type Destination struct {
+	Topic *topics.Map
+	// DedupSince and DedupBothScopes are as in a produce.Request.
+	DedupSince      queue.Millis
+	DedupBothScopes bool
+	// MaxMessages, unless 0, limits the messages of one step.
+	MaxMessages int
+}
+
+// Output says what becomes of one message of a batch. The zero value only acknowledges it, as for a message that a
+// filter excludes. At most one of To, DropReason and Err may be set. Their texts must contain no secret or payload.
+type Output struct {
+	// Message is appended to To. The outputs of a batch must use one pointer for each destination.
+	To      *Destination
+	Message produce.Message
+	// DropReason acknowledges the message, and counts it in the trigger's Drops.
+	DropReason string
+	// Err fails the message, which the subscription then retries or dead-letters.
+	Err error
+
+	// upload says that the body of the source message is copied to an object, instead of being in Message.
+	upload bool
+}
+
+// Open resolves the name of a destination. It returns KindNotFound if there is no such topic, and KindDenied if the name
+// leads outside the prefixes of the token that set the trigger.
+func (f *Forwarder) Open(ctx context.Context, name string) (*Destination, error) {
+	m, err := openDestination(topics.WithScope(ctx, f.sub.Trigger.Scope), f.service.Topics.Open, name)
+	if err != nil {
+		return nil, err
+	}
+	return &Destination{Topic: m}, nil
+}
+
+func openDestination(ctx context.Context, open func(context.Context, string) (*topics.Map, error), name string) (*topics.Map, error) {
+	if !topics.ScopeOf(ctx).Covers(name) {
+		return nil, &queue.Error{
+			Op: "open destination", Subject: name, Kind: queue.KindDenied, Code: queue.CodeForbidden,
+			Message: "the destination is outside the token's prefixes",
+		}
+	}
+	m, err := open(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return m, topics.CheckScope(ctx, "a trigger that forwards to it", m)
+}
+
+// Validate returns the error with which a destination would reject a message, for example for its size.
+func (f *Forwarder) Validate(to *Destination, m *produce.Message) error {
+	return f.service.Produce.Validate(to.Topic, m)
+}
+
+// Forward carries out one output for each message of b, in order, and returns the result for Target.Deliver. The
+// outputs' messages must have passed Validate. If a store fails or a destination accepts no messages, the remaining ones
+// are delivered again, and no delivery is counted.
+func (f *Forwarder) Forward(ctx context.Context, b *Batch, outputs []Output) Result {
+	ctx = meta.GuardReads(ctx) // a duplicate is acknowledged because of a read
+	todo, result := withoutFailures(b, outputs)
+	for done, limit := 0, len(todo); done < len(todo); {
+		s := nextStep(todo[done:min(done+limit, len(todo))])
+		err := f.runStep(ctx, s)
+		switch {
+		case err == nil:
+			done += len(s.items)
+		case queue.Is(err, queue.KindTooLarge) && len(s.items) > 1:
+			limit = len(s.items) / 2
+			continue
+		case done == 0:
+			return CannotForward(err)
+		}
+		if done < len(todo) && (err != nil || b.Stale()) { // if the error persists, the next call reports it
+			return withUnsent(result, todo[done].index, len(b.Messages))
+		}
+	}
+	return result
+}
+
+// CannotForward returns the result for an error that is not the fault of the messages.
+func CannotForward(err error) Result {
+	return Result{Err: fmt.Errorf("cannot forward: %w", err), Throttled: true}
+}
+
+// withoutFailures returns the outputs to carry out, and a result that fails the others: those with an error and, on an
+// ordered subscription, the later messages of their keys.
+func withoutFailures(b *Batch, outputs []Output) ([]stepItem, Result) {
+	todo, result := make([]stepItem, 0, len(outputs)), Result{Acked: true}
+	blocked := make(map[string]bool)
+	for i := range outputs {
+		out, m := &outputs[i], &b.Messages[i]
+		switch {
+		case blocked[string(m.Key)]:
+			result.Failed = append(result.Failed, i)
+		case out.Err != nil:
+			result.Failed = append(result.Failed, i)
+			result.Reason = cmp.Or(result.Reason, out.Err.Error())
+			blocked[string(m.Key)] = b.Ordered && len(m.Key) > 0
+		default:
+			todo = append(todo, stepItem{Output: out, source: m, index: i})
+		}
+	}
+	return todo, result
+}
+
+// withUnsent marks the messages from first to the end of a batch as unsent.
+func withUnsent(r Result, first, end int) Result {
+	r.Failed = slices.DeleteFunc(r.Failed, func(i int) bool { return i >= first })
+	for i := first; i < end; i++ {
+		r.Failed = append(r.Failed, i)
+	}
+	r.Unsent = end - first
+	return r
+}

@@ -1,0 +1,175 @@
+package trigger
+
+import (
+	"bytes"
+	"context"
+	"io"
+
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// maxStepDedupIDs leaves room in a transaction for the other ops of a usual step, since each dedup ID takes one.
+const maxStepDedupIDs = meta.MaxTransactOps - 20
+
+// stepItem is an output with its source message, and the index of both in their batch.
+type stepItem struct {
+	*Output
+	source *Message
+	index  int
+}
+
+// step is the work of one transaction. Its items belong to one claim, and have at most one destination.
+type step struct {
+	items    []stepItem
+	receipts []queue.Receipt
+	to       *Destination
+	messages []produce.Message
+	dedupIDs int
+	drops    record.TriggerDrops
+	// object is the copy of an uploaded body, which has a step of its own.
+	object string
+}
+
+// nextStep returns the longest step with which items begin.
+func nextStep(items []stepItem) *step {
+	s := &step{}
+	for i, item := range items {
+		if i > 0 && !s.fits(item) {
+			break
+		}
+		s.items = items[:i+1]
+		s.receipts = appendReceipt(s.receipts, item.source.Receipt)
+		switch {
+		case item.To != nil:
+			s.to = item.To
+			s.messages = append(s.messages, item.Message)
+			if item.Message.DedupID != "" && s.to.Topic.Topic.Config.DedupWindow > 0 {
+				s.dedupIDs++
+			}
+		case item.DropReason != "":
+			s.drops.Messages++
+			s.drops.Reason = truncateReason(item.DropReason)
+		}
+	}
+	return s
+}
+
+func (s *step) fits(item stepItem) bool {
+	first := s.items[0]
+	switch {
+	case first.upload, item.upload, item.source.Receipt.Claim != first.source.Receipt.Claim:
+		return false
+	case s.to == nil, item.To == nil:
+		return true
+	}
+	return item.To == s.to && len(s.messages) != s.to.MaxMessages && s.dedupIDs < maxStepDedupIDs
+}
+
+// runStep commits a step. It plans the step again after a conflict with another writer, such as over a dedup ID.
+func (f *Forwarder) runStep(ctx context.Context, s *step) (err error) {
+	if first := s.items[0]; first.upload {
+		if s.object, err = f.copyBody(ctx, first.source, s.to); err != nil {
+			return err
+		}
+	}
+	for attempt := range maxAttempts {
+		err = f.commitStep(ctx, s)
+		if _, conflict := meta.AsConditionFailed(err); !conflict && !queue.Is(err, queue.KindThrottled) {
+			break
+		}
+		if backoff.Contention.Wait(ctx, attempt, f.service.IDs.Jitter) != nil {
+			break
+		}
+	}
+	return err
+}
+
+func (f *Forwarder) commitStep(ctx context.Context, s *step) error {
+	prepared, err := f.prepare(ctx, s)
+	if err != nil {
+		return err
+	}
+	counts, err := f.countDrops(ctx, s.drops)
+	if err != nil {
+		return err
+	}
+	return f.consumer.AckInTransaction(ctx, f.Source, f.sub, s.receipts, func(ack meta.Op) ([]meta.Result, error) {
+		ops := append([]meta.Op{ack}, counts...)
+		if prepared == nil {
+			return f.service.Meta.Transact(ctx, ops)
+		}
+		results, err := prepared.Commit(ctx, ops...)
+		s.to.Topic = prepared.Topic()
+		return results, err
+	})
+}
+
+// prepare encodes the messages of a step. It returns nil if there are none.
+func (f *Forwarder) prepare(ctx context.Context, s *step) (*produce.Prepared, error) {
+	switch {
+	case s.to == nil:
+		return nil, nil
+	case s.object != "":
+		return f.service.Produce.PrepareUpload(ctx, s.to.Topic, &s.messages[0], s.object)
+	}
+	return f.service.Produce.PrepareRequest(ctx, s.to.Topic, produce.Request{
+		Messages: s.messages, DedupSince: s.to.DedupSince, DedupBothScopes: s.to.DedupBothScopes,
+	})
+}
+
+// countDrops returns the ops that add drops to the trigger's state.
+func (f *Forwarder) countDrops(ctx context.Context, drops record.TriggerDrops) ([]meta.Op, error) {
+	if drops.Messages == 0 {
+		return nil, nil
+	}
+	st, err := f.service.readState(ctx, f.sub.Trigger.ID)
+	if err != nil {
+		return nil, err
+	}
+	next, now := st.TriggerState, f.service.Clock.Millis()
+	next.Trigger, next.Expires = f.sub.Trigger.ID, now.Add(stateTTL)
+	next.Drops = record.TriggerDrops{Messages: st.Drops.Messages + drops.Messages, Last: now, Reason: drops.Reason}
+	return []meta.Op{st.replaceBy(&next, f.service.IDs)}, nil
+}
+
+// copyBody stores the body of a message as an upload of the destination, and returns the object's key. Sharing the
+// source's object instead could expose the other messages in it to the destination's readers.
+func (f *Forwarder) copyBody(ctx context.Context, m *Message, to *Destination) (string, error) {
+	body, err := f.openBody(ctx, m)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = body.Close() }()
+	return f.service.Produce.PutUpload(ctx, to.Topic, body, blob.Expected{Size: m.BodyLen, CRC32C: m.BodyCRC, HasCRC32C: m.HasCRC})
+}
+
+func (f *Forwarder) openBody(ctx context.Context, m *Message) (io.ReadCloser, error) {
+	switch {
+	case m.Reference == nil, m.BodyLen == 0:
+		return io.NopCloser(bytes.NewReader(m.Body)), nil
+	case m.Reference.Format == wire.FormatPayload:
+		body, _, err := f.service.Produce.Blob.Open(ctx, m.ref.Object, blob.Span{Pos: m.Reference.Offset, Len: m.Reference.Length})
+		return body, err
+	}
+	// A body in a compressed batch cannot be streamed.
+	data, index, err := f.service.Produce.Log.Data(ctx, m.ref, uint32(m.Record), 1)
+	if err != nil {
+		return nil, err
+	}
+	records, err := batch.Open(data)
+	if err != nil {
+		return nil, err
+	}
+	var rec batch.Record
+	for range index + 1 {
+		records.Next(&rec)
+	}
+	return io.NopCloser(bytes.NewReader(rec.Body)), records.Err()
+}

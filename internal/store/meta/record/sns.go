@@ -1,0 +1,19 @@
+package record
+
+// SNSSubscription is the target of a trigger that the SNS API has created. It has no maps or slices, because configs are
+// compared with ==.
+type SNSSubscription struct {
+	// Protocol is "sqs", "http" or "https". Endpoint is a queue's ARN, or a URL that may contain a password.
+	Protocol string `json:"protocol"`
+	Endpoint string `json:"endpoint"`
+	// TopicARN and BaseURL are the topic and the server's public address as notifications name them. They are stored
+	// because a dispatcher has no request to derive them from.
+	TopicARN string `json:"topic_arn"`
+	BaseURL  string `json:"base_url,omitempty"`
+	// These fields hold the subscription attributes of the same names. The policies are JSON.
+	RawMessageDelivery bool   `json:"raw,omitempty"`
+	FilterPolicy       string `json:"filter_policy,omitempty"`
+	FilterPolicyScope  string `json:"filter_policy_scope,omitempty"`
+	RedrivePolicy      string `json:"redrive_policy,omitempty"`
+	DeliveryPolicy     string `json:"delivery_policy,omitempty"`
+}
