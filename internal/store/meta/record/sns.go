@@ -1,5 +1,12 @@
 package record
 
+// SNSTopic has the settings of a topic that the SNS API has created. Cached topic maps share it, so a change replaces it.
+type SNSTopic struct {
+	// Attributes has the attributes that were set, by their names in SNS.
+	Attributes map[string]string `json:"attributes,omitempty"`
+	Tags       map[string]string `json:"tags,omitempty"`
+}
+
 // SNSSubscription is the target of a trigger that the SNS API has created. It has no maps or slices, because configs are
 // compared with ==.
 type SNSSubscription struct {

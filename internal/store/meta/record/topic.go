@@ -124,6 +124,8 @@ type TopicConfig struct {
 	TombstoneGrace time.Duration `json:"tombstone_grace,omitempty"`
 	// CompactUnread lets LatestPerKey also drop messages that a subscription has not finished.
 	CompactUnread bool `json:"compact_unread,omitempty"`
+	// SNS is set if the SNS API has created the topic.
+	SNS *SNSTopic `json:"sns,omitempty"`
 }
 
 // AffectsCompactor reports whether the compactor needs the config. If so, the topic's Work records name the topic.
