@@ -2690,17 +2690,19 @@ components:
         next_cursor: { type: string }
     TriggerConfig:
       type: object
-      description: Set exactly one of `lambda`, `webhook` and `command`. Numbers that are 0 or omitted take their defaults.
+      description: Set exactly one of `lambda`, `webhook`, `command` and `forward`. Numbers that are 0 or omitted take their defaults.
       examples:
         - {lambda: my-fn, batch_size: 100}
+        - {forward: {topic: archive}}
       additionalProperties: false
       properties:
         lambda: { type: string, description: The name or ARN of a function. }
         webhook: { $ref: "#/components/schemas/WebhookConfig" }
         command: { type: string, description: The name of a command that the server was started with. }
-        batch_size: { type: integer, minimum: 0, maximum: 10000, description: "Maximum messages per call. Defaults to 10 for a function, and otherwise to 1." }
+        forward: { $ref: "#/components/schemas/ForwardConfig" }
+        batch_size: { type: integer, minimum: 0, maximum: 10000, description: "Maximum messages per call. Defaults to 10 for a function, to 1000 for a forward, and otherwise to 1." }
         window: { type: number, format: double, minimum: 0, maximum: 300, description: Seconds that a partial batch waits for more messages. }
-        concurrency: { type: integer, minimum: 0, maximum: 1000, description: Maximum concurrent calls. Defaults to 10. }
+        concurrency: { type: integer, minimum: 0, maximum: 1000, description: "Maximum concurrent calls. Defaults to 4 for a forward, and otherwise to 10." }
         timeout: { type: number, format: double, minimum: 0, maximum: 840, description: "Seconds that one call may take, at least 1; 30 by default." }
         max_hops: { type: integer, minimum: 0, maximum: 1000, description: "Maximum length of a chain of triggers that starts from one message, to stop loops. Defaults to 16." }
     WebhookConfig:
@@ -2715,6 +2717,18 @@ components:
       required: [url]
       properties:
         url: { type: string, description: "Without the `admin` right, the path and query are replaced by `/_hidden`." }
+    ForwardConfig:
+      type: object
+      description: Appends each message to another topic exactly once. The subscription must have the ordering `key`.
+      required: [topic]
+      additionalProperties: false
+      properties:
+        topic: { type: string, description: The name of an existing topic or link. It is resolved for each batch. }
+    Forward:
+      type: object
+      required: [topic]
+      properties:
+        topic: { type: string, description: "`_hidden` if the name is outside the token's prefixes." }
     Trigger:
       type: object
       examples:
@@ -2727,6 +2741,7 @@ components:
         lambda: { type: string }
         webhook: { $ref: "#/components/schemas/Webhook" }
         command: { type: string }
+        forward: { $ref: "#/components/schemas/Forward" }
         batch_size: { type: integer, format: int64 }
         window: { type: number, format: double }
         concurrency: { type: integer, format: int64 }

@@ -16,6 +16,8 @@ type (
 	TriggerConfig = wire.TriggerConfig
 	// Webhook is a URL that messages are posted to.
 	Webhook = wire.Webhook
+	// Forward is a topic that messages are appended to, exactly once and in the order of each key.
+	Forward = wire.Forward
 	// Trigger is the status of a trigger.
 	Trigger = wire.Trigger
 	// TriggerHealth summarizes the invocations of a trigger's target.

@@ -355,12 +355,17 @@ export type Webhook = {
     url: string;
 };
 
+export type Forward = {
+    topic: string;
+};
+
 export type Trigger = {
     topic: string;
     subscription: string;
     lambda?: string;
     webhook?: Webhook;
     command?: string;
+    forward?: Forward;
     batch_size: number;
     window?: number;
     concurrency: number;

@@ -145,6 +145,11 @@ func (c *requestContext) authorizeBody(in any) error {
 	case *wire.LinkRequest:
 		return t.authorizeName(in.Target)
 	case *wire.TriggerConfig:
+		if in.Forward != nil {
+			if err := t.authorizeName(in.Forward.Topic, RightProduce, RightSend); err != nil {
+				return err
+			}
+		}
 		return t.authorizeTrigger(in)
 	}
 	return nil

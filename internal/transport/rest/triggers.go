@@ -6,17 +6,24 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // TriggerConfig converts a request body. The service validates the result.
 func TriggerConfig(in *wire.TriggerConfig) trigger.Config {
 	return trigger.Config{
-		Function: in.Lambda, URL: deref(in.Webhook).URL, Secret: deref(in.Webhook).Secret, Command: in.Command, MaxHops: in.MaxHops,
+		Function: in.Lambda, URL: deref(in.Webhook).URL, Secret: deref(in.Webhook).Secret, Command: in.Command,
+		Topic: deref(in.Forward).Topic, MaxHops: in.MaxHops,
 		BatchSize: in.BatchSize, BatchWindow: *durationOf(&in.Window), Concurrency: in.Concurrency, Timeout: *durationOf(&in.Timeout),
 	}
 }
 
 func (s *server) setTrigger(c *requestContext, in *wire.TriggerConfig) error {
+	if in.Forward != nil {
+		if err := queue.ValidateTopicName("forward.topic", in.Forward.Topic); err != nil {
+			return err
+		}
+	}
 	t, created, err := s.sys.Triggers.Put(c.Context(), c.topic, c.subscription, TriggerConfig(in))
 	if err != nil {
 		for from, to := range map[string]string{
@@ -74,6 +81,9 @@ func triggerOf(c *requestContext, t trigger.Trigger) wire.Trigger {
 			LastSuccessAt: wire.Time(h.LastSuccess), LastErrorAt: wire.Time(h.LastFailure), LastError: h.LastError,
 			Failures: h.Failures, RetryAt: wire.Time(h.RetryAt), Lag: h.Lag.Seconds(),
 		},
+	}
+	if t.Config.Topic != "" {
+		out.Forward = &wire.Forward{Topic: c.scope().Redact(t.Config.Topic)}
 	}
 	if t.URL != "" {
 		out.Webhook = &wire.Webhook{URL: c.redactWebhookURL(t.URL)}

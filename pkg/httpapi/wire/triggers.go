@@ -1,13 +1,15 @@
 package wire
 
-// TriggerConfig is the body of PUT of a trigger. It has one of Lambda, Webhook and Command; other fields that are zero
-// take their defaults.
+// TriggerConfig is the body of PUT of a trigger. It has one of Lambda, Webhook, Command and Forward; other fields that
+// are zero take their defaults.
 type TriggerConfig struct {
 	// Lambda is the name or ARN of a function.
 	Lambda  string   `json:"lambda,omitempty"`
 	Webhook *Webhook `json:"webhook,omitempty"`
 	// Command is the name of a command that the server was started with.
 	Command string `json:"command,omitempty"`
+	// Forward needs a subscription that is ordered by key.
+	Forward *Forward `json:"forward,omitempty"`
 	// BatchSize limits the messages of one invocation. Window is how long a smaller batch waits to fill, in seconds.
 	BatchSize int     `json:"batch_size,omitempty"`
 	Window    float64 `json:"window,omitempty"`
@@ -23,6 +25,12 @@ type Webhook struct {
 	URL string `json:"url"`
 	// Secret signs the requests. It never appears in a response, and an update may omit it if the URL is unchanged.
 	Secret string `json:"secret,omitempty"`
+}
+
+// Forward is a topic that messages are appended to, exactly once and in the order of each key.
+type Forward struct {
+	// Topic is the name of a topic or link. It is resolved for each batch, as a producer's would be.
+	Topic string `json:"topic"`
 }
 
 // Trigger is the status of a trigger.
