@@ -91,6 +91,7 @@ func (f *Forwarder) Forward(ctx context.Context, b *Batch, outputs []Output) Res
 		switch {
 		case err == nil:
 			done += len(s.items)
+			limit = min(2*limit, len(todo))
 		case queue.Is(err, queue.KindTooLarge) && len(s.items) > 1:
 			limit = len(s.items) / 2
 			continue
