@@ -236,7 +236,7 @@ func New(d Deps) *System {
 	s.Idle = idle.New(idle.Deps{Meta: activity, Delay: s.Delay, MessageAge: s.MessageAge, Clock: d.Clock})
 	s.Triggers = trigger.New(trigger.Deps{
 		Meta: d.Meta, Topics: s.Topics, Consume: s.Consume, Waker: waker, Quiet: s.MessageAge.Quiet, IDs: d.IDs, Clock: d.Clock,
-		Produce: s.Produce, Backlog: s.Backlog, Logger: d.Logger, Hooks: d.Triggers,
+		Produce: s.Produce, Delay: s.Delay, Backlog: s.Backlog, Logger: d.Logger, Hooks: d.Triggers,
 	})
 	s.Diagnose = diagnose.New(diagnose.Deps{
 		Meta: d.Meta, Damage: s.Damage, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,

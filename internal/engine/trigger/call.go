@@ -125,7 +125,7 @@ type outcome struct {
 }
 
 func outcomeOf(r Result, messages int) *outcome {
-	o := &outcome{Result: r, fails: make([]bool, messages), uncounted: r.Throttled}
+	o := &outcome{Result: r, fails: make([]bool, messages), reason: truncateReason(r.Reason), uncounted: r.Throttled}
 	for _, i := range r.Failed {
 		if i < 0 || i >= messages {
 			o.Err = errors.New("the target reported a message that is not in the batch")
@@ -139,7 +139,7 @@ func outcomeOf(r Result, messages int) *outcome {
 		o.reason = truncateReason(o.Err.Error())
 		o.stackTrace = queue.TruncateStackTrace(queue.StackTraceOf(o.Err), queue.MaxStackTraceBytes)
 	} else if o.failed > o.Unsent {
-		o.reason = cmp.Or(truncateReason(r.Reason), "reported as failed")
+		o.reason = cmp.Or(o.reason, "reported as failed")
 	}
 	return o
 }

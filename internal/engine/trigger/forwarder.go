@@ -38,7 +38,7 @@ type Destination struct {
 // Output says what becomes of one message of a batch. The zero value only acknowledges it, as for a message that a
 // filter excludes. At most one of To, DropReason and Err may be set. Their texts must contain no secret or payload.
 type Output struct {
-	// Message is appended to To. The outputs of a batch must use one pointer for each destination.
+	// Message is appended to To. Outputs share a step only if they have the same pointer.
 	To      *Destination
 	Message produce.Message
 	// DropReason acknowledges the message, and counts it in the trigger's Drops.
@@ -50,10 +50,29 @@ type Output struct {
 	upload bool
 }
 
-// Open resolves the name of a destination. It returns KindNotFound if there is no such topic, and KindDenied if the name
+// ScopeError distinguishes a destination that a trigger may not use from a store that denies access. Both are KindDenied.
+type ScopeError struct{ error }
+
+// Unwrap returns the underlying error.
+func (e ScopeError) Unwrap() error { return e.error }
+
+// Open resolves the name of a destination. It returns KindNotFound if there is no such topic, and a ScopeError if the name
 // leads outside the prefixes of the token that set the trigger.
 func (f *Forwarder) Open(ctx context.Context, name string) (*Destination, error) {
-	m, err := openDestination(topics.WithScope(ctx, f.sub.Trigger.Scope), f.service.Topics.Open, name)
+	return f.open(ctx, f.service.Topics.Open, name)
+}
+
+// Reload is like Open, but bypasses the cache of topics.
+func (f *Forwarder) Reload(ctx context.Context, name string) (*Destination, error) {
+	return f.open(ctx, f.service.Topics.Reload, name)
+}
+
+func (f *Forwarder) open(ctx context.Context, open func(context.Context, string) (*topics.Map, error), name string) (*Destination, error) {
+	scope := f.sub.Trigger.Scope
+	m, err := openDestination(topics.WithScope(ctx, scope), open, name)
+	if !scope.Covers(name) || m != nil && !scope.Covers(m.Name) {
+		return nil, ScopeError{err}
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -73,6 +92,9 @@ func openDestination(ctx context.Context, open func(context.Context, string) (*t
 	}
 	return m, topics.CheckScope(ctx, "a trigger that forwards to it", m)
 }
+
+// Deps returns the services of the process. Targets cannot be given them earlier, because Hooks are created first.
+func (f *Forwarder) Deps() *Deps { return &f.service.Deps }
 
 // Validate returns the error with which a destination would reject a message, for example for its size.
 func (f *Forwarder) Validate(to *Destination, m *produce.Message) error {

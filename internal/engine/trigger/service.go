@@ -9,6 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -22,6 +23,7 @@ type Deps struct {
 	Topics  *topics.Service
 	Consume *consume.Service
 	Produce *produce.Service
+	Delay   *delay.Service
 	Backlog *backlog.Service
 	Waker   *Waker
 	// Quiet is messageage.Service.Quiet.

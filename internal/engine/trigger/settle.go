@@ -87,7 +87,7 @@ func (d *dispatcher) retryOptions(m *Message, o *outcome) consume.ReleaseOptions
 	switch {
 	case o.Throttled:
 		wait = minRetryDelay
-	case o.noDelay:
+	case o.noDelay, o.OwnBackoff:
 		wait = 0
 	case len(d.sub.Backoff) == 0:
 		wait = min(minRetryDelay<<min(m.Attempt-1, 16), maxRetryDelay)

@@ -96,7 +96,7 @@ type Result struct {
 	Response string
 	// Failed are the indexes of the messages that failed, if Err is nil.
 	Failed []int
-	// Reason, with Failed, says why. It must contain no secret or payload.
+	// Reason says why messages have failed, or why the target has dead-lettered them. It must contain no secret or payload.
 	Reason string
 	// Acked says that a Forwarder has already acknowledged the messages that did not fail.
 	Acked bool
@@ -109,6 +109,8 @@ type Result struct {
 	Unsent int
 	// RetryAfter is the minimum delay before the failed messages are redelivered.
 	RetryAfter time.Duration
+	// OwnBackoff says that RetryAfter replaces the subscription's backoff.
+	OwnBackoff bool
 	// Overloaded says that RetryAfter applies to all calls of the trigger.
 	Overloaded bool
 }
