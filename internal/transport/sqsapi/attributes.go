@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 )
 
 // The attributes of a queue.
@@ -27,7 +28,7 @@ const (
 	attrManagedSSE   = "SqsManagedSseEnabled"
 	attrFIFO         = "FifoQueue"
 	attrContentDedup = "ContentBasedDeduplication"
-	attrDedupScope   = "DeduplicationScope"
+	attrDedupScope   = sqsqueue.AttrDedupScope
 	attrThroughput   = "FifoThroughputLimit"
 
 	attrVisible  = "ApproximateNumberOfMessages"
@@ -36,7 +37,7 @@ const (
 )
 
 const (
-	scopeGroup       = "messageGroup"
+	scopeGroup       = sqsqueue.ScopeGroup
 	limitPerGroup    = "perMessageGroupId"
 	defaultRetention = 4 * 24 * 60 * 60
 	maxRetention     = 14 * 24 * 60 * 60
@@ -133,8 +134,6 @@ func checkAttributes(given map[string]string, fifo bool) (_ attributes, err erro
 	return out, nil
 }
 
-func (q sqsQueue) maxBytes() int { return int(min(q.m.Topic.Config.MaxMessageBytes, maxMessageBytes)) }
-
 // visibility returns the visibility timeout in seconds. A subscription's timeout is at least 1 s, so 0 is stored as an
 // attribute.
 func (q sqsQueue) visibility() int {
@@ -154,10 +153,10 @@ func (c *request) settings(q sqsQueue) (_ attributes, err error) {
 		out[attrKMSReuse] = "300"
 	}
 	maps.Copy(out, sqsSettings(&q.sub.SubscriptionConfig).Attributes)
-	delete(out, attrDedupSince)
-	delete(out, attrScopeChanged)
+	delete(out, sqsqueue.AttrDedupSince)
+	delete(out, sqsqueue.AttrScopeChanged)
 	out[attrDelay] = strconv.Itoa(int(topic.DefaultDelay / time.Second))
-	out[attrMaxBytes], out[attrVisibility] = strconv.Itoa(q.maxBytes()), strconv.Itoa(q.visibility())
+	out[attrMaxBytes], out[attrVisibility] = strconv.Itoa(q.rules().MaxBytes()), strconv.Itoa(q.visibility())
 	out[attrRetention] = strconv.Itoa(cmp.Or(int(topic.Retention.Age/time.Second), maxRetention))
 	out[attrRedriveAllow] = c.shownRedriveAllow(q)
 	out[attrRedrive], err = c.shownRedrive(q)

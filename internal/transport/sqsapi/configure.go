@@ -10,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -21,7 +22,7 @@ const KeepDeleted = time.Hour
 // needs none.
 func (set attributes) topicPatch(current *topics.Config, fifo bool) *wire.TopicPatch {
 	p := new(wire.TopicPatch)
-	if !fifo || current.DefaultDelay > 0 || cmp.Or(set[attrDelay], "0") != "0" { // see queueDelay
+	if !fifo || current.DefaultDelay > 0 || cmp.Or(set[attrDelay], "0") != "0" { // see sqsqueue.Queue.Delay
 		p.Delays = new(record.DelaysAllowed)
 	}
 	if fifo && current.DedupWindow == 0 {
@@ -96,7 +97,7 @@ func (ch change) apply(c *topics.SubscriptionConfig, now queue.Millis) error {
 			delete(stored.Attributes, attrKMSReuse)
 		}
 		if perGroup := stored.Attributes[attrDedupScope] == scopeGroup; perGroup != wasPerGroup && now != 0 {
-			setTime(stored, attrScopeChanged, now)
+			setTime(stored, sqsqueue.AttrScopeChanged, now)
 		}
 		maps.DeleteFunc(stored.Attributes, func(name, value string) bool { // drop the attributes that native settings hold
 			return value == "" || name == attrDelay || name == attrMaxBytes || name == attrRetention || name == attrFIFO ||

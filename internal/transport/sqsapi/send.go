@@ -9,13 +9,14 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
 	// maxMessageBytes bounds a message with its attributes, and also the total of a batch.
-	maxMessageBytes = 1 << 20
-	maxDelaySeconds = 900
+	maxMessageBytes = sqsqueue.MaxMessageBytes
+	maxDelaySeconds = sqsqueue.MaxDelaySeconds
 	notForThisType  = "The request include parameter that is not valid for this queue type"
 )
 
@@ -57,7 +58,7 @@ func (c *request) renderSendResult(e *entry, s *sendResult) {
 
 // send produces the valid entries in one produce request.
 func (c *request) send(entries []entry, results []sendResult) error {
-	delay, err := c.queueDelay()
+	delay, err := c.q.rules().Delay(c.ctx, c.Delay, c.Clock)
 	if err != nil {
 		return err
 	}
@@ -81,7 +82,7 @@ func (c *request) send(entries []entry, results []sendResult) error {
 	}
 	produced, err := c.Produce.Produce(c.ctx, produce.Request{
 		Topic: c.q.name, Messages: messages,
-		DedupSince: c.q.timeAttribute(attrDedupSince), DedupBothScopes: c.q.scopeJustChanged(c.Clock.Millis()),
+		DedupSince: c.q.rules().DedupSince(), DedupBothScopes: c.q.rules().DedupBothScopes(c.Clock.Millis()),
 	})
 	for _, run := range produced.Runs {
 		for k, i := range entryIndexes[run.First : run.First+run.Count] {
@@ -92,7 +93,7 @@ func (c *request) send(entries []entry, results []sendResult) error {
 				if s.identity.Mark = ""; run.Delayed != nil { // a duplicate must get the original's mark
 					first := messages[run.First+k]
 					first.DedupPerKey = first.DedupPerKey != run.OtherScope
-					s.identity.Mark = c.delayedMark(i, &first)
+					s.identity.Mark = c.q.rules().DelayedMark(i, &first, c.IDs)
 				}
 				s.sequence, entries[i].err = c.sequenceNumber(s.identity)
 			}
@@ -150,7 +151,7 @@ func (c *request) message(position int, e *entry, delay time.Duration, s *sendRe
 	if err := cmp.Or(c.checkEntry(position, e), badAttribute, badSystem); err != nil {
 		return m, err
 	}
-	if limit := c.q.maxBytes(); s.size > limit {
+	if limit := c.q.rules().MaxBytes(); s.size > limit {
 		problem := "are invalid"
 		if c.batch {
 			problem = "cannot be validated"
@@ -161,7 +162,7 @@ func (c *request) message(position int, e *entry, delay time.Duration, s *sendRe
 	trimNumbers(attributes)
 	m.Headers, m.Body = sqsmsg.Encode(attributes, e.Body)
 	if m.Key = e.Group; c.q.fifo() {
-		m.DedupID, m.DedupPerKey = string(e.DedupID), c.q.attribute(attrDedupScope) == scopeGroup
+		m.DedupID, m.DedupPerKey = string(e.DedupID), c.q.rules().DedupPerKey()
 		if e.DedupID == nil {
 			sum := sha256.Sum256(e.Body)
 			m.DedupID = hex.EncodeToString(sum[:])
@@ -173,16 +174,16 @@ func (c *request) message(position int, e *entry, delay time.Duration, s *sendRe
 		m.Delay = seconds(*e.Delay)
 	}
 	if m.Delay > 0 {
-		s.identity.Mark = c.delayedMark(position, &m)
-		setHeader(&m, sqsmsg.HeaderDelayed, s.identity.Mark)
+		s.identity.Mark = c.q.rules().DelayedMark(position, &m, c.IDs)
+		sqsqueue.SetHeader(&m, sqsmsg.HeaderDelayed, s.identity.Mark)
 	}
 	if len(system) > 0 {
-		setHeader(&m, sqsmsg.HeaderTrace, string(system[0].Value))
+		sqsqueue.SetHeader(&m, sqsmsg.HeaderTrace, string(system[0].Value))
 	} else if trace := c.requestTrace(); trace != "" {
-		setHeader(&m, sqsmsg.HeaderTrace, trace)
+		sqsqueue.SetHeader(&m, sqsmsg.HeaderTrace, trace)
 	}
 	if c.token != nil && c.token.Name != "" {
-		setHeader(&m, sqsmsg.HeaderSender, c.token.Name)
+		sqsqueue.SetHeader(&m, sqsmsg.HeaderSender, c.token.Name)
 	}
 	return m, nil
 }
@@ -201,25 +202,6 @@ func (c *request) requestTrace() string {
 		}
 	}
 	return ""
-}
-
-// delayedMark returns the value of sqsmsg.HeaderDelayed for a message. It is derived from the deduplication ID, if
-// there is one, so that duplicates get the same MessageId.
-func (c *request) delayedMark(position int, m *produce.Message) string {
-	switch {
-	case m.DedupID == "":
-		return sqsmsg.DelayedMark(position, c.IDs.ID())
-	case m.DedupPerKey:
-		return sqsmsg.DelayedMark(position, string(c.q.m.ID())+m.DedupID+" "+string(m.Key))
-	}
-	return sqsmsg.DelayedMark(position, string(c.q.m.ID())+m.DedupID)
-}
-
-func setHeader(m *produce.Message, name, value string) {
-	if m.Headers == nil {
-		m.Headers = make(map[string]string)
-	}
-	m.Headers[name] = value
 }
 
 func (c *request) sequenceNumber(i sqsmsg.Identity) (string, error) {
