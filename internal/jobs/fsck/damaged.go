@@ -102,6 +102,7 @@ var simpleLosses = map[meta.Kind]string{
 	meta.KindServer:           "the registration of a server, which its next heartbeat repeats",
 	meta.KindAssignments:      "the owners of busy segments, which are assigned again",
 	meta.KindPeerSecret:       "the secret for calls between servers, which create a new one",
+	meta.KindSigningKey:       "the key that signs SNS notifications; restart all servers, which then create a new one",
 }
 
 // replacementFor returns the repair of a damaged record. It reports false if a repair would lose intact messages, reuse

@@ -74,6 +74,7 @@ const (
 	KindAssignments      Kind = 63
 	KindPeerSecret       Kind = 64
 	KindConsumers        Kind = 67
+	KindSigningKey       Kind = 68
 )
 
 // kindNames appear in errors and metric labels, so they must not change.
@@ -124,6 +125,7 @@ var kindNames = [...]string{
 	KindAssignments:      "assignments",
 	KindPeerSecret:       "peer secret",
 	KindConsumers:        "consumers",
+	KindSigningKey:       "signing key",
 }
 
 // String returns the name of the kind.

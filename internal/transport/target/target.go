@@ -1,5 +1,6 @@
 // Package target delivers the batches of triggers to Lambda functions, webhooks and commands. A batch is sent as an
 // event in the JSON format that SQS uses for Lambda functions, and the handler's response may name failed messages.
+// The subscribers of SNS topics, which are queues and HTTP endpoints, receive SNS's formats instead (sns*.go).
 //
 // Invariants:
 //   - A trigger can reach only the private networks and the commands that Options list. This is checked on each
@@ -19,6 +20,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 )
 
 // Options determine what triggers may call. The zero value allows HTTPS webhooks at public addresses.
@@ -31,6 +33,8 @@ type Options struct {
 	Commands map[string]Command
 	// BaseURL is prepended to body references whose URL is only a path.
 	BaseURL string
+	// SNSCertificateURL, if set, replaces the server's address in the SigningCertURL of SNS notifications.
+	SNSCertificateURL string
 	// Region and Account appear in the source ARN of events.
 	Region, Account string
 	// StopGrace is passed on to trigger.Hooks.
@@ -42,6 +46,7 @@ type Targets struct {
 	o Options
 	// transports are keyed by URL scheme.
 	transports map[string]*http.Transport
+	keyring    snsmsg.Keyring
 }
 
 // New returns a Targets. It makes no network request.
@@ -58,6 +63,8 @@ func (t *Targets) Target(c trigger.Config) (trigger.Target, error) {
 		return t.function(c)
 	case c.URL != "":
 		return t.webhook(c)
+	case c.SNS.Endpoint != "":
+		return t.subscriber(c.SNS)
 	}
 	return t.command(c)
 }

@@ -79,6 +79,7 @@ func everyKind() []meta.Record {
 		&record.Server{ID: "a", Address: "http://127.0.0.1:1", Interval: time.Second},
 		&record.Assignments{Segments: []record.Assignment{{Topic: "t", Segment: "s", Owner: "a"}}},
 		&record.PeerSecret{Secret: []byte("example")},
+		&record.SigningKey{PrivateKey: []byte("key"), Certificate: []byte("certificate")},
 	}
 }
 

@@ -245,6 +245,7 @@ var constructors = [...]func() meta.Record{
 	meta.KindServer:           newRecord[Server],
 	meta.KindAssignments:      newRecord[Assignments],
 	meta.KindPeerSecret:       newRecord[PeerSecret],
+	meta.KindSigningKey:       newRecord[SigningKey],
 }
 
 func newRecord[T any, P interface {

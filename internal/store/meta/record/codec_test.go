@@ -189,6 +189,7 @@ func golden() map[string]meta.Item {
 		}},
 		"assignments": {Version: 63, Record: &record.Assignments{Segments: []record.Assignment{{Topic: "t", Segment: "s", Owner: "a"}}}},
 		"peer_secret": {Version: 64, Record: &record.PeerSecret{Secret: []byte("example")}},
+		"signing_key": {Version: 68, Record: &record.SigningKey{PrivateKey: []byte("key"), Certificate: []byte("certificate")}},
 
 		"work_topic": {Version: 11, Record: &record.Work{Due: 1_785_000_900_000, Segment: segID, Topic: topID}},
 

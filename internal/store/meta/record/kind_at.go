@@ -60,6 +60,7 @@ var keyPatterns = [...]keyPattern{
 	{ClusterPK, serverPrefix, meta.KindServer},
 	{ClusterPK, assignmentsSK, meta.KindAssignments},
 	{ClusterPK, peerSecretSK, meta.KindPeerSecret},
+	{signingKeyPK, "", meta.KindSigningKey},
 }
 
 // KindAt returns the kind of record that belongs under a key, for a record that cannot be decoded. It returns

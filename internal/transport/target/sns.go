@@ -1,0 +1,173 @@
+package target
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/snsfilter"
+	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// subscriber has what the targets of SNS subscriptions share: filtering, rendering and dead letters.
+type subscriber struct {
+	record.SNSSubscription
+	targets *Targets
+	filter  *snsfilter.Policy
+	// deadLetterQueue is the name of the RedrivePolicy's queue, or "".
+	deadLetterQueue string
+}
+
+// notification is a message that has passed a subscriber's filter policy. Its Body and Attributes are those to deliver.
+type notification struct {
+	snsmsg.Message
+	// source is the batch's message at index.
+	source *trigger.Message
+	index  int
+}
+
+func (t *Targets) subscriber(c record.SNSSubscription) (_ trigger.Target, err error) {
+	s := &subscriber{SNSSubscription: c, targets: t}
+	s.BaseURL = strings.TrimSuffix(cmp.Or(c.BaseURL, t.o.BaseURL), "/")
+	if c.FilterPolicy != "" {
+		if s.filter, err = snsfilter.Parse(c.FilterPolicy, c.FilterPolicyScope); err != nil {
+			return nil, queue.Invalid("FilterPolicy", nil, "is invalid: %v", err)
+		}
+	}
+	if c.RedrivePolicy != "" {
+		var policy struct{ DeadLetterTargetArn string }
+		err := json.Unmarshal([]byte(c.RedrivePolicy), &policy)
+		s.deadLetterQueue = sqsqueue.NameInARN(policy.DeadLetterTargetArn)
+		if err != nil || s.deadLetterQueue == "" {
+			return nil, queue.Invalid("RedrivePolicy", nil, "must have a queue's ARN as its deadLetterTargetArn")
+		}
+	}
+	name := sqsqueue.NameInARN(c.Endpoint)
+	if name == "" {
+		return nil, queue.Invalid("Endpoint", nil, "must be a queue's ARN")
+	}
+	return &queueSubscriber{s, name}, nil
+}
+
+// notifications filters and renders the messages of a batch.
+func (s *subscriber) notifications(ctx context.Context, b *trigger.Batch) ([]notification, error) {
+	all := make([]notification, 0, len(b.Messages))
+	for i := range b.Messages {
+		m := &b.Messages[i]
+		n := notification{Message: snsmsg.Decode(m.Headers, m.Body), source: m, index: i}
+		n.Body = n.BodyFor(s.Protocol)
+		// A body that is too large to be read cannot be filtered either. It passes, so that its rejection is counted.
+		if m.Reference != nil || s.filter.Match(n.Attributes, n.Body) {
+			all = append(all, n)
+		}
+	}
+	if s.RawMessageDelivery || len(all) == 0 {
+		return all, nil
+	}
+	return all, s.wrap(ctx, b, all)
+}
+
+// wrap moves the content of each notification into an envelope.
+func (s *subscriber) wrap(ctx context.Context, b *trigger.Batch, all []notification) error {
+	template := snsmsg.Envelope{
+		Type: snsmsg.TypeNotification, TopicARN: s.TopicARN, UnsubscribeURL: s.BaseURL + "/?Action=Unsubscribe&SubscriptionArn=" + s.arn(b),
+	}
+	if b.Ordered {
+		for i := range all {
+			n := &all[i]
+			e := n.envelope(template)
+			e.SequenceNumber = identityOf(n.source).SequenceNumber(n.source.ClaimedFrom)
+			n.Body, n.Attributes = e.JSON(), nil
+		}
+		return nil
+	}
+	signer, err := s.prepareSigning(ctx, b, &template)
+	if err != nil {
+		return err
+	}
+	errs := make([]error, len(all))
+	parallel.For(len(all), func(i int) {
+		if errs[i] = ctx.Err(); errs[i] != nil {
+			return
+		}
+		n := &all[i]
+		e := n.envelope(template)
+		errs[i] = signer.Sign(&e)
+		n.Body, n.Attributes = e.JSON(), nil
+	})
+	return cmp.Or(errs...)
+}
+
+// envelope adds the notification's content to e. Only native producers can store texts that are not UTF-8.
+func (n *notification) envelope(e snsmsg.Envelope) snsmsg.Envelope {
+	e.MessageID = messageID(n.source)
+	e.Timestamp = snsmsg.Timestamp(n.source.Created)
+	e.Subject = strings.ToValidUTF8(n.Subject, "")
+	e.Message, _ = asText(n.Body)
+	e.Attributes = n.Attributes
+	return e
+}
+
+// prepareSigning returns the signer, and sets the fields that tell a receiver how to verify an envelope.
+func (s *subscriber) prepareSigning(ctx context.Context, b *trigger.Batch, e *snsmsg.Envelope) (*snsmsg.Signer, error) {
+	deps := b.Forwarder.Deps()
+	signer, err := s.targets.keyring.LoadOrCreate(ctx, deps.Meta, deps.IDs)
+	if err != nil {
+		return nil, err
+	}
+	e.SignatureVersion = cmp.Or(topicAttribute(b, "SignatureVersion"), "1")
+	e.SigningCertURL = strings.TrimSuffix(cmp.Or(s.targets.o.SNSCertificateURL, s.BaseURL), "/") + signer.CertificatePath
+	return signer, nil
+}
+
+func (s *subscriber) arn(b *trigger.Batch) string { return s.TopicARN + ":" + b.Subscription }
+
+func topicAttribute(b *trigger.Batch, name string) string {
+	if topic := b.Forwarder.Source.Topic.Config.SNS; topic != nil {
+		return topic.Attributes[name]
+	}
+	return ""
+}
+
+func identityOf(m *trigger.Message) sqsmsg.Identity {
+	return sqsmsg.IdentityOf(m.ID, m.Created, m.Headers)
+}
+
+// messageID returns the MessageId that Publish returned.
+func messageID(m *trigger.Message) string {
+	return string(identityOf(m).AppendMessageID(make([]byte, 0, 36)))
+}
+
+// forwardWithDeadLetters carries out the outputs, after redirecting those with a DropReason to the dead-letter queue if
+// it accepts them.
+func (s *subscriber) forwardWithDeadLetters(ctx context.Context, b *trigger.Batch, all []notification, outputs []trigger.Output) trigger.Result {
+	if s.deadLetterQueue == "" {
+		return b.Forwarder.Forward(ctx, b, outputs)
+	}
+	dead, err := openQueue(ctx, b, b.Forwarder.Reload, s.deadLetterQueue)
+	if err != nil {
+		return trigger.CannotForward(err)
+	}
+	var reason string
+	for i := range all {
+		out := &outputs[all[i].index]
+		if out.DropReason == "" {
+			continue
+		}
+		reason = out.DropReason
+		var rejection string
+		if *out, rejection = dead.output(&all[i]); rejection != "" {
+			out.DropReason = reason + ", and the dead-letter queue " + rejection
+		}
+	}
+	result := b.Forwarder.Forward(ctx, b, outputs)
+	result.Reason = reason // a dead letter of SNS does not say why it is one, so the trigger's health does
+	return result
+}

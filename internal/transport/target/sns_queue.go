@@ -1,0 +1,164 @@
+package target
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxRawAttributes is SQS's limit. It does not apply to the dead-letter queue, so that the message is not lost.
+	maxRawAttributes = 10
+	// delayedPositions is the number of positions that sqsmsg.DelayedMark has.
+	delayedPositions = 10
+)
+
+// queueSubscriber delivers the messages of an SNS topic to the queue with this name, exactly once.
+type queueSubscriber struct {
+	*subscriber
+	name string
+}
+
+// Deliver implements trigger.Target.
+func (s *queueSubscriber) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
+	all, err := s.notifications(ctx, &b)
+	switch {
+	case err != nil:
+		return trigger.CannotForward(err)
+	case len(all) == 0:
+		return trigger.Result{}
+	}
+	outputs := make([]trigger.Output, len(b.Messages))
+	// A rejection is final, so it must not rest on a cached map: the queue may have just been created or changed.
+	for _, open := range [...]openFunc{b.Forwarder.Open, b.Forwarder.Reload} {
+		q, err := openQueue(ctx, &b, open, s.name)
+		if err != nil {
+			return trigger.CannotForward(err)
+		}
+		if q.setOutputs(all, outputs) {
+			return b.Forwarder.Forward(ctx, &b, outputs)
+		}
+	}
+	return s.forwardWithDeadLetters(ctx, &b, all, outputs)
+}
+
+type openFunc func(ctx context.Context, name string) (*trigger.Destination, error)
+
+// queueWriter converts the notifications of one batch to messages of a queue.
+type queueWriter struct {
+	// rejection completes the sentence "the queue ..." if the queue accepts no messages. No other field is then set.
+	rejection string
+
+	sqsqueue.Queue
+	batch *trigger.Batch
+	to    *trigger.Destination
+	delay time.Duration
+	// delayed counts the delayed messages so far.
+	delayed int
+}
+
+// openQueue looks up a queue. It returns an error only if the lookup should be retried.
+func openQueue(ctx context.Context, b *trigger.Batch, open openFunc, name string) (*queueWriter, error) {
+	to, err := open(ctx, name)
+	switch {
+	case queue.Is(err, queue.KindNotFound), queue.ValidateTopicName("queue", name) != nil:
+		return &queueWriter{rejection: "does not exist"}, nil
+	case errors.As(err, new(trigger.ScopeError)):
+		return &queueWriter{rejection: "is outside the prefixes of the token that subscribed"}, nil
+	case err != nil:
+		return nil, err
+	}
+	q := sqsqueue.Queue{Map: to.Topic, Subscription: to.Topic.Subscriptions[record.SQSSubscription]}
+	switch {
+	case q.Subscription == nil:
+		return &queueWriter{rejection: "does not exist"}, to.Topic.DamagedSubscriptions[record.SQSSubscription]
+	case q.Map.Topic.Config.SNS != nil: // messages could circulate forever, because they get no hop count here
+		return &queueWriter{rejection: "is an SNS topic"}, nil
+	case q.Map.CheckWriter("forward", "") != nil:
+		return &queueWriter{rejection: "is sealed or has an exclusive writer"}, nil
+	case q.FIFO() && !b.Ordered:
+		return &queueWriter{rejection: "is a FIFO queue, which needs a FIFO topic"}, nil
+	}
+	deps := b.Forwarder.Deps()
+	to.DedupSince, to.DedupBothScopes = q.DedupSince(), q.DedupBothScopes(deps.Clock.Millis())
+	delay, err := q.Delay(ctx, deps.Delay, deps.Clock)
+	return &queueWriter{Queue: q, batch: b, to: to, delay: delay}, err
+}
+
+// setOutputs sets the output of each notification, and reports whether the queue accepts all of them.
+func (q *queueWriter) setOutputs(all []notification, outputs []trigger.Output) bool {
+	accepted := true
+	for i := range all {
+		out, rejection := q.output(&all[i])
+		if len(all[i].Attributes) > maxRawAttributes {
+			rejection = fmt.Sprintf("accepts at most %d message attributes", maxRawAttributes)
+		}
+		if rejection != "" {
+			out = trigger.Output{DropReason: "the queue " + rejection}
+			accepted = false
+		}
+		outputs[all[i].index] = out
+	}
+	return accepted
+}
+
+// output returns the output that appends a notification, or else why the queue rejects it.
+func (q *queueWriter) output(n *notification) (_ trigger.Output, rejection string) {
+	if q.rejection != "" {
+		return trigger.Output{}, q.rejection
+	}
+	size := len(n.Body)
+	for _, a := range n.Attributes {
+		size += len(a.Name) + len(a.Type) + len(a.Value)
+	}
+	if size > q.MaxBytes() || n.source.Reference != nil {
+		return trigger.Output{}, fmt.Sprintf("accepts messages of at most %d bytes", q.MaxBytes())
+	}
+	m := q.message(n)
+	if m.Delay > 0 {
+		q.markDelayed(&m)
+	}
+	if err := q.batch.Forwarder.Validate(q.to, &m); err != nil {
+		return trigger.Output{}, "rejects the message: " + err.Error()
+	}
+	return trigger.Output{To: q.to, Message: m}, ""
+}
+
+func (q *queueWriter) message(n *notification) produce.Message {
+	m := produce.Message{Delay: q.delay, HasDelay: true}
+	m.Headers, m.Body = sqsmsg.Encode(n.Attributes, n.Body)
+	if q.FIFO() == q.batch.Ordered { // SNS does not pass the groups of a FIFO topic on to a standard queue
+		m.Key = n.source.Key
+	}
+	if q.FIFO() {
+		m.DedupID, m.DedupPerKey = string(n.source.DedupID), q.DedupPerKey()
+	}
+	if n.Trace != "" {
+		sqsqueue.SetHeader(&m, sqsmsg.HeaderTrace, n.Trace)
+	}
+	// Receivers see the hop count as an attribute, so it is not added to a message that has none.
+	if _, ok := n.source.Headers.Get(queue.HeaderHops); ok {
+		sqsqueue.SetHeader(&m, queue.HeaderHops, strconv.Itoa(n.source.Hops))
+	}
+	return m
+}
+
+// markDelayed gives a delayed message its identity. On a FIFO queue the position orders the sequence numbers of one
+// step, so a new Destination starts a new step whenever the positions start again.
+func (q *queueWriter) markDelayed(m *produce.Message) {
+	position := q.delayed % delayedPositions
+	q.delayed++
+	if position == 0 && q.FIFO() {
+		q.to = new(*q.to)
+	}
+	sqsqueue.SetHeader(m, sqsmsg.HeaderDelayed, q.DelayedMark(position, m, q.batch.Forwarder.Deps().IDs))
+}
