@@ -47,6 +47,8 @@ type request struct {
 	noResend bool
 	// append is set if the request may be the append of a group.
 	append *record.Append
+	// forwardStep means that the request is a transaction of a trigger.Forwarder.
+	forwardStep bool
 	// call is set if the request goes to another instance instead of a store.
 	call  *peerCall
 	stage stage
@@ -354,6 +356,7 @@ func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 		key: strings.Join(keys, ", "), kinds: kinds, noResend: !slices.ContainsFunc(ops, func(op meta.Op) bool { return !meta.NoResend(op) }),
 	}
 	r.append = handedOff(ops)
+	r.forwardStep = m.net.world.opts.Workload == forwardWorkload && isForwardStep(ops)
 	return send(ctx, m.net, r, func(late bool) ([]meta.Result, error) {
 		m.net.world.model.cause = cause{label: r.label, inst: m.inst, late: late}
 		res, err := m.net.world.records.Transact(context.Background(), ops)

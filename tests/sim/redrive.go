@@ -96,14 +96,6 @@ func (r *redrives) next() {
 	}
 }
 
-// await runs the scheduler until the op that was just started has ended, and checks that it succeeded.
-func (r *redrives) await(bool) {
-	o := r.w.ops[len(r.w.ops)-1]
-	if r.w.runUntilIdle(); r.w.result.Finding == nil && o.err != nil {
-		r.w.violation("drain", "%s fails although no faults are injected: %v", o.description, o.err)
-	}
-}
-
 func (r *redrives) randomKey() []byte { return fmt.Appendf(nil, "k%d", r.w.rng.IntN(3)) }
 
 func (r *redrives) randomScope() scope {

@@ -48,6 +48,7 @@ func newTriggers(w *world) scenario {
 	}
 	w.profile.maxOps += len(t.specs) // dispatchers are long-running ops
 	w.load = t.workload
+	w.triggers = t
 	return t
 }
 
@@ -58,7 +59,7 @@ func (w *world) triggerHooks(i *instance) trigger.Hooks {
 			w.net.mu.Lock()
 			dead := i.dead
 			w.net.mu.Unlock()
-			if t, ok := w.scenario.(*triggers); ok && !dead {
+			if t := w.triggers; t != nil && !dead {
 				t.mu.Lock()
 				defer t.mu.Unlock()
 				if !slices.Contains(t.events, e) {
@@ -67,8 +68,10 @@ func (w *world) triggerHooks(i *instance) trigger.Hooks {
 			}
 		},
 		Target: func(c trigger.Config) (trigger.Target, error) {
-			t, _ := w.scenario.(*triggers)
-			return &target{t, i, c}, nil
+			if c.Function == dropper {
+				return dropTarget{}, nil
+			}
+			return &target{w.triggers, i, c}, nil
 		},
 	}
 }

@@ -270,6 +270,14 @@ func (l *workload) call(what string, do func(context.Context, *system.System) er
 	return true
 }
 
+// await runs the scheduler until the op that was just started has ended, and checks that it succeeded.
+func (l *workload) await(bool) {
+	o := l.w.ops[len(l.w.ops)-1]
+	if l.w.runUntilIdle(); l.w.result.Finding == nil && o.err != nil {
+		l.w.violation("drain", "%s fails although no faults are injected: %v", o.description, o.err)
+	}
+}
+
 func (l *workload) createTopic(t *topicSpec) bool {
 	return l.call("create-topic "+t.name, func(ctx context.Context, s *system.System) error {
 		_, _, err := s.Topics.Create(ctx, t.name, t.config)

@@ -68,6 +68,13 @@ func TestSeedsTriggers(t *testing.T) {
 	runSeeds(t, Options{Workload: "triggers", Steps: scenarioSteps}, 2, "calls of targets", "kills", "freezes", "lost events", "doubled events")
 }
 
+func TestSeedsForwards(t *testing.T) {
+	runSeeds(t, Options{Workload: forwardWorkload}, 4,
+		"forwards to plain", "forwards to delayed", "forwards to dedup", "forwards to delayed-dedup", "direct sends", "duplicates omitted",
+		"uploads forwarded", "late forwards", "forwards from a leaf", "forwards from a successor", "forwards to a successor",
+		"forwarders killed", "forwarders frozen", "doubled events", "drops counted", "compactions")
+}
+
 // runSeeds simulates at least SPILLWAY_SIM_SEEDS runs from SPILLWAY_SIM_SEED, and more until each wanted event has
 // occurred. seeds is the default number of runs.
 func runSeeds(t *testing.T, base Options, seeds uint64, wanted ...string) {

@@ -136,9 +136,10 @@ type world struct {
 	net      *network
 	model    *model
 	load     *workload
-	streams  *streams // nil unless Options.Streams
-	scenario scenario // nil unless Options.Workload
-	peers    *peers   // nil unless segments have owners
+	streams  *streams  // nil unless Options.Streams
+	scenario scenario  // nil unless Options.Workload
+	triggers *triggers // nil unless the scenario runs dispatchers
+	peers    *peers    // nil unless segments have owners
 	rec      *recording
 	timing   *timing
 
@@ -610,8 +611,9 @@ type scenario interface {
 // scenarios returns the constructors of the scenarios by name. Each constructor also sets world.load.
 func scenarios() map[string]func(*world) scenario {
 	return map[string]func(*world) scenario{
-		"redrive":  newRedrives,
-		"triggers": newTriggers,
+		forwardWorkload: newForwards,
+		"redrive":       newRedrives,
+		"triggers":      newTriggers,
 	}
 }
 

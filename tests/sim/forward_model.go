@@ -1,0 +1,248 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	ruleForwardOnce = "forward: once"
+	// ruleForwardSkipped applies if a message never arrives, or if a later message of its key arrives first.
+	ruleForwardSkipped = "forward: skipped"
+)
+
+// forwardModel is the expected state of the forward workload.
+type forwardModel struct {
+	source *topicSpec
+	// produced has the messages of the source's log, by UID.
+	produced     map[string]loggedMessage
+	destinations []*destination
+	// drops is the count of the dropper's trigger, if the run has one.
+	hasDropper bool
+	drops      uint64
+}
+
+// destination is the expected state of a topic that is forwarded to.
+type destination struct {
+	*topicSpec
+	sub *record.Subscription
+	// owed has the UIDs that have yet to be forwarded, and delayed those that have yet to be promoted, in order for each key.
+	owed, delayed map[string][]string
+	// stored has the identities of the messages in the log or the delayed index.
+	stored map[string]bool
+}
+
+func newDestination(t *topicSpec, s *subSpec) *destination {
+	return &destination{
+		topicSpec: t, sub: &record.Subscription{SubscriptionConfig: s.config},
+		owed: make(map[string][]string), delayed: make(map[string][]string), stored: make(map[string]bool),
+	}
+}
+
+// identity returns what the destination must store exactly once: a message's dedup ID if that applies, or else its UID.
+func (d *destination) identity(uid string) string {
+	if _, id, _ := strings.Cut(uid, "@"); id != "" && d.config.DedupWindow > 0 {
+		return id
+	}
+	return uid
+}
+
+func (f *forwards) changed(all []change) {
+	m := f.w.model
+	appended, delayed := make(map[queue.TopicID][]loggedMessage), make(map[queue.TopicID][]loggedMessage)
+	for _, c := range all {
+		switch rec := c.after.(type) {
+		case *record.Segment:
+			m.log(rec.ID).topic = rec.Topic
+			m.segments[rec.ID] = rec
+		case *record.Head:
+			if before, ok := c.before.(*record.Head); ok {
+				topic := m.log(rec.Segment).topic
+				appended[topic] = append(appended[topic], f.readFrom(rec, before.Next)...)
+			}
+		case *record.Delayed:
+			if c.before == nil {
+				delayed[rec.Topic] = append(delayed[rec.Topic], f.read(&rec.Ref)...)
+			}
+		case *record.TriggerState:
+			f.checkDrops(c, rec)
+		}
+	}
+	if len(appended)+len(delayed) == 0 {
+		return
+	}
+	f.countSituations(all)
+	f.noteProduced(appended[f.topicID(f.source.name)])
+	for _, d := range f.destinations {
+		if id := f.topicID(d.name); d.config.DefaultDelay > 0 {
+			f.checkPromoted(d, appended[id])
+			f.checkStored(d, delayed[id])
+		} else {
+			f.checkStored(d, appended[id])
+		}
+	}
+}
+
+func (f *forwards) read(ref *record.Ref) []loggedMessage {
+	messages, problem := f.w.model.read(ref)
+	if problem != "" {
+		f.w.violation("durable", "a ref to %s is stored, but %s", ref.Object, problem)
+	}
+	return messages
+}
+
+// readFrom returns a segment's messages from an offset onward.
+func (f *forwards) readFrom(h *record.Head, from queue.Offset) (messages []loggedMessage) {
+	for next := from; next < h.Next; {
+		offset, refs := h.TailFirst, h.Tail
+		if next < h.TailFirst { // a long append puts its refs straight into pages
+			page := f.w.model.pageAt(h.Segment, next)
+			offset, refs = page.First, page.Refs
+		}
+		for i := range refs {
+			if offset >= from {
+				messages = append(messages, f.read(&refs[i])...)
+			}
+			offset += queue.Offset(refs[i].Count)
+		}
+		next = offset
+	}
+	for _, msg := range messages {
+		if h.Sealed || !h.Range.Contains(queue.SlotOf([]byte(msg.key))) {
+			f.w.violation("routing", "%s does not belong to %s", msg.uid, h.Segment)
+		}
+	}
+	return messages
+}
+
+func (f *forwards) noteProduced(messages []loggedMessage) {
+	for _, msg := range messages {
+		f.produced[msg.uid] = msg
+		for _, d := range f.destinations {
+			if !filteredOut(d.sub, &msg) {
+				d.owed[msg.key] = append(d.owed[msg.key], msg.uid)
+			}
+		}
+	}
+}
+
+// checkStored checks the messages that one request has added to a destination.
+func (f *forwards) checkStored(d *destination, messages []loggedMessage) {
+	for _, msg := range messages {
+		if d.stored[d.identity(msg.uid)] {
+			f.w.violation(ruleForwardOnce, "%s already has %s, or its dedup ID", d.name, msg.uid)
+		}
+		d.stored[d.identity(msg.uid)] = true
+	}
+	for _, msg := range messages {
+		if d.sentDirectly(msg.uid) {
+			f.w.count("direct sends")
+		} else {
+			f.checkForwarded(d, &msg)
+		}
+	}
+}
+
+func (d *destination) sentDirectly(uid string) bool { return strings.HasPrefix(uid, d.name+"/") }
+
+func (f *forwards) checkForwarded(d *destination, msg *loggedMessage) {
+	original, owed := f.produced[msg.uid], d.owed[msg.key]
+	i := slices.Index(owed, msg.uid)
+	if i < 0 || !msg.sameBody(&original) || msg.kind != original.kind || (msg.expires == 0) != (original.expires == 0) {
+		f.w.violation("forward: content", "%s gets %+v, which its filter excludes or which differs from %+v", d.name, *msg, original)
+		return
+	}
+	for _, uid := range owed[:i] {
+		if !d.stored[d.identity(uid)] {
+			f.w.violation(ruleForwardSkipped, "%s gets %s before %s", d.name, msg.uid, uid)
+		}
+		f.w.count("duplicates omitted")
+	}
+	d.owed[msg.key] = owed[i+1:]
+	if d.config.DefaultDelay > 0 {
+		d.delayed[msg.key] = append(d.delayed[msg.key], msg.uid)
+	}
+	f.w.count("forwards to " + d.name)
+}
+
+// checkPromoted checks the messages that one request has appended to a destination with a delay. The delayed index is
+// sorted by the clocks of its writers, so it keeps the order of a key only if those agree.
+func (f *forwards) checkPromoted(d *destination, messages []loggedMessage) {
+	for _, msg := range messages {
+		waiting := d.delayed[msg.key]
+		switch i := slices.Index(waiting, msg.uid); {
+		case d.sentDirectly(msg.uid):
+		case i < 0:
+			f.w.violation(ruleForwardOnce, "%s gets %s, which is not in its delayed index", d.name, msg.uid)
+		case i > 0 && !f.w.profile.skew:
+			f.w.violation(ruleForwardSkipped, "%s promotes %s before %s", d.name, msg.uid, waiting[0])
+		case f.w.model.cause.inst.now().Sub(f.produced[msg.uid].visible) < d.config.DefaultDelay-tolerance:
+			f.w.violation("forward: delay", "%s promotes %s too early", d.name, msg.uid)
+		default:
+			d.delayed[msg.key] = slices.Delete(waiting, i, i+1)
+		}
+	}
+}
+
+// checkDrops checks a write of a trigger's state, which both the steps and the dispatchers' leases replace.
+func (f *forwards) checkDrops(c change, after *record.TriggerState) {
+	var before uint64
+	if state, ok := c.before.(*record.TriggerState); ok {
+		before = state.Drops.Messages
+	}
+	if after.Drops.Messages == before {
+		return
+	}
+	f.w.count("drops counted")
+	f.drops = after.Drops.Messages
+	if f.drops < before || f.drops > uint64(len(f.produced)) {
+		f.w.violation("forward: drops", "the count goes from %d to %d, with %d messages produced", before, f.drops, len(f.produced))
+	}
+}
+
+// countSituations counts the rare situations that a step has met.
+func (f *forwards) countSituations(all []change) {
+	cursor, isStep := all[0].before.(*record.Cursor)
+	if !isStep {
+		return
+	}
+	m := f.w.model
+	situations := map[string]bool{
+		"late forwards":             m.cause.late,
+		"forwards from a leaf":      cursor.Leaf != "",
+		"forwards from a successor": len(m.segments[cursor.Segment].Predecessors) > 0,
+	}
+	if head, ok := all[1].after.(*record.Head); ok {
+		situations["forwards to a successor"] = len(m.segments[head.Segment].Predecessors) > 0
+		situations["uploads forwarded"] = head.Tail[len(head.Tail)-1].Kind == record.RefPayload
+	}
+	for what, occurred := range situations {
+		if occurred {
+			f.w.count(what)
+		}
+	}
+}
+
+// missing describes a message that has yet to arrive or be counted as dropped. It returns "" if there is none.
+func (f *forwardModel) missing() string {
+	for _, d := range f.destinations {
+		for _, key := range sortedKeys(d.owed) {
+			if waiting := d.delayed[key]; len(waiting) > 0 {
+				return fmt.Sprintf("%s has not promoted %s", d.name, waiting[0])
+			}
+			for _, uid := range d.owed[key] {
+				if !d.stored[d.identity(uid)] {
+					return fmt.Sprintf("%s lacks %s", d.name, uid)
+				}
+			}
+		}
+	}
+	if f.hasDropper && f.drops != uint64(len(f.produced)) {
+		return fmt.Sprintf("%d of %d drops are counted", f.drops, len(f.produced))
+	}
+	return ""
+}
