@@ -64,7 +64,8 @@ func (s *Service) SkipAll(ctx context.Context, m *Map, subscription string) erro
 // SkipAllAndEdit is like SkipAll, and edits the subscription's config in the same write. edit may be nil and may be
 // called more than once. Its result is not validated, so it is meant only for the state that the SQS API keeps there.
 func (s *Service) SkipAllAndEdit(ctx context.Context, m *Map, subscription string, edit func(*SubscriptionConfig) error) error {
-	if _, err := s.seek(ctx, m.Name, subscription, Start{Kind: StartLatest}, edit); err != nil {
+	editConfig := func(sub *record.Subscription) error { return runHook(edit, &sub.SubscriptionConfig) }
+	if _, err := s.seek(ctx, m.Name, subscription, Start{Kind: StartLatest}, editConfig); err != nil {
 		return err
 	}
 	return s.propagate(ctx, m)

@@ -293,9 +293,9 @@ func (s *Service) Seek(ctx context.Context, topic, name string, start Start) (*r
 	return sub, err
 }
 
-// seek implements Seek, with an optional edit of the config.
+// seek implements Seek, with an optional edit of the subscription.
 func (s *Service) seek(
-	ctx context.Context, topic, name string, start Start, edit func(*SubscriptionConfig) error,
+	ctx context.Context, topic, name string, start Start, edit func(*record.Subscription) error,
 ) (*record.Subscription, error) {
 	for range maxAttempts {
 		m, err := s.ReloadFor(ctx, topic, name)
@@ -320,7 +320,7 @@ func (s *Service) seek(
 			}
 			sub.ID, sub.Cut, sub.Behind, sub.Drained = s.ids.Subscription(), cut, behind, nil
 			if edit != nil {
-				return edit(&sub.SubscriptionConfig)
+				return edit(sub)
 			}
 			return nil
 		}, s.removeCursorsOp(m.ID(), have.ID))

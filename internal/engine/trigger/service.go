@@ -107,7 +107,10 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 		if old == nil {
 			return &record.Trigger{ID: s.IDs.ID(), TriggerConfig: c, Created: now, Modified: now, Scope: scope}
 		}
-		return &record.Trigger{ID: old.ID, TriggerConfig: c, Created: old.Created, Modified: max(now, old.Modified+1), Scope: scope}
+		return &record.Trigger{
+			ID: old.ID, TriggerConfig: c, Created: old.Created, Modified: max(now, old.Modified+1), Scope: scope,
+			Confirmed: old.Confirmed && old.SNS.Endpoint == c.SNS.Endpoint,
+		}
 	})
 	if err != nil {
 		return Trigger{}, false, err

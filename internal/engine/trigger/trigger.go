@@ -176,6 +176,8 @@ func Normalize(c Config) (Config, error) {
 		c.BatchSize = cmp.Or(c.BatchSize, 10)
 	case c.Topic != "", c.SNS.Protocol == "sqs":
 		c.BatchSize, c.Concurrency = cmp.Or(c.BatchSize, forwardBatchSize), cmp.Or(c.Concurrency, forwardConcurrency)
+	case c.SNS.Endpoint != "" && c.BatchSize > 1:
+		return c, queue.Invalid("batch_size", 1, "must be 1 for an HTTP subscriber of an SNS topic")
 	}
 	c.BatchSize, c.Concurrency, c.MaxHops = cmp.Or(c.BatchSize, 1), cmp.Or(c.Concurrency, 10), cmp.Or(c.MaxHops, 16)
 	c.BatchWindow, c.Timeout = c.BatchWindow.Round(time.Millisecond), cmp.Or(c.Timeout, 30*time.Second).Round(time.Millisecond)

@@ -18,6 +18,14 @@ type Trigger struct {
 	Modified queue.Millis `json:"modified"`
 	// Scope is the scope of the token that set the trigger.
 	Scope Scope `json:"scope,omitempty"`
+	// Confirmed means that the HTTP endpoint of an SNS subscription has agreed to receive messages.
+	Confirmed bool `json:"confirmed,omitempty"`
+}
+
+// PendingConfirmation reports whether the target is an HTTP subscriber of an SNS topic that has not confirmed yet. t may
+// be nil.
+func (t *Trigger) PendingConfirmation() bool {
+	return t != nil && !t.Confirmed && (t.SNS.Protocol == "http" || t.SNS.Protocol == "https")
 }
 
 // TriggerConfig has the settings of a trigger. Package trigger validates them.
