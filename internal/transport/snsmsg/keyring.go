@@ -65,6 +65,7 @@ func (k *Keyring) load(ctx context.Context, store meta.Store, ids *queue.IDs, if
 		Certificate:     pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: stored.Certificate}),
 		CertificatePath: fmt.Sprintf("%s%.16x.pem", CertificatePrefix, sha256.Sum256(stored.Certificate)),
 		key:             key,
+		tokenKey:        sha256.Sum256(stored.PrivateKey),
 		current:         make(map[digest]signature),
 	})
 	return k.signer.Load(), nil

@@ -20,7 +20,8 @@ type Signer struct {
 	Certificate     []byte
 	CertificatePath string
 
-	key *rsa.PrivateKey
+	key      *rsa.PrivateKey
+	tokenKey [sha256.Size]byte
 
 	mu                sync.Mutex // guards the two generations of the cache
 	current, previous map[digest]signature

@@ -49,6 +49,9 @@ func (t *Targets) subscriber(c record.SNSSubscription) (_ trigger.Target, err er
 			return nil, queue.Invalid("RedrivePolicy", nil, "must have a queue's ARN as its deadLetterTargetArn")
 		}
 	}
+	if t.transports[c.Protocol] != nil {
+		return t.httpSubscriber(s)
+	}
 	name := sqsqueue.NameInARN(c.Endpoint)
 	if name == "" {
 		return nil, queue.Invalid("Endpoint", nil, "must be a queue's ARN")
@@ -61,6 +64,9 @@ func (s *subscriber) notifications(ctx context.Context, b *trigger.Batch) ([]not
 	all := make([]notification, 0, len(b.Messages))
 	for i := range b.Messages {
 		m := &b.Messages[i]
+		if _, ok := m.Headers.Get(snsmsg.HeaderConfirm); ok {
+			continue
+		}
 		n := notification{Message: snsmsg.Decode(m.Headers, m.Body), source: m, index: i}
 		n.Body = n.BodyFor(s.Protocol)
 		// A body that is too large to be read cannot be filtered either. It passes, so that its rejection is counted.

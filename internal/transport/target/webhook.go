@@ -42,13 +42,9 @@ func (t *Targets) webhook(c trigger.Config) (trigger.Target, error) {
 		return nil, queue.Invalid("url", nil, "must be a URL such as https://example.com/hook")
 	case u.User != nil:
 		return nil, queue.Invalid("url", nil, "must not have a user or password, since it is shown; verify the signature instead")
-	case u.Scheme == "http" && len(t.o.Allow) == 0:
-		return nil, queue.Invalid("url", nil, "must be https, unless the server's webhook-allow names its address")
 	}
-	if address, err := netip.ParseAddr(u.Hostname()); err == nil { // only to fail early; the dialer checks again
-		if err := (guard{t.o.Allow, u.Scheme == "https"}).check(address); err != nil {
-			return nil, queue.Invalid("url", nil, "%v", err)
-		}
+	if err := t.checkAddress("url", u); err != nil {
+		return nil, err
 	}
 	key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(strings.TrimSpace(c.Secret), "whsec_"), "="))
 	if err != nil || len(key) < minKeyBytes || len(key) > maxKeyBytes {
@@ -56,6 +52,19 @@ func (t *Targets) webhook(c trigger.Config) (trigger.Target, error) {
 			"must be whsec_ and %d to %d bytes in base64, as from: echo whsec_$(openssl rand -base64 32)", minKeyBytes, maxKeyBytes)
 	}
 	return &webhook{&t.o, t.transports[u.Scheme], c.URL, key}, nil
+}
+
+// checkAddress rejects a URL that the guard would refuse whatever its name resolves to.
+func (t *Targets) checkAddress(field string, u *url.URL) error {
+	if u.Scheme == "http" && len(t.o.Allow) == 0 {
+		return queue.Invalid(field, nil, "must be https, unless the server's webhook-allow names its address")
+	}
+	if address, err := netip.ParseAddr(u.Hostname()); err == nil { // only to fail early; the dialer checks again
+		if err := (guard{t.o.Allow, u.Scheme == "https"}).check(address); err != nil {
+			return queue.Invalid(field, nil, "%v", err)
+		}
+	}
+	return nil
 }
 
 // Deliver implements trigger.Target.
