@@ -22,7 +22,8 @@ type (
 
 // StartRedrive starts moving the messages of a dead-letter topic back to the subscriptions they came from, or to
 // req.To. If an identical redrive is running, it returns that one. If a different one is running, the error is
-// ErrRedriveRunning. With req.Discard, it discards the messages instead.
+// ErrRedriveRunning. With req.Discard, it discards the messages instead. Empty fields of req.Filter are not sent,
+// so check req.Filter.SelectsAll before discarding with a filter that comes from user input.
 func (c *Client) StartRedrive(ctx context.Context, topic string, req RedriveRequest) (*Redrive, error) {
 	out := new(Redrive)
 	return out, c.onTopic(ctx, topic, &request{op: "start redrive", method: http.MethodPost, path: topicPath(topic, "redrive"), in: req, out: out})

@@ -2,6 +2,7 @@ package rest_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/url"
 	"strings"
 	"testing"
@@ -78,4 +79,26 @@ func TestRedriveHidesItsSearchAndForeignSubscriptions(t *testing.T) {
 	a.ok(t, &r, "GET", dead+"/redrive/"+r.ID, "", "Authorization", "Bearer s")
 	wantEqual(t, "filter", r.Filter, wire.RedriveFilter{Pattern: record.HiddenName, Search: record.HiddenName})
 	wantEqual(t, r.Reason, strings.HasPrefix(r.Reason, `the subscription "_hidden" of the topic "_hidden"`), true)
+}
+
+func TestEmptySelectorsDoNotDiscardEverything(t *testing.T) {
+	a := newDeadLetterAPI(t)
+	a.fail(t, "timeout", "a")
+	wantRejected := func(discard bool, name, value string) {
+		body := fmt.Sprintf(`{"discard":%t,"filter":{%q:%s}}`, discard, name, value)
+		wantError(t, body, new(a.do(t, "POST", dead+"/redrive", body).apiError()), queue.CodeInvalidArgument, "filter."+name)
+	}
+	for name, empty := range map[string]string{
+		"search": `""`, "pattern": `""`, "reason": `""`, "key": `""`, "key_base64": `""`, "from": `""`, "until": `""`, "headers": "{ }", "ids": "[]",
+	} {
+		wantRejected(true, name, empty)
+		wantRejected(true, name, "null")
+	}
+	wantRejected(false, "search", `""`)
+	wantRejected(false, "pattern", `""`)
+
+	a.ok(t, nil, "POST", dead+"/redrive", `{"filter":{"reason":"","key":"","headers":{}}}`)
+	a.Must(a.Redrive.Run(t.Context()))
+	wantEqual(t, "redriven", len(a.claim(t, "")), 1)
+	a.ok(t, nil, "POST", dead+"/redrive", `{"discard":true,"filter":{}}`) // the console's "Discard all"
 }

@@ -1,7 +1,10 @@
 package rest
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
 	"log/slog"
 	"net/http"
 	"unicode/utf8"
@@ -12,7 +15,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func (s *server) startRedrive(c *requestContext, in *wire.RedriveRequest) error {
+func (s *server) startRedrive(c *requestContext) error {
+	in, err := s.readRedriveRequest(c)
+	if err != nil {
+		return err
+	}
 	if err := queue.ValidateTopicName("to", in.To); err != nil && in.To != "" {
 		return err
 	}
@@ -39,6 +46,51 @@ func (s *server) startRedrive(c *requestContext, in *wire.RedriveRequest) error 
 		c.outcome = slog.Group("", c.outcome, "discard", true)
 	}
 	return s.writeJSON(c.w, statusOf(created), redriveOf(c, r))
+}
+
+// readRedriveRequest decodes and authorizes the request. It decodes the body twice, because wire.RedriveFilter does not
+// distinguish an empty selector from an absent one.
+func (s *server) readRedriveRequest(c *requestContext) (*wire.RedriveRequest, error) {
+	var body bytes.Buffer
+	if err := readBody(c.w, c.Request, &body); err != nil {
+		return nil, err
+	}
+	in := new(wire.RedriveRequest)
+	if err := decodeJSON(c.Request, body.Bytes(), in, s.json.Decode); err != nil {
+		return nil, err
+	}
+	var sent struct {
+		Filter map[string]json.RawMessage `json:"filter"`
+	}
+	if err := decodeJSON(c.Request, body.Bytes(), &sent, json.Unmarshal); err != nil {
+		return nil, err
+	}
+	return in, cmp.Or(c.authorizeBody(in), rejectEmptySelectors(in, sent.Filter))
+}
+
+// rejectEmptySelectors keeps a caller's unset variable from selecting every dead letter. For compatibility, a redrive
+// that does not discard may leave selectors other than pattern and search empty.
+func rejectEmptySelectors(in *wire.RedriveRequest, sent map[string]json.RawMessage) error {
+	f := &in.Filter
+	for _, selector := range []struct {
+		name     string
+		rejected bool
+	}{
+		{"pattern", f.Pattern == ""},
+		{"search", f.Search == ""},
+		{"reason", in.Discard && f.Reason == ""},
+		{"key", in.Discard && f.Key == ""},
+		{"key_base64", in.Discard && f.KeyBase64 == ""},
+		{"headers", in.Discard && len(f.Headers) == 0},
+		{"ids", in.Discard && len(f.IDs) == 0},
+		{"from", in.Discard && f.From == 0},
+		{"until", in.Discard && f.Until == 0},
+	} {
+		if selector.rejected && sent[selector.name] != nil {
+			return queue.Invalid("filter."+selector.name, nil, "is empty, and would match every dead letter; give it a value, or omit it")
+		}
+	}
+	return nil
 }
 
 func onRedrive(do func(*redrive.Service, context.Context, string, string) (*record.Redrive, error)) handlerFunc {

@@ -119,7 +119,7 @@ func endpoints() map[string]endpoint {
 		"listDeadLetterSources": {handle: (*server).listDeadLetterSources},
 		"listDeadLetters":       {handle: (*server).listDeadLetters},
 		"listDeadLetterReasons": {handle: (*server).listDeadLetterReasons},
-		"startRedrive":          {handle: withBody((*server).startRedrive), audit: "redrive started"},
+		"startRedrive":          {handle: (*server).startRedrive, audit: "redrive started"},
 		"listRedrives":          {handle: (*server).listRedrives},
 		"getRedrive":            {handle: onRedrive((*redrive.Service).Get)},
 		"cancelRedrive":         {handle: onRedrive((*redrive.Service).Cancel)},
