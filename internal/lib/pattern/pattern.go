@@ -18,7 +18,7 @@ const Wildcard = "*"
 // spaces and control characters with one space. Status codes and names such as "utf-8" are kept, because they tell
 // different failures apart.
 func Of(reason string) string {
-	rest := strings.Join(strings.FieldsFunc(reason, isBlank), " ")
+	rest := strings.Join(strings.FieldsFunc(StripColors(reason), isBlank), " ")
 	var out strings.Builder
 	previous := ""
 	for {
@@ -26,16 +26,38 @@ func Of(reason string) string {
 		if start < 0 {
 			return out.String() + rest
 		}
-		out.WriteString(rest[:start])
+		separator := rest[:start]
 		word := firstWord(rest[start:])
 		rest = rest[start+len(word):]
 		if isVariable(word) && !isStatus(previous, word) {
-			out.WriteString(Wildcard)
+			out.WriteString(trimSign(separator, word) + Wildcard)
 		} else {
-			out.WriteString(word)
+			out.WriteString(separator + word)
 		}
 		previous = word
 	}
+}
+
+// StripColors removes the ANSI escape sequences with which programs color their output.
+func StripColors(text string) string {
+	const introducer = "\x1b["
+	parts := strings.Split(text, introducer)
+	for i := 1; i < len(parts); i++ {
+		if rest := strings.TrimLeft(parts[i], "0123456789;:"); strings.IndexAny(rest, "mK") == 0 {
+			parts[i] = rest[1:]
+		} else {
+			parts[i] = introducer + parts[i]
+		}
+	}
+	return strings.Join(parts, "")
+}
+
+// trimSign removes the sign from the text before a word, if that word is a number.
+func trimSign(before, word string) string {
+	if word[0] < '0' || word[0] > '9' {
+		return before
+	}
+	return strings.TrimRight(before, "+-")
 }
 
 // firstWord returns the word with which text starts. Punctuation within a UUID or an address is part of the word.

@@ -11,6 +11,8 @@ func TestOfReplacesTheVariableParts(t *testing.T) {
 	for _, tt := range []struct{ name, reason, want string }{
 		{"empty", "", ""},
 		{"number", "Timeout: order 1001", "Timeout: order *"},
+		{"signs", "balance -5.5 (+3) - 7, code -1", "balance * (*) - *, code -1"},
+		{"colors", "\x1b[1;31mError\x1b[m\x1b[K: order \x1b[33m7\x1b[0m", "Error: order *"},
 		{"UUID", "no user 3f2b8c1e-aaaa-4bcd-9e21-0123456789ab.", "no user *."},
 		{"address and duration", "dial 10.0.0.7:5432 took 1.5s", "dial *:* took *"},
 		{"email", "bounced: <ann.lee+x@example.com>", "bounced: <*>"},

@@ -61,7 +61,7 @@ failed messages are left for the next run.
 variables: SPILLWAY_TOPIC, _SUBSCRIPTION, _ID, _KEY, _ATTEMPT, _CREATED_AT, _SIZE, _HEADERS (JSON) and
 SPILLWAY_HEADER_NAME for each header. TRACEPARENT and TRACESTATE hold the message's trace context, if it has one.
 Exit code 0 acknowledges the message. Any other exit code releases it, with the last line of standard error as
-the reason. Ctrl-C, SIGTERM and SIGHUP let running commands finish.
+the reason, ignoring stack traces. Ctrl-C, SIGTERM and SIGHUP let running commands finish.
 
 Output formats:
   raw     each body, followed by a newline

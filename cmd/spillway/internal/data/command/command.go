@@ -20,6 +20,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/pattern"
 	"github.com/spillway-mq/spillway/internal/lib/tracecontext"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -55,21 +56,21 @@ const (
 	stderrWaitOnFailure = time.Second
 )
 
-// Handle runs the command for m. If the command fails, the error includes the last line of its standard error.
+// Handle runs the command for m. If the command fails, the error includes the reason from its standard error.
 func (c *Command) Handle(ctx context.Context, m *client.Received, body io.Reader) error {
 	headers := m.Headers()
 	trace := tracecontext.Parse(headers[tracecontext.HeaderParent], headers[tracecontext.HeaderState])
 	env := slices.Concat(sourceEnv(c.Topic, c.Subscription), messageEnv(m, headers), traceEnv(trace))
-	last, err := c.run(ctx, env, body, c.Stdout)
-	if last != "" {
-		return fmt.Errorf("%w: %s", err, last)
+	reason, err := c.run(ctx, env, body, c.Stdout)
+	if reason != "" {
+		return fmt.Errorf("%w: %s", err, reason)
 	}
 	return err
 }
 
-// run runs the command once. If it fails without being canceled, run also returns the last line of its standard error,
+// run runs the command once. If it fails without being canceled, run also returns the reason from its standard error,
 // and the error has the end of that output as its stack trace.
-func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout io.Writer) (last string, _ error) {
+func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout io.Writer) (reason string, _ error) {
 	cmd := exec.CommandContext(ctx, c.Shell[0], slices.Concat(c.Shell[1:], []string{c.Line})...) // #nosec G204 -- the user's own command
 	cmd.Stdin, cmd.Stdout, cmd.Env = stdin, stdout, slices.Concat(c.Environ, env)
 	setProcessGroup(cmd)
@@ -108,8 +109,8 @@ func (c *Command) run(ctx context.Context, env []string, stdin io.Reader, stdout
 	case cause != nil:
 		return "", cause
 	}
-	text := tail.text()
-	return lastLine(text), &queue.StackTraceError{Err: err, StackTrace: text}
+	reason, trace := tail.failure()
+	return reason, &queue.StackTraceError{Err: err, StackTrace: trace}
 }
 
 func (c *Command) start(cmd *exec.Cmd) error {
@@ -193,34 +194,27 @@ func variableName(header string) string {
 type tailWriter struct {
 	out io.Writer
 
-	mu   sync.Mutex // guards tail
-	tail []byte
+	mu     sync.Mutex // guards reason and tail
+	reason reasonFinder
+	tail   []byte
 }
-
-const (
-	tailBytes     = queue.MaxStackTraceBytes
-	lastLineBytes = 512
-)
 
 // Write implements io.Writer.
 func (t *tailWriter) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.reason.write(p)
 	t.tail = append(t.tail, p...)
-	if over := len(t.tail) - tailBytes; over > 0 {
+	if over := len(t.tail) - queue.MaxStackTraceBytes; over > 0 {
 		t.tail = append(t.tail[:0], t.tail[over:]...)
 	}
 	_, _ = t.out.Write(p)
 	return len(p), nil
 }
 
-func (t *tailWriter) text() string {
+// failure returns the line that explains a failure, and the end of the output.
+func (t *tailWriter) failure() (reason, trace string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return strings.TrimSpace(string(t.tail))
-}
-
-func lastLine(text string) string {
-	text = text[max(0, len(text)-lastLineBytes):]
-	return text[strings.LastIndexByte(text, '\n')+1:]
+	return t.reason.finish(), strings.TrimSpace(pattern.StripColors(string(t.tail)))
 }

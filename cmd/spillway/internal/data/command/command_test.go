@@ -200,3 +200,23 @@ func TestCommandOfATriggerGetsTheTraceContext(t *testing.T) {
 		}
 	}
 }
+
+func TestReasonIsTheLineThatExplainsTheFailure(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]struct{ stderr, want string }{
+		"Node.js":          {"job.js:1\nthrow e\n^\n\nError: declined\n    at run (job.js:1:7) {\n  code: 'E'\n}\n\nNode.js v20.1.0\n", "Error: declined"},
+		"Java":             {"starting\njava.io.IOException: full\r\n" + strings.Repeat("\tat Job.run(Job.java:3)\r\n", 300) + "\t... 2 more\r\n", "java.io.IOException: full"},
+		"Python":           {"Traceback (most recent call last):\n  File \"job.py\", line 1\n    from a import b\nImportError: b\n", "ImportError: b"},
+		"Go":               {"panic: declined\n\ngoroutine 1 [running]:\nmain.main()\n\tjob.go:3 +0x1\n", "panic: declined"},
+		"indented message": {"failed:\n  no such user", "no such user"},
+		"long line":        {"begin" + strings.Repeat("é", 5000), "begin" + strings.Repeat("é", 253)},
+		"colors":           {"\x1b[31mdeclined\n\x1b[0m", "declined"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			err := newCommand("cat >&2; exit 1", new(output)).Handle(t.Context(), &client.Received{}, strings.NewReader(row.stderr))
+			if err == nil || err.Error() != "exit status 1: "+row.want {
+				t.Errorf("got %q, want the reason %q", err, row.want)
+			}
+		})
+	}
+}
