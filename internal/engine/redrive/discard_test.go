@@ -4,11 +4,15 @@ import (
 	"bytes"
 	"encoding/json"
 	"testing"
+	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/consume/framing"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/redrive"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -106,4 +110,22 @@ func TestDiscardAndSelectorsAreStoredOnlyIfUsed(t *testing.T) {
 			t.Errorf("got %s and error %v, want %s", got, err, want)
 		}
 	}
+}
+
+func TestSearchFindsAnSQSMessageID(t *testing.T) {
+	withDeadLetterTopic(t, func(f *fixture) {
+		delayed := message("delayed")
+		delayed.Headers[sqsmsg.HeaderDelayed] = sqsmsg.DelayedMark(0, "token")
+		f.Send("orders", message("a"), delayed, message("b"))
+		f.Advance(time.Second)
+		claimed := f.Claim("orders", "worker", 3)
+		f.Must(f.Consume.Release(f.T.Context(), "orders", "worker", testsys.Receipts(claimed), consume.ReleaseOptions{DeadLetter: true}))
+		for m, err := range framing.FromDelivery(&claimed.Deliveries[0]).Messages() {
+			f.Must(err)
+			id := sqsmsg.IdentityOf(m.ID, m.Created, m.Headers).AppendMessageID(nil)
+			f.redrive(record.RedriveConfig{Filter: record.RedriveFilter{Search: string(id)}}, "done, moved 1,")
+			f.wantMessages("orders", "worker", string(m.Body))
+		}
+		f.wantMessages("dead", "redrive")
+	})
 }

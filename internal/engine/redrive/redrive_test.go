@@ -198,3 +198,14 @@ func TestListRejectsInvalidLimit(t *testing.T) {
 		}
 	})
 }
+
+func TestRedriveFromAForkExplainsWhyItSkips(t *testing.T) {
+	withDeadLetterTopic(t, func(f *fixture) {
+		f.deadLetter(message("a"))
+		f.Must(f.Topics.Rename(f.T.Context(), "dead", "original", false))
+		f.Must(f.Topics.Fork(f.T.Context(), "original", "dead", topics.Start{Kind: topics.StartLatest}))
+		f.redrive(record.RedriveConfig{},
+			`done, moved 0, skipped 1: the subscription "worker" of the topic "orders" does not send its dead letters to this fork`)
+		f.redrive(record.RedriveConfig{To: "orders"}, "done, moved 1")
+	})
+}

@@ -87,6 +87,11 @@ func (j *job) routeToOrigin(ctx context.Context, msg *transfer.TransferCandidate
 			return to, err
 		}
 	}
+	if j.fromFork {
+		return to, &permanentError{queue.CodeSubscriptionNotFound, fmt.Sprintf(
+			"the subscription %q of the topic %q does not send its dead letters to this fork; redrive the original topic, or name a topic to move the message to",
+			from.subscription, from.topic)}
+	}
 	return to, &permanentError{queue.CodeSubscriptionNotFound, fmt.Sprintf(
 		"the subscription %q of the topic %q no longer exists, or has another dead-letter topic now; name a topic to move the message to",
 		from.subscription, from.topic)}

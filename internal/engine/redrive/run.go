@@ -108,7 +108,9 @@ type job struct {
 	failures             int
 	// single limits the next step to one message, because several were too large for a head.
 	single bool
-	routes routeCache
+	// fromFork is set if the topic with the dead letters is a fork.
+	fromFork bool
+	routes   routeCache
 }
 
 // permanentError is a reason why a message cannot be moved that retrying would not fix. If a step returns one, the
@@ -215,6 +217,7 @@ func (j *job) move(ctx context.Context) (more bool, _ error) {
 
 // planTransfer plans a transfer from the segment and range of req, and counts its messages in next.
 func (j *job) planTransfer(ctx context.Context, next *record.Redrive, req transfer.TransferRequest) (*transfer.Transfer, error) {
+	j.fromFork = req.Topic.Topic.Depth > 0
 	req.Indexed = len(next.Filter.Key)+len(next.Filter.Headers)+len(next.Filter.Search) > 0
 	req.Route = func(ctx context.Context, msg *transfer.TransferCandidate) (transfer.Destination, error) {
 		return j.route(ctx, next, msg)

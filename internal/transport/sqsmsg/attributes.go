@@ -21,6 +21,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/spillway-mq/spillway/internal/lib/sqsid"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -31,7 +32,7 @@ const (
 	HeaderTrace  = "sqs:trace"
 	HeaderSender = "sqs:sender"
 	// HeaderDelayed holds the result of DelayedMark.
-	HeaderDelayed = "sqs:delayed"
+	HeaderDelayed = sqsid.HeaderDelayed
 	// headerTypes holds the attribute types other than String, and headerSizes the lengths of the values that are
 	// stored after the body. Both are URL queries keyed by attribute name.
 	headerTypes = "sqs:types"

@@ -1,11 +1,10 @@
 package sqsmsg
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 	"strconv"
 
+	"github.com/spillway-mq/spillway/internal/lib/sqsid"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -37,21 +36,7 @@ func IdentityOf(id queue.MessageID, created queue.Millis, headers batch.Headers)
 
 // AppendMessageID appends the MessageId. It is a UUID, because clients such as Spring Cloud AWS parse it as one.
 func (i Identity) AppendMessageID(dst []byte) []byte {
-	name := make([]byte, 0, 64)
-	switch {
-	case i.Mark != "":
-		name = strconv.AppendInt(append(name, i.Mark[1:]...), int64(i.Created), 10)
-	case i.Source != "":
-		name = append(name, i.Source...)
-	default:
-		name = i.ID.AppendTo(name)
-	}
-	sum := sha256.Sum256(name)
-	sum[6], sum[8] = sum[6]&0x0f|0x40, sum[8]&0x3f|0x80 // version and variant
-	for _, part := range [...][]byte{sum[:4], sum[4:6], sum[6:8], sum[8:10]} {
-		dst = append(hex.AppendEncode(dst, part), '-')
-	}
-	return hex.AppendEncode(dst, sum[10:16])
+	return sqsid.Append(dst, i.ID, i.Created, i.Mark, i.Source)
 }
 
 // SequenceNumber returns the SequenceNumber, which has 30 digits. It increases within a message group, because a

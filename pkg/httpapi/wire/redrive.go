@@ -31,8 +31,8 @@ type RedriveFilter struct {
 	IDs []string `json:"ids,omitzero"`
 	// Pattern is the pattern of the reason, such as "Timeout: order *", exactly as the server reports it.
 	Pattern string `json:"pattern,omitempty"`
-	// Search is a message's ID or source ID, or a part of its reason, its key or the first MaxBodyBytes of its body,
-	// ignoring case.
+	// Search is a message's ID, source ID or SQS MessageId, or a part of its reason, its stack trace, its key or the first
+	// MaxBodyBytes of its body, ignoring case.
 	Search string `json:"search,omitempty"`
 }
 

@@ -78,7 +78,7 @@ type RedriveFilter struct {
 	IDs []string `json:"ids,omitempty"`
 	// Pattern is the pattern of the reason, as package pattern computes it.
 	Pattern string `json:"pattern,omitempty"`
-	// Search is the message's ID or source ID, or a part of its reason, key or body.
+	// Search is one of the message's IDs, or a part of its reason, stack trace, key or body.
 	Search string `json:"search,omitempty"`
 }
 
