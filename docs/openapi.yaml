@@ -1745,7 +1745,7 @@ components:
       example: 4096
     DeadLetterExactReason: { name: reason, in: query, description: Only dead letters with this reason., schema: { type: string }, example: max_deliveries }
     DeadLetterPattern: { name: pattern, in: query, description: "The pattern of the reason, exactly as `by_pattern` reports it.", schema: { type: string, maxLength: 256 }, example: "Timeout: order *" }
-    DeadLetterSearch: { name: search, in: query, description: "A message's whole ID or source ID, or a part of its reason, its key or the first MiB of its body, ignoring case.", schema: { type: string, maxLength: 256 }, example: timeout }
+    DeadLetterSearch: { name: search, in: query, description: "A message's whole ID, source ID or SQS MessageId, or a part of its reason, its stack trace, its key or the first MiB of its body, ignoring case.", schema: { type: string, maxLength: 256 }, example: timeout }
     DeadLetterSubscription: { name: subscription, in: query, description: "The subscription of the dead-letter topic whose position is used, if the topic has several.", schema: { $ref: "#/components/schemas/Name" } }
     SourceTopic: { name: source_topic, in: query, description: Only dead letters that come from this topic., schema: { $ref: "#/components/schemas/Name" } }
     SourceSubscription: { name: source_subscription, in: query, description: Only dead letters that come from a subscription with this name., schema: { $ref: "#/components/schemas/Name" } }
@@ -2138,7 +2138,7 @@ components:
       type: object
       description: >-
         A message must meet all given conditions. `from` (inclusive) and `until` (exclusive) refer to when it became a
-        dead letter.
+        dead letter. An empty `pattern` or `search` is rejected, and with `discard` so is any empty or null condition.
       examples:
         - {key: customer-7, from: '2026-12-21T12:00:00.000Z', headers: {kind: [refund]}}
       additionalProperties: false
@@ -2151,7 +2151,7 @@ components:
         headers: { type: object, additionalProperties: true, description: "Conditions by header, as in a subscription's filter." }
         ids: { type: array, minItems: 1, maxItems: 100, items: { $ref: "#/components/schemas/MessageId" }, description: IDs of messages in the dead-letter topic. }
         pattern: { type: string, maxLength: 256, description: "The pattern of the reason, exactly as `by_pattern` reports it." }
-        search: { type: string, maxLength: 256, description: "A message's whole ID or source ID, or a part of its reason, its key or the first MiB of its body, ignoring case." }
+        search: { type: string, maxLength: 256, description: "A message's whole ID, source ID or SQS MessageId, or a part of its reason, its stack trace, its key or the first MiB of its body, ignoring case." }
     Redrive:
       type: object
       examples:
@@ -3228,6 +3228,7 @@ components:
         since: { $ref: "#/components/schemas/Time" }
         message: { $ref: "#/components/schemas/PendingMessage" }
         detail: { type: string, description: "The last error of a failing trigger, or the most common reason of dead letters. Absent for the `monitor` right." }
+        holds_dead_letters: { type: boolean, description: "Set on `no_consumer` if the messages are dead letters, which wait for an operator rather than a consumer." }
     DismissRequest:
       type: object
       additionalProperties: false

@@ -487,6 +487,7 @@ export type Problem = {
     since?: string;
     message?: PendingMessage;
     detail?: string;
+    holds_dead_letters?: boolean;
 };
 
 export type ConsumerStatus = {

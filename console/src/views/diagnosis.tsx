@@ -29,7 +29,8 @@ const titles: Record<string, string> = {
 };
 
 /** A newer server may report codes that have no title here. */
-const titleOf = (problem: Problem) => titles[problem.code] ?? problem.code.replaceAll("_", " ");
+const titleOf = (problem: Problem) =>
+  problem.holds_dead_letters ? "Holds dead letters" : (titles[problem.code] ?? problem.code.replaceAll("_", " "));
 
 export const ProblemBadge = ({ problem }: { problem: Problem }) => <Badge tone={problem.severity}>{titleOf(problem)}</Badge>;
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/move"
+	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -17,8 +18,12 @@ import (
 )
 
 const (
-	// deadLetterPages limits the pages that RecentDeadLetters reads. The segments share them, but each gets at least one.
-	deadLetterPages = 32
+	// deadLetterReads limits the queries for pages that RecentDeadLetters makes. The segments share them, but each gets at
+	// least one.
+	deadLetterReads = 32
+	// A query is meant to return refsPerRead refs. That is one page, unless stack traces make the refs large.
+	refsPerRead     = 32
+	maxPagesPerRead = 4
 	// deadLetterSubscriptions limits the subscriptions of the dead-letter topic whose cursors it reads.
 	deadLetterSubscriptions = 4
 )
@@ -29,7 +34,8 @@ type DeadLetter struct {
 	ID      queue.MessageID
 	MovedAt queue.Millis
 	Reason  string
-	// Finished is set if the dead-letter topic has subscriptions, and they have finished the message, as a redrive does.
+	// Finished is set if the message has expired, or if the dead-letter topic has subscriptions and they have finished
+	// it, as a redrive does.
 	Finished bool
 }
 
@@ -42,8 +48,8 @@ func (s *Service) RecentDeadLetters(
 	segments := slices.DeleteFunc(slices.Clone(dead.Segments), func(seg *record.Segment) bool { return seg.Sealed != 0 && seg.Sealed <= after })
 	scans, errs := make([]deadLetterScan, len(segments)), make([]error, len(segments))
 	parallel.For(len(segments), func(i int) {
-		scans[i] = deadLetterScan{source: source, subscription: sub.Name, after: after}
-		errs[i] = scans[i].run(ctx, s.Views.NewView(dead, segments[i], s.Clock.Millis()), max(1, deadLetterPages/len(segments)))
+		scans[i] = deadLetterScan{log: s.Views.Log, source: source, subscription: sub.Name, after: after}
+		errs[i] = scans[i].run(ctx, s.Views.NewView(dead, segments[i], s.Clock.Millis()), max(1, deadLetterReads/len(segments)))
 	})
 	for _, scan := range scans {
 		letters = append(letters, scan.found...)
@@ -57,6 +63,7 @@ func (s *Service) RecentDeadLetters(
 
 // deadLetterScan reads one segment of a dead-letter topic backwards. Each dead letter has its own ref, with its headers.
 type deadLetterScan struct {
+	log          *segment.Log
 	source       *topics.Map
 	subscription string
 	after        queue.Millis
@@ -65,27 +72,47 @@ type deadLetterScan struct {
 	partial bool
 }
 
-func (sc *deadLetterScan) run(ctx context.Context, v *logview.View, maxPages int) error {
+func (sc *deadLetterScan) run(ctx context.Context, v *logview.View, maxReads int) error {
 	if err := v.LoadHead(ctx); err != nil {
 		return err
 	}
-	pages := readLimit{limit: int64(maxPages)}
-	for end := v.Head.Next; end > v.Start; {
-		if _, loaded := v.LoadedRefAt(end - 1); !loaded && end <= v.Head.TailFirst && !pages.take() {
+	refs, end, pages := segment.TailOf(v.Head), min(v.Head.TailFirst, v.Head.Next), 1
+	for reads := 0; sc.collect(v, refs) && end > v.Start; reads++ {
+		if reads == maxReads {
 			sc.partial = true
 			return nil
 		}
-		loc, ok, err := v.ReadableRefAt(ctx, end-1)
-		if err != nil || !ok || loc.Ref.VisibleAt() <= sc.after {
+		var err error
+		refs, err = sc.log.RefsBefore(ctx, v.ID, v.Start, end, pages)
+		if err != nil && !logview.IsUnreadable(err) {
 			return err
 		}
-		end = loc.Offset
-		headers := batch.Headers(loc.Ref.Headers)
-		if reason, _ := headers.Get(move.HeaderReason); reason != move.ReasonOperator && sc.isFromSource(headers) {
-			sc.found = append(sc.found, DeadLetter{ID: queue.MessageID{Segment: v.ID, Offset: end}, MovedAt: loc.Ref.VisibleAt(), Reason: reason})
+		if len(refs) == 0 { // the page is damaged, or retention has just deleted it
+			sc.partial = true
+			return nil
 		}
+		end = refs[0].Offset
+		pages = min(maxPagesPerRead, max(1, pages*refsPerRead/len(refs)))
 	}
 	return nil
+}
+
+// collect adds the source's dead letters among refs, newest first, and reports whether earlier refs may have more.
+func (sc *deadLetterScan) collect(v *logview.View, refs []segment.Located) bool {
+	for _, loc := range slices.Backward(refs) {
+		if loc.End() <= v.Start || loc.Ref.VisibleAt() <= sc.after {
+			return false
+		}
+		headers := batch.Headers(loc.Ref.Headers)
+		reason, _ := headers.Get(move.HeaderReason)
+		if loc.Offset < v.Head.Next && reason != move.ReasonOperator && sc.isFromSource(headers) {
+			sc.found = append(sc.found, DeadLetter{
+				ID: queue.MessageID{Segment: v.ID, Offset: loc.Offset}, MovedAt: loc.Ref.VisibleAt(), Reason: reason,
+				Finished: v.Unavailable(loc.Ref, v.Now),
+			})
+		}
+	}
+	return true
 }
 
 func (sc *deadLetterScan) isFromSource(headers batch.Headers) bool {
@@ -97,8 +124,8 @@ func (sc *deadLetterScan) isFromSource(headers batch.Headers) bool {
 	}
 	// After a rename, the segment identifies the topic, unless forks share it.
 	id, _ := headers.Get(move.HeaderSourceID)
-	segment, _, _ := strings.Cut(id, "-")
-	return sc.source.Topic.Depth == 0 && len(sc.source.Topic.Forks) == 0 && sc.source.Segment(queue.SegmentID(segment)) != nil
+	segmentID, _, _ := strings.Cut(id, "-")
+	return sc.source.Topic.Depth == 0 && len(sc.source.Topic.Forks) == 0 && sc.source.Segment(queue.SegmentID(segmentID)) != nil
 }
 
 // markFinished sets DeadLetter.Finished.
@@ -117,7 +144,7 @@ func (s *Service) markFinished(ctx context.Context, dead *topics.Map, letters []
 	for i := range letters {
 		id := letters[i].ID
 		covers := func(r unfinishedRange) bool { return r.Lo <= id.Offset && id.Offset < r.Hi }
-		letters[i].Finished = len(names) > 0 && !slices.ContainsFunc(unfinished[id.Segment], covers)
+		letters[i].Finished = letters[i].Finished || len(names) > 0 && !slices.ContainsFunc(unfinished[id.Segment], covers)
 	}
 	return nil
 }

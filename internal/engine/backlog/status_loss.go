@@ -6,6 +6,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // examineLoss adds the messages to Status.Dropped that have reached the retention age, but that neither a claim nor the
@@ -44,4 +45,23 @@ func (e *Examination) examineLoss(ctx context.Context, m *topics.Map) error {
 	}
 	p.LastDrop = max(p.LastDrop, m.Topic.Modified) // lowering the retention age drops messages at once
 	return nil
+}
+
+// CountRetained counts a topic's stored messages, without those that have reached the retention age and only wait for the
+// compactor. It reads nothing for a topic without a retention age.
+func (s *Service) CountRetained(ctx context.Context, st *topics.Status) (uint64, error) {
+	messages := st.Messages
+	for i, head := range st.Heads() {
+		v := s.Views.NewView(st.Map, st.Segments[i], s.Clock.Millis())
+		v.Head = head
+		v.Start = head.Start
+		if !v.MayHaveAged() {
+			continue
+		}
+		if err := v.SkipAged(ctx); err != nil && !queue.Is(err, queue.KindCorrupt) {
+			return 0, err
+		}
+		messages -= min(messages, uint64(v.Start-head.Start))
+	}
+	return messages, nil
 }

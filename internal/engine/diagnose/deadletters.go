@@ -20,6 +20,8 @@ type DeadLettered struct {
 	// Messages counts them. Partial is set if there may be more.
 	Messages uint64
 	Partial  bool
+	// Unfinished is set if some of them can still be redriven.
+	Unfinished bool
 	// First and Last are when they were moved.
 	First, Last queue.Millis
 	// Reason is the most common pattern of their reasons, which not every caller may see.
@@ -47,6 +49,7 @@ func (s *Service) findDeadLetters(ctx context.Context, m *topics.Map, f *Facts, 
 			continue
 		}
 		sum.Messages++
+		sum.Unfinished = sum.Unfinished || !letter.Finished
 		sum.First, sum.Last = min(sum.First, letter.MovedAt), max(sum.Last, letter.MovedAt)
 		reason := pattern.Of(letter.Reason)
 		byReason[reason]++
@@ -71,6 +74,10 @@ func (d diagnosis) deadLetters() *wire.Problem {
 		Cause:  "Messages have failed and were moved to the dead-letter topic.",
 		Action: "Fix the cause of the failures. Then redrive or discard the dead letters, or dismiss this problem.",
 	}
+	if !dead.Unfinished {
+		p.Action = "Fix the cause of the failures. These dead letters have been handled or have expired, so the problem ends " +
+			duration(reportFinishedFor) + " after the last failure."
+	}
 	if !d.scope.Covers(d.DeadLetterName) {
 		return p
 	}
@@ -82,6 +89,8 @@ func (d diagnosis) deadLetters() *wire.Problem {
 	}
 	p.Messages = dead.Messages
 	p.Cause = fmt.Sprintf("%s failed and moved to the dead-letter topic, most recently %s ago.", amount, duration(d.Now.Sub(dead.Last)))
-	p.Command = commandLine("dead-letters", []string{d.DeadLetterName}, "--by-pattern")
+	if dead.Unfinished {
+		p.Command = commandLine("dead-letters", []string{d.DeadLetterName}, "--by-pattern")
+	}
 	return p
 }

@@ -218,7 +218,8 @@ func (d diagnosis) noConsumer() *wire.Problem {
 	case d.DeadLetters:
 		p.Severity = wire.SeverityWarning
 		p.Cause = fmt.Sprintf("The subscription holds %s.", count(waiting, "dead letter"))
-		p.Action = "Find out why they failed. Then redrive them, or purge the subscription."
+		p.Action = "Find out why they failed. Then redrive or discard them."
+		p.HoldsDeadLetters = true
 		p.Command = commandLine("dead-letters", []string{d.topic}, "--subscription", d.Subscription.Name, "--by-pattern")
 	}
 	p.Cause += d.mainConsumer()

@@ -26,6 +26,10 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 	if err == nil {
 		delayed, _, err = r.Delay.Count(ctx, shown.listedName, maxDelayed)
 	}
+	var retained uint64
+	if err == nil && len(st.Subscriptions) == 0 {
+		retained, err = r.Diagnose.Backlog.CountRetained(ctx, &st)
+	}
 	if queue.CodeOf(err) == queue.CodeTopicNotFound || err == nil && (st.ID() != t.ID || st.Via != "") {
 		r.unlist(t.ID) // deleted or renamed since the listing
 		return
@@ -44,6 +48,7 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 		return
 	}
 	t.Paused, t.Stored, t.Bytes, t.Delayed = st.Topic.Paused, st.Messages, st.Bytes, uint64(delayed)
+	t.retained = retained
 	t.Produced = t.Produced.advance(c.clock(), st.Map, producedCounts(&st))
 	t.Subscriptions, t.SubscriptionCount = currentSubscriptions(&t, st.Map, shown.quota), len(st.Subscriptions)
 

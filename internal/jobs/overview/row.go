@@ -46,6 +46,10 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 	}
 	worst := rankHealthy
 	for _, p := range s.Problems {
+		if p.HoldsDeadLetters { // only a reminder: their source reports the failures
+			worst = min(worst, lastWarningRank)
+			continue
+		}
 		first := lastErrorRank + 1
 		if p.Severity == wire.SeverityError {
 			first = rankFailed + 1

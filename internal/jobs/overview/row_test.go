@@ -5,8 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 func TestRowsAreSortedByHarm(t *testing.T) {
@@ -23,5 +25,44 @@ func TestRowsAreSortedByHarm(t *testing.T) {
 			names = append(names, row.Topic)
 		}
 		wantEqual(f.t, "order", strings.Join(names, " "), "lost idle paused healthy")
+	})
+}
+
+// deadLetter moves n new messages of the topic "orders" to its dead-letter topic.
+func (f *fixture) deadLetter(n int) {
+	f.send("orders", n)
+	receipts := testsys.Receipts(f.Claim("orders", "s", n))
+	f.Must(f.Consume.Release(f.t.Context(), "orders", "s", receipts, consume.ReleaseOptions{DeadLetter: true}))
+}
+
+func TestDeadLetterCountOmitsExpiredMessages(t *testing.T) {
+	simulate(t, system.Deps{}, func(f *fixture) {
+		f.CreateTopic("dead", topics.Config{Retention: topics.Retention{Age: time.Minute}})
+		f.CreateTopic("orders", topics.Config{})
+		f.Subscribe("orders", "s", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"})
+		f.deadLetter(40)
+		f.Advance(40 * time.Second)
+		f.deadLetter(2)
+		for _, want := range []string{"42", "2", "0"} {
+			wantEqual(f.t, "dead letters", show(f.page(all).Rows[0].DeadLetters), want)
+			f.Advance(40 * time.Second)
+		}
+	})
+}
+
+func TestHeldDeadLettersRankBelowAStoppedConsumer(t *testing.T) {
+	simulate(t, system.Deps{}, func(f *fixture) {
+		f.create("dead")
+		f.CreateTopic("orders", topics.Config{})
+		f.Subscribe("orders", "s", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"})
+		f.deadLetter(1)
+		f.CreateTopic("stopped", topics.Config{})
+		f.Subscribe("stopped", "s", topics.SubscriptionConfig{VisibilityTimeout: time.Hour})
+		f.send("stopped", 2)
+		f.Claim("stopped", "s", 1)
+		f.Advance(3 * time.Minute)
+		p := f.wantRows(all, "orders/s:dead_letters stopped/s:no_consumer dead/s:no_consumer").Rows[2].Problems[0]
+		wantEqual(f.t, "holds dead letters", p.HoldsDeadLetters, true)
+		wantEqual(f.t, p.Action, strings.Contains(p.Action, "discard"), true)
 	})
 }

@@ -31,6 +31,8 @@ type Topic struct {
 	Paused bool
 	// Stored and Bytes count what the topic keeps. Delayed counts up to 10,000 messages that are not visible yet.
 	Stored, Bytes, Delayed uint64
+	// retained is Stored without the messages past the retention age. It is set only if there is no subscription.
+	retained uint64
 	// Produced is the rate at which messages enter the topic.
 	Produced Rate
 	// Subscriptions has the first of the topic's SubscriptionCount subscriptions, ordered by name. Some may not have
@@ -97,7 +99,7 @@ func (t *Topic) subscription(name string) *Subscription {
 // subscription. ok is false if some values have not been read.
 func (t *Topic) unfinished() (messages uint64, ok bool) {
 	if t.SubscriptionCount == 0 {
-		return t.Stored, !t.ReadAt.IsZero()
+		return t.retained, !t.ReadAt.IsZero()
 	}
 	for _, s := range t.Subscriptions {
 		if s.ReadAt.IsZero() {

@@ -21,6 +21,9 @@ type Problem struct {
 	// Detail is the last error of a failing trigger, or the most common reason of dead letters.
 	// It is absent unless the caller may read messages.
 	Detail string `json:"detail,omitempty"`
+	// HoldsDeadLetters is set on ProblemNoConsumer if the messages are dead letters, which wait for an operator rather than
+	// a consumer.
+	HoldsDeadLetters bool `json:"holds_dead_letters,omitempty"`
 }
 
 // The values of Problem.Severity.

@@ -378,6 +378,7 @@ export type Problem = {
     since?: string;
     message?: PendingMessage;
     detail?: string;
+    holds_dead_letters?: boolean;
 };
 
 export type ConsumerStatus = {

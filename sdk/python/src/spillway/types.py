@@ -382,6 +382,7 @@ class Problem(TypedDict):
     since: NotRequired[str]
     message: NotRequired[PendingMessage]
     detail: NotRequired[str]
+    holds_dead_letters: NotRequired[bool]
 
 
 class OverviewRow(TypedDict):
