@@ -14,7 +14,7 @@ import (
 
 const (
 	patternUsage = "only messages whose reason has this `pattern`, exactly as dead-letters --by-pattern prints it"
-	searchUsage  = "only messages with this `text` in their reason, key or body, ignoring case, or with this ID or source ID"
+	searchUsage  = "only messages with this `text` in their reason, stack trace, key or body, ignoring case, or with this ID, source ID or SQS MessageId"
 )
 
 func (a *app) deadLettersCommand() *cobra.Command {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -114,6 +115,9 @@ func (s *connection) updateLoss(ctx context.Context, topic string, patch client.
 	if err != nil {
 		return loss{}, err
 	}
+	if err := validatePatch(t.Config, patch); err != nil {
+		return loss{}, err
+	}
 	var n uint64
 	var note string
 	if r := patch.Retention; r != nil {
@@ -140,6 +144,21 @@ func (s *connection) updateLoss(ctx context.Context, topic string, patch client.
 		note = " (compaction keeps only the newest of each key)"
 	}
 	return loss{Messages: n, Effect: fmt.Sprintf("update topic %s and drop %s%s", topic, upTo(n, "stored message"), note)}, nil
+}
+
+// validatePatch applies the server's rules for settings, so that a dry run or a question does not announce an update that
+// would be refused.
+func validatePatch(current wire.TopicConfig, patch client.TopicPatch) error {
+	// These are the settings that limit others.
+	config, err := topics.PatchConfig(topics.Defaults(), wire.TopicPatch{
+		Delays: current.Delays, DefaultDelay: current.DefaultDelay, MaxDelay: current.MaxDelay,
+		Retention: current.Retention, Compaction: current.Compaction,
+	})
+	if err != nil {
+		return nil //nolint:nilerr // the server is a version with other rules, so only it can judge the patch
+	}
+	_, err = topics.PatchConfig(config, patch)
+	return err
 }
 
 // compactsMore reports whether a patch turns on compaction, or extends it to unread messages.

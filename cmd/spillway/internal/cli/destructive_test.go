@@ -46,3 +46,13 @@ func TestDryRunEstimatesLossToSizeLimit(t *testing.T) {
 	run("topic update large --retention-bytes 1MB --dry-run", 0, "up to 50 stored messages (estimated")
 	run("topic update large --retention-bytes 2MB --dry-run", 0, "no stored messages")
 }
+
+func TestDryRunRefusesWhatTheUpdateRefuses(t *testing.T) {
+	_, run := agingServer(t, false)
+	run("topic create a --retention-age 1h", 0)
+	for _, mode := range []string{" --dry-run", ""} {
+		run("topic update a --retention-age 5s"+mode, 2, "must be 60 to")
+		run("topic update a --retention-consumed 2h"+mode, 2, "must be below")
+		run("topic update a --retention-consumed 30m"+mode, 0)
+	}
+}

@@ -24,22 +24,31 @@ The command exits with 3 if its selection matches nothing.`,
   spillway discard shop.failed --search test-customer --until 7d`,
 	})
 	return a.destructive(c, func(ctx context.Context, s *connection, args []string) (loss, error) {
-		n, err := countDiscarded(ctx, s, args[0], &f.req)
-		if err == nil && n == 0 && !f.req.Filter.SelectsAll() {
-			err = nothingMatches(args[0], &f.req.Filter)
-		}
+		n, err := countSelected(ctx, s, args[0], &f.req)
 		return loss{Messages: n, Effect: fmt.Sprintf("discard %s from the dead letters in %s", messageCount(n), args[0])}, err
 	})
 }
 
-// countDiscarded counts the messages that a discard selects. The server counts them if a listing can express the filter.
-func countDiscarded(ctx context.Context, s *connection, topic string, req *client.RedriveRequest) (n uint64, _ error) {
+// countSelected counts the messages that a redrive or discard selects. A filter that matches nothing is an error.
+func countSelected(ctx context.Context, s *connection, topic string, req *client.RedriveRequest) (uint64, error) {
+	if err := queue.Whole("rate", req.Rate, 0, queue.MaxRedriveRate); err != nil {
+		return 0, err
+	}
+	n, err := countMatches(ctx, s, topic, req)
+	if err == nil && n == 0 && !req.Filter.SelectsAll() {
+		err = nothingMatches(topic, &req.Filter)
+	}
+	return n, err
+}
+
+// countMatches lets the server count the messages if a listing can express the filter.
+func countMatches(ctx context.Context, s *connection, topic string, req *client.RedriveRequest) (n uint64, _ error) {
 	f := &req.Filter
 	selection := client.DeadLetterSelection{Subscription: req.Subscription, Pattern: f.Pattern, Search: f.Search}
 	rest := *f
 	rest.Pattern, rest.Search = "", ""
 	if !rest.SelectsAll() {
-		return countListed(ctx, s, topic, selection, f)
+		return countListed(ctx, s, topic, selection, req)
 	}
 	for more := true; more; more = selection.Cursor != "" {
 		page, err := s.client.DeadLetterPatterns(ctx, topic, selection)
@@ -47,7 +56,7 @@ func countDiscarded(ctx context.Context, s *connection, topic string, req *clien
 			return 0, err
 		}
 		for _, group := range page.Reasons {
-			if group.Reason != "" {
+			if group.Reason != "" || req.To != "" {
 				n += group.Messages
 			}
 		}
@@ -56,16 +65,16 @@ func countDiscarded(ctx context.Context, s *connection, topic string, req *clien
 	return n, nil
 }
 
-// countListed lists a selection without its bodies, and counts the messages that meet the other conditions of f.
-func countListed(ctx context.Context, s *connection, topic string, selection client.DeadLetterSelection, f *client.RedriveFilter) (n uint64, _ error) {
-	o := client.DeadLetterOptions{DeadLetterSelection: selection, Reason: f.Reason, BodyBytes: new(0), Limit: queue.MaxPageSize}
+// countListed lists a selection without its bodies, and counts the messages that meet the other conditions of req.
+func countListed(ctx context.Context, s *connection, topic string, selection client.DeadLetterSelection, req *client.RedriveRequest) (n uint64, _ error) {
+	o := client.DeadLetterOptions{DeadLetterSelection: selection, Reason: req.Filter.Reason, BodyBytes: new(0), Limit: queue.MaxPageSize}
 	for more := true; more; more = o.Cursor != "" {
 		page, err := s.client.DeadLetters(ctx, topic, o)
 		if err != nil {
 			return 0, err
 		}
 		for _, m := range page.Messages {
-			if isDiscarded(m, f) {
+			if isSelected(m, req) {
 				n++
 			}
 		}
@@ -74,15 +83,16 @@ func countListed(ctx context.Context, s *connection, topic string, selection cli
 	return n, nil
 }
 
-func isDiscarded(m *client.Received, f *client.RedriveFilter) bool {
+func isSelected(m *client.Received, req *client.RedriveRequest) bool {
+	f := &req.Filter
 	headers := m.Headers()
 	header := func(name string) (string, bool) {
 		value, ok := headers[name]
 		return value, ok
 	}
-	eligible := headers[queue.HeaderDeadReason] != ""
+	eligible := headers[queue.HeaderDeadReason] != "" || req.To != ""
 	if f.IDs != nil {
-		eligible = slices.Contains(f.IDs, m.ID.String())
+		eligible = (eligible || req.Discard) && slices.Contains(f.IDs, m.ID.String())
 	}
 	failedAt := queue.Millis(m.Visible.UnixMilli())
 	return eligible && failedAt >= f.From.Millis() && (f.Until == 0 || failedAt < f.Until.Millis()) &&

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/lib/sqsid"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -14,6 +15,10 @@ import (
 func (a *app) pendingShow() *cobra.Command {
 	c := a.apiCommand("show TOPIC SUBSCRIPTION ID", "Show where one message stands in a subscription",
 		func(ctx context.Context, s *connection, args []string) error {
+			if sqsid.Resembles(args[2]) {
+				return exit.Usagef("%q looks like an SQS MessageId, but this command needs Spillway's ID; find that by the body: "+
+					"spillway peek %s --text TEXT; or, if the message failed: spillway dead-letters DEAD_LETTER_QUEUE --search %s", args[2], args[0], args[2])
+			}
 			id, err := queue.ParseMessageID(args[2])
 			if err != nil {
 				return exit.Usagef("%q is not a message ID, as printed by spillway peek", args[2])

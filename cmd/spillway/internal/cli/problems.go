@@ -9,12 +9,20 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-func problemCodes(problems []wire.Problem) []string {
-	codes := make([]string, len(problems))
-	for i := range problems {
-		codes[i] = problems[i].Code
+// problemLabel returns the code of a problem, unless that would mislead a reader.
+func problemLabel(p *wire.Problem) string {
+	if p.HoldsDeadLetters {
+		return "holds_dead_letters"
 	}
-	return codes
+	return p.Code
+}
+
+func problemLabels(problems []wire.Problem) []string {
+	labels := make([]string, len(problems))
+	for i := range problems {
+		labels[i] = problemLabel(&problems[i])
+	}
+	return labels
 }
 
 // diagnosisText formats a subscription's problems, its oldest unfinished message and its last claim. It returns "" if
@@ -44,7 +52,7 @@ func problemSection(p *wire.Problem, where string, more ...[2]string) string {
 	if p.Code == wire.ProblemDeadLetters {
 		detail = "top reason"
 	}
-	return section(strings.ToUpper(p.Severity)+": "+p.Code+where, append([][2]string{
+	return section(strings.ToUpper(p.Severity)+": "+problemLabel(p)+where, append([][2]string{
 		{"cause", p.Cause}, {"since", timeAndAge(p.Since)}, {detail, p.Detail}, {"what to do", p.Action}, {"command", p.Command},
 	}, more...))
 }

@@ -23,6 +23,7 @@ type redriveFlags struct {
 	from, until string
 	headers     []string
 	noWait      bool
+	dryRun      bool
 
 	sourceTopic, sourceSubscription string
 }
@@ -42,6 +43,7 @@ The command exits with 3 if its selection matches nothing.`,
   spillway redrive shop.failed --id 0123456789abcdef-7`,
 	})
 	c.Flags().StringVar(&f.req.To, "to", "", "move the messages to this `topic` instead, for all of its subscriptions")
+	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "count the selected messages, and change nothing")
 	c.AddCommand(
 		a.apiCommand("list TOPIC", "List the redrives of a topic, newest first", listRedrives),
 		a.apiCommand("show TOPIC ID", "Show the progress of a redrive", onRedrive((*client.Client).GetRedrive)),
@@ -86,6 +88,11 @@ func (a *app) parseRedriveFilter(f *redriveFlags) error {
 	if err != nil {
 		return exit.Usagef("--filter: %w", err)
 	}
+	for _, term := range f.headers {
+		if one, err := queue.ParseFilter([]string{term}); err == nil && len(one.Headers) == 0 && f.req.Discard {
+			return exit.Usagef("--filter is empty")
+		}
+	}
 	headers := queue.HeaderFilter{}
 	maps.Copy(headers, filter.Headers)
 	for name, value := range map[string]string{queue.HeaderDeadSourceTopic: f.sourceTopic, queue.HeaderDeadSubscription: f.sourceSubscription} {
@@ -107,6 +114,9 @@ func (a *app) redrive(ctx context.Context, topic string, f *redriveFlags) error 
 		return err
 	}
 	defer s.client.Close()
+	if f.dryRun {
+		return a.request(ctx, s, func(ctx context.Context) error { return s.previewRedrive(ctx, topic, &f.req) })
+	}
 	var r *client.Redrive
 	err = s.withTimeout(ctx, func(ctx context.Context) (err error) {
 		r, err = s.client.StartRedrive(ctx, topic, f.req)
@@ -130,6 +140,24 @@ func (a *app) redrive(ctx context.Context, topic string, f *redriveFlags) error 
 		return fmt.Errorf("not all messages were %s: %s", redriveVerb(r), cmp.Or(r.Reason, "the redrive was canceled"))
 	}
 	return nil
+}
+
+// previewRedrive prints how many messages a redrive selects. The redrive skips those that their destination cannot take.
+func (s *connection) previewRedrive(ctx context.Context, topic string, req *client.RedriveRequest) error {
+	if req.To == topic {
+		return exit.Usagef("--to must not be the topic that messages are taken from")
+	}
+	if req.To != "" {
+		if _, err := s.client.GetTopic(ctx, req.To); err != nil {
+			return err
+		}
+	}
+	n, err := countSelected(ctx, s, topic, req)
+	if err != nil {
+		return err
+	}
+	effect := fmt.Sprintf("redrive %s from %s to %s", upTo(n, "message"), topic, cmp.Or(req.To, "where they failed"))
+	return s.printLine(loss{DryRun: true, Messages: n, Effect: effect}, "would %s", effect)
 }
 
 func nothingMatches(topic string, f *client.RedriveFilter) error {

@@ -139,7 +139,7 @@ func isCurrent(t *wire.OverviewTotals) bool {
 var overviewColumns = []string{"TOPIC", "SUBSCRIPTION", "PROBLEMS", "READY", "IN FLIGHT", "WAITING", "DEAD LETTERS", "OLDEST", "CHECKED"}
 
 func overviewCells(row wire.OverviewRow) []any {
-	problems := problemCodes(row.Problems)
+	problems := problemLabels(row.Problems)
 	if row.Error != nil {
 		problems = append(problems, "check_failed")
 	}

@@ -131,7 +131,7 @@ func (a *app) notifyOfProblems(topic string, all []*client.Subscription) {
 		if sub.Status == nil {
 			continue
 		}
-		codes := slices.DeleteFunc(problemCodes(sub.Status.Problems), func(code string) bool { return code == wire.ProblemPaused })
+		codes := slices.DeleteFunc(problemLabels(sub.Status.Problems), func(code string) bool { return code == wire.ProblemPaused })
 		if len(codes) > 0 {
 			a.notify("%s has a problem (%s); to see the cause: %s", sub.Name, strings.Join(codes, ", "), commandOn("status", topic, sub.Name))
 		}
