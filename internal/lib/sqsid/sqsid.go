@@ -1,5 +1,7 @@
 // Package sqsid derives the MessageId that SQS clients see. The ID is a hash and is not stored, so a message can be found
-// by it only by computing the ID of each candidate. The derivation must never change.
+// by it only by computing the ID of each candidate.
+//
+// The derivation must never change, because senders keep the IDs that they were given.
 package sqsid
 
 import (
