@@ -44,6 +44,9 @@ Workers are assumed to have fast handlers and the SDKs' default settings: they c
 arrived, up to 1,000, and send acks with the next claim. Lambda bills the time that they wait for messages, so
 set --workers. For slow handlers, set --claim to a worker's concurrency.
 
+With --forwards, each destination has the subscriptions, the workers and its own copy of the messages. The
+estimate is for raw delivery, and for a dispatcher that is woken for each request; a busy one costs less.
+
 The output ends with advice: the monthly cost on the functions, on one process with a commit interval, and
 on other services. The advice always uses the lean preset, except for the settings that you give as flags.`,
 		Example: `  spillway cost --batch 10 --size 1KB
@@ -53,6 +56,7 @@ on other services. The advice always uses the lean preset, except for the settin
   spillway cost --batch 100 --size 4KiB --groups 3 --rate 500 --keep 1d --replays 1
   spillway cost --batch 1 --size 10MB --recovery-days 1
   spillway cost --batch 1 --api sqs
+  spillway cost --batch 10 --api sqs --forwards 3
   spillway cost --batch 1 --rate 1000 --server --commit-interval 100ms
   spillway cost --batch 1 --size 200 --producers 32 --output json`,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -91,6 +95,7 @@ on other services. The advice always uses the lean preset, except for the settin
 	fs.IntVar(&f.w.Segments, "segments", 1, "number of segments of the topic")
 	fs.BoolVar(&f.w.Keyed, "keyed", false, "give each message its own key, so that a request writes to many segments")
 	fs.IntVar(&f.w.Groups, "groups", 1, "number of subscriptions; each consumes every message")
+	fs.IntVar(&f.w.Forwards, "forwards", 0, "number of topics that each message is forwarded to; with --api sqs, of queues subscribed to an SNS topic")
 	fs.IntVar(&f.w.Claim, "claim", 0,
 		"messages per claim (default: those that have arrived, up to 1,000; one batch with --server or --api sqs)")
 	fs.IntVar(&f.w.Workers, "workers", 1, "number of worker processes of each subscription; 0 leaves out the cost of waiting")

@@ -101,6 +101,9 @@ func billConditions(w cost.Workload, callMessages int) string {
 	if callMessages < w.Batch {
 		limit = fmt.Sprintf("; at most %d messages per request", callMessages)
 	}
+	if w.Forwards > 0 {
+		limit += fmt.Sprintf(".\nPrices are per message sent, with --forwards %d and dispatchers that are woken for each request", w.Forwards)
+	}
 	return fmt.Sprintf("%s, prices of %s, without free tiers; %s messages per second, %s%s.",
 		cost.Region, cost.Date, strconv.FormatFloat(w.Rate, 'f', -1, 64), kept, limit)
 }

@@ -88,6 +88,9 @@ func (e *Estimator) processOption(ctx context.Context, w Workload) (Option, erro
 	if w.API != SQS {
 		w.Segments = w.ScaledSegments()
 	}
+	if w.Forwards > 0 {
+		return Option{Name: OneProcess, Unavailable: "not priced with forwards"}, nil
+	}
 	if w.Delayed > 0 {
 		return Option{Name: OneProcess, Unavailable: "not priced with delayed messages"}, nil
 	}

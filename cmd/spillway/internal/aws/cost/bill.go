@@ -129,7 +129,10 @@ func (e *Estimator) functionsBill(ctx context.Context, w Workload) (*Bill, error
 	if err != nil {
 		return nil, err
 	}
-	waiting, batchesPerClaim := waitingOf(w, idle.waitPrices)
+	waiting, batchesPerClaim, err := waitingOf(ctx, w, idle.waitPrices)
+	if err != nil {
+		return nil, err
+	}
 	u, err := e.usage(ctx, w.withAdaptiveClaims(batchesPerClaim))
 	if err != nil {
 		return nil, err
@@ -160,16 +163,17 @@ func (e *Estimator) functionsBill(ctx context.Context, w Workload) (*Bill, error
 // functionParts prices the usage of a run on the functions.
 func functionParts(w Workload, u *Usage) (parts []Part) {
 	a, stack := w.Stack.assumptions(), w.Stack
+	consumed, stored := float64(w.consumedTopics()), float64(w.storedTopics())
 	var replays float64
 	part := func(name string, of func(f *FunctionUsage, memory float64) float64) {
 		compaction, retention := u.compactorCost(w, func(f *FunctionUsage) float64 { return of(f, a.CompactorGB) })
 		p := Part{
-			Name: name, Produce: u.perMillion(of(&u.Produce, a.APIGB)), Consume: u.perMillion(of(&u.Consume, a.APIGB)),
-			Compact: u.perMillion(compaction + retention),
+			Name: name, Produce: u.perMillion(of(&u.Produce, a.APIGB)), Consume: consumed * u.perMillion(of(&u.Consume, a.APIGB)),
+			Compact: stored * u.perMillion(compaction+retention),
 		}
 		p.Total = p.Produce + p.Consume + p.Compact
 		parts = append(parts, p)
-		replays += u.perMillion(of(&u.Replay, a.APIGB)) * u.replayShare(w)
+		replays += consumed * u.perMillion(of(&u.Replay, a.APIGB)) * u.replayShare(w)
 	}
 	part("API Gateway requests", func(f *FunctionUsage, _ float64) float64 { return float64(f.APIUnits) * stack.gatewayPrice() })
 	part("Lambda calls", func(f *FunctionUsage, _ float64) float64 { return float64(f.Calls) * lambdaCall })
@@ -181,13 +185,16 @@ func functionParts(w Workload, u *Usage) (parts []Part) {
 	part("logs", func(f *FunctionUsage, _ float64) float64 {
 		return float64(f.Calls) * stack.callLog(w.Rate*float64(f.Calls)/float64(u.Messages))
 	})
-	sweeps := u.perMillion(a.sweeps(w, u))
+	sweeps := stored * u.perMillion(a.sweeps(w, u))
 	parts = append(parts,
 		Part{Name: "sweeps for orphans", Compact: sweeps, Total: sweeps},
-		Part{Name: "kept bytes", Total: u.perMillion(keptBytes(w, u))},
-		Part{Name: "deleted versions", Total: u.perMillion(deletedVersions(w, u))})
+		Part{Name: "kept bytes", Total: stored * u.perMillion(keptBytes(w, u))},
+		Part{Name: "deleted versions", Total: stored * u.perMillion(deletedVersions(w, u))})
 	if w.Replays > 0 {
 		parts = append(parts, Part{Name: "replays", Consume: replays, Total: replays})
+	}
+	if w.Forwards > 0 {
+		parts = append(parts, forwardingPart(w, u))
 	}
 	return parts
 }

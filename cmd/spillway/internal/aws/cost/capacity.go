@@ -27,8 +27,10 @@ func (s Stack) storePrices() meter.Prices {
 func capacityPerMillion(w Workload, u *Usage) (float64, error) {
 	perSecond := func(units func(*FunctionUsage) float64) float64 {
 		compaction, retention := u.compactorCost(w, units)
-		serving := units(&u.Produce) + units(&u.Consume) + units(&u.Server) + units(&u.Replay)*u.replayShare(w)
-		return (serving + compaction + retention + units(&u.Sweep)*sweepCount(w)) / float64(u.Messages) * w.Rate
+		serving := units(&u.Produce) + units(&u.Server) + units(&u.Forward)*u.forwardShare(w)
+		reading := float64(w.consumedTopics()) * (units(&u.Consume) + units(&u.Replay)*u.replayShare(w))
+		storing := float64(w.storedTopics()) * (compaction + retention + units(&u.Sweep)*sweepCount(w))
+		return (serving + reading + storing) / float64(u.Messages) * w.Rate
 	}
 	reads := perSecond(func(f *FunctionUsage) float64 { return float64(f.total().ReadUnits) })
 	writes := perSecond(func(f *FunctionUsage) float64 { return float64(f.total().WriteUnits) })

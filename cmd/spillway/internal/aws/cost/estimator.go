@@ -16,7 +16,7 @@ type Estimator struct {
 // usage returns the result of Run, which the caller must not modify.
 func (e *Estimator) usage(ctx context.Context, w Workload) (*Usage, error) {
 	w.Stack, w.RecoveryDays, w.Workers, w.Replays = Stack{}, 0, 0, min(w.Replays, 1) // these only change prices
-	w.Processes = 0
+	w.Processes, w.Forwards = 0, min(w.Forwards, 1)
 	return e.runs.get(w, func() (*Usage, error) { return Run(ctx, w) })
 }
 

@@ -155,6 +155,9 @@ func (e *Estimator) Waiting(t testing.TB, w Workload) Waiting {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waiting, _ := waitingOf(w, idle.waitPrices)
+	waiting, _, err := waitingOf(t.Context(), w, idle.waitPrices)
+	if err != nil {
+		t.Fatal(err)
+	}
 	return waiting
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/idle"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 )
@@ -87,7 +88,7 @@ func idleDeployment(ctx context.Context) (*simulation, error) {
 		}
 		sub, _, err := v.unmetered.Topics.CreateSubscription(ctx, name, "s", topics.SubscriptionConfig{}, topics.Start{})
 		if err == nil {
-			err = v.addTrigger(ctx, sub)
+			err = v.addTrigger(ctx, sub, trigger.Config{Function: "handler", BatchSize: 1})
 		}
 		if err != nil {
 			return nil, err

@@ -42,6 +42,12 @@ func (s Stack) metricsLine(calls int) []byte {
 	return bulk.Line(call.At, call.Table, call.Function)
 }
 
+// dispatcherLine returns the metrics line that each run of a dispatcher logs.
+func dispatcherLine() []byte {
+	run := emf.Trigger{Calls: 1, Handled: 1, Subscription: topicName + "/" + forwardName}
+	return run.Line(time.Unix(1_800_000_000, 0), "Spillway-Table0000000-000000000000", "consume")
+}
+
 // inUse returns the monthly cost that any traffic adds to an idle deployment: the metrics of each function that serves
 // requests, the metrics and runs that an idle deployment skips and, for the SQS API, the secret that holds its keys.
 func inUse(w Workload, idle *Idle) float64 {
@@ -52,6 +58,9 @@ func inUse(w Workload, idle *Idle) float64 {
 	metrics := functions * bytes.Count(w.Stack.metricsLine(1), []byte(`"Unit"`))
 	if w.Stack.BulkMetrics {
 		metrics += trafficMetrics
+	}
+	if w.Forwards > 0 {
+		metrics += bytes.Count(dispatcherLine(), []byte(`"Unit"`))
 	}
 	monthly := float64(metrics)*metric + idle.ActiveLeader
 	if w.API == SQS {

@@ -57,6 +57,8 @@ const (
 // Rivals prices a workload on other services, each in its cheapest usage: SQS with batches of up to ten, and Kinesis
 // with the messages of a batch aggregated into one record.
 func Rivals(w Workload) []Rival {
+	w.Groups *= w.consumedTopics()
+	w.Replays *= w.consumedTopics()
 	bytes := w.Rate * float64(w.Size) // per second
 	out := []Rival{
 		{Name: sqsStandard, PerMillion: sqs(w, sqsRequest*million)},

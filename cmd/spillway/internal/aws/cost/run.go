@@ -45,6 +45,9 @@ type Usage struct {
 	// Replay is the usage of reading ReplayedMessages again, if the workload has replays.
 	Replay           FunctionUsage `json:"replay,omitzero"`
 	ReplayedMessages int64         `json:"replayed_messages,omitempty"`
+	// Forward is the usage of forwarding ForwardedMessages to one destination, if the workload has forwards.
+	Forward           FunctionUsage `json:"forward,omitzero"`
+	ForwardedMessages int64         `json:"forwarded_messages,omitempty"`
 	// ObjectByteHours and TableByteHours sum the size of each object and record times the hours until its deletion or expiry.
 	ObjectByteHours float64 `json:"object_byte_hours"`
 	TableByteHours  float64 `json:"table_byte_hours"`
@@ -236,6 +239,11 @@ func Run(ctx context.Context, w Workload) (*Usage, error) {
 	u, err := newSimulation(w).run(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if w.Forwards > 0 {
+		if err := measureForward(ctx, w, u); err != nil {
+			return nil, fmt.Errorf("forward: %w", err)
+		}
 	}
 	return u, measureSingleCall(ctx, w, u)
 }

@@ -80,6 +80,10 @@ func (e *Estimator) OfServer(ctx context.Context, w Workload) (*ServerBill, erro
 	if err != nil {
 		return nil, err
 	}
+	list, err := presenceMonthly(ctx, w)
+	if err != nil {
+		return nil, err
+	}
 	b := &ServerBill{
 		Workload: w, KeepDays: w.lifetime().Hours() / 24, CommitIntervalMillis: millis(w.CommitInterval),
 		CallMessages: w.callMessages(), CommitMessages: float64(u.Messages) / float64(u.Server.Meter.Ops("append")),
@@ -97,6 +101,7 @@ func (e *Estimator) OfServer(ctx context.Context, w Workload) (*ServerBill, erro
 	b.Requests.add("background jobs", backgroundJobs/w.Rate*million)
 	b.Requests.add("heartbeats", heartbeats/w.Rate*million)
 	b.Requests.add("idle long polls", float64(w.processes())*longPolls/w.Rate*million)
+	b.Requests.add("lists of consumers", float64(w.processes()*w.Groups)*list/w.monthlyMillions())
 	if w.Replays > 0 {
 		b.Requests.add("replays", u.perMillion(u.Replay.stores(w.Stack).Total)*u.replayShare(w))
 	}

@@ -40,8 +40,8 @@ func (h *handler) Deliver(_ context.Context, b trigger.Batch) trigger.Result {
 
 // addTrigger writes a subscription's trigger directly, because internal/engine/trigger would wait for other processes
 // in real time.
-func (v *simulation) addTrigger(ctx context.Context, of *record.Subscription) error {
-	config, err := trigger.Normalize(trigger.Config{Function: "handler", BatchSize: v.callMessages()})
+func (v *simulation) addTrigger(ctx context.Context, of *record.Subscription, config trigger.Config) error {
+	config, err := trigger.Normalize(config)
 	if err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func triggered(ctx context.Context, w Workload) (Triggered, error) {
 	if err := v.prepare(ctx); err != nil {
 		return Triggered{}, err
 	}
-	if err := v.addTrigger(ctx, v.topic.Subscriptions[groupName(0)]); err != nil {
+	if err := v.addTrigger(ctx, v.topic.Subscriptions[groupName(0)], trigger.Config{Function: "handler", BatchSize: v.callMessages()}); err != nil {
 		return Triggered{}, err
 	}
 	v.ready = nil // only the trigger consumes

@@ -1,6 +1,9 @@
 package cost
 
-import "time"
+import (
+	"context"
+	"time"
+)
 
 // Waiting is what workers cost on the functions while they wait for messages, whether idle or between two batches.
 type Waiting struct {
@@ -11,6 +14,9 @@ type Waiting struct {
 	IdleWorker       float64 `json:"idle_worker_usd_per_month"`
 	PollPauseSeconds float64 `json:"poll_pause_seconds"`
 	Prices           Waits   `json:"usd_each"`
+	// ConsumerList is the part of each worker's monthly cost that updates the list of consumers. It assumes that one
+	// function instance serves each worker.
+	ConsumerList float64 `json:"consumer_list_usd_per_month"`
 }
 
 // Waits has a number for each thing that waiting workers use: either its amount, or the price of one.
@@ -29,21 +35,26 @@ const readsPerSegment = 2
 
 // waitingOf prices the waiting of the workload's workers, given the prices for a topic of one segment. It also returns
 // the average number of produce calls that one claim finds, or 0 if there are no workers.
-func waitingOf(w Workload, prices Waits) (_ Waiting, batchesPerClaim float64) {
+func waitingOf(ctx context.Context, w Workload, prices Waits) (_ Waiting, batchesPerClaim float64, _ error) {
+	list, err := presenceMonthly(ctx, w)
+	if err != nil {
+		return Waiting{}, 0, err
+	}
 	otherSegments := float64(w.Segments-1) * readsPerSegment * requests().ReadUnits / million
 	prices.EmptyClaims += otherSegments
 	prices.Checks += otherSegments
-	out := Waiting{IdleWorker: simulateIdleWorker(w).monthly(prices), PollPauseSeconds: w.Stack.PollPause.Seconds(), Prices: prices}
+	idle := simulateIdleWorker(w).monthly(prices)
+	out := Waiting{IdleWorker: idle + list, ConsumerList: list, PollPauseSeconds: w.Stack.PollPause.Seconds(), Prices: prices}
 	if w.Workers == 0 || w.Groups == 0 {
-		return out, 0
+		return out, 0, nil
 	}
 	// Workers are idle for the part of a gap that exceeds maxGap, so that part needs no simulation.
 	gap := float64(max(w.callMessages(), w.claimMessages())) / w.Rate
 	simulated := min(gap, maxGap.Seconds())
 	active, activeShare := simulatePolling(w, time.Duration(simulated*float64(time.Second))), simulated/gap
-	out.Monthly = float64(w.Groups) * (activeShare*active.monthly(prices) + (1-activeShare)*float64(w.Workers)*out.IdleWorker)
+	out.Monthly = float64(w.Groups*w.consumedTopics()) * (activeShare*active.monthly(prices) + float64(w.Workers)*((1-activeShare)*idle+list))
 	out.PerMillion = out.Monthly / w.monthlyMillions()
-	return out, active.batchesPerClaim
+	return out, active.batchesPerClaim, nil
 }
 
 func (p polling) monthly(prices Waits) float64 {

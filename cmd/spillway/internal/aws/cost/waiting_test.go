@@ -15,25 +15,28 @@ func withinOnePercent(t *testing.T, what string, got, want float64) {
 	}
 }
 
+// listUpdates is a month of updating the list of consumers: a read and a write every five minutes, with their time at 256 MiB.
+const listUpdates = secondsPerMonth / 300 * ((0.125+0.625)/1e6 + (0.005+0.0076)*0.25*0.0000133334)
+
 func TestIdleWorkerMatchesHandCalculation(t *testing.T) {
 	w := lean(100, 1000)
 	waiting := estimator.Waiting(t, w)
 	p := waiting.Prices
 	near(t, "a second at 256 MiB", p.Seconds, 0.25*0.0000133334)
-	near(t, "a short poll every 5 s", waiting.IdleWorker, secondsPerMonth/5*p.EmptyClaims)
+	near(t, "a short poll every 5 s", waiting.IdleWorker, listUpdates+secondsPerMonth/5*p.EmptyClaims)
 	if waiting.IdleWorker > 0.60 {
 		t.Errorf("an idle worker costs $%.2f a month, want at most 0.60", waiting.IdleWorker)
 	}
 
 	w.Segments = 3
-	near(t, "two more heads and cursors", estimator.Waiting(t, w).IdleWorker, secondsPerMonth/5*(p.EmptyClaims+4*0.125/1e6))
+	near(t, "two more heads and cursors", estimator.Waiting(t, w).IdleWorker, listUpdates+secondsPerMonth/5*(p.EmptyClaims+4*0.125/1e6))
 	w.Segments, w.Stack.PollPause = 1, time.Minute
-	near(t, "the longest pause", estimator.Waiting(t, w).IdleWorker, secondsPerMonth/60*p.EmptyClaims)
+	near(t, "the longest pause", estimator.Waiting(t, w).IdleWorker, listUpdates+secondsPerMonth/60*p.EmptyClaims)
 	// A long poll sleeps for 0.1, 0.2 and 0.4 s, and then for 0.5 s at a time.
 	w.Stack.PollPause = 0
-	near(t, "long polls of 5 s", estimator.Waiting(t, w).IdleWorker, secondsPerMonth/5*(p.EmptyClaims+5*p.Seconds+12*p.Checks))
+	near(t, "long polls of 5 s", estimator.Waiting(t, w).IdleWorker, listUpdates+secondsPerMonth/5*(p.EmptyClaims+5*p.Seconds+12*p.Checks))
 	w.API, w.Stack.PollPause = cost.SQS, time.Minute
-	near(t, "SQS clients ignore the pause", estimator.Waiting(t, w).IdleWorker, secondsPerMonth/20*(p.EmptyClaims+20*p.Seconds+42*p.Checks))
+	near(t, "SQS clients ignore the pause", estimator.Waiting(t, w).IdleWorker, listUpdates+secondsPerMonth/20*(p.EmptyClaims+20*p.Seconds+42*p.Checks))
 }
 
 func TestWaitingBetweenBatchesMatchesHandCalculation(t *testing.T) {
@@ -47,9 +50,10 @@ func TestWaitingBetweenBatchesMatchesHandCalculation(t *testing.T) {
 	w.Groups = 3
 	near(t, "three subscriptions", estimator.Waiting(t, w).Monthly, 3*one.Monthly)
 	w.Groups, w.Workers, w.Rate = 1, 10, 0.001
-	withinOnePercent(t, "ten workers with a batch a day", estimator.Waiting(t, w).Monthly, 10*one.IdleWorker)
+	const secondWriteUnit = secondsPerMonth / 300 * 0.625 / 1e6 // a list of ten consumers exceeds 1 KB
+	withinOnePercent(t, "ten workers with a batch a day", estimator.Waiting(t, w).Monthly, 10*(one.IdleWorker+secondWriteUnit))
 	w.Workers, w.Rate = 1, 1e7
-	near(t, "a worker that always finds messages", estimator.Waiting(t, w).Monthly, 0)
+	near(t, "a worker that always finds messages", estimator.Waiting(t, w).Monthly, listUpdates)
 	w.Workers, w.Rate = 0, 100
 	near(t, "no workers", estimator.Waiting(t, w).Monthly, 0)
 }

@@ -27,8 +27,11 @@ type Workload struct {
 	// takes the batches that have arrived, up to the SDKs' limit; without Workers, with Server or with SQS, it takes one batch.
 	Groups int `json:"groups"`
 	Claim  int `json:"claim_messages"`
+	// Forwards is the number of topics to which the topic forwards each message, or with SQS, of queues that subscribe to an
+	// SNS topic. Each of these then has the subscriptions, workers and replays, and the same retention.
+	Forwards int `json:"forwards,omitempty"`
 	// Workers is the number of consumer processes of each subscription, which poll as the SDKs do by default. With 0,
-	// waiting is not priced. It makes no difference to a Server, whose long polls share their reads.
+	// waiting is not priced. It makes little difference to a Server, whose long polls share their reads.
 	Workers int `json:"workers"`
 	// Producers is the number of producers with an ID and a sequence; 0 means that calls carry neither.
 	Producers int `json:"producers"`
@@ -77,6 +80,7 @@ const maxCallBytes = 3 << 20
 const (
 	maxSegments    = 64
 	maxGroups      = 32
+	maxForwards    = 1000
 	maxWorkers     = 1000
 	maxProducers   = 256
 	maxRate        = 1e7
@@ -98,6 +102,7 @@ func (w *Workload) Check() error {
 		{"--size", w.Size, 1, min(queue.MaxUploadBytes, math.MaxInt)},
 		{"--segments", w.Segments, 1, maxSegments},
 		{"--groups", w.Groups, 0, maxGroups},
+		{"--forwards", w.Forwards, 0, maxForwards},
 		{"--claim", w.Claim, 0, queue.MaxClaimMessages},
 		{"--workers", w.Workers, 0, maxWorkers},
 		{"--producers", w.Producers, 0, maxProducers},
@@ -131,7 +136,7 @@ func (w *Workload) Check() error {
 	case w.Server && w.Rate/float64(w.callMessages()) > maxServerCalls:
 		return fmt.Errorf("--rate: with --server, must be at most %d produce requests a second; raise --batch", maxServerCalls)
 	}
-	if err := w.checkRetention(); err != nil {
+	if err := cmp.Or(w.checkRetention(), w.checkForwards()); err != nil {
 		return err
 	}
 	if commits, _ := w.perRoll(); commits*w.work() > maxWork {
@@ -187,6 +192,8 @@ func (w *Workload) inlineBytes() int {
 // maxMessages is how many messages fit into one request.
 func (w *Workload) maxMessages() int {
 	switch {
+	case w.API == SQS && w.Forwards > 0:
+		return min(sqsBatch, max(1, snsCallBytes/w.Size))
 	case w.API == SQS:
 		return min(sqsBatch, max(1, sqsCallBytes/w.Size))
 	case w.byReference():
