@@ -125,8 +125,11 @@ func addStack(app awscdk.App) (awscdk.Stack, error) {
 		return nil, err
 	}
 	for i, t := range cfg.triggers {
-		fn := awslambda.Function_FromFunctionName(stack, jsii.Sprintf("Target%d", i), &t.function)
+		fn := awslambda.Function_FromFunctionName(stack, jsii.Sprintf("Target%d", i), &t.target)
 		s.OnMessages(t.topic, t.subscription, fn, &spillway.TriggerProps{Timeout: t.timeout})
+	}
+	for _, t := range cfg.forwards {
+		s.Forward(t.topic, t.subscription, t.target, &spillway.TriggerProps{Timeout: t.timeout})
 	}
 	if cfg.props.DestroyData {
 		suppressAutoDeleteFindings(app, stack)

@@ -175,6 +175,8 @@ func TestBadSettings(t *testing.T) {
 		"ages of no one":        {map[string]any{"subscriptionAges": "orders=5m"}, "not orders with 5m"},
 		"a trigger's timeout":   {map[string]any{"triggers": "orders/billing=bill@soon"}, "timeout of"},
 		"a trigger of nothing":  {map[string]any{"triggers": "orders/billing"}, "TOPIC/SUBSCRIPTION=FUNCTION"},
+		"a forward to nothing":  {map[string]any{"forwards": "orders/copy"}, "TOPIC/SUBSCRIPTION=DESTINATION"},
+		"name of an admin":      {map[string]any{"forwardAdmins": "Operator"}, "ForwardAdmins"},
 		"no network":            {map[string]any{"webhookAllow": "intranet"}, "WebhookAllow"},
 		"a table and no bucket": {map[string]any{"table": "t"}, "a bucket and a table"},
 		"a bucket's bad name":   {map[string]any{"bucket": "B", "table": "t"}, "Invalid S3 bucket name"},
@@ -250,6 +252,16 @@ func TestTriggerTimeouts(t *testing.T) {
 	for _, timeout := range []time.Duration{90 * time.Second, 14 * time.Minute} {
 		if want := fmt.Sprintf(`"timeout":%d`, timeout); strings.Count(text, want) != 1 {
 			t.Errorf("no trigger has the timeout %v", timeout)
+		}
+	}
+}
+
+func TestForwardSettings(t *testing.T) {
+	const admin = "arn:aws:iam::111122223333:role/Operator"
+	text := fmt.Sprint(template(t, "Spillway", map[string]any{"forwards": "orders/copy=shop.audit", "forwardAdmins": admin}))
+	for _, want := range []string{`"forward":"shop.audit"`, "SPILLWAY_FORWARD_ADMINS:" + admin} {
+		if !strings.Contains(text, want) {
+			t.Errorf("the template lacks %s", want)
 		}
 	}
 }

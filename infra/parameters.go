@@ -34,6 +34,8 @@ const (
 	readsPlaceholder, writesPlaceholder = 7130009.0, 7130010.0
 )
 
+const adminPlaceholder = "arn:aws:iam::000007130012:role/placeholder"
+
 func parameters() []parameter {
 	return append([]parameter{
 		{name: "arch", about: "Processor of the functions", def: "arm64", allowed: []string{"arm64", "amd64"}},
@@ -61,7 +63,11 @@ func parameters() []parameter {
 		{name: "auth", about: "Callers are authorized by IAM or by tokens (JWT)", def: "iam", allowed: []string{"iam", "jwt"}},
 		{name: "jwtIssuer", about: "With auth=jwt: https URL of the issuer"},
 		{name: "jwtAudience", about: "With auth=jwt: accepted audiences, separated by commas without spaces"},
-		{name: "sqsKeys", about: "Complete ARN of a secret with the keys that may call the SQS API", pattern: "(" + spillway.SecretPattern + ")?"},
+		{name: "sqsKeys", about: "Complete ARN of a secret with the keys that may call the SQS and SNS APIs", pattern: "(" + spillway.SecretPattern + ")?"},
+		{
+			name: "forwardAdmins", about: "ARNs of the roles and users that may forward to any topic, separated by commas without spaces, or *",
+			given: adminPlaceholder, leaf: adminPlaceholder, pattern: `(\*|arn:[^"\\\s]+)?`,
+		},
 		{name: "bucket", about: "Bucket of an earlier deployment to use, together with its table"},
 		{name: "table", about: "Table of an earlier deployment to use, together with its bucket"},
 	}, costParameters()...)

@@ -24,14 +24,15 @@ type config struct {
 	stack, version, alarmTopic string
 	props                      spillway.Props
 	// kept holds the settings that the stack outputs for the next deployment (see package deployed).
-	kept     map[string]string
-	triggers []declaredTrigger
+	kept               map[string]string
+	triggers, forwards []declaredTrigger
 }
 
-// declaredTrigger is one item of the "triggers" setting. Its timeout is 0 if the item has none.
+// declaredTrigger is one item of the "triggers" or "forwards" setting. Its target names a function or a topic, and its
+// timeout is 0 if the item has none.
 type declaredTrigger struct {
-	topic, subscription, function string
-	timeout                       time.Duration
+	topic, subscription, target string
+	timeout                     time.Duration
 }
 
 // setting is one key of the CDK context. A test checks that docs/reference/aws.md lists them all.
@@ -84,6 +85,8 @@ func settings() []setting {
 		{"producerLinger", durationOrOff(func(c *config) *time.Duration { return &c.props.ProducerLinger })},
 		{"pollPause", durationOrOff(func(c *config) *time.Duration { return &c.props.PollPause })},
 		{"triggers", readTriggers},
+		{"forwards", readForwards},
+		{"forwardAdmins", func(c *config, v string) error { c.props.ForwardAdmins = list(v); return nil }},
 		{"webhookAllow", func(c *config, v string) error { c.props.WebhookAllow = list(v); return nil }},
 		{"logLevel", text(func(c *config) *string { return &c.props.LogLevel })},
 		{"logRetentionDays", func(c *config, v string) (err error) { c.props.LogRetention, err = retention(v); return err }},
@@ -139,20 +142,31 @@ const (
 	functionMemoryRule = "must be 128 to 10240 (MiB)"
 )
 
-func readTriggers(c *config, value string) error {
-	form := regexp.MustCompile(`^(\S+)/(\S+?)\s*=\s*([\w-]+(?::[\w$-]+)?)(?:@(\S+))?$`)
+func readTriggers(c *config, value string) (err error) {
+	c.triggers, err = parseTriggers(value, `[\w-]+(?::[\w$-]+)?`, "FUNCTION, with the function's name")
+	return err
+}
+
+func readForwards(c *config, value string) (err error) {
+	c.forwards, err = parseTriggers(value, `[^\s@]+`, "DESTINATION")
+	return err
+}
+
+// parseTriggers parses a list of triggers whose targets match a pattern. targetHelp describes the pattern in errors.
+func parseTriggers(value, targetPattern, targetHelp string) (triggers []declaredTrigger, _ error) {
+	form := regexp.MustCompile(`^(\S+)/(\S+?)\s*=\s*(` + targetPattern + `)(?:@(\S+))?$`)
 	for _, item := range list(value) {
 		parts := form.FindStringSubmatch(item)
 		if parts == nil {
-			return fmt.Errorf("%q must be TOPIC/SUBSCRIPTION=FUNCTION, with the function's name, and may end in a timeout such as @90s", item)
+			return nil, fmt.Errorf("%q must be TOPIC/SUBSCRIPTION=%s, and may end in a timeout such as @90s", item, targetHelp)
 		}
 		timeout, err := time.ParseDuration(cmp.Or(parts[4], "0"))
 		if err != nil {
-			return fmt.Errorf("timeout of %q: %w", item, err)
+			return nil, fmt.Errorf("timeout of %q: %w", item, err)
 		}
-		c.triggers = append(c.triggers, declaredTrigger{parts[1], parts[2], parts[3], timeout})
+		triggers = append(triggers, declaredTrigger{parts[1], parts[2], parts[3], timeout})
 	}
-	return nil
+	return triggers, nil
 }
 
 // readConfig parses the context. An unknown key that looks like a setting is an error, so that typos are not ignored.

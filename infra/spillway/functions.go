@@ -19,7 +19,7 @@ import (
 var descriptions = map[Function]string{
 	Produce:   "Spillway: accepts messages and references, presigns uploads, edits delayed messages",
 	Consume:   "Spillway: claims, acks, reads, subscriptions, delayed messages and triggers",
-	SQS:       "Spillway: the SQS API, for callers with a key",
+	SQS:       "Spillway: the SQS and SNS APIs, for callers with a key",
 	Leader:    "Spillway: topics, and once a minute scaling and promotion",
 	Compactor: "Spillway: merges batches and deletes what nothing refers to",
 }
@@ -113,9 +113,10 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 	}
 	if f == Consume {
 		env["SPILLWAY_ACCOUNT"] = s.stack.Account()
+		env["SPILLWAY_FORWARD_ADMINS"] = joinAdmins(s.props.ForwardAdmins)
 		env["SPILLWAY_POLL_PAUSE"] = jsii.String(s.props.PollPause.String())
 	}
-	if f == Consume && len(s.props.WebhookAllow) > 0 {
+	if (f == Consume || f == SQS) && len(s.props.WebhookAllow) > 0 { // sqs validates the HTTP subscribers of SNS topics
 		env["SPILLWAY_WEBHOOK_ALLOW"] = jsii.String(strings.Join(s.props.WebhookAllow, ","))
 	}
 	s.addFunctionURLEnvironment(f, env)
@@ -130,14 +131,18 @@ func (s *Spillway) addFunctionURLEnvironment(f Function, env map[string]*string)
 	if f == Consume || f == SQS {
 		env["SPILLWAY_FUNCTION_URL"] = jsii.String("true")
 	}
-	admins := s.props.FunctionURLAdmins
+	if f == Consume && len(s.props.FunctionURLAdmins) > 0 {
+		env["SPILLWAY_URL_ADMINS"] = joinAdmins(s.props.FunctionURLAdmins)
+	}
+}
+
+// joinAdmins formats a list for grant.ParseAdmins.
+func joinAdmins(admins []string) *string {
 	if slices.Contains(admins, grant.Everyone) {
 		// Names may contain commas and wildcards, so the function would read "ARN,*" as one name.
-		admins = []string{grant.Everyone}
+		return jsii.String(grant.Everyone)
 	}
-	if f == Consume && len(admins) > 0 {
-		env["SPILLWAY_URL_ADMINS"] = jsii.String(strings.Join(admins, ","))
-	}
+	return jsii.String(strings.Join(admins, ","))
 }
 
 func (s *Spillway) addMonitoringEnvironment(f Function, env map[string]*string) {

@@ -98,6 +98,10 @@ type Props struct {
 	// on the consume function. The entry "*" stands for everyone with those permissions, and cannot be combined with the
 	// Grant methods. Other callers can use the URL only as far as a Grant method allows.
 	FunctionURLAdmins []string
+	// ForwardAdmins lists, in the same form, who may set a trigger that forwards to any topic. IAM cannot authorize the
+	// destination, because it is in the request's body. Other IAM callers need GrantProduce for the destination, unless
+	// they are FunctionURLAdmins at the function URL.
+	ForwardAdmins []string
 
 	// These fields tune one function each. The zero value selects the defaults.
 	Produce, Consume, SQS, Leader, Compactor FunctionProps
@@ -296,9 +300,13 @@ func (p *Props) validateCostSettings(want func(ok bool, format string, args ...a
 	if c := p.TableCapacity; c != nil {
 		want(c.Read >= 1 && c.Write >= 1, "TableCapacity must have at least 1 read and 1 write unit, not %d and %d", c.Read, c.Write)
 	}
-	for _, admin := range p.FunctionURLAdmins {
-		if err := grant.ValidateAdmin(admin); err != nil && !*awscdk.Token_IsUnresolved(admin) {
-			want(false, "FunctionURLAdmins: %w", err)
+	validateAdmins := func(field string, admins []string) {
+		for _, admin := range admins {
+			if err := grant.ValidateAdmin(admin); err != nil && !*awscdk.Token_IsUnresolved(admin) {
+				want(false, "%s: %w", field, err)
+			}
 		}
 	}
+	validateAdmins("FunctionURLAdmins", p.FunctionURLAdmins)
+	validateAdmins("ForwardAdmins", p.ForwardAdmins)
 }

@@ -28,7 +28,8 @@ type Right struct {
 // BatchGetItem reads several records at once: the heads of a topic's segments, archived ones, and which keys have leaves.
 //
 // Produce reads batches/ to find out whether a put with an unknown outcome took effect. The leader reads objects for the keys and
-// headers of the messages that it redrives.
+// headers of the messages that it redrives. Consume writes the batches that triggers forward, and copies uploaded bodies,
+// large ones in parts.
 //
 // All functions that read objects need ListBucket: without it S3 returns 403 instead of 404 for a missing object, and a
 // replaced batch would look like a missing permission. It has no condition on the prefix, which S3 would ignore.
@@ -51,7 +52,15 @@ func Rights(f Function) []Right {
 			dispatch,
 		}
 	case Consume:
-		return []Right{{"table", append(all, check, batchGet)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
+		return []Right{
+			{"table", append(all, check, batchGet)},
+			list,
+			{"batches/*", []string{"s3:GetObject", "s3:PutObject"}},
+			{"uploads/*", []string{"s3:GetObject", "s3:PutObject", "s3:AbortMultipartUpload"}},
+			{"segments/*", read},
+			wake,
+			dispatch,
+		}
 	case SQS:
 		return []Right{{"table", append(all, check, batchGet)}, list, {"batches/*", []string{"s3:GetObject", "s3:PutObject"}}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
 	case Leader:

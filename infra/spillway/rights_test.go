@@ -127,7 +127,9 @@ func testRights(t *testing.T, tpl *template) {
 			t.Errorf("%q: a wildcard", each)
 		case f == "produce" && strings.Contains(each, ":Delete"):
 			t.Errorf("%q: produce deletes nothing", each)
-		case (f == "consume" || f == "leader") && strings.Contains(each, "s3:") && !strings.Contains(each, "s3:GetObject") && !strings.Contains(each, "s3:ListBucket"):
+		case f != "compactor" && (strings.Contains(each, "s3:Delete") || strings.Contains(each, "segments/* s3:Put")):
+			t.Errorf("%q: only the compactor deletes and merges objects", each)
+		case f == "leader" && strings.Contains(each, "s3:") && !strings.Contains(each, "s3:GetObject") && !strings.Contains(each, "s3:ListBucket"):
 			t.Errorf("%q: %s writes no objects", each, f)
 		}
 	}

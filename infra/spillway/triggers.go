@@ -49,14 +49,53 @@ const (
 // applies the trigger on its first run after the deployment, creating the topic and subscription if they are missing. A
 // later deployment without this call removes the trigger but keeps both. Invalid arguments fail the synthesis.
 func (s *Spillway) OnMessages(topic, subscription string, fn awslambda.IFunction, props *TriggerProps) {
-	declared, err := s.declaration(topic, subscription, fn, cmp.Or(props, new(TriggerProps)))
-	if err != nil {
-		awscdk.Annotations_Of(s.Construct).AddError(jsii.Sprintf("trigger of %s/%s: %v", topic, subscription, err))
-		return
+	p := *cmp.Or(props, new(TriggerProps))
+	p.Timeout = cmp.Or(p.Timeout, s.defaultTimeout(fn))
+	if s.declare(event.Trigger{Topic: topic, Subscription: subscription, Config: trigger.Config{Function: *fn.FunctionArn()}}, p) {
+		s.allowTarget(*fn.FunctionArn())
 	}
-	s.allowTarget(*fn.FunctionArn())
-	s.triggers = append(s.triggers, declared)
+}
+
+// Forward appends each message of a subscription to the destination topic exactly once, in order for its key. It is
+// applied and removed like a trigger of OnMessages, and a missing destination is created too. props may be nil, and its
+// field Ordered is implied.
+func (s *Spillway) Forward(topic, subscription, destination string, props *TriggerProps) {
+	p := *cmp.Or(props, new(TriggerProps))
+	p.Ordered = true
+	s.declare(event.Trigger{Topic: topic, Subscription: subscription, Forward: destination}, p)
+}
+
+// declare adds a trigger with the settings p to the leader's event. If it is invalid, declare fails the synthesis and
+// returns false.
+func (s *Spillway) declare(t event.Trigger, p TriggerProps) bool {
+	t.Ordered = p.Ordered
+	var err error
+	t.Config, err = trigger.Normalize(trigger.Config{
+		Function: t.Function, Topic: t.Forward,
+		BatchSize: p.BatchSize, BatchWindow: p.BatchWindow, Concurrency: p.Concurrency, Timeout: p.Timeout, MaxHops: p.MaxHops,
+	})
+	err = cmp.Or(queue.ValidateTopicName("topic", t.Topic), queue.ValidateSubscriptionName("subscription", t.Subscription), err, s.validateTrigger(t))
+	if err != nil {
+		awscdk.Annotations_Of(s.Construct).AddError(jsii.Sprintf("trigger of %s/%s: %v", t.Topic, t.Subscription, err))
+		return false
+	}
+	s.triggers = append(s.triggers, t)
 	s.tick.AddPropertyOverride(jsii.String("Target.Input"), s.tickInput())
+	return true
+}
+
+func (s *Spillway) validateTrigger(t event.Trigger) error {
+	switch need := t.Timeout + dispatcherReserve; {
+	case s.props.function(Consume).Timeout < need:
+		return fmt.Errorf("its calls need a Consume.Timeout of at least %v", need)
+	case slices.ContainsFunc(s.triggers, func(o event.Trigger) bool { return o.Topic == t.Topic && o.Subscription == t.Subscription }):
+		return errors.New("a subscription has at most one trigger")
+	case t.Forward == t.Topic:
+		return errors.New("a topic cannot forward to itself")
+	case t.Forward != "":
+		return queue.ValidateTopicName("destination", t.Forward)
+	}
+	return nil
 }
 
 // allowTarget lets the dispatcher invoke a function. The first targets are in an inline policy, the others in managed ones.
@@ -74,23 +113,6 @@ func (s *Spillway) allowTarget(arn string) {
 	}
 	s.targets.AddStatements(allow([]string{"lambda:InvokeFunction"}, &arn))
 	s.targetARNs = append(s.targetARNs, arn)
-}
-
-func (s *Spillway) declaration(topic, subscription string, fn awslambda.IFunction, p *TriggerProps) (event.Trigger, error) {
-	t := event.Trigger{Topic: topic, Subscription: subscription, Ordered: p.Ordered}
-	timeout := cmp.Or(p.Timeout, s.defaultTimeout(fn))
-	var err error
-	t.Config, err = trigger.Normalize(trigger.Config{
-		Function: *fn.FunctionArn(), BatchSize: p.BatchSize, BatchWindow: p.BatchWindow, Concurrency: p.Concurrency, Timeout: timeout, MaxHops: p.MaxHops,
-	})
-	switch need := t.Timeout + dispatcherReserve; {
-	case err != nil:
-	case s.props.function(Consume).Timeout < need:
-		err = fmt.Errorf("its calls need a Consume.Timeout of at least %v", need)
-	case slices.ContainsFunc(s.triggers, func(o event.Trigger) bool { return o.Topic == topic && o.Subscription == subscription }):
-		err = errors.New("a subscription has at most one trigger")
-	}
-	return t, cmp.Or(queue.ValidateTopicName("topic", topic), queue.ValidateSubscriptionName("subscription", subscription), err)
 }
 
 // defaultTimeout returns a trigger timeout that is long enough for fn. Lambda does not stop a function when its caller

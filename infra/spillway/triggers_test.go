@@ -78,6 +78,7 @@ func TestOnMessages(t *testing.T) {
 	handler, consume := tpl.one(t, "AWS::Lambda::Function", "Billing").ID, function(t, tpl, spillway.Consume)
 	want(t, consume, map[string]any{"RecursiveLoop": "Allow", "Environment.Variables.SPILLWAY_WEBHOOK_ALLOW": "10.0.0.0/8,localhost"})
 	want(t, function(t, tpl, spillway.Produce), map[string]any{"Environment.Variables.SPILLWAY_DISPATCHER.Ref": consume.ID})
+	want(t, function(t, tpl, spillway.SQS), map[string]any{"Environment.Variables.SPILLWAY_WEBHOOK_ALLOW": "10.0.0.0/8,localhost"})
 	role, _ := target(t, consume.at("Role"))
 	want(t, tpl.one(t, "AWS::IAM::Policy", "Targets"), map[string]any{
 		"Roles.0.Ref": role, "PolicyDocument.Statement.0.Resource.Fn::GetAtt.0": handler, "PolicyDocument.Statement.1.Resource": other,
@@ -101,6 +102,22 @@ func TestOnMessages(t *testing.T) {
 		notes := *s.Construct.Node().Metadata()
 		if last := notes[len(notes)-1]; *last.Type != "aws:cdk:error" || !strings.Contains(fmt.Sprint(last.Data), c.want) {
 			t.Errorf("%s: %v", subscription, last.Data)
+		}
+	}
+}
+
+func TestForward(t *testing.T) {
+	app, _, s := grantApp(t)
+	s.Forward("orders", "copy", "audit", &spillway.TriggerProps{MaxHops: 2})
+	got := input(t, parse(t, app, "A").one(t, "AWS::Scheduler::Schedule", "Leader")).Triggers
+	if len(got) != 1 || got[0].Topic != "orders" || got[0].Forward != "audit" || !got[0].Ordered || got[0].MaxHops != 2 {
+		t.Errorf("declared: %+v", got)
+	}
+	for destination, want := range map[string]string{"orders": "to itself", "a b": "destination", "": "target"} {
+		s.Forward("orders", "other", destination, nil)
+		notes := *s.Construct.Node().Metadata()
+		if last := notes[len(notes)-1]; *last.Type != "aws:cdk:error" || !strings.Contains(fmt.Sprint(last.Data), want) {
+			t.Errorf("%q: %v", destination, last.Data)
 		}
 	}
 }

@@ -20,14 +20,11 @@ func (s *Spillway) FunctionURL() *string { return s.functionURL }
 func (s *Spillway) SQSFunctionURL() *string { return s.sqsFunctionURL }
 
 // addFunctionURL serves the native API at a URL of the consume function. A URL belongs to one function, so consume also
-// handles the routes of produce and the leader there, and needs their rights.
+// handles the routes of produce and the leader there. Its rights include theirs.
 func (s *Spillway) addFunctionURL() {
-	consume := s.Functions[Consume]
-	policy := s.independentPolicy("FunctionUrlRights", consume.Role())
-	policy.AddStatements(s.statements(functionURLRights())...)
-	s.acceptObjectWildcards(policy, functionURLRights())
-	url := consume.AddFunctionUrl(&awslambda.FunctionUrlOptions{AuthType: awslambda.FunctionUrlAuthType_AWS_IAM, Cors: s.functionURLCORS()})
-	url.Node().AddDependency(policy)
+	url := s.Functions[Consume].AddFunctionUrl(&awslambda.FunctionUrlOptions{
+		AuthType: awslambda.FunctionUrlAuthType_AWS_IAM, Cors: s.functionURLCORS(),
+	})
 	s.functionURL = url.Url()
 }
 
@@ -35,21 +32,6 @@ func (s *Spillway) addFunctionURL() {
 // for the service sqs, so the function does. The CDK limits the public permissions to requests through the URL.
 func (s *Spillway) addSQSFunctionURL() {
 	s.sqsFunctionURL = s.Functions[SQS].AddFunctionUrl(&awslambda.FunctionUrlOptions{AuthType: awslambda.FunctionUrlAuthType_NONE}).Url()
-}
-
-// functionURLRights lists the rights of produce and the leader that consume lacks.
-func functionURLRights() []Right {
-	have := Rights(Consume)
-	var missing []Right
-	for _, r := range slices.Concat(Rights(Produce), Rights(Leader)) {
-		r.Actions = slices.DeleteFunc(slices.Clone(r.Actions), func(action string) bool {
-			return slices.ContainsFunc(have, func(h Right) bool { return h.On == r.On && slices.Contains(h.Actions, action) })
-		})
-		if len(r.Actions) > 0 {
-			missing = append(missing, r)
-		}
-	}
-	return missing
 }
 
 func (s *Spillway) functionURLCORS() *awslambda.FunctionUrlCorsOptions {

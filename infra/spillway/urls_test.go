@@ -64,9 +64,6 @@ func testFunctionURL(t *testing.T, s *presetStacks) {
 		"Cors.AllowOrigins": []any{"https://app.example"}, "Cors.AllowMethods": httpapi.Methods(),
 	})
 	testCORSHeaders(t, url, "Cors")
-	if rights := tpl.one(t, "AWS::IAM::Policy", "FunctionUrlRights").ID; !slices.Contains(texts(url.DependsOn), rights) {
-		t.Errorf("the URL depends on %v, so it may serve requests before %s exists", url.DependsOn, rights)
-	}
 	want(t, consume, map[string]any{
 		"Environment.Variables.SPILLWAY_URL_ADMINS":      testAdmin,
 		"Environment.Variables.SPILLWAY_PRODUCER_LINGER": "5ms", "Environment.Variables.SPILLWAY_DEFAULT_RETENTION": "4d",
@@ -94,8 +91,8 @@ func testFunctionURLRights(t *testing.T, s *presetStacks) {
 	added := slices.DeleteFunc(with, func(right string) bool {
 		return slices.Contains(without, right) || strings.Contains(right, " grants ") // only the lean stack has a grantee
 	})
-	if want := []string{"consume batches/* s3:PutObject", "consume uploads/* s3:PutObject"}; !slices.Equal(added, want) {
-		t.Errorf("function URLs add the rights %q, want %q", added, want)
+	if len(added) > 0 {
+		t.Errorf("function URLs add the rights %q, want none", added)
 	}
 }
 

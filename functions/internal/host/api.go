@@ -39,7 +39,7 @@ func (h *Host) API() *API { return &API{Host: h, handler: rest.New(h.System, h.r
 func (h *Host) restDeps(sqs rest.SQS) rest.Deps {
 	return rest.Deps{
 		SQS: sqs, Observe: h.metrics.observe, MaxResponseBytes: maxResponseBytes / 4 * 3, // allows for base64 encoding
-		ProducerLinger: h.linger, PollPause: h.pollPause, IAM: true, Identify: identify,
+		ProducerLinger: h.linger, PollPause: h.pollPause, IAM: true, Identify: identify, AuthorizeForward: h.authorizeForward,
 	}
 }
 
@@ -62,7 +62,7 @@ func (h *API) HTTP(ctx context.Context, event events.APIGatewayV2HTTPRequest) (e
 		}
 		return *rejection, nil
 	}
-	r, err := requestOf(ctx, event)
+	r, err := requestOf(withIAMCaller(ctx, &event), event)
 	if err != nil {
 		// This is not an API Gateway event. Its content is not logged.
 		h.Logger.Error("event could not be parsed as an HTTP request")

@@ -29,7 +29,7 @@ import (
 // standard AWS variables supply the credentials, CA bundle, endpoints, memory size and Lambda runtime API.
 //
 // SPILLWAY_FUNCTION_URL=true lets the consume and sqs functions serve their URLs, and SPILLWAY_URL_ADMINS lists who
-// needs no grant there.
+// needs no grant there. SPILLWAY_FORWARD_ADMINS lists who needs none for the destination of a forward.
 func FromEnvironment(function string, getenv func(string) string) (Config, error) {
 	c := Config{Function: function}
 	for name, field := range map[string]*string{"SPILLWAY_TABLE": &c.Table, "SPILLWAY_BUCKET": &c.Bucket, "AWS_REGION": &c.AWS.Region} {
@@ -69,6 +69,7 @@ func FromEnvironment(function string, getenv func(string) string) (Config, error
 	c.Account, c.WebhookAllow = getenv("SPILLWAY_ACCOUNT"), strings.Split(getenv("SPILLWAY_WEBHOOK_ALLOW"), ",")
 	c.FunctionURL = getenv("SPILLWAY_FUNCTION_URL") == "true" && (function == "consume" || function == "sqs")
 	c.URLAdmins = getenv("SPILLWAY_URL_ADMINS")
+	c.ForwardAdmins = getenv("SPILLWAY_FORWARD_ADMINS")
 	c.RuntimeAPI = getenv("AWS_LAMBDA_RUNTIME_API")
 	c.MemoryMiB, _ = strconv.Atoi(getenv("AWS_LAMBDA_FUNCTION_MEMORY_SIZE")) // unset outside Lambda
 	err = c.readAWS(getenv)

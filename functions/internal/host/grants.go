@@ -74,24 +74,33 @@ func (g *grants) check(ctx context.Context, event *events.APIGatewayV2HTTPReques
 }
 
 // authorizeAtURL returns the records if they allow a request at the function URL, and otherwise an error response.
-// Before it denies a request, it reloads the records, because the caller's grant may be new.
 func (g *grants) authorizeAtURL(ctx context.Context, caller, request string) ([]grant.Record, *events.APIGatewayV2HTTPResponse) {
-	if g.read == nil || caller == "" {
+	records, known := g.allowing(ctx, caller, request)
+	switch {
+	case !known:
+		return nil, grantsUnavailable()
+	case records == nil:
 		return nil, notGranted(caller)
+	}
+	return records, nil
+}
+
+// allowing returns the records if they allow a request, and otherwise nil. Before it denies a request, it reloads the
+// records, because the caller's grant may be new. known is false if they cannot be read.
+func (g *grants) allowing(ctx context.Context, caller, request string) (_ []grant.Record, known bool) {
+	if g.read == nil || caller == "" {
+		return nil, true
 	}
 	var current snapshot
 	for _, maxAge := range []time.Duration{grantsMaxAge, grantsMinAge} {
 		if current = g.current(ctx, maxAge, grantsMaxStale); !current.usable {
-			return nil, grantsUnavailable()
+			return nil, false
 		}
 		if grant.Allows(current.records, caller, request) {
-			return current.records, nil
+			return current.records, true
 		}
 	}
-	if current.reloadFailed {
-		return nil, grantsUnavailable()
-	}
-	return nil, notGranted(caller)
+	return nil, !current.reloadFailed
 }
 
 // callerOf returns the ARN that IAM has authenticated, or "".
@@ -108,9 +117,10 @@ func notGranted(caller string) *events.APIGatewayV2HTTPResponse {
 		" or add the role or user to Props.FunctionURLAdmins"))
 }
 
+const grantsUnavailableMessage = "the stack's grants cannot be read; the function's log has the reason"
+
 func grantsUnavailable() *events.APIGatewayV2HTTPResponse {
-	return new(errorResponse(http.StatusServiceUnavailable, queue.CodeUnavailable,
-		"the stack's grants cannot be read; the function's log has the reason"))
+	return new(errorResponse(http.StatusServiceUnavailable, queue.CodeUnavailable, grantsUnavailableMessage))
 }
 
 // snapshot is the state of the records at the time of one request.

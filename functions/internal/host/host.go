@@ -71,6 +71,8 @@ type Config struct {
 	// grant.ParseAdmins.
 	FunctionURL bool
 	URLAdmins   string
+	// ForwardAdmins lists, in the same form, who may set a trigger that forwards to any topic.
+	ForwardAdmins string
 	// MemoryMiB is the function's memory size, or 0 outside Lambda.
 	MemoryMiB int
 	// RuntimeAPI is the address of Lambda's runtime APIs. It is empty outside Lambda.
@@ -93,6 +95,8 @@ type Host struct {
 	metrics *metrics
 	waker   *waker
 	grants  *grants
+	// forwardAdmins is Config.ForwardAdmins.
+	forwardAdmins string
 	// url is nil unless the function has a URL.
 	url      *functionURL
 	declared atomic.Pointer[declared]
@@ -129,7 +133,7 @@ func Open(c Config, out io.Writer) (*Host, error) {
 
 // New returns a host on the given stores. It writes logs and metrics to out as JSON lines.
 func New(c Config, d system.Deps, out io.Writer) *Host {
-	h := &Host{Logger: c.Logger(out), watched: c.Ages, linger: c.ProducerLinger, pollPause: c.PollPause}
+	h := &Host{Logger: c.Logger(out), watched: c.Ages, linger: c.ProducerLinger, pollPause: c.PollPause, forwardAdmins: c.ForwardAdmins}
 	d.Logger = h.Logger
 	if c.retentionErr != nil {
 		h.Logger.Error("defaultRetention is invalid, so new topics keep everything", "error", c.retentionErr)

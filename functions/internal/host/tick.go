@@ -83,7 +83,9 @@ func (h *Host) declare(ctx context.Context, triggers []event.Trigger) error {
 	var err error
 	all := make([]trigger.Declaration, len(triggers))
 	for i, t := range triggers {
-		all[i], err = trigger.Declaration{Topic: t.Topic, Subscription: t.Subscription, Config: t.Config}, errors.Join(err, h.subscribe(ctx, t))
+		t.Config.Topic = t.Forward
+		all[i] = trigger.Declaration{Topic: t.Topic, Subscription: t.Subscription, Config: t.Config}
+		err = errors.Join(err, h.subscribe(ctx, t), h.createDestination(ctx, t.Forward))
 	}
 	if err := errors.Join(err, h.System.Triggers.Declare(ctx, all)); err != nil {
 		return fmt.Errorf("apply the stack's triggers: %w", err)
@@ -111,5 +113,17 @@ func (h *Host) subscribe(ctx context.Context, t event.Trigger) error {
 		config.Ordering = record.OrderingKey
 	}
 	_, _, err = h.System.Topics.CreateSubscription(ctx, t.Topic, t.Subscription, config, topics.Start{})
+	return err
+}
+
+// createDestination creates the destination of a forward if it is missing. The name is empty for other triggers.
+func (h *Host) createDestination(ctx context.Context, name string) error {
+	if name == "" {
+		return nil
+	}
+	_, err := h.System.Topics.Reload(ctx, name)
+	if queue.CodeOf(err) == queue.CodeTopicNotFound {
+		_, _, err = h.System.Topics.Create(ctx, name, topics.Config{})
+	}
 	return err
 }

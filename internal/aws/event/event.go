@@ -30,6 +30,8 @@ type Trigger struct {
 	Subscription string `json:"subscription"`
 	// Ordered applies if the subscription has to be created.
 	Ordered bool `json:"ordered,omitempty"`
+	// Forward is the destination of a forward. It replaces Config.Topic, which the field Topic hides in JSON.
+	Forward string `json:"forward,omitempty"`
 	trigger.Config
 }
 

@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// Everyone is the admin that stands for every caller that IAM admits to the function URL.
+// Everyone is the admin that stands for every caller that IAM admits.
 const Everyone = "*"
 
-// Admins are the callers that may call every route at the function URL. The zero value includes nobody.
+// Admins are callers that need no grant, at the function URL or for a forward. The zero value includes nobody.
 type Admins struct {
 	everyone bool
 	// identities are results of identity, and may have wildcards.

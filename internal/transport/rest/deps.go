@@ -23,6 +23,8 @@ type Deps struct {
 	IAM bool
 	// Identify, if not nil, completes the response to GET /v1/identity with what the host knows about the caller.
 	Identify func(ctx context.Context, identity *wire.Identity)
+	// AuthorizeForward, if not nil, returns an error unless the caller may set a trigger that forwards to this topic.
+	AuthorizeForward func(ctx context.Context, destination string) error
 	// Deployment is sent in every response as wire.HeaderDeployment, and requests that name another one are rejected. If
 	// it is empty, the header is neither sent nor checked.
 	Deployment string

@@ -23,6 +23,11 @@ func (s *server) setTrigger(c *requestContext, in *wire.TriggerConfig) error {
 		if err := queue.ValidateTopicName("forward.topic", in.Forward.Topic); err != nil {
 			return err
 		}
+		if s.AuthorizeForward != nil {
+			if err := s.AuthorizeForward(c.Context(), in.Forward.Topic); err != nil {
+				return err
+			}
+		}
 	}
 	t, created, err := s.sys.Triggers.Put(c.Context(), c.topic, c.subscription, TriggerConfig(in))
 	if err != nil {

@@ -91,7 +91,7 @@ func TestLeanStackHasOneLineAboutRestore(t *testing.T) {
 }
 
 // At its URL, consume does the work of produce and the leader.
-func TestFunctionURLRightsCoverEveryRoute(t *testing.T) {
+func TestRightsOfConsumeCoverEveryRoute(t *testing.T) {
 	t.Parallel()
 	flatten := func(rights ...[]doctor.Right) (out []string) {
 		for _, r := range slices.Concat(rights...) {
@@ -103,7 +103,7 @@ func TestFunctionURLRightsCoverEveryRoute(t *testing.T) {
 	}
 	consume := doctor.ExpectedOf(doctor.Consume).Rights
 	want := flatten(consume, doctor.ExpectedOf(doctor.Produce).Rights, doctor.ExpectedOf(doctor.Leader).Rights)
-	if got := flatten(consume, doctor.FunctionURLRights()); !slices.Equal(got, want) {
+	if got := flatten(consume); !slices.Equal(got, want) {
 		t.Errorf("rights = %q, want %q", got, want)
 	}
 }

@@ -57,18 +57,24 @@ func ExpectedOf(f Function) Expected {
 		return Expected{900 * time.Second, "", []Right{
 			{"table", []string{get, batchGet, query, put, update, remove, condition}},
 			list,
-			{"batches/*", []string{fetch}},
-			{"uploads/*", []string{fetch}},
+			{"batches/*", []string{store, fetch}},
+			{"uploads/*", []string{store, fetch, "s3:AbortMultipartUpload"}},
 			{"segments/*", []string{fetch}},
 			wake,
 			dispatch,
 			log,
 		}}
 	case SQS:
-		e := ExpectedOf(Consume)
-		e.Timeout = 29 * time.Second
-		e.Rights = append(e.Rights, Right{"batches/*", []string{store}})
-		return e
+		return Expected{29 * time.Second, "", []Right{
+			{"table", []string{get, batchGet, query, put, update, remove, condition}},
+			list,
+			{"batches/*", []string{store, fetch}},
+			{"uploads/*", []string{fetch}},
+			{"segments/*", []string{fetch}},
+			wake,
+			dispatch,
+			log,
+		}}
 	case Leader:
 		return Expected{55 * time.Second, "rate(1 minute)", []Right{
 			{"table", []string{get, batchGet, query, put, update, remove, condition}},
@@ -91,11 +97,6 @@ func ExpectedOf(f Function) Expected {
 		}}
 	}
 	return Expected{}
-}
-
-// FunctionURLRights lists the rights that Consume also needs if it has a function URL, where it serves every route.
-func FunctionURLRights() []Right {
-	return []Right{{"batches/*", []string{"s3:PutObject"}}, {"uploads/*", []string{"s3:PutObject"}}}
 }
 
 // ExpectedAlarms lists the alarms that a stack with these facts should have.

@@ -27,11 +27,7 @@ func (s *surveyor) rights(ctx context.Context) {
 }
 
 func (s *surveyor) missingPermissions(ctx context.Context, fn doctor.Function, l *doctor.Lambda) (fact doctor.Fact[[]doctor.Permission]) {
-	rights := doctor.ExpectedOf(fn).Rights
-	if fn == doctor.Consume && s.facts.URLs != nil {
-		rights = append(rights, doctor.FunctionURLRights()...)
-	}
-	for _, right := range rights {
+	for _, right := range doctor.ExpectedOf(fn).Rights {
 		resource := s.resourceOf(right.On, l)
 		refused, err := s.simulate(ctx, l.Role, right.Actions, resource)
 		if err != nil {

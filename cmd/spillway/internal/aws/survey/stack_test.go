@@ -197,7 +197,7 @@ func TestFactsOfLeanStack(t *testing.T) {
 	if refused := f.Refused[doctor.Consume].Value; len(refused) != 2 || !strings.Contains(refused[1].Resource, "b/uploads/") {
 		t.Errorf("consume lacks %+v, want s3:PutObject on batches and uploads", refused)
 	}
-	if f := surveyAccount(t, survey.Place{Stack: "Spillway"}); f.URLs != nil || len(f.Refused[doctor.Consume].Value) != 0 {
+	if f := surveyAccount(t, survey.Place{Stack: "Spillway"}); f.URLs != nil || len(f.Refused[doctor.Consume].Value) != 2 { // for forwarding
 		t.Errorf("without function URLs: got %+v, and consume lacks %+v", f.URLs, f.Refused[doctor.Consume])
 	}
 }
