@@ -7,13 +7,8 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
-)
-
-// URLs and ARNs use this account and region unless the request names others.
-const (
-	defaultAccount = "000000000000"
-	defaultRegion  = "us-east-1"
 )
 
 // sqsQueue is a snapshot of a queue. name is the name that the request used, which may be a link.
@@ -86,33 +81,20 @@ func splitPath(address string) (account, name string) {
 	address = strings.TrimSuffix(strings.TrimSpace(address), "/")
 	slash := strings.LastIndexByte(address, '/')
 	before := address[:max(slash, 0)]
-	if account = before[strings.LastIndexByte(before, '/')+1:]; !isAccount(account) {
+	if account = before[strings.LastIndexByte(before, '/')+1:]; !awsapi.IsAccount(account) {
 		account = ""
 	}
 	return account, address[slash+1:]
 }
 
-func isAccount(s string) bool { return len(s) == len(defaultAccount) && isDigits(s) }
-
-func isDigits(s string) bool {
-	return s != "" && !strings.ContainsFunc(s, func(r rune) bool { return r < '0' || r > '9' })
-}
-
 func (c *request) url(name string) string {
-	url := c.x.URL("/" + cmp.Or(c.account, defaultAccount) + "/" + name)
-	if rest, ok := strings.CutPrefix(url, "http:"); ok && c.x.Request.Header.Get("X-Forwarded-Proto") == "https" {
-		return "https:" + rest
-	}
-	return url
+	return awsapi.URL(c.x, "/"+cmp.Or(c.account, c.Account)+"/"+name)
 }
 
 // arn returns a queue's ARN, in the region for which the request was signed.
 func (c *request) arn(name string) string {
-	region := defaultRegion
-	if scope := strings.Split(c.x.Request.Header.Get("Authorization"), "/"); len(scope) == 5 && isName(scope[2]) {
-		region = scope[2] // the credential scope starts with the key ID and the date
-	}
-	return "arn:aws:sqs:" + region + ":" + cmp.Or(c.account, defaultAccount) + ":" + name
+	region, _ := awsapi.SigningScope(c.x.Request)
+	return "arn:aws:sqs:" + region + ":" + cmp.Or(c.account, c.Account) + ":" + name
 }
 
 // nameInARN returns the queue name in an ARN, or "" if arn is not a queue's ARN.

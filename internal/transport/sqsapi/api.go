@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/strictjson"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -51,6 +52,8 @@ type Deps struct {
 	Authenticate Authenticator
 	// NoCooldown disables the 60-second wait between two purges, and between deleting and recreating a queue.
 	NoCooldown bool
+	// Account is the account ID in URLs and ARNs, unless a request names another. The default is awsapi.DefaultAccount.
+	Account string
 }
 
 // API implements rest.SQS. It is safe for concurrent use.
@@ -68,9 +71,10 @@ func New(d Deps) *API {
 	if d.Logger == nil {
 		d.Logger = slog.New(slog.DiscardHandler)
 	}
+	d.Account = cmp.Or(d.Account, awsapi.DefaultAccount)
 	a := &API{
 		Deps: d, actions: make(map[string]*action), requests: sync.Pool{New: func() any { return new(request) }},
-		json: strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: maxParameters, SkipUnknown: true}),
+		json: strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: awsapi.MaxParameters, SkipUnknown: true}),
 	}
 	for _, act := range actions() {
 		a.actions[act.name] = &act
@@ -191,7 +195,7 @@ func (a *API) Serve(x *rest.Exchange) rest.Outcome {
 	status := http.StatusOK
 	if err != nil {
 		e := c.errorOf(err)
-		if status, o.Code = e.Status, queue.Code(e.Code); !e.senderFault() {
+		if status, o.Code = e.Status, queue.Code(e.Code); !e.SenderFault() {
 			o.Err = err
 		}
 		c.out.failure(x, e)
@@ -199,8 +203,8 @@ func (a *API) Serve(x *rest.Exchange) rest.Outcome {
 	if c.out.send(x, status, len(c.claimed) > 0) != nil || err != nil {
 		x.ReleaseUndelivered(c.q.name, Subscription, c.claimed)
 	}
-	if cap(c.out.buf) <= maxPooledBytes {
-		*c = request{out: output{buf: c.out.buf[:0]}, claimed: c.claimed[:0]}
+	if cap(c.out.Buf) <= maxPooledBytes {
+		*c = request{out: output{Writer: awsapi.Writer{Buf: c.out.Buf[:0]}}, claimed: c.claimed[:0]}
 		a.requests.Put(c)
 	}
 	return o
@@ -293,7 +297,7 @@ func (c *request) changedQueue() string {
 	return ""
 }
 
-// ForSystem returns an API on the services of s. It uses only Authenticate and NoCooldown of d. It is not in
+// ForSystem returns an API on the services of s. It uses only Authenticate, NoCooldown and Account of d. It is not in
 // internal/system, because all Lambda functions link that package.
 func ForSystem(s *system.System, d Deps) *API {
 	d.Topics, d.Produce, d.Consume, d.Delay, d.Redrive = s.Topics, s.Produce, s.Consume, s.Delay, s.Redrive

@@ -3,6 +3,8 @@ package sqsapi
 import (
 	"slices"
 	"strconv"
+
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 )
 
 // maxEntries bounds the entries of a batch, and the messages of a receive.
@@ -79,15 +81,15 @@ func (c *request) renderBatch(fields func(i int)) error {
 }
 
 // isPermanent reports whether an error is the caller's fault, so that a retry cannot succeed.
-func isPermanent(e *Error) bool { return e.senderFault() && e.Code != errThrottled.code }
+func isPermanent(e *Error) bool { return e.SenderFault() && e.Code != errThrottled.code }
 
 func (c *request) renderFailedEntry(failed *entry) {
 	e := c.errorOf(failed.err)
-	if !e.senderFault() && c.entryErr == nil {
+	if !e.SenderFault() && c.entryErr == nil {
 		c.entryErr = failed.err
 	}
 	c.out.text("Id", failed.ID)
 	c.out.literal("SenderFault", strconv.FormatBool(isPermanent(e)))
 	c.out.text("Code", e.Code)
-	c.out.text("Message", printable(e.Message))
+	c.out.text("Message", awsapi.Printable(e.Message))
 }

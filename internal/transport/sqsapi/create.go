@@ -11,6 +11,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -58,7 +59,7 @@ const maxInFlight = 120_000
 func (spec *creation) checkName(topicExists bool) error {
 	base, suffixed := strings.CutSuffix(spec.name, ".fifo")
 	switch {
-	case suffixed == spec.fifo && (topicExists || isWord(base) && len(spec.name) <= maxNameBytes):
+	case suffixed == spec.fifo && (topicExists || awsapi.IsWord(base) && len(spec.name) <= maxNameBytes):
 		return nil
 	case spec.fifo:
 		return errParameter.with("The name of a FIFO queue can only include alphanumeric characters, hyphens, or underscores, must end with .fifo suffix and be 1 to 80 in length.")

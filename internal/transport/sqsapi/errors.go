@@ -3,29 +3,14 @@ package sqsapi
 import (
 	"context"
 	"errors"
-	"fmt"
-	"net/http"
-	"strings"
-	"unicode/utf8"
 
-	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Error is an SQS error response.
-type Error struct {
-	Status int
-	// Type identifies the error in the JSON protocol. Code identifies it in the Query protocol, in x-amzn-query-error
-	// and in batch entries.
-	Type, Code string
-	Message    string
-}
-
-// Error implements error.
-func (e *Error) Error() string { return e.Message }
-
-func (e *Error) senderFault() bool { return e.Status < http.StatusInternalServerError }
+type Error = awsapi.Error
 
 // errorKind is an Error without its message.
 type errorKind struct {
@@ -68,32 +53,12 @@ var (
 	errInternal      = errorKind{500, common + "InternalFailure", "InternalFailure"}
 	errUnavailable   = errorKind{503, common + "ServiceUnavailableException", "ServiceUnavailable"}
 
-	// These have no type, because a JSON request never fails with them as a whole.
-	errMissingAction = errorKind{400, "", "MissingAction"}
-	errQueryString   = errorKind{404, "", "MalformedQueryString"}
-	errEmptyValue    = errorKind{400, "", "EmptyValue"}
+	// This has no type, because a JSON request never fails with it as a whole.
+	errEmptyValue = errorKind{400, "", "EmptyValue"}
 )
 
-// maxQuotedBytes bounds a caller's value in an error message.
-const maxQuotedBytes = 1024
-
 func (k errorKind) with(format string, args ...any) *Error {
-	for i, arg := range args {
-		if s, ok := arg.(string); ok && len(s) > maxQuotedBytes {
-			args[i] = s[:maxQuotedBytes] + "..."
-		}
-	}
-	return &Error{k.status, k.typ, k.code, fmt.Sprintf(format, args...)}
-}
-
-// printable replaces the characters that XML cannot carry.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if sqsmsg.IsText([]byte(string(r))) {
-			return r
-		}
-		return '\ufffd'
-	}, s)
+	return &Error{Status: k.status, Type: k.typ, Code: k.code, Message: awsapi.Format(format, args...)}
 }
 
 func invalid(parameter string, value any, reason string) error {
@@ -108,21 +73,6 @@ const (
 	characters        = "#x9 | #xA | #xD | [#x20-#xD7FF] | [#xE000-#xFFFD] | [#x10000-#x10FFFF]."
 	allowedCharacters = "the set of allowed characters is " + characters
 )
-
-// firstForbidden returns the first character or invalid byte that makes text fail sqsmsg.IsText.
-func firstForbidden(text []byte) rune {
-	for len(text) > 0 {
-		r, n := utf8.DecodeRune(text)
-		if n == 1 {
-			r = rune(text[0])
-		}
-		if !sqsmsg.IsText(text[:n]) {
-			return r
-		}
-		text = text[n:]
-	}
-	return 0
-}
 
 func noSuchQueue() *Error { return errNoQueue.with("The specified queue does not exist.") }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -38,28 +39,28 @@ type input struct {
 	Entries []entry `json:"Entries" query:"SendMessageBatchRequestEntry DeleteMessageBatchRequestEntry ChangeMessageVisibilityBatchRequestEntry"`
 
 	// The entry of an action on a single message.
-	Body              []byte                    `json:"MessageBody"`
-	Delay             *int                      `json:"DelaySeconds"`
-	MessageAttributes map[string]attributeValue `json:"MessageAttributes" query:"MessageAttribute"`
-	SystemAttributes  map[string]attributeValue `json:"MessageSystemAttributes" query:"MessageSystemAttribute"`
-	DedupID           []byte                    `json:"MessageDeduplicationId"`
-	Group             []byte                    `json:"MessageGroupId"`
-	Handle            string                    `json:"ReceiptHandle"`
-	Visibility        *int                      `json:"VisibilityTimeout"`
+	Body              []byte                           `json:"MessageBody"`
+	Delay             *int                             `json:"DelaySeconds"`
+	MessageAttributes map[string]awsapi.AttributeValue `json:"MessageAttributes" query:"MessageAttribute"`
+	SystemAttributes  map[string]awsapi.AttributeValue `json:"MessageSystemAttributes" query:"MessageSystemAttribute"`
+	DedupID           []byte                           `json:"MessageDeduplicationId"`
+	Group             []byte                           `json:"MessageGroupId"`
+	Handle            string                           `json:"ReceiptHandle"`
+	Visibility        *int                             `json:"VisibilityTimeout"`
 }
 
 // entry is one message of a batch action, or the only message of another action. Its byte slices are nil if absent, and
 // may alias the request body.
 type entry struct {
-	ID                string                    `json:"Id"`
-	Body              []byte                    `json:"MessageBody"`
-	Delay             *int                      `json:"DelaySeconds"`
-	MessageAttributes map[string]attributeValue `json:"MessageAttributes" query:"MessageAttribute"`
-	SystemAttributes  map[string]attributeValue `json:"MessageSystemAttributes" query:"MessageSystemAttribute"`
-	DedupID           []byte                    `json:"MessageDeduplicationId"`
-	Group             []byte                    `json:"MessageGroupId"`
-	Handle            string                    `json:"ReceiptHandle"`
-	Visibility        *int                      `json:"VisibilityTimeout"`
+	ID                string                           `json:"Id"`
+	Body              []byte                           `json:"MessageBody"`
+	Delay             *int                             `json:"DelaySeconds"`
+	MessageAttributes map[string]awsapi.AttributeValue `json:"MessageAttributes" query:"MessageAttribute"`
+	SystemAttributes  map[string]awsapi.AttributeValue `json:"MessageSystemAttributes" query:"MessageSystemAttribute"`
+	DedupID           []byte                           `json:"MessageDeduplicationId"`
+	Group             []byte                           `json:"MessageGroupId"`
+	Handle            string                           `json:"ReceiptHandle"`
+	Visibility        *int                             `json:"VisibilityTimeout"`
 
 	// err is why the entry failed.
 	err error
@@ -68,18 +69,6 @@ type entry struct {
 func (in *input) entry() []entry {
 	return []entry{{"", in.Body, in.Delay, in.MessageAttributes, in.SystemAttributes, in.DedupID, in.Group, in.Handle, in.Visibility, nil}}
 }
-
-type attributeValue struct {
-	Type     string   `json:"DataType"`
-	Text     []byte   `json:"StringValue"`
-	Base64   []byte   `json:"BinaryValue"`
-	Texts    []string `json:"StringListValues" query:"StringListValue"`
-	Binaries []string `json:"BinaryListValues" query:"BinaryListValue"`
-}
-
-// maxParameters bounds the parameters of a Query request, and the items of a list or map. A full batch has fewer than
-// 400.
-const maxParameters = 2000
 
 func (c *request) selectAction(name string) error {
 	if c.action = c.actions[name]; c.action == nil {
@@ -122,22 +111,10 @@ func valueOr(n *int, otherwise int) int {
 // maxNameBytes bounds queue names, entry IDs and labels.
 const maxNameBytes = 80
 
-func isName(s string) bool { return len(s) <= maxNameBytes && isWord(s) }
-
-// isWord reports whether s is one or more letters, digits, hyphens and underscores.
-func isWord(s string) bool {
-	return s != "" && !strings.ContainsFunc(s, func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '_'
-	})
-}
-
-// isToken reports whether b is a valid group ID, deduplication ID or receive attempt ID.
-func isToken(b []byte) bool {
-	return len(b) > 0 && len(b) <= 128 && !bytes.ContainsFunc(b, func(r rune) bool { return r <= ' ' || r > '~' })
-}
+func isName(s string) bool { return len(s) <= maxNameBytes && awsapi.IsWord(s) }
 
 func checkToken(parameter string, b []byte) error {
-	if b != nil && !isToken(b) {
+	if b != nil && !awsapi.IsToken(b) {
 		return invalid(parameter, string(b), parameter+" can only include alphanumeric and punctuation characters. 1 to 128 in length")
 	}
 	return nil

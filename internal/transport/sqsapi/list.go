@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -27,7 +28,7 @@ func (c *request) getQueueURL() error {
 	if _, err := c.open(c.ctx, name, cached); err != nil {
 		return err
 	}
-	if isAccount(c.in.QueueOwner) {
+	if awsapi.IsAccount(c.in.QueueOwner) {
 		c.account = c.in.QueueOwner
 	}
 	c.out.text("QueueUrl", c.url(name))

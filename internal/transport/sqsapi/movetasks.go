@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -30,7 +31,7 @@ func (c *request) openARN(parameter, arn string, rights ...rest.Right) (q sqsQue
 	switch {
 	case arn == "":
 		return q, missing(parameter)
-	case name == "" || printable(arn) != arn:
+	case name == "" || awsapi.Printable(arn) != arn:
 		return q, errParameter.with("You must use this format to specify the %s: arn:<partition>:<service>:<region>:<account-id>:<resource-id>", parameter)
 	}
 	if err := c.token.Authorize(name, rights...); err != nil {
@@ -167,6 +168,6 @@ func failureReason(r *record.Redrive) string {
 	case queue.CodeInvalidArgument:
 		return "CouldNotDetermineMessageSource"
 	default:
-		return printable(r.Reason)
+		return awsapi.Printable(r.Reason)
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strconv"
 
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/strictjson"
 )
@@ -15,37 +15,26 @@ import (
 // output renders a response in either protocol, without reflection. In JSON every value is followed by a comma, and
 // closing a list or object removes the last one.
 type output struct {
-	buf []byte
+	awsapi.Writer
 	xml bool
 }
 
-const (
-	xmlProlog = `<?xml version="1.0"?><`
-	xmlns     = ` xmlns="http://queue.amazonaws.com/doc/2012-11-05/">`
-)
-
-func (o *output) put(parts ...string) {
-	for _, p := range parts {
-		o.buf = append(o.buf, p...)
-	}
-}
+const namespace = "http://queue.amazonaws.com/doc/2012-11-05/"
 
 // closeJSON ends a list or object.
 func (o *output) closeJSON(end string) {
-	if last := len(o.buf) - 1; o.buf[last] == ',' {
-		o.buf = o.buf[:last]
+	if last := len(o.Buf) - 1; o.Buf[last] == ',' {
+		o.Buf = o.Buf[:last]
 	}
-	o.put(end)
+	o.Put(end)
 }
 
 func (o *output) begin(a *action) {
 	if !o.xml {
-		o.put("{")
+		o.Put("{")
 		return
 	}
-	if o.put(xmlProlog, a.name, "Response", xmlns); a.hasResult {
-		o.put("<", a.name, "Result>")
-	}
+	o.Begin(namespace, a.name, a.hasResult)
 }
 
 func (o *output) end(a *action, requestID string) {
@@ -53,11 +42,7 @@ func (o *output) end(a *action, requestID string) {
 		o.closeJSON("}")
 		return
 	}
-	if a.hasResult {
-		o.put("</", a.name, "Result>")
-	}
-	o.item("ResponseMetadata", func() { o.text("RequestId", requestID) })
-	o.put("</", a.name, "Response>")
+	o.End(a.name, a.hasResult, requestID)
 }
 
 // text renders a string field, unless its value is empty.
@@ -70,12 +55,10 @@ func (o *output) text(name, value string) {
 // bytes renders a string field. value must pass sqsmsg.IsText.
 func (o *output) bytes(name string, value []byte) {
 	if o.xml {
-		o.put("<", name, ">")
-		o.escapeXML(value)
-		o.put("</", name, ">")
+		o.Element(name, value)
 		return
 	}
-	o.put(`"`, name, `":`)
+	o.Put(`"`, name, `":`)
 	o.quote(value, ',')
 }
 
@@ -84,7 +67,7 @@ func (o *output) literal(name, value string) {
 	if o.xml {
 		o.text(name, value)
 	} else {
-		o.put(`"`, name, `":`, value, ",")
+		o.Put(`"`, name, `":`, value, ",")
 	}
 }
 
@@ -96,7 +79,7 @@ func (o *output) mapping(name string, pairs func()) { o.group(name, `":{`, "},",
 
 func (o *output) group(name, begin, end string, content func()) {
 	if !o.xml {
-		o.put(`"`, name, begin)
+		o.Put(`"`, name, begin)
 		defer o.closeJSON(end)
 	}
 	content()
@@ -105,12 +88,10 @@ func (o *output) group(name, begin, end string, content func()) {
 // item renders an object in a list. element is its name in XML.
 func (o *output) item(element string, fields func()) {
 	if o.xml {
-		o.put("<", element, ">")
-		fields()
-		o.put("</", element, ">")
+		o.Parent(element, fields)
 		return
 	}
-	o.put("{")
+	o.Put("{")
 	fields()
 	o.closeJSON("},")
 }
@@ -162,76 +143,46 @@ func (o *output) pairs(name, element, keyElement string, m map[string]string) {
 
 func (o *output) quote(text []byte, after byte) {
 	const digits = "0123456789abcdef"
-	o.buf = append(o.buf, '"')
+	o.Buf = append(o.Buf, '"')
 	for {
 		n := strictjson.PlainPrefixLen(text)
-		if o.buf = append(o.buf, text[:n]...); n == len(text) {
+		if o.Buf = append(o.Buf, text[:n]...); n == len(text) {
 			break
 		}
 		switch c := text[n]; {
 		case c >= ' ':
-			o.buf = append(o.buf, '\\', c)
+			o.Buf = append(o.Buf, '\\', c)
 		case c >= '\b' && c <= '\r' && c != '\v':
-			o.buf = append(o.buf, '\\', "btnvfr"[c-'\b'])
+			o.Buf = append(o.Buf, '\\', "btnvfr"[c-'\b'])
 		default:
-			o.buf = append(o.buf, '\\', 'u', '0', '0', digits[c>>4], digits[c&15])
+			o.Buf = append(o.Buf, '\\', 'u', '0', '0', digits[c>>4], digits[c&15])
 		}
 		text = text[n+1:]
 	}
-	o.buf = append(o.buf, '"', after)
-}
-
-// xmlEscapes includes the carriage return, which parsers would otherwise turn into a line feed.
-var xmlEscapes = [256]string{'&': "&amp;", '<': "&lt;", '>': "&gt;", '\r': "&#xD;"}
-
-func (o *output) escapeXML(text []byte) {
-	done := 0
-	for i, c := range text {
-		if escape := xmlEscapes[c]; escape != "" {
-			o.buf, done = append(append(o.buf, text[done:i]...), escape...), i+1
-		}
-	}
-	o.buf = append(o.buf, text[done:]...)
+	o.Buf = append(o.Buf, '"', after)
 }
 
 // failure replaces the response by an error.
 func (o *output) failure(x *rest.Exchange, e *Error) {
-	o.buf = o.buf[:0]
-	fault := "Receiver"
-	if e.senderFault() {
-		fault = "Sender"
-	}
+	o.Buf = o.Buf[:0]
 	if !o.xml {
-		x.Writer.Header()["x-amzn-query-error"] = []string{e.Code + ";" + fault}
-		o.put("{")
+		x.Writer.Header()["x-amzn-query-error"] = []string{e.Code + ";" + e.Fault()}
+		o.Put("{")
 		o.text("__type", e.Type)
-		o.text("message", printable(e.Message))
+		o.text("message", awsapi.Printable(e.Message))
 		o.closeJSON("}")
 		return
 	}
-	o.put(xmlProlog, "ErrorResponse", xmlns)
-	o.item("Error", func() {
-		o.text("Type", fault)
-		o.text("Code", e.Code)
-		o.text("Message", printable(e.Message))
-		o.put("<Detail/>")
-	})
-	o.text("RequestId", x.RequestID)
-	o.put("</ErrorResponse>")
+	o.Failure(namespace, e, x.RequestID)
 }
 
 // send writes the response. With flush, it also reports a failure to send the last bytes.
 func (o *output) send(x *rest.Exchange, status int, flush bool) error {
-	values := []string{"application/x-amz-json-1.0", strconv.Itoa(len(o.buf)), x.RequestID}
-	h := x.Writer.Header()
+	contentType := "application/x-amz-json-1.0"
 	if o.xml {
-		values[0] = "text/xml"
-		h.Set("Cache-Control", "no-store") // the request may be a GET
+		contentType = awsapi.ContentTypeXML
 	}
-	// Spelled as AWS spells them, for case-sensitive clients.
-	h["Content-Type"], h["Content-Length"], h["x-amzn-RequestId"] = values[:1:1], values[1:2:2], values[2:]
-	x.Writer.WriteHeader(status)
-	if _, err := x.Writer.Write(o.buf); err != nil || !flush {
+	if err := o.Send(x, status, contentType); err != nil || !flush {
 		return err
 	}
 	if err := http.NewResponseController(x.Writer).Flush(); !errors.Is(err, http.ErrNotSupported) {
@@ -249,7 +200,7 @@ func (o *output) escapedLen(text []byte) int {
 	for _, c := range text {
 		switch {
 		case o.xml:
-			n += max(len(xmlEscapes[c])-1, 0)
+			n += awsapi.EscapedLen(c) - 1
 		case c == '"', c == '\\', c < ' ':
 			n++
 		}

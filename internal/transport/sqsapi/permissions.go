@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 )
 
 // SQS's limits on a policy and on each statement.
@@ -21,29 +22,13 @@ const (
 // object is a policy, or a part of one. Policies are stored and returned, but grant nothing.
 type object = map[string]any
 
-// listIn returns an object's member as a list, whether it is a list or a single value.
-func listIn(v any, name string) []any {
-	o, _ := v.(object)
-	if list, ok := o[name].([]any); ok || o[name] == nil {
-		return list
-	}
-	return []any{o[name]}
-}
-
-func oneOrList(list []string) any {
-	if len(list) == 1 {
-		return list[0]
-	}
-	return list
-}
-
 func checkPolicy(text string) (string, error) {
 	var compact bytes.Buffer
 	policy := decodePolicy[object](text)
 	if policy == nil || json.Compact(&compact, []byte(text)) != nil {
 		return "", badValue(attrPolicy, "")
 	}
-	statements := listIn(policy, "Statement")
+	statements := awsapi.ListIn(policy, "Statement")
 	switch {
 	case compact.Len() > maxPolicyBytes:
 		return "", errOverLimit.with("Submitted policy is over max allowed size.")
@@ -68,13 +53,13 @@ func membersIn(v any, name string) object {
 func checkStatement(s any) error {
 	const found = "%d %s were found in a statement from the submitted policy, max allowed is %d"
 	principals, conditions, operators := map[string]bool{}, 0, membersIn(s, "Condition")
-	for _, p := range listIn(membersIn(s, "Principal"), "AWS") {
+	for _, p := range awsapi.ListIn(membersIn(s, "Principal"), "AWS") {
 		principals[jsonText(p)] = true
 	}
 	for name := range operators {
 		conditions += len(membersIn(operators, name))
 	}
-	switch actions := len(listIn(s, "Action")); {
+	switch actions := len(awsapi.ListIn(s, "Action")); {
 	case actions > maxActions:
 		return errOverLimit.with(found, actions, "actions", maxActions)
 	case conditions > maxConditions:
@@ -94,12 +79,11 @@ func (c *request) addPermission() error {
 	case n > maxActions:
 		return errOverLimit.with("%d Actions were found, maximum allowed is %d. ", n, maxActions)
 	}
-	var principals, actions []string
+	var actions []string
 	for _, account := range c.in.Accounts {
-		if !isAccount(account) {
+		if !awsapi.IsAccount(account) {
 			return invalid("PrincipalId", "["+account+"]", "Unable to verify")
 		}
-		principals = append(principals, "arn:aws:iam::"+account+":root")
 	}
 	for _, name := range c.in.Actions {
 		switch name {
@@ -120,10 +104,7 @@ func (c *request) addPermission() error {
 		if len(statements) >= maxStatements {
 			return nil, errOverLimit.with("%d Statements were found, maximum allowed is %d. ", len(statements)+1, maxStatements)
 		}
-		return append(statements, object{
-			"Sid": c.in.Label, "Effect": "Allow", "Principal": object{"AWS": oneOrList(principals)},
-			"Action": oneOrList(actions), "Resource": c.arn(c.q.name),
-		}), nil
+		return append(statements, awsapi.Grant(c.in.Label, c.in.Accounts, actions, c.arn(c.q.name))), nil
 	})
 }
 
@@ -150,10 +131,8 @@ func (c *request) editPolicy(edit func(statements []any, labeled int) ([]any, er
 		if policy == nil {
 			policy = object{"Version": "2008-10-17", "Id": c.arn(c.q.name) + "/SQSDefaultPolicy"}
 		}
-		statements := listIn(policy, "Statement")
-		statements, err := edit(statements, slices.IndexFunc(statements, func(s any) bool {
-			return slices.Contains(listIn(s, "Sid"), any(c.in.Label))
-		}))
+		statements := awsapi.ListIn(policy, "Statement")
+		statements, err := edit(statements, awsapi.FindStatement(statements, c.in.Label))
 		delete(stored.Attributes, attrPolicy)
 		if stored.Modified = c.Clock.Millis(); len(statements) > 0 {
 			policy["Statement"] = statements

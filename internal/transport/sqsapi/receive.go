@@ -115,17 +115,17 @@ func (c *request) renderMessages(r *receiveResult, deliveries []logview.Delivery
 			if corruptErr != nil { // not expected: package consume has verified the bytes and withholds damaged messages
 				return done, corruptErr
 			}
-			before := len(c.out.buf)
+			before := len(c.out.Buf)
 			c.out.item("Message", func() {
 				c.renderMessage(r, frame, &m)
 				err = c.renderSystemAttributes(&m, first)
 			})
-			reserveErr := c.x.Reserve(len(c.out.buf) - before)
+			reserveErr := c.x.Reserve(len(c.out.Buf) - before)
 			if done == 0 {
 				err = cmp.Or(err, reserveErr)
 			}
-			if err != nil || done > 0 && (reserveErr != nil || !c.x.Fits(2*len(c.out.buf))) { // a Lambda function's response is escaped once more
-				c.out.buf = c.out.buf[:before]
+			if err != nil || done > 0 && (reserveErr != nil || !c.x.Fits(2*len(c.out.Buf))) { // a Lambda function's response is escaped once more
+				c.out.Buf = c.out.Buf[:before]
 				return done, err
 			}
 			if done++; c.in.AttemptID != nil {
@@ -195,14 +195,14 @@ func (c *request) renderSystemAttributes(m *wire.Delivered, first queue.Millis) 
 			count += before
 			put("DeadLetterQueueSourceArn", []byte(c.arn(source)))
 		}
-		put("SenderId", []byte(cmp.Or(header(sqsmsg.HeaderSender), defaultAccount)))
+		put("SenderId", []byte(cmp.Or(header(sqsmsg.HeaderSender), c.Account)))
 		put("SentTimestamp", strconv.AppendInt(scratch, int64(m.Created), 10))
 		put("ApproximateFirstReceiveTimestamp", strconv.AppendInt(scratch, int64(first), 10))
 		put("ApproximateReceiveCount", strconv.AppendInt(scratch, count, 10))
 		put(traceAttribute, []byte(header(sqsmsg.HeaderTrace)))
 		if put("MessageGroupId", m.Key); c.q.fifo() {
 			var sequence string
-			sequence, err = c.sequenceNumber(sqsmsg.IdentityOf(m.ID, m.Created, m.Headers))
+			sequence, err = c.SequenceNumber(c.ctx, c.q.m, sqsmsg.IdentityOf(m.ID, m.Created, m.Headers))
 			put("SequenceNumber", []byte(sequence))
 			put("MessageDeduplicationId", m.DedupID)
 		}

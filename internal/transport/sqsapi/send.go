@@ -2,12 +2,14 @@ package sqsapi
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -95,7 +97,7 @@ func (c *request) send(entries []entry, results []sendResult) error {
 					first.DedupPerKey = first.DedupPerKey != run.OtherScope
 					s.identity.Mark = c.q.rules().DelayedMark(i, &first, c.IDs)
 				}
-				s.sequence, entries[i].err = c.sequenceNumber(s.identity)
+				s.sequence, entries[i].err = c.SequenceNumber(c.ctx, c.q.m, s.identity)
 			}
 		}
 	}
@@ -129,7 +131,7 @@ func (c *request) checkEntry(position int, e *entry) error {
 	case len(e.Body) == 0:
 		return missing("MessageBody")
 	case !sqsmsg.IsText(e.Body):
-		return errContents.with("Invalid binary character '#x%X' was found in the message body, "+allowedCharacters, firstForbidden(e.Body))
+		return errContents.with("Invalid binary character '#x%X' was found in the message body, "+allowedCharacters, awsapi.FirstForbidden(e.Body))
 	case delay != 0 && c.q.fifo():
 		return invalid("DelaySeconds", delay, notForThisType)
 	case e.DedupID != nil && !c.q.fifo():
@@ -159,7 +161,7 @@ func (c *request) message(position int, e *entry, delay time.Duration, s *sendRe
 		return m, errParameter.with("One or more parameters %s. Reason: Message must be shorter than %d bytes.", problem, limit)
 	}
 	s.attributesMD5, s.systemMD5 = sqsmsg.MD5(attributes), sqsmsg.MD5(system)
-	trimNumbers(attributes)
+	awsapi.TrimNumbers(attributes)
 	m.Headers, m.Body = sqsmsg.Encode(attributes, e.Body)
 	if m.Key = e.Group; c.q.fifo() {
 		m.DedupID, m.DedupPerKey = string(e.DedupID), c.q.rules().DedupPerKey()
@@ -179,7 +181,7 @@ func (c *request) message(position int, e *entry, delay time.Duration, s *sendRe
 	}
 	if len(system) > 0 {
 		sqsqueue.SetHeader(&m, sqsmsg.HeaderTrace, string(system[0].Value))
-	} else if trace := c.requestTrace(); trace != "" {
+	} else if trace := awsapi.Trace(c.x.Request); trace != "" {
 		sqsqueue.SetHeader(&m, sqsmsg.HeaderTrace, trace)
 	}
 	if c.token != nil && c.token.Name != "" {
@@ -188,32 +190,15 @@ func (c *request) message(position int, e *entry, delay time.Duration, s *sendRe
 	return m, nil
 }
 
-// requestTrace returns the request's X-Ray header if its trace is sampled. API Gateway and load balancers add a header
-// without a sampling decision to every request, and storing that would make every message larger. A header that cannot
-// be stored is ignored.
-func (c *request) requestTrace() string {
-	trace := c.x.Request.Header.Get("X-Amzn-Trace-Id")
-	if len(trace) > sqsmsg.MaxTraceBytes {
-		return ""
-	}
-	for field := range strings.SplitSeq(trace, ";") {
-		if strings.TrimSpace(field) == "Sampled=1" && sqsmsg.IsText([]byte(trace)) {
-			return trace
-		}
-	}
-	return ""
-}
-
-func (c *request) sequenceNumber(i sqsmsg.Identity) (string, error) {
+// SequenceNumber returns the SequenceNumber of a message that was just stored in the topic m.
+func (a *API) SequenceNumber(ctx context.Context, m *topics.Map, i sqsmsg.Identity) (string, error) {
 	if i.Mark != "" {
 		return i.SequenceNumber(nil), nil
 	}
-	seg, err := c.q.m.Find(c.ctx, i.ID.Segment)
+	seg, err := m.Find(ctx, i.ID.Segment)
 	if seg == nil && err == nil { // the segment was created by a split during the request
-		var q sqsQueue
-		if q, err = c.open(c.ctx, c.q.name, fresh); err == nil {
-			c.q = q
-			seg, err = q.m.Find(c.ctx, i.ID.Segment)
+		if m, err = a.Topics.Reload(ctx, m.Name); err == nil {
+			seg, err = m.Find(ctx, i.ID.Segment)
 		}
 	}
 	if seg == nil {

@@ -1,49 +1,18 @@
 package sqsapi
 
 import (
-	"strings"
-	"unicode"
-	"unicode/utf8"
-
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 )
-
-const (
-	maxTags          = 50
-	maxTagKeyChars   = 128
-	maxTagValueChars = 256
-	tagCharacters    = "may only contain unicode letters, digits, whitespace, or one of these symbols: _ . : / = + - @"
-)
-
-func checkTagKey(key string) error {
-	switch {
-	case key == "" || utf8.RuneCountInString(key) > maxTagKeyChars:
-		return errParameter.with("Tag keys must be between 1 and %d characters in length.", maxTagKeyChars)
-	case strings.HasPrefix(strings.ToLower(key), "aws:"):
-		return errParameter.with("Caller is an end user and not allowed to mutate system tags")
-	}
-	return nil
-}
 
 func addTags(stored *record.SQSQueue, queueName string, tags map[string]string) error {
-	foreign := func(r rune) bool {
-		return !unicode.In(r, unicode.L, unicode.M, unicode.N, unicode.Z) && !strings.ContainsRune("_.:/=+-@", r)
-	}
 	for key, value := range tags {
-		if err := checkTagKey(key); err != nil {
-			return err
-		}
-		switch {
-		case utf8.RuneCountInString(value) > maxTagValueChars:
-			return errParameter.with("Tag values must be between 0 and %d characters in length.", maxTagValueChars)
-		case strings.ContainsFunc(key, foreign):
-			return errParameter.with("Tag keys " + tagCharacters)
-		case strings.ContainsFunc(value, foreign):
-			return errParameter.with("Tag values " + tagCharacters)
+		if problem := awsapi.TagProblem(key, value); problem != "" {
+			return errParameter.with("%s", problem)
 		}
 		stored.Tags[key] = value
 	}
-	if len(stored.Tags) > maxTags {
+	if len(stored.Tags) > awsapi.MaxTags {
 		return errParameter.with("Too many tags added for queue %s.", queueName)
 	}
 	return nil
@@ -62,8 +31,8 @@ func (c *request) untagQueue() error {
 	}
 	return c.updateSQSSettings(func(stored *record.SQSQueue) error {
 		for _, key := range c.in.TagKeys {
-			if err := checkTagKey(key); err != nil {
-				return err
+			if problem := awsapi.TagKeyProblem(key); problem != "" {
+				return errParameter.with("%s", problem)
 			}
 			delete(stored.Tags, key)
 		}
