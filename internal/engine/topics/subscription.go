@@ -101,7 +101,7 @@ func normalizeSubscription(c SubscriptionConfig) (SubscriptionConfig, error) {
 func (s *Service) CreateSubscription(
 	ctx context.Context, topic, name string, cfg SubscriptionConfig, start Start,
 ) (sub *record.Subscription, created bool, _ error) {
-	return s.CreateSubscriptionWith(ctx, topic, NewSubscription{name, cfg, start}, nil)
+	return s.CreateSubscriptionWith(ctx, topic, NewSubscription{Name: name, Config: cfg, Start: start}, nil)
 }
 
 // NewSubscription describes a subscription to create.
@@ -109,6 +109,8 @@ type NewSubscription struct {
 	Name   string
 	Config SubscriptionConfig
 	Start  Start
+	// Trigger, unless nil, is stored with a new subscription; see AnnounceTrigger. It is not compared with an existing one.
+	Trigger *record.Trigger
 }
 
 // CreateSubscriptionWith is like CreateSubscription, and patches the topic in the same transaction. If the subscription
@@ -137,6 +139,7 @@ func (s *Service) CreateSubscriptionWith(
 		now, have := s.clock.Millis(), m.Subscriptions[name]
 		sub = &record.Subscription{
 			Topic: m.ID(), Name: name, ID: s.ids.Subscription(), SubscriptionConfig: cfg, Start: start.text(), Created: now, Modified: now,
+			Trigger: n.Trigger,
 		}
 		if created = have == nil; !created {
 			sub, err = s.matchExisting(ctx, m, have, sub)
@@ -466,10 +469,15 @@ func (s *Service) ListSubscriptions(ctx context.Context, topic, cursor string, l
 func (s *Service) SetTrigger(
 	ctx context.Context, m *Map, name string, change func(*record.Trigger) *record.Trigger,
 ) (*record.Subscription, error) {
-	sub, err := s.changeSubscription(ctx, subscriptionCall{"set trigger", m.Name, name}, func(sub *record.Subscription) error {
+	return s.EditTrigger(ctx, m, name, func(sub *record.Subscription) error {
 		sub.Trigger = change(sub.Trigger)
 		return nil
 	})
+}
+
+// EditTrigger is like SetTrigger for a change that can fail. edit must replace the trigger instead of modifying it.
+func (s *Service) EditTrigger(ctx context.Context, m *Map, name string, edit func(*record.Subscription) error) (*record.Subscription, error) {
+	sub, err := s.changeSubscription(ctx, subscriptionCall{"set trigger", m.Name, name}, edit)
 	if err != nil {
 		return nil, err
 	}

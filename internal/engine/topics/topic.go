@@ -50,7 +50,9 @@ func (s *Service) Create(ctx context.Context, name string, cfg Config) (Status, 
 			if anyRetention {
 				config.Retention = found.Config.Retention
 			}
-			if diffs := differences(found.Config, config); len(diffs) > 0 {
+			have := found.Config
+			have.SNS = config.SNS // the SNS API compares its settings by its own rules
+			if diffs := differences(have, config); len(diffs) > 0 {
 				return Status{}, false, &queue.Error{
 					Op: "create topic", Subject: name, Kind: queue.KindExists, Code: queue.CodeTopicExists,
 					Message: "the topic already exists with a different configuration (" + strings.Join(diffs, "; ") + "); use PATCH to change it",

@@ -118,6 +118,19 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	return toTrigger(m, sub), current == nil, nil
 }
 
+// Prepare validates the config of an SNS subscriber, and returns the trigger for a topics.NewSubscription.
+func (s *Service) Prepare(ctx context.Context, c Config) (*record.Trigger, error) {
+	c, err := Normalize(c)
+	if err == nil && s.Check != nil {
+		err = s.Check(ctx, c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	now := s.Clock.Millis()
+	return &record.Trigger{ID: s.IDs.ID(), TriggerConfig: c, Created: now, Modified: now, Scope: topics.ScopeOf(ctx)}, nil
+}
+
 func (s *Service) checkTarget(ctx context.Context, m *topics.Map, sub *record.Subscription, c Config) error {
 	switch {
 	case c.Topic != "":

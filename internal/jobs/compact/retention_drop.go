@@ -233,7 +233,8 @@ func (s *Service) committed(ctx context.Context, sub *record.Subscription, seg *
 // consumedOffset returns the offset below which all subscriptions have finished everything in a segment. It returns the
 // segment's start if there is no subscription, or if there are more than one transaction can check.
 func (rp *retentionPass) consumedOffset(ctx context.Context, sc *segmentCut) (queue.Offset, error) {
-	if len(rp.subs) == 0 || len(rp.subs) > queue.MaxRetentionSubscriptions {
+	// An SNS subscription starts at the end, so nobody will read the messages of an SNS topic without subscriptions.
+	if len(rp.subs) == 0 && !rp.topic.ServesSNS() || len(rp.subs) > queue.MaxRetentionSubscriptions {
 		return sc.head.Start, nil
 	}
 	first := sc.head.Next

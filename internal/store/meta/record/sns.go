@@ -1,10 +1,31 @@
 package record
 
+import (
+	"maps"
+	"strings"
+)
+
+// SNSSuffix follows the name of an SNS topic in its native name, so that a queue can have the same name.
+const SNSSuffix = ".sns"
+
 // SNSTopic has the settings of a topic that the SNS API has created. Cached topic maps share it, so a change replaces it.
 type SNSTopic struct {
 	// Attributes has the attributes that were set, by their names in SNS.
 	Attributes map[string]string `json:"attributes,omitempty"`
 	Tags       map[string]string `json:"tags,omitempty"`
+}
+
+// Clone returns a deep copy whose maps are not nil.
+func (t *SNSTopic) Clone() *SNSTopic {
+	clone := &SNSTopic{Attributes: make(map[string]string), Tags: make(map[string]string)}
+	maps.Copy(clone.Attributes, t.Attributes)
+	maps.Copy(clone.Tags, t.Tags)
+	return clone
+}
+
+// ServesSNS reports whether the SNS API has created the topic, and no rename or fork has given it a name outside that API.
+func (t *Topic) ServesSNS() bool {
+	return t.Config.SNS != nil && (t.Name == "" || strings.HasSuffix(t.Name, SNSSuffix))
 }
 
 // SNSSubscription is the target of a trigger that the SNS API has created. It has no maps or slices, because configs are

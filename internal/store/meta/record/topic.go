@@ -140,7 +140,7 @@ type Retention struct {
 	Age   time.Duration `json:"age,omitempty"`
 	Bytes int64         `json:"bytes,omitempty"`
 	// Consumed is how long messages that all subscriptions have finished are kept after they became visible. It does
-	// not apply to a topic without subscriptions.
+	// not apply to a topic without subscriptions, except for an SNS topic.
 	Consumed time.Duration `json:"consumed,omitempty"`
 }
 
