@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -52,6 +53,8 @@ type Config struct {
 	Console bool
 	// SQSNoCooldown is passed on as sqsapi.Deps.NoCooldown.
 	SQSNoCooldown bool
+	// AWSAccount is the account ID in the URLs and ARNs of the SQS and SNS APIs. The default is 000000000000.
+	AWSAccount string
 	// Triggers configures the targets that triggers may call.
 	Triggers target.Options
 	// Retention applies to topics that are created without one.
@@ -72,6 +75,9 @@ func (c *Config) Validate() error {
 	}
 	if err := queue.Within("producer_linger", c.ProducerLinger, 0, wire.MaxLinger); err != nil {
 		return err
+	}
+	if c.AWSAccount != "" && !awsapi.IsAccount(c.AWSAccount) {
+		return queue.Invalid("aws_account", nil, "must be 12 digits")
 	}
 	if c.DrainDelay < 0 || c.DrainDelay > MaxDrainDelay {
 		return queue.Invalid("drain_delay", MaxDrainDelay.Seconds(), "must be 0 to %s seconds", queue.Plain(MaxDrainDelay.Seconds()))

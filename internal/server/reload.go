@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -42,7 +43,7 @@ func (api *reloadableAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (api *reloadableAPI) install(o *Options) {
 	d := api.fixed
 	d.Token, d.Tokens, d.Origins, d.CrossOrigin, d.AllowHost = o.Token, o.Tokens, o.Origins, o.crossOrigin(), o.hostCheck(api.cert)
-	d.SQS = sqsapi.ForSystem(api.system, sqsapi.Deps{Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown})
+	d.SQS = snsapi.ForSystem(api.system, sqsapi.Deps{Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown, Account: o.AWSAccount})
 	if review := o.Review; review != nil {
 		d.Review = func(ctx context.Context, change rest.Change) string { return review(ctx, api.records, change) }
 	}

@@ -26,7 +26,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
-	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
+	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -149,7 +149,7 @@ func (s *Server) serve(listener net.Listener) error {
 	})
 	s.hub, s.stopRelay = sys.Hub, sys.StartRelay()
 	if o.Prepare != nil {
-		sqs := sqsapi.ForSystem(sys, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true})
+		sqs := snsapi.ForConfiguration(sys, o.AWSAccount)
 		if err := o.Prepare(rest.New(sys, rest.Deps{SQS: sqs, Logger: slog.New(slog.DiscardHandler)})); err != nil {
 			return err
 		}

@@ -71,6 +71,8 @@ type Options struct {
 	// SQSNoCooldown lifts the 60 seconds that SQS requires between two purges, and between deleting and creating a
 	// queue.
 	SQSNoCooldown bool
+	// AWSAccount is the account ID in the URLs and ARNs of the SQS and SNS APIs. The default is 000000000000.
+	AWSAccount string
 	// Triggers configures the targets that triggers may call.
 	Triggers TriggerOptions
 	// Retention applies to topics that are created without one. The zero value keeps all messages.
@@ -90,7 +92,7 @@ func (o *Options) Config() Config {
 		},
 		BaseURL: o.BaseURL, Prepare: o.Prepare, Review: o.Review, Guard: o.Guard, DrainDelay: o.DrainDelay, CommitInterval: o.CommitInterval,
 		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		ProducerLinger: o.ProducerLinger, Console: o.Console,
+		ProducerLinger: o.ProducerLinger, Console: o.Console, AWSAccount: o.AWSAccount,
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
-	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
+	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 )
 
 // Records reads the records of a server. Every meta.Store implements it.
@@ -40,5 +40,5 @@ func New(records Records, o Options) http.Handler {
 		Meta: overlaymeta.New(records), Blob: memblob.New(nil, time.Now, memblob.Options{}),
 		Retention: o.Retention, Triggers: trigger.Hooks{Check: o.CheckTrigger},
 	})
-	return rest.New(sys, rest.Deps{SQS: sqsapi.ForSystem(sys, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true})})
+	return rest.New(sys, rest.Deps{SQS: snsapi.ForConfiguration(sys, "")})
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // SQS is the SQS API, which shares the address, limits and host checks of the HTTP API, but authenticates its clients
-// itself. *sqsapi.API implements it; the interface avoids an import cycle.
+// itself. *sqsapi.API implements it, and so does *snsapi.API, which adds SNS. The interface avoids an import cycle.
 type SQS interface {
 	// Matches reports whether r is an SQS request.
 	Matches(r *http.Request) bool
@@ -89,6 +89,14 @@ func (t *Token) Authorize(topic string, oneOf ...Right) error {
 		return t.requireRight(oneOf)
 	}
 	return t.authorizeName(topic, oneOf...)
+}
+
+// AuthorizeWebhook returns a Denied error unless the token may have messages sent to a URL.
+func (t *Token) AuthorizeWebhook(url string) error {
+	if t == nil {
+		return nil
+	}
+	return t.authorizeTrigger(&wire.TriggerConfig{Webhook: &wire.Webhook{URL: url}})
 }
 
 func (s *server) serveSQS(rw *responseWriter, r *http.Request) {

@@ -118,7 +118,7 @@ func signatureOf(r *http.Request) (*signature, error) {
 func (s *signature) validate(r *http.Request, now time.Time) error {
 	stamp := func(t time.Time) string { return t.Format(timeFormat) }
 	switch first, last := now.Add(-s.lifetime), now.Add(maxSkew); {
-	case s.scope[2] != "sqs":
+	case s.scope[2] != "sqs" && (s.scope[2] != "sns" || r.Header.Get("X-Amz-Target") != ""): // SNS has no JSON protocol
 		return mismatch("Credential should be scoped to correct service: 'sqs'. ")
 	case s.scope[3] != "aws4_request":
 		return mismatch("Credential should be scoped with a valid terminator: 'aws4_request'.")

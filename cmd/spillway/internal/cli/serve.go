@@ -72,6 +72,7 @@ const (
 type serveFlags struct {
 	listen, data, addressFile, logFormat, logLevel string
 	storage                                        storageFlags
+	awsAccount                                     string
 	insecure, check, sqsNoCooldown, console        bool
 	origins, hosts                                 []string
 	producerLinger                                 units.Duration
@@ -176,8 +177,9 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.config, "config", "", "YAML `file` with settings, tokens, topics, subscriptions, schedules, links and SQS queues")
 	fs.BoolVar(&f.check, "check", false, "validate the configuration against the data, print what a start or reload would change, and exit")
 	fs.StringVar(&f.awsKeys, "aws-keys", "",
-		"`file` with the keys of SQS clients, in the format of ~/.aws/credentials, with a line such as \"rights = produce, "+
+		"`file` with the keys of SQS and SNS clients, in the format of ~/.aws/credentials, with a line such as \"rights = produce, "+
 			"consume\" in each profile")
+	fs.StringVar(&f.awsAccount, "aws-account", "", "account `ID` in the URLs and ARNs of SQS and SNS (default 000000000000)")
 	fs.StringVar(&f.tls.Cert, "tls-cert", "",
 		"serve HTTPS with the certificate and chain in this PEM `file`; a renewed certificate is used without a restart")
 	fs.StringVar(&f.tls.Key, "tls-key", "", "PEM `file` with the certificate's private key")

@@ -113,7 +113,7 @@ func (a *app) resolve(c *cobra.Command, cfg *serverConfig) error {
 	o.Options = local.Options{
 		Dir: f.data, Listen: f.listen, Token: global.token, TLS: f.tls, Insecure: f.insecure, Origins: f.origins, Hosts: f.hosts,
 		DrainDelay: f.drainDelay.D, Version: a.version, SQSNoCooldown: f.sqsNoCooldown, ShareRecords: true,
-		ProducerLinger: f.producerLinger.D, CommitInterval: f.commitInterval.D, Console: f.console,
+		ProducerLinger: f.producerLinger.D, CommitInterval: f.commitInterval.D, Console: f.console, AWSAccount: f.awsAccount,
 	}
 	o.AdvertiseURL, o.NoOwnership = f.advertiseURL, !f.ownership
 	if o.Logger, err = a.newLogger(f, cfg.level); err != nil {

@@ -1,0 +1,265 @@
+package snsapi
+
+import (
+	"bytes"
+	"context"
+	"net/http"
+	"reflect"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// API implements rest.SQS for both SNS and SQS. It is safe for concurrent use.
+type API struct {
+	// API serves the requests for SQS. SNS uses its services, keys and account.
+	*sqsapi.API
+	Triggers *trigger.Service
+	// NoDispatchers says that nothing delivers messages yet, so that changes do not wait for deliveries.
+	NoDispatchers bool
+
+	actions map[string]*action
+	schema  awsapi.Schema
+}
+
+// ForSystem returns the SNS and SQS APIs on the services of s. d is as for sqsapi.ForSystem.
+func ForSystem(s *system.System, d sqsapi.Deps) *API {
+	a := &API{
+		API: sqsapi.ForSystem(s, d), Triggers: s.Triggers, actions: make(map[string]*action),
+		schema: awsapi.NewSchema(reflect.TypeFor[input](), reflect.TypeFor[entry](), reflect.TypeFor[tag]()),
+	}
+	for _, act := range actions() {
+		a.actions[act.name] = &act
+	}
+	return a
+}
+
+// ForConfiguration returns the APIs for applying a configuration file to a system that does not run yet. They accept
+// every request, and wait for no cooldown or delivery.
+func ForConfiguration(s *system.System, account string) *API {
+	a := ForSystem(s, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true, Account: account})
+	a.NoDispatchers = true
+	return a
+}
+
+// action declares one SNS action.
+type action struct {
+	name string
+	// rights lists the rights of which the caller needs at least one. Admins need none, so nil means admins only.
+	rights []rest.Right
+	// address finds the topic and subscription in the parameters. It is nil if the action concerns no single topic.
+	address func(*request) (address, error)
+	// hasResult is set if the response has a result element.
+	hasResult bool
+	run       func(*request) error
+}
+
+// isManagement reports whether the action creates, changes or deletes a topic or subscription.
+func (a *action) isManagement() bool { return a.rights == nil || a.name == "CreateTopic" }
+
+func actions() []action {
+	anyRight := []rest.Right{rest.RightProduce, rest.RightSend, rest.RightConsume, rest.RightRead, rest.RightMonitor}
+	senders, clients := anyRight[:2], anyRight[:3]
+	return []action{
+		{"Publish", senders, byTargetARN, true, (*request).publish},
+		{"PublishBatch", senders, byTopicARN, true, (*request).publishBatch},
+
+		{"CreateTopic", clients, byName, true, (*request).createTopic}, // only admins can create a new topic
+		{"DeleteTopic", nil, byTopicARN, false, (*request).deleteTopic},
+		{"ListTopics", anyRight, nil, true, (*request).listTopics},
+		{"GetTopicAttributes", anyRight, byTopicARN, true, (*request).getTopicAttributes},
+		{"SetTopicAttributes", nil, byTopicARN, false, (*request).setTopicAttributes},
+		{"AddPermission", nil, byTopicARN, false, (*request).addPermission},
+		{"RemovePermission", nil, byTopicARN, false, (*request).removePermission},
+		{"TagResource", nil, byResourceARN, true, (*request).tagResource},
+		{"UntagResource", nil, byResourceARN, true, (*request).untagResource},
+		{"ListTagsForResource", anyRight, byResourceARN, true, (*request).listTagsForResource},
+
+		{"Subscribe", nil, byTopicARN, true, (*request).subscribe},
+		{"Unsubscribe", nil, bySubscriptionARN, false, (*request).unsubscribe},
+		{"ListSubscriptions", anyRight, nil, true, (*request).listSubscriptions},
+		{"ListSubscriptionsByTopic", anyRight, byTopicARN, true, (*request).listSubscriptionsByTopic},
+		{"GetSubscriptionAttributes", anyRight, bySubscriptionARN, true, (*request).getSubscriptionAttributes},
+		{"SetSubscriptionAttributes", nil, bySubscriptionARN, false, (*request).setSubscriptionAttributes},
+	}
+}
+
+// input holds the parameters of all actions, except for the message of Publish, which is an entry.
+type input struct {
+	Name            string `query:"Name"`
+	TopicARN        string `query:"TopicArn"`
+	TargetARN       string `query:"TargetArn"`
+	ResourceARN     string `query:"ResourceArn"`
+	SubscriptionARN string `query:"SubscriptionArn"`
+	PhoneNumber     string `query:"PhoneNumber"`
+	NextToken       string `query:"NextToken"`
+
+	Attributes     map[string]string `query:"Attributes"`
+	AttributeName  string            `query:"AttributeName"`
+	AttributeValue string            `query:"AttributeValue"`
+	DataProtection string            `query:"DataProtectionPolicy"`
+	Tags           []tag             `query:"Tags"`
+	TagKeys        []string          `query:"TagKeys"`
+	Label          string            `query:"Label"`
+	Accounts       []string          `query:"AWSAccountId"`
+	Actions        []string          `query:"ActionName"`
+
+	Protocol string `query:"Protocol"`
+	Endpoint string `query:"Endpoint"`
+
+	Entries []entry `query:"PublishBatchRequestEntries"`
+}
+
+// request is the state of one SNS request.
+type request struct {
+	*API
+	x      *rest.Exchange
+	ctx    context.Context
+	token  *rest.Token
+	action *action
+	query  awsapi.Query
+	in     input
+	at     address
+	out    awsapi.Writer
+	// entryErr is the first server error among the entries of a batch.
+	entryErr error
+}
+
+const (
+	apiVersion = "2010-03-31"
+	namespace  = "http://sns.amazonaws.com/doc/" + apiVersion + "/"
+)
+
+// Serve implements rest.SQS.
+func (a *API) Serve(x *rest.Exchange) rest.Outcome {
+	if !a.isForSNS(x) {
+		return a.API.Serve(x)
+	}
+	c := &request{API: a, x: x, ctx: x.Request.Context(), out: awsapi.Writer{Buf: make([]byte, 0, 512)}}
+	err := c.serve()
+	o := rest.Outcome{Route: "sns:other", Token: c.token, EntryErr: c.entryErr}
+	if c.action != nil {
+		o.Route = "sns:" + c.action.name
+	}
+	status := http.StatusOK
+	if err != nil {
+		e := c.errorOf(err)
+		status, o.Code = e.Status, queue.Code(e.Code)
+		if !e.SenderFault() {
+			o.Err = err
+		}
+		c.out.Failure(namespace, e, x.RequestID)
+	}
+	_ = c.out.Send(x, status, awsapi.ContentTypeXML) // fails only if the client has disconnected
+	return o
+}
+
+// isForSNS tells the two APIs apart: by the signature's service, then by the version, and then by the action, because the
+// links in notifications have neither.
+func (a *API) isForSNS(x *rest.Exchange) bool {
+	if x.Request.Header.Get("X-Amz-Target") != "" {
+		return false
+	}
+	if _, service := awsapi.SigningScope(x.Request); service == "sns" || service == "sqs" {
+		return service == "sns"
+	}
+	if version := rawParameter(x, "Version"); version != "" {
+		return version == apiVersion
+	}
+	name := rawParameter(x, "Action")
+	if strings.HasSuffix(name, "Permission") { // both APIs have these actions
+		return rawParameter(x, "TopicArn") != ""
+	}
+	return a.actions[name] != nil
+}
+
+// rawParameter returns a parameter without unescaping it or parsing the others.
+func rawParameter(x *rest.Exchange, name string) string {
+	prefix := []byte(name + "=")
+	for _, form := range [...][]byte{x.Body, []byte(x.Request.URL.RawQuery)} {
+		for pair := range bytes.SplitSeq(bytes.TrimSpace(form), []byte("&")) {
+			if value, ok := bytes.CutPrefix(pair, prefix); ok {
+				return string(value)
+			}
+		}
+	}
+	return ""
+}
+
+func (c *request) serve() error {
+	if c.x.Rejection != nil {
+		return c.x.Rejection
+	}
+	if err := c.authenticate(); err != nil {
+		return err
+	}
+	if err := c.decode(); err != nil {
+		return err
+	}
+	if err := c.token.Authorize(c.at.topic, c.action.rights...); err != nil {
+		return err
+	}
+	if !c.action.isManagement() {
+		return c.execute()
+	}
+	// A retry can succeed without writing, because it finds the change of an earlier attempt, and the standby may not have
+	// that change yet.
+	barrier := c.Meta.Barrier()
+	c.ctx = meta.GuardReads(c.ctx) // a subscription must not start at an offset that a failover has lost
+	if err := c.executeChange(); err != nil {
+		return err
+	}
+	return barrier.Wait(c.ctx)
+}
+
+func (c *request) authenticate() (err error) {
+	if c.Authenticate == nil {
+		return errAuthorization.with("This server has no keys for SNS clients; see spillway serve --aws-keys.")
+	}
+	if c.token, err = c.Authenticate(c.x.Request, c.x.Body); err != nil {
+		return err
+	}
+	c.ctx = c.x.ActAs(c.token)
+	return nil
+}
+
+func (c *request) decode() error {
+	query, name, err := awsapi.ParseQuery(c.x.Request, c.x.Body)
+	if err != nil {
+		return err
+	}
+	c.query, c.action = query, c.actions[name]
+	if c.action == nil {
+		return errAction.with("The action %s is not valid for this endpoint. Spillway supports topics and subscriptions, but not SMS, mobile push or data protection.", name)
+	}
+	if err := query.Decode(c.schema, &c.in); err != nil || c.action.address == nil {
+		return err
+	}
+	c.at, err = c.action.address(c)
+	return err
+}
+
+// executeChange is like execute, and has the server compare the topic with its configuration file.
+func (c *request) executeChange() error {
+	if isAdmin := c.token.Authorize(c.at.topic) == nil; !isAdmin {
+		return c.execute() // the caller can only look up an existing topic
+	}
+	c.x.ReviewOnSuccess(c.token, c.at.topic)
+	return c.x.Guarded(c.token, c.at.topic, c.execute)
+}
+
+// execute runs the action and renders its result.
+func (c *request) execute() error {
+	c.out.Begin(namespace, c.action.name, c.action.hasResult)
+	if err := c.action.run(c); err != nil {
+		return err
+	}
+	c.out.End(c.action.name, c.action.hasResult, c.x.RequestID)
+	return nil
+}

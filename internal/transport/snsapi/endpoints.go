@@ -1,0 +1,84 @@
+package snsapi
+
+import (
+	"net/url"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+)
+
+func checkEndpoint(fifoTopic bool, protocol, endpoint string) error {
+	switch protocol {
+	case protocolSQS:
+		if nameInARN("sqs", endpoint) == "" {
+			return invalid("SQS endpoint ARN")
+		}
+		if strings.HasSuffix(endpoint, fifoSuffix) && !fifoTopic {
+			return invalid("Invalid parameter: Endpoint Reason: FIFO SQS Queues can not be subscribed to standard SNS topics")
+		}
+		return nil
+	case "http", "https":
+		switch u, err := url.Parse(endpoint); {
+		case fifoTopic:
+			return invalid("Invalid protocol type: %s", protocol)
+		case !strings.HasPrefix(endpoint, protocol+"://"):
+			return invalid("Endpoint must match the specified protocol")
+		case err != nil, u.Host == "", !sqsmsg.IsText([]byte(endpoint)):
+			return invalid("Endpoint")
+		}
+		return nil
+	case "email", "email-json", "sms", "application", "lambda", "firehose":
+		return invalid("Protocol Reason: Spillway does not support the protocol %s; use sqs, http or https", protocol)
+	}
+	return invalid("Amazon SNS does not support this protocol string: %s", protocol)
+}
+
+// authorizeDestinations rejects a subscription that would deliver to a place that the caller may not use. A queue need
+// not exist yet, so every delivery checks again what its name leads to.
+func (c *request) authorizeDestinations(s *record.SNSSubscription) error {
+	scope := topics.ScopeOf(c.ctx)
+	if scope == "" {
+		return nil
+	}
+	for _, name := range []string{nameInARN("sqs", s.Endpoint), nameInARN("sqs", deadLetterARN(s.RedrivePolicy))} {
+		if name == "" {
+			continue
+		}
+		if !scope.Covers(name) { // the error omits the name, which the caller may not know
+			return errAuthorization.with("The subscription's queue or dead-letter queue is outside the prefixes of this key.")
+		}
+		if err := c.Topics.CheckScopeOf(c.ctx, "a subscription", name); err != nil {
+			return err
+		}
+	}
+	if s.Protocol == protocolSQS {
+		return nil
+	}
+	return c.token.AuthorizeWebhook(s.Endpoint)
+}
+
+// visibleEndpoint returns a queue's ARN or a URL as the caller may see it. The path and query of a URL often contain a
+// secret, so only the admins of the topic see them.
+func (c *request) visibleEndpoint(m *topics.Map, endpoint string) string {
+	if name := nameInARN("sqs", endpoint); name != "" {
+		return strings.TrimSuffix(endpoint, name) + topics.ScopeOf(c.ctx).Redact(name)
+	}
+	if u, err := url.Parse(endpoint); err == nil && c.token.Authorize(m.Name) != nil {
+		return u.Scheme + "://" + u.Host
+	}
+	return hidePassword(endpoint)
+}
+
+// hidePassword replaces a URL's password as SNS does.
+func hidePassword(endpoint string) string {
+	u, err := url.Parse(endpoint)
+	if err != nil {
+		return ""
+	}
+	if _, ok := u.User.Password(); !ok {
+		return endpoint
+	}
+	return strings.Replace(u.Redacted(), ":xxxxx@", ":****@", 1)
+}

@@ -1,0 +1,161 @@
+package snsapi
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
+	"github.com/spillway-mq/spillway/internal/transport/snsfilter"
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+)
+
+const (
+	attrRaw           = "RawMessageDelivery"
+	attrFilterPolicy  = "FilterPolicy"
+	attrFilterScope   = "FilterPolicyScope"
+	attrRedrivePolicy = "RedrivePolicy"
+
+	// maxFilterBytes bounds all filter policies of a topic together, because every publisher reads them with the topic.
+	maxFilterBytes = 256 << 10
+)
+
+func (c *request) getSubscriptionAttributes() error {
+	m, sub, err := c.openSubscription()
+	if err != nil {
+		return err
+	}
+	c.renderAttributes(c.subscriptionAttributes(c.at, m, sub))
+	return nil
+}
+
+// subscriptionAttributes returns the attributes of a subscription as the caller may see them.
+func (c *request) subscriptionAttributes(at address, m *topics.Map, sub *record.Subscription) map[string]string {
+	s := &sub.Trigger.SNS
+	all := map[string]string{
+		"SubscriptionArn": at.arn + ":" + sub.Name, "TopicArn": at.arn, "Owner": at.account, "SubscriptionPrincipal": awsapi.RootARN(at.account),
+		"Protocol": s.Protocol, "Endpoint": c.visibleEndpoint(m, s.Endpoint),
+		"PendingConfirmation": "false", "ConfirmationWasAuthenticated": "true",
+	}
+	for name, value := range settableAttributes(s) {
+		if value != "" && (name != attrFilterScope || s.FilterPolicy != "") {
+			all[name] = value
+		}
+	}
+	if arn := deadLetterARN(s.RedrivePolicy); arn != "" && c.visibleEndpoint(m, arn) != arn {
+		all[attrRedrivePolicy] = `{"deadLetterTargetArn":"` + c.visibleEndpoint(m, arn) + `"}`
+	}
+	return all
+}
+
+func settableAttributes(s *record.SNSSubscription) map[string]string {
+	return map[string]string{
+		attrRaw: strconv.FormatBool(s.RawMessageDelivery), attrRedrivePolicy: s.RedrivePolicy, attrDeliveryPolicy: s.DeliveryPolicy,
+		attrFilterPolicy: s.FilterPolicy, attrFilterScope: cmp.Or(s.FilterPolicyScope, snsfilter.ScopeAttributes),
+	}
+}
+
+func (c *request) setSubscriptionAttributes() error {
+	m, sub, err := c.openSubscription()
+	if err != nil {
+		return err
+	}
+	edit := func(s *record.SNSSubscription) error {
+		if err := setSubscriptionAttributes(s, map[string]string{c.in.AttributeName: c.in.AttributeValue}); err != nil {
+			return err
+		}
+		return cmp.Or(c.authorizeDestinations(s), checkFilterBudget(m, sub.Name, s))
+	}
+	next := sub.Trigger.SNS
+	if err := edit(&next); err != nil {
+		return err
+	}
+	if next == sub.Trigger.SNS {
+		return c.Topics.AnnounceTrigger(c.ctx, m, sub) // an earlier attempt may have stopped after its write
+	}
+	return c.changeAfterDrain(m, []*record.Subscription{sub}, func() error {
+		_, err := c.editSubscription(m, sub.Name, edit)
+		return err
+	})
+}
+
+// setSubscriptionAttributes validates and sets attributes. An empty value removes a policy.
+func setSubscriptionAttributes(s *record.SNSSubscription, given map[string]string) (err error) {
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		switch value := given[name]; name {
+		case attrRaw:
+			s.RawMessageDelivery, err = parseBool(name, value)
+		case attrFilterPolicy:
+			s.FilterPolicy = value
+		case attrFilterScope:
+			s.FilterPolicyScope = value
+		case attrRedrivePolicy:
+			s.RedrivePolicy, err = checkRedrivePolicy(s.Endpoint, value)
+		case attrDeliveryPolicy:
+			s.DeliveryPolicy, err = compactObject(name, value, maxValueBytes)
+		case "ReplayPolicy", "SubscriptionRoleArn":
+			if value != "" && value != "{}" {
+				err = invalid("%s: Spillway does not support this attribute", name)
+			}
+		default:
+			err = invalid("AttributeName")
+		}
+		if err != nil {
+			return err
+		}
+	}
+	switch filter, err := snsfilter.Parse(s.FilterPolicy, s.FilterPolicyScope); {
+	case err != nil:
+		return invalid("%s", strings.TrimPrefix(err.Error(), invalidPrefix))
+	case filter == nil:
+		s.FilterPolicy = ""
+	case !sqsmsg.IsText([]byte(s.FilterPolicy)):
+		return invalid("FilterPolicy: failed to parse JSON.")
+	}
+	return nil
+}
+
+func checkRedrivePolicy(endpoint, text string) (string, error) {
+	compact, err := compactObject(attrRedrivePolicy, text, maxValueBytes)
+	if compact == "" || compact == "{}" {
+		return "", err
+	}
+	dead := nameInARN("sqs", deadLetterARN(text))
+	switch fifo := strings.HasSuffix(nameInARN("sqs", endpoint), fifoSuffix); {
+	case dead == "":
+		return "", invalid("RedrivePolicy: deadLetterTargetArn is an invalid arn")
+	case fifo && !strings.HasSuffix(dead, fifoSuffix):
+		return "", invalid("RedrivePolicy: must use a FIFO queue as DLQ for a FIFO Subscription to a FIFO Topic.")
+	case !fifo && strings.HasSuffix(dead, fifoSuffix):
+		return "", invalid("RedrivePolicy: must use a standard queue as DLQ for a standard Subscription.")
+	case len(text) > maxValueBytes:
+		return compact, nil
+	}
+	return text, nil // clients compare the text with what they have set
+}
+
+func deadLetterARN(redrivePolicy string) string {
+	var policy struct{ DeadLetterTargetArn string }
+	_ = json.Unmarshal([]byte(redrivePolicy), &policy) // an empty or invalid policy names no queue
+	return policy.DeadLetterTargetArn
+}
+
+// checkFilterBudget rejects the new settings of a subscription if they make its topic's filter policies grow too large.
+func checkFilterBudget(m *topics.Map, name string, s *record.SNSSubscription) error {
+	total, growth := 0, len(s.FilterPolicy)
+	for _, sub := range subscribers(m) {
+		total += len(sub.Trigger.SNS.FilterPolicy)
+		if sub.Name == name {
+			growth -= len(sub.Trigger.SNS.FilterPolicy)
+		}
+	}
+	if growth > 0 && total+growth > maxFilterBytes {
+		return errFilterLimit.with("The filter policies of a topic can have at most %d bytes together.", maxFilterBytes)
+	}
+	return nil
+}

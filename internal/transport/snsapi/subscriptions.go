@@ -1,0 +1,121 @@
+package snsapi
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const protocolSQS = "sqs"
+
+func (c *request) subscribe() error {
+	m, err := c.openTopic()
+	if err != nil {
+		return err
+	}
+	want := record.SNSSubscription{
+		Protocol: c.in.Protocol, Endpoint: c.in.Endpoint, TopicARN: c.at.arn, BaseURL: strings.TrimSuffix(awsapi.URL(c.x, "/"), "/"),
+	}
+	if err := checkEndpoint(isFIFO(m), want.Protocol, want.Endpoint); err != nil {
+		return err
+	}
+	if err := setSubscriptionAttributes(&want, c.in.Attributes); err != nil {
+		return inAttributes(err)
+	}
+	if err := c.authorizeDestinations(&want); err != nil {
+		return err
+	}
+	name := SubscriptionName(want.Protocol, want.Endpoint)
+	sub, created := m.Subscriptions[name], false
+	if sub == nil {
+		if sub, created, err = c.createSubscription(m, name, want); err != nil {
+			return err
+		}
+	}
+	if !created {
+		if sub, err = c.resubscribe(m, sub, want); err != nil {
+			return err
+		}
+	}
+	c.out.Text("SubscriptionArn", c.at.arn+":"+name)
+	return c.Topics.AnnounceTrigger(c.ctx, m, sub)
+}
+
+// SubscriptionName returns the name of an endpoint's subscription, which has the form of a UUID. It ignores the region
+// and account of a queue, which would otherwise receive each message twice, and a URL's password, which it would expose to
+// guessing.
+func SubscriptionName(protocol, endpoint string) string {
+	subscriber := cmp.Or(nameInARN("sqs", endpoint), hidePassword(endpoint))
+	return string(sqsmsg.Identity{Source: protocol + " " + subscriber}.AppendMessageID(nil))
+}
+
+// createSubscription returns the new subscription, or the one that a concurrent request has created first.
+func (c *request) createSubscription(m *topics.Map, name string, want record.SNSSubscription) (*record.Subscription, bool, error) {
+	if len(m.Subscriptions) >= queue.MaxSubscriptions {
+		return nil, false, errSubscriptionLimit.with("A topic can have at most %d subscriptions.", queue.MaxSubscriptions)
+	}
+	if err := checkFilterBudget(m, name, &want); err != nil {
+		return nil, false, err
+	}
+	t, err := c.Triggers.Prepare(c.ctx, trigger.Config{SNS: want})
+	if err != nil {
+		return nil, false, err
+	}
+	n := topics.NewSubscription{Name: name, Start: topics.Start{Kind: topics.StartLatest}, Trigger: t}
+	if isFIFO(m) {
+		n.Config.Ordering = record.OrderingKey
+	}
+	return c.Topics.CreateSubscriptionWith(c.ctx, m.Name, n, nil)
+}
+
+// resubscribe handles Subscribe for an existing subscription. Attributes that the request omits are not compared.
+func (c *request) resubscribe(m *topics.Map, sub *record.Subscription, want record.SNSSubscription) (*record.Subscription, error) {
+	if !isSubscriber(sub) {
+		return nil, invalid("Endpoint Reason: The native subscription %s has lost its SNS trigger; delete it and subscribe again", sub.Name)
+	}
+	have := sub.Trigger.SNS
+	stored, given := settableAttributes(&have), settableAttributes(&want)
+	for name := range c.in.Attributes {
+		if !sameValue(stored[name], given[name]) {
+			return nil, invalid("Attributes Reason: Subscription already exists with different attributes")
+		}
+	}
+	renamed := m.Via == "" && nameInARN("sns", have.TopicARN) != nameInARN("sns", want.TopicARN)
+	newPassword := want.Protocol != protocolSQS && have.Endpoint != want.Endpoint
+	if !renamed && !newPassword && !topics.ScopeOf(c.ctx).TakesOver(sub.Trigger.Scope, m.Name) {
+		return sub, nil
+	}
+	return c.editSubscription(m, sub.Name, func(s *record.SNSSubscription) error {
+		s.TopicARN, s.Endpoint = want.TopicARN, want.Endpoint
+		return c.authorizeDestinations(s)
+	})
+}
+
+// editSubscription changes a subscription by compare-and-swap, so edit may run more than once. The subscription then
+// delivers with the caller's scope.
+func (c *request) editSubscription(m *topics.Map, name string, edit func(*record.SNSSubscription) error) (*record.Subscription, error) {
+	return c.Topics.EditTrigger(c.ctx, m, name, func(sub *record.Subscription) error {
+		if !isSubscriber(sub) {
+			return noSubscription(name)
+		}
+		t := *sub.Trigger
+		t.Modified = max(c.Clock.Millis(), t.Modified+1)
+		t.Scope = topics.ScopeOf(c.ctx)
+		sub.Trigger = &t
+		return edit(&t.SNS)
+	})
+}
+
+func (c *request) unsubscribe() error {
+	m, sub, err := c.openSubscription()
+	if err == nil {
+		err = c.removeAfterDrain(m, []*record.Subscription{sub}, func() error { return c.Topics.DeleteSubscription(c.ctx, m.Name, sub.Name) })
+	}
+	return ignoreNotFound(err)
+}

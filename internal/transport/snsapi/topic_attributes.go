@@ -1,0 +1,131 @@
+package snsapi
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+)
+
+const (
+	attrFIFO             = "FifoTopic"
+	attrContentDedup     = "ContentBasedDeduplication"
+	attrThroughputScope  = "FifoThroughputScope"
+	attrPolicy           = "Policy"
+	attrSignatureVersion = "SignatureVersion"
+	attrDeliveryPolicy   = "DeliveryPolicy"
+
+	scopeGroup = "MessageGroup"
+)
+
+func attributeOf(m *topics.Map, name string) string { return m.Topic.Config.SNS.Attributes[name] }
+
+func isFIFO(m *topics.Map) bool { return attributeOf(m, attrFIFO) != "" }
+
+func (c *request) getTopicAttributes() error {
+	m, err := c.openTopic()
+	if err != nil {
+		return err
+	}
+	c.renderAttributes(topicAttributes(c.at, m))
+	return nil
+}
+
+// topicAttributes returns the attributes that were set, and the defaults that SNS shows.
+func topicAttributes(at address, m *topics.Map) map[string]string {
+	all := map[string]string{
+		"TopicArn": at.arn, "Owner": at.account, "DisplayName": "", attrPolicy: defaultPolicy(at),
+		"SubscriptionsConfirmed": strconv.Itoa(len(subscribers(m))), "SubscriptionsPending": "0", "SubscriptionsDeleted": "0",
+		"EffectiveDeliveryPolicy": cmp.Or(attributeOf(m, attrDeliveryPolicy), defaultDeliveryPolicy),
+	}
+	if isFIFO(m) {
+		all[attrContentDedup] = "false"
+	}
+	maps.Copy(all, m.Topic.Config.SNS.Attributes)
+	return all
+}
+
+const defaultDeliveryPolicy = `{"http":{"defaultHealthyRetryPolicy":{"minDelayTarget":20,"maxDelayTarget":20,"numRetries":3,` +
+	`"numMaxDelayRetries":0,"numNoDelayRetries":0,"numMinDelayRetries":0,"backoffFunction":"linear"},` +
+	`"disableSubscriptionOverrides":false,"defaultRequestPolicy":{"headerContentType":"text/plain; charset=UTF-8"}}}`
+
+func (c *request) setTopicAttributes() error {
+	m, err := c.openTopic()
+	if err != nil {
+		return err
+	}
+	name := c.in.AttributeName
+	edit := func(t *record.SNSTopic) error { return setTopicAttribute(t, name, c.in.AttributeValue) }
+	next := m.Topic.Config.SNS.Clone()
+	if err := edit(next); err != nil || next.Attributes[name] == attributeOf(m, name) {
+		return err
+	}
+	var affected []*record.Subscription
+	if name == attrSignatureVersion || name == attrDeliveryPolicy {
+		affected = subscribers(m)
+	}
+	return c.changeAfterDrain(m, affected, func() error { return c.Topics.UpdateSNS(c.ctx, m, edit) })
+}
+
+// feedbackAttribute matches the settings of delivery status logging, which are stored without effect.
+var feedbackAttribute = regexp.MustCompile(`^(HTTP|SQS|Lambda|Application|Firehose)(SuccessFeedbackSampleRate|(Success|Failure)FeedbackRoleArn)$`)
+
+// setTopicAttribute validates and sets an attribute. An empty value removes an attribute that is optional.
+func setTopicAttribute(t *record.SNSTopic, name, value string) (err error) {
+	fifo, valid := t.Attributes[attrFIFO] != "", true
+	switch {
+	case name == attrPolicy:
+		value, err = checkPolicy(value)
+	case name == attrDeliveryPolicy:
+		value, err = compactObject(name, value, maxValueBytes)
+	case name == "DisplayName":
+		valid = value == "" || isLine(value)
+	case name == attrSignatureVersion:
+		valid = value == "1" || value == "2"
+	case name == "TracingConfig":
+		valid = value == "" || value == "PassThrough" || value == "Active"
+	case name == attrContentDedup:
+		var enabled bool
+		enabled, err = parseBool(name, value)
+		if enabled && !fifo {
+			return invalid("%s: Content-based deduplication can only be set for FIFO topics", name)
+		}
+		value = ""
+		if enabled {
+			value = "true"
+		}
+	case name == attrThroughputScope && fifo:
+		if t.Attributes[name] == scopeGroup && value != scopeGroup {
+			return invalid("%s: The value %s cannot be changed", name, scopeGroup)
+		}
+		valid = value == "Topic" || value == scopeGroup
+	case name == "ArchivePolicy":
+		if value != "" && value != "{}" {
+			return invalid("ArchivePolicy: Spillway does not support archives; set the retention of the native topic instead")
+		}
+		value = ""
+	case feedbackAttribute.MatchString(name) && strings.HasSuffix(name, "Rate"):
+		percent, err := strconv.ParseUint(value, 10, 8)
+		valid = value == "" || err == nil && percent <= 100 && len(value) <= len("100")
+	case feedbackAttribute.MatchString(name), name == "KmsMasterKeyId":
+		valid = len(value) <= maxValueBytes && sqsmsg.IsText([]byte(value))
+	default:
+		return invalid("AttributeName")
+	}
+	switch {
+	case err != nil:
+		return err
+	case !valid:
+		return invalid("%s: Invalid value [%s].", name, value)
+	case value == "":
+		delete(t.Attributes, name)
+	default:
+		t.Attributes[name] = value
+	}
+	return nil
+}
