@@ -2029,6 +2029,7 @@ components:
         name: { $ref: "#/components/schemas/Name" }
         id: { $ref: "#/components/schemas/Id" }
         state: { type: string, enum: [open, sealed, deleting] }
+        sns_topic: { type: boolean, description: The SNS API has created the topic. }
         paused: { type: boolean, description: Delivery to all subscriptions is paused. }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
@@ -2608,6 +2609,7 @@ components:
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
         config: { $ref: "#/components/schemas/SubscriptionSettings" }
+        sns: { $ref: "#/components/schemas/SnsSubscriber" }
         paused: { type: boolean, description: Delivery to the subscription is paused. }
     SegmentCursor:
       type: object
@@ -2668,6 +2670,7 @@ components:
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
         config: { $ref: "#/components/schemas/SubscriptionSettings" }
+        sns: { $ref: "#/components/schemas/SnsSubscriber" }
         paused: { type: boolean, description: Delivery to the subscription is paused. }
         status: { $ref: "#/components/schemas/SubscriptionCounts" }
     PurgeAnswer:
@@ -2749,9 +2752,24 @@ components:
         max_hops: { type: integer, format: int64 }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
+        sns: { $ref: "#/components/schemas/SnsSubscriber" }
         paused: { type: boolean, description: "The subscription or its topic is paused, or the trigger is suspended." }
         suspended: { type: boolean, description: The topic was renamed out of the prefixes of the token that set the trigger. }
         health: { $ref: "#/components/schemas/TriggerHealth" }
+    SnsSubscriber:
+      type: object
+      description: |
+        The queue or URL that an SNS subscription delivers to. Only the SNS API can change it: setting or deleting the
+        subscription's trigger is refused. The overview omits the filter policy and the dead-letter queue.
+      required: [protocol, endpoint]
+      properties:
+        protocol: { type: string, x-extensible-enum: [sqs, http, https] }
+        endpoint: { type: string, description: "A queue's name, hidden outside the caller's prefixes, or a URL without its credentials. Only admins see a URL's path and query." }
+        pending_confirmation: { type: boolean }
+        raw_message_delivery: { type: boolean }
+        filter_policy: { type: string, description: JSON. Hidden for the `monitor` right. }
+        filter_policy_scope: { type: string }
+        dead_letter_queue: { type: string }
     TriggerHealth:
       type: object
       description: "`last_success_at` may be a minute behind. `retry_at` is when a target that keeps failing is called again."
@@ -2762,6 +2780,9 @@ components:
         last_error: { type: string, description: Absent for the `monitor` right. }
         failures: { type: integer, format: int64, description: Failed calls since the last success. Retries count only once the trigger has slowed down. }
         retry_at: { $ref: "#/components/schemas/Time" }
+        dropped: { type: integer, format: int64, description: Messages that were neither delivered nor dead-lettered. }
+        last_drop_at: { $ref: "#/components/schemas/Time" }
+        last_drop_reason: { type: string }
         lag: { type: number, format: double, description: "Age of the oldest deliverable message, in seconds." }
     TriggerList:
       type: object
@@ -3218,7 +3239,7 @@ components:
           type: string
           description: |
             One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`,
-            `trigger_failing`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `consumer_silent` and
+            `trigger_failing`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent` and
             `key_held`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning], description: "`error` if somebody has to act; `warning` if the delay is intended or may end by itself." }
         cause: { type: string, description: "What is wrong, as text for people. It never quotes a message." }
@@ -3392,6 +3413,8 @@ components:
         topic: { $ref: "#/components/schemas/Name" }
         subscription: { $ref: "#/components/schemas/Name" }
         queue: { type: boolean, description: The subscription is the SQS queue with the topic's name. }
+        sns: { $ref: "#/components/schemas/SnsSubscriber" }
+        sns_topic: { type: boolean, description: The SNS API has created the topic. }
         paused: { type: boolean }
         problems: { type: array, items: { $ref: "#/components/schemas/Problem" }, description: "As in the subscription's status, but without `message` and `detail`." }
         ready: { type: integer, format: int64 }

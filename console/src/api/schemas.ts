@@ -105,6 +105,7 @@ export type TopicStatus = {
     name: string;
     id: string;
     state: "open" | "sealed" | "deleting";
+    sns_topic?: boolean;
     paused?: boolean;
     created_at: string;
     modified_at: string;
@@ -347,6 +348,7 @@ export type SubscriptionStatus = {
     created_at: string;
     modified_at: string;
     config: SubscriptionSettings;
+    sns?: SnsSubscriber;
     paused?: boolean;
     status: SubscriptionCounts;
 };
@@ -373,9 +375,20 @@ export type Trigger = {
     max_hops: number;
     created_at: string;
     modified_at: string;
+    sns?: SnsSubscriber;
     paused?: boolean;
     suspended?: boolean;
     health: TriggerHealth;
+};
+
+export type SnsSubscriber = {
+    protocol: "sqs" | "http" | "https";
+    endpoint: string;
+    pending_confirmation?: boolean;
+    raw_message_delivery?: boolean;
+    filter_policy?: string;
+    filter_policy_scope?: string;
+    dead_letter_queue?: string;
 };
 
 export type TriggerHealth = {
@@ -384,6 +397,9 @@ export type TriggerHealth = {
     last_error?: string;
     failures: number;
     retry_at?: string;
+    dropped?: number;
+    last_drop_at?: string;
+    last_drop_reason?: string;
     lag: number;
 };
 
@@ -566,6 +582,8 @@ export type OverviewRow = {
     topic: string;
     subscription?: string;
     queue?: boolean;
+    sns?: SnsSubscriber;
+    sns_topic?: boolean;
     paused?: boolean;
     problems?: Problem[];
     ready: number;

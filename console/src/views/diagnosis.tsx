@@ -26,6 +26,7 @@ const titles: Record<string, string> = {
   falling_behind: "Falling behind",
   key_held: "Key held",
   consumer_silent: "Silent consumer",
+  unconfirmed: "Unconfirmed",
 };
 
 /** A newer server may report codes that have no title here. */
@@ -44,7 +45,10 @@ export function Diagnosis({ subscription }: { subscription: Subscription }) {
           <Callout tone="ok">
             <p>
               <strong>No problems found.</strong>{" "}
-              {ready + in_flight + delayed === 0 && !subscription.status.dropped_unread && "All messages are finished."}
+              {ready + in_flight + delayed === 0 &&
+                !subscription.status.dropped_unread &&
+                !subscription.status.trigger?.dropped &&
+                "All messages are finished."}
             </p>
           </Callout>
         )}

@@ -4,6 +4,7 @@ import { compact, duration } from "../lib/format";
 import { trackRow } from "../lib/history";
 import { subscriptionHref, topicHref } from "../lib/router";
 import { can } from "../lib/session";
+import { endpointOf } from "../lib/sns";
 import { Badge } from "../ui/controls";
 import { PerSecond, Sparkline } from "../ui/stats";
 import { type Sorting, Table } from "../ui/table";
@@ -25,8 +26,14 @@ function Name({ row, withinTopic }: { row: OverviewRow; withinTopic?: boolean })
           </a>
         )}
         {subscription && !queue && !withinTopic && <span class="faint"> / </span>}
-        {subscription && <a href={subscriptionHref(topic, subscription)}>{queue ? topic : subscription}</a>}
+        {subscription && (
+          <a href={subscriptionHref(topic, subscription)}>
+            <Text value={queue ? topic : (endpointOf(row.sns) ?? subscription)} />
+          </a>
+        )}
         {queue && <span class="tag">SQS queue</span>}
+        {row.sns && <span class="tag">SNS</span>}
+        {row.sns_topic && !subscription && <span class="tag">SNS topic</span>}
         {!subscription && <span class="hint">{compact(row.stored)} stored</span>}
       </div>
       {cause && (

@@ -74,7 +74,16 @@ function QueueTopicSettings({ name }: { name: string }) {
   return <Async of={loaded}>{(topic) => <TopicSettings topic={topic} />}</Async>;
 }
 
-export function SubscriptionSettings({ subscription: { topic, name, config, created_at } }: { subscription: Subscription }) {
+export function SubscriptionSettings({ subscription: { topic, name, config, created_at, sns } }: { subscription: Subscription }) {
+  const subscriber = sns && {
+    Name: <Code value={name} />,
+    Protocol: sns.protocol,
+    Endpoint: <Code value={sns.endpoint} />,
+    "Raw message delivery": sns.raw_message_delivery ? "Yes" : "No",
+    "Filter policy": sns.filter_policy ? <Code value={sns.filter_policy} /> : "None",
+    "Filter policy scope": sns.filter_policy && (sns.filter_policy_scope ?? "MessageAttributes"),
+    "Dead-letter queue": sns.dead_letter_queue ?? "None",
+  };
   const delivery = {
     Ordering: config.ordering === "key" ? "By key" : "None",
     "Visibility timeout": or(config.visibility_timeout, duration, "Default"),
@@ -92,10 +101,15 @@ export function SubscriptionSettings({ subscription: { topic, name, config, crea
   return (
     <>
       <div class="columns">
+        {subscriber && <Group title="SNS subscriber" facts={subscriber} />}
         <Group title="Delivery" facts={delivery} />
         <Group title="Failures" facts={failures} />
       </div>
-      <HowToChange noun="subscription" />
+      {sns ? (
+        <p class="muted">To change these settings, call SetSubscriptionAttributes in the SNS API.</p>
+      ) : (
+        <HowToChange noun="subscription" />
+      )}
       {name === api.queueSubscription && <QueueTopicSettings name={topic} />}
     </>
   );

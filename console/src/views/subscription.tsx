@@ -9,6 +9,7 @@ import { track, trackRow } from "../lib/history";
 import { usePolling } from "../lib/polling";
 import { subscriptionHref, topicHref, useRoute } from "../lib/router";
 import { can } from "../lib/session";
+import { endpointOf } from "../lib/sns";
 import { Badge, Pager, QueryChoices } from "../ui/controls";
 import { Async, Card, Empty, PageHeader } from "../ui/layout";
 import { PerSecond, Stat } from "../ui/stats";
@@ -32,7 +33,8 @@ export function SubscriptionView({ topic, name, tab }: { topic: string; name: st
   function tabs(subscription: Subscription): Tab[] {
     const target = subscription.config.dead_letter_topic;
     // Without a dead-letter topic of its own, the subscription may belong to one.
-    const deadLetters = target ? <DeadLetters topic={target} source={subscription} /> : <DeadLetters topic={topic} via={name} />;
+    const ofTopic = target ? <DeadLetters topic={target} source={subscription} /> : <DeadLetters topic={topic} via={name} />;
+    const deadLetters = subscription.sns && !target ? <SnsDeadLetters queue={subscription.sns.dead_letter_queue} /> : ofTopic;
     return [
       { path: "", label: "Status", content: <Status subscription={subscription} row={row} /> },
       { path: "messages", label: "Messages", needs: "peek", content: <Messages topic={topic} /> },
@@ -44,7 +46,7 @@ export function SubscriptionView({ topic, name, tab }: { topic: string; name: st
 
   const badges = (
     <>
-      <span class="tag">{queue ? "SQS queue" : "Subscription"}</span>
+      <span class="tag">{queue ? "SQS queue" : found?.sns ? "SNS subscription" : "Subscription"}</span>
       {(found?.paused || found?.status.topic_paused) && <Badge tone="warning">Paused</Badge>}
     </>
   );
@@ -52,7 +54,7 @@ export function SubscriptionView({ topic, name, tab }: { topic: string; name: st
   if (!queue) parents.push([topic, topicHref(topic)]);
   return (
     <>
-      <PageHeader title={queue ? topic : name} parents={parents} badges={badges}>
+      <PageHeader title={queue ? topic : (endpointOf(found?.sns) ?? name)} parents={parents} badges={badges}>
         {found && queue && (
           <a class="button quiet" href={topicHref(topic)}>
             View as topic
@@ -64,6 +66,23 @@ export function SubscriptionView({ topic, name, tab }: { topic: string; name: st
       </PageHeader>
       <Async of={loaded}>{(data) => <Tabs tabs={tabs(data)} current={tab} href={(path) => subscriptionHref(topic, name, path)} />}</Async>
     </>
+  );
+}
+
+/** The dead letters of an SNS subscription are ordinary messages of another queue. */
+function SnsDeadLetters({ queue }: { queue?: string }) {
+  return (
+    <Card title="Dead letters">
+      <Empty title={queue ? "Undeliverable messages go to a queue" : "No dead-letter queue"}>
+        <p>
+          {queue ? (
+            <a href={subscriptionHref(queue, api.queueSubscription)}>{queue}</a>
+          ) : (
+            "Undeliverable messages are dropped and counted. Set a RedrivePolicy with the SNS API to keep them."
+          )}
+        </p>
+      </Empty>
+    </Card>
   );
 }
 
@@ -102,6 +121,9 @@ function Status({ subscription, row }: { subscription: Subscription; row?: Overv
       <Diagnosis subscription={subscription} />
       {status.dropped_unread && (
         <p class="muted">In total, this subscription has lost {plural(status.dropped_unread, "message")} to retention.</p>
+      )}
+      {status.trigger?.dropped && (
+        <p class="muted">In total, this subscription has dropped {plural(status.trigger.dropped, "undeliverable message")}.</p>
       )}
       <Consumers status={status} />
       <Pending subscription={subscription} />

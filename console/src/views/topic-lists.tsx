@@ -1,19 +1,25 @@
 // The triggers, schedules and reader groups of a topic.
 import * as api from "../api/routes";
 import type { Schedule, Trigger } from "../api/types";
-import { duration, plural } from "../lib/format";
+import { count, duration, now, plural } from "../lib/format";
 import { interval, usePolling } from "../lib/polling";
 import { subscriptionHref, useRoute } from "../lib/router";
 import { can } from "../lib/session";
 import { command } from "../lib/shell";
+import { endpointOf } from "../lib/sns";
 import { Badge, Command, Pager } from "../ui/controls";
 import { Async, Card, Empty } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Code, Count, None, Time } from "../ui/text";
 import { BodyPreview } from "./message-body";
 
+const day = 24 * 3600 * 1000;
+
 function TriggerStatus({ trigger }: { trigger: Trigger }) {
   if (trigger.paused) return <Badge tone="warning">Paused</Badge>;
+  if (trigger.sns?.pending_confirmation) return <Badge tone="warning">Unconfirmed</Badge>;
+  const { dropped, last_drop_at } = trigger.health;
+  if (dropped && last_drop_at && now() - Date.parse(last_drop_at) < day) return <Badge tone="warning">{count(dropped)} dropped</Badge>;
   return trigger.health.failures ? (
     <Badge tone="error">{plural(trigger.health.failures, "failure")}</Badge>
   ) : (
@@ -47,7 +53,7 @@ export function Triggers({ topic }: { topic: string }) {
                 {
                   label: "Target",
                   kind: "main",
-                  cell: (trigger) => <Code value={trigger.webhook?.url ?? trigger.lambda ?? trigger.command} />,
+                  cell: (trigger) => <Code value={endpointOf(trigger.sns) ?? trigger.webhook?.url ?? trigger.lambda ?? trigger.command} />,
                 },
                 { label: "Last success", cell: ({ health }) => <Time value={health.last_success_at} /> },
                 { label: "Next call", cell: ({ health }) => <Time value={health.retry_at} /> },

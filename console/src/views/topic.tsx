@@ -39,7 +39,7 @@ export function TopicView({ name, tab }: { name: string; tab?: string }) {
   const found = loaded.error?.status === 404 ? undefined : loaded.data;
   const badges = (
     <>
-      <span class="tag">Topic</span>
+      <span class="tag">{found?.sns_topic ? "SNS topic" : "Topic"}</span>
       {found?.paused && <Badge tone="warning">Paused</Badge>}
       {found?.state === "sealed" && <Badge>Sealed</Badge>}
       {found?.fence?.active && <Badge>Fenced</Badge>}

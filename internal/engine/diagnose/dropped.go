@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -33,9 +34,29 @@ func (l Loss) advance(f *Facts) Loss {
 	return l
 }
 
+// recent returns the number of messages to report.
+func (l Loss) recent(now queue.Millis) uint64 {
+	if now.Sub(l.At) >= reportFor {
+		return 0
+	}
+	return l.Total - l.Dismissed
+}
+
+// dropped reports both kinds of loss as one problem, because metrics and dismissals identify a problem by its code.
 func (d diagnosis) dropped() *wire.Problem {
-	lost := d.Loss.Total - d.Loss.Dismissed
-	if lost == 0 || d.Now.Sub(d.Loss.At) >= reportFor {
+	p, other := d.droppedByRetention(), d.droppedByTrigger()
+	if p == nil || other == nil {
+		return cmp.Or(p, other)
+	}
+	p.Severity = other.Severity
+	p.Messages += other.Messages
+	p.Cause += " " + other.Cause
+	return p
+}
+
+func (d diagnosis) droppedByRetention() *wire.Problem {
+	lost := d.Loss.recent(d.Now)
+	if lost == 0 {
 		return nil
 	}
 	p := &wire.Problem{

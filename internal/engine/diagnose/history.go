@@ -25,7 +25,8 @@ const (
 
 // history is what a diagnosis stores for later ones, which may run in other processes.
 type history struct {
-	Loss Loss `json:"loss,omitzero"`
+	Loss        Loss `json:"loss,omitzero"`
+	TriggerLoss Loss `json:"trigger_loss,omitzero"`
 	// DeadLettersDismissed is the time up to which dead letters are not reported.
 	DeadLettersDismissed queue.Millis `json:"dead_letters_dismissed,omitempty"`
 	// Samples has the last two samples of a subscription with a backlog, newest first.
@@ -53,7 +54,10 @@ func (h history) storeIn(a record.Advisory) (record.Advisory, error) {
 // while the store rejects writes, and the next one tries again.
 func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h history, current backlog.Sample) {
 	sampleDue := diagnosis{Facts: f}.needsSamples() && (len(h.Samples) == 0 || f.Now.Sub(h.Samples[0].At) >= historyInterval)
-	lossDue := f.Loss != h.Loss && (f.Loss.Total < h.Loss.Total || f.Now.Sub(h.Loss.At).Abs() >= historyInterval)
+	due := func(loss, stored Loss) bool {
+		return loss != stored && (loss.Total < stored.Total || f.Now.Sub(stored.At).Abs() >= historyInterval)
+	}
+	lossDue := due(f.Loss, h.Loss) || due(f.TriggerLoss, h.TriggerLoss)
 	if f.DamagedSegments > 0 || !sampleDue && !lossDue {
 		return
 	}
@@ -68,6 +72,7 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 		return
 	}
 	h.Loss = f.Loss
+	h.TriggerLoss = f.TriggerLoss
 	if sampleDue {
 		h.Samples = append([]backlog.Sample{current}, h.Samples[:min(1, len(h.Samples))]...)
 	}
@@ -104,10 +109,19 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 	if err != nil {
 		return err
 	}
+	var drops record.TriggerDrops
+	if code == wire.ProblemDropped && sub.Trigger != nil {
+		t, err := s.Triggers.Describe(ctx, m, sub)
+		if err != nil {
+			return err
+		}
+		drops = t.Health.Drops
+	}
 	return s.Topics.UpdateAdvisory(ctx, m, sub, func(stored record.Advisory) (record.Advisory, error) {
 		h := historyOf(stored)
 		if code == wire.ProblemDropped {
 			h.Loss = Loss{Total: e.Status.Dropped, Dismissed: e.Status.Dropped, At: e.Now}
+			h.TriggerLoss = Loss{Total: drops.Messages, Dismissed: drops.Messages, At: drops.Last}
 		} else {
 			h.DeadLettersDismissed = e.Now
 		}

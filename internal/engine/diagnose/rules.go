@@ -49,7 +49,7 @@ func Problems(f *Facts, topicName string, scope record.Scope) []wire.Problem {
 	d := diagnosis{f, topicName, scope}
 	var problems []wire.Problem
 	for _, p := range []*wire.Problem{
-		d.paused(), d.unreadable(), d.wrongClock(), d.deadLetterUnusable(), d.triggerFailing(), d.noConsumer(), d.stalledConsumer(),
+		d.paused(), d.unconfirmed(), d.unreadable(), d.wrongClock(), d.deadLetterUnusable(), d.triggerFailing(), d.noConsumer(), d.stalledConsumer(),
 		d.silentConsumer(), d.keyBlocked(), d.keyHeld(), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.fallingBehind(), d.retention(), d.dropped(),
 	} {
 		if p != nil {

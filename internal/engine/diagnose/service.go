@@ -69,6 +69,8 @@ type Facts struct {
 	Loss      Loss
 	Flow      Flow
 	NoHistory bool
+	// TriggerLoss is like Loss, for the messages that the trigger has dropped.
+	TriggerLoss Loss
 	// Claimed counts the messages in claims by their consumer.
 	Claimed map[record.ConsumerHash]backlog.ClaimedCount
 	// Consumers is empty until Service.ReadConsumers sets hasConsumers. Its times may be behind by consumersLag.
@@ -110,6 +112,9 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	h.Samples = usableSamples(&f, e, h.Samples)
 	f.Flow = flowSince(h.Samples, current)
 	f.Loss = h.Loss.advance(&f)
+	if f.Trigger != nil {
+		f.TriggerLoss = h.TriggerLoss.advanceTrigger(f.Trigger.Health.Drops, f.Now)
+	}
 	// A dead-letter topic that is damaged, or was just deleted, must not hide the subscription's status.
 	err = s.findDeadLetters(ctx, m, &f, h.DeadLettersDismissed)
 	if err != nil && !queue.Is(err, queue.KindCorrupt) && !queue.Is(err, queue.KindNotFound) {

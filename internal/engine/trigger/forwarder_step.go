@@ -134,7 +134,7 @@ func (f *Forwarder) countDrops(ctx context.Context, drops record.TriggerDrops) (
 		return nil, err
 	}
 	next, now := st.TriggerState, f.service.Clock.Millis()
-	next.Trigger, next.Expires = f.sub.Trigger.ID, now.Add(stateTTL)
+	next.Trigger, next.Expires = f.sub.Trigger.ID, now.Add(StateTTL)
 	next.Drops = record.TriggerDrops{Messages: st.Drops.Messages + drops.Messages, Last: now, Reason: drops.Reason}
 	return []meta.Op{st.replaceBy(&next, f.service.IDs)}, nil
 }

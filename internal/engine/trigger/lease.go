@@ -18,9 +18,9 @@ const (
 	leaseDuration = 10 * time.Second
 	// successSaveInterval is how old the stored last success may become before it alone justifies a write.
 	successSaveInterval = time.Minute
-	// stateTTL is how long a state record is kept after its last write. It removes the records of deleted topics and
+	// StateTTL is how long a state record is kept after its last write. It removes the records of deleted topics and
 	// subscriptions.
-	stateTTL = 90 * 24 * time.Hour
+	StateTTL = 90 * 24 * time.Hour
 	// maxAttempts bounds the attempts to write the state or to settle messages.
 	maxAttempts = 5
 )
@@ -114,7 +114,7 @@ func (d *dispatcher) saveState(ctx context.Context, lead bool) (err error) {
 			return nil
 		}
 		next := d.state.TriggerState
-		next.Trigger, next.Expires = d.sub.Trigger.ID, now.Add(stateTTL)
+		next.Trigger, next.Expires = d.sub.Trigger.ID, now.Add(StateTTL)
 		if next.LastSuccess = max(next.LastSuccess, d.health.LastSuccess); d.health.LastFailure > next.LastFailure {
 			next.LastFailure, next.LastError = d.health.LastFailure, d.health.LastError
 		}

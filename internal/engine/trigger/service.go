@@ -73,6 +73,12 @@ func notFound(name string, code queue.Code, message string) error {
 	return &queue.Error{Op: "find trigger", Subject: name, Kind: queue.KindNotFound, Code: code, Message: message}
 }
 
+// managedBySNS refuses a change that would make an SNS subscription disappear from the SNS API.
+func managedBySNS() error {
+	return queue.Invalid("subscription", nil, "belongs to an SNS subscriber, so its trigger cannot be replaced or removed; "+
+		"change it with the SNS API, or pause or delete the subscription")
+}
+
 // Put creates a subscription's trigger or replaces its config, which ends a cooldown. An empty Secret keeps the stored
 // secret if the URL is unchanged. The returned Trigger has no Health.
 //
@@ -88,6 +94,9 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 		return Trigger{}, false, err
 	}
 	current := sub.Trigger
+	if current != nil && current.SNS.Protocol != "" && c.SNS.Protocol == "" {
+		return Trigger{}, false, managedBySNS()
+	}
 	if current != nil && c.Secret == "" && c.URL == current.URL {
 		c.Secret = current.Secret
 	}
@@ -154,7 +163,7 @@ func toTrigger(m *topics.Map, sub *record.Subscription) Trigger {
 	t := sub.Trigger
 	out := Trigger{
 		Topic: m.Name, Subscription: sub.Name, Config: t.TriggerConfig, HasSecret: t.Secret != "", Paused: paused(m, sub),
-		Suspended: suspended(m, sub), Created: t.Created, Modified: t.Modified,
+		Suspended: suspended(m, sub), Created: t.Created, Modified: t.Modified, PendingConfirmation: t.PendingConfirmation(),
 	}
 	out.Secret = ""
 	return out
@@ -191,11 +200,15 @@ func (s *Service) Describe(ctx context.Context, m *topics.Map, sub *record.Subsc
 	return out, err
 }
 
-// Delete removes a trigger and keeps its subscription. Calls in flight run to completion. Errors are those of Get.
+// Delete removes a trigger and keeps its subscription. Calls in flight run to completion. Errors are those of Get,
+// and KindInvalid for an SNS subscriber.
 func (s *Service) Delete(ctx context.Context, topic, subscription string) error {
 	m, sub, err := s.findTrigger(ctx, topic, subscription)
 	if err != nil {
 		return err
+	}
+	if sub.Trigger.SNS.Protocol != "" {
+		return managedBySNS()
 	}
 	if _, err := s.Topics.SetTrigger(ctx, m, subscription, func(*record.Trigger) *record.Trigger { return nil }); err != nil {
 		return err

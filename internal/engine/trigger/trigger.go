@@ -23,6 +23,8 @@ type Trigger struct {
 	Paused, Suspended bool
 	Created, Modified queue.Millis
 	Health            Health
+// PendingConfirmation is as in record.Trigger.
+PendingConfirmation bool
 }
 
 // Health describes a trigger's recent calls. LastSuccess may be a minute out of date, and the other fields a few

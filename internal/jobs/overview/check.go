@@ -9,7 +9,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/smallsort"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -49,6 +48,7 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 	}
 	t.Paused, t.Stored, t.Bytes, t.Delayed = st.Topic.Paused, st.Messages, st.Bytes, uint64(delayed)
 	t.retained = retained
+	t.SNS = st.Topic.Config.SNS != nil
 	t.Produced = t.Produced.advance(c.clock(), st.Map, producedCounts(&st))
 	t.Subscriptions, t.SubscriptionCount = currentSubscriptions(&t, st.Map, shown.quota), len(st.Subscriptions)
 
@@ -95,6 +95,11 @@ func currentSubscriptions(t *Topic, m *topics.Map, quota int) []*Subscription {
 // checkSubscription returns s with new values. attempt is that of its topic, from which its settings come.
 func (r *refresh) checkSubscription(ctx context.Context, m *topics.Map, s Subscription, attempt Check) *Subscription {
 	sub := m.Subscriptions[s.Name]
+	if sub.Trigger != nil && sub.Trigger.SNS.Protocol != "" {
+		s.unconfirmed = sub.Trigger.PendingConfirmation()
+		s.subscriber = new(sub.Trigger.SNS)
+		s.subscriber.FilterPolicy, s.subscriber.RedrivePolicy, s.subscriber.DeliveryPolicy = "", "", ""
+	}
 	report, err := r.Diagnose.Subscription(ctx, m, sub, m.Name)
 	if s.Check = r.conclude(ctx, attempt, s.Check, err); err != nil {
 		return &s
@@ -108,7 +113,7 @@ func (r *refresh) checkSubscription(ctx context.Context, m *topics.Map, s Subscr
 	}
 	s.Problems, s.foreignName, s.redactedProblems = report.Problems, report.DeadLetterName, nil
 	if s.foreignName != "" {
-		s.redactedProblems = diagnose.Problems(&report.Facts, m.Name, noTopics)
+		s.redactedProblems = diagnose.Problems(&report.Facts, m.Name, diagnose.NoTopics)
 	}
 	if b := (baseline{sub.ID, m.Topic.Start, st.Dropped, st.UpperBound, report.DamagedSegments}); !b.equal(s.baseline) {
 		s.baseline, s.Finished = b, Rate{}
@@ -116,9 +121,6 @@ func (r *refresh) checkSubscription(ctx context.Context, m *topics.Map, s Subscr
 	s.Finished = s.Finished.advance(r.cache.clock(), m, finishedCounts(m, st))
 	return &s
 }
-
-// noTopics is a scope that covers no valid name.
-const noTopics record.Scope = "~"
 
 // conclude returns the Check that results from an attempt.
 func (r *refresh) conclude(ctx context.Context, attempt, previous Check, err error) Check {

@@ -24,7 +24,7 @@ var sortOrders = []string{
 
 // parseQuery validates a query.
 func parseQuery(q Query) (*filter, error) {
-	f := &filter{topic: q.Topic, search: strings.ToLower(q.Search), severity: q.Filter, order: cmp.Or(q.Sort, sortByHarm), limit: q.Limit}
+	f := &filter{topic: q.Topic, subscriber: q.Subscriber, search: strings.ToLower(q.Search), severity: q.Filter, order: cmp.Or(q.Sort, sortByHarm), limit: q.Limit}
 	if !slices.Contains(sortOrders, f.order) {
 		return nil, queue.Invalid("sort", nil, "must be one of %s", strings.Join(sortOrders, ", "))
 	}

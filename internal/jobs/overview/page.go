@@ -18,8 +18,10 @@ import (
 type Query struct {
 	// Scope limits the rows, totals and names to the topics whose own names it covers.
 	Scope record.Scope
+	// Subscriber returns what the caller may see of an SNS subscriber. If it is nil, rows have no subscribers.
+	Subscriber SubscriberView
 	// Topic, if not empty, selects one topic. Search selects the rows with that text in the name of the topic or the
-	// subscription, ignoring case.
+	// subscription, or in the visible part of an SNS endpoint, ignoring case.
 	Topic, Search string
 	// Filter, if not empty, selects the rows with "problems" or with "errors". The totals ignore it.
 	Filter string
@@ -61,6 +63,7 @@ func (c *Cache) Page(ctx context.Context, q Query) (*wire.Overview, error) {
 	index := indexTopics(shown)
 	for i, r := range page {
 		out.Rows[i] = r.render(now, q.Scope, index)
+		out.Rows[i].SNS = q.Subscriber.of(r.subscription)
 	}
 	return out, nil
 }
@@ -129,9 +132,20 @@ func (r *refresh) rowsOnPage(f *filter) selector {
 	}
 }
 
+// SubscriberView converts an SNS subscriber for one caller.
+type SubscriberView func(s *record.SNSSubscription, pending bool) *wire.SNSSubscriber
+
+func (view SubscriberView) of(s *Subscription) *wire.SNSSubscriber {
+	if view == nil || s == nil || s.subscriber == nil {
+		return nil
+	}
+	return view(s.subscriber, s.unconfirmed)
+}
+
 // filter is a parsed Query.
 type filter struct {
 	topic, search string
+	subscriber    SubscriberView
 	after         *sortKey // nil for the first page
 	afterValue    int64
 	limit         int
@@ -140,8 +154,13 @@ type filter struct {
 }
 
 func (f *filter) matches(t *shownTopic, s *Subscription) bool {
-	return (f.topic == "" || f.topic == t.listedName) &&
-		(f.search == "" || strings.Contains(strings.ToLower(t.listedName), f.search) || strings.Contains(strings.ToLower(nameOf(s)), f.search))
+	return (f.topic == "" || f.topic == t.listedName) && (f.search == "" || f.finds(t, s))
+}
+
+func (f *filter) finds(t *shownTopic, s *Subscription) bool {
+	in := func(text string) bool { return strings.Contains(strings.ToLower(text), f.search) }
+	subscriber := f.subscriber.of(s)
+	return in(t.listedName) || in(nameOf(s)) || subscriber != nil && in(subscriber.Endpoint)
 }
 
 // apply returns the matching rows in order, and their totals.

@@ -50,6 +50,9 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 			worst = min(worst, lastWarningRank)
 			continue
 		}
+		if p.Code == wire.ProblemUnconfirmed { // a rank of its own would change the cursors that other versions have issued
+			p.Code = wire.ProblemTriggerFailing
+		}
 		first := lastErrorRank + 1
 		if p.Severity == wire.SeverityError {
 			first = rankFailed + 1
@@ -101,7 +104,7 @@ func (r row) render(now time.Time, scope record.Scope, index topicIndex) wire.Ov
 	t, s := r.topic, r.subscription
 	out := wire.OverviewRow{
 		Topic: t.Name, Paused: t.Paused, Stored: t.Stored, TopicDelayed: t.Delayed, ProduceRate: t.Produced.PerSecond,
-		CheckedAt: wire.Time(r.checkedAt().UnixMilli()), Age: r.age(now),
+		CheckedAt: wire.Time(r.checkedAt().UnixMilli()), Age: r.age(now), SNSTopic: t.SNS,
 	}
 	if err := t.checkOf(s).Err; err != nil {
 		out.Error = wire.ErrorOf(err)

@@ -29,6 +29,7 @@ type Topic struct {
 	ID     queue.TopicID
 	Name   string
 	Paused bool
+	SNS    bool
 	// Stored and Bytes count what the topic keeps. Delayed counts up to 10,000 messages that are not visible yet.
 	Stored, Bytes, Delayed uint64
 	// retained is Stored without the messages past the retention age. It is set only if there is no subscription.
@@ -61,6 +62,9 @@ type Subscription struct {
 	Problems []wire.Problem
 	// Trigger is nil without a trigger.
 	Trigger *trigger.Health
+	// subscriber is set for an SNS subscription. It has no policies, which can be large.
+	subscriber  *record.SNSSubscription
+	unconfirmed bool
 
 	// foreignName is another topic that Problems may name, if there is one. redactedProblems do not name it.
 	foreignName      string

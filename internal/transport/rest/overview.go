@@ -9,7 +9,7 @@ import (
 
 func (s *server) getOverview(c *requestContext) error {
 	q := overview.Query{
-		Scope: c.scope(), Topic: c.query.text("topic"), Search: c.query.text("search"),
+		Subscriber: c.snsSubscriber, Scope: c.scope(), Topic: c.query.text("topic"), Search: c.query.text("search"),
 		Filter: c.query.text("filter"), Sort: c.query.text("sort"), Cursor: c.cursor, Limit: c.limit,
 	}
 	if q.Topic != "" {

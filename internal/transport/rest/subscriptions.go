@@ -136,6 +136,9 @@ func subscriptionOf(c *requestContext, stored *record.Subscription) wire.Subscri
 	if !sub.Filter.IsZero() {
 		out.Config.Filter = &sub.Filter
 	}
+	if sub.Trigger != nil {
+		out.SNS = c.snsSubscriber(&sub.Trigger.SNS, sub.Trigger.PendingConfirmation())
+	}
 	if sub.Fair {
 		out.Config.Fair = &sub.Fair
 	}
@@ -203,7 +206,7 @@ func addDiagnosis(c *requestContext, out *wire.SubscriptionStatus, report *diagn
 	for i := range out.Problems {
 		p := &out.Problems[i]
 		p.Message = messageOf(report.MessageOf(p.Code))
-		if p.Code == wire.ProblemTriggerFailing && c.mayReadMessages() {
+		if (p.Code == wire.ProblemTriggerFailing || p.Code == wire.ProblemUnconfirmed) && c.mayReadMessages() {
 			p.Detail = out.Trigger.LastError
 		}
 		if p.Code == wire.ProblemDeadLetters && c.mayReadMessages() && topics.ScopeOf(c.Context()).Covers(report.DeadLetterName) {

@@ -102,7 +102,7 @@ func (s *server) writeTopic(c *requestContext, status int, st topics.Status) err
 	t := st.Topic
 	out := wire.Topic{
 		Name: st.Name, ID: t.ID, State: string(t.State), CreatedAt: wire.Time(t.Created),
-		ModifiedAt: wire.Time(t.Modified), Config: topicConfig(&t.Config),
+		ModifiedAt: wire.Time(t.Modified), Config: topicConfig(&t.Config), SNSTopic: t.Config.SNS != nil,
 		Scaling: wire.Policy{
 			MinSegments: st.Policy.Min, MaxSegments: st.Policy.Max,
 			TargetMessagesPerSecond: st.Policy.Messages, TargetBytesPerSecond: st.Policy.Bytes,

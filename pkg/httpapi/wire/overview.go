@@ -63,4 +63,8 @@ type OverviewRow struct {
 	Age       float64 `json:"age"`
 	// Error is set if the last check failed. The other fields are then those of the check before.
 	Error *Error `json:"error,omitempty"`
+	// SNSTopic is set if the SNS API has created the topic.
+	SNSTopic bool `json:"sns_topic,omitempty"`
+	// SNS is set if the subscription belongs to an SNS subscriber.
+	SNS *SNSSubscriber `json:"sns,omitempty"`
 }

@@ -57,7 +57,7 @@ const (
 	// ProblemWrongClock means that a wrong clock has stored times so far ahead that messages stay hidden, or that storage is
 	// not freed.
 	ProblemWrongClock = "wrong_clock"
-	// ProblemDropped means that retention has recently dropped messages that the subscription had not finished.
+	// ProblemDropped means that retention or an SNS subscriber's trigger has recently dropped messages that the subscription had not finished.
 	ProblemDropped = "dropped"
 	// ProblemDeadLetters means that the subscription has recently moved messages to its dead-letter topic.
 	ProblemDeadLetters = "dead_letters"
@@ -67,6 +67,8 @@ const (
 	ProblemKeyHeld = "key_held"
 	// ProblemConsumerSilent means that a consumer holds messages, but has sent no request for minutes.
 	ProblemConsumerSilent = "consumer_silent"
+	// ProblemUnconfirmed means that the HTTP endpoint of an SNS subscription has not confirmed it.
+	ProblemUnconfirmed = "unconfirmed"
 )
 
 // DismissRequest is the body of a request to dismiss a problem.

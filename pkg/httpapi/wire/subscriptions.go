@@ -136,6 +136,8 @@ type Subscription struct {
 	Status     *SubscriptionStatus `json:"status,omitempty"`
 	// Paused is set if the subscription is paused, so that claims return no messages.
 	Paused bool `json:"paused,omitempty"`
+	// SNS is set if the subscription belongs to an SNS subscriber.
+	SNS *SNSSubscriber `json:"sns,omitempty"`
 }
 
 // SubscriptionStatus counts a subscription's messages.

@@ -153,6 +153,8 @@ type Topic struct {
 	Fence *Fence `json:"fence,omitempty"`
 	// Paused is set if the topic is paused, so that no subscription's claims return messages.
 	Paused bool `json:"paused,omitempty"`
+	// SNSTopic is set if the SNS API has created the topic.
+	SNSTopic bool `json:"sns_topic,omitempty"`
 }
 
 // Dropped counts messages that a topic's retention has dropped for one reason, and the bytes of their bodies.

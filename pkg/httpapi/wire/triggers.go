@@ -45,6 +45,22 @@ type Trigger struct {
 	Health TriggerHealth `json:"health"`
 	// Suspended is set if the topic was renamed to a name outside the prefixes of the token that set the trigger.
 	Suspended bool `json:"suspended,omitempty"`
+	// SNS is the target of a trigger that the SNS API has created. Only that API can change such a trigger.
+	SNS *SNSSubscriber `json:"sns,omitempty"`
+}
+
+// SNSSubscriber is the queue or URL that an SNS subscription delivers to.
+type SNSSubscriber struct {
+	// Protocol is "sqs", "http" or "https".
+	Protocol string `json:"protocol"`
+	// Endpoint is a queue's name, or a URL without its credentials. Only admins see a URL's path and query.
+	Endpoint            string `json:"endpoint"`
+	PendingConfirmation bool   `json:"pending_confirmation,omitempty"`
+	RawMessageDelivery  bool   `json:"raw_message_delivery,omitempty"`
+	// FilterPolicy is JSON. It is hidden unless the caller may read messages. The overview omits it and the fields below.
+	FilterPolicy      string `json:"filter_policy,omitempty"`
+	FilterPolicyScope string `json:"filter_policy_scope,omitempty"`
+	DeadLetterQueue   string `json:"dead_letter_queue,omitempty"`
 }
 
 // TriggerHealth summarizes the invocations of a trigger's target.
@@ -59,6 +75,10 @@ type TriggerHealth struct {
 	RetryAt Time `json:"retry_at,omitempty"`
 	// Lag is how long the oldest deliverable message has waited, in seconds.
 	Lag float64 `json:"lag"`
+	// Dropped counts the messages that were neither delivered nor dead-lettered.
+	Dropped        uint64 `json:"dropped,omitempty"`
+	LastDropAt     Time   `json:"last_drop_at,omitempty"`
+	LastDropReason string `json:"last_drop_reason,omitempty"`
 }
 
 // TriggerList is a page of a topic's triggers, by subscription.

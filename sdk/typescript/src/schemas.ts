@@ -116,6 +116,7 @@ export type TopicStatus = {
     name: string;
     id: string;
     state: "open" | "sealed" | "deleting";
+    sns_topic?: boolean;
     paused?: boolean;
     created_at: string;
     modified_at: string;
@@ -277,6 +278,7 @@ export type SubscriptionEntry = {
     created_at: string;
     modified_at: string;
     config: SubscriptionSettings;
+    sns?: SnsSubscriber;
     paused?: boolean;
 };
 
@@ -316,8 +318,19 @@ export type SubscriptionStatus = {
     created_at: string;
     modified_at: string;
     config: SubscriptionSettings;
+    sns?: SnsSubscriber;
     paused?: boolean;
     status: SubscriptionCounts;
+};
+
+export type SnsSubscriber = {
+    protocol: string;
+    endpoint: string;
+    pending_confirmation?: boolean;
+    raw_message_delivery?: boolean;
+    filter_policy?: string;
+    filter_policy_scope?: string;
+    dead_letter_queue?: string;
 };
 
 export type TriggerHealth = {
@@ -326,6 +339,9 @@ export type TriggerHealth = {
     last_error?: string;
     failures: number;
     retry_at?: string;
+    dropped?: number;
+    last_drop_at?: string;
+    last_drop_reason?: string;
     lag: number;
 };
 
@@ -416,6 +432,8 @@ export type OverviewRow = {
     topic: string;
     subscription?: string;
     queue?: boolean;
+    sns?: SnsSubscriber;
+    sns_topic?: boolean;
     paused?: boolean;
     problems?: Problem[];
     ready: number;

@@ -72,7 +72,8 @@ func (a *app) showOverview(ctx context.Context, s *connection, selection client.
 	}
 	check.addOverview(overview)
 	if err == nil && !s.json {
-		if err := printList(s, overview.Rows, overviewColumns, overviewCells); err != nil {
+		columns, cells := withEndpointColumn(overview.Rows, overviewColumns, overviewCells, func(row wire.OverviewRow) *wire.SNSSubscriber { return row.SNS })
+		if err := printList(s, overview.Rows, columns, cells); err != nil {
 			return err
 		}
 		a.notifyAll(overviewSummary(overview, selection))

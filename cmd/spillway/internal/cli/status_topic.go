@@ -36,9 +36,12 @@ func (a *app) showTopicStatus(ctx context.Context, s *connection, topic string, 
 		if st := sub.Status; st != nil {
 			counts = statusCounts(st)
 			for i := range st.Problems {
-				problems.WriteString(problemSection(&st.Problems[i], " in subscription "+sub.Name,
+				problems.WriteString(problemSection(&st.Problems[i], " in subscription "+withEndpoint(sub.Name, sub.SNS),
 					[2]string{"more", commandOn("status", topic, sub.Name)}) + "\n")
 			}
+		}
+		if sub.SNS != nil {
+			counts = subscriberText(sub.SNS) + "; " + counts
 		}
 		rows = append(rows, [2]any{"subscription " + sub.Name, counts})
 	}

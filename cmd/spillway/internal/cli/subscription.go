@@ -82,7 +82,7 @@ func (a *app) subscriptionList() *cobra.Command {
 			if !s.json {
 				defer a.notifyOfProblems(args[0], all)
 			}
-			return printList(s, all, columns, func(sub *client.Subscription) []any {
+			cells := func(sub *client.Subscription) []any {
 				config := &sub.Config
 				row := []any{
 					sub.Name, seconds(config.VisibilityTimeout), limitCell(config.MaxDeliveries), deadLetterCell(sub),
@@ -93,7 +93,9 @@ func (a *app) subscriptionList() *cobra.Command {
 					return append(row, ready, st.InFlight, seconds(st.OldestAge), pausedText(sub))
 				}
 				return append(row, "?", "?", "?", pausedText(sub))
-			})
+			}
+			columns, cells = withEndpointColumn(all, columns, cells, func(sub *client.Subscription) *wire.SNSSubscriber { return sub.SNS })
+			return printList(s, all, columns, cells)
 		})
 }
 
@@ -191,6 +193,7 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 		rows = append(rows, [2]any{"backoff", strings.Join(steps, ", ")})
 	}
 	rows = append(rows, selectionRows(config)...)
+	rows = append(rows, subscriberRows(sub.SNS)...)
 	if by := pausedText(sub); by != "" {
 		rows = append(rows, [2]any{"paused", by})
 	}
@@ -251,8 +254,11 @@ func (a *app) subscriptionDelete() *cobra.Command {
 	c := a.apiCommand("delete TOPIC SUBSCRIPTION", "Delete a subscription and its position",
 		func(ctx context.Context, s *connection, args []string) error {
 			rest := ""
-			if _, err := s.client.GetTrigger(ctx, args[0], args[1]); err == nil {
+			if t, err := s.client.GetTrigger(ctx, args[0], args[1]); err == nil {
 				rest = ", and its trigger"
+				if t.SNS != nil {
+					rest = ", which unsubscribes " + printable(endpointText(t.SNS)) + " from the SNS topic"
+				}
 			}
 			return a.notifyOnSuccess(s.client.DeleteSubscription(ctx, args[0], args[1]), "deleted subscription %s of topic %s%s",
 				args[1], args[0], rest)

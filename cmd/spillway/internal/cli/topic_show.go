@@ -50,6 +50,9 @@ func topicRows(t *client.Topic) [][2]any {
 		{"files", filesText(t)},
 		{"compaction", compactionText(config)},
 	}
+	if t.SNSTopic {
+		rows = append(rows, [2]any{"kind", "SNS topic"})
+	}
 	if t.Paused {
 		rows = append(rows, [2]any{"paused", "until: spillway resume " + t.Name})
 	}

@@ -97,6 +97,8 @@ func triggers(ctx context.Context, c *client.Client, named []string) ([]*client.
 
 func triggerTarget(t *client.Trigger) string {
 	switch {
+	case t.SNS != nil:
+		return subscriberText(t.SNS)
 	case t.Lambda != "":
 		return "function " + t.Lambda
 	case t.Webhook != nil:
@@ -141,6 +143,9 @@ func healthRows(h *client.TriggerHealth, paused, suspended bool) [][2]any {
 	rows := [][2]any{{"trigger", triggerState(h, paused, suspended)}, {"lag", seconds(&h.Lag)}, {"last success", h.LastSuccessAt}}
 	if h.LastError != "" {
 		rows = append(rows, [2]any{"last error", h.LastErrorAt.String() + " " + h.LastError}, [2]any{"failures in a row", h.Failures})
+	}
+	if h.Dropped > 0 {
+		rows = append(rows, [2]any{"dropped", h.Dropped}, [2]any{"last drop", h.LastDropAt.String() + " " + h.LastDropReason})
 	}
 	if h.RetryAt != 0 {
 		rows = append(rows, [2]any{"next call", h.RetryAt})

@@ -207,15 +207,6 @@ class SubscriptionSettings(TypedDict):
     start: NotRequired[str]
 
 
-class SubscriptionEntry(TypedDict):
-    name: str
-    topic: str
-    created_at: str
-    modified_at: str
-    config: SubscriptionSettings
-    paused: NotRequired[bool]
-
-
 class SegmentCursor(TypedDict):
     segment: str
     floor: int
@@ -226,12 +217,25 @@ class SegmentCursor(TypedDict):
     delayed: int
 
 
+class SnsSubscriber(TypedDict):
+    protocol: str
+    endpoint: str
+    pending_confirmation: NotRequired[bool]
+    raw_message_delivery: NotRequired[bool]
+    filter_policy: NotRequired[str]
+    filter_policy_scope: NotRequired[str]
+    dead_letter_queue: NotRequired[str]
+
+
 class TriggerHealth(TypedDict):
     last_success_at: NotRequired[str]
     last_error_at: NotRequired[str]
     last_error: NotRequired[str]
     failures: int
     retry_at: NotRequired[str]
+    dropped: NotRequired[int]
+    last_drop_at: NotRequired[str]
+    last_drop_reason: NotRequired[str]
     lag: float
 
 
@@ -365,6 +369,16 @@ class SubscriptionPatch(TypedDict):
     max_in_flight_per_key: NotRequired[int]
 
 
+class SubscriptionEntry(TypedDict):
+    name: str
+    topic: str
+    created_at: str
+    modified_at: str
+    config: SubscriptionSettings
+    sns: NotRequired[SnsSubscriber]
+    paused: NotRequired[bool]
+
+
 class ScheduleConfig(TypedDict):
     cron: NotRequired[str]
     zone: NotRequired[str]
@@ -389,6 +403,8 @@ class OverviewRow(TypedDict):
     topic: str
     subscription: NotRequired[str]
     queue: NotRequired[bool]
+    sns: NotRequired[SnsSubscriber]
+    sns_topic: NotRequired[bool]
     paused: NotRequired[bool]
     problems: NotRequired[list[Problem]]
     ready: int
@@ -411,6 +427,7 @@ class TopicStatus(TypedDict):
     name: str
     id: str
     state: Literal["open", "sealed", "deleting"]
+    sns_topic: NotRequired[bool]
     paused: NotRequired[bool]
     created_at: str
     modified_at: str
@@ -459,6 +476,7 @@ class SubscriptionStatus(TypedDict):
     created_at: str
     modified_at: str
     config: SubscriptionSettings
+    sns: NotRequired[SnsSubscriber]
     paused: NotRequired[bool]
     status: SubscriptionCounts
 

@@ -1,0 +1,59 @@
+package diagnose_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+func (f *fixture) subscribeSNS(protocol, endpoint string) *record.Trigger {
+	f.Must(f.Triggers.Put(f.T.Context(), f.topic, "worker", trigger.Config{SNS: record.SNSSubscription{Protocol: protocol, Endpoint: endpoint}}))
+	return f.Topic(f.topic).Subscriptions["worker"].Trigger
+}
+
+func TestDroppedByTrigger(t *testing.T) {
+	setup{topic: topics.Config{Retention: record.Retention{Age: time.Hour}}}.runWithHistory(t, func(f *fixture) {
+		id := f.subscribeSNS("sqs", "arn:aws:sqs:us-east-1:000000000000:jobs").ID
+		setDrops := func(total uint64) {
+			now := f.Triggers.Clock.Millis()
+			state := &record.TriggerState{
+				Trigger: id, Expires: now.Add(trigger.StateTTL), Drops: record.TriggerDrops{Messages: total, Last: now, Reason: `"jobs" is gone`},
+			}
+			f.Must(f.Records.Apply(f.T.Context(), meta.Put{Record: state, Version: meta.NewVersion(f.IDs)}))
+		}
+		setDrops(3)
+		f.wantCause("error dropped 3", `"`+record.HiddenName+`" is gone`)
+		f.Must(f.dismiss(wire.ProblemDropped))
+		f.want()
+		setDrops(5) // in the same millisecond as the dismissal
+		f.want("error dropped 2")
+
+		f.send("a")
+		f.Advance(time.Hour)
+		f.wantCause("error dropped 3", "had not finished. The subscription has dropped 2 messages")
+		f.Must(f.Compact.Run(f.T.Context()))
+		f.Advance(24 * time.Hour)
+		f.want()
+		setDrops(6)
+		f.want("error dropped 1")
+
+		f.Must(f.dismiss(wire.ProblemDropped))
+		f.Advance(trigger.StateTTL)
+		setDrops(6) // the count has expired, and has reached the same number again
+		f.want("error dropped 6")
+	})
+}
+
+func TestUnconfirmed(t *testing.T) {
+	setup{}.run(t, func(f *fixture) {
+		pending := f.subscribeSNS("http", "http://127.0.0.1/hook")
+		f.want("warning unconfirmed 0")
+		f.Must(f.Topics.ConfirmTrigger(f.T.Context(), f.topic, "worker", pending))
+		f.want()
+	})
+}

@@ -1,0 +1,41 @@
+package rest
+
+import (
+	"encoding/json"
+	"net/url"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// snsSubscriber returns what the client may see of an SNS subscriber, or nil if the trigger has another target.
+func (c *requestContext) snsSubscriber(s *record.SNSSubscription, pending bool) *wire.SNSSubscriber {
+	if s.Protocol == "" {
+		return nil
+	}
+	out := &wire.SNSSubscriber{
+		Protocol: s.Protocol, Endpoint: redactedValue, PendingConfirmation: pending, RawMessageDelivery: s.RawMessageDelivery,
+	}
+	if s.Protocol == "sqs" {
+		out.Endpoint = c.queueInARN(s.Endpoint)
+	} else if u, err := url.Parse(s.Endpoint); err == nil {
+		u.User = nil // the user name may be a secret too
+		out.Endpoint = c.redactWebhookURL(u.String())
+	}
+	if s.FilterPolicy != "" {
+		out.FilterPolicy, out.FilterPolicyScope = s.FilterPolicy, s.FilterPolicyScope
+		if !c.mayReadMessages() {
+			out.FilterPolicy = redactedValue // it quotes values of messages
+		}
+	}
+	var redrive struct{ DeadLetterTargetArn string }
+	if json.Unmarshal([]byte(s.RedrivePolicy), &redrive) == nil {
+		out.DeadLetterQueue = c.queueInARN(redrive.DeadLetterTargetArn)
+	}
+	return out
+}
+
+func (c *requestContext) queueInARN(arn string) string {
+	return c.scope().Redact(arn[strings.LastIndexByte(arn, ':')+1:])
+}
