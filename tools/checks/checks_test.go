@@ -73,7 +73,8 @@ func TestModule(t *testing.T) {
 func manualBudgets() []WordBudget {
 	return []WordBudget{
 		{Pattern: "docs/guides/*.md", Words: 16_000},
-		{Pattern: "docs/reference/*.md", Words: 19_000},
+		{Pattern: "docs/reference/*.md", Except: "docs/reference/sns.md", Words: 19_000},
+		{Pattern: "docs/reference/sns.md", Words: 1_200},
 		{Pattern: "CHANGELOG.md", Words: 1_600},
 	}
 }

@@ -10,6 +10,8 @@ import (
 type WordBudget struct {
 	// Pattern selects the files, in the syntax of [fs.Glob].
 	Pattern string
+	// Except is a file that has a budget of its own.
+	Except string
 	// Words is the limit. As for `wc -w`, a word is any text between white space.
 	Words int
 }
@@ -24,6 +26,9 @@ func WordBudgets(fsys fs.FS, budgets []WordBudget) ([]Problem, error) {
 		}
 		words := 0
 		for _, name := range names {
+			if name == budget.Except {
+				continue
+			}
 			text, err := fs.ReadFile(fsys, name)
 			if err != nil {
 				return nil, err
