@@ -23,6 +23,9 @@ const (
 	scopeGroup = "MessageGroup"
 )
 
+// hiddenDefaults are the defaults that SNS does not return.
+var hiddenDefaults = map[string]string{attrSignatureVersion: "1", "TracingConfig": "PassThrough", attrThroughputScope: "Topic"}
+
 func attributeOf(m *topics.Map, name string) string { return m.Topic.Config.SNS.Attributes[name] }
 
 func isFIFO(m *topics.Map) bool { return attributeOf(m, attrFIFO) != "" }

@@ -40,7 +40,7 @@ func (c *request) createTopic() error {
 	// Attributes and tags that the request omits are not compared.
 	have := topicAttributes(c.at, m)
 	for name := range c.in.Attributes {
-		if value := want.Attributes[name]; !sameValue(value, attributeOf(m, name)) && !sameValue(value, have[name]) {
+		if value := want.Attributes[name]; !sameValue(value, attributeOf(m, name)) && !sameValue(value, cmp.Or(have[name], hiddenDefaults[name])) {
 			return invalid("Attributes Reason: Topic already exists with different attributes")
 		}
 	}

@@ -196,8 +196,12 @@ func (a *API) SequenceNumber(ctx context.Context, m *topics.Map, i sqsmsg.Identi
 		return i.SequenceNumber(nil), nil
 	}
 	seg, err := m.Find(ctx, i.ID.Segment)
-	if seg == nil && err == nil { // the segment was created by a split during the request
-		if m, err = a.Topics.Reload(ctx, m.Name); err == nil {
+	// A split during the request may have created the segment. After one reload the cache has it for the other messages.
+	for _, open := range [...]func(*topics.Service, context.Context, string) (*topics.Map, error){(*topics.Service).Open, (*topics.Service).Reload} {
+		if seg != nil || err != nil {
+			break
+		}
+		if m, err = open(a.Topics, ctx, m.Name); err == nil {
 			seg, err = m.Find(ctx, i.ID.Segment)
 		}
 	}
