@@ -34,7 +34,7 @@ func TestSignatureErrorsInBothProtocols(t *testing.T) {
 			"Check your AWS Secret Access Key and signing method. Consult the service documentation for details.")},
 		{header, "20261201T114459Z", "", mismatch("Signature expired: 20261201T114459Z is now earlier than 20261201T114500Z (20261201T120000Z - 15 min.)")},
 		{header, "20261201T121501Z", "", mismatch("Signature not yet current: 20261201T121501Z is still later than 20261201T121500Z (20261201T120000Z + 15 min.)")},
-		{with("sqs", "sns"), noon, "", mismatch("Credential should be scoped to correct service: 'sqs'. ")},
+		{with("sqs", "s3"), noon, "", mismatch("Credential should be scoped to correct service: 'sqs'. ")},
 		{with("aws4_", "aws5_"), noon, "", mismatch("Credential should be scoped with a valid terminator: 'aws4_request'.")},
 		{with("1201", "1130"), noon, "", mismatch("Date in Credential scope does not match YYYYMMDD from ISO-8601 version of date from HTTP. ")},
 		{with("host;", ""), noon, "", mismatch("'Host' or ':authority' must be a 'SignedHeader' in the AWS Authorization.")},
