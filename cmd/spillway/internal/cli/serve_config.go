@@ -221,6 +221,7 @@ func (o *ServerOptions) reconcileOptions() reconcile.Options {
 type targetFlags struct {
 	allow, commands []string
 	referenceURL    string
+	certificateURL  string
 }
 
 func (f *targetFlags) register(fs *pflag.FlagSet) {
@@ -229,15 +230,25 @@ func (f *targetFlags) register(fs *pflag.FlagSet) {
 	fs.StringArrayVar(&f.commands, "trigger-command", nil, "shell command that triggers may run by name, as `name=command`; may be repeated")
 	fs.StringVar(&f.referenceURL, "reference-url", "",
 		"`URL` at which trigger targets reach this server to fetch large bodies (default: the listen address)")
+	fs.StringVar(&f.certificateURL, "sns-certificate-url", "",
+		"base `URL` at which SNS subscribers reach this server to fetch its signing certificate (default: the address that Subscribe used)")
+}
+
+func checkBaseURL(flag, value string) error {
+	if u, err := url.Parse(value); value != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
+		return exit.Usagef("%s: %q is not a URL such as %s", flag, value, defaultEndpoint)
+	}
+	return nil
 }
 
 func (f *targetFlags) options(ctx context.Context, a *app, serving *ServerOptions) (o target.Options, err error) {
 	if o.Allow, err = target.ParseNetworks(f.allow); err != nil {
 		return o, exit.Usagef("--webhook-allow: %w", err)
 	}
-	if u, err := url.Parse(f.referenceURL); f.referenceURL != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
-		return o, exit.Usagef("--reference-url: %q is not a URL such as %s", f.referenceURL, defaultEndpoint)
+	if err := cmp.Or(checkBaseURL("--reference-url", f.referenceURL), checkBaseURL("--sns-certificate-url", f.certificateURL)); err != nil {
+		return o, err
 	}
+	o.SNSCertificateURL = f.certificateURL
 	lines, err := setting.Pairs("--trigger-command", f.commands)
 	if err != nil {
 		return o, err
