@@ -219,6 +219,16 @@ func TestBackupOmitsTheServersAndTheirSecret(t *testing.T) {
 	}
 }
 
+func TestBackupKeepsTheSigningKey(t *testing.T) {
+	s := newBackupSource(t)
+	key := &record.SigningKey{PrivateKey: []byte("key")}
+	s.PutRecord(key)
+	var archive bytes.Buffer
+	s.Must(s.backUp(&archive))
+	records, _ := s.restore(&archive)
+	s.Must(records.Get(t.Context(), key.Key()))
+}
+
 // silenceMeter records the longest time between two writes.
 type silenceMeter struct {
 	last    time.Time

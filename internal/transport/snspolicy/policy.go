@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Policy is a subscription's DeliveryPolicy. It marshals to the form in which SNS returns the attribute.
+// Policy is a subscription's DeliveryPolicy. It marshals to the form in which SNS returns an effective policy.
 type Policy struct {
 	Retry *Retry `json:"healthyRetryPolicy"`
 	// Sickly and Guaranteed are deprecated and have no effect.
@@ -22,7 +22,7 @@ type Policy struct {
 	Guaranteed bool      `json:"guaranteed"`
 }
 
-// TopicPolicy is a topic's DeliveryPolicy. It marshals to the form in which SNS returns the attribute.
+// TopicPolicy is a topic's DeliveryPolicy. It marshals to the form in which SNS returns an effective policy.
 type TopicPolicy struct {
 	HTTP struct {
 		Retry            *Retry    `json:"defaultHealthyRetryPolicy,omitempty"`

@@ -99,7 +99,7 @@ func (q *queueWriter) setOutputs(all []notification, outputs []trigger.Output) b
 	accepted := true
 	for i := range all {
 		out, rejection := q.output(&all[i])
-		if len(all[i].Attributes) > maxRawAttributes {
+		if rejection == "" && len(all[i].Attributes) > maxRawAttributes {
 			rejection = fmt.Sprintf("accepts at most %d message attributes", maxRawAttributes)
 		}
 		if rejection != "" {
