@@ -2,6 +2,7 @@ package snsapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"net/http"
 	"reflect"
@@ -12,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -26,6 +28,7 @@ type API struct {
 
 	actions map[string]*action
 	schema  awsapi.Schema
+	keyring snsmsg.Keyring
 }
 
 // ForSystem returns the SNS and SQS APIs on the services of s. d is as for sqsapi.ForSystem.
@@ -82,6 +85,7 @@ func actions() []action {
 		{"ListTagsForResource", anyRight, byResourceARN, true, (*request).listTagsForResource},
 
 		{"Subscribe", nil, byTopicARN, true, (*request).subscribe},
+		{actionConfirm, nil, byTopicARN, true, (*request).confirmSubscription}, // needs no key: see serveConfirmation
 		{"Unsubscribe", nil, bySubscriptionARN, false, (*request).unsubscribe},
 		{"ListSubscriptions", anyRight, nil, true, (*request).listSubscriptions},
 		{"ListSubscriptionsByTopic", anyRight, byTopicARN, true, (*request).listSubscriptionsByTopic},
@@ -110,8 +114,10 @@ type input struct {
 	Accounts       []string          `query:"AWSAccountId"`
 	Actions        []string          `query:"ActionName"`
 
-	Protocol string `query:"Protocol"`
-	Endpoint string `query:"Endpoint"`
+	Protocol  string `query:"Protocol"`
+	Endpoint  string `query:"Endpoint"`
+	ReturnARN string `query:"ReturnSubscriptionArn"`
+	Token     string `query:"Token"`
 
 	Entries []entry `query:"PublishBatchRequestEntries"`
 }
@@ -129,6 +135,8 @@ type request struct {
 	out    awsapi.Writer
 	// entryErr is the first server error among the entries of a batch.
 	entryErr error
+	// contentType is that of the response, unless it is XML.
+	contentType string
 }
 
 const (
@@ -136,9 +144,12 @@ const (
 	namespace  = "http://sns.amazonaws.com/doc/" + apiVersion + "/"
 )
 
+// Matches implements rest.SQS.
+func (a *API) Matches(r *http.Request) bool { return a.API.Matches(r) || isForCertificate(r) }
+
 // Serve implements rest.SQS.
 func (a *API) Serve(x *rest.Exchange) rest.Outcome {
-	if !a.isForSNS(x) {
+	if !a.isForSNS(x) && !isForCertificate(x.Request) {
 		return a.API.Serve(x)
 	}
 	c := &request{API: a, x: x, ctx: x.Request.Context(), out: awsapi.Writer{Buf: make([]byte, 0, 512)}}
@@ -156,7 +167,7 @@ func (a *API) Serve(x *rest.Exchange) rest.Outcome {
 		}
 		c.out.Failure(namespace, e, x.RequestID)
 	}
-	_ = c.out.Send(x, status, awsapi.ContentTypeXML) // fails only if the client has disconnected
+	_ = c.out.Send(x, status, cmp.Or(c.contentType, awsapi.ContentTypeXML)) // fails only if the client has disconnected
 	return o
 }
 
@@ -193,8 +204,13 @@ func rawParameter(x *rest.Exchange, name string) string {
 }
 
 func (c *request) serve() error {
-	if c.x.Rejection != nil {
+	switch {
+	case c.x.Rejection != nil:
 		return c.x.Rejection
+	case isForCertificate(c.x.Request):
+		return c.serveCertificate()
+	case rawParameter(c.x, "Action") == actionConfirm:
+		return c.serveConfirmation()
 	}
 	if err := c.authenticate(); err != nil {
 		return err

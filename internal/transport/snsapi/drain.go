@@ -76,6 +76,9 @@ func (c *request) drain(m *topics.Map, subs []*record.Subscription) ([]remainder
 }
 
 func (c *request) drainOne(m *topics.Map, sub *record.Subscription, deadline time.Time) (uint64, error) {
+	if sub.Trigger.PendingConfirmation() { // it would discard its messages
+		return 0, nil
+	}
 	ends := make(map[queue.SegmentID]queue.Offset) // later messages do not prolong the wait
 	for pause := firstDrainPause; ; pause = min(2*pause, maxDrainPause) {
 		status, err := c.Backlog.StatusOf(c.ctx, m, sub, drainReads)

@@ -75,6 +75,9 @@ func (p *page) addSubscriptions(at address, m *topics.Map) {
 	for _, sub := range subscribers(m) {
 		p.add(at.topic, sub.Name, func() {
 			attributes := p.subscriptionAttributes(at, m, sub)
+			if sub.Trigger.PendingConfirmation() {
+				attributes["SubscriptionArn"] = "PendingConfirmation"
+			}
 			for _, name := range []string{"SubscriptionArn", "Owner", "Protocol", "Endpoint", "TopicArn"} {
 				p.out.Text(name, attributes[name])
 			}

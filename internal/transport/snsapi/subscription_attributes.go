@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/snsfilter"
+	"github.com/spillway-mq/spillway/internal/transport/snspolicy"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 )
 
@@ -40,7 +41,11 @@ func (c *request) subscriptionAttributes(at address, m *topics.Map, sub *record.
 	all := map[string]string{
 		"SubscriptionArn": at.arn + ":" + sub.Name, "TopicArn": at.arn, "Owner": at.account, "SubscriptionPrincipal": awsapi.RootARN(at.account),
 		"Protocol": s.Protocol, "Endpoint": c.visibleEndpoint(m, s.Endpoint),
-		"PendingConfirmation": "false", "ConfirmationWasAuthenticated": "true",
+		"PendingConfirmation":          strconv.FormatBool(sub.Trigger.PendingConfirmation()),
+		"ConfirmationWasAuthenticated": strconv.FormatBool(s.Protocol == protocolSQS),
+	}
+	if s.Protocol != protocolSQS {
+		all[attrEffectivePolicy] = effectivePolicy(m, s)
 	}
 	for name, value := range settableAttributes(s) {
 		if value != "" && (name != attrFilterScope || s.FilterPolicy != "") {
@@ -108,6 +113,9 @@ func setSubscriptionAttributes(s *record.SNSSubscription, given map[string]strin
 		if err != nil {
 			return err
 		}
+	}
+	if _, err := snspolicy.Parse(s.DeliveryPolicy, s.RawMessageDelivery); err != nil {
+		return invalid("DeliveryPolicy: %s", err.Error())
 	}
 	switch filter, err := snsfilter.Parse(s.FilterPolicy, s.FilterPolicyScope); {
 	case err != nil:

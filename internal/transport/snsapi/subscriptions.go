@@ -43,8 +43,10 @@ func (c *request) subscribe() error {
 			return err
 		}
 	}
-	c.out.Text("SubscriptionArn", c.at.arn+":"+name)
-	return c.Topics.AnnounceTrigger(c.ctx, m, sub)
+	if err := c.Topics.AnnounceTrigger(c.ctx, m, sub); err != nil {
+		return err
+	}
+	return c.finishSubscribe(m, sub)
 }
 
 // SubscriptionName returns the name of an endpoint's subscription, which has the form of a UUID. It ignores the region

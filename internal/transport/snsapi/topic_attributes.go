@@ -1,7 +1,6 @@
 package snsapi
 
 import (
-	"cmp"
 	"maps"
 	"regexp"
 	"strconv"
@@ -41,10 +40,16 @@ func (c *request) getTopicAttributes() error {
 
 // topicAttributes returns the attributes that were set, and the defaults that SNS shows.
 func topicAttributes(at address, m *topics.Map) map[string]string {
+	subs, pending := subscribers(m), 0
+	for _, sub := range subs {
+		if sub.Trigger.PendingConfirmation() {
+			pending++
+		}
+	}
 	all := map[string]string{
 		"TopicArn": at.arn, "Owner": at.account, "DisplayName": "", attrPolicy: defaultPolicy(at),
-		"SubscriptionsConfirmed": strconv.Itoa(len(subscribers(m))), "SubscriptionsPending": "0", "SubscriptionsDeleted": "0",
-		"EffectiveDeliveryPolicy": cmp.Or(attributeOf(m, attrDeliveryPolicy), defaultDeliveryPolicy),
+		"SubscriptionsConfirmed": strconv.Itoa(len(subs) - pending), "SubscriptionsPending": strconv.Itoa(pending), "SubscriptionsDeleted": "0",
+		attrEffectivePolicy: effectivePolicy(m, nil),
 	}
 	if isFIFO(m) {
 		all[attrContentDedup] = "false"
@@ -52,10 +57,6 @@ func topicAttributes(at address, m *topics.Map) map[string]string {
 	maps.Copy(all, m.Topic.Config.SNS.Attributes)
 	return all
 }
-
-const defaultDeliveryPolicy = `{"http":{"defaultHealthyRetryPolicy":{"minDelayTarget":20,"maxDelayTarget":20,"numRetries":3,` +
-	`"numMaxDelayRetries":0,"numNoDelayRetries":0,"numMinDelayRetries":0,"backoffFunction":"linear"},` +
-	`"disableSubscriptionOverrides":false,"defaultRequestPolicy":{"headerContentType":"text/plain; charset=UTF-8"}}}`
 
 func (c *request) setTopicAttributes() error {
 	m, err := c.openTopic()
@@ -85,7 +86,7 @@ func setTopicAttribute(t *record.SNSTopic, name, value string) (err error) {
 	case name == attrPolicy:
 		value, err = checkPolicy(value)
 	case name == attrDeliveryPolicy:
-		value, err = compactObject(name, value, maxValueBytes)
+		value, err = checkTopicDeliveryPolicy(value)
 	case name == "DisplayName":
 		valid = value == "" || isLine(value)
 	case name == attrSignatureVersion:
