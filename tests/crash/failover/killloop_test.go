@@ -12,6 +12,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
+	"github.com/spillway-mq/spillway/tests/support/forwardload"
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/seed"
@@ -35,8 +36,9 @@ type killLoop struct {
 	crashes []history.Span
 }
 
-// testKillLoop runs three processes on a primary with a synchronous standby, under the clients of tests/crash/linearizability and
-// tests/support/sqsload. Each of SPILLWAY_FAILOVERS rounds (default 2) kills a process twice, freezes one, crashes the
+// testKillLoop runs three processes on a primary with a synchronous standby, under the clients of tests/crash/linearizability,
+// tests/support/sqsload and tests/support/forwardload.
+// Each of SPILLWAY_FAILOVERS rounds (default 2) kills a process twice, freezes one, crashes the
 // primary with and without unreplicated commits, and injects the ownerFaults, in random order.
 // The history must then satisfy the models of tests/support/history: no acknowledged message is lost or
 // stored twice, and offsets are dense. The test prints its seed, and SPILLWAY_SEED sets it. Timing is not reproducible.
@@ -47,11 +49,22 @@ func testKillLoop(t *testing.T, binary string) {
 	for _, method := range []ownership.Method{ownership.MethodAppend, ownership.MethodClaim, ownership.MethodAck} {
 		k.awaitCalls(callKind{method, noFault}, 1)
 	}
+	var forwards []*forwardload.Load
+	for _, name := range []string{"forward", "sns"} {
+		forwards = append(forwards, forwardload.Start(t.Context(), t, forwardload.Options{
+			Endpoint: balancerURL, Transport: k.cluster, Name: name, SNS: name == "sns", Interval: 5 * pace,
+		}))
+	}
 	for range rounds {
 		faults := []func(){k.killProcess, k.killProcess, k.freezeProcess, k.failOver, k.failOverWithUnreplicatedCommits}
 		faults = append(faults, k.ownerFaults()...)
 		for _, i := range k.rng.Perm(len(faults)) {
 			k.inject(faults[i])
+		}
+	}
+	for _, f := range forwards {
+		if err := f.Verify(); err != nil {
+			t.Error(err)
 		}
 	}
 	t.Logf("calls that owners have served: %v", k.network.servedCalls())

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
+	"github.com/spillway-mq/spillway/tests/support/forwardload"
 	"github.com/spillway-mq/spillway/tests/support/history"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/seed"
@@ -23,6 +24,8 @@ const (
 	pace = 4 * time.Millisecond
 	// burstProducers is the number of producers that send at the same moment, so that groups form.
 	burstProducers = 8
+	// maxForwards bounds the forwarding loads of a long run.
+	maxForwards = 8
 	// clockTolerance is the tolerance for timestamps. The server reports them in milliseconds.
 	clockTolerance = 5 * time.Millisecond
 )
@@ -40,7 +43,8 @@ func awaitGroup(t *testing.T, c *linearizability.Clients) {
 
 // TestKillLoop kills the server SPILLWAY_KILLS times (default 4) while the clients of
 // tests/crash/linearizability run, and then checks their history against the models of tests/support/history. SQS
-// clients (tests/support/sqsload) use a standard and a FIFO queue at the same time. Each server process must
+// clients (tests/support/sqsload) use a standard and a FIFO queue at the same time, and messages are forwarded
+// natively and through SNS (tests/support/forwardload). Each server process must
 // commit groups before it is killed, and every second one has a commit interval. The test prints its seed, and
 // SPILLWAY_SEED sets it. The exact timing of the kills is not reproducible.
 func TestKillLoop(t *testing.T) {
@@ -71,11 +75,21 @@ func TestKillLoop(t *testing.T) {
 			Seed: runSeed, Endpoint: s.URL(), Transport: s.Pool, Queue: name, Interval: 10 * pace, Retry: 5 * pace, Visibility: time.Second,
 		}))
 	}
-	for range kills {
+	var forwards []*forwardload.Load
+	for kill := range kills {
+		// A killed dispatcher's lease lasts for many restarts, so only a new trigger is certain to be at work.
+		if kill < maxForwards {
+			forwards = append(forwards, forwardload.Start(ctx, t, forwardload.Options{
+				Endpoint: s.URL(), Transport: s.Pool, Name: fmt.Sprint("forward", kill), SNS: kill%2 == 1, Interval: 3 * pace * time.Duration(1+kills/30),
+			}))
+		}
 		awaitGroup(t, c)
 		time.Sleep(time.Duration(50+rng.IntN(400)) * time.Millisecond)
 		s.Kill()
 		s.Start()
+	}
+	for _, f := range forwards {
+		f.Stop()
 	}
 	c.Stop()
 	t.Logf("at least %d requests shared a group commit", c.Grouped())
@@ -85,6 +99,11 @@ func TestKillLoop(t *testing.T) {
 	h := c.Verify(ctx, t, history.Options{
 		Tolerance: clockTolerance, Dir: filepath.Join("..", "..", "..", "out", "histories"), Label: fmt.Sprintf("kill-%d", runSeed),
 	}, fmt.Sprintf("repeat: SPILLWAY_SEED=%d SPILLWAY_KILLS=%d go test ./tests/crash/kill -run TestKillLoop", runSeed, kills))
+	for _, f := range forwards {
+		if err := f.Verify(); err != nil {
+			t.Error(err)
+		}
+	}
 	if len(h.Produces) < 20 || len(h.Settles) < 20 {
 		t.Errorf("%d produces and %d settles are too few for a meaningful test", len(h.Produces), len(h.Settles))
 	}
