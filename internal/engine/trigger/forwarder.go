@@ -3,7 +3,7 @@ package trigger
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"errors"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -129,7 +129,26 @@ func (f *Forwarder) Forward(ctx context.Context, b *Batch, outputs []Output) Res
 
 // CannotForward returns the result for an error that is not the fault of the messages.
 func CannotForward(err error) Result {
-	return Result{Err: fmt.Errorf("cannot forward: %w", err), Throttled: true}
+	return Result{Err: errors.New("cannot forward: " + withoutTopicNames(err)), Throttled: true}
+}
+
+// withoutTopicNames describes an error of a destination. The text is stored with the source's subscription, whose
+// readers may not be allowed to see the name of the destination, or of the topic behind a link.
+func withoutTopicNames(err error) string {
+	switch code := queue.CodeOf(err); {
+	case code == queue.CodeForbidden && errors.Unwrap(err) == nil: // a store's denial has a cause
+		return "the destination is outside the prefixes of the token that set the trigger"
+	case topics.IsSuspended(err):
+		return "the destination is a suspended link"
+	case code == queue.CodeTopicNotFound:
+		return "the destination does not exist"
+	case code == queue.CodeTopicSealed:
+		return "the destination is sealed"
+	case code == queue.CodeFenced:
+		return "the destination has an exclusive writer"
+	}
+	const noTopics = record.Scope(record.HiddenName)
+	return noTopics.RedactText(err.Error())
 }
 
 // withoutFailures returns the outputs to carry out, and a result that fails the others: those with an error and, on an
