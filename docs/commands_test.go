@@ -56,6 +56,7 @@ var (
 		"streams.md: spillway topic create ledger",
 		"streams.md: read_at=",
 		"triggers.md: spillway topic create signups",
+		"triggers.md: spillway topic create visits",
 		"troubleshooting.md: spillway topic create parcels",
 		"troubleshooting.md: spillway pending list",
 		"troubleshooting.md: spillway peek",

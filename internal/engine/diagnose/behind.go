@@ -79,6 +79,9 @@ func (d diagnosis) fallingBehind() *wire.Problem {
 	}
 	if d.Trigger != nil {
 		p.Action = "Raise the trigger's concurrency or batch size, or make its target faster."
+		if d.Trigger.Config.Topic != "" {
+			p.Action = "Raise the trigger's concurrency or batch size."
+		}
 		p.Command = d.command("trigger show")
 	}
 	if d.Subscription.TracksKeys() {

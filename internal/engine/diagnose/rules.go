@@ -163,6 +163,10 @@ func (d diagnosis) triggerFailing() *wire.Problem {
 		p.Cause = fmt.Sprintf("The trigger's target has failed at least %s, most recently %s ago.",
 			count(failures, "time"), duration(d.Now.Sub(h.LastFailure)))
 		p.Action = "Read the last error and fix the target. The trigger retries by itself."
+		if d.Trigger.Config.Topic != "" {
+			p.Action = "Check that the destination exists under the name in the trigger, is neither sealed nor fenced, and accepts " +
+				"messages of this size. The last error has the reason, and forwarding resumes by itself."
+		}
 	case h.RetryAt > d.Now && relevant:
 		p.Severity = wire.SeverityWarning
 		p.Cause = fmt.Sprintf("The trigger's target is overloaded. The next call is in %s.", duration(h.RetryAt.Sub(d.Now)))

@@ -266,7 +266,7 @@ func (a *app) topicRename() *cobra.Command {
 		if o.LeaveLink {
 			rest = "; " + args[0] + " is a link to it"
 		}
-		a.notifyAll(dependents.AfterRename(ctx, s.client, t, s.timeout/4))
+		a.notifyAll(dependents.AfterRename(ctx, s.client, args[0], t, s.timeout/4))
 		return s.printLine(t, "renamed topic %s to %s%s", args[0], t.Name, rest)
 	})
 	c.Flags().BoolVar(&o.LeaveLink, "leave-link", false, "keep the old name as a link, so that existing producers and consumers keep working")

@@ -11,7 +11,7 @@ import (
 )
 
 func (a *app) triggerCommand() *cobra.Command {
-	c := asGroup(&cobra.Command{Use: "trigger", Aliases: []string{"triggers"}, Short: "Manage triggers, which push messages to a function, a webhook or a command"})
+	c := asGroup(&cobra.Command{Use: "trigger", Aliases: []string{"triggers"}, Short: "Manage triggers, which push messages to a function, webhook, command or topic"})
 	c.AddCommand(a.triggerAdd(), a.triggerList(), a.triggerShow(), a.triggerRemove())
 	return c
 }
@@ -25,19 +25,30 @@ func (a *app) triggerAdd() *cobra.Command {
 				return err
 			}
 			t, err := s.client.SetTrigger(ctx, args[0], args[1], config)
+			if config.Forward != nil && errors.Is(err, client.ErrSubscriptionNotFound) {
+				t, err = a.subscribeAndForward(ctx, s.client, args[0], args[1], config)
+			}
 			if err != nil {
 				return f.FlagError(err)
 			}
-			return s.printLine(t, "the trigger of %s calls %s, and is %s",
-				subject(args...), printable(triggerTarget(t)), triggerState(&t.Health, t.Paused, t.Suspended))
+			verb := "calls"
+			if t.Forward != nil {
+				verb = "forwards to"
+			}
+			return s.printLine(t, "the trigger of %s %s %s, and is %s",
+				subject(args...), verb, printable(triggerTarget(t)), triggerState(&t.Health, t.Paused, t.Suspended))
 		})
 	c.Aliases = []string{"create", "set"}
 	c.Long = c.Short + `.
 
 Retries, dead letters, ordering, filter and pause are settings of the subscription. If the server is not allowed to
-invoke the function, the error shows the command that grants the permission.`
+invoke the function, the error shows the command that grants the permission.
+
+--forward needs a subscription that is ordered by key, and creates it if it does not exist. The new subscription starts
+at the earliest message. To forward only new messages, create it first with --ordering key --start latest.`
 	c.Example = `  spillway trigger add orders billing --function my-fn --batch 100
-  spillway trigger add orders mail --webhook https://example.com/hook --secret-file hook.secret`
+  spillway trigger add orders mail --webhook https://example.com/hook --secret-file hook.secret
+  spillway trigger add orders copy --forward archive`
 	f.Register(c.Flags())
 	c.PreRun = func(c *cobra.Command, _ []string) {
 		if c.Flags().Changed("timeout") && !c.Flags().Changed("call-timeout") {
@@ -101,6 +112,8 @@ func triggerTarget(t *client.Trigger) string {
 		return subscriberText(t.SNS)
 	case t.Lambda != "":
 		return "function " + t.Lambda
+	case t.Forward != nil:
+		return "topic " + t.Forward.Topic
 	case t.Webhook != nil:
 		return "webhook " + t.Webhook.URL
 	}

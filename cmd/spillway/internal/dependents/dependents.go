@@ -26,8 +26,8 @@ const maxNamed = 20
 type List struct {
 	topic string
 	// triggers are the names of the subscriptions that have a trigger. sources are the subscriptions of other topics
-	// that use this one as their dead-letter topic, as TOPIC/SUBSCRIPTION.
-	schedules, subscriptions, triggers, groups, links, sources []string
+	// that use this one as their dead-letter topic, as TOPIC/SUBSCRIPTION, and forwards are those that forward to it.
+	schedules, subscriptions, triggers, groups, links, sources, forwards []string
 	// incomplete is the first error of the search. It never stops a command, because even a damaged topic must be
 	// deletable.
 	incomplete error
@@ -49,6 +49,7 @@ func Find(ctx context.Context, c *client.Client, topic string, timeout time.Dura
 	d.triggers = namesIn(d, c.ListTriggers(ctx, topic), func(t *client.Trigger) string { return t.Subscription })
 	d.groups = namesIn(d, c.ListReaderGroups(ctx, topic), func(g *client.ReaderGroupEntry) string { return g.Name })
 	d.sources = namesIn(d, c.ListDeadLetterSources(ctx, topic), func(s *client.DeadLetterSource) string { return s.Topic + "/" + s.Subscription })
+	d.forwards = d.forwardsTo(ctx, c, append([]string{topic}, d.links...)...)
 	return d
 }
 
@@ -110,6 +111,7 @@ func (d *List) AfterSeal() []string {
 		consequence{except(d.subscriptions, d.triggers), "these subscriptions end when their remaining messages are consumed"},
 		consequence{d.links, "these links still lead to it, so their producers are rejected"},
 		consequence{d.sources, deadLettersStuck + newDeadLetterTopic},
+		consequence{d.forwards, forwardsWait + newDestination},
 	)
 }
 
@@ -118,6 +120,7 @@ func (d *List) AfterFence() []string {
 	return d.describe(
 		consequence{d.schedules, "these schedules skip their occurrences until the fence is lifted"},
 		consequence{d.sources, deadLettersStuck + "the fence is lifted or " + newDeadLetterTopic},
+		consequence{d.forwards, forwardsWait + "the fence is lifted or " + newDestination},
 	)
 }
 
@@ -129,6 +132,7 @@ func (d *List) AfterDelete() []string {
 		consequence{d.groups, "these reader groups are deleted with the topic"},
 		consequence{d.links, "these links lead nowhere until they are set again"},
 		consequence{d.sources, deadLettersStuck + "it is created again or " + newDeadLetterTopic},
+		consequence{d.forwards, forwardsWait + "it is created again or " + newDestination},
 	)
 }
 
@@ -157,8 +161,8 @@ func except(names, others []string) []string {
 }
 
 // AfterRename describes the links, schedules, triggers and dead-letter settings that are suspended because the topic's
-// new name is outside the prefixes of the token that set them.
-func AfterRename(ctx context.Context, c *client.Client, t *client.Topic, timeout time.Duration) []string {
+// new name is outside the prefixes of the token that set them, and the forwards that still use the old name.
+func AfterRename(ctx context.Context, c *client.Client, old string, t *client.Topic, timeout time.Duration) []string {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	d := &List{topic: t.Name}
@@ -185,12 +189,17 @@ func AfterRename(ctx context.Context, c *client.Client, t *client.Topic, timeout
 			settings = append(settings, path)
 		}
 	}
+	var forwards []string
+	if old != t.Name && !slices.Contains(t.Links, old) {
+		forwards = d.forwardsTo(ctx, c, old)
+	}
 	const why = " are suspended until you set them again, as they were set by a token whose prefixes do not cover the name"
 	return d.describe(
 		consequence{links, "these links" + why},
 		consequence{named(schedules), "these schedules" + why},
 		consequence{named(triggers), "the triggers of these subscriptions" + why},
 		consequence{settings, "the dead-letter topics of these subscriptions" + why},
+		consequence{forwards, "these subscriptions still forward to the name " + old + ", and their messages wait until it exists again or " + newDestination},
 	)
 }
 

@@ -132,7 +132,8 @@ func (d Declarations) Guard(retention topics.Retention) server.Guard {
 }
 
 // entriesReferringTo returns the entries that refer to one of the names, directly or through a declared link. It
-// includes all parts of a topic, because one subscription or schedule can use up the limit that another needs.
+// includes all parts of a topic, because one subscription or schedule can use up the limit that another needs. It
+// also includes all forwards, because a change of any topic can close a cycle.
 func entriesReferringTo(declared []*resource, names []string) []*resource {
 	names = slices.Clone(names)
 	refers := func(r *resource) bool { return r.concerns(rest.Change{Names: names}) }
@@ -142,7 +143,7 @@ func entriesReferringTo(declared []*resource, names []string) []*resource {
 		}
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
-	return slices.DeleteFunc(slices.Clone(declared), func(r *resource) bool { return !refers(r) })
+	return slices.DeleteFunc(slices.Clone(declared), func(r *resource) bool { return !refers(r) && !r.isForward() })
 }
 
 // rejectedEntries applies the entries to a dry run and returns the rejected ones with their errors. Like

@@ -19,7 +19,8 @@ import (
 )
 
 // Declarations are the declared resources in the order in which to apply them. Each comes after the resources that it
-// can refer to, and deletions come last, so that nothing is deleted if another entry is rejected.
+// can refer to, and deletions come last, so that nothing is deleted if another entry is rejected. The exception is
+// that triggers are deleted before forwards are set.
 type Declarations []*resource
 
 // Read parses the sections "topics", "queues" and "links" of the configuration file.
@@ -73,7 +74,7 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry) (De
 		}
 	}
 	slices.Reverse(deletions)
-	return append(kept, deletions...), nil
+	return orderForwards(kept, deletions), nil
 }
 
 // splitAtLinks separates the subscriptions, triggers and schedules that refer to a declared link (late) from the others

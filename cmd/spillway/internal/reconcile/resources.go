@@ -91,8 +91,14 @@ func declaredSubscription(env resourceflag.Environment, topic string, e setting.
 		}
 		return state, nil
 	}
+	initial := config
+	if t, ok := e.Child("trigger"); ok && config.Ordering == nil {
+		if _, forwards := t.Child("forward"); forwards {
+			initial.Ordering = new(client.OrderingKey)
+		}
+	}
 	r.create = func(ctx context.Context, c apiClient) error {
-		return errorOf(c.CreateSubscription(ctx, topic, e.Key, config))
+		return errorOf(c.CreateSubscription(ctx, topic, e.Key, initial))
 	}
 	r.update = func(ctx context.Context, c apiClient) error {
 		sub, err := c.GetSubscription(ctx, topic, e.Key)
@@ -111,19 +117,18 @@ func declaredTrigger(env resourceflag.Environment, topic string, sub setting.Ent
 	if !ok {
 		return nil, nil
 	}
-	r := &resource{declaration: declare(e), kind: "trigger", name: topic + "/" + sub.Key, topics: []string{topic}, subscription: sub.Key}
+	r := triggerResource(declare(e), topic, sub.Key)
 	var f resourceflag.Trigger
 	f.Register(r.flags)
-	r.inspect = func(ctx context.Context, c apiClient) (resourceState, error) {
-		return resourceState{}, errorOf(c.GetTrigger(ctx, topic, sub.Key))
-	}
-	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTrigger(ctx, topic, sub.Key) }
 	if _, err := r.read(queue.ValidateSubscriptionName); err != nil || r.deleted {
 		return r, err
 	}
 	config, err := f.Config(env)
 	if err != nil {
 		return nil, r.locate(err)
+	}
+	if config.Forward != nil {
+		r.topics = append(r.topics, config.Forward.Topic)
 	}
 	r.replace = func(ctx context.Context, c apiClient) (bool, error) {
 		previous, err := c.GetTrigger(ctx, topic, sub.Key)
@@ -138,12 +143,22 @@ func declaredTrigger(env resourceflag.Environment, topic string, sub setting.Ent
 	}
 	r.allowed = func(o target.Options) error {
 		normal, err := trigger.Normalize(rest.TriggerConfig(&config))
-		if err == nil {
+		if err == nil && config.Forward == nil {
 			_, err = target.New(o).Target(normal)
 		}
 		return f.FlagError(err)
 	}
 	return r, nil
+}
+
+// triggerResource returns a trigger without settings, which can only be inspected and deleted.
+func triggerResource(d declaration, topic, subscription string) *resource {
+	r := &resource{declaration: d, kind: "trigger", name: topic + "/" + subscription, topics: []string{topic}, subscription: subscription}
+	r.inspect = func(ctx context.Context, c apiClient) (resourceState, error) {
+		return resourceState{}, errorOf(c.GetTrigger(ctx, topic, subscription))
+	}
+	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTrigger(ctx, topic, subscription) }
+	return r
 }
 
 // declaredSchedule reads a schedule of a topic. Setting a schedule keeps its next occurrence unless the timing changes,

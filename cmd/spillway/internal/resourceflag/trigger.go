@@ -16,8 +16,8 @@ import (
 // Trigger holds the flags of a trigger's config.
 type Trigger struct {
 	client.TriggerConfig
-	webhook, secretFile, secretEnv string
-	window, timeout                units.Duration
+	webhook, forward, secretFile, secretEnv string
+	window, timeout                         units.Duration
 }
 
 // Register adds the flags to fs.
@@ -25,11 +25,12 @@ func (f *Trigger) Register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.Lambda, "function", "", "`name` or ARN of a Lambda function")
 	fs.StringVar(&f.webhook, "webhook", "", "`URL` to POST messages to")
 	fs.StringVar(&f.Command, "command", "", "`name` of a command that the server defines with --trigger-command")
+	fs.StringVar(&f.forward, "forward", "", "`topic` or link to append the messages to, exactly once")
 	fs.StringVar(&f.secretFile, "secret-file", "", "`file` with the secret that signs a webhook's requests")
 	fs.StringVar(&f.secretEnv, "secret-env", "", "environment `variable` with the secret that signs a webhook's requests")
-	fs.IntVar(&f.BatchSize, "batch", 0, "maximum number of messages per call (default 10 for a function, otherwise 1)")
+	fs.IntVar(&f.BatchSize, "batch", 0, "maximum number of messages per call (default 10 for a function, 1000 with --forward, otherwise 1)")
 	fs.Var(&f.window, "window", "how long to wait for a batch to fill (default 0s)")
-	fs.IntVar(&f.Concurrency, "concurrency", 0, "maximum number of concurrent calls (default 10)")
+	fs.IntVar(&f.Concurrency, "concurrency", 0, "maximum number of concurrent calls (default 4 with --forward, otherwise 10)")
 	fs.Var(&f.timeout, "call-timeout", "timeout of each call to the target (default 30s)")
 	fs.IntVar(&f.MaxHops, "max-hops", 0, "maximum length of a chain of triggers that one message starts, to stop loops (default 16)")
 }
@@ -38,14 +39,17 @@ func (f *Trigger) Register(fs *pflag.FlagSet) {
 func (f *Trigger) Config(env Environment) (c client.TriggerConfig, err error) {
 	c = f.TriggerConfig
 	c.Window, c.Timeout = f.window.D.Seconds(), f.timeout.D.Seconds()
-	switch all := f.Lambda + f.webhook + f.Command; {
-	case all == "" || all != f.Lambda && all != f.webhook && all != f.Command:
-		return c, exit.Usagef("specify exactly one of --function, --webhook and --command")
+	switch all := f.Lambda + f.webhook + f.Command + f.forward; {
+	case all == "" || all != f.Lambda && all != f.webhook && all != f.Command && all != f.forward:
+		return c, exit.Usagef("specify exactly one of --function, --webhook, --command and --forward")
 	case f.webhook != "":
 		c.Webhook = &client.Webhook{URL: f.webhook}
 		c.Webhook.Secret, err = f.secret(env)
 	case f.secretFile+f.secretEnv != "":
 		err = exit.Usagef("only a webhook has a secret")
+	case f.forward != "":
+		c.Forward = &client.Forward{Topic: f.forward}
+		err = f.FlagError(queue.ValidateTopicName("forward.topic", f.forward))
 	}
 	return c, err
 }
@@ -77,6 +81,7 @@ func (f *Trigger) FlagError(err error) error {
 	flag := map[string]string{
 		"lambda": "function", "function": "function", "url": "webhook", "secret": "secret-file", "command": "command", "max_hops": "max-hops",
 		"batch_size": "batch", "window": "window", "batch_window": "window", "concurrency": "concurrency", "timeout": "call-timeout",
+		"forward": "forward", "forward.topic": "forward",
 	}[strings.TrimPrefix(e.Field, "webhook.")]
 	if flag == "" {
 		return err
@@ -85,6 +90,9 @@ func (f *Trigger) FlagError(err error) error {
 		flag = "secret-env"
 	}
 	text := "--" + flag + ": " + strings.TrimPrefix(e.Message, e.Field+": ")
+	if e.Field == "forward" { // the subscription is not ordered, which cannot be changed
+		text += "; use a new subscription name, which gets that ordering by default"
+	}
 	if strings.Contains(text, ": aws lambda ") { // the text ends with a command to paste, so no "see --help" may follow
 		return errors.New(text)
 	}

@@ -1,0 +1,43 @@
+package dependents
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+)
+
+const (
+	// scanConcurrency limits the concurrent requests of a search for forwards.
+	scanConcurrency = 16
+
+	forwardsWait   = "these subscriptions forward to it, and their messages wait until "
+	newDestination = "they get another destination (spillway trigger add --forward)"
+)
+
+// forwardsTo returns the subscriptions, as TOPIC/SUBSCRIPTION, whose triggers forward to one of the names.
+func (d *List) forwardsTo(ctx context.Context, c *client.Client, names ...string) (found []string) {
+	var mu sync.Mutex // guards found and d
+	var g errgroup.Group
+	g.SetLimit(scanConcurrency)
+	topics := namesIn(d, c.ListTopics(ctx, ""), func(t *client.TopicEntry) string { return nameIf(t.Link == nil, t.Name) })
+	for _, topic := range named(topics) {
+		g.Go(func() error {
+			for t, err := range c.ListTriggers(ctx, topic) {
+				mu.Lock()
+				d.recordError(err)
+				if err == nil && t.Forward != nil && slices.Contains(names, t.Forward.Topic) {
+					found = append(found, topic+"/"+t.Subscription)
+				}
+				mu.Unlock()
+			}
+			return nil
+		})
+	}
+	d.recordError(g.Wait())
+	slices.Sort(found)
+	return found
+}
