@@ -32,6 +32,8 @@ SDK_SCHEMAS = [
     "TopicEntry",
     "TopicPatch",
     "TopicStatus",
+    "Trigger",
+    "TriggerConfig",
 ]
 CONSOLE_SCHEMAS = [
     "DeadLetterReasons",

@@ -40,6 +40,16 @@ class Requests:
         with self.assertRaises(spillway.NotFoundError):
             await admin.delete_topic(topic)
 
+    async def test_forward(self) -> None:
+        admin, source = self.admin, f"{self.topic}.source"
+        await admin.create_topic(source)
+        await admin.create_subscription(source, "copy", ordering="key")
+        self.assert_typed(await admin.set_trigger(source, "copy", forward={"topic": self.topic}), types.Trigger)
+        self.assertEqual((await admin.get_trigger(source, "copy"))["forward"], {"topic": self.topic})
+        self.assertEqual([trigger["subscription"] for trigger in await admin.list_triggers(source)], ["copy"])
+        await admin.delete_trigger(source, "copy")
+        self.assertEqual(await admin.list_triggers(source), [])
+
     async def test_message_status(self) -> None:
         await self.fill("a")
         [message] = (await self.admin.call("GET", f"/v1/topics/{self.topic}/messages"))["messages"]

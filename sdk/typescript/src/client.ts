@@ -128,6 +128,23 @@ export class Client {
     return this.call("POST", `${subscriptionRoute(topic, subscription)}/seek`, { to });
   }
 
+  /** Creates or replaces a subscription's trigger, which pushes its messages to a target. `forward` needs the ordering "key". */
+  async setTrigger(topic: string, subscription: string, config: api.TriggerConfig): Promise<api.Trigger> {
+    return this.call("PUT", `${subscriptionRoute(topic, subscription)}/trigger`, config);
+  }
+
+  async getTrigger(topic: string, subscription: string): Promise<api.Trigger> {
+    return this.call("GET", `${subscriptionRoute(topic, subscription)}/trigger`);
+  }
+
+  async deleteTrigger(topic: string, subscription: string): Promise<void> {
+    await this.call("DELETE", `${subscriptionRoute(topic, subscription)}/trigger`);
+  }
+
+  listTriggers(topic: string): AsyncGenerator<api.Trigger, void> {
+    return this.#list(`${route(topic)}/triggers`, "triggers");
+  }
+
   /** Creates or replaces a schedule, which appends a message at recurring times. */
   async setSchedule(topic: string, schedule: string, config: api.ScheduleConfig): Promise<api.Schedule> {
     return this.call("PUT", scheduleRoute(topic, schedule), config);

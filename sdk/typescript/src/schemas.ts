@@ -323,6 +323,55 @@ export type SubscriptionStatus = {
     status: SubscriptionCounts;
 };
 
+export type TriggerConfig = {
+    lambda?: string;
+    webhook?: WebhookConfig;
+    command?: string;
+    forward?: ForwardConfig;
+    batch_size?: number;
+    window?: number;
+    concurrency?: number;
+    timeout?: number;
+    max_hops?: number;
+};
+
+export type WebhookConfig = {
+    url: string;
+    secret?: string;
+};
+
+export type Webhook = {
+    url: string;
+};
+
+export type ForwardConfig = {
+    topic: string;
+};
+
+export type Forward = {
+    topic: string;
+};
+
+export type Trigger = {
+    topic: string;
+    subscription: string;
+    lambda?: string;
+    webhook?: Webhook;
+    command?: string;
+    forward?: Forward;
+    batch_size: number;
+    window?: number;
+    concurrency: number;
+    timeout: number;
+    max_hops: number;
+    created_at: string;
+    modified_at: string;
+    sns?: SnsSubscriber;
+    paused?: boolean;
+    suspended?: boolean;
+    health: TriggerHealth;
+};
+
 export type SnsSubscriber = {
     protocol: string;
     endpoint: string;

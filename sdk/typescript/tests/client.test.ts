@@ -37,6 +37,18 @@ test("topics, subscriptions and schedules", async (t) => {
   await assert.rejects(client.getTopic(topic), NotFoundError);
 });
 
+test("a trigger forwards to another topic", async () => {
+  const { topic: destination } = await setUp();
+  const { client, topic, producer } = await setUp({ ordering: "key" });
+  await client.setTrigger(topic, "s", { forward: { topic: destination } });
+  await producer.send("a");
+  await until(async () => (await client.getSubscription(destination, "s")).status.ready === 1);
+  assert.deepEqual((await client.getTrigger(topic, "s")).forward, { topic: destination });
+  assert.equal((await collect(client.listTriggers(topic))).length, 1);
+  await client.deleteTrigger(topic, "s");
+  await assert.rejects(client.getTrigger(topic, "s"), NotFoundError);
+});
+
 test("a redrive returns dead letters", async () => {
   const { topic: dead } = await setUp();
   const { client, topic, producer, consumer } = await setUp({ max_deliveries: 3, dead_letter_topic: dead });

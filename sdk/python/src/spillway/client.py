@@ -1,4 +1,4 @@
-"""The clients, with typed calls for topics, subscriptions, schedules, redrives and status."""
+"""The clients, with typed calls for topics, subscriptions, triggers, schedules, redrives and status."""
 
 from collections.abc import Awaitable, Callable
 from functools import wraps
@@ -24,6 +24,8 @@ from .types import (
     TopicEntry,
     TopicPatch,
     TopicStatus,
+    Trigger,
+    TriggerConfig,
 )
 
 __all__ = ["AsyncClient", "Client", "Json", "Position", "SpillwayError"]
@@ -106,6 +108,26 @@ class AsyncClient(BaseClient):
         return cast(
             SubscriptionStatus, await self._call("POST", subscription_route(topic, subscription) + "/seek", {"to": to})
         )
+
+    async def set_trigger(self, topic: str, subscription: str, **config: Unpack[TriggerConfig]) -> Trigger:
+        """Creates or replaces a subscription's trigger, which pushes its messages to a target.
+
+        `forward={"topic": name}` needs a subscription with `ordering="key"`. Pass a function as `**{"lambda": name}`.
+        """
+        path = f"{subscription_route(topic, subscription)}/trigger"
+        return cast(Trigger, await self._call("PUT", path, dict(config)))
+
+    async def get_trigger(self, topic: str, subscription: str) -> Trigger:
+        """Returns a subscription's trigger with its health."""
+        return cast(Trigger, await self._call("GET", f"{subscription_route(topic, subscription)}/trigger"))
+
+    async def delete_trigger(self, topic: str, subscription: str) -> None:
+        """Deletes a trigger. The subscription keeps its messages."""
+        await self._call("DELETE", f"{subscription_route(topic, subscription)}/trigger")
+
+    async def list_triggers(self, topic: str) -> list[Trigger]:
+        """Returns all triggers of a topic."""
+        return cast(list[Trigger], (await self._list(f"{route(topic)}/triggers", "triggers"))["triggers"])
 
     async def set_schedule(self, topic: str, schedule: str, **config: Unpack[ScheduleConfig]) -> Schedule:
         """Creates or replaces a schedule, which appends a message at recurring times."""
@@ -208,6 +230,10 @@ class Client(BaseClient):
     delete_subscription = blocking(AsyncClient.delete_subscription)
     list_subscriptions = blocking(AsyncClient.list_subscriptions)
     seek = blocking(AsyncClient.seek)
+    set_trigger = blocking(AsyncClient.set_trigger)
+    get_trigger = blocking(AsyncClient.get_trigger)
+    delete_trigger = blocking(AsyncClient.delete_trigger)
+    list_triggers = blocking(AsyncClient.list_triggers)
     set_schedule = blocking(AsyncClient.set_schedule)
     get_schedule = blocking(AsyncClient.get_schedule)
     delete_schedule = blocking(AsyncClient.delete_schedule)

@@ -217,6 +217,23 @@ class SegmentCursor(TypedDict):
     delayed: int
 
 
+class WebhookConfig(TypedDict):
+    url: str
+    secret: NotRequired[str]
+
+
+class Webhook(TypedDict):
+    url: str
+
+
+class ForwardConfig(TypedDict):
+    topic: str
+
+
+class Forward(TypedDict):
+    topic: str
+
+
 class SnsSubscriber(TypedDict):
     protocol: str
     endpoint: str
@@ -377,6 +394,46 @@ class SubscriptionEntry(TypedDict):
     config: SubscriptionSettings
     sns: NotRequired[SnsSubscriber]
     paused: NotRequired[bool]
+
+
+TriggerConfig = TypedDict(
+    "TriggerConfig",
+    {
+        "lambda": NotRequired[str],
+        "webhook": NotRequired[WebhookConfig],
+        "command": NotRequired[str],
+        "forward": NotRequired[ForwardConfig],
+        "batch_size": NotRequired[int],
+        "window": NotRequired[float],
+        "concurrency": NotRequired[int],
+        "timeout": NotRequired[float],
+        "max_hops": NotRequired[int],
+    },
+)
+
+
+Trigger = TypedDict(
+    "Trigger",
+    {
+        "topic": str,
+        "subscription": str,
+        "lambda": NotRequired[str],
+        "webhook": NotRequired[Webhook],
+        "command": NotRequired[str],
+        "forward": NotRequired[Forward],
+        "batch_size": int,
+        "window": NotRequired[float],
+        "concurrency": int,
+        "timeout": float,
+        "max_hops": int,
+        "created_at": str,
+        "modified_at": str,
+        "sns": NotRequired[SnsSubscriber],
+        "paused": NotRequired[bool],
+        "suspended": NotRequired[bool],
+        "health": TriggerHealth,
+    },
+)
 
 
 class ScheduleConfig(TypedDict):
