@@ -77,6 +77,7 @@ func (fx *accessFixture) entangle() []string {
 		setDeadLetterTopic("PATCH", "sqs")(fx.operator, e)
 		fx.deadLetter(e[fromEnd], "sqs")
 	}
+	fx.operator.forward("shop-fork", "payroll-gone")
 	fx.operator.must("POST /v1/topics/payroll-sealed/seal {}")
 	fx.operator.must("DELETE /v1/topics/payroll-gone")
 	fx.operator.must(`POST /v1/topics/shop-a/redrive {"to":"payroll-dead"}`)

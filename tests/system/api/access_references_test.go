@@ -36,6 +36,8 @@ type reference struct {
 	immediate, once, unnamed bool
 	// ownNames means that the request fails if it names a link, whoever makes it.
 	ownNames bool
+	// byName means that the destination is stored as a name, so the reference follows a rename only through a link.
+	byName bool
 }
 
 const (
@@ -187,6 +189,14 @@ func automaticReferences() []reference {
 			fx.produce(e[fromEnd])
 			return strings.Contains(fx.deliveries(), fx.marker())
 		},
+	}, {
+		name: "forward", fields: []string{"ForwardConfig.topic"}, topics: []int{fromEnd, toEnd}, byName: true,
+		prepare: func(fx *accessFixture, e ends) { fx.subscribeInOrder(e[fromEnd]) },
+		set:     setForward,
+		works: func(fx *accessFixture, e ends) bool {
+			fx.produce(e[fromEnd])
+			return slices.Contains(fx.bodiesIn(e[toEnd]), fx.marker())
+		},
 	}}
 }
 
@@ -205,6 +215,11 @@ func (t trial) with(name string) ends {
 }
 
 func (t trial) own() string { return ends{"shop-a", "shop-b"}[t.end] }
+
+// rename renames the topic under test such that the reference still leads to it.
+func (t trial) rename(name, to string) {
+	t.operator.must(`POST /v1/topics/%s/rename {"to":%q,"leave_link":%t}`, name, to, t.byName && t.end == toEnd)
+}
 
 // attempt sets the reference, using the name given for topic at the end under test, and checks whether that is allowed.
 func (t trial) attempt(c caller, given, topic string, allowed bool) {
