@@ -3,7 +3,7 @@ import * as api from "../api/routes";
 import type { Schedule, Trigger } from "../api/types";
 import { count, duration, now, plural } from "../lib/format";
 import { interval, usePolling } from "../lib/polling";
-import { subscriptionHref, useRoute } from "../lib/router";
+import { subscriptionHref, topicHref, useRoute } from "../lib/router";
 import { can } from "../lib/session";
 import { command } from "../lib/shell";
 import { endpointOf } from "../lib/sns";
@@ -27,6 +27,12 @@ function TriggerStatus({ trigger }: { trigger: Trigger }) {
   );
 }
 
+function TriggerTarget({ trigger }: { trigger: Trigger }) {
+  if (!trigger.forward) return <Code value={endpointOf(trigger.sns) ?? trigger.webhook?.url ?? trigger.lambda ?? trigger.command} />;
+  const { topic } = trigger.forward;
+  return <span>Forwards to {topic === "_hidden" ? "a topic outside your prefixes" : <a href={topicHref(topic)}>{topic}</a>}</span>;
+}
+
 export function Triggers({ topic }: { topic: string }) {
   const { cursor } = useRoute().query;
   const loaded = usePolling([topic, cursor], () => api.listTriggers(topic, cursor), interval.slow);
@@ -39,7 +45,7 @@ export function Triggers({ topic }: { topic: string }) {
         {({ triggers }) =>
           triggers.length === 0 ? (
             <Empty title="No triggers">
-              <p>A trigger pushes the messages of a subscription to a webhook, a command or a Lambda function.</p>
+              <p>A trigger pushes the messages of a subscription to a webhook, a command, a Lambda function or another topic.</p>
               <Command text="spillway help trigger" />
             </Empty>
           ) : (
@@ -53,7 +59,7 @@ export function Triggers({ topic }: { topic: string }) {
                 {
                   label: "Target",
                   kind: "main",
-                  cell: (trigger) => <Code value={endpointOf(trigger.sns) ?? trigger.webhook?.url ?? trigger.lambda ?? trigger.command} />,
+                  cell: (trigger) => <TriggerTarget trigger={trigger} />,
                 },
                 { label: "Last success", cell: ({ health }) => <Time value={health.last_success_at} /> },
                 { label: "Next call", cell: ({ health }) => <Time value={health.retry_at} /> },
