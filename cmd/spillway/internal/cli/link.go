@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/dependents"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 
@@ -85,6 +86,10 @@ func (a *app) linkShow() *cobra.Command {
 
 func (a *app) linkDelete() *cobra.Command {
 	return a.apiCommand("delete LINK", "Delete a link, but not its topic", func(ctx context.Context, s *connection, args []string) error {
-		return a.notifyOnSuccess(s.client.DeleteLink(ctx, args[0]), "deleted link %s", args[0])
+		err := s.client.DeleteLink(ctx, args[0])
+		if err == nil {
+			a.notifyAll(dependents.AfterUnlink(ctx, s.client, args[0], s.timeout/4))
+		}
+		return a.notifyOnSuccess(err, "deleted link %s", args[0])
 	})
 }

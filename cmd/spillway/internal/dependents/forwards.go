@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -17,6 +18,14 @@ const (
 	forwardsWait   = "these subscriptions forward to it, and their messages wait until "
 	newDestination = "they get another destination (spillway trigger add --forward)"
 )
+
+// AfterUnlink describes the forwards whose destination is a deleted link.
+func AfterUnlink(ctx context.Context, c *client.Client, link string, timeout time.Duration) []string {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	d := &List{topic: link}
+	return d.describe(consequence{d.forwardsTo(ctx, c, link), forwardsWait + "it is set again or " + newDestination})
+}
 
 // forwardsTo returns the subscriptions, as TOPIC/SUBSCRIPTION, whose triggers forward to one of the names.
 func (d *List) forwardsTo(ctx context.Context, c *client.Client, names ...string) (found []string) {
