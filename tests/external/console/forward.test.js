@@ -7,8 +7,8 @@ import { Server } from "./support/server.js";
 async function forwarding(t) {
   const server = await Server.start(t);
   await server.topic("archive", {});
-  await server.topic("orders", { copy: { ordering: "key" }, messages: ["first order"] });
-  await server.api("PUT", "topics/orders/subscriptions/copy/trigger", { forward: { topic: "archive" } });
+  await server.topic("orders", { workers: { ordering: "key" }, messages: ["first order"] });
+  await server.api("PUT", "topics/orders/subscriptions/workers/trigger", { forward: { topic: "archive" } });
   return server;
 }
 
@@ -20,7 +20,7 @@ test("forward: the target links to the destination, and a missing one is explain
 
   await server.api("DELETE", "topics/archive");
   await server.api("POST", "topics/orders/messages", { messages: [{ body: "second order" }] });
-  await visit(page, "topics/orders/subscriptions/copy", "Check that the destination exists");
+  await visit(page, "topics/orders/subscriptions/workers", "Check that the destination exists");
 });
 
 test("forward: a hidden destination has no link", async (t, open) => {
@@ -31,5 +31,5 @@ test("forward: a hidden destination has no link", async (t, open) => {
     prepare: (blank) => blank.route("**/v1/topics/orders/triggers*", (route) => route.fulfill({ json })),
   });
   await shows(table(page, "Triggers"), "a topic outside your prefixes");
-  assert.deepEqual(await table(page, "Triggers").getByRole("link").allTextContents(), ["copy"]);
+  assert.deepEqual(await table(page, "Triggers").getByRole("link").allTextContents(), ["workers"]);
 });
