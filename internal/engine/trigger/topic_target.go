@@ -77,6 +77,11 @@ func forwardedHeaders(m *Message) map[string]string {
 func (s *Service) checkDestination(ctx context.Context, m *topics.Map, sub *record.Subscription, name string) error {
 	to, err := openDestination(ctx, s.Topics.Reload, name)
 	switch {
+	case queue.Is(err, queue.KindNotFound): // the request names two topics, so say which one is missing
+		return &queue.Error{
+			Op: "set trigger", Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound, Field: "forward.topic", Err: err,
+			Message: fmt.Sprintf("forward.topic: there is no topic %q", name),
+		}
 	case err != nil:
 		return err
 	case to.ID() == m.ID():
