@@ -344,7 +344,9 @@ func storedTopicSettings(t *testing.T, sys *system.System, name string) fieldVal
 	if err != nil {
 		t.Fatal(err)
 	}
-	return flatten(m.Topic.Config)
+	stored := flatten(m.Topic.Config)
+	delete(stored, "SNS") // only the SNS API sets it
+	return stored
 }
 
 func storedSubscriptionSettings(t *testing.T, sys *system.System, name string) fieldValues {
@@ -377,7 +379,7 @@ func (f fieldValues) changedFrom(defaults fieldValues) fieldValues {
 
 // flatten returns all fields of a config struct. It follows pointers and descends into groups of settings.
 func flatten(config any) fieldValues {
-	singleSettings := []reflect.Type{reflect.TypeFor[queue.Filter](), reflect.TypeFor[record.SQSQueue]()}
+	singleSettings := []reflect.Type{reflect.TypeFor[queue.Filter](), reflect.TypeFor[record.SQSQueue](), reflect.TypeFor[record.SNSTopic]()}
 	out := make(fieldValues)
 	for field, value := range reflect.ValueOf(config).Fields() {
 		typ := field.Type
