@@ -136,7 +136,7 @@ func CannotForward(err error) Result {
 // readers may not be allowed to see the name of the destination, or of the topic behind a link.
 func withoutTopicNames(err error) string {
 	switch code := queue.CodeOf(err); {
-	case code == queue.CodeForbidden && errors.Unwrap(err) == nil: // a store's denial has a cause
+	case errors.As(err, new(ScopeError)):
 		return "the destination is outside the prefixes of the token that set the trigger"
 	case topics.IsSuspended(err):
 		return "the destination is a suspended link"

@@ -62,6 +62,13 @@ func (c caller) wantForwardError(topic, want string) {
 	}
 }
 
+func (fx *accessFixture) compactForHours() {
+	for range 4 {
+		fx.Advance(3 * time.Hour)
+		fx.Must(fx.Compact.Run(fx.T.Context()))
+	}
+}
+
 // runForwardCase runs a test in which "src" forwards to "dst", and has forwarded the message "a". "other" is empty.
 func runForwardCase(t *testing.T, name string, test func(*accessFixture)) {
 	runAccessCase(t, name, func(fx *accessFixture) {
@@ -131,8 +138,7 @@ func TestForwardWithOtherFeatures(t *testing.T) {
 		fx.operator.must("POST "+forwardSubscription+"/resume {}", "src")
 		fx.sendBodies("src", "b")
 		fx.wantBodies("dst", "a a b")
-		fx.Advance(2 * time.Hour)
-		fx.Must(fx.Compact.Run(fx.T.Context())) // removes the cursors that the seeks replaced
+		fx.compactForHours() // removes the cursors that the seeks replaced
 	})
 	runForwardCase(t, "a redriven message reaches every subscription of the destination", func(fx *accessFixture) {
 		large := strings.Repeat("x", 2000)
@@ -153,10 +159,7 @@ func TestForwardWithOtherFeatures(t *testing.T) {
 		large := strings.Repeat("x", 100_000)
 		fx.operator.must(`PATCH /v1/topics/src {"retention":{"age":3600}}`)
 		fx.sendBodies("src", large)
-		for range 4 {
-			fx.Advance(3 * time.Hour)
-			fx.Must(fx.Compact.Run(fx.T.Context()))
-		}
+		fx.compactForHours()
 		fx.wantBodies("src", "")
 		fx.wantBodies("dst", "a "+large)
 	})
