@@ -176,3 +176,21 @@ func TestALaterLinkDoesNotWidenAKey(t *testing.T) {
 		f.wantEqual(f.receive("b-q").text("Body"), "allowed")
 	})
 }
+
+// Every request gets well-formed XML, and none causes a server error.
+func FuzzRequest(fuzz *testing.F) {
+	fuzz.Add("PublishBatch", batch(2, "Message=\x00", "MessageAttributes.entry.1.Name=\xff"))
+	fuzz.Add("Subscribe", toQueue("q")+attributes("FilterPolicy", "{\"\uffff\":[1]}", "RedrivePolicy", "null"))
+	fuzz.Add("SetTopicAttributes", setting("Policy", `{"Statement":[{"Sid":[{}]}],"a":1e999}`))
+	fuzz.Add("GetTopicAttributes", "TopicArn=arn:aws:sns:\x01:\":t")
+	fuzz.Fuzz(func(t *testing.T, action, parameters string) {
+		simulate(t, func(f *fixture) {
+			topic := f.topic("t")
+			for _, action := range []string{action, "GetTopicAttributes", "ListSubscriptions"} {
+				if r := f.try(action, topic, parameters); r.Code >= 500 {
+					f.Errorf("%s: %s", action, r.Body)
+				}
+			}
+		})
+	})
+}
