@@ -13,13 +13,14 @@ import (
 // The versions that tools/peers installs. Neither server reports its own.
 const (
 	goawsVersion     = "0.4.5"
+	goawsSNSVersion  = "0.5.4"
 	elasticmqVersion = "1.7.1"
 )
 
-// Peers returns goaws, ElasticMQ with and without persistence, Spillway with both protocols, and the floor.
+// Peers returns goaws, ElasticMQ with and without persistence, Spillway with both protocols, the floor, and the SNS peers.
 func Peers() []peer.Peer {
-	return []peer.Peer{
-		{Name: "goaws", Title: "goaws", Durability: "none: memory", Notes: notes(), Start: startGoaws},
+	return append([]peer.Peer{
+		{Name: "goaws", Title: "goaws", Durability: "none: memory", Notes: notes(), Start: goaws("goaws", goawsVersion, newQuery)},
 		{Name: "elasticmq", Title: "ElasticMQ, default", Durability: "none: memory", Notes: notes(), Start: elasticmq(false)},
 		{
 			Name: "elasticmq-h2", Title: "ElasticMQ, messages-storage", Durability: "a file of H2, written behind the acknowledgement",
@@ -28,7 +29,7 @@ func Peers() []peer.Peer {
 		spillway("spillway-sqs", "Spillway, SQS in JSON", newSDK),
 		spillway("spillway-query", "Spillway, SQS in Query", newQuery),
 		{Name: "floor", Title: "HTTP, MD5 and fsync alone", Durability: "none: it syncs, but never reads", Notes: notes(), Extra: true, Start: startFloor},
-	}
+	}, snsPeers()...)
 }
 
 func spillway(name, title string, dial func(string, *http.Client) api) peer.Peer {
@@ -51,19 +52,21 @@ func spillway(name, title string, dial func(string, *http.Client) api) peer.Peer
 	return peer.Peer{Name: name, Title: title, Durability: "fsync before each acknowledgement", Notes: notes(), Extra: true, Start: start}
 }
 
-func startGoaws(ctx context.Context, o peer.StartOptions) (peer.Server, error) {
-	config := filepath.Join(o.Dir, "goaws.yaml")
-	ports, err := process.Configure(ctx, config, 1, func(ports []int) string {
-		return fmt.Sprintf("Bench:\n  Host: 127.0.0.1\n  Port: %d\n  Region: us-east-1\n  AccountId: \"000000000000\"\n", ports[0])
-	})
-	if err != nil {
-		return nil, err
+func goaws(program, version string, dial func(string, *http.Client) api) func(context.Context, peer.StartOptions) (peer.Server, error) {
+	return func(ctx context.Context, o peer.StartOptions) (peer.Server, error) {
+		config := filepath.Join(o.Dir, "goaws.yaml")
+		ports, err := process.Configure(ctx, config, 1, func(ports []int) string {
+			return fmt.Sprintf("Bench:\n  Host: 127.0.0.1\n  Port: %d\n  Region: us-east-1\n  AccountId: \"000000000000\"\n", ports[0])
+		})
+		if err != nil {
+			return nil, err
+		}
+		p, err := process.Start(process.Options{Name: "goaws", Dir: o.Dir, Path: filepath.Join(o.Tools, program), Args: []string{"-config", config, "Bench"}})
+		if err != nil {
+			return nil, err
+		}
+		return serve(ctx, p, ports[0], version, dial)
 	}
-	p, err := process.Start(process.Options{Name: "goaws", Dir: o.Dir, Path: filepath.Join(o.Tools, "goaws"), Args: []string{"-config", config, "Bench"}})
-	if err != nil {
-		return nil, err
-	}
-	return serve(ctx, p, ports[0], goawsVersion, newQuery)
 }
 
 func elasticmq(stored bool) func(context.Context, peer.StartOptions) (peer.Server, error) {

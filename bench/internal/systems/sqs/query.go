@@ -23,11 +23,13 @@ func newQuery(endpoint string, client *http.Client) api { return &query{endpoint
 
 // response holds the fields that the client reads from any response.
 type response struct {
-	QueueURL string      `xml:"CreateQueueResult>QueueUrl"`
-	Received []message   `xml:"ReceiveMessageResult>Message"`
-	Sent     []struct{}  `xml:"SendMessageBatchResult>SendMessageBatchResultEntry"`
-	Deleted  []struct{}  `xml:"DeleteMessageBatchResult>DeleteMessageBatchResultEntry"`
-	Failure  *queryError `xml:"Error"`
+	QueueURL  string      `xml:"CreateQueueResult>QueueUrl"`
+	Received  []message   `xml:"ReceiveMessageResult>Message"`
+	Sent      []struct{}  `xml:"SendMessageBatchResult>SendMessageBatchResultEntry"`
+	Deleted   []struct{}  `xml:"DeleteMessageBatchResult>DeleteMessageBatchResultEntry"`
+	TopicARN  string      `xml:"CreateTopicResult>TopicArn"`
+	Published []struct{}  `xml:"PublishBatchResult>Successful>member"`
+	Failure   *queryError `xml:"Error"`
 }
 
 type queryError struct {
@@ -36,7 +38,9 @@ type queryError struct {
 }
 
 func (q *query) call(ctx context.Context, form url.Values) (a response, err error) {
-	form.Set("Version", "2012-11-05")
+	if !form.Has("Version") {
+		form.Set("Version", "2012-11-05")
+	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, q.endpoint, strings.NewReader(form.Encode()))
 	if err != nil {
 		return a, err

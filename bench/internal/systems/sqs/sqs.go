@@ -2,7 +2,7 @@
 // the older Query protocol, which is all that goaws supports, and Spillway through either.
 //
 // A request carries up to 10 messages and 256 KiB, so one Send may make several sequential requests. SQS has no
-// consumer groups, so each group is a separate queue and the sender sends to all of them.
+// consumer groups, so each group is a separate queue and the sender sends to all of them, or publishes to an SNS topic.
 package sqs
 
 import (
@@ -91,6 +91,14 @@ type queue struct {
 	urls []string
 }
 
+// destinations returns where a sender must send each message.
+func (q *queue) destinations() []string {
+	if t, ok := q.api.(*topic); ok {
+		return []string{t.arn}
+	}
+	return q.urls
+}
+
 func (q *queue) Receivers(n int) int { return n }
 
 func (q *queue) Sender(context.Context, int) (peer.Sender, error) { return &sender{queue: q}, nil }
@@ -106,7 +114,7 @@ func (s *sender) Close() {}
 func (s *sender) Send(ctx context.Context, bodies [][]byte, delay time.Duration) error {
 	// SQS delays are whole seconds. Round up so that no message is early.
 	seconds := int((delay + time.Second - 1) / time.Second)
-	for _, url := range s.queue.urls {
+	for _, url := range s.queue.destinations() {
 		for rest := bodies; len(rest) > 0; {
 			n := fit(rest)
 			if err := s.queue.api.send(ctx, url, rest[:n], seconds); err != nil {
