@@ -31,8 +31,6 @@ type Destination struct {
 	// DedupSince and DedupBothScopes are as in a produce.Request.
 	DedupSince      queue.Millis
 	DedupBothScopes bool
-	// MaxMessages, unless 0, limits the messages of one step.
-	MaxMessages int
 }
 
 // Output says what becomes of one message of a batch. The zero value only acknowledges it, as for a message that a

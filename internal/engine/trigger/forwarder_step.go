@@ -69,7 +69,7 @@ func (s *step) fits(item stepItem) bool {
 	case s.to == nil, item.To == nil:
 		return true
 	}
-	return item.To == s.to && len(s.messages) != s.to.MaxMessages && s.dedupIDs < maxStepDedupIDs
+	return item.To == s.to && s.dedupIDs < maxStepDedupIDs
 }
 
 // runStep commits a step. It plans the step again after a conflict with another writer, such as over a dedup ID.
