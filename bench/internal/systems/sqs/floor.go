@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"crypto/md5" //nolint:gosec // SQS's checksum
+	"crypto/rand"
+	"crypto/rsa"
 	"errors"
 	"fmt"
 	"net/http"
@@ -12,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/bench/internal/peer"
@@ -22,24 +25,35 @@ import (
 const floorAddress = "address"
 
 // floor measures the minimum cost of any such server: net/http, the checksums, and a shared sync before each response.
-// It validates nothing, has no claims, and supports only this benchmark's JSON requests.
+// It validates nothing, has no claims, and supports only this benchmark's requests.
 type floor struct {
-	bodies  chan []byte
+	// queues are indexed by the digit that ends their names.
+	queues  [10]chan *floorMessage
 	log     *synclog.Log
 	buffers sync.Pool
+
+	// The first subscribed queues receive what is published, in envelopes that key signs or else raw.
+	subscribed atomic.Int32
+	envelopes  atomic.Bool
+	key        *rsa.PrivateKey
 }
 
-func startFloor(ctx context.Context, o peer.StartOptions) (peer.Server, error) {
-	program, executableErr := os.Executable()
-	ports, err := process.Configure(ctx, filepath.Join(o.Dir, floorAddress), 1, func(ports []int) string { return fmt.Sprint("127.0.0.1:", ports[0]) })
-	if err := errors.Join(executableErr, err); err != nil {
-		return nil, err
+// floorMessage is a body, and the same body escaped for a JSON string.
+type floorMessage struct{ body, escaped []byte }
+
+func startFloor(dial func(string, *http.Client) api) func(context.Context, peer.StartOptions) (peer.Server, error) {
+	return func(ctx context.Context, o peer.StartOptions) (peer.Server, error) {
+		program, executableErr := os.Executable()
+		ports, err := process.Configure(ctx, filepath.Join(o.Dir, floorAddress), 1, func(ports []int) string { return fmt.Sprint("127.0.0.1:", ports[0]) })
+		if err := errors.Join(executableErr, err); err != nil {
+			return nil, err
+		}
+		p, err := process.Start(process.Options{Name: "floor", Dir: o.Dir, Path: program, Args: []string{"floor", "--dir", o.Dir}})
+		if err != nil {
+			return nil, err
+		}
+		return serve(ctx, p, ports[0], "this commit", dial)
 	}
-	p, err := process.Start(process.Options{Name: "floor", Dir: o.Dir, Path: program, Args: []string{"floor", "--dir", o.Dir}})
-	if err != nil {
-		return nil, err
-	}
-	return serve(ctx, p, ports[0], "this commit", newSDK)
 }
 
 // ServeFloor runs the server of the peer "floor" until ctx ends.
@@ -52,7 +66,14 @@ func ServeFloor(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	f := &floor{make(chan []byte, 1<<20), log, sync.Pool{New: func() any { return new(bytes.Buffer) }}}
+	key, err := rsa.GenerateKey(rand.Reader, 2048)
+	if err != nil {
+		return err
+	}
+	f := &floor{log: log, key: key, buffers: sync.Pool{New: func() any { return new(bytes.Buffer) }}}
+	for i := range f.queues {
+		f.queues[i] = make(chan *floorMessage, 1<<18)
+	}
 	server := &http.Server{Addr: string(address), Handler: f} //nolint:gosec // timeouts cost time, too
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
 	return server.ListenAndServe()
@@ -66,6 +87,8 @@ func (f *floor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	request := bytes.Clone(buf.Bytes())
 	buf.Reset()
 	switch strings.TrimPrefix(r.Header.Get("X-Amz-Target"), "AmazonSQS.") {
+	case "":
+		err = errors.Join(err, f.serveSNS(buf, request))
 	case "SendMessage":
 		f.send(buf, request)
 	case "SendMessageBatch":
@@ -74,10 +97,10 @@ func (f *floor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		buf.WriteString(`]}`)
 	case "ReceiveMessage":
 		buf.WriteString(`{"Messages":[`)
-		f.receive(buf)
+		f.receive(buf, request)
 		buf.WriteString(`]}`)
 	default:
-		buf.WriteString(`{"QueueUrl":"bench"}`)
+		fmt.Fprintf(buf, `{"QueueUrl":"bench%d"}`, queueIndex(request))
 	}
 	if errors.Join(err, f.log.Write(request)) != nil {
 		w.WriteHeader(http.StatusInternalServerError)
@@ -87,25 +110,36 @@ func (f *floor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(buf.Bytes())
 }
 
+// queueIndex returns the number of the queue that a request names, or 0. The SDK writes the name after the bodies.
+func queueIndex(request []byte) int {
+	const prefix = `"bench`
+	if i := bytes.LastIndex(request, []byte(prefix)); i >= 0 {
+		return int(request[i+len(prefix)] - '0')
+	}
+	return 0
+}
+
 func (f *floor) send(out *bytes.Buffer, request []byte) {
+	queue := f.queues[queueIndex(request)]
 	for i, rest := range bytes.Split(request, []byte(`"MessageBody":"`))[1:] {
 		body, _, _ := bytes.Cut(rest, []byte(`"`))
-		f.bodies <- body
+		queue <- &floorMessage{body, body}
 		fmt.Fprintf(out, `%s{"Id":"%d","MD5OfMessageBody":"%x"}`, ","[:min(i, 1)], i, checksum(body))
 	}
 }
 
-func (f *floor) receive(out *bytes.Buffer) {
-	var body []byte
+func (f *floor) receive(out *bytes.Buffer, request []byte) {
+	queue := f.queues[queueIndex(request)]
+	var m *floorMessage
 	select {
-	case body = <-f.bodies:
+	case m = <-queue:
 	case <-time.After(waitSeconds * time.Second):
 	}
-	for i := 0; body != nil; i++ {
-		fmt.Fprintf(out, `%s{"ReceiptHandle":"any","MD5OfBody":"%x","Body":"%s"}`, ","[:min(i, 1)], checksum(body), body)
-		if body = nil; i+1 < maxEntries {
+	for i := 0; m != nil; i++ {
+		fmt.Fprintf(out, `%s{"ReceiptHandle":"any","MD5OfBody":"%x","Body":"%s"}`, ","[:min(i, 1)], checksum(m.body), m.escaped)
+		if m = nil; i+1 < maxEntries {
 			select {
-			case body = <-f.bodies:
+			case m = <-queue:
 			default:
 			}
 		}

@@ -28,7 +28,7 @@ func Peers() []peer.Peer {
 		},
 		spillway("spillway-sqs", "Spillway, SQS in JSON", newSDK),
 		spillway("spillway-query", "Spillway, SQS in Query", newQuery),
-		{Name: "floor", Title: "HTTP, MD5 and fsync alone", Durability: "none: it syncs, but never reads", Notes: notes(), Extra: true, Start: startFloor},
+		{Name: "floor", Title: "HTTP, MD5 and fsync alone", Durability: "none: it syncs, but never reads", Notes: notes(), Extra: true, Start: startFloor(newSDK)},
 	}, snsPeers()...)
 }
 

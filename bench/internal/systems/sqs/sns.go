@@ -17,12 +17,17 @@ const snsVersion = "2010-03-31"
 func snsPeers() []peer.Peer {
 	var peers []peer.Peer
 	for _, delivery := range []string{"raw", "envelope"} {
-		dial := func(endpoint string, client *http.Client) api {
-			return &topic{api: newSDK(endpoint, client), sns: query{endpoint, client}, raw: delivery == "raw"}
+		dial := func(firstEntry int) func(string, *http.Client) api {
+			return func(endpoint string, client *http.Client) api {
+				return &topic{api: newSDK(endpoint, client), sns: query{endpoint, client}, raw: delivery == "raw", firstEntry: firstEntry}
+			}
 		}
-		peers = append(peers, spillway("spillway-sns-"+delivery, "Spillway, SNS, "+delivery, dial), peer.Peer{
+		peers = append(peers, spillway("spillway-sns-"+delivery, "Spillway, SNS, "+delivery, dial(1)), peer.Peer{
 			Name: "goaws-sns-" + delivery, Title: "goaws, SNS, " + delivery, Durability: "none: memory", Extra: true,
-			Start: goaws("goaws-sns", goawsSNSVersion, dial),
+			Start: goaws("goaws-sns", goawsSNSVersion, dial(0)),
+		}, peer.Peer{
+			Name: "floor-sns-" + delivery, Title: "the floor, SNS, " + delivery, Durability: "none: it syncs, but never reads", Extra: true,
+			Start: startFloor(dial(1)),
 		})
 	}
 	return peers
@@ -34,6 +39,8 @@ type topic struct {
 	sns query
 	raw bool
 	arn string
+	// firstEntry is the number of a batch's first entry. goaws rejects ten entries unless they are numbered from 0.
+	firstEntry int
 }
 
 func (t *topic) create(ctx context.Context, name string) (string, error) {
@@ -66,7 +73,7 @@ func (t *topic) send(ctx context.Context, arn string, bodies [][]byte, seconds i
 	}
 	form.Set("Action", "PublishBatch")
 	for i, body := range bodies {
-		entry := "PublishBatchRequestEntries.member." + strconv.Itoa(i+1)
+		entry := "PublishBatchRequestEntries.member." + strconv.Itoa(t.firstEntry+i)
 		form.Set(entry+".Id", strconv.Itoa(i))
 		form.Set(entry+".Message", string(body))
 	}
