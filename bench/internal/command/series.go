@@ -60,7 +60,7 @@ func mainSections(m machine.Machine, rows []result.Row) []section {
 	peers = slices.DeleteFunc(peers, func(p peer.Peer) bool {
 		return p.Workloads != nil && !slices.ContainsFunc(rows, func(r result.Row) bool { return r.Peer == p.Name })
 	})
-	workloads := slices.DeleteFunc(workload.All(), func(w workload.Workload) bool { return w.Name == workload.SDK })
+	workloads := slices.DeleteFunc(workload.All(), func(w workload.Workload) bool { return w.OwnTable })
 	p := page.Page{Machine: m, Rows: rows, Peers: peers, Workloads: workloads}
 	return []section{{"performance.md", "other queues", p.Summary()}, {resultsFile, "results", p.Results()}}
 }

@@ -32,6 +32,8 @@ type Workload struct {
 	Reference bool
 	// Extra workloads run only when requested by name.
 	Extra bool
+	// OwnTable keeps the workload out of the tables of the main series.
+	OwnTable bool
 }
 
 type kind int
@@ -75,19 +77,19 @@ func All() []Workload {
 		},
 		{
 			Name: "fanout-10", Title: "1 KB, 100 a send, to 10 groups", Senders: 4, Receivers: 2, Groups: 10, Batch: 100, Size: kb,
-			Messages: 10_000, Time: 2500 * time.Millisecond, Extra: true,
+			Messages: 10_000, Time: 2500 * time.Millisecond, Extra: true, OwnTable: true,
 		},
 		{
 			Name: "quiet", Title: "1 KB, 50 a second, end to end", kind: trickle, Senders: 8, Receivers: 2, Groups: 1, Batch: 1, Size: kb,
-			Time: 4 * time.Second, Rate: 50, Extra: true,
+			Time: 4 * time.Second, Rate: 50, Extra: true, OwnTable: true,
 		},
 		{
 			Name: "quiet-10", Title: "1 KB, 50 a second, to 10 groups", kind: trickle, Senders: 8, Receivers: 2, Groups: 10, Batch: 1, Size: kb,
-			Time: 4 * time.Second, Rate: 50, Extra: true,
+			Time: 4 * time.Second, Rate: 50, Extra: true, OwnTable: true,
 		},
 		{
 			Name: SDK, Title: "1 KB, sent and then drained by one client", kind: backlog, Senders: 1, Receivers: 1, Groups: 1, Batch: 1000, Size: kb,
-			Messages: unbounded, Time: 1500 * time.Millisecond, Extra: true,
+			Messages: unbounded, Time: 1500 * time.Millisecond, Extra: true, OwnTable: true,
 		},
 	}
 }
