@@ -32,5 +32,10 @@ func (s *Service) AnnounceTrigger(ctx context.Context, m *Map, sub *record.Subsc
 	if s.clock.Millis().Sub(sub.Trigger.Modified) > 2*s.cache.ttl { // one TTL allows for the write and for clock skew
 		return nil
 	}
+	if s.delivered != nil {
+		// The relay can miss a process. That process's Map expires while the woken dispatcher still polls the heads.
+		s.awaitInvalidation(ctx)
+		return nil
+	}
 	return s.propagate(ctx, m)
 }
