@@ -198,7 +198,7 @@ type dropTarget struct{}
 
 // Deliver implements trigger.Target.
 func (dropTarget) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
-	return b.Forwarder.Forward(ctx, &b, slices.Repeat([]trigger.Output{{DropReason: "simulated"}}, len(b.Messages)))
+	return trigger.ForwarderOf(&b).Forward(ctx, &b, slices.Repeat([]trigger.Output{{DropReason: "simulated"}}, len(b.Messages)))
 }
 
 // drain checks that ticks forward all remaining messages, and that the copies do not depend on the source's objects.

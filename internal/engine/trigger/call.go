@@ -159,7 +159,7 @@ func (d *dispatcher) newTarget() (Target, error) {
 func (d *dispatcher) startCall(ctx context.Context, j *job) {
 	b := Batch{Topic: d.m.Name, TopicID: d.m.ID(), Subscription: d.sub.Name, Ordered: d.sub.OrderedByKey(), Messages: d.nextBatch(j)}
 	b.Stale = d.staleCheck(b.Messages)
-	b.Forwarder = &Forwarder{Source: d.m, service: d.Service, consumer: d.consumer, sub: d.sub}
+	b.forwarder = &Forwarder{Source: d.m, service: d.Service, consumer: d.consumer, sub: d.sub}
 	for i := range b.Messages {
 		b.Hops = max(b.Hops, b.Messages[i].Hops)
 	}

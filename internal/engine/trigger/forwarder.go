@@ -25,6 +25,9 @@ type Forwarder struct {
 	sub      *record.Subscription
 }
 
+// ForwarderOf returns the Forwarder for a batch. It is not a method, because package local makes Batch a public type.
+func ForwarderOf(b *Batch) *Forwarder { return b.forwarder }
+
 // Destination is a topic to which a Forwarder may append.
 type Destination struct {
 	Topic *topics.Map

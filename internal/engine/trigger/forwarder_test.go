@@ -284,7 +284,7 @@ func TestDropsAreCountedOnceWithAFaultAtEachStep(t *testing.T) {
 						outputs[i].DropReason = "no queue"
 					}
 				}
-				return b.Forwarder.Forward(f.ctx, &b, outputs)
+				return trigger.ForwarderOf(&b).Forward(f.ctx, &b, outputs)
 			})
 			f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
 			f.send(5)

@@ -26,7 +26,7 @@ type topicTarget string
 
 // Deliver implements Target.
 func (name topicTarget) Deliver(ctx context.Context, b Batch) Result {
-	f := b.Forwarder
+	f := b.forwarder
 	to, err := f.Open(ctx, string(name))
 	if err != nil {
 		return CannotForward(err)

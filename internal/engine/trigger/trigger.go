@@ -63,8 +63,8 @@ type Batch struct {
 	// Stale, unless nil, reports whether messages may have been purged, paused or expired since Deliver began. A target
 	// that needs several requests for the batch checks it between them.
 	Stale func() bool
-	// Forwarder appends to other topics on behalf of the target.
-	Forwarder *Forwarder
+
+	forwarder *Forwarder
 }
 
 // Message is a message of a batch.

@@ -123,7 +123,7 @@ func (n *notification) envelope(e snsmsg.Envelope) snsmsg.Envelope {
 
 // prepareSigning returns the signer, and sets the fields that tell a receiver how to verify an envelope.
 func (s *subscriber) prepareSigning(ctx context.Context, b *trigger.Batch, e *snsmsg.Envelope) (*snsmsg.Signer, error) {
-	deps := b.Forwarder.Deps()
+	deps := trigger.ForwarderOf(b).Deps()
 	signer, err := s.targets.keyring.LoadOrCreate(ctx, deps.Meta, deps.IDs)
 	if err != nil {
 		return nil, err
@@ -136,7 +136,7 @@ func (s *subscriber) prepareSigning(ctx context.Context, b *trigger.Batch, e *sn
 func (s *subscriber) arn(b *trigger.Batch) string { return s.TopicARN + ":" + b.Subscription }
 
 func topicAttribute(b *trigger.Batch, name string) string {
-	if topic := b.Forwarder.Source.Topic.Config.SNS; topic != nil {
+	if topic := trigger.ForwarderOf(b).Source.Topic.Config.SNS; topic != nil {
 		return topic.Attributes[name]
 	}
 	return ""
@@ -155,9 +155,9 @@ func messageID(m *trigger.Message) string {
 // it accepts them.
 func (s *subscriber) forwardWithDeadLetters(ctx context.Context, b *trigger.Batch, all []notification, outputs []trigger.Output) trigger.Result {
 	if s.deadLetterQueue == "" {
-		return b.Forwarder.Forward(ctx, b, outputs)
+		return trigger.ForwarderOf(b).Forward(ctx, b, outputs)
 	}
-	dead, err := openQueue(ctx, b, b.Forwarder.Reload, s.deadLetterQueue)
+	dead, err := openQueue(ctx, b, trigger.ForwarderOf(b).Reload, s.deadLetterQueue)
 	if err != nil {
 		return trigger.CannotForward(err)
 	}
@@ -173,7 +173,7 @@ func (s *subscriber) forwardWithDeadLetters(ctx context.Context, b *trigger.Batc
 			out.DropReason = reason + ", and the dead-letter queue " + rejection
 		}
 	}
-	result := b.Forwarder.Forward(ctx, b, outputs)
+	result := trigger.ForwarderOf(b).Forward(ctx, b, outputs)
 	result.Reason = reason // a dead letter of SNS does not say why it is one, so the trigger's health does
 	return result
 }

@@ -56,7 +56,7 @@ func (s *httpSubscriber) Deliver(ctx context.Context, b trigger.Batch) trigger.R
 		return trigger.CannotForward(fmt.Errorf("the topic's DeliveryPolicy is invalid: %w", err))
 	}
 	policy := s.policy.Effective(defaults)
-	if b.Forwarder.Source.Subscriptions[b.Subscription].Trigger.PendingConfirmation() {
+	if trigger.ForwarderOf(&b).Source.Subscriptions[b.Subscription].Trigger.PendingConfirmation() {
 		return s.deliverPending(ctx, &b, policy)
 	}
 	all, err := s.notifications(ctx, &b)
@@ -88,7 +88,7 @@ func (s *httpSubscriber) Deliver(ctx context.Context, b trigger.Batch) trigger.R
 // deliverPending sends a SubscriptionConfirmation if the message requests one, and discards any other message.
 func (s *httpSubscriber) deliverPending(ctx context.Context, b *trigger.Batch, policy snspolicy.Policy) trigger.Result {
 	// Another process may have confirmed the subscription before the message was published.
-	topic, err := b.Forwarder.Deps().Topics.OpenID(ctx, b.Topic, b.TopicID)
+	topic, err := trigger.ForwarderOf(b).Deps().Topics.OpenID(ctx, b.Topic, b.TopicID)
 	if err != nil {
 		return trigger.CannotForward(err)
 	}

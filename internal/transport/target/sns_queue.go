@@ -37,15 +37,16 @@ func (s *queueSubscriber) Deliver(ctx context.Context, b trigger.Batch) trigger.
 	case len(all) == 0:
 		return trigger.Result{}
 	}
+	f := trigger.ForwarderOf(&b)
 	outputs := make([]trigger.Output, len(b.Messages))
 	// A rejection is final, so it must not rest on a cached map: the queue may have just been created or changed.
-	for _, open := range [...]openFunc{b.Forwarder.Open, b.Forwarder.Reload} {
+	for _, open := range [...]openFunc{f.Open, f.Reload} {
 		q, err := openQueue(ctx, &b, open, s.name)
 		if err != nil {
 			return trigger.CannotForward(err)
 		}
 		if q.setOutputs(all, outputs) {
-			return b.Forwarder.Forward(ctx, &b, outputs)
+			return f.Forward(ctx, &b, outputs)
 		}
 	}
 	return s.forwardWithDeadLetters(ctx, &b, all, outputs)
@@ -88,7 +89,7 @@ func openQueue(ctx context.Context, b *trigger.Batch, open openFunc, name string
 	case q.FIFO() && !b.Ordered:
 		return &queueWriter{rejection: "is a FIFO queue, which needs a FIFO topic"}, nil
 	}
-	deps := b.Forwarder.Deps()
+	deps := trigger.ForwarderOf(b).Deps()
 	to.DedupSince, to.DedupBothScopes = q.DedupSince(), q.DedupBothScopes(deps.Clock.Millis())
 	delay, err := q.Delay(ctx, deps.Delay, deps.Clock)
 	return &queueWriter{Queue: q, batch: b, to: to, delay: delay}, err
@@ -127,7 +128,7 @@ func (q *queueWriter) output(n *notification) (_ trigger.Output, rejection strin
 	if m.Delay > 0 {
 		q.markDelayed(&m)
 	}
-	if err := q.batch.Forwarder.Validate(q.to, &m); err != nil {
+	if err := trigger.ForwarderOf(q.batch).Validate(q.to, &m); err != nil {
 		return trigger.Output{}, "rejects the message: " + err.Error()
 	}
 	return trigger.Output{To: q.to, Message: m}, ""
@@ -160,5 +161,5 @@ func (q *queueWriter) markDelayed(m *produce.Message) {
 	if position == 0 && q.FIFO() {
 		q.to = new(*q.to)
 	}
-	sqsqueue.SetHeader(m, sqsmsg.HeaderDelayed, q.DelayedMark(position, m, q.batch.Forwarder.Deps().IDs))
+	sqsqueue.SetHeader(m, sqsmsg.HeaderDelayed, q.DelayedMark(position, m, trigger.ForwarderOf(q.batch).Deps().IDs))
 }
