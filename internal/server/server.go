@@ -153,6 +153,7 @@ func (s *Server) serve(listener net.Listener) error {
 		if err := o.Prepare(rest.New(sys, rest.Deps{SQS: sqs, Logger: slog.New(slog.DiscardHandler)})); err != nil {
 			return err
 		}
+		sqs.NoDispatchers = false // a reload uses the same API while the dispatchers run
 	}
 
 	// The metrics.

@@ -160,7 +160,7 @@ func (f *filter) matches(t *shownTopic, s *Subscription) bool {
 func (f *filter) finds(t *shownTopic, s *Subscription) bool {
 	in := func(text string) bool { return strings.Contains(strings.ToLower(text), f.search) }
 	subscriber := f.subscriber.of(s)
-	return in(t.listedName) || in(nameOf(s)) || subscriber != nil && in(subscriber.Endpoint)
+	return in(t.listedName) || in(nameOf(s)) || subscriber != nil && in(subscriber.Protocol+":"+subscriber.Endpoint)
 }
 
 // apply returns the matching rows in order, and their totals.

@@ -22,6 +22,9 @@ func (c *request) subscribe() error {
 	want := record.SNSSubscription{
 		Protocol: c.in.Protocol, Endpoint: c.in.Endpoint, TopicARN: c.at.arn, BaseURL: strings.TrimSuffix(awsapi.URL(c.x, "/"), "/"),
 	}
+	if m, err = c.applyDeclaration(m, &want); err != nil {
+		return err
+	}
 	if err := checkEndpoint(isFIFO(m), want.Protocol, want.Endpoint); err != nil {
 		return err
 	}

@@ -135,6 +135,10 @@ that the file does not mention is left unchanged.
     shop.current: {target: shop.orders}
   queues:
     jobs: {VisibilityTimeout: 120}
+  sns-topics:
+    events:
+      subscriptions:
+        jobs: {RawMessageDelivery: true}
 
 SIGHUP reloads tokens, keys and declarations. If the new configuration is invalid, the server logs the error
 and changes nothing. --check shows what a start or reload would change, even while the server is running.

@@ -76,7 +76,7 @@ func (a *app) loadSettings(c *cobra.Command, f *serveFlags, sources setting.Sour
 		if err != nil {
 			return err
 		}
-		if f.sections, err = sources.FromFile(fs, file, "tokens", "topics", "queues", "links"); err != nil {
+		if f.sections, err = sources.FromFile(fs, file, "tokens", "topics", "queues", "links", "sns-topics"); err != nil {
 			return err
 		}
 		if !c.Flag("token-file").Changed {

@@ -51,3 +51,13 @@ func subscriberRows(s *wire.SNSSubscriber) [][2]any {
 	}
 	return rows
 }
+
+// notifyOfDrops names the triggers that have dropped messages, because their state is "active" all the same.
+func (a *app) notifyOfDrops(all []*wire.Trigger) {
+	for _, t := range all {
+		if h := &t.Health; h.Dropped > 0 {
+			a.notify("%s of %s has dropped %s, most recently at %s: %s",
+				printable(withEndpoint(t.Subscription, t.SNS)), t.Topic, plural(h.Dropped, "message"), h.LastDropAt, printable(h.LastDropReason))
+		}
+	}
+}

@@ -81,6 +81,9 @@ func (a *app) triggerList() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if !s.json {
+			defer a.notifyOfDrops(all)
+		}
 		return printList(s, all, []string{"TOPIC", "SUBSCRIPTION", "TARGET", "STATE", "LAG", "LAST SUCCESS"}, func(t *client.Trigger) []any {
 			return []any{t.Topic, t.Subscription, triggerTarget(t), triggerState(&t.Health, t.Paused, t.Suspended), seconds(&t.Health.Lag), t.Health.LastSuccessAt}
 		})

@@ -17,18 +17,29 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// sqsQueue is a queue that the configuration file declares with SQS attributes.
-type sqsQueue struct {
+// awsResource is a resource that the configuration file declares with the attributes of SQS or SNS.
+type awsResource struct {
 	resource
 	attributes, tags map[string]string
 	deadLetter       string
+	// queuePrefix makes an ARN of a queue's name.
+	queuePrefix string
 }
+
+func newAWSResource(e setting.Entry, kind, queuePrefix string) awsResource {
+	return awsResource{
+		resource:   resource{declaration: declare(e), kind: kind, name: e.Key},
+		attributes: map[string]string{}, tags: map[string]string{}, queuePrefix: queuePrefix,
+	}
+}
+
+type sqsQueue struct{ awsResource }
 
 // declaredQueues reads the file's queues, and orders them so that each follows its dead-letter queue.
 func declaredQueues(entries, topics []setting.Entry) (ordered []*resource, _ error) {
 	pending := make(map[string]*sqsQueue)
 	for _, e := range entries {
-		q := &sqsQueue{resource: resource{declaration: declare(e), kind: "queue", name: e.Key}, attributes: map[string]string{}, tags: map[string]string{}}
+		q := &sqsQueue{newAWSResource(e, "queue", "arn:aws:sqs:us-east-1:000000000000:")}
 		if err := q.parse(slices.ContainsFunc(topics, func(t setting.Entry) bool { return t.Key == e.Key })); err != nil {
 			return nil, err
 		}
@@ -103,7 +114,7 @@ func (q *sqsQueue) parse(isTopic bool) error {
 	return q.Errorf("%v", err)
 }
 
-func (q *sqsQueue) set(e setting.Entry) error {
+func (q *awsResource) set(e setting.Entry) error {
 	if strings.EqualFold(e.Key, "tags") {
 		tags, err := e.Entries()
 		for _, tag := range tags {
@@ -120,7 +131,7 @@ func (q *sqsQueue) set(e setting.Entry) error {
 			return e.Errorf("must be true or false")
 		}
 	case "RedrivePolicy":
-		q.attributes[e.Key], q.deadLetter = withARN(text)
+		q.attributes[e.Key], q.deadLetter = withARN(text, q.queuePrefix)
 	default:
 		q.attributes[e.Key] = text
 	}
@@ -129,14 +140,14 @@ func (q *sqsQueue) set(e setting.Entry) error {
 
 // withARN expands a plain queue name in a redrive policy to an ARN, and also returns the name. An invalid policy is
 // returned unchanged, for the server to reject.
-func withARN(policy string) (_, target string) {
+func withARN(policy, prefix string) (_, target string) {
 	const field = "deadLetterTargetArn"
 	var fields map[string]any
 	_ = json.Unmarshal([]byte(policy), &fields)
 	if target, _ = fields[field].(string); target == "" || strings.Contains(target, ":") {
 		return policy, target[strings.LastIndexByte(target, ':')+1:]
 	}
-	fields[field] = "arn:aws:sqs:us-east-1:000000000000:" + target
+	fields[field] = prefix + target
 	text, _ := json.Marshal(fields) // cannot fail: fields was decoded from JSON
 	return string(text), target
 }

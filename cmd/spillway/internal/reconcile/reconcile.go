@@ -23,7 +23,7 @@ import (
 // that triggers are deleted before forwards are set.
 type Declarations []*resource
 
-// Read parses the sections "topics", "queues" and "links" of the configuration file.
+// Read parses the sections "topics", "queues", "links" and "sns-topics" of the configuration file.
 func Read(env resourceflag.Environment, sections map[string][]setting.Entry) (Declarations, error) {
 	var names, parts []*resource
 	for _, e := range sections["topics"] {
@@ -64,9 +64,13 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry) (De
 		}
 		links = append(links, link)
 	}
+	sns, err := declaredSNS(sections["sns-topics"])
+	if err != nil {
+		return nil, err
+	}
 	early, late := splitAtLinks(parts, links)
 	var kept, deletions []*resource
-	for _, r := range slices.Concat(names, queues, early, links, late) {
+	for _, r := range slices.Concat(sns.topics, names, queues, early, links, late, sns.subscriptions) {
 		if r.deleted {
 			deletions = append(deletions, r)
 		} else {

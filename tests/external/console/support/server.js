@@ -40,7 +40,7 @@ export async function startProgram(args, pattern, { cwd, env } = {}) {
   const child = spawn(binary, args, { cwd, env: { ...environment, ...env }, stdio: ["ignore", "pipe", "pipe"] });
   const ended = once(child, "close").then(() => children.delete(child));
   children.add(child);
-  const program = { log: "", stop: () => child.kill("SIGTERM") && ended };
+  const program = { log: "", stop: () => child.kill("SIGTERM") && ended, reload: () => child.kill("SIGHUP") };
   child.stderr.on("data", (text) => {
     program.log += text;
   });
