@@ -28,6 +28,8 @@ type List struct {
 	// triggers are the names of the subscriptions that have a trigger. sources are the subscriptions of other topics
 	// that use this one as their dead-letter topic, as TOPIC/SUBSCRIPTION, and forwards are those that forward to it.
 	schedules, subscriptions, triggers, groups, links, sources, forwards []string
+	// subscribed are the SNS subscriptions that have the topic as their queue or dead-letter queue.
+	subscribed []string
 	// incomplete is the first error of the search. It never stops a command, because even a damaged topic must be
 	// deletable.
 	incomplete error
@@ -112,6 +114,7 @@ func (d *List) AfterSeal() []string {
 		consequence{d.links, "these links still lead to it, so their producers are rejected"},
 		consequence{d.sources, deadLettersStuck + newDeadLetterTopic},
 		consequence{d.forwards, forwardsWait + newDestination},
+		consequence{d.subscribed, queueLost},
 	)
 }
 
@@ -121,6 +124,7 @@ func (d *List) AfterFence() []string {
 		consequence{d.schedules, "these schedules skip their occurrences until the fence is lifted"},
 		consequence{d.sources, deadLettersStuck + "the fence is lifted or " + newDeadLetterTopic},
 		consequence{d.forwards, forwardsWait + "the fence is lifted or " + newDestination},
+		consequence{d.subscribed, queueLost},
 	)
 }
 
@@ -133,6 +137,7 @@ func (d *List) AfterDelete() []string {
 		consequence{d.links, "these links lead nowhere until they are set again"},
 		consequence{d.sources, deadLettersStuck + "it is created again or " + newDeadLetterTopic},
 		consequence{d.forwards, forwardsWait + "it is created again or " + newDestination},
+		consequence{d.subscribed, queueLost},
 	)
 }
 
@@ -189,9 +194,10 @@ func AfterRename(ctx context.Context, c *client.Client, old string, t *client.To
 			settings = append(settings, path)
 		}
 	}
-	var forwards []string
+	var forwards, unreachable []string
 	if old != t.Name && !slices.Contains(t.Links, old) {
 		forwards = d.forwardsTo(ctx, c, old)
+		unreachable = named([]string{nameIf(t.SNSTopic, old)})
 	}
 	const why = " are suspended until you set them again, as they were set by a token whose prefixes do not cover the name"
 	return d.describe(
@@ -200,6 +206,8 @@ func AfterRename(ctx context.Context, c *client.Client, old string, t *client.To
 		consequence{named(triggers), "the triggers of these subscriptions" + why},
 		consequence{settings, "the dead-letter topics of these subscriptions" + why},
 		consequence{forwards, "these subscriptions still forward to the name " + old + ", and their messages wait until it exists again or " + newDestination},
+		consequence{d.subscribed, queueLost},
+		consequence{unreachable, "SNS clients no longer find the topic or its subscriptions, unless you link this name to it"},
 	)
 }
 

@@ -16,6 +16,7 @@ const (
 	scanConcurrency = 16
 
 	forwardsWait   = "these subscriptions forward to it, and their messages wait until "
+	queueLost      = "these SNS subscriptions can no longer deliver to it, and drop or dead-letter those messages"
 	newDestination = "they get another destination (spillway trigger add --forward)"
 )
 
@@ -24,10 +25,12 @@ func AfterUnlink(ctx context.Context, c *client.Client, link string, timeout tim
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	d := &List{topic: link}
-	return d.describe(consequence{d.forwardsTo(ctx, c, link), forwardsWait + "it is set again or " + newDestination})
+	forwards := d.forwardsTo(ctx, c, link)
+	return d.describe(consequence{forwards, forwardsWait + "it is set again or " + newDestination}, consequence{d.subscribed, queueLost})
 }
 
-// forwardsTo returns the subscriptions, as TOPIC/SUBSCRIPTION, whose triggers forward to one of the names.
+// forwardsTo returns the subscriptions, as TOPIC/SUBSCRIPTION, whose triggers forward to one of the names. It also
+// sets d.subscribed.
 func (d *List) forwardsTo(ctx context.Context, c *client.Client, names ...string) (found []string) {
 	var mu sync.Mutex // guards found and d
 	var g errgroup.Group
@@ -41,6 +44,9 @@ func (d *List) forwardsTo(ctx context.Context, c *client.Client, names ...string
 				if err == nil && t.Forward != nil && slices.Contains(names, t.Forward.Topic) {
 					found = append(found, topic+"/"+t.Subscription)
 				}
+				if err == nil && t.SNS != nil && (slices.Contains(names, t.SNS.Endpoint) || slices.Contains(names, t.SNS.DeadLetterQueue)) {
+					d.subscribed = append(d.subscribed, topic+"/"+t.Subscription)
+				}
 				mu.Unlock()
 			}
 			return nil
@@ -48,5 +54,6 @@ func (d *List) forwardsTo(ctx context.Context, c *client.Client, names ...string
 	}
 	d.recordError(g.Wait())
 	slices.Sort(found)
+	slices.Sort(d.subscribed)
 	return found
 }
