@@ -2,6 +2,7 @@ package compat
 
 import (
 	"encoding/json"
+	"encoding/xml"
 	"fmt"
 	"io"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
@@ -28,7 +30,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
+	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -39,6 +43,7 @@ type node struct {
 	system  *system.System
 	records meta.Store
 	clock   atomic.Int64
+	tick    atomic.Int64 // how far each read advances the clock
 	dir     string
 	table   *dynamotest.Server // nil if the records are in meta.db
 	close   func()
@@ -80,7 +85,7 @@ func openNode(t *testing.T, dir string, table *dynamotest.Server, now time.Time)
 	return n
 }
 
-func (n *node) now() time.Time { return time.Unix(0, n.clock.Load()) }
+func (n *node) now() time.Time { return time.Unix(0, n.clock.Add(n.tick.Load())) }
 
 // serve creates the node's system and handler.
 func (n *node) serve(records meta.Store, objects blob.Store, key [signedurl.KeyBytes]byte) {
@@ -93,9 +98,11 @@ func (n *node) serve(records meta.Store, objects blob.Store, key [signedurl.KeyB
 	}
 	n.system = system.New(system.Deps{
 		Meta: records, Blob: objects, Presigner: signer, Clock: n.now, Profile: profile, Compact: compact.Tuning{TargetBytes: 1 << 10},
-		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
+		Files:    func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
+		Triggers: trigger.Hooks{Target: target.New(target.Options{}).Target},
 	})
-	sqs := sqsapi.ForSystem(n.system, sqsapi.Deps{Authenticate: sqsapi.Anyone})
+	sqs := snsapi.ForSystem(n.system, sqsapi.Deps{Authenticate: sqsapi.Anyone})
+	sqs.NoDispatchers = true
 	n.Handler = rest.New(n.system, rest.Deps{SQS: sqs, Objects: signedurl.Handler(objects, signer, n.now)})
 }
 
@@ -143,7 +150,8 @@ func (n *node) advance(d time.Duration) { n.clock.Add(int64(d)) }
 type step struct {
 	// After is the number of seconds by which the clock advances before the step.
 	After float64 `json:"after,omitempty"`
-	// Do is an HTTP method and a path, "drain" and the path of a subscription, or the job "work", "redrive" or "sweep".
+	// Do is an HTTP method and a path, "drain" and the path of a subscription, "dispatch" and "topic/subscription", or
+	// the job "work", "redrive" or "sweep".
 	Do       string            `json:"do"`
 	Headers  map[string]string `json:"headers,omitempty"`
 	Body     string            `json:"body,omitempty"`
@@ -168,6 +176,9 @@ func (n *node) do(t *testing.T, c step) step {
 		_, err := n.system.Compact.Sweep(t.Context())
 		must(t, err)
 		return c
+	case "dispatch":
+		n.dispatch(t, path)
+		return c
 	case "drain":
 		c.Response = n.drain(t, path)
 		return c
@@ -181,7 +192,14 @@ func (n *node) do(t *testing.T, c step) step {
 	body, err := io.ReadAll(w.Body)
 	must(t, err)
 	c.Status = w.Code
-	if len(body) > 0 {
+	switch {
+	case strings.Contains(w.Header().Get("Content-Type"), "xml"):
+		var root xmlElement
+		must(t, xml.Unmarshal(body, &root))
+		c.Response = root.value()
+	case strings.HasSuffix(path, ".pem"):
+		c.Response = string(body)
+	case len(body) > 0:
 		must(t, json.Unmarshal(body, &c.Response))
 	}
 	return c

@@ -106,6 +106,8 @@ func (s *scenario) run() []step {
 	s.filtersAndFairness()
 	s.claimsInFlight()
 	s.sqsQueues()
+	s.forwards()
+	s.snsTopics()
 	s.namedConsumers()
 	s.doAndRecord("POST /v1/topics/orders/messages", `{"messages":[{"key":"again","body":"once"}]}`, "Idempotency-Key", "key-1")
 	s.record(step{Do: "POST /v1/topics/orders/messages", Body: `{"messages":[{"key":"again","body":"other"}]}`, Headers: map[string]string{"Idempotency-Key": "key-1"}})
