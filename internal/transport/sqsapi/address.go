@@ -96,11 +96,3 @@ func (c *request) arn(name string) string {
 	region, _ := awsapi.SigningScope(c.x.Request)
 	return "arn:aws:sqs:" + region + ":" + cmp.Or(c.account, c.Account) + ":" + name
 }
-
-// nameInARN returns the queue name in an ARN, or "" if arn is not a queue's ARN.
-func nameInARN(arn string) string {
-	if parts := strings.SplitN(arn, ":", 7); len(parts) == 6 && parts[0] == "arn" && parts[2] == "sqs" {
-		return parts[5]
-	}
-	return ""
-}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -46,7 +47,7 @@ func checkRedrive(text string) (string, error) {
 		return "", invalid(attrRedrive, text, "Redrive policy does not contain mandatory attribute: deadLetterTargetArn")
 	case p.Count == "":
 		return "", invalid(attrRedrive, text, "Redrive policy does not contain mandatory attribute: maxReceiveCount")
-	case nameInARN(p.Target) == "":
+	case sqsqueue.NameInARN(p.Target) == "":
 		return "", invalid(attrRedrive, text, "Invalid value for deadLetterTargetArn")
 	case count < 1 || count > queue.MaxDeliveries:
 		return "", invalid(attrRedrive, text, "Invalid value for maxReceiveCount: "+string(p.Count)+", valid values are from 1 to 1000 both inclusive")
@@ -58,7 +59,7 @@ func checkRedrive(text string) (string, error) {
 func parseRedrive(text string) (target string, count int) {
 	p := decodePolicy[redrivePolicy](text)
 	count, _ = strconv.Atoi(string(p.Count))
-	return nameInARN(p.Target), count
+	return sqsqueue.NameInARN(p.Target), count
 }
 
 // sameRedrive reports whether two redrive policies are equal, ignoring accounts and regions.
@@ -109,7 +110,7 @@ func checkRedriveAllow(text string) (string, error) {
 		return "", invalid(attrRedriveAllow, text, cannot+". To specify one or more source queue ARNs, you must set redrivePermission to byQueue")
 	case len(p.Sources) > 10:
 		return "", invalid(attrRedriveAllow, text, cannot+". The maximum number of source queue ARNs you can specify is 10")
-	case slices.ContainsFunc(p.Sources, func(arn string) bool { return nameInARN(arn) == "" }):
+	case slices.ContainsFunc(p.Sources, func(arn string) bool { return sqsqueue.NameInARN(arn) == "" }):
 		return "", invalid(attrRedriveAllow, text, "Invalid value for sourceQueueArns")
 	}
 	return jsonText(p), nil
@@ -152,7 +153,7 @@ func (ch change) checkTarget(sameType bool, allowPolicy string) error {
 		return invalid(attrRedrive, text, "Dead-letter queue must be same type of queue as the source.")
 	}
 	if cmp.Or(allow.Permission, "allowAll") != "allowAll" &&
-		!slices.ContainsFunc(allow.Sources, func(arn string) bool { return nameInARN(arn) == ch.name }) {
+		!slices.ContainsFunc(allow.Sources, func(arn string) bool { return sqsqueue.NameInARN(arn) == ch.name }) {
 		p := decodePolicy[redrivePolicy](text)
 		return invalid(attrRedrive, "RedrivePolicy(maxReceiveCount="+string(p.Count)+", deadLetterTargetArn="+p.Target+")",
 			"The value for the dead-letter queue's RedriveAllowPolicy attribute prevents you from completing this request")
@@ -169,7 +170,7 @@ func (c *request) shownRedriveAllow(q sqsQueue) string {
 	}
 	policy := decodePolicy[redriveAllowPolicy](text)
 	for i, arn := range policy.Sources {
-		name := nameInARN(arn)
+		name := sqsqueue.NameInARN(arn)
 		policy.Sources[i] = strings.TrimSuffix(arn, name) + scope.Redact(name)
 	}
 	return jsonText(policy)

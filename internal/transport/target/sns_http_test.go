@@ -12,6 +12,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/snspolicy"
@@ -143,10 +144,13 @@ func TestSNSConfirmationInAnotherProcessLosesNoMessage(t *testing.T) {
 		e := f.subscribeHTTP(200, record.SNSSubscription{RawMessageDelivery: true})
 		f.publish(strings.Split("0123456789", "")...) // enough for the dispatcher to take the lease and keep claiming
 		e.onRequest = func() {
+			time.Sleep(100 * time.Millisecond)
 			f.want("error", f.confirm(f.NewProcess()), nil)
+			// The split makes a claim refresh the topic before the dispatcher has seen the confirmation.
+			f.Must(f.NewProcess().Scale.Split(f.ctx, scale.SplitRequest{Topic: snsTopic, Segment: f.Topic(snsTopic).Open[0].ID, Into: 2}))
 			f.publish("delivered")
-			time.Sleep(3 * time.Second)
 		}
+		f.Must(f.dispatchIn(f.Process, "h"))
 		f.dispatch("h")
 		f.want("notifications", e.bodies[1:], []string{"delivered"})
 	})
