@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -144,6 +145,18 @@ func TestForwardRacesWithDirectSendsOfTheSameIDs(t *testing.T) {
 		f.runMinutes(1)
 		f.wantForwarded(100)
 	})
+}
+
+func TestForwardObeysTheDedupScopeOfAQueue(t *testing.T) {
+	for scope, want := range map[string]int{"queue": 1, "messageGroup": 2} {
+		simulateForward(t, setup{}, destinations["dedup"], func(f *fixture) {
+			settings := &record.SQSQueue{Attributes: map[string]string{"DeduplicationScope": scope}}
+			f.Subscribe("to", record.SQSSubscription, topics.SubscriptionConfig{SQS: settings})
+			f.produce(produce.Message{Key: []byte("a"), DedupID: "same"}, produce.Message{Key: []byte("b"), DedupID: "same"})
+			time.Sleep(sec)
+			f.want(scope, f.remaining("to"), want)
+		})
+	}
 }
 
 func TestForwardToAHeadThatHasEvictedProducers(t *testing.T) {

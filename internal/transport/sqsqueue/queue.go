@@ -80,7 +80,7 @@ func (q Queue) timeAttribute(name string) queue.Millis {
 }
 
 // DedupPerKey returns the value for produce.Message.DedupPerKey.
-func (q Queue) DedupPerKey() bool { return q.attribute(AttrDedupScope) == ScopeGroup }
+func (q Queue) DedupPerKey() bool { return q.Subscription.SQS.DedupPerKey() }
 
 // DedupSince returns the value for produce.Request.DedupSince.
 func (q Queue) DedupSince() queue.Millis { return q.timeAttribute(AttrDedupSince) }

@@ -164,3 +164,8 @@ type SQSQueue struct {
 	// Modified is when attributes were last set.
 	Modified queue.Millis `json:"modified,omitempty"`
 }
+
+// DedupPerKey reports whether each message group of the queue has its own deduplication IDs. q may be nil.
+func (q *SQSQueue) DedupPerKey() bool {
+	return q != nil && q.Attributes["DeduplicationScope"] == "messageGroup"
+}
