@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// rejectedRequests sends requests that are rejected before they reach a function. At a function URL, the function rejects
+// rejectedRequests sends requests that are rejected before they reach the native API. At a function URL, the function rejects
 // unknown routes itself.
 func rejectedRequests(t *testing.T, d *deployment) {
 	for _, c := range []struct{ name, method, path string }{

@@ -14,7 +14,7 @@ import (
 func TestDeployed(t *testing.T) {
 	w := newDeployer(t)
 	keys := w.sqsKeys(t)
-	one := w.validating().deploy(t, "SpillwayOne", fastCompaction, declaredTrigger("SpillwayOne"), keys)
+	one := w.validating().deploy(t, "SpillwayOne", fastCompaction, declaredTrigger("SpillwayOne"), "forwardAdmins=*", keys)
 	one.speedUpSchedule(t, one.stack, "Leader", "rate(1 minute)")
 	one.speedUpSchedule(t, one.stack, "Compactor", "rate(5 minutes)")
 	testAPI(t, w, one)
@@ -64,6 +64,8 @@ func testAPI(t *testing.T, w *deployer, d *deployment) {
 		"streams":           streams,
 		"the API document":  document,
 		"sqs":               sqsAPI,
+		"forwarding":        forwarding,
+		"sns":               snsAPI,
 		"bodies":            bodies,
 	} {
 		t.Run(name, func(t *testing.T) { part(t, d) })

@@ -30,11 +30,17 @@ func (e *endpoint) sqsKeys(t *testing.T) string {
 	return "sqsKeys=" + secret.ARN
 }
 
-// sqs sends an SQS API request. It signs the path that the function sees, without the emulator's prefix.
+// sqs sends an SQS API request.
 func (d *deployment) sqs(t *testing.T, secret, path, action string, in object) response {
 	t.Helper()
 	body, _ := json.Marshal(in)
 	req := d.request(t, "POST", path, body, "Content-Type", "application/x-amz-json-1.0", "X-Amz-Target", "AmazonSQS."+action)
+	return d.sendWithKey(t, "sqs", secret, path, req, body)
+}
+
+// sendWithKey sends a request to the sqs function. It signs the path that the function sees, without the emulator's prefix.
+func (d *deployment) sendWithKey(t *testing.T, service, secret, path string, req *http.Request, body []byte) response {
+	t.Helper()
 	address := *req.URL
 	req.URL.Path = path
 	if d.SqsFunctionUrl != "" { // the function also sees the URL's own host
@@ -42,7 +48,7 @@ func (d *deployment) sqs(t *testing.T, secret, path, action string, in object) r
 		req.Host = hostOf(t, d.SqsFunctionUrl)
 	}
 	key := aws.Credentials{AccessKeyID: sqsKeyID, SecretAccessKey: secret}
-	if err := v4.NewSigner().SignHTTP(t.Context(), key, req, fmt.Sprintf("%x", sha256.Sum256(body)), "sqs", region, time.Now()); err != nil {
+	if err := v4.NewSigner().SignHTTP(t.Context(), key, req, fmt.Sprintf("%x", sha256.Sum256(body)), service, region, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	req.URL, req.Host = &address, address.Host

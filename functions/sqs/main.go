@@ -1,4 +1,4 @@
-// Command sqs is the Lambda function that serves the SQS API. It serves no other API, because neither API Gateway
+// Command sqs is the Lambda function that serves the SQS and SNS APIs. It serves no other API, because neither API Gateway
 // nor its function URL authenticates its callers.
 package main
 
@@ -14,8 +14,9 @@ import (
 
 func main() {
 	config := host.Must(host.FromEnvironment("sqs", os.Getenv))
-	ext := extension.Register(config.RuntimeAPI, config.Logger(os.Stdout))
+	logger := config.Logger(os.Stdout)
+	ext := extension.Register(config.RuntimeAPI, logger)
 	config.Background = ext.Background()
-	h := host.Must(host.Open(config, os.Stdout))
+	h := host.Must(host.Open(config.WithTargets(logger), os.Stdout)) // to validate subscribers; consume delivers to them
 	lambda.Start(ext.Handler(sqshost.API(h, config).HTTP))
 }

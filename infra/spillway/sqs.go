@@ -17,8 +17,8 @@ func isSecret(arn string) bool {
 	return regexp.MustCompile("^"+SecretPattern+"$").MatchString(arn) || *awscdk.Token_IsUnresolved(arn)
 }
 
-// addSQS adds the routes of the SQS API. They have no authorizer, because the IAM authorizer requires signatures for
-// execute-api and SQS clients sign for sqs. The function and its alarms exist even without the routes, because a
+// addSQS adds the routes of the SQS and SNS APIs. They have no authorizer, because the IAM authorizer requires signatures for
+// execute-api and their clients sign for sqs or sns. The function and its alarms exist even without the routes, because a
 // resource in the release template cannot depend on two settings.
 func (s *Spillway) addSQS() {
 	if s.props.SQSKeys == "" {
@@ -33,16 +33,20 @@ func (s *Spillway) addSQS() {
 	}
 	integration := s.integration(SQS)
 	limits, ids := map[string]any{}, []string{}
-	for _, path := range []string{"/", "/{account}/{queue}"} {
-		for _, method := range []awsapigatewayv2.HttpMethod{awsapigatewayv2.HttpMethod_POST, awsapigatewayv2.HttpMethod_GET} {
-			route := s.addRoutes(&awsapigatewayv2.AddRoutesOptions{
-				Path: &path, Methods: &[]awsapigatewayv2.HttpMethod{method},
-				Integration: integration, Authorizer: awsapigatewayv2.NewHttpNoneAuthorizer(), AuthorizationScopes: &[]*string{},
-			})[0]
-			s.accept(route, finding{rule: "AwsSolutions-APIG4", why: "The function checks SigV4 against the keys in a secret, and serves only the SQS API."})
-			limits[string(method)+" "+path] = map[string]any{"ThrottlingRateLimit": s.props.SQSRateLimit, "ThrottlingBurstLimit": s.props.SQSBurstLimit}
-			ids = append(ids, *route.RouteId())
-		}
+	// The last route is for SNS's certificate. API Gateway cannot match a part of a name, so the function rejects other names.
+	for _, key := range []string{"POST /", "GET /", "POST /{account}/{queue}", "GET /{account}/{queue}", "GET /{account}"} {
+		method, path, _ := strings.Cut(key, " ")
+		route := s.addRoutes(&awsapigatewayv2.AddRoutesOptions{
+			Path: &path, Methods: &[]awsapigatewayv2.HttpMethod{awsapigatewayv2.HttpMethod(method)},
+			Integration: integration, Authorizer: awsapigatewayv2.NewHttpNoneAuthorizer(), AuthorizationScopes: &[]*string{},
+		})[0]
+		s.accept(route, finding{
+			rule: "AwsSolutions-APIG4",
+			why: "The function serves only the SQS and SNS APIs, and checks SigV4 against the keys in a secret. " +
+				"SNS's certificate is public, and a confirmation carries its own token.",
+		})
+		limits[key] = map[string]any{"ThrottlingRateLimit": s.props.SQSRateLimit, "ThrottlingBurstLimit": s.props.SQSBurstLimit}
+		ids = append(ids, *route.RouteId())
 	}
 	// A route must exist before its settings, so the description refers to the routes to order their creation. Unlike
 	// DependsOn, a reference can be conditional in the release template.

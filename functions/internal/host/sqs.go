@@ -6,7 +6,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
-// OnlySQS returns an API that serves only SQS requests. Neither API Gateway nor the function URL authorizes them, and
+// OnlySQS returns an API that serves only SQS and SNS requests. Neither API Gateway nor the function URL authorizes them, and
 // both also pass on paths of the native API, so every other request must be rejected.
 func (h *Host) OnlySQS(sqs rest.SQS) *API {
 	handler := rest.NewWithoutRoutes(h.System, h.restDeps(sqs))

@@ -68,7 +68,7 @@ func (a *account) start(function string, out io.Writer) *host.API {
 	env := map[string]string{
 		"SPILLWAY_TABLE": "table", "SPILLWAY_BUCKET": "bucket", "AWS_REGION": "eu-west-1", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test",
 		"AWS_ENDPOINT_URL": "http://127.0.0.1", "AWS_LAMBDA_FUNCTION_NAME": function, "SPILLWAY_WEBHOOK_ALLOW": "127.0.0.2",
-		"SPILLWAY_DISPATCHER":   map[string]string{"produce": "consume"}[function],
+		"SPILLWAY_DISPATCHER":   map[string]string{"produce": "consume", "sqs": "consume"}[function],
 		"SPILLWAY_FUNCTION_URL": "true", "SPILLWAY_URL_ADMINS": "*", "AWS_LAMBDA_FUNCTION_MEMORY_SIZE": a.memory,
 	}
 	maps.Copy(env, a.env)
@@ -76,7 +76,7 @@ func (a *account) start(function string, out io.Writer) *host.API {
 	if err != nil {
 		a.t.Error(err)
 	}
-	if c.AWS.HTTPClient, c.Background = a, a.running.Go; function == "consume" {
+	if c.AWS.HTTPClient, c.Background = a, a.running.Go; function == "consume" || function == "sqs" {
 		c = c.WithTargets(slog.Default())
 	}
 	return host.New(c, a.deps, out).API()

@@ -1,7 +1,7 @@
-// Package sqshost serves the SQS API on a host. It is separate from package host so that the other functions do not
-// link that API.
+// Package sqshost serves the SQS and SNS APIs on a host. It is separate from package host so that the other functions do not
+// link them.
 //
-// It never serves the native API. If no secret is configured, it rejects every request.
+// It never serves the native API. If no secret is configured, it rejects every request that needs a key.
 package sqshost
 
 import (
@@ -9,13 +9,14 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/internal/aws/secret"
+	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 )
 
-// API returns the SQS API. It accepts requests signed with a key from the secret c.SQSKeys.
+// API returns the SQS and SNS APIs. They accept requests signed with a key from the secret c.SQSKeys.
 func API(h *host.Host, c host.Config) *host.API {
-	sqs := sqsapi.ForSystem(h.System, sqsapi.Deps{})
+	sqs := snsapi.ForSystem(h.System, sqsapi.Deps{})
 	if c.SQSKeys != "" {
 		keys := &sqsauth.Rotating{Clock: sqs.Clock, Logger: h.Logger, Load: func(ctx context.Context) (string, error) {
 			return secret.Read(ctx, c.AWS, c.SecretsURL, c.SQSKeys)
