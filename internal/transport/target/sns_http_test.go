@@ -1,6 +1,7 @@
 package target
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -146,13 +147,33 @@ func TestSNSConfirmationInAnotherProcessLosesNoMessage(t *testing.T) {
 		e.onRequest = func() {
 			time.Sleep(100 * time.Millisecond)
 			f.want("error", f.confirm(f.NewProcess()), nil)
-			// The split makes a claim refresh the topic before the dispatcher has seen the confirmation.
 			f.Must(f.NewProcess().Scale.Split(f.ctx, scale.SplitRequest{Topic: snsTopic, Segment: f.Topic(snsTopic).Open[0].ID, Into: 2}))
 			f.publish("delivered")
 		}
 		f.Must(f.dispatchIn(f.Process, "h"))
 		f.dispatch("h")
 		f.want("notifications", e.bodies[1:], []string{"delivered"})
+	})
+}
+
+type targetFunc func(context.Context, trigger.Batch) trigger.Result
+
+func (f targetFunc) Deliver(ctx context.Context, b trigger.Batch) trigger.Result { return f(ctx, b) }
+
+func TestSNSBatchWithAnOutdatedPendingStateIsNotAcknowledged(t *testing.T) {
+	simulateSNS(t, func(f *snsFixture) {
+		f.subscribeHTTP(200, record.SNSSubscription{})
+		var result trigger.Result
+		f.Triggers.Target = func(c trigger.Config) (trigger.Target, error) {
+			inner, err := f.targets.Target(c)
+			return targetFunc(func(ctx context.Context, b trigger.Batch) trigger.Result {
+				f.want("error", f.confirm(f.NewProcess()), nil)
+				result = inner.Deliver(ctx, b)
+				return result
+			}), err
+		}
+		f.dispatch("h")
+		f.want("unsent messages", result.Unsent, 1)
 	})
 }
 
