@@ -51,6 +51,11 @@
 // SPILLWAY_YEAR=1 simulates a year with seven days' retention on the memory and embedded stores, and five days on the
 // DynamoDB driver, and prints the stored bytes. By default the test simulates a few days with one day's retention on
 // the memory stores.
+//
+// # SNS
+//
+// The files sns_situations*_test.go check twelve situations that users of SNS emulators often report as broken, with
+// aws-sdk-go-v2 against a whole server.
 package api
 
 //go:generate go test -count=1 -run ^TestLimitsTable$ . -update
