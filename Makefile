@@ -277,15 +277,15 @@ test-rie: ## run the built functions under AWS's emulator of the Lambda runtime
 	@go test -tags rie -count=1 -timeout 10m $(TESTFLAGS) ./functions/contract
 
 .PHONY: test-clients
-test-clients: need-node ## run the SDKs, SQS clients and clients generated from docs/openapi.yaml against a server
+test-clients: need-node ## run the SDKs, SQS and SNS clients, and clients generated from docs/openapi.yaml against a server
 	@tools/clients
 	@tools/servers postgresql
 	@go test -tags clients,postgres -count=1 -parallel 8 -timeout 15m $(TESTFLAGS) ./tests/external/clients
 
 .PHONY: test-sqs-more
-test-sqs-more: need-node ## run Spring Cloud AWS and kombu's own tests against a server (needs Java and Maven)
+test-sqs-more: need-node ## run Spring Cloud AWS, OpenTofu and kombu's own tests against a server (needs Java, Maven, and micromamba or conda)
 	@tools/clients more
-	@go test -tags clients,moreclients -count=1 -run '^TestMore' $(TESTFLAGS) ./tests/external/clients
+	@go test -tags clients,moreclients -count=1 -timeout 15m -run '^TestMore' $(TESTFLAGS) ./tests/external/clients
 
 .PHONY: test-duckdb
 test-duckdb: need-node ## read a topic's Parquet files with DuckDB

@@ -5,7 +5,7 @@
 // servers.
 //
 // The package also installs and tests the SDKs in sdk/, runs one set of scenarios with each SDK (see scenarios/), and runs
-// the programs in examples/ and the SQS clients in sqs/.
+// the programs in examples/, the SQS clients in sqs/ and the SNS clients in sns/.
 //
 // The tests need the build tag clients, because they require Node.js, Python and what tools/clients installs. Run them
 // with `make test-clients`. The tests whose names end in _Smoke need only what `tools/clients smoke` installs.

@@ -16,6 +16,15 @@ func TestMoreSpring(t *testing.T) {
 	run(t, dir, []string{"java", "-cp", jars + ":.", "WithSpring"}, env...)
 }
 
+func TestMoreSpringOnSNS(t *testing.T) {
+	t.Parallel()
+	tools, _, _ := installed(t)
+	_, env := sqsServer(t)
+	dir, jars := t.TempDir(), tools+"/java_sns/*"
+	run(t, "sns/java", []string{"javac", "-Xlint:all,-classfile,-processing", "-Werror", "-cp", jars, "-d", dir, "WithSpring.java"})
+	run(t, dir, []string{"java", "-cp", jars + ":.", "WithSpring"}, env...)
+}
+
 // TestMoreKombu runs kombu's own integration tests, which were written for goaws.
 func TestMoreKombu(t *testing.T) {
 	t.Parallel()
@@ -24,7 +33,6 @@ func TestMoreKombu(t *testing.T) {
 	host, port, _ := strings.Cut(strings.TrimPrefix(url, "http://"), ":")
 	without := strings.Join([]string{
 		"test_failed_",             // they call a fixed port, not the server
-		"test_fanout",              // needs SNS
 		"test_ack_invalid_receipt", // expects goaws's 404 for a second delete, which SQS accepts
 	}, " or ")
 	t.Log(run(t, tools+"/kombu", []string{

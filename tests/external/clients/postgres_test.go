@@ -11,9 +11,21 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/servers"
 )
 
-// TestSQSOnPostgres runs the SQS clients against two processes on one database, behind a proxy that alternates between them.
 func TestSQSOnPostgres(t *testing.T) {
 	t.Parallel()
+	url := startPostgresCluster(t)
+	runSQSClients(t, url, awsEnvironment(t, url))
+}
+
+func TestSNSOnPostgres(t *testing.T) {
+	t.Parallel()
+	url := startPostgresCluster(t)
+	runSNSClients(t, url, awsEnvironment(t, url))
+}
+
+// startPostgresCluster starts two processes on one database, and returns the URL of a proxy that alternates between them.
+func startPostgresCluster(t *testing.T) string {
+	t.Helper()
 	keys := filepath.Join(t.TempDir(), "keys")
 	write(t, keys, awsKeys)
 	var urls []string
@@ -21,6 +33,5 @@ func TestSQSOnPostgres(t *testing.T) {
 		server.Start()
 		urls = append(urls, server.URL())
 	}
-	url := proxy.RoundRobin(t, urls...)
-	runSQSClients(t, url, awsEnvironment(t, url))
+	return proxy.RoundRobin(t, urls...)
 }

@@ -148,7 +148,7 @@ func TestLint_Smoke(t *testing.T) {
 	const sdk = "../../../sdk/python"
 	typed := []string{"src", "examples", absolute(t, "scenarios"), absolute(t, "link_dependencies.py"), "../../examples/fastapi"}
 	typed = append(typed, "../../bench/clients")
-	untyped := []string{"tests", absolute(t, "sqs"), "../../localstack-tests/handlers", "../../tools/typegen"}
+	untyped := []string{"tests", absolute(t, "sqs"), absolute(t, "sns"), "../../localstack-tests/handlers", "../../tools/typegen"}
 	for _, action := range [][]string{{python + "/ruff", "check"}, {python + "/ruff", "format", "--diff"}} {
 		run(t, sdk, slices.Concat(action, []string{"--no-cache", "--config", "pyproject.toml"}, typed, untyped))
 	}
@@ -156,7 +156,7 @@ func TestLint_Smoke(t *testing.T) {
 	run(t, "../../..", []string{
 		node + "/.bin/oxlint", "--deny", "correctness", "--deny", "suspicious",
 		"sdk", "examples", "bench/clients", "tests/external/clients/sqs", "tests/external/clients/scenarios",
-		"tools/typegen", "tests/external/clients/typescript/jest",
+		"tools/typegen", "tests/external/clients/sns", "tests/external/clients/typescript/jest",
 	})
 }
 
@@ -175,7 +175,8 @@ func TestTypeScriptSDK_Smoke(t *testing.T) {
 	dir := t.TempDir()
 	run(t, "../../../sdk/typescript", []string{"sh", "-c", `cp -R src examples tests *.json "$0"`, dir})
 	run(t, "../../..", []string{
-		"cp", "examples/node-worker/worker.js", "bench/clients/move.mts", "tests/external/clients/sqs/with_javascript.mts", dir,
+		"cp", "examples/node-worker/worker.js", "bench/clients/move.mts", "tests/external/clients/sqs/with_javascript.mts",
+		"tests/external/clients/sns/with_validator.mts", dir,
 	})
 	run(t, dir, []string{"ln", "-s", node, "node_modules"})
 	run(t, dir, []string{"npm", "run", "prepare"})
@@ -248,12 +249,12 @@ func runUntilOutput(t *testing.T, args, env []string, want string) {
 }
 
 // serveWith starts a server with a flag that names a file of secrets.
-func serveWith(t *testing.T, flag, secrets string) *process.Server {
+func serveWith(t *testing.T, flag, secrets string, more ...string) *process.Server {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "secrets")
 	write(t, file, secrets)
 	server := process.NewWith(t, process.Options{Args: func(addr, data string) []string {
-		return []string{"serve", "--listen", addr, "--data", data, flag, file}
+		return append([]string{"serve", "--listen", addr, "--data", data, flag, file}, more...)
 	}})
 	server.Start()
 	return server

@@ -24,7 +24,7 @@ const awsKeys = "[clients]\nrights = admin\naws_access_key_id = " + accessKey + 
 // sqsServer starts a server that verifies signatures. It returns the URL and the result of awsEnvironment.
 func sqsServer(t *testing.T) (url string, env []string) {
 	t.Helper()
-	url = serveWith(t, "--aws-keys", awsKeys).URL()
+	url = serveWith(t, "--aws-keys", awsKeys, "--webhook-allow", "localhost").URL()
 	return url, awsEnvironment(t, url)
 }
 
