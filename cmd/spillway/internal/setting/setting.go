@@ -177,7 +177,11 @@ func (e Entry) tree() (value any) {
 		}
 		return list
 	}
-	if e.value.ShortTag() == "!!str" || json.Unmarshal([]byte(e.value.Value), &value) != nil {
+	tag := e.value.ShortTag()
+	if (tag == "!!bool" || tag == "!!null" && e.value.Value != "") && e.value.Decode(&value) == nil {
+		return value // YAML has spellings that JSON lacks, such as True and ~
+	}
+	if tag == "!!str" || json.Unmarshal([]byte(e.value.Value), &value) != nil {
 		return e.value.Value
 	}
 	return value

@@ -76,3 +76,14 @@ func FuzzFile(f *testing.F) {
 		}
 	})
 }
+
+func TestTextConvertsYAMLSpellingsToJSON(t *testing.T) {
+	e, err := parse("f", []byte(`a: [True, FALSE, true, "True", no, Null, ~, 1.5, 2012-10-17]`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const want = `{"a":[true,false,true,"True","no",null,null,1.5,"2012-10-17"]}`
+	if got, err := e.Text(); got != want || err != nil {
+		t.Errorf("got %s, %v, want %s", got, err, want)
+	}
+}
