@@ -13,6 +13,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 
 	"github.com/spillway-mq/spillway/docs"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -310,6 +311,10 @@ func (a *api) prepareExample(t *testing.T, operation string) {
 	case "dismissProblem":
 		a.Must(record.RaiseFormatLevel(t.Context(), a.Records, a.IDs, record.FormatDiagnostics))
 		a.Advance(time.Minute) // the level is cached
+	case "setTrigger":
+		a.CreateTopic("archive", topics.Config{})
+		a.ok(t, nil, "DELETE", billing, "")
+		a.Subscribe("orders", "billing", topics.SubscriptionConfig{Ordering: record.OrderingKey})
 	case "fenceTopic":
 		a.ok(t, nil, "PUT", orders+"/fence", `{"token":"writer-1"}`)
 	case "truncateTopic", "seek":
