@@ -60,8 +60,8 @@ groups:
         expr: sum by (job) (increase(spillway_dropped_unread_messages_total[15m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: Retention has dropped messages that a subscription had not finished.
-          runbook: docs/guides/troubleshooting.md#retention
+          summary: Retention or an SNS subscriber has dropped messages that a subscription had not finished.
+          runbook: docs/guides/troubleshooting.md#dropped
 
       # The rules above cannot see a subscription that cannot be read.
       - alert: SpillwayChecksFailing

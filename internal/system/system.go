@@ -59,7 +59,7 @@ type Deps struct {
 	After func(time.Duration) <-chan time.Time
 	// Logger receives the errors that are returned to no caller. It may be nil.
 	Logger *slog.Logger
-	// DeadLettered and Dropped, if not nil, count the messages that are dead-lettered, and that retention drops.
+	// DeadLettered and Dropped, if not nil, count the messages that are dead-lettered, and that retention or a trigger drops.
 	DeadLettered func(messages int)
 	Dropped      func(by map[record.DropReason]record.Dropped, unread uint64)
 	// Produced and Finished, if not nil, count the messages that are produced, and acknowledged or dead-lettered.

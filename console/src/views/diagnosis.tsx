@@ -102,7 +102,7 @@ function ProblemCallout({ subscription, problem }: { subscription: Subscription;
         {problem.command && <Command text={problem.command} />}
         {problem.code === "paused" && paused && <PauseButton topic={topic} subscription={name} paused label="Resume deliveries" />}
         {problem.code === "paused" && status.topic_paused && <PauseButton topic={topic} paused label="Resume topic" />}
-        {problem.code === "dead_letters" && problem.command && can("listDeadLetters") && (
+        {problem.code === "dead_letters" && problem.command && subscription.config.dead_letter_topic && can("listDeadLetters") && (
           <a href={subscriptionHref(topic, name, "dead-letters")}>Inspect the failed messages</a>
         )}
         {(problem.code === "dropped" || problem.code === "dead_letters") && (

@@ -11,6 +11,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// Undelivered tells the metrics how many of the messages of an ack were given up.
+type Undelivered struct{ Dropped, DeadLettered int }
+
 // AckInTransaction acknowledges receipts of one claim atomically with the caller's writes. transact must write ack as
 // the first op of one transaction, and return the results. It may be called several times, but at most one of all
 // transactions that acknowledge a message takes effect, because ack fails unless the claim holds all of its messages.
@@ -22,7 +25,8 @@ import (
 //   - TooLarge: the messages are in several cursor records. Pass fewer receipts.
 //   - Those of transact. After OutcomeUnknown it is safe to repeat the call, or to release the messages.
 func (s *Service) AckInTransaction(
-	ctx context.Context, m *topics.Map, sub *record.Subscription, receipts []queue.Receipt, transact func(ack meta.Op) ([]meta.Result, error),
+	ctx context.Context, m *topics.Map, sub *record.Subscription, receipts []queue.Receipt, undelivered Undelivered,
+	transact func(ack meta.Op) ([]meta.Result, error),
 ) error {
 	groups, _, err := s.groupReceipts(ctx, m, sub, receipts)
 	if err != nil {
@@ -37,7 +41,7 @@ func (s *Service) AckInTransaction(
 		ack.Done, ack.All = g.ranges, true
 		results, err := transact(ack)
 		if err == nil {
-			s.onAcked(ctx, g, results[0])
+			s.onAcked(ctx, g, results[0], undelivered)
 			return nil
 		}
 		failed, ok := meta.AsConditionFailed(err)
@@ -51,7 +55,7 @@ func (s *Service) AckInTransaction(
 	return &queue.Error{Op: "settle claim", Subject: string(g.seg.ID), Kind: queue.KindOutcomeUnknown, Message: "the store did not confirm the write"}
 }
 
-func (s *Service) onAcked(ctx context.Context, g *receiptGroup, result meta.Result) {
+func (s *Service) onAcked(ctx context.Context, g *receiptGroup, result meta.Result, undelivered Undelivered) {
 	before, _ := result.Before.(*record.Cursor)
 	after, _ := result.Item.Record.(*record.Cursor)
 	s.Cursors.SplitOrPrune(ctx, g.sub, before, after)
@@ -59,7 +63,13 @@ func (s *Service) onAcked(ctx context.Context, g *receiptGroup, result meta.Resu
 	for _, r := range g.ranges {
 		acked += r.Len()
 	}
-	s.Finished(g.sub, acked, 0)
+	s.Finished(g.sub, acked-undelivered.Dropped-undelivered.DeadLettered, undelivered.DeadLettered)
+	if undelivered.DeadLettered > 0 && s.DeadLettered != nil {
+		s.DeadLettered(undelivered.DeadLettered)
+	}
+	if undelivered.Dropped > 0 && s.Dropped != nil {
+		s.Dropped(nil, uint64(undelivered.Dropped))
+	}
 	s.wakeBlockedPolls(g.m, g.sub)
 }
 

@@ -55,7 +55,7 @@ type Deps struct {
 	// DeadLettered, unless nil, is called with the number of messages that were moved to a dead-letter topic.
 	DeadLettered func(messages int)
 	// Dropped, unless nil, is called with the number of messages that a claim skipped because they were older than the
-	// retention age. It has the signature of compact.Deps.Dropped.
+	// retention age, or that a trigger dropped. It has the signature of compact.Deps.Dropped.
 	Dropped func(by map[record.DropReason]record.Dropped, unread uint64)
 	// Finished, unless nil, is called with the numbers of messages that a subscription has acknowledged and
 	// dead-lettered. Each message is reported at most once.

@@ -65,6 +65,10 @@ func (s *Service) findDeadLetters(ctx context.Context, m *topics.Map, f *Facts, 
 }
 
 func (d diagnosis) deadLetters() *wire.Problem {
+	return combine(d.deadLettersInTopic(), d.deadLettersOfTrigger())
+}
+
+func (d diagnosis) deadLettersInTopic() *wire.Problem {
 	dead := &d.DeadLettered
 	if dead.Messages == 0 {
 		return nil

@@ -42,9 +42,12 @@ func (l Loss) recent(now queue.Millis) uint64 {
 	return l.Total - l.Dismissed
 }
 
-// dropped reports both kinds of loss as one problem, because metrics and dismissals identify a problem by its code.
 func (d diagnosis) dropped() *wire.Problem {
-	p, other := d.droppedByRetention(), d.droppedByTrigger()
+	return combine(d.droppedByRetention(), d.droppedByTrigger())
+}
+
+// combine merges two problems of one code, which may be nil, because metrics and dismissals identify a problem by its code.
+func combine(p, other *wire.Problem) *wire.Problem {
 	if p == nil || other == nil {
 		return cmp.Or(p, other)
 	}

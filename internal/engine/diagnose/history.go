@@ -25,8 +25,9 @@ const (
 
 // history is what a diagnosis stores for later ones, which may run in other processes.
 type history struct {
-	Loss        Loss `json:"loss,omitzero"`
-	TriggerLoss Loss `json:"trigger_loss,omitzero"`
+	Loss               Loss `json:"loss,omitzero"`
+	TriggerLoss        Loss `json:"trigger_loss,omitzero"`
+	TriggerDeadLetters Loss `json:"trigger_dead_letters,omitzero"`
 	// DeadLettersDismissed is the time up to which dead letters are not reported.
 	DeadLettersDismissed queue.Millis `json:"dead_letters_dismissed,omitempty"`
 	// Samples has the last two samples of a subscription with a backlog, newest first.
@@ -57,7 +58,7 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 	due := func(loss, stored Loss) bool {
 		return loss != stored && (loss.Total < stored.Total || f.Now.Sub(stored.At).Abs() >= historyInterval)
 	}
-	lossDue := due(f.Loss, h.Loss) || due(f.TriggerLoss, h.TriggerLoss)
+	lossDue := due(f.Loss, h.Loss) || due(f.TriggerLoss, h.TriggerLoss) || due(f.TriggerDeadLetters, h.TriggerDeadLetters)
 	if f.DamagedSegments > 0 || !sampleDue && !lossDue {
 		return
 	}
@@ -73,6 +74,7 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 	}
 	h.Loss = f.Loss
 	h.TriggerLoss = f.TriggerLoss
+	h.TriggerDeadLetters = f.TriggerDeadLetters
 	if sampleDue {
 		h.Samples = append([]backlog.Sample{current}, h.Samples[:min(1, len(h.Samples))]...)
 	}
@@ -109,13 +111,13 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 	if err != nil {
 		return err
 	}
-	var drops record.TriggerDrops
-	if code == wire.ProblemDropped && sub.Trigger != nil {
+	var drops, dead record.TriggerDrops
+	if sub.Trigger != nil {
 		t, err := s.Triggers.Describe(ctx, m, sub)
 		if err != nil {
 			return err
 		}
-		drops = t.Health.Drops
+		drops, dead = t.Health.Drops, t.Health.DeadLetters
 	}
 	return s.Topics.UpdateAdvisory(ctx, m, sub, func(stored record.Advisory) (record.Advisory, error) {
 		h := historyOf(stored)
@@ -124,6 +126,7 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 			h.TriggerLoss = Loss{Total: drops.Messages, Dismissed: drops.Messages, At: drops.Last}
 		} else {
 			h.DeadLettersDismissed = e.Now
+			h.TriggerDeadLetters = Loss{Total: dead.Messages, Dismissed: dead.Messages, At: dead.Last}
 		}
 		return h.storeIn(stored)
 	})

@@ -69,8 +69,8 @@ type Facts struct {
 	Loss      Loss
 	Flow      Flow
 	NoHistory bool
-	// TriggerLoss is like Loss, for the messages that the trigger has dropped.
-	TriggerLoss Loss
+	// TriggerLoss and TriggerDeadLetters are like Loss, for the messages that an SNS subscriber has dropped or dead-lettered.
+	TriggerLoss, TriggerDeadLetters Loss
 	// Claimed counts the messages in claims by their consumer.
 	Claimed map[record.ConsumerHash]backlog.ClaimedCount
 	// Consumers is empty until Service.ReadConsumers sets hasConsumers. Its times may be behind by consumersLag.
@@ -114,6 +114,7 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	f.Loss = h.Loss.advance(&f)
 	if f.Trigger != nil {
 		f.TriggerLoss = h.TriggerLoss.advanceTrigger(f.Trigger.Health.Drops, f.Now)
+		f.TriggerDeadLetters = h.TriggerDeadLetters.advanceTrigger(f.Trigger.Health.DeadLetters, f.Now)
 	}
 	// A dead-letter topic that is damaged, or was just deleted, must not hide the subscription's status.
 	err = s.findDeadLetters(ctx, m, &f, h.DeadLettersDismissed)

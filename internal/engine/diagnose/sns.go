@@ -12,7 +12,7 @@ import (
 // NoTopics is a scope that covers no valid name.
 const NoTopics record.Scope = "~"
 
-// advanceTrigger returns the loss with the trigger's current count of drops.
+// advanceTrigger returns the loss with the trigger's current count of drops or dead letters.
 func (l Loss) advanceTrigger(drops record.TriggerDrops, now queue.Millis) Loss {
 	switch {
 	case drops.Messages < l.Total, drops.Last.Sub(l.At) >= trigger.StateTTL:
@@ -30,17 +30,36 @@ func (d diagnosis) droppedByTrigger() *wire.Problem {
 	}
 	// The overview shares this text among callers, so it must name no topic.
 	reason := NoTopics.RedactText(d.Trigger.Health.Drops.Reason)
-	p := &wire.Problem{
+	return d.withDismissal(&wire.Problem{
 		Code: wire.ProblemDropped, Severity: wire.SeverityError, Messages: lost,
 		Cause:  fmt.Sprintf("The subscription has dropped %s that it could not deliver. The last reason: %s.", count(lost, "message"), reason),
-		Action: "Fix the endpoint, or unsubscribe it. A RedrivePolicy keeps such messages in a dead-letter queue. This problem is shown for a day",
+		Action: "Fix the endpoint, or unsubscribe it. A RedrivePolicy keeps such messages in a dead-letter queue.",
+	})
+}
+
+func (d diagnosis) deadLettersOfTrigger() *wire.Problem {
+	moved := d.TriggerDeadLetters.recent(d.Now)
+	if moved == 0 {
+		return nil
 	}
+	dead := d.Trigger.Health.DeadLetters
+	return d.withDismissal(&wire.Problem{
+		Code: wire.ProblemDeadLetters, Severity: wire.SeverityWarning, Messages: moved,
+		Cause: fmt.Sprintf("The subscription has moved %s to the queue of its RedrivePolicy, most recently %s ago. The last reason: %s.",
+			count(moved, "undeliverable message"), duration(d.Now.Sub(dead.Last)), NoTopics.RedactText(dead.Reason)),
+		Action: "Fix the endpoint, or unsubscribe it. Then receive the messages from that queue, because the subscription does not retry them.",
+	})
+}
+
+// withDismissal adds how the problem ends.
+func (d diagnosis) withDismissal(p *wire.Problem) *wire.Problem {
+	p.Action += " This problem is shown for a day"
 	if d.NoHistory {
 		p.Action += ". Below format level 4, it cannot be dismissed."
 		return p
 	}
 	p.Action += ", or until you dismiss it."
-	p.Command = commandLine("subscription dismiss", []string{d.topic, d.Subscription.Name, wire.ProblemDropped})
+	p.Command = commandLine("subscription dismiss", []string{d.topic, d.Subscription.Name, p.Code})
 	return p
 }
 

@@ -42,6 +42,8 @@ type Output struct {
 	// Message is appended to To. Outputs share a step only if they have the same pointer.
 	To      *Destination
 	Message produce.Message
+	// DeadLetterReason says that To is a dead-letter queue, and counts the message in the trigger's DeadLetters.
+	DeadLetterReason string
 	// DropReason acknowledges the message, and counts it in the trigger's Drops.
 	DropReason string
 	// Err fails the message, which the subscription then retries or dead-letters.
@@ -114,6 +116,9 @@ func (f *Forwarder) Forward(ctx context.Context, b *Batch, outputs []Output) Res
 		switch {
 		case err == nil:
 			done += len(s.items)
+			if len(s.messages) > s.undelivered.DeadLettered {
+				result.NoneDelivered = false
+			}
 			limit = min(2*limit, len(todo))
 		case queue.Is(err, queue.KindTooLarge) && len(s.items) > 1:
 			limit = len(s.items) / 2
@@ -155,7 +160,7 @@ func withoutTopicNames(err error) string {
 // withoutFailures returns the outputs to carry out, and a result that fails the others: those with an error and, on an
 // ordered subscription, the later messages of their keys.
 func withoutFailures(b *Batch, outputs []Output) ([]stepItem, Result) {
-	todo, result := make([]stepItem, 0, len(outputs)), Result{Acked: true}
+	todo, result := make([]stepItem, 0, len(outputs)), Result{Acked: true, NoneDelivered: true}
 	blocked := make(map[string]bool)
 	for i := range outputs {
 		out, m := &outputs[i], &b.Messages[i]

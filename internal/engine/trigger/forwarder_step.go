@@ -5,11 +5,11 @@ import (
 	"context"
 	"io"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -27,12 +27,12 @@ type stepItem struct {
 
 // step is the work of one transaction. Its items belong to one claim, and have at most one destination.
 type step struct {
-	items    []stepItem
-	receipts []queue.Receipt
-	to       *Destination
-	messages []produce.Message
-	dedupIDs int
-	drops    record.TriggerDrops
+	items       []stepItem
+	receipts    []queue.Receipt
+	to          *Destination
+	messages    []produce.Message
+	dedupIDs    int
+	undelivered consume.Undelivered
 	// object is the copy of an uploaded body, which has a step of its own.
 	object string
 }
@@ -53,9 +53,11 @@ func nextStep(items []stepItem) *step {
 			if item.Message.DedupID != "" && s.to.Topic.Topic.Config.DedupWindow > 0 {
 				s.dedupIDs++
 			}
+			if item.DeadLetterReason != "" {
+				s.undelivered.DeadLettered++
+			}
 		case item.DropReason != "":
-			s.drops.Messages++
-			s.drops.Reason = truncateReason(item.DropReason)
+			s.undelivered.Dropped++
 		}
 	}
 	return s
@@ -96,11 +98,11 @@ func (f *Forwarder) commitStep(ctx context.Context, s *step) error {
 	if err != nil {
 		return err
 	}
-	counts, err := f.countDrops(ctx, s.drops)
+	counts, err := f.countUndelivered(ctx, s)
 	if err != nil {
 		return err
 	}
-	return f.consumer.AckInTransaction(ctx, f.Source, f.sub, s.receipts, func(ack meta.Op) ([]meta.Result, error) {
+	return f.consumer.AckInTransaction(ctx, f.Source, f.sub, s.receipts, s.undelivered, func(ack meta.Op) ([]meta.Result, error) {
 		ops := append([]meta.Op{ack}, counts...)
 		if prepared == nil {
 			return f.service.Meta.Transact(ctx, ops)
@@ -124,9 +126,9 @@ func (f *Forwarder) prepare(ctx context.Context, s *step) (*produce.Prepared, er
 	})
 }
 
-// countDrops returns the ops that add drops to the trigger's state.
-func (f *Forwarder) countDrops(ctx context.Context, drops record.TriggerDrops) ([]meta.Op, error) {
-	if drops.Messages == 0 {
+// countUndelivered returns the ops that add a step's drops and dead letters to the trigger's state.
+func (f *Forwarder) countUndelivered(ctx context.Context, s *step) ([]meta.Op, error) {
+	if s.undelivered == (consume.Undelivered{}) {
 		return nil, nil
 	}
 	st, err := f.service.readState(ctx, f.sub.Trigger.ID)
@@ -135,7 +137,14 @@ func (f *Forwarder) countDrops(ctx context.Context, drops record.TriggerDrops) (
 	}
 	next, now := st.TriggerState, f.service.Clock.Millis()
 	next.Trigger, next.Expires = f.sub.Trigger.ID, now.Add(StateTTL)
-	next.Drops = record.TriggerDrops{Messages: st.Drops.Messages + drops.Messages, Last: now, Reason: drops.Reason}
+	for _, item := range s.items {
+		switch {
+		case item.DropReason != "":
+			next.Drops.Add(truncateReason(item.DropReason), now)
+		case item.DeadLetterReason != "":
+			next.DeadLetters.Add(truncateReason(item.DeadLetterReason), now)
+		}
+	}
 	return []meta.Op{st.replaceBy(&next, f.service.IDs)}, nil
 }
 

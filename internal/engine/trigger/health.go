@@ -101,7 +101,7 @@ func (d *dispatcher) recordCall(j *job, o *outcome) {
 		if d.recordFailure(j, o, now); o.Throttled || o.Overloaded { // other messages would get the same response
 			d.sweep.stop()
 		}
-	case o.failed == 0 && d.continuesSweep(j, now):
+	case o.failed == 0 && !o.NoneDelivered && d.continuesSweep(j, now):
 		d.recordIsolatedSuccess(j, now)
 	default:
 		j.failedInARow = 0
@@ -125,7 +125,11 @@ func (d *dispatcher) recordResponse(j *job, o *outcome, now queue.Millis) {
 		return
 	}
 	h.FailedKeys = d.keysToRemember(wasInCooldown, now)
-	h.LastSuccess = now
+	if o.NoneDelivered {
+		h.Failures = min(failures, toleratedFailures)
+	} else {
+		h.LastSuccess = now
+	}
 	d.followSuccess(j, j.messages[:len(o.fails)], now)
 	for i := 0; i < len(o.fails) && len(h.FailedKeys) > 0; i++ {
 		if !o.fails[i] {

@@ -23,8 +23,8 @@ type Trigger struct {
 	Paused, Suspended bool
 	Created, Modified queue.Millis
 	Health            Health
-// PendingConfirmation is as in record.Trigger.
-PendingConfirmation bool
+	// PendingConfirmation is as in record.Trigger.
+	PendingConfirmation bool
 }
 
 // Health describes a trigger's recent calls. LastSuccess may be a minute out of date, and the other fields a few
@@ -32,8 +32,8 @@ PendingConfirmation bool
 type Health struct {
 	record.TriggerHealth
 	// Lag is how long the oldest deliverable message has waited.
-	Lag   time.Duration
-	Drops record.TriggerDrops
+	Lag                time.Duration
+	Drops, DeadLetters record.TriggerDrops
 }
 
 // Event requests a dispatcher for a trigger. It may be lost or duplicated.
@@ -102,6 +102,9 @@ type Result struct {
 	Reason string
 	// Acked says that a Forwarder has already acknowledged the messages that did not fail.
 	Acked bool
+	// NoneDelivered says that the messages that did not fail were filtered out, dropped or dead-lettered, so the call does
+	// not show that the target works.
+	NoneDelivered bool
 	// Throttled, with Err, says that no handler ran: the delivery does not count towards max_deliveries.
 	Throttled bool
 	// Rejected, with Err, says that the target works and blames the messages, as a webhook does with status 400.

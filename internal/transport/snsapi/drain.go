@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -52,7 +54,7 @@ func (c *request) removeAfterDrain(m *topics.Map, subs []*record.Subscription, r
 		if err != nil {
 			return err
 		}
-		if t.SNS.Protocol == protocolSQS && !t.Paused && t.Health.LastFailure <= t.Health.LastSuccess && !c.NoDispatchers {
+		if t.SNS.Protocol == protocolSQS && !t.Paused && makesProgress(&t.Health) && !c.NoDispatchers {
 			return errUnavailable.with("The subscription %s is still delivering %d messages. Try again, or pause it to discard them.", r.sub.Name, r.messages)
 		}
 	}
@@ -129,4 +131,10 @@ func (c *request) log(level slog.Level, message string, m *topics.Map, subscript
 		attrs = append(attrs, slog.String("token", c.token.Name))
 	}
 	c.Logger.LogAttrs(c.ctx, level, message, attrs...)
+}
+
+// makesProgress reports whether a queue's last batch was finished. A message that was dead-lettered or dropped does not
+// hold up the others. The reason of a drop may go on to say why the dead-letter queue rejected the message too.
+func makesProgress(h *trigger.Health) bool {
+	return h.LastFailure <= h.LastSuccess || h.LastError == h.DeadLetters.Reason || strings.HasPrefix(h.Drops.Reason, h.LastError)
 }

@@ -171,6 +171,8 @@ func (s *subscriber) forwardWithDeadLetters(ctx context.Context, b *trigger.Batc
 		var rejection string
 		if *out, rejection = dead.output(&all[i]); rejection != "" {
 			out.DropReason = reason + ", and the dead-letter queue " + rejection
+		} else {
+			out.DeadLetterReason = reason
 		}
 	}
 	result := trigger.ForwarderOf(b).Forward(ctx, b, outputs)

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -44,7 +45,11 @@ type snsFixture struct {
 	targets *Targets
 	// ordering applies to new subscribers and queues.
 	ordering record.Ordering
+	metrics  *snsMetrics
 }
+
+// snsMetrics has the counters of the process.
+type snsMetrics struct{ acknowledged, finishedDead, deadLettered, dropped atomic.Int64 }
 
 func simulateSNS(t *testing.T, test func(*snsFixture)) {
 	t.Helper()
@@ -55,10 +60,20 @@ func simulateSNS(t *testing.T, test func(*snsFixture)) {
 	})
 	targets := New(Options{BaseURL: "http://localhost:1/", Allow: prefixes("127.0.0.0/8")})
 	hooks := trigger.Hooks{Wake: func(trigger.Event) {}, Target: targets.Target, Check: targets.Check}
-	testsys.Simulate(t, system.Deps{Triggers: hooks}, func(s *testsys.System) {
+	metrics := &snsMetrics{}
+	deps := system.Deps{
+		Triggers:     hooks,
+		DeadLettered: func(n int) { metrics.deadLettered.Add(int64(n)) },
+		Dropped:      func(_ map[record.DropReason]record.Dropped, n uint64) { metrics.dropped.Add(int64(n)) },
+		Finished: func(_ *record.Subscription, acknowledged, dead int) {
+			metrics.acknowledged.Add(int64(acknowledged))
+			metrics.finishedDead.Add(int64(dead))
+		},
+	}
+	testsys.Simulate(t, deps, func(s *testsys.System) {
 		s.PutRecord(sharedKey.SigningKey)
 		s.CreateTopic(snsTopic, topics.Config{})
-		test(&snsFixture{System: s, t: t, ctx: context.Background(), targets: targets})
+		test(&snsFixture{System: s, t: t, ctx: context.Background(), targets: targets, metrics: metrics})
 	})
 }
 

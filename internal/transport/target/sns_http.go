@@ -64,7 +64,7 @@ func (s *httpSubscriber) Deliver(ctx context.Context, b trigger.Batch) trigger.R
 	case err != nil:
 		return trigger.CannotForward(err)
 	case len(all) == 0:
-		return trigger.Result{}
+		return trigger.Result{NoneDelivered: true}
 	case all[0].source.Reference != nil:
 		return s.forwardWithDeadLetters(ctx, &b, all, []trigger.Output{{DropReason: "the message is too large for a notification"}})
 	}
@@ -97,7 +97,7 @@ func (s *httpSubscriber) deliverPending(ctx context.Context, b *trigger.Batch, p
 		return trigger.Result{Failed: []int{0}, Unsent: 1, RetryAfter: time.Second}
 	}
 	if name, _ := m.Headers.Get(snsmsg.HeaderConfirm); name != b.Subscription {
-		return trigger.Result{}
+		return trigger.Result{NoneDelivered: true}
 	}
 	e := snsmsg.Envelope{
 		Type: snsmsg.TypeConfirmation, MessageID: messageID(m), TopicARN: s.TopicARN, Timestamp: snsmsg.Timestamp(m.Created),
@@ -119,7 +119,7 @@ func (s *httpSubscriber) deliverPending(ctx context.Context, b *trigger.Batch, p
 	if result, ok := retryResult(ctx, b, policy, err); ok {
 		return result
 	}
-	return trigger.Result{Reason: "the confirmation was not delivered; subscribe again to resend it: " + err.Error()}
+	return trigger.Result{NoneDelivered: true, Reason: "the confirmation was not delivered; subscribe again to resend it: " + err.Error()}
 }
 
 // retryResult returns the result that retries a failed request, or false if the failure is final.

@@ -35,7 +35,7 @@ func (s *queueSubscriber) Deliver(ctx context.Context, b trigger.Batch) trigger.
 	case err != nil:
 		return trigger.CannotForward(err)
 	case len(all) == 0:
-		return trigger.Result{}
+		return trigger.Result{NoneDelivered: true}
 	}
 	f := trigger.ForwarderOf(&b)
 	outputs := make([]trigger.Output, len(b.Messages))

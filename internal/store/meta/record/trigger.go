@@ -61,19 +61,25 @@ type TriggerState struct {
 	// Modified is the Trigger.Modified that the failures and the cooldown apply to.
 	Modified queue.Millis `json:"modified"`
 	TriggerHealth
-	// Drops is not part of the health, because it is written in the transactions that acknowledge the messages.
-	Drops   TriggerDrops `json:"drops,omitzero"`
-	Expires queue.Millis `json:"expires"`
+	// Drops and DeadLetters are not part of the health, because they are written in the transactions that acknowledge the messages.
+	Drops       TriggerDrops `json:"drops,omitzero"`
+	DeadLetters TriggerDrops `json:"dead_letters,omitzero"`
+	Expires     queue.Millis `json:"expires"`
 
 	Advisory Advisory `json:"-"`
 }
 
-// TriggerDrops counts the messages that a trigger has given up without delivering or dead-lettering them.
+// TriggerDrops counts undeliverable messages that a trigger's target has dropped, or moved to its own dead-letter queue.
 type TriggerDrops struct {
 	Messages uint64 `json:"messages"`
-	// Last is when the last of them was dropped, and Reason is why.
+	// Last is when the last of them was given up, and Reason is why.
 	Last   queue.Millis `json:"last"`
 	Reason string       `json:"reason"`
+}
+
+// Add counts one more message.
+func (d *TriggerDrops) Add(reason string, now queue.Millis) {
+	*d = TriggerDrops{Messages: d.Messages + 1, Last: now, Reason: reason}
 }
 
 // TriggerHealth summarizes the recent invocations of a target.

@@ -1,0 +1,93 @@
+package target
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func (f *snsFixture) wantProblems(name string, want ...string) []wire.Problem {
+	f.t.Helper()
+	m, err := f.Topics.Reload(f.ctx, snsTopic)
+	f.Must(err)
+	report, err := f.Diagnose.Subscription(f.ctx, m, m.Subscriptions[name], snsTopic)
+	f.Must(err)
+	var got []string
+	for _, p := range report.Problems {
+		got = append(got, fmt.Sprintf("%s %s %d", p.Severity, p.Code, p.Messages))
+	}
+	f.want("problems", got, want)
+	return report.Problems
+}
+
+func TestSNSDeadLettersAreAProblemForADayOrUntilDismissed(t *testing.T) {
+	simulateSNS(t, func(f *snsFixture) {
+		f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatDiagnostics))
+		time.Sleep(time.Minute) // the level is cached
+		f.createQueue("dead", topics.Config{})
+		f.subscribe("q", record.SNSSubscription{RedrivePolicy: toDeadJSON})
+		f.publish("a", "b", "c")
+		f.dispatch("q")
+		f.Must(f.Diagnose.Dismiss(f.ctx, snsTopic, "q", wire.ProblemDropped))
+		for _, p := range f.wantProblems("q", "warning dead_letters 3") {
+			f.want(p.Cause, strings.Contains(p.Cause, "the queue does not exist"), true)
+			f.want("command", p.Command, "spillway subscription dismiss t.sns q dead_letters")
+		}
+		f.Must(f.Diagnose.Dismiss(f.ctx, snsTopic, "q", wire.ProblemDeadLetters))
+		for range 2 {
+			f.wantProblems("q")
+			time.Sleep(time.Minute)
+			f.publish("d")
+			f.dispatch("q")
+			f.wantProblems("q", "warning dead_letters 1")
+			time.Sleep(24 * time.Hour)
+		}
+	})
+}
+
+func TestSNSUndeliveredMessagesAreCountedAndAreNoSuccess(t *testing.T) {
+	simulateSNS(t, func(f *snsFixture) {
+		f.subscribe("q", record.SNSSubscription{RedrivePolicy: toDeadJSON})
+		f.publish("a", "b")
+		f.want("last success after drops", f.dispatch("q").LastSuccess, queue.Millis(0))
+		f.createQueue("dead", topics.Config{})
+		f.publish("c", "d")
+		f.want("last success after dead letters", f.dispatch("q").LastSuccess, queue.Millis(0))
+		f.createQueue("q", topics.Config{MaxMessageBytes: 2000})
+		f.publish("e", strings.Repeat("x", 2000))
+		f.want("a mixed batch is a success", f.dispatch("q").LastSuccess > 0, true)
+		m := f.metrics
+		f.want("metrics", []int64{m.acknowledged.Load(), m.dropped.Load(), m.deadLettered.Load(), m.finishedDead.Load()}, []int64{1, 2, 3, 3})
+	})
+}
+
+func TestSNSFailingEndpointIsAProblemDespiteFilteredMessages(t *testing.T) {
+	simulateSNS(t, func(f *snsFixture) {
+		f.createQueue("dead", topics.Config{})
+		e := f.subscribeHTTP(500, record.SNSSubscription{FilterPolicy: `{"n":[1]}`, FilterPolicyScope: "MessageBody", RedrivePolicy: toDeadJSON})
+		f.Must(f.confirm(f.Process))
+		f.publish(`{"n":1}`)
+		var dispatcher sync.WaitGroup
+		dispatcher.Go(func() { f.want("error", f.dispatchIn(f.Process, "h"), nil) })
+		for _, severity := range []string{"warning", "warning", "error"} {
+			time.Sleep(2 * time.Second)
+			f.publish("filtered")
+			time.Sleep(16 * time.Second)
+			f.wantProblems("h", severity+" trigger_failing 1", "warning backoff 1")
+		}
+		dispatcher.Wait()
+		f.want("last success", f.dispatch("h").LastSuccess, queue.Millis(0))
+		e.status = http.StatusOK
+		f.publish(`{"n":1}`)
+		f.dispatch("h")
+		f.wantProblems("h", "warning dead_letters 1")
+	})
+}
