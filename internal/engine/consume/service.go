@@ -113,7 +113,7 @@ type Service struct {
 	// separateClaims keeps coalesced requests from sharing a claim. Only ForDispatcher sets it.
 	separateClaims bool
 
-	formatLevel record.FormatLevelCache
+	formatLevel *record.FormatLevelCache
 }
 
 // New returns a Service.
@@ -141,17 +141,18 @@ func New(d Deps) *Service {
 		Finished: d.Finished, DeadLettered: d.DeadLettered, Payloads: d.Payloads,
 	})
 	return &Service{
-		Deps:    d,
-		Views:   views,
-		Cursors: store,
-		Mover:   mover,
-		claims:  keylock.NewGroup[cursorID](keylock.GroupOptions[*claimWaiter]{MaxBatch: maxCoalescedClaims}),
-		acks:    keylock.NewGroup[claimLocation](keylock.GroupOptions[*ackWaiter]{MaxBatch: maxCoalescedAcks}),
-		pacer:   newPacer(d.CommitInterval),
-		opens:   new(atomic.Uint64),
-		polls:   newLongPollGroup(),
-		idle:    &idlePolls{byTopic: make(map[queue.TopicID][]*idlePoll)},
-		cache:   newCursorCache(),
+		formatLevel: new(record.FormatLevelCache),
+		Deps:        d,
+		Views:       views,
+		Cursors:     store,
+		Mover:       mover,
+		claims:      keylock.NewGroup[cursorID](keylock.GroupOptions[*claimWaiter]{MaxBatch: maxCoalescedClaims}),
+		acks:        keylock.NewGroup[claimLocation](keylock.GroupOptions[*ackWaiter]{MaxBatch: maxCoalescedAcks}),
+		pacer:       newPacer(d.CommitInterval),
+		opens:       new(atomic.Uint64),
+		polls:       newLongPollGroup(),
+		idle:        &idlePolls{byTopic: make(map[queue.TopicID][]*idlePoll)},
+		cache:       newCursorCache(),
 	}
 }
 

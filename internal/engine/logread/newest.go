@@ -200,8 +200,11 @@ func (s *Service) fetchCandidates(
 	ctx context.Context, candidates []candidate, bodyBytes *int,
 ) (map[queue.MessageID]logview.Delivery, error) {
 	var runs []logview.Run
+	var previous candidate
 	for i, c := range candidates {
-		if i > 0 && candidates[i-1].step == c.step && candidates[i-1].Lo == c.Hi {
+		adjacent := i > 0 && previous.step == c.step && previous.Lo == c.Hi
+		previous = c
+		if adjacent {
 			last := &runs[len(runs)-1]
 			last.Lo = c.Lo
 			last.Bytes += c.Bytes
