@@ -160,6 +160,7 @@ func New(c Config, d system.Deps, out io.Writer) *Host {
 		h.metrics.run(emf.Run{Part: true, What: emf.DroppedMessages, Done: int(messages)})
 		if unread > 0 {
 			h.metrics.run(emf.Run{Part: true, What: emf.DroppedUnread, Done: int(unread)})
+			h.metrics.problem("messages were dropped before they were delivered")
 		}
 	}
 	h.System = system.New(d)
