@@ -108,7 +108,7 @@ func (a Access) sqsAuthenticator() sqsapi.Authenticator {
 func (o *Options) lockHTTPAPI() {
 	if len(o.Keys) > 0 && !o.hasTokens() && !o.Insecure {
 		o.Token = rand.Text()
-		o.Logger.Info("only SQS clients can connect: with --aws-keys, the HTTP API and /metrics need a token (--token-file)")
+		o.Logger.Info("only SQS and SNS clients can connect: with --aws-keys, the HTTP API and /metrics need a token (--token-file)")
 	}
 }
 

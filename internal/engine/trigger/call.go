@@ -93,7 +93,7 @@ func (d *dispatcher) addDeliveries(ctx context.Context, j *job, deliveries []log
 			case toRelease.addIfBlocked(&m):
 			case err != nil:
 				reject(&m, d.retryOptions(&m, &outcome{reason: "payload_unreadable"}), "cannot be read")
-			case m.Hops > d.config.MaxHops:
+			case m.Hops > d.config.MaxHops && d.config.SNS.Protocol == "": // an SNS subscriber has its own dead-letter queue
 				opts := consume.ReleaseOptions{Reason: queue.ReasonMaxHops, DeadLetter: d.sub.DeadLetters(), HasDelay: true, Delay: time.Hour}
 				reject(&m, opts, "has reached max_hops: does the target produce to its own topic?")
 			default:

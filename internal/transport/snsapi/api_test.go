@@ -194,3 +194,33 @@ func FuzzRequest(fuzz *testing.F) {
 		})
 	})
 }
+
+func TestMessageAtTheHopLimitIsDeadLettered(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.dispatch(0)
+		topic := f.topic("orders")
+		f.subscribe(f.topic("other"), "dead")
+		f.subscribe(topic, "billing", "RawMessageDelivery", "true", "RedrivePolicy", redriveTo("dead"))
+		const hops = "MessageAttributes.entry.1."
+		for _, n := range []string{"15", "16"} {
+			f.call("Publish", topic, "Message="+n, hops+"Name=spillway-hops", hops+"Value.DataType=String", hops+"Value.StringValue="+n)
+		}
+		f.wantEqual(f.receive("billing").text("Body"), "15")
+		f.wantEqual(f.receive("dead").text("Body"), "16")
+	})
+}
+
+func TestMaximumMessageSize(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.dispatch(0)
+		topic := f.topic("orders", "MaximumMessageSize", "1024")
+		f.subscribe(topic, "billing", "RawMessageDelivery", "true")
+		f.wantEqual(f.try("Publish", topic, "Message="+strings.Repeat("x", 1025)).text("Message"), "Invalid parameter: Message too long")
+		for _, size := range []string{"1023", "1048577", "large"} {
+			f.wantEqual(f.try("SetTopicAttributes", topic, setting("MaximumMessageSize", size)).text("Code"), "InvalidParameter")
+		}
+		f.call("SetTopicAttributes", topic, setting("MaximumMessageSize", "1048576"))
+		f.call("Publish", topic, "Message="+strings.Repeat("x", 1<<20))
+		f.wantEqual(len(f.receive("billing").text("Body")), 1<<20)
+	})
+}

@@ -16,8 +16,6 @@ import (
 )
 
 const (
-	// maxMessageBytes bounds a message with its attributes, and also the total of a batch.
-	maxMessageBytes = 256 << 10
 	maxEntries      = 10
 	maxEntryIDBytes = 80
 	maxSubjectChars = 100
@@ -107,10 +105,10 @@ func (c *request) produce(entries []entry, batch bool) error {
 		}
 		total += size
 	}
-	switch {
-	case total > maxMessageBytes && batch:
+	switch limit := maxMessageBytes(m); {
+	case total > limit && batch:
 		return errBatchTooLong.with("The length of all the messages put together is more than the limit.")
-	case total > maxMessageBytes:
+	case total > limit:
 		return invalid("Message too long")
 	}
 	// After a change of FifoThroughputScope, the IDs of the old scope count until their window ends.

@@ -61,7 +61,7 @@ func isLine(s string) bool {
 }
 
 func checkFIFO(m *topics.Map, e *entry) error {
-	const badToken = "%[1]s Reason: %[1]s can only include alphanumeric and punctuation characters. 1 to 128 in length."
+	const badCharacters = "%[1]s Reason: %[1]s can only include alphanumeric and punctuation characters. 1 to 128 in length."
 	switch fifo := isFIFO(m); {
 	case !fifo && e.DedupID != nil:
 		return invalid("MessageDeduplicationId Reason: The request includes MessageDeduplicationId parameter that is not valid for this topic type")
@@ -72,9 +72,9 @@ func checkFIFO(m *topics.Map, e *entry) error {
 	case fifo && m.Topic.Config.DedupWindow == 0:
 		return invalid("TopicArn Reason: The topic has no dedup_window, which a FIFO topic needs")
 	case e.Group != nil && !awsapi.IsToken(e.Group):
-		return invalid(badToken, "MessageGroupId")
+		return invalid(badCharacters, "MessageGroupId")
 	case e.DedupID != nil && !awsapi.IsToken(e.DedupID):
-		return invalid(badToken, "MessageDeduplicationId")
+		return invalid(badCharacters, "MessageDeduplicationId")
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package snsapi
 
 import (
+	"cmp"
 	"maps"
 	"regexp"
 	"strconv"
@@ -15,6 +16,7 @@ const (
 	attrFIFO             = "FifoTopic"
 	attrContentDedup     = "ContentBasedDeduplication"
 	attrThroughputScope  = "FifoThroughputScope"
+	attrMaxSize          = "MaximumMessageSize"
 	attrPolicy           = "Policy"
 	attrSignatureVersion = "SignatureVersion"
 	attrDeliveryPolicy   = "DeliveryPolicy"
@@ -23,9 +25,15 @@ const (
 )
 
 // hiddenDefaults are the defaults that SNS does not return.
-var hiddenDefaults = map[string]string{attrSignatureVersion: "1", "TracingConfig": "PassThrough", attrThroughputScope: "Topic"}
+var hiddenDefaults = map[string]string{attrSignatureVersion: "1", "TracingConfig": "PassThrough", attrThroughputScope: "Topic", attrMaxSize: "262144"}
 
 func attributeOf(m *topics.Map, name string) string { return m.Topic.Config.SNS.Attributes[name] }
+
+// maxMessageBytes returns the limit for a message with its attributes, and also for the total of a batch.
+func maxMessageBytes(m *topics.Map) int {
+	limit, _ := strconv.Atoi(cmp.Or(attributeOf(m, attrMaxSize), hiddenDefaults[attrMaxSize])) // validated when it was set
+	return limit
+}
 
 func isFIFO(m *topics.Map) bool { return attributeOf(m, attrFIFO) != "" }
 
@@ -87,6 +95,9 @@ func setTopicAttribute(t *record.SNSTopic, name, value string) (err error) {
 		value, err = checkPolicy(value)
 	case name == attrDeliveryPolicy:
 		value, err = checkTopicDeliveryPolicy(value)
+	case name == attrMaxSize:
+		size, _ := strconv.Atoi(value)
+		valid = size >= 1<<10 && size <= 1<<20 && value == strconv.Itoa(size)
 	case name == "DisplayName":
 		valid = value == "" || isLine(value)
 	case name == attrSignatureVersion:

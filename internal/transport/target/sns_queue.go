@@ -45,7 +45,7 @@ func (s *queueSubscriber) Deliver(ctx context.Context, b trigger.Batch) trigger.
 		if err != nil {
 			return trigger.CannotForward(err)
 		}
-		if q.setOutputs(all, outputs) {
+		if q.setOutputs(all, outputs, f.Source.Subscriptions[b.Subscription].Trigger.MaxHops) {
 			return f.Forward(ctx, &b, outputs)
 		}
 	}
@@ -71,7 +71,7 @@ type queueWriter struct {
 func openQueue(ctx context.Context, b *trigger.Batch, open openFunc, name string) (*queueWriter, error) {
 	to, err := open(ctx, name)
 	switch {
-	case queue.Is(err, queue.KindNotFound), queue.ValidateTopicName("queue", name) != nil:
+	case queue.Is(err, queue.KindNotFound):
 		return &queueWriter{rejection: "does not exist"}, nil
 	case errors.As(err, new(trigger.ScopeError)):
 		return &queueWriter{rejection: "is outside the prefixes of the token that subscribed"}, nil
@@ -84,7 +84,7 @@ func openQueue(ctx context.Context, b *trigger.Batch, open openFunc, name string
 		return &queueWriter{rejection: "does not exist"}, to.Topic.DamagedSubscriptions[record.SQSSubscription]
 	case q.Map.Topic.Config.SNS != nil: // messages could circulate forever, because they get no hop count here
 		return &queueWriter{rejection: "is an SNS topic"}, nil
-	case q.Map.CheckWriter("forward", "") != nil:
+	case q.Map.Topic.SealedOrFenced():
 		return &queueWriter{rejection: "is sealed or has an exclusive writer"}, nil
 	case q.FIFO() && !b.Ordered:
 		return &queueWriter{rejection: "is a FIFO queue, which needs a FIFO topic"}, nil
@@ -96,12 +96,15 @@ func openQueue(ctx context.Context, b *trigger.Batch, open openFunc, name string
 }
 
 // setOutputs sets the output of each notification, and reports whether the queue accepts all of them.
-func (q *queueWriter) setOutputs(all []notification, outputs []trigger.Output) bool {
+func (q *queueWriter) setOutputs(all []notification, outputs []trigger.Output, maxHops int) bool {
 	accepted := true
 	for i := range all {
 		out, rejection := q.output(&all[i])
 		if rejection == "" && len(all[i].Attributes) > maxRawAttributes {
 			rejection = fmt.Sprintf("accepts at most %d message attributes", maxRawAttributes)
+		}
+		if all[i].source.Hops > maxHops {
+			rejection = fmt.Sprintf("accepts no message that has passed %d triggers, which suggests a cycle", maxHops)
 		}
 		if rejection != "" {
 			out = trigger.Output{DropReason: "the queue " + rejection}

@@ -107,7 +107,7 @@ on other services. The advice always uses the lean preset, except for the settin
 	fs.Var(&f.keepConsumed, "keep-consumed", "keep consumed messages only this long; without --keep, the topic then has no age limit")
 	fs.IntVar(&f.w.Replays, "replays", 0, "how many times each message is read again from the log")
 	fs.BoolVar(&f.w.Compressible, "compressible", false, "bodies are JSON that compresses, not random bytes")
-	fs.StringVar(&f.w.API, "api", cost.Native, "API that clients use: native or sqs (with --keyed, a FIFO queue)")
+	fs.StringVar(&f.w.API, "api", cost.Native, "API that clients use: native or sqs (with --keyed, a FIFO queue; with --forwards, SNS)")
 	fs.BoolVar(&f.w.ByReference, "by-reference", false, "upload each body to the bucket; bodies above 1 MiB always are")
 	fs.BoolVar(&f.w.PiggybackAcks, "piggyback-acks", true,
 		"send acknowledgements with the next claim, as the SDKs do; off with --server or --api sqs")

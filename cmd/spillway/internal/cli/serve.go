@@ -287,7 +287,7 @@ func (a *app) announce(f serveFlags, o ServerOptions, s Server) error {
   %[1]s consume orders billing --create%[2]s`, self, flags)
 	places := "Data is in " + o.where()
 	if o.Token == "" && len(o.Tokens) == 0 && len(o.Keys) > 0 && !o.Insecure {
-		try = "It has no token, so only SQS clients may call. Try, with one of its keys:\n  aws sqs list-queues --endpoint-url " + shellQuote(s.URL())
+		try = "It has no token, so only SQS and SNS clients may call. Try, with one of its keys:\n  aws sqs list-queues --endpoint-url " + shellQuote(s.URL())
 	} else if o.Console {
 		places += "\nThe console is at " + consoleURL(s.URL())
 	}
