@@ -2705,7 +2705,7 @@ components:
         forward: { $ref: "#/components/schemas/ForwardConfig" }
         batch_size: { type: integer, minimum: 0, maximum: 10000, description: "Maximum messages per call. Defaults to 10 for a function, to 1000 for a forward, and otherwise to 1." }
         window: { type: number, format: double, minimum: 0, maximum: 300, description: Seconds that a partial batch waits for more messages. }
-        concurrency: { type: integer, minimum: 0, maximum: 1000, description: "Maximum concurrent calls. Defaults to 4 for a forward, and otherwise to 10." }
+        concurrency: { type: integer, minimum: 0, maximum: 1000, description: "Maximum concurrent calls. Defaults to 1 for a forward, and otherwise to 10." }
         timeout: { type: number, format: double, minimum: 0, maximum: 840, description: "Seconds that one call may take, at least 1; 30 by default." }
         max_hops: { type: integer, minimum: 0, maximum: 1000, description: "Maximum length of a chain of triggers that starts from one message, to stop loops. Defaults to 16." }
     WebhookConfig:

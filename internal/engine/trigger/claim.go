@@ -68,6 +68,9 @@ func (b *backlogEstimate) widen(to scope) {
 // claimDuration returns the visibility timeout for claims and extensions. A timeout much longer than the target's would
 // only delay redelivery when a dispatcher dies.
 func (d *dispatcher) claimDuration() time.Duration {
+	if appendsToTopic(&d.config) { // a claim that expires early causes no duplicate
+		return minClaimDuration
+	}
 	return min(max(d.sub.VisibilityTimeout, minClaimDuration), d.config.Timeout+minClaimDuration)
 }
 

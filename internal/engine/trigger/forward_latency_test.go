@@ -21,9 +21,7 @@ func TestForwardCostAndLatencyByRate_Slow(t *testing.T) {
 	for _, c := range []struct {
 		rate, dollars float64
 		p50           time.Duration
-		// concurrency is 1 for the busy topic. With the default, conflicts between writes spread its p50 from 140 to 490 ms.
-		concurrency int
-	}{{0.2, 6.5, 220 * ms, 0}, {3, 6, 220 * ms, 0}, {50, 2.5, 220 * ms, 1}} {
+	}{{0.2, 6.5, 220 * ms}, {3, 6, 220 * ms}, {50, 2.5, 220 * ms}} {
 		t.Run(fmt.Sprint(c.rate, " a second"), func(t *testing.T) {
 			simulate(t, setup{awsLatency: true, sub: topics.SubscriptionConfig{Ordering: record.OrderingKey}}, func(f *fixture) {
 				var sent []time.Time
@@ -41,7 +39,7 @@ func TestForwardCostAndLatencyByRate_Slow(t *testing.T) {
 					}
 				}}
 				f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return meta.Observe(s, arrivals) } })
-				f.Must(f.Triggers.Put(f.ctx, "t", "s", trigger.Config{Topic: "dead", Concurrency: c.concurrency}))
+				f.Must(f.Triggers.Put(f.ctx, "t", "s", trigger.Config{Topic: "dead"}))
 				time.Sleep(5 * sec)
 				rng := seed.Rand(f.t)
 				for range n {

@@ -302,6 +302,7 @@ func TestDropsAreCountedOnceWithAFaultAtEachStep(t *testing.T) {
 			f.locked(func() { f.wrap = func(s meta.Store) meta.Store { return fault.Meta(s, plan) } })
 			f.send(5)
 			f.locked(func() { f.wrap = nil })
+			time.Sleep(5 * sec) // otherwise the tick's dispatcher may take the messages first
 			f.runMinutes(2)
 			drops := f.health().Drops
 			f.want("drops, reason, left", []any{drops.Messages, drops.Reason, f.remaining("t")}, "[3 no queue 0]")

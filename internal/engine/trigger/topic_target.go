@@ -14,7 +14,8 @@ import (
 
 const (
 	// The defaults of a trigger that appends to a topic. Large batches cost no latency, because no batch waits to be filled.
-	forwardBatchSize, forwardConcurrency = 1000, 4
+	// Concurrent steps would conflict on the same cursor and head.
+	forwardBatchSize, forwardConcurrency = 1000, 1
 	// maxCycleSearch bounds the topics that Put reads to find a cycle. max_hops ends the cycles that it misses.
 	maxCycleSearch = 100
 	// headerSQSDelayed is sqsmsg.HeaderDelayed, which describes a message's place in one queue.

@@ -162,6 +162,8 @@ const (
 // MaxRetryAfter bounds Result.RetryAfter.
 const MaxRetryAfter = time.Hour
 
+func appendsToTopic(c *Config) bool { return c.Topic != "" || c.SNS.Protocol == "sqs" }
+
 // Normalize fills in a config's defaults and validates it. Errors are of KindInvalid.
 func Normalize(c Config) (Config, error) {
 	targets, size := 0, len(c.Secret)
@@ -179,7 +181,7 @@ func Normalize(c Config) (Config, error) {
 		return c, queue.Invalid("secret", nil, "is only for webhooks")
 	case c.Function != "":
 		c.BatchSize = cmp.Or(c.BatchSize, 10)
-	case c.Topic != "", c.SNS.Protocol == "sqs":
+	case appendsToTopic(&c):
 		c.BatchSize, c.Concurrency = cmp.Or(c.BatchSize, forwardBatchSize), cmp.Or(c.Concurrency, forwardConcurrency)
 	case c.SNS.Endpoint != "" && c.BatchSize > 1:
 		return c, queue.Invalid("batch_size", 1, "must be 1 for an HTTP subscriber of an SNS topic")

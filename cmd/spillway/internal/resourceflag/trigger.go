@@ -30,7 +30,7 @@ func (f *Trigger) Register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.secretEnv, "secret-env", "", "environment `variable` with the secret that signs a webhook's requests")
 	fs.IntVar(&f.BatchSize, "batch", 0, "maximum number of messages per call (default 10 for a function, 1000 with --forward, otherwise 1)")
 	fs.Var(&f.window, "window", "how long to wait for a batch to fill (default 0s)")
-	fs.IntVar(&f.Concurrency, "concurrency", 0, "maximum number of concurrent calls (default 4 with --forward, otherwise 10)")
+	fs.IntVar(&f.Concurrency, "concurrency", 0, "maximum number of concurrent calls (default 1 with --forward, otherwise 10)")
 	fs.Var(&f.timeout, "call-timeout", "timeout of each call to the target (default 30s)")
 	fs.IntVar(&f.MaxHops, "max-hops", 0, "maximum length of a chain of triggers that one message starts, to stop loops (default 16)")
 }
