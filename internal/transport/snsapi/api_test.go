@@ -200,7 +200,7 @@ func TestMessageAtTheHopLimitIsDeadLettered(t *testing.T) {
 		f.dispatch(0)
 		topic := f.topic("orders")
 		f.subscribe(f.topic("other"), "dead")
-		f.subscribe(topic, "billing", "RawMessageDelivery", "true", "RedrivePolicy", redriveTo("dead"))
+		f.subscribe(topic, "billing", "RedrivePolicy", redriveTo("dead"))
 		const hops = "MessageAttributes.entry.1."
 		for _, n := range []string{"15", "16"} {
 			f.call("Publish", topic, "Message="+n, hops+"Name=spillway-hops", hops+"Value.DataType=String", hops+"Value.StringValue="+n)
@@ -214,7 +214,7 @@ func TestMaximumMessageSize(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		f.dispatch(0)
 		topic := f.topic("orders", "MaximumMessageSize", "1024")
-		f.subscribe(topic, "billing", "RawMessageDelivery", "true")
+		f.subscribe(topic, "billing")
 		f.wantEqual(f.try("Publish", topic, "Message="+strings.Repeat("x", 1025)).text("Message"), "Invalid parameter: Message too long")
 		for _, size := range []string{"1023", "1048577", "large"} {
 			f.wantEqual(f.try("SetTopicAttributes", topic, setting("MaximumMessageSize", size)).text("Code"), "InvalidParameter")
