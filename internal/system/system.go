@@ -208,16 +208,15 @@ func New(d Deps) *System {
 		Meta: d.Meta, Log: log, Views: views, Cursors: cursors, Mover: mover, Hub: s.Hub, Clock: d.Clock,
 		Finished: s.Consume.Finished,
 	})
-	var handoff segment.ApplyFunc
-	if s.Consume.Handoff {
-		handoff = s.Consume.ApplyAppend
-	}
 	s.Produce = produce.New(produce.Deps{
 		Meta: d.Meta, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
 		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Payloads: payloads, Logger: d.Logger,
 		CommitInterval: d.Profile.commitInterval, NoGroupCommit: d.Profile.noGroupCommit, GroupPayload: d.Profile.GroupPayload,
-		SaveWriteUnits: d.Profile.SaveWriteUnits, CacheWrites: d.Profile.CacheWrites, Handoff: handoff, Router: d.Router,
+		SaveWriteUnits: d.Profile.SaveWriteUnits, CacheWrites: d.Profile.CacheWrites, Router: d.Router,
 	})
+	if s.Consume.Handoff {
+		s.Produce.Handoff, s.Produce.HandoffInTransaction = s.Consume.ApplyAppend, s.Consume.TransactAppend
+	}
 	s.Schedules = schedule.New(schedule.Deps{Meta: d.Meta, Topics: s.Topics, Produce: s.Produce, IDs: d.IDs, Clock: d.Clock})
 	s.Redrive = redrive.New(redrive.Deps{
 		Meta: d.Meta, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Transfer: transfers,

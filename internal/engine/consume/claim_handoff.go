@@ -133,29 +133,52 @@ func (s *Service) registerIdle(ctx context.Context, last *claimPass, signal <-ch
 // ApplyAppend is Meta.Apply for the first attempt of an append to a topic. If a long poll is waiting for the messages, its
 // claim is written in the same transaction.
 func (s *Service) ApplyAppend(ctx context.Context, topic queue.TopicID, op record.Append) (meta.Result, error) {
+	switch results, err := s.handOff(ctx, topic, nil, op); {
+	case err != nil:
+		return meta.Result{}, err
+	case results != nil:
+		return results[0], nil
+	}
+	return s.Meta.Apply(ctx, op)
+}
+
+// TransactAppend is like ApplyAppend for a transaction whose last op is its only append.
+func (s *Service) TransactAppend(ctx context.Context, topic queue.TopicID, ops []meta.Op) ([]meta.Result, error) {
+	last := len(ops) - 1
+	if op, ok := ops[last].(record.Append); ok {
+		if results, err := s.handOff(ctx, topic, ops[:last], op); results != nil || err != nil {
+			return results, err
+		}
+	}
+	return s.Meta.Transact(ctx, ops)
+}
+
+// handOff writes others, op and the claim of a long poll in one transaction, and returns the results of others and op.
+// It returns neither results nor an error if it has written nothing.
+func (s *Service) handOff(ctx context.Context, topic queue.TopicID, others []meta.Op, op record.Append) ([]meta.Result, error) {
 	poll := s.idle.oldest(topic)
 	if poll == nil {
-		return s.Meta.Apply(ctx, op)
+		return nil, nil
 	}
 	p := s.planHandoff(poll, &op)
 	if p == nil || !s.idle.remove(poll) {
-		return s.Meta.Apply(ctx, op)
+		return nil, nil
 	}
 
 	conditional := op
 	conditional.Next = &p.update.From
-	results, err := s.Meta.Transact(ctx, []meta.Op{conditional, p.update})
+	results, err := s.Meta.Transact(ctx, append(slices.Clip(others), conditional, p.update))
 	unknown := queue.Is(err, queue.KindOutcomeUnknown) || queue.Is(err, queue.KindCanceled)
 	if err != nil && !unknown {
 		poll.outcome <- handoff{}
-		return s.Meta.Apply(ctx, op)
+		return nil, nil
 	}
 	poll.outcome <- handoff{p, unknown}
 	s.Hub.Signal(topic) // the producer signals too, but only later, and not if its request fails
 	if err != nil {
-		return meta.Result{}, err
+		return nil, err
 	}
-	return results[0], nil
+	return results[:len(others)+1], nil
 }
 
 // planHandoff plans a poll's claim of the messages that op is about to append. It returns nil unless that is simple.

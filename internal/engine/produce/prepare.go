@@ -92,7 +92,7 @@ func (b *Prepared) commit(ctx context.Context, ops []meta.Op) ([]meta.Result, er
 		if err != nil {
 			return nil, err
 		}
-		results, outcome, err := a.Log.Transact(ctx, slices.Concat(ops, own))
+		results, outcome, err := b.transact(ctx, ops, own)
 		if err == nil {
 			b.onCommitted(ctx, results[len(ops):])
 			return results[:len(ops)], nil
@@ -109,6 +109,17 @@ func (b *Prepared) commit(ctx context.Context, ops []meta.Op) ([]meta.Result, er
 			return nil, meta.Canceled(ctx, "produce")
 		}
 	}
+}
+
+// transact makes one attempt with the caller's ops and the batch's own.
+func (b *Prepared) transact(ctx context.Context, ops, own []meta.Op) ([]meta.Result, segment.Outcome, error) {
+	a, all := b.attempt, slices.Concat(ops, own)
+	if a.HandoffInTransaction == nil || len(own) != 1 {
+		return a.Log.Transact(ctx, all)
+	}
+	return a.Log.TransactWith(ctx, all, func(ctx context.Context, all []meta.Op) ([]meta.Result, error) {
+		return a.HandoffInTransaction(ctx, a.topic.ID(), all)
+	})
 }
 
 // storeAndRoute stores the bodies unless an earlier attempt has, and returns the batch's ops, beginning with one append

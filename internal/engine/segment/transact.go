@@ -33,7 +33,14 @@ const (
 // no longer holds once the transaction has taken effect. The guard must precede the appends, because the store reports
 // the first condition that fails. After an unknown outcome, the guard's record shows what happened.
 func (l *Log) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, Outcome, error) {
-	results, err := l.meta.Transact(ctx, ops)
+	return l.TransactWith(ctx, ops, l.meta.Transact)
+}
+
+// TransactWith is like Transact, but writes with a function whose results mean the same as those of meta.Store.Transact.
+func (l *Log) TransactWith(
+	ctx context.Context, ops []meta.Op, transact func(context.Context, []meta.Op) ([]meta.Result, error),
+) ([]meta.Result, Outcome, error) {
+	results, err := transact(ctx, ops)
 	if err != nil {
 		outcome, err := l.recoverTransaction(ctx, ops, err)
 		return nil, outcome, err
