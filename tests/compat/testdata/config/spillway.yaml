@@ -61,6 +61,8 @@ topics:
         trigger: {webhook: "http://127.0.0.1:9/audit", secret-env: HOOK_SECRET}
       archive:
         trigger: {command: discard}
+      copy:
+        trigger: {forward: shop.stock}
       manual:
         trigger: {delete: true}
       old: {delete: true}
@@ -85,3 +87,16 @@ queues:
   jobs-dead: {}
   jobs.fifo: {ContentBasedDeduplication: true}
   jobs-old: {delete: true}
+
+sns-topics:
+  events:
+    DisplayName: Events
+    region: eu-west-1
+    tags: {team: a}
+    subscriptions:
+      jobs:
+        FilterPolicy: {kind: [paid]}
+        RawMessageDelivery: true
+        RedrivePolicy: {deadLetterTargetArn: jobs-dead}
+      jobs-dead: {delete: true}
+  events-old: {delete: true}
