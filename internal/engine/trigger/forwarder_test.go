@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/consume/framing"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -308,4 +310,42 @@ func TestDropsAreCountedOnceWithAFaultAtEachStep(t *testing.T) {
 			f.want("drops, reason, left", []any{drops.Messages, drops.Reason, f.remaining("t")}, "[3 no queue 0]")
 		})
 	})
+}
+
+// simulateInterruptedStep forwards two messages to the topic "to", and calls interrupt just before the first step.
+func simulateInterruptedStep(t *testing.T, config topics.Config, interrupt func(*fixture, *trigger.Batch), check func(*fixture)) {
+	t.Helper()
+	simulate(t, setup{}, func(f *fixture) {
+		f.CreateTopic("to", config)
+		f.Subscribe("to", "s", byKey)
+		var once sync.Once
+		f.setHandler(func(b trigger.Batch) trigger.Result {
+			forwarder := trigger.ForwarderOf(&b)
+			to, err := forwarder.Open(f.ctx, "to")
+			if err != nil {
+				return trigger.CannotForward(err)
+			}
+			once.Do(func() { interrupt(f, &b) })
+			var outputs []trigger.Output
+			for _, m := range b.Messages {
+				outputs = append(outputs, trigger.Output{To: to, Message: produce.Message{Key: m.Key, Body: m.Body}})
+			}
+			return forwarder.Forward(f.ctx, &b, outputs)
+		})
+		f.send(2)
+		f.runMinutes(1)
+		check(f)
+	})
+}
+
+func TestForwardDoesNotAppendAMessageThatItsClaimHasLost(t *testing.T) {
+	releaseSecond := func(f *fixture, b *trigger.Batch) {
+		f.Must(f.Consume.Release(f.ctx, "t", "s", []queue.Receipt{b.Messages[1].Receipt}, consume.ReleaseOptions{}))
+	}
+	simulateInterruptedStep(t, topics.Config{}, releaseSecond, func(f *fixture) { f.wantForwarded(2) })
+}
+
+func TestForwardKeepsMessagesIfADelayingDestinationWasJustDeleted(t *testing.T) {
+	deleteDestination := func(f *fixture, _ *trigger.Batch) { f.Must(f.Topics.Delete(f.ctx, "to")) }
+	simulateInterruptedStep(t, destinations["delay"], deleteDestination, func(f *fixture) { f.want("left", f.remaining("t"), 2) })
 }
