@@ -931,8 +931,6 @@ paths:
       operationId: ack
       tags: [consume]
       summary: Acknowledge messages.
-      parameters:
-        - $ref: "#/components/parameters/ConsumerHeader"
       requestBody:
         required: true
         content:
@@ -954,8 +952,6 @@ paths:
       operationId: release
       tags: [consume]
       summary: Release messages for redelivery.
-      parameters:
-        - $ref: "#/components/parameters/ConsumerHeader"
       requestBody:
         required: true
         content:
@@ -977,8 +973,6 @@ paths:
       operationId: extend
       tags: [consume]
       summary: Extend the visibility timeout of messages.
-      parameters:
-        - $ref: "#/components/parameters/ConsumerHeader"
       requestBody:
         required: true
         content:
@@ -1761,7 +1755,9 @@ components:
     ConsumerHeader:
       name: Spillway-Consumer
       in: header
-      description: The consumer's name in the subscription's status. The default is the token's name and the client's address.
+      description: |
+        The consumer's name in the subscription's status. The default is the token's name and the client's address.
+        Send the same header with acks, releases and extensions, for example as a default header of your client.
       schema: { type: string, pattern: "^[!-~]{1,128}$" }
     FenceHeader: { name: Spillway-Fence, in: header, description: "The `fence` field for an encoded batch, percent-encoded.", schema: { type: string } }
     ExpectedOffsetQuery: { name: expected_offset, in: query, description: "The `expected_offset` field for an encoded batch: a comma-separated list of `<segment id>-<offset>`.", schema: { type: string } }
