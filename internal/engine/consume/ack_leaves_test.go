@@ -185,11 +185,21 @@ func TestRepeatedAckInADeletedLeafWaitsForTheStandby(t *testing.T) {
 	}
 }
 
-// The key of a truncated message cannot be read, but its ack must still reach the leaf and unblock the key.
 func TestAckOfATruncatedMessageInAChain(t *testing.T) {
+	testAckWithoutAReadableKey(t, func(f *consumetest.Fixture, seg *record.Segment) { f.Truncate(seg, 2) })
+}
+
+func TestAckOfAMessageInAChainWhoseBatchIsGone(t *testing.T) {
+	testAckWithoutAReadableKey(t, (*consumetest.Fixture).DeleteFirstObject)
+}
+
+// testAckWithoutAReadableKey checks that an ack still reaches the message's leaf, and unblocks its key.
+func testAckWithoutAReadableKey(t *testing.T, loseKey func(*consumetest.Fixture, *record.Segment)) {
+	t.Helper()
 	f := consumetest.New(t, consumetest.Options{Change: func(d *consume.Deps) { d.MaxCursorBytes = 1 }})
 	m, seg := f.CreateOrdered(nil)
-	f.AddKeys(seg, true, "a0 a1 b0 a2 c0")
+	f.AddKeys(seg, true, "a0 a1")
+	f.AddKeys(seg, true, "b0 a2 c0")
 	held := f.WantClaim("first", 1, "a0")
 	f.Ack("a", f.WantClaim("second", 1, "b0"))
 	f.Ack("a", f.WantClaim("third", 1, "c0"))
@@ -198,7 +208,7 @@ func TestAckOfATruncatedMessageInAChain(t *testing.T) {
 	if f.CountLeaves(m, seg) == 0 {
 		t.Fatal("the cursor was not split")
 	}
-	f.Truncate(seg, 2)
+	loseKey(f, seg)
 	f.Restart() // forget the cached keys
 	f.Ack("a", held)
 	f.Ack("a", held) // a repeated ack succeeds too

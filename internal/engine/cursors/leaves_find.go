@@ -54,23 +54,23 @@ func (s *Store) FindLeaf(
 func (s *Store) findLeafByKey(ctx context.Context, g LeafSearch, r record.OffsetRange) (*record.Cursor, []record.OffsetRange, error) {
 	off := r.Lo
 	message := []record.OffsetRange{{Lo: off, Hi: off + 1}}
-	var chain record.Chain
+	key := logview.NoKey
 	sc := NewScanner(s.Views.NewView(g.Map, g.Segment, s.Clock.Millis()), 0, Budget{MessagesLeft: 1})
-	err := sc.EachKey(ctx, message, func(_ queue.Offset, keys []logview.KeyHash) { chain = ChainOf(keys[0], off) })
-	if err != nil {
+	if err := sc.EachKey(ctx, message, func(_ queue.Offset, keys []logview.KeyHash) { key = keys[0] }); err != nil {
 		return nil, message, err
 	}
-	if chain == "" { // a truncated message has no key to read
-		if g.Claim == (queue.ClaimID{}) {
-			return nil, message, nil
-		}
-		return s.findLeafByScan(ctx, g, r) // the claim may still hold it
-	}
-	leaf, err := s.QueryLeaf(ctx, record.LeafOf(g.Subscription.ID, g.Segment.ID, chain, off))
-	if err != nil || leaf == nil || leaf.LeafRange().Hi <= off {
+	leaf, err := s.QueryLeaf(ctx, record.LeafOf(g.Subscription.ID, g.Segment.ID, ChainOf(key, off), off))
+	switch {
+	case err != nil:
 		return nil, message, err
+	case leaf != nil && leaf.LeafRange().Hi > off:
+		return leaf, rangeset.Union(append(message, HeldBy(leaf, g.Claim)...)), nil
+	case key == logview.NoKey && g.Claim != queue.ClaimID{}:
+		// A message that was truncated, or whose batch has expired or is lost, only seems to have no key. The claim may
+		// still hold it in the chain of that key.
+		return s.findLeafByScan(ctx, g, r)
 	}
-	return leaf, rangeset.Union(append(message, HeldBy(leaf, g.Claim)...)), nil
+	return nil, message, nil
 }
 
 // findLeafByScan is FindLeaf for a message whose chain is unknown. It searches the leaves of all chains.
