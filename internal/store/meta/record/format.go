@@ -24,9 +24,11 @@ const (
 	FormatDiagnostics FormatLevel = 4
 	// FormatConsumers also allows the names of consumers, and the stack traces of their failures.
 	FormatConsumers FormatLevel = 5
+	// FormatRateLimits also allows rate limits, and the checkpoints of outboxes.
+	FormatRateLimits FormatLevel = 6
 
 	// FormatLatest is the highest level that this program can read.
-	FormatLatest = FormatConsumers
+	FormatLatest = FormatRateLimits
 )
 
 // Format holds the format level of a store. It is an ordinary record, so that a backup has the level that its other
