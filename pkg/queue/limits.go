@@ -103,6 +103,11 @@ const (
 	MaxMaxInFlight     = 120_000
 	// MaxMaxInFlightPerKey bounds a subscription's max_in_flight_per_key.
 	MaxMaxInFlightPerKey = 1_000
+	// MaxRateDeliveries bounds the deliveries and the burst of a rate limit.
+	MaxRateDeliveries = 1_000_000
+	// MinRatePeriod and MaxRatePeriod bound the period of a rate limit.
+	MinRatePeriod = 10 * time.Millisecond
+	MaxRatePeriod = 31 * 24 * time.Hour
 	// MaxCursorEntries was the limit on the entries of one cursor.
 	//
 	// Deprecated: there is no such limit any more.

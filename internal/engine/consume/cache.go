@@ -33,6 +33,7 @@ func newCursorCache() *cursorCache {
 func (s *Service) ForgetAll() {
 	s.Views.ForgetSegments()
 	s.Cursors.ForgetDrained()
+	s.Rates.Forget()
 	s.cache.leafEnds.Purge()
 	s.cache.leafCounts.Purge()
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/move"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -25,7 +26,7 @@ import (
 //	scanSegments   visits the segments in turn
 //	claimRouted    has the segment's owner run claimInTurn, if that is another server (forward.go)
 //	claimInTurn    joins the queue of requests for a segment's cursor (doc.go compares the ways to the store)
-//	claimTogether  forms a group of the requests that are waiting for one cursor
+//	claimTogether  forms a group of the requests that are waiting for one cursor, and applies rate limits
 //	claimSegment   claims for the group from the cursor's overflow records (leaves), then from its first record
 //	readCandidate  reads the cursor's first record, and the head or a page
 //	claimRecord    plans an update of one record, and plans again after a conflict
@@ -37,7 +38,8 @@ import (
 
 // Claim returns messages of a subscription and hides them from other consumers for the visibility timeout. It scans the
 // topic's segments, starting at a random one, until the request's limits are reached. If no message is available, or
-// only the in-flight limit holds messages back, it waits up to in.Wait. An empty result is not an error.
+// only a rate limit or the in-flight limit holds messages back, it waits up to in.Wait. An empty result is not an
+// error.
 //
 // A message whose payload is missing or damaged is not delivered, and affects no other message. It is retried after a
 // delay, and each attempt counts as a delivery, so it eventually reaches the dead-letter topic.
@@ -151,7 +153,7 @@ func (s *Service) poll(
 
 // scanTopic promotes delayed messages that are due, and claims from the topic's segments.
 func (c *claimPass) scanTopic(ctx context.Context) {
-	if c.paused() {
+	if c.noteRateLimit(c.s.Rates.EmptyUntil(c.sub, ratelimit.Total, c.now)); c.atRateLimit || c.paused() {
 		return
 	}
 	if c.m.Topic.NeedsPromotion(c.now) {
@@ -196,7 +198,7 @@ func (c *claimPass) scanSegments(ctx context.Context, segs []*record.Segment) bo
 		}
 		claimsBefore := len(c.claims)
 		for _, cand := range wave {
-			if c.Satisfied() || ctx.Err() != nil {
+			if c.Satisfied() || c.atRateLimit || ctx.Err() != nil {
 				return false
 			}
 			if cand.err != nil {
@@ -248,7 +250,7 @@ func (s *Service) claimTogether(ctx context.Context, waiters []*claimWaiter, ack
 	}
 	if len(waiters) == 1 && first.pass.acks == nil && len(acks) == 0 {
 		g := singleGroup(first.pass)
-		first.err = g.claimSegment(ctx, cand)
+		first.err = g.claimWithinRate(ctx, cand)
 		s.reportContention(ctx, g.m, g.conflicts, first.err)
 		first.pass.noteEnd(cand)
 		return cand, g.wrote
@@ -261,7 +263,7 @@ func (s *Service) claimTogether(ctx context.Context, waiters []*claimWaiter, ack
 		defer cancel()
 	}
 	g := coalescedGroup(waiters, acks)
-	err := g.claimSegment(ctx, cand)
+	err := g.claimWithinRate(ctx, cand)
 	err = cmp.Or(err, g.err)
 	s.reportContention(ctx, g.m, g.conflicts, err)
 	g.reportTo(waiters, err)
@@ -348,6 +350,7 @@ func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.
 		if cur == nil && cand.cur != nil && cand.cur.Leaf != "" {
 			return nil, nil // the leaf was deleted, so all of its messages are done
 		}
+		cand.allowance.Reset()
 		p, err := g.plan(ctx, cand, cur)
 		if err != nil {
 			return cur, err
@@ -372,6 +375,7 @@ func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.
 		}
 
 		cand.leafClaims = 0
+		cand.allowance.Commit()
 		p.cur = cur
 		g.accept(p)
 		g.noteFindings(p)
@@ -395,7 +399,7 @@ func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.
 // can be written, because both consume the same part of the cursor.
 func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Cursor, b cursors.Budget) (*plan, error) {
 	p := &plan{
-		Budget: b, pass: c, sub: c.sub, seg: cand.seg, view: cand.view, cur: cur,
+		Budget: b, pass: c, sub: c.sub, seg: cand.seg, view: cand.view, cur: cur, allowance: cand.allowance,
 		inFlightElsewhere: cand.inFlightElsewhere, ancestors: cand.ancestors, aheadOfLeaf: cand.aheadOfLeaf,
 		update: record.ClaimUpdate{Subscription: c.sub.ID, Segment: cand.seg.ID},
 	}
@@ -426,6 +430,9 @@ func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Curso
 		return nil, err
 	}
 	p.adopt(sc)
+	if sc.RateDue != 0 && !sc.AtInFlightLimit && !c.NonEmpty {
+		cand.rateDue = p.nextDue
+	}
 	return p, nil
 }
 
@@ -433,9 +440,10 @@ func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Curso
 // written is false the update did not take effect, and cur is the state to plan from again.
 func (s *Service) writePlan(ctx context.Context, p *plan) (cur *record.Cursor, written bool, err error) {
 	if aged := p.view.AgedIn(p.update.Done); len(aged) == 0 {
-		cur, err = cursors.After(s.Meta.Apply(ctx, p.update))
+		cur, err = s.applyWithTokens(ctx, &p.update, p.allowance.Ops())
 	} else {
-		cur, err = s.applyCountingAged(ctx, move.Source{Subscription: p.sub, Segment: p.seg, View: p.view}, &p.update, aged)
+		from := move.Source{Subscription: p.sub, Segment: p.seg, View: p.view}
+		cur, err = s.applyCountingAged(ctx, from, &p.update, aged, p.allowance.Ops()...)
 	}
 	if err == nil {
 		return cur, true, nil
@@ -444,6 +452,8 @@ func (s *Service) writePlan(ctx context.Context, p *plan) (cur *record.Cursor, w
 		return cursors.Current(failed), false, nil
 	}
 	switch {
+	case errors.Is(err, errTokensTaken) && p.update.Create == nil:
+		return p.cur, false, err
 	case errors.Is(err, errAgeChanged):
 		cur, err = s.Cursors.Read(ctx, p.update.Target())
 		return cur, false, err

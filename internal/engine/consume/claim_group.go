@@ -85,6 +85,7 @@ func (g *claimGroup) reportTo(waiters []*claimWaiter, err error) {
 		c.Skipped = max(c.Skipped, g.Skipped)
 		c.advanced = c.advanced || g.advanced
 		c.atInFlightLimit = c.atInFlightLimit || g.atInFlightLimit
+		c.atRateLimit = c.atRateLimit || g.atRateLimit
 		c.staleMap = c.staleMap || g.staleMap
 		if g.drained[seg] {
 			g.s.markDrained(&c.progress, seg)
@@ -103,7 +104,7 @@ func (g *claimGroup) plan(ctx context.Context, cand *candidate, cur *record.Curs
 	if g.single != nil {
 		return g.single.plan(ctx, cand, cur, g.Budget)
 	}
-	merged := &plan{Budget: g.Budget, sub: g.sub, seg: cand.seg, view: cand.view, cur: cur}
+	merged := &plan{Budget: g.Budget, sub: g.sub, seg: cand.seg, view: cand.view, cur: cur, allowance: cand.allowance}
 	merged.update = record.ClaimUpdate{Subscription: g.sub.ID, Segment: cand.seg.ID}
 	var pending *meta.Item // the record as it will be after everything planned so far
 	if cur != nil {
@@ -115,7 +116,7 @@ func (g *claimGroup) plan(ctx context.Context, cand *candidate, cur *record.Curs
 		}
 	}
 	for _, member := range g.members {
-		if member.Satisfied() {
+		if member.Satisfied() || merged.MessagesLeft <= 0 {
 			continue
 		}
 		p, err := member.planAsMember(ctx, cand, pending, merged.MessagesLeft)
@@ -283,11 +284,14 @@ type reservation struct {
 }
 
 // reserve takes capacity out of the budget until unreserve is called. A coalesced group sets aside whole members,
-// starting with the last, until they add up to the messages.
+// starting with the last, until they add up to the messages. It does not if that could leave no member or no budget:
+// if it has only one member, or a rate limit.
 func (g *claimGroup) reserve(messages int, bytes int64) reservation {
 	r := reservation{members: g.members}
 	if g.single != nil {
 		r.messages, r.bytes = messages, bytes
+	} else if len(g.members) == 1 || g.sub.HasRateLimit() {
+		r.messages = messages
 	}
 	for n := len(r.members) - 1; n >= 0 && r.messages < messages; n-- {
 		g.members = r.members[:n]

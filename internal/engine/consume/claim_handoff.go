@@ -107,7 +107,7 @@ func (c *claimPass) acceptsHandoff() bool {
 	if sub.Trigger != nil {
 		return false // the dispatcher would take the claim for another dispatcher's, and not wait for it to expire
 	}
-	return !c.paused() && !sub.TracksKeys() && len(sub.Filter.Headers) == 0 && c.req.selector == nil && !c.m.IsView()
+	return !c.paused() && !sub.TracksKeys() && !sub.HasRateLimit() && len(sub.Filter.Headers) == 0 && c.req.selector == nil && !c.m.IsView()
 }
 
 // noteEnd remembers a segment's head and cursor for a handoff, if the pass may be about to sleep.

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
-	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -52,7 +51,7 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 	if hasNew {
 		inFirstRecord = cand.view.CountFrom(cand.cur.Next)
 	}
-	if g.sub.Fair { // what is due in the first record must not wait for the leaves either
+	if g.sub.Fair || g.sub.RateLimitPerKey.IsSet() { // what is due in the first record must not wait for the leaves either
 		due, _ := cursors.DueEntries(g.sub, cand.cur, g.now)
 		for i := range due {
 			inFirstRecord += due[i].Count
@@ -171,7 +170,7 @@ func (g *claimGroup) dueLeavesIn(items []meta.Item) (due []*dueLeaf, sawFuture b
 
 // claimDueLeaf claims from a leaf. If nothing in it is due afterwards, it deletes the LeafDue records that led there.
 func (g *claimGroup) claimDueLeaf(ctx context.Context, cand *candidate, d *dueLeaf) error {
-	if d.leaf != nil && cursors.RoundRobin(g.sub) {
+	if d.leaf != nil && d.chain() != "" && cursors.RoundRobin(g.sub) {
 		return g.claimChain(ctx, cand, d)
 	}
 	s, wanted := g.s, g.MessagesLeft
@@ -188,6 +187,9 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, cand *candidate, d *dueLe
 	at := leaf.Due(g.sub)
 	if cand.retriesOnly {
 		at = cursors.RedeliveriesDue(g.sub, leaf)
+	}
+	if at <= g.now && cand.allowance.LimitsKeys() && g.MessagesLeft == wanted && cand.rateDue != 0 {
+		at = cand.rateDue // the leaf is older than the limit, and its keys have no tokens
 	}
 	if at != 0 && at <= g.now { // still due, so its LeafDue records stay
 		if g.MessagesLeft == wanted {
@@ -210,7 +212,9 @@ func (g *claimGroup) claimFromLeaf(ctx context.Context, cand *candidate, leaf *r
 	}
 	wanted := g.MessagesLeft
 	elsewhere := cand.inFlightElsewhere + cursors.CountAgainstLimit(g.sub, cand.cur, g.now) - cursors.CountAgainstLimit(g.sub, leaf, g.now)
-	leaf, err := g.claimRecord(ctx, &candidate{seg: cand.seg, cur: leaf, view: cand.view, inFlightElsewhere: elsewhere, aheadOfLeaf: ahead})
+	inLeaf := &candidate{seg: cand.seg, cur: leaf, view: cand.view, allowance: cand.allowance, inFlightElsewhere: elsewhere, aheadOfLeaf: ahead}
+	leaf, err := g.claimRecord(ctx, inLeaf)
+	cand.rateDue = inLeaf.rateDue
 	if err != nil {
 		return nil, err
 	}
@@ -219,7 +223,7 @@ func (g *claimGroup) claimFromLeaf(ctx context.Context, cand *candidate, leaf *r
 	cand.leafClaims += uint64(claimed)
 	// A leaf that holds a deferred flood can collect any number of claims, even after fairness has been turned off.
 	// Probes cut a leaf's retries into pieces, and since that happens at the claim, no release sees the leaf grow.
-	if leaf != nil && !g.sub.TracksKeys() && (g.sub.Fair || g.firstRequest.selector != nil || len(leaf.Claims) > cursors.MaxClaimsPerRecord) &&
+	if leaf != nil && leaf.Chain() == "" && (g.sub.Fair || g.firstRequest.selector != nil || len(leaf.Claims) > cursors.MaxClaimsPerRecord) &&
 		leaf.EstimatedSize() > 2*g.s.MaxCursorBytes {
 		leaf = g.s.Cursors.SplitByOffset(ctx, g.sub, leaf)
 	}
@@ -294,6 +298,10 @@ func (g *claimGroup) claimChain(ctx context.Context, cand *candidate, d *dueLeaf
 		}
 		return s.deleteLeafDues(ctx, d.items)
 	}
+	if until := cand.keyEmptyUntil(chain); until > dueAt {
+		dueAt = until
+		g.noteDue(until)
+	}
 	if dueAt <= g.now && g.MessagesLeft == wanted {
 		// A chain that yielded nothing keeps its place, unless so many do that they would hide the others.
 		if cand.emptyLeaves++; cand.emptyLeaves <= cursors.MaxDueLeaves/2 {
@@ -317,7 +325,7 @@ func (g *claimGroup) claimAlongChain(ctx context.Context, cand *candidate, leaf 
 				return 0, err
 			}
 		}
-		if n := rangeset.Len(cursors.UnfinishedIn(leaf)); n > 0 {
+		if n := cursors.WindowShare(g.sub, leaf); n > 0 {
 			leafDue := dueWithin(g.sub, leaf, window-ahead)
 			dueAt, ahead = min(cmp.Or(dueAt, leafDue), leafDue), ahead+n
 		} else if _, err := g.s.Cursors.PruneLeaf(ctx, g.sub.ID, cand.seg.ID, "", leaf); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -102,6 +103,8 @@ type progress struct {
 	advanced bool
 	// atInFlightLimit is set if the subscription's MaxInFlight held messages back.
 	atInFlightLimit bool
+	// atRateLimit is set if the subscription's RateLimit has no tokens left.
+	atRateLimit bool
 	// staleMap is set if m lacks a seal or a segment that the store has.
 	staleMap bool
 	// nextDue is the earliest future time at which more messages become claimable; 0 if none is known.
@@ -233,6 +236,10 @@ type candidate struct {
 
 	// scanTruncated is set if the last scan stopped at one of its limits, so that another scan may find more.
 	scanTruncated bool
+	// rateDue is when the last leaf that was planned is due again, if its keys had no tokens.
+	rateDue queue.Millis
+	// allowance is nil unless the subscription has a rate limit.
+	allowance *ratelimit.Allowance
 
 	// inFlightElsewhere counts the messages in flight in the cursor's other records.
 	inFlightElsewhere int

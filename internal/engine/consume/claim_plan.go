@@ -8,6 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -28,6 +29,7 @@ type plan struct {
 	inFlightElsewhere int
 	ancestors         ancestors
 	aheadOfLeaf       int
+	allowance         *ratelimit.Allowance
 	// floods are new messages of flooding keys, which the plan defers.
 	floods []record.OffsetRange
 	// probeFrom is the first offset that a probe may take.
@@ -184,7 +186,9 @@ func (p *plan) movesPastBlocked(sc *cursors.Scanner) bool {
 func (p *plan) blockKeys(ctx context.Context, sc *cursors.Scanner) error {
 	sc.Store = p.pass.s.Cursors
 	sub := p.sub
-	sc.Subscription, sc.PerKey, sc.PerKeyLimit = sub, make(map[logview.KeyHash]int), max(sub.MaxInFlightPerKey, 1)-p.aheadOfLeaf
+	sc.Subscription, sc.PerKey, sc.PerKeyLimit = sub, make(map[logview.KeyHash]int), max(cursors.InFlightPerKey(sub), 1)-p.aheadOfLeaf
+	sc.Allowance, sc.SingleKey = p.allowance, p.cur.Chain() != ""
+	sc.Filled = p.allowance != nil && p.MessagesLeft <= 0 // without tokens, the scan would skip everything
 	for key, n := range p.ancestors.keys {
 		sc.CountUnfinished(key, n)
 	}
@@ -194,7 +198,7 @@ func (p *plan) blockKeys(ctx context.Context, sc *cursors.Scanner) error {
 	if sc.ChainSegments = append(sc.ChainSegments, p.ancestors.withLeaves...); len(sc.ChainSegments) > 0 {
 		sc.ChainChecked = make(map[logview.KeyHash]bool)
 	}
-	if p.cur.Leaf != "" && (sub.Fair || sub.MaxInFlightPerKey > 0) {
+	if sc.SingleKey && (cursors.RoundRobin(sub) || sub.MaxInFlightPerKey > 0) {
 		sc.SkipsLeft = cursors.KeyWindow(sub) // all messages of a leaf have the same key, so skipping more finds nothing
 	}
 	if p.pass.req.isFIFO(sub) {
@@ -261,6 +265,7 @@ func (p *plan) adopt(sc *cursors.Scanner) {
 		p.skipsUnreached = cursors.MarkReached(&p.update, p.cur, sc.ReachedTo())
 	}
 	p.update.AddRetries = cursors.MergeRetries(p.update.AddRetries)
+	p.reserveTokens(sc)
 	p.Budget, p.atInFlightLimit = sc.Budget, sc.AtInFlightLimit
 	p.scanTruncated = sc.RefsLeft <= 0 || sc.SkipsLeft <= 0 || len(p.floods) > 0 && p.update.To > p.floods[0].Lo
 }

@@ -211,8 +211,10 @@ func (g *claimGroup) readAncestors(ctx context.Context, cand *candidate) (open b
 	if len(segs) == 0 {
 		return ok, nil
 	}
-	var unfinishedKeys []logview.KeyHash
-	collect := func(_ queue.Offset, keys []logview.KeyHash) { unfinishedKeys = append(unfinishedKeys, keys...) }
+	var unfinishedKeys, awaitingTokens []logview.KeyHash
+	collect := func(all *[]logview.KeyHash) func(queue.Offset, []logview.KeyHash) {
+		return func(_ queue.Offset, keys []logview.KeyHash) { *all = append(*all, keys...) }
+	}
 	for _, seg := range segs {
 		cur, err := g.s.Cursors.Read(ctx, record.CursorKey(g.sub.ID, seg.ID))
 		if err != nil {
@@ -228,7 +230,11 @@ func (g *claimGroup) readAncestors(ctx context.Context, cand *candidate) (open b
 		if !v.Head.Sealed || cursors.FirstUnreached(cur) < v.Head.Next {
 			return false, nil
 		}
-		if err := cursors.NewScanner(v, g.now, g.Budget).EachKey(ctx, cursors.UnfinishedIn(cur), collect); err != nil {
+		sc := cursors.NewScanner(v, g.now, g.Budget)
+		if err := sc.EachKey(ctx, cursors.UnfinishedIn(cur), collect(&unfinishedKeys)); err != nil {
+			return false, err
+		}
+		if err := sc.EachKey(ctx, cursors.AwaitingTokens(g.sub, cur), collect(&awaitingTokens)); err != nil {
 			return false, err
 		}
 		if cur.Leaves.End != 0 {
@@ -236,6 +242,11 @@ func (g *claimGroup) readAncestors(ctx context.Context, cand *candidate) (open b
 		}
 	}
 	cand.ancestors.keys, _ = countKeys(unfinishedKeys)
+	for _, key := range awaitingTokens {
+		if key != logview.NoKey {
+			cand.ancestors.keys[key] = cursors.KeyWindow(g.sub)
+		}
+	}
 	return true, nil
 }
 

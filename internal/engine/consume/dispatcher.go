@@ -54,7 +54,7 @@ func (s *Service) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admit func(
 	pass := s.newClaimPass(&req, m, sub, nil)
 	now := pass.now
 	segs := s.Cursors.UndrainedSegments(m, sub)
-	if len(segs) != 1 || m.IsView() || pass.paused() || m.Topic.NeedsPromotion(now) {
+	if len(segs) != 1 || m.IsView() || pass.paused() || sub.HasRateLimit() || m.Topic.NeedsPromotion(now) {
 		return declined, nil
 	}
 	ctx = meta.GuardReads(ctx)

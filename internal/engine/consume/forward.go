@@ -108,6 +108,7 @@ func (c *claimPass) acceptReply(seg *record.Segment, reply *claimReply) {
 	c.noteDue(reply.NextDue)
 	c.advanced = c.advanced || reply.Advanced
 	c.atInFlightLimit = c.atInFlightLimit || reply.AtInFlightLimit
+	c.atRateLimit = c.atRateLimit || reply.AtRateLimit
 	c.staleMap = c.staleMap || reply.StaleMap || reply.Outdated
 	c.waited = c.waited || reply.Waited
 	if reply.Drained {

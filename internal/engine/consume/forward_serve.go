@@ -80,6 +80,7 @@ type claimReply struct {
 	NextDue         queue.Millis   `json:"next_due,omitempty"`
 	Advanced        bool           `json:"advanced,omitempty"`
 	AtInFlightLimit bool           `json:"at_in_flight_limit,omitempty"`
+	AtRateLimit     bool           `json:"at_rate_limit,omitempty"`
 	StaleMap        bool           `json:"stale_map,omitempty"`
 	Drained         bool           `json:"drained,omitempty"`
 	Waited          bool           `json:"waited,omitempty"`
@@ -168,7 +169,8 @@ func (s *Service) openForwarded(ctx context.Context, req *claimRequest, sender s
 func (c *claimPass) encodeReply(call *claimCall) ([]byte, error) {
 	reply := claimReply{
 		Served: true, Outdated: stateOf(c.m, c.sub) != call.State, Budget: c.Budget, NextDue: c.nextDue, Advanced: c.advanced,
-		AtInFlightLimit: c.atInFlightLimit, StaleMap: c.staleMap, Drained: c.drained[call.Segment], Waited: c.waited,
+		AtInFlightLimit: c.atInFlightLimit, AtRateLimit: c.atRateLimit,
+		StaleMap: c.staleMap, Drained: c.drained[call.Segment], Waited: c.waited,
 	}
 	if c.acks != nil {
 		reply.Acked = c.acks.done

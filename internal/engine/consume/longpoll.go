@@ -30,7 +30,14 @@ func (p *longPoll) sleepInGroup(ctx context.Context, pass *claimPass, signal <-c
 		return nil
 	}
 	idle := p.s.registerIdle(ctx, pass, signal)
-	p.Sleep(ctx, signal, pass.nextDue, len(pass.m.Open))
+	if pass.atRateLimit {
+		signal = nil // new messages and acks bring no tokens
+	}
+	due := pass.nextDue
+	if due != 0 && pass.sub.HasRateLimit() {
+		due = max(due, p.s.Clock.Millis()+1) // a token may have arrived during the pass
+	}
+	p.Sleep(ctx, signal, due, len(pass.m.Open))
 	return p.s.collectHandoff(ctx, idle)
 }
 

@@ -24,10 +24,10 @@ var errAgeChanged = errors.New("the topic's retention age has changed")
 // The compactor counts a dropped message only for the subscriptions that have not finished it. So this update must
 // count the aged messages itself, in the same transaction.
 func (s *Service) applyCountingAged(
-	ctx context.Context, from move.Source, u *record.ClaimUpdate, aged []record.OffsetRange,
+	ctx context.Context, from move.Source, u *record.ClaimUpdate, aged []record.OffsetRange, tokens ...meta.Op,
 ) (*record.Cursor, error) {
 	for attempt := range cursors.MaxAttempts {
-		cur, err := s.attemptCountingAged(ctx, from, u, aged)
+		cur, err := s.attemptCountingAged(ctx, from, u, aged, tokens...)
 		if failed, ok := meta.AsConditionFailed(err); !ok || failed.Index == 0 {
 			return cur, err
 		}
@@ -44,7 +44,7 @@ func (s *Service) applyCountingAged(
 
 // attemptCountingAged is one attempt of applyCountingAged. The cursor update is the first op of its transaction.
 func (s *Service) attemptCountingAged(
-	ctx context.Context, from move.Source, u *record.ClaimUpdate, aged []record.OffsetRange,
+	ctx context.Context, from move.Source, u *record.ClaimUpdate, aged []record.OffsetRange, tokens ...meta.Op,
 ) (*record.Cursor, error) {
 	v := from.View
 	items, err := s.Meta.GetAll(ctx, []meta.Key{record.TopicKey(v.Map.ID()), record.RetainedKey(v.Map.ID())})
@@ -54,7 +54,7 @@ func (s *Service) attemptCountingAged(
 	topicItem, retainedItem := items[0], items[1]
 	topic, ok := topicItem.Record.(*record.Topic)
 	if !ok || topic.State == record.TopicDeleting {
-		return cursors.After(s.Meta.Apply(ctx, *u))
+		return s.applyWithTokens(ctx, u, tokens)
 	}
 	if topic.Config.Retention.Age != v.Retention.Age {
 		v.Retention, v.Aged = topic.Config.Retention, nil
@@ -72,20 +72,19 @@ func (s *Service) attemptCountingAged(
 		messages += uint64(max(r.Hi, start) - max(r.Lo, start))
 	}
 	if messages == 0 {
-		return cursors.After(s.Meta.Apply(ctx, *u))
+		return s.applyWithTokens(ctx, u, tokens)
 	}
-	results, err := s.Meta.Transact(ctx, []meta.Op{
-		*u,
+	cur, err := s.applyWithTokens(ctx, u, tokens,
 		s.addUnread(topic.ID, retainedItem, from.Subscription.Name, messages),
 		meta.Check{Key: topic.Key(), If: meta.At(topicItem.Version), Kind: meta.KindTopic},
-	})
+	)
 	if err != nil {
 		return nil, err
 	}
 	if s.Dropped != nil {
 		s.Dropped(nil, messages)
 	}
-	return cursors.After(results[0], nil)
+	return cur, nil
 }
 
 // addUnread returns the op that adds messages to a subscription's count in a topic's Retained record, provided that the

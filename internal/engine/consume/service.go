@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/presence"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
@@ -100,6 +101,7 @@ type Service struct {
 	Views   *logview.Reader
 	Cursors *cursors.Store
 	Mover   *move.Mover
+	Rates   *ratelimit.Limiter
 
 	// claims coalesces concurrent claims from one cursor, and acks concurrent acks of one claim.
 	claims *keylock.Group[cursorID, *claimWaiter]
@@ -109,6 +111,8 @@ type Service struct {
 	opens  *atomic.Uint64 // see claimRequest.opened
 	idle   *idlePolls
 	cache  *cursorCache
+	// rateLocks lets one claim of a subscription at a time use its rate limit.
+	rateLocks *keylock.Mutex[string]
 
 	// separateClaims keeps coalesced requests from sharing a claim. Only ForDispatcher sets it.
 	separateClaims bool
@@ -146,6 +150,8 @@ func New(d Deps) *Service {
 		Views:       views,
 		Cursors:     store,
 		Mover:       mover,
+		Rates:       ratelimit.New(d.Meta, d.IDs, d.Clock),
+		rateLocks:   keylock.New[string](),
 		claims:      keylock.NewGroup[cursorID](keylock.GroupOptions[*claimWaiter]{MaxBatch: maxCoalescedClaims}),
 		acks:        keylock.NewGroup[claimLocation](keylock.GroupOptions[*ackWaiter]{MaxBatch: maxCoalescedAcks}),
 		pacer:       newPacer(d.CommitInterval),

@@ -61,7 +61,8 @@ type Claimed struct {
 	// More is true if the result is empty only because the request reached its limit on messages that are skipped by
 	// the filter or the Selector. The next claim continues from there.
 	More bool
-	// Next is the earliest end of a delay, retry delay or claim that the request saw; 0 if it saw none.
+	// Next is the earliest end of a delay, retry delay, claim or wait for a rate limit that the request saw; 0 if it saw
+	// none.
 	Next queue.Millis
 }
 

@@ -3,6 +3,7 @@ package cursors
 import (
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -42,7 +43,7 @@ func (s *Store) firstTurn(sub *record.Subscription, leaf *record.Cursor, newLeav
 // RoundRobin reports whether a subscription's keys wait only for their own messages. Its chains are then served in
 // turn, and a successor segment opens key by key (docs/internals/decisions/0045).
 func RoundRobin(sub *record.Subscription) bool {
-	return sub.TracksKeys() && (sub.Fair || !sub.OrderedByKey())
+	return sub.TracksKeys() && (sub.Fair || !sub.OrderedByKey() || sub.RateLimitPerKey.IsSet())
 }
 
 // KeyWindow returns how many unfinished messages of a key block the later ones. The number of such messages only
@@ -51,7 +52,39 @@ func KeyWindow(sub *record.Subscription) int {
 	if sub.OrderedByKey() {
 		return 1
 	}
+	return InFlightPerKey(sub)
+}
+
+// InFlightPerKey returns the subscription's effective MaxInFlightPerKey. Unordered chains always need one, because it
+// bounds the size of their leaves.
+func InFlightPerKey(sub *record.Subscription) int {
+	if sub.MaxInFlightPerKey == 0 && sub.ChainsFrom != 0 {
+		return queue.MaxMaxInFlightPerKey
+	}
 	return sub.MaxInFlightPerKey
+}
+
+// AwaitingTokens returns the messages of a record that may be waiting for their key's rate limit. They fill the key's
+// window, or else its newer messages in other records would take the tokens.
+func AwaitingTokens(sub *record.Subscription, cur *record.Cursor) (ranges []record.OffsetRange) {
+	if !sub.RateLimitPerKey.IsSet() {
+		return nil
+	}
+	for _, r := range cur.Retries {
+		if IsDeferred(r) {
+			ranges = append(ranges, r.OffsetRange)
+		}
+	}
+	return ranges
+}
+
+// WindowShare returns how much of its key's window a leaf takes. leaf may be nil.
+func WindowShare(sub *record.Subscription, leaf *record.Cursor) int {
+	n := rangeset.Len(UnfinishedIn(leaf))
+	if n > 0 && len(AwaitingTokens(sub, leaf)) > 0 {
+		return max(n, KeyWindow(sub))
+	}
+	return n
 }
 
 // nextTurn returns the time for the LeafDue of a leaf that is due at the given time. With round-robin, the leaf goes

@@ -48,9 +48,9 @@ func (s *Store) SplitOrPrune(ctx context.Context, sub *record.Subscription, befo
 		if last, err := s.PruneLeaf(ctx, after.Subscription, after.Segment, after.Chain(), after); err == nil && !last {
 			_, _ = s.Meta.Apply(ctx, s.PutLeafDue(after, s.nextTurn(sub, 1))) // the key's next messages are claimable now
 		}
-	case after.Leaf != "" && sub.TracksKeys():
+	case after.Chain() != "":
 		_, _ = s.Meta.Apply(ctx, s.PutLeafDue(after, s.nextTurn(sub, after.Due(sub))))
-	case sub.TracksKeys(): // only claims split such a first record
+	case after.Leaf == "" && sub.TracksKeys(): // only claims split such a first record
 	case after.EstimatedSize()/s.MaxCursorBytes > max(1, before.EstimatedSize()/s.MaxCursorBytes):
 		// Many requests see a large record, but only the one that took it past a multiple of the limit splits it.
 		s.SplitByOffset(ctx, sub, after)
@@ -65,6 +65,9 @@ func (s *Store) SplitFirstRecord(
 ) (*record.Cursor, queue.Millis, error) {
 	if !sub.TracksKeys() {
 		first = s.SplitByOffset(ctx, sub, first)
+		return first, now, nil
+	}
+	if now < sub.ChainsFrom {
 		return first, now, nil
 	}
 	maxBytes := keyedSizeFactor * s.MaxCursorBytes
@@ -94,8 +97,8 @@ func (s *Store) SplitFirstRecord(
 	return first, now, nil
 }
 
-// SplitByOffset splits a record that is too large, for a subscription that does not track keys. It returns the record's
-// new state.
+// SplitByOffset splits a record that is too large, unless its messages belong in chains. It returns the record's new
+// state.
 func (s *Store) SplitByOffset(ctx context.Context, sub *record.Subscription, cur *record.Cursor) *record.Cursor {
 	if cur.EstimatedSize() <= s.MaxCursorBytes {
 		return cur

@@ -60,6 +60,9 @@ func (s *Store) findLeafByKey(ctx context.Context, g LeafSearch, r record.Offset
 		return nil, message, err
 	}
 	leaf, err := s.QueryLeaf(ctx, record.LeafOf(g.Subscription.ID, g.Segment.ID, ChainOf(key, off), off))
+	if err == nil && g.Subscription.MixesLeaves() && (leaf == nil || leaf.LeafRange().Hi <= off) {
+		leaf, err = s.QueryLeaf(ctx, record.LeafOf(g.Subscription.ID, g.Segment.ID, "", off))
+	}
 	switch {
 	case err != nil:
 		return nil, message, err
@@ -115,7 +118,7 @@ func (s *Store) CountInChain(ctx context.Context, sub *record.Subscription, seg 
 		if err != nil {
 			return 0, err
 		}
-		if n += rangeset.Len(UnfinishedIn(leaf)); n >= KeyWindow(sub) {
+		if n += WindowShare(sub, leaf); n >= KeyWindow(sub) {
 			break
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -97,6 +98,13 @@ type Scanner struct {
 	// FirstInFlight and Quota are for FIFO claims: each key's lowest offset in flight, and the groups to select from.
 	FirstInFlight map[logview.KeyHash]queue.Offset
 	Quota         *GroupQuota
+	// Allowance has the tokens of the keys, if they have a rate limit. selectedByKey counts those that the scan needs, and
+	// RateDue is when the first key that had none gets more.
+	Allowance     *ratelimit.Allowance
+	selectedByKey map[logview.KeyHash]int
+	RateDue       queue.Millis
+	// SingleKey is set for a leaf of a chain.
+	SingleKey bool
 
 	// ReservedMessages and ReservedBytes are what redeliveries must still leave to other messages.
 	ReservedMessages int
@@ -232,11 +240,12 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 			continue
 		}
 		if sc.TracksKeys() {
-			if err := sc.blockChains(ctx, keys, i); err != nil {
+			admitted, err := sc.admitByKey(ctx, sel, keys[i:], off, bytes)
+			if err != nil {
 				return off, err
 			}
 			picked.Keys = keys[i : i+1]
-			if sc.isBlocked(keys[i]) || !sc.Quota.allows(chainNumber(keys[i], off)) || sc.Fitting(sel, bytes) == 0 {
+			if !admitted {
 				sc.Block(picked.Keys)
 				sc.SkipsLeft--
 				off++
@@ -338,7 +347,7 @@ func (sc *Scanner) Add(sel *Selection, r logview.Run) {
 	}
 	sel.Limit -= n
 	sel.Count += n
-	if sc.Subscription != nil && sc.Subscription.MaxInFlightPerKey > 0 && r.Keys[0] != logview.NoKey {
+	if sc.Subscription != nil && InFlightPerKey(sc.Subscription) > 0 && r.Keys[0] != logview.NoKey {
 		sc.PerKey[r.Keys[0]]++
 	}
 	sc.NonEmpty, sc.Filled, sc.readAhead = true, sc.MessagesLeft <= 0, 1

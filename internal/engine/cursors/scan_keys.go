@@ -21,6 +21,17 @@ import (
 // MaxKeyReadAhead limits the refs whose keys are read at once.
 const MaxKeyReadAhead = 32
 
+// admitByKey reports whether sel can take the message at off, which has the given size. keys begins with its key.
+func (sc *Scanner) admitByKey(ctx context.Context, sel *Selection, keys []logview.KeyHash, off queue.Offset, bytes int64) (bool, error) {
+	if err := sc.blockChains(ctx, keys); err != nil {
+		return false, err
+	}
+	if sc.isBlocked(keys[0]) || !sc.Quota.allows(chainNumber(keys[0], off)) || sc.Fitting(sel, bytes) == 0 {
+		return false, nil
+	}
+	return sc.admitByRate(ctx, keys[0], off)
+}
+
 // isBlocked reports whether a message has to wait for earlier messages of its key.
 func (sc *Scanner) isBlocked(key logview.KeyHash) bool { return sc.PerKey[key] >= sc.PerKeyLimit }
 
@@ -79,13 +90,13 @@ func (sc *Scanner) blockBehindInFlight(keys []logview.KeyHash, i int, off queue.
 	}
 }
 
-// blockChains counts the messages that keys[i] has in leaves. It looks up some of the following keys in the same read.
-func (sc *Scanner) blockChains(ctx context.Context, keys []logview.KeyHash, i int) error {
-	if len(sc.ChainSegments) == 0 || !sc.needsChainLookup(keys[i]) {
+// blockChains counts the messages that keys[0] has in leaves. It looks up some of the following keys in the same read.
+func (sc *Scanner) blockChains(ctx context.Context, keys []logview.KeyHash) error {
+	if len(sc.ChainSegments) == 0 || !sc.needsChainLookup(keys[0]) {
 		return nil
 	}
 	var lookup []logview.KeyHash
-	for _, key := range keys[i:] {
+	for _, key := range keys {
 		if sc.needsChainLookup(key) {
 			lookup = append(lookup, key)
 			sc.ChainChecked[key] = true

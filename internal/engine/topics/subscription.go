@@ -43,6 +43,8 @@ func applySubscriptionPatch(c *SubscriptionConfig, p *wire.SubscriptionConfig) {
 	set(&c.Filter, p.Filter)
 	set(&c.Fair, p.Fair)
 	set(&c.MaxInFlightPerKey, p.MaxInFlightPerKey)
+	setRateLimit(&c.RateLimit, p.RateLimit)
+	setRateLimit(&c.RateLimitPerKey, p.RateLimitPerKey)
 	if p.Backoff != nil {
 		c.Backoff = make([]time.Duration, len(*p.Backoff))
 		for i, seconds := range *p.Backoff {
@@ -75,6 +77,8 @@ func normalizeSubscription(c SubscriptionConfig) (SubscriptionConfig, error) {
 		queue.Whole("max_deliveries", c.MaxDeliveries, 0, queue.MaxDeliveries),
 		queue.Whole("max_in_flight_per_key", c.MaxInFlightPerKey, 0, queue.MaxMaxInFlightPerKey),
 		c.Filter.Headers.Validate("filter.headers"),
+		normalizeRateLimit("rate_limit", &c.RateLimit),
+		normalizeRateLimit("rate_limit_per_key", &c.RateLimitPerKey),
 	)
 	switch {
 	case err != nil:
@@ -127,9 +131,13 @@ func (s *Service) CreateSubscriptionWith(
 	cfg.VisibilityTimeout = cmp.Or(cfg.VisibilityTimeout, defaults.VisibilityTimeout)
 	cfg.MaxInFlight = cmp.Or(cfg.MaxInFlight, defaults.MaxInFlight)
 	cfg, err := normalizeSubscription(cfg)
+	if err == nil {
+		err = s.checkRateLimitFormat(ctx, &cfg)
+	}
 	if err != nil {
 		return nil, false, err
 	}
+	s.trackKeysForRateLimit(&cfg, nil)
 	var after subscriptionCount
 	err = s.commit(ctx, topic, func() ([]meta.Op, error) {
 		m, count, err := s.reloadAndCount(ctx, topic, name, patchOf != nil)
@@ -205,6 +213,7 @@ func (s *Service) matchExisting(ctx context.Context, m *Map, stored, want *recor
 	}
 	want.SQS = have.SQS                                                                 // the SQS API compares attributes by its own rules
 	want.KeepFirstDelivery, want.NoIsolation = have.KeepFirstDelivery, have.NoIsolation // the HTTP API cannot set these
+	want.ChainsFrom = have.ChainsFrom
 	scope := ScopeOf(ctx)
 	diffs := differences(scope.RedactConfig(have.SubscriptionConfig), scope.RedactConfig(want.SubscriptionConfig))
 	if have.DeadLetterTopic != want.DeadLetterTopic && scope.Redact(have.DeadLetterTopic) == scope.Redact(want.DeadLetterTopic) {
@@ -265,10 +274,14 @@ func (s *Service) UpdateSubscriptionWith(
 			return err
 		}
 		config, err := normalizeSubscription(config)
+		if err == nil {
+			err = s.checkRateLimitFormat(ctx, &config)
+		}
 		if err != nil {
 			return err
 		}
-		if config.TracksKeys() != sub.TracksKeys() {
+		s.trackKeysForRateLimit(&config, &sub.SubscriptionConfig)
+		if config.TracksKeys() != sub.TracksKeys() && config.ChainsFrom == 0 {
 			return queue.Invalid("max_in_flight_per_key", nil,
 				"can be changed, but without ordering by key it cannot be added or removed; create another subscription")
 		}
@@ -277,6 +290,9 @@ func (s *Service) UpdateSubscriptionWith(
 		}
 		return s.setDeadLetterTopic(ctx, m, sub)
 	})
+	if err == nil && (patch.RateLimit != nil || patch.RateLimitPerKey != nil) {
+		return sub, s.applyRateLimits(ctx, m, sub, &patch)
+	}
 	if err == nil {
 		s.awaitInvalidation(ctx)
 	}

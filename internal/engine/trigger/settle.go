@@ -131,7 +131,7 @@ func (d *dispatcher) settleCall(ctx context.Context, j *job, o *outcome) {
 // unblock records that messages may have been waiting for the ones just settled. If those succeeded, the waiting
 // messages are not suspect.
 func (d *dispatcher) unblock(succeeded bool) {
-	if d.sub.OrderedByKey() || d.sub.MaxInFlightPerKey > 0 || d.backlog.atInFlightLimit {
+	if d.sub.TracksKeys() || d.backlog.atInFlightLimit {
 		d.backlog.add(1)
 		if d.backlog.invalidate(); succeeded {
 			d.backlog.noteArrival()

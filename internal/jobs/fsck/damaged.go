@@ -95,6 +95,7 @@ var simpleLosses = map[meta.Kind]string{
 	meta.KindRetained:         "the counts of the messages that retention has dropped so far",
 	meta.KindFiles:            "the progress of the Parquet export, which may export messages again",
 	meta.KindCleaner:          "the progress of compaction by key, which starts over",
+	meta.KindRateBuckets:      "the recent use of a rate limit, which then allows one extra burst",
 	meta.KindConsumers:        "the names of a subscription's consumers, which their next requests repeat",
 	meta.KindTriggerState:     "the health and the last error of a trigger",
 	meta.KindRedriveRequest:   "a running redrive; cancel it and start it again",

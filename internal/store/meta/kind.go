@@ -75,6 +75,7 @@ const (
 	KindPeerSecret       Kind = 64
 	KindConsumers        Kind = 67
 	KindSigningKey       Kind = 68
+	KindRateBuckets      Kind = 70
 )
 
 // kindNames appear in errors and metric labels, so they must not change.
@@ -125,6 +126,7 @@ var kindNames = [...]string{
 	KindAssignments:      "assignments",
 	KindPeerSecret:       "peer secret",
 	KindConsumers:        "consumers",
+	KindRateBuckets:      "rate_buckets",
 	KindSigningKey:       "signing key",
 }
 

@@ -145,7 +145,15 @@ func subscriptionOf(c *requestContext, stored *record.Subscription) wire.Subscri
 	if sub.MaxInFlightPerKey > 0 {
 		out.Config.MaxInFlightPerKey = &sub.MaxInFlightPerKey
 	}
+	out.Config.RateLimit, out.Config.RateLimitPerKey = rateLimitOf(sub.RateLimit), rateLimitOf(sub.RateLimitPerKey)
 	return out
+}
+
+func rateLimitOf(l record.RateLimit) *wire.RateLimit {
+	if !l.IsSet() {
+		return nil
+	}
+	return &wire.RateLimit{Deliveries: l.Deliveries, Period: l.Period.Seconds(), Burst: l.Burst}
 }
 
 // positionOf parses the stored start of a subscription. It returns nil for a cut, of which only a hash is stored, and

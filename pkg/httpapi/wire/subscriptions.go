@@ -33,6 +33,22 @@ type SubscriptionConfig struct {
 	MaxInFlightPerKey *int `json:"max_in_flight_per_key,omitempty"`
 	// Start is where a new subscription starts; "earliest" by default. Only for PUT.
 	Start *Position `json:"start,omitempty"`
+	// RateLimit limits the deliveries to all consumers together, and RateLimitPerKey those of each key. Messages without
+	// a key count only towards RateLimit. A PATCH replaces a limit as a whole, and an empty value removes it. A limit that
+	// is unset is absent from a status.
+	RateLimit       *RateLimit `json:"rate_limit,omitempty"`
+	RateLimitPerKey *RateLimit `json:"rate_limit_per_key,omitempty"`
+}
+
+// RateLimit allows a number of deliveries in each period. Redeliveries count too.
+type RateLimit struct {
+	// Deliveries is 1 to queue.MaxRateDeliveries.
+	Deliveries int `json:"deliveries,omitempty"`
+	// Period is queue.MinRatePeriod to queue.MaxRatePeriod, in seconds; 1 by default.
+	Period float64 `json:"period,omitempty"`
+	// Burst is how many unused deliveries can be saved up and then made at once. The default is those of one second,
+	// rounded up, but at most Deliveries.
+	Burst int `json:"burst,omitempty"`
 }
 
 // The orderings of a subscription.

@@ -39,6 +39,7 @@ func (a *app) formatLevelCommand() *cobra.Command {
 the formats that the level allows, so that the previous version can run beside them during an upgrade.
 New storage starts at the highest level. Segment ownership and the list of servers need level 3.
 Parts of the diagnosis need level 4, and the names of consumers and stack traces need level 5.
+Rate limits and outboxes need level 6.
 
 Use --raise when every server and function supports the new level and you will not roll back. The command cannot
 detect older servers, and the level cannot be lowered.
@@ -46,7 +47,7 @@ detect older servers, and the level cannot be lowered.
 The command opens the storage directly. To raise the level of a data folder, stop its server first. Servers on
 PostgreSQL or AWS can keep running.`,
 		Example: `  spillway format-level --data /var/lib/spillway
-  spillway format-level --postgres postgres://spillway@db.internal/spillway --raise 5`,
+  spillway format-level --postgres postgres://spillway@db.internal/spillway --raise 6`,
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			if c.Flags().Changed("endpoint") {
 				return exit.Usagef("--endpoint: this command opens the storage directly; use --data, --postgres or --aws")

@@ -66,6 +66,10 @@ func everyKind() []meta.Record {
 		&record.Redrive{Topic: topID, ID: "r", State: record.RedriveRunning, Ends: map[queue.SegmentID]queue.Offset{segID: 9}},
 		&record.RedriveRequest{Topic: topID, Subscription: "s", ID: "r"},
 		&record.CleanerCheckpoint{Topic: topID, Due: 9, Marks: map[queue.SegmentID]record.CleanerMark{segID: {Clean: 3}}, Pass: &record.CleanerPass{Expire: true}},
+		&record.RateBuckets{
+			RateShard: record.RateShard{Topic: topID, Subscription: "workers", Number: 8},
+			Buckets:   []record.RateBucket{{Key: 7, Used: 1_500_000, At: 9}}, Expires: 1 << 45,
+		},
 		&record.Consumers{Subscription: subID, Recent: []record.Consumer{{Name: "web-1:42", Seen: 9, EmptyPoll: 8}}, Expires: 1 << 45},
 		&record.TriggerState{Trigger: "a", Owner: 1 << 63, Until: 9, Expires: 1 << 45},
 		&record.ReaderGroup{Topic: topID, Name: "g", Epoch: 4, Pending: []record.PendingSegment{{ID: segID, Epoch: 2, Range: queue.Ring(), Offset: 3}}},

@@ -235,6 +235,7 @@ var constructors = [...]func() meta.Record{
 	meta.KindReaderMember:     newRecord[ReaderMember],
 	meta.KindTriggerState:     newRecord[TriggerState],
 	meta.KindConsumers:        newRecord[Consumers],
+	meta.KindRateBuckets:      newRecord[RateBuckets],
 	meta.KindDedup:            newRecord[Dedup],
 	meta.KindDedupOutcome:     newRecord[DedupOutcome],
 	meta.KindSchedule:         newRecord[Schedule],

@@ -129,6 +129,10 @@ func golden() map[string]meta.Item {
 			Pending: []record.PendingSegment{{ID: segID, Epoch: 2, Range: queue.SlotRange{Lo: 7, Hi: 900}, Offset: 17}},
 		}},
 		"head_awake": {Version: 4, Record: &record.Head{Segment: segID, LastAppend: 9, AwakeUntil: map[string]queue.Millis{"a": 5, "b": 10_009}}},
+		"rate_buckets": {Version: 70, Record: &record.RateBuckets{
+			RateShard: record.RateShard{Topic: topID, Subscription: "workers", Number: 8},
+			Buckets:   []record.RateBucket{{Key: 7, Used: 1_500_000, At: 9}}, Expires: 1 << 45,
+		}},
 		"consumers": {Version: 67, Record: &record.Consumers{
 			Subscription: "sub", Recent: []record.Consumer{{Name: "web-1:42", Seen: 9, EmptyPoll: 8}}, Expires: 99,
 		}},

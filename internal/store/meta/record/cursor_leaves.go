@@ -44,6 +44,12 @@ type Chain string
 // ChainOf returns the chain for a key's hash.
 func ChainOf(key uint64) Chain { return Chain(fmt.Sprintf("%016x/", key)) }
 
+// Number returns the argument of ChainOf, or 0 for the empty chain.
+func (c Chain) Number() uint64 {
+	n, _ := strconv.ParseUint(strings.TrimSuffix(string(c), "/"), 16, 64)
+	return n
+}
+
 // leaf returns the name of the chain's leaf that starts at lo.
 func (c Chain) leaf(lo queue.Offset) string { return fmt.Sprintf("%s%016x", c, uint64(lo)) }
 

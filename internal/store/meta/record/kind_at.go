@@ -56,6 +56,7 @@ var keyPatterns = [...]keyPattern{
 	{"redrive", "", meta.KindRedrive},
 	{"trigger", "", meta.KindTriggerState},
 	{"consumers", "", meta.KindConsumers},
+	{"rate", "", meta.KindRateBuckets},
 	{formatPK, "", meta.KindFormat},
 	{ClusterPK, serverPrefix, meta.KindServer},
 	{ClusterPK, assignmentsSK, meta.KindAssignments},

@@ -67,7 +67,25 @@ type SubscriptionConfig struct {
 	KeepFirstDelivery bool `json:"keep_first_delivery,omitempty"`
 	// NoIsolation redelivers an expired claim as a whole, instead of in ever smaller runs.
 	NoIsolation bool `json:"no_isolation,omitempty"`
+	// RateLimit limits the deliveries of the subscription, and RateLimitPerKey those of each key.
+	RateLimit       RateLimit `json:"rate_limit,omitzero"`
+	RateLimitPerKey RateLimit `json:"rate_limit_per_key,omitzero"`
+	// ChainsFrom is set when an unordered subscription first gets a RateLimitPerKey, and stays set. The subscription then
+	// tracks keys, and its cursors may create chains from this time on.
+	ChainsFrom queue.Millis `json:"chains_from,omitempty"`
 }
+
+// ChainsFromCreation is the ChainsFrom of a subscription that has always tracked keys.
+const ChainsFromCreation queue.Millis = 1
+
+// HasRateLimit reports whether the subscription has either of the rate limits.
+func (c *SubscriptionConfig) HasRateLimit() bool {
+	return c.RateLimit.IsSet() || c.RateLimitPerKey.IsSet()
+}
+
+// MixesLeaves reports whether the subscription began to track keys after its creation. Besides chains, its cursors may
+// then still have leaves that are ordered by offset.
+func (c *SubscriptionConfig) MixesLeaves() bool { return c.ChainsFrom > ChainsFromCreation }
 
 // DeadLetters reports whether messages that were delivered too often go to another topic.
 func (c *SubscriptionConfig) DeadLetters() bool {
@@ -132,10 +150,10 @@ const (
 // OrderedByKey reports whether the messages of each key are delivered in order.
 func (s *Subscription) OrderedByKey() bool { return s.Ordering == OrderingKey }
 
-// TracksKeys reports whether messages wait for others with the same key, which requires a chain of leaves per key. The
-// result never changes.
+// TracksKeys reports whether messages wait for others with the same key, which requires a chain of leaves per key. Once
+// true, the result never changes.
 func (c *SubscriptionConfig) TracksKeys() bool {
-	return c.Ordering == OrderingKey || c.MaxInFlightPerKey > 0
+	return c.Ordering == OrderingKey || c.MaxInFlightPerKey > 0 || c.ChainsFrom != 0
 }
 
 // SubscriptionKey returns the key of a subscription.

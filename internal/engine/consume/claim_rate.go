@@ -1,0 +1,117 @@
+package consume
+
+import (
+	"context"
+	"errors"
+
+	"github.com/spillway-mq/spillway/internal/engine/cursors"
+	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file applies a subscription's rate limits to its claims (docs/internals/decisions/0071). The limit of the whole
+// subscription reduces a group's budget. The limit for each key makes the scan skip messages, which then move to the
+// key's chain like any other blocked ones.
+
+// errTokensTaken means that an update was not written, because another claim has changed one of its buckets.
+var errTokensTaken = errors.New("another claim has changed a rate limit's bucket")
+
+// claimWithinRate runs claimSegment with the tokens that the subscription's rate limits have left, if it has any limits.
+func (g *claimGroup) claimWithinRate(ctx context.Context, cand *candidate) error {
+	if !g.sub.HasRateLimit() {
+		return g.claimSegment(ctx, cand)
+	}
+	if g.sub.RateLimit.IsSet() { // claims from different segments would conflict on the one bucket
+		unlock, err := g.s.rateLocks.Lock(ctx, string(g.sub.ID))
+		if err != nil {
+			return meta.Canceled(ctx, "claim")
+		}
+		defer unlock()
+	}
+	for conflicts := 0; conflicts < cursors.MaxAttempts; {
+		wanted := g.MessagesLeft
+		switch err := g.claimAllowance(ctx, cand); {
+		case errors.Is(err, errTokensTaken): // not counted in g.conflicts, because more segments would not help
+			if conflicts++; conflicts > 2 && !cursors.WaitToRetry(ctx, conflicts-2) {
+				return meta.Canceled(ctx, "claim")
+			}
+		case err != nil, !cand.allowance.Truncated, g.Satisfied(), g.MessagesLeft == wanted:
+			return err
+		}
+	}
+	g.noteDue(g.s.Clock.Millis() + 1) // other claims are using the tokens, which is no failure
+	return nil
+}
+
+// claimAllowance makes one attempt, with a new snapshot of the buckets.
+func (g *claimGroup) claimAllowance(ctx context.Context, cand *candidate) error {
+	cand.allowance, cand.ancestors = g.s.Rates.NewAllowance(g.sub), ancestors{}
+	if !g.sub.RateLimit.IsSet() {
+		return g.claimSegment(ctx, cand)
+	}
+	tokens, _, err := cand.allowance.Available(ctx, ratelimit.Total, nil)
+	if tokens > 0 {
+		// Reducing the budget, instead of ending the scan, keeps the shares of retries, leaves and new messages.
+		withheld := max(0, g.MessagesLeft-tokens)
+		g.MessagesLeft -= withheld
+		err = g.claimSegment(ctx, cand)
+		g.MessagesLeft += withheld
+	}
+	g.noteRateLimit(cand.allowance.EmptyUntil(ratelimit.Total))
+	return err
+}
+
+// noteRateLimit records that the subscription has no tokens until the given time, unless that is 0.
+func (pr *progress) noteRateLimit(until queue.Millis) {
+	if until != 0 {
+		pr.atRateLimit = true
+		pr.noteDue(max(until, pr.now+1))
+	}
+}
+
+// reserveTokens reserves the tokens for a scan that the plan adopts, and notes when the keys that it skipped are due.
+func (p *plan) reserveTokens(sc *cursors.Scanner) {
+	if p.allowance == nil {
+		return
+	}
+	if sc.RateDue != 0 && (p.nextDue == 0 || sc.RateDue < p.nextDue) {
+		p.nextDue = sc.RateDue
+	}
+	for _, sel := range sc.Selections {
+		p.allowance.Reserve(ratelimit.Total, sel.Count)
+		for i := range sel.Runs {
+			for _, key := range sel.Runs[i].Keys {
+				if key != logview.NoKey {
+					p.allowance.Reserve(uint64(key), 1)
+				}
+			}
+		}
+	}
+}
+
+// applyWithTokens writes a cursor update, and returns the record afterwards. The ops that take its tokens, if any, and the
+// other ops join the same transaction. It returns errTokensTaken if a bucket has changed.
+func (s *Service) applyWithTokens(ctx context.Context, u *record.ClaimUpdate, tokens []meta.Op, other ...meta.Op) (*record.Cursor, error) {
+	if len(tokens)+len(other) == 0 {
+		return cursors.After(s.Meta.Apply(ctx, *u))
+	}
+	results, err := s.Meta.Transact(ctx, append(append([]meta.Op{*u}, tokens...), other...))
+	if failed, ok := meta.AsConditionFailed(err); ok && failed.Index > 0 && failed.Index <= len(tokens) {
+		return nil, errTokensTaken
+	}
+	if err != nil {
+		return nil, err
+	}
+	return cursors.After(results[0], nil)
+}
+
+// keyEmptyUntil returns when a chain's key gets its next tokens, or 0 unless it is known to have none.
+func (cand *candidate) keyEmptyUntil(chain record.Chain) queue.Millis {
+	if !cand.allowance.LimitsKeys() || chain.Number() == ratelimit.Total {
+		return 0
+	}
+	return cand.allowance.EmptyUntil(chain.Number())
+}

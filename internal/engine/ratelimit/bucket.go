@@ -1,0 +1,70 @@
+package ratelimit
+
+import (
+	"math"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// token is one delivery, in the unit of record.RateBucket.Used.
+	token = 1_000_000
+	// lateCredit is how late a claim may be for a full bucket without losing the refill of that time, up to half a token.
+	// Otherwise a burst of 1 would lose the latency of every claim.
+	lateCredit = 50 * time.Millisecond
+	// batchWait is how long an empty bucket of a high rate collects tokens, so that claims do not take one message each.
+	batchWait = 20 * time.Millisecond
+)
+
+// bucket is a token bucket under a limit.
+type bucket struct {
+	record.RateBucket
+	limit record.RateLimit
+}
+
+// refillPerMilli returns the rate in the unit of Used.
+func (b bucket) refillPerMilli() float64 {
+	return float64(b.limit.Deliveries) * token / float64(b.limit.Period.Milliseconds())
+}
+
+func (b bucket) refillIn(d time.Duration) int64 {
+	return int64(float64(d.Milliseconds()) * b.refillPerMilli())
+}
+
+func (b bucket) capacity() int64 { return int64(b.limit.Burst) * token }
+
+// used returns what is missing from the bucket. It is negative during the lateCredit. If another process's clock is
+// ahead, now can be before At, and then more is missing: no span of time is credited twice.
+func (b bucket) used(now queue.Millis) int64 {
+	used := math.Ceil(float64(min(b.Used, b.capacity())) - float64(now-b.At)*b.refillPerMilli())
+	if used < -float64(b.refillIn(lateCredit)) || b.At == 0 {
+		return 0
+	}
+	return int64(min(max(used, -token/2), math.MaxInt64/2))
+}
+
+// available returns the number of whole tokens.
+func (b bucket) available(now queue.Millis) int {
+	return int(max(0, b.capacity()-b.used(now)) / token)
+}
+
+// take returns the state after n tokens have been taken.
+func (b bucket) take(n int, now queue.Millis) record.RateBucket {
+	return record.RateBucket{Key: b.Key, Used: b.used(now) + int64(n)*token, At: now}
+}
+
+// timeOf returns when the bucket will hold an amount.
+func (b bucket) timeOf(amount int64) queue.Millis {
+	missing := min(b.Used, b.capacity()) - (b.capacity() - amount)
+	return b.At + queue.Millis(math.Ceil(float64(missing)/b.refillPerMilli()))
+}
+
+// due returns when a claim should return to an empty bucket.
+func (b bucket) due() queue.Millis {
+	return b.timeOf(max(token, min(b.capacity()/2, b.refillIn(batchWait))))
+}
+
+// obsoleteAt returns from when the bucket equals one that was never used.
+func (b bucket) obsoleteAt() queue.Millis { return b.timeOf(b.capacity()).Add(lateCredit) + 1 }

@@ -1,0 +1,126 @@
+// Package ratelimit keeps the token buckets that limit the deliveries of a subscription and of each of its keys
+// (docs/internals/decisions/0071).
+//
+// Invariant: a claim and the tokens that it takes are written in one transaction, on condition that the buckets are
+// unchanged. Tokens are never returned, so a cached bucket has at least as many as the stored one, and a cached bucket
+// that is empty needs no read.
+package ratelimit
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// Total is the key of the bucket of the whole subscription.
+	Total uint64 = 0
+	// maxShardBuckets limits the size of a record. A further key waits until one of the buckets has refilled.
+	maxShardBuckets = 1024
+	maxCachedShards = 2 * record.RateKeyShards
+)
+
+// Limiter reads and caches buckets. It is safe for concurrent use.
+type Limiter struct {
+	meta  meta.Store
+	ids   *queue.IDs
+	clock queue.Clock
+	cache *lru.Cache[record.RateShard, shard]
+}
+
+// New returns a Limiter.
+func New(store meta.Store, ids *queue.IDs, clock queue.Clock) *Limiter {
+	cache, _ := lru.New[record.RateShard, shard](maxCachedShards)
+	return &Limiter{meta: store, ids: ids, clock: clock, cache: cache}
+}
+
+// EmptyUntil returns when a claim should return to a bucket that is known to be empty, and otherwise 0. It makes no store
+// call.
+func (l *Limiter) EmptyUntil(sub *record.Subscription, key uint64, now queue.Millis) queue.Millis {
+	limit := limitOf(sub, key)
+	if !limit.IsSet() {
+		return 0
+	}
+	cached, _ := l.cache.Get(record.RateShardOf(sub, key))
+	_, due := cached.available(limit, key, now)
+	return due
+}
+
+// Forget drops the cache, after a failover may have undone writes.
+func (l *Limiter) Forget() { l.cache.Purge() }
+
+func (l *Limiter) read(ctx context.Context, ids []record.RateShard) ([]shard, error) {
+	keys := make([]meta.Key, len(ids))
+	for i, id := range ids {
+		keys[i] = id.Key()
+	}
+	items, err := l.meta.GetAll(ctx, keys)
+	if err != nil {
+		return nil, err
+	}
+	shards := make([]shard, len(ids))
+	for i, item := range items {
+		shards[i].unchanged = meta.Absent()
+		if stored, ok := item.Record.(*record.RateBuckets); ok {
+			shards[i] = shard{buckets: stored.Buckets, unchanged: meta.At(item.Version)}
+			l.cache.Add(ids[i], shards[i])
+		}
+	}
+	return shards, nil
+}
+
+func limitOf(sub *record.Subscription, key uint64) record.RateLimit {
+	if key == Total {
+		return sub.RateLimit
+	}
+	return sub.RateLimitPerKey
+}
+
+// shard is the content of a RateBuckets record, with the condition for replacing it. The buckets are shared, and must not
+// be modified.
+type shard struct {
+	buckets   []record.RateBucket
+	unchanged meta.Condition
+}
+
+func (s shard) find(limit record.RateLimit, key uint64) (_ bucket, stored bool) {
+	if i := slices.IndexFunc(s.buckets, func(b record.RateBucket) bool { return b.Key == key }); i >= 0 {
+		return bucket{s.buckets[i], limit}, true
+	}
+	return bucket{record.RateBucket{Key: key}, limit}, false
+}
+
+// available returns a key's tokens or, if it has none, when a claim should return.
+func (s shard) available(limit record.RateLimit, key uint64, now queue.Millis) (tokens int, due queue.Millis) {
+	b, stored := s.find(limit, key)
+	if !stored && len(s.buckets) >= maxShardBuckets {
+		for _, other := range s.buckets {
+			at := bucket{other, limit}.obsoleteAt()
+			due = min(cmp.Or(due, at), at)
+		}
+		if due > now {
+			return 0, due
+		}
+	}
+	if tokens = b.available(now); tokens > 0 {
+		return tokens, 0
+	}
+	return 0, max(b.due(), now+1)
+}
+
+// take takes n tokens of a key from a record that is about to be written, and removes the buckets that have refilled.
+func take(r *record.RateBuckets, limit record.RateLimit, key uint64, n int, now queue.Millis) {
+	b, _ := shard{buckets: r.Buckets}.find(limit, key)
+	r.Buckets = append(slices.DeleteFunc(r.Buckets, func(other record.RateBucket) bool {
+		return other.Key == key || bucket{other, limit}.obsoleteAt() <= now
+	}), b.take(n, now))
+	for _, kept := range r.Buckets {
+		r.Expires = max(r.Expires, bucket{kept, limit}.obsoleteAt().Add(queue.ClockSlack))
+	}
+}
