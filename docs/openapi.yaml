@@ -2550,6 +2550,8 @@ components:
         filter: { $ref: "#/components/schemas/Filter" }
         fair: { type: [boolean, "null"], description: Let other keys overtake a key with a large backlog. }
         max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Maximum number of messages of one key that are claimed or wait for a retry, in all segments; 0 means no limit. With ordering `none` it can be changed later, but not added or removed." }
+        rate_limit: { $ref: "#/components/schemas/RateLimit" }
+        rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
         start: { $ref: "#/components/schemas/Position" }
     SubscriptionPatch:
       type: object
@@ -2566,6 +2568,30 @@ components:
         filter: { $ref: "#/components/schemas/Filter" }
         fair: { type: [boolean, "null"] }
         max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000 }
+        rate_limit: { $ref: "#/components/schemas/RateLimit" }
+        rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
+    RateLimit:
+      type: [object, "null"]
+      description: >-
+        `rate_limit` limits the deliveries to all consumers together, and `rate_limit_per_key` those of each key. Redeliveries count,
+        and messages without a key count only towards `rate_limit`. An update replaces a limit as a whole, and `{}` removes it.
+        Once a subscription with ordering `none` has had a `rate_limit_per_key`, at most 1000 messages of a key are claimed or wait
+        for a retry. Needs format level 6.
+      examples:
+        - {deliveries: 100, period: 60, burst: 10}
+      additionalProperties: false
+      properties:
+        deliveries: { type: [integer, "null"], minimum: 0, maximum: 1000000, description: Deliveries in each period. Required with `period` or `burst`. }
+        period: { type: [number, "null"], format: double, minimum: 0, maximum: 2678400, description: "Seconds, at least 0.01. Defaults to 1." }
+        burst: { type: [integer, "null"], minimum: 0, maximum: 1000000, description: "How many unused deliveries can be saved up and then made at once; at least those of 10 ms. Defaults to those of one second, rounded up, but at most `deliveries`." }
+    RateLimitSettings:
+      type: object
+      description: A RateLimit with defaults filled in. It is absent if there is no limit.
+      required: [deliveries, period, burst]
+      properties:
+        deliveries: { type: integer, format: int64 }
+        period: { type: number, format: double }
+        burst: { type: integer, format: int64 }
     Filter:
       type: [object, "null"]
       description: Selects messages; `{}` matches all. An update replaces the whole filter. At most 4 KiB.
@@ -2595,6 +2621,8 @@ components:
         filter: { type: object, additionalProperties: {}, description: "The filter as it was given. This field, `fair` and `max_in_flight_per_key` are absent unless set." }
         fair: { type: boolean }
         max_in_flight_per_key: { type: integer, format: int64 }
+        rate_limit: { $ref: "#/components/schemas/RateLimitSettings" }
+        rate_limit_per_key: { $ref: "#/components/schemas/RateLimitSettings" }
         start: { type: string, description: "`earliest`, `latest` or a time; absent if the subscription started from offsets." }
     SubscriptionEntry:
       type: object

@@ -292,7 +292,21 @@ export type SubscriptionConfig = {
     filter?: Filter;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    rate_limit?: RateLimit;
+    rate_limit_per_key?: RateLimit;
     start?: string | Record<string, number> | number;
+};
+
+export type RateLimit = {
+    deliveries?: number;
+    period?: number;
+    burst?: number;
+};
+
+export type RateLimitSettings = {
+    deliveries: number;
+    period: number;
+    burst: number;
 };
 
 export type Filter = {
@@ -309,6 +323,8 @@ export type SubscriptionSettings = {
     filter?: Record<string, unknown>;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    rate_limit?: RateLimitSettings;
+    rate_limit_per_key?: RateLimitSettings;
     start?: string;
 };
 

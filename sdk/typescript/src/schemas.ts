@@ -241,6 +241,8 @@ export type SubscriptionConfig = {
     filter?: Filter;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    rate_limit?: RateLimit;
+    rate_limit_per_key?: RateLimit;
     start?: Position;
 };
 
@@ -253,6 +255,20 @@ export type SubscriptionPatch = {
     filter?: Filter;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    rate_limit?: RateLimit;
+    rate_limit_per_key?: RateLimit;
+};
+
+export type RateLimit = {
+    deliveries?: number;
+    period?: number;
+    burst?: number;
+};
+
+export type RateLimitSettings = {
+    deliveries: number;
+    period: number;
+    burst: number;
 };
 
 export type Filter = {
@@ -269,6 +285,8 @@ export type SubscriptionSettings = {
     filter?: Record<string, unknown>;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    rate_limit?: RateLimitSettings;
+    rate_limit_per_key?: RateLimitSettings;
     start?: string;
 };
 

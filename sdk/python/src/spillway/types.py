@@ -190,6 +190,18 @@ class TopicEntry(TypedDict):
 Position: TypeAlias = str | dict[str, int]
 
 
+class RateLimit(TypedDict):
+    deliveries: NotRequired[int]
+    period: NotRequired[float]
+    burst: NotRequired[int]
+
+
+class RateLimitSettings(TypedDict):
+    deliveries: int
+    period: float
+    burst: int
+
+
 class Filter(TypedDict):
     headers: NotRequired[dict[str, list[Any]]]
 
@@ -204,6 +216,8 @@ class SubscriptionSettings(TypedDict):
     filter: NotRequired[dict[str, Any]]
     fair: NotRequired[bool]
     max_in_flight_per_key: NotRequired[int]
+    rate_limit: NotRequired[RateLimitSettings]
+    rate_limit_per_key: NotRequired[RateLimitSettings]
     start: NotRequired[str]
 
 
@@ -372,6 +386,8 @@ class SubscriptionConfig(TypedDict):
     filter: NotRequired[Filter]
     fair: NotRequired[bool]
     max_in_flight_per_key: NotRequired[int]
+    rate_limit: NotRequired[RateLimit]
+    rate_limit_per_key: NotRequired[RateLimit]
     start: NotRequired[Position]
 
 
@@ -384,6 +400,8 @@ class SubscriptionPatch(TypedDict):
     filter: NotRequired[Filter]
     fair: NotRequired[bool]
     max_in_flight_per_key: NotRequired[int]
+    rate_limit: NotRequired[RateLimit]
+    rate_limit_per_key: NotRequired[RateLimit]
 
 
 class SubscriptionEntry(TypedDict):
