@@ -367,6 +367,9 @@ func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.
 			return cur, err
 		}
 		if !written { // another process changed the record, so plan again from its current state
+			if g.sub.RateLimit.IsSet() {
+				return cur, errTokensTaken // all processes wake for the same token, so the bucket has probably changed too
+			}
 			g.conflicts++
 			if attempt > 2 && !cursors.WaitToRetry(ctx, attempt-2) {
 				return cur, meta.Canceled(ctx, "claim")

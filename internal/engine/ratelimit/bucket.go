@@ -45,9 +45,17 @@ func (b bucket) used(now queue.Millis) int64 {
 	return int64(min(max(used, -token/2), math.MaxInt64/2))
 }
 
-// available returns the number of whole tokens.
+// threshold returns the amount below which the bucket counts as empty.
+func (b bucket) threshold() int64 {
+	return max(1, min(b.capacity()/2, b.refillIn(batchWait))/token) * token
+}
+
+// available returns the number of tokens that a claim may take.
 func (b bucket) available(now queue.Millis) int {
-	return int(max(0, b.capacity()-b.used(now)) / token)
+	if amount := b.capacity() - b.used(now); amount >= b.threshold() {
+		return int(amount / token)
+	}
+	return 0
 }
 
 // take returns the state after n tokens have been taken.
@@ -62,9 +70,7 @@ func (b bucket) timeOf(amount int64) queue.Millis {
 }
 
 // due returns when a claim should return to an empty bucket.
-func (b bucket) due() queue.Millis {
-	return b.timeOf(max(token, min(b.capacity()/2, b.refillIn(batchWait))))
-}
+func (b bucket) due() queue.Millis { return b.timeOf(b.threshold()) }
 
 // obsoleteAt returns from when the bucket equals one that was never used.
 func (b bucket) obsoleteAt() queue.Millis { return b.timeOf(b.capacity()).Add(lateCredit) + 1 }
