@@ -15,6 +15,8 @@ type (
 	SubscriptionConfig = wire.SubscriptionConfig
 	// Filter selects messages by their headers. queue.ParseFilter builds one from terms such as kind=new.
 	Filter = queue.Filter
+	// RateLimit allows a number of deliveries in each period. In an update, an empty value removes the limit.
+	RateLimit = wire.RateLimit
 	// Subscription is the status of a subscription.
 	Subscription = wire.Subscription
 	// Position is a place in a topic: one of the words Earliest and Latest, a time, a cut, a message or an offset.

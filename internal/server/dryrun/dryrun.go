@@ -15,16 +15,22 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Records reads the records of a server. Every meta.Store implements it.
 type Records = overlaymeta.Base
 
-// NoRecords returns the records of a server that has never started.
-func NoRecords() Records { return memmeta.New(nil) }
+// NoRecords returns the records of a server that has never started. Such a server begins at the latest format level.
+func NoRecords(ctx context.Context) Records {
+	records := memmeta.New(nil)
+	_ = record.InitFormatLevel(context.WithoutCancel(ctx), records, queue.NewIDs(nil)) // a write to an empty memory store cannot fail
+	return records
+}
 
 // Options are the settings of the server that decide whether a management request succeeds.
 type Options struct {

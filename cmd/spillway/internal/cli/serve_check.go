@@ -54,7 +54,7 @@ func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
 			return err
 		}
 		a.notify("there is no data in %s yet, so the server would start empty", o.where())
-		return compare(dryrun.NoRecords())
+		return compare(dryrun.NoRecords(ctx))
 	}
 	if err := cfg.declared.ValidateWithoutData(ctx, o.reconcileOptions(), o.Logger); err != nil {
 		return err

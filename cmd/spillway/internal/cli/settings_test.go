@@ -96,6 +96,16 @@ func subscriptionSettingCases(t *testing.T) []settingCase {
 		},
 		{flags: "--max-in-flight-per-key 2", api: `{"max_in_flight_per_key": 2}`, stored: fieldValues{"MaxInFlightPerKey": 2}},
 		{
+			flags:  "--rate-limit 100/min --rate-burst 7",
+			api:    `{"rate_limit": {"deliveries": 100, "period": 60, "burst": 7}}`,
+			stored: fieldValues{"RateLimit.Deliveries": 100, "RateLimit.Period": time.Minute, "RateLimit.Burst": 7},
+		},
+		{
+			flags:  "--rate-limit-per-key 5/10s --rate-burst-per-key 3",
+			api:    `{"rate_limit_per_key": {"deliveries": 5, "period": 10, "burst": 3}}`,
+			stored: fieldValues{"RateLimitPerKey.Deliveries": 5, "RateLimitPerKey.Period": 10 * time.Second, "RateLimitPerKey.Burst": 3},
+		},
+		{
 			flags: "--ordering none --start latest", createOnly: true,
 			api:    `{"ordering": "none", "start": "latest"}`,
 			stored: fieldValues{"Ordering": record.OrderingNone, "Start": "latest"},
@@ -255,7 +265,11 @@ type settingsServer struct {
 
 func startSettingsServer(t *testing.T, kind settingKind) *settingsServer {
 	t.Helper()
-	sys := system.New(system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{}), IDs: seed.IDs(t)})
+	records := memmeta.New(t)
+	if err := record.InitFormatLevel(t.Context(), records, seed.IDs(t)); err != nil {
+		t.Fatal(err)
+	}
+	sys := system.New(system.Deps{Meta: records, Blob: memblob.New(t, time.Now, memblob.Options{}), IDs: seed.IDs(t)})
 	api := rest.New(sys, rest.Deps{})
 	server := httptest.NewServer(api)
 	t.Cleanup(server.Close)
@@ -357,6 +371,7 @@ func storedSubscriptionSettings(t *testing.T, sys *system.System, name string) f
 	}
 	stored := flatten(sub.SubscriptionConfig)
 	stored["Start"] = sub.Start
+	delete(stored, "ChainsFrom") // the server derives it from the rate limit per key
 	for _, sqsOnly := range []string{"SQS", "KeepFirstDelivery", "NoIsolation"} {
 		delete(stored, sqsOnly)
 	}

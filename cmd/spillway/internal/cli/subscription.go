@@ -37,6 +37,7 @@ func (a *app) subscriptionCreate() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			a.notifyOfRateLimit(client.SubscriptionConfig{}, config)
 			counts := ""
 			if sub.Status != nil {
 				counts = "; messages: " + statusCounts(sub.Status)
@@ -51,8 +52,26 @@ func (a *app) subscriptionCreate() *cobra.Command {
 func (a *app) subscriptionUpdate() *cobra.Command {
 	return asUpdate(a.subscriptionChange("update TOPIC SUBSCRIPTION", "Change a subscription's settings; omitted settings are left unchanged",
 		new(resourceflag.Subscription), func(ctx context.Context, s *connection, args []string, config client.SubscriptionConfig) error {
-			return s.printSubscription(s.client.UpdateSubscription(ctx, args[0], args[1], config))
+			var old client.SubscriptionConfig
+			if config.RateLimitPerKey != nil {
+				sub, err := s.client.GetSubscription(ctx, args[0], args[1])
+				if err != nil {
+					return err
+				}
+				old = sub.Config
+			}
+			sub, err := s.client.UpdateSubscription(ctx, args[0], args[1], config)
+			if err == nil {
+				a.notifyOfRateLimit(old, config)
+			}
+			return s.printSubscription(sub, err)
 		}))
+}
+
+func (a *app) notifyOfRateLimit(old, patch client.SubscriptionConfig) {
+	for _, line := range resourceflag.RateLimitConsequences(old, patch) {
+		a.notify("%s", line)
+	}
 }
 
 type changeSubscription func(ctx context.Context, s *connection, args []string, config client.SubscriptionConfig) error
@@ -240,6 +259,12 @@ func (s *connection) printSubscription(sub *client.Subscription, err error) erro
 func selectionRows(c *client.SubscriptionConfig) (rows [][2]any) {
 	if c.MaxInFlightPerKey != nil {
 		rows = append(rows, [2]any{"max in flight per key", *c.MaxInFlightPerKey})
+	}
+	if c.RateLimit != nil {
+		rows = append(rows, [2]any{"rate limit", resourceflag.FormatRateLimit(c.RateLimit)})
+	}
+	if c.RateLimitPerKey != nil {
+		rows = append(rows, [2]any{"rate limit per key", resourceflag.FormatRateLimit(c.RateLimitPerKey)})
 	}
 	if c.Fair != nil {
 		rows = append(rows, [2]any{"fair", *c.Fair})

@@ -108,6 +108,8 @@ func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (appl
 	change, notFound := appliedChange{resource: r, resourceState: current}, queue.Is(err, queue.KindNotFound)
 	if err == nil && o.consequences && current.affects != nil {
 		change.consequences = current.affects()
+	} else if notFound {
+		change.consequences = r.createConsequences
 	}
 	switch {
 	case notFound && r.deleted:

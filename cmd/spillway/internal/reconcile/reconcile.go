@@ -137,6 +137,8 @@ type resource struct {
 	// missingDependency is set if the entry depends on something that the file does not declare, so that it is valid
 	// only if the server's data has it.
 	missingDependency error
+	// createConsequences describe the side effects of creating the resource with its settings.
+	createConsequences []string
 	// inspect compares the resource on the server with the declared settings. It returns a KindNotFound error if the
 	// resource does not exist.
 	inspect                func(context.Context, apiClient) (resourceState, error)

@@ -68,6 +68,8 @@ func declaredSubscription(env resourceflag.Environment, topic string, e setting.
 	patchFor := func(sub *client.Subscription) client.SubscriptionConfig {
 		patch := config
 		patch.Start = nil
+		patch.RateLimit = changedRateLimit(sub.Config.RateLimit, config.RateLimit)
+		patch.RateLimitPerKey = changedRateLimit(sub.Config.RateLimitPerKey, config.RateLimitPerKey)
 		if orEmpty(sub.Config.Ordering) == orEmpty(config.Ordering) {
 			patch.Ordering = nil
 		}
@@ -85,7 +87,8 @@ func declaredSubscription(env resourceflag.Environment, topic string, e setting.
 		sub.Config.Fair = cmp.Or(sub.Config.Fair, new(bool))
 		sub.Config.MaxInFlightPerKey = cmp.Or(sub.Config.MaxInFlightPerKey, new(int))
 		sub.Config.Filter = cmp.Or(sub.Config.Filter, new(client.Filter))
-		state := resourceState{changes: r.differences("", asJSON(sub.Config), asJSON(patch))}
+		state := resourceState{changes: r.subscriptionDifferences(sub.Config, patch)}
+		state.affects = func() []string { return resourceflag.RateLimitConsequences(sub.Config, patch) }
 		if st := sub.Status; st != nil {
 			state.counts = []any{"messages", st.Ready + st.InFlight + st.Delayed}
 		}
@@ -97,6 +100,7 @@ func declaredSubscription(env resourceflag.Environment, topic string, e setting.
 			initial.Ordering = new(client.OrderingKey)
 		}
 	}
+	r.createConsequences = resourceflag.RateLimitConsequences(client.SubscriptionConfig{}, initial)
 	r.create = func(ctx context.Context, c apiClient) error {
 		return errorOf(c.CreateSubscription(ctx, topic, e.Key, initial))
 	}

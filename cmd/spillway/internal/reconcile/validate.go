@@ -80,7 +80,7 @@ func (d Declarations) ValidateWithoutData(ctx context.Context, o Options, logger
 	if err := d.ValidateAsNew(); err != nil {
 		return err
 	}
-	api := dryrun.New(dryrun.NoRecords(), dryrun.Options{Retention: o.Retention})
+	api := dryrun.New(dryrun.NoRecords(ctx), dryrun.Options{Retention: o.Retention})
 	for _, r := range d {
 		switch err := applyAll(ctx, api, []*resource{r}, applyOptions{}); {
 		case err == nil:
@@ -99,7 +99,7 @@ func (d Declarations) ValidateWithoutData(ctx context.Context, o Options, logger
 // as an update is accepted if its resource exists.
 func (d Declarations) ValidateEntries(ctx context.Context, records dryrun.Records, o Options) error {
 	options := dryrun.Options{Retention: o.Retention}
-	withoutData, err := rejectedEntries(ctx, dryrun.New(dryrun.NoRecords(), options), d)
+	withoutData, err := rejectedEntries(ctx, dryrun.New(dryrun.NoRecords(ctx), options), d)
 	if err != nil {
 		return err
 	}

@@ -21,6 +21,7 @@ type Subscription struct {
 	filter                     []string
 	fair                       bool
 	perKey                     int
+	rate, ratePerKey           rateLimit
 }
 
 // Register adds the flags to fs.
@@ -35,6 +36,8 @@ func (f *Subscription) Register(fs *pflag.FlagSet) {
 			"may be repeated; \"\" matches all")
 	fs.BoolVar(&f.fair, "fair", false, "keep a key with a large backlog from delaying other keys")
 	fs.IntVar(&f.perKey, "max-in-flight-per-key", 0, "maximum number of messages of one key claimed at once; 0 = no limit")
+	f.rate.register(fs, "rate-limit", "rate-burst", "maximum `rate` of deliveries to all consumers together: 100/s, 5/10s, 1000/hour, or off")
+	f.ratePerKey.register(fs, "rate-limit-per-key", "rate-burst-per-key", "maximum `rate` of deliveries of each key, or off")
 }
 
 // RegisterFixed adds the flags that can be set only when a subscription is created.
@@ -82,5 +85,10 @@ func (f *Subscription) Config(env Environment, fs *pflag.FlagSet) (client.Subscr
 		}
 		c.Start = &p
 	}
-	return c, nil
+	var err error
+	if c.RateLimit, err = f.rate.config(fs); err != nil {
+		return c, err
+	}
+	c.RateLimitPerKey, err = f.ratePerKey.config(fs)
+	return c, err
 }

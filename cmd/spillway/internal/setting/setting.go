@@ -237,7 +237,10 @@ func (e Entry) path() (string, error) {
 
 // Key returns the configuration file's key for an API field.
 func Key(field string) string {
-	return strings.NewReplacer("scaling.", "", "_per_second", "", ".", "-", "_", "-").Replace(field)
+	return strings.NewReplacer(
+		"rate_limit.burst", "rate-burst", "rate_limit_per_key.burst", "rate-burst-per-key",
+		"scaling.", "", "_per_second", "", ".", "-", "_", "-",
+	).Replace(field)
 }
 
 // WithKeys returns err as a usage error, with the API fields that are flags of fs replaced by their keys. Quoted text

@@ -1,0 +1,107 @@
+package resourceflag
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/lib/amount"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// rateOff is the value that removes a rate limit.
+const rateOff = "off"
+
+// rateLimit holds the two flags of one rate limit.
+type rateLimit struct {
+	rateFlag, burstFlag string
+	rate                string
+	burst               int
+}
+
+func (f *rateLimit) register(fs *pflag.FlagSet, rateFlag, burstFlag, usage string) {
+	f.rateFlag, f.burstFlag = rateFlag, burstFlag
+	fs.StringVar(&f.rate, rateFlag, "", usage+"; also resets the burst")
+	fs.IntVar(&f.burst, burstFlag, 0, "with --"+rateFlag+", how many unused deliveries can be made at once (default: those of one second)")
+}
+
+// config returns nil if neither flag is set, and an empty limit for "off".
+func (f *rateLimit) config(fs *pflag.FlagSet) (limit *client.RateLimit, err error) {
+	if fs.Changed(f.rateFlag) {
+		if limit, err = parseRate(f.rate); err != nil {
+			return nil, exit.Usagef("--%s: %w", f.rateFlag, err)
+		}
+		limit.Burst = f.burst
+	}
+	if fs.Changed(f.burstFlag) && !limits(limit) {
+		return nil, exit.Usagef("--%s: also set %s to a rate such as 100/s, because a limit is replaced as a whole", f.burstFlag, f.rateFlag)
+	}
+	return limit, nil
+}
+
+func limits(l *client.RateLimit) bool { return l != nil && l.Deliveries > 0 }
+
+// parseRate parses a rate such as 100/s or 5/10min. As with the other limits, 0 means that there is none.
+func parseRate(text string) (*client.RateLimit, error) {
+	compact := strings.ToLower(strings.ReplaceAll(text, " ", ""))
+	if compact == rateOff || compact == "0" {
+		return &client.RateLimit{}, nil
+	}
+	count, per, _ := strings.Cut(compact, "/")
+	deliveries, countErr := strconv.Atoi(count)
+	period, periodErr := parsePeriod(per)
+	switch {
+	case countErr != nil, periodErr != nil, deliveries < 0:
+		return nil, fmt.Errorf("%q is not a rate: use a whole number and a period, as in 100/s, 5/10s, 30/min, 1000/hour or 1/day, or off", text)
+	case deliveries == 0:
+		return nil, errors.New("must allow at least 1 delivery; use off for no limit, or spillway pause to stop deliveries")
+	case deliveries > queue.MaxRateDeliveries:
+		return nil, fmt.Errorf("can have at most %s deliveries in a period; use a shorter period", units.Group(queue.MaxRateDeliveries))
+	case period < queue.MinRatePeriod, period > queue.MaxRatePeriod:
+		return nil, fmt.Errorf("the period must be %s to %s", amount.Text(queue.MinRatePeriod), amount.Text(queue.MaxRatePeriod))
+	}
+	return &client.RateLimit{Deliveries: deliveries, Period: period.Seconds()}, nil
+}
+
+// parsePeriod parses a duration whose unit may be spelled out, and whose number may be omitted.
+func parsePeriod(text string) (time.Duration, error) {
+	unit := strings.TrimLeft(text, "0123456789.")
+	number := strings.TrimSuffix(text, unit)
+	switch strings.TrimSuffix(unit, "s") {
+	case "sec", "second", "min", "minute", "hr", "hour", "day":
+		unit = unit[:1]
+	}
+	if unit != "" {
+		number = cmp.Or(number, "1")
+	}
+	return units.ParseDuration(number + unit)
+}
+
+// FormatRateLimit formats a limit of a status, as in "100/min with a burst of 2", or returns "off".
+func FormatRateLimit(l *client.RateLimit) string {
+	if !limits(l) {
+		return rateOff
+	}
+	unit := map[float64]string{1: "s", 60: "min", 3600: "hour", 86400: "day"}[l.Period]
+	return fmt.Sprintf("%d/%s with a burst of %d", l.Deliveries, cmp.Or(unit, units.FormatPeriod(&l.Period)), l.Burst)
+}
+
+// RateLimitConsequences describes the side effects of applying patch to a subscription whose config is old, which is empty
+// for a new subscription.
+func RateLimitConsequences(old, patch client.SubscriptionConfig) []string {
+	ordered := *cmp.Or(patch.Ordering, old.Ordering, new(string)) == client.OrderingKey
+	bounded := *cmp.Or(patch.MaxInFlightPerKey, old.MaxInFlightPerKey, new(int)) > 0
+	if ordered || bounded || limits(old.RateLimitPerKey) || !limits(patch.RateLimitPerKey) {
+		return nil
+	}
+	return []string{fmt.Sprintf("with a rate limit per key, at most %s messages of a key are in flight or waiting for a retry, "+
+		"even if you remove the limit later", units.Group(queue.MaxMaxInFlightPerKey))}
+}
