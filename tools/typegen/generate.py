@@ -53,6 +53,7 @@ CONSOLE_SCHEMAS = [
     "Segment",
     "ServerList",
     "SubscriptionConfig",
+    "SubscriptionPatch",
     "SubscriptionStatus",
     "TopicConfig",
     "TopicStatus",

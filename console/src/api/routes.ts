@@ -42,6 +42,8 @@ export const listSubscriptions = (topic: string) => get<{ subscriptions: Omit<T.
 export const getSubscription = (topic: string, name: string) => get<T.Subscription>(target(topic, name));
 export const createSubscription = (topic: string, name: string, body: T.SubscriptionConfig) =>
   request("PUT", at(topic, "subscriptions", name), { body });
+export const updateSubscription = (topic: string, name: string, body: T.SubscriptionPatch) =>
+  request("PATCH", at(topic, "subscriptions", name), { body });
 export const listPending = (topic: string, name: string, query: Query) =>
   get<T.Page & { messages: T.PendingMessage[] }>([...target(topic, name), "pending"], { limit: 25, ...query });
 export const changePending = (topic: string, name: string, body: T.PendingRequest) =>

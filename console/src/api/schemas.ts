@@ -297,6 +297,19 @@ export type SubscriptionConfig = {
     start?: string | Record<string, number> | number;
 };
 
+export type SubscriptionPatch = {
+    visibility_timeout?: number;
+    max_deliveries?: number;
+    dead_letter_topic?: string;
+    max_in_flight?: number;
+    backoff?: number[];
+    filter?: Filter;
+    fair?: boolean;
+    max_in_flight_per_key?: number;
+    rate_limit?: RateLimit;
+    rate_limit_per_key?: RateLimit;
+};
+
 export type RateLimit = {
     deliveries?: number;
     period?: number;

@@ -1,18 +1,26 @@
-// The settings of a topic or a subscription. The command line changes them.
+// The settings of a topic or a subscription. The console changes only the rate limits.
 import type { ComponentChildren } from "preact";
+import { ChangeRateLimits } from "../actions/rate-limits";
 import * as api from "../api/routes";
-import type { Subscription, Topic } from "../api/types";
+import type { RateLimitSettings, Subscription, Topic } from "../api/types";
 import { bytes, count, duration } from "../lib/format";
 import { interval, usePolling } from "../lib/polling";
 import { topicHref } from "../lib/router";
+import { ActionButton } from "../ui/dialog";
 import { Async, Card, Facts, Pairs } from "../ui/layout";
 import { Code, Time } from "../ui/text";
 
 const or = (value: number | undefined, format: (n: number) => string, unset: string) => (value ? format(value) : unset);
 
-function Group({ title, facts }: { title: string; facts: Record<string, ComponentChildren> }) {
+const rateLimit = (limit?: RateLimitSettings) =>
+  limit ? `${count(limit.deliveries)} every ${period(limit.period)}, with a burst of ${count(limit.burst)}` : "No limit";
+
+/** Unlike duration, it keeps fractions of a second. */
+const period = (seconds: number) => (Number.isInteger(seconds) ? duration(seconds) : `${seconds}s`);
+
+function Group({ title, facts, tools }: { title: string; facts: Record<string, ComponentChildren>; tools?: ComponentChildren }) {
   return (
-    <Card title={title}>
+    <Card title={title} tools={tools}>
       <div class="card-body">
         <Facts facts={facts} />
       </div>
@@ -93,6 +101,12 @@ export function SubscriptionSettings({ subscription: { topic, name, config, crea
     Filter: config.filter?.headers ? <Code value={JSON.stringify(config.filter.headers)} /> : "None",
     Created: <Time value={created_at} absolute />,
   };
+  const rateLimits = { Overall: rateLimit(config.rate_limit), "Per key": rateLimit(config.rate_limit_per_key) };
+  const changeRateLimits = (
+    <ActionButton small needs="updateSubscription" dialog={<ChangeRateLimits topic={topic} name={name} config={config} />}>
+      Change limits
+    </ActionButton>
+  );
   const failures = {
     Backoff: config.backoff?.map(duration).join(", ") || "None",
     "Maximum deliveries": or(config.max_deliveries, count, "No limit"),
@@ -104,6 +118,7 @@ export function SubscriptionSettings({ subscription: { topic, name, config, crea
         {subscriber && <Group title="SNS subscriber" facts={subscriber} />}
         <Group title="Delivery" facts={delivery} />
         <Group title="Failures" facts={failures} />
+        <Group title="Rate limits" facts={rateLimits} tools={changeRateLimits} />
       </div>
       {sns ? (
         <p class="muted">To change these settings, call SetSubscriptionAttributes in the SNS API.</p>

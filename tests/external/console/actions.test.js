@@ -87,6 +87,17 @@ const actions = {
     ]),
     want: [90, "dead", 7],
   },
+  "change rate limits": {
+    arrange: (server) => server.topic("orders", { workers: { rate_limit: { deliveries: 100 } } }),
+    path: `${workers}/settings`,
+    before: (page) => shows(region(page, "Rate limits"), "100 every 1s, with a burst of 100"),
+    press: "Change limits",
+    fill: { "Deliveries overall": "", "Deliveries per key": "5", "Period per key (seconds)": "10", "Burst per key": "3" },
+    says: "At most 1,000 messages of a key",
+    submit: "Save",
+    read: get(workers, ({ config }) => [config.rate_limit, config.rate_limit_per_key]),
+    want: [undefined, { deliveries: 5, period: 10, burst: 3 }],
+  },
   "create an SQS queue": {
     path: "",
     press: "Create queue",
