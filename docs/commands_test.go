@@ -41,6 +41,7 @@ var (
 		"export-and-import.md: new=http://127.0.0.1:8080 ",
 		"files.md: spillway topic create payments",
 		"filters.md: spillway topic create tickets",
+		"filters.md: spillway topic create calls",
 		"reader-groups.md: spillway topic create articles",
 		"redrive.md: spillway topic create mail.failed",
 		"running.md: go install ./cmd/spillway    # or",
