@@ -4,6 +4,7 @@ import { Dispatcher } from "./dispatcher.js";
 import type { Message } from "./messages.js";
 import type { Middleware } from "./middleware.js";
 import { callHook, defaultWarn, type FailedAttempt } from "./report.js";
+import type { Share } from "./slots.js";
 import { Subscription } from "./subscription.js";
 import { ANY, FUNCTION, NUMBER, optional, type Rule, validate } from "./validate.js";
 import { MAX_TIMER } from "./waiting.js";
@@ -48,6 +49,9 @@ const OPTIONS: Record<keyof ConsumerOptions, Rule> = {
   stack_traces: ANY,
   download: ANY,
 };
+
+/** The consumers that belong to a PriorityConsumer, with their shares of its slots. The package does not export it. */
+export const poolShares = new WeakMap<object, Share>();
 
 /** A snapshot of a consumer, for a health check. */
 export interface ConsumerHealth {
@@ -100,7 +104,7 @@ export class Consumer<T = unknown> {
         if (!signal.aborted) throw error;
       });
       if (settings && !signal.aborted) {
-        this.#dispatcher = new Dispatcher(this.#subscription, settings, this.options);
+        this.#dispatcher = new Dispatcher(this.#subscription, settings, this.options, poolShares.get(this));
         await this.#dispatcher.run();
       }
       this.#phase = "stopped";

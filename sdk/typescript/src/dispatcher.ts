@@ -9,6 +9,7 @@ import { PollSchedule } from "./poll-schedule.js";
 import { Poller } from "./poller.js";
 import { Processor } from "./processor.js";
 import type { SubscriptionSettings } from "./schemas.js";
+import type { PoolMember, Share, SlotPool } from "./slots.js";
 import type { Subscription } from "./subscription.js";
 import { Condition, waitAtMost } from "./waiting.js";
 
@@ -30,10 +31,10 @@ const SETTLE_AFTER_HANDLERS = 10;
 const SETTLE_AFTER_CLAIM = 3;
 
 /** A message that occupies a slot. After its handler has returned, a job may still be releasing the message. */
-type Job = { claim: Claim; group: Group; startedAt: number; hasReturned: boolean; isAbandoned: boolean };
+type Job = { claim: Claim; group: Group; startedAt: number; hasReturned: boolean; failedAt?: number; isAbandoned: boolean };
 
-/** Runs once. Points in time are values of `performance.now()`. */
-export class Dispatcher<T> {
+/** Runs once. With a `share`, its slots belong to a pool. Points in time are values of `performance.now()`. */
+export class Dispatcher<T> implements PoolMember {
   readonly #sizer: ClaimSizer;
   readonly #schedule: PollSchedule;
   readonly #claims: Claims;
@@ -41,8 +42,11 @@ export class Dispatcher<T> {
   readonly #backlog: Backlog;
   readonly #processor: Processor<T>;
   readonly #jobs = new Set<Job>();
+  /** The jobs that have returned their slots to the pool early, because their releases are slow. */
+  readonly #slowReleases = new Set<Job>();
   readonly #changed = new Condition();
   #finishedJobs = 0;
+  #pendingGiveBacks = 0;
   /** The milliseconds between two calls of #maintain. A longer gap shows that the event loop was blocked. */
   readonly #tickInterval: number;
   #lastTickAt = performance.now();
@@ -51,7 +55,12 @@ export class Dispatcher<T> {
   #isStopping = false;
   #fatal?: unknown;
 
-  constructor(readonly subscription: Subscription, settings: SubscriptionSettings, readonly options: ConsumerOptions<T>) {
+  constructor(
+    readonly subscription: Subscription,
+    settings: SubscriptionSettings,
+    readonly options: ConsumerOptions<T>,
+    readonly share?: Share,
+  ) {
     this.#sizer = new ClaimSizer(Math.ceil(options.concurrency ?? 1), 1000 * settings.visibility_timeout);
     this.#schedule = new PollSchedule(options.wait ?? undefined);
     this.#claims = new Claims(subscription, settings.visibility_timeout);
@@ -59,6 +68,7 @@ export class Dispatcher<T> {
     this.#backlog = new Backlog(settings.ordering === "key");
     this.#processor = new Processor(subscription, this.#claims, settings, options, (error) => this.#abort(error));
     this.#tickInterval = this.#sizer.horizon / 4;
+    if (share) share.member = this;
   }
 
   get active(): number {
@@ -73,9 +83,18 @@ export class Dispatcher<T> {
     return this.#isStopping;
   }
 
+  get hasReady(): boolean {
+    return this.#backlog.hasReady;
+  }
+
+  /** One reason for each handler that has been cancelled and has not returned. */
+  get cancelReasons(): Error[] {
+    return this.#runningJobs().flatMap((job) => job.claim.cancellation.reason ?? []);
+  }
+
   /** If every slot is held by a cancelled handler, the reason of one of the cancellations. */
   get stallReason(): Error | undefined {
-    const reasons = this.#runningJobs().flatMap((job) => job.claim.cancellation.reason ?? []);
+    const reasons = this.cancelReasons;
     return reasons.length >= this.#sizer.concurrency ? reasons[0] : undefined;
   }
 
@@ -99,21 +118,55 @@ export class Dispatcher<T> {
     this.#changed.notify();
   }
 
+  /** Starts the first ready message in a free slot, unless requests have to catch up first. */
+  startNext(): boolean {
+    if (this.#isCatchingUp) return false;
+    const now = performance.now();
+    if (this.#wasBlocked(now)) {
+      void this.#catchUp();
+      return false;
+    }
+    this.share?.pool.acquire(this.share, now);
+    const group = this.#backlog.next()!;
+    const claim = group.claims.shift()!;
+    void this.#runJob({ claim, group, startedAt: now, hasReturned: false, isAbandoned: false });
+    if (!this.hasReady) this.wake();
+    return true;
+  }
+
+  wake(): void {
+    this.#changed.notify();
+  }
+
+  sendDueRequests(): Promise<void> {
+    this.#maintain();
+    return this.#claims.waitForRequests();
+  }
+
   async #keepClaiming(): Promise<void> {
     const limit = Math.min(this.options.max_messages ?? DEFAULT_MAX_MESSAGES, SERVER_MAX_MESSAGES);
+    if (this.share) {
+      this.share.pool.fill();
+      await this.#waitFor(() => this.#needsMessages());
+    }
     while (!this.#isStopping) {
-      const size = Math.min(this.#capacity(performance.now()), limit);
+      const sentAt = performance.now();
+      const size = Math.min(this.#claimSize(sentAt), limit);
       const finishedBefore = this.#finishedJobs;
-      const isLongPoll = this.#schedule.wait > 0;
-      const { claims, end, hasFailed } = await this.#poller.poll(size);
+      const wait = this.share?.beginClaim(this.#schedule.wait, sentAt) ?? this.#schedule.wait;
+      const isLongPoll = wait > 0;
+      const { claims, end, hasFailed } = await this.#poller.poll(size, wait);
+      const now = performance.now();
+      this.share?.recordClaim(claims, size, isLongPoll ? 0 : now - sentAt, now);
       if (end) this.stop();
       if (this.#isStopping) {
         void this.#claims.releaseUnhandled(claims);
+        this.share?.pool.fill(); // the other subscriptions continue when a sealed topic is drained
         return;
       }
       // The jobs after a quiet period may be slow, so measure again unless requests must be saved.
       if (isLongPoll && claims.length === 0 && !hasFailed && !this.#schedule.isMetered) this.#sizer.reset();
-      this.#backlog.add(claims, performance.now());
+      this.#backlog.add(claims, now);
       this.#fillSlots();
       if (this.#schedule.pause > 0) {
         // A settled message ends an idle pause, because it may have unblocked its key.
@@ -127,7 +180,21 @@ export class Dispatcher<T> {
   }
 
   #needsMessages(): boolean {
-    return this.#jobs.size < this.#sizer.concurrency && !this.#backlog.hasReady;
+    if (this.hasReady) return false;
+    if (!this.share) return !this.#isSaturated();
+    if (this.#slowReleases.size >= this.#sizer.concurrency) return false;
+    // Without a backlog, a poll stays open even while all slots are busy, so that the pool learns of new messages.
+    if (!this.share.hasBacklog(performance.now())) return true;
+    // A claim that overtook a release would miss those messages, and report that there is no backlog.
+    return this.share.reservedUntil !== undefined && this.#pendingGiveBacks === 0;
+  }
+
+  #claimSize(now: number): number {
+    return Math.max(Math.min(this.#capacity(now), this.share?.pool.claimLimit(this.share, now) ?? Infinity), 1);
+  }
+
+  #isSaturated(): boolean {
+    return this.share?.pool.isSaturated ?? this.#jobs.size >= this.#sizer.concurrency;
   }
 
   /** Delays a claim request until the handlers that are about to finish have queued their acks. */
@@ -142,15 +209,10 @@ export class Dispatcher<T> {
   }
 
   #fillSlots(): void {
-    while (!this.#isCatchingUp && this.#backlog.hasReady && this.#jobs.size < this.#sizer.concurrency) {
-      const now = performance.now();
-      if (this.#wasBlocked(now)) {
-        void this.#catchUp();
-        break;
-      }
-      const group = this.#backlog.next()!;
-      const claim = group.claims.shift()!;
-      void this.#runJob({ claim, group, startedAt: now, hasReturned: false, isAbandoned: false });
+    if (this.share) {
+      this.share.pool.fill();
+    } else {
+      while (this.hasReady && !this.#isSaturated()) if (!this.startNext()) break;
     }
     this.#changed.notify();
   }
@@ -164,6 +226,7 @@ export class Dispatcher<T> {
       this.#claims.ack(claim, job.startedAt + this.#sizer.horizon);
       if (this.#poller.isPolling || this.#isStopping) this.#claims.flushAcksSoon();
     } else {
+      job.failedAt = performance.now();
       this.#changed.notify(); // the deadline of a stop starts now, and covers the release
       if (outcome === "skipped") await this.#claims.releaseUnhandled([claim]);
       if (typeof outcome === "object" && !job.isAbandoned) await this.#processor.fail(claim, outcome.error);
@@ -172,8 +235,9 @@ export class Dispatcher<T> {
     }
     const now = performance.now();
     if (outcome !== "skipped" && outcome !== "lost") this.#sizer.record(now - job.startedAt, now);
-    if (this.#starvesOtherKeys(group, now)) void this.#claims.releaseUnhandled(group.claims.splice(0));
+    if (this.#starvesOtherKeys(group, now)) void this.#giveBack(group.claims.splice(0));
     this.#jobs.delete(job);
+    if (!this.#slowReleases.delete(job)) this.share?.pool.release();
     this.#finishedJobs++;
     this.#backlog.finish(group);
     this.#fillSlots();
@@ -181,7 +245,7 @@ export class Dispatcher<T> {
 
   /** Detects a long group that has turned slow, and would keep the last slot from all other keys until its end. */
   #starvesOtherKeys(group: Group, now: number): boolean {
-    if (this.#jobs.size < this.#sizer.concurrency || group.claimedAt > this.#staleCutoff(now)) return false;
+    if (!this.#isSaturated() || group.claimedAt > this.#staleCutoff(now)) return false;
     return group.claims.length > this.#sizer.capacity([], now);
   }
 
@@ -193,8 +257,8 @@ export class Dispatcher<T> {
   async #catchUp(): Promise<void> {
     this.#isCatchingUp = true;
     await sleep(MIN_CATCH_UP);
-    this.#maintain();
-    await waitAtMost(MAX_CATCH_UP, this.#claims.waitForRequests());
+    const members = this.share?.pool.members ?? [this];
+    await waitAtMost(MAX_CATCH_UP, Promise.all(members.map((member) => member.sendDueRequests())));
     this.#isCatchingUp = false;
     this.#wasTickLate = false;
     this.#lastTickAt = performance.now();
@@ -206,15 +270,34 @@ export class Dispatcher<T> {
     const now = performance.now();
     this.#wasTickLate = this.#wasBlocked(now);
     this.#lastTickAt = now;
-    const unstarted = this.#backlog.removeStale(this.#staleCutoff(now), this.#capacity(now));
+    const keep = Math.min(this.#capacity(now), this.share?.pool.expectedStarts(this.share, now) ?? Infinity);
+    const unstarted = this.#backlog.removeStale(this.#staleCutoff(now), keep);
     const hungCutoff = now - 1000 * Math.min(CANCEL_GRACE, this.#claims.visibilityTimeout);
     for (const job of this.#runningJobs()) {
       if (job.claim.cancellation.cancelledAt > hungCutoff) continue;
       this.#abandon(job);
       if (job.group.key !== undefined) unstarted.push(...this.#backlog.removeBehind(job.group.key, hungCutoff));
     }
-    if (unstarted.length > 0) void this.#claims.releaseUnhandled(unstarted);
+    if (unstarted.length > 0) void this.#giveBack(unstarted);
     this.#claims.maintain(now);
+    if (this.share) this.#maintainPool(this.share.pool, now);
+  }
+
+  /** Keeps releases and claim requests that hang from holding up the other subscriptions. */
+  #maintainPool(pool: SlotPool, now: number): void {
+    for (const job of this.#jobs) {
+      if ((job.failedAt ?? now) > this.#staleCutoff(now) || this.#slowReleases.has(job)) continue;
+      this.#slowReleases.add(job);
+      pool.release();
+    }
+    pool.fill();
+  }
+
+  async #giveBack(claims: Claim[]): Promise<void> {
+    this.#pendingGiveBacks++;
+    await this.#claims.releaseUnhandled(claims);
+    this.#pendingGiveBacks--;
+    this.#changed.notify();
   }
 
   /** Fails the message of a hung handler. An ordered message stays claimed, so that its key does not run in two places. */
@@ -252,6 +335,7 @@ export class Dispatcher<T> {
 
   #abort(error: unknown): void {
     this.#fatal ??= error;
+    this.share?.onFailure(error);
     this.stop();
   }
 

@@ -18,6 +18,7 @@ export {
 } from "./errors.js";
 export type { Message } from "./messages.js";
 export { type Middleware, SKIP } from "./middleware.js";
+export { PriorityConsumer, type Source, SourceError } from "./priority.js";
 export { DeadLetter, Retry } from "./processor.js";
 export { type Body, Producer, type SendOptions, type Sent } from "./producer.js";
 export { DroppedError, read, type ReadOptions } from "./reader.js";

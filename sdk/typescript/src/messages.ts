@@ -7,6 +7,9 @@ import { type Bytes, platform, type Strings } from "./platform.js";
 /** A received message. `T` is the type of its JSON body. */
 export interface Message<T = unknown> {
   id: string;
+  /** Where a consumer has claimed the message. A message from `read` has neither field. */
+  topic?: string;
+  subscription?: string;
   key: Bytes;
   /** With `download: false`, reading it throws if the body came by reference. */
   body: Bytes;

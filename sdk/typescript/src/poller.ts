@@ -26,8 +26,7 @@ export class Poller {
   }
 
   /** Claims messages, and acknowledges handled ones in the same request. It throws only Spillway's permanent errors. */
-  async poll(max_messages: number): Promise<PollResult> {
-    const { wait } = this.schedule;
+  async poll(max_messages: number, wait: number): Promise<PollResult> {
     const visibility_timeout = this.claims.visibilityTimeout;
     const acks = this.claims.piggybackAcks();
     const body = { max_messages, wait, visibility_timeout, ack: acks?.receipts };

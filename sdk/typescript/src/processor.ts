@@ -63,6 +63,8 @@ export class Processor<T> {
     if (this.#skipIfExpired(claim)) return "skipped";
     try {
       const message = toMessage<T>(this.subscription.client, claim.entry, claim.cancellation);
+      message.topic = this.subscription.topic;
+      message.subscription = this.subscription.name;
       if (claim.entry.reference && (this.options.download ?? true)) {
         await this.#download(claim, message);
         if (this.#isStopping || this.#skipIfExpired(claim)) return "skipped";

@@ -18,6 +18,7 @@ from .errors import (
 from .health import Health
 from .messages import DroppedError, aread, read
 from .outcomes import DeadLetter, Retry
+from .priority import AsyncPriorityConsumer, PriorityConsumer, Source, SourceError
 from .producer import AsyncProducer, Producer
 from .received import Message
 from .sigv4 import Credentials, SigV4
@@ -27,6 +28,7 @@ __all__ = [
     "AsyncConsumer",
     "AsyncHandler",
     "AsyncMiddleware",
+    "AsyncPriorityConsumer",
     "AsyncProducer",
     "AuthError",
     "CertificateError",
@@ -42,10 +44,13 @@ __all__ = [
     "Message",
     "Middleware",
     "NotFoundError",
+    "PriorityConsumer",
     "Producer",
     "Retry",
     "Sent",
     "SigV4",
+    "Source",
+    "SourceError",
     "SpillwayError",
     "ThrottledError",
     "TooLargeError",

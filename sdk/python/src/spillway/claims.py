@@ -38,6 +38,7 @@ class Claimed(NamedTuple):
     deliveries: list[Delivery]
     more: bool
     end: bool
+    was_long_poll: bool = False
 
 
 class Poll(NamedTuple):
@@ -75,6 +76,7 @@ class Claims:
         self.releases: deque[tuple[Delivery, Release]] = deque()
         self._urgent_acks: deque[Delivery] = deque()  # these need an ack request of their own
         self._claimed_at = 0.0
+        self._is_sending_releases = False
         self._ack_loop_is_idle = False
         self._ack_wakeup, self._release_wakeup = Wakeup(), Wakeup()
         self._closed = Event()
@@ -115,7 +117,7 @@ class Claims:
         if self._closed.is_set():  # the stop has given up on this request, and the release loop has ended
             self._request("release", deliveries, UNHANDLED.fields(), END_POLL_TIMEOUT)
             deliveries = []
-        return Claimed(deliveries, response.get("more", False), response.get("end", False))
+        return Claimed(deliveries, response.get("more", False), response.get("end", False), poll.wait > 0)
 
     def _deliveries(self, entries: list[Json]) -> list[Delivery]:
         now, timeout = time.monotonic(), self.visibility_timeout
@@ -175,6 +177,9 @@ class Claims:
             self.releases.extend(entries)
             self._release_wakeup.set()
 
+    def is_releasing(self) -> bool:
+        return bool(self.releases) or self._is_sending_releases
+
     def has_expired(self, delivery: Delivery) -> bool:
         """Returns whether a message's time to live has ended."""
         return delivery.expires is not None and time.monotonic() >= delivery.expires
@@ -222,6 +227,7 @@ class Claims:
         """Coalesces the queued releases into one request for each reason and delay."""
         while not self._closed.is_set():
             self._release_wakeup.wait()
+            self._is_sending_releases = True
             groups: dict[Release, list[Delivery]] = {}
             for delivery, release in take(self.releases, len(self.releases)):
                 groups.setdefault(release, []).append(delivery)
@@ -231,6 +237,7 @@ class Claims:
                 for request in requests:
                     request.result()
             self._send_release(UNHANDLED, unhandled)  # last, because they may follow a failed message of their key
+            self._is_sending_releases = False
             self._on_settled()
 
     def _send_release(self, release: Release, deliveries: list[Delivery]) -> None:

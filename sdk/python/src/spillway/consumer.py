@@ -8,14 +8,14 @@ from dataclasses import KW_ONLY, dataclass, fields
 from functools import partial
 
 from .client import AsyncClient, Client, require
-from .dispatch import Settings
+from .dispatch import Invoke, Settings
 from .encoding import validate_seconds, wrong_type
 from .health import Health
 from .outcomes import DeadLetter, NotRunError, Retry, completed, reject_unfinished
 from .received import Message
 from .runtime import Work, start_thread
-from .supervisor import Supervisor
-from .workers import TaskWorkers, ThreadWorkers
+from .supervisor import Run, Supervisor
+from .workers import TaskWorkers, ThreadWorkers, Workers
 
 __all__ = [
     "AsyncConsumer",
@@ -74,7 +74,7 @@ class BaseConsumer:
         if self.wait is not None:
             self.wait = validate_seconds("wait", self.wait)
         self._stopped = False
-        self._supervisor: Supervisor | None = None
+        self._supervisor: Run | None = None
 
     def stop(self) -> None:
         """Tells `run` to wait for the running handlers, release the other claimed messages, and return.
@@ -94,34 +94,28 @@ class BaseConsumer:
         options = {option.name: getattr(self, option.name) for option in fields(BaseConsumer)}
         return Settings(topic, subscription, **options)
 
-    def _start(self, supervisor: Supervisor) -> Future[None]:
+    def _new_run(self, invoke: Invoke, workers: Workers) -> Run:
+        raise NotImplementedError
+
+    def _start(self, supervisor: Run) -> Future[None]:
         self._supervisor = supervisor
         if self._stopped:
             supervisor.stop()
         return start_thread(supervisor.run)
 
 
-@dataclass
-class Consumer(BaseConsumer):
-    """Claims the messages of a subscription and passes each to `handler`, in a thread.
-
-    A message is acknowledged if the handler returns, and released if it raises. Until then its claim is extended.
-    A thread cannot be interrupted, so a long handler should watch `message.cancelled`.
-    """
+class BaseThreadedConsumer(BaseConsumer):
+    """Runs the middleware and the handler in threads."""
 
     client: Client
-    topic: str
-    subscription: str
     handler: Handler
-    _: KW_ONLY
-    middleware: Sequence[Middleware] = ()
-    """Functions `(message, next)` around the handler, outermost first. Each calls `next(message)`."""
+    middleware: Sequence[Middleware]
 
     def __post_init__(self) -> None:
         super().__post_init__()
         if inspect.iscoroutinefunction(self.handler):
-            raise TypeError("the handler must not be async: use AsyncConsumer")
-        require(self.client, Client, "Consumer")
+            raise TypeError("the handler must not be async: use AsyncConsumer or AsyncPriorityConsumer")
+        require(self.client, Client, type(self).__name__)
 
     def run(self) -> None:
         """Handles messages until `stop` is called, the server rejects the consumer, or a sealed topic is drained.
@@ -129,8 +123,7 @@ class Consumer(BaseConsumer):
         Releases the message and raises TypeError if the handler returns an awaitable or a generator.
         A KeyboardInterrupt works like `stop`. A second one cancels the handlers, and `run` does not wait for them.
         """
-        settings = self._settings(self.topic, self.subscription)
-        supervisor = Supervisor(self.client, settings, self._invoke_all, ThreadWorkers(self.concurrency))
+        supervisor = self._new_run(self._invoke_all, ThreadWorkers(self.concurrency))
         outcome = self._start(supervisor)
         try:
             wait([outcome])
@@ -166,30 +159,44 @@ class Consumer(BaseConsumer):
 
 
 @dataclass
-class AsyncConsumer(BaseConsumer):
-    """Works like Consumer, with asyncio. A timeout or a lost claim raises CancelledError in the handler."""
+class Consumer(BaseThreadedConsumer):
+    """Claims the messages of a subscription and passes each to `handler`, in a thread.
 
-    client: AsyncClient
+    A message is acknowledged if the handler returns, and released if it raises. Until then its claim is extended.
+    A thread cannot be interrupted, so a long handler should watch `message.cancelled`.
+    """
+
+    client: Client
     topic: str
     subscription: str
-    handler: AsyncHandler
+    handler: Handler
     _: KW_ONLY
-    middleware: Sequence[AsyncMiddleware] = ()
-    """Async functions `(message, next)` around the handler, outermost first. Each awaits `next(message)`."""
+    middleware: Sequence[Middleware] = ()
+    """Functions `(message, next)` around the handler, outermost first. Each calls `next(message)`."""
+
+    def _new_run(self, invoke: Invoke, workers: Workers) -> Run:
+        return Supervisor(self.client, self._settings(self.topic, self.subscription), invoke, workers)
+
+
+class BaseAsyncConsumer(BaseConsumer):
+    """Runs the middleware and the handler in the tasks of an event loop."""
+
+    client: AsyncClient
+    handler: AsyncHandler
+    middleware: Sequence[AsyncMiddleware]
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        require(self.client, AsyncClient, "AsyncConsumer")
+        require(self.client, AsyncClient, type(self).__name__)
 
     async def run(self) -> None:
         """Handles messages until `stop` is called, the server rejects the consumer, or a sealed topic is drained.
 
         Cancelling `run` cancels the running handlers, and releases their messages without counting a delivery.
         """
-        settings = self._settings(self.topic, self.subscription)
         needs_no_wrapper = inspect.iscoroutinefunction(self.handler) and not self.middleware
         invoke = self.handler if needs_no_wrapper else lambda message: self._invoke(0, message, message)
-        supervisor = Supervisor(self.client, settings, invoke, TaskWorkers())
+        supervisor = self._new_run(invoke, TaskWorkers())
         outcome = asyncio.wrap_future(self._start(supervisor))
         try:
             await asyncio.wait([outcome])
@@ -232,3 +239,19 @@ class AsyncConsumer(BaseConsumer):
                     call.close()
             raise NotRunError("a middleware returned before the handler had finished: await next(message)")
         return result
+
+
+@dataclass
+class AsyncConsumer(BaseAsyncConsumer):
+    """Works like Consumer, with asyncio. A timeout or a lost claim raises CancelledError in the handler."""
+
+    client: AsyncClient
+    topic: str
+    subscription: str
+    handler: AsyncHandler
+    _: KW_ONLY
+    middleware: Sequence[AsyncMiddleware] = ()
+    """Async functions `(message, next)` around the handler, outermost first. Each awaits `next(message)`."""
+
+    def _new_run(self, invoke: Invoke, workers: Workers) -> Run:
+        return Supervisor(self.client, self._settings(self.topic, self.subscription), invoke, workers)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from threading import Lock
 
 from .base import BaseClient, ThreadedView, backoff_delays, log, names_in, subscription_route
-from .claims import MAX_RECEIPTS, Claimed, Claims
+from .claims import MAX_RECEIPTS, Claimed, Claims, Poll
 from .deliveries import Delivery, WaitingQueue
 from .errors import SpillwayError, as_spillway_error, is_permanent
 from .health import RequestStatus
@@ -106,7 +106,11 @@ class Dispatcher:
             return not self._active
 
     def is_stalled(self) -> bool:
-        return sum(d.cancelled_at is not None for d in self._active.copy()) >= self._settings.concurrency
+        return self.cancelled_count() >= self._settings.concurrency
+
+    def cancelled_count(self) -> int:
+        """Returns the number of handlers that have been cancelled and have not returned."""
+        return sum(d.cancelled_at is not None for d in self._active.copy())
 
     # Claiming
 
@@ -121,7 +125,7 @@ class Dispatcher:
             self._enqueue(claimed.deliveries)
             if claimed.end:
                 self.stop()
-            if schedule.wait and not claimed.deliveries and not self.claims.announced_pause:
+            if claimed.was_long_poll and not claimed.deliveries and not self.claims.announced_pause:
                 # The jobs after a quiet period may be slow, so measure again unless requests must be saved.
                 with self._lock:
                     self._sizer.reset()
@@ -155,21 +159,27 @@ class Dispatcher:
                 if self.stopping:
                     return Claimed([], more=False, end=False)
                 size = self._claim_size(time.monotonic())
-                poll = self.claims.begin_claim(wait)
+                poll = self._begin_claim(wait)
             self._settled_since_claim = False
             try:
-                claimed = self.claims.claim(poll, size)
+                claimed = self._send_claim(poll, size)
             except Exception as cause:
                 error = as_spillway_error(cause)
                 if is_permanent(error):
                     raise
                 self._status.fail("claim", error)
                 if not self.stopping:
-                    log.warning("claim failed: %s", error)
+                    log.warning("claim failed: %s (%s)", error, names_in(self._path))
                 self._pause(error.retry_after + next(delays))
             else:
                 self._status.clear("claim")
                 return claimed
+
+    def _begin_claim(self, wait: float) -> Poll:
+        return self.claims.begin_claim(wait)
+
+    def _send_claim(self, poll: Poll, size: int) -> Claimed:
+        return self.claims.claim(poll, size)
 
     def _claim_size(self, now: float) -> int:
         free_slots = self._settings.concurrency - len(self._active)
@@ -183,10 +193,13 @@ class Dispatcher:
             if self.stopping:
                 self.claims.release(deliveries)
                 return
-            self._waiting.add(deliveries)
-            for _ in range(min(len(self._waiting.ready), self._settings.concurrency - self._worker_count)):
-                self._workers.start(self._work)
-                self._worker_count += 1
+            self._add_waiting(deliveries)
+
+    def _add_waiting(self, deliveries: list[Delivery]) -> None:
+        self._waiting.add(deliveries)
+        for _ in range(min(len(self._waiting.ready), self._settings.concurrency - self._worker_count)):
+            self._workers.start(self._work)
+            self._worker_count += 1
 
     def _pause(self, seconds: float, until: Callable[[], bool] = lambda: False) -> None:
         ends = time.monotonic() + seconds
@@ -203,18 +216,23 @@ class Dispatcher:
         """Handles deliveries until none is ready."""
         key = b""
         while delivery := self._take_next(key):
-            key, delivery.task = delivery.key, task
-            try:
-                error = await self._handle(delivery)
-                release = None if error is None else self._release_after(delivery, error)
-            except GeneratorExit:  # the event loop was closed; the garbage collector must not take the lock
-                raise
-            except BaseException as fatal:
-                self.fail(fatal)
-                release = UNHANDLED
-            self._finish(delivery, release)
-            if task and time.monotonic() >= self._yield_at:
-                await self._yield_to_loop()
+            key = delivery.key
+            await self.process(delivery, task)
+
+    async def process(self, delivery: Delivery, task: asyncio.Task[None] | None) -> None:
+        """Handles and settles a delivery that a worker has taken."""
+        delivery.task = task
+        try:
+            error = await self._handle(delivery)
+            release = None if error is None else self._release_after(delivery, error)
+        except GeneratorExit:  # the event loop was closed; the garbage collector must not take the lock
+            raise
+        except BaseException as fatal:
+            self.fail(fatal)
+            release = UNHANDLED
+        self._finish(delivery, release)
+        if task and time.monotonic() >= self._yield_at:
+            await self._yield_to_loop()
 
     async def _yield_to_loop(self) -> None:
         """Keeps handlers that never suspend from starving the application's other tasks."""
@@ -234,8 +252,11 @@ class Dispatcher:
             if not delivery.settled:
                 self._settle(delivery, release)
             # A long run of one key must not keep the last slot from the keys that are still on the server.
-            if delivery.key and self._worker_count == self._settings.concurrency:
+            if delivery.key and self._is_saturated():
                 self.claims.release(self._remove_stale_followers(delivery.key, now))
+
+    def _is_saturated(self) -> bool:
+        return self._worker_count == self._settings.concurrency
 
     def _settle(self, delivery: Delivery, release: Release | None) -> None:
         if release is None:
@@ -257,10 +278,13 @@ class Dispatcher:
                 self._active[delivery] = time.monotonic()
                 return delivery
             self._worker_count -= 1
-            if not self._worker_count and self.claims.open_poll and self.claims.acks:
-                self.claims.flush_acks()  # no other claim or ack will follow soon
+            self._flush_last_acks()
         self._changed.set()
         return None
+
+    def _flush_last_acks(self) -> None:
+        if not self._worker_count and self.claims.open_poll and self.claims.acks:
+            self.claims.flush_acks()  # no other claim or ack will follow soon
 
     async def _handle(self, delivery: Delivery) -> BaseException | None:
         """Runs the handler, and returns the error that prevents the message's ack, if any."""
@@ -273,6 +297,7 @@ class Dispatcher:
             return DownloadUnavailableError(failure) if is_outage else failure
         if "reference" in delivery.entry and not self._may_start(delivery):  # a download takes time
             return StoppedError()
+        message.topic, message.subscription = self._settings.topic, self._settings.subscription
         delivery.started_at = time.monotonic()
         delivery.message = message
         try:
@@ -382,7 +407,7 @@ class Dispatcher:
         ready = self._waiting.ready
         if ready and self._is_stale(ready[0], now) and not self._will_start_soon(len(ready), now):
             # A worker that waits for a busy event loop keeps one message, or the consumer might never make progress.
-            stale += self._waiting.remove_ready(keep=1 if self._worker_count > len(self._active) else 0)
+            stale += self._waiting.remove_ready(keep=1 if self._awaits_worker() else 0)
         for delivery in self._active:
             if delivery.cancelled_at is not None:
                 stale += self._remove_stale_followers(delivery.key, now)
@@ -390,6 +415,9 @@ class Dispatcher:
             self._sizer.suspend()
             self.claims.release(stale)
             self._changed.set()
+
+    def _awaits_worker(self) -> bool:
+        return self._worker_count > len(self._active)
 
     def _is_stale(self, delivery: Delivery, now: float) -> bool:
         return now - delivery.claimed_at >= 2 * self._sizer.horizon

@@ -19,6 +19,9 @@ from .types import Json
 class Message:
     """A received message. A large body that was delivered by reference is kept in a temporary file."""
 
+    topic: str = ""
+    subscription: str = ""
+    """Where a consumer has claimed the message. Both are empty for a message from `read`."""
     _timeout_error: TimeoutError | None = None  # set when the handler has exceeded its timeout
 
     def __init__(self, client: Client, entry: Json) -> None:

@@ -8,6 +8,7 @@ import math
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
+from typing import Protocol
 
 from .base import BaseClient, ThreadedView, log, names_in, subscription_route
 from .dispatch import Dispatcher, Invoke, Settings
@@ -20,6 +21,20 @@ from .workers import StoppedError, Workers
 STOP_TIMEOUT = 10  # how long a consumer that stops keeps trying to acknowledge and release its messages
 CANCEL_GRACE = 2  # how long a stop waits for the handlers that it has cancelled
 STOP_TICK = 0.01
+
+
+class Run(Protocol):
+    """What a consumer needs from a Supervisor, or from a group of them."""
+
+    def run(self) -> None: ...
+
+    def stop(self) -> None: ...
+
+    def abort(self) -> None: ...
+
+    def abandon(self) -> None: ...
+
+    def health(self) -> Health: ...
 
 
 class Supervisor:
@@ -104,10 +119,16 @@ class Supervisor:
         self._status.clear("start")
         return config
 
-    def _consume(self, config: Json) -> None:
-        self._dispatcher = dispatcher = Dispatcher(
+    def _new_dispatcher(self, config: Json) -> Dispatcher:
+        return Dispatcher(
             self._client, self._view, self._settings, config, self._invoke, self._workers, self._status, self._wakeup
         )
+
+    def _stop_workers(self) -> None:
+        self._workers.stop()
+
+    def _consume(self, config: Json) -> None:
+        self._dispatcher = dispatcher = self._new_dispatcher(config)
         if self._stopping:
             dispatcher.stop()
         claims = dispatcher.claims
@@ -120,7 +141,7 @@ class Supervisor:
                 self._wakeup.wait(next_check)
             dispatcher.release_waiting()
             start_thread(claims.end_poll)
-            self._workers.stop()
+            self._stop_workers()
             self._drain(dispatcher)
             self._finish_requests(dispatcher, claiming)
         finally:

@@ -1,0 +1,164 @@
+"""Running the dispatchers of several subscriptions on one pool of workers."""
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from threading import Lock
+
+from .claims import Claimed, Poll
+from .deliveries import Delivery
+from .dispatch import Dispatcher
+from .slots import Share, SlotScheduler
+from .workers import Workers
+
+LARGE_RESPONSE = 1 << 20  # a response with this many bytes may have been cut short by the server's size limit
+
+
+class Pool:
+    """Workers that ask the scheduler, before every message, which dispatcher to serve."""
+
+    def __init__(self, concurrency: int, weights: Sequence[int | None], workers: Workers) -> None:
+        self.stopping = False
+        self.lock = Lock()  # guards the fields below, and is also the lock of every dispatcher
+        self.scheduler = SlotScheduler(concurrency, weights)
+        self.dispatchers: dict[Share, PooledDispatcher] = {}
+        self._workers = workers
+        self._starting = 0  # the workers that have not asked for their first message yet
+
+    def schedule(self, now: float) -> None:
+        """Starts the claims and the workers that a change has made possible. The caller holds the lock."""
+        if self.stopping:
+            return
+        for changed in self.scheduler.update_reservations(now):
+            if dispatcher := self.dispatchers.get(changed):
+                dispatcher.wake()
+        if share := self.scheduler.next(now):
+            while self._starting < min(self.scheduler.free, len(share.ready)):
+                self._workers.start(self._work)
+                self._starting += 1
+
+    def close(self) -> None:
+        with self.lock:
+            self.stopping = True
+            self._workers.stop()
+
+    async def _work(self, task: asyncio.Task[None] | None) -> None:
+        with self.lock:
+            self._starting -= 1
+            job = self._take()
+        while job:
+            dispatcher, delivery = job
+            await dispatcher.process(delivery, task)
+            with self.lock:
+                dispatcher.advance(delivery.key)
+                self.scheduler.release()
+                job = self._take()
+
+    def _take(self) -> "tuple[PooledDispatcher, Delivery] | None":
+        now, job = time.monotonic(), None
+        if not self.stopping and (share := self.scheduler.next(now)):
+            self.scheduler.acquire(share, now)
+            dispatcher = self.dispatchers[share]
+            job = dispatcher, dispatcher.take(now)
+        self.schedule(now)
+        return job
+
+
+class PooledDispatcher(Dispatcher):
+    """A dispatcher whose slots and workers belong to a Pool."""
+
+    # These describe the latest successful claim.
+    _was_full = False
+    _claim_duration = 0.0
+
+    def join(self, pool: Pool, share: Share, on_failure: Callable[[BaseException], None]) -> None:
+        """Must be called before the dispatcher runs."""
+        self._pool, self._share, self._on_failure, self._lock = pool, share, on_failure, pool.lock
+        with self._lock:
+            share.ready = self._waiting.ready
+            pool.dispatchers[share] = self
+
+    def fail(self, error: BaseException) -> None:
+        super().fail(error)
+        self._on_failure(error)
+
+    def wake(self) -> None:
+        self._changed.set()
+
+    def take(self, now: float) -> Delivery:
+        """Passes the first ready delivery to a worker, which holds the lock."""
+        delivery = self._waiting.ready.popleft()
+        self._active[delivery] = now
+        self._worker_count += 1
+        if not self._waiting.ready:
+            self.wake()
+        return delivery
+
+    def advance(self, finished_key: bytes) -> None:
+        """Lets the next delivery of a key compete for a slot. The worker that has finished holds the lock."""
+        if self.stopping:
+            self.claims.release(self._waiting.remove_followers(finished_key))
+        if finished_key and (follower := self._waiting.advance(finished_key)):
+            self._waiting.ready.appendleft(follower)
+        self._worker_count -= 1
+        if not self._waiting.ready:
+            self._flush_last_acks()
+            self.wake()
+
+    def _needs_messages(self) -> bool:
+        """Without a backlog, a poll stays open even while all slots are busy, so that the pool learns of messages."""
+        with self._lock:
+            if self._waiting.ready:
+                return False
+            if self._share.has_backlog(time.monotonic()):
+                # A claim that overtook a release would miss those messages, and report that there is no backlog.
+                return self._share.reserved_until is not None and not self.claims.is_releasing()
+            return len(self.claims.releases) < self._settings.concurrency
+
+    def _begin_claim(self, wait: float) -> Poll:
+        if self._share.has_backlog(time.monotonic()):
+            return super()._begin_claim(0)  # reserved slots must not wait for a long poll
+        self._share.clear_backlog()
+        return super()._begin_claim(wait)
+
+    def _claim_size(self, now: float) -> int:
+        return min(super()._claim_size(now), self._pool.scheduler.claim_limit(self._share, now)) or 1
+
+    def _send_claim(self, poll: Poll, size: int) -> Claimed:
+        sent_at = time.monotonic()
+        try:
+            claimed = super()._send_claim(poll, size)
+        except Exception:
+            with self._lock:
+                self._share.clear_backlog()
+                self._pool.schedule(time.monotonic())
+            raise
+        self._was_full = len(claimed.deliveries) == size or body_bytes(claimed.deliveries) >= LARGE_RESPONSE
+        self._claim_duration = 0 if poll.wait else time.monotonic() - sent_at
+        return claimed
+
+    def _add_waiting(self, deliveries: list[Delivery]) -> None:
+        """Ends the reservation together with the arrival of its messages, so that no other message starts between."""
+        if deliveries:
+            self._share.record_claim(time.monotonic(), is_full=self._was_full, duration=self._claim_duration)
+        else:
+            self._share.clear_backlog()
+        self._waiting.add(deliveries)
+        self._pool.schedule(time.monotonic())
+
+    def _is_saturated(self) -> bool:
+        return not self._pool.scheduler.free
+
+    def _awaits_worker(self) -> bool:
+        return self._pool.scheduler.next(time.monotonic()) is self._share
+
+    def _will_start_soon(self, count: int, now: float) -> bool:
+        return count <= self._share.recent_starts(now) and super()._will_start_soon(count, now)
+
+    def _give_back(self, now: float) -> None:
+        super()._give_back(now)
+        self._pool.schedule(now)
+
+
+def body_bytes(deliveries: list[Delivery]) -> int:
+    return sum(len(d.entry.get("body") or d.entry.get("body_base64") or "") for d in deliveries)
