@@ -30,7 +30,7 @@ type rateLimit struct {
 func (f *rateLimit) register(fs *pflag.FlagSet, rateFlag, burstFlag, usage string) {
 	f.rateFlag, f.burstFlag = rateFlag, burstFlag
 	fs.StringVar(&f.rate, rateFlag, "", usage+"; also resets the burst")
-	fs.IntVar(&f.burst, burstFlag, 0, "with --"+rateFlag+", how many unused deliveries can be made at once (default: those of one second)")
+	fs.IntVar(&f.burst, burstFlag, 0, "with --"+rateFlag+", how many unused deliveries can be made at once; if omitted, those of one second")
 }
 
 // config returns nil if neither flag is set, and an empty limit for "off".
