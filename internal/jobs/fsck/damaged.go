@@ -104,6 +104,7 @@ var simpleLosses = map[meta.Kind]string{
 	meta.KindAssignments:      "the owners of busy segments, which are assigned again",
 	meta.KindPeerSecret:       "the secret for calls between servers, which create a new one",
 	meta.KindSigningKey:       "the key that signs SNS notifications; restart all servers, which then create a new one",
+	meta.KindOutboxCheckpoint: "the checkpoint of an outbox, whose last batch may be sent again; run spillway outbox resume",
 }
 
 // replacementFor returns the repair of a damaged record. It reports false if a repair would lose intact messages, reuse

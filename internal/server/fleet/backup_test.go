@@ -229,6 +229,16 @@ func TestBackupKeepsTheSigningKey(t *testing.T) {
 	s.Must(records.Get(t.Context(), key.Key()))
 }
 
+func TestBackupKeepsOutboxCheckpoints(t *testing.T) {
+	s := newBackupSource(t)
+	checkpoint := &record.OutboxCheckpoint{Outbox: "id", Batch: 1}
+	s.PutRecord(checkpoint)
+	var archive bytes.Buffer
+	s.Must(s.backUp(&archive))
+	records, _ := s.restore(&archive)
+	s.Must(records.Get(t.Context(), checkpoint.Key()))
+}
+
 // silenceMeter records the longest time between two writes.
 type silenceMeter struct {
 	last    time.Time

@@ -76,6 +76,7 @@ const (
 	KindConsumers        Kind = 67
 	KindSigningKey       Kind = 68
 	KindRateBuckets      Kind = 70
+	KindOutboxCheckpoint Kind = 69
 )
 
 // kindNames appear in errors and metric labels, so they must not change.
@@ -128,6 +129,7 @@ var kindNames = [...]string{
 	KindConsumers:        "consumers",
 	KindRateBuckets:      "rate_buckets",
 	KindSigningKey:       "signing key",
+	KindOutboxCheckpoint: "outbox checkpoint",
 }
 
 // String returns the name of the kind.

@@ -55,6 +55,18 @@ func Validate(url string) error {
 	return err
 }
 
+// ApplicationConfig parses the URL of a database that is not Spillway's storage. Its connections keep no session state, so
+// they work through a pooler. The error does not repeat the URL.
+func ApplicationConfig(url string) (*pgxpool.Config, error) {
+	config, err := parse(url, "")
+	if err != nil {
+		return nil, err
+	}
+	takeSearchPath(config.ConnConfig)
+	configureStatements(config, true)
+	return config, nil
+}
+
 func parse(url, password string) (*pgxpool.Config, error) {
 	url = strings.TrimSpace(url)
 	if url == "" { // pgx would connect to a default database

@@ -338,6 +338,7 @@ func (f *damageFixture) fillWithEveryKind() (ofOrders []meta.Key) {
 		&record.TriggerState{Trigger: "trigger", Expires: far}, &record.Redrive{Topic: topic, ID: "redrive", State: record.RedriveDone},
 		&record.RedriveRequest{Topic: topic, Subscription: "billing", ID: "redrive"}, &record.Format{Level: record.FormatBase},
 		&record.Server{ID: "server"}, &record.Assignments{}, &record.PeerSecret{}, &record.SigningKey{},
+		&record.OutboxCheckpoint{Outbox: "outbox"},
 	} {
 		f.Must(f.Records.Apply(ctx, meta.Put{Record: r, Version: 1}))
 		ofOrders = append(ofOrders, r.Key())

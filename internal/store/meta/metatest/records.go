@@ -84,6 +84,7 @@ func everyKind() []meta.Record {
 		&record.Assignments{Segments: []record.Assignment{{Topic: "t", Segment: "s", Owner: "a"}}},
 		&record.PeerSecret{Secret: []byte("example")},
 		&record.SigningKey{PrivateKey: []byte("key"), Certificate: []byte("certificate")},
+		&record.OutboxCheckpoint{Outbox: "id", Database: "app", Batch: 7, Token: "token", Sent: []byte{5}, Closed: true},
 	}
 }
 

@@ -247,6 +247,7 @@ var constructors = [...]func() meta.Record{
 	meta.KindAssignments:      newRecord[Assignments],
 	meta.KindPeerSecret:       newRecord[PeerSecret],
 	meta.KindSigningKey:       newRecord[SigningKey],
+	meta.KindOutboxCheckpoint: newRecord[OutboxCheckpoint],
 }
 
 func newRecord[T any, P interface {

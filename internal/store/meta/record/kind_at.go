@@ -62,6 +62,7 @@ var keyPatterns = [...]keyPattern{
 	{ClusterPK, assignmentsSK, meta.KindAssignments},
 	{ClusterPK, peerSecretSK, meta.KindPeerSecret},
 	{signingKeyPK, "", meta.KindSigningKey},
+	{outboxPK, "", meta.KindOutboxCheckpoint},
 }
 
 // KindAt returns the kind of record that belongs under a key, for a record that cannot be decoded. It returns

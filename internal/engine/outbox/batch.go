@@ -1,0 +1,162 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/outboxdb"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// maxStepOps leaves room in a transaction for the appends, since each dedup ID and each delivery time takes an op.
+const maxStepOps = meta.MaxTransactOps - 20
+
+// sender sends one batch.
+type sender struct {
+	*Drain
+	*position
+	// unsent counts the rows that the checkpoint does not mark.
+	unsent   int
+	rejected []outboxdb.Rejection
+}
+
+// sendBatch appends the rows that can be appended, closes the checkpoint, and finishes the batch.
+func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batch) error {
+	if p.checkpoint.Token != batch.Token {
+		p.checkpoint = record.OutboxCheckpoint{Outbox: p.state.ID, Database: p.state.Database, Batch: batch.Number, Token: batch.Token}
+	}
+	s := &sender{Drain: d, position: p}
+	if !p.checkpoint.Closed {
+		if err := s.sendRows(ctx, batch.Rows); err != nil {
+			return err
+		}
+	}
+	var sent []int64
+	for _, row := range batch.Rows {
+		if p.checkpoint.IsSent(row.Position) {
+			sent = append(sent, row.ID)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return d.source.Finish(ctx, batch.Token, sent, s.rejected)
+}
+
+func (s *sender) sendRows(ctx context.Context, rows []outboxdb.Row) error {
+	rows = slices.DeleteFunc(slices.Clone(rows), func(row outboxdb.Row) bool { return s.checkpoint.IsSent(row.Position) })
+	s.unsent = len(rows)
+	groups, err := s.groupByTopic(ctx, rows)
+	if err != nil {
+		return err
+	}
+	for _, g := range groups {
+		if err := s.sendGroup(ctx, g); err != nil {
+			return err
+		}
+	}
+	if s.checkpoint.Closed {
+		return nil
+	}
+	s.checkpoint.Closed = true
+	return s.writeCheckpoint(ctx)
+}
+
+// sendGroup appends the rows of one topic, in as few transactions as possible. If the topic fails, its remaining rows are left
+// for a later batch. An error means that the whole batch cannot continue.
+func (s *sender) sendGroup(ctx context.Context, g *group) error {
+	for rows, limit := g.rows, len(g.rows); len(rows) > 0; {
+		if err := s.keepLease(ctx); err != nil {
+			return err
+		}
+		began, step := s.deps.Clock(), nextStep(rows[:min(limit, len(rows))])
+		err := s.appendStep(ctx, g, step)
+		invalid := queue.Is(err, queue.KindTooLarge) || queue.Is(err, queue.KindInvalid)
+		switch {
+		case err == nil:
+			rows, limit = rows[len(step):], min(2*limit, len(rows))
+		case errors.Is(err, outboxdb.ErrStale):
+			return err
+		case invalid && len(step) > 1:
+			limit = len(step) / 2
+		case invalid:
+			s.reject(step[0], err)
+			return nil
+		default:
+			// This write shows that only the topic has failed, and that the failed transaction will never take effect.
+			if err := s.writeCheckpoint(ctx); err != nil {
+				return err
+			}
+			s.postponed.add(g.names, began, s.deps.Clock(), err)
+			return nil
+		}
+	}
+	for _, name := range g.names {
+		delete(s.postponed, name)
+	}
+	return nil
+}
+
+// nextStep returns as many of the first rows as usually fit into one transaction.
+func nextStep(rows []*outboxdb.Row) []*outboxdb.Row {
+	ops := 0
+	for i, row := range rows {
+		if row.DedupID != "" {
+			ops++
+		}
+		if row.DeliverAt != nil {
+			ops++
+		}
+		if ops > maxStepOps {
+			return rows[:i]
+		}
+	}
+	return rows
+}
+
+// appendStep appends rows and marks them in the checkpoint, in one transaction.
+func (s *sender) appendStep(ctx context.Context, g *group, rows []*outboxdb.Row) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	next, messages, now := s.checkpoint, make([]produce.Message, len(rows)), s.deps.Clock()
+	next.Sent, next.Closed = slices.Clone(next.Sent), len(rows) == s.unsent
+	for i, row := range rows {
+		next.MarkSent(row.Position)
+		messages[i] = messageOf(row, now)
+	}
+	put := meta.Put{Record: &next, If: s.unchanged, Version: meta.NewVersion(s.deps.IDs)}
+	err := meta.Retry(ctx, s.deps.IDs, g.names[0], maxAttempts, func() error { // another writer may take a dedup ID first
+		prepared, err := s.deps.Produce.PrepareRequest(ctx, g.topic, produce.Request{Messages: messages})
+		if err != nil {
+			return err
+		}
+		_, err = prepared.Commit(ctx, put)
+		g.topic = prepared.Topic()
+		if failed, ok := meta.AsConditionFailed(err); ok && failed.Key == next.Key() {
+			return outboxdb.ErrStale
+		}
+		return meta.Resolve(ctx, s.deps.Meta, put, err)
+	})
+	if err != nil {
+		return err
+	}
+	s.checkpoint, s.unchanged = next, meta.At(put.Version)
+	s.unsent -= len(rows)
+	s.sent.Add(int64(len(rows)))
+	return nil
+}
+
+// writeCheckpoint stores the checkpoint under a new version, which makes all transactions that are still under way fail.
+func (s *sender) writeCheckpoint(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	put := meta.Put{Record: new(s.checkpoint), If: s.unchanged, Version: meta.NewVersion(s.deps.IDs)}
+	if err := meta.Commit(ctx, s.deps.Meta, put); err != nil {
+		return err
+	}
+	s.unchanged = meta.At(put.Version)
+	return nil
+}

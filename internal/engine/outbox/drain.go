@@ -1,0 +1,229 @@
+// Package outbox moves rows from an application's database to topics, exactly once (docs/internals/decisions/0070).
+//
+// A batch takes three steps, and any process can continue after any of them:
+//  1. The source numbers the batch, which fixes its rows.
+//  2. Transactions append the rows, and mark them as sent in the checkpoint record. The last write closes the checkpoint.
+//  3. The source deletes the rows that the closed checkpoint marks.
+//
+// Every write is conditional, on the checkpoint's version or on the batch's token. The lease only avoids wasted work.
+package outbox
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/store/lease"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/outboxdb"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	pollInterval = 20 * time.Millisecond
+	// retryInterval is the pause after an error, and between attempts to acquire the lease.
+	retryInterval = 500 * time.Millisecond
+	// verifyInterval is how often the checkpoint is read again, so that an idle drain notices a restore too.
+	verifyInterval = 5 * time.Second
+	leaseTTL       = 5 * time.Second
+	releaseTimeout = 2 * time.Second
+	callTimeout    = 20 * time.Second
+	logInterval    = time.Minute
+	maxAttempts    = 5
+)
+
+var errNoLease = errors.New("another process drains the outbox")
+
+// Deps are the services that a Drain uses.
+type Deps struct {
+	Meta    meta.Store
+	Topics  *topics.Service
+	Produce *produce.Service
+	IDs     *queue.IDs
+	Clock   queue.Clock
+	Logger  *slog.Logger
+}
+
+// Drain drains one outbox. Status is safe for concurrent use.
+type Drain struct {
+	deps   Deps
+	source outboxdb.Source
+	scope  record.Scope
+	leases *lease.Keeper
+
+	sent      atomic.Int64
+	draining  atomic.Bool
+	lastError atomic.Value // a string
+
+	// Only Run uses these. lease is nil, or that of the outbox leasedID.
+	lease     *lease.Held
+	leasedID  string
+	postponed postponements
+	loggedAt  time.Time
+}
+
+// New returns a Drain that may send to the names in scope.
+func New(deps Deps, source outboxdb.Source, scope record.Scope) *Drain {
+	if deps.Logger == nil {
+		deps.Logger = slog.New(slog.DiscardHandler)
+	}
+	return &Drain{deps: deps, source: source, scope: scope, leases: lease.New(deps.Meta, deps.IDs, deps.Clock), postponed: postponements{}}
+}
+
+// Run drains the outbox, or stands by while another process does, until ctx ends. It logs errors and tries again.
+func (d *Drain) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		err := d.drain(meta.GuardReads(topics.WithScope(ctx, d.scope)))
+		if err == nil {
+			continue
+		}
+		d.release(ctx) // another process may be able to reach what this one cannot
+		if _, conflict := meta.AsConditionFailed(err); conflict || errors.Is(err, errNoLease) || errors.Is(err, outboxdb.ErrStale) {
+			err = nil
+		}
+		if ctx.Err() == nil {
+			d.report(err)
+		}
+		_ = backoff.Sleep(ctx, retryInterval) // the loop's condition handles cancellation
+	}
+	d.release(ctx)
+}
+
+// drain verifies the checkpoint, and then sends batches for one verifyInterval.
+func (d *Drain) drain(ctx context.Context) error {
+	p, err := d.begin(ctx)
+	if err != nil {
+		return err
+	}
+	token := p.state.Token
+	for end := d.deps.Clock().Add(verifyInterval); d.deps.Clock().Before(end); {
+		began := d.deps.Clock()
+		if err := d.keepLease(ctx); err != nil {
+			return err
+		}
+		takeCtx, cancel := context.WithTimeout(ctx, callTimeout)
+		batch, err := d.source.Take(takeCtx, token, d.postponed.names(began))
+		cancel()
+		if err == nil && batch != nil {
+			token, err = batch.Token, d.sendBatch(ctx, p, batch)
+		}
+		if err != nil {
+			return err
+		}
+		d.report(d.postponed.err())
+		if err := backoff.Sleep(ctx, min(pollInterval, began.Add(pollInterval).Sub(d.deps.Clock()))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// begin returns the position from which this process may drain, and acquires the lease.
+func (d *Drain) begin(ctx context.Context) (*position, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	barrier := d.deps.Meta.Barrier()
+	p, err := d.readPosition(ctx)
+	if err != nil {
+		return nil, err
+	}
+	stopped, reason := p.mismatch(), ""
+	if stopped != nil {
+		reason = stopped.Error()
+	}
+	if reason != p.state.Stopped {
+		if err := d.source.SetStopped(ctx, p.state.Token, reason); err != nil {
+			return nil, err
+		}
+	}
+	if stopped != nil {
+		return nil, stopped
+	}
+	if d.lease == nil || d.leasedID != p.state.ID {
+		d.release(ctx)
+		d.lease, err = d.leases.Acquire(ctx, "outbox/"+p.state.ID, leaseTTL)
+		if queue.Is(err, queue.KindConflict) {
+			return nil, errNoLease
+		}
+		if err != nil {
+			return nil, err
+		}
+		d.leasedID = p.state.ID
+		d.draining.Store(true)
+	}
+	if p.state.Pending {
+		return p, barrier.Wait(ctx) // rows may be deleted because of the checkpoint that was read
+	}
+	return p, nil
+}
+
+func (d *Drain) keepLease(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	err := d.lease.KeepAlive(ctx, 0)
+	if queue.Is(err, queue.KindFenced) {
+		return errNoLease
+	}
+	return err
+}
+
+func (d *Drain) release(ctx context.Context) {
+	if d.lease == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	defer cancel()
+	_ = d.lease.Release(ctx) // otherwise it expires
+	d.lease = nil
+	d.draining.Store(false)
+}
+
+// report sets Status.LastError, and logs at most one error for each logInterval.
+func (d *Drain) report(err error) {
+	if err == nil {
+		d.lastError.Store("")
+		return
+	}
+	d.lastError.Store(err.Error())
+	if now := d.deps.Clock(); now.Sub(d.loggedAt) >= logInterval {
+		d.loggedAt = now
+		d.deps.Logger.Warn("cannot send rows of the outbox", "error", err)
+	}
+}
+
+// Status describes an outbox.
+type Status struct {
+	outboxdb.Stats
+	ID string
+	// Stopped is nil unless the outbox and its checkpoint disagree.
+	Stopped *Stopped
+	// Draining, Sent and LastError describe only this process. LastError is empty once it has recovered.
+	Draining  bool
+	Sent      int64
+	LastError string
+}
+
+// Status reads the status from both databases, so it works in any process. With an error, it returns what it could read.
+func (d *Drain) Status(ctx context.Context) (s Status, err error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	s.Draining, s.Sent = d.draining.Load(), d.sent.Load()
+	s.LastError, _ = d.lastError.Load().(string)
+	if s.Stats, err = d.source.Stats(ctx); err != nil {
+		return s, err
+	}
+	p, err := d.readPosition(ctx)
+	if err != nil && !errors.Is(err, outboxdb.ErrStale) {
+		return s, err
+	}
+	if s.ID = p.state.ID; err == nil { // an outbox that has just advanced is not stopped
+		s.Stopped = p.mismatch()
+	}
+	return s, nil
+}

@@ -1,0 +1,103 @@
+package outbox
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/outboxdb"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Cause says how an outbox and its checkpoint disagree.
+type Cause string
+
+// The causes of a stop.
+const (
+	OutboxBehind  Cause = "outbox_behind"
+	StorageBehind Cause = "storage_behind"
+	Copied        Cause = "copied"
+)
+
+// Stopped means that nothing is sent until an operator resumes the outbox, or restores the matching database.
+type Stopped struct {
+	Cause                        Cause
+	OutboxBatch, CheckpointBatch int64
+}
+
+// Error says what has happened, and what resuming would lose or repeat.
+func (s *Stopped) Error() string {
+	const repeats = "; the rows that wait in it may have been sent already, and would be sent again"
+	text := "the application's database is a copy of one that Spillway has drained, or was renamed" + repeats
+	switch s.Cause {
+	case OutboxBehind:
+		text = fmt.Sprintf("the application's database is at batch %d, behind Spillway's storage, so it was restored or is a copy",
+			s.OutboxBatch) + repeats
+	case StorageBehind:
+		text = fmt.Sprintf("Spillway's storage is at batch %d, behind the application's database at batch %d, so it was restored or "+
+			"belongs to another deployment; the messages sent in between are lost to it, because the outbox has deleted them",
+			s.CheckpointBatch, s.OutboxBatch)
+	}
+	return "the outbox is stopped: " + text + "; to accept that, run spillway outbox resume"
+}
+
+// position is the state of an outbox as it was read, and its checkpoint as it was last read or written.
+type position struct {
+	state      outboxdb.State
+	checkpoint record.OutboxCheckpoint
+	// unchanged is the condition for replacing the checkpoint.
+	unchanged meta.Condition
+}
+
+// readPosition reads from both databases. It returns the position with outboxdb.ErrStale if a mismatch may be due only to
+// another process advancing between the reads.
+func (d *Drain) readPosition(ctx context.Context) (*position, error) {
+	state, err := d.source.State(ctx)
+	if err != nil {
+		return nil, err
+	}
+	initial := record.OutboxCheckpoint{Outbox: state.ID, Database: state.Database, Token: state.ID, Closed: true}
+	p := &position{state: state, checkpoint: initial, unchanged: meta.Absent()}
+	stored, version, err := meta.Fetch[*record.OutboxCheckpoint](ctx, d.deps.Meta, initial.Key())
+	switch {
+	case err == nil:
+		p.checkpoint, p.unchanged = *stored, meta.At(version)
+	case queue.Is(err, queue.KindNotFound):
+		err = d.checkFormatLevel(ctx)
+	}
+	if err != nil || p.mismatch() == nil {
+		return p, err
+	}
+	again, err := d.source.State(ctx)
+	if err == nil && (again.Token != state.Token || again.Pending != state.Pending) {
+		err = outboxdb.ErrStale
+	}
+	return p, err
+}
+
+func (d *Drain) checkFormatLevel(ctx context.Context) error {
+	level, err := record.ReadFormatLevel(ctx, d.deps.Meta)
+	if err != nil || level >= record.FormatRateLimits {
+		return err
+	}
+	return &queue.Error{Op: "drain outbox", Kind: queue.KindInvalid, Message: fmt.Sprintf(
+		"the storage has format level %d; upgrade all servers, and then run spillway format-level --raise %d", level, record.FormatRateLimits)}
+}
+
+// mismatch returns nil if the steps of a batch can lead to this pair of state and checkpoint.
+func (p *position) mismatch() *Stopped {
+	s, c := p.state, p.checkpoint
+	stopped := &Stopped{Cause: Copied, OutboxBatch: s.Batch, CheckpointBatch: c.Batch}
+	switch {
+	case c.Token == s.Token && (c.Closed || s.Pending), c.Token == s.PreviousToken && c.Closed && s.Pending:
+		if c.Database == s.Database {
+			return nil
+		}
+	case c.Batch < s.Batch, c.Token == s.Token:
+		stopped.Cause = StorageBehind
+	case c.Batch > s.Batch && c.Database == s.Database:
+		stopped.Cause = OutboxBehind
+	}
+	return stopped
+}

@@ -1,0 +1,58 @@
+package outbox
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+)
+
+const (
+	minPostponement = 100 * time.Millisecond
+	maxPostponement = 5 * time.Second
+	// slowFailureFactor keeps a topic that fails slowly, again and again, from taking most of the drain's time.
+	slowFailureFactor = 5
+)
+
+// postponements holds the names of topics that have failed for a temporary reason. Their rows stay in the outbox, and are
+// left out of batches for a while.
+type postponements map[string]postponement
+
+type postponement struct {
+	until time.Time
+	pause time.Duration
+	cause error
+}
+
+// add postpones all names of a topic until the same time, which keeps the order between them.
+func (p postponements) add(names []string, began, now time.Time, cause error) {
+	took := min(now.Sub(began), callTimeout)
+	pause := max(minPostponement, 2*took)
+	if last, ok := p[names[0]]; ok {
+		pause = max(min(2*last.pause, maxPostponement), slowFailureFactor*took)
+	}
+	for _, name := range names {
+		p[name] = postponement{until: now.Add(pause), pause: pause, cause: cause}
+	}
+}
+
+// names returns the names to skip. It forgets those that have had no rows since their pause ended.
+func (p postponements) names(now time.Time) (skip []string) {
+	for name, entry := range p {
+		if now.Before(entry.until) {
+			skip = append(skip, name)
+		} else if now.Sub(entry.until) > time.Minute {
+			delete(p, name)
+		}
+	}
+	return skip
+}
+
+// err describes one of the postponed topics, or returns nil.
+func (p postponements) err() error {
+	if len(p) == 0 {
+		return nil
+	}
+	name := slices.Min(slices.Collect(maps.Keys(p)))
+	return fmt.Errorf("rows for the topic %q are waiting: %w", name, p[name].cause)
+}

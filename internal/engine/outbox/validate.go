@@ -1,0 +1,133 @@
+package outbox
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/outboxdb"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const heldReason = "an earlier row with the same topic and key is rejected; retry or discard that row"
+
+// group holds the valid rows of a batch for one topic, which they may reach by several names.
+type group struct {
+	topic *topics.Map
+	names []string
+	rows  []*outboxdb.Row
+}
+
+// destination is what a name leads to: a topic, or the reason to reject its rows. With neither, the rows wait.
+type destination struct {
+	topic  *topics.Map
+	reason error
+}
+
+// groupByTopic groups the rows that can be sent now, and rejects those that cannot be sent at all.
+func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (groups []*group, _ error) {
+	byName := make(map[string][]*outboxdb.Row)
+	for i := range rows {
+		byName[rows[i].Topic] = append(byName[rows[i].Topic], &rows[i])
+	}
+	type topicKey struct{ topic, key string }
+	destinations, byID, held := make(map[string]destination), make(map[queue.TopicID]*group), make(map[topicKey]bool)
+	for i := range rows {
+		row := &rows[i]
+		to, resolved := destinations[row.Topic]
+		if !resolved {
+			if err := s.keepLease(ctx); err != nil {
+				return nil, err
+			}
+			to = s.resolve(ctx, row.Topic, byName[row.Topic])
+			destinations[row.Topic] = to
+		}
+		if to.topic != nil {
+			to.reason = s.validate(to.topic, row)
+		}
+		switch key := (topicKey{row.Topic, row.Key}); {
+		case row.Held || held[key]:
+			s.rejected = append(s.rejected, outboxdb.Rejection{ID: row.ID, Code: outboxdb.CodeHeld, Reason: heldReason})
+		case to.reason != nil:
+			s.reject(row, to.reason)
+			held[key] = row.Key != ""
+		case to.topic != nil:
+			g := byID[to.topic.ID()]
+			if g == nil {
+				g = &group{topic: to.topic}
+				byID[to.topic.ID()], groups = g, append(groups, g)
+			}
+			if !slices.Contains(g.names, row.Topic) {
+				g.names = append(g.names, row.Topic)
+			}
+			g.rows = append(g.rows, row)
+		}
+	}
+	return groups, nil
+}
+
+// resolve opens the topic of some rows. It bypasses the cache before it lets one of them be rejected.
+func (s *sender) resolve(ctx context.Context, name string, rows []*outboxdb.Row) destination {
+	if !s.scope.Covers(name) {
+		return destination{reason: &queue.Error{
+			Op: "open topic", Subject: name, Kind: queue.KindDenied, Code: queue.CodeForbidden, Message: "the name is outside the outbox's prefixes",
+		}}
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	began := s.deps.Clock()
+	if began.Before(s.postponed[name].until) { // the batch was numbered before the topic failed
+		return destination{}
+	}
+	topic, err := s.deps.Topics.Open(ctx, name)
+	if err != nil || slices.ContainsFunc(rows, func(row *outboxdb.Row) bool { return s.validate(topic, row) != nil }) {
+		topic, err = s.deps.Topics.Reload(ctx, name)
+	}
+	switch {
+	case err == nil:
+		return destination{topic: topic}
+	case queue.Is(err, queue.KindNotFound), queue.Is(err, queue.KindInvalid):
+		return destination{reason: err}
+	}
+	s.postponed.add([]string{name}, began, s.deps.Clock(), err)
+	return destination{}
+}
+
+// validate returns the reason why a topic does not accept a row. It also rejects the options that Produce would ignore with a
+// warning, because the application could not see that warning.
+func (s *sender) validate(topic *topics.Map, row *outboxdb.Row) error {
+	if err := topic.CheckWriter("produce", ""); err != nil {
+		return err
+	}
+	m, times := messageOf(row, s.deps.Clock()), topic.Topic.Config.Times()
+	switch {
+	case m.Delay > 0 && !times.AllowsDelay():
+		return queue.Invalid("delay", nil, "needs a topic that allows delays; change the topic's setting delays")
+	case m.DedupID != "" && times.DedupWindow == 0:
+		return queue.Invalid("dedup_id", nil, "needs a topic with a dedup_window")
+	}
+	return s.deps.Produce.Validate(topic, &m)
+}
+
+// reject sets a row aside. The reason is stored in the application's database, so it hides the topic behind a link.
+func (s *sender) reject(row *outboxdb.Row, cause error) {
+	reason := cause.Error()
+	if s.scope.Covers(row.Topic) {
+		reason = s.scope.RedactText(reason)
+	}
+	s.rejected = append(s.rejected, outboxdb.Rejection{ID: row.ID, Code: string(queue.CodeOf(cause)), Reason: reason})
+	delete(s.postponed, row.Topic)
+}
+
+func messageOf(row *outboxdb.Row, now time.Time) produce.Message {
+	m := produce.Message{Key: []byte(row.Key), Body: row.Body, Headers: row.Headers, DedupID: row.DedupID}
+	switch {
+	case row.Delay != nil:
+		m.Delay, m.HasDelay = *row.Delay, true
+	case row.DeliverAt != nil:
+		m.Delay, m.HasDelay = max(row.DeliverAt.Sub(now.Truncate(time.Millisecond)), 0), true
+	}
+	return m
+}

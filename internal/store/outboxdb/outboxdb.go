@@ -1,0 +1,92 @@
+// Package outboxdb is the contract between the drain of an outbox (internal/engine/outbox) and the application's database
+// that holds its rows (internal/store/pgoutbox).
+//
+// Every change is atomic, durable, and conditional on the token of the newest batch. So a call that is repeated or arrives
+// late changes nothing.
+package outboxdb
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// ErrStale means that another process has changed the outbox since the caller read its State.
+var ErrStale = errors.New("another process has changed the outbox")
+
+// CodeHeld marks a row that is rejected only because an earlier row of its topic and key is.
+const CodeHeld = "held"
+
+// Source is an outbox. State and Stats may be called concurrently with the other methods.
+type Source interface {
+	// State returns the current state. It creates the state of a new outbox.
+	State(ctx context.Context) (State, error)
+	// Take returns the batch with the given token if that is pending. Otherwise it numbers a new batch of the oldest rows,
+	// except those of the topics in skip. It returns nil and writes nothing if there are none. It returns ErrStale if token
+	// is not that of the newest batch.
+	Take(ctx context.Context, token string, skip []string) (*Batch, error)
+	// Finish deletes the sent rows of a pending batch and sets the rejected ones aside. The others wait for a later batch.
+	// It does nothing if the batch is no longer pending.
+	Finish(ctx context.Context, token string, sent []int64, rejected []Rejection) error
+	// SetStopped sets State.Stopped, if token is that of the newest batch.
+	SetStopped(ctx context.Context, token, reason string) error
+	// Stats counts the rows.
+	Stats(ctx context.Context) (Stats, error)
+}
+
+// State identifies an outbox and its newest batch.
+type State struct {
+	// ID is random. Resuming a stopped outbox gives it a new one.
+	ID string
+	// Database is the name of the database, in which a copy usually differs from its original.
+	Database string
+	// Batch is the number of the newest batch. Token is its random identifier, and PreviousToken that of the batch before.
+	// A new outbox has the batch 0, whose token is ID.
+	Batch                int64
+	Token, PreviousToken string
+	// Pending is true between Take and Finish.
+	Pending bool
+	// Stopped is the reason why the drain has stopped, or empty.
+	Stopped string
+}
+
+// Batch is a fixed list of rows, in the order of their IDs.
+type Batch struct {
+	Number int64
+	Token  string
+	Rows   []Row
+}
+
+// Row is an enqueued message.
+type Row struct {
+	ID int64
+	// Position is the row's index in its batch. It stays the same if someone deletes other rows.
+	Position   int
+	Topic, Key string
+	Body       []byte
+	Headers    map[string]string
+	// At most one of Delay and DeliverAt is set.
+	Delay     *time.Duration
+	DeliverAt *time.Time
+	DedupID   string
+	// Held means that an earlier row with the same topic and key is rejected.
+	Held bool
+}
+
+// Rejection says why a row cannot be sent. Code is a queue.Code or CodeHeld.
+type Rejection struct {
+	ID           int64
+	Code, Reason string
+}
+
+// Stats describes the rows of an outbox.
+type Stats struct {
+	// Backlog counts the rows that wait to be sent, and OldestAge is the age of the first one.
+	Backlog   int64
+	OldestAge time.Duration
+	// Rejected includes held rows. RejectedTopic and RejectedReason describe the first rejected row.
+	Rejected                      int64
+	RejectedTopic, RejectedReason string
+	// Estimated means that there were too many rows to count them exactly.
+	Estimated bool
+}

@@ -1,0 +1,68 @@
+//go:build postgres
+
+package pgoutbox
+
+import (
+	"context"
+	"net/url"
+	"sync"
+	"testing"
+
+	"github.com/spillway-mq/spillway/internal/engine/outbox"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
+	"github.com/spillway-mq/spillway/tests/support/wait"
+)
+
+func newSystem(t *testing.T) *testsys.System {
+	s := testsys.New(teststore.New(t, teststore.Options{RealTime: true}), system.Deps{})
+	s.PutRecord(&record.Format{Level: record.FormatLatest})
+	s.CreateTopic("t", topics.Config{})
+	return s
+}
+
+// runUntil drains the outbox until its status satisfies done.
+func (f *fixture) runUntil(s *testsys.System, done func(outbox.Status) bool) (status outbox.Status) {
+	d := outbox.New(outbox.Deps{Meta: s.Records, Topics: s.Topics, Produce: s.Produce, IDs: s.IDs, Clock: s.Now}, f.DB, "")
+	ctx, cancel := context.WithCancel(f.ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	running.Go(func() { d.Run(ctx) })
+	wait.For(f.t, "the status", func() bool { return done(must(d.Status(ctx))) })
+	return must(d.Status(ctx))
+}
+
+func empty(s outbox.Status) bool { return s.Backlog == 0 }
+
+func TestOutboxDrainsThroughPgBouncer(t *testing.T) {
+	s, f := newSystem(t), connect(t, servers.PgBouncer(t, servers.Database(t)))
+	must(f.Install(f.ctx, Grants{}))
+	f.exec(`SELECT spillway.enqueue(topic, 'body', (n % 7)::text) FROM generate_series(1, 5000) n, unnest(ARRAY['t', 'later']) topic`)
+	status := f.runUntil(s, empty)
+	f.want("sent and rejected", []int64{status.Sent, status.Rejected}, "[5000 5000]")
+	s.CreateTopic("later", topics.Config{})
+	must(f.Retry(f.ctx, Filter{}))
+	f.runUntil(s, func(s outbox.Status) bool { return s.Sent == 5000 && s.Backlog+s.Rejected == 0 })
+}
+
+func TestCopiedOutboxStopsUntilItIsResumed(t *testing.T) {
+	s, f := newSystem(t), installed(t)
+	f.exec(`SELECT spillway.enqueue('t', 'a')`)
+	f.runUntil(s, empty)
+	f.exec(`SELECT spillway.enqueue('t', 'b')`)
+	f.Close()
+	address := must(url.Parse(f.url))
+	f.exec(`CREATE DATABASE "` + address.Path[1:] + `_copy" TEMPLATE "` + address.Path[1:] + `"`)
+	address.Path += "_copy"
+	copied := connect(t, address.String())
+	status := copied.runUntil(s, func(s outbox.Status) bool { return s.LastError != "" })
+	f.want("cause and backlog", []any{status.Stopped.Cause, status.Backlog}, "[copied 1]")
+	f.want("resumed", must(copied.Resume(f.ctx)), true)
+	f.want("sent by the copy", copied.runUntil(s, empty).Sent, 1)
+	f.want("sent by the original", connect(t, f.url).runUntil(s, empty).Sent, 1)
+}

@@ -1,0 +1,75 @@
+package pgoutbox
+
+import (
+	"context"
+	_ "embed" // for install.sql
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Version is the version of the tables and functions that this program installs and understands.
+const Version = 1
+
+//go:embed install.sql
+var installSQL string
+
+// SQL returns the statements that install the outbox. They are idempotent, and have no BEGIN or COMMIT.
+func SQL() string { return installSQL }
+
+// Grants names the roles that may enqueue, and those that may drain and manage the outbox. The owner may do both.
+type Grants struct{ Enqueue, Drain []string }
+
+// GrantSQL returns the statements that apply the grants.
+func GrantSQL(g Grants) string {
+	var sql strings.Builder
+	grant := func(function string, roles []string) {
+		for _, role := range roles {
+			literal := "'" + strings.ReplaceAll(role, "'", "''") + "'"
+			if strings.Contains(role, `\`) {
+				literal = "E" + strings.ReplaceAll(literal, `\`, `\\`)
+			}
+			sql.WriteString("SELECT spillway." + function + "(" + literal + ");\n")
+		}
+	}
+	grant("grant_enqueue", g.Enqueue)
+	grant("grant_drain", g.Drain)
+	return sql.String()
+}
+
+// Install installs the outbox and applies the grants, in one transaction. changed is false if this version was installed
+// already; missing tables and functions are still restored.
+func (db *DB) Install(ctx context.Context, g Grants) (changed bool, err error) {
+	var installed int
+	err = db.transact(ctx, callTimeout, func(b *pgx.Batch) { b.Queue(versionSQL).QueryRow(into(&installed)) })
+	if err != nil && !queue.Is(err, queue.KindNotFound) {
+		return false, err
+	}
+	if installed > Version {
+		return false, db.versionError(installed)
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if _, err := db.pool.Exec(ctx, "BEGIN ISOLATION LEVEL READ COMMITTED;\n"+installSQL+GrantSQL(g)+"COMMIT"); err != nil {
+		if wrapped := db.wrapError(err); !queue.Is(wrapped, queue.KindDenied) {
+			return false, wrapped
+		}
+		return false, &queue.Error{
+			Op: "install outbox", Subject: db.name, Kind: queue.KindDenied, Err: err,
+			Message: "the role must own the schema spillway and its outbox, or be allowed to create that schema",
+		}
+	}
+	return installed != Version, nil
+}
+
+const versionSQL = `SELECT spillway.outbox_version()`
+
+func (db *DB) versionError(installed int) error {
+	return &queue.Error{
+		Op: "outbox", Subject: db.name, Kind: queue.KindInvalid,
+		Message: fmt.Sprintf("the outbox has version %d, and this program knows only version %d; upgrade Spillway", installed, Version),
+	}
+}

@@ -1,0 +1,274 @@
+-- The Spillway outbox, version 1. Run this in one transaction. It is safe to run again.
+
+DO $$
+BEGIN
+  PERFORM pg_advisory_xact_lock(8318264426150453625); -- "spillway" in ASCII, as when the storage creates its tables
+  PERFORM pg_advisory_xact_lock(8318271062007771000); -- the lock of outbox_lock, which must precede those on the tables
+  IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'spillway') THEN
+    CREATE SCHEMA spillway;
+  ELSIF to_regprocedure('spillway.outbox_version()') IS NOT NULL THEN
+    IF spillway.outbox_version() > 1 THEN
+      RAISE 'a newer version of the Spillway outbox is installed';
+    END IF;
+  END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION spillway.outbox_version() RETURNS integer LANGUAGE sql STABLE AS 'SELECT 1';
+
+-- Rows that wait to be sent. Vacuum must not truncate the table, because its lock would make enqueue wait.
+CREATE SEQUENCE IF NOT EXISTS spillway.outbox_id;
+CREATE TABLE IF NOT EXISTS spillway.outbox (
+  id bigint PRIMARY KEY,
+  enqueued_at timestamptz NOT NULL,
+  topic text NOT NULL,
+  body bytea NOT NULL,
+  key text,
+  headers jsonb,
+  delay interval,
+  deliver_at timestamptz,
+  dedup_id text
+) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 10000, autovacuum_vacuum_cost_delay = 0,
+  vacuum_index_cleanup = on, vacuum_truncate = off);
+
+-- Rows that cannot be sent. The drain moves a row back when retry is set.
+CREATE TABLE IF NOT EXISTS spillway.outbox_rejected (
+  LIKE spillway.outbox,
+  code text NOT NULL,
+  reason text NOT NULL,
+  retry boolean NOT NULL DEFAULT false,
+  rejected_at timestamptz NOT NULL DEFAULT now(),
+  PRIMARY KEY (id)
+);
+CREATE INDEX IF NOT EXISTS outbox_rejected_key ON spillway.outbox_rejected (topic, key, id) WHERE key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS outbox_rejected_retry ON spillway.outbox_rejected (id) WHERE retry;
+
+-- One row, which describes the newest batch. Every update raises the revision, so the end of the index leads to the live
+-- version of the row, however many dead ones a long transaction retains.
+CREATE TABLE IF NOT EXISTS spillway.outbox_state (
+  revision bigint PRIMARY KEY,
+  id text NOT NULL,
+  token text NOT NULL,
+  previous_token text NOT NULL DEFAULT '',
+  batch bigint NOT NULL DEFAULT 0,
+  pending bigint[],
+  stopped text NOT NULL DEFAULT ''
+) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, vacuum_truncate = off);
+
+CREATE OR REPLACE FUNCTION spillway.enqueue(topic text, body bytea, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
+  delay interval DEFAULT NULL, deliver_at timestamptz DEFAULT NULL, dedup_id text DEFAULT NULL)
+RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  row_id bigint;
+  problem text = CASE
+    WHEN topic IS NULL OR topic !~ '^[A-Za-z0-9_.-]+$' OR octet_length(topic) > 200
+      THEN 'topic must be 1 to 200 letters, digits, dots, hyphens or underscores'
+    WHEN body IS NULL THEN 'body must not be null'
+    WHEN octet_length(body) > 8388608 THEN 'body must be at most 8 MiB'
+    WHEN octet_length(key) > 1024 THEN 'key must be at most 1024 bytes'
+  END;
+BEGIN
+  IF problem IS NULL AND num_nonnulls(headers, delay, deliver_at, dedup_id) > 0 THEN
+    headers = nullif(headers, 'null');
+    problem = CASE
+      WHEN jsonb_typeof(headers) <> 'object' THEN 'headers must be a JSON object'
+      WHEN jsonb_path_match(headers, 'strict $.*.type() != "string"') THEN 'headers must have only strings as values'
+      WHEN octet_length(CAST(headers AS text)) > 131072 THEN 'headers must be at most 16 KiB' -- allows for JSON escapes
+      WHEN delay IS NOT NULL AND deliver_at IS NOT NULL THEN 'delay cannot be combined with deliver_at'
+      WHEN extract(epoch FROM delay) NOT BETWEEN 0 AND 366 * 86400 THEN 'delay must be between 0 and 366 days'
+      WHEN NOT isfinite(deliver_at) OR deliver_at > now() + interval '366 days'
+        THEN 'deliver_at must be finite and at most 366 days ahead'
+      WHEN octet_length(dedup_id) > 128 THEN 'dedup_id must be at most 128 bytes'
+    END;
+  END IF;
+  IF problem IS NOT NULL THEN
+    RAISE invalid_parameter_value USING MESSAGE = 'spillway.enqueue: ' || problem;
+  END IF;
+  -- The ID is drawn inside the INSERT, because the drain relies on the table's lock being taken first.
+  INSERT INTO spillway.outbox
+  VALUES (nextval('spillway.outbox_id'), clock_timestamp(), topic, body, nullif(key, ''), headers, delay, deliver_at, dedup_id)
+  RETURNING id INTO row_id;
+  RETURN row_id;
+END $$;
+
+-- PostgreSQL prefers text for a body without a type.
+CREATE OR REPLACE FUNCTION spillway.enqueue(topic text, body text, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
+  delay interval DEFAULT NULL, deliver_at timestamptz DEFAULT NULL, dedup_id text DEFAULT NULL)
+RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+  RETURN spillway.enqueue(topic, pg_catalog.convert_to(body, 'UTF8'), key, headers, delay, deliver_at, dedup_id);
+END $$;
+
+CREATE OR REPLACE FUNCTION spillway.enqueue(topic text, body json, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
+  delay interval DEFAULT NULL, deliver_at timestamptz DEFAULT NULL, dedup_id text DEFAULT NULL)
+RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+  RETURN spillway.enqueue(topic, pg_catalog.convert_to(CAST(body AS text), 'UTF8'), key, headers, delay, deliver_at, dedup_id);
+END $$;
+
+CREATE OR REPLACE FUNCTION spillway.enqueue(topic text, body jsonb, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
+  delay interval DEFAULT NULL, deliver_at timestamptz DEFAULT NULL, dedup_id text DEFAULT NULL)
+RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+  RETURN spillway.enqueue(topic, pg_catalog.convert_to(CAST(body AS text), 'UTF8'), key, headers, delay, deliver_at, dedup_id);
+END $$;
+
+-- The functions named outbox_* are for Spillway's own use. Each change is one call, so that a client that freezes
+-- holds no lock.
+
+-- Serializes all changes other than enqueue, and returns the state. It creates the state if only the schema was loaded.
+CREATE OR REPLACE FUNCTION spillway.outbox_lock() RETURNS spillway.outbox_state LANGUAGE plpgsql AS $$
+DECLARE
+  state spillway.outbox_state;
+BEGIN
+  PERFORM pg_advisory_xact_lock(8318271062007771000);
+  SELECT * INTO state FROM spillway.outbox_state ORDER BY revision DESC LIMIT 1;
+  IF NOT FOUND THEN
+    INSERT INTO spillway.outbox_state SELECT 0, new_id, new_id FROM gen_random_uuid() new_id RETURNING * INTO state;
+  END IF;
+  RETURN state;
+END $$;
+
+-- Returns the pending batch or numbers a new one. batch_token is null if expected_token is outdated.
+CREATE OR REPLACE FUNCTION spillway.outbox_take(expected_token text, skip text[], min_id bigint, max_rows integer, max_bytes integer,
+  OUT batch_number bigint, OUT batch_token text, OUT ids bigint[], OUT retried boolean) LANGUAGE plpgsql AS $$
+DECLARE
+  state spillway.outbox_state = spillway.outbox_lock();
+BEGIN
+  batch_number = state.batch;
+  retried = false;
+  IF state.token <> expected_token THEN
+    RETURN;
+  END IF;
+  batch_token = state.token;
+  ids = state.pending;
+  IF ids IS NOT NULL THEN
+    -- The batch may be visible without having reached the standby. This commit waits until it has.
+    UPDATE spillway.outbox_state SET revision = revision + 1 WHERE revision = state.revision;
+    RETURN;
+  END IF;
+
+  SELECT array_agg(id) INTO ids FROM (
+    SELECT id, sum(octet_length(body)) OVER (ORDER BY id) - octet_length(body) AS bytes_before
+    FROM spillway.outbox_rejected WHERE retry AND topic <> ALL (skip) ORDER BY id LIMIT max_rows
+  ) oldest WHERE bytes_before < max_bytes;
+  IF ids IS NOT NULL THEN
+    WITH moved AS (DELETE FROM spillway.outbox_rejected WHERE id = ANY (ids) RETURNING *)
+    INSERT INTO spillway.outbox SELECT id, enqueued_at, topic, body, key, headers, delay, deliver_at, dedup_id FROM moved;
+    retried = true;
+    min_id = 0;
+  END IF;
+
+  SELECT array_agg(id ORDER BY id) INTO ids FROM (
+    SELECT id, sum(size) OVER (ORDER BY id) - size AS bytes_before FROM (
+      SELECT id, octet_length(body) + octet_length(concat(key, headers)) AS size
+      FROM spillway.outbox WHERE id >= min_id AND topic <> ALL (skip) ORDER BY id LIMIT max_rows
+    ) sized
+  ) oldest WHERE bytes_before < max_bytes;
+  IF ids IS NOT NULL THEN
+    UPDATE spillway.outbox_state
+    SET revision = revision + 1, batch = batch + 1, previous_token = token, token = gen_random_uuid(), pending = ids
+    WHERE revision = state.revision RETURNING batch, token INTO batch_number, batch_token;
+  END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION spillway.outbox_finish(expected_token text, sent bigint[], rejected bigint[], codes text[], reasons text[])
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  state spillway.outbox_state = spillway.outbox_lock();
+  released record;
+BEGIN
+  IF state.token <> expected_token OR state.pending IS NULL THEN
+    RETURN;
+  END IF;
+  IF cardinality(rejected) > 0 THEN
+    INSERT INTO spillway.outbox_rejected
+    SELECT o.*, r.code, r.reason FROM unnest(rejected, codes, reasons) r (id, code, reason) JOIN spillway.outbox o USING (id);
+    -- The row that held a key may have been retried or discarded since the batch was read.
+    UPDATE spillway.outbox_rejected r SET retry = true
+    WHERE id = ANY (rejected) AND code = 'held' AND (
+      SELECT earliest.retry FROM spillway.outbox_rejected earliest
+      WHERE earliest.topic = r.topic AND earliest.key = r.key ORDER BY earliest.id LIMIT 1);
+    FOR released IN
+      SELECT DISTINCT topic, key FROM spillway.outbox_rejected r
+      WHERE id = ANY (rejected) AND code = 'held' AND NOT retry AND (
+        SELECT earliest.code = 'held' FROM spillway.outbox_rejected earliest
+        WHERE earliest.topic = r.topic AND earliest.key = r.key ORDER BY earliest.id LIMIT 1)
+    LOOP
+      UPDATE spillway.outbox_rejected SET retry = true WHERE topic = released.topic AND key = released.key AND code = 'held';
+    END LOOP;
+  END IF;
+  DELETE FROM spillway.outbox WHERE id = ANY (sent || rejected);
+  UPDATE spillway.outbox_state SET revision = revision + 1, pending = NULL WHERE revision = state.revision;
+END $$;
+
+-- Retries or discards the selected rejected rows, and retries the other rows that are held for their keys.
+CREATE OR REPLACE FUNCTION spillway.outbox_resolve(ids bigint[], of_topic text, discard boolean) RETURNS bigint LANGUAGE plpgsql
+SET enable_seqscan = on SET enable_hashjoin = on SET enable_sort = on SET plan_cache_mode = force_custom_plan AS $$
+DECLARE
+  selected bigint;
+BEGIN
+  PERFORM spillway.outbox_lock();
+  IF ids IS NOT NULL THEN
+    UPDATE spillway.outbox_rejected SET retry = true WHERE code = 'held' AND NOT retry AND (topic, key) IN (
+      SELECT topic, key FROM spillway.outbox_rejected WHERE id = ANY (ids) AND of_topic IN ('', topic));
+  END IF;
+  IF discard THEN
+    DELETE FROM spillway.outbox_rejected WHERE (ids IS NULL OR id = ANY (ids)) AND of_topic IN ('', topic);
+  ELSE
+    UPDATE spillway.outbox_rejected SET retry = true WHERE (ids IS NULL OR id = ANY (ids)) AND of_topic IN ('', topic);
+  END IF;
+  GET DIAGNOSTICS selected = ROW_COUNT;
+  RETURN selected;
+END $$;
+
+CREATE OR REPLACE FUNCTION spillway.outbox_set_stopped(expected_token text, reason text) RETURNS void LANGUAGE sql AS $$
+  SELECT spillway.outbox_lock();
+  UPDATE spillway.outbox_state SET revision = revision + 1, stopped = reason WHERE token = expected_token;
+$$;
+
+-- Gives a stopped outbox a new ID, for which Spillway has no checkpoint yet.
+CREATE OR REPLACE FUNCTION spillway.outbox_resume() RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+  IF (spillway.outbox_lock()).stopped = '' THEN
+    RETURN false;
+  END IF;
+  UPDATE spillway.outbox_state
+  SET revision = revision + 1, id = new_id, token = new_id, previous_token = '', batch = 0, pending = NULL, stopped = ''
+  FROM gen_random_uuid() new_id;
+  RETURN true;
+END $$;
+
+-- Lets a role call enqueue. The role cannot read or change any rows.
+CREATE OR REPLACE FUNCTION spillway.grant_enqueue(role name) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  body_type text;
+BEGIN
+  EXECUTE 'GRANT USAGE ON SCHEMA spillway TO ' || quote_ident(role);
+  FOREACH body_type IN ARRAY ARRAY['bytea', 'text', 'json', 'jsonb'] LOOP
+    EXECUTE 'GRANT EXECUTE ON FUNCTION spillway.enqueue(text, ' || body_type || ', text, jsonb, interval, timestamptz, text) TO '
+      || quote_ident(role);
+  END LOOP;
+END $$;
+
+-- Lets a role drain and manage the outbox.
+CREATE OR REPLACE FUNCTION spillway.grant_drain(role name) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  EXECUTE 'GRANT USAGE ON SCHEMA spillway TO ' || quote_ident(role);
+  EXECUTE 'GRANT SELECT ON SEQUENCE spillway.outbox_id TO ' || quote_ident(role);
+  EXECUTE 'GRANT SELECT, INSERT, UPDATE, DELETE ON spillway.outbox, spillway.outbox_rejected, spillway.outbox_state TO '
+    || quote_ident(role);
+  EXECUTE 'GRANT EXECUTE ON FUNCTION spillway.outbox_version, spillway.outbox_lock, spillway.outbox_take, spillway.outbox_finish, '
+    || 'spillway.outbox_resolve, spillway.outbox_set_stopped, spillway.outbox_resume TO ' || quote_ident(role);
+END $$;
+
+REVOKE ALL ON FUNCTION
+  spillway.enqueue(text, bytea, text, jsonb, interval, timestamptz, text),
+  spillway.enqueue(text, text, text, jsonb, interval, timestamptz, text),
+  spillway.enqueue(text, json, text, jsonb, interval, timestamptz, text),
+  spillway.enqueue(text, jsonb, text, jsonb, interval, timestamptz, text),
+  spillway.outbox_version, spillway.outbox_lock, spillway.outbox_take, spillway.outbox_finish, spillway.outbox_resolve,
+  spillway.outbox_set_stopped, spillway.outbox_resume, spillway.grant_enqueue, spillway.grant_drain
+FROM PUBLIC;
+
+-- Create the outbox's ID now, so that every backup has it.
+DO $$ BEGIN PERFORM spillway.outbox_lock(); END $$;

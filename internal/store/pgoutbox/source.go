@@ -1,0 +1,103 @@
+package pgoutbox
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/spillway-mq/spillway/internal/store/outboxdb"
+)
+
+const (
+	// maxBatchRows keeps the checkpoint's bitmap within one write unit of DynamoDB.
+	maxBatchRows = 4000
+	// maxBatchBytes ends a batch with the row that reaches it.
+	maxBatchBytes = 4 << 20
+)
+
+// State implements outboxdb.Source.
+func (db *DB) State(ctx context.Context) (s outboxdb.State, err error) {
+	var version int
+	read := func(from string) error {
+		return db.transact(ctx, callTimeout, func(b *pgx.Batch) {
+			b.Queue(versionSQL).QueryRow(into(&version))
+			b.Queue(`SELECT id, current_database(), batch, token, previous_token, pending IS NOT NULL, stopped FROM ` + from).
+				QueryRow(into(&s.ID, &s.Database, &s.Batch, &s.Token, &s.PreviousToken, &s.Pending, &s.Stopped))
+		})
+	}
+	err = read(`spillway.outbox_state ORDER BY revision DESC LIMIT 1`)
+	if version > Version {
+		return s, db.versionError(version)
+	}
+	if err == nil && s.ID == "" {
+		err = read(`spillway.outbox_lock()`)
+	}
+	return s, err
+}
+
+// Take implements outboxdb.Source.
+func (db *DB) Take(ctx context.Context, token string, skip []string) (*outboxdb.Batch, error) {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	skip = append([]string{}, skip...) // nil would be NULL
+	start := db.start
+	db.start = scanStart{} // an error may mean that the database has restarted
+	minID, err := start.find(ctx, db, token, skip)
+	if err != nil {
+		return nil, err
+	}
+	var batch outboxdb.Batch
+	var ids []int64
+	var retried bool
+	err = db.transact(ctx, callTimeout, func(b *pgx.Batch) {
+		b.Queue(`SELECT batch_number, coalesce(batch_token, ''), ids, retried FROM spillway.outbox_take($1, $2, $3, $4, $5)`,
+			token, skip, minID, maxBatchRows, maxBatchBytes).QueryRow(into(&batch.Number, &batch.Token, &ids, &retried))
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case batch.Token == "":
+		return nil, outboxdb.ErrStale
+	case retried:
+		start.minID = 0
+	}
+	start.token = batch.Token
+	db.start = start
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	batch.Rows, err = db.readRows(ctx, ids)
+	return &batch, err
+}
+
+const rowsSQL = `SELECT id, n - 1, topic, coalesce(key, ''), body, headers,
+		make_interval(secs => extract(epoch FROM delay)), deliver_at, coalesce(dedup_id, ''),
+		key IS NOT NULL AND EXISTS (SELECT FROM spillway.outbox_rejected r WHERE r.topic = o.topic AND r.key = o.key AND r.id < o.id)
+	FROM unnest($1::bigint[]) WITH ORDINALITY batch (id, n) JOIN spillway.outbox o USING (id) ORDER BY n`
+
+// readRows has a transaction of its own, so that no lock is held while the bodies are transferred.
+func (db *DB) readRows(ctx context.Context, ids []int64) (found []outboxdb.Row, err error) {
+	err = db.transact(ctx, callTimeout, func(b *pgx.Batch) {
+		b.Queue(rowsSQL, ids).Query(func(rows pgx.Rows) (err error) {
+			found, err = pgx.CollectRows(rows, pgx.RowToStructByPos[outboxdb.Row])
+			return err
+		})
+	})
+	return found, err
+}
+
+// Finish implements outboxdb.Source.
+func (db *DB) Finish(ctx context.Context, token string, sent []int64, rejected []outboxdb.Rejection) error {
+	ids, codes, reasons := make([]int64, len(rejected)), make([]string, len(rejected)), make([]string, len(rejected))
+	for i, r := range rejected {
+		ids[i], codes[i], reasons[i] = r.ID, r.Code, r.Reason
+	}
+	return db.transact(ctx, callTimeout, func(b *pgx.Batch) {
+		b.Queue(`SELECT spillway.outbox_finish($1, $2, $3, $4, $5)`, token, sent, ids, codes, reasons)
+	})
+}
+
+// SetStopped implements outboxdb.Source.
+func (db *DB) SetStopped(ctx context.Context, token, reason string) error {
+	return db.transact(ctx, callTimeout, func(b *pgx.Batch) { b.Queue(`SELECT spillway.outbox_set_stopped($1, $2)`, token, reason) })
+}
