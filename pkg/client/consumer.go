@@ -155,6 +155,7 @@ func (o ConsumerOptions) withDefaults() (ConsumerOptions, error) {
 
 // Consumer passes the messages of one subscription to a handler. If the subscription has OrderingKey, messages
 // with the same key are processed one at a time, in order; if one fails, those after it are released.
+// NewPriorityConsumer returns a Consumer of several subscriptions.
 type Consumer struct {
 	client              *Client
 	topic, subscription string
@@ -166,6 +167,9 @@ type Consumer struct {
 	// adaptiveWait is set if an announced poll pause overrides options.Wait.
 	adaptiveWait bool
 	runs         *runRegistry
+	// A priority consumer has only runs and sources. weight is the Source.Weight of one of those sources.
+	sources []*Consumer
+	weight  int
 }
 
 // NewConsumer returns a consumer of a subscription. It does not contact the server. The error is of KindInvalid and
@@ -186,7 +190,7 @@ func NewConsumer(c *Client, topic, subscription string, o ConsumerOptions) (*Con
 		adaptiveAcks:     o.AckLinger == 0 && !o.NoAutoExtend, // a claim that is not extended could expire while its ack waits
 		adaptivePrefetch: o.Prefetch == 0,
 		adaptiveWait:     o.Wait == 0 && !o.StopWhenEmpty,
-		runs:             &runRegistry{last: ConsumerHealth{State: ConsumerNotStarted}},
+		runs:             newRunRegistry(),
 	}
 	consumer.installHooks(o)
 	return consumer, nil
@@ -233,13 +237,17 @@ func (c *Consumer) logRequestError(err error) {
 // ErrUnauthorized and similar), or comes from Stop, BeforeAck or OutageTimeout. Run may be called repeatedly and
 // concurrently.
 func (c *Consumer) Run(ctx context.Context, handler Handler) error {
+	if c.sources != nil {
+		return c.runSources(ctx, handler)
+	}
 	health := c.runs.add()
-	err := c.connectAndRun(ctx, handler, health)
+	err := c.connectAndRun(ctx, handler, health, nil)
 	c.runs.remove(health, err)
 	return err
 }
 
-func (c *Consumer) connectAndRun(ctx context.Context, handler Handler, health *runHealth) error {
+// connectAndRun consumes one subscription. member is nil unless c is a source of a priority consumer.
+func (c *Consumer) connectAndRun(ctx context.Context, handler Handler, health *runHealth, member *poolMember) error {
 	var failures outage
 	for {
 		s, err := c.client.GetSubscription(ctx, c.topic, c.subscription)
@@ -247,6 +255,9 @@ func (c *Consumer) connectAndRun(ctx context.Context, handler Handler, health *r
 			r, err := newConsumerRun(ctx, c, handler, s, health)
 			if err != nil {
 				return err
+			}
+			if member != nil {
+				member.attach(r)
 			}
 			health.recordStart(r)
 			r.notePause(s.Paused || s.Status != nil && s.Status.TopicPaused)
@@ -259,6 +270,9 @@ func (c *Consumer) connectAndRun(ctx context.Context, handler Handler, health *r
 		wrongAddress := isExternal(err) && queue.Is(err, queue.KindCorrupt)
 		if isPermanent(err) || wrongAddress || c.outageEndsRun(failures, err) {
 			return err
+		}
+		if member != nil {
+			member.markUnavailable()
 		}
 		health.recordRequest(err)
 		c.options.OnError(err)

@@ -116,7 +116,7 @@ func (r *consumerRun) claimDelay(p *claimPacing) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	slotStarved := p.backlog && r.busy+len(r.ready) < len(r.slots) && !r.finishingBatch()
-	if r.held == 0 || slotStarved {
+	if r.held == 0 || slotStarved || r.member != nil && r.member.awaited() {
 		return 0
 	}
 	return busyAckLinger - time.Since(r.lastArrival)
@@ -140,6 +140,18 @@ func (r *consumerRun) planClaim(p *claimPacing) claimPlan {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var plan claimPlan
+	if r.member != nil {
+		plan = r.member.planClaim(p)
+	} else {
+		plan = r.planUnpooledClaim(p)
+	}
+	r.requested += plan.messages
+	r.remaining -= int64(plan.messages)
+	return plan
+}
+
+// planUnpooledClaim returns the next claim of a run that does not share its slots. The caller holds r.mu.
+func (r *consumerRun) planUnpooledClaim(p *claimPacing) (plan claimPlan) {
 	if r.adaptivePrefetch || p.pollPause > 0 && p.inFlight > 0 {
 		// A long poll without a free slot would take messages from idle consumers, including those that this run gives back.
 		plan.ahead = p.inFlight > 0 || r.busy+len(r.ready) >= len(r.slots)
@@ -151,8 +163,6 @@ func (r *consumerRun) planClaim(p *claimPacing) claimPlan {
 		plan.wait = r.pollWait(p)
 	}
 	plan.messages = r.claimSize()
-	r.requested += plan.messages
-	r.remaining -= int64(plan.messages)
 	return plan
 }
 
@@ -243,9 +253,9 @@ func (r *consumerRun) claim(plan claimPlan) claimResult {
 	}
 	c.full = len(messages) == plan.messages || 2*inlineBytes(messages) >= r.maxClaimBytes()
 	deliveries := r.parkFailed(r.leases.add(messages, r.leases.renewAfterLongPoll(ctx, messages, c.began)))
-	r.enqueue(deliveries, plan.messages)
 	c.messages, c.err, c.took = len(deliveries), err, time.Since(c.began)
 	c.inconclusive = c.inconclusive || len(deliveries) < len(messages)
+	r.enqueue(deliveries, &c)
 	return c
 }
 
@@ -304,9 +314,20 @@ func (r *consumerRun) handleClaimResult(p *claimPacing, c claimResult) {
 		p.empty++
 	case c.plan.wait < r.options.Wait: // a long poll follows
 	case r.options.StopWhenEmpty && r.idle(c.requeues) && !r.leases.retriesAfter(c.began):
-		p.done = true
-	case r.options.Wait == 0 || c.took < r.options.Wait/2:
-		// Back off, so that a server that does not long-poll is not polled in a tight loop.
+		if r.member == nil {
+			p.done = true
+			break
+		}
+		r.member.markEmpty() // the source keeps polling until the others are empty too
+		r.backOffShortPoll(p, c)
+	default:
+		r.backOffShortPoll(p, c)
+	}
+}
+
+// backOffShortPoll waits after an empty claim, so that a server that does not long-poll is not polled in a tight loop.
+func (r *consumerRun) backOffShortPoll(p *claimPacing, c claimResult) {
+	if r.options.Wait == 0 || c.took < r.options.Wait/2 {
 		p.empty++
 		r.await(r.client.retryDelay(p.empty, nil))
 	}

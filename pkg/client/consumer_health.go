@@ -40,6 +40,7 @@ type ConsumerHealth struct {
 
 // Health returns the Consumer's current state without contacting the server. It is safe for concurrent use. While several
 // calls of Run are in progress, the counts are totals, and the state is that of the oldest unhealthy call if there is one.
+// The sources of a priority consumer are combined in the same way.
 func (c *Consumer) Health() ConsumerHealth {
 	c.runs.mu.Lock()
 	defer c.runs.mu.Unlock()
@@ -63,6 +64,10 @@ type runRegistry struct {
 	mu     sync.Mutex // guards the fields below
 	active []*runHealth
 	last   ConsumerHealth // the health while no call is in progress
+}
+
+func newRunRegistry() *runRegistry {
+	return &runRegistry{last: ConsumerHealth{State: ConsumerNotStarted}}
 }
 
 func (g *runRegistry) add() *runHealth {

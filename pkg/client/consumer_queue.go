@@ -23,9 +23,9 @@ type slot struct {
 // slotKey is the context key for the *slot of a handler.
 type slotKey struct{}
 
-// enqueue queues the messages that a claim for n messages has returned.
-func (r *consumerRun) enqueue(ds []*delivery, n int) {
-	now := time.Now()
+// enqueue queues the messages that a claim has returned.
+func (r *consumerRun) enqueue(ds []*delivery, c *claimResult) {
+	now, n := time.Now(), c.plan.messages
 	heads := ds
 	if r.ordered {
 		heads = chainByKey(ds)
@@ -43,6 +43,10 @@ func (r *consumerRun) enqueue(ds []*delivery, n int) {
 		r.lastArrival = now
 	}
 	r.ready = append(r.ready, heads...)
+	if r.member != nil {
+		r.member.recordClaim(c)
+		return
+	}
 	for range min(len(heads), len(r.slots)) {
 		r.readyChanged.Signal()
 	}
@@ -69,7 +73,7 @@ func chainByKey(ds []*delivery) []*delivery {
 func (r *consumerRun) dequeue(s *slot) *delivery {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for s.followers == nil && len(r.ready) == 0 && !r.queueClosed {
+	for s.followers == nil && !r.canStart() && !r.queueClosed {
 		r.readyChanged.Wait()
 	}
 	if r.queueClosed || r.ctx.Err() != nil {
@@ -84,7 +88,15 @@ func (r *consumerRun) dequeue(s *slot) *delivery {
 	}
 	s.current, s.started, s.followers = d, time.Now(), d.next
 	d.next = nil
+	if r.member != nil {
+		r.member.acquire(s.started)
+	}
 	return d
+}
+
+// canStart reports whether an idle worker may take a message from the queue. The caller holds r.mu.
+func (r *consumerRun) canStart() bool {
+	return len(r.ready) > 0 && (r.member == nil || r.member.pool.next() == r.member)
 }
 
 // vacate removes the current message from a slot. handled says whether the message counts as passed to a handler.
@@ -97,6 +109,9 @@ func (r *consumerRun) vacate(s *slot, handled bool) {
 	}
 	r.dropHeld(s.current, handled)
 	s.current = nil
+	if r.member != nil {
+		r.member.release(s, handled, now)
+	}
 	if s.followers == nil {
 		r.busy--
 	}
@@ -141,6 +156,9 @@ func (r *consumerRun) overdue(s *slot) bool {
 
 // stalled reports whether all slots are overdue. The caller holds r.mu.
 func (r *consumerRun) stalled() bool {
+	if r.member != nil {
+		return r.member.pool.stalled()
+	}
 	for i := range r.slots {
 		if !r.overdue(&r.slots[i]) {
 			return false
@@ -168,8 +186,12 @@ func (r *consumerRun) giveBackLoop(ctx context.Context) {
 func (r *consumerRun) takeStranded() []*delivery {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	var chains []*delivery
 	keep := len(r.ready)
 	switch {
+	case r.member != nil:
+		chains = r.member.takeStranded()
+		keep = len(r.ready)
 	case r.stalled():
 		keep = 0
 	case r.adaptivePrefetch:
@@ -178,7 +200,7 @@ func (r *consumerRun) takeStranded() []*delivery {
 			keep = startingSoon
 		}
 	}
-	chains := slices.Clone(r.ready[keep:])
+	chains = append(chains, r.ready[keep:]...)
 	r.ready = slices.Delete(r.ready, keep, len(r.ready))
 	for i := range r.slots {
 		if s := &r.slots[i]; s.followers != nil && r.overdue(s) {
@@ -198,6 +220,9 @@ func (r *consumerRun) closeQueue() []*delivery {
 		chains = append(chains, r.slots[i].takeFollowers())
 	}
 	r.queueClosed = true
+	if r.member != nil {
+		r.member.setBacklog(false)
+	}
 	r.readyChanged.Broadcast()
 	return chains
 }

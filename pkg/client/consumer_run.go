@@ -37,8 +37,9 @@ type consumerRun struct {
 
 	longRetryWarning sync.Once
 
-	beforeAckMu     sync.Mutex // held during BeforeAck; guards beforeAckFailed
-	beforeAckFailed bool
+	// member is set if the run is a source of a priority consumer. It then shares ackGate and mu with the other sources.
+	member  *poolMember
+	ackGate *ackGate
 
 	ctx  context.Context // once it has ended, no handler starts
 	stop context.CancelFunc
@@ -50,7 +51,7 @@ type consumerRun struct {
 	// abandon cancels all acks, releases and extensions; set by run.
 	abandon context.CancelFunc
 
-	mu sync.Mutex // guards the fields below, and the marked fields of each slot
+	mu *sync.Mutex // guards the fields below, and the marked fields of each slot
 	// ready holds the messages that wait for a slot, oldest first. In an ordered run it holds only the first message of
 	// each key in a response, and the others are chained to that one.
 	ready        []*delivery
@@ -84,7 +85,7 @@ func newConsumerRun(ctx context.Context, c *Consumer, handler Handler, s *Subscr
 		}
 	}
 	r := &consumerRun{
-		Consumer: c, handler: c.wrapHandler(handler), health: health,
+		Consumer: c, handler: c.wrapHandler(handler), health: health, mu: new(sync.Mutex), ackGate: new(ackGate),
 		slots: make([]slot, c.options.Parallelism), lookahead: newLookahead(c.options.Parallelism, visibility),
 		ordered: s.Config.Ordering != nil && *s.Config.Ordering == OrderingKey, remaining: c.options.Limit,
 		leases: &leases{c: c, health: health, visibility: visibility}, began: time.Now(), changed: make(chan struct{}, 1),
@@ -96,7 +97,7 @@ func newConsumerRun(ctx context.Context, c *Consumer, handler Handler, s *Subscr
 	if r.remaining == 0 {
 		r.remaining = math.MaxInt64
 	}
-	r.readyChanged.L = &r.mu
+	r.readyChanged.L = r.mu
 	r.toSettle = make(chan settleItem, c.options.Parallelism+c.options.Prefetch+maxSettle)
 	r.ctx, r.stop = context.WithCancel(ctx)
 	r.shutdownOverdue = make(chan struct{})
@@ -148,6 +149,9 @@ func (r *consumerRun) fail(err error) {
 		r.failed = err
 	}
 	r.stop()
+	if r.member != nil {
+		r.member.pool.stop()
+	}
 }
 
 func (r *consumerRun) signalChange() {

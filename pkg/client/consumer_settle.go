@@ -179,18 +179,24 @@ func isTransientOrTimeout(err error) bool {
 	return isTransient(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
+// ackGate is the state of ConsumerOptions.BeforeAck.
+type ackGate struct {
+	mu     sync.Mutex // held during BeforeAck; guards failed
+	failed bool
+}
+
 // beforeAck calls ConsumerOptions.BeforeAck, and keeps calls from overlapping. It reports whether messages may be
 // acknowledged, and otherwise ends the run. The first failure is final: a later call that succeeds does not bring back
 // the output that was lost.
 func (r *consumerRun) beforeAck() bool {
-	r.beforeAckMu.Lock()
-	defer r.beforeAckMu.Unlock()
-	if r.beforeAckFailed {
+	r.ackGate.mu.Lock()
+	defer r.ackGate.mu.Unlock()
+	if r.ackGate.failed {
 		return false
 	}
 	if err := r.options.BeforeAck(); err != nil {
-		r.beforeAckFailed = true
+		r.ackGate.failed = true
 		r.fail(err)
 	}
-	return !r.beforeAckFailed
+	return !r.ackGate.failed
 }

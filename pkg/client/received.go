@@ -31,6 +31,8 @@ type Received struct {
 	// ID is zero for a delayed message, which has a DelayedID.
 	ID        MessageID
 	DelayedID string
+	// Topic and Subscription are the names under which the message was claimed. They are empty if it is not claimed.
+	Topic, Subscription string
 	// Key is nil if the message has none.
 	Key []byte
 	// Body is nil if the message was delivered by reference and has not been fetched; see Open and Bytes. An empty body

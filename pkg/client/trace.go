@@ -72,6 +72,9 @@ func (c *Client) claimTraced(ctx context.Context, topic, subscription string, o 
 	if !errors.Is(err, ErrEndOfTopic) {
 		failure = err
 	}
+	for _, m := range messages {
+		m.Topic, m.Subscription = topic, subscription
+	}
 	endClaim(len(messages), failure)
 	return messages, err
 }

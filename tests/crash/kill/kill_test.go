@@ -44,7 +44,7 @@ func awaitGroup(t *testing.T, c *linearizability.Clients) {
 // TestKillLoop kills the server SPILLWAY_KILLS times (default 4) while the clients of
 // tests/crash/linearizability run, and then checks their history against the models of tests/support/history. SQS
 // clients (tests/support/sqsload) use a standard and a FIFO queue at the same time, and messages are forwarded
-// natively and through SNS (tests/support/forwardload). Each server process must
+// natively and through SNS (tests/support/forwardload). Two priority consumers run as well. Each server process must
 // commit groups before it is killed, and every second one has a commit interval. The test prints its seed, and
 // SPILLWAY_SEED sets it. The exact timing of the kills is not reproducible.
 func TestKillLoop(t *testing.T) {
@@ -75,6 +75,7 @@ func TestKillLoop(t *testing.T) {
 			Seed: runSeed, Endpoint: s.URL(), Transport: s.Pool, Queue: name, Interval: 10 * pace, Retry: 5 * pace, Visibility: time.Second,
 		}))
 	}
+	priorities := []*priorityLoad{startPriorityLoad(ctx, t, s, "strict", 0, 0), startPriorityLoad(ctx, t, s, "weighted", 3, 1)}
 	var forwards []*forwardload.Load
 	for kill := range kills {
 		// A killed dispatcher's lease lasts for many restarts, so only a new trigger is certain to be at work.
@@ -82,6 +83,9 @@ func TestKillLoop(t *testing.T) {
 			forwards = append(forwards, forwardload.Start(ctx, t, forwardload.Options{
 				Endpoint: s.URL(), Transport: s.Pool, Name: fmt.Sprint("forward", kill), SNS: kill%2 == 1, Interval: 3 * pace * time.Duration(1+kills/30),
 			}))
+		}
+		for _, p := range priorities {
+			p.addRound(ctx, t)
 		}
 		awaitGroup(t, c)
 		time.Sleep(time.Duration(50+rng.IntN(400)) * time.Millisecond)
@@ -103,6 +107,9 @@ func TestKillLoop(t *testing.T) {
 		if err := f.Verify(); err != nil {
 			t.Error(err)
 		}
+	}
+	for _, p := range priorities {
+		p.verify(t)
 	}
 	if len(h.Produces) < 20 || len(h.Settles) < 20 {
 		t.Errorf("%d produces and %d settles are too few for a meaningful test", len(h.Produces), len(h.Settles))
