@@ -42,6 +42,7 @@ type consumeFlags struct {
 	create, follow, noAck             bool
 	checksum, quiet                   bool
 	workers, batch                    int
+	weights                           []int
 	max                               uint64
 	visibility, retryDelay, waitFirst units.Duration
 }
@@ -49,13 +50,16 @@ type consumeFlags struct {
 func (a *app) consumeCommand() *cobra.Command {
 	f := consumeFlags{retryDelay: units.NewDuration(defaultRetryDelay), waitFirst: units.NewDuration(onceWait)}
 	c := &cobra.Command{
-		Use:   "consume TOPIC SUBSCRIPTION",
+		Use:   "consume TOPIC SUBSCRIPTION [TOPIC SUBSCRIPTION]...",
 		Short: "Consume messages: print them or run a command for each",
 		Long: `Claim messages from a subscription, print them or run a command for each, and acknowledge them.
 
 The command stops when there are no more messages, or after exactly --max messages. With --follow it waits for
 new messages until it reaches the end of a sealed topic. Without --follow each message is attempted once, and
 failed messages are left for the next run.
+
+Several subscriptions share the workers, in strict priority from first to last, or in proportion to --weights.
+JSON and table output then include each message's topic and subscription.
 
 --exec runs a shell command for each message, with the body on standard input and these environment
 variables: SPILLWAY_TOPIC, _SUBSCRIPTION, _ID, _KEY, _ATTEMPT, _CREATED_AT, _SIZE, _HEADERS (JSON) and
@@ -69,8 +73,9 @@ Output formats:
   table   one row per message, shortened to fit a terminal`,
 		Example: `  spillway consume orders billing --create
   spillway consume orders billing --follow --output json | jq .body
-  spillway consume orders billing --follow --workers 4 --exec './charge --id "$SPILLWAY_ID"'`,
-		RunE: func(c *cobra.Command, args []string) error { return a.consume(c.Context(), args[0], args[1], f) },
+  spillway consume orders billing --follow --workers 4 --exec './charge --id "$SPILLWAY_ID"'
+  spillway consume urgent billing orders billing --follow --weights 3,1 --exec ./charge`,
+		RunE: func(c *cobra.Command, args []string) error { return a.consume(c.Context(), args, f) },
 	}
 	fs := c.Flags()
 	fs.StringVarP(&f.output, "output", "o", outputRaw, "`format` of messages: raw, json or table")
@@ -79,6 +84,7 @@ Output formats:
 	fs.BoolVarP(&f.follow, "follow", "f", false, "keep waiting for new messages, also through server outages, until interrupted")
 	fs.StringVar(&f.name, "name", "", "`name` of this consumer in the subscription's status (default HOST:PID)")
 	fs.IntVar(&f.workers, "workers", 1, "number of parallel workers")
+	fs.IntSliceVar(&f.weights, "weights", nil, "each subscription's share of messages, as a `list` such as 3,1 (default: strict priority)")
 	fs.IntVar(&f.batch, "batch", 0, "maximum number of messages per claim; slow --exec commands get smaller claims (default 1000)")
 	fs.Uint64Var(&f.max, "max", 0, "stop after exactly this many messages; 0 = no limit")
 	fs.StringVar(&f.exec, "exec", "", "shell `command` to run for each message")
@@ -93,7 +99,7 @@ Output formats:
 	onlyWith(c, "exec", "retry-delay")
 	notWith(c, "exec", "output")
 	notWith(c, "follow", "wait")
-	return c
+	return a.withSourceArgs(c)
 }
 
 func (f *consumeFlags) check() error {
@@ -126,8 +132,12 @@ func (f *consumeFlags) prefetch() int {
 	}
 }
 
-func (a *app) consume(ctx context.Context, topic, subscription string, f consumeFlags) error {
+func (a *app) consume(ctx context.Context, args []string, f consumeFlags) error {
 	if err := f.check(); err != nil {
+		return err
+	}
+	sources, err := a.consumeSources(args, f.weights)
+	if err != nil {
 		return err
 	}
 	s, err := a.connectAs(ctx, f.name)
@@ -137,8 +147,13 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 	defer s.client.Close()
 	ctx, end := a.cancelOnReaderExit(ctx)
 	defer end()
-	if err := a.ensureSubscription(ctx, s, topic, subscription, f); err != nil {
-		return err
+	for _, source := range sources {
+		if err := a.ensureSubscription(ctx, s, source.Topic, source.Subscription, f); err != nil {
+			if len(sources) > 1 {
+				err = &client.SourceError{Topic: source.Topic, Subscription: source.Subscription, Err: err}
+			}
+			return err
+		}
 	}
 	o := client.ConsumerOptions{
 		Parallelism: f.workers, Claims: f.workers, MaxMessages: f.batch, Prefetch: f.prefetch(),
@@ -156,13 +171,13 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 		o.Wait = -1 // the SDK's value for "do not wait"
 	}
 	stats := &consumeStats{retryDelay: f.retryDelay.D, checksum: f.checksum, start: time.Now(), report: a.reporter("message", s.endpoint)}
+	stats.showSource = len(sources) > 1
 	// Catch SIGPIPE, so that a reader that exits early, such as `head`, causes a write error before the ack instead of
 	// killing the process with open claims. Ignoring the signal would not do: child commands would inherit that.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	if f.exec != "" {
 		c := &command.Command{
-			Shell: shell(), Line: f.exec, Topic: topic, Subscription: subscription,
-			Environ: os.Environ(), Stdout: a.Stdout, Stderr: terminal.Unfiltered(a.Stderr),
+			Shell: shell(), Line: f.exec, Environ: os.Environ(), Stdout: a.Stdout, Stderr: terminal.Unfiltered(a.Stderr),
 		}
 		terminate := c.Terminate
 		a.beforeExit.Store(&terminate)
@@ -179,20 +194,22 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 		}
 	} else {
 		out := newStdoutWriter(a.Stdout)
-		p := &printer{out: out, w: bufio.NewWriterSize(out, 64<<10), format: f.output}
+		p := &printer{out: out, w: bufio.NewWriterSize(out, 64<<10), format: f.output, showSource: stats.showSource}
 		stats.handle, o.BeforeAck = p.handle, p.flush
 	}
-	o.OnResult, o.OnError, o.OnPause = stats.onResult, stats.onError, a.onPause(topic, subscription)
-	consumer, err := client.NewConsumer(s.client, topic, subscription, o)
+	o.OnResult, o.OnError = stats.onResult, stats.onError
+	consumer, err := newConsumer(s.client, sources, o)
 	if err != nil {
 		return err
 	}
 	if err = consumer.Run(ctx, stats.message); err == nil && ctx.Err() == nil && !f.follow && (f.max == 0 || stats.done.Load() < f.max) {
-		stats.unreadable, err = a.countUnreadable(ctx, s, topic, subscription)
+		stats.unreadable, err = a.countUnreadable(ctx, s, sources)
 	}
 	if errors.Is(err, client.ErrEndOfTopic) {
 		if err = nil; !f.quiet {
-			a.notify("topic %s is sealed, and all of it was consumed", topic)
+			for _, source := range sources {
+				a.notify("topic %s is sealed, and all of it was consumed", source.Topic)
+			}
 		}
 	}
 	return a.finishConsume(ctx, stats, err, f)
@@ -202,23 +219,32 @@ func (a *app) consume(ctx context.Context, topic, subscription string, f consume
 const unreadableHint = ", as their stored data is missing or damaged; see spillway fsck"
 
 // countUnreadable returns the number of messages that claims skip because their data cannot be read. Without it, a run
-// would appear to have consumed everything. It returns client.ErrEndOfTopic if the subscription has reached the end of
+// would appear to have consumed everything. It returns client.ErrEndOfTopic if every subscription has reached the end of
 // a sealed topic.
-func (a *app) countUnreadable(ctx context.Context, s *connection, topic, subscription string) (n uint64, err error) {
-	ended := false
-	err = a.retryUnavailable(ctx, s, false, func() error {
-		return s.withTimeout(ctx, func(ctx context.Context) error {
-			sub, err := s.client.GetSubscription(ctx, topic, subscription)
-			if err == nil && sub.Status != nil {
-				n, ended = sub.Status.Unreadable, sub.Status.End
-			}
-			return err
+func (a *app) countUnreadable(ctx context.Context, s *connection, sources []client.Source) (n uint64, err error) {
+	ended := 0
+	for _, source := range sources {
+		err = a.retryUnavailable(ctx, s, false, func() error {
+			return s.withTimeout(ctx, func(ctx context.Context) error {
+				sub, err := s.client.GetSubscription(ctx, source.Topic, source.Subscription)
+				switch {
+				case err != nil || sub.Status == nil:
+				case sub.Status.End:
+					ended++
+				default:
+					n += sub.Status.Unreadable
+				}
+				return err
+			})
 		})
-	})
-	if ended {
+		if err != nil {
+			return n, err
+		}
+	}
+	if ended == len(sources) {
 		return 0, client.ErrEndOfTopic
 	}
-	return n, err
+	return n, nil
 }
 
 // ensureSubscription verifies that the subscription exists, or creates it if --create is set.
@@ -289,6 +315,7 @@ type consumeStats struct {
 	handle     func(context.Context, *client.Received, io.Reader) error
 	retryDelay time.Duration // for messages whose handler fails
 	checksum   bool
+	showSource bool // there are several subscriptions
 	report     *reporter
 
 	start       time.Time
@@ -301,7 +328,7 @@ type consumeStats struct {
 
 	mu sync.Mutex // guards the fields below
 	// failing holds the messages whose last delivery failed. evicted counts those that were evicted from it.
-	failing map[client.MessageID]struct{}
+	failing map[deliveryKey]struct{}
 	evicted uint64
 }
 
@@ -336,7 +363,7 @@ func (s *consumeStats) onResult(m *client.Received, err error) {
 	s.elapsed.Store(int64(time.Since(s.start)))
 	sum, summed := s.handled.LoadAndDelete(m)
 	if err != nil {
-		s.fail(m.ID)
+		s.fail(m)
 		var retry *client.RetryError
 		switch {
 		case errors.Is(err, client.ErrClaimLost):
@@ -344,12 +371,16 @@ func (s *consumeStats) onResult(m *client.Received, err error) {
 		case errors.As(err, &retry):
 			err = retry.Err
 		}
-		s.report.failed(m.ID.String(), err)
+		name := m.ID.String()
+		if s.showSource {
+			name += " of " + sourceName(m)
+		}
+		s.report.failed(name, err)
 		return
 	}
 	s.done.Add(1)
 	s.mu.Lock()
-	delete(s.failing, m.ID)
+	delete(s.failing, deliveryKeyOf(m))
 	s.mu.Unlock()
 	s.report.recovered()
 	s.bytes.Add(uint64(m.Size))
@@ -361,7 +392,7 @@ func (s *consumeStats) onResult(m *client.Received, err error) {
 // maxFailing limits the size of consumeStats.failing, and so the memory of a command that runs for months.
 const maxFailing = 100_000
 
-func (s *consumeStats) fail(id client.MessageID) {
+func (s *consumeStats) fail(m *client.Received) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.failing) == maxFailing {
@@ -369,9 +400,9 @@ func (s *consumeStats) fail(id client.MessageID) {
 		s.failing = nil
 	}
 	if s.failing == nil {
-		s.failing = make(map[client.MessageID]struct{})
+		s.failing = make(map[deliveryKey]struct{})
 	}
-	s.failing[id] = struct{}{}
+	s.failing[deliveryKeyOf(m)] = struct{}{}
 }
 
 // failed returns the number of messages that were delivered but never succeeded.
@@ -400,6 +431,7 @@ type printer struct {
 	w             *bufio.Writer // writes to out
 	headerPrinted bool
 	format        string
+	showSource    bool // there are several subscriptions
 }
 
 func (p *printer) handle(_ context.Context, m *client.Received, body io.Reader) error {
@@ -417,15 +449,27 @@ func (p *printer) handle(_ context.Context, m *client.Received, body io.Reader) 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.format == outputJSON {
-		return p.ignoreWriteError(writeLine(p.w, input.NewMessage(m, text, time.Now())))
+		line := input.NewMessage(m, text, time.Now())
+		if p.showSource {
+			line.Topic, line.Subscription = m.Topic, m.Subscription
+		}
+		return p.ignoreWriteError(writeLine(p.w, line))
 	}
 	if !p.headerPrinted {
 		p.headerPrinted = true
+		p.writeSourceCell("SUBSCRIPTION")
 		_, _ = fmt.Fprintf(p.w, "%-22s %-20s %7s %-24s %9s %s\n", "ID", "KEY", "ATTEMPT", "CREATED", "SIZE", "BODY")
 	}
+	p.writeSourceCell(sourceName(m))
 	_, err = fmt.Fprintf(p.w, "%-22s %-20s %7d %-24s %9d %s\n", idOf(m), shorten(cell(string(m.Key)), 20), m.Attempt,
 		timeOf(m.Created), len(text), bodyCell(text))
 	return p.ignoreWriteError(err)
+}
+
+func (p *printer) writeSourceCell(text string) {
+	if p.showSource {
+		_, _ = fmt.Fprintf(p.w, "%-24s ", text)
+	}
 }
 
 // ignoreWriteError returns err unless it is a write error. The bufio.Writer remembers write errors, and flush returns

@@ -143,7 +143,7 @@ func TestConsumeStatsCountEachMessageOnce(t *testing.T) {
 		t.Errorf("got %d done and %d failed, want 5 and 5", done, failed)
 	}
 	for i := range 2*maxFailing + 5 {
-		stats.fail(message(1000 + i).ID)
+		stats.fail(message(1000 + i))
 	}
 	if failed := stats.failed(); failed != 2*maxFailing+10 || len(stats.failing) > maxFailing {
 		t.Errorf("got %d failed and %d remembered, want %d and at most %d", failed, len(stats.failing), 2*maxFailing+10, maxFailing)

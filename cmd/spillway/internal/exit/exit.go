@@ -184,6 +184,9 @@ func Line(err error, endpoint string) string {
 	var api *client.APIError
 	if errors.As(err, &api) {
 		line = responseLine(api)
+		if source, ok := errors.AsType[*client.SourceError](err); ok {
+			line = source.Topic + "/" + source.Subscription + ": " + line
+		}
 	}
 	if e.Field != "" && !strings.Contains(line, e.Field) {
 		line += " (field " + e.Field + ")"

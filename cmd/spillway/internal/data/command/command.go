@@ -32,8 +32,6 @@ type Command struct {
 	// Shell is the program and arguments that run Line, such as ["sh", "-c"].
 	Shell []string
 	Line  string
-	// Topic and Subscription are passed to the command as environment variables.
-	Topic, Subscription string
 	// Environ is the environment that the command inherits.
 	Environ        []string
 	Stdout, Stderr io.Writer
@@ -60,7 +58,7 @@ const (
 func (c *Command) Handle(ctx context.Context, m *client.Received, body io.Reader) error {
 	headers := m.Headers()
 	trace := tracecontext.Parse(headers[tracecontext.HeaderParent], headers[tracecontext.HeaderState])
-	env := slices.Concat(sourceEnv(c.Topic, c.Subscription), messageEnv(m, headers), traceEnv(trace))
+	env := slices.Concat(sourceEnv(m.Topic, m.Subscription), messageEnv(m, headers), traceEnv(trace))
 	reason, err := c.run(ctx, env, body, c.Stdout)
 	if reason != "" {
 		return fmt.Errorf("%w: %s", err, reason)

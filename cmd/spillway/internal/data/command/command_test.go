@@ -39,7 +39,7 @@ func (o *output) String() string {
 }
 
 func newCommand(line string, out *output) *command.Command {
-	c := &command.Command{Shell: []string{"sh", "-c"}, Line: line, Topic: "orders", Environ: os.Environ(), Stdout: out, Stderr: out}
+	c := &command.Command{Shell: []string{"sh", "-c"}, Line: line, Environ: os.Environ(), Stdout: out, Stderr: out}
 	c.SetOutputWait(wait.Limit)
 	return c
 }
@@ -48,7 +48,7 @@ func newCommand(line string, out *output) *command.Command {
 func checkHandle(t *testing.T, c *command.Command, out *output, wantOut, wantErr string) {
 	t.Helper()
 	done := make(chan error, 1)
-	go func() { done <- c.Handle(t.Context(), &client.Received{}, strings.NewReader("body")) }()
+	go func() { done <- c.Handle(t.Context(), &client.Received{Topic: "orders"}, strings.NewReader("body")) }()
 	err := wait.Receive(t, "Handle to return", done)
 	if wantErr == "" && err != nil || wantErr != "" && (err == nil || !strings.Contains(err.Error(), wantErr)) {
 		t.Errorf("got error %v, want %q", err, wantErr)

@@ -28,6 +28,9 @@ const HeaderCreated = "spillway-created-at"
 // Producing it again keeps key, body, headers and dedup_id, and turns created_at into a header.
 type Message struct {
 	wire.Message
+	// Topic and Subscription are set only by a consumer of several subscriptions.
+	Topic        string `json:"topic,omitempty"`
+	Subscription string `json:"subscription,omitempty"`
 	// Delay and TTL are the seconds that remained when the message was printed. Without a TTL, the topic's default
 	// applies.
 	Delay *float64 `json:"delay,omitempty"`
@@ -137,6 +140,10 @@ func (r *messages) parse(line []byte) error {
 			return errors.New("has more than one JSON value")
 		}
 		return fmt.Errorf("is not a message in the format of consume --output json: %w", cmp.Or(jsonSyntaxError(line), errNoObject))
+	}
+	if _, claimed := r.fields["receipt"]; claimed { // in other lines, these fields would be a user's data
+		delete(r.fields, "topic")
+		delete(r.fields, "subscription")
 	}
 	d := &r.decoder
 	d.reset()
