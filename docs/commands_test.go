@@ -64,6 +64,7 @@ var (
 		"troubleshooting.md: spillway dead-letters",
 		"writing-a-worker.md: spillway topic create jobs",
 		"writing-a-worker.md: go run ./worker",
+		"writing-a-worker.md: spillway topic create urgent",
 	}
 	elsewhere = map[string]struct{ by, why string }{
 		"README.md: go run ./cmd/spillway demo": {"./cmd/spillway", minutes},
@@ -268,6 +269,9 @@ func TestCommands(t *testing.T) {
 				}
 			}
 		}
+		if filepath.Base(page) == "writing-a-worker.md" {
+			s.priorityWorker(page, text)
+		}
 	}
 	s.terminal(running + backup)
 	for begin := range unseen {
@@ -351,6 +355,15 @@ func (s *session) program(code string) {
 			s.t.Fatal(err)
 		}
 	}
+}
+
+// priorityWorker runs the page's Go worker with the constructor from its section on priorities.
+func (s *session) priorityWorker(page, text string) {
+	_, code, _ := strings.Cut(text, "\n```go\n")
+	code, _, _ = strings.Cut(code, "```")
+	constructor := regexp.MustCompile(`client\.NewPriorityConsumer\(.*\)`).FindString(text)
+	s.program(regexp.MustCompile(`client\.NewConsumer\(.*\)`).ReplaceAllLiteralString(code, constructor))
+	s.run(page, `spillway produce urgent --body '{"order": 19}'; go run ./worker | grep 'order 19'`)
 }
 
 // terminal runs blocks that start and stop their own servers, in one shell and a separate folder.
