@@ -72,7 +72,7 @@ func showDefaults(root *cobra.Command) {
 			switch f.Value.Type() {
 			case "int", "int64", "uint64", "float64":
 				f.DefValue = "0"
-			case "stringArray", "stringSlice":
+			case "stringArray", "stringSlice", "intSlice":
 				f.DefValue = "[]"
 			case "bool":
 			default:
