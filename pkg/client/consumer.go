@@ -257,7 +257,7 @@ func (c *Consumer) connectAndRun(ctx context.Context, handler Handler, health *r
 				return err
 			}
 			if member != nil {
-				member.attach(r)
+				member.attach(r, &s.Config)
 			}
 			health.recordStart(r)
 			r.notePause(s.Paused || s.Status != nil && s.Status.TopicPaused)

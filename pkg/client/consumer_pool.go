@@ -1,11 +1,14 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // maxReservation is how long free slots wait for the claim of the source whose turn it is.
@@ -34,6 +37,7 @@ type poolMember struct {
 	pool              *slotPool
 	run               *consumerRun // nil until the subscription has been read
 	step, virtualTime float64
+	maxWait           time.Duration // how long a message waits for a slot before it is given back
 	// backlog means that the server probably has messages. The source then keeps its turn even if it holds none, and does
 	// not long-poll.
 	backlog bool
@@ -103,11 +107,24 @@ func (p *slotPool) stalled() bool {
 }
 
 // attach makes a run that has not started yet use the pool. It takes the lock.
-func (m *poolMember) attach(r *consumerRun) {
+func (m *poolMember) attach(r *consumerRun, config *SubscriptionConfig) {
 	m.pool.mu.Lock()
 	defer m.pool.mu.Unlock()
 	r.member, r.mu, r.readyChanged.L, r.ackGate = m, &m.pool.mu, &m.pool.mu, &m.pool.ackGate
-	m.run = r
+	m.run, m.maxWait = r, 2*r.lookahead.horizon
+	if !r.options.NoAutoExtend {
+		// A released message has used up its delivery of a rate limit. If it were released before the limit allows another,
+		// the source would rarely have a message when a slot becomes free.
+		m.maxWait = max(m.maxWait, deliveryInterval(config.RateLimit), deliveryInterval(config.RateLimitPerKey))
+	}
+}
+
+// deliveryInterval returns the average time between two deliveries under a limit, or 0 if there is no limit.
+func deliveryInterval(limit *wire.RateLimit) time.Duration {
+	if limit == nil || limit.Deliveries == 0 {
+		return 0
+	}
+	return time.Duration(cmp.Or(limit.Period, 1) * float64(time.Second) / float64(limit.Deliveries))
 }
 
 func (m *poolMember) hasReady() bool { return m.run != nil && len(m.run.ready) > 0 }
@@ -236,11 +253,11 @@ func (m *poolMember) recordClaim(c *claimResult) {
 	m.setBacklog(c.full || hidden)
 }
 
-// takeStranded removes and returns the chains that have waited for a slot for twice the horizon.
+// takeStranded removes and returns the chains that have waited for a slot for maxWait.
 func (m *poolMember) takeStranded() (chains []*delivery) {
 	r := m.run
 	r.ready = slices.DeleteFunc(r.ready, func(d *delivery) bool {
-		stranded := time.Since(d.queued) >= 2*r.lookahead.horizon
+		stranded := time.Since(d.queued) >= m.maxWait
 		if stranded {
 			chains = append(chains, d)
 		}

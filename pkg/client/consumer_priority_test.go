@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -215,6 +216,17 @@ func TestPriorityWaiting(t *testing.T) {
 			f.until("b is done", allDone(n))
 		})
 	}
+	priorityTest(t, "a rate-limited message waits with an extended claim", func(t *testing.T, f *priorityFixture) {
+		f.a.rateLimit = &wire.RateLimit{Deliveries: 1, Period: 60}
+		f.a.visibility = 5 * time.Second
+		f.b.fill(5)
+		f.start(t, ConsumerOptions{Parallelism: 1}, 20*time.Second)
+		f.first(1)
+		f.a.publish(1)
+		if got := f.first(3); got != "bab" || f.a.count("release") != 0 {
+			t.Errorf("got %s with %d releases, want bab with none", got, f.a.count("release"))
+		}
+	})
 	priorityTest(t, "idle sources long-poll", func(t *testing.T, f *priorityFixture) {
 		f.start(t, ConsumerOptions{Parallelism: 4, Claims: 4}, 0)
 		f.advance(35 * time.Second)

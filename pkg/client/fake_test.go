@@ -74,6 +74,7 @@ type fakeServer struct {
 	ordering      *string
 	backoff       []float64
 	maxDeliveries int
+	rateLimit     *wire.RateLimit // is reported, but not enforced
 	byRef         bool
 	old           bool // emulates a server that does not support acks in a claim
 	maxClaim      int
@@ -256,6 +257,7 @@ func (s *fakeServer) serve(w http.ResponseWriter, r *http.Request, verb string, 
 		if strings.Contains(r.URL.Path, "/subscriptions/") {
 			writeFake(w, 200, wire.Subscription{Name: verb, CreatedAt: 1, ModifiedAt: 1, Config: wire.SubscriptionConfig{
 				Ordering: s.ordering, VisibilityTimeout: Of(s.visibility.Seconds()), Backoff: &s.backoff, MaxDeliveries: &s.maxDeliveries,
+				RateLimit: s.rateLimit,
 			}})
 			return
 		}
