@@ -201,3 +201,45 @@ groups:
         annotations:
           summary: Vacuum has been held back for more than 10 minutes by {{ $labels.holder }}, which slows busy topics down.
           runbook: docs/guides/postgresql.md#vacuum
+
+  - name: spillway-outboxes
+    rules:
+      # The rules below cannot see an outbox that no server can read.
+      - alert: SpillwayOutboxUnavailable
+        expr: spillway_outbox_up == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the outbox in {{ $labels.outbox }}. For the cause, run: spillway status"
+          runbook: &outbox docs/guides/outbox.md#problems
+
+      - alert: SpillwayOutboxStopped
+        expr: max by (job, outbox) (spillway_outbox_stopped) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The outbox in {{ $labels.outbox }} has detected a restore, and sends nothing until it is resumed."
+          runbook: docs/guides/outbox.md#restores
+
+      - alert: SpillwayOutboxStalled
+        expr: max by (job, outbox) (spillway_outbox_oldest_message_age_seconds unless spillway_outbox_stopped == 1) > 60
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A row of the outbox in {{ $labels.outbox }} has waited for {{ $value | humanizeDuration }}."
+          runbook: *outbox
+
+      - alert: SpillwayOutboxBacklog
+        expr: max by (job, outbox) (spillway_outbox_backlog_messages) > 50000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize }} rows wait in the outbox in {{ $labels.outbox }}."
+          runbook: *outbox
+
+      - alert: SpillwayOutboxRejectedRows
+        expr: max by (job, outbox) (spillway_outbox_rejected_messages) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The outbox in {{ $labels.outbox }} has rows that could not be sent. To list them, run: spillway outbox rejected"
+          runbook: docs/guides/outbox.md#rejected-rows

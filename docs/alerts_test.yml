@@ -179,3 +179,30 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples: [{labels: '{alertname="SpillwayMissing"}', value: 1}]
+
+  - name: each lasting problem of an outbox raises one alert, and short incidents raise none
+    interval: 1m
+    input_series:
+      - {series: 'up{job="spillway", instance="a"}', values: 1x20}
+      - {series: 'spillway_outbox_up{outbox="down", instance="a"}', values: 0x20}
+      - {series: 'spillway_outbox_up{outbox="down", instance="b"}', values: 1x20}
+      - {series: 'spillway_outbox_stopped{outbox="restored", instance="a"}', values: 1x20}
+      - {series: 'spillway_outbox_oldest_message_age_seconds{outbox="restored", instance="a"}', values: 0+60x20}
+      - {series: 'spillway_outbox_stopped{outbox="stalled", instance="a"}', values: 0x20}
+      - {series: 'spillway_outbox_oldest_message_age_seconds{outbox="stalled", instance="a"}', values: 0+60x20}
+      - {series: 'spillway_outbox_backlog_messages{outbox="busy", instance="a"}', values: 60000x20}
+      - {series: 'spillway_outbox_rejected_messages{outbox="rejecting", instance="a"}', values: 1x20}
+      - {series: 'spillway_outbox_rejected_messages{outbox="rejecting", instance="b"}', values: 1x20}
+      - {series: 'spillway_outbox_up{outbox="brief", instance="a"}', values: 1x18 0 0}
+      - {series: 'spillway_outbox_oldest_message_age_seconds{outbox="brief", instance="b"}', values: 1x18 90 150}
+      - {series: 'spillway_outbox_backlog_messages{outbox="brief", instance="b"}', values: 10x18 90000 60000}
+      - {series: 'spillway_outbox_rejected_messages{outbox="brief", instance="b"}', values: 0x18 1 1}
+    promql_expr_test:
+      - expr: count by (alertname, outbox) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="SpillwayOutboxUnavailable", outbox="down"}', value: 1}
+          - {labels: '{alertname="SpillwayOutboxStopped", outbox="restored"}', value: 1}
+          - {labels: '{alertname="SpillwayOutboxStalled", outbox="stalled"}', value: 1}
+          - {labels: '{alertname="SpillwayOutboxBacklog", outbox="busy"}', value: 1}
+          - {labels: '{alertname="SpillwayOutboxRejectedRows", outbox="rejecting"}', value: 1}

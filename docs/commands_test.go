@@ -102,6 +102,8 @@ var (
 		"README.md: go run ./examples/embedded":   {"make test-clients", "runs with the other examples"},
 		"README.md: make test-clients TESTFLAGS=": {"make test-clients", "needs Node.js and Python"},
 
+		"outbox.md: export SPILLWAY_OUTBOX": {"make test-clients", "runs with the other examples"},
+
 		"lean.md: make deploy CONTEXT='-c preset=lean' ": {"make test-aws", account},
 		"lean.md: make deploy CONTEXT='-c preset=lean -": {"make test-aws", account},
 		"lean.md: export SPILLWAY_ENDPOINT":              {"make test-aws", account},

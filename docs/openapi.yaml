@@ -3426,6 +3426,13 @@ components:
       properties:
         rows: { type: array, items: { $ref: "#/components/schemas/OverviewRow" } }
         totals: { $ref: "#/components/schemas/OverviewTotals" }
+        problems:
+          type: array
+          items: { $ref: "#/components/schemas/Problem" }
+          description: |
+            The problems of the server's outboxes: `outbox_unavailable`, `outbox_stopped`, `outbox_stalled` and `outbox_rejected`.
+            Only the first page of a request without `topic` or `search` has them. A token with prefixes sees them only if the
+            outboxes may send to its topics, and then without the database's name, `messages` and `detail`.
         next_cursor: { type: string }
     OverviewRow:
       type: object

@@ -8,8 +8,10 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
+	"github.com/spillway-mq/spillway/internal/server/outboxes"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 
@@ -42,20 +44,30 @@ func readRecords(ctx context.Context, o cli.ServerOptions, read func(dryrun.Reco
 	return fleet.ReadRecords(ctx, *o.Shared, read)
 }
 
-// start starts a server on the storage that o names.
+// start starts a server with its outboxes.
 func start(ctx context.Context, o cli.ServerOptions) (cli.Server, error) {
 	tuneRuntime(o.Shared == nil)
-	if o.Shared == nil {
-		return asServer(local.Start(ctx, o.Options))
-	}
-	return asServer(fleet.Start(ctx, *o.Shared, o.Config()))
-}
-
-// asServer returns a nil interface if err is not nil. An interface that holds a nil pointer would not compare equal to
-// nil.
-func asServer[S cli.Server](s S, err error) (cli.Server, error) {
+	set, err := outboxes.Open(ctx, o.Outboxes.URLs, o.Outboxes.Prefixes)
 	if err != nil {
 		return nil, err
 	}
-	return s, nil
+	running, err := startOnStorage(ctx, o)
+	if err != nil {
+		set.Close()
+		return nil, err
+	}
+	server.DrainOutboxes(running, set)
+	return running, nil
+}
+
+// startOnStorage starts a server on the storage that o names.
+func startOnStorage(ctx context.Context, o cli.ServerOptions) (*server.Server, error) {
+	if o.Shared != nil {
+		return fleet.Start(ctx, *o.Shared, o.Config())
+	}
+	embedded, err := local.Start(ctx, o.Options)
+	if err != nil {
+		return nil, err
+	}
+	return embedded.Server, nil
 }

@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/spillway-mq/spillway/internal/console"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
@@ -52,14 +54,17 @@ type Server struct {
 	peers   *peers // nil unless the storage is shared
 	// connections is the listener below TLS.
 	connections *limitListener
+	registry    *prometheus.Registry
+	outboxes    atomic.Pointer[Outboxes]
 
 	draining atomic.Bool
 	hub      *notify.Hub
 	triggers *triggerRunner
 	// stopRelay is called after the last request, whose messages other processes should still hear of.
 	stopRelay func()
-	// stop cancels the background jobs. done is closed when the listener has stopped.
+	// stop cancels the background jobs and closes stopping. done is closed when the listener has stopped.
 	stop       context.CancelFunc
+	stopping   <-chan struct{}
 	background sync.WaitGroup
 	tasks      tasks.Group
 	done       chan struct{}
@@ -115,7 +120,7 @@ func (s *Server) serve(listener net.Listener) error {
 		o.Profile = system.Embedded()
 	}
 	base, cancel := context.WithCancel(context.Background())
-	s.stop, s.triggers = cancel, newTriggerRunner(o, s.url)
+	s.stop, s.stopping, s.triggers = cancel, base.Done(), newTriggerRunner(o, s.url)
 
 	// The services.
 	records, objects, ids := s.meter.Meta(o.Meta), s.meter.Blob(o.Blob), queue.NewIDs(nil)
@@ -158,6 +163,7 @@ func (s *Server) serve(listener net.Listener) error {
 
 	// The metrics.
 	metrics := newMetrics(s.meter, o.StoreMetrics, s.oldestAge(sys.MessageAge), o.Version)
+	s.registry = metrics.registry
 	growth := &growthCollector{s: s, topics: sys.Topics, start: time.Now()}
 	topicMetrics := &topicCollector{cache: sys.Overview, traffic: traffic, logger: o.Logger}
 	metrics.registry.MustRegister(s.readyGauge(), topicMetrics, growth, drops.messages, drops.bytes, drops.unread, s.triggers.calls)
@@ -169,7 +175,7 @@ func (s *Server) serve(listener net.Listener) error {
 	if s.peers != nil {
 		deps.Cluster = clusterView{member: s.peers.member, records: records, address: advertisedURL(o.AdvertiseURL, s.url)}
 	}
-	deps.ProducerLinger, deps.Deployment = o.ProducerLinger, o.Deployment
+	deps.ProducerLinger, deps.Deployment, deps.Problems = o.ProducerLinger, o.Deployment, s.outboxProblems
 	if o.Console {
 		deps.Console = console.New()
 	}

@@ -238,6 +238,9 @@ func TestNamedMetricsAreServed(t *testing.T) {
 				if strings.HasPrefix(name, "spillway_postgres_") || strings.HasPrefix(name, "spillway_bucket_") {
 					continue // package fleet checks these
 				}
+				if strings.HasPrefix(name, "spillway_outbox_") {
+					continue // package outboxes checks these
+				}
 				if name == "spillway_disk_full_failures_total" {
 					continue // only a data folder has it, and package local checks it
 				}

@@ -604,6 +604,7 @@ export type DeadLetterReason = {
 export type Overview = {
     rows: OverviewRow[];
     totals: OverviewTotals;
+    problems?: Problem[];
     next_cursor?: string;
 };
 

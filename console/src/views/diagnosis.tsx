@@ -27,6 +27,10 @@ const titles: Record<string, string> = {
   key_held: "Key held",
   consumer_silent: "Silent consumer",
   unconfirmed: "Unconfirmed",
+  outbox_unavailable: "Outbox unavailable",
+  outbox_stopped: "Outbox stopped",
+  outbox_stalled: "Outbox stalled",
+  outbox_rejected: "Rejected outbox rows",
 };
 
 /** A newer server may report codes that have no title here. */
@@ -67,8 +71,8 @@ export function Diagnosis({ subscription }: { subscription: Subscription }) {
   );
 }
 
-function ProblemCallout({ subscription, problem }: { subscription: Subscription; problem: Problem }) {
-  const { topic, name, paused, status } = subscription;
+/** The problem of an outbox has no subscription. */
+export function ProblemCallout({ subscription, problem }: { subscription?: Subscription; problem: Problem }) {
   return (
     <Callout tone={problem.severity}>
       <div class="row">
@@ -90,7 +94,7 @@ function ProblemCallout({ subscription, problem }: { subscription: Subscription;
           />
         </div>
       )}
-      {problem.message && (
+      {subscription && problem.message && (
         <div class="inset">
           <MessageFacts subscription={subscription} message={problem.message} />
         </div>
@@ -100,16 +104,23 @@ function ProblemCallout({ subscription, problem }: { subscription: Subscription;
       </p>
       <div class="row">
         {problem.command && <Command text={problem.command} />}
-        {problem.code === "paused" && paused && <PauseButton topic={topic} subscription={name} paused label="Resume deliveries" />}
-        {problem.code === "paused" && status.topic_paused && <PauseButton topic={topic} paused label="Resume topic" />}
-        {problem.code === "dead_letters" && problem.command && subscription.config.dead_letter_topic && can("listDeadLetters") && (
-          <a href={subscriptionHref(topic, name, "dead-letters")}>Inspect the failed messages</a>
-        )}
-        {(problem.code === "dropped" || problem.code === "dead_letters") && (
-          <DismissButton subscription={subscription} code={problem.code} />
-        )}
+        {subscription && <ProblemActions subscription={subscription} problem={problem} />}
       </div>
     </Callout>
+  );
+}
+
+function ProblemActions({ subscription, problem }: { subscription: Subscription; problem: Problem }) {
+  const { topic, name, paused, status } = subscription;
+  return (
+    <>
+      {problem.code === "paused" && paused && <PauseButton topic={topic} subscription={name} paused label="Resume deliveries" />}
+      {problem.code === "paused" && status.topic_paused && <PauseButton topic={topic} paused label="Resume topic" />}
+      {problem.code === "dead_letters" && problem.command && subscription.config.dead_letter_topic && can("listDeadLetters") && (
+        <a href={subscriptionHref(topic, name, "dead-letters")}>Inspect the failed messages</a>
+      )}
+      {(problem.code === "dropped" || problem.code === "dead_letters") && <DismissButton subscription={subscription} code={problem.code} />}
+    </>
   );
 }
 

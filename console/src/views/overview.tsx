@@ -14,6 +14,7 @@ import { Icon } from "../ui/icons";
 import { Async, Card, Empty, PageHeader } from "../ui/layout";
 import { PerSecond, Stat } from "../ui/stats";
 import { Count } from "../ui/text";
+import { ProblemCallout } from "./diagnosis";
 import { OverviewTable } from "./overview-table";
 
 const defaultSort = "harm";
@@ -68,6 +69,9 @@ export function Overview() {
           Create topic
         </ActionButton>
       </PageHeader>
+      {shown?.page.problems?.map((problem) => (
+        <ProblemCallout problem={problem} />
+      ))}
       {shown && <Totals totals={shown.page.totals} search={shown.search} />}
       <Card title="Topics and queues" tools={tools}>
         <Async of={rows}>{() => shown && <Rows {...shown} />}</Async>

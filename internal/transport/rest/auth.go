@@ -49,7 +49,7 @@ func (t *Token) Validate() error {
 		return queue.Invalid("rights", nil, "must be one or more of send, produce, consume, read, monitor, metrics and admin")
 	}
 	for _, p := range t.Prefixes {
-		if p == "" || queue.ValidateTopicName("", p) != nil && queue.ValidateTopicName("", p+"x") != nil {
+		if !IsTopicPrefix(p) {
 			return queue.Invalid("prefixes", nil, "%q is not a valid prefix of a topic name, such as \"shop.\"", p)
 		}
 		if slices.Contains(t.Rights, RightMetrics) {
@@ -57,6 +57,11 @@ func (t *Token) Validate() error {
 		}
 	}
 	return t.validateTargets()
+}
+
+// IsTopicPrefix reports whether p is not empty, and a topic name can begin with it.
+func IsTopicPrefix(p string) bool {
+	return p != "" && (queue.ValidateTopicName("", p) == nil || queue.ValidateTopicName("", p+"x") == nil)
 }
 
 // keyring looks up tokens by the hash of their secret, so that timing reveals neither a secret nor its length.

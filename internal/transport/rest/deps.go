@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -50,6 +51,8 @@ type Deps struct {
 	Observe func(Observation)
 	// Ready returns an error while the server is not ready; nil means that it always is.
 	Ready func(ctx context.Context) error
+	// Problems, if not nil, returns wire.Overview.Problems for a caller with the given scope.
+	Problems func(record.Scope) []wire.Problem
 	// Metrics serves GET /metrics; nil disables it.
 	Metrics http.Handler
 	// Check serves POST /fsck; nil disables it.

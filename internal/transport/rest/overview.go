@@ -21,6 +21,14 @@ func (s *server) getOverview(c *requestContext) error {
 	if err != nil {
 		return err
 	}
+	if s.Problems != nil && q.Cursor == "" && q.Topic == "" && q.Search == "" {
+		for _, p := range s.Problems(q.Scope) {
+			if !c.mayReadMessages() { // the reason of a rejected row can quote its headers
+				p.Detail = ""
+			}
+			page.Problems = append(page.Problems, p)
+		}
+	}
 	page.NextCursor = encodeCursor(page.NextCursor)
 	return s.writeJSON(c.w, http.StatusOK, page)
 }

@@ -72,3 +72,22 @@ test("a phone shows the tabs on one line, the diagnosis first, and times with th
   await visit(page, "topics/d", "0–65535");
   assert.equal(await page.getByRole("img", { name: "over time" }).count(), 0, "a single segment needs no chart");
 });
+
+// An outbox needs PostgreSQL, so its problem is added to the server's response.
+test("the overview shows the problem of an outbox with its command", async (t, open) => {
+  const problem = {
+    code: "outbox_rejected",
+    severity: "error",
+    cause: "The outbox has rows that could not be sent.",
+    action: "List the rows.",
+    command: "spillway outbox rejected URL",
+  };
+  const prepare = (page) =>
+    page.route("**/v1/overview*", async (route) => {
+      const overview = await (await route.fetch()).json();
+      await route.fulfill({ json: { ...overview, problems: [problem] } });
+    });
+  const page = await open(view(await Server.start(t)), { prepare });
+  for (const text of ["Rejected outbox rows", problem.cause, problem.command]) await shows(page, text);
+  await page.unrouteAll({ behavior: "wait" });
+});

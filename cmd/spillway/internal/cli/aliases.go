@@ -54,6 +54,9 @@ func (a *app) shortcuts() []*cobra.Command {
 
 // unknownCommand returns a usage error that suggests commands of the same name in other groups, or else a similar name.
 func unknownCommand(c *cobra.Command, word string) error {
+	if mayContainPassword(word) {
+		return exit.Usagef("unknown command for %q, not shown because it may contain a password", c.CommandPath())
+	}
 	var suggestions []string
 	for _, group := range append([]*cobra.Command{c.Root()}, c.Root().Commands()...) {
 		for _, other := range group.Commands() {

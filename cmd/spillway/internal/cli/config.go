@@ -29,6 +29,7 @@ const (
 	envAuth      = "SPILLWAY_AUTH"
 	envData      = "SPILLWAY_DATA"
 	envPostgres  = "SPILLWAY_POSTGRES"
+	envOutbox    = "SPILLWAY_OUTBOX"
 	envTable     = "SPILLWAY_TABLE"
 	envBucket    = "SPILLWAY_BUCKET"
 )

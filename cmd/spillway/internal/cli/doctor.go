@@ -40,7 +40,7 @@ Resource names are read from the stack's outputs; --table, --bucket and --endpoi
 With --postgres it checks the connection and its TLS, the primary, the version, the settings that durability
 depends on, the synchronous standby, vacuuming, free connections, notifications, the clock, the schema, where the
 bodies are, and the leader. Give it the storage flags of "serve". With --endpoint it also checks each named server, and
-that server's clock. The state of standbys is visible only to a user with the role pg_read_all_stats.`,
+that server's clock and outboxes. The state of standbys is visible only to a user with the role pg_read_all_stats.`,
 		Example: `  spillway doctor
   spillway doctor --stack Spillway --output json
   spillway doctor --endpoint https://ID.lambda-url.REGION.on.aws
@@ -135,9 +135,15 @@ func (a *app) doctorPostgres(ctx context.Context, storage fleet.Storage) error {
 	if a.endpointGiven() {
 		endpoint, facts.Servers = c.endpoint, a.probeServers(ctx, c)
 	}
+	findings := doctor.ExaminePostgres(facts)
+	for _, server := range facts.Servers {
+		if server.Error == nil {
+			findings = append(findings, a.outboxFindings(ctx, c, server.Endpoint)...)
+		}
+	}
 	return a.printDiagnosis(c, diagnosis{
 		Region: storage.Bucket.Region, Database: facts.Database, Bucket: storage.Bucket.Name, Endpoint: endpoint,
-		Findings: doctor.ExaminePostgres(facts),
+		Findings: findings,
 	})
 }
 

@@ -88,3 +88,28 @@ func (c *config) clockOffset(ctx context.Context) (time.Duration, error) {
 	}
 	return 0, errors.New("the server does not export " + clockOffsetMetric)
 }
+
+// outboxFindings returns a failure for each problem of the outboxes of one server.
+func (a *app) outboxFindings(ctx context.Context, c config, endpoint string) (findings []doctor.Finding) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	c.endpoint = endpoint
+	var overview *wire.Overview
+	api, err := c.newClient(ctx, a.version)
+	if err == nil {
+		defer api.Close()
+		overview, err = api.Overview(ctx, client.OverviewOptions{Limit: 1})
+	}
+	if err != nil {
+		return []doctor.Finding{{
+			Check: "server.outbox", Subject: endpoint, Status: doctor.Unknown,
+			Message: "not checked: " + doctor.OneLine(err), Fix: "use a token with the right monitor",
+		}}
+	}
+	for _, p := range overview.Problems {
+		findings = append(findings, doctor.Finding{
+			Check: "server.outbox", Subject: endpoint, Status: doctor.Fail, Message: strings.TrimSpace(p.Cause + " " + p.Detail), Fix: p.Command,
+		})
+	}
+	return findings
+}

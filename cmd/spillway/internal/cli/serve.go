@@ -32,6 +32,8 @@ type ServerOptions struct {
 	// AdvertiseURL and NoOwnership apply only with Shared; see server.Config.
 	AdvertiseURL string
 	NoOwnership  bool
+	// Outboxes are drained on any kind of storage.
+	Outboxes OutboxOptions
 }
 
 // Config returns the settings that do not select the storage.
@@ -83,6 +85,7 @@ type serveFlags struct {
 	config, awsKeys                                string
 	tls                                            server.TLS
 	targets                                        targetFlags
+	outboxes                                       OutboxOptions
 	// sections are the sections of the configuration file.
 	sections map[string][]setting.Entry
 	// overriding is the variable that overrides the file's token-file, if any.
@@ -218,6 +221,7 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 		"public DNS `name` to accept in the Host header, such as queue.example.com, *.example.com or *; "+
 			"a server without a token rejects other public names; may be repeated")
 	f.targets.register(fs)
+	f.outboxes.register(fs)
 	fs.StringVar(&f.logFormat, "log-format", "text", "`format` of the log on standard error: text or json")
 	fs.StringVar(&f.logLevel, "log-level", "info", "minimum log `level`: debug, info, warn or error")
 }

@@ -128,6 +128,9 @@ func (a *app) resolve(c *cobra.Command, cfg *serverConfig) error {
 	if !c.Flags().Changed("drain-delay") {
 		o.DrainDelay = o.defaultDrainDelay()
 	}
+	if o.Outboxes, err = a.resolveOutboxes(c.Flags(), cfg); err != nil {
+		return err
+	}
 	if o.Triggers, err = f.targets.options(c.Context(), a, o); err != nil {
 		return err
 	}
@@ -254,7 +257,7 @@ func (f *targetFlags) options(ctx context.Context, a *app, serving *ServerOption
 		return o, err
 	}
 	o.BaseURL, o.Commands = f.referenceURL, make(map[string]target.Command)
-	environ := withoutDatabaseSecrets(os.Environ(), serving.usesPostgres())
+	environ := withoutDatabaseSecrets(os.Environ(), serving.usesPostgres() || len(serving.Outboxes.URLs) > 0)
 	var all []*command.Command
 	for name, line := range lines {
 		if queue.ValidateSubscriptionName("", name) != nil || strings.TrimSpace(line) == "" { // an empty command succeeds, and would acknowledge every message

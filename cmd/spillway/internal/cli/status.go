@@ -47,7 +47,8 @@ func (a *app) statusCommand() *cobra.Command {
 	a.addFailOn(c, &check)
 	c.Long = `Without arguments, list all subscriptions with their problems, worst first. WAITING counts the messages that wait for a
 retry. The rows come from the server's cache, and CHECKED gives their age. With --output json, the result is the list of
-topics by name, and each topic that the server has checked has its rows in "subscriptions".
+topics by name, and each topic that the server has checked has its rows in "subscriptions". Problems of the server's
+outboxes follow on standard error.
 
 With a topic or an SQS queue, show the problems of its subscriptions, what to do about them, and its settings and message
 counts. With a subscription too, show that subscription's problems, settings and oldest unfinished message.
@@ -71,6 +72,9 @@ func (a *app) showOverview(ctx context.Context, s *connection, selection client.
 		return err
 	}
 	check.addOverview(overview)
+	if err == nil {
+		defer a.notifyOfOutboxProblems(overview.Problems)
+	}
 	if err == nil && !s.json {
 		columns, cells := withEndpointColumn(overview.Rows, overviewColumns, overviewCells, func(row wire.OverviewRow) *wire.SNSSubscriber { return row.SNS })
 		if err := printList(s, overview.Rows, columns, cells); err != nil {
@@ -96,6 +100,13 @@ func (a *app) showOverview(ctx context.Context, s *connection, selection client.
 		topics = topicsOfRows(topics, overview.Rows)
 	}
 	return s.printResult(s.out, withSubscriptions(topics, overview.Rows), nil)
+}
+
+// notifyOfOutboxProblems uses standard error, because scripts expect only subscriptions in the table and the JSON.
+func (a *app) notifyOfOutboxProblems(problems []wire.Problem) {
+	for i := range problems {
+		a.notify("%s", strings.TrimSpace(problemSection(&problems[i], "")))
+	}
 }
 
 // readOverview returns all pages of the overview. It first repeats the request for up to wait, until the server has

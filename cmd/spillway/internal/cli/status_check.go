@@ -45,6 +45,7 @@ func (h *healthCheck) addOverview(o *wire.Overview) {
 	if o == nil {
 		return
 	}
+	h.addProblems(o.Problems)
 	for _, row := range o.Rows {
 		h.addProblems(row.Problems)
 		if row.Error != nil {

@@ -209,7 +209,7 @@ func (s storageSelection) postgresBucket() (cloud.BucketConfig, error) {
 func withoutDatabaseSecrets(environ []string, usesPostgres bool) []string {
 	return slices.DeleteFunc(environ, func(entry string) bool {
 		name, _, _ := strings.Cut(entry, "=")
-		// On other storage, the variables of libpq can only be meant for the command.
-		return name == envPostgres || usesPostgres && (name == "PGPASSWORD" || name == "PGSSLPASSWORD")
+		// If the server uses no database, the variables of libpq can only be meant for the command.
+		return name == envPostgres || name == envOutbox || usesPostgres && (name == "PGPASSWORD" || name == "PGSSLPASSWORD")
 	})
 }

@@ -559,6 +559,7 @@ class SubscriptionStatus(TypedDict):
 class Overview(TypedDict):
     rows: list[OverviewRow]
     totals: OverviewTotals
+    problems: NotRequired[list[Problem]]
     next_cursor: NotRequired[str]
 
 

@@ -1,0 +1,190 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/server/outboxes"
+	"github.com/spillway-mq/spillway/internal/store/pgoutbox"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+func (a *app) outboxCommand() *cobra.Command {
+	c := asGroup(&cobra.Command{
+		Use:   "outbox",
+		Short: "Send messages from an application's PostgreSQL transactions",
+		Long: `An outbox is a table in your application's PostgreSQL database. SELECT spillway.enqueue('orders', 'body') adds a
+row to it, and "spillway serve --outbox URL" sends that row exactly once if the transaction commits.
+
+These commands connect to the application's database, not to a server. Other users of a machine can see a command
+line, so omit a URL that has a password, and set ` + envOutbox + ` instead.`,
+		Example: `  spillway outbox install postgres://owner@db.internal/shop --grant shop
+  spillway outbox retry --topic shop.orders`,
+	})
+	c.AddCommand(a.outboxInstallCommand(), a.outboxSQLCommand(), a.outboxStatusCommand(), a.outboxRejectedCommand(),
+		a.outboxRetryCommand(), a.outboxDiscardCommand(), a.outboxResumeCommand())
+	return c
+}
+
+// databaseCommand returns a command that works on the outbox that its argument or SPILLWAY_OUTBOX names. Its connection has
+// no client, and serves only for output and timeouts.
+func (a *app) databaseCommand(name, short string, do func(context.Context, *connection, *pgoutbox.DB) error) *cobra.Command {
+	c := a.withArgs(&cobra.Command{Use: name + " [URL]", Short: short, RunE: func(c *cobra.Command, args []string) error {
+		a.usesDatabase = true
+		global, err := configure(a.globals, a.LookupEnv)
+		if err != nil {
+			return err
+		}
+		source, url := envOutbox, getenv(a.LookupEnv, envOutbox)
+		if len(args) > 0 {
+			source, url = "the argument", args[0]
+		} else if url == "" {
+			return exit.Usagef("missing argument URL: name the application's database, or set %s", envOutbox)
+		}
+		if url, err = a.outboxURL(source, url); err != nil {
+			return err
+		}
+		db, err := pgoutbox.Open(c.Context(), url)
+		if err != nil {
+			return err
+		}
+		defer db.Close()
+		return do(c.Context(), &connection{config: global, out: a.Stdout}, db)
+	}})
+	ignoresFlag(c, "endpoint", "this command connects to the application's database")
+	return c
+}
+
+// within returns the result of call, which has --timeout as its deadline.
+func within[T any](ctx context.Context, s *connection, call func(context.Context) (T, error)) (T, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	return call(ctx)
+}
+
+// withGrants adds the flags that grant access to an outbox.
+func withGrants(c *cobra.Command, grants *pgoutbox.Grants) *cobra.Command {
+	c.Flags().StringArrayVar(&grants.Enqueue, "grant", nil, "let this database `role` call spillway.enqueue; may be repeated")
+	c.Flags().StringArrayVar(&grants.Drain, "grant-drain", nil, "let this database `role` drain and manage the outbox; may be repeated")
+	run := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if err := rejectEmpty(c.Flags(), "grant", "grant-drain"); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(slices.Concat(grants.Enqueue, grants.Drain), mayContainPassword) {
+			return exit.Usagef("--grant and --grant-drain take the name of a role, not a URL")
+		}
+		return run(c, args)
+	}
+	return c
+}
+
+func (a *app) outboxInstallCommand() *cobra.Command {
+	var grants pgoutbox.Grants
+	c := a.databaseCommand("install", "Create the outbox in a database", func(ctx context.Context, s *connection, db *pgoutbox.DB) error {
+		changed, err := within(ctx, s, func(ctx context.Context) (bool, error) { return db.Install(ctx, grants) })
+		if err != nil {
+			return err
+		}
+		text := "the outbox in %s is up to date"
+		if changed {
+			text = "installed the outbox in %s"
+		}
+		if len(grants.Enqueue)+len(grants.Drain) > 0 {
+			text += ", and the roles have access"
+		}
+		return s.printLine(map[string]any{"database": db.Name(), "changed": changed}, text, db.Name())
+	})
+	c.Long = `Create the outbox's tables and functions in the schema "spillway". The installing role needs no grant.
+Running the command again keeps all rows and earlier grants.`
+	return withGrants(c, &grants)
+}
+
+func (a *app) outboxSQLCommand() *cobra.Command {
+	var grants pgoutbox.Grants
+	return withGrants(a.withArgs(&cobra.Command{
+		Use:   "sql",
+		Short: "Print the SQL that creates the outbox, for a migration tool",
+		RunE: func(*cobra.Command, []string) error {
+			global, err := configure(a.globals, a.LookupEnv)
+			if err != nil {
+				return err
+			}
+			sql := pgoutbox.SQL() + pgoutbox.GrantSQL(grants)
+			return global.printResult(a.Stdout, map[string]string{"sql": sql}, func() string { return sql })
+		},
+	}), &grants)
+}
+
+// outboxStatus is the JSON output of `spillway outbox status`.
+type outboxStatus struct {
+	Database  string         `json:"database"`
+	Backlog   int64          `json:"backlog"`
+	OldestAge float64        `json:"oldest_age"`
+	Rejected  int64          `json:"rejected"`
+	Estimated bool           `json:"estimated,omitempty"`
+	Problems  []wire.Problem `json:"problems,omitempty"`
+}
+
+func (st *outboxStatus) text() (text string) {
+	for i := range st.Problems {
+		text += problemSection(&st.Problems[i], "") + "\n"
+	}
+	rows := [][2]any{{"database", st.Database}, {"backlog", st.Backlog}, {"oldest", wholeSeconds(&st.OldestAge)}, {"rejected", st.Rejected}}
+	if st.Estimated {
+		rows = append(rows, [2]any{"note", "large counts are estimates"})
+	}
+	return text + rowsText(rows)
+}
+
+func (a *app) outboxStatusCommand() *cobra.Command {
+	var check healthCheck
+	c := a.databaseCommand("status", "Show an outbox's backlog and problems", func(ctx context.Context, s *connection, db *pgoutbox.DB) error {
+		state, err := within(ctx, s, db.State)
+		if err != nil {
+			return err
+		}
+		stats, err := within(ctx, s, db.Stats)
+		if err != nil {
+			return err
+		}
+		status := outboxStatus{
+			Database: db.Name(), Backlog: stats.Backlog, OldestAge: stats.OldestAge.Seconds(), Rejected: stats.Rejected,
+			Estimated: stats.Estimated, Problems: outboxes.Diagnose("The outbox", stats, state.Stopped, ""),
+		}
+		check.addProblems(status.Problems)
+		return s.printResult(s.out, status, status.text)
+	})
+	a.addFailOn(c, &check)
+	return c
+}
+
+func (a *app) outboxResumeCommand() *cobra.Command {
+	var yes bool
+	c := a.databaseCommand("resume", "Resume an outbox that stopped after a restore", func(ctx context.Context, s *connection, db *pgoutbox.DB) error {
+		state, err := within(ctx, s, db.State)
+		if err != nil {
+			return err
+		}
+		if state.Stopped == "" {
+			return s.printLine(map[string]bool{"resumed": false}, "the outbox in %s is not stopped", db.Name())
+		}
+		a.notify("%s", printable(state.Stopped))
+		if !yes {
+			if err := a.confirm(ctx, fmt.Sprintf("resume the outbox in %s, although messages may be lost or repeated", db.Name())); err != nil {
+				return err
+			}
+		}
+		resumed, err := within(ctx, s, db.Resume)
+		if err != nil {
+			return err
+		}
+		return s.printLine(map[string]bool{"resumed": resumed}, "resumed the outbox in %s", db.Name())
+	})
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
+	return c
+}

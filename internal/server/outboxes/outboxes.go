@@ -1,0 +1,110 @@
+// Package outboxes runs a server's drains of the outboxes in applications' PostgreSQL databases, and reports their state as
+// problems and metrics.
+//
+// The state is read from the database when a request needs it. Every server therefore reports the same state, whichever
+// of them drains, and a failed check is never replaced by an older result.
+package outboxes
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/outbox"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/pgoutbox"
+	"github.com/spillway-mq/spillway/internal/system"
+)
+
+const (
+	// checkTimeout bounds how long a database that does not respond delays a scrape or an overview.
+	checkTimeout = 3 * time.Second
+	// checkLifetime is how long the result of a check is reused, which bounds the load on the application's database.
+	checkLifetime = 2 * time.Second
+)
+
+// Set is the outboxes of a server. It implements server.Outboxes.
+type Set struct {
+	databases []*pgoutbox.DB
+	prefixes  []string
+	checkers  []checker
+
+	mu        sync.Mutex
+	reports   []report
+	checkedAt time.Time
+}
+
+// checker reads the status of the outbox in the named database.
+type checker struct {
+	name   string
+	status func(context.Context) (outbox.Status, error)
+}
+
+// report is the result of checking one outbox.
+type report struct {
+	outbox.Status
+	name string
+	err  error
+}
+
+// Open returns the outboxes at the URLs, limited to topics with the given prefixes, if any. It does not connect.
+func Open(ctx context.Context, urls, prefixes []string) (*Set, error) {
+	s := &Set{prefixes: prefixes}
+	for _, url := range urls {
+		db, err := pgoutbox.Open(ctx, url)
+		if err != nil {
+			s.Close()
+			return nil, err
+		}
+		s.databases = append(s.databases, db)
+	}
+	return s, nil
+}
+
+// Close closes the connections of a set that has not been started.
+func (s *Set) Close() {
+	for _, db := range s.databases {
+		db.Close()
+	}
+}
+
+// Start begins to drain into sys. stop waits for the drains to end, and closes the set.
+func (s *Set) Start(sys *system.System) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	records, ids, clock, logger := sys.Shared()
+	var running sync.WaitGroup
+	for _, db := range s.databases {
+		drain := outbox.New(outbox.Deps{
+			Meta: records, Topics: sys.Topics, Produce: sys.Produce, IDs: ids, Clock: clock, Logger: logger.With("outbox", db.Name()),
+		}, db, record.NewScope(s.prefixes))
+		s.checkers = append(s.checkers, checker{db.Name(), drain.Status})
+		running.Go(func() { drain.Run(ctx) })
+	}
+	return func() {
+		cancel()
+		running.Wait()
+		s.Close()
+	}
+}
+
+// check returns a current report of each outbox. Concurrent callers share one check, so none of them may cancel it.
+func (s *Set) check() []report {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.checkedAt) < checkLifetime {
+		return s.reports
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
+	defer cancel()
+	reports := make([]report, len(s.checkers))
+	var checks sync.WaitGroup
+	for i, c := range s.checkers {
+		checks.Go(func() {
+			status, err := c.status(ctx)
+			reports[i] = report{status, c.name, err}
+		})
+	}
+	checks.Wait()
+	s.reports, s.checkedAt = reports, time.Now()
+	return reports
+}

@@ -1,0 +1,13 @@
+package wire
+
+// The values of Problem.Code in Overview.Problems.
+const (
+	// ProblemOutboxUnavailable means that the server cannot use an outbox, for example because its database is unreachable.
+	ProblemOutboxUnavailable = "outbox_unavailable"
+	// ProblemOutboxStopped means that an outbox and the storage disagree about what was sent, as after a restore of one of them.
+	ProblemOutboxStopped = "outbox_stopped"
+	// ProblemOutboxStalled means that a row of an outbox has waited for more than a minute.
+	ProblemOutboxStalled = "outbox_stalled"
+	// ProblemOutboxRejected means that an outbox has rows that could not be sent.
+	ProblemOutboxRejected = "outbox_rejected"
+)
