@@ -75,8 +75,8 @@ const (
 	KindPeerSecret       Kind = 64
 	KindConsumers        Kind = 67
 	KindSigningKey       Kind = 68
-	KindRateBuckets      Kind = 70
 	KindOutboxCheckpoint Kind = 69
+	KindRateBuckets      Kind = 70
 )
 
 // kindNames appear in errors and metric labels, so they must not change.

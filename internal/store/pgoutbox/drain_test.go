@@ -25,9 +25,13 @@ func newSystem(t *testing.T) *testsys.System {
 	return s
 }
 
+func (f *fixture) newDrain(s *testsys.System) *outbox.Drain {
+	return outbox.New(outbox.Deps{Meta: s.Records, Topics: s.Topics, Produce: s.Produce, IDs: s.IDs, Clock: s.Now}, f.DB, "")
+}
+
 // runUntil drains the outbox until its status satisfies done.
 func (f *fixture) runUntil(s *testsys.System, done func(outbox.Status) bool) (status outbox.Status) {
-	d := outbox.New(outbox.Deps{Meta: s.Records, Topics: s.Topics, Produce: s.Produce, IDs: s.IDs, Clock: s.Now}, f.DB, "")
+	d := f.newDrain(s)
 	ctx, cancel := context.WithCancel(f.ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -65,4 +69,25 @@ func TestCopiedOutboxStopsUntilItIsResumed(t *testing.T) {
 	f.want("resumed", must(copied.Resume(f.ctx)), true)
 	f.want("sent by the copy", copied.runUntil(s, empty).Sent, 1)
 	f.want("sent by the original", connect(t, f.url).runUntil(s, empty).Sent, 1)
+}
+
+func TestPlansForSmallTablesStayLinearWithABacklog(t *testing.T) {
+	s, f := newSystem(t), installed(t)
+	for _, rows := range []int{2, 2, 5000} {
+		f.exec(`VACUUM ANALYZE spillway.outbox, spillway.outbox_rejected`)
+		f.exec(`SELECT spillway.enqueue('missing', '', (n / 3)::text) FROM generate_series(1, $1) n`, rows)
+		ctx, cancel := context.WithCancel(f.ctx)
+		var running sync.WaitGroup
+		running.Go(func() { f.newDrain(s).Run(ctx) })
+		drained := wait.Until(func() bool { return f.value(`SELECT EXISTS (SELECT FROM spillway.outbox)`) == false }) // Stats would read rows
+		cancel()
+		running.Wait()
+		f.want("drained", drained, true)
+	}
+	f.Close() // a session reports its statistics when it ends
+	const ofTables = ` FROM pg_stat_user_tables WHERE schemaname = 'spillway'`
+	wait.For(t, "the statistics", func() bool { return f.value(`SELECT sum(n_tup_del) = 5004`+ofTables) == true })
+	if read := f.value(`SELECT sum(seq_tup_read + idx_tup_fetch)::bigint` + ofTables).(int64); read > 20*5000 {
+		t.Errorf("PostgreSQL read %d rows to reject 5,000", read)
+	}
 }

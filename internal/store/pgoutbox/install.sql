@@ -39,8 +39,9 @@ CREATE TABLE IF NOT EXISTS spillway.outbox_rejected (
   rejected_at timestamptz NOT NULL DEFAULT now(),
   PRIMARY KEY (id)
 );
-CREATE INDEX IF NOT EXISTS outbox_rejected_key ON spillway.outbox_rejected (topic, key, id) WHERE key IS NOT NULL;
-CREATE INDEX IF NOT EXISTS outbox_rejected_retry ON spillway.outbox_rejected (id) WHERE retry;
+-- Queries order by id + 0 to select these indexes. Otherwise a plan for a small table may scan the primary key instead.
+CREATE INDEX IF NOT EXISTS outbox_rejected_key ON spillway.outbox_rejected (topic, key, (id + 0)) WHERE key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS outbox_rejected_retry ON spillway.outbox_rejected ((id + 0)) WHERE retry;
 
 -- One row, which describes the newest batch. Every update raises the revision, so the end of the index leads to the live
 -- version of the row, however many dead ones a long transaction retains.
@@ -148,8 +149,8 @@ BEGIN
   END IF;
 
   SELECT array_agg(id) INTO ids FROM (
-    SELECT id, sum(octet_length(body)) OVER (ORDER BY id) - octet_length(body) AS bytes_before
-    FROM spillway.outbox_rejected WHERE retry AND topic <> ALL (skip) ORDER BY id LIMIT max_rows
+    SELECT id, sum(octet_length(body)) OVER (ORDER BY id + 0) - octet_length(body) AS bytes_before
+    FROM spillway.outbox_rejected WHERE retry AND topic <> ALL (skip) ORDER BY id + 0 LIMIT max_rows
   ) oldest WHERE bytes_before < max_bytes;
   IF ids IS NOT NULL THEN
     WITH moved AS (DELETE FROM spillway.outbox_rejected WHERE id = ANY (ids) RETURNING *)
@@ -182,17 +183,18 @@ BEGIN
   END IF;
   IF cardinality(rejected) > 0 THEN
     INSERT INTO spillway.outbox_rejected
-    SELECT o.*, r.code, r.reason FROM unnest(rejected, codes, reasons) r (id, code, reason) JOIN spillway.outbox o USING (id);
+    SELECT o.*, r.code, r.reason FROM unnest(rejected, codes, reasons) r (id, code, reason),
+      LATERAL (SELECT * FROM spillway.outbox WHERE id = r.id LIMIT 1) o;
     -- The row that held a key may have been retried or discarded since the batch was read.
     UPDATE spillway.outbox_rejected r SET retry = true
     WHERE id = ANY (rejected) AND code = 'held' AND (
       SELECT earliest.retry FROM spillway.outbox_rejected earliest
-      WHERE earliest.topic = r.topic AND earliest.key = r.key ORDER BY earliest.id LIMIT 1);
+      WHERE earliest.topic = r.topic AND earliest.key = r.key ORDER BY earliest.id + 0 LIMIT 1);
     FOR released IN
       SELECT DISTINCT topic, key FROM spillway.outbox_rejected r
       WHERE id = ANY (rejected) AND code = 'held' AND NOT retry AND (
         SELECT earliest.code = 'held' FROM spillway.outbox_rejected earliest
-        WHERE earliest.topic = r.topic AND earliest.key = r.key ORDER BY earliest.id LIMIT 1)
+        WHERE earliest.topic = r.topic AND earliest.key = r.key ORDER BY earliest.id + 0 LIMIT 1)
     LOOP
       UPDATE spillway.outbox_rejected SET retry = true WHERE topic = released.topic AND key = released.key AND code = 'held';
     END LOOP;

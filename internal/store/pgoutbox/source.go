@@ -70,10 +70,11 @@ func (db *DB) Take(ctx context.Context, token string, skip []string) (*outboxdb.
 	return &batch, err
 }
 
-const rowsSQL = `SELECT id, n - 1, topic, coalesce(key, ''), body, headers,
+// rowsSQL uses LIMIT to force one index lookup for each row. A join that was planned for an empty table takes quadratic time.
+const rowsSQL = `SELECT o.id, n - 1, topic, coalesce(key, ''), body, headers,
 		make_interval(secs => extract(epoch FROM delay)), deliver_at, coalesce(dedup_id, ''),
-		key IS NOT NULL AND EXISTS (SELECT FROM spillway.outbox_rejected r WHERE r.topic = o.topic AND r.key = o.key AND r.id < o.id)
-	FROM unnest($1::bigint[]) WITH ORDINALITY batch (id, n) JOIN spillway.outbox o USING (id) ORDER BY n`
+		(SELECT r.id < o.id FROM spillway.outbox_rejected r WHERE r.topic = o.topic AND r.key = o.key ORDER BY r.id + 0 LIMIT 1) IS TRUE
+	FROM unnest($1::bigint[]) WITH ORDINALITY batch (id, n), LATERAL (SELECT * FROM spillway.outbox WHERE id = batch.id LIMIT 1) o ORDER BY n`
 
 // readRows has a transaction of its own, so that no lock is held while the bodies are transferred.
 func (db *DB) readRows(ctx context.Context, ids []int64) (found []outboxdb.Row, err error) {
