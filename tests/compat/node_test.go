@@ -150,8 +150,8 @@ func (n *node) advance(d time.Duration) { n.clock.Add(int64(d)) }
 type step struct {
 	// After is the number of seconds by which the clock advances before the step.
 	After float64 `json:"after,omitempty"`
-	// Do is an HTTP method and a path, "drain" and the path of a subscription, "dispatch" and "topic/subscription", or
-	// the job "work", "redrive" or "sweep".
+	// Do is an HTTP method and a path, "drain" and the path of a subscription, "dispatch" and "topic/subscription",
+	// "checkpoint" and the ID of an outbox, or the job "work", "redrive" or "sweep".
 	Do       string            `json:"do"`
 	Headers  map[string]string `json:"headers,omitempty"`
 	Body     string            `json:"body,omitempty"`
@@ -178,6 +178,9 @@ func (n *node) do(t *testing.T, c step) step {
 		return c
 	case "dispatch":
 		n.dispatch(t, path)
+		return c
+	case "checkpoint":
+		c.Response = n.readCheckpoint(t, path)
 		return c
 	case "drain":
 		c.Response = n.drain(t, path)

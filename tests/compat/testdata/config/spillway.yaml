@@ -49,6 +49,10 @@ topics:
       mail:
         fair: true
         max-in-flight-per-key: 10
+        rate-burst: 20
+        rate-burst-per-key: 2
+        rate-limit: 100/s
+        rate-limit-per-key: 30/min
         trigger:
           batch: 2
           call-timeout: 10s
