@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -93,6 +94,7 @@ type ConsumerOptions struct {
 	Limit int64
 	// StopWhenEmpty ends Run when a claim has found no messages within Wait and all messages claimed before are
 	// settled. Run waits for messages in the default backoff, but not for those delayed by RetryAfter or the subscription.
+	// Nor does it wait longer for a rate limit: it reports the messages that remain to Options.OnWarning.
 	StopWhenEmpty bool
 	// TryOnce passes a message to a handler at most once per Run if the handler fails. When such a message is
 	// redelivered, the Consumer holds it until Run ends and then releases it without counting that delivery.
@@ -261,7 +263,11 @@ func (c *Consumer) connectAndRun(ctx context.Context, handler Handler, health *r
 			}
 			health.recordStart(r)
 			r.notePause(s.Paused || s.Status != nil && s.Status.TopicPaused)
-			return r.run()
+			err = r.run()
+			if err == nil && r.foundEmpty && (s.Config.RateLimit != nil || s.Config.RateLimitPerKey != nil) {
+				c.warnOfRateLimit(ctx)
+			}
+			return err
 		}
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // the end of ctx is a normal shutdown
@@ -278,6 +284,24 @@ func (c *Consumer) connectAndRun(ctx context.Context, handler Handler, health *r
 		c.options.OnError(err)
 		sleepUntilDone(ctx, c.client.retryDelay(failures.failures, err))
 	}
+}
+
+// warnOfRateLimit warns if messages remain after StopWhenEmpty, because a claim at a rate limit is empty too.
+func (c *Consumer) warnOfRateLimit(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleGrace) // a priority consumer cancels ctx to stop
+	defer cancel()
+	remaining := "unknown"
+	if s, err := c.client.GetSubscription(ctx, c.topic, c.subscription); err == nil && s.Status != nil {
+		if s.Status.Ready == 0 {
+			return
+		}
+		remaining = strconv.FormatUint(s.Status.Ready, 10)
+		if s.Status.ReadyIsUpperBound {
+			remaining = "at most " + remaining
+		}
+	}
+	c.client.onWarning("the rate limit of " + c.topic + "/" + c.subscription + " may have held messages back (still ready: " + remaining +
+		"); to receive them, wait longer or keep the consumer running")
 }
 
 // outage tracks consecutive failed requests.

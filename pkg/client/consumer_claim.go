@@ -307,6 +307,7 @@ func (r *consumerRun) handleClaimResult(p *claimPacing, c claimResult) {
 	switch {
 	case c.messages > 0:
 		p.empty, p.done, r.endOfTopic = 0, false, false
+		r.foundEmpty = false
 	case c.inconclusive || c.plan.ahead:
 	case p.pollPause > 0:
 		p.pauseEnd = time.Now().Add(min(firstPollPause<<min(p.empty, 16), p.pollPause))
@@ -314,6 +315,7 @@ func (r *consumerRun) handleClaimResult(p *claimPacing, c claimResult) {
 		p.empty++
 	case c.plan.wait < r.options.Wait: // a long poll follows
 	case r.options.StopWhenEmpty && r.idle(c.requeues) && !r.leases.retriesAfter(c.began):
+		r.foundEmpty = true
 		if r.member == nil {
 			p.done = true
 			break

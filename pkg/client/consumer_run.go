@@ -32,6 +32,7 @@ type consumerRun struct {
 	piggybacked piggybackAcks
 	tryOnce     tryOnceState
 	endOfTopic  bool // whether Run returns ErrEndOfTopic; set by claimLoop
+	foundEmpty  bool // whether StopWhenEmpty has applied since the last message; set by claimLoop
 	paused      bool // the last value passed to OnPause; set by claimLoop
 	began       time.Time
 

@@ -56,7 +56,7 @@ func (a *app) consumeCommand() *cobra.Command {
 
 The command stops when there are no more messages, or after exactly --max messages. With --follow it waits for
 new messages until it reaches the end of a sealed topic. Without --follow each message is attempted once, and
-failed messages are left for the next run.
+failed messages are left for the next run, as are those that a rate limit delays for longer than --wait.
 
 Several subscriptions share the workers, in strict priority from first to last, or in proportion to --weights.
 JSON and table output then include each message's topic and subscription.
