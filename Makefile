@@ -402,6 +402,14 @@ bench-postgres-page: bench-build ## write the tables of the benchmark on Postgre
 	@$(BIN)/bench page --series postgres $(if $(wildcard $(BENCH_OUT)-postgres/runs.jsonl),,--kept) --out $(BENCH_OUT)-postgres \
 		--docs docs/internals --scale 0.6
 
+.PHONY: bench-outbox
+bench-outbox: bench-build ## compare the outbox with River in the application's transactions, and write the tables (PAIRS); takes two minutes
+	@tools/servers postgresql
+	@rm -rf $(BENCH_OUT)-outbox
+	@$(BIN)/bench run --series outbox --spillway $(BIN)/spillway --servers .tools/servers --out $(BENCH_OUT)-outbox \
+		--commit "$$(git describe --always --dirty --tags)" --pairs $(PAIRS) --scale 0.5
+	@$(BIN)/bench page --series outbox --out $(BENCH_OUT)-outbox --docs docs/internals --scale 0.5
+
 .PHONY: bench-sdks
 bench-sdks: bench-build need-node ## compare the Python and TypeScript SDKs with SQS clients, and write the tables (PAIRS); takes three minutes
 	@tools/clients

@@ -20,13 +20,14 @@ func TestSmokePostgres(t *testing.T) {
 	for _, runs := range [][]string{
 		{"--peers", "spillway-postgres,river,skip-locked,floor-postgres", "--workloads", "batch"},
 		{"--peers", "spillway-postgres-2,river,skip-locked", "--workloads", "latency"},
+		{"--series", "outbox", "--workloads", "tx-drain"},
 	} {
 		if err := Run(t.Context(), append(args, runs...), t.Output(), t.Output()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	runs, err := result.Load(filepath.Join(out, runsFile))
-	if err != nil || len(runs) != 7 {
+	if err != nil || len(runs) != 10 {
 		t.Fatalf("%d runs, %v", len(runs), err)
 	}
 	for _, r := range runs {

@@ -32,6 +32,7 @@ type section struct{ page, name, text string }
 const (
 	mainSeries    = "main"
 	postgresPeers = "spillway-postgres,spillway-postgres-2,spillway,river,skip-locked,floor-postgres"
+	outboxPeers   = "outbox,outbox-postgres,river-tx"
 )
 
 func allSeries() []series {
@@ -40,6 +41,10 @@ func allSeries() []series {
 		{
 			name: "postgres", peers: postgresPeers, workloads: postgres.Workloads,
 			medians: "bench/postgres-medians.jsonl", machine: "bench/postgres-machine.json", sections: postgresSections,
+		},
+		{
+			name: "outbox", peers: outboxPeers, workloads: postgres.TxWorkloads,
+			medians: "bench/outbox-medians.jsonl", machine: "bench/outbox-machine.json", sections: outboxSections,
 		},
 		sdkSeries(),
 	}
@@ -77,4 +82,12 @@ func postgresSections(m machine.Machine, rows []result.Row) []section {
 	// PostgreSQL's processes share most of their memory, so the sum of their sizes would mislead.
 	p := page.Page{Machine: m, Rows: rows, Peers: peers, Workloads: workloads, OmitMemory: true}
 	return []section{{"performance.md", "on PostgreSQL", p.Summary()}, {"bench/postgres.md", "results", p.Results()}}
+}
+
+func outboxSections(m machine.Machine, rows []result.Row) []section {
+	// Both lists are constants, which the tests check.
+	peers, _ := choosePeers(outboxPeers)
+	workloads, _ := chooseWorkloads(postgres.TxWorkloads)
+	p := page.Page{Machine: m, Rows: rows, Peers: peers, Workloads: workloads}
+	return []section{{"bench/outbox.md", "results", p.Transactions() + p.MachineLine()}}
 }

@@ -21,6 +21,9 @@ type Row struct {
 	Twice Spread `json:"twice,omitzero"`
 	In    Spread `json:"in,omitzero"`
 	Out   Spread `json:"out,omitzero"`
+	// Backlog is in messages and Drain in seconds.
+	Backlog Spread `json:"backlog,omitzero"`
+	Drain   Spread `json:"drain,omitzero"`
 	// The latency percentiles are in seconds.
 	CallP50 Spread `json:"call_p50,omitzero"`
 	CallP99 Spread `json:"call_p99,omitzero"`
@@ -156,6 +159,7 @@ func row(runs []*Run, base func(*Run) *Run) Row {
 	row.Sent = of(func(r *Run) float64 { return float64(r.Sent) })
 	row.Twice = of(func(r *Run) float64 { return float64(r.Twice) })
 	row.In, row.Out = of((*Run).in), of((*Run).out)
+	row.Backlog, row.Drain = of(func(r *Run) float64 { return float64(r.Backlog) }), of(func(r *Run) float64 { return r.Drain })
 	row.CallP50, row.CallP99 = of(func(r *Run) float64 { return r.Call.P50 }), of(func(r *Run) float64 { return r.Call.P99 })
 	row.EndP50, row.EndP99 = of(func(r *Run) float64 { return r.End.P50 }), of((*Run).endP99)
 	row.EndP999 = of(func(r *Run) float64 { return r.End.P999 })

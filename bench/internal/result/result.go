@@ -61,6 +61,10 @@ type Run struct {
 	// the first receive) to the last acknowledged receive.
 	In  float64 `json:"in,omitempty"`
 	Out float64 `json:"out,omitempty"`
+	// Backlog counts the deliveries that were outstanding when sending ended. Drain is the time from then to the last
+	// acknowledged receive.
+	Backlog int64   `json:"backlog,omitempty"`
+	Drain   float64 `json:"drain,omitempty"`
 	// Call is the latency of one Send. End is the end-to-end latency of a message, measured from when its Send was due
 	// or, for a delayed message, from when its delay elapsed.
 	Call Times `json:"call,omitzero"`

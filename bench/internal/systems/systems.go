@@ -23,5 +23,5 @@ func All() []peer.Peer {
 		peers = append(peers, language.Peers()...)
 	}
 	return append(peers, spillway.PostgresPeer(1), spillway.PostgresPeer(2), postgres.RiverPeer(), postgres.SkipLockedPeer(),
-		spillway.PostgresFloorPeer())
+		spillway.PostgresFloorPeer(), spillway.OutboxPeer(), spillway.PostgresOutboxPeer(), postgres.RiverTxPeer())
 }

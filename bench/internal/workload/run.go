@@ -137,6 +137,7 @@ func (r *run) measure(ctx context.Context, into *result.Run) error {
 	}
 	into.Sent = r.ledger.acknowledged.Load() - sentBefore
 	into.In = perSecond(into.Sent, r.sent-began)
+	into.Backlog = r.ledger.wanted() - r.ledger.got()
 	if w.kind == backlog {
 		began = r.now()
 		if stop, err = r.receive(ctx, fail); err != nil {
@@ -167,6 +168,7 @@ func (r *run) evaluate(into *result.Run, gotBefore int64, began time.Duration) {
 	into.Twice, into.Corrupt = r.ledger.anomalies()
 	into.Early = r.early
 	into.Out = perSecond((r.ledger.got()-gotBefore)/int64(r.workload.Groups), r.last-began)
+	into.Drain = max(r.last-r.sent, 0).Seconds()
 	into.Call, into.End = times(r.call), times(r.end)
 	into.Status = result.OK
 	if into.Missing != 0 || into.Corrupt != 0 || into.Early != 0 {

@@ -52,6 +52,16 @@ func TestSendRateExcludesClosing(t *testing.T) {
 	}
 }
 
+func TestBacklogAndDrainTime(t *testing.T) {
+	w := small(backlog)
+	w.Groups, w.Receivers = 1, 1
+	r := run1(t, &fake{}, w)
+	// The fake delivers 50 messages in a call.
+	if want := (3000 / 50 * callTime).Seconds(); r.Backlog != 3000 || r.Drain != want {
+		t.Errorf("a backlog of %d was drained in %v s, want 3000 in %v s", r.Backlog, r.Drain, want)
+	}
+}
+
 func TestSendingEndsByTime(t *testing.T) {
 	w := small(flow)
 	w.Messages, w.Time = 1<<22, 200*time.Millisecond

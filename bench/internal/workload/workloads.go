@@ -88,6 +88,18 @@ func All() []Workload {
 			Time: 4 * time.Second, Rate: 50, Extra: true, OwnTable: true,
 		},
 		{
+			Name: "tx-enqueue", Title: "1 writer, no consumer", kind: backlog, Senders: 1, Receivers: 4, Groups: 1, Batch: 1, Size: kb,
+			Messages: unbounded, Time: 3 * time.Second, Extra: true, OwnTable: true,
+		},
+		{
+			Name: "tx-drain", Title: "8 writers at full speed", Senders: 8, Receivers: 4, Groups: 1, Batch: 1, Size: kb,
+			Messages: unbounded, Time: 6 * time.Second, Extra: true, OwnTable: true,
+		},
+		{
+			Name: "tx-latency", Title: "100 transactions a second", kind: trickle, Senders: 8, Receivers: 4, Groups: 1, Batch: 1, Size: kb,
+			Time: 4 * time.Second, Rate: 100, Extra: true, OwnTable: true,
+		},
+		{
 			Name: SDK, Title: "1 KB, sent and then drained by one client", kind: backlog, Senders: 1, Receivers: 1, Groups: 1, Batch: 1000, Size: kb,
 			Messages: unbounded, Time: 1500 * time.Millisecond, Extra: true, OwnTable: true,
 		},

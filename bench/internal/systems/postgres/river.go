@@ -34,13 +34,22 @@ func RiverPeer() peer.Peer {
 		Name: "river", Title: "River",
 		Notes: map[string]string{"": "`InsertManyFast` for batches and `Insert` for single jobs; 2,000 workers, a fetch cooldown of 2 ms, " +
 			"polling every 20 ms; a job counts when its completion is committed"},
-	}, func(ctx context.Context, _ peer.StartOptions, url string) (peer.Server, error) {
+	}, startRiver(false))
+}
+
+// RiverTxPeer returns River with its default intervals, and with each job inserted in a transaction of the application.
+func RiverTxPeer() peer.Peer {
+	return TxPeer(peer.Peer{Name: "river-tx", Title: "River"}, startRiver(true))
+}
+
+func startRiver(inTx bool) StartFunc {
+	return func(ctx context.Context, _ peer.StartOptions, url string) (peer.Server, error) {
 		pool, err := openPool(ctx, url)
 		if err != nil {
 			return nil, err
 		}
-		return &riverServer{pool: pool}, nil
-	})
+		return &riverServer{pool: pool, url: url, inTx: inTx}, nil
+	}
 }
 
 // jobArgs holds a body as a JSON string, which avoids the cost of base64. The workloads' bodies are text.
@@ -50,7 +59,12 @@ type jobArgs struct {
 
 func (jobArgs) Kind() string { return "message" }
 
-type riverServer struct{ pool *pgxpool.Pool }
+type riverServer struct {
+	pool *pgxpool.Pool
+	url  string
+	// inTx is set for RiverTxPeer.
+	inTx bool
+}
 
 func (s *riverServer) Version() string { return riverVersion }
 func (s *riverServer) Pids() []int     { return nil }
@@ -69,10 +83,16 @@ func (s *riverServer) Queue(ctx context.Context, _ peer.Spec) (peer.Queue, error
 	q := &riverQueue{bodies: make(chan string, riverWorkers)}
 	workers := river.NewWorkers()
 	river.AddWorker(workers, river.WorkFunc(q.work))
-	q.client, err = river.NewClient(driver, &river.Config{
-		Queues:        map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: riverWorkers}},
-		FetchCooldown: riverCooldown, FetchPollInterval: riverPollInterval, Workers: workers, Logger: logger,
-	})
+	config := &river.Config{
+		Queues:  map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: riverWorkers}},
+		Workers: workers, Logger: logger,
+	}
+	if s.inTx {
+		q.client, err = river.NewClient(driver, config)
+		return TxQueue{Queue: q, URL: s.url, Enqueue: q.insertTx}, err
+	}
+	config.FetchCooldown, config.FetchPollInterval = riverCooldown, riverPollInterval
+	q.client, err = river.NewClient(driver, config)
 	return q, err
 }
 
@@ -89,6 +109,11 @@ func (q *riverQueue) work(ctx context.Context, job *river.Job[jobArgs]) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+func (q *riverQueue) insertTx(ctx context.Context, tx pgx.Tx, body []byte) error {
+	_, err := q.client.InsertTx(ctx, tx, jobArgs{string(body)}, nil)
+	return err
 }
 
 // Receivers returns 1, because one client runs all workers.
