@@ -12,7 +12,8 @@ import (
 
 // rateLimits stores used buckets of both limits, and chains of keys that wait for a token. A later version must deliver only
 // what the buckets have left. The subscription "added" gets its limit after its creation, which sets chains_from to a time.
-func (s *scenario) rateLimits() {
+// It returns the steps that claim from the chains once the buckets have refilled.
+func (s *scenario) rateLimits() (drains []step) {
 	const topic = "/v1/topics/limited"
 	// Fairness moves a busy key to a chain after fewer messages.
 	const perKey = `"fair":true,"rate_limit_per_key":{"deliveries":1,"period":400000,"burst":2}`
@@ -35,8 +36,10 @@ func (s *scenario) rateLimits() {
 	for _, name := range []string{"both", "added"} {
 		path := topic + "/subscriptions/" + name
 		s.drain(s.t, path)
-		s.record(step{Do: "GET " + path}, step{Do: "drain " + path})
+		drains = append(drains, step{Do: "drain " + path})
 	}
+	s.record(step{Do: "GET " + topic + "/subscriptions"})
+	s.record(drains...)
 	produce("cold", 2)
 
 	m, err := s.system.Topics.Reload(ctx, "limited")
@@ -51,4 +54,5 @@ func (s *scenario) rateLimits() {
 			s.t.Errorf("cursor of %s: got no chain, want one", name)
 		}
 	}
+	return drains
 }

@@ -108,12 +108,12 @@ func (s *scenario) run() []step {
 	s.sqsQueues()
 	s.forwards()
 	s.snsTopics()
-	s.rateLimits()
+	afterRefill := s.rateLimits()
 	s.outboxCheckpoint()
 	s.namedConsumers()
 	s.doAndRecord("POST /v1/topics/orders/messages", `{"messages":[{"key":"again","body":"once"}]}`, "Idempotency-Key", "key-1")
 	s.record(step{Do: "POST /v1/topics/orders/messages", Body: `{"messages":[{"key":"again","body":"other"}]}`, Headers: map[string]string{"Idempotency-Key": "key-1"}})
-	return append(s.readSteps(), append(s.recorded, s.finalSteps()...)...)
+	return slices.Concat(s.readSteps(), s.recorded, s.finalSteps(), afterRefill)
 }
 
 // orders creates a topic with many settings, several generations of segments, and messages of every kind and size.
@@ -447,7 +447,6 @@ func (s *scenario) subscriptions() []string {
 		"allowed/subscriptions/read", "kept/subscriptions/read", "brief/subscriptions/read", "history/subscriptions/read",
 		"archived/subscriptions/read", "scattered/subscriptions/single", "scattered/subscriptions/keyed",
 		"twig/subscriptions/read", "fenced/subscriptions/read", "sealed/subscriptions/read",
-		"limited/subscriptions/both", "limited/subscriptions/added",
 	}
 	return slices.DeleteFunc(all, func(path string) bool {
 		return s.node.do(s.t, step{Do: "GET /v1/topics/" + path}).Status == http.StatusNotFound
