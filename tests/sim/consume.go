@@ -28,7 +28,7 @@ func (l *workload) claim() bool {
 	rng := l.w.rng
 	req := consume.ClaimRequest{
 		Topic: s.topic.name, Subscription: s.name, MaxMessages: []int{1, 3, 10, 50}[rng.IntN(4)],
-		ByReference: rng.IntN(8) == 0,
+		ByReference: rng.IntN(8) == 0, FIFO: l.w.claimsAsFIFO(s.name),
 	}
 	if rng.IntN(3) == 0 {
 		req.Wait = time.Duration(1+rng.IntN(5)) * time.Second

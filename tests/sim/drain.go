@@ -41,6 +41,9 @@ func (w *world) drain() {
 	time.Sleep(2 * time.Minute)
 	w.runUntilIdle()
 	w.instances = []*instance{w.newInstance()}
+	if w.frequent(Rates) {
+		w.load.shortenLongRates()
+	}
 	if w.scenario != nil {
 		w.scenario.drain()
 		return
@@ -151,6 +154,7 @@ func (w *world) drainSub(topic string, sub *record.Subscription) {
 		}
 		var got consume.Claimed
 		req := consume.ClaimRequest{Topic: topic, Subscription: sub.Name, MaxMessages: 500, MaxBytes: queue.MaxClaimBytes}
+		req.FIFO = w.claimsAsFIFO(sub.Name)
 		spec := w.load.spec(topic, sub.Name)
 		recorded := w.rec.claim(spec, 0)
 		_ = w.runOp(fmt.Sprintf("drain %s/%s, %d left", topic, sub.Name, left), func(ctx context.Context, s *system.System) (err error) {

@@ -86,6 +86,9 @@ func (w *world) drawProfile() {
 			s.cursorBytes = 10 // a quarter of the effective limit
 		}
 	}
+	if w.frequent(Rates) && w.opts.Seed%4 > 1 {
+		s.cursorBytes = 20
+	}
 	if s.retention = w.opts.Seed%profilePeriod == 11; s.retention {
 		s.veryLongPauses = !w.disabled("compact")
 	}

@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -65,6 +66,7 @@ func (s *watchedMeta) Transact(ctx context.Context, ops []meta.Op) ([]meta.Resul
 type cause struct {
 	label string
 	inst  *instance
+	sent  time.Time
 	late  bool
 	// op is set if the request was a single op and not a transaction.
 	op meta.Op
@@ -157,6 +159,9 @@ type model struct {
 	// them in the order of their commits.
 	compressed    map[queue.MessageID]*compressedOrigin
 	compressedIDs []queue.MessageID
+	// rates and fifoClaimed are empty unless the run has Rates.
+	rates       map[rateID]*rateHistory
+	fifoClaimed map[claimedByOp]bool
 	reclaim
 	lineage
 	operatorModel
@@ -169,6 +174,7 @@ func newModel(w *world) *model {
 		claims: make(map[queue.ClaimID]claimOrigin), acked: make(map[queue.ClaimID]map[queue.Offset]bool),
 		deadLettered: make(map[meta.Key]map[queue.Offset]bool), reclaim: newReclaim(), lineage: newLineage(),
 		compressed: make(map[queue.MessageID]*compressedOrigin), operatorModel: newOperatorModel(),
+		rates: make(map[rateID]*rateHistory), fifoClaimed: make(map[claimedByOp]bool),
 	}
 }
 
@@ -235,6 +241,7 @@ func (m *model) checkChanges(all []change) {
 			if c.after != nil {
 				t.checkPosition(c)
 				m.subs[rec.ID] = rec
+				m.noteRates(rec)
 			}
 		}
 	}

@@ -136,6 +136,7 @@ func (t *txn) checkCursor(c *cursorChange) {
 		}
 	}
 	t.checkKeyOrder(c)
+	t.checkRates(c)
 	if t.m.w.frequent(Floods) {
 		t.checkSelection(c)
 	}
@@ -170,14 +171,22 @@ func (c *cursorChange) claimedNow(off queue.Offset) bool {
 	return is != nil && (was == nil || was.ID != is.ID)
 }
 
+// claimedByOp is a message that the op with the label has claimed.
+type claimedByOp struct {
+	label string
+	seg   queue.SegmentID
+	off   queue.Offset
+}
+
 // checkKeyOrder checks that a message is claimed only after or together with all earlier messages of its key, and only
-// while no other message of the key is in flight.
+// while no other message of the key is in flight. A FIFO claim does not wait for later messages, and may take a key's
+// messages in several writes.
 func (t *txn) checkKeyOrder(c *cursorChange) {
 	if sub := t.m.subs[c.sub]; sub == nil || !sub.OrderedByKey() {
 		return
 	}
 	byKey := make(map[string][]queue.Offset) // the unfinished messages
-	msgs := t.m.logs[c.seg].msgs
+	msgs, fifo := t.m.logs[c.seg].msgs, t.m.w.claimsAsFIFO(t.m.subs[c.sub].Name)
 	_, left := t.m.unfinished(record.CursorKey(c.sub, c.seg))
 	for _, off := range sortedKeys(left) {
 		if msgs[off].key != "" && !t.m.mayBeGone(t.m.logs[c.seg], off, t.now) {
@@ -188,9 +197,12 @@ func (t *txn) checkKeyOrder(c *cursorChange) {
 		if !c.claimedNow(off) {
 			continue
 		}
+		if fifo {
+			t.m.fifoClaimed[claimedByOp{t.m.cause.label, c.seg, off}] = true
+		}
 		for _, other := range byKey[msgs[off].key] {
-			inFlight := left[other].claim != nil && left[other].expires > t.now
-			if !c.claimedNow(other) && (other < off || inFlight) {
+			inFlight := left[other].claim != nil && left[other].expires > t.now && !fifo
+			if !c.claimedNow(other) && (other < off || inFlight) && !t.m.fifoClaimed[claimedByOp{t.m.cause.label, c.seg, other}] {
 				t.violation("order", "%s-%d is claimed while %d of its key is not done", c.seg, off, other)
 			}
 		}

@@ -302,7 +302,7 @@ func (m *metaNet) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 		kinds: storetimes.OfApply(op), append: asAppend(op),
 	}
 	return send(ctx, m.net, r, func(late bool) (meta.Result, error) {
-		m.net.world.model.cause = cause{label: r.label, inst: m.inst, late: late, op: op}
+		m.net.world.model.cause = cause{label: r.label, inst: m.inst, sent: r.since, late: late, op: op}
 		res, err := m.net.world.records.Apply(context.Background(), op)
 		m.net.world.countOutcome(r, late, err)
 		return res, err
@@ -358,7 +358,7 @@ func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 	r.append = handedOff(ops)
 	r.forwardStep = m.net.world.opts.Workload == forwardWorkload && isForwardStep(ops)
 	return send(ctx, m.net, r, func(late bool) ([]meta.Result, error) {
-		m.net.world.model.cause = cause{label: r.label, inst: m.inst, late: late}
+		m.net.world.model.cause = cause{label: r.label, inst: m.inst, sent: r.since, late: late}
 		res, err := m.net.world.records.Transact(context.Background(), ops)
 		if r.append != nil && err == nil {
 			m.net.world.count("handoffs")

@@ -42,7 +42,7 @@ func newTriggers(w *world) scenario {
 		t.specs = append(t.specs, topic.subs...)
 	}
 	for i, a := range t.actions {
-		if !slices.Contains([]string{"produce", "create-topic", "create-subscription", "split", "merge", "seek", "edit"}, a.name) {
+		if !slices.Contains([]string{"produce", "create-topic", "create-subscription", "split", "merge", "seek", "edit", "change-rate"}, a.name) {
 			t.weights[i] = 0
 		}
 	}

@@ -57,6 +57,9 @@ func newWorkload(w *world) *workload {
 	for i := range 1 + w.rng.IntN(3) {
 		l.topics = append(l.topics, l.newTopic(fmt.Sprintf("t%d", i)))
 	}
+	if w.frequent(Rates) {
+		l.topics = l.topics[:1] // so that a subscription gets enough claims to reach its limits
+	}
 	dead := &topicSpec{name: deadLetterTopic, config: topics.Config{MinSegments: 1 + w.rng.IntN(2)}}
 	l.drawRetention(&dead.config)
 	dead.subs = []*subSpec{l.newSub(dead, "s0")}
@@ -92,6 +95,9 @@ func newWorkload(w *world) *workload {
 		l.addLargeGroupProducers()
 		l.actions = slices.Concat(l.actions, largeGroupActions())
 	}
+	if w.frequent(Rates) {
+		l.addRates()
+	}
 	l.weights = make([]int, len(l.actions))
 	for i, a := range l.actions {
 		if l.weights[i] = a.weight; w.disabled(a.name) {
@@ -106,7 +112,7 @@ func newWorkload(w *world) *workload {
 		if w.profile.producers > 0 && a.name == "compact" {
 			l.weights[i] *= 10
 		}
-		if a.name == "delete-topic" && w.opts.Seed%4 != 0 && slices.ContainsFunc([]string{Operators, Compression, LargeGroups, Ownership, Cluster}, w.frequent) {
+		if a.name == "delete-topic" && w.opts.Seed%4 != 0 && slices.ContainsFunc([]string{Operators, Compression, LargeGroups, Rates, Ownership, Cluster}, w.frequent) {
 			l.weights[i] = 0 // these themes need topics that live long enough to collect messages
 		}
 		if a.name == "update-topic" && w.peers != nil && w.opts.Seed%3 != 0 {
@@ -167,6 +173,9 @@ func (l *workload) newSub(t *topicSpec, name string) *subSpec {
 	}
 	if l.w.frequent(Floods) {
 		l.drawFloodSettings(&s.config)
+	}
+	if l.w.frequent(Rates) {
+		l.drawRateSettings(&s.config)
 	}
 	if l.w.frequent(Operators) && rng.IntN(3) > 0 {
 		s.config.Backoff = []time.Duration{5 * time.Minute} // so that messages wait long enough for an operator to retry them

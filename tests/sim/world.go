@@ -39,7 +39,7 @@ type Options struct {
 	// Without disables kinds of faults and ops by name (see Kinds). Shrink uses it.
 	Without []string
 	// Often makes kinds of faults, and ops of the queue workload, more frequent, by name. It also selects the themes
-	// Floods, Groups, LargeGroups, Operators, Compression, Ownership and Cluster.
+	// Floods, Groups, LargeGroups, Operators, Compression, Rates, Ownership and Cluster.
 	Often []string
 	// Skip lists request faults to omit, numbered from 1 in the order in which they occur.
 	Skip []int
@@ -229,7 +229,7 @@ func (w *world) newInstance() *instance {
 	if w.profile.skew && i.number > 0 {
 		i.skew = (time.Duration(w.rng.Int64N(int64(tolerance))) - maxSkew).Round(time.Millisecond)
 	}
-	skew, shared := i.skew, w.opts.Streams || w.opts.Workload != "" || w.peers != nil
+	skew, shared := i.skew, w.opts.Streams || w.opts.Workload != "" || w.peers != nil || w.frequent(Rates)
 	if m := w.opts.Mutation; m != nil && i.number > 0 {
 		skew, shared = skew+m.ClockAhead, shared && !m.Unshared
 	}
@@ -303,6 +303,7 @@ func (w *world) quiesce() {
 	for _, o := range ended {
 		w.finish(o)
 	}
+	w.model.enforceRates()
 }
 
 // logf adds a line to the history.

@@ -1,0 +1,147 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file checks rate limits from the changes of cursors alone. It never reads a bucket.
+
+const ruleRate, ruleRatePerKey = "rate", "rate per key"
+
+// rateID identifies one of a subscription's two limits. It has the name, because a limit also holds across a seek.
+type rateID struct {
+	topic     queue.TopicID
+	sub, rule string
+}
+
+// rateHistory holds the claims since a limit last changed.
+type rateHistory struct {
+	limit   record.RateLimit
+	changed time.Time
+	// enforced is when the last op that may know an earlier limit had ended, and zero until then.
+	enforced time.Time
+	// sent has, for each claimed message in commit order, when its write was sent by the sender's clock. The total limit
+	// uses the empty key.
+	sent map[string][]queue.Millis
+}
+
+// noteRates starts a new history for each limit that has changed.
+func (m *model) noteRates(sub *record.Subscription) {
+	if !m.w.frequent(Rates) {
+		return
+	}
+	for rule, limit := range map[string]record.RateLimit{ruleRate: sub.RateLimit, ruleRatePerKey: sub.RateLimitPerKey} {
+		id := rateID{sub.Topic, sub.Name, rule}
+		next := &rateHistory{limit: limit, changed: time.Now(), sent: make(map[string][]queue.Millis)}
+		switch old := m.rates[id]; {
+		case old == nil:
+			next.enforced = next.changed
+		case old.limit == limit:
+			continue
+		case !limit.IsSet():
+			m.w.count(rule + " removed")
+		case old.limit.IsSet():
+			m.w.count(rule + " changed")
+		default:
+			m.w.count(rule + " added")
+		}
+		m.rates[id] = next
+	}
+}
+
+// enforceRates starts to check the limits that all caches and all running ops must have by now.
+func (m *model) enforceRates() {
+	oldest := time.Now()
+	if len(m.w.ops) > 0 {
+		oldest = m.w.ops[0].began
+	}
+	for _, h := range m.rates {
+		if h.enforced.IsZero() && oldest.Sub(h.changed) > topics.MapLease {
+			h.enforced = time.Now().Add(time.Nanosecond)
+		}
+	}
+}
+
+// checkRates checks the messages that a change has claimed against both limits.
+func (t *txn) checkRates(c *cursorChange) {
+	sub, log := t.m.subs[c.sub], t.m.logs[c.seg]
+	if sub == nil || !t.m.w.frequent(Rates) {
+		return
+	}
+	for _, off := range sortedKeys(c.after) {
+		if !c.claimedNow(off) {
+			continue
+		}
+		t.checkRate(rateID{sub.Topic, sub.Name, ruleRate}, "")
+		if key := log.msgs[off].key; key != "" && !t.m.mayBeGone(log, off, t.now) { // the key is lost with the message's bytes
+			t.checkRate(rateID{sub.Topic, sub.Name, ruleRatePerKey}, key)
+		}
+		if sub.HasRateLimit() {
+			t.countLimitedClaim(sub, c.record[off], c.after[off].claim)
+		}
+	}
+}
+
+// checkRate records one claimed message, and checks every sequence of claims that ends with it. A sequence lasts from when
+// its earliest write was sent until its last one arrived, each by its sender's clock. That allows for exactly the skew and the
+// delay that occurred.
+func (t *txn) checkRate(id rateID, key string) {
+	h, cause := t.m.rates[id], t.m.cause
+	if !h.limit.IsSet() || h.enforced.IsZero() || cause.sent.Before(h.enforced) {
+		return
+	}
+	h.sent[key] = append(h.sent[key], queue.MillisOf(cause.sent.Add(cause.inst.skew)))
+	from, claimed, reached := t.now, 0, false
+	for _, sent := range slices.Backward(h.sent[key]) {
+		from, claimed = min(from, sent), claimed+1
+		span := t.now.Sub(from)
+		allowed := h.limit.Burst + int((time.Duration(h.limit.Deliveries)*span+h.limit.Period-1)/h.limit.Period)
+		if claimed > allowed {
+			t.violation(id.rule, "%s claims %d messages in %s (key %q), but %+v allows %d", id.sub, claimed, span, key, h.limit, allowed)
+			return
+		}
+		reached = reached || claimed > h.limit.Burst && claimed >= allowed-1
+	}
+	if reached {
+		t.m.w.count(id.rule + " reached")
+	}
+}
+
+// countLimitedClaim counts the situations in which a message was claimed under a limit.
+func (t *txn) countLimitedClaim(sub *record.Subscription, cur *record.Cursor, claim *record.Claim) {
+	predecessors := len(t.m.segments[cur.Segment].Predecessors)
+	for situation, applies := range map[string]bool{
+		"after a split":           predecessors == 1,
+		"after a merge":           predecessors > 1,
+		"of retries":              claim.Attempt > 1,
+		"that arrive late":        t.m.cause.late,
+		"with fairness":           sub.Fair,
+		"in key order":            sub.OrderedByKey(),
+		"in FIFO order":           sub.OrderedByKey() && t.m.w.claimsAsFIFO(sub.Name),
+		"from a chain":            cur.Chain() != "",
+		"from an older leaf":      sub.MixesLeaves() && cur.Leaf != "" && cur.Chain() == "",
+		"with both kinds of leaf": sub.MixesLeaves() && cur.Chain() != "" && t.m.hasOffsetLeaves(sub),
+	} {
+		if applies {
+			t.m.w.count("limited claims " + situation)
+		}
+	}
+}
+
+// hasOffsetLeaves reports whether a subscription has a leaf that belongs to no key's chain.
+func (m *model) hasOffsetLeaves(sub *record.Subscription) bool {
+	for _, seg := range m.order {
+		for leaf, err := range meta.Records[*record.Cursor](m.w.background(), m.w.rawMeta, record.AllLeaves(sub.ID, seg)) {
+			if err == nil && leaf.Chain() == "" {
+				return true
+			}
+		}
+	}
+	return false
+}

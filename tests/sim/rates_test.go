@@ -1,0 +1,22 @@
+package sim
+
+import "testing"
+
+// TestSeedsRates checks rate limits that are added, changed and removed while consumers work.
+func TestSeedsRates(t *testing.T) {
+	runSeeds(t, Options{Often: []string{Rates, Floods}}, 3,
+		"rate reached", "rate added", "rate changed", "rate removed",
+		"rate per key reached", "rate per key added", "rate per key changed", "rate per key removed",
+		"limited claims after a split", "limited claims after a merge", "limited claims of retries", "limited claims with fairness",
+		"limited claims in key order", "limited claims in FIFO order", "limited claims from a chain", "limited claims from an older leaf",
+		"limited claims with both kinds of leaf", "kills", "freezes", "seek",
+	)
+}
+
+func TestSeedsRatesWithTriggers(t *testing.T) {
+	runSeeds(t, Options{Workload: "triggers", Steps: scenarioSteps, Often: []string{Rates}}, 1, "rate reached", "rate per key reached")
+}
+
+func TestSeedsRatesWithOwnership(t *testing.T) {
+	runSeeds(t, Options{Often: []string{Rates, Ownership}}, 1, "rate reached", "claim calls with a response")
+}
