@@ -186,7 +186,12 @@ func (*randomRouter) Observe(*record.Segment) {}
 
 // Call implements ownership.Router.
 func (r *randomRouter) Call(ctx context.Context, to ownership.ServerID, method ownership.Method, body []byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	// Timers that are due at the same instant fire in random order, so the caller's deadline must win a tie.
+	timeout := r.timeout
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) == timeout {
+		timeout++
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return r.send(ctx, to, method, body)
 }
