@@ -335,3 +335,19 @@ func TestPendingPagesAreBounded_Slow(t *testing.T) {
 		t.Errorf("%d leaves are left", n)
 	}
 }
+
+func TestPendingInLeavesFromBeforeKeysWereTracked(t *testing.T) {
+	f := consumetest.New(t, consumetest.Options{Change: func(d *consume.Deps) { d.MaxCursorBytes = 10 }})
+	var sub *record.Subscription
+	m := f.CreateTopic("a", 1, func(_ *record.Topic, s *record.Subscription) { sub = s })
+	f.AddKeys(m.Open[0], false, "a0 b0 c0")
+	for range 3 {
+		f.Claim("a", 1)
+	}
+	if f.CountLeaves(m, m.Open[0]) == 0 {
+		t.Fatal("the cursor has no leaves")
+	}
+	m.Subscriptions[sub.Name].ChainsFrom = record.ChainsFromCreation + 1
+	wantPending(f, "", "2:c:in_flight:1 0:a:in_flight:1 1:b:in_flight:1")
+	f.WantChange(forAll(backlog.ActionSkip), 3)
+}

@@ -142,7 +142,8 @@ func (w *pendingWalk) walkLeaves(ctx context.Context, seg *record.Segment) (fini
 			if !ok {
 				continue
 			}
-			if leaf.Chain() != last.Chain() {
+			// If the first record was visited before the leaves, the position is still one of its offsets.
+			if leaf.Chain() != last.Chain() || last.Leaf == "" && w.sub.TracksKeys() {
 				w.pos.offset = 0
 			}
 			last, w.pos.leaf = leaf, leaf.Leaf
