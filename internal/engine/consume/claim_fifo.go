@@ -170,15 +170,21 @@ func (g *claimGroup) continueGroup(ctx context.Context, cand *candidate, leaf *r
 		holder, g.members = members[i], members[i:i+1]
 		defer func() { g.members = members }()
 	}
+	ahead := 0 // the key's messages in this response, if they count against a limit
 	for holder.req.isFIFO(holder.sub) && !holder.Satisfied() && leaf != nil && holder.holdsAll(leaf) {
+		if limit := g.sub.MaxInFlightPerKey; limit > 0 {
+			if ahead += rangeset.Len(cursors.UnfinishedIn(leaf)); ahead >= limit {
+				return nil
+			}
+		}
 		chain := leaf.Chain()
 		if leaf, err = g.s.Cursors.QueryLeaf(ctx, record.FirstLeaf(g.sub.ID, cand.seg.ID, chain, leaf.LeafRange().Hi)); err != nil {
 			return err
 		}
 		if leaf == nil {
-			return g.continueInFirstRecord(ctx, cand, holder.keyOfChain(chain))
+			return g.continueInFirstRecord(ctx, cand, holder.keyOfChain(chain), ahead)
 		}
-		if leaf, err = g.claimFromLeaf(ctx, cand, leaf, 0); err != nil {
+		if leaf, err = g.claimFromLeaf(ctx, cand, leaf, ahead); err != nil {
 			return err
 		}
 	}
@@ -194,13 +200,13 @@ type continuation struct {
 }
 
 // continueInFirstRecord claims the messages of a key that follow its last leaf.
-func (g *claimGroup) continueInFirstRecord(ctx context.Context, cand *candidate, key logview.KeyHash) (err error) {
+func (g *claimGroup) continueInFirstRecord(ctx context.Context, cand *candidate, key logview.KeyHash, ahead int) (err error) {
 	if key == logview.NoKey {
 		return nil
 	}
-	cand.continuation = &continuation{key, cand.cur.Leaves}
+	cand.continuation, cand.aheadOfLeaf = &continuation{key, cand.cur.Leaves}, ahead
 	cand.cur, err = g.claimRecord(ctx, cand)
-	cand.continuation = nil
+	cand.continuation, cand.aheadOfLeaf = nil, 0
 	return err
 }
 

@@ -89,3 +89,21 @@ func TestCoalescedFIFOClaimsDoNotShareAGroup(t *testing.T) {
 		}
 	})
 }
+
+// Each group has 25 messages in leaves of 3, and 2 in the first record.
+func TestFIFOClaimObeysTheLimitPerKeyAcrossLeaves(t *testing.T) {
+	for _, limit := range []int{3, 7, 26} {
+		consumetest.InBubble(t, func(t *testing.T, f *consumetest.Fixture) {
+			f.Deps.MaxCursorBytes = 30
+			f.Restart()
+			_, seg := f.CreateOrdered(func(s *record.Subscription) { s.Fair, s.MaxInFlightPerKey = true, limit })
+			f.AddKeys(seg, false, strings.Repeat("a1 b1 ", 25))
+			claimFIFO(f, 1) // moves both groups to leaves, and blocks one of them
+			f.AddKeys(seg, false, "a2 b2 a3 b3")
+			time.Sleep(time.Second)
+			if got := len(claimFIFO(f, 100)); got != limit {
+				t.Errorf("got %d messages of one key, want the limit of %d", got, limit)
+			}
+		})
+	}
+}
