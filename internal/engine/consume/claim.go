@@ -443,10 +443,10 @@ func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Curso
 // written is false the update did not take effect, and cur is the state to plan from again.
 func (s *Service) writePlan(ctx context.Context, p *plan) (cur *record.Cursor, written bool, err error) {
 	if aged := p.view.AgedIn(p.update.Done); len(aged) == 0 {
-		cur, err = s.applyWithTokens(ctx, &p.update, p.allowance.Ops())
+		cur, err = s.applyWithTokens(ctx, &p.update, p.allowance)
 	} else {
 		from := move.Source{Subscription: p.sub, Segment: p.seg, View: p.view}
-		cur, err = s.applyCountingAged(ctx, from, &p.update, aged, p.allowance.Ops()...)
+		cur, err = s.applyCountingAged(ctx, from, &p.update, aged, p.allowance)
 	}
 	if err == nil {
 		return cur, true, nil

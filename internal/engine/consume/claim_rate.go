@@ -94,7 +94,8 @@ func (p *plan) reserveTokens(sc *cursors.Scanner) {
 
 // applyWithTokens writes a cursor update, and returns the record afterwards. The ops that take its tokens, if any, and the
 // other ops join the same transaction. It returns errTokensTaken if a bucket has changed.
-func (s *Service) applyWithTokens(ctx context.Context, u *record.ClaimUpdate, tokens []meta.Op, other ...meta.Op) (*record.Cursor, error) {
+func (s *Service) applyWithTokens(ctx context.Context, u *record.ClaimUpdate, a *ratelimit.Allowance, other ...meta.Op) (*record.Cursor, error) {
+	tokens := a.Ops()
 	if len(tokens)+len(other) == 0 {
 		return cursors.After(s.Meta.Apply(ctx, *u))
 	}

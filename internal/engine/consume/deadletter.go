@@ -162,7 +162,7 @@ func (s *Service) deadLetter(
 func (s *Service) commitWithoutMove(ctx context.Context, from move.Source, markDone meta.Op) (*record.Cursor, error) {
 	if u, ok := markDone.(record.ClaimUpdate); ok {
 		if aged := from.View.AgedIn(u.Done); len(aged) > 0 {
-			cur, err := s.applyCountingAged(ctx, from, &u, aged)
+			cur, err := s.applyCountingAged(ctx, from, &u, aged, nil)
 			if errors.Is(err, errAgeChanged) {
 				return s.Cursors.Read(ctx, from.Cursor)
 			}

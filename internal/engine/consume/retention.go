@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/move"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -24,10 +25,10 @@ var errAgeChanged = errors.New("the topic's retention age has changed")
 // The compactor counts a dropped message only for the subscriptions that have not finished it. So this update must
 // count the aged messages itself, in the same transaction.
 func (s *Service) applyCountingAged(
-	ctx context.Context, from move.Source, u *record.ClaimUpdate, aged []record.OffsetRange, tokens ...meta.Op,
+	ctx context.Context, from move.Source, u *record.ClaimUpdate, aged []record.OffsetRange, tokens *ratelimit.Allowance,
 ) (*record.Cursor, error) {
 	for attempt := range cursors.MaxAttempts {
-		cur, err := s.attemptCountingAged(ctx, from, u, aged, tokens...)
+		cur, err := s.attemptCountingAged(ctx, from, u, aged, tokens)
 		if failed, ok := meta.AsConditionFailed(err); !ok || failed.Index == 0 {
 			return cur, err
 		}
@@ -44,7 +45,7 @@ func (s *Service) applyCountingAged(
 
 // attemptCountingAged is one attempt of applyCountingAged. The cursor update is the first op of its transaction.
 func (s *Service) attemptCountingAged(
-	ctx context.Context, from move.Source, u *record.ClaimUpdate, aged []record.OffsetRange, tokens ...meta.Op,
+	ctx context.Context, from move.Source, u *record.ClaimUpdate, aged []record.OffsetRange, tokens *ratelimit.Allowance,
 ) (*record.Cursor, error) {
 	v := from.View
 	items, err := s.Meta.GetAll(ctx, []meta.Key{record.TopicKey(v.Map.ID()), record.RetainedKey(v.Map.ID())})

@@ -105,6 +105,7 @@ func (a *Allowance) Ops() (ops []meta.Op) {
 	}
 	// Tokens are taken at the time of the write. With an earlier time, a slow plan would leave a refill for the next claim.
 	a.now = max(a.now, a.l.clock.Millis())
+	a.puts = nil // those of an attempt that failed
 	records := make(map[record.RateShard]*record.RateBuckets)
 	for _, key := range a.order {
 		id := record.RateShardOf(a.sub, key)
