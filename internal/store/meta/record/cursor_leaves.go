@@ -230,6 +230,8 @@ func (c *Cursor) Split(bytes, limit int) (ClaimUpdate, []*Cursor) {
 	}
 	if c.Leaf != "" {
 		end = starts[0]
+	} else {
+		end = max(end, c.Leaves.End) // a process with outdated settings may not know of chains beyond end
 	}
 	return c.removalUpdate([]OffsetRange{{starts[0], windows[len(windows)-1].Hi}}, end), c.leaves(c.Chain(), windows, nil)
 }
