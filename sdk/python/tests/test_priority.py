@@ -106,6 +106,21 @@ class Priorities:
             await self.until(lambda: len(self.started) == 3)
         self.assertEqual([(m.body, m.attempt) for m in self.started], [(b"b0", 1), (b"a0", 1), (b"b1", 1)])
 
+    async def test_rate_limited_source_keeps_its_message_and_holds_up_nothing(self) -> None:
+        await self.add("a", rate_limit={"deliveries": 1, "period": 3600})
+        await self.add("b", 3)
+        blocked = self.hanging_handler()
+        async with self.running(blocked) as consumer:
+            await self.until(lambda: blocked.messages)
+            await self.send("a", 5)
+            await self.until(lambda: consumer.health().waiting)
+            for extensions in (2, 4):
+                self.now += 250
+                await self.until(lambda count=extensions: len(self.proxy.bodies("extend")) == count)
+            blocked.resume.set()
+            await self.until(lambda: self.order().count("b") == 3)
+        self.assertEqual(self.order(), "babb")
+
     async def test_retry_keeps_the_order_of_a_key(self) -> None:
         async def handle(message: Message) -> None:
             if message.body == b"a1" and message.attempt == 1:

@@ -26,12 +26,19 @@ const MAX_CATCH_UP = 2;
 /** How long a cancelled handler has to return before it counts as hung, normally and at the end of `drain_timeout`. */
 const CANCEL_GRACE = 5;
 const DRAIN_GRACE = 1;
+/** How long the release of a failed message may occupy a slot of a pool. */
+const SLOW_RELEASE = 1;
 /** How long a stop waits for acks and releases after the last handler, and at least after the last claim request. */
 const SETTLE_AFTER_HANDLERS = 10;
 const SETTLE_AFTER_CLAIM = 3;
 
 /** A message that occupies a slot. After its handler has returned, a job may still be releasing the message. */
 type Job = { claim: Claim; group: Group; startedAt: number; hasReturned: boolean; failedAt?: number; isAbandoned: boolean };
+
+/** Returns the milliseconds between two deliveries under a subscription's lowest rate limit, or 0 if it has none. */
+function deliveryInterval({ rate_limit, rate_limit_per_key }: SubscriptionSettings): number {
+  return Math.max(...[rate_limit, rate_limit_per_key].map((limit) => (limit ? (1000 * limit.period) / limit.deliveries : 0)));
+}
 
 /** Runs once. With a `share`, its slots belong to a pool. Points in time are values of `performance.now()`. */
 export class Dispatcher<T> implements PoolMember {
@@ -49,6 +56,8 @@ export class Dispatcher<T> implements PoolMember {
   #pendingGiveBacks = 0;
   /** The milliseconds between two calls of #maintain. A longer gap shows that the event loop was blocked. */
   readonly #tickInterval: number;
+  /** The milliseconds after which an unstarted message is given back. */
+  readonly #maxWait: number;
   #lastTickAt = performance.now();
   #wasTickLate = false;
   #isCatchingUp = false;
@@ -68,6 +77,8 @@ export class Dispatcher<T> implements PoolMember {
     this.#backlog = new Backlog(settings.ordering === "key");
     this.#processor = new Processor(subscription, this.#claims, settings, options, (error) => this.#abort(error));
     this.#tickInterval = this.#sizer.horizon / 4;
+    // A pool keeps a message until a rate limit allows another, or its source would rarely have one for a free slot.
+    this.#maxWait = Math.max(2 * this.#sizer.horizon, share ? deliveryInterval(settings) : 0);
     if (share) share.member = this;
   }
 
@@ -286,7 +297,7 @@ export class Dispatcher<T> implements PoolMember {
   /** Keeps releases and claim requests that hang from holding up the other subscriptions. */
   #maintainPool(pool: SlotPool, now: number): void {
     for (const job of this.#jobs) {
-      if ((job.failedAt ?? now) > this.#staleCutoff(now) || this.#slowReleases.has(job)) continue;
+      if (now - (job.failedAt ?? now) < 1000 * SLOW_RELEASE || this.#slowReleases.has(job)) continue;
       this.#slowReleases.add(job);
       pool.release();
     }
@@ -350,7 +361,7 @@ export class Dispatcher<T> implements PoolMember {
 
   /** Messages that were claimed by the returned time have waited too long. */
   #staleCutoff(now: number): number {
-    return now - 2 * this.#sizer.horizon;
+    return now - this.#maxWait;
   }
 
   #runningJobs(): Job[] {

@@ -106,6 +106,21 @@ test("a waiting message is given back and keeps its rank", LIMIT, async (t) => {
   assert.deepEqual(started.map(({ body, attempt }) => `${body}:${attempt}`), ["b0:1", "a0:1", "b1:1"]);
 });
 
+test("a rate-limited source keeps its message and holds up nothing", LIMIT, async (t) => {
+  const { add, send, start, order, bodies, block, resume, advance, requests } = await setUpSources(t);
+  await add("a", 0, { rate_limit: { deliveries: 1, period: 3600 } });
+  await add("b", 3);
+  const { consumer } = start({ handler: block });
+  await until(order);
+  await send("a", 5);
+  await until(() => consumer.health().waiting);
+  advance(300);
+  await until(() => requests.extend.length + requests.release.length === 2);
+  resume();
+  await until(() => bodies().includes("b2"));
+  assert.equal(order(), "babb");
+});
+
 test("a retry keeps the order of a key", LIMIT, async (t) => {
   const { add, start, bodies } = await setUpSources(t);
   await add("a", 4, { ordering: "key" });
