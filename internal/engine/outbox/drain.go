@@ -62,10 +62,11 @@ type Drain struct {
 	lastError atomic.Value // a string
 
 	// Only Run uses these. lease is nil, or that of the outbox leasedID.
-	lease     *lease.Held
-	leasedID  string
-	postponed postponements
-	loggedAt  time.Time
+	lease       *lease.Held
+	leasedID    string
+	postponed   postponements
+	loggedAt    time.Time
+	heartbeatAt time.Time
 }
 
 // New returns a Drain that may send to the names in scope.
@@ -133,17 +134,8 @@ func (d *Drain) begin(ctx context.Context) (*position, error) {
 	if err != nil {
 		return nil, err
 	}
-	stopped, reason := p.mismatch(), ""
-	if stopped != nil {
-		reason = stopped.Error()
-	}
-	if reason != p.state.Stopped {
-		if err := d.source.SetStopped(ctx, p.state.Token, reason); err != nil {
-			return nil, err
-		}
-	}
-	if stopped != nil {
-		return nil, stopped
+	if err := d.recordMatch(ctx, p); err != nil {
+		return nil, err
 	}
 	if d.lease == nil || d.leasedID != p.state.ID {
 		d.release(ctx)
@@ -224,6 +216,10 @@ func (d *Drain) Status(ctx context.Context) (s Status, err error) {
 	}
 	if s.ID = p.state.ID; err == nil { // an outbox that has just advanced is not stopped
 		s.Stopped = p.mismatch()
+	}
+	if s.Stopped != nil && p.state.Active {
+		s.Stopped = nil
+		return s, errOtherDeployment
 	}
 	return s, nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -14,9 +15,11 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -226,9 +229,11 @@ func TestRestoreOfOneDatabaseStopsTheDrain(t *testing.T) {
 				f.send(numbered(1, 2, "a")...)
 				c.restore(f, db, older, checkpoint())
 				f.send(numbered(0, 3, "b")...)
+				time.Sleep(outboxdb.HeartbeatTTL)
+				host, _ := os.Hostname()
 				stopped := f.status(d).Stopped
 				f.want("cause", stopped.Cause, c.want)
-				f.want("stored reason", f.db.backup().state.Stopped, stopped)
+				f.want("stored reason", f.db.backup().state.Stopped, stopped.Error()+" (reported by host "+host+")")
 				f.wantReceived("b", 0)
 				f.db.resume()
 				f.send()
@@ -237,6 +242,25 @@ func TestRestoreOfOneDatabaseStopsTheDrain(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestServerWithOtherStorageCannotStopAnIdleOutbox(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		_, stop := f.start(f.db)
+		f.send(numbered(0, 1, "a")...)
+		other := &fixture{System: testsys.New(teststore.New(f.t, teststore.Options{RealTime: true}), system.Deps{}), t: f.t}
+		other.PutRecord(&record.Format{Level: record.FormatLatest})
+		stray, _ := other.start(f.db)
+		for range 60 {
+			f.send()
+			_, err := stray.Status(f.t.Context())
+			f.want("names the cause", strings.Contains(fmt.Sprint(err), "another deployment drains"), true)
+			f.want("stored reason", f.db.backup().state.Stopped, "")
+		}
+		stop()
+		time.Sleep(outboxdb.HeartbeatTTL)
+		f.want("cause", f.status(stray).Stopped.Cause, outbox.StorageBehind)
+	})
 }
 
 func TestDrainWaitsForTheFormatLevel(t *testing.T) {

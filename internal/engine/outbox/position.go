@@ -1,14 +1,20 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"os"
+	"strings"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
+
+var errOtherDeployment = fmt.Errorf("another deployment drains this outbox; remove --outbox or SPILLWAY_OUTBOX from this server, "+
+	"or give it that deployment's storage (if you have just restored a backup, wait %s)", outboxdb.HeartbeatTTL)
 
 // Cause says how an outbox and its checkpoint disagree.
 type Cause string
@@ -39,7 +45,7 @@ func (s *Stopped) Error() string {
 			"belongs to another deployment; the messages sent in between are lost to it, because the outbox has deleted them",
 			s.CheckpointBatch, s.OutboxBatch)
 	}
-	return "the outbox is stopped: " + text + "; to accept that, run spillway outbox resume"
+	return "the outbox is stopped: " + text
 }
 
 // position is the state of an outbox as it was read, and its checkpoint as it was last read or written.
@@ -74,6 +80,28 @@ func (d *Drain) readPosition(ctx context.Context) (*position, error) {
 		err = outboxdb.ErrStale
 	}
 	return p, err
+}
+
+// recordMatch sends a heartbeat if the storage matches the outbox. Otherwise it returns an error, and stops the outbox unless
+// the storage of another running server matches.
+func (d *Drain) recordMatch(ctx context.Context, p *position) error {
+	stopped, now := p.mismatch(), d.deps.Clock()
+	switch {
+	case stopped == nil && p.state.Active && now.Sub(d.heartbeatAt) < verifyInterval:
+		return nil
+	case stopped == nil:
+		d.heartbeatAt = now
+		return d.source.Heartbeat(ctx, p.state.Token)
+	case p.state.Active:
+		return errOtherDeployment
+	case !strings.HasPrefix(p.state.Stopped, stopped.Error()): // hosts with the same reason do not overwrite each other
+		host, _ := os.Hostname()
+		reason := fmt.Sprintf("%v (reported by host %s)", stopped, cmp.Or(host, "unknown"))
+		if err := d.source.SetStopped(ctx, p.state.Token, reason); err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("%w; to accept that, run spillway outbox resume", stopped)
 }
 
 func (d *Drain) checkFormatLevel(ctx context.Context) error {

@@ -18,6 +18,7 @@ type tables struct {
 	rows, pending []outboxdb.Row
 	rejected      []outboxdb.Rejection
 	lastID        int64
+	activeUntil   time.Time
 }
 
 // memorySource is an outbox in memory. Unlike a real one, it never sets Row.Held.
@@ -57,7 +58,20 @@ func (m *memorySource) enqueue(rows ...outboxdb.Row) {
 	}
 }
 
-func (m *memorySource) State(context.Context) (outboxdb.State, error) { return m.backup().state, nil }
+func (m *memorySource) State(context.Context) (outboxdb.State, error) {
+	t := m.backup()
+	t.state.Active = time.Now().Before(t.activeUntil)
+	return t.state, nil
+}
+
+func (m *memorySource) Heartbeat(_ context.Context, token string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if token == m.state.Token {
+		m.state.Stopped, m.activeUntil = "", time.Now().Add(outboxdb.HeartbeatTTL)
+	}
+	return nil
+}
 
 func (m *memorySource) Stats(context.Context) (outboxdb.Stats, error) {
 	return outboxdb.Stats{Backlog: int64(len(m.backup().rows))}, nil

@@ -88,7 +88,9 @@ func (s *sender) resolve(ctx context.Context, name string, rows []*outboxdb.Row)
 	switch {
 	case err == nil:
 		return destination{topic: topic}
-	case queue.Is(err, queue.KindNotFound), queue.Is(err, queue.KindInvalid):
+	case queue.Is(err, queue.KindNotFound):
+		return destination{reason: &queue.Error{Kind: queue.KindNotFound, Code: queue.CodeOf(err), Message: "the topic does not exist"}}
+	case queue.Is(err, queue.KindInvalid):
 		return destination{reason: err}
 	}
 	s.postponed.add([]string{name}, began, s.deps.Clock(), err)

@@ -17,6 +17,9 @@ var ErrStale = errors.New("another process has changed the outbox")
 // CodeHeld marks a row that is rejected only because an earlier row of its topic and key is.
 const CodeHeld = "held"
 
+// HeartbeatTTL is how long a heartbeat keeps servers with other storage from stopping the outbox.
+const HeartbeatTTL = 12 * time.Second
+
 // Source is an outbox. State and Stats may be called concurrently with the other methods.
 type Source interface {
 	// State returns the current state. It creates the state of a new outbox.
@@ -28,7 +31,9 @@ type Source interface {
 	// Finish deletes the sent rows of a pending batch and sets the rejected ones aside. The others wait for a later batch.
 	// It does nothing if the batch is no longer pending.
 	Finish(ctx context.Context, token string, sent []int64, rejected []Rejection) error
-	// SetStopped sets State.Stopped, if token is that of the newest batch.
+	// Heartbeat sets State.Active for HeartbeatTTL and clears State.Stopped, if token is that of the newest batch.
+	Heartbeat(ctx context.Context, token string) error
+	// SetStopped sets State.Stopped, if token is that of the newest batch and the outbox is not active.
 	SetStopped(ctx context.Context, token, reason string) error
 	// Stats counts the rows.
 	Stats(ctx context.Context) (Stats, error)
@@ -48,6 +53,8 @@ type State struct {
 	Pending bool
 	// Stopped is the reason why the drain has stopped, or empty.
 	Stopped string
+	// Active means that a server whose storage matches the outbox has recently sent a heartbeat.
+	Active bool
 }
 
 // Batch is a fixed list of rows, in the order of their IDs.

@@ -64,6 +64,7 @@ func TestCopiedOutboxStopsUntilItIsResumed(t *testing.T) {
 	f.exec(`CREATE DATABASE "` + address.Path[1:] + `_copy" TEMPLATE "` + address.Path[1:] + `"`)
 	address.Path += "_copy"
 	copied := connect(t, address.String())
+	copied.exec(`UPDATE spillway.outbox_state SET active_until = now()`) // the copied heartbeat expires
 	status := copied.runUntil(s, func(s outbox.Status) bool { return s.LastError != "" })
 	f.want("cause and backlog", []any{status.Stopped.Cause, status.Backlog}, "[copied 1]")
 	f.want("resumed", must(copied.Resume(f.ctx)), true)

@@ -52,7 +52,8 @@ CREATE TABLE IF NOT EXISTS spillway.outbox_state (
   previous_token text NOT NULL DEFAULT '',
   batch bigint NOT NULL DEFAULT 0,
   pending bigint[],
-  stopped text NOT NULL DEFAULT ''
+  stopped text NOT NULL DEFAULT '',
+  active_until timestamptz NOT NULL DEFAULT '-infinity'
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, vacuum_truncate = off);
 
 CREATE OR REPLACE FUNCTION spillway.enqueue(topic text, body bytea, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
@@ -225,8 +226,17 @@ END $$;
 
 CREATE OR REPLACE FUNCTION spillway.outbox_set_stopped(expected_token text, reason text) RETURNS void LANGUAGE sql AS $$
   SELECT spillway.outbox_lock();
-  UPDATE spillway.outbox_state SET revision = revision + 1, stopped = reason WHERE token = expected_token;
+  UPDATE spillway.outbox_state SET revision = revision + 1, stopped = reason WHERE token = expected_token AND active_until <= now();
 $$;
+
+-- Records that a server with matching storage is running, so that no other server can stop the outbox.
+CREATE OR REPLACE FUNCTION spillway.outbox_heartbeat(expected_token text, ttl interval) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  state spillway.outbox_state = spillway.outbox_lock();
+BEGIN
+  UPDATE spillway.outbox_state SET revision = revision + 1, stopped = '', active_until = clock_timestamp() + ttl
+  WHERE revision = state.revision AND token = expected_token;
+END $$;
 
 -- Gives a stopped outbox a new ID, for which Spillway has no checkpoint yet.
 CREATE OR REPLACE FUNCTION spillway.outbox_resume() RETURNS boolean LANGUAGE plpgsql AS $$
@@ -260,7 +270,7 @@ BEGIN
   EXECUTE 'GRANT SELECT, INSERT, UPDATE, DELETE ON spillway.outbox, spillway.outbox_rejected, spillway.outbox_state TO '
     || quote_ident(role);
   EXECUTE 'GRANT EXECUTE ON FUNCTION spillway.outbox_version, spillway.outbox_lock, spillway.outbox_take, spillway.outbox_finish, '
-    || 'spillway.outbox_resolve, spillway.outbox_set_stopped, spillway.outbox_resume TO ' || quote_ident(role);
+    || 'spillway.outbox_resolve, spillway.outbox_set_stopped, spillway.outbox_heartbeat, spillway.outbox_resume TO ' || quote_ident(role);
 END $$;
 
 REVOKE ALL ON FUNCTION
@@ -269,7 +279,7 @@ REVOKE ALL ON FUNCTION
   spillway.enqueue(text, json, text, jsonb, interval, timestamptz, text),
   spillway.enqueue(text, jsonb, text, jsonb, interval, timestamptz, text),
   spillway.outbox_version, spillway.outbox_lock, spillway.outbox_take, spillway.outbox_finish, spillway.outbox_resolve,
-  spillway.outbox_set_stopped, spillway.outbox_resume, spillway.grant_enqueue, spillway.grant_drain
+  spillway.outbox_set_stopped, spillway.outbox_heartbeat, spillway.outbox_resume, spillway.grant_enqueue, spillway.grant_drain
 FROM PUBLIC;
 
 -- Create the outbox's ID now, so that every backup has it.

@@ -21,8 +21,8 @@ func (db *DB) State(ctx context.Context) (s outboxdb.State, err error) {
 	read := func(from string) error {
 		return db.transact(ctx, callTimeout, func(b *pgx.Batch) {
 			b.Queue(versionSQL).QueryRow(into(&version))
-			b.Queue(`SELECT id, current_database(), batch, token, previous_token, pending IS NOT NULL, stopped FROM ` + from).
-				QueryRow(into(&s.ID, &s.Database, &s.Batch, &s.Token, &s.PreviousToken, &s.Pending, &s.Stopped))
+			b.Queue(`SELECT id, current_database(), batch, token, previous_token, pending IS NOT NULL, stopped, active_until > now() FROM ` + from).
+				QueryRow(into(&s.ID, &s.Database, &s.Batch, &s.Token, &s.PreviousToken, &s.Pending, &s.Stopped, &s.Active))
 		})
 	}
 	err = read(`spillway.outbox_state ORDER BY revision DESC LIMIT 1`)
@@ -95,6 +95,13 @@ func (db *DB) Finish(ctx context.Context, token string, sent []int64, rejected [
 	}
 	return db.transact(ctx, callTimeout, func(b *pgx.Batch) {
 		b.Queue(`SELECT spillway.outbox_finish($1, $2, $3, $4, $5)`, token, sent, ids, codes, reasons)
+	})
+}
+
+// Heartbeat implements outboxdb.Source.
+func (db *DB) Heartbeat(ctx context.Context, token string) error {
+	return db.transact(ctx, callTimeout, func(b *pgx.Batch) {
+		b.Queue(`SELECT spillway.outbox_heartbeat($1, $2)`, token, outboxdb.HeartbeatTTL)
 	})
 }
 

@@ -26,6 +26,17 @@ func TestLateOutboxCallsChangeNothing(t *testing.T) {
 	f.want("bodies", f.drain(), "[a b]")
 }
 
+func TestHeartbeatClearsAndPreventsAStop(t *testing.T) {
+	f := installed(t)
+	token := must(f.State(f.ctx)).Token
+	f.want("late heartbeat", f.Heartbeat(f.ctx, "outdated"), nil)
+	f.want("active", must(f.State(f.ctx)).Active, false)
+	f.want("stop", f.SetStopped(f.ctx, token, "before"), nil)
+	f.want("heartbeat", f.Heartbeat(f.ctx, token), nil)
+	f.want("stop", f.SetStopped(f.ctx, token, "after"), nil)
+	f.want("resumed", must(f.Resume(f.ctx)), false)
+}
+
 func TestNumberingIsDurableAndIdlePollsWriteNothing(t *testing.T) {
 	server := servers.Postgres(t, "synchronous_commit=off", "wal_writer_delay=10s", "autovacuum=off", "default_transaction_isolation=serializable")
 	f := connect(t, server.URL())

@@ -9,8 +9,10 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/internal/server/outboxes"
+	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/internal/store/pgoutbox"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 func (a *app) outboxCommand() *cobra.Command {
@@ -170,6 +172,14 @@ func (a *app) outboxResumeCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		active := &queue.Error{
+			Op: "resume outbox", Subject: db.Name(), Kind: queue.KindConflict,
+			Message: "it is not stopped: a server with matching storage drains it; to move it to other storage, stop that server first; " +
+				"after a restore, try again in " + outboxdb.HeartbeatTTL.String(),
+		}
+		if state.Active {
+			return active
+		}
 		if state.Stopped == "" {
 			return s.printLine(map[string]bool{"resumed": false}, "the outbox in %s is not stopped", db.Name())
 		}
@@ -183,7 +193,10 @@ func (a *app) outboxResumeCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return s.printLine(map[string]bool{"resumed": resumed}, "resumed the outbox in %s", db.Name())
+		if !resumed { // a server has sent a heartbeat in the meantime
+			return active
+		}
+		return s.printLine(map[string]bool{"resumed": true}, "resumed the outbox in %s", db.Name())
 	})
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	return c

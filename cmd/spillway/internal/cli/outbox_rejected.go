@@ -90,6 +90,9 @@ func (a *app) outboxRetryCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if n == 0 {
+			return s.printLine(map[string]int64{"retried": 0}, "no rejected row matches")
+		}
 		return s.printLine(map[string]int64{"retried": n}, "marked %s for another attempt, which a running server makes", plural(uint64(n), "rejected row"))
 	}
 	c := a.rejectedCommand("retry", "Try to send rejected rows again", retry)

@@ -33,6 +33,9 @@ func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
 	if dir := filepath.Dir(cfg.flags.addressFile); !isFolder(dir) {
 		o.Logger.Warn("the folder of address-file does not exist; create it before you start the server", "folder", dir)
 	}
+	if len(o.Outboxes.URLs) > 0 {
+		a.notify("the outbox databases were not contacted; check each with spillway outbox status URL")
+	}
 	compared := false
 	compare := func(records dryrun.Records) error {
 		compared = true

@@ -44,6 +44,9 @@ func (f *rateLimit) config(fs *pflag.FlagSet) (limit *client.RateLimit, err erro
 	if fs.Changed(f.burstFlag) && !limits(limit) {
 		return nil, exit.Usagef("--%s: also set %s to a rate such as 100/s, because a limit is replaced as a whole", f.burstFlag, f.rateFlag)
 	}
+	if fs.Changed(f.burstFlag) && f.burst == 0 {
+		return nil, exit.Usagef("--%s: must be at least 1; omit it for the default", f.burstFlag)
+	}
 	return limit, nil
 }
 
