@@ -5,6 +5,7 @@ package clients
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -18,12 +19,15 @@ type manualWorker struct {
 	page, topic, subscription string
 	// The worker prints want when it receives a message with this body.
 	body, want string
+	// priority replaces the worker's constructor with the one from the page's section on priorities.
+	priority bool
 }
 
 func manualWorkers() []manualWorker {
 	return []manualWorker{
-		{"README.md", "orders", "billing", "hello", "hello\n"},
-		{"docs/guides/writing-a-worker.md", "jobs", "worker", `{"order": 17}`, "order 17\n"},
+		{"README.md", "orders", "billing", "hello", "hello\n", false},
+		{"docs/guides/writing-a-worker.md", "jobs", "worker", `{"order": 17}`, "order 17\n", false},
+		{"docs/guides/writing-a-worker.md", "urgent", "worker", `{"order": 18}`, "order 18\n", true},
 	}
 }
 
@@ -31,11 +35,31 @@ func manualWorkers() []manualWorker {
 // address of that server.
 func (w manualWorker) prepare(t *testing.T, language string) string {
 	t.Helper()
-	server := spillwaytest.Start(t, w.topic+"/"+w.subscription)
+	code, subscriptions := workerCode(t, w.page, language), []string{w.topic + "/" + w.subscription}
+	if w.priority {
+		code, subscriptions = w.withPriorities(t, code, language), append(subscriptions, "jobs/worker")
+	}
+	server := spillwaytest.Start(t, subscriptions...)
 	if _, err := server.Client.Produce(t.Context(), w.topic, []client.Message{{Body: []byte(w.body)}}, client.Guard{}); err != nil {
 		t.Fatal(err)
 	}
-	return strings.ReplaceAll(workerCode(t, w.page, language), documentedAddress, server.URL)
+	return strings.ReplaceAll(code, documentedAddress, server.URL)
+}
+
+func (w manualWorker) withPriorities(t *testing.T, code, language string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("..", "..", "..", w.page))
+	if err != nil {
+		t.Fatal(err)
+	}
+	row, imports := "Python", "PriorityConsumer, Source,"
+	if language == "ts" {
+		row, imports = "TypeScript", "PriorityConsumer,"
+	}
+	_, constructor, _ := strings.Cut(string(text), "\n| "+row+" | `")
+	constructor, _, _ = strings.Cut(constructor, "`")
+	code = strings.Replace(code, "Consumer,", imports, 1)
+	return regexp.MustCompile(`(new )?Consumer\(.*\)`).ReplaceAllLiteralString(code, constructor)
 }
 
 const documentedAddress = "http://127.0.0.1:8080"

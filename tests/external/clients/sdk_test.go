@@ -75,11 +75,11 @@ func TestTypeScriptSDK(t *testing.T) {
 		t.Error("the package requires OpenTelemetry")
 	}
 	for _, w := range manualWorkers() {
-		write(t, examples+"/"+w.subscription+".ts", w.prepare(t, "ts"))
+		write(t, examples+"/"+w.topic+"-worker.ts", w.prepare(t, "ts"))
 	}
 	compile(t, examples)
 	for _, w := range manualWorkers() {
-		runUntilOutput(t, []string{"node", examples + "/" + w.subscription + ".js"}, nil, w.want)
+		runUntilOutput(t, []string{"node", examples + "/" + w.topic + "-worker.js"}, nil, w.want)
 	}
 	runExample(t, []string{"node", examples + "/orders.js"}, env)
 	nodeExample(t, examples, env)
