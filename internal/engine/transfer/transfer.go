@@ -182,7 +182,7 @@ func (t *Transfer) chooseRecord(ctx context.Context, end queue.Offset) (upTo que
 		switch {
 		case err != nil:
 			return 0, err
-		case leaf != nil && leaf.Chain() == "":
+		case leaf != nil && !g.Subscription.TracksKeys():
 			t.cur = leaf
 			return min(covered[0].Hi, end), nil
 		case leaf != nil && !leaf.IsDone(t.Next):
