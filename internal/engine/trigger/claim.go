@@ -100,6 +100,9 @@ func (d *dispatcher) startClaims(ctx context.Context, now queue.Millis) {
 		if d.recheckedAt = now; due {
 			d.due = 0
 		}
+		if due && d.sub.HasRateLimit() { // the last search may have lacked only tokens
+			b.noteArrival()
+		}
 		b.invalidate()
 	}
 	if d.inCooldown() {
@@ -122,8 +125,9 @@ func (d *dispatcher) startClaims(ctx context.Context, now queue.Millis) {
 		}
 		return
 	}
-	// Prefetch. If the dispatcher dies, a prefetched message has used up a delivery, which must not be its only one.
-	if d.lastCallQuick && d.health.Failures == 0 && !d.sub.Exhausted(1) {
+	// Prefetch. If the dispatcher dies, a prefetched message has used up a delivery, which must not be its only one. Under a
+	// rate limit, prefetched messages would add to a later burst, or waste their tokens if they are released.
+	if d.lastCallQuick && d.health.Failures == 0 && !d.sub.Exhausted(1) && !d.sub.HasRateLimit() {
 		calls *= 2
 	}
 	if suspectsBlocked { // suspects beyond their share do not count against the other messages
@@ -141,7 +145,7 @@ func (d *dispatcher) startClaims(ctx context.Context, now queue.Millis) {
 	}
 	maxHeld := cmp.Or(d.MaxHeldBytes, DefaultMaxHeldBytes)
 	maxClaiming := max(1, int(maxHeld/bytesPerClaim))
-	if d.neighbors.claimable() && d.foreignCounted && len(d.jobs) < calls && held < maxHeld {
+	if d.neighbors.claimable() && d.foreignCounted && len(d.jobs) < calls && held < maxHeld && d.nextToken(now) == 0 {
 		d.claimNeighbors(ctx, size)
 		held += b.lastBatchBytes
 	}
@@ -222,7 +226,9 @@ func (d *dispatcher) claimFor(ctx context.Context, j *job, size int, searches []
 					b.emptyScope = last.scope
 				}
 				if b.empty = idle && d.err == nil && b.changes == changes; b.empty {
-					d.due = 0
+					if d.due = 0; d.tokenIsUnneeded(ctx) {
+						got.Next = 0
+					}
 				}
 			}
 			d.due = earlier(d.due, got.Next)

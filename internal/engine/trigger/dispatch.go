@@ -67,6 +67,8 @@ type dispatcher struct {
 	due queue.Millis
 	// nextDelayed is when the next delayed message is due, as of the end of the last lease term.
 	nextDelayed queue.Millis
+	// neededToken is the time of a rate limit's token for which messages are known to wait.
+	neededToken queue.Millis
 	// When the dispatcher last read the topic, wrote the state, read the heads, invalidated the backlog estimate on
 	// schedule, counted the foreign claims, and saw a commit.
 	loadedAt, savedAt, polledAt, recheckedAt, countedAt, lastCommit queue.Millis

@@ -72,7 +72,7 @@ func (d *dispatcher) downUntil(now queue.Millis) queue.Millis {
 	case h.ProbeCooldown == maxCooldown && unexpired(h.ProbeAt, now) && !d.fewKeysFail():
 		return h.ProbeAt
 	}
-	return 0
+	return d.distantToken(now)
 }
 
 func (d *dispatcher) down(now queue.Millis) bool { return d.downUntil(now) != 0 }

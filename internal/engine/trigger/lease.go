@@ -201,16 +201,21 @@ func (d *dispatcher) poll(ctx context.Context) (unmarked []queue.SegmentID, _ er
 	return unmarked, nil
 }
 
-// renewMarks keeps commits from waking dispatchers during a Retry-After, which may last longer than any one mark.
+// renewMarks keeps commits from waking dispatchers during a Retry-After or a wait for a rate limit, which may last longer
+// than any one mark.
 func (d *dispatcher) renewMarks(ctx context.Context) error {
 	now := d.Clock.Millis()
-	if !retryAfterActive(&d.health, now) {
+	until := d.distantToken(now)
+	if retryAfterActive(&d.health, now) {
+		until = d.health.DeferredUntil
+	}
+	if until == 0 {
 		return nil
 	}
 	if _, err := d.poll(ctx); err != nil {
 		return err
 	}
-	return d.mark(ctx, slices.Sorted(maps.Keys(d.heads)), min(d.health.DeferredUntil, now.Add(maxMarkDuration)))
+	return d.mark(ctx, slices.Sorted(maps.Keys(d.heads)), min(until, now.Add(maxMarkDuration)))
 }
 
 // mark writes the trigger's awake mark into the heads of the segments. An until of 0 removes the mark.

@@ -17,6 +17,8 @@ func (d *dispatcher) splitBatch(j *job, o *outcome, now queue.Millis) bool {
 		return false
 	case o.Throttled, o.Overloaded, o.RetryAfter > 0: // the target has asked not to be called again at once
 		return false
+	case d.sub.HasRateLimit() && !d.sub.Exhausted(1): // parts would take no tokens; retries do, and their batches shrink too
+		return false
 	case d.outOfTime(now) && !d.lastCallQuick: // the next dispatcher would repeat the batch, and run out of time again
 		return false
 	}

@@ -86,7 +86,7 @@ func (d *dispatcher) advanceSweep(ctx context.Context, now queue.Millis, calls i
 	if !d.sweeping(now) || s.planning || d.undoing > 0 || !d.foreignCounted || unexpired(s.nextAt, now) {
 		return
 	}
-	hasCapacity := len(d.jobs) < calls && d.sweptJobs() < max(1, calls/2)
+	hasCapacity := len(d.jobs) < calls && d.sweptJobs() < max(1, calls/2) && d.nextToken(now) == 0
 	switch {
 	case d.neighbors.claimable() && d.succeededRecently(now):
 		if hasCapacity {
