@@ -61,6 +61,7 @@ func testAPI(t *testing.T, w *deployer, d *deployment) {
 		"limits":            limits,
 		"every call":        everyCall,
 		"reader groups":     readerGroups,
+		"rate limits":       rateLimits,
 		"streams":           streams,
 		"the API document":  document,
 		"sqs":               sqsAPI,

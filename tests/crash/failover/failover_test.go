@@ -31,6 +31,7 @@ func TestFailover(t *testing.T) {
 	t.Run("KillLoop", func(t *testing.T) { testKillLoop(t, binary) })
 	t.Run("AsynchronousStandby", func(t *testing.T) { testAsynchronousStandby(t, binary) })
 	t.Run("GroupStoredTwice", testGroupStoredTwice)
+	t.Run("RateLimits", func(t *testing.T) { testRateLimits(t, binary) })
 	t.Run("Outage", func(t *testing.T) { testOutage(t, binary) })
 }
 
