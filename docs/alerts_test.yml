@@ -61,7 +61,7 @@ tests:
               summary: Vacuum has been held back for more than 10 minutes by the slot, which slows busy topics down.
               runbook: docs/guides/postgresql.md#vacuum
 
-  - name: every lasting problem raises exactly one alert
+  - name: every lasting problem except rate_limited raises exactly one alert
     interval: 1m
     input_series:
       - {series: 'up{job="spillway"}', values: 1x120}
@@ -79,6 +79,7 @@ tests:
       - {series: 'spillway_subscription_problem{topic="t", code="dead_letters", severity="warning"}', values: 1x120}
       - {series: 'spillway_subscription_problem{topic="t", code="falling_behind", severity="warning"}', values: 1x120}
       - {series: 'spillway_subscription_problem{topic="t", code="key_held", severity="warning"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="t", code="rate_limited", severity="warning"}', values: 1x120}
     promql_expr_test:
       - expr: count by (alertname, code) (ALERTS{alertstate="firing"})
         eval_time: 2h

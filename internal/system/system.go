@@ -239,6 +239,7 @@ func New(d Deps) *System {
 	})
 	s.Diagnose = diagnose.New(diagnose.Deps{
 		Meta: d.Meta, Damage: s.Damage, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
+		Rates: s.Consume.Rates,
 	})
 	return s
 }

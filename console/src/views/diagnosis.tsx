@@ -25,6 +25,7 @@ const titles: Record<string, string> = {
   dead_letters: "Dead letters",
   falling_behind: "Falling behind",
   key_held: "Key held",
+  rate_limited: "Rate limited",
   consumer_silent: "Silent consumer",
   unconfirmed: "Unconfirmed",
   outbox_unavailable: "Outbox unavailable",

@@ -32,6 +32,8 @@ type unfinishedRange struct {
 	state messageState
 	// entry is the claim part or retry that holds the messages. It is zero for messages that were never claimed.
 	entry pendingRange
+	// key is the hash of their key if they are in its chain, and otherwise logview.NoKey.
+	key logview.KeyHash
 
 	// backlogCounter.count sets the other fields. existing counts the messages that can still be delivered. firstRef has the
 	// first of them, at or after firstOffset; it is nil if no ref was read.
@@ -45,8 +47,12 @@ type unfinishedRange struct {
 
 // appendUnfinished appends the claims and retries of a cursor record to ranges.
 func appendUnfinished(ranges []unfinishedRange, sub *record.Subscription, cur *record.Cursor, now queue.Millis) []unfinishedRange {
+	key := logview.NoKey
+	if chain := cur.Chain(); chain != "" && chain != cursors.ChainOf(logview.NoKey, cur.LeafRange().Lo) {
+		key = logview.KeyHash(chain.Number())
+	}
 	for _, entry := range pendingRanges(sub, cur, now) {
-		r := unfinishedRange{OffsetRange: entry.OffsetRange, entry: entry}
+		r := unfinishedRange{OffsetRange: entry.OffsetRange, entry: entry, key: key}
 		switch {
 		case entry.state == PendingInFlight:
 			r.state = stateInFlight

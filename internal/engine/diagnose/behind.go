@@ -69,7 +69,7 @@ func (d diagnosis) fallingBehind() *wire.Problem {
 		return nil
 	}
 	trend := d.trend()
-	if trend == "" {
+	if trend == "" || d.rateLimited() != nil {
 		return nil
 	}
 	p := &wire.Problem{

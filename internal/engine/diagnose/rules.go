@@ -50,7 +50,8 @@ func Problems(f *Facts, topicName string, scope record.Scope) []wire.Problem {
 	var problems []wire.Problem
 	for _, p := range []*wire.Problem{
 		d.paused(), d.unconfirmed(), d.unreadable(), d.wrongClock(), d.deadLetterUnusable(), d.triggerFailing(), d.noConsumer(), d.stalledConsumer(),
-		d.silentConsumer(), d.keyBlocked(), d.keyHeld(), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.fallingBehind(), d.retention(), d.dropped(),
+		d.silentConsumer(), d.keyBlocked(), d.keyHeld(), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.rateLimited(),
+		d.fallingBehind(), d.retention(), d.dropped(),
 	} {
 		if p != nil {
 			problems = append(problems, *p)
@@ -193,7 +194,7 @@ func (d diagnosis) idleSince(threshold time.Duration) queue.Millis {
 		return 0
 	}
 	// Creating, resuming and seeking all set Modified.
-	since := max(claimable, d.unlessFuture(d.LastClaim), d.unlessFuture(d.Subscription.Modified), d.unlessFuture(d.Topic.Modified))
+	since := max(claimable, d.Rate.AllowedAt, d.unlessFuture(d.LastClaim), d.unlessFuture(d.Subscription.Modified), d.unlessFuture(d.Topic.Modified))
 	if d.Now.Sub(since) < threshold || d.isPolling(since) {
 		return 0
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/presence"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/damage"
@@ -36,6 +37,7 @@ type Deps struct {
 	Backlog  *backlog.Service
 	Triggers *trigger.Service
 	Presence *presence.Tracker
+	Rates    *ratelimit.Limiter
 }
 
 // Service diagnoses subscriptions. It is safe for concurrent use.
@@ -58,6 +60,8 @@ type Facts struct {
 	DamagedRecords []meta.Key
 	// Inspection is zero if the subscription is healthy.
 	Inspection backlog.Inspection
+	// Rate is zero unless the subscription has a rate limit and an old backlog.
+	Rate RateUsage
 	// Trigger is nil if the subscription has none.
 	Trigger *trigger.Trigger
 	// DeadLetterBlock is why the dead-letter topic accepts no messages. If it or DeadLettered is set, so is that topic's
@@ -121,6 +125,9 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	if err != nil && !queue.Is(err, queue.KindCorrupt) && !queue.Is(err, queue.KindNotFound) {
 		return Report{}, err
 	}
+	if err := s.readRateUsage(ctx, e, &f); err != nil && !queue.Is(err, queue.KindCorrupt) {
+		return Report{}, err
+	}
 	scope := topics.ScopeOf(ctx)
 	if f.mayHaveSilentConsumer() {
 		s.ReadConsumers(ctx, m, &f)
@@ -145,6 +152,8 @@ func (f *Facts) MessageOf(code string) *backlog.PendingMessage {
 		return in.Keys.Holder
 	case code == wire.ProblemKeyHeld && in.Held != nil:
 		return in.Held.Holder
+	case code == wire.ProblemRateLimited:
+		return f.Rate.Message
 	case code == wire.ProblemBackoff:
 		return in.Failing
 	case code == wire.ProblemDeadLetterUnusable:

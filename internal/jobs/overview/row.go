@@ -46,7 +46,8 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 	}
 	worst := rankHealthy
 	for _, p := range s.Problems {
-		if p.HoldsDeadLetters { // only a reminder: their source reports the failures
+		// Dead letters are only a reminder, because their source reports the failures. A rate limit is intended.
+		if p.HoldsDeadLetters || p.Code == wire.ProblemRateLimited {
 			worst = min(worst, lastWarningRank)
 			continue
 		}

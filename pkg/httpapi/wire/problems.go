@@ -63,6 +63,8 @@ const (
 	ProblemDeadLetters = "dead_letters"
 	// ProblemFallingBehind means that the consumers are working, but the backlog is old and will not be gone soon.
 	ProblemFallingBehind = "falling_behind"
+	// ProblemRateLimited means that messages wait because the consumers take all that a rate limit allows.
+	ProblemRateLimited = "rate_limited"
 	// ProblemKeyHeld means that a message has been in flight for long, and holds back the later messages of its key or group.
 	ProblemKeyHeld = "key_held"
 	// ProblemConsumerSilent means that a consumer holds messages, but has sent no request for minutes.
