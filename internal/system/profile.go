@@ -20,7 +20,7 @@ func PostgreSQL() Profile {
 // It makes no handoffs, because DynamoDB charges twice as much for a transaction.
 func AWSProcess() Profile {
 	p := Lambda()
-	p.CacheWrites = true
+	p.CacheWrites, p.ServesBeforeSetup = true, false
 	return p
 }
 
@@ -34,6 +34,7 @@ func Lambda() Profile {
 		SaveCompactorCalls: true,
 		SaveMonitorCalls:   true,
 		ActivityMarker:     true,
+		ServesBeforeSetup:  true,
 	}
 }
 
@@ -64,6 +65,8 @@ type Profile struct {
 	// ActivityMarker records appends in the activity marker, and uses the marker to skip idle topics (see
 	// messageage.ActivityListener). Either all processes on the stores must set it, or none.
 	ActivityMarker bool
+	// ServesBeforeSetup means that a new table may have no format level yet, because the compactor's first run sets it.
+	ServesBeforeSetup bool
 
 	commitInterval time.Duration
 	noGroupCommit  bool

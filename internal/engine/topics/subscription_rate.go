@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/amount"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -51,6 +52,11 @@ func normalizeRateLimit(field string, l *record.RateLimit) error {
 func (s *Service) checkRateLimitFormat(ctx context.Context, c *SubscriptionConfig) error {
 	if !c.HasRateLimit() {
 		return nil
+	}
+	if s.initFormat {
+		if err := bucketowner.InitFormatBeforeClaim(ctx, s.meta, s.clock, s.ids); err != nil {
+			return err
+		}
 	}
 	level, err := record.ReadFormatLevel(ctx, s.meta)
 	if err != nil || level >= record.FormatRateLimits {

@@ -162,6 +162,15 @@ func (p *Stores) initFormat(ctx context.Context, s *state, ids *queue.IDs) error
 	return record.InitFormatLevel(ctx, p.Meta, ids)
 }
 
+// InitFormatBeforeClaim gives a new table its format level ahead of its first claim, for a request that needs the level.
+// It does not use the bucket, and changes nothing once a claim has begun.
+func InitFormatBeforeClaim(ctx context.Context, table meta.Store, clock queue.Clock, ids *queue.IDs) error {
+	if _, err := table.Get(ctx, record.BucketOwnershipKey()); !queue.Is(err, queue.KindNotFound) {
+		return err
+	}
+	return (&Stores{Meta: table, Clock: clock, InitFormat: true}).initFormat(ctx, &state{}, ids)
+}
+
 // readState reads the record and the marker.
 func (p *Stores) readState(ctx context.Context) (*state, error) {
 	s := &state{}

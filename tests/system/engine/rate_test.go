@@ -170,10 +170,30 @@ func TestRateLimitPerKeyIsAddedToACursorWithLeaves(t *testing.T) {
 	})
 }
 
+func TestRateLimitSetsTheFormatLevelOfANewTableOnly(t *testing.T) {
+	for name, makeOld := range map[string]func(*testsys.System){
+		"new":            nil,
+		"old topic":      func(*testsys.System) { time.Sleep(time.Hour) },
+		"claimed bucket": func(s *testsys.System) { s.PutRecord(new(record.BucketOwnership{ID: "id"}).Record()) },
+	} {
+		testsys.Simulate(t, system.Deps{Profile: system.Lambda()}, func(s *testsys.System) {
+			s.CreateTopic("jobs", topics.Config{})
+			if makeOld != nil {
+				makeOld(s)
+			}
+			_, _, err := s.Topics.CreateSubscription(s.T.Context(), "jobs", "workers", topics.SubscriptionConfig{RateLimit: perHour(1, 1)}, topics.Start{})
+			if (err == nil) != (makeOld == nil) {
+				t.Errorf("%s: got error %v", name, err)
+			}
+		})
+	}
+}
+
 func TestInvalidRateLimits(t *testing.T) {
 	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
 		s.CreateTopic("jobs", topics.Config{})
 		s.Subscribe("jobs", "workers", topics.SubscriptionConfig{})
+		time.Sleep(time.Hour) // on Lambda, a younger table would count as new
 		for want, limit := range map[string]wire.RateLimit{
 			"rate_limit.deliveries":  {Burst: 5},
 			"rate_limit.period":      {Deliveries: 1, Period: -1},
