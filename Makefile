@@ -465,7 +465,7 @@ console-check: need-node
 
 .PHONY: need-node
 need-node:
-	@command -v node >/dev/null || { echo "the CDK runs in Node.js, and there is no node in PATH: install Node.js 20 or newer" >&2; exit 1; }
+	@command -v node >/dev/null || { echo "the CDK runs in Node.js, and there is no node in PATH: install Node.js 22 or newer" >&2; exit 1; }
 
 .PHONY: tools-lint tools-fmt tools-oasdiff tools-actionlint
 tools-lint:
