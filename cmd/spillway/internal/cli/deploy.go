@@ -97,16 +97,30 @@ To protect your messages, a change that would switch the API to another bucket o
 
 func (a *app) undeployCommand() *cobra.Command {
 	var at stackFlags
+	var deleteData, yes bool
 	c := &cobra.Command{
 		Use:   "undeploy",
-		Short: "Remove a deployment from AWS, and keep its messages",
+		Short: "Remove a deployment from AWS, and keep or delete its messages",
 		Long: `Remove the CloudFormation stack of a deployment: its API, functions and alarms. The bucket and the table
 that hold the messages are kept, and the command prints how to deploy with them again. A new deployment has a
-different API URL.`,
-		Example: `  spillway undeploy --stack Spillway`,
-		RunE:    func(c *cobra.Command, _ []string) error { return a.undeploy(c.Context(), at) },
+different API URL.
+
+--delete-data also deletes the table and the bucket permanently, with all messages, object versions and continuous
+backups. It asks for confirmation, or needs --yes. It changes nothing if the stack adopted them with the settings
+bucket and table, or if another stack or Lambda function in the region uses them. It cannot detect "serve --aws"
+processes, so stop those first, and your clients too. If it is interrupted, run it again.`,
+		Example: `  spillway undeploy --stack Spillway
+  spillway undeploy --stack Staging --delete-data`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if deleteData {
+				return a.undeployWithData(c.Context(), at, yes)
+			}
+			return a.undeploy(c.Context(), at)
+		},
 	}
 	at.register(c)
+	c.Flags().BoolVar(&deleteData, "delete-data", false, "also delete the stack's table and bucket, with all messages")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	return c
 }
 
@@ -213,6 +227,25 @@ func (a *app) undeploy(ctx context.Context, at stackFlags) error {
 		return err
 	}
 	return c.printResult(a.Stdout, done, func() string { return removedText(done) })
+}
+
+func (a *app) undeployWithData(ctx context.Context, at stackFlags, yes bool) error {
+	d, c, err := a.deployer(ctx, at.region)
+	if err != nil {
+		return err
+	}
+	done, err := d.Destroy(ctx, at.name, func(ctx context.Context, loss string) error {
+		if yes {
+			return nil
+		}
+		return a.confirm(ctx, loss)
+	})
+	if err != nil {
+		return err
+	}
+	return c.printResult(a.Stdout, done, func() string {
+		return fmt.Sprintf("removed %s, and deleted table %s and bucket %s\n", done.Stack, done.Table, done.Bucket)
+	})
 }
 
 // removedText describes a removed stack, and how to deploy again with its messages.

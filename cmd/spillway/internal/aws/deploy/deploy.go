@@ -36,6 +36,7 @@ type Options struct {
 
 // Deployer deploys to one account and region.
 type Deployer struct {
+	config         aws.Config
 	account        *deployed.Account
 	cloudformation *cloudformation.Client
 	s3             *s3.Client
@@ -49,6 +50,7 @@ type Deployer struct {
 // New returns a Deployer. Emulators may need pathStyle, which puts the bucket in the URL path.
 func New(cfg aws.Config, pathStyle bool, progress func(string), pollInterval time.Duration) *Deployer {
 	return &Deployer{
+		config:         cfg,
 		account:        deployed.In(cfg),
 		cloudformation: cloudformation.NewFromConfig(cfg),
 		s3:             s3.NewFromConfig(cfg, func(o *s3.Options) { o.UsePathStyle = pathStyle }),

@@ -1,0 +1,157 @@
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/cloudformation"
+	"github.com/aws/aws-sdk-go-v2/service/cloudformation/types"
+	"github.com/aws/aws-sdk-go-v2/service/lambda"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Destroyed names a stack, and the table and bucket that were deleted with it.
+type Destroyed struct {
+	Stack  string `json:"stack"`
+	Table  string `json:"deleted_table"`
+	Bucket string `json:"deleted_bucket"`
+}
+
+// ownResources names resources that a stack created. The table or bucket is empty if the stack has none of its own.
+type ownResources struct {
+	table, bucket string
+	functions     []string
+}
+
+// Destroy deletes a stack with the table and bucket that it created, unless another deployment uses them. It first calls
+// confirm with a phrase that describes the loss, and continues only if that returns nil.
+func (d *Deployer) Destroy(ctx context.Context, name string, confirm func(ctx context.Context, loss string) error) (*Destroyed, error) {
+	s, err := d.waitIdle(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if s == nil || s.StackStatus == types.StackStatusDeleteComplete {
+		return nil, &queue.Error{Op: "undeploy", Subject: name, Kind: queue.KindNotFound, Message: "there is no such stack in " + d.region}
+	}
+	if aws.ToBool(s.EnableTerminationProtection) {
+		return nil, conflict(name, "nothing was changed, because it has termination protection: turn that off in CloudFormation first")
+	}
+	current, err := d.account.Read(ctx, *s.StackId)
+	if err != nil {
+		return nil, err
+	}
+	own, err := d.resourcesOf(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case current.Table == "":
+		return nil, conflict(name, "nothing was changed: its creation did not finish, so it has no messages; remove it without --delete-data")
+	case current.Settings["table"] != "" || own.table != current.Table || own.bucket != current.Bucket:
+		return nil, conflict(name, "nothing was changed, because Spillway did not create table %s and bucket %s with this stack: "+
+			"remove it without --delete-data, and delete them yourself", current.Table, current.Bucket)
+	}
+	loss := fmt.Sprintf("remove stack %s in %s and permanently delete all its messages, with table %s and bucket %s", name, d.region, own.table, own.bucket)
+	if err := confirm(ctx, loss); err != nil {
+		return nil, err
+	}
+	// Check after the confirmation, which can take any length of time.
+	if err := d.checkUnshared(ctx, s, own); err != nil {
+		return nil, err
+	}
+	if err := d.destroy(ctx, s, own); err != nil {
+		return nil, err
+	}
+	return &Destroyed{Stack: name, Table: own.table, Bucket: own.bucket}, nil
+}
+
+// destroy deletes the stack last. The stack is the proof of who owns the data, so a second run can finish the first.
+func (d *Deployer) destroy(ctx context.Context, s *stack, own ownResources) error {
+	var left []string
+	var steps []func() error
+	add := func(kind, name string, step func() error) {
+		if name != "" {
+			left, steps = append(left, kind+" "+name), append(steps, step)
+		}
+	}
+	add("table", own.table, func() error { return d.deleteTable(ctx, own.table) })
+	add("bucket", own.bucket, func() error { return d.deleteBucket(ctx, own.bucket) })
+	add("stack", *s.StackName, func() error { return d.delete(ctx, s) })
+	for i, step := range steps {
+		d.progress("deleting " + left[i])
+		if err := step(); err != nil {
+			d.progress(fmt.Sprintf("not deleted yet: %s. To finish: %s", strings.Join(left[i:], ", "), d.destroyCommand(*s.StackName)))
+			return awsError("delete "+left[i], err)
+		}
+	}
+	return nil
+}
+
+func (d *Deployer) destroyCommand(name string) string {
+	return "spillway undeploy --delete-data --stack " + name + " --region " + d.region
+}
+
+// resourcesOf matches logical IDs as well as types, so it does not return the table or bucket of another program.
+func (d *Deployer) resourcesOf(ctx context.Context, s *stack) (own ownResources, _ error) {
+	pages := cloudformation.NewListStackResourcesPaginator(d.cloudformation, &cloudformation.ListStackResourcesInput{StackName: s.StackId})
+	for pages.HasMorePages() {
+		page, err := pages.NextPage(ctx)
+		if err != nil {
+			return own, awsError("list the resources of "+*s.StackName, err)
+		}
+		for _, r := range page.StackResourceSummaries {
+			kind, id, name := aws.ToString(r.ResourceType), aws.ToString(r.LogicalResourceId), aws.ToString(r.PhysicalResourceId)
+			switch {
+			case kind == "AWS::DynamoDB::Table" && strings.HasPrefix(id, "SpillwayTable"):
+				own.table = name
+			case kind == "AWS::S3::Bucket" && strings.HasPrefix(id, "SpillwayBucket"):
+				own.bucket = name
+			case kind == "AWS::Lambda::Function":
+				own.functions = append(own.functions, name)
+			}
+		}
+	}
+	return own, nil
+}
+
+// checkUnshared fails if another stack or function in the region names the table or the bucket. The functions reveal a
+// stack that contains the CDK construct, which may have no such outputs or parameters.
+func (d *Deployer) checkUnshared(ctx context.Context, s *stack, own ownResources) error {
+	isStore := func(value string) bool { return value != "" && (value == own.table || value == own.bucket) }
+	usedBy := func(user string) error {
+		return conflict(*s.StackName, "nothing was changed, because %s also uses table %s or bucket %s: remove that first", user, own.table, own.bucket)
+	}
+	for pages := cloudformation.NewDescribeStacksPaginator(d.cloudformation, &cloudformation.DescribeStacksInput{}); pages.HasMorePages(); {
+		page, err := pages.NextPage(ctx)
+		if err != nil {
+			return awsError("check whether other stacks use the data", err)
+		}
+		for _, other := range page.Stacks {
+			values := slices.Collect(maps.Values((*stack)(&other).outputs()))
+			for _, p := range other.Parameters {
+				values = append(values, aws.ToString(p.ParameterValue))
+			}
+			if *other.StackId != *s.StackId && other.StackStatus != types.StackStatusDeleteComplete && slices.ContainsFunc(values, isStore) {
+				return usedBy("stack " + *other.StackName)
+			}
+		}
+	}
+	for pages := lambda.NewListFunctionsPaginator(lambda.NewFromConfig(d.config), &lambda.ListFunctionsInput{}); pages.HasMorePages(); {
+		page, err := pages.NextPage(ctx)
+		if err != nil {
+			return awsError("check whether other functions use the data", err)
+		}
+		for _, f := range page.Functions {
+			if f.Environment != nil && !slices.Contains(own.functions, *f.FunctionName) &&
+				slices.ContainsFunc(slices.Collect(maps.Values(f.Environment.Variables)), isStore) {
+				return usedBy("function " + *f.FunctionName)
+			}
+		}
+	}
+	return nil
+}

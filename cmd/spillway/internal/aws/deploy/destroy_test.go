@@ -1,0 +1,179 @@
+package deploy_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
+)
+
+// fakeStore adds the table t, the bucket b and the region's other deployments to a fakeAWS.
+type fakeStore struct {
+	mu      sync.Mutex
+	account *fakeAWS
+	// left lists what has not been deleted or turned off.
+	left                              []string
+	construct, otherStacks, functions string
+	// broken is the number of the call, from 1, that returns an error; done means that the call still takes effect.
+	calls, broken int
+	done          bool
+	declined      error
+}
+
+func newFakeStore() *fakeStore {
+	w := newFakeAWS()
+	w.stack = &fakeStack{id: "arn:stack", status: "CREATE_COMPLETE", outputs: map[string]string{"TableName": "t", "BucketName": "b", "Settings": "{}"}}
+	return &fakeStore{account: w, construct: "Spillway", left: []string{"protection", "recovery", "table", "Upload", "Version", "DeleteMarker", "bucket"}}
+}
+
+func (f *fakeStore) has(what string) bool { return slices.Contains(f.left, what) }
+
+func (f *fakeStore) remove(what string) {
+	f.left = slices.DeleteFunc(f.left, func(s string) bool { return s == what })
+}
+
+func (f *fakeStore) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	body, _ := io.ReadAll(r.Body)
+	if f.calls++; f.calls == f.broken {
+		rw.WriteHeader(http.StatusBadRequest)
+		if rw = httptest.NewRecorder(); !f.done {
+			return
+		}
+	}
+	form, _ := url.ParseQuery(string(body))
+	_, target, _ := strings.Cut(r.Header.Get("X-Amz-Target"), ".")
+	switch action := form.Get("Action"); {
+	case target != "":
+		f.table(rw, target)
+	case strings.Contains(r.URL.Path, "/functions"):
+		_, _ = fmt.Fprintf(rw, `{"Functions":[%s]}`, f.functions)
+	case action == "":
+		f.bucket(rw, r, string(body))
+	case action == "DescribeStacks" && !form.Has("StackName"):
+		respond(rw, r, action, "<Stacks>"+f.otherStacks+"</Stacks>", nil)
+	case action == "ListStackResources":
+		const member = "<member><ResourceType>%s</ResourceType><LogicalResourceId>%s</LogicalResourceId><PhysicalResourceId>%s</PhysicalResourceId></member>"
+		respond(rw, r, action, fmt.Sprintf("<StackResourceSummaries>"+member+member+"</StackResourceSummaries>",
+			"AWS::DynamoDB::Table", f.construct+"Table1", "t", "AWS::S3::Bucket", f.construct+"Bucket1", "b"), nil)
+	default:
+		r.Body = io.NopCloser(strings.NewReader(string(body)))
+		f.account.ServeHTTP(rw, r)
+	}
+}
+
+func (f *fakeStore) table(rw http.ResponseWriter, call string) {
+	switch {
+	case !f.has("table"):
+		http.Error(rw, `{"__type":"ResourceNotFoundException"}`, http.StatusBadRequest)
+	case call == "DeleteTable" && f.has("protection"):
+		http.Error(rw, `{"__type":"ValidationException"}`, http.StatusBadRequest)
+	default:
+		f.remove(map[string]string{"UpdateTable": "protection", "UpdateContinuousBackups": "recovery", "DeleteTable": "table"}[call])
+		_, _ = fmt.Fprintf(rw, `{"Table":{"TableStatus":"ACTIVE","DeletionProtectionEnabled":%t}}`, f.has("protection"))
+	}
+}
+
+func (f *fakeStore) bucket(rw http.ResponseWriter, r *http.Request, body string) {
+	list := func(kinds ...string) { // one entry on each page
+		page := ""
+		if i := slices.IndexFunc(kinds, f.has); i >= 0 {
+			page = fmt.Sprintf("<IsTruncated>true</IsTruncated><%s><Key>k</Key><VersionId>%[1]s</VersionId><UploadId>u</UploadId></%[1]s>", kinds[i])
+		}
+		_, _ = io.WriteString(rw, "<Result>"+page+"</Result>")
+	}
+	switch query := r.URL.Query(); {
+	case !f.has("bucket"):
+		respond(rw, r, "a bucket", "", &apiError{"NoSuchBucket", ""})
+	case query.Has("uploads"):
+		list("Upload")
+	case query.Has("versions"):
+		list("Version", "DeleteMarker")
+	case query.Has("uploadId"):
+		f.remove("Upload")
+	case query.Has("delete"):
+		_, version, _ := strings.Cut(body, "<VersionId>")
+		version, _, _ = strings.Cut(version, "<")
+		f.remove(version)
+		list()
+	default:
+		f.remove("bucket")
+	}
+}
+
+func (f *fakeStore) destroy(t *testing.T) (progress string, err error) {
+	server := httptest.NewServer(f)
+	defer server.Close()
+	cfg := aws.Config{
+		Region: "eu-west-1", BaseEndpoint: &server.URL, RetryMaxAttempts: 1, Credentials: credentials.NewStaticCredentialsProvider("A", "s", ""),
+	}
+	d := deploy.New(cfg, true, func(line string) { progress = line }, time.Millisecond)
+	_, err = d.Destroy(t.Context(), "Spillway", func(context.Context, string) error { return f.declined })
+	return progress, err
+}
+
+// Whichever call fails, before or after it took effect, the output names what is left and a second run deletes it.
+func TestDestroyResumes(t *testing.T) {
+	t.Parallel()
+	whole := newFakeStore()
+	if _, err := whole.destroy(t); err != nil {
+		t.Fatal(err)
+	}
+	for n := range 2 * whole.calls {
+		f := newFakeStore()
+		f.broken, f.done = n/2+1, n%2 == 1
+		last, err := f.destroy(t)
+		if err == nil {
+			t.Errorf("the failure of call %d was not reported", f.broken)
+		}
+		if !f.has("protection") && f.has("bucket") && !strings.Contains(last, "bucket b, stack Spillway. To finish") {
+			t.Errorf("call %d: %v is left, but the output ends with %q", f.broken, f.left, last)
+		}
+		if _, err := f.destroy(t); len(f.left) > 0 || f.account.stack != nil {
+			t.Errorf("call %d: the second run left %v and the stack %v: %v", f.broken, f.left, f.account.stack, err)
+		}
+	}
+}
+
+func TestDestroyRefusals(t *testing.T) {
+	t.Parallel()
+	other := func(xml string) func(*fakeStore) {
+		return func(f *fakeStore) {
+			f.otherStacks = "<member><StackId>arn:other</StackId><StackName>Other</StackName>" + xml + "</member>"
+		}
+	}
+	for name, c := range map[string]struct {
+		want    string
+		prepare func(*fakeStore)
+	}{
+		"not confirmed":   {"declined", func(f *fakeStore) { f.declined = errors.New("declined") }},
+		"adopted":         {"did not create", func(f *fakeStore) { f.account.stack.outputs["Settings"] = `{"table":"t","bucket":"b"}` }},
+		"another program": {"did not create", func(f *fakeStore) { f.construct = "Shop" }},
+		"in an output":    {"stack Other", other("<Outputs><member><OutputValue>t</OutputValue></member></Outputs>")},
+		"in a parameter":  {"stack Other", other("<Parameters><member><ParameterValue>b</ParameterValue></member></Parameters>")},
+		"in a function": {"function shop", func(f *fakeStore) {
+			f.functions = `{"FunctionName":"shop","Environment":{"Variables":{"SPILLWAY_TABLE":"t"}}}`
+		}},
+	} {
+		f := newFakeStore()
+		c.prepare(f)
+		_, err := f.destroy(t)
+		if err == nil || !strings.Contains(err.Error(), c.want) || !slices.Equal(f.left, newFakeStore().left) || f.account.stack == nil {
+			t.Errorf("%s: got the error %v with %v left, want %q and no change", name, err, f.left, c.want)
+		}
+	}
+}
