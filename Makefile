@@ -182,6 +182,7 @@ compat: tools-oasdiff need-node ## check the APIs, SDKs, command line, settings,
 vet: ## run go vet
 	@go vet ./...
 	@go vet -tags localstack ./localstack-tests/...
+	@go vet -tags cfnlint ./infra
 	@go vet -tags rie ./functions/contract
 	@go vet -tags postgres $(postgres_packages)
 	@go vet -tags clients,moreclients,postgres ./tests/external/clients ./tests/external/duckdb ./tests/compat
@@ -254,8 +255,9 @@ test-aws: need-node ## deploy to an AWS emulator and test from outside (AWS_ENDP
 	@$(with_emulator) go test -tags localstack -count=1 -timeout 30m -v $(TESTFLAGS) ./localstack-tests/...
 
 .PHONY: test-infra
-test-infra: need-node ## test the CDK app
-	@go test $(TESTFLAGS) ./infra/...
+test-infra: need-node ## test the CDK app, and check its templates with cfn-lint for every region
+	@tools/cfnlint
+	@go test -tags cfnlint $(TESTFLAGS) ./infra/...
 
 .PHONY: test-postgres
 test-postgres: ## test on real PostgreSQL, PgBouncer and S3-compatible servers, and check Compose, Helm and the alert rules (needs micromamba or conda)

@@ -38,6 +38,9 @@ func run(args []string, stderr io.Writer) error {
 	}
 	defer jsii.Close()
 	if release != "" {
+		if err := os.Unsetenv("CDK_DEFAULT_REGION"); err != nil { // a release is for all regions
+			return err
+		}
 		return writeRelease(given, release, stderr)
 	}
 	return synth(given, appOptions{Validate: true}, stderr)

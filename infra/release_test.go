@@ -84,6 +84,7 @@ func TestReleaseTemplateMatchesConstruct(t *testing.T) {
 			}
 			maps.Copy(values, settings)
 			got := evaluation{tpl, values}.all()
+			checkWithoutFunctionURLs(t, tpl, values)
 
 			given := maps.Clone(settings)
 			given["version"] = "v1.2.3"

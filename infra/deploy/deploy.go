@@ -10,12 +10,14 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/regions"
 	"github.com/spillway-mq/spillway/internal/lib/prompt"
 )
 
 // deployment holds the inputs of one deploy or destroy command.
 type deployment struct {
 	account *deployed.Account
+	region  string
 	stack   *deployed.Stack
 	given   map[string]string
 	// replace names a table that the stack is allowed to stop using.
@@ -43,6 +45,9 @@ func (d *deployment) deploy(ctx context.Context) error {
 		d.printf("%s is deployed, with table %s and bucket %s\nits settings: %s", d.stack.Name, d.stack.Table, d.stack.Bucket, orDefaults(d.stack.Settings))
 	}
 	d.printf("deploying with: %s", orDefaults(settings))
+	if err := regions.CheckDeployment(d.region, settings, d.stack.Outputs, "-c functionUrls=false"); err != nil {
+		return err
+	}
 	if err := d.account.CheckStore(ctx, settings); err != nil {
 		return err
 	}

@@ -20,6 +20,7 @@ import (
 // fakeAccount is a fake AWS account with at most one stack, which has a table t and a bucket b.
 type fakeAccount struct {
 	settings string // empty: there is no stack
+	region   string
 	failed   bool
 	deleted  string // the request that deleted a table
 	outputs  string // further outputs, as XML
@@ -63,7 +64,7 @@ func (w *fakeAccount) run(t *testing.T, remove bool, after func(), given ...stri
 	d := &deployment{
 		account: deployed.In(aws.Config{Region: "r", BaseEndpoint: &server.URL, Credentials: credentials.NewStaticCredentialsProvider("A", "s", "")}),
 		given:   make(map[string]string), w: &w.output, cdkArgs: []string{"--force"},
-		terminal: w.terminal, endRestoreWindow: w.endRestoreWindow,
+		terminal: w.terminal, endRestoreWindow: w.endRestoreWindow, region: w.region,
 		command: func(_ context.Context, name string, args ...string) error {
 			w.ran = append(w.ran, name+" "+strings.Join(args, " "))
 			if name == "tools/cdk" && after != nil {
@@ -181,5 +182,21 @@ func TestDestroy(t *testing.T) {
 				t.Errorf("unexpected output: %s", &w.output)
 			}
 		})
+	}
+}
+
+func TestRegionWithoutFunctionURLs(t *testing.T) {
+	w := &fakeAccount{region: "eu-central-2"}
+	err := w.run(t, false, nil, "preset=lean")
+	if err == nil || !strings.Contains(err.Error(), "-c functionUrls=false") || len(w.ran) > 0 {
+		t.Errorf("error %v after running %q, want one that names the setting before anything runs", err, w.ran)
+	}
+	if err := w.run(t, false, nil, "preset=lean", "functionUrls=false"); err != nil {
+		t.Errorf("with the suggested setting: %v", err)
+	}
+	w.settings = `{"functionUrls":"true"}`
+	w.outputs = "<member><OutputKey>FunctionUrl</OutputKey><OutputValue>https://url.example/</OutputValue></member>"
+	if err := w.run(t, false, nil, "logLevel=warn"); err != nil {
+		t.Errorf("a stack that has function URLs: %v", err)
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/regions"
 )
 
 func main() {
@@ -57,10 +58,12 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	}
 	d := &deployment{
 		account: deployed.In(cfg), given: given, replace: *replace, bootstrap: *bootstrap, cdkArgs: flags.Args(), w: w,
-		endRestoreWindow: *endRestoreWindow, emulated: cfg.BaseEndpoint != nil,
+		endRestoreWindow: *endRestoreWindow, emulated: cfg.BaseEndpoint != nil, region: cfg.Region,
 		command: func(ctx context.Context, name string, args ...string) error {
 			cmd := exec.CommandContext(ctx, name, args...)           // #nosec G204 -- go, or tools/cdk
 			cmd.Env = append(os.Environ(), "AWS_REGION="+cfg.Region) // the CDK might otherwise resolve a different region
+			// deploy checks the region itself, because the CDK app cannot see whether the stack already has function URLs.
+			cmd.Env = append(cmd.Env, regions.SkipVariable+"=true")
 			cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, w, os.Stderr
 			return cmd.Run()
 		},

@@ -92,6 +92,8 @@ type Props struct {
 	// URL only with SQSKeys. The rate limits and the access log do not apply to the URLs; Consume.Concurrency and
 	// SQS.Concurrency bound their cost. Turning the URLs off deletes them, and turning them on again creates different
 	// ones. API Gateway keeps its address either way. The default is false, or true with PresetLean.
+	//
+	// New returns an error in a region without function URLs, unless the environment has SPILLWAY_SKIP_REGION_CHECK=true.
 	FunctionURLs *bool
 	// FunctionURLAdmins lists the ARNs of the roles and users that may call every route at the native API's URL. A name
 	// may contain the wildcards * and ?. Their own policies must allow lambda:InvokeFunctionUrl and lambda:InvokeFunction

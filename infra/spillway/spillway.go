@@ -60,6 +60,11 @@ func New(scope constructs.Construct, id string, props *Props) (*Spillway, error)
 	if err != nil {
 		return nil, err
 	}
+	if *p.FunctionURLs {
+		if err := checkFunctionURLRegion(awscdk.Stack_Of(scope)); err != nil {
+			return nil, err
+		}
+	}
 	for _, f := range Functions() {
 		if _, err := os.Stat(filepath.Join(p.CodeDir, string(f), "bootstrap")); err != nil {
 			return nil, fmt.Errorf("spillway: function %s is not built: %w", f, err)

@@ -1,6 +1,8 @@
 package spillway
 
 import (
+	"fmt"
+	"os"
 	"slices"
 
 	"github.com/aws/aws-cdk-go/awscdk/v2"
@@ -9,6 +11,7 @@ import (
 	"github.com/aws/jsii-runtime-go"
 
 	"github.com/spillway-mq/spillway/internal/aws/grant"
+	"github.com/spillway-mq/spillway/internal/aws/regions"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 )
 
@@ -18,6 +21,18 @@ func (s *Spillway) FunctionURL() *string { return s.functionURL }
 // SQSFunctionURL is the function URL of the SQS API; it ends in a slash. It is nil unless both Props.FunctionURLs and
 // Props.SQSKeys are set.
 func (s *Spillway) SQSFunctionURL() *string { return s.sqsFunctionURL }
+
+// checkFunctionURLRegion returns an error if the stack would be deployed to a region without function URLs.
+func checkFunctionURLRegion(stack awscdk.Stack) error {
+	region := *stack.Region()
+	if *awscdk.Token_IsUnresolved(&region) {
+		region = os.Getenv("CDK_DEFAULT_REGION") // where the CDK's command line deploys a stack that names no region
+	}
+	if err := regions.CheckFunctionURLs(region, "Props.FunctionURLs set to false (in Spillway's CDK app: -c functionUrls=false)"); err != nil {
+		return fmt.Errorf("spillway: %w", err)
+	}
+	return nil
+}
 
 // addFunctionURL serves the native API at a URL of the consume function. A URL belongs to one function, so consume also
 // handles the routes of produce and the leader there. Its rights include theirs.

@@ -14,6 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sts"
 
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/regions"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -107,6 +108,9 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 	parameters, err := r.parameterValues(settings)
 	if err != nil {
 		return nil, err
+	}
+	if err := regions.CheckDeployment(d.region, settings, current.Outputs, "--set functionUrls=false"); err != nil {
+		return nil, queue.Invalid("functionUrls", nil, "%v", err)
 	}
 	if err := d.confirmTradeoffs(ctx, current, settings, o); err != nil {
 		return nil, err

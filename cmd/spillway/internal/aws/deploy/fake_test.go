@@ -1,6 +1,7 @@
 package deploy_test
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -23,6 +24,7 @@ import (
 // table and bucket unless the parameters name others.
 type fakeAWS struct {
 	mu      sync.Mutex
+	region  string // eu-west-1 if empty
 	stack   *fakeStack
 	gone    map[string]*fakeStack // removed, by ID
 	plans   map[string]*fakePlan
@@ -69,7 +71,8 @@ func (w *fakeAWS) deployer(t *testing.T, progress func(string)) *deploy.Deployer
 	server := httptest.NewServer(w)
 	t.Cleanup(server.Close)
 	cfg := aws.Config{
-		Region: "eu-west-1", BaseEndpoint: &server.URL, RetryMaxAttempts: 1, Credentials: credentials.NewStaticCredentialsProvider("A", "s", ""),
+		Region: cmp.Or(w.region, "eu-west-1"), BaseEndpoint: &server.URL, RetryMaxAttempts: 1,
+		Credentials: credentials.NewStaticCredentialsProvider("A", "s", ""),
 	}
 	return deploy.New(cfg, true, progress, time.Millisecond)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sts"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/aws/regions"
 )
 
 // upload stores the template and the archives for the chosen architecture in the code bucket. Names are
@@ -32,14 +33,12 @@ func (d *Deployer) upload(ctx context.Context, r *Release, parameters []types.Pa
 	if err := d.ensureBucket(ctx, bucket, *caller.Account); err != nil {
 		return "", "", err
 	}
-	arch := ""
+	settings := map[string]string{}
 	for _, p := range parameters {
-		if *p.ParameterKey == "arch" {
-			arch = *p.ParameterValue
-		}
+		settings[*p.ParameterKey] = *p.ParameterValue
 	}
 	var names []string
-	for _, name := range r.Mappings.Archives[arch] {
+	for _, name := range r.Mappings.Archives[settings["arch"]] {
 		if strings.HasSuffix(name, ".zip") {
 			names = append(names, name)
 		}
@@ -52,6 +51,11 @@ func (d *Deployer) upload(ctx context.Context, r *Release, parameters []types.Pa
 			return "", "", err
 		}
 		if name == templateName {
+			if !regions.UsesFunctionURLs(settings) {
+				if data, err = regions.RemoveFunctionURLs(data); err != nil {
+					return "", "", err
+				}
+			}
 			sum := sha256.Sum256(data)
 			name = fmt.Sprintf("template-%x.json", sum[:6])
 			template = name
