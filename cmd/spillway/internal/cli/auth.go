@@ -81,7 +81,7 @@ func (c *config) clientOptions(ctx context.Context, userAgent string) (client.Op
 	}
 	switch {
 	case c.signs():
-		cfg, err := awsConfig(ctx, "")
+		cfg, err := awsConfig(ctx, c.region)
 		if err != nil {
 			return o, err
 		}

@@ -52,6 +52,8 @@ type config struct {
 	endpoint string
 	// auth is the resolved value of --auth. It is never authAuto.
 	auth string
+	// region, if set, replaces the AWS configuration's region in signatures.
+	region string
 	// consumerName is the value of consume --name.
 	consumerName string
 	// token is set even if auth does not send it, because serve uses it as the server's own token. tokenFile is the

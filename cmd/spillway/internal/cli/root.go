@@ -198,7 +198,7 @@ Values:
 		a.peekCommand(), a.pendingCommand(), a.deadLettersCommand(), a.delayedCommand(), a.exportCommand(), a.importCommand())
 	add("manage", a.topicCommand(), a.linkCommand(), a.subscriptionCommand(), a.triggerCommand(), a.groupCommand(),
 		a.scheduleCommand(), a.segmentsCommand(), a.eventsCommand(), a.doctorCommand(), a.fsckCommand(), a.redriveCommand(), a.discardCommand(),
-		a.whoamiCommand(), a.serversCommand(), a.outboxCommand())
+		a.selftestCommand(), a.whoamiCommand(), a.serversCommand(), a.outboxCommand())
 	add("manage", a.shortcuts()...)
 	root.AddCommand(a.versionCommand(), &cobra.Command{
 		Use: "exit-codes", Short: "The exit codes and what they mean", Long: exit.Help,

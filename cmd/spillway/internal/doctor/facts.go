@@ -72,6 +72,8 @@ type Facts struct {
 	// Skew is how far AWS's clock is ahead of the local one.
 	Skew  Fact[time.Duration]
 	Stack Fact[Stack]
+	// Outputs holds the outputs of the stack, by name.
+	Outputs map[string]string
 
 	API API
 	// URLs is nil if the stack has no function URLs, or is unknown.

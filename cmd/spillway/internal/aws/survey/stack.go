@@ -90,6 +90,7 @@ func (s *surveyor) readStack(stack *types.Stack) {
 	for _, o := range stack.Outputs {
 		outputs[aws.ToString(o.OutputKey)] = aws.ToString(o.OutputValue)
 	}
+	f.Outputs = outputs
 	out.Name, out.Status, out.Version = aws.ToString(stack.StackName), string(stack.StackStatus), outputs["Version"]
 	out.Changed = aws.ToTime(cmp.Or(stack.LastUpdatedTime, stack.CreationTime))
 	var settings map[string]string

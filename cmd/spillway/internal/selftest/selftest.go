@@ -1,0 +1,154 @@
+// Package selftest checks a running deployment from outside, by sending messages through temporary topics.
+//
+// A check that the caller is not allowed to run is NotChecked, never Pass. Each check records the topics that it may
+// have created, and removes only those. Creation and removal continue after the run is canceled.
+package selftest
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/pkg/client"
+)
+
+// Endpoint is one address of the deployment.
+type Endpoint struct {
+	// Name labels the endpoint in the report, and must not identify its host.
+	Name string
+	// Client calls the native API.
+	Client *client.Client
+	// AWS calls the SQS and SNS APIs. It is nil if the stack does not serve them.
+	AWS *AWSClient
+}
+
+// Options are the arguments of Run.
+type Options struct {
+	// Prefix starts the name of every temporary topic. Create it with RandomPrefix.
+	Prefix string
+	// Timeout limits each check, and separately each creation and removal of a topic.
+	Timeout time.Duration
+	// OnAWS selects the advice for a stack, and adds the cost model's durations to the report.
+	OnAWS bool
+}
+
+// RandomPrefix extends prefix so that no existing topic starts with the result.
+func RandomPrefix(prefix string) string { return prefix + strings.ToLower(rand.Text()[:10]) + "-" }
+
+// maxConcurrent leaves room within the 10 concurrent functions of a new AWS account.
+const maxConcurrent = 5
+
+// Run runs every check at every endpoint, and adds the results to r. If ctx is canceled, unfinished checks are NotChecked.
+func (r *Report) Run(ctx context.Context, endpoints []Endpoint, o Options) {
+	runs := make([]*endpointRun, len(endpoints))
+	slots := make(chan struct{}, maxConcurrent)
+	var wg sync.WaitGroup
+	for i, e := range endpoints {
+		runs[i] = &endpointRun{Endpoint: e, options: o, prefix: fmt.Sprintf("%s%d-", o.Prefix, i+1)}
+		wg.Go(func() { runs[i].runAll(ctx, slots) })
+	}
+	wg.Wait()
+	for _, run := range runs {
+		r.Results = append(r.Results, run.results...)
+		r.Left = append(r.Left, run.left...)
+		r.Latencies = append(r.Latencies, run.timings.summarize(run.Name, o.OnAWS)...)
+	}
+	r.Interrupted = ctx.Err() != nil
+}
+
+// endpointRun is the state of the checks at one endpoint.
+type endpointRun struct {
+	Endpoint
+	options Options
+	prefix  string
+	timings timings
+	results []Result
+	left    []string
+}
+
+// probe is the state of one check at one endpoint.
+type probe struct {
+	*endpointRun
+	// topic is the name of the check's main topic. The names of its other topics start with it.
+	topic   string
+	created []resource
+}
+
+func (e *endpointRun) runAll(ctx context.Context, slots chan struct{}) {
+	connected := (&probe{endpointRun: e, topic: e.prefix + "connect"}).run(ctx, connectCheck())
+	list := checks()
+	results, probes := make([]Result, len(list)), make([]probe, len(list))
+	var wg sync.WaitGroup
+	for i, c := range list {
+		if connected.Status == Fail {
+			results[i] = Result{Endpoint: e.Name, Check: c.name, Status: NotChecked, Message: "the connect check failed"}
+			continue
+		}
+		probes[i] = probe{endpointRun: e, topic: e.prefix + strings.ReplaceAll(c.name, " ", "-")}
+		wg.Go(func() {
+			slots <- struct{}{}
+			defer func() { <-slots }()
+			results[i] = probes[i].run(ctx, c)
+			probes[i].removeAll(ctx)
+		})
+	}
+	wg.Wait()
+	e.results = slices.Concat([]Result{connected}, results, e.cleanupResult(probes))
+}
+
+// skipError says why a check cannot run, and what it needs.
+type skipError struct{ reason, fix string }
+
+// Error returns the reason.
+func (e *skipError) Error() string { return e.reason }
+
+func (p *probe) run(ctx context.Context, c check) Result {
+	limited, cancel := context.WithTimeout(ctx, p.options.Timeout)
+	defer cancel()
+	err := c.run(p, limited)
+	r := Result{Endpoint: p.Name, Check: c.name, Status: NotChecked}
+	skip, skipped := errors.AsType[*skipError](err)
+	switch {
+	case err == nil:
+		r.Status, r.Message = Pass, c.proves
+	case ctx.Err() != nil:
+		r.Message = "interrupted"
+	case skipped:
+		r.Message, r.Fix = skip.reason, skip.fix
+	case callerDenied(err):
+		r.Message, r.Fix = doctor.OneLine(err), p.accessFix(err)
+	default:
+		r.Status, r.Message, r.Fix = Fail, doctor.OneLine(err), c.fix+"; read the server's log"
+		if p.options.OnAWS {
+			r.Fix = c.fix + "; fix what spillway doctor reports for the stack, and read the functions' logs"
+		}
+		if limited.Err() != nil {
+			r.Message = fmt.Sprintf("not finished within %s (--check-timeout): %s", p.options.Timeout, r.Message)
+		}
+	}
+	return r
+}
+
+// callerDenied reports whether the API rejected the caller.
+func callerDenied(err error) bool {
+	api, ok := errors.AsType[*client.APIError](err)
+	return ok && (api.Status == http.StatusUnauthorized || api.Status == http.StatusForbidden)
+}
+
+func (p *probe) accessFix(err error) string {
+	switch {
+	case strings.Contains(err.Error(), "forwardAdmins"):
+		return "add your role or user to the stack's setting forwardAdmins"
+	case p.options.OnAWS:
+		return "allow yourself execute-api:Invoke at the gateway (with auth=jwt, pass --token-file); " +
+			"a function URL needs lambda:InvokeFunctionUrl and lambda:InvokeFunction, and with the construct an entry in FunctionURLAdmins"
+	}
+	return "pass a token with the right admin in --token-file; if it has prefixes, pass one of them as --prefix"
+}

@@ -1,0 +1,223 @@
+package selftest
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/local"
+)
+
+// fault handles a request in place of the server.
+type fault func(w http.ResponseWriter, r *http.Request, server http.Handler)
+
+// faults is keyed by a regular expression for "METHOD PATH BODY".
+type faults map[string]fault
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// start returns an embedded server behind a proxy that injects faults. Presigned URLs point to the proxy too.
+func start(t *testing.T, all faults) Endpoint {
+	t.Helper()
+	proxy := httptest.NewUnstartedServer(nil)
+	server := must(local.Start(context.Background(), local.Options{
+		Dir: t.TempDir(), Listen: "127.0.0.1:0", BaseURL: "http://" + proxy.Listener.Addr().String(), Logger: slog.New(slog.DiscardHandler),
+	}))
+	t.Cleanup(func() { _ = server.Close(context.Background()) })
+	next := httputil.NewSingleHostReverseProxy(must(url.Parse(server.URL())))
+	next.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	proxy.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		for pattern, f := range all {
+			if regexp.MustCompile(pattern).MatchString(r.Method + " " + r.URL.Path + " " + string(body)) {
+				f(w, r, next)
+				return
+			}
+		}
+		next.ServeHTTP(w, r)
+	})
+	proxy.Start()
+	t.Cleanup(proxy.Close)
+	c := must(client.New(proxy.URL, client.Options{Retry: client.RetryPolicy{Attempts: 1}, Logger: slog.New(slog.DiscardHandler)}))
+	t.Cleanup(c.Close)
+	return Endpoint{Name: "server", Client: c, AWS: &AWSClient{URL: proxy.URL, HTTP: proxy.Client()}}
+}
+
+func respond(status int, body string) fault {
+	return func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(status)
+		_, _ = io.WriteString(w, body)
+	}
+}
+
+// rewrite changes the body of a request.
+func rewrite(old, replacement string) fault {
+	return func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+		body := strings.ReplaceAll(string(must(io.ReadAll(r.Body))), old, replacement)
+		r.Body, r.ContentLength = io.NopCloser(strings.NewReader(body)), int64(len(body))
+		server.ServeHTTP(w, r)
+	}
+}
+
+// failAfter passes n requests. It ends the polling for a message that will never arrive.
+func failAfter(n int32) fault {
+	var seen atomic.Int32
+	return func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+		if seen.Add(1) > n {
+			w.WriteHeader(http.StatusBadGateway)
+			return
+		}
+		server.ServeHTTP(w, r)
+	}
+}
+
+func topicsOf(t *testing.T, e Endpoint) (names []string) {
+	t.Helper()
+	for entry, err := range e.Client.ListTopics(t.Context(), "") {
+		names = append(names, must(entry, err).Name)
+	}
+	return names
+}
+
+func newProbe(e Endpoint, timeout time.Duration) *probe {
+	return &probe{endpointRun: &endpointRun{Endpoint: e, options: Options{Timeout: timeout}}, topic: "t"}
+}
+
+func runAll(ctx context.Context, e Endpoint) *Report {
+	r := new(Report)
+	r.Run(ctx, []Endpoint{e}, Options{Prefix: "t-", Timeout: time.Minute, OnAWS: true})
+	r.Count()
+	return r
+}
+
+func TestHealthyServerPassesAndKeepsOtherTopics(t *testing.T) {
+	t.Parallel()
+	e := start(t, nil)
+	must(e.Client.CreateTopic(t.Context(), "t-1-mine", client.TopicConfig{}))
+	r := runAll(t.Context(), e)
+	if !r.OK || r.Passed != 12 || strings.Count(r.Text(), "cost model") != 4 {
+		t.Error(r.Text())
+	}
+	if got := topicsOf(t, e); !slices.Equal(got, []string{"t-1-mine"}) {
+		t.Errorf("topics afterwards: %v", got)
+	}
+}
+
+func TestEachCheckNoticesItsFault(t *testing.T) {
+	t.Parallel()
+	ignored := respond(200, `{"results":[{"ok":true}]}`)
+	firstMessage := func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+		r.URL.Path = strings.TrimRight(r.URL.Path, "0123456789") + "0"
+		server.ServeHTTP(w, r)
+	}
+	var wg sync.WaitGroup // most cases only wait, so they need no limit
+	for _, tc := range []struct {
+		check  string
+		faults faults
+		status Status
+		want   string
+	}{
+		{"connect", faults{`^GET`: respond(200, `{}`)}, Fail, "never created"},
+		{"produce", faults{`^GET \S+/messages/`: firstMessage}, Fail, "body differs"},
+		{"claim", faults{`/ack `: ignored, `/claims `: failAfter(2)}, Fail, "waiting for a message"},
+		{"retry", faults{`/release `: ignored, `/claims `: failAfter(2)}, Fail, "waiting for a message"},
+		{"retry", faults{`/release `: rewrite(`{`, `{"count_delivery":false,`)}, Fail, "attempt 1"},
+		{"dead letter", faults{`max_deliveries`: rewrite(`"max_deliveries":1`, `"max_deliveries":2`)}, Fail, "delivered again"},
+		{"dead letter", faults{`/release `: ignored, `/claims `: failAfter(3)}, Fail, "waiting for a message in t-target"},
+		{"delay", faults{`"delays"`: rewrite("allowed", "ignored")}, Fail, "ignored the delay"},
+		{"upload", faults{`^PUT \S*uploads/`: respond(403, `<Error><Code>AccessDenied</Code></Error>`)}, Fail, "presigned URL was rejected"},
+		{"split", faults{`/split `: respond(200, `{}`)}, Fail, "still accepts messages"},
+		{"forward", faults{`/trigger `: respond(200, `{}`), `/claims `: failAfter(1)}, Fail, "waiting for a message in t-target"},
+		{"forward", faults{`/trigger `: respond(403, `{"error":{"code":"forbidden","message":"see forwardAdmins"}}`)}, NotChecked, "add your role"},
+		{"sqs", faults{`=SendMessage`: rewrite("MessageBody=", "MessageBody=x")}, Fail, "body differs"},
+		{"sqs", faults{`Action=`: respond(403, "")}, NotChecked, EnvKeyID},
+		{"sns", faults{`=Publish`: rewrite("Message=", "Message=x")}, Fail, "body differs"},
+		{"sns", faults{`=CreateTopic`: loseResponse}, Fail, "HTTP 502"},
+		{"sqs", faults{`=CreateQueue`: loseResponse}, Fail, "HTTP 502"},
+		{"produce", faults{`^PUT`: loseResponse}, Fail, "create topic"},
+	} {
+		wg.Go(func() {
+			t.Run(tc.check, func(t *testing.T) {
+				all := append(checks(), connectCheck())
+				p := newProbe(start(t, tc.faults), time.Minute)
+				r := p.run(t.Context(), all[slices.IndexFunc(all, func(c check) bool { return c.name == tc.check })])
+				if r.Status != tc.status || r.Fix == "" || !strings.Contains(r.Message+r.Fix, tc.want) {
+					t.Errorf("got %+v, want %s with %q", r, tc.status, tc.want)
+				}
+				p.removeAll(t.Context())
+				if left := topicsOf(t, p.Endpoint); len(left) > 0 {
+					t.Errorf("topics afterwards: %v", left)
+				}
+			})
+		})
+	}
+	wg.Wait()
+}
+
+func loseResponse(w http.ResponseWriter, r *http.Request, server http.Handler) {
+	server.ServeHTTP(httptest.NewRecorder(), r)
+	w.WriteHeader(http.StatusBadGateway)
+}
+
+func TestWrongOrderIsNoticed(t *testing.T) {
+	t.Parallel()
+	p, sent := newProbe(start(t, nil), time.Minute), newMessages(2, 1)
+	if err := p.createTopic(t.Context(), p.topic, ordered()); err != nil {
+		t.Fatal(err)
+	}
+	must(p.produce(t.Context(), sent[1], sent[0]))
+	if err := p.consumeInOrder(t.Context(), p.topic, sent); err == nil || !strings.Contains(err.Error(), "out of order") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestCheckHasTimeLimit(t *testing.T) {
+	t.Parallel()
+	e := start(t, faults{`^GET`: func(_ http.ResponseWriter, r *http.Request, _ http.Handler) { <-r.Context().Done() }})
+	if r := newProbe(e, 50*time.Millisecond).run(t.Context(), connectCheck()); r.Status != Fail || !strings.Contains(r.Message, "--check-timeout") {
+		t.Errorf("got %+v", r)
+	}
+}
+
+func TestInterruptDuringCreationLeavesNoTopic(t *testing.T) {
+	t.Parallel()
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	e := start(t, faults{`^PUT \S+/t-1-forward `: func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+		interrupt()
+		server.ServeHTTP(w, r.WithContext(t.Context()))
+	}})
+	r := runAll(ctx, e)
+	if left := topicsOf(t, e); r.OK || !r.Interrupted || r.Failed > 0 || len(left) > 0 {
+		t.Errorf("topics afterwards: %v\n%s", left, r.Text())
+	}
+}
+
+func TestFailedRemovalNamesTheTopic(t *testing.T) {
+	t.Parallel()
+	e := start(t, faults{`^DELETE \S+/t-1-retry `: respond(503, "")})
+	r := runAll(t.Context(), e)
+	if r.OK || r.Failed != 1 || !slices.Equal(r.Left, topicsOf(t, e)) || !strings.Contains(r.Redacted().Text(), "could not remove t-1-retry:") {
+		t.Error(r.Text())
+	}
+}
