@@ -171,15 +171,18 @@ func (a *app) surveyForSelftest(ctx context.Context, c config, o selftestOptions
 	}
 	place := survey.Place{Stack: cmp.Or(o.stack, defaultStack)}
 	_, place.PathStyle = emulator(cfg.BaseEndpoint)
-	ctx, cancel := context.WithTimeout(ctx, max(c.timeout, o.checkTimeout.D))
+	surveying, cancel := context.WithTimeout(ctx, max(c.timeout, o.checkTimeout.D))
 	defer cancel()
-	facts := survey.Survey(ctx, cfg, place, survey.Options{
+	facts := survey.Survey(surveying, cfg, place, survey.Options{
 		Program: a.version, Document: docs.OpenAPI, Clock: time.Now,
 		Dial: func(ctx context.Context, address string) (*client.Client, error) {
 			own := configFor(address, true)
 			return own.newClient(ctx, a.version)
 		},
 	})
+	if ctx.Err() != nil {
+		return nil, nil //nolint:nilerr // the report says that it was interrupted, and canceled lookups would look like failures
+	}
 	report.AddStack(facts)
 	// A stack that does not publish its settings may use tokens too.
 	usesTokens := deployed.UsesTokens(facts.Outputs) || facts.Outputs[deployed.Output] == ""
