@@ -13,6 +13,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/sqsdrain"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/transfer"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
@@ -29,6 +30,9 @@ type importFlags struct {
 	// inputFormat is the format of the file. produceFlags.format is always "messages".
 	inputFormat, state string
 	restart            bool
+	// follow and receivers apply to an SQS queue.
+	follow    bool
+	receivers int
 }
 
 func (a *app) importCommand() *cobra.Command {
@@ -37,7 +41,7 @@ func (a *app) importCommand() *cobra.Command {
 	}}
 	c := &cobra.Command{
 		Use:   "import TOPIC [FILE]",
-		Short: "Copy messages from an export into a topic",
+		Short: "Load messages from an export or an SQS queue into a topic",
 		Long: `Copy messages from an export into a topic. The input is a file, a folder of files as Spark writes it,
 s3://BUCKET/KEY or standard input, and may be compressed.
 
@@ -55,11 +59,21 @@ truncation or a restore has removed its messages.
 
 A file is validated before anything is sent, and rejected if a problem affects the whole file, such as a wrong
 encoding or a column that cannot be converted. Individual records that cannot be read or have expired are reported
-and skipped, and the exit code is 6. It is also 6 if the topic drops messages as duplicates of a dedup_id.`,
+and skipped, and the exit code is 6. It is also 6 if the topic drops messages as duplicates of a dedup_id.
+
+` + importSQSHelp,
 		Example: `  spillway import orders orders.jsonl.zst --create
   spillway import orders s3://backups/orders.jsonl.gz
+  spillway import orders https://sqs.us-east-1.amazonaws.com/123456789012/orders --follow
   spillway export orders | spillway import orders --create --endpoint https://queue.example.com`,
 		RunE: func(c *cobra.Command, args []string) error {
+			fromSQS := len(args) > 1 && sqsdrain.IsAddress(args[1])
+			if err := validateImportFlags(c, fromSQS); err != nil {
+				return err
+			}
+			if fromSQS {
+				return a.importFromSQS(c.Context(), args[0], args[1], &f)
+			}
 			set, err := f.settings(strings.TrimPrefix(strings.Join(args[1:], ""), "-"))
 			if err != nil {
 				return err
@@ -76,6 +90,8 @@ and skipped, and the exit code is 6. It is also 6 if the topic drops messages as
 	fs.StringVar(&f.state, "state", "", "`file` that saves the import's progress (default FILE.import-TOPIC.json)")
 	fs.BoolVar(&f.restart, "restart", false, "start over instead of resuming an interrupted import")
 	fs.BoolVar(&f.failFast, "fail-fast", false, "stop at the first record or message that fails")
+	fs.BoolVarP(&f.follow, "follow", "f", false, "keep waiting for new SQS messages, also through outages, until interrupted")
+	fs.IntVar(&f.receivers, "receivers", defaultSQSReceivers, "`number` of batches to move from SQS concurrently")
 	f.registerInput(fs)
 	f.register(c)
 	return c

@@ -1,0 +1,221 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/sqsdrain"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	defaultSQSReceivers = 8
+	maxSQSReceivers     = 64
+	// maxSQSFailures stops an import before it has received a whole backlog that the topic rejects.
+	maxSQSFailures = 1000
+	// The durations of a long poll. SQS charges for empty responses, so --follow uses the maximum.
+	sqsDrainWait  = 2 * time.Second
+	sqsFollowWait = 20 * time.Second
+)
+
+const importSQSHelp = `If FILE is the URL or ARN of an SQS queue, its messages are moved: each is deleted from SQS after it is stored.
+A message keeps its attributes and trace header, its group becomes its key, and it is not delayed again. If the
+topic has a dedup window, the SQS message ID is the dedup_id. AWS_ENDPOINT_URL_SQS applies to an ARN, but not to a URL.
+
+A message that the topic rejects stays in SQS together with the rest of its FIFO group, and the exit code is 6.
+Such messages are invisible until the command ends, which it does after 1,000 of them. Ctrl-C finishes the
+messages that were already received.`
+
+// validateImportFlags rejects the flags that do not apply to the kind of source.
+func validateImportFlags(c *cobra.Command, fromSQS bool) error {
+	kind, names := "an SQS queue", []string{"follow", "receivers"}
+	if fromSQS {
+		kind, names = "a file", []string{
+			"format", "encoding", "delimiter", "max-record", "state", "restart", "timezone", "header-line", "no-precheck", "skip-duplicates",
+		}
+	}
+	for _, name := range names {
+		if c.Flags().Changed(name) {
+			return exit.Usagef("--%s applies only to an import from %s", name, kind)
+		}
+	}
+	return nil
+}
+
+// sqsImport moves the messages of one SQS queue to a topic.
+type sqsImport struct {
+	*app
+	flags  *importFlags
+	s      *connection
+	topic  string
+	source *sqsdrain.Queue
+	counts sqsdrain.Counts
+}
+
+func (a *app) importFromSQS(ctx context.Context, topic, source string, f *importFlags) error {
+	address, err := sqsdrain.ParseAddress(source)
+	if err := cmp.Or(err, checkRange("--receivers", f.receivers, 1, maxSQSReceivers)); err != nil {
+		return err
+	}
+	j := &sqsImport{app: a, flags: f, topic: topic}
+	if j.s, err = a.connect(ctx); err != nil {
+		return err
+	}
+	defer j.s.client.Close()
+	cfg, err := awsConfig(ctx, address.Region)
+	if err != nil {
+		return err
+	}
+	if j.source, err = sqsdrain.Open(ctx, cfg, address); err != nil {
+		return err
+	}
+	var t *client.Topic
+	err = a.retryUnavailable(ctx, j.s, f.follow, func() (err error) {
+		if t, err = f.topicFor(ctx, a, j.s, topic); err != nil {
+			return err
+		}
+		return j.validateTopic(ctx, t)
+	})
+	if err != nil {
+		return err
+	}
+	dedup := t.Config.DedupWindow != nil && *t.Config.DedupWindow > 0
+	if !dedup {
+		a.notify("topic %s has no dedup window, so a message that SQS delivers twice is stored twice; "+
+			"to prevent that: spillway topic update %s --dedup-window 1h", topic, topic)
+	}
+	started := time.Now()
+	err = j.drain(ctx, dedup, started)
+	return cmp.Or(j.outcome(err), j.printSummary(ctx, time.Since(started)))
+}
+
+func (j *sqsImport) validateTopic(ctx context.Context, t *client.Topic) error {
+	if t.State != "open" {
+		return &queue.Error{Op: "import", Subject: j.topic, Kind: queue.KindSealed, Message: "the topic is " + t.State + " and accepts no messages"}
+	}
+	same, err := j.sourceIs(ctx, t)
+	switch {
+	case same:
+		return exit.Usagef("queue %s is topic %s itself; to import from AWS, pass the queue's URL at AWS", j.source.Name, j.topic)
+	case err != nil && !queue.Is(err, queue.KindNotFound):
+		return fmt.Errorf("checking that the queue is not the topic itself: %w", err)
+	}
+	return nil
+}
+
+// sourceIs reports whether the source is the topic, served by Spillway's SQS API. Comparing addresses is not enough,
+// because a deployment has several and a topic can have links.
+func (j *sqsImport) sourceIs(ctx context.Context, t *client.Topic) (bool, error) {
+	if j.source.Header.Get(wire.HeaderRequestID) == "" { // not a Spillway server
+		return false, nil
+	}
+	theirs := j.source.Header.Get(wire.HeaderDeployment)
+	ours, _ := j.s.deploymentID(ctx) // Lambda functions have none
+	if theirs != "" && ours != "" && theirs != ours {
+		return false, nil
+	}
+	named, err := j.s.client.GetTopic(ctx, j.source.Name)
+	switch {
+	case queue.Is(err, queue.KindDenied): // the caller may use t, so this is another topic
+		return false, nil
+	case err != nil || named.ID != t.ID:
+		return false, err
+	case theirs != "" && theirs == ours:
+		return true, nil
+	}
+	sub, err := j.s.client.GetSubscription(ctx, j.topic, record.SQSSubscription)
+	return err == nil && sub.CreatedAt.Millis().Time().Unix() == j.source.Created, err
+}
+
+func (j *sqsImport) drain(ctx context.Context, dedup bool, started time.Time) error {
+	f, report := j.flags, j.reporter("SQS message", j.s.endpoint)
+	defer report.end()
+	extend := time.NewTicker(sqsdrain.ExtendInterval)
+	defer extend.Stop()
+	o := sqsdrain.Options{
+		Dedup: dedup, Follow: f.follow, Receivers: f.receivers, MaxFailed: maxSQSFailures,
+		Wait: sqsDrainWait, Grace: j.s.timeout, Extend: extend.C,
+		Produce: func(ctx context.Context, messages []client.Message, guard client.Guard) ([]client.Result, error) {
+			return j.s.client.Produce(ctx, j.topic, messages, guard)
+		},
+		Retry: func(ctx context.Context, call func() error) error {
+			return report.retryUnavailable(ctx, j.s.timeout, f.follow, call)
+		},
+		Failed: report.failed,
+		Warn:   func(err error) { j.warn(err.Error()) },
+	}
+	if f.follow {
+		o.Wait = sqsFollowWait
+		// The reporter holds back most failures until the end, which may never come.
+		o.Failed = func(id string, err error) { j.notify("SQS message %s: %s", id, exit.Line(err, j.s.endpoint)) }
+	}
+	if f.failFast {
+		o.MaxFailed = 1
+	}
+	if f.shown(j.app, false) {
+		bar := startProgress(j.Stderr, -1, false, func() (int64, string) {
+			stored := j.counts.Stored.Load()
+			return int64(stored), messagesText(stored, j.counts.Failed.Load(), time.Since(started))
+		})
+		defer bar.end()
+	}
+	return sqsdrain.Run(ctx, j.source, o, &j.counts)
+}
+
+// outcome converts the result of a run to the command's error.
+func (j *sqsImport) outcome(err error) error {
+	failed := j.counts.Failed.Load()
+	partial := &exit.PartialError{Failed: failed, Total: failed + j.counts.Stored.Load(), What: "imported and remain in SQS"}
+	switch {
+	case errors.Is(err, sqsdrain.ErrTooManyFailures):
+		partial.What += ", and the import stopped there"
+	case err != nil && (!j.flags.follow || !errors.Is(err, exit.ErrInterrupted)): // a signal is the normal end of --follow
+		return err
+	case failed == 0:
+		return nil
+	}
+	return partial
+}
+
+// sqsImportSummary is the JSON summary of an import from SQS.
+type sqsImportSummary struct {
+	Messages   uint64              `json:"messages"`
+	Bytes      uint64              `json:"bytes"`
+	Failed     uint64              `json:"failed"`
+	Duplicates uint64              `json:"duplicates,omitempty"`
+	Seconds    float64             `json:"seconds"`
+	Remaining  *sqsdrain.Remaining `json:"remaining,omitempty"`
+}
+
+func (j *sqsImport) printSummary(ctx context.Context, elapsed time.Duration) (err error) {
+	c := &j.counts
+	out := sqsImportSummary{
+		Messages: c.Stored.Load(), Bytes: c.Bytes.Load(), Failed: c.Failed.Load(), Duplicates: c.Duplicates.Load(), Seconds: elapsed.Seconds(),
+	}
+	if !j.flags.follow && ctx.Err() == nil {
+		if out.Remaining, err = j.source.Remaining(ctx); err != nil {
+			j.warn("cannot count the messages that are still in SQS: " + err.Error())
+		}
+	}
+	return j.s.printResult(j.Stdout, out, func() string {
+		text := fmt.Sprintf("imported %s, %s in %s\n",
+			messagesText(out.Messages, out.Failed, elapsed), units.FormatBytes(float64(out.Bytes)), elapsed.Round(time.Millisecond))
+		if out.Duplicates > 0 {
+			text += fmt.Sprintf("duplicates, not stored again: %s\n", units.Group(out.Duplicates))
+		}
+		if r := out.Remaining; r != nil {
+			text += fmt.Sprintf("still in SQS: %d visible, %d delayed, %d in flight (SQS's counts can be a minute old)\n", r.Visible, r.Delayed, r.InFlight)
+		}
+		return text
+	})
+}
