@@ -53,6 +53,8 @@ func scriptParams(folder string) testscript.Params {
 		Setup: func(env *testscript.Env) error {
 			// Nothing listens on port 1, so a script can reach only the server that it starts.
 			env.Setenv("SPILLWAY_ENDPOINT", "http://127.0.0.1:1")
+			// Without credentials, the AWS SDK would query the instance metadata service.
+			env.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 			// By default the race detector sleeps for a second before a process exits.
 			env.Setenv("GORACE", "atexit_sleep_ms=10")
 			// By default every process collects garbage while it initializes, which is a third of a short command's CPU time.
@@ -105,7 +107,10 @@ func scriptCommand(ts *testscript.TestScript, name string, args ...string) *exec
 	}
 	cmd := exec.Command(path, args...)
 	cmd.Dir = ts.MkAbs(".")
-	for _, name := range []string{"PATH", "WORK", "HOME", "TMPDIR", "GORACE", "GOGC", "SPILLWAY_ENDPOINT", "SPILLWAY_TOKEN"} {
+	for _, name := range []string{
+		"PATH", "WORK", "HOME", "TMPDIR", "GORACE", "GOGC", "SPILLWAY_ENDPOINT", "SPILLWAY_TOKEN",
+		"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_EC2_METADATA_DISABLED", "AWS_ENDPOINT_URL",
+	} {
 		cmd.Env = append(cmd.Env, name+"="+ts.Getenv(name))
 	}
 	return cmd
