@@ -11,6 +11,7 @@ import (
 	"github.com/aws/aws-cdk-go/awscdk/v2"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awslambda"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awssns"
+	"github.com/aws/aws-cdk-go/awscdk/v2/awssqs"
 	"github.com/aws/aws-cdk-go/awscdk/v2/cxapi"
 	"github.com/aws/jsii-runtime-go"
 	"github.com/cdklabs/cdk-nag-go/cdknag/v2"
@@ -130,6 +131,10 @@ func addStack(app awscdk.App) (awscdk.Stack, error) {
 	}
 	for _, t := range cfg.forwards {
 		s.Forward(t.topic, t.subscription, t.target, &spillway.TriggerProps{Timeout: t.timeout})
+	}
+	for _, source := range cfg.sqsSources {
+		// The ARN is the construct ID, so that reordering the list replaces no event source mapping.
+		s.AddSQSSource(source.topic, awssqs.Queue_FromQueueArn(stack, &source.queueARN, &source.queueARN))
 	}
 	if cfg.props.DestroyData {
 		suppressAutoDeleteFindings(app, stack)

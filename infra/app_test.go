@@ -176,6 +176,8 @@ func TestBadSettings(t *testing.T) {
 		"a trigger's timeout":   {map[string]any{"triggers": "orders/billing=bill@soon"}, "timeout of"},
 		"a trigger of nothing":  {map[string]any{"triggers": "orders/billing"}, "TOPIC/SUBSCRIPTION=FUNCTION"},
 		"a forward to nothing":  {map[string]any{"forwards": "orders/copy"}, "TOPIC/SUBSCRIPTION=DESTINATION"},
+		"name of a queue":       {map[string]any{"sqsSources": "orders=incoming"}, "TOPIC=QUEUE_ARN"},
+		"a queue twice":         {map[string]any{"sqsSources": "a=arn:aws:sqs:us-east-1:111122223333:q,b=arn:aws:sqs:us-east-1:111122223333:q"}, "listed twice"},
 		"name of an admin":      {map[string]any{"forwardAdmins": "Operator"}, "ForwardAdmins"},
 		"no network":            {map[string]any{"webhookAllow": "intranet"}, "WebhookAllow"},
 		"a table and no bucket": {map[string]any{"table": "t"}, "a bucket and a table"},

@@ -26,6 +26,12 @@ type config struct {
 	// kept holds the settings that the stack outputs for the next deployment (see package deployed).
 	kept               map[string]string
 	triggers, forwards []declaredTrigger
+	sqsSources         []declaredSource
+}
+
+// declaredSource is one item of the "sqsSources" setting.
+type declaredSource struct {
+	topic, queueARN string
 }
 
 // declaredTrigger is one item of the "triggers" or "forwards" setting. Its target names a function or a topic, and its
@@ -87,6 +93,7 @@ func settings() []setting {
 		{"triggers", readTriggers},
 		{"forwards", readForwards},
 		{"forwardAdmins", func(c *config, v string) error { c.props.ForwardAdmins = list(v); return nil }},
+		{"sqsSources", readSQSSources},
 		{"webhookAllow", func(c *config, v string) error { c.props.WebhookAllow = list(v); return nil }},
 		{"logLevel", text(func(c *config) *string { return &c.props.LogLevel })},
 		{"logRetentionDays", func(c *config, v string) (err error) { c.props.LogRetention, err = retention(v); return err }},
@@ -150,6 +157,21 @@ func readTriggers(c *config, value string) (err error) {
 func readForwards(c *config, value string) (err error) {
 	c.forwards, err = parseTriggers(value, `[^\s@]+`, "DESTINATION")
 	return err
+}
+
+func readSQSSources(c *config, value string) error {
+	form := regexp.MustCompile(`^(\S+?)\s*=\s*(arn:[a-z-]+:sqs:[a-z0-9-]+:\d{12}:[\w-]+(?:\.fifo)?)$`)
+	for _, item := range list(value) {
+		parts := form.FindStringSubmatch(item)
+		if parts == nil {
+			return fmt.Errorf("%q must be TOPIC=QUEUE_ARN, such as orders=arn:aws:sqs:us-east-1:111122223333:incoming", item)
+		}
+		if slices.ContainsFunc(c.sqsSources, func(s declaredSource) bool { return s.queueARN == parts[2] }) {
+			return fmt.Errorf("%s is listed twice; a queue can be the source of only one topic", parts[2])
+		}
+		c.sqsSources = append(c.sqsSources, declaredSource{topic: parts[1], queueARN: parts[2]})
+	}
+	return nil
 }
 
 // parseTriggers parses a list of triggers whose targets match a pattern. targetHelp describes the pattern in errors.

@@ -54,7 +54,7 @@ func (s *Spillway) essentialAlarms() []alarm {
 		},
 		{
 			id: "Problems", threshold: 0, periods: 1,
-			metric: metric(emf.Namespace, emf.Problems, "Sum", 5*time.Minute, map[string]*string{emf.Table: s.Table.TableName()}),
+			metric: s.problemsMetric(),
 			description: "A function has reported a problem, such as a failed run or request, a message that has waited too long, " +
 				"or dead letters. In the functions' logs, the field Problem says what is wrong.",
 		},
@@ -174,6 +174,10 @@ func (s *Spillway) runsMetric(f Function, period time.Duration) awscloudwatch.Me
 		return s.functionMetric(f, "Invocations", "Sum", period)
 	}
 	return s.customMetric(f, emf.Runs, "Sum", period)
+}
+
+func (s *Spillway) problemsMetric() awscloudwatch.Metric {
+	return metric(emf.Namespace, emf.Problems, "Sum", 5*time.Minute, map[string]*string{emf.Table: s.Table.TableName()})
 }
 
 // customMetric returns a custom metric that f emits.

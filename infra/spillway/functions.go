@@ -28,14 +28,31 @@ var descriptions = map[Function]string{
 func (f Function) id() string { return strings.ToUpper(string(f[:1])) + string(f[1:]) }
 
 func (s *Spillway) addFunction(f Function) awslambda.Function {
-	set := s.props.function(f)
-	logs := awslogs.NewLogGroup(s.Construct, jsii.String(f.id()+"Logs"), &awslogs.LogGroupProps{
+	return s.newFunction(f, functionSpec{
+		id: f.id(), name: string(f), description: descriptions[f],
+		settings: s.props.function(f), rights: Rights(f), environment: s.environment(f),
+	})
+}
+
+// functionSpec holds what can differ between functions that run the same code.
+type functionSpec struct {
+	// id is the construct ID, and name identifies the function in its role's description.
+	id, name, description string
+	settings              FunctionProps
+	rights                []Right
+	environment           *map[string]*string
+}
+
+// newFunction creates a function that runs f's code, with its own log and role.
+func (s *Spillway) newFunction(f Function, spec functionSpec) awslambda.Function {
+	set := spec.settings
+	logs := awslogs.NewLogGroup(s.Construct, jsii.String(spec.id+"Logs"), &awslogs.LogGroupProps{
 		Retention:     s.props.LogRetention,
 		RemovalPolicy: awscdk.RemovalPolicy_DESTROY,
 	})
-	role := s.role(f, logs)
+	role := s.role(spec, logs)
 	props := &awslambda.FunctionProps{
-		Description:  jsii.String(descriptions[f]),
+		Description:  jsii.String(spec.description),
 		Code:         awslambda.Code_FromAsset(jsii.String(filepath.Join(s.props.CodeDir, string(f))), nil),
 		Handler:      jsii.String("bootstrap"),
 		Runtime:      awslambda.Runtime_PROVIDED_AL2023(),
@@ -51,7 +68,7 @@ func (s *Spillway) addFunction(f Function) awslambda.Function {
 		ApplicationLogLevelV2: awslambda.ApplicationLogLevel_TRACE,
 		SystemLogLevelV2:      awslambda.SystemLogLevel_WARN,
 		Tracing:               awslambda.Tracing_DISABLED,
-		Environment:           s.environment(f),
+		Environment:           spec.environment,
 	}
 	if s.props.Architecture == AMD64 {
 		props.Architecture = awslambda.Architecture_X86_64()
@@ -71,7 +88,7 @@ func (s *Spillway) addFunction(f Function) awslambda.Function {
 		props.RetryAttempts = jsii.Number(0)
 		props.MaxEventAge = awscdk.Duration_Minutes(jsii.Number(1))
 	}
-	fn := awslambda.NewFunction(s.Construct, jsii.String(f.id()), props)
+	fn := awslambda.NewFunction(s.Construct, jsii.String(spec.id), props)
 	if s.props.Tracing {
 		// This must follow NewFunction, which adds the X-Ray policy to the role.
 		s.accept(role, finding{
@@ -158,18 +175,18 @@ func (s *Spillway) addMonitoringEnvironment(f Function, env map[string]*string) 
 	}
 }
 
-// role creates f's execution role, with inline policies only.
-func (s *Spillway) role(f Function, logs awslogs.LogGroup) awsiam.Role {
-	role := awsiam.NewRole(s.Construct, jsii.String(f.id()+"Role"), &awsiam.RoleProps{
+// role creates a function's execution role, with inline policies only.
+func (s *Spillway) role(spec functionSpec, logs awslogs.LogGroup) awsiam.Role {
+	role := awsiam.NewRole(s.Construct, jsii.String(spec.id+"Role"), &awsiam.RoleProps{
 		AssumedBy:   awsiam.NewServicePrincipal(jsii.String("lambda.amazonaws.com"), nil),
-		Description: jsii.String("What the function " + string(f) + " of Spillway may do"),
+		Description: jsii.String("What the function " + spec.name + " of Spillway may do"),
 		InlinePolicies: &map[string]awsiam.PolicyDocument{
-			"data": policy(s.statements(Rights(f))...),
+			"data": policy(s.statements(spec.rights)...),
 			// The ARN of a log group ends in :*, for the streams in it.
 			"log": policy(allow([]string{"logs:CreateLogStream", "logs:PutLogEvents"}, logs.LogGroupArn())),
 		},
 	})
-	s.acceptObjectWildcards(role, Rights(f))
+	s.acceptObjectWildcards(role, spec.rights)
 	return role
 }
 

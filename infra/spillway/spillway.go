@@ -26,7 +26,7 @@ type Spillway struct {
 
 	Bucket awss3.IBucket
 	Table  awsdynamodb.ITable
-	// Functions holds all Lambda functions of the deployment.
+	// Functions holds the Lambda functions that every deployment has.
 	Functions map[Function]awslambda.Function
 	API       awsapigatewayv2.HttpApi
 	Stage     awsapigatewayv2.HttpStage
@@ -45,6 +45,9 @@ type Spillway struct {
 		AddStatements(...awsiam.PolicyStatement)
 	}
 	targetARNs []string
+	// sourceFunctions is keyed by topic, and sourceARNs lists the queues that those functions read.
+	sourceFunctions map[string]awslambda.Function
+	sourceARNs      []string
 	// routes are in the order of their creation.
 	routes []awsapigatewayv2.HttpRoute
 	// functionURL and sqsFunctionURL are nil if the deployment does not have them.
@@ -76,6 +79,8 @@ func New(scope constructs.Construct, id string, props *Props) (*Spillway, error)
 		Alarms:    make(map[string]awscloudwatch.Alarm),
 		props:     p,
 		stack:     awscdk.Stack_Of(scope),
+
+		sourceFunctions: make(map[string]awslambda.Function),
 	}
 	s.addStorage()
 	for _, f := range Functions() {

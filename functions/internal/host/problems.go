@@ -61,3 +61,6 @@ func (h *Host) checkCompactor(ctx context.Context, skipped bool) error {
 	}
 	return nil
 }
+
+// ReportProblem adds to the metric Problems, if that is enabled.
+func (h *Host) ReportProblem(description string) { h.metrics.problem(description) }

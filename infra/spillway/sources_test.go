@@ -1,0 +1,85 @@
+package spillway_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/aws/aws-cdk-go/awscdk/v2"
+	"github.com/aws/aws-cdk-go/awscdk/v2/awssqs"
+	"github.com/aws/jsii-runtime-go"
+
+	"github.com/spillway-mq/spillway/infra/spillway"
+)
+
+func TestAddSQSSource(t *testing.T) {
+	app := awscdk.NewApp(&awscdk.AppProps{Outdir: jsii.String(t.TempDir()), BuiltinCloudFormationValidation: jsii.Bool(false)})
+	stack := awscdk.NewStack(app, jsii.String("A"), nil)
+	s, err := spillway.New(stack, "Spillway", &spillway.Props{CodeDir: codeDir(t), Produce: spillway.FunctionProps{Concurrency: 1}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	imported := func(name string) awssqs.IQueue {
+		return awssqs.Queue_FromQueueArn(stack, &name, jsii.String("arn:aws:sqs:us-east-1:111122223333:"+name))
+	}
+	incoming := awssqs.NewQueue(stack, jsii.String("Incoming"), &awssqs.QueueProps{Encryption: awssqs.QueueEncryption_KMS})
+	s.AddSQSSource("orders", incoming)
+	s.AddSQSSource("audit", imported("one"))
+	s.AddSQSSource("audit", imported("two.fifo"))
+	tpl := parse(t, app, "A")
+
+	fn := tpl.one(t, "AWS::Lambda::Function", "Sourceorders")
+	want(t, fn, map[string]any{
+		"Code": function(t, tpl, spillway.Produce).at("Code"), "Timeout": 25, "ReservedConcurrentExecutions": nil,
+		"Environment.Variables.SPILLWAY_SOURCE_TOPIC": "orders", "Environment.Variables.SPILLWAY_PROBLEM_METRIC": "true",
+		"Environment.Variables.SPILLWAY_DISPATCHER.Ref": function(t, tpl, spillway.Consume).ID,
+	})
+	queueID := tpl.one(t, "AWS::SQS::Queue", "").ID
+	want(t, tpl.one(t, "AWS::Lambda::EventSourceMapping", "Sourceorders"), map[string]any{
+		"FunctionName.Ref": fn.ID, "EventSourceArn.Fn::GetAtt.0": queueID,
+		"FunctionResponseTypes.0": "ReportBatchItemFailures", "ScalingConfig.MaximumConcurrency": 2,
+	})
+	tpl.one(t, "AWS::Lambda::Function", "Sourceaudit")
+	if n := len(tpl.all("AWS::Lambda::EventSourceMapping")); n != 3 {
+		t.Errorf("got %d event source mappings, want 3", n)
+	}
+	want(t, tpl.one(t, "AWS::CloudWatch::Alarm", "SourceFailures"), map[string]any{"MetricName": "Problems", "Threshold": 0})
+	want(t, tpl.one(t, "AWS::CloudWatch::Alarm", "Sourceorders"), map[string]any{"MetricName": "Errors", "Dimensions.0.Value.Ref": fn.ID})
+
+	role, _ := target(t, fn.at("Role"))
+	rights := map[string]string{}
+	for _, statement := range statements(t, tpl, role) {
+		for _, resource := range statement.resources {
+			id, rest := target(t, resource)
+			rights[id+rest] += strings.Join(slices.Sorted(slices.Values(statement.actions)), " ")
+		}
+	}
+	for resource, actions := range map[string]string{
+		queueID:                                             "sqs:DeleteMessage sqs:GetQueueAttributes sqs:ReceiveMessage",
+		tpl.one(t, "AWS::KMS::Key", "").ID:                  "kms:Decrypt",
+		function(t, tpl, spillway.Consume).ID:               "lambda:InvokeFunction",
+		tpl.one(t, "AWS::S3::Bucket", "").ID + "/uploads/*": "",
+		"arn:aws:sqs:us-east-1:111122223333:one":            "",
+	} {
+		if rights[resource] != actions {
+			t.Errorf("rights on %s: got %q, want %q", resource, rights[resource], actions)
+		}
+	}
+	noCycle(t, tpl)
+
+	s.AddSQSSource("other", incoming)
+	s.AddSQSSource("no spaces", imported("three"))
+	s.AddSQSSource("orders", awssqs.NewQueue(stack, jsii.String("Short"), &awssqs.QueueProps{
+		VisibilityTimeout: awscdk.Duration_Seconds(jsii.Number(24)),
+	}))
+	var annotations string
+	for _, entry := range *s.Construct.Node().Metadata() {
+		annotations += fmt.Sprintln(entry.Data)
+	}
+	for _, text := range []string{"already a source", "SQS source of no spaces", "at least 25s, not 24s"} {
+		if !strings.Contains(annotations, text) {
+			t.Errorf("no error contains %q:\n%s", text, annotations)
+		}
+	}
+}
