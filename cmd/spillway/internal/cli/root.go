@@ -91,7 +91,7 @@ func Main(p Program) int {
 	if !errors.As(err, &silent) {
 		endpoint := ""
 		// These commands do not connect to --endpoint, so their errors must not mention it.
-		direct := a.usesDatabase || slices.Contains([]string{serveName, "deploy", "undeploy"}, cmd.Name())
+		direct := a.usesDatabase || cmd.Flags().Changed("deploy") || slices.Contains([]string{serveName, "deploy", "undeploy"}, cmd.Name())
 		if c, err := configure(a.globals, p.LookupEnv); err == nil && !direct {
 			endpoint = c.endpoint
 		}

@@ -75,13 +75,14 @@ no account ID, secret or host, so you can attach it to a bug report.`,
 	fs.StringVar(&o.region, "region", "", "AWS `region` of the stack (default: from the AWS configuration)")
 	fs.StringVar(&o.prefix, "prefix", "selftest-", "`text` that starts the names of the temporary topics")
 	fs.Var(&o.checkTimeout, "check-timeout", "time limit of each check")
+	a.addSelftestDeploy(c, &o)
 	return c
 }
 
 // selftestTarget is an endpoint with the settings to call it.
 type selftestTarget struct {
-	name, sqsURL string
-	config       config
+	name, sqsURL, sqsOutput string
+	config                  config
 }
 
 // runSelftest runs the checks. After an interrupt it returns the partial report.
@@ -112,7 +113,7 @@ func (a *app) runSelftest(ctx context.Context, o selftestOptions) (*selftest.Rep
 		defer api.Close() //nolint:gocritic // all clients are used after the loop
 		endpoints[i] = selftest.Endpoint{Name: t.name, Client: api}
 		if t.sqsURL != "" {
-			endpoints[i].AWS = &selftest.AWSClient{URL: t.sqsURL, HTTP: &http.Client{Transport: transport}, KeyID: keyID, Secret: secret}
+			endpoints[i].AWS = &selftest.AWSClient{URL: t.sqsURL, Output: t.sqsOutput, HTTP: &http.Client{Transport: transport}, KeyID: keyID, Secret: secret}
 		}
 		report.Hide(t.config.endpoint, t.sqsURL)
 		a.notify("testing %s at %s", t.name, t.config.endpoint)
@@ -136,7 +137,7 @@ func (a *app) selftestTargets(ctx context.Context, c config, o selftestOptions, 
 		a.notify("to test every endpoint of the stack, and its permissions and schedules, use --stack")
 	}
 	for i, address := range strings.Split(c.endpoint, ",") {
-		t := selftestTarget{fmt.Sprintf("server %d", i+1), address, c}
+		t := selftestTarget{fmt.Sprintf("server %d", i+1), address, "", c}
 		t.config.endpoint = address
 		if err := t.config.chooseAuth(a.globals.auth, a.LookupEnv); err != nil {
 			return nil, err
@@ -188,7 +189,7 @@ func (a *app) surveyForSelftest(ctx context.Context, c config, o selftestOptions
 	usesTokens := deployed.UsesTokens(facts.Outputs) || facts.Outputs[deployed.Output] == ""
 	var targets []selftestTarget
 	for _, address := range selftest.Addresses(facts.Outputs) {
-		targets = append(targets, selftestTarget{address.Name, selftest.Reachable(address.SQS, cfg.BaseEndpoint), configFor(address.URL, usesTokens)})
+		targets = append(targets, selftestTarget{address.Name, selftest.Reachable(address.SQS, cfg.BaseEndpoint), address.SQS, configFor(address.URL, usesTokens)})
 	}
 	return targets, nil
 }

@@ -113,7 +113,8 @@ func checkSchedules(f *Facts) []Finding {
 		case fact.Failure != nil:
 			out = append(out, c.unchecked(fact.Failure, "scheduler:GetSchedule", fixRedeploy))
 		case s.State != "ENABLED":
-			out = append(out, c.bad(Fail, "enable it: "+fixRedeploy, "is %s: the %s does not run", strings.ToLower(s.State), fn))
+			const fix = "enable it in the EventBridge Scheduler console; deploying again does not undo a manual change"
+			out = append(out, c.bad(Fail, fix, "is %s: the %s does not run", strings.ToLower(s.State), fn))
 		case known && s.Target != function.Value.ARN:
 			out = append(out, c.bad(Fail, fixRedeploy, "starts %s, not the %s", s.Target, fn))
 		case fn == Leader && !strings.Contains(s.Input, `"aws.scheduler"`):
@@ -210,7 +211,9 @@ func checkRights(f *Facts) []Finding {
 			if n := len(fact.Value) - 1; n > 0 {
 				more = fmt.Sprintf(", and %d more", n)
 			}
-			out = append(out, c.bad(Fail, fixRedeploy+"; if that does not help, look for a policy that denies it, such as one of the organization", "lacks %s on %s%s", first.Action, first.Resource, more))
+			const fix = fixRedeploy + "; if that changes nothing, restore the role's policy in IAM (CloudFormation's drift detection shows " +
+				"manual changes), or look for a policy that denies it, such as one of the organization"
+			out = append(out, c.bad(Fail, fix, "lacks %s on %s%s", first.Action, first.Resource, more))
 		default:
 			out = append(out, c.ok("has all permissions"))
 		}

@@ -1,0 +1,153 @@
+package deploy
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/cloudformation/types"
+	"github.com/aws/aws-sdk-go-v2/service/sts"
+
+	"github.com/spillway-mq/spillway/internal/aws/regions"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Temporary is a deployment for a self-test. It shares nothing with other deployments, not even the code bucket.
+type Temporary struct {
+	// Name is the random name of the stack. The names of the other parts start with it.
+	Name string
+	// Outputs and SQSKey are set by Deploy.
+	Outputs map[string]string
+	SQSKey  aws.Credentials
+
+	deployer *Deployer
+	release  *Release
+	settings map[string]string
+	account  string
+
+	mu    sync.Mutex
+	parts []part // what may exist, in order of creation
+}
+
+// part is something to remove. It is recorded before it is created, because a failed call may have taken effect.
+type part struct {
+	command string // removes the part by hand
+	remove  func(context.Context) error
+}
+
+// NewTemporary validates the settings and the credentials. It creates nothing.
+func (d *Deployer) NewTemporary(ctx context.Context, r *Release, set map[string]string) (*Temporary, error) {
+	for _, name := range []string{"bucket", "table", "auth", "sqsKeys", "forwardAdmins"} {
+		if _, ok := set[name]; ok {
+			return nil, queue.Invalid(name, nil, "cannot be set for a temporary stack, which has its own data and access settings")
+		}
+	}
+	settings := map[string]string{"forwardAdmins": "*"} // callers still need IAM permission for the API
+	maps.Copy(settings, set)
+	if _, err := r.parameterValues(settings); err != nil {
+		return nil, err
+	}
+	if err := regions.CheckDeployment(d.region, settings, nil, "--set functionUrls=false"); err != nil {
+		return nil, queue.Invalid("functionUrls", nil, "%v", err)
+	}
+	caller, err := d.sts.GetCallerIdentity(ctx, &sts.GetCallerIdentityInput{})
+	if err != nil {
+		return nil, awsError("determine the AWS account", err)
+	}
+	name := "spillway-selftest-" + strings.ToLower(rand.Text()[:10])
+	return &Temporary{Name: name, deployer: d, release: r, settings: settings, account: *caller.Account}, nil
+}
+
+// Plan describes what the self-test creates, in lines of text.
+func (t *Temporary) Plan() string {
+	return fmt.Sprintf(`The self-test creates the following in account %s, region %s, and removes it afterwards:
+  stack %[3]s: an HTTP API, functions with their IAM roles, a table, a bucket, schedules, log groups and monitoring
+  stack %[3]s-keys: a secret with a key for the SQS and SNS APIs
+  stack %[3]s-role: an IAM role that may use one topic
+  bucket %[3]s-code: the release
+AWS bills their use.
+`, t.account, t.deployer.region, t.Name)
+}
+
+// Deploy creates the deployment. The caller must call Remove even if Deploy fails.
+func (t *Temporary) Deploy(ctx context.Context) (err error) {
+	d, code := t.deployer, t.Name+"-code"
+	if t.settings["sqsKeys"], err = t.createKey(ctx); err != nil {
+		return err
+	}
+	t.record("aws s3 rb --force s3://"+code, func(ctx context.Context) error {
+		d.progress("deleting bucket " + code)
+		return d.deleteBucket(ctx, code)
+	})
+	t.record(d.destroyCommand(t.Name), t.removeDeployment)
+	// After an interruption, Deploy advises to run the command again, which would create another stack.
+	quiet := *d
+	quiet.progress = func(line string) {
+		if ctx.Err() == nil {
+			d.progress(line)
+		}
+	}
+	done, err := quiet.Deploy(ctx, t.release, Options{Stack: t.Name, Set: t.settings, CodeBucket: code})
+	if err == nil {
+		t.Outputs = done.Outputs
+	}
+	return err
+}
+
+func (t *Temporary) record(command string, remove func(context.Context) error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.parts = append(t.parts, part{command, remove})
+}
+
+// Remove deletes everything that was created. If it cannot delete one part, it continues with the others.
+func (t *Temporary) Remove(ctx context.Context) (failures error) {
+	for i, p := range slices.Backward(slices.Clone(t.parts)) {
+		if err := p.remove(ctx); err != nil {
+			failures = errors.Join(failures, err)
+			continue
+		}
+		t.mu.Lock()
+		t.parts = slices.Delete(t.parts, i, i+1)
+		t.mu.Unlock()
+	}
+	return failures
+}
+
+// CleanupCommands returns the commands that delete what may still exist. It may be called while another method runs.
+func (t *Temporary) CleanupCommands() (commands []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range slices.Backward(t.parts) {
+		commands = append(commands, p.command)
+	}
+	return commands
+}
+
+// removeDeployment waits for the stack's creation to end, because only then are its table and bucket known.
+func (t *Temporary) removeDeployment(ctx context.Context) error {
+	d := t.deployer
+	s, err := d.waitIdle(ctx, t.Name)
+	if err == nil && s != nil && s.StackStatus == types.StackStatusReviewInProgress {
+		if err = d.sleep(ctx); err == nil { // an interrupted request may be about to start the creation
+			s, err = d.waitIdle(ctx, t.Name)
+		}
+	}
+	if err != nil || s == nil || s.StackStatus == types.StackStatusDeleteComplete {
+		return err
+	}
+	own, err := d.resourcesOf(ctx, s)
+	if err != nil {
+		return err
+	}
+	if err := d.checkUnshared(ctx, s, own); err != nil {
+		return err
+	}
+	return d.destroy(ctx, s, own)
+}

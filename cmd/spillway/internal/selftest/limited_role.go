@@ -1,0 +1,91 @@
+package selftest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+)
+
+// The forbidden topic's name starts with the permitted one's, so a policy that matched prefixes would fail the check.
+const (
+	permittedTopic   = "limited"
+	forbiddenTopic   = permittedTopic + "-other"
+	roleSubscription = "workers"
+)
+
+// LimitedRoutes returns the gateway routes that the role of CheckLimitedRole needs.
+func LimitedRoutes() []string {
+	const topic = "/v1/topics/" + permittedTopic
+	const subscription = topic + "/subscriptions/" + roleSubscription
+	return []string{"GET" + topic, "POST" + topic + "/messages", "POST" + subscription + "/claims"}
+}
+
+// CheckLimitedRole verifies that limited, a client with only LimitedRoutes, may use one topic and no other. While IAM
+// propagates the role's policy, denied requests are repeated after pause. The check is meant for a temporary
+// deployment, and does not delete its topics.
+func CheckLimitedRole(ctx context.Context, admin, limited *client.Client, pause time.Duration) error {
+	for _, topic := range []string{permittedTopic, forbiddenTopic} {
+		if _, err := admin.CreateTopic(ctx, topic, client.TopicConfig{}); err != nil {
+			return err
+		}
+		if _, err := admin.CreateSubscription(ctx, topic, roleSubscription, client.SubscriptionConfig{}); err != nil {
+			return err
+		}
+	}
+	for _, action := range []struct {
+		verb string
+		call func(topic string) error
+	}{
+		{"describe", func(topic string) error {
+			_, err := limited.GetTopic(ctx, topic)
+			return err
+		}},
+		{"produce to", func(topic string) error {
+			results, err := limited.Produce(ctx, topic, []client.Message{{Body: []byte("selftest")}}, client.Guard{})
+			if err != nil {
+				return err
+			}
+			return results[0].Err
+		}},
+		{"claim from", func(topic string) error {
+			_, err := limited.Claim(ctx, topic, roleSubscription, client.ClaimOptions{})
+			return err
+		}},
+	} {
+		// The permitted request comes first: until the policy is in effect, a denial proves nothing.
+		if err := retryForbidden(ctx, pause, func() error { return action.call(permittedTopic) }); err != nil {
+			return fmt.Errorf("the role could not %s its own topic: %w", action.verb, err)
+		}
+		switch err := action.call(forbiddenTopic); {
+		case err == nil:
+			return fmt.Errorf("the role was allowed to %s another topic", action.verb)
+		case !isForbidden(err):
+			return fmt.Errorf("the attempt to %s another topic failed, but was not denied: %w", action.verb, err)
+		}
+	}
+	return nil
+}
+
+func isForbidden(err error) bool {
+	api, ok := errors.AsType[*client.APIError](err)
+	return ok && api.Status == http.StatusForbidden
+}
+
+func retryForbidden(ctx context.Context, pause time.Duration, call func() error) (err error) {
+	const attempts = 30
+	for range attempts {
+		if err = call(); !isForbidden(err) {
+			break
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(pause):
+		}
+	}
+	return err
+}
