@@ -158,10 +158,19 @@ func TestRejections(t *testing.T) {
 		f.start(f.db)
 		large := make([]byte, 2<<20)
 		f.send([]outboxdb.Row{
-			{Topic: "a.missing"}, {Topic: "a..b"}, {Topic: "b"}, {Topic: "a.sealed"},
-			{Topic: "a", Key: "k", Body: []byte("0")}, {Topic: "a", Key: "k", Body: large}, {Topic: "a", Key: "k"}, {Topic: "a", Key: "l", Held: true},
-			{Topic: "a", Delay: new(time.Second)}, {Topic: "a", DedupID: "d"}, {Topic: "a", Headers: map[string]string{"": ""}},
-			{Topic: "a", Body: []byte("1")}, {Topic: "a.link", Key: "k", Body: []byte("0")},
+			{Topic: "a.missing"},
+			{Topic: "a..b"},
+			{Topic: "b"},
+			{Topic: "a.sealed"},
+			{Topic: "a", Key: "k", Body: []byte("0")},
+			{Topic: "a", Key: "k", Body: large},
+			{Topic: "a", Key: "k"},
+			{Topic: "a", Key: "l", Held: true},
+			{Topic: "a", Delay: new(time.Second)},
+			{Topic: "a", DedupID: "d"},
+			{Topic: "a", Headers: map[string]string{"": ""}},
+			{Topic: "a", Body: []byte("1")},
+			{Topic: "a.link", Key: "k", Body: []byte("0")},
 		}...)
 		var codes []string
 		for _, r := range f.db.backup().rejected {
