@@ -94,6 +94,9 @@ func (a *app) importFromSQS(ctx context.Context, topic, source string, f *import
 		a.notify("topic %s has no dedup window, so a message that SQS delivers twice is stored twice; "+
 			"to prevent that: spillway topic update %s --dedup-window 1h", topic, topic)
 	}
+	if _, err := j.s.client.GetSubscription(ctx, topic, record.SQSSubscription); queue.Is(err, queue.KindNotFound) {
+		a.notify("topic %s is not an SQS queue; if SQS clients should receive its messages, call CreateQueue with that name", topic)
+	}
 	started := time.Now()
 	err = j.drain(ctx, dedup, started)
 	return cmp.Or(j.outcome(err), j.printSummary(ctx, time.Since(started)))

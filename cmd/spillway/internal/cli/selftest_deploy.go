@@ -41,7 +41,7 @@ routes of one topic may use that topic and no other. It then removes everything,
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if !temporary {
 			if len(args) > 0 || len(set) > 0 {
-				return exit.Usagef("RELEASE and --set need --deploy")
+				return exit.Usagef("RELEASE and --set need --deploy; to check a running server, pass its URL as --endpoint")
 			}
 			return checkExisting(c, args)
 		}

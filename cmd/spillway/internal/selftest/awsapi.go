@@ -24,7 +24,8 @@ const (
 	EnvSecret = "SPILLWAY_SQS_SECRET_ACCESS_KEY" // #nosec G101 -- the name of a variable
 )
 
-const fixKeys = "set " + EnvKeyID + " and " + EnvSecret + " to a key of the deployment that has the right admin and covers --prefix"
+const fixKeys = "set " + EnvKeyID + " and " + EnvSecret +
+	" to a key of the deployment (serve --aws-keys, or the setting sqsKeys) that has the right admin and covers --prefix"
 
 // AWSClient calls the SQS and SNS APIs with the query protocol, which both share.
 type AWSClient struct {
@@ -129,7 +130,7 @@ func (p *probe) createQueue(ctx context.Context) (queueURL string, _ error) {
 		return "", &skipError{"this endpoint does not serve the SQS and SNS APIs", "deploy with the setting sqsKeys, pass --stack, and " + fixKeys}
 	}
 	if strings.Contains(p.topic, ".") {
-		return "", &skipError{"the name of a queue cannot contain a dot", "pass a --prefix without a dot"}
+		return "", &skipError{"the name of a queue cannot contain a dot", "use a token and a key that allow a --prefix without a dot"}
 	}
 	err := p.create(ctx, p.topic, func(ctx context.Context) error {
 		out, err := p.AWS.call(ctx, "sqs", "CreateQueue", "QueueName", p.topic)

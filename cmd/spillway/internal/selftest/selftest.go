@@ -124,6 +124,9 @@ func (p *probe) run(ctx context.Context, c check) Result {
 		r.Message, r.Fix = skip.reason, skip.fix
 	case callerDenied(err):
 		r.Message, r.Fix = doctor.OneLine(err), p.accessFix(err)
+		if api, ok := errors.AsType[*client.APIError](err); ok && api.Status == http.StatusUnauthorized {
+			r.Status = Fail // unlike a missing right, a missing or unknown token prevents every check
+		}
 	default:
 		r.Status, r.Message, r.Fix = Fail, doctor.OneLine(err), c.fix+"; read the server's log"
 		if p.options.OnAWS {
