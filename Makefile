@@ -91,7 +91,7 @@ postgres_files = $$(grep -rlx --include='*_test.go' '//go:build postgres' cmd do
 postgres_packages = $$(dirname $(postgres_files) | sort -u | sed 's|^|./|')
 postgres_smoke_packages = $$(dirname $$(grep -lE '^func Test.*_Smoke\(' $(postgres_files)) | sort -u | sed 's|^|./|')
 postgres_tests = ^($$(sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t .*/\1/p' $(postgres_files) | paste -sd '|'))$$
-with_emulator = $(if $(AWS_ENDPOINT_URL),,tools/ministack with)
+with_emulator = AWS_EC2_METADATA_DISABLED=true $(if $(AWS_ENDPOINT_URL),,tools/ministack with)
 # With fewer garbage collections the linter takes less time. The limit keeps it within the memory of a small machine.
 # Each checkout has its own cache: cached findings carry absolute paths, and those of another checkout match no exclusion.
 lint = GOGC=400 GOMEMLIMIT=5GiB GOLANGCI_LINT_CACHE="$(CURDIR)/.tools/lint-cache" $(TOOLS)/golangci-lint run
@@ -251,8 +251,8 @@ smoke-console: console-check ## lint and type-check the web console, and run one
 
 .PHONY: test-aws
 test-aws: need-node ## deploy to an AWS emulator and test from outside (AWS_ENDPOINT_URL, or tools/ministack starts one)
-	@echo "deploying to an emulator of AWS, and testing it there: 6 to 15 minutes"
-	@$(with_emulator) go test -tags localstack -count=1 -timeout 30m -v $(TESTFLAGS) ./localstack-tests/...
+	@echo "deploying to an emulator of AWS, and testing it there: about 20 to 40 minutes"
+	@$(with_emulator) go test -tags localstack -count=1 -timeout 60m -v $(TESTFLAGS) ./localstack-tests/...
 
 .PHONY: test-infra
 test-infra: need-node ## test the CDK app, and check its templates with cfn-lint for every region

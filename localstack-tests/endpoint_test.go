@@ -61,7 +61,7 @@ func newEndpoint(t *testing.T) *endpoint {
 
 // environment returns the environment for programs that use the emulator.
 func (e *endpoint) environment() []string {
-	return append(os.Environ(),
+	return append(os.Environ(), "AWS_EC2_METADATA_DISABLED=true",
 		"AWS_ENDPOINT_URL="+e.url, "AWS_ENDPOINT_URL_S3="+e.url, "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test",
 		"AWS_REGION="+region, "AWS_DEFAULT_REGION="+region, "CDK_DEFAULT_ACCOUNT="+account, "CDK_DEFAULT_REGION="+region)
 }

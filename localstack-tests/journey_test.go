@@ -15,6 +15,8 @@ func TestDeployed(t *testing.T) {
 	w := newDeployer(t)
 	keys := w.sqsKeys(t)
 	one := w.validating().deploy(t, "SpillwayOne", fastCompaction, declaredTrigger("SpillwayOne"), "forwardAdmins=*", keys)
+	granted := grantedRights{}
+	granted.add(t, one)
 	one.speedUpSchedule(t, one.stack, "Leader", "rate(1 minute)")
 	one.speedUpSchedule(t, one.stack, "Compactor", "rate(5 minutes)")
 	testAPI(t, w, one)
@@ -37,11 +39,13 @@ func TestDeployed(t *testing.T) {
 	t.Run("a checked configuration", func(t *testing.T) { checkedConfiguration(t, p, one) })
 
 	two := w.validating().deploy(t, "SpillwayTwo", "preset=lean", declaredTrigger("SpillwayTwo"), keys)
+	granted.add(t, two)
 	t.Run("lean", func(t *testing.T) { lean(t, w, p.with("SPILLWAY_ENDPOINT="+two.api), two) })
 	t.Run("side by side", func(t *testing.T) { sideBySide(t, one, two) })
 	t.Run("switched to the standard form", func(t *testing.T) { two = switchedToStandard(t, w, two) })
 	t.Run("destroyed", func(t *testing.T) { destroyed(t, w, two) })
 	t.Run("switched to the lean form", func(t *testing.T) { switchedToLean(t, w, one) })
+	checkRightsAreUsed(t, granted)
 }
 
 // testAPI runs the subtests that hold for every deployment.
