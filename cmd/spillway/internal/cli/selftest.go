@@ -182,7 +182,7 @@ func (a *app) surveyForSelftest(ctx context.Context, c config, o selftestOptions
 		},
 	})
 	if ctx.Err() != nil {
-		return nil, nil //nolint:nilerr // the report says that it was interrupted, and canceled lookups would look like failures
+		return nil, nil // the report says that it was interrupted, and canceled lookups would look like failures
 	}
 	report.AddStack(facts)
 	// A stack that does not publish its settings may use tokens too.
