@@ -26,6 +26,7 @@ linters:
     - depguard # import rules between the layers
     - errcheck
     - errorlint # wrapped errors are compared with errors.Is and errors.As
+    - forbidigo # calls that have a safer replacement
     - gochecknoinits # no registration in init
     - gocritic
     - gosec
@@ -56,6 +57,9 @@ linters:
         - (*strings.Builder).WriteString
         - (*strings.Builder).WriteByte
         - (*strings.Builder).WriteRune
+    forbidigo:
+      forbid:
+        - {pattern: '^synctest\.Test$', msg: "it can crash the race detector: use Test of tests/support/faketime"}
     gocritic:
       enabled-tags: [diagnostic, performance]
       disabled-checks:

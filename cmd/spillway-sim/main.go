@@ -31,7 +31,7 @@ func program(t *testing.T) {
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr, func(opts sim.Options) (res *sim.Result) {
 		// With one processor, goroutine IDs increase in the order in which the goroutines were started.
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-		synctest.Test(t, func(*testing.T) { res = sim.Run(opts) })
+		synctest.Test(t, func(*testing.T) { res = sim.Run(opts) }) //nolint:forbidigo // already on one processor
 		return res
 	}))
 }

@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/tests/sim"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // inProcess runs the program in the test's own process.
@@ -16,7 +16,7 @@ func inProcess(t *testing.T, args ...string) (code int, out, errs string) {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
 	code = run(args, &stdout, &stderr, func(o sim.Options) (res *sim.Result) {
-		synctest.Test(t, func(*testing.T) { res = sim.Run(o) })
+		faketime.Test(t, func(*testing.T) { res = sim.Run(o) })
 		return res
 	})
 	return code, stdout.String(), stderr.String()

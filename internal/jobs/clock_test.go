@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/delay"
@@ -13,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -21,7 +21,7 @@ func TestSchedulesResumeAfterClockWasAhead(t *testing.T) {
 	const ahead, interval = 366 * 24 * time.Hour, 30 * time.Second
 	for _, name := range []string{"while running", "before the start", "in another process"} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s, log := testsys.New(teststore.New(t, teststore.Options{Running: true}), system.Deps{}), new(lockedBuffer)
 				s.CreateTopic("t", topics.Config{})
 				s.Must(s.Schedules.Put(t.Context(), "t", "s", record.Timing{Interval: interval}, record.ScheduledMessage{}))

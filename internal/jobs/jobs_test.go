@@ -24,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
@@ -190,7 +191,7 @@ func leaders(fleet []*process) (indexes []int) {
 
 // An idle follower makes one read per LeaseTTL. The leader makes a few a minute, plus 2 to 4 for each topic.
 func TestIdleFleetStoreCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		fleet := newFleet(t, 4)
 		defer stopAll(fleet)
 		for _, name := range []string{"a", "b"} {
@@ -228,7 +229,7 @@ func TestIdleFleetStoreCalls(t *testing.T) {
 // The leader's next scan promotes an unclaimed delayed message that another process stored. A message that is due after
 // that scan is promoted on time.
 func TestLeaderPromotesEntriesOfOtherProcesses(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		fleet := newFleet(t, 3)
 		defer stopAll(fleet)
 		fleet[2].createTopic(t, "later", topics.Config{DefaultDelay: 2 * time.Second})
@@ -246,7 +247,7 @@ func TestLeaderPromotesEntriesOfOtherProcesses(t *testing.T) {
 
 // Another process leads within twice LeaseTTL, and promotes what the killed leader would have.
 func TestFollowerReplacesKilledLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		fleet := newFleet(t, 3)
 		defer stopAll(fleet)
 		fleet[0].createTopic(t, "later", topics.Config{DefaultDelay: 10 * time.Second})
@@ -275,7 +276,7 @@ func TestFollowerReplacesKilledLeader(t *testing.T) {
 
 // A leader that stops releases its lease, so that another process takes over at its next poll.
 func TestStoppingLeaderHandsOver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		fleet := newFleet(t, 3)
 		defer stopAll(fleet)
 		fleet[0].stop()
@@ -288,7 +289,7 @@ func TestStoppingLeaderHandsOver(t *testing.T) {
 }
 
 func TestLeaderContinuesRedrive(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		fleet := newFleet(t, 2)
 		defer stopAll(fleet)
 		p := fleet[1]
@@ -314,7 +315,7 @@ func TestLeaderContinuesRedrive(t *testing.T) {
 
 // Each occurrence runs on time, although a follower put the schedule and the leader stops.
 func TestSchedulesRunOnTimeInAFleet(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		fleet := newFleet(t, 2)
 		defer stopAll(fleet)
 		const interval = 7500 * time.Millisecond

@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // atEachPhase runs test on a fleet of three with free reads, once for each second of the cycles of its loops.
@@ -18,7 +18,7 @@ func atEachPhase(t *testing.T, test func(t *testing.T, fleet []*process)) {
 	t.Helper()
 	for phase := range 15 {
 		t.Run(fmt.Sprint(phase), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				fleet := startFleet(t, 3, true)
 				defer time.Sleep(time.Minute) // a promotion that lost a race outlives its caller, and must end inside the bubble
 				defer stopAll(fleet)
@@ -82,7 +82,7 @@ func TestDelayedMessagesArePromotedOnTimeWithFreeReads(t *testing.T) {
 }
 
 func TestIdleFollowerOnlyReadsTheLeaseWithFreeReads(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		fleet := startFleet(t, 2, true)
 		defer stopAll(fleet)
 		fleet[1].createTopic(t, "later", topics.Config{DefaultDelay: time.Second})

@@ -7,14 +7,15 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // A backup may take hours because it is large, but not because its client reads slowly.
 func TestBackupMustKeepPace(t *testing.T) {
 	for perSecond, want := range map[int]any{backupRate: nil, backupRate / 10: http.ErrAbortHandler} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			c := &Maintenance{Backup: func(_ context.Context, w io.Writer) (err error) {
 				part := make([]byte, perSecond)
 				for start := time.Now(); err == nil && time.Since(start) < 2*backupTime; time.Sleep(time.Second) {

@@ -12,7 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/server"
@@ -24,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
@@ -190,7 +190,7 @@ func TestFailoverRepeatsAnUnguardedProduceOnlyIfItWasNotSent(t *testing.T) {
 
 func TestFailoverLeavesAServerThatIsCutOffFromItsStorage(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		all := startDeploymentOn(t, newNetwork(t), "shop", 3)
 		c, ctx := connect(t, all...), t.Context()
 		wantAt := func(p *process, err error) {
@@ -257,7 +257,7 @@ func TestFailoverOfPresignedURLs(t *testing.T) {
 }
 
 func TestFailoverRefusesAnotherDeployment(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		memory := newNetwork(t)
 		ours, theirs := startDeploymentOn(t, memory, "shop", 1)[0], startDeploymentOn(t, memory, "bank", 1)[0]
 		wantRefused := func(c *client.Client) {

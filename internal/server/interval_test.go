@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -34,7 +35,7 @@ func TestCommitIntervalCoalescesRequestsAndDrains(t *testing.T) {
 	for _, fleet := range []bool{false, true} {
 		t.Run(fmt.Sprintf("fleet=%t", fleet), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { coalesceAndDrain(t, fleet) })
+			faketime.Test(t, func(t *testing.T) { coalesceAndDrain(t, fleet) })
 		})
 	}
 }

@@ -13,13 +13,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // Connections beyond the limit wait, and are accepted as others close.
 func TestConnectionsBeyondTheLimitWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const clients = 4
 		inner := memnet.Listen()
 		l := newLimitListener(inner, 2, slog.New(slog.DiscardHandler))
@@ -100,7 +101,7 @@ func requestOn(conn net.Conn, path string) (*http.Response, error) {
 }
 
 func TestNewConnectionReplacesLongestIdleOne(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newLimitedServer(t)
 		served := func(conn net.Conn, path string) bool { _, err := requestOn(conn, path); return err == nil }
 		busy, recent, oldest := l.dial(), l.dial(), l.dial()
@@ -130,7 +131,7 @@ func TestNewConnectionReplacesLongestIdleOne(t *testing.T) {
 
 // Connections that are never idle for long give way after a response, so that none of their requests fails.
 func TestBusyConnectionsGiveWayToNewOne(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newLimitedServer(t)
 		start, busy := time.Now(), l.dial()
 		_, _ = l.dial(), l.dial()

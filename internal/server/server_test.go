@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/wait"
@@ -98,7 +99,7 @@ func setUpWith(t *testing.T, c *http.Client, s *server.Server) {
 func TestCloseShutsDownInOrder(t *testing.T) {
 	for _, fleet := range []bool{false, true} {
 		t.Run(map[bool]string{false: "alone", true: "fleet"}[fleet], func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { stopInOrder(t, fleet) })
+			faketime.Test(t, func(t *testing.T) { stopInOrder(t, fleet) })
 		})
 	}
 }
@@ -165,7 +166,7 @@ func stopInOrder(t *testing.T, fleet bool) {
 
 // When the context of Close ends, so do the drain delay and the remaining requests.
 func TestCloseAbortsRequestsWhenItsContextEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		n := newNetwork(t)
 		s := start(t, server.Options{Config: server.Config{DrainDelay: server.MaxDrainDelay}, Listener: n.listen()})
 		setUpWith(t, n.client, s)

@@ -24,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
@@ -43,7 +44,7 @@ func (d idleListener) Close() error              { close(d); return nil }
 func (idleListener) Addr() net.Addr              { return &net.TCPAddr{} }
 
 func withServer(t *testing.T, fleet bool, test func(*testing.T, *fixture)) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		store, objects, plan := memmeta.New(t), memblob.New(t, time.Now, memblob.Options{}), fault.NewPlan(fault.Options{})
 		profile := system.Embedded()
 		if fleet {

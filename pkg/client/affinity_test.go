@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // ownedByB makes each host a server with its name as ID, and "b" the owner of all topics.
@@ -25,7 +26,7 @@ func (o ownedByB) RoundTrip(req *http.Request) (*http.Response, error) {
 
 func TestFrozenOwnerIsAvoidedUntilItResponds(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		hosts := &scriptedHosts{states: map[string]string{}}
 		c, err := New("http://a,http://b", Options{HTTPClient: &http.Client{Transport: ownedByB{hosts}}})
 		if err != nil {

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func succeed(context.Context, *Received) error { return nil }
@@ -27,7 +29,7 @@ func (r *runningConsumer) mustStop() {
 }
 
 func TestSlowJobsSpreadOverIdleConsumers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(10)
 		var started atomic.Int32
@@ -47,7 +49,7 @@ func TestSlowJobsSpreadOverIdleConsumers(t *testing.T) {
 
 func TestClaimsGrowForFastHandlers(t *testing.T) {
 	for limit, want := range map[int]int{0: 1000, 300: 300} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			s := newFake(t)
 			s.fill(5000)
 			s.faults = faultOf("claims", fault{delay: time.Millisecond})
@@ -72,7 +74,7 @@ func TestConsumerGivesBackWhenHandlersTurnSlow(t *testing.T) {
 		"explicit prefetch and handlers past their timeout": {options: ConsumerOptions{Prefetch: 8, HandlerTimeout: time.Second}, releases: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(199)
 				finish := make(chan struct{})
@@ -110,7 +112,7 @@ func TestConsumerGivesBackWhenHandlersTurnSlow(t *testing.T) {
 
 func TestSteadyHandlersCauseNoReleases(t *testing.T) {
 	for _, took := range []time.Duration{50 * time.Millisecond, 700 * time.Millisecond, 3 * time.Second} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			s := newFake(t)
 			s.fill(200)
 			r := consume(t, s, ConsumerOptions{}, func(ctx context.Context, _ *Received) error { return wait(ctx, took) })
@@ -146,7 +148,7 @@ func TestPollPause(t *testing.T) {
 		"not a number":  {header: "NaN", want: longPolls},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s, began := newFake(t), time.Now()
 				s.pollPause = row.header
 				s.fill(row.messages)
@@ -166,7 +168,7 @@ func TestPollPause(t *testing.T) {
 }
 
 func TestPollPauseDoesNotDelayAcks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s, began := newFake(t), time.Now()
 		s.pollPause = "60"
 		s.fill(1)
@@ -182,7 +184,7 @@ func TestPollPauseDoesNotDelayAcks(t *testing.T) {
 func TestOneRequestPerBatchWhereAPauseIsAnnounced(t *testing.T) {
 	for _, size := range []int{1, 100, 1000} {
 		for _, parallelism := range []int{1, 8} {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.pollPause = "5"
 				s.fill(200)

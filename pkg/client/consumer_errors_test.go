@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func proxyPage(status int) fault {
@@ -40,7 +41,7 @@ func TestConsumerSurvivesOneBadResponse(t *testing.T) {
 	for name, f := range faults {
 		for _, verb := range []string{"claims", "extend", "ack", "release"} {
 			t.Run(name+" for "+verb, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				faketime.Test(t, func(t *testing.T) {
 					s := newFake(t)
 					s.fill(1)
 					s.faults = faultOnce(verb, f)
@@ -65,7 +66,7 @@ func TestConsumerSurvivesOneBadResponse(t *testing.T) {
 
 func TestWrongAddressFailsAtTheStart(t *testing.T) {
 	for _, status := range []int{200, 301, 403, 404} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			s := newFake(t)
 			s.faults = faultOf("billing", proxyPage(status))
 			r := consume(t, s, ConsumerOptions{}, succeed)
@@ -89,7 +90,7 @@ func TestFailedTokenRefreshEndsAConsumerOnlyAtTheStart(t *testing.T) {
 		"panic":       func() error { panic("no token") },
 	} {
 		for request := range int32(3) { // for the subscription, the claim and the ack
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(1)
 				var calls atomic.Int32
@@ -111,7 +112,7 @@ func TestFailedTokenRefreshEndsAConsumerOnlyAtTheStart(t *testing.T) {
 }
 
 func TestHandlerIsCanceledOnTimeWhileExtensionsHang(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s, began := newFake(t), time.Now()
 		s.fill(1)
 		s.faults = func(verb string, n int) fault {
@@ -131,7 +132,7 @@ func TestHandlerIsCanceledOnTimeWhileExtensionsHang(t *testing.T) {
 }
 
 func TestLongRetryIsClamped(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(2)
 		var warnings atomic.Int32
@@ -144,7 +145,7 @@ func TestLongRetryIsClamped(t *testing.T) {
 }
 
 func TestPanickingHooksAreLogged(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.faults = faultOnce("messages", fault{lostBefore: true})
 		var log bytes.Buffer
@@ -188,7 +189,7 @@ func TestPanickingHooksAreLogged(t *testing.T) {
 }
 
 func TestFailedRequestsAreLoggedByDefault(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(1)
 		s.faults = faultOnce("claims", proxyPage(404))

@@ -8,8 +8,9 @@ import (
 	"math"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // releaseDelays returns the delay of each release request in seconds, or -1 if it has none.
@@ -44,7 +45,7 @@ func TestDefaultBackoff(t *testing.T) {
 		"no wait at max attempts": {maxDeliveries: 3, err: failure, delays: []float64{1, 2, 4}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(1)
 				s.backoff, s.maxDeliveries = row.backoff, row.maxDeliveries

@@ -5,14 +5,14 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestHealth(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		var current atomic.Value
 		current.Store(fault{delay: 2 * time.Second, lostBefore: true})

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestHandlerTimeout(t *testing.T) {
@@ -24,7 +24,7 @@ func TestHandlerTimeout(t *testing.T) {
 		"retry after":   {RetryAfter(3*time.Second, errors.New("later")), "later", 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(1)
 				r := consume(t, s, ConsumerOptions{HandlerTimeout: 2 * time.Second}, func(ctx context.Context, m *Received) error {
@@ -52,7 +52,7 @@ func TestHandlerTimeout(t *testing.T) {
 
 // Middleware runs outermost first, and sees the timeouts and panics of the layers inside it as errors.
 func TestMiddleware(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(1)
 		var calls []string

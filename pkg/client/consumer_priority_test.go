@@ -14,6 +14,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // priorityFixture has a fake server for each of the topics a and b. Claims of a are slower than those of b.
@@ -28,7 +29,7 @@ type priorityFixture struct {
 
 func priorityTest(t *testing.T, name string, test func(*testing.T, *priorityFixture)) {
 	t.Run(name, func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			f := &priorityFixture{a: newFake(t), b: newFake(t)}
 			f.a.faults = faultOf("claims", fault{delay: 40 * time.Millisecond})
 			f.b.faults = faultOf("claims", fault{delay: time.Millisecond})

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // results collects the arguments of OnResult, by offset.
@@ -56,7 +56,7 @@ func TestRunLimit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(40)
 				s.ordering = Of(row.ordering)
@@ -94,7 +94,7 @@ func TestRunStopsWhenEmpty(t *testing.T) {
 		for _, ordering := range []string{OrderingNone, OrderingKey} {
 			t.Run(fmt.Sprint(poll, ordering), func(t *testing.T) {
 				t.Parallel()
-				synctest.Test(t, func(t *testing.T) {
+				faketime.Test(t, func(t *testing.T) {
 					s := newFake(t)
 					s.fill(30)
 					s.ordering = &ordering
@@ -137,7 +137,7 @@ func TestRunSurvivesOutage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(20)
 				began := time.Now()
@@ -166,7 +166,7 @@ func TestRunSurvivesOutage(t *testing.T) {
 // No message is acknowledged before BeforeAck succeeds. If it fails, the messages are released uncounted.
 func TestAcksWaitForBeforeAck(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(100)
 		var mu sync.Mutex
@@ -209,7 +209,7 @@ func TestAcksWaitForBeforeAck(t *testing.T) {
 // Stop ends the run and keeps earlier acks, and the released messages do not lose a delivery.
 func TestStopEndsRunWithoutCountingDeliveries(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(20)
 		handled, broken := 0, errors.New("nobody reads")
@@ -236,7 +236,7 @@ func TestStopEndsRunWithoutCountingDeliveries(t *testing.T) {
 // OnResult is called once per delivery of each handled message, with its outcome.
 func TestOnResultIsCalledOncePerDelivery(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(10)
 		s.corrupt[0] = true // damages the last record, once
@@ -267,7 +267,7 @@ func TestOnResultIsCalledOncePerDelivery(t *testing.T) {
 // With NoAck, handled messages stay claimed, and are redelivered when the claim expires.
 func TestNoAckLeavesMessagesClaimed(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(10)
 		s.visibility = 10 * time.Second
@@ -285,7 +285,7 @@ func TestNoAckLeavesMessagesClaimed(t *testing.T) {
 // If the consumer's own messages reach the in-flight limit, that is not an error and does not slow it down.
 func TestOwnInFlightLimitIsNotAnError(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(100)
 		s.faults = func(verb string, _ int) fault {
@@ -341,7 +341,7 @@ func TestReceiptsAreCoalesced(t *testing.T) {
 // With ByReference no body passes through the server, and an outage loses no message.
 func TestProducerByReference(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		began := time.Now()
 		s.faults = func(string, int) fault { return fault{lostBefore: time.Since(began) < time.Minute} }
@@ -371,7 +371,7 @@ func TestTryOnceHandlesFailedMessagesOnce(t *testing.T) {
 		for _, atOnce := range [][2]int{{1, 1}, {2, 1}, {20, 20}} { // messages and handlers
 			t.Run(fmt.Sprint(name, atOnce), func(t *testing.T) {
 				t.Parallel()
-				synctest.Test(t, func(t *testing.T) {
+				faketime.Test(t, func(t *testing.T) {
 					s := newFake(t)
 					s.fill(200)
 					s.visibility = 10 * time.Second
@@ -432,7 +432,7 @@ func TestTryOnceHandlesFailedMessagesOnce(t *testing.T) {
 // After an outage, all parallel claims resume promptly rather than one after another.
 func TestParallelClaimsResumeAfterOutage(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const outage = time.Minute
 		s := newFake(t)
 		s.fill(8)
@@ -491,7 +491,7 @@ func TestOnResultReportsEveryKindOfFailure(t *testing.T) {
 		for _, atOnce := range []int{1, 10} { // with piggybacked acks, and with separate ones
 			t.Run(fmt.Sprint(name, atOnce), func(t *testing.T) {
 				t.Parallel()
-				synctest.Test(t, func(t *testing.T) {
+				faketime.Test(t, func(t *testing.T) {
 					s := newFake(t)
 					s.fill(1)
 					if row.server != nil {

@@ -6,13 +6,14 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestShutdownDuringStartupReturnsAtOnce(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.faults = func(string, int) fault { return fault{lostBefore: true} }
 		r := consume(t, s, ConsumerOptions{}, func(context.Context, *Received) error { return nil })
@@ -33,7 +34,7 @@ func TestShutdownWhileTheServerIsAway(t *testing.T) {
 	for name, outage := range map[string]fault{"reset": {lostBefore: true}, "no response": {delay: time.Hour}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.visibility = time.Hour
 				s.fill(5)
@@ -65,7 +66,7 @@ func TestShutdownWhileTheServerIsAway(t *testing.T) {
 // With a full queue of acks the handlers cannot finish, so the shutdown must not wait for them to start its deadline.
 func TestShutdownWithMoreAcksThanTheQueueHolds(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const messages, drain = 3 * maxSettle, 5 * time.Second
 		s := newFake(t)
 		s.visibility = time.Hour
@@ -122,7 +123,7 @@ func TestShutdownLeavesNoPollBehind(t *testing.T) {
 		"the poll hangs":         {faults: faultOf("claims", fault{delay: time.Hour}), took: 19*time.Second + pollGrace, requests: 5},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.faults = row.faults
 				r := consume(t, s, ConsumerOptions{Wait: 20 * time.Second}, succeed)
@@ -142,7 +143,7 @@ func TestShutdownLeavesNoPollBehind(t *testing.T) {
 
 func TestShutdownAbandonsAHungHandler(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.ordering = Of(OrderingKey)
 		s.fill(3)

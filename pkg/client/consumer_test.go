@@ -16,6 +16,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // runningConsumer is a Consumer.Run in progress.
@@ -112,7 +113,7 @@ func TestConsumerUnderFaults(t *testing.T) {
 		for _, atOnce := range []int{20, 1} {
 			t.Run(fmt.Sprintf("%s, %d at a time", name, atOnce), func(t *testing.T) {
 				t.Parallel()
-				synctest.Test(t, func(t *testing.T) { consumeUnderFaults(t, faults, atOnce) })
+				faketime.Test(t, func(t *testing.T) { consumeUnderFaults(t, faults, atOnce) })
 			})
 		}
 	}
@@ -157,7 +158,7 @@ func consumeUnderFaults(t *testing.T, faults func(string, int) fault, atOnce int
 func TestRejectedReceiptsAreRetried(t *testing.T) {
 	t.Parallel()
 	for _, atOnce := range []int{20, 1} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			s := newFake(t)
 			s.fill(100)
 			s.rejectReceipts = true
@@ -178,7 +179,7 @@ func TestRejectedReceiptsAreRetried(t *testing.T) {
 // Acks of one claim that finish together are sent as one receipt in one request.
 func TestConsumerCoalescesAcks(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(400)
 		r := consume(t, s, ConsumerOptions{Prefetch: 100}, func(_ context.Context, m *Received) error {
@@ -208,7 +209,7 @@ func TestConsumerRespectsParallelismAndPrefetch(t *testing.T) {
 	for _, row := range []struct{ parallelism, prefetch, bound int }{{1, -1, 1}, {3, 2, 5}, {8, 30, 38}} {
 		t.Run(fmt.Sprint(row), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(100)
 				var running, most atomic.Int32
@@ -258,7 +259,7 @@ func TestConsumerReleases(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(1)
 				began := time.Now()
@@ -306,7 +307,7 @@ func TestConsumerExtendsClaims(t *testing.T) {
 }
 
 func consumerExtends(t *testing.T, bad fault) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(4)
 		s.visibility = 10 * time.Second
@@ -365,7 +366,7 @@ func TestConsumerLosesClaim(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(1)
 				s.visibility, s.faults = 10*time.Second, row.faults
@@ -417,7 +418,7 @@ func TestConsumerDrains(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(10)
 				r := consume(t, s, ConsumerOptions{Prefetch: 100, Parallelism: 2, DrainTimeout: row.timeout}, func(ctx context.Context, _ *Received) error {
@@ -456,7 +457,7 @@ func TestConsumerDrains(t *testing.T) {
 // before is in a handler that gets interrupted, and another one is still waiting.
 func TestConsumerStopKeepsFailureReasons(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(2)
 		r := consume(t, s, ConsumerOptions{Prefetch: 100, Parallelism: 1, DrainTimeout: time.Second}, func(ctx context.Context, m *Received) error {
@@ -487,7 +488,7 @@ func TestConsumerStopKeepsFailureReasons(t *testing.T) {
 // If a claim is granted while the run is stopping, its messages are released.
 func TestConsumerStopsDuringClaim(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.faults = faultOf("polls", fault{status: 404, code: queue.CodeRouteNotFound})
 		r := consume(t, s, ConsumerOptions{}, func(context.Context, *Received) error {
@@ -513,7 +514,7 @@ func TestConsumerStopsDuringClaim(t *testing.T) {
 // The messages that a stopping run releases must not go to its own long poll, whose response it may never read.
 func TestShutdownReleasesAfterTheLastClaim(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(10)
 		s.faults = faultOf("claims", fault{late: 400 * time.Millisecond})
@@ -544,7 +545,7 @@ func TestConsumerEndsOnPermanentErrors(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(5)
 				s.faults = func(verb string, n int) fault {
@@ -569,7 +570,7 @@ func TestConsumerEndsOnPermanentErrors(t *testing.T) {
 // An outage that is shorter than the visibility timeout causes no redelivery.
 func TestShortOutageCausesNoRedelivery(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(20)
 		began := time.Now()
@@ -604,7 +605,7 @@ func TestIdleConsumerBacksOff(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				r := consume(t, s, ConsumerOptions{Wait: row.wait}, nil)
 				time.Sleep(time.Minute)
@@ -624,7 +625,7 @@ func TestConsumerByReference(t *testing.T) {
 	for name, below := range map[string]int64{"fetched": 0, "opened": -1} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(50)
 				s.byRef = true
@@ -658,7 +659,7 @@ func TestConsumerByReference(t *testing.T) {
 // A damaged message does not affect the other messages of its batch.
 func TestConsumerIsolatesDamagedMessage(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(10)
 		s.corrupt[0] = true // damages the last record of the frame that starts there, once
@@ -675,7 +676,7 @@ func TestConsumerIsolatesDamagedMessage(t *testing.T) {
 
 func TestClaimSurvivesALongPollThatOutlastsTheVisibilityTimeout(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.visibility = 2 * time.Second
 		r := consume(t, s, ConsumerOptions{}, func(ctx context.Context, _ *Received) error { return wait(ctx, time.Second) })

@@ -9,7 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"testing/iotest"
-	"testing/synctest"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // responseLoser passes requests to hosts, and loses the responses of the host "a" to all but the probes.
@@ -52,7 +53,7 @@ func TestLostResponseCausesAFailover(t *testing.T) {
 		want := []string{"a shop", "b shop"}
 
 		t.Run(name+"/a read is repeated at the next endpoint", func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				c, hosts := connect(t)
 				if _, err := c.GetTopic(t.Context(), "t"); err != nil || !slices.Equal(hosts.requests, want) {
 					t.Errorf("got %v after the requests %q, want success after %q", err, hosts.requests, want)
@@ -60,7 +61,7 @@ func TestLostResponseCausesAFailover(t *testing.T) {
 			})
 		})
 		t.Run(name+"/a purge fails and the next call moves on", func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				c, hosts := connect(t)
 				if _, err := c.PurgeTopic(t.Context(), "t"); !errors.Is(err, ErrOutcomeUnknown) {
 					t.Errorf("the first purge: got %v, want an unknown outcome", err)

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // These tests use scripted hosts and simulated time. internal/server has the tests against real servers.
@@ -90,7 +90,7 @@ func TestEndpointSelection(t *testing.T) {
 		"upgraded after start": {atFirst: states{"a": "old", "b": "old", "c": "old"}, requests: "a,a shop", warnings: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				hosts := &scriptedHosts{states: row.atFirst}
 				c, failed := hosts.connect(t, "http://a,http://b,http://c"), 0
 				if _, err := c.Endpoint(t.Context()); err != nil {
@@ -130,7 +130,7 @@ func TestOneEndpointIsNotChecked(t *testing.T) {
 
 func TestNothingIsSentUntilAnEndpointResponds(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		hosts := &scriptedHosts{states: map[string]string{"a": "hang", "b": "503"}}
 		c := hosts.connect(t, "http://a,http://b")
 		if _, err := c.GetTopic(t.Context(), "t"); !errors.Is(err, ErrUnavailable) || len(hosts.requests) > 0 {
@@ -147,7 +147,7 @@ func TestNothingIsSentUntilAnEndpointResponds(t *testing.T) {
 
 func TestDownloadLeavesAnEndpointThatHangs(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		hosts := new(scriptedHosts)
 		c := hosts.connect(t, "http://a,http://b")
 		if _, err := c.Endpoint(t.Context()); err != nil {

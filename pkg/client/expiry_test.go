@@ -7,12 +7,12 @@ import (
 	"net/http/httptest"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -37,7 +37,7 @@ func (p inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // simulated runs a test with the topic "t" and its ordered subscription "s", on a server whose clock is ahead by skew.
 func simulated(t *testing.T, skew time.Duration, config client.TopicConfig, test func(t *testing.T, c *client.Client)) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := testsys.New(teststore.New(t, teststore.Options{Start: time.Now().Add(skew), Running: true}), system.Deps{})
 		transport := inProcess{rest.New(s.Process.System, rest.Deps{}), s.Now}
 		c, err := client.New("http://127.0.0.1:8080", client.Options{HTTPClient: &http.Client{Transport: transport}, Random: seed.Source(t)})

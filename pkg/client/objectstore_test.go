@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // An S3 error for a presigned request is classified by its code, not by its status.
@@ -34,7 +34,7 @@ func TestStoreErrorsAreClassifiedByCode(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				rejection := fault{
 					status: row.status, noBody: true,
 					text: fmt.Sprintf("<?xml version=\"1.0\"?>\n<Error><Code>%s</Code><Message>what it says</Message><HostId>h</HostId></Error>", name),
@@ -71,7 +71,7 @@ func TestStoreErrorsAreClassifiedByCode(t *testing.T) {
 // The error includes the store's message, and is not retryable.
 func TestPersistentStoreRejectionIsNotRetryable(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.faults = func(verb string, _ int) fault {
 			if verb == "put" {

@@ -7,17 +7,17 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // With an ordered subscription, the messages of a key are handled one at a time and in order, while other keys are
 // handled concurrently. Messages after a failed one are released and redelivered.
 func TestOrderedConsumer(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const keys, each = 5, 12
 		s := newFake(t)
 		s.ordering = Of(OrderingKey)
@@ -87,7 +87,7 @@ func TestOrderedConsumer(t *testing.T) {
 // segment.
 func TestProducerWithSameIDResumes(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		send := func(sent uint64, bodies ...string) {
 			t.Helper()

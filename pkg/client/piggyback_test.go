@@ -5,10 +5,10 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // A consumer that claims one message at a time sends one request per message of a backlog. It sends two if the server
@@ -29,7 +29,7 @@ func TestAcksPiggybackOnClaims(t *testing.T) {
 		{"no acks", false, ConsumerOptions{Parallelism: 1, Prefetch: -1, NoAck: true}, 100 + 1, 0},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				const total = 100
 				s := newFake(t)
 				s.fill(total)
@@ -67,7 +67,7 @@ func TestAcksPiggybackOnClaims(t *testing.T) {
 
 // StopWhenEmpty must not take a claim that the server has rejected because of its acks for an empty one.
 func TestClaimWithRejectedAcksIsInconclusive(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(2)
 		s.old = true
@@ -89,7 +89,7 @@ func TestClaimWithRejectedAcksIsInconclusive(t *testing.T) {
 
 // If no claim is due, an ack is sent separately, and its result does not wait for new messages.
 func TestAcksDoNotWaitForClaims(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(1)
 		began := time.Now()
@@ -108,7 +108,7 @@ func TestAcksDoNotWaitForClaims(t *testing.T) {
 
 // If BeforeAck fails, the messages are released instead of being acknowledged with a claim.
 func TestPiggybackedAcksWaitForBeforeAck(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(10)
 		handled, failed, full := 0, false, errors.New("disk full")
@@ -173,7 +173,7 @@ func TestBusyConsumerSendsOneRequestPerBatch(t *testing.T) {
 		"large claims":    {latency: 300 * time.Microsecond, handling: 10 * time.Microsecond, options: ConsumerOptions{MaxMessages: 400, Prefetch: 400}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				const total = 2000
 				s := newFake(t)
 				s.fill(total + 1000)
@@ -211,7 +211,7 @@ func TestAcksDoNotWaitForSlowHandlers(t *testing.T) {
 		"no extension":      {options: ConsumerOptions{NoAutoExtend: true}, want: defaultAckLinger},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				s.fill(100)
 				s.ordering = &row.ordering
@@ -237,7 +237,7 @@ func TestAcksDoNotWaitForSlowHandlers(t *testing.T) {
 
 // Acks that do not coalesce into as few receipts as a claim may carry are sent separately.
 func TestScatteredAcksExceedClaim(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.fill(2000)
 		r := consume(t, s, ConsumerOptions{MaxMessages: 1000}, func(_ context.Context, m *Received) error {

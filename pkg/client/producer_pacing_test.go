@@ -13,6 +13,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // announcingServer adds wire.HeaderLinger to the responses of a fakeServer.
@@ -97,7 +98,7 @@ func TestLingerOfALoneMessage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				p, _ := newPacedProducer(t, row.options, 0, row.announced)
 				if first, second := timeSendSync(t, p), timeSendSync(t, p); first != row.first || second != row.second {
 					t.Errorf("the messages waited %v and %v, want %v and %v", first, second, row.first, row.second)
@@ -124,7 +125,7 @@ func TestSigningClientLingersUntilTheFirstResponse(t *testing.T) {
 
 func TestProducerDropsAWithdrawnLinger(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		p, s := newPacedProducer(t, ProducerOptions{}, 0, "0.02")
 		timeSendSync(t, p)
 		s.linger = ""
@@ -151,7 +152,7 @@ func TestProducerGathersWhileRequestsAreInFlight(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				p, s := newPacedProducer(t, ProducerOptions{}, time.Millisecond, row.announced)
 				if row.warm {
 					timeSendSync(t, p)
@@ -178,7 +179,7 @@ func TestProducerGathersWhileRequestsAreInFlight(t *testing.T) {
 
 func TestSlowRequestsDoNotHoldUpAnIdleLane(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		p, s := newPacedProducer(t, ProducerOptions{}, 0, "")
 		timeSendSync(t, p)
 		s.faults = func(_ string, n int) fault {
@@ -199,7 +200,7 @@ func TestSlowRequestsDoNotHoldUpAnIdleLane(t *testing.T) {
 // Lanes 2 and 3 have waited longer than the second messages of lanes 0 and 1, so they send first.
 func TestLanesTakeTurns(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		p, _ := newPacedProducer(t, ProducerOptions{}, time.Millisecond, "")
 		timeSendSync(t, p)
 		var futures []*Future
@@ -221,7 +222,7 @@ func TestLanesTakeTurns(t *testing.T) {
 // SendSync reuses its futures. Each call must get its own result, also while other calls are abandoned.
 func TestConcurrentSendSyncCallsGetTheirOwnResults(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const senders, rounds = 32, 20
 		p, s := newPacedProducer(t, ProducerOptions{}, time.Millisecond, "")
 		abandoned, cancel := context.WithCancel(t.Context())

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func newTestProducer(t testing.TB, s *fakeServer, o ProducerOptions) *Producer {
@@ -69,7 +70,7 @@ func TestProducerUnderFaults(t *testing.T) {
 		for _, codec := range []batch.Codec{batch.CodecNone, batch.CodecZstd} {
 			t.Run(name+"/"+codec.String(), func(t *testing.T) {
 				t.Parallel()
-				synctest.Test(t, func(t *testing.T) {
+				faketime.Test(t, func(t *testing.T) {
 					s := newFake(t)
 					s.faults = faults
 					p := newTestProducer(t, s, ProducerOptions{MaxBatchMessages: 40, Codec: codec, Lanes: 3})
@@ -121,7 +122,7 @@ func compareNumbers(a, b string) int {
 
 func TestProducerLingers(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		p := newTestProducer(t, s, ProducerOptions{Linger: 50 * time.Millisecond, MaxBatchMessages: 10})
 		began := time.Now()
@@ -159,7 +160,7 @@ func TestProducerLingers(t *testing.T) {
 // While a request is in flight, the lane's next request waits, and then includes the messages that arrived meanwhile.
 func TestLaneHasOneRequestInFlight(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.faults = func(string, int) fault { return fault{delay: time.Second} }
 		p := newTestProducer(t, s, ProducerOptions{Lanes: 1, Linger: -1})
@@ -181,7 +182,7 @@ func TestLaneHasOneRequestInFlight(t *testing.T) {
 
 func TestProducerBackpressure(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.faults = func(string, int) fault { return fault{delay: time.Second} }
 		p := newTestProducer(t, s, ProducerOptions{MaxInFlightBytes: 4 << 10, Lanes: 1, Linger: -1})
@@ -220,7 +221,7 @@ func TestProducerClose(t *testing.T) {
 	t.Parallel()
 	t.Run("flushes", func(t *testing.T) {
 		t.Parallel()
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			s := newFake(t)
 			p := newTestProducer(t, s, ProducerOptions{Linger: time.Hour})
 			f, err := p.Send(t.Context(), Message{Body: []byte("x")})
@@ -242,7 +243,7 @@ func TestProducerClose(t *testing.T) {
 	})
 	t.Run("out of time", func(t *testing.T) {
 		t.Parallel()
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			s := newFake(t)
 			s.faults = func(string, int) fault { return fault{delay: time.Hour} }
 			p := newTestProducer(t, s, ProducerOptions{Lanes: 1, Linger: -1, MaxBatchMessages: 1})
@@ -285,7 +286,7 @@ func TestProducerGivesUp(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				broken := true
 				s.faults = func(string, int) fault {
@@ -338,7 +339,7 @@ func TestProducerReportsUnknownOutcome(t *testing.T) {
 		if first.unknown || second.unknown {
 			want = queue.KindOutcomeUnknown
 		}
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			s := newFake(t)
 			s.faults = func(_ string, n int) fault { return []fault{first.fault, second.fault, end}[min(n, 2)] }
 			p := newTestProducer(t, s, ProducerOptions{DeliveryTimeout: 10 * time.Second})
@@ -354,7 +355,7 @@ func TestProducerReportsUnknownOutcome(t *testing.T) {
 // If the server has seen a later sequence for a lane's id, the lane continues under a new id.
 func TestProducerChangesIDAfterSequenceOutOfOrder(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		p := newTestProducer(t, s, ProducerOptions{Lanes: 1})
 		if _, err := p.SendSync(t.Context(), Message{Body: []byte("under a key")}); err != nil {
@@ -378,7 +379,7 @@ func TestProducerSendsLargeDataByReference(t *testing.T) {
 	t.Parallel()
 	t.Run("bodies", func(t *testing.T) {
 		t.Parallel()
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			s := newFake(t)
 			s.faults = func(_ string, n int) fault {
 				if n%2 == 0 {
@@ -434,7 +435,7 @@ func TestProducerSendsLargeDataByReference(t *testing.T) {
 
 func TestProducerRejectsOnlyTheInvalidMessage(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		p := newTestProducer(t, s, ProducerOptions{Lanes: 1})
 		bad, err := p.Send(t.Context(), Message{Key: make([]byte, queue.MaxKeyBytes+1)})
@@ -463,7 +464,7 @@ func TestProducerRejectsOnlyTheInvalidMessage(t *testing.T) {
 // A batch without keys has a single slot, so it costs one head update.
 func TestKeylessBatchHasOneSlot(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		p := newTestProducer(t, s, ProducerOptions{MaxBatchMessages: 10})
 		for range 100 {
@@ -486,7 +487,7 @@ func TestKeylessBatchHasOneSlot(t *testing.T) {
 // share one slot, which keeps them in one segment.
 func TestProducerOrdered(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newFake(t)
 		s.faults = func(_ string, r int) fault {
 			return []fault{{}, {lostAfter: true}, {status: 503, code: queue.CodeUnavailable}, {delay: 50 * time.Millisecond}}[r%4]
@@ -542,7 +543,7 @@ func TestInvalidProducerOptionsAreRejected(t *testing.T) {
 // one Flush, and by its Future.
 func TestConcurrentFlushes(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s, began := newFake(t), time.Now()
 		s.faults = faultOf("messages", fault{delay: time.Hour})
 		p := newTestProducer(t, s, ProducerOptions{DeliveryTimeout: 2 * time.Second})

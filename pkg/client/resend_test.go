@@ -21,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -127,7 +128,7 @@ func TestFlushWaitsForTheResend(t *testing.T) {
 			for change, apply := range map[string]func(*testing.T, *client.Client){"split": splitAll, "merge": mergeAll} {
 				t.Run(name+"/"+guard+"/"+change, func(t *testing.T) {
 					t.Parallel()
-					synctest.Test(t, func(t *testing.T) {
+					faketime.Test(t, func(t *testing.T) {
 						d, store, c := newRetryBlocker(t)
 						var second queue.SegmentID
 						for s, err := range c.OpenSegments(t.Context(), "orders") {

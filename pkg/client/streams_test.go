@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -44,7 +45,7 @@ func (p *process) RoundTrip(r *http.Request) (*http.Response, error) {
 // twoProcesses runs a test in a synctest bubble, with two servers that share stores. The topic "blue" exists.
 func twoProcesses(t *testing.T, test func(t *testing.T, a, b *process)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := testsys.New(teststore.New(t, teststore.Options{RealTime: true}), system.Deps{})
 		var both [2]process
 		for i := range both {

@@ -6,9 +6,9 @@ import (
 	"maps"
 	"strconv"
 	"testing"
-	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // Without a Tracer, a message that is sent with a handler's context continues the trace of the handled message.
@@ -47,7 +47,7 @@ func TestSendInheritsHandledTrace(t *testing.T) {
 		"producer ID":     {send(ProducerOptions{ID: "p", Ordered: true}), nil, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := newFake(t)
 				c, before := s.client(Options{}), maps.Clone(row.headers)
 				if err := produce(Guard{})(t.Context(), c, Message{Headers: inherited}); err != nil {

@@ -27,6 +27,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/crash/linearizability"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
@@ -203,7 +204,7 @@ func restoreAndVerify(t *testing.T, s *server, file io.Reader) *server {
 
 // After a crash, the latest messages are only in the write-ahead log.
 func TestBackupAfterCrash(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s, crashed, dir := startInMemory(t, local.Options{}), t.TempDir(), t.TempDir()
 		for p, n := newLaggingProcess(t, s), 0; n < 100; n++ {
 			p.produce("t", topics.Config{}, 10)
@@ -228,7 +229,7 @@ func TestBackupAfterCrash(t *testing.T) {
 // A client that does not read its backup blocks neither writes nor shutdown, and stops blocking deletions once it
 // disconnects.
 func TestUnreadBackupBlocksNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := startInMemory(t, local.Options{})
 		_, objects := s.Stores()
 		_, err := objects.Create(t.Context(), blob.PrefixBatches, make([]byte, 1<<20)) // more than the connection's buffers hold

@@ -6,11 +6,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // A used folder that has lost a part is rejected, not initialized again.
@@ -51,7 +51,7 @@ func TestFolderWithLostPartIsRejected(t *testing.T) {
 
 // A server whose folder has disappeared acknowledges nothing and is not ready.
 func TestServerWithoutItsFolderAcknowledgesNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "data")
 		s := startInMemory(t, local.Options{Dir: dir})
 		call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})

@@ -6,16 +6,16 @@ import (
 	"fmt"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // The backup has one message that was forwarded and one that was not. After a restore, each has arrived once.
 func TestForwardContinuesAfterRestore(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const subscription = "/v1/topics/src/subscriptions/out"
 		s := startTriggered(t, t.TempDir(), 0)
 		send := func(body, want string) {

@@ -20,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
@@ -221,7 +222,7 @@ func TestTokenIsRequired(t *testing.T) {
 }
 
 func TestSecondServerOnTheFolderIsRejected(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		startInMemory(t, local.Options{Dir: dir})
 		_, err := local.StartOn(t.Context(), local.Options{Dir: dir}, memnet.Listen())
@@ -243,7 +244,7 @@ func TestPortInUseReleasesTheFolder(t *testing.T) {
 
 // A long poll returns immediately, and empty, when the server stops.
 func TestCloseEndsLongPolls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := startInMemory(t, local.Options{})
 		call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
 		call(t, s, "PUT", "/v1/topics/t/subscriptions/s", struct{}{}, &map[string]any{})
@@ -277,7 +278,7 @@ func TestCloseEndsLongPolls(t *testing.T) {
 
 // A long poll returns when a delayed message becomes due: not before, and not much later.
 func TestDelayedMessageWakesLongPoll(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := startInMemory(t, local.Options{})
 		delay, poll := 0.5, 10.0
 		call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{DefaultDelay: &delay}, &wire.Topic{})
@@ -293,7 +294,7 @@ func TestDelayedMessageWakesLongPoll(t *testing.T) {
 }
 
 func TestDelayedMessageIsPromotedWithoutConsumers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := startInMemory(t, local.Options{})
 		delay := 0.1
 		call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{DefaultDelay: &delay}, &wire.Topic{})
@@ -356,7 +357,7 @@ func TestUploadByReference(t *testing.T) {
 }
 
 func TestMetrics(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := startInMemory(t, local.Options{Version: "1.2.3"})
 		call(t, s, "PUT", "/v1/topics/t", wire.TopicConfig{}, &wire.Topic{})
 		call(t, s, "PUT", "/v1/topics/t/subscriptions/s", wire.SubscriptionConfig{}, &wire.Subscription{})
@@ -386,7 +387,7 @@ func TestMetrics(t *testing.T) {
 
 // Topics that grow without bound are reported in one log line at startup, and in the metrics.
 func TestUnboundedTopicsAreReported(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		o := local.Options{Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil)), Retention: local.Retention{Age: time.Hour}}
 		s := startInMemory(t, o)

@@ -7,15 +7,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // The metadata store keeps working, so only the object store can tell that producing fails.
 func TestNotReadyWhileObjectsCannotBeWritten(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := startInMemory(t, local.Options{})
 		wantReady := func(when string, want int) {
 			t.Helper()

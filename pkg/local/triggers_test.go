@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -81,7 +82,7 @@ func (s *triggered) called() eventRecord {
 // enough to be passed by reference.
 func TestStopWaitsForTriggers(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		dir, body := t.TempDir(), strings.Repeat("1234567", 1_000_000)
 		s := startTriggered(t, dir, time.Minute)
 		s.produce(body)
@@ -112,7 +113,7 @@ func TestStopWaitsForTriggers(t *testing.T) {
 
 func TestTriggerCutOffByStopDoesNotCount(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		s := startTriggered(t, dir, 0)
 		s.produce("a")
@@ -134,7 +135,7 @@ func (s *triggered) sqs(action, fields string) string {
 
 func TestTriggerOfSQSQueue(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := startTriggered(t, t.TempDir(), 0)
 		close(s.finish)
 		s.sqs("CreateQueue", `"QueueName":"q.fifo","Attributes":{"FifoQueue":"true","ContentBasedDeduplication":"true"}`)

@@ -4,14 +4,14 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestBackoffDoesNotOverflow(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := queue.Backoff{First: time.Minute, Last: time.Hour}
 		for n := 6; n < 70; n++ {
 			began := time.Now()
@@ -23,7 +23,7 @@ func TestBackoffDoesNotOverflow(t *testing.T) {
 }
 
 func TestBackoff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		b := queue.Backoff{First: 5 * time.Millisecond, Last: 200 * time.Millisecond}
 		half := func(d time.Duration) time.Duration { return d / 2 }
 		for _, tc := range []struct {

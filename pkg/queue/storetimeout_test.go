@@ -3,10 +3,10 @@ package queue_test
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // hangingOperation is an operation of a store that never responds.
@@ -20,7 +20,7 @@ func hangingOperation(ctx context.Context, bytes int64) (err error) {
 // An operation times out after its limit, and later operations of the same request fail immediately. The error's kind
 // shows whether the store or the caller ended it.
 func TestStoreOperation(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		took := func(ctx context.Context, bytes int64, want time.Duration, kind queue.Kind) {
 			t.Helper()
 			began := time.Now()

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // TestSimultaneousFailuresDoNotDeadlock checks that the run does not deadlock when two goroutines of an errgroup fail
@@ -16,7 +18,7 @@ func TestSimultaneousFailuresDoNotDeadlock(t *testing.T) {
 	// The watchdog runs outside the bubble, in real time, because nothing else ends a deadlocked run.
 	guard := time.AfterFunc(20*time.Second, func() { panic("deadlock: the scheduler waits for a goroutine that is blocked on a mutex") })
 	defer guard.Stop()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		w := &world{token: &runToken{}}
 		w.ids = newIDSource(1, w.token)
 		w.ids.register(scheduler)

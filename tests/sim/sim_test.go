@@ -9,15 +9,16 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func simulate(t *testing.T, opts Options) (res *Result) {
 	t.Helper()
 	// With one processor, goroutine IDs increase in the order in which the goroutines were started.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	synctest.Test(t, func(*testing.T) { res = Run(opts) })
+	faketime.Test(t, func(*testing.T) { res = Run(opts) })
 	return res.CheckHistory()
 }
 

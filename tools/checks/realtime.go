@@ -69,7 +69,7 @@ func (c *realTimeCheck) startsBubble(function ast.Node) bool {
 	c.walk([]ast.Node{function}, func(n ast.Node) bool {
 		importPath, name := c.imported(n)
 		switch path.Base(importPath) + "." + name {
-		case "synctest.Test", "rapid.SyncTest", "testsys.Simulate", "consumetest.InBubble", "consumetest.EachStep":
+		case "faketime.Test", "synctest.Test", "rapid.SyncTest", "testsys.Simulate", "consumetest.InBubble", "consumetest.EachStep":
 			found = true
 		}
 		return !found
@@ -81,7 +81,7 @@ func (c *realTimeCheck) startsBubble(function ast.Node) bool {
 func (c *realTimeCheck) checkNode(n ast.Node) {
 	if use := c.realTimeUse(n); use != "" && !c.mentions(n, "wait", "Limit") {
 		c.problems = append(c.problems, c.report(n, "realtime",
-			use+" depends on real time: use testing/synctest or tests/support/wait, or end the test's name with _Slow")...)
+			use+" depends on real time: use tests/support/faketime or tests/support/wait, or end the test's name with _Slow")...)
 	}
 }
 

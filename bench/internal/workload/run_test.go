@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/bench/internal/peer"
 	"github.com/spillway-mq/spillway/bench/internal/result"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func small(k kind) Workload {
@@ -23,7 +23,7 @@ func small(k kind) Workload {
 // run1 runs a workload in simulated time, so that a busy machine changes neither its rates nor its latencies.
 func run1(t *testing.T, f *fake, w Workload) (r result.Run) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		r = Run(t.Context(), Options{Peer: f.peer(), Workload: w, Scale: 1, Patience: 200 * time.Millisecond})
 	})
 	return r

@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-lambda-go/events"
@@ -23,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
@@ -155,7 +155,7 @@ func (f *function) awaitRoll() {
 // The extension must not request the next event until the roll is done, whether Lambda notifies the runtime or the
 // extension first.
 func TestRollContinuesAfterResponse(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFunction(t, http.StatusOK)
 		<-f.api.asked
 		f.api.events <- invokeEvent(f.calls) // for the invocation that created the topic, which has already ended
@@ -195,7 +195,7 @@ func TestRollContinuesAfterResponse(t *testing.T) {
 
 // Without the Extensions API, the roll must finish before the response.
 func TestRollPrecedesResponseWithoutExtension(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFunction(t, http.StatusForbidden)
 		for range queue.RollRefs - 1 {
 			f.produce()

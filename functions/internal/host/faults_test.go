@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-lambda-go/events"
@@ -20,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/functions/internal/cloudtest"
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // The Lambda timeout in these tests is that of the deployed functions, on a simulated clock.
@@ -36,7 +36,7 @@ type fixture struct {
 // simulated runs a test in a bubble, on a topic "t" with a subscription "s".
 func simulated(t *testing.T, test func(r *fixture)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		r := &fixture{Cloud: cloudtest.New(t), t: t, log: new(bytes.Buffer)}
 		r.API = r.another(cloudtest.Table, cloudtest.Bucket)
 		for _, path := range []string{"/v1/topics/t", "/v1/topics/t/subscriptions/s"} {

@@ -5,11 +5,11 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	stack "github.com/spillway-mq/spillway/internal/aws/event"
 	"github.com/spillway-mq/spillway/internal/aws/grant"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestDeclaredForwardWakesTriggerOfDestination(t *testing.T) {
@@ -34,7 +34,7 @@ func TestDeclaredForwardWakesTriggerOfDestination(t *testing.T) {
 }
 
 func TestForwardNeedsRightOnDestination(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newURLFunction(t, "consume", map[string]string{"SPILLWAY_FORWARD_ADMINS": roles + "Operator"}, grant.Record{
 			Principal: roles + "Shop", Wide: []string{"* /v1/topics/orders/*"},
 			Narrow: []string{"POST /v1/topics/shop.*/messages", "GET /v1/topics/payroll/messages"},

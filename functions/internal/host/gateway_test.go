@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-lambda-go/events"
@@ -19,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/functions/internal/cloudtest"
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // routed returns API Gateway's event for a route. The prefix front appears only in the raw path.
@@ -35,7 +35,7 @@ func routed(method, pattern, front string, names map[string]string, body string)
 // API Gateway decodes /v1/topics/orders%23old to /v1/topics/orders#old, and orders%2Fsegments to two path segments.
 // Neither may reach a different topic or route than the caller named.
 func TestNamesAreDecoded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, _ := newHost(t)
 		call(t, h, event("PUT", "/v1/topics/orders", `{}`, nil))
 		call(t, h, event("PUT", "/v1/topics/orders/subscriptions/billing", `{}`, nil))
@@ -58,7 +58,7 @@ func TestNamesAreDecoded(t *testing.T) {
 
 // Every request must have the same result behind a custom domain's base path or a named stage as without one.
 func TestPathPrefixIsIgnored(t *testing.T) {
-	synctest.Test(t, testPathPrefix) // some calls outlast the caches of other processes
+	faketime.Test(t, testPathPrefix) // some calls outlast the caches of other processes
 }
 
 func testPathPrefix(t *testing.T) {
@@ -91,7 +91,7 @@ func testPathPrefix(t *testing.T) {
 
 // An idempotency key must not be split at commas.
 func TestHeaderWithComma(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, _ := newHost(t)
 		call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
 		ids := map[string]bool{}
@@ -161,7 +161,7 @@ func TestResponsesFitLambdaLimit_Slow(t *testing.T) {
 
 // testResponsesFitLambdaLimit produces the given number of messages in each of several calls, and claims them all.
 func testResponsesFitLambdaLimit(t *testing.T, body string, calls, messages int) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, _ := newHost(t)
 		call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
 		call(t, h, event("PUT", "/v1/topics/t/subscriptions/s", `{}`, nil))
@@ -185,7 +185,7 @@ func testResponsesFitLambdaLimit(t *testing.T, body string, calls, messages int)
 
 // Compressed bodies are binary, so they pass through API Gateway as base64 in both directions.
 func TestCompressed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, _ := newHost(t)
 		call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
 		var body bytes.Buffer

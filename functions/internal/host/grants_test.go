@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-lambda-go/events"
@@ -17,13 +16,14 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // TestGrantsAreChecked: a producer with a wildcard grant cannot read messages, also while Parameter Store is down, and can always produce.
 func TestGrantsAreChecked(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var down atomic.Bool
 		var requests atomic.Int64
 		record, _ := json.Marshal(grant.Record{

@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-lambda-go/events"
@@ -23,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
@@ -68,7 +68,7 @@ func call(t *testing.T, h *host.API, e events.APIGatewayV2HTTPRequest) events.AP
 }
 
 func TestMessageLifecycleThroughGatewayEvents(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, out := newHost(t)
 		for _, e := range []events.APIGatewayV2HTTPRequest{
 			event("PUT", "/v1/topics/orders", `{}`, nil),
@@ -113,7 +113,7 @@ func TestMessageLifecycleThroughGatewayEvents(t *testing.T) {
 
 // TestLargeBodiesAreReturnedByReference: what would not fit Lambda's 6 MB is not sent inline.
 func TestLargeBodiesAreReturnedByReference(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, _ := newHost(t)
 		call(t, h, event("PUT", "/v1/topics/t", `{"max_message_bytes":8000000}`, nil))
 		call(t, h, event("PUT", "/v1/topics/t/subscriptions/s", `{}`, nil))
@@ -132,7 +132,7 @@ func TestLargeBodiesAreReturnedByReference(t *testing.T) {
 
 // A long poll must return before Lambda's deadline.
 func TestLongPollWithinTheBudget(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, _ := newHost(t)
 		call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
 		call(t, h, event("PUT", "/v1/topics/t/subscriptions/s", `{}`, nil))
@@ -146,7 +146,7 @@ func TestLongPollWithinTheBudget(t *testing.T) {
 }
 
 func TestMalformedEvents(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, _ := newHost(t)
 		for name, e := range map[string]events.APIGatewayV2HTTPRequest{
 			"empty":      {},
@@ -195,7 +195,7 @@ func TestEnvironment(t *testing.T) {
 
 // Scheduled runs do their work and emit metrics.
 func TestScheduledRuns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, out := newHost(t)
 		call(t, h, event("PUT", "/v1/topics/t", `{"default_delay":0.01}`, nil))
 		call(t, h, event("POST", "/v1/topics/t/messages", `{"messages":[{"body":"x"}]}`, nil))
@@ -222,7 +222,7 @@ func TestScheduledRuns(t *testing.T) {
 
 // The leader reports the age of a message that another function accepted.
 func TestOldestMessageAge(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, out := newHost(t)
 		age := func() float64 {
 			t.Helper()
@@ -262,7 +262,7 @@ func TestOldestMessageAge(t *testing.T) {
 
 // An alarm depends on the dead-letter metric.
 func TestDeadLettersEmitMetric(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, out := newHost(t)
 		call(t, h, event("PUT", "/v1/topics/dead", `{}`, nil))
 		call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
@@ -285,7 +285,7 @@ func TestDeadLettersEmitMetric(t *testing.T) {
 
 // TestDroppedMessagesEmitMetrics: the compactor writes how much retention dropped, and how much of that nobody had read.
 func TestDroppedMessagesEmitMetrics(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, out := newHost(t)
 		call(t, h, event("PUT", "/v1/topics/t", `{"retention":{"bytes":1000000}}`, nil))
 		call(t, h, event("PUT", "/v1/topics/t/subscriptions/s", `{}`, nil))
@@ -313,7 +313,7 @@ func TestDroppedMessagesEmitMetrics(t *testing.T) {
 }
 
 func TestProducerLingerIsAnnounced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		env := map[string]string{"SPILLWAY_TABLE": "t", "SPILLWAY_BUCKET": "b", "AWS_REGION": "eu-north-1"}
 		configure := func(linger string) (host.Config, error) {
 			env["SPILLWAY_PRODUCER_LINGER"] = linger
@@ -342,7 +342,7 @@ func TestProducerLingerIsAnnounced(t *testing.T) {
 }
 
 func TestPollPauseIsAnnounced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		env := map[string]string{"SPILLWAY_TABLE": "t", "SPILLWAY_BUCKET": "b", "AWS_REGION": "eu-north-1"}
 		configure := func(pause string) (host.Config, error) {
 			env["SPILLWAY_POLL_PAUSE"] = pause

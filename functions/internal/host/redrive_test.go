@@ -4,11 +4,12 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"testing/synctest"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestLeaderRunsPendingRedrives(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h, _ := newHost(t)
 		call(t, h, event("PUT", "/v1/topics/a", "", nil))
 		call(t, h, event("PUT", "/v1/topics/b", "", nil))

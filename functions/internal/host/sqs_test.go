@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-lambda-go/events"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/functions/internal/sqshost"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
 
@@ -40,7 +40,7 @@ func createQueue(t *testing.T, method, path, secret string) events.APIGatewayV2H
 }
 
 func TestSQSFunction(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const keys = `{"SecretString":"[a]\naws_access_key_id=A\naws_secret_access_key=hush\nrights=admin"}`
 		for _, c := range []struct {
 			arn            string
@@ -104,7 +104,7 @@ func throughURL(r *http.Request, body string) events.APIGatewayV2HTTPRequest {
 }
 
 func TestSQSAtFunctionURL(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		secrets := memnet.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = io.WriteString(w, `{"SecretString":"[a]\naws_access_key_id=A\naws_secret_access_key=hush\nrights=admin"}`)
 		}))

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-lambda-go/events"
@@ -23,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
@@ -118,7 +118,7 @@ func shop() grant.Record {
 
 // Each route of API Gateway has the same outcome at the URL, and no other route exists there.
 func TestURLServesTheGatewayRoutes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		names := map[string]string{
 			"topic": "orders", "subscription": "billing", "segment": "0000000000000000", "id": "x", "link": "l", "group": "g", "schedule": "s",
 		}
@@ -146,7 +146,7 @@ func TestURLServesTheGatewayRoutes(t *testing.T) {
 }
 
 func TestURLAppliesTheSettingsOfProduceAndLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newURLFunction(t, "consume", map[string]string{"SPILLWAY_DEFAULT_RETENTION": "2h", "SPILLWAY_PRODUCER_LINGER": "70ms"})
 		if a := f.expect(http.StatusCreated, "Admin", "PUT /v1/topics/t", `{}`); !strings.Contains(a.Body, ":7200") {
 			t.Errorf("no default retention: %s", a.Body)
@@ -164,7 +164,7 @@ func TestURLAppliesTheSettingsOfProduceAndLeader(t *testing.T) {
 }
 
 func TestURLRejectsCallersByDefault(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		everyone := map[string]string{"SPILLWAY_URL_ADMINS": "*"}
 		for name, c := range map[string]struct {
 			function, role, account string
@@ -195,7 +195,7 @@ func TestURLRejectsCallersByDefault(t *testing.T) {
 }
 
 func TestURLAuthorizesThePathThatItRoutes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newURLFunction(t, "consume", nil, shop(), grant.Record{Principal: roles + "Owner", Wide: []string{"* /v1/topics/shop.*"}})
 		f.expect(http.StatusCreated, "Admin", "PUT /v1/topics/bank", `{}`)
 		f.expect(http.StatusCreated, "Owner", "PUT /v1/topics/shop.a", `{}`)
@@ -226,7 +226,7 @@ func TestURLAuthorizesThePathThatItRoutes(t *testing.T) {
 }
 
 func TestURLFollowsChangesOfGrants(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const produce = "POST /v1/topics/shop.a/messages"
 		f := newURLFunction(t, "consume", nil)
 		f.expect(http.StatusCreated, "Admin", "PUT /v1/topics/shop.a", `{}`)
@@ -247,7 +247,7 @@ func TestURLFollowsChangesOfGrants(t *testing.T) {
 }
 
 func TestURLWhileParameterStoreFails(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const get = "GET /v1/topics/shop.a"
 		f, failure := newURLFunction(t, "consume", map[string]string{"SPILLWAY_PROBLEM_METRIC": "true"}, shop()), "AccessDeniedException"
 		f.failure = func() string { return failure }
@@ -273,7 +273,7 @@ func TestURLWhileParameterStoreFails(t *testing.T) {
 // The result holds for any jitter. A function retries at most 4 s apart for over 10 s, and the other 99 can use up the
 // rate only in the first second and in one later period of under 2 s.
 func TestColdStartsShareParameterStoreRate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const functions, perSecond = 100, 40
 		accepted := make(chan struct{}, perSecond)
 		statuses := make(chan int)
@@ -303,7 +303,7 @@ func TestColdStartsShareParameterStoreRate(t *testing.T) {
 }
 
 func TestIdentityAtURL(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		producer := shop()
 		producer.Narrow = append(producer.Narrow, "GET /v1/identity")
 		f := newURLFunction(t, "consume", nil, producer,

@@ -11,12 +11,13 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
 
 // The second round of concurrent calls must not open a new connection.
 func TestConnectionsAreReused(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const calls = 200
 		var opened atomic.Int64
 		var here sync.WaitGroup // until all calls of a round are under way, each on its own connection

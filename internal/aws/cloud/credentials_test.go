@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // The test retrieves credentials every ten seconds for several hours. They must never be expired, must last as long as
@@ -31,7 +31,7 @@ func TestCredentialsAreRenewedEarly(t *testing.T) {
 		"an assumed role, and STS often fails": {life: time.Hour, replaced: time.Hour, down: true, least: time.Second, most: 100},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				began, requested := time.Now(), 0
 				var last aws.Credentials
 				provider := cloud.LongLived(aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {

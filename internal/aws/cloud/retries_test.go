@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -16,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // throttlingClient throttles and counts every request.
@@ -53,7 +53,7 @@ func storesOver(t *testing.T, client aws.HTTPClient) *cloud.Stores {
 // A throttled call is retried and fails within a fraction of a second. The SDK's default backoff would take 1.5 s on
 // average and up to 3 s.
 func TestThrottledCallFailsQuickly(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		table := &throttlingClient{}
 		stores := storesOver(t, table)
 		const calls = 20
@@ -102,7 +102,7 @@ func (timeoutError) Timeout() bool { return true }
 
 // An operation has one timeout for all its requests. A write that times out may have taken effect.
 func TestOperationHasOneTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		stores := storesOver(t, timeoutClient{})
 		for name, call := range map[string]func() error{
 			"get record": func() error {

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
@@ -15,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
@@ -155,7 +155,7 @@ func TestChangePendingRacesWithAConsumer(t *testing.T) {
 func TestOperatorLosesNoMessage(t *testing.T) {
 	const total = 300
 	for i, config := range []record.SubscriptionConfig{{}, {Ordering: record.OrderingKey}, {Fair: true, MaxInFlightPerKey: 2}} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			f := consumetest.New(t, consumetest.Options{RealTime: true, Change: func(d *consume.Deps) {
 				d.MaxCursorBytes, d.Meta = 100, consumetest.SlowWrites{Store: d.Meta}
 			}})

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -13,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -54,7 +54,7 @@ func singleClaims(n int) []consume.ClaimRequest {
 }
 
 func inBubbleWithSlowWrites(t *testing.T, test func(t *testing.T, f *consumetest.Fixture)) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := consumetest.New(t, consumetest.Options{RealTime: true, Change: withSlowWrites})
 		test(t, f)
 	})

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -15,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
@@ -57,7 +57,7 @@ func (h *holdTracker) drop(ms []consumetest.Received, acked bool) {
 
 // 16 consumers in two processes work on 4 segments while messages arrive. Each message is acknowledged once.
 func TestConcurrentConsumersNeverShareAMessage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const consumers, segments, batches, perBatch = 16, 4, 30, 5
 		const total = segments * batches * perBatch
 		f := consumetest.New(t, consumetest.Options{})
@@ -332,8 +332,8 @@ func (h *keyTracker) finished(n int) bool {
 
 // Consumers in three processes claim and acknowledge concurrently across a split, with and without leaves.
 func TestConcurrentConsumersKeepKeyOrder(t *testing.T) {
-	t.Run("one record", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { runKeyedConsumers(t, 0) }) })
-	t.Run("leaves", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { runKeyedConsumers(t, 20) }) })
+	t.Run("one record", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { runKeyedConsumers(t, 0) }) })
+	t.Run("leaves", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { runKeyedConsumers(t, 20) }) })
 }
 
 func runKeyedConsumers(t *testing.T, bytes int) {
@@ -470,7 +470,7 @@ func TestContentionRequestsARebalance(t *testing.T) {
 		{name: "throttled acks", fault: "settle", want: 1},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				plan := fault.NewPlan(fault.Options{})
 				if row.fault != "" {
 					plan = fault.NewPlan(fault.Options{}, fault.Rule{Op: row.fault, Fault: fault.Throttle})

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -15,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
@@ -354,7 +354,7 @@ func TestSettleReportsUnknownOutcomeAfterALostResponse(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				store := &lossyAckStore{}
 				f := consumetest.New(t, consumetest.Options{RealTime: true, Change: func(d *consume.Deps) {
 					store.Store = d.Meta
@@ -385,7 +385,7 @@ func TestAckReportsUnknownOutcomeIfTheTopicCannotBeReloaded(t *testing.T) {
 		"sent twice":    func(s *lossyAckStore) { s.sendTwice.Store(true) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				store := &lossyAckStore{}
 				f := consumetest.New(t, consumetest.Options{RealTime: true, Change: func(d *consume.Deps) {
 					store.Store = d.Meta

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -15,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/consumetest"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -43,7 +43,7 @@ func (s *assembled) claimAll(topic string, wait time.Duration) ([]string, []cons
 }
 
 func TestDelayedMessagesArriveOnTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newAssembled(t)
 		s.CreateTopic("a", topics.Config{DefaultDelay: 10 * time.Second, MinSegments: 2})
 		s.Subscribe("a", "sub", topics.SubscriptionConfig{})
@@ -83,7 +83,7 @@ func TestNothingDelayedCostsNothing(t *testing.T) {
 	} {
 		for _, producer := range []string{"", "p"} {
 			t.Run(name+" "+producer, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				faketime.Test(t, func(t *testing.T) {
 					s := newAssembled(t)
 					s.CreateTopic("a", tc.config)
 					s.Subscribe("a", "sub", topics.SubscriptionConfig{})
@@ -115,7 +115,7 @@ func TestNothingDelayedCostsNothing(t *testing.T) {
 
 // The topic allows delays but has no default delay.
 func TestOnlyMessagesWithADelayWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newAssembled(t)
 		s.CreateTopic("a", topics.Config{Delays: record.DelaysAllowed, MinSegments: 2})
 		s.Subscribe("a", "sub", topics.SubscriptionConfig{})
@@ -146,7 +146,7 @@ func TestOnlyMessagesWithADelayWait(t *testing.T) {
 
 // With a large backlog of due messages, a claim promotes and receives only the earliest.
 func TestClaimPromotesOnlyWhatItTakes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newAssembled(t)
 		s.CreateTopic("a", topics.Config{DefaultDelay: time.Minute})
 		s.Subscribe("a", "sub", topics.SubscriptionConfig{})
@@ -177,7 +177,7 @@ func TestClaimPromotesOnlyWhatItTakes(t *testing.T) {
 }
 
 func TestProduceAndDeadLetteringWakeLongPolls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newAssembled(t)
 		s.CreateTopic("dead", topics.Config{})
 		s.CreateTopic("a", topics.Config{})
@@ -208,7 +208,7 @@ func TestProduceAndDeadLetteringWakeLongPolls(t *testing.T) {
 }
 
 func TestOneClaimSpansManySegments(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := newAssembled(t)
 		s.CreateTopic("a", topics.Config{MinSegments: 8})
 		s.Subscribe("a", "sub", topics.SubscriptionConfig{})

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
@@ -117,7 +118,7 @@ func TestChangesBetweenPromotions(t *testing.T) {
 
 // PromoteRemaining promotes the due messages that a call of Promote leaves.
 func TestPromoteRemainingFinishesBacklog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t, delayedTopic(1))
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan struct{})

@@ -5,11 +5,11 @@ import (
 	"context"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
@@ -219,7 +219,7 @@ func TestFailureAfterLostResponseIsOutcomeUnknown(t *testing.T) {
 			teststore.WantCode(t, change(t.Context(), f.faultyService(plan), id), queue.CodeOutcomeUnknown)
 		})
 		t.Run(name+"/attempts are exhausted", func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				f := newFixture(t, delayedTopic(1))
 				id := f.put(t, entrySpec{visible: f.in(60), name: "a"})[0]
 				plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "transact", Fault: fault.Late})

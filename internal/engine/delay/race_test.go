@@ -6,11 +6,11 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
@@ -137,7 +137,7 @@ func (hangingStore) Query(ctx context.Context, _ meta.Range) (meta.Page, error) 
 // A shared promotion times out while its caller is still waiting. The error must blame the stores, and not say that the
 // caller has cancelled.
 func TestPromotionTimeoutIsUnavailable(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t, delayedTopic(1))
 		_, _, err := f.serviceOn(hangingStore{f.stores.Records}, f.stores.Objects).Promote(t.Context(), f.open(t), f.stores.Millis(), all)
 		if queue.CodeOf(err) != queue.CodeUnavailable {

@@ -2,13 +2,13 @@ package produce_test
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -25,7 +25,7 @@ func TestRequestWaitsForBackgroundRoll(t *testing.T) {
 		{"a slow roll", time.Minute, 250 * time.Millisecond, queue.RollRefs + 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				slowly := func(work func()) {
 					go func() {
 						time.Sleep(tc.roll)

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -17,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -232,7 +232,7 @@ func checkDedupUnderFaults(t *testing.T, faults ...fault.Fault) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-				synctest.Test(t, func(t *testing.T) {
+				faketime.Test(t, func(t *testing.T) {
 					l := &ledger{fixture: newDedupFixture(t, c.window), idOf: make(map[string]string)}
 					req := requestOf(c.first)
 					req.Idempotency = c.idem
@@ -254,7 +254,7 @@ func checkDedupUnderFaults(t *testing.T, faults ...fault.Fault) {
 func TestDedupWhenOvertakenAtEachStep(t *testing.T) {
 	for _, split := range []bool{false, true} {
 		for step, reached := 1, true; reached; step++ {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				l := &ledger{fixture: newDedupFixture(t, window), idOf: make(map[string]string)}
 				plan := fault.NewPlan(fault.Options{Before: func(context.Context) {
 					if split {
@@ -279,7 +279,7 @@ func TestDedupAcrossRacingProcesses(t *testing.T) {
 	for i := range 60 {
 		words = append(words, fmt.Sprintf("%c%02d%s", 'a'+i%5, i, strings.Repeat("+", i%7/6)))
 	}
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := &ledger{fixture: newDedupFixture(t, window), idOf: make(map[string]string)}
 		rng := seed.Rand(t)
 		slow := fault.Options{Before: func(context.Context) { time.Sleep(time.Duration(rng.Int64N(int64(10 * time.Millisecond)))) }}
@@ -331,7 +331,7 @@ func TestDedupFindsOriginalWithoutOutcome(t *testing.T) {
 }
 
 func TestDedupAfterSeal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newDedupFixture(t, window)
 		req := requestOf("a1 b+ c-")
 		req.Idempotency = produce.Idempotency{ProducerID: "p", Sequence: 1}
@@ -395,7 +395,7 @@ func TestStoredMessageIsNeverReportedAsFailed(t *testing.T) {
 			for step, reached := 1, true; reached; step++ {
 				t.Run(fmt.Sprint("from store call ", step), func(t *testing.T) {
 					reached = false
-					synctest.Test(t, func(t *testing.T) {
+					faketime.Test(t, func(t *testing.T) {
 						f, req := newDedupFixture(t, window), requestOf(words)
 						plan := fault.NewPlan(fault.Options{},
 							fault.Rule{Nth: step, Fault: fault.FailAfter}, fault.Rule{Nth: step + 1, Times: 1 << 20, Fault: fault.FailBefore})

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 	_ "time/tzdata"
 
@@ -22,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -258,7 +258,7 @@ func TestTickCostWithManySchedules(t *testing.T) {
 
 func TestScheduleSurvivesFaultAtEachStep(t *testing.T) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			f, ctx := newFixture(t), t.Context()
 			failing := f.NewProcess(testsys.WithFaults(plan)).Schedules
 			if _, _, err := failing.Put(ctx, "t", "s", hourly, record.ScheduledMessage{}); err != nil {
@@ -354,7 +354,7 @@ func (all *findings) Found(finding *fsck.Finding) error {
 func (*findings) Progress(*fsck.Summary) error { return nil }
 
 func TestFsckFindsLostOccurrence(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.put("kept", hourly, "")
 		f.runAfter(time.Hour)
@@ -414,7 +414,7 @@ func (losingStore) Transact(_ context.Context, ops []meta.Op) ([]meta.Result, er
 }
 
 func TestContendedPutIsThrottled(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		loser := f.NewProcess(testsys.WithMeta(losingStore{f.Meta}))
 		_, _, err := loser.Schedules.Put(t.Context(), "t", "s", record.Timing{Interval: time.Hour}, record.ScheduledMessage{Body: []byte("x")})

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
@@ -14,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
@@ -214,7 +214,7 @@ func TestAppendRejectsOtherEpochAndSealedSegment(t *testing.T) {
 }
 
 func TestConcurrentAppends(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		var wg sync.WaitGroup
 		for g := range 8 {
@@ -248,7 +248,7 @@ func (d failingStore) Apply(context.Context, meta.Op) (meta.Result, error) {
 
 // If the store fails all attempts of a commit, the caller gets the store's error.
 func TestAppendReturnsPersistentStoreError(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		for _, kind := range []queue.Kind{queue.KindUnavailable, queue.KindThrottled} {
 			own := &queue.Error{Op: "commit", Kind: kind, Message: "the file was moved"}
@@ -306,7 +306,7 @@ func TestLateWriteBeforeSealIsReportedAsSuccess(t *testing.T) {
 // A write with an unknown outcome takes effect and is rolled into a page. The retry is therefore rejected, and then the
 // search fails. Append must not claim that nothing was appended.
 func TestOutcomeStaysUnknownIfSearchFails(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		plan := fault.NewPlan(fault.Options{},
 			fault.Rule{Op: "append", Nth: 1, Fault: fault.Late}, fault.Rule{Op: "query", Fault: fault.FailBefore})
@@ -373,7 +373,7 @@ func (b *busyStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) 
 // A writer finds the tail full, and the store throttles the roll. The writer retries the roll and not the append,
 // because a rejected append costs as much as a successful one.
 func TestThrottledRollIsRetriedBeforeAppend(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		busy := &busyStore{Store: f.Records, transacts: 1 << 30}
 		log := f.newLog(busy, f.Objects)
@@ -414,7 +414,7 @@ func TestFailedRollIsRepeatedLater(t *testing.T) {
 
 // A commit that is throttled until it fails still reports the contention, because nobody else would.
 func TestFailedCommitReportsContention(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		log := f.newLog(&busyStore{Store: f.Records, appends: 1 << 30}, f.Objects)
 		done, err := log.Append(t.Context(), f.commit(1, 1))
@@ -439,7 +439,7 @@ func (f *fillingStore) Apply(context.Context, meta.Op) (meta.Result, error) {
 }
 
 func TestFullDiskAfterAnUnknownOutcome(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		_, err := f.newLog(&fillingStore{Store: f.Records}, f.Objects).Append(t.Context(), f.commit(1, 1))
 		if queue.KindOf(err) != queue.KindOutcomeUnknown {

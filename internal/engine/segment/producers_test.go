@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
@@ -13,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
@@ -228,7 +228,7 @@ func TestLargeHeadOfEarlierVersionShrinks(t *testing.T) {
 // Two processes send each sequence at the same time, to a segment whose head keeps one producer. Both get the same
 // offset, and the commit is stored once.
 func TestConcurrentSameSequenceIsStoredOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const producers, sequences = 24, 40
 		f := newFixture(t)
 		logs := make([]*segment.Log, 2)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -25,7 +26,7 @@ func TestLateCallerDoesNotShareAnOldLoad(t *testing.T) {
 		"created meanwhile": {func(c *cache) { c.invalidate("a") }, notFound("open topic", "a", nil), "new"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				c := newCache(time.Now, defaultCacheTTL, 1)
 				go func() {
 					_, _ = c.loadShared(t.Context(), "a", func(context.Context, string) (*Map, error) {

@@ -3,7 +3,6 @@ package topics_test
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -12,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
@@ -31,7 +31,7 @@ func (u *failingRequests) Apply(ctx context.Context, op meta.Op) (meta.Result, e
 // A request because of load does not replace one that reports throttling, but one that reports throttling replaces any.
 // New scaling bounds are never stored without a request of their own.
 func TestRebalanceRequestsKeepReportsOfThrottling(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		now := time.UnixMilli(1_700_000_000_000)
 		store := &failingRequests{Store: memmeta.New(t)}
 		woken := 0

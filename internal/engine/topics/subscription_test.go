@@ -6,13 +6,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
 
@@ -118,7 +118,7 @@ func TestSubscriptionLimitIsEnforced(t *testing.T) {
 func TestSubscriptionLimitIsExactUnderConcurrency_Slow(t *testing.T) {
 	for _, c := range []struct{ processes, each int }{{1, 500}, {500, 1}, {11, 100}} {
 		t.Run(fmt.Sprintf("%d processes, %d each", c.processes, c.each), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				f := newFixture(t)
 				f.create(t, "a", Config{})
 				var created, rejected atomic.Int64

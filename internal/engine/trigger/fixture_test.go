@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -84,7 +85,7 @@ type call struct {
 // simulate runs test on a new fixture in a synctest bubble.
 func simulate(t *testing.T, s setup, test func(*fixture)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		stores := teststore.New(t, teststore.Options{RealTime: true})
 		f := &fixture{setup: s, t: t, ctx: ctx, records: stores.Records, objects: stores.Objects, dispatchers: meter.New(), copies: 1}

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
@@ -46,7 +47,7 @@ func newFixture(t *testing.T) *fixture {
 
 // withCluster runs a test on servers that have all used the segments heavily for 12 seconds.
 func withCluster(t *testing.T, servers, segments int, test func(*testing.T, *fixture)) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.Must(record.InitFormatLevel(t.Context(), f.Records, f.IDs))
 		for range segments {
@@ -329,7 +330,7 @@ func TestCopyOfTheStoreDoesNotReachTheOriginal(t *testing.T) {
 }
 
 func TestNothingIsWrittenUntilTheLevelIsRaised(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		var log bytes.Buffer
 		s := f.add(func(d *cluster.Deps) { d.Logger = slog.New(slog.NewTextHandler(&log, nil)) })

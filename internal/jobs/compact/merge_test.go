@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -20,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
@@ -201,7 +201,7 @@ func TestBytesAreCopiedAtMostTwice_Slow(t *testing.T) {
 // Merged history takes a twentieth of the requests to read and, with AWS latencies, a fifth of the time.
 func TestMergeSpeedsUpColdReads_Slow(t *testing.T) {
 	for _, n := range []int{1, 10} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			f := newFixture(t)
 			f.targetBytes = 1 << 20
 			f.CreateTopic("one", topics.Config{})

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -13,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -103,7 +103,7 @@ func TestConcurrentChangeIsNoFailure(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { // a seal and a purge wait for caches to expire
+			faketime.Test(t, func(t *testing.T) { // a seal and a purge wait for caches to expire
 				atEachRead(t, func(f *fixture, store *interruptingStore) {
 					store.interrupt = func() {
 						if err := change(f); err != nil {

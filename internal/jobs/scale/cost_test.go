@@ -2,7 +2,6 @@ package scale_test
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -12,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // callCounter counts store calls between successive calls of since.
@@ -160,7 +160,7 @@ func TestStoreCallsOfProduceAfterASplit(t *testing.T) {
 // The test runs in simulated time. Loading the topic and saving its samples have timeouts of a few seconds, which a busy
 // machine can exceed with the race detector.
 func TestStoreCallsOfALeaderRunWithManySegments_Slow(t *testing.T) {
-	synctest.Test(t, testLeaderRunWithManySegments)
+	faketime.Test(t, testLeaderRunWithManySegments)
 }
 
 func testLeaderRunWithManySegments(t *testing.T) {

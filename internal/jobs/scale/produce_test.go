@@ -9,7 +9,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -20,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -169,7 +169,7 @@ func forEachInterruption(t *testing.T, scene func(t *testing.T, merge bool, at i
 	t.Helper()
 	for _, merge := range []bool{false, true} {
 		calls := 0
-		synctest.Test(t, func(t *testing.T) { calls = scene(t, merge, 0, noFault) })
+		faketime.Test(t, func(t *testing.T) { calls = scene(t, merge, 0, noFault) })
 		if calls == 0 {
 			t.Fatal("the scenario makes no store call")
 		}
@@ -177,7 +177,7 @@ func forEachInterruption(t *testing.T, scene func(t *testing.T, merge bool, at i
 			for _, m := range []callFault{noFault, callFails, responseLost, arrivesLater} {
 				name := fmt.Sprintf("merge %v, call %d, %s", merge, at, m)
 				t.Run(name, func(t *testing.T) {
-					synctest.Test(t, func(t *testing.T) { scene(t, merge, at, m) })
+					faketime.Test(t, func(t *testing.T) { scene(t, merge, at, m) })
 				})
 			}
 		}
@@ -392,7 +392,7 @@ func TestRetryAfterAPartialFailureDuringAMerge(t *testing.T) {
 	for _, idem := range []produce.Idempotency{
 		{ProducerID: "p", Sequence: 7}, {IdempotencyKey: "k", BodyHash: "h"},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			s := newScenario(t, true, topics.Config{})
 			unreachable := &unreachableHead{s.store.Store, s.other.Topic("t").Open[1].ID}
 			s.store.Store = unreachable
@@ -424,7 +424,7 @@ func TestSplitBetweenTheAppendsOfARequest(t *testing.T) {
 	} {
 		for at := 1; ; at++ {
 			done := false
-			synctest.Test(t, func(t *testing.T) { done = splitAtCall(t, idem, n, at) })
+			faketime.Test(t, func(t *testing.T) { done = splitAtCall(t, idem, n, at) })
 			if done {
 				break
 			}

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -13,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -62,7 +62,7 @@ func TestRunFollowsLoad_Slow(t *testing.T) {
 // The leader stops watching a calm topic, unless a producer requests a rebalance during any of the run's store calls.
 func TestRequestDuringARunIsKept(t *testing.T) {
 	for at, calls := 0, 1; at <= calls; at++ {
-		synctest.Test(t, func(t *testing.T) { calls = max(calls, requestAt(t, at)) })
+		faketime.Test(t, func(t *testing.T) { calls = max(calls, requestAt(t, at)) })
 	}
 }
 
@@ -180,7 +180,7 @@ func (s *beforeHeads) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item,
 
 // If the second read of the heads is throttled too, the leader still acts on the first measurement.
 func TestThrottledSecondReadStillSplits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		headReads := &beforeHeads{Store: f.Records}
 		f.Restart(testsys.WithMeta(headReads))
@@ -198,7 +198,7 @@ func TestThrottledSecondReadStillSplits(t *testing.T) {
 
 // Throttling splits a segment whose load has long been steady into two parts, not sixteen.
 func TestSteadyLoadIsNotABurst(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const rate = 90 // messages per second; the target is 100
 		f := newFixture(t)
 		headReads := &beforeHeads{Store: f.Records}
@@ -234,7 +234,7 @@ func TestBurstIsSplitInOneRun(t *testing.T) {
 		{"no throttling", false, false, 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				f := newFixture(t)
 				headReads := &beforeHeads{Store: f.Records}
 				f.Restart(testsys.WithMeta(headReads))

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // timeline makes calls at given times, and records when each batch starts.
@@ -117,7 +117,7 @@ func TestGroupPacing(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				l := newTimeline(c.opts)
 				l.callAt(t.Context(), c.calls...)
 				l.want(t, c.want...)
@@ -127,7 +127,7 @@ func TestGroupPacing(t *testing.T) {
 }
 
 func TestStalledBatchDelaysTheNextByAtMostMaxWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newTimeline(keylock.GroupOptions[int]{MaxBatch: 9, MaxWait: 500 * time.Millisecond})
 		l.takes = func(items []int) time.Duration {
 			if items[0] == 0 {
@@ -141,7 +141,7 @@ func TestStalledBatchDelaysTheNextByAtMostMaxWait(t *testing.T) {
 }
 
 func TestBatchIsServedAfterItsFirstCallLeaves(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newTimeline(keylock.GroupOptions[int]{MaxBatch: 9})
 		impatient, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
 		defer cancel()
@@ -152,7 +152,7 @@ func TestBatchIsServedAfterItsFirstCallLeaves(t *testing.T) {
 }
 
 func TestCallThatLeftDoesNotCountForPacing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newTimeline(keylock.GroupOptions[int]{MaxBatch: 9, Interval: 100 * time.Millisecond})
 		impatient, cancel := context.WithTimeout(t.Context(), 2*time.Millisecond)
 		defer cancel()
@@ -173,7 +173,7 @@ func TestLinger(t *testing.T) {
 		"outlasts an empty queue":      {[]int{0, 1, 2, 3, 4, 26, 27, 41}, []string{"0 [0]", "15 [1 2 3 4]", "30 [26 27]", "41 [41]"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				l := newTimeline(keylock.GroupOptions[int]{MaxBatch: 100, Linger: 5 * time.Millisecond, Weight: func(int) int { return 2 }})
 				l.callAt(t.Context(), c.calls...)
 				l.want(t, c.want...)

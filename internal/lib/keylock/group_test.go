@@ -6,15 +6,15 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // The first caller is served immediately. Callers that arrive in the meantime follow in batches of the maximum size.
 func TestGroupCoalescesWaiters(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		g := keylock.NewGroup[string](keylock.GroupOptions[int]{MaxBatch: 3})
 		var served [][]int
 		serve := func(_ context.Context, items []int) {
@@ -43,7 +43,7 @@ func TestGroupCoalescesWaiters(t *testing.T) {
 
 // A waiting caller can cancel. A caller in a shared batch neither cancels the batch nor returns before it finishes.
 func TestGroupCancellation(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		g := keylock.NewGroup[string](keylock.GroupOptions[int]{MaxBatch: 10})
 		var wg sync.WaitGroup
 		do := func(item int, limit, want time.Duration, outcome error) {

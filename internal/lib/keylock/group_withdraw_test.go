@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // Callers 1 to 3 wait for the same batch, and some of them cancel. The batch must run with the context of the first
@@ -24,7 +25,7 @@ func TestGroupDropsTheContextOfACallerThatLeaves(t *testing.T) {
 		"none remains":                          {[]int{1, 2, 3}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				g := keylock.NewGroup[string](keylock.GroupOptions[int]{MaxBatch: 10})
 				release := make(chan struct{})
 				var served []int

@@ -4,14 +4,14 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestLockIsExclusivePerKey(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		turns := keylock.New[string]()
 		began := time.Now()
 		finished := make(chan time.Duration, 4)
@@ -38,7 +38,7 @@ func TestLockIsExclusivePerKey(t *testing.T) {
 }
 
 func TestWaitEndsWithTheContext(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		turns := keylock.New[int]()
 		done, err := turns.Lock(t.Context(), 1)
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // gate is a yield function that blocks once it is armed, until it is opened.
@@ -46,7 +47,7 @@ func checkWaitersYield(t *testing.T, n int, wake func(), wait func(ctx context.C
 }
 
 func TestLockYieldsAfterWaiting(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m := keylock.New[string]()
 		unlock, err := m.Lock(t.Context(), "k")
 		if err != nil {
@@ -62,7 +63,7 @@ func TestLockYieldsAfterWaiting(t *testing.T) {
 }
 
 func TestGroupYieldsBeforeServing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		g := keylock.NewGroup[string](keylock.GroupOptions[int]{MaxBatch: 10})
 		finish := make(chan struct{})
 		go func() { _ = g.Do(t.Context(), "k", -1, func(context.Context, []int) { <-finish }) }()
@@ -74,7 +75,7 @@ func TestGroupYieldsBeforeServing(t *testing.T) {
 }
 
 func TestGroupFollowersYield(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		g := keylock.NewGroup[string](keylock.GroupOptions[int]{MaxBatch: 10})
 		finish := make(chan struct{})
 		for _, item := range []int{-1, -2} { // the second call serves the batch that the followers join

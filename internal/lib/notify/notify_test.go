@@ -6,10 +6,11 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestSignalWakesAllOfItsTopicOnly(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		h := notify.NewHub()
 		woken := make(map[string]int)
 		done := make(chan string)

@@ -4,14 +4,14 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var w tasks.Group
 		began := time.Now()
 		check := func(what string, want time.Duration) {

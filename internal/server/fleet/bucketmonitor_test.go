@@ -9,10 +9,11 @@ import (
 	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestBucketMonitorReportsOnlyLastingFailures(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		results := make(chan error)
 		m := startBucketMonitor(t.Context(), func(context.Context) error { return <-results }, slog.New(slog.NewTextHandler(&log, nil)))

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"github.com/spillway-mq/spillway/internal/store/postgres"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // fakeDatabase also holds the monitor's log.
@@ -60,7 +61,7 @@ func (d *fakeDatabase) change(status postgres.Status, err error) string {
 }
 
 func TestMonitorWarnsOnceWheneverReplicationIsNotSynchronous(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		db := new(fakeDatabase)
 		defer startMonitor(t.Context(), db, slog.New(slog.NewTextHandler(&db.log, nil))).close()
 		const warning = `level=WARN msg="PostgreSQL has no synchronous standby`
@@ -85,7 +86,7 @@ func TestMonitorWarnsOnceWheneverReplicationIsNotSynchronous(t *testing.T) {
 }
 
 func TestMonitorExportsTheLastReading(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		db := &fakeDatabase{status: postgres.Status{SynchronousStandbyNames: "*", Standbys: 8, Bytes: 10}}
 		db.status.VacuumHolders = []postgres.VacuumHolder{{Age: 9 * time.Second, HasAge: true}}
 		m := startMonitor(t.Context(), db, slog.New(slog.DiscardHandler))

@@ -4,12 +4,12 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/spillway-mq/spillway/internal/store/postgres"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // vacuumFixture simulates a server that commits 100 transactions between two readings.
@@ -57,7 +57,7 @@ func (f *vacuumFixture) metrics(t *testing.T) (age time.Duration, labels string)
 }
 
 func TestVacuumHolderIsReportedOnceWithItsName(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := new(vacuumFixture)
 		standby := f.holding(postgres.HolderStandby, "reports")
 		if log := f.run(time.Minute, standby); log != "" {
@@ -111,7 +111,7 @@ func TestAgeOfAVacuumHolderWithoutATime(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				f := new(vacuumFixture)
 				f.run(long, c.holders(f))
 				if age, _ := f.metrics(t); age != c.want || len(f.samples) > maxTransactionSamples {

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -20,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func reporting(status outbox.Status, err error) *Set {
@@ -77,7 +77,7 @@ func scrape(t *testing.T, set *Set) map[string]float64 {
 }
 
 func TestMetricsOfADatabaseThatStopsResponding(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		checks := 0
 		set := &Set{checkers: []checker{{"db", func(ctx context.Context) (outbox.Status, error) {
 			if checks++; checks > 1 {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/lease"
@@ -12,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
@@ -27,7 +27,7 @@ func putName(name string) meta.Op {
 // A Keeper takes over a lease only after it has itself observed it for a TTL. The former holder can change nothing
 // after that.
 func TestTakeOverNeedsAFullTTLAndFences(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		store := memmeta.New(t)
 		old, err := keeper(t, store).Acquire(t.Context(), "x", ttl)
 		if err != nil || old.Epoch() != 1 || !old.Valid() {
@@ -236,7 +236,7 @@ func (s *slowStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error) 
 // The time that a read is in flight does not count as observing the lease. The observer starts a read long before the
 // holder renews, sees the renewed version, and retries one TTL after it started.
 func TestSlowReadDoesNotCountAsObservation(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		store := memmeta.New(t)
 		held, err := keeper(t, store).Acquire(t.Context(), "x", ttl)
 		if err != nil {
@@ -283,7 +283,7 @@ func (s lateResponses) Transact(ctx context.Context, ops []meta.Op) ([]meta.Resu
 func TestHolderStopsBeforeTakeOver(t *testing.T) {
 	for _, late := range []time.Duration{0, ttl / 3, ttl - time.Second} {
 		for _, renewed := range []bool{false, true} {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				store := memmeta.New(t)
 				other := keeper(t, store)
 				taken := make(chan struct{})
@@ -316,7 +316,7 @@ func TestHolderStopsBeforeTakeOver(t *testing.T) {
 // Acquire recognizes a lease that one of its earlier attempts wrote late. If no attempt gets a response, it returns
 // OutcomeUnknown.
 func TestAcquireRecognizesItsLateWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		store := &slowStore{Store: memmeta.New(t), lose: 1}
 		held, err := keeper(t, store).Acquire(t.Context(), "x", ttl)
 		if err != nil || held.Epoch() != 1 {
@@ -361,7 +361,7 @@ func (s *scriptedStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Res
 // An attempt without a response may still take effect, whatever the next attempt returns. Commit must not report that
 // nothing changed, and the lease must become invalid.
 func TestCommitStaysUnknownAfterLostResponse(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		store := &scriptedStore{Store: memmeta.New(t)}
 		held, err := keeper(t, store).Acquire(t.Context(), "x", ttl)
 		if err != nil {
@@ -401,7 +401,7 @@ func (s *resendingStore) Get(ctx context.Context, key meta.Key) (meta.Item, erro
 
 // An Acquire whose write may have succeeded, and that cannot read the lease, must not report that nothing changed.
 func TestAcquireStaysUnknownIfItCannotRead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		if held, err := keeper(t, &resendingStore{Store: memmeta.New(t)}).Acquire(t.Context(), "x", ttl); !queue.Is(err, queue.KindOutcomeUnknown) {
 			t.Errorf("got %+v, %v; want OutcomeUnknown", held, err)
 		}
@@ -410,7 +410,7 @@ func TestAcquireStaysUnknownIfItCannotRead(t *testing.T) {
 
 // A write that can be read back is no success while the standby lacks it.
 func TestNoSuccessWithoutTheStandby(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		store := fault.NewReplicated(memmeta.New(t), memmeta.New(t))
 		held, err := keeper(t, store).Acquire(t.Context(), "x", ttl)
 		if err != nil {

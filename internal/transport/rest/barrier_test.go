@@ -6,13 +6,13 @@ import (
 	"net/http"
 	"slices"
 	"testing"
-	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -31,7 +31,7 @@ func (a *api) wantNoSuccessWithoutStandby(t *testing.T, method, target, body str
 }
 
 func TestRepeatedChangeWaitsForTheStandby(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newAPI(t)
 		a.wantNoSuccessWithoutStandby(t, "PUT", orders, `{}`)
 		a.wantNoSuccessWithoutStandby(t, "DELETE", billing, "")
@@ -59,7 +59,7 @@ func (s failingOver) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result
 }
 
 func TestSeekIsNotWrittenAfterAFailover(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newAPI(t)
 		a.handler = rest.New(a.NewProcess(testsys.WithMeta(failingOver{a.Records})).System, rest.Deps{})
 		if got := a.do(t, "POST", billing+"/seek", `{"to":"latest"}`); got.StatusCode != http.StatusServiceUnavailable {
@@ -72,7 +72,7 @@ func TestNoRouteSucceedsWithoutTheStandby_Slow(t *testing.T) {
 	changeNothing := []string{"createUploads", "follow", "pollSegments", "endPoll", "fsck", "backup"}
 	// These respond with 200 and a result for each message. TestSuccessSurvivesAFailover covers them.
 	perMessage := []string{"produce", "submitReferences", "claim", "ack", "release", "extend"}
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		for path, item := range spec(t).Paths.Map() {
 			for method, op := range item.Operations() {
 				if method == http.MethodGet || slices.Contains(slices.Concat(changeNothing, perMessage), op.OperationID) {

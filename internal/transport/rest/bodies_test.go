@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
@@ -89,7 +90,7 @@ func (b neverEnding) Read(p []byte) (int, error) {
 // A client that never stops sending gets the error while it sends, and is disconnected.
 func TestEndlessBodyIsRejected(t *testing.T) {
 	for _, length := range []string{"Transfer-Encoding: chunked", "Content-Length: 1000000000000"} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			conn := memnet.Serve(t, rest.New(newAPI(t).Process.System, rest.Deps{StallTimeout: stallTimeout})).Dial()
 			_, _ = fmt.Fprintf(conn, "POST /v1/topics/orders/messages HTTP/1.1\r\nHost: x\r\n%s\r\n\r\n", length)
 			sent := make(chan struct{})
@@ -143,7 +144,7 @@ func TestBodiesOfUnknownLengthCountAgainstTheBudget(t *testing.T) {
 		"undeclared": func(r io.Reader) io.Reader { return io.MultiReader(r) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				a := newSystem(t, func(d *rest.Deps) { d.BodyBytes = 1 << 20 })
 				a.CreateTopic("orders", topics.Config{})
 				a.Subscribe("orders", "billing", topics.SubscriptionConfig{})

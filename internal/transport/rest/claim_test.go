@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/logview"
@@ -24,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
@@ -308,7 +308,7 @@ func TestClaimReturnsEveryField(t *testing.T) {
 }
 
 func TestClaimWaitsAsLongAsRequested(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.CreateTopic("orders", topics.Config{})
 		a.Subscribe("orders", "billing", topics.SubscriptionConfig{})

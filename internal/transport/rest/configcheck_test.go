@@ -9,10 +9,11 @@ import (
 	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestGuardedRequestsAreSerializedAcrossAReload(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var checks atomic.Int32
 		proceed := make(chan struct{})
 		deps := rest.Deps{

@@ -5,8 +5,9 @@ import (
 	"net/http/httptest"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // deadlineLog records the deadlines that are set on a connection, relative to start.
@@ -27,7 +28,7 @@ func (l *deadlineLog) SetWriteDeadline(at time.Time) error {
 }
 
 func TestDeadlinesAreSetOnlyWhenTheyMove(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const stall, step = DefaultStallTimeout, DefaultStallTimeout / deadlineSteps
 		log := &deadlineLog{start: time.Now()}
 		d := newDeadlines(log, httptest.NewRequest(http.MethodGet, "/", nil), stall)

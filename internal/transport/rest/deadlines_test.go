@@ -9,13 +9,13 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
 
@@ -73,7 +73,7 @@ func TestStalledBodyIsDisconnected_Slow(t *testing.T) {
 
 // A connection still serves requests, long polls included, after the stall timeout of earlier requests has passed.
 func TestDeadlinesEndWithTheirRequest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.CreateTopic("orders", topics.Config{})
 		a.CreateTopic("idle", topics.Config{})
@@ -102,7 +102,7 @@ func TestDeadlinesEndWithTheirRequest(t *testing.T) {
 
 // A client that sends a large body slowly loses its memory to a request that waits for it.
 func TestSlowBodyYieldsItsMemory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const request = "POST /v1/topics/orders/messages HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s"
 		d := rest.Deps{StallTimeout: stallTimeout, BodyBytes: 1 << 20}
 		s := memnet.Serve(t, rest.New(newAPI(t).Process.System, d))
@@ -136,7 +136,7 @@ func TestSlowBodyYieldsItsMemory(t *testing.T) {
 }
 
 func TestClaimIsReleasedIfClientStopsReading(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newAPI(t) // its clock stands still, so the claim cannot expire
 		a.Send("orders", produce.Message{Body: noise(t, 512<<10)})
 		conn := memnet.Serve(t, rest.New(a.Process.System, rest.Deps{StallTimeout: stallTimeout})).Dial()

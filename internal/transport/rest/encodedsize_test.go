@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -17,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // largeResponse makes a request without the harness's validation, which is slow for a large response.
@@ -31,7 +31,7 @@ func largeResponse(t *testing.T, a *api, method, target string) []byte {
 }
 
 func TestDelayedPageEndsByItsEncodedSize(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.ok(t, nil, "PUT", "/v1/topics/later", `{"default_delay":60}`)
 		message := `{"body_base64":"` + base64.StdEncoding.EncodeToString(make([]byte, 750_000)) + `"}`

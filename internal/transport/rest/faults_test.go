@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
@@ -67,7 +67,7 @@ func TestErrorsReportWhetherAnythingChanged_Slow(t *testing.T) {
 // Another client may delete a resource after a request has changed it and before the request reads its status. The
 // change must still be reported as a success.
 func TestChangeSucceedsThoughItsResourceIsDeletedRightAfter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
 			method, resource, action, body string
 			want                           int

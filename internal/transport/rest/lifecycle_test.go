@@ -9,16 +9,16 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestMessageLifecycle(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		var topic wire.Topic
 		a.ok(t, &topic, "PUT", "/v1/topics/orders", `{"attributes":{"team":"a"}}`)
@@ -98,7 +98,7 @@ func TestMessageLifecycle(t *testing.T) {
 }
 
 func TestBatchCanBeClaimedAsFramesAndByReference(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.ok(t, nil, "PUT", "/v1/topics/orders", "")
 		sub := "/v1/topics/orders/subscriptions/billing"
@@ -159,7 +159,7 @@ func (a *api) fetch(t *testing.T, ref *wire.Reference) []byte {
 }
 
 func TestUploadedPayloadCanBeClaimedByReference(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.ok(t, nil, "PUT", "/v1/topics/orders", "")
 		sub := "/v1/topics/orders/subscriptions/billing"
@@ -191,7 +191,7 @@ func TestUploadedPayloadCanBeClaimedByReference(t *testing.T) {
 }
 
 func TestDelayedMessageLifecycle(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.ok(t, nil, "PUT", "/v1/topics/late", `{"default_delay":60}`)
 		var produced wire.ProduceAnswer
@@ -225,7 +225,7 @@ func TestDelayedMessageLifecycle(t *testing.T) {
 }
 
 func TestSplitAndMergeKeepAllMessages(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		var topic wire.Topic
 		a.ok(t, &topic, "PUT", "/v1/topics/orders", `{"scaling":{"max_segments":4,"target_bytes_per_second":1000}}`)
@@ -315,7 +315,7 @@ func TestSplitAndMergeKeepAllMessages(t *testing.T) {
 }
 
 func TestIfMatchProtectsAgainstLostUpdates(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.ok(t, nil, "PUT", "/v1/topics/orders", `{"delays":"allowed"}`)
 		a.ok(t, nil, "PUT", "/v1/topics/orders/subscriptions/billing", "")
@@ -355,7 +355,7 @@ func TestIfMatchProtectsAgainstLostUpdates(t *testing.T) {
 }
 
 func TestReplayedResponseIsMarked(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.ok(t, nil, "PUT", "/v1/topics/orders", "")
 		produced := func() response {
@@ -373,7 +373,7 @@ func TestReplayedResponseIsMarked(t *testing.T) {
 
 // In the table, SEG, TOPIC and MODIFIED stand for the topic's segment ID, its own ID and its modification time.
 func TestTopicLifecycle(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		var topic wire.Topic
 		var produced wire.ProduceAnswer

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -18,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestTopicSettingsReachTheStoreAndReturn(t *testing.T) {
@@ -286,7 +286,7 @@ func deadLettersTo(topic string) string {
 }
 
 func TestStatusNamesBlockedDeadLetterTopic(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newSystem(t)
 		a.ok(t, nil, "PUT", "/v1/topics/orders", "")
 		a.ok(t, nil, "PUT", "/v1/topics/dead", "")

@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // Large requests together stay within the budget, wait for each other, and are rejected if the wait is too long.
 func TestMemoryBudgetBoundsLargeRequests(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const size = 20 << 20 // for request bodies
 		var freed atomic.Int32
 		m := newMemoryBudget(size+queue.MaxRequestBytes, func() { freed.Add(1) })
@@ -77,7 +78,7 @@ func TestMemoryBudgetBoundsLargeRequests(t *testing.T) {
 
 // A request that holds memory does not wait for more, because others may be doing the same.
 func TestRequestThatHoldsMemoryDoesNotWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m := newMemoryBudget(20<<20, func() {})
 		a, b := &reservation{memoryBudget: m}, &reservation{memoryBudget: m}
 		for _, s := range []*reservation{a, b} {
@@ -115,7 +116,7 @@ func TestNeitherDirectionTakesTheWholeBudget(t *testing.T) {
 		"responses": {(*reservation).reserveResponse, (*reservation).reserveBody},
 		"requests":  {(*reservation).reserveBody, (*reservation).reserveResponse},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			for _, size := range []int64{queue.MaxClaimBytes, 128 << 20} {
 				m := newMemoryBudget(size, func() {})
 				for range size >> 20 {
@@ -131,7 +132,7 @@ func TestNeitherDirectionTakesTheWholeBudget(t *testing.T) {
 
 // Long polls choose their size when they begin, so on an idle server each may ask for the maximum.
 func TestLargeResponsesLeaveRoomForSmallerOnes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		m := newMemoryBudget(128<<20, func() {})
 		size := m.claimBytes(queue.MaxClaimBytes)
 		if size != queue.MaxClaimBytes {

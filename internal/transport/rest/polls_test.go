@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // startPoll starts a claim with a poll ID, and returns once it waits.
@@ -33,7 +34,7 @@ func (a *api) endPoll(t *testing.T, subscription, id string) bool {
 }
 
 func TestEndPollEndsOnlyTheNamedClaims(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newAPI(t)
 		wantEqual(t, "ended before the claim", a.endPoll(t, billing, "a"), false)
 		first := a.startPoll(t, "a") // polls the store for all three

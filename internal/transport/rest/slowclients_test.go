@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
 
@@ -37,7 +38,7 @@ func post(s *memnet.Server, path, body string) net.Conn {
 }
 
 func TestSlowReadersDoNotLockOutOtherClients(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		a := newAPI(t)
 		for range 40 {
 			a.Send("orders", produce.Message{Body: noise(t, 60_000)})
@@ -63,7 +64,7 @@ func TestSlowReadersDoNotLockOutOtherClients(t *testing.T) {
 func TestSlowUploadsDoNotLockOutOtherProducers(t *testing.T) {
 	for name, sent := range map[string]int{"silent": 0, "slow": 200_000} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				s := memnet.Serve(t, rest.New(newAPI(t).Process.System, rest.Deps{BodyBytes: smallBudget}))
 				body := produceRequest(250_000)
 				uploads := make([]net.Conn, 4)

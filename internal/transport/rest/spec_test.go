@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/getkin/kin-openapi/openapi3"
@@ -18,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // The spec's operations and their query parameters must match the route table.
@@ -276,7 +276,7 @@ func TestSpecExamplesAreAccepted_Slow(t *testing.T) {
 
 // A request without a body is rejected exactly if the spec requires one.
 func TestRequiredBodiesMatchTheSpec(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		for path, item := range spec(t).Paths.Map() {
 			for method, op := range item.Operations() {
 				if op.RequestBody == nil {

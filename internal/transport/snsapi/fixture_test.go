@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
@@ -19,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/internal/transport/target"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -40,7 +40,7 @@ type fixture struct {
 // simulate runs a test in a synctest bubble. Nothing is delivered until the test calls dispatch.
 func simulate(t *testing.T, test func(f *fixture)) {
 	deps := system.Deps{Profile: testsys.Profile(t), Triggers: trigger.Hooks{Target: target.New(target.Options{}).Target}}
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := testsys.New(teststore.New(t, teststore.Options{RealTime: true}), deps)
 		test((&fixture{T: t, shared: s}).process())
 	})

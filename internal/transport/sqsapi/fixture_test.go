@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
@@ -27,6 +26,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -57,7 +57,7 @@ type fixture struct {
 
 // simulate runs a test on a new fixture in a synctest bubble.
 func simulate(t *testing.T, test func(f *fixture)) {
-	synctest.Test(t, func(t *testing.T) { test(newFixture(t)) })
+	faketime.Test(t, func(t *testing.T) { test(newFixture(t)) })
 }
 
 func newFixture(t testing.TB) *fixture {

@@ -16,7 +16,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -25,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/client/sigv4"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
 
@@ -258,7 +258,7 @@ func TestScopeFollowsAddress(t *testing.T) {
 // A retry is signed with the time and the credentials of that moment.
 func TestRetryIsSignedAgain(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		first := keys("A")
 		first.CanExpire, first.Expires = true, time.Now().Add(50*time.Millisecond)
 		p := &provider{list: []aws.Credentials{first, keys("B")}}

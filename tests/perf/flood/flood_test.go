@@ -4,8 +4,9 @@ import (
 	"math"
 	"os"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // short is a flood of a few minutes, with a tenth of the load and of the store's limits.
@@ -33,7 +34,7 @@ func TestFlood(t *testing.T) {
 		p = full()
 	}
 	var r *run
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		r = newRun(t, p)
 		r.execute()
 	})

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -18,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // backgroundRunner returns a function for system.Deps.Background. The test waits for its tasks when it ends.
@@ -52,7 +52,7 @@ func TestThroughputIsProportional(t *testing.T) {
 		// error down to 1 or 2%.
 		rate, runs := 0.0, max(1, 256/n)
 		for i := range runs {
-			synctest.Test(t, func(t *testing.T) { rate += commitRate(t, n, uint64(n+1000*i)) / float64(runs) })
+			faketime.Test(t, func(t *testing.T) { rate += commitRate(t, n, uint64(n+1000*i)) / float64(runs) })
 		}
 		if n == 1 {
 			baseline = rate
@@ -111,7 +111,7 @@ func commitRate(t *testing.T, n int, seed uint64) float64 {
 
 // A leader run over a topic of 5,000 segments takes less than 10 s.
 func TestLeaderOfManySegments(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		store := newLimitedStore(t, 1000, 3)
 		bare := newProcess(t, store.Store)
 		if _, _, err := bare.Topics.Create(t.Context(), topic, topics.Config{MinSegments: queue.MaxSegments}); err != nil {

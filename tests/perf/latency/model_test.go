@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -22,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -122,7 +122,7 @@ func simulate(t *testing.T, s scenario) (out outcome) {
 	t.Helper()
 	// On a single processor, a background roll starts only when the next request waits, so call can see the overlap.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	synctest.Test(t, func(t *testing.T) { out = newDeployment(t, s).run() })
+	faketime.Test(t, func(t *testing.T) { out = newDeployment(t, s).run() })
 	return out
 }
 

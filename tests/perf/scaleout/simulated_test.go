@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -17,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/simcluster"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
@@ -65,7 +65,7 @@ func TestSimulatedServers(t *testing.T) {
 }
 
 func (v simulation) run(t *testing.T) (s simulatedSample) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		times := storetimes.NewSource(1, 0)
 		table := storetimes.NewTable(memmeta.New(nil), storetimes.DynamoDB(), storetimes.PartitionUnits, times)
 		bucket := storetimes.NewBucket(memblob.New(nil, time.Now, memblob.Options{}), storetimes.S3StandardFast(), times)

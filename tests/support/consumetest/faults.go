@@ -3,7 +3,6 @@ package consumetest
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -11,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
@@ -84,7 +84,7 @@ func (f *Fixture) DeleteFirstObject(seg *record.Segment) {
 // twice. It uses synctest bubbles, so backoffs take no time.
 func EachStep(t *testing.T, scenario func(*testing.T, *fault.Plan)) {
 	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-		synctest.Test(t, func(t *testing.T) { scenario(t, plan) })
+		faketime.Test(t, func(t *testing.T) { scenario(t, plan) })
 	}, append(fault.DefaultFaults(), fault.Repeat)...)
 }
 

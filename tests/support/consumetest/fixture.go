@@ -16,7 +16,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
@@ -33,6 +32,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
@@ -92,7 +92,7 @@ func New(t *testing.T, o Options) *Fixture {
 
 // InBubble runs test in a synctest bubble, with a fixture that uses the bubble's clock.
 func InBubble(t *testing.T, test func(t *testing.T, f *Fixture)) {
-	synctest.Test(t, func(t *testing.T) { test(t, New(t, Options{RealTime: true})) })
+	faketime.Test(t, func(t *testing.T) { test(t, New(t, Options{RealTime: true})) })
 }
 
 // InTurn returns a context for the nth of up to 999 concurrent consumers in a bubble. Consumers that are woken together

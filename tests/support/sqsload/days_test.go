@@ -9,7 +9,6 @@ import (
 	"net/http/httptest"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
@@ -19,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/seed"
@@ -115,7 +115,7 @@ func TestTwoDaysOfFIFO_Slow(t *testing.T) {
 	interval := time.Duration(process.Number(t, "SPILLWAY_FIFO_INTERVAL", 600)) * time.Second
 	for run := range uint64(process.Number(t, "SPILLWAY_FIFO_SEEDS", 1)) {
 		t.Run(fmt.Sprint(run), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { twoDays(t, seed.Value(t)+run, interval) })
+			faketime.Test(t, func(t *testing.T) { twoDays(t, seed.Value(t)+run, interval) })
 		})
 	}
 }

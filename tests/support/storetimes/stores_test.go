@@ -3,7 +3,6 @@ package storetimes_test
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -12,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
 )
@@ -64,7 +64,7 @@ func TestTableSimulatesDriverRequests(t *testing.T) {
 	paid.Refs = []record.Ref{{ID: record.RefID([16]byte{2}), Object: "p", Count: 1, Inline: true}}
 	paid.Payload = &record.Payload{ID: "p", Data: []byte("x")}
 	trim := record.Trim{Segment: h.Segment, First: 0, Count: 1}
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := table(t, storetimes.PartitionUnits)
 		for _, c := range []struct {
 			name     string
@@ -110,7 +110,7 @@ func TestTableSimulatesDriverRequests(t *testing.T) {
 
 // TestTableThrottlesPerPartitionKey checks that writes above a key's rate are throttled, and that other keys are unaffected.
 func TestTableThrottlesPerPartitionKey(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const limit, seconds = 5, 20
 		s := storetimes.NewTable(memmeta.New(t), storetimes.TableFigures{Write: flat(1)}, limit, storetimes.NewSource(seed.Value(t), 1))
 		done := 0
@@ -138,7 +138,7 @@ func TestTableThrottlesPerPartitionKey(t *testing.T) {
 
 // TestBucketAddsLatencyAndTransferTime checks that a request takes its figure's latency plus the transfer time.
 func TestBucketAddsLatencyAndTransferTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		f := storetimes.BucketFigures{Get: flat(10), Put: flat(100)}
 		f.Put.Bytes, f.Put.PerSecond, f.Get.PerSecond = 1000, 1000, 1000
 		b := storetimes.NewBucket(memblob.New(t, time.Now, memblob.Options{}), f, storetimes.NewSource(seed.Value(t), 1))
@@ -178,7 +178,7 @@ func TestBucketAddsLatencyAndTransferTime(t *testing.T) {
 // TestSourcesAreIndependent checks that a caller's samples do not depend on other callers.
 func TestSourcesAreIndependent(t *testing.T) {
 	draws := func(between bool) (out []time.Duration) {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			s := storetimes.NewTable(memmeta.New(t), storetimes.DynamoDB(), storetimes.PartitionUnits, storetimes.NewSource(seed.Value(t), 1))
 			mine := storetimes.With(t.Context(), storetimes.NewSource(seed.Value(t), 5))
 			other := storetimes.With(t.Context(), storetimes.NewSource(seed.Value(t), 6))

@@ -9,7 +9,6 @@ import (
 	"cmp"
 	"errors"
 	"testing"
-	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -19,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
@@ -56,7 +56,7 @@ func New(stores *teststore.Stores, deps system.Deps) *System {
 // Simulate runs test in a synctest bubble, on a new System that uses the bubble's time and reproducible ids.
 func Simulate(t *testing.T, deps system.Deps, test func(s *System)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		test(New(teststore.New(t, teststore.Options{RealTime: true}), deps))
 	})
 }

@@ -1,7 +1,7 @@
 // Package wait is how tests wait for events in real time.
 //
 // All waits have the same limit. It exists only to end a hang with a clear message, so it is far longer than any event
-// takes on a busy machine. To check how long something takes, use testing/synctest.
+// takes on a busy machine. To check how long something takes, use package faketime.
 package wait
 
 import (

@@ -4,8 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 type failure struct{ message string }
@@ -27,7 +28,7 @@ func TestWaitsEndWithTheEventOrAtTheLimit(t *testing.T) {
 	}
 	for message, await := range waits {
 		for after, want := range map[time.Duration]string{time.Second: "", Limit - time.Second: "", Limit + time.Second: message} {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				event, start := make(chan struct{}, 1), time.Now()
 				defer time.AfterFunc(after, func() { event <- struct{}{} }).Stop()
 				var got failure

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
@@ -17,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -52,7 +52,7 @@ func (res response) succeeded() bool { return res.status < http.StatusMultipleCh
 
 // runAccessCase runs test as a subtest on a new fixture, in simulated time.
 func runAccessCase(t *testing.T, name string, test func(*accessFixture)) {
-	t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(newAccessFixture(t)) }) })
+	t.Run(name, func(t *testing.T) { faketime.Test(t, func(t *testing.T) { test(newAccessFixture(t)) }) })
 }
 
 func newAccessFixture(t *testing.T) *accessFixture {

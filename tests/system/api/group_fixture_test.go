@@ -23,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -66,7 +67,7 @@ func (s *seeded) Read(b []byte) (int, error) {
 
 func withGroupFixture(t *testing.T, segments int, test func(*testing.T, *groupFixture)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		stores := teststore.New(t, teststore.Options{RealTime: true})
 		random := &seeded{src: seed.Stream(t, 1)}
 		deps := system.Deps{Profile: testsys.Profile(t), IDs: queue.NewIDs(random), KeepSealed: 4}

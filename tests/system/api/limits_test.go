@@ -10,13 +10,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/doctable"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -71,7 +71,7 @@ func letters(n int) string { return strings.Repeat("x", n) }
 
 // TestLimitsTable exceeds each limit, and compares docs/reference/limits.md with the server's errors.
 func TestLimitsTable(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := testsys.New(teststore.New(t, teststore.Options{RealTime: true}), system.Deps{Profile: testsys.Profile(t)})
 		handler := rest.New(s.Process.System, rest.Deps{})
 		// Set up a topic with the maximum number of subscriptions, one of which has the maximum number of messages in

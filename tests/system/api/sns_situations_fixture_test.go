@@ -8,7 +8,6 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
@@ -18,6 +17,7 @@ import (
 	sqstypes "github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -35,7 +35,7 @@ type situation struct {
 // simulateSituation runs a test in a synctest bubble, where an empty long poll takes no time.
 func simulateSituation(t *testing.T, test func(s *situation)) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) { test(newSituation(t, server.Config{})) })
+	faketime.Test(t, func(t *testing.T) { test(newSituation(t, server.Config{})) })
 }
 
 func newSituation(t *testing.T, config server.Config) *situation {

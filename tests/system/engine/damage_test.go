@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
@@ -22,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -148,7 +148,7 @@ func (f *damageFixture) repair(key meta.Key) *fsck.Finding {
 	return found[i]
 }
 
-func TestDamagedDelayedEntryBlocksNoOther(t *testing.T) { synctest.Test(t, testDamagedDelayedEntry) }
+func TestDamagedDelayedEntryBlocksNoOther(t *testing.T) { faketime.Test(t, testDamagedDelayedEntry) }
 
 func testDamagedDelayedEntry(t *testing.T) {
 	f := newDamageFixture(t, topics.SubscriptionConfig{})
@@ -205,7 +205,7 @@ func TestDamagedPageBlocksNoLaterMessage(t *testing.T) {
 }
 
 func TestMessagesOfMissingPageCanBeSkippedOrDeadLettered(t *testing.T) {
-	synctest.Test(t, testMissingPage)
+	faketime.Test(t, testMissingPage)
 }
 
 func testMissingPage(t *testing.T) {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // TestMain makes the default run short and repeatable. rapid's own variables and flags override it.
@@ -46,12 +48,14 @@ func TestManagementModelOnEmbeddedStores_Slow(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer os.RemoveAll(dir) //nolint:errcheck // removal only saves space in a long run
+		defer faketime.SerializeTimers()()
 		rapid.SyncTest(t, func(t *rapid.T) { runSequence(t, filepath.Join(dir, "data")) })
 	})
 }
 
 func TestManagementModelOnStoresWithTimeToLive_Slow(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
+		defer faketime.SerializeTimers()()
 		rapid.SyncTest(t, func(t *rapid.T) { runSequence(t, "") })
 	})
 }

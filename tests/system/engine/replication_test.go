@@ -3,7 +3,6 @@ package engine
 import (
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -14,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -35,7 +35,7 @@ func TestSuccessSurvivesAFailover(t *testing.T) {
 	for name, r := range replicatedRequests() {
 		t.Run(name, func(t *testing.T) {
 			for writes, lagging := 0, true; lagging; writes++ {
-				synctest.Test(t, func(t *testing.T) { lagging = r.disconnectAfter(t, writes) })
+				faketime.Test(t, func(t *testing.T) { lagging = r.disconnectAfter(t, writes) })
 			}
 		})
 	}

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -154,7 +154,7 @@ func TestStreamOperationsSurviveEachFault_Slow(t *testing.T) {
 		before := cmp.Or(op.before, "a:111[l] f:30[] l>a")
 		t.Run(op.name, func(t *testing.T) {
 			fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
-				synctest.Test(t, func(t *testing.T) {
+				faketime.Test(t, func(t *testing.T) {
 					fx := newStreamFixture(t)
 					s := operationEnv{Process: fx.processOn(fault.Meta(fx.Records, plan)), sent: fx.populate(), open: fx.Status("f").Open[0].ID}
 					if op.setup != nil {

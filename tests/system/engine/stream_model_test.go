@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strconv"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
@@ -42,7 +42,7 @@ func TestForkFamiliesMatchModel_Slow(t *testing.T) {
 	}
 	for run := range seeds {
 		t.Run(fmt.Sprint("run ", run), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				f := &family{streamFixture: newStreamFixture(t), rng: seed.Rand(t), members: []*familyMember{{name: "root"}}}
 				f.CreateTopic("root", topics.Config{})
 				for range 120 {

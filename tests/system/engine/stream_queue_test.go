@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -143,7 +144,7 @@ func TestPurgeRacesWithPromotion(t *testing.T) {
 
 // Neither edits nor clock changes affect which messages a purge removes, and their storage is freed.
 func TestPurgeRemovesDelayedMessages(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		fx, ctx, edit := newStreamFixture(t), t.Context(), delay.Edit{Delay: new(5 * time.Minute)}
 		fx.createQueue()
 		old := fx.listDelayed("q")

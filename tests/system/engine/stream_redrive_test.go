@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -18,13 +17,14 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 // withDeadLetterTopic runs test in a synctest bubble, with the topic "t" whose subscription "s" dead-letters to "dead".
 func withDeadLetterTopic(t *testing.T, cfg topics.Config, test func(fx *streamFixture)) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		fx := newStreamFixture(t)
 		fx.CreateTopic("dead", cfg)
 		fx.CreateTopic("t", cfg)

@@ -3,7 +3,6 @@ package engine
 import (
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -13,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -40,7 +40,7 @@ func (fx *streamFixture) sendMixedDelayed(wait time.Duration) (expiring queue.De
 }
 
 func TestDelayedMessageThatExpiresIsNotDelivered(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		fx := newStreamFixture(t)
 		fx.sendMixedDelayed(30 * time.Second)
 		fx.Advance(time.Minute)
@@ -55,7 +55,7 @@ func TestDelayedMessageThatExpiresIsNotDelivered(t *testing.T) {
 }
 
 func TestExpiredDelayedMessageIsNeitherShownNorDeadLettered(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		fx := newStreamFixture(t)
 		id := fx.sendMixedDelayed(10 * time.Minute)
 		fx.Advance(time.Minute)
@@ -72,7 +72,7 @@ func TestExpiredDelayedMessageIsNeitherShownNorDeadLettered(t *testing.T) {
 }
 
 func TestClaimOnAPurgedMessageCannotBeExtended(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		fx := newStreamFixture(t)
 		fx.CreateTopic("t", topics.Config{})
 		fx.Must(fx.Topics.CreateSubscription(t.Context(), "t", "s", topics.SubscriptionConfig{}, topics.Start{}))
@@ -111,7 +111,7 @@ func TestExpiryDoesNotBringBackAReplacedValue(t *testing.T) {
 		"in a successor, beside a fork": {split: true, forked: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				fx, ctx := newStreamFixture(t), t.Context()
 				fx.CreateTopic("t", topics.Config{Compaction: record.LatestPerKey, Retention: c.retention})
 				fx.sendBatch("t", produce.Message{Key: []byte("k"), Body: []byte("old")})

@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/show/demo"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // TestShellQuote verifies the quoting with a real shell.
@@ -58,7 +58,7 @@ func TestConfigure(t *testing.T) {
 
 // TestTimePositionIsEchoed verifies that the interpreted time is printed, because a number is ambiguous.
 func TestTimePositionIsEchoed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		for text, want := range map[string]string{
 			"earliest": "", "latest": "",
 			"2h": " 2h0m0s ago\n", "90": " 1m30s ago\n",

@@ -7,16 +7,16 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
 
 // TestListingTimeoutAppliesPerPage verifies that --timeout applies to each page, and that a listing prints the messages
 // it has received.
 func TestListingTimeoutAppliesPerPage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const pages, each, timeout = 4, 400 * time.Millisecond, "1s"
 		server := memnet.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			n, _ := strconv.Atoi(r.URL.Query().Get("cursor"))

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
 
@@ -59,7 +59,7 @@ func TestReporterIgnoresRequestIDs(t *testing.T) {
 // TestReporterReportsEachOutageOnce verifies that an outage is reported once, however many requests fail during it or
 // shortly after.
 func TestReporterReportsEachOutageOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		r := (&app{Program: Program{Stderr: &out}}).reporter("message", "")
 		gone := errors.New("gone")
@@ -89,7 +89,7 @@ func TestReporterReportsEachOutageOnce(t *testing.T) {
 
 // TestCommandWaitsForAServerUntilTimeout verifies that a command reports the wait once, however often it retries.
 func TestCommandWaitsForAServerUntilTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		server := memnet.Serve(t, http.NotFoundHandler())
 		server.Close()
 		var out, errs bytes.Buffer

@@ -12,10 +12,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // TestStdoutWriterDetectsUnreadOutput verifies that unread output is detected however late the reader exits, and that a
@@ -38,7 +39,7 @@ func TestStdoutWriterDetectsUnreadOutput(t *testing.T) {
 		"exits after the last byte": {100, 0, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				r, w, err := os.Pipe()
 				if err != nil {
 					t.Fatal(err)

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
@@ -491,7 +491,7 @@ func TestManyPrefixes(t *testing.T) {
 
 // TestCanceledWhileWaiting cancels a create that the appender has not dequeued yet.
 func TestCanceledWhileWaiting(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		d := newMemDisk()
 		s := openMem(t, d)
 		reached, release := make(chan struct{}), make(chan struct{})

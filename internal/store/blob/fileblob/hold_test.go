@@ -6,10 +6,11 @@ import (
 	"testing/synctest"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestHoldDelaysOnlyDeletionsAndPlainFiles(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := openStore(t, t.TempDir(), Options{})
 		put := func(key string) error {
 			_, err := s.Put(t.Context(), key, strings.NewReader("x"), blob.Expected{Size: 1})

@@ -3,11 +3,11 @@ package fileblob
 import (
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // failIn injects a fault into each call of one kind on the files below a folder.
@@ -30,7 +30,7 @@ func TestNotReadyWhileDiskRejectsWrites(t *testing.T) {
 		"an object file cannot be written": {tmpDir, "write", minPackBytes},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				d := newMemDisk()
 				s := openMem(t, d)
 				failIn(d, tc.dir, tc.op, faultBefore)

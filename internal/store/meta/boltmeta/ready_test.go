@@ -10,6 +10,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // failWrites makes all writes of an idle store fail with errno until repair is called.
@@ -38,7 +39,7 @@ func TestNotReadyWhileDiskRejectsWrites(t *testing.T) {
 		"read-only": {syscall.EROFS, false}, "immutable": {syscall.EPERM, false}, "I/O error with a WAL": {syscall.EIO, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				var s *Store
 				if tc.wal {
 					s = withWAL(t, 2)
@@ -86,7 +87,7 @@ func TestReadyOnFullDisk(t *testing.T) {
 }
 
 func TestNotReadyWhileCommitIsStuck(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := openTest(t, Options{})
 		began, release := hold(s)
 		defer release()

@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // TestWaitsForReplacedFile checks that a process which waits for the lock while shrink replaces the file does not write
 // to the removed file.
 func TestWaitsForReplacedFile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := openTest(t, Options{})
 		ended := make(chan error, 1)
 		go func() {

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -17,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -171,7 +171,7 @@ func TestCancelWhileQueued(t *testing.T) {
 // TestReadBetweenMetaPageAndSync reads in the window that watermark guards: the meta page is written, but its fsync has
 // not returned.
 func TestReadBetweenMetaPageAndSync(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := openTest(t, Options{})
 		must(t, s, topic(1))
 		written, end := make(chan struct{}), make(chan struct{})
@@ -271,7 +271,7 @@ func TestClose(t *testing.T) {
 }
 
 func TestSecondOpen(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := openTest(t, Options{})
 		began := time.Now()
 		_, err := Open(s.path, Options{LockTimeout: 100 * time.Millisecond})

@@ -11,13 +11,14 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // TestSweepKeepsPayloadsOfEarlierVersions covers files of earlier versions, which put payload records and their
 // releases into the expiry index. The sweep must remove those entries, keep the records, and still reach the records
 // that expire later.
 func TestSweepKeepsPayloadsOfEarlierVersions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		path, now := filepath.Join(t.TempDir(), "meta.db"), queue.MillisOf(time.Now())
 		id := record.ExpiringPayloadID(now, time.Hour, "rest")
 		kept := []meta.Expiring{&record.Payload{ID: id, Data: []byte{1}}, &record.ObjectRelease{Run: record.Run{Object: id, Inline: true, Count: 1, Total: 2}}}

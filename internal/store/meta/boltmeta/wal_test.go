@@ -16,7 +16,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -25,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
@@ -239,7 +239,7 @@ func TestFailedWALAppend(t *testing.T) {
 // TestWALOutlastsFailedCheckpoints checks that the WAL is kept while checkpoints fail, because it has the only copy of
 // acknowledged writes.
 func TestWALOutlastsFailedCheckpoints(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := withWAL(t, 3)
 		s.commit, s.wal.end = func(*bolt.Tx) error { return syscall.EIO }, walBytes
 		for s.Stats().FailedCommits < 2 {
@@ -305,7 +305,7 @@ func TestCheckpointFitsItsReserve_Slow(t *testing.T) {
 
 // TestFileIsCompleteWithoutWAL checks that a snapshot, an idle store and a closed store need no WAL.
 func TestFileIsCompleteWithoutWAL(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s, path := withWAL(t, 3), filepath.Join(t.TempDir(), "copy.db")
 		var snapshot bytes.Buffer
 		check(t, s.Snapshot(t.Context(), &snapshot))

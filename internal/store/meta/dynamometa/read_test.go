@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"testing"
-	"testing/synctest"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
@@ -13,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/dynamometa"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // partial processes only the first limit keys of a BatchGetItem, finds no items, and leaves the other keys unprocessed.
@@ -44,7 +44,7 @@ func TestUnprocessedKeys(t *testing.T) {
 	for i := range keys {
 		keys[i] = record.HeadKey(queue.SegmentID(fmt.Sprintf("s%d", i)))
 	}
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		api := &partial{limit: 40}
 		items, err := dynamometa.New(api, "t", dynamometa.Options{}).GetAll(t.Context(), keys)
 		if err != nil || len(items) != len(keys) || fmt.Sprint(api.requested) != "[100 60 20]" {

@@ -4,18 +4,18 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/simcluster"
 )
 
 // RunProcesses is like RunWithRealPacing, with the requests spread evenly over w.Processes servers. It measures a period
 // after the leader has had time to assign the segments. The cost includes the heartbeats.
 func RunProcesses(t *testing.T, w Workload, ownership bool, period time.Duration) (out RealRun) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		v := newSimulation(w)
 		v.now = time.Now()
 		f := v.produce

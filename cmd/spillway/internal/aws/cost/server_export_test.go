@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -17,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func sleepMillis(ms float64) { time.Sleep(time.Duration(ms * float64(time.Millisecond))) }
@@ -77,7 +77,7 @@ type RealRun struct {
 // RunWithRealPacing sends plain single messages without the model's scheduler: real goroutines, timers and long polls
 // run in a synctest bubble, on stores that sleep.
 func RunWithRealPacing(t *testing.T, w Workload, messages int64) (out RealRun) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		v := newSimulation(w)
 		v.now = time.Now()
 		if err := v.prepare(t.Context()); err != nil {

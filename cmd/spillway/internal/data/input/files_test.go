@@ -9,13 +9,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 	"unicode/utf16"
 
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // utf16Of encodes text as UTF-16, with the low and high byte of each code unit at the given positions.
@@ -184,7 +184,7 @@ func TestIrregularFilesAreReadOrReported(t *testing.T) {
 
 // TestRecordsAreReturnedWithoutReadAhead checks that a complete record is returned without waiting for more input.
 func TestRecordsAreReturnedWithoutReadAhead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		for format, text := range map[input.Format]string{
 			input.Auto: "a\n", input.Lines: compress(t, "a\n", func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) }), input.JSONL: "{}\n", input.JSON: "{\n}", input.CSV: "a\n1\n", input.Deb822: "A: 1\n\n",
 		} {

@@ -8,7 +8,6 @@ import (
 	"io"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/digest"
@@ -16,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // slowSender reports results only when it is closed, like a slow server.
@@ -128,7 +128,7 @@ func TestUnavailableServerStopsRun(t *testing.T) {
 
 // Whatever stops a run also interrupts its wait for the next line.
 func TestIdleInputDoesNotBlockStop(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		// idleAfter returns an input that has text, and then blocks.
 		idleAfter := func(text string) io.Reader {
 			r, w := io.Pipe()
