@@ -172,3 +172,17 @@ func TestFaultsDuringPiggybackedAck(t *testing.T) {
 		wantAllAccountedFor(f, 6, acked)
 	})
 }
+
+func TestClaimWithAcksTakesRetriesFromLeavesDespiteABacklog(t *testing.T) {
+	f := consumetest.New(t, consumetest.Options{})
+	m := f.CreateTopic("a", 1, nil)
+	f.Add(m.Open[0], false, consumetest.Numbered(1000)...)
+	var held []consumetest.Received
+	for range 300 { // so many claims move the oldest ones to a leaf
+		f.Advance(time.Millisecond)
+		held = append(held, f.Claim("a", 1)...)
+	}
+	f.Release("a", held[:1], consume.ReleaseOptions{})
+	got, _ := ackAndClaim(f, held[299:], consume.ClaimRequest{MaxMessages: 4})
+	consumetest.WantOffsets(t, "the retry and new messages", got, 0, 300, 301, 302)
+}
