@@ -4,10 +4,11 @@ import (
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Claims enforce a subscription's rate limits. This file keeps a dispatcher from waiting for tokens needlessly.
+// Claims enforce a subscription's rate limits. This file adapts a dispatcher's waits and batches to them.
 
 // nextToken returns when the subscription's total limit allows another claim, or 0 unless it is known to be used up.
 func (d *dispatcher) nextToken(now queue.Millis) queue.Millis {
@@ -40,4 +41,14 @@ func (d *dispatcher) tokenIsUnneeded(ctx context.Context) bool {
 	}
 	d.neededToken = at
 	return false
+}
+
+// batchSize returns the largest batch for a subscription's trigger. With a rate limit and a single delivery, nothing could
+// save the good messages of a failed batch: its parts would exceed the limit, and there is no retry. Topics are exempt,
+// because a failed append delivers nothing.
+func batchSize(sub *record.Subscription) int {
+	if sub.HasRateLimit() && sub.Exhausted(1) && !appendsToTopic(&sub.Trigger.TriggerConfig) {
+		return 1
+	}
+	return sub.Trigger.BatchSize
 }

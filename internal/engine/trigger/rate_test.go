@@ -2,10 +2,12 @@ package trigger_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -138,4 +140,36 @@ func TestRateLimitHoldsThroughAnOutage(t *testing.T) {
 		before := f.after(20 * sec).handled
 		wantBetween(f, "handled after the recovery", f.after(30*sec).handled-before, 59, 61)
 	})
+}
+
+func TestRateLimitHoldsForFailuresWithASingleDelivery(t *testing.T) {
+	s := setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}
+	for _, perKey := range []bool{false, true} {
+		inServerAndLambda(t, fmt.Sprint("per key ", perKey), s, func(f *fixture) {
+			f.limitRate(perKey, wire.RateLimit{Deliveries: 1, Period: 3600, Burst: 10})
+			f.setHandler(byBody)
+			messages := slices.Repeat([]produce.Message{{Key: []byte("k"), Body: []byte("good")}}, 20)
+			messages[4].Body = []byte("500")
+			f.produce(messages...)
+			seen, sent := f.after(20*sec), 0
+			for _, c := range seen.calls {
+				sent += c.size
+			}
+			f.want("messages in calls", sent, 10)
+			f.want("handled", seen.handled, 9)
+		})
+	}
+}
+
+func TestForwardObeysTheRateLimit(t *testing.T) {
+	for buckets, perKey := range map[int]bool{1: false, 3: true} { // numbered uses three keys
+		simulateForward(t, setup{}, topics.Config{}, func(f *fixture) {
+			f.limitRate(perKey, wire.RateLimit{Deliveries: 1, Burst: 5})
+			f.produce(numbered(0, 90)...)
+			f.after(10*sec + 500*ms)
+			f.want("forwarded", f.remaining("to"), buckets*(5+10))
+			f.runMinutes(2)
+			f.wantForwarded(90)
+		})
+	}
 }

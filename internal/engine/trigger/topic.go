@@ -81,6 +81,7 @@ func (d *dispatcher) load(ctx context.Context) error {
 		d.consumer = d.Consume.ForDispatcher(d.topic, d.config.BatchSize > 1)
 		d.health = reconfigured(d.health)
 	}
+	d.config.BatchSize = batchSize(sub)
 	if !wasActive || old.RateLimit != sub.RateLimit || old.RateLimitPerKey != sub.RateLimitPerKey {
 		d.backlog.invalidate()
 	}

@@ -52,17 +52,17 @@ func (a *app) subscriptionCreate() *cobra.Command {
 func (a *app) subscriptionUpdate() *cobra.Command {
 	return asUpdate(a.subscriptionChange("update TOPIC SUBSCRIPTION", "Change a subscription's settings; omitted settings are left unchanged",
 		new(resourceflag.Subscription), func(ctx context.Context, s *connection, args []string, config client.SubscriptionConfig) error {
-			var old client.SubscriptionConfig
+			var old *client.SubscriptionConfig // only the notice about a first limit per key needs it
 			if config.RateLimitPerKey != nil {
 				sub, err := s.client.GetSubscription(ctx, args[0], args[1])
 				if err != nil {
 					return err
 				}
-				old = sub.Config
+				old = &sub.Config
 			}
 			sub, err := s.client.UpdateSubscription(ctx, args[0], args[1], config)
 			if err == nil {
-				a.notifyOfRateLimit(old, config)
+				a.notifyOfRateLimit(*cmp.Or(old, &sub.Config), config)
 			}
 			return s.printSubscription(sub, err)
 		}))

@@ -99,12 +99,16 @@ func FormatRateLimit(l *client.RateLimit) string {
 
 // RateLimitConsequences describes the side effects of applying patch to a subscription whose config is old, which is empty
 // for a new subscription.
-func RateLimitConsequences(old, patch client.SubscriptionConfig) []string {
+func RateLimitConsequences(old, patch client.SubscriptionConfig) (lines []string) {
 	ordered := *cmp.Or(patch.Ordering, old.Ordering, new(string)) == client.OrderingKey
 	bounded := *cmp.Or(patch.MaxInFlightPerKey, old.MaxInFlightPerKey, new(int)) > 0
-	if ordered || bounded || limits(old.RateLimitPerKey) || !limits(patch.RateLimitPerKey) {
-		return nil
+	if !ordered && !bounded && !limits(old.RateLimitPerKey) && limits(patch.RateLimitPerKey) {
+		lines = append(lines, fmt.Sprintf("with a rate limit per key, at most %s messages of a key are in flight or waiting for a retry, "+
+			"even if you remove the limit later", units.Group(queue.MaxMaxInFlightPerKey)))
 	}
-	return []string{fmt.Sprintf("with a rate limit per key, at most %s messages of a key are in flight or waiting for a retry, "+
-		"even if you remove the limit later", units.Group(queue.MaxMaxInFlightPerKey))}
+	limited := limits(cmp.Or(patch.RateLimit, old.RateLimit)) || limits(cmp.Or(patch.RateLimitPerKey, old.RateLimitPerKey))
+	if limited && *cmp.Or(patch.MaxDeliveries, old.MaxDeliveries, new(int)) == 1 {
+		lines = append(lines, "with a rate limit and --max-deliveries 1, a trigger's calls have one message each")
+	}
+	return lines
 }
