@@ -73,6 +73,16 @@ func TestSourceStopsOnlyTheGroupOfARejectedMessage(t *testing.T) {
 	})
 }
 
+func TestSourceSkipsTheDefaultDelay(t *testing.T) {
+	simulated(t, func(r *fixture) {
+		r.call("PUT", "/v1/topics/in", `{"default_delay":600}`)
+		r.deliverToSource(sourceMessages("a1", "a2"))
+		if stored := r.storedFromSource(); !slices.Equal(stored, []string{"a1", "a2"}) {
+			r.t.Errorf("visible: %v", stored)
+		}
+	})
+}
+
 func TestSourceReportsAMissingTopic(t *testing.T) {
 	simulated(t, func(r *fixture) {
 		failed := r.deliverToSource(sourceMessages("-1", "a1", "a2"))

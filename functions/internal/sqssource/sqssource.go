@@ -110,6 +110,9 @@ func convert(m events.SQSMessage) produce.Message {
 		attributes = append(attributes, sqsmsg.Attribute{Name: name, Type: a.DataType, Value: value})
 	}
 	converted := sqsimport.Convert(m.Body, attributes, m.Attributes)
-	// A topic without a dedup window ignores the ID.
-	return produce.Message{Key: converted.Key, Body: converted.Body, Headers: converted.Headers, DedupID: m.MessageId}
+	return produce.Message{
+		Key: converted.Key, Body: converted.Body, Headers: converted.Headers,
+		DedupID:  m.MessageId, // ignored by a topic without a dedup window
+		HasDelay: true,        // overrides the topic's default delay, because the message has already waited in SQS
+	}
 }

@@ -29,8 +29,9 @@ const (
 )
 
 const importSQSHelp = `If FILE is the URL or ARN of an SQS queue, its messages are moved: each is deleted from SQS after it is stored.
-A message keeps its attributes and trace header, its group becomes its key, and it is not delayed again. If the
-topic has a dedup window, the SQS message ID is the dedup_id. AWS_ENDPOINT_URL_SQS applies to an ARN, but not to a URL.
+A message keeps its attributes and trace header, its group becomes its key, and the topic's default delay does
+not apply. If the topic has a dedup window, the SQS message ID is the dedup_id.
+AWS_ENDPOINT_URL_SQS applies to an ARN, but not to a URL.
 
 A message that the topic rejects stays in SQS together with the rest of its FIFO group, and the exit code is 6.
 Such messages are invisible until the command ends, which it does after 1,000 of them. Ctrl-C finishes the
