@@ -67,6 +67,9 @@ and skipped, and the exit code is 6. It is also 6 if the topic drops messages as
   spillway import orders https://sqs.us-east-1.amazonaws.com/123456789012/orders --follow
   spillway export orders | spillway import orders --create --endpoint https://queue.example.com`,
 		RunE: func(c *cobra.Command, args []string) error {
+			if sqsdrain.IsAddress(args[0]) { // not quoted, because a URL may contain a secret
+				return exit.Usagef("name the topic to import into before the SQS queue: spillway import TOPIC QUEUE_URL")
+			}
 			fromSQS := len(args) > 1 && sqsdrain.IsAddress(args[1])
 			if err := validateImportFlags(c, fromSQS); err != nil {
 				return err
