@@ -73,6 +73,9 @@ type drain struct {
 	// held has the receipt handles of the messages to keep invisible, and failed the messages to leave, by message ID.
 	held   map[string]string
 	failed map[string]bool
+	// undeleted has the IDs of stored messages whose deletion SQS has not confirmed. If SQS delivers one again, it is
+	// deleted without being stored twice.
+	undeleted map[string]bool
 	// blocked maps a FIFO group to the ID of its first failed message.
 	blocked map[string]string
 }
@@ -80,7 +83,10 @@ type drain struct {
 // Run moves messages until the queue has no visible ones, ctx ends, or an error affects more than single messages. It
 // then finishes the received batches, and makes the messages that it has not deleted visible again.
 func Run(ctx context.Context, source *Queue, o Options, counts *Counts) error {
-	d := &drain{Options: o, source: source, counts: counts, held: map[string]string{}, failed: map[string]bool{}, blocked: map[string]string{}}
+	d := &drain{
+		Options: o, source: source, counts: counts,
+		held: map[string]string{}, failed: map[string]bool{}, undeleted: map[string]bool{}, blocked: map[string]string{},
+	}
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	extending, stopExtending := context.WithCancel(context.WithoutCancel(ctx))
@@ -98,6 +104,9 @@ func Run(ctx context.Context, source *Queue, o Options, counts *Counts) error {
 	extender.Wait()
 	if err := d.setVisibility(context.WithoutCancel(ctx), 0); err != nil {
 		d.Warn(fmt.Errorf("the messages that were left in SQS stay invisible for up to %d seconds: %w", visibilitySeconds, err))
+	}
+	if n := len(d.undeleted); n > 0 {
+		d.Warn(fmt.Errorf("%d of the stored messages may still be in SQS; the next run stores them again, except within a dedup window", n))
 	}
 	return context.Cause(running)
 }
@@ -153,25 +162,40 @@ func (d *drain) move(ctx context.Context, messages []types.Message, guard *clien
 	return nil
 }
 
-func (d *drain) deleteStored(ctx context.Context, stored []types.Message) error {
-	if len(stored) == 0 {
+func (d *drain) deleteStored(ctx context.Context, pending []types.Message) error {
+	if len(pending) == 0 {
 		return nil
 	}
-	rest := stored
-	err := d.Retry(ctx, func() (err error) {
-		rest, err = d.source.deleteBatch(context.WithoutCancel(ctx), rest) // one attempt even after the grace period
+	return d.Retry(ctx, func() error {
+		errs, err := d.source.deleteBatch(context.WithoutCancel(ctx), pending) // one attempt even after the grace period
+		if err == nil {
+			pending, err = d.recordDeletions(pending, errs)
+		}
 		return err
 	})
-	if err != nil {
-		d.Warn(fmt.Errorf("%d of the stored messages may still be in SQS; the next run stores them again, except within a dedup window", len(rest)))
-		return err
-	}
+}
+
+// recordDeletions applies the result of deleteBatch. It returns the messages that need another attempt, and their first
+// error.
+func (d *drain) recordDeletions(messages []types.Message, errs map[string]error) (rest []types.Message, first error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, m := range stored {
-		delete(d.held, aws.ToString(m.MessageId))
+	for _, m := range messages {
+		id := aws.ToString(m.MessageId)
+		switch err := errs[id]; {
+		case err == nil:
+			delete(d.undeleted, id)
+		case errors.Is(err, errInvalidHandle):
+			d.Warn(fmt.Errorf("SQS message %s is stored, but %w; it will be deleted when SQS delivers it again", id, err))
+		default:
+			rest, first = append(rest, m), cmp.Or(first, err)
+			continue
+		}
+		if d.held[id] == aws.ToString(m.ReceiptHandle) { // otherwise another receiver has the message now
+			delete(d.held, id)
+		}
 	}
-	return nil
+	return rest, first
 }
 
 // hold registers received messages for keepInvisible, and returns those that have not failed before. A failed message

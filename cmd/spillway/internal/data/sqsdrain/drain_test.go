@@ -3,6 +3,7 @@ package sqsdrain
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -113,8 +114,8 @@ func (f *fixture) expect(left int64, stored ...string) {
 		for _, m := range messages {
 			got = append(got, *m.Body)
 		}
-		_, err = f.target.deleteBatch(f.t.Context(), messages)
-		f.equal("delete", err, nil)
+		errs, err := f.target.deleteBatch(f.t.Context(), messages)
+		f.equal("delete", []any{len(errs), err}, []any{0, nil})
 	}
 	slices.SortStableFunc(got, func(a, b string) int { return strings.Compare(a[:1], b[:1]) })
 	f.equal("messages in the target", got, stored)
@@ -253,6 +254,59 @@ func TestFailedDeletionIsDeduplicated(t *testing.T) {
 	f.intercept = nil
 	f.equal("second run", f.run(), nil)
 	f.equal("duplicates", f.counts.Duplicates.Load(), uint64(1))
+	f.expect(0, "a1")
+}
+
+func TestExpiredHandleNeitherStopsNorDuplicates(t *testing.T) {
+	f := newFixture(t, ".fifo")
+	f.send("a1")
+	codes, warnings := []string{"ReceiptHandleIsInvalid", "InvalidParameterValue"}, 0
+	f.Warn = func(error) { warnings++ }
+	f.intercept = func(action, request string) (int, string) {
+		if action != "DeleteMessageBatch" || len(codes) == 0 {
+			return 0, ""
+		}
+		var in sqs.DeleteMessageBatchInput
+		if err := json.Unmarshal([]byte(request), &in); err != nil {
+			t.Error(err)
+		} else if err := f.source.setVisibility(t.Context(), []string{*in.Entries[0].ReceiptHandle}, 0); err != nil {
+			t.Error(err)
+		}
+		code := codes[0]
+		if codes = codes[1:]; len(codes) == 0 {
+			f.send("a2")
+		}
+		return http.StatusOK, `{"Failed": [{"Id": "0", "SenderFault": true, "Code": "` + code + `"}]}`
+	}
+	f.equal("run", f.run(), nil)
+	f.equal("warnings", warnings, 2)
+	f.expect(0, "a1", "a2")
+}
+
+func TestDeniedEntryStopsTheRun(t *testing.T) {
+	f := newFixture(t, "")
+	f.send("a1", "b1")
+	var lastWarning string
+	f.Warn = func(err error) { lastWarning = err.Error() }
+	f.intercept = func(action, _ string) (int, string) {
+		if action != "DeleteMessageBatch" {
+			return 0, ""
+		}
+		return http.StatusOK, `{"Failed": [{"Id": "0", "SenderFault": true, "Code": "ReceiptHandleIsInvalid"},
+			{"Id": "1", "SenderFault": true, "Code": "AccessDenied"}]}`
+	}
+	if err := f.run(); err == nil || queue.Retryable(err) || !strings.Contains(err.Error(), "allow sqs:DeleteMessage") {
+		t.Fatalf("got %v, want the missing permission", err)
+	}
+	f.equal(lastWarning, strings.HasPrefix(lastWarning, "2 of the stored messages may still be in SQS"), true)
+}
+
+func TestDefaultDelayIsSkipped(t *testing.T) {
+	f := newFixture(t, "")
+	_, err := f.target.api.SetQueueAttributes(t.Context(), &sqs.SetQueueAttributesInput{QueueUrl: &f.target.url, Attributes: map[string]string{"DelaySeconds": "600"}})
+	f.equal("set the delay", err, nil)
+	f.send("a1")
+	f.equal("run", f.run(), nil)
 	f.expect(0, "a1")
 }
 

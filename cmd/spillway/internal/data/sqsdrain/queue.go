@@ -151,8 +151,8 @@ func (q *Queue) receive(ctx context.Context, wait time.Duration) ([]types.Messag
 	return out.Messages, nil
 }
 
-// deleteBatch deletes messages, and returns those whose deletion SQS has not confirmed.
-func (q *Queue) deleteBatch(ctx context.Context, messages []types.Message) (rest []types.Message, _ error) {
+// deleteBatch deletes messages, and returns the errors of individual messages by their ID.
+func (q *Queue) deleteBatch(ctx context.Context, messages []types.Message) (map[string]error, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	in := &sqs.DeleteMessageBatchInput{QueueUrl: &q.url}
@@ -161,16 +161,17 @@ func (q *Queue) deleteBatch(ctx context.Context, messages []types.Message) (rest
 	}
 	out, err := q.api.DeleteMessageBatch(ctx, in)
 	if err != nil {
-		return messages, q.explain("DeleteMessage", err)
+		return nil, q.explain("DeleteMessage", err)
 	}
+	errs := map[string]error{}
 	for i, m := range messages {
 		for _, failed := range out.Failed {
 			if aws.ToString(failed.Id) == strconv.Itoa(i) {
-				rest = append(rest, m)
+				errs[aws.ToString(m.MessageId)] = q.deleteError(failed)
 			}
 		}
 	}
-	return rest, q.entryError("DeleteMessage", out.Failed)
+	return errs, nil
 }
 
 func (q *Queue) setVisibility(ctx context.Context, handles []string, seconds int32) error {
@@ -187,15 +188,19 @@ func (q *Queue) setVisibility(ctx context.Context, handles []string, seconds int
 	return q.explain("ChangeMessageVisibility", err)
 }
 
-func (q *Queue) entryError(action string, failed []types.BatchResultErrorEntry) error {
-	if len(failed) == 0 {
-		return nil
+// errInvalidHandle reports that a message can be deleted only after it is received again.
+var errInvalidHandle = errors.New("its receipt handle is invalid or has expired")
+
+// deleteError classifies a failed entry of a batch deletion.
+func (q *Queue) deleteError(entry types.BatchResultErrorEntry) error {
+	switch code := aws.ToString(entry.Code); {
+	case code == "ReceiptHandleIsInvalid", code == "InvalidParameterValue": // SQS uses both codes for an expired handle
+		return errInvalidHandle
+	case entry.SenderFault:
+		return q.explain("DeleteMessage", errors.New(code))
+	default:
+		return &queue.Error{Op: "sqs:DeleteMessage", Subject: q.Name, Kind: queue.KindUnavailable, Message: code}
 	}
-	e := &queue.Error{Op: "sqs:" + action, Subject: q.Name, Kind: queue.KindUnavailable, Message: aws.ToString(failed[0].Code)}
-	if failed[0].SenderFault {
-		e.Kind = queue.KindInternal
-	}
-	return e
 }
 
 // explain classifies an error of the SDK. It does not wrap the cause, because the command line would then attribute a

@@ -21,6 +21,7 @@ const fullRequestBytes = 2 << 20
 
 // store produces a batch. It returns the messages that are stored, also if there is an error.
 func (d *drain) store(ctx context.Context, pending []types.Message, guard *client.Guard) (stored []types.Message, err error) {
+	stored, pending = d.splitStored(pending)
 	for err == nil {
 		var sources []types.Message
 		var request []client.Message
@@ -34,6 +35,7 @@ func (d *drain) store(ctx context.Context, pending []types.Message, guard *clien
 			switch {
 			case result.Err == nil:
 				stored = append(stored, sources[i])
+				d.markStored(sources[i])
 				d.counts.Stored.Add(1)
 				d.counts.Bytes.Add(uint64(len(request[i].Body)))
 				if result.Duplicate {
@@ -45,6 +47,26 @@ func (d *drain) store(ctx context.Context, pending []types.Message, guard *clien
 		}
 	}
 	return stored, err
+}
+
+// splitStored separates the messages that this run has already stored from the others.
+func (d *drain) splitStored(messages []types.Message) (stored, pending []types.Message) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, m := range messages {
+		if d.undeleted[aws.ToString(m.MessageId)] {
+			stored = append(stored, m)
+		} else {
+			pending = append(pending, m)
+		}
+	}
+	return stored, pending
+}
+
+func (d *drain) markStored(m types.Message) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.undeleted[aws.ToString(m.MessageId)] = true
 }
 
 // nextRequest selects the messages for one request. It takes at most one of each FIFO group, because the server can
