@@ -14,8 +14,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// headerCreated holds the time when the message was sent to SQS. File imports use the same header.
-const headerCreated = "spillway-created-at"
+// HeaderCreated holds the time when the message was sent to SQS. File imports use the same header.
+const HeaderCreated = "spillway-created-at"
 
 // Message holds the fields to produce.
 type Message struct {
@@ -37,9 +37,9 @@ func Convert(body string, attributes []sqsmsg.Attribute, system map[string]strin
 	if sender := system["SenderId"]; sender != "" {
 		m.Headers[sqsmsg.HeaderSender] = sender
 	}
-	importedBefore := slices.ContainsFunc(attributes, func(a sqsmsg.Attribute) bool { return a.Name == headerCreated })
+	importedBefore := slices.ContainsFunc(attributes, func(a sqsmsg.Attribute) bool { return a.Name == HeaderCreated })
 	if sent, err := strconv.ParseInt(system["SentTimestamp"], 10, 64); err == nil && !importedBefore {
-		m.Headers[headerCreated] = queue.Millis(sent).String()
+		m.Headers[HeaderCreated] = queue.Millis(sent).String()
 	}
 	return m
 }

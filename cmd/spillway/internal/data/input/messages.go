@@ -16,13 +16,14 @@ import (
 	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
+	"github.com/spillway-mq/spillway/internal/transport/sqsimport"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // HeaderCreated is the header that holds the original creation time of an imported message.
-const HeaderCreated = "spillway-created-at"
+const HeaderCreated = sqsimport.HeaderCreated
 
 // Message is the JSON form of a message that consume and peek print and the Messages format reads, one per line.
 // Producing it again keeps key, body, headers and dedup_id, and turns created_at into a header.
