@@ -182,7 +182,8 @@ func (s *Signer) diagnose(r client.Refusal) (again bool, advice string) {
 			s.source(), target.region)
 	}
 	return false, fmt.Sprintf("the AWS credentials (%s, region %s) are not those of this API's account, or lack execute-api:Invoke on it: "+
-		"check your identity with: aws sts get-caller-identity", s.source(), target.region)
+		"check your identity with: aws sts get-caller-identity; in a VPC, an execute-api endpoint with private DNS also causes "+
+		"this error: turn off its private DNS, or use a function URL", s.source(), target.region)
 }
 
 // source describes where the credentials come from, using the SDK's name, such as "EnvConfigCredentials".

@@ -309,6 +309,7 @@ func TestRejectionsIncludeAdvice(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ words, want string }{
 		"no right":      {"Forbidden", "execute-api:Invoke"},
+		"VPC endpoint":  {"Forbidden", "execute-api endpoint with private DNS"},
 		"other region":  {"Credential should be scoped to a valid region.", "AWS_REGION"},
 		"other service": {"Credential should be scoped to correct service: 'lambda'.", "--auth iam-lambda"},
 		"unknown key":   {"The security token included in the request is invalid", "get-caller-identity"},
