@@ -22,16 +22,10 @@ func (s *Spillway) addDashboard() {
 		}
 		return out
 	}
-	var alarms []interfacesawscloudwatch.IAlarmRef
-	for _, id := range slices.Sorted(maps.Keys(s.Alarms)) {
-		alarms = append(alarms, s.Alarms[id])
-	}
 	size := map[string]*string{"BucketName": s.Bucket.BucketName(), "StorageType": jsii.String("StandardStorage")}
 	s.Dashboard = awscloudwatch.NewDashboard(s.Construct, jsii.String("Dashboard"), &awscloudwatch.DashboardProps{
 		Widgets: &[]*[]awscloudwatch.IWidget{
-			{awscloudwatch.NewAlarmStatusWidget(&awscloudwatch.AlarmStatusWidgetProps{
-				Title: jsii.String("Alarms"), Alarms: &alarms, Width: jsii.Number(24), Height: jsii.Number(3),
-			})},
+			{s.alarmStatus("Alarms", 24, 3, slices.Sorted(maps.Keys(s.Alarms))...)},
 			{
 				graph("Oldest message not consumed (s)", s.customMetric(Leader, emf.OldestMessageAge, "Maximum", minute)),
 				graph("API calls", s.apiMetric("Count", "Sum", minute), s.apiMetric("4xx", "Sum", minute), s.apiMetric("5xx", "Sum", minute)),
@@ -78,6 +72,17 @@ func (s *Spillway) functionURLGraphs() []awscloudwatch.IWidget {
 	return []awscloudwatch.IWidget{
 		graph("Function URL calls", calls...), graph("Function URL errors", failures...), graph("Function URL latency, average (ms)", latency...),
 	}
+}
+
+// alarmStatus shows the states of alarms. It skips the IDs of alarms that the deployment does not have.
+func (s *Spillway) alarmStatus(title string, width, height float64, ids ...string) awscloudwatch.IWidget {
+	var alarms []interfacesawscloudwatch.IAlarmRef
+	for _, id := range ids {
+		if a, ok := s.Alarms[id]; ok {
+			alarms = append(alarms, a)
+		}
+	}
+	return awscloudwatch.NewAlarmStatusWidget(&awscloudwatch.AlarmStatusWidgetProps{Title: &title, Alarms: &alarms, Width: &width, Height: &height})
 }
 
 func label(m awscloudwatch.Metric, text string) awscloudwatch.IMetric {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/aws/aws-cdk-go/awscdk/v2"
+	"github.com/aws/aws-cdk-go/awscdk/v2/awscloudwatch"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awslambda"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awssqs"
 	"github.com/aws/jsii-runtime-go"
@@ -24,7 +25,7 @@ const (
 
 // AddSQSSource moves the messages of an SQS queue into a topic, keeping their attributes and the order of each group. A
 // message leaves the queue only after it is stored, and its SQS message ID is its dedup ID. The topic is not created:
-// until it exists, messages fail and raise an alarm.
+// until it exists, messages fail and raise an alarm. Its default delay does not apply; set a delay on the queue instead.
 //
 // The queue must be in the stack's region and have a visibility timeout of at least 25 seconds. Import a queue that
 // has a customer managed key together with the key's ARN. Props.Produce sets the memory of the function that stores the
@@ -46,6 +47,32 @@ func (s *Spillway) AddSQSSource(topic string, source awssqs.IQueue) {
 		mapping.MaxConcurrency = jsii.Number(min(max(limit, minSourceConcurrency), maxSourceConcurrency))
 	}
 	fn.AddEventSourceMapping(source.Node().Addr(), mapping)
+	s.monitorSource(topic, source)
+}
+
+// monitorSource adds a queue's alarm and its row on the dashboard. The alarm watches the queue itself, because a function
+// that is not invoked reports nothing. `spillway doctor` finds the mappings and alarms of sources by their IDs.
+func (s *Spillway) monitorSource(topic string, source awssqs.IQueue) {
+	prefix := "Source-" + topic + "-"
+	stalled := prefix + *source.Node().Addr() + "-Stalled"
+	age := metric("AWS/SQS", "ApproximateAgeOfOldestMessage", "Maximum", time.Minute, map[string]*string{"QueueName": source.QueueName()})
+	s.addAlarm(&alarm{
+		id: stalled, metric: age, threshold: s.props.OldestMessageAge.Seconds(), periods: 5,
+		description: "A message has waited too long in an SQS source of " + topic +
+			": the event source mapping is disabled or cannot read the queue, or its function is throttled or failing.",
+	})
+	if s.Dashboard == nil {
+		return
+	}
+	var calls []awscloudwatch.IMetric
+	for _, name := range []string{"Invocations", "Errors", "Throttles"} {
+		calls = append(calls, metric("AWS/Lambda", name, "Sum", time.Minute, map[string]*string{"FunctionName": s.sourceFunctions[topic].FunctionName()}))
+	}
+	title := "SQS source of " + topic
+	s.Dashboard.AddWidgets(
+		s.alarmStatus(title, 8, 6, stalled, prefix+"Crashes", "SourceFailures"),
+		graph(title+": oldest message (s)", age), graph(title+": function calls", calls...),
+	)
 }
 
 func (s *Spillway) validateSource(topic string, source awssqs.IQueue) error {

@@ -36,7 +36,7 @@ func TestAddSQSSource(t *testing.T) {
 		"Environment.Variables.SPILLWAY_DISPATCHER.Ref": function(t, tpl, spillway.Consume).ID,
 	})
 	queueID := tpl.one(t, "AWS::SQS::Queue", "").ID
-	want(t, tpl.one(t, "AWS::Lambda::EventSourceMapping", "Sourceorders"), map[string]any{
+	want(t, tpl.one(t, "AWS::Lambda::EventSourceMapping", "SourceordersFunction"+*incoming.Node().Addr()), map[string]any{
 		"FunctionName.Ref": fn.ID, "EventSourceArn.Fn::GetAtt.0": queueID,
 		"FunctionResponseTypes.0": "ReportBatchItemFailures", "ScalingConfig.MaximumConcurrency": 2,
 	})
@@ -44,8 +44,17 @@ func TestAddSQSSource(t *testing.T) {
 	if n := len(tpl.all("AWS::Lambda::EventSourceMapping")); n != 3 {
 		t.Errorf("got %d event source mappings, want 3", n)
 	}
-	want(t, tpl.one(t, "AWS::CloudWatch::Alarm", "SourceFailures"), map[string]any{"MetricName": "Problems", "Threshold": 0})
-	want(t, tpl.one(t, "AWS::CloudWatch::Alarm", "Sourceorders"), map[string]any{"MetricName": "Errors", "Dimensions.0.Value.Ref": fn.ID})
+	alarm := func(id string) *resource { return tpl.one(t, "AWS::CloudWatch::Alarm", id) }
+	failures, crashes, stalled := alarm("SourceFailures"), alarm("SourceordersCrashes"), alarm("Sourceorders"+*incoming.Node().Addr()+"Stalled")
+	want(t, failures, map[string]any{"MetricName": "Problems", "Threshold": 0})
+	want(t, crashes, map[string]any{"MetricName": "Errors", "Dimensions.0.Value.Ref": fn.ID})
+	want(t, stalled, map[string]any{"MetricName": "ApproximateAgeOfOldestMessage", "Dimensions.0.Value.Fn::GetAtt.0": queueID})
+	dashboard := fmt.Sprint(tpl.one(t, "AWS::CloudWatch::Dashboard", "").at("DashboardBody"))
+	for _, id := range []string{failures.ID, crashes.ID, stalled.ID, fn.ID, queueID} {
+		if !strings.Contains(dashboard, id) {
+			t.Errorf("the dashboard omits %s", id)
+		}
+	}
 
 	role, _ := target(t, fn.at("Role"))
 	rights := map[string]string{}

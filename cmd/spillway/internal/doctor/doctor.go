@@ -40,7 +40,8 @@ type Finding struct {
 func Examine(f *Facts) []Finding {
 	return slices.Concat(
 		checkCaller(f), checkClock(f), checkStack(f), checkAPI(f), checkURLs(f), checkVersion(f),
-		checkTable(f), checkBucket(f), checkFunctions(f), checkSchedules(f), checkLeaderRan(f), checkAlarms(f), checkRights(f),
+		checkTable(f), checkBucket(f), checkFunctions(f), checkSchedules(f), checkLeaderRan(f), checkAlarms(f),
+		checkSources(f), checkRights(f),
 	)
 }
 

@@ -139,6 +139,14 @@ func reschedule(fn doctor.Function, change func(*doctor.Schedule)) func(*doctor.
 	}
 }
 
+// withSource adds an SQS source with one alarm.
+func withSource(state, alarmState string) func(*doctor.Facts) {
+	return func(f *doctor.Facts) {
+		f.Sources = append(f.Sources, fact(doctor.Source{UUID: "1234", State: state}))
+		f.SourceAlarms = append(f.SourceAlarms, doctor.Alarm{State: alarmState})
+	}
+}
+
 // Each misconfiguration must produce exactly the listed findings, apart from those that are OK.
 func TestMisconfigurationsAreReported(t *testing.T) {
 	t.Parallel()
@@ -246,6 +254,13 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 		"an alarm is on":    {func(f *doctor.Facts) { f.Alarms.Value["ApiErrors"] = doctor.Alarm{State: "ALARM", ActionsOn: true} }, "warn alarms.on", "ApiErrors"},
 		"an alarm is mute":  {func(f *doctor.Facts) { f.Alarms.Value["ApiErrors"] = doctor.Alarm{State: "OK"} }, "warn alarms.actions", "ApiErrors"},
 		"alarms in secret":  {func(f *doctor.Facts) { f.Alarms = trouble[map[string]doctor.Alarm](doctor.Denied, "") }, "unknown alarms", "cloudwatch:DescribeAlarms"},
+
+		"source healthy":  {withSource("Enabled", "OK"), "", ""},
+		"source disabled": {withSource("Disabled", "OK"), "fail source", "--enabled --uuid 1234"},
+		"source updating": {withSource("Updating", "OK"), "warn source", "wait"},
+		"source failing":  {withSource("Enabled", "ALARM"), "warn source.alarm", "topic exists"},
+		"source deleted":  {func(f *doctor.Facts) { f.Sources = append(f.Sources, trouble[doctor.Source](doctor.Absent, "")) }, "fail source", "deploy"},
+		"source denied":   {func(f *doctor.Facts) { f.Sources = append(f.Sources, trouble[doctor.Source](doctor.Denied, "")) }, "unknown source", "lambda:GetEventSourceMapping"},
 
 		"rights in secret": {func(f *doctor.Facts) { f.Refused[doctor.Leader] = trouble[[]doctor.Permission](doctor.Denied, "") }, "unknown rights.leader", "iam:SimulatePrincipalPolicy"},
 		"rights missing": {func(f *doctor.Facts) {

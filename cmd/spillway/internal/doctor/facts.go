@@ -111,6 +111,9 @@ type Facts struct {
 	LeaderRan Fact[time.Time]
 	// Alarms holds the stack's alarms, keyed by logical ID suffix, such as "LeaderNotRun".
 	Alarms Fact[map[string]Alarm]
+	// Sources holds the stack's SQS sources, and SourceAlarms their alarms.
+	Sources      []Fact[Source]
+	SourceAlarms []Alarm
 
 	// Refused lists the permissions that each function lacks.
 	Refused map[Function]Fact[[]Permission]
@@ -208,6 +211,9 @@ type Schedule struct {
 	Name, State, Rate string
 	Target, Input     string
 }
+
+// Source describes the Lambda event source mapping of an SQS source.
+type Source struct{ UUID, QueueARN, State string }
 
 // Alarm describes a CloudWatch alarm.
 type Alarm struct {

@@ -30,6 +30,7 @@ const (
 	leanGatewayURL = "https://lean.execute-api.eu-west-1.amazonaws.com"
 	leanURL        = "https://lean.lambda-url.eu-west-1.on.aws"
 	embeddedURL    = "https://embedded.lambda-url.eu-west-1.on.aws"
+	queueAddress   = "c80123456789abcdef0123456789abcdef01234567"
 )
 
 var now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
@@ -46,6 +47,10 @@ var stacks = map[string]struct {
 		},
 		map[string][]string{"CloudWatch::Alarm": {"Problems"}, "Lambda::Url": {"ConsumeFunctionUrl", "SqsFunctionUrl"}},
 	},
+	"Sources": {nil, map[string][]string{
+		"Lambda::EventSourceMapping": {"SourceordersFunction" + queueAddress, "OtherFunctionSqsEventSourceJobs"},
+		"CloudWatch::Alarm":          {"SourceFailures", "SourceordersCrashes", "Sourceorders" + queueAddress + "Stalled", "ApiErrors", "OtherCrashes"},
+	}},
 	"Embedded": {
 		map[string]string{"QueueAddress": embeddedURL + "/"},
 		map[string][]string{
@@ -83,6 +88,8 @@ func fakeOutput(input any) any {
 		return &lambda.GetFunctionUrlConfigOutput{AuthType: map[string]lambdatypes.FunctionUrlAuthType{"Consume": "AWS_IAM", "Sqs": "NONE"}[*in.FunctionName]}
 	case *lambda.GetFunctionConcurrencyInput:
 		return &lambda.GetFunctionConcurrencyOutput{ReservedConcurrentExecutions: map[string]*int32{"Consume": aws.Int32(7)}[*in.FunctionName]}
+	case *lambda.GetEventSourceMappingInput:
+		return &lambda.GetEventSourceMappingOutput{EventSourceArn: aws.String("arn:queue"), State: aws.String("Disabled")}
 	case *iam.GetRoleInput:
 		return &iam.GetRoleOutput{Role: &iamtypes.Role{Arn: in.RoleName}}
 	case *iam.SimulatePrincipalPolicyInput:
@@ -199,6 +206,19 @@ func TestFactsOfLeanStack(t *testing.T) {
 	}
 	if f := surveyAccount(t, survey.Place{Stack: "Spillway"}); f.URLs != nil || len(f.Refused[doctor.Consume].Value) != 2 { // for forwarding
 		t.Errorf("without function URLs: got %+v, and consume lacks %+v", f.URLs, f.Refused[doctor.Consume])
+	}
+}
+
+func TestFactsOfSources(t *testing.T) {
+	t.Parallel()
+	f := surveyAccount(t, survey.Place{Stack: "Sources"})
+	want := []doctor.Fact[doctor.Source]{{Value: doctor.Source{UUID: "SourceordersFunction" + queueAddress, QueueARN: "arn:queue", State: "Disabled"}}}
+	if !slices.Equal(f.Sources, want) {
+		t.Errorf("got %+v, want %+v", f.Sources, want)
+	}
+	alarms := []doctor.Alarm{{Name: "SourceFailures"}, {Name: "SourceordersCrashes"}, {Name: "Sourceorders" + queueAddress + "Stalled"}}
+	if !slices.Equal(f.SourceAlarms, alarms) {
+		t.Errorf("got %+v, want %+v", f.SourceAlarms, alarms)
 	}
 }
 

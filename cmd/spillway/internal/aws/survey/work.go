@@ -3,6 +3,7 @@ package survey
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"strings"
 	"time"
 
@@ -196,21 +197,37 @@ func (s *surveyor) alarms(ctx context.Context) {
 		}
 	}
 	fact.Value = map[string]doctor.Alarm{}
-	if len(names) == 0 {
-		return
+	if len(s.matching(sourceMapping)) > 0 {
+		names = append(names, s.matching(sourceAlarm)...)
 	}
-	pages := cloudwatch.NewDescribeAlarmsPaginator(s.cloudwatch, &cloudwatch.DescribeAlarmsInput{AlarmNames: names})
-	for pages.HasMorePages() {
-		page, err := pages.NextPage(ctx)
-		if err != nil {
-			fact.Failure = lookupErrorOf(err)
-			return
+	alarms, err := s.describeAlarms(ctx, names)
+	if err != nil {
+		fact.Failure = lookupErrorOf(err)
+	}
+	for _, a := range alarms {
+		if id, ok := ids[a.Name]; ok {
+			fact.Value[id] = a
+		} else {
+			s.facts.SourceAlarms = append(s.facts.SourceAlarms, a)
 		}
-		for i := range page.MetricAlarms {
-			a := &page.MetricAlarms[i]
-			fact.Value[ids[aws.ToString(a.AlarmName)]] = doctor.Alarm{
-				Name: aws.ToString(a.AlarmName), State: string(a.StateValue), ActionsOn: aws.ToBool(a.ActionsEnabled),
+	}
+}
+
+// maxAlarmNames is CloudWatch's limit on the names in one request.
+const maxAlarmNames = 100
+
+func (s *surveyor) describeAlarms(ctx context.Context, names []string) (alarms []doctor.Alarm, _ error) {
+	for chunk := range slices.Chunk(names, maxAlarmNames) {
+		pages := cloudwatch.NewDescribeAlarmsPaginator(s.cloudwatch, &cloudwatch.DescribeAlarmsInput{AlarmNames: chunk})
+		for pages.HasMorePages() {
+			page, err := pages.NextPage(ctx)
+			if err != nil {
+				return nil, err
+			}
+			for _, a := range page.MetricAlarms {
+				alarms = append(alarms, doctor.Alarm{Name: aws.ToString(a.AlarmName), State: string(a.StateValue), ActionsOn: aws.ToBool(a.ActionsEnabled)})
 			}
 		}
 	}
+	return alarms, nil
 }
