@@ -244,7 +244,10 @@ func (a *app) undeployWithData(ctx context.Context, at stackFlags, yes bool) err
 		return err
 	}
 	return c.printResult(a.Stdout, done, func() string {
-		return fmt.Sprintf("removed %s, and deleted table %s and bucket %s\n", done.Stack, done.Table, done.Bucket)
+		if done.Data() == "" {
+			return "removed " + done.Stack + "\n"
+		}
+		return fmt.Sprintf("removed %s, and deleted %s\n", done.Stack, done.Data())
 	})
 }
 

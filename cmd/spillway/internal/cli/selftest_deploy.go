@@ -84,8 +84,8 @@ func (a *app) selftestDeploy(ctx context.Context, o selftestOptions, path string
 		}
 	}
 	printLeftovers := func() {
-		if commands := stack.CleanupCommands(); len(commands) > 0 {
-			_, _ = fmt.Fprintf(a.Stderr, "Temporary resources may be left. To remove them:\n  %s\n", strings.Join(commands, "\n  "))
+		for _, left := range stack.Leftovers() {
+			_, _ = fmt.Fprintf(a.Stderr, "To remove %s, run:\n  %s\n", left.Resources, left.Command)
 		}
 	}
 	a.beforeExit.Store(&printLeftovers)
@@ -121,8 +121,18 @@ func (a *app) checkTemporary(ctx context.Context, c config, o selftestOptions, s
 	if err != nil {
 		return nil, err
 	}
+	role := limitedRoleResult(ctx, checkLimitedRole(ctx, c, o.region, stack))
+	report.Results = append(report.Results, role, selftest.Result{
+		Endpoint: "stack", Check: "construct grants", Status: selftest.NotChecked,
+		Message: "GrantProduce, GrantConsume and the other grants exist only in a stack that uses the CDK construct",
+	})
+	return report, nil
+}
+
+// limitedRoleResult classifies the error of checkLimitedRole. A right that the caller lacks is not a fault of the deployment.
+func limitedRoleResult(ctx context.Context, err error) selftest.Result {
 	role := selftest.Result{Endpoint: "gateway", Check: "limited role"}
-	switch err := checkLimitedRole(ctx, c, o.region, stack); {
+	switch {
 	case err == nil:
 		role.Status, role.Message = selftest.Pass, "a role with one topic's routes may use that topic, and is denied another"
 	case ctx.Err() != nil:
@@ -130,15 +140,14 @@ func (a *app) checkTemporary(ctx context.Context, c config, o selftestOptions, s
 	case errors.Is(err, deploy.ErrCannotAssume):
 		role.Status, role.Message = selftest.NotChecked, err.Error()
 		role.Fix = "use an IAM user or role that has sts:AssumeRole; the account's root user cannot assume roles"
+	case errors.Is(err, deploy.ErrCannotCreateRole):
+		role.Status, role.Message = selftest.NotChecked, err.Error()
+		role.Fix = "use an IAM user or role that has iam:CreateRole and iam:PutRolePolicy"
 	default:
 		role.Status, role.Message = selftest.Fail, err.Error()
 		role.Fix = "check that your organization's policies let you create a role with execute-api:Invoke; if they do, report this as a bug"
 	}
-	report.Results = append(report.Results, role, selftest.Result{
-		Endpoint: "stack", Check: "construct grants", Status: selftest.NotChecked,
-		Message: "GrantProduce, GrantConsume and the other grants exist only in a stack that uses the CDK construct",
-	})
-	return report, nil
+	return role
 }
 
 func checkLimitedRole(ctx context.Context, c config, region string, stack *deploy.Temporary) error {
@@ -181,10 +190,20 @@ func (a *app) removeTemporary(ctx context.Context, stack *deploy.Temporary) self
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removalTimeout)
 	defer cancel()
 	a.notify("removing the temporary resources, which can take several minutes")
-	result := selftest.Result{Endpoint: "stack", Check: "removal", Status: selftest.Pass, Message: "all temporary resources were removed"}
-	if err := stack.Remove(ctx); err != nil {
-		result.Status, result.Message, result.Fix = selftest.Fail, exit.Line(err, ""), strings.Join(stack.CleanupCommands(), "; ")
-	}
+	result := removalResult(stack.Remove(ctx))
 	a.notify("%s", result.Message) // a failed deployment has no report
+	return result
+}
+
+func removalResult(leftovers []deploy.Leftover) selftest.Result {
+	result := selftest.Result{Endpoint: "stack", Check: "removal", Status: selftest.Pass, Message: "all temporary resources were removed"}
+	var reasons, commands []string
+	for _, left := range leftovers {
+		reasons = append(reasons, fmt.Sprintf("%s may be left (%s)", left.Resources, exit.Line(left.Err, "")))
+		commands = append(commands, left.Command)
+	}
+	if len(leftovers) > 0 {
+		result.Status, result.Message, result.Fix = selftest.Fail, strings.Join(reasons, "; "), strings.Join(commands, "; ")
+	}
 	return result
 }

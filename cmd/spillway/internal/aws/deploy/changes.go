@@ -34,7 +34,8 @@ func (d *Deployer) plan(ctx context.Context, name string, before *stack, templat
 	if before == nil {
 		in.ChangeSetType = types.ChangeSetTypeCreate
 	}
-	created, err := d.cloudformation.CreateChangeSet(ctx, in)
+	// The request is not canceled: it could otherwise create a stack after the cleanup has looked for one.
+	created, err := d.cloudformation.CreateChangeSet(context.WithoutCancel(ctx), in)
 	var apiErr smithy.APIError
 	switch {
 	case errors.As(err, &apiErr) && strings.Contains(apiErr.ErrorMessage(), "_IN_PROGRESS"):

@@ -22,6 +22,18 @@ type Destroyed struct {
 	Bucket string `json:"deleted_bucket"`
 }
 
+// Data names the table and the bucket in a phrase. A stack whose creation failed may lack either or both.
+func (d *Destroyed) Data() string {
+	var names []string
+	if d.Table != "" {
+		names = append(names, "table "+d.Table)
+	}
+	if d.Bucket != "" {
+		names = append(names, "bucket "+d.Bucket)
+	}
+	return strings.Join(names, " and ")
+}
+
 // ownResources names resources that a stack created. The table or bucket is empty if the stack has none of its own.
 type ownResources struct {
 	table, bucket string
@@ -38,30 +50,21 @@ func (d *Deployer) Destroy(ctx context.Context, name string, confirm func(ctx co
 	if s == nil || s.StackStatus == types.StackStatusDeleteComplete {
 		return nil, &queue.Error{Op: "undeploy", Subject: name, Kind: queue.KindNotFound, Message: "there is no such stack in " + d.region}
 	}
-	if aws.ToBool(s.EnableTerminationProtection) {
-		return nil, conflict(name, "nothing was changed, because it has termination protection: turn that off in CloudFormation first")
-	}
-	current, err := d.account.Read(ctx, *s.StackId)
-	if err != nil {
+	if err := d.checkUnprotected(s); err != nil {
 		return nil, err
 	}
 	own, err := d.resourcesOf(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	switch {
-	case current.Table == "":
-		return nil, conflict(name, "nothing was changed: its creation did not finish, so it has no messages; remove it without --delete-data")
-	case current.Settings["table"] != "" || own.table != current.Table || own.bucket != current.Bucket:
-		return nil, conflict(name, "nothing was changed, because Spillway did not create table %s and bucket %s with this stack: "+
-			"remove it without --delete-data, and delete them yourself", current.Table, current.Bucket)
-	}
-	loss := fmt.Sprintf("remove stack %s in %s and permanently delete all its messages, with table %s and bucket %s", name, d.region, own.table, own.bucket)
-	if err := confirm(ctx, loss); err != nil {
+	if err := d.checkOwnsData(ctx, s, own); err != nil {
 		return nil, err
 	}
-	// Check after the confirmation, which can take any length of time.
-	if err := d.checkUnshared(ctx, s, own); err != nil {
+	loss := fmt.Sprintf("remove stack %s in %s", name, d.region)
+	if data := (&Destroyed{Table: own.table, Bucket: own.bucket}).Data(); data != "" {
+		loss += " and permanently delete all its messages, with " + data
+	}
+	if err := confirm(ctx, loss); err != nil {
 		return nil, err
 	}
 	if err := d.destroy(ctx, s, own); err != nil {
@@ -70,8 +73,46 @@ func (d *Deployer) Destroy(ctx context.Context, name string, confirm func(ctx co
 	return &Destroyed{Stack: name, Table: own.table, Bucket: own.bucket}, nil
 }
 
+// checkOwnsData fails unless the stack is a Spillway deployment that created the table and the bucket that it uses.
+func (d *Deployer) checkOwnsData(ctx context.Context, s *stack, own ownResources) error {
+	name := *s.StackName
+	if strings.HasPrefix(name, temporaryPrefix) && len(s.Outputs) == 0 {
+		return nil // a self-test's stack whose creation did not finish; such a stack never adopts data
+	}
+	switch current, err := d.account.Read(ctx, *s.StackId); {
+	case err != nil:
+		return err
+	case current.Table == "":
+		return conflict(name, "nothing was changed: its creation did not finish, so it has no messages; remove it without --delete-data")
+	case current.Settings["table"] != "" || own.table != current.Table || own.bucket != current.Bucket:
+		return conflict(name, "nothing was changed, because Spillway did not create table %s and bucket %s with this stack: "+
+			"remove it without --delete-data, and delete them yourself", current.Table, current.Bucket)
+	}
+	return nil
+}
+
+// incompleteError is a failed deletion, with the names of the resources that are left.
+type incompleteError struct {
+	error
+	left string
+}
+
+// Unwrap returns the cause.
+func (e *incompleteError) Unwrap() error { return e.error }
+
 // destroy deletes the stack last. The stack is the proof of who owns the data, so a second run can finish the first.
 func (d *Deployer) destroy(ctx context.Context, s *stack, own ownResources) error {
+	// These checks come last, because a confirmation can take any length of time.
+	if err := d.checkUnshared(ctx, s, own); err != nil {
+		return err
+	}
+	latest, err := d.describe(ctx, *s.StackId)
+	if err != nil {
+		return err
+	}
+	if err := d.checkUnprotected(latest); err != nil {
+		return err
+	}
 	var left []string
 	var steps []func() error
 	add := func(kind, name string, step func() error) {
@@ -85,8 +126,9 @@ func (d *Deployer) destroy(ctx context.Context, s *stack, own ownResources) erro
 	for i, step := range steps {
 		d.progress("deleting " + left[i])
 		if err := step(); err != nil {
-			d.progress(fmt.Sprintf("not deleted yet: %s. To finish: %s", strings.Join(left[i:], ", "), d.destroyCommand(*s.StackName)))
-			return awsError("delete "+left[i], err)
+			failure := &incompleteError{awsError("delete "+left[i], err), strings.Join(left[i:], ", ")}
+			d.progress(fmt.Sprintf("not deleted yet: %s. To finish: %s", failure.left, d.destroyCommand(*s.StackName)))
+			return failure
 		}
 	}
 	return nil

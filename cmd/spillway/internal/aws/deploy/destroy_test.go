@@ -30,13 +30,16 @@ type fakeStore struct {
 	// broken is the number of the call, from 1, that returns an error; done means that the call still takes effect.
 	calls, broken int
 	done          bool
-	declined      error
+	confirm       func() error
 }
 
 func newFakeStore() *fakeStore {
 	w := newFakeAWS()
 	w.stack = &fakeStack{id: "arn:stack", status: "CREATE_COMPLETE", outputs: map[string]string{"TableName": "t", "BucketName": "b", "Settings": "{}"}}
-	return &fakeStore{account: w, construct: "Spillway", left: []string{"protection", "recovery", "table", "Upload", "Version", "DeleteMarker", "bucket"}}
+	return &fakeStore{
+		account: w, construct: "Spillway", confirm: func() error { return nil },
+		left: []string{"protection", "recovery", "table", "Upload", "Version", "DeleteMarker", "bucket"},
+	}
 }
 
 func (f *fakeStore) has(what string) bool { return slices.Contains(f.left, what) }
@@ -122,7 +125,11 @@ func (f *fakeStore) destroy(t *testing.T) (progress string, err error) {
 		Region: "eu-west-1", BaseEndpoint: &server.URL, RetryMaxAttempts: 1, Credentials: credentials.NewStaticCredentialsProvider("A", "s", ""),
 	}
 	d := deploy.New(cfg, true, func(line string) { progress = line }, time.Millisecond)
-	_, err = d.Destroy(t.Context(), "Spillway", func(context.Context, string) error { return f.declined })
+	_, err = d.Destroy(t.Context(), "Spillway", func(context.Context, string) error {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return f.confirm()
+	})
 	return progress, err
 }
 
@@ -160,11 +167,18 @@ func TestDestroyRefusals(t *testing.T) {
 		want    string
 		prepare func(*fakeStore)
 	}{
-		"not confirmed":   {"declined", func(f *fakeStore) { f.declined = errors.New("declined") }},
+		"not confirmed":   {"declined", func(f *fakeStore) { f.confirm = func() error { return errors.New("declined") } }},
 		"adopted":         {"did not create", func(f *fakeStore) { f.account.stack.outputs["Settings"] = `{"table":"t","bucket":"b"}` }},
 		"another program": {"did not create", func(f *fakeStore) { f.construct = "Shop" }},
 		"in an output":    {"stack Other", other("<Outputs><member><OutputValue>t</OutputValue></member></Outputs>")},
 		"in a parameter":  {"stack Other", other("<Parameters><member><ParameterValue>b</ParameterValue></member></Parameters>")},
+		"rolled back":     {"without --delete-data", func(f *fakeStore) { f.account.stack.status, f.account.stack.outputs = "ROLLBACK_COMPLETE", nil }},
+		"protected": {"--no-enable-termination-protection --stack-name Spillway", func(f *fakeStore) {
+			f.account.stack.protected, f.confirm = true, func() error { return errors.New("asked for confirmation") }
+		}},
+		"protected during the confirmation": {"termination protection", func(f *fakeStore) {
+			f.confirm = func() error { f.account.stack.protected = true; return nil }
+		}},
 		"in a function": {"function shop", func(f *fakeStore) {
 			f.functions = `{"FunctionName":"shop","Environment":{"Variables":{"SPILLWAY_TABLE":"t"}}}`
 		}},

@@ -25,6 +25,7 @@ import (
 type fakeAWS struct {
 	mu      sync.Mutex
 	region  string // eu-west-1 if empty
+	name    string // of the stack; Spillway if empty
 	stack   *fakeStack
 	gone    map[string]*fakeStack // removed, by ID
 	plans   map[string]*fakePlan
@@ -50,6 +51,7 @@ type fakeStack struct {
 	parameters       map[string]string
 	outputs          map[string]string
 	events           []string
+	protected        bool
 }
 
 type fakePlan struct {
@@ -170,6 +172,12 @@ func (w *fakeAWS) query(name string, form url.Values) (string, *apiError) {
 	switch name {
 	case "GetCallerIdentity":
 		return "<Account>123456789012</Account>", nil
+	case "CreateStack":
+		w.stack = &fakeStack{id: "arn:" + w.name, outputs: map[string]string{"Arn": "arn:resource"}}
+		w.stack.change("CREATE", "CREATE_COMPLETE", w.failure())
+		return "<StackId>" + w.stack.id + "</StackId>", nil
+	case "AssumeRole":
+		return "<Credentials><AccessKeyId>R</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken></Credentials>", nil
 	case "CreateChangeSet":
 		return w.plan(form)
 	case "DescribeChangeSet":
@@ -198,7 +206,7 @@ func (w *fakeAWS) query(name string, form url.Values) (string, *apiError) {
 	}
 	switch name {
 	case "DescribeStacks":
-		return s.describe(), nil
+		return s.describe(cmp.Or(w.name, "Spillway")), nil
 	case "DescribeStackEvents":
 		return "<StackEvents>" + strings.Join(s.events, "") + "</StackEvents>", nil
 	case "DescribeStackResources":
@@ -207,6 +215,9 @@ func (w *fakeAWS) query(name string, form url.Values) (string, *apiError) {
 		return "<Parameters><member><ParameterKey>later</ParameterKey><DefaultValue>1</DefaultValue></member>" +
 			"<member><ParameterKey>arch</ParameterKey><DefaultValue>arm64</DefaultValue></member></Parameters>", nil
 	case "DeleteStack":
+		if s.protected {
+			return "", &apiError{"ValidationError", "TerminationProtection is enabled"}
+		}
 		s.change("DELETE", "DELETE_COMPLETE", w.failure())
 		w.gone[s.id] = s
 		return " ", nil
@@ -223,14 +234,14 @@ func (w *fakeAWS) failure() string {
 }
 
 func (w *fakeAWS) find(name string) *fakeStack {
-	if w.stack != nil && (name == "Spillway" || name == w.stack.id) {
+	if w.stack != nil && (name == cmp.Or(w.name, "Spillway") || name == w.stack.id) {
 		return w.stack
 	}
 	return w.gone[name]
 }
 
 // describe returns the current state and then completes the running operation.
-func (s *fakeStack) describe() string {
+func (s *fakeStack) describe(name string) string {
 	outputs, parameters := "", ""
 	for k, v := range s.outputs {
 		outputs += "<member><OutputKey>" + k + "</OutputKey><OutputValue>" + v + "</OutputValue></member>"
@@ -238,8 +249,9 @@ func (s *fakeStack) describe() string {
 	for k, v := range s.parameters {
 		parameters += "<member><ParameterKey>" + k + "</ParameterKey><ParameterValue>" + v + "</ParameterValue></member>"
 	}
-	out := "<Stacks><member><StackName>Spillway</StackName><StackId>" + s.id + "</StackId><StackStatus>" + s.status + "</StackStatus><Outputs>" +
-		outputs + "</Outputs><Parameters>" + parameters + "</Parameters></member></Stacks>"
+	out := "<Stacks><member><StackName>" + name + "</StackName><StackId>" + s.id + "</StackId><StackStatus>" + s.status + "</StackStatus><Outputs>" +
+		outputs + "</Outputs><Parameters>" + parameters + "</Parameters>" +
+		fmt.Sprintf("<EnableTerminationProtection>%t</EnableTerminationProtection></member></Stacks>", s.protected)
 	if s.next != "" {
 		s.status, s.next = s.next, ""
 	}

@@ -138,8 +138,20 @@ func (d *Deployer) prepareStack(ctx context.Context, o Options) (*stack, error) 
 	}
 }
 
+// checkUnprotected fails if termination protection would make CloudFormation refuse to delete the stack.
+func (d *Deployer) checkUnprotected(s *stack) error {
+	if s == nil || !aws.ToBool(s.EnableTerminationProtection) {
+		return nil
+	}
+	return conflict(*s.StackName, "nothing was changed, because it has termination protection; first run: "+
+		"aws cloudformation update-termination-protection --no-enable-termination-protection --stack-name %s --region %s", *s.StackName, d.region)
+}
+
 // delete deletes a stack. If the stack's creation failed, delete also removes the protected table that was left behind.
 func (d *Deployer) delete(ctx context.Context, s *stack) error {
+	if err := d.checkUnprotected(s); err != nil {
+		return err
+	}
 	if _, err := d.account.DeleteLeftoverTable(ctx, *s.StackName); err != nil {
 		return awsError("delete the table of "+*s.StackName, err)
 	}

@@ -18,6 +18,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+const temporaryPrefix = "spillway-selftest-"
+
 // Temporary is a deployment for a self-test. It shares nothing with other deployments, not even the code bucket.
 type Temporary struct {
 	// Name is the random name of the stack. The names of the other parts start with it.
@@ -35,10 +37,18 @@ type Temporary struct {
 	parts []part // what may exist, in order of creation
 }
 
+// Leftover describes resources that may still exist.
+type Leftover struct {
+	// Resources names them, and Command is the shell command that deletes them.
+	Resources, Command string
+	// Err is the reason why Remove could not delete them, or nil if it has not finished its attempt.
+	Err error
+}
+
 // part is something to remove. It is recorded before it is created, because a failed call may have taken effect.
 type part struct {
-	command string // removes the part by hand
-	remove  func(context.Context) error
+	Leftover
+	remove func(context.Context) error
 }
 
 // NewTemporary validates the settings and the credentials. It creates nothing.
@@ -60,7 +70,7 @@ func (d *Deployer) NewTemporary(ctx context.Context, r *Release, set map[string]
 	if err != nil {
 		return nil, awsError("determine the AWS account", err)
 	}
-	name := "spillway-selftest-" + strings.ToLower(rand.Text()[:10])
+	name := temporaryPrefix + strings.ToLower(rand.Text()[:10])
 	return &Temporary{Name: name, deployer: d, release: r, settings: settings, account: *caller.Account}, nil
 }
 
@@ -81,11 +91,14 @@ func (t *Temporary) Deploy(ctx context.Context) (err error) {
 	if t.settings["sqsKeys"], err = t.createKey(ctx); err != nil {
 		return err
 	}
-	t.record("aws s3 rb --force s3://"+code, func(ctx context.Context) error {
+	t.record("bucket "+code, "aws s3 rb --force s3://"+code+" --region "+d.region, func(ctx context.Context) error {
 		d.progress("deleting bucket " + code)
-		return d.deleteBucket(ctx, code)
+		if err := d.deleteBucket(ctx, code); err != nil {
+			return awsError("delete bucket "+code, err)
+		}
+		return nil
 	})
-	t.record(d.destroyCommand(t.Name), t.removeDeployment)
+	t.record("stack "+t.Name+" with its table and bucket", d.destroyCommand(t.Name), t.removeDeployment)
 	// After an interruption, Deploy advises to run the command again, which would create another stack.
 	quiet := *d
 	quiet.progress = func(line string) {
@@ -100,34 +113,39 @@ func (t *Temporary) Deploy(ctx context.Context) (err error) {
 	return err
 }
 
-func (t *Temporary) record(command string, remove func(context.Context) error) {
+func (t *Temporary) record(resources, command string, remove func(context.Context) error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.parts = append(t.parts, part{command, remove})
+	t.parts = append(t.parts, part{Leftover{Resources: resources, Command: command}, remove})
 }
 
-// Remove deletes everything that was created. If it cannot delete one part, it continues with the others.
-func (t *Temporary) Remove(ctx context.Context) (failures error) {
+// Remove deletes everything that was created. If it cannot delete one part, it continues with the others. It returns what
+// is left.
+func (t *Temporary) Remove(ctx context.Context) []Leftover {
 	for i, p := range slices.Backward(slices.Clone(t.parts)) {
-		if err := p.remove(ctx); err != nil {
-			failures = errors.Join(failures, err)
-			continue
+		p.Err = p.remove(ctx)
+		if incomplete, ok := errors.AsType[*incompleteError](p.Err); ok {
+			p.Resources = incomplete.left
 		}
 		t.mu.Lock()
-		t.parts = slices.Delete(t.parts, i, i+1)
+		if p.Err == nil {
+			t.parts = slices.Delete(t.parts, i, i+1)
+		} else {
+			t.parts[i] = p
+		}
 		t.mu.Unlock()
 	}
-	return failures
+	return t.Leftovers()
 }
 
-// CleanupCommands returns the commands that delete what may still exist. It may be called while another method runs.
-func (t *Temporary) CleanupCommands() (commands []string) {
+// Leftovers returns what may still exist, in the order of removal. It may be called while another method runs.
+func (t *Temporary) Leftovers() (list []Leftover) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, p := range slices.Backward(t.parts) {
-		commands = append(commands, p.command)
+		list = append(list, p.Leftover)
 	}
-	return commands
+	return list
 }
 
 // removeDeployment waits for the stack's creation to end, because only then are its table and bucket known.
@@ -144,9 +162,6 @@ func (t *Temporary) removeDeployment(ctx context.Context) error {
 	}
 	own, err := d.resourcesOf(ctx, s)
 	if err != nil {
-		return err
-	}
-	if err := d.checkUnshared(ctx, s, own); err != nil {
 		return err
 	}
 	return d.destroy(ctx, s, own)

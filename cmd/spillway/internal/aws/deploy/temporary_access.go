@@ -40,6 +40,9 @@ const (
 // ErrCannotAssume means that the role exists, but the caller may not assume it.
 var ErrCannotAssume = errors.New("your credentials may not assume the temporary role")
 
+// ErrCannotCreateRole means that the caller may not create the role.
+var ErrCannotCreateRole = errors.New("your credentials may not create the temporary role")
+
 // createKey stores a new key for the SQS and SNS APIs, and returns the secret's ARN.
 func (t *Temporary) createKey(ctx context.Context) (string, error) {
 	t.SQSKey = aws.Credentials{AccessKeyID: "SELFTEST" + rand.Text()[:12], SecretAccessKey: rand.Text() + rand.Text()}
@@ -70,6 +73,10 @@ func (t *Temporary) LimitedRole(ctx context.Context, routes []string) (aws.Crede
 	}
 	list, _ := json.Marshal(resources) // strings always encode
 	role, err := t.createStack(ctx, t.Name+"-role", fmt.Sprintf(roleTemplate, list))
+	// CloudFormation reports a denial only in the text of an event.
+	if err != nil && strings.Contains(err.Error(), "not authorized to perform") {
+		return nil, fmt.Errorf("%w: %w", ErrCannotCreateRole, err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -93,9 +100,9 @@ func (t *Temporary) LimitedRole(ctx context.Context, routes []string) (aws.Crede
 // createStack creates a stack that holds no data, and returns its output Arn.
 func (t *Temporary) createStack(ctx context.Context, name, template string, parameters ...types.Parameter) (string, error) {
 	d := t.deployer
-	t.record("aws cloudformation delete-stack --stack-name "+name+" --region "+d.region, func(ctx context.Context) error {
+	t.record("stack "+name, "aws cloudformation delete-stack --stack-name "+name+" --region "+d.region, func(ctx context.Context) error {
 		s, err := d.waitIdle(ctx, name)
-		if err != nil || s == nil {
+		if err != nil || s == nil || s.StackStatus == types.StackStatusDeleteComplete {
 			return err
 		}
 		d.progress("deleting stack " + name)

@@ -91,7 +91,8 @@ func (d *Deployer) ensureBucket(ctx context.Context, bucket, account string) err
 	if d.region != "us-east-1" {
 		in.CreateBucketConfiguration = &s3types.CreateBucketConfiguration{LocationConstraint: s3types.BucketLocationConstraint(d.region)}
 	}
-	_, err = d.s3.CreateBucket(ctx, in)
+	// The request is not canceled: it could otherwise take effect after Temporary.Remove has looked for the bucket.
+	_, err = d.s3.CreateBucket(context.WithoutCancel(ctx), in)
 	var mine *s3types.BucketAlreadyOwnedByYou // created by a concurrent deployment
 	if err != nil && !errors.As(err, &mine) {
 		return awsError("create bucket "+bucket, err)
