@@ -1,6 +1,7 @@
 package selftest
 
 import (
+	"context"
 	"slices"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
@@ -16,20 +17,24 @@ type Latency struct {
 	Assumed float64 `json:"assumed_seconds,omitempty"`
 }
 
+// assumedDurations returns the cost model's durations for the requests that the checks time.
+func (r *Report) assumedDurations(ctx context.Context) cost.Durations {
+	// The model runs briefly and in memory, and the report of an interrupted run needs it too.
+	assumed, err := cost.DurationsOf(context.WithoutCancel(ctx), len(newMessages(1, 1)[0].Body), uploadBytes)
+	if err != nil {
+		r.Results = append(r.Results, Result{"stack", "cost model", NotChecked, err.Error(), "report this as a bug"})
+	}
+	return assumed
+}
+
 type timings struct{ produce, claim, ack, upload latency.Histogram }
 
-func (t *timings) summarize(endpoint string, onAWS bool) []Latency {
-	var a cost.Assumptions
-	if onAWS {
-		a = cost.Assumed()
-	}
-	of := func(operation string, h *latency.Histogram, storeMillis float64) Latency {
-		return Latency{endpoint, operation, h.Summary(), (a.CallMillis + storeMillis) / 1000}
-	}
+// summarize puts the measured durations beside the assumed ones, which are zero outside AWS.
+func (t *timings) summarize(endpoint string, assumed cost.Durations) []Latency {
 	return slices.DeleteFunc([]Latency{
-		of("produce", &t.produce, 2*a.WriteMillis),          // writes the payload and the head
-		of("claim", &t.claim, 3*a.ReadMillis+a.WriteMillis), // reads the cursor, the head and the payload, and writes the cursor
-		of("ack", &t.ack, a.WriteMillis),
-		of("upload", &t.upload, a.PutMillis+uploadBytes/1e6*a.MillisPerMB),
+		{endpoint, "produce", t.produce.Summary(), assumed.Produce},
+		{endpoint, "claim", t.claim.Summary(), assumed.Claim},
+		{endpoint, "ack", t.ack.Summary(), assumed.Ack},
+		{endpoint, "upload", t.upload.Summary(), assumed.Upload},
 	}, func(l Latency) bool { return l.Count == 0 })
 }

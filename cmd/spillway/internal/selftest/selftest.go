@@ -2,6 +2,9 @@
 //
 // A check that the caller is not allowed to run is NotChecked, never Pass. Each check records the topics that it may
 // have created, and removes only those. Creation and removal continue after the run is canceled.
+//
+// The findings about a stack come from package doctor, and the histograms are those of bench. The checks do not use package
+// demo: its Producer and Consumer batch and retry in the background, whereas a check must time and verify single requests.
 package selftest
 
 import (
@@ -15,6 +18,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
@@ -55,10 +59,14 @@ func (r *Report) Run(ctx context.Context, endpoints []Endpoint, o Options) {
 		wg.Go(func() { runs[i].runAll(ctx, slots) })
 	}
 	wg.Wait()
+	var assumed cost.Durations
+	if o.OnAWS {
+		assumed = r.assumedDurations(ctx)
+	}
 	for _, run := range runs {
 		r.Results = append(r.Results, run.results...)
 		r.Left = append(r.Left, run.left...)
-		r.Latencies = append(r.Latencies, run.timings.summarize(run.Name, o.OnAWS)...)
+		r.Latencies = append(r.Latencies, run.timings.summarize(run.Name, assumed)...)
 	}
 	r.Interrupted = ctx.Err() != nil
 }
