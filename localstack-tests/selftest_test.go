@@ -20,7 +20,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/cloudformation"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
-	dynamotypes "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 	"github.com/aws/aws-sdk-go-v2/service/iam"
 	"github.com/aws/aws-sdk-go-v2/service/lambda"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -41,8 +40,6 @@ func TestSelftest(t *testing.T) {
 		t.Fatalf("%v: %s", err, stdout)
 	}
 	s := newResourceEditor(t, w.locate(t, stack, outcome.Outputs))
-	s.ttl(t, true)
-	s.enableTTLOfTemporaryTables(t)
 	s.topic(t, "orders", object{}, object{})
 	sent := s.produce(t, "orders", object{"body": noise(50_000)})
 	before := s.inventory(t)
@@ -114,30 +111,6 @@ func TestSelftest(t *testing.T) {
 			}
 		}
 	})
-}
-
-// enableTTLOfTemporaryTables applies the template's TTL setting to each new table until the test ends. The emulator
-// ignores the setting, which the self-test would rightly report.
-func (s *resourceEditor) enableTTLOfTemporaryTables(t *testing.T) {
-	ctx, stopped := t.Context(), make(chan struct{})
-	t.Cleanup(func() { <-stopped })
-	go func() {
-		defer close(stopped)
-		ttl := &dynamotypes.TimeToLiveSpecification{AttributeName: aws.String("ttl"), Enabled: aws.Bool(true)}
-		enabled := map[string]bool{}
-		for tick := time.Tick(100 * time.Millisecond); ctx.Err() == nil; <-tick {
-			tables, err := s.dynamodb.ListTables(ctx, &dynamodb.ListTablesInput{})
-			if err != nil {
-				continue
-			}
-			for _, name := range tables.TableNames {
-				if strings.HasPrefix(name, "spillway-selftest-") && !enabled[name] {
-					_, err := s.dynamodb.UpdateTimeToLive(ctx, &dynamodb.UpdateTimeToLiveInput{TableName: &name, TimeToLiveSpecification: ttl})
-					enabled[name] = err == nil
-				}
-			}
-		}
-	}()
 }
 
 // nativeRelease builds an unpacked release. To save a build, both architectures get this machine's functions.
