@@ -4,25 +4,36 @@ info:
   version: "1"
   summary: A message queue and log without brokers.
   description: |
-    Times are RFC 3339 with milliseconds, in UTC; requests may use any time zone. Durations are numbers of
-    seconds, fractions allowed, rounded to milliseconds. Field names are case-sensitive. Unknown or duplicate
-    fields and query parameters, unpaired surrogates, nesting deeper than 64 levels, and trailing data
-    after the JSON value are `invalid_argument`. An empty body is the same as `{}`. A request body may
-    have at most 10485760 bytes, before compression if it is sent with `Content-Encoding: gzip`. Long JSON
-    responses are compressed for callers that accept gzip.
+    Times are RFC 3339 with milliseconds, in UTC; requests may use any time zone. Durations are numbers of seconds,
+    fractions allowed, rounded to milliseconds. Field names are case-sensitive. Unknown or duplicate fields and query
+    parameters, unpaired surrogates, nesting deeper than 64 levels, and trailing data after the JSON value are
+    `invalid_argument`. An empty body is the same as `{}`. A request body may have at most 10485760 bytes, before
+    compression if it is sent with `Content-Encoding: gzip`. Long JSON responses are compressed for callers that accept
+    gzip.
 
-    Batch calls (messages, receipts, references, uploads) return 200 with one result per entry, in order;
-    a rejected entry has an `error` there and does not affect the others. A request that cannot be
-    parsed (a value of the wrong type, an unknown field) fails as a whole.
+    Batch requests (messages, receipts, references, uploads) return 200 with one result per entry, in order; a rejected
+    entry has an `error` there and does not affect the others. A request that cannot be parsed (a value of the wrong
+    type, an unknown field) fails as a whole.
 
-    Objects in responses may gain fields in later versions, which a client must ignore. A call with `wait` may take that
-    long to answer, so a client needs a timeout that is some seconds longer: at least 30 seconds in all.
+    Objects in responses may gain fields in later versions, which a client must ignore. A request with `wait` can take
+    that long to return, so set a client timeout of at least 30 seconds.
 
-    Listings take `limit` and `cursor`, and return `next_cursor` while there are more entries. HEAD is
-    supported wherever GET is. A connection is closed after 30 seconds without progress in sending the request body or
-    reading the response; claimed messages that were not received are released. Every response has an
-    `X-Request-Id`; a request may set its own, 1 to 128 printable ASCII characters without spaces. 429 and
-    503 responses have `Retry-After`.
+    Listings take `limit` and `cursor`, and return `next_cursor` while there are more entries. HEAD is supported
+    wherever GET is. A connection is closed after 30 seconds without progress in sending the request body or reading the
+    response; claimed messages that were not received are released. Every response has an `X-Request-Id`; a request may
+    set its own, 1 to 128 printable ASCII characters without spaces. 429 and 503 responses have `Retry-After`.
+
+    A successful change of a topic, link, subscription, trigger or schedule has the header `Spillway-Warning` if the
+    server's configuration file will undo it, or can no longer be applied. Show its text to the user; do not parse it.
+
+    Every response of a server has the header `Spillway-Deployment`, an opaque ID that is the same for all processes
+    that share their storage. Any request may send this header. A server with another ID then responds with 421 and
+    `wrong_deployment`, before it checks the token or does anything else. The Lambda functions have no ID, and ignore
+    the header.
+
+    While segment ownership is on, every response has `Spillway-Server`, an opaque ID of the responding process. If one
+    server owns all open segments of a topic, responses about that topic have its ID in `Spillway-Owner`. A client
+    can save a hop by sending the topic's requests to that server, but every server accepts them.
   license:
     name: Apache-2.0
     identifier: Apache-2.0
@@ -38,13 +49,15 @@ tags:
   - name: produce
   - name: consume
   - name: triggers
-    description: Have messages delivered to a function, a webhook or a command.
+    description: Push messages to a function, a webhook or a command.
   - name: read
     description: Read messages without claiming them.
   - name: delayed
     description: Messages that are not visible yet.
   - name: schedules
     description: Messages that are appended at recurring times.
+  - name: diagnosis
+    description: Find out why messages are not delivered, and act on them.
   - name: operations
 
 paths:
@@ -59,7 +72,7 @@ paths:
         - $ref: "#/components/parameters/Cursor"
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -73,7 +86,8 @@ paths:
       tags: [topics]
       summary: Create a topic.
       description: |
-        Idempotent. A topic of that name with a different configuration is `topic_exists`. Omitted fields take their defaults.
+        Idempotent. Fails with `topic_exists` if the topic exists with a different configuration. Omitted fields take
+        their defaults.
       requestBody:
         content:
           application/json:
@@ -98,7 +112,7 @@ paths:
       summary: Get the configuration and status of a topic.
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
@@ -118,7 +132,7 @@ paths:
             schema: { $ref: "#/components/schemas/TopicPatch" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
@@ -132,7 +146,7 @@ paths:
         - $ref: "#/components/parameters/IfEmpty"
       responses:
         "204":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/seal:
@@ -141,16 +155,16 @@ paths:
     post:
       operationId: sealTopic
       tags: [streams]
-      summary: End a topic for good.
+      summary: Seal a topic permanently.
       description: |
-        Idempotent. Afterwards producing is `topic_sealed`. The name of a link is refused.
+        Idempotent. Producing then fails with `topic_sealed`. Link names are rejected.
       requestBody:
         content:
           application/json:
             schema: { $ref: "#/components/schemas/SealRequest" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
@@ -164,8 +178,9 @@ paths:
       tags: [streams]
       summary: Drop the messages before a position.
       description: |
-        The start only rises. A message id cuts its own segment and that one's predecessors only. The name of a link is
-        refused. Repeating the call with `latest`, or a time to come, also drops what was produced in between.
+        The start never moves back. A message id truncates only its own segment and that segment's predecessors. Link
+        names are rejected. Repeating the request with `latest` or a future time also drops messages produced in
+        between.
       requestBody:
         required: true
         content:
@@ -185,9 +200,10 @@ paths:
     post:
       operationId: renameTopic
       tags: [streams]
-      summary: Give a topic another name.
+      summary: Rename a topic.
       description: |
-        Idempotent until the old name is used again. A name that is taken is `topic_exists`. The name of a link is refused.
+        Idempotent until the old name is reused. Fails with `topic_exists` if the new name is taken. Link names are
+        rejected.
       requestBody:
         required: true
         content:
@@ -207,10 +223,11 @@ paths:
     post:
       operationId: startRedrive
       tags: [consume]
-      summary: Send the messages of a dead-letter topic back, or to another topic.
+      summary: Send the messages of a dead-letter topic back or to another topic, or discard them.
       description: |
-        The server goes once through what a subscription of this topic has not finished. It appends each message that it moves
-        and acknowledges it here in one transaction. A subscription has one redrive at a time: another is `redrive_running`.
+        The server makes one pass over the unfinished messages of one of this topic's subscriptions. It appends each
+        message to its destination and acknowledges it here in one transaction. A subscription has one redrive at a
+        time; starting another fails with `redrive_running`.
       requestBody:
         content:
           application/json:
@@ -223,7 +240,7 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/Redrive" }
         "200":
-          description: The same redrive is running already.
+          description: An identical redrive is already running.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -232,13 +249,13 @@ paths:
     get:
       operationId: listRedrives
       tags: [consume]
-      summary: List redrives, the newest first. They are kept for 14 days after their end.
+      summary: List redrives, newest first. They are kept for 14 days after they end.
       parameters:
         - $ref: "#/components/parameters/Limit"
         - $ref: "#/components/parameters/Cursor"
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -254,7 +271,7 @@ paths:
       summary: Get the progress of a redrive.
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -263,7 +280,7 @@ paths:
     delete:
       operationId: cancelRedrive
       tags: [consume]
-      summary: Stop a redrive, unless it has ended. What it has moved stays moved.
+      summary: Cancel a redrive. Messages that were already moved stay moved.
       responses:
         "200":
           description: Its final state and counts.
@@ -278,10 +295,10 @@ paths:
     post:
       operationId: forkTopic
       tags: [streams]
-      summary: Make a topic that shares the messages before a position.
+      summary: Create a topic that shares the messages before a position.
       description: |
-        Nothing is copied. The fork takes the configuration, but no subscriptions and no delayed messages. A name that is
-        taken by anything but the same fork is `topic_exists`.
+        Nothing is copied. The fork inherits the configuration, but not subscriptions or delayed messages. Fails with
+        `topic_exists` if anything but the same fork has the name.
       requestBody:
         required: true
         content:
@@ -295,7 +312,7 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/TopicStatus" }
         "200":
-          description: An earlier call with the same position has made it.
+          description: An earlier request with the same position already created the fork.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
@@ -307,9 +324,10 @@ paths:
     put:
       operationId: fenceTopic
       tags: [streams]
-      summary: Make the holder of a token the only writer.
+      summary: Set the fencing token, whose holder becomes the only writer.
       description: |
-        Idempotent. Producing with another token or with none is `fenced`, and so is this call if `if` does not hold.
+        Idempotent. Producing without this token then fails with `fenced`. So does this request if `if` does not match
+        the current token.
       requestBody:
         required: true
         content:
@@ -317,7 +335,7 @@ paths:
             schema: { $ref: "#/components/schemas/FenceRequest" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -331,8 +349,8 @@ paths:
       tags: [streams]
       summary: Create a link, or point it to another topic.
       description: |
-        A link as target stands for its topic. If a topic has the name, the call is `topic_exists`. Links are listed with
-        the topics.
+        If the target is a link, its current topic is stored. Fails with `topic_exists` if a topic has the link's name.
+        Links are listed with the topics.
       requestBody:
         required: true
         content:
@@ -346,7 +364,7 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/Link" }
         "200":
-          description: It existed, and leads to the target now.
+          description: The link existed, and now points to the target.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -355,10 +373,10 @@ paths:
     get:
       operationId: getLink
       tags: [streams]
-      summary: Say where a link leads.
+      summary: Get the target of a link.
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -367,10 +385,10 @@ paths:
     delete:
       operationId: deleteLink
       tags: [streams]
-      summary: Delete a link; its topic stays.
+      summary: Delete a link, but not its topic.
       responses:
         "204":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/segments:
@@ -386,7 +404,7 @@ paths:
         - $ref: "#/components/parameters/Cursor"
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -407,14 +425,17 @@ paths:
         - $ref: "#/components/parameters/Limit"
         - $ref: "#/components/parameters/Wait"
         - $ref: "#/components/parameters/TopicIdQuery"
+        - $ref: "#/components/parameters/IncludeRedriven"
+        - $ref: "#/components/parameters/BodyBytes"
       responses:
         "200":
           description: Records in order; the list may be empty.
           headers:
             X-Request-Id: { $ref: "#/components/headers/RequestId" }
-            Spillway-Next-Offset: { description: next_offset of a stream of frames., schema: { type: integer, format: int64 } }
-            Spillway-End-Of-Segment: { description: end_of_segment of a stream of frames., schema: { type: boolean } }
-            Spillway-Successors: { description: successors of a stream of frames., schema: { type: string } }
+            Spillway-Next-Offset: { description: The value of `next_offset` when the response is a stream of frames., schema: { type: integer, format: int64 } }
+            Spillway-End-Of-Segment: { description: The value of `end_of_segment` when the response is a stream of frames., schema: { type: boolean } }
+            Spillway-Dropped: { description: The value of `dropped` when the response is a stream of frames; absent if 0., schema: { type: integer, format: int64 } }
+            Spillway-Successors: { description: The value of `successors` when the response is a stream of frames., schema: { type: string } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/RecordList" }
@@ -430,16 +451,16 @@ paths:
       tags: [topics]
       summary: Split an open segment manually.
       description: |
-        The successors cover exactly the segment's slots. A segment that is already sealed is `segment_sealed`; a
-        split that would exceed the topic's maximum is `segment_bounds`. After `outcome_unknown`, list the
-        topic's segments to see whether it was done; retrying is safe.
+        The successors cover exactly the segment's slots. Fails with `segment_sealed` if the segment is already sealed,
+        and with `segment_bounds` if the topic's maximum would be exceeded. After `outcome_unknown`, list the segments
+        to see whether the split happened; retrying is safe.
       requestBody:
         content:
           application/json:
             schema: { $ref: "#/components/schemas/SplitRequest" }
       responses:
         "200":
-          description: What was done, or would be done by a dry run.
+          description: The change that was made, or that would be made in a dry run.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -453,7 +474,7 @@ paths:
       tags: [topics]
       summary: Merge adjacent open segments manually.
       description: |
-        Errors as for a split; a merge that would go below the topic's minimum is `segment_bounds`.
+        Fails as a split does, or with `segment_bounds` if the topic would fall below its minimum.
       requestBody:
         required: true
         content:
@@ -461,7 +482,7 @@ paths:
             schema: { $ref: "#/components/schemas/MergeRequest" }
       responses:
         "200":
-          description: What was done, or would be done by a dry run.
+          description: The change that was made, or that would be made in a dry run.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -480,7 +501,7 @@ paths:
         - $ref: "#/components/parameters/Cursor"
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -494,7 +515,7 @@ paths:
       tags: [produce]
       summary: Produce messages.
       description: |
-        A body of type `application/vnd.spillway.batch` is one encoded batch (docs/FORMAT.md), which the
+        A body of type `application/vnd.spillway.batch` is one encoded batch (docs/internals/formats.md), which the
         server stores without decoding its messages. The producer is given by the headers
         `Spillway-Producer-Id` and `Spillway-Producer-Sequence`.
       parameters:
@@ -513,7 +534,10 @@ paths:
       responses:
         "200":
           description: The result for each message; for an encoded batch, runs of consecutive results.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, Idempotent-Replayed: { $ref: "#/components/headers/Replayed" } }
+          headers:
+            X-Request-Id: { $ref: "#/components/headers/RequestId" }
+            Idempotent-Replayed: { $ref: "#/components/headers/Replayed" }
+            Spillway-Linger: { $ref: "#/components/headers/Linger" }
           content:
             application/json:
               schema:
@@ -527,17 +551,38 @@ paths:
       summary: Peek at messages without claiming them.
       description: |
         Visible messages come first, then, with `include_delayed`, delayed ones, which have a `delayed_id`.
+
+        With `text`, `key`, `key_base64`, `header` or `newest_first`, the request is a search: it examines up to `budget` messages and returns
+        those that match. A page of a search may be empty although it has a `next_cursor`. A search cannot be combined with
+        `include_delayed`.
       parameters:
         - $ref: "#/components/parameters/SegmentQuery"
         - $ref: "#/components/parameters/OffsetQuery"
         - $ref: "#/components/parameters/FromQuery"
         - $ref: "#/components/parameters/IncludeDelayed"
-        - { name: subscription, in: query, description: "Only messages that the filter of this subscription matches, consumed or not. A page may be empty and not the last.", schema: { type: string } }
+        - { name: subscription, in: query, description: "Only messages that match this subscription's filter, whether consumed or not. An empty page is not necessarily the last.", schema: { type: string } }
+        - { name: key, in: query, description: Only messages with this key., schema: { type: string }, example: c42 }
+        - { name: key_base64, in: query, description: Used instead of `key` if the bytes are not UTF-8., schema: { type: string } }
+        - { name: header, in: query, description: "Only messages that have this header, given as `NAME:VALUE`.", schema: { type: string }, example: "kind:new" }
+        - name: text
+          in: query
+          description: |
+            Only messages whose body contains this text in its first MiB, ignoring case. It implies `newest_first`. A page
+            also ends after about 64 MiB of bodies.
+          schema: { type: string, minLength: 1 }
+        - name: newest_first
+          in: query
+          description: |
+            Start with the newest message, and end at `from` or `offset`. Each segment is read backwards, and up to 128
+            segments at a time are merged by `visible_at`.
+          schema: { type: boolean }
+        - $ref: "#/components/parameters/Budget"
+        - $ref: "#/components/parameters/BodyBytes"
         - $ref: "#/components/parameters/Limit"
         - $ref: "#/components/parameters/Cursor"
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -551,9 +596,11 @@ paths:
       operationId: getMessage
       tags: [read]
       summary: Read one message.
+      parameters:
+        - $ref: "#/components/parameters/BodyBytes"
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -575,7 +622,7 @@ paths:
             schema: { $ref: "#/components/schemas/UploadsRequest" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -600,8 +647,11 @@ paths:
             schema: { $ref: "#/components/schemas/ReferencesRequest" }
       responses:
         "200":
-          description: Done.
-          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, Idempotent-Replayed: { $ref: "#/components/headers/Replayed" } }
+          description: Success.
+          headers:
+            X-Request-Id: { $ref: "#/components/headers/RequestId" }
+            Idempotent-Replayed: { $ref: "#/components/headers/Replayed" }
+            Spillway-Linger: { $ref: "#/components/headers/Linger" }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/ProduceAnswer" }
@@ -614,11 +664,12 @@ paths:
       tags: [delayed]
       summary: List delayed messages by the time they become visible.
       parameters:
+        - $ref: "#/components/parameters/BodyBytes"
         - $ref: "#/components/parameters/Limit"
         - $ref: "#/components/parameters/Cursor"
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -632,9 +683,11 @@ paths:
       operationId: getDelayed
       tags: [delayed]
       summary: Read one delayed message.
+      parameters:
+        - $ref: "#/components/parameters/BodyBytes"
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -645,8 +698,8 @@ paths:
       tags: [delayed]
       summary: Edit a delayed message.
       description: |
-        After the message has become visible this is `already_promoted`. A token without the right `consume` gets no key,
-        headers or body back.
+        Fails with `already_promoted` once the message is visible. The response omits the key, headers and body unless
+        the token has the `consume` or `read` right.
       requestBody:
         required: true
         content:
@@ -654,7 +707,7 @@ paths:
             schema: { $ref: "#/components/schemas/DelayedPatch" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -666,7 +719,7 @@ paths:
       summary: Cancel a delayed message.
       responses:
         "204":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/schedules:
@@ -675,13 +728,13 @@ paths:
     get:
       operationId: listSchedules
       tags: [schedules]
-      summary: List schedules by name, at most 100 a page.
+      summary: List schedules by name, at most 100 per page.
       parameters:
         - $ref: "#/components/parameters/Limit"
         - $ref: "#/components/parameters/Cursor"
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -696,8 +749,9 @@ paths:
       tags: [schedules]
       summary: Create or replace a schedule.
       description: |
-        A local time that does not exist is skipped, and a doubled one occurs once. After an outage only the latest missed
-        occurrence is appended. If cron, zone and interval stay the same, so does the next occurrence.
+        docs/reference/topics.md describes the cron syntax and the effects of daylight saving time. After an outage,
+        only the latest missed occurrence is appended. If cron, zone and interval are unchanged, so is the next
+        occurrence.
       requestBody:
         required: true
         content:
@@ -711,7 +765,7 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/Schedule" }
         "200":
-          description: It existed, and has this config now.
+          description: It existed, and now has this configuration.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -723,7 +777,7 @@ paths:
       summary: Get a schedule with its last and next occurrence.
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -732,10 +786,10 @@ paths:
     delete:
       operationId: deleteSchedule
       tags: [schedules]
-      summary: Delete a schedule. Its messages stay.
+      summary: Delete a schedule, but not the messages that it produced.
       responses:
         "204":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/subscriptions:
@@ -750,7 +804,7 @@ paths:
         - $ref: "#/components/parameters/Cursor"
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -788,7 +842,7 @@ paths:
       summary: Get the configuration and status of a subscription.
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
@@ -806,7 +860,7 @@ paths:
             schema: { $ref: "#/components/schemas/SubscriptionPatch" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" }, ETag: { $ref: "#/components/headers/ConfigTag" } }
           content:
             application/json:
@@ -818,7 +872,7 @@ paths:
       summary: Delete a subscription.
       responses:
         "204":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/subscriptions/{subscription}/claims:
@@ -830,15 +884,21 @@ paths:
       tags: [consume]
       summary: Claim messages.
       description: |
-        Waits up to `wait` seconds for the first message. With `Accept: application/vnd.spillway.batch` the
-        response is a stream of frames. If the caller disconnects before the response, the messages are
-        released and the delivery is not counted.
+        Waits up to `wait` seconds for the first message. With `Accept: application/vnd.spillway.batch` the response is
+        a stream of frames. If the server sees the caller disconnect before the response, the messages are released and the
+        delivery is not counted. Lambda and some proxies hide a disconnect, so a worker that stops should read the response
+        and release its messages. `DELETE .../polls/{poll}` shortens that wait.
 
-        With `ack` the call acknowledges messages first, as `POST .../ack` does: a worker that takes one
-        message at a time makes one call for each. The acks count at once, also if there is no message to
-        claim, and `acked` has the result for each receipt. If the call fails, or there is no response, some
-        or all of them may have been acknowledged: send the same receipts again, with the next claim or by
-        `POST .../ack`, which does no harm.
+        With `ack`, the request first acknowledges messages as `POST .../ack` does, so a worker that takes one message
+        at a time needs only one request per message. The acks take effect at once, even if there is nothing to claim,
+        and `acked` has the result for each receipt. If the request fails or gets no response, any of them may have been
+        acknowledged. It is safe to send the same receipts again, with the next claim or to `POST .../ack`.
+      parameters:
+        - $ref: "#/components/parameters/ConsumerHeader"
+        - name: Spillway-Poll-Id
+          in: header
+          description: A random name for this request, with which `DELETE .../polls/{poll}` can end its wait.
+          schema: { $ref: "#/components/schemas/PollId" }
       requestBody:
         content:
           application/json:
@@ -848,10 +908,15 @@ paths:
           description: Messages, each with a receipt; the list may be empty.
           headers:
             X-Request-Id: { $ref: "#/components/headers/RequestId" }
-            Spillway-End-Of-Topic: { description: end of a stream of frames., schema: { type: boolean } }
-            Spillway-Paused: { description: paused of a stream of frames., schema: { type: boolean } }
-            Spillway-More: { description: more of a stream of frames., schema: { type: boolean } }
-            Spillway-Acked: { description: "acked of a stream of frames: `ok` or an error code for each receipt, separated by commas.", schema: { type: string } }
+            Spillway-End-Of-Topic: { description: The value of `end` when the response is a stream of frames., schema: { type: boolean } }
+            Spillway-Paused: { description: The value of `paused` when the response is a stream of frames., schema: { type: boolean } }
+            Spillway-More: { description: The value of `more` when the response is a stream of frames., schema: { type: boolean } }
+            Spillway-Poll-Pause:
+              description: >-
+                Present if the deployment pays for the time that a claim waits. While the subscription is quiet, a consumer
+                should claim without `wait`, and pause for up to this many seconds between claims.
+              schema: { type: number, minimum: 0, maximum: 60 }
+            Spillway-Acked: { description: "The value of `acked` when the response is a stream of frames: `ok` or an error code for each receipt, separated by commas.", schema: { type: string } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/ClaimAnswer" }
@@ -873,7 +938,7 @@ paths:
             schema: { $ref: "#/components/schemas/ReceiptsRequest" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -894,7 +959,7 @@ paths:
             schema: { $ref: "#/components/schemas/ReleaseRequest" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -915,11 +980,32 @@ paths:
             schema: { $ref: "#/components/schemas/ExtendRequest" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/ReceiptsAnswer" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/polls/{poll}:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+      - { name: poll, in: path, required: true, schema: { $ref: "#/components/schemas/PollId" } }
+    delete:
+      operationId: endPoll
+      tags: [consume]
+      summary: End the wait of a claim.
+      description: |
+        The claim that was sent with this `Spillway-Poll-Id` responds at once, as if its `wait` were over. That response
+        can still contain messages. Only the server that handles the claim can end it, and the Lambda functions do not
+        have this route.
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/EndPollResult" }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/subscriptions/{subscription}/seek:
     parameters:
@@ -938,11 +1024,74 @@ paths:
             schema: { $ref: "#/components/schemas/SeekRequest" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/SubscriptionStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/messages/{id}:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+      - $ref: "#/components/parameters/MessageIdPath"
+    get:
+      operationId: getMessageStatus
+      tags: [diagnosis]
+      summary: Get the state of one message in a subscription.
+      description: |
+        Fails with `message_not_found` if the message's segment has not reached its offset. A delayed message has no message
+        ID until it becomes visible, and a redriven message gets a new one.
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/MessageStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/pending:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+    get:
+      operationId: listPending
+      tags: [diagnosis]
+      summary: List the messages that are in flight or waiting for a retry.
+      description: |
+        The list has no bodies; read a body with `getMessage`. A page may be empty although it has a `next_cursor`.
+      parameters:
+        - { name: state, in: query, description: Only messages in this state., schema: { type: string, enum: [in_flight, waiting] } }
+        - $ref: "#/components/parameters/Limit"
+        - $ref: "#/components/parameters/Cursor"
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/PendingList" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    post:
+      operationId: changePending
+      tags: [diagnosis]
+      summary: Release, retry, skip or dead-letter messages that are in flight or waiting for a retry.
+      description: |
+        Requires the `admin` right. A request with `all` handles a bounded number of messages; repeat it with `cursor`
+        while the response has a `next_cursor`. The request is not idempotent: a repetition also applies to messages that
+        were claimed again in the meantime.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/PendingRequest" }
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/PendingResult" }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/pause:
     parameters:
@@ -952,10 +1101,11 @@ paths:
       tags: [topics]
       summary: Stop deliveries to all subscriptions of a topic.
       description: |
-        Idempotent. Claims wait, get nothing and have `paused`. Producing, acknowledging and reading as a log go on.
+        Idempotent. Claims wait, then return `paused` and no messages. Producing, acknowledging and log reading
+        continue.
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -967,12 +1117,12 @@ paths:
     post:
       operationId: resumeTopic
       tags: [topics]
-      summary: End the pause of a topic.
+      summary: Resume a paused topic.
       description: |
-        Idempotent. Subscriptions that were paused themselves stay so.
+        Idempotent. Subscriptions that were paused individually stay paused.
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -986,11 +1136,11 @@ paths:
       tags: [topics]
       summary: Drop all messages of a topic, stored and delayed.
       description: |
-        Messages that are produced during the call may be dropped, too. The name of a link is refused.
-        Repeating the call also drops what was produced in between.
+        Messages produced during the request may also be dropped. Link names are rejected. Repeating the request also
+        drops messages produced in between.
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1005,10 +1155,11 @@ paths:
       tags: [consume]
       summary: Stop deliveries to a subscription.
       description: |
-        Idempotent. Claims wait, get nothing and have `paused`. Producing, acknowledging and reading as a log go on.
+        Idempotent. Claims wait, then return `paused` and no messages. Producing, acknowledging and log reading
+        continue.
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1021,12 +1172,36 @@ paths:
     post:
       operationId: resumeSubscription
       tags: [consume]
-      summary: End the pause of a subscription.
+      summary: Resume a paused subscription.
       description: |
-        Idempotent. A pause of the topic stays.
+        Idempotent. It does not resume a paused topic.
       responses:
         "200":
-          description: Done.
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/SubscriptionStatus" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/dismiss:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+    post:
+      operationId: dismissProblem
+      tags: [consume]
+      summary: Dismiss the problem `dropped` or `dead_letters`.
+      description: |
+        The problem returns when further messages are dropped or become dead letters. No message changes, and neither does
+        `dropped_unread`. Below format level 4, the request fails with `conflict`.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/DismissRequest" }
+      responses:
+        "200":
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1041,11 +1216,11 @@ paths:
       tags: [consume]
       summary: Skip all messages that a subscription has not finished.
       description: |
-        A seek to `latest`. The topic keeps its messages, and delayed ones are delivered when they are due.
-        Repeating the call also drops what was produced in between.
+        Equivalent to a seek to `latest`. The topic keeps its messages, and delayed ones are delivered when they are
+        due. Repeating the request also skips messages produced in between.
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1058,10 +1233,10 @@ paths:
     put:
       operationId: setTrigger
       tags: [triggers]
-      summary: Give a subscription a trigger, or replace its trigger.
+      summary: Create or replace the trigger of a subscription.
       description: |
-        A function is checked by a dry run. If the server may not invoke it, the call is `invalid_argument`, and the message
-        has the command that grants the right.
+        A function is checked with a dry run. If the server may not invoke it, the request fails with
+        `invalid_argument`, and the error message contains the command that grants the permission.
       requestBody:
         required: true
         content:
@@ -1075,7 +1250,7 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/Trigger" }
         "200":
-          description: It existed, and has this configuration now.
+          description: It existed, and now has this configuration.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1087,7 +1262,7 @@ paths:
       summary: Get the configuration and health of a trigger.
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1096,10 +1271,10 @@ paths:
     delete:
       operationId: deleteTrigger
       tags: [triggers]
-      summary: Remove a trigger; its subscription stays.
+      summary: Remove a trigger, but not its subscription.
       responses:
         "204":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/triggers:
@@ -1114,11 +1289,89 @@ paths:
         - $ref: "#/components/parameters/Cursor"
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
               schema: { $ref: "#/components/schemas/TriggerList" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/dead-letter-sources:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    get:
+      operationId: listDeadLetterSources
+      tags: [topics]
+      summary: List the subscriptions that use a topic as their dead-letter topic.
+      description: |
+        Each request searches the next `limit` topics that the token may see, with one store call for each. A page may
+        therefore be empty although it has a `next_cursor`.
+      parameters:
+        - $ref: "#/components/parameters/Limit"
+        - $ref: "#/components/parameters/Cursor"
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/DeadLetterSourceList" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/dead-letters:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    get:
+      operationId: listDeadLetters
+      tags: [diagnosis]
+      summary: List the dead letters that have not been redriven or consumed.
+      description: |
+        The topic in the path is the dead-letter topic. The list starts at the position of one of its subscriptions. A
+        request examines up to `budget` messages, so a page may be empty although it has a `next_cursor`.
+      parameters:
+        - $ref: "#/components/parameters/DeadLetterSubscription"
+        - $ref: "#/components/parameters/SourceTopic"
+        - $ref: "#/components/parameters/SourceSubscription"
+        - $ref: "#/components/parameters/DeadLetterExactReason"
+        - $ref: "#/components/parameters/DeadLetterPattern"
+        - $ref: "#/components/parameters/DeadLetterSearch"
+        - $ref: "#/components/parameters/Budget"
+        - $ref: "#/components/parameters/BodyBytes"
+        - $ref: "#/components/parameters/Limit"
+        - $ref: "#/components/parameters/Cursor"
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/DeadLetterList" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/dead-letters/reasons:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    get:
+      operationId: listDeadLetterReasons
+      tags: [diagnosis]
+      summary: Count the dead letters by reason.
+      description: |
+        Groups the messages that `listDeadLetters` would return. A request examines up to `budget` messages. If the
+        response has a `next_cursor`, repeat the request with it and add up the counts.
+      parameters:
+        - $ref: "#/components/parameters/DeadLetterSubscription"
+        - $ref: "#/components/parameters/SourceTopic"
+        - $ref: "#/components/parameters/SourceSubscription"
+        - $ref: "#/components/parameters/DeadLetterExactReason"
+        - $ref: "#/components/parameters/DeadLetterPattern"
+        - $ref: "#/components/parameters/DeadLetterSearch"
+        - { name: by_pattern, in: query, description: "Replace the numbers and IDs in reasons with `*` before grouping them.", schema: { type: boolean } }
+        - $ref: "#/components/parameters/Budget"
+        - $ref: "#/components/parameters/Cursor"
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/DeadLetterReasons" }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/follow:
     parameters:
@@ -1128,15 +1381,16 @@ paths:
       tags: [read]
       summary: Find the segments to read, without a group.
       description: |
-        Nothing is stored. Call it with `start`, read the records of the segments, and whenever some have ended
-        call it with the last `cursor` and those as `finished`. A segment comes only after its predecessors.
+        Nothing is stored. Call it with `start`, then read the records of the returned segments. When segments end, call
+        it again with the last `cursor` and those segments as `finished`. A segment is returned only after its
+        predecessors are finished.
       requestBody:
         content:
           application/json:
             schema: { $ref: "#/components/schemas/FollowRequest" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1148,9 +1402,10 @@ paths:
     post:
       operationId: pollSegments
       tags: [read]
-      summary: Wait until one of many segments has more to read.
+      summary: Wait until any of the given segments has more to read.
       description: |
-        Returns the segments that reach beyond the given offsets or are closed; none if `wait` is over first.
+        Returns the segments that have messages beyond the given offsets or are closed. The list is empty if `wait`
+        elapses first.
       requestBody:
         required: true
         content:
@@ -1158,7 +1413,7 @@ paths:
             schema: { $ref: "#/components/schemas/PollRequest" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1176,7 +1431,7 @@ paths:
         - $ref: "#/components/parameters/Cursor"
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1192,7 +1447,7 @@ paths:
       summary: Get the members, checkpoints and lag of a reader group.
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1204,7 +1459,7 @@ paths:
       summary: Delete a reader group with its checkpoints and members.
       responses:
         "204":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/readers/{group}/join:
@@ -1214,10 +1469,10 @@ paths:
     post:
       operationId: joinReaderGroup
       tags: [read]
-      summary: Become a member of a reader group, which is created if it is new.
+      summary: Join a reader group, creating it if necessary.
       description: |
-        Send a heartbeat four times in each lease time from then on. Stop reading while the last call that
-        succeeded began more than three quarters of a lease time ago.
+        After joining, send four heartbeats per lease period. Stop reading whenever the last successful request began
+        more than three quarters of a lease period ago.
       requestBody:
         required: true
         content:
@@ -1225,7 +1480,7 @@ paths:
             schema: { $ref: "#/components/schemas/JoinRequest" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1238,11 +1493,11 @@ paths:
     post:
       operationId: heartbeat
       tags: [read]
-      summary: Renew leases, hand segments over and take free ones.
+      summary: Renew leases, release segments and acquire free ones.
       description: |
-        Release a segment at its end, and any beyond `share`; repeat that while the response has its lease.
-        Positions under leases that have ended are ignored. After `fenced` or `topic_replaced`, forget all
-        offsets and join under a new name.
+        Release each segment that you have finished, and any in excess of `share`. Repeat the release for as long as the
+        response still lists its lease. Positions sent under expired leases are ignored. After `fenced` or
+        `topic_replaced`, discard all offsets and join under a new name.
       requestBody:
         required: true
         content:
@@ -1250,7 +1505,7 @@ paths:
             schema: { $ref: "#/components/schemas/HeartbeatRequest" }
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1265,8 +1520,8 @@ paths:
       tags: [read]
       summary: Store positions and renew leases.
       description: |
-        If the member was removed or one of the leases has ended, the error is `fenced` and nothing is stored. A
-        checkpoint never moves back.
+        Fails with `fenced`, and stores nothing, if the member was removed or one of the leases has ended. A checkpoint
+        never moves back.
       requestBody:
         required: true
         content:
@@ -1274,7 +1529,7 @@ paths:
             schema: { $ref: "#/components/schemas/CheckpointRequest" }
       responses:
         "204":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/readers/{group}/leave:
@@ -1284,9 +1539,9 @@ paths:
     post:
       operationId: leaveReaderGroup
       tags: [read]
-      summary: Store last positions and free all segments of a member.
+      summary: Store a member's final positions and release its segments.
       description: |
-        For a member that has left or was removed it does nothing.
+        Does nothing if the member has already left or was removed.
       requestBody:
         required: true
         content:
@@ -1294,8 +1549,74 @@ paths:
             schema: { $ref: "#/components/schemas/CheckpointRequest" }
       responses:
         "204":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/overview:
+    get:
+      operationId: getOverview
+      tags: [diagnosis]
+      summary: List all subscriptions with their counts and problems, worst first.
+      description: |
+        The rows come from a cache, so that the cost of a request does not grow with the number of topics. Each request
+        for the first page refreshes a part of the cache. Every row has its age, and `totals.unchecked` counts the topics
+        that have no rows yet. A token with prefixes sees only its own topics.
+      parameters:
+        - { name: search, in: query, description: Only rows whose topic or subscription name contains this text., schema: { type: string }, example: bill }
+        - { name: topic, in: query, description: Only the rows of this topic. Link names are not resolved., schema: { $ref: "#/components/schemas/Name" } }
+        - name: filter
+          in: query
+          description: Only rows with problems, or only rows with errors. A failed check counts as an error. The totals ignore this filter.
+          schema: { type: string, enum: [problems, errors] }
+        - name: sort
+          in: query
+          description: |
+            The order of the rows: worst first, by name, or by a field with the largest value first. Rows without the field
+            come last. A row whose value changes between two pages may be in both or in neither.
+          schema:
+            type: string
+            default: harm
+            enum: [harm, name, ready, in_flight, delayed, topic_delayed, dead_letters, oldest_age, produce_rate, finish_rate]
+        - $ref: "#/components/parameters/Limit"
+        - $ref: "#/components/parameters/Cursor"
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Overview" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/servers:
+    get:
+      operationId: listServers
+      tags: [operations]
+      summary: List the servers and the segments that they own.
+      description: |
+        The list is the view of the responding server. Embedded servers and Lambda functions do not register, and
+        respond with an empty list. A token with prefixes sees only the segments of its own topics.
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/ServerList" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/identity:
+    get:
+      operationId: getIdentity
+      tags: [operations]
+      summary: Get the caller's own rights.
+      description: |
+        Every valid token may make this request.
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Identity" }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /healthz:
     get:
@@ -1305,7 +1626,7 @@ paths:
       security: []
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1319,7 +1640,7 @@ paths:
       security: []
       responses:
         "200":
-          description: Done.
+          description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
           content:
             application/json:
@@ -1339,26 +1660,26 @@ paths:
     post:
       operationId: fsck
       tags: [operations]
-      summary: Check the server's data folder, and stream what is wrong. `spillway fsck` uses it. Only for local storage.
+      summary: Check the server's data folder and stream the findings, as `spillway fsck` does. Local storage only.
       parameters:
         - { name: bodies, in: query, description: Also read every body., schema: { type: boolean, default: false } }
-        - { name: folder, in: query, description: Only if this is the server's data folder., schema: { type: string } }
-        - { name: repair, in: query, description: Repair what can be repaired without losing a message., schema: { type: boolean, default: false } }
+        - { name: folder, in: query, description: Proceed only if this is the server's data folder., schema: { type: string } }
+        - { name: repair, in: query, description: Repair what can be repaired and discard damaged records., schema: { type: boolean, default: false } }
       responses:
         "200":
-          description: Lines of JSON. The last one has a summary or an error.
+          description: JSON lines. The last line has a summary or an error.
           content: { application/x-ndjson: { schema: { type: string } } }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /backup:
     post:
       operationId: backup
       tags: [operations]
-      summary: Stream a backup of the server's data folder, one at a time. `spillway backup` uses it. Only for local storage.
+      summary: Stream a backup of the server's data folder or PostgreSQL database, as `spillway backup` does. One at a time on each server, and not on AWS.
       parameters:
-        - { name: folder, in: query, description: Only if this is the server's data folder., schema: { type: string } }
+        - { name: folder, in: query, description: Proceed only if this is the server's data folder., schema: { type: string } }
       responses:
         "200":
-          description: A tar archive with all messages and the key that signs URLs. After a failure the connection is broken off.
+          description: A tar archive with all messages and the key that signs URLs. If the backup fails, the connection is aborted.
           content: { application/x-tar: { schema: { type: string, format: binary } } }
         default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/openapi.yaml:
@@ -1374,11 +1695,16 @@ paths:
 
 components:
   securitySchemes:
-    bearer: { type: http, scheme: bearer, description: "Required if the server has a token, except for /healthz, /readyz and presigned object URLs. A token without the right for a call or its topic gets `forbidden`." }
+    bearer: { type: http, scheme: bearer, description: "Required if the server has a token, except for /healthz, /readyz and presigned object URLs. A token without the right for a request or its topic gets `forbidden`. A token with prefixes sees the names of other topics as `_hidden`. The `read` right permits the requests that change nothing. The `monitor` right permits those that show counts, settings and problems, and hides the content of messages." }
   headers:
     RequestId: { description: Identifies the request in the server log., schema: { type: string, minLength: 1, maxLength: 128 } }
-    ConfigTag: { description: "Stands for the configuration, not for the counts beside it.", schema: { type: string } }
-    Replayed: { description: "`true` if this is the response of an earlier call with the same Idempotency-Key.", schema: { type: string } }
+    ConfigTag: { description: Identifies the version of the configuration. It does not cover the counts in the same response., schema: { type: string } }
+    Linger:
+      description: >-
+        How many seconds a producer should let a batch wait for more messages, because the deployment pays for each request.
+        Absent if the server has no such preference.
+      schema: { type: number, minimum: 0, maximum: 1 }
+    Replayed: { description: "`true` if this repeats the response to an earlier request with the same Idempotency-Key.", schema: { type: string } }
   parameters:
     TopicPath: { name: topic, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
     SubscriptionPath: { name: subscription, in: path, required: true, schema: { $ref: "#/components/schemas/Name" } }
@@ -1395,24 +1721,48 @@ components:
     Wait: { name: wait, in: query, description: "How long to wait for the first record, in seconds.", schema: { type: number, format: double, minimum: 0, maximum: 20, default: 0 } }
     State: { name: state, in: query, description: Only segments in this state., schema: { type: string, enum: [open, sealed] } }
     TopicQuery: { name: topic, in: query, description: Only events of this topic., schema: { $ref: "#/components/schemas/Name" } }
-    TopicIdQuery: { name: topic_id, in: query, description: "The topic that the offset belongs to; `topic_replaced` if the name means another.", schema: { $ref: "#/components/schemas/Id" } }
+    TopicIdQuery: { name: topic_id, in: query, description: The ID of the topic that the offset belongs to. The request fails with `topic_replaced` if the name now refers to another topic., schema: { $ref: "#/components/schemas/Id" } }
     SegmentQuery: { name: segment, in: query, description: Only messages of this segment., schema: { $ref: "#/components/schemas/Id" } }
     OffsetQuery: { name: offset, in: query, description: Offset to start from., schema: { $ref: "#/components/schemas/Offset" } }
     FromQuery: { name: from, in: query, description: Only messages that became visible at this time or later., schema: { $ref: "#/components/schemas/Time" } }
     IncludeDelayed: { name: include_delayed, in: query, description: Include delayed messages. Cannot be combined with segment., schema: { type: boolean, default: false } }
-    IfEmpty: { name: if_empty, in: query, description: "Answer `topic_not_empty` if the topic has stored or delayed messages. Those that are produced during the call may be missed.", schema: { type: boolean, default: false } }
-    IfMatch: { name: If-Match, in: header, description: "The ETag of the configuration to change. If it has been changed since, the call is `precondition_failed`.", schema: { type: string } }
+    IncludeRedriven: { name: include_redriven, in: query, description: Include messages that were redriven to a single subscription., schema: { type: boolean, default: false } }
+    Budget: { name: budget, in: query, description: Maximum number of messages that a search examines in one request., schema: { type: integer, minimum: 1, maximum: 100000, default: 10000 } }
+    BodyBytes:
+      name: body_bytes
+      in: query
+      description: |
+        Return every body inline, also one that is stored by reference, and truncate it to this many bytes. A message
+        whose body is longer has `truncated` and `size`. A text body is not cut inside a character, so it may be up to three
+        bytes shorter. The parameter cannot be used with a stream of frames.
+      schema: { type: integer, minimum: 0, maximum: 1048576 }
+      example: 4096
+    DeadLetterExactReason: { name: reason, in: query, description: Only dead letters with this reason., schema: { type: string }, example: max_deliveries }
+    DeadLetterPattern: { name: pattern, in: query, description: "The pattern of the reason, exactly as `by_pattern` reports it.", schema: { type: string, maxLength: 256 }, example: "Timeout: order *" }
+    DeadLetterSearch: { name: search, in: query, description: "A message's whole ID, source ID or SQS MessageId, or a part of its reason, its stack trace, its key or the first MiB of its body, ignoring case.", schema: { type: string, maxLength: 256 }, example: timeout }
+    DeadLetterSubscription: { name: subscription, in: query, description: "The subscription of the dead-letter topic whose position is used, if the topic has several.", schema: { $ref: "#/components/schemas/Name" } }
+    SourceTopic: { name: source_topic, in: query, description: Only dead letters that come from this topic., schema: { $ref: "#/components/schemas/Name" } }
+    SourceSubscription: { name: source_subscription, in: query, description: Only dead letters that come from a subscription with this name., schema: { $ref: "#/components/schemas/Name" } }
+    IfEmpty: { name: if_empty, in: query, description: Fail with `topic_not_empty` if the topic has stored or delayed messages. Messages produced during the request may be missed., schema: { type: boolean, default: false } }
+    IfMatch: { name: If-Match, in: header, description: The ETag of the configuration to change. The request fails with `precondition_failed` if the configuration has changed since., schema: { type: string } }
     IdempotencyKey:
       name: Idempotency-Key
       in: header
       description: |
-        Repeating a call with the same key and body within 10 minutes returns the first response again; with a
-        different body it is `idempotency_mismatch`. Cannot be combined with a producer.
+        Repeating a request with the same key and body within 10 minutes returns the first response. A different body
+        fails with `idempotency_mismatch`. Cannot be combined with a producer.
       schema: { type: string, minLength: 1, maxLength: 255 }
-    FenceHeader: { name: Spillway-Fence, in: header, description: "fence of a batch, percent-encoded.", schema: { type: string } }
-    ExpectedOffsetQuery: { name: expected_offset, in: query, description: "expected_offset of a batch: `<segment id>-<offset>`, separated by commas.", schema: { type: string } }
-    ProducerId: { name: Spillway-Producer-Id, in: header, description: producer.id of a batch., schema: { type: string, minLength: 1, maxLength: 128 } }
-    ProducerSequence: { name: Spillway-Producer-Sequence, in: header, description: producer.sequence of a batch., schema: { type: integer, format: int64, minimum: 1, maximum: 9007199254740991 } }
+    ConsumerHeader:
+      name: Spillway-Consumer
+      in: header
+      description: |
+        The consumer's name in the subscription's status. The default is the token's name and the client's address.
+        Send the same header with acks, releases and extensions, for example as a default header of your client.
+      schema: { type: string, pattern: "^[!-~]{1,128}$" }
+    FenceHeader: { name: Spillway-Fence, in: header, description: "The `fence` field for an encoded batch, percent-encoded.", schema: { type: string } }
+    ExpectedOffsetQuery: { name: expected_offset, in: query, description: "The `expected_offset` field for an encoded batch: a comma-separated list of `<segment id>-<offset>`.", schema: { type: string } }
+    ProducerId: { name: Spillway-Producer-Id, in: header, description: The `producer.id` field for an encoded batch., schema: { type: string, minLength: 1, maxLength: 128 } }
+    ProducerSequence: { name: Spillway-Producer-Sequence, in: header, description: The `producer.sequence` field for an encoded batch., schema: { type: integer, format: int64, minimum: 1, maximum: 9007199254740991 } }
   responses:
     ErrorResponse:
       description: An error.
@@ -1443,22 +1793,20 @@ components:
     Delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds from commit to visibility, up to the topic's max_delay. Ignored, with the warning `delay_ignored`, on a topic whose default_delay is 0 unless its `delays` are `allowed`." }
     Ttl: { type: [number, "null"], format: double, minimum: 0.001, maximum: 316224000, description: "Seconds from commit to expiry; defaults to the topic's default_ttl." }
     DedupId: { type: string, maxLength: 128 }
-    Batch: { type: string, format: binary, description: An encoded batch; see docs/FORMAT.md. }
+    Batch: { type: string, format: binary, description: An encoded batch; see docs/internals/formats.md. }
     Frames:
       type: string
       format: binary
       description: |
-        Frames until the end. A frame is: length of its header (u32), header, length of its payload
-        (u64), payload; numbers are little-endian. The header is: version u8 (1), kind u8 (1 batch,
-        2 payload), flags u16 (1 by reference, 2 claimed, 4 has a CRC, 8 one expiry), segment id (16
-        characters), offset u64, count u32, first record u32, claim id (12 bytes), attempt u32; claim
-        expiry, commit time, visible time (0: at once), expiry and default ttl (i64, milliseconds);
-        slot u16, CRC32C of a payload u32; key and headers (as in a batch), each behind its length
-        (uvarint); by reference also URL and its headers, each behind its length, then URL expiry,
-        position and length of the bytes in the object (i64). The payload is an encoded batch or a
-        body; by reference the header and index of the batch, or nothing. Headers of a frame are laid
-        over those of each record. A record expires at its commit time plus its ttl or the default;
-        with "one expiry" at the frame's.
+        A sequence of frames. A frame is: length of its header (u32), header, length of its payload (u64), payload;
+        numbers are little-endian. The header is: version u8 (1), kind u8 (1 batch, 2 payload), flags u16 (1 by
+        reference, 2 claimed, 4 has a CRC, 8 one expiry), segment id (16 characters), offset u64, count u32, first
+        record u32, claim id (12 bytes), attempt u32; claim expiry, commit time, visible time (0: at once), expiry and
+        default ttl (i64, milliseconds); slot u16, CRC32C of a payload u32; key and headers (as in a batch), each
+        prefixed with its length (uvarint); by reference also URL and its headers, each prefixed with its length, then
+        URL expiry, position and length of the bytes in the object (i64). The payload is an encoded batch or a body; by
+        reference the header and index of the batch, or nothing. A frame's headers override those of each record. A
+        record expires at its commit time plus its ttl or the default; with "one expiry" at the frame's.
 
     ErrorAnswer:
       type: object
@@ -1476,7 +1824,7 @@ components:
         current: { $ref: "#/components/schemas/Current" }
     Current:
       type: object
-      description: What the condition of a call has met.
+      description: The current state that made a conditional request fail.
       properties:
         epoch: { type: integer, format: int64, description: "With `fenced`: the epoch of the topic's fence; absent if it never had one." }
         offsets: { type: object, additionalProperties: { $ref: "#/components/schemas/Offset" }, description: "With `offset_mismatch`: the next offsets of the named segments, or of their successors." }
@@ -1506,13 +1854,13 @@ components:
         - delayed_not_found # 404: The delayed message does not exist.
         - redrive_not_found # 404: The topic has no such redrive.
         - object_not_found # 404: The object does not exist.
-        - not_found # 404: It does not exist.
+        - not_found # 404: The resource does not exist.
         - method_not_allowed # 405: The path does not support the method.
         - topic_exists # 409: The topic already exists with a different configuration.
         - subscription_exists # 409: The subscription already exists with a different configuration.
-        - exists # 409: It already exists and is not replaced.
+        - exists # 409: The resource already exists and is not replaced.
         - topic_sealed # 409: The topic accepts no more messages.
-        - topic_replaced # 409: The name means another topic than the one that the reader's offsets belong to.
+        - topic_replaced # 409: The name now refers to a different topic than the one that the reader's offsets belong to.
         - trigger_not_found # 404: The subscription has no trigger.
         - topic_not_empty # 409: The topic has stored or delayed messages, and was not deleted.
         - redrive_running # 409: A redrive with other settings is taking messages from the subscription.
@@ -1521,17 +1869,18 @@ components:
         - claim_lost # 409: The claim behind the receipt has ended: the message was claimed again, released or dead-lettered.
         - already_promoted # 409: The delayed message is already visible and can no longer be changed.
         - sequence_out_of_order # 409: The producer's sequence number is below the last one, and no longer remembered.
-        - idempotency_in_progress # 409, retryable: A call with the same Idempotency-Key has not finished yet.
+        - idempotency_in_progress # 409, retryable: A request with the same Idempotency-Key has not finished yet.
         - fenced # 409: Another owner has taken over; the write had no effect.
         - offset_mismatch # 409: A segment does not end at the expected offset, or has been split or merged; nothing was appended.
-        - conflict # 409, retryable: It was changed by another call at the same time.
+        - conflict # 409, retryable: The resource was changed by a concurrent request.
         - precondition_failed # 412: The configuration was changed since the version that If-Match names.
         - too_large # 413: The input exceeds a size limit; details name the field and its limit.
-        - unsupported_media_type # 415: The call does not accept this Content-Type.
+        - unsupported_media_type # 415: The route does not accept this Content-Type.
+        - wrong_deployment # 421: The server belongs to another deployment than the one that Spillway-Deployment names; nothing was changed.
         - idempotency_mismatch # 422: The Idempotency-Key was already used with a different body.
-        - throttled # 429, retryable: Too many concurrent calls; wait for Retry-After.
+        - throttled # 429, retryable: Too many concurrent requests; wait for Retry-After.
         - too_many_in_flight # 429, retryable: The subscription's limit of in-flight messages is reached; ack or release some first.
-        - canceled # 499, retryable: The caller disconnected before the call had an outcome.
+        - canceled # 499, retryable: The caller disconnected before the request completed.
         - internal # 500: Internal server error; the server log has the request id.
         - corrupt # 500: Stored data is missing or damaged.
         - unavailable # 503, retryable: A store did not respond in time; nothing was changed.
@@ -1540,7 +1889,7 @@ components:
 
     Scaling:
       type: [object, "null"]
-      description: How the number of segments follows the load; see docs/scaling.md.
+      description: How the number of segments follows the load; see docs/guides/scaling.md.
       additionalProperties: false
       properties:
         min_segments: { type: [integer, "null"], minimum: 1, maximum: 5000, description: "Minimum number of open segments, and the number that a new topic starts with." }
@@ -1550,17 +1899,17 @@ components:
     Retention:
       type: [object, "null"]
       description: |
-        What the topic keeps. Each limit is 0 for none; a topic without any keeps everything. Messages beyond a limit are no longer
-        readable, and their storage is freed some time later. A new topic without `retention` takes the server's default, and one that
-        exists fits a PUT without `retention` whatever it has.
+        The topic's retention limits. 0 disables a limit, and a topic without limits keeps everything. Messages beyond a
+        limit become unreadable, and their storage is freed later. A new topic without `retention` gets the server's
+        default. A PUT without `retention` matches an existing topic whatever its retention is.
       additionalProperties: false
       properties:
         age: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Drop messages this many seconds after they became visible, read or not; at least 60, or 0." }
-        bytes: { type: [integer, "null"], format: int64, minimum: 0, maximum: 1152921504606846976, description: "Drop the oldest messages while the bodies have more bytes than this, read or not; at least 1000000, or 0." }
+        bytes: { type: [integer, "null"], format: int64, minimum: 0, maximum: 1152921504606846976, description: "Drop the oldest messages, read or not, while the bodies exceed this many bytes; at least 1000000, or 0." }
         consumed: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Drop messages that every subscription has finished, this many seconds after they became visible; at least 60 and less than age, or 0. A topic without subscriptions, or with more than 80, keeps them." }
     RetentionSettings:
       type: object
-      description: What the topic keeps; a limit of 0 is none.
+      description: The topic's retention limits; 0 means no limit.
       required: [age, bytes, consumed]
       properties:
         age: { type: number, format: double }
@@ -1572,28 +1921,28 @@ components:
         - {delays: allowed, scaling: {min_segments: 2}, attributes: {team: shop}}
       additionalProperties: false
       properties:
-        delays: { type: [string, "null"], enum: [ignored, allowed, null], description: "Whether a message's own delay counts while default_delay is 0; `ignored` unless set. Above 0 it always counts, and a status leaves this out unless it is `allowed`." }
-        default_delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Delay of messages that set none, in seconds, up to max_delay; 0 unless set." }
-        max_delay: { type: [number, "null"], format: double, minimum: 0.001, maximum: 31622400, description: "900 unless set." }
+        delays: { type: [string, "null"], enum: [ignored, allowed, null], description: Whether per-message delays apply while default_delay is 0. Defaults to `ignored`. They always apply if default_delay is above 0. A status omits this field if default_delay is above 0 and the field is not `allowed`. }
+        default_delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Delay of messages that set none, in seconds, up to max_delay. Defaults to 0." }
+        max_delay: { type: [number, "null"], format: double, minimum: 0.001, maximum: 31622400, description: "The longest allowed delay, in seconds. Defaults to 900." }
         default_ttl: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Time to live of messages that set none, in seconds; 0, the default, means no expiry." }
-        max_message_bytes: { type: [integer, "null"], format: int64, minimum: 1, maximum: 8388608, description: "1048576 unless set." }
+        max_message_bytes: { type: [integer, "null"], format: int64, minimum: 1, maximum: 8388608, description: "The largest allowed body, in bytes. Defaults to 1048576." }
         partition_key: { type: [string, "null"], description: "$.path into a JSON body, header:name, or empty." }
         scaling: { $ref: "#/components/schemas/Scaling" }
         attributes: { type: [object, "null"], maxProperties: 64, additionalProperties: { type: string }, description: Custom attributes (labels); at most 16384 bytes in total. }
         retention: { $ref: "#/components/schemas/Retention" }
         files: { type: [string, "null"], enum: [none, parquet, null], description: "`parquet` also writes the history as Parquet files, by day." }
         compaction: { type: [string, "null"], enum: [none, latest_per_key, null], description: "`latest_per_key` keeps only the newest message of each key, once every subscription has finished the older ones." }
-        tombstone_grace: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "With `latest_per_key`: how long a message with a key and an empty body, which deletes the key, stays readable, in seconds; 86400 unless set." }
+        tombstone_grace: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "With `latest_per_key`, how many seconds a tombstone (a message with a key and an empty body) stays readable. Defaults to 86400." }
         compact_unread: { type: [boolean, "null"], description: "With `latest_per_key`: also drop older messages that a subscription has not finished." }
-        dedup_window: { type: [number, "null"], minimum: 0, maximum: 604800, description: Seconds for which a message keeps out others with its dedup_id; 0 is off. }
+        dedup_window: { type: [number, "null"], minimum: 0, maximum: 604800, description: Seconds during which later messages with the same dedup_id are treated as duplicates; 0 disables deduplication. }
     TopicPatch:
       type: object
       examples:
         - {default_ttl: 86400, attributes: {team: null, owner: billing}}
       additionalProperties: false
       properties:
-        if_modified_at: { type: [string, "null"], format: date-time, description: "The modified_at that was read. If the topic has another, the call is `conflict` with this field in its details; do not repeat it unchanged." }
-        delays: { type: [string, "null"], enum: [ignored, allowed, null], description: "Whether a message's own delay counts while default_delay is 0; `ignored` unless set. Above 0 it always counts, and a status leaves this out unless it is `allowed`." }
+        if_modified_at: { type: [string, "null"], format: date-time, description: "The modified_at that you last read. If it has changed, the request fails with `conflict` and names this field in its details. Read the topic again before retrying." }
+        delays: { type: [string, "null"], enum: [ignored, allowed, null], description: Whether per-message delays apply while default_delay is 0. Defaults to `ignored`. They always apply if default_delay is above 0. A status omits this field if default_delay is above 0 and the field is not `allowed`. }
         default_delay: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Delay of messages that set none, in seconds, up to max_delay." }
         max_delay: { type: [number, "null"], format: double, minimum: 0.001, maximum: 31622400 }
         default_ttl: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Time to live of messages that set none, in seconds; 0 means no expiry." }
@@ -1603,13 +1952,13 @@ components:
         retention: { $ref: "#/components/schemas/Retention" }
         files: { type: [string, "null"], enum: [none, parquet, null], description: "`parquet` also writes the history as Parquet files, by day." }
         compaction: { type: [string, "null"], enum: [none, latest_per_key, null], description: "`latest_per_key` keeps only the newest message of each key, once every subscription has finished the older ones." }
-        tombstone_grace: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "With `latest_per_key`: how long a message with a key and an empty body, which deletes the key, stays readable, in seconds; 86400 unless set." }
+        tombstone_grace: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "With `latest_per_key`, how many seconds a tombstone (a message with a key and an empty body) stays readable. Defaults to 86400." }
         compact_unread: { type: [boolean, "null"], description: "With `latest_per_key`: also drop older messages that a subscription has not finished." }
-        dedup_window: { type: [number, "null"], minimum: 0, maximum: 604800, description: Seconds for which a message keeps out others with its dedup_id; 0 is off. }
+        dedup_window: { type: [number, "null"], minimum: 0, maximum: 604800, description: Seconds during which later messages with the same dedup_id are treated as duplicates; 0 disables deduplication. }
         attributes: { type: [object, "null"], maxProperties: 64, additionalProperties: { type: [string, "null"] }, description: "Merged into the existing attributes; null removes one." }
     ScalingSettings:
       type: object
-      description: As it was configured; the effective policy is beside `config`.
+      description: The scaling settings as configured. The effective policy is returned next to `config`.
       required: [min_segments, max_segments, target_messages_per_second, target_bytes_per_second]
       properties:
         min_segments: { type: integer, format: int64 }
@@ -1659,7 +2008,7 @@ components:
       required: [ready, delayed, bytes]
       properties:
         stored: { type: integer, format: int64, description: "Messages in segments, whether consumed or not." }
-        ready: { type: integer, format: int64, description: "The same as `stored`. What a consumer would get is in the status of its subscription." }
+        ready: { type: integer, format: int64, description: The same as `stored`. The backlog is in the status of each subscription. }
         delayed: { type: integer, format: int64, description: Messages that are not visible yet. }
         delayed_more: { type: boolean, description: "There are more delayed messages than were counted." }
         bytes: { type: integer, format: int64, description: Total size of the bodies in segments. }
@@ -1676,19 +2025,22 @@ components:
         name: { $ref: "#/components/schemas/Name" }
         id: { $ref: "#/components/schemas/Id" }
         state: { type: string, enum: [open, sealed, deleting] }
-        paused: { type: boolean, description: "Claims of all subscriptions get nothing." }
+        sns_topic: { type: boolean, description: The SNS API has created the topic. }
+        paused: { type: boolean, description: Delivery to all subscriptions is paused. }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
         config: { $ref: "#/components/schemas/TopicSettings" }
         scaling: { $ref: "#/components/schemas/ScalingPolicy" }
         segments: { $ref: "#/components/schemas/SegmentCounts" }
         messages: { $ref: "#/components/schemas/MessageCounts" }
-        unbounded: { type: boolean, description: "Nothing limits what the topic keeps: it has no retention that applies, and is not compacted." }
+        unbounded: { type: boolean, description: "The topic grows without bound, because it has no effective retention and is not compacted." }
         dropped: { type: array, description: "What retention has dropped, by reason.", items: { $ref: "#/components/schemas/Dropped" } }
+        lost: { $ref: "#/components/schemas/Lost" }
+        moving_payloads: { type: boolean, description: "True after `retention.age` was raised, until the compactor has moved the small messages that would expire by the former age. Never true on the embedded store." }
         held_by: { type: array, description: What keeps old messages in storage., items: { $ref: "#/components/schemas/Hold" } }
         start: { type: object, additionalProperties: { $ref: "#/components/schemas/Offset" }, description: "The cut at which the messages begin; absent if none were dropped." }
         oldest_at: { type: string, format: date-time, description: When the first stored message became visible. }
-        newest_at: { type: string, format: date-time, description: When the last one did. }
+        newest_at: { type: string, format: date-time, description: When the last stored message became visible. }
         link: { $ref: "#/components/schemas/LinkMark" }
         links: { type: array, description: The links that were pointed to the topic., items: { $ref: "#/components/schemas/Name" } }
         fork: { $ref: "#/components/schemas/Fork" }
@@ -1698,28 +2050,28 @@ components:
       type: object
       required: [reason]
       properties:
-        reason: { type: string, description: "`no_retention`; `fork`; `deleted_fork`, for some hours and while that has forks; `subscription`, if retention.consumed or latest_per_key waits for it." }
-        name: { type: string, description: Of the fork or subscription. }
+        reason: { type: string, description: "One of `no_retention`; `fork`; `deleted_fork`, which lasts a few hours and while that fork has forks; or `subscription`, if retention.consumed or latest_per_key is waiting for it." }
+        name: { type: string, description: The name of the fork or subscription. }
     Fork:
       type: object
-      description: Where a fork comes from.
+      description: The origin of a fork.
       required: [parent, parent_id, cut]
       properties:
-        parent: { type: string, description: "The parent's name, or its last one." }
+        parent: { type: string, description: "The parent's name, or its last name if it was deleted." }
         parent_id: { $ref: "#/components/schemas/Id" }
         parent_deleted: { type: boolean }
-        cut: { type: object, additionalProperties: { $ref: "#/components/schemas/Offset" }, description: Where the parent's messages end for the fork. }
+        cut: { type: object, additionalProperties: { $ref: "#/components/schemas/Offset" }, description: The position in the parent at which the fork was made. }
     Fence:
       type: object
       examples:
         - {epoch: 2, active: true}
       required: [epoch, active]
       properties:
-        epoch: { type: integer, format: int64, description: Counts the changes of the token. }
+        epoch: { type: integer, format: int64, description: The number of times that the fencing token has changed. }
         active: { type: boolean, description: False after the fence was lifted. }
     LinkMark:
       type: object
-      description: Marks a link in a listing, and a status that was asked for through one.
+      description: Present on a link in a listing, and on a status that was requested through a link.
       required: [name, target]
       properties:
         name: { $ref: "#/components/schemas/Name" }
@@ -1733,7 +2085,8 @@ components:
         name: { $ref: "#/components/schemas/Name" }
         target: { $ref: "#/components/schemas/Name" }
         topic_id: { $ref: "#/components/schemas/Id" }
-        dangling: { type: boolean, description: "The topic was deleted, and no other has its name." }
+        dangling: { type: boolean, description: "The link is suspended, or its topic was deleted and no other topic has that name." }
+        suspended: { type: boolean, description: The topic was renamed out of the prefixes of the token that set the link. }
         created_at: { $ref: "#/components/schemas/Time" }
     LinkRequest:
       type: object
@@ -1749,7 +2102,7 @@ components:
         - {delayed: keep}
       additionalProperties: false
       properties:
-        delayed: { type: [string, "null"], enum: [keep, dead_letter, null], description: "`keep`, the default, delivers delayed messages when they are due. `dead_letter` moves them to the dead-letter topic of each subscription, and is refused if one has none." }
+        delayed: { type: [string, "null"], enum: [keep, dead_letter, null], description: "`keep`, the default, delivers delayed messages when they are due. `dead_letter` moves them to the dead-letter topic of each subscription, and is rejected if one has none." }
     TruncateRequest:
       type: object
       examples:
@@ -1773,13 +2126,16 @@ components:
         - {filter: {reason: max_deliveries}, rate: 100}
       additionalProperties: false
       properties:
-        subscription: { type: string, description: "The one to take messages from; required if the topic has several. If it has none, `redrive` is created." }
-        to: { type: [string, "null"], description: "A topic, all of whose subscriptions get the messages. Without it each goes to the subscription that gave it up, and to no other." }
+        subscription: { type: string, description: "The subscription to take messages from; required if the topic has several. If it has none, one named `redrive` is created." }
+        to: { type: [string, "null"], description: "Send the messages to all subscriptions of this topic. By default, each returns only to the subscription in which it failed." }
         filter: { $ref: "#/components/schemas/RedriveSelection" }
-        rate: { type: integer, minimum: 0, maximum: 1000000, description: "Messages a second; 0 is no bound." }
+        rate: { type: integer, minimum: 0, maximum: 1000000, description: Maximum messages per second; 0 means no limit. }
+        discard: { type: boolean, description: "Acknowledge the messages instead of moving them. Not with `to`. Messages that were produced directly to the topic are skipped unless `filter.ids` names them." }
     RedriveSelection:
       type: object
-      description: "A message must meet all that is given. It became a dead letter at `from` or later, and before `until`."
+      description: >-
+        A message must meet all given conditions. `from` (inclusive) and `until` (exclusive) refer to when it became a
+        dead letter. An empty `pattern` or `search` is rejected, and with `discard` so is any empty or null condition.
       examples:
         - {key: customer-7, from: '2026-12-21T12:00:00.000Z', headers: {kind: [refund]}}
       additionalProperties: false
@@ -1790,6 +2146,9 @@ components:
         key: { type: string }
         key_base64: { type: string }
         headers: { type: object, additionalProperties: true, description: "Conditions by header, as in a subscription's filter." }
+        ids: { type: array, minItems: 1, maxItems: 100, items: { $ref: "#/components/schemas/MessageId" }, description: IDs of messages in the dead-letter topic. }
+        pattern: { type: string, maxLength: 256, description: "The pattern of the reason, exactly as `by_pattern` reports it." }
+        search: { type: string, maxLength: 256, description: "A message's whole ID, source ID or SQS MessageId, or a part of its reason, its stack trace, its key or the first MiB of its body, ignoring case." }
     Redrive:
       type: object
       examples:
@@ -1797,16 +2156,22 @@ components:
       required: [id, state, moved, left, unmatched, skipped, created_at, modified_at]
       properties:
         id: { $ref: "#/components/schemas/Id" }
-        state: { type: string, description: "`running`, or in the end `done`, `canceled` or `failed`." }
+        state: { type: string, x-extensible-enum: [running, done, canceled, failed], description: "One of `running`, `done`, `canceled` and `failed`." }
         subscription: { $ref: "#/components/schemas/Name" }
         to: { $ref: "#/components/schemas/Name" }
-        filter: { type: object, additionalProperties: {}, description: As in the request. }
+        filter: { type: object, additionalProperties: {}, description: "As in the request. The `monitor` right sees its key, reason, pattern, search and header values as `_hidden`." }
         rate: { type: integer, format: int64 }
+        discard: { type: boolean }
         moved: { type: integer, format: int64 }
-        left: { type: integer, format: int64, description: About how many messages it has not looked at. }
-        unmatched: { type: integer, format: int64, description: Messages that stay because of the filter. }
-        skipped: { type: integer, format: int64, description: Messages that stay because a consumer holds them or they cannot go back. }
-        reason: { type: string, description: "Why it failed, or else why the last message was skipped." }
+        discarded: { type: integer, format: int64, description: Takes the place of `moved` if `discard` is set. }
+        left: { type: integer, format: int64, description: Estimated number of messages not yet examined. }
+        unmatched: { type: integer, format: int64, description: Messages that were not moved because they do not match the filter. }
+        skipped: { type: integer, format: int64, description: Messages that were not moved because a consumer has claimed them or their destination cannot take them. }
+        skipped_ids:
+          type: array
+          items: { $ref: "#/components/schemas/MessageId" }
+          description: The IDs in `filter.ids` that count as `skipped`. They include unknown messages and those that were already redriven.
+        reason: { type: string, description: "Why it failed, why the last message was skipped, or that the filter matched nothing." }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
     RedriveList:
@@ -1819,7 +2184,7 @@ components:
         next_cursor: { type: string }
     ForkRequest:
       type: object
-      description: "`at` is `latest` unless given."
+      description: "`at` defaults to `latest`."
       examples:
         - {to: orders.try, at: latest}
       required: [to]
@@ -1834,13 +2199,14 @@ components:
       required: [token]
       additionalProperties: false
       properties:
-        token: { type: string, description: An empty one lifts the fence. }
-        if: { type: [string, "null"], description: "The token that the topic must have now; empty for none." }
+        token: { type: string, description: The new fencing token. An empty token lifts the fence. }
+        if: { type: [string, "null"], description: The token that the topic must currently have; empty if it must have none. }
     ExpectedOffsets:
       type: object
       description: |
-        The next offset of each segment that the messages go to. All are stored or none: `offset_mismatch` if a segment ends
-        elsewhere, or has been split or merged. Messages without a key go to the first segment by id. None may be delayed.
+        The expected next offset of each segment that the messages go to. Either all messages are stored or none. Fails
+        with `offset_mismatch` if a segment ends elsewhere, or has been split or merged. Messages without a key go to
+        the first segment by id. Cannot be combined with delays.
       minProperties: 1
       maxProperties: 32
       additionalProperties: { $ref: "#/components/schemas/Offset" }
@@ -1853,6 +2219,24 @@ components:
         messages: { type: integer, format: int64 }
         bytes: { type: integer, format: int64, description: Size of their bodies. }
         last_at: { $ref: "#/components/schemas/Time" }
+    Lost:
+      type: object
+      description: >-
+        Messages that a raised `retention.age` cannot save, because their payloads expired by the former age; absent if there are
+        none. `messages` of the topic does not count them. Once they are the oldest of their segment, `dropped` counts them under `age`.
+      required: [messages, bytes, ranges]
+      properties:
+        messages: { type: integer, format: int64 }
+        bytes: { type: integer, format: int64, description: Size of their bodies. }
+        more: { type: boolean, description: The count is not complete yet. }
+        ranges: { type: array, description: One for each segment with lost messages., items: { $ref: "#/components/schemas/LostRange" } }
+    LostRange:
+      type: object
+      required: [first, last, messages]
+      properties:
+        first: { type: string, description: ID of the first lost message of the segment. }
+        last: { type: string, description: ID of the last lost message of the segment. }
+        messages: { type: integer, format: int64, description: How many messages from `first` to `last` are lost. The others in that range are readable. }
     TopicEntry:
       type: object
       required: [name, id, created_at]
@@ -1860,7 +2244,7 @@ components:
         name: { $ref: "#/components/schemas/Name" }
         id: { $ref: "#/components/schemas/Id" }
         created_at: { $ref: "#/components/schemas/Time" }
-        state: { type: string, description: "`open` or `sealed`; absent for a link, whose id is that of the topic that it was pointed to." }
+        state: { type: string, description: "`open` or `sealed`. Absent for a link, whose id is that of its target topic." }
         forked: { type: boolean, description: The topic is a fork. }
         link: { $ref: "#/components/schemas/LinkMark" }
     TopicList:
@@ -1980,14 +2364,14 @@ components:
         leader_epoch: { type: integer, format: int64, description: The lease epoch of the leader that made the change; absent for a manual change. }
         segments: { type: array, items: { $ref: "#/components/schemas/Id" } }
         made: { type: array, items: { $ref: "#/components/schemas/Id" } }
-        ranges: { type: array, items: { $ref: "#/components/schemas/SlotRange" }, description: "The ranges of made; for a hot segment, its own." }
+        ranges: { type: array, items: { $ref: "#/components/schemas/SlotRange" }, description: "The ranges of the segments in `made`, or the range of a hot segment." }
 
     Producer:
       type: [object, "null"]
       description: |
-        Makes the call safe to retry. The sequence number of an id must increase with each call; gaps are allowed.
-        A retry must have the same messages: only their number is compared, so different messages under a
-        used sequence number get the results of the first ones.
+        Makes the request safe to retry. The sequence number of an id must increase with each request; gaps are allowed.
+        A retry must have the same messages: only their number is compared, so different messages under a used sequence
+        number get the results of the first ones.
       required: [id, sequence]
       additionalProperties: false
       properties:
@@ -2006,7 +2390,7 @@ components:
           maxItems: 10000
           items: { $ref: "#/components/schemas/MessageIn" }
         producer: { $ref: "#/components/schemas/Producer" }
-        fence: { type: string, description: The token of the topic's exclusive writer. }
+        fence: { type: string, description: The fencing token of the topic's exclusive writer. }
         expected_offset: { $ref: "#/components/schemas/ExpectedOffsets" }
     MessageIn:
       type: object
@@ -2046,7 +2430,7 @@ components:
         visible_at: { $ref: "#/components/schemas/Time" }
         expires_at: { $ref: "#/components/schemas/Time" }
         warnings: { $ref: "#/components/schemas/Warnings" }
-        duplicate: { type: boolean, description: A message with the same dedup_id was stored before. The id and the times are that one's. }
+        duplicate: { type: boolean, description: A message with the same dedup_id was already stored. The id and times are those of the original. }
         error: { $ref: "#/components/schemas/Error" }
     RunsAnswer:
       type: object
@@ -2071,7 +2455,7 @@ components:
         visible_at: { $ref: "#/components/schemas/Time" }
         expires_at: { $ref: "#/components/schemas/Time" }
         warnings: { $ref: "#/components/schemas/Warnings" }
-        duplicate: { type: boolean, description: A message with the same dedup_id was stored before. The id and the times are that one's. }
+        duplicate: { type: boolean, description: A message with the same dedup_id was already stored. The id and times are those of the original. }
         error: { $ref: "#/components/schemas/Error" }
     ObjectIn:
       type: object
@@ -2117,7 +2501,7 @@ components:
       additionalProperties: false
       properties:
         object: { type: string, minLength: 1, maxLength: 256 }
-        format: { type: string, enum: [payload, batch], description: "`payload`: the object is the body of one message, and the other fields are its own; `batch`: the object is an encoded batch." }
+        format: { type: string, enum: [payload, batch], description: "With `payload`, the object is the body of one message, which the other fields describe. With `batch`, it is an encoded batch." }
         key: { $ref: "#/components/schemas/Key" }
         key_base64: { $ref: "#/components/schemas/KeyBase64" }
         headers: { $ref: "#/components/schemas/Headers" }
@@ -2139,12 +2523,13 @@ components:
           maxItems: 100
           items: { $ref: "#/components/schemas/ReferenceIn" }
         producer: { $ref: "#/components/schemas/Producer" }
-        fence: { type: string, description: The token of the topic's exclusive writer. }
+        fence: { type: string, description: The fencing token of the topic's exclusive writer. }
         expected_offset: { $ref: "#/components/schemas/ExpectedOffsets" }
     Position:
       description: |
-        `earliest` (before the oldest message), `latest` (after the newest), a time, an object with an offset for each segment,
-        a message id (in other segments: its time), or an offset if the topic has had one segment only.
+        `earliest` (before the oldest message), `latest` (after the newest), a time, an object with an offset for each
+        segment, a message id (whose time applies to other segments), or an offset if the topic has only ever had one
+        segment.
       oneOf:
         - type: string
         - type: object
@@ -2156,15 +2541,17 @@ components:
         - {visibility_timeout: 60, max_deliveries: 5, dead_letter_topic: orders.dead, backoff: [1, 10]}
       additionalProperties: false
       properties:
-        ordering: { type: [string, "null"], enum: [none, key, null], description: "`none` unless set. With `key`, messages with the same key are delivered in order: one at a time, or together in one response. Messages with other keys, or none, are not blocked. It cannot be changed later." }
-        visibility_timeout: { type: [number, "null"], format: double, minimum: 1, maximum: 43200, description: "30 unless set." }
+        ordering: { type: [string, "null"], enum: [none, key, null], description: "Defaults to `none`. With `key`, messages with the same key are delivered in order: one at a time, or together in one response. Messages with other keys, or none, are not blocked. It cannot be changed later." }
+        visibility_timeout: { type: [number, "null"], format: double, minimum: 1, maximum: 43200, description: Seconds for which a claim hides its messages. Defaults to 30. }
         max_deliveries: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Failed deliveries after which a message goes to dead_letter_topic, which is then required; 0 means no limit." }
         dead_letter_topic: { type: [string, "null"] }
-        max_in_flight: { type: [integer, "null"], minimum: 1, maximum: 120000, description: "Maximum number of claimed messages in each segment; 20000 unless set." }
-        backoff: { type: [array, "null"], maxItems: 16, items: { type: number, format: double, minimum: 0, maximum: 43200 }, description: "Delays in seconds after the first, second, … failed delivery; the last one applies to all further ones. An expired claim counts as a failure, but after the first delivery its messages can be claimed again at once." }
+        max_in_flight: { type: [integer, "null"], minimum: 1, maximum: 120000, description: Maximum number of claimed messages in each segment. Defaults to 20000. }
+        backoff: { type: [array, "null"], maxItems: 16, items: { type: number, format: double, minimum: 0, maximum: 43200 }, description: "Delays in seconds after the first, second, … failed delivery; the last one applies to all further ones. By default there is no backoff. An expired claim counts as a failure, but after the first delivery its messages can be claimed again at once." }
         filter: { $ref: "#/components/schemas/Filter" }
-        fair: { type: [boolean, "null"], description: "Messages of other keys overtake those of a key that floods." }
+        fair: { type: [boolean, "null"], description: Let other keys overtake a key with a large backlog. }
         max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Maximum number of messages of one key that are claimed or wait for a retry, in all segments; 0 means no limit. With ordering `none` it can be changed later, but not added or removed." }
+        rate_limit: { $ref: "#/components/schemas/RateLimit" }
+        rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
         start: { $ref: "#/components/schemas/Position" }
     SubscriptionPatch:
       type: object
@@ -2181,9 +2568,33 @@ components:
         filter: { $ref: "#/components/schemas/Filter" }
         fair: { type: [boolean, "null"] }
         max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000 }
+        rate_limit: { $ref: "#/components/schemas/RateLimit" }
+        rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
+    RateLimit:
+      type: [object, "null"]
+      description: >-
+        `rate_limit` limits the deliveries to all consumers together, and `rate_limit_per_key` those of each key. Redeliveries count,
+        and messages without a key count only towards `rate_limit`. An update replaces a limit as a whole, and `{}` removes it.
+        Once a subscription with ordering `none` has had a `rate_limit_per_key`, at most 1000 messages of a key are claimed or wait
+        for a retry. Needs format level 6.
+      examples:
+        - {deliveries: 100, period: 60, burst: 10}
+      additionalProperties: false
+      properties:
+        deliveries: { type: [integer, "null"], minimum: 0, maximum: 1000000, description: Deliveries in each period. Required with `period` or `burst`. }
+        period: { type: [number, "null"], format: double, minimum: 0, maximum: 2678400, description: "Seconds, at least 0.01. Defaults to 1." }
+        burst: { type: [integer, "null"], minimum: 0, maximum: 1000000, description: "How many unused deliveries can be saved up and then made at once; at least those of 10 ms. Defaults to those of one second, rounded up, but at most `deliveries`." }
+    RateLimitSettings:
+      type: object
+      description: A RateLimit with defaults filled in. It is absent if there is no limit.
+      required: [deliveries, period, burst]
+      properties:
+        deliveries: { type: integer, format: int64 }
+        period: { type: number, format: double }
+        burst: { type: integer, format: int64 }
     Filter:
       type: [object, "null"]
-      description: Selects messages; `{}` takes all. It is replaced whole, and has at most 4 KiB.
+      description: Selects messages; `{}` matches all. An update replaces the whole filter. At most 4 KiB.
       examples:
         - {headers: {kind: [new, {prefix: re}], size: [{range: [1, 5]}]}}
       additionalProperties: false
@@ -2193,8 +2604,8 @@ components:
       type: object
       description: |
         Each header must meet one of its conditions: a string that it equals, `{"prefix":"re"}`, `{"exists":true}`,
-        `{"range":[1,5]}` (with both ends; null leaves one open), or `{"not":[…]}` with strings, prefixes and ranges.
-        A header that is absent meets only `{"exists":false}`.
+        `{"range":[1,5]}` (inclusive; null leaves an end open), or `{"not":[…]}` with strings, prefixes and ranges. A
+        header that is absent meets only `{"exists":false}`.
       additionalProperties: { type: array, minItems: 1, items: {} }
     SubscriptionSettings:
       type: object
@@ -2207,9 +2618,11 @@ components:
         dead_letter_topic: { type: string }
         max_in_flight: { type: integer, format: int64 }
         backoff: { type: array, items: { type: number, format: double } }
-        filter: { type: object, additionalProperties: {}, description: "As it was given. It and the next two are absent unless set." }
+        filter: { type: object, additionalProperties: {}, description: "The filter as it was given. This field, `fair` and `max_in_flight_per_key` are absent unless set." }
         fair: { type: boolean }
         max_in_flight_per_key: { type: integer, format: int64 }
+        rate_limit: { $ref: "#/components/schemas/RateLimitSettings" }
+        rate_limit_per_key: { $ref: "#/components/schemas/RateLimitSettings" }
         start: { type: string, description: "`earliest`, `latest` or a time; absent if the subscription started from offsets." }
     SubscriptionEntry:
       type: object
@@ -2220,7 +2633,8 @@ components:
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
         config: { $ref: "#/components/schemas/SubscriptionSettings" }
-        paused: { type: boolean, description: "Claims get nothing." }
+        sns: { $ref: "#/components/schemas/SnsSubscriber" }
+        paused: { type: boolean, description: Delivery to the subscription is paused. }
     SegmentCursor:
       type: object
       required: [segment, floor, next, end, ready, in_flight, delayed]
@@ -2234,18 +2648,35 @@ components:
         delayed: { type: integer, format: int64 }
     SubscriptionCounts:
       type: object
+      description: |
+        `oldest` is the oldest unfinished message; its key is included only if there is a problem. `last_claim_at` is when
+        a consumer last claimed messages, and may be a few seconds behind.
       required: [ready, in_flight, delayed, segments]
       properties:
         ready: { type: integer, format: int64, description: "Messages that can be claimed now, or once earlier messages with the same key are acknowledged. Expired and dropped ones do not count." }
-        ready_is_upper_bound: { type: boolean, description: "There were too many messages to check that none has expired, was dropped or fails the filter: a consumer gets at most `ready`." }
+        ready_is_upper_bound: { type: boolean, description: "The backlog was too large to count exactly, so `ready` may include expired, dropped or filtered messages." }
         in_flight: { type: integer, format: int64 }
         delayed: { type: integer, format: int64, description: Messages that wait after a failed delivery. }
         trigger: { $ref: "#/components/schemas/TriggerHealth" }
         oldest_age: { type: number, format: double, description: "Age of the oldest unacknowledged message, in seconds." }
         dropped_unread: { type: integer, format: int64, description: "Messages that the topic's retention dropped before the subscription had finished them." }
-        unreadable: { type: integer, format: int64, description: "Ready and delayed messages whose stored data was missing or damaged when they were last claimed. They are tried again." }
+        unreadable: { type: integer, format: int64, description: Ready and delayed messages whose stored data was missing or damaged when they were last claimed. They are retried. }
         end: { type: boolean, description: "The topic is sealed, and the subscription has finished all of its messages." }
-        topic_paused: { type: boolean, description: "Claims get nothing, even if the subscription itself is not paused." }
+        dead_letter_blocked:
+          type: string
+          description: |
+            `sealed`, `fenced` or `deleted` while the dead-letter topic accepts no messages; `suspended` while one of
+            the two topics has a name outside the prefixes of the token that configured dead-lettering. Messages that
+            have exhausted their deliveries then stay in `delayed`, and with `ordering: key` they block their keys.
+        topic_paused: { type: boolean, description: "The topic is paused, so claims return nothing even if the subscription itself is not paused." }
+        problems: { type: array, items: { $ref: "#/components/schemas/Problem" }, description: "What keeps the subscription from delivering messages, worst first." }
+        oldest: { $ref: "#/components/schemas/PendingMessage" }
+        last_claim_at: { $ref: "#/components/schemas/Time" }
+        consumers:
+          type: array
+          items: { $ref: "#/components/schemas/ConsumerStatus" }
+          description: Up to 100 consumers that have claims or were seen in the last hour, and the trigger. Only in the response to a GET.
+        consumers_unavailable: { type: string, description: "A sentence that says why the consumers are unknown, such as a format level below 5." }
         segments:
           type: array
           items: { $ref: "#/components/schemas/SegmentCursor" }
@@ -2263,7 +2694,8 @@ components:
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
         config: { $ref: "#/components/schemas/SubscriptionSettings" }
-        paused: { type: boolean, description: "Claims get nothing." }
+        sns: { $ref: "#/components/schemas/SnsSubscriber" }
+        paused: { type: boolean, description: Delivery to the subscription is paused. }
         status: { $ref: "#/components/schemas/SubscriptionCounts" }
     PurgeAnswer:
       type: object
@@ -2271,7 +2703,7 @@ components:
         - {purged: 12}
       required: [purged]
       properties:
-        purged: { type: integer, format: int64, description: "How many messages were dropped. Of a topic's delayed ones at most 10,000 are counted." }
+        purged: { type: integer, format: int64, description: "The number of dropped messages. At most 10,000 of a topic's delayed messages are counted." }
         purged_more: { type: boolean, description: There were too many delayed messages to count them all. }
     SubscriptionList:
       type: object
@@ -2285,31 +2717,45 @@ components:
         next_cursor: { type: string }
     TriggerConfig:
       type: object
-      description: Has one of `lambda`, `webhook` and `command`. Numbers that are 0 or left out take their defaults.
+      description: Set exactly one of `lambda`, `webhook`, `command` and `forward`. Numbers that are 0 or omitted take their defaults.
       examples:
         - {lambda: my-fn, batch_size: 100}
+        - {forward: {topic: archive}}
       additionalProperties: false
       properties:
         lambda: { type: string, description: The name or ARN of a function. }
         webhook: { $ref: "#/components/schemas/WebhookConfig" }
         command: { type: string, description: The name of a command that the server was started with. }
-        batch_size: { type: integer, minimum: 0, maximum: 10000, description: "Messages in one call, at most. By default 10 for a function, else 1." }
-        window: { type: number, format: double, minimum: 0, maximum: 300, description: Seconds for which a batch that is not full waits for more. }
-        concurrency: { type: integer, minimum: 0, maximum: 1000, description: "Calls at once, at most; 10 by default." }
+        forward: { $ref: "#/components/schemas/ForwardConfig" }
+        batch_size: { type: integer, minimum: 0, maximum: 10000, description: "Maximum messages per call. Defaults to 10 for a function, to 1000 for a forward, and otherwise to 1." }
+        window: { type: number, format: double, minimum: 0, maximum: 300, description: Seconds that a partial batch waits for more messages. }
+        concurrency: { type: integer, minimum: 0, maximum: 1000, description: "Maximum concurrent calls. Defaults to 1 for a forward, and otherwise to 10." }
         timeout: { type: number, format: double, minimum: 0, maximum: 840, description: "Seconds that one call may take, at least 1; 30 by default." }
-        max_hops: { type: integer, minimum: 0, maximum: 1000, description: "Triggers in a row that may handle what stems from one message; 16 by default." }
+        max_hops: { type: integer, minimum: 0, maximum: 1000, description: "Maximum length of a chain of triggers that starts from one message, to stop loops. Defaults to 16." }
     WebhookConfig:
       type: object
       required: [url]
       additionalProperties: false
       properties:
         url: { type: string }
-        secret: { type: string, description: "`whsec_` and 24 to 64 bytes in base64. It is in no answer, and may be left out while the URL stays the same." }
+        secret: { type: string, description: "`whsec_` followed by 24 to 64 bytes in base64. It is never returned, and may be omitted if the URL is unchanged." }
     Webhook:
       type: object
       required: [url]
       properties:
-        url: { type: string }
+        url: { type: string, description: "Without the `admin` right, the path and query are replaced by `/_hidden`." }
+    ForwardConfig:
+      type: object
+      description: Appends each message to another topic exactly once. The subscription must have the ordering `key`.
+      required: [topic]
+      additionalProperties: false
+      properties:
+        topic: { type: string, description: The name of an existing topic or link. It is resolved for each batch. }
+    Forward:
+      type: object
+      required: [topic]
+      properties:
+        topic: { type: string, description: "`_hidden` if the name is outside the token's prefixes." }
     Trigger:
       type: object
       examples:
@@ -2322,6 +2768,7 @@ components:
         lambda: { type: string }
         webhook: { $ref: "#/components/schemas/Webhook" }
         command: { type: string }
+        forward: { $ref: "#/components/schemas/Forward" }
         batch_size: { type: integer, format: int64 }
         window: { type: number, format: double }
         concurrency: { type: integer, format: int64 }
@@ -2329,8 +2776,24 @@ components:
         max_hops: { type: integer, format: int64 }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
-        paused: { type: boolean, description: The subscription or its topic is paused. }
+        sns: { $ref: "#/components/schemas/SnsSubscriber" }
+        paused: { type: boolean, description: "The subscription or its topic is paused, or the trigger is suspended." }
+        suspended: { type: boolean, description: The topic was renamed out of the prefixes of the token that set the trigger. }
         health: { $ref: "#/components/schemas/TriggerHealth" }
+    SnsSubscriber:
+      type: object
+      description: |
+        The queue or URL that an SNS subscription delivers to. Only the SNS API can change it: setting or deleting the
+        subscription's trigger is refused. The overview omits the filter policy and the dead-letter queue.
+      required: [protocol, endpoint]
+      properties:
+        protocol: { type: string, x-extensible-enum: [sqs, http, https] }
+        endpoint: { type: string, description: "A queue's name, hidden outside the caller's prefixes, or a URL without its credentials. Only admins see a URL's path and query." }
+        pending_confirmation: { type: boolean }
+        raw_message_delivery: { type: boolean }
+        filter_policy: { type: string, description: JSON. Hidden for the `monitor` right. }
+        filter_policy_scope: { type: string }
+        dead_letter_queue: { type: string }
     TriggerHealth:
       type: object
       description: "`last_success_at` may be a minute behind. `retry_at` is when a target that keeps failing is called again."
@@ -2338,10 +2801,13 @@ components:
       properties:
         last_success_at: { $ref: "#/components/schemas/Time" }
         last_error_at: { $ref: "#/components/schemas/Time" }
-        last_error: { type: string }
-        failures: { type: integer, format: int64, description: Calls that failed since the last success. Retries count only once the target is slowed down. }
+        last_error: { type: string, description: Absent for the `monitor` right. }
+        failures: { type: integer, format: int64, description: Failed calls since the last success. Retries count only once the trigger has slowed down. }
         retry_at: { $ref: "#/components/schemas/Time" }
-        lag: { type: number, format: double, description: Seconds for which the oldest message that could be delivered has waited. }
+        dropped: { type: integer, format: int64, description: Messages that were neither delivered nor dead-lettered. }
+        last_drop_at: { $ref: "#/components/schemas/Time" }
+        last_drop_reason: { type: string }
+        lag: { type: number, format: double, description: "Age of the oldest deliverable message, in seconds." }
     TriggerList:
       type: object
       examples:
@@ -2349,6 +2815,22 @@ components:
       required: [triggers]
       properties:
         triggers: { type: array, items: { $ref: "#/components/schemas/Trigger" } }
+        next_cursor: { type: string }
+    DeadLetterSource:
+      type: object
+      examples:
+        - {topic: orders, subscription: billing}
+      required: [topic, subscription]
+      properties:
+        topic: { type: string }
+        subscription: { type: string }
+    DeadLetterSourceList:
+      type: object
+      examples:
+        - {sources: [{topic: orders, subscription: billing}]}
+      required: [sources]
+      properties:
+        sources: { type: array, items: { $ref: "#/components/schemas/DeadLetterSource" } }
         next_cursor: { type: string }
     SeekRequest:
       type: object
@@ -2364,11 +2846,11 @@ components:
         - {max_messages: 100, wait: 20}
       additionalProperties: false
       properties:
-        max_messages: { type: [integer, "null"], minimum: 1, maximum: 10000, description: "10 unless set." }
-        max_bytes: { type: [integer, "null"], format: int64, minimum: 1, maximum: 33554432, description: "Maximum total size of the bodies, 4194304 unless set; a single larger message is still delivered." }
-        wait: { type: [number, "null"], format: double, minimum: 0, maximum: 20, description: "0 unless set." }
+        max_messages: { type: [integer, "null"], minimum: 1, maximum: 10000, description: Maximum number of messages to return. Defaults to 10. }
+        max_bytes: { type: [integer, "null"], format: int64, minimum: 1, maximum: 33554432, description: Maximum total size of the bodies. Defaults to 4194304. A single larger message is still delivered. }
+        wait: { type: [number, "null"], format: double, minimum: 0, maximum: 20, description: Seconds to wait for the first message. Defaults to 0. }
         visibility_timeout: { type: [number, "null"], format: double, minimum: 1, maximum: 43200, description: "Defaults to the subscription's." }
-        deliver: { type: [string, "null"], enum: [inline, reference, "", null], description: "`inline` unless set; `reference` asks for presigned URLs of the bodies." }
+        deliver: { type: [string, "null"], enum: [inline, reference, "", null], description: Defaults to `inline`. `reference` requests presigned URLs instead of bodies. }
         ack: { type: [array, "null"], maxItems: 100, items: { type: string }, description: Receipts of messages to acknowledge. }
     MessageList:
       type: object
@@ -2379,6 +2861,7 @@ components:
       required: [messages]
       properties:
         messages: { type: array, items: { $ref: "#/components/schemas/Message" } }
+        examined: { type: integer, format: int64, description: Messages that a search has compared for this page. }
         next_cursor: { type: string }
     ClaimAnswer:
       type: object
@@ -2392,7 +2875,7 @@ components:
         acked: { type: array, items: { $ref: "#/components/schemas/ReceiptResult" }, description: "Results of `ack`, one for each receipt, in order." }
         end: { type: boolean, description: "The topic is sealed, and the subscription has finished all of its messages. Such a claim does not wait." }
         paused: { type: boolean, description: "The subscription or its topic is paused." }
-        more: { type: boolean, description: "There are no messages because the filter has skipped as many as one call may: claim again at once." }
+        more: { type: boolean, description: The response is empty because the filter skipped as many messages as one request allows. Claim again immediately. }
     DelayedList:
       type: object
       examples:
@@ -2413,6 +2896,7 @@ components:
         next_offset: { $ref: "#/components/schemas/Offset" }
         end_of_segment: { type: boolean, description: "The end of a sealed segment was reached; continue with its successors." }
         successors: { type: array, items: { $ref: "#/components/schemas/Id" } }
+        dropped: { type: integer, format: int64, description: "The number of messages, starting at the requested offset, that truncation, a purge or retention has dropped." }
     Message:
       type: object
       description: |
@@ -2429,7 +2913,8 @@ components:
         body: { type: string }
         body_base64: { $ref: "#/components/schemas/BodyBase64" }
         reference: { $ref: "#/components/schemas/Reference" }
-        size: { type: integer, format: int64, description: "Size of a delayed message's body, which is left out above 8388608 bytes." }
+        size: { type: integer, format: int64, description: "Size of a delayed message's body, which is omitted above 8388608 bytes. Also the full size of a truncated body." }
+        truncated: { type: boolean, description: "The body is longer than the request's `body_bytes`, so only its beginning is included." }
         headers: { $ref: "#/components/schemas/HeaderValues" }
         dedup_id: { $ref: "#/components/schemas/DedupId" }
         attempt: { type: integer, format: int64, minimum: 1, description: Only in claims. }
@@ -2469,7 +2954,7 @@ components:
         length: { type: integer, format: int64, minimum: 0 }
         checksum: { $ref: "#/components/schemas/Checksum" }
         expires_at: { $ref: "#/components/schemas/Time" }
-        format: { type: string, enum: [payload, batch], description: "`payload`: the bytes are the body; `batch`: they are an encoded batch that has it as record `record`." }
+        format: { type: string, enum: [payload, batch], description: "With `payload`, the bytes are the body. With `batch`, they are an encoded batch, and `record` is the message's index in it." }
         record: { type: integer, format: int64, minimum: 0 }
     ReceiptsRequest:
       type: object
@@ -2488,9 +2973,15 @@ components:
       properties:
         receipts: { $ref: "#/components/schemas/Receipts" }
         delay: { type: [number, "null"], format: double, minimum: 0, maximum: 43200, description: "Defaults to the subscription's backoff." }
-        count_delivery: { type: [boolean, "null"], description: "true unless set." }
+        count_delivery: { type: [boolean, "null"], description: Whether this delivery counts towards max_deliveries. Defaults to true. }
         reason: { type: string, maxLength: 256 }
         dead_letter: { type: boolean, description: Move the messages to the dead-letter topic now. }
+        stack_trace:
+          type: string
+          maxLength: 4096
+          description: >-
+            At most 4,096 bytes. From format level 5, the messages that this release moves to the dead-letter topic keep it
+            in the header `spillway-dead-letter-stack-trace`. It is not stored with messages that will be retried.
     ExtendRequest:
       type: object
       examples:
@@ -2500,6 +2991,14 @@ components:
       properties:
         receipts: { $ref: "#/components/schemas/Receipts" }
         visibility_timeout: { type: number, format: double, minimum: 1, maximum: 43200, description: "Seconds from now." }
+    PollId: { type: string, pattern: "^[A-Za-z0-9_-]{1,64}$", examples: [5f1c9a7e03b2d864] }
+    EndPollResult:
+      type: object
+      examples:
+        - {ended: true}
+      required: [ended]
+      properties:
+        ended: { type: boolean, description: "`false` if the claim has not arrived yet, has finished, or is at another server." }
     ReceiptsAnswer:
       type: object
       examples:
@@ -2538,7 +3037,7 @@ components:
       required: [segment, epoch, offset]
       properties:
         segment: { $ref: "#/components/schemas/Id" }
-        epoch: { type: integer, format: int64, description: "The lease's; 0 without a group." }
+        epoch: { type: integer, format: int64, description: The epoch of the lease; 0 without a group. }
         offset: { $ref: "#/components/schemas/Offset" }
         closed: { type: boolean, description: "The segment gets no more messages; read it to its end." }
     FollowAnswer:
@@ -2548,7 +3047,7 @@ components:
       required: [topic_id, segments, cursor, sealed]
       properties:
         topic_id: { $ref: "#/components/schemas/Id" }
-        segments: { type: array, items: { $ref: "#/components/schemas/SegmentGrant" }, description: "All that may be read now, with the offsets to begin at." }
+        segments: { type: array, items: { $ref: "#/components/schemas/SegmentGrant" }, description: "All segments that may be read now, with their starting offsets." }
         cursor: { type: string }
         sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
     SegmentOffset:
@@ -2567,7 +3066,7 @@ components:
       properties:
         topic_id: { $ref: "#/components/schemas/Id" }
         segments: { type: array, minItems: 1, maxItems: 10000, items: { $ref: "#/components/schemas/SegmentOffset" } }
-        wait: { type: [number, "null"], format: double, minimum: 0, maximum: 20, description: "0 unless set." }
+        wait: { type: [number, "null"], format: double, minimum: 0, maximum: 20, description: Seconds to wait for the first message. Defaults to 0. }
     SegmentNews:
       type: object
       required: [segment]
@@ -2589,8 +3088,8 @@ components:
       required: [member]
       additionalProperties: false
       properties:
-        member: { type: string, description: "A name, spelled as a topic's, that no other member has or had; only a retry repeats it." }
-        lease: { type: [number, "null"], format: double, minimum: 1, maximum: 3600, description: "Seconds of silence after which the member is replaced; 10 unless set." }
+        member: { type: string, description: "A name that no other member has ever used, except in a retry of this request. It follows the rules for topic names." }
+        lease: { type: [number, "null"], format: double, minimum: 1, maximum: 3600, description: Seconds without contact after which the member is replaced. Defaults to 10. }
         start: { $ref: "#/components/schemas/Position" }
     Checkpoint:
       type: object
@@ -2598,8 +3097,13 @@ components:
       additionalProperties: false
       properties:
         segment: { $ref: "#/components/schemas/Id" }
-        epoch: { type: integer, format: int64, description: "The lease's." }
+        epoch: { type: integer, format: int64, description: The epoch of the lease. }
         offset: { $ref: "#/components/schemas/Offset" }
+        dropped_before:
+          type: [integer, "null"]
+          format: int64
+          minimum: 0
+          description: The offset of the last read that reported dropped messages, plus their number. The group counts them.
     CheckpointRequest:
       type: object
       examples:
@@ -2609,7 +3113,7 @@ components:
       properties:
         topic_id: { $ref: "#/components/schemas/Id" }
         member: { $ref: "#/components/schemas/Name" }
-        epoch: { type: integer, format: int64, description: "The member's, from the response to join." }
+        epoch: { type: integer, format: int64, description: "The member's epoch, from the response to join." }
         positions: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" } }
     HeartbeatRequest:
       type: object
@@ -2620,16 +3124,16 @@ components:
       properties:
         topic_id: { $ref: "#/components/schemas/Id" }
         member: { $ref: "#/components/schemas/Name" }
-        epoch: { type: integer, format: int64, description: "The member's, from the response to join." }
+        epoch: { type: integer, format: int64, description: "The member's epoch, from the response to join." }
         positions: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" } }
-        release: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" }, description: "Last checkpoints; their leases end." }
-        expired: { type: [object, "null"], additionalProperties: { type: string }, description: "By member, a beat that the caller has seen for that member's whole lease time, by its own monotonic clock. The member is removed if that is still its beat." }
+        release: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" }, description: The final checkpoints of segments to release. }
+        expired: { type: [object, "null"], additionalProperties: { type: string }, description: "For each member believed dead, the `beat` that the caller has seen unchanged for that member's whole lease period, measured by the caller's monotonic clock. The member is removed if its beat still has this value." }
     GroupMember:
       type: object
       required: [member, beat, lease, seen_at, segments]
       properties:
         member: { $ref: "#/components/schemas/Name" }
-        beat: { type: string, description: "Changes with each call of the member." }
+        beat: { type: string, description: Changes with each request from the member. }
         lease: { type: number, format: double }
         seen_at: { $ref: "#/components/schemas/Time" }
         segments: { type: integer, format: int64 }
@@ -2641,9 +3145,9 @@ components:
       required: [topic_id, epoch, segments, share, members, sealed]
       properties:
         topic_id: { $ref: "#/components/schemas/Id" }
-        epoch: { type: integer, format: int64, description: "The member's." }
-        segments: { type: array, items: { $ref: "#/components/schemas/SegmentGrant" }, description: "All that the member holds, with their checkpoints." }
-        share: { type: integer, format: int64, description: "How many segments it should hold." }
+        epoch: { type: integer, format: int64, description: The member's epoch. }
+        segments: { type: array, items: { $ref: "#/components/schemas/SegmentGrant" }, description: "All segments that the member holds, with their checkpoints." }
+        share: { type: integer, format: int64, description: How many segments the member should hold. }
         members: { type: array, items: { $ref: "#/components/schemas/GroupMember" } }
         sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
     GroupSegment:
@@ -2667,9 +3171,11 @@ components:
         topic: { $ref: "#/components/schemas/Name" }
         created_at: { $ref: "#/components/schemas/Time" }
         members: { type: array, items: { $ref: "#/components/schemas/GroupMember" } }
-        segments: { type: array, items: { $ref: "#/components/schemas/GroupSegment" }, description: "Those that are not finished, the oldest first." }
-        lag: { type: integer, format: int64, description: "Messages of these segments after their checkpoints." }
+        segments: { type: array, items: { $ref: "#/components/schemas/GroupSegment" }, description: "The unfinished segments, oldest first." }
+        lag: { type: integer, format: int64, description: The number of messages after the checkpoints of these segments. }
         partial: { type: boolean, description: "More segments follow." }
+        dropped_unread: { type: integer, format: int64, description: "Messages that truncation, a purge or retention dropped before the checkpoints had passed them." }
+        removed_segments: { type: integer, format: int64, description: "Segments that retention removed before the group had finished them. Their messages are not counted." }
         sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
     ReaderGroupEntry:
       type: object
@@ -2679,14 +3185,14 @@ components:
         created_at: { $ref: "#/components/schemas/Time" }
     ScheduleConfig:
       type: object
-      description: Has either cron or interval.
+      description: Set either cron or interval.
       examples:
         - {cron: 0 9 * * MON-FRI, zone: Europe/Berlin, message: {body: report}}
       additionalProperties: false
       properties:
         cron: { type: [string, "null"], description: "Minute, hour, day of month, month and day of week." }
         zone: { type: [string, "null"], description: The IANA time zone of cron; by default UTC. }
-        interval: { type: [number, "null"], format: double, minimum: 1, maximum: 31622400, description: "In seconds, counted from this call." }
+        interval: { type: [number, "null"], format: double, minimum: 1, maximum: 31622400, description: "In seconds, counted from this request." }
         message: { $ref: "#/components/schemas/ScheduledMessageIn" }
     ScheduledMessageIn:
       type: [object, "null"]
@@ -2701,7 +3207,7 @@ components:
         ttl: { $ref: "#/components/schemas/Ttl" }
     ScheduledMessage:
       type: object
-      description: Key and body are in base 64 if they are not UTF-8.
+      description: Key and body are in base64 if they are not UTF-8. The `monitor` right sees only `ttl`.
       properties:
         key: { type: string }
         key_base64: { type: string }
@@ -2725,7 +3231,8 @@ components:
         created_at: { $ref: "#/components/schemas/Time" }
         next_at: { $ref: "#/components/schemas/Time" }
         last_at: { $ref: "#/components/schemas/Time" }
-        last_error: { type: string, description: Why the topic has refused the latest occurrence. }
+        last_error: { type: string, description: Why the topic rejected the latest occurrence. }
+        suspended: { type: boolean, description: The topic was renamed out of the prefixes of the token that set the schedule. }
     ScheduleList:
       type: object
       examples:
@@ -2742,6 +3249,291 @@ components:
       properties:
         groups: { type: array, items: { $ref: "#/components/schemas/ReaderGroupEntry" } }
         next_cursor: { type: string }
+    Problem:
+      type: object
+      description: |
+        A reason why a subscription does not deliver messages, or is about to lose some. `message` is the message that
+        causes the problem, if a single one does. `since` is when the problem began, if that is known.
+      examples:
+        - {code: paused, severity: warning, cause: The subscription is paused., action: Resume the subscription., messages: 12,
+          command: spillway subscription resume orders billing}
+      required: [code, severity, cause, action]
+      properties:
+        code:
+          type: string
+          description: |
+            One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`,
+            `trigger_failing`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
+            `rate_limited` and `key_held`. Later versions may add others.
+        severity: { type: string, x-extensible-enum: [error, warning], description: "`error` if somebody has to act; `warning` if the delay is intended or may end by itself." }
+        cause: { type: string, description: "What is wrong, as text for people. It never quotes a message." }
+        action: { type: string, description: "What to do about it, as text for people." }
+        command: { type: string, description: A command line that performs or begins the action. }
+        messages: { type: integer, format: int64, description: "The number of affected messages, if it is known." }
+        since: { $ref: "#/components/schemas/Time" }
+        message: { $ref: "#/components/schemas/PendingMessage" }
+        detail: { type: string, description: "The last error of a failing trigger, or the most common reason of dead letters. Absent for the `monitor` right." }
+        holds_dead_letters: { type: boolean, description: "Set on `no_consumer` if the messages are dead letters, which wait for an operator rather than a consumer." }
+    DismissRequest:
+      type: object
+      additionalProperties: false
+      examples:
+        - {code: dropped}
+      required: [code]
+      properties:
+        code: { type: string, enum: [dropped, dead_letters], description: The problem to dismiss. }
+    ConsumerStatus:
+      type: object
+      description: |
+        A consumer of a subscription. `last_seen_at` is when it last polled, acknowledged, released or extended, and is absent
+        for a trigger. Requests to other servers may take 15 seconds to appear, or 5 minutes on AWS.
+      required: [name, in_flight, expired]
+      properties:
+        name: { type: string, description: "Hidden from a token whose prefixes cover only a link to the topic, and not the subscription's name." }
+        last_seen_at: { $ref: "#/components/schemas/Time" }
+        in_flight: { type: integer, format: int64, description: "The messages that it holds. Single messages that several consumers claimed in one write count for none of them." }
+        expired: { type: integer, format: int64, description: "The messages whose claim it let expire, until they are claimed again." }
+        silent: { type: boolean, description: "It holds messages, but has sent no request for minutes." }
+    MessageStatus:
+      type: object
+      description: Where one message stands in a subscription.
+      examples:
+        - {id: f3mnexn90qbfrxs3-0, state: waiting, attempts: 3, reason: the mail server does not respond, next_attempt_at: '2026-12-21T12:05:00.000Z'}
+      required: [id, state]
+      properties:
+        id: { $ref: "#/components/schemas/MessageId" }
+        state:
+          type: string
+          x-extensible-enum: [ready, in_flight, waiting, finished, filtered, not_stored]
+          description: |
+            - `ready`: not delivered yet.
+            - `in_flight`: claimed until `claim_expires_at`.
+            - `waiting`: waiting for a retry at `next_attempt_at`.
+            - `finished`: acknowledged, skipped, dead-lettered, or before the subscription's start. The server does not record which.
+            - `filtered`: does not match the subscription's current filter, or was redriven to another subscription.
+            - `not_stored`: expired or dropped, whether or not it had been finished; or the ID is from another topic.
+        attempts: { type: integer, format: int64, description: "The deliveries of an unfinished message, including one that is in flight." }
+        reason: { type: string, description: Why the last finished attempt failed. Absent for the `monitor` right. }
+        claim_expires_at: { $ref: "#/components/schemas/Time" }
+        next_attempt_at: { $ref: "#/components/schemas/Time" }
+        consumer: { type: string, description: "The consumer that holds the message or let its claim expire, if that is known." }
+    PendingMessage:
+      type: object
+      description: |
+        A message that a subscription has not finished. `claim_expires_at` is set while it is in flight. `next_attempt_at`
+        is when a waiting message can be claimed again. The key and the reason are absent for the `monitor` right.
+      required: [id, state, attempts]
+      properties:
+        id: { $ref: "#/components/schemas/MessageId" }
+        key: { $ref: "#/components/schemas/Key" }
+        key_base64: { $ref: "#/components/schemas/KeyBase64" }
+        state: { type: string, x-extensible-enum: [ready, in_flight, waiting], description: "One of `ready` (not delivered yet), `in_flight` and `waiting` (for a retry)." }
+        attempts: { type: integer, format: int64, description: "The deliveries so far, including one that is in flight." }
+        reason: { type: string, description: Why the last finished attempt failed. }
+        visible_at: { $ref: "#/components/schemas/Time" }
+        claim_expires_at: { $ref: "#/components/schemas/Time" }
+        next_attempt_at: { $ref: "#/components/schemas/Time" }
+        consumer: { type: string, description: "The consumer that holds the message or let its claim expire, if that is known." }
+    PendingList:
+      type: object
+      examples:
+        - {messages: [{id: f3mnexn90qbfrxs3-0, key: c42, state: waiting, attempts: 3, reason: the mail server does not respond,
+              visible_at: '2026-12-21T12:00:00.000Z', next_attempt_at: '2026-12-21T12:05:00.000Z'}]}
+      required: [messages]
+      properties:
+        messages: { type: array, items: { $ref: "#/components/schemas/PendingMessage" } }
+        next_cursor: { type: string }
+    PendingRequest:
+      type: object
+      description: Either `ids` or `all` selects the messages.
+      examples:
+        - {action: retry, all: true}
+        - {action: skip, ids: [f3mnexn90qbfrxs3-0], dry_run: true}
+      required: [action]
+      additionalProperties: false
+      properties:
+        action:
+          type: string
+          enum: [release, retry, skip, dead_letter]
+          description: |
+            `release` ends the claim on messages in flight, and `retry` ends the backoff of waiting messages, so that they
+            can be claimed at once. `skip` finishes messages as if they had been acknowledged. `dead_letter` moves them to
+            the dead-letter topic; it fails with `invalid_argument` if the subscription has none, and with `conflict` if
+            that topic accepts no messages.
+        ids: { type: array, maxItems: 1000, items: { $ref: "#/components/schemas/MessageId" } }
+        all: { type: boolean, description: Select every message to which the action applies. }
+        cursor: { type: string, description: The `next_cursor` of the previous response to a request with `all`. }
+        state: { type: string, enum: [in_flight, waiting], description: Only messages in this state. }
+        reason: { type: string, maxLength: 256, description: "Recorded with dead letters. Defaults to the reason of the last failure, or else `operator`." }
+        dry_run: { type: boolean, description: "Count the messages, and change nothing." }
+    PendingResult:
+      type: object
+      examples:
+        - {changed: 1, unchanged: [{id: f3mnexn90qbfrxs3-4, reason: the message is already finished}]}
+      required: [changed]
+      properties:
+        changed: { type: integer, format: int64, description: Messages to which the action was applied. }
+        unchanged: { type: array, items: { $ref: "#/components/schemas/UnchangedMessage" }, description: The given IDs to which the action did not apply. }
+        next_cursor: { type: string, description: Set if a request with `all` has to be continued. }
+    UnchangedMessage:
+      type: object
+      required: [id, reason]
+      properties:
+        id: { $ref: "#/components/schemas/MessageId" }
+        reason: { type: string }
+    DeadLetterList:
+      type: object
+      examples:
+        - {subscription: redrive, examined: 1, messages: [{id: f3mnexn90qbfrxs3-0, key: c42, body: '{"order": 17}',
+              headers: {spillway-dead-letter-reason: max_deliveries, spillway-dead-letter-source-topic: orders},
+              created_at: '2026-12-21T12:00:00.000Z', visible_at: '2026-12-21T12:00:00.000Z'}]}
+      required: [messages, examined]
+      properties:
+        subscription: { type: string, description: "The subscription whose position was used, if the topic has one." }
+        messages: { type: array, items: { $ref: "#/components/schemas/Message" } }
+        examined: { type: integer, format: int64, description: Messages that the request has compared with its filter. }
+        next_cursor: { type: string }
+    DeadLetterReasons:
+      type: object
+      examples:
+        - {examined: 12, reasons: [{reason: max_deliveries, messages: 12, first_at: '2026-12-21T12:00:00.000Z', last_at: '2026-12-21T12:40:00.000Z'}]}
+      required: [reasons, examined]
+      properties:
+        subscription: { type: string, description: "The subscription whose position was used, if the topic has one." }
+        reasons: { type: array, items: { $ref: "#/components/schemas/DeadLetterReason" }, description: "Up to 100 reasons, the most frequent first. Messages that were produced directly to the topic have an empty reason." }
+        examined: { type: integer, format: int64, description: Messages that the request has read. }
+        next_cursor: { type: string, description: Set if messages remain to be counted. }
+    DeadLetterReason:
+      type: object
+      description: "`first_at` and `last_at` are when the first and the last message with this reason were dead-lettered."
+      required: [reason, messages, first_at, last_at]
+      properties:
+        reason: { type: string }
+        messages: { type: integer, format: int64 }
+        first_at: { $ref: "#/components/schemas/Time" }
+        last_at: { $ref: "#/components/schemas/Time" }
+    Overview:
+      type: object
+      examples:
+        - rows:
+            - {topic: orders, subscription: billing, paused: true, ready: 12, in_flight: 0, delayed: 0, oldest_age: 95.2, stored: 40,
+              topic_delayed: 0, dead_letter_topic: orders.dead, dead_letters: 3, produce_rate: 0.5, finish_rate: 0,
+              problems: [{code: paused, severity: warning, cause: The subscription is paused., action: Resume the subscription.}],
+              checked_at: '2026-12-21T12:00:00.000Z', age: 1.5}
+          totals: {topics: 1, unchecked: 0, subscriptions: 1, with_problems: 1, ready: 12, in_flight: 0, delayed: 0, produce_rate: 0.5,
+            finish_rate: 0, age: 1.5}
+      required: [rows, totals]
+      properties:
+        rows: { type: array, items: { $ref: "#/components/schemas/OverviewRow" } }
+        totals: { $ref: "#/components/schemas/OverviewTotals" }
+        problems:
+          type: array
+          items: { $ref: "#/components/schemas/Problem" }
+          description: |
+            The problems of the server's outboxes: `outbox_unavailable`, `outbox_stopped`, `outbox_stalled` and `outbox_rejected`.
+            Only the first page of a request without `topic` or `search` has them. A token with prefixes sees them only if the
+            outboxes may send to its topics, and then without the database's name, `messages` and `detail`.
+        next_cursor: { type: string }
+    OverviewRow:
+      type: object
+      description: |
+        A subscription, or a topic that has none. `checked_at` is when the row was read. If the last check failed, `error`
+        is set, and the other fields are those of the check before it.
+      required: [topic, ready, in_flight, delayed, stored, topic_delayed, checked_at, age]
+      properties:
+        topic: { $ref: "#/components/schemas/Name" }
+        subscription: { $ref: "#/components/schemas/Name" }
+        queue: { type: boolean, description: The subscription is the SQS queue with the topic's name. }
+        sns: { $ref: "#/components/schemas/SnsSubscriber" }
+        sns_topic: { type: boolean, description: The SNS API has created the topic. }
+        paused: { type: boolean }
+        problems: { type: array, items: { $ref: "#/components/schemas/Problem" }, description: "As in the subscription's status, but without `message` and `detail`." }
+        ready: { type: integer, format: int64 }
+        ready_is_upper_bound: { type: boolean }
+        in_flight: { type: integer, format: int64 }
+        delayed: { type: integer, format: int64, description: Messages that wait after a failed delivery. }
+        oldest_age: { type: number, format: double, description: "Age of the oldest unacknowledged message, in seconds." }
+        stored: { type: integer, format: int64, description: Messages that the topic keeps. }
+        topic_delayed: { type: integer, format: int64, description: Messages of the topic that are not visible yet. }
+        dead_letter_topic: { $ref: "#/components/schemas/Name" }
+        dead_letters: { type: integer, format: int64, description: "Unfinished messages in the dead-letter topic, from all of its sources. Absent if that topic has not been checked, or if the caller may not see it." }
+        produce_rate: { type: number, format: double, description: Messages per second that entered the topic between checks about 10 seconds or more apart. }
+        finish_rate: { type: number, format: double, description: Messages per second that left the subscription between checks about 10 seconds or more apart. }
+        checked_at: { $ref: "#/components/schemas/Time" }
+        age: { type: number, format: double, description: Seconds since `checked_at`. }
+        error: { $ref: "#/components/schemas/Error" }
+    OverviewTotals:
+      type: object
+      description: The sums over all pages of the rows that match the request.
+      required: [topics, unchecked, subscriptions, with_problems, ready, in_flight, delayed, produce_rate, finish_rate, age]
+      properties:
+        topics: { type: integer, format: int64 }
+        unchecked: { type: integer, format: int64, description: "Topics that have not been read completely yet, so that their rows are missing." }
+        more_topics: { type: boolean, description: Not all topic names have been listed yet. }
+        subscriptions: { type: integer, format: int64 }
+        with_problems: { type: integer, format: int64, description: Subscriptions that have at least one problem. }
+        ready: { type: integer, format: int64 }
+        in_flight: { type: integer, format: int64 }
+        delayed: { type: integer, format: int64 }
+        produce_rate: { type: number, format: double, description: Messages per second. Each topic counts once. }
+        finish_rate: { type: number, format: double, description: Messages per second. }
+        age: { type: number, format: double, description: "The largest age of a row, in seconds." }
+    ServerList:
+      type: object
+      examples:
+        - ownership: {state: "on"}
+          servers:
+            - {id: 5f0c2a9e41d7b386, version: v1.0.0, address: "http://10.0.0.5:8080", load: 840, leader: true, self: true,
+               ownership: {state: "on"}, segments: [{topic: orders, id: 0123456789abcdef}]}
+      required: [ownership, servers]
+      properties:
+        ownership: { $ref: "#/components/schemas/Ownership" }
+        servers: { type: array, items: { $ref: "#/components/schemas/Server" } }
+    Ownership:
+      type: object
+      required: [state]
+      properties:
+        state:
+          type: string
+          description: |
+            `on` if the server takes part in segment ownership. Otherwise the reason why it does not: `embedded`, `lambda`,
+            `format_level`, `disabled`, `no_address`, or `unreachable` from the responding server.
+        message: { type: string, description: Explains any state but `on` to a person. }
+    Server:
+      type: object
+      required: [id, version, load, leader, self, ownership, segments]
+      properties:
+        id: { type: string, description: Identifies one run of the server. }
+        version: { type: string }
+        address: { type: string, description: The URL at which other servers call this one. }
+        load: { type: number, description: The requests per second that the server receives from clients for segments. }
+        leader: { type: boolean, description: Whether the server runs the background jobs. }
+        self: { type: boolean, description: Whether this is the responding server. }
+        ownership: { $ref: "#/components/schemas/Ownership" }
+        segments: { type: array, items: { $ref: "#/components/schemas/OwnedSegment" } }
+    OwnedSegment:
+      type: object
+      required: [topic, id]
+      properties:
+        topic: { type: string }
+        id: { type: string }
+    Identity:
+      type: object
+      examples:
+        - {authentication: token, name: prometheus, rights: [metrics], operations: [getIdentity, health, metrics, ready]}
+      required: [authentication, rights, operations]
+      properties:
+        authentication:
+          type: string
+          description: |
+            `token` if the caller has sent a bearer token. `none` if the server has no tokens and permits everything.
+            `iam` on AWS, where API Gateway authorizes each request: the server cannot see the caller's permissions there,
+            and reports all rights. At a function URL, a caller that depends on grants gets the operations that they permit,
+            and the weakest right that includes those.
+        name: { type: string, description: "The name of the caller's token, or the caller's ARN at a function URL." }
+        rights: { type: array, items: { type: string }, description: "Any of `send`, `produce`, `consume`, `read`, `monitor`, `metrics` and `admin`." }
+        prefixes: { type: array, items: { type: string }, description: The rights apply only to names that begin with one of these prefixes. }
+        operations: { type: array, items: { type: string }, description: The `operationId` of each operation that the rights permit. }
     Health:
       type: object
       examples:
