@@ -80,6 +80,16 @@ func Rights(f Function) []Right {
 	return nil
 }
 
+// sourceRights lists what the function of an SQS source may do. It runs Produce's code, but handles no uploads, conditional
+// appends or edits of delayed messages, which are Produce's only uses of ConditionCheckItem.
+func sourceRights() []Right {
+	rights := slices.DeleteFunc(Rights(Produce), func(r Right) bool { return r.On == "uploads/*" })
+	for i, r := range rights {
+		rights[i].Actions = slices.DeleteFunc(r.Actions, func(action string) bool { return action == "dynamodb:ConditionCheckItem" })
+	}
+	return rights
+}
+
 // statements returns the IAM statements for rights in this deployment.
 func (s *Spillway) statements(rights []Right) []awsiam.PolicyStatement {
 	var out []awsiam.PolicyStatement

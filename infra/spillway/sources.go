@@ -103,7 +103,7 @@ func (s *Spillway) sourceFunction(topic string) awslambda.Function {
 	fn := s.newFunction(Produce, functionSpec{
 		id: id + "Function", name: name, description: "Spillway: stores messages from SQS queues in one topic",
 		settings:    FunctionProps{MemoryMiB: s.props.function(Produce).MemoryMiB, Timeout: sourceTimeout},
-		rights:      slices.DeleteFunc(Rights(Produce), func(r Right) bool { return r.On == "uploads/*" }),
+		rights:      sourceRights(),
 		environment: env,
 	})
 	fn.AddToRolePolicy(allow([]string{"lambda:InvokeFunction"}, s.Functions[Consume].FunctionArn()))

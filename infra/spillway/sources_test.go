@@ -64,10 +64,12 @@ func TestAddSQSSource(t *testing.T) {
 			rights[id+rest] += strings.Join(slices.Sorted(slices.Values(statement.actions)), " ")
 		}
 	}
+	tableID := tpl.one(t, "AWS::DynamoDB::Table", "").ID
 	for resource, actions := range map[string]string{
-		queueID:                                             "sqs:DeleteMessage sqs:GetQueueAttributes sqs:ReceiveMessage",
-		tpl.one(t, "AWS::KMS::Key", "").ID:                  "kms:Decrypt",
-		function(t, tpl, spillway.Consume).ID:               "lambda:InvokeFunction",
+		tableID:                               "dynamodb:BatchGetItem dynamodb:GetItem dynamodb:PutItem dynamodb:Query dynamodb:UpdateItem",
+		queueID:                               "sqs:DeleteMessage sqs:GetQueueAttributes sqs:ReceiveMessage",
+		tpl.one(t, "AWS::KMS::Key", "").ID:    "kms:Decrypt",
+		function(t, tpl, spillway.Consume).ID: "lambda:InvokeFunction",
 		tpl.one(t, "AWS::S3::Bucket", "").ID + "/uploads/*": "",
 		"arn:aws:sqs:us-east-1:111122223333:one":            "",
 	} {
