@@ -3,12 +3,8 @@
 package localstack
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 	"maps"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -16,65 +12,91 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	dynamotypes "github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// fastCompaction tunes the compactor to merge and delete within minutes. That is safe because no reader in these tests
-// uses an older page.
-const fastCompaction = "compact=age=5s,grace=5s,target=32768"
+const (
+	// fastCompaction tunes the compactor to merge, export and delete within seconds. That is safe because no reader in
+	// these tests uses an older page.
+	fastCompaction = "compact=age=5s,grace=5s,target=32768,files=1s"
+	// mergeAge is the age in fastCompaction.
+	mergeAge = 5 * time.Second
+)
 
-// compacted checks that the scheduled compactor merges small batches, deletes the objects it replaced, and removes a
-// deleted topic, while readers keep seeing the same bytes. It calls beforePoll each time before it checks the compactor's
-// progress, so that a test can run the compactor instead of waiting for the schedule.
-func compacted(t *testing.T, d *deployment, beforePoll func()) {
-	const each = 5
+// compacted checks that the compactor merges small batches without changing their messages, and deletes the objects
+// that it replaced and those of a deleted topic.
+func compacted(t *testing.T, d *deployment) {
 	s := newResourceEditor(t, d)
-	d.topic(t, "compacted", object{}, object{})
-	// Only some rolls schedule a merge, and which ones depends on the size of the head.
-	calls := 0
-	for scheduled := false; calls < 50 || !scheduled; calls++ {
-		if calls == 2000 {
-			t.Fatal("no roll has scheduled a merge")
-		}
-		var messages []object
-		for j := range each {
-			// Some requests are large enough to be stored as an object, but small enough to be merged.
-			size := 20
-			if calls%3 == 0 {
-				size = 2500
-			}
-			messages = append(messages, object{"key": fmt.Sprintf("k%d", j), "body": fmt.Sprintf("%d/%d %s", calls, j, noise(size))})
-		}
-		segment, _, _ := strings.Cut(d.produce(t, "compacted", messages...)[0].ID, "-")
-		scheduled = scheduled || calls%5 == 0 && s.hasWorkRecord(t, segment)
-	}
-	want := d.readAll(t, "compacted")
-	if len(want) != calls*each {
-		t.Fatalf("%d messages, want %d", len(want), calls*each)
-	}
 	d.topic(t, "doomed", object{}, object{})
-	d.produce(t, "doomed", object{"body": noise(20_000)})
-	if a := d.call(t, "DELETE", "/v1/topics/doomed", nil); a.status/100 != 2 {
-		t.Fatalf("delete: %v", a)
-	}
-	before := d.stored(t, "batches/")
-	// The first run merges and the next one deletes. Removing a topic takes a few more.
-	const patience = 6 * time.Minute
-	within(t, patience, "batches are merged", func() bool {
-		beforePoll()
-		return d.stored(t, "segments/") > 1 // one is the marker
-	})
-	within(t, patience, "replaced objects are deleted", func() bool {
-		beforePoll()
-		return d.stored(t, "batches/") < before-1
-	})
+	doomed := s.createdObject(t, "batches/", func() { d.produce(t, "doomed", object{"body": noise(20_000)}) })
+	d.deleteTopics(t, "doomed")
+	s.runScheduled(t, "Compactor") // starts the removal's grace period
+
+	d.topic(t, "compacted", object{}, object{})
+	want := s.produceAndMerge(t, "compacted")
 	if got := d.readAll(t, "compacted"); !maps.Equal(got, want) {
-		t.Errorf("after compaction readers see %d messages that differ from the %d before", len(got), len(want))
+		t.Errorf("after compaction readers see %d messages that differ from the %d that were sent", len(got), len(want))
 	}
-	eventually(t, "the compactor's metrics report a deletion", func() bool { // its run may not have ended yet
+	s.compactUntilDeleted(t, doomed)
+	eventually(t, "the compactor's metrics report a deletion", func() bool {
 		return slices.ContainsFunc(d.runs(t, d.stack, "Compactor"), func(r run) bool { return r.Deleted > 0 })
 	})
+}
+
+// produceAndMerge fills a topic, and runs the compactor until the first messages exist only in a merged object. It reads
+// no message, so that no function has one in its cache. It returns what readAll should return.
+func (s *resourceEditor) produceAndMerge(t *testing.T, topic string) map[string]string {
+	t.Helper()
+	sent, segment := map[string]string{}, ""
+	produce := func(size int) {
+		var messages []object
+		for i := range 5 {
+			messages = append(messages, object{"key": fmt.Sprint("k", i), "body": noise(size)})
+		}
+		for i, r := range s.produce(t, topic, messages...) {
+			sent[r.ID] = fmt.Sprint(messages[i]["key"], " ", messages[i]["body"])
+			segment, _, _ = strings.Cut(r.ID, "-")
+		}
+	}
+	// A batch of large messages is stored as an object, but is small enough to be merged.
+	const small, large = 20, 2500
+	first := s.createdObject(t, "batches/", func() { produce(large) })
+	for range 16 {
+		produce(small)
+		produce(small)
+		produce(large)
+	}
+	// With a short grace period a work record is due at once, and the compactor drops it if the pages are too young.
+	time.Sleep(mergeAge)
+	// Only some rolls schedule a merge, and which ones depends on the size of the head.
+	for !s.hasWorkRecord(t, segment) {
+		if len(sent) > 10_000 {
+			t.Fatal("no roll has scheduled a merge")
+		}
+		produce(small)
+	}
+	s.compactUntilDeleted(t, first)
+	return sent
+}
+
+// compactUntilDeleted runs the compactor until the bucket has no object with any of the given keys or prefixes.
+func (s *resourceEditor) compactUntilDeleted(t *testing.T, prefixes ...string) {
+	t.Helper()
+	eventually(t, fmt.Sprint("the compactor deletes ", prefixes), func() bool {
+		s.runScheduled(t, "Compactor")
+		return !slices.ContainsFunc(prefixes, func(prefix string) bool { return len(s.objectKeys(t, prefix)) > 0 })
+	})
+}
+
+func (d *deployment) deleteTopics(t *testing.T, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		if a := d.call(t, "DELETE", "/v1/topics/"+name, nil); a.status/100 != 2 {
+			t.Fatalf("delete %s: %v", name, a)
+		}
+	}
 }
 
 // hasWorkRecord reports whether the compactor's index has a record for a segment.
@@ -118,19 +140,28 @@ func (d *deployment) readAll(t *testing.T, topic string) map[string]string {
 	return out
 }
 
-// stored counts the deployment's objects under a prefix, at most 1,000.
-func (d *deployment) stored(t *testing.T, prefix string) int {
+// objectKeys lists the deployment's objects under a prefix.
+func (s *resourceEditor) objectKeys(t *testing.T, prefix string) (keys []string) {
 	t.Helper()
-	target := d.url + "/" + d.BucketName + "?list-type=2&prefix=" + url.QueryEscape(prefix)
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, target, nil)
-	if err != nil {
-		t.Fatal(err)
+	pages := s3.NewListObjectsV2Paginator(s.s3, &s3.ListObjectsV2Input{Bucket: &s.BucketName, Prefix: &prefix})
+	for pages.HasMorePages() {
+		page, err := pages.NextPage(t.Context())
+		done[any](t)(nil, err)
+		for _, o := range page.Contents {
+			keys = append(keys, *o.Key)
+		}
 	}
-	empty := sha256.Sum256(nil)
-	req.Header.Set("X-Amz-Content-Sha256", hex.EncodeToString(empty[:]))
-	a, err := d.send(t.Context(), "s3", req, nil)
-	if err != nil || a.status != http.StatusOK {
-		t.Fatalf("list objects: %v, %v", a, err)
+	return keys
+}
+
+// createdObject calls create, and returns the key of the one object that it added under a prefix.
+func (s *resourceEditor) createdObject(t *testing.T, prefix string, create func()) string {
+	t.Helper()
+	before := s.objectKeys(t, prefix)
+	create()
+	added := slices.DeleteFunc(s.objectKeys(t, prefix), func(key string) bool { return slices.Contains(before, key) })
+	if len(added) != 1 {
+		t.Fatalf("got the new objects %q, want one under %s", added, prefix)
 	}
-	return strings.Count(string(a.body), "<Key>")
+	return added[0]
 }

@@ -4,9 +4,12 @@ package localstack
 
 import (
 	"encoding/base64"
+	"maps"
 	"net/http"
 	"testing"
 	"time"
+
+	schedulertypes "github.com/aws/aws-sdk-go-v2/service/scheduler/types"
 )
 
 // TestDeployed is a single test because its subtests share two deployments, which are slow to create. The first has the
@@ -30,13 +33,21 @@ func TestDeployed(t *testing.T) {
 	t.Run("consumer killed", func(t *testing.T) { consumerKilled(t, one) })
 	t.Run("wrong settings", func(t *testing.T) { wrongSettings(t, one) })
 	t.Run("schedules", func(t *testing.T) { schedules(t, one) })
-	t.Run("compacted", func(t *testing.T) { compacted(t, one, func() {}) })
+	// These invoke the compactor directly, which is faster than its schedule.
+	editor := newResourceEditor(t, one)
+	editor.schedule(t, "Compactor", "rate(5 minutes)", schedulertypes.ScheduleStateDisabled)
+	t.Run("compacted", func(t *testing.T) { compacted(t, one) })
+	t.Run("Parquet files", func(t *testing.T) { parquetFiles(t, editor) })
+	t.Run("a merged SQS backlog", func(t *testing.T) { mergedSQSBacklog(t, editor) })
 	t.Run("scaled", func(t *testing.T) { scaled(t, one) })
 	t.Run("everything fits together", func(t *testing.T) {
 		p.run(t, 0, "", "fsck", "--aws", "--table", one.TableName, "--bucket", one.BucketName, "--bodies")
 	})
 	t.Run("the doctor", func(t *testing.T) { doctor(t, p, one) })
 	t.Run("a checked configuration", func(t *testing.T) { checkedConfiguration(t, p, one) })
+	// These follow the doctor, because their failures can raise alarms.
+	t.Run("a failed multipart forward", func(t *testing.T) { failedMultipartForward(t, editor) })
+	t.Run("a failed multipart compaction", func(t *testing.T) { failedMultipartCompaction(t, editor) })
 
 	two := w.validating().deploy(t, "SpillwayTwo", "preset=lean", declaredTrigger("SpillwayTwo"), keys)
 	granted.add(t, two)
@@ -45,7 +56,7 @@ func TestDeployed(t *testing.T) {
 	t.Run("switched to the standard form", func(t *testing.T) { two = switchedToStandard(t, w, two) })
 	t.Run("destroyed", func(t *testing.T) { destroyed(t, w, two) })
 	t.Run("switched to the lean form", func(t *testing.T) { switchedToLean(t, w, one) })
-	checkRightsAreUsed(t, granted)
+	checkRightsAreUsed(t, granted, unusedRights())
 }
 
 // testAPI runs the subtests that hold for every deployment.
@@ -54,6 +65,9 @@ func testAPI(t *testing.T, w *deployer, d *deployment) {
 	for name, part := range map[string]func(*testing.T, *deployment){
 		"journey":           journey,
 		"idempotency":       idempotency,
+		"deduplication":     deduplication,
+		"redrive by search": redriveBySearch,
+		"an upload to SQS":  sqsReceivesUpload,
 		"delayed":           delayed,
 		"dead letter":       deadLetter,
 		"upload":            upload,
@@ -232,6 +246,18 @@ func idempotency(t *testing.T, d *deployment) {
 	}
 	if got := d.claim(t, "once", object{"max_messages": 10}); len(got) != 2 {
 		t.Errorf("two messages were sent, %d claimed: %+v", len(got), got)
+	}
+}
+
+func deduplication(t *testing.T, d *deployment) {
+	d.topic(t, "deduplicated", object{"dedup_window": 300}, object{})
+	first := d.produce(t, "deduplicated", object{"key": "k", "body": "a", "dedup_id": "1"})
+	second := d.produce(t, "deduplicated", object{"key": "k", "body": "a again", "dedup_id": "1"}, object{"key": "k", "body": "b", "dedup_id": "2"})
+	if second[0].ID != first[0].ID {
+		t.Errorf("the duplicate got the ID %s, want %s", second[0].ID, first[0].ID)
+	}
+	if got, want := d.readAll(t, "deduplicated"), (map[string]string{first[0].ID: "k a", second[1].ID: "k b"}); !maps.Equal(got, want) {
+		t.Errorf("stored %v, want %v", got, want)
 	}
 }
 

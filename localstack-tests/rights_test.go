@@ -29,7 +29,7 @@ type grantedRights map[access]string
 
 // checkRightsAreUsed compares the grants with the calls that tools/ministack has recorded. Without a complete recording it
 // logs the reason and registers no subtest, because CI treats a skipped test as a failure.
-func checkRightsAreUsed(t *testing.T, granted grantedRights) {
+func checkRightsAreUsed(t *testing.T, granted grantedRights, exempt map[string]string) {
 	file := os.Getenv(envRoleCalls)
 	switch {
 	case file == "":
@@ -40,7 +40,7 @@ func checkRightsAreUsed(t *testing.T, granted grantedRights) {
 		t.Log("unused rights are not checked: an earlier failure may have prevented calls")
 	default:
 		t.Run("every right is used", func(t *testing.T) {
-			for _, problem := range granted.compare(readCalls(t, file), unusedRights()) {
+			for _, problem := range granted.compare(readCalls(t, file), exempt) {
 				t.Error(problem)
 			}
 		})
@@ -60,12 +60,12 @@ func (g grantedRights) compare(calls []access, exempt map[string]string) (proble
 	}
 	for _, name := range slices.Sorted(maps.Keys(used)) {
 		if !used[name] && exempt[name] == "" {
-			problems = append(problems, name+": granted but never used; remove it, test it, or give a reason in unusedRights")
+			problems = append(problems, name+": granted but never used; remove it, test it, or give a reason in rights_unused_test.go")
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(exempt)) {
 		if _, granted := used[name]; !granted {
-			problems = append(problems, name+": no longer granted; remove it from unusedRights")
+			problems = append(problems, name+": no longer granted; remove it from rights_unused_test.go")
 		}
 	}
 	return problems

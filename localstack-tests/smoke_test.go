@@ -14,10 +14,7 @@ func TestDeployed_Smoke(t *testing.T) {
 	w.bootstrap(t, "--app", "") // without an app, the CDK does not synthesize the stack first
 	d := w.deploy(t, "SpillwaySmoke", fastCompaction)
 	t.Run("journey", func(t *testing.T) { journey(t, d) })
-	t.Run("compacted", func(t *testing.T) {
-		s := newResourceEditor(t, d)
-		compacted(t, d, func() { s.runScheduled(t, "Compactor") })
-	})
+	t.Run("compacted", func(t *testing.T) { compacted(t, d) })
 	t.Run("upload", func(t *testing.T) { upload(t, d) })
 	t.Run("scaled", func(t *testing.T) { scaled(t, d) })
 }

@@ -88,3 +88,13 @@ func sqsAPI(t *testing.T, d *deployment) {
 		}
 	}
 }
+
+// sqsReceivesUpload checks that an SQS client receives a body that was uploaded through the native API.
+func sqsReceivesUpload(t *testing.T, d *deployment) {
+	d.sqs(t, "right", "/", "CreateQueue", object{"QueueName": "uploaded"}).into(t, &object{})
+	body := noise(50_000)
+	d.produceUpload(t, "uploaded", "k", []byte(body))
+	if got := d.receive(t, "uploaded", 1); len(got) != 1 || got[0] != body {
+		t.Errorf("received %.300q", got)
+	}
+}
