@@ -118,8 +118,23 @@ func withGrace(parent context.Context, grace time.Duration) (context.Context, co
 	return ctx, cancel
 }
 
+// receiveContext returns a context that abandons a long poll soon after a stop, unless there are messages to release. SQS
+// could deliver those to the abandoned poll, which would hide them again.
+func (d *drain) receiveContext(parent context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
+	cancelIfIdle := func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if len(d.held) == 0 {
+			cancel()
+		}
+	}
+	context.AfterFunc(parent, func() { time.AfterFunc(receiveGrace, cancelIfIdle) })
+	return ctx, cancel
+}
+
 func (d *drain) runReceiver(ctx context.Context) error {
-	receiving, cancelReceive := withGrace(ctx, receiveGrace)
+	receiving, cancelReceive := d.receiveContext(ctx)
 	defer cancelReceive()
 	moving, cancelMove := withGrace(ctx, d.Grace)
 	defer cancelMove()
