@@ -12,6 +12,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -136,15 +137,27 @@ func (p *probe) run(ctx context.Context, c check) Result {
 			r.Status = Fail // unlike a missing right, a missing or unknown token prevents every check
 		}
 	default:
-		r.Status, r.Message, r.Fix = Fail, doctor.OneLine(err), c.fix+"; read the server's log"
+		r.Status, r.Message, r.Fix = Fail, doctor.OneLine(err), c.fixFor(err)+"; read the server's log"
 		if p.options.OnAWS {
-			r.Fix = c.fix + "; fix what spillway doctor reports for the stack, and read the functions' logs"
+			r.Fix = c.fixFor(err) + "; fix what spillway doctor reports for the stack, and read the functions' logs"
 		}
 		if limited.Err() != nil {
 			r.Message = fmt.Sprintf("not finished within %s (--check-timeout): %s", p.options.Timeout, r.Message)
 		}
 	}
 	return r
+}
+
+// fixFor returns the advice for a failed check. A failed connection says nothing about the feature under test.
+func (c check) fixFor(err error) string {
+	const unreachable = "check that the server is still running and reachable"
+	switch _, network := errors.AsType[*net.OpError](err); {
+	case !network, c.name == "connect":
+		return c.fix
+	case c.name == "upload": // the connection may have been one to the bucket
+		return unreachable + "; " + c.fix
+	}
+	return unreachable
 }
 
 // callerDenied reports whether the API rejected the caller.

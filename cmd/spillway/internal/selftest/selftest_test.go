@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -14,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -219,5 +221,22 @@ func TestFailedRemovalNamesTheTopic(t *testing.T) {
 	r := runAll(t.Context(), e)
 	if r.OK || r.Failed != 1 || !slices.Equal(r.Left, topicsOf(t, e)) || !strings.Contains(r.Redacted().Text(), "could not remove t-1-retry:") {
 		t.Error(r.Text())
+	}
+}
+
+func TestServerThatStopsIsNamedAsTheCause(t *testing.T) {
+	t.Parallel()
+	refuse := &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+	}}}
+	const address = "http://127.0.0.1"
+	c := must(client.New(address, client.Options{HTTPClient: refuse, Retry: client.RetryPolicy{Attempts: 1}}))
+	defer c.Close()
+	e := Endpoint{Client: c, AWS: &AWSClient{URL: address, HTTP: refuse}}
+	for _, check := range checks() {
+		r := newProbe(e, time.Minute).run(t.Context(), check)
+		if r.Status != Fail || !strings.Contains(r.Fix, "still running") || strings.Contains(r.Fix, check.fix) != (check.name == "upload") {
+			t.Errorf("got %+v", r)
+		}
 	}
 }
