@@ -47,9 +47,9 @@ func (a *app) selftestCommand() *cobra.Command {
 with order by key, a forwarding trigger, and the SQS and SNS APIs. The checks use temporary topics with random
 names, and remove them, also after Ctrl-C.
 
-Each server in --endpoint is tested separately. With --stack or --region, it tests the gateway and the function
-URLs of an AWS stack, and adds the findings of "doctor". SPILLWAY_ENDPOINT is ignored then, and --endpoint adds
-further URLs, such as a custom domain.
+Each server in --endpoint is tested separately, and the deployment's other servers are reported as "not checked".
+With --stack or --region, the command tests the gateway and the function URLs of an AWS stack, and adds the findings
+of "doctor". SPILLWAY_ENDPOINT is ignored then, and --endpoint adds further URLs, such as a custom domain.
 
 The caller needs the right admin. If the SQS and SNS APIs require a key, set ` + selftest.EnvKeyID + ` and
 ` + selftest.EnvSecret + `. A check that you lack a right or a key for is reported as "not checked".

@@ -22,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // Endpoint is one address of the deployment.
@@ -69,6 +70,7 @@ func (r *Report) Run(ctx context.Context, endpoints []Endpoint, o Options) {
 		r.Left = append(r.Left, run.left...)
 		r.Latencies = append(r.Latencies, run.timings.summarize(run.Name, assumed)...)
 	}
+	r.Results = append(r.Results, untestedServers(runs)...)
 	r.Interrupted = ctx.Err() != nil
 }
 
@@ -78,6 +80,8 @@ type endpointRun struct {
 	options Options
 	prefix  string
 	timings timings
+	servers []wire.Server
+	// results begins with the result of the connect check.
 	results []Result
 	left    []string
 }
@@ -92,6 +96,9 @@ type probe struct {
 
 func (e *endpointRun) runAll(ctx context.Context, slots chan struct{}) {
 	connected := (&probe{endpointRun: e, topic: e.prefix + "connect"}).run(ctx, connectCheck())
+	if connected.Status == Pass {
+		e.listServers(ctx)
+	}
 	list := checks()
 	results, probes := make([]Result, len(list)), make([]probe, len(list))
 	var wg sync.WaitGroup
