@@ -43,7 +43,13 @@ func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batc
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return d.source.Finish(ctx, batch.Token, sent, s.rejected)
+	if err := d.source.Finish(ctx, batch.Token, sent, s.rejected); err != nil {
+		return err
+	}
+	if len(s.rejected) > 0 {
+		d.warn("rows of the outbox were rejected; list them with spillway outbox rejected", "rows", len(s.rejected), "first_code", s.rejected[0].Code)
+	}
+	return nil
 }
 
 func (s *sender) sendRows(ctx context.Context, rows []outboxdb.Row) error {
@@ -121,11 +127,11 @@ func nextStep(rows []*outboxdb.Row) []*outboxdb.Row {
 func (s *sender) appendStep(ctx context.Context, g *group, rows []*outboxdb.Row) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	next, messages, now := s.checkpoint, make([]produce.Message, len(rows)), s.deps.Clock()
+	next, messages := s.checkpoint, make([]produce.Message, len(rows))
 	next.Sent, next.Closed = slices.Clone(next.Sent), len(rows) == s.unsent
 	for i, row := range rows {
 		next.MarkSent(row.Position)
-		messages[i] = messageOf(row, now)
+		messages[i] = messageOf(g.topic, row)
 	}
 	put := meta.Put{Record: &next, If: s.unchanged, Version: meta.NewVersion(s.deps.IDs)}
 	err := meta.Retry(ctx, s.deps.IDs, g.names[0], maxAttempts, func() error { // another writer may take a dedup ID first

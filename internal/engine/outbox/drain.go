@@ -65,7 +65,7 @@ type Drain struct {
 	lease       *lease.Held
 	leasedID    string
 	postponed   postponements
-	loggedAt    time.Time
+	loggedAt    map[string]time.Time // by message
 	heartbeatAt time.Time
 }
 
@@ -74,7 +74,10 @@ func New(deps Deps, source outboxdb.Source, scope record.Scope) *Drain {
 	if deps.Logger == nil {
 		deps.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Drain{deps: deps, source: source, scope: scope, leases: lease.New(deps.Meta, deps.IDs, deps.Clock), postponed: postponements{}}
+	return &Drain{
+		deps: deps, source: source, scope: scope, leases: lease.New(deps.Meta, deps.IDs, deps.Clock),
+		postponed: postponements{}, loggedAt: map[string]time.Time{},
+	}
 }
 
 // Run drains the outbox, or stands by while another process does, until ctx ends. It logs errors and tries again.
@@ -176,16 +179,25 @@ func (d *Drain) release(ctx context.Context) {
 	d.draining.Store(false)
 }
 
-// report sets Status.LastError, and logs at most one error for each logInterval.
+// report sets Status.LastError, and logs the error. A stop has its own message, so that an earlier error cannot suppress it.
 func (d *Drain) report(err error) {
 	if err == nil {
 		d.lastError.Store("")
 		return
 	}
 	d.lastError.Store(err.Error())
-	if now := d.deps.Clock(); now.Sub(d.loggedAt) >= logInterval {
-		d.loggedAt = now
-		d.deps.Logger.Warn("cannot send rows of the outbox", "error", err)
+	if _, stopped := errors.AsType[*Stopped](err); stopped {
+		d.warn("the outbox has stopped", "error", err)
+		return
+	}
+	d.warn("cannot send rows of the outbox", "error", err)
+}
+
+// warn logs each message at most once in a logInterval.
+func (d *Drain) warn(message string, attributes ...any) {
+	if now := d.deps.Clock(); now.Sub(d.loggedAt[message]) >= logInterval {
+		d.loggedAt[message] = now
+		d.deps.Logger.Warn(message, attributes...)
 	}
 }
 

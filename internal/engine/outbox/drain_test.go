@@ -208,6 +208,74 @@ func TestDelaysAndDeduplication(t *testing.T) {
 	})
 }
 
+// Each row is in a batch of its own, and the last rows are enqueued after their time.
+func TestRowsWithTheSameDeliveryTimeKeepTheirOrder(t *testing.T) {
+	for name, dedup := range map[string]bool{"plain": false, "with dedup IDs": true} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(f *fixture) {
+				f.create("c", topics.Config{DefaultDelay: time.Minute, DedupWindow: time.Hour})
+				f.start(f.db)
+				at := time.Now().Add(40*time.Second + 500*time.Millisecond)
+				for i, row := range numbered(0, 50, "c") {
+					if i == 40 {
+						f.wantReceived("c", 0)
+					}
+					row.DeliverAt = &at
+					if dedup {
+						row.DedupID = string(row.Body)
+					}
+					f.send(row)
+				}
+				f.wantReceived("c", 50)
+			})
+		})
+	}
+}
+
+func TestPastDeliveryTimeNeedsNoDelays(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.start(f.db)
+		rows := numbered(0, 3, "a")
+		rows[0].DeliverAt, rows[1].DeliverAt, rows[2].DeliverAt = new(time.Unix(0, 0)), new(time.Now()), new(time.Now().Add(time.Hour))
+		f.send(rows...)
+		f.wantReceived("a", 2)
+		f.want("names the argument", strings.HasPrefix(f.db.backup().rejected[0].Reason, "deliver_at"), true)
+	})
+}
+
+func TestDeduplicationScopeOfAFIFOQueue(t *testing.T) {
+	for scope, want := range map[string]int{"queue": 1, "messageGroup": 2} {
+		t.Run(scope, func(t *testing.T) {
+			simulate(t, func(f *fixture) {
+				f.create("c", topics.Config{DedupWindow: time.Hour})
+				f.Subscribe("c", record.SQSSubscription, topics.SubscriptionConfig{
+					SQS: &record.SQSQueue{Attributes: map[string]string{"DeduplicationScope": scope}},
+				})
+				f.start(f.db)
+				rows := numbered(0, 2, "c")
+				rows[0].DedupID, rows[1].DedupID = "d", "d"
+				f.send(append(rows, rows...)...)
+				f.wantReceived("c", want)
+			})
+		})
+	}
+}
+
+func TestRejectionsAndAStopAreLoggedDespiteOtherErrors(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		_, stop := f.start(f.db)
+		f.send(outboxdb.Row{Topic: "missing"})
+		db := f.db.backup()
+		f.send(outboxdb.Row{Topic: "missing"})
+		f.db.restore(db) // until the restored heartbeat expires, the drain reports another deployment
+		time.Sleep(2 * outboxdb.HeartbeatTTL)
+		stop()
+		for _, text := range []string{"were rejected", "another deployment drains", "the outbox has stopped"} {
+			f.want(text, strings.Count(f.log.String(), text), 1)
+		}
+	})
+}
+
 func TestRestoreOfOneDatabaseStopsTheDrain(t *testing.T) {
 	for name, c := range map[string]struct {
 		restore func(f *fixture, db tables, older, newer record.OutboxCheckpoint)

@@ -3,8 +3,10 @@ package outbox_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -21,14 +23,18 @@ import (
 // fixture has an outbox and the topics "a" and "b".
 type fixture struct {
 	*testsys.System
-	t     *testing.T
-	db    *memorySource
-	scope record.Scope
+	t      *testing.T
+	db     *memorySource
+	scope  record.Scope
+	logger *slog.Logger
+	// log has the output of all drains. Read it only after they have stopped.
+	log strings.Builder
 }
 
 func simulate(t *testing.T, test func(*fixture)) {
 	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
 		f := &fixture{System: s, t: s.T.(*testing.T), db: &memorySource{ids: s.IDs, batchRows: 1000}}
+		f.logger = slog.New(slog.NewTextHandler(&f.log, nil))
 		f.db.resume()
 		f.PutRecord(&record.Format{Level: record.FormatLatest})
 		f.create("a", topics.Config{MinSegments: 2})
@@ -44,7 +50,7 @@ func (f *fixture) create(topic string, config topics.Config) {
 
 // start runs a drain in a new process.
 func (f *fixture) start(source outboxdb.Source, options ...testsys.Option) (_ *outbox.Drain, stop func()) {
-	deps := outbox.Deps{IDs: f.IDs, Clock: time.Now}
+	deps := outbox.Deps{IDs: f.IDs, Clock: time.Now, Logger: f.logger}
 	p := f.NewProcess(append(options, func(d *system.Deps) { deps.Meta = d.Meta })...)
 	deps.Topics, deps.Produce = p.Topics, p.Produce
 	d, done := outbox.New(deps, source, f.scope), make(chan struct{})

@@ -3,7 +3,6 @@ package outbox
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -103,10 +102,13 @@ func (s *sender) validate(topic *topics.Map, row *outboxdb.Row) error {
 	if err := topic.CheckWriter("produce", ""); err != nil {
 		return err
 	}
-	m, times := messageOf(row, s.deps.Clock()), topic.Topic.Config.Times()
+	const needsDelays = "needs a topic that allows delays; change the topic's setting delays"
+	m, times := messageOf(topic, row), topic.Topic.Config.Times()
 	switch {
 	case m.Delay > 0 && !times.AllowsDelay():
-		return queue.Invalid("delay", nil, "needs a topic that allows delays; change the topic's setting delays")
+		return queue.Invalid("delay", nil, needsDelays)
+	case m.DeliverAt > s.deps.Clock.Millis() && !times.AllowsDelay():
+		return queue.Invalid("deliver_at", nil, needsDelays)
 	case m.DedupID != "" && times.DedupWindow == 0:
 		return queue.Invalid("dedup_id", nil, "needs a topic with a dedup_window")
 	}
@@ -123,13 +125,13 @@ func (s *sender) reject(row *outboxdb.Row, cause error) {
 	delete(s.postponed, row.Topic)
 }
 
-func messageOf(row *outboxdb.Row, now time.Time) produce.Message {
-	m := produce.Message{Key: []byte(row.Key), Body: row.Body, Headers: row.Headers, DedupID: row.DedupID}
+func messageOf(topic *topics.Map, row *outboxdb.Row) produce.Message {
+	m := produce.Message{Key: []byte(row.Key), Body: row.Body, Headers: row.Headers, DedupID: row.DedupID, DedupPerKey: topic.DedupPerKey()}
 	switch {
 	case row.Delay != nil:
 		m.Delay, m.HasDelay = *row.Delay, true
 	case row.DeliverAt != nil:
-		m.Delay, m.HasDelay = max(row.DeliverAt.Sub(now.Truncate(time.Millisecond)), 0), true
+		m.DeliverAt = queue.Millis(max(row.DeliverAt.UnixMilli(), 1)) // 0 would mean that there is no such time
 	}
 	return m
 }

@@ -42,7 +42,7 @@ func (d *deduplicator) newRound(ctx context.Context, n int) (*dedupRound, error)
 		// All messages are to be stored, so they need not be encoded again.
 		round.plan = &plan{
 			planParams: whole.planParams, batches: whole.batches, object: whole.object, immediate: whole.immediate, delayed: whole.delayed,
-			results: slices.Clone(whole.results), hasDelays: whole.hasDelays, hasDedupIDs: true,
+			results: slices.Clone(whole.results), hasDelays: whole.hasDelays, hasFixedTimes: whole.hasFixedTimes, hasDedupIDs: true,
 		}
 		return round, nil
 	}

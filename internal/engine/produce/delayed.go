@@ -166,10 +166,22 @@ func (w delayedWriter) newEntries(from, to int) []meta.Op {
 // entryID returns the id of the n-th entry. It is derived from the nonce if other attempts or dedup records refer to
 // it, and is random otherwise.
 func (w delayedWriter) entryID(n int) queue.EntryID {
+	if w.plan.hasFixedTimes {
+		return w.orderedEntryID(n)
+	}
 	if w.plan.idempotent || w.plan.hasDedupIDs {
 		return queue.EntryIDOf(w.plan.refID(n))
 	}
 	return w.IDs.Entry()
+}
+
+// orderedEntryID returns an id that begins with the time of the request and with n. Entries that are due at the same time
+// are promoted in the order of their ids.
+func (w delayedWriter) orderedEntryID(n int) queue.EntryID {
+	id := w.plan.refID(n)
+	// An entry id consists of the last 10 bytes: 6 for the time, 1 for n, and 3 from the nonce.
+	binary.BigEndian.PutUint64(id[5:], uint64(w.plan.created)<<8|uint64(n&0xff))
+	return queue.EntryIDOf(id)
 }
 
 // addShardsIfThrottled calls write. If the store throttles it, it doubles the shards of the index and calls write once

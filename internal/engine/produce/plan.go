@@ -42,6 +42,8 @@ type plan struct {
 	// sticky says that no message has a key, and that all have the slot from stickySlot.
 	sticky bool
 
+	// hasFixedTimes says that some message has a DeliverAt.
+	hasFixedTimes bool
 	// hasDelays says that some message has a delay. Rejected messages count, because attempts may differ in what they
 	// reject.
 	hasDelays bool

@@ -130,16 +130,22 @@ func (p planner) validateMessage(m *Message, rec *batch.Record) (timing, []Warni
 	if m.TTL < 0 || m.TTL > queue.MaxTTL {
 		return timing{}, nil, errOutOfRange("ttl", queue.MaxTTL)
 	}
-	if m.Delay < 0 || m.Delay > queue.MaxMaxDelay {
+	delay, hasDelay := m.Delay, m.HasDelay
+	if m.DeliverAt != 0 {
+		// An overdue message goes through the index too, or it would overtake those that are due but not yet promoted.
+		delay, hasDelay = max(m.DeliverAt.Sub(p.created), time.Millisecond), true
+		p.hasFixedTimes = true
+	}
+	if delay < 0 || delay > queue.MaxMaxDelay {
 		return timing{}, nil, errOutOfRange("delay", queue.MaxMaxDelay)
 	}
-	t, warnings, err := p.resolveTiming(m.Delay, m.HasDelay, m.TTL)
+	t, warnings, err := p.resolveTiming(delay, hasDelay, m.TTL)
 	if err != nil {
 		return timing{}, nil, err
 	}
 	*rec = batch.Record{
 		Slot: p.keylessSlot(), Key: key, Headers: headers, Body: m.Body,
-		Delay: m.Delay, HasDelay: m.HasDelay, TTL: m.TTL, DedupID: []byte(m.DedupID),
+		Delay: delay, HasDelay: hasDelay, TTL: m.TTL, DedupID: []byte(m.DedupID),
 	}
 	switch {
 	case len(key) > 0:

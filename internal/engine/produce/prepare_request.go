@@ -34,7 +34,8 @@ func (s *Service) PrepareUpload(ctx context.Context, topic *topics.Map, m *Messa
 
 // Validate returns the error with which a topic would reject a message for its content. It makes no store call.
 func (s *Service) Validate(topic *topics.Map, m *Message) error {
-	p := planner{attempt: &attempt{Service: s, topic: topic}, plan: &plan{planParams: planParams{times: topic.Topic.Config.Times()}}}
+	params := planParams{created: s.Clock.Millis(), times: topic.Topic.Config.Times()}
+	p := planner{attempt: &attempt{Service: s, topic: topic}, plan: &plan{planParams: params}}
 	_, _, err := p.validateMessage(m, new(batch.Record))
 	return err
 }

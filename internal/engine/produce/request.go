@@ -39,6 +39,9 @@ type Message struct {
 	// Delay is the message's own delay if HasDelay is set. It only applies on topics that allow delays.
 	Delay    time.Duration
 	HasDelay bool
+	// DeliverAt, unless 0, replaces Delay by a fixed time. Messages with the same time keep the order of their requests,
+	// also after that time has passed. It must not be used in an idempotent request.
+	DeliverAt queue.Millis
 	// TTL is the message's lifetime from its creation. 0 means the topic's default_ttl.
 	TTL time.Duration
 	// DedupID makes later messages with the same id duplicates for the topic's dedup_window. With DedupPerKey, this

@@ -126,6 +126,12 @@ func (m *Map) tilesRing() bool {
 	return edge == queue.Slots
 }
 
+// DedupPerKey reports whether the topic is an SQS queue in which each message group has its own deduplication IDs.
+func (m *Map) DedupPerKey() bool {
+	sub := m.Subscriptions[record.SQSSubscription]
+	return sub != nil && sub.SQS.DedupPerKey()
+}
+
 // Triggered returns the subscriptions that have a trigger, ordered by name.
 func (m *Map) Triggered() (subs []*record.Subscription) {
 	for _, sub := range m.Subscriptions {

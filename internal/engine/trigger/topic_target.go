@@ -44,9 +44,7 @@ func (name topicTarget) Deliver(ctx context.Context, b Batch) Result {
 // copyOf returns the output that appends a message with its key, body, headers, dedup ID and remaining lifetime.
 func (f *Forwarder) copyOf(m *Message, to *Destination, now queue.Millis) (Output, error) {
 	out := Output{To: to, Message: produce.Message{Key: m.Key, Headers: forwardedHeaders(m), DedupID: string(m.DedupID)}}
-	if sub := to.Topic.Subscriptions[record.SQSSubscription]; sub != nil {
-		out.Message.DedupPerKey = sub.SQS.DedupPerKey()
-	}
+	out.Message.DedupPerKey = to.Topic.DedupPerKey()
 	if m.Expires != 0 {
 		out.Message.TTL = min(max(m.Expires.Sub(now), time.Millisecond), queue.MaxTTL)
 	}
