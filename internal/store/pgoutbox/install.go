@@ -3,10 +3,12 @@ package pgoutbox
 import (
 	"context"
 	_ "embed" // for install.sql
+	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -46,7 +48,7 @@ func (db *DB) Install(ctx context.Context, g Grants) (changed bool, err error) {
 	var installed int
 	err = db.transact(ctx, callTimeout, func(b *pgx.Batch) { b.Queue(versionSQL).QueryRow(into(&installed)) })
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
-		return false, err
+		return false, db.installError(err)
 	}
 	if installed > Version {
 		return false, db.versionError(installed)
@@ -54,15 +56,21 @@ func (db *DB) Install(ctx context.Context, g Grants) (changed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if _, err := db.pool.Exec(ctx, "BEGIN ISOLATION LEVEL READ COMMITTED;\n"+installSQL+GrantSQL(g)+"COMMIT"); err != nil {
-		if wrapped := db.wrapError(err); !queue.Is(wrapped, queue.KindDenied) {
-			return false, wrapped
-		}
-		return false, &queue.Error{
-			Op: "install outbox", Subject: db.name, Kind: queue.KindDenied, Err: err,
-			Message: "the role must own the schema spillway and its outbox, or be allowed to create that schema",
-		}
+		return false, db.installError(db.wrapError(err))
 	}
 	return installed != Version, nil
+}
+
+// installError replaces the advice for a missing privilege, because no grant allows a role to install the outbox.
+func (db *DB) installError(err error) error {
+	server, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok || server.Code != insufficientPrivilege {
+		return err
+	}
+	return &queue.Error{
+		Op: "install outbox", Subject: db.name, Kind: queue.KindDenied, Err: server,
+		Message: "the role must own the schema spillway and its outbox, or be allowed to create that schema",
+	}
 }
 
 const versionSQL = `SELECT spillway.outbox_version()`

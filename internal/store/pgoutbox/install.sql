@@ -85,6 +85,10 @@ BEGIN
   IF problem IS NOT NULL THEN
     RAISE invalid_parameter_value USING MESSAGE = 'spillway.enqueue: ' || problem;
   END IF;
+  -- The drain reads text as UTF-8, so one row that cannot be converted would fail every batch.
+  IF getdatabaseencoding() <> 'UTF8' THEN
+    PERFORM convert_to(concat_ws(' ', key, headers, dedup_id), 'UTF8');
+  END IF;
   -- The ID is drawn inside the INSERT, because the drain relies on the table's lock being taken first.
   INSERT INTO spillway.outbox
   VALUES (nextval('spillway.outbox_id'), clock_timestamp(), topic, body, nullif(key, ''), headers, delay, deliver_at, dedup_id)

@@ -4,6 +4,7 @@ package pgoutbox
 
 import (
 	"errors"
+	"net/url"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -48,6 +49,31 @@ func TestEnqueueArguments_Smoke(t *testing.T) {
 		`'t', 'b', dedup_id => repeat('d', 129)`: "dedup_id",
 	} {
 		f.wantRefused(`SELECT spillway.enqueue(`+args+`)`, "22023", "spillway.enqueue: "+field)
+	}
+}
+
+func TestEnqueueRejectsTextThatHasNoUTF8Form(t *testing.T) {
+	server := connect(t, servers.Postgres(t).URL())
+	for encoding, code := range map[string]string{"WIN1252": "22P05", "SQL_ASCII": "22021"} {
+		server.exec(`CREATE DATABASE "` + encoding + `" ENCODING '` + encoding + `' LOCALE 'C' TEMPLATE template0`)
+		address := must(url.Parse(server.url))
+		address.Path = "/" + encoding
+		f := connect(t, address.String())
+		must(f.Install(f.ctx, Grants{}))
+		for _, argument := range []string{`key => E'\x81'`, `headers => jsonb_build_object('h', E'\x81')`, `dedup_id => E'\x81'`} {
+			f.wantRefused(`SELECT spillway.enqueue('t', 'b', `+argument+`)`, code, "UTF8")
+		}
+		f.exec(`SELECT spillway.enqueue('t', 'b', convert_from('\x636cc3a9', 'UTF8'))`)
+		f.want("key", f.take().Rows[0].Key, "clé")
+	}
+}
+
+func TestInstallNeedsTheOwnerOfTheSchema(t *testing.T) {
+	f := connect(t, servers.Postgres(t).URL())
+	f.exec(`CREATE ROLE other; CREATE SCHEMA spillway`)
+	_, err := connect(t, f.url+"&role=other").Install(f.ctx, Grants{})
+	if !queue.Is(err, queue.KindDenied) || !strings.Contains(err.Error(), "must own the schema spillway") {
+		t.Errorf("got %v, want the advice to use the schema's owner", err)
 	}
 }
 

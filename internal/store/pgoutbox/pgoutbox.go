@@ -25,6 +25,8 @@ const (
 	callTimeout    = 15 * time.Second
 	// adminTimeout applies to commands that may visit millions of rows.
 	adminTimeout = 5 * time.Minute
+
+	insufficientPrivilege = "42501"
 )
 
 // settingsSQL makes a transaction independent of the application's defaults. Commits must be durable. Plans must use the
@@ -99,7 +101,7 @@ func (db *DB) wrapError(cause error) error {
 	switch server.Code {
 	case "3F000", "42P01", "42883": // no such schema, table or function
 		e.Kind, e.Message = queue.KindNotFound, "the outbox is not installed; run spillway outbox install"
-	case "42501":
+	case insufficientPrivilege:
 		e.Kind, e.Message = queue.KindDenied, "the role lacks a privilege; use the owner, or run SELECT spillway.grant_drain('ROLE') as the owner"
 	case "28000", "28P01":
 		e.Kind, e.Message = queue.KindDenied, "the server rejects the user or the password"
