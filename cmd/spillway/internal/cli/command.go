@@ -98,9 +98,9 @@ func (a *app) withArgs(c *cobra.Command) *cobra.Command {
 		names = append(names, name)
 	}
 	many := len(names) > 0 && strings.HasSuffix(names[len(names)-1], "...")
-	c.Args = func(_ *cobra.Command, got []string) error {
+	c.Args = func(c *cobra.Command, got []string) error {
 		if len(got) > len(names) && !many {
-			return unexpectedArgument(got[len(names)])
+			return unexpectedArgument(c, got[len(names)])
 		}
 		for i, name := range names {
 			if i >= len(got) && name[0] != '[' {
@@ -131,11 +131,18 @@ func mayContainPassword(text string) bool {
 
 // unexpectedArgument returns the usage error for an extra argument. It does not quote one that may contain a password,
 // such as a database URL without its flag, or a part of an unquoted connection string.
-func unexpectedArgument(arg string) error {
-	if mayContainPassword(arg) {
-		return exit.Usagef("unexpected argument, not shown because it may contain a password: pass a database as --postgres 'URL'")
+func unexpectedArgument(c *cobra.Command, arg string) error {
+	if !mayContainPassword(arg) {
+		return exit.Usagef("unexpected argument %q", arg)
 	}
-	return exit.Usagef("unexpected argument %q", arg)
+	advice := ""
+	switch fs := c.Flags(); {
+	case fs.Lookup("outbox") != nil:
+		advice = ": pass Spillway's database as --postgres 'URL', and an application's as --outbox 'URL'"
+	case fs.Lookup("postgres") != nil:
+		advice = ": pass a database as --postgres 'URL'"
+	}
+	return exit.Usagef("unexpected argument, not shown because it may contain a password%s", advice)
 }
 
 // completeTimeout limits how long shell completion waits for the server.

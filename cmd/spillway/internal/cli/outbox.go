@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -46,6 +47,9 @@ func (a *app) databaseCommand(name, short string, do func(context.Context, *conn
 			source, url = "the argument", args[0]
 		} else if url == "" {
 			return exit.Usagef("missing argument URL: name the application's database, or set %s", envOutbox)
+		}
+		if _, err := strconv.ParseInt(url, 10, 64); err == nil && c.Flags().Lookup("id") != nil {
+			return exit.Usagef("%s: must be a URL; to select a row, use --id %s", source, url)
 		}
 		if url, err = a.outboxURL(source, url); err != nil {
 			return err

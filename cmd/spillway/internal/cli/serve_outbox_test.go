@@ -47,6 +47,8 @@ func TestOutboxSettings(t *testing.T) {
 		"serve --config named.yaml":                 "named.yaml:1: outbox: must be a URL",
 		"outbox DB":                                 "unknown command",
 		"outbox status":                             "missing argument URL",
+		"serve DB":                                  "an application's as --outbox",
+		"outbox retry 4":                            "use --id 4",
 		"outbox status DB DB":                       "unexpected argument",
 		"outbox retry 17 SPILLWAY_OUTBOX=DB":        "must be a URL",
 		"outbox discard DB --yes --topic=":          "--topic is empty",
