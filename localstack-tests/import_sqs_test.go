@@ -70,7 +70,7 @@ func TestImportFromSQS(t *testing.T) {
 		run(t, p, 3, name, arnPrefix+"missing", "the queue does not exist")
 		switched := p.with("AWS_ENDPOINT_URL_SQS=" + server.URL)
 		run(t, switched, 2, name, arnPrefix+name, "itself")
-		run(t, switched, 0, name, url, "no dedup window", "imported 45 messages", "0 visible, 1 delayed, 0 in flight")
+		run(t, switched, 6, name, url, "no dedup window", "imported 45 messages", "1 of 46 messages were not imported", "0 visible, 1 delayed, 0 in flight")
 		got := importedBodies(t, target, server.URL+"/"+account+"/"+name, attributes)[""]
 		if slices.Sort(got); !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
@@ -95,12 +95,18 @@ func TestImportFromSQS(t *testing.T) {
 			done[*sqs.SetQueueAttributesOutput](t)(target.SetQueueAttributes(t.Context(), in))
 		}
 		limit("1024")
-		run(t, p, 6, name, arnPrefix+name, "imported 43 messages", "too_large", "2 visible, 0 delayed, 0 in flight")
+		create(t, "import-dead.fifo", map[string]string{"FifoQueue": "true"})
+		policy := map[string]string{"RedrivePolicy": `{"deadLetterTargetArn":"` + arnPrefix + `import-dead.fifo","maxReceiveCount":5}`}
+		done[*sqs.SetQueueAttributesOutput](t)(source.SetQueueAttributes(t.Context(), &sqs.SetQueueAttributesInput{QueueUrl: &url, Attributes: policy}))
+		run(t, p, 6, name, arnPrefix+name, "imported 43 messages", "too_large", "2 visible, 0 delayed, 0 in flight",
+			"has a redrive policy", "remove the queue's redrive policy before")
 		limit("4096")
 		run(t, p, 0, name, arnPrefix+name, "imported 2 messages", "0 visible, 0 delayed, 0 in flight")
 		if got := importedBodies(t, target, targetURL, attributes); !reflect.DeepEqual(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
+		create(t, "import-unordered", nil)
+		run(t, p, 0, "import-unordered", url, "does not deliver groups in order")
 	})
 }
 

@@ -52,8 +52,8 @@ Files from other programs need only a "body" column or field, or body_base64 for
 are key, headers (in a table, a JSON object or a map), created_at, ttl or expires_at, delay or visible_at, and
 dedup_id. A Parquet export does not record the remaining time to live, so its messages get their full TTL again.
 
-To resume an interrupted import, run the same command again; no message is stored twice. Until the import is
-complete, its progress is saved in FILE.import-TOPIC.json (for an S3 object, in the current folder) or in the file
+To resume an interrupted import of a file, run the same command again; no message is stored twice. Until the import
+is complete, its progress is saved in FILE.import-TOPIC.json (for an S3 object, in the current folder) or in the file
 that --state names. Standard input needs --state to be resumable. An import cannot be resumed after a purge, a
 truncation or a restore has removed its messages.
 

@@ -35,7 +35,10 @@ AWS_ENDPOINT_URL_SQS applies to an ARN, but not to a URL.
 
 A message that the topic rejects stays in SQS together with the rest of its FIFO group, and the exit code is 6.
 Such messages are invisible until the command ends, which it does after 1,000 of them. Ctrl-C finishes the
-messages that were already received.`
+messages that were already received.
+
+Without --follow, the exit code is 0 only if SQS reports an empty queue. Its counts can lag, and the messages of a
+killed import stay invisible for a minute, so the command waits up to 75 seconds for that.`
 
 // validateImportFlags rejects the flags that do not apply to the kind of source.
 func validateImportFlags(c *cobra.Command, fromSQS bool) error {
@@ -77,7 +80,14 @@ func (a *app) importFromSQS(ctx context.Context, topic, source string, f *import
 	if err != nil {
 		return err
 	}
-	if j.source, err = sqsdrain.Open(ctx, cfg, address); err != nil {
+	open := func() (err error) {
+		j.source, err = sqsdrain.Open(ctx, cfg, address)
+		return err
+	}
+	if err = open(); err != nil && f.follow {
+		err = a.retryUnavailable(ctx, j.s, true, open)
+	}
+	if err != nil {
 		return err
 	}
 	var t *client.Topic
@@ -91,16 +101,28 @@ func (a *app) importFromSQS(ctx context.Context, topic, source string, f *import
 		return err
 	}
 	dedup := t.Config.DedupWindow != nil && *t.Config.DedupWindow > 0
-	if !dedup {
-		a.notify("topic %s has no dedup window, so a message that SQS delivers twice is stored twice; "+
-			"to prevent that: spillway topic update %s --dedup-window 1h", topic, topic)
-	}
-	if _, err := j.s.client.GetSubscription(ctx, topic, record.SQSSubscription); queue.Is(err, queue.KindNotFound) {
-		a.notify("topic %s is not an SQS queue; if SQS clients should receive its messages, call CreateQueue with that name", topic)
-	}
+	j.notifyRisks(ctx, dedup)
 	started := time.Now()
 	err = j.drain(ctx, dedup, started)
 	return cmp.Or(j.outcome(err), j.printSummary(ctx, time.Since(started)))
+}
+
+// notifyRisks reports the settings of the queue and the topic that can repeat, reorder or divert messages.
+func (j *sqsImport) notifyRisks(ctx context.Context, dedup bool) {
+	if !dedup {
+		j.notify("topic %s has no dedup window, so a message that SQS delivers twice is stored twice; "+
+			"to prevent that: spillway topic update %s --dedup-window 1h", j.topic, j.topic)
+	}
+	switch sub, err := j.s.client.GetSubscription(ctx, j.topic, record.SQSSubscription); {
+	case queue.Is(err, queue.KindNotFound):
+		j.notify("topic %s is not an SQS queue; if SQS clients should receive its messages, call CreateQueue with that name", j.topic)
+	case err == nil && j.source.FIFO && (sub.Config.Ordering == nil || *sub.Config.Ordering != client.OrderingKey):
+		j.notify("queue %s is a FIFO queue, but topic %s is a standard queue, which does not deliver groups in order", j.source.Name, j.topic)
+	}
+	if j.source.HasRedrivePolicy {
+		j.notify("queue %s has a redrive policy: each run that leaves a message uses one of its receives, and after the last one "+
+			"SQS moves it to the dead-letter queue, where later messages overtake it; to prevent that, remove the policy", j.source.Name)
+	}
 }
 
 func (j *sqsImport) validateTopic(ctx context.Context, t *client.Topic) error {
@@ -148,7 +170,11 @@ func (j *sqsImport) drain(ctx context.Context, dedup bool, started time.Time) er
 	defer extend.Stop()
 	o := sqsdrain.Options{
 		Dedup: dedup, Follow: f.follow, Receivers: f.receivers, MaxFailed: maxSQSFailures,
-		Wait: sqsDrainWait, Grace: j.s.timeout, Extend: extend.C,
+		Wait: sqsDrainWait, Grace: j.s.timeout, Extend: extend.C, Settle: sqsdrain.SettleTime,
+		Settling: func(r *sqsdrain.Remaining) {
+			j.notify("SQS still counts %d visible messages and %d in flight; waiting up to %s for them or for newer counts",
+				r.Visible, r.InFlight, sqsdrain.SettleTime)
+		},
 		Produce: func(ctx context.Context, messages []client.Message, guard client.Guard) ([]client.Result, error) {
 			return j.s.client.Produce(ctx, j.topic, messages, guard)
 		},
@@ -161,7 +187,9 @@ func (j *sqsImport) drain(ctx context.Context, dedup bool, started time.Time) er
 	if f.follow {
 		o.Wait = sqsFollowWait
 		// The reporter holds back most failures until the end, which may never come.
-		o.Failed = func(id string, err error) { j.notify("SQS message %s: %s", id, exit.Line(err, j.s.endpoint)) }
+		o.Failed = func(id string, err error) {
+			j.notify("SQS message %s stays in SQS until the import is restarted: %s", id, exit.Line(err, j.s.endpoint))
+		}
 	}
 	if f.failFast {
 		o.MaxFailed = 1
@@ -180,11 +208,19 @@ func (j *sqsImport) drain(ctx context.Context, dedup bool, started time.Time) er
 func (j *sqsImport) outcome(err error) error {
 	failed := j.counts.Failed.Load()
 	partial := &exit.PartialError{Failed: failed, Total: failed + j.counts.Stored.Load(), What: "imported and remain in SQS"}
-	switch {
+	if j.source.HasRedrivePolicy {
+		partial.What += " (remove the queue's redrive policy before you run the import again)"
+	}
+	switch unreached := j.counts.Unreached.Load(); {
 	case errors.Is(err, sqsdrain.ErrTooManyFailures):
 		partial.What += ", and the import stopped there"
 	case err != nil && (!j.flags.follow || !errors.Is(err, exit.ErrInterrupted)): // a signal is the normal end of --follow
 		return err
+	case failed == 0 && unreached > 0:
+		return &exit.PartialError{
+			Failed: unreached, Total: unreached + j.counts.Stored.Load(),
+			What: "imported, because they are delayed or held by another consumer; run the command again later",
+		}
 	case failed == 0:
 		return nil
 	}

@@ -4,7 +4,7 @@
 //   - A message is deleted from SQS only after it is stored.
 //   - A message of a FIFO group is sent only after the previous one is stored.
 //   - A receiver finishes its batch before it receives another, and a message that cannot be stored stays invisible until
-//     the run ends. Failures therefore do not use up the receive counts that lead to a dead-letter queue.
+//     the run ends. A run therefore uses only one of the receives that a redrive policy allows.
 //
 // Converting messages is the job of internal/transport/sqsimport.
 package sqsdrain
@@ -32,6 +32,8 @@ const (
 	visibilitySeconds = 60
 	// ExtendInterval is the usual interval of Options.Extend.
 	ExtendInterval = 15 * time.Second
+	// SettleTime is the usual Options.Settle. It outlasts both visibilitySeconds and the minute by which SQS's counts can lag.
+	SettleTime = 75 * time.Second
 	// receiveGrace lets a response that is on its way arrive after a stop, so that its messages do not stay invisible.
 	receiveGrace = time.Second
 )
@@ -57,10 +59,15 @@ type Options struct {
 	MaxFailed uint64
 	// Wait is the duration of a long poll. Grace is the time to finish the received batches after a stop.
 	Wait, Grace time.Duration
+	// Settle is how long a run without Follow keeps polling while SQS counts messages but delivers none. Settling is called
+	// when that wait first begins.
+	Settle   time.Duration
+	Settling func(*Remaining)
 }
 
-// Counts is the progress of a run. Stored includes Duplicates.
-type Counts struct{ Stored, Bytes, Duplicates, Failed atomic.Uint64 }
+// Counts is the progress of a run. Stored includes Duplicates. Unreached is the number of messages that SQS still counted
+// when a run without failures found no more to receive.
+type Counts struct{ Stored, Bytes, Duplicates, Failed, Unreached atomic.Uint64 }
 
 type drain struct {
 	Options
@@ -69,7 +76,10 @@ type drain struct {
 	// busy counts the receivers that have a batch.
 	busy atomic.Int64
 
-	mu sync.Mutex // guards the maps
+	mu sync.Mutex // guards the fields below
+	// idleSince is when a receiver first found nothing after storedWhenIdle messages had been stored.
+	idleSince      time.Time
+	storedWhenIdle uint64
 	// held has the receipt handles of the messages to keep invisible, and failed the messages to leave, by message ID.
 	held   map[string]string
 	failed map[string]bool
@@ -80,7 +90,7 @@ type drain struct {
 	blocked map[string]string
 }
 
-// Run moves messages until the queue has no visible ones, ctx ends, or an error affects more than single messages. It
+// Run moves messages until it can receive no more, ctx ends, or an error affects more than single messages. It
 // then finishes the received batches, and makes the messages that it has not deleted visible again.
 func Run(ctx context.Context, source *Queue, o Options, counts *Counts) error {
 	d := &drain{
@@ -157,10 +167,46 @@ func (d *drain) runReceiver(ctx context.Context) error {
 		}
 		// A FIFO queue also looks empty while other receivers have all its groups.
 		if !d.Follow && d.busy.Load() == 0 && d.counts.Stored.Load() == storedBefore {
-			break
+			if drained, err := d.isDrained(ctx); drained || err != nil {
+				return err
+			}
 		}
 	}
 	return nil
+}
+
+// isDrained reports whether a receiver that has found nothing may stop. The messages of a killed run stay invisible for a
+// while, and hide the rest of their FIFO groups, so an empty response does not prove that the queue is empty.
+func (d *drain) isDrained(ctx context.Context) (bool, error) {
+	if d.counts.Failed.Load() > 0 {
+		return true, nil // the counts include the failed messages, and the run is incomplete anyway
+	}
+	var r *Remaining
+	err := d.Retry(ctx, func() (err error) {
+		r, err = d.source.Remaining(ctx)
+		return err
+	})
+	if err != nil {
+		return false, err
+	}
+	if r.Visible+r.InFlight > 0 && (d.busy.Load() > 0 || d.keepsSettling(r)) {
+		return false, nil
+	}
+	d.counts.Unreached.Store(uint64(r.Visible + r.InFlight + r.Delayed))
+	return true, nil
+}
+
+// keepsSettling reports whether less than Options.Settle has passed without a message being stored.
+func (d *drain) keepsSettling(r *Remaining) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.idleSince.IsZero() {
+		d.Settling(r)
+	}
+	if stored := d.counts.Stored.Load(); d.idleSince.IsZero() || stored != d.storedWhenIdle {
+		d.idleSince, d.storedWhenIdle = time.Now(), stored
+	}
+	return time.Since(d.idleSince) < d.Settle
 }
 
 // move stores a batch, and deletes the stored messages even if others failed.

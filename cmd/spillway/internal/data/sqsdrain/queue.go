@@ -20,6 +20,7 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/pkg/client/sigv4"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -69,14 +70,16 @@ func ParseAddress(text string) (Address, error) {
 // Queue is the source of an import.
 type Queue struct {
 	Name string
+	FIFO bool
+	// HasRedrivePolicy means that SQS moves a message to a dead-letter queue after some receives.
+	HasRedrivePolicy bool
 	// Created is the queue's creation time in Unix seconds. Header is the header of a response from its server. Both help
 	// to recognize a queue that Spillway serves.
 	Created int64
 	Header  http.Header
 
-	api  *sqs.Client
-	url  string
-	fifo bool
+	api *sqs.Client
+	url string
 }
 
 // Open looks up a queue without receiving from it. The host in a URL overrides the endpoint of cfg, because
@@ -102,7 +105,8 @@ func Open(ctx context.Context, cfg aws.Config, a Address) (*Queue, error) {
 	if err != nil {
 		return nil, err
 	}
-	q.fifo, q.Created = out.Attributes["FifoQueue"] == "true", number(out, "CreatedTimestamp")
+	q.FIFO, q.HasRedrivePolicy = out.Attributes["FifoQueue"] == "true", out.Attributes["RedrivePolicy"] != ""
+	q.Created = number(out, "CreatedTimestamp")
 	if response, ok := awsmiddleware.GetRawResponse(out.ResultMetadata).(*smithyhttp.Response); ok {
 		q.Header = response.Header
 	}
@@ -210,6 +214,9 @@ func (q *Queue) explain(action string, err error) error {
 		return nil
 	}
 	e := &queue.Error{Op: "sqs:" + action, Subject: q.Name, Kind: queue.KindInternal, Message: err.Error()}
+	if strings.Contains(e.Message, "get identity") { // the SDK has no error type for missing credentials
+		e.Message = exit.Line(&sigv4.CredentialsError{Err: err}, "")
+	}
 	switch {
 	case errors.As(err, new(*types.QueueDoesNotExist)):
 		e.Kind, e.Message = queue.KindNotFound, "the queue does not exist, or these AWS credentials cannot see it; check its name, account and region"

@@ -77,7 +77,7 @@ func (d *drain) nextRequest(pending []types.Message) (sources []types.Message, r
 		switch blocker := d.blockerOf(m); {
 		case blocker != "":
 			d.leave(m, fmt.Errorf("it must not overtake message %s of its group", blocker))
-		case d.source.fifo && taken[groupOf(m)], size >= fullRequestBytes:
+		case d.source.FIFO && taken[groupOf(m)], size >= fullRequestBytes:
 			rest = append(rest, m)
 		default:
 			converted := d.convert(m)
@@ -127,7 +127,7 @@ func (d *drain) leave(m types.Message, reason error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.failed[id] = true
-	if d.source.fifo {
+	if d.source.FIFO {
 		d.blocked[groupOf(m)] = cmp.Or(d.blocked[groupOf(m)], id)
 	}
 	d.counts.Failed.Add(1)
