@@ -111,7 +111,7 @@ func (a *app) runSelftest(ctx context.Context, o selftestOptions) (*selftest.Rep
 			return nil, err
 		}
 		defer api.Close() //nolint:gocritic // all clients are used after the loop
-		endpoints[i] = selftest.Endpoint{Name: t.name, Client: api}
+		endpoints[i] = selftest.Endpoint{Name: t.name, Client: api, Anonymous: t.config.token == "" && !t.config.signs()}
 		if t.sqsURL != "" {
 			endpoints[i].AWS = &selftest.AWSClient{URL: t.sqsURL, Output: t.sqsOutput, HTTP: &http.Client{Transport: transport}, KeyID: keyID, Secret: secret}
 		}
@@ -119,7 +119,9 @@ func (a *app) runSelftest(ctx context.Context, o selftestOptions) (*selftest.Rep
 		a.notify("testing %s at %s", t.name, t.config.endpoint)
 	}
 	a.notify("the temporary topics start with %s", options.Prefix)
+	stopNotice := context.AfterFunc(ctx, func() { a.notify("removing the temporary topics; a second Ctrl-C leaves them behind") })
 	report.Run(ctx, endpoints, options)
+	stopNotice()
 	if len(report.Left) > 0 {
 		a.notify("these temporary topics could not be removed: %s", strings.Join(report.Left, " "))
 	}

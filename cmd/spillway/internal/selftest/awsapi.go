@@ -103,9 +103,18 @@ func (c *AWSClient) errorOf(action string, status int, out awsResponse) error {
 	case c.KeyID == "":
 		return &skipError{"this API needs a key, and none was given", fixKeys}
 	case out.Code == "SignatureDoesNotMatch":
-		return &skipError{err.Error(), "check " + EnvSecret + ", this machine's clock, and that no proxy changes the Host header or the path"}
+		return &keyError{err, "check " + EnvSecret + ", this machine's clock, and that no proxy changes the Host header or the path"}
+	case out.Code == "InvalidClientTokenId":
+		return &keyError{err, fixKeys}
 	}
 	return &skipError{err.Error(), fixKeys}
+}
+
+// keyError means that the given key was not accepted. Unlike a missing right, that fails the check, because the cause may
+// be in the deployment.
+type keyError struct {
+	error
+	fix string
 }
 
 // receive waits for a message with the given body, and deletes it.
@@ -149,7 +158,7 @@ func (p *probe) orNatively(topic string, remove func(context.Context) error) fun
 		if remove(ctx) == nil {
 			return nil
 		}
-		return p.uninterrupted(ctx, func(ctx context.Context) error { return ignoreMissing(p.Client.DeleteTopic(ctx, topic)) })
+		return p.deleteTopic(ctx, topic)
 	}
 }
 

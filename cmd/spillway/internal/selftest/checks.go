@@ -18,7 +18,7 @@ type check struct {
 }
 
 func connectCheck() check {
-	return check{"connect", (*probe).connect, "the API responds and reads its metadata store", "check the URL, the network and --ca-file"}
+	return check{"connect", (*probe).connect, "the API responds and reads its metadata store", "check the URL (http or https, and without /v1), the network and --ca-file"}
 }
 
 func checks() []check {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -20,11 +21,28 @@ type resource struct {
 	err error
 }
 
+// uninterruptedTimeout limits each creation and removal. It equals the limit of API Gateway.
+const uninterruptedTimeout = 30 * time.Second
+
 // uninterrupted calls f with its own time limit, even if ctx is done.
-func (p *probe) uninterrupted(ctx context.Context, f func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.options.Timeout)
+func (e *endpointRun) uninterrupted(ctx context.Context, f func(context.Context) error) error {
+	if e.unresponsive.Load() {
+		return errUnresponsive
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(e.options.Timeout, uninterruptedTimeout))
 	defer cancel()
 	return f(ctx)
+}
+
+// deleteTopic deletes a topic through the native API. It succeeds if the topic does not exist.
+func (e *endpointRun) deleteTopic(ctx context.Context, topic string) error {
+	return e.uninterrupted(ctx, func(ctx context.Context) error {
+		err := ignoreMissing(e.Client.DeleteTopic(ctx, topic))
+		if err != nil && ctx.Err() != nil {
+			e.unresponsive.Store(true)
+		}
+		return err
+	})
 }
 
 // create creates a topic and records it for removal, unless the server has rejected the request. It waits for the response
@@ -34,8 +52,8 @@ func (p *probe) create(ctx context.Context, topic string, create, remove func(co
 		return err
 	}
 	err := p.uninterrupted(ctx, create)
-	var skip *skipError
-	if !errors.As(err, &skip) && !callerDenied(err) && !errors.Is(err, client.ErrTopicExists) {
+	rejected := errors.As(err, new(*skipError)) || errors.As(err, new(*keyError)) || callerDenied(err) || errors.Is(err, client.ErrTopicExists)
+	if !rejected && !errors.Is(err, errUnresponsive) {
 		p.created = append(p.created, resource{topic: topic, remove: remove})
 	}
 	return err
@@ -48,25 +66,27 @@ func (p *probe) removeAll(ctx context.Context) {
 	}
 }
 
-// cleanupResult sets e.left, and returns the result of the removals if there were any.
-func (e *endpointRun) cleanupResult(probes []probe) []Result {
+// finishCleanup repeats the failed removals at other servers of the same deployment. It sets e.left, and adds the result of
+// the removals if there were any.
+func (e *endpointRun) finishCleanup(ctx context.Context, runs []*endpointRun) {
 	var total int
 	var cause error
-	for _, p := range probes {
-		for _, r := range p.created {
+	for _, p := range e.probes {
+		for _, r := range slices.Backward(p.created) {
 			total++
-			if r.err != nil {
+			removesIt := func(other *endpointRun) bool { return e.isPeerOf(other) && other.deleteTopic(ctx, r.topic) == nil }
+			if r.err != nil && !slices.ContainsFunc(runs, removesIt) {
 				e.left, cause = append(e.left, r.topic), r.err
 			}
 		}
 	}
 	if total == 0 {
-		return nil
+		return
 	}
 	r := Result{Endpoint: e.Name, Check: "cleanup", Status: Pass, Message: "all temporary topics were removed"}
 	if cause != nil {
 		r.Status, r.Fix = Fail, "remove each with: spillway topic delete TOPIC"
 		r.Message = fmt.Sprintf("could not remove %s: %s", strings.Join(e.left, ", "), doctor.OneLine(cause))
 	}
-	return []Result{r}
+	e.results = append(e.results, r)
 }

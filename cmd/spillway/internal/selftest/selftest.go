@@ -12,11 +12,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
@@ -33,13 +32,15 @@ type Endpoint struct {
 	Client *client.Client
 	// AWS calls the SQS and SNS APIs. It is nil if the stack does not serve them.
 	AWS *AWSClient
+	// Anonymous means that Client has no credentials.
+	Anonymous bool
 }
 
 // Options are the arguments of Run.
 type Options struct {
 	// Prefix starts the name of every temporary topic. Create it with RandomPrefix.
 	Prefix string
-	// Timeout limits each check, and separately each creation and removal of a topic.
+	// Timeout limits each check.
 	Timeout time.Duration
 	// OnAWS selects the advice for a stack, and adds the cost model's durations to the report.
 	OnAWS bool
@@ -51,6 +52,9 @@ func RandomPrefix(prefix string) string { return prefix + strings.ToLower(rand.T
 // maxConcurrent leaves room within the 10 concurrent functions of a new AWS account.
 const maxConcurrent = 5
 
+// pingTimeout limits the request that tells a failed feature from an endpoint that does not respond.
+const pingTimeout = 10 * time.Second
+
 // Run runs every check at every endpoint, and adds the results to r. If ctx is canceled, unfinished checks are NotChecked.
 func (r *Report) Run(ctx context.Context, endpoints []Endpoint, o Options) {
 	runs := make([]*endpointRun, len(endpoints))
@@ -61,6 +65,9 @@ func (r *Report) Run(ctx context.Context, endpoints []Endpoint, o Options) {
 		wg.Go(func() { runs[i].runAll(ctx, slots) })
 	}
 	wg.Wait()
+	for _, run := range runs {
+		run.finishCleanup(ctx, runs)
+	}
 	var assumed cost.Durations
 	if o.OnAWS {
 		assumed = r.assumedDurations(ctx)
@@ -83,7 +90,10 @@ type endpointRun struct {
 	servers []wire.Server
 	// results begins with the result of the connect check.
 	results []Result
+	probes  []probe
 	left    []string
+	// unresponsive is set once the endpoint has stopped responding. Later checks and removals would only wait for their timeouts.
+	unresponsive atomic.Bool
 }
 
 // probe is the state of one check at one endpoint.
@@ -111,12 +121,16 @@ func (e *endpointRun) runAll(ctx context.Context, slots chan struct{}) {
 		wg.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
+			if e.unresponsive.Load() {
+				results[i] = Result{Endpoint: e.Name, Check: c.name, Status: NotChecked, Message: errUnresponsive.Error()}
+				return
+			}
 			results[i] = probes[i].run(ctx, c)
 			probes[i].removeAll(ctx)
 		})
 	}
 	wg.Wait()
-	e.results = slices.Concat([]Result{connected}, results, e.cleanupResult(probes))
+	e.results, e.probes = append([]Result{connected}, results...), probes
 }
 
 // skipError says why a check cannot run, and what it needs.
@@ -140,13 +154,15 @@ func (p *probe) run(ctx context.Context, c check) Result {
 		r.Message, r.Fix = skip.reason, skip.fix
 	case callerDenied(err):
 		r.Message, r.Fix = doctor.OneLine(err), p.accessFix(err)
-		if api, ok := errors.AsType[*client.APIError](err); ok && api.Status == http.StatusUnauthorized {
+		if api, ok := errors.AsType[*client.APIError](err); ok && api.Status == http.StatusUnauthorized && !p.hasOnlyAKey() {
 			r.Status = Fail // unlike a missing right, a missing or unknown token prevents every check
 		}
 	default:
-		r.Status, r.Message, r.Fix = Fail, doctor.OneLine(err), c.fixFor(err)+"; read the server's log"
+		r.Status, r.Message, r.Fix = Fail, doctor.OneLine(err), p.fixFor(ctx, c, err)
 		if p.options.OnAWS {
-			r.Fix = c.fixFor(err) + "; fix what spillway doctor reports for the stack, and read the functions' logs"
+			r.Fix += "; fix what spillway doctor reports for the stack, and read the functions' logs"
+		} else {
+			r.Fix += "; read the server's log"
 		}
 		if limited.Err() != nil {
 			r.Message = fmt.Sprintf("not finished within %s (--check-timeout): %s", p.options.Timeout, r.Message)
@@ -155,16 +171,31 @@ func (p *probe) run(ctx context.Context, c check) Result {
 	return r
 }
 
-// fixFor returns the advice for a failed check. A failed connection says nothing about the feature under test.
-func (c check) fixFor(err error) string {
-	const unreachable = "check that the server is still running and reachable"
-	switch _, network := errors.AsType[*net.OpError](err); {
-	case !network, c.name == "connect":
-		return c.fix
-	case c.name == "upload": // the connection may have been one to the bucket
-		return unreachable + "; " + c.fix
+// hasOnlyAKey reports whether the caller can use only the SQS and SNS APIs, as on a server that has keys but no tokens.
+func (e Endpoint) hasOnlyAKey() bool { return e.Anonymous && e.AWS != nil && e.AWS.KeyID != "" }
+
+var errUnresponsive = errors.New("the endpoint has stopped responding")
+
+// fixFor returns the advice for a failed check. If a simple request fails too, the feature under test is not the cause.
+func (p *probe) fixFor(ctx context.Context, c check, err error) string {
+	const storage = "the server cannot use its storage; check the database with spillway doctor --postgres URL"
+	if rejected, ok := errors.AsType[*keyError](err); ok {
+		return rejected.fix
 	}
-	return unreachable
+	if c.name != "connect" {
+		ctx, cancel := context.WithTimeout(ctx, min(p.options.Timeout, pingTimeout))
+		defer cancel()
+		_, err = p.Client.GetTopic(ctx, p.topic)
+	}
+	api, responded := errors.AsType[*client.APIError](err)
+	switch {
+	case responded && api.Status == http.StatusServiceUnavailable && !p.options.OnAWS:
+		return storage
+	case err == nil, responded && api.Status != 0, c.name == "connect", ctx.Err() != nil:
+		return c.fix
+	}
+	p.unresponsive.Store(true)
+	return errUnresponsive.Error() + "; check that the server is still running and reachable"
 }
 
 // callerDenied reports whether the API rejected the caller.

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 
@@ -153,6 +154,7 @@ func TestEachCheckNoticesItsFault(t *testing.T) {
 		{"forward", faults{`/trigger `: respond(403, `{"error":{"code":"forbidden","message":"see forwardAdmins"}}`)}, NotChecked, "add your role"},
 		{"sqs", faults{`=SendMessage`: rewrite("MessageBody=", "MessageBody=x")}, Fail, "body differs"},
 		{"sqs", faults{`Action=`: respond(403, "")}, NotChecked, EnvKeyID},
+		{"claim", faults{`/claims |^GET /v1/topics/t `: respond(503, "")}, Fail, "doctor --postgres"},
 		{"sns", faults{`=Publish`: rewrite("Message=", "Message=x")}, Fail, "body differs"},
 		{"sns", faults{`=CreateTopic`: loseResponse}, Fail, "HTTP 502"},
 		{"sqs", faults{`=CreateQueue`: loseResponse}, Fail, "HTTP 502"},
@@ -235,8 +237,44 @@ func TestServerThatStopsIsNamedAsTheCause(t *testing.T) {
 	e := Endpoint{Client: c, AWS: &AWSClient{URL: address, HTTP: refuse}}
 	for _, check := range checks() {
 		r := newProbe(e, time.Minute).run(t.Context(), check)
-		if r.Status != Fail || !strings.Contains(r.Fix, "still running") || strings.Contains(r.Fix, check.fix) != (check.name == "upload") {
+		if r.Status != Fail || !strings.Contains(r.Fix, "still running") || strings.Contains(r.Fix, check.fix) {
 			t.Errorf("got %+v", r)
 		}
+	}
+}
+
+// The endpoint stops responding after it has created its first topic.
+func TestTopicsOfAFrozenEndpointAreRemovedThroughItsPeer(t *testing.T) {
+	t.Parallel()
+	for name, peerID := range map[string]string{"same deployment": "a", "another deployment": "b"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			servers := func(id string) fault { return respond(200, `{"servers":[{"id":"`+id+`","self":true}]}`) }
+			var frozen, thawed atomic.Bool
+			e := start(t, faults{``: func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+				switch {
+				case frozen.Load() && !thawed.Load():
+					<-r.Context().Done()
+				case r.URL.Path == "/v1/servers":
+					servers("a")(w, r, server)
+				default:
+					frozen.Store(r.Method != http.MethodGet)
+					server.ServeHTTP(w, r)
+				}
+			}})
+			options := Options{Timeout: time.Second}
+			run := &endpointRun{Endpoint: e, options: options, prefix: "t-"}
+			run.runAll(t.Context(), make(chan struct{}, 1))
+			thawed.Store(true)
+			r := &Report{Results: run.results}
+			if r.Count(); r.Failed != 1 || r.NotChecked != len(checks())-1 || !strings.Contains(r.Text(), "still running") {
+				t.Error(r.Text())
+			}
+			peer := &endpointRun{Endpoint: e, options: Options{Timeout: time.Minute}, servers: []wire.Server{{ID: peerID}}}
+			run.finishCleanup(t.Context(), []*endpointRun{run, peer})
+			if left := topicsOf(t, e); !slices.Equal(left, run.left) || (len(left) == 0) != (peerID == "a") {
+				t.Errorf("topics afterwards: %v; reported: %v", left, run.left)
+			}
+		})
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // listServers reads the servers that the endpoint knows. An older server has no such list, so an error is not a finding.
@@ -16,6 +18,13 @@ func (e *endpointRun) listServers(ctx context.Context) {
 	if list, err := e.Client.Servers(ctx); err == nil {
 		e.servers = list.Servers
 	}
+}
+
+// isPeerOf reports whether other is another endpoint of the same deployment.
+func (e *endpointRun) isPeerOf(other *endpointRun) bool {
+	return e != other && slices.ContainsFunc(e.servers, func(s wire.Server) bool {
+		return slices.ContainsFunc(other.servers, func(theirs wire.Server) bool { return theirs.ID == s.ID })
+	})
 }
 
 // untestedServers reports the registered servers that did not respond at any endpoint. It does not call them itself: their

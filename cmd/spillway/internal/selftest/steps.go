@@ -42,7 +42,7 @@ func (p *probe) createTopic(ctx context.Context, name string, config client.Subs
 	err := p.create(ctx, name, func(ctx context.Context) error {
 		_, err := p.Client.CreateTopic(ctx, name, client.TopicConfig{Delays: new(client.DelaysAllowed)})
 		return err
-	}, func(ctx context.Context) error { return ignoreMissing(p.Client.DeleteTopic(ctx, name)) })
+	}, func(ctx context.Context) error { return p.deleteTopic(ctx, name) })
 	if err != nil {
 		return err
 	}
