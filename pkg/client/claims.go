@@ -42,6 +42,9 @@ type ClaimOptions struct {
 	// PollPause, if not nil, is set to the pause between short polls that the deployment recommends for a quiet
 	// subscription because it pays for long polls. It is set to 0 if the deployment announces none.
 	PollPause *time.Duration
+	// DeliveryInterval, if not nil, is set to the average time between two deliveries under a rate limit that takes more than a
+	// second to refill, and otherwise to 0. A released message has used up its delivery.
+	DeliveryInterval *time.Duration
 	// PollID, if set, names the request for EndPoll. It must be random, and consist of 1 to wire.MaxPollIDBytes letters,
 	// digits, hyphens and underscores.
 	PollID string
@@ -107,7 +110,10 @@ func (c *Client) claim(ctx context.Context, topic, subscription string, o ClaimO
 				*o.More = resp.Header.Get(wire.HeaderMore) == "true"
 			}
 			if o.PollPause != nil {
-				*o.PollPause = parsePollPause(resp.Header.Get(wire.HeaderPollPause))
+				*o.PollPause = parseSeconds(resp.Header.Get(wire.HeaderPollPause), wire.MaxPollPause)
+			}
+			if o.DeliveryInterval != nil {
+				*o.DeliveryInterval = parseSeconds(resp.Header.Get(wire.HeaderDeliveryInterval), queue.MaxRatePeriod)
 			}
 			readErr = f.readAll(ctx, resp.Body)
 			if len(f.messages) == 0 && resp.Header.Get(wire.HeaderEndOfTopic) == "true" {
@@ -125,9 +131,9 @@ func (c *Client) claim(ctx context.Context, topic, subscription string, o ClaimO
 	return f.messages, readErr
 }
 
-// parsePollPause returns the value of wire.HeaderPollPause, or 0 if it is absent or invalid.
-func parsePollPause(value string) time.Duration {
-	if s, err := strconv.ParseFloat(value, 64); err == nil && s > 0 && s <= wire.MaxPollPause.Seconds() {
+// parseSeconds returns the value of a header, or 0 if it is absent, invalid or above the limit.
+func parseSeconds(value string, limit time.Duration) time.Duration {
+	if s, err := strconv.ParseFloat(value, 64); err == nil && s > 0 && s <= limit.Seconds() {
 		return time.Duration(s * float64(time.Second))
 	}
 	return 0

@@ -259,7 +259,7 @@ func (c *Consumer) connectAndRun(ctx context.Context, handler Handler, health *r
 				return err
 			}
 			if member != nil {
-				member.attach(r, &s.Config)
+				member.attach(r)
 			}
 			health.recordStart(r)
 			r.notePause(s.Paused || s.Status != nil && s.Status.TopicPaused)
@@ -301,7 +301,7 @@ func (c *Consumer) warnOfRateLimit(ctx context.Context) {
 		}
 	}
 	c.client.onWarning("the rate limit of " + c.topic + "/" + c.subscription + " may have held messages back (still ready: " + remaining +
-		"); to receive them, wait longer or keep the consumer running")
+		"); to receive them, wait longer or keep the consumer running (in the command line: --wait or --follow)")
 }
 
 // outage tracks consecutive failed requests.

@@ -42,6 +42,8 @@ type claimResult struct {
 	inconclusive bool
 	paused       bool
 	pollPause    time.Duration
+	// deliveryInterval is as in ClaimOptions.
+	deliveryInterval time.Duration
 }
 
 // claimPacing is the history that determines when the next claim is sent.
@@ -222,6 +224,7 @@ func (r *consumerRun) claim(plan claimPlan) claimResult {
 	o := ClaimOptions{
 		MaxMessages: plan.messages, MaxBytes: r.options.MaxBytes, VisibilityTimeout: r.leases.visibility,
 		ByReference: r.options.ByReference, Paused: &c.paused, More: &c.inconclusive, PollPause: &c.pollPause,
+		DeliveryInterval: &c.deliveryInterval,
 	}
 	acks := r.takePiggybacked()
 	if len(acks) > 0 {

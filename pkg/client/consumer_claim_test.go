@@ -63,6 +63,23 @@ func TestClaimsGrowForFastHandlers(t *testing.T) {
 	}
 }
 
+func TestRateLimitBoundsTheLookahead(t *testing.T) {
+	for interval, want := range map[string]int{"432": 2, "0.1": 7} {
+		faketime.Test(t, func(t *testing.T) {
+			s := newFake(t)
+			s.interval = interval
+			s.fill(200)
+			s.faults = faultOf("claims", fault{delay: time.Millisecond})
+			r := consume(t, s, ConsumerOptions{Parallelism: 2}, succeed)
+			r.until("all done", allDone(200))
+			r.mustStop()
+			if s.maxClaim != want {
+				t.Errorf("with an interval of %s s, the largest claim has %d messages, want %d", interval, s.maxClaim, want)
+			}
+		})
+	}
+}
+
 func TestConsumerGivesBackWhenHandlersTurnSlow(t *testing.T) {
 	for name, row := range map[string]struct {
 		options           ConsumerOptions

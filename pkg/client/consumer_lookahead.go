@@ -19,6 +19,9 @@ const (
 type lookahead struct {
 	slots   int
 	horizon time.Duration
+	// deliveryInterval is that of the last response. Messages that are given back have used up a rate limit, so the lookahead
+	// is at most what the limit allows within the horizon.
+	deliveryInterval time.Duration
 
 	duration time.Duration // estimated duration of a handler
 	samples  int64         // number of handlers that the estimate is based on
@@ -52,6 +55,9 @@ func (l *lookahead) valid(now time.Time) bool {
 func (l *lookahead) messages(now time.Time, running iter.Seq[time.Time], limit int) int {
 	if !l.valid(now) {
 		return 0
+	}
+	if l.deliveryInterval > 0 {
+		limit = min(limit, int(l.horizon/l.deliveryInterval))
 	}
 	onTime, starts := l.slots, 0.0
 	for started := range running {

@@ -1,14 +1,11 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // maxReservation is how long free slots wait for the claim of the source whose turn it is.
@@ -37,7 +34,6 @@ type poolMember struct {
 	pool              *slotPool
 	run               *consumerRun // nil until the subscription has been read
 	step, virtualTime float64
-	maxWait           time.Duration // how long a message waits for a slot before it is given back
 	// backlog means that the server probably has messages. The source then keeps its turn even if it holds none, and does
 	// not long-poll.
 	backlog bool
@@ -107,24 +103,22 @@ func (p *slotPool) stalled() bool {
 }
 
 // attach makes a run that has not started yet use the pool. It takes the lock.
-func (m *poolMember) attach(r *consumerRun, config *SubscriptionConfig) {
+func (m *poolMember) attach(r *consumerRun) {
 	m.pool.mu.Lock()
 	defer m.pool.mu.Unlock()
 	r.member, r.mu, r.readyChanged.L, r.ackGate = m, &m.pool.mu, &m.pool.mu, &m.pool.ackGate
-	m.run, m.maxWait = r, 2*r.lookahead.horizon
-	if !r.options.NoAutoExtend {
-		// A released message has used up its delivery of a rate limit. If it were released before the limit allows another,
-		// the source would rarely have a message when a slot becomes free.
-		m.maxWait = max(m.maxWait, deliveryInterval(config.RateLimit), deliveryInterval(config.RateLimitPerKey))
-	}
+	m.run = r
 }
 
-// deliveryInterval returns the average time between two deliveries under a limit, or 0 if there is no limit.
-func deliveryInterval(limit *wire.RateLimit) time.Duration {
-	if limit == nil || limit.Deliveries == 0 {
-		return 0
+// maxWait returns how long a message waits for a slot before it is given back.
+func (m *poolMember) maxWait() time.Duration {
+	l := &m.run.lookahead
+	if m.run.options.NoAutoExtend {
+		return 2 * l.horizon
 	}
-	return time.Duration(cmp.Or(limit.Period, 1) * float64(time.Second) / float64(limit.Deliveries))
+	// A released message has used up its delivery of a rate limit. If it were released before the limit allows another,
+	// the source would rarely have a message when a slot becomes free.
+	return max(2*l.horizon, l.deliveryInterval)
 }
 
 func (m *poolMember) hasReady() bool { return m.run != nil && len(m.run.ready) > 0 }
@@ -257,7 +251,7 @@ func (m *poolMember) recordClaim(c *claimResult) {
 func (m *poolMember) takeStranded() (chains []*delivery) {
 	r := m.run
 	r.ready = slices.DeleteFunc(r.ready, func(d *delivery) bool {
-		stranded := time.Since(d.queued) >= m.maxWait
+		stranded := time.Since(d.queued) >= m.maxWait()
 		if stranded {
 			chains = append(chains, d)
 		}

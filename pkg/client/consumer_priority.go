@@ -42,7 +42,7 @@ func (e *SourceError) Unwrap() error { return e.Err }
 //
 // If it is the turn of a source with a backlog, free handlers wait up to a second for its next claim. They do not wait for a
 // source whose last claim failed, or returned fewer messages than requested. A message that has waited for a handler for
-// about a second is released without counting the delivery. If the source has a rate limit when Run starts, the message
+// about a second is released without counting the delivery. If the source has a rate limit, the message
 // waits at least for the time between two deliveries.
 //
 // Parallelism, Limit and StopWhenEmpty apply to all sources together, and the other options to each source. Prefetch is only

@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
@@ -218,11 +217,13 @@ func TestPriorityWaiting(t *testing.T) {
 		})
 	}
 	priorityTest(t, "a rate-limited message waits with an extended claim", func(t *testing.T, f *priorityFixture) {
-		f.a.rateLimit = &wire.RateLimit{Deliveries: 1, Period: 60}
 		f.a.visibility = 5 * time.Second
 		f.b.fill(5)
 		f.start(t, ConsumerOptions{Parallelism: 1}, 20*time.Second)
 		f.first(1)
+		f.a.mu.Lock()
+		f.a.interval = "60" // the limit is set while the consumer runs
+		f.a.mu.Unlock()
 		f.a.publish(1)
 		if got := f.first(3); got != "bab" || f.a.count("release") != 0 {
 			t.Errorf("got %s with %d releases, want bab with none", got, f.a.count("release"))

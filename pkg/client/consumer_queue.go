@@ -32,6 +32,9 @@ func (r *consumerRun) enqueue(ds []*delivery, c *claimResult) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if c.err == nil {
+		r.lookahead.deliveryInterval = c.deliveryInterval
+	}
 	r.requested -= n
 	r.remaining += int64(n - len(ds))
 	r.held += len(ds)

@@ -74,7 +74,7 @@ type fakeServer struct {
 	ordering      *string
 	backoff       []float64
 	maxDeliveries int
-	rateLimit     *wire.RateLimit // is reported, but not enforced
+	interval      string // the value of wire.HeaderDeliveryInterval
 	byRef         bool
 	old           bool // emulates a server that does not support acks in a claim
 	maxClaim      int
@@ -257,7 +257,6 @@ func (s *fakeServer) serve(w http.ResponseWriter, r *http.Request, verb string, 
 		if strings.Contains(r.URL.Path, "/subscriptions/") {
 			writeFake(w, 200, wire.Subscription{Name: verb, CreatedAt: 1, ModifiedAt: 1, Config: wire.SubscriptionConfig{
 				Ordering: s.ordering, VisibilityTimeout: Of(s.visibility.Seconds()), Backoff: &s.backoff, MaxDeliveries: &s.maxDeliveries,
-				RateLimit: s.rateLimit,
 			}})
 			return
 		}
@@ -475,6 +474,7 @@ func (s *fakeServer) claim(w http.ResponseWriter, r *http.Request, body []byte) 
 	s.polls[id] = true
 	s.claimLog = append(s.claimLog, claimRequest{time.Now(), wait, *in.MaxMessages})
 	w.Header().Set(wire.HeaderPollPause, s.pollPause)
+	w.Header().Set(wire.HeaderDeliveryInterval, s.interval)
 	s.mu.Unlock()
 	for end := time.Now().Add(wait); ; {
 		s.mu.Lock()

@@ -96,6 +96,8 @@ func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
 				Deliveries: deliveries, Subscription: pass.sub.ID, Next: pass.nextDue, Acked: acked, End: end,
 				Paused: empty && pass.paused(),
 				More:   empty && !end && (pass.SkipLimitReached() || req.selector != nil && pass.advanced),
+
+				DeliveryInterval: ratelimit.DeliveryInterval(pass.sub),
 			}, err
 		}
 		if pass.SkipLimitReached() {

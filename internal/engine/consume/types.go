@@ -64,6 +64,8 @@ type Claimed struct {
 	// Next is the earliest end of a delay, retry delay, claim or wait for a rate limit that the request saw; 0 if it saw
 	// none.
 	Next queue.Millis
+	// DeliveryInterval is the result of ratelimit.DeliveryInterval.
+	DeliveryInterval time.Duration
 }
 
 // ReleaseOptions control how messages are released.

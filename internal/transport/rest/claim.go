@@ -55,6 +55,9 @@ func (s *server) claim(c *requestContext, in *wire.ClaimRequest) error {
 	if s.PollPause > 0 {
 		c.w.Header().Set(wire.HeaderPollPause, queue.Plain(s.PollPause.Seconds()))
 	}
+	if claimed.DeliveryInterval > 0 {
+		c.w.Header().Set(wire.HeaderDeliveryInterval, queue.Plain(claimed.DeliveryInterval.Seconds()))
+	}
 	return s.sendClaimed(c, &claimed, acked)
 }
 

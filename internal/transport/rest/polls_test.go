@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -72,5 +73,20 @@ func TestClaimAnnouncesThePollPause(t *testing.T) {
 			got := a.do(t, "POST", billing+"/claims", `{}`, "Accept", accept)
 			wantEqual(t, "the pause with "+accept, got.Header.Get(wire.HeaderPollPause), want)
 		}
+	}
+}
+
+func TestClaimAnnouncesTheIntervalOfARateLimitThatRefillsSlowly(t *testing.T) {
+	for config, want := range map[string]string{
+		`{}`:                                "",
+		`{"rate_limit":{"deliveries":100}}`: "",
+		`{"rate_limit":{"deliveries":100,"burst":101}}`:                                                "0.01",
+		`{"rate_limit":{"deliveries":200,"period":86400}}`:                                             "432",
+		`{"rate_limit":{"deliveries":1,"period":2},"rate_limit_per_key":{"deliveries":1,"period":60}}`: "60",
+	} {
+		a := newAPI(t)
+		a.PutRecord(&record.Format{Level: record.FormatLatest})
+		a.ok(t, nil, "PATCH", billing, config)
+		wantEqual(t, "the interval with "+config, a.do(t, "POST", billing+"/claims", `{}`).Header.Get(wire.HeaderDeliveryInterval), want)
 	}
 }

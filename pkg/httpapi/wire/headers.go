@@ -42,6 +42,10 @@ const (
 	// HeaderPollPause, in a claim response, says that the deployment pays for the time that a long poll waits. Consumers
 	// should use short polls while the subscription is quiet, up to this many seconds apart. It is absent otherwise.
 	HeaderPollPause = "Spillway-Poll-Pause"
+	// HeaderDeliveryInterval, in a claim response, has the average seconds between two deliveries under a rate limit that takes
+	// more than a second to refill. A released message has used up its delivery, so consumers should claim ahead of their
+	// handlers only what that rate soon replaces.
+	HeaderDeliveryInterval = "Spillway-Delivery-Interval"
 	// HeaderPollID, in a claim request, names the long poll, so that a consumer that stops can end its wait. The value is
 	// random, and has 1 to MaxPollIDBytes letters, digits, hyphens and underscores.
 	HeaderPollID = "Spillway-Poll-Id"
@@ -92,6 +96,6 @@ func ResponseHeaders() []string {
 	return []string{
 		"Retry-After", HeaderRequestID, HeaderReplayed, HeaderETag, HeaderNextOffset, HeaderEndOfSegment, HeaderSuccessors,
 		HeaderAcked, HeaderEndOfTopic, HeaderPaused, HeaderMore, HeaderDropped, HeaderWarning, HeaderLinger, HeaderDeployment,
-		HeaderPollPause, HeaderServer, HeaderOwner,
+		HeaderPollPause, HeaderDeliveryInterval, HeaderServer, HeaderOwner,
 	}
 }

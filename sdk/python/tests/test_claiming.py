@@ -24,6 +24,12 @@ class Claiming:
         await self.consume(lambda _: asyncio.sleep(0))
         self.assertEqual(self.sizes()[:4], [1, 11, 121, 1000])
 
+    async def test_rate_limit_bounds_the_lookahead(self) -> None:
+        await self.fill(*"a" * 30, rate_limit={"deliveries": 4, "burst": 100})
+        self.inject_clock()
+        await self.consume(lambda _: asyncio.sleep(0))
+        self.assertEqual(max(self.sizes()[1:]), 3)
+
     async def test_slow_jobs_are_claimed_one_at_a_time(self) -> None:
         await self.fill(*"abc")
         advance = self.inject_clock()

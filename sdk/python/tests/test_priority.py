@@ -107,11 +107,13 @@ class Priorities:
         self.assertEqual([(m.body, m.attempt) for m in self.started], [(b"b0", 1), (b"a0", 1), (b"b1", 1)])
 
     async def test_rate_limited_source_keeps_its_message_and_holds_up_nothing(self) -> None:
-        await self.add("a", rate_limit={"deliveries": 1, "period": 3600})
+        await self.add("a")
         await self.add("b", 3)
         blocked = self.hanging_handler()
         async with self.running(blocked) as consumer:
             await self.until(lambda: blocked.messages)
+            limit = {"rate_limit": {"deliveries": 1, "period": 3600}}  # is set while the consumer runs
+            await self.admin.call("PATCH", f"/v1/topics/{self.topic}.a/subscriptions/a", limit)
             await self.send("a", 5)
             await self.until(lambda: consumer.health().waiting)
             for extensions in (2, 4):

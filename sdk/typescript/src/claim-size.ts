@@ -13,6 +13,11 @@ const MIN_DURATION = 0.001;
 export class ClaimSizer {
   /** The time within which a claimed message should start. */
   readonly horizon: number;
+  /**
+   * The time between two deliveries under a rate limit, or 0. Messages that are given back have used up the limit, so the
+   * lookahead is at most what it allows within the horizon.
+   */
+  deliveryInterval = 0;
   #estimate = 0;
   #samples = 0;
   #lastSampleAt = -Infinity;
@@ -53,6 +58,7 @@ export class ClaimSizer {
     for (const age of ages) {
       if (age <= this.horizon) lookahead += this.horizon / Math.max(estimate, age);
     }
+    if (this.deliveryInterval > 0) lookahead = Math.min(lookahead, this.horizon / this.deliveryInterval);
     return freeSlots + Math.min(Math.floor(lookahead), LOOKAHEAD_PER_SAMPLE * this.#samples);
   }
 }

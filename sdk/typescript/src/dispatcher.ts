@@ -35,11 +35,6 @@ const SETTLE_AFTER_CLAIM = 3;
 /** A message that occupies a slot. After its handler has returned, a job may still be releasing the message. */
 type Job = { claim: Claim; group: Group; startedAt: number; hasReturned: boolean; failedAt?: number; isAbandoned: boolean };
 
-/** Returns the milliseconds between two deliveries under a subscription's lowest rate limit, or 0 if it has none. */
-function deliveryInterval({ rate_limit, rate_limit_per_key }: SubscriptionSettings): number {
-  return Math.max(...[rate_limit, rate_limit_per_key].map((limit) => (limit ? (1000 * limit.period) / limit.deliveries : 0)));
-}
-
 /** Runs once. With a `share`, its slots belong to a pool. Points in time are values of `performance.now()`. */
 export class Dispatcher<T> implements PoolMember {
   readonly #sizer: ClaimSizer;
@@ -56,8 +51,6 @@ export class Dispatcher<T> implements PoolMember {
   #pendingGiveBacks = 0;
   /** The milliseconds between two calls of #maintain. A longer gap shows that the event loop was blocked. */
   readonly #tickInterval: number;
-  /** The milliseconds after which an unstarted message is given back. */
-  readonly #maxWait: number;
   #lastTickAt = performance.now();
   #wasTickLate = false;
   #isCatchingUp = false;
@@ -77,8 +70,6 @@ export class Dispatcher<T> implements PoolMember {
     this.#backlog = new Backlog(settings.ordering === "key");
     this.#processor = new Processor(subscription, this.#claims, settings, options, (error) => this.#abort(error));
     this.#tickInterval = this.#sizer.horizon / 4;
-    // A pool keeps a message until a rate limit allows another, or its source would rarely have one for a free slot.
-    this.#maxWait = Math.max(2 * this.#sizer.horizon, share ? deliveryInterval(settings) : 0);
     if (share) share.member = this;
   }
 
@@ -166,7 +157,8 @@ export class Dispatcher<T> implements PoolMember {
       const finishedBefore = this.#finishedJobs;
       const wait = this.share?.beginClaim(this.#schedule.wait, sentAt) ?? this.#schedule.wait;
       const isLongPoll = wait > 0;
-      const { claims, end, hasFailed } = await this.#poller.poll(size, wait);
+      const { claims, end, hasFailed, deliveryInterval } = await this.#poller.poll(size, wait);
+      this.#sizer.deliveryInterval = deliveryInterval ?? this.#sizer.deliveryInterval;
       const now = performance.now();
       this.share?.recordClaim(claims, size, isLongPoll ? 0 : now - sentAt, now);
       if (end) this.stop();
@@ -361,7 +353,8 @@ export class Dispatcher<T> implements PoolMember {
 
   /** Messages that were claimed by the returned time have waited too long. */
   #staleCutoff(now: number): number {
-    return now - this.#maxWait;
+    // A pool keeps a message until a rate limit allows another, or its source would rarely have one for a free slot.
+    return now - Math.max(2 * this.#sizer.horizon, this.share ? this.#sizer.deliveryInterval : 0);
   }
 
   #runningJobs(): Job[] {

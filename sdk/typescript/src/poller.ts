@@ -12,8 +12,8 @@ const MAX_MARGIN = 20;
 
 /** `waitEndsAt` is a `performance.now()`. `request` aborts when the request has ended or is abandoned. */
 type OpenPoll = { id?: string; waitEndsAt: number; request: AbortController };
-/** `end` means that a sealed topic is drained. */
-type PollResult = { claims: Claim[]; end?: boolean; hasFailed?: boolean };
+/** `end` means that a sealed topic is drained. `deliveryInterval` is as in ClaimSizer. */
+type PollResult = { claims: Claim[]; end?: boolean; hasFailed?: boolean; deliveryInterval?: number };
 
 /** Sends one claim request at a time. */
 export class Poller {
@@ -39,7 +39,8 @@ export class Poller {
       const { json, headers } = await this.subscription.claim(body, { signal, timeout, headers: id ? { [POLL_ID]: id } : {} });
       acks?.finish(json.acked);
       this.schedule.recordResponse(json.messages.length, json.more ?? false, headers.get("Spillway-Poll-Pause"));
-      return { claims: this.claims.add(json.messages, poll.waitEndsAt), end: json.end };
+      const deliveryInterval = 1000 * Number(headers.get("Spillway-Delivery-Interval")) || 0;
+      return { claims: this.claims.add(json.messages, poll.waitEndsAt), end: json.end, deliveryInterval };
     } catch (error) {
       acks?.finish(undefined, error);
       if (signal.aborted) return { claims: [] };

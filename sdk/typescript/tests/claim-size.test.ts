@@ -44,6 +44,15 @@ test("claims grow for fast handlers, up to the limit", async (t) => {
   }
 });
 
+test("a rate limit bounds the lookahead", async (t) => {
+  freezeClock(t);
+  const { producer, seal, consumer, requests } = await setUp({ rate_limit: { deliveries: 4, burst: 100 } });
+  for (let i = 0; i < 30; i++) producer.send("a");
+  await seal();
+  await consumer({ handler: () => {} }).run();
+  assert.deepEqual(requests.claims.slice(0, 3).map((claim) => claim.max_messages), [1, 3, 3]);
+});
+
 test("when a handler turns slow, the waiting messages go back in one request, and claims stay small", async (t) => {
   const advance = freezeClock(t);
   const { producer, seal, consumer, requests } = await setUp();

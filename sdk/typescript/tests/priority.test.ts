@@ -107,11 +107,13 @@ test("a waiting message is given back and keeps its rank", LIMIT, async (t) => {
 });
 
 test("a rate-limited source keeps its message and holds up nothing", LIMIT, async (t) => {
-  const { add, send, start, order, bodies, block, resume, advance, requests } = await setUpSources(t);
-  await add("a", 0, { rate_limit: { deliveries: 1, period: 3600 } });
+  const { add, send, start, order, bodies, block, resume, advance, requests, client, sources } = await setUpSources(t);
+  await add("a");
   await add("b", 3);
   const { consumer } = start({ handler: block });
   await until(order);
+  // The limit is set while the consumer runs.
+  await client.call("PATCH", `/v1/topics/${sources[0].topic}/subscriptions/a`, { rate_limit: { deliveries: 1, period: 3600 } });
   await send("a", 5);
   await until(() => consumer.health().waiting);
   advance(300);

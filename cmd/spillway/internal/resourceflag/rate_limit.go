@@ -30,7 +30,7 @@ type rateLimit struct {
 func (f *rateLimit) register(fs *pflag.FlagSet, rateFlag, burstFlag, usage string) {
 	f.rateFlag, f.burstFlag = rateFlag, burstFlag
 	fs.StringVar(&f.rate, rateFlag, "", usage+"; also resets the burst")
-	fs.IntVar(&f.burst, burstFlag, 0, "with --"+rateFlag+", how many unused deliveries can be made at once; if omitted, those of one second")
+	fs.IntVar(&f.burst, burstFlag, 0, "with --"+rateFlag+", how many unused deliveries can be made at once; default: one second's worth")
 }
 
 // config returns nil if neither flag is set, and an empty limit for "off".
@@ -63,7 +63,7 @@ func parseRate(text string) (*client.RateLimit, error) {
 	period, periodErr := parsePeriod(per)
 	switch {
 	case countErr != nil, periodErr != nil, deliveries < 0:
-		return nil, fmt.Errorf("%q is not a rate: use a whole number and a period, as in 100/s, 5/10s, 30/min, 1000/hour or 1/day, or off", text)
+		return nil, fmt.Errorf("%q is not a rate: use a whole number and a period, as in 100/s, 5/10s, 30/min, 1000/hour, 1/day or 1/7d, or off", text)
 	case deliveries == 0:
 		return nil, errors.New("must allow at least 1 delivery; use off for no limit, or spillway pause to stop deliveries")
 	case deliveries > queue.MaxRateDeliveries:

@@ -193,6 +193,7 @@ class Dispatcher:
             if self.stopping:
                 self.claims.release(deliveries)
                 return
+            self._sizer.delivery_interval = self.claims.delivery_interval
             self._add_waiting(deliveries)
 
     def _add_waiting(self, deliveries: list[Delivery]) -> None:

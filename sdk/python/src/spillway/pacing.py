@@ -10,6 +10,7 @@ MIN_DURATION = 1e-6  # a coarse clock measures fast handlers as 0
 
 DEFAULT_WAIT, FLOWING_WAIT = 5, 2
 FIRST_PAUSE, MAX_PAUSE = 0.25, 60
+MAX_DELIVERY_INTERVAL = 31 * 86400
 
 
 class ClaimSizer:
@@ -17,6 +18,8 @@ class ClaimSizer:
 
     def __init__(self, concurrency: int, visibility_timeout: float) -> None:
         self.horizon = min(MAX_HORIZON, visibility_timeout / 8)
+        # Messages that are given back have used up a rate limit, so the lookahead is at most what it allows meanwhile.
+        self.delivery_interval = 0.0
         self._concurrency = concurrency
         # The peak follows a slow handler at once and recovers quickly. The mean covers a mix of fast and slow ones.
         self._peak = self._mean = 0.0
@@ -57,6 +60,8 @@ class ClaimSizer:
             return 0
         estimate = self.estimate
         rate = (self._concurrency - len(ages)) / estimate + sum(1 / max(age, estimate) for age in ages)
+        if self.delivery_interval:
+            rate = min(rate, 1 / self.delivery_interval)
         return min(int(rate * self.horizon), RAMP_FACTOR * self._finished)
 
 
@@ -85,8 +90,13 @@ class PollSchedule:
 
 def parse_pause(header: str) -> float | None:
     """Returns the value of the header Spillway-Poll-Pause, or None if it is missing or invalid."""
+    return parse_seconds(header, MAX_PAUSE) or None
+
+
+def parse_seconds(header: str, limit: float) -> float:
+    """Returns the value of a header, or 0 if it is missing, invalid or above the limit."""
     try:
         seconds = float(header)
     except ValueError:
-        return None
-    return seconds if 0 < seconds <= MAX_PAUSE else None
+        return 0
+    return seconds if 0 < seconds <= limit else 0

@@ -9,7 +9,6 @@ from .claims import Claimed, Poll
 from .deliveries import Delivery
 from .dispatch import Dispatcher
 from .slots import Share, SlotScheduler
-from .types import Json
 from .workers import Workers
 
 LARGE_RESPONSE = 1 << 20  # a response with this many bytes may have been cut short by the server's size limit
@@ -72,10 +71,9 @@ class PooledDispatcher(Dispatcher):
     _was_full = False
     _claim_duration = 0.0
 
-    def join(self, pool: Pool, share: Share, config: Json, on_failure: Callable[[BaseException], None]) -> None:
+    def join(self, pool: Pool, share: Share, on_failure: Callable[[BaseException], None]) -> None:
         """Must be called before the dispatcher runs."""
         self._pool, self._share, self._on_failure, self._lock = pool, share, on_failure, pool.lock
-        self._delivery_interval = delivery_interval(config)
         with self._lock:
             share.ready = self._waiting.ready
             pool.dispatchers[share] = self
@@ -156,7 +154,7 @@ class PooledDispatcher(Dispatcher):
 
     def _is_stale(self, delivery: Delivery, now: float) -> bool:
         """Keeps a message until a rate limit allows another, or its source would rarely have one for a free slot."""
-        return now - delivery.claimed_at >= self._delivery_interval and super()._is_stale(delivery, now)
+        return now - delivery.claimed_at >= self._sizer.delivery_interval and super()._is_stale(delivery, now)
 
     def _will_start_soon(self, count: int, now: float) -> bool:
         return count <= self._share.recent_starts(now) and super()._will_start_soon(count, now)
@@ -164,12 +162,6 @@ class PooledDispatcher(Dispatcher):
     def _give_back(self, now: float) -> None:
         super()._give_back(now)
         self._pool.schedule(now)
-
-
-def delivery_interval(config: Json) -> float:
-    """Returns the seconds between two deliveries under a subscription's lowest rate limit, or 0 if it has none."""
-    limits = [config.get("rate_limit"), config.get("rate_limit_per_key")]
-    return max((float(limit["period"] / limit["deliveries"]) for limit in limits if limit), default=0)
 
 
 def body_bytes(deliveries: list[Delivery]) -> int:

@@ -185,7 +185,7 @@ class SourceSupervisor(Supervisor):
         dispatcher = PooledDispatcher(
             self._client, self._view, self._settings, config, self._invoke, self._workers, self._status, self._wakeup
         )
-        dispatcher.join(self._pool, self._share, config, self._on_failure)
+        dispatcher.join(self._pool, self._share, self._on_failure)
         return dispatcher
 
     def _stop_workers(self) -> None:
