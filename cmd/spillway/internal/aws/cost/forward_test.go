@@ -73,7 +73,7 @@ func TestTableFanOut(t *testing.T) {
 	}{{"SNS", cost.SQS, 1}, {"SNS", cost.SQS, 10}, {"forwarding", cost.Native, 100}, {"forwarding", cost.Native, 1000}} {
 		one, ten := bill(t, fanOut(c.api, c.batch, 1000, 1)), bill(t, fanOut(c.api, c.batch, 1000, 10))
 		rows = append(rows, []string{
-			fmt.Sprintf("%s, %d a request", c.name, c.batch), usd(one.PerMillion), usd(ten.PerMillion), usd(ten.Rivals[len(ten.Rivals)-1].PerMillion),
+			fmt.Sprintf("%s, %d per request", c.name, c.batch), usd(one.PerMillion), usd(ten.PerMillion), usd(ten.Rivals[len(ten.Rivals)-1].PerMillion),
 		})
 	}
 	doctable.Check(t, pricesPage, "fan-out", doctable.Render(rows), *update)

@@ -42,7 +42,7 @@ func describe(w cost.Workload) string {
 	if w.Size >= 1e6 {
 		size = fmt.Sprintf("%d MB", w.Size/1e6)
 	}
-	return fmt.Sprintf("%s, %d a request", size, w.Batch)
+	return fmt.Sprintf("%s, %d per request", size, w.Batch)
 }
 
 // TestTablePresets checks the guide's table of the two deploy commands.
