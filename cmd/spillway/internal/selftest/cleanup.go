@@ -38,7 +38,7 @@ func (e *endpointRun) uninterrupted(ctx context.Context, f func(context.Context)
 func (e *endpointRun) deleteTopic(ctx context.Context, topic string) error {
 	return e.uninterrupted(ctx, func(ctx context.Context) error {
 		err := ignoreMissing(e.Client.DeleteTopic(ctx, topic))
-		if err != nil && ctx.Err() != nil {
+		if lacksResponse(err) {
 			e.unresponsive.Store(true)
 		}
 		return err

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -130,6 +131,10 @@ func (e *endpointRun) runAll(ctx context.Context, slots chan struct{}) {
 		})
 	}
 	wg.Wait()
+	if e.unresponsive.Load() && !slices.ContainsFunc(results, func(r Result) bool { return r.Status == Fail }) {
+		// Only a removal has noticed it, and another server may still complete that removal.
+		connected.Status, connected.Message, connected.Fix = Fail, errUnresponsive.Error(), fixUnresponsive
+	}
 	e.results, e.probes = append([]Result{connected}, results...), probes
 }
 
@@ -154,7 +159,7 @@ func (p *probe) run(ctx context.Context, c check) Result {
 		r.Message, r.Fix = skip.reason, skip.fix
 	case callerDenied(err):
 		r.Message, r.Fix = doctor.OneLine(err), p.accessFix(err)
-		if api, ok := errors.AsType[*client.APIError](err); ok && api.Status == http.StatusUnauthorized && !p.hasOnlyAKey() {
+		if statusOf(err) == http.StatusUnauthorized && !p.hasOnlyAKey() {
 			r.Status = Fail // unlike a missing right, a missing or unknown token prevents every check
 		}
 	default:
@@ -176,9 +181,11 @@ func (e Endpoint) hasOnlyAKey() bool { return e.Anonymous && e.AWS != nil && e.A
 
 var errUnresponsive = errors.New("the endpoint has stopped responding")
 
+const fixUnresponsive = "check that the server is still running and reachable"
+
 // fixFor returns the advice for a failed check. If a simple request fails too, the feature under test is not the cause.
 func (p *probe) fixFor(ctx context.Context, c check, err error) string {
-	const storage = "the server cannot use its storage; check the database with spillway doctor --postgres URL"
+	const storage = "the server cannot use its storage; check its disk, or its database with spillway doctor --postgres URL"
 	if rejected, ok := errors.AsType[*keyError](err); ok {
 		return rejected.fix
 	}
@@ -187,21 +194,30 @@ func (p *probe) fixFor(ctx context.Context, c check, err error) string {
 		defer cancel()
 		_, err = p.Client.GetTopic(ctx, p.topic)
 	}
-	api, responded := errors.AsType[*client.APIError](err)
 	switch {
-	case responded && api.Status == http.StatusServiceUnavailable && !p.options.OnAWS:
+	case statusOf(err) == http.StatusServiceUnavailable && !p.options.OnAWS:
 		return storage
-	case err == nil, responded && api.Status != 0, c.name == "connect", ctx.Err() != nil:
+	case !lacksResponse(err), c.name == "connect", ctx.Err() != nil:
 		return c.fix
 	}
 	p.unresponsive.Store(true)
-	return errUnresponsive.Error() + "; check that the server is still running and reachable"
+	return errUnresponsive.Error() + "; " + fixUnresponsive
+}
+
+// lacksResponse reports whether a request of the native API has failed without a response.
+func lacksResponse(err error) bool { return err != nil && statusOf(err) == 0 }
+
+// statusOf returns the HTTP status with which the native API rejected a request, or 0 for any other error.
+func statusOf(err error) int {
+	if api, ok := errors.AsType[*client.APIError](err); ok {
+		return api.Status
+	}
+	return 0
 }
 
 // callerDenied reports whether the API rejected the caller.
 func callerDenied(err error) bool {
-	api, ok := errors.AsType[*client.APIError](err)
-	return ok && (api.Status == http.StatusUnauthorized || api.Status == http.StatusForbidden)
+	return statusOf(err) == http.StatusUnauthorized || statusOf(err) == http.StatusForbidden
 }
 
 func (p *probe) accessFix(err error) string {

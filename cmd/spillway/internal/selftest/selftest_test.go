@@ -183,6 +183,8 @@ func loseResponse(w http.ResponseWriter, r *http.Request, server http.Handler) {
 	w.WriteHeader(http.StatusBadGateway)
 }
 
+func disconnect(http.ResponseWriter, *http.Request, http.Handler) { panic(http.ErrAbortHandler) }
+
 func TestWrongOrderIsNoticed(t *testing.T) {
 	t.Parallel()
 	p, sent := newProbe(start(t, nil), time.Minute), newMessages(2, 1)
@@ -244,37 +246,47 @@ func TestServerThatStopsIsNamedAsTheCause(t *testing.T) {
 }
 
 // The endpoint stops responding after it has created its first topic.
-func TestTopicsOfAFrozenEndpointAreRemovedThroughItsPeer(t *testing.T) {
+func TestTopicsOfAnUnresponsiveEndpointAreRemovedThroughItsPeer(t *testing.T) {
 	t.Parallel()
 	for name, peerID := range map[string]string{"same deployment": "a", "another deployment": "b"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			servers := func(id string) fault { return respond(200, `{"servers":[{"id":"`+id+`","self":true}]}`) }
-			var frozen, thawed atomic.Bool
+			var stopped, restarted atomic.Bool
 			e := start(t, faults{``: func(w http.ResponseWriter, r *http.Request, server http.Handler) {
 				switch {
-				case frozen.Load() && !thawed.Load():
-					<-r.Context().Done()
+				case stopped.Load() && !restarted.Load():
+					disconnect(w, r, server)
 				case r.URL.Path == "/v1/servers":
 					servers("a")(w, r, server)
 				default:
-					frozen.Store(r.Method != http.MethodGet)
+					stopped.Store(r.Method != http.MethodGet)
 					server.ServeHTTP(w, r)
 				}
 			}})
-			options := Options{Timeout: time.Second}
+			options := Options{Timeout: time.Minute}
 			run := &endpointRun{Endpoint: e, options: options, prefix: "t-"}
 			run.runAll(t.Context(), make(chan struct{}, 1))
-			thawed.Store(true)
+			restarted.Store(true)
 			r := &Report{Results: run.results}
 			if r.Count(); r.Failed != 1 || r.NotChecked != len(checks())-1 || !strings.Contains(r.Text(), "still running") {
 				t.Error(r.Text())
 			}
-			peer := &endpointRun{Endpoint: e, options: Options{Timeout: time.Minute}, servers: []wire.Server{{ID: peerID}}}
+			peer := &endpointRun{Endpoint: e, options: options, servers: []wire.Server{{ID: peerID}}}
 			run.finishCleanup(t.Context(), []*endpointRun{run, peer})
 			if left := topicsOf(t, e); !slices.Equal(left, run.left) || (len(left) == 0) != (peerID == "a") {
 				t.Errorf("topics afterwards: %v; reported: %v", left, run.left)
 			}
 		})
+	}
+}
+
+func TestEndpointThatStopsDuringARemovalFails(t *testing.T) {
+	t.Parallel()
+	run := &endpointRun{Endpoint: start(t, faults{`^DELETE |Action=Delete`: disconnect}), options: Options{Timeout: time.Minute}, prefix: "t-"}
+	run.runAll(t.Context(), make(chan struct{}, 1))
+	r := &Report{Results: run.results}
+	if r.Count(); r.OK || r.Failed != 1 {
+		t.Error(r.Text())
 	}
 }
