@@ -916,6 +916,12 @@ paths:
                 Present if the deployment pays for the time that a claim waits. While the subscription is quiet, a consumer
                 should claim without `wait`, and pause for up to this many seconds between claims.
               schema: { type: number, minimum: 0, maximum: 60 }
+            Spillway-Delivery-Interval:
+              description: >-
+                Present if the subscription has a rate limit whose burst takes more than a second to refill: the average seconds
+                between two deliveries. A released message has used up its delivery, so a consumer should claim few messages
+                ahead of its handlers.
+              schema: { type: number, minimum: 0 }
             Spillway-Acked: { description: "The value of `acked` when the response is a stream of frames: `ok` or an error code for each receipt, separated by commas.", schema: { type: string } }
           content:
             application/json:
