@@ -127,7 +127,7 @@ func (d *dispatcher) startClaims(ctx context.Context, now queue.Millis) {
 	}
 	// Prefetch. If the dispatcher dies, a prefetched message has used up a delivery, which must not be its only one. Under a
 	// rate limit, prefetched messages would add to a later burst, or waste their tokens if they are released.
-	if d.lastCallQuick && d.health.Failures == 0 && !d.sub.Exhausted(1) && !d.sub.HasRateLimit() {
+	if d.lastCallQuick && d.health.Failures == 0 && !d.sub.Exhausted(1) && !d.sub.HasRateLimit() && d.gainsFromPrefetch(size) {
 		calls *= 2
 	}
 	if suspectsBlocked { // suspects beyond their share do not count against the other messages
@@ -154,6 +154,13 @@ func (d *dispatcher) startClaims(ctx context.Context, now queue.Millis) {
 		d.claimFor(ctx, j, size, searches)
 		d.jobs = append(d.jobs, j)
 	}
+}
+
+// gainsFromPrefetch reports whether claiming during a call saves time. For a forward, that needs a full batch to be waiting.
+// Otherwise the claim mostly skips the keys that are in flight, and their messages return as many small claims, each of which
+// takes a transaction of its own. More messages arrive meanwhile, so the forward stays behind.
+func (d *dispatcher) gainsFromPrefetch(size int) bool {
+	return !appendsToTopic(&d.config) || d.backlog.ready >= size
 }
 
 // claimFirst claims with each search in turn until one finds messages or fails. It returns the last search it ran.

@@ -21,7 +21,7 @@ func TestForwardCostAndLatencyByRate_Slow(t *testing.T) {
 	for _, c := range []struct {
 		rate, dollars float64
 		p50           time.Duration
-	}{{0.2, 6.5, 220 * ms}, {3, 6, 220 * ms}, {50, 2.5, 220 * ms}} {
+	}{{0.2, 6.5, 220 * ms}, {3, 6, 220 * ms}, {50, 1.5, 160 * ms}} {
 		t.Run(fmt.Sprint(c.rate, " a second"), func(t *testing.T) {
 			simulate(t, setup{awsLatency: true, sub: topics.SubscriptionConfig{Ordering: record.OrderingKey}}, func(f *fixture) {
 				var sent []time.Time
