@@ -120,8 +120,8 @@ func (j *sqsImport) notifyRisks(ctx context.Context, dedup bool) {
 		j.notify("queue %s is a FIFO queue, but topic %s is a standard queue, which does not deliver groups in order", j.source.Name, j.topic)
 	}
 	if j.source.HasRedrivePolicy {
-		j.notify("queue %s has a redrive policy: each run that leaves a message uses one of its receives, and after the last one "+
-			"SQS moves it to the dead-letter queue, where later messages overtake it; to prevent that, remove the policy", j.source.Name)
+		j.notify("queue %s has a redrive policy: if several runs fail to store a message, SQS moves it to the "+
+			"dead-letter queue, and later messages overtake it; to prevent that, remove the policy", j.source.Name)
 	}
 }
 
@@ -170,10 +170,10 @@ func (j *sqsImport) drain(ctx context.Context, dedup bool, started time.Time) er
 	defer extend.Stop()
 	o := sqsdrain.Options{
 		Dedup: dedup, Follow: f.follow, Receivers: f.receivers, MaxFailed: maxSQSFailures,
-		Wait: sqsDrainWait, Grace: j.s.timeout, Extend: extend.C, Settle: sqsdrain.SettleTime,
-		Settling: func(r *sqsdrain.Remaining) {
+		Wait: sqsDrainWait, Grace: j.s.timeout, Extend: extend.C, MaxIdle: sqsdrain.MaxIdleTime,
+		OnIdle: func(r *sqsdrain.Remaining) {
 			j.notify("SQS still counts %d visible messages and %d in flight; waiting up to %s for them or for newer counts",
-				r.Visible, r.InFlight, sqsdrain.SettleTime)
+				r.Visible, r.InFlight, sqsdrain.MaxIdleTime)
 		},
 		Produce: func(ctx context.Context, messages []client.Message, guard client.Guard) ([]client.Result, error) {
 			return j.s.client.Produce(ctx, j.topic, messages, guard)
@@ -211,14 +211,14 @@ func (j *sqsImport) outcome(err error) error {
 	if j.source.HasRedrivePolicy {
 		partial.What += " (remove the queue's redrive policy before you run the import again)"
 	}
-	switch unreached := j.counts.Unreached.Load(); {
+	switch left := j.counts.LeftInSQS.Load(); {
 	case errors.Is(err, sqsdrain.ErrTooManyFailures):
 		partial.What += ", and the import stopped there"
 	case err != nil && (!j.flags.follow || !errors.Is(err, exit.ErrInterrupted)): // a signal is the normal end of --follow
 		return err
-	case failed == 0 && unreached > 0:
+	case failed == 0 && left > 0:
 		return &exit.PartialError{
-			Failed: unreached, Total: unreached + j.counts.Stored.Load(),
+			Failed: left, Total: left + j.counts.Stored.Load(),
 			What: "imported, because they are delayed or held by another consumer; run the command again later",
 		}
 	case failed == 0:

@@ -32,8 +32,8 @@ const (
 	visibilitySeconds = 60
 	// ExtendInterval is the usual interval of Options.Extend.
 	ExtendInterval = 15 * time.Second
-	// SettleTime is the usual Options.Settle. It outlasts both visibilitySeconds and the minute by which SQS's counts can lag.
-	SettleTime = 75 * time.Second
+	// MaxIdleTime is the usual Options.MaxIdle. It outlasts both visibilitySeconds and the minute by which SQS's counts can lag.
+	MaxIdleTime = 75 * time.Second
 	// receiveGrace lets a response that is on its way arrive after a stop, so that its messages do not stay invisible.
 	receiveGrace = time.Second
 )
@@ -59,15 +59,15 @@ type Options struct {
 	MaxFailed uint64
 	// Wait is the duration of a long poll. Grace is the time to finish the received batches after a stop.
 	Wait, Grace time.Duration
-	// Settle is how long a run without Follow keeps polling while SQS counts messages but delivers none. Settling is called
+	// MaxIdle is how long a run without Follow keeps polling while SQS counts messages but delivers none. OnIdle is called
 	// when that wait first begins.
-	Settle   time.Duration
-	Settling func(*Remaining)
+	MaxIdle time.Duration
+	OnIdle  func(*Remaining)
 }
 
-// Counts is the progress of a run. Stored includes Duplicates. Unreached is the number of messages that SQS still counted
+// Counts is the progress of a run. Stored includes Duplicates. LeftInSQS is the number of messages that SQS still counted
 // when a run without failures found no more to receive.
-type Counts struct{ Stored, Bytes, Duplicates, Failed, Unreached atomic.Uint64 }
+type Counts struct{ Stored, Bytes, Duplicates, Failed, LeftInSQS atomic.Uint64 }
 
 type drain struct {
 	Options
@@ -189,24 +189,24 @@ func (d *drain) isDrained(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if r.Visible+r.InFlight > 0 && (d.busy.Load() > 0 || d.keepsSettling(r)) {
+	if r.Visible+r.InFlight > 0 && (d.busy.Load() > 0 || d.withinMaxIdle(r)) {
 		return false, nil
 	}
-	d.counts.Unreached.Store(uint64(r.Visible + r.InFlight + r.Delayed))
+	d.counts.LeftInSQS.Store(uint64(r.Visible + r.InFlight + r.Delayed))
 	return true, nil
 }
 
-// keepsSettling reports whether less than Options.Settle has passed without a message being stored.
-func (d *drain) keepsSettling(r *Remaining) bool {
+// withinMaxIdle reports whether less than Options.MaxIdle has passed without a message being stored.
+func (d *drain) withinMaxIdle(r *Remaining) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.idleSince.IsZero() {
-		d.Settling(r)
+		d.OnIdle(r)
 	}
 	if stored := d.counts.Stored.Load(); d.idleSince.IsZero() || stored != d.storedWhenIdle {
 		d.idleSince, d.storedWhenIdle = time.Now(), stored
 	}
-	return time.Since(d.idleSince) < d.Settle
+	return time.Since(d.idleSince) < d.MaxIdle
 }
 
 // move stores a batch, and deletes the stored messages even if others failed.

@@ -57,7 +57,7 @@ func newFixture(t *testing.T, suffix string) *fixture {
 	f.source, f.target = create("source"+suffix, "1048576"), create("target"+suffix, "1024")
 	f.Options = Options{
 		Receivers: 1, MaxFailed: 100, Grace: wait.Limit, Failed: func(string, error) {}, Warn: func(error) {},
-		Settling: func(*Remaining) {},
+		OnIdle: func(*Remaining) {},
 		Produce: func(ctx context.Context, m []client.Message, g client.Guard) ([]client.Result, error) {
 			return s.Client.Produce(ctx, f.target.Name, m, g)
 		},
@@ -146,14 +146,14 @@ func TestRunWaitsForTheMessagesOfAKilledRun(t *testing.T) {
 	f.send(numbered("a", 15)...)
 	hidden, err := f.source.receive(t.Context(), 0)
 	f.equal("receive", err, nil)
-	f.Settle, f.Settling = wait.Limit, func(r *Remaining) {
+	f.MaxIdle, f.OnIdle = wait.Limit, func(r *Remaining) {
 		f.equal("counts", *r, Remaining{Visible: 5, InFlight: 10})
 		for _, m := range hidden {
 			f.equal("release", f.source.setVisibility(t.Context(), []string{*m.ReceiptHandle}, 0), nil)
 		}
 	}
 	f.equal("run", f.run(), nil)
-	f.equal("unreached", f.counts.Unreached.Load(), uint64(0))
+	f.equal("left", f.counts.LeftInSQS.Load(), uint64(0))
 	f.expect(0, numbered("a", 15)...)
 }
 
@@ -165,9 +165,9 @@ func TestMessagesThatStayInvisibleAreCounted(t *testing.T) {
 	_, err = f.source.api.SendMessage(t.Context(), &sqs.SendMessageInput{QueueUrl: &f.source.url, MessageBody: aws.String("later"), DelaySeconds: 900})
 	f.equal("send", err, nil)
 	f.send("b0")
-	f.Settle = 10 * time.Millisecond
+	f.MaxIdle = 10 * time.Millisecond
 	f.equal("run", f.run(), nil)
-	f.equal("unreached", f.counts.Unreached.Load(), uint64(2))
+	f.equal("left", f.counts.LeftInSQS.Load(), uint64(2))
 	f.expect(1, "b0")
 }
 
