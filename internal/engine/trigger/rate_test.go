@@ -14,7 +14,7 @@ import (
 )
 
 func (f *fixture) setRateLimit(perKey bool, limit wire.RateLimit) {
-	f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatRateLimits))
+	f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatLatest))
 	patch := wire.SubscriptionConfig{RateLimit: &limit}
 	if perKey {
 		patch = wire.SubscriptionConfig{RateLimitPerKey: &limit}

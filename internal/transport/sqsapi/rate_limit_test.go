@@ -26,7 +26,7 @@ func TestReceiveObeysRateLimits(t *testing.T) {
 		for _, queueName := range []string{"q", "q.fifo"} {
 			t.Run(name+"/"+queueName, func(t *testing.T) {
 				simulate(t, func(f *fixture) {
-					f.wantEqual(record.RaiseFormatLevel(f.Context(), f.records, seed.IDs(f), record.FormatRateLimits), nil)
+					f.wantEqual(record.RaiseFormatLevel(f.Context(), f.records, seed.IDs(f), record.FormatLatest), nil)
 					q := f.create(queueName)
 					f.native("PATCH", queueName+"/subscriptions/sqs", "{"+row.limits+"}")
 					// These actions must keep the limits.

@@ -31,7 +31,7 @@ type rateFixture struct {
 
 func simulateRate(t *testing.T, segments int, cfg topics.SubscriptionConfig, test func(f *rateFixture)) {
 	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
-		s.Must(record.RaiseFormatLevel(s.T.Context(), s.Records, s.Stores.IDs, record.FormatRateLimits))
+		s.Must(record.RaiseFormatLevel(s.T.Context(), s.Records, s.Stores.IDs, record.FormatLatest))
 		s.CreateTopic("jobs", topics.Config{MinSegments: segments})
 		s.Subscribe("jobs", "workers", cfg)
 		test(&rateFixture{System: s, t: t, deliveries: make(map[string][]time.Time)})

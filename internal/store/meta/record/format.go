@@ -26,9 +26,11 @@ const (
 	FormatConsumers FormatLevel = 5
 	// FormatRateLimits also allows rate limits, and the checkpoints of outboxes.
 	FormatRateLimits FormatLevel = 6
+	// FormatFailover also allows every record and field that commit 7b4953eb cannot read.
+	FormatFailover FormatLevel = 7
 
 	// FormatLatest is the highest level that this program can read.
-	FormatLatest = FormatRateLimits
+	FormatLatest = FormatFailover
 )
 
 // Format holds the format level of a store. It is an ordinary record, so that a backup has the level that its other
