@@ -41,6 +41,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -50,6 +51,9 @@ type Deps struct {
 	Meta      meta.Store
 	Blob      blob.Store
 	Presigner blob.Presigner
+	// Primary is the database server that the stores are bound to, or zero if they cannot fail over. A system lasts no
+	// longer than its primary: see package primary.
+	Primary primary.ID
 	// Profile adapts the services to the kind of deployment.
 	Profile Profile
 	// IDs defaults to random IDs, and Clock to time.Now.
