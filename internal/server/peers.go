@@ -42,7 +42,7 @@ func (s *Server) newPeers(records meta.Store, ids *queue.IDs, calls *prometheus.
 		o.Logger.Info("this server listens on all addresses, so it owns no segments; with several servers, set --advertise-url")
 	}
 	p.member = cluster.New(cluster.Deps{
-		Meta: records, IDs: ids, Clock: time.Now, Logger: o.Logger, Transport: p,
+		Meta: record.EnforceFormatLevel(records, nil), IDs: ids, Clock: time.Now, Logger: o.Logger, Transport: p,
 		Address: address, Version: o.Version, CommitInterval: o.CommitInterval, Disabled: disabled,
 		Leading: func() bool { return p.worker.Leading() },
 	})

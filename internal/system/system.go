@@ -150,6 +150,7 @@ func New(d Deps) *System {
 	if d.Logger == nil {
 		d.Logger = slog.New(slog.DiscardHandler)
 	}
+	d.Meta = enforceFormatLevel(&d)
 	if d.damage == nil {
 		d.damage = damage.NewTracker(d.Meta, d.Clock, d.Logger)
 	}
@@ -173,7 +174,7 @@ func New(d Deps) *System {
 	s.Topics = topics.New(topics.Deps{
 		Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, Retention: d.Retention, KeepSealed: d.KeepSealed, Wake: d.Wake,
 		WaitForCaches: d.Profile.Shared, Signal: s.Hub.Signal, Loaded: waker.OnLoaded, Changed: waker.OnChanged, Payloads: payloads,
-		Delivered: delivered, After: d.After, InitFormat: d.Profile.ServesBeforeSetup,
+		Delivered: delivered, After: d.After,
 	})
 	log := segment.New(segment.Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: d.CacheBytes, Background: d.Background,

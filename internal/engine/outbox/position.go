@@ -70,7 +70,7 @@ func (d *Drain) readPosition(ctx context.Context) (*position, error) {
 	case err == nil:
 		p.checkpoint, p.unchanged = *stored, meta.At(version)
 	case queue.Is(err, queue.KindNotFound):
-		err = d.checkFormatLevel(ctx)
+		err = record.CheckFormatLevel(ctx, d.deps.Meta, &initial) // before a batch is numbered in the application's database
 	}
 	if err != nil || p.mismatch() == nil {
 		return p, err
@@ -102,15 +102,6 @@ func (d *Drain) recordMatch(ctx context.Context, p *position) error {
 		}
 	}
 	return fmt.Errorf("%w; to accept that, run spillway outbox resume", stopped)
-}
-
-func (d *Drain) checkFormatLevel(ctx context.Context) error {
-	level, err := record.ReadFormatLevel(ctx, d.deps.Meta)
-	if err != nil || level >= record.FormatRateLimits {
-		return err
-	}
-	return &queue.Error{Op: "drain outbox", Kind: queue.KindInvalid, Message: fmt.Sprintf(
-		"the storage has format level %d; upgrade all servers, and then run spillway format-level --raise %d", level, record.FormatRateLimits)}
 }
 
 // mismatch returns nil if the steps of a batch can lead to this pair of state and checkpoint.

@@ -43,8 +43,6 @@ type Deps struct {
 	WaitForCaches bool
 	// After times that wait; nil means time.After.
 	After func(time.Duration) <-chan time.Time
-	// InitFormat lets a setting that needs a format level give that level to a new table.
-	InitFormat bool
 	// Delivered is notify.Relay.Delivered of a relay that invalidates the caches of the other processes, or nil if there is
 	// none.
 	Delivered func() <-chan struct{}
@@ -75,7 +73,6 @@ type Service struct {
 	retention        Retention
 	keepSealed       int
 	waitForCaches    bool
-	initFormat       bool
 	after            func(time.Duration) <-chan time.Time
 	delivered        func() <-chan struct{}
 	payloads         record.PayloadExpiry
@@ -103,8 +100,7 @@ func New(d Deps) *Service {
 	return &Service{
 		targets: cmp.Or(d.Targets, CloudTargets()), retention: d.Retention, keepSealed: cmp.Or(d.KeepSealed, defaultKeepSealed), wake: d.Wake,
 		meta: d.Meta, ids: d.IDs, clock: d.Clock, waitForCaches: d.WaitForCaches, signal: d.Signal, loaded: d.Loaded, changed: d.Changed,
-		initFormat: d.InitFormat,
-		commits:    keylock.New[string](), owners: newSegmentOwners(), large: newLargeTopics(),
+		commits: keylock.New[string](), owners: newSegmentOwners(), large: newLargeTopics(),
 		payloads: d.Payloads, delivered: d.Delivered, after: d.After,
 		cache: newCache(d.Clock, cmp.Or(d.CacheTTL, defaultCacheTTL), cmp.Or(d.CacheTopics, defaultCacheTopics)),
 	}

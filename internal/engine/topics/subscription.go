@@ -131,9 +131,6 @@ func (s *Service) CreateSubscriptionWith(
 	cfg.VisibilityTimeout = cmp.Or(cfg.VisibilityTimeout, defaults.VisibilityTimeout)
 	cfg.MaxInFlight = cmp.Or(cfg.MaxInFlight, defaults.MaxInFlight)
 	cfg, err := normalizeSubscription(cfg)
-	if err == nil {
-		err = s.checkRateLimitFormat(ctx, &cfg)
-	}
 	if err != nil {
 		return nil, false, err
 	}
@@ -274,9 +271,6 @@ func (s *Service) UpdateSubscriptionWith(
 			return err
 		}
 		config, err := normalizeSubscription(config)
-		if err == nil {
-			err = s.checkRateLimitFormat(ctx, &config)
-		}
 		if err != nil {
 			return err
 		}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/amount"
-	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -46,28 +45,6 @@ func normalizeRateLimit(field string, l *record.RateLimit) error {
 			"must be at least %d, the deliveries of %s: with a smaller burst, consumers could not reach the rate", least, minBurstSpan)
 	}
 	return queue.Whole(field+".burst", l.Burst, 1, queue.MaxRateDeliveries)
-}
-
-// checkRateLimitFormat refuses a rate limit while older programs, which cannot read it, may be running.
-func (s *Service) checkRateLimitFormat(ctx context.Context, c *SubscriptionConfig) error {
-	if !c.HasRateLimit() {
-		return nil
-	}
-	if s.initFormat {
-		if err := bucketowner.InitFormatBeforeClaim(ctx, s.meta, s.clock, s.ids); err != nil {
-			return err
-		}
-	}
-	level, err := record.ReadFormatLevel(ctx, s.meta)
-	if err != nil || level >= record.FormatRateLimits {
-		return err
-	}
-	field := "rate_limit"
-	if !c.RateLimit.IsSet() {
-		field = "rate_limit_per_key"
-	}
-	return queue.Invalid(field, nil, "needs format level %[1]d, but the data has level %[2]d; "+
-		"when all servers and functions are upgraded, run: spillway format-level --raise %[1]d", record.FormatRateLimits, level)
 }
 
 // trackKeysForRateLimit makes an unordered subscription track keys once it has a limit for each key. old is nil for a new

@@ -15,10 +15,13 @@ func FixChecksum(key meta.Key, frame []byte) {
 
 // OneOfEachKind returns an empty record of every kind that the codec knows.
 func OneOfEachKind() (records []meta.Record) {
-	for _, construct := range constructors {
-		if construct != nil {
-			records = append(records, construct())
+	for _, spec := range kinds {
+		if spec.construct != nil {
+			records = append(records, spec.construct())
 		}
 	}
 	return records
 }
+
+// LevelOfKind returns the format level that a kind of record needs.
+func LevelOfKind(k meta.Kind) FormatLevel { return specOf(k).level }

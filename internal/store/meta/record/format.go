@@ -2,6 +2,7 @@ package record
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -9,12 +10,13 @@ import (
 )
 
 // FormatLevel says which stored formats every program of a deployment can read, and therefore which ones may be written.
-// A new store starts at FormatLatest. Only an operator raises the level of any other (docs/internals/decisions/0067).
+// Each kind of record declares its level in the table kinds, and each later field in a formatTag. EnforceFormatLevel checks
+// them. A feature reads the level itself only to work without its record (docs/internals/decisions/0067).
 type FormatLevel int
 
 // The format levels. Each one includes those below it. The numbers are stored.
 const (
-	// FormatBase allows what commit f69a18fd can read. It is the level of a store without a Format record.
+	// FormatBase allows what needs no other level. It is the level of a store without a Format record.
 	FormatBase FormatLevel = 1
 	// FormatAdvisory also allows advisory sections.
 	FormatAdvisory FormatLevel = 2
@@ -32,6 +34,11 @@ const (
 	// FormatLatest is the highest level that this program can read.
 	FormatLatest = FormatFailover
 )
+
+// RaiseAdvice tells an operator how to reach the level.
+func (l FormatLevel) RaiseAdvice() string {
+	return fmt.Sprintf("when all servers and functions are upgraded, run: spillway format-level --raise %d", l)
+}
 
 // Format holds the format level of a store. It is an ordinary record, so that a backup has the level that its other
 // records were written under.

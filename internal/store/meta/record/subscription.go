@@ -68,11 +68,11 @@ type SubscriptionConfig struct {
 	// NoIsolation redelivers an expired claim as a whole, instead of in ever smaller runs.
 	NoIsolation bool `json:"no_isolation,omitempty"`
 	// RateLimit limits the deliveries of the subscription, and RateLimitPerKey those of each key.
-	RateLimit       RateLimit `json:"rate_limit,omitzero"`
-	RateLimitPerKey RateLimit `json:"rate_limit_per_key,omitzero"`
+	RateLimit       RateLimit `json:"rate_limit,omitzero" format:"6"`
+	RateLimitPerKey RateLimit `json:"rate_limit_per_key,omitzero" format:"6"`
 	// ChainsFrom is set when an unordered subscription first gets a RateLimitPerKey, and stays set. The subscription then
 	// tracks keys, and its cursors may create chains from this time on.
-	ChainsFrom queue.Millis `json:"chains_from,omitempty"`
+	ChainsFrom queue.Millis `json:"chains_from,omitempty" format:"6"`
 }
 
 // ChainsFromCreation is the ChainsFrom of a subscription that has always tracked keys.

@@ -1,0 +1,127 @@
+package record_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// levelStore has only a format level, and counts the calls that reach it.
+type levelStore struct {
+	meta.Store
+	level         record.FormatLevel
+	readErr       error
+	reads, writes int
+}
+
+func (s *levelStore) Get(context.Context, meta.Key) (meta.Item, error) {
+	s.reads++
+	return meta.Item{Record: &record.Format{Level: s.level}}, s.readErr
+}
+
+func (s *levelStore) Apply(context.Context, meta.Op) (meta.Result, error) {
+	s.writes++
+	return meta.Result{}, nil
+}
+
+func (s *levelStore) Transact(context.Context, []meta.Op) ([]meta.Result, error) {
+	s.writes++
+	return nil, nil
+}
+
+func (s *levelStore) wantCalls(t *testing.T, reads, writes int) {
+	t.Helper()
+	if s.reads != reads || s.writes != writes {
+		t.Errorf("%d reads and %d writes, want %d and %d", s.reads, s.writes, reads, writes)
+	}
+}
+
+// nestedOp has tagged fields inside each kind of container.
+type nestedOp struct {
+	meta.Check
+	Parts map[string][]*nestedPart
+}
+
+type nestedPart struct {
+	Older int   `format:"4"`
+	Newer []int `format:"7"`
+	Next  *nestedPart
+}
+
+func opWith(part nestedPart) meta.Op {
+	return nestedOp{Parts: map[string][]*nestedPart{"a": {nil, {Next: &part}}}}
+}
+
+func TestWriteNeedsItsFormatLevel(t *testing.T) {
+	limited := record.SubscriptionConfig{RateLimitPerKey: record.RateLimit{Deliveries: 1}, ChainsFrom: 1}
+	for name, c := range map[string]struct {
+		op    meta.Op
+		level record.FormatLevel
+	}{
+		"server":             {meta.Put{Record: &record.Server{}}, 3},
+		"consumers":          {meta.Put{Record: &record.Consumers{}}, 5},
+		"rate_limit_per_key": {meta.Put{Record: &record.Subscription{SubscriptionConfig: limited}}, 6},
+		"Older":              {opWith(nestedPart{Older: 1, Newer: []int{}}), 4},
+		"Newer":              {opWith(nestedPart{Older: 1, Newer: []int{0}}), 7},
+	} {
+		t.Run(name, func(t *testing.T) {
+			store := &levelStore{level: c.level - 1}
+			gate := record.EnforceFormatLevel(store, nil)
+			write := func() []error {
+				_, applied := gate.Apply(t.Context(), c.op)
+				_, transacted := gate.Transact(t.Context(), []meta.Op{meta.Check{}, c.op})
+				return []error{applied, transacted}
+			}
+			for _, err := range write() {
+				if !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), name) || !strings.Contains(err.Error(), c.level.RaiseAdvice()) {
+					t.Errorf("below the level: %v", err)
+				}
+			}
+			store.wantCalls(t, 2, 0)
+			store.level = c.level
+			write()
+			store.wantCalls(t, 3, 2)
+		})
+	}
+}
+
+func TestBaseLevelWritesCostNothing(t *testing.T) {
+	for _, op := range []meta.Op{
+		record.Append{},
+		record.ClaimUpdate{},
+		record.AckUpdate{},
+		meta.Delete{Kind: meta.KindServer},
+		meta.Put{Record: &record.Subscription{Trigger: &record.Trigger{}}},
+		meta.Put{Record: &record.SigningKey{}},
+	} {
+		store := &levelStore{level: record.FormatBase}
+		gate := record.EnforceFormatLevel(store, nil)
+		if n := testing.AllocsPerRun(99, func() { _, _ = gate.Apply(t.Context(), op) }); n != 0 {
+			t.Errorf("%s: %v allocations", op.Name(), n)
+		}
+		store.wantCalls(t, 0, 100)
+	}
+}
+
+func TestGateUsesTheLevelThatItsCallerRead(t *testing.T) {
+	store := &levelStore{level: record.FormatConsumers}
+	gate := record.EnforceFormatLevel(store, nil)
+	_, _ = record.ReadFormatLevel(t.Context(), gate)
+	_, _ = gate.Apply(t.Context(), meta.Put{Record: &record.Consumers{}})
+	store.wantCalls(t, 1, 1)
+}
+
+func TestGateWithAnUnreadableLevel(t *testing.T) {
+	for kind, writes := range map[queue.Kind]int{queue.KindUnavailable: 0, queue.KindCorrupt: 1} {
+		store := &levelStore{readErr: &queue.Error{Kind: kind}}
+		_, err := record.EnforceFormatLevel(store, nil).Apply(t.Context(), meta.Put{Record: &record.RateBuckets{}})
+		if queue.Is(err, kind) != (writes == 0) {
+			t.Errorf("%v: got %v", kind, err)
+		}
+		store.wantCalls(t, 1, writes)
+	}
+}
