@@ -165,6 +165,7 @@ func New(d Deps) *System {
 		activity = d.Meta
 	}
 	waker := trigger.NewWaker(d.Triggers.Wake, d.Clock)
+	d.Meta = segment.RecordPrimary(d.Meta, d.Primary, d.Clock)
 	d.Meta = meta.Observe(d.Meta, listeners(&d, waker, s.Overview, s.Damage)...)
 	payloads := record.PayloadExpiry{Disabled: !d.Profile.PayloadTTL, SweptUntil: d.PayloadsSweptUntil}
 	var delivered func() <-chan struct{}

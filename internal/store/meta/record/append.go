@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -63,6 +64,8 @@ type Append struct {
 	// Rolled, if set, makes the refs bypass the tail: the same transaction writes them as a page that begins at this
 	// offset. The tail must be empty, and the offset must be the head's next one.
 	Rolled *queue.Offset
+	// Primary, unless it is zero, is recorded in the head's Primaries. Only segment.RecordPrimary sets it.
+	Primary primary.ID `format:"7"`
 }
 
 // Sequence is an idempotent producer's ID and sequence number.
@@ -111,6 +114,7 @@ func (a Append) change(cur *meta.Item, tails Tails) (*meta.Item, meta.Result, er
 	} else {
 		n.Tail = tails.join(h.Tail, a.Refs)
 	}
+	n.Primaries = h.Primaries.afterAppend(a.Primary, base)
 	n.LastAppend = max(h.LastAppend, a.At)
 	for i := range a.Refs {
 		n.Bytes += uint64(a.Refs[i].Bytes)

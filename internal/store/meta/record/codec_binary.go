@@ -144,6 +144,7 @@ const (
 	headDropped
 	headFenceEpoch
 	headAwake
+	headPrimaries
 	headKnownFlags = 1<<iota - 1
 )
 
@@ -172,6 +173,9 @@ func (h *Head) code(c *coder) {
 	}
 	if len(h.AwakeUntil) > 0 {
 		flags |= headAwake
+	}
+	if len(h.Primaries) > 0 {
+		flags |= headPrimaries
 	}
 	if c.flags(&flags, headKnownFlags); c.reading {
 		h.Sealed, h.ProducersEvicted = flags&headSealed != 0, flags&headProducersEvicted != 0
@@ -207,6 +211,9 @@ func (h *Head) code(c *coder) {
 	}
 	if flags&headAwake != 0 {
 		h.codeAwake(c)
+	}
+	if flags&headPrimaries != 0 {
+		c.primaries(&h.Primaries)
 	}
 	list(c, &h.Producers, 5, func(p *Producer) {
 		text(c, &p.ID)

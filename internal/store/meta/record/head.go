@@ -36,6 +36,8 @@ type Head struct {
 	Load             Load
 	// AwakeUntil has the awake mark of each trigger: until that time, a commit need not wake the trigger's dispatcher.
 	AwakeUntil map[string]queue.Millis
+	// Primaries is empty unless the store can fail over.
+	Primaries Primaries `format:"7"`
 
 	Advisory Advisory
 }
@@ -88,6 +90,8 @@ func (h *Head) Check() error {
 		return bad("the tail covers [%d,+%d), which does not end at next %d", h.TailFirst, CountOf(h.Tail), h.Next)
 	case len(h.Tail) > queue.MaxTailRefs:
 		return bad("the tail holds %d refs", len(h.Tail))
+	case !h.Primaries.valid(h.Next):
+		return bad("the offsets of the primaries are out of order or past next")
 	}
 	for i := range h.Tail {
 		if h.Tail[i].Count == 0 {
