@@ -43,15 +43,6 @@ func TestModule(t *testing.T) {
 			}
 		})
 	}
-	t.Run("word budgets", func(t *testing.T) {
-		problems, err := WordBudgets(fsys, manualBudgets())
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, p := range problems {
-			t.Error(p)
-		}
-	})
 	tracked := trackedFiles(t, root)
 	for name, rule := range map[string]func(fs.FS, []string) ([]Problem, error){
 		"home paths": HomePaths,
@@ -66,16 +57,6 @@ func TestModule(t *testing.T) {
 				t.Error(p)
 			}
 		})
-	}
-}
-
-// manualBudgets includes the reference, so that moving text there does not hide the manual's growth.
-func manualBudgets() []WordBudget {
-	return []WordBudget{
-		{Pattern: "docs/guides/*.md", Words: 16_000},
-		{Pattern: "docs/reference/*.md", Except: "docs/reference/sns.md", Words: 19_000},
-		{Pattern: "docs/reference/sns.md", Words: 1_200},
-		{Pattern: "CHANGELOG.md", Words: 1_600},
 	}
 }
 

@@ -5,7 +5,6 @@
 //   - no package variable is mutated (read-only tables are allowed);
 //   - no tracked text file contains a machine-specific directory;
 //   - every link between Markdown files leads to a file, and to a heading if it names one;
-//   - the guides, the reference and the changelog stay within their word budgets;
 //   - the tests of `make test` do not depend on real time, and take their randomness from the run's seed.
 //
 // Declare an exception in place, with its reason:

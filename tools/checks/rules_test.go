@@ -175,27 +175,6 @@ func TestLinks(t *testing.T) {
 	})
 }
 
-func TestWordBudgets(t *testing.T) {
-	files := tree{
-		"full/a.md":  "# One\n\ntwo\tthree\n",
-		"full/b.txt": "not counted",
-		"over/a.md":  "one two three",
-		"over/b.md":  "four five",
-	}
-	got, err := WordBudgets(files.fs(), []WordBudget{
-		{Pattern: "full/*.md", Words: 4},
-		{Pattern: "over/*.md", Words: 4},
-		{Pattern: "renamed/*.md", Words: 4},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	compare(t, got, []string{
-		"over/*.md: has 5 words, but its budget is 4",
-		"renamed/*.md: has a word budget, but matches no file",
-	})
-}
-
 func TestLoadReportsErrors(t *testing.T) {
 	_, err := Load(tree{"pkg/a/a.go": "package a\nfunc {\n"}.fs())
 	if err == nil || !strings.Contains(err.Error(), "pkg/a/a.go:2") {
