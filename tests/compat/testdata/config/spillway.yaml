@@ -1,6 +1,9 @@
 # The settings of the configuration file, except those that need AWS or a certificate. It is only validated, never served.
 address-file: spillway.url
+allow-host: [queue.example.com]
+aws-account: "123456789012"
 aws-keys: keys.txt
+console: false
 cors-origin: [https://example.com]
 data: data
 default-retention: 7d,100GB,consumed=1h
@@ -9,7 +12,10 @@ insecure: false
 listen: 127.0.0.1:0
 log-format: json
 log-level: warn
+outbox: ["postgres://app@127.0.0.1:9/shop"]
+outbox-prefix: [shop.]
 reference-url: http://127.0.0.1:8080
+sns-certificate-url: https://queue.example.com
 sqs-no-cooldown: true
 token-file: admin.txt
 trigger-command: {discard: cat}
