@@ -4,7 +4,7 @@ groups:
     rules:
       # Every process reports the same problems, so these rules aggregate over the instances.
       - alert: SpillwaySubscriptionStuck
-        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="error", code!~"retention|dropped"}) == 1
+        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="error", code!~"retention|dropped|cursor_ahead"}) == 1
         for: 5m
         labels: {severity: critical}
         annotations: &problem
@@ -19,13 +19,19 @@ groups:
         annotations: *problem
 
       - alert: SpillwaySubscriptionDelayed
-        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="warning", code!~"paused|falling_behind|dead_letters|rate_limited"}) == 1
+        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="warning", code!~"paused|falling_behind|dead_letters|rate_limited|cursor_ahead"}) == 1
         for: 30m
         labels: {severity: warning}
         annotations: *problem
 
       - alert: SpillwaySubscriptionLostMessages
         expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="error", code="dropped"}) == 1
+        labels: {severity: critical}
+        annotations: *problem
+
+      # This rule also fires after the repair, which usually happens between two scrapes.
+      - alert: SpillwayCursorAhead
+        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{code="cursor_ahead"}) == 1
         labels: {severity: critical}
         annotations: *problem
 

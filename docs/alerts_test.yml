@@ -76,6 +76,8 @@ tests:
       - {series: 'spillway_subscription_problem{topic="t", code="retention", severity="error"}', values: 1x120}
       - {series: 'spillway_subscription_problem{topic="ttl", code="retention", severity="warning"}', values: 1x120}
       - {series: 'spillway_subscription_problem{topic="t", code="dropped", severity="error"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="t", code="cursor_ahead", severity="error"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="repaired", code="cursor_ahead", severity="warning"}', values: 1x120}
       - {series: 'spillway_subscription_problem{topic="t", code="dead_letters", severity="warning"}', values: 1x120}
       - {series: 'spillway_subscription_problem{topic="t", code="falling_behind", severity="warning"}', values: 1x120}
       - {series: 'spillway_subscription_problem{topic="t", code="key_held", severity="warning"}', values: 1x120}
@@ -95,6 +97,7 @@ tests:
           - {labels: '{alertname="SpillwayMessagesAboutToBeDropped", code="retention"}', value: 1}
           - {labels: '{alertname="SpillwaySubscriptionDelayed", code="retention"}', value: 1}
           - {labels: '{alertname="SpillwaySubscriptionLostMessages", code="dropped"}', value: 1}
+          - {labels: '{alertname="SpillwayCursorAhead", code="cursor_ahead"}', value: 2}
           - {labels: '{alertname="SpillwayDeadLettersUnresolved", code="dead_letters"}', value: 1}
           - {labels: '{alertname="SpillwaySubscriptionFallingBehind", code="falling_behind"}', value: 1}
           - {labels: '{alertname="SpillwaySubscriptionDelayed", code="key_held"}', value: 1}

@@ -1196,7 +1196,7 @@ paths:
     post:
       operationId: dismissProblem
       tags: [consume]
-      summary: Dismiss the problem `dropped` or `dead_letters`.
+      summary: Dismiss the problem `dropped` or `dead_letters`, or `cursor_ahead` after its repair.
       description: |
         The problem returns when further messages are dropped or become dead letters. No message changes, and neither does
         `dropped_unread`. Below format level 4, the request fails with `conflict`.
@@ -3270,7 +3270,7 @@ components:
           description: |
             One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`,
             `trigger_failing`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
-            `rate_limited` and `key_held`. Later versions may add others.
+            `rate_limited`, `cursor_ahead` and `key_held`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning], description: "`error` if somebody has to act; `warning` if the delay is intended or may end by itself." }
         cause: { type: string, description: "What is wrong, as text for people. It never quotes a message." }
         action: { type: string, description: "What to do about it, as text for people." }
@@ -3287,7 +3287,7 @@ components:
         - {code: dropped}
       required: [code]
       properties:
-        code: { type: string, enum: [dropped, dead_letters], description: The problem to dismiss. }
+        code: { type: string, enum: [dropped, dead_letters, cursor_ahead], description: The problem to dismiss. }
     ConsumerStatus:
       type: object
       description: |

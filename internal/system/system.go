@@ -236,6 +236,7 @@ func New(d Deps) *System {
 	})
 	s.stores = fsck.Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Compactor: s.Compact, Payloads: payloads, OrphanDelay: s.Compact.OrphanDelay(),
+		Topics: s.Topics,
 	}
 	s.MessageAge = messageage.New(messageage.Deps{Topics: s.Topics, Backlogs: s.Backlog, Clock: d.Clock, Meta: activity})
 	s.Idle = idle.New(idle.Deps{Meta: activity, Delay: s.Delay, MessageAge: s.MessageAge, Clock: d.Clock})

@@ -220,6 +220,8 @@ func (c *Client) ResumeSubscription(ctx context.Context, topic, name string) (*S
 
 // DismissProblem ends the problem wire.ProblemDropped or wire.ProblemDeadLetters of a subscription, until further messages
 // are dropped or become dead letters.
+//
+// It also ends wire.ProblemCursorAhead once the cursor has been repaired.
 func (c *Client) DismissProblem(ctx context.Context, topic, name, code string) (*Subscription, error) {
 	out := new(Subscription)
 	req := &request{op: "dismiss problem", method: http.MethodPost, in: wire.DismissRequest{Code: code}, out: out}

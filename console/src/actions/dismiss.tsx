@@ -5,7 +5,9 @@ import { command } from "../lib/shell";
 import { notify } from "../lib/toasts";
 import { ActionButton, ActionDialog } from "../ui/dialog";
 
-export function DismissButton({ subscription: { topic, name }, code }: { subscription: Subscription; code: "dropped" | "dead_letters" }) {
+const recurrences = { dropped: "are dropped", dead_letters: "become dead letters", cursor_ahead: "may have been skipped" };
+
+export function DismissButton({ subscription: { topic, name }, code }: { subscription: Subscription; code: keyof typeof recurrences }) {
   async function perform() {
     await api.dismissProblem(topic, name, code);
     notify("Dismissed the problem.");
@@ -14,10 +16,7 @@ export function DismissButton({ subscription: { topic, name }, code }: { subscri
   const line = command("subscription dismiss", [topic, name, code]);
   const dialog = (
     <ActionDialog title="Dismiss this problem?" confirm="Dismiss" command={line} perform={perform}>
-      <p>
-        This hides the problem from all users and alerts, and changes no message. It returns when further messages{" "}
-        {code === "dropped" ? "are dropped" : "become dead letters"}.
-      </p>
+      <p>This hides the problem from all users and alerts, and changes no message. It returns when further messages {recurrences[code]}.</p>
     </ActionDialog>
   );
   return (

@@ -22,6 +22,7 @@ const titles: Record<string, string> = {
   retention: "Expiring unread",
   wrong_clock: "Wrong clock",
   dropped: "Messages lost",
+  cursor_ahead: "Cursor ahead",
   dead_letters: "Dead letters",
   falling_behind: "Falling behind",
   key_held: "Key held",
@@ -121,6 +122,9 @@ function ProblemActions({ subscription, problem }: { subscription: Subscription;
         <a href={subscriptionHref(topic, name, "dead-letters")}>Inspect the failed messages</a>
       )}
       {(problem.code === "dropped" || problem.code === "dead_letters") && <DismissButton subscription={subscription} code={problem.code} />}
+      {problem.code === "cursor_ahead" && problem.severity === "warning" && (
+        <DismissButton subscription={subscription} code={problem.code} />
+      )}
     </>
   );
 }

@@ -49,7 +49,7 @@ func (s *Service) Backlog(
 	}
 	b := Backlog{End: v.Head.Next, Sealed: v.Head.Sealed}
 	if start := sub.StartOffset(seg, v.Head); settled == b.End || start >= b.End {
-		b.Settled = true
+		b.Settled = !v.IsBeyondHead(start)
 		return b, nil
 	}
 	cur, err := s.Cursors.Read(ctx, record.CursorKey(sub.ID, seg.ID))
@@ -59,7 +59,8 @@ func (s *Service) Backlog(
 	if cur == nil {
 		cur = cursors.Initial(sub, seg, v.Head)
 	}
-	b.Settled = max(cur.Committed, v.Start) >= b.End && cur.Leaves.End == 0
+	// A cursor beyond the head means either newer messages or that a claim has to repair it.
+	b.Settled = max(cur.Committed, v.Start) >= b.End && cur.Leaves.End == 0 && !v.IsBeyondHead(cur.Next)
 	leaf, err := s.oldestDueLeaf(ctx, sub, cur, now)
 	if err != nil {
 		return Backlog{}, err

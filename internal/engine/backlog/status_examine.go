@@ -68,6 +68,8 @@ type Progress struct {
 
 	// DamagedSegments counts the segments whose cursor, head or refs are unreadable.
 	DamagedSegments int
+	// Ahead has the cursors that are beyond the end of their segments.
+	Ahead []record.CursorAhead
 
 	// AgeDeadline is when the retention age ends for the first message that is not in flight, and TTLDeadline when the first
 	// time to live does.
@@ -112,6 +114,9 @@ func (e *Examination) examineSegment(c *segmentCount) {
 	p.LastClaim = max(p.LastClaim, c.lastClaim)
 	p.LastAppend = max(p.LastAppend, c.view.Head.LastAppend)
 	p.Clock.examine(c, e.Now)
+	if c.view.IsBeyondHead(c.status.Next) {
+		p.Ahead = append(p.Ahead, record.CursorAhead{Segment: c.seg.ID, End: c.status.End, Next: c.status.Next})
+	}
 	atLimit := c.status.InFlight >= uint64(e.sub.MaxInFlight) && c.status.Ready > 0
 	if atLimit {
 		p.HeldByLimit += c.status.Ready

@@ -164,7 +164,7 @@ func (c *claimPass) scanTopic(ctx context.Context) {
 	ctx = meta.GuardReads(ctx) // the condition of a claim does not cover the head
 	c.s.Cursors.LoadDrained(c.sub)
 	// The loop repeats only for a subscription that reads archived segments, which it sees a few at a time.
-	for more := true; more && len(c.claims) == 0 && ctx.Err() == nil; more = c.recordDrained(ctx) {
+	for more := true; more && !c.superseded && len(c.claims) == 0 && ctx.Err() == nil; more = c.recordDrained(ctx) {
 		m, sub, err := c.m.ViewFor(ctx, c.sub)
 		if err != nil {
 			c.fail(err)
@@ -207,7 +207,12 @@ func (c *claimPass) scanSegments(ctx context.Context, segs []*record.Segment) bo
 				c.fail(cand.err)
 				continue
 			}
-			c.fail(c.claimRouted(ctx, cand))
+			err := c.claimRouted(ctx, cand)
+			if errors.Is(err, errSubscriptionMoved) {
+				c.superseded = true
+				return false
+			}
+			c.fail(err)
 		}
 		// While segments are empty, read more of them at once, so that a topic with many segments is quick to poll.
 		// After a segment with messages, read the next one alone, because it may not be needed. Passes that have waited
@@ -284,6 +289,9 @@ func (g *claimGroup) claimSegment(ctx context.Context, cand *candidate) error {
 			return err
 		}
 	}
+	if err := g.repairIfAhead(ctx, cand); err != nil {
+		return err
+	}
 	if cursors.RoundRobin(g.sub) {
 		if open, err := g.readAncestors(ctx, cand); !open {
 			return err
@@ -335,9 +343,13 @@ func (s *Service) readCandidate(ctx context.Context, m *topics.Map, sub *record.
 	}
 	cand.view = s.Views.NewView(m, cand.seg, now).ForReader(sub.Name)
 	if cand.cur == nil {
-		return cand.view.LoadHead(ctx)
+		err = cand.view.LoadHead(ctx)
+		cand.ahead = cand.view.IsBeyondHead(sub.Cut[cand.seg.ID])
+		return err
 	}
-	if _, _, err = cand.view.RefAt(ctx, max(cand.cur.Next, cand.view.Start)); queue.Is(err, queue.KindCorrupt) {
+	_, _, err = cand.view.RefAt(ctx, max(cand.cur.Next, cand.view.Start))
+	cand.ahead = cand.view.IsBeyondHead(cand.cur.Next)
+	if queue.Is(err, queue.KindCorrupt) {
 		return nil // a page is missing, which the scan handles
 	}
 	return err

@@ -159,7 +159,7 @@ type claimPass struct {
 	// ends are the segments in which the pass found no new messages. They are recorded only for a handoff.
 	ends []segmentEnd
 
-	// superseded is set if a segment's owner has revealed that the subscription was paused, moved or replaced.
+	// superseded is set if a segment's owner or a repair has revealed that the subscription was paused, moved or replaced.
 	superseded bool
 	// tag and senderHasClaims are set in a pass for another server. The IDs of its claims begin with tag, so that the sender
 	// can find them if the response is lost.
@@ -231,6 +231,8 @@ type candidate struct {
 	cur  *record.Cursor // nil if the cursor does not exist yet
 	view *logview.View  // nil until readCandidate has run
 	err  error          // from readCandidate
+	// ahead is set if readCandidate found the cursor beyond the head.
+	ahead bool
 	// owner is the other server that owns the segment, if any.
 	owner ownership.ServerID
 

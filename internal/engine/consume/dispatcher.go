@@ -73,7 +73,7 @@ func (s *Service) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admit func(
 		claims = cur.InFlight()
 	}
 	waiting := (cand.view.CountFrom(cur.Next) + pass.MessagesLeft - 1) / pass.MessagesLeft
-	if head.Sealed || !onlyLiveClaims(cur, now) || !admit(head, claims, waiting) {
+	if head.Sealed || cand.ahead || !onlyLiveClaims(cur, now) || !admit(head, claims, waiting) {
 		return declined, nil
 	}
 

@@ -31,6 +31,8 @@ type Topics interface {
 	// RequestRebalance asks for more segments if the load justifies it. contended means that updates are conflicting or
 	// being throttled.
 	RequestRebalance(ctx context.Context, m *topics.Map, contended bool)
+	// RepairCursors moves a subscription back if it is beyond the end of the suspect segment.
+	RepairCursors(ctx context.Context, m *topics.Map, sub *record.Subscription, suspect *record.Segment) (topics.RepairResult, error)
 }
 
 // Promoter moves delayed messages that are due into their segments.

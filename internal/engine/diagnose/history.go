@@ -87,11 +87,13 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 }
 
 // Dismiss ends the problem wire.ProblemDropped or wire.ProblemDeadLetters for the messages that it has affected so far.
+// For wire.ProblemCursorAhead, it removes the report of the last repair.
 //
 // Errors: Invalid for another code; Conflict below record.FormatDiagnostics; those of backlog.Service.Status.
 func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string) error {
-	if code != wire.ProblemDropped && code != wire.ProblemDeadLetters {
-		return queue.Invalid("code", nil, "must be %s or %s; other problems end with their cause", wire.ProblemDropped, wire.ProblemDeadLetters)
+	if code != wire.ProblemDropped && code != wire.ProblemDeadLetters && code != wire.ProblemCursorAhead {
+		return queue.Invalid("code", nil, "must be %s, %s or %s; other problems end with their cause",
+			wire.ProblemDropped, wire.ProblemDeadLetters, wire.ProblemCursorAhead)
 	}
 	m, sub, err := s.Backlog.Views.ReloadSubscription(ctx, topic, subscription)
 	if err != nil {
@@ -120,6 +122,9 @@ func (s *Service) Dismiss(ctx context.Context, topic, subscription, code string)
 		drops, dead = t.Health.Drops, t.Health.DeadLetters
 	}
 	return s.Topics.UpdateAdvisory(ctx, m, sub, func(stored record.Advisory) (record.Advisory, error) {
+		if code == wire.ProblemCursorAhead {
+			return stored.With(level, record.CursorRepairTag, "")
+		}
 		h := historyOf(stored)
 		if code == wire.ProblemDropped {
 			h.Loss = Loss{Total: e.Status.Dropped, Dismissed: e.Status.Dropped, At: e.Now}

@@ -35,6 +35,8 @@ type View struct {
 
 	// Head is the segment's head as this topic sees it; nil until LoadHead has run.
 	Head *record.Head
+	// cursorLimit is Map.CursorLimit of the head that LoadHead read.
+	cursorLimit queue.Offset
 	// NeedsHead is set if nothing can be read without the head, because the segment is inherited or entirely truncated.
 	NeedsHead bool
 	// refs are the refs of the tail or page that was used last.
@@ -86,9 +88,14 @@ func (v *View) LoadHead(ctx context.Context) error {
 	}
 	v.s.noteHead(h, v.Now)
 	v.Head = v.Map.VisibleHead(h)
+	v.cursorLimit = v.Map.CursorLimit(h)
 	v.Start = max(v.Start, v.Head.Start)
 	return nil
 }
+
+// IsBeyondHead reports whether a cursor's Next is beyond the head that LoadHead read, if it has run. That is normal for a
+// cursor that was read after the head.
+func (v *View) IsBeyondHead(next queue.Offset) bool { return v.Head != nil && next > v.cursorLimit }
 
 // Reset forgets the head and the refs.
 func (v *View) Reset() { v.Head, v.refs = nil, nil }

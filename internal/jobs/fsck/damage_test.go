@@ -134,7 +134,7 @@ func damages() []planted {
 			f.put(&h)
 			return 0
 		}},
-		{name: "position", kind: fsck.Inconsistent, text: "segment ends at", damage: func(f *fixture) uint64 {
+		{name: "position", kind: fsck.Inconsistent, text: "segment ends at", repaired: true, damage: func(f *fixture) uint64 {
 			c := *all[*record.Cursor](f)[0]
 			c.Committed, c.Next, c.Done, c.Claims, c.Retries = 1e6, 1e6, nil, nil, nil
 			f.put(&c)
@@ -370,6 +370,7 @@ func TestDamageIsFoundInEveryDriver_Slow(t *testing.T) {
 			"unused object", "unused payload", "topic that was not removed", "orphaned cursor", "orphaned lease", "orphaned page",
 			"orphaned load samples", "archive totals",
 		},
+		"rewound": {"position"}, // a harmful finding postpones the removal of leftovers
 	}
 	for _, driver := range []string{"folder", "table"} {
 		for group, names := range groups {
@@ -392,7 +393,7 @@ func TestDamageIsFoundInEveryDriver_Slow(t *testing.T) {
 				if len(done) != len(names) || len(found) < len(names) {
 					t.Errorf("%d damages, %d findings, want %d", len(done), len(found), len(names))
 				}
-				if group == "repaired" {
+				if group == "repaired" || group == "rewound" {
 					f.repair()
 				}
 			})

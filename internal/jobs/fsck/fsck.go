@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -43,8 +44,9 @@ type Deps struct {
 	Blob    blob.Store
 	IDs     *queue.IDs
 	Clock   queue.Clock
-	// Compactor is required for Options.Repair.
+	// Compactor and Topics are required for Options.Repair.
 	Compactor Compactor
+	Topics    *topics.Service
 	// File, if not nil, returns the path of an object in local storage.
 	File func(key string) string
 	// Payloads says whether the store deletes payload records by itself.
@@ -162,7 +164,12 @@ func (c *checker) repair(ctx context.Context) error {
 		if f.fix == nil {
 			continue
 		}
-		if err := f.fix(ctx); err != nil {
+		err := f.fix(ctx)
+		if errors.Is(err, errCursorNotAhead) {
+			f.Remedy = "seek the subscription to a time before the failover: spillway subscription seek"
+			continue
+		}
+		if err != nil {
 			return err
 		}
 		f.Repaired, f.GaveUp, compact = true, f.loss, compact || f.Harmless

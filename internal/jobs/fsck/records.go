@@ -47,6 +47,11 @@ func (sc *scan) checkRecords() {
 	for _, c := range sc.cursors {
 		sc.checkCursor(&c)
 	}
+	for _, sub := range sc.subs {
+		for seg, start := range sub.Cut { // where cursors will be created
+			sc.checkCursor(&cursor{sub.ID, seg, start})
+		}
+	}
 	for i := range sc.partitions {
 		sc.checkPartition(&sc.partitions[i])
 	}
@@ -186,9 +191,12 @@ func (sc *scan) checkCursor(c *cursor) {
 	}
 	sc.report(&Finding{
 		Kind: Inconsistent, Topic: sc.topic(sub.Topic).name, Subscription: sub.Name, Segment: c.seg,
-		Key:    record.CursorKey(c.sub, c.seg).String(),
-		Text:   fmt.Sprintf("the subscription is at message %d, and the segment ends at %d", c.next, seg.next),
-		Effect: "the subscription will skip the next messages", Remedy: "seek the subscription: spillway subscription seek",
+		Key: record.CursorKey(c.sub, c.seg).String(),
+		// The text identifies the finding in both scans, so it must not change with appends.
+		Text:   fmt.Sprintf("the subscription is at message %d, and the segment ends at an earlier one", c.next),
+		Effect: fmt.Sprintf("the subscription will skip the next messages, from %d to %d", seg.next, c.next-1),
+		Remedy: "--repair moves it back, and so does its next claim; some messages may be delivered again",
+		fix:    sc.fixCursorAhead(sub, c.seg),
 	})
 }
 

@@ -1,7 +1,9 @@
 package fsck
 
 import (
+	"cmp"
 	"context"
+	"errors"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -32,6 +34,28 @@ func (sc *scan) fixName(id queue.TopicID) func(context.Context) error {
 			meta.Put{Record: name, If: meta.Absent(), Version: meta.NewVersion(sc.IDs)},
 			meta.Put{Record: &topic, If: meta.At(version), Version: meta.NewVersion(sc.IDs)},
 		)(ctx)
+	}
+}
+
+// errCursorNotAhead means that a cursor was not repaired, usually because its head has overtaken it since the scan.
+var errCursorNotAhead = errors.New("the cursor is not beyond its head")
+
+// fixCursorAhead returns the repair of a subscription that is beyond the end of a segment.
+func (sc *scan) fixCursorAhead(sub *record.Subscription, id queue.SegmentID) func(context.Context) error {
+	return func(ctx context.Context) error {
+		m, err := sc.Topics.OpenID(ctx, cmp.Or(sc.topic(sub.Topic).name, lostName(sub.Topic)), sub.Topic)
+		if err != nil {
+			return err
+		}
+		seg, err := m.Find(ctx, id)
+		if err != nil || seg == nil {
+			return cmp.Or(err, errCursorNotAhead)
+		}
+		result, err := sc.Topics.RepairCursors(ctx, m, sub, seg)
+		if err == nil && !result.Moved {
+			return errCursorNotAhead
+		}
+		return err
 	}
 }
 

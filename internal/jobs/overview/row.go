@@ -51,8 +51,11 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 			worst = min(worst, lastWarningRank)
 			continue
 		}
-		if p.Code == wire.ProblemUnconfirmed { // a rank of its own would change the cursors that other versions have issued
+		switch p.Code { // a rank of their own would change the cursors that other versions have issued
+		case wire.ProblemUnconfirmed:
 			p.Code = wire.ProblemTriggerFailing
+		case wire.ProblemCursorAhead:
+			p.Code = wire.ProblemDropped
 		}
 		first := lastErrorRank + 1
 		if p.Severity == wire.SeverityError {

@@ -149,3 +149,35 @@ func TestHandleWithoutAFingerprint(t *testing.T) {
 		f.wantEqual(f.delete(q, old[1])+f.counts(q), "0 1 0")
 	})
 }
+
+func TestHandleOfLostClaimDoesNotAffectNewMessage(t *testing.T) {
+	for name, count := range map[string]int{"first record": 1, "leaves": 80} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(f *fixture) {
+				q := f.create("q")
+				standby := f.backup()
+				f.send(q, "a")
+				lost := f.receive(q, 1)[0]
+				time.Sleep(time.Second)
+				f = f.process(standby, rest.Deps{})
+				wantNoEffect := func(ready, inFlight int) {
+					f.wantEqual(f.changeVisibility(q, lost, 0), badParameter)
+					f.wantEqual(f.changeVisibility(q, lost, 1000), badParameter)
+					f.delete(q, lost)
+					f.wantEqual(f.counts(q), fmt.Sprint(ready, inFlight, 0))
+				}
+				wantNoEffect(0, 0)
+				for range count {
+					f.send(q, "a")
+				}
+				wantNoEffect(count, 0)
+				for range count {
+					f.receive(q, 1)
+				}
+				wantNoEffect(0, count)
+				time.Sleep(defaultVisibility)
+				wantNoEffect(count, 0)
+			})
+		})
+	}
+}

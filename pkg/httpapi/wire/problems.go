@@ -59,6 +59,9 @@ const (
 	ProblemWrongClock = "wrong_clock"
 	// ProblemDropped means that retention or an SNS subscriber's trigger has recently dropped messages that the subscription had not finished.
 	ProblemDropped = "dropped"
+	// ProblemCursorAhead means that the subscription is beyond the end of a segment and skips new messages (an error), or that
+	// this was recently repaired (a warning).
+	ProblemCursorAhead = "cursor_ahead"
 	// ProblemDeadLetters means that the subscription has recently moved messages to its dead-letter topic.
 	ProblemDeadLetters = "dead_letters"
 	// ProblemFallingBehind means that the consumers are working, but the backlog is old and will not be gone soon.
@@ -75,6 +78,6 @@ const (
 
 // DismissRequest is the body of a request to dismiss a problem.
 type DismissRequest struct {
-	// Code is ProblemDropped or ProblemDeadLetters.
+	// Code is ProblemDropped, ProblemDeadLetters or ProblemCursorAhead.
 	Code string `json:"code"`
 }

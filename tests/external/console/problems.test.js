@@ -40,7 +40,7 @@ test("problems: dead letters are shown on their source until they are dismissed"
   await shows(page, "1 message failed");
   await link(page, "Inspect the failed messages").click();
   await page.waitForURL(/dead-letters$/);
-  await assert.rejects(server.shell("spillway subscription dismiss failing workers paused"), /must be dropped or dead_letters/);
+  await assert.rejects(server.shell("spillway subscription dismiss failing workers paused"), /must be dropped, dead_letters/);
   await server.shell("spillway subscription dismiss failing workers dead_letters");
   assert.equal((await server.status("failing")).problems, undefined);
 });

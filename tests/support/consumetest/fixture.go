@@ -153,6 +153,10 @@ type registry struct {
 	Rebalances atomic.Int64
 }
 
+func (*registry) RepairCursors(context.Context, *topics.Map, *record.Subscription, *record.Segment) (topics.RepairResult, error) {
+	return topics.RepairResult{}, errors.ErrUnsupported
+}
+
 func (r *registry) RequestRebalance(context.Context, *topics.Map, bool) { r.Rebalances.Add(1) }
 
 func (r *registry) Retained(context.Context, *topics.Map) (*record.Retained, error) {

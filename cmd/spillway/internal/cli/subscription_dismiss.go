@@ -7,7 +7,7 @@ import (
 )
 
 func (a *app) subscriptionDismiss() *cobra.Command {
-	c := a.apiCommand("dismiss TOPIC SUBSCRIPTION PROBLEM", "Dismiss the problem dropped or dead_letters",
+	c := a.apiCommand("dismiss TOPIC SUBSCRIPTION PROBLEM", "Dismiss the problem dropped, dead_letters or cursor_ahead",
 		func(ctx context.Context, s *connection, args []string) error {
 			sub, err := s.client.DismissProblem(ctx, args[0], args[1], args[2])
 			if err != nil {
@@ -18,7 +18,8 @@ func (a *app) subscriptionDismiss() *cobra.Command {
 	c.Long = c.Short + `.
 
 These problems describe past events, and are otherwise shown for a day. Dismissing one changes no message, and applies
-to all users and alerts. The problem returns when further messages are dropped or become dead letters.`
+to all users and alerts. The problem returns when further messages are dropped or become dead letters.
+The problem cursor_ahead ends only after the cursor has been repaired.`
 	c.Example = "  spillway subscription dismiss orders billing dropped"
 	return c
 }
