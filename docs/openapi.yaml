@@ -420,6 +420,10 @@ paths:
       summary: Read a segment as a log.
       description: |
         With `Accept: application/vnd.spillway.batch` the response is a stream of frames.
+
+        After a response with `primary_changed`, continue from its `next_offset` and `history`, and call `follow` or
+        `heartbeat` first, because a failover may also have taken back segments and leases. With a synchronous standby, a
+        read fails with `unavailable` instead of returning messages that the standby does not have.
       parameters:
         - $ref: "#/components/parameters/OffsetQuery"
         - $ref: "#/components/parameters/Limit"
@@ -427,6 +431,7 @@ paths:
         - $ref: "#/components/parameters/TopicIdQuery"
         - $ref: "#/components/parameters/IncludeRedriven"
         - $ref: "#/components/parameters/BodyBytes"
+        - $ref: "#/components/parameters/History"
       responses:
         "200":
           description: Records in order; the list may be empty.
@@ -435,6 +440,8 @@ paths:
             Spillway-Next-Offset: { description: The value of `next_offset` when the response is a stream of frames., schema: { type: integer, format: int64 } }
             Spillway-End-Of-Segment: { description: The value of `end_of_segment` when the response is a stream of frames., schema: { type: boolean } }
             Spillway-Dropped: { description: The value of `dropped` when the response is a stream of frames; absent if 0., schema: { type: integer, format: int64 } }
+            Spillway-History: { description: The value of `history` when the response is a stream of frames., schema: { type: string } }
+            Spillway-Primary-Changed: { description: The value of `primary_changed` when the response is a stream of frames; absent if false., schema: { type: boolean } }
             Spillway-Successors: { description: The value of `successors` when the response is a stream of frames., schema: { type: string } }
           content:
             application/json:
@@ -1389,7 +1396,8 @@ paths:
       description: |
         Nothing is stored. Call it with `start`, then read the records of the returned segments. When segments end, call
         it again with the last `cursor` and those segments as `finished`. A segment is returned only after its
-        predecessors are finished.
+        predecessors are finished. After a failover, the response lacks the segments that were lost, and may have finished
+        ones again.
       requestBody:
         content:
           application/json:
@@ -1527,7 +1535,8 @@ paths:
       summary: Store positions and renew leases.
       description: |
         Fails with `fenced`, and stores nothing, if the member was removed or one of the leases has ended. A checkpoint
-        never moves back.
+        never moves back. One with a `history` from before a failover is stored only up to the first lost message. On
+        PostgreSQL, one without a `history` that is past the end of its segment is `fenced`.
       requestBody:
         required: true
         content:
@@ -1732,6 +1741,11 @@ components:
     OffsetQuery: { name: offset, in: query, description: Offset to start from., schema: { $ref: "#/components/schemas/Offset" } }
     FromQuery: { name: from, in: query, description: Only messages that became visible at this time or later., schema: { $ref: "#/components/schemas/Time" } }
     IncludeDelayed: { name: include_delayed, in: query, description: Include delayed messages. Cannot be combined with segment., schema: { type: boolean, default: false } }
+    History:
+      name: history
+      in: query
+      description: The `history` that came with the offset, if any.
+      schema: { type: string }
     IncludeRedriven: { name: include_redriven, in: query, description: Include messages that were redriven to a single subscription., schema: { type: boolean, default: false } }
     Budget: { name: budget, in: query, description: Maximum number of messages that a search examines in one request., schema: { type: integer, minimum: 1, maximum: 100000, default: 10000 } }
     BodyBytes:
@@ -2903,6 +2917,8 @@ components:
         end_of_segment: { type: boolean, description: "The end of a sealed segment was reached; continue with its successors." }
         successors: { type: array, items: { $ref: "#/components/schemas/Id" } }
         dropped: { type: integer, format: int64, description: "The number of messages, starting at the requested offset, that truncation, a purge or retention has dropped." }
+        history: { type: string, description: "An opaque value that identifies the messages before `next_offset`. Keep it with the offset, and send both, so that a failover is detected. Only on PostgreSQL, from format level 7 on." }
+        primary_changed: { type: boolean, description: "The database has failed over or restarted since the request's `history` was issued. There are no records. If `next_offset` is below the requested offset, the messages in between were lost, and their IDs are reused." }
     Message:
       type: object
       description: |
@@ -3038,6 +3054,7 @@ components:
         start: { $ref: "#/components/schemas/Position" }
         cursor: { type: [string, "null"] }
         finished: { type: [array, "null"], items: { $ref: "#/components/schemas/Id" } }
+        histories: { type: [object, "null"], additionalProperties: { type: string }, description: "The last `history` of each finished segment. A segment whose end was read before a failover is returned again." }
     SegmentGrant:
       type: object
       required: [segment, epoch, offset]
@@ -3046,6 +3063,7 @@ components:
         epoch: { type: integer, format: int64, description: The epoch of the lease; 0 without a group. }
         offset: { $ref: "#/components/schemas/Offset" }
         closed: { type: boolean, description: "The segment gets no more messages; read it to its end." }
+        history: { type: string, description: "The `history` of this offset. A reader that keeps its own offset also keeps its own history." }
     FollowAnswer:
       type: object
       examples:
@@ -3063,6 +3081,7 @@ components:
       properties:
         segment: { $ref: "#/components/schemas/Id" }
         offset: { $ref: "#/components/schemas/Offset" }
+        history: { type: [string, "null"], description: "The `history` that came with the offset, if any." }
     PollRequest:
       type: object
       examples:
@@ -3080,6 +3099,7 @@ components:
         segment: { $ref: "#/components/schemas/Id" }
         end: { $ref: "#/components/schemas/Offset" }
         closed: { type: boolean, description: "The segment gets no more messages; read it to its end." }
+        primary_changed: { type: boolean, description: "The `history` is from before a failover or restart of the database; read the segment to learn where to continue." }
     PollAnswer:
       type: object
       examples:
@@ -3110,6 +3130,7 @@ components:
           format: int64
           minimum: 0
           description: The offset of the last read that reported dropped messages, plus their number. The group counts them.
+        history: { type: [string, "null"], description: "The `history` that came with the offset, if any." }
     CheckpointRequest:
       type: object
       examples:
@@ -3134,6 +3155,7 @@ components:
         positions: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" } }
         release: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" }, description: The final checkpoints of segments to release. }
         expired: { type: [object, "null"], additionalProperties: { type: string }, description: "For each member believed dead, the `beat` that the caller has seen unchanged for that member's whole lease period, measured by the caller's monotonic clock. The member is removed if its beat still has this value." }
+        history: { type: [string, "null"], description: "The `history` of the last assignment. With it, a group that is missing after a failover is `fenced` instead of `group_not_found`." }
     GroupMember:
       type: object
       required: [member, beat, lease, seen_at, segments]
@@ -3156,6 +3178,7 @@ components:
         share: { type: integer, format: int64, description: How many segments the member should hold. }
         members: { type: array, items: { $ref: "#/components/schemas/GroupMember" } }
         sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
+        history: { type: string, description: "An opaque value for the next heartbeat. Only on PostgreSQL, from format level 7 on." }
     GroupSegment:
       type: object
       required: [segment, offset, end]

@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
+	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/presence"
@@ -165,7 +166,8 @@ func New(d Deps) *System {
 		activity = d.Meta
 	}
 	waker := trigger.NewWaker(d.Triggers.Wake, d.Clock)
-	d.Meta = segment.RecordPrimary(d.Meta, d.Primary, d.Clock)
+	histories := history.New(d.Meta, d.Primary, d.Clock)
+	d.Meta = histories.RecordPrimary()
 	d.Meta = meta.Observe(d.Meta, listeners(&d, waker, s.Overview, s.Damage)...)
 	payloads := record.PayloadExpiry{Disabled: !d.Profile.PayloadTTL, SweptUntil: d.PayloadsSweptUntil}
 	var delivered func() <-chan struct{}
@@ -199,7 +201,7 @@ func New(d Deps) *System {
 	})
 	views, cursors, mover := s.Consume.Views, s.Consume.Cursors, s.Consume.Mover
 	s.LogRead = logread.New(logread.Deps{
-		Log: log, Topics: s.Topics, Views: views, Cursors: cursors, Hub: s.Hub, Clock: d.Clock, Logger: d.Logger,
+		Log: log, Topics: s.Topics, Views: views, Cursors: cursors, History: histories, Hub: s.Hub, Clock: d.Clock, Logger: d.Logger,
 	})
 	s.Backlog = backlog.New(backlog.Deps{
 		Meta: d.Meta, Topics: s.Topics, Views: views, Cursors: cursors, Mover: mover, Hub: s.Hub, Clock: d.Clock,
@@ -228,7 +230,7 @@ func New(d Deps) *System {
 		Meta: d.Meta, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Transfer: transfers,
 		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Wake: d.Wake,
 	})
-	s.Readers = readers.New(readers.Deps{Meta: d.Meta, Topics: s.Topics, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock})
+	s.Readers = readers.New(readers.Deps{Meta: d.Meta, Topics: s.Topics, History: histories, Hub: s.Hub, IDs: d.IDs, Clock: d.Clock})
 	s.Compact = compact.New(compact.Deps{
 		Meta: d.Meta, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 		Log:    segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: compactCacheBytes}),

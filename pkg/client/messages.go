@@ -164,6 +164,8 @@ type RecordsOptions struct {
 	Segment queue.SegmentID
 	// Offset is the first offset to read.
 	Offset queue.Offset
+	// History is the Records.History that came with Offset, if any.
+	History string
 	// Limit is the maximum number of records, 1 to queue.MaxPageSize. Default: the server's.
 	Limit int
 	// Wait is how long to wait for a record at the end of the segment, 0 to queue.MaxWait.
@@ -189,6 +191,12 @@ type Records struct {
 	Successors   []queue.SegmentID
 	// Dropped is how many messages from the requested offset on were dropped by truncation, a purge or retention.
 	Dropped uint64
+	// History is an opaque value that identifies the messages before NextOffset, so that a read can detect a failover that
+	// has lost them. Keep it with the offset, and pass both to the next read. Only servers on PostgreSQL set it.
+	History string
+	// PrimaryChanged is set if the database has failed over or restarted since the request's History was issued. There are no
+	// messages then. If NextOffset is below the requested offset, the messages in between were lost and their IDs are reused.
+	PrimaryChanged bool
 
 	clockOffset time.Duration
 }
@@ -212,6 +220,9 @@ func (c *Client) records(ctx context.Context, topic string, o RecordsOptions, at
 	}
 	if o.IncludeRedriven {
 		q.Set("include_redriven", "true")
+	}
+	if o.History != "" {
+		q.Set("history", o.History)
 	}
 	r := &request{
 		op: "read records", method: http.MethodGet, path: topicPath(topic, "segments", string(o.Segment), "records"),
@@ -242,7 +253,7 @@ func (c *Client) recordsAsJSON(ctx context.Context, topic string, r *request) (*
 	}
 	return &Records{
 		Messages: list, NextOffset: response.NextOffset, EndOfSegment: response.EndOfSegment, Successors: response.Successors,
-		Dropped: response.Dropped,
+		Dropped: response.Dropped, History: response.History, PrimaryChanged: response.PrimaryChanged,
 	}, nil
 }
 
@@ -260,6 +271,8 @@ func (c *Client) readRecords(ctx context.Context, resp *http.Response, out *Reco
 	out.NextOffset, out.clockOffset = queue.Offset(next), clockOffset(resp)
 	out.Dropped, _ = strconv.ParseUint(resp.Header.Get(wire.HeaderDropped), 10, 64) // absent if there are none
 	out.EndOfSegment = resp.Header.Get(wire.HeaderEndOfSegment) == "true"
+	out.History = resp.Header.Get(wire.HeaderHistory)
+	out.PrimaryChanged = resp.Header.Get(wire.HeaderPrimaryChanged) == "true"
 	for id := range strings.SplitSeq(resp.Header.Get(wire.HeaderSuccessors), ",") {
 		if id = strings.TrimSpace(id); id != "" {
 			out.Successors = append(out.Successors, queue.SegmentID(id))

@@ -59,7 +59,8 @@ type ReaderOptions struct {
 	// goroutines as the handler.
 	Flush func() error
 	// OnError, if set, is called with errors that do not end Run. It must not block. A *DroppedError means that the
-	// reader has missed messages; without OnError, it is logged to the client's logger.
+	// reader has missed messages, and a *RewoundError that a failover has taken back its position. Without OnError, both
+	// are logged to the client's logger.
 	OnError func(error)
 }
 
@@ -81,7 +82,7 @@ func NewReader(c *Client, topic string, o ReaderOptions) (*Reader, error) {
 	o.Parallelism = orDefault(o.Parallelism, 1)
 	o.MaxMessages = orDefault(o.MaxMessages, queue.MaxPageSize)
 	if o.OnError == nil {
-		o.OnError = logDropped(c.logger, topic)
+		o.OnError = logLosses(c.logger, topic)
 	}
 	o.OnError = guardHook(c, "OnError", o.OnError)
 	err := cmp.Or(

@@ -97,6 +97,8 @@ func (s *readSession) renewTerm(ctx context.Context, sentAt time.Time) {
 type membership struct {
 	name  string
 	epoch queue.Epoch // 0 while the reader is not a member
+	// history is that of the last assignment.
+	history string
 	// interval is the time between heartbeats, derived from the shortest lease in the group.
 	interval     time.Duration
 	checkpointed time.Time
@@ -163,7 +165,7 @@ func (s *readSession) postToGroup(ctx context.Context, r *request) error {
 }
 
 func (seg *heldSegment) checkpoint() wire.Checkpoint {
-	at := wire.Checkpoint{Segment: seg.id, Epoch: seg.epoch, Offset: seg.offset()}
+	at := wire.Checkpoint{Segment: seg.id, Epoch: seg.epoch, Offset: seg.offset(), History: seg.history}
 	if before := queue.Offset(seg.droppedBefore.Load()); before > seg.stored {
 		at.DroppedBefore = before
 	}
@@ -192,6 +194,7 @@ func (s *readSession) heartbeat(ctx context.Context) {
 	} else {
 		in := &wire.HeartbeatRequest{
 			TopicID: s.topicID, Member: m.name, Epoch: m.epoch, Positions: s.checkpointRequest().Positions, Expired: m.expired(sentAt),
+			History: m.history,
 		}
 		for _, seg := range s.ended {
 			in.Release = append(in.Release, seg.checkpoint())
@@ -207,6 +210,7 @@ func (s *readSession) heartbeat(ctx context.Context) {
 		}
 	}
 	s.topicID, m.epoch, m.checkpointed = out.TopicID, out.Epoch, time.Now()
+	m.history = out.History
 	m.observe(out.Members, s.o.Lease)
 	s.renewTerm(ctx, sentAt)
 	s.applyGrants(out.Segments, out.Sealed)

@@ -31,7 +31,7 @@ var errAtEnd = errors.New("all messages were read")
 type heldSegment struct {
 	id    queue.SegmentID
 	epoch queue.Epoch
-	// next is the first unhandled offset. droppedBefore is as in wire.Checkpoint. ending is set, permanently, when the
+	// next is the first unhandled offset. droppedBefore is as in wire.Checkpoint. ending is set when the
 	// segment is finished or is being handed over. Only these three fields are shared with a readTask's goroutine.
 	next, droppedBefore atomic.Uint64
 	ending              atomic.Bool
@@ -42,6 +42,10 @@ type heldSegment struct {
 	closed      bool
 	// queued is set while the segment waits for a readTask, and busy while it has one.
 	queued, busy bool
+	// history belongs to next. A readTask does not update it while it advances next, because both are from the same primary.
+	history string
+	// stale is set if history is from another primary, so that a read has to validate the position.
+	stale bool
 }
 
 func (seg *heldSegment) offset() queue.Offset { return queue.Offset(seg.next.Load()) }
@@ -74,6 +78,8 @@ type readSession struct {
 	// last sync.
 	stopPoll context.CancelFunc
 	caughtUp bool
+	// resync is set from a change of the primary until the next grants, because the held segments may have been lost.
+	resync bool
 
 	synced, polled      time.Time
 	syncs, polls, reads retryState
@@ -201,7 +207,7 @@ func (s *readSession) sync(ctx context.Context) {
 	if !s.due(s.syncs.retry) {
 		return
 	}
-	urgent := s.topicID == "" || s.syncs.failed > 0 || len(s.ended) > 0 && (s.idle() || s.due(s.synced.Add(s.gap(releaseGap))))
+	urgent := s.topicID == "" || s.resync || s.syncs.failed > 0 || len(s.ended) > 0 && (s.idle() || s.due(s.synced.Add(s.gap(releaseGap))))
 	switch m := s.member; {
 	case m == nil && urgent:
 		s.follow(ctx)
@@ -218,27 +224,31 @@ func (s *readSession) sync(ctx context.Context) {
 }
 
 func (s *readSession) follow(ctx context.Context) {
-	in, out := &wire.FollowRequest{Cursor: s.cursor}, new(wire.FollowAnswer)
+	in, out := &wire.FollowRequest{Cursor: s.cursor, Histories: make(map[queue.SegmentID]string)}, new(wire.FollowAnswer)
 	if s.cursor == "" {
 		in.Start = &s.from
 	}
 	for _, seg := range s.ended {
 		in.Finished = append(in.Finished, seg.id)
+		if seg.history != "" {
+			in.Histories[seg.id] = seg.history
+		}
 	}
 	if s.recordResult(ctx, &s.syncs, s.post(ctx, &request{op: "follow topic", in: in, out: out}, "follow")) {
 		s.topicID, s.cursor, s.term = out.TopicID, out.Cursor, &term{ctx: ctx}
 		s.applyGrants(out.Segments, out.Sealed)
+		s.reopenEnded()
 	}
 }
 
-// applyGrants replaces the held segments with the server's complete list. The server never removes a segment that the
+// applyGrants replaces the held segments with the server's complete list. Only a failover removes a segment that the
 // reader has not released.
 func (s *readSession) applyGrants(grants []wire.SegmentGrant, sealed bool) {
 	segments := make(map[queue.SegmentID]*heldSegment, len(grants))
 	for _, g := range grants {
 		seg := s.segments[g.Segment]
 		if seg == nil || seg.epoch != g.Epoch {
-			seg = &heldSegment{id: g.Segment, epoch: g.Epoch, end: g.Offset, closed: g.Closed, graceEnds: s.graceEnds()}
+			seg = &heldSegment{id: g.Segment, epoch: g.Epoch, end: g.Offset, closed: g.Closed, history: g.History, graceEnds: s.graceEnds()}
 			seg.next.Store(uint64(g.Offset))
 			if s.enqueue(seg); !seg.closed && s.stopPoll != nil {
 				s.stopPoll() // the running poll does not include this segment
@@ -246,6 +256,8 @@ func (s *readSession) applyGrants(grants []wire.SegmentGrant, sealed bool) {
 		}
 		seg.stored, segments[seg.id] = g.Offset, seg
 	}
+	s.revokeOthers(segments)
+	s.resync = false
 	s.ended = slices.DeleteFunc(s.ended, func(seg *heldSegment) bool { return segments[seg.id] != seg })
 	s.segments, s.synced, s.caughtUp = segments, time.Now(), false
 	if sealed {
@@ -255,13 +267,13 @@ func (s *readSession) applyGrants(grants []wire.SegmentGrant, sealed bool) {
 
 // enqueue queues a segment for a readTask if it has something to read.
 func (s *readSession) enqueue(seg *heldSegment) {
-	if !seg.queued && !seg.busy && !seg.ending.Load() && (seg.closed || seg.offset() < seg.end) {
+	if !seg.queued && !seg.busy && !seg.ending.Load() && (seg.closed || seg.stale || seg.offset() < seg.end) {
 		seg.queued, s.ready = true, append(s.ready, seg)
 	}
 }
 
 func (s *readSession) startTasks() {
-	for len(s.ready) > 0 && s.running < s.o.Parallelism && s.term.valid() && s.due(s.reads.retry) {
+	for len(s.ready) > 0 && !s.resync && s.running < s.o.Parallelism && s.term.valid() && s.due(s.reads.retry) {
 		seg := s.ready[0]
 		s.ready, s.running, seg.queued, seg.busy = s.ready[1:], s.running+1, false, true
 		task := &readTask{heldSegment: seg, term: s.term, topicID: s.topicID, inGrace: time.Now().Before(seg.graceEnds)}
@@ -277,6 +289,8 @@ type readTask struct {
 	*heldSegment
 	term    *term
 	topicID queue.TopicID
+	// page is nil if the read failed.
+	page *Records
 	// err is the error of the read, and failure that of the handler or of Flush. empty says that there was nothing to
 	// read. damaged says that err concerns the next message only.
 	err, failure   error
@@ -288,11 +302,14 @@ type readTask struct {
 
 func (s *readSession) runTask(task *readTask) {
 	ctx, next := task.term.ctx, task.offset()
-	page, err := s.c.records(ctx, s.topic, RecordsOptions{Segment: task.id, Offset: next, Limit: s.o.MaxMessages, TopicID: task.topicID}, 1)
+	page, err := s.c.records(ctx, s.topic, RecordsOptions{
+		Segment: task.id, Offset: next, History: task.history, Limit: s.o.MaxMessages, TopicID: task.topicID,
+	}, 1)
 	if task.err = err; err != nil {
 		task.damaged = s.o.SkipDamaged && s.failedOnMessage(task)
 		return
 	}
+	task.page = page
 	task.empty = page.NextOffset <= next && !page.EndOfSegment
 	next = task.skipDropped(page)
 	handled := 0
@@ -342,6 +359,16 @@ func (s *readSession) failedOnMessage(task *readTask) bool {
 
 func (s *readSession) finishTask(task *readTask) {
 	s.running, task.busy = s.running-1, false
+	if task.failure != nil {
+		s.failure = cmp.Or(s.failure, task.failure)
+		s.stop(task.failure)
+	}
+	if s.segments[task.id] != task.heldSegment {
+		return // revoked
+	}
+	if task.page != nil {
+		s.applyHistory(task.heldSegment, task.page)
+	}
 	if errors.Is(task.err, ErrSegmentNotFound) {
 		task.dropped = &DroppedError{Segment: task.id, Offset: task.offset()}
 	}
@@ -353,8 +380,6 @@ func (s *readSession) finishTask(task *readTask) {
 	}
 	switch {
 	case task.failure != nil:
-		s.failure = cmp.Or(s.failure, task.failure)
-		s.stop(task.failure)
 	case errors.Is(task.err, ErrSegmentNotFound): // retention removed the segment
 		task.ending.Store(true)
 	case s.o.SkipDamaged && task.damaged:
@@ -374,13 +399,13 @@ func (s *readSession) startPoll(ctx context.Context) {
 	if s.o.StopAtEnd {
 		wait, wanted = 0, s.topicID != "" && s.idle() && len(s.ended) == 0 && !s.caughtUp
 	}
-	if !wanted || s.stopPoll != nil || ctx.Err() != nil || !s.due(s.polls.retry, s.polled.Add(s.gap(pollGap))) {
+	if !wanted || s.resync || s.stopPoll != nil || ctx.Err() != nil || !s.due(s.polls.retry, s.polled.Add(s.gap(pollGap))) {
 		return
 	}
 	in, out := &wire.PollRequest{TopicID: s.topicID, Wait: wait.Seconds()}, new(wire.PollAnswer)
 	for _, seg := range s.segments {
 		if !seg.closed && !seg.ending.Load() {
-			in.Segments = append(in.Segments, wire.SegmentOffset{Segment: seg.id, Offset: max(seg.end, seg.offset())})
+			in.Segments = append(in.Segments, wire.SegmentOffset{Segment: seg.id, Offset: max(seg.end, seg.offset()), History: seg.history})
 		}
 	}
 	polling, stop := context.WithCancel(ctx)
@@ -403,6 +428,7 @@ func (s *readSession) applyPoll(ctx context.Context, updates []wire.SegmentNews)
 	for _, n := range updates {
 		if seg := s.segments[n.Segment]; seg != nil {
 			seg.end, seg.closed = max(seg.end, n.End), seg.closed || n.Closed
+			seg.stale = seg.stale || n.PrimaryChanged
 			s.enqueue(seg)
 		}
 	}
@@ -431,11 +457,14 @@ func (e *DroppedError) Error() string {
 		e.Count, e.Segment, e.Offset)
 }
 
-// logDropped returns the default OnError of a reader. It logs dropped messages, so that a loss never goes unnoticed.
-func logDropped(logger *slog.Logger, topic string) func(error) {
+// logLosses returns the default OnError of a reader. It logs dropped messages and rewinds, so that a loss never goes unnoticed.
+func logLosses(logger *slog.Logger, topic string) func(error) {
 	return func(err error) {
 		if dropped, ok := errors.AsType[*DroppedError](err); ok {
 			logger.Warn("spillway: a reader has missed messages", "topic", topic, "error", dropped)
+		}
+		if rewound, ok := errors.AsType[*RewoundError](err); ok {
+			logger.Warn("spillway: a failover has rewound a reader", "topic", topic, "error", rewound)
 		}
 	}
 }

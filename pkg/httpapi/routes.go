@@ -80,7 +80,7 @@ func Routes() []Route {
 		anyQuery  = []string{"*"}
 		peekQuery = paged("segment", "offset", "from", "include_delayed", "subscription",
 			"key", "key_base64", "header", "text", "newest_first", "budget", "body_bytes")
-		recordsQuery = []string{"offset", "limit", "wait", "topic_id", "include_redriven", "body_bytes"}
+		recordsQuery = []string{"offset", "limit", "wait", "topic_id", "include_redriven", "body_bytes", "history"}
 		messageQuery = []string{"body_bytes"}
 
 		deadLetterQuery = paged("subscription", "source_topic", "source_subscription", "reason", "pattern", "search", "budget", "body_bytes")

@@ -1,6 +1,7 @@
 package logread
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -187,14 +188,17 @@ func (s *Service) MessagePrefix(ctx context.Context, topic string, id queue.Mess
 // that starts at the damaged message fails, so that the reader can decide to skip it.
 //
 // Errors: NotFound with CodeTopicNotFound or CodeSegmentNotFound; Invalid for an offset past the end; Corrupt;
-// Canceled.
+// Unavailable if a synchronous standby does not confirm the messages; Canceled.
 func (s *Service) Records(ctx context.Context, req RecordsRequest) (Records, error) {
 	limit, err := logview.PageLimit(req.Limit)
 	if err != nil {
 		return Records{}, err
 	}
-	if err := longpoll.ValidateWait(req.Wait); err != nil {
+	if err := cmp.Or(longpoll.ValidateWait(req.Wait), req.History.Validate()); err != nil {
 		return Records{}, err
+	}
+	if s.History.Stale(req.History) {
+		return s.resume(ctx, &req)
 	}
 	wait := longpoll.NewTimer(ctx, s.Clock, s.Hub, req.Wait)
 	for {
@@ -218,6 +222,7 @@ func (s *Service) Records(ctx context.Context, req RecordsRequest) (Records, err
 
 // readRecords is one poll of Records.
 func (s *Service) readRecords(ctx context.Context, m *topics.Map, req *RecordsRequest, limit int) (Records, error) {
+	barrier := s.History.Barrier()
 	seg, err := s.Views.FindSegment(ctx, m, req.Segment)
 	if err != nil {
 		return Records{}, err
@@ -255,7 +260,43 @@ func (s *Service) readRecords(ctx context.Context, m *topics.Map, req *RecordsRe
 			return Records{}, err
 		}
 	}
+	switch {
+	case page.End, page.Dropped > 0: // a failover can also take back a seal or a truncation
+		err = barrier.Wait(ctx)
+	case page.Next > req.Offset:
+		err = s.History.AwaitDurable(ctx, barrier, v.Head, page.Next)
+	}
+	if err != nil {
+		return Records{}, err
+	}
+	withToken, err := s.History.Enabled(ctx, req.History)
+	if err != nil {
+		return Records{}, err
+	}
+	if withToken {
+		page.History = s.History.TokenOf(v.Head)
+	}
 	return page, nil
+}
+
+// resume returns the empty page that translates a position from another primary into one on this primary.
+func (s *Service) resume(ctx context.Context, req *RecordsRequest) (Records, error) {
+	m, err := s.Topics.Open(ctx, req.Topic)
+	if err != nil {
+		return Records{}, err
+	}
+	seg, err := s.Views.FindSegment(ctx, m, req.Segment)
+	if err != nil {
+		return Records{}, err
+	}
+	if seg == nil { // not an error, because readers take CodeSegmentNotFound for the work of retention
+		return Records{History: s.History.TokenOf(nil), PrimaryChanged: true}, nil
+	}
+	v := s.Views.NewView(m, seg, s.Clock.Millis())
+	if err := v.LoadHead(ctx); err != nil {
+		return Records{}, err
+	}
+	return Records{Next: s.History.Resume(v.Head, req.History, req.Offset), History: s.History.TokenOf(v.Head), PrimaryChanged: true}, nil
 }
 
 // successors returns the successors of a segment whose head is sealed. It refreshes a map that does not show the seal

@@ -4,6 +4,7 @@
 // Invariants:
 //   - The package writes nothing, so a read never affects a delivery.
 //   - No message is returned after its expiry.
+//   - A reader that continues from the Next and History of Records skips nothing in a failover: see package history.
 //
 // Pitfall: the work for each page is limited, so a page of a filtered peek or of a search may be empty without being
 // the last.
@@ -14,6 +15,7 @@ import (
 	"log/slog"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
+	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -35,6 +37,7 @@ type Deps struct {
 	Topics  Topics
 	Views   *logview.Reader
 	Cursors *cursors.Store
+	History *history.Service
 	Hub     *notify.Hub
 	Clock   queue.Clock
 	Logger  *slog.Logger

@@ -3,6 +3,7 @@ package logread
 import (
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -58,6 +59,8 @@ type RecordsRequest struct {
 	Segment queue.SegmentID
 	// Offset is the first message to read. If it was truncated, the read starts at the first message that was not.
 	Offset queue.Offset
+	// History is the token that came with Offset, if any.
+	History history.Token
 	// Limit is 1 to queue.MaxPageSize; 0 means queue.DefaultPageSize.
 	Limit int
 	// Wait is how long to wait for a message at the end of the log, 0 to queue.MaxWait.
@@ -73,6 +76,11 @@ type Records struct {
 	Deliveries []logview.Delivery
 	// Next is the offset to continue from. It moves past messages that have expired or were truncated.
 	Next queue.Offset
+	// History is the token of Next and of the offsets of the page. It is empty unless history is enabled.
+	History history.Token
+	// PrimaryChanged is true if the request's token is from another primary. The page is then empty. If Next is below the
+	// request's Offset, a failover has lost the messages in between. Next is 0 if the segment no longer exists.
+	PrimaryChanged bool
 	// Dropped counts the messages from the request's Offset on that truncation, a purge or retention has dropped.
 	Dropped uint64
 	// End is true if the segment is sealed and Next is its end. The log then continues in Successors.

@@ -1,13 +1,16 @@
 package readers
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
+	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -21,6 +24,8 @@ type FollowRequest struct {
 	Start    topics.Start
 	Cursor   string
 	Finished []queue.SegmentID
+	// Histories has the tokens of the finished segments. A segment whose end was read on another primary stays pending.
+	Histories Histories
 }
 
 // FollowResult lists the segments that a reader without a group may read. It is empty once a sealed topic has been read
@@ -34,71 +39,122 @@ type FollowResult struct {
 // Follow guides a reader through a topic's segments. It writes nothing: the cursor encodes the record that a group
 // would store.
 //
-// Errors: NotFound with CodeTopicNotFound; CodeTopicReplaced; Invalid.
+// A reader must also call Follow when a read reports a change of the primary. The result then lacks the segments that were
+// lost, and has finished segments again if their ends have to be read anew.
+//
+// Errors: NotFound with CodeTopicNotFound; CodeTopicReplaced; Invalid; Unavailable.
 func (s *Service) Follow(ctx context.Context, req FollowRequest) (FollowResult, error) {
-	p, err := s.resume(ctx, &req)
+	if err := req.Histories.validate(); err != nil {
+		return FollowResult{}, err
+	}
+	barrier := s.History.Barrier() // the start and the segments may not be replicated yet
+	p, seen, err := s.resume(ctx, &req)
 	if err != nil {
 		return FollowResult{}, err
 	}
 	finished := make(map[queue.SegmentID]bool, len(req.Finished))
 	for _, id := range req.Finished {
-		finished[id] = true
+		finished[id] = !s.History.Stale(req.Histories[id])
 	}
 	if err := p.advance(ctx, finished); err != nil {
 		return FollowResult{}, err
 	}
-	rec, err := record.Encode(nil, &meta.Item{Record: &p.ReaderGroup})
-	out := FollowResult{Topic: p.Topic, Cursor: string(p.Topic) + "." + base64.RawURLEncoding.EncodeToString(rec)}
-	for _, seg := range p.ready() {
-		out.Segments = append(out.Segments, Grant{record.SegmentLease{Segment: seg.ID, Offset: seg.Offset}, closed(p.m, seg.ID)})
+	if seen, err = p.takeSnapshot(ctx, seen); err != nil {
+		return FollowResult{}, err
 	}
+	if err := barrier.Wait(ctx); err != nil {
+		return FollowResult{}, err
+	}
+	out := FollowResult{Topic: p.Topic}
+	for _, seg := range p.ready() {
+		out.Segments = append(out.Segments, Grant{
+			SegmentLease: record.SegmentLease{Segment: seg.ID, Offset: seg.Offset},
+			Closed:       closed(p.m, seg.ID),
+			History:      cmp.Or(seen.Segments[seg.ID].History, seen.Issuer),
+		})
+	}
+	out.Cursor, err = formatCursor(&p.ReaderGroup, seen)
 	return out, err
 }
 
-func (s *Service) resume(ctx context.Context, req *FollowRequest) (*progress, error) {
+func (s *Service) resume(ctx context.Context, req *FollowRequest) (*progress, snapshot, error) {
 	if req.Cursor == "" {
 		m, err := s.Topics.Reload(ctx, req.Topic) // not cached, for the same reason as in Join
 		if err != nil {
-			return nil, err
+			return nil, snapshot{}, err
 		}
 		p := s.newProgress(req.Topic, m, &record.ReaderGroup{Topic: m.ID()})
 		err = p.begin(ctx, req.Start)
-		return p, err
+		return p, snapshot{}, err
 	}
-	stored := parseCursor(req.Cursor)
+	stored, seen := parseCursor(req.Cursor)
 	if stored == nil {
-		return nil, queue.Invalid("cursor", nil, "is not a cursor that this request returned")
+		return nil, snapshot{}, queue.Invalid("cursor", nil, "is not a cursor that this request returned")
 	}
 	m, err := s.open(ctx, Topic{req.Topic, stored.Topic})
 	if err != nil {
-		return nil, err
+		return nil, snapshot{}, err
 	}
 	p := s.newProgress(req.Topic, m, stored)
-	err = p.catchUp(ctx)
-	return p, err
+	if s.History.Stale(seen.Issuer) {
+		err = p.rollBack(ctx, seen)
+	} else {
+		err = p.catchUp(ctx)
+	}
+	return p, seen, err
 }
 
-// parseCursor decodes a cursor. It returns nil if the cursor is invalid.
-func parseCursor(cursor string) *record.ReaderGroup {
+// formatCursor joins the topic's ID, the group's record and the snapshot, if there is one, with dots.
+func formatCursor(g *record.ReaderGroup, seen snapshot) (string, error) {
+	rec, err := record.Encode(nil, &meta.Item{Record: g})
+	cursor := string(g.Topic) + "." + base64.RawURLEncoding.EncodeToString(rec)
+	if err != nil || seen.Issuer == "" {
+		return cursor, err
+	}
+	data, err := json.Marshal(seen)
+	return cursor + "." + base64.RawURLEncoding.EncodeToString(data), err
+}
+
+// parseCursor decodes a cursor. It returns a nil group if the cursor is invalid.
+func parseCursor(cursor string) (_ *record.ReaderGroup, seen snapshot) {
 	topic, text, _ := strings.Cut(cursor, ".")
+	text, snapshotText, hasSnapshot := strings.Cut(text, ".")
 	rec, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(rec) > meta.MaxRecordBytes {
-		return nil
+		return nil, seen
 	}
 	item, err := record.Decode(record.ReaderGroupKey(queue.TopicID(topic), ""), rec)
 	g, ok := item.Record.(*record.ReaderGroup)
 	if err != nil || !ok || queue.ValidateToken("cursor", g.After, queue.MaxNameBytes) != nil {
-		return nil
+		return nil, seen
 	}
-	return g
+	if !hasSnapshot {
+		return g, seen
+	}
+	data, err := base64.RawURLEncoding.DecodeString(snapshotText)
+	if err == nil {
+		err = json.Unmarshal(data, &seen)
+	}
+	if err != nil || !seen.valid() {
+		return nil, seen
+	}
+	return g, seen
 }
 
-// SegmentUpdate reports that a segment has grown or has been closed.
+// Position is an offset with the token that came with it, if any.
+type Position struct {
+	Offset  queue.Offset
+	History history.Token
+}
+
+// SegmentUpdate reports that a segment has grown, has been closed, or has to be read for another reason.
 type SegmentUpdate struct {
 	Segment queue.SegmentID
 	// End is the segment's next offset. It is 0 if the segment is Closed, which means that it gets no more messages.
 	End    queue.Offset
 	Closed bool
+	// PrimaryChanged is set, instead of End and Closed, if the position is from another primary. A read translates it.
+	PrimaryChanged bool
 }
 
 const (
@@ -116,20 +172,25 @@ const (
 
 // Poll waits until some of the segments have grown beyond the given offsets or are closed, and returns those. It
 // replaces one long poll per segment. Each check costs one store call per hundred segments. A segment that the topic
-// does not have counts as closed.
+// does not have counts as closed. The result only prompts a read, so Poll does not wait for a standby.
 //
 // Errors: NotFound with CodeTopicNotFound; CodeTopicReplaced; Invalid; Canceled.
-func (s *Service) Poll(ctx context.Context, t Topic, offsets map[queue.SegmentID]queue.Offset, wait time.Duration) ([]SegmentUpdate, error) {
+func (s *Service) Poll(ctx context.Context, t Topic, positions map[queue.SegmentID]Position, wait time.Duration) ([]SegmentUpdate, error) {
 	if err := queue.Within("wait", wait, 0, queue.MaxWait); err != nil {
 		return nil, err
+	}
+	for _, at := range positions {
+		if err := at.History.Validate(); err != nil {
+			return nil, err
+		}
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)-responseMargin)
 	}
-	end, n := s.Clock().Add(wait), time.Duration(max(1, len(offsets)))
+	end, n := s.Clock().Add(wait), time.Duration(max(1, len(positions)))
 	for interval := firstPollInterval; ; interval = min(2*interval, n*pollIntervalPerSegment, maxPollInterval) {
 		signal, unsubscribe := s.Hub.Wait(t.ID)
-		updates, err := s.checkSegments(ctx, t, offsets)
+		updates, err := s.checkSegments(ctx, t, positions)
 		left := end.Sub(s.Clock())
 		minGap := min(n*minPollGapPerSegment, left)
 		again := err == nil && len(updates) == 0 && left > 0 && s.sleep(ctx, nil, minGap) && s.sleep(ctx, signal, min(interval, left-minGap))
@@ -158,8 +219,8 @@ func (s *Service) sleep(ctx context.Context, signal <-chan struct{}, d time.Dura
 	return true
 }
 
-func (s *Service) checkSegments(ctx context.Context, t Topic, offsets map[queue.SegmentID]queue.Offset) (updates []SegmentUpdate, _ error) {
-	ids := slices.Sorted(maps.Keys(offsets))
+func (s *Service) checkSegments(ctx context.Context, t Topic, positions map[queue.SegmentID]Position) (updates []SegmentUpdate, _ error) {
+	ids := slices.Sorted(maps.Keys(positions))
 	m, err := s.open(ctx, t)
 	if err == nil && slices.ContainsFunc(ids, func(id queue.SegmentID) bool { return m.Segment(id) == nil }) {
 		m, err = s.reload(ctx, t)
@@ -169,9 +230,12 @@ func (s *Service) checkSegments(ctx context.Context, t Topic, offsets map[queue.
 	}
 	var open []*record.Segment
 	for _, id := range ids {
-		if closed(m, id) {
+		switch {
+		case s.History.Stale(positions[id].History):
+			updates = append(updates, SegmentUpdate{Segment: id, PrimaryChanged: true})
+		case closed(m, id):
 			updates = append(updates, SegmentUpdate{Segment: id, Closed: true})
-		} else {
+		default:
 			open = append(open, m.Segment(id))
 		}
 	}
@@ -182,7 +246,7 @@ func (s *Service) checkSegments(ctx context.Context, t Topic, offsets map[queue.
 	for i, h := range heads {
 		if id := open[i].ID; h.Sealed {
 			updates = append(updates, SegmentUpdate{Segment: id, Closed: true})
-		} else if h.Next > offsets[id] {
+		} else if h.Next > positions[id].Offset {
 			updates = append(updates, SegmentUpdate{Segment: id, End: h.Next})
 		}
 	}

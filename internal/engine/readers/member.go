@@ -3,9 +3,11 @@ package readers
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -32,6 +34,9 @@ type Report struct {
 	Positions []record.SegmentLease
 	// Release holds the final checkpoints of leases that the member gives up. Only Heartbeat uses it.
 	Release []record.SegmentLease
+	// Histories has the tokens of Positions and Release, and History is that of the last Assignment. Both are optional.
+	Histories Histories
+	History   history.Token
 	// DroppedBefore holds, for each segment, the offset below which the member has found messages dropped.
 	DroppedBefore map[queue.SegmentID]queue.Offset
 	// Expired names the members whose Beat the caller has seen unchanged for their whole lease duration. Only Heartbeat
@@ -39,11 +44,17 @@ type Report struct {
 	Expired map[string]meta.Version
 }
 
+func (r *Report) validate() error {
+	return cmp.Or(validateNames(r.Group, r.Member), r.Histories.validate(), r.History.Validate())
+}
+
 // Grant is a segment that a reader may read.
 type Grant struct {
 	record.SegmentLease
 	// Closed is true if the segment is known to get no more messages.
 	Closed bool
+	// History is the token of Offset. It is empty unless history is enabled.
+	History history.Token
 }
 
 // Assignment tells a member which segments to read.
@@ -57,6 +68,8 @@ type Assignment struct {
 	Members  []*Member
 	// Sealed is true if the topic is sealed and the group has read all of it.
 	Sealed bool
+	// History identifies the primary. It is empty unless history is enabled.
+	History history.Token
 }
 
 // Join adds a member to a group and leases free segments to it. It creates the group if necessary.
@@ -128,18 +141,43 @@ func (g *group) evictIfFull() error {
 
 // assign saves the group, renews the member's leases and returns its assignment.
 func (g *group) assign(ctx context.Context, self *Member) (Assignment, error) {
-	if err := g.save(ctx, g.s.renew(self)); err != nil {
-		return Assignment{}, err
-	}
 	out := Assignment{Topic: g.Topic, Epoch: self.Epoch, Share: g.share(self, len(g.ready())), Members: g.members, Sealed: len(g.Pending) == 0}
 	pending := make(map[queue.SegmentID]bool, len(g.Pending))
 	for _, seg := range g.Pending {
 		pending[seg.ID] = true
 	}
 	for _, l := range self.Leases { // may be newer than the group's record and the Map, if an earlier request arrived late
-		out.Segments = append(out.Segments, Grant{l, pending[l.Segment] && closed(g.m, l.Segment)})
+		out.Segments = append(out.Segments, Grant{SegmentLease: l, Closed: pending[l.Segment] && closed(g.m, l.Segment)})
+	}
+	if err := g.addTokens(ctx, &out); err != nil {
+		return Assignment{}, err
+	}
+	if err := g.save(ctx, g.s.renew(self)); err != nil {
+		return Assignment{}, err
 	}
 	return out, nil
+}
+
+// addTokens sets the tokens of an assignment, if history is enabled. It reads the heads of the segments that have checkpoints.
+func (g *group) addTokens(ctx context.Context, a *Assignment) error {
+	if enabled, err := g.s.History.Enabled(ctx, ""); !enabled {
+		return err
+	}
+	var begun []queue.SegmentID
+	for _, grant := range a.Segments {
+		if grant.Offset > 0 {
+			begun = append(begun, grant.Segment)
+		}
+	}
+	heads, err := g.heads(ctx, begun)
+	if err != nil {
+		return err
+	}
+	a.History = g.s.History.TokenOf(nil)
+	for i, grant := range a.Segments {
+		a.Segments[i].History = g.s.History.TokenOf(heads[grant.Segment])
+	}
+	return nil
 }
 
 // Heartbeat renews a member's leases, stores its checkpoints, removes expired members and leases free segments to it. A
@@ -150,7 +188,7 @@ func (g *group) assign(ctx context.Context, self *Member) (Assignment, error) {
 func (s *Service) Heartbeat(ctx context.Context, r Report) (out Assignment, _ error) {
 	err := s.asMember(ctx, &r, func(g *group, self *Member, attempt int) error {
 		leases := self.Leases
-		released, err := g.applyCheckpoints(ctx, self, r.Positions, r.Release, r.DroppedBefore)
+		released, err := g.applyCheckpoints(ctx, self, &r, r.Positions, r.Release)
 		if err != nil {
 			return err
 		}
@@ -180,7 +218,7 @@ func (s *Service) Heartbeat(ctx context.Context, r Report) (out Assignment, _ er
 // Other errors are as for Heartbeat.
 func (s *Service) Leave(ctx context.Context, r Report) error {
 	err := s.asMember(ctx, &r, func(g *group, self *Member, _ int) error {
-		finished, err := g.applyCheckpoints(ctx, self, nil, r.Positions, r.DroppedBefore)
+		finished, err := g.applyCheckpoints(ctx, self, &r, nil, r.Positions)
 		if err != nil {
 			return err
 		}
@@ -198,7 +236,7 @@ func (s *Service) Leave(ctx context.Context, r Report) error {
 
 // asMember loads the group, checks that the caller is a member, and calls change. It starts over after a conflict.
 func (s *Service) asMember(ctx context.Context, r *Report, change func(g *group, self *Member, attempt int) error) error {
-	if err := validateNames(r.Group, r.Member); err != nil {
+	if err := r.validate(); err != nil {
 		return err
 	}
 	m, err := s.open(ctx, r.Topic)
@@ -207,6 +245,9 @@ func (s *Service) asMember(ctx context.Context, r *Report, change func(g *group,
 	}
 	return s.retry(ctx, record.ReaderGroupKey(m.ID(), r.Group), func(attempt int) error {
 		g, err := s.loadExisting(ctx, r.Topic.Name, m, r.Group)
+		if queue.Is(err, queue.KindNotFound) && s.History.Stale(r.History) {
+			return fenced(r, "the group is missing after a failover of the database; join again")
+		}
 		if err != nil {
 			return err
 		}
@@ -230,7 +271,7 @@ func fenced(r *Report, reason string) error {
 // Errors: Fenced if the caller is not a member or one of the leases has ended; NotFound with CodeTopicNotFound;
 // CodeTopicReplaced; Invalid.
 func (s *Service) Checkpoint(ctx context.Context, r Report) error {
-	if err := validateNames(r.Group, r.Member); err != nil {
+	if err := r.validate(); err != nil {
 		return err
 	}
 	m, err := s.open(ctx, r.Topic)
@@ -253,7 +294,7 @@ func (s *Service) Checkpoint(ctx context.Context, r Report) error {
 				return fenced(&r, "the member has no such lease on segment "+string(at.Segment))
 			}
 		}
-		if _, err := g.applyCheckpoints(ctx, self, r.Positions, nil, r.DroppedBefore); err != nil {
+		if _, err := g.applyCheckpoints(ctx, self, &r, r.Positions, nil); err != nil {
 			return err
 		}
 		if dropped := g.DroppedUnread; dropped > 0 {
@@ -285,7 +326,7 @@ func (m *Member) editableLeases() map[leaseID]*record.SegmentLease {
 // checkpoints of leases that are being released. For each of those that the member holds, the result reports whether
 // the segment is finished.
 func (p *progress) applyCheckpoints(
-	ctx context.Context, self *Member, positions, final []record.SegmentLease, droppedBefore map[queue.SegmentID]queue.Offset,
+	ctx context.Context, self *Member, r *Report, positions, final []record.SegmentLease,
 ) (map[queue.SegmentID]bool, error) {
 	stored := self.Leases
 	leases := self.editableLeases()
@@ -306,10 +347,14 @@ func (p *progress) applyCheckpoints(
 	if err != nil {
 		return nil, err
 	}
-	for i, l := range self.Leases {
+	for i := range self.Leases {
+		l := &self.Leases[i]
 		h := heads[l.Segment]
-		if h != nil && l.Offset > h.Next {
-			return nil, queue.Invalid("offset", uint64(h.Next), "%d is past the end of segment %s, %d", l.Offset, l.Segment, h.Next)
+		if h != nil {
+			l.Offset = max(stored[i].Offset, p.s.History.Resume(h, r.Histories[l.Segment], l.Offset))
+			if l.Offset > h.Next {
+				return nil, p.s.pastTheEnd(r, l, h)
+			}
 		}
 		if _, ends := finished[l.Segment]; ends {
 			if finished[l.Segment] = h == nil || h.Sealed && l.Offset == h.Next; h == nil {
@@ -317,10 +362,19 @@ func (p *progress) applyCheckpoints(
 			}
 		}
 		if h != nil {
-			if err := p.countDropped(ctx, h, record.OffsetRange{Lo: stored[i].Offset, Hi: l.Offset}, droppedBefore[l.Segment]); err != nil {
+			if err := p.countDropped(ctx, h, record.OffsetRange{Lo: stored[i].Offset, Hi: l.Offset}, r.DroppedBefore[l.Segment]); err != nil {
 				return nil, err
 			}
 		}
 	}
 	return finished, nil
+}
+
+// pastTheEnd returns the error for a checkpoint beyond its segment. Without a token, a failover may be the cause. The member
+// is then told to join again, which returns it to the stored checkpoints.
+func (s *Service) pastTheEnd(r *Report, at *record.SegmentLease, h *record.Head) error {
+	if s.History.CanFailOver() && r.Histories[at.Segment] == "" {
+		return fenced(r, fmt.Sprintf("offset %d is past the end of segment %s, %d, perhaps after a failover; join again", at.Offset, at.Segment, h.Next))
+	}
+	return queue.Invalid("offset", uint64(h.Next), "%d is past the end of segment %s, %d", at.Offset, at.Segment, h.Next)
 }

@@ -15,6 +15,8 @@
 //     observer, so servers keep no state between requests.
 //   - The set of pending segments is empty only if the topic is sealed and has been read to its end.
 //   - A checkpoint that passes dropped messages is stored in one transaction with their count.
+//   - A checkpoint with the token of another primary is stored only as far as this primary has the same messages. Stored
+//     checkpoints need no token, because a failover that loses messages also loses the checkpoints that passed them.
 //   - Every request is idempotent.
 //
 // Pitfall: a name can come to refer to another topic, and a fork has the segment IDs of its parent. So each request
@@ -26,6 +28,7 @@ package readers
 import (
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
@@ -38,11 +41,12 @@ const maxAttempts = 8
 
 // Deps are the dependencies of a Service. All are required.
 type Deps struct {
-	Meta   meta.Store
-	Topics *topics.Service
-	Hub    *notify.Hub
-	IDs    *queue.IDs
-	Clock  queue.Clock
+	Meta    meta.Store
+	Topics  *topics.Service
+	History *history.Service
+	Hub     *notify.Hub
+	IDs     *queue.IDs
+	Clock   queue.Clock
 }
 
 // Service serves readers and reader groups. It is safe for concurrent use.
@@ -59,6 +63,18 @@ func New(d Deps) *Service { return &Service{Deps: d, retryLocks: keylock.New[met
 type Topic struct {
 	Name string
 	ID   queue.TopicID
+}
+
+// Histories has the tokens that came with the offsets of a request. A segment may have none.
+type Histories map[queue.SegmentID]history.Token
+
+func (h Histories) validate() error {
+	for _, token := range h {
+		if err := token.Validate(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // CheckTopic fails with CodeTopicReplaced unless the name refers to the topic with that ID. It makes no store call

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -211,6 +212,7 @@ func (s *server) readRecords(c *requestContext) error {
 		return err
 	}
 	req := logread.RecordsRequest{Topic: c.topic, Segment: c.segment, Offset: queue.Offset(offset), Limit: c.limit, Wait: wait}
+	req.History = history.Token(c.query.text("history"))
 	if req.BodyBytes = c.bodyBytes; req.BodyBytes != nil && wantsFrames(c.Request) {
 		return queue.Invalid("body_bytes", nil, "applies only to JSON responses")
 	}
@@ -243,6 +245,12 @@ func (s *server) writeRecords(c *requestContext, page *logread.Records) error {
 		if page.Dropped > 0 {
 			h.Set(wire.HeaderDropped, dropped)
 		}
+		if page.History != "" {
+			h.Set(wire.HeaderHistory, string(page.History))
+		}
+		if page.PrimaryChanged {
+			h.Set(wire.HeaderPrimaryChanged, "true")
+		}
 		_, err = s.sendFrames(c.w, s.frames(c.Request, page.Deliveries), envelope{mustFit: true})
 	} else {
 		list := "[]"
@@ -253,6 +261,12 @@ func (s *server) writeRecords(c *requestContext, page *logread.Records) error {
 			text := `,"next_offset":` + next + `,"end_of_segment":` + strconv.FormatBool(end) + `,"successors":` + successors
 			if page.Dropped > 0 {
 				text += `,"dropped":` + dropped
+			}
+			if page.History != "" {
+				text += `,"history":"` + string(page.History) + `"` // tokens need no escapes
+			}
+			if page.PrimaryChanged {
+				text += `,"primary_changed":true`
 			}
 			return text
 		}

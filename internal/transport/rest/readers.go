@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/readers"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -31,9 +32,10 @@ func (s *server) heartbeat(c *requestContext, in *wire.HeartbeatRequest) error {
 	if err != nil {
 		return err
 	}
-	if r.Release, err = checkpointsOf("release", in.Release, r.DroppedBefore); err != nil {
+	if r.Release, err = checkpointsOf("release", in.Release, &r); err != nil {
 		return err
 	}
+	r.History = history.Token(in.History)
 	r.Expired = make(map[string]meta.Version, len(in.Expired))
 	for member, text := range in.Expired {
 		beat, err := strconv.ParseUint(text, 16, 64)
@@ -69,23 +71,28 @@ func reportOf(c *requestContext, in *wire.CheckpointRequest) (readers.Report, er
 	if in.Epoch == 0 {
 		return readers.Report{}, queue.Invalid("epoch", nil, "is required")
 	}
-	droppedBefore := make(map[queue.SegmentID]queue.Offset)
-	positions, err := checkpointsOf("positions", in.Positions, droppedBefore)
-	return readers.Report{
-		Topic: readers.Topic{Name: c.topic, ID: in.TopicID}, Group: c.group, Member: in.Member, Epoch: in.Epoch, Positions: positions,
-		DroppedBefore: droppedBefore,
-	}, err
+	r := readers.Report{
+		Topic: readers.Topic{Name: c.topic, ID: in.TopicID}, Group: c.group, Member: in.Member, Epoch: in.Epoch,
+		DroppedBefore: make(map[queue.SegmentID]queue.Offset), Histories: make(readers.Histories),
+	}
+	positions, err := checkpointsOf("positions", in.Positions, &r)
+	r.Positions = positions
+	return r, err
 }
 
-// checkpointsOf converts checkpoints, and raises the entries of droppedBefore to the offsets that they report.
-func checkpointsOf(field string, in []wire.Checkpoint, droppedBefore map[queue.SegmentID]queue.Offset) ([]record.SegmentLease, error) {
+// checkpointsOf converts checkpoints, and adds what they report to r.DroppedBefore and r.Histories.
+func checkpointsOf(field string, in []wire.Checkpoint, r *readers.Report) ([]record.SegmentLease, error) {
 	out := make([]record.SegmentLease, len(in))
 	for i, at := range in {
 		if !queue.ValidID(string(at.Segment)) || at.Epoch == 0 || at.Offset > queue.MaxOffset {
 			return nil, queue.Invalid(field+"["+strconv.Itoa(i)+"]", nil, "must have a segment id, the epoch of its lease and an offset")
 		}
 		out[i] = record.SegmentLease{Segment: at.Segment, Epoch: at.Epoch, Offset: at.Offset}
-		droppedBefore[at.Segment] = max(droppedBefore[at.Segment], at.DroppedBefore)
+		r.DroppedBefore[at.Segment] = max(r.DroppedBefore[at.Segment], at.DroppedBefore)
+		if other, repeated := r.Histories[at.Segment]; repeated && string(other) != at.History {
+			return nil, queue.Invalid(field+"["+strconv.Itoa(i)+"].history", nil, "differs from that of another checkpoint of the segment")
+		}
+		r.Histories[at.Segment] = history.Token(at.History)
 	}
 	return out, nil
 }
@@ -93,13 +100,14 @@ func checkpointsOf(field string, in []wire.Checkpoint, droppedBefore map[queue.S
 func (s *server) writeAssignment(c *requestContext, a *readers.Assignment) error {
 	return s.writeJSON(c.w, http.StatusOK, wire.Assignment{
 		TopicID: a.Topic, Epoch: a.Epoch, Segments: grants(a.Segments), Share: a.Share, Members: groupMembers(a.Members), Sealed: a.Sealed,
+		History: string(a.History),
 	})
 }
 
 func grants(in []readers.Grant) []wire.SegmentGrant {
 	out := make([]wire.SegmentGrant, len(in))
 	for i, g := range in {
-		out[i] = wire.SegmentGrant{Segment: g.Segment, Epoch: g.Epoch, Offset: g.Offset, Closed: g.Closed}
+		out[i] = wire.SegmentGrant{Segment: g.Segment, Epoch: g.Epoch, Offset: g.Offset, Closed: g.Closed, History: string(g.History)}
 	}
 	return out
 }
@@ -159,8 +167,12 @@ func (s *server) follow(c *requestContext, in *wire.FollowRequest) error {
 	case in.Cursor == "" && len(in.Finished) > 0:
 		return queue.Invalid("cursor", nil, "is required with finished")
 	}
+	histories := make(readers.Histories, len(in.Histories))
+	for id, token := range in.Histories {
+		histories[id] = history.Token(token)
+	}
 	f, err := s.sys.Readers.Follow(c.Context(), readers.FollowRequest{
-		Topic: c.topic, Start: startOf(deref(in.Start)), Cursor: in.Cursor, Finished: in.Finished,
+		Topic: c.topic, Start: startOf(deref(in.Start)), Cursor: in.Cursor, Finished: in.Finished, Histories: histories,
 	})
 	if err != nil {
 		return err
@@ -174,14 +186,14 @@ func (s *server) pollSegments(c *requestContext, in *wire.PollRequest) error {
 	if len(in.Segments) == 0 {
 		return queue.Invalid("segments", 1, "must not be empty")
 	}
-	offsets := make(map[queue.SegmentID]queue.Offset, len(in.Segments))
+	positions := make(map[queue.SegmentID]readers.Position, len(in.Segments))
 	for i, at := range in.Segments {
 		if !queue.ValidID(string(at.Segment)) {
 			return queue.Invalid("segments["+strconv.Itoa(i)+"].segment", nil, "is not a segment id")
 		}
-		offsets[at.Segment] = at.Offset
+		positions[at.Segment] = readers.Position{Offset: at.Offset, History: history.Token(at.History)}
 	}
-	updates, err := s.sys.Readers.Poll(c.Context(), readers.Topic{Name: c.topic, ID: in.TopicID}, offsets, *durationOf(&in.Wait))
+	updates, err := s.sys.Readers.Poll(c.Context(), readers.Topic{Name: c.topic, ID: in.TopicID}, positions, *durationOf(&in.Wait))
 	if err != nil {
 		return err
 	}

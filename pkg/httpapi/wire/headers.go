@@ -66,6 +66,9 @@ const (
 	HeaderSuccessors   = "Spillway-Successors"
 	// HeaderDropped carries RecordList.Dropped in a stream of frames. It is absent if the count is 0.
 	HeaderDropped = "Spillway-Dropped"
+	// HeaderHistory and HeaderPrimaryChanged carry those fields of RecordList in a stream of frames, if they are set.
+	HeaderHistory        = "Spillway-History"
+	HeaderPrimaryChanged = "Spillway-Primary-Changed"
 	// HeaderAcked carries MessageList.Acked in a stream of frames: "ok" or an error code for each receipt, separated by
 	// commas.
 	HeaderAcked = "Spillway-Acked"
@@ -96,6 +99,7 @@ func ResponseHeaders() []string {
 	return []string{
 		"Retry-After", HeaderRequestID, HeaderReplayed, HeaderETag, HeaderNextOffset, HeaderEndOfSegment, HeaderSuccessors,
 		HeaderAcked, HeaderEndOfTopic, HeaderPaused, HeaderMore, HeaderDropped, HeaderWarning, HeaderLinger, HeaderDeployment,
+		HeaderHistory, HeaderPrimaryChanged,
 		HeaderPollPause, HeaderDeliveryInterval, HeaderServer, HeaderOwner,
 	}
 }

@@ -21,6 +21,8 @@ type Checkpoint struct {
 	// DroppedBefore is the offset of the last read that reported dropped messages, plus their number. The group counts
 	// them.
 	DroppedBefore queue.Offset `json:"dropped_before,omitempty"`
+	// History is the value that came with Offset: see RecordList.
+	History string `json:"history,omitempty"`
 }
 
 // CheckpointRequest is the body of POST checkpoint and leave. TopicID and Epoch are those of the Assignment.
@@ -42,6 +44,8 @@ type HeartbeatRequest struct {
 	// Expired maps each member that the caller considers dead to its Beat, which has not changed for that member's
 	// whole lease.
 	Expired map[string]string `json:"expired,omitempty"`
+	// History is that of the last Assignment.
+	History string `json:"history,omitempty"`
 }
 
 // SegmentGrant assigns a segment to a reader, starting at Offset.
@@ -52,6 +56,8 @@ type SegmentGrant struct {
 	Offset queue.Offset `json:"offset"`
 	// Closed is set if the segment is known to receive no more messages.
 	Closed bool `json:"closed,omitempty"`
+	// History belongs to Offset: see RecordList.
+	History string `json:"history,omitempty"`
 }
 
 // GroupMember is a member of a reader group.
@@ -75,6 +81,8 @@ type Assignment struct {
 	Members  []GroupMember  `json:"members"`
 	// Sealed is set if the topic is sealed and the group has read all of it.
 	Sealed bool `json:"sealed"`
+	// History lets the next heartbeat distinguish a group that a failover has lost from one that was deleted.
+	History string `json:"history,omitempty"`
 }
 
 // ReaderGroup is the status of a reader group.
@@ -126,6 +134,8 @@ type FollowRequest struct {
 	Start    *Position         `json:"start,omitempty"`
 	Cursor   string            `json:"cursor,omitempty"`
 	Finished []queue.SegmentID `json:"finished,omitempty"`
+	// Histories has the History of the last read of each finished segment.
+	Histories map[queue.SegmentID]string `json:"histories,omitempty"`
 }
 
 // FollowAnswer is the response to POST follow. It lists all segments that may be read now.
@@ -149,6 +159,8 @@ type PollRequest struct {
 type SegmentOffset struct {
 	Segment queue.SegmentID `json:"segment"`
 	Offset  queue.Offset    `json:"offset"`
+	// History is the value that came with Offset: see RecordList.
+	History string `json:"history,omitempty"`
 }
 
 // PollAnswer is the response to POST poll. It lists the segments that have messages beyond the requested offsets, or
@@ -162,4 +174,6 @@ type SegmentNews struct {
 	Segment queue.SegmentID `json:"segment"`
 	End     queue.Offset    `json:"end,omitempty"`
 	Closed  bool            `json:"closed,omitempty"`
+	// PrimaryChanged is set, instead of End and Closed, if a read of the segment would report it: see RecordList.
+	PrimaryChanged bool `json:"primary_changed,omitempty"`
 }

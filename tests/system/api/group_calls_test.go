@@ -130,7 +130,7 @@ var groupOperations = []struct {
 	{"poll", readHeads, "none", func(fx *groupFixture) groupOperation {
 		m := fx.Topic(ordersTopic)
 		return func(s *readers.Service) error {
-			return errOf(s.Poll(fx.ctx, readers.Topic{Name: ordersTopic, ID: m.ID()}, map[queue.SegmentID]queue.Offset{m.Open[0].ID: 0}, lease))
+			return errOf(s.Poll(fx.ctx, readers.Topic{Name: ordersTopic, ID: m.ID()}, map[queue.SegmentID]readers.Position{m.Open[0].ID: {}}, lease))
 		}
 	}},
 }

@@ -46,7 +46,8 @@ The command stops when it (or the whole group) has read all messages, or after e
 --follow it waits for new messages until the topic is sealed.
 
 If truncation, a purge or retention dropped messages before they were read, the command reports this, continues
-with the first remaining message, and exits with 6.`,
+with the first remaining message, and exits with 6. If a failover of PostgreSQL loses messages that were already
+printed, the command reports this and goes back, so that it skips none of the messages that take their place.`,
 		Example: `  spillway read orders --start 1h
   spillway read orders --group index --follow --output json | jq .body`,
 	})
@@ -196,10 +197,13 @@ func (p *logPrinter) message(ctx context.Context, m *client.Received) error {
 }
 
 func (p *logPrinter) onError(err error) {
+	rewound, isRewound := errors.AsType[*client.RewoundError](err)
 	switch dropped, isDropped := errors.AsType[*client.DroppedError](err); {
 	case isDropped:
 		p.dropped, p.segmentRemoved = p.dropped+dropped.Count, p.segmentRemoved || dropped.Count == 0
 		_, _ = fmt.Fprintln(p.report.w, "spillway:", dropped)
+	case isRewound:
+		_, _ = fmt.Fprintln(p.report.w, "spillway:", rewound)
 	case errors.Is(err, client.ErrTopicReplaced):
 		_, _ = fmt.Fprintln(p.report.w, "spillway: the name now refers to another topic; reading that topic")
 	case queue.Is(err, queue.KindFenced):

@@ -64,7 +64,7 @@ type Append struct {
 	// Rolled, if set, makes the refs bypass the tail: the same transaction writes them as a page that begins at this
 	// offset. The tail must be empty, and the offset must be the head's next one.
 	Rolled *queue.Offset
-	// Primary, unless it is zero, is recorded in the head's Primaries. Only segment.RecordPrimary sets it.
+	// Primary, unless it is zero, is recorded in the head's Primaries. Only package history sets it.
 	Primary primary.ID `format:"7"`
 }
 

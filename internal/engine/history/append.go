@@ -1,4 +1,4 @@
-package segment
+package history
 
 import (
 	"context"
@@ -6,27 +6,23 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/store/primary"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// RecordPrimary returns a store that sets Append.Primary in every append, once the format level allows that. The given
-// store must be bound to that primary. A store that cannot fail over has a zero ID, and is returned as it is.
+// RecordPrimary returns the store through which the process must append. It sets Append.Primary in every append while the
+// service is Enabled, and remembers which offsets the appends have made durable.
 //
 // Right after the level was raised, some processes do not record the primary yet. Their messages count towards the head's
 // last entry. That is either this primary's or the zero entry, because a process reads the level anew on each primary.
-func RecordPrimary(store meta.Store, id primary.ID, clock queue.Clock) meta.Store {
-	if id == (primary.ID{}) {
-		return store
+func (s *Service) RecordPrimary() meta.Store {
+	if !s.CanFailOver() {
+		return s.meta
 	}
-	return &primaryRecorder{Store: store, id: id, clock: clock}
+	return &primaryRecorder{Store: meta.Observe(s.meta, meta.Listener{AfterWrite: s.noteWrite}), history: s}
 }
 
 type primaryRecorder struct {
 	meta.Store
-	id    primary.ID
-	clock queue.Clock
-	level record.FormatLevelCache
+	history *Service
 }
 
 // Apply implements meta.Store.
@@ -55,10 +51,9 @@ func (r *primaryRecorder) withPrimary(ctx context.Context, op meta.Op) (meta.Op,
 	if !isAppend {
 		return op, nil
 	}
-	level, err := r.level.Get(ctx, r.Store, r.clock())
-	if err != nil || level < record.FormatFailover {
+	if enabled, err := r.history.Enabled(ctx, ""); !enabled {
 		return op, err
 	}
-	a.Primary = r.id
+	a.Primary = r.history.primary
 	return a, nil
 }

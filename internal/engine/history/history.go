@@ -1,0 +1,63 @@
+// Package history keeps the positions of readers valid across failovers of the database. A failover can take back the end
+// of a segment and give its offsets to other messages, so a reader that continued from its offset would skip those.
+//
+// Invariants:
+//   - A reader moves only past messages that a synchronous standby has (AwaitDurable). That protects bare offsets.
+//   - An asynchronous standby can still lose them. So from record.FormatFailover on, every append records its primary in
+//     the head (RecordPrimary), and every position comes with a Token. An offset with the token of another primary is used
+//     only as far as both primaries have the same messages.
+//
+// Pitfall: a restart of the database is a new primary too, so a stale token does not mean that anything was lost.
+//
+// On a store that cannot fail over, the package makes no store calls, issues no tokens and ignores those that it gets.
+package history
+
+import (
+	"context"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/primary"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// maxCachedSegments bounds Service.durable. A miss costs one barrier.
+const maxCachedSegments = 8192
+
+// Service works with one primary. It is safe for concurrent use.
+type Service struct {
+	meta    meta.Store
+	primary primary.ID
+	clock   queue.Clock
+	level   record.FormatLevelCache
+	// durable has, for each segment, an offset below which all messages are known to be replicated.
+	durable *lru.Cache[queue.SegmentID, queue.Offset]
+	// waits lets the readers that one commit has woken share one barrier.
+	waits *keylock.Mutex[queue.SegmentID]
+}
+
+// New returns a Service for a store that is bound to the given primary. The ID is zero if the store cannot fail over.
+func New(store meta.Store, id primary.ID, clock queue.Clock) *Service {
+	durable, _ := lru.New[queue.SegmentID, queue.Offset](maxCachedSegments) // fails only for a size that is not positive
+	return &Service{meta: store, primary: id, clock: clock, durable: durable, waits: keylock.New[queue.SegmentID]()}
+}
+
+// CanFailOver reports whether the store has a primary that another one can replace.
+func (s *Service) CanFailOver() bool { return s.primary != primary.ID{} }
+
+// Enabled reports whether heads record their primaries and readers get tokens. Below record.FormatFailover, older servers
+// may be running, which would reject both. presented is the request's token, if any. It shows that the level was raised,
+// which this process may not have noticed yet.
+func (s *Service) Enabled(ctx context.Context, presented Token) (bool, error) {
+	if !s.CanFailOver() || presented != "" {
+		return s.CanFailOver(), nil
+	}
+	level, err := s.level.Get(ctx, s.meta, s.clock())
+	if queue.Is(err, queue.KindCorrupt) {
+		return false, nil // one damaged record must not stop all appends and reads
+	}
+	return level >= record.FormatFailover, err
+}
