@@ -21,7 +21,7 @@ export { type Middleware, SKIP } from "./middleware.js";
 export { PriorityConsumer, type Source, SourceError } from "./priority.js";
 export { DeadLetter, Retry } from "./processor.js";
 export { type Body, Producer, type SendOptions, type Sent } from "./producer.js";
-export { DroppedError, read, type ReadOptions } from "./reader.js";
+export { DroppedError, read, type ReadOptions, RewoundError } from "./reader.js";
 export type { FailedAttempt } from "./report.js";
 export type * from "./schemas.js";
 export { type Credentials, type Signer, sigV4, type SigV4Options } from "./sigv4.js";

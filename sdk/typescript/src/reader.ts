@@ -19,6 +19,16 @@ export class DroppedError extends Error {
   }
 }
 
+/** A failover to an asynchronous PostgreSQL standby lost messages that `read` had passed. Others may get their IDs. */
+export class RewoundError extends Error {
+  override readonly name = "RewoundError";
+
+  /** `segment` and `offset` were the reader's position. The messages from `rewound_to` on were lost. */
+  constructor(readonly topic: string, readonly segment: string, readonly offset: number, readonly rewound_to: number) {
+    super(`a failover rewound the reader from offset ${offset} to ${rewound_to} in segment ${segment} of topic ${topic}`);
+  }
+}
+
 export interface ReadOptions {
   start?: Position;
   follow?: boolean;
@@ -26,10 +36,27 @@ export interface ReadOptions {
   download?: boolean;
   /** Called when messages were dropped unread; `console.warn` by default. Reading continues unless it throws. */
   on_dropped?: (error: DroppedError) => unknown;
+  /** Like `on_dropped`, for messages that a failover lost after they were read. */
+  on_rewound?: (error: RewoundError) => unknown;
 }
 
-type Plan = { topic_id: string; segments: { segment: string; offset: number }[]; cursor: string; sealed: boolean };
-type Page = { records: Entry[]; next_offset: number; end_of_segment: boolean; dropped?: number; removed?: true };
+type SegmentPosition = { segment: string; offset: number; history?: string | undefined };
+type Plan = { topic_id: string; segments: SegmentPosition[]; cursor: string; sealed: boolean };
+type Page = {
+  records: Entry[];
+  next_offset: number;
+  end_of_segment: boolean;
+  dropped?: number;
+  removed?: true;
+  history?: string;
+  primary_changed?: boolean;
+};
+
+/** Returns the `histories` of a follow request, or nothing if there are none, because older servers reject the field. */
+function historiesOf(positions: SegmentPosition[]): Record<string, string> | undefined {
+  const entries = positions.flatMap(({ segment, history }) => (history ? [[segment, history] as const] : []));
+  return entries.length > 0 ? Object.fromEntries(entries) : undefined;
+}
 
 function hasExpired(client: Client, entry?: Entry): boolean {
   return entry?.expires_at !== undefined && new Date(entry.expires_at) <= client.serverTime();
@@ -58,10 +85,10 @@ async function* untilExpired<T>(
  */
 export async function* read<T = unknown>(client: Client, topic: string, options: ReadOptions = {}): AsyncGenerator<Message<T>, void> {
   validate({ client }, { client: CLIENT });
-  client[connection].warnOfUnknownOptions("read", options, ["start", "follow", "download", "on_dropped"]);
-  const { start = "earliest", follow = false, download = true, on_dropped = console.warn } = options;
+  client[connection].warnOfUnknownOptions("read", options, ["start", "follow", "download", "on_dropped", "on_rewound"]);
+  const { start = "earliest", follow = false, download = true, on_dropped = console.warn, on_rewound = console.warn } = options;
   const path = route(topic);
-  const offsets = new Map<string, number>();
+  let positions = new Map<string, SegmentPosition>();
   let plan = await client.call<Plan>("POST", `${path}/follow`, { start });
   // Retention drops the oldest messages continuously, so a reader that starts there would often report a loss at once.
   // A segment's first read therefore reports nothing if it happens within 5 seconds of the start.
@@ -69,19 +96,24 @@ export async function* read<T = unknown>(client: Client, topic: string, options:
   let graceEnds = atOldest ? performance.now() + 5000 : 0;
   while (!plan.sealed) {
     const { topic_id, cursor } = plan;
-    for (const { segment, offset } of plan.segments) offsets.set(segment, offsets.get(segment) ?? offset);
-    const segments = plan.segments.map(({ segment }) => ({ segment, offset: offsets.get(segment) }));
+    const segments = plan.segments.map(({ segment, offset, history }) => positions.get(segment) ?? { segment, offset, history });
+    positions = new Map(segments.map((at) => [at.segment, at]));
     const poll = { topic_id, segments, wait: follow ? 20 : 0 };
     const changed = await client.call<{ segments: { segment: string }[] }>("POST", `${path}/poll`, poll);
     if (changed.segments.length === 0 && !follow) return;
     const finished: string[] = [];
+    let primaryChanged = false;
     for (const { segment } of changed.segments) {
-      const offset = offsets.get(segment) ?? 0;
-      const query = `offset=${offset}&limit=1000&topic_id=${topic_id}`;
+      const { offset, history } = positions.get(segment)!;
+      const query = `offset=${offset}&limit=1000&topic_id=${topic_id}${history ? `&history=${encodeURIComponent(history)}` : ""}`;
       const page = await client.call<Page>("GET", `${path}/segments/${segment}/records?${query}`).catch((error): Page => {
         if (error.code !== "segment_not_found") throw error;
         return { records: [], next_offset: 0, end_of_segment: true, removed: true }; // retention removed the segment
       });
+      if (page.primary_changed) {
+        primaryChanged = true;
+        if (page.next_offset < offset) await on_rewound(new RewoundError(topic, segment, offset, page.next_offset));
+      }
       // The server has just found the first record unexpired, which overrides our estimate of its clock.
       // Delivering that record in any case guarantees progress.
       const trustFirst = hasExpired(client, page.records[0]);
@@ -90,10 +122,17 @@ export async function* read<T = unknown>(client: Client, topic: string, options:
       }
       // If a record seems expired, read again from there and let the server decide: a wrong clock loses nothing.
       const resumeAt = yield* untilExpired<T>(client, page.records, trustFirst, download);
-      offsets.set(segment, resumeAt ?? page.next_offset);
+      positions.set(segment, { segment, offset: resumeAt ?? page.next_offset, history: page.history });
       if (page.end_of_segment && resumeAt === undefined) finished.push(segment);
     }
     graceEnds = 0;
-    if (finished.length > 0) plan = await client.call<Plan>("POST", `${path}/follow`, { cursor, finished });
+    if (finished.length === 0 && !primaryChanged) continue;
+    // A failover may have taken back a split, a merge or a seal.
+    const histories = historiesOf(finished.map((segment) => positions.get(segment)!));
+    plan = await client.call<Plan>("POST", `${path}/follow`, { cursor, finished, histories });
+    const known = new Set([...finished, ...plan.segments.map(({ segment }) => segment)]);
+    for (const { segment, offset } of positions.values()) {
+      if (!known.has(segment) && offset > 0) await on_rewound(new RewoundError(topic, segment, offset, 0));
+    }
   }
 }

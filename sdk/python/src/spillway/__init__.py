@@ -16,7 +16,7 @@ from .errors import (
     WrongDeploymentError,
 )
 from .health import Health
-from .messages import DroppedError, aread, read
+from .messages import DroppedError, RewoundError, aread, read
 from .outcomes import DeadLetter, Retry
 from .priority import AsyncPriorityConsumer, PriorityConsumer, Source, SourceError
 from .producer import AsyncProducer, Producer
@@ -47,6 +47,7 @@ __all__ = [
     "PriorityConsumer",
     "Producer",
     "Retry",
+    "RewoundError",
     "Sent",
     "SigV4",
     "Source",

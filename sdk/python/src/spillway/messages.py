@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from urllib.parse import urlencode
 
 from .base import BaseClient, log, route
 from .client import AsyncClient, Client, require
@@ -10,7 +11,7 @@ from .received import Message, receive, unix_time
 from .runtime import run_blocking
 from .types import Json, Position
 
-__all__ = ["DroppedError", "Message", "aread", "read"]
+__all__ = ["DroppedError", "Message", "RewoundError", "aread", "read"]
 
 # Retention drops the oldest messages continuously, so a reader that starts there would often report a loss at once.
 # A segment's first read therefore reports nothing if it happens within this many seconds of the start.
@@ -34,6 +35,21 @@ class DroppedError(Exception):
         return f"truncation, a purge or retention dropped {self.count} unread from offset {self.offset} on in {where}"
 
 
+class RewoundError(Exception):
+    """A failover to an asynchronous PostgreSQL standby lost messages that `read` had passed. Others may get their IDs.
+
+    `segment` and `offset` were the reader's position. The messages from `rewound_to` on were lost.
+    """
+
+    def __init__(self, topic: str, segment: str, offset: int, rewound_to: int) -> None:
+        super().__init__(topic, segment, offset, rewound_to)
+        self.topic, self.segment, self.offset, self.rewound_to = topic, segment, offset, rewound_to
+
+    def __str__(self) -> str:
+        where = f"segment {self.segment} of topic {self.topic}"
+        return f"a failover rewound the reader from offset {self.offset} to {self.rewound_to} in {where}"
+
+
 def read(
     client: Client,
     topic: str,
@@ -41,16 +57,18 @@ def read(
     *,
     follow: bool = False,
     on_dropped: Callable[[DroppedError], object] | None = None,
+    on_rewound: Callable[[RewoundError], object] | None = None,
 ) -> Iterator[Message]:
     """Yields a topic's messages, in order within each key.
 
     Reading ends at the newest message or, with `follow`, when the topic is sealed and fully read.
 
     If messages were dropped before they were read, `on_dropped` is called and reading continues, unless it raises.
-    By default the loss goes to the logger `spillway`.
+    `on_rewound` does the same if a failover has lost messages that were already read.
+    By default both go to the logger `spillway`.
     """
     require(client, Client, "read")
-    messages = read_log(client, topic, start, follow, on_dropped)
+    messages = read_log(client, topic, start, follow, on_dropped or log.warning, on_rewound or log.warning)
     while True:
         try:
             yield run_blocking(anext(messages))
@@ -65,28 +83,37 @@ def aread(
     *,
     follow: bool = False,
     on_dropped: Callable[[DroppedError], object] | None = None,
+    on_rewound: Callable[[RewoundError], object] | None = None,
 ) -> AsyncIterator[Message]:
     """Works like `read`, with `async for`."""
     require(client, AsyncClient, "aread")
-    return read_log(client, topic, start, follow, on_dropped)
+    return read_log(client, topic, start, follow, on_dropped or log.warning, on_rewound or log.warning)
 
 
 async def read_log(
-    client: BaseClient, topic: str, start: Position, follow: bool, on_dropped: Callable[[DroppedError], object] | None
+    client: BaseClient,
+    topic: str,
+    start: Position,
+    follow: bool,
+    on_dropped: Callable[[DroppedError], object],
+    on_rewound: Callable[[RewoundError], object],
 ) -> AsyncGenerator[Message, None]:
     path = route(topic)
     plan = await client._call("POST", f"{path}/follow", {"start": start})
-    offsets: dict[str, int] = {}
+    positions: dict[str, Json] = {}
     grace_ends = time.monotonic() + START_GRACE if isinstance(start, str) and start != "latest" else 0
     while not plan["sealed"]:
-        offsets = {s["segment"]: offsets.get(s["segment"], s["offset"]) for s in plan["segments"]}
-        poll = {"topic_id": plan["topic_id"], "segments": [{"segment": s, "offset": n} for s, n in offsets.items()]}
+        granted = {s["segment"]: position(s["offset"], s.get("history")) for s in plan["segments"]}
+        positions = {segment: positions.get(segment, at) for segment, at in granted.items()}
+        poll = {"topic_id": plan["topic_id"], "segments": [{"segment": s} | at for s, at in positions.items()]}
         changed = (await client._call("POST", f"{path}/poll", poll | {"wait": 20 if follow else 0}))["segments"]
         if not changed and not follow:
             return
         finished = []
+        primary_changed = False
         for segment in (s["segment"] for s in changed):
-            query = f"offset={offsets[segment]}&limit=1000&topic_id={plan['topic_id']}"
+            offset = positions[segment]["offset"]
+            query = urlencode(positions[segment] | {"limit": 1000, "topic_id": plan["topic_id"]})
             try:
                 page = await client._call("GET", f"{path}/segments/{segment}/records?{query}")
                 dropped = page.get("dropped", 0)
@@ -95,12 +122,16 @@ async def read_log(
                     raise
                 page = {"records": [], "next_offset": 0, "end_of_segment": True}  # retention removed the segment
                 dropped = None
+            if page.get("primary_changed"):
+                primary_changed = True
+                if page["next_offset"] < offset:
+                    on_rewound(RewoundError(topic, segment, offset, page["next_offset"]))
             records = page["records"]
             # The server has just found the first record unexpired, which overrides our estimate of its clock.
             # Delivering that record in any case guarantees progress.
             trust_first = bool(records) and has_expired(client, records[0])
             if dropped != 0 and time.monotonic() >= grace_ends:
-                (on_dropped or log.warning)(DroppedError(topic, segment, offsets[segment], dropped))
+                on_dropped(DroppedError(topic, segment, offset, dropped))
             # If a record seems expired, read again from there and let the server decide: a wrong clock loses nothing.
             resume_at = None
             for entry in records:
@@ -109,12 +140,27 @@ async def read_log(
                     resume_at = int(entry["id"].rpartition("-")[2])
                     break
                 yield message
-            offsets[segment] = page["next_offset"] if resume_at is None else resume_at
+            positions[segment] = position(page["next_offset"] if resume_at is None else resume_at, page.get("history"))
             if page["end_of_segment"] and resume_at is None:
                 finished.append(segment)
         grace_ends = 0
-        if finished:
-            plan = await client._call("POST", f"{path}/follow", {"cursor": plan["cursor"], "finished": finished})
+        if finished or primary_changed:  # a failover may have taken back a split, a merge or a seal
+            plan = await client._call("POST", f"{path}/follow", follow_request(plan, finished, positions))
+            remaining = {s["segment"] for s in plan["segments"]}
+            for segment, at in positions.items():
+                if segment not in remaining and segment not in finished and at["offset"] > 0:
+                    on_rewound(RewoundError(topic, segment, at["offset"], 0))
+
+
+def position(offset: int, history: str | None) -> Json:
+    """Omits a missing history, because older servers reject the field."""
+    return {"offset": offset, "history": history} if history else {"offset": offset}
+
+
+def follow_request(plan: Json, finished: list[str], positions: dict[str, Json]) -> Json:
+    request = {"cursor": plan["cursor"], "finished": finished}
+    histories = {segment: positions[segment]["history"] for segment in finished if "history" in positions[segment]}
+    return request | {"histories": histories} if histories else request
 
 
 def has_expired(client: BaseClient, entry: Json) -> bool:
