@@ -5,13 +5,14 @@ import { test } from "node:test";
 import { Client, read, type RewoundError } from "spillway-mq";
 import { collect, proxy } from "./support.js";
 
+const plan = (...segments: object[]): object => ({ topic_id: "t", cursor: "c", segments, sealed: segments.length === 0 });
+
 test("a reader returns to the common point", async (t) => {
-  const plan = (...segments: object[]): object => ({ topic_id: "t", cursor: "c", segments, sealed: segments.length === 0 });
   const grant = { segment: "a", offset: 8, history: "old" };
   const page = { records: [], next_offset: 3, end_of_segment: false, history: "new" };
   const replies: Record<string, object[]> = {
     follow: [plan(grant, { segment: "lost", offset: 2, history: "old" }), plan(grant), plan()],
-    poll: Array(2).fill({ segments: [{ segment: "a" }] }),
+    poll: [{ segments: [{ segment: "a" }] }, { segments: [{ segment: "a" }] }],
     records: [{ ...page, primary_changed: true }, { ...page, end_of_segment: true }],
   };
   const requests: Record<string, any[]> = {};
