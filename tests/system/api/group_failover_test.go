@@ -133,6 +133,7 @@ func TestReadersSkipNothingInAFailover(t *testing.T) {
 		{name: "two failovers in a row", lost: []step{send(8)}, after: []step{send(4), restart, send(20)}},
 		{name: "a split is lost", lost: []step{send(8), split, send(8)}, after: []step{send(20)}},
 		{name: "a merge is lost", lost: []step{merge, send(8)}, after: []step{pause, pause, pause, send(20)}},
+		{name: "a lost split is repeated later", lost: []step{split, send(8)}, after: []step{pause, pause, pause, split, send(20)}},
 		{name: "other changes replace the lost ones", lost: []step{send(8), split, send(8), split}, after: []step{send(8), merge, send(8), split, send(8)}},
 		{name: "a member and its lease are lost", lost: []step{join, pause, send(8)}, after: []step{send(20)}, groupOnly: true},
 	} {
