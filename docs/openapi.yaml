@@ -2827,6 +2827,7 @@ components:
         dropped: { type: integer, format: int64, description: Messages that were neither delivered nor dead-lettered. }
         last_drop_at: { $ref: "#/components/schemas/Time" }
         last_drop_reason: { type: string }
+        duplicates: { type: integer, format: int64, description: Forwarded messages that the destination suppressed as duplicates. }
         lag: { type: number, format: double, description: "Age of the oldest deliverable message, in seconds." }
     TriggerList:
       type: object

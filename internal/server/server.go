@@ -142,7 +142,7 @@ func (s *Server) serve(listener net.Listener) error {
 		Meta: records, Blob: objects, Presigner: o.Presigner, IDs: ids, Logger: o.Logger,
 		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, Router: router,
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: o.Relay,
-		Produced: traffic.produced, Finished: traffic.finished, Dropped: drops.dropped,
+		Produced: traffic.produced, Finished: traffic.finished, Deduplicated: traffic.deduplicated, Dropped: drops.dropped,
 		Triggers: s.triggers.hooks(), DueTracker: dueTracker, Background: rollInBackground, Producers: producers,
 		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Wake: func() {

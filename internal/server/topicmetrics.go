@@ -119,10 +119,10 @@ func (w seriesWriter) subscription(st *overview.Subscription, f flow) {
 		w.with(slices.Concat(w.labels, []string{p.Code, p.Severity})...).put("spillway_subscription_problem",
 			"1 for each problem that the subscription has. The series is absent otherwise.", 1)
 	}
-	w.trigger(st.Trigger)
+	w.trigger(st.Trigger, f)
 }
 
-func (w seriesWriter) trigger(h *trigger.Health) {
+func (w seriesWriter) trigger(h *trigger.Health, f flow) {
 	if h == nil {
 		return
 	}
@@ -131,6 +131,8 @@ func (w seriesWriter) trigger(h *trigger.Health) {
 	w.put("spillway_trigger_last_error_timestamp_seconds", "When a call of the target last failed; 0 if none has.", float64(h.LastFailure)/1000)
 	w.put("spillway_trigger_consecutive_failures", "Calls of the target that failed since the last success.", float64(h.Failures))
 	w.put("spillway_trigger_lag_seconds", "How long the oldest message that could be delivered has waited.", h.Lag.Seconds())
+	w.put("spillway_trigger_duplicate_messages_total",
+		"Messages that this process forwarded and the destination suppressed as duplicates.", float64(f.duplicates))
 }
 
 // maxFlows bounds how many topics and subscriptions are counted until a scrape selects the ones that it exports.
@@ -146,7 +148,7 @@ type flowID struct {
 func flowOf(sub *record.Subscription) flowID { return flowID{sub.Topic, sub.Name, sub.Created} }
 
 // flow counts the messages of a topic or subscription.
-type flow struct{ produced, acknowledged, dead int }
+type flow struct{ produced, acknowledged, dead, duplicates int }
 
 // traffic counts the messages that pass through this process. Labels are attached at scrape time, so counting allocates
 // nothing.
@@ -165,11 +167,15 @@ func (t *traffic) finished(sub *record.Subscription, acknowledged, dead int) {
 	t.add(flowOf(sub), flow{acknowledged: acknowledged, dead: dead})
 }
 
+func (t *traffic) deduplicated(sub *record.Subscription, messages int) {
+	t.add(flowOf(sub), flow{duplicates: messages})
+}
+
 func (t *traffic) add(id flowID, more flow) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if f, ok := t.flows[id]; ok || len(t.flows) < maxFlows {
-		t.flows[id] = flow{f.produced + more.produced, f.acknowledged + more.acknowledged, f.dead + more.dead}
+		t.flows[id] = flow{f.produced + more.produced, f.acknowledged + more.acknowledged, f.dead + more.dead, f.duplicates + more.duplicates}
 	}
 }
 

@@ -291,3 +291,17 @@ func TestGaugesOfFailedChecksAndReadiness(t *testing.T) {
 		w.scrape("metrics_failed_topics 1", "ready 0", `topic_stored_messages{topic="t"} 0`)
 	})
 }
+
+func TestSuppressedDuplicatesOfAForwardAreCounted(t *testing.T) {
+	withServer(t, false, func(_ *testing.T, w *fixture) {
+		w.do("PUT", "/v1/topics/t", `{}`)
+		w.do("PUT", "/v1/topics/to", `{"dedup_window":300}`)
+		w.do("PUT", "/v1/topics/t/subscriptions/s", `{"ordering":"key"}`)
+		w.do("PUT", "/v1/topics/t/subscriptions/s/trigger", `{"forward":{"topic":"to"}}`)
+		for range 3 {
+			w.do("POST", "/v1/topics/t/messages", `{"messages":[{"body":"x","dedup_id":"d"}]}`)
+		}
+		time.Sleep(9 * time.Second)
+		w.scrape(`trigger_duplicate_messages_total{subscription="s",topic="t"} 2`, `topic_stored_messages{topic="to"} 1`)
+	})
+}

@@ -70,6 +70,8 @@ type Deps struct {
 	// Produced and Finished, if not nil, count the messages that are produced, and acknowledged or dead-lettered.
 	Produced func(topic queue.TopicID, messages int)
 	Finished func(sub *record.Subscription, acknowledged, dead int)
+	// Deduplicated, unless nil, counts the forwarded messages that their destination has suppressed as duplicates.
+	Deduplicated func(sub *record.Subscription, messages int)
 	// CacheBytes is passed on to segment.Deps, and MaxInlineBytes to consume.Deps.
 	CacheBytes     int64
 	MaxInlineBytes int64
@@ -194,7 +196,7 @@ func New(d Deps) *System {
 	})
 	s.Consume = consume.New(consume.Deps{
 		Meta: d.Meta, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,
-		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered,
+		IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, DeadLettered: d.DeadLettered, Deduplicated: d.Deduplicated,
 		MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes, CommitInterval: d.Profile.commitInterval,
 		Dropped: d.Dropped,
 		Handoff: d.Profile.Handoff, Router: d.Router, Presence: s.Presence,

@@ -22,6 +22,8 @@ const (
 	forwardWorkload = "forward"
 	// dropper names the subscription, and its trigger's function, that drops every message.
 	dropper = "dropper"
+	// recurringPrefix marks the dedup IDs that the source gets throughout a run, and that no direct send uses.
+	recurringPrefix = "r"
 	// forwardMessageBytes is the topics' max_message_bytes. A larger upload is forwarded as an upload.
 	forwardMessageBytes = 10_000
 )
@@ -75,7 +77,7 @@ func (f *forwards) addDestination(name string) {
 		t.config.DefaultDelay = time.Duration(1+f.w.rng.IntN(10)) * time.Second
 	}
 	if strings.Contains(name, "dedup") {
-		t.config.DedupWindow = topics.MaxDedupWindow // outlasts the run
+		t.config.DedupWindow = pick(f.workload, []time.Duration{time.Second, topics.MaxDedupWindow}) // the latter outlasts the run
 	}
 	s := &subSpec{topic: f.source, name: name}
 	f.drawFloodSettings(&s.config)
@@ -185,6 +187,9 @@ func (f *forwards) drawMessage(t *topicSpec, position, padding int, withDedupID 
 	m := produce.Message{Key: fmt.Appendf(nil, "k%d", rng.IntN(6)), Headers: map[string]string{kindHeader: strconv.Itoa(rng.IntN(kinds))}}
 	if withDedupID {
 		m.DedupID = strconv.Itoa(f.w.opCount + rng.IntN(12)) // concurrent ops compete for the same IDs
+		if t == f.source && rng.IntN(3) == 0 {
+			m.DedupID = recurringPrefix + strconv.Itoa(rng.IntN(3))
+		}
 	}
 	if rng.IntN(8) == 0 {
 		m.TTL = 100 * 24 * time.Hour // outlasts the run

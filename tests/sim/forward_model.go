@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -32,23 +33,36 @@ type destination struct {
 	sub *record.Subscription
 	// owed has the UIDs that have yet to be forwarded, and delayed those that have yet to be promoted, in order for each key.
 	owed, delayed map[string][]string
-	// stored has the identities of the messages in the log or the delayed index.
-	stored map[string]bool
+	// stored has the UIDs of the messages in the log or the delayed index, and windows their publish times by dedup ID.
+	stored  map[string]bool
+	windows map[string][]queue.Millis
 }
 
 func newDestination(t *topicSpec, s *subSpec) *destination {
 	return &destination{
 		topicSpec: t, sub: &record.Subscription{SubscriptionConfig: s.config},
 		owed: make(map[string][]string), delayed: make(map[string][]string), stored: make(map[string]bool),
+		windows: make(map[string][]queue.Millis),
 	}
 }
 
-// identity returns what the destination must store exactly once: a message's dedup ID if that applies, or else its UID.
-func (d *destination) identity(uid string) string {
-	if _, id, _ := strings.Cut(uid, "@"); id != "" && d.config.DedupWindow > 0 {
-		return id
-	}
-	return uid
+func dedupIDOf(uid string) string {
+	_, id, _ := strings.Cut(uid, "@")
+	return id
+}
+
+// has reports whether the destination has a message, or one with its dedup ID that was published less than a window from it.
+func (d *destination) has(uid string, published queue.Millis) bool {
+	return d.stored[uid] || slices.ContainsFunc(d.windows[dedupIDOf(uid)], func(other queue.Millis) bool {
+		return published.Sub(other).Abs() < d.config.DedupWindow
+	})
+}
+
+// remembers reports whether the destination must still know all windows of a message's dedup ID. Records of windows that
+// have ended may expire, or be replaced by a direct send.
+func (d *destination) remembers(uid string, published, now queue.Millis) bool {
+	return d.config.DedupWindow == topics.MaxDedupWindow ||
+		strings.HasPrefix(dedupIDOf(uid), recurringPrefix) && now.Sub(published) < queue.ProducerWindow-queue.ClockSlack
 }
 
 func (f *forwards) changed(all []change) {
@@ -133,10 +147,20 @@ func (f *forwards) noteProduced(messages []loggedMessage) {
 // checkStored checks the messages that one request has added to a destination.
 func (f *forwards) checkStored(d *destination, messages []loggedMessage) {
 	for _, msg := range messages {
-		if d.stored[d.identity(msg.uid)] {
+		published := f.produced[msg.uid].visible
+		if d.sentDirectly(msg.uid) {
+			published = msg.visible.Add(-d.config.DefaultDelay)
+		}
+		if d.stored[msg.uid] || d.has(msg.uid, published) && d.remembers(msg.uid, published, f.w.model.cause.inst.now()) {
 			f.w.violation(ruleForwardOnce, "%s already has %s, or its dedup ID", d.name, msg.uid)
 		}
-		d.stored[d.identity(msg.uid)] = true
+		d.stored[msg.uid] = true
+		if id := dedupIDOf(msg.uid); id != "" && d.config.DedupWindow > 0 {
+			if len(d.windows[id]) > 0 {
+				f.w.count("repeats in another window")
+			}
+			d.windows[id] = append(d.windows[id], published)
+		}
 	}
 	for _, msg := range messages {
 		if d.sentDirectly(msg.uid) {
@@ -157,7 +181,7 @@ func (f *forwards) checkForwarded(d *destination, msg *loggedMessage) {
 		return
 	}
 	for _, uid := range owed[:i] {
-		if !d.stored[d.identity(uid)] {
+		if !d.has(uid, f.produced[uid].visible) {
 			f.w.violation(ruleForwardSkipped, "%s gets %s before %s", d.name, msg.uid, uid)
 		}
 		f.w.count("duplicates omitted")
@@ -235,7 +259,7 @@ func (f *forwardModel) missing() string {
 				return fmt.Sprintf("%s has not promoted %s", d.name, waiting[0])
 			}
 			for _, uid := range d.owed[key] {
-				if !d.stored[d.identity(uid)] {
+				if !d.has(uid, f.produced[uid].visible) {
 					return fmt.Sprintf("%s lacks %s", d.name, uid)
 				}
 			}

@@ -72,7 +72,7 @@ func TestSeedsForwards(t *testing.T) {
 	runSeeds(t, Options{Workload: forwardWorkload}, 4,
 		"forwards to plain", "forwards to delayed", "forwards to dedup", "forwards to delayed-dedup", "direct sends", "duplicates omitted",
 		"uploads forwarded", "late forwards", "forwards from a leaf", "forwards from a successor", "forwards to a successor",
-		"forwarders killed", "forwarders frozen", "doubled events", "drops counted", "compactions")
+		"forwarders killed", "forwarders frozen", "doubled events", "drops counted", "compactions", "repeats in another window")
 }
 
 // runSeeds simulates at least SPILLWAY_SIM_SEEDS runs from SPILLWAY_SIM_SEED, and more until each wanted event has

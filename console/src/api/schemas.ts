@@ -429,6 +429,7 @@ export type TriggerHealth = {
     dropped?: number;
     last_drop_at?: string;
     last_drop_reason?: string;
+    duplicates?: number;
     lag: number;
 };
 

@@ -11,8 +11,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Undelivered tells the metrics how many of the messages of an ack were given up.
-type Undelivered struct{ Dropped, DeadLettered int }
+// Undelivered tells the metrics how many of the messages of an ack were given up, or suppressed as duplicates.
+type Undelivered struct{ Dropped, DeadLettered, Duplicates int }
 
 // AckInTransaction acknowledges receipts of one claim atomically with the caller's writes. transact must write ack as
 // the first op of one transaction, and return the results. It may be called several times, but at most one of all
@@ -69,6 +69,9 @@ func (s *Service) onAcked(ctx context.Context, g *receiptGroup, result meta.Resu
 	}
 	if undelivered.Dropped > 0 && s.Dropped != nil {
 		s.Dropped(nil, uint64(undelivered.Dropped))
+	}
+	if undelivered.Duplicates > 0 && s.Deduplicated != nil {
+		s.Deduplicated(g.sub, undelivered.Duplicates)
 	}
 	s.wakeBlockedPolls(g.m, g.sub)
 }

@@ -63,6 +63,8 @@ type Deps struct {
 	// Finished, unless nil, is called with the numbers of messages that a subscription has acknowledged and
 	// dead-lettered. Each message is reported at most once.
 	Finished func(sub *record.Subscription, acknowledged, dead int)
+	// Deduplicated, unless nil, counts the forwarded messages that their destination has suppressed as duplicates.
+	Deduplicated func(sub *record.Subscription, messages int)
 	// MaxInlineBytes limits the bodies in one response, for transports with a size limit (6 MB on Lambda). A larger
 	// body is delivered by reference. 0 means queue.MaxClaimBytes.
 	MaxInlineBytes int64

@@ -195,11 +195,12 @@ func (v *View) CountFrom(off queue.Offset) int {
 
 // IndexEntry is what a batch's index says about one message.
 type IndexEntry struct {
-	Bytes   int64
-	Expires queue.Millis
-	Slot    queue.Slot
-	Key     KeyHash
-	Headers batch.Headers
+	Bytes      int64
+	Expires    queue.Millis
+	Slot       queue.Slot
+	HasDedupID bool
+	Key        KeyHash
+	Headers    batch.Headers
 }
 
 // IndexEntries returns the index entries of the messages in r, which must lie within the ref at loc. It returns nil if
@@ -229,6 +230,7 @@ func (s *Reader) readIndexEntries(
 	for _, e := range index.EntriesOf(int(messages.firstBatchRecord()), r.Len()) {
 		entries = append(entries, IndexEntry{
 			Bytes: e.BodyLen, Expires: ExpiryOf(loc.Ref, &e.Record), Slot: e.Slot, Key: HashKey(e.Key), Headers: e.Headers,
+			HasDedupID: len(e.DedupID) > 0,
 		})
 	}
 	if len(entries) != r.Len() {

@@ -124,10 +124,22 @@ func (s *Mover) newRef(
 	if msg.Redriven {
 		// This is a new message. Its segment may still remember the original append under the old ID.
 		ref.ID, ref.Created = s.IDs.Nonce(), at
+		if entries != nil && entries[0].HasDedupID && to.Forwards() {
+			ref.Headers = withPublishTime(ref.Headers, own, msg.Loc.Ref.Created)
+		}
 	} else {
 		ref.Headers = withStackTrace(ref.Headers, own, msg.StackTrace)
 	}
 	return ref, slot, nil
+}
+
+// withPublishTime adds a redriven message's original time to the headers of its ref, unless the message has one already. A
+// forward would otherwise treat all redriven messages with one dedup ID as duplicates.
+func withPublishTime(headers, own batch.Headers, created queue.Millis) batch.Headers {
+	if _, ok := own.Merge(headers.Map()).Get(record.HeaderPublished); ok {
+		return headers
+	}
+	return headers.Merge(map[string]string{record.HeaderPublished: strconv.FormatInt(int64(created), 10)})
 }
 
 // RefHeaders returns the headers of a message's new ref. The headers that describe this move replace those of the

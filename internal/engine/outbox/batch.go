@@ -134,11 +134,13 @@ func (s *sender) appendStep(ctx context.Context, g *group, rows []*outboxdb.Row)
 		messages[i] = messageOf(g.topic, row)
 	}
 	put := meta.Put{Record: &next, If: s.unchanged, Version: meta.NewVersion(s.deps.IDs)}
+	var duplicates int
 	err := meta.Retry(ctx, s.deps.IDs, g.names[0], maxAttempts, func() error { // another writer may take a dedup ID first
 		prepared, err := s.deps.Produce.PrepareRequest(ctx, g.topic, produce.Request{Messages: messages})
 		if err != nil {
 			return err
 		}
+		duplicates = prepared.Duplicates()
 		_, err = prepared.Commit(ctx, put)
 		g.topic = prepared.Topic()
 		if failed, ok := meta.AsConditionFailed(err); ok && failed.Key == next.Key() {
@@ -152,6 +154,7 @@ func (s *sender) appendStep(ctx context.Context, g *group, rows []*outboxdb.Row)
 	s.checkpoint, s.unchanged = next, meta.At(put.Version)
 	s.unsent -= len(rows)
 	s.sent.Add(int64(len(rows)))
+	s.duplicates.Add(int64(duplicates))
 	return nil
 }
 

@@ -57,9 +57,10 @@ type Drain struct {
 	scope  record.Scope
 	leases *lease.Keeper
 
-	sent      atomic.Int64
-	draining  atomic.Bool
-	lastError atomic.Value // a string
+	sent       atomic.Int64
+	duplicates atomic.Int64
+	draining   atomic.Bool
+	lastError  atomic.Value // a string
 
 	// Only Run uses these. lease is nil, or that of the outbox leasedID.
 	lease       *lease.Held
@@ -207,10 +208,11 @@ type Status struct {
 	ID string
 	// Stopped is nil unless the outbox and its checkpoint disagree.
 	Stopped *Stopped
-	// Draining, Sent and LastError describe only this process. LastError is empty once it has recovered.
-	Draining  bool
-	Sent      int64
-	LastError string
+	// Draining, Sent, Duplicates and LastError describe only this process. LastError is empty once it has recovered.
+	Draining   bool
+	Sent       int64
+	Duplicates int64 // the sent rows that deduplication has suppressed
+	LastError  string
 }
 
 // Status reads the status from both databases, so it works in any process. With an error, it returns what it could read.
@@ -218,6 +220,7 @@ func (d *Drain) Status(ctx context.Context) (s Status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	s.Draining, s.Sent = d.draining.Load(), d.sent.Load()
+	s.Duplicates = d.duplicates.Load()
 	s.LastError, _ = d.lastError.Load().(string)
 	if s.Stats, err = d.source.Stats(ctx); err != nil {
 		return s, err

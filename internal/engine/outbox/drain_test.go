@@ -243,6 +243,23 @@ func TestPastDeliveryTimeNeedsNoDelays(t *testing.T) {
 	})
 }
 
+func TestLateRowsAreDeduplicatedByTheTimeOfEnqueuing(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.create("c", topics.Config{DedupWindow: 5 * time.Minute})
+		for _, row := range numbered(0, 100, "c") {
+			row.DedupID = "same"
+			for range 2 {
+				f.db.enqueue(row)
+				time.Sleep(3 * time.Minute)
+			}
+		}
+		drain, _ := f.start(f.db)
+		time.Sleep(time.Minute)
+		f.wantReceived("c", 100)
+		f.want("duplicates", f.status(drain).Duplicates, 100)
+	})
+}
+
 func TestDeduplicationScopeOfAFIFOQueue(t *testing.T) {
 	for scope, want := range map[string]int{"queue": 1, "messageGroup": 2} {
 		t.Run(scope, func(t *testing.T) {

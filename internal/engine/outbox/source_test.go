@@ -54,6 +54,7 @@ func (m *memorySource) enqueue(rows ...outboxdb.Row) {
 	for _, row := range rows {
 		m.lastID++
 		row.ID = m.lastID
+		row.Enqueued = time.Now()
 		m.rows = append(slices.Clip(m.rows), row)
 	}
 }

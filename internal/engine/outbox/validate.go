@@ -127,6 +127,7 @@ func (s *sender) reject(row *outboxdb.Row, cause error) {
 
 func messageOf(topic *topics.Map, row *outboxdb.Row) produce.Message {
 	m := produce.Message{Key: []byte(row.Key), Body: row.Body, Headers: row.Headers, DedupID: row.DedupID, DedupPerKey: topic.DedupPerKey()}
+	m.Published = queue.Millis(max(row.Enqueued.UnixMilli(), 0))
 	switch {
 	case row.Delay != nil:
 		m.Delay, m.HasDelay = *row.Delay, true

@@ -54,9 +54,9 @@ type deduplicator struct {
 	firstWith map[string]int
 	// pending marks the messages that have no result yet.
 	pending []bool
-	// existing has the versions of the dedup records that the round has read. Those of pending messages may be
-	// replaced, because their window is over or their commit was aborted.
-	existing map[int]meta.Version
+	// existing has the dedup records that the round has read, by hash. Those of pending messages may be replaced,
+	// because they are of another window or their commit was aborted.
+	existing map[string]meta.Item
 	// inDoubt has the records of the last round's messages, including those without an id. Their commits may have taken
 	// effect.
 	inDoubt map[int]*record.Dedup
@@ -138,74 +138,56 @@ func (d *deduplicator) runRounds(ctx context.Context) error {
 func (d *deduplicator) done() bool { return !slices.Contains(d.pending, true) }
 
 // findDuplicates reads the dedup records of the pending messages, and sets the results of those that are duplicates.
-func (d *deduplicator) findDuplicates(ctx context.Context, waits int) error {
-	var keys []meta.Key
-	var positions []int
-	for pos, hash := range d.hashes {
-		if d.pending[pos] && hash != "" {
-			keys, positions = append(keys, record.DedupKey(d.topic.ID(), hash)), append(positions, pos)
-		}
-	}
-	items, err := getAll(ctx, d.Meta, keys)
-	if err != nil {
+func (d *deduplicator) findDuplicates(ctx context.Context, waits int) (err error) {
+	d.existing, err = d.findDuplicatesUnder(ctx, waits, func(pos int) []string { return d.hashes[pos : pos+1] })
+	if err != nil || !d.req.dedupBothScopes {
 		return err
 	}
-	d.existing = make(map[int]meta.Version)
-	reserved := make(map[int]*record.Dedup)
-	for i, item := range items {
-		if rec, ok := item.Record.(*record.Dedup); ok {
-			d.existing[positions[i]] = item.Version
-			if d.inWindow(rec) {
-				reserved[positions[i]] = rec
-			}
+	// The records of the other scope are never replaced.
+	wasPending := slices.Clone(d.pending)
+	_, err = d.findDuplicatesUnder(ctx, waits, func(pos int) []string { return []string{d.plan.results[pos].otherScopeHash} })
+	for pos, pending := range d.pending {
+		if wasPending[pos] && !pending {
+			d.plan.results[pos].otherScope = true
 		}
 	}
-	if err := d.resolve(ctx, reserved, waits, true); err != nil {
-		return err
-	}
-	return d.findDuplicatesInOtherScope(ctx, waits)
+	return err
 }
 
-// findDuplicatesInOtherScope is findDuplicates for Request.DedupBothScopes. It never replaces the records that it
-// reads.
-func (d *deduplicator) findDuplicatesInOtherScope(ctx context.Context, waits int) error {
+// findDuplicatesUnder compares each pending message with the records that hashesOf names for it, ignoring empty names. It
+// returns those records by hash.
+func (d *deduplicator) findDuplicatesUnder(ctx context.Context, waits int, hashesOf func(pos int) []string) (map[string]meta.Item, error) {
 	var keys []meta.Key
-	positions := make(map[string][]int) // messages with different keys may share an id
+	positions := make(map[string][]int)
 	for pos, pending := range d.pending {
-		if hash := d.plan.results[pos].otherScopeHash; pending && hash != "" {
+		for _, hash := range hashesOf(pos) {
+			if !pending || hash == "" {
+				continue
+			}
 			if positions[hash] == nil {
 				keys = append(keys, record.DedupKey(d.topic.ID(), hash))
 			}
 			positions[hash] = append(positions[hash], pos)
 		}
 	}
-	if len(keys) == 0 {
-		return nil
-	}
 	items, err := getAll(ctx, d.Meta, keys)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	reserved := make(map[int]*record.Dedup)
+	found, reserved := make(map[string]meta.Item), make(map[int]*record.Dedup)
 	for _, item := range items {
-		if rec, ok := item.Record.(*record.Dedup); ok && d.inWindow(rec) {
-			for _, pos := range positions[rec.Hash] {
+		rec, ok := item.Record.(*record.Dedup)
+		if !ok {
+			continue
+		}
+		found[rec.Hash] = item
+		for _, pos := range positions[rec.Hash] {
+			if d.inWindow(rec, pos) {
 				reserved[pos] = rec
 			}
 		}
 	}
-	err = d.resolve(ctx, reserved, waits, true)
-	for pos := range reserved {
-		d.plan.results[pos].otherScope = !d.pending[pos]
-	}
-	return err
-}
-
-// inWindow reports whether rec makes a message of this request a duplicate, provided that its commit has succeeded.
-// dedupSince is ignored if the clock was set back to before it, because new records would otherwise be ignored too.
-func (d *deduplicator) inWindow(rec *record.Dedup) bool {
-	now, since := d.plan.created, d.req.dedupSince
-	return rec.Commit.Until > now && (rec.Commit.Created >= since || now < since)
+	return found, d.resolve(ctx, reserved, waits, true)
 }
 
 // resolve sets the result of each pending message whose record names a successful commit. Messages whose commit was
@@ -243,8 +225,9 @@ func (d *deduplicator) resolve(ctx context.Context, records map[int]*record.Dedu
 func (d *deduplicator) setStored(pos int, rec *record.Dedup, offset queue.Offset) {
 	d.pending[pos] = false
 	r := &d.plan.results[pos]
-	r.created, r.visible, r.expires = rec.Commit.Created, rec.Visible, rec.Expires
+	r.created, r.visible, r.expires = rec.Commit.Created, rec.Commit.Created, rec.Expires
 	if rec.Entry != "" {
+		r.visible = rec.Visible
 		r.delayed = &queue.DelayedID{Visible: rec.Visible, Entry: rec.Entry, Index: rec.Index}
 	} else {
 		r.id = queue.MessageID{Segment: rec.Commit.Segment, Offset: offset + queue.Offset(rec.Index)}

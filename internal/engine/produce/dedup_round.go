@@ -142,6 +142,9 @@ func (r *dedupRound) buildRecords(writes []segmentWrite) (commits []record.Dedup
 					Topic: r.topic.ID(), Hash: r.dedup.hashes[m.pos], Commit: commits[len(commits)-1],
 					Index: index, Entry: entry, Visible: r.plan.results[m.pos].visible, Expires: m.expires,
 				}
+				if at := r.dedup.published(m.pos); at != 0 {
+					r.records[m.pos].SetPublished(at)
+				}
 				index++
 			}
 		}
@@ -166,7 +169,12 @@ func (r *dedupRound) buildRecords(writes []segmentWrite) (commits []record.Dedup
 // racing requests may then each win some of the ids. Later rounds use transactions in key order, so that one request
 // wins all.
 func (r *dedupRound) reserve(ctx context.Context) error {
-	puts := r.reservations()
+	puts, archive := r.reservations()
+	// Without the archive, a late forward at worst stores a duplicate, which is no reason to fail this request.
+	_ = inParallel(len(archive), maxParallelReservations, func(i int) error {
+		_, err := r.Meta.Apply(ctx, archive[i])
+		return err
+	})
 	if r.number == 0 {
 		return inParallel(len(puts), maxParallelReservations, func(i int) error { return r.commitWithRetries(ctx, puts[i:i+1]) })
 	}
@@ -179,19 +187,25 @@ func (r *dedupRound) reserve(ctx context.Context) error {
 	return nil
 }
 
-// reservations returns the conditional puts of the dedup records.
-func (r *dedupRound) reservations() []meta.Op {
-	var puts []meta.Op
+// reservations returns the conditional puts of the dedup records, and the puts that archive earlier windows of their IDs.
+func (r *dedupRound) reservations() (puts, archive []meta.Op) {
+	var hashes []string
+	positions := make(map[string][]int)
 	for pos, hash := range r.dedup.hashes {
-		if rec := r.records[pos]; rec != nil && hash != "" {
-			put := meta.Put{Record: rec, If: meta.Absent(), Version: meta.NewVersion(r.IDs)}
-			if version, ok := r.dedup.existing[pos]; ok {
-				put.If = meta.At(version)
-			}
-			puts = append(puts, put)
+		if r.records[pos] == nil || hash == "" {
+			continue
 		}
+		if positions[hash] == nil {
+			hashes = append(hashes, hash)
+		}
+		positions[hash] = append(positions[hash], pos)
 	}
-	return puts
+	for _, hash := range hashes {
+		put, earlier := r.reservationsOf(hash, positions[hash])
+		puts = append(puts, put)
+		archive = append(archive, earlier...)
+	}
+	return puts, archive
 }
 
 // commitWithRetries commits puts and retries transient failures. Without that, a request with thousands of ids would

@@ -25,6 +25,8 @@ type Prepared struct {
 	// then one for the delayed entries.
 	round   *dedupRound
 	commits []record.DedupCommit
+	// duplicates counts the messages that were left out.
+	duplicates int
 	// seenFrom has the next offsets of the heads that have asked for record.Append.SeenFrom.
 	seenFrom map[queue.SegmentID]*queue.Offset
 }
@@ -60,6 +62,9 @@ func (s *Service) Prepare(topic *topics.Map, messages ...Message) (*Prepared, er
 
 // Size returns the length of the encoded batch in bytes. Commit may reduce it by compression.
 func (b *Prepared) Size() int { return len(b.plan.object) }
+
+// Duplicates returns the number of messages that deduplication has left out of the batch.
+func (b *Prepared) Duplicates() int { return b.duplicates }
 
 // Topic returns the newest map of the topic that Commit has seen.
 func (b *Prepared) Topic() *topics.Map { return b.attempt.topic }

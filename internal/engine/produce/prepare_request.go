@@ -2,7 +2,9 @@ package produce
 
 import (
 	"context"
+	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -22,13 +24,41 @@ func (s *Service) PrepareRequest(ctx context.Context, topic *topics.Map, req Req
 	if err := validateCount("messages", len(req.Messages), queue.MaxBatchRecords); err != nil {
 		return nil, err
 	}
-	return s.prepare(ctx, topic, request{messages: req.Messages, dedupSince: req.DedupSince, dedupBothScopes: req.DedupBothScopes})
+	r := request{messages: req.Messages, dedupSince: req.DedupSince, dedupBothScopes: req.DedupBothScopes}
+	r.published = make([]queue.Millis, len(req.Messages))
+	for i := range req.Messages {
+		r.published[i] = req.Messages[i].Published
+	}
+	if topic.Forwards() {
+		r.messages = withPublishedHeaders(req.Messages)
+	}
+	return s.prepare(ctx, topic, r)
+}
+
+// withPublishedHeaders passes the publish times on to the next forward, to which a backlog would otherwise seem to have
+// been published all at once. A message whose headers are full is left as it is, so that it is not rejected.
+func withPublishedHeaders(messages []Message) []Message {
+	messages = slices.Clone(messages)
+	for i := range messages {
+		m := &messages[i]
+		if m.DedupID == "" || m.Published == 0 {
+			continue
+		}
+		headers := make(map[string]string, len(m.Headers)+1)
+		maps.Copy(headers, m.Headers)
+		headers[record.HeaderPublished] = strconv.FormatInt(int64(m.Published), 10)
+		if queue.ValidateHeaders("headers", headers) == nil {
+			m.Headers = headers
+		}
+	}
+	return messages
 }
 
 // PrepareUpload is PrepareRequest for one message whose body is an uploaded object instead of m.Body.
 func (s *Service) PrepareUpload(ctx context.Context, topic *topics.Map, m *Message, object string) (*Prepared, error) {
-	return s.prepare(ctx, topic, request{references: []Reference{{
-		Object: object, Key: m.Key, Headers: m.Headers, Delay: m.Delay, HasDelay: m.HasDelay, TTL: m.TTL, DedupID: m.DedupID,
+	return s.prepare(ctx, topic, request{published: []queue.Millis{m.Published}, references: []Reference{{
+		Object: object, Key: m.Key, Headers: m.Headers, Delay: m.Delay, HasDelay: m.HasDelay, TTL: m.TTL,
+		DedupID: m.DedupID, dedupPerKey: m.DedupPerKey,
 	}}})
 }
 
@@ -85,8 +115,18 @@ func hasUnorderedEntries(p *plan) bool {
 // omitDuplicates replaces the plan by that of a dedup round for the messages that are not stored yet.
 func (b *Prepared) omitDuplicates(ctx context.Context) error {
 	d := newDeduplicator(b.attempt, b.plan)
+	d.pending = slices.Repeat([]bool{true}, len(d.pending)) // a repeat within the batch may belong to another window
 	if err := d.findDuplicates(ctx, outcomeWaits); err != nil {
 		return err
+	}
+	if err := d.findArchivedDuplicates(ctx); err != nil {
+		return err
+	}
+	d.omitRepeats()
+	for _, pending := range d.pending {
+		if !pending {
+			b.duplicates++
+		}
 	}
 	round, err := d.newRound(ctx, 0)
 	if err != nil {
@@ -119,9 +159,16 @@ func (b *Prepared) dedupOps(writes []segmentWrite) []meta.Op {
 		return nil
 	}
 	b.commits = r.buildRecords(writes)
-	ops := r.reservations()
-	for _, commit := range b.commits[len(writes):] { // delayed entries have no offset, so their outcome is known in advance
-		outcome := commit.Outcome(r.topic.ID())
+	ops := slices.Concat(r.reservations())
+	// Delayed entries have no offset, so their outcomes are known in advance.
+	recorded := make(map[record.DedupCommit]bool)
+	for pos := range r.dedup.hashes {
+		rec := r.records[pos]
+		if rec == nil || rec.Hash == "" || rec.Entry == "" || recorded[rec.Commit] {
+			continue
+		}
+		recorded[rec.Commit] = true
+		outcome := rec.Commit.Outcome(r.topic.ID())
 		outcome.Stored = true
 		ops = append(ops, meta.Put{Record: outcome, If: meta.Absent(), Version: meta.NewVersion(r.IDs)})
 	}

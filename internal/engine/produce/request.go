@@ -48,6 +48,9 @@ type Message struct {
 	// only applies to messages with the same key.
 	DedupID     string
 	DedupPerKey bool
+	// Published, unless 0, is when a forwarded message was first published, or an outbox row was enqueued. PrepareRequest
+	// and PrepareUpload measure the dedup window from it, so that the result does not depend on how late they are called.
+	Published queue.Millis
 
 	// slot is where the message goes if it gets no key and hasSlot is set. A batch can use it to keep such messages
 	// together.
@@ -105,6 +108,9 @@ type Reference struct {
 	// set.
 	Expected blob.Expected
 	Checked  bool
+
+	// dedupPerKey is Message.DedupPerKey.
+	dedupPerKey bool
 }
 
 // request is the common form of the three kinds of request. It is never modified.
@@ -116,6 +122,8 @@ type request struct {
 	expectedOffsets map[queue.SegmentID]queue.Offset
 	dedupSince      queue.Millis
 	dedupBothScopes bool
+	// published has the Message.Published of each message of a Prepared batch. Otherwise it is nil.
+	published []queue.Millis
 
 	// The content is messages if there are any, otherwise references if there are any, and otherwise batch.
 	messages   []Message

@@ -129,7 +129,11 @@ func (p planner) addUploadedBody(ref *Reference, info blob.Info) error {
 	pos := len(p.results)
 	p.results = append(p.results, messageResult{})
 	p.accept(pos, t, warnings)
-	p.setDedupID(pos, rec.DedupID, nil)
+	var scope []byte
+	if ref.dedupPerKey {
+		scope = rec.Key
+	}
+	p.setDedupID(pos, rec.DedupID, scope)
 	p.batches = append(p.batches, &encodedBatch{
 		uploaded: true,
 		ref: record.Ref{

@@ -126,6 +126,11 @@ func (m *Map) tilesRing() bool {
 	return edge == queue.Slots
 }
 
+// Forwards reports whether the topic is an SNS topic, or has a trigger that forwards to another topic.
+func (m *Map) Forwards() bool {
+	return m.Topic.Config.SNS != nil || slices.ContainsFunc(m.Triggered(), func(sub *record.Subscription) bool { return sub.Trigger.Topic != "" })
+}
+
 // DedupPerKey reports whether the topic is an SQS queue in which each message group has its own deduplication IDs.
 func (m *Map) DedupPerKey() bool {
 	sub := m.Subscriptions[record.SQSSubscription]

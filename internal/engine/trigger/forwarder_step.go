@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"strconv"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -49,7 +51,9 @@ func nextStep(items []stepItem) *step {
 		switch {
 		case item.To != nil:
 			s.to = item.To
-			s.messages = append(s.messages, item.Message)
+			message := item.Message
+			message.Published = publishTime(item.source)
+			s.messages = append(s.messages, message)
 			if item.Message.DedupID != "" && s.to.Topic.Topic.Config.DedupWindow > 0 {
 				s.dedupIDs++
 			}
@@ -61,6 +65,18 @@ func nextStep(items []stepItem) *step {
 		}
 	}
 	return s
+}
+
+// publishTime returns when a message was first published. That precedes its commit if it has come through a forward, an
+// outbox or a redrive.
+func publishTime(m *Message) queue.Millis {
+	const bits = 44 // enough for the year 2248, and too few to overflow a time.Duration
+	if text, ok := m.Headers.Get(record.HeaderPublished); ok {
+		if at, err := strconv.ParseInt(text, 10, bits); err == nil && at > 0 {
+			return queue.Millis(at)
+		}
+	}
+	return m.Created
 }
 
 func (s *step) fits(item stepItem) bool {
@@ -98,6 +114,9 @@ func (f *Forwarder) commitStep(ctx context.Context, s *step) error {
 	if err != nil {
 		return err
 	}
+	if prepared != nil {
+		s.undelivered.Duplicates = prepared.Duplicates()
+	}
 	counts, err := f.countUndelivered(ctx, s)
 	if err != nil {
 		return err
@@ -126,7 +145,7 @@ func (f *Forwarder) prepare(ctx context.Context, s *step) (*produce.Prepared, er
 	})
 }
 
-// countUndelivered returns the ops that add a step's drops and dead letters to the trigger's state.
+// countUndelivered returns the ops that add a step's drops, dead letters and duplicates to the trigger's state.
 func (f *Forwarder) countUndelivered(ctx context.Context, s *step) ([]meta.Op, error) {
 	if s.undelivered == (consume.Undelivered{}) {
 		return nil, nil
@@ -144,6 +163,13 @@ func (f *Forwarder) countUndelivered(ctx context.Context, s *step) ([]meta.Op, e
 		case item.DeadLetterReason != "":
 			next.DeadLetters.Add(truncateReason(item.DeadLetterReason), now)
 		}
+	}
+	if s.undelivered.Duplicates > 0 {
+		level, err := record.ReadFormatLevel(ctx, f.service.Meta)
+		if err != nil {
+			return nil, err
+		}
+		next.AddDuplicates(level, uint64(s.undelivered.Duplicates))
 	}
 	return []meta.Op{st.replaceBy(&next, f.service.IDs)}, nil
 }

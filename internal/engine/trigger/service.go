@@ -189,7 +189,7 @@ func (s *Service) Describe(ctx context.Context, m *topics.Map, sub *record.Subsc
 	if h.Failures += h.Rejections; retryAfterActive(&h, s.Clock.Millis()) {
 		h.RetryAt = max(h.RetryAt, h.DeferredUntil)
 	}
-	out.Health = Health{TriggerHealth: h, Drops: st.Drops, DeadLetters: st.DeadLetters}
+	out.Health = Health{TriggerHealth: h, Drops: st.Drops, DeadLetters: st.DeadLetters, Duplicates: st.Duplicates()}
 	if suspended(m, sub) {
 		out.Health.LastFailure, out.Health.LastError = m.Topic.Modified, topics.SuspensionMessage("trigger")
 	}

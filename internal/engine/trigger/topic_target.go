@@ -67,7 +67,8 @@ func forwardedHeaders(m *Message) map[string]string {
 	headers := map[string]string{queue.HeaderHops: strconv.Itoa(m.Hops)}
 	for name, value := range m.Headers.All() {
 		switch name {
-		case queue.HeaderHops, queue.HeaderRedriveSourceID, queue.HeaderRedriveMoved, queue.HeaderRedriveSubscription, headerSQSDelayed:
+		case queue.HeaderHops, queue.HeaderRedriveSourceID, queue.HeaderRedriveMoved, queue.HeaderRedriveSubscription,
+			headerSQSDelayed, record.HeaderPublished:
 		default:
 			headers[name] = value
 		}

@@ -34,6 +34,8 @@ type Health struct {
 	// Lag is how long the oldest deliverable message has waited.
 	Lag                time.Duration
 	Drops, DeadLetters record.TriggerDrops
+	// Duplicates counts the forwarded messages that their destination has suppressed.
+	Duplicates uint64
 }
 
 // Event requests a dispatcher for a trigger. It may be lost or duplicated.

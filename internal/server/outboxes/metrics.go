@@ -15,6 +15,8 @@ func (s *Set) Collect(out chan<- prometheus.Metric) {
 		const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
 		emit(gauge, "spillway_outbox_up", "1 if this server can use the outbox, else 0.", oneIf(r.err == nil))
 		emit(counter, "spillway_outbox_sent_messages_total", "Rows that this process has sent.", float64(r.Sent))
+		emit(counter, "spillway_outbox_duplicate_messages_total",
+			"Rows that this process has sent and their topic has suppressed as duplicates.", float64(r.Duplicates))
 		if r.err != nil {
 			continue
 		}

@@ -83,11 +83,14 @@ func TestMetricsOfADatabaseThatStopsResponding(t *testing.T) {
 			if checks++; checks > 1 {
 				<-ctx.Done()
 			}
-			return outbox.Status{Stats: outboxdb.Stats{Backlog: 2, OldestAge: 3 * time.Second, Rejected: 4}, Sent: 5}, ctx.Err()
+			return outbox.Status{Stats: outboxdb.Stats{Backlog: 2, OldestAge: 3 * time.Second, Rejected: 4}, Sent: 5, Duplicates: 1}, ctx.Err()
 		}}}}
 		for i, want := range []map[string]float64{
-			{"up": 1, "stopped": 0, "backlog_messages": 2, "oldest_message_age_seconds": 3, "rejected_messages": 4, "sent_messages_total": 5},
-			{"up": 0, "sent_messages_total": 5},
+			{
+				"up": 1, "stopped": 0, "backlog_messages": 2, "oldest_message_age_seconds": 3, "rejected_messages": 4,
+				"sent_messages_total": 5, "duplicate_messages_total": 1,
+			},
+			{"up": 0, "sent_messages_total": 5, "duplicate_messages_total": 1},
 		} {
 			for range 2 {
 				if got := scrape(t, set); !maps.Equal(got, want) || checks != i+1 {

@@ -76,6 +76,8 @@ type Row struct {
 	Delay     *time.Duration
 	DeliverAt *time.Time
 	DedupID   string
+	// Enqueued is the beginning of the dedup window, by the clock of the database.
+	Enqueued time.Time
 	// Held means that an earlier row with the same topic and key is rejected.
 	Held bool
 }

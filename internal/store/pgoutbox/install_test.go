@@ -39,6 +39,7 @@ func TestEnqueueArguments_Smoke(t *testing.T) {
 	f.exec(`SELECT spillway.enqueue('t', '', deliver_at => $1)`, at)
 	rows := f.take().Rows
 	f.want("first", []any{rows[0].Key, rows[0].Headers, *rows[0].Delay, rows[0].DedupID}, "[k map[h:v] 25h0m0s d]")
+	f.want("enqueued in order", rows[0].Enqueued.Before(rows[1].Enqueued) && rows[1].Enqueued.Before(at), true)
 	f.want("second", rows[1].Delay == nil && rows[1].Headers == nil && rows[1].DeliverAt.Equal(at), true)
 
 	for args, field := range map[string]string{

@@ -72,7 +72,7 @@ func (db *DB) Take(ctx context.Context, token string, skip []string) (*outboxdb.
 
 // rowsSQL uses LIMIT to force one index lookup for each row. A join that was planned for an empty table takes quadratic time.
 const rowsSQL = `SELECT o.id, n - 1, topic, coalesce(key, ''), body, headers,
-		make_interval(secs => extract(epoch FROM delay)), deliver_at, coalesce(dedup_id, ''),
+		make_interval(secs => extract(epoch FROM delay)), deliver_at, coalesce(dedup_id, ''), enqueued_at,
 		(SELECT r.id < o.id FROM spillway.outbox_rejected r WHERE r.topic = o.topic AND r.key = o.key ORDER BY r.id + 0 LIMIT 1) IS TRUE
 	FROM unnest($1::bigint[]) WITH ORDINALITY batch (id, n), LATERAL (SELECT * FROM spillway.outbox WHERE id = batch.id LIMIT 1) o ORDER BY n`
 

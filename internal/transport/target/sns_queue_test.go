@@ -81,6 +81,25 @@ func TestSNSQueueDeliveryIsExactlyOnceWithAFaultAtEachStep(t *testing.T) {
 	})
 }
 
+func TestLateSNSDeliveryToAFIFOQueueKeepsRepeats(t *testing.T) {
+	simulateSNS(t, func(f *snsFixture) {
+		f.ordering = record.OrderingKey
+		f.createQueue("q", topics.Config{DedupWindow: 5 * time.Minute})
+		f.subscribe("q", record.SNSSubscription{RawMessageDelivery: true})
+		sent := []string{"open", "closed", "open", "closed", "open"}
+		for _, state := range sent {
+			time.Sleep(10 * time.Minute)
+			f.Send(snsTopic, produce.Message{Key: []byte("door"), Body: []byte(state), DedupID: state})
+		}
+		f.dispatch("q")
+		var received []string
+		for _, m := range f.receive("q") {
+			received = append(received, string(m.Body))
+		}
+		f.want("messages", received, sent)
+	})
+}
+
 func TestSNSFIFOQueueKeepsItsDelayOrderAndDeduplication(t *testing.T) {
 	simulateSNS(t, func(f *snsFixture) {
 		f.createQueue("standard", topics.Config{})

@@ -79,6 +79,8 @@ type TriggerHealth struct {
 	Dropped        uint64 `json:"dropped,omitempty"`
 	LastDropAt     Time   `json:"last_drop_at,omitempty"`
 	LastDropReason string `json:"last_drop_reason,omitempty"`
+	// Duplicates counts the forwarded messages that the destination's deduplication has suppressed.
+	Duplicates uint64 `json:"duplicates,omitempty"`
 }
 
 // TriggerList is a page of a topic's triggers, by subscription.

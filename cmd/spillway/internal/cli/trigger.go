@@ -163,6 +163,9 @@ func healthRows(h *client.TriggerHealth, paused, suspended bool) [][2]any {
 	if h.Dropped > 0 {
 		rows = append(rows, [2]any{"dropped", h.Dropped}, [2]any{"last drop", h.LastDropAt.String() + " " + h.LastDropReason})
 	}
+	if h.Duplicates > 0 {
+		rows = append(rows, [2]any{"duplicates suppressed", h.Duplicates})
+	}
 	if h.RetryAt != 0 {
 		rows = append(rows, [2]any{"next call", h.RetryAt})
 	}

@@ -10,6 +10,10 @@ import (
 
 const dedupPrefix = "dd/"
 
+// HeaderPublished has the time at which a message with a dedup ID was first published, in Unix milliseconds, for the
+// triggers that forward a later copy of it. The prefix hides the header from SQS and SNS clients, also on older servers.
+const HeaderPublished = "sqs:published"
+
 // Dedup reserves a dedup ID for one commit. It is written before the commit is sent (docs/internals/decisions/0046).
 type Dedup struct {
 	Topic queue.TopicID
@@ -19,14 +23,45 @@ type Dedup struct {
 	// Index is the message's position in the commit, or in Entry if the message is delayed.
 	Index uint32
 	Entry queue.EntryID
-	// Visible and Expires are the message's times.
+	// Visible and Expires are the message's times. Without an Entry, the message became visible at Commit.Created, and
+	// Visible is its publish time.
 	Visible, Expires queue.Millis
+}
+
+// SetPublished makes the message's dedup window begin at the given time instead of at its commit. This gives a delayed
+// message another Commit, whose outcome the caller must write.
+//
+// The time has no field of its own, so that it can be stored at every format level. It cannot move Commit.Until either,
+// because older programs fail if records with the same outcome differ in their Commit.
+func (d *Dedup) SetPublished(at queue.Millis) {
+	if d.Entry == "" {
+		d.Visible = at
+	} else {
+		d.Commit.Producer.ID += "@" + strconv.FormatInt(int64(at), 10)
+	}
+}
+
+// Published returns the beginning of the message's dedup window.
+func (d *Dedup) Published() queue.Millis {
+	if d.Entry == "" {
+		return d.Visible
+	}
+	_, suffix, _ := strings.Cut(d.Commit.Producer.ID, "@")
+	if at, err := strconv.ParseInt(suffix, 10, 64); err == nil {
+		return queue.Millis(at)
+	}
+	return d.Commit.Created
+}
+
+// WindowEnd returns the end of the message's dedup window.
+func (d *Dedup) WindowEnd() queue.Millis {
+	return d.Published().Add(d.Commit.Until.Sub(d.Commit.Created))
 }
 
 // DedupCommit identifies a commit of messages with dedup IDs, so that another process can find or abort it.
 type DedupCommit struct {
 	Producer Sequence
-	// Created is the commit time, and Until is the end of the dedup window.
+	// Created is the commit time, and Until is one dedup window later.
 	Created, Until queue.Millis
 	// Segment, Epoch and FenceEpoch come from the Append, and Ref and First from its first ref. All are zero for a
 	// transaction of delayed entries.

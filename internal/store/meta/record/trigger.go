@@ -1,6 +1,7 @@
 package record
 
 import (
+	"strconv"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -67,6 +68,20 @@ type TriggerState struct {
 	Expires     queue.Millis `json:"expires"`
 
 	Advisory Advisory `json:"-"`
+}
+
+// duplicatesTag is the entry of a TriggerState's advisory section that holds the count of duplicates.
+const duplicatesTag AdvisoryTag = 1
+
+// Duplicates returns the number of forwarded messages that their destination has suppressed as duplicates.
+func (s *TriggerState) Duplicates() uint64 {
+	n, _ := strconv.ParseUint(s.Advisory.Get(duplicatesTag), 10, 64) // a missing entry means 0
+	return n
+}
+
+// AddDuplicates increases Duplicates, unless the format level is too low or the advisory section is full.
+func (s *TriggerState) AddDuplicates(level FormatLevel, n uint64) {
+	s.Advisory, _ = s.Advisory.With(level, duplicatesTag, strconv.FormatUint(s.Duplicates()+n, 10))
 }
 
 // TriggerDrops counts undeliverable messages that a trigger's target has dropped, or moved to its own dead-letter queue.

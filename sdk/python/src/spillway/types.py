@@ -267,6 +267,7 @@ class TriggerHealth(TypedDict):
     dropped: NotRequired[int]
     last_drop_at: NotRequired[str]
     last_drop_reason: NotRequired[str]
+    duplicates: NotRequired[int]
     lag: float
 
 
