@@ -11,6 +11,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -63,6 +64,16 @@ func New(report Reporter, clock queue.Clock, opts Options) *Store {
 	return &Store{
 		report: report, clock: clock, ids: opts.IDs, capacity: opts.MaxBytes,
 		objects: map[string]object{}, deleted: map[string]struct{}{},
+	}
+}
+
+// Clone returns an independent store with the same objects.
+func (s *Store) Clone() *Store {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return &Store{
+		report: s.report, clock: s.clock, ids: s.ids, capacity: s.capacity,
+		objects: maps.Clone(s.objects), deleted: maps.Clone(s.deleted), bytes: s.bytes,
 	}
 }
 

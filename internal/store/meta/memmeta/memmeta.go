@@ -306,6 +306,19 @@ func (s *Store) Damage(key meta.Key) {
 	_, e.err = record.Decode(key, e.frame)
 }
 
+// Clone returns an independent store with the same records.
+func (s *Store) Clone() *Store {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	clone := New(s.reporter)
+	for pk, p := range s.partitions {
+		for _, sk := range p.sks {
+			clone.set(meta.Key{PK: pk, SK: sk}, new(*p.items[sk]))
+		}
+	}
+	return clone
+}
+
 // Len returns the number of records.
 func (s *Store) Len() int {
 	s.mu.RLock()
