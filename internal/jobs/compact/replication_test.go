@@ -2,11 +2,13 @@ package compact_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -45,4 +47,60 @@ func TestObjectsAreDeletedOnlyWhenTheStandbyKnowsThatTheyAreGarbage(t *testing.T
 	if got := f.ObjectKeys(); len(got) > 0 {
 		t.Errorf("with the standby, %q are left", got)
 	}
+}
+
+// confirmedReads is a store that can fail over, and whose standby has every write.
+type confirmedReads struct{ meta.Store }
+
+func (confirmedReads) Barrier() meta.Barrier { return func(context.Context) error { return nil } }
+
+// prepareMerge fills a topic whose pages are due for a merge, and returns its messages.
+func (f *fixture) prepareMerge(topic string) map[queue.MessageID]readMessage {
+	f.CreateTopic(topic, topics.Config{})
+	f.fill(topic, 200, 0)
+	f.Advance(24 * time.Hour)
+	f.scheduleMerge(topic)
+	return f.read(topic)
+}
+
+func TestSweepDeletesMergedObjectsWhoseRecordsAFailoverLost(t *testing.T) {
+	f := newFixture(t)
+	want := f.prepareMerge("one")
+	f.putObject(blob.OwnerMarkerKey)
+	oldPrimary := f.Records.Clone()
+	f.run()
+	kept := f.ObjectKeys()
+	lost, err := f.compactor(oldPrimary, f.Objects).Run(t.Context())
+	if err != nil || lost.Objects == 0 {
+		t.Fatalf("the merge on the old primary returned %+v, %v", lost, err)
+	}
+	for i := range queue.MaxPageSize { // so that the listing has a second page
+		f.putObject(fmt.Sprint(blob.PrefixSegments, i))
+	}
+	f.collectAll()
+	kept = slices.DeleteFunc(f.ObjectKeys(), func(key string) bool { return !slices.Contains(kept, key) })
+
+	f.Must(f.compactor(confirmedReads{f.Records}, f.Objects).Sweep(t.Context()))
+	if got := f.ObjectKeys(); !slices.Equal(got, kept) {
+		t.Errorf("the store has %d objects, want only %q", len(got), kept)
+	}
+	f.wantMessages("after the sweep", f.read("one"), want)
+}
+
+func TestSweepKeepsTheObjectOfAStalledMerge(t *testing.T) {
+	f := newFixture(t)
+	want := f.prepareMerge("one")
+	slow := &stallingStore{Store: f.Records, match: "put page", meanwhile: func() {
+		f.Advance(3 * time.Hour)
+		if n, err := f.compactor(confirmedReads{f.Records}, f.Objects).Sweep(t.Context()); n != 0 || err != nil {
+			t.Errorf("the sweep deleted %d objects with error %v, want none", n, err)
+		}
+	}}
+	f.Must(f.compactor(slow, f.Objects).Run(t.Context()))
+	if !slow.stalled {
+		t.Fatal("the merge did not stall")
+	}
+	f.collectAll()
+	f.wantMessages("after the merge", f.read("one"), want)
+	f.Audit()
 }

@@ -65,6 +65,10 @@ const (
 	phaseDone // between two sweeps
 )
 
+// mergedCursor begins a position among the merged objects. They have no phase of their own, because earlier versions read
+// the stored numbers of the phases. To those versions, it is a position after the last batch.
+const mergedCursor = blob.PrefixBatches + "~"
+
 func (pos *orphanPosition) String() string {
 	return fmt.Sprintf("%d/%d/%d/%d/%s", pos.since, pos.until, pos.lastFull, pos.phase, pos.after)
 }
@@ -213,6 +217,9 @@ func (s *Service) listCandidates(ctx context.Context, pos *orphanPosition, t *tr
 		}
 		return next, nil
 	}
+	if strings.HasPrefix(pos.after, mergedCursor) {
+		return s.listMergedCandidates(ctx, pos, t)
+	}
 	prefix, wait := blob.PrefixBatches, s.orphanDelay
 	if pos.phase == phaseUploads {
 		prefix, wait = blob.PrefixUploads, s.UploadAge
@@ -226,7 +233,41 @@ func (s *Service) listCandidates(ctx context.Context, pos *orphanPosition, t *tr
 			t.add(object{key: info.Key}, at)
 		}
 	}
+	canFailOver := s.Meta.Barrier() != nil
+	if canFailOver && pos.since == 0 && pos.phase == phaseBatches && !page.More {
+		return mergedCursor, nil
+	}
 	return page.Next(), nil
+}
+
+// listMergedCandidates adds one page of merged objects to the trace of a full sweep. A merged object becomes an orphan only
+// if a failover loses its intent record, and a bucket keeps the object.
+func (s *Service) listMergedCandidates(ctx context.Context, pos *orphanPosition, t *trace) (next string, err error) {
+	page, err := s.Blob.List(ctx, blob.PrefixSegments, strings.TrimPrefix(pos.after, mergedCursor), queue.MaxPageSize)
+	if err != nil {
+		return "", err
+	}
+	// While an intent record exists, a stalled writer can add refs to a page that the trace has passed. That record is
+	// written before its object, so it must be looked for after the listing and before the trace.
+	keep := map[string]bool{blob.OwnerMarkerKey: true}
+	for g, err := range meta.Records[*record.Garbage](ctx, s.Meta, meta.Range{PK: record.WorkPK(0)}) {
+		if err != nil {
+			return "", err
+		}
+		if move := g.PageMove(); move != nil {
+			keep[move.Object] = true
+		}
+	}
+	for _, info := range page.Objects {
+		if at := queue.MillisOf(info.Modified); at < pos.until && !keep[info.Key] {
+			t.add(object{key: info.Key}, at)
+			t.oldest = 0 // pages of any age are merged
+		}
+	}
+	if !page.More {
+		return "", nil
+	}
+	return mergedCursor + page.Next(), nil
 }
 
 // deleteOrphans deletes the candidates that have no owner. For the others it releases the messages that have none: a
@@ -327,6 +368,7 @@ func (t *trace) classify(ctx context.Context, o object) error {
 		}
 	case c[""] == nil && len(u.references) == 0:
 		t.orphans = append(t.orphans, o)
+	case isMerged(o.key): // the recovery of its rewrite has released the runs that no page took
 	default:
 		t.missing = append(t.missing, c.missing(o, "", 0)...)
 	}
