@@ -67,7 +67,8 @@ func run(args []string, out, errs io.Writer, simulate runner) int {
 		"floods (filters, fairness and a key that floods), groups (bursts of produce requests), large-groups (bursts of over 64 producers), "+
 		"operators (actions on pending messages, and redrives by ID), compression (compressed batches of several blocks), "+
 		"rates (rate limits that change during the run), "+
-		"ownership (random owners of segments, and faults between servers), cluster (the same with the real assignment)")
+		"ownership (random owners of segments, and faults between servers), cluster (the same with the real assignment), "+
+		"synchronous or asynchronous (the standby of the failover workload)")
 	f.StringVar(&g.times, "times", bySeed, "response times of the stores: coarse, published, or seed (the seed chooses)")
 	f.StringVar(&g.mutation, "mutation", "", "inject the deliberate fault `name` into the stores; \"list\" lists them")
 	f.StringSliceVar(&g.opts.Without, "without", nil, "leave out kinds of faults or calls, as printed for a shrunk run")

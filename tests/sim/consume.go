@@ -23,8 +23,9 @@ type heldClaim struct {
 	receipts []queue.Receipt
 }
 
-func (l *workload) claim() bool {
-	s := pick(l, pick(l, l.topics).subs)
+func (l *workload) claim() bool { return l.claimFrom(pick(l, pick(l, l.topics).subs)) }
+
+func (l *workload) claimFrom(s *subSpec) bool {
 	rng := l.w.rng
 	req := consume.ClaimRequest{
 		Topic: s.topic.name, Subscription: s.name, MaxMessages: []int{1, 3, 10, 50}[rng.IntN(4)],

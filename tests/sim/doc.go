@@ -9,7 +9,8 @@
 //
 // The same options produce the same history, byte for byte. Request names and keys are inputs to hashes and sort
 // orders, so changing one, or the order of random draws, gives every seed a different run. The model never influences
-// the system.
+// the system. Pitfall: timers that are due at the same instant fire in random order, so a simulated timeout must not equal a
+// deadline of its caller.
 //
 // Injected faults stay within the contracts of internal/store/meta and internal/store/blob. A write whose outcome is
 // unknown, whose caller gave up, or that the store's client sent twice may arrive minutes later, or never. A write that
@@ -21,6 +22,10 @@
 //
 // Each workload has a model. The default workload exercises queues (workload.go). Options.Streams renames, links,
 // forks, seals, fences and truncates topics (streams.go). Options.Workload selects one of the other scenarios.
+//
+// The failover workload (failover*.go) runs the queue model on a primary with a standby. It keeps a model for each copy of the
+// stores, and makes world.replica the one that a request or a response concerns. So an op must not keep a pointer into the
+// model from its start to its end.
 //
 // Options.Often adds themes to a workload: floods of one key (floods.go), bursts that form groups (groups.go and
 // groups_large.go), operators' actions (operators.go), large compressed batches (compression.go), rate limits

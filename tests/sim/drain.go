@@ -34,6 +34,9 @@ func (w *world) drain() {
 	if w.peers != nil {
 		w.peers.heal()
 	}
+	if w.database != nil {
+		w.database.heal()
+	}
 	w.runUntilIdle()
 	for w.result.Finding == nil && w.deliverLate() {
 		w.runUntilIdle()
@@ -52,6 +55,11 @@ func (w *world) drain() {
 		w.streams.drain()
 		return
 	}
+	w.drainQueues()
+}
+
+// drainQueues is the end of a run that the queue model checks.
+func (w *world) drainQueues() {
 	for _, t := range w.load.topics {
 		w.load.createTopic(t)
 		w.runUntilIdle()
@@ -204,6 +212,10 @@ func (w *world) checkNoneLost() {
 	for _, uid := range sortedKeys(w.model.sent) {
 		l := w.model.sent[uid]
 		if l.call == nil || !l.call.outcomes[l.pos].acked || w.result.Finding != nil {
+			continue
+		}
+		if w.database != nil && w.database.mayLose[uid] && !w.model.everStored(uid) {
+			w.count("acknowledged messages lost")
 			continue
 		}
 		somewhere := false

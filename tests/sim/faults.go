@@ -210,12 +210,18 @@ func (w *world) handle(r *request) {
 		w.net.respond(r, nil, requestError(r, queue.KindUnavailable))
 		return
 	}
+	if w.database.serves(r) && w.database.intercept(r) {
+		return
+	}
 	k := w.drawFault(r)
 	if !r.write && (k == late || k == doubled || k == echoed) {
 		k = refused
 	}
 	if k == echoed && r.noResend {
 		k = none // meta.NoResend rules out a second copy
+	}
+	if (k == doubled || k == echoed) && w.database.serves(r) {
+		k = lost // PostgreSQL's client does not resend a commit
 	}
 	if k != none {
 		w.faults++

@@ -322,6 +322,9 @@ func (w *world) reclaimAll() {
 		if round == 3 {
 			time.Sleep(36 * time.Hour) // long enough for uploads to expire and for the sweep to examine every object
 		}
+		if round == 4 && w.database != nil {
+			time.Sleep(compact.FullSweepInterval) // only a full sweep finds a merged object whose intent record was lost
+		}
 		if round == 4 && w.profile.paidCompactor {
 			w.compactAll()
 			time.Sleep(23 * 24 * time.Hour) // longer than compact.Service.OrphanDelay

@@ -137,7 +137,7 @@ type claimOrigin struct {
 	at     queue.Millis
 }
 
-// model is the expected state of the queue workload. Only the scheduler goroutine uses it.
+// model is the expected state of the queue workload. Only the scheduler goroutine uses it. A new field also belongs in clone.
 type model struct {
 	w     *world
 	cause cause
@@ -162,6 +162,8 @@ type model struct {
 	// rates and fifoClaimed are empty unless the run has Rates.
 	rates       map[rateID]*rateHistory
 	fifoClaimed map[claimedByOp]bool
+	// rollbacks counts the failovers that may have lost acknowledged writes.
+	rollbacks int
 	reclaim
 	lineage
 	operatorModel
@@ -471,7 +473,7 @@ func (m *model) checkPages(log *segmentLog, from, to queue.Offset) {
 
 // audit compares everything in the stores with the model.
 func (m *model) audit() {
-	if m.w.opts.Streams || m.w.scenario != nil {
+	if m.w.opts.Streams || m.w.scenario != nil && m.w.database == nil {
 		return // their models keep no refs, and read everything at the end instead
 	}
 	ctx := m.w.background()

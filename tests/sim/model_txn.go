@@ -187,9 +187,12 @@ func (t *txn) checkCombined() {
 		t.checkEntered(&t.entered[i])
 	}
 	appended := make(map[string]bool)
-	if len(t.cursors) > 0 && !t.isHandoff() {
+	switch {
+	case t.isForward():
+		t.checkCopies()
+	case len(t.cursors) > 0 && !t.isHandoff():
 		t.checkDeadLetters(t.appended)
-	} else {
+	default:
 		for i := range t.appended {
 			a := &t.appended[i]
 			appended[a.msg.uid] = true

@@ -43,6 +43,9 @@ type Mutation struct {
 	ByCreation bool
 	// Unshared makes each process assume that it is the only one.
 	Unshared bool
+
+	// failoverBug removes one of the protections against failovers.
+	failoverBug failoverBug
 }
 
 func (m Mutation) detectedBy(rule string) Mutation {

@@ -28,7 +28,7 @@ func Mutations() []Mutation {
 		"segment changes ignore all versions":              {"split", "rescale"},
 		"retry does not look in predecessors":              {"split"},
 	}
-	all = slices.Concat(all, floodMutations(), forwardMutations(), rateMutations())
+	all = slices.Concat(all, floodMutations(), forwardMutations(), rateMutations(), failoverMutations())
 	seeds := foundBy()
 	for i := range all {
 		all[i].From, all[i].Often = seeds[all[i].Name], append(all[i].Often, often[all[i].Name]...)

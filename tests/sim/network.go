@@ -27,7 +27,7 @@ const (
 	sent stage = iota
 	// served means that the store has executed the request and the response is on its way back.
 	served
-	// accepted means that a call to another instance has left its sender, and has no response yet.
+	// accepted means that the request has left its sender, and waits for another instance or for a database server.
 	accepted
 )
 
@@ -50,9 +50,15 @@ type request struct {
 	// forwardStep means that the request is a transaction of a trigger.Forwarder.
 	forwardStep bool
 	// call is set if the request goes to another instance instead of a store.
-	call  *peerCall
-	stage stage
-	do    func(late bool) (any, error)
+	call *peerCall
+	// object means that the request goes to the object store, and external that it goes to the application's database.
+	object, external bool
+	// claims means that the request claims messages.
+	claims bool
+	// server is set once the request has been sent to a database that can fail over.
+	server *server
+	stage  stage
+	do     func(late bool) (any, error)
 	// value and err are the response, once the request is served.
 	value any
 	err   error
@@ -60,6 +66,8 @@ type request struct {
 	// parked means that the caller is still waiting for the response.
 	parked bool
 	since  time.Time
+	// issued is when the engine made the call. It is before since if the format level had to be read first.
+	issued time.Time
 
 	// kinds are the DynamoDB or S3 requests that a driver would make for this call. With published times, due is the
 	// time of the next event: first the arrival at the store, then responseDue.
@@ -97,7 +105,9 @@ type network struct {
 	// late holds requests that nobody waits for any more but that may still arrive.
 	late   []*request
 	counts map[string]int
-	closed bool
+	// levelReads holds, by goroutine, when its last request was issued, if that request read the format level.
+	levelReads map[int64]time.Time
+	closed     bool
 }
 
 type labelKey struct{}
@@ -129,6 +139,9 @@ func send[T any](ctx context.Context, n *network, r *request, do func(late bool)
 	r.label = labelOf(ctx)
 	r.goroutine = n.world.ids.register(r.label)
 	r.do = func(late bool) (any, error) { return do(late) }
+	if n.world.database.serves(r) {
+		r.do = n.world.database.onServer(r, r.do)
+	}
 	n.world.token.wait(r.label, r.goroutine)
 	if err := n.park(ctx, r); err != nil {
 		return none, err
@@ -171,6 +184,12 @@ func (n *network) park(ctx context.Context, r *request) error {
 	n.counts[id]++
 	r.nth = n.counts[id]
 	r.reply, r.parked, r.since = make(chan struct{}), true, time.Now()
+	r.issued = cmp.Or(n.levelReads[r.goroutine], r.since)
+	if r.key == record.FormatKey().String() {
+		n.levelReads[r.goroutine] = r.issued
+	} else {
+		delete(n.levelReads, r.goroutine)
+	}
 	n.world.timing.send(r)
 	n.parked = append(n.parked, r)
 	return nil
@@ -254,8 +273,19 @@ type metaNet struct {
 
 var _ meta.Store = (*metaNet)(nil)
 
-// Barrier implements meta.Store. The simulated store has no standby.
-func (*metaNet) Barrier() meta.Barrier { return nil }
+// Barrier implements meta.Store. As on PostgreSQL, it is a write that changes nothing.
+func (m *metaNet) Barrier() meta.Barrier {
+	if d := m.net.world.database; d == nil || d.bug == noBarrier {
+		return nil
+	}
+	return func(ctx context.Context) error {
+		r := &request{inst: m.inst, name: "barrier", write: true, noResend: true, kinds: singleKind(storetimes.Read)}
+		if _, err := send(ctx, m.net, r, func(bool) (struct{}, error) { return struct{}{}, nil }); err != nil {
+			return lostResponse(r)
+		}
+		return nil
+	}
+}
 
 // Get implements meta.Store.
 func (m *metaNet) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
@@ -299,10 +329,10 @@ func (m *metaNet) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
 	}
 	r := &request{
 		inst: m.inst, name: op.Name(), key: op.Target().String(), detail: opDetail(op), write: true, noResend: meta.NoResend(op),
-		kinds: storetimes.OfApply(op), append: asAppend(op),
+		kinds: storetimes.OfApply(op), append: asAppend(op), claims: isClaim(op),
 	}
 	return send(ctx, m.net, r, func(late bool) (meta.Result, error) {
-		m.net.world.model.cause = cause{label: r.label, inst: m.inst, sent: r.since, late: late, op: op}
+		m.net.world.model.cause = cause{label: r.label, inst: m.inst, sent: r.issued, late: late, op: op}
 		res, err := m.net.world.records.Apply(context.Background(), op)
 		m.net.world.countOutcome(r, late, err)
 		return res, err
@@ -323,6 +353,11 @@ func asAppend(op meta.Op) *record.Append {
 		return &a
 	}
 	return nil
+}
+
+func isClaim(op meta.Op) bool {
+	u, ok := op.(record.ClaimUpdate)
+	return ok && len(u.Add) > 0
 }
 
 // opDetail returns a string that distinguishes ops on the same record.
@@ -356,9 +391,10 @@ func (m *metaNet) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, e
 		key: strings.Join(keys, ", "), kinds: kinds, noResend: !slices.ContainsFunc(ops, func(op meta.Op) bool { return !meta.NoResend(op) }),
 	}
 	r.append = handedOff(ops)
+	r.claims = isClaim(ops[0])
 	r.forwardStep = m.net.world.opts.Workload == forwardWorkload && isForwardStep(ops)
 	return send(ctx, m.net, r, func(late bool) ([]meta.Result, error) {
-		m.net.world.model.cause = cause{label: r.label, inst: m.inst, sent: r.since, late: late}
+		m.net.world.model.cause = cause{label: r.label, inst: m.inst, sent: r.issued, late: late}
 		res, err := m.net.world.records.Transact(context.Background(), ops)
 		if r.append != nil && err == nil {
 			m.net.world.count("handoffs")
@@ -388,7 +424,7 @@ var _ blob.Store = (*blobNet)(nil)
 // Create implements blob.Store.
 func (b *blobNet) Create(ctx context.Context, prefix string, data []byte) (string, error) {
 	data = bytes.Clone(data)
-	r := &request{inst: b.inst, name: "create object", key: prefix, write: true, kinds: singleKind(storetimes.Put)}
+	r := &request{inst: b.inst, object: true, name: "create object", key: prefix, write: true, kinds: singleKind(storetimes.Put)}
 	return send(ctx, b.net, r, func(bool) (string, error) {
 		return b.net.world.objects.Create(context.Background(), prefix, data)
 	})
@@ -400,7 +436,7 @@ func (b *blobNet) Put(ctx context.Context, key string, body io.Reader, terms blo
 	if err != nil {
 		return blob.Info{}, err
 	}
-	r := &request{inst: b.inst, name: "put object", key: key, write: true, kinds: singleKind(storetimes.Put)}
+	r := &request{inst: b.inst, object: true, name: "put object", key: key, write: true, kinds: singleKind(storetimes.Put)}
 	return send(ctx, b.net, r, func(bool) (blob.Info, error) {
 		return b.net.world.objects.Put(context.Background(), key, bytes.NewReader(data), terms)
 	})
@@ -408,7 +444,7 @@ func (b *blobNet) Put(ctx context.Context, key string, body io.Reader, terms blo
 
 // Get implements blob.Store.
 func (b *blobNet) Get(ctx context.Context, key string, span blob.Span, dst []byte) ([]byte, error) {
-	r := &request{inst: b.inst, name: "get object", key: key, kinds: singleKind(storetimes.Get)}
+	r := &request{inst: b.inst, object: true, name: "get object", key: key, kinds: singleKind(storetimes.Get)}
 	out, err := send(ctx, b.net, r, func(bool) ([]byte, error) {
 		return b.net.world.objects.Get(context.Background(), key, span, nil)
 	})
@@ -421,7 +457,7 @@ func (b *blobNet) Open(ctx context.Context, key string, span blob.Span) (io.Read
 		body io.ReadCloser
 		info blob.Info
 	}
-	r := &request{inst: b.inst, name: "open object", key: key, kinds: singleKind(storetimes.Get)}
+	r := &request{inst: b.inst, object: true, name: "open object", key: key, kinds: singleKind(storetimes.Get)}
 	o, err := send(ctx, b.net, r, func(bool) (opened, error) {
 		body, info, err := b.net.world.objects.Open(context.Background(), key, span)
 		return opened{body, info}, err
@@ -431,7 +467,7 @@ func (b *blobNet) Open(ctx context.Context, key string, span blob.Span) (io.Read
 
 // Head implements blob.Store.
 func (b *blobNet) Head(ctx context.Context, key string) (blob.Info, error) {
-	r := &request{inst: b.inst, name: "head object", key: key, kinds: singleKind(storetimes.Get)}
+	r := &request{inst: b.inst, object: true, name: "head object", key: key, kinds: singleKind(storetimes.Get)}
 	return send(ctx, b.net, r, func(bool) (blob.Info, error) {
 		return b.net.world.objects.Head(context.Background(), key)
 	})
@@ -439,7 +475,7 @@ func (b *blobNet) Head(ctx context.Context, key string) (blob.Info, error) {
 
 // List implements blob.Store.
 func (b *blobNet) List(ctx context.Context, prefix, after string, limit int) (blob.Page, error) {
-	r := &request{inst: b.inst, name: "list objects", key: prefix, kinds: singleKind(storetimes.Get)}
+	r := &request{inst: b.inst, object: true, name: "list objects", key: prefix, kinds: singleKind(storetimes.Get)}
 	return send(ctx, b.net, r, func(bool) (blob.Page, error) {
 		return b.net.world.objects.List(context.Background(), prefix, after, limit)
 	})
@@ -447,7 +483,7 @@ func (b *blobNet) List(ctx context.Context, prefix, after string, limit int) (bl
 
 // Delete implements blob.Store.
 func (b *blobNet) Delete(ctx context.Context, keys ...string) error {
-	r := &request{inst: b.inst, name: "delete objects", key: strings.Join(keys, ", "), write: true, kinds: singleKind(storetimes.Put)}
+	r := &request{inst: b.inst, object: true, name: "delete objects", key: strings.Join(keys, ", "), write: true, kinds: singleKind(storetimes.Put)}
 	_, err := send(ctx, b.net, r, func(bool) (struct{}, error) {
 		return struct{}{}, b.net.world.objects.Delete(context.Background(), keys...)
 	})

@@ -127,6 +127,9 @@ func (p *peers) deliver(r *request) error {
 	if owner.dead || p.cut[direction{r.inst, owner}] {
 		return requestError(r, queue.KindUnavailable)
 	}
+	if w.database != nil && !w.database.admitCall(r.inst, owner) {
+		return requestError(r, queue.KindUnavailable)
+	}
 	call.arrivals++
 	if call.arrivals > 1 {
 		w.count("calls that arrive twice")
@@ -190,7 +193,7 @@ func (p *peers) disturbOwner() bool {
 		w.resume(i)
 		return true
 	}
-	at := slices.IndexFunc(w.ops, func(o *op) bool { return p.serving[o] != nil && !o.killed && !o.inst.frozen })
+	at := slices.IndexFunc(w.ops, func(o *op) bool { return p.serving[o] != nil && !o.killed && !o.inst.frozen && !o.inst.retired })
 	if at < 0 || w.disabled("process") {
 		return false
 	}

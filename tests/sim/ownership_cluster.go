@@ -106,13 +106,18 @@ func (p *peers) tick(i *instance, prompt bool) {
 
 // serveAhead serves only the requests of one op, until it has none.
 func (w *world) serveAhead(label string) {
-	for {
-		w.quiesce()
-		all := w.requests()
-		at := slices.IndexFunc(all, func(r *request) bool { return r.label == label })
-		if at < 0 {
-			return
-		}
+	for more := true; more; {
+		more = w.serveFirst(func(r *request) bool { return r.label == label })
+	}
+}
+
+// serveFirst serves the first request that matches. It returns false if there is none.
+func (w *world) serveFirst(matches func(*request) bool) bool {
+	w.quiesce()
+	all := w.requests()
+	at := slices.IndexFunc(all, matches)
+	if at >= 0 {
 		w.handle(all[at])
 	}
+	return at >= 0
 }

@@ -37,7 +37,7 @@ type producer struct {
 	inLargeGroups bool
 	// call is the call to retry, or nil if the last call is finished.
 	call *produceCall
-	// last holds the ID of the last acknowledged message, by topic and key.
+	// last holds the ID of the last acknowledged message, by model.rollbacks, topic and key.
 	last map[string]queue.MessageID
 }
 
@@ -96,8 +96,8 @@ func (l *workload) produce() bool {
 		return l.produceBurst()
 	}
 	p := pick(l, l.producers)
-	// A scenario has its own consumers, and would never ack what the poll receives.
-	handoffs := l.w.scenario == nil && l.w.profile.cacheWrites && l.w.profile.commitInterval == 0
+	// Most scenarios have their own consumers, and would never ack what the poll receives.
+	handoffs := (l.w.scenario == nil || l.w.database != nil) && l.w.profile.cacheWrites && l.w.profile.commitInterval == 0
 	if handoffs && !p.busy && l.w.rng.IntN(4) == 0 {
 		return l.produceToWaitingPoll(p)
 	}
@@ -414,7 +414,7 @@ func (l *workload) checkAcknowledged(o *op, c *produceCall, run *produce.Run, j 
 		l.w.violation(l.rule(c, "acknowledged"), "%s: %s is not at %s", o.label, uid, at)
 		return
 	}
-	key := string(log.topic) + "/" + string(c.messages[run.First+j].Key)
+	key := fmt.Sprintf("%d/%s/%s", l.w.model.rollbacks, log.topic, c.messages[run.First+j].Key)
 	if len(c.messages[run.First+j].Key) == 0 {
 		return
 	}

@@ -91,7 +91,7 @@ func (l *workload) shortenLongRates() {
 			if limit.Period == longRatePeriod {
 				limit = l.drawRate(1)
 			}
-			l.setRates(l.spec(t.name, sub.Name), nil, wireRate(limit))
+			l.setRates(&subSpec{topic: t, name: sub.Name}, nil, wireRate(limit))
 			l.w.runUntilIdle()
 		}
 	}

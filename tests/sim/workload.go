@@ -318,7 +318,7 @@ func (l *workload) deleteTopic() bool {
 
 func (l *workload) updateTopic() bool {
 	t := pick(l, l.topics)
-	if t.name == deadLetterTopic {
+	if t.name == deadLetterTopic || t.name == copiesTopic {
 		return false
 	}
 	above, seconds := l.w.rng.IntN(2), 1+l.w.rng.IntN(10)

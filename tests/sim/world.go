@@ -103,6 +103,8 @@ type instance struct {
 	// log performs forced rolls, and keeper takes leases on behalf of the workload.
 	log    *segment.Log
 	keeper *lease.Keeper
+	// binding is the zero value unless the stores can fail over.
+	binding
 
 	mu sync.Mutex // guards running and frozen
 	// running is closed while the process is not frozen.
@@ -122,19 +124,44 @@ func (i *instance) awaitResume() {
 	<-ch
 }
 
-// world is the state of one run. Its methods are the scheduler. The model reads rawMeta and rawBlobs, which hold the
-// true contents of the stores, directly and without faults.
+// replica is a pair of stores with the model of their contents. The model reads rawMeta and rawBlobs, which hold the true
+// contents, directly and without faults.
+type replica struct {
+	rawMeta  *memmeta.Store
+	rawBlobs *memblob.Store
+	// records and objects are the raw stores, wrapped by the model's watcher and then by the mutation.
+	records meta.Store
+	objects blob.Store
+	model   *model
+}
+
+func newReplica(m *model, records *memmeta.Store, objects *memblob.Store) *replica {
+	r := &replica{
+		rawMeta: records, rawBlobs: objects, model: m,
+		records: &watchedMeta{Store: records, model: m}, objects: &watchedObjects{blobtest.Checked(m, objects), m},
+	}
+	if mutation, seed := m.w.opts.Mutation, m.w.opts.Seed; mutation != nil {
+		if mutation.Records != nil {
+			r.records = mutation.Records(r.records, rand.New(rand.NewPCG(seed, 2))) // #nosec G404 -- repeatable
+		}
+		if mutation.Objects != nil {
+			r.objects = mutation.Objects(r.objects, rand.New(rand.NewPCG(seed, 2))) // #nosec G404 -- repeatable
+		}
+	}
+	return r
+}
+
+// world is the state of one run. Its methods are the scheduler.
 type world struct {
+	// replica changes only in a run with failovers.
+	*replica
+
 	opts     Options
 	rng      *rand.Rand
 	ids      *idSource
 	token    *runToken
-	rawMeta  *memmeta.Store
-	records  meta.Store // rawMeta, wrapped by the model's watcher and then by the mutation
-	objects  blob.Store
-	rawBlobs blob.Store // the objects, without the watcher and the mutation
 	net      *network
-	model    *model
+	database *database // nil unless the stores can fail over
 	load     *workload
 	streams  *streams  // nil unless Options.Streams
 	scenario scenario  // nil unless Options.Workload
@@ -163,6 +190,9 @@ func Run(opts Options) *Result {
 	if opts.Steps == 0 {
 		opts.Steps = defaultSteps
 	}
+	if opts.Workload == failoverWorkload {
+		opts = withFailoverDefaults(opts)
+	}
 	w := &world{
 		opts: opts, rng: rand.New(rand.NewPCG(opts.Seed, 1)), // #nosec G404 -- must be repeatable, not secret
 		token: &runToken{}, began: time.Now(), timing: newTiming(&opts),
@@ -172,21 +202,11 @@ func Run(opts Options) *Result {
 	w.logf("seed %d, %s", opts.Seed, w.timing.text)
 	w.ids = newIDSource(opts.Seed, w.token)
 	w.ids.register(scheduler)
-	w.net = &network{world: w, counts: make(map[string]int)}
-	w.model = newModel(w)
-	w.rawMeta = memmeta.New(w.model)
-	bodies := memblob.New(w.model, time.Now, memblob.Options{IDs: w.ids.ids()})
-	w.rawBlobs, w.objects = bodies, &watchedObjects{blobtest.Checked(w.model, bodies), w.model}
-	w.records = &watchedMeta{Store: w.rawMeta, model: w.model}
-	if m := opts.Mutation; m != nil {
-		if m.Records != nil {
-			w.records = m.Records(w.records, rand.New(rand.NewPCG(opts.Seed, 2))) // #nosec G404 -- repeatable
-		}
-		if m.Objects != nil {
-			w.objects = m.Objects(w.objects, rand.New(rand.NewPCG(opts.Seed, 2))) // #nosec G404 -- repeatable
-		}
-	}
+	w.net = &network{world: w, counts: make(map[string]int), levelReads: make(map[int64]time.Time)}
+	m := newModel(w)
+	w.replica = newReplica(m, memmeta.New(m), memblob.New(m, time.Now, memblob.Options{IDs: w.ids.ids()}))
 	w.drawProfile()
+	w.database = newDatabase(w)
 	w.rec = newRecording(w)
 	w.peers = newPeers(w)
 	w.clients = w.newInstance()
@@ -222,14 +242,21 @@ func Run(opts Options) *Result {
 	return w.result
 }
 
+// newInstance starts a process.
 func (w *world) newInstance() *instance {
-	i := &instance{number: w.instanceCount, running: make(chan struct{})}
+	var skew time.Duration
+	if w.profile.skew && w.instanceCount > 0 {
+		skew = (time.Duration(w.rng.Int64N(int64(tolerance))) - maxSkew).Round(time.Millisecond)
+	}
+	return w.buildInstance(skew, w.database.openPool())
+}
+
+// buildInstance builds the services of a process. connections is nil unless the stores can fail over.
+func (w *world) buildInstance(skew time.Duration, connections *pool) *instance {
+	i := &instance{number: w.instanceCount, skew: skew, running: make(chan struct{}), binding: connections.bind()}
 	close(i.running)
 	w.instanceCount++
-	if w.profile.skew && i.number > 0 {
-		i.skew = (time.Duration(w.rng.Int64N(int64(tolerance))) - maxSkew).Round(time.Millisecond)
-	}
-	skew, shared := i.skew, w.opts.Streams || w.opts.Workload != "" || w.peers != nil || w.frequent(Rates)
+	shared := w.opts.Streams || w.opts.Workload != "" || w.peers != nil || w.frequent(Rates)
 	if m := w.opts.Mutation; m != nil && i.number > 0 {
 		skew, shared = skew+m.ClockAhead, shared && !m.Unshared
 	}
@@ -237,8 +264,10 @@ func (w *world) newInstance() *instance {
 		Meta: &metaNet{w.net, i}, Blob: &blobNet{w.net, i}, Presigner: &blobNet{w.net, i},
 		IDs: w.ids.ids(), Clock: w.clock(skew), Producers: w.profile.producers, KeepSealed: w.keepSealed(),
 		MaxCursorBytes: w.profile.cursorBytes, Profile: w.systemProfile(i, shared), Triggers: w.triggerHooks(i),
-		Router: w.peers.newRouter(i),
+		Router: w.peers.newRouter(i), Primary: i.primaryID(), Relay: w.database.newRelay(i),
 	})
+	stopRelay := i.system.StartRelay()
+	stopRelay() // the simulated relay needs no goroutine
 	i.system.Compact = w.compactor(i, w.clock(skew))
 	return i
 }
@@ -330,6 +359,7 @@ func (w *world) count(what string) { w.result.Counts[what]++ }
 // takeStep makes one scheduling decision.
 func (w *world) takeStep() {
 	switch {
+	case w.database != nil && w.database.step():
 	case w.peers != nil && w.peers.step():
 	case w.rng.IntN(10_000) < w.profile.processFaults:
 		w.injectProcessFault()
@@ -532,6 +562,12 @@ type op struct {
 // opLabel returns the label of an op. Labels sort like the numbers.
 func opLabel(number int) string { return fmt.Sprintf("op%05d", number) }
 
+// kind returns the first word of the description, such as "produce".
+func (o *op) kind() string {
+	kind, _, _ := strings.Cut(o.description, " ")
+	return kind
+}
+
 // ok reports whether the client received a successful response.
 func (o *op) ok() bool { return !o.killed && o.err == nil }
 
@@ -555,10 +591,9 @@ func (w *world) begin(inst *instance, what string, do func(ctx context.Context) 
 	ctx, o.cancel = context.WithCancel(keylock.WithYield(ctx, w.awaitToken))
 	ctx = &tokenContext{ctx, w}
 	w.ops = append(w.ops, o)
-	kind, _, _ := strings.Cut(what, " ")
-	w.count(kind)
+	w.count(o.kind())
 	if w.peers != nil {
-		w.peers.opKinds[o.label] = kind
+		w.peers.opKinds[o.label] = o.kind()
 	}
 	w.logf("%s i%d begins: %s", o.label, inst.number, what)
 	go func() {
@@ -594,7 +629,7 @@ func (w *world) finish(o *op) {
 		}
 	}
 	if o.onDone != nil {
-		o.onDone(o)
+		w.withReplica(w.replicaFor(o), func() { o.onDone(o) })
 	}
 	w.logf("%s i%d ends: %s", o.label, o.inst.number, o.summary)
 }
@@ -612,9 +647,10 @@ type scenario interface {
 // scenarios returns the constructors of the scenarios by name. Each constructor also sets world.load.
 func scenarios() map[string]func(*world) scenario {
 	return map[string]func(*world) scenario{
-		forwardWorkload: newForwards,
-		"redrive":       newRedrives,
-		"triggers":      newTriggers,
+		failoverWorkload: newFailovers,
+		forwardWorkload:  newForwards,
+		"redrive":        newRedrives,
+		"triggers":       newTriggers,
 	}
 }
 

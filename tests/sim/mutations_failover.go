@@ -1,0 +1,42 @@
+package sim
+
+// failoverBug is a protection against failovers that a mutation removes.
+type failoverBug uint8
+
+const (
+	// keptSystem makes a process keep its services and their caches, and bind their stores to the new primary.
+	keptSystem failoverBug = iota + 1
+	// admittedClaims lets a claim that was planned on one primary be written on the next.
+	admittedClaims
+	// noBarrier makes meta.Barrier do nothing.
+	noBarrier
+)
+
+func failoverMutations() []Mutation {
+	all := []Mutation{
+		{Name: "caches are kept", failoverBug: keptSystem, Rule: ruleLostOffsets, Often: []string{Asynchronous}},
+		{Name: "caches are kept, with a synchronous standby", failoverBug: keptSystem, Rule: ruleLostOffsets, Often: []string{Synchronous}},
+		{Name: "an old claim is admitted", failoverBug: admittedClaims, Rule: ruleLostOffsets, Often: []string{Synchronous}},
+		{Name: "an owner's old claim is admitted", failoverBug: admittedClaims, Rule: ruleLostOffsetsAtOwner, Often: []string{Synchronous, Ownership}},
+		{Name: "a produce gets no barrier", failoverBug: noBarrier, Rule: "acknowledged", Often: []string{Synchronous}},
+		{Name: "the outbox gets no barrier", failoverBug: noBarrier, Rule: ruleOutbox, Often: []string{Synchronous}},
+	}
+	for i := range all {
+		all[i].Name = "failover: " + all[i].Name
+		all[i].Workload = failoverWorkload
+	}
+	return all
+}
+
+// rebind implements keptSystem. The ops in progress fail, so that only a cache can carry something to the new primary.
+func (d *database) rebind(i *instance) {
+	for _, o := range d.w.ops {
+		if o.inst == i {
+			o.killed = true
+		}
+	}
+	i.binding = i.pool.bind()
+	i.firstOp = opLabel(d.w.opCount + 1)
+	d.relays[i].listening = false
+	d.w.logf("i%d keeps its system", i.number)
+}
