@@ -30,6 +30,7 @@ type failovers struct {
 	forwarded *subSpec
 	outbox    outboxTable
 	drains    map[*instance]*outboxNet
+	readers   []*logReader
 	// receipts holds every claim that a client has received.
 	receipts []*heldClaim
 }
@@ -69,6 +70,7 @@ func newFailovers(w *world) scenario {
 		p.topic = f.source
 	}
 	f.outbox.resume()
+	f.addReaders()
 	for i, a := range f.actions {
 		// The forward and the readers need their topics, and the readers replace the reads at offsets from the model.
 		if slices.Contains([]string{"delete-topic", "records", "message"}, a.name) {
@@ -91,6 +93,7 @@ func (f *failovers) ownActions() []action {
 	return []action{
 		{name: "claim-source", weight: 40, begin: func(*workload) bool { return f.claimFrom(pick(f.workload, f.source.subs)) }},
 		{name: "stale-receipt", weight: 20, begin: func(*workload) bool { return f.settleStale() }},
+		{name: "read", weight: 50, begin: func(l *workload) bool { return f.promptly(pick(l, f.readers).step) }},
 		{name: "roll", weight: 25, begin: func(*workload) bool { return f.roll() }},
 		{name: "lose-what-was-read", weight: 10, begin: func(*workload) bool { return f.loseWhatWasRead() }},
 		{name: "merge-pages", weight: 5, begin: func(*workload) bool { return f.mergePages() }},
@@ -168,7 +171,7 @@ func (f *failovers) roll() bool {
 	return true
 }
 
-// loseWhatWasRead lets a consumer catch up and then read unreplicated messages, promotes the standby, and claims again.
+// loseWhatWasRead lets a consumer and a reader see unreplicated messages, promotes the standby, and claims again.
 // Random steps produce this order in only one run out of a hundred.
 func (f *failovers) loseWhatWasRead() bool {
 	w, d, inst := f.w, f.w.database, f.instance()
@@ -189,6 +192,7 @@ func (f *failovers) loseWhatWasRead() bool {
 	f.serveFrom(first, false)
 	f.roll()
 	f.serveFrom(first, false)
+	pick(f.workload, f.readers).readRound(func() { f.serveFrom(first, false) })
 	claim(w.rng.IntN(3) > 0)
 
 	d.promote()
@@ -258,7 +262,7 @@ func (f *failovers) drain() {
 	if w.opCount == 0 {
 		return
 	}
-	for _, step := range []func(){f.emptyOutbox, w.promoteAll, f.forwardAll, w.drainQueues} {
+	for _, step := range []func(){f.emptyOutbox, w.promoteAll, f.readers[0].readToEnd, f.readers[1].readToEnd, f.forwardAll, w.drainQueues} {
 		if w.result.Finding == nil {
 			step()
 		}

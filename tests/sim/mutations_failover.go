@@ -10,6 +10,10 @@ const (
 	admittedClaims
 	// noBarrier makes meta.Barrier do nothing.
 	noBarrier
+	// noReaderBarrier does that only in the requests of readers.
+	noReaderBarrier
+	// noPositionTokens makes readers drop the tokens of their positions.
+	noPositionTokens
 )
 
 func failoverMutations() []Mutation {
@@ -20,6 +24,10 @@ func failoverMutations() []Mutation {
 		{Name: "an owner's old claim is admitted", failoverBug: admittedClaims, Rule: ruleLostOffsetsAtOwner, Often: []string{Synchronous, Ownership}},
 		{Name: "a produce gets no barrier", failoverBug: noBarrier, Rule: "acknowledged", Often: []string{Synchronous}},
 		{Name: "the outbox gets no barrier", failoverBug: noBarrier, Rule: ruleOutbox, Often: []string{Synchronous}},
+		{Name: "a reader gets no barrier", failoverBug: noReaderBarrier, Rule: ruleReaderSkips, Often: []string{Synchronous}},
+		{Name: "a reader group gets no barrier", failoverBug: noReaderBarrier, Rule: ruleGroupSkips, Often: []string{Synchronous}},
+		{Name: "a reader drops its tokens", failoverBug: noPositionTokens, Rule: ruleReaderSkips, Often: []string{Asynchronous}},
+		{Name: "a reader group drops its tokens", failoverBug: noPositionTokens, Rule: ruleGroupSkips, Often: []string{Asynchronous}},
 	}
 	for i := range all {
 		all[i].Name = "failover: " + all[i].Name

@@ -275,10 +275,14 @@ var _ meta.Store = (*metaNet)(nil)
 
 // Barrier implements meta.Store. As on PostgreSQL, it is a write that changes nothing.
 func (m *metaNet) Barrier() meta.Barrier {
-	if d := m.net.world.database; d == nil || d.bug == noBarrier {
+	d := m.net.world.database
+	if d == nil || d.bug == noBarrier {
 		return nil
 	}
 	return func(ctx context.Context) error {
+		if d.bug == noReaderBarrier && ctx.Value(readerKey{}) != nil {
+			return nil
+		}
 		r := &request{inst: m.inst, name: "barrier", write: true, noResend: true, kinds: singleKind(storetimes.Read)}
 		if _, err := send(ctx, m.net, r, func(bool) (struct{}, error) { return struct{}{}, nil }); err != nil {
 			return lostResponse(r)
