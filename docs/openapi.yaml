@@ -3519,6 +3519,15 @@ components:
       properties:
         ownership: { $ref: "#/components/schemas/Ownership" }
         servers: { type: array, items: { $ref: "#/components/schemas/Server" } }
+        format_level: { $ref: "#/components/schemas/FormatLevel" }
+    FormatLevel:
+      type: object
+      description: The format level of shared storage. An embedded server omits it, because it raises its level by itself.
+      required: [level, supported]
+      properties:
+        level: { type: integer, format: int64, description: The level of the storage. }
+        supported: { type: integer, format: int64, description: The highest level of the responding server. }
+        message: { type: string, description: "The step that is left while `level` is below `supported`." }
     Ownership:
       type: object
       required: [state]

@@ -8,6 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -43,10 +44,12 @@ func (v clusterView) List(ctx context.Context) (list wire.ServerList, _ error) {
 		return list, err
 	}
 	self := servers[slices.IndexFunc(servers, func(s cluster.ServerStatus) bool { return s.ID == v.member.ID() })]
+	list.FormatLevel = rest.DescribeFormatLevel(level)
 	list.Ownership.State = ownershipState(level, self.Server, self.Server)
 	for _, s := range servers {
+		version, _ := s.Program()
 		entry := wire.Server{
-			ID: s.ID, Version: s.Version, Address: s.Address, Load: float64(s.Load), Leader: s.Leader, Self: s.ID == self.ID,
+			ID: s.ID, Version: version, Address: s.Address, Load: float64(s.Load), Leader: s.Leader, Self: s.ID == self.ID,
 			Ownership: wire.Ownership{State: ownershipState(level, self.Server, s.Server)},
 		}
 		for _, a := range s.Segments {

@@ -14,7 +14,7 @@ import (
 
 func TestClusterView(t *testing.T) {
 	stores := teststore.New(t, teststore.Options{})
-	v := clusterView{member: cluster.New(cluster.Deps{Meta: stores.Meta, IDs: stores.IDs, Clock: time.Now}), records: stores.Meta}
+	v := clusterView{member: cluster.New(cluster.Deps{Meta: stores.Meta, IDs: stores.IDs, Clock: time.Now, Version: "v1"}), records: stores.Meta}
 	expect := func(state string) wire.ServerList {
 		t.Helper()
 		list, err := v.List(t.Context())
@@ -23,7 +23,9 @@ func TestClusterView(t *testing.T) {
 		}
 		return list
 	}
-	expect(wire.OwnershipFormatLevel)
+	if list := expect(wire.OwnershipFormatLevel); list.FormatLevel.Level != 1 || list.Servers[0].Version != "v1" {
+		t.Errorf("got %+v, want level 1 and the version v1", list)
+	}
 	if err := record.RaiseFormatLevel(t.Context(), stores.Meta, stores.IDs, record.FormatOwnership); err != nil {
 		t.Fatal(err)
 	}

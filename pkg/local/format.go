@@ -3,13 +3,15 @@ package local
 import (
 	"context"
 	"errors"
+	"log/slog"
 
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // RaiseFormatLevel allows servers to write the stored formats of a level to a data folder. Versions that do not support
-// the level can then no longer use the folder: see docs/guides/upgrading.md.
+// the level can then no longer use the folder: see docs/guides/upgrading.md. Start raises a folder to the latest level.
 //
 // Errors are NotFound if there is no data; Unavailable if the folder is in use; Corrupt if it needs a repair; and
 // Invalid if the level is below the folder's, or unknown to this version.
@@ -23,6 +25,30 @@ func RaiseFormatLevel(ctx context.Context, dir string, level int) error {
 	}
 	err = record.RaiseFormatLevel(ctx, opened.meta, queue.NewIDs(nil), record.FormatLevel(level))
 	return errors.Join(err, opened.close())
+}
+
+// upgradeFormatLevel raises a data folder to the latest format level. No older server shares the folder, and a rollback
+// restores a backup. The only error is for a folder of a newer version: a server must also start with a full disk or a
+// damaged level. logger may be nil.
+func upgradeFormatLevel(ctx context.Context, records meta.Store, logger *slog.Logger) error {
+	if logger == nil {
+		logger = slog.New(slog.DiscardHandler)
+	}
+	level, err := record.ReadFormatLevel(ctx, records)
+	if err != nil {
+		logger.Warn("cannot read the format level of the data folder; run spillway fsck", "error", err)
+		return nil
+	}
+	if level >= record.FormatLatest {
+		return level.CheckSupported()
+	}
+	if err := record.RaiseFormatLevel(ctx, records, queue.NewIDs(nil), record.FormatLatest); err != nil {
+		logger.Warn("cannot raise the format level of the data folder, so some features are off; the next start tries again", "error", err)
+		return nil
+	}
+	logger.Info("raised the format level of the data folder; to return to an older version, restore a backup",
+		"from", int(level), "to", int(record.FormatLatest))
+	return nil
 }
 
 // rejectUnreadableCommits fails if opening the folder for writing would discard commits, which must not happen unreported.

@@ -108,7 +108,8 @@ type Server struct {
 // Dir returns the data folder.
 func (s *Server) Dir() string { return s.stores.paths.dir }
 
-// Start opens the data folder and serves until Close. ctx bounds only the start.
+// Start opens the data folder and serves until Close. ctx bounds only the start. It raises the folder to the latest
+// format level, after which older versions must not use it.
 //
 // Errors are *queue.Error: Invalid for invalid options; Unavailable if another process uses the folder or the address;
 // Denied, Full or Corrupt if the folder cannot be opened.
@@ -136,6 +137,9 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 		}
 	}
 	if err := record.InitFormatLevelIfEmpty(ctx, opened.meta, opened.meta, queue.NewIDs(nil)); err != nil {
+		return nil, errors.Join(err, opened.close())
+	}
+	if err := upgradeFormatLevel(ctx, opened.meta, o.Logger); err != nil {
 		return nil, errors.Join(err, opened.close())
 	}
 	swept, err := record.FindSweptUntil(ctx, opened.meta, queue.MillisOf(time.Now()))

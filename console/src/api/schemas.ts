@@ -650,6 +650,13 @@ export type OverviewTotals = {
 export type ServerList = {
     ownership: Ownership;
     servers: Server[];
+    format_level?: FormatLevel;
+};
+
+export type FormatLevel = {
+    level: number;
+    supported: number;
+    message?: string;
 };
 
 export type Ownership = {

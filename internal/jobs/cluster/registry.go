@@ -37,7 +37,7 @@ type ServerStatus struct {
 
 // List returns the registered servers, with one query. It includes this server even if that has not registered.
 func (m *Member) List(ctx context.Context) ([]ServerStatus, error) {
-	state, err := m.read(ctx)
+	state, err := readRegistry(ctx, m.deps.Meta)
 	if err != nil {
 		return nil, err
 	}
@@ -53,10 +53,10 @@ func (m *Member) List(ctx context.Context) ([]ServerStatus, error) {
 	return list, nil
 }
 
-// read skips damaged records. The conditions of later writes keep them for fsck.
-func (m *Member) read(ctx context.Context) (*registry, error) {
+// readRegistry skips damaged records. The conditions of later writes keep them for fsck.
+func readRegistry(ctx context.Context, records meta.Store) (*registry, error) {
 	state := &registry{versions: make(map[ownership.ServerID]meta.Version), unchanged: meta.Absent()}
-	for item, err := range meta.Items(ctx, m.deps.Meta, meta.Range{PK: record.ClusterPK, IncludeDamaged: true}) {
+	for item, err := range meta.Items(ctx, records, meta.Range{PK: record.ClusterPK, IncludeDamaged: true}) {
 		if err != nil {
 			return nil, err
 		}
@@ -87,7 +87,7 @@ func (m *Member) sync(ctx context.Context) (*registry, error) {
 		return nil, err
 	}
 	readStart := m.deps.Clock()
-	state, err := m.read(ctx)
+	state, err := readRegistry(ctx, m.deps.Meta)
 	if err != nil {
 		return nil, err
 	}
@@ -202,7 +202,7 @@ func (m *Member) pruneDead(ctx context.Context, state *registry) error {
 // describe returns this server's record.
 func (m *Member) describe() *record.Server {
 	s := &record.Server{
-		ID: m.id, Address: m.deps.Address, Version: m.deps.Version, Started: m.started, Heartbeat: m.deps.Clock.Millis(),
+		ID: m.id, Address: m.deps.Address, Version: record.ServerVersion(m.deps.Version), Started: m.started, Heartbeat: m.deps.Clock.Millis(),
 		Interval: IdleInterval, Disabled: m.deps.Disabled, Leaving: m.leaving, Load: int(math.Round(m.loads.total)),
 	}
 	// New does not call Leading, because the jobs are created after their router.

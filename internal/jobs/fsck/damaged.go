@@ -99,7 +99,7 @@ var simpleLosses = map[meta.Kind]string{
 	meta.KindConsumers:        "the names of a subscription's consumers, which their next requests repeat",
 	meta.KindTriggerState:     "the health and the last error of a trigger",
 	meta.KindRedriveRequest:   "a running redrive; cancel it and start it again",
-	meta.KindFormat:           "the format level; raise it again with spillway format-level",
+	meta.KindFormat:           "the format level, which features such as rate limits need; raise it again at once with spillway format-level",
 	meta.KindServer:           "the registration of a server, which its next heartbeat repeats",
 	meta.KindAssignments:      "the owners of busy segments, which are assigned again",
 	meta.KindPeerSecret:       "the secret for calls between servers, which create a new one",

@@ -32,6 +32,23 @@ func NoRecords(ctx context.Context) Records {
 	return records
 }
 
+// AfterStart returns the records as a starting server would leave them: at the latest format level, unless the storage is
+// shared. It fails if the server would refuse their level.
+func AfterStart(ctx context.Context, records Records, shared bool) (Records, error) {
+	overlay := overlaymeta.New(records)
+	level, err := record.ReadFormatLevel(ctx, overlay)
+	if queue.Is(err, queue.KindCorrupt) {
+		return records, nil // a server starts despite a damaged level
+	}
+	if err != nil {
+		return nil, err
+	}
+	if shared || level >= record.FormatLatest {
+		return records, level.CheckSupported()
+	}
+	return overlay, record.RaiseFormatLevel(ctx, overlay, queue.NewIDs(nil), record.FormatLatest)
+}
+
 // Options are the settings of the server that decide whether a management request succeeds.
 type Options struct {
 	// Retention applies to topics that are created without one.

@@ -12,7 +12,7 @@ import (
 )
 
 // openAWS opens a DynamoDB table and an S3 bucket.
-func openAWS(ctx context.Context, storage Storage, mode Mode) (*Stores, error) {
+func openAWS(ctx context.Context, storage Storage, o OpenOptions) (*Stores, error) {
 	stores, err := cloud.Open(ctx, cloud.Config{Table: storage.Table, Bucket: storage.Bucket.Name, Region: storage.Bucket.Region})
 	if err != nil {
 		return nil, err
@@ -22,21 +22,25 @@ func openAWS(ctx context.Context, storage Storage, mode Mode) (*Stores, error) {
 	if err := stores.Check(ctx); err != nil {
 		return nil, err
 	}
-	if err := verifyOwner(ctx, stores.BucketOwner(), mode); err != nil {
+	if err := verifyOwner(ctx, stores.BucketOwner(), o.Mode); err != nil {
 		return nil, err
 	}
-	options := server.Options{Presigner: stores.Blob, Profile: system.AWSProcess()}
-	if mode == ModeServe {
-		id, err := stores.BucketOwner().ID(ctx)
-		if err != nil {
-			return nil, err
-		}
-		options.Deployment = server.DeploymentID([]byte(id))
-	}
-	return &Stores{
-		Meta: stores.Meta, Blob: stores.Blob, options: options,
+	s := &Stores{
+		Meta: stores.Meta, Blob: stores.Blob, options: server.Options{Presigner: stores.Blob, Profile: system.AWSProcess()},
 		estimateCost: func(ctx context.Context, options fsck.Options) string { return estimateCost(ctx, stores, options) },
-	}, nil
+	}
+	if o.Mode != ModeServe {
+		return s, nil
+	}
+	if err := s.adoptFormatLevel(ctx, o.Logger); err != nil {
+		return nil, err
+	}
+	id, err := stores.BucketOwner().ID(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s.options.Deployment = server.DeploymentID([]byte(id))
+	return s, nil
 }
 
 // estimateCost describes the cost of a check, based on the table's size, which may be some hours old.

@@ -106,6 +106,9 @@ func (s *Stores) openPostgres(ctx context.Context, storage Storage, o OpenOption
 	if err == nil && o.Mode == ModeServe {
 		err = record.InitFormatLevelIfEmpty(ctx, records, records, queue.NewIDs(nil))
 	}
+	if err == nil && o.Mode == ModeServe {
+		err = s.adoptFormatLevel(ctx, o.Logger)
+	}
 	if err == nil {
 		// A restore can bring data from a version that deleted expired payload records.
 		s.options.PayloadsSweptUntil, err = record.FindSweptUntil(ctx, records, queue.MillisOf(time.Now()))

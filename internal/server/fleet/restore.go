@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -177,6 +178,9 @@ func (c *copier) run(ctx context.Context, dir string, storage Storage, again boo
 	}
 	if err == nil {
 		err = c.copyRecords(ctx, dir, to.Meta.(*pgmeta.Store))
+	}
+	if err == nil {
+		err = to.adoptFormatLevel(ctx, slog.New(slog.DiscardHandler))
 	}
 	return err
 }

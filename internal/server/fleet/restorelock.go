@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"context"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -102,6 +103,7 @@ func (l *restoreLock) begin(ctx context.Context) error {
 		}
 		change.Queue(`INSERT INTO spillway.settings (name, value) VALUES ($1, 'unfinished') ON CONFLICT DO NOTHING`, settingRestore)
 		change.Queue(`DELETE FROM spillway.settings WHERE name = $1`, settingURLKey)
+		change.Queue(`UPDATE spillway.settings SET value = $1 WHERE name = 'schema_version'`, []byte(strconv.Itoa(postgres.InitialSchemaVersion)))
 		change.Queue(`TRUNCATE spillway.objects, spillway.chunks, spillway.unpublished`)
 		pgmeta.QueueClear(&change, record.BucketOwnershipKey())
 		return tx.Commit(ctx, &change)

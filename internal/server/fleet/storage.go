@@ -117,7 +117,7 @@ func Open(ctx context.Context, storage Storage, o OpenOptions) (*Stores, error) 
 	}
 	switch {
 	case storage.Postgres == "":
-		return openAWS(ctx, storage, o.Mode)
+		return openAWS(ctx, storage, o)
 	case storage.Table != "":
 		return nil, queue.Invalid("table", nil, "cannot be used with a PostgreSQL database")
 	}

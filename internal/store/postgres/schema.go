@@ -12,8 +12,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// SchemaVersion is the version of the tables that this program creates and understands.
-const SchemaVersion = 1
+const (
+	// InitialSchemaVersion is the version of a schema that has just been created. It may yet receive an older version's backup.
+	InitialSchemaVersion = 1
+	// SchemaVersion is the highest version that this program understands. Version 2 has the tables of version 1, and only
+	// locks out the programs that do not support format level 7.
+	SchemaVersion = 2
+)
 
 // schema creates the tables, which docs/internals/formats.md describes.
 var schema = []string{
@@ -100,6 +105,23 @@ func (db *DB) StoredVersion(ctx context.Context) (int, error) {
 	return version, nil
 }
 
+// RaiseSchemaVersion gives the schema SchemaVersion. Programs that do not know it then refuse the database, also while they
+// run. It writes nothing if the schema already has that version.
+func (db *DB) RaiseSchemaVersion(ctx context.Context) (err error) {
+	ctx, end := queue.StoreOperation(ctx, 0)
+	defer end(&err)
+	version, err := db.StoredVersion(ctx)
+	if err != nil || version >= SchemaVersion {
+		return err
+	}
+	return db.Write(ctx, "raise the schema's version", func(ctx context.Context, tx *Tx) error {
+		var b pgx.Batch
+		b.Queue(`UPDATE spillway.settings SET value = $1 WHERE name = 'schema_version' AND value = $2`,
+			[]byte(strconv.Itoa(SchemaVersion)), []byte(strconv.Itoa(version)))
+		return tx.Commit(ctx, &b)
+	})
+}
+
 // create creates the schema. It is the first commit on a new database, so it is where a missing standby shows.
 func (db *DB) create(ctx context.Context) error {
 	attempt, cancel := context.WithTimeout(ctx, queue.StoreTimeout/2)
@@ -139,7 +161,7 @@ func (db *DB) createSchema(ctx context.Context, tx *Tx) error {
 	if err := tx.Send(ctx, &create); err != nil {
 		return err
 	}
-	finish.Queue(`INSERT INTO spillway.settings (name, value) VALUES ('schema_version', $1)`, []byte(strconv.Itoa(SchemaVersion)))
+	finish.Queue(`INSERT INTO spillway.settings (name, value) VALUES ('schema_version', $1)`, []byte(strconv.Itoa(InitialSchemaVersion)))
 	if err := tx.Commit(ctx, &finish); err != nil {
 		return err
 	}

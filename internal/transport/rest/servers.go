@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -27,11 +28,17 @@ func (s *server) listServers(c *requestContext) (err error) {
 			return err
 		}
 	case s.IAM:
+		records, _, _, _ := s.sys.Shared()
+		level, err := record.ReadFormatLevel(c.Context(), records)
+		if err != nil {
+			return err
+		}
+		list.FormatLevel = DescribeFormatLevel(level)
 		list.Ownership.State = wire.OwnershipLambda
 	default:
 		list.Ownership.State = wire.OwnershipEmbedded
 	}
-	out := wire.ServerList{Ownership: explainOwnership(list.Ownership.State), Servers: []wire.Server{}}
+	out := wire.ServerList{Ownership: explainOwnership(list.Ownership.State), Servers: []wire.Server{}, FormatLevel: list.FormatLevel}
 	for _, member := range list.Servers {
 		visible := []wire.OwnedSegment{}
 		for _, segment := range member.Segments {
@@ -44,6 +51,11 @@ func (s *server) listServers(c *requestContext) (err error) {
 		out.Servers = append(out.Servers, member)
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+// DescribeFormatLevel returns the API's description of shared storage that has a level.
+func DescribeFormatLevel(level record.FormatLevel) wire.FormatLevel {
+	return wire.FormatLevel{Level: int(level), Supported: int(record.FormatLatest), Message: level.RemainingStep()}
 }
 
 func explainOwnership(state string) wire.Ownership {

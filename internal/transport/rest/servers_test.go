@@ -36,6 +36,9 @@ func TestServersSaysWhyOwnershipIsOff(t *testing.T) {
 		if got.Ownership.State != state || got.Ownership.Message == "" {
 			t.Errorf("got %+v, want the state %s with a message", got.Ownership, state)
 		}
+		if shared := got.FormatLevel.Level > 0; shared != iam {
+			t.Errorf("%s: got %+v, want a format level only for shared storage", state, got.FormatLevel)
+		}
 	}
 }
 

@@ -6,6 +6,17 @@ import "github.com/spillway-mq/spillway/pkg/queue"
 type ServerList struct {
 	Ownership Ownership `json:"ownership"`
 	Servers   []Server  `json:"servers"`
+	// FormatLevel is zero for an embedded server, which raises its level by itself, and for older servers.
+	FormatLevel FormatLevel `json:"format_level,omitzero"`
+}
+
+// FormatLevel says which formats may be written to shared storage.
+type FormatLevel struct {
+	// Level is the level of the storage, and Supported is the highest level of the responding server.
+	Level     int `json:"level"`
+	Supported int `json:"supported"`
+	// Message names the step that is left while Level is below Supported.
+	Message string `json:"message,omitempty"`
 }
 
 // Ownership says whether a server takes part in segment ownership.

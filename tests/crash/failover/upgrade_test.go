@@ -20,7 +20,7 @@ import (
 )
 
 // previousVersion is the commit that must be able to share a database with the current code (docs/guides/upgrading.md).
-const previousVersion = "f69a18fd9ea75f8584303f5d300194da9e889a71"
+const previousVersion = "7b4953eb62f5f667a1f3d3099c4be65679e5e5c4"
 
 // upgrade replaces the processes of a kill loop one at a time, while its load runs.
 type upgrade struct {
@@ -53,19 +53,20 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 	u.finishUpgrade()
 }
 
-// TestRollingUpgradeToOwnership raises the format level after an upgrade, which turns ownership on without a restart.
+// TestRollingUpgradeAndRaise raises the format level under load, between the beginning and the end of each feature's work.
 // It then replaces the processes again, so that each hands its segments over.
-func TestRollingUpgradeToOwnership(t *testing.T) {
+func TestRollingUpgradeAndRaise(t *testing.T) {
 	u := startUpgrade(t)
-	u.replaceAll(u.current)
-	if u.anyMetric(`spillway_peer_calls_total{failed="false"`) {
-		t.Error("the servers call each other before the format level is raised")
-	}
-	u.run(u.current, "format-level", "--postgres", u.url, "--raise", "3", "--yes")
-	wait.For(t, "a forwarded group", func() bool {
-		u.awaitLoad()
-		return u.anyMetric(`spillway_peer_calls_total{failed="false",method="append"}`)
+	u.replaceAll(u.current, func(_, _ *process.Server) {
+		wait.For(t, "a group that is forwarded while the versions are mixed", func() bool {
+			u.awaitLoad()
+			return u.anyMetric(`spillway_peer_calls_total{failed="false",method="append"}`)
+		})
 	})
+	finish := features.Begin(t, u.processes[0], "raised")
+	u.run(u.current, "format-level", "--postgres", u.url, "--raise", "7", "--yes")
+	u.awaitLoad()
+	finish(u.processes[1])
 	for _, s := range u.processes {
 		u.replace(s)
 	}
@@ -97,7 +98,7 @@ func startUpgrade(t *testing.T) *upgrade {
 	if err := os.Symlink(u.previous, u.installed); err != nil {
 		t.Fatal(err)
 	}
-	u.killLoop = startKillLoop(t, u.installed, nil)
+	u.killLoop = startKillLoop(t, u.installed, newPeerNetwork())
 	u.awaitLoad()
 	return u
 }

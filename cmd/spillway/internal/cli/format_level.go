@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -12,7 +13,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/local"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 type formatLevelFlags struct {
@@ -39,15 +39,17 @@ func (a *app) formatLevelCommand() *cobra.Command {
 the formats that the level allows, so that the previous version can run beside them during an upgrade.
 New storage starts at the highest level. Segment ownership and the list of servers need level 3.
 Parts of the diagnosis need level 4, and the names of consumers and stack traces need level 5.
-Rate limits and outboxes need level 6.
+Rate limits and outboxes need level 6. Level 7 allows the records that protect against failovers and late forwards.
 
-Use --raise when every server and function supports the new level and you will not roll back. The command cannot
-detect older servers, and the level cannot be lowered.
+A server raises its data folder by itself when it starts. On PostgreSQL and AWS, use --raise when every server and
+function supports the new level and you will not roll back, because the level cannot be lowered. The command refuses
+while an older server is registered. It cannot see stopped servers or Lambda functions, or any server below level 3.
+From level 7, older versions refuse a PostgreSQL database.
 
 The command opens the storage directly. To raise the level of a data folder, stop its server first. Servers on
 PostgreSQL or AWS can keep running.`,
 		Example: `  spillway format-level --data /var/lib/spillway
-  spillway format-level --postgres postgres://spillway@db.internal/spillway --raise 6`,
+  spillway format-level --postgres postgres://spillway@db.internal/spillway --raise 7`,
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			if c.Flags().Changed("endpoint") {
 				return exit.Usagef("--endpoint: this command opens the storage directly; use --data, --postgres or --aws")
@@ -102,6 +104,9 @@ func (a *app) raiseFormatLevel(ctx context.Context, f *formatLevelFlags, current
 	if level < current {
 		return exit.Usagef("--raise: the format level is already %d, and cannot be lowered", current)
 	}
+	if level > current && f.target.Shared != nil {
+		a.notifyAll(undetectedPrograms(f.target.Shared, current, level))
+	}
 	if level > current && !f.yes {
 		effect := fmt.Sprintf("permanently raise the format level of %s from %d to %d, which breaks servers that do not support that level",
 			f.target.where(), current, level)
@@ -112,10 +117,32 @@ func (a *app) raiseFormatLevel(ctx context.Context, f *formatLevelFlags, current
 	if f.target.Shared == nil {
 		return local.RaiseFormatLevel(ctx, f.target.Dir, f.raise)
 	}
-	stores, err := fleet.Open(ctx, *f.target.Shared, fleet.OpenOptions{Mode: fleet.ModeRepair})
-	if err != nil {
-		return err
+	return fleet.RaiseFormatLevel(ctx, *f.target.Shared, level)
+}
+
+// undetectedPrograms says which older programs the list of servers can miss, and what a raise does to them.
+func undetectedPrograms(storage *fleet.Storage, current, level record.FormatLevel) []string {
+	lines := []string{"this command cannot see servers that are stopped, starting or cut off from the storage"}
+	if current < record.FormatOwnership {
+		lines[0] = fmt.Sprintf("this command cannot see any server, because no server registers below level %d", record.FormatOwnership)
 	}
-	defer stores.Close()
-	return record.RaiseFormatLevel(ctx, stores.Meta, queue.NewIDs(nil), level)
+	switch {
+	case storage.Postgres == "":
+		return append(lines, "it cannot see Lambda functions either; older servers and functions will fail on the records that they cannot read")
+	case level < record.FormatFailover:
+		return append(lines, "servers that do not support the level will fail on the records that they cannot read")
+	}
+	return append(lines, "after the raise, older servers refuse to start, and those that still run stop serving")
+}
+
+// formatLevelTimeout limits how long the notice about the format level may delay status.
+const formatLevelTimeout = 2 * time.Second
+
+// notifyOfFormatLevel names the step that is left of an upgrade. A failure to find out is no reason to fail the command.
+func (a *app) notifyOfFormatLevel(ctx context.Context, s *connection) {
+	ctx, cancel := context.WithTimeout(ctx, formatLevelTimeout)
+	defer cancel()
+	if list, err := s.client.Servers(ctx); err == nil && list.FormatLevel.Message != "" {
+		a.notify("%s", printable(list.FormatLevel.Message))
+	}
 }

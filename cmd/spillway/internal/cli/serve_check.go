@@ -39,7 +39,11 @@ func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
 	compared := false
 	compare := func(records dryrun.Records) error {
 		compared = true
-		err := cfg.declared.DryRun(ctx, records, o.reconcileOptions(), a.printPlanned)
+		records, err := dryrun.AfterStart(ctx, records, o.Shared != nil)
+		if err != nil {
+			return err
+		}
+		err = cfg.declared.DryRun(ctx, records, o.reconcileOptions(), a.printPlanned)
 		if err == nil {
 			err = a.reportMissingCommands(ctx, records, o, cfg.declared)
 		}

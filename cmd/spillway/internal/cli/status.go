@@ -48,7 +48,7 @@ func (a *app) statusCommand() *cobra.Command {
 	c.Long = `Without arguments, list all subscriptions with their problems, worst first. WAITING counts the messages that wait for a
 retry. The rows come from the server's cache, and CHECKED gives their age. With --output json, the result is the list of
 topics by name, and each topic that the server has checked has its rows in "subscriptions". Problems of the server's
-outboxes follow on standard error.
+outboxes follow on standard error, and so does a format level that has yet to be raised.
 
 With a topic or an SQS queue, show the problems of its subscriptions, what to do about them, and its settings and message
 counts. With a subscription too, show that subscription's problems, settings and oldest unfinished message.
@@ -73,6 +73,7 @@ func (a *app) showOverview(ctx context.Context, s *connection, selection client.
 	}
 	check.addOverview(overview)
 	if err == nil {
+		defer a.notifyOfFormatLevel(ctx, s)
 		defer a.notifyOfOutboxProblems(overview.Problems)
 	}
 	if err == nil && !s.json {

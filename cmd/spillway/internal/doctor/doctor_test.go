@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
 var now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
@@ -32,7 +33,7 @@ func healthy() *doctor.Facts {
 		API: doctor.API{URL: "https://x.example", Same: fact(true), Probes: map[doctor.Function]doctor.Fact[string]{}},
 
 		TableName: "table", Table: fact(doctor.Table{Keys: "pk:S HASH, sk:S RANGE", Status: "ACTIVE", OnDemand: true, DeletionProtection: true}),
-		TTL: fact("ttl"), Backups: fact(true),
+		TTL: fact("ttl"), Backups: fact(true), FormatLevel: fact(record.FormatLatest),
 		BucketName: "bucket", Bucket: fact(struct{}{}), Blocked: fact(true), Encryption: fact("AES256"), Policy: fact(policy), Versions: fact(true),
 		Lifecycle: fact([]doctor.Rule{{ID: "abort", Enabled: true, AbortDays: 1}}),
 		LeaderRan: fact(now.Add(-time.Minute)), Invoke: fact(true), Concurrency: fact(1000),
@@ -193,6 +194,7 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 		"other table":       {func(f *doctor.Facts) { f.Table.Value.Keys = "id:S HASH" }, "fail table.keys", "id:S HASH"},
 		"provisioned":       {func(f *doctor.Facts) { f.Table.Value.OnDemand = false }, "warn table.billing", "PAY_PER_REQUEST"},
 		"not protected":     {func(f *doctor.Facts) { f.Table.Value.DeletionProtection = false }, "warn table.protection", "--deletion-protection-enabled"},
+		"old format level":  {func(f *doctor.Facts) { f.FormatLevel.Value = 6 }, "warn format_level", "format-level --raise 7"},
 		"TTL off":           {func(f *doctor.Facts) { f.TTL = fact("") }, "fail table.ttl", "update-time-to-live --table-name table"},
 		"TTL elsewhere":     {func(f *doctor.Facts) { f.TTL = fact("expires") }, "fail table.ttl", `"expires"`},
 		"TTL in secret":     {func(f *doctor.Facts) { f.TTL = trouble[string](doctor.Denied, "") }, "unknown table.ttl", "dynamodb:DescribeTimeToLive"},

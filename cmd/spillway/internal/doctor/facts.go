@@ -3,6 +3,8 @@ package doctor
 import (
 	"strings"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
 // ProbeTopic is a topic that does not exist. A server or function that reports it missing has read its records.
@@ -84,7 +86,8 @@ type Facts struct {
 	// TTL is the name of the table's time-to-live attribute, or empty if TTL is disabled.
 	TTL Fact[string]
 	// Backups reports whether point-in-time recovery is enabled.
-	Backups Fact[bool]
+	Backups     Fact[bool]
+	FormatLevel Fact[record.FormatLevel]
 
 	BucketName string
 	Bucket     Fact[struct{}]

@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -37,13 +38,14 @@ type PostgresFacts struct {
 
 	// SchemaWarning explains why the schema may not be the one that the URL's search_path was meant to select.
 	SchemaWarning string
-	// Schema is the version of the schema, or 0 if there is none. The four facts below are collected only if this
+	// Schema is the version of the schema, or 0 if there is none. The five facts below are collected only if this
 	// program knows that version.
 	Schema Fact[int]
 	// Restoring reports whether a restore is unfinished.
-	Restoring Fact[bool]
-	Bodies    Fact[Bodies]
-	Leader    Fact[LeaderState]
+	Restoring   Fact[bool]
+	Bodies      Fact[Bodies]
+	Leader      Fact[LeaderState]
+	FormatLevel Fact[record.FormatLevel]
 	// Deployment is the ID that the servers of this database report. It is empty if none has run yet.
 	Deployment Fact[string]
 
@@ -123,6 +125,7 @@ func ExaminePostgres(f *PostgresFacts) []Finding {
 		if f.KnownSchema() {
 			out = append(out,
 				examine(check{"schema.restore", ""}, f.Restoring, checkRestore),
+				examine(check{"format_level", ""}, f.FormatLevel, checkFormatLevel),
 				examine(check{"bodies", ""}, f.Bodies, checkBodies),
 				examine(check{"leader", ""}, f.Leader, checkLeader),
 			)

@@ -27,6 +27,7 @@ func checkTable(f *Facts) []Finding {
 		protection.expect(nil, "", t.DeletionProtection, protection.bad(Warn, updateTable(f, "--deletion-protection-enabled"), "deletion protection is off"), "deletion protection is on"),
 		checkTTL(f),
 		checkRecovery(f),
+		checkTableFormatLevel(f),
 	}
 }
 

@@ -66,6 +66,7 @@ func Survey(ctx context.Context, storage fleet.Storage) *doctor.PostgresFacts {
 	}
 	f.Deployment = doctor.FactOf(deploymentID(ctx, db))
 	f.Restoring = doctor.FactOf(fleet.Restoring(ctx, db))
+	f.FormatLevel = doctor.FactOf(formatLevel(ctx, db))
 	f.Bodies = bodies(ctx, storage, f)
 	f.Leader = doctor.FactOf(watchLeader(ctx, db))
 	return f
@@ -78,6 +79,12 @@ func measureSkew(ctx context.Context, conn *pgx.Conn) (doctor.Skew, error) {
 	err := conn.QueryRow(ctx, `SELECT clock_timestamp()`, pgx.QueryExecModeExec).Scan(&database)
 	half := time.Since(sent) / 2
 	return doctor.Skew{Offset: database.Sub(sent.Add(half)), Error: half}, err
+}
+
+func formatLevel(ctx context.Context, db *postgres.DB) (record.FormatLevel, error) {
+	records := pgmeta.New(db, pgmeta.Options{SweepEvery: -1})
+	defer records.Close()
+	return record.ReadFormatLevel(ctx, records)
 }
 
 func deploymentID(ctx context.Context, db *postgres.DB) (string, error) {

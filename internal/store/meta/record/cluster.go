@@ -1,6 +1,8 @@
 package record
 
 import (
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -21,7 +23,8 @@ const (
 type Server struct {
 	ID string `json:"id"`
 	// Address is the base URL for calls from other servers. A server without one owns no segments.
-	Address   string       `json:"address,omitempty"`
+	Address string `json:"address,omitempty"`
+	// Version is the result of ServerVersion. Program parses it.
 	Version   string       `json:"version,omitempty"`
 	Started   queue.Millis `json:"started"`
 	Heartbeat queue.Millis `json:"heartbeat"`
@@ -39,6 +42,25 @@ type Server struct {
 	Busiest []BusySegment `json:"busiest,omitempty"`
 	// Unreachable has the IDs of the servers that this one has repeatedly failed to call.
 	Unreachable []string `json:"unreachable,omitempty"`
+}
+
+// levelSeparator precedes the supported format level in Server.Version. The level has no field of its own, because older
+// servers must be able to read the registration.
+const levelSeparator = "+format."
+
+// ServerVersion returns the Server.Version of this program, given the version of its build.
+func ServerVersion(build string) string {
+	return build + levelSeparator + strconv.Itoa(int(FormatLatest))
+}
+
+// Program returns the version of the server's build, and the highest format level that the server supports.
+func (s *Server) Program() (build string, supported FormatLevel) {
+	build, suffix, _ := strings.Cut(s.Version, levelSeparator)
+	level, err := strconv.Atoi(suffix)
+	if err != nil {
+		return s.Version, FormatRateLimits // the last level whose servers did not state theirs
+	}
+	return build, FormatLevel(level)
 }
 
 // BusySegment has the number of client requests per second that one server receives for a segment.

@@ -40,6 +40,23 @@ func (l FormatLevel) RaiseAdvice() string {
 	return fmt.Sprintf("when all servers and functions are upgraded, run: spillway format-level --raise %d", l)
 }
 
+// RemainingStep says how to finish the upgrade of shared storage that has this level. It returns "" if nothing is left.
+func (l FormatLevel) RemainingStep() string {
+	if l >= FormatLatest {
+		return ""
+	}
+	return fmt.Sprintf("the storage has format level %d of %d, so some features are off; %s", l, FormatLatest, FormatLatest.RaiseAdvice())
+}
+
+// CheckSupported returns KindInvalid if this program must not serve data that has this level.
+func (l FormatLevel) CheckSupported() error {
+	if l <= FormatLatest {
+		return nil
+	}
+	return &queue.Error{Op: "open storage", Kind: queue.KindInvalid, Message: fmt.Sprintf(
+		"the data has format level %d, and this program supports only levels up to %d: upgrade Spillway", l, FormatLatest)}
+}
+
 // Format holds the format level of a store. It is an ordinary record, so that a backup has the level that its other
 // records were written under.
 type Format struct {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sort"
 	"strings"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
@@ -15,6 +16,9 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
+	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -146,4 +150,27 @@ func (s *surveyor) bucketOwnership(ctx context.Context) {
 		why, err = e.Message, nil
 	}
 	f.Pair = factOf(why, err, func(why string) string { return why })
+}
+
+func (s *surveyor) formatLevel(ctx context.Context) {
+	f := s.facts
+	if f.TableName == "" || f.BucketName == "" {
+		f.FormatLevel.Failure = notLookedUp("name both with --table and --bucket, or the stack with --stack")
+		return
+	}
+	level, err := s.readFormatLevel(ctx)
+	f.FormatLevel = factOf(level, err, func(level record.FormatLevel) record.FormatLevel { return level })
+}
+
+// readFormatLevel returns the level of the table, or the one that a new table is about to get. It writes only to an overlay.
+func (s *surveyor) readFormatLevel(ctx context.Context) (record.FormatLevel, error) {
+	stores, err := cloud.New(s.cfg, cloud.Config{Table: s.facts.TableName, Bucket: s.facts.BucketName})
+	if err != nil {
+		return 0, err
+	}
+	overlay := overlaymeta.New(stores.Meta)
+	if err := bucketowner.InitFormatBeforeClaim(ctx, overlay, time.Now, queue.NewIDs(nil)); err != nil {
+		return 0, err
+	}
+	return record.ReadFormatLevel(ctx, overlay)
 }

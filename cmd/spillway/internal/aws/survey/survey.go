@@ -100,7 +100,7 @@ func Survey(ctx context.Context, cfg aws.Config, p Place, o Options) *doctor.Fac
 	s.stack(ctx)
 	var g errgroup.Group
 	for _, part := range []func(context.Context){
-		s.api, s.functionURLs, s.table, s.bucket, s.bucketOwnership, s.functions, s.schedules, s.alarms, s.sources,
+		s.api, s.functionURLs, s.table, s.bucket, s.bucketOwnership, s.formatLevel, s.functions, s.schedules, s.alarms, s.sources,
 	} {
 		g.Go(func() error { part(ctx); return nil })
 	}

@@ -1,0 +1,126 @@
+//go:build postgres
+
+package failover
+
+import (
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
+)
+
+// program is the path of one version's binary.
+type program string
+
+// TestFormatLevelWithThePreviousVersion_Smoke checks when previousVersion may use a database, and when it is locked out.
+func TestFormatLevelWithThePreviousVersion_Smoke(t *testing.T) {
+	previous, current := program(process.BuildCommit(t, previousVersion)), program(process.Build(t))
+
+	t.Run("upgrade and restore", func(t *testing.T) {
+		const step = "spillway format-level --raise 7"
+		db := servers.Database(t)
+		old := previous.serve(t, db)
+		upgraded := current.serve(t, db)
+		wait.For(t, "the old server to register, and to read the registration of the new one", func() bool {
+			return strings.Contains(current.expect(t, 0, "", "servers", "--endpoint", upgraded.URL()), old.Addr) &&
+				strings.Contains(previous.expect(t, 0, "", "servers", "--endpoint", old.URL()), upgraded.Addr)
+		})
+		expectInLog(t, upgraded, step)
+		current.expect(t, 0, step, "status", "--endpoint", upgraded.URL())
+		current.expect(t, 0, step, "doctor", "--postgres", db)
+		current.expect(t, 4, old.Addr, "format-level", "--postgres", db, "--raise", "7", "--yes")
+		stopServer(t, old)
+		stopServer(t, previous.serve(t, db))
+
+		before, after := filepath.Join(t.TempDir(), "before.tar"), filepath.Join(t.TempDir(), "after.tar")
+		current.expect(t, 0, "", "backup", before, "--postgres", db)
+		current.expect(t, 0, "cannot see", "format-level", "--postgres", db, "--raise", "7", "--yes")
+		previous.expectLockedOut(t, db)
+		if out := current.expect(t, 0, "", "status", "--endpoint", upgraded.URL()); strings.Contains(out, step) {
+			t.Errorf("status still names the step:\n%s", out)
+		}
+		current.expect(t, 0, "", "backup", after, "--postgres", db)
+
+		rolledBack, moved := servers.Database(t), servers.Database(t)
+		current.expect(t, 0, "", "restore", before, "--postgres", rolledBack)
+		previous.serve(t, rolledBack)
+		current.expect(t, 0, "", "restore", after, "--postgres", moved)
+		previous.expectLockedOut(t, moved)
+		current.serve(t, moved)
+	})
+
+	t.Run("new database", func(t *testing.T) {
+		db := servers.Database(t)
+		current.serve(t, db)
+		previous.expectLockedOut(t, db)
+	})
+
+	t.Run("server that is not registered", func(t *testing.T) {
+		database := servers.Postgres(t)
+		old := previous.serve(t, database.URL())
+		previous.expect(t, 0, "", "topic", "create", "orders", "--endpoint", old.URL())
+		stopServer(t, old)
+		database.Exec(`DELETE FROM spillway.records WHERE position('format'::bytea IN key) > 0`)
+		old.Start()
+		current.expect(t, 0, "no server registers", "format-level", "--postgres", database.URL(), "--raise", "7", "--yes")
+		wait.For(t, "the old server to stop being ready", func() bool {
+			response, err := (&http.Client{Transport: old.Pool}).Get(old.URL() + "/readyz")
+			if err != nil {
+				t.Fatal(err)
+			}
+			_ = response.Body.Close()
+			return response.StatusCode == http.StatusServiceUnavailable
+		})
+	})
+}
+
+func (p program) server(t *testing.T, db string) *process.Server {
+	return process.NewWith(t, process.Options{Binary: string(p), Args: process.PostgresArgs(db)})
+}
+
+func (p program) serve(t *testing.T, db string) *process.Server {
+	t.Helper()
+	s := p.server(t, db)
+	s.Start()
+	return s
+}
+
+func (p program) expectLockedOut(t *testing.T, db string) {
+	t.Helper()
+	s := p.server(t, db)
+	if s.TryStart() == nil {
+		t.Fatal("the previous version has started")
+	}
+	expectInLog(t, s, "upgrade Spillway")
+}
+
+// expect runs a command, checks its exit code and that its output contains text, and returns the output.
+func (p program) expect(t *testing.T, code int, text string, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), string(p), args...)
+	out, err := cmd.CombinedOutput()
+	if cmd.ProcessState.ExitCode() != code || !strings.Contains(string(out), text) {
+		t.Fatalf("spillway %s: got %v, want exit code %d and %q:\n%s", args[0], err, code, text, out)
+	}
+	return string(out)
+}
+
+func expectInLog(t *testing.T, s *process.Server, text string) {
+	t.Helper()
+	if log, err := os.ReadFile(s.Log()); err != nil || !strings.Contains(string(log), text) {
+		t.Errorf("the log lacks %q (error %v)", text, err)
+	}
+}
+
+func stopServer(t *testing.T, s *process.Server) {
+	t.Helper()
+	if err := s.Stop(wait.Limit); err != nil {
+		t.Fatal(err)
+	}
+}
