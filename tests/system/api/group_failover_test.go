@@ -45,15 +45,6 @@ func withFailovers(t *testing.T, segments int, level record.FormatLevel, test fu
 	})
 }
 
-// standby returns a copy of the database that receives no later writes.
-func (fx *failoverFixture) standby() *memmeta.Store {
-	standby := memmeta.New(fx.T)
-	for _, item := range fx.database.All() {
-		fx.Must(standby.Apply(fx.ctx, meta.Put{Record: item.Record, If: meta.Absent(), Version: max(item.Version, 1)}))
-	}
-	return standby
-}
-
 // promote replaces all processes by those of a new primary. Requests in flight end on the old one.
 func (fx *failoverFixture) promote(database *memmeta.Store) {
 	fx.database = database
@@ -148,7 +139,7 @@ func TestReadersSkipNothingInAFailover(t *testing.T) {
 					fx.sendUnique(8)
 					reader := fx.startReader(client.ReaderOptions{Group: group})
 					fx.wantEachHandledOnce()
-					standby := fx.standby()
+					standby := fx.database.Clone()
 					for _, step := range tc.lost {
 						step(fx)
 					}
@@ -175,7 +166,7 @@ func TestReaderFromLatestSkipsNothingInAFailover(t *testing.T) {
 		withFailovers(t, 2, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
 			fx.send(8)
 			advance(time.Minute)
-			standby := fx.standby()
+			standby := fx.database.Clone()
 			fx.send(8)
 			fx.split(0)
 			reader := fx.startReader(client.ReaderOptions{Group: group, Start: client.Position{Word: client.Latest}})
@@ -198,7 +189,7 @@ func TestLostSealDoesNotFinishASegment(t *testing.T) {
 			reader := fx.startReader(client.ReaderOptions{Group: group, Flush: func() error { <-promoted; return nil }})
 			reader.cutOff.Store(true)
 			fx.sendUnique(3)
-			standby := fx.standby()
+			standby := fx.database.Clone()
 			fx.split(0)
 			reader.cutOff.Store(false)
 			advance(lease)
@@ -214,7 +205,7 @@ func TestLostSealDoesNotFinishASegment(t *testing.T) {
 func TestLostSealOfATopicReopensFinishedSegments(t *testing.T) {
 	withFailovers(t, 2, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
 		fx.sendUnique(8)
-		standby := fx.standby()
+		standby := fx.database.Clone()
 		fx.Must(fx.sdk.SealTopic(fx.ctx, ordersTopic, client.SealOptions{}))
 		plan, err := fx.Readers.Follow(fx.ctx, readers.FollowRequest{Topic: ordersTopic})
 		fx.Must(err)
@@ -239,7 +230,7 @@ func TestCheckpointOfAnotherPrimaryIsStoredUpToTheCommonPoint(t *testing.T) {
 	withFailovers(t, 1, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
 		fx.sendUnique(3)
 		member := fx.join("a")
-		standby := fx.standby()
+		standby := fx.database.Clone()
 		fx.sendUnique(5)
 		id := member.Segments[0].Segment
 		page, err := fx.LogRead.Records(fx.ctx, logread.RecordsRequest{Topic: ordersTopic, Segment: id})
@@ -265,7 +256,7 @@ func TestStoredPositionIsTranslatedInJSONAndFrames(t *testing.T) {
 	withFailovers(t, 1, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
 		fx.sendUnique(3)
 		for _, bodyBytes := range []*int{nil, new(10)} {
-			standby := fx.standby()
+			standby := fx.database.Clone()
 			fx.sendUnique(5)
 			o := client.RecordsOptions{Segment: fx.Topic(ordersTopic).Open[0].ID, BodyBytes: bodyBytes}
 			page, err := fx.sdk.ReadRecords(fx.ctx, ordersTopic, o)
@@ -302,7 +293,7 @@ func TestNoHistoryBelowItsFormatLevel(t *testing.T) {
 func TestReadersSeeOnlyWhatTheSynchronousStandbyHas(t *testing.T) {
 	withFailovers(t, 1, record.FormatBase, func(t *testing.T, fx *failoverFixture) {
 		id := fx.Topic(ordersTopic).Open[0].ID
-		store := fault.NewReplicated(fx.database, fx.standby())
+		store := fault.NewReplicated(fx.database, fx.database.Clone())
 		writer, other := fx.NewProcess(fx.onPrimary(store)), fx.NewProcess(fx.onPrimary(store))
 		read := func(what string, p *testsys.Process, offset queue.Offset, wantWaits int) error {
 			before := store.Waits()
