@@ -94,6 +94,7 @@ func (f *failovers) ownActions() []action {
 		{name: "claim-source", weight: 40, begin: func(*workload) bool { return f.claimFrom(pick(f.workload, f.source.subs)) }},
 		{name: "stale-receipt", weight: 20, begin: func(*workload) bool { return f.settleStale() }},
 		{name: "read", weight: 50, begin: func(l *workload) bool { return f.promptly(pick(l, f.readers).step) }},
+		{name: "read-both-primaries", weight: 25, begin: func(l *workload) bool { return pick(l, f.readers).readBothPrimaries() }},
 		{name: "roll", weight: 25, begin: func(*workload) bool { return f.roll() }},
 		{name: "lose-what-was-read", weight: 10, begin: func(*workload) bool { return f.loseWhatWasRead() }},
 		{name: "merge-pages", weight: 5, begin: func(*workload) bool { return f.mergePages() }},
@@ -197,7 +198,7 @@ func (f *failovers) loseWhatWasRead() bool {
 
 	d.promote()
 	for _, i := range w.instances {
-		if i == inst || w.rng.IntN(3) > 0 {
+		if i == inst || i != w.instances[0] {
 			d.reconnect(i.pool)
 		}
 	}

@@ -79,8 +79,11 @@ func (d *database) route(r *request) error {
 		return nil
 	}
 	attempts := 2
-	if i.pool.server.state == serving {
-		attempts = 15 // nothing tells the process that its connections are obsolete
+	if i.pool.server.state == serving { // nothing tells the process that its connections are obsolete
+		attempts = 15
+		if i == w.instances[0] && len(w.instances) > 1 {
+			attempts = 200 // long enough for clients to move back and forth between two primaries
+		}
 	}
 	if i.pool.server != d.primary && (w.healed.Load() || w.rng.IntN(attempts) == 0) {
 		d.reconnect(i.pool)

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
@@ -263,6 +264,28 @@ func (r *logReader) readRound(serve func()) {
 		r.askForSegments()
 		serve()
 	}
+}
+
+// readBothPrimaries reads new messages, and then continues at a process that still uses an old primary, as a load balancer
+// can make a client do. It returns false if there is no such process.
+func (r *logReader) readBothPrimaries() bool {
+	w, d := r.w, r.w.database
+	current := slices.IndexFunc(w.instances, func(i *instance) bool { return i.server == d.primary })
+	old := slices.IndexFunc(w.instances, func(i *instance) bool { return i.server != d.primary && i.server.state == serving && !i.replaced() })
+	if current < 0 || old < 0 {
+		return false
+	}
+	defer func() { r.pinned = nil }()
+	first := opLabel(w.opCount + 1)
+	serve := func() { r.serveFrom(first, false) }
+	r.pinned = w.instances[current]
+	r.produceAs(pick(r.workload, r.producers))
+	serve()
+	r.readRound(serve)
+	r.pinned = w.instances[old]
+	r.readRound(serve)
+	w.count("readers that return to an old primary")
+	return true
 }
 
 // readToEnd checks that the reader gets every message of the source. A member takes over the segments of the others.

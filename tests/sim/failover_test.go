@@ -12,6 +12,6 @@ func TestSeedsFailovers(t *testing.T) {
 		"stale receipts of IDs that are claimed again", "pages compacted without the standby",
 		"messages forwarded", "outbox batches", "outboxes stopped by a loss",
 		"limited claims of retries", "append calls with a response", "claim calls with a response", "ping calls with a response",
-		"readers rewound", "members rewound", "members fenced",
+		"readers rewound", "members rewound", "members fenced", "readers that return to an old primary",
 	)
 }

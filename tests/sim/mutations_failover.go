@@ -1,5 +1,12 @@
 package sim
 
+import (
+	"math/rand/v2"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
+
 // failoverBug is a protection against failovers that a mutation removes.
 type failoverBug uint8
 
@@ -28,12 +35,26 @@ func failoverMutations() []Mutation {
 		{Name: "a reader group gets no barrier", failoverBug: noReaderBarrier, Rule: ruleGroupSkips, Often: []string{Synchronous}},
 		{Name: "a reader drops its tokens", failoverBug: noPositionTokens, Rule: ruleReaderSkips, Often: []string{Asynchronous}},
 		{Name: "a reader group drops its tokens", failoverBug: noPositionTokens, Rule: ruleGroupSkips, Often: []string{Asynchronous}},
+		{Name: "a lost claim's receipt acks another claim", Records: acceptLostReceipts, Rule: "left", Often: []string{Asynchronous}},
 	}
 	for i := range all {
 		all[i].Name = "failover: " + all[i].Name
 		all[i].Workload = failoverWorkload
 	}
 	return all
+}
+
+// acceptLostReceipts applies the ack of a claim that a failover has lost to the claim that now holds its first offset.
+func acceptLostReceipts(s meta.Store, rng *rand.Rand) meta.Store {
+	watched, _ := s.(*watchedMeta)
+	return onCursor("", func(ack *record.AckUpdate, c *record.Cursor) {
+		if _, survived := watched.model.claims[ack.Claim]; survived || len(ack.Done) == 0 {
+			return
+		}
+		if holder := offsetStates(c)[ack.Done[0].Lo].claim; holder != nil {
+			ack.Claim = holder.ID
+		}
+	}).Records(s, rng)
 }
 
 // rebind implements keptSystem. The ops in progress fail, so that only a cache can carry something to the new primary.
