@@ -253,7 +253,8 @@ func (s *Service) groupReceipts(
 	if err != nil {
 		return nil, nil, err
 	}
-	refreshed := false
+	refreshed, unknownSegment := false, false
+	var barrier meta.Barrier
 	for i, r := range receipts {
 		if r.Lo >= r.Hi || r.Hi-r.Lo > queue.MaxClaimMessages || r.Hi > queue.MaxOffset+1 {
 			errs[i] = queue.Invalid("receipts", nil, "not a receipt")
@@ -264,6 +265,7 @@ func (s *Service) groupReceipts(
 			seg, err := m.Find(ctx, r.Segment)
 			if err == nil && seg == nil && !refreshed {
 				// Another process may have learned of the segment first. One refresh is enough for all receipts.
+				barrier = s.Meta.Barrier()
 				if m, err = s.Topics.Refresh(ctx, m); err == nil {
 					seg, err = m.Find(ctx, r.Segment)
 				}
@@ -274,6 +276,7 @@ func (s *Service) groupReceipts(
 			}
 			if seg == nil {
 				errs[i] = claimLost(&r)
+				unknownSegment = true
 				continue
 			}
 			g = &receiptGroup{m: m, sub: sub, seg: seg, claim: r.Claim}
@@ -285,6 +288,11 @@ func (s *Service) groupReceipts(
 		}
 		g.receipts, g.positions = append(g.receipts, r), append(g.positions, i)
 		g.ranges = rangeset.Append(g.ranges, record.OffsetRange{Lo: r.Lo, Hi: r.Hi})
+	}
+	if unknownSegment { // a former primary lacks the segments of its successor, and cannot pass a barrier
+		if err := barrier.Wait(ctx); err != nil {
+			return nil, nil, err
+		}
 	}
 	for _, g := range groups {
 		g.ranges = rangeset.Union(g.ranges)

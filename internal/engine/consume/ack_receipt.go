@@ -24,12 +24,15 @@ func (s *Service) CurrentReceipt(
 	ctx context.Context, m *topics.Map, sub *record.Subscription, id queue.MessageID,
 ) (_ queue.Receipt, ok bool, _ error) {
 	receipt := queue.Receipt{Segment: id.Segment, Lo: id.Offset, Hi: id.Offset + 1}
+	barrier := s.Meta.Barrier() // callers report a message that is done as acknowledged
 	seg, err := s.Views.FindSegment(ctx, m, id.Segment)
-	if err != nil || seg == nil {
+	if err != nil {
 		return receipt, false, err
 	}
+	if seg == nil {
+		return receipt, false, barrier.Wait(ctx)
+	}
 	for range cursors.MaxAttempts {
-		barrier := s.Meta.Barrier() // callers report a message that is done as acknowledged
 		cur, err := s.readRecordOf(ctx, &receiptGroup{m: m, sub: sub, seg: seg}, id.Offset)
 		if err != nil {
 			return receipt, false, err

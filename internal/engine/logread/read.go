@@ -228,7 +228,7 @@ func (s *Service) readRecords(ctx context.Context, m *topics.Map, req *RecordsRe
 		return Records{}, err
 	}
 	if seg == nil {
-		return Records{}, segmentNotFound(req.Segment)
+		return Records{}, rejectPosition(ctx, barrier, segmentNotFound(req.Segment))
 	}
 	v := s.Views.NewView(m, seg, s.Clock.Millis())
 	if !req.IncludeRedriven {
@@ -238,7 +238,7 @@ func (s *Service) readRecords(ctx context.Context, m *topics.Map, req *RecordsRe
 		return Records{}, err
 	}
 	if req.Offset > v.Head.Next {
-		return Records{}, queue.Invalid("offset", uint64(v.Head.Next), "is past the end of the segment, %d", v.Head.Next)
+		return Records{}, rejectPosition(ctx, barrier, queue.Invalid("offset", uint64(v.Head.Next), "is past the end of the segment, %d", v.Head.Next))
 	}
 	res, err := s.readFrom(ctx, s.newReadScanner(v, limit, req.BodyBytes), req.Offset, req.BodyBytes)
 	if err != nil {
@@ -277,6 +277,15 @@ func (s *Service) readRecords(ctx context.Context, m *topics.Map, req *RecordsRe
 		page.History = s.History.TokenOf(v.Head)
 	}
 	return page, nil
+}
+
+// rejectPosition returns an error that makes a reader stop or skip a segment, but only after the barrier. A former primary
+// can still serve reads, and lacks what the reader has since read from its successor.
+func rejectPosition(ctx context.Context, barrier meta.Barrier, reason error) error {
+	if err := barrier.Wait(ctx); err != nil {
+		return err
+	}
+	return reason
 }
 
 // resume returns the empty page that translates a position from another primary into one on this primary.
