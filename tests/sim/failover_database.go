@@ -255,6 +255,12 @@ func (d *database) timeOutOne() bool {
 	return true
 }
 
+func (d *database) stopFormerPrimaries() {
+	for _, s := range d.former {
+		s.state = refusing
+	}
+}
+
 // heal resumes replication, stops the former primaries and the background jobs, and ends all hanging requests.
 func (d *database) heal() {
 	d.w.quiesce()
@@ -262,8 +268,8 @@ func (d *database) heal() {
 	for range len(d.hanging) {
 		d.timeOutOne()
 	}
+	d.stopFormerPrimaries()
 	for _, s := range d.former {
-		s.state = refusing
 		for uid := range s.model.sent {
 			if !d.synchronous && s.model.everStored(uid) {
 				d.mayLose[uid] = true

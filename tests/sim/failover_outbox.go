@@ -192,6 +192,7 @@ func (n *outboxNet) SetStopped(ctx context.Context, token, _ string) error {
 			n.w.violation(ruleOutbox, "the outbox stops, although the standby is synchronous")
 		default:
 			n.w.count("outboxes stopped by a loss")
+			d.stopFormerPrimaries() // they may have the waiting rows, which a resumed outbox sends again
 			n.resume()
 		}
 	})

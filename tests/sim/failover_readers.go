@@ -132,7 +132,8 @@ func (r *logReader) checkPage(o *op, at *readPosition, page *logread.Records) {
 		r.w.count("members rewound")
 	}
 	if log := r.w.model.logs[at.Segment]; log != nil {
-		if missed := r.firstUnseen(log, page.Next); missed != nil {
+		// What only a former primary has is lost, and need not be read.
+		if missed := r.firstUnseen(log, page.Next); missed != nil && o.inst.server == r.w.database.primary {
 			r.w.violation(r.skipRule(), "%s continues at %d, but %s at %s was never read", o.label, page.Next, missed.uid, missed.id)
 		}
 	}
