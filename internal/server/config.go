@@ -12,7 +12,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -88,7 +87,8 @@ func (c *Config) Validate() error {
 	return nil
 }
 
-// Options are a configuration and the storage to serve. Listen, Meta, Blob and Presigner are required.
+// Options are a configuration and the storage to serve. Listen and Presigner are required, and so is either Bind, or
+// Meta and Blob.
 type Options struct {
 	Config
 	Meta      meta.Store
@@ -98,8 +98,9 @@ type Options struct {
 	Deployment string
 	// Profile is the kind of deployment. It defaults to system.Embedded.
 	Profile system.Profile
-	// Relay, if not nil, wakes the consumers of other processes and invalidates their caches. The server runs it.
-	Relay notify.Relay
+	// Bind replaces Meta, Blob and Maintenance for storage that can fail over. It returns stores on the newest primary,
+	// without a call to the database. The server calls it at its start and after each failover.
+	Bind func() Binding
 	// PayloadsSweptUntil, CacheBytes and Targets are passed on to system.Deps.
 	PayloadsSweptUntil queue.Millis
 	CacheBytes         int64

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"log/slog"
 	"net/http"
 	"strconv"
 	"sync"
@@ -29,6 +30,13 @@ type metrics struct {
 	bytes    *prometheus.CounterVec
 	changes  *prometheus.CounterVec
 	hot      prometheus.Gauge
+
+	failovers    prometheus.Counter
+	peerCalls    *prometheus.CounterVec
+	triggerCalls *prometheus.HistogramVec
+	drops        *dropMetrics
+	traffic      *traffic
+
 	// series maps requestLabels to *requestSeries, because a lookup in a vector validates and hashes each label.
 	series sync.Map
 }
@@ -46,9 +54,10 @@ type requestSeries struct {
 }
 
 // newMetrics creates and registers the metrics. storeMetrics may be nil.
-func newMetrics(counts *meter.Meter, storeMetrics prometheus.Collector, oldestAge func() float64, version string) *metrics {
+func newMetrics(counts *meter.Meter, storeMetrics prometheus.Collector, version string) *metrics {
 	m := &metrics{
-		registry: prometheus.NewRegistry(),
+		registry:  prometheus.NewRegistry(),
+		peerCalls: newPeerCalls(), triggerCalls: newTriggerCalls(), drops: newDropMetrics(), traffic: newTraffic(),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "spillway_http_requests_total", Help: "HTTP requests served, by route, method, status and error code.",
 		}, []string{"route", "method", "status", "code"}),
@@ -63,6 +72,9 @@ func newMetrics(counts *meter.Meter, storeMetrics prometheus.Collector, oldestAg
 		changes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "spillway_segment_changes_total", Help: "Segment splits and merges that this process made as the leader, by action.",
 		}, []string{"action"}),
+		failovers: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "spillway_failovers_total", Help: "Promotions of a database standby that this process has followed.",
+		}),
 		hot: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "spillway_hot_segments",
 			Help: "Loaded segments whose load is nearly all on one slot, as of this process's last run as the leader.",
@@ -72,12 +84,9 @@ func newMetrics(counts *meter.Meter, storeMetrics prometheus.Collector, oldestAg
 		Name: "spillway_build_info", Help: "1, with the version as label.", ConstLabels: prometheus.Labels{"version": version},
 	})
 	info.Set(1)
-	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "spillway_oldest_message_age_seconds",
-		Help: "How long the oldest unclaimed, claimable message has been visible, over all subscriptions; 0 if there is none.",
-	}, oldestAge)
 	m.registry.MustRegister(
-		m.requests, m.seconds, m.bytes, m.changes, m.hot, info, &storeCollector{counts}, age,
+		m.requests, m.seconds, m.bytes, m.changes, m.hot, info, &storeCollector{counts},
+		m.failovers, m.peerCalls, m.triggerCalls, m.drops.messages, m.drops.bytes, m.drops.unread,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
 	if storeMetrics != nil {
@@ -143,6 +152,21 @@ func (c *storeCollector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
+// generationCollector exports the metrics of a server's current generation.
+type generationCollector struct{ s *Server }
+
+// Describe implements prometheus.Collector. It describes nothing, which makes the collector unchecked.
+func (generationCollector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector. The collectors run concurrently, so that their timeouts do not add up.
+func (c generationCollector) Collect(out chan<- prometheus.Metric) {
+	var collecting sync.WaitGroup
+	for _, collector := range c.s.current().collectors {
+		collecting.Go(func() { collector.Collect(out) })
+	}
+	collecting.Wait()
+}
+
 // damageCounter exports how often the process has encountered a damaged record.
 func damageCounter(tracker *damage.Tracker) prometheus.Collector {
 	return prometheus.NewCounterFunc(prometheus.CounterOpts{
@@ -163,16 +187,19 @@ func (s *Server) readyGauge() prometheus.Collector {
 // ageTimeout bounds how long a scrape waits for the age of the oldest message.
 const ageTimeout = 2 * time.Second
 
-// oldestAge returns a function that measures how long the oldest message has been waiting. Package messageage bounds
+// oldestAgeGauge measures how long the oldest message has been waiting. Package messageage bounds
 // the cost of a measurement.
-func (s *Server) oldestAge(age *messageage.Service) func() float64 {
-	return func() float64 {
+func oldestAgeGauge(age *messageage.Service, logger *slog.Logger) prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "spillway_oldest_message_age_seconds",
+		Help: "How long the oldest unclaimed, claimable message has been visible, over all subscriptions; 0 if there is none.",
+	}, func() float64 {
 		ctx, cancel := context.WithTimeout(context.Background(), ageTimeout)
 		defer cancel()
 		report, err := age.Measure(ctx)
 		if err != nil {
-			s.options.Logger.Warn("measure the age of the oldest message", "error", err)
+			logger.Warn("measure the age of the oldest message", "error", err)
 		}
 		return report.Oldest.Seconds()
-	}
+	})
 }

@@ -12,8 +12,11 @@ import (
 // not link a PostgreSQL driver.
 type Outboxes interface {
 	prometheus.Collector
-	// Start begins to drain into sys. stop returns when the stores are no longer in use.
+	// Start begins to drain into sys. stop returns when the stores are no longer in use. After that, Start may be
+	// called with another system.
 	Start(sys *system.System) (stop func())
+	// Close closes the connections to the databases, after the last drain has stopped.
+	Close()
 	// Problems returns the problems that a caller with the given scope may see.
 	Problems(record.Scope) []wire.Problem
 }
@@ -21,12 +24,21 @@ type Outboxes interface {
 // DrainOutboxes makes s drain the outboxes until it is closed, and report their problems and metrics. It may be called
 // once, before Close. It is not a method, because the methods of Server are part of the API of pkg/local.
 func DrainOutboxes(s *Server, outboxes Outboxes) {
-	stop := outboxes.Start(s.api.system)
+	g := s.current()
+	stop := outboxes.Start(g.sys)
 	s.background.Go(func() {
-		<-s.stopping
-		stop()
+		defer outboxes.Close()
+		for {
+			<-g.lifetime.Done()
+			stop()
+			if s.lifetime.Err() != nil {
+				return
+			}
+			g = s.current()
+			stop = outboxes.Start(g.sys)
+		}
 	})
-	s.registry.MustRegister(outboxes)
+	s.metrics.registry.MustRegister(outboxes)
 	s.outboxes.Store(&outboxes)
 }
 

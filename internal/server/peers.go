@@ -15,9 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
-	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/peer"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -28,23 +26,27 @@ type peers struct {
 	member *cluster.Member
 	client *peer.Client
 	calls  *prometheus.CounterVec
-	// worker is set before the member runs.
-	worker *jobs.Worker
+	// handler serves the calls of other servers.
+	handler http.Handler
 }
 
-func (s *Server) newPeers(records meta.Store, ids *queue.IDs, calls *prometheus.CounterVec) *peers {
+// newPeers is called before the services of g exist, because they need its router. previous may be nil.
+func (s *Server) newPeers(g, previous *generation, ids *queue.IDs) *peers {
 	o := &s.options
-	p := &peers{calls: calls}
+	p := &peers{calls: s.metrics.peerCalls}
 	address := advertisedURL(o.AdvertiseURL, s.url)
 	// The address of a test's listener is not that of a socket, so nothing may dial it.
 	disabled := o.NoOwnership || o.Listener != nil
-	if address == "" && !disabled {
+	var replaces ownership.ServerID
+	if previous != nil {
+		replaces = previous.peers.member.ID()
+	} else if address == "" && !disabled {
 		o.Logger.Info("this server listens on all addresses, so it owns no segments; with several servers, set --advertise-url")
 	}
 	p.member = cluster.New(cluster.Deps{
-		Meta: record.EnforceFormatLevel(records, nil), IDs: ids, Clock: time.Now, Logger: o.Logger, Transport: p,
+		Meta: record.EnforceFormatLevel(g.records, nil), IDs: ids, Clock: time.Now, Logger: o.Logger, Transport: p,
 		Address: address, Version: o.Version, CommitInterval: o.CommitInterval, Disabled: disabled,
-		Leading: func() bool { return p.worker.Leading() },
+		Replaces: replaces, Leading: func() bool { return g.worker.Leading() },
 	})
 	deps := peer.Deps{Identity: p.member, Clock: time.Now}
 	if s.cert != nil {
@@ -54,6 +56,9 @@ func (s *Server) newPeers(records meta.Store, ids *queue.IDs, calls *prometheus.
 		}
 	}
 	p.client = peer.NewClient(deps)
+	p.handler = peer.NewHandler(p.member, func(ctx context.Context, method ownership.Method, request []byte) ([]byte, error) {
+		return g.sys.ServeCall(ctx, method, request)
+	}, time.Now)
 	return p
 }
 
@@ -73,13 +78,12 @@ func (p *peers) Send(ctx context.Context, to *record.Server, method ownership.Me
 	return response, err
 }
 
-// handler serves the calls of other servers, and passes all other requests to api. Calls have their own authentication,
+// withPeerCalls serves the calls of other servers, and passes all other requests to api. Calls have their own authentication,
 // so the tokens, Host checks and metrics of the API do not apply to them.
-func (p *peers) handler(serve ownership.Handler, api http.Handler) http.Handler {
-	calls := peer.NewHandler(p.member, serve, time.Now)
+func (s *Server) withPeerCalls(api http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, peer.Path) {
-			calls.ServeHTTP(w, r)
+			s.current().peers.handler.ServeHTTP(w, r)
 			return
 		}
 		api.ServeHTTP(w, r)
@@ -88,7 +92,7 @@ func (p *peers) handler(serve ownership.Handler, api http.Handler) http.Handler 
 
 // leave hands this server's segments over to the others.
 func (s *Server) leave(ctx context.Context) {
-	if err := s.peers.member.Leave(ctx); err != nil {
+	if err := s.current().peers.member.Leave(ctx); err != nil {
 		s.options.Logger.Warn("hand over this server's segments; the other servers will take them by themselves", "error", err)
 	}
 }

@@ -2,12 +2,8 @@ package server
 
 import (
 	"context"
-	"net/http"
-	"sync"
-	"sync/atomic"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
@@ -20,41 +16,22 @@ type Reviewer func(ctx context.Context, records meta.Store, change rest.Change) 
 // Guard is a rest.Guard that also receives the server's records, for reading.
 type Guard func(ctx context.Context, records meta.Store, p rest.Proposal) (conflict string, err error)
 
-// reloadableAPI serves the API with the current access settings. A reload builds a new handler on the same services and
-// swaps it in, so that no request sees a mix of old and new settings.
-type reloadableAPI struct {
-	system *system.System
-	// fixed has the dependencies that no reload changes.
-	fixed   rest.Deps
-	records meta.Store
-	cert    *certificate // nil without TLS
-	handler atomic.Pointer[http.Handler]
-
-	mu     sync.Mutex // serializes reloads, and guards access
-	access Access
-}
-
-// ServeHTTP implements http.Handler.
-func (api *reloadableAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	(*api.handler.Load()).ServeHTTP(w, r)
-}
-
-// install applies the access settings of o to all later requests.
-func (api *reloadableAPI) install(o *Options) {
-	d := api.fixed
-	d.Token, d.Tokens, d.Origins, d.CrossOrigin, d.AllowHost = o.Token, o.Tokens, o.Origins, o.crossOrigin(), o.hostCheck(api.cert)
-	d.SQS = snsapi.ForSystem(api.system, sqsapi.Deps{Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown, Account: o.AWSAccount})
+// installAPI applies the access settings of o to all later requests. It builds a new handler on the same services and
+// swaps it in, so that no request sees a mix of old and new settings. cert is nil without TLS.
+func (g *generation) installAPI(o *Options, cert *certificate) {
+	d := g.apiDeps
+	d.Token, d.Tokens, d.Origins, d.CrossOrigin, d.AllowHost = o.Token, o.Tokens, o.Origins, o.crossOrigin(), o.hostCheck(cert)
+	d.SQS = snsapi.ForSystem(g.sys, sqsapi.Deps{Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown, Account: o.AWSAccount})
 	if review := o.Review; review != nil {
-		d.Review = func(ctx context.Context, change rest.Change) string { return review(ctx, api.records, change) }
+		d.Review = func(ctx context.Context, change rest.Change) string { return review(ctx, g.records, change) }
 	}
 	if guard := o.Guard; guard != nil {
-		d.Guard = func(ctx context.Context, p rest.Proposal) (string, error) { return guard(ctx, api.records, p) }
+		d.Guard = func(ctx context.Context, p rest.Proposal) (string, error) { return guard(ctx, g.records, p) }
 	}
-	if previous := api.handler.Load(); previous != nil {
+	if previous := g.api.Load(); previous != nil {
 		d.Replaces = *previous
 	}
-	api.access = o.Access
-	api.handler.Store(new(rest.New(api.system, d)))
+	g.api.Store(new(rest.New(g.sys, d)))
 }
 
 // Reload replaces the tokens, keys, origins, hosts and certificate files, and Config.Review and Config.Guard. Requests
@@ -63,10 +40,9 @@ func (api *reloadableAPI) install(o *Options) {
 // Errors are Invalid, and then nothing has changed. Reload also rejects settings that would open an API that currently
 // requires credentials, so that an accidentally truncated file cannot do that.
 func (s *Server) Reload(access Access, review Reviewer, guard Guard) error {
-	api := s.api
-	api.mu.Lock()
-	defer api.mu.Unlock()
-	previous, o := api.access, s.options
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	previous, o := s.reloaded.Access, s.options
 	access.Listen, access.Insecure = previous.Listen, previous.Insecure
 	if (access.TLS == TLS{}) != (previous.TLS == TLS{}) {
 		access.TLS = previous.TLS
@@ -82,14 +58,15 @@ func (s *Server) Reload(access Access, review Reviewer, guard Guard) error {
 			Message: "the new settings would let anyone call the server; restart it to remove its last token or key",
 		}
 	}
-	if api.cert != nil {
-		if err := api.cert.switchTo(o.TLS); err != nil {
+	if s.cert != nil {
+		if err := s.cert.switchTo(o.TLS); err != nil {
 			return err
 		}
 	}
-	api.install(&o)
+	s.reloaded = o
+	s.generation.Load().installAPI(&o, s.cert)
 	return nil
 }
 
-// Records returns the server's metadata store, for dry runs. Callers must not write to it.
-func (s *Server) Records() meta.Store { return s.api.records }
+// Records returns the server's metadata store, for dry runs. Callers must neither write to it nor keep it.
+func (s *Server) Records() meta.Store { return s.current().records }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"math"
 	"net"
@@ -14,21 +13,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/spillway-mq/spillway/internal/console"
-	"github.com/spillway-mq/spillway/internal/engine/delay"
-	"github.com/spillway-mq/spillway/internal/engine/ownership"
-	"github.com/spillway-mq/spillway/internal/jobs"
-	"github.com/spillway-mq/spillway/internal/jobs/compact"
-	"github.com/spillway-mq/spillway/internal/lib/notify"
-	"github.com/spillway-mq/spillway/internal/lib/parquet"
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
-	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
-	"github.com/spillway-mq/spillway/internal/transport/rest"
-	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -38,33 +25,35 @@ const (
 	idleTimeout   = 2 * time.Minute
 	// maxHeaderBytes bounds the headers of one request.
 	maxHeaderBytes = 64 << 10
-	// embeddedProducers is how many idempotent producers stay in a head on embedded storage, where evicting them and
-	// looking them up costs more than a larger head.
-	embeddedProducers = 96
 )
 
 // Server is a running server. It is safe for concurrent use.
+//
+// Its fields outlive a failover, so none of them may hold a store, or anything that was read from one. That belongs in a
+// generation.
 type Server struct {
 	options Options
 	url     string
 	cert    *certificate // nil without TLS
 	http    *http.Server
-	api     *reloadableAPI
 	meter   *meter.Meter
-	peers   *peers // nil unless the storage is shared
+	metrics *metrics
 	// connections is the listener below TLS.
 	connections *limitListener
-	registry    *prometheus.Registry
 	outboxes    atomic.Pointer[Outboxes]
 
+	// generation is read through current.
+	generation atomic.Pointer[generation]
+	mu         sync.Mutex // serializes reloads and changes of generation, and guards the next two fields
+	// reloaded is options with the changes of the last Reload.
+	reloaded Options
+	// serving is set while a failover starts a new generation.
+	serving bool
+
 	draining atomic.Bool
-	hub      *notify.Hub
-	triggers *triggerRunner
-	// stopRelay is called after the last request, whose messages other processes should still hear of.
-	stopRelay func()
-	// stop cancels the background jobs and closes stopping. done is closed when the listener has stopped.
+	// stop ends lifetime, which cancels the background jobs. done is closed when the listener has stopped.
+	lifetime   context.Context //nolint:containedctx // the lifetime of the jobs, not the context of a call
 	stop       context.CancelFunc
-	stopping   <-chan struct{}
 	background sync.WaitGroup
 	tasks      tasks.Group
 	done       chan struct{}
@@ -83,6 +72,9 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
+	if o.Profile == (system.Profile{}) {
+		o.Profile = system.Embedded()
+	}
 	o.lockHTTPAPI()
 	cert, err := o.TLS.open(o.Logger)
 	if err != nil {
@@ -92,17 +84,23 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if err != nil {
 		return nil, &queue.Error{Op: "listen", Subject: o.Listen, Kind: queue.KindUnavailable, Message: "cannot listen on this address", Err: err}
 	}
-	s := &Server{options: o, url: "http://" + listener.Addr().String(), cert: cert, meter: meter.New(), done: make(chan struct{})}
+	s := &Server{options: o, reloaded: o, url: "http://" + listener.Addr().String(), cert: cert, meter: meter.New(), done: make(chan struct{})}
 	if cert != nil {
 		s.url = "https://" + listener.Addr().String()
 	}
-	if err := s.serve(listener); err != nil {
+	s.lifetime, s.stop = context.WithCancel(context.Background())
+	s.metrics = newMetrics(s.meter, o.StoreMetrics, o.Version)
+	s.metrics.registry.MustRegister(s.readyGauge(), generationCollector{s})
+	first := s.newGeneration(nil)
+	if err := s.prepare(first); err != nil {
 		s.stop()
-		s.stopRelay()
+		first.stop()
 		_ = listener.Close()
 		_ = s.tasks.Wait(ctx)
+		first.stores.Close()
 		return nil, err
 	}
+	s.serve(first, listener)
 	return s, nil
 }
 
@@ -113,114 +111,45 @@ func (o *Options) listen(ctx context.Context) (net.Listener, error) {
 	return (&net.ListenConfig{}).Listen(ctx, "tcp", o.Listen)
 }
 
-// serve assembles everything above the stores, starts the background jobs and begins to serve requests.
-func (s *Server) serve(listener net.Listener) error {
+// prepare calls Config.Prepare, with a handler that follows failovers once the server has started.
+func (s *Server) prepare(first *generation) error {
+	if s.options.Prepare == nil {
+		return nil
+	}
+	first.configAPI = first.newConfigAPI(s.options.AWSAccount, false)
+	s.generation.Store(first)
+	return s.options.Prepare(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.current().configAPI.ServeHTTP(w, r) }))
+}
+
+// serve starts the background jobs and begins to serve requests.
+func (s *Server) serve(first *generation, listener net.Listener) {
 	o := &s.options
-	if o.Profile == (system.Profile{}) {
-		o.Profile = system.Embedded()
-	}
-	base, cancel := context.WithCancel(context.Background())
-	s.stop, s.stopping, s.triggers = cancel, base.Done(), newTriggerRunner(o, s.url)
+	s.mu.Lock()
+	s.serving = true
+	s.activate(first)
+	s.mu.Unlock()
+	s.background.Go(func() { first.growth.logUnbounded(first.lifetime) })
 
-	// The services.
-	records, objects, ids := s.meter.Meta(o.Meta), s.meter.Blob(o.Blob), queue.NewIDs(nil)
-	drops, traffic := newDropMetrics(), newTraffic()
-	dueTracker, scaleRequests := delay.NewDueTracker(), make(chan struct{}, 1)
-	var leases *lease.Keeper
-	var rollInBackground func(func())
-	peerCalls := newPeerCalls()
-	var router ownership.Router
-	producers := embeddedProducers
-	if o.Profile.Shared {
-		// Shared stores are remote. On embedded stores a roll takes no longer than a commit, so it runs inline.
-		leases, rollInBackground = lease.New(records, ids, time.Now), s.tasks.Go
-		producers = 0 // the default, because each commit pays for the size of the head
-		s.peers = s.newPeers(records, ids, peerCalls)
-		router = s.peers.member
-	}
-	sys := system.New(system.Deps{
-		Meta: records, Blob: objects, Presigner: o.Presigner, IDs: ids, Logger: o.Logger,
-		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, Router: router,
-		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: o.Relay,
-		Produced: traffic.produced, Finished: traffic.finished, Deduplicated: traffic.deduplicated, Dropped: drops.dropped,
-		Triggers: s.triggers.hooks(), DueTracker: dueTracker, Background: rollInBackground, Producers: producers,
-		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
-		Wake: func() {
-			select {
-			case scaleRequests <- struct{}{}:
-			default: // a wake-up is already pending
-			}
-		},
-	})
-	s.hub, s.stopRelay = sys.Hub, sys.StartRelay()
-	if o.Prepare != nil {
-		sqs := snsapi.ForConfiguration(sys, o.AWSAccount)
-		if err := o.Prepare(rest.New(sys, rest.Deps{SQS: sqs, Logger: slog.New(slog.DiscardHandler)})); err != nil {
-			return err
-		}
-		sqs.NoDispatchers = false // a reload uses the same API while the dispatchers run
-	}
-
-	// The metrics.
-	metrics := newMetrics(s.meter, o.StoreMetrics, s.oldestAge(sys.MessageAge), o.Version)
-	s.registry = metrics.registry
-	growth := &growthCollector{s: s, topics: sys.Topics, start: time.Now()}
-	topicMetrics := &topicCollector{cache: sys.Overview, traffic: traffic, logger: o.Logger}
-	metrics.registry.MustRegister(s.readyGauge(), topicMetrics, growth, drops.messages, drops.bytes, drops.unread, s.triggers.calls)
-	metrics.registry.MustRegister(damageCounter(sys.Damage), peerCalls)
-	s.background.Go(func() { growth.logUnbounded(base) })
-
-	// The APIs.
-	deps := rest.Deps{BodyBytes: bodyBytes(), BaseURL: o.BaseURL, Observe: metrics.observe, Ready: s.ready, Metrics: metrics.handler()}
-	if s.peers != nil {
-		deps.Cluster = clusterView{member: s.peers.member, records: records, address: advertisedURL(o.AdvertiseURL, s.url)}
-	}
-	deps.ProducerLinger, deps.Deployment, deps.Problems = o.ProducerLinger, o.Deployment, s.outboxProblems
-	if o.Console {
-		deps.Console = console.New()
-	}
-	if o.Objects != nil {
-		deps.Objects = o.Objects(objects)
-	}
-	if o.Maintenance != nil {
-		deps.Check, deps.Backup = o.Maintenance.checkHandler(base, sys), o.Maintenance.backupHandler(base, o.Logger)
-	}
-	s.api = &reloadableAPI{system: sys, fixed: deps, records: records, cert: s.cert}
-	s.api.install(o)
-	handler := http.Handler(s.api)
+	var handler http.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { (*s.current().api.Load()).ServeHTTP(w, r) })
 	if o.Intercept != nil {
 		handler = o.Intercept(handler)
 	}
 	s.connections = newLimitListener(listener, maxConnections(), o.Logger)
-	if listener = s.connections; s.cert != nil {
+	listener = s.connections
+	if s.cert != nil {
 		listener = s.cert.secure(listener)
 	}
 	s.http = s.newHTTPServer(handler, o.Logger)
-	if s.peers != nil && !o.NoOwnership {
+	if o.Profile.Shared && !o.NoOwnership {
 		// Calls bypass limitKeepAlive, because a draining server serves them until it has handed over.
-		s.http.Handler = s.peers.handler(sys.ServeCall, s.http.Handler)
+		s.http.Handler = s.withPeerCalls(s.http.Handler)
 	}
-
-	// The background jobs, the triggers and the listener.
-	worker := jobs.New(jobs.Deps{
-		Schedules: sys.Schedules, Redrive: sys.Redrive, Delay: sys.Delay, Compact: sys.Compact, Scale: sys.Scale,
-		OnScale: metrics.observeScaling, ScaleRequests: scaleRequests, DueTracker: dueTracker, Leases: leases, Logger: o.Logger,
-		FreeReads: !o.Profile.SaveMonitorCalls,
-	})
-	s.background.Go(func() { worker.Run(base) })
-	s.background.Go(func() { sys.Presence.Run(base) })
-	if s.peers != nil {
-		s.peers.worker = worker
-		s.background.Go(func() { s.peers.member.Run(base) })
-	}
-	go s.triggers.run(base, sys.Triggers)
 	go func() {
 		defer close(s.done)
 		if err := s.http.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			s.serveErr = fmt.Errorf("serve %s: %w", listener.Addr(), err)
 		}
 	}()
-	return nil
 }
 
 // defaultMemory is the assumed memory limit of the process if GOMEMLIMIT is not set.
@@ -295,22 +224,26 @@ func (s *Server) Close(ctx context.Context) error {
 		s.draining.Store(true)
 		s.stop()
 		var leaving sync.WaitGroup
-		if s.peers != nil {
-			defer s.peers.client.Close()
+		if s.options.Profile.Shared {
 			leaving.Go(func() { s.leave(ctx) })
 		}
 		s.awaitDrainDelay(ctx)
 		leaving.Wait()
-		<-s.triggers.done // takes seconds, during which handlers can still produce and fetch bodies
-		s.hub.Close()
+		s.mu.Lock()
+		s.serving = false
+		s.mu.Unlock()
+		last := s.current()
+		<-last.triggers.done // takes seconds, during which handlers can still produce and fetch bodies
+		last.sys.Hub.Close()
 		err := s.http.Shutdown(ctx)
 		if err != nil {
 			err = errors.Join(err, s.http.Close())
 		}
 		<-s.done
 		s.background.Wait()
-		s.stopRelay()
+		last.stop()
 		err = errors.Join(err, s.tasks.Wait(ctx))
+		last.stores.Close()
 		if s.options.CloseStores != nil {
 			err = errors.Join(err, s.options.CloseStores())
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/http/httptest"
 	"os"
@@ -21,7 +20,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
@@ -50,14 +48,11 @@ func withServer(t *testing.T, fleet bool, test func(*testing.T, *fixture)) {
 		if fleet {
 			profile = system.AWSProcess()
 		}
-		s := &Server{
-			options: Options{
-				Meta: fault.Meta(store, plan), Blob: objects, Profile: profile,
-				Config: Config{Logger: slog.New(slog.DiscardHandler)},
-			},
-			meter: meter.New(), done: make(chan struct{}),
-		}
-		if err := s.serve(make(idleListener)); err != nil {
+		s, err := Start(t.Context(), Options{
+			Meta: fault.Meta(store, plan), Blob: objects, Profile: profile, Listener: make(idleListener),
+			Config: Config{Access: Access{Listen: "127.0.0.1:0"}},
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = s.Close(context.Background()) }()

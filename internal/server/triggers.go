@@ -20,16 +20,18 @@ type triggerRunner struct {
 	done chan struct{}
 }
 
-func newTriggerRunner(o *Options, url string) *triggerRunner {
+func newTriggerRunner(o *Options, url string, calls *prometheus.HistogramVec) *triggerRunner {
 	options := o.Triggers
 	options.BaseURL = cmp.Or(options.BaseURL, o.BaseURL, url)
-	runner := &triggerRunner{targets: target.New(options), grace: options.StopGrace, done: make(chan struct{})}
-	runner.calls = prometheus.NewHistogramVec(prometheus.HistogramOpts{
+	return &triggerRunner{targets: target.New(options), calls: calls, grace: options.StopGrace, done: make(chan struct{})}
+}
+
+func newTriggerCalls() *prometheus.HistogramVec {
+	return prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "spillway_trigger_call_duration_seconds",
 		Help:    "Calls of targets by this process, by whether none, some or all of their messages failed.",
 		Buckets: []float64{.005, .025, .1, .25, 1, 2.5, 10, 30, 120, 600},
 	}, []string{"failed"})
-	return runner
 }
 
 func (runner *triggerRunner) hooks() trigger.Hooks {

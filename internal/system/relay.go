@@ -38,9 +38,7 @@ func (s *System) applyHint(h notify.Hint) {
 	case notify.KindName:
 		s.Topics.Invalidate(h.Subject)
 		s.Overview.NamesChanged()
-	case notify.KindGap: // it also follows a failover
-		s.log.ForgetAll()
-		s.Consume.ForgetAll()
+	case notify.KindGap:
 		s.Topics.InvalidateAll()
 		s.Hub.SignalAllLocal()
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -117,28 +116,6 @@ func TestHintWakesALongPollOfAnotherProcess(t *testing.T) {
 			})
 		})
 	}
-}
-
-// A process may have seen an ack that a failover then loses. It must not go on skipping the segment as drained.
-func TestAGapMakesAProcessForgetDrainedSegments(t *testing.T) {
-	simulatePair(t, func(p *pair) {
-		p.Send("t", produce.Message{})
-		segment := p.Topic("t").Open[0].ID
-		p.Must(p.Scale.Split(p.T.Context(), scale.SplitRequest{Topic: "t", Segment: segment}))
-		receipts := testsys.Receipts(p.b.Claim("t", "s", 1))
-		onStandby := p.Records.All()
-		p.b.Ack("t", "s", receipts...)
-		p.b.Claim("t", "s", 1) // finds the segment drained
-
-		for _, item := range onStandby {
-			p.PutRecord(item.Record)
-		}
-		p.relayB.in <- notify.Hint{Kind: notify.KindGap}
-		time.Sleep(time.Minute) // the claim expires
-		if got := len(p.b.Claim("t", "s", 1).Deliveries); got != 1 {
-			p.T.Errorf("got %d deliveries, want the message whose ack was lost", got)
-		}
-	})
 }
 
 // view returns what a process believes the names to lead to, using its cache.

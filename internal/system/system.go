@@ -135,7 +135,6 @@ type System struct {
 	// Hub wakes the system's long polls. Closing it ends them.
 	Hub *notify.Hub
 
-	log    *segment.Log
 	ids    *queue.IDs
 	clock  queue.Clock
 	logger *slog.Logger
@@ -186,7 +185,6 @@ func New(d Deps) *System {
 		Producers: d.Producers, TopicOf: s.Topics.TopicOf, SaveWriteUnits: d.Profile.SaveWriteUnits,
 		Unmerged: func(id queue.SegmentID) bool { return d.Profile.SaveCompactorCalls && s.Topics.ShortLived(id) },
 	})
-	s.log = log
 	s.Scale = scale.New(scale.Deps{
 		Meta: d.Meta, Topics: s.Topics, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 		LeaseWait: d.LeaseWait,

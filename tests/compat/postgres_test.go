@@ -67,9 +67,9 @@ func TestRestoreIntoPostgres(t *testing.T) {
 			db, err := postgres.Open(t.Context(), url, postgres.Options{})
 			must(t, err)
 			defer db.Close()
-			records := pgmeta.New(db, pgmeta.Options{Clock: n.now, SweepEvery: -1})
+			records := pgmeta.New(db.Bind(), pgmeta.Options{Clock: n.now, SweepEvery: -1})
 			defer records.Close()
-			objects := pgblob.New(db, pgblob.Options{Clock: n.now})
+			objects := pgblob.New(db.Bind(), pgblob.Options{Clock: n.now})
 			defer objects.Close()
 			wantCopy(t, dir, records, objects)
 			if folder != largest {

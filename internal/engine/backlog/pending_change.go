@@ -11,7 +11,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -109,7 +108,6 @@ func (s *Service) ChangePending(ctx context.Context, req PendingChange) (Pending
 	if err := req.validate(); err != nil {
 		return PendingChanged{}, err
 	}
-	ctx = meta.GuardReads(ctx)
 	// A cached map may predate a seek, a split or a new dead-letter setting.
 	m, sub, err := s.Views.ReloadSubscription(ctx, req.Topic, req.Subscription)
 	if err != nil {

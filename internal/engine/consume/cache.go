@@ -28,16 +28,6 @@ func newCursorCache() *cursorCache {
 	return &cursorCache{leafEnds, leafCounts, leavesFirst, behind}
 }
 
-// ForgetAll drops all that is cached about segments and cursors. A failover can undo writes that were visible, and those
-// facts with them.
-func (s *Service) ForgetAll() {
-	s.Views.ForgetSegments()
-	s.Cursors.ForgetDrained()
-	s.Rates.Forget()
-	s.cache.leafEnds.Purge()
-	s.cache.leafCounts.Purge()
-}
-
 // raiseLeafEnd records a cursor's Leaves.End, and returns the highest value known.
 func (c *cursorCache) raiseLeafEnd(id cursorID, end queue.Offset) queue.Offset {
 	if known, _ := c.leafEnds.Get(id); known >= end {

@@ -161,7 +161,6 @@ func (c *claimPass) scanTopic(ctx context.Context) {
 	if c.m.Topic.NeedsPromotion(c.now) {
 		c.promoteDelayed(ctx)
 	}
-	ctx = meta.GuardReads(ctx) // the condition of a claim does not cover the head
 	c.s.Cursors.LoadDrained(c.sub)
 	// The loop repeats only for a subscription that reads archived segments, which it sees a few at a time.
 	for more := true; more && !c.superseded && len(c.claims) == 0 && ctx.Err() == nil; more = c.recordDrained(ctx) {
@@ -249,7 +248,6 @@ func (c *claimPass) claimInTurn(ctx context.Context, cand *candidate) (err error
 // requests to the update. No other request of this process claims from the cursor meanwhile. It returns the cursor as
 // it left it, and whether it wrote a plan.
 func (s *Service) claimTogether(ctx context.Context, waiters []*claimWaiter, acks []*piggybackedAcks) (_ *candidate, wrote bool) {
-	ctx = meta.GuardReads(ctx) // the context may be that of an ack or of another server's call
 	first := waiters[0]
 	cand := first.cand
 	for _, w := range waiters {

@@ -57,7 +57,6 @@ func (s *Service) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admit func(
 	if len(segs) != 1 || m.IsView() || pass.paused() || sub.HasRateLimit() || m.Topic.NeedsPromotion(now) {
 		return declined, nil
 	}
-	ctx = meta.GuardReads(ctx)
 	cand := &candidate{seg: segs[0]}
 	if err = s.readCandidate(ctx, m, sub, now, cand); err == nil {
 		err = cand.view.LoadHead(ctx)

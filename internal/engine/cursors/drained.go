@@ -8,9 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// ForgetDrained drops the cache of drained cursors.
-func (s *Store) ForgetDrained() { s.drained.Purge() }
-
 // AddDrained records that a cursor is drained, and reports whether that was not cached yet.
 func (s *Store) AddDrained(sub queue.SubscriptionID, seg queue.SegmentID) bool {
 	known, _ := s.drained.ContainsOrAdd(drainedID{sub, seg}, struct{}{})

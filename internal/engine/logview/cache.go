@@ -16,14 +16,6 @@ type cachedHead struct {
 	readAt queue.Millis
 }
 
-// ForgetSegments drops the cached heads and keys.
-func (s *Reader) ForgetSegments() {
-	s.heads.Purge()
-	s.keys.mu.Lock()
-	defer s.keys.mu.Unlock()
-	s.keys.stripes.Purge()
-}
-
 func (s *Reader) noteHead(h *record.Head, readAt queue.Millis) {
 	old := s.head(h.Segment)
 	s.heads.Add(h.Segment, cachedHead{max(old.start, h.Start), max(old.readAt, readAt)})

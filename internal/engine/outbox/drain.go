@@ -84,7 +84,7 @@ func New(deps Deps, source outboxdb.Source, scope record.Scope) *Drain {
 // Run drains the outbox, or stands by while another process does, until ctx ends. It logs errors and tries again.
 func (d *Drain) Run(ctx context.Context) {
 	for ctx.Err() == nil {
-		err := d.drain(meta.GuardReads(topics.WithScope(ctx, d.scope)))
+		err := d.drain(topics.WithScope(ctx, d.scope))
 		if err == nil {
 			continue
 		}

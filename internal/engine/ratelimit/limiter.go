@@ -53,9 +53,6 @@ func (l *Limiter) EmptyUntil(sub *record.Subscription, key uint64, now queue.Mil
 	return due
 }
 
-// Forget drops the cache, after a failover may have undone writes.
-func (l *Limiter) Forget() { l.cache.Purge() }
-
 func (l *Limiter) read(ctx context.Context, ids []record.RateShard) ([]shard, error) {
 	keys := make([]meta.Key, len(ids))
 	for i, id := range ids {

@@ -168,7 +168,7 @@ func (j *job) setRecord(r *record.Redrive, version meta.Version) {
 // step moves one batch of messages, or ends the redrive.
 func (j *job) step(ctx context.Context) (more bool, err error) {
 	ended := *j.record
-	more, err = j.move(meta.GuardReads(ctx))
+	more, err = j.move(ctx)
 	cause, failed := errors.AsType[*permanentError](err)
 	switch tooLarge := queue.Is(err, queue.KindTooLarge); {
 	case failed:

@@ -243,7 +243,6 @@ func (c *appendCall) rollFullTail(ctx context.Context, head *record.Head) error 
 
 // rollLargeHead rolls a head whose record would become too large, which refs with keys and headers can cause.
 func (c *appendCall) rollLargeHead(ctx context.Context, cause error) (Committed, bool, error) {
-	ctx = meta.GuardReads(ctx) // the condition of a roll covers the number of refs, but not their content
 	head, err := c.log.Head(ctx, c.op.Segment)
 	if err != nil {
 		return Committed{}, false, err

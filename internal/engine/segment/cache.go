@@ -166,17 +166,6 @@ func (c *cache) forget(id queue.SegmentID, offset queue.Offset) {
 	}
 }
 
-func (c *cache) forgetAll() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	clear(c.tails)
-	for _, e := range c.entries.Values() {
-		if e.page != nil {
-			c.entries.Remove(e.key)
-		}
-	}
-}
-
 func findPage(pages []*entry, first queue.Offset) (int, bool) {
 	return slices.BinarySearchFunc(pages, first, func(e *entry, off queue.Offset) int { return cmp.Compare(e.page.First, off) })
 }

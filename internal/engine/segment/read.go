@@ -103,15 +103,6 @@ func (l *Log) Relocate(ctx context.Context, loc Located) (current Located, moved
 // Forget drops the cached page that holds offset.
 func (l *Log) Forget(id queue.SegmentID, offset queue.Offset) { l.cache.forget(id, offset) }
 
-// ForgetAll drops all that is cached by segment or offset. A store that has gone back in time, through a restore or a failover to a
-// lagging standby, gives the same offsets to other messages.
-func (l *Log) ForgetAll() {
-	l.cache.forgetAll()
-	l.sealed.Purge()
-	l.evictingHeads.Purge()
-	l.evicted.Purge()
-}
-
 // End returns the offset after the last message.
 func (l Located) End() queue.Offset { return l.Offset + queue.Offset(l.Ref.Count) }
 

@@ -80,7 +80,6 @@ func (l *Log) recoverTransaction(ctx context.Context, ops []meta.Op, cause error
 // rollLargeHeads rolls every head that ops append to, because the store does not say which record became too large. If
 // all tails are empty already, the transaction itself is too large.
 func (l *Log) rollLargeHeads(ctx context.Context, ops []meta.Op, cause error) (Outcome, error) {
-	ctx = meta.GuardReads(ctx) // as in rollLargeHead
 	outcome := Failed
 	for _, op := range ops {
 		appendOp, ok := op.(record.Append)

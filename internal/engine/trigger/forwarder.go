@@ -9,7 +9,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -108,7 +107,6 @@ func (f *Forwarder) Validate(to *Destination, m *produce.Message) error {
 // outputs' messages must have passed Validate. If a store fails or a destination accepts no messages, the remaining ones
 // are delivered again, and no delivery is counted.
 func (f *Forwarder) Forward(ctx context.Context, b *Batch, outputs []Output) Result {
-	ctx = meta.GuardReads(ctx) // a duplicate is acknowledged because of a read
 	todo, result := withoutFailures(b, outputs)
 	for done, limit := 0, len(todo); done < len(todo); {
 		s := nextStep(todo[done:min(done+limit, len(todo))])

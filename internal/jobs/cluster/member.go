@@ -6,7 +6,7 @@
 //   - A server is dead once its record has stayed unchanged for too long by the observer's clock. Clocks of different
 //     servers are never compared.
 //   - A server is called only after this one has seen it write a heartbeat. So a server on a copy of the store never
-//     calls the servers of the original.
+//     calls the servers of the original. Nor does a call cross a failover, after which each server has a new Member.
 //
 // Pitfall: servers read the assignments at different times, so they may disagree about an owner.
 package cluster
@@ -64,6 +64,8 @@ type Deps struct {
 	CommitInterval time.Duration
 	// Disabled turns ownership off. The server is listed, but neither forwards nor owns.
 	Disabled bool
+	// Replaces is the ID that this server had before a failover, if any. Its registration is removed without a wait.
+	Replaces ownership.ServerID
 	// Leading, if not nil, reports whether this server runs the background jobs.
 	Leading func() bool
 }

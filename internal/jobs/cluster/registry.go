@@ -174,7 +174,7 @@ func (m *Member) refresh(state *registry, readStart time.Time) {
 		}
 		p.alive = p.alive || p.version != version
 		p.server, p.version = s, version
-		if readStart.Sub(p.seen) > 2*s.Interval+heartbeatGrace {
+		if s.ID == m.deps.Replaces || readStart.Sub(p.seen) > 2*s.Interval+heartbeatGrace {
 			state.dead = append(state.dead, s.ID)
 		}
 		peers[s.ID] = p

@@ -179,7 +179,7 @@ func (s *Service) runOnce(ctx context.Context) (Report, error) {
 		}
 		if err == nil {
 			var r Report
-			r, err = s.process(meta.GuardReads(ctx), item, state)
+			r, err = s.process(ctx, item, state)
 			total.add(r)
 		}
 		if err != nil {

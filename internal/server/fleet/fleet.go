@@ -10,7 +10,6 @@ package fleet
 
 import (
 	"context"
-	"io"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
@@ -38,12 +37,9 @@ func Start(ctx context.Context, storage Storage, config server.Config) (*server.
 		return nil, err
 	}
 	options := stores.options
-	options.Config, options.Meta, options.Blob, options.CacheBytes = config, stores.Meta, stores.Blob, cacheBytes
-	if stores.DB != nil {
-		options.Maintenance = &server.Maintenance{Backup: func(ctx context.Context, w io.Writer) error {
-			_, err := stores.backup(ctx, w, "")
-			return err
-		}}
+	options.Config, options.CacheBytes = config, cacheBytes
+	if options.Bind == nil {
+		options.Meta, options.Blob = stores.Meta, stores.Blob
 	}
 	options.CloseStores = func() error { stores.Close(); return nil }
 	running, err := server.Start(ctx, options)

@@ -21,7 +21,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/pgmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
-	"github.com/spillway-mq/spillway/internal/store/postgres/pgnotify"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -92,7 +91,8 @@ func (s *Stores) openPostgres(ctx context.Context, storage Storage, o OpenOption
 	if err := s.refuseUnfinishedRestore(ctx, o.Mode); err != nil {
 		return err
 	}
-	records := pgmeta.New(s.DB, pgmeta.Options{Logger: o.Logger})
+	s.bound = s.DB.Bind()
+	records := pgmeta.New(s.bound, pgmeta.Options{Logger: o.Logger})
 	s.Meta, s.closers = records, append(s.closers, records.Close)
 	if storage.Bucket.Name != "" {
 		err = s.useBucket(ctx, storage.Bucket, o.Mode)
@@ -157,7 +157,7 @@ func (s *Stores) useDatabaseForBodies(ctx context.Context, o OpenOptions) error 
 	if err := s.verifyBodies(ctx, bodiesInDatabase, o.Mode.setsUp()); err != nil {
 		return err
 	}
-	objects := pgblob.New(s.DB, pgblob.Options{Logger: o.Logger})
+	objects := pgblob.New(s.bound, pgblob.Options{Logger: o.Logger})
 	s.Blob, s.closers = objects, append(s.closers, objects.Close)
 	if o.Mode != ModeServe {
 		return nil
@@ -244,7 +244,7 @@ func (s *Stores) prepareServer(ctx context.Context, bucketName string, logger *s
 	monitor := startMonitor(ctx, s.DB, logger)
 	s.closers = append(s.closers, monitor.close)
 	s.options.Ready, s.options.StoreMetrics = s.DB.Ready, monitor
-	s.options.Relay = pgnotify.New(s.DB, logger)
+	s.options.Bind = func() server.Binding { return s.bind(logger) }
 	if bucketName != "" {
 		bucket := startBucketMonitor(ctx, func(ctx context.Context) error { return cloud.CheckBucket(ctx, s.Blob, bucketName) }, logger)
 		s.closers = append(s.closers, bucket.close)

@@ -98,6 +98,8 @@ type Stores struct {
 	Blob blob.Store
 	// DB is nil on AWS.
 	DB *postgres.DB
+	// bound is the primary that Meta and Blob use. They stop working when it is replaced.
+	bound *postgres.Bound
 
 	// options holds the properties of the stores, and with ModeServe what a server needs besides Meta and Blob.
 	options server.Options

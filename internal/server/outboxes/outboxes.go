@@ -27,9 +27,9 @@ const (
 type Set struct {
 	databases []*pgoutbox.DB
 	prefixes  []string
-	checkers  []checker
 
-	mu        sync.Mutex
+	mu        sync.Mutex // guards the fields below
+	checkers  []checker
 	reports   []report
 	checkedAt time.Time
 }
@@ -61,18 +61,22 @@ func Open(ctx context.Context, urls, prefixes []string) (*Set, error) {
 	return s, nil
 }
 
-// Close closes the connections of a set that has not been started.
+// Close closes the connections of a set that is not draining.
 func (s *Set) Close() {
 	for _, db := range s.databases {
 		db.Close()
 	}
 }
 
-// Start begins to drain into sys. stop waits for the drains to end, and closes the set.
+// Start begins to drain into sys. stop waits for the drains to end.
 func (s *Set) Start(sys *system.System) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	records, ids, clock, logger := sys.Shared()
 	var running sync.WaitGroup
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.checkers = nil
+	s.checkedAt = time.Time{}
 	for _, db := range s.databases {
 		drain := outbox.New(outbox.Deps{
 			Meta: records, Topics: sys.Topics, Produce: sys.Produce, IDs: ids, Clock: clock, Logger: logger.With("outbox", db.Name()),
@@ -83,7 +87,6 @@ func (s *Set) Start(sys *system.System) (stop func()) {
 	return func() {
 		cancel()
 		running.Wait()
-		s.Close()
 	}
 }
 

@@ -17,6 +17,7 @@
 //   - The records on which the result of a write rests are durable too, even if its condition fails or it changes nothing.
 //   - A read may see a write that is not durable yet, because a standby lacks it. A success that rests on a read must
 //     wait for a Barrier first.
+//   - A store that can fail over is bound to one primary. Once that is replaced, every call fails: see package primary.
 //   - Returned records are immutable snapshots. Callers must not modify them.
 //   - A record that cannot be decoded is never reported as absent, and affects no other record. Calls that need its
 //     content fail with KindCorrupt and a *Damaged. A Put or Delete without a condition still succeeds.

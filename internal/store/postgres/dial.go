@@ -71,7 +71,7 @@ func (db *DB) configureConnection(c *pgx.ConnConfig) {
 	db.hosts.apply(c)
 	requirePrimary := c.ValidateConnect
 	c.ValidateConnect = func(ctx context.Context, conn *pgconn.PgConn) error { // after an error, pgx tries the next host
-		verify := db.verifyTimeline
+		verify := db.verifyPrimary
 		if db.opened.Load() {
 			verify = db.verifyIdentity
 		}

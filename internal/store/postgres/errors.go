@@ -17,6 +17,7 @@ const (
 	classConnection    = "08"
 	classAuthorization = "28"
 
+	codeInvalidText        = "22P02"
 	codeUniqueViolation    = "23505"
 	codeReadOnly           = "25006"
 	codeIdleTimeout        = "25P03"

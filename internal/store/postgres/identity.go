@@ -52,18 +52,18 @@ func (db *DB) expectDeployment(id string) error {
 const identitySQL = `SET LOCAL lock_timeout = '1s'; SELECT
 	(SELECT encode(value, 'escape') FROM spillway.settings WHERE name = 'schema_version'),
 	(SELECT encode(value, 'hex') FROM spillway.settings WHERE name = '` + settingDeployment + `'),
-	(extract(epoch FROM clock_timestamp()) * 1000000)::bigint, `
+	(extract(epoch FROM clock_timestamp()) * 1000000)::bigint, ` + startedSQL + `, `
 
 // verifyIdentity returns an error unless the primary behind conn has this process's deployment, a schema that it
 // understands, and no older timeline than the newest that it has seen. It also reads the server's clock.
 func (db *DB) verifyIdentity(ctx context.Context, conn *pgconn.PgConn) error {
-	timelineSQL := TimelineSQL
+	selectTimeline := timelineSQL
 	if db.Timeline() == 0 {
-		timelineSQL = "0"
+		selectTimeline = "0"
 	}
 	hadDeployment := db.deployment.Load() != nil // the statement may miss a value that is created while it runs
 	sent := time.Now()
-	results, err := conn.Exec(ctx, identitySQL+timelineSQL).ReadAll()
+	results, err := conn.Exec(ctx, identitySQL+selectTimeline).ReadAll()
 	received := time.Now()
 	if codeOf(err) == codeUndefinedTable {
 		return errNoData
@@ -72,7 +72,7 @@ func (db *DB) verifyIdentity(ctx context.Context, conn *pgconn.PgConn) error {
 		return err
 	}
 	row := results[len(results)-1].Rows[0]
-	version, deployment, clock, timeline := row[0], row[1], row[2], row[3]
+	version, deployment, clock, started, timeline := row[0], row[1], row[2], row[3], row[4]
 	if deployment != nil || hadDeployment {
 		if err := db.expectDeployment(string(deployment)); err != nil {
 			return err
@@ -81,8 +81,8 @@ func (db *DB) verifyIdentity(ctx context.Context, conn *pgconn.PgConn) error {
 	if err := verifyVersion(string(version)); err != nil {
 		return err
 	}
-	// The timeline comes last, so that the newer one of a foreign database cannot lock out the right database.
-	if err := db.acceptTimeline(conn, string(timeline)); err != nil {
+	// The primary comes last, so that the newer timeline of a foreign database cannot lock out the right database.
+	if err := db.acceptPrimary(conn, string(timeline), string(started)); err != nil {
 		return err
 	}
 	micros, err := strconv.ParseInt(string(clock), 10, 64)

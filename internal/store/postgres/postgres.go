@@ -3,6 +3,7 @@
 //
 // Invariants:
 //   - Only a primary with fsync, or with storage that is durable without it, is used, and every commit is synchronous.
+//   - The drivers use a Bound, whose statements reach only one primary.
 //   - No cancel request is ever sent. Canceling a commit that waits for its standby would make it visible without being
 //     replicated.
 //   - A transaction depends on no session state, so a connection pooler in transaction mode works.
@@ -24,6 +25,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -65,7 +67,7 @@ type DB struct {
 	opened atomic.Bool
 	// deployment is nil until the database has been seen to have one.
 	deployment atomic.Pointer[string]
-	timeline   atomic.Uint32
+	primaries  primary.Tracker
 	clock      clockComparison
 
 	health atomic.Pointer[health]

@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"errors"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -22,27 +21,14 @@ const hasStandbySQL = `current_setting('synchronous_standby_names') <> ''`
 const forceReplicationSQL = `SELECT FROM spillway.settings
 	WHERE name = 'schema_version' AND ` + hasStandbySQL + ` AND txid_current_if_assigned() IS NULL FOR KEY SHARE`
 
-var errNewTimeline = errors.New("a standby was promoted during the request")
-
-// AwaitReplication returns nil once the synchronous standby has everything that is visible now. timeline is the result of
-// Timeline before the caller's reads. If a standby has been promoted since, the data that they saw may be lost.
+// AwaitReplication returns nil once the synchronous standby has everything that is visible now on b's primary.
 //
 // Every error is OutcomeUnknown.
-func (db *DB) AwaitReplication(ctx context.Context, timeline uint32) error {
+func (b *Bound) AwaitReplication(ctx context.Context) error {
 	const op = "await replication"
 	ctx, end := queue.StoreOperation(ctx, 0)
-	current := timeline
-	err := db.Write(ctx, op, func(ctx context.Context, tx *Tx) error {
-		var b pgx.Batch
-		if timeline != 0 { // some services hide it
-			b.Queue(`SELECT ` + TimelineSQL).QueryRow(func(row pgx.Row) error { return row.Scan(&current) })
-		}
-		return tx.Commit(ctx, &b)
-	})
+	err := b.Write(ctx, op, func(ctx context.Context, tx *Tx) error { return tx.Commit(ctx, new(pgx.Batch)) })
 	end(&err)
-	if err == nil && current != timeline {
-		err = errNewTimeline
-	}
 	if err == nil {
 		return nil
 	}

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -17,7 +18,7 @@ const transactionSettings = `SELECT
 	set_config('client_min_messages', 'warning', true),
 	set_config('lock_timeout', '1s', true),
 	set_config('idle_in_transaction_session_timeout', '1500ms', true),
-	` + markTransactionSQL + `, ` + hasStandbySQL
+	` + markTransactionSQL + `, ` + hasStandbySQL + `, ` + requirePrimarySQL
 
 // Tx is a transaction. Each method makes one round trip, once the connection has prepared the statements.
 type Tx struct {
@@ -25,6 +26,8 @@ type Tx struct {
 	op    string
 	conn  *pgx.Conn
 	begun bool
+	// serverStarted, if not nil, aborts the transaction on a server that started at another time.
+	serverStarted *time.Time
 	// noStandby is set once the transaction has begun on a server whose commits wait for no standby.
 	noStandby bool
 }
@@ -57,7 +60,7 @@ func (tx *Tx) Commit(ctx context.Context, b *pgx.Batch) error {
 		tx.db.commits.Add(1)
 		return nil
 	case committed: // somebody has canceled the wait for the standby, so a further commit waits again
-		if err = (&Tx{db: tx.db, op: tx.op, conn: tx.conn}).Commit(ctx, new(pgx.Batch)); err == nil {
+		if err = (&Tx{db: tx.db, op: tx.op, conn: tx.conn, serverStarted: tx.serverStarted}).Commit(ctx, new(pgx.Batch)); err == nil {
 			return nil
 		}
 	case err == nil:
@@ -84,11 +87,11 @@ func (tx *Tx) withBegin(b *pgx.Batch) *pgx.Batch {
 	if !tx.begun {
 		tx.begun = true
 		all.Queue(`BEGIN ISOLATION LEVEL READ COMMITTED`)
-		all.Queue(transactionSettings).QueryRow(func(row pgx.Row) error {
+		all.Queue(transactionSettings, tx.serverStarted).QueryRow(func(row pgx.Row) error {
 			var hasStandby bool
-			err := row.Scan(nil, nil, nil, nil, nil, &hasStandby)
+			err := row.Scan(nil, nil, nil, nil, nil, &hasStandby, nil)
 			tx.noStandby = err == nil && !hasStandby
-			return err
+			return markOtherServer(err)
 		})
 	}
 	all.QueuedQueries = append(all.QueuedQueries, b.QueuedQueries...)

@@ -5,13 +5,10 @@ import "github.com/spillway-mq/spillway/internal/store/meta"
 // requireBarrier makes the response to a management request wait until everything that the request has read is
 // replicated. A retry can succeed without writing, because it finds the change of an earlier attempt, and the standby may
 // not have that change yet.
-//
-// The request's writes are also tied to its reads: a seek or a purge must not store an offset that a failover has lost.
 func (s *server) requireBarrier(c *requestContext) {
 	store, _, _, _ := s.sys.Shared()
 	if barrier := store.Barrier(); barrier != nil {
 		ctx := c.Context()
-		c.Request = c.WithContext(meta.GuardReads(ctx))
 		c.w.awaitBarrier = func() error { return barrier.Wait(ctx) }
 	}
 }

@@ -1,17 +1,14 @@
 package rest_test
 
 import (
-	"context"
 	"encoding/json"
 	"net/http"
 	"slices"
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -35,36 +32,6 @@ func TestRepeatedChangeWaitsForTheStandby(t *testing.T) {
 		a := newAPI(t)
 		a.wantNoSuccessWithoutStandby(t, "PUT", orders, `{}`)
 		a.wantNoSuccessWithoutStandby(t, "DELETE", billing, "")
-	})
-}
-
-// failingOver is a store that fails over between the reads and the writes of every request.
-type failingOver struct{ meta.Store }
-
-func (failingOver) Barrier() meta.Barrier { return func(context.Context) error { return nil } }
-
-func (s failingOver) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	results, err := s.Transact(ctx, []meta.Op{op})
-	if err != nil {
-		return meta.Result{}, err
-	}
-	return results[0], nil
-}
-
-func (s failingOver) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if meta.ReadGuardOf(ctx) != nil {
-		return nil, &queue.Error{Op: "write", Kind: queue.KindUnavailable}
-	}
-	return s.Store.Transact(ctx, ops)
-}
-
-func TestSeekIsNotWrittenAfterAFailover(t *testing.T) {
-	faketime.Test(t, func(t *testing.T) {
-		a := newAPI(t)
-		a.handler = rest.New(a.NewProcess(testsys.WithMeta(failingOver{a.Records})).System, rest.Deps{})
-		if got := a.do(t, "POST", billing+"/seek", `{"to":"latest"}`); got.StatusCode != http.StatusServiceUnavailable {
-			t.Errorf("got status %d, want 503", got.StatusCode)
-		}
 	})
 }
 

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
@@ -227,7 +226,6 @@ func (c *request) serve() error {
 	// A retry can succeed without writing, because it finds the change of an earlier attempt, and the standby may not have
 	// that change yet.
 	barrier := c.Meta.Barrier()
-	c.ctx = meta.GuardReads(c.ctx) // a subscription must not start at an offset that a failover has lost
 	if err := c.executeChange(); err != nil {
 		return err
 	}

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -40,7 +39,6 @@ func (c *request) serveConfirmation() error {
 	if c.action.name != actionConfirm { // the request has a second Action parameter
 		return invalid("Action")
 	}
-	c.ctx = meta.GuardReads(c.ctx) // the subscription must not start at an offset that a failover has lost
 	return c.execute()
 }
 

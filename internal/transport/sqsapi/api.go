@@ -237,7 +237,6 @@ func (c *request) serve() (err error) {
 	// A retry can succeed without writing, because it finds the change of an earlier attempt, and the standby may not have
 	// that change yet.
 	barrier := c.Meta.Barrier()
-	c.ctx = meta.GuardReads(c.ctx) // a purge must not store an offset that a failover has lost
 	if err = c.execute(); meta.ImpliesApplied(err) || c.errorOf(err).Type == errNoQueue.typ {
 		return cmp.Or(barrier.Wait(c.ctx), err)
 	}

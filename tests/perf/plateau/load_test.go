@@ -60,9 +60,9 @@ func newDeployment(t *testing.T, url string) *deployment {
 			t.Fatal(err)
 		}
 		t.Cleanup(db.Close)
-		d.records = pgmeta.New(db, pgmeta.Options{Clock: d.now, SweepEvery: 100 * time.Millisecond})
+		d.records = pgmeta.New(db.Bind(), pgmeta.Options{Clock: d.now, SweepEvery: 100 * time.Millisecond})
 		t.Cleanup(d.records.Close)
-		objects := pgblob.New(db, pgblob.Options{Clock: d.now})
+		objects := pgblob.New(db.Bind(), pgblob.Options{Clock: d.now})
 		t.Cleanup(objects.Close)
 		d.servers = append(d.servers, system.New(system.Deps{
 			Meta: d.records, Blob: objects, Presigner: teststore.Presigner{}, Clock: d.now, Profile: system.PostgreSQL(), CacheBytes: 64 << 20,

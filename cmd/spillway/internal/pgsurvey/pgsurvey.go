@@ -82,7 +82,7 @@ func measureSkew(ctx context.Context, conn *pgx.Conn) (doctor.Skew, error) {
 }
 
 func formatLevel(ctx context.Context, db *postgres.DB) (record.FormatLevel, error) {
-	records := pgmeta.New(db, pgmeta.Options{SweepEvery: -1})
+	records := pgmeta.New(db.Bind(), pgmeta.Options{SweepEvery: -1})
 	defer records.Close()
 	return record.ReadFormatLevel(ctx, records)
 }
@@ -139,7 +139,7 @@ func bodies(ctx context.Context, storage fleet.Storage, f *doctor.PostgresFacts)
 // watchLeader reads the leader's lease until a process renews or acquires it. A lease has no timestamp, so only a change
 // shows that its holder is alive.
 func watchLeader(ctx context.Context, db *postgres.DB) (doctor.LeaderState, error) {
-	records := pgmeta.New(db, pgmeta.Options{SweepEvery: -1})
+	records := pgmeta.New(db.Bind(), pgmeta.Options{SweepEvery: -1})
 	defer records.Close()
 	began := time.Now()
 	var first meta.Version

@@ -6,6 +6,7 @@ import (
 	"context"
 	"io"
 	"math/rand/v2"
+	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -25,12 +26,21 @@ func must(t testing.TB, err error) {
 	}
 }
 
+// databases has the *postgres.DB of each store from open, which the store itself cannot reach.
+var databases sync.Map
+
+func dbOf(s *Store) *postgres.DB {
+	db, _ := databases.Load(s)
+	return db.(*postgres.DB)
+}
+
 // open returns a store with connections of its own, as in another process.
 func open(t testing.TB, url string, o Options) *Store {
 	t.Helper()
 	db, err := postgres.Open(t.Context(), url, postgres.Options{})
 	must(t, err)
-	s := New(db, o)
+	s := New(db.Bind(), o)
+	databases.Store(s, db)
 	t.Cleanup(func() {
 		s.Close()
 		db.Close()
@@ -47,7 +57,7 @@ func exec(t testing.TB, s *Store, sql string, args ...any) {
 // count returns the result of a query for one number.
 func count(t testing.TB, s *Store, sql string) (n int) {
 	t.Helper()
-	must(t, s.db.Read(context.Background(), "test", func(ctx context.Context, conn *pgx.Conn) error { return conn.QueryRow(ctx, sql).Scan(&n) }))
+	must(t, dbOf(s).Read(context.Background(), "test", func(ctx context.Context, conn *pgx.Conn) error { return conn.QueryRow(ctx, sql).Scan(&n) }))
 	return n
 }
 

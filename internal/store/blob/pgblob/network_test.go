@@ -149,9 +149,9 @@ func TestSharedTransaction(t *testing.T) {
 		in.Info, in.id = blob.Info{Key: key, Size: int64(i + 1), CRC32C: blob.CRC32C(in.data)}, s.opts.IDs.Nonce()
 		batch = append(batch, in)
 	}
-	before := s.db.Stats().Commits
+	before := dbOf(s).Stats().Commits
 	s.insertAll(context.Background(), opPut, batch)
-	if got := s.db.Stats().Commits - before; got != 1 || !batch[0].stored || batch[1].stored == batch[2].stored {
+	if got := dbOf(s).Stats().Commits - before; got != 1 || !batch[0].stored || batch[1].stored == batch[2].stored {
 		t.Fatalf("got %d transactions and the results %+v, %+v, %+v; want one with one winner for each key", got, batch[0], batch[1], batch[2])
 	}
 	wantRows(t, s, 2, 2, 0)

@@ -50,7 +50,7 @@ type Options struct {
 
 // Store implements blob.Store. It is safe for concurrent use, also with other stores on the same database.
 type Store struct {
-	db   *postgres.DB
+	db   *postgres.Bound
 	opts Options
 
 	inserts *keylock.Group[uint32, *insert]
@@ -63,8 +63,8 @@ type Store struct {
 
 var _ blob.Store = (*Store)(nil)
 
-// New returns a store on db, and starts its sweeper. The caller closes the store before db.
-func New(db *postgres.DB, o Options) *Store {
+// New returns a store on one primary, and starts its sweeper. The caller closes the store before the database.
+func New(db *postgres.Bound, o Options) *Store {
 	if o.Clock == nil {
 		o.Clock = time.Now
 	}
@@ -91,18 +91,7 @@ func (s *Store) Close() {
 func (s *Store) query(ctx context.Context, op string, size int64, read func(pgx.Rows) error, sql string, args ...any) (err error) {
 	ctx, end := queue.StoreOperation(ctx, size)
 	defer end(&err)
-	return s.db.Read(ctx, op, func(ctx context.Context, conn *pgx.Conn) error {
-		rows, err := conn.Query(ctx, sql, args...)
-		if err != nil {
-			return err
-		}
-		defer rows.Close()
-		if err := read(rows); err != nil {
-			return err
-		}
-		rows.Close()
-		return rows.Err()
-	})
+	return s.db.Query(ctx, op, read, sql, args...)
 }
 
 // commit runs the statements that fill queues, which carry about size bytes, as one transaction in one round trip. If

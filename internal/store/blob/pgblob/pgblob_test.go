@@ -79,7 +79,7 @@ func (c *manualClock) advance(d time.Duration) { c.elapsed.Add(int64(d)) }
 func wantNothingHeld(t *testing.T, s *Store) {
 	t.Helper()
 	const open = `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in transaction%'`
-	if inUse, n := s.db.Stats().InUse, count(t, s, open); inUse != 0 || n != 0 {
+	if inUse, n := dbOf(s).Stats().InUse, count(t, s, open); inUse != 0 || n != 0 {
 		t.Errorf("%d connections are in use and %d transactions are open, want none", inUse, n)
 	}
 }
@@ -118,7 +118,7 @@ func TestSpanReadsFewPages(t *testing.T) {
 	s := open(t, servers.Database(t), Options{})
 	key, err := s.Create(t.Context(), blob.PrefixBatches, random(4*chunkBytes))
 	must(t, err)
-	conn, err := s.db.Dial(t.Context())
+	conn, err := dbOf(s).Dial(t.Context())
 	must(t, err)
 	defer conn.Close(context.Background()) //nolint:errcheck // the test is over
 	execute := fmt.Sprintf(`EXECUTE span('%s', 300000, 301000, %d)`, key, chunkBytes)
@@ -194,7 +194,7 @@ func TestSweepSkipsUploadThatIsBeingPublished(t *testing.T) {
 	s := open(t, url, Options{})
 	late := open(t, url, Options{Clock: func() time.Time { return time.Now().Add(10 * uploadIdleLimit) }})
 	// An uncommitted row with the same key makes the last transaction wait after it has counted the chunks.
-	rival, err := s.db.Dial(t.Context())
+	rival, err := dbOf(s).Dial(t.Context())
 	must(t, err)
 	defer rival.Close(context.Background()) //nolint:errcheck // the test is over
 	_, err = rival.Exec(t.Context(), `BEGIN; INSERT INTO spillway.objects VALUES ('`+uploadKey+`', gen_random_uuid(), 0, 0, 0)`)
@@ -208,7 +208,7 @@ func TestSweepSkipsUploadThatIsBeingPublished(t *testing.T) {
 	_, err = rival.Exec(t.Context(), `ROLLBACK`)
 	must(t, err)
 	// On a busy machine the transaction can time out and start again, and the sweep can fall between the two attempts.
-	if err := <-done; queue.Is(err, queue.KindUnavailable) && s.db.Stats().Restarts > 0 {
+	if err := <-done; queue.Is(err, queue.KindUnavailable) && dbOf(s).Stats().Restarts > 0 {
 		must(t, late.sweep(t.Context()))
 		wantRows(t, s, 0, 0, 0)
 	} else {
@@ -281,9 +281,9 @@ func TestDeleteRemovesChunksInBoundedTransactions(t *testing.T) {
 		return key
 	}
 	keys := []string{add("a", 2*purgeChunks+1), add("b", 0), add("c", purgeChunks)}
-	before := s.db.Stats().Commits
+	before := dbOf(s).Stats().Commits
 	must(t, s.Delete(t.Context(), keys...))
-	if got := s.db.Stats().Commits - before; got != 4 {
+	if got := dbOf(s).Stats().Commits - before; got != 4 {
 		t.Errorf("got %d transactions, want 4", got)
 	}
 	wantRows(t, s, 1, 1, 0)

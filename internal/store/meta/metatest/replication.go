@@ -2,11 +2,13 @@ package metatest
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -16,8 +18,8 @@ type Standby interface {
 	Disconnect(write func())
 	// Reconnect resumes the replication, and returns when the store accepts writes again.
 	Reconnect()
-	// FailOver replaces the primary by the disconnected standby, and returns when the store accepts writes again.
-	FailOver()
+	// FailOver replaces the primary by the disconnected standby, and returns a store on the new primary that accepts writes.
+	FailOver() meta.Store
 }
 
 // stallTimeout is how long a call gets to report a success that it must not report.
@@ -56,7 +58,13 @@ func testReplication(t *testing.T, h Harness) {
 
 	barrier, lost := s.Barrier(), meta.Put{Record: name(2), If: meta.Absent(), Version: 8}
 	writeUnreplicated(lost)
-	standby.FailOver()
+	old := s
+	s = store{standby.FailOver(), t}
+	_, readErr := old.Get(t.Context(), create.Target())
+	_, writeErr := old.Apply(t.Context(), lost)
+	if !errors.Is(readErr, primary.ErrReplaced) || !errors.Is(writeErr, primary.ErrReplaced) {
+		t.Errorf("the store of the old primary returned %v for a read and %v for a write, want both refused", readErr, writeErr)
+	}
 	if s.find(create.Target()) == nil || s.find(lost.Target()) != nil {
 		t.Fatal("the failover must keep the confirmed write and lose the other one")
 	}

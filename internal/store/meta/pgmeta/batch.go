@@ -11,7 +11,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // arenaBytes is the size of the buffer that a committer reuses for encoded records.
@@ -92,18 +91,14 @@ func (b *batch) lock(ctx context.Context, tx *postgres.Tx, requests []*request) 
 }
 
 // evaluate sets the results of requests until the batch is full, and returns their number.
-func (b *batch) evaluate(requests []*request, timeline uint32) int {
+func (b *batch) evaluate(requests []*request) int {
 	for i, r := range requests {
 		if b.bytes >= maxBatchBytes {
 			return i
 		}
 		r.mu.Lock()
 		r.results, r.err = nil, errAbandoned
-		switch {
-		case r.ops == nil:
-		case !r.guard.Allows(timeline):
-			r.err = &queue.Error{Op: opWrite, Kind: queue.KindUnavailable, Message: "the database failed over during the request"}
-		default:
+		if r.ops != nil {
 			r.results, r.err = b.evaluateOps(r.ops, r.keys)
 		}
 		r.staged = r.err == nil

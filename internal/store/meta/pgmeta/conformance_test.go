@@ -63,7 +63,7 @@ func openThroughProxy(t *testing.T, address string) (*postgres.DB, *proxy.Proxy)
 }
 
 func newStore(t testing.TB, db *postgres.DB) *Store {
-	s := New(db, Options{SweepEvery: -1})
+	s := New(db.Bind(), Options{SweepEvery: -1})
 	t.Cleanup(s.Close)
 	return s
 }

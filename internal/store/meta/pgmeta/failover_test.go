@@ -34,7 +34,7 @@ func (s *losingStore) Apply(ctx context.Context, op meta.Op) (meta.Result, error
 			lost = true
 		})
 	case record.ClaimUpdate:
-		s.claimed.Do(s.pair.FailOver)
+		s.claimed.Do(func() { s.pair.FailOver() })
 	}
 	if lost {
 		return meta.Result{}, &queue.Error{Op: op.Name(), Kind: queue.KindInternal} // so that the producer does not wait for the standby
@@ -58,6 +58,7 @@ func TestClaimDoesNotTakeOffsetsThatAFailoverHasLost(t *testing.T) {
 	if got, err := s.Consume.Claim(t.Context(), claim); !queue.Is(err, queue.KindUnavailable) {
 		t.Errorf("the claim during the failover got %d messages and the error %v, want Unavailable", len(got.Deliveries), err)
 	}
+	s = testsys.New(teststore.New(t, teststore.Options{RealTime: true}), system.Deps{Meta: standby.(*pair).store})
 	send("acknowledged")
 	got, err := s.Consume.Claim(t.Context(), claim)
 	if err != nil || len(got.Deliveries) != 1 {

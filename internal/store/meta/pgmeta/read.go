@@ -99,20 +99,15 @@ func (s *Store) Scan(ctx context.Context, after meta.Key, limit int) (found []me
 func (s *Store) read(ctx context.Context, op, sql string, args ...any) (found []meta.Scanned, more bool, err error) {
 	ctx, end := queue.StoreOperation(ctx, 0)
 	defer end(&err)
-	meta.ReadGuardOf(ctx).BeforeRead(s.db.Timeline())
-	err = s.db.Read(ctx, op, func(ctx context.Context, conn *pgx.Conn) error {
+	err = s.db.Query(ctx, op, func(rows pgx.Rows) error {
 		found, more = nil, false
-		rows, err := conn.Query(ctx, sql, args...)
-		if err != nil {
-			return err
-		}
 		return eachRow(func(key meta.Key, frame []byte) {
 			if more = frame == nil; !more {
 				item, err := record.Decode(key, frame)
 				found = append(found, meta.Scanned{Key: key, Item: item, Err: err})
 			}
 		})(rows)
-	})
+	}, sql, args...)
 	if err != nil {
 		return nil, false, err
 	}

@@ -32,7 +32,6 @@ type request struct {
 	keys []meta.Key // the targets of the ops
 	// blind is set for a lone unconditional Delete, whose result does not depend on the record.
 	blind bool
-	guard *meta.ReadGuard
 	done  chan struct{}
 
 	// mu orders the evaluation of the request and the departure of its caller.
@@ -53,7 +52,7 @@ func (s *Store) write(ctx context.Context, ops []meta.Op) (_ []meta.Result, err 
 	if err := meta.Canceled(ctx, opWrite); err != nil {
 		return nil, err
 	}
-	r := &request{ops: ops, keys: make([]meta.Key, len(ops)), guard: meta.ReadGuardOf(ctx), done: make(chan struct{})}
+	r := &request{ops: ops, keys: make([]meta.Key, len(ops)), done: make(chan struct{})}
 	for i, op := range ops {
 		r.keys[i] = op.Target()
 	}
@@ -146,7 +145,7 @@ func (s *Store) commit(ctx context.Context, b *batch, requests []*request) int {
 		if err := b.lock(ctx, tx, requests); err != nil {
 			return err
 		}
-		requests = requests[:b.evaluate(requests, s.db.Timeline())]
+		requests = requests[:b.evaluate(requests)]
 		if err := b.confirmAbsent(ctx, tx); err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/metatest"
+	"github.com/spillway-mq/spillway/internal/store/postgres"
 	"github.com/spillway-mq/spillway/tests/support/servers"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
@@ -14,6 +15,7 @@ import (
 // pair is a primary with a synchronous standby. It implements metatest.Standby.
 type pair struct {
 	t                *testing.T
+	db               *postgres.DB
 	store            *Store
 	primary, standby *servers.PostgresServer
 }
@@ -22,7 +24,8 @@ func newReplicated(t *testing.T) (meta.Store, metatest.Standby) {
 	t.Helper()
 	p := &pair{t: t, primary: servers.Postgres(t)}
 	p.standby = p.primary.Standby(t, true)
-	p.store = newStore(t, openDB(t, servers.FailoverURL(p.primary, p.standby)))
+	p.db = openDB(t, servers.FailoverURL(p.primary, p.standby))
+	p.store = newStore(t, p.db)
 	return p.store, p
 }
 
@@ -42,13 +45,15 @@ func (p *pair) Reconnect() {
 	p.awaitWrites()
 }
 
-func (p *pair) FailOver() {
+func (p *pair) FailOver() meta.Store {
 	p.primary.Crash()
 	p.standby.Start()
 	p.standby.Promote()
 	p.awaitWrites()
+	p.store = newStore(p.t, p.db)
+	return p.store
 }
 
 func (p *pair) awaitWrites() {
-	wait.For(p.t, "the store to accept writes", func() bool { return p.store.Barrier().Wait(p.t.Context()) == nil })
+	wait.For(p.t, "the store to accept writes", func() bool { return p.db.Bind().AwaitReplication(p.t.Context()) == nil })
 }

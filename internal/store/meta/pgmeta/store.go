@@ -50,7 +50,7 @@ type Options struct {
 
 // Store is a metadata store on PostgreSQL. It never expires payload records (record.PayloadExpiry).
 type Store struct {
-	db   *postgres.DB
+	db   *postgres.Bound
 	opts Options
 
 	// queues has the waiting requests of each committer.
@@ -68,8 +68,8 @@ var (
 	_ meta.Scanner = (*Store)(nil)
 )
 
-// New returns a store on db and starts its goroutines. It makes no call to the database.
-func New(db *postgres.DB, o Options) *Store {
+// New returns a store on one primary and starts its goroutines. It makes no call to the database.
+func New(db *postgres.Bound, o Options) *Store {
 	if o.Clock == nil {
 		o.Clock = time.Now
 	}
@@ -122,7 +122,4 @@ func (s *Store) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, err
 }
 
 // Barrier implements meta.Store.
-func (s *Store) Barrier() meta.Barrier {
-	timeline := s.db.Timeline()
-	return func(ctx context.Context) error { return s.db.AwaitReplication(ctx, timeline) }
-}
+func (s *Store) Barrier() meta.Barrier { return s.db.AwaitReplication }

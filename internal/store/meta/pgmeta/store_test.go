@@ -62,14 +62,14 @@ func TestSweep(t *testing.T) {
 		t.Errorf("%d records remain, want the renewed one and the two that have not expired", n)
 	}
 
-	background := New(db, Options{SweepEvery: time.Millisecond, Clock: func() time.Time { return time.UnixMilli(1001) }})
+	background := New(db.Bind(), Options{SweepEvery: time.Millisecond, Clock: func() time.Time { return time.UnixMilli(1001) }})
 	defer background.Close()
 	wait.For(t, "the sweeper to delete the expired record", func() bool { return !exists(t, s, attempt(-1, 0).Key()) })
 	if !exists(t, s, attempt(0, 0).Key()) {
 		t.Error("the sweeper has removed a record before its time")
 	}
 
-	withDefaultClock := New(db, Options{SweepEvery: time.Millisecond})
+	withDefaultClock := New(db.Bind(), Options{SweepEvery: time.Millisecond})
 	defer withDefaultClock.Close()
 	wait.For(t, "the sweeper to delete the expired record", func() bool { return !exists(t, s, attempt(0, 0).Key()) })
 }

@@ -1,0 +1,107 @@
+package server
+
+import (
+	"github.com/spillway-mq/spillway/internal/lib/notify"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/primary"
+)
+
+// Binding is a server's storage, bound to one primary of its database (see package primary).
+type Binding struct {
+	// Primary is nil if the storage cannot fail over.
+	Primary *primary.Primary
+	Meta    meta.Store
+	Blob    blob.Store
+	// Relay, if not nil, wakes the consumers of other processes and invalidates their caches. The server runs it.
+	Relay notify.Relay
+	// Maintenance, if not nil, enables POST /fsck and POST /backup.
+	Maintenance *Maintenance
+	// Close releases the stores.
+	Close func()
+}
+
+func (o *Options) bind() Binding {
+	if o.Bind != nil {
+		return o.Bind()
+	}
+	return Binding{Meta: o.Meta, Blob: o.Blob, Maintenance: o.Maintenance, Close: func() {}}
+}
+
+func (b *Binding) primaryID() primary.ID {
+	if b.Primary == nil {
+		return primary.ID{}
+	}
+	return b.Primary.ID
+}
+
+// replaced returns a channel that is closed once the stores reject all calls.
+func (b *Binding) replaced() <-chan struct{} {
+	if b.Primary == nil {
+		return nil
+	}
+	return b.Primary.Replaced()
+}
+
+// current returns the generation that serves new requests. If its primary has been replaced, the first caller builds the
+// next generation. A request that is in progress stays with the old one, and fails at its next store call.
+func (s *Server) current() *generation {
+	g := s.generation.Load()
+	select {
+	case <-g.stores.replaced():
+		return s.replace(g)
+	default:
+		return g
+	}
+}
+
+// replace builds and starts the successor of old, unless that exists already, and returns it.
+func (s *Server) replace(old *generation) *generation {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if g := s.generation.Load(); g != old || !s.serving {
+		return g
+	}
+	next := s.newGeneration(old)
+	next.api.Store(old.api.Load()) // the new API takes over its memory budget
+	s.reportFailover(old.stores.primaryID(), next.stores.primaryID())
+	s.activate(next)
+	s.background.Go(func() {
+		old.stop()
+		old.stores.Close()
+	})
+	return next
+}
+
+// reportFailover logs a change of the primary, and counts it unless it is known to be only a restart.
+func (s *Server) reportFailover(from, to primary.ID) {
+	logger := s.options.Logger
+	switch to.Timeline {
+	case 0:
+		s.metrics.failovers.Inc()
+		logger.Warn("the database has failed over or restarted; it hides its timeline, which would tell the two apart")
+	case from.Timeline:
+		logger.Info("the database has restarted")
+	default:
+		s.metrics.failovers.Inc()
+		logger.Warn("the database has failed over: a standby was promoted; unless it was synchronous, the last acknowledged messages may be lost",
+			"timeline", to.Timeline, "previous_timeline", from.Timeline)
+	}
+}
+
+// activate makes g serve all later requests, and starts its jobs. The caller holds mu.
+func (s *Server) activate(g *generation) {
+	if s.options.Prepare != nil {
+		g.configAPI = g.newConfigAPI(s.options.AWSAccount, true)
+	}
+	g.installAPI(&s.reloaded, s.cert)
+	s.generation.Store(g)
+	g.startJobs()
+	s.background.Go(func() {
+		select {
+		case <-g.stores.replaced():
+			s.replace(g) // the jobs must continue even if no request arrives
+		case <-s.lifetime.Done():
+		}
+	})
+}

@@ -1,0 +1,162 @@
+package server
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/spillway-mq/spillway/internal/console"
+	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/jobs"
+	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/lib/parquet"
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/lease"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/snsapi"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// embeddedProducers is how many idempotent producers stay in a head on embedded storage, where evicting them and
+// looking them up costs more than a larger head.
+const embeddedProducers = 96
+
+// generation is all of a server that uses the stores: the services with their caches, the APIs and the background jobs.
+// A failover replaces it as a whole (see failover.go). On storage that cannot fail over, a server has only one.
+type generation struct {
+	stores Binding
+	// records and objects are the metered stores.
+	records meta.Store
+	objects blob.Store
+
+	sys      *system.System
+	worker   *jobs.Worker
+	triggers *triggerRunner
+	peers    *peers // nil unless the storage is shared
+	growth   *growthCollector
+	// collectors are the metrics that are read from the stores.
+	collectors []prometheus.Collector
+
+	// apiDeps has the dependencies of api that no reload changes.
+	apiDeps rest.Deps
+	api     atomic.Pointer[http.Handler]
+	// configAPI serves the handler of Config.Prepare.
+	configAPI http.Handler
+
+	// lifetime ends when the server stops or the generation is replaced. That cancels the jobs.
+	lifetime context.Context //nolint:containedctx // the lifetime of the jobs, not the context of a call
+	cancel   context.CancelFunc
+	jobs     sync.WaitGroup
+	// stopRelay is called after the last request, whose messages other processes should still hear of.
+	stopRelay func()
+}
+
+// newGeneration assembles the services on the newest primary, without a store call. previous is nil at the server's start.
+func (s *Server) newGeneration(previous *generation) *generation {
+	o := &s.options
+	g := &generation{stores: o.bind(), triggers: newTriggerRunner(o, s.url, s.metrics.triggerCalls)}
+	g.lifetime, g.cancel = context.WithCancel(s.lifetime)
+	g.records, g.objects = s.meter.Meta(g.stores.Meta), s.meter.Blob(g.stores.Blob)
+
+	ids := queue.NewIDs(nil)
+	dueTracker, scaleRequests := delay.NewDueTracker(), make(chan struct{}, 1)
+	var leases *lease.Keeper
+	var rollInBackground func(func())
+	var router ownership.Router
+	producers := embeddedProducers
+	if o.Profile.Shared {
+		// Shared stores are remote. On embedded stores a roll takes no longer than a commit, so it runs inline.
+		leases, rollInBackground = lease.New(g.records, ids, time.Now), s.tasks.Go
+		producers = 0 // the default, because each commit pays for the size of the head
+		g.peers = s.newPeers(g, previous, ids)
+		router = g.peers.member
+	}
+	sys := system.New(system.Deps{
+		Meta: g.records, Blob: g.objects, Primary: g.stores.primaryID(), Presigner: o.Presigner, IDs: ids, Logger: o.Logger,
+		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, Router: router,
+		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,
+		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished,
+		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
+		Triggers: g.triggers.hooks(), DueTracker: dueTracker, Background: rollInBackground, Producers: producers,
+		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
+		Wake: func() {
+			select {
+			case scaleRequests <- struct{}{}:
+			default: // a wake-up is already pending
+			}
+		},
+	})
+	g.sys = sys
+	g.stopRelay = sys.StartRelay()
+	g.worker = jobs.New(jobs.Deps{
+		Schedules: sys.Schedules, Redrive: sys.Redrive, Delay: sys.Delay, Compact: sys.Compact, Scale: sys.Scale,
+		OnScale: s.metrics.observeScaling, ScaleRequests: scaleRequests, DueTracker: dueTracker, Leases: leases, Logger: o.Logger,
+		FreeReads: !o.Profile.SaveMonitorCalls,
+	})
+	g.growth = &growthCollector{s: s, topics: sys.Topics, start: time.Now()}
+	g.collectors = []prometheus.Collector{
+		&topicCollector{cache: sys.Overview, traffic: s.metrics.traffic, logger: o.Logger},
+		g.growth, oldestAgeGauge(sys.MessageAge, o.Logger), damageCounter(sys.Damage),
+	}
+	g.apiDeps = s.apiDeps(g)
+	return g
+}
+
+// apiDeps returns the dependencies of a generation's API, except for the access settings.
+func (s *Server) apiDeps(g *generation) rest.Deps {
+	o := &s.options
+	deps := rest.Deps{
+		BodyBytes: bodyBytes(), BaseURL: o.BaseURL, Observe: s.metrics.observe, Ready: s.ready, Metrics: s.metrics.handler(),
+		ProducerLinger: o.ProducerLinger, Deployment: o.Deployment, Problems: s.outboxProblems,
+	}
+	if g.peers != nil {
+		deps.Cluster = clusterView{member: g.peers.member, records: g.records, address: advertisedURL(o.AdvertiseURL, s.url)}
+	}
+	if o.Console {
+		deps.Console = console.New()
+	}
+	if o.Objects != nil {
+		deps.Objects = o.Objects(g.objects)
+	}
+	if m := g.stores.Maintenance; m != nil {
+		deps.Check, deps.Backup = m.checkHandler(s.lifetime, g.sys), m.backupHandler(s.lifetime, o.Logger)
+	}
+	return deps
+}
+
+// newConfigAPI returns an API that needs no token. dispatching says whether the triggers run while it is used.
+func (g *generation) newConfigAPI(account string, dispatching bool) http.Handler {
+	sqs := snsapi.ForConfiguration(g.sys, account)
+	sqs.NoDispatchers = !dispatching
+	return rest.New(g.sys, rest.Deps{SQS: sqs, Logger: slog.New(slog.DiscardHandler)})
+}
+
+// startJobs starts the background jobs and the triggers.
+func (g *generation) startJobs() {
+	g.jobs.Go(func() { g.worker.Run(g.lifetime) })
+	g.jobs.Go(func() { g.sys.Presence.Run(g.lifetime) })
+	g.jobs.Go(func() { g.triggers.run(g.lifetime, g.sys.Triggers) })
+	if g.peers != nil {
+		g.jobs.Go(func() { g.peers.member.Run(g.lifetime) })
+	}
+}
+
+// stop ends the long polls and the jobs, and waits for the jobs.
+func (g *generation) stop() {
+	g.cancel()
+	g.sys.Hub.Close()
+	g.jobs.Wait()
+	g.stopRelay()
+	if g.peers != nil {
+		g.peers.client.Close()
+	}
+}
