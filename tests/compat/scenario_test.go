@@ -111,6 +111,7 @@ func (s *scenario) run() []step {
 	afterRefill := s.rateLimits()
 	s.outboxCheckpoint()
 	s.namedConsumers()
+	s.primaries()
 	s.doAndRecord("POST /v1/topics/orders/messages", `{"messages":[{"key":"again","body":"once"}]}`, "Idempotency-Key", "key-1")
 	s.record(step{Do: "POST /v1/topics/orders/messages", Body: `{"messages":[{"key":"again","body":"other"}]}`, Headers: map[string]string{"Idempotency-Key": "key-1"}})
 	return slices.Concat(s.readSteps(), s.recorded, s.finalSteps(), afterRefill)

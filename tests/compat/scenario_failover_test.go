@@ -1,0 +1,34 @@
+package compat
+
+import (
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/primary"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// primaries stores a head that two primaries have appended to. A data folder gets such heads from a backup of PostgreSQL.
+func (s *scenario) primaries() {
+	ctx := s.t.Context()
+	must(s.t, record.RaiseFormatLevel(ctx, s.records, queue.NewIDs(nil), record.FormatFailover))
+	if s.table != nil {
+		return // DynamoDB has no primaries
+	}
+	s.do("PUT /v1/topics/promoted", "")
+	for _, id := range []primary.ID{{Timeline: 1, Started: 10}, {Timeline: 2, Started: 20}} {
+		sys := system.New(system.Deps{Meta: s.records, Clock: s.now, Primary: id}) // small bodies need no object store
+		_, err := sys.Produce.Produce(ctx, produce.Request{Topic: "promoted", Messages: []produce.Message{{Body: []byte("kept")}}})
+		must(s.t, err)
+	}
+	s.record(step{Do: "GET /v1/topics/promoted/messages"})
+
+	m, err := s.system.Topics.Reload(ctx, "promoted")
+	must(s.t, err)
+	head, _, err := meta.Fetch[*record.Head](ctx, s.records, record.HeadKey(m.Segments[0].ID))
+	must(s.t, err)
+	if len(head.Primaries) != 3 {
+		s.t.Errorf("the head has %d entries, want the zero entry and two primaries", len(head.Primaries))
+	}
+}
