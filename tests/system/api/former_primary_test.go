@@ -16,7 +16,7 @@ import (
 func TestFormerPrimaryDoesNotRejectWhatItsSuccessorIssued(t *testing.T) {
 	withFailovers(t, 1, record.FormatBase, func(t *testing.T, fx *failoverFixture) {
 		fx.Subscribe(ordersTopic, "s", topics.SubscriptionConfig{})
-		store := fault.NewReplicated(fx.standby(), fx.standby())
+		store := fault.NewReplicated(fx.database.Clone(), fx.database.Clone())
 		store.DisconnectAfter(0)
 		former := fx.NewProcess(fx.onPrimary(store))
 		read := func(segment queue.SegmentID, offset queue.Offset) error {
