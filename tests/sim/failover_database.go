@@ -16,7 +16,10 @@ import (
 
 // Synchronous and Asynchronous are the values of Options.Often that select the standby of the failover workload. Without
 // them, the seed chooses.
-const Synchronous, Asynchronous = "synchronous", "asynchronous"
+const (
+	Synchronous  = "synchronous"
+	Asynchronous = "asynchronous"
+)
 
 // maxAsynchronousLag is far below the grace period. A standby that is further behind can refer to objects that have been
 // deleted from a bucket, as an old backup can.

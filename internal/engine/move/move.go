@@ -124,7 +124,7 @@ func (s *Mover) newRef(
 	if msg.Redriven {
 		// This is a new message. Its segment may still remember the original append under the old ID.
 		ref.ID, ref.Created = s.IDs.Nonce(), at
-		if entries != nil && entries[0].HasDedupID && to.Forwards() {
+		if len(entries) > 0 && entries[0].HasDedupID && to.Forwards() {
 			ref.Headers = withPublishTime(ref.Headers, own, msg.Loc.Ref.Created)
 		}
 	} else {
