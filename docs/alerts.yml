@@ -29,6 +29,14 @@ groups:
         labels: {severity: critical}
         annotations: *problem
 
+      - alert: SpillwayFailoverLostMessages
+        expr: max by (job) (spillway_failover_lost_messages) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A database failover has lost at least {{ $value }} acknowledged messages."
+          description: "For their topics, IDs and times, run: spillway status"
+          runbook: docs/guides/troubleshooting.md#failover_loss
+
       # This rule also fires after the repair, which usually happens between two scrapes.
       - alert: SpillwayCursorAhead
         expr: max by (job, topic, subscription, code) (spillway_subscription_problem{code="cursor_ahead"}) == 1

@@ -112,6 +112,7 @@ tests:
       - {series: 'spillway_subscription_dead_lettered_messages_total{instance="a", topic="t", subscription="s"}', values: 0x15 1x4}
       - {series: 'spillway_dropped_unread_messages_total{instance="a"}', values: 0x15 1x4}
       - {series: 'spillway_damaged_record_reads_total{instance="a"}', values: 1x20}
+      - {series: 'spillway_failover_lost_messages{instance="a"}', values: 0x15 50x4}
       - {series: 'spillway_http_requests_total{instance="a", route="/v1/topics", status="200"}', values: 0+98x20}
       - {series: 'spillway_http_requests_total{instance="a", route="/v1/topics", status="500"}', values: 0+2x20}
       - {series: 'spillway_postgres_up{instance="a"}', values: 0x20}
@@ -129,6 +130,7 @@ tests:
           - {labels: '{alertname="SpillwayDeadLetters"}', value: 1}
           - {labels: '{alertname="SpillwayMessagesDropped"}', value: 1}
           - {labels: '{alertname="SpillwayDamagedRecords", instance="a"}', value: 1}
+          - {labels: '{alertname="SpillwayFailoverLostMessages"}', value: 1}
           - {labels: '{alertname="SpillwayServerErrors", instance="a"}', value: 1}
           - {labels: '{alertname="SpillwayPostgresDown", instance="a"}', value: 1}
           - {labels: '{alertname="SpillwayPostgresNotSynchronous"}', value: 1}

@@ -3460,9 +3460,10 @@ components:
           type: array
           items: { $ref: "#/components/schemas/Problem" }
           description: |
-            The problems of the server's outboxes: `outbox_unavailable`, `outbox_stopped`, `outbox_stalled` and `outbox_rejected`.
-            Only the first page of a request without `topic` or `search` has them. A token with prefixes sees them only if the
-            outboxes may send to its topics, and then without the database's name, `messages` and `detail`.
+            The problems that belong to no subscription: `failover_loss`, once for each topic, and those of the outboxes:
+            `outbox_unavailable`, `outbox_stopped`, `outbox_stalled` and `outbox_rejected`.
+            Only the first page of a request without `topic` or `search` has them. A token with prefixes sees only the losses of
+            its topics. It sees the problems of the outboxes only if those may send to its topics, and then without the database's name, `messages` and `detail`.
         next_cursor: { type: string }
     OverviewRow:
       type: object

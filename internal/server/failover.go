@@ -1,6 +1,9 @@
 package server
 
 import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/spillway-mq/spillway/internal/jobs/lossreport"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -96,6 +99,9 @@ func (s *Server) activate(g *generation) {
 	}
 	g.installAPI(&s.reloaded, s.cert)
 	s.generation.Store(g)
+	if g.journal != nil {
+		g.jobs.Go(func() { s.losses.Run(g.lifetime, g.journal, lossreport.Stores{Meta: g.records, Blob: g.objects}) })
+	}
 	g.startJobs()
 	s.background.Go(func() {
 		select {
@@ -103,5 +109,20 @@ func (s *Server) activate(g *generation) {
 			s.replace(g) // the jobs must continue even if no request arrives
 		case <-s.lifetime.Done():
 		}
+	})
+}
+
+// lossGauge exports the messages that recent failovers have lost.
+func (s *Server) lossGauge(g *generation) prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "spillway_failover_lost_messages", Help: "Acknowledged messages that database failovers are known to have lost in the last day.",
+	}, func() (messages float64) {
+		if g.journal == nil {
+			return 0
+		}
+		for _, loss := range s.losses.Losses(g.lifetime, g.records, "") {
+			messages += float64(loss.Messages)
+		}
+		return messages
 	})
 }

@@ -14,8 +14,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/console"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/jobs/lossreport"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/lease"
@@ -43,6 +45,7 @@ type generation struct {
 	triggers *triggerRunner
 	peers    *peers // nil unless the storage is shared
 	growth   *growthCollector
+	journal  *lossreport.Journal // nil unless the storage can fail over
 	// collectors are the metrics that are read from the stores.
 	collectors []prometheus.Collector
 
@@ -66,6 +69,11 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	g := &generation{stores: o.bind(), triggers: newTriggerRunner(o, s.url, s.metrics.triggerCalls)}
 	g.lifetime, g.cancel = context.WithCancel(s.lifetime)
 	g.records, g.objects = s.meter.Meta(g.stores.Meta), s.meter.Blob(g.stores.Blob)
+	var acknowledged func(string, []produce.Run)
+	if g.stores.Primary != nil {
+		g.journal = s.losses.NewJournal(g.stores.Primary.ID)
+		g.records, acknowledged = meta.Observe(g.records, g.journal.Listener()), g.journal.Acknowledged
+	}
 
 	ids := queue.NewIDs(nil)
 	dueTracker, scaleRequests := delay.NewDueTracker(), make(chan struct{}, 1)
@@ -84,7 +92,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		Meta: g.records, Blob: g.objects, Primary: g.stores.primaryID(), Presigner: o.Presigner, IDs: ids, Logger: o.Logger,
 		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, Router: router,
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,
-		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished,
+		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
 		Triggers: g.triggers.hooks(), DueTracker: dueTracker, Background: rollInBackground, Producers: producers,
 		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
@@ -105,7 +113,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	g.growth = &growthCollector{s: s, topics: sys.Topics, start: time.Now()}
 	g.collectors = []prometheus.Collector{
 		&topicCollector{cache: sys.Overview, traffic: s.metrics.traffic, logger: o.Logger},
-		g.growth, oldestAgeGauge(sys.MessageAge, o.Logger), damageCounter(sys.Damage),
+		g.growth, oldestAgeGauge(sys.MessageAge, o.Logger), damageCounter(sys.Damage), s.lossGauge(g),
 	}
 	g.apiDeps = s.apiDeps(g)
 	return g
@@ -116,7 +124,7 @@ func (s *Server) apiDeps(g *generation) rest.Deps {
 	o := &s.options
 	deps := rest.Deps{
 		BodyBytes: bodyBytes(), BaseURL: o.BaseURL, Observe: s.metrics.observe, Ready: s.ready, Metrics: s.metrics.handler(),
-		ProducerLinger: o.ProducerLinger, Deployment: o.Deployment, Problems: s.outboxProblems,
+		ProducerLinger: o.ProducerLinger, Deployment: o.Deployment, Problems: s.problems,
 	}
 	if g.peers != nil {
 		deps.Cluster = clusterView{member: g.peers.member, records: g.records, address: advertisedURL(o.AdvertiseURL, s.url)}

@@ -65,5 +65,12 @@ func TestDatabaseFailoverReplacesTheServices(t *testing.T) {
 		if !strings.Contains(get(api, "/metrics").Body.String(), "\nspillway_failovers_total 1\n") {
 			t.Error("the metrics do not count exactly one failover")
 		}
+		time.Sleep(time.Second)
+		if !strings.Contains(get(api, "/metrics").Body.String(), "\nspillway_failover_lost_messages 1\n") {
+			t.Error("the metrics do not count exactly one lost message")
+		}
+		if got := get(api, "/v1/overview").Body.String(); !strings.Contains(got, `"code":"failover_loss"`) {
+			t.Errorf("got the overview %s, want the lost message", got)
+		}
 	})
 }

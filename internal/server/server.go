@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/jobs/lossreport"
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -38,6 +39,7 @@ type Server struct {
 	http    *http.Server
 	meter   *meter.Meter
 	metrics *metrics
+	losses  *lossreport.Reporter
 	// connections is the listener below TLS.
 	connections *limitListener
 	outboxes    atomic.Pointer[Outboxes]
@@ -89,6 +91,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 		s.url = "https://" + listener.Addr().String()
 	}
 	s.lifetime, s.stop = context.WithCancel(context.Background())
+	s.losses = lossreport.New(queue.NewIDs(nil), time.Now, o.Logger)
 	s.metrics = newMetrics(s.meter, o.StoreMetrics, o.Version)
 	s.metrics.registry.MustRegister(s.readyGauge(), generationCollector{s})
 	first := s.newGeneration(nil)

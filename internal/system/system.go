@@ -70,6 +70,8 @@ type Deps struct {
 	// Produced and Finished, if not nil, count the messages that are produced, and acknowledged or dead-lettered.
 	Produced func(topic queue.TopicID, messages int)
 	Finished func(sub *record.Subscription, acknowledged, dead int)
+	// Acknowledged is passed on to produce.Deps.
+	Acknowledged func(topic string, runs []produce.Run)
 	// Deduplicated, unless nil, counts the forwarded messages that their destination has suppressed as duplicates.
 	Deduplicated func(sub *record.Subscription, messages int)
 	// CacheBytes is passed on to segment.Deps, and MaxInlineBytes to consume.Deps.
@@ -218,7 +220,7 @@ func New(d Deps) *System {
 	})
 	s.Produce = produce.New(produce.Deps{
 		Meta: d.Meta, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
-		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Payloads: payloads, Logger: d.Logger,
+		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Acknowledged: d.Acknowledged, Payloads: payloads, Logger: d.Logger,
 		CommitInterval: d.Profile.commitInterval, NoGroupCommit: d.Profile.noGroupCommit, GroupPayload: d.Profile.GroupPayload,
 		SaveWriteUnits: d.Profile.SaveWriteUnits, CacheWrites: d.Profile.CacheWrites, Router: d.Router,
 	})

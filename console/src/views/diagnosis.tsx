@@ -31,6 +31,7 @@ const titles: Record<string, string> = {
   unconfirmed: "Unconfirmed",
   outbox_unavailable: "Outbox unavailable",
   outbox_stopped: "Outbox stopped",
+  failover_loss: "Lost in a failover",
   outbox_stalled: "Outbox stalled",
   outbox_rejected: "Rejected outbox rows",
 };

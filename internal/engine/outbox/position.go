@@ -41,8 +41,8 @@ func (s *Stopped) Error() string {
 		text = fmt.Sprintf("the application's database is at batch %d, behind Spillway's storage, so it was restored or is a copy",
 			s.OutboxBatch) + repeats
 	case StorageBehind:
-		text = fmt.Sprintf("Spillway's storage is at batch %d, behind the application's database at batch %d, so it was restored or "+
-			"belongs to another deployment; the messages sent in between are lost to it, because the outbox has deleted them",
+		text = fmt.Sprintf("Spillway's storage is at batch %d, behind the application's database at batch %d, so it was restored, lost "+
+			"writes in a failover or belongs to another deployment; the messages sent in between are lost to it, because the outbox has deleted them",
 			s.CheckpointBatch, s.OutboxBatch)
 	}
 	return "the outbox is stopped: " + text

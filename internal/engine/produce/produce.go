@@ -69,6 +69,8 @@ type Deps struct {
 	// Produced is called with the number of newly stored messages. Messages that a retry finds already stored do not
 	// count.
 	Produced func(topic queue.TopicID, messages int)
+	// Acknowledged, unless nil, is called with the result of each request. It must not change or keep runs.
+	Acknowledged func(topic string, runs []Run)
 	// Payloads says whether the store deletes expired payload records by itself.
 	Payloads record.PayloadExpiry
 	// CommitInterval is the shortest time between two group commits of a topic while three or more requests overlap.
@@ -227,6 +229,9 @@ func (s *Service) produceTo(ctx context.Context, topic *topics.Map, req *request
 			p.results[i].err = timeoutAsUnavailable(ctx, p.results[i].err)
 		}
 		result = mergeResults(p.results)
+		if s.Acknowledged != nil {
+			s.Acknowledged(topic.Name, result.Runs)
+		}
 	}
 	idem.finish(commitCtx, result, err)
 	return result, timeoutAsUnavailable(ctx, err)

@@ -74,7 +74,7 @@ func Diagnose(subject string, stats outboxdb.Stats, stopped, lastError string) (
 	case stopped != "":
 		problems = append(problems, wire.Problem{
 			Code: wire.ProblemOutboxStopped, Severity: wire.SeverityError, Messages: uint64(stats.Backlog), Detail: stopped,
-			Cause:   subject + " has stopped, because its database or Spillway's storage was restored or copied.",
+			Cause:   subject + " has stopped, because its database or Spillway's storage was restored or copied, or lost writes in a failover.",
 			Action:  "Check which messages may be lost or repeated, and then resume the outbox.",
 			Command: "spillway outbox resume URL",
 		})

@@ -77,6 +77,7 @@ const (
 	KindSigningKey       Kind = 68
 	KindOutboxCheckpoint Kind = 69
 	KindRateBuckets      Kind = 70
+	KindLossReport       Kind = 71
 )
 
 // kindNames appear in errors and metric labels, so they must not change.
@@ -129,6 +130,7 @@ var kindNames = [...]string{
 	KindConsumers:        "consumers",
 	KindRateBuckets:      "rate_buckets",
 	KindSigningKey:       "signing key",
+	KindLossReport:       "loss report",
 	KindOutboxCheckpoint: "outbox checkpoint",
 }
 

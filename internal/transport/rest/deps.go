@@ -52,7 +52,7 @@ type Deps struct {
 	// Ready returns an error while the server is not ready; nil means that it always is.
 	Ready func(ctx context.Context) error
 	// Problems, if not nil, returns wire.Overview.Problems for a caller with the given scope.
-	Problems func(record.Scope) []wire.Problem
+	Problems func(context.Context, record.Scope) []wire.Problem
 	// Metrics serves GET /metrics; nil disables it.
 	Metrics http.Handler
 	// Check serves POST /fsck; nil disables it.

@@ -22,7 +22,7 @@ func (s *server) getOverview(c *requestContext) error {
 		return err
 	}
 	if s.Problems != nil && q.Cursor == "" && q.Topic == "" && q.Search == "" {
-		for _, p := range s.Problems(q.Scope) {
+		for _, p := range s.Problems(c.Context(), q.Scope) {
 			if !c.mayReadMessages() { // the reason of a rejected row can quote its headers
 				p.Detail = ""
 			}

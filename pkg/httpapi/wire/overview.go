@@ -7,7 +7,7 @@ type Overview struct {
 	NextCursor string        `json:"next_cursor,omitempty"`
 	// Totals covers all pages.
 	Totals OverviewTotals `json:"totals"`
-	// Problems are those of the server's outboxes. Only the first page of a request without a topic or search has them.
+	// Problems are those that belong to no subscription. Only the first page of a request without a topic or search has them.
 	Problems []Problem `json:"problems,omitempty"`
 }
 

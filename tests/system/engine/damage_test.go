@@ -339,6 +339,7 @@ func (f *damageFixture) fillWithEveryKind() (ofOrders []meta.Key) {
 		&record.RedriveRequest{Topic: topic, Subscription: "billing", ID: "redrive"}, &record.Format{Level: record.FormatBase},
 		&record.Server{ID: "server"}, &record.Assignments{}, &record.PeerSecret{}, &record.SigningKey{},
 		&record.OutboxCheckpoint{Outbox: "outbox"},
+		&record.LossReport{ID: "id", Expires: 1 << 42},
 	} {
 		f.Must(f.Records.Apply(ctx, meta.Put{Record: r, Version: 1}))
 		ofOrders = append(ofOrders, r.Key())

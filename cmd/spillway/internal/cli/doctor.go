@@ -138,7 +138,7 @@ func (a *app) doctorPostgres(ctx context.Context, storage fleet.Storage) error {
 	findings := doctor.ExaminePostgres(facts)
 	for _, server := range facts.Servers {
 		if server.Error == nil {
-			findings = append(findings, a.outboxFindings(ctx, c, server.Endpoint)...)
+			findings = append(findings, a.problemFindings(ctx, c, server.Endpoint)...)
 		}
 	}
 	return a.printDiagnosis(c, diagnosis{

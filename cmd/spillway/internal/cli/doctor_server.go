@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -89,8 +90,8 @@ func (c *config) clockOffset(ctx context.Context) (time.Duration, error) {
 	return 0, errors.New("the server does not export " + clockOffsetMetric)
 }
 
-// outboxFindings returns a failure for each problem of the outboxes of one server.
-func (a *app) outboxFindings(ctx context.Context, c config, endpoint string) (findings []doctor.Finding) {
+// problemFindings returns a finding for each problem that one server reports about itself.
+func (a *app) problemFindings(ctx context.Context, c config, endpoint string) (findings []doctor.Finding) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	c.endpoint = endpoint
@@ -107,8 +108,14 @@ func (a *app) outboxFindings(ctx context.Context, c config, endpoint string) (fi
 		}}
 	}
 	for _, p := range overview.Problems {
+		area, _, _ := strings.Cut(p.Code, "_")
+		status := doctor.Fail
+		if p.Severity == wire.SeverityWarning {
+			status = doctor.Warn
+		}
 		findings = append(findings, doctor.Finding{
-			Check: "server.outbox", Subject: endpoint, Status: doctor.Fail, Message: strings.TrimSpace(p.Cause + " " + p.Detail), Fix: p.Command,
+			Check: "server." + area, Subject: endpoint, Status: status, Message: strings.TrimSpace(p.Cause + " " + p.Detail),
+			Fix: cmp.Or(p.Command, p.Action),
 		})
 	}
 	return findings

@@ -47,8 +47,8 @@ func (a *app) statusCommand() *cobra.Command {
 	a.addFailOn(c, &check)
 	c.Long = `Without arguments, list all subscriptions with their problems, worst first. WAITING counts the messages that wait for a
 retry. The rows come from the server's cache, and CHECKED gives their age. With --output json, the result is the list of
-topics by name, and each topic that the server has checked has its rows in "subscriptions". Problems of the server's
-outboxes follow on standard error, and so does a format level that has yet to be raised.
+topics by name, and each topic that the server has checked has its rows in "subscriptions". Problems of the server
+follow on standard error: those of outboxes, messages lost in a failover, and a format level that has yet to be raised.
 
 With a topic or an SQS queue, show the problems of its subscriptions, what to do about them, and its settings and message
 counts. With a subscription too, show that subscription's problems, settings and oldest unfinished message.
@@ -74,7 +74,7 @@ func (a *app) showOverview(ctx context.Context, s *connection, selection client.
 	check.addOverview(overview)
 	if err == nil {
 		defer a.notifyOfFormatLevel(ctx, s)
-		defer a.notifyOfOutboxProblems(overview.Problems)
+		defer a.notifyOfServerProblems(overview.Problems)
 	}
 	if err == nil && !s.json {
 		columns, cells := withEndpointColumn(overview.Rows, overviewColumns, overviewCells, func(row wire.OverviewRow) *wire.SNSSubscriber { return row.SNS })
@@ -103,8 +103,8 @@ func (a *app) showOverview(ctx context.Context, s *connection, selection client.
 	return s.printResult(s.out, withSubscriptions(topics, overview.Rows), nil)
 }
 
-// notifyOfOutboxProblems uses standard error, because scripts expect only subscriptions in the table and the JSON.
-func (a *app) notifyOfOutboxProblems(problems []wire.Problem) {
+// notifyOfServerProblems uses standard error, because scripts expect only subscriptions in the table and the JSON.
+func (a *app) notifyOfServerProblems(problems []wire.Problem) {
 	for i := range problems {
 		a.notify("%s", strings.TrimSpace(problemSection(&problems[i], "")))
 	}

@@ -84,6 +84,9 @@ func everyKind() []meta.Record {
 		&record.Assignments{Segments: []record.Assignment{{Topic: "t", Segment: "s", Owner: "a"}}},
 		&record.PeerSecret{Secret: []byte("example")},
 		&record.SigningKey{PrivateKey: []byte("key"), Certificate: []byte("certificate")},
+		&record.LossReport{ID: "id", Primary: 1, Found: 2, Expires: 1 << 42, Ranges: []record.LostRange{
+			{Topic: "t", Segment: "s", Entry: "e", Visible: 3, First: 4, End: 5, Since: 6, Until: 7},
+		}},
 		&record.OutboxCheckpoint{Outbox: "id", Database: "app", Batch: 7, Token: "token", Sent: []byte{5}, Closed: true},
 	}
 }

@@ -255,6 +255,7 @@ var kinds = [...]kindSpec{
 	meta.KindPeerSecret:       {newRecord[PeerSecret], FormatOwnership},
 	meta.KindSigningKey:       {newRecord[SigningKey], FormatBase},
 	meta.KindOutboxCheckpoint: {newRecord[OutboxCheckpoint], FormatRateLimits},
+	meta.KindLossReport:       {newRecord[LossReport], FormatFailover},
 }
 
 func newRecord[T any, P interface {

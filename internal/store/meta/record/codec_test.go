@@ -194,7 +194,10 @@ func golden() map[string]meta.Item {
 		"assignments": {Version: 63, Record: &record.Assignments{Segments: []record.Assignment{{Topic: "t", Segment: "s", Owner: "a"}}}},
 		"peer_secret": {Version: 64, Record: &record.PeerSecret{Secret: []byte("example")}},
 		"signing_key": {Version: 68, Record: &record.SigningKey{PrivateKey: []byte("key"), Certificate: []byte("certificate")}},
-		"outbox":      {Version: 69, Record: &record.OutboxCheckpoint{Outbox: "id", Database: "app", Batch: 7, Token: "token", Sent: []byte{5}, Closed: true}},
+		"losses": {Version: 71, Record: &record.LossReport{ID: "id", Primary: 1, Found: 2, Expires: 1 << 42, Ranges: []record.LostRange{
+			{Topic: "t", Segment: "s", Entry: "e", Visible: 3, First: 4, End: 5, Since: 6, Until: 7},
+		}}},
+		"outbox": {Version: 69, Record: &record.OutboxCheckpoint{Outbox: "id", Database: "app", Batch: 7, Token: "token", Sent: []byte{5}, Closed: true}},
 
 		"work_topic": {Version: 11, Record: &record.Work{Due: 1_785_000_900_000, Segment: segID, Topic: topID}},
 

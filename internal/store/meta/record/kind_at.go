@@ -62,6 +62,7 @@ var keyPatterns = [...]keyPattern{
 	{ClusterPK, assignmentsSK, meta.KindAssignments},
 	{ClusterPK, peerSecretSK, meta.KindPeerSecret},
 	{signingKeyPK, "", meta.KindSigningKey},
+	{LossReportPK, "", meta.KindLossReport},
 	{outboxPK, "", meta.KindOutboxCheckpoint},
 }
 

@@ -2,6 +2,8 @@ package wire
 
 // The values of Problem.Code in Overview.Problems.
 const (
+	// ProblemFailoverLoss means that a failover of the database has lost acknowledged messages within the last day.
+	ProblemFailoverLoss = "failover_loss"
 	// ProblemOutboxUnavailable means that the server cannot use an outbox, for example because its database is unreachable.
 	ProblemOutboxUnavailable = "outbox_unavailable"
 	// ProblemOutboxStopped means that an outbox and the storage disagree about what was sent, as after a restore of one of them.
