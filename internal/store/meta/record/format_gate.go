@@ -13,6 +13,8 @@ import (
 // The store reads the level only for a write that needs more than the highest level that it has seen, which includes the
 // results of its callers' ReadFormatLevel. So a raise takes effect at once, and an allowed write costs no more store calls
 // after the first. If s has no level yet, initLevel, unless nil, gets the chance to give it one.
+//
+// While the level's record is damaged, a write that would begin to use a format fails with KindCorrupt.
 func EnforceFormatLevel(s meta.Store, initLevel func(context.Context) error) meta.Store {
 	return &formatGate{Store: s, initLevel: initLevel}
 }
@@ -70,11 +72,31 @@ func (g *formatGate) check(ctx context.Context, op meta.Op) error {
 	level, err := g.readLevel(ctx)
 	switch {
 	case queue.Is(err, queue.KindCorrupt):
-		return nil // one damaged record must not stop the features that are in use
+		return g.checkInUse(ctx, op, need.level, err)
 	case err != nil || level >= need.level:
 		return err
 	}
 	return queue.Invalid(need.name, nil, "needs format level %d, but the data has level %d; %s", need.level, level, need.level.RaiseAdvice())
+}
+
+// checkInUse returns damage, the error of the level's record, unless other records show that the store has reached the level.
+// So the features in use keep working, and older programs still find nothing that they cannot read.
+func (g *formatGate) checkInUse(ctx context.Context, op meta.Op, level FormatLevel, damage error) error {
+	put, ok := op.(meta.Put)
+	if !ok {
+		return damage
+	}
+	if put.Record.Kind() == meta.KindRateBuckets && level == FormatRateLimits {
+		return nil // claims create these records, and only under a rate limit that is stored already
+	}
+	stored, err := g.Store.Get(ctx, put.Record.Key())
+	if err != nil && !queue.Is(err, queue.KindNotFound) {
+		return err
+	}
+	if err != nil || g.rules.requirementOf(meta.Put{Record: stored.Record}).level < level {
+		return damage
+	}
+	return nil
 }
 
 func (g *formatGate) readLevel(ctx context.Context) (FormatLevel, error) {

@@ -7,20 +7,28 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// levelStore has only a format level, and counts the calls that reach it.
+// levelStore has a format level and at most one other record, and counts the calls that reach it.
 type levelStore struct {
 	meta.Store
 	level         record.FormatLevel
 	readErr       error
+	other         meta.Record
 	reads, writes int
 }
 
-func (s *levelStore) Get(context.Context, meta.Key) (meta.Item, error) {
+func (s *levelStore) Get(_ context.Context, key meta.Key) (meta.Item, error) {
 	s.reads++
-	return meta.Item{Record: &record.Format{Level: s.level}}, s.readErr
+	switch {
+	case key == record.FormatKey():
+		return meta.Item{Record: &record.Format{Level: s.level}}, s.readErr
+	case s.other != nil && key == s.other.Key():
+		return meta.Item{Record: s.other}, nil
+	}
+	return meta.Item{}, &queue.Error{Kind: queue.KindNotFound}
 }
 
 func (s *levelStore) Apply(context.Context, meta.Op) (meta.Result, error) {
@@ -65,6 +73,7 @@ func TestWriteNeedsItsFormatLevel(t *testing.T) {
 		"server":             {meta.Put{Record: &record.Server{}}, 3},
 		"consumers":          {meta.Put{Record: &record.Consumers{}}, 5},
 		"rate_limit_per_key": {meta.Put{Record: &record.Subscription{SubscriptionConfig: limited}}, 6},
+		"Primary":            {record.Append{Primary: primary.ID{Timeline: 1}}, 7},
 		"Older":              {opWith(nestedPart{Older: 1, Newer: []int{}}), 4},
 		"Newer":              {opWith(nestedPart{Older: 1, Newer: []int{0}}), 7},
 	} {
@@ -123,5 +132,32 @@ func TestGateWithAnUnreadableLevel(t *testing.T) {
 			t.Errorf("%v: got %v", kind, err)
 		}
 		store.wantCalls(t, 1, writes)
+	}
+}
+
+func TestDamagedLevelAllowsOnlyFormatsInUse(t *testing.T) {
+	limited := &record.Subscription{SubscriptionConfig: record.SubscriptionConfig{RateLimit: record.RateLimit{Deliveries: 1}}}
+	head := &record.Head{Primaries: record.Primaries{{}}}
+	for name, c := range map[string]struct {
+		stored        meta.Record
+		op            meta.Op
+		reads, writes int
+	}{
+		"base format":       {nil, meta.Put{Record: &record.Subscription{}}, 0, 1},
+		"new record":        {nil, meta.Put{Record: limited}, 2, 0},
+		"new rate limit":    {&record.Subscription{}, meta.Put{Record: limited}, 2, 0},
+		"rate limit in use": {limited, meta.Put{Record: limited}, 2, 1},
+		"new primaries":     {&record.Head{}, meta.Put{Record: head}, 2, 0},
+		"primaries in use":  {head, meta.Put{Record: head}, 2, 1},
+		"field of an op":    {nil, record.Append{Primary: primary.ID{Timeline: 1}}, 1, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			store := &levelStore{readErr: &queue.Error{Kind: queue.KindCorrupt}, other: c.stored}
+			_, err := record.EnforceFormatLevel(store, nil).Apply(t.Context(), c.op)
+			if queue.Is(err, queue.KindCorrupt) != (c.writes == 0) {
+				t.Errorf("got %v, want %d writes", err, c.writes)
+			}
+			store.wantCalls(t, c.reads, c.writes)
+		})
 	}
 }
