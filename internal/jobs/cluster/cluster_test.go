@@ -249,6 +249,21 @@ func TestStoppedServerLosesItsSegments(t *testing.T) {
 	}
 }
 
+func TestReplacedRegistrationIsRemovedWithoutAWait(t *testing.T) {
+	withCluster(t, 1, 0, func(t *testing.T, f *fixture) {
+		previous := f.servers[0].ID()
+		f.servers = nil
+		next := f.add(func(d *cluster.Deps) { d.Replaces = previous })
+		f.run(2)
+		if list := f.list(); len(list) != 1 || list[0].ID != next.ID() {
+			t.Errorf("got the servers %+v, want only %s", list, next.ID())
+		}
+		if _, err := f.Records.Get(t.Context(), record.ServerKey(previous)); !queue.Is(err, queue.KindNotFound) {
+			t.Errorf("reading the previous registration returned %v, want NotFound", err)
+		}
+	})
+}
+
 func TestServersThatCannotOwn(t *testing.T) {
 	withCluster(t, 1, 4, func(t *testing.T, f *fixture) {
 		unaddressed := f.add(func(d *cluster.Deps) { d.Address = "" })
