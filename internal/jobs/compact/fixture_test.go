@@ -154,7 +154,9 @@ func (f *fixture) readWith(sys *testsys.Process, topic string) map[queue.Message
 	out := make(map[queue.MessageID]readMessage)
 	m, err := sys.Topics.Open(f.T.Context(), topic)
 	f.Must(err)
-	for _, seg := range m.Segments {
+	segments, err := m.List(f.T.Context(), "", 0, false) // includes those that a fork inherits
+	f.Must(err)
+	for _, seg := range segments {
 		for off := queue.Offset(0); ; {
 			got, err := sys.LogRead.Records(f.T.Context(), logread.RecordsRequest{Topic: topic, Segment: seg.ID, Offset: off, Limit: 1000})
 			if err != nil {

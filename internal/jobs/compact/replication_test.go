@@ -104,3 +104,33 @@ func TestSweepKeepsTheObjectOfAStalledMerge(t *testing.T) {
 	f.wantMessages("after the merge", f.read("one"), want)
 	f.Audit()
 }
+
+func TestSweepKeepsMergedObjectsThatOutliveTheirTopic(t *testing.T) {
+	for name, share := range map[string]func(*fixture){
+		"fork": func(f *fixture) {
+			f.Must(f.Topics.Fork(f.T.Context(), "one", "heir", topics.Start{Kind: topics.StartLatest}))
+		},
+		"dead letters": func(f *fixture) {
+			f.CreateTopic("heir", topics.Config{})
+			f.Subscribe("one", "sub", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "heir"})
+			f.deadLetter(f.Process, "one", 3)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.prepareMerge("one")
+			merged := f.run().Objects
+			share(f)
+			want := f.read("heir")
+			if merged == 0 || len(want) == 0 {
+				t.Fatalf("got %d merged objects and %d shared messages, want some of each", merged, len(want))
+			}
+			f.Must(f.Topics.Delete(t.Context(), "one"))
+			f.collectAll()
+			f.Advance(3 * time.Hour)
+			f.Must(f.compactor(confirmedReads{f.Records}, f.Objects).CollectAll(t.Context()))
+			f.wantMessages("after the sweep", f.readWith(f.NewProcess(), "heir"), want)
+			f.Audit()
+		})
+	}
+}
