@@ -1535,8 +1535,9 @@ paths:
       summary: Store positions and renew leases.
       description: |
         Fails with `fenced`, and stores nothing, if the member was removed or one of the leases has ended. A checkpoint
-        never moves back. One with a `history` from before a failover is stored only up to the first lost message. On
-        PostgreSQL, one without a `history` that is past the end of its segment is `fenced`.
+        never moves back. One with a `history` from before a failover is stored only up to the first lost message. One
+        that is past the end of its segment is `invalid_argument`, or `fenced` if it has no `history` and the database may
+        have failed over.
       requestBody:
         required: true
         content:

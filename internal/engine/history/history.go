@@ -48,6 +48,10 @@ func New(store meta.Store, id primary.ID, clock queue.Clock) *Service {
 // CanFailOver reports whether the store has a primary that another one can replace.
 func (s *Service) CanFailOver() bool { return s.primary != primary.ID{} }
 
+// MayHaveFailedOver reports whether the primary can be a promoted standby. A database is on timeline 1 until its first
+// promotion, and a hidden timeline rules nothing out.
+func (s *Service) MayHaveFailedOver() bool { return s.CanFailOver() && s.primary.Timeline != 1 }
+
 // Enabled reports whether heads record their primaries and readers get tokens. Below record.FormatFailover, older servers
 // may be running, which would reject both. presented is the request's token, if any. It shows that the level was raised,
 // which this process may not have noticed yet.

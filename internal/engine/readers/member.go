@@ -371,9 +371,9 @@ func (p *progress) applyCheckpoints(
 }
 
 // pastTheEnd returns the error for a checkpoint beyond its segment. Without a token, a failover may be the cause. The member
-// is then told to join again, which returns it to the stored checkpoints.
+// is then told to join again, which returns it to the stored checkpoints. Invalid would stop a client that has made no mistake.
 func (s *Service) pastTheEnd(r *Report, at *record.SegmentLease, h *record.Head) error {
-	if s.History.CanFailOver() && r.Histories[at.Segment] == "" {
+	if s.History.MayHaveFailedOver() && r.Histories[at.Segment] == "" {
 		return fenced(r, fmt.Sprintf("offset %d is past the end of segment %s, %d, perhaps after a failover; join again", at.Offset, at.Segment, h.Next))
 	}
 	return queue.Invalid("offset", uint64(h.Next), "%d is past the end of segment %s, %d", at.Offset, at.Segment, h.Next)

@@ -226,6 +226,14 @@ func TestLostSealOfATopicReopensFinishedSegments(t *testing.T) {
 	})
 }
 
+func TestCheckpointPastTheEndIsInvalidBeforeAnyFailover(t *testing.T) {
+	withFailovers(t, 1, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
+		fx.sendUnique(3)
+		member := fx.join("a")
+		teststore.WantCode(t, fx.Readers.Checkpoint(fx.ctx, member.report(member.at(0, 4))), queue.CodeInvalidArgument)
+	})
+}
+
 func TestCheckpointOfAnotherPrimaryIsStoredUpToTheCommonPoint(t *testing.T) {
 	withFailovers(t, 1, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
 		fx.sendUnique(3)
