@@ -34,10 +34,16 @@ type member struct {
 
 func (p *peers) newMember(i *instance) ownership.Router {
 	w := p.w
-	m := cluster.New(cluster.Deps{
+	deps := cluster.Deps{
 		Meta: &metaNet{w.net, i}, IDs: w.ids.ids(), Clock: w.clock(i.skew), Transport: peerNet{p, i},
 		Address: fmt.Sprintf("http://i%d.invalid", i.number), CommitInterval: w.profile.commitInterval,
-	})
+	}
+	for _, previous := range w.instances {
+		if previous.retired && previous.pool == i.pool { // the same process before a failover
+			deps.Replaces = p.members[previous].ID()
+		}
+	}
+	m := cluster.New(deps)
 	p.byID[m.ID()] = i
 	p.members[i] = &member{Member: m}
 	return m
