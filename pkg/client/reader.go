@@ -59,8 +59,8 @@ type ReaderOptions struct {
 	// goroutines as the handler.
 	Flush func() error
 	// OnError, if set, is called with errors that do not end Run. It must not block. A *DroppedError means that the
-	// reader has missed messages, and a *RewoundError that a failover has taken back its position. Without OnError, both
-	// are logged to the client's logger.
+	// reader has missed messages, a *RewoundError that a failover has taken back its position, and a *GroupRecreatedError
+	// that its group may have skipped messages. Without OnError, these are logged to the client's logger.
 	OnError func(error)
 }
 
@@ -116,13 +116,16 @@ func NewReader(c *Client, topic string, o ReaderOptions) (*Reader, error) {
 // began, and a cut means Earliest.
 func (r *Reader) Run(ctx context.Context, handle func(ctx context.Context, m *Received) error) error {
 	from, began := r.o.Start, r.c.clock()
+	var rejoin rejoinState
 	for {
 		s := newReadSession(r, from, handle)
+		s.rejoin = rejoin
 		restart, err := s.run(ctx)
 		if !restart {
 			return err
 		}
 		r.o.OnError(err)
+		rejoin = s.stateForRejoin()
 		if errors.Is(err, ErrTopicReplaced) && from.Cut != nil {
 			from = Position{Word: Earliest}
 		} else if from.Word == Latest && from.Time == 0 {

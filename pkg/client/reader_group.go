@@ -99,6 +99,8 @@ type membership struct {
 	epoch queue.Epoch // 0 while the reader is not a member
 	// history is that of the last assignment.
 	history string
+	// identified is set once identifyGroup has succeeded.
+	identified bool
 	// interval is the time between heartbeats, derived from the shortest lease in the group.
 	interval     time.Duration
 	checkpointed time.Time
@@ -187,6 +189,11 @@ func (s *readSession) checkpointRequest() *wire.CheckpointRequest {
 func (s *readSession) heartbeat(ctx context.Context) {
 	m, sentAt, out := s.member, time.Now(), new(wire.Assignment)
 	if !s.joined() {
+		if err := s.reportRewinds(ctx); err != nil {
+			s.recordResult(ctx, &s.syncs, err)
+			return
+		}
+		sentAt = time.Now()
 		in := &wire.JoinRequest{Member: m.name, Lease: Seconds(s.o.Lease), Start: &s.from}
 		if !s.recordResult(ctx, &s.syncs, s.post(ctx, &request{op: "join", in: in, out: out}, "readers", s.o.Group, "join")) {
 			return
@@ -216,6 +223,7 @@ func (s *readSession) heartbeat(ctx context.Context) {
 	s.applyGrants(out.Segments, out.Sealed)
 	s.synced = s.synced.Add(-min(time.Since(sentAt), m.interval/2)) // capped, so that slow requests leave time to read
 	s.releaseExcess(out)
+	s.identifyGroup(ctx)
 }
 
 func outOfGroup(err error) bool {
@@ -261,14 +269,18 @@ func (s *readSession) checkpoint(ctx context.Context) {
 	}
 }
 
-// groupAtEnd reports whether the whole group has nothing left to read. A dead member may still have unread messages.
-func (s *readSession) groupAtEnd(ctx context.Context) bool {
-	s.checkpoint(ctx)
-	var g *ReaderGroup
-	err := s.withGroupTimeout(ctx, "get reader group", func(ctx context.Context) (err error) {
+func (s *readSession) groupStatus(ctx context.Context) (g *ReaderGroup, err error) {
+	err = s.withGroupTimeout(ctx, "get reader group", func(ctx context.Context) (err error) {
 		g, err = s.c.GetReaderGroup(ctx, s.topic, s.o.Group)
 		return err
 	})
+	return g, err
+}
+
+// groupAtEnd reports whether the whole group has nothing left to read. A dead member may still have unread messages.
+func (s *readSession) groupAtEnd(ctx context.Context) bool {
+	s.checkpoint(ctx)
+	g, err := s.groupStatus(ctx)
 	if outOfGroup(err) || err == nil && g.Sealed {
 		return false // the next heartbeat handles these cases
 	}

@@ -68,6 +68,7 @@ type readSession struct {
 	cursor  string        // used without a group
 	member  *membership   // nil without a group
 	term    *term
+	rejoin  rejoinState
 
 	segments map[queue.SegmentID]*heldSegment
 	ready    []*heldSegment // segments that wait for a readTask
@@ -465,6 +466,9 @@ func logLosses(logger *slog.Logger, topic string) func(error) {
 		}
 		if rewound, ok := errors.AsType[*RewoundError](err); ok {
 			logger.Warn("spillway: a failover has rewound a reader", "topic", topic, "error", rewound)
+		}
+		if recreated, ok := errors.AsType[*GroupRecreatedError](err); ok {
+			logger.Warn("spillway: a reader group may have missed messages", "topic", topic, "error", recreated)
 		}
 	}
 }

@@ -181,6 +181,60 @@ func TestReaderFromLatestSkipsNothingInAFailover(t *testing.T) {
 	}
 }
 
+func TestFencedMemberReportsWhatAFailoverDid(t *testing.T) {
+	for name, tc := range map[string]struct{ messagesLost, groupLost, otherMember bool }{
+		"takeover after a restart":           {otherMember: true},
+		"takeover after a loss":              {messagesLost: true, otherMember: true},
+		"the member recreates the group":     {messagesLost: true, groupLost: true},
+		"another member recreates the group": {messagesLost: true, groupLost: true, otherMember: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFailovers(t, 1, record.FormatFailover, func(t *testing.T, fx *failoverFixture) {
+				o := client.ReaderOptions{Group: groupName, Start: client.Position{Word: client.Latest}}
+				id := fx.Topic(ordersTopic).Open[0].ID
+				fx.send(1)
+				advance(time.Minute)
+				standby := fx.database.Clone()
+				reader := fx.startReader(o)
+				if !tc.groupLost {
+					standby = fx.database.Clone()
+				}
+				fx.sendUnique(3)
+				fx.wantEachHandledOnce()
+				if !tc.messagesLost {
+					standby = fx.database
+				}
+				// The lease runs out, so the member cannot read again before its heartbeat is fenced.
+				reader.cutOff.Store(true)
+				fx.promote(standby)
+				fx.send(4)
+				if tc.otherMember {
+					fx.startReader(o)
+				}
+				advance(3 * lease)
+				reader.cutOff.Store(false)
+
+				var got, want []error
+				for _, err := range fx.wantEachHandledOnce() {
+					if isError[*client.RewoundError](err) || isError[*client.GroupRecreatedError](err) {
+						got = append(got, err)
+					}
+				}
+				if tc.messagesLost {
+					want = append(want, &client.RewoundError{Segment: id, From: 4, To: 1})
+				}
+				if tc.groupLost && tc.otherMember {
+					want = append(want, &client.GroupRecreatedError{Group: groupName, Unread: map[queue.SegmentID]queue.Offset{id: 1}})
+				}
+				if fmt.Sprint(got) != fmt.Sprint(want) {
+					t.Errorf("got the reports %v, want %v", got, want)
+				}
+				fx.Must(reader.stop())
+			})
+		})
+	}
+}
+
 // The reader learns from the old primary that the segment has ended, and tells the new one.
 func TestLostSealDoesNotFinishASegment(t *testing.T) {
 	for _, group := range []string{groupName, ""} {

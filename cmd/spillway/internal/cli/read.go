@@ -197,13 +197,12 @@ func (p *logPrinter) message(ctx context.Context, m *client.Received) error {
 }
 
 func (p *logPrinter) onError(err error) {
-	rewound, isRewound := errors.AsType[*client.RewoundError](err)
 	switch dropped, isDropped := errors.AsType[*client.DroppedError](err); {
 	case isDropped:
 		p.dropped, p.segmentRemoved = p.dropped+dropped.Count, p.segmentRemoved || dropped.Count == 0
 		_, _ = fmt.Fprintln(p.report.w, "spillway:", dropped)
-	case isRewound:
-		_, _ = fmt.Fprintln(p.report.w, "spillway:", rewound)
+	case errors.As(err, new(*client.RewoundError)), errors.As(err, new(*client.GroupRecreatedError)):
+		_, _ = fmt.Fprintln(p.report.w, "spillway:", err)
 	case errors.Is(err, client.ErrTopicReplaced):
 		_, _ = fmt.Fprintln(p.report.w, "spillway: the name now refers to another topic; reading that topic")
 	case queue.Is(err, queue.KindFenced):
