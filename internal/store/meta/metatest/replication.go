@@ -74,6 +74,12 @@ func testReplication(t *testing.T, h Harness) {
 	if err := s.Barrier().Wait(t.Context()); err != nil {
 		t.Errorf("a barrier from after the failover: %v", err)
 	}
+	if closer, ok := inner.(interface{ Close() }); ok {
+		closer.Close()
+		if _, err := old.Apply(t.Context(), lost); !errors.Is(err, primary.ErrReplaced) {
+			t.Errorf("the closed store of the old primary returned %v, want the failover as the cause", err)
+		}
+	}
 }
 
 // resultsRestingOn returns calls whose results prove that create has taken effect, although they change nothing.

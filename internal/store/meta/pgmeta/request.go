@@ -69,6 +69,9 @@ func (s *Store) write(ctx context.Context, ops []meta.Op) (_ []meta.Result, err 
 		case <-ctx.Done():
 			return r.abandon(meta.Canceled(ctx, opWrite))
 		case <-s.closed:
+			if err := s.db.Primary().Admit(opWrite); err != nil { // a server closes the stores of a replaced primary
+				return r.abandon(err)
+			}
 			return r.abandon(&queue.Error{Op: opWrite, Kind: queue.KindUnavailable, Message: "the store is closed"})
 		}
 	}
