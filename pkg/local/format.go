@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/http"
 
+	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -25,6 +27,22 @@ func RaiseFormatLevel(ctx context.Context, dir string, level int) error {
 	}
 	err = record.RaiseFormatLevel(ctx, opened.meta, queue.NewIDs(nil), record.FormatLevel(level))
 	return errors.Join(err, opened.close())
+}
+
+// planFormatUpgrade makes the server call upgradeFormatLevel once it listens, so that a start that fails earlier leaves the
+// folder usable by the previous version. The caller's Prepare follows, because it may need the new level.
+func planFormatUpgrade(ctx context.Context, records meta.Store, config *server.Config) error {
+	if level, err := record.ReadFormatLevel(ctx, records); err == nil && level >= record.FormatLatest {
+		return level.CheckSupported()
+	}
+	prepare := config.Prepare
+	config.Prepare = func(api http.Handler) error {
+		if err := upgradeFormatLevel(ctx, records, config.Logger); err != nil || prepare == nil {
+			return err
+		}
+		return prepare(api)
+	}
+	return nil
 }
 
 // upgradeFormatLevel raises a data folder to the latest format level. No older server shares the folder, and a rollback

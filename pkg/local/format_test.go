@@ -2,7 +2,9 @@ package local
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"net"
 	"strings"
 	"testing"
 
@@ -11,6 +13,28 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
+
+func TestBusyPortLeavesTheFormatLevel(t *testing.T) {
+	ctx, dir := t.Context(), t.TempDir()
+	opened := new(stores)
+	if err := opened.open(dir, false); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(record.RaiseFormatLevel(ctx, opened.meta, queue.NewIDs(nil), 6), opened.close()); err != nil {
+		t.Fatal(err)
+	}
+	busy, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = busy.Close() })
+	if _, err := Start(ctx, Options{Dir: dir, Listen: busy.Addr().String()}); !queue.Is(err, queue.KindUnavailable) {
+		t.Fatalf("got %v, want an address in use", err)
+	}
+	if err := RaiseFormatLevel(ctx, dir, 6); err != nil {
+		t.Errorf("the level is no longer 6: %v", err)
+	}
+}
 
 func TestUpgradeFormatLevel(t *testing.T) {
 	const latest = record.FormatLatest

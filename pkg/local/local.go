@@ -139,7 +139,7 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	if err := record.InitFormatLevelIfEmpty(ctx, opened.meta, opened.meta, queue.NewIDs(nil)); err != nil {
 		return nil, errors.Join(err, opened.close())
 	}
-	if err := upgradeFormatLevel(ctx, opened.meta, o.Logger); err != nil {
+	if err := planFormatUpgrade(ctx, opened.meta, &config); err != nil {
 		return nil, errors.Join(err, opened.close())
 	}
 	swept, err := record.FindSweptUntil(ctx, opened.meta, queue.MillisOf(time.Now()))

@@ -229,6 +229,9 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 // serve runs the server until ctx is canceled, and reloads its configuration on each signal from reloads.
 func (a *app) serve(ctx context.Context, cfg *serverConfig, reloads <-chan os.Signal) (err error) {
 	f, o, logger := cfg.flags, cfg.options, cfg.options.Logger
+	if err := a.validateBeforeRaise(context.WithoutCancel(ctx), cfg); err != nil {
+		return err
+	}
 	server := &runningServer{started: cfg}
 	o.Prepare = func(api http.Handler) error {
 		server.api = api

@@ -11,6 +11,8 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/reconcile"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
+	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -39,6 +41,9 @@ func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
 	compared := false
 	compare := func(records dryrun.Records) error {
 		compared = true
+		if o.Shared == nil && belowLatestFormat(ctx, records) {
+			a.notify("a start permanently raises the format level of the data folder to %d; make a backup first if you may roll back", record.FormatLatest)
+		}
 		records, err := dryrun.AfterStart(ctx, records, o.Shared != nil)
 		if err != nil {
 			return err
@@ -68,6 +73,39 @@ func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
 	}
 	a.notify("the configuration is valid; it was not compared with the data: %s", exit.Line(err, ""))
 	return nil
+}
+
+// validateBeforeRaise finds the mistakes that would otherwise fail a start only after it has permanently raised the format
+// level of the data folder.
+func (a *app) validateBeforeRaise(ctx context.Context, cfg *serverConfig) error {
+	o, addressDir := &cfg.options, filepath.Dir(cfg.flags.addressFile)
+	if o.Shared != nil || len(cfg.declared) == 0 && isFolder(addressDir) {
+		return nil
+	}
+	raises := false
+	err := a.ReadRecords(ctx, *o, func(records dryrun.Records) error {
+		raises = belowLatestFormat(ctx, records)
+		if !raises {
+			return nil
+		}
+		if !isFolder(addressDir) {
+			return exit.Usagef("--address-file: the folder %s does not exist", addressDir)
+		}
+		records, err := dryrun.AfterStart(ctx, records, false)
+		if err != nil {
+			return err
+		}
+		return cfg.declared.DryRun(ctx, records, o.reconcileOptions(), nil)
+	})
+	if raises && !errors.Is(err, reconcile.ErrAppliesOnce) {
+		return err
+	}
+	return nil // the start itself creates a missing folder, and reports an unreadable one
+}
+
+func belowLatestFormat(ctx context.Context, records dryrun.Records) bool {
+	level, err := record.ReadFormatLevel(ctx, overlaymeta.New(records))
+	return err == nil && level < record.FormatLatest
 }
 
 func isFolder(path string) bool {
