@@ -127,7 +127,9 @@ func (s *Server) apiDeps(g *generation) rest.Deps {
 		ProducerLinger: o.ProducerLinger, Deployment: o.Deployment, Problems: s.problems,
 	}
 	if g.peers != nil {
-		deps.Cluster = clusterView{member: g.peers.member, records: g.records, address: advertisedURL(o.AdvertiseURL, s.url)}
+		deps.Cluster = clusterView{
+			member: g.peers.member, records: g.records, address: advertisedURL(o.AdvertiseURL, s.url), postgres: g.stores.Primary != nil,
+		}
 	}
 	if o.Console {
 		deps.Console = console.New()

@@ -15,9 +15,10 @@ import (
 
 // clusterView implements rest.Cluster.
 type clusterView struct {
-	member  *cluster.Member
-	records meta.Store
-	address string
+	postgres bool
+	member   *cluster.Member
+	records  meta.Store
+	address  string
 }
 
 func (v clusterView) ID() string {
@@ -44,7 +45,7 @@ func (v clusterView) List(ctx context.Context) (list wire.ServerList, _ error) {
 		return list, err
 	}
 	self := servers[slices.IndexFunc(servers, func(s cluster.ServerStatus) bool { return s.ID == v.member.ID() })]
-	list.FormatLevel = rest.DescribeFormatLevel(level)
+	list.FormatLevel = rest.DescribeFormatLevel(level, v.postgres)
 	list.Ownership.State = ownershipState(level, self.Server, self.Server)
 	for _, s := range servers {
 		version, _ := s.Program()

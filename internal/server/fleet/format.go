@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/jobs/cluster"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -52,7 +53,7 @@ func (s *Stores) adoptFormatLevel(ctx context.Context, logger *slog.Logger) erro
 	if err := level.CheckSupported(); err != nil {
 		return err
 	}
-	if step := level.RemainingStep(); step != "" {
+	if step := rest.DescribeFormatLevel(level, s.DB != nil).Message; step != "" {
 		logger.Warn(step)
 	}
 	return s.lockOutOlderPrograms(ctx, level)

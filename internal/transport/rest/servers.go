@@ -33,7 +33,7 @@ func (s *server) listServers(c *requestContext) (err error) {
 		if err != nil {
 			return err
 		}
-		list.FormatLevel = DescribeFormatLevel(level)
+		list.FormatLevel = DescribeFormatLevel(level, false)
 		list.Ownership.State = wire.OwnershipLambda
 	default:
 		list.Ownership.State = wire.OwnershipEmbedded
@@ -53,9 +53,20 @@ func (s *server) listServers(c *requestContext) (err error) {
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
-// DescribeFormatLevel returns the API's description of shared storage that has a level.
-func DescribeFormatLevel(level record.FormatLevel) wire.FormatLevel {
-	return wire.FormatLevel{Level: int(level), Supported: int(record.FormatLatest), Message: level.RemainingStep()}
+// DescribeFormatLevel returns the API's description of shared storage that has a level, on PostgreSQL or else on AWS.
+func DescribeFormatLevel(level record.FormatLevel, postgres bool) wire.FormatLevel {
+	message := level.RemainingStep() // ends with the command
+	switch {
+	case message == "":
+	case postgres:
+		message += " --postgres URL"
+	default:
+		message += " --aws --table NAME --bucket NAME"
+	}
+	if postgres && level < record.FormatFailover {
+		message = "readers can skip messages after a failover to an asynchronous standby: " + message
+	}
+	return wire.FormatLevel{Level: int(level), Supported: int(record.FormatLatest), Message: message}
 }
 
 func explainOwnership(state string) wire.Ownership {

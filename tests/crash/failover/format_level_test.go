@@ -23,7 +23,7 @@ func TestFormatLevelWithThePreviousVersion_Smoke(t *testing.T) {
 	previous, current := program(process.BuildCommit(t, previousVersion)), program(process.Build(t))
 
 	t.Run("upgrade and restore", func(t *testing.T) {
-		const step = "spillway format-level --raise 7"
+		const step = "spillway format-level --raise 7 --postgres URL"
 		db := servers.Database(t)
 		old := previous.serve(t, db)
 		upgraded := current.serve(t, db)
@@ -31,9 +31,11 @@ func TestFormatLevelWithThePreviousVersion_Smoke(t *testing.T) {
 			return strings.Contains(current.expect(t, 0, "", "servers", "--endpoint", upgraded.URL()), old.Addr) &&
 				strings.Contains(previous.expect(t, 0, "", "servers", "--endpoint", old.URL()), upgraded.Addr)
 		})
-		expectInLog(t, upgraded, step)
-		current.expect(t, 0, step, "status", "--endpoint", upgraded.URL())
-		current.expect(t, 0, step, "doctor", "--postgres", db)
+		for _, want := range []string{step, "readers can skip messages"} {
+			expectInLog(t, upgraded, want)
+			current.expect(t, 0, want, "status", "--endpoint", upgraded.URL())
+			current.expect(t, 0, want, "doctor", "--postgres", db)
+		}
 		current.expect(t, 4, old.Addr, "format-level", "--postgres", db, "--raise", "7", "--yes")
 		stopServer(t, old)
 		stopServer(t, previous.serve(t, db))

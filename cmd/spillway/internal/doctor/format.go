@@ -2,14 +2,25 @@ package doctor
 
 import "github.com/spillway-mq/spillway/internal/store/meta/record"
 
-func checkFormatLevel(c check, level record.FormatLevel) Finding {
+// checkFormatLevel takes the flags that select the storage, and the effect of a level below the latest.
+func checkFormatLevel(c check, level record.FormatLevel, flags, effect string) Finding {
 	switch {
 	case level > record.FormatLatest:
 		return c.bad(Fail, "upgrade Spillway", "level %d is newer than this program's level %d", level, record.FormatLatest)
 	case level < record.FormatLatest:
-		return c.bad(Warn, record.FormatLatest.RaiseAdvice(), "level %d of %d, so the features of the higher levels are off", level, record.FormatLatest)
+		return c.bad(Warn, record.FormatLatest.RaiseAdvice()+" "+flags, "level %d of %d, so %s", level, record.FormatLatest, effect)
 	}
 	return c.ok("level %d", level)
+}
+
+const featuresOff = "the features of the higher levels are off"
+
+func checkDatabaseFormatLevel(c check, level record.FormatLevel) Finding {
+	effect := featuresOff
+	if level < record.FormatFailover {
+		effect += ", and readers can skip messages after a failover to an asynchronous standby"
+	}
+	return checkFormatLevel(c, level, "--postgres URL", effect)
 }
 
 func checkTableFormatLevel(f *Facts) Finding {
@@ -17,5 +28,5 @@ func checkTableFormatLevel(f *Facts) Finding {
 	if failure := f.FormatLevel.Failure; failure != nil {
 		return c.unchecked(failure, "dynamodb:GetItem and dynamodb:Query", "")
 	}
-	return checkFormatLevel(c, f.FormatLevel.Value)
+	return checkFormatLevel(c, f.FormatLevel.Value, "--aws --table NAME --bucket NAME", featuresOff)
 }
