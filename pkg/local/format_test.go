@@ -20,7 +20,7 @@ func TestBusyPortLeavesTheFormatLevel(t *testing.T) {
 	if err := opened.open(dir, false); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(record.RaiseFormatLevel(ctx, opened.meta, queue.NewIDs(nil), 6), opened.close()); err != nil {
+	if err := errors.Join(meta.Commit(ctx, opened.meta, meta.Put{Record: &record.Format{Level: 6}, Version: 1}), opened.close()); err != nil {
 		t.Fatal(err)
 	}
 	busy, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
