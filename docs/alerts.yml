@@ -123,13 +123,22 @@ groups:
           summary: "{{ $labels.instance }} has read a damaged record. Its log names the record."
           runbook: docs/guides/backup-and-recovery.md#damaged-records
 
+      - alert: SpillwayDiskNearlyFull
+        expr: spillway_disk_free_bytes and spillway_disk_nearly_full == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has only {{ $value | humanize }}B free."
+          description: "For the largest topics, run: spillway status"
+          runbook: docs/guides/troubleshooting.md#disk_nearly_full
+
       # A full disk does not fail /readyz, so that consumers can drain the topics.
       - alert: SpillwayDiskFull
         expr: increase(spillway_disk_full_failures_total[5m]) > 0
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, and writes are failing."
-          runbook: docs/reference/failures.md#data-folder
+          runbook: docs/guides/troubleshooting.md#disk_full
 
       - alert: SpillwayServerErrors
         expr: |

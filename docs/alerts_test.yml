@@ -168,11 +168,14 @@ tests:
     input_series:
       - {series: 'up{job="spillway", instance="a"}', values: 1x30}
       - {series: 'spillway_disk_full_failures_total{instance="a"}', values: 0x5 3x24}
+      - {series: 'spillway_disk_free_bytes{instance="a"}', values: 1000x30}
+      - {series: 'spillway_disk_nearly_full{instance="a"}', values: 1x10 0x19}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 7m
         exp_samples:
           - {labels: '{alertname="SpillwayDiskFull", instance="a"}', value: 1}
+          - {labels: '{alertname="SpillwayDiskNearlyFull", instance="a"}', value: 1}
       - expr: ALERTS
         eval_time: 20m
         exp_samples: []

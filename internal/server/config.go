@@ -13,6 +13,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
@@ -96,6 +97,8 @@ type Options struct {
 	Presigner blob.Presigner
 	// Deployment identifies the stores to clients; see DeploymentID. It may be empty.
 	Deployment string
+	// Disk is the volume of a data folder, or nil on other storage.
+	Disk *diskspace.Volume
 	// Profile is the kind of deployment. It defaults to system.Embedded.
 	Profile system.Profile
 	// Bind replaces Meta, Blob and Maintenance for storage that can fail over. It returns stores on the newest primary,

@@ -90,7 +90,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	}
 	sys := system.New(system.Deps{
 		Meta: g.records, Blob: g.objects, Primary: g.stores.primaryID(), Presigner: o.Presigner, IDs: ids, Logger: o.Logger,
-		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, Router: router,
+		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, Router: router, Disk: o.Disk,
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
@@ -135,7 +135,7 @@ func (s *Server) apiDeps(g *generation) rest.Deps {
 		deps.Console = console.New()
 	}
 	if o.Objects != nil {
-		deps.Objects = o.Objects(g.objects)
+		deps.Objects = o.Objects(o.Disk.GuardUploads(g.objects))
 	}
 	if m := g.stores.Maintenance; m != nil {
 		deps.Check, deps.Backup = m.checkHandler(s.lifetime, g.sys), m.backupHandler(s.lifetime, o.Logger)

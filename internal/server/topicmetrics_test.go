@@ -237,8 +237,8 @@ func TestNamedMetricsAreServed(t *testing.T) {
 				if strings.HasPrefix(name, "spillway_outbox_") {
 					continue // package outboxes checks these
 				}
-				if name == "spillway_disk_full_failures_total" {
-					continue // only a data folder has it, and package local checks it
+				if strings.HasPrefix(name, "spillway_disk_") {
+					continue // only a data folder has these, and package local checks them
 				}
 				if !strings.Contains(text, "\n"+name+"{") && !strings.Contains(text, "# TYPE "+name+" ") {
 					t.Errorf("%s names %s, which is not served", file, name)

@@ -39,6 +39,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/damage"
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -55,6 +56,8 @@ type Deps struct {
 	// Primary is the database server that the stores are bound to, or zero if they cannot fail over. A system lasts no
 	// longer than its primary: see package primary.
 	Primary primary.ID
+	// Disk is the volume of a data folder, or nil on other storage.
+	Disk *diskspace.Volume
 	// Profile adapts the services to the kind of deployment.
 	Profile Profile
 	// IDs defaults to random IDs, and Clock to time.Now.
@@ -220,7 +223,7 @@ func New(d Deps) *System {
 	})
 	s.Produce = produce.New(produce.Deps{
 		Meta: d.Meta, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
-		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Acknowledged: d.Acknowledged, Payloads: payloads, Logger: d.Logger,
+		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Acknowledged: d.Acknowledged, Disk: d.Disk, Payloads: payloads, Logger: d.Logger,
 		CommitInterval: d.Profile.commitInterval, NoGroupCommit: d.Profile.noGroupCommit, GroupPayload: d.Profile.GroupPayload,
 		SaveWriteUnits: d.Profile.SaveWriteUnits, CacheWrites: d.Profile.CacheWrites, Router: d.Router,
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/backup"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -71,6 +72,8 @@ type stores struct {
 	files *fileblob.Store
 	meta  *boltmeta.Store
 	key   [signedurl.KeyBytes]byte
+	// disk is nil unless a server uses the stores.
+	disk *diskspace.Volume
 	// repairKeys is boltmeta.Options.RepairKeys.
 	repairKeys bool
 }

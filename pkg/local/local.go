@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -81,6 +82,9 @@ type Options struct {
 	Logger *slog.Logger
 	// Version is the label of the metric spillway_build_info.
 	Version string
+	// DiskReserve is the free space, in bytes, below which new messages are refused, so that consuming and deleting
+	// still work. 0 means a fifth of the volume, up to 256 MiB. A negative value means no reserve.
+	DiskReserve int64
 }
 
 // Config returns the options that do not concern the data folder.
@@ -127,7 +131,7 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	if err := config.Validate(); err != nil {
 		return nil, err // before a folder is created
 	}
-	opened := new(stores)
+	opened := &stores{disk: diskspace.New(o.Dir, diskspace.Options{Reserve: o.DiskReserve})}
 	if err := opened.open(o.Dir, false); err != nil {
 		return nil, errors.Join(err, opened.close())
 	}
@@ -149,7 +153,7 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	signer := signedurl.NewSigner(opened.key)
 	options := server.Options{
 		Config: config, Meta: opened.meta, Blob: opened.files, Presigner: signer, Targets: topics.LocalTargets(), PayloadsSweptUntil: swept,
-		Ready: opened.ready, StoreMetrics: storeCollector{opened}, CloseStores: opened.close, Listener: listener,
+		Ready: opened.ready, StoreMetrics: storeCollector{opened}, CloseStores: opened.close, Listener: listener, Disk: opened.disk,
 		Deployment:  server.DeploymentID(opened.key[:]),
 		Objects:     func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 		Maintenance: &server.Maintenance{Records: opened.meta, Folder: absolute(o.Dir), File: objectPaths(o.Dir), Backup: opened.backup},

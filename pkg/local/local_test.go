@@ -376,6 +376,7 @@ func TestMetrics(t *testing.T) {
 		for _, want := range []string{
 			`spillway_build_info{version="1.2.3"} 1`, `spillway_store_operations_total{operation="append"} 1`,
 			`route="/v1/topics/{topic}/messages"`, "spillway_meta_commits_total", "go_goroutines",
+			"spillway_disk_size_bytes ", "spillway_disk_free_bytes ", "spillway_disk_reserve_bytes ", "spillway_disk_nearly_full ",
 			"spillway_disk_full_failures_total 0", // named in docs/alerts.yml
 		} {
 			if !strings.Contains(string(data), want) {

@@ -18,7 +18,7 @@ func (c storeCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (c storeCollector) Collect(out chan<- prometheus.Metric) {
-	for _, metric := range c.read() {
+	for _, metric := range append(c.read(), c.readDisk()...) {
 		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(metric.name, metric.help, nil, nil), metric.kind, metric.value)
 	}
 }
@@ -38,10 +38,29 @@ func (c storeCollector) read() []sample {
 		{"spillway_meta_file_bytes", "Size of the metadata file.", gauge, float64(m.FileBytes)},
 		{
 			"spillway_disk_full_failures_total",
-			"Writes to the data folder that failed because its disk was full.", counter, float64(m.DiskFull) + float64(o.DiskFull),
+			"Writes to the data folder that failed or were refused because its disk was full.",
+			counter, float64(m.DiskFull) + float64(o.DiskFull) + float64(c.s.disk.Refusals()),
 		},
 		{"spillway_objects_written_bytes_total", "Bytes written to object files.", counter, float64(o.BytesWritten)},
 		{"spillway_objects_fsyncs_total", "Syncs of object files and folders.", counter, float64(o.Fsyncs)},
 		{"spillway_objects_packs", "Pack files in the data folder.", gauge, float64(o.Packs)},
+	}
+}
+
+func (c storeCollector) readDisk() []sample {
+	u := c.s.disk.Usage()
+	if u.Total == 0 {
+		return nil // zeros would claim that the disk is full
+	}
+	short := 0.0
+	if c.s.disk.Short() {
+		short = 1
+	}
+	const gauge = prometheus.GaugeValue
+	return []sample{
+		{"spillway_disk_size_bytes", "Size of the volume that holds the data folder.", gauge, float64(u.Total)},
+		{"spillway_disk_free_bytes", "Free space on that volume, including the reserve.", gauge, float64(u.Free)},
+		{"spillway_disk_reserve_bytes", "Free space below which sends are refused.", gauge, float64(u.Reserve)},
+		{"spillway_disk_nearly_full", "1 if the volume is nearly full or full, else 0.", gauge, short},
 	}
 }

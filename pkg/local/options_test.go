@@ -53,7 +53,7 @@ func TestConfigCopiesEveryOption(t *testing.T) {
 		config := reflect.ValueOf(o.Config())
 		got := slices.DeleteFunc(slices.Clone(configFields), func(name string) bool { return config.FieldByName(name).IsZero() })
 		want := []string{option.Name}
-		if option.Name == "Dir" || option.Name == "ShareRecords" {
+		if option.Name == "Dir" || option.Name == "ShareRecords" || option.Name == "DiskReserve" {
 			want = nil // Start uses them itself
 		}
 		if !slices.Equal(got, want) {

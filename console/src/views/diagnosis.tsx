@@ -31,6 +31,8 @@ const titles: Record<string, string> = {
   unconfirmed: "Unconfirmed",
   outbox_unavailable: "Outbox unavailable",
   outbox_stopped: "Outbox stopped",
+  disk_full: "Disk full",
+  disk_nearly_full: "Disk nearly full",
   failover_loss: "Lost in a failover",
   outbox_stalled: "Outbox stalled",
   outbox_rejected: "Rejected outbox rows",

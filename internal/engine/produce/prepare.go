@@ -15,6 +15,9 @@ import (
 // Prepared is an encoded batch that is appended in one transaction with the ops of its caller. It is not safe for
 // concurrent use.
 type Prepared struct {
+	// Transfer says that the messages are copies of stored ones, which may use a part of the disk's reserve.
+	Transfer bool
+
 	attempt *attempt
 	plan    *plan
 	// stored says that the refs point to the bodies: to an object that exists, or to payload.
@@ -80,9 +83,18 @@ func (b *Prepared) Topic() *topics.Map { return b.attempt.topic }
 //   - *meta.ConditionFailed: the condition of one of ops failed, or another writer has used a dedup ID.
 //   - Sealed, Fenced, NotFound: the topic no longer accepts the messages.
 //   - TooLarge: the batch has more segments and dedup IDs than fit into the transaction. Prepare fewer messages.
-//   - Throttled, Unavailable: nothing was appended. After queue.MaxCommitDelay the batch must be prepared again.
+//   - Throttled, Unavailable, Full: nothing was appended. After queue.MaxCommitDelay the batch must be prepared again.
 //   - OutcomeUnknown: the guard's record shows whether the transaction took effect.
 func (b *Prepared) Commit(ctx context.Context, ops ...meta.Op) ([]meta.Result, error) {
+	disk, size := b.attempt.Disk, int64(b.Size())
+	acquire := disk.Acquire
+	if b.Transfer {
+		acquire = disk.AcquireForTransfer
+	}
+	if err := acquire(size); err != nil {
+		return nil, err
+	}
+	defer disk.Release(size)
 	commitCtx, cancel := context.WithTimeout(ctx, queue.CommitTimeout)
 	defer cancel()
 	results, err := b.commit(commitCtx, ops)

@@ -40,6 +40,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -71,6 +72,8 @@ type Deps struct {
 	Produced func(topic queue.TopicID, messages int)
 	// Acknowledged, unless nil, is called with the result of each request. It must not change or keep runs.
 	Acknowledged func(topic string, runs []Run)
+	// Disk, unless nil, refuses messages that would use its reserve.
+	Disk *diskspace.Volume
 	// Payloads says whether the store deletes expired payload records by itself.
 	Payloads record.PayloadExpiry
 	// CommitInterval is the shortest time between two group commits of a topic while three or more requests overlap.
@@ -156,6 +159,11 @@ func (s *Service) produce(ctx context.Context, req *request) (Result, error) {
 	if err := req.validate(); err != nil {
 		return Result{}, err
 	}
+	size := req.size()
+	if err := s.Disk.Acquire(size); err != nil {
+		return Result{}, err
+	}
+	defer s.Disk.Release(size)
 	for range maxReroutes {
 		result, err := s.produceTo(ctx, topic, req)
 		if !topicEnded(err) && !slices.ContainsFunc(result.Runs, func(r Run) bool { return topicEnded(r.Err) }) {

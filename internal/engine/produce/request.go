@@ -138,6 +138,15 @@ type request struct {
 // conditional reports whether the request expects offsets.
 func (r *request) conditional() bool { return len(r.expectedOffsets) > 0 }
 
+// size returns about how many bytes the request stores. The bodies of references are stored already.
+func (r *request) size() int64 {
+	n := len(r.batch)
+	for i := range r.messages {
+		n += len(r.messages[i].Key) + len(r.messages[i].Body)
+	}
+	return int64(n)
+}
+
 // entryError returns the error with which the transport has rejected message or reference i, if any.
 func (r *request) entryError(i int) error {
 	if i < len(r.entryErrors) {

@@ -48,8 +48,12 @@ func (s *Service) Uploads(ctx context.Context, topic string, objects []blob.Expe
 	return uploads, nil
 }
 
-// PutUpload stores an object as if a client had uploaded it to the topic, and returns its key.
+// PutUpload stores the copy of a body as if a client had uploaded it to the topic, and returns its key.
 func (s *Service) PutUpload(ctx context.Context, topic *topics.Map, body io.Reader, expected blob.Expected) (string, error) {
+	if err := s.Disk.AcquireForTransfer(expected.Size); err != nil {
+		return "", err
+	}
+	defer s.Disk.Release(expected.Size)
 	key := uploadPrefix(topic.ID()) + s.IDs.ID()
 	_, err := s.Blob.Put(ctx, key, body, expected)
 	return key, err

@@ -126,6 +126,7 @@ func (f *Forwarder) commitStep(ctx context.Context, s *step) error {
 		if prepared == nil {
 			return f.service.Meta.Transact(ctx, ops)
 		}
+		prepared.Transfer = true
 		results, err := prepared.Commit(ctx, ops...)
 		s.to.Topic = prepared.Topic()
 		return results, err

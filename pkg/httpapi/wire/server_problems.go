@@ -2,6 +2,10 @@ package wire
 
 // The values of Problem.Code in Overview.Problems.
 const (
+	// ProblemDiskFull means that the disk of a data folder has only its reserve left, so that sends are refused.
+	ProblemDiskFull = "disk_full"
+	// ProblemDiskNearlyFull means that the disk of a data folder has little space left above its reserve.
+	ProblemDiskNearlyFull = "disk_nearly_full"
 	// ProblemFailoverLoss means that a failover of the database has lost acknowledged messages within the last day.
 	ProblemFailoverLoss = "failover_loss"
 	// ProblemOutboxUnavailable means that the server cannot use an outbox, for example because its database is unreachable.

@@ -80,6 +80,7 @@ type serveFlags struct {
 	producerLinger                                 units.Duration
 	drainDelay, commitInterval                     units.Duration
 	retention                                      string
+	diskReserve                                    units.Size
 	advertiseURL                                   string
 	ownership                                      bool
 	config, awsKeys                                string
@@ -202,6 +203,9 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 		"pass the work of a busy segment to the server that owns it; with --ownership=false this server owns nothing and calls no other")
 	fs.BoolVar(&f.sqsNoCooldown, "sqs-no-cooldown", false,
 		"let SQS clients purge a queue again, or recreate a deleted queue, without waiting 60 seconds")
+	fs.Var(&f.diskReserve, "disk-reserve",
+		"free space below which a data folder refuses sends, so that consuming and deleting still work; 0 reserves nothing "+
+			"(default: a fifth of the disk, up to 256MiB)")
 	fs.Var(&f.drainDelay, "drain-delay",
 		"how long to keep serving after /readyz starts to return 503 (default 0s; "+sharedDrainDelay.String()+
 			" with --aws, and with --postgres unless --listen is a loopback address)")

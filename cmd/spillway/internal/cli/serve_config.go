@@ -125,6 +125,12 @@ func (a *app) resolve(c *cobra.Command, cfg *serverConfig) error {
 	if o.Shared, err = (storageSelection{&f.storage, c.Flags(), cfg.sources, a.LookupEnv}).resolve(); err != nil {
 		return err
 	}
+	if f.diskReserve.Given {
+		if o.Shared != nil {
+			return exit.Usagef("--disk-reserve: applies only to a data folder")
+		}
+		o.DiskReserve = cmp.Or(f.diskReserve.Bytes, -1)
+	}
 	if !c.Flags().Changed("drain-delay") {
 		o.DrainDelay = o.defaultDrainDelay()
 	}

@@ -33,9 +33,11 @@ func (a *app) statusCommand() *cobra.Command {
 		return a.showOverview(ctx, s, selection, min(wait.D, s.timeout/2), &check)
 	})
 	topic := a.apiCommand("status TOPIC", "", func(ctx context.Context, s *connection, args []string) error {
+		defer a.checkDisk(ctx, s, &check)
 		return a.showTopicStatus(ctx, s, args[0], &check)
 	})
 	subscription := a.apiCommand("status TOPIC SUBSCRIPTION", "", func(ctx context.Context, s *connection, args []string) error {
+		defer a.checkDisk(ctx, s, &check)
 		sub, err := s.client.GetSubscription(ctx, args[0], args[1])
 		if err == nil {
 			check.addSubscription(sub)
@@ -48,13 +50,14 @@ func (a *app) statusCommand() *cobra.Command {
 	c.Long = `Without arguments, list all subscriptions with their problems, worst first. WAITING counts the messages that wait for a
 retry. The rows come from the server's cache, and CHECKED gives their age. With --output json, the result is the list of
 topics by name, and each topic that the server has checked has its rows in "subscriptions". Problems of the server
-follow on standard error: those of outboxes, messages lost in a failover, and a format level that has yet to be raised.
+follow on standard error: a full disk, outboxes, messages lost in a failover, and a format level that has yet to be raised.
 
 With a topic or an SQS queue, show the problems of its subscriptions, what to do about them, and its settings and message
 counts. With a subscription too, show that subscription's problems, settings and oldest unfinished message.
 
 The exit code is 0 even if there are problems. With --fail-on, it is 7 if there is a problem of at least that severity,
-and otherwise 5 if some subscriptions could not be checked. Rows that --filter or --search omit do not count.`
+and otherwise 5 if some subscriptions could not be checked. Rows that --filter or --search omit do not count.
+Problems of the server count too; with a topic, only those of its disk.`
 	c.Example = `  spillway status
   spillway status --filter problems --sort oldest_age
   spillway status orders billing`

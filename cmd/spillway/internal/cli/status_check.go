@@ -1,6 +1,9 @@
 package cli
 
 import (
+	"context"
+	"slices"
+
 	"github.com/spf13/cobra"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
@@ -37,6 +40,22 @@ func (a *app) addFailOn(c *cobra.Command, check *healthCheck) {
 			return err
 		}
 	}
+}
+
+// checkDisk adds the problems of the server's disk, which concern every topic, to the --fail-on check of one topic.
+func (a *app) checkDisk(ctx context.Context, s *connection, check *healthCheck) {
+	if check.severity == "" {
+		return
+	}
+	overview, err := s.client.Overview(ctx, client.OverviewOptions{Limit: 1})
+	if err != nil {
+		return // the check must keep working with an older server, and with a token that may read only the topic
+	}
+	problems := slices.DeleteFunc(overview.Problems, func(p wire.Problem) bool {
+		return p.Code != wire.ProblemDiskFull && p.Code != wire.ProblemDiskNearlyFull
+	})
+	check.addProblems(problems)
+	a.notifyOfServerProblems(problems)
 }
 
 // addOverview adds the rows of an overview. o is nil if it could not be read.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/amount"
+	"github.com/spillway-mq/spillway/internal/lib/siunit"
 )
 
 // Duration is a duration flag. Given distinguishes an explicit 0 from an unset flag.
@@ -105,37 +106,14 @@ func exactSize(n int64) string {
 }
 
 // FormatBytes formats n with three significant digits, as in "1.23 MB".
-func FormatBytes(n float64) string { return scaled(n, "B") }
+func FormatBytes(n float64) string { return siunit.Format(n, "B") }
 
 // FormatCount formats n with thousands separators, or as in "1.23 M" from a million on.
 func FormatCount(n float64) string {
 	if math.Abs(n) < 1e6 {
 		return Group(int64(math.Round(n)))
 	}
-	return scaled(n, "")
-}
-
-func scaled(n float64, unit string) string {
-	for _, step := range []struct {
-		prefix string
-		factor float64
-	}{{"T", 1e12}, {"G", 1e9}, {"M", 1e6}, {"k", 1e3}} {
-		if math.Abs(n) >= step.factor {
-			return threeDigits(n/step.factor) + " " + step.prefix + unit
-		}
-	}
-	return strings.TrimSpace(strconv.FormatFloat(math.Round(n), 'f', -1, 64) + " " + unit)
-}
-
-func threeDigits(n float64) string {
-	switch a := math.Abs(n); {
-	case a >= 99.95:
-		return strconv.FormatFloat(n, 'f', 0, 64)
-	case a >= 9.995:
-		return strconv.FormatFloat(n, 'f', 1, 64)
-	default:
-		return strconv.FormatFloat(n, 'f', 2, 64)
-	}
+	return siunit.Format(n, "")
 }
 
 // Group formats n with thousands separators, as in "1,234,567".

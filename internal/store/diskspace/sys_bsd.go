@@ -1,0 +1,7 @@
+//go:build darwin || freebsd
+
+package diskspace
+
+import "syscall"
+
+func blockBytes(s *syscall.Statfs_t) int64 { return int64(s.Bsize) }
