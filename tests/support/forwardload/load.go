@@ -168,12 +168,17 @@ func (l *Load) awaitForwarded() error {
 	for _, name := range l.destinations {
 		var missing int
 		var err error
+		progressAt := time.Now()
 		wait.Until(func() bool {
+			before := missing
 			missing, err = l.check(name)
+			if missing < before {
+				progressAt = time.Now()
+			}
 			return missing == 0 || err != nil
 		})
 		if missing > 0 {
-			err = fmt.Errorf("%w: %d messages have not arrived", ErrSkipped, missing)
+			err = fmt.Errorf("%w: %d messages have not arrived, and the last one arrived %v ago", ErrSkipped, missing, time.Since(progressAt))
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
