@@ -19,7 +19,7 @@ groups:
         annotations: *problem
 
       - alert: SpillwaySubscriptionDelayed
-        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="warning", code!~"paused|falling_behind|dead_letters|rate_limited|cursor_ahead"}) == 1
+        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="warning", code!~"paused|falling_behind|dead_letters|rate_limited|cursor_ahead|retention_held"}) == 1
         for: 30m
         labels: {severity: warning}
         annotations: *problem

@@ -3295,7 +3295,7 @@ components:
           description: |
             One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`,
             `trigger_failing`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
-            `rate_limited`, `cursor_ahead` and `key_held`. Later versions may add others.
+            `rate_limited`, `cursor_ahead`, `retention_held` and `key_held`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning], description: "`error` if somebody has to act; `warning` if the delay is intended or may end by itself." }
         cause: { type: string, description: "What is wrong, as text for people. It never quotes a message." }
         action: { type: string, description: "What to do about it, as text for people." }

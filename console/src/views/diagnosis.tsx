@@ -25,6 +25,7 @@ const titles: Record<string, string> = {
   cursor_ahead: "Cursor ahead",
   dead_letters: "Dead letters",
   falling_behind: "Falling behind",
+  retention_held: "Retention held back",
   key_held: "Key held",
   rate_limited: "Rate limited",
   consumer_silent: "Silent consumer",

@@ -76,6 +76,8 @@ type Progress struct {
 	AgeDeadline, TTLDeadline queue.Millis
 	// BacklogBytes estimates the size of all bodies from the oldest unfinished message of each segment on.
 	BacklogBytes uint64
+	// RetentionHold is what old unfinished messages keep from being dropped.
+	RetentionHold RetentionHold
 	// Aged counts the messages, among Status.Dropped, that a longer retention age would bring back. LastDrop is the latest
 	// time at which Status.Dropped can have grown.
 	Aged     uint64
@@ -114,6 +116,7 @@ func (e *Examination) examineSegment(c *segmentCount) {
 	p.LastClaim = max(p.LastClaim, c.lastClaim)
 	p.LastAppend = max(p.LastAppend, c.view.Head.LastAppend)
 	p.Clock.examine(c, e.Now)
+	p.RetentionHold.examine(c, e.Now)
 	if c.view.IsBeyondHead(c.status.Next) {
 		p.Ahead = append(p.Ahead, record.CursorAhead{Segment: c.seg.ID, End: c.status.End, Next: c.status.Next})
 	}

@@ -70,6 +70,8 @@ const (
 	ProblemRateLimited = "rate_limited"
 	// ProblemKeyHeld means that a message has been in flight for long, and holds back the later messages of its key or group.
 	ProblemKeyHeld = "key_held"
+	// ProblemRetentionHeld means that an old unfinished message keeps retention from dropping the finished ones behind it.
+	ProblemRetentionHeld = "retention_held"
 	// ProblemConsumerSilent means that a consumer holds messages, but has sent no request for minutes.
 	ProblemConsumerSilent = "consumer_silent"
 	// ProblemUnconfirmed means that the HTTP endpoint of an SNS subscription has not confirmed it.
