@@ -3,6 +3,7 @@ package local
 import (
 	"crypto/rand"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
@@ -74,6 +75,8 @@ type stores struct {
 	key   [signedurl.KeyBytes]byte
 	// disk is nil unless a server uses the stores.
 	disk *diskspace.Volume
+	// logger receives the errors of background work. It may be nil.
+	logger *slog.Logger
 	// repairKeys is boltmeta.Options.RepairKeys.
 	repairKeys bool
 }
@@ -86,7 +89,7 @@ func (s *stores) open(dir string, readOnly bool) (err error) {
 		return err
 	}
 	// The object store comes first, because it creates the folders durably.
-	if s.files, err = fileblob.Open(at.objects, time.Now, fileblob.Options{ReadOnly: readOnly}); err != nil {
+	if s.files, err = fileblob.Open(at.objects, time.Now, fileblob.Options{ReadOnly: readOnly, Volume: s.disk, Logger: s.logger}); err != nil {
 		return err
 	}
 	if s.meta, err = boltmeta.Open(at.meta, boltmeta.Options{ReadOnly: readOnly, RepairKeys: s.repairKeys}); err != nil {

@@ -131,7 +131,7 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	if err := config.Validate(); err != nil {
 		return nil, err // before a folder is created
 	}
-	opened := &stores{disk: diskspace.New(o.Dir, diskspace.Options{Reserve: o.DiskReserve})}
+	opened := &stores{disk: diskspace.New(o.Dir, diskspace.Options{Reserve: o.DiskReserve}), logger: o.Logger}
 	if err := opened.open(o.Dir, false); err != nil {
 		return nil, errors.Join(err, opened.close())
 	}

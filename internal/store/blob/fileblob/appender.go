@@ -28,12 +28,13 @@ type appender struct {
 	queue   []*pendingCreate
 	running bool
 
-	// The fields below are owned by the goroutine. The running flag ensures that there is only one at a time.
-	pack *pack
-	f    file // not shared, so that this handle sees its own write-back errors
-	end  int64
-	meta []byte
-	vec  [][]byte
+	// packMu guards the fields below. The goroutine holds it for each group, and only finishEarly competes for it.
+	packMu sync.Mutex
+	pack   *pack
+	f      file // not shared, so that this handle sees its own write-back errors
+	end    int64
+	meta   []byte
+	vec    [][]byte
 }
 
 // The states of a pendingCreate. It leaves createWaiting exactly once, when the goroutine takes it or its caller
@@ -86,6 +87,7 @@ func (l *appender) run() {
 		if group == nil {
 			return
 		}
+		l.packMu.Lock()
 		err := l.write(group)
 		for _, c := range group {
 			if c.err = err; err == nil {
@@ -96,6 +98,7 @@ func (l *appender) run() {
 		if l.pack != nil && l.pack.syncFailed.Load() {
 			l.finishPack()
 		}
+		l.packMu.Unlock()
 	}
 }
 
@@ -250,6 +253,15 @@ func (l *appender) finishPack() {
 	_ = l.f.Close()
 	l.pack, l.f, l.end = nil, nil, 0
 	l.s.seal(p)
+}
+
+// finishEarly seals p if it is still the open pack.
+func (l *appender) finishEarly(p *pack) {
+	l.packMu.Lock()
+	defer l.packMu.Unlock()
+	if l.pack == p {
+		l.finishPack()
+	}
 }
 
 // close closes the open pack. All writers must have finished.

@@ -134,7 +134,7 @@ func ioError(op, subject string, err error) error {
 	kind := queue.KindUnavailable
 	message := ""
 	switch {
-	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EFBIG), isQuota(err):
+	case isFull(err):
 		kind, message = queue.KindFull, "the disk is full"
 	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
 		message = "the process has too many open files; raise its limit (ulimit -n)"
@@ -154,6 +154,10 @@ func unknownOutcome(op, subject string, err error) error {
 
 func corrupt(op, subject, message string, err error) error {
 	return &queue.Error{Op: op, Subject: subject, Kind: queue.KindCorrupt, Message: message, Err: err}
+}
+
+func isFull(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EFBIG) || isQuota(err)
 }
 
 func isShortRead(err error) bool {

@@ -14,16 +14,17 @@
 // Invariants:
 //   - Group commit without a timer: Create returns after its bytes are synced; creates that arrive during a sync
 //     share the next one.
-//   - There is no index: the key of a packed object is its location, which the entry's header must confirm. A
-//     forged key is NotFound, whatever bytes it points at.
+//   - There is no stored index: the key of a packed object is the location where it was written, which the entry's
+//     header must confirm. A forged key is NotFound, whatever bytes it points at.
+//   - A deleted entry is erased within 30 minutes, and its pack is compacted in place if that frees enough space. Keys
+//     stay valid: a compacted pack has an index in memory, built from its headers. Nothing moves in a damaged pack.
 //   - Entries past the last sync are not readable. After a failed sync a pack takes no more entries, and only those
 //     up to its last good sync can be read: the kernel may have dropped the dirty pages.
 //   - A pack is never appended to after a restart, so a torn write damages only its own entry.
 //   - Reads of a whole object verify its checksum. Reads of a span verify only the entry's header or the footer:
 //     spans are batches, which have their own checksums.
 //
-// Non-goals: use by two processes (the second gets an error), reuse of a deleted entry's space before its whole pack
-// is empty, encryption.
+// Non-goals: use by two processes (the second gets an error), encryption.
 package fileblob
 
 import (
@@ -31,14 +32,18 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -69,6 +74,10 @@ type Options struct {
 	SmallBytes int64
 	// ReadOnly opens an existing folder without modifying it. Writes and deletes return errors.
 	ReadOnly bool
+	// Volume holds the folder. While it is short of space, deleted entries are reclaimed within seconds. It may be nil.
+	Volume *diskspace.Volume
+	// Logger receives the errors of background work; nil discards them.
+	Logger *slog.Logger
 
 	// disk replaces the folder in tests.
 	disk disk
@@ -77,6 +86,9 @@ type Options struct {
 func (o Options) withDefaults() (Options, error) {
 	if o.IDs == nil {
 		o.IDs = queue.NewIDs(nil)
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	if o.PackBytes == 0 {
 		o.PackBytes = defaultPackBytes
@@ -115,8 +127,9 @@ type Store struct {
 	full    atomic.Int64
 	health  diskHealth
 	// shards remembers which folders of object files are known to exist durably.
-	shards  [256]atomic.Bool
-	handles *handles
+	shards    [256]atomic.Bool
+	handles   *handles
+	reclaimer *reclaimer
 	// holdSem is acquired in full by Hold, and with weight 1 by each change that must wait for holds.
 	holdSem *semaphore.Weighted
 
@@ -153,8 +166,12 @@ func Open(dir string, clock queue.Clock, opts Options) (*Store, error) {
 		}
 	}
 	s.handles = newHandles(s.disk, maxHandles)
+	s.reclaimer = newReclaimer(s)
 	if err = s.load(); err != nil {
 		return nil, errors.Join(err, s.Close())
+	}
+	for _, seq := range slices.Sorted(maps.Keys(s.packs)) {
+		s.reclaimer.schedule(seq, startDelay)
 	}
 	return s, nil
 }
@@ -192,6 +209,7 @@ func (s *Store) Close() error {
 	if closed {
 		return nil
 	}
+	s.reclaimer.stop()
 	s.writers.Wait()
 	var errs []error
 	for _, l := range s.appenders {

@@ -17,10 +17,11 @@ import (
 // This file encodes packs and the keys of packed objects. See "Local object files" in docs/internals/formats.md.
 
 const (
-	packMagic   = "SPLWPCK1"
-	entryMagic  = "SPE1"
-	packHeader  = 256
-	entryHeader = 64
+	packMagic      = "SPLWPCK1"
+	compactedMagic = "SPLWPCK2"
+	entryMagic     = "SPE1"
+	packHeader     = 256
+	entryHeader    = 64
 	// entryAlign keeps each entry header inside one disk sector, so that a header is never
 	// half old and half new, and bounds the steps of a search for the next header.
 	entryAlign = 64
@@ -45,11 +46,16 @@ type packInfo struct {
 	// salt is the secret key for entry tags and key checks. It never leaves the folder, so neither an entry nor a key
 	// can be forged.
 	salt [saltBytes]byte
+	// compacted means that entries may have moved or vanished, so that keys are resolved through an index.
+	compacted bool
 }
 
 func (p *packInfo) encode() []byte {
 	b := make([]byte, packHeader)
 	copy(b, packMagic)
+	if p.compacted {
+		copy(b, compactedMagic)
+	}
 	binary.LittleEndian.PutUint32(b[8:], p.seq)
 	binary.LittleEndian.PutUint32(b[12:], uint32(len(p.prefix)))
 	binary.LittleEndian.PutUint64(b[16:], uint64(p.created))
@@ -61,10 +67,11 @@ func (p *packInfo) encode() []byte {
 
 func decodePack(b []byte) (packInfo, bool) {
 	var p packInfo
-	if len(b) != packHeader || string(b[:8]) != packMagic ||
+	if len(b) != packHeader || (string(b[:8]) != packMagic && string(b[:8]) != compactedMagic) ||
 		binary.LittleEndian.Uint32(b[packHeader-4:]) != blob.CRC32C(b[:packHeader-4]) {
 		return p, false
 	}
+	p.compacted = string(b[:8]) == compactedMagic
 	p.seq = binary.LittleEndian.Uint32(b[8:])
 	n := binary.LittleEndian.Uint32(b[12:])
 	p.created = queue.Millis(binary.LittleEndian.Uint64(b[16:]))
@@ -79,12 +86,23 @@ func decodePack(b []byte) (packInfo, bool) {
 // entry is the header of one object in a pack. The object's bytes follow it.
 type entry struct {
 	nonce   string
-	pos     int64 // byte offset of the header in its pack
+	pos     int64 // byte offset at which the header was first written, which is part of the key
+	at      int64 // byte offset of the header now; not stored
 	size    int64 // length of the data in bytes
 	sum     uint32
 	created queue.Millis
 	deleted bool
 }
+
+// newGap returns the header of free space in a compacted pack: a deleted entry whose position no key has.
+func newGap(from, to int64) entry {
+	return entry{nonce: "0000000000000000", at: from, size: to - from - entryHeader, deleted: true}
+}
+
+func (e *entry) isGap() bool { return e.pos == 0 }
+
+// end returns the offset of the next header.
+func (e *entry) end() int64 { return e.at + stride(e.size) }
 
 // stride returns the space that an entry of size bytes takes in a pack, including header and padding.
 func stride(size int64) int64 {
@@ -107,6 +125,12 @@ func (e *entry) encode(b []byte, salt *[saltBytes]byte) {
 	}
 }
 
+func (p *packInfo) header(e *entry) []byte {
+	b := make([]byte, entryHeader)
+	e.encode(b, &p.salt)
+	return b
+}
+
 // entryTag is a keyed hash of the header without its state byte. Salt and header have fixed
 // lengths, so hashing one after the other is a sound MAC.
 func entryTag(salt *[saltBytes]byte, b []byte) [tagBytes]byte {
@@ -118,13 +142,14 @@ func entryTag(salt *[saltBytes]byte, b []byte) [tagBytes]byte {
 	return [tagBytes]byte(sum[:tagBytes])
 }
 
-// decodeEntry decodes and authenticates the entry header at pos in the pack with the given salt.
-func decodeEntry(b []byte, pos int64, salt *[saltBytes]byte) (entry, bool) {
+// decodeEntry decodes and authenticates the header that was read at the offset at.
+func (p *packInfo) decodeEntry(b []byte, at int64) (entry, bool) {
 	if len(b) < entryHeader || string(b[:4]) != entryMagic || b[stateAt] > stateLive {
 		return entry{}, false
 	}
-	tag := entryTag(salt, b)
+	tag := entryTag(&p.salt, b)
 	e := entry{
+		at:      at,
 		nonce:   string(b[8 : 8+nonceChars]),
 		size:    int64(binary.LittleEndian.Uint32(b[24:])),
 		sum:     binary.LittleEndian.Uint32(b[28:]),
@@ -132,9 +157,11 @@ func decodeEntry(b []byte, pos int64, salt *[saltBytes]byte) (entry, bool) {
 		created: queue.Millis(binary.LittleEndian.Uint64(b[40:])),
 		deleted: b[stateAt] == stateDeleted,
 	}
-	ok := bytes.Equal(tag[:], b[entryHeader-tagBytes:entryHeader]) &&
-		e.pos == pos && e.size <= maxEntryBytes && queue.ValidID(e.nonce)
-	return e, ok
+	ok := bytes.Equal(tag[:], b[entryHeader-tagBytes:entryHeader]) && queue.ValidID(e.nonce)
+	if e.isGap() {
+		return e, ok && p.compacted && e.deleted
+	}
+	return e, ok && (p.compacted || e.pos == at) && e.size <= maxEntryBytes
 }
 
 // location is the parsed key of a packed object.

@@ -67,20 +67,24 @@ func FuzzEntry(f *testing.F) {
 	p, e := samplePack()
 	b := make([]byte, entryHeader)
 	e.encode(b, &p.salt)
-	f.Add(b, int64(256))
-	f.Add(make([]byte, entryHeader), int64(0))
-	f.Add([]byte(entryMagic), int64(1))
-	f.Fuzz(func(t *testing.T, b []byte, pos int64) {
-		got, ok := decodeEntry(b, pos, &p.salt)
+	gap := newGap(512, 1024)
+	f.Add(b, int64(256), false)
+	f.Add(b, int64(512), true)
+	f.Add(p.header(&gap), gap.at, true)
+	f.Add(make([]byte, entryHeader), int64(0), false)
+	f.Add([]byte(entryMagic), int64(1), false)
+	f.Fuzz(func(t *testing.T, b []byte, pos int64, compacted bool) {
+		p.compacted = compacted
+		got, ok := p.decodeEntry(b, pos)
 		if !ok {
 			return
 		}
 		again := make([]byte, entryHeader)
 		got.encode(again, &p.salt)
-		if got.pos != pos || !bytes.Equal(again, b[:entryHeader]) {
+		if (!compacted && got.pos != pos) || !bytes.Equal(again, b[:entryHeader]) {
 			t.Fatalf("%x decodes to %+v, which encodes to %x", b, got, again)
 		}
-		if _, ok = decodeEntry(b, pos, &[saltBytes]byte{1}); ok {
+		if _, ok = (&packInfo{salt: [saltBytes]byte{1}, compacted: compacted}).decodeEntry(b, pos); ok {
 			t.Fatal("another salt accepts it")
 		}
 	})

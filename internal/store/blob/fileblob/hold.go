@@ -1,6 +1,7 @@
 package fileblob
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -18,9 +19,9 @@ import (
 // holdWeight is the semaphore weight of a Hold. A change that waits for holds has weight 1.
 const holdWeight = math.MaxInt32
 
-// Hold blocks deletions until release is called. It also blocks new plain files, because other programs treat every
-// such file as valid, whether or not a record refers to it. All other writes continue. Blocked calls run before the
-// next hold starts.
+// Hold blocks deletions and the reclaimer until release is called. It also blocks new plain files, because other
+// programs treat every such file as valid, whether or not a record refers to it. All other writes continue. Blocked
+// calls run before the next hold starts.
 func (s *Store) Hold(ctx context.Context) (release func(), err error) {
 	return s.acquireHoldSem(ctx, "hold objects", holdWeight)
 }
@@ -83,22 +84,24 @@ func (s *Store) Files() (*Listing, error) {
 }
 
 // Copy calls to for each file, with its name relative to the store's folder. Together, the files form a folder that
-// Open accepts.
+// Open accepts. They have zeros in place of the data of deleted entries.
 func (l *Listing) Copy(to func(name string, size int64, modified time.Time, content io.Reader) error) error {
 	for _, item := range l.files {
 		f, err := l.s.disk.Open(item.name, false)
 		if err != nil {
-			if item.pack != nil && item.pack.reclaimed() {
+			if item.pack != nil && item.pack.removed() {
 				continue // all its entries were deleted before the hold
 			}
 			return ioError("copy objects", item.name, err)
 		}
 		size, modified, err := f.Stat()
-		if item.pack != nil {
+		var content io.Reader = io.NewSectionReader(f, 0, size)
+		if err == nil && item.pack != nil {
 			size = item.size
+			content, err = item.pack.withoutDeleted(f, size)
 		}
 		if err == nil {
-			err = to(item.name, size, modified, io.NewSectionReader(f, 0, size))
+			err = to(item.name, size, modified, content)
 		}
 		_ = f.Close() // only read
 		if err != nil {
@@ -108,8 +111,25 @@ func (l *Listing) Copy(to func(name string, size int64, modified time.Time, cont
 	return nil
 }
 
-func (p *pack) reclaimed() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.gone
+// withoutDeleted returns the first size bytes of the pack, with its free space erased.
+func (p *pack) withoutDeleted(f file, size int64) (io.Reader, error) {
+	if p.damaged {
+		return io.NewSectionReader(f, 0, size), nil
+	}
+	l, err := p.scan(f, size)
+	if err != nil {
+		return nil, readError("copy objects", p.name(), err)
+	}
+	if p.compacted && !l.damaged && size-l.end > entryHeader {
+		l.entries = append(l.entries, newGap(l.end, size)) // an interrupted move to the end of the file
+	}
+	var parts []io.Reader
+	var from int64
+	for _, e := range l.entries {
+		if e.deleted {
+			parts = append(parts, io.NewSectionReader(f, from, e.at-from), bytes.NewReader(p.header(&e)), io.LimitReader(zeros{}, e.size))
+			from = e.at + entryHeader + e.size
+		}
+	}
+	return io.MultiReader(append(parts, io.NewSectionReader(f, from, size-from))...), nil
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"iter"
 	"slices"
 	"strings"
 
@@ -130,7 +129,7 @@ func (s *Store) listPack(p *pack, prefix, after string, n int) (found []blob.Inf
 	}
 	defer h.release()
 	live := false
-	for e, err := range p.entries(h.f, from) {
+	for e, err := range p.entriesByKey(h.f, from) {
 		if err != nil {
 			return nil, ioError("list objects", p.name(), err)
 		}
@@ -152,48 +151,7 @@ func (s *Store) listPack(p *pack, prefix, after string, n int) (found []blob.Inf
 			p.live = 0
 		}
 		p.mu.Unlock()
-		s.reclaim(p)
+		_ = s.removeIfEmpty(p) // the reclaimer retries
 	}
 	return found, nil
-}
-
-const (
-	scanWindow = 64 << 10
-	// scanDense is the entry size below which reading a whole window is cheaper than reading each header separately.
-	scanDense = 8 << 10
-)
-
-// entries iterates over a pack's entries from pos, including deleted ones. At an invalid header it scans forward for
-// the next valid one, so a damaged header hides only its own entry. The salt prevents message bytes from being mistaken
-// for a header.
-func (p *pack) entries(f file, pos int64) iter.Seq2[entry, error] {
-	return func(yield func(entry, error) bool) {
-		var window []byte
-		var start int64 // offset of window in the pack
-		dense := false  // entries are small: read ahead
-		for limit := p.limit.Load(); pos+entryHeader <= limit; {
-			if pos+entryHeader > start+int64(len(window)) {
-				size := int64(entryHeader)
-				if dense {
-					size = min(scanWindow, limit-pos)
-				}
-				window, start = slices.Grow(window[:0], int(size))[:size], pos
-				if _, err := f.ReadAt(window, pos); err != nil {
-					yield(entry{}, err)
-					return
-				}
-			}
-			e, ok := decodeEntry(window[pos-start:], pos, &p.salt)
-			if !ok || pos+stride(e.size) > limit {
-				pos += entryAlign
-				dense = true
-				continue
-			}
-			pos += stride(e.size)
-			dense = stride(e.size) < scanDense
-			if !yield(e, nil) {
-				return
-			}
-		}
-	}
 }

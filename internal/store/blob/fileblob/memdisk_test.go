@@ -27,7 +27,13 @@ type memDisk struct {
 	fault func(op, name string) faultKind
 	// hook, if not nil, may block each call before it takes the lock.
 	hook func(op string)
+	// full makes every write fail that would extend a file.
+	full bool
+	// reads counts the calls of ReadAt.
+	reads int
 }
+
+const sector = 512
 
 type faultKind int
 
@@ -202,6 +208,11 @@ func (d *memDisk) InPlace(name string, f file) (bool, error) {
 func (d *memDisk) crash(rng *rand.Rand) *memDisk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	return d.crashLocked(rng)
+}
+
+// crashLocked is crash for a fault function, which runs under the lock.
+func (d *memDisk) crashLocked(rng *rand.Rand) *memDisk {
 	after := newMemDisk()
 	copies := map[*memInode]*memInode{}
 	var restore func(dir string)
@@ -239,10 +250,11 @@ func (d *memDisk) crash(rng *rand.Rand) *memDisk {
 
 // tear mixes the synced content with what was written since, sector by sector, at a random length.
 func (ino *memInode) tear(rng *rand.Rand) []byte {
-	const sector = 512
 	size := len(ino.synced)
 	if more := len(ino.data) - size; more > 0 {
 		size += rng.IntN(more + 1)
+	} else if more < 0 && rng.IntN(2) == 0 {
+		size += more
 	}
 	out := make([]byte, size)
 	copy(out, ino.synced)
@@ -264,6 +276,7 @@ type memFile struct {
 func (f *memFile) ReadAt(p []byte, off int64) (int, error) {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
+	f.d.reads++
 	if len(p) == 0 {
 		return 0, nil // like os.File, even at EOF
 	}
@@ -293,6 +306,13 @@ func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 		n, err = n/2, errFull
 	case faultAfter:
 		err = errIO
+	}
+	extends := off+int64(len(p)) > int64(len(f.ino.data))
+	if extends && f.d.full {
+		return 0, errFull
+	}
+	if !extends && n < len(p) {
+		n = max(0, n-(int(off)+n)%sector) // an overwrite cannot stop within a sector
 	}
 	if grow := off + int64(n) - int64(len(f.ino.data)); grow > 0 {
 		f.ino.data = append(f.ino.data, make([]byte, grow)...)

@@ -24,8 +24,9 @@ const (
 	liveUnknown = -1
 )
 
-// pack is the in-memory state of a pack: an append-only file of small objects that share a key prefix. The state's size
-// does not depend on the number of entries.
+// pack is the in-memory state of a pack: a file of small objects that share a key prefix.
+//
+// Lock order: Store.holdSem, reclaimMu, appender.packMu, mu, layoutMu.
 type pack struct {
 	packInfo
 	// damaged is set if the pack header is unreadable. Reads then return Corrupt, and the pack is never removed.
@@ -34,6 +35,12 @@ type pack struct {
 	limit atomic.Int64
 	// syncFailed is set once the pack must not receive more entries.
 	syncFailed atomic.Bool
+
+	// reclaimMu is held by the reclaimer, and shared by deletions.
+	reclaimMu sync.RWMutex
+	// layoutMu guards index and is shared by reads: see pin. Changing compacted requires both locks.
+	layoutMu sync.RWMutex
+	index    *index // nil until a compacted pack is first used
 
 	mu     sync.Mutex // guards the fields below; ensures that each deletion decrements live once
 	live   int64      // entries not deleted, or liveUnknown
@@ -50,6 +57,24 @@ func (p *pack) commit(end, entries int64) {
 	p.live += entries
 	p.mu.Unlock()
 	p.limit.Store(end)
+}
+
+func (p *pack) setLive(live int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.live = live
+}
+
+func (p *pack) isSealed() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.sealed
+}
+
+func (p *pack) removed() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.gone
 }
 
 // load reads the folder at Open.
@@ -192,7 +217,12 @@ func (s *Store) pack(seq uint32) *pack {
 // hasPackOf reports whether loc names an entry of one of this store's packs.
 func (s *Store) hasPackOf(loc location) bool {
 	p := s.pack(loc.seq)
-	return p != nil && !p.damaged && p.prefix == loc.prefix && loc.isAuthentic(&p.salt)
+	return p != nil && p.issued(loc)
+}
+
+// issued reports whether loc is a key that this pack has issued.
+func (p *pack) issued(loc location) bool {
+	return !p.damaged && p.prefix == loc.prefix && loc.isAuthentic(&p.salt)
 }
 
 // packsUnder returns the undamaged packs that may hold keys with prefix, in key order.
@@ -219,61 +249,92 @@ func (s *Store) seal(p *pack) {
 	p.mu.Lock()
 	p.sealed = true
 	p.mu.Unlock()
-	s.reclaim(p)
+	if err := s.removeIfEmpty(p); err != nil {
+		s.reclaimer.schedule(p.seq, reclaimDelay)
+	}
 }
 
-// reclaim removes a sealed pack without live entries. It does not sync the removal, because every successful deletion
-// is already durable. If the removal fails, the next deletion or listing retries it.
-func (s *Store) reclaim(p *pack) {
+// removeIfEmpty removes a sealed pack without live entries. It does not sync the removal, because every successful
+// deletion is already durable.
+func (s *Store) removeIfEmpty(p *pack) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.sealed || p.live != 0 || p.gone {
-		return
+		return nil
 	}
-	s.handles.evict(p.seq)
+	s.handles.evict(p.seq) // Windows cannot remove an open file
 	if err := s.disk.Remove(p.name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return
+		return err
 	}
+	s.handles.evict(p.seq) // a handle that a read has opened meanwhile would keep the space in use
+	s.reclaimer.unschedule(p.seq)
 	p.gone = true
 	s.mu.Lock()
 	delete(s.packs, p.seq)
 	s.mu.Unlock()
+	return nil
 }
 
-// locate returns the entry at loc. Unless it returns an error, the caller must release the handle, even if the entry is
-// deleted.
-func (s *Store) locate(op, key string, loc location) (*handle, entry, error) {
+// openPacked returns the live entry at loc. Its pack is pinned until the source is released.
+func (s *Store) openPacked(op, key string, loc location) (source, error) {
 	p := s.pack(loc.seq)
 	switch {
-	case p == nil:
-		return nil, entry{}, blob.NotFound(op, key)
-	case p.damaged:
-		return nil, entry{}, corrupt(op, key, "the header of its pack is damaged", nil)
-	case p.prefix != loc.prefix, !loc.isAuthentic(&p.salt):
-		return nil, entry{}, blob.NotFound(op, key)
-	}
-	if loc.pos+stride(loc.size) > p.limit.Load() {
-		// The key is authentic, so the entry was acknowledged and the file has since been truncated.
-		return nil, entry{}, corrupt(op, key, "its pack is shorter than when it was written", nil)
+	case p != nil && p.damaged:
+		return source{}, corrupt(op, key, "the header of its pack is damaged", nil)
+	case p == nil || !p.issued(loc):
+		return source{}, blob.NotFound(op, key)
 	}
 	h, err := s.handles.acquire(p.seq)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, entry{}, blob.NotFound(op, key) // removed since the map lookup
+		return source{}, blob.NotFound(op, key) // removed since the map lookup
 	}
 	if err != nil {
-		return nil, entry{}, ioError(op, key, err)
+		return source{}, ioError(op, key, err)
 	}
-	var header [entryHeader]byte
-	if _, err = h.f.ReadAt(header[:], loc.pos); err != nil {
+	if err := p.pin(h.f); err != nil {
 		h.release()
-		return nil, entry{}, readError(op, key, err)
+		return source{}, readError(op, key, err)
 	}
-	e, ok := decodeEntry(header[:], loc.pos, &p.salt)
+	release := func() {
+		p.unpin()
+		h.release()
+	}
+	e, err := p.locate(h.f, op, key, loc)
+	if err == nil && e.deleted {
+		err = blob.NotFound(op, key)
+	}
+	if err != nil {
+		release()
+		return source{}, err
+	}
+	return source{f: h.f, at: e.at + entryHeader, info: e.info(key), packed: true, release: release}, nil
+}
+
+// locate returns the entry of a key that the pack has issued. The entry may be deleted. The pack must be pinned.
+func (p *pack) locate(f file, op, key string, loc location) (entry, error) {
+	at := loc.pos
+	if p.compacted {
+		i, found := p.index.search(loc.pos)
+		switch {
+		case !found && p.index.damaged:
+			return entry{}, corrupt(op, key, "it is missing from its pack, which is damaged", nil)
+		case !found:
+			return entry{}, blob.NotFound(op, key)
+		}
+		at = int64(p.index.slots[i].at)
+	}
+	if at+stride(loc.size) > p.limit.Load() {
+		// The key is authentic, so the entry was acknowledged and the file has since been truncated.
+		return entry{}, corrupt(op, key, "its pack is shorter than when it was written", nil)
+	}
+	e, ok, err := p.readEntry(f, at)
+	if err != nil {
+		return entry{}, readError(op, key, err)
+	}
 	if !ok || e.nonce != loc.nonce || e.size != loc.size {
-		h.release()
-		return nil, entry{}, corrupt(op, key, "the header of its entry is damaged", nil)
+		return entry{}, corrupt(op, key, "the header of its entry is damaged", nil)
 	}
-	return h, e, nil
+	return e, nil
 }
 
 func readError(op, key string, err error) error {
@@ -303,8 +364,11 @@ func (s *Store) deletePacked(seq uint32, locs []location) error {
 		return ioError(op, packName(seq), err)
 	}
 	defer h.release()
+	p.reclaimMu.RLock()
+	defer p.reclaimMu.RUnlock()
 	marked, err := s.markDeleted(p, h, locs)
 	if marked {
+		s.reclaimer.schedule(seq, reclaimDelay)
 		if syncErr := s.sync(h.f); syncErr != nil {
 			p.syncFailed.Store(true)
 			return unknownOutcome(op, p.name(), errors.Join(err, syncErr))
@@ -316,7 +380,7 @@ func (s *Store) deletePacked(seq uint32, locs []location) error {
 	if !marked && s.pack(seq) == nil { // removed since the first lookup
 		return s.syncRemoval(seq)
 	}
-	s.reclaim(p)
+	_ = s.removeIfEmpty(p) // the reclaimer retries
 	return nil
 }
 
@@ -336,7 +400,7 @@ func (s *Store) markDeleted(p *pack, h *handle, locs []location) (marked bool, e
 	defer p.mu.Unlock()
 	if p.live == liveUnknown && !p.damaged {
 		var live int64
-		for e, err := range p.entries(h.f, packHeader) {
+		for e, err := range p.entriesByKey(h.f, packHeader) {
 			if err != nil {
 				return false, ioError("scan pack", p.name(), err)
 			}
@@ -346,20 +410,26 @@ func (s *Store) markDeleted(p *pack, h *handle, locs []location) (marked bool, e
 		}
 		p.live = live
 	}
+	if err := p.pin(h.f); err != nil {
+		return false, ioError("scan pack", p.name(), err)
+	}
+	defer p.unpin()
 	for _, loc := range locs {
+		if !p.issued(loc) {
+			continue
+		}
 		key := loc.String()
-		eh, e, err := s.locate("delete objects", key, loc)
+		e, err := p.locate(h.f, "delete objects", key, loc)
 		if queue.Is(err, queue.KindNotFound) || queue.Is(err, queue.KindCorrupt) {
 			continue // there is nothing to delete
 		}
 		if err != nil {
 			return marked, err
 		}
-		eh.release()
-		if _, err = h.f.WriteAt([]byte{stateDeleted}, e.pos+stateAt); err != nil {
+		marked = true // a write that fails may have taken effect
+		if _, err = h.f.WriteAt([]byte{stateDeleted}, e.at+stateAt); err != nil {
 			return marked, ioError("delete objects", key, err)
 		}
-		marked = true
 		s.written.Add(1)
 		if !e.deleted {
 			p.live--

@@ -1,6 +1,7 @@
 package fileblob
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"hash"
@@ -12,13 +13,13 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// source locates an object's bytes, in a pack entry or in a separate file. It stays readable after the object is
-// deleted, because an entry's bytes stay in place and an open file outlives its name.
+// source locates an object's bytes, in a pack entry or in a separate file.
 type source struct {
-	f       file
+	f       io.ReaderAt
 	at      int64 // offset of the first byte in f
 	info    blob.Info
 	plain   bool   // the file has no footer, so the checksum is unknown
+	packed  bool   // the pack is pinned, so the source must be released soon
 	release func() // to be called once
 }
 
@@ -36,7 +37,7 @@ func (s *Store) find(ctx context.Context, op, key string) (source, error) {
 	if !packed {
 		return s.openObject(op, key)
 	}
-	h, e, err := s.locate(op, key, loc)
+	src, err := s.openPacked(op, key, loc)
 	if err != nil {
 		// An object that has been in another store keeps its key, but has a file of its own (AsFile).
 		if src, fileErr := s.openObject(op, key); !queue.Is(fileErr, queue.KindNotFound) {
@@ -44,11 +45,7 @@ func (s *Store) find(ctx context.Context, op, key string) (source, error) {
 		}
 		return source{}, err
 	}
-	if e.deleted {
-		h.release()
-		return source{}, blob.NotFound(op, key)
-	}
-	return source{f: h.f, at: e.pos + entryHeader, info: e.info(key), release: h.release}, nil
+	return src, nil
 }
 
 // openObject opens the file of key and reads its footer.
@@ -140,6 +137,16 @@ func (s *Store) Open(ctx context.Context, key string, span blob.Span) (io.ReadCl
 	if span, err = span.Resolve(src.info.Size); err != nil {
 		src.release()
 		return nil, blob.Info{}, err
+	}
+	if src.packed {
+		// The caller may read slowly, and the entry may be moved or erased meanwhile. An object file outlives its name.
+		data := make([]byte, span.Len)
+		_, err = src.f.ReadAt(data, src.at+span.Pos)
+		src.release()
+		if err != nil {
+			return nil, blob.Info{}, readError("open object", key, err)
+		}
+		src = source{f: bytes.NewReader(data), at: -span.Pos, info: src.info, release: func() {}}
 	}
 	r := &reader{source: src, pos: span.Pos, end: span.Pos + span.Len}
 	if span.Len == src.info.Size && !src.plain {
