@@ -1,4 +1,7 @@
-// Package siunit formats quantities for people, with three significant digits and a decimal prefix.
+// Package siunit formats quantities for people, with three significant digits and a decimal prefix. The server's
+// messages and the command line share it, so that both show a size alike.
+//
+// Pitfall: the results are rounded, so they must not be parsed, or shown as the exact value of a setting.
 package siunit
 
 import (

@@ -2,7 +2,6 @@ package diskspace_test
 
 import (
 	"bytes"
-	"crypto/rand"
 	"errors"
 	"os"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 const mb = 1 << 20
@@ -24,9 +24,7 @@ func volume(dir string, total, free, reserve int64) *diskspace.Volume {
 
 func TestReserveAndState(t *testing.T) {
 	empty, filled := t.TempDir(), t.TempDir()
-	data := make([]byte, 9*mb)
-	_, _ = rand.Read(data)
-	if err := os.WriteFile(filepath.Join(filled, "file"), data, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(filled, "file"), seed.Bytes(t, 9*mb), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]struct {
@@ -82,7 +80,7 @@ func TestAFastWriterStopsAtTheReserve(t *testing.T) {
 }
 
 func TestUploadsLeaveTheReserve(t *testing.T) {
-	objects := volume("", 100*mb, 22*mb, 0).GuardUploads(memblob.New(t, time.Now, memblob.Options{}))
+	objects := volume("", 100*mb, 22*mb, 0).GuardUploads(memblob.New(t, time.Now, memblob.Options{IDs: seed.IDs(t)}))
 	put := func(name string, declared, sent int64) error {
 		_, err := objects.Put(t.Context(), blob.PrefixUploads+name, bytes.NewReader(make([]byte, sent)), blob.Expected{Size: declared})
 		return err
@@ -95,6 +93,10 @@ func TestUploadsLeaveTheReserve(t *testing.T) {
 	}
 	if err := put("large", 2*mb, 2*mb); !queue.Is(err, queue.KindFull) {
 		t.Errorf("got %v, want a refusal", err)
+	}
+	objects = (*diskspace.Volume)(nil).GuardUploads(memblob.New(t, time.Now, memblob.Options{IDs: seed.IDs(t)}))
+	if err := put("large", 2*mb, 2*mb); err != nil {
+		t.Errorf("without a data folder: %v", err)
 	}
 }
 

@@ -8,7 +8,12 @@ import (
 )
 
 // GuardUploads returns a store whose Put does not use the reserve.
-func (v *Volume) GuardUploads(objects blob.Store) blob.Store { return guardedUploads{objects, v} }
+func (v *Volume) GuardUploads(objects blob.Store) blob.Store {
+	if v == nil {
+		return objects
+	}
+	return guardedUploads{objects, v}
+}
 
 type guardedUploads struct {
 	blob.Store
