@@ -5,10 +5,10 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backup"
-	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -20,8 +20,30 @@ func Backup(ctx context.Context, dir string, w io.Writer) (*BackupSummary, error
 	if err != nil {
 		return nil, err
 	}
-	sum, err := opened.archive(ctx, w, opened.paths.meta, time.Now())
+	sum, err := opened.archive(ctx, w, time.Now(), func(out *backup.Writer) error { return opened.exportMeta(ctx, out) })
 	return sum, errors.Join(err, opened.close())
+}
+
+// exportMeta adds the records of a stopped folder. It copies damaged files as they are, so that fsck can report and repair
+// the damage after a restore.
+func (s *stores) exportMeta(ctx context.Context, out *backup.Writer) error {
+	if len(s.meta.RecoveryReport().Discarded) == 0 {
+		file, size, err := s.meta.Export(ctx)
+		if err == nil {
+			return errors.Join(out.Add(metaName, size, time.Now(), file), file.Close())
+		}
+		if !queue.Is(err, queue.KindCorrupt) {
+			return err
+		}
+	}
+	if err := out.AddFile(metaName, s.paths.meta); err != nil {
+		return err
+	}
+	// Only a crashed server leaves a write-ahead log.
+	if err := out.AddFile(walName, filepath.Join(s.paths.dir, walName)); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // backup writes a backup of stores that are in use. An object is stored before any record refers to it, and deleted
@@ -50,13 +72,13 @@ func (s *stores) backup(ctx context.Context, w io.Writer) error {
 		}
 	}
 	if err == nil {
-		_, err = s.archive(ctx, w, snapshot.Name(), began)
+		_, err = s.archive(ctx, w, began, func(out *backup.Writer) error { return out.AddFile(metaName, snapshot.Name()) })
 	}
 	return err
 }
 
-// archive writes the metadata from the file snapshot, which must not change, and all objects that exist now.
-func (s *stores) archive(ctx context.Context, w io.Writer, snapshot string, began time.Time) (*BackupSummary, error) {
+// archive writes the metadata with addMeta, and all objects that exist now.
+func (s *stores) archive(ctx context.Context, w io.Writer, began time.Time, addMeta func(*backup.Writer) error) (*BackupSummary, error) {
 	objects, err := s.files.Files()
 	if err != nil {
 		return nil, err
@@ -65,11 +87,7 @@ func (s *stores) archive(ctx context.Context, w io.Writer, snapshot string, bega
 	if err != nil {
 		return nil, err
 	}
-	if err := out.AddFile(metaName, snapshot); err != nil {
-		return nil, err
-	}
-	// Only a crashed server leaves a write-ahead log.
-	if err := out.AddFile(walName, snapshot+boltmeta.WALSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := addMeta(out); err != nil {
 		return nil, err
 	}
 	// The key may have been deleted in order to rotate it.

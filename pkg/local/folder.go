@@ -92,7 +92,8 @@ func (s *stores) open(dir string, readOnly bool) (err error) {
 	if s.files, err = fileblob.Open(at.objects, time.Now, fileblob.Options{ReadOnly: readOnly, Volume: s.disk, Logger: s.logger}); err != nil {
 		return err
 	}
-	if s.meta, err = boltmeta.Open(at.meta, boltmeta.Options{ReadOnly: readOnly, RepairKeys: s.repairKeys}); err != nil {
+	s.meta, err = boltmeta.Open(at.meta, boltmeta.Options{ReadOnly: readOnly, RepairKeys: s.repairKeys, Disk: s.disk, Log: s.logger})
+	if err != nil {
 		return err
 	}
 	if readOnly {

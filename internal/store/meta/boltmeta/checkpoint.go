@@ -75,7 +75,7 @@ func (s *Store) checkpoint(b *batch, changes []change, useWAL bool) error {
 	s.durable.beginCheckpoint()
 	tx, txid, began := b.tx, b.tx.ID(), time.Now()
 	b.tx = nil
-	if !useWAL || s.snapshots.Load() > 0 || reserve(s.path, tx.Size(), 2*reserveBytes) != nil { // this checkpoint and the next
+	if !useWAL || s.snapshots.Load() > 0 || !s.reserveForWAL(tx.Size()) {
 		s.closeWAL()
 	} else if s.wal == nil {
 		s.wal, _ = createWAL(s.path + WALSuffix) // commits also work without a WAL
@@ -84,6 +84,9 @@ func (s *Store) checkpoint(b *batch, changes []change, useWAL bool) error {
 		s.recentCommits = 0 // do not retry immediately
 	}
 	panicked, err := guarded("commit", func() error {
+		if err := s.keepHeadroom(tx.Size(), changes); err != nil && b.grew {
+			return err
+		}
 		if err := errors.Join(b.buckets.write(changes), s.mark(tx)); err != nil {
 			return err
 		}
@@ -96,6 +99,7 @@ func (s *Store) checkpoint(b *batch, changes []change, useWAL bool) error {
 	if s.marked && s.wal == nil {
 		s.marked = false
 		_ = os.Remove(s.path + WALSuffix) // it is never read without a mark
+		s.reclaimer.release(shortSlack)   // the end of the file was reserved for the WAL's checkpoints
 	}
 	return nil
 }

@@ -30,6 +30,8 @@ type batch struct {
 	changes []staged // of the request being evaluated
 	ops     int
 	grew    bool // includes a request that grows the file
+	// deleted estimates the size of the records that the batch deletes.
+	deleted int
 }
 
 func (s *Store) newBatch() *batch {
@@ -42,7 +44,7 @@ func (b *batch) clear() {
 	b.store.arena.reset()
 	b.overlay.reset()
 	clear(b.tails)
-	b.ops, b.grew = 0, false
+	b.ops, b.grew, b.deleted = 0, false, 0
 }
 
 // run is the committer goroutine.
@@ -79,8 +81,8 @@ func (s *Store) run() {
 			s.recentCommits = 0
 			s.dropMappedPages()
 			continue
-		case ended := <-s.endRequests:
-			ended <- s.endWAL(b)
+		case task := <-s.tasks:
+			task(b)
 			continue
 		}
 		s.gather()
@@ -97,6 +99,17 @@ func (s *Store) run() {
 			_, _ = s.endWAL(b), b.abandon() // on failure, the next start replays the WAL
 			return
 		}
+	}
+}
+
+// onCommitter runs task between two batches, and returns its error.
+func (s *Store) onCommitter(task func(*batch) error) error {
+	done := make(chan error, 1)
+	select {
+	case s.tasks <- func(b *batch) { done <- task(b) }:
+		return <-done
+	case <-s.stopped:
+		return errClosed()
 	}
 }
 
@@ -123,10 +136,10 @@ func (s *Store) process(b *batch, requests []*request) int {
 	case !changed:
 		err = b.abandon()
 	default:
-		grew := b.grew
 		err = s.commitBatch(b)
-		if grew && queue.Is(err, queue.KindFull) {
-			err = s.retryWithoutGrowth(b, requests[:n], err)
+		if queue.Is(err, queue.KindFull) {
+			s.retryOnFullDisk(b, requests[:n], err)
+			err = nil
 		}
 	}
 	s.startFlushIfDue(b)
@@ -144,37 +157,53 @@ func (s *Store) process(b *batch, requests []*request) int {
 	return n
 }
 
-// retryWithoutGrowth retries a batch that did not fit on the disk, leaving out the requests that grow the file:
-// messages must stay consumable when the disk is full. A non-nil error applies to all requests. Otherwise each has its
-// own result.
-func (s *Store) retryWithoutGrowth(b *batch, requests []*request, full error) error {
-	b.clear()
-	rest := 0
+// retryOnFullDisk gives each request of a batch that did not fit on the disk its own result. Messages must stay
+// consumable, so it retries the requests that do not grow the file.
+func (s *Store) retryOnFullDisk(b *batch, requests []*request, full error) {
+	var rest []*request
 	for _, r := range requests {
-		if !r.grows() && r.state.Load() == taken {
-			rest++
+		if r.state.Load() != taken {
+			continue
+		}
+		r.results, r.err = nil, full
+		if !r.grows() {
+			rest = append(rest, r)
 		}
 	}
-	if rest == 0 {
-		return full
+	if b.grew && len(rest) > 0 {
+		full = s.retry(b, rest)
 	}
-	if _, err := b.begin(); err != nil {
-		return err
+	if len(rest) < 2 || !queue.Is(full, queue.KindFull) {
+		return
 	}
-	for _, r := range requests {
-		switch {
-		case r.state.Load() != taken:
-		case r.grows():
-			r.results, r.err = nil, full
-		default:
+	// Together the requests rewrite more pages than the headroom has. Alone, each reuses what the previous one has freed.
+	s.onlyGrowthPaused = true
+	for i := range rest {
+		_ = s.retry(b, rest[i:i+1]) // the request has the error
+	}
+}
+
+// retry evaluates and commits requests again. If the commit fails, they all get the error that retry returns.
+func (s *Store) retry(b *batch, requests []*request) error {
+	b.clear()
+	_, err := b.begin()
+	if err == nil {
+		for _, r := range requests {
 			r.err = nil
 			b.evaluate(r)
 		}
+		if len(b.overlay.slots) == 0 {
+			err = b.abandon()
+		} else {
+			err = s.commitBatch(b)
+		}
 	}
-	if len(b.overlay.slots) == 0 {
-		return b.abandon()
+	if err != nil {
+		for _, r := range requests {
+			r.results, r.err = nil, err
+		}
 	}
-	return s.commitBatch(b)
+	return err
 }
 
 // evaluateAll begins a transaction and evaluates requests until the batch is full. On error, no request was evaluated.
@@ -257,10 +286,20 @@ func (b *batch) evaluateOp(op meta.Op) (meta.Result, error) {
 			return meta.Result{}, err
 		}
 	}
+	if effect.Changed && effect.Item == nil {
+		b.countDeletion(key, cur)
+	}
 	if effect.Changed {
 		b.changes = append(b.changes, staged{key, slot{item: effect.Item, frame: effect.Frame, base: base}})
 	}
 	return effect.Result, nil
+}
+
+func (b *batch) countDeletion(key meta.Key, item *meta.Item) {
+	b.deleted += elementSize + len(key.PK) + len(key.SK)
+	if item != nil {
+		b.deleted += item.Size
+	}
 }
 
 // stagePayload stages the payload, unless one with its ID already exists.
@@ -315,6 +354,9 @@ func (s *Store) commitBatch(b *batch) error {
 	changes := b.overlay.changes()
 	if err := s.persist(b, changes); err != nil {
 		return err
+	}
+	if b.deleted > 0 {
+		s.reclaimer.release(int64(b.deleted))
 	}
 	s.stats.commits.Add(1)
 	s.stats.ops.Add(uint64(b.ops))

@@ -18,7 +18,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
-	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // childEnv makes the test binary run as a test's child process. Its value is "<role> <path>".
@@ -32,14 +31,13 @@ func TestMain(m *testing.M) {
 	var err error
 	switch role {
 	case "append":
-		err = appendForever(path)
+		err = appendForever(path, boltmeta.Options{})
+	case "append-and-reclaim":
+		err = appendForever(path, boltmeta.Options{ReclaimAfter: time.Millisecond, Slack: 1, WALAfter: 2})
 	case "full":
 		err = fillUp(path)
-	case "shrink":
-		_, err = boltmeta.Open(path, boltmeta.Options{ShrinkAbove: shrinkAbove})
-		time.Sleep(wait.Limit) // until it is killed
-	case "shrink-full":
-		err = shrinkFull(path)
+	case "drain":
+		err = drainFullDisk(path)
 	default:
 		err = fmt.Errorf("no role %q", role)
 	}
@@ -66,10 +64,13 @@ func crashRef(n uint64) record.Ref {
 
 // appendForever appends from 8 goroutines and rolls as a real writer does. It prints one line for each acknowledged
 // append: "<ref number> <offset>".
-func appendForever(path string) error {
-	s, err := boltmeta.Open(path, boltmeta.Options{})
+func appendForever(path string, opts boltmeta.Options) error {
+	s, err := boltmeta.Open(path, opts)
 	if err != nil {
 		return err
+	}
+	if opts.ReclaimAfter > 0 {
+		go churn(s)
 	}
 	ctx := context.Background()
 	_, err = s.Apply(ctx, meta.Put{Record: &record.Head{Segment: crashSegment, Range: queue.Ring()}, If: meta.Absent(), Version: 1})
@@ -107,6 +108,24 @@ func appendForever(path string) error {
 	return <-failed
 }
 
+// churn keeps the reclaimer busy.
+func churn(s meta.Store) {
+	var puts, deletes []meta.Op
+	for i := range 100 {
+		p := &record.Payload{ID: fmt.Sprint("churn", i), Data: make([]byte, 8000)}
+		puts = append(puts, meta.Put{Record: p, Version: 1})
+		deletes = append(deletes, meta.Delete{Key: p.Key(), Kind: meta.KindPayload})
+	}
+	for {
+		for _, ops := range [][]meta.Op{puts, deletes} {
+			if _, err := s.Transact(context.Background(), ops); err != nil {
+				fmt.Println("error:", err)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
+}
+
 func roll(ctx context.Context, s meta.Store) error {
 	h, _, err := meta.Fetch[*record.Head](ctx, s, record.HeadKey(crashSegment))
 	if err != nil || len(h.Tail) < queue.RollRefs {
@@ -124,11 +143,19 @@ func roll(ctx context.Context, s meta.Store) error {
 
 // TestKillKeepsAcknowledgedAppends kills a process while it appends. Every acknowledged append must be stored at its
 // offset, with its payload.
-func TestKillKeepsAcknowledgedAppends(t *testing.T) {
+func TestKillKeepsAcknowledgedAppends(t *testing.T) { killWhileAppending(t, "append") }
+
+func TestKillDuringShrink_Slow(t *testing.T) {
+	for range 3 {
+		killWhileAppending(t, "append-and-reclaim")
+	}
+}
+
+func killWhileAppending(t *testing.T, role string) {
 	path := filepath.Join(t.TempDir(), "meta.db")
 	acked := make(map[queue.Offset]uint64)
 	for round := range 6 {
-		cmd := child(t.Context(), "append", path)
+		cmd := child(t.Context(), role, path)
 		out, err := cmd.StdoutPipe()
 		if err != nil {
 			t.Fatal(err)

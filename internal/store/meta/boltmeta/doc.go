@@ -35,7 +35,9 @@
 // The free list is not written with each commit (NoFreelistSync), because it can take megabytes after a large deletion.
 // Without the list, Open must read the whole file. Close writes it, so that happens only after a crash.
 //
-// Free pages are reused, but an open file never shrinks. Open rewrites a file that is mostly free (shrink.go).
+// bbolt reuses free pages, but neither returns nor clears them. Some time after a deletion, the reclaimer shrinks the
+// file in place and erases the free pages that remain (reclaim.go, docs/internals/decisions/0074). The file ends in
+// preallocated headroom, so that records can be changed and deleted on a full disk (headroom.go).
 //
 // Mapped pages count as memory of the process although they belong to the page cache. Use RssAnon to measure the
 // process.

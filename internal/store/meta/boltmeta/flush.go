@@ -36,7 +36,7 @@ func (s *Store) startFlushIfDue(b *batch) {
 	if s.flush != nil || s.wal == nil || b.tx == nil || !s.wal.needsFlush() {
 		return
 	}
-	if err := reserve(s.path, b.tx.Size(), 2*reserveBytes); err != nil {
+	if !s.reserveForWAL(b.tx.Size()) {
 		return // the space that was reserved earlier suffices only for one checkpoint
 	}
 	f := &flush{tx: b.tx, done: make(chan struct{}), failure: failure{txid: b.tx.ID()}}

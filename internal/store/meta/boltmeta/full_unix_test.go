@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -112,47 +113,75 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// shrinkFull opens a mostly free file when there is no space for a copy.
-func shrinkFull(path string) error {
+// drainFullDisk confines a file to the disk blocks that it has, and uses it until it has shrunk.
+func drainFullDisk(path string) error {
 	signal.Ignore(syscall.SIGXFSZ)
-	before, err := os.Stat(path)
+	ctx, dir := context.Background(), filepath.Dir(path)
+	opts := boltmeta.Options{Slack: 1, Disk: diskspace.New(dir, diskspace.Options{Reserve: 1 << 60})}
+	s, err := boltmeta.Open(path, opts)
 	if err != nil {
 		return err
 	}
-	var limit syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_FSIZE, &limit); err != nil {
+	stored := 0
+	send := func() error {
+		var ops []meta.Op
+		for i := range 20 {
+			ops = append(ops, meta.Put{Record: &record.Payload{ID: fmt.Sprintf("%05d", stored+i), Data: make([]byte, 7000)}, Version: 1})
+		}
+		_, err := s.Transact(ctx, ops)
+		if err == nil {
+			stored += len(ops)
+		}
 		return err
 	}
-	limit.Cur = 1 << 20
-	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit); err != nil {
+	for stored < 800 && err == nil {
+		err = send()
+	}
+	full := diskspace.Allocated(dir)
+	if err := errors.Join(err, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: uint64(full), Max: uint64(full)})); err != nil {
 		return err
 	}
-	s, err := boltmeta.Open(path, boltmeta.Options{ShrinkAbove: shrinkAbove})
-	if err != nil {
+	for err == nil {
+		err = send()
+	}
+	if !queue.Is(err, queue.KindFull) {
+		return fmt.Errorf("send: %w, want storage full", err)
+	}
+	if _, err := s.Apply(ctx, meta.Put{Record: &record.Tombstone{Object: "o", Expires: 1}, Version: 1}); err != nil {
+		return fmt.Errorf("a write of the compactor: %w", err)
+	}
+	// Together these deletions rewrite every page.
+	deletions := make(chan error)
+	for first := 0; first < stored; first += 20 {
+		go func() {
+			var ops []meta.Op
+			for i := first; i < first+20; i += 2 {
+				ops = append(ops, meta.Delete{Key: record.PayloadKey(fmt.Sprintf("%05d", i)), Kind: meta.KindPayload})
+			}
+			_, err := s.Transact(ctx, ops)
+			deletions <- err
+		}()
+	}
+	for range stored / 20 {
+		if err := <-deletions; err != nil {
+			return fmt.Errorf("delete: %w", err)
+		}
+	}
+	if err := s.Close(); err != nil {
 		return err
 	}
-	after, err := os.Stat(path)
-	if err != nil || !os.SameFile(before, after) {
-		return fmt.Errorf("the file was replaced although there was no space: %w", err)
+	if s, err = boltmeta.Open(path, opts); err != nil {
+		return err
 	}
-	if _, err := os.Stat(path + ".new"); err == nil {
-		return errors.New("the copy was not removed")
+	wait.Until(func() bool { return s.Stats().FileBytes < full*3/4 })
+	if size := s.Stats().FileBytes; size >= full*3/4 {
+		return fmt.Errorf("the file still has %d of %d bytes", size, full)
 	}
-	_, err = s.Get(context.Background(), record.PayloadKey("00000"))
-	fmt.Println("unchanged")
-	return err
+	return errors.Join(send(), s.Close())
 }
 
 func TestShrinkOnFullDisk(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "meta.db")
-	mostlyDeleted(t, path, true)
-	out, err := child(t.Context(), "shrink-full", path).Output()
-	if err != nil || !strings.Contains(string(out), "unchanged") {
+	if out, err := child(t.Context(), "drain", filepath.Join(t.TempDir(), "meta.db")).Output(); err != nil {
 		t.Errorf("the child failed with error %v and output %q", err, out)
-	}
-	s := openShrink(t, path, -1)
-	checkKept(t, s)
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
 	}
 }

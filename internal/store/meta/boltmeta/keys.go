@@ -3,6 +3,7 @@ package boltmeta
 import (
 	"errors"
 	"os"
+	"path/filepath"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -80,8 +81,14 @@ func (b buckets) confirmAbsent(key meta.Key) error {
 	return b.checkSearch(k[0], k[1:])
 }
 
-// keyRepairPause is the time between two attempts to repair keys while the store is open.
-const keyRepairPause = time.Minute
+const (
+	// keyRepairPause is the time between two attempts to repair keys while the store is open.
+	keyRepairPause = time.Minute
+	// copySuffix is appended to the file's name for the repaired copy in progress.
+	copySuffix = ".new"
+	// copyTxBytes is what one transaction copies, and holds in memory.
+	copyTxBytes = 16 << 20
+)
 
 // requestKeyRepair makes the committer repair the keys before its next commit.
 func (s *Store) requestKeyRepair() {
@@ -107,6 +114,9 @@ func (s *Store) repairKeysIfRequested(b *batch) {
 
 // repairKeys replaces the file by a copy if keys are damaged or out of order, and returns the recovered keys. The copy has
 // all keys in order. It reads the whole file, which must have no mark.
+//
+// The copy is renamed into place once it is on disk, so a crash leaves one complete file or the other. The old file stays
+// locked until after the rename. A process that waited for the lock then detects that it has opened a removed file (openAt).
 func (s *Store) repairKeys() (repaired []meta.Key, _ error) {
 	const op = "repair keys"
 	unordered := false
@@ -125,9 +135,9 @@ func (s *Store) repairKeys() (repaired []meta.Key, _ error) {
 	if err != nil || len(repaired) == 0 && !unordered {
 		return nil, translate(op, s.path, err)
 	}
-	next := s.path + shrinkSuffix
-	_ = os.Remove(next) // a killed process may have left one
-	err = copyFile(s.db, next, copyWithRecoveredKeys)
+	next := s.path + copySuffix
+	_ = os.Remove(next) // a failed attempt may have left one
+	err = copyFile(s.db, next)
 	s.dbMu.Lock()
 	defer s.dbMu.Unlock()
 	if err == nil {
@@ -192,7 +202,7 @@ func copyWithRecoveredKeys(to, from *bolt.DB) error {
 				last = append(last, c)
 				return nil
 			}
-			if pending, size = append(pending, c), size+len(k)+len(v); size < shrinkTx {
+			if pending, size = append(pending, c), size+len(k)+len(v); size < copyTxBytes {
 				return nil
 			}
 			return flush()
@@ -203,4 +213,30 @@ func copyWithRecoveredKeys(to, from *bolt.DB) error {
 		pending = append(pending, last...)
 		return flush()
 	})
+}
+
+// copyFile creates a file, fills it with copyWithRecoveredKeys, and syncs it.
+func copyFile(db *bolt.DB, path string) error {
+	_, err := guarded("copy file", func() error {
+		to, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, NoFreelistSync: true, FreelistType: bolt.FreelistMapType})
+		if err != nil {
+			return err
+		}
+		err = copyWithRecoveredKeys(to, db)
+		if err == nil {
+			to.NoFreelistSync = false // saves the next open a walk of the file
+			err = errors.Join(to.Update(func(*bolt.Tx) error { return nil }), to.Sync())
+		}
+		return errors.Join(err, to.Close())
+	})
+	return err
+}
+
+// openReplacement closes db, over whose file a copy was renamed, and opens the copy.
+func (s *Store) openReplacement(db *bolt.DB) (*bolt.DB, error) {
+	// Closing blocks until the operating system has freed the old file.
+	if err := errors.Join(syncPath(filepath.Dir(s.path)), db.Close()); err != nil {
+		return nil, translate("open store", s.path, err)
+	}
+	return openFile(s.path, s.opts.LockTimeout)
 }

@@ -33,13 +33,20 @@ func newRequest(ops []meta.Op) *request {
 func (r *request) take() bool   { return r.state.CompareAndSwap(waiting, taken) }
 func (r *request) cancel() bool { return r.state.CompareAndSwap(waiting, canceled) }
 
-// grows reports whether the request adds data to the file. Claims, acks and deletions do not, apart from the pages that
-// they rewrite.
+// grows reports whether the request adds messages or resources, which can wait while the disk is full. All other
+// requests may be needed to free space, and may use up the headroom.
 func (r *request) grows() bool {
 	return slices.ContainsFunc(r.ops, func(op meta.Op) bool {
-		switch op.(type) {
-		case record.Append, meta.Put:
+		put, ok := op.(meta.Put)
+		if !ok {
+			_, appends := op.(record.Append)
+			return appends
+		}
+		switch put.Record.Kind() {
+		case meta.KindPayload:
 			return true
+		case meta.KindDelayed, meta.KindTopic, meta.KindSubscription, meta.KindSchedule:
+			return put.If == meta.Absent()
 		default:
 			return false
 		}

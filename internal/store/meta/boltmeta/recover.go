@@ -103,6 +103,7 @@ func (s *Store) failed(tx *bolt.Tx, f *failure, err error) error {
 	}
 	s.closeWAL()
 	s.cache.reset()
+	s.reclaimer.tailErased.Store(false)
 	s.pauseErr, s.pausedUntil = err, time.Now().Add(max(minPause, 4*f.took))
 	s.onlyGrowthPaused = f.grew && queue.Is(err, queue.KindFull)
 	if !f.panicked {
@@ -196,6 +197,8 @@ func (s *Store) adopt(db *bolt.DB, err error) error {
 		_ = closeWithin(db, s.opts.LockTimeout)
 		return err
 	}
+	s.allocatedTo = 0
+	s.reclaimer.tailErased.Store(false)
 	s.durable.raise(txid, s.cache.reset)
 	s.dropMappedPages()
 	return nil
@@ -209,7 +212,11 @@ func (s *Store) dropMappedPages() {
 }
 
 // openFile verifies the file, opens it with bbolt, and creates its buckets.
-func openFile(path string, lockTimeout time.Duration) (db *bolt.DB, err error) {
+func openFile(path string, lockTimeout time.Duration) (*bolt.DB, error) {
+	return openWithAllocator(path, lockTimeout, fastAllocator)
+}
+
+func openWithAllocator(path string, lockTimeout time.Duration, allocator bolt.FreelistType) (db *bolt.DB, err error) {
 	op := "open store"
 	if err := verifyFile(path, lockTimeout); err != nil {
 		return nil, translate(op, path, err)
@@ -217,7 +224,7 @@ func openFile(path string, lockTimeout time.Duration) (db *bolt.DB, err error) {
 	info, statErr := os.Stat(path)
 	_, err = guarded(op, func() error {
 		var err error
-		db, err = openAt(path, lockTimeout)
+		db, err = openAt(path, lockTimeout, allocator)
 		return err
 	})
 	if err != nil {
@@ -266,13 +273,13 @@ func openReadOnly(path string, lockTimeout time.Duration) (db *bolt.DB, err erro
 }
 
 // openAt opens and locks the file, and checks that it is still the one at path. Until the lock is held, another process
-// may replace it (shrink.go).
-func openAt(path string, lockTimeout time.Duration) (*bolt.DB, error) {
+// may replace it (keys.go).
+func openAt(path string, lockTimeout time.Duration, allocator bolt.FreelistType) (*bolt.DB, error) {
 	var opened os.FileInfo
 	db, err := bolt.Open(path, 0o600, &bolt.Options{
 		Timeout:         lockTimeout,
 		NoFreelistSync:  true,
-		FreelistType:    bolt.FreelistMapType,
+		FreelistType:    allocator,
 		InitialMmapSize: initialMap,
 		OpenFile: func(name string, flag int, perm os.FileMode) (*os.File, error) {
 			f, err := os.OpenFile(name, flag, perm)

@@ -6,28 +6,30 @@ import (
 	"testing/synctest"
 	"time"
 
+	bolt "go.etcd.io/bbolt"
+
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
-// TestWaitsForReplacedFile checks that a process which waits for the lock while shrink replaces the file does not write
+// TestWaitsForReplacedFile checks that a process which waits for the lock while a repair replaces the file does not write
 // to the removed file.
 func TestWaitsForReplacedFile(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := openTest(t, Options{})
 		ended := make(chan error, 1)
 		go func() {
-			db, err := openAt(s.path, 10*time.Second)
+			db, err := openAt(s.path, 10*time.Second, bolt.FreelistMapType)
 			if err == nil {
 				_ = db.Close()
 			}
 			ended <- err
 		}()
 		synctest.Wait() // the goroutine has opened the file, and sleeps between attempts to lock it
-		if err := copyFile(s.db, s.path+shrinkSuffix, compact); err != nil {
+		if err := copyFile(s.db, s.path+copySuffix); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.Rename(s.path+shrinkSuffix, s.path); err != nil {
+		if err := os.Rename(s.path+copySuffix, s.path); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.Close(); err != nil {

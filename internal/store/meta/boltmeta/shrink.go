@@ -2,82 +2,117 @@ package boltmeta
 
 import (
 	"errors"
-	"os"
-	"path/filepath"
+	"runtime"
 
 	bolt "go.etcd.io/bbolt"
 )
 
+// The file shrinks in place, because a full disk has no room for a copy:
+//
+//  1. The file is reopened with the allocator that takes the lowest free page.
+//  2. Ordinary commits rewrite the pages near the end of the file, which moves them to the front (rewrite.go).
+//  3. The free pages at the end are dropped (pages.go), and the file is reopened with the fast allocator and truncated.
+
 const (
-	// shrinkSuffix is appended to the file's name for the copy in progress.
-	shrinkSuffix = ".new"
-	// shrinkTx is the number of bytes that one transaction copies, and holds in memory.
-	shrinkTx = 16 << 20
+	fastAllocator = bolt.FreelistMapType
+	// lowestFirstAllocator takes time in proportion to the number of free pages.
+	lowestFirstAllocator = bolt.FreelistArrayType
+	canTruncateMapped    = runtime.GOOS != "windows"
+	// truncateStep limits how long one truncation blocks commits.
+	truncateStep = 32 << 20
+	// Pages are moved if the free ones exceed the slack plus this fraction of the used ones.
+	moveDivisor, shortMoveDivisor = 8, 256
+	// All pages are repacked if that saves the slack plus this fraction of the result.
+	repackDivisor = 5
 )
 
-// shrink returns disk space after large deletions, because a bbolt file never gets smaller by itself. If more than half
-// of a large file is free, shrink replaces it by a compact copy. It returns the open file to use, which is db if there
-// was nothing to do or the copy failed, for example on a full disk. After an error no file is open.
-//
-// The copy is renamed into place once it is on disk, so a crash leaves one complete file or the other. db stays open,
-// and therefore locked, until after the rename. A process that waited for the lock then detects that it has opened a
-// removed file (openAt).
-func (s *Store) shrink(db *bolt.DB) (*bolt.DB, error) {
-	next := s.path + shrinkSuffix
-	_ = os.Remove(next) // a killed process may have left one
-	if !s.mostlyFree(db) {
-		return db, nil
+// shrink returns unused space to the file system, if there is enough to be worth the writes.
+func (r *reclaimer) shrink(short bool) error {
+	slack, divisor := r.store.opts.Slack, int64(moveDivisor)
+	if short {
+		slack, divisor = shortSlack, shortMoveDivisor
 	}
-	err := copyFile(db, next, compact)
-	if err == nil {
-		err = os.Rename(next, s.path)
+	released := r.released.Load()
+	u, err := r.measure(slack)
+	if err == nil && (u.interrupted || u.free > slack+u.used/divisor) {
+		u, err = r.compact(slack, movePages, movePages)
 	}
-	if err != nil {
-		_ = os.Remove(next)
-		return db, nil //nolint:nilerr // the original file is intact
+	// Partly empty pages, or gaps that are too small for any node, remain. A repack that cannot remove them is not
+	// repeated until the records have changed.
+	changed := released - r.releasedAtRepack + max(0, u.used-r.usedAtRepack)
+	if err == nil && u.wasted() > slack+u.packed/repackDivisor && changed > u.used/16 {
+		u, err = r.compact(slack, repackPages, movePages, movePages)
+		if err == nil {
+			r.releasedAtRepack, r.usedAtRepack = released, u.used
+		}
 	}
-	return s.openReplacement(db)
+	if err := errors.Join(err, r.truncate()); err != nil {
+		return err
+	}
+	r.returned = released
+	if !short {
+		r.returned -= u.used + u.free // the thresholds of a short volume may still find something
+	}
+	return nil
 }
 
-// openReplacement closes db, over whose file a copy was renamed, and opens the copy.
-func (s *Store) openReplacement(db *bolt.DB) (*bolt.DB, error) {
-	// Closing blocks until the operating system has freed the old file.
-	if err := errors.Join(syncPath(filepath.Dir(s.path)), db.Close()); err != nil {
-		return nil, translate("open store", s.path, err)
+// compact makes passes over the file, and measures the result. A second move is cheap. It catches the large nodes, and the
+// free list itself, for which the first found no gap.
+func (r *reclaimer) compact(slack int64, passes ...rewriteMode) (usage, error) {
+	var err error
+	for i := 0; i < len(passes) && err == nil; i++ {
+		err = r.reopenWith(lowestFirstAllocator)
+		if err == nil {
+			err = r.rewrite(passes[i])
+		}
 	}
-	return openFile(s.path, s.opts.LockTimeout)
+	if err := errors.Join(err, r.reopenWith(fastAllocator), r.truncate()); err != nil {
+		return usage{}, err
+	}
+	return r.measure(slack)
 }
 
-func (s *Store) mostlyFree(db *bolt.DB) bool {
-	info, err := os.Stat(s.path)
-	if err != nil || s.opts.ShrinkAbove < 0 || info.Size() <= s.opts.ShrinkAbove {
-		return false
-	}
-	var used int64
-	_, err = guarded("measure file", func() error {
-		return db.View(func(tx *bolt.Tx) error {
-			used = tx.Size() - int64(db.Stats().FreePageN)*int64(db.Info().PageSize)
-			return nil
-		})
-	})
-	return err == nil && used < info.Size()/2
-}
-
-// copyFile creates a file, fills it with copyEntries, and syncs it.
-func copyFile(db *bolt.DB, path string, copyEntries func(to, from *bolt.DB) error) error {
-	_, err := guarded("copy file", func() error {
-		to, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: true, NoFreelistSync: true, FreelistType: bolt.FreelistMapType})
+// reopenWith drops the free pages at the end of the file, and reopens it. Reads wait meanwhile, for a time that depends
+// on the number of free pages, but not on the records.
+func (r *reclaimer) reopenWith(allocator bolt.FreelistType) error {
+	s := r.store
+	return r.step(func(b *batch, file *pageFile) error {
+		list, err := s.commitFreeList(b, file)
 		if err != nil {
 			return err
 		}
-		err = copyEntries(to, db)
-		if err == nil {
-			to.NoFreelistSync = false // saves the next open a walk of the file
-			err = errors.Join(to.Update(func(*bolt.Tx) error { return nil }), to.Sync())
+		s.dropMappedPages() // closing would do this while reads wait
+		s.dbMu.Lock()
+		defer s.dbMu.Unlock()
+		err = errors.Join(list.dropTrailing(file, file.pageSize), closeWithin(s.db, s.opts.LockTimeout), checkInPlace(s.path, s.file))
+		if err != nil {
+			return s.adopt(nil, translate("shrink file", s.path, err)) // the next commit or probe reopens the file
 		}
-		return errors.Join(err, to.Close())
+		return s.adopt(openWithAllocator(s.path, s.opts.LockTimeout, allocator))
 	})
-	return err
 }
 
-func compact(to, from *bolt.DB) error { return bolt.Compact(to, from, shrinkTx) }
+// truncate cuts off what follows the last page, except for the headroom and the space that the WAL relies on.
+func (r *reclaimer) truncate() (err error) {
+	s := r.store
+	for more := canTruncateMapped; more && err == nil; {
+		err = r.step(func(b *batch, file *pageFile) error {
+			info, err := file.Stat()
+			if err != nil {
+				return err
+			}
+			keep := b.tx.Size() + headroom(b.tx.Size()) + growthStep
+			if s.marked {
+				keep = max(keep, b.tx.Size()+2*reserveBytes)
+			}
+			size := max(keep, info.Size()-truncateStep)
+			more = size > keep
+			if size >= info.Size() {
+				return nil
+			}
+			s.allocatedTo = min(s.allocatedTo, size)
+			return file.Truncate(size)
+		})
+	}
+	return err
+}

@@ -2,6 +2,7 @@ package boltmeta
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -9,6 +10,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -30,9 +32,14 @@ type Options struct {
 	// ProbeEvery is how often an empty commit tests a disk that has failed, because a server that is not ready gets no
 	// requests that would. The default is 1 s, and a negative value means never.
 	ProbeEvery time.Duration
-	// ShrinkAbove is the size above which Open rewrites a file that is mostly free. The default is 64 MiB, and a
-	// negative value means never.
-	ShrinkAbove int64
+	// ReclaimAfter is how long after a deletion the store returns and erases the space. The default is 15 min.
+	ReclaimAfter time.Duration
+	// Slack is the unused space that is never worth shrinking the file for, unless Disk is short. The default is 8 MiB.
+	Slack int64
+	// Disk is the file's volume. If it is set, the file has headroom for a full disk, and shrinks at once on a short one.
+	Disk *diskspace.Volume
+	// Log receives the failures of background work. The default discards them.
+	Log *slog.Logger
 	// WALAfter is the number of commits between two sweeps at which the store starts to use the WAL. The default is 64.
 	WALAfter int
 	// ReadOnly opens an existing file without changing it. All writes fail.
@@ -64,8 +71,14 @@ func (o Options) withDefaults() Options {
 	if o.WALAfter == 0 {
 		o.WALAfter = 64
 	}
-	if o.ShrinkAbove == 0 {
-		o.ShrinkAbove = 64 << 20
+	if o.ReclaimAfter == 0 {
+		o.ReclaimAfter = 15 * time.Minute
+	}
+	if o.Slack == 0 {
+		o.Slack = 8 << 20
+	}
+	if o.Log == nil {
+		o.Log = slog.New(slog.DiscardHandler)
 	}
 	return o
 }
@@ -85,17 +98,17 @@ type Store struct {
 	// recovery does not change after Open.
 	recovery RecoveryReport
 
-	queue   requestQueue
-	stopped chan struct{} // closed when the committer has exited
-	// endRequests asks the committer to checkpoint and remove the WAL. The committer does not start a new WAL while
-	// snapshots, the number of snapshots in progress, is positive.
-	endRequests chan chan<- error
-	snapshots   atomic.Int32
+	queue     requestQueue
+	stopped   chan struct{}     // closed when the committer has exited
+	tasks     chan func(*batch) // see onCommitter
+	reclaimer *reclaimer
+	// snapshots counts the snapshots in progress, during which the committer starts no WAL and reclaims no space.
+	snapshots atomic.Int32
 	// keysDamaged asks the committer to repair keys.
 	keysDamaged atomic.Bool
 
-	// dbMu guards db. Readers hold it shared while they use db; only reopen and Close hold it exclusively. It is
-	// acquired before bbolt's own locks.
+	// dbMu guards db. Readers hold it shared while they use db; only the committer and Close hold it exclusively.
+	// Readers acquire it before bbolt's own locks.
 	dbMu sync.RWMutex
 	db   *bolt.DB    // nil while the file could not be opened
 	file os.FileInfo // identity of the file that db has open
@@ -113,6 +126,7 @@ type Store struct {
 	marked           bool      // the file may have a mark
 	recentCommits    int       // commits since the last sweep, or since the WAL was closed
 	nextKeyRepair    time.Time // set after a failed repair of keys
+	allocatedTo      int64     // the file is known to have disk blocks up to this offset
 	// append and commit are wal.append and Tx.Commit. Tests replace them to inject failures.
 	append func(w *wal, changes []change) error
 	commit func(tx *bolt.Tx) error
@@ -120,17 +134,17 @@ type Store struct {
 
 var _ meta.Store = (*Store)(nil)
 
-// Open opens or creates the store in the file at path, whose directory must exist. It first shrinks a large file that
-// is mostly free.
+// Open opens or creates the store in the file at path, whose directory must exist.
 //
 // Errors: KindUnavailable if another process has the file open, KindDenied if the file or directory is not writable,
 // KindCorrupt if the file is damaged, KindFull, KindInternal.
 func Open(path string, opts Options) (*Store, error) {
 	s := &Store{
 		path: path, opts: opts.withDefaults(), durable: newWatermark(),
-		stopped: make(chan struct{}), endRequests: make(chan chan<- error),
+		stopped: make(chan struct{}), tasks: make(chan func(*batch)),
 		commit: (*bolt.Tx).Commit, append: (*wal).append,
 	}
+	s.reclaimer = &reclaimer{store: s, wake: make(chan struct{}, 1), stopped: make(chan struct{})}
 	s.cache = newCache(s.opts.CacheBytes)
 	s.queue.init(s.opts.MaxQueue)
 	if err := s.open(); err != nil {
@@ -142,9 +156,16 @@ func Open(path string, opts Options) (*Store, error) {
 	if s.opts.ReadOnly {
 		s.queue.close()
 		close(s.stopped)
+		close(s.reclaimer.stopped)
 		return s, nil
 	}
+	delay := s.opts.ReclaimAfter
+	if s.db != nil && freeBytes(s.db) > s.opts.Slack {
+		delay = 0
+	}
+	s.reclaimer.release(s.file.Size()) // any part of the file may be unused
 	go s.run()
+	go s.reclaimer.run(delay)
 	return s, nil
 }
 
@@ -168,13 +189,19 @@ func (s *Store) open() error {
 	} else if err != nil {
 		return err
 	}
+	// A killed process may have left these files, with records that are deleted later.
+	_ = os.Remove(s.path + WALSuffix)
+	_ = os.Remove(s.path + copySuffix)
 	if s.opts.RepairKeys {
 		var err error
 		if s.recovery.RepairedKeys, err = s.repairKeys(); err != nil {
 			return err
 		}
 	}
-	return s.adopt(s.shrink(s.db))
+	return s.db.View(func(tx *bolt.Tx) error {
+		_ = s.keepHeadroom(tx.Size(), nil) // each checkpoint tries again
+		return nil
+	})
 }
 
 // Close executes the queued requests and closes the file. Later calls fail with KindUnavailable. Closing twice is not
@@ -185,6 +212,7 @@ func (s *Store) Close() error {
 		return nil
 	}
 	<-s.stopped
+	<-s.reclaimer.stopped
 	s.dbMu.Lock()
 	defer s.dbMu.Unlock()
 	db := s.db

@@ -63,6 +63,7 @@ func (b *batch) findExpired(now queue.Millis) error {
 			return nil // the next sweep comes after the repair
 		case driver.Expiry(base) == at:
 			b.overlay.slots[key] = &slot{base: base}
+			b.countDeletion(key, base)
 			continue
 		case damaged && kind != meta.KindPayload && kind != meta.KindObjectRelease:
 			b.overlay.slots[key] = &slot{}

@@ -38,3 +38,12 @@ func reserve(path string, from, n int64) error {
 	}
 	return errors.Join(syscall.Fallocate(int(f.Fd()), 0, from, n), f.Close())
 }
+
+// allocate gives n unused bytes of a file their disk blocks.
+func allocate(f *os.File, from, n int64) error {
+	err := syscall.Fallocate(int(f.Fd()), 0, from, n)
+	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EINTR) {
+		return writeZeros(f, from, n)
+	}
+	return err
+}

@@ -26,6 +26,7 @@ const (
 	pageHeader  = 16
 	elementSize = 16
 	metaSize    = 64
+	metaVersion = 2
 	metaMagic   = 0xED0CDAED
 
 	flagBranch   = 1
@@ -33,6 +34,9 @@ const (
 	flagFreelist = 16
 	flagBucket   = 1
 	noFreelist   = ^uint64(0)
+
+	// longFreelist is the count of a free list whose real count precedes its IDs.
+	longFreelist = 0xFFFF
 
 	maxDepth = 64
 )
@@ -138,7 +142,8 @@ func (v *verifier) verify(m metaPage) error {
 		if err != nil {
 			return err
 		}
-		return v.freelist(page)
+		_, err = v.freelist(page)
+		return err
 	}
 	_, err := v.tree(m.root, nil, nil, 0)
 	return err
@@ -170,24 +175,27 @@ func (v *verifier) read(id uint64) ([]byte, error) {
 	return page, err
 }
 
-func (v *verifier) freelist(page []byte) error {
+// freelist returns the IDs in a free list page.
+func (v *verifier) freelist(page []byte) ([]uint64, error) {
 	ne := binary.NativeEndian
 	if ne.Uint16(page[8:]) != flagFreelist {
-		return errors.New("the free list page has the wrong type")
+		return nil, errors.New("the free list page has the wrong type")
 	}
 	ids, count := page[pageHeader:], uint64(ne.Uint16(page[10:]))
-	if count == 0xFFFF {
+	if count == longFreelist {
 		count, ids = ne.Uint64(ids), ids[8:]
 	}
 	if count > uint64(len(ids)/8) {
-		return errors.New("the list of free pages is longer than its page")
+		return nil, errors.New("the list of free pages is longer than its page")
 	}
-	for i := range count {
-		if id := ne.Uint64(ids[8*i:]); id < 2 || id >= v.limit {
-			return fmt.Errorf("free page %d is out of bounds", id)
+	free := make([]uint64, count)
+	for i := range free {
+		free[i] = ne.Uint64(ids[8*i:])
+		if free[i] < 2 || free[i] >= v.limit {
+			return nil, fmt.Errorf("free page %d is out of bounds", free[i])
 		}
 	}
-	return nil
+	return free, nil
 }
 
 // tree verifies the tree at page id and returns its greatest key. All keys must be in [lo, hi); nil means unbounded.
@@ -202,7 +210,9 @@ func (v *verifier) tree(id uint64, lo, hi []byte, depth int) (last []byte, err e
 	return v.node(page, lo, hi, depth)
 }
 
-func (v *verifier) node(page, lo, hi []byte, depth int) (last []byte, err error) {
+// parseNode returns the elements of a branch or leaf, whose keys must be in order and in [lo, hi).
+func parseNode(page, lo, hi []byte) (_ []element, err error) {
+	var last []byte
 	ne := binary.NativeEndian
 	flags, count := ne.Uint16(page[8:]), int(ne.Uint16(page[10:]))
 	if flags != flagBranch && flags != flagLeaf || flags == flagBranch && count == 0 {
@@ -219,11 +229,22 @@ func (v *verifier) node(page, lo, hi []byte, depth int) (last []byte, err error)
 		}
 		last = key
 	}
+	return elements, nil
+}
+
+func isLeaf(page []byte) bool { return binary.NativeEndian.Uint16(page[8:]) == flagLeaf }
+
+func (v *verifier) node(page, lo, hi []byte, depth int) (last []byte, err error) {
+	elements, err := parseNode(page, lo, hi)
+	if err != nil {
+		return nil, err
+	}
 	for i, e := range elements {
+		last = e.key
 		switch {
-		case flags == flagBranch:
+		case !isLeaf(page):
 			bound := hi
-			if i+1 < count {
+			if i+1 < len(elements) {
 				bound = elements[i+1].key
 			}
 			last, err = v.tree(e.page, e.key, bound, depth+1)

@@ -82,9 +82,7 @@ func hasWAL(path string) bool {
 
 func checkpointNow(t *testing.T, s *Store) {
 	t.Helper()
-	ended := make(chan error)
-	s.endRequests <- ended
-	check(t, <-ended)
+	check(t, s.onCommitter(s.endWAL))
 }
 
 func TestWALAfterCrash(t *testing.T) {
