@@ -24,7 +24,8 @@ info:
     set its own, 1 to 128 printable ASCII characters without spaces. 429 and 503 responses have `Retry-After`.
 
     A successful change of a topic, link, subscription, trigger or schedule has the header `Spillway-Warning` if the
-    server's configuration file will undo it, or can no longer be applied. Show its text to the user; do not parse it.
+    server's configuration file will undo it, or can no longer be applied. A purge, truncation or deletion has it if the
+    server's disk is short of space and something still keeps the bodies. Show its text to the user; do not parse it.
 
     Every response of a server has the header `Spillway-Deployment`, an opaque ID that is the same for all processes
     that share their storage. Any request may send this header. A server with another ID then responds with 421 and

@@ -113,6 +113,9 @@ func (w *Worker) work(ctx context.Context) {
 	var loops sync.WaitGroup
 	loops.Go(func() { w.promoteLoop(ctx) })
 	loops.Go(func() { w.compactLoop(ctx) })
+	if w.Compact.Disk != nil {
+		loops.Go(func() { w.reclaimLoop(ctx) })
+	}
 	loops.Go(func() { w.scaleLoop(ctx) })
 	loops.Wait()
 }
@@ -153,6 +156,18 @@ func (w *Worker) compactLoop(ctx context.Context) {
 		lastSweep = time.Now()
 		if _, err := w.Compact.Sweep(ctx); err != nil && ctx.Err() == nil {
 			w.Logger.Warn("sweep orphans and abandoned uploads", "error", err)
+		}
+	}
+}
+
+// reclaimLoop frees space early while a data folder is short of it. It has its own loop so that no long merge or sweep
+// delays it.
+func (w *Worker) reclaimLoop(ctx context.Context) {
+	var lastWarning time.Time
+	for sleep(ctx, compact.ReclaimInterval) {
+		if err := w.Compact.Reclaim(ctx); err != nil && ctx.Err() == nil && time.Since(lastWarning) >= CompactInterval {
+			w.Logger.Warn("free disk space", "error", err)
+			lastWarning = time.Now()
 		}
 	}
 }

@@ -138,7 +138,12 @@ func (s *Server) apiDeps(g *generation) rest.Deps {
 		deps.Objects = o.Objects(o.Disk.GuardUploads(g.objects))
 	}
 	if m := g.stores.Maintenance; m != nil {
-		deps.Check, deps.Backup = m.checkHandler(s.lifetime, g.sys), m.backupHandler(s.lifetime, o.Logger)
+		deps.Check = m.checkHandler(s.lifetime, g.sys)
+		backUp := m.backupHandler(s.lifetime, o.Logger)
+		deps.Backup = func(w http.ResponseWriter, r *http.Request) error {
+			defer g.sys.InUse.BeginBackup()()
+			return backUp(w, r)
+		}
 	}
 	return deps
 }

@@ -39,7 +39,10 @@ func start(t *testing.T, o server.Options) *server.Server {
 	if o.Meta == nil {
 		o.Meta = memmeta.New(t)
 	}
-	o.Blob, o.Presigner = memblob.New(t, time.Now, memblob.Options{IDs: seed.IDs(t)}), presigner{}
+	if o.Blob == nil {
+		o.Blob = memblob.New(t, time.Now, memblob.Options{IDs: seed.IDs(t)})
+	}
+	o.Presigner = presigner{}
 	s, err := server.Start(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/history"
+	"github.com/spillway-mq/spillway/internal/engine/inuse"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/presence"
@@ -137,6 +138,8 @@ type System struct {
 	Damage   *damage.Tracker
 	// Presence tracks the consumers of each subscription.
 	Presence *presence.Tracker
+	// InUse tracks what still needs dropped bodies. It is nil without Deps.Disk.
+	InUse *inuse.Tracker
 	// Hub wakes the system's long polls. Closing it ends them.
 	Hub *notify.Hub
 
@@ -185,9 +188,12 @@ func New(d Deps) *System {
 		WaitForCaches: d.Profile.Shared, Signal: s.Hub.Signal, Loaded: waker.OnLoaded, Changed: waker.OnChanged, Payloads: payloads,
 		Delivered: delivered, After: d.After,
 	})
+	if d.Disk != nil {
+		s.InUse = inuse.New(d.Meta, d.Blob, d.IDs, d.Clock)
+	}
 	log := segment.New(segment.Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: d.CacheBytes, Background: d.Background,
-		Producers: d.Producers, TopicOf: s.Topics.TopicOf, SaveWriteUnits: d.Profile.SaveWriteUnits,
+		Producers: d.Producers, TopicOf: s.Topics.TopicOf, SaveWriteUnits: d.Profile.SaveWriteUnits, InUse: s.InUse,
 		Unmerged: func(id queue.SegmentID) bool { return d.Profile.SaveCompactorCalls && s.Topics.ShortLived(id) },
 	})
 	s.Scale = scale.New(scale.Deps{
@@ -240,6 +246,7 @@ func New(d Deps) *System {
 		Meta: d.Meta, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 		Log:    segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: compactCacheBytes}),
 		OnDrop: d.Dropped, NewFileWriter: d.Files, Tuning: d.Compact, SaveCalls: d.Profile.SaveCompactorCalls, Payloads: payloads,
+		Disk: d.Disk, InUse: s.InUse, RemovePurged: s.Delay.RemovePurged,
 	})
 	s.stores = fsck.Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Compactor: s.Compact, Payloads: payloads, OrphanDelay: s.Compact.OrphanDelay(),

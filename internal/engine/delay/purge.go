@@ -2,7 +2,13 @@ package delay
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
@@ -30,4 +36,35 @@ func (s *Service) Purge(ctx context.Context, name string) (n uint64, more bool, 
 		return 0, false, err
 	}
 	return stored + uint64(delayed), more, nil
+}
+
+// RemovePurged removes all entries that purges have invalidated. Promotion reaches only those that precede the first
+// waiting entry, whereas this reads the topic's whole index.
+func (s *Service) RemovePurged(ctx context.Context, id queue.TopicID) error {
+	m, err := s.openTopic(ctx, id, "")
+	if err != nil || m.Topic.Closed() { // a seal waits until the purged entries are removed
+		return err
+	}
+	p := promotion{service: s, topic: m, promotionResult: promotionResult{now: s.Clock.Millis()}}
+	q := meta.Range{To: record.DelayedEnd, Limit: max(1, scanSize/max(1, m.Topic.DelayShards))}
+	for rereads := 0; rereads <= maxAttempts; {
+		page, err := record.QueryDelayed(ctx, s.Meta, id, m.Topic.DelayShards, q)
+		if err != nil {
+			return err
+		}
+		purged, _ := p.selectDue(slices.DeleteFunc(slices.Clone(page.Items), func(item meta.Item) bool {
+			d, ok := item.Record.(*record.Delayed)
+			return !ok || !m.Topic.Purged(d)
+		}))
+		switch err := p.promoteEntries(ctx, purged); {
+		case errors.Is(err, errReread):
+			rereads++
+		case err != nil || !page.More:
+			return err
+		default:
+			rereads = 0
+			q.From = meta.After(page.Items[len(page.Items)-1].Record.Key().SK)
+		}
+	}
+	return errContention("remove purged messages", m.Name, errReread)
 }

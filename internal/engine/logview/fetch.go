@@ -260,6 +260,9 @@ func (s *Reader) presignRun(ctx context.Context, r *Run, urls *presignCache) ([]
 			return nil, runOutsideBatch(r)
 		}
 	}
+	if err := s.Log.PinURL(ctx, r.Loc, urls.expires); err != nil {
+		return nil, err
+	}
 	if d.Presigned, err = urls.get(ctx, r.Loc.Ref.Object); err != nil {
 		return nil, err
 	}

@@ -92,8 +92,32 @@ func (k *idempotencyKey) skipCommitted(ctx context.Context, p *plan, parts []par
 		return parts
 	}
 	return searchEarlierAttempts(ctx, k.a, p, parts, p.created.Add(-queue.ClockSlack), func(head *record.Head) (refSeq, error) {
-		return k.a.Log.Since(ctx, head, p.created), nil
+		return k.a.Log.Appended(ctx, head, p.created), nil
 	})
+}
+
+// allAppendedEarlier reports whether earlier attempts under the key have appended all messages in a data folder, and records
+// the IDs that it finds. A purge may have deleted the shared object since, which the retry must not bring back.
+func allAppendedEarlier(ctx context.Context, a *attempt, p *plan) (bool, error) {
+	if a.Disk == nil || !p.sharedObject || !p.resumed || len(p.delayed) > 0 {
+		return false, nil
+	}
+	candidates := func(head *record.Head) (refSeq, error) { return a.Log.Appended(ctx, head, p.created), nil }
+	for _, w := range route(a.topic, p.immediate) {
+		ancestors, err := ancestorsSince(ctx, a, w.segment, p.created.Add(-queue.ClockSlack))
+		if err != nil {
+			return false, err
+		}
+		for _, seg := range append(ancestors, w.segment) {
+			if w.parts, err = searchSegment(ctx, a, p, w.parts, seg.ID, candidates); err != nil {
+				return false, err
+			}
+		}
+		if len(w.parts) > 0 {
+			return false, nil
+		}
+	}
+	return true, nil
 }
 
 // sequence returns nil. The heads recognize a repeated append by its refs.

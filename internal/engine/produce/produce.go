@@ -301,6 +301,10 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 
 // commit stores the bodies of one request and commits its messages. It records their IDs or errors in the plan.
 func commit(ctx context.Context, a *attempt, p *plan, idem idempotency) error {
+	if done, err := allAppendedEarlier(ctx, a, p); err != nil || done {
+		return err
+	}
+
 	// Store the bodies. A small payload for a single segment is returned instead, and is written with the append.
 	rolls := runningRolls(a, p.immediate)
 	payload, err := storeBodies(ctx, a, p, len(rolls) > 0)

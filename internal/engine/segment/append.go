@@ -351,7 +351,7 @@ func (c *appendCall) findCommit(ctx context.Context, head *record.Head) (Committ
 		return c.checkMembers(ctx, head) // the refs are new, and no attempt has taken effect
 	}
 	want := &c.op.Refs[0]
-	for loc, err := range c.log.since(ctx, head, c.from, c.commit.At) {
+	for loc, err := range c.log.appended(ctx, head, c.from, c.commit.At) {
 		if err != nil {
 			return Committed{}, false, err
 		}

@@ -38,8 +38,14 @@ type entry struct {
 	page     *record.RefPage
 	// version is the page's version, and at is when the page was read.
 	version meta.Version
-	at      time.Time
+	at      readTime
 	size    int64
+}
+
+// readTime is when the read of a page began, by the clock and by inuse.Tracker.PageEpoch.
+type readTime struct {
+	clock time.Time
+	epoch uint64
 }
 
 const (
@@ -130,14 +136,14 @@ func (c *cache) putVerified(key string, data []byte) {
 	c.put(&entry{key: key, data: data, verified: true, size: int64(cap(data)) + entryOverhead})
 }
 
-func (c *cache) page(id queue.SegmentID, offset queue.Offset, now time.Time) (*record.RefPage, meta.Version) {
+func (c *cache) page(id queue.SegmentID, offset queue.Offset, now readTime) (*record.RefPage, meta.Version) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.pageAt(id, offset)
 	if e == nil {
 		return nil, 0
 	}
-	if now.Sub(e.at) >= queue.PageTTL {
+	if now.clock.Sub(e.at.clock) >= queue.PageTTL || now.epoch > e.at.epoch {
 		c.entries.Remove(e.key)
 		return nil, 0
 	}
@@ -172,7 +178,7 @@ func findPage(pages []*entry, first queue.Offset) (int, bool) {
 
 // putPage caches a page and removes the cached pages that overlap it. A merged page also holds the offsets of its
 // former neighbors.
-func (c *cache) putPage(p *record.RefPage, item *meta.Item, now time.Time) {
+func (c *cache) putPage(p *record.RefPage, item *meta.Item, now readTime) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e := c.pageAt(p.Segment, p.First); e != nil {

@@ -87,10 +87,10 @@ func TailOf(head *record.Head) []Located {
 func (l *Log) Relocate(ctx context.Context, loc Located) (current Located, moved bool, err error) {
 	l.Forget(loc.segment, loc.Offset)
 	refs, err := l.PageRefs(ctx, loc.segment, loc.Offset)
-	if err != nil {
-		if queue.Is(err, queue.KindCorrupt) {
-			return loc, false, nil // no page holds it yet: tails are not compacted
-		}
+	if err != nil && !queue.Is(err, queue.KindCorrupt) { // Corrupt: no page holds it, and tails are not compacted
+		return loc, false, err
+	}
+	if err := l.checkNotDropped(ctx, loc, refs); err != nil {
 		return loc, false, err
 	}
 	if len(refs) == 0 || refs[0].Offset != loc.Offset || refs[0].Ref.Count != loc.Ref.Count {
@@ -155,7 +155,7 @@ func (l *Log) PageRefs(ctx context.Context, id queue.SegmentID, offset queue.Off
 
 // page returns the page that holds offset, and its version.
 func (l *Log) page(ctx context.Context, id queue.SegmentID, offset queue.Offset) (*record.RefPage, meta.Version, error) {
-	now := l.clock()
+	now := l.readTime()
 	if p, version := l.cache.page(id, offset, now); p != nil {
 		return p, version, nil
 	}
@@ -166,6 +166,8 @@ func (l *Log) page(ctx context.Context, id queue.SegmentID, offset queue.Offset)
 	l.cache.putPage(p, item, now)
 	return p, item.Version, nil
 }
+
+func (l *Log) readTime() readTime { return readTime{l.clock(), l.inUse.PageEpoch()} }
 
 // pagesPerQuery is how many pages one query of a search reads.
 const pagesPerQuery = 100

@@ -11,7 +11,7 @@ import (
 // not be above TailFirst. Pages that are not cached share one query. After an error it returns the refs read so far.
 func (l *Log) RefsBefore(ctx context.Context, id queue.SegmentID, start, end queue.Offset, pages int) (refs []Located, _ error) {
 	for ; pages > 0 && end > start; pages-- {
-		if cached, _ := l.cache.page(id, end-1, l.clock()); cached == nil && pages > 1 {
+		if cached, _ := l.cache.page(id, end-1, l.readTime()); cached == nil && pages > 1 {
 			if err := l.cachePagesBefore(ctx, id, end, pages); err != nil {
 				return refs, err
 			}
@@ -33,7 +33,7 @@ func (l *Log) RefsBefore(ctx context.Context, id queue.SegmentID, start, end que
 }
 
 func (l *Log) cachePagesBefore(ctx context.Context, id queue.SegmentID, end queue.Offset, pages int) error {
-	now := l.clock()
+	now := l.readTime()
 	query := record.PageAt(id, end-1)
 	query.Limit = pages
 	found, err := l.meta.Query(ctx, query)

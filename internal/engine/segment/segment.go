@@ -26,6 +26,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/sync/singleflight"
 
+	"github.com/spillway-mq/spillway/internal/engine/inuse"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -55,6 +56,8 @@ type Deps struct {
 	// SaveWriteUnits rolls a head early, and compresses a payload, where that costs less in total on a store that bills
 	// writes by size.
 	SaveWriteUnits bool
+	// InUse is nil unless the stores are a data folder.
+	InUse *inuse.Tracker
 }
 
 // Log works on any number of segments. It is safe for concurrent use. Its only state is caches of immutable data, and
@@ -65,6 +68,7 @@ type Log struct {
 	ids   *queue.IDs
 	clock queue.Clock
 	cache *cache
+	inUse *inuse.Tracker
 	// rolls coalesces concurrent rolls of one tail.
 	rolls singleflight.Group
 	// payloadReads serializes the reads of a payload record that has several refs.
@@ -111,8 +115,8 @@ func New(d Deps) *Log {
 	return &Log{
 		meta: d.Meta, blob: d.Blob, ids: d.IDs, clock: d.Clock, cache: newCache(d.CacheBytes), background: d.Background,
 		sealed: sealed, evictingHeads: evictingHeads, evicted: evicted, producers: d.Producers, topicOf: d.TopicOf,
-		unmerged: d.Unmerged,
-		rolling:  make(map[queue.SegmentID]chan struct{}), payloadReads: keylock.New[string](), saveWriteUnits: d.SaveWriteUnits,
+		unmerged: d.Unmerged, inUse: d.InUse,
+		rolling: make(map[queue.SegmentID]chan struct{}), payloadReads: keylock.New[string](), saveWriteUnits: d.SaveWriteUnits,
 	}
 }
 

@@ -10,6 +10,7 @@
 //   - record.Removal: removal.go
 //
 // rewrite.go has the protocol by which pages get new refs, and sweep*.go and trace.go find what crashed requests left behind.
+// reclaim.go processes the same records early, with a short grace period, while a data folder is short of space.
 //
 // Invariants (docs/internals/decisions/0007 and 0031 give the reasons):
 //   - Every message of an object is owned by at most one ref. A ref is dropped only after, or in the same transaction
@@ -41,11 +42,14 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/inuse"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -101,6 +105,11 @@ type Deps struct {
 	// NewFileWriter starts an exported file that is written to w. If it is nil, this process leaves topics that export
 	// files to other processes.
 	NewFileWriter func(w io.Writer) FileWriter
+	// Disk, InUse and RemovePurged are required for a data folder. On other storage, Disk and InUse are nil.
+	Disk  *diskspace.Volume
+	InUse *inuse.Tracker
+	// RemovePurged removes the delayed entries that purges of a topic have invalidated.
+	RemovePurged func(context.Context, queue.TopicID) error
 	Tuning
 }
 
@@ -111,6 +120,9 @@ type Service struct {
 	orphanDelay time.Duration
 	// unfinishedStep is the step of the orphan sweep that the next call of Sweep continues, or nil.
 	unfinishedStep atomic.Pointer[orphanStep]
+	reclaim        reclaimState
+	// removedPurges maps a topic's ID to its count of purges when RemovePurged last succeeded.
+	removedPurges sync.Map
 }
 
 // New returns a Service.
@@ -171,7 +183,10 @@ func (s *Service) runOnce(ctx context.Context) (Report, error) {
 	var total Report
 	var errs []error
 	due := s.horizon(s.Clock.Millis())
-	state := &runState{merged: map[queue.SegmentID]bool{}, topicDone: map[queue.TopicID]bool{}, damaged: map[string]bool{}}
+	state := &runState{
+		merged: map[queue.SegmentID]bool{}, retained: map[queue.TopicID]bool{}, cleaned: map[queue.TopicID]bool{},
+		listNeeded: map[string]bool{},
+	}
 	dueWork := meta.Range{PK: record.WorkPK(0), To: record.WorkSK(due+1, ""), Limit: workLimit, IncludeDamaged: true}
 	for item, err := range meta.Items(ctx, s.Meta, dueWork) {
 		if err == nil && !s.hasTime(ctx) {
@@ -204,19 +219,19 @@ type runState struct {
 	mergeUntil queue.Millis
 	// merged has the segments for which this run has attempted a merge. The value is false if the merge is incomplete.
 	merged map[queue.SegmentID]bool
-	// topicDone has the topics whose retention and compaction by key this run has handled.
-	topicDone map[queue.TopicID]bool
+	// retained and cleaned have the topics whose retention and compaction by key this run has handled.
+	retained, cleaned map[queue.TopicID]bool
 	// intentPending is set when an intent record has to wait for the next run. Processing it needs the object that
 	// lists the dropped runs, and a later garbage record may release that very object, so all garbage waits too. A
 	// damaged list may never become readable. It only holds back the garbage that names its object, which is noted in
-	// damaged.
+	// listNeeded.
 	intentPending bool
-	damaged       map[string]bool
+	listNeeded    map[string]bool
 }
 
 // mustWait reports whether g must be left for the next run.
 func (state *runState) mustWait(g *record.Garbage) bool {
-	return state.intentPending || slices.ContainsFunc(g.Runs, func(r record.Run) bool { return state.damaged[r.Object] })
+	return state.intentPending || slices.ContainsFunc(g.Runs, func(r record.Run) bool { return state.listNeeded[r.Object] })
 }
 
 // process processes one record of the work index.
@@ -231,7 +246,7 @@ func (s *Service) process(ctx context.Context, item *meta.Item, state *runState)
 		n, err := s.collectGarbage(ctx, r, item.Version)
 		if intent := r.PageMove(); err != nil && intent != nil {
 			if queue.Is(err, queue.KindCorrupt) {
-				state.damaged[intent.Object] = true
+				state.listNeeded[intent.Object] = true
 			} else {
 				state.intentPending, err = true, ignoreConditionFailed(err)
 			}
@@ -253,44 +268,63 @@ func (s *Service) process(ctx context.Context, item *meta.Item, state *runState)
 
 // processSegment merges a segment, does the work that its topic's config asks for, and deletes the work record. It
 // keeps the record if another process holds the segment's lease or time runs out.
-func (s *Service) processSegment(ctx context.Context, work *record.Work, state *runState) (report Report, err error) {
+func (s *Service) processSegment(ctx context.Context, work *record.Work, state *runState) (Report, error) {
+	report, done, err := s.mergeAndExport(ctx, work, state)
+	if err == nil && !done {
+		return report, nil
+	}
+	// Messages are dropped even after a failure, whose cause may be a lack of the space that this frees.
+	expire := !report.hasRetention && (report.hasTTL || err == nil && work.Due%fullMinute == 0)
+	dropped, dropErr := s.dropMessages(ctx, work, expire, state)
+	report.add(dropped)
+	if err != nil || dropErr != nil {
+		return report, errors.Join(err, dropErr)
+	}
+	if work.Topic != "" && !state.cleaned[work.Topic] {
+		cleaned, err := s.compactByKey(ctx, work.Topic)
+		report.add(cleaned)
+		if err != nil {
+			return report, err
+		}
+		state.cleaned[work.Topic] = true
+	}
+	return report, s.deleteRecord(ctx, work) // later rolls put their own work records
+}
+
+// mergeAndExport does the part of processSegment that copies messages. done is false if the work record must be kept.
+func (s *Service) mergeAndExport(ctx context.Context, work *record.Work, state *runState) (report Report, done bool, err error) {
 	done, known := state.merged[work.Segment]
 	if !known {
 		if s.SaveCalls && state.mergeUntil == 0 { // a topic that is no longer short-lived may have days to merge
 			state.mergeUntil = s.Clock.Millis().Add(3 * turnTime)
 		}
 		if report, done, err = s.mergeSegment(ctx, work, state.mergeUntil); err != nil {
-			return report, err
+			return report, false, err
 		}
 		state.merged[work.Segment] = done
 	}
-	if !done {
+	if !done || work.Topic == "" {
+		return report, done, nil
+	}
+	exported, done, err := s.export(ctx, work)
+	report.add(exported)
+	return report, done, err
+}
+
+// dropMessages does the part of processSegment that applies retention, and TTLs if expire is set.
+func (s *Service) dropMessages(ctx context.Context, work *record.Work, expire bool, state *runState) (report Report, err error) {
+	if expire {
+		if report, err = s.dropExpired(ctx, work.Topic, work.Segment); err != nil {
+			return report, err
+		}
+	}
+	if work.Topic == "" || state.retained[work.Topic] {
 		return report, nil
 	}
-	if work.Topic != "" {
-		exported, done, err := s.export(ctx, work)
-		if report.add(exported); err != nil || !done {
-			return report, err
-		}
-	}
-	if !report.hasRetention && (report.hasTTL || work.Due%fullMinute == 0) {
-		expired, err := s.dropExpired(ctx, work.Topic, work.Segment)
-		if report.add(expired); err != nil {
-			return report, err
-		}
-	}
-	if work.Topic != "" && !state.topicDone[work.Topic] {
-		retained, err := s.retainAfterRoll(ctx, work.Topic)
-		if report.add(retained); err != nil {
-			return report, err
-		}
-		cleaned, err := s.compactByKey(ctx, work.Topic)
-		if report.add(cleaned); err != nil {
-			return report, err
-		}
-		state.topicDone[work.Topic] = true
-	}
-	return report, s.deleteRecord(ctx, work) // later rolls put their own work records
+	retained, err := s.retainAfterRoll(ctx, work.Topic)
+	report.add(retained)
+	state.retained[work.Topic] = err == nil
+	return report, err
 }
 
 // ignoreFenced returns nil for the error that another process has taken over the lease.

@@ -401,6 +401,9 @@ func (ex *exporter) putFile(ctx context.Context, key string, out *exportFile) er
 	if err := out.Close(); err != nil {
 		return err
 	}
+	if err := ex.checkRoom("export file", out.buffer.size); err != nil {
+		return err
+	}
 	_, err := ex.Blob.Put(ctx, key, out.buffer.reader(), blob.Expected{Size: out.buffer.size})
 	if queue.Is(err, queue.KindExists) {
 		return nil // an earlier run wrote it and then crashed

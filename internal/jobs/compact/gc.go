@@ -296,16 +296,25 @@ func (s *Service) putTombstone(ctx context.Context, o object) (bool, error) {
 // deleteObjects deletes objects and payload records, and then the release records of those in recorded.
 func (s *Service) deleteObjects(ctx context.Context, objects, recorded []object) error {
 	var keys []string
+	payloads := &deleteBatch{Service: s, commit: s.transact}
 	for _, o := range objects {
-		if !o.inline {
+		var err error
+		switch {
+		case !o.inline:
 			keys = append(keys, o.key)
-			continue
+		case s.Disk != nil: // each write waits for the disk, and a transaction costs no more than one
+			err = payloads.add(ctx, meta.Delete{Key: record.PayloadKey(o.key), Kind: meta.KindPayload})
+		default:
+			err = s.deleteRecord(ctx, &record.Payload{ID: o.key})
 		}
-		if err := s.deleteRecord(ctx, &record.Payload{ID: o.key}); err != nil {
+		if err != nil {
 			return err
 		}
 	}
-	if err := s.deleteKeys(ctx, s.Meta.Barrier(), keys); err != nil {
+	if err := payloads.flush(ctx); err != nil {
+		return err
+	}
+	if err := s.deleteBodies(ctx, keys); err != nil {
 		return err
 	}
 	return s.clearReleases(ctx, recorded)

@@ -91,6 +91,9 @@ func (s *Service) mergeSegment(ctx context.Context, work *record.Work, until que
 	if postponed, err := s.postponeForMove(ctx, work, topic); err != nil || postponed {
 		return Report{hasRetention: true}, err == nil, err
 	}
+	if s.Disk.Short() { // only a merge finds out whether the segment has TTLs
+		return Report{hasTTL: true, hasRetention: topic.Config.Retention != (record.Retention{})}, true, s.postponeForSpace(ctx, work)
+	}
 	held, err := s.lockSegment(ctx, id)
 	switch {
 	case queue.Is(err, queue.KindConflict):
@@ -164,7 +167,7 @@ func (s *Service) merge(
 	ctx context.Context, held *lease.Held, id queue.SegmentID, config *record.TopicConfig, limits mergeLimits,
 ) (total Report, done bool, err error) {
 	hasUndersized := false
-	for held.Valid() && s.hasTime(ctx) {
+	for held.Valid() && s.hasTime(ctx) && !s.Disk.Short() {
 		g, full, err := s.nextGroup(ctx, id, queue.Offset(held.Value()), limits)
 		if err != nil {
 			return total, false, err

@@ -283,14 +283,7 @@ func (r *removalPass) deleteTopicState(ctx context.Context) error {
 			if !ok {
 				continue
 			}
-			waiting := d.Waiting()
-			op := meta.Op(meta.Delete{Key: d.Key(), If: meta.At(item.Version), Kind: meta.KindDelayed})
-			if len(waiting) > maxRuns {
-				// Too many runs for one garbage record. The next pass finds the rest.
-				waiting = waiting[:maxRuns]
-				op = r.shorten(d, item.Version, waiting)
-			}
-			if err := r.add(ctx, op, runsOf(waiting)...); err != nil {
+			if err := r.deleteEntry(ctx, d, item.Version); err != nil {
 				return err
 			}
 		}
@@ -306,8 +299,24 @@ func (r *removalPass) deleteTopicState(ctx context.Context) error {
 	return r.flush(ctx)
 }
 
+// deleteEntry deletes a delayed entry. If it has too many runs for one garbage record, that takes several transactions.
+func (r *removalPass) deleteEntry(ctx context.Context, d *record.Delayed, version meta.Version) error {
+	waiting := d.Waiting()
+	for ; len(waiting) > maxRuns; waiting = waiting[maxRuns:] {
+		put := r.shorten(d, version, waiting[:maxRuns])
+		if err := r.add(ctx, put, runsOf(waiting[:maxRuns])...); err != nil {
+			return err
+		}
+		if err := r.flush(ctx); err != nil {
+			return err
+		}
+		version = put.Version
+	}
+	return r.add(ctx, meta.Delete{Key: d.Key(), If: meta.At(version), Kind: meta.KindDelayed}, runsOf(waiting)...)
+}
+
 // shorten returns the op that marks the messages of refs as removed from a delayed entry.
-func (r *removalPass) shorten(d *record.Delayed, version meta.Version, refs []record.Ref) meta.Op {
+func (r *removalPass) shorten(d *record.Delayed, version meta.Version, refs []record.Ref) meta.Put {
 	last := refs[len(refs)-1]
 	upTo := last.First + last.Count - d.Ref.First
 	rest := *d
@@ -326,6 +335,7 @@ func (r *removalPass) shorten(d *record.Delayed, version meta.Version, refs []re
 // finish deletes the records through which all others are found, and the removal record last.
 func (r *removalPass) finish(ctx context.Context) error {
 	if topic := r.removal.Topic; r.removal.Subscription == "" {
+		r.removedPurges.Delete(topic)
 		for _, pk := range []string{record.TopicPK(topic), record.ArchivePK(topic)} {
 			if err := r.deleteSegments(ctx, pk); err != nil {
 				return err

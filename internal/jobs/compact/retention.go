@@ -92,12 +92,20 @@ func (s *Service) applyRetention(ctx context.Context, id queue.TopicID, work *re
 	if work != nil && rp.previousDue != 0 && rp.previousDue < work.Due { // the topic's own work record is due earlier, and stays
 		return Report{}, s.deleteRecord(ctx, work)
 	}
-	if rp.hasLimits() || rp.isTruncated() {
-		if complete, err := rp.run(ctx, segments); err != nil || !complete {
-			return rp.report, err // the work record stays
-		}
+	if complete, err := rp.apply(ctx, segments); err != nil || !complete {
+		return rp.report, err // the work record stays
 	}
 	return rp.report, rp.finish(ctx, work)
+}
+
+// apply frees what the topic no longer keeps. complete is false if time ran out.
+func (rp *retentionPass) apply(ctx context.Context, segments []*segmentCut) (complete bool, err error) {
+	if rp.hasLimits() || rp.isTruncated() {
+		if complete, err := rp.run(ctx, segments); err != nil || !complete {
+			return false, err
+		}
+	}
+	return true, rp.removePurgedEntries(ctx)
 }
 
 // maxSpan returns the longest time span that the messages of one object may cover, or 0 for no limit.
@@ -303,6 +311,9 @@ func (rp *retentionPass) run(ctx context.Context, all []*segmentCut) (complete b
 	}()
 	if complete, err = rp.applyLimits(ctx, all); err == nil {
 		err = rp.raiseStart(ctx, all)
+	}
+	if err == nil && complete {
+		err = rp.releaseBodies(ctx, all)
 	}
 	if err != nil || !complete || rp.topic.State == record.TopicDeleting {
 		return complete, err

@@ -133,6 +133,9 @@ func (s *Service) commitSwaps(
 		Segment: rw.segment, First: first.First, Next: last.Next(), Object: rw.object, Pos: int64(len(rw.data)), Len: uint32(len(list)),
 	}
 	rw.data = append(rw.data, list...)
+	if err := s.checkRoom("rewrite batches", int64(len(rw.data))); err != nil {
+		return r, false, err
+	}
 	began := s.Clock.Millis()
 	due := began.Add(queue.GracePeriod - s.intentLead())
 	put := meta.Put{Record: intent.Garbage(due, s.IDs.ID(), true), If: meta.Absent(), Version: meta.NewVersion(s.IDs)}

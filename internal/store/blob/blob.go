@@ -2,7 +2,8 @@
 // are memblob, fileblob, pgblob and s3blob, and all of them pass the conformance suite in blobtest.
 //
 // Invariants every driver keeps:
-//   - An object never changes. A key is written once, and never again after a delete: keys have random nonces.
+//   - An object never changes. A key is written once, and never again after a delete: keys have random nonces. The
+//     exception is a data folder that is short of space, where a client's retry may Put an object that was purged.
 //   - When Create or Put returns nil the bytes are durable: they survive a crash or a power failure.
 //   - A reader sees all of an object or NotFound; never a part of one.
 //   - Keys are opaque to callers, except for the prefix that they chose.

@@ -196,7 +196,18 @@ func (s *server) review(ctx context.Context, rw *responseWriter, token *Token, c
 	if token != nil && (len(token.Prefixes) > 0 || token.requireRight(nil) != nil) {
 		warning = restrictedWarning
 	}
-	rw.Header().Set(wire.HeaderWarning, headerText(warning))
+	AddWarning(rw, warning)
+}
+
+// AddWarning adds a warning, unless it is empty, to a response. Warnings share one header, because clients read only the first.
+func AddWarning(w http.ResponseWriter, warning string) {
+	if warning == "" {
+		return
+	}
+	if earlier := w.Header().Get(wire.HeaderWarning); earlier != "" {
+		warning = earlier + "; " + warning
+	}
+	w.Header().Set(wire.HeaderWarning, headerText(warning))
 }
 
 // headerText escapes all but printable ASCII, and truncates a long text.

@@ -267,6 +267,7 @@ func (s *server) purgeSubscription(c *requestContext, _ *noFields) error {
 	if err != nil {
 		return err
 	}
+	AddWarning(c.w, s.sys.SubscriptionSpaceWarning())
 	c.outcome = slog.Any("messages", n)
 	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n})
 }

@@ -60,13 +60,19 @@ func (s *server) getTopic(c *requestContext) error {
 }
 
 func (s *server) deleteTopic(c *requestContext) error {
+	remove := s.sys.Topics.Delete
 	switch ifEmpty, err := c.query.flag(wire.QueryIfEmpty); {
 	case err != nil:
 		return err
 	case ifEmpty:
-		return c.noContent(s.sys.Topics.DeleteEmpty(c.Context(), c.topic))
+		remove = s.sys.Topics.DeleteEmpty
 	}
-	return c.noContent(s.sys.Topics.Delete(c.Context(), c.topic))
+	warning := s.sys.TopicSpaceWarning(c.Context(), c.topic)
+	err := remove(c.Context(), c.topic)
+	if err == nil {
+		AddWarning(c.w, warning)
+	}
+	return c.noContent(err)
 }
 
 func (s *server) listTopics(c *requestContext) error {
@@ -219,10 +225,12 @@ func (s *server) truncateTopic(c *requestContext, in *wire.TruncateRequest) erro
 	if in.Before == nil {
 		return queue.Invalid("before", nil, "is required")
 	}
+	warning := s.sys.TopicSpaceWarning(c.Context(), c.topic)
 	st, err := s.sys.Topics.Truncate(c.Context(), c.topic, startOf(*in.Before))
 	if err != nil {
 		return err
 	}
+	AddWarning(c.w, warning)
 	return s.writeTopic(c, http.StatusOK, st)
 }
 
@@ -343,10 +351,12 @@ func pauseTopic(paused bool) func(*server, *requestContext, *noFields) error {
 }
 
 func (s *server) purgeTopic(c *requestContext, _ *noFields) error {
+	warning := s.sys.TopicSpaceWarning(c.Context(), c.topic)
 	n, more, err := s.sys.Delay.Purge(c.Context(), c.topic)
 	if err != nil {
 		return err
 	}
+	AddWarning(c.w, warning)
 	c.outcome = slog.Any("messages", n)
 	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n, More: more})
 }

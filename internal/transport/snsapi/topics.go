@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -118,7 +119,12 @@ func (c *request) deleteTopic() error {
 	case len(subs) < len(m.Subscriptions):
 		return invalid("TopicArn Reason: The topic %s has native subscriptions, which would lose their messages; delete them first", c.at.topic)
 	}
-	return ignoreNotFound(c.removeAfterDrain(m, subs, func() error { return c.Topics.Delete(c.ctx, c.at.topic) }))
+	warning := c.TopicSpaceWarning(c.ctx, c.at.topic)
+	err = c.removeAfterDrain(m, subs, func() error { return c.Topics.Delete(c.ctx, c.at.topic) })
+	if err == nil {
+		rest.AddWarning(c.x.Writer, warning)
+	}
+	return ignoreNotFound(err)
 }
 
 // editTopic changes the settings of the request's topic. edit may run more than once.

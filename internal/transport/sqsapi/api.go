@@ -46,6 +46,9 @@ type Deps struct {
 	Meta    meta.Store
 	IDs     *queue.IDs
 	Clock   queue.Clock
+	// TopicSpaceWarning and SubscriptionSpaceWarning are the methods of system.System.
+	TopicSpaceWarning        func(ctx context.Context, topic string) string
+	SubscriptionSpaceWarning func() string
 	// Logger records who purged or deleted a queue. It may be nil.
 	Logger *slog.Logger
 	// Authenticate is called for every request. If it is nil, all requests are rejected.
@@ -301,6 +304,7 @@ func (c *request) changedQueue() string {
 func ForSystem(s *system.System, d Deps) *API {
 	d.Topics, d.Produce, d.Consume, d.Delay, d.Redrive = s.Topics, s.Produce, s.Consume, s.Delay, s.Redrive
 	d.LogRead, d.Backlog = s.LogRead, s.Backlog
+	d.TopicSpaceWarning, d.SubscriptionSpaceWarning = s.TopicSpaceWarning, s.SubscriptionSpaceWarning
 	d.Meta, d.IDs, d.Clock, d.Logger = s.Shared()
 	return New(d)
 }

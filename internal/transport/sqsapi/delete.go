@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -25,6 +26,7 @@ func (c *request) deleteQueue() (err error) {
 	if c.q.m.Via != "" {
 		return errUnsupported.with("%s is a link; delete the queue by its own name.", c.q.name)
 	}
+	warning := c.spaceWarning()
 	if c.q.ownsTopic() {
 		err = c.Topics.Delete(c.ctx, c.q.name)
 	} else {
@@ -32,6 +34,7 @@ func (c *request) deleteQueue() (err error) {
 	}
 	if err == nil {
 		c.recordRemoval("deleted", deletedQueues, c.q.name)
+		c.warn(warning)
 	}
 	return err
 }
@@ -47,6 +50,7 @@ func (c *request) checkNotJustDeleted(name string) error {
 func (c *request) purgeQueue() error {
 	err := c.checkCooldown(c.q.m.ID(), purgeToken,
 		errPurgeInProgress.with("Only one PurgeQueue operation on %s is allowed every 60 seconds.", c.q.name))
+	warning := c.spaceWarning()
 	// Take the time first: a message that is sent during the purge may survive it, and must then keep its deduplication
 	// ID.
 	var edit func(*topics.SubscriptionConfig) error
@@ -61,8 +65,25 @@ func (c *request) purgeQueue() error {
 	}
 	if err == nil {
 		c.recordRemoval("purged", c.q.m.ID(), purgeToken)
+		c.warn(warning)
 	}
 	return err
+}
+
+// spaceWarning returns what will keep the queue's bodies on a disk that is short of space, or "".
+func (c *request) spaceWarning() string {
+	if c.q.ownsTopic() {
+		return c.TopicSpaceWarning(c.ctx, c.q.name)
+	}
+	return c.SubscriptionSpaceWarning()
+}
+
+// warn adds a warning, unless it is empty, to the response. It also logs it, because SQS clients do not show the header.
+func (c *request) warn(warning string) {
+	if warning != "" {
+		rest.AddWarning(c.x.Writer, warning)
+		c.Logger.LogAttrs(c.ctx, slog.LevelWarn, "space is not freed at once", slog.String("topic", c.q.name), slog.String("warning", warning))
+	}
 }
 
 func (c *request) checkCooldown(topic queue.TopicID, token string, rejection error) error {

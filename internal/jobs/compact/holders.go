@@ -1,0 +1,69 @@
+package compact
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Holders are what may keep the dropped bodies of a topic in a data folder that is short of space.
+type Holders struct {
+	// Forks are the names of the topic's direct and indirect forks.
+	Forks []string
+	// URLsUntil is when presigned URLs no longer need any of the bodies, or 0 if none does.
+	URLsUntil queue.Millis
+	Backup    bool
+}
+
+// Holders returns the holders of a topic's bodies. It requires Deps.InUse.
+func (s *Service) Holders(ctx context.Context, topic *record.Topic) (Holders, error) {
+	h := Holders{Backup: s.InUse.BackupRunning()}
+	forks, err := s.descendantsOf(ctx, topic)
+	if err != nil {
+		return h, err
+	}
+	for _, fork := range forks {
+		if fork.topic.State != record.TopicDeleting {
+			h.Forks = append(h.Forks, fork.topic.Name)
+		}
+	}
+	segments, _, err := s.segmentsOf(ctx, topic.ID)
+	if err != nil {
+		return h, err
+	}
+	h.URLsUntil, err = s.InUse.URLsUntil(ctx, segments)
+	return h, err
+}
+
+// urlWaitPrefix starts the ID of a garbage record whose objects have no owners, and only wait for their URLs to expire.
+const urlWaitPrefix = "url-"
+
+func waitsForURLs(g *record.Garbage) bool { return strings.HasPrefix(g.ID, urlWaitPrefix) }
+
+// deleteBodies deletes objects that have no owner. In a data folder, those with a live URL get a new garbage record instead.
+// That applies even after a full grace period, because another owner of the object may have been released early.
+func (s *Service) deleteBodies(ctx context.Context, keys []string) error {
+	if s.InUse == nil || len(keys) == 0 {
+		return s.deleteKeys(ctx, s.Meta.Barrier(), keys)
+	}
+	kept, err := s.InUse.Delete(ctx, keys)
+	if err != nil {
+		return err
+	}
+	for chunk := range slices.Chunk(slices.Sorted(maps.Keys(kept)), maxRuns) {
+		g := &record.Garbage{ID: urlWaitPrefix + s.IDs.ID()}
+		for _, key := range chunk {
+			g.Due = max(g.Due, s.horizon(kept[key]))
+			g.Runs = append(g.Runs, record.Run{Object: key, Count: 1, Total: 1})
+		}
+		if _, err := s.Meta.Apply(ctx, meta.Put{Record: g, Version: meta.NewVersion(s.IDs)}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

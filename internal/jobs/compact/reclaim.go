@@ -1,0 +1,183 @@
+package compact
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// While a data folder is short of space, the records of the work index that free space are processed before they are due
+// (docs/internals/decisions/0075).
+
+const (
+	// ReclaimInterval is the interval between calls of Reclaim.
+	ReclaimInterval = 5 * time.Second
+	// shortGrace replaces the grace period. It covers only requests in progress, because package inuse tracks the rest.
+	shortGrace = queue.CommitTimeout
+	// earlyPassInterval is the interval between early passes over one topic.
+	earlyPassInterval = 30 * time.Second
+	// reclaimCalls is the number of calls for which Reclaim continues after a shortage, so that it finishes what it began.
+	reclaimCalls = int32(time.Minute / ReclaimInterval)
+)
+
+// reclaimState is what Reclaim keeps between calls. Losing it costs one shortGrace.
+type reclaimState struct {
+	// callsLeft is positive while space is being reclaimed.
+	callsLeft atomic.Int32
+	// due has the early due time of each record that the last call saw.
+	due map[workVersion]time.Time
+}
+
+// workVersion identifies one version of a record in the work index.
+type workVersion struct {
+	key     meta.Key
+	version meta.Version
+}
+
+// Reclaim deletes dropped bodies early if the disk is short of space, and otherwise makes no store call. It may run
+// concurrently with Run, but not with itself. It does not stop at a failure, and returns all errors joined.
+func (s *Service) Reclaim(ctx context.Context) error {
+	switch {
+	case s.Disk.Short():
+		s.reclaim.callsLeft.Store(reclaimCalls)
+	case s.reclaiming():
+		defer s.reclaim.callsLeft.Add(-1)
+	default:
+		s.reclaim.due = nil
+		return nil
+	}
+	var errs []error
+	seen := make(map[workVersion]time.Time)
+	state := &runState{listNeeded: map[string]bool{}}
+	for item, err := range meta.Items(ctx, s.Meta, meta.Range{PK: record.WorkPK(0), Limit: listLimit, IncludeDamaged: true}) {
+		if err != nil {
+			return errors.Join(append(errs, err)...)
+		}
+		wait, ok := s.earlyWait(item.Record)
+		if !ok {
+			continue
+		}
+		id := workVersion{item.Record.Key(), item.Version}
+		due, known := s.reclaim.due[id]
+		if !known {
+			// The record's refs were dropped before now. So a request that begins after this cannot find them.
+			s.InUse.InvalidatePages()
+			due = s.Clock().Add(wait)
+		}
+		seen[id] = due
+		if s.Clock().Before(due) {
+			state.postpone(item.Record)
+			continue
+		}
+		done, err := s.processEarly(ctx, item, state)
+		if err != nil {
+			errs = append(errs, err)
+		} else if done {
+			seen[id] = s.Clock().Add(earlyPassInterval)
+		}
+	}
+	s.reclaim.due = seen
+	return errors.Join(errs...)
+}
+
+func (s *Service) reclaiming() bool { return s.reclaim.callsLeft.Load() > 0 }
+
+// earlyWait returns how long after Reclaim first sees a record it may process it. ok is false if the record is left to Run.
+func (s *Service) earlyWait(rec meta.Record) (wait time.Duration, ok bool) {
+	switch r := rec.(type) {
+	case *record.Garbage:
+		if waitsForURLs(r) {
+			return 0, r.Due <= s.horizon(s.Clock.Millis())
+		}
+		return shortGrace, r.PageMove() != nil || !r.Pending && !r.Recheck
+	case *record.RetentionWork:
+		return 0, true
+	case *record.Removal:
+		if r.Dead {
+			wait = shortGrace // an append in progress may still search the segment for its refs
+		}
+		return wait, !r.Pending && r.Subscription == ""
+	}
+	return 0, false
+}
+
+// postpone keeps the object of an intent record that is not processed yet, because it holds the record's list of runs.
+func (state *runState) postpone(rec meta.Record) {
+	if g, ok := rec.(*record.Garbage); ok && g.PageMove() != nil {
+		state.listNeeded[g.PageMove().Object] = true
+	}
+}
+
+// processEarly does the part of a record's work that frees space, and leaves the schedule of later passes to Run. done is
+// false if the next call should repeat the work.
+func (s *Service) processEarly(ctx context.Context, item *meta.Item, state *runState) (done bool, err error) {
+	switch r := item.Record.(type) {
+	case *record.RetentionWork:
+		rp := s.newRetentionPass()
+		segments, err := rp.load(ctx, r.Topic)
+		if err != nil {
+			return false, err
+		}
+		complete, err := rp.apply(ctx, segments)
+		return complete && !rp.busy && !rp.report.yielded, err
+	case *record.Removal:
+		pass := &removalPass{deleteBatch: &deleteBatch{Service: s, commit: s.transact}, removal: r, version: item.Version}
+		if !r.Dead {
+			return false, pass.completeDeletion(ctx)
+		}
+		err = pass.dropBodies(ctx)
+		return !pass.found, err
+	default:
+		_, err = s.process(ctx, item, state)
+		return false, err
+	}
+}
+
+// dropBodies drops the refs and files of a deleted topic. Its subscriptions and cursors stay for the full grace period,
+// because a slow claim may still write a cursor.
+func (r *removalPass) dropBodies(ctx context.Context) error {
+	segments, _, err := r.readTopic(ctx)
+	if err != nil {
+		return err
+	}
+	if r.forked {
+		segments = nil // a retention pass frees what the forks do not read
+	}
+	for _, id := range segments {
+		head, err := r.Log.Head(ctx, id)
+		if err == nil && head.Start < head.Next { // tells a slow reader that the messages were dropped, not lost
+			_, err = r.Meta.Apply(ctx, record.Truncate{Segment: id, Start: head.Next, Dropped: head.Bytes})
+		}
+		if ignoreNotFound(err) != nil {
+			return err
+		}
+		if err := r.emptySegment(ctx, id); err != nil {
+			return err
+		}
+	}
+	if err := r.deleteTopicState(ctx); err != nil {
+		return err
+	}
+	_, err = r.deleteFiles(ctx, r.removal.Topic, func(string) (bool, error) { return true, nil })
+	return err
+}
+
+// checkRoom returns Full if a new object would use the disk's reserve.
+func (s *Service) checkRoom(op string, size int64) error {
+	if u := s.Disk.Usage(); u.Total > 0 && u.Free-size < u.Reserve {
+		return &queue.Error{Op: op, Kind: queue.KindFull, Message: "postponed until the disk has room"}
+	}
+	return nil
+}
+
+// postponeForSpace schedules a segment for later. A merge needs room for a second copy of its batches, and frees none.
+func (s *Service) postponeForSpace(ctx context.Context, work *record.Work) error {
+	// The due time is rounded so that all work records of the segment coalesce into one.
+	const interval = 10 * fullMinute
+	return s.putWork(ctx, (max(s.horizon(s.Clock.Millis()), work.Due)/interval+1)*interval, work.Segment, work.Topic)
+}
