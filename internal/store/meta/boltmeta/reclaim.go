@@ -33,7 +33,8 @@ type reclaimer struct {
 	tailErased atomic.Bool
 
 	// Only the reclaimer and its steps access the fields below.
-	returned int64 // the part of released that a short volume cannot get back anymore
+	returned int64     // the part of released that a short volume cannot get back anymore
+	retryAt  time.Time // set after a failure on a short volume
 	// releasedAtRepack and usedAtRepack describe the file at the last repack.
 	releasedAtRepack, usedAtRepack int64
 }
@@ -70,10 +71,22 @@ func (r *reclaimer) run(delay time.Duration) {
 			wake = r.wake
 			r.retryOnError(r.round())
 		case <-checks:
-			if r.released.Load()-r.returned >= shortSlack && s.opts.Disk.Short() {
-				r.retryOnError(r.shrink(true))
-			}
+			r.shrinkIfShort()
 		}
+	}
+}
+
+func (r *reclaimer) shrinkIfShort() {
+	if r.released.Load()-r.returned < shortSlack || time.Now().Before(r.retryAt) || !r.store.opts.Disk.Short() {
+		return
+	}
+	err := r.shrink(true)
+	r.retryOnError(err)
+	// Each failed attempt delays requests, and damage does not go away soon.
+	if queue.Is(err, queue.KindCorrupt) {
+		r.retryAt = time.Now().Add(r.store.opts.ReclaimAfter)
+	} else if err != nil {
+		r.retryAt = time.Now().Add(3 * shortCheckEvery)
 	}
 }
 

@@ -344,3 +344,22 @@ func TestExportAppliesWAL(t *testing.T) {
 		t.Errorf("got %d bytes, want %d", got, size)
 	}
 }
+
+func TestSnapshotKeepsRecordWithDamagedKey(t *testing.T) {
+	s, l := openTest(t, Options{}), smallBacklog()
+	l.fillAndDrain(t, s)
+	var copied bytes.Buffer
+	check(t, s.Snapshot(t.Context(), &copied))
+	data := copied.Bytes()
+	data[bytes.Index(data, []byte(l.payload(19).ID))] ^= 1
+	path := filepath.Join(t.TempDir(), "meta.db")
+	check(t, os.WriteFile(path, data, 0o600))
+	copied.Reset()
+	check(t, reopened(t, path, Options{}).Snapshot(t.Context(), &copied))
+	check(t, os.WriteFile(path+"2", copied.Bytes(), 0o600))
+	s = reopened(t, path+"2", Options{RepairKeys: true})
+	l.verify(t, s)
+	if keys := s.RecoveryReport().RepairedKeys; len(keys) != 1 {
+		t.Errorf("repaired keys: %v, want one", keys)
+	}
+}
