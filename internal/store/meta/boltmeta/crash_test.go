@@ -121,7 +121,6 @@ func churn(s meta.Store) {
 			if _, err := s.Transact(context.Background(), ops); err != nil {
 				fmt.Println("error:", err)
 			}
-			time.Sleep(10 * time.Millisecond)
 		}
 	}
 }
