@@ -1902,6 +1902,7 @@ components:
         - idempotency_mismatch # 422: The Idempotency-Key was already used with a different body.
         - throttled # 429, retryable: Too many concurrent requests; wait for Retry-After.
         - too_many_in_flight # 429, retryable: The subscription's limit of in-flight messages is reached; ack or release some first.
+        - backlog_full # 429, retryable: The topic's backlog has reached its max_backlog_bytes; consume or purge messages first.
         - canceled # 499, retryable: The caller disconnected before the request completed.
         - internal # 500: Internal server error; the server log has the request id.
         - corrupt # 500: Stored data is missing or damaged.
@@ -1948,6 +1949,7 @@ components:
         max_delay: { type: [number, "null"], format: double, minimum: 0.001, maximum: 31622400, description: "The longest allowed delay, in seconds. Defaults to 900." }
         default_ttl: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Time to live of messages that set none, in seconds; 0, the default, means no expiry." }
         max_message_bytes: { type: [integer, "null"], format: int64, minimum: 1, maximum: 8388608, description: "The largest allowed body, in bytes. Defaults to 1048576." }
+        max_backlog_bytes: { type: [integer, "null"], format: int64, minimum: 0, description: "The backlog at which sends fail with `backlog_full`; 0 means no limit. If it is omitted, the server's default applies." }
         partition_key: { type: [string, "null"], description: "$.path into a JSON body, header:name, or empty." }
         scaling: { $ref: "#/components/schemas/Scaling" }
         attributes: { type: [object, "null"], maxProperties: 64, additionalProperties: { type: string }, description: Custom attributes (labels); at most 16384 bytes in total. }
@@ -1969,6 +1971,7 @@ components:
         max_delay: { type: [number, "null"], format: double, minimum: 0.001, maximum: 31622400 }
         default_ttl: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Time to live of messages that set none, in seconds; 0 means no expiry." }
         max_message_bytes: { type: [integer, "null"], format: int64, minimum: 1, maximum: 8388608 }
+        max_backlog_bytes: { type: [integer, "null"], format: int64, minimum: 0, description: 0 removes the limit. }
         partition_key: { type: [string, "null"], description: "$.path into a JSON body, header:name, or empty." }
         scaling: { $ref: "#/components/schemas/Scaling" }
         retention: { $ref: "#/components/schemas/Retention" }
@@ -1997,6 +2000,7 @@ components:
         max_delay: { type: number, format: double }
         default_ttl: { type: number, format: double }
         max_message_bytes: { type: integer, format: int64 }
+        max_backlog_bytes: { type: integer, format: int64, description: Absent if there is no limit. }
         partition_key: { type: string }
         scaling: { $ref: "#/components/schemas/ScalingSettings" }
         attributes: { type: object, additionalProperties: { type: string } }
@@ -2055,6 +2059,7 @@ components:
         scaling: { $ref: "#/components/schemas/ScalingPolicy" }
         segments: { $ref: "#/components/schemas/SegmentCounts" }
         messages: { $ref: "#/components/schemas/MessageCounts" }
+        backlog_bytes: { type: integer, format: int64, description: "What counts against `max_backlog_bytes`. Absent if it is 0, or if there is no limit." }
         unbounded: { type: boolean, description: "The topic grows without bound, because it has no effective retention and is not compacted." }
         dropped: { type: array, description: "What retention has dropped, by reason.", items: { $ref: "#/components/schemas/Dropped" } }
         lost: { $ref: "#/components/schemas/Lost" }
@@ -3296,7 +3301,7 @@ components:
           description: |
             One of `paused`, `no_consumer`, `in_flight_limit`, `key_blocked`, `backoff`, `dead_letter_unusable`,
             `trigger_failing`, `unreadable`, `retention`, `wrong_clock`, `dropped`, `dead_letters`, `falling_behind`, `unconfirmed`, `consumer_silent`,
-            `rate_limited`, `cursor_ahead`, `retention_held` and `key_held`. Later versions may add others.
+            `backlog_full`, `rate_limited`, `cursor_ahead`, `retention_held` and `key_held`. Later versions may add others.
         severity: { type: string, x-extensible-enum: [error, warning], description: "`error` if somebody has to act; `warning` if the delay is intended or may end by itself." }
         cause: { type: string, description: "What is wrong, as text for people. It never quotes a message." }
         action: { type: string, description: "What to do about it, as text for people." }

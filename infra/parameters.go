@@ -48,6 +48,10 @@ func parameters() []parameter {
 			given: "7130004MB", leaf: "7130004MB", pattern: "forever|" + limit + "(," + limit + ")*",
 		},
 		{
+			name: "defaultMaxBacklogBytes", about: "Backlog at which new topics refuse sends, as in 10GB, or 0 for no limit", def: "0",
+			given: "7130057MB", leaf: "7130057MB", pattern: "[0-9]{1,15}|[0-9]{1,9}(kB|KiB|Mi?B)|[0-9]{1,6}Gi?B|[0-9]{1,3}Ti?B",
+		},
+		{
 			name: "producerLinger", about: "How long Go producers let a batch wait for more messages, as in 20ms, from 0s to 1s", def: "5ms",
 			given: "713.0007ms", leaf: "713.0007ms", pattern: "[0-9]{1,3}ms|[01]s",
 		},

@@ -88,6 +88,7 @@ func settings() []setting {
 		{"compactorConcurrency", nonNegativeInt(func(c *config, n int) { c.props.Compactor.Concurrency = n })},
 		{"compact", text(func(c *config) *string { return &c.props.Compact })},
 		{"defaultRetention", text(func(c *config) *string { return &c.props.DefaultRetention })},
+		{"defaultMaxBacklogBytes", text(func(c *config) *string { return &c.props.DefaultMaxBacklogBytes })},
 		{"producerLinger", durationOrOff(func(c *config) *time.Duration { return &c.props.ProducerLinger })},
 		{"pollPause", durationOrOff(func(c *config) *time.Duration { return &c.props.PollPause })},
 		{"triggers", readTriggers},

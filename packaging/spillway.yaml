@@ -6,3 +6,4 @@ log-format: json
 # tls-cert: cert.pem
 # tls-key: key.pem
 # default-retention: 7d
+# default-max-backlog-bytes: 10GB

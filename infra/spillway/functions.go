@@ -122,6 +122,9 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 	if f == Leader || servesAllRoutes { // these create the topics
 		env["SPILLWAY_DEFAULT_RETENTION"] = jsii.String(s.props.DefaultRetention)
 	}
+	if f == Leader || f == SQS || servesAllRoutes {
+		env["SPILLWAY_DEFAULT_MAX_BACKLOG_BYTES"] = jsii.String(s.props.DefaultMaxBacklogBytes)
+	}
 	if f == Leader && len(s.props.SubscriptionAges) > 0 {
 		env["SPILLWAY_AGES"] = jsii.String(strings.Join(slices.Sorted(maps.Keys(s.props.SubscriptionAges)), ","))
 	}

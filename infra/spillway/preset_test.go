@@ -63,7 +63,7 @@ func synthPresets(t *testing.T) *presetStacks {
 
 	props := spillway.Props{
 		Preset: spillway.PresetLean, SQSKeys: testKeys, CORSOrigins: []string{"https://app.example"},
-		FunctionURLAdmins: []string{testAdmin}, OldestMessageAge: time.Hour, DefaultRetention: "4d",
+		FunctionURLAdmins: []string{testAdmin}, OldestMessageAge: time.Hour, DefaultRetention: "4d", DefaultMaxBacklogBytes: "2GB",
 	}
 	app := deployment("lean", props, func(app awscdk.App, stack awscdk.Stack, s *spillway.Spillway) {
 		awscdk.Aspects_Of(stack).Add(cdknag.NewAwsSolutionsChecks(&cdknag.NagPackProps{Reports: jsii.Bool(false)}), nil)

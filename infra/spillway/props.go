@@ -113,6 +113,9 @@ type Props struct {
 	// DefaultRetention applies to topics that are created without a retention, as in "7d", "100GB" or
 	// "7d,100GB,consumed=1h". The default is "forever".
 	DefaultRetention string
+	// DefaultMaxBacklogBytes is the backlog limit of topics and queues that are created without one, as in "10GB". The default
+	// is "0", which means no limit.
+	DefaultMaxBacklogBytes string
 	// ProducerLinger asks Go producers with default options to let each batch wait this long for more messages, which
 	// saves requests. It is at most 1 second, and 5 ms if 0. With a negative value, nothing is announced.
 	ProducerLinger time.Duration
@@ -219,6 +222,7 @@ func (p *Props) complete() (*Props, error) {
 	c.Architecture = cmp.Or(c.Architecture, ARM64)
 	c.LogLevel = cmp.Or(c.LogLevel, "info")
 	c.DefaultRetention = cmp.Or(c.DefaultRetention, amount.Forever)
+	c.DefaultMaxBacklogBytes = cmp.Or(c.DefaultMaxBacklogBytes, "0")
 	c.LogRetention = cmp.Or(c.LogRetention, awslogs.RetentionDays_ONE_MONTH)
 	c.RateLimit, c.BurstLimit = cmp.Or(c.RateLimit, 2000), cmp.Or(c.BurstLimit, smallestBurstQuota)
 	c.SQSRateLimit = cmp.Or(c.SQSRateLimit, max(c.RateLimit, smallestRateQuota))
@@ -258,6 +262,9 @@ func (p *Props) validate() error {
 	p.validateCostSettings(want)
 	if _, err := topics.ParseRetention(p.DefaultRetention); err != nil {
 		want(false, "DefaultRetention: %w", err)
+	}
+	if _, err := topics.ParseMaxBacklog(p.DefaultMaxBacklogBytes); err != nil {
+		want(false, "DefaultMaxBacklogBytes: %w", err)
 	}
 	if _, err := target.ParseNetworks(p.WebhookAllow); err != nil {
 		want(false, "WebhookAllow: %w", err)

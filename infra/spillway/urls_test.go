@@ -68,6 +68,9 @@ func testFunctionURL(t *testing.T, s *presetStacks) {
 		"Environment.Variables.SPILLWAY_URL_ADMINS":      testAdmin,
 		"Environment.Variables.SPILLWAY_PRODUCER_LINGER": "5ms", "Environment.Variables.SPILLWAY_DEFAULT_RETENTION": "4d",
 	})
+	for _, f := range []spillway.Function{spillway.Leader, spillway.Consume, spillway.SQS} { // these create topics
+		want(t, function(t, tpl, f), map[string]any{"Environment.Variables.SPILLWAY_DEFAULT_MAX_BACKLOG_BYTES": "2GB"})
+	}
 	for _, f := range spillway.Functions() {
 		enabled := function(t, tpl, f).at("Environment.Variables.SPILLWAY_FUNCTION_URL") == "true"
 		if enabled != (f == spillway.Consume || f == spillway.SQS) {

@@ -59,6 +59,8 @@ type Config struct {
 	Triggers target.Options
 	// Retention applies to topics that are created without one.
 	Retention topics.Retention
+	// MaxBacklogBytes is the backlog limit of topics that are created without one. 0 means no limit.
+	MaxBacklogBytes int64
 	// Logger may be nil.
 	Logger *slog.Logger
 	// Version is the label of the metric spillway_build_info.
@@ -85,7 +87,7 @@ func (c *Config) Validate() error {
 	if c.CommitInterval < 0 || c.CommitInterval > MaxCommitInterval {
 		return queue.Invalid("commit_interval", MaxCommitInterval.Seconds(), "must be 0 to %s, not %s", MaxCommitInterval, c.CommitInterval)
 	}
-	return nil
+	return topics.ValidateMaxBacklog(c.MaxBacklogBytes)
 }
 
 // Options are a configuration and the storage to serve. Listen and Presigner are required, and so is either Bind, or

@@ -90,7 +90,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	}
 	sys := system.New(system.Deps{
 		Meta: g.records, Blob: g.objects, Primary: g.stores.primaryID(), Presigner: o.Presigner, IDs: ids, Logger: o.Logger,
-		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, Router: router, Disk: o.Disk,
+		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Router: router, Disk: o.Disk,
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,

@@ -24,6 +24,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/presence"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/readers"
 	"github.com/spillway-mq/spillway/internal/engine/redrive"
 	"github.com/spillway-mq/spillway/internal/engine/schedule"
@@ -88,6 +89,8 @@ type Deps struct {
 	Retention  topics.Retention
 	KeepSealed int
 	Wake       func()
+	// MaxBacklogBytes is the backlog limit of new topics; 0 means none.
+	MaxBacklogBytes int64
 	// Relay, if not nil, carries hints to the other processes. System.StartRelay starts it.
 	Relay notify.Relay
 	// Router, if not nil, passes the work of a segment to the server that owns it. System.ServeCall is the other end.
@@ -119,6 +122,7 @@ type System struct {
 	Consume *consume.Service
 	LogRead *logread.Service
 	Backlog *backlog.Service
+	Quota   *quota.Service
 	Delay   *delay.Service
 	Redrive *redrive.Service
 	Compact *compact.Service
@@ -186,7 +190,7 @@ func New(d Deps) *System {
 	s.Topics = topics.New(topics.Deps{
 		Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, Retention: d.Retention, KeepSealed: d.KeepSealed, Wake: d.Wake,
 		WaitForCaches: d.Profile.Shared, Signal: s.Hub.Signal, Loaded: waker.OnLoaded, Changed: waker.OnChanged, Payloads: payloads,
-		Delivered: delivered, After: d.After,
+		Delivered: delivered, After: d.After, MaxBacklogBytes: d.MaxBacklogBytes,
 	})
 	if d.Disk != nil {
 		s.InUse = inuse.New(d.Meta, d.Blob, d.IDs, d.Clock)
@@ -227,11 +231,12 @@ func New(d Deps) *System {
 		Meta: d.Meta, Log: log, Views: views, Cursors: cursors, Mover: mover, Hub: s.Hub, Clock: d.Clock,
 		Finished: s.Consume.Finished,
 	})
+	s.Quota = quota.New(quota.Deps{Meta: d.Meta, Topics: s.Topics, Views: views, Cursors: cursors, Clock: d.Clock})
 	s.Produce = produce.New(produce.Deps{
 		Meta: d.Meta, Blob: d.Blob, Presigner: d.Presigner, Log: log, Topics: s.Topics, Hub: s.Hub,
 		IDs: d.IDs, Clock: d.Clock, Produced: d.Produced, Acknowledged: d.Acknowledged, Disk: d.Disk, Payloads: payloads, Logger: d.Logger,
 		CommitInterval: d.Profile.commitInterval, NoGroupCommit: d.Profile.noGroupCommit, GroupPayload: d.Profile.GroupPayload,
-		SaveWriteUnits: d.Profile.SaveWriteUnits, CacheWrites: d.Profile.CacheWrites, Router: d.Router,
+		SaveWriteUnits: d.Profile.SaveWriteUnits, CacheWrites: d.Profile.CacheWrites, Router: d.Router, Quota: s.Quota,
 	})
 	if s.Consume.Handoff {
 		s.Produce.Handoff, s.Produce.HandoffInTransaction = s.Consume.ApplyAppend, s.Consume.TransactAppend
@@ -260,7 +265,7 @@ func New(d Deps) *System {
 	})
 	s.Diagnose = diagnose.New(diagnose.Deps{
 		Meta: d.Meta, Damage: s.Damage, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
-		Rates: s.Consume.Rates,
+		Rates: s.Consume.Rates, Quota: s.Quota,
 	})
 	return s
 }

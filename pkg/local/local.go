@@ -78,6 +78,8 @@ type Options struct {
 	Triggers TriggerOptions
 	// Retention applies to topics that are created without one. The zero value keeps all messages.
 	Retention Retention
+	// MaxBacklogBytes is the backlog limit of topics that are created without one. 0 means no limit.
+	MaxBacklogBytes int64
 	// Logger receives the server's log. Nil discards it.
 	Logger *slog.Logger
 	// Version is the label of the metric spillway_build_info.
@@ -96,7 +98,7 @@ func (o *Options) Config() Config {
 		},
 		BaseURL: o.BaseURL, Prepare: o.Prepare, Review: o.Review, Guard: o.Guard, DrainDelay: o.DrainDelay, CommitInterval: o.CommitInterval,
 		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		ProducerLinger: o.ProducerLinger, Console: o.Console, AWSAccount: o.AWSAccount,
+		ProducerLinger: o.ProducerLinger, Console: o.Console, AWSAccount: o.AWSAccount, MaxBacklogBytes: o.MaxBacklogBytes,
 	}
 }
 

@@ -45,6 +45,7 @@ export type TopicConfig = {
     max_delay?: number;
     default_ttl?: number;
     max_message_bytes?: number;
+    max_backlog_bytes?: number;
     partition_key?: string;
     scaling?: Scaling;
     attributes?: Record<string, string>;
@@ -69,6 +70,7 @@ export type TopicSettings = {
     max_delay: number;
     default_ttl: number;
     max_message_bytes: number;
+    max_backlog_bytes?: number;
     partition_key: string;
     scaling: ScalingSettings;
     attributes?: Record<string, string>;
@@ -113,6 +115,7 @@ export type TopicStatus = {
     scaling: ScalingPolicy;
     segments: SegmentCounts;
     messages: MessageCounts;
+    backlog_bytes?: number;
     unbounded?: boolean;
     dropped?: Dropped[];
     lost?: Lost;

@@ -28,6 +28,7 @@ const titles: Record<string, string> = {
   retention_held: "Retention held back",
   key_held: "Key held",
   rate_limited: "Rate limited",
+  backlog_full: "Backlog full",
   consumer_silent: "Silent consumer",
   unconfirmed: "Unconfirmed",
   outbox_unavailable: "Outbox unavailable",

@@ -48,6 +48,7 @@ function Name({ row, withinTopic }: { row: OverviewRow; withinTopic?: boolean })
 
 function Status({ row }: { row: OverviewRow }) {
   if (row.error) return <Badge tone="error">Check failed</Badge>;
+  if (!row.subscription && row.problems?.[0]) return <ProblemBadge problem={row.problems[0]} />;
   if (!row.subscription) return <Badge>{row.paused ? "Paused" : "No subscription"}</Badge>;
   if (!row.problems?.length) return row.paused ? <Badge tone="warning">Paused</Badge> : <Badge tone="ok">Healthy</Badge>;
   return (

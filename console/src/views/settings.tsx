@@ -46,6 +46,7 @@ export function TopicSettings({ topic }: { topic: Topic }) {
   };
   const messages = {
     "Maximum body size": or(config.max_message_bytes, bytes, "Default"),
+    "Maximum backlog": or(config.max_backlog_bytes, (n) => `${bytes(n)} (${bytes(topic.backlog_bytes ?? 0)} used)`, "No limit"),
     Delays: config.delays === "allowed" || config.default_delay ? `Up to ${duration(config.max_delay ?? 0)}` : "Ignored",
     "Default delay": or(config.default_delay, duration, "None"),
     "Default time to live": or(config.default_ttl, duration, "No limit"),

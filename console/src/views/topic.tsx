@@ -41,6 +41,9 @@ export function TopicView({ name, tab }: { name: string; tab?: string }) {
     <>
       <span class="tag">{found?.sns_topic ? "SNS topic" : "Topic"}</span>
       {found?.paused && <Badge tone="warning">Paused</Badge>}
+      {found?.state === "open" && (found.backlog_bytes ?? 0) >= (found.config.max_backlog_bytes ?? Infinity) && (
+        <Badge tone="error">Backlog full</Badge>
+      )}
       {found?.state === "sealed" && <Badge>Sealed</Badge>}
       {found?.fence?.active && <Badge>Fenced</Badge>}
     </>

@@ -25,6 +25,7 @@ import (
 // SPILLWAY_TABLE, SPILLWAY_BUCKET and AWS_REGION are required. SPILLWAY_LOG_LEVEL (debug, info, warn or error; default
 // info), SPILLWAY_AGES (TOPIC/SUBSCRIPTION,…), SPILLWAY_DEFAULT_RETENTION (see topics.ParseRetention), SPILLWAY_LEADER,
 // SPILLWAY_DISPATCHER, SPILLWAY_ACCOUNT, SPILLWAY_WEBHOOK_ALLOW, SPILLWAY_SQS_KEYS, SPILLWAY_GRANTS,
+// SPILLWAY_DEFAULT_MAX_BACKLOG_BYTES (see topics.ParseMaxBacklog),
 // SPILLWAY_PRODUCER_LINGER (0s to 1s; default 5ms) and SPILLWAY_POLL_PAUSE (0s to 1m; default 0s) are optional. The
 // standard AWS variables supply the credentials, CA bundle, endpoints, memory size and Lambda runtime API.
 //
@@ -51,6 +52,9 @@ func FromEnvironment(function string, getenv func(string) string) (Config, error
 	}
 	if c.Metrics, err = readMetricsConfig(getenv); err != nil {
 		return c, err
+	}
+	if c.MaxBacklogBytes, err = topics.ParseMaxBacklog(getenv("SPILLWAY_DEFAULT_MAX_BACKLOG_BYTES")); err != nil {
+		return c, queue.Invalid("SPILLWAY_DEFAULT_MAX_BACKLOG_BYTES", nil, "must be a size, as in 10GB")
 	}
 	// CloudFormation cannot fully validate this value. Failing to start would take the API down, so New only logs the
 	// error.

@@ -47,6 +47,8 @@ type Config struct {
 	// Retention is the default for new topics. See topics.Deps.
 	Retention    topics.Retention
 	retentionErr error
+	// MaxBacklogBytes is the backlog limit of topics that are created without one. 0 means no limit.
+	MaxBacklogBytes int64
 	// ProducerLinger is announced to producers, and PollPause to consumers. See rest.Deps.
 	ProducerLinger, PollPause time.Duration
 	// Leader names the leader function, if this function wakes it. LambdaURL optionally overrides Lambda's endpoint.
@@ -139,6 +141,7 @@ func New(c Config, d system.Deps, out io.Writer) *Host {
 		h.Logger.Error("defaultRetention is invalid, so new topics keep everything", "error", c.retentionErr)
 	}
 	d.MaxInlineBytes, d.Compact, d.Files, d.Retention = maxInlineBytes, c.Compact, c.Files, c.Retention
+	d.MaxBacklogBytes = c.MaxBacklogBytes
 	d.Profile = system.Lambda()
 	if d.Clock == nil {
 		d.Clock = wallClock

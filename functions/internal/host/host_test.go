@@ -177,6 +177,10 @@ func TestEnvironment(t *testing.T) {
 	if host.New(c, system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{})}, &log); !strings.Contains(log.String(), "defaultRetention is invalid") {
 		t.Errorf("the log contains %q", log.String())
 	}
+	full["SPILLWAY_DEFAULT_MAX_BACKLOG_BYTES"] = "2GB"
+	if c, err = host.FromEnvironment("sqs", func(k string) string { return full[k] }); err != nil || c.MaxBacklogBytes != 2e9 {
+		t.Errorf("%+v, %v", c, err)
+	}
 	for _, missing := range []string{"SPILLWAY_TABLE", "SPILLWAY_BUCKET", "AWS_REGION"} {
 		_, err := host.FromEnvironment("produce", func(k string) string {
 			if k == missing {

@@ -51,7 +51,7 @@ func Problems(f *Facts, topicName string, scope record.Scope) []wire.Problem {
 	for _, p := range []*wire.Problem{
 		d.paused(), d.unconfirmed(), d.unreadable(), d.wrongClock(), d.deadLetterUnusable(), d.triggerFailing(), d.noConsumer(), d.stalledConsumer(),
 		d.silentConsumer(), d.keyBlocked(), d.keyHeld(), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.rateLimited(),
-		d.fallingBehind(), d.retention(), d.retentionHeld(), d.dropped(), d.cursorAhead(),
+		d.fallingBehind(), d.backlogFull(), d.retention(), d.retentionHeld(), d.dropped(), d.cursorAhead(),
 	} {
 		if p != nil {
 			problems = append(problems, *p)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/presence"
+	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
@@ -38,6 +39,7 @@ type Deps struct {
 	Triggers *trigger.Service
 	Presence *presence.Tracker
 	Rates    *ratelimit.Limiter
+	Quota    *quota.Service
 }
 
 // Service diagnoses subscriptions. It is safe for concurrent use.
@@ -62,6 +64,8 @@ type Facts struct {
 	Inspection backlog.Inspection
 	// Rate is zero unless the subscription has a rate limit and an old backlog.
 	Rate RateUsage
+	// Usage is zero unless the topic has a backlog limit.
+	Usage quota.Usage
 	// Trigger is nil if the subscription has none.
 	Trigger *trigger.Trigger
 	// DeadLetterBlock is why the dead-letter topic accepts no messages. If it or DeadLettered is set, so is that topic's
@@ -126,6 +130,9 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 		return Report{}, err
 	}
 	if err := s.readRateUsage(ctx, e, &f); err != nil && !queue.Is(err, queue.KindCorrupt) {
+		return Report{}, err
+	}
+	if f.Usage, err = s.Quota.Usage(ctx, m); err != nil {
 		return Report{}, err
 	}
 	scope := topics.ScopeOf(ctx)

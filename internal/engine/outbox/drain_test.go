@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/seed"
@@ -117,6 +118,21 @@ func TestFailingTopicHoldsUpNoOther(t *testing.T) {
 			f.wantReceived("b", 50)
 		})
 	}
+}
+
+func TestFullTopicWaitsAndHoldsUpNoOther(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.db.batchRows = 10
+		f.create("full", topics.Config{MaxBacklogBytes: 1})
+		d, _ := f.start(f.db)
+		f.send(append(numbered(0, 50, "full"), numbered(0, 50, "a")...)...)
+		f.wantReceived("a", 50)
+		f.want("stored", f.Status("full").Messages, uint64(10))
+		f.want("the error names the limit", strings.Contains(f.status(d).LastError, "max_backlog_bytes"), true)
+		f.Must(f.Topics.Update(f.t.Context(), "full", wire.TopicPatch{MaxBacklogBytes: new(int64)}))
+		time.Sleep(10 * time.Second)
+		f.wantReceived("full", 50)
+	})
 }
 
 func TestStoreCalls(t *testing.T) {

@@ -7,15 +7,17 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// A request is not admitted if its topic is sealed, or if its fencing token is not the topic's. It then stores nothing.
-// A retry of an idempotent request still gets the results of the messages that an earlier attempt stored before the
-// seal or fence (docs/internals/decisions/0038).
+// A request is not admitted if its topic is sealed or at its backlog limit, or if its fencing token is not the topic's. It
+// then stores nothing. A retry of an idempotent request still gets the results of the messages that an earlier attempt
+// has stored (docs/internals/decisions/0038).
 //
 // The checks here use the attempt's map, which may be stale. The heads are authoritative: they reject an append with an
 // old fence epoch.
 
 // admissionErr returns the reason why the topic does not admit the request, or nil if it does.
-func (a *attempt) admissionErr() error { return a.topic.CheckWriter("produce", a.req.fencingToken) }
+func (a *attempt) admissionErr() error {
+	return cmp.Or(a.topic.CheckWriter("produce", a.req.fencingToken), a.quotaErr)
+}
 
 // canAppend reports whether the attempt may send appends to the open segments of its map.
 func (a *attempt) canAppend() bool {
@@ -47,6 +49,9 @@ func rejectEarly(ctx context.Context, a *attempt, idem idempotency) error {
 	rejection := a.admissionErr()
 	if rejection == nil {
 		return nil
+	}
+	if queue.CodeOf(rejection) == queue.CodeBacklogFull && a.topic.Topic.Config.DedupWindow > 0 {
+		return nil // dedup IDs, which are all that SQS and SNS have, may show that it is a retry
 	}
 	if retry, err := idem.mayBeRetry(ctx); retry || err != nil {
 		return err

@@ -115,6 +115,9 @@ func (g *group) appendToSegment(ctx context.Context, w segmentWrite, payload *re
 			if g.Produced != nil {
 				g.Produced(g.topic.ID(), done.Count)
 			}
+			for _, s := range pending[:n] {
+				g.addToBacklog(s.part)
+			}
 			payload = nil // it is stored now
 		}
 		pending = pending[n:]

@@ -60,6 +60,9 @@ func (noIdempotency) begin(_ context.Context, fresh planParams) (planParams, *Re
 func (noIdempotency) pinConfig(context.Context, *plan) (*planParams, error) { return nil, nil }
 
 func (n noIdempotency) putDelayed(ctx context.Context, p *plan) error {
+	if err := n.a.admissionErr(); err != nil {
+		return err
+	}
 	return delayedWriter{n.a, p}.putUntracked(ctx)
 }
 

@@ -17,6 +17,8 @@ import (
 type Prepared struct {
 	// Transfer says that the messages are copies of stored ones, which may use a part of the disk's reserve.
 	Transfer bool
+	// DeadLetters says that the messages are dead letters, which the topic's backlog limit does not refuse.
+	DeadLetters bool
 
 	attempt *attempt
 	plan    *plan
@@ -86,6 +88,11 @@ func (b *Prepared) Topic() *topics.Map { return b.attempt.topic }
 //   - Throttled, Unavailable, Full: nothing was appended. After queue.MaxCommitDelay the batch must be prepared again.
 //   - OutcomeUnknown: the guard's record shows whether the transaction took effect.
 func (b *Prepared) Commit(ctx context.Context, ops ...meta.Op) ([]meta.Result, error) {
+	if !b.DeadLetters {
+		if err := b.attempt.Quota.Check(ctx, b.attempt.topic); err != nil {
+			return nil, err
+		}
+	}
 	disk, size := b.attempt.Disk, int64(b.Size())
 	acquire := disk.Acquire
 	if b.Transfer {

@@ -27,6 +27,7 @@ package produce
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -35,6 +36,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
@@ -74,6 +76,8 @@ type Deps struct {
 	Acknowledged func(topic string, runs []Run)
 	// Disk, unless nil, refuses messages that would use its reserve.
 	Disk *diskspace.Volume
+	// Quota refuses messages for a topic that is at its backlog limit.
+	Quota *quota.Service
 	// Payloads says whether the store deletes expired payload records by itself.
 	Payloads record.PayloadExpiry
 	// CommitInterval is the shortest time between two group commits of a topic while three or more requests overlap.
@@ -190,14 +194,17 @@ func (s *Service) produce(ctx context.Context, req *request) (Result, error) {
 	return Result{}, errLinkMoved(req.topic)
 }
 
-// produceTo makes one attempt on one topic: it checks the fencing token, begins the idempotency protocol, writes the
-// messages and finishes the protocol.
+// produceTo makes one attempt on one topic: it checks the backlog limit and the fencing token, begins the idempotency
+// protocol, writes the messages and finishes the protocol.
 func (s *Service) produceTo(ctx context.Context, topic *topics.Map, req *request) (Result, error) {
 	began := s.Clock.Millis()
 	params := planParams{nonce: s.IDs.Nonce(), created: began, times: topic.Topic.Config.Times()}
 	a, barrier := &attempt{Service: s, req: *req, topic: topic}, s.Meta.Barrier()
 	idem := newIdempotency(a)
 
+	if req.forwarded == nil { // otherwise the server that received the messages has admitted them
+		a.quotaErr = s.Quota.Check(ctx, topic)
+	}
 	if err := rejectEarly(ctx, a, idem); err != nil {
 		return Result{}, err
 	}
@@ -249,7 +256,7 @@ func (s *Service) produceTo(ctx context.Context, topic *topics.Map, req *request
 // message.
 func (a *attempt) write(ctx context.Context, idem idempotency, params planParams) (*plan, error) {
 	for range maxPlans {
-		// Fencing: a writer that is no longer admitted stores nothing, but a retry still learns what it stored earlier.
+		// Admission: a request that is not admitted stores nothing, but a retry still learns what it stored earlier.
 		if a.admissionErr() != nil {
 			return replayStored(ctx, a, idem, params)
 		}
@@ -336,6 +343,8 @@ type attempt struct {
 	expectedSegments []*record.Segment
 	// deadline is the time after which the heads reject the attempt's appends.
 	deadline queue.Millis
+	// quotaErr is set if the topic's backlog limit does not admit new messages.
+	quotaErr error
 	// foundStored is set once a read has shown that a message is stored. That does not prove it durable.
 	foundStored atomic.Bool
 }
@@ -360,22 +369,33 @@ func (a *attempt) refreshTopic(ctx context.Context) error {
 	return nil
 }
 
-// countProduced reports messages that this attempt has stored to Deps.Produced.
+// countProduced reports messages that this attempt has stored to Deps.Produced and Deps.Quota.
 func (a *attempt) countProduced(parts []part) {
 	if a.Produced != nil {
 		a.Produced(a.topic.ID(), countMessages(parts))
+	}
+	for _, pt := range parts {
+		a.addToBacklog(pt)
+	}
+}
+
+func (a *attempt) addToBacklog(pt part) {
+	if a.topic.Topic.Config.MaxBacklogBytes > 0 {
+		a.Quota.Add(a.topic.ID(), uint64(pt.ref().Bytes), pt.messages()[0].visible != 0)
 	}
 }
 
 // wholeRequestError returns the error with which the whole request fails although its messages have results of their
 // own. A conditional request fails with the error of any message. Another request fails if it stored nothing because
-// the topic is sealed or fenced, or because the topic behind its link is deleted.
+// the topic is sealed, fenced or at its backlog limit, or because the topic behind its link is deleted.
 func (a *attempt) wholeRequestError(p *plan) (cause error) {
 	if a.req.conditional() {
 		return p.firstError()
 	}
 	for i := range p.results {
 		switch err := p.results[i].err; {
+		case err != nil && errors.Is(err, a.quotaErr):
+			cause = err
 		case err == nil, queue.Retryable(err):
 			return nil
 		case queue.Is(err, queue.KindSealed), queue.Is(err, queue.KindFenced), topicEnded(err) && a.topic.Via != "":

@@ -32,6 +32,9 @@ func (s *Service) Uploads(ctx context.Context, topic string, objects []blob.Expe
 	if s.Presigner == nil {
 		return nil, &queue.Error{Op: "presign", Subject: topic, Kind: queue.KindUnavailable, Message: "this server does not presign uploads"}
 	}
+	if err := s.Quota.Check(ctx, m); err != nil {
+		return nil, err
+	}
 	expires := s.Clock().Add(queue.PresignTTL)
 	uploads := make([]Upload, len(objects))
 	for i, object := range objects {
@@ -50,6 +53,9 @@ func (s *Service) Uploads(ctx context.Context, topic string, objects []blob.Expe
 
 // PutUpload stores the copy of a body as if a client had uploaded it to the topic, and returns its key.
 func (s *Service) PutUpload(ctx context.Context, topic *topics.Map, body io.Reader, expected blob.Expected) (string, error) {
+	if err := s.Quota.Check(ctx, topic); err != nil {
+		return "", err
+	}
 	if err := s.Disk.AcquireForTransfer(expected.Size); err != nil {
 		return "", err
 	}

@@ -33,7 +33,17 @@ const (
 	maxRetries = 8
 	// tickSlack is how late an occurrence can be without an outage. Ticks come once a minute, but at any second of it.
 	tickSlack = 2 * time.Minute
+	// fullRetryInterval is how often an occurrence is retried while the topic or the disk is full.
+	fullRetryInterval = 5 * time.Second
 )
+
+// waitingForRoom is the Error of a schedule from the time that a limit refuses an occurrence until the schedule has caught up.
+// Those occurrences do not count as missed. The text is stored and compared, so it must not change.
+const waitingForRoom = "occurrences are waiting, because the topic has reached its max_backlog_bytes or the disk is full"
+
+func isFull(err error) bool {
+	return queue.Is(err, queue.KindFull) || queue.CodeOf(err) == queue.CodeBacklogFull
+}
 
 // Report is the result of a run.
 type Report struct {
@@ -142,6 +152,9 @@ func (t *topicRun) catchUp(ctx context.Context, o *record.Occurrence) error {
 		case err == nil:
 			t.Next = Earlier(t.Next, old.Next)
 			return nil
+		case isFull(err):
+			t.Next = Earlier(t.Next, t.now.Add(fullRetryInterval))
+			return nil
 		case retries == maxRetries:
 			return contended(key, err)
 		case changed:
@@ -166,14 +179,15 @@ func (t *topicRun) catchUp(ctx context.Context, o *record.Occurrence) error {
 func (t *topicRun) isDue(s *record.Schedule) bool { return s.Next != 0 && s.Next <= t.now }
 
 // advance appends the message of one occurrence and moves the schedule to the next. If the topic rejects the message,
-// the error is recorded in the schedule and the occurrence is skipped.
+// the error is recorded in the schedule and the occurrence is skipped. If there is no room for it, the occurrence stays due.
 func (t *topicRun) advance(ctx context.Context, old *record.Schedule, version meta.Version) (*record.Schedule, error) {
 	times, err := parse(old.Timing)
 	if err != nil {
 		return nil, err
 	}
 	at, next := old.Next, *old
-	if t.now.Sub(at) > t.slack {
+	waiting := old.Error == waitingForRoom
+	if t.now.Sub(at) > t.slack && !waiting {
 		at = times.latest(at, t.now)
 	}
 	next.Next = times.next(at)
@@ -194,9 +208,18 @@ func (t *topicRun) advance(ctx context.Context, old *record.Schedule, version me
 		return &next, err
 	}
 	next.Last = at
-	next.Error = ""
+	if !waiting || !t.isDue(&next) {
+		next.Error = ""
+	}
 	_, err = prepared.Commit(ctx, t.replace(old, version, &next)...)
 	t.topic = prepared.Topic()
+	if isFull(err) && !waiting {
+		held := *old
+		held.Next = at
+		held.Error = waitingForRoom
+		_, writeErr := t.Meta.Transact(ctx, t.replace(old, version, &held))
+		return nil, cmp.Or(writeErr, err)
+	}
 	if err != nil {
 		return nil, err
 	}

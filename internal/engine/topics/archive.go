@@ -449,3 +449,12 @@ func (m *Map) FindEach(ctx context.Context, ids []queue.SegmentID) ([]*record.Se
 	}
 	return out, err
 }
+
+// ArchiveTotals returns the totals of the archived and inherited segments. It reads only if m has such segments.
+func (s *Service) ArchiveTotals(ctx context.Context, m *Map) (record.Archive, error) {
+	if m.HasAllSegments() {
+		return record.Archive{}, nil
+	}
+	sum, _, err := s.readArchiveTotals(ctx, m)
+	return sum, err
+}

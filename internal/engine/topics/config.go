@@ -54,6 +54,7 @@ func normalizeConfig(c Config) (Config, error) {
 		queue.Within("default_ttl", c.DefaultTTL, 0, queue.MaxTTL),
 		queue.Within("dedup_window", c.DedupWindow, 0, MaxDedupWindow),
 		queue.Whole("max_message_bytes", c.MaxMessageBytes, 1, queue.MaxInlineMessageBytes),
+		ValidateMaxBacklog(c.MaxBacklogBytes),
 		queue.Whole("scaling.min_segments", c.MinSegments, 1, queue.MaxSegments),
 		queue.Whole("scaling.target_messages_per_second", c.TargetMessages, 0, maxTarget),
 		queue.Whole("scaling.target_bytes_per_second", c.TargetBytes, 0, maxTarget),
@@ -93,6 +94,7 @@ func PatchConfig(c Config, p wire.TopicPatch) (Config, error) {
 	setSeconds(&c.DefaultTTL, p.DefaultTTL)
 	setSeconds(&c.DedupWindow, p.DedupWindow)
 	set(&c.MaxMessageBytes, p.MaxMessageBytes)
+	set(&c.MaxBacklogBytes, p.MaxBacklogBytes)
 	set(&c.PartitionKey, p.PartitionKey)
 	if s := p.Scaling; s != nil {
 		set(&c.MinSegments, s.MinSegments)

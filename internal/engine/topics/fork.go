@@ -24,7 +24,7 @@ const (
 // requested position.
 //
 // Errors: NotFound with CodeTopicNotFound; Exists with CodeTopicExists; Invalid (field "at"), also beyond
-// queue.MaxForks or queue.MaxForkDepth; Denied as for CheckScope; store errors.
+// queue.MaxForks or queue.MaxForkDepth; Denied as for CheckScope, or by the caller's number of topics; store errors.
 func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status, created bool, _ error) {
 	if err := cmp.Or(queue.ValidateTopicName("topic", name), queue.ValidateTopicName("to", to)); err != nil {
 		return Status{}, false, err
@@ -32,8 +32,13 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 	if at.Kind == StartCut && len(at.Cut) == 0 {
 		return Status{}, false, queue.Invalid("at", nil, "names no segment; use earliest for a fork without messages")
 	}
+	unlock, err := s.lockCreation(ctx)
+	if err != nil {
+		return Status{}, false, err
+	}
+	defer unlock()
 	var id queue.TopicID
-	err := s.commit(ctx, name, func() ([]meta.Op, error) {
+	err = s.commit(ctx, name, func() ([]meta.Op, error) {
 		m, err := s.Reload(ctx, name)
 		if err != nil {
 			return nil, err
@@ -81,6 +86,10 @@ func (s *Service) matchExistingFork(ctx context.Context, parent *Map, taken *nam
 // heads were read. This guarantees that no segment was split in between, that the cut holds a prefix of each key's
 // messages, and that the parent's start is unchanged.
 func (s *Service) planFork(ctx context.Context, m *Map, name *record.Name, at Start) (_ []meta.Op, err error) {
+	reservation, err := s.reserveTopic(ctx)
+	if err != nil {
+		return nil, err
+	}
 	retention := m.Topic.Config.Retention
 	retentionCheck, err := s.retentionUnchanged(ctx, m)
 	if err != nil {
@@ -111,8 +120,8 @@ func (s *Service) planFork(ctx context.Context, m *Map, name *record.Name, at St
 	parent := *m.Topic
 	parent.Name, parent.Forks = m.Name, append(slices.Clone(parent.Forks), f.Topic)
 	fork := &Map{Name: name.Name, Topic: &record.Topic{
-		ID: f.Topic, State: record.TopicOpen, Name: name.Name, Epoch: f.Epoch + 1, Config: parent.Config, Created: f.Created, Modified: f.Created,
-		Start: parent.Start, Depth: f.Depth, AgeRaised: parent.AgeRaised,
+		ID: f.Topic, State: record.TopicOpen, Name: name.Name, Epoch: f.Epoch + 1, Created: f.Created, Modified: f.Created,
+		Config: s.forkConfig(ctx, parent.Config), Start: parent.Start, Depth: f.Depth, AgeRaised: parent.AgeRaised,
 	}}
 	segments := s.initialSegments(fork, min(parent.Config.MinSegments, maxForkSegments), m.Open)
 	f.Last, f.First = idsOf(m.Open), idsOf(fork.Segments)
@@ -126,7 +135,7 @@ func (s *Service) planFork(ctx context.Context, m *Map, name *record.Name, at St
 	if len(f.First) < parent.Config.MinSegments {
 		ops = append(ops, s.putNew(s.newRebalanceRequest(fork)))
 	}
-	return slices.Concat(ops, retentionCheck, segments, s.initialWork(fork, f.Created)), nil
+	return slices.Concat(ops, reservation, retentionCheck, segments, s.initialWork(fork, f.Created)), nil
 }
 
 // retentionUnchanged returns a check that the topic's retention drops nothing between now and the transaction. A drop

@@ -121,3 +121,12 @@ func (l largeTopics) set(name string, count subscriptionCount) {
 		l.Remove(name)
 	}
 }
+
+// Complete returns a Map of m's topic that has all subscriptions, and is not the view of one. If m is such a Map, it makes no
+// store call.
+func (s *Service) Complete(ctx context.Context, m *Map) (*Map, error) {
+	if m.oneSubscription || m.IsView() {
+		return s.OpenID(ctx, m.Name, m.ID())
+	}
+	return m, nil
+}

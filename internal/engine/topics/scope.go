@@ -10,19 +10,34 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-type scopeKey struct{}
+type callerKey struct{}
+
+// caller has the restrictions of a request's token. The zero value has none.
+type caller struct {
+	scope     record.Scope
+	maxTopics int
+}
+
+func callerOf(ctx context.Context) caller {
+	c, _ := ctx.Value(callerKey{}).(caller)
+	return c
+}
 
 // WithScope returns the context for a request whose token is limited to name prefixes. The transport has already
 // checked the names in the request. The engine checks the topics that those names lead to, and stores the scope with
 // anything that stays in effect after the request.
 func WithScope(ctx context.Context, scope record.Scope) context.Context {
-	return context.WithValue(ctx, scopeKey{}, scope)
+	return WithLimits(ctx, scope, 0)
+}
+
+// WithLimits is WithScope for a token that may have at most maxTopics topics in its scope; 0 means any number.
+func WithLimits(ctx context.Context, scope record.Scope, maxTopics int) context.Context {
+	return context.WithValue(ctx, callerKey{}, caller{scope, maxTopics})
 }
 
 // ScopeOf returns the caller's scope; it is unlimited unless WithScope has set one.
 func ScopeOf(ctx context.Context) record.Scope {
-	scope, _ := ctx.Value(scopeKey{}).(record.Scope)
-	return scope
+	return callerOf(ctx).scope
 }
 
 // CheckScope returns a Denied error if the caller reaches one of the topics only through a link. A caller must pass it

@@ -36,6 +36,8 @@ type Deps struct {
 	Targets Targets
 	// Retention is the default for new topics; the zero value keeps everything.
 	Retention Retention
+	// MaxBacklogBytes is the default for new topics; 0 means no limit.
+	MaxBacklogBytes int64
 	// KeepSealed is how many sealed segments that all subscriptions have passed may stay in a topic's Map before
 	// archiving starts; 0 means 100.
 	KeepSealed int
@@ -71,6 +73,8 @@ type Service struct {
 
 	targets          Targets
 	retention        Retention
+	maxBacklog       int64
+	creating         *keylock.Mutex[struct{}]
 	keepSealed       int
 	waitForCaches    bool
 	after            func(time.Duration) <-chan time.Time
@@ -99,6 +103,7 @@ func New(d Deps) *Service {
 	}
 	return &Service{
 		targets: cmp.Or(d.Targets, CloudTargets()), retention: d.Retention, keepSealed: cmp.Or(d.KeepSealed, defaultKeepSealed), wake: d.Wake,
+		maxBacklog: d.MaxBacklogBytes, creating: keylock.New[struct{}](),
 		meta: d.Meta, ids: d.IDs, clock: d.Clock, waitForCaches: d.WaitForCaches, signal: d.Signal, loaded: d.Loaded, changed: d.Changed,
 		commits: keylock.New[string](), owners: newSegmentOwners(), large: newLargeTopics(),
 		payloads: d.Payloads, delivered: d.Delivered, after: d.After,

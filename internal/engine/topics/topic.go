@@ -18,7 +18,7 @@ import (
 
 // Create creates a topic. It is idempotent: the boolean result is false if a topic with the same name and config
 // exists. A config without retention gets the deployment's default. It matches an existing topic with any retention,
-// because the default may have changed since.
+// because the default may have changed since. The same holds for the backlog limit.
 //
 // The name, the topic and its segments are written in one transaction. If there are too many segments for that, they
 // are written first, and the last transaction makes them reachable by writing the name and the topic. A crash can
@@ -26,7 +26,7 @@ import (
 // deleted by the last transaction, has the compactor clean up such records.
 //
 // Errors: Exists with CodeTopicExists if the existing topic has a different config; Invalid for the config or the name
-// (field "topic"); store errors. After OutcomeUnknown, the call can be repeated.
+// (field "topic"); Denied by the caller's limits; store errors. After OutcomeUnknown, the call can be repeated.
 func (s *Service) Create(ctx context.Context, name string, cfg Config) (Status, bool, error) {
 	if err := queue.ValidateTopicName("topic", name); err != nil {
 		return Status{}, false, err
@@ -37,10 +37,17 @@ func (s *Service) Create(ctx context.Context, name string, cfg Config) (Status, 
 	} else {
 		cfg = s.withDefaultRetention(cfg)
 	}
+	anyMaxBacklog := cfg.MaxBacklogBytes == 0
+	cfg.MaxBacklogBytes = s.initialMaxBacklog(cfg.MaxBacklogBytes)
 	config, err := completeConfig(cfg)
 	if err != nil {
 		return Status{}, false, err
 	}
+	unlock, err := s.lockCreation(ctx)
+	if err != nil {
+		return Status{}, false, err
+	}
+	defer unlock()
 	for range maxAttempts {
 		found, err := s.findExisting(ctx, name)
 		if err != nil {
@@ -51,6 +58,9 @@ func (s *Service) Create(ctx context.Context, name string, cfg Config) (Status, 
 				config.Retention = found.Config.Retention
 			}
 			have := found.Config
+			if anyMaxBacklog {
+				have.MaxBacklogBytes = config.MaxBacklogBytes
+			}
 			have.SNS = config.SNS // the SNS API compares its settings by its own rules
 			if diffs := differences(have, config); len(diffs) > 0 {
 				return Status{}, false, &queue.Error{
@@ -91,8 +101,16 @@ func (s *Service) findExisting(ctx context.Context, name string) (*record.Topic,
 	return m.Topic, nil
 }
 
-// createOnce makes one attempt to create the topic. retry is true if the name was taken concurrently.
+// createOnce makes one attempt to create the topic. retry is true if a concurrent request took the name, or changed the
+// number of the caller's topics.
 func (s *Service) createOnce(ctx context.Context, name string, config record.TopicConfig) (_ Status, retry bool, _ error) {
+	if err := s.authorizeMaxBacklog(ctx, s.maxBacklog, config.MaxBacklogBytes); err != nil {
+		return Status{}, false, err
+	}
+	reservation, err := s.reserveTopic(ctx)
+	if err != nil {
+		return Status{}, false, err
+	}
 	now := s.clock.Millis()
 	m := &Map{Name: name, Topic: &record.Topic{
 		ID: s.ids.Topic(), State: record.TopicOpen, Epoch: 1, Config: config, Created: now, Modified: now,
@@ -102,6 +120,7 @@ func (s *Service) createOnce(ctx context.Context, name string, config record.Top
 		s.putNew(&record.Name{Name: name, Topic: m.Topic.ID, Created: now}),
 		s.putNew(m.Topic),
 	}
+	last = append(last, reservation...)
 	last = append(last, s.initialWork(m, now.Add(cmp.Or(config.Retention.Age, firstRetentionDelay)))...)
 	if len(ops)+len(last) > meta.MaxTransactOps {
 		removal := record.PutRemoval(&record.Removal{Due: now.Add(queue.GracePeriod), Topic: m.Topic.ID, Pending: true}, s.ids)
@@ -118,9 +137,9 @@ func (s *Service) createOnce(ctx context.Context, name string, config record.Top
 		}
 		ops = ops[n:]
 	}
-	err := s.transact(ctx, append(last, ops...)...)
+	err = s.transact(ctx, append(last, ops...)...)
 	s.cache.invalidate(name)
-	if meta.IsConditionFailed(err, meta.ReasonExists) {
+	if failed, ok := meta.AsConditionFailed(err); ok && (failed.Reason == meta.ReasonExists || reservation != nil) {
 		return Status{}, true, nil
 	}
 	if err != nil {
@@ -200,7 +219,7 @@ func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPat
 		if err := check(old); err != nil {
 			return nil, err
 		}
-		return s.patched(old, &patch)
+		return s.patched(ctx, old, &patch)
 	}, s.compactorWork(m, &patch)...)
 	s.cache.invalidate(m.Name)
 	if err != nil {
@@ -217,9 +236,12 @@ func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPat
 }
 
 // patched returns a copy of the topic record with the patch applied.
-func (s *Service) patched(old *record.Topic, patch *wire.TopicPatch) (*record.Topic, error) {
+func (s *Service) patched(ctx context.Context, old *record.Topic, patch *wire.TopicPatch) (*record.Topic, error) {
 	config, err := PatchConfig(old.Config, *patch)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.authorizeMaxBacklog(ctx, old.Config.MaxBacklogBytes, config.MaxBacklogBytes); err != nil {
 		return nil, err
 	}
 	now := s.clock.Millis()

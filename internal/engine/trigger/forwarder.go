@@ -150,6 +150,8 @@ func withoutTopicNames(err error) string {
 		return "the destination is sealed"
 	case code == queue.CodeFenced:
 		return "the destination has an exclusive writer"
+	case code == queue.CodeBacklogFull:
+		return "the destination's backlog has reached its " + topics.FieldMaxBacklog
 	}
 	const noTopics = record.Scope(record.HiddenName)
 	return noTopics.RedactText(err.Error())

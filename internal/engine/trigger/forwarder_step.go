@@ -99,7 +99,7 @@ func (f *Forwarder) runStep(ctx context.Context, s *step) (err error) {
 	}
 	for attempt := range maxAttempts {
 		err = f.commitStep(ctx, s)
-		if _, conflict := meta.AsConditionFailed(err); !conflict && !queue.Is(err, queue.KindThrottled) {
+		if _, conflict := meta.AsConditionFailed(err); !conflict && queue.CodeOf(err) != queue.CodeThrottled {
 			break
 		}
 		if backoff.Contention.Wait(ctx, attempt, f.service.IDs.Jitter) != nil {
@@ -127,6 +127,7 @@ func (f *Forwarder) commitStep(ctx context.Context, s *step) error {
 			return f.service.Meta.Transact(ctx, ops)
 		}
 		prepared.Transfer = true
+		prepared.DeadLetters = s.undelivered.DeadLettered == len(s.messages)
 		results, err := prepared.Commit(ctx, ops...)
 		s.to.Topic = prepared.Topic()
 		return results, err

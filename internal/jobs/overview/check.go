@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
+	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -29,6 +30,10 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 	if err == nil && len(st.Subscriptions) == 0 {
 		retained, err = r.Diagnose.Backlog.CountRetained(ctx, &st)
 	}
+	var usage quota.Usage
+	if err == nil && len(st.Subscriptions) == 0 {
+		usage, err = r.Diagnose.Quota.Usage(ctx, st.Map)
+	}
 	if queue.CodeOf(err) == queue.CodeTopicNotFound || err == nil && (st.ID() != t.ID || st.Via != "") {
 		r.unlist(t.ID) // deleted or renamed since the listing
 		return
@@ -48,6 +53,7 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 	}
 	t.Paused, t.Stored, t.Bytes, t.Delayed = st.Topic.Paused, st.Messages, st.Bytes, uint64(delayed)
 	t.retained = retained
+	t.problems = diagnose.WithoutSubscriptions(st.Topic, usage)
 	t.SNS = st.Topic.Config.SNS != nil
 	t.Produced = t.Produced.advance(c.clock(), st.Map, producedCounts(&st))
 	t.Subscriptions, t.SubscriptionCount = currentSubscriptions(&t, st.Map, shown.quota), len(st.Subscriptions)
@@ -79,10 +85,10 @@ func withoutProblems(subs []*Subscription) []*Subscription {
 }
 
 // currentSubscriptions returns the first subscriptions of m, with the values that t has for them. It keeps those beyond
-// the quota that another view has read.
-func currentSubscriptions(t *Topic, m *topics.Map, quota int) []*Subscription {
+// the limit that another view has read.
+func currentSubscriptions(t *Topic, m *topics.Map, limit int) []*Subscription {
 	names := slices.Sorted(maps.Keys(m.Subscriptions))
-	out := make([]*Subscription, min(len(names), max(quota, len(t.Subscriptions))))
+	out := make([]*Subscription, min(len(names), max(limit, len(t.Subscriptions))))
 	for i := range out {
 		created := m.Subscriptions[names[i]].Created
 		if out[i] = t.subscription(names[i]); out[i] == nil || out[i].Created != created {

@@ -38,21 +38,22 @@ var byHarm = [...]string{
 }
 
 func rankOf(t *shownTopic, s *Subscription) rank {
-	switch {
-	case t.checkOf(s).Err != nil:
+	if t.checkOf(s).Err != nil {
 		return rankFailed
-	case s == nil || len(s.Problems) == 0:
-		return rankHealthy
+	}
+	problems := t.problems
+	if s != nil {
+		problems = s.Problems
 	}
 	worst := rankHealthy
-	for _, p := range s.Problems {
+	for _, p := range problems {
 		// Dead letters are only a reminder, because their source reports the failures. A rate limit is intended.
 		if p.HoldsDeadLetters || p.Code == wire.ProblemRateLimited {
 			worst = min(worst, lastWarningRank)
 			continue
 		}
 		switch p.Code { // a rank of their own would change the cursors that other versions have issued
-		case wire.ProblemUnconfirmed:
+		case wire.ProblemUnconfirmed, wire.ProblemBacklogFull:
 			p.Code = wire.ProblemTriggerFailing
 		case wire.ProblemCursorAhead:
 			p.Code = wire.ProblemDropped
@@ -115,6 +116,7 @@ func (r row) render(now time.Time, scope record.Scope, index topicIndex) wire.Ov
 		out.Error.Message = scope.RedactText(out.Error.Message)
 	}
 	if s == nil {
+		out.Problems = t.problems
 		return out
 	}
 	out.Subscription, out.Queue, out.Paused, out.Problems = s.Name, s.Name == record.SQSSubscription, s.Paused, s.problemsFor(scope)

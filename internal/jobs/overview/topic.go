@@ -34,6 +34,8 @@ type Topic struct {
 	Stored, Bytes, Delayed uint64
 	// retained is Stored without the messages past the retention age. It is set only if there is no subscription.
 	retained uint64
+	// problems is set only if there is no subscription to report them.
+	problems []wire.Problem
 	// Produced is the rate at which messages enter the topic.
 	Produced Rate
 	// Subscriptions has the first of the topic's SubscriptionCount subscriptions, ordered by name. Some may not have

@@ -3,7 +3,6 @@ package overview
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -80,7 +79,7 @@ func (v *view) snapshot(buf []shownTopic) []shownTopic {
 func listTopics(ctx context.Context, service *topics.Service, scope record.Scope, limit int) (listing, error) {
 	var out listing
 	seen, read := make(map[queue.TopicID]bool), 0
-	for _, prefix := range disjointPrefixes(scope) {
+	for _, prefix := range scope.DisjointPrefixes() {
 		for cursor, more := "", true; more; more = cursor != "" {
 			if out.more = read >= maxNames; out.more {
 				return out, nil
@@ -104,15 +103,4 @@ func listTopics(ctx context.Context, service *topics.Service, scope record.Scope
 		}
 	}
 	return out, nil
-}
-
-// disjointPrefixes returns the prefixes of a scope in order, without those that another one covers. The unlimited scope
-// has the empty prefix.
-func disjointPrefixes(scope record.Scope) (out []string) {
-	for _, p := range slices.Sorted(strings.SplitSeq(string(scope), " ")) {
-		if len(out) == 0 || !strings.HasPrefix(p, out[len(out)-1]) {
-			out = append(out, p)
-		}
-	}
-	return out
 }

@@ -40,6 +40,9 @@ type Token struct {
 	// that topic, or derive anything from it that outlives the link (see record.Scope).
 	Prefixes []string
 	Targets
+	// MaxTopics, unless 0, is the number of topics under the prefixes at which the token can create no more. Such a token also
+	// cannot raise a topic's backlog limit above the server's default.
+	MaxTopics int
 }
 
 // Validate returns an Invalid error if the token's rights, prefixes or targets are malformed.
@@ -55,6 +58,9 @@ func (t *Token) Validate() error {
 		if slices.Contains(t.Rights, RightMetrics) {
 			return queue.Invalid("prefixes", nil, "cannot limit the right metrics, which shows all topics")
 		}
+	}
+	if t.MaxTopics < 0 {
+		return queue.Invalid(topics.FieldMaxTopics, nil, "must not be negative")
 	}
 	return t.validateTargets()
 }
@@ -74,7 +80,7 @@ func newKeyring(d *Deps) keyring {
 	}
 	for _, t := range d.Tokens {
 		k[sha256.Sum256([]byte(t.Secret))] = &Token{
-			Name: t.Name, Rights: t.Rights,
+			Name: t.Name, Rights: t.Rights, MaxTopics: t.MaxTopics,
 			Prefixes: slices.Sorted(slices.Values(t.Prefixes)), Targets: t.Targets,
 		}
 	}
@@ -218,10 +224,10 @@ func (t *Token) Scope() record.Scope {
 	return record.NewScope(t.Prefixes)
 }
 
-// withScope returns the request with the token's scope in its context, where the services find it.
+// withScope returns the request with the token's scope and limits in its context, where the services find them.
 func (t *Token) withScope(r *http.Request) *http.Request {
-	if scope := t.Scope(); scope != "" {
-		return r.WithContext(topics.WithScope(r.Context(), scope))
+	if t != nil && (len(t.Prefixes) > 0 || t.MaxTopics > 0) {
+		return r.WithContext(topics.WithLimits(r.Context(), t.Scope(), t.MaxTopics))
 	}
 	return r
 }

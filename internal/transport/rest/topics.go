@@ -30,6 +30,9 @@ func (s *server) createTopic(c *requestContext, in *wire.TopicPatch) error {
 	if in.Retention != nil && config.Retention == (topics.Retention{}) {
 		config.Retention.Age = topics.KeepAll
 	}
+	if in.MaxBacklogBytes != nil && config.MaxBacklogBytes == 0 {
+		config.MaxBacklogBytes = topics.NoBacklogLimit
+	}
 	st, created, err := s.sys.Topics.Create(c.Context(), c.topic, config)
 	if err != nil {
 		return err
@@ -105,6 +108,10 @@ func (s *server) writeTopic(c *requestContext, status int, st topics.Status) err
 	if err != nil {
 		return err
 	}
+	usage, err := s.sys.Quota.Usage(c.Context(), st.Map)
+	if err != nil {
+		return afterChange(c, err)
+	}
 	t := st.Topic
 	out := wire.Topic{
 		Name: st.Name, ID: t.ID, State: string(t.State), CreatedAt: wire.Time(t.Created),
@@ -116,7 +123,7 @@ func (s *server) writeTopic(c *requestContext, status int, st topics.Status) err
 		Segments:  wire.SegmentCounts{Open: len(st.Open), Sealed: len(st.Segments) - len(st.Open) + st.Archived},
 		Messages:  wire.MessageCounts{Stored: st.Messages, Ready: st.Messages, Delayed: uint64(delayed), DelayedMore: more, Bytes: st.Bytes},
 		Unbounded: st.Unbounded(), Dropped: dropped(st.Retained), Paused: t.Paused,
-		Lost: lost(st.Lost), MovingPayloads: st.MovingPayloads,
+		Lost: lost(st.Lost), MovingPayloads: st.MovingPayloads, BacklogBytes: usage.Bytes,
 	}
 	if err := s.addDetails(c, st, &out); err != nil {
 		return err
@@ -176,10 +183,14 @@ func topicConfig(c *topics.Config) wire.TopicConfig {
 	if c.Delays != "" || c.DefaultDelay == 0 {
 		delays = wire.Of(cmp.Or(c.Delays, wire.DelaysIgnored))
 	}
+	var maxBacklog *int64
+	if c.MaxBacklogBytes > 0 {
+		maxBacklog = wire.Of(c.MaxBacklogBytes)
+	}
 	return wire.TopicConfig{
 		Delays: delays, DefaultDelay: wire.Of(c.DefaultDelay.Seconds()), MaxDelay: wire.Of(c.MaxDelay.Seconds()),
 		DefaultTTL: wire.Of(c.DefaultTTL.Seconds()), MaxMessageBytes: wire.Of(c.MaxMessageBytes),
-		PartitionKey: wire.Of(c.PartitionKey),
+		PartitionKey: wire.Of(c.PartitionKey), MaxBacklogBytes: maxBacklog,
 		Scaling: &wire.Scaling{
 			MinSegments: wire.Of(c.MinSegments), MaxSegments: wire.Of(c.MaxSegments),
 			TargetMessagesPerSecond: wire.Of(c.TargetMessages), TargetBytesPerSecond: wire.Of(c.TargetBytes),

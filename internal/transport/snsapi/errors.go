@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -32,6 +33,7 @@ var (
 	errSubscriptionLimit = errorKind{403, "SubscriptionLimitExceeded"}
 	errTagLimit          = errorKind{400, "TagLimitExceeded"}
 	errTooManyEntries    = errorKind{400, "TooManyEntriesInBatchRequest"}
+	errTopicLimit        = errorKind{403, "TopicLimitExceeded"}
 
 	errAction      = errorKind{400, "InvalidAction"}
 	errUnavailable = errorKind{503, "ServiceUnavailable"}
@@ -85,6 +87,8 @@ func (c *request) errorOf(err error) *awsapi.Error {
 		return errNotFound.with("Topic does not exist")
 	case errors.Is(c.ctx.Err(), context.Canceled): // the client is gone, which is not a server error
 		kind = errorKind{queue.CodeCanceled.Status(), string(queue.CodeCanceled)}
+	case native.Details != nil && native.Details.Field == topics.FieldMaxTopics:
+		kind = errTopicLimit
 	case k == queue.KindDenied:
 		kind = errAuthorization
 	case k == queue.KindInvalid, k == queue.KindTooLarge, k == queue.KindSealed, k == queue.KindFenced:

@@ -14,6 +14,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"unicode"
 
@@ -24,8 +25,9 @@ import (
 type Keys map[string]*rest.Token
 
 const (
-	fieldID     = "aws_access_key_id"
-	fieldSecret = "aws_secret_access_key" // #nosec G101 -- the name of a setting
+	fieldID        = "aws_access_key_id"
+	fieldMaxTopics = "max_topics"
+	fieldSecret    = "aws_secret_access_key" // #nosec G101 -- the name of a setting
 )
 
 // profile is one section of a keys file.
@@ -36,7 +38,7 @@ type profile struct {
 }
 
 // Parse parses keys in the format of AWS's credentials file, in which each profile also has rights and may have
-// prefixes. Errors start with source and the line number.
+// prefixes and max_topics. Errors start with source and the line number.
 func Parse(source, text string) (Keys, error) {
 	var profiles []profile
 	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
@@ -72,8 +74,8 @@ func (p profile) set(line string) error {
 	name, value, _ := strings.Cut(line, "=")
 	name, value = strings.ToLower(strings.TrimSpace(name)), strings.TrimSpace(value)
 	switch single := name == fieldID || name == fieldSecret; {
-	case !single && name != "rights" && name != "prefixes":
-		return fmt.Errorf("must be NAME = VALUE, with the name %s, %s, rights or prefixes", fieldID, fieldSecret)
+	case !single && name != "rights" && name != "prefixes" && name != fieldMaxTopics:
+		return fmt.Errorf("must be NAME = VALUE, with the name %s, %s, rights, prefixes or %s", fieldID, fieldSecret, fieldMaxTopics)
 	case len(words(value)) == 0:
 		return fmt.Errorf("%s has no value", name)
 	case p.values[name] != "":
@@ -90,6 +92,13 @@ func (k Keys) add(p profile) error {
 	key := &rest.Token{Name: cmp.Or(p.name, id), Secret: p.values[fieldSecret], Prefixes: words(p.values["prefixes"])}
 	for _, right := range words(strings.ToLower(p.values["rights"])) {
 		key.Rights = append(key.Rights, rest.Right(right))
+	}
+	if text, ok := p.values[fieldMaxTopics]; ok {
+		n, err := strconv.Atoi(text)
+		if err != nil || n < 1 {
+			return fmt.Errorf("%s must be a number of at least 1; omit it for no limit", fieldMaxTopics)
+		}
+		key.MaxTopics = n
 	}
 	switch {
 	case id == "" || key.Secret == "":

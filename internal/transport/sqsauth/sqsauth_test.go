@@ -120,8 +120,8 @@ func TestVerifyAcceptsOnlyValidSignatures(t *testing.T) {
 }
 
 func TestParseReadsKeysAndReportsErrorsWithoutSecrets(t *testing.T) {
-	keys, err := sqsauth.Parse("f", "\ufeff# ours\r\n"+shop+"\r\n [ b ]\r\nAWS_ACCESS_KEY_ID=B\r\naws_secret_access_key=s\r\nrights=Produce, consume\r\nprefixes = a- b-")
-	if err != nil || len(keys) != 2 || fmt.Sprint(*keys["B"]) != "{b s [produce consume] [a- b-] {[] [] []}}" {
+	keys, err := sqsauth.Parse("f", "\ufeff# ours\r\n"+shop+"\r\n [ b ]\r\nAWS_ACCESS_KEY_ID=B\r\naws_secret_access_key=s\r\nrights=Produce, consume\r\nprefixes = a- b-\r\nmax_topics = 3")
+	if err != nil || len(keys) != 2 || fmt.Sprint(*keys["B"]) != "{b s [produce consume] [a- b-] {[] [] []} 3}" {
 		t.Fatalf("got key %v and error %v, want two keys with B as written", keys["B"], err)
 	}
 	for _, c := range [][2]string{
@@ -131,6 +131,8 @@ func TestParseReadsKeysAndReportsErrorsWithoutSecrets(t *testing.T) {
 		{shop + "hush/+=", "f:5: must be NAME = VALUE"},
 		{shop + "prefixes = ,", "f:5: prefixes has no value"},
 		{shop + "prefixes = shop*", "f:1: shop: prefixes"},
+		{shop + "max_topics = 0", "f:1: shop: max_topics must be"},
+		{shop + "max_topics = hush", "f:1: shop: max_topics must be"},
 		{shop + "rights = admin", "f:5: rights is set twice"},
 		{shop + shop, "f:5: shop: has the same aws_access_key_id"},
 		{shop + "[b]\naws_access_key_id = B", "f:5: b: needs"},

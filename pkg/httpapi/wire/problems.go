@@ -68,6 +68,8 @@ const (
 	ProblemFallingBehind = "falling_behind"
 	// ProblemRateLimited means that messages wait because the consumers take all that a rate limit allows.
 	ProblemRateLimited = "rate_limited"
+	// ProblemBacklogFull means that the topic refuses sends, because the backlog has reached its max_backlog_bytes.
+	ProblemBacklogFull = "backlog_full"
 	// ProblemKeyHeld means that a message has been in flight for long, and holds back the later messages of its key or group.
 	ProblemKeyHeld = "key_held"
 	// ProblemRetentionHeld means that an old unfinished message keeps retention from dropping the finished ones behind it.

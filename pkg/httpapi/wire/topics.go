@@ -36,6 +36,9 @@ type TopicConfig struct {
 	CompactUnread *bool `json:"compact_unread,omitempty"`
 	// DedupWindow is how long a message suppresses others with the same dedup_id, in seconds: 0 (off) to 7 days.
 	DedupWindow *float64 `json:"dedup_window,omitempty"`
+	// MaxBacklogBytes is the backlog at which sends fail with the code backlog_full; 0 means no limit. If a PUT omits it, the
+	// server's default applies. Responses omit it if there is no limit.
+	MaxBacklogBytes *int64 `json:"max_backlog_bytes,omitempty"`
 }
 
 // TopicPatch is the body of PATCH of a topic: as TopicConfig, but omitted fields are left unchanged, and
@@ -56,6 +59,8 @@ type TopicPatch struct {
 	TombstoneGrace *float64   `json:"tombstone_grace,omitempty"`
 	CompactUnread  *bool      `json:"compact_unread,omitempty"`
 	DedupWindow    *float64   `json:"dedup_window,omitempty"`
+
+	MaxBacklogBytes *int64 `json:"max_backlog_bytes,omitempty"`
 
 	// IfModifiedAt, if set, makes the patch fail with the code conflict unless it equals the topic's ModifiedAt.
 	IfModifiedAt Time `json:"if_modified_at,omitzero"`
@@ -126,6 +131,8 @@ type Topic struct {
 	Scaling  Policy        `json:"scaling"`
 	Segments SegmentCounts `json:"segments"`
 	Messages MessageCounts `json:"messages"`
+	// BacklogBytes is what counts against Config.MaxBacklogBytes. It is 0 if there is no limit.
+	BacklogBytes uint64 `json:"backlog_bytes,omitempty"`
 	// Unbounded is set if nothing limits the messages that the topic keeps.
 	Unbounded bool `json:"unbounded"`
 	// Dropped counts the messages that retention has dropped, by reason.

@@ -38,6 +38,7 @@ export type TopicConfig = {
     max_delay?: number;
     default_ttl?: number;
     max_message_bytes?: number;
+    max_backlog_bytes?: number;
     partition_key?: string;
     scaling?: Scaling;
     attributes?: Record<string, string>;
@@ -56,6 +57,7 @@ export type TopicPatch = {
     max_delay?: number;
     default_ttl?: number;
     max_message_bytes?: number;
+    max_backlog_bytes?: number;
     partition_key?: string;
     scaling?: Scaling;
     retention?: Retention;
@@ -80,6 +82,7 @@ export type TopicSettings = {
     max_delay: number;
     default_ttl: number;
     max_message_bytes: number;
+    max_backlog_bytes?: number;
     partition_key: string;
     scaling: ScalingSettings;
     attributes?: Record<string, string>;
@@ -124,6 +127,7 @@ export type TopicStatus = {
     scaling: ScalingPolicy;
     segments: SegmentCounts;
     messages: MessageCounts;
+    backlog_bytes?: number;
     unbounded?: boolean;
     dropped?: Dropped[];
     lost?: Lost;

@@ -79,7 +79,7 @@ type serveFlags struct {
 	origins, hosts                                 []string
 	producerLinger                                 units.Duration
 	drainDelay, commitInterval                     units.Duration
-	retention                                      string
+	retention, maxBacklog                          string
 	diskReserve                                    units.Size
 	advertiseURL                                   string
 	ownership                                      bool
@@ -217,6 +217,8 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.retention, "default-retention", "",
 		"`retention` of topics that are created without one: an age, a size or a combination, as in 7d, "+
 			"100GB or 7d,100GB,consumed=1h (default: keep everything)")
+	fs.StringVar(&f.maxBacklog, "default-max-backlog-bytes", "",
+		"backlog `size` at which topics that are created without a limit refuse sends, as in 10GB (default: no limit)")
 	fs.BoolVar(&f.console, "console", true, "serve the web console at "+console.Path+"; --console=false turns it off")
 	fs.BoolVar(&f.insecure, "insecure", false, "listen on non-loopback addresses without a token")
 	fs.StringSliceVar(&f.origins, "cors-origin", nil,

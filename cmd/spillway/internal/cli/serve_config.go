@@ -122,6 +122,9 @@ func (a *app) resolve(c *cobra.Command, cfg *serverConfig) error {
 	if o.Retention, err = topics.ParseRetention(f.retention); err != nil {
 		return exit.Usagef("--default-retention: %v", err)
 	}
+	if o.MaxBacklogBytes, err = topics.ParseMaxBacklog(f.maxBacklog); err != nil {
+		return exit.Usagef("--default-max-backlog-bytes: %v", err)
+	}
 	if o.Shared, err = (storageSelection{&f.storage, c.Flags(), cfg.sources, a.LookupEnv}).resolve(); err != nil {
 		return err
 	}

@@ -65,6 +65,7 @@ func topicSettingCases() []settingCase {
 			stored: fieldValues{"Retention.Age": 2 * time.Hour, "Retention.Bytes": int64(1e9), "Retention.Consumed": time.Hour},
 		},
 		{flags: "--files parquet", api: `{"files": "parquet"}`, stored: fieldValues{"Files": "parquet"}},
+		{flags: "--max-backlog-bytes 1MB", api: `{"max_backlog_bytes": 1000000}`, stored: fieldValues{"MaxBacklogBytes": int64(1e6)}},
 		{
 			flags:  "--compaction latest_per_key --tombstone-grace 1m --compact-unread",
 			api:    `{"compaction": "latest_per_key", "tombstone_grace": 60, "compact_unread": true}`,

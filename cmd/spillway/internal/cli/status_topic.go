@@ -30,6 +30,9 @@ func (a *app) showTopicStatus(ctx context.Context, s *connection, topic string, 
 	a.addCounts(ctx, s, all)
 	var problems strings.Builder
 	rows := topicRows(t)
+	if atBacklogLimit(t) { // there may be no subscription to report it
+		check.failed = true
+	}
 	for _, sub := range all {
 		check.addSubscription(sub)
 		counts := "not checked"

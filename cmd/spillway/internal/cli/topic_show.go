@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // printTopic prints t, or returns err if it is not nil.
@@ -50,6 +51,9 @@ func topicRows(t *client.Topic) [][2]any {
 		{"files", filesText(t)},
 		{"compaction", compactionText(config)},
 	}
+	if config.MaxBacklogBytes != nil {
+		rows = append(rows, [2]any{"backlog", backlogText(t)})
+	}
 	if t.SNSTopic {
 		rows = append(rows, [2]any{"kind", "SNS topic"})
 	}
@@ -67,6 +71,19 @@ func topicRows(t *client.Topic) [][2]any {
 		rows = append(rows, [2]any{"attribute " + name, config.Attributes[name]})
 	}
 	return rows
+}
+
+// backlogText compares the backlog of a topic with its limit, which must be set.
+func backlogText(t *client.Topic) string {
+	text := units.FormatBytes(float64(t.BacklogBytes)) + " of at most " + units.FormatBytes(float64(*t.Config.MaxBacklogBytes))
+	if atBacklogLimit(t) {
+		text += "; sends are refused (backlog_full)"
+	}
+	return text
+}
+
+func atBacklogLimit(t *client.Topic) bool {
+	return t.State == wire.TopicOpen && t.Config.MaxBacklogBytes != nil && t.BacklogBytes >= uint64(*t.Config.MaxBacklogBytes)
 }
 
 // filesText describes a topic's files setting, with the files' location in the object store.

@@ -33,6 +33,7 @@ func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, erro
 		if err != nil {
 			return resourceState{}, err
 		}
+		t.Config.MaxBacklogBytes = cmp.Or(t.Config.MaxBacklogBytes, new(int64))
 		state := resourceState{changes: r.differences("", asJSON(t.Config), asJSON(config)), counts: []any{"messages", t.Messages.Stored, "delayed", t.Messages.Delayed}}
 		if r.deleted {
 			state.affects = func() []string {

@@ -19,6 +19,7 @@ func ReadTokens(env resourceflag.Environment, entries []setting.Entry, single, s
 		d.flags.StringSliceVar(&t.Commands, "commands", nil, "")
 		d.flags.StringSliceVar(&t.Functions, "functions", nil, "")
 		d.flags.StringSliceVar(&t.Webhooks, "webhooks", nil, "")
+		d.flags.IntVar(&t.MaxTopics, "max-topics", 0, "")
 		if _, err := d.sources.FromFile(d.flags, e); err != nil {
 			return nil, err
 		}
@@ -32,6 +33,8 @@ func ReadTokens(env resourceflag.Environment, entries []setting.Entry, single, s
 			err = exit.Usagef("--prefixes: is empty; omit it to allow all topics")
 		case d.sources["webhooks"] != "" && len(t.Webhooks) == 0:
 			err = exit.Usagef("--webhooks: is empty; omit it to allow all webhooks")
+		case d.sources["max-topics"] != "" && t.MaxTopics == 0:
+			err = exit.Usagef("--max-topics: must be at least 1; omit it for no limit")
 		case (*file == "") == (*variable == ""):
 			err = exit.Usagef("needs either token-file or token-env")
 		case *file != "":

@@ -16,7 +16,7 @@ type Topic struct {
 	delays                             string
 	defaultDelay, maxDelay, defaultTTL units.Duration
 	dedupWindow                        units.Duration
-	maxMessage                         units.Size
+	maxMessage, maxBacklog             units.Size
 	partitionKey                       string
 	segments                           int
 	minSegments, maxSegments           int
@@ -38,6 +38,7 @@ func (f *Topic) Register(fs *pflag.FlagSet, create bool) {
 	fs.Var(&f.dedupWindow, "dedup-window", "store only the first message with each dedup ID within this time; 0 = off (default 0)")
 	fs.Var(&f.defaultTTL, "default-ttl", "default time to live; 0 = never expire (default 0)")
 	fs.Var(&f.maxMessage, "max-message-bytes", "maximum size of a body that is sent through the server (default 1MiB)")
+	fs.Var(&f.maxBacklog, "max-backlog-bytes", "refuse sends while the unfinished messages have this size, as in 10GB; 0 = no limit")
 	fs.StringVar(&f.partitionKey, "partition-key", "",
 		"`rule` that derives a key for messages without one: $.path into a JSON body, or header:name")
 	fs.StringArrayVar(&f.attributes, "attribute", nil, "custom attribute (label), as `name=value`; may be repeated")
@@ -70,6 +71,7 @@ func (f *Topic) Config(fs *pflag.FlagSet) (client.TopicConfig, error) {
 	c := client.TopicConfig{
 		DefaultDelay: f.defaultDelay.Seconds(), MaxDelay: f.maxDelay.Seconds(), DefaultTTL: f.defaultTTL.Seconds(),
 		DedupWindow:     f.dedupWindow.Seconds(),
+		MaxBacklogBytes: setting.IfSet(fs, "max-backlog-bytes", &f.maxBacklog.Bytes),
 		MaxMessageBytes: setting.IfSet(fs, "max-message-bytes", &f.maxMessage.Bytes), PartitionKey: setting.IfSet(fs, "partition-key", &f.partitionKey),
 		Delays: setting.IfSet(fs, "delays", &f.delays),
 		Files:  setting.IfSet(fs, "files", &f.files), Compaction: setting.IfSet(fs, "compaction", &f.compaction),
@@ -101,7 +103,7 @@ func (f *Topic) Patch(fs *pflag.FlagSet) (client.TopicPatch, error) {
 	c, err := f.Config(fs)
 	p := client.TopicPatch{
 		Delays: c.Delays, DefaultDelay: c.DefaultDelay, MaxDelay: c.MaxDelay, DefaultTTL: c.DefaultTTL, DedupWindow: c.DedupWindow,
-		MaxMessageBytes: c.MaxMessageBytes, PartitionKey: c.PartitionKey, Scaling: c.Scaling,
+		MaxMessageBytes: c.MaxMessageBytes, MaxBacklogBytes: c.MaxBacklogBytes, PartitionKey: c.PartitionKey, Scaling: c.Scaling,
 		Retention: c.Retention, Files: c.Files, Compaction: c.Compaction, TombstoneGrace: c.TombstoneGrace, CompactUnread: c.CompactUnread,
 	}
 	if len(c.Attributes)+len(f.removed) > 0 {

@@ -7,8 +7,8 @@ import (
 
 // Progress is the position of a sweep that takes several runs.
 //
-// Three unrelated singleton records are stored in the same form, under reserved names: the rename marker, the activity
-// marker and the bucket ownership. Use their accessors below instead of the fields.
+// Four unrelated singleton records are stored in the same form, under reserved names: the rename marker, the activity
+// marker, the creation marker and the bucket ownership. Use their accessors below instead of the fields.
 type Progress struct {
 	Name string `json:"name"`
 	// After is where the sweep continues, and Again is when it starts over.
@@ -23,6 +23,7 @@ const ProgressPK = "w/progress"
 const (
 	renameMarkerName    = "renames"
 	activityMarkerName  = "appended"
+	creationMarkerName  = "topic-created"
 	bucketOwnershipName = "bucket"
 )
 
@@ -41,6 +42,10 @@ func RenameMarker() *Progress { return &Progress{Name: renameMarkerName} }
 
 // RenameMarkerKey returns the key of the rename marker.
 func RenameMarkerKey() meta.Key { return ProgressKey(renameMarkerName) }
+
+// CreationMarker returns the record that a token with a limited number of topics replaces when it creates one. The token's
+// count of its topics is valid while the marker's version has not changed.
+func CreationMarker() *Progress { return &Progress{Name: creationMarkerName} }
 
 // ActivityMarker returns the record that says that messages were appended, or a topic was managed, at about the given
 // time.

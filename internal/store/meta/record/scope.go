@@ -37,6 +37,17 @@ func (s Scope) excludes(name string) bool {
 	return true
 }
 
+// DisjointPrefixes returns the prefixes of a scope in order, without those that another one covers. The unlimited scope
+// has the empty prefix.
+func (s Scope) DisjointPrefixes() (out []string) {
+	for _, p := range slices.Sorted(strings.SplitSeq(string(s), " ")) {
+		if len(out) == 0 || !strings.HasPrefix(p, out[len(out)-1]) {
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
 // TakesOver reports whether a caller with this Scope becomes the owner of a setting by repeating it unchanged. stored
 // is the setting's Scope, and names are its topics. An unlimited caller always does; a limited one only if the setting
 // is suspended, so that an idempotent request does not restrict what the operator has set.

@@ -34,6 +34,7 @@ class TopicConfig(TypedDict):
     max_delay: NotRequired[float]
     default_ttl: NotRequired[float]
     max_message_bytes: NotRequired[int]
+    max_backlog_bytes: NotRequired[int]
     partition_key: NotRequired[str]
     scaling: NotRequired[Scaling]
     attributes: NotRequired[dict[str, str]]
@@ -52,6 +53,7 @@ class TopicPatch(TypedDict):
     max_delay: NotRequired[float]
     default_ttl: NotRequired[float]
     max_message_bytes: NotRequired[int]
+    max_backlog_bytes: NotRequired[int]
     partition_key: NotRequired[str]
     scaling: NotRequired[Scaling]
     retention: NotRequired[Retention]
@@ -76,6 +78,7 @@ class TopicSettings(TypedDict):
     max_delay: float
     default_ttl: float
     max_message_bytes: int
+    max_backlog_bytes: NotRequired[int]
     partition_key: str
     scaling: ScalingSettings
     attributes: NotRequired[dict[str, str]]
@@ -511,6 +514,7 @@ class TopicStatus(TypedDict):
     scaling: ScalingPolicy
     segments: SegmentCounts
     messages: MessageCounts
+    backlog_bytes: NotRequired[int]
     unbounded: NotRequired[bool]
     dropped: NotRequired[list[Dropped]]
     lost: NotRequired[Lost]

@@ -1,0 +1,161 @@
+// Package quota enforces a topic's max_backlog_bytes (docs/internals/decisions/0077).
+//
+// The backlog is the size of the bodies that the slowest subscription has not finished, or of all stored bodies if there is
+// no subscription, plus those of delayed messages. Each process measures it for itself (measure.go), and caches the result.
+//
+// Invariants:
+//   - The package writes nothing, and reads nothing for a topic without a limit.
+//   - Only a measurement refuses a send. What the process has stored since then only brings the next measurement forward.
+//
+// Pitfall: a send of any size is admitted while the backlog is below the limit, so the backlog can exceed the limit.
+package quota
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"github.com/spillway-mq/spillway/internal/engine/cursors"
+	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/lib/siunit"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// maxAge is how long a measurement is used.
+	maxAge = time.Second
+	// resolution is the number of parts of the limit below which sizes are estimated instead of read.
+	resolution   = 256
+	cachedTopics = 10_000
+)
+
+// Deps are the dependencies of a Service. All are required.
+type Deps struct {
+	Meta    meta.Store
+	Topics  *topics.Service
+	Views   *logview.Reader
+	Cursors *cursors.Store
+	Clock   queue.Clock
+}
+
+// Service measures backlogs. It is safe for concurrent use.
+type Service struct {
+	Deps
+	states    *lru.Cache[queue.TopicID, *topicState]
+	measuring *keylock.Mutex[queue.TopicID]
+}
+
+// topicState is what the process remembers of a topic.
+type topicState struct {
+	last atomic.Pointer[Usage]
+	// stored is the total of the bytes that this process has stored, and storedDelayed the part that was delayed.
+	stored, storedDelayed atomic.Uint64
+
+	// Service.measuring guards the other fields.
+	sizes     map[queue.SegmentID]*sizeIndex
+	unexpired map[queue.SegmentID]firstUnexpired
+	delayed   delayedScan
+}
+
+// Usage is a measurement of a topic's backlog. It is immutable.
+type Usage struct {
+	// Bytes is the backlog, and Delayed the part of it that is not visible yet.
+	Bytes, Delayed uint64
+	// Subscriptions has the backlog of each subscription by name, including Delayed.
+	Subscriptions map[string]uint64
+
+	at time.Time
+	// stored is topicState.stored when the measurement began.
+	stored uint64
+}
+
+// New returns a Service.
+func New(d Deps) *Service {
+	states, _ := lru.New[queue.TopicID, *topicState](cachedTopics)
+	return &Service{Deps: d, states: states, measuring: keylock.New[queue.TopicID]()}
+}
+
+// Check returns nil if a topic accepts new messages.
+//
+// Errors: Throttled with CodeBacklogFull; the store's.
+func (s *Service) Check(ctx context.Context, m *topics.Map) error {
+	limit := m.Topic.Config.MaxBacklogBytes
+	if limit == 0 {
+		return nil
+	}
+	usage, err := s.Usage(ctx, m)
+	if err != nil || usage.Bytes < uint64(limit) {
+		return err
+	}
+	return &queue.Error{
+		Op: "produce", Subject: m.Name, Kind: queue.KindThrottled, Code: queue.CodeBacklogFull,
+		Field: topics.FieldMaxBacklog, Limit: limit, RetryAfter: maxAge,
+		Message: fmt.Sprintf("the topic's backlog has reached its %s of %s; consume or purge messages, or raise the limit",
+			topics.FieldMaxBacklog, siunit.Bytes(limit)),
+	}
+}
+
+// Add records that this process has stored bodies in a topic with a limit.
+func (s *Service) Add(topic queue.TopicID, bytes uint64, delayed bool) {
+	state := s.stateOf(topic)
+	if delayed {
+		state.storedDelayed.Add(bytes)
+	}
+	state.stored.Add(bytes)
+}
+
+// Usage returns a recent measurement. It is zero for a topic without a limit, and if damaged records prevent it: damage has
+// its own diagnosis, and must not stop the producers too.
+func (s *Service) Usage(ctx context.Context, m *topics.Map) (Usage, error) {
+	limit := uint64(m.Topic.Config.MaxBacklogBytes)
+	if limit == 0 {
+		return Usage{}, nil
+	}
+	state := s.stateOf(m.ID())
+	if usage := state.cached(s.Clock(), limit); usage != nil {
+		return *usage, nil
+	}
+	unlock, err := s.measuring.Lock(ctx, m.ID())
+	if err != nil {
+		return Usage{}, meta.Canceled(ctx, "measure backlog")
+	}
+	defer unlock()
+	if usage := state.cached(s.Clock(), limit); usage != nil {
+		return *usage, nil
+	}
+	stored := state.stored.Load()
+	usage, err := s.measure(ctx, m, state)
+	if err != nil && !queue.Is(err, queue.KindCorrupt) {
+		return Usage{}, err
+	}
+	usage.at = s.Clock()
+	usage.stored = stored
+	state.last.Store(&usage)
+	return usage, nil
+}
+
+// cached returns the last measurement, or nil if it is too old or the process has since used up the room that it showed.
+func (t *topicState) cached(now time.Time, limit uint64) *Usage {
+	u := t.last.Load()
+	if u == nil || now.Sub(u.at).Abs() >= maxAge || u.Bytes < limit && u.Bytes+t.stored.Load()-u.stored >= limit {
+		return nil
+	}
+	return u
+}
+
+func (s *Service) stateOf(topic queue.TopicID) *topicState {
+	if state, ok := s.states.Get(topic); ok {
+		return state
+	}
+	state := &topicState{unexpired: make(map[queue.SegmentID]firstUnexpired)}
+	if other, ok, _ := s.states.PeekOrAdd(topic, state); ok {
+		return other
+	}
+	return state
+}
