@@ -34,7 +34,7 @@ var byHarm = [...]string{
 	wire.ProblemDropped, wire.ProblemUnreadable, wire.ProblemRetention,
 	wire.ProblemDeadLetters, wire.ProblemTriggerFailing, wire.ProblemNoConsumer, wire.ProblemDeadLetterUnusable, wire.ProblemKeyBlocked,
 	wire.ProblemWrongClock, wire.ProblemConsumerSilent,
-	wire.ProblemFallingBehind, wire.ProblemKeyHeld, wire.ProblemInFlightLimit, wire.ProblemRetentionHeld, wire.ProblemBackoff, wire.ProblemPaused,
+	wire.ProblemFallingBehind, wire.ProblemKeyHeld, wire.ProblemInFlightLimit, wire.ProblemBackoff, wire.ProblemPaused,
 }
 
 func rankOf(t *shownTopic, s *Subscription) rank {
@@ -57,6 +57,8 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 			p.Code = wire.ProblemTriggerFailing
 		case wire.ProblemCursorAhead:
 			p.Code = wire.ProblemDropped
+		case wire.ProblemRetentionHeld:
+			p.Code = wire.ProblemBackoff
 		}
 		first := lastErrorRank + 1
 		if p.Severity == wire.SeverityError {
