@@ -14,7 +14,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
-	"github.com/spillway-mq/spillway/internal/lib/parquet"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -40,6 +39,16 @@ type folder struct {
 	free int64
 }
 
+// bodyFile exports only bodies. The Parquet library pools encoders with channels, which cannot pass between synctest bubbles.
+type bodyFile struct{ w io.Writer }
+
+func (f bodyFile) Write(row *queue.Row) error {
+	_, err := f.w.Write(row.Body)
+	return err
+}
+
+func (bodyFile) Close() error { return nil }
+
 // inFolder runs a test on a fake clock, with a topic "t" that has the given config.
 func inFolder(t *testing.T, config topics.Config, test func(f *folder)) {
 	faketime.Test(t, func(t *testing.T) {
@@ -47,7 +56,7 @@ func inFolder(t *testing.T, config topics.Config, test func(f *folder)) {
 		disk := diskspace.New("", diskspace.Options{Measure: func(string) (int64, int64, error) { return emptyDisk, f.free, nil }})
 		f.fixture = &fixture{System: testsys.New(teststore.New(t, teststore.Options{RealTime: true}), system.Deps{
 			Disk: disk, Profile: system.Embedded(), Compact: compact.Tuning{TargetBytes: 20_000},
-			Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
+			Files: func(w io.Writer) compact.FileWriter { return bodyFile{w} },
 		})}
 		config.Delays, config.MaxDelay = record.DelaysAllowed, 100*time.Hour
 		f.CreateTopic("t", config)
