@@ -1929,7 +1929,7 @@ components:
       properties:
         age: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Drop messages this many seconds after they became visible, read or not; at least 60, or 0." }
         bytes: { type: [integer, "null"], format: int64, minimum: 0, maximum: 1152921504606846976, description: "Drop the oldest messages, read or not, while the bodies exceed this many bytes; at least 1000000, or 0." }
-        consumed: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Drop messages that every subscription has finished, this many seconds after they became visible; at least 60 and less than age, or 0. A topic without subscriptions, or with more than 80, keeps them." }
+        consumed: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Drop messages that every subscription has finished, this many seconds after they became visible; at least 60 and less than age, or 0. A topic without subscriptions keeps them." }
     RetentionSettings:
       type: object
       description: The topic's retention limits; 0 means no limit.

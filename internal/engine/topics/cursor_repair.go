@@ -23,7 +23,7 @@ const (
 	// record says where the segment ended then.
 	rewindMargin = 5 * time.Minute
 	// maxCopiedCursors leaves room in the transaction for the subscription and the removal of its old cursors.
-	maxCopiedCursors = meta.MaxTransactOps - 2
+	maxCopiedCursors = meta.MaxTransactOps - 3
 )
 
 // CursorLimit returns the highest valid Next of a cursor that was read before the given head. That must be the stored
@@ -212,7 +212,8 @@ func (s *Service) commitRepair(ctx context.Context, m *Map, old *record.Subscrip
 		copied.Subscription = id
 		ops = append(ops, record.ClaimUpdate{Subscription: id, Segment: cur.Segment, Create: &copied})
 	}
-	sub, err := s.changeSubscriptionOf(ctx, m, subscriptionCall{"repair cursor", m.Name, old.Name}, func(sub *record.Subscription) error {
+	call := subscriptionCall{op: "repair cursor", topic: m.Name, name: old.Name, rewinds: true}
+	sub, err := s.changeSubscriptionOf(ctx, m, call, func(sub *record.Subscription) error {
 		if sub.ID != old.ID {
 			return errConcurrentSeek
 		}

@@ -83,7 +83,7 @@ func (s *Service) relatives(ctx context.Context, ids []queue.TopicID) (out []Rel
 // subscriptions at all.
 func (s *Service) awaitedSubscriptions(ctx context.Context, seen *sample) ([]string, error) {
 	c, subs := seen.m.Topic.Config, seen.m.Subscriptions
-	consumed := c.Retention.Consumed > 0 && len(subs) <= queue.MaxRetentionSubscriptions
+	consumed := c.Retention.Consumed > 0
 	if compacted := c.Compaction == record.LatestPerKey && !c.CompactUnread; !consumed && !compacted {
 		return nil, nil
 	}

@@ -44,7 +44,8 @@ func (s *Service) PauseSubscription(ctx context.Context, topic, name string, pau
 	if sub != nil && sub.Paused == paused {
 		sub, err = s.withDeadLetterName(ctx, m, sub)
 	} else {
-		sub, err = s.changeSubscription(ctx, subscriptionCall{"pause subscription", topic, name}, func(sub *record.Subscription) error {
+		call := subscriptionCall{op: "pause subscription", topic: topic, name: name}
+		sub, err = s.changeSubscription(ctx, call, func(sub *record.Subscription) error {
 			sub.Paused = paused
 			return nil
 		})

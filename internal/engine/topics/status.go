@@ -182,10 +182,10 @@ func (s *Service) countAfterCompaction(ctx context.Context, m *Map, heads []*rec
 }
 
 // Unbounded reports whether nothing limits how much the topic keeps. Retention of consumed messages is no limit while
-// the topic has no or too many subscriptions. A default TTL counts as a limit.
+// the topic has no subscriptions. A default TTL counts as a limit.
 func (m *Map) Unbounded() bool {
 	c, n := m.Topic.Config, len(m.Subscriptions)
-	dropsConsumed := c.Retention.Consumed > 0 && n > 0 && n <= queue.MaxRetentionSubscriptions
+	dropsConsumed := c.Retention.Consumed > 0 && n > 0
 	return c.Compaction == "" && c.DefaultTTL == 0 && c.Retention.Age == 0 && c.Retention.Bytes == 0 && !dropsConsumed
 }
 

@@ -261,7 +261,8 @@ func (s *Service) UpdateSubscriptionWith(
 	if err != nil {
 		return nil, err
 	}
-	sub, err := s.changeSubscriptionOf(ctx, m, subscriptionCall{"update subscription", topic, name}, func(sub *record.Subscription) error {
+	call := subscriptionCall{op: "update subscription", topic: topic, name: name}
+	sub, err := s.changeSubscriptionOf(ctx, m, call, func(sub *record.Subscription) error {
 		if err := runHook(hooks.If, sub); err != nil {
 			return err
 		}
@@ -296,7 +297,7 @@ func (s *Service) UpdateSubscriptionWith(
 // Seek moves a subscription to start. The subscription gets a new ID, so claimed messages can be claimed again and old
 // receipts become invalid. Errors are as for UpdateSubscription.
 //
-// Unlike a creation, it needs no condition on the topic record. Segments created concurrently are read from their first
+// The position stays valid if the topic changes meanwhile. Segments created concurrently are read from their first
 // message and hold no earlier ones, and sealing a segment does not change its offsets.
 func (s *Service) Seek(ctx context.Context, topic, name string, start Start) (*record.Subscription, error) {
 	sub, err := s.seek(ctx, topic, name, start, nil)
@@ -327,7 +328,8 @@ func (s *Service) seek(
 			return nil, err
 		}
 		// The same transaction makes the compactor remove the cursors of the old id.
-		sub, err := s.changeSubscription(ctx, subscriptionCall{"seek subscription", topic, name}, func(sub *record.Subscription) error {
+		call := subscriptionCall{op: "seek subscription", topic: topic, name: name, rewinds: start.Kind != StartLatest}
+		sub, err := s.changeSubscription(ctx, call, func(sub *record.Subscription) error {
 			if sub.ID != have.ID {
 				return errConcurrentSeek
 			}
@@ -357,7 +359,12 @@ func (s *Service) removeCursorsOp(topic queue.TopicID, id queue.SubscriptionID) 
 }
 
 // subscriptionCall identifies an operation on a subscription.
-type subscriptionCall struct{ op, topic, name string }
+type subscriptionCall struct {
+	op, topic, name string
+	// rewinds is set if the subscription may need finished messages again. The topic record then gets a new version, which
+	// stops a retention pass that is about to drop them. That pass cannot check all subscriptions in its transaction.
+	rewinds bool
+}
 
 // changeSubscription reloads the topic and updates the subscription by compare-and-swap. The extra ops join the same
 // transaction.
@@ -380,15 +387,32 @@ func (s *Service) changeSubscriptionOf(
 	}
 	defer s.cache.invalidate(m.Name)
 	key := record.SubscriptionKey(m.ID(), call.name)
-	sub, err := meta.Update(ctx, s.meta, s.ids, key, func(old *record.Subscription) (*record.Subscription, error) {
+	if call.rewinds { // writers of the topic record take turns, as in commit
+		unlock, err := s.commits.Lock(ctx, m.Name)
+		if err != nil {
+			return nil, canceledError(ctx, m.Name)
+		}
+		defer unlock()
+	}
+	sub, err := meta.UpdateWith(ctx, s.meta, s.ids, key, func(old *record.Subscription) (*record.Subscription, []meta.Op, error) {
+		if old == nil {
+			return nil, nil, meta.NotFound(key)
+		}
 		old, err := s.withDeadLetterName(ctx, m, old)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		next := *old
 		next.Modified = s.clock.Millis()
-		return &next, change(&next)
-	}, extra...)
+		if err := change(&next); err != nil || !call.rewinds {
+			return &next, extra, err
+		}
+		topic, version, err := meta.Fetch[*record.Topic](ctx, s.meta, record.TopicKey(m.ID()))
+		if err != nil {
+			return nil, nil, err
+		}
+		return &next, append(slices.Clip(extra), s.putAt(topic, version)), nil
+	})
 	if queue.Is(err, queue.KindNotFound) {
 		return nil, noSubscription(call.op, call.name)
 	}
@@ -487,7 +511,8 @@ func (s *Service) SetTrigger(
 
 // EditTrigger is like SetTrigger for a change that can fail. edit must replace the trigger instead of modifying it.
 func (s *Service) EditTrigger(ctx context.Context, m *Map, name string, edit func(*record.Subscription) error) (*record.Subscription, error) {
-	sub, err := s.changeSubscription(ctx, subscriptionCall{"set trigger", m.Name, name}, edit)
+	call := subscriptionCall{op: "set trigger", topic: m.Name, name: name}
+	sub, err := s.changeSubscription(ctx, call, edit)
 	if err != nil {
 		return nil, err
 	}

@@ -24,6 +24,8 @@ const (
 	minInterval    = 5 * time.Minute
 	activeInterval = time.Hour
 	maxInterval    = 24 * time.Hour
+	// maxDropDelay is how long aged-out messages wait for a pass at most, unless requests are paid.
+	maxDropDelay = 20 * time.Minute
 	// An object spans at most 1/spanShare of the retention time, because it is kept until its last message is dropped.
 	spanShare = 25
 	// busyInterval is the delay before a retry if another process is compacting a segment.
@@ -40,6 +42,8 @@ type retentionPass struct {
 	forks       descendants
 	subs        []*record.Subscription
 	subVersions map[string]meta.Version
+	// formatLevel is 0 unless canDetectSeeks needs it.
+	formatLevel record.FormatLevel
 	// retained counts the messages that retention has dropped so far. retainedUnchanged is the condition that this
 	// record is unchanged.
 	retained          record.Retained
@@ -165,6 +169,11 @@ func (rp *retentionPass) load(ctx context.Context, id queue.TopicID) (segments [
 			segments = append(segments, &segmentCut{Segment: r, version: item.Version})
 		}
 	}
+	if rp.hasLimits() && rp.topic.Config.Retention.Consumed > 0 && len(rp.subs) > queue.MaxRetentionSubscriptions {
+		if rp.formatLevel, err = record.ReadFormatLevel(ctx, rp.Meta); err != nil {
+			return nil, err
+		}
+	}
 	rp.retained, rp.retainedUnchanged = record.Retained{Topic: id}, meta.Absent()
 	retained, version, err := meta.Fetch[*record.Retained](ctx, rp.Meta, record.RetainedKey(id))
 	if err == nil {
@@ -220,6 +229,10 @@ func (rp *retentionPass) nextDue() queue.Millis {
 	}
 	if rp.hasLimits() {
 		rp.requestPass(rp.limitsDue())
+		if age := rp.topic.Config.Retention.Age; age > 0 && !rp.SaveCalls {
+			expiry := cmp.Or(rp.firstExpiry, rp.now.Add(age)) // an empty topic may get a message at once
+			rp.requestPass(max(expiry.Add(queue.ClockSlack), rp.now.Add(maxDropDelay)))
+		}
 	}
 	return rp.nextPass
 }
@@ -228,10 +241,11 @@ func (rp *retentionPass) nextDue() queue.Millis {
 func (rp *retentionPass) requestPass(at queue.Millis) { rp.nextPass = min(cmp.Or(rp.nextPass, at), at) }
 
 // tooRecent reports whether refs were appended too recently to be deleted, because their writer may still search for
-// them. If so, it requests another pass for a truncated topic, which nothing else may schedule soon.
+// them. If so, it requests another pass, which nothing else may schedule soon. Where requests are paid, it does that only
+// for a truncated topic.
 func (rp *retentionPass) tooRecent(appended queue.Millis) bool {
 	young := appended >= rp.now.Add(-rp.Age)
-	if young && rp.isTruncated() {
+	if young && (rp.isTruncated() || !rp.SaveCalls) {
 		rp.requestPass(rp.now.Add(rp.Age + time.Second))
 	}
 	return young
@@ -657,7 +671,8 @@ func (sc *segmentCut) visibleAt() queue.Millis {
 	return sc.ref.VisibleAt()
 }
 
-// AgePassInterval returns the shortest time between two retention passes over a topic that has only an age limit.
+// AgePassInterval returns the shortest time between two retention passes over a topic that has only an age limit, where
+// requests are paid.
 func AgePassInterval(age time.Duration) time.Duration {
 	return min(max(age/intervalShare, minInterval), maxInterval)
 }

@@ -93,24 +93,58 @@ func TestRetentionWaitsForBlockedKey(t *testing.T) {
 	f.Audit()
 }
 
-// Consumed messages are dropped only if one transaction can check all subscriptions. Otherwise they stay, and the topic
-// is reported as unbounded.
-func TestRetentionKeepsConsumedWithTooManySubscriptions(t *testing.T) {
+// consumedByMany returns a fixture whose topic has one message, which the given number of subscriptions have finished.
+func consumedByMany(t *testing.T, subscriptions int, level record.FormatLevel) *fixture {
 	f := newFixture(t)
+	f.PutRecord(&record.Format{Level: level})
 	f.CreateTopic("one", withRetention(topics.Retention{Consumed: time.Minute}))
 	f.Send("one", produce.Message{Body: []byte("x")})
-	for i := range queue.MaxRetentionSubscriptions + 1 {
-		f.Subscribe("one", fmt.Sprint("s", i), topics.SubscriptionConfig{})
-		f.consumeUpTo("one", fmt.Sprint("s", i), 1)
+	for i := range subscriptions {
+		f.Must(f.Topics.CreateSubscription(t.Context(), "one", fmt.Sprint("s", i), topics.SubscriptionConfig{}, topics.Start{Kind: topics.StartLatest}))
 	}
+	return f
+}
+
+func TestRetentionDropsConsumedWithMostSubscriptions(t *testing.T) {
+	f := consumedByMany(t, queue.MaxSubscriptions-1, record.FormatLatest)
+	f.Subscribe("one", "a-slow-one", topics.SubscriptionConfig{})
 	for _, want := range []uint64{1, 0} {
-		if want == 0 {
-			f.Must(f.Topics.DeleteSubscription(t.Context(), "one", "s0"))
+		f.Advance(time.Hour)
+		f.run()
+		if st := f.Status("one"); st.Messages != want || st.Unbounded() {
+			t.Errorf("%d messages are left, want %d; unbounded: %v", st.Messages, want, st.Unbounded())
 		}
+		f.consumeUpTo("one", "a-slow-one", 1)
+	}
+}
+
+func TestRetentionWithManySubscriptionsYieldsToNewReaders(t *testing.T) {
+	for name, change := range map[string]func(*fixture){
+		"seek":             func(f *fixture) { f.Must(f.Topics.Seek(f.T.Context(), "one", "s7", topics.Start{})) },
+		"new subscription": func(f *fixture) { f.Subscribe("one", "new", topics.SubscriptionConfig{}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := consumedByMany(t, 2*queue.MaxRetentionSubscriptions, record.FormatLatest)
+			f.Advance(time.Hour)
+			store := &stallingStore{Store: f.Records, match: record.Truncate{}.Name(), meanwhile: func() { change(f) }}
+			f.Must(f.compactor(store, f.Objects).Run(t.Context()))
+			f.runForHours(1)
+			if left := len(f.read("one")); !store.stalled || left != 1 {
+				t.Errorf("%d messages are left, want 1; a drop was attempted: %t", left, store.stalled)
+			}
+		})
+	}
+}
+
+// The seek of an older program does not change the topic's version, so a drop could not detect it.
+func TestRetentionWithManySubscriptionsWaitsForFormatLevel(t *testing.T) {
+	f := consumedByMany(t, queue.MaxRetentionSubscriptions+1, record.FormatFailover-1)
+	for _, want := range []int{1, 0} {
 		f.runForHours(1)
-		if st, err := f.Topics.Status(t.Context(), "one"); err != nil || st.Messages != want || st.Unbounded() != (want > 0) {
-			t.Errorf("%d messages are left, want %d; unbounded: %v, %v", st.Messages, want, st.Unbounded(), err)
+		if left := len(f.read("one")); left != want {
+			t.Errorf("%d messages are left, want %d", left, want)
 		}
+		f.Must(record.RaiseFormatLevel(t.Context(), f.Records, f.IDs, record.FormatFailover))
 	}
 }
 

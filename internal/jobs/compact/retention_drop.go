@@ -138,7 +138,7 @@ func (rp *retentionPass) commitCounts(ctx context.Context, segments []*segmentCu
 	}
 	put := meta.Put{Record: &retained, If: rp.retainedUnchanged, Version: meta.NewVersion(rp.IDs)}
 	ops := []meta.Op{put}
-	if added.Dropped[record.DropConsumed].Messages > 0 {
+	if added.Dropped[record.DropConsumed].Messages > 0 && len(rp.subs) <= queue.MaxRetentionSubscriptions { // see canDetectSeeks
 		for _, sub := range rp.subs {
 			ops = append(ops, meta.Check{Key: sub.Key(), If: meta.At(rp.subVersions[sub.Name]), Kind: meta.KindSubscription})
 		}
@@ -231,10 +231,13 @@ func (s *Service) committed(ctx context.Context, sub *record.Subscription, seg *
 }
 
 // consumedOffset returns the offset below which all subscriptions have finished everything in a segment. It returns the
-// segment's start if there is no subscription, or if there are more than one transaction can check.
+// segment's start if there is no subscription, or if a seek could go unnoticed.
 func (rp *retentionPass) consumedOffset(ctx context.Context, sc *segmentCut) (queue.Offset, error) {
 	// An SNS subscription starts at the end, so nobody will read the messages of an SNS topic without subscriptions.
-	if len(rp.subs) == 0 && !rp.topic.ServesSNS() || len(rp.subs) > queue.MaxRetentionSubscriptions {
+	if len(rp.subs) == 0 && !rp.topic.ServesSNS() {
+		return sc.head.Start, nil
+	}
+	if !rp.canDetectSeeks() {
 		return sc.head.Start, nil
 	}
 	first := sc.head.Next
@@ -244,8 +247,18 @@ func (rp *retentionPass) consumedOffset(ctx context.Context, sc *segmentCut) (qu
 			return 0, err
 		}
 		first = min(first, at)
+		if first <= sc.cut && len(rp.subs) > queue.MaxRetentionSubscriptions {
+			break // nothing can be dropped, and the other cursors would take many reads
+		}
 	}
 	return first, nil
+}
+
+// canDetectSeeks reports whether a drop fails if a subscription has moved back since the pass read it. Every drop checks the
+// topic's version, which such a move changes. Programs from before record.FormatFailover change only the subscription, so
+// while they may run, all subscriptions must fit into the transaction.
+func (rp *retentionPass) canDetectSeeks() bool {
+	return len(rp.subs) <= queue.MaxRetentionSubscriptions || rp.formatLevel >= record.FormatFailover
 }
 
 // countUnread counts the unfinished messages that each subscription loses, by subscription name.
