@@ -145,10 +145,16 @@ func (w *Worker) promoteLoop(ctx context.Context) {
 
 // compactLoop runs the compactor and its sweeps, as the scheduled function does on AWS.
 func (w *Worker) compactLoop(ctx context.Context) {
-	var lastSweep time.Time
+	var lastRepack, lastSweep time.Time
 	for sleep(ctx, CompactInterval) {
 		if _, err := w.Compact.Run(ctx); err != nil && ctx.Err() == nil {
 			w.Logger.Warn("compact", "error", err)
+		}
+		if time.Since(lastRepack) >= compact.RepackInterval {
+			if err := w.Compact.Repack(ctx); err != nil && ctx.Err() == nil {
+				w.Logger.Warn("repack", "error", err)
+			}
+			lastRepack = time.Now()
 		}
 		if time.Since(lastSweep) < SweepInterval {
 			continue

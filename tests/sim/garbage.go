@@ -79,6 +79,9 @@ func (l *workload) compact() bool {
 		if got, err = inst.system.Compact.Run(ctx); err == nil && sweeps {
 			swept, err = inst.system.Compact.Sweep(ctx)
 		}
+		if err == nil && sweeps {
+			err = inst.system.Compact.Repack(ctx)
+		}
 		return err
 	}, func(o *op) {
 		if !o.ok() {

@@ -33,7 +33,8 @@
 //   - Pages change, although the message at an offset does not. The sum of queue.PageTTL and the lifetime of a
 //     presigned URL must stay below queue.GracePeriod.
 //
-// A merge copies batches into one object, in which each stays a separately encoded batch.
+// A merge copies batches into one object, in which each stays a separately encoded batch. [Service.Repack] (repack*.go)
+// copies messages out of objects again if they would keep dropped messages in storage.
 package compact
 
 import (
@@ -116,6 +117,7 @@ type Deps struct {
 // Service is a compactor. It is safe for concurrent use, and any number of them may work on the same stores.
 type Service struct {
 	Deps
+	repack repackState
 	// orphanDelay is how much longer than orphanAge the sweep waits before it checks a batch or payload record.
 	orphanDelay time.Duration
 	// unfinishedStep is the step of the orphan sweep that the next call of Sweep continues, or nil.

@@ -70,6 +70,18 @@ type pageSwap struct {
 	old  []pageItem
 }
 
+// ops returns the writes of the swap, each on the condition that its page is unchanged.
+func (swap *pageSwap) ops(ids *queue.IDs) []meta.Op {
+	ops := make([]meta.Op, len(swap.old))
+	for i, item := range swap.old {
+		ops[i] = meta.Delete{Key: item.page.Key(), If: meta.At(item.version), Kind: meta.KindPage}
+	}
+	if swap.page != nil {
+		ops[0] = meta.Put{Record: swap.page, If: meta.At(swap.old[0].version), Version: meta.NewVersion(ids)}
+	}
+	return ops
+}
+
 // swaps returns the page replacements of a rewrite. It joins pages where that saves reads, and omits pages that do not
 // change. A new page always starts at the offset of an old one.
 func (rw *pageRewrite) swaps() (out []pageSwap) {
@@ -209,14 +221,7 @@ func (s *Service) swapAll(ctx context.Context, swaps []pageSwap) (r Report, done
 // the outcome is unknown. In both cases recoverRewrite finds out what the pages hold, and makes a late copy of the
 // write fail.
 func (s *Service) swapPages(ctx context.Context, swap *pageSwap) (ok bool, err error) {
-	ops := make([]meta.Op, len(swap.old))
-	for i, item := range swap.old {
-		ops[i] = meta.Delete{Key: item.page.Key(), If: meta.At(item.version), Kind: meta.KindPage}
-	}
-	if swap.page != nil {
-		ops[0] = meta.Put{Record: swap.page, If: meta.At(swap.old[0].version), Version: meta.NewVersion(s.IDs)}
-	}
-	err = meta.Commit(ctx, s.Meta, ops...)
+	err = meta.Commit(ctx, s.Meta, swap.ops(s.IDs)...)
 	if queue.Is(err, queue.KindOutcomeUnknown) {
 		return false, nil
 	}
