@@ -22,7 +22,7 @@ const (
 	// rewindMargin is how long before a cursor's last claim the failover is assumed to have happened at the earliest. No
 	// record says where the segment ended then.
 	rewindMargin = 5 * time.Minute
-	// maxCopiedCursors leaves room in the transaction for the subscription and the removal of its old cursors.
+	// maxCopiedCursors leaves room in the transaction for the topic, the subscription and the removal of its old cursors.
 	maxCopiedCursors = meta.MaxTransactOps - 3
 )
 

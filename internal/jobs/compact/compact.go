@@ -117,7 +117,8 @@ type Deps struct {
 // Service is a compactor. It is safe for concurrent use, and any number of them may work on the same stores.
 type Service struct {
 	Deps
-	repack repackState
+	// repacked is the result of the last call of Repack, or nil. It is never modified.
+	repacked atomic.Pointer[repackState]
 	// orphanDelay is how much longer than orphanAge the sweep waits before it checks a batch or payload record.
 	orphanDelay time.Duration
 	// unfinishedStep is the step of the orphan sweep that the next call of Sweep continues, or nil.

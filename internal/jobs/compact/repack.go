@@ -1,12 +1,12 @@
 package compact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -23,10 +23,7 @@ import (
 const RepackInterval = queue.CompactAge
 
 // repackState is what Repack keeps between calls. Losing it costs one scan of all pages.
-type repackState struct {
-	mu     sync.Mutex // guards topics, and is held during a call
-	topics map[queue.TopicID]map[queue.SegmentID]repackProgress
-}
+type repackState map[queue.TopicID]map[queue.SegmentID]repackProgress
 
 // repackProgress says that the refs below next followed the rule while the segment had these readable ranges.
 type repackProgress struct {
@@ -40,16 +37,15 @@ func (s *Service) Repack(ctx context.Context) error {
 	if s.SaveCalls {
 		return nil
 	}
-	s.repack.mu.Lock()
-	defer s.repack.mu.Unlock()
 	ids, err := s.topicsWithMessages(ctx)
 	if err != nil {
 		return err
 	}
 	var errs []error
-	topics := make(map[queue.TopicID]map[queue.SegmentID]repackProgress, len(ids))
+	before := *cmp.Or(s.repacked.Load(), &repackState{})
+	topics := make(repackState, len(ids))
 	for _, id := range ids {
-		topics[id] = s.repack.topics[id]
+		topics[id] = before[id]
 		if !s.hasTime(ctx) {
 			continue
 		}
@@ -57,7 +53,7 @@ func (s *Service) Repack(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("repack topic %s: %w", id, err))
 		}
 	}
-	s.repack.topics = topics
+	s.repacked.Store(&topics)
 	return errors.Join(errs...)
 }
 

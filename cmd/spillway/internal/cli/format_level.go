@@ -40,7 +40,7 @@ the formats that the level allows, so that the previous version can run beside t
 New storage starts at the highest level. Segment ownership and the list of servers need level 3.
 Parts of the diagnosis need level 4, and the names of consumers and stack traces need level 5.
 Rate limits and outboxes need level 6. Below level 7, readers can skip messages after a failover of PostgreSQL to an
-asynchronous standby.
+asynchronous standby, and a topic with more than 80 subscriptions keeps its consumed messages.
 
 A server raises its data folder by itself when it starts. On PostgreSQL and AWS, use --raise when every server and
 function supports the new level and you will not roll back, because the level cannot be lowered. The command refuses
