@@ -171,7 +171,7 @@ func (t *txn) notePage(c *change) {
 
 // checkMergeIntent checks that pages get refs to a new object only while the intent record of that merge is pending
 // (invariant 9). A compactor that takes over a segment's lease resolves the previous holder's intent, after which the
-// previous holder's writes must have no effect.
+// previous holder's writes must have no effect. A transaction that renews the segment's lease is fenced by that instead.
 func (t *txn) checkMergeIntent() {
 	had := make(map[string]bool)
 	for _, p := range t.replaced {
@@ -183,6 +183,9 @@ func (t *txn) checkMergeIntent() {
 		return // a roll
 	}
 	for _, p := range t.pages {
+		if t.renewed == compact.LeaseName(p.Segment) {
+			continue
+		}
 		for i := range p.Refs {
 			if o := p.Refs[i].Object; o != "" && !had[o] && !t.m.pageMovePending(p.Segment, o) {
 				t.violation("fencing", "a page of %s gets refs to %s, but no intent record is pending", p.Segment, o)

@@ -228,6 +228,10 @@ func (m *model) checkChanges(all []change) {
 			t.noteDelayedEntry(c)
 		case *record.RefPage:
 			t.notePage(c)
+		case *record.Lease:
+			if before, ok := c.before.(*record.Lease); ok && !before.Free && before.Epoch == rec.Epoch {
+				t.renewed = rec.Name
+			}
 		case *record.Payload:
 			if c.after == nil {
 				m.checkDeletion(rec.ID, true)

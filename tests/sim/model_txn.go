@@ -24,6 +24,8 @@ type txn struct {
 	left, entered []waitingMsg
 	// finished holds the offsets that became done.
 	finished []finishedMsg
+	// renewed is the name of the lease that the request renewed without a change of its holder.
+	renewed string
 }
 
 type appendedMsg struct {

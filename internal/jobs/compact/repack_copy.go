@@ -37,7 +37,7 @@ func (sr *segmentRepack) rewriteLocked(ctx context.Context, held *lease.Held) er
 		if err != nil || step.handled == 0 {
 			return err
 		}
-		if err := sr.commitStep(ctx, step); err != nil {
+		if err := sr.commitStep(ctx, held, step); err != nil {
 			return err
 		}
 		sr.marked = sr.marked[step.handled:]
@@ -99,7 +99,7 @@ func (sr *segmentRepack) planStep(ctx context.Context, limit int64) (*repackStep
 const indexEntryBytes = 32
 
 // commitStep copies the readable messages of a step, and replaces the refs that have none by refs without bytes.
-func (sr *segmentRepack) commitStep(ctx context.Context, step *repackStep) error {
+func (sr *segmentRepack) commitStep(ctx context.Context, held *lease.Held, step *repackStep) error {
 	rw := sr.newRewrite(sr.head.Segment, step.pages, false)
 	var refs []*record.Ref
 	var offsets []queue.Offset
@@ -134,7 +134,7 @@ func (sr *segmentRepack) commitStep(ctx context.Context, step *repackStep) error
 	}
 	var done bool
 	if len(rw.data) <= queue.InlinePayloadBytes && len(step.refs) <= maxRuns && len(rw.swaps()) <= maxInlineSwaps {
-		done, err = sr.commitInline(ctx, rw)
+		done, err = sr.commitInline(ctx, held, rw)
 	} else {
 		_, done, err = sr.commitRewrite(ctx, rw)
 	}
@@ -162,7 +162,7 @@ const maxInlineSwaps = 8
 
 // commitInline carries out a small rewrite in one transaction, with a payload record instead of an object. An object would
 // take a whole block of the disk for a single dead letter. done is false if another process changed the pages.
-func (s *Service) commitInline(ctx context.Context, rw *pageRewrite) (done bool, err error) {
+func (s *Service) commitInline(ctx context.Context, held *lease.Held, rw *pageRewrite) (done bool, err error) {
 	lists := rw.assignOwnership()
 	if len(lists.Old) == 0 {
 		return true, nil
@@ -182,8 +182,11 @@ func (s *Service) commitInline(ctx context.Context, rw *pageRewrite) (done bool,
 		ops = append(ops, swap.ops(s.IDs)...)
 	}
 	if len(rw.data) > 0 {
+		if err := s.checkRoom("copy messages", int64(len(rw.data))); err != nil {
+			return false, err
+		}
 		ops = append(ops, meta.Put{Record: &record.Payload{ID: id, Data: rw.data}, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 	}
-	err = meta.Commit(ctx, s.Meta, append(ops, record.PutGarbage(s.Clock.Millis(), s.IDs, lists.Old...))...)
+	err = held.Commit(ctx, held.Value(), append(ops, record.PutGarbage(s.Clock.Millis(), s.IDs, lists.Old...))...)
 	return err == nil, ignoreConditionFailed(err)
 }

@@ -85,6 +85,9 @@ func (s *Service) repackEntry(ctx context.Context, d *record.Delayed, version me
 // storeCopy points a ref to a new object or payload record with the given data. It returns the op that must commit together
 // with the ref. Without that commit, the object is deleted after the grace period. unchanged must fail after the commit.
 func (s *Service) storeCopy(ctx context.Context, r *record.Ref, data []byte, unchanged meta.Check) (meta.Op, error) {
+	if err := s.checkRoom("copy delayed messages", int64(len(data))); err != nil {
+		return nil, err
+	}
 	now := s.Clock.Millis()
 	id := record.PayloadID(now, s.IDs.ID())
 	if len(data) <= queue.InlinePayloadBytes {

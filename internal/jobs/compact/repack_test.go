@@ -252,6 +252,16 @@ func TestDroppedBodiesAreDeletedInTime(t *testing.T) {
 	})
 }
 
+func TestPurgedDelayedBodiesAreDeletedInTime(t *testing.T) {
+	f := newRepackFixture(t, 20)
+	f.service = f.Compact
+	f.CreateTopic("one", topics.Config{DefaultDelay: 300 * time.Hour, MaxDelay: 300 * time.Hour})
+	f.Send("one", f.messages(3)...)
+	f.Must(f.Topics.CommitPurge(t.Context(), f.Topic("one"), true))
+	f.serve(eraseTime)
+	f.wantOnly(nil, nil)
+}
+
 func TestRepackSurvivesFaults_Slow(t *testing.T) {
 	eachPinningCase(t, func(t *testing.T, prepare func(*testing.T) (*repackFixture, []string)) {
 		fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {

@@ -107,9 +107,9 @@ func stripPage(old *record.RefPage, unread record.OffsetRange) (_ *record.RefPag
 	return &page, runs
 }
 
-// removePurgedEntries removes a topic's purged delayed entries in a data folder, once for each purge.
+// removePurgedEntries removes a topic's purged delayed entries, once for each purge, unless requests are paid.
 func (rp *retentionPass) removePurgedEntries(ctx context.Context) error {
-	if rp.Disk == nil || rp.topic == nil || rp.topic.Purges == 0 || rp.topic.State == record.TopicDeleting {
+	if rp.SaveCalls || rp.RemovePurged == nil || rp.topic == nil || rp.topic.Purges == 0 || rp.topic.State == record.TopicDeleting {
 		return nil
 	}
 	if removed, _ := rp.removedPurges.Load(rp.topic.ID); removed == rp.topic.Purges {
