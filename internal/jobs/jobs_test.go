@@ -216,7 +216,10 @@ func TestIdleFleetStoreCalls(t *testing.T) {
 			// The leader: 2 renewals, 1 listing, 2 reads a topic and 2 more if it is delayed, 1 query for topics under
 			// load, 1 for schedules, half a query for work; and once an hour the sweep, whose 64 queries come every six
 			// hours.
-			if i == 0 && (perMinute < 13.5 || perMinute > 14.8) || i > 0 && perMinute > 1.05 {
+			// Requests are not paid here, so it also repacks three times an hour: 2 listings, 4 reads a topic and 1 more if
+			// it is delayed.
+			const repacking = 3 * (2 + 3*4 + 1) / float64(minutes)
+			if i == 0 && (perMinute < 13.5+repacking || perMinute > 14.8+repacking) || i > 0 && perMinute > 1.05 {
 				t.Errorf("process %d makes %.2f calls a minute:\n%v", i, perMinute, calls)
 			}
 		}
