@@ -54,12 +54,20 @@ func TestFullDiskRefusesOnlySendsAndIsReported(t *testing.T) {
 
 		free.Store(30e6)
 		wantProblem(operator, wire.ProblemDiskNearlyFull, "The largest topics: shop.orders (2.00 kB), logs (1.00 kB).")
-		succeeds(t)(nil, send("logs", 1))
+		sendOnce := func() queue.MessageID {
+			results, err := operator.Produce(ctx, "logs", []client.Message{{Body: []byte("x")}}, client.Guard{ProducerID: "p", Sequence: 1})
+			succeeds(t)(nil, err)
+			return results[0].ID
+		}
+		stored := sendOnce()
 
 		free.Store(20e6)
 		wantProblem(shop, wire.ProblemDiskFull, "sends are refused. Your largest topics: shop.orders (2.00 kB).")
 		if err := send("logs", 1); queue.CodeOf(err) != queue.CodeStorageFull {
 			t.Errorf("got %v, want storage_full", err)
+		}
+		if got := sendOnce(); got != stored {
+			t.Errorf("the retry of a stored request got the ID %v, want %v", got, stored)
 		}
 		succeeds(t)(operator.SetTrigger(ctx, "logs", "s", client.TriggerConfig{Forward: &client.Forward{Topic: "shop.orders"}}))
 		wantProblem(shop, wire.ProblemDiskFull, "shop.orders (3.00 kB).")

@@ -7,7 +7,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// A request is not admitted if its topic is sealed or at its backlog limit, or if its fencing token is not the topic's. It
+// A request is not admitted if its topic is sealed or has no room, or if its fencing token is not the topic's. It
 // then stores nothing. A retry of an idempotent request still gets the results of the messages that an earlier attempt
 // has stored (docs/internals/decisions/0038).
 //
@@ -50,7 +50,8 @@ func rejectEarly(ctx context.Context, a *attempt, idem idempotency) error {
 	if rejection == nil {
 		return nil
 	}
-	if queue.CodeOf(rejection) == queue.CodeBacklogFull && a.topic.Topic.Config.DedupWindow > 0 {
+	noRoom := queue.CodeOf(rejection) == queue.CodeBacklogFull || queue.Is(rejection, queue.KindFull)
+	if noRoom && a.topic.Topic.Config.DedupWindow > 0 {
 		return nil // dedup IDs, which are all that SQS and SNS have, may show that it is a retry
 	}
 	if retry, err := idem.mayBeRetry(ctx); retry || err != nil {

@@ -163,11 +163,6 @@ func (s *Service) produce(ctx context.Context, req *request) (Result, error) {
 	if err := req.validate(); err != nil {
 		return Result{}, err
 	}
-	size := req.size()
-	if err := s.Disk.Acquire(size); err != nil {
-		return Result{}, err
-	}
-	defer s.Disk.Release(size)
 	for range maxReroutes {
 		result, err := s.produceTo(ctx, topic, req)
 		if !topicEnded(err) && !slices.ContainsFunc(result.Runs, func(r Run) bool { return topicEnded(r.Err) }) {
@@ -194,7 +189,7 @@ func (s *Service) produce(ctx context.Context, req *request) (Result, error) {
 	return Result{}, errLinkMoved(req.topic)
 }
 
-// produceTo makes one attempt on one topic: it checks the backlog limit and the fencing token, begins the idempotency
+// produceTo makes one attempt on one topic: it checks the limits and the fencing token, begins the idempotency
 // protocol, writes the messages and finishes the protocol.
 func (s *Service) produceTo(ctx context.Context, topic *topics.Map, req *request) (Result, error) {
 	began := s.Clock.Millis()
@@ -204,6 +199,12 @@ func (s *Service) produceTo(ctx context.Context, topic *topics.Map, req *request
 
 	if req.forwarded == nil { // otherwise the server that received the messages has admitted them
 		a.quotaErr = s.Quota.Check(ctx, topic)
+	}
+	size := req.size()
+	if err := s.Disk.Acquire(size); err != nil {
+		a.quotaErr = cmp.Or(a.quotaErr, err)
+	} else {
+		defer s.Disk.Release(size)
 	}
 	if err := rejectEarly(ctx, a, idem); err != nil {
 		return Result{}, err
@@ -343,7 +344,7 @@ type attempt struct {
 	expectedSegments []*record.Segment
 	// deadline is the time after which the heads reject the attempt's appends.
 	deadline queue.Millis
-	// quotaErr is set if the topic's backlog limit does not admit new messages.
+	// quotaErr is set if the topic's backlog limit or the disk's reserve does not admit new messages.
 	quotaErr error
 	// foundStored is set once a read has shown that a message is stored. That does not prove it durable.
 	foundStored atomic.Bool
@@ -387,7 +388,7 @@ func (a *attempt) addToBacklog(pt part) {
 
 // wholeRequestError returns the error with which the whole request fails although its messages have results of their
 // own. A conditional request fails with the error of any message. Another request fails if it stored nothing because
-// the topic is sealed, fenced or at its backlog limit, or because the topic behind its link is deleted.
+// the topic is sealed, fenced or has no room, or because the topic behind its link is deleted.
 func (a *attempt) wholeRequestError(p *plan) (cause error) {
 	if a.req.conditional() {
 		return p.firstError()
