@@ -19,7 +19,7 @@ func TestServePrecedence(t *testing.T) {
 		if flag.Name == "config" || flag.Name == "check" { // these are not settings
 			return
 		}
-		values := map[string][]string{"bool": {"true", "false", "true"}, "duration": {"1s", "2s", "3s"}}[flag.Value.Type()]
+		values := map[string][]string{"bool": {"true", "false", "true"}, "duration": {"1s", "2s", "3s"}, "size": {"1", "2", "3"}}[flag.Value.Type()]
 		if values == nil {
 			values = []string{dir + "1", dir + "2", dir + "3"}
 		}
