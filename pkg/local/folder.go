@@ -21,6 +21,8 @@ const (
 	metaName    = backup.MetaName
 	walName     = metaName + boltmeta.WALSuffix
 	keyName     = backup.KeyName
+	// shortageName is diskspace.Options.Marker.
+	shortageName = "low-space"
 	// stageName is the staging folder of a restore in progress.
 	stageName         = "restoring"
 	unfinishedRestore = "a restore into it has not finished: wait for it or, if it was killed, empty the folder and restore again"

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"path/filepath"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -133,7 +134,7 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	if err := config.Validate(); err != nil {
 		return nil, err // before a folder is created
 	}
-	opened := &stores{disk: diskspace.New(o.Dir, diskspace.Options{Reserve: o.DiskReserve}), logger: o.Logger}
+	opened := &stores{disk: diskspace.New(o.Dir, diskspace.Options{Reserve: o.DiskReserve, Marker: filepath.Join(o.Dir, shortageName)}), logger: o.Logger}
 	if err := opened.open(o.Dir, false); err != nil {
 		return nil, errors.Join(err, opened.close())
 	}

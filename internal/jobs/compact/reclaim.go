@@ -3,7 +3,6 @@ package compact
 import (
 	"context"
 	"errors"
-	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -21,14 +20,10 @@ const (
 	shortGrace = queue.CommitTimeout
 	// earlyPassInterval is the interval between early passes over one topic.
 	earlyPassInterval = 30 * time.Second
-	// reclaimCalls is the number of calls for which Reclaim continues after a shortage, so that it finishes what it began.
-	reclaimCalls = int32(time.Minute / ReclaimInterval)
 )
 
 // reclaimState is what Reclaim keeps between calls. Losing it costs one shortGrace.
 type reclaimState struct {
-	// callsLeft is positive while space is being reclaimed.
-	callsLeft atomic.Int32
 	// due has the early due time of each record that the last call saw.
 	due map[workVersion]time.Time
 }
@@ -42,12 +37,7 @@ type workVersion struct {
 // Reclaim deletes dropped bodies early if the disk is short of space, and otherwise makes no store call. It may run
 // concurrently with Run, but not with itself. It does not stop at a failure, and returns all errors joined.
 func (s *Service) Reclaim(ctx context.Context) error {
-	switch {
-	case s.Disk.Short():
-		s.reclaim.callsLeft.Store(reclaimCalls)
-	case s.reclaiming():
-		defer s.reclaim.callsLeft.Add(-1)
-	default:
+	if !s.Disk.RecentlyShort() {
 		s.reclaim.due = nil
 		return nil
 	}
@@ -84,8 +74,6 @@ func (s *Service) Reclaim(ctx context.Context) error {
 	s.reclaim.due = seen
 	return errors.Join(errs...)
 }
-
-func (s *Service) reclaiming() bool { return s.reclaim.callsLeft.Load() > 0 }
 
 // earlyWait returns how long after Reclaim first sees a record it may process it. ok is false if the record is left to Run.
 func (s *Service) earlyWait(rec meta.Record) (wait time.Duration, ok bool) {

@@ -150,6 +150,7 @@ func TestShortDiskFreesDroppedBodiesWithinAMinute(t *testing.T) {
 				f.free = emptyDisk // what has begun is finished
 				f.reclaim()
 				f.wantStored("after a shortage that began "+later.String()+" later", 0)
+				time.Sleep(time.Minute) // a shortage is remembered for two
 				f.WantOps("Reclaim after the shortage", "", func() { f.Must(f.Compact.Reclaim(f.T.Context())) })
 				f.runFor(4 * time.Hour)
 				f.Audit()

@@ -19,7 +19,7 @@ const maxStrippedPages = 16
 // releaseBodies strips all refs that no topic reads, and deletes the exported files of dropped messages. It needs no
 // lease, because each write is conditional.
 func (rp *retentionPass) releaseBodies(ctx context.Context, all []*segmentCut) error {
-	if rp.Disk == nil || !rp.isTruncated() && !rp.reclaiming() {
+	if rp.Disk == nil || !rp.isTruncated() && !rp.Disk.RecentlyShort() {
 		return nil
 	}
 	for _, sc := range all {

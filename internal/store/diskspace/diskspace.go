@@ -30,6 +30,8 @@ const (
 type Options struct {
 	// Reserve is in bytes. 0 means the default, and a negative value means none.
 	Reserve int64
+	// Marker, unless empty, is the path of a file that exists while the volume is RecentlyShort.
+	Marker string
 	// Measure replaces the function of that name in tests.
 	Measure func(dir string) (total, free int64, err error)
 }
@@ -42,6 +44,7 @@ type Volume struct {
 	// pending is the size of the writes in progress, which a measurement may not show yet.
 	pending  atomic.Int64
 	refusals atomic.Uint64
+	shortage shortage
 
 	mu         sync.Mutex // guards the fields below
 	usage      Usage
@@ -64,7 +67,9 @@ func New(dir string, o Options) *Volume {
 	if o.Measure == nil {
 		o.Measure = Measure
 	}
-	return &Volume{dir: dir, options: o}
+	v := &Volume{dir: dir, options: o}
+	v.shortage.load(o.Marker)
+	return v
 }
 
 // Acquire admits a write of new messages, and must be followed by Release with the same size when that has ended.

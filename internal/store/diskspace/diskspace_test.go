@@ -105,3 +105,23 @@ func TestMeasure(t *testing.T) {
 		t.Errorf("got %d of %d bytes free, %v", free, total, err)
 	}
 }
+
+func TestShortageOutlastsTheFirstFreedBytesAndARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir, free := t.TempDir(), int64(0)
+		start := func() *diskspace.Volume {
+			return diskspace.New(dir, diskspace.Options{
+				Marker: filepath.Join(dir, "marker"), Measure: func(string) (int64, int64, error) { return 100 * mb, free, nil },
+			})
+		}
+		v := start()
+		v.RecentlyShort()
+		free = 100 * mb
+		for _, want := range []bool{true, false} {
+			time.Sleep(time.Minute)
+			if got, restarted := v.RecentlyShort(), start().RecentlyShort(); got != want || restarted != want || v.Short() {
+				t.Errorf("got %t, and %t after a restart, want %t", got, restarted, want)
+			}
+		}
+	})
+}

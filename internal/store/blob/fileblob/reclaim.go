@@ -84,7 +84,7 @@ func (r *reclaimer) run() {
 		return
 	}
 	defer done()
-	short := r.s.opts.Volume.Short()
+	short := r.s.opts.Volume.RecentlyShort()
 	for _, seq := range r.duePacks(short) {
 		r.unschedule(seq)
 		err := r.s.reclaim(r.ctx, seq, short)

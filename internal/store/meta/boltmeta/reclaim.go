@@ -77,7 +77,7 @@ func (r *reclaimer) run(delay time.Duration) {
 }
 
 func (r *reclaimer) shrinkIfShort() {
-	if r.released.Load()-r.returned < shortSlack || time.Now().Before(r.retryAt) || !r.store.opts.Disk.Short() {
+	if r.released.Load()-r.returned < shortSlack || time.Now().Before(r.retryAt) || !r.store.opts.Disk.RecentlyShort() {
 		return
 	}
 	err := r.shrink(true)
