@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"log/slog"
 	"maps"
 	"math"
 	"slices"
@@ -172,6 +173,11 @@ func (rp *retentionPass) load(ctx context.Context, id queue.TopicID) (segments [
 	if rp.hasLimits() && rp.topic.Config.Retention.Consumed > 0 && len(rp.subs) > queue.MaxRetentionSubscriptions {
 		if rp.formatLevel, err = record.ReadFormatLevel(ctx, rp.Meta); err != nil {
 			return nil, err
+		}
+		if !rp.canDetectSeeks() {
+			rp.Logger.LogAttrs(ctx, slog.LevelWarn, "retention.consumed drops nothing, because the topic has too many subscriptions for the format level",
+				slog.String("topic_id", string(id)), slog.Int("subscriptions", len(rp.subs)), slog.Int("limit", queue.MaxRetentionSubscriptions),
+				slog.String("remedy", record.FormatFailover.RaiseAdvice()))
 		}
 	}
 	rp.retained, rp.retainedUnchanged = record.Retained{Topic: id}, meta.Absent()

@@ -3,6 +3,7 @@ package compact_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -145,6 +146,20 @@ func TestRetentionWithManySubscriptionsWaitsForFormatLevel(t *testing.T) {
 			t.Errorf("%d messages are left, want %d", left, want)
 		}
 		f.Must(record.RaiseFormatLevel(t.Context(), f.Records, f.IDs, record.FormatFailover))
+	}
+}
+
+func TestRetentionWarnsWhileItWaitsForFormatLevel(t *testing.T) {
+	for level, want := range map[record.FormatLevel]bool{record.FormatFailover - 1: true, record.FormatFailover: false} {
+		f := consumedByMany(t, queue.MaxRetentionSubscriptions+1, level)
+		f.Advance(time.Hour)
+		var log strings.Builder
+		compactor := f.compactor(f.Records, f.Objects)
+		compactor.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		f.Must(compactor.Run(t.Context()))
+		if got := strings.Contains(log.String(), "format-level --raise 7"); got != want {
+			t.Errorf("at level %d the log has the warning: %t, want %t\n%s", level, got, want, &log)
+		}
 	}
 }
 
