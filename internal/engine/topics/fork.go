@@ -59,7 +59,7 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 	})
 	s.cache.invalidate(to)
 	if err != nil {
-		return Status{}, false, err
+		return Status{}, false, explainDefaultMaxBacklog(err)
 	}
 	st, err := s.statusAfter(ctx, to, id)
 	if err == nil && len(st.Open) < st.Policy.Min {

@@ -3,6 +3,7 @@ package topics
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/spillway-mq/spillway/internal/lib/amount"
@@ -36,6 +37,36 @@ func ParseMaxBacklog(text string) (int64, error) {
 		return 0, queue.Invalid(FieldMaxBacklog, nil, "%v", err)
 	}
 	return bytes, ValidateMaxBacklog(bytes)
+}
+
+// CheckDefaultMaxBacklog returns an Invalid error if the store's format level is too low for a default backlog limit, which
+// would make every creation of a topic fail. Other errors are the store's.
+func CheckDefaultMaxBacklog(ctx context.Context, store meta.Store, bytes int64) error {
+	if bytes == 0 {
+		return nil
+	}
+	const need = record.FormatFailover
+	level, err := record.ReadFormatLevel(ctx, store)
+	if queue.Is(err, queue.KindCorrupt) {
+		return nil // damage must not keep a server from starting
+	}
+	if err != nil || level >= need {
+		return err
+	}
+	return queue.Invalid("default-max-backlog-bytes", nil, "needs format level %d, but the data has level %d; start without it, and %s",
+		need, level, need.RaiseAdvice())
+}
+
+// explainDefaultMaxBacklog adds the origin of the limit to an error that rejects it. It is for requests that named no limit.
+func explainDefaultMaxBacklog(err error) error {
+	e, ok := errors.AsType[*queue.Error](err)
+	if !ok || e.Kind != queue.KindInvalid || e.Field != FieldMaxBacklog {
+		return err
+	}
+	explained := *e
+	explained.Message += "; or remove the deployment's default, which the limit comes from " +
+		"(a stack's defaultMaxBacklogBytes, or serve --default-max-backlog-bytes)"
+	return &explained
 }
 
 // initialMaxBacklog returns the backlog limit of a new topic.

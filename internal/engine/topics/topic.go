@@ -75,6 +75,9 @@ func (s *Service) Create(ctx context.Context, name string, cfg Config) (Status, 
 			return status, false, err
 		}
 		status, retry, err := s.createOnce(ctx, name, config)
+		if anyMaxBacklog {
+			err = explainDefaultMaxBacklog(err)
+		}
 		if !retry {
 			return status, err == nil, err
 		}

@@ -12,6 +12,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
@@ -34,6 +35,10 @@ func Start(ctx context.Context, storage Storage, config server.Config) (*server.
 	}
 	stores, err := Open(ctx, storage, OpenOptions{Mode: ModeServe, Wait: startWait, Logger: config.Logger})
 	if err != nil {
+		return nil, err
+	}
+	if err := topics.CheckDefaultMaxBacklog(ctx, stores.Meta, config.MaxBacklogBytes); err != nil {
+		stores.Close()
 		return nil, err
 	}
 	options := stores.options

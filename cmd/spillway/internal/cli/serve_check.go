@@ -9,6 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/reconcile"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
@@ -46,6 +47,9 @@ func (a *app) checkServer(ctx context.Context, cfg *serverConfig) error {
 		}
 		records, err := dryrun.AfterStart(ctx, records, o.Shared != nil)
 		if err != nil {
+			return err
+		}
+		if err := topics.CheckDefaultMaxBacklog(ctx, overlaymeta.New(records), o.MaxBacklogBytes); err != nil {
 			return err
 		}
 		err = cfg.declared.DryRun(ctx, records, o.reconcileOptions(), a.printPlanned)
