@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -22,7 +23,7 @@ const (
 // meaning as in Count. Promotion removes the purged entries later (docs/internals/decisions/0040).
 //
 // Errors: as for topics.Service.Truncate.
-func (s *Service) Purge(ctx context.Context, name string) (n uint64, more bool, _ error) {
+func (s *Service) Purge(ctx context.Context, name string, restarts ...topics.Restart) (n uint64, more bool, _ error) {
 	m, waiting, err := s.Topics.BeginPurge(ctx, name)
 	delayed := 0
 	if err == nil && waiting {
@@ -31,7 +32,7 @@ func (s *Service) Purge(ctx context.Context, name string) (n uint64, more bool, 
 	if err != nil {
 		return 0, false, err
 	}
-	stored, err := s.Topics.CommitPurge(ctx, m, waiting)
+	stored, err := s.Topics.CommitPurge(ctx, m, waiting, restarts...)
 	if err != nil {
 		return 0, false, err
 	}

@@ -47,6 +47,13 @@ func (w delayedWriter) announce(ctx context.Context) error {
 			return err
 		}
 	}
+	// The purge may have committed and made the room that admitted this request. Entries with the old count of purges
+	// would then be dropped.
+	if w.Clock.Millis() < w.topic.Topic.PurgingUntil {
+		if err := w.refreshTopic(ctx); err != nil {
+			return err
+		}
+	}
 	if err := w.recheckAdmission(ctx); err != nil && (!w.plan.idempotent || w.admissionErr() == nil) {
 		return err
 	}

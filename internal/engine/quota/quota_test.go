@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -93,6 +94,43 @@ func TestBacklogIsThatOfTheSlowestSubscription(t *testing.T) {
 			f.Must(f.Delay.Purge(ctx, "t"))
 			f.wantBacklog(0)
 		})
+	})
+}
+
+func TestDefaultLimitBelowItsFormatLevel(t *testing.T) {
+	testsys.Simulate(t, system.Deps{MaxBacklogBytes: 1000}, func(s *testsys.System) {
+		ctx := s.T.Context()
+		s.PutRecord(&record.Format{Level: record.FormatFailover - 1})
+		s.CreateTopic("t", topics.Config{MaxBacklogBytes: topics.NoBacklogLimit})
+		_, _, create := s.Topics.Create(ctx, "new", topics.Config{})
+		_, _, fork := s.Topics.Fork(ctx, "t", "new", topics.Start{})
+		_, _, explicit := s.Topics.Create(ctx, "new", topics.Config{MaxBacklogBytes: 1000})
+		start := topics.CheckDefaultMaxBacklog(ctx, s.Records, 1000)
+		for name, err := range map[string]error{"create": create, "fork": fork, "explicit": explicit, "start": start} {
+			want := name != "explicit"
+			if !queue.Is(err, queue.KindInvalid) || strings.Contains(err.Error(), "default-max-backlog-bytes") != want {
+				s.T.Errorf("%s: got %v, want KindInvalid; naming the default: %t", name, err, want)
+			}
+		}
+	})
+}
+
+func TestDelayedMessageFromStaleMapSurvivesEarlierPurge(t *testing.T) {
+	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
+		ctx := s.T.Context()
+		s.CreateTopic("t", topics.Config{Delays: record.DelaysAllowed})
+		s.Subscribe("t", "s", topics.SubscriptionConfig{})
+		s.Send("t", delayed(1, 10*time.Minute))
+		m, waiting, err := s.Topics.BeginPurge(ctx, "t")
+		s.Must(err)
+		stale := s.NewProcess()
+		s.Must(stale.Topics.Open(ctx, "t"))
+		s.Must(s.Topics.CommitPurge(ctx, m, waiting))
+		stale.Send("t", delayed(1, time.Minute))
+		time.Sleep(2 * time.Minute)
+		if got := testsys.Receipts(s.Claim("t", "s", 10)); len(got) != 1 {
+			s.T.Errorf("claimed %v, want the message that was sent after the purge", got)
+		}
 	})
 }
 

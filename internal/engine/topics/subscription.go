@@ -333,7 +333,7 @@ func (s *Service) seek(
 			if sub.ID != have.ID {
 				return errConcurrentSeek
 			}
-			sub.ID, sub.Cut, sub.Behind, sub.Drained = s.ids.Subscription(), cut, behind, nil
+			s.reposition(sub, cut, behind)
 			if edit != nil {
 				return edit(sub)
 			}
@@ -347,6 +347,11 @@ func (s *Service) seek(
 		}
 	}
 	return nil, contentionError("seek subscription", name)
+}
+
+// reposition gives a subscription a result of resolveStart, and a new ID, which has no cursors yet.
+func (s *Service) reposition(sub *record.Subscription, cut map[queue.SegmentID]queue.Offset, behind queue.Epoch) {
+	sub.ID, sub.Cut, sub.Behind, sub.Drained = s.ids.Subscription(), cut, behind, nil
 }
 
 // errConcurrentSeek means that another call has moved the subscription since it was read.

@@ -138,10 +138,20 @@ func (s *Service) BeginPurge(ctx context.Context, name string) (m *Map, waiting 
 	return m, waiting, err
 }
 
+// Restart names a subscription that a topic's purge also moves to the end, which invalidates its receipts. A separate
+// seek would skip the messages that arrive in between, such as those that were waiting for room under a backlog limit.
+type Restart struct {
+	Subscription string
+	// Edit is as for SkipAllAndEdit.
+	Edit func(*SubscriptionConfig) error
+}
+
 // CommitPurge is the second half of a purge, and takes the results of BeginPurge. In one transaction it truncates the
-// topic at its end and drops the delayed messages. It returns the number of stored messages that were dropped.
-func (s *Service) CommitPurge(ctx context.Context, begun *Map, waiting bool) (stored uint64, err error) {
+// topic at its end, drops the delayed messages and restarts the given subscriptions. It returns the number of stored
+// messages that were dropped.
+func (s *Service) CommitPurge(ctx context.Context, begun *Map, waiting bool, restarts ...Restart) (stored uint64, err error) {
 	const op = "purge topic"
+	restarted := make([]*record.Subscription, len(restarts))
 	err = s.commit(ctx, begun.Name, func() (ops []meta.Op, _ error) {
 		m, err := s.reloadDirect(ctx, op, begun.Name)
 		if err != nil {
@@ -150,11 +160,44 @@ func (s *Service) CommitPurge(ctx context.Context, begun *Map, waiting bool) (st
 		if m.ID() != begun.ID() {
 			return nil, notFound(op, begun.Name, nil)
 		}
+		// The restarts read the heads first, so that they skip no message that the truncation keeps.
+		var seeks []meta.Op
+		for i, restart := range restarts {
+			if restarted[i], ops, err = s.planRestart(ctx, m, restart); err != nil {
+				return nil, err
+			}
+			seeks = append(seeks, ops...)
+		}
 		ops, stored, err = s.planTruncation(ctx, m, Start{Kind: StartLatest}, waiting)
-		return ops, err
+		return append(ops, seeks...), err
 	})
 	if err != nil {
 		return 0, err
 	}
+	for _, sub := range restarted {
+		s.changed(begun, sub)
+	}
 	return stored, s.propagate(ctx, begun)
+}
+
+// planRestart returns a subscription as a restart leaves it, and the ops that store it.
+func (s *Service) planRestart(ctx context.Context, m *Map, restart Restart) (*record.Subscription, []meta.Op, error) {
+	old, version, err := meta.Fetch[*record.Subscription](ctx, s.meta, record.SubscriptionKey(m.ID(), restart.Subscription))
+	if queue.Is(err, queue.KindNotFound) {
+		return nil, nil, noSubscription("purge topic", restart.Subscription)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	cut, behind, err := s.resolveStart(ctx, m, Start{Kind: StartLatest})
+	if err != nil {
+		return nil, nil, err
+	}
+	sub := *old
+	sub.Modified = s.clock.Millis()
+	s.reposition(&sub, cut, behind)
+	if err := runHook(restart.Edit, &sub.SubscriptionConfig); err != nil {
+		return nil, nil, err
+	}
+	return &sub, []meta.Op{s.putAt(&sub, version), s.removeCursorsOp(m.ID(), old.ID)}, nil
 }

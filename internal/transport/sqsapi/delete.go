@@ -58,9 +58,8 @@ func (c *request) purgeQueue() error {
 		edit = c.forgetDedupIDs()
 	}
 	if err == nil && c.q.ownsTopic() { // delayed messages belong to the topic
-		_, _, err = c.Delay.Purge(c.ctx, c.q.m.Name)
-	}
-	if err == nil {
+		_, _, err = c.Delay.Purge(c.ctx, c.q.m.Name, topics.Restart{Subscription: Subscription, Edit: edit})
+	} else if err == nil {
 		err = c.Topics.SkipAllAndEdit(c.ctx, c.q.m, Subscription, edit)
 	}
 	if err == nil {

@@ -67,7 +67,7 @@ func TestStoreCalls(t *testing.T) {
 		wantCalls(call("AddPermission"), "2 get name, 1 get subscription, 1 put subscription, 2 query topic")
 		wantCalls(call("RemovePermission"), "2 get name, 1 get subscription, 1 put subscription, 2 query topic")
 		wantCalls(func() { f.setAttribute(q, "VisibilityTimeout", "5") }, "2 get name, 1 get subscription, 1 put subscription, 2 query topic")
-		wantCalls(call("PurgeQueue"), "3 get, 2 get all head, 5 get name, 1 get subscription, 1 put attempt, 5 query topic, 2 transact")
+		wantCalls(call("PurgeQueue"), "3 get, 2 get all head, 3 get name, 1 get subscription, 1 put attempt, 3 query topic, 1 transact")
 		wantCalls(call("DeleteQueue"), "1 delete name, 2 get name, 1 get topic, 1 put attempt, 2 query topic, 1 seal, 1 transact")
 
 		q = f.create("q.fifo")
