@@ -86,7 +86,8 @@ type Options struct {
 	// Version is the label of the metric spillway_build_info.
 	Version string
 	// DiskReserve is the free space, in bytes, below which new messages are refused, so that consuming and deleting
-	// still work. 0 means a fifth of the volume, up to 256 MiB. A negative value means no reserve.
+	// still work. 0 means a fifth of the volume, up to 256 MiB. A negative value means no reserve. It must be
+	// smaller than the volume.
 	DiskReserve int64
 }
 
@@ -133,6 +134,9 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	config := o.Config()
 	if err := config.Validate(); err != nil {
 		return nil, err // before a folder is created
+	}
+	if err := validateDiskReserve(o.Dir, o.DiskReserve); err != nil {
+		return nil, err
 	}
 	opened := &stores{disk: diskspace.New(o.Dir, diskspace.Options{Reserve: o.DiskReserve, Marker: filepath.Join(o.Dir, shortageName)}), logger: o.Logger}
 	if err := opened.open(o.Dir, false); err != nil {
