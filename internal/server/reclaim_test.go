@@ -94,6 +94,48 @@ func TestPurgeOnAShortDiskNamesWhatKeepsBodies(t *testing.T) {
 	})
 }
 
+func TestDeletedParentKeepsNoBodies(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		s := startShort(t, server.Options{})
+		s.do("", "PUT /v1/topics/t", `{}`)
+		s.do("", "POST /v1/topics/t/messages", `{"messages":[{"body":"x"}]}`)
+		s.do("", "POST /v1/topics/t/fork", `{"to":"f"}`)
+		s.do("", "POST /v1/topics/t/fork", `{"to":"sibling"}`)
+		s.do("", "DELETE /v1/topics/t", "")
+		s.wantWarning(s.do("", "DELETE /v1/topics/sibling", ""), "stay: for forks (f), until those are purged or deleted")
+		s.wantWarning(s.do("", "DELETE /v1/topics/f", ""), "")
+	})
+}
+
+func TestPurgeOnAShortDiskNamesTheOtherSideOfDeadLetters(t *testing.T) {
+	const operator, limited = "Authorization: Bearer operator", "Authorization: Bearer limited"
+	for _, c := range []struct{ caller, first, second, want string }{
+		{operator, "dead", "orders", "stay: for the originals of dead letters (in orders)"},
+		{operator, "orders", "dead", "stay: for dead letters (in dead)"},
+		{limited, "dead", "orders", "stay: for the originals of dead letters"},
+	} {
+		faketime.Test(t, func(t *testing.T) {
+			var o server.Options
+			o.Token = "operator"
+			o.Tokens = []rest.Token{{Name: "limited", Secret: "limited", Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{"dead"}}}
+			s := startShort(t, o)
+			s.do(operator, "PUT /v1/topics/dead", `{}`)
+			s.do(operator, "PUT /v1/topics/orders", `{}`)
+			s.do(operator, "PUT /v1/topics/orders/subscriptions/s", `{"max_deliveries":1,"dead_letter_topic":"dead"}`)
+			s.do(operator, "POST /v1/topics/orders/messages", `{"messages":[{"body":"x"}]}`)
+			for range 2 {
+				s.do(operator, "POST /v1/topics/orders/subscriptions/s/claims", `{}`)
+				time.Sleep(time.Minute)
+			}
+			got := s.do(c.caller, "POST /v1/topics/"+c.first+"/purge", `{}`)
+			if !strings.Contains(got, c.want) || c.caller == limited && strings.Contains(got, c.second) {
+				t.Errorf("%+v: got the warning %q", c, got)
+			}
+			s.wantWarning(s.do(operator, "POST /v1/topics/"+c.second+"/purge", `{}`), "")
+		})
+	}
+}
+
 func TestSQSFreesAShortDiskWithinAMinute(t *testing.T) {
 	for _, action := range []string{"PurgeQueue", "DeleteQueue"} {
 		faketime.Test(t, func(t *testing.T) {

@@ -13,22 +13,40 @@ import (
 
 // Holders are what may keep the dropped bodies of a topic in a data folder that is short of space.
 type Holders struct {
-	// Forks are the names of the topic's direct and indirect forks.
+	// Forks are the names of the topic's direct and indirect forks, and of the other forks of a deleted parent.
 	Forks []string
+	// Ancestor means that a topic from which this one inherits messages still exists.
+	Ancestor bool
 	// URLsUntil is when presigned URLs no longer need any of the bodies, or 0 if none does.
 	URLsUntil queue.Millis
 	Backup    bool
 }
 
 // Holders returns the holders of a topic's bodies. It requires Deps.InUse.
-func (s *Service) Holders(ctx context.Context, topic *record.Topic) (Holders, error) {
+func (s *Service) Holders(ctx context.Context, topic *record.Topic, lineage record.Lineage) (Holders, error) {
 	h := Holders{Backup: s.InUse.BackupRunning()}
-	forks, err := s.descendantsOf(ctx, topic)
+	ancestors, err := meta.GetEach(ctx, s.Meta, lineage, func(f *record.Fork) meta.Key { return record.TopicKey(f.Parent) })
+	if err != nil {
+		return h, err
+	}
+	root := topic
+	for _, item := range slices.Backward(ancestors) {
+		ancestor, ok := item.Record.(*record.Topic)
+		if !ok {
+			continue
+		}
+		if ancestor.State != record.TopicDeleting {
+			h.Ancestor = true
+			break
+		}
+		root = ancestor
+	}
+	forks, err := s.descendantsOf(ctx, root)
 	if err != nil {
 		return h, err
 	}
 	for _, fork := range forks {
-		if fork.topic.State != record.TopicDeleting {
+		if fork.topic.State != record.TopicDeleting && fork.topic.ID != topic.ID {
 			h.Forks = append(h.Forks, fork.topic.Name)
 		}
 	}
