@@ -2,8 +2,10 @@ package server
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/jobs/overview"
 	"github.com/spillway-mq/spillway/internal/lib/siunit"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
@@ -31,24 +33,45 @@ func diskProblems(disk *diskspace.Volume, topics *overview.Cache, scope record.S
 	whose := "Your"
 	if scope == "" {
 		whose = "The"
+		folder := disk.FolderBytes()
 		p.Cause += fmt.Sprintf(" %s of %s are free, the reserve is %s, and the data folder uses %s.",
-			siunit.Bytes(usage.Free), siunit.Bytes(usage.Total), siunit.Bytes(usage.Reserve), siunit.Bytes(disk.FolderBytes()))
+			siunit.Bytes(usage.Free), siunit.Bytes(usage.Total), siunit.Bytes(usage.Reserve), siunit.Bytes(folder))
+		if usage.Reserve > folder {
+			p.Action += " The reserve is larger than the data folder: to lower it, restart the server with --disk-reserve."
+		}
 	}
 	if largest := topics.Largest(scope, largestTopics); len(largest) > 0 {
 		p.Cause += fmt.Sprintf(" %s largest topics: %s.", whose, describeSizes(largest))
 		p.Command = "spillway status " + largest[0].Name
+		if slices.ContainsFunc(largest, func(t overview.TopicSize) bool { return t.Finished }) {
+			p.Action = "Finished messages stay until retention drops them; purging their topic or queue frees them now. " + p.Action
+		}
 	}
 	return []wire.Problem{p}
 }
 
-func describeSizes(topics []overview.Topic) string {
+func describeSizes(topics []overview.TopicSize) string {
 	sizes := make([]string, len(topics))
-	for i := range topics {
-		size := siunit.Bytes(topics[i].Bytes)
-		if topics[i].Delayed > 0 {
-			size += ", plus delayed messages"
-		}
-		sizes[i] = fmt.Sprintf("%s (%s)", topics[i].Name, size)
+	for i, t := range topics {
+		sizes[i] = fmt.Sprintf("%s (%s)", t.Name, describeSize(t))
 	}
 	return strings.Join(sizes, ", ")
+}
+
+func describeSize(t overview.TopicSize) string {
+	size := siunit.Bytes(t.Bytes)
+	if t.Partial {
+		size = "at least " + size
+	}
+	switch {
+	case t.DelayedBytes == t.Bytes:
+		return size + ", all delayed"
+	case t.DelayedBytes > 0:
+		return fmt.Sprintf("%s, including %s delayed", size, siunit.Bytes(t.DelayedBytes))
+	case t.Finished && t.KeepsConsumed > 0:
+		return size + ", all finished, kept by retention.consumed for " + diagnose.FormatDuration(t.KeepsConsumed)
+	case t.Finished:
+		return size + ", all finished, kept because retention.consumed is not set"
+	}
+	return size
 }

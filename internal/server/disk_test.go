@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -77,4 +78,100 @@ func TestFullDiskRefusesOnlySendsAndIsReported(t *testing.T) {
 		wantProblem(operator, "", "")
 		succeeds(t)(nil, send("shop.orders", 1))
 	})
+}
+
+// problems returns the causes and actions of all problems in a fresh overview.
+func (s *shortServer) problems() string {
+	time.Sleep(5 * time.Second)
+	overview, err := s.connect().Overview(s.T.Context(), client.OverviewOptions{})
+	s.Must(err)
+	problems := overview.Problems
+	for i := range overview.Rows {
+		problems = append(problems, overview.Rows[i].Problems...)
+	}
+	var text strings.Builder
+	for i := range problems {
+		fmt.Fprintln(&text, problems[i].Cause, problems[i].Action)
+	}
+	return text.String()
+}
+
+func (s *shortServer) connect() *client.Client {
+	c, err := client.New(s.url, client.Options{HTTPClient: s.client})
+	s.Must(err)
+	return c
+}
+
+func (s *shortServer) wantProblem(text string) {
+	s.T.Helper()
+	if got := s.problems(); !strings.Contains(got, text) {
+		s.T.Errorf("got the problems %q, want %q", got, text)
+	}
+}
+
+func (s *shortServer) send(topic string, count, size, delaySeconds int) {
+	message := fmt.Sprintf(`,{"body":%q,"delay":%d}`, strings.Repeat("x", size), delaySeconds)
+	s.do("", "POST /v1/topics/"+topic+"/messages", `{"messages":[`+strings.Repeat(message, count)[1:]+`]}`)
+}
+
+func (s *shortServer) finishOne(topic, subscription string) {
+	c, ctx := s.connect(), s.T.Context()
+	claimed, err := c.Claim(ctx, topic, subscription, client.ClaimOptions{})
+	s.Must(err)
+	results, err := c.Ack(ctx, topic, subscription, []client.Receipt{claimed[0].Receipt})
+	s.Must(err)
+	s.Must(results[0])
+}
+
+func TestLargestTopicsIncludeDelayedMessages(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		s := startShort(t, server.Options{})
+		s.do("", "PUT /v1/topics/small", `{}`)
+		s.do("", "PUT /v1/topics/timers", `{"delays":"allowed"}`)
+		s.send("small", 1, 5000, 0)
+		s.send("timers", 1000, 10, 600)
+		s.wantProblem("topics: timers (10.0 kB, all delayed), small (5.00 kB).")
+		for range 10 {
+			s.send("timers", 1000, 10, 600)
+		}
+		s.send("timers", 1, 5000, 0)
+		s.wantProblem("timers (at least 105 kB, including 100 kB delayed)")
+	})
+}
+
+func TestShortDiskExplainsFinishedMessages(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		s := startShort(t, server.Options{})
+		s.do("", "PUT /v1/topics/q", `{"retention":{"consumed":3600}}`)
+		s.do("", "PUT /v1/topics/q/subscriptions/a", `{}`)
+		s.do("", "PUT /v1/topics/q/subscriptions/b", `{}`)
+		s.send("q", 1, 5000, 0)
+		s.finishOne("q", "a")
+		s.wantProblem("q (5.00 kB). Purge")
+		s.finishOne("q", "b")
+		s.wantProblem("q (5.00 kB, all finished, kept by retention.consumed for 60 minutes). Finished messages stay")
+	})
+}
+
+func TestShortDiskNamesAHolderOnceItIsOlderThanTheRetention(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		s := startShort(t, server.Options{})
+		s.do("", "PUT /v1/topics/q", `{"retention":{"consumed":60}}`)
+		s.do("", "PUT /v1/topics/q/subscriptions/s", `{"visibility_timeout":3600}`)
+		s.send("q", 1, 200_000, 0)
+		s.do("", "POST /v1/topics/q/subscriptions/s/claims", `{}`)
+		for range 6 {
+			s.send("q", 1, 200_000, 0)
+			s.finishOne("q", "s")
+		}
+		if got := s.problems(); strings.Contains(got, "retention keeps") {
+			t.Errorf("got %q for a message that is younger than the retention", got)
+		}
+		time.Sleep(time.Minute)
+		s.wantProblem("retention keeps about 1.20 MB")
+	})
+}
+
+func TestReserveLargerThanTheFolderNamesItsFlag(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) { startShort(t, server.Options{}).wantProblem("--disk-reserve") })
 }

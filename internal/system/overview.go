@@ -20,6 +20,7 @@ func newOverview(d *Deps) *overview.Cache {
 		calls := meter.New()
 		reader.Meta, reader.Blob = calls.Meta(reader.Meta), calls.Blob(reader.Blob)
 		s := New(reader)
+		s.Backlog.Disk = d.Disk // reader.Disk would create a second inuse.Tracker
 		return overview.Services{
 			Topics: s.Topics, Delay: s.Delay, Diagnose: s.Diagnose,
 			Calls: func() int64 { return calls.Snapshot().Calls() },

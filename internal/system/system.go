@@ -220,7 +220,7 @@ func New(d Deps) *System {
 	})
 	s.Backlog = backlog.New(backlog.Deps{
 		Meta: d.Meta, Topics: s.Topics, Views: views, Cursors: cursors, Mover: mover, Hub: s.Hub, Clock: d.Clock,
-		Finished: s.Consume.Finished,
+		Disk: d.Disk, Finished: s.Consume.Finished,
 		PendingChanged: func(m *topics.Map, sub *record.Subscription) {
 			waker.OnChanged(m, sub)
 			s.Overview.TopicChanged(m.ID())

@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -41,6 +42,8 @@ type Deps struct {
 	Mover   *move.Mover
 	Hub     *notify.Hub
 	Clock   queue.Clock
+	// Disk is the volume of a data folder, or nil on other storage.
+	Disk *diskspace.Volume
 
 	// Finished is called with the numbers of messages that a subscription has finished and dead-lettered.
 	Finished func(sub *record.Subscription, acknowledged, dead int)

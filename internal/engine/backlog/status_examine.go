@@ -103,6 +103,7 @@ func (s *Service) Examine(ctx context.Context, m *topics.Map, sub *record.Subscr
 		}
 		if c.err == nil {
 			e.examineSegment(c)
+			e.Progress.RetentionHold.examine(c, e.Now, s.Disk)
 		}
 	}
 	if err := e.examineLoss(ctx, m); err != nil {
@@ -116,7 +117,6 @@ func (e *Examination) examineSegment(c *segmentCount) {
 	p.LastClaim = max(p.LastClaim, c.lastClaim)
 	p.LastAppend = max(p.LastAppend, c.view.Head.LastAppend)
 	p.Clock.examine(c, e.Now)
-	p.RetentionHold.examine(c, e.Now)
 	if c.view.IsBeyondHead(c.status.Next) {
 		p.Ahead = append(p.Ahead, record.CursorAhead{Segment: c.seg.ID, End: c.status.End, Next: c.status.Next})
 	}

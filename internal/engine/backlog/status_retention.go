@@ -3,10 +3,11 @@ package backlog
 import (
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// minHoldAge keeps a slow handler on a topic with a short retention from counting as a hold.
+// minHoldAge keeps a slow handler on a topic with a short retention from counting as a hold, unless the disk is short of space.
 const minHoldAge = time.Hour
 
 // RetentionHold describes the finished messages that retention.consumed cannot drop, because it drops only the start of a
@@ -20,7 +21,7 @@ type RetentionHold struct {
 	Visible     queue.Millis
 }
 
-func (h *RetentionHold) examine(c *segmentCount, now queue.Millis) {
+func (h *RetentionHold) examine(c *segmentCount, now queue.Millis, disk *diskspace.Volume) {
 	consumed, head := c.view.Retention.Consumed, c.view.Head
 	var holder *unfinishedRange
 	var unfinished queue.Offset
@@ -38,7 +39,7 @@ func (h *RetentionHold) examine(c *segmentCount, now queue.Millis) {
 		return
 	}
 	visible := holder.firstRef.VisibleAt()
-	if now.Sub(visible) < max(consumed, minHoldAge) {
+	if age := now.Sub(visible); age < consumed || age < minHoldAge && !disk.Short() {
 		return
 	}
 	finished := uint64(head.Next - holder.firstOffset - unfinished)

@@ -259,6 +259,23 @@ func (s *Service) Count(ctx context.Context, topic string, limit int) (n int, mo
 	return s.count(ctx, m, limit)
 }
 
+// Usage is the number of a topic's waiting messages and the size of their bodies.
+type Usage struct {
+	Messages, Bytes uint64
+	// Partial means that counting stopped early, so there may be more.
+	Partial bool
+}
+
+// Usage is like Count, and makes the same store calls.
+func (s *Service) Usage(ctx context.Context, topic string, limit int) (Usage, error) {
+	m, err := s.Topics.Open(ctx, topic)
+	if err != nil || !m.Topic.EverDelayed() {
+		return Usage{}, err
+	}
+	t, err := s.tally(ctx, m, meta.Range{To: record.DelayedEnd}, limit)
+	return Usage{Messages: uint64(min(t.messages, limit)), Bytes: uint64(t.bytes), Partial: t.more}, err
+}
+
 func (s *Service) count(ctx context.Context, m *topics.Map, limit int) (n int, more bool, err error) {
 	if !m.Topic.EverDelayed() {
 		return 0, false, nil
@@ -271,6 +288,7 @@ func (s *Service) count(ctx context.Context, m *topics.Map, limit int) (n int, m
 // says that counting stopped at the limit.
 type tally struct {
 	messages    int
+	bytes       int64
 	first, last queue.Millis
 	more        bool
 }
@@ -288,6 +306,7 @@ func (s *Service) tally(ctx context.Context, m *topics.Map, q meta.Range, limit 
 				purged++
 			} else if ok {
 				t.messages += len(d.Slots) - len(d.Removed)
+				t.bytes += waitingBytes(d)
 				t.first, t.last = cmp.Or(t.first, d.Visible), d.Visible
 			}
 			if t.more = t.messages >= limit || purged > limit; t.more {
@@ -298,6 +317,15 @@ func (s *Service) tally(ctx context.Context, m *topics.Map, q meta.Range, limit 
 			return t, nil
 		}
 	}
+}
+
+// waitingBytes returns the size of the bodies that still wait in an entry.
+func waitingBytes(d *record.Delayed) (bytes int64) {
+	runs := d.Waiting()
+	for i := range runs {
+		bytes += bytesOf(d, int(runs[i].First-d.Ref.First), int(runs[i].Count))
+	}
+	return bytes
 }
 
 // samples is the number of intervals into which Estimate divides the time that it does not count.

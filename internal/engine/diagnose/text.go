@@ -46,3 +46,6 @@ func rate(messages uint64, window time.Duration) string {
 	}
 	return fmt.Sprintf("%.2g per second", perSecond)
 }
+
+// FormatDuration formats a duration as the texts of problems do.
+func FormatDuration(d time.Duration) string { return duration(d) }

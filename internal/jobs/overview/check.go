@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -22,9 +23,9 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 	c.mu.Unlock()
 
 	st, err := r.Topics.Status(ctx, shown.listedName)
-	delayed := 0
+	var delayed delay.Usage
 	if err == nil {
-		delayed, _, err = r.Delay.Count(ctx, shown.listedName, maxDelayed)
+		delayed, err = r.Delay.Usage(ctx, shown.listedName, maxDelayed)
 	}
 	var retained uint64
 	if err == nil && len(st.Subscriptions) == 0 {
@@ -51,12 +52,15 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 		r.store(shown.entry, &t)
 		return
 	}
-	t.Paused, t.Stored, t.Bytes, t.Delayed = st.Topic.Paused, st.Messages, st.Bytes, uint64(delayed)
+	t.Paused, t.Stored, t.Bytes, t.Delayed = st.Topic.Paused, st.Messages, st.Bytes, delayed.Messages
+	t.delayedBytes, t.moreDelayed = delayed.Bytes, delayed.Partial
+	t.keepsConsumed = st.Topic.Config.Retention.Consumed
 	t.retained = retained
 	t.problems = diagnose.WithoutSubscriptions(st.Topic, usage)
 	t.SNS = st.Topic.Config.SNS != nil
 	t.Produced = t.Produced.advance(c.clock(), st.Map, producedCounts(&st))
 	t.Subscriptions, t.SubscriptionCount = currentSubscriptions(&t, st.Map, shown.quota), len(st.Subscriptions)
+	t.hasDamagedSubscriptions = len(st.DamagedSubscriptions) > 0
 
 	var due []int
 	for i, s := range t.Subscriptions[:min(len(t.Subscriptions), shown.quota)] {
@@ -112,6 +116,7 @@ func (r *refresh) checkSubscription(ctx context.Context, m *topics.Map, s Subscr
 	}
 	st := &report.Status
 	s.Ready, s.InFlight, s.Delayed, s.UpperBound = st.Ready, st.InFlight, st.Delayed, st.UpperBound
+	s.drained = st.Ready+st.InFlight+st.Delayed+st.Unreadable == 0 && report.DamagedSegments == 0
 	s.OldestAge, s.HasOldest, s.Paused = st.OldestAge, st.HasOldest, sub.Paused || m.Topic.Paused
 	s.deadLetterID, s.deadLetterName = sub.DeadLetterID, sub.DeadLetterTopic
 	if s.Trigger = nil; report.Trigger != nil {

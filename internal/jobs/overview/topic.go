@@ -32,6 +32,11 @@ type Topic struct {
 	SNS    bool
 	// Stored and Bytes count what the topic keeps. Delayed counts up to 10,000 messages that are not visible yet.
 	Stored, Bytes, Delayed uint64
+	// delayedBytes is the size of the delayed messages that were counted. moreDelayed means that there may be others.
+	delayedBytes uint64
+	moreDelayed  bool
+	// keepsConsumed is the topic's retention.consumed.
+	keepsConsumed time.Duration
 	// retained is Stored without the messages past the retention age. It is set only if there is no subscription.
 	retained uint64
 	// problems is set only if there is no subscription to report them.
@@ -42,6 +47,8 @@ type Topic struct {
 	// been checked yet.
 	Subscriptions     []*Subscription
 	SubscriptionCount int
+	// hasDamagedSubscriptions means that there are others, whose records cannot be read.
+	hasDamagedSubscriptions bool
 }
 
 // Subscription holds the last values read for a subscription. Like a Topic, it is never modified.
@@ -58,6 +65,8 @@ type Subscription struct {
 	UpperBound               bool
 	OldestAge                time.Duration
 	HasOldest                bool
+	// drained means that the subscription has certainly finished every message.
+	drained bool
 	// Finished is the rate at which messages leave the subscription.
 	Finished Rate
 	// Problems have no Message and no Detail.
