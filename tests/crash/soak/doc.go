@@ -14,8 +14,8 @@
 // prints its random seed, and a failure prints the faults with their times.
 //
 // On a full disk, requests that need space are rejected with storage_full (507, retryable), or carry that error in the
-// per-message results of a 200 response. Reads continue. Claims, acks and releases continue while meta.db has free
-// pages. A rejected request with an Idempotency-Key may return idempotency_in_progress for up to ten seconds. Writes
+// per-message results of a 200 response. Reads, claims, acks, releases, purges and deletions continue.
+// A rejected request with an Idempotency-Key may return idempotency_in_progress for up to ten seconds. Writes
 // resume within seconds once there is space, without a restart. A server that starts on a full disk serves an existing
 // folder and rejects a new one.
 //
