@@ -42,6 +42,7 @@ type node struct {
 	http.Handler
 	system  *system.System
 	records meta.Store
+	objects blob.Store
 	clock   atomic.Int64
 	tick    atomic.Int64 // how far each read advances the clock
 	dir     string
@@ -89,7 +90,7 @@ func (n *node) now() time.Time { return time.Unix(0, n.clock.Add(n.tick.Load()))
 
 // serve creates the node's system and handler.
 func (n *node) serve(records meta.Store, objects blob.Store, key [signedurl.KeyBytes]byte) {
-	n.records = records
+	n.records, n.objects = records, objects
 	records = meta.Observe(records, meta.Listener{BeforeWrite: n.checkAdvisory})
 	signer := signedurl.NewSigner(key)
 	var profile system.Profile
@@ -151,7 +152,7 @@ type step struct {
 	// After is the number of seconds by which the clock advances before the step.
 	After float64 `json:"after,omitempty"`
 	// Do is an HTTP method and a path, "drain" and the path of a subscription, "dispatch" and "topic/subscription",
-	// "checkpoint" and the ID of an outbox, or the job "work", "redrive" or "sweep".
+	// "checkpoint" and the ID of an outbox, "losses", or the job "work", "redrive" or "sweep".
 	Do       string            `json:"do"`
 	Headers  map[string]string `json:"headers,omitempty"`
 	Body     string            `json:"body,omitempty"`
@@ -173,6 +174,7 @@ func (n *node) do(t *testing.T, c step) step {
 		must(t, n.system.Redrive.Run(t.Context()))
 		return c
 	case "sweep":
+		must(t, n.system.Compact.Repack(t.Context()))
 		_, err := n.system.Compact.Sweep(t.Context())
 		must(t, err)
 		return c
@@ -181,6 +183,9 @@ func (n *node) do(t *testing.T, c step) step {
 		return c
 	case "checkpoint":
 		c.Response = n.readCheckpoint(t, path)
+		return c
+	case "losses":
+		c.Response = n.readLosses(t)
 		return c
 	case "drain":
 		c.Response = n.drain(t, path)

@@ -1,7 +1,12 @@
 package compat
 
 import (
+	"log/slog"
+	"testing"
+	"time"
+
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/jobs/lossreport"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/primary"
@@ -31,4 +36,25 @@ func (s *scenario) primaries() {
 	if len(head.Primaries) != 3 {
 		s.t.Errorf("the head has %d entries, want the zero entry and two primaries", len(head.Primaries))
 	}
+}
+
+// lossReport stores the report of a failover. It writes the record directly, because a failover needs PostgreSQL.
+func (s *scenario) lossReport() {
+	now := queue.MillisOf(s.now())
+	report := &record.LossReport{ID: "report", Primary: 10, Found: now, Expires: now.Add(100 * 365 * 24 * time.Hour), Ranges: []record.LostRange{
+		{Topic: "promoted", Segment: "segment", First: 1, End: 4, Since: now, Until: now},
+		{Topic: "promoted", Entry: "entry", Visible: now, End: 2, Since: now, Until: now},
+	}}
+	must(s.t, meta.Commit(s.t.Context(), s.records, meta.Put{Record: report, If: meta.Absent(), Version: meta.NewVersion(queue.NewIDs(nil))}))
+	s.record(step{Do: "losses"})
+}
+
+// readLosses returns the number of lost messages by topic, in the form of decoded JSON.
+func (n *node) readLosses(t *testing.T) any {
+	t.Helper()
+	byTopic := make(map[string]any)
+	for _, loss := range lossreport.New(queue.NewIDs(nil), n.now, slog.New(slog.DiscardHandler)).Losses(t.Context(), n.records, "") {
+		byTopic[loss.Topic] = float64(loss.Messages)
+	}
+	return byTopic
 }
