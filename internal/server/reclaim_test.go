@@ -46,7 +46,7 @@ func (s *shortServer) do(header, request, body string) string {
 	}
 	resp, err := s.client.Do(req)
 	s.Must(err)
-	defer resp.Body.Close()
+	defer func() { _ = resp.Body.Close() }()
 	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode >= http.StatusMultipleChoices {
 		s.T.Errorf("%s: %s %s, %v", request, resp.Status, text, err)
 	}

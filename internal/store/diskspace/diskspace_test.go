@@ -6,13 +6,13 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
@@ -66,7 +66,7 @@ func TestWritesInProgressCountAgainstTheReserve(t *testing.T) {
 }
 
 func TestAFastWriterStopsAtTheReserve(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		free, calls := int64(10_000*mb), 0
 		v := diskspace.New("", diskspace.Options{Measure: func(string) (int64, int64, error) { calls++; return 10_000 * mb, free, nil }})
 		for v.Acquire(mb) == nil {
@@ -107,7 +107,7 @@ func TestMeasure(t *testing.T) {
 }
 
 func TestShortageOutlastsTheFirstFreedBytesAndARestart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		dir, free := t.TempDir(), int64(0)
 		start := func() *diskspace.Volume {
 			return diskspace.New(dir, diskspace.Options{

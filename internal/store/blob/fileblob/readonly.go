@@ -33,7 +33,7 @@ func (f readOnlyFile) Sync() error { return nil }
 func File(dir, key string) string {
 	_, name := fileOf(key)
 	if loc, packed := parseLocation(key); packed {
-		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
+		if _, err := os.Stat(filepath.Join(dir, name)); err != nil { // #nosec G703 -- the operator chooses the folder
 			name = packName(loc.seq)
 		}
 	}
