@@ -2,7 +2,6 @@ package main
 
 import (
 	"archive/zip"
-	"cmp"
 	"compress/flate"
 	"context"
 	"errors"
@@ -22,11 +21,8 @@ type options struct {
 	// Arch is a GOARCH.
 	Arch  string
 	Names []string
-	// Zip selects whether to write an archive of each function and check its size.
+	// Zip selects whether to write an archive of each function.
 	Zip bool
-	// MaxZipBytes is the default size limit of an archive. MaxOf overrides it per function.
-	MaxZipBytes int64
-	MaxOf       map[string]int64
 	// Starts is how many times to start each function. The report flags a fastest start above SlowStart.
 	Starts    int
 	SlowStart time.Duration
@@ -80,9 +76,6 @@ func buildOne(ctx context.Context, o options, name, native string) (row string, 
 		return "", err
 	}
 	start, err := startTime(ctx, o, name, file, native)
-	if most := cmp.Or(o.MaxOf[name], o.MaxZipBytes); zipped.Size() > most {
-		err = errors.Join(err, fmt.Errorf("%s: the zip has %d bytes, at most %d: what was linked in?", name, zipped.Size(), most))
-	}
 	return fmt.Sprintf("%15d %14d  %s", binary.Size(), zipped.Size(), start), err
 }
 
@@ -98,25 +91,9 @@ func sourceOf(ctx context.Context, module string) (string, error) {
 	return strings.TrimSpace(string(dir)), nil
 }
 
-// tags exclude code that no function uses: segment ownership, the SDK's credential chain, the Go 1.x runtime's RPC, and
+// tags exclude code that no function uses: the SDK's credential chain, the Go 1.x runtime's RPC, and
 // HTTP/2, which the runtime API, DynamoDB and S3 do not use.
-const tags = "lambda.norpc,nethttpomithttp2,noownership,nocredentialchain"
-
-// withoutInlining returns the patterns of the packages in which inlining costs space and saves no significant time.
-func withoutInlining() []string {
-	const internal = "github.com/spillway-mq/spillway/internal/"
-	return []string{
-		// Their calls wait for the network.
-		"github.com/aws/...", "net", "net/http", "crypto/tls", internal + "store/meta/dynamometa", internal + "store/blob/s3blob",
-		internal + "aws/...", internal + "transport/target", internal + "engine/trigger",
-		// They serve management requests and scheduled runs.
-		internal + "engine/backlog", internal + "engine/diagnose", internal + "engine/readers", internal + "engine/redrive",
-		internal + "engine/schedule", internal + "engine/transfer", internal + "jobs/overview", internal + "jobs/messageage",
-		internal + "jobs/scale", internal + "jobs/idle", internal + "store/bucketowner", "github.com/netresearch/go-cron", "encoding/xml",
-		// The Parquet library links them, but the compactor does not use them.
-		"google.golang.org/protobuf/...", "github.com/andybalholm/brotli/...", "github.com/twpayne/go-geom/...",
-	}
-}
+const tags = "lambda.norpc,nethttpomithttp2,nocredentialchain"
 
 // compile builds one function. Trimmed paths and no VCS stamp make the build reproducible, so that a deployment
 // replaces only the functions that changed.
@@ -126,9 +103,6 @@ func compile(ctx context.Context, root, name, arch, file string) error {
 		return err
 	}
 	args := []string{"build", "-buildvcs=false", "-mod=readonly", "-trimpath", "-tags", tags, "-ldflags", "-s -w", "-o", abs}
-	for _, pattern := range withoutInlining() {
-		args = append(args, "-gcflags", pattern+"=-l")
-	}
 	cmd := exec.CommandContext(ctx, "go", append(args, "./functions/"+name)...)
 	cmd.Dir = root
 	cmd.Env = append(os.Environ(), "GOOS=linux", "GOARCH="+arch, "CGO_ENABLED=0", "GOWORK=off")

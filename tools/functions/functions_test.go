@@ -45,7 +45,7 @@ const asks = `
 func opts(root string) options {
 	return options{
 		Root: root, Out: filepath.Join(root, "build"), Arch: runtime.GOARCH, Names: []string{"one"},
-		Zip: true, MaxZipBytes: 5_500_000, Starts: 2, SlowStart: time.Minute,
+		Zip: true, Starts: 2, SlowStart: time.Minute,
 	}
 }
 
@@ -114,8 +114,6 @@ func TestBuildFails_Slow(t *testing.T) {
 		change func(*options)
 		want   string
 	}{
-		"a zip too big":         {asks, func(o *options) { o.MaxZipBytes = 1000 }, "at most 1000"},
-		"over its own limit":    {asks, func(o *options) { o.MaxOf = map[string]int64{"one": 2000} }, "at most 2000"},
 		"source with an error":  {"nothing()", nil, "undefined: nothing"},
 		"no such function":      {asks, func(o *options) { o.Names = []string{"two"} }, "build functions/two"},
 		"a function that ends":  {`panic("no table")`, nil, "no table"},

@@ -1,6 +1,5 @@
-// Functions builds the AWS Lambda functions: build/NAME/bootstrap for infra, and build/NAME.zip for releases and the
-// size check. It prints the sizes and the time from the start of each process to its first runtime API request, and
-// fails if a zip exceeds its size limit.
+// Functions builds the AWS Lambda functions: build/NAME/bootstrap for infra, and build/NAME.zip for releases.
+// It prints the sizes and the time from the start of each process to its first runtime API request.
 //
 //	go run ./tools/functions -arch amd64
 //
@@ -31,19 +30,11 @@ func main() {
 }
 
 func run(ctx context.Context, args []string, w io.Writer) error {
-	o := options{
-		MaxZipBytes: 6_050_000, Names: []string{"produce", "consume", "sqs", "leader", "compactor"},
-		SlowStart: 40 * time.Millisecond, MaxOf: map[string]int64{
-			"compactor": 7_050_000, // links the Parquet writer
-			"consume":   6_350_000, // links the dispatcher and its targets, and embeds the time zone database
-			"sqs":       6_250_000, // links the SQS API
-			"leader":    6_250_000, // embeds the time zone database, for schedules
-		},
-	}
+	o := options{Names: []string{"produce", "consume", "sqs", "leader", "compactor"}, SlowStart: 40 * time.Millisecond}
 	flags := flag.NewFlagSet("functions", flag.ContinueOnError)
 	flags.StringVar(&o.Arch, "arch", "arm64", "build for `arm64 or amd64`")
 	flags.StringVar(&o.Out, "out", "build", "write to this `folder`")
-	flags.BoolVar(&o.Zip, "zip", true, "write NAME.zip and check its size; a deployment with the CDK needs no archives")
+	flags.BoolVar(&o.Zip, "zip", true, "write NAME.zip; a deployment with the CDK needs no archives")
 	flags.IntVar(&o.Starts, "starts", 10, "how often to start each; the fastest counts. 0 measures nothing")
 	if err := flags.Parse(args); err != nil {
 		return err

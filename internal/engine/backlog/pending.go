@@ -8,7 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -86,7 +85,7 @@ func pendingRanges(sub *record.Subscription, cur *record.Cursor, now queue.Milli
 		}
 		out = append(out, r)
 	}
-	smallsort.Func(out, func(a, b pendingRange) int { return cmp.Compare(a.Lo, b.Lo) })
+	slices.SortFunc(out, func(a, b pendingRange) int { return cmp.Compare(a.Lo, b.Lo) })
 	return out
 }
 

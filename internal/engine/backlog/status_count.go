@@ -3,13 +3,13 @@ package backlog
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -123,7 +123,7 @@ type backlogCounter struct {
 
 // count counts the messages in ranges. It goes in offset order, so that it reads each page once.
 func (c *backlogCounter) count(ctx context.Context, ranges []unfinishedRange) error {
-	smallsort.Func(ranges, func(a, b unfinishedRange) int { return cmp.Compare(a.Lo, b.Lo) })
+	slices.SortFunc(ranges, func(a, b unfinishedRange) int { return cmp.Compare(a.Lo, b.Lo) })
 	var next queue.Offset // ranges can overlap, if a record was split while the cursor was being read
 	for i, r := range ranges {
 		for r.Lo = max(r.Lo, next, c.view.Start); r.Lo < r.Hi; r.Lo = next {

@@ -24,7 +24,7 @@ const claimTagBytes = 7
 
 // routable reports whether the pass may use the owners of segments.
 func (c *claimPass) routable() bool {
-	return ownership.Supported && c.s.Router != nil && c.req.selector == nil && !c.m.IsView()
+	return c.s.Router != nil && c.req.selector == nil && !c.m.IsView()
 }
 
 // remoteOwner returns the server that claims from a segment for this pass, or "" if this one does.
@@ -168,7 +168,7 @@ func (c *claimPass) revertTagged(ctx context.Context, seg *record.Segment, tag [
 // ackRouted acknowledges groups through the owners of their segments, and in this process if there is no owner or it
 // does not confirm them.
 func (s *Service) ackRouted(ctx context.Context, groups []*receiptGroup, errs []error) {
-	if !ownership.Supported || s.Router == nil {
+	if s.Router == nil {
 		s.ackLocally(ctx, groups, errs)
 		return
 	}

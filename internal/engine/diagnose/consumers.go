@@ -10,7 +10,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/presence"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -64,8 +63,8 @@ func (f *Facts) ConsumerStatuses() []wire.ConsumerStatus {
 		}
 	}
 	byName := func(a, b wire.ConsumerStatus) int { return cmp.Compare(a.Name, b.Name) }
-	smallsort.StableFunc(stopped, byName)
-	smallsort.StableFunc(others, byName)
+	slices.SortStableFunc(stopped, byName)
+	slices.SortStableFunc(others, byName)
 	return append(stopped, others...)
 }
 

@@ -3,11 +3,11 @@ package diagnose
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -57,7 +57,7 @@ func Problems(f *Facts, topicName string, scope record.Scope) []wire.Problem {
 			problems = append(problems, *p)
 		}
 	}
-	smallsort.StableFunc(problems, func(a, b wire.Problem) int { return cmp.Compare(a.Severity, b.Severity) }) // "error" sorts first
+	slices.SortStableFunc(problems, func(a, b wire.Problem) int { return cmp.Compare(a.Severity, b.Severity) }) // "error" sorts first
 	return problems
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -122,7 +121,7 @@ func (q *searcher) newBackwardWalk(ctx context.Context, m *topics.Map, req *Peek
 			w.queued = append(w.queued, rankedSegment{seg, rank})
 		}
 	}
-	smallsort.Func(w.queued, func(a, b rankedSegment) int { return cmp.Compare(a.rank, b.rank) })
+	slices.SortFunc(w.queued, func(a, b rankedSegment) int { return cmp.Compare(a.rank, b.rank) })
 	for _, end := range start.ends {
 		if seg := byID[end.Segment]; seg != nil { // retention may have deleted it
 			if err := w.join(ctx, seg, end.Offset); err != nil {

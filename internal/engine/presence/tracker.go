@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -162,7 +161,7 @@ func (t *Tracker) takeDue(interval time.Duration) (due []queue.SubscriptionID) {
 			due = append(due, sub)
 		}
 	}
-	smallsort.Func(due, cmp.Compare) // the simulator needs the same store calls in each run
+	slices.Sort(due) // the simulator needs the same store calls in each run
 	return due
 }
 
@@ -212,7 +211,7 @@ func merge(stored *record.Consumers, entries []record.Consumer, now queue.Millis
 		}
 	}
 	merged := slices.Collect(maps.Values(byName))
-	smallsort.Func(merged, func(a, b record.Consumer) int {
+	slices.SortFunc(merged, func(a, b record.Consumer) int {
 		return cmp.Or(cmp.Compare(b.Seen, a.Seen), cmp.Compare(a.Name, b.Name))
 	})
 	return merged[:min(len(merged), queue.MaxListedConsumers)]

@@ -135,13 +135,13 @@ func recurringRequests(a *attempt, p *plan) int {
 
 // isOwned reports whether the segment of a slot has an owner.
 func (a *attempt) isOwned(slot queue.Slot) bool {
-	return ownership.Supported && a.Router != nil && len(a.topic.Open) > 0 && a.Router.Route(a.topic.Route(slot)).Owned()
+	return a.Router != nil && len(a.topic.Open) > 0 && a.Router.Route(a.topic.Route(slot)).Owned()
 }
 
 // chooseOwner counts a request that can join a group towards the load of its segments. It returns the other server that
 // owns all of them, or "" if this process is to commit the request.
 func chooseOwner(a *attempt, p *plan) ownership.ServerID {
-	if !ownership.Supported || a.Router == nil || a.req.forwarded != nil {
+	if a.Router == nil || a.req.forwarded != nil {
 		return ""
 	}
 	writes := route(a.topic, p.immediate)

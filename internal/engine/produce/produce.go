@@ -111,11 +111,7 @@ type Service struct {
 
 // New returns a Service.
 func New(d Deps) *Service {
-	s := &Service{Deps: d, groups: newGroups(&d)}
-	if ownership.Supported {
-		s.forwarder = newForwarder(d.CommitInterval)
-	}
-	return s
+	return &Service{Deps: d, groups: newGroups(&d), forwarder: newForwarder(d.CommitInterval)}
 }
 
 // Produce encodes, stores and commits messages. The result covers every message, and a rejected message does not fail
@@ -286,7 +282,7 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 
 		// Store and commit, together with other requests if a commit to the topic is under way.
 		if canJoinGroup(a, p, idem) {
-			if owner := chooseOwner(a, p); ownership.Supported && owner != "" {
+			if owner := chooseOwner(a, p); owner != "" {
 				err = commitAtOwner(ctx, a, p, idem, owner)
 				a.Hub.SignalLocal(a.topic.ID()) // the server that commits signals the others
 				return p, err

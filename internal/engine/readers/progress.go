@@ -9,7 +9,6 @@ import (
 	"sort"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -75,7 +74,7 @@ func (p *progress) add(segs []*record.Segment, from map[queue.SegmentID]queue.Of
 	for _, seg := range segs {
 		p.Pending = append(p.Pending, record.PendingSegment{ID: seg.ID, Epoch: seg.Epoch, Range: seg.Range, Offset: from[seg.ID]})
 	}
-	smallsort.StableFunc(p.Pending, func(a, b record.PendingSegment) int {
+	slices.SortStableFunc(p.Pending, func(a, b record.PendingSegment) int {
 		return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.ID, b.ID))
 	})
 	p.Pending = slices.CompactFunc(p.Pending, func(a, b record.PendingSegment) bool { return a.ID == b.ID })

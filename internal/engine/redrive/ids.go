@@ -8,7 +8,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/transfer"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -41,7 +40,7 @@ func sortIDs(ctx context.Context, m *topics.Map, texts []string) ([]string, erro
 	for _, seg := range found {
 		epochs[seg.ID] = seg.Epoch
 	}
-	smallsort.Func(ids, func(a, b queue.MessageID) int {
+	slices.SortFunc(ids, func(a, b queue.MessageID) int {
 		return cmp.Or(cmp.Compare(epochs[a.Segment], epochs[b.Segment]), cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset))
 	})
 	var sorted []string

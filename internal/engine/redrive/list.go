@@ -3,9 +3,9 @@ package redrive
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/logread"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -94,7 +94,7 @@ func (s *Service) Reasons(ctx context.Context, l Listing) (groups []ReasonGroup,
 		g.Messages, g.First, g.Last = g.Messages+1, min(g.First, visible), max(g.Last, visible)
 		return true
 	})
-	smallsort.Func(groups, func(a, b ReasonGroup) int {
+	slices.SortFunc(groups, func(a, b ReasonGroup) int {
 		return cmp.Or(cmp.Compare(b.Messages, a.Messages), cmp.Compare(a.Reason, b.Reason))
 	})
 	return groups, page, err

@@ -9,7 +9,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -224,7 +223,7 @@ func (p *sample) add(ctx context.Context, segs []*record.ArchivedSegment) error 
 // ordered returns the segments with predecessors first.
 func (p *sample) ordered() []sampled {
 	segments := slices.Collect(maps.Values(p.segs))
-	smallsort.Func(segments, func(a, b sampled) int { return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(segments, func(a, b sampled) int { return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.ID, b.ID)) })
 	return segments
 }
 
@@ -272,7 +271,7 @@ func (s *Service) messageTimes(ctx context.Context, p *sample) (oldest, newest q
 	}
 	first := capSample(slices.DeleteFunc(slices.Clone(filled), func(seg sampled) bool { return anyFilled(seg.Predecessors) }))
 	last := slices.DeleteFunc(filled, func(seg sampled) bool { return anyFilled(seg.Successors) })
-	smallsort.StableFunc(last, func(a, b sampled) int { return cmp.Compare(b.head.LastAppend, a.head.LastAppend) })
+	slices.SortStableFunc(last, func(a, b sampled) int { return cmp.Compare(b.head.LastAppend, a.head.LastAppend) })
 	ends := slices.Concat(first, capSample(last))
 	found := make([]queue.Millis, len(ends))
 	g, ctx := errgroup.WithContext(ctx)

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -41,7 +40,7 @@ func (d *dispatcher) sortJob(j *job) {
 		}
 	}
 	if slices.ContainsFunc(j.messages, func(m Message) bool { return m.rank > 0 }) {
-		smallsort.StableFunc(j.messages, func(a, b Message) int { return cmp.Compare(a.rank, b.rank) })
+		slices.SortStableFunc(j.messages, func(a, b Message) int { return cmp.Compare(a.rank, b.rank) })
 	}
 	j.suspect = len(j.messages) > 0 && j.messages[0].rank > 0
 }

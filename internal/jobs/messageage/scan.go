@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -64,7 +63,7 @@ func (r *run) rereadUnsettled(ctx context.Context) {
 			open = append(open, key)
 		}
 	}
-	smallsort.Func(open, func(a, b backlogKey) int {
+	slices.SortFunc(open, func(a, b backlogKey) int {
 		return cmp.Or(cmp.Compare(since(a), since(b)), cmp.Compare(r.known[a].lastRun, r.known[b].lastRun),
 			cmp.Compare(a.seg, b.seg), cmp.Compare(a.sub, b.sub))
 	})

@@ -10,7 +10,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -68,7 +67,7 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 			due = append(due, i)
 		}
 	}
-	smallsort.StableFunc(due, func(a, b int) int { return cmp.Compare(t.Subscriptions[a].sequence, t.Subscriptions[b].sequence) })
+	slices.SortStableFunc(due, func(a, b int) int { return cmp.Compare(t.Subscriptions[a].sequence, t.Subscriptions[b].sequence) })
 	for _, i := range due {
 		if t.Subscriptions[i] = r.checkSubscription(ctx, st.Map, *t.Subscriptions[i], attempt); exhausted() {
 			break

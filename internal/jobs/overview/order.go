@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -67,7 +66,7 @@ func (f *filter) arrange(rows []row, shown []shownTopic) []row {
 		rows[i].value = sortValue(f.order, r, index)
 		rows[i].key = sortKey{topic: r.key.topic, subscription: r.key.subscription} // only names break ties
 	}
-	smallsort.Func(rows, compareRows)
+	slices.SortFunc(rows, compareRows)
 	return rows
 }
 

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -146,7 +145,7 @@ func (r *refresh) run(ctx context.Context, limit float64, selected selector) {
 			candidates = append(candidates, candidate{t, oldest})
 		}
 	}
-	smallsort.StableFunc(candidates, func(a, b candidate) int { return cmp.Compare(a.sequence, b.sequence) })
+	slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(a.sequence, b.sequence) })
 	for _, c := range candidates {
 		if r.checkTopic(ctx, *c.topic, wanted, exhausted); exhausted() {
 			return

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -79,7 +78,7 @@ func (d *decider) byScore() []int {
 	for i := range order {
 		order[i], load[i] = i, d.peakScore(i)
 	}
-	smallsort.StableFunc(order, func(a, b int) int {
+	slices.SortStableFunc(order, func(a, b int) int {
 		return cmp.Or(cmp.Compare(load[b], load[a]), cmp.Compare(d.Open[b].Segment.Range.Len(), d.Open[a].Segment.Range.Len()))
 	})
 	return order

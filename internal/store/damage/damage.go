@@ -14,7 +14,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -80,7 +79,7 @@ func (t *Tracker) Find(ctx context.Context, limit int, match func(meta.Key) bool
 	keys := slices.Collect(maps.Keys(t.logged))
 	t.mu.Unlock()
 	keys = slices.DeleteFunc(keys, func(key meta.Key) bool { return !match(key) })
-	smallsort.Func(keys, func(a, b meta.Key) int { return cmp.Or(cmp.Compare(a.PK, b.PK), cmp.Compare(a.SK, b.SK)) })
+	slices.SortFunc(keys, func(a, b meta.Key) int { return cmp.Or(cmp.Compare(a.PK, b.PK), cmp.Compare(a.SK, b.SK)) })
 	var damaged []meta.Key
 	for i := 0; i < len(keys) && len(damaged) < limit; i++ {
 		// Unlike Get, a query also finds a record whose key is damaged.

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
-
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 )
 
 // Row holds the counts of one op name.
@@ -49,7 +47,7 @@ func (m *Meter) Snapshot() Snapshot {
 			WriteUnits: c.writeUnits.Load(), Gets: c.gets.Load(), Puts: c.puts.Load(),
 		})
 	}
-	smallsort.Func(rows, func(a, b Row) int { return cmp.Compare(a.Op, b.Op) })
+	slices.SortFunc(rows, func(a, b Row) int { return cmp.Compare(a.Op, b.Op) })
 	return Snapshot{rows}
 }
 

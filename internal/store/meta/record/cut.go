@@ -6,7 +6,6 @@ import (
 	"math"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/lib/smallsort"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -74,7 +73,7 @@ type Point struct {
 // into a record. Behind is at least minEpoch, if possible.
 func CutOf(points []Point, minEpoch queue.Epoch) Cut {
 	points = slices.Clone(points)
-	smallsort.StableFunc(points, func(a, b Point) int { return cmp.Compare(a.Epoch, b.Epoch) })
+	slices.SortStableFunc(points, func(a, b Point) int { return cmp.Compare(a.Epoch, b.Epoch) })
 	drained := drainedOf(points)
 	// A segment that was sealed after it was read has successors that may be missing from points. Behind must not skip
 	// those.
