@@ -1902,7 +1902,6 @@ components:
         - idempotency_mismatch # 422: The Idempotency-Key was already used with a different body.
         - throttled # 429, retryable: Too many concurrent requests; wait for Retry-After.
         - too_many_in_flight # 429, retryable: The subscription's limit of in-flight messages is reached; ack or release some first.
-        - backlog_full # 429, retryable: The topic's backlog has reached its max_backlog_bytes; consume or purge messages first.
         - canceled # 499, retryable: The caller disconnected before the request completed.
         - internal # 500: Internal server error; the server log has the request id.
         - corrupt # 500: Stored data is missing or damaged.
@@ -1949,7 +1948,7 @@ components:
         max_delay: { type: [number, "null"], format: double, minimum: 0.001, maximum: 31622400, description: "The longest allowed delay, in seconds. Defaults to 900." }
         default_ttl: { type: [number, "null"], format: double, minimum: 0, maximum: 316224000, description: "Time to live of messages that set none, in seconds; 0, the default, means no expiry." }
         max_message_bytes: { type: [integer, "null"], format: int64, minimum: 1, maximum: 8388608, description: "The largest allowed body, in bytes. Defaults to 1048576." }
-        max_backlog_bytes: { type: [integer, "null"], format: int64, minimum: 0, description: "The backlog at which sends fail with `backlog_full`; 0 means no limit. If it is omitted, the server's default applies." }
+        max_backlog_bytes: { type: [integer, "null"], format: int64, minimum: 0, description: "The backlog at which sends fail with `throttled`, whose details name this field; 0 means no limit. If it is omitted, the server's default applies." }
         partition_key: { type: [string, "null"], description: "$.path into a JSON body, header:name, or empty." }
         scaling: { $ref: "#/components/schemas/Scaling" }
         attributes: { type: [object, "null"], maxProperties: 64, additionalProperties: { type: string }, description: Custom attributes (labels); at most 16384 bytes in total. }

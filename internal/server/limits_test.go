@@ -99,7 +99,7 @@ func TestFullTopicIsReported(t *testing.T) {
 		ok(s.operator.CreateTopic(ctx, "t", client.TopicConfig{}))
 		ok(s.send("t", 1000))
 		_, err := s.send("t", 1)
-		if e, _ := errors.AsType[*client.APIError](err); !errors.Is(err, client.ErrBacklogFull) || !e.Retryable || e.Limit != 1000.0 {
+		if e, _ := errors.AsType[*client.APIError](err); !errors.Is(err, client.ErrThrottled) || e.Field != "max_backlog_bytes" || !e.Retryable || e.Limit != 1000.0 {
 			t.Errorf("got %#v", err)
 		}
 		wantReported("")

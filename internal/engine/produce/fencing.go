@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -50,7 +51,7 @@ func rejectEarly(ctx context.Context, a *attempt, idem idempotency) error {
 	if rejection == nil {
 		return nil
 	}
-	noRoom := queue.CodeOf(rejection) == queue.CodeBacklogFull || queue.Is(rejection, queue.KindFull)
+	noRoom := quota.IsBacklogFull(rejection) || queue.Is(rejection, queue.KindFull)
 	if noRoom && a.topic.Topic.Config.DedupWindow > 0 {
 		return nil // dedup IDs, which are all that SQS and SNS have, may show that it is a retry
 	}

@@ -12,6 +12,7 @@ package quota
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -83,7 +84,7 @@ func New(d Deps) *Service {
 
 // Check returns nil if a topic accepts new messages.
 //
-// Errors: Throttled with CodeBacklogFull; the store's.
+// Errors: Throttled, which IsBacklogFull recognizes; the store's.
 func (s *Service) Check(ctx context.Context, m *topics.Map) error {
 	limit := m.Topic.Config.MaxBacklogBytes
 	if limit == 0 {
@@ -94,11 +95,18 @@ func (s *Service) Check(ctx context.Context, m *topics.Map) error {
 		return err
 	}
 	return &queue.Error{
-		Op: "produce", Subject: m.Name, Kind: queue.KindThrottled, Code: queue.CodeBacklogFull,
+		Op: "produce", Subject: m.Name, Kind: queue.KindThrottled,
 		Field: topics.FieldMaxBacklog, Limit: limit, RetryAfter: maxAge,
 		Message: fmt.Sprintf("the topic's backlog has reached its %s of %s; consume or purge messages, or raise the limit",
 			topics.FieldMaxBacklog, siunit.Bytes(limit)),
 	}
+}
+
+// IsBacklogFull reports whether err is a refusal by Check. That has no error code of its own, because clients that were
+// generated from an earlier openapi.yaml reject unknown codes.
+func IsBacklogFull(err error) bool {
+	e, ok := errors.AsType[*queue.Error](err)
+	return ok && e.Kind == queue.KindThrottled && e.Field == topics.FieldMaxBacklog
 }
 
 // Add records that this process has stored bodies in a topic with a limit.

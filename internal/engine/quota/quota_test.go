@@ -10,6 +10,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -58,7 +59,7 @@ func (f fixture) wantBacklog(want int) {
 func (f fixture) wantRefused(m produce.Message) {
 	f.T.Helper()
 	_, err := f.Produce.Produce(f.T.Context(), produce.Request{Topic: "t", Messages: []produce.Message{m}})
-	teststore.WantCode(f.T, err, queue.CodeBacklogFull)
+	wantRefusal(f.T, err)
 }
 
 func (f fixture) consume(subscription string, n int) {
@@ -262,8 +263,8 @@ func TestUploadsCount(t *testing.T) {
 		f.Must(err)
 		req := produce.ReferencesRequest{Topic: "t", References: []produce.Reference{{Object: key}}}
 		f.Must(f.Produce.References(ctx, req))
-		teststore.WantCode(f.T, teststore.LastError(f.Produce.References(ctx, req)), queue.CodeBacklogFull)
-		teststore.WantCode(f.T, teststore.LastError(f.Produce.Uploads(ctx, "t", []blob.Expected{expected})), queue.CodeBacklogFull)
+		wantRefusal(f.T, teststore.LastError(f.Produce.References(ctx, req)))
+		wantRefusal(f.T, teststore.LastError(f.Produce.Uploads(ctx, "t", []blob.Expected{expected})))
 	})
 }
 
@@ -288,7 +289,7 @@ func TestRetryOfAStoredRequestGetsItsIDs(t *testing.T) {
 						f.T.Errorf("the retry got %+v, want %+v", b, a)
 					}
 					identify(&req, "bb")
-					teststore.WantCode(f.T, teststore.LastError(f.Produce.Produce(ctx, req)), queue.CodeBacklogFull)
+					wantRefusal(f.T, teststore.LastError(f.Produce.Produce(ctx, req)))
 					f.wantRefused(sized(1))
 					f.wantBacklog(1000)
 
@@ -339,4 +340,11 @@ func TestConcurrentCreationsRespectTheNumberOfTopics(t *testing.T) {
 			teststore.WantCode(f.T, teststore.LastError(p.Topics.Create(tenant, "x.late", topics.Config{})), queue.CodeForbidden)
 		}
 	})
+}
+
+func wantRefusal(t testing.TB, err error) {
+	t.Helper()
+	if !quota.IsBacklogFull(err) || queue.CodeOf(err) != queue.CodeThrottled {
+		t.Fatalf("got %v, want a refusal by the backlog limit", err)
+	}
 }

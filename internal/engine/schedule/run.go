@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -42,7 +43,7 @@ const (
 const waitingForRoom = "occurrences are waiting, because the topic has reached its max_backlog_bytes or the disk is full"
 
 func isFull(err error) bool {
-	return queue.Is(err, queue.KindFull) || queue.CodeOf(err) == queue.CodeBacklogFull
+	return queue.Is(err, queue.KindFull) || quota.IsBacklogFull(err)
 }
 
 // Report is the result of a run.

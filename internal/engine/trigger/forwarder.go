@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -150,7 +151,7 @@ func withoutTopicNames(err error) string {
 		return "the destination is sealed"
 	case code == queue.CodeFenced:
 		return "the destination has an exclusive writer"
-	case code == queue.CodeBacklogFull:
+	case quota.IsBacklogFull(err):
 		return "the destination's backlog has reached its " + topics.FieldMaxBacklog
 	}
 	const noTopics = record.Scope(record.HiddenName)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -99,7 +100,7 @@ func (f *Forwarder) runStep(ctx context.Context, s *step) (err error) {
 	}
 	for attempt := range maxAttempts {
 		err = f.commitStep(ctx, s)
-		if _, conflict := meta.AsConditionFailed(err); !conflict && queue.CodeOf(err) != queue.CodeThrottled {
+		if _, conflict := meta.AsConditionFailed(err); !conflict && queue.CodeOf(err) != queue.CodeThrottled || quota.IsBacklogFull(err) {
 			break
 		}
 		if backoff.Contention.Wait(ctx, attempt, f.service.IDs.Jitter) != nil {

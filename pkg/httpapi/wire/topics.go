@@ -36,7 +36,7 @@ type TopicConfig struct {
 	CompactUnread *bool `json:"compact_unread,omitempty"`
 	// DedupWindow is how long a message suppresses others with the same dedup_id, in seconds: 0 (off) to 7 days.
 	DedupWindow *float64 `json:"dedup_window,omitempty"`
-	// MaxBacklogBytes is the backlog at which sends fail with the code backlog_full; 0 means no limit. If a PUT omits it, the
+	// MaxBacklogBytes is the backlog at which sends fail with the code throttled; 0 means no limit. If a PUT omits it, the
 	// server's default applies. Responses omit it if there is no limit.
 	MaxBacklogBytes *int64 `json:"max_backlog_bytes,omitempty"`
 }

@@ -57,7 +57,7 @@ const CLASSES: [typeof SpillwayError, RegExp][] = [
   [ClaimLostError, /^claim_lost$/],
   [ConflictError, /^(409|412|conflict|fenced|offset_mismatch|sequence_out_of_order)$|exists$|sealed$/],
   [TooLargeError, /^(413|too_large)$/],
-  [ThrottledError, /^(429|throttled|too_many_in_flight|backlog_full)$/],
+  [ThrottledError, /^(429|throttled|too_many_in_flight)$/],
   [UnavailableError, /^(50[2347]|no_answer|unavailable|outcome_unknown|storage_full)$/],
   [CertificateError, /^bad_certificate$/],
   [WrongDeploymentError, /^wrong_deployment$/],

@@ -66,7 +66,7 @@ CODES: dict[type[SpillwayError], str] = {
         ".*exists|.*_sealed|topic_replaced|topic_not_empty|redrive_running|segment_bounds|claim_lost|already_promoted"
         "|sequence_out_of_order|idempotency_in_progress|fenced|offset_mismatch|conflict|precondition_failed"
     ),
-    ThrottledError: "throttled|too_many_in_flight|backlog_full",
+    ThrottledError: "throttled|too_many_in_flight",
     UnavailableError: "no_answer|unavailable|outcome_unknown|storage_full",
     CertificateError: "bad_certificate",
     WrongDeploymentError: "wrong_deployment",
