@@ -342,7 +342,7 @@ func TestConcurrentCreationsRespectTheNumberOfTopics(t *testing.T) {
 	})
 }
 
-func wantRefusal(t testing.TB, err error) {
+func wantRefusal(t teststore.TB, err error) {
 	t.Helper()
 	if !quota.IsBacklogFull(err) || queue.CodeOf(err) != queue.CodeThrottled {
 		t.Fatalf("got %v, want a refusal by the backlog limit", err)
