@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
@@ -21,7 +22,8 @@ type network struct {
 
 func newNetwork(t *testing.T) *network {
 	n := &network{listeners: make(map[string]*memnet.Listener)}
-	n.client = &http.Client{Transport: &http.Transport{DialContext: n.dial}}
+	// The client closes idle connections first. On a fake clock, a request could otherwise meet the server's idle timeout exactly.
+	n.client = &http.Client{Transport: &http.Transport{DialContext: n.dial, IdleConnTimeout: 90 * time.Second}}
 	t.Cleanup(n.client.CloseIdleConnections)
 	return n
 }
