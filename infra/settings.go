@@ -340,7 +340,8 @@ func choice(v, yes, no string) (bool, error) {
 func list(v string) []string {
 	var out []string
 	for item := range strings.SplitSeq(v, ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			out = append(out, item)
 		}
 	}

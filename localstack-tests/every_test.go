@@ -60,7 +60,8 @@ func everyCall(t *testing.T, d *deployment) {
 		t.Errorf("the deleted topic: %v", a)
 	}
 	var identity struct{ Authentication string }
-	if d.call(t, "GET", "/v1/identity", nil).into(t, &identity); identity.Authentication != "iam" {
+	d.call(t, "GET", "/v1/identity", nil).into(t, &identity)
+	if identity.Authentication != "iam" {
 		t.Errorf("got the authentication %q, want iam", identity.Authentication)
 	}
 }

@@ -72,7 +72,8 @@ func TestImportFromSQS(t *testing.T) {
 		run(t, switched, 2, name, arnPrefix+name, "itself")
 		run(t, switched, 6, name, url, "no dedup window", "imported 45 messages", "1 of 46 messages were not imported", "0 visible, 1 delayed, 0 in flight")
 		got := importedBodies(t, target, server.URL+"/"+account+"/"+name, attributes)[""]
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	})
@@ -127,7 +128,8 @@ func importedBodies(t *testing.T, api *sqs.Client, url string, attributes map[st
 		}
 		for _, m := range out.Messages {
 			_, hasTime := m.MessageAttributes["spillway-created-at"]
-			if delete(m.MessageAttributes, "spillway-created-at"); !hasTime || !reflect.DeepEqual(m.MessageAttributes, attributes) {
+			delete(m.MessageAttributes, "spillway-created-at")
+			if !hasTime || !reflect.DeepEqual(m.MessageAttributes, attributes) {
 				t.Errorf("message %.10s: has its sent time: %v, attributes: %v", *m.Body, hasTime, m.MessageAttributes)
 			}
 			group := m.Attributes["MessageGroupId"]

@@ -126,7 +126,8 @@ func commands(t *testing.T, p *program) {
 	}
 	p.run(t, 0, "", "delayed", "edit", "cli", first.DelayedID, "--body", "edited", "--delay", "9m")
 	p.run(t, 0, "", "delayed", "cancel", "cli", first.DelayedID)
-	if list, _ = p.run(t, 0, "", "delayed", "list", "cli", "--output", "json"); strings.Count(list, "\n") != 1 {
+	list, _ = p.run(t, 0, "", "delayed", "list", "cli", "--output", "json")
+	if strings.Count(list, "\n") != 1 {
 		t.Errorf("after one was cancelled: %s", list)
 	}
 	p.run(t, 0, "", "subscription", "create", "cli", "s", "--start", "earliest", "--visibility-timeout", "1m")

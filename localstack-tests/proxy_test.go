@@ -126,7 +126,8 @@ func (d *deployment) function(t *testing.T, id string) lambdaFunction {
 				return f
 			}
 		}
-		if marker = page.NextMarker; marker == "" {
+		marker = page.NextMarker
+		if marker == "" {
 			t.Fatalf("%s has no function %s", d.stack, id)
 		}
 	}

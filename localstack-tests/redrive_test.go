@@ -53,7 +53,8 @@ func redriveBySearch(t *testing.T, d *deployment) {
 	}
 	got := map[string]string{}
 	for _, m := range d.claim(t, "invoices", object{"max_messages": 10, "wait": 5}) {
-		if got[m.Key] = m.Body; m.Reference != nil {
+		got[m.Key] = m.Body
+		if m.Reference != nil {
 			got[m.Key] = string(d.download(t, m))
 		}
 		d.ack(t, "invoices", m)

@@ -86,7 +86,8 @@ func (s *stream) has(ctx context.Context, topic string, want ...string) {
 			s.ok(s.Ack(ctx, topic, "s", receipts))
 		}
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		s.t.Errorf("%s has %q, want %q", topic, got, want)
 	}
 }

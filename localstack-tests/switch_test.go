@@ -76,7 +76,8 @@ func redeployed(t *testing.T, w *deployer, old *deployment, settings ...string) 
 	for _, m := range slices.Concat(got, before) {
 		bodies = append(bodies, m.Body)
 	}
-	if slices.Sort(bodies); !slices.Equal(bodies, []string{"a", "b", large}) {
+	slices.Sort(bodies)
+	if !slices.Equal(bodies, []string{"a", "b", large}) {
 		t.Errorf("claimed before and after: %.20v", bodies)
 	}
 	d.ack(t, "kept", got...)

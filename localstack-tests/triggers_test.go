@@ -85,7 +85,8 @@ func triggers(t *testing.T, w *deployer, d *deployment) {
 	for _, handler := range handlers {
 		var counts string
 		for _, h := range slices.Concat(s.handled(t, handler, "größer", 1), s.handled(t, handler, "fail", 4)) {
-			if counts += h.Count; h.Kind != "test" || !strings.Contains(h.Source, region+":"+account) {
+			counts += h.Count
+			if h.Kind != "test" || !strings.Contains(h.Source, region+":"+account) {
 				t.Errorf("%s got %+v", handler, h)
 			}
 		}
@@ -177,7 +178,8 @@ func (s *resourceEditor) runScheduled(t *testing.T, function string) {
 	t.Helper()
 	target := s.scheduleOf(t, function).Target
 	out, err := s.lambda.Invoke(t.Context(), &lambda.InvokeInput{FunctionName: target.Arn, Payload: []byte(*target.Input)})
-	if done[any](t)(nil, err); out.FunctionError != nil {
+	done[any](t)(nil, err)
+	if out.FunctionError != nil {
 		t.Fatalf("%s failed on the event %s: %s", function, *target.Input, out.Payload)
 	}
 }

@@ -58,7 +58,8 @@ func run(args []string, out, errs io.Writer, simulate runner) int {
 	f.IntVar(&g.opts.Steps, "steps", 0, "scheduler steps before all faults end and everything is drained; 0 = 3000")
 	f.BoolVar(&g.opts.Streams, "streams", false, "race renames, links, forks, seals, fences and truncations")
 	f.Func("workload", "the `name` of another workload: "+strings.Join(sim.Workloads(), ", "), func(name string) error {
-		if g.opts.Workload = name; name != "" && !slices.Contains(sim.Workloads(), name) {
+		g.opts.Workload = name
+		if name != "" && !slices.Contains(sim.Workloads(), name) {
 			return fmt.Errorf("must be one of %q", sim.Workloads())
 		}
 		return nil

@@ -183,7 +183,8 @@ func runSuggested(ts *testscript.TestScript, _ bool, args []string) {
 	}
 	n := 0
 	for l := range strings.Lines(commands) {
-		if l = strings.TrimSpace(l); l != "" {
+		l = strings.TrimSpace(l)
+		if l != "" {
 			n++
 			ts.Check(runProgram(ts, "sh", "-c", l))
 		}

@@ -121,7 +121,8 @@ func (b *fixture) start(t *testing.T, name, seconds string) *function {
 		"SPILLWAY_TABLE=" + cloudtest.Table, "SPILLWAY_BUCKET=" + cloudtest.Bucket, "SPILLWAY_LOG_LEVEL=debug",
 		"SPILLWAY_SQS_KEYS=keys", "AWS_ENDPOINT_URL_SECRETS_MANAGER=" + b.secrets,
 	}
-	if f.atURL = b.urls; b.urls {
+	f.atURL = b.urls
+	if b.urls {
 		cmd.Env = append(cmd.Env, "SPILLWAY_FUNCTION_URL=true", "SPILLWAY_URL_ADMINS="+admin)
 	}
 	// The function is the emulator's child: both end as one group.

@@ -30,7 +30,8 @@ func records(t *testing.T, tpl *template) (all []grant.Record) {
 		parts, _ := parameter.at("Value.Fn::Join.1").([]any)
 		for _, part := range parts {
 			id, rest := target(t, part)
-			if text += rest; id != "" {
+			text += rest
+			if id != "" {
 				text += "arn:aws:iam::123456789012:role/path/" + id
 			}
 		}

@@ -388,7 +388,8 @@ func TestGrants(t *testing.T) {
 				got = append(got, route)
 			}
 		}
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			t.Errorf("%s may call\n%q, want\n%q", id, got, want)
 		}
 	}

@@ -32,7 +32,8 @@ func TestSQSRoutes(t *testing.T) {
 		}
 	}
 	testRouteOrder(t, tpl)
-	if slices.Sort(open); strings.Join(open, ", ") != "GET /, GET /{account}, GET /{account}/{queue}, POST /, POST /{account}/{queue}" {
+	slices.Sort(open)
+	if strings.Join(open, ", ") != "GET /, GET /{account}, GET /{account}/{queue}, POST /, POST /{account}/{queue}" {
 		t.Errorf("open routes: %q", open)
 	}
 	secrets := slices.DeleteFunc(granted(t, tpl), func(right string) bool { return !strings.Contains(right, "secretsmanager") })

@@ -38,7 +38,8 @@ func noCycle(t *testing.T, tpl *template) {
 	for id, r := range tpl.Resources {
 		delete(r.Properties, "PolicyName") // which is the id
 		text, err := json.Marshal([]any{r.Properties, r.DependsOn})
-		if left[id] = string(text); err != nil {
+		left[id] = string(text)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -50,7 +50,8 @@ func testCredentialsAreRequired(t *testing.T, s *presetStacks) {
 					fmt.Sprintf("permission %v auth=%v viaURL=%v", p.at("Action"), p.at("FunctionUrlAuthType"), p.at("InvokedViaFunctionUrl")))
 			}
 		}
-		if slices.Sort(open); !slices.Equal(open, wantOpen) {
+		slices.Sort(open)
+		if !slices.Equal(open, wantOpen) {
 			t.Errorf("open to everyone:\n%q, want\n%q", open, wantOpen)
 		}
 	}
@@ -120,7 +121,8 @@ func testFunctionURLGrants(t *testing.T, s *presetStacks) {
 				t.Errorf("%s is allowed on %s", action, resource)
 			}
 		}
-		if slices.Sort(got); !slices.Equal(slices.Compact(got), tc.want) {
+		slices.Sort(got)
+		if !slices.Equal(slices.Compact(got), tc.want) {
 			t.Errorf("the grantee's policy has\n%q, want\n%q", got, tc.want)
 		}
 		// At the URL, a grantee can call nothing without its record.

@@ -191,7 +191,8 @@ const (
 func (w *Worker) scaleLoop(ctx context.Context) {
 	wait := w.timing.firstScale
 	for sleep(ctx, wait) {
-		if wait = w.timing.idleScale; w.runScale(ctx) > 0 {
+		wait = w.timing.idleScale
+		if w.runScale(ctx) > 0 {
 			wait = ScaleBusyInterval
 		}
 	}
@@ -252,11 +253,13 @@ func (w *Worker) scheduleLoop(ctx context.Context) {
 			next, lastScan = w.runSchedules(ctx), time.Now()
 		}
 		if leading && next != 0 && time.Since(lastRewind) >= RewindInterval {
-			if lastRewind = time.Now(); w.rewindSchedules(ctx) {
+			lastRewind = time.Now()
+			if w.rewindSchedules(ctx) {
 				next = now
 			}
 		}
-		if wait = time.Second; next != 0 {
+		wait = time.Second
+		if next != 0 {
 			wait = min(wait, next.Sub(w.Schedules.Clock.Millis()))
 		}
 	}

@@ -62,7 +62,8 @@ func TestUnboundedTopicsAppearInMetricsSoon(t *testing.T) {
 		measurements, last := 0, g.at
 		for range 24 * 60 {
 			time.Sleep(time.Minute)
-			if scrape(); g.at != last {
+			scrape()
+			if g.at != last {
 				measurements, last = measurements+1, g.at
 			}
 		}

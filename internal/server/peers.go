@@ -105,7 +105,8 @@ func advertisedURL(setting, listening string) string {
 	}
 	scheme, address, _ := strings.Cut(listening, "://")
 	host, port, _ := net.SplitHostPort(address) // after an error, the host is empty
-	if host = cmp.Or(setting, host); !isSpecificHost(host) {
+	host = cmp.Or(setting, host)
+	if !isSpecificHost(host) {
 		return ""
 	}
 	return (&url.URL{Scheme: scheme, Host: net.JoinHostPort(host, port)}).String()

@@ -221,7 +221,8 @@ func TestCrossOriginRequestsAreRejected(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _ = resp.Body.Close(); resp.StatusCode != c.want {
+			_ = resp.Body.Close()
+			if resp.StatusCode != c.want {
 				t.Errorf("%s, %q: %d, want %d", name, site, resp.StatusCode, c.want)
 			}
 		}

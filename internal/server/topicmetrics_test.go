@@ -72,7 +72,8 @@ func (w *fixture) do(method, path, body string) string {
 	w.t.Helper()
 	req, response := httptest.NewRequest(method, "http://127.0.0.1"+path, strings.NewReader(body)), httptest.NewRecorder()
 	req.Header.Set("Content-Type", "application/json")
-	if w.http.Handler.ServeHTTP(response, req); response.Code >= 300 {
+	w.http.Handler.ServeHTTP(response, req)
+	if response.Code >= 300 {
 		w.t.Fatalf("%s %s: got %s, want success", method, path, response.Body)
 	}
 	return response.Body.String()

@@ -122,7 +122,8 @@ func TestHintWakesALongPollOfAnotherProcess(t *testing.T) {
 func view(ctx context.Context, p *testsys.Process) (all []any) {
 	for _, name := range []string{"t", "link"} {
 		m, err := p.Topics.Open(ctx, name)
-		if all = append(all, queue.CodeOf(err)); err == nil {
+		all = append(all, queue.CodeOf(err))
+		if err == nil {
 			all = append(all, m.Topic, slices.Collect(maps.Values(m.Subscriptions)))
 		}
 	}

@@ -45,7 +45,8 @@ func TestRollWorkNamesTopicOnlyIfCompactorNeedsIt(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if found[w.Segment]++; w.Topic != want[w.Segment] {
+		found[w.Segment]++
+		if w.Topic != want[w.Segment] {
 			t.Errorf("the work of %s names topic %q, want %q", w.Segment, w.Topic, want[w.Segment])
 		}
 	}

@@ -173,7 +173,8 @@ func (o orphans) comeBack(t *testing.T, from *restclient.Client, b *balancer) {
 	var first, last time.Duration
 	for time.Since(o.at) < visibility+longestPause+patience && len(back) < len(o.claimed) {
 		for _, m := range claim(t, from, o.topic, wire.ClaimRequest{MaxMessages: wire.Of(10), Wait: wire.Of(10.0)}) {
-			if last = time.Since(o.at); first == 0 {
+			last = time.Since(o.at)
+			if first == 0 {
 				first = last
 			}
 			if m.Attempt < 2 {

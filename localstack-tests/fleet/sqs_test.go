@@ -94,7 +94,8 @@ func lowerDelay(t *testing.T, a, b sqsQueue) {
 	if _, err := b.SetQueueAttributes(t.Context(), &sqs.SetQueueAttributesInput{QueueUrl: b.url, Attributes: map[string]string{"DelaySeconds": "0"}}); err != nil {
 		t.Fatal(err)
 	}
-	if numbers = append(numbers, b.send(t, "3"), a.send(t, "4")); !slices.IsSorted(numbers) {
+	numbers = append(numbers, b.send(t, "3"), a.send(t, "4"))
+	if !slices.IsSorted(numbers) {
 		t.Errorf("sequence numbers %v", numbers)
 	}
 	b.consume(t, "1", "2", "3", "4")

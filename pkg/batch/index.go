@@ -120,7 +120,8 @@ func (x *Index) checkEntries() error {
 		case e.Slot < previous:
 			return corrupt("record %d: slot %d comes after slot %d", i, e.Slot, previous)
 		}
-		if bad = x.checkBlockOf(&block, pos, e.BodyLen); bad != "" {
+		bad = x.checkBlockOf(&block, pos, e.BodyLen)
+		if bad != "" {
 			return corrupt("record %d: %s", i, bad)
 		}
 		if i%markStride == 0 {
@@ -261,7 +262,8 @@ func (x *Index) lowerBound(slot uint32) int {
 	c := position{x.marks[below-1].off, x.marks[below-1].pos}
 	var e Entry
 	for ; i < x.header.Records; i++ {
-		if x.next(&c, &e); uint32(e.Slot) >= slot {
+		x.next(&c, &e)
+		if uint32(e.Slot) >= slot {
 			break
 		}
 	}

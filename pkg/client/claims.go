@@ -91,7 +91,8 @@ func (c *Client) claim(ctx context.Context, topic, subscription string, o ClaimO
 	var runs []receiptRun
 	if o.Ack != nil {
 		o.Ack.Results = nil
-		if runs = coalesceReceipts(o.Ack.Receipts); len(runs) > 0 {
+		runs = coalesceReceipts(o.Ack.Receipts)
+		if len(runs) > 0 {
 			req.Ack = Of(encodeReceipts(runs))
 		}
 	}
@@ -181,7 +182,8 @@ func (c *Client) ackSeparately(ctx context.Context, topic, subscription string, 
 	}
 	results, err := c.Ack(ctx, topic, subscription, receipts)
 	for i, index := range indexes {
-		if a.Results[index] = err; err == nil {
+		a.Results[index] = err
+		if err == nil {
 			a.Results[index] = results[i]
 		}
 	}
@@ -274,7 +276,8 @@ func (c *Client) settle(ctx context.Context, topic, subscription string, s settl
 		for i, run := range todo {
 			err := apiError(s.verb, response.Results[i].Error)
 			for k, index := range run.indexes {
-				if out[index] = err; len(run.indexes) > 1 && claimLost(err) {
+				out[index] = err
+				if len(run.indexes) > 1 && claimLost(err) {
 					retry = append(retry, receiptRun{s.receipts[index], run.indexes[k : k+1]})
 				}
 			}

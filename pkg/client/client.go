@@ -146,7 +146,8 @@ func New(endpoint string, o Options) (*Client, error) {
 	if c.logger == nil {
 		c.logger = slog.Default()
 	}
-	if c.onWarning = o.OnWarning; c.onWarning == nil {
+	c.onWarning = o.OnWarning
+	if c.onWarning == nil {
 		c.onWarning = func(text string) { c.logger.Warn("spillway: " + text) }
 	}
 	if c.userAgent == "" {

@@ -86,7 +86,8 @@ func (r *consumerRun) releaseFailed(d *delivery, err error) {
 		}
 	}
 	if r.handlers.Err() != nil { // DrainTimeout interrupted the handler
-		if o.Uncounted = true; !o.DeadLetter {
+		o.Uncounted = true
+		if !o.DeadLetter {
 			o.Reason = releaseWithoutFailure(d, o.Reason).Reason
 		}
 	}
@@ -134,7 +135,8 @@ func (r *consumerRun) callHandler(ctx context.Context, m *Received) error {
 		if err != nil {
 			return err
 		}
-		if m.Body = body; body == nil {
+		m.Body = body
+		if body == nil {
 			m.Body = []byte{} // nil would mean that the body has not been fetched
 		}
 	}

@@ -75,7 +75,8 @@ func (r *consumerRun) claimFollows() bool {
 // take removes and returns the pending acks. The caller holds a.mu.
 func (a *piggybackAcks) take() []*delivery {
 	acks := a.pending
-	if a.pending = nil; len(acks) > 0 {
+	a.pending = nil
+	if len(acks) > 0 {
 		a.timer.Stop()
 	}
 	return acks

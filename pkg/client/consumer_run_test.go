@@ -181,7 +181,8 @@ func TestAcksWaitForBeforeAck(t *testing.T) {
 			if len(s.done) > written {
 				t.Errorf("%d messages are acked, of which %d were written", len(s.done), written)
 			}
-			if calls++; calls == 4 {
+			calls++
+			if calls == 4 {
 				return broken
 			}
 			written = handled
@@ -214,7 +215,8 @@ func TestStopEndsRunWithoutCountingDeliveries(t *testing.T) {
 		s.fill(20)
 		handled, broken := 0, errors.New("nobody reads")
 		r := consume(t, s, ConsumerOptions{Prefetch: 100, Parallelism: 1}, func(context.Context, *Received) error {
-			if handled++; handled == 6 {
+			handled++
+			if handled == 6 {
 				return RetryAfter(time.Minute, Stop(broken))
 			}
 			return nil

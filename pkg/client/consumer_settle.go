@@ -79,7 +79,8 @@ func (r *consumerRun) gather(next settleItem) (acked []*delivery, released map[R
 		} else {
 			released[next.release] = append(released[next.release], next.d)
 		}
-		if urgent = urgent || next.urgent; n == maxSettle || urgent && len(r.toSettle) == 0 {
+		urgent = urgent || next.urgent
+		if n == maxSettle || urgent && len(r.toSettle) == 0 {
 			return acked, released
 		}
 		select {

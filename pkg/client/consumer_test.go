@@ -475,7 +475,8 @@ func TestConsumerStopKeepsFailureReasons(t *testing.T) {
 			if release.CountDelivery == nil {
 				continue
 			}
-			if uncounted++; release.Reason != "" {
+			uncounted++
+			if release.Reason != "" {
 				t.Errorf("the stop released a message with the reason %q, want none", release.Reason)
 			}
 		}

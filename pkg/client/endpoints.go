@@ -199,12 +199,14 @@ func (c *Client) probeAll(parent context.Context) []probeResult {
 	var firstResponse sync.Once
 	for i, e := range c.endpoints.all {
 		probes.Go(func() {
-			if results[i] = c.probeEndpoint(ctx, e); results[i].err == nil {
+			results[i] = c.probeEndpoint(ctx, e)
+			if results[i].err == nil {
 				firstResponse.Do(func() { timer = time.AfterFunc(time.Until(giveUp), cancel) })
 			}
 		})
 	}
-	if probes.Wait(); timer != nil {
+	probes.Wait()
+	if timer != nil {
 		timer.Stop()
 	}
 	return results

@@ -170,7 +170,8 @@ func TestReaderReportsDropsBeforeALateFirstRead(t *testing.T) {
 		}})
 		noError(t, err)
 		noError(t, reader.Run(t.Context(), func(context.Context, *client.Received) error {
-			if handled++; handled == 1 {
+			handled++
+			if handled == 1 {
 				time.Sleep(2 * time.Minute)
 			}
 			return nil

@@ -314,7 +314,8 @@ func (s *fakeServer) produce(w http.ResponseWriter, r *http.Request, body []byte
 	if state.rest > 0 {
 		response.Runs = append(response.Runs, wire.Run{First: first + take, Count: state.rest, Error: &wire.Error{Code: queue.CodeThrottled, Retryable: true}})
 	}
-	if state.response = response; id != "" {
+	state.response = response
+	if id != "" {
 		s.producers[id] = state
 	}
 	writeFake(w, 200, response)
@@ -612,7 +613,8 @@ func (s *fakeServer) each(text string, do func(queue.Offset, *fakeClaim)) wire.R
 	if err != nil {
 		return wire.ReceiptResult{Error: &wire.Error{Code: queue.CodeInvalidArgument}}
 	}
-	if s.receipts++; s.rejectReceipts && s.receipts%2 == 1 {
+	s.receipts++
+	if s.rejectReceipts && s.receipts%2 == 1 {
 		return wire.ReceiptResult{Error: &wire.Error{Code: queue.CodeThrottled, Retryable: true}}
 	}
 	for o := r.Lo; o < r.Hi; o++ {

@@ -109,7 +109,8 @@ func allMessages(cursor string, read func(cursor string) (*Page, error)) iter.Se
 					return
 				}
 			}
-			if cursor = page.NextCursor; cursor == "" {
+			cursor = page.NextCursor
+			if cursor == "" {
 				return
 			}
 		}
@@ -274,7 +275,8 @@ func (c *Client) readRecords(ctx context.Context, resp *http.Response, out *Reco
 	out.History = resp.Header.Get(wire.HeaderHistory)
 	out.PrimaryChanged = resp.Header.Get(wire.HeaderPrimaryChanged) == "true"
 	for id := range strings.SplitSeq(resp.Header.Get(wire.HeaderSuccessors), ",") {
-		if id = strings.TrimSpace(id); id != "" {
+		id = strings.TrimSpace(id)
+		if id != "" {
 			out.Successors = append(out.Successors, queue.SegmentID(id))
 		}
 	}

@@ -75,7 +75,8 @@ func (l *lane) guard() Guard {
 		defer l.mu.Unlock()
 		return Guard{ProducerID: l.id, Sequence: l.p.options.Sent + l.done + 1}
 	}
-	if l.sequence++; l.sequence == 1 {
+	l.sequence++
+	if l.sequence == 1 {
 		return Guard{IdempotencyKey: l.id}
 	}
 	return Guard{ProducerID: l.id, Sequence: l.sequence}
@@ -447,7 +448,8 @@ func (l *lane) sendGuarded(ctx context.Context, attempt func(Guard) ([]Result, e
 	responded := false   // whether the last attempt got a response
 	maybeApplied, err := l.withRetries(ctx, func() error {
 		got, err := attempt(guard)
-		if responded = err == nil; !responded {
+		responded = err == nil
+		if !responded {
 			return err
 		}
 		results = got

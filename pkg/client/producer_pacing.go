@@ -85,7 +85,8 @@ func (g *requestGate) enter(l *lane, due bool, eager int) bool {
 	if position >= 0 {
 		g.waiting = slices.Delete(g.waiting, position, position+1)
 	}
-	if g.inFlight++; g.inFlight < eager {
+	g.inFlight++
+	if g.inFlight < eager {
 		g.signalNext()
 	}
 	return true

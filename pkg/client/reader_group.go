@@ -246,7 +246,8 @@ func (s *readSession) releaseExcess(a *wire.Assignment) {
 		if i < a.Share {
 			continue
 		}
-		if seg.ending.Store(true); !seg.busy {
+		seg.ending.Store(true)
+		if !seg.busy {
 			s.ended = append(s.ended, seg)
 		}
 	}
@@ -255,7 +256,8 @@ func (s *readSession) releaseExcess(a *wire.Assignment) {
 
 func (s *readSession) checkpoint(ctx context.Context) {
 	in, sentAt := s.checkpointRequest(), time.Now()
-	if s.member.checkpointed = sentAt; len(in.Positions) == 0 {
+	s.member.checkpointed = sentAt
+	if len(in.Positions) == 0 {
 		return
 	}
 	if s.postToGroup(ctx, &request{op: "checkpoint", in: in}) != nil {

@@ -114,7 +114,8 @@ func (s *readSession) run(ctx context.Context) (restart bool, _ error) {
 		s.await(ctx.Done())
 	}
 	for s.running > 0 || s.stopPoll != nil {
-		if s.wake = (time.Time{}); s.joined() {
+		s.wake = (time.Time{})
+		if s.joined() {
 			s.sync(ctx) // keep the lease while a slow handler finishes
 		}
 		s.await(nil)
@@ -178,7 +179,8 @@ func (s *readSession) recordResult(ctx context.Context, state *retryState, err e
 		return false
 	}
 	now := time.Now()
-	if state.failed++; state.failed == 1 {
+	state.failed++
+	if state.failed == 1 {
 		state.since = now
 	}
 	state.retry = now.Add(s.c.retryDelay(state.failed, err))
@@ -251,7 +253,8 @@ func (s *readSession) applyGrants(grants []wire.SegmentGrant, sealed bool) {
 		if seg == nil || seg.epoch != g.Epoch {
 			seg = &heldSegment{id: g.Segment, epoch: g.Epoch, end: g.Offset, closed: g.Closed, history: g.History, graceEnds: s.graceEnds()}
 			seg.next.Store(uint64(g.Offset))
-			if s.enqueue(seg); !seg.closed && s.stopPoll != nil {
+			s.enqueue(seg)
+			if !seg.closed && s.stopPoll != nil {
 				s.stopPoll() // the running poll does not include this segment
 			}
 		}
@@ -306,7 +309,8 @@ func (s *readSession) runTask(task *readTask) {
 	page, err := s.c.records(ctx, s.topic, RecordsOptions{
 		Segment: task.id, Offset: next, History: task.history, Limit: s.o.MaxMessages, TopicID: task.topicID,
 	}, 1)
-	if task.err = err; err != nil {
+	task.err = err
+	if err != nil {
 		task.damaged = s.o.SkipDamaged && s.failedOnMessage(task)
 		return
 	}
@@ -320,7 +324,8 @@ func (s *readSession) runTask(task *readTask) {
 		if task.ending.Load() || !task.term.valid() || handled > 0 && page.hasExpired(m) {
 			break
 		}
-		if task.err = m.Err; task.err != nil {
+		task.err = m.Err
+		if task.err != nil {
 			next = m.ID.Offset
 			break
 		}
@@ -330,7 +335,8 @@ func (s *readSession) runTask(task *readTask) {
 			}
 			break
 		}
-		if handled, next = handled+1, m.ID.Offset+1; s.o.Flush == nil {
+		handled, next = handled+1, m.ID.Offset+1
+		if s.o.Flush == nil {
 			task.next.Store(uint64(next))
 		}
 	}
@@ -389,7 +395,8 @@ func (s *readSession) finishTask(task *readTask) {
 	case s.recordResult(task.term.ctx, &s.reads, task.err) && task.empty:
 		task.closed, task.end = false, task.offset() // until a poll reports more
 	}
-	if s.enqueue(task.heldSegment); task.ending.Load() {
+	s.enqueue(task.heldSegment)
+	if task.ending.Load() {
 		s.ended = append(s.ended, task.heldSegment)
 	}
 }
@@ -418,7 +425,8 @@ func (s *readSession) startPoll(ctx context.Context) {
 		}
 		s.events <- func() {
 			defer stop()
-			if s.stopPoll = nil; polling.Err() == nil && s.recordResult(polling, &s.polls, err) {
+			s.stopPoll = nil
+			if polling.Err() == nil && s.recordResult(polling, &s.polls, err) {
 				s.applyPoll(ctx, out.Segments)
 			}
 		}
@@ -433,7 +441,8 @@ func (s *readSession) applyPoll(ctx context.Context, updates []wire.SegmentNews)
 			s.enqueue(seg)
 		}
 	}
-	if s.caughtUp = s.o.StopAtEnd && s.idle() && len(s.ended) == 0; s.caughtUp && (s.member == nil || s.groupAtEnd(ctx)) {
+	s.caughtUp = s.o.StopAtEnd && s.idle() && len(s.ended) == 0
+	if s.caughtUp && (s.member == nil || s.groupAtEnd(ctx)) {
 		s.end(errAtEnd)
 	}
 }

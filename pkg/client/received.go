@@ -206,7 +206,8 @@ func (f *frameCollector) add(frame *wire.Frame) {
 			m = new(Received)
 		}
 		m.setDelivered(&d, src)
-		if m.Err = err; err != nil {
+		m.Err = err
+		if err != nil {
 			m.Body, m.source = nil, nil
 		}
 		f.messages = append(f.messages, m)

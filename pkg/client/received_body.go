@@ -60,7 +60,8 @@ func (m *Received) setReference(c *Client, ref *wire.Reference) error {
 		}
 		m.hasCRC = true
 	}
-	if m.Size = ref.Length; !m.source.isBatch {
+	m.Size = ref.Length
+	if !m.source.isBatch {
 		return nil
 	}
 	m.Size = -1

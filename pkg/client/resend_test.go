@@ -139,7 +139,8 @@ func TestFlushWaitsForTheResend(t *testing.T) {
 						}
 						d.fail = func(send func() *http.Response) (*http.Response, error) {
 							return how.fail(func(on bool) {
-								if store.segment.Store(nil); on {
+								store.segment.Store(nil)
+								if on {
 									store.segment.Store(&second)
 								}
 							}, send)

@@ -36,7 +36,8 @@ type process struct {
 func (p *process) RoundTrip(r *http.Request) (*http.Response, error) {
 	p.calls.Add(1)
 	w := httptest.NewRecorder()
-	if p.handler.ServeHTTP(w, r.Clone(r.Context())); p.lose.Swap(false) {
+	p.handler.ServeHTTP(w, r.Clone(r.Context()))
+	if p.lose.Swap(false) {
 		return nil, io.ErrUnexpectedEOF
 	}
 	return w.Result(), nil
@@ -200,7 +201,8 @@ func TestConsumerReportsPauses(t *testing.T) {
 		must(a.PauseTopic(t.Context(), "blue"))(t)
 		time.Sleep(time.Minute)
 		a.put(t, "blue")
-		if time.Sleep(time.Minute); len(heard) != 1 || !<-heard || handled.Load() != 0 {
+		time.Sleep(time.Minute)
+		if len(heard) != 1 || !<-heard || handled.Load() != 0 {
 			t.Error("the consumer did not pause, or did not report it exactly once")
 		}
 		must(a.ResumeTopic(t.Context(), "blue"))(t)
@@ -219,7 +221,8 @@ func TestStreamConditions(t *testing.T) {
 	for seg, err := range c.OpenSegments(ctx, "log") {
 		id := must(seg, err)(t).ID
 		r := must(c.Produce(ctx, "log", make([]client.Message, 1), client.Guard{Fence: token, ExpectedOffset: &client.Offsets{id: 0}}))(t)
-		if all[id] = 1; r[0].ID.Segment != id {
+		all[id] = 1
+		if r[0].ID.Segment != id {
 			t.Errorf("%+v is not in %s", r, id)
 		}
 	}

@@ -191,7 +191,8 @@ func consumeAll(t *testing.T, c *client.Client, name string, total int, o client
 		mu.Lock()
 		defer mu.Unlock()
 		check(m, string(body))
-		if got[string(body)] = true; len(got) == total {
+		got[string(body)] = true
+		if len(got) == total {
 			cancel()
 		}
 		return r.Close()

@@ -88,7 +88,8 @@ func countMessages(receipts []Receipt) (n int) {
 
 // TraceContext returns the trace context in the message's headers.
 func (m *Received) TraceContext() (trace TraceContext) {
-	if trace.Parent, _ = m.Header(headerTraceParent); trace.Parent != "" {
+	trace.Parent, _ = m.Header(headerTraceParent)
+	if trace.Parent != "" {
 		trace.State, _ = m.Header(headerTraceState)
 	}
 	return trace
@@ -186,7 +187,8 @@ func (c *Client) produceTraced(ctx context.Context, topic string, messages []Mes
 func (c *Client) referenceTraced(ctx context.Context, topic string, references []Reference, guard Guard) ([]ReferenceResult, error) {
 	traced, ends := make([]Reference, len(references)), make(map[int]func(Result))
 	for i := range references {
-		if traced[i] = references[i]; !traced[i].Batch {
+		traced[i] = references[i]
+		if !traced[i].Batch {
 			ends[i] = c.startSend(ctx, topic, &traced[i].Message, guard.idempotent())
 		}
 	}
@@ -206,7 +208,8 @@ func (p *Producer) sendTraced(ctx context.Context, m *Message, f *Future) error 
 	end := p.client.startSend(ctx, p.topic, m, p.options.ID != "")
 	done := f.done
 	f.done = func(r Result) {
-		if end(r); done != nil {
+		end(r)
+		if done != nil {
 			done(r)
 		}
 	}

@@ -195,7 +195,8 @@ func restoreAndVerify(t *testing.T, s *server, file io.Reader) *server {
 	restored := start(t, local.Options{Dir: dir})
 	for topic, want := range map[string]int{"forked": 1, "doomed": 2} {
 		var list wire.MessageList
-		if call(t, restored, "GET", "/v1/topics/"+topic+"/messages", nil, &list); len(list.Messages) != want {
+		call(t, restored, "GET", "/v1/topics/"+topic+"/messages", nil, &list)
+		if len(list.Messages) != want {
 			t.Errorf("%s has %d messages, want %d", topic, len(list.Messages), want)
 		}
 	}
@@ -220,7 +221,8 @@ func TestBackupAfterCrash(t *testing.T) {
 		_, err = local.Restore(t.Context(), &file, dir)
 		succeeds(t, err)
 		var list wire.MessageList
-		if call(t, startInMemory(t, local.Options{Dir: dir}), "GET", "/v1/topics/t/messages?limit=1000", nil, &list); len(list.Messages) != 100 {
+		call(t, startInMemory(t, local.Options{Dir: dir}), "GET", "/v1/topics/t/messages?limit=1000", nil, &list)
+		if len(list.Messages) != 100 {
 			t.Errorf("%d messages, want 100", len(list.Messages))
 		}
 	})

@@ -49,7 +49,8 @@ func reportRecovery(r boltmeta.RecoveryReport, repair bool, sink CheckSink) (unr
 			Kind: fsck.Corrupt, File: d.File, Text: d.Reason, Effect: "the last commits are unreadable; " + discardedEffect,
 			Remedy: "starting a server discards them, and so does --repair", Repaired: repair,
 		}
-		if findings = append(findings, f); repair {
+		findings = append(findings, f)
+		if repair {
 			f.GaveUp = "the last commits; " + discardedEffect
 		} else {
 			unrepaired++

@@ -121,7 +121,8 @@ func TestDiscardedCommitIsReported(t *testing.T) {
 	}
 	var found findings
 	sum, err := local.Check(t.Context(), dir, local.CheckOptions{}, &found)
-	if succeeds(t, err); sum.Harm != 1 || len(found) != 1 || found[0].File != path {
+	succeeds(t, err)
+	if sum.Harm != 1 || len(found) != 1 || found[0].File != path {
 		t.Errorf("got %+v with %d findings, want one about %s", sum, len(found), path)
 	}
 	var log bytes.Buffer

@@ -23,7 +23,8 @@ type fullDisk struct{ free int }
 
 func (d *fullDisk) Write(b []byte) (int, error) {
 	n := min(len(b), d.free)
-	if d.free -= n; n < len(b) {
+	d.free -= n
+	if n < len(b) {
 		return n, errDisk
 	}
 	return n, nil
@@ -118,7 +119,8 @@ func TestRestoreReportsFailedSync(t *testing.T) {
 	for failing := 1; ; failing++ {
 		parent, calls := t.TempDir(), 0
 		err := local.RestoreWithSync(t.Context(), bytes.NewReader(file), filepath.Join(parent, "data"), func(*os.File) error {
-			if calls++; calls == failing {
+			calls++
+			if calls == failing {
 				return errDisk
 			}
 			return nil

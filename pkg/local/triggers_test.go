@@ -160,7 +160,8 @@ func TestTriggerOfSQSQueue(t *testing.T) {
 		if response := send("second", r.MessageAttributes); !strings.Contains(response, "MessageId") {
 			t.Fatal(response)
 		}
-		if r = s.called(); r.Body != "second" || len(r.MessageAttributes) != 11 || r.MessageAttributes[client.HeaderHops].StringValue != "2" {
+		r = s.called()
+		if r.Body != "second" || len(r.MessageAttributes) != 11 || r.MessageAttributes[client.HeaderHops].StringValue != "2" {
 			t.Errorf("got %.20v, want the second message with 11 attributes and 2 hops", r)
 		}
 	})

@@ -48,7 +48,8 @@ func reachable(typ reflect.Type, opaque []reflect.Type, seen map[reflect.Type]bo
 	if seen[typ] || typ.PkgPath() != "" && !strings.HasPrefix(typ.PkgPath(), module) {
 		return
 	}
-	if seen[typ] = true; slices.Contains(opaque, typ) {
+	seen[typ] = true
+	if slices.Contains(opaque, typ) {
 		return
 	}
 	var next []reflect.Type

@@ -196,7 +196,8 @@ func decodeKnown(text []byte, into any) error {
 func ParseFilter(terms []string) (Filter, error) {
 	f := HeaderFilter{}
 	for _, term := range terms {
-		switch term = strings.TrimSpace(strings.TrimPrefix(term, "\ufeff")); {
+		term = strings.TrimSpace(strings.TrimPrefix(term, "\ufeff"))
+		switch {
 		case term == "":
 		case term[0] == '{':
 			var whole Filter

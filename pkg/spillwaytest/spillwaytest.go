@@ -34,7 +34,8 @@ const closeTimeout = 30 * time.Second
 func Start(t testing.TB, create ...string) *Server {
 	t.Helper()
 	must := func(err error) {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatalf("spillwaytest: %v", err)
 		}
 	}

@@ -74,7 +74,8 @@ func (l *workload) beginClaim(s *subSpec, req consume.ClaimRequest) bool {
 		got, err = sys.Consume.Claim(ctx, req)
 		return err
 	}, func(o *op) {
-		if l.checkScalingErrors(o, o.err); !o.ok() {
+		l.checkScalingErrors(o, o.err)
+		if !o.ok() {
 			return
 		}
 		l.w.rec.endClaim(o, recorded, s, got.Deliveries)
@@ -243,7 +244,8 @@ func (l *workload) settle(
 		errs, err = do(ctx, s.Consume)
 		return err
 	}, func(o *op) {
-		if l.w.rec.endSettle(o, recorded, errs); !o.ok() {
+		l.w.rec.endSettle(o, recorded, errs)
+		if !o.ok() {
 			return
 		}
 		if len(errs) != len(h.receipts) {

@@ -82,18 +82,21 @@ func (w *world) drawProfile() {
 	}
 	if w.opts.Seed%4 == 1 {
 		s.cursorBytes = 40
-		if s.keyed = w.opts.Seed%8 == 5; s.keyed {
+		s.keyed = w.opts.Seed%8 == 5
+		if s.keyed {
 			s.cursorBytes = 10 // a quarter of the effective limit
 		}
 	}
 	if w.frequent(Rates) && w.opts.Seed%4 > 1 {
 		s.cursorBytes = 20
 	}
-	if s.retention = w.opts.Seed%profilePeriod == 11; s.retention {
+	s.retention = w.opts.Seed%profilePeriod == 11
+	if s.retention {
 		s.veryLongPauses = !w.disabled("compact")
 	}
 	s.paidCompactor = w.opts.Mutation == nil && (s.retention && w.opts.Seed%64 != 59 || w.opts.Seed%4 == 0)
-	if s.oneSegment = w.rng.IntN(5) == 0 || s.producers > 0; s.oneSegment {
+	s.oneSegment = w.rng.IntN(5) == 0 || s.producers > 0
+	if s.oneSegment {
 		for _, k := range []faultKind{late, echoed} {
 			if !w.disabled(faultNames[k]) {
 				s.faults[k] = 4 + w.rng.IntN(8)

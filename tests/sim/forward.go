@@ -41,7 +41,8 @@ func newForwards(w *world) scenario {
 	for _, i := range w.rng.Perm(len(names))[:2] {
 		f.addDestination(names[i])
 	}
-	if f.hasDropper = w.rng.IntN(3) == 0; f.hasDropper {
+	f.hasDropper = w.rng.IntN(3) == 0
+	if f.hasDropper {
 		f.specs = append(f.specs, &subSpec{topic: f.source, name: dropper})
 	}
 	for _, a := range []action{

@@ -458,7 +458,8 @@ func (m *model) checkRefs(log *segmentLog, off queue.Offset, refs []record.Ref) 
 
 // checkPages compares the pages for the readable part of [from, to) with the log.
 func (m *model) checkPages(log *segmentLog, from, to queue.Offset) {
-	if from = max(from, log.start); from >= to {
+	from = max(from, log.start)
+	if from >= to {
 		return
 	}
 	for from < to {

@@ -294,7 +294,8 @@ func (m *model) done(claim queue.ClaimID, off queue.Offset) (done, held bool) {
 
 // unfinishedOf is like unfinished, but also handles a subscription that has no cursor in the segment yet.
 func (m *model) unfinishedOf(sub *record.Subscription, seg queue.SegmentID) (next queue.Offset, left map[queue.Offset]offsetState) {
-	if next, left = m.unfinished(record.CursorKey(sub.ID, seg)); next == 0 {
+	next, left = m.unfinished(record.CursorKey(sub.ID, seg))
+	if next == 0 {
 		next = m.freshCursor(&record.Cursor{Subscription: sub.ID, Segment: seg}).Next
 	}
 	return next, left

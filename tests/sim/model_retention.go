@@ -22,7 +22,8 @@ func (l *workload) drawRetention(c *topics.Config) {
 		c.Retention.Age = minutes(20) * time.Duration(1+rng.IntN(20))
 	}
 	if rng.IntN(2) == 0 {
-		if c.Retention.Consumed = minutes(60); c.Retention.Age > 0 && c.Retention.Consumed >= c.Retention.Age {
+		c.Retention.Consumed = minutes(60)
+		if c.Retention.Age > 0 && c.Retention.Consumed >= c.Retention.Age {
 			c.Retention.Consumed = 0
 		}
 	}
@@ -190,7 +191,8 @@ func (r placedRef) compare(off queue.Offset) int { return int(r.off) - int(off) 
 func (m *model) checkRewrittenRef(log *segmentLog, off queue.Offset, ref, was *record.Ref) {
 	msgs, what := make([]loggedMessage, ref.Count), ""
 	if !ref.Dropped() {
-		if msgs, what = m.read(ref); ref.ID != was.ID || ref.Created != was.Created || !bytes.Equal(ref.Headers, was.Headers) {
+		msgs, what = m.read(ref)
+		if ref.ID != was.ID || ref.Created != was.Created || !bytes.Equal(ref.Headers, was.Headers) {
 			what = "its ref has a different ID, creation time or headers"
 		}
 	}

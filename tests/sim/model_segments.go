@@ -151,7 +151,8 @@ func (t *txn) checkSplitOrMerge(r *segmentChange) {
 // bounds returns a topic's minimum and maximum number of open segments.
 func bounds(t *record.Topic) (minimum, maximum int) {
 	const byDefault = 256
-	if maximum = t.Config.MaxSegments; maximum == 0 {
+	maximum = t.Config.MaxSegments
+	if maximum == 0 {
 		maximum = byDefault
 	}
 	return t.Config.MinSegments, maximum

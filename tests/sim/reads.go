@@ -62,7 +62,8 @@ func (l *workload) edit() bool {
 		_, err := s.Delay.Edit(ctx, m.topic, m.id, e)
 		return err
 	}, func(o *op) {
-		if m.busy = false; o.ok() && number > 0 {
+		m.busy = false
+		if o.ok() && number > 0 {
 			l.w.model.sent[m.uid].edit = number
 		}
 	})
@@ -81,7 +82,8 @@ func (l *workload) cancelDelayed() bool {
 	return l.call(fmt.Sprintf("cancel %s %s of %s", m.uid, m.id, m.topic), func(ctx context.Context, s *system.System) error {
 		return s.Delay.Cancel(ctx, m.topic, m.id)
 	}, func(o *op) {
-		if m.busy = false; !o.ok() {
+		m.busy = false
+		if !o.ok() {
 			return
 		}
 		for _, topic := range sortedKeys(l.w.model.sent[m.uid].states) {

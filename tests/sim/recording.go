@@ -197,7 +197,8 @@ func (r *recording) endReset(o *op, p *history.Pending[history.Reset], changed b
 		return
 	}
 	p.End(func(op *history.Reset) {
-		if op.Outcome = history.OutcomeOf(o.err); op.Outcome == history.OK && !changed {
+		op.Outcome = history.OutcomeOf(o.err)
+		if op.Outcome == history.OK && !changed {
 			op.Outcome = history.NoEffect
 		}
 	})
@@ -268,7 +269,8 @@ func (l *workload) useLease() bool {
 		epoch = leases.Use(ctx, o)
 		return nil
 	}, func(o *op) {
-		if o.summary = "not acquired"; epoch > 0 {
+		o.summary = "not acquired"
+		if epoch > 0 {
 			o.summary = fmt.Sprintf("epoch %d", epoch)
 		}
 	})

@@ -128,7 +128,8 @@ func (r *redrives) claimAndSettle(of scope, how int, count *int) bool {
 	var got consume.Claimed
 	req, began := consume.ClaimRequest{Topic: of.topic, Subscription: of.sub, MaxMessages: 1 + r.w.rng.IntN(20)}, r.tick()
 	return r.call(fmt.Sprint("claim ", of, " ", how), func(ctx context.Context, s *system.System) (err error) {
-		switch got, err = s.Consume.Claim(ctx, req); {
+		got, err = s.Consume.Claim(ctx, req)
+		switch {
 		case len(got.Deliveries) == 0, how == consumerVanishes:
 		case how == consumerAcks:
 			_, err = s.Consume.Ack(ctx, of.topic, of.sub, receiptsOf(got.Deliveries))
@@ -262,7 +263,8 @@ func (r *redrives) consumeAll() {
 	for _, of := range redriveSubs()[1:] {
 		for empty := 0; empty < 3 && r.w.result.Finding == nil; {
 			count := 0
-			if r.await(r.claimAndSettle(of, consumerAcks, &count)); count > 0 {
+			r.await(r.claimAndSettle(of, consumerAcks, &count))
+			if count > 0 {
 				empty = 0
 				continue
 			}

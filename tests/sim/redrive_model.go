@@ -83,8 +83,11 @@ func (r *redrives) changed(all []change) {
 			was, ok := c.before.(*record.Redrive)
 			if !ok {
 				r.started[rec.ID], r.lastRedrive = r.tick(), rec.ID
-			} else if step, counted = rec, rec.Moved-was.Moved; was.State != record.RedriveRunning {
-				r.w.violation("redrive: end", "%s continues, but was %s", rec.ID, was.State)
+			} else {
+				step, counted = rec, rec.Moved-was.Moved
+				if was.State != record.RedriveRunning {
+					r.w.violation("redrive: end", "%s continues, but was %s", rec.ID, was.State)
+				}
 			}
 			r.w.count("redrives " + string(rec.State))
 		case *record.Segment:
@@ -157,7 +160,8 @@ func (r *redrives) appended(h *record.Head, from queue.Offset, step *record.Redr
 				loggedMessage: msg, id: id, topic: r.nameOf(r.w.model.log(h.Segment).topic), at: r.tick(),
 				settled: make(map[string]bool), movedFrom: make(map[queue.SubscriptionID]bool),
 			}
-			if r.copies[id.String()] = c; !h.Range.Contains(queue.SlotOf([]byte(c.key))) {
+			r.copies[id.String()] = c
+			if !h.Range.Contains(queue.SlotOf([]byte(c.key))) {
 				r.w.violation("routing", "%s does not belong to %s", c.uid, h.Segment)
 			}
 			if failed := r.copies[headers[queue.HeaderDeadSourceID]]; failed != nil {
@@ -165,7 +169,8 @@ func (r *redrives) appended(h *record.Head, from queue.Offset, step *record.Redr
 				failed.settled[c.origin.sub] = true
 			}
 			if dead := r.copies[headers[queue.HeaderRedriveSourceID]]; dead != nil {
-				if moved++; step != nil {
+				moved++
+				if step != nil {
 					r.checkRedriven(c, dead, step)
 				}
 			}
@@ -201,7 +206,8 @@ func (r *redrives) checkRedriven(c, dead *ledgerCopy, step *record.Redrive) {
 	}
 	c.only, r.newest[key] = to.sub, dead.at
 	dead.settled[step.Subscription], dead.movedFrom[step.SubscriptionID] = true, true
-	if r.w.count("messages redriven"); r.w.model.cause.inst.frozen || r.w.model.cause.late {
+	r.w.count("messages redriven")
+	if r.w.model.cause.inst.frozen || r.w.model.cause.late {
 		r.w.count("messages redriven late")
 	}
 }
@@ -213,7 +219,8 @@ func (r *redrives) checkClaim(of scope, began int, got *consume.Claimed, acked b
 	}
 	for _, receipt := range receiptsOf(got.Deliveries) {
 		c := r.copies[queue.MessageID{Segment: receipt.Segment, Offset: receipt.Lo}.String()]
-		if c.settled[of.sub] = c.settled[of.sub] || acked; c.only != "" && c.only != of.sub {
+		c.settled[of.sub] = c.settled[of.sub] || acked
+		if c.only != "" && c.only != of.sub {
 			r.w.violation("redrive: one subscription", "%v gets %s, which is for %s", of, c.uid, c.only)
 		}
 		for _, p := range r.pauses {

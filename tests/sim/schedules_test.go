@@ -124,7 +124,8 @@ func (s *schedules) checkOccurrences() {
 			w.violation("schedules", "read %s: %v", t.name, err)
 		}
 	}
-	if maps.DeleteFunc(s.passed, func(_ string, n int) bool { return n == 0 }); len(s.passed) > 0 {
+	maps.DeleteFunc(s.passed, func(_ string, n int) bool { return n == 0 })
+	if len(s.passed) > 0 {
 		w.violation("schedules", "occurrences minus their messages, want none: %v", s.passed)
 	}
 }
@@ -143,7 +144,8 @@ func (s *schedules) read(topic string) error {
 				s.passed[fmt.Sprintf("%s %s %s", headers[schedule.HeaderName], e.Key, headers[schedule.HeaderTime])]--
 			}
 		}
-		if req.Cursor = page.Next; page.Next == "" {
+		req.Cursor = page.Next
+		if page.Next == "" {
 			return err
 		}
 	}
@@ -162,7 +164,8 @@ func TestSeedsSchedules(t *testing.T) {
 			counts[what] += res.Counts[what]
 		}
 	}
-	if t.Log(counts); slices.Contains(slices.Collect(maps.Values(counts)), 0) {
+	t.Log(counts)
+	if slices.Contains(slices.Collect(maps.Values(counts)), 0) {
 		t.Error("some kind of event never occurred in any run")
 	}
 }

@@ -196,7 +196,8 @@ func (s *streams) countRaces(c *streamCall) {
 func (s *streams) start(what string, do func(context.Context, *system.System) error, then func(*streamCall, error)) *streamCall {
 	s.call(what, do, func(o *op) {
 		c := s.callOf(o)
-		if c.Return = s.clock.Now(); !o.killed {
+		c.Return = s.clock.Now()
+		if !o.killed {
 			then(c, o.err)
 		}
 	})
@@ -260,7 +261,8 @@ func (s *streams) completeHistory() {
 		if !c.op.killed && !deleted && history.OutcomeOf(c.op.err) != history.Unknown {
 			s.w.violation("rejected", "%s (%s) took effect, but returned %v", label, c.op.description, c.op.err)
 		}
-		if c.Return = c.changedAt; c.effect != nil {
+		c.Return = c.changedAt
+		if c.effect != nil {
 			c.effect()
 		}
 	}

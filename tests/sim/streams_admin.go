@@ -56,7 +56,8 @@ func (s *streams) create(name string) bool {
 func (s *streams) drop(what string, kind history.NamingKind, name string, do func(*topics.Service, context.Context, string) error) bool {
 	c := s.start(what+" "+name, func(ctx context.Context, sys *system.System) error { return do(sys.Topics, ctx, name) },
 		func(c *streamCall, err error) {
-			if s.recordNameError(c, err, history.Own, name, ""); err == nil {
+			s.recordNameError(c, err, history.Own, name, "")
+			if err == nil {
 				c.effect()
 			}
 		})
@@ -92,7 +93,8 @@ func (s *streams) rename(name, to string, leaveLink bool) (c *streamCall) {
 		st, err = sys.Topics.Rename(ctx, name, to, leaveLink)
 		return err
 	}, func(c *streamCall, err error) {
-		if s.recordNameError(c, err, history.Own, name, to); err == nil {
+		s.recordNameError(c, err, history.Own, name, to)
+		if err == nil {
 			renamed(st.ID())
 		}
 	})
@@ -103,7 +105,8 @@ func (s *streams) rename(name, to string, leaveLink bool) (c *streamCall) {
 func (s *streams) link() bool {
 	target, what := s.name(), "link"
 	name := s.prefer(func(name string) bool { return s.entry(name).IsLink() })
-	if s.lastName = name; s.entry(name).IsLink() && s.topicByName[name] != s.topicByName[target] {
+	s.lastName = name
+	if s.entry(name).IsLink() && s.topicByName[name] != s.topicByName[target] {
 		what = "re-point"
 	}
 	var link topics.Link
@@ -111,7 +114,8 @@ func (s *streams) link() bool {
 		link, _, err = sys.Topics.Link(ctx, name, target)
 		return err
 	}, func(c *streamCall, err error) {
-		if s.recordNameError(c, err, history.Resolve, target, name); err == nil {
+		s.recordNameError(c, err, history.Resolve, target, name)
+		if err == nil {
 			s.recordNaming(c, history.Resolve, target, link.Topic)
 			s.recordNaming(c, history.Point, name, link.Topic)
 		}
@@ -159,10 +163,12 @@ func (s *streams) fork(name, to string, at topics.Start) (c *streamCall) {
 		st, created, err = sys.Topics.Fork(ctx, name, to, at)
 		return err
 	}, func(c *streamCall, err error) {
-		if s.recordNameError(c, err, history.Resolve, name, to); err != nil {
+		s.recordNameError(c, err, history.Resolve, name, to)
+		if err != nil {
 			return
 		}
-		if s.recordNaming(c, history.Resolve, name, s.byID[st.ID()].parent); created {
+		s.recordNaming(c, history.Resolve, name, s.byID[st.ID()].parent)
+		if created {
 			made(s.byID[st.ID()])
 		} else {
 			s.recordNaming(c, history.Own, to, st.ID())
@@ -186,10 +192,12 @@ func (s *streams) truncate() bool {
 		st, err = sys.Topics.Truncate(ctx, name, at)
 		return err
 	}, func(c *streamCall, err error) {
-		if s.recordNameError(c, err, history.Own, name, ""); err != nil {
+		s.recordNameError(c, err, history.Own, name, "")
+		if err != nil {
 			return
 		}
-		if s.recordNaming(c, history.Own, name, st.ID()); c.topic == s.byID[st.ID()] {
+		s.recordNaming(c, history.Own, name, st.ID())
+		if c.topic == s.byID[st.ID()] {
 			for _, dropped := range minimum {
 				s.recordStream(c.Span, history.Truncated, st.ID(), dropped)
 			}
@@ -205,7 +213,8 @@ func (s *streams) seal() bool {
 		st, err = sys.Delay.Seal(ctx, name, false)
 		return err
 	}, func(c *streamCall, err error) {
-		if s.recordNameError(c, err, history.Own, name, ""); err == nil {
+		s.recordNameError(c, err, history.Own, name, "")
+		if err == nil {
 			s.byID[st.ID()].sealed = true
 			s.recordNaming(c, history.Own, name, st.ID())
 			s.recordStream(c.Span, history.MarkSeal, st.ID(), history.Stream{})
@@ -241,7 +250,8 @@ func (s *streams) fence() bool {
 		if t == nil {
 			t = s.certainTopic(c)
 		}
-		if s.recordNameError(c, err, history.Resolve, name, ""); err == nil && t != nil {
+		s.recordNameError(c, err, history.Resolve, name, "")
+		if err == nil && t != nil {
 			t.fenced = max(t.fenced, mark.Epoch)
 			s.recordNaming(c, history.Resolve, name, t.ID)
 			s.recordStream(c.Span, history.MarkFence, t.ID, mark)

@@ -242,7 +242,8 @@ func (s *streams) checkDelivery(c *streamCall, kind history.StreamKind, t *strea
 	if err != nil || r.Err() != nil {
 		s.w.violation("content", "%s gets a corrupt batch for %s-%d", c.op.label, d.Segment, d.Offset)
 	}
-	if c.op.summary += fmt.Sprintf(" %s[%d,%d)", d.Segment, d.Offset, end); t != nil {
+	c.op.summary += fmt.Sprintf(" %s[%d,%d)", d.Segment, d.Offset, end)
+	if t != nil {
 		s.recordStream(c.Span, kind, t.ID, history.Stream{Segment: d.Segment, Lo: d.Offset, Hi: end})
 	}
 	return end
@@ -276,7 +277,8 @@ func (s *streams) read(name string, v *view, from queue.Offset, limit int) *logr
 			passes(got.Deliveries[i].Offset)
 			next = s.checkDelivery(c, history.Shown, t, &got.Deliveries[i])
 		}
-		if passes(got.Next); got.End || queue.Is(err, queue.KindNotFound) || s.w.healed.Load() && limit == queue.MaxPageSize && got.Next <= from {
+		passes(got.Next)
+		if got.End || queue.Is(err, queue.KindNotFound) || s.w.healed.Load() && limit == queue.MaxPageSize && got.Next <= from {
 			passes(v.end)
 		}
 	})

@@ -37,7 +37,8 @@ func (s *streams) eachTopic(do func(name string, t *stream)) {
 // await runs the scheduler until the only op has ended, and checks that it succeeded.
 func (s *streams) await() bool {
 	o := s.w.ops[0]
-	if s.w.runUntilIdle(); s.w.result.Finding == nil && o.err != nil {
+	s.w.runUntilIdle()
+	if s.w.result.Finding == nil && o.err != nil {
 		s.w.violation("drain", "%s fails after faults have stopped: %v", o.description, o.err)
 	}
 	return s.w.result.Finding == nil && o.err == nil
@@ -119,7 +120,8 @@ func (s *streams) resolveAll() {
 			st, err = sys.Topics.Status(ctx, spec.name)
 			return err
 		}, func(c *streamCall, err error) {
-			if s.recordNameError(c, err, history.Resolve, c.name, ""); err != nil {
+			s.recordNameError(c, err, history.Resolve, c.name, "")
+			if err != nil {
 				return
 			}
 			s.recordNaming(c, history.Resolve, c.name, st.ID())

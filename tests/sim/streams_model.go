@@ -150,7 +150,8 @@ func (s *streams) topicChanged(c *streamCall, before, after *record.Topic) {
 		before.State != record.TopicOpen && after.State != before.State && after.State != record.TopicDeleting {
 		s.w.violation("topic", "%s goes back from %+v to %+v", t.ID, *before, *after)
 	}
-	if t.Topic = after; after.FenceEpoch > before.FenceEpoch {
+	t.Topic = after
+	if after.FenceEpoch > before.FenceEpoch {
 		t.fences = append(t.fences, after.FencingTokenHash)
 	}
 	if after.State != before.State || after.FenceEpoch != before.FenceEpoch || c.kind == "rename" || c.kind == "truncate" {

@@ -80,7 +80,8 @@ func (t *triggers) changed(all []change) { t.w.model.checkChanges(all) }
 
 func (t *triggers) next() {
 	n := t.w.rng.IntN(100)
-	switch t.begun++; {
+	t.begun++
+	switch {
 	case t.begun <= len(t.specs):
 		t.add(t.specs[t.begun-1])
 	case n < 50 && t.dispatch():
@@ -171,7 +172,8 @@ func (t *target) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 	c.ends, _ = ctx.Deadline()
 	r := &request{inst: t.inst, name: "call target", key: c.first.ID.String(), kinds: singleKind(storetimes.Put)}
 	res, err := send(ctx, t.w.net, r, func(bool) (trigger.Result, error) { return t.handle(c, b), nil })
-	if t.w.awaitToken(); r.stage == served {
+	t.w.awaitToken()
+	if r.stage == served {
 		time.Sleep(time.Until(c.ends))
 	}
 	t.inst.awaitResume()
@@ -185,7 +187,8 @@ func (t *target) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
 func (t *target) handle(c *targetCall, b trigger.Batch) (res trigger.Result) {
 	w, m := t.w, t.w.model
 	w.count("calls of targets")
-	if c.ends = time.Now(); !w.healed.Load() {
+	c.ends = time.Now()
+	if !w.healed.Load() {
 		c.ends = c.ends.Add(pick(t.workload, []time.Duration{0, 30 * time.Millisecond, 500 * time.Millisecond, 6 * time.Second}))
 	} else if c.ends.Before(t.slowUntil) {
 		c.ends = c.ends.Add(8 * time.Second)
@@ -232,7 +235,8 @@ func (t *triggers) runDispatchers(races int) {
 	w := t.w
 	writes := func(r *request) bool { return r.name == "mark awake" || r.name == "put trigger state" }
 	for w.quiesce(); w.result.Finding == nil; w.quiesce() {
-		switch w.step++; {
+		w.step++
+		switch {
 		case w.step > w.opts.Steps+200_000:
 			w.violation("end", "dispatchers do not terminate")
 		case t.dispatch():
@@ -295,11 +299,13 @@ func (t *triggers) drain() {
 		t.producers = []*producer{pick(t.workload, producers)}
 		t.produce()
 		t.runDispatchers(1 + round%2)
-		if w.promoteAll(); t.waiting() != "" {
+		w.promoteAll()
+		if t.waiting() != "" {
 			w.violation("asleep", "no dispatcher runs, but messages of %s are waiting", t.waiting())
 		}
 	}
-	if w.checkNoneLost(); w.result.Finding == nil {
+	w.checkNoneLost()
+	if w.result.Finding == nil {
 		w.fsck()
 	}
 }

@@ -100,7 +100,8 @@ func newWorkload(w *world) *workload {
 	}
 	l.weights = make([]int, len(l.actions))
 	for i, a := range l.actions {
-		if l.weights[i] = a.weight; w.disabled(a.name) {
+		l.weights[i] = a.weight
+		if w.disabled(a.name) {
 			l.weights[i] = 0
 		}
 		if w.profile.oneSegment && a.name == "produce" {
@@ -282,7 +283,8 @@ func (l *workload) call(what string, do func(context.Context, *system.System) er
 // await runs the scheduler until the op that was just started has ended, and checks that it succeeded.
 func (l *workload) await(bool) {
 	o := l.w.ops[len(l.w.ops)-1]
-	if l.w.runUntilIdle(); l.w.result.Finding == nil && o.err != nil {
+	l.w.runUntilIdle()
+	if l.w.result.Finding == nil && o.err != nil {
 		l.w.violation("drain", "%s fails although no faults are injected: %v", o.description, o.err)
 	}
 }

@@ -608,7 +608,8 @@ func (w *world) runOp(what string, do func(context.Context, *system.System) erro
 	var failed error
 	inst := w.instances[0]
 	w.begin(inst, what, func(ctx context.Context) error { return do(ctx, inst.system) }, func(o *op) {
-		if failed = o.err; then != nil {
+		failed = o.err
+		if then != nil {
 			then(o)
 		}
 	})
@@ -619,7 +620,8 @@ func (w *world) runOp(what string, do func(context.Context, *system.System) erro
 // finish checks the response of an op. No injected fault may surface as an internal or corruption error.
 func (w *world) finish(o *op) {
 	o.cancel()
-	switch o.summary = "ok"; {
+	o.summary = "ok"
+	switch {
 	case o.killed:
 		o.summary = "killed"
 	case o.err != nil:

@@ -22,6 +22,7 @@ func TestModule(t *testing.T) {
 		t.Fatalf("found only %d packages: the root directory is wrong", len(src.Packages))
 	}
 	rules := map[string]func(*Source) []Problem{
+		"conditions":    Conditions,
 		"doc comments":  DocComments,
 		"package names": PackageNames,
 		"package state": PackageState,

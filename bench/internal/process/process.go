@@ -154,8 +154,11 @@ func FreePorts(ctx context.Context, n int) ([]int, error) {
 		l, err := new(net.ListenConfig).Listen(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", port))
 		if err == nil {
 			held, ports = append(held, l), append(ports, port)
-		} else if failures++; failures == maxFailures {
-			return nil, fmt.Errorf("find a free port: %w", err)
+		} else {
+			failures++
+			if failures == maxFailures {
+				return nil, fmt.Errorf("find a free port: %w", err)
+			}
 		}
 	}
 	return ports, nil

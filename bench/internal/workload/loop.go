@@ -19,7 +19,8 @@ func (r *run) closedLoop(limit int64, duration time.Duration) nextFunc {
 			return 0, 0, 0, false
 		}
 		first, n := r.ledger.reserve(int64(r.workload.Batch))
-		if n = min(n, limit-first); n <= 0 {
+		n = min(n, limit-first)
+		if n <= 0 {
 			return 0, 0, 0, false
 		}
 		return first, n, now, true

@@ -34,7 +34,8 @@ import (
 func FromEnvironment(function string, getenv func(string) string) (Config, error) {
 	c := Config{Function: function}
 	for name, field := range map[string]*string{"SPILLWAY_TABLE": &c.Table, "SPILLWAY_BUCKET": &c.Bucket, "AWS_REGION": &c.AWS.Region} {
-		if *field = getenv(name); *field == "" {
+		*field = getenv(name)
+		if *field == "" {
 			return c, queue.Invalid(name, nil, "is not set")
 		}
 	}
@@ -58,7 +59,8 @@ func FromEnvironment(function string, getenv func(string) string) (Config, error
 	}
 	// CloudFormation cannot fully validate this value. Failing to start would take the API down, so New only logs the
 	// error.
-	if c.Retention, c.retentionErr = topics.ParseRetention(getenv("SPILLWAY_DEFAULT_RETENTION")); c.retentionErr != nil {
+	c.Retention, c.retentionErr = topics.ParseRetention(getenv("SPILLWAY_DEFAULT_RETENTION"))
+	if c.retentionErr != nil {
 		c.Retention = topics.Retention{}
 	}
 	if ages := getenv("SPILLWAY_AGES"); ages != "" {
@@ -67,7 +69,8 @@ func FromEnvironment(function string, getenv func(string) string) (Config, error
 	c.Leader, c.LambdaURL = getenv("SPILLWAY_LEADER"), invoke.Endpoint(getenv)
 	c.SQSKeys, c.SecretsURL = getenv("SPILLWAY_SQS_KEYS"), cmp.Or(getenv("AWS_ENDPOINT_URL_SECRETS_MANAGER"), getenv("AWS_ENDPOINT_URL"))
 	c.GrantsPath, c.ParametersURL = getenv("SPILLWAY_GRANTS"), cmp.Or(getenv("AWS_ENDPOINT_URL_SSM"), getenv("AWS_ENDPOINT_URL"))
-	if c.Dispatcher = getenv("SPILLWAY_DISPATCHER"); function == "consume" {
+	c.Dispatcher = getenv("SPILLWAY_DISPATCHER")
+	if function == "consume" {
 		c.Dispatcher = getenv("AWS_LAMBDA_FUNCTION_NAME")
 	}
 	c.Account, c.WebhookAllow = getenv("SPILLWAY_ACCOUNT"), strings.Split(getenv("SPILLWAY_WEBHOOK_ALLOW"), ",")

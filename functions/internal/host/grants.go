@@ -93,7 +93,8 @@ func (g *grants) allowing(ctx context.Context, caller, request string) (_ []gran
 	}
 	var current snapshot
 	for _, maxAge := range []time.Duration{grantsMaxAge, grantsMinAge} {
-		if current = g.current(ctx, maxAge, grantsMaxStale); !current.usable {
+		current = g.current(ctx, maxAge, grantsMaxStale)
+		if !current.usable {
 			return nil, false
 		}
 		if grant.Allows(current.records, caller, request) {

@@ -174,7 +174,8 @@ func TestEnvironment(t *testing.T) {
 	if c, err = host.FromEnvironment("leader", func(k string) string { return full[k] }); err != nil || c.Retention != (topics.Retention{}) {
 		t.Errorf("%+v, %v", c, err)
 	}
-	if host.New(c, system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{})}, &log); !strings.Contains(log.String(), "defaultRetention is invalid") {
+	host.New(c, system.Deps{Meta: memmeta.New(t), Blob: memblob.New(t, time.Now, memblob.Options{})}, &log)
+	if !strings.Contains(log.String(), "defaultRetention is invalid") {
 		t.Errorf("the log contains %q", log.String())
 	}
 	full["SPILLWAY_DEFAULT_MAX_BACKLOG_BYTES"] = "2GB"

@@ -175,7 +175,8 @@ func TestIdleLeaderNoticesWorkOnTime(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inAccount(t, func(t *testing.T, a *account) {
 				a.want(a.leader, "PUT ", `{"delays":"allowed","max_delay":86400}`, "201 ")
-				if a.tick(billing(10)); c.before != nil {
+				a.tick(billing(10))
+				if c.before != nil {
 					c.before(a)
 				}
 				a.settle(nil)
@@ -202,7 +203,8 @@ func TestIdleLeaderWaitsForWritesThatShareAMarker(t *testing.T) {
 		inAccount(t, func(t *testing.T, a *account) {
 			a.settle(billing(10))
 			a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
-			if a.hasHandled(1); restart {
+			a.hasHandled(1)
+			if restart {
 				a.leader = a.start("leader", io.Discard)
 			}
 			for range 2 {
@@ -266,7 +268,8 @@ func TestFailedPassDoesNotMakeTheLeaderIdle(t *testing.T) {
 			var calls atomic.Int64
 			a.leader = a.startBroken("leader", io.Discard, func(meta.Key) bool { return calls.Add(1) == failing })
 			a.losingEvents(func() { _ = a.leader.Run(t.Context(), stack.Leader{Source: stack.Tick, Dispatcher: "consume"}) })
-			if failed = calls.Load() >= failing; !failed {
+			failed = calls.Load() >= failing
+			if !failed {
 				return
 			}
 			a.tick(nil)

@@ -91,7 +91,8 @@ func TestBulkMetricsSumRequests(t *testing.T) {
 		// Requests from before a pause keep their time.
 		before := fmt.Sprint(`"Timestamp":`, time.Now().UnixMilli())
 		time.Sleep(time.Hour)
-		if get(2); strings.Count(log.String(), before) != 1 {
+		get(2)
+		if strings.Count(log.String(), before) != 1 {
 			t.Errorf("want one line with %s:\n%s", before, log)
 		}
 		wantMetrics(t, log, "Calls=2; Calls=1")
@@ -124,7 +125,8 @@ func TestOldMessageIsAProblem(t *testing.T) {
 		wantMetrics(t, log, "OldestMessageAge=60; OldestMessageAge=60")
 		a.settle(nil)
 		log.Reset()
-		if a.tick(nil); !strings.Contains(log.String(), `"a message of orders/audit has waited 9m0s to be consumed"`) {
+		a.tick(nil)
+		if !strings.Contains(log.String(), `"a message of orders/audit has waited 9m0s to be consumed"`) {
 			t.Errorf("the log does not describe the problem:\n%s", log)
 		}
 		wantMetrics(t, log, "OldestMessageAge=540; Problems=1; OldestMessageAge=540")

@@ -128,7 +128,8 @@ func TestSQSAtFunctionURL(t *testing.T) {
 			if err := v4.NewSigner().SignHTTP(t.Context(), key, r, hash, "sqs", "us-east-1", time.Now()); err != nil {
 				t.Fatal(err)
 			}
-			if r.URL.RawQuery = query; secret == "" { // the signer rewrites the query in its canonical form
+			r.URL.RawQuery = query
+			if secret == "" { // the signer rewrites the query in its canonical form
 				r.Header.Del("Authorization")
 			}
 			return throughURL(r, body)

@@ -119,7 +119,8 @@ func TestSourceWithStoreFaults(t *testing.T) {
 				}
 				time.Sleep(time.Minute)
 				failed = r.deliverToSource(sourceMessages(ids...))
-				if stored = r.storedFromSource(); len(failed) > 0 || !slices.Equal(stored, ids) {
+				stored = r.storedFromSource()
+				if len(failed) > 0 || !slices.Equal(stored, ids) {
 					r.t.Errorf("%s from request %d: after redelivery, failed %v and stored %v", name, first, failed, stored)
 				}
 			})
@@ -137,7 +138,8 @@ func TestSourceWakesTriggers(t *testing.T) {
 		time.Sleep(5 * time.Minute) // the trigger's first dispatcher ends
 		source := sqssource.Source{Host: a.start("produce", io.Discard).Host, Topic: "in"}
 		_, err := source.Handle(t.Context(), events.SQSEvent{Records: sourceMessages("a1", "a2")})
-		if a.running.Wait(); err != nil || a.handled.Load() != 2 {
+		a.running.Wait()
+		if err != nil || a.handled.Load() != 2 {
 			t.Errorf("the trigger received %d messages, want 2; error %v", a.handled.Load(), err)
 		}
 	})

@@ -76,7 +76,8 @@ func (a *account) start(function string, out io.Writer) *host.API {
 	if err != nil {
 		a.t.Error(err)
 	}
-	if c.AWS.HTTPClient, c.Background = a, a.running.Go; function == "consume" || function == "sqs" {
+	c.AWS.HTTPClient, c.Background = a, a.running.Go
+	if function == "consume" || function == "sqs" {
 		c = c.WithTargets(slog.Default())
 	}
 	return host.New(c, a.deps, out).API()
@@ -94,8 +95,11 @@ func (a *account) Do(r *http.Request) (*http.Response, error) {
 	if path.Base(path.Dir(r.URL.Path)) != "consume" {
 		time.Sleep(a.handling)
 		a.handled.Add(int64(len(e.Records)))
-	} else if time.Sleep(sending); !a.losing.Load() {
-		a.running.Go(func() { a.dispatch(*e.Trigger) })
+	} else {
+		time.Sleep(sending)
+		if !a.losing.Load() {
+			a.running.Go(func() { a.dispatch(*e.Trigger) })
+		}
 	}
 	return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
 }
@@ -138,7 +142,8 @@ func (a *account) want(h *host.API, request, body, part string) {
 
 func (a *account) hasHandled(n int64) {
 	a.t.Helper()
-	if a.running.Wait(); a.handled.Load() != n || a.reported.Load() != n {
+	a.running.Wait()
+	if a.handled.Load() != n || a.reported.Load() != n {
 		a.t.Fatalf("%d messages were handled and %d reported, want %d", a.handled.Load(), a.reported.Load(), n)
 	}
 }
@@ -151,7 +156,8 @@ func TestDispatcherWakeUps(t *testing.T) {
 	inAccount(t, func(t *testing.T, a *account) {
 		a.tick(billing(10))
 		began := time.Now()
-		if a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`); time.Since(began) >= sending {
+		a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
+		if time.Since(began) >= sending {
 			t.Error("the producer waited for the wake call")
 		}
 		a.hasHandled(1)
@@ -195,7 +201,8 @@ func TestDispatcherFitsMemorySize(t *testing.T) {
 			time.AfterFunc(time.Minute+15*time.Second, func() { first.Store(a.handled.Load()) })
 			a.tick(nil)
 			time.Sleep(time.Minute)
-			if a.hasHandled(9); first.Load() != want {
+			a.hasHandled(9)
+			if first.Load() != want {
 				t.Errorf("%s MiB: %d calls at once, want %d", memory, first.Load(), want)
 			}
 		})
@@ -207,7 +214,8 @@ func TestDispatchersHandOver(t *testing.T) {
 		a.handling = 25 * time.Second
 		a.tick(billing(1))
 		a.want(a.produce, "POST /messages", `{"messages":[{}`+strings.Repeat(",{}", 39)+`]}`, `"id"`)
-		if a.hasHandled(40); a.dispatchers.Load() <= 16 {
+		a.hasHandled(40)
+		if a.dispatchers.Load() <= 16 {
 			t.Errorf("%d dispatchers, which Lambda would not take for a loop", a.dispatchers.Load())
 		}
 	})

@@ -78,9 +78,11 @@ func (h *API) admitAtURL(ctx context.Context, event *events.APIGatewayV2HTTPRequ
 		return ctx, new(errorResponse(http.StatusNotFound, queue.CodeRouteNotFound, "no such route in the API"))
 	}
 	caller := urlCaller{arn: callerOf(event)}
-	if caller.admin = h.url.admins.Include(caller.arn); !caller.admin {
+	caller.admin = h.url.admins.Include(caller.arn)
+	if !caller.admin {
 		var rejection *events.APIGatewayV2HTTPResponse
-		if caller.records, rejection = h.grants.authorizeAtURL(ctx, caller.arn, method+" "+path); rejection != nil {
+		caller.records, rejection = h.grants.authorizeAtURL(ctx, caller.arn, method+" "+path)
+		if rejection != nil {
 			// A function URL has no access log.
 			h.Logger.InfoContext(ctx, "request rejected", "caller", caller.arn, "method", method, "route", h.url.routes[i].Pattern,
 				"status", rejection.StatusCode)
@@ -119,7 +121,8 @@ func identify(ctx context.Context, identity *wire.Identity) {
 	if !ok {
 		return
 	}
-	if identity.Name = caller.arn; caller.admin {
+	identity.Name = caller.arn
+	if caller.admin {
 		return
 	}
 	granted := slices.DeleteFunc(httpapi.Routes(), func(r httpapi.Route) bool {

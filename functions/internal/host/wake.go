@@ -28,7 +28,8 @@ type waker struct {
 
 func (c Config) waker(logger *slog.Logger) *waker {
 	w := &waker{lambda: invoke.New(c.AWS, c.LambdaURL), logger: logger, background: c.Background, leader: c.Leader}
-	if w.dispatcher.Store(&c.Dispatcher); w.background == nil {
+	w.dispatcher.Store(&c.Dispatcher)
+	if w.background == nil {
 		w.background = func(work func()) { work() }
 	}
 	return w

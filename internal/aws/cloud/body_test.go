@@ -40,7 +40,8 @@ func TestBodyReachesEOFAfterResponse(t *testing.T) {
 		"any client":    func() { _, _ = sts.NewFromConfig(cfg).GetCallerIdentity(ctx, nil) },
 	} {
 		service.body = nil
-		if call(); service.body == nil {
+		call()
+		if service.body == nil {
 			t.Fatalf("%s sent no body", name)
 		}
 		if _, err := io.Copy(io.Discard, service.body); err != nil {

@@ -36,7 +36,8 @@ func ParseAdmins(list string) (admins Admins, err error) {
 // its first part may be the name of another role.
 func splitAdmins(list string) (entries []string) {
 	for part := range strings.SplitSeq(list, ",") {
-		switch part = strings.TrimSpace(part); {
+		part = strings.TrimSpace(part)
+		switch {
 		case part == "":
 		case len(entries) == 0 || strings.HasPrefix(part, "arn:"):
 			entries = append(entries, part)

@@ -88,7 +88,8 @@ func (r request) do(ctx context.Context, config aws.Config, endpoint string, out
 func (r request) attempt(ctx context.Context, config aws.Config, endpoint string, out any) error {
 	failure := &queue.Error{Op: r.op, Subject: r.subject, Kind: queue.KindUnavailable}
 	resp, err := r.send(ctx, config, endpoint)
-	if failure.Err = err; err != nil {
+	failure.Err = err
+	if err != nil {
 		return failure
 	}
 	defer func() { _ = resp.Body.Close() }()

@@ -69,7 +69,8 @@ func pendingRanges(sub *record.Subscription, cur *record.Cursor, now queue.Milli
 	for _, claim := range cur.Claims {
 		for _, p := range claim.Parts {
 			r := pendingRange{OffsetRange: p.OffsetRange, state: PendingInFlight, attempts: claim.Attempt, reason: claim.Reason, until: p.Expires}
-			if r.claim = &claim; p.Expires <= now {
+			r.claim = &claim
+			if p.Expires <= now {
 				r.state, r.reason, r.until = PendingWaiting, cursors.ReasonClaimExpired, sub.RedeliverAt(claim.Attempt, p.Expires)
 			}
 			out = append(out, r)
@@ -80,7 +81,8 @@ func pendingRanges(sub *record.Subscription, cur *record.Cursor, now queue.Milli
 			OffsetRange: retry.OffsetRange, state: PendingWaiting, attempts: retry.Attempts, reason: cursors.RetryReason(&retry), until: retry.NotBefore,
 		}
 		// Messages that were skipped behind their key or deferred by fairness are stored as retries too.
-		if r.retry = &retry; retry.Attempts == 0 && retry.NotBefore <= now {
+		r.retry = &retry
+		if retry.Attempts == 0 && retry.NotBefore <= now {
 			r.state = PendingReady
 		}
 		out = append(out, r)

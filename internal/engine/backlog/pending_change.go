@@ -250,7 +250,8 @@ func (c *pendingChanger) unchangedReason(r *pendingRange, now queue.Millis) stri
 func (c *pendingChanger) changeAll(ctx context.Context) (next string, _ error) {
 	w := pendingWalk{s: c.s, sub: c.sub, now: c.s.Clock.Millis(), messagesLeft: math.MaxInt, rangesLeft: math.MaxInt}
 	if !c.req.DryRun {
-		if w.rangesLeft = maxChangedRanges; c.req.Action == ActionDeadLetter {
+		w.rangesLeft = maxChangedRanges
+		if c.req.Action == ActionDeadLetter {
 			w.messagesLeft = maxChangedDeadLetters
 		}
 	}

@@ -65,7 +65,8 @@ func TestFaultsDuringChangePending(t *testing.T) {
 				}
 				if err != nil {
 					again, againErr := f.TryChange(req)
-					if f.Must(againErr); again.Changed < tc.changed && !queue.Is(err, queue.KindOutcomeUnknown) {
+					f.Must(againErr)
+					if again.Changed < tc.changed && !queue.Is(err, queue.KindOutcomeUnknown) {
 						t.Errorf("messages were changed, but the error is %v", err)
 					}
 				}
@@ -118,7 +119,8 @@ func TestChangePendingRacesWithAConsumer(t *testing.T) {
 	run("a poison message that keeps failing", func(t *testing.T, f *consumetest.Fixture, seg *record.Segment, held []consumetest.Received) {
 		turns := 0
 		wantRacedChange(f, consumetest.RacedStore{Before: func() {
-			if turns++; turns <= 30 {
+			turns++
+			if turns <= 30 {
 				f.Release("a", held, consume.ReleaseOptions{})
 				held = f.Claim("a", 1)
 			}

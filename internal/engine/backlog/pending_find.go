@@ -70,7 +70,8 @@ func (c *segmentChange) changeInLeaves(ctx context.Context, wanted []record.Offs
 			return err
 		}
 		if len(absent) > 0 && cursors.MayHaveSplit(leaf, latest) {
-			if splits++; splits > maxOperatorConflicts {
+			splits++
+			if splits > maxOperatorConflicts {
 				return c.tooManyConflicts()
 			}
 			wanted = rangeset.Union(append(wanted, absent...))

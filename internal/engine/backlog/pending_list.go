@@ -105,7 +105,8 @@ func describeAll(ctx context.Context, v *logview.View, msgs []PendingMessage) (d
 	parallel.For(len(refs), func(r int) {
 		own := v.WithRefs(refs[r : r+1])
 		for _, i := range byRef[refs[r].Offset] {
-			if exists[i], errs[r] = describe(ctx, own, &msgs[i]); errs[r] != nil {
+			exists[i], errs[r] = describe(ctx, own, &msgs[i])
+			if errs[r] != nil {
 				return
 			}
 		}

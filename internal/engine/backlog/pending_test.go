@@ -260,7 +260,8 @@ func TestPendingAcrossSegmentsAndLeaves_Slow(t *testing.T) {
 		seen := make(map[queue.MessageID]bool)
 		listed := f.ListPending("", 97)
 		for i, msg := range listed {
-			if seen[msg.ID] = true; string(msg.Key) != fmt.Sprintf("%dk", msg.ID.Offset%keys) {
+			seen[msg.ID] = true
+			if string(msg.Key) != fmt.Sprintf("%dk", msg.ID.Offset%keys) {
 				t.Fatalf("ordering %q: message %v has the key %q", ordering, msg.ID, msg.Key)
 			}
 			if ordering == record.OrderingNone && int(msg.ID.Offset) != i%perSegment {
@@ -299,7 +300,8 @@ func TestAllEndsWhileConsumersClaim(t *testing.T) {
 	req := backlog.PendingChange{Topic: "a", Subscription: "sub", Action: backlog.ActionDeadLetter, All: true}
 	for _, want := range []uint64{1000, 200} {
 		res, err := f.Backlog().ChangePending(t.Context(), req)
-		if req.Cursor = res.Next; err != nil || res.Changed != want || (res.Next == "") != (want == 200) {
+		req.Cursor = res.Next
+		if err != nil || res.Changed != want || (res.Next == "") != (want == 200) {
 			t.Fatalf("got %+v and error %v, want %d changed", res, err, want)
 		}
 		f.Claim("a", 1000)

@@ -50,7 +50,8 @@ func (c *segmentChange) changeRecord(
 			stale = stale && after == cur
 			cur, wrote, conflicts, failures = after, wrote || after != cur, 0, 0
 		case conflict, errors.Is(err, move.ErrRelocated):
-			if conflicts++; conflicts > maxOperatorConflicts {
+			conflicts++
+			if conflicts > maxOperatorConflicts {
 				return nil, nil, c.tooManyConflicts()
 			}
 			if conflict {
@@ -62,7 +63,8 @@ func (c *segmentChange) changeRecord(
 			if queue.Is(err, queue.KindOutcomeUnknown) || queue.Is(err, queue.KindCanceled) {
 				c.uncertain, wrote, stale = append(c.uncertain, batch...), true, true
 			}
-			if failures++; !queue.Retryable(err) || queue.Is(err, queue.KindCanceled) || failures > cursors.MaxAttempts || !cursors.WaitToRetry(ctx, failures-1) {
+			failures++
+			if !queue.Retryable(err) || queue.Is(err, queue.KindCanceled) || failures > cursors.MaxAttempts || !cursors.WaitToRetry(ctx, failures-1) {
 				return nil, nil, err
 			}
 		}
@@ -82,7 +84,8 @@ func (c *segmentChange) remaining(wanted []record.OffsetRange) []record.OffsetRa
 // nextBatch returns wanted messages to which the action applies and which one update can change: those of one claim, or
 // all that are in no claim.
 func (c *segmentChange) nextBatch(cur *record.Cursor, wanted []record.OffsetRange, now queue.Millis) (batch []pendingRange) {
-	if cur = cmp.Or(cur, c.initial); cur == nil {
+	cur = cmp.Or(cur, c.initial)
+	if cur == nil {
 		return nil
 	}
 	ranges := pendingRanges(c.sub, cur, now)
@@ -168,7 +171,8 @@ func (c *segmentChange) selectDeadLetters(
 	sc := cursors.NewScanner(c.view, c.view.Now, cursors.Budget{MessagesLeft: limit})
 	for i := 0; i < len(batch) && !sc.Finished(); i++ {
 		r, sel := &batch[i], &cursors.Selection{Limit: limit}
-		if sc.Filter = nil; r.state == PendingReady {
+		sc.Filter = nil
+		if r.state == PendingReady {
 			sc.Filter = c.sub.Filter.Headers
 		}
 		next, err := sc.ScanRange(ctx, sel, r.OffsetRange)

@@ -150,7 +150,8 @@ func (w *pendingWalk) walkLeaves(ctx context.Context, seg *record.Segment) (fini
 			if finished, err := w.visitRecord(seg, leaf); err != nil || !finished {
 				return false, err
 			}
-			if w.leavesRead++; w.leavesRead >= maxWalkLeaves {
+			w.leavesRead++
+			if w.leavesRead >= maxWalkLeaves {
 				return false, nil
 			}
 		}
@@ -166,7 +167,8 @@ func (w *pendingWalk) visitRecord(seg *record.Segment, cur *record.Cursor) (fini
 	var chosen []pendingRange
 	finished = true
 	for _, r := range pendingRanges(w.sub, cur, w.now) {
-		if r.Lo, r.Hi = max(r.Lo, w.pos.offset), min(r.Hi, w.pos.end); r.Lo >= r.Hi || !w.selects(&r) {
+		r.Lo, r.Hi = max(r.Lo, w.pos.offset), min(r.Hi, w.pos.end)
+		if r.Lo >= r.Hi || !w.selects(&r) {
 			continue
 		}
 		if w.messagesLeft == 0 || w.rangesLeft == 0 {

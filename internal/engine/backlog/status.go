@@ -163,7 +163,8 @@ func (s *Service) countSegment(ctx context.Context, sub *record.Subscription, c 
 			ranges, st.Committed, st.upperBound = appendAsClaimable(ranges, unread), min(st.Committed, unread.Lo), true
 			break
 		}
-		if ranges = appendUnfinished(ranges, sub, leaf, v.Now); leaf.Due(sub) != 0 {
+		ranges = appendUnfinished(ranges, sub, leaf, v.Now)
+		if leaf.Due(sub) != 0 {
 			st.Committed = min(st.Committed, leaf.Committed)
 		}
 	}

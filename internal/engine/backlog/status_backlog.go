@@ -140,7 +140,8 @@ func (s *Service) oldestDueLeaf(ctx context.Context, sub *record.Subscription, c
 			return nil, err
 		}
 		if leaf != nil && leaf.Due(sub) != 0 && leaf.Due(sub) <= now && (oldest == nil || leaf.Committed < oldest.Committed) {
-			if oldest = leaf; leaf.Chain() == "" {
+			oldest = leaf
+			if leaf.Chain() == "" {
 				break // without chains, leaves are in offset order
 			}
 		}

@@ -34,7 +34,8 @@ func (e *ClockErrors) examine(c *segmentCount, now queue.Millis) {
 		if r.entry.until <= latest || r.existing == 0 {
 			continue
 		}
-		if e.HiddenUntil = max(e.HiddenUntil, r.entry.until); r.state == stateInFlight {
+		e.HiddenUntil = max(e.HiddenUntil, r.entry.until)
+		if r.state == stateInFlight {
 			e.Claimed += r.existing
 		} else {
 			e.Waiting += r.existing

@@ -133,7 +133,8 @@ func (e *Examination) eachMessage(
 			return false
 		}
 		run := record.OffsetRange{Lo: max(off, loc.Offset), Hi: min(r.Hi, loc.End())}
-		if off = run.Hi; run.Lo >= run.Hi || c.view.Unavailable(loc.Ref, e.Now) {
+		off = run.Hi
+		if run.Lo >= run.Hi || c.view.Unavailable(loc.Ref, e.Now) {
 			continue
 		}
 		entries, err := c.view.IndexEntries(ctx, loc, run)
@@ -178,7 +179,8 @@ func (e *Examination) blockedKeys(ctx context.Context, isFailing func(*unfinishe
 	undrained := make(map[queue.SegmentID]*position)
 	for _, c := range segments {
 		if holder, waits := waitsForAncestor(c, undrained); waits && !cursors.RoundRobin(e.sub) {
-			if undrained[c.seg.ID] = holder; holder != nil {
+			undrained[c.seg.ID] = holder
+			if holder != nil {
 				sc.block(holder, c.status.Ready)
 				sc.HoldsSuccessors = true
 			}
@@ -194,7 +196,8 @@ func (e *Examination) blockedKeys(ctx context.Context, isFailing func(*unfinishe
 			sc.Partial = sc.Partial || !complete
 		}
 	}
-	if sc.Holders = uint64(len(sc.holders)); sc.first != nil {
+	sc.Holders = uint64(len(sc.holders))
+	if sc.first != nil {
 		sc.Holder, sc.HolderFailures = sc.first.describe(ctx), sc.first.in.failures()
 	}
 	return new(sc.BlockedKeys)

@@ -332,7 +332,8 @@ func (g *receiptGroup) report(errs []error, before *record.Cursor, settled []rec
 	settled = rangeset.Union(append(settled, g.released...))
 	for i, pos := range g.positions {
 		r := &g.receipts[i]
-		if errs[pos] = err; err == nil && !rangeset.Covers(settled, record.OffsetRange{Lo: r.Lo, Hi: r.Hi}) {
+		errs[pos] = err
+		if err == nil && !rangeset.Covers(settled, record.OffsetRange{Lo: r.Lo, Hi: r.Hi}) {
 			errs[pos] = claimLost(r)
 		}
 	}

@@ -50,7 +50,8 @@ func (s *Service) settleInLeaves(
 		part := *g
 		part.leaf, part.inLeaf, part.ranges = leaf.Leaf, leaf.Claims[g.claim], rangeset.Intersect(pending, covered)
 		leafBefore, settledInLeaf, err := f(ctx, &part)
-		if g.released = part.released; err != nil {
+		g.released = part.released
+		if err != nil {
 			return before, settled, err
 		}
 		if cursors.MayHaveSplit(leaf, leafBefore) {
@@ -60,7 +61,8 @@ func (s *Service) settleInLeaves(
 			if leafBefore != nil {
 				kept = append(kept, leafBefore.LeafRange())
 			}
-			if covered = rangeset.Intersect(covered, kept); len(rangeset.Intersect(pending, covered)) == 0 {
+			covered = rangeset.Intersect(covered, kept)
+			if len(rangeset.Intersect(pending, covered)) == 0 {
 				conflicts++
 				continue
 			}

@@ -108,7 +108,8 @@ func TestSettleRacesWithASplit(t *testing.T) {
 							return false
 						}
 						raced = true
-						if splitAt(f, sub, seg, race.offset); race.deleteLeaf {
+						splitAt(f, sub, seg, race.offset)
+						if race.deleteLeaf {
 							f.Ack("a", held[:1])
 						}
 						return true

@@ -120,7 +120,8 @@ func retriesLike(cur *record.Cursor, template *record.Retry) []record.OffsetRang
 	var out []record.OffsetRange
 	for _, r := range cur.Retries {
 		want := *template
-		if want.OffsetRange = r.OffsetRange; r == want {
+		want.OffsetRange = r.OffsetRange
+		if r == want {
 			out = append(out, r.OffsetRange)
 		}
 	}

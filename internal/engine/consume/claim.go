@@ -155,7 +155,8 @@ func (s *Service) poll(
 
 // scanTopic promotes delayed messages that are due, and claims from the topic's segments.
 func (c *claimPass) scanTopic(ctx context.Context) {
-	if c.noteRateLimit(c.s.Rates.EmptyUntil(c.sub, ratelimit.Total, c.now)); c.atRateLimit || c.paused() {
+	c.noteRateLimit(c.s.Rates.EmptyUntil(c.sub, ratelimit.Total, c.now))
+	if c.atRateLimit || c.paused() {
 		return
 	}
 	if c.m.Topic.NeedsPromotion(c.now) {

@@ -61,7 +61,8 @@ func (c *claimPass) inlineBorrowed(fetches []claimFetch) {
 	slices.SortFunc(borrowed, func(a, b *claimFetch) int { return cmp.Compare(a.Run.Lo, b.Run.Lo) })
 	bytesLeft := min(c.s.Views.MaxInlineBytes, queue.DefaultClaimBytes)
 	for i, f := range borrowed {
-		if bytesLeft -= f.Run.Bytes; bytesLeft >= 0 || i == 0 {
+		bytesLeft -= f.Run.Bytes
+		if bytesLeft >= 0 || i == 0 {
 			f.ForceInline = true
 		} else {
 			f.Err = &queue.Error{

@@ -173,7 +173,8 @@ func (g *claimGroup) continueGroup(ctx context.Context, cand *candidate, leaf *r
 	ahead := 0 // the key's messages in this response, if they count against a limit
 	for holder.req.isFIFO(holder.sub) && !holder.Satisfied() && leaf != nil && holder.holdsAll(leaf) {
 		if limit := g.sub.MaxInFlightPerKey; limit > 0 {
-			if ahead += rangeset.Len(cursors.UnfinishedIn(leaf)); ahead >= limit {
+			ahead += rangeset.Len(cursors.UnfinishedIn(leaf))
+			if ahead >= limit {
 				return nil
 			}
 		}

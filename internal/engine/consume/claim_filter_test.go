@@ -60,7 +60,8 @@ func TestFilterAppliesToClaimsPeeksStatusAndTransfers(t *testing.T) {
 				return transfer.Destination{Topic: m}, nil
 			},
 		})
-		if f.WantNoErrors("transfer", nil, err); redrive.Moved != 3 {
+		f.WantNoErrors("transfer", nil, err)
+		if redrive.Moved != 3 {
 			t.Errorf("a redrive would move %d messages, want 3", redrive.Moved)
 		}
 
@@ -109,14 +110,16 @@ func TestFilterWithRareMatchesHasBoundedCost_Slow(t *testing.T) {
 				f.Restart()
 				calls := countOps(f, func() {
 					got, err := f.Service.Claim(t.Context(), req)
-					if found = len(got.Deliveries) > 0; err != nil || got.More == found {
+					found = len(got.Deliveries) > 0
+					if err != nil || got.More == found {
 						t.Fatalf("got %+v, %v; want either deliveries or More", got, err)
 					}
 					if found {
 						f.Ack("a", consumetest.Messages(t, got.Deliveries))
 					}
 				})
-				if t.Log(calls, "store calls"); calls > 1100 {
+				t.Log(calls, "store calls")
+				if calls > 1100 {
 					t.Errorf("got %d store calls, want at most 1100", calls)
 				}
 			}

@@ -293,7 +293,8 @@ func TestCoalescedAcksShareOneUpdate(t *testing.T) {
 			for i := range held {
 				wg.Go(func() {
 					got, err := f.Service.Ack(t.Context(), "a", "sub", consumetest.Receipts(held[i:i+1]))
-					if errs[i] = err; err == nil {
+					errs[i] = err
+					if err == nil {
 						errs[i] = got[0]
 					}
 				})

@@ -204,7 +204,8 @@ func (s *Service) planHandoff(poll *idlePoll, op *record.Append) *plan {
 	}
 	bytesLeft := pass.BytesLeft
 	for i := range op.Refs {
-		if bytesLeft -= op.Refs[i].Bytes; bytesLeft < 0 || op.Refs[i].PartlyExpired(pass.now) {
+		bytesLeft -= op.Refs[i].Bytes
+		if bytesLeft < 0 || op.Refs[i].PartlyExpired(pass.now) {
 			return nil // the plan would read the index of a batch that is not stored yet
 		}
 	}

@@ -225,7 +225,8 @@ func TestHotKeyDoesNotBlockOthersOrFillTheCursor(t *testing.T) {
 	}
 	for cold := 2; cold < batches/5; {
 		got := f.Claim("a", 10)
-		if cold += len(got); len(got) == 0 {
+		cold += len(got)
+		if len(got) == 0 {
 			t.Fatalf("got %d messages of other keys, want %d", cold, batches/5)
 		}
 	}
@@ -238,7 +239,8 @@ func TestHotKeyDoesNotBlockOthersOrFillTheCursor(t *testing.T) {
 	}
 	for i := 1; i < 10; i++ {
 		f.Ack("a", hot)
-		if hot = f.Claim("a", 1); len(hot) != 1 {
+		hot = f.Claim("a", 1)
+		if len(hot) != 1 {
 			t.Fatalf("hot message %d was not delivered after the ack of the previous one", i)
 		}
 	}

@@ -86,7 +86,8 @@ func (g *claimGroup) claimDueLeaves(ctx context.Context, cand *candidate) error 
 		redeliveries := q
 		redeliveries.From, cand.retriesOnly = afterDeferredLeaves(), true
 		err := g.searchLeafIndex(ctx, cand, redeliveries)
-		if cand.retriesOnly = false; err != nil {
+		cand.retriesOnly = false
+		if err != nil {
 			return err
 		}
 	}
@@ -304,7 +305,8 @@ func (g *claimGroup) claimChain(ctx context.Context, cand *candidate, d *dueLeaf
 	}
 	if dueAt <= g.now && g.MessagesLeft == wanted {
 		// A chain that yielded nothing keeps its place, unless so many do that they would hide the others.
-		if cand.emptyLeaves++; cand.emptyLeaves <= cursors.MaxDueLeaves/2 {
+		cand.emptyLeaves++
+		if cand.emptyLeaves <= cursors.MaxDueLeaves/2 {
 			return nil
 		}
 	}

@@ -199,7 +199,8 @@ func (s *Service) writeAcks(ctx context.Context, id cursorID, g *receiptGroup, a
 		return
 	}
 	p := &plan{sub: g.sub, seg: g.seg, cur: cur, update: cursors.EmptyUpdate(cur)}
-	if p.planAcks(acks); !p.hasChanges() {
+	p.planAcks(acks)
+	if !p.hasChanges() {
 		return
 	}
 	if _, err := s.Meta.Apply(ctx, p.update); err == nil {

@@ -118,7 +118,8 @@ func (s *Service) finishAcks(ctx context.Context, req *claimRequest, acks *piggy
 	}
 	results, err := s.Ack(ctx, req.topic, req.subscription, rest)
 	for i, pos := range positions {
-		if errs[pos] = err; err == nil {
+		errs[pos] = err
+		if err == nil {
 			errs[pos] = results[i]
 		}
 		errs[pos] = queue.Unsure(errs[pos], acks.unconfirmed)

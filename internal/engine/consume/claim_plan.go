@@ -195,7 +195,8 @@ func (p *plan) blockKeys(ctx context.Context, sc *cursors.Scanner) error {
 	if p.cur.Leaf == "" && p.cur.Leaves.End != 0 {
 		sc.ChainSegments = []queue.SegmentID{p.seg.ID}
 	}
-	if sc.ChainSegments = append(sc.ChainSegments, p.ancestors.withLeaves...); len(sc.ChainSegments) > 0 {
+	sc.ChainSegments = append(sc.ChainSegments, p.ancestors.withLeaves...)
+	if len(sc.ChainSegments) > 0 {
 		sc.ChainChecked = make(map[logview.KeyHash]bool)
 	}
 	if sc.SingleKey && (cursors.RoundRobin(sub) || sub.MaxInFlightPerKey > 0) {

@@ -35,7 +35,8 @@ func (g *claimGroup) claimWithinRate(ctx context.Context, cand *candidate) error
 		wanted := g.MessagesLeft
 		switch err := g.claimAllowance(ctx, cand); {
 		case errors.Is(err, errTokensTaken): // not counted in g.conflicts, because more segments would not help
-			if conflicts++; conflicts > 2 && !cursors.WaitToRetry(ctx, conflicts-2) {
+			conflicts++
+			if conflicts > 2 && !cursors.WaitToRetry(ctx, conflicts-2) {
 				return meta.Canceled(ctx, "claim")
 			}
 		case err != nil, !cand.allowance.Truncated, g.Satisfied(), g.MessagesLeft == wanted:

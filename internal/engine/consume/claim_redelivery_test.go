@@ -399,7 +399,8 @@ func TestExpiredClaimsBackOff(t *testing.T) {
 							continue // the consumer is dead
 						}
 						for _, g := range with {
-							if acked[g.Offset]++; tc.ordering == record.OrderingKey && g.Offset%10 == poison && len(came) <= len(tc.want) {
+							acked[g.Offset]++
+							if tc.ordering == record.OrderingKey && g.Offset%10 == poison && len(came) <= len(tc.want) {
 								t.Fatalf("message %d was delivered before message %d of its key was done", g.Offset, poison)
 							}
 						}
@@ -492,7 +493,8 @@ func TestStayVisibleCountsDeliveriesWithoutHiding(t *testing.T) {
 		var got []consumetest.Received
 		for attempt := range uint32(3) {
 			got = f.ClaimWith(consume.ClaimRequest{Topic: "a", StayVisible: true})
-			if consumetest.WantOffsets(t, kind, got, 0, 1, 2, 3); got[0].Attempt != attempt+1 {
+			consumetest.WantOffsets(t, kind, got, 0, 1, 2, 3)
+			if got[0].Attempt != attempt+1 {
 				t.Errorf("%s: attempt %d, want %d", kind, got[0].Attempt, attempt+1)
 			}
 		}
@@ -501,7 +503,8 @@ func TestStayVisibleCountsDeliveriesWithoutHiding(t *testing.T) {
 
 		f.Send(m, "b1")
 		f.Flood(m, "a", 50) // so that one claim makes several updates
-		if got = f.ClaimWith(consume.ClaimRequest{Topic: "a", StayVisible: true}); len(pick(got, "b1")) != 1 {
+		got = f.ClaimWith(consume.ClaimRequest{Topic: "a", StayVisible: true})
+		if len(pick(got, "b1")) != 1 {
 			t.Errorf("%s: got %v, want b1 exactly once", kind, consumetest.Offsets(got))
 		}
 	}
@@ -530,7 +533,8 @@ func TestManyKeysInFlight_Slow(t *testing.T) {
 			recs[i].Key = fmt.Append(nil, n+i, "k")
 		}
 		f.AddRecords(m.Open[0], false, recs)
-		if held = append(held, f.Claim("a", each)); len(held[n/each]) != each {
+		held = append(held, f.Claim("a", each))
+		if len(held[n/each]) != each {
 			t.Fatalf("got %d messages with %d in flight, want %d", len(held[n/each]), n, each)
 		}
 	}

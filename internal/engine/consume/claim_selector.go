@@ -176,7 +176,8 @@ func probeWindow(ranges []record.OffsetRange, first bool) (window []record.Offse
 		} else {
 			r.Lo = r.Hi - queue.Offset(n)
 		}
-		if window, left = append(window, r), left-n; left == 0 {
+		window, left = append(window, r), left-n
+		if left == 0 {
 			break
 		}
 	}

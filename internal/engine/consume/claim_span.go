@@ -85,7 +85,8 @@ func (s *Service) probeCandidatesIn(ctx context.Context, m *topics.Map, sub *rec
 	var found []ProbeCandidate
 	waiting := 0
 	add := func(r record.OffsetRange, failed bool) {
-		if r.Lo = max(r.Lo, v.Start); r.Lo < r.Hi {
+		r.Lo = max(r.Lo, v.Start)
+		if r.Lo < r.Hi {
 			found, waiting = append(found, ProbeCandidate{Span{seg.ID, r}, r.Len(), failed}), waiting+r.Len()
 		}
 	}
@@ -158,7 +159,8 @@ func retryAt(cur *record.Cursor, off queue.Offset) (record.Retry, bool) {
 // claimSpanFromLeaves claims from the leaves that may have messages of a span. Like probeNewestLeaves, it leaves the
 // index alone.
 func (g *claimGroup) claimSpanFromLeaves(ctx context.Context, cand *candidate, span record.OffsetRange) error {
-	if span.Hi = min(span.Hi, cand.cur.Leaves.End); span.Lo >= span.Hi {
+	span.Hi = min(span.Hi, cand.cur.Leaves.End)
+	if span.Lo >= span.Hi {
 		return nil
 	}
 	if g.sub.TracksKeys() {

@@ -160,7 +160,8 @@ func TestIsolatedRedeliveryDoesNotReadAllLeaves_Slow(t *testing.T) {
 	for range 2 {
 		for left := 2000; left > 0; {
 			got := len(f.Claim("a", 1))
-			if left -= got; got == 0 {
+			left -= got
+			if got == 0 {
 				t.Fatalf("got an empty claim with %d messages left", left)
 			}
 		}

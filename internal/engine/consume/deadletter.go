@@ -34,7 +34,8 @@ func (g *claimGroup) deadLetterExhausted(ctx context.Context, cand *candidate) (
 	from := move.Source{Map: g.m, Subscription: g.sub, Segment: cand.seg, Cursor: cand.cur.Key(), View: cand.view}
 	moves := 0
 	cur, err := g.s.deadLetter(ctx, from, cand.cur, func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
-		if moves++; moves > maxMovesPerClaim {
+		moves++
+		if moves > maxMovesPerClaim {
 			return nil, nil, nil
 		}
 		return planExhausted(ctx, from, cur, g.now, limit)
@@ -146,7 +147,8 @@ func (s *Service) deadLetter(
 			conflicts++
 		case conditionFailed:
 			conflicts++
-			if cur = cursors.Current(failed); cur == nil {
+			cur = cursors.Current(failed)
+			if cur == nil {
 				return nil, nil
 			}
 		case queue.Is(err, queue.KindTooLarge) && limit > 1:

@@ -354,7 +354,8 @@ func TestDeadLetteringRollsAFullTail(t *testing.T) {
 		for len(left) > 0 && failed == nil {
 			chunk := left[:min(20, len(left))]
 			errs, err := f.Service.Release(t.Context(), "a", "sub", consumetest.Receipts(chunk), consume.ReleaseOptions{DeadLetter: true})
-			if failed = errors.Join(append(errs, err)...); failed == nil {
+			failed = errors.Join(append(errs, err)...)
+			if failed == nil {
 				left = left[len(chunk):]
 			}
 		}

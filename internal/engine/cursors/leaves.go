@@ -89,7 +89,8 @@ func (s *Store) SplitFirstRecord(
 			return first, now, err
 		}
 		update, leaves := before.SplitKeys(keys, maxBytes)
-		if first = s.writeSplit(ctx, sub, before, update, leaves); first == before {
+		first = s.writeSplit(ctx, sub, before, update, leaves)
+		if first == before {
 			break
 		}
 		now = max(now, s.nextTurn(sub, now))
@@ -167,7 +168,8 @@ func keysToMove(
 	moved := make(map[record.Chain][]record.OffsetRange)
 	for records := 1; len(chains) > 0 && len(moved) < maxNewChains; chains = chains[1:] {
 		offsets := rangeset.Union(ranges[chains[0]])
-		if records += 3 + len(offsets)/rangesPerLeaf; len(moved) > 0 && records > maxNewRecords {
+		records += 3 + len(offsets)/rangesPerLeaf
+		if len(moved) > 0 && records > maxNewRecords {
 			break
 		}
 		moved[record.ChainOf(chains[0])] = offsets

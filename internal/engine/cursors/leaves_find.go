@@ -42,7 +42,8 @@ func (s *Store) FindLeaf(
 		if err != nil {
 			return nil, nil, err
 		}
-		if done.Hi = leafEnd; next != nil {
+		done.Hi = leafEnd
+		if next != nil {
 			done.Hi = next.LeafRange().Lo
 		}
 	}
@@ -118,7 +119,8 @@ func (s *Store) CountInChain(ctx context.Context, sub *record.Subscription, seg 
 		if err != nil {
 			return 0, err
 		}
-		if n += WindowShare(sub, leaf); n >= KeyWindow(sub) {
+		n += WindowShare(sub, leaf)
+		if n >= KeyWindow(sub) {
 			break
 		}
 	}

@@ -141,7 +141,8 @@ func MergeRetries(retries []record.Retry) []record.Retry {
 	for _, r := range retries {
 		if n := len(out); n > 0 && !r.Isolate && out[n-1].Hi == r.Lo {
 			same := r
-			if same.OffsetRange = out[n-1].OffsetRange; same == out[n-1] {
+			same.OffsetRange = out[n-1].OffsetRange
+			if same == out[n-1] {
 				out[n-1].Hi = r.Hi
 				continue
 			}

@@ -164,7 +164,8 @@ func (sc *Scanner) ReachedTo() queue.Offset {
 // ScanRange adds messages of r to sel, or selects none if sel is nil. If the scanner tracks keys, every message that it
 // does not select blocks its key. It returns where it stopped: at the end of r or of the segment, or at a limit.
 func (sc *Scanner) ScanRange(ctx context.Context, sel *Selection, r record.OffsetRange) (next queue.Offset, err error) {
-	if r.Hi = min(r.Hi, sc.Until); !sc.TracksKeys() {
+	r.Hi = min(r.Hi, sc.Until)
+	if !sc.TracksKeys() {
 		r.Lo = max(r.Lo, sc.From)
 	}
 	for r.Lo < r.Hi && !sc.Finished() && (sc.TracksKeys() || sc.allowed(sel) > 0) {

@@ -53,7 +53,8 @@ func TestPromoteStopsNearItsQuota(t *testing.T) {
 	for total, want := 0, 10; total < n; want *= 3 {
 		before := f.stores.Meter.Snapshot()
 		got, next, err := f.Promote(t.Context(), f.open(t), f.stores.Millis(), want)
-		if total += got; err != nil || got < min(want, n-total) || got > want+scanSize+probeSize || isDue(next, f.stores.Millis()) != (total < n) {
+		total += got
+		if err != nil || got < min(want, n-total) || got > want+scanSize+probeSize || isDue(next, f.stores.Millis()) != (total < n) {
 			t.Errorf("want %d: promoted %d, %d in total, next %v, %v", want, got, total, next, err)
 		}
 		// Each scan costs a query, a head read and a transaction. The probe and the two reads of the map come on top.

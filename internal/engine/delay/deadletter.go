@@ -123,7 +123,8 @@ func (v *deadLetterMover) nextChunk(w *dueEntry) *chunk {
 	if len(runs) == 0 {
 		return c
 	}
-	if c.ops = append(c.ops, record.PutGarbage(v.now, s.IDs, c.dropped...)); e.Ref.Expired(v.now) || v.topic.Topic.Purged(e) {
+	c.ops = append(c.ops, record.PutGarbage(v.now, s.IDs, c.dropped...))
+	if e.Ref.Expired(v.now) || v.topic.Topic.Purged(e) {
 		return c
 	}
 	for _, to := range v.targets {

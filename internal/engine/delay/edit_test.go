@@ -176,7 +176,8 @@ func TestInvalidEditIsRejected(t *testing.T) {
 			_, err := f.Edit(t.Context(), topicName, ids[0], c.edit)
 			teststore.WantCode(t, err, c.code)
 			var e *queue.Error
-			if errors.As(err, &e); e == nil || e.Field != c.field {
+			errors.As(err, &e)
+			if e == nil || e.Field != c.field {
 				t.Errorf("%v, want field %s", err, c.field)
 			}
 		})
@@ -348,7 +349,8 @@ func TestListPages(t *testing.T) {
 					t.Error("got a body that was not requested")
 				}
 			}
-			if cursor = next; cursor == "" {
+			cursor = next
+			if cursor == "" {
 				break
 			}
 			if len(page) != limit {

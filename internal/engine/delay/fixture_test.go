@@ -257,7 +257,8 @@ func (f *fixture) waiting(t teststore.TB) []Message {
 			t.Fatal(err)
 		}
 		out = append(out, page...)
-		if cursor = next; cursor == "" {
+		cursor = next
+		if cursor == "" {
 			break
 		}
 	}

@@ -309,7 +309,8 @@ func (s *Service) tally(ctx context.Context, m *topics.Map, q meta.Range, limit 
 				t.bytes += waitingBytes(d)
 				t.first, t.last = cmp.Or(t.first, d.Visible), d.Visible
 			}
-			if t.more = t.messages >= limit || purged > limit; t.more {
+			t.more = t.messages >= limit || purged > limit
+			if t.more {
 				return t, nil
 			}
 		}

@@ -84,7 +84,8 @@ func (p *promotion) run(ctx context.Context) error {
 		switch err := p.promoteEntries(ctx, found.due); {
 		case errors.Is(err, errReread):
 			// Read from the same position. The entries that were promoted are no longer there.
-			if rereads++; p.promoted > before {
+			rereads++
+			if p.promoted > before {
 				rereads = 0
 			}
 			if rereads > maxAttempts {

@@ -24,7 +24,8 @@ func (s *Service) Seal(ctx context.Context, name string, deadLetter bool) (topic
 	if err != nil {
 		return topics.Status{}, err
 	}
-	if s.Hub.Signal(st.ID()); st.Topic.Pending == "" {
+	s.Hub.Signal(st.ID())
+	if st.Topic.Pending == "" {
 		return st, nil
 	}
 	_, _, err = s.drain(ctx, st.Map, quota{})

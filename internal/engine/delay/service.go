@@ -86,7 +86,8 @@ func (s *Service) ScanAll(ctx context.Context) (Scan, error) {
 	for {
 		scan = Scan{Promoted: scan.Promoted}
 		n, err := s.eachTopic(ctx, func(id queue.TopicID, name string) (int, error) { return s.scanTopic(ctx, id, name, &scan) })
-		if scan.Promoted += n; !isDue(scan.Next, s.Clock.Millis()) {
+		scan.Promoted += n
+		if !isDue(scan.Next, s.Clock.Millis()) {
 			return scan, err
 		}
 	}

@@ -73,7 +73,8 @@ func (t *DueTracker) observe(op meta.Op) {
 func (t *DueTracker) noteDue(topic queue.TopicID, at queue.Millis) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if at = earlier(t.due[topic], at); at != 0 {
+	at = earlier(t.due[topic], at)
+	if at != 0 {
 		t.due[topic] = at
 	}
 }

@@ -46,7 +46,8 @@ func (s *Service) readRateUsage(ctx context.Context, e *backlog.Examination, f *
 	defer cancel()
 	var keys []*backlog.ReadyKey
 	if sub.RateLimitPerKey.IsSet() {
-		if keys = e.ReadyKeys(indexCtx); len(keys) > 2*sampledKeys {
+		keys = e.ReadyKeys(indexCtx)
+		if len(keys) > 2*sampledKeys {
 			keys = slices.Delete(keys, sampledKeys, len(keys)-sampledKeys)
 		}
 	}
@@ -82,7 +83,8 @@ func usageOfKeys(ctx context.Context, keys []*backlog.ReadyKey, usage map[uint64
 		case now.Sub(k.Since) < IdleAfter:
 		case bucket.Saturated:
 			r.Keys++
-			if r.Messages += k.Ready; k.Ready > r.MostOfOneKey {
+			r.Messages += k.Ready
+			if k.Ready > r.MostOfOneKey {
 				largest, r.MostOfOneKey = k, k.Ready
 			}
 		case !k.Blocked:

@@ -123,7 +123,8 @@ func (d diagnosis) deadLetterUnusable() *wire.Problem {
 	}
 	switch d.DeadLetterBlock {
 	case topics.DeadLetterDeleted:
-		if state = "was deleted"; visible {
+		state = "was deleted"
+		if visible {
 			p.Action, p.Command = "Create the topic again, or set another one.", commandLine("topic create", []string{d.DeadLetterName})
 		}
 	case topics.DeadLetterFenced:

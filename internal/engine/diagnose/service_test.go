@@ -174,7 +174,8 @@ func TestDeadConsumer(t *testing.T) {
 		f.want() // another consumer may be about to take over
 		f.Advance(10 * time.Second)
 		report := f.want("error no_consumer 3")
-		if f.wantMessage(report.Inspection.Oldest, "0 a waiting 1 the claim expired"); report.Expired != 2 {
+		f.wantMessage(report.Inspection.Oldest, "0 a waiting 1 the claim expired")
+		if report.Expired != 2 {
 			t.Errorf("got %d messages in expired claims, want 2", report.Expired)
 		}
 	})
@@ -330,7 +331,8 @@ func TestBackoff(t *testing.T) {
 		f.fail("timeout")
 		report := f.want("warning backoff 1")
 		failing := report.MessageOf(wire.ProblemBackoff)
-		if f.wantMessage(failing, "1 a waiting 1 timeout"); failing.NextAttempt != f.Millis().Add(time.Hour) {
+		f.wantMessage(failing, "1 a waiting 1 timeout")
+		if failing.NextAttempt != f.Millis().Add(time.Hour) {
 			t.Errorf("got the next attempt at %s, want it in an hour", failing.NextAttempt)
 		}
 	})

@@ -56,7 +56,8 @@ func (s *Service) Peek(ctx context.Context, req PeekRequest) (Peeked, error) {
 			page.Next = queue.MessageID{Segment: seg.ID}.String()
 			return page, nil
 		}
-		if sc.View = s.Views.NewView(m, seg, sc.Now); req.Subscription != "" {
+		sc.View = s.Views.NewView(m, seg, sc.Now)
+		if req.Subscription != "" {
 			sc.View.ForReader(req.Subscription)
 		}
 		if err := sc.View.LoadHead(ctx); err != nil {
@@ -318,7 +319,8 @@ func (s *Service) successors(ctx context.Context, m *topics.Map, seg *record.Seg
 	if err != nil {
 		return nil, err
 	}
-	if seg, err = m.Find(ctx, seg.ID); seg == nil {
+	seg, err = m.Find(ctx, seg.ID)
+	if seg == nil {
 		return nil, err
 	}
 	return seg.Successors, nil

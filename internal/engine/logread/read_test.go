@@ -171,18 +171,21 @@ func TestRecordsReadsASegmentAsALog(t *testing.T) {
 	if got.Next != 7 || got.End {
 		t.Errorf("Next = %d and End = %v, want 7 and false", got.Next, got.End)
 	}
-	if got, ms = read(7, 10); len(ms) != 0 || got.Next != 7 {
+	got, ms = read(7, 10)
+	if len(ms) != 0 || got.Next != 7 {
 		t.Errorf("at the end: got %v and Next %d, want nothing and 7", ms, got.Next)
 	}
 	_, err := f.LogRead().Records(t.Context(), logread.RecordsRequest{Topic: "a", Segment: seg.ID, Offset: 8})
 	teststore.WantCode(t, err, queue.CodeInvalidArgument)
 	f.Truncate(seg, 2)
-	if _, ms = read(0, 1); len(ms) != 1 || ms[0].Offset != 2 {
+	_, ms = read(0, 1)
+	if len(ms) != 1 || ms[0].Offset != 2 {
 		t.Errorf("read from a truncated offset: got %v, want message 2", ms)
 	}
 	f.Add(seg, true, consumetest.Numbered(2)...)
 	damage[f.ObjectOf(seg, 7)] = consumetest.Gone
-	if got, ms = read(2, 10); len(ms) != 3 || got.Next != 7 {
+	got, ms = read(2, 10)
+	if len(ms) != 3 || got.Next != 7 {
 		t.Errorf("before a damaged message: got %v and Next %d, want 3 messages and 7", ms, got.Next)
 	}
 	_, err = f.LogRead().Records(t.Context(), logread.RecordsRequest{Topic: "a", Segment: seg.ID, Offset: 7})

@@ -112,7 +112,8 @@ func (q *searcher) page(ctx context.Context, m *topics.Map, req *PeekRequest) (p
 	// The scanner serves only to count the page's messages and bytes, as it does for any other read.
 	sc, sel := q.s.newReadScanner(nil, limit, req.BodyBytes), &cursors.Selection{Limit: limit}
 	q.visit = func(match logview.Run) bool {
-		if match.Bytes = sc.Charge(match.Bytes, 1, true); sc.Fitting(sel, match.Bytes) == 0 {
+		match.Bytes = sc.Charge(match.Bytes, 1, true)
+		if sc.Fitting(sel, match.Bytes) == 0 {
 			return false
 		}
 		sc.Add(sel, match)
@@ -245,7 +246,8 @@ func (q *searcher) searchRange(ctx context.Context, v *logview.View, r record.Of
 		inRef.Hi = min(inRef.Hi, inRef.Lo+queue.Offset(q.budgetLeft))
 		r.Lo = q.searchRef(v, loc, indexes[logview.LocationOf(loc.Ref)], inRef)
 		q.examined += uint64(r.Lo - inRef.Lo)
-		if q.budgetLeft -= int(r.Lo - inRef.Lo); q.needsIndex(v, loc.Ref) {
+		q.budgetLeft -= int(r.Lo - inRef.Lo)
+		if q.needsIndex(v, loc.Ref) {
 			q.readsLeft -= 1 + int(loc.Ref.Prefix/indexBytesPerRead)
 		}
 	}

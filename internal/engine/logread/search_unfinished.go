@@ -108,7 +108,8 @@ func (q *searcher) searchUnfinished(ctx context.Context, v *logview.View, seg *r
 // search may read.
 func (q *searcher) readLeaves(ctx context.Context, cur *record.Cursor) (unfinished []record.OffsetRange, complete bool, _ error) {
 	for leaf, err := range q.s.Cursors.AllLeaves(ctx, cur) {
-		if q.leavesLeft--; err != nil || q.leavesLeft < 0 {
+		q.leavesLeft--
+		if err != nil || q.leavesLeft < 0 {
 			return nil, false, err
 		}
 		unfinished = append(unfinished, cursors.UnfinishedIn(leaf)...)

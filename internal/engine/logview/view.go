@@ -49,7 +49,8 @@ type View struct {
 func (s *Reader) NewView(m *topics.Map, seg *record.Segment, now queue.Millis) *View {
 	v := &View{s: s, Map: m, ID: seg.ID, Now: now, Retention: m.Topic.Config.Retention}
 	start := m.Topic.Start.At(seg.ID, seg.Epoch).Offset
-	if v.NeedsHead = start == queue.MaxOffset || m.Inherits(seg.Epoch); !v.NeedsHead {
+	v.NeedsHead = start == queue.MaxOffset || m.Inherits(seg.Epoch)
+	if !v.NeedsHead {
 		v.Start = max(start, s.head(seg.ID).start)
 	}
 	return v
@@ -134,7 +135,8 @@ func (v *View) Locate(ctx context.Context, off queue.Offset) (loc segment.Locate
 			// A truncation may have deleted the page after the head was read. Only a new read of the head can show
 			// that.
 			old := v.Head
-			if v.Head = nil; v.LoadHead(ctx) != nil {
+			v.Head = nil
+			if v.LoadHead(ctx) != nil {
 				v.Head = old
 			} else if off >= v.Start && off < v.Head.TailFirst && !writtenByNewerVersion(err) {
 				loc, err = v.s.Log.LostRef(ctx, v.Head, off)
@@ -244,7 +246,8 @@ func (s *Reader) readIndexEntries(
 func (s *Reader) ReadIndex(ctx context.Context, loc segment.Located) (_ *batch.Index, current segment.Located, moved bool, _ error) {
 	index, _, err := s.Log.Index(ctx, loc.Ref)
 	if queue.Is(err, queue.KindNotFound) {
-		if loc, moved, _ = s.Log.Relocate(ctx, loc); moved {
+		loc, moved, _ = s.Log.Relocate(ctx, loc)
+		if moved {
 			index, _, err = s.Log.Index(ctx, loc.Ref)
 		}
 	}

@@ -81,7 +81,8 @@ func (p *Timer) Sleep(ctx context.Context, signal <-chan struct{}, nextDue queue
 		timeout = min(timeout, until)
 	}
 	p.interval = min(2*p.interval, time.Duration(max(1, segments))*PollIntervalPerSegment, MaxPollInterval)
-	if p.Signaled = p.waitFor(ctx, signal, timeout); p.Signaled {
+	p.Signaled = p.waitFor(ctx, signal, timeout)
+	if p.Signaled {
 		p.interval = FirstPollInterval
 	}
 }

@@ -233,7 +233,8 @@ func (s *Mover) shareObjects(msgs []Message, refs []record.Ref, at queue.Millis)
 		batchRecord := record.Run{Object: refs[i].Object, Pos: refs[i].Pos, First: refs[i].First}
 		copies[batchRecord]++
 		obj := object{refs[i].Object, refs[i].Inline, copies[batchRecord]}
-		if objects[i] = obj; references[obj] == nil {
+		objects[i] = obj
+		if references[obj] == nil {
 			ids[obj] = s.IDs.Nonce()
 			references[obj] = &record.ObjectReference{Object: obj.key, Inline: obj.inline, ID: ids[obj].String(), Created: at}
 			puts = append(puts, meta.Put{Record: references[obj], If: meta.Absent(), Version: meta.NewVersion(s.IDs)})

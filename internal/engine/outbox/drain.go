@@ -229,7 +229,8 @@ func (d *Drain) Status(ctx context.Context) (s Status, err error) {
 	if err != nil && !errors.Is(err, outboxdb.ErrStale) {
 		return s, err
 	}
-	if s.ID = p.state.ID; err == nil { // an outbox that has just advanced is not stopped
+	s.ID = p.state.ID
+	if err == nil { // an outbox that has just advanced is not stopped
 		s.Stopped = p.mismatch()
 	}
 	if s.Stopped != nil && p.state.Active {

@@ -88,7 +88,8 @@ func (m *memorySource) Take(_ context.Context, token string, skip []string) (*ou
 	if !s.Pending {
 		m.pending = nil
 		for _, row := range m.rows {
-			if row.Position = len(m.pending); row.Position < m.batchRows && !slices.Contains(skip, row.Topic) {
+			row.Position = len(m.pending)
+			if row.Position < m.batchRows && !slices.Contains(skip, row.Topic) {
 				m.pending = append(m.pending, row)
 			}
 		}

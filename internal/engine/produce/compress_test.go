@@ -43,7 +43,8 @@ func (f *fixture) compressedPayloads() (n int) {
 	for _, item := range f.Records.All() {
 		if p, ok := item.Record.(*record.Payload); ok {
 			h, err := batch.ParseHeader(p.Data)
-			if f.Must(err); h.Codec == batch.CodecZstd {
+			f.Must(err)
+			if h.Codec == batch.CodecZstd {
 				n++
 			}
 		}
@@ -105,7 +106,8 @@ func TestPayloadOverheadMatchesDynamoDB(t *testing.T) {
 	s := teststore.New(t, teststore.Options{})
 	payload := &record.Payload{ID: record.ExpiringPayloadID(s.Millis(), time.Hour, s.IDs.ID()), Data: make([]byte, 1000)}
 	size, err := dynamometa.SizeOf(&meta.Item{Record: payload, Version: 1})
-	if s.Must(err); size != len(payload.Data)+record.PayloadOverhead {
+	s.Must(err)
+	if size != len(payload.Data)+record.PayloadOverhead {
 		t.Errorf("the item has %d bytes, want %d", size, len(payload.Data)+record.PayloadOverhead)
 	}
 }

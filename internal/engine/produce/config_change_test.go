@@ -192,7 +192,8 @@ func TestFaultAtEachStepAcrossConfigChange(t *testing.T) {
 				t.Run(fmt.Sprintf("%s, default_delay was %v, first attempt is stale: %v", kind, from, staleFirst), func(t *testing.T) {
 					fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
 						var stale, current *fault.Plan
-						if stale = plan; !staleFirst {
+						stale = plan
+						if !staleFirst {
 							stale, current = nil, plan
 						}
 						s := newChangedTopic(t, from, time.Minute-from, 2, stale, current)

@@ -368,7 +368,8 @@ func inParallel(n, workers int, do func(int) error) error {
 	for worker := range errs {
 		wg.Go(func() {
 			for i := int(started.Add(1)); i <= n; i = int(started.Add(1)) {
-				if errs[worker] = do(i - 1); errs[worker] != nil {
+				errs[worker] = do(i - 1)
+				if errs[worker] != nil {
 					started.Store(int64(n))
 					return
 				}

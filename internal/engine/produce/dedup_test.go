@@ -101,7 +101,8 @@ func (l *ledger) check(n int) {
 	last := make(map[byte]string)
 	for _, body := range slices.Sorted(maps.Keys(l.idOf)) {
 		stored := have[l.idOf[body]]
-		if delete(have, l.idOf[body]); stored == "+" && strings.Contains(body, "+") {
+		delete(have, l.idOf[body])
+		if stored == "+" && strings.Contains(body, "+") {
 			continue
 		}
 		seg, offset, _ := strings.Cut(l.idOf[body], "-")
@@ -265,7 +266,8 @@ func TestDedupWhenOvertakenAtEachStep(t *testing.T) {
 				if !l.send(l.newProducer(testsys.WithFaults(plan)), requestOf("a1 a2 a3- b1 c+ d+")) {
 					t.Errorf("step %d: the request failed\n%s", step, plan.Trace())
 				}
-				if reached = len(plan.Fired()) > 0; reached {
+				reached = len(plan.Fired()) > 0
+				if reached {
 					l.check(7)
 				}
 			})

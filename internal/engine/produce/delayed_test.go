@@ -195,7 +195,8 @@ func TestThrottlingAddsIndexShards(t *testing.T) {
 		case err == nil:
 			accepted++
 		case queue.Is(err, queue.KindThrottled):
-			if rejected++; first == 0 {
+			rejected++
+			if first == 0 {
 				first = i
 			}
 		default:

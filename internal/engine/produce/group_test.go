@@ -524,7 +524,8 @@ func TestGroupsKeepHeadsSmall(t *testing.T) {
 		for round := range 12 {
 			f.together(requestShape{producers: true}.requests(fmt.Sprint(round, "-"), record.MaxAppendMembers)...)
 			head, err := f.Produce.Log.Head(f.t.Context(), f.Topic("t").Open[0].ID)
-			if f.Must(err); len(head.Producers) > queue.MaxHeadProducers/2 {
+			f.Must(err)
+			if len(head.Producers) > queue.MaxHeadProducers/2 {
 				f.t.Fatalf("the head has %d producers after group %d", len(head.Producers), round)
 			}
 		}
@@ -589,7 +590,8 @@ func TestGroupSurvivesEveryFault(t *testing.T) {
 
 					stored, copies := f.bodies("t"), make(map[string]int)
 					for _, body := range stored {
-						if copies[body]++; copies[body] > 1 {
+						copies[body]++
+						if copies[body] > 1 {
 							f.t.Errorf("%.20q is stored twice", body)
 						}
 					}

@@ -186,7 +186,8 @@ func searchSegment(
 		if !slices.Equal(remaining, parts) {
 			a.foundStored.Store(true)
 		}
-		if parts = remaining; len(parts) == 0 {
+		parts = remaining
+		if len(parts) == 0 {
 			break
 		}
 	}

@@ -117,7 +117,8 @@ func (s shard) available(limit record.RateLimit, key uint64, now queue.Millis) (
 			return 0, due
 		}
 	}
-	if tokens = b.available(now); tokens > 0 {
+	tokens = b.available(now)
+	if tokens > 0 {
 		return tokens, 0
 	}
 	return 0, max(b.due(), now+1)

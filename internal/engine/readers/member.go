@@ -357,7 +357,8 @@ func (p *progress) applyCheckpoints(
 			}
 		}
 		if _, ends := finished[l.Segment]; ends {
-			if finished[l.Segment] = h == nil || h.Sealed && l.Offset == h.Next; h == nil {
+			finished[l.Segment] = h == nil || h.Sealed && l.Offset == h.Next
+			if h == nil {
 				p.RemovedSegments, p.changed = p.RemovedSegments+1, true
 			}
 		}

@@ -103,7 +103,8 @@ func (p *progress) extend(ctx context.Context, size int) error {
 	}
 	// The archive may be newer than the Map, and then holds only some of the segments of later epochs.
 	segs = slices.DeleteFunc(segs, func(seg *record.Segment) bool { return seg.Epoch > p.m.Topic.Epoch })
-	if p.After = endOf(p.m.Topic.Epoch); len(segs) == capacity {
+	p.After = endOf(p.m.Topic.Epoch)
+	if len(segs) == capacity {
 		p.After = topics.SortKey(segs[capacity-1])
 	}
 	p.add(segs, nil)

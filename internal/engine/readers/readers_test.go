@@ -279,7 +279,8 @@ type failingStore struct {
 }
 
 func (s *failingStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	switch s.transactions++; s.transactions {
+	s.transactions++
+	switch s.transactions {
 	case 1:
 		return s.Store.Transact(ctx, ops)
 	case 2:

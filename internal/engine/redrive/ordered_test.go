@@ -37,7 +37,8 @@ func (f *fixture) wantDrainedInOrder(count int) {
 		claimed, err := f.Consume.Claim(f.T.Context(), consume.ClaimRequest{
 			Topic: "dead", Subscription: record.SQSSubscription, MaxMessages: 100, FIFO: true,
 		})
-		if f.Must(err); len(claimed.Deliveries) == 0 {
+		f.Must(err)
+		if len(claimed.Deliveries) == 0 {
 			break
 		}
 		var receipts []queue.Receipt

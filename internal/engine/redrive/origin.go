@@ -56,7 +56,8 @@ func (j *job) originTopic(ctx context.Context, from origin, failedAt queue.Milli
 		if i := slices.IndexFunc(found, func(c candidate) bool { return c.namedSince != 0 && c.namedSince <= failedAt }); i >= 0 {
 			return found[i].Name, nil
 		}
-		if found = slices.DeleteFunc(slices.Clone(found), func(c candidate) bool { return c.Created > failedAt }); len(found) != 1 {
+		found = slices.DeleteFunc(slices.Clone(found), func(c candidate) bool { return c.Created > failedAt })
+		if len(found) != 1 {
 			return record.Name{}, &permanentError{queue.CodeConflict, fmt.Sprintf(
 				"several topics may have been called %q when the message failed; name a topic to move the message to", from.topic)}
 		}
@@ -120,7 +121,8 @@ func strongest(all []candidate) []candidate {
 func (j *job) evaluate(ctx context.Context, m *topics.Map, name record.Name, from origin) (candidate, error) {
 	c := candidate{Name: name}
 	if name.Name == from.topic {
-		if c.namedSince = name.Created; name.First != "" {
+		c.namedSince = name.Created
+		if name.First != "" {
 			c.namedSince = m.Topic.Modified // a rename modifies the topic
 		}
 	}

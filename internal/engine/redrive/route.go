@@ -82,8 +82,10 @@ func (j *job) routeToOrigin(ctx context.Context, msg *transfer.TransferCandidate
 	if err != nil {
 		return to, err
 	}
-	if to.Subscription = from.subscription; found.Topic != "" {
-		if to.Topic, err = j.openDestination(ctx, found.Name, found.Topic); to.Topic == nil || to.Topic.Subscriptions[to.Subscription] != nil {
+	to.Subscription = from.subscription
+	if found.Topic != "" {
+		to.Topic, err = j.openDestination(ctx, found.Name, found.Topic)
+		if to.Topic == nil || to.Topic.Subscriptions[to.Subscription] != nil {
 			return to, err
 		}
 	}

@@ -208,7 +208,8 @@ func (j *job) move(ctx context.Context) (more bool, _ error) {
 	if err != nil {
 		return false, err
 	}
-	if next.Segment, next.Offset = req.Segment.ID, max(t.Next, req.Range.Lo); t.End {
+	next.Segment, next.Offset = req.Segment.ID, max(t.Next, req.Range.Lo)
+	if t.End {
 		next.After, next.Ends = topics.SortKey(req.Segment), maps.Clone(next.Ends)
 		delete(next.Ends, req.Segment.ID)
 	}
@@ -222,7 +223,8 @@ func (j *job) planTransfer(ctx context.Context, next *record.Redrive, req transf
 	req.Route = func(ctx context.Context, msg *transfer.TransferCandidate) (transfer.Destination, error) {
 		return j.route(ctx, next, msg)
 	}
-	if req.Limit = transfer.MaxTransfer; j.single {
+	req.Limit = transfer.MaxTransfer
+	if j.single {
 		req.Limit = 1
 	} else if next.Rate > 0 {
 		req.Limit = min(req.Limit, next.Rate)
@@ -232,7 +234,8 @@ func (j *job) planTransfer(ctx context.Context, next *record.Redrive, req transf
 		return nil, err
 	}
 	next.Moved += uint64(t.Moved)
-	if next.Skipped += uint64(t.Busy); t.Busy > 0 {
+	next.Skipped += uint64(t.Busy)
+	if t.Busy > 0 {
 		next.Reason = "a consumer had claimed the message, or released it with a delay"
 	}
 	if next.Rate > 0 {
@@ -295,7 +298,8 @@ func position(ctx context.Context, r *record.Redrive, req transfer.TransferReque
 			case !bounded:
 				end = queue.MaxOffset
 			}
-			if req.Segment, req.Range.Hi = seg, end; seg.ID == r.Segment {
+			req.Segment, req.Range.Hi = seg, end
+			if seg.ID == r.Segment {
 				req.Range.Lo = r.Offset
 			}
 			return req, nil

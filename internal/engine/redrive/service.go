@@ -81,7 +81,8 @@ func (s *Service) Start(ctx context.Context, topic string, cfg record.RedriveCon
 	if err != nil {
 		return nil, false, err
 	}
-	if s.Notify(); s.Wake != nil {
+	s.Notify()
+	if s.Wake != nil {
 		s.Wake()
 	}
 	return r, true, nil
@@ -147,7 +148,8 @@ func (s *Service) plan(ctx context.Context, topic string, cfg record.RedriveConf
 	if err != nil {
 		return nil, err
 	}
-	if r.Subscription, r.SubscriptionID = sub.Name, sub.ID; r.Filter.IDs != nil {
+	r.Subscription, r.SubscriptionID = sub.Name, sub.ID
+	if r.Filter.IDs != nil {
 		r.Total = uint64(len(r.Filter.IDs))
 		return r, nil
 	}
@@ -288,7 +290,8 @@ func (s *Service) Cancel(ctx context.Context, topic, id string) (*record.Redrive
 		if old == nil {
 			return nil, nil, noRedrive()
 		}
-		if canceled = old.State == record.RedriveRunning; !canceled {
+		canceled = old.State == record.RedriveRunning
+		if !canceled {
 			return old, nil, nil
 		}
 		ended := *old

@@ -45,7 +45,8 @@ func (s *Service) Rewind(ctx context.Context) (n int, err error) {
 				changed = changed || next != old
 				return next
 			})
-			if err = errors.Join(err, changeErr); changed && changeErr == nil {
+			err = errors.Join(err, changeErr)
+			if changed && changeErr == nil {
 				n++
 			}
 		}
@@ -67,7 +68,8 @@ func rewound(s *record.Schedule, now queue.Millis) *record.Schedule {
 		return s
 	}
 	next := *s
-	if next.Next = times.next(now); times.cron == nil { // keep the phase, so that the last occurrence is recognized
+	next.Next = times.next(now)
+	if times.cron == nil { // keep the phase, so that the last occurrence is recognized
 		next.Next = now + 1 + (s.Next-now-1)%queue.Millis(times.interval.Milliseconds())
 	}
 	if next.Next == s.Last {

@@ -72,7 +72,8 @@ func (f *fixture) appended(topic string) (times []time.Time) {
 				}
 			}
 		}
-		if req.Cursor = page.Next; page.Next == "" {
+		req.Cursor = page.Next
+		if page.Next == "" {
 			return times
 		}
 	}
@@ -158,13 +159,15 @@ func TestYearOfOccurrencesMatchesWallClock_Slow(t *testing.T) {
 		for seen := map[string]bool{}; f.Now().Year() == 2027; f.Advance(15 * time.Minute) {
 			for _, due := range []string{"00:15", "02:15"} { // when the clocks first show that time or a later one
 				if wall := f.Now().In(zone); wall.Format("15:04") >= due && !seen[wall.Format(time.DateOnly)+due] {
-					if seen[wall.Format(time.DateOnly)+due] = true; f.Now().After(began) {
+					seen[wall.Format(time.DateOnly)+due] = true
+					if f.Now().After(began) {
 						pending = []string{f.Now().Format(minute)}
 					}
 				}
 			}
 			if day := f.Now().Day(); day < 10 || day > 12 {
-				if want, pending = append(want, pending...), nil; f.Millis() >= next {
+				want, pending = append(want, pending...), nil
+				if f.Millis() >= next {
 					next = f.runAfter(0).Next
 				}
 			}
@@ -250,7 +253,8 @@ func TestTickCostWithManySchedules(t *testing.T) {
 	cursor := ""
 	for _, want := range []int{100, 100, 51} {
 		page, next, err := f.Schedules.List(t.Context(), "t", cursor, queue.MaxPageSize)
-		if cursor = next; err != nil || len(page) != want {
+		cursor = next
+		if err != nil || len(page) != want {
 			t.Fatalf("got a page of %d, %v; want %d", len(page), err, want)
 		}
 	}
@@ -276,7 +280,8 @@ func TestScheduleSurvivesFaultAtEachStep(t *testing.T) {
 			}
 			plan.Release()
 			f.runAfter(time.Hour)
-			if f.wantOccurrences("t", "01:00", "02:00"); f.stored() != 0 {
+			f.wantOccurrences("t", "01:00", "02:00")
+			if f.stored() != 0 {
 				t.Errorf("%d records are left", f.stored())
 			}
 		})
@@ -338,7 +343,8 @@ func TestScheduleFollowsTopicLifecycle(t *testing.T) {
 		f.Must(f.Compact.Run(ctx))
 	}
 	left := f.stored()
-	if f.runAfter(schedule.MaxInterval); left != 1 || f.stored() != 0 {
+	f.runAfter(schedule.MaxInterval)
+	if left != 1 || f.stored() != 0 {
 		t.Errorf("got %d records after the removal and %d a year later, want 1 and 0", left, f.stored())
 	}
 }

@@ -112,7 +112,8 @@ func (c *appendCall) run(ctx context.Context) (Committed, error) {
 	for n := range maxAttempts {
 		var done Committed
 		var retry bool
-		if done, retry, err = c.attempt(ctx); !retry {
+		done, retry, err = c.attempt(ctx)
+		if !retry {
 			done.Contended = c.contended()
 			return done, queue.Unsure(err, c.unknown)
 		}

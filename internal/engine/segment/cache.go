@@ -225,7 +225,8 @@ func (c *cache) onEvict(e *entry) {
 	if i, ok := findPage(pages, e.page.First); ok {
 		pages = slices.Delete(pages, i, i+1)
 	}
-	if c.pages[e.page.Segment] = pages; len(pages) == 0 {
+	c.pages[e.page.Segment] = pages
+	if len(pages) == 0 {
 		delete(c.pages, e.page.Segment)
 	}
 }

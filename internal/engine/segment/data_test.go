@@ -46,7 +46,8 @@ func TestIndexIsParsedOnce(t *testing.T) {
 		t.Error("bytes from the store count as verified")
 	}
 	writer := f.newLog(f.Records, f.Objects)
-	if writer.Remember(ref, data); !writer.IsVerified(ref, data) || writer.IsVerified(ref, bytes.Clone(data)) {
+	writer.Remember(ref, data)
+	if !writer.IsVerified(ref, data) || writer.IsVerified(ref, bytes.Clone(data)) {
 		t.Error("only the bytes that were passed to Remember must count as verified")
 	}
 	if other, err := log.ParsedIndex(ref, data); err != nil || other == first {
@@ -61,7 +62,8 @@ func TestIndexIsParsedOnce(t *testing.T) {
 // time.
 func TestLargeIndexIsParsedOnce(t *testing.T) {
 	must := func(err error) {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -89,7 +91,8 @@ func TestLargeIndexIsParsedOnce(t *testing.T) {
 	cut, err := index.Slice(nil, data, 0, 1, f.IDs.Nonce())
 	must(err)
 	for _, got := range [][]byte{read, cut} {
-		if must(batch.Verify(got)); !bytes.HasSuffix(got, []byte("small")) {
+		must(batch.Verify(got))
+		if !bytes.HasSuffix(got, []byte("small")) {
 			t.Errorf("got %q, want a batch with the small message", got)
 		}
 	}

@@ -100,7 +100,8 @@ func (l *Log) fillPrefixes(
 		for size := int64(0); count < len(prefixes) && !cutByRange(prefixes[count]) && size < wholeBatchBytes; count++ {
 			size += prefixes[count].Size
 		}
-		if span.Pos, span.Len = index.Span(first, count); span.Len > 0 {
+		span.Pos, span.Len = index.Span(first, count)
+		if span.Len > 0 {
 			bodies, err = l.blob.Get(ctx, ref.Object, blob.Span{Pos: ref.Pos + span.Pos, Len: span.Len}, nil)
 		}
 	}

@@ -166,7 +166,8 @@ func (l *Log) ProducersOf(ctx context.Context, head *record.Head, id string) (re
 			}
 			moved = moved.With(rec.ID, rec.ProducerState)
 		}
-		if moved = moved.Of(id); head.Sealed {
+		moved = moved.Of(id)
+		if head.Sealed {
 			l.evicted.Add(key, moved)
 		}
 	}

@@ -90,7 +90,8 @@ func TestRetryIsRecognizedAtEveryAge(t *testing.T) {
 			} {
 				f.SetTime(began.Add(age))
 				for range 2 * queue.RollRefs {
-					if others++; others%2 == 0 {
+					others++
+					if others%2 == 0 {
 						f.mustAppend(f.log, f.commitFrom(others, 1))
 					} else {
 						f.commits++
@@ -253,7 +254,8 @@ func TestConcurrentSameSequenceIsStoredOnce(t *testing.T) {
 							offsets[i] = done.Offset
 						})
 					}
-					if both.Wait(); offsets[0] != offsets[1] {
+					both.Wait()
+					if offsets[0] != offsets[1] {
 						t.Errorf("sequence %d of producer %d got different offsets %v", n+1, p, offsets)
 					}
 				}

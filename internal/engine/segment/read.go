@@ -248,7 +248,8 @@ func (l *Log) firstSince(ctx context.Context, head *record.Head, lowest queue.Of
 		} else {
 			hi = page.First
 		}
-		if stride = 2 * (head.TailFirst - hi); older && lo < hi {
+		stride = 2 * (head.TailFirst - hi)
+		if older && lo < hi {
 			stride = (hi - lo + 1) / 2
 		}
 	}

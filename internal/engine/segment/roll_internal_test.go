@@ -12,7 +12,8 @@ func TestWorkRecordsAreSpreadOverRolls(t *testing.T) {
 	for _, step := range []queue.Offset{1, 32, 64, 100, 320, 3200, 32_000, 320_000} {
 		n, gap, longestGap := 0, 0, 0
 		for i := range queue.Offset(8000) {
-			if gap++; needsWorkRecord(i * step) {
+			gap++
+			if needsWorkRecord(i * step) {
 				n, gap = n+1, 0
 			}
 			longestGap = max(longestGap, gap)

@@ -97,7 +97,8 @@ func (m *Map) buildView(ctx context.Context, sub *record.Subscription, named []q
 			if err != nil {
 				return nil, err
 			}
-			if partial = len(more) >= viewSegments && seg.Epoch > through; partial {
+			partial = len(more) >= viewSegments && seg.Epoch > through
+			if partial {
 				break
 			}
 			more, through = append(more, seg), seg.Epoch
@@ -231,7 +232,8 @@ func (m *Map) List(ctx context.Context, after string, limit int, sealed bool) ([
 			if m.byID[seg.ID] == nil {
 				out = append(out, &seg.Segment)
 			}
-			if n++; n == limit {
+			n++
+			if n == limit {
 				break
 			}
 		}
@@ -299,7 +301,8 @@ func (m *Map) passedSegments() []*record.Segment {
 	}
 	behind := queue.Epoch(math.MaxUint64)
 	for _, sub := range m.Subscriptions {
-		if behind = min(behind, sub.Behind); behind == 0 {
+		behind = min(behind, sub.Behind)
+		if behind == 0 {
 			return nil
 		}
 	}

@@ -70,7 +70,8 @@ func TestArchiveAtEachFault_Slow(t *testing.T) {
 		if err := f.archiver(f.Records, 1).Archive(t.Context(), m); err != nil {
 			t.Error(err)
 		}
-		if m = check("after the next run"); len(m.Segments) > 2 {
+		m = check("after the next run")
+		if len(m.Segments) > 2 {
 			t.Errorf("%d sealed segments are not archived, want at most 1", len(m.Segments)-1)
 		}
 	}, allFaults()...)
@@ -114,7 +115,8 @@ func TestArchiveNeedsAllSubscriptions(t *testing.T) {
 		t.Errorf("MarkDrained = %+v, want a cut that names the unfinished and the open segment", next)
 	}
 	f.Must(f.Records.Apply(t.Context(), meta.Put{Record: next, Version: 1}))
-	if m = archive(); m.Segment(kept) == nil || len(m.Segments) != 2 {
+	m = archive()
+	if m.Segment(kept) == nil || len(m.Segments) != 2 {
 		t.Errorf("%d segments are left, want the unfinished and the open one", len(m.Segments))
 	}
 	if view, _, err := m.ViewFor(t.Context(), m.Subscriptions["s"]); view != m || err != nil {

@@ -94,7 +94,8 @@ func (c *cache) remove(name string) {
 	}
 	delete(c.entries, name)
 	own := e.m.Name
-	if c.names[own] = slices.DeleteFunc(c.names[own], func(other string) bool { return other == name }); len(c.names[own]) == 0 {
+	c.names[own] = slices.DeleteFunc(c.names[own], func(other string) bool { return other == name })
+	if len(c.names[own]) == 0 {
 		delete(c.names, own)
 	}
 }

@@ -179,10 +179,12 @@ func TestCacheIndexFollowsRepointedAndEvictedNames(t *testing.T) {
 	put("link", "a")
 	put("link", "b")
 	put("b", "b")
-	if c.invalidate("a"); c.get("a") != nil || c.get("link") == nil {
+	c.invalidate("a")
+	if c.get("a") != nil || c.get("link") == nil {
 		t.Errorf("got the entries %v, want those of b", c.entries)
 	}
-	if c.invalidate("link"); len(c.entries)+len(c.names) > 0 {
+	c.invalidate("link")
+	if len(c.entries)+len(c.names) > 0 {
 		t.Errorf("got the entries %v and the index %v, want none", c.entries, c.names)
 	}
 	for _, name := range []string{"a", "b", "c", "d", "e"} {

@@ -107,7 +107,8 @@ func (s *Service) withDeadLetterName(ctx context.Context, m *Map, sub *record.Su
 // sub. It rejects a topic that does not exist, is sealed or is the subscription's own. It returns nil if the
 // subscription names no topic.
 func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *record.Subscription) (*Map, error) {
-	if sub.DeadLetterID = ""; sub.DeadLetterTopic == "" {
+	sub.DeadLetterID = ""
+	if sub.DeadLetterTopic == "" {
 		return nil, nil
 	}
 	dead, err := s.Reload(ctx, sub.DeadLetterTopic)
@@ -266,7 +267,8 @@ func (s *Service) storeNameInSources(ctx context.Context, dead *record.Name) err
 			next.DeadLetterTopic, next.DeadLetterID = dead.Name, dead.Topic
 			return &next, nil
 		})
-		if s.cache.invalidate(source.topic); err != nil && !queue.Is(err, queue.KindNotFound) {
+		s.cache.invalidate(source.topic)
+		if err != nil && !queue.Is(err, queue.KindNotFound) {
 			return err
 		}
 	}

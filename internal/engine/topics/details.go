@@ -237,7 +237,8 @@ func (p *sample) start() map[queue.SegmentID]queue.Offset {
 		first := !slices.ContainsFunc(seg.Predecessors, func(id queue.SegmentID) bool {
 			return kept[id] || p.segs[id].head == nil && p.gap != 0 && seg.Epoch > p.gap
 		})
-		if kept[seg.ID] = !first || !seg.empty() || seg.Sealed == 0; kept[seg.ID] && (first || seg.head.Start > 0) {
+		kept[seg.ID] = !first || !seg.empty() || seg.Sealed == 0
+		if kept[seg.ID] && (first || seg.head.Start > 0) {
 			cut[seg.ID] = seg.head.Start
 		}
 		dropped = dropped || seg.head.Start > 0
@@ -287,7 +288,8 @@ func (s *Service) messageTimes(ctx context.Context, p *sample) (oldest, newest q
 		})
 	}
 	err := g.Wait()
-	if found = slices.DeleteFunc(found, func(t queue.Millis) bool { return t == 0 }); len(found) == 0 {
+	found = slices.DeleteFunc(found, func(t queue.Millis) bool { return t == 0 })
+	if len(found) == 0 {
 		return 0, 0, err
 	}
 	return slices.Min(found), slices.Max(found), err

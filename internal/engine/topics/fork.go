@@ -50,7 +50,8 @@ func (s *Service) Fork(ctx context.Context, name, to string, at Start) (_ Status
 		if err != nil {
 			return nil, err
 		}
-		if created = taken == nil; !created {
+		created = taken == nil
+		if !created {
 			id = taken.Topic
 			return nil, s.matchExistingFork(ctx, m, taken, at)
 		}

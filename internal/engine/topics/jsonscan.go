@@ -54,7 +54,8 @@ func (s *jsonScanner) accept(c byte) bool {
 
 // enter moves to the element st of the next value.
 func (s *jsonScanner) enter(st pathStep) bool {
-	if s.depth++; s.depth > queue.MaxJSONDepth {
+	s.depth++
+	if s.depth > queue.MaxJSONDepth {
 		return false
 	}
 	if st.isIndex {

@@ -121,7 +121,8 @@ func (s *Service) ReadLink(ctx context.Context, name string) (Link, error) {
 		return link, nil
 	}
 	m, err := s.Reload(ctx, name)
-	if link.Suspended = IsSuspended(err); err == nil {
+	link.Suspended = IsSuspended(err)
+	if err == nil {
 		link.Target, link.Topic = m.Name, m.ID()
 	} else if !queue.Is(err, queue.KindNotFound) {
 		return Link{}, err

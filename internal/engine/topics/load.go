@@ -234,7 +234,8 @@ func (s *Service) resolve(ctx context.Context, name, only string) (*Map, error) 
 		if rec, m, err = s.readName(ctx, name, only); rec == nil || *rec != previous || !queue.Is(err, queue.KindNotFound) {
 			continue
 		}
-		if m, err = successor, successorErr; queue.Is(err, queue.KindNotFound) {
+		m, err = successor, successorErr
+		if queue.Is(err, queue.KindNotFound) {
 			return nil, dangling(name, previous.Link)
 		}
 	}

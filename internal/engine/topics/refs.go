@@ -18,7 +18,8 @@ func (s *Service) walkRefs(ctx context.Context, h *record.Head, r record.OffsetR
 		for i := 0; i < len(refs) && r.Lo < r.Hi; i++ {
 			end := off + queue.Offset(refs[i].Count)
 			if end > r.Lo {
-				if r.Lo = end; !visit(off, &refs[i]) {
+				r.Lo = end
+				if !visit(off, &refs[i]) {
 					r.Lo = r.Hi
 				}
 			}
@@ -30,7 +31,8 @@ func (s *Service) walkRefs(ctx context.Context, h *record.Head, r record.OffsetR
 		if err != nil {
 			return err
 		}
-		if each(page.First, page.Refs); r.Lo >= paged {
+		each(page.First, page.Refs)
+		if r.Lo >= paged {
 			break
 		}
 		rest := record.PagesFrom(h.Segment, r.Lo, pagesPerQuery)
@@ -42,7 +44,8 @@ func (s *Service) walkRefs(ctx context.Context, h *record.Head, r record.OffsetR
 			if page.First > r.Lo {
 				break // the compactor has merged pages concurrently
 			}
-			if each(page.First, page.Refs); r.Lo >= paged {
+			each(page.First, page.Refs)
+			if r.Lo >= paged {
 				break
 			}
 		}

@@ -95,7 +95,8 @@ func droppedByRetention(r *record.Retained) bool {
 // within the retention age. h is the visible head. With a retention age, it searches the pages after from.
 func (s *Service) FirstReadable(ctx context.Context, m *Map, h *record.Head, from queue.Offset) (queue.Offset, error) {
 	rest := *h
-	if rest.Start = max(h.Start, from); m.Topic.Config.Retention.Age == 0 || rest.Start >= h.Next {
+	rest.Start = max(h.Start, from)
+	if m.Topic.Config.Retention.Age == 0 || rest.Start >= h.Next {
 		return rest.Start, nil
 	}
 	offset, err := s.firstVisible(ctx, &rest, s.oldestReadable(m))

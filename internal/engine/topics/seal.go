@@ -54,10 +54,12 @@ func (s *Service) planSeal(ctx context.Context, m *Map, deadLetter bool) ([]meta
 		}
 	}
 	topic := m.Topic.Revised(s.clock.Millis())
-	if topic.DeadLetterDelayed = deadLetter; topic.State == record.TopicSealed {
+	topic.DeadLetterDelayed = deadLetter
+	if topic.State == record.TopicSealed {
 		return []meta.Op{s.putAt(topic, m.Version)}, nil
 	}
-	if topic.State, topic.Pending = record.TopicSealed, record.StepSealHeads; topic.EverDelayed() {
+	topic.State, topic.Pending = record.TopicSealed, record.StepSealHeads
+	if topic.EverDelayed() {
 		topic.Pending = record.StepBlockDelayed
 	}
 	// If the name now belongs to another topic, this topic's record has changed too, so the transaction fails.

@@ -346,7 +346,8 @@ func (s *Service) countLost(
 ) (_ record.LostMessages, more bool, _ error) {
 	now := s.clock.Millis()
 	err := s.walkRefs(ctx, head, record.OffsetRange{Lo: at.Next, Hi: head.Next}, func(first queue.Offset, ref *record.Ref) bool {
-		if more = budget == 0; more {
+		more = budget == 0
+		if more {
 			return false
 		}
 		budget--

@@ -146,7 +146,8 @@ func (s *Service) CreateSubscriptionWith(
 			Topic: m.ID(), Name: name, ID: s.ids.Subscription(), SubscriptionConfig: cfg, Start: start.text(), Created: now, Modified: now,
 			Trigger: n.Trigger,
 		}
-		if created = have == nil; !created {
+		created = have == nil
+		if !created {
 			sub, err = s.matchExisting(ctx, m, have, sub)
 			return nil, err
 		}
@@ -280,7 +281,8 @@ func (s *Service) UpdateSubscriptionWith(
 			return queue.Invalid("max_in_flight_per_key", nil,
 				"can be changed, but without ordering by key it cannot be added or removed; create another subscription")
 		}
-		if sub.SubscriptionConfig = config; patch.DeadLetterTopic == nil {
+		sub.SubscriptionConfig = config
+		if patch.DeadLetterTopic == nil {
 			return nil
 		}
 		return s.setDeadLetterTopic(ctx, m, sub)

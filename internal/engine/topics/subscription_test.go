@@ -105,7 +105,8 @@ func TestSubscriptionLimitIsEnforced(t *testing.T) {
 			}
 			n++
 		}
-		if cursor = next; cursor == "" {
+		cursor = next
+		if cursor == "" {
 			break
 		}
 	}

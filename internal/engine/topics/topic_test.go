@@ -309,7 +309,8 @@ func TestListPagesByPrefix(t *testing.T) {
 			for _, l := range page {
 				got = append(got, l.Name)
 			}
-			if cursor = next; cursor == "" {
+			cursor = next
+			if cursor == "" {
 				break
 			}
 		}
@@ -336,7 +337,8 @@ type deleteAfterRead struct {
 func (d *deleteAfterRead) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
 	item, err := d.Store.Get(ctx, key)
 	if _, isTopic := item.Record.(*record.Topic); isTopic {
-		if d.reads--; d.reads == 0 {
+		d.reads--
+		if d.reads == 0 {
 			if derr := d.other.Delete(ctx, "a"); derr != nil {
 				return item, derr
 			}

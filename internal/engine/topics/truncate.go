@@ -68,7 +68,8 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, dela
 			continue
 		}
 		messages, bytes := uint64(pt.Offset-pt.head.Start), pt.Bytes-pt.head.Dropped
-		if dropped.Messages, dropped.Bytes = dropped.Messages+messages, dropped.Bytes+bytes; pt.archived {
+		dropped.Messages, dropped.Bytes = dropped.Messages+messages, dropped.Bytes+bytes
+		if pt.archived {
 			sum.Subtract(messages, bytes)
 		}
 	}

@@ -72,7 +72,8 @@ func (s *Service) applyIdempotent(ctx context.Context, op meta.Op) error {
 // propagate makes a change of a topic visible. It invalidates the local cache and wakes long polls. With several
 // processes it then sleeps for one cache TTL, so that all their cached Maps have expired.
 func (s *Service) propagate(ctx context.Context, m *Map) error {
-	if s.cache.invalidate(m.Name); s.signal != nil {
+	s.cache.invalidate(m.Name)
+	if s.signal != nil {
 		s.signal(m.ID())
 	}
 	if !s.waitForCaches {

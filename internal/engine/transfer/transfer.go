@@ -128,7 +128,8 @@ func (s *Service) PlanTransfer(ctx context.Context, req TransferRequest) (*Trans
 	from, end := req.Range.Lo, min(req.Range.Hi, t.SegmentEnd)
 	if req.Subscription.TracksKeys() && from < end {
 		newRanges := min(req.Limit, int(end-from)) // each message that moves may add one
-		if t.gradual = len(cursors.UnreachedRetries(t.cur))+newRanges > cursors.MaxUnreachedRanges; t.gradual {
+		t.gradual = len(cursors.UnreachedRetries(t.cur))+newRanges > cursors.MaxUnreachedRanges
+		if t.gradual {
 			from = min(from, cursors.FirstUnreached(t.cur)) // the messages before the range are not routed
 		}
 	}
@@ -260,7 +261,8 @@ func (t *Transfer) routeRange(ctx context.Context, sel *cursors.Selection, r rec
 			t.Next = msg.Offset
 			break
 		}
-		if t.examined++; t.req.Indexed && i%parallel.Limit == 0 {
+		t.examined++
+		if t.req.Indexed && i%parallel.Limit == 0 {
 			t.prefetch(ctx, msgs[i:min(i+parallel.Limit, len(msgs))])
 		}
 		to, err := t.route(ctx, &msg)
@@ -292,7 +294,8 @@ func (t *Transfer) route(ctx context.Context, msg *move.Message) (Destination, e
 		if err != nil {
 			return Destination{}, err
 		}
-		if msg.Loc, c.Unreadable = loc, true; index != nil {
+		msg.Loc, c.Unreadable = loc, true
+		if index != nil {
 			for _, e := range index.EntriesOf(int(msg.BatchRecord()), 1) {
 				c.Key, c.Headers, c.Unreadable = e.Key, e.Headers.Merge(c.Labels.Map()), false
 			}

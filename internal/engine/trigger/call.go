@@ -189,7 +189,8 @@ func (d *dispatcher) startCall(ctx context.Context, j *job) {
 		}
 		return func() {
 			d.running, j.cancel = d.running-1, nil
-			if d.lastCallQuick = took < quickCall; stopped {
+			d.lastCallQuick = took < quickCall
+			if stopped {
 				d.removeJob(j)
 				d.settle(ctx, receiptsOf(j.messages), undoClaim())
 				return
@@ -197,7 +198,8 @@ func (d *dispatcher) startCall(ctx context.Context, j *job) {
 			failedKeys := len(d.health.FailedKeys)
 			d.recordCall(j, o)
 			cleared := d.updateProbation(j, o, d.Clock.Millis())
-			if d.settleCall(ctx, j, o); cleared || d.sub.Fair && len(d.health.FailedKeys) < failedKeys {
+			d.settleCall(ctx, j, o)
+			if cleared || d.sub.Fair && len(d.health.FailedKeys) < failedKeys {
 				d.reevaluateSuspects()
 			}
 			if d.sub.Fair && o.Err != nil && !d.lastCallQuick {

@@ -97,7 +97,8 @@ func (d *dispatcher) startClaims(ctx context.Context, now queue.Millis) {
 	}
 	beforeExit := d.idle() && !b.empty && d.err == nil && now >= d.lingerUntil()
 	if due := d.due != 0 && now >= d.due; due || beforeExit || elapsed(d.recheckedAt, recheckInterval, now) {
-		if d.recheckedAt = now; due {
+		d.recheckedAt = now
+		if due {
 			d.due = 0
 		}
 		if due && d.sub.HasRateLimit() { // the last search may have lacked only tokens
@@ -170,7 +171,8 @@ func claimFirst(
 	var acked []error
 	for _, last = range searches {
 		req.Selector = last.selector
-		if got, err = consumer.Claim(ctx, req); req.Ack != nil {
+		got, err = consumer.Claim(ctx, req)
+		if req.Ack != nil {
 			acked, req.Ack = got.Acked, nil
 		}
 		if err != nil || len(got.Deliveries) > 0 {
@@ -195,7 +197,8 @@ func (d *dispatcher) endClaim(ctx context.Context, req consume.ClaimRequest, got
 	b := &d.backlog
 	d.claiming--
 	d.settle(ctx, unsettled(req.Ack, got.Acked), nil)
-	if b.atInFlightLimit = queue.CodeOf(err) == queue.CodeTooManyInFlight; b.atInFlightLimit || err == nil {
+	b.atInFlightLimit = queue.CodeOf(err) == queue.CodeTooManyInFlight
+	if b.atInFlightLimit || err == nil {
 		d.err, b.claimed = nil, true
 	} else {
 		d.recordStoreError(err)
@@ -232,8 +235,10 @@ func (d *dispatcher) claimFor(ctx context.Context, j *job, size int, searches []
 				if last.scope != allMessages {
 					b.emptyScope = last.scope
 				}
-				if b.empty = idle && d.err == nil && b.changes == changes; b.empty {
-					if d.due = 0; d.tokenIsUnneeded(ctx) {
+				b.empty = idle && d.err == nil && b.changes == changes
+				if b.empty {
+					d.due = 0
+					if d.tokenIsUnneeded(ctx) {
 						got.Next = 0
 					}
 				}
@@ -247,7 +252,8 @@ func (d *dispatcher) claimFor(ctx context.Context, j *job, size int, searches []
 // updateWindow decides after a claim whether its job waits for more messages.
 func (d *dispatcher) updateWindow(j *job) {
 	now := d.Clock.Millis()
-	if j.claiming = false; len(j.messages) == 0 {
+	j.claiming = false
+	if len(j.messages) == 0 {
 		d.removeJob(j)
 		return
 	}

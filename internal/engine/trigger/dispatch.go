@@ -131,7 +131,8 @@ func (d *dispatcher) run(ctx context.Context) error {
 		}
 		d.released = false
 		d.drain(ctx, false)
-		if more = d.released && d.active; !more || err != nil || signaled(d.stop) {
+		more = d.released && d.active
+		if !more || err != nil || signaled(d.stop) {
 			break
 		}
 	}
@@ -168,7 +169,8 @@ func (d *dispatcher) dispatchWithoutLease(ctx context.Context) (more bool) {
 		j := &job{subscription: d.sub.ID}
 		released := d.addDeliveries(ctx, j, got.Deliveries)
 		if now := d.Clock.Millis(); len(j.messages) > 0 {
-			if d.jobs = append(d.jobs, j); j.claimExpiring(now) || d.outOfTime(now) || now.Sub(d.loadedAt) > maxMapAge || !d.dropStale(ctx, j, now) {
+			d.jobs = append(d.jobs, j)
+			if j.claimExpiring(now) || d.outOfTime(now) || now.Sub(d.loadedAt) > maxMapAge || !d.dropStale(ctx, j, now) {
 				return true
 			}
 			d.startCall(ctx, j)
@@ -192,7 +194,8 @@ func (d *dispatcher) runTerm(ctx context.Context) (more bool, _ error) {
 	if err := d.fetchState(ctx); err != nil {
 		return false, err
 	}
-	if d.due = d.downUntil(d.Clock.Millis()); d.due != 0 {
+	d.due = d.downUntil(d.Clock.Millis())
+	if d.due != 0 {
 		return false, d.renewMarks(ctx)
 	}
 	if err := d.saveState(ctx, true); err != nil {
@@ -251,7 +254,8 @@ func (d *dispatcher) drain(ctx context.Context, untilSplit bool) bool {
 		if d.healthRecorded && !d.gone && d.health.DeferredUntil > d.state.DeferredUntil {
 			_ = d.saveState(ctx, false) // publish a Retry-After now, not after the remaining calls; run retries on failure
 		}
-		if d.extend(ctx, now); d.pending == 0 {
+		d.extend(ctx, now)
+		if d.pending == 0 {
 			return false
 		}
 		if signaled(d.stop) {

@@ -78,7 +78,8 @@ func TestOrderByKeySurvivesFailures(t *testing.T) {
 				for i, m := range b.Messages {
 					n := numberOf(m)
 					f.want("its key is in another call", time.Now().Before(before[n%7]), false)
-					switch busy[n%7] = time.Now().Add(100 * ms); {
+					busy[n%7] = time.Now().Add(100 * ms)
+					switch {
 					case failed[n%7]: // not reported as failed, but must be redelivered all the same
 					case n%10 == 3 && m.Attempt == 1:
 						failed[n%7], res.Failed = true, append(res.Failed, i)

@@ -166,7 +166,8 @@ func (f *fixture) wake(e trigger.Event) {
 	f.events++
 	for range f.copies {
 		records := f.records
-		if f.awake++; f.wrap != nil {
+		f.awake++
+		if f.wrap != nil {
 			records = f.wrap(records)
 		}
 		f.goroutines.Go(func() {
@@ -177,7 +178,8 @@ func (f *fixture) wake(e trigger.Event) {
 			process := f.NewProcess(func(d *system.Deps) { d.Meta, d.Blob = f.dispatchers.Meta(records), f.dispatchers.Blob(f.objects) })
 			err := process.Triggers.Dispatch(ctx, e)
 			f.locked(func() {
-				if f.awake, f.billed = f.awake-1, f.billed+time.Since(began); err != nil || ctx.Err() != nil {
+				f.awake, f.billed = f.awake-1, f.billed+time.Since(began)
+				if err != nil || ctx.Err() != nil {
 					f.errs = append(f.errs, err)
 				}
 			})
@@ -204,7 +206,8 @@ func (f *fixture) Deliver(ctx context.Context, b trigger.Batch) (res trigger.Res
 		}
 	}
 	f.locked(func() {
-		if f.running--; res.Err == nil {
+		f.running--
+		if res.Err == nil {
 			f.handled += len(b.Messages) - len(res.Failed)
 		}
 	})
@@ -279,7 +282,8 @@ func (f *fixture) want(what string, got, want any) {
 
 func wantBetween[T int | time.Duration | float64](f *fixture, what string, got, lo, hi T) {
 	f.t.Helper()
-	if f.t.Logf("%s: %v", what, got); got < lo || got > hi {
+	f.t.Logf("%s: %v", what, got)
+	if got < lo || got > hi {
 		f.t.Errorf("%s: got %v, want %v to %v", what, got, lo, hi)
 	}
 }

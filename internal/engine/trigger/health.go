@@ -80,7 +80,8 @@ func (d *dispatcher) down(now queue.Millis) bool { return d.downUntil(now) != 0 
 // recordCall updates the health with the outcome of a job's call.
 func (d *dispatcher) recordCall(j *job, o *outcome) {
 	h, now := &d.health, d.Clock.Millis()
-	if d.healthRecorded = true; o.reason != "" {
+	d.healthRecorded = true
+	if o.reason != "" {
 		h.LastFailure, h.LastError = now, o.reason
 		if o.Response != "" {
 			h.LastError += ": " + o.Response
@@ -98,7 +99,8 @@ func (d *dispatcher) recordCall(j *job, o *outcome) {
 	switch {
 	case o.Err != nil:
 		j.failedInARow, d.sweep.succeededInARow = j.failedInARow+1, 0
-		if d.recordFailure(j, o, now); o.Throttled || o.Overloaded { // other messages would get the same response
+		d.recordFailure(j, o, now)
+		if o.Throttled || o.Overloaded { // other messages would get the same response
 			d.sweep.stop()
 		}
 	case o.failed == 0 && !o.NoneDelivered && d.continuesSweep(j, now):
@@ -120,7 +122,8 @@ func (d *dispatcher) recordResponse(j *job, o *outcome, now queue.Millis) {
 		d.backlog.invalidate()
 	}
 	failures := h.Failures
-	if *h = recovered(*h); o.failed == len(o.fails) {
+	*h = recovered(*h)
+	if o.failed == len(o.fails) {
 		h.Failures = min(failures+countFirstAttempts(j.messages[:1]), toleratedFailures) // shown in the health, but too low to slow the trigger
 		return
 	}
@@ -183,7 +186,8 @@ func (d *dispatcher) recordFailure(j *job, o *outcome, now queue.Millis) {
 			d.Logger.Warn("a trigger's target keeps failing and is in cooldown", "topic", d.m.Name, "subscription", d.sub.Name)
 		}
 		h.Cooldown = min(2*h.Cooldown, maxCooldown)
-		if h.RetryAt = now.Add(h.Cooldown); j.neverFailed {
+		h.RetryAt = now.Add(h.Cooldown)
+		if j.neverFailed {
 			h.ProbeCooldown = min(max(2*h.ProbeCooldown, minCooldown), maxCooldown)
 			h.ProbeAt = now.Add(h.ProbeCooldown)
 		}

@@ -431,7 +431,8 @@ func TestRetryAfterDefersTheWholeTrigger(t *testing.T) {
 				f.want("next call", f.health().RetryAt.Time().Equal(end), true)
 				sent := backlog
 				for ; time.Until(end) > 3*sec; sent++ {
-					if f.send(1); sent%20 == 0 {
+					f.send(1)
+					if sent%20 == 0 {
 						f.tick()
 					}
 					time.Sleep(3 * sec)
@@ -491,7 +492,8 @@ func TestProbesKeepTheOrderOfEachKey(t *testing.T) {
 			calls := 0
 			f.setHandler(func(b trigger.Batch) (res trigger.Result) {
 				f.locked(func() {
-					if calls++; calls%30 < 18 && calls < 120 { // outages, and a few successes between them
+					calls++
+					if calls%30 < 18 && calls < 120 { // outages, and a few successes between them
 						res = failing(b)
 						return
 					}

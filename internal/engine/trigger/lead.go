@@ -56,7 +56,8 @@ func (d *dispatcher) lead(ctx context.Context) error {
 			d.startCalls(ctx, now)
 			d.startClaims(ctx, now)
 		}
-		if d.extend(ctx, now); now >= d.ackBy {
+		d.extend(ctx, now)
+		if now >= d.ackBy {
 			d.flushAcks(ctx)
 		}
 		if d.err != nil && d.lastFailure.Sub(d.failingSince) > leaseDuration && d.running == 0 {
@@ -78,7 +79,8 @@ func (d *dispatcher) lead(ctx context.Context) error {
 }
 
 func (d *dispatcher) recordStoreError(err error) {
-	if d.lastFailure = d.Clock.Millis(); d.err == nil {
+	d.lastFailure = d.Clock.Millis()
+	if d.err == nil {
 		d.failingSince = d.lastFailure
 	}
 	d.err = err
@@ -174,7 +176,8 @@ func (d *dispatcher) startCalls(ctx context.Context, now queue.Millis) {
 				return
 			}
 			if j.suspect == suspect && j.waiting() && j.windowEnd == 0 && d.dropStale(ctx, j, now) {
-				if d.startCall(ctx, j); suspect {
+				d.startCall(ctx, j)
+				if suspect {
 					suspects++
 				}
 			}

@@ -71,7 +71,8 @@ func (d *dispatcher) fetchState(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if d.state = st; !d.healthRecorded {
+	d.state = st
+	if !d.healthRecorded {
 		d.health = st.healthOf(d.sub.Trigger)
 	}
 	d.adoptDeferral()
@@ -115,17 +116,20 @@ func (d *dispatcher) saveState(ctx context.Context, lead bool) (err error) {
 		}
 		next := d.state.TriggerState
 		next.Trigger, next.Expires = d.sub.Trigger.ID, now.Add(StateTTL)
-		if next.LastSuccess = max(next.LastSuccess, d.health.LastSuccess); d.health.LastFailure > next.LastFailure {
+		next.LastSuccess = max(next.LastSuccess, d.health.LastSuccess)
+		if d.health.LastFailure > next.LastFailure {
 			next.LastFailure, next.LastError = d.health.LastFailure, d.health.LastError
 		}
-		if d.adoptDeferral(); next.Modified == d.sub.Trigger.Modified {
+		d.adoptDeferral()
+		if next.Modified == d.sub.Trigger.Modified {
 			next.DeferredUntil = d.health.DeferredUntil
 		}
 		if !leasedByOther {
 			health := d.health
 			health.LastSuccess, health.LastFailure, health.LastError = next.LastSuccess, next.LastFailure, next.LastError
 			next.TriggerHealth = health
-			if next.Modified, next.Owner, next.Until = d.sub.Trigger.Modified, 0, 0; lead {
+			next.Modified, next.Owner, next.Until = d.sub.Trigger.Modified, 0, 0
+			if lead {
 				next.Owner, next.Until = d.id, now.Add(leaseDuration)
 			}
 		}
@@ -133,7 +137,8 @@ func (d *dispatcher) saveState(ctx context.Context, lead bool) (err error) {
 		_, err = d.Meta.Apply(ctx, put)
 		switch failed, isFailed := meta.AsConditionFailed(err); {
 		case err == nil:
-			if d.state, d.savedAt = (&state{next, put.Version}), now; !leasedByOther {
+			d.state, d.savedAt = (&state{next, put.Version}), now
+			if !leasedByOther {
 				d.leaseEnds = next.Until
 			}
 			return nil
@@ -186,14 +191,16 @@ func (d *dispatcher) poll(ctx context.Context) (unmarked []queue.SegmentID, _ er
 		}
 		switch old := before[h.Segment]; {
 		case old == nil || old.Sealed != h.Sealed:
-			if d.backlog.invalidate(); old != nil {
+			d.backlog.invalidate()
+			if old != nil {
 				d.loadedAt = 0 // reload the topic to find the successors
 			}
 		case h.Next > old.Next:
 			d.backlog.add(int(h.Next - old.Next))
 			d.backlog.noteArrival()
 			d.sweep.outdated = true
-			if d.lastCommit = d.polledAt; !unexpired(until, d.polledAt.Add(leaseDuration/2)) {
+			d.lastCommit = d.polledAt
+			if !unexpired(until, d.polledAt.Add(leaseDuration/2)) {
 				unmarked = append(unmarked, h.Segment)
 			}
 		}
@@ -223,7 +230,8 @@ func (d *dispatcher) mark(ctx context.Context, segments []queue.SegmentID, until
 	var ops []record.MarkAwake
 	for _, id := range segments {
 		ops = append(ops, record.MarkAwake{Segment: id, Trigger: d.sub.Trigger.ID, Until: until})
-		if d.marked[id] = true; until == 0 {
+		d.marked[id] = true
+		if until == 0 {
 			delete(d.marked, id)
 		}
 		if h := d.heads[id]; h != nil {

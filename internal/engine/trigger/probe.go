@@ -111,7 +111,8 @@ func (d *dispatcher) claimProbe(ctx context.Context, now queue.Millis, calls int
 	if d.sweeping(now) && d.backlog.emptyScope >= widest && !elapsed(d.backlog.onlySuspectsAt, recheckInterval, now) {
 		return
 	}
-	if d.backlog.widen(widest); d.backlog.ready > 0 {
+	d.backlog.widen(widest)
+	if d.backlog.ready > 0 {
 		j := &job{probe: widest, early: widest != allMessages}
 		d.claimFor(ctx, j, 1, d.probeSearches(widest))
 		d.jobs = append(d.jobs, j)

@@ -186,7 +186,8 @@ func (s *Service) Describe(ctx context.Context, m *topics.Map, sub *record.Subsc
 	}
 	out := toTrigger(m, sub)
 	h := st.healthOf(sub.Trigger)
-	if h.Failures += h.Rejections; retryAfterActive(&h, s.Clock.Millis()) {
+	h.Failures += h.Rejections
+	if retryAfterActive(&h, s.Clock.Millis()) {
 		h.RetryAt = max(h.RetryAt, h.DeferredUntil)
 	}
 	out.Health = Health{TriggerHealth: h, Drops: st.Drops, DeadLetters: st.DeadLetters, Duplicates: st.Duplicates()}
@@ -278,7 +279,8 @@ func (s *Service) Declare(ctx context.Context, all []Declaration) error {
 	for _, d := range all {
 		d.Declared = true
 		t, _, err := s.Put(ctx, d.Topic, d.Subscription, d.Config)
-		if kept[[2]string{t.Topic, t.Subscription}] = true; err != nil {
+		kept[[2]string{t.Topic, t.Subscription}] = true
+		if err != nil {
 			errs = append(errs, fmt.Errorf("trigger of %s/%s: %w", d.Topic, d.Subscription, err))
 			code := queue.CodeOf(err)
 			canDelete = canDelete && (code == queue.CodeTopicNotFound || code == queue.CodeSubscriptionNotFound)

@@ -33,7 +33,8 @@ func TestPutGetDelete(t *testing.T) {
 	simulate(t, setup{}, func(f *fixture) {
 		var checked []string
 		f.Triggers.Check = func(_ context.Context, c trigger.Config) error {
-			if checked = append(checked, c.URL+":"+c.Secret); c.Secret == "" {
+			checked = append(checked, c.URL+":"+c.Secret)
+			if c.Secret == "" {
 				return errDown
 			}
 			return nil

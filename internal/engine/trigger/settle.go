@@ -121,7 +121,8 @@ func (d *dispatcher) settleCall(ctx context.Context, j *job, o *outcome) {
 		}
 	}
 	j.messages = slices.DeleteFunc(j.messages[len(o.fails):], func(m Message) bool { return toRelease.addIfBlocked(&m) })
-	if d.sortJob(j); len(j.messages) == 0 {
+	d.sortJob(j)
+	if len(j.messages) == 0 {
 		d.removeJob(j)
 	}
 	d.release(ctx, &toRelease)
@@ -133,7 +134,8 @@ func (d *dispatcher) settleCall(ctx context.Context, j *job, o *outcome) {
 func (d *dispatcher) unblock(succeeded bool) {
 	if d.sub.TracksKeys() || d.backlog.atInFlightLimit {
 		d.backlog.add(1)
-		if d.backlog.invalidate(); succeeded {
+		d.backlog.invalidate()
+		if succeeded {
 			d.backlog.noteArrival()
 		}
 	}
@@ -199,7 +201,8 @@ func (d *dispatcher) settle(ctx context.Context, receipts []queue.Receipt, opts 
 			if undoes {
 				d.undoing--
 			}
-			if d.unblock(opts == nil || undoes); opts != nil {
+			d.unblock(opts == nil || undoes)
+			if opts != nil {
 				d.released, d.backlog.empty, d.due = true, false, earlier(d.due, d.Clock.Millis().Add(opts.Delay))
 			}
 		}

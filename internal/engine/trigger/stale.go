@@ -45,7 +45,8 @@ func (c *topicChanges) watch(topic queue.TopicID) (_ *changeCounter, stop func()
 	return counter, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if counter.users--; counter.users == 0 {
+		counter.users--
+		if counter.users == 0 {
 			delete(c.counters, pk)
 		}
 	}
@@ -86,7 +87,8 @@ func (d *dispatcher) outdated() bool { return d.topic.changes.Load() != d.change
 func (d *dispatcher) expiry(messages ...Message) (first queue.Millis) {
 	age := d.m.Topic.Config.Retention.Age
 	for i := range messages {
-		if first = earlier(first, messages[i].Expires); age > 0 {
+		first = earlier(first, messages[i].Expires)
+		if age > 0 {
 			first = earlier(first, messages[i].retainedFrom.Add(age))
 		}
 	}

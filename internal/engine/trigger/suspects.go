@@ -31,7 +31,8 @@ func (d *dispatcher) sortJob(j *job) {
 	ranks := make(map[string]uint64) // the rank of each key's last suspect message
 	for i := range j.messages {
 		m := &j.messages[i]
-		if m.rank = uint64(m.Attempt) - 1; len(failing) > 0 && slices.Contains(failing, consume.KeyHash(m.Key)) {
+		m.rank = uint64(m.Attempt) - 1
+		if len(failing) > 0 && slices.Contains(failing, consume.KeyHash(m.Key)) {
 			m.rank += 1 << 32
 		}
 		if d.sub.OrderedByKey() && len(m.Key) > 0 && (m.rank > 0 || len(ranks) > 0) {
@@ -126,7 +127,8 @@ func (d *dispatcher) extraCalls(now queue.Millis) int {
 // recordSuspect records the outcome of a call with suspects. After a failure, other messages have priority for as long
 // as the call took, which is their only protection when the concurrency is 1.
 func (d *dispatcher) recordSuspect(j *job, o *outcome, now queue.Millis) {
-	if d.suspectSucceeded = o.failed == 0; !d.suspectSucceeded {
+	d.suspectSucceeded = o.failed == 0
+	if !d.suspectSucceeded {
 		d.suspectsYieldUntil = max(d.suspectsYieldUntil, now.Add(now.Sub(j.started)))
 	}
 }

@@ -96,7 +96,8 @@ func (d *dispatcher) advanceSweep(ctx context.Context, now queue.Millis, calls i
 	case s.needsPlan:
 		d.planSweep(ctx, now)
 	case hasCapacity:
-		if s.nextAt = now.Add(sampleInterval); s.exhaustive {
+		s.nextAt = now.Add(sampleInterval)
+		if s.exhaustive {
 			s.nextAt = now.Add(exhaustiveInterval)
 		}
 		span := s.probes[0]
@@ -127,7 +128,8 @@ func (d *dispatcher) recordIsolatedSuccess(j *job, now queue.Millis) {
 func (d *dispatcher) planSweep(ctx context.Context, now queue.Millis) {
 	s, consumer, m, sub, failures := &d.sweep, d.consumer, d.m, d.sub, d.health.Failures
 	recent := d.succeededRecently(now)
-	if s.planning, s.needsPlan, s.outdated = true, false, false; !recent {
+	s.planning, s.needsPlan, s.outdated = true, false, false
+	if !recent {
 		d.neighbors = neighborhood{}
 	}
 	d.spawn(func() func() {
@@ -139,7 +141,8 @@ func (d *dispatcher) planSweep(ctx context.Context, now queue.Millis) {
 		}
 		probes := spread(candidates, n, failures)
 		return func() {
-			if s.planning = false; err != nil {
+			s.planning = false
+			if err != nil {
 				d.recordStoreError(err) // the next regular probe starts another sweep
 				s.outdated = true
 			}
@@ -154,7 +157,8 @@ func (d *dispatcher) planSweep(ctx context.Context, now queue.Millis) {
 func sampleSize(candidates []consume.ProbeCandidate, failures int) int {
 	messages, segments := 0, 0
 	for i, c := range candidates {
-		if messages += c.Weight; i == 0 || c.Segment != candidates[i-1].Segment {
+		messages += c.Weight
+		if i == 0 || c.Segment != candidates[i-1].Segment {
 			segments++
 		}
 	}
@@ -184,7 +188,8 @@ func spread(candidates []consume.ProbeCandidate, n, from int) []consume.Span {
 		i := sort.SearchInts(ends, int(position)+1)
 		m := message{i, min(int(position)-(ends[i]-candidates[i].Weight), candidates[i].Len()-1)}
 		for taken[m] { // take the next one that is free
-			if m.index++; m.index == candidates[m.candidate].Len() {
+			m.index++
+			if m.index == candidates[m.candidate].Len() {
 				m = message{candidate: (m.candidate + 1) % len(candidates)}
 			}
 		}
@@ -216,7 +221,8 @@ func (d *dispatcher) claimSpan(ctx context.Context, selector *consume.Selector, 
 			d.endClaim(ctx, req, got, err)
 			claimed(got.Deliveries)
 			d.addDeliveries(ctx, j, got.Deliveries)
-			if j.claiming = false; len(j.messages) == 0 {
+			j.claiming = false
+			if len(j.messages) == 0 {
 				d.removeJob(j)
 			}
 		}

@@ -66,7 +66,8 @@ func (d *dispatcher) load(ctx context.Context) error {
 		sub = m.Subscriptions[d.topic.event.Subscription]
 	}
 	old, wasActive := d.sub, d.active
-	if d.gone = sub == nil || sub.Trigger == nil || old != nil && old.Trigger.ID != sub.Trigger.ID; d.gone {
+	d.gone = sub == nil || sub.Trigger == nil || old != nil && old.Trigger.ID != sub.Trigger.ID
+	if d.gone {
 		d.active = false
 		return nil
 	}

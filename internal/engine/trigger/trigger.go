@@ -170,7 +170,8 @@ func appendsToTopic(c *Config) bool { return c.Topic != "" || c.SNS.Protocol == 
 func Normalize(c Config) (Config, error) {
 	targets, size := 0, len(c.Secret)
 	for _, target := range []string{c.Function, c.URL, c.Command, c.Topic, c.SNS.Endpoint} {
-		if size += len(target); target != "" {
+		size += len(target)
+		if target != "" {
 			targets++
 		}
 	}

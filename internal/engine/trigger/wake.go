@@ -255,7 +255,8 @@ func (s *Service) Tick(ctx context.Context) error {
 				settled[sub.ID] = since
 			default:
 				b, err := s.Backlog.TotalBacklog(ctx, topic.m, sub)
-				if errs = append(errs, err); b.Settled {
+				errs = append(errs, err)
+				if b.Settled {
 					settled[sub.ID] = now
 				} else {
 					w.OnChanged(topic.m, sub)

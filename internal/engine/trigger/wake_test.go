@@ -120,7 +120,8 @@ func TestResumeAndSeekWakeTheTrigger(t *testing.T) {
 			func(on bool) { f.Must(f.Topics.Pause(f.ctx, "t", on)) },
 			func(on bool) { f.Must(f.Topics.PauseSubscription(f.ctx, "t", "s", on)) },
 			func(on bool) {
-				if f.putTrigger("t"); on {
+				f.putTrigger("t")
+				if on {
 					f.Must(f.Triggers.Delete(f.ctx, "t", "s"))
 				}
 			},

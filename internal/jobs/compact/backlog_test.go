@@ -89,7 +89,8 @@ func TestRunReturnsWhenMergesFailSlowly(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	bucket := &failingBucket{Store: f.Objects, onPut: func(attempt int) {
-		if f.Advance(3 * time.Minute); attempt == 10 {
+		f.Advance(3 * time.Minute)
+		if attempt == 10 {
 			cancel()
 		}
 	}}

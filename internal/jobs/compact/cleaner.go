@@ -158,7 +158,8 @@ func (c *cleaner) runPass(ctx context.Context) (wait time.Duration, err error) {
 			return wait, err
 		}
 	}
-	if c.endPass(); c.partial {
+	c.endPass()
+	if c.partial {
 		return 0, nil
 	}
 	return c.Age, nil
@@ -226,7 +227,8 @@ func (c *cleaner) planSegment(ctx context.Context, seg *record.Segment, mark *re
 	}
 	next, stop := iter.Pull2(c.Log.Since(ctx, head, old))
 	loc, err, young := next()
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		return 0, err
 	}
 	end := head.TailFirst
@@ -251,7 +253,8 @@ func (c *cleaner) planSegment(ctx context.Context, seg *record.Segment, mark *re
 // finishedOffset returns a segment's head, and the offset below which every subscription has finished its messages.
 func (c *cleaner) finishedOffset(ctx context.Context, seg *record.Segment) (head *record.Head, end queue.Offset, err error) {
 	head, _, err = meta.Fetch[*record.Head](ctx, c.Meta, record.HeadKey(seg.ID))
-	if end = queue.MaxOffset; err != nil || c.config.CompactUnread {
+	end = queue.MaxOffset
+	if err != nil || c.config.CompactUnread {
 		return head, end, err
 	}
 	c.lastAppend = max(c.lastAppend, head.LastAppend)
@@ -273,7 +276,8 @@ func (c *cleaner) finishedOffset(ctx context.Context, seg *record.Segment) (head
 // end, it returns how long to wait before continuing.
 func (c *cleaner) cleanSegment(ctx context.Context, seg *record.Segment) (wait time.Duration, complete bool, err error) {
 	pass, mark := c.checkpoint.Pass, c.checkpoint.Marks[seg.ID]
-	if c.sharedEnd = 0; c.forks.inheritEpoch(seg.Epoch) && pass.Offset < mark.Upto {
+	c.sharedEnd = 0
+	if c.forks.inheritEpoch(seg.Epoch) && pass.Offset < mark.Upto {
 		head, _, err := meta.Fetch[*record.Head](ctx, c.Meta, record.HeadKey(seg.ID))
 		if err != nil {
 			return 0, false, err
@@ -366,7 +370,8 @@ func (c *cleaner) apply(ctx context.Context, held *segmentLease, cleaned *cleane
 		return false, err
 	}
 	r, done, err := c.commitRewrite(ctx, change)
-	if c.report.add(r); err != nil || !done {
+	c.report.add(r)
+	if err != nil || !done {
 		return false, err
 	}
 	err = held.KeepAlive(ctx, held.Value())
@@ -444,7 +449,8 @@ func (c *cleaner) endPass() {
 	// wait for the next grace period.
 	settle := checkpoint.Pass.Expire || checkpoint.Tombstones == 0
 	for id, mark := range checkpoint.Marks {
-		if mark.Clean = mark.Upto; settle {
+		mark.Clean = mark.Upto
+		if settle {
 			mark.Settled = mark.Upto
 		}
 		checkpoint.Marks[id] = mark

@@ -64,7 +64,8 @@ func (m *tableModel) check() {
 		if known && was != now {
 			m.T.Fatalf("%s is %+v, was %+v", id, now, was)
 		}
-		if m.log[id] = now; !known {
+		m.log[id] = now
+		if !known {
 			for _, owed := range m.owed {
 				if _, finished := owed[id]; !finished { // a claim also finds what was promoted since the last check
 					owed[id] = true
@@ -285,7 +286,8 @@ func TestCleanerMatchesModel_Slow(t *testing.T) {
 			}
 			for _, name := range names {
 				for idle := 0; idle < 20; idle++ { // a claim may find only what is too old
-					if m.Advance(2 * time.Minute); m.finish(name, 1000, 100, rng) > 0 {
+					m.Advance(2 * time.Minute)
+					if m.finish(name, 1000, 100, rng) > 0 {
 						idle = 0
 					}
 				}

@@ -102,7 +102,8 @@ func (c *cleaner) readRefs(ctx context.Context, refs []record.Ref, offset queue.
 			}
 			s.messages = c.newMessages(r, index.EntriesOf(int(r.First), int(r.Count)))
 		default:
-			if s.data, data = data[0], data[1:]; s.data == nil {
+			s.data, data = data[0], data[1:]
+			if s.data == nil {
 				continue
 			}
 			index, err := batch.OpenIndex(s.data)
@@ -335,10 +336,14 @@ func encodePiece(s *scannedRef, keep []bool, p piece, nonce [batch.NonceSize]byt
 		if !keep[i] {
 			rec = batch.Record{Slot: rec.Slot, TTL: time.Millisecond}
 			expires = s.ref.Created + 1
-		} else if rec.TTL = 0; expires != 0 {
-			rec.TTL = expires.Sub(s.ref.Created.Add(rec.CreatedDelta))
+		} else {
+			rec.TTL = 0
+			if expires != 0 {
+				rec.TTL = expires.Sub(s.ref.Created.Add(rec.CreatedDelta))
+			}
 		}
-		if neverExpires = neverExpires || expires == 0; expires != 0 {
+		neverExpires = neverExpires || expires == 0
+		if expires != 0 {
 			r.MinExpires = min(expires, cmp.Or(r.MinExpires, expires))
 			r.MaxExpires = max(expires, r.MaxExpires)
 		}

@@ -293,7 +293,8 @@ func (ex *exporter) splitBatch(ctx context.Context, loc locatedRef, from queue.O
 	left, bytes := int(loc.end-to), int64(0)
 	for _, e := range index.EntriesOf(int(loc.First+loc.Count)-left, left) {
 		bytes += e.BodyLen
-		if to++; bytes >= ex.FileBytes {
+		to++
+		if bytes >= ex.FileBytes {
 			break
 		}
 	}
@@ -434,7 +435,8 @@ func (ex *exporter) eachRow(ctx context.Context, head *record.Head, r record.Fil
 		}
 		first, last := max(from, begin), min(r.To, loc.end)
 		list = append(list, refSlice{loc, uint32(first - begin), uint32(last - first)})
-		if bytes += bytesOf(loc.Ref); bytes >= ex.TargetBytes {
+		bytes += bytesOf(loc.Ref)
+		if bytes >= ex.TargetBytes {
 			if err := ex.readSlices(ctx, list, write); err != nil {
 				return err
 			}
@@ -499,7 +501,8 @@ func (ex *exporter) readLarge(ctx context.Context, m refSlice, write func(*queue
 	part, bytes := m, int64(0)
 	part.count = 0
 	for _, entry := range index.EntriesOf(int(m.Ref.First+m.first), int(m.count)) {
-		if bytes += entry.BodyLen; bytes > maxFileBody && part.count > 0 {
+		bytes += entry.BodyLen
+		if bytes > maxFileBody && part.count > 0 {
 			if err := ex.readPart(ctx, part, write); err != nil {
 				return err
 			}
@@ -593,7 +596,8 @@ func (s *Service) deleteFiles(ctx context.Context, topic queue.TopicID, gone fun
 			if err != nil {
 				return left, err
 			}
-			if left = left || !ok; ok {
+			left = left || !ok
+			if ok {
 				keys = append(keys, info.Key)
 			}
 		}

@@ -218,7 +218,8 @@ func (s *Service) release(ctx context.Context, o object, runs []record.Run) (fre
 		return false, false, err
 	}
 	if coversObject(runs) && len(u.references) == 0 {
-		if hasReleases = len(u.releases) > 0; len(runs) == 1 {
+		hasReleases = len(u.releases) > 0
+		if len(runs) == 1 {
 			return true, hasReleases, nil // the common case: one owner, and no records except of former references
 		}
 		free, err = s.putTombstone(ctx, o) // prevents a later release of only some of the runs
@@ -427,11 +428,13 @@ func (d *deleteBatch) deletePartition(ctx context.Context, pk string) error {
 // flush commits the pending deletions together with a garbage record for their runs.
 func (d *deleteBatch) flush(ctx context.Context) error {
 	ops, runs := d.ops, d.runs
-	if d.ops, d.runs = nil, nil; len(ops) == 0 {
+	d.ops, d.runs = nil, nil
+	if len(ops) == 0 {
 		return nil
 	}
 	d.found = true
-	if runs = d.needRelease(runs); len(runs) > 0 {
+	runs = d.needRelease(runs)
+	if len(runs) > 0 {
 		ops = append(ops, record.PutGarbage(d.Clock.Millis(), d.IDs, runs...))
 	}
 	return d.commit(ctx, ops)

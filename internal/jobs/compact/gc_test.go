@@ -204,7 +204,8 @@ func TestURLsOutliveCompactions(t *testing.T) {
 			if slices.Contains(there, object) {
 				continue
 			}
-			if replaced[object] = true; until > f.Millis() {
+			replaced[object] = true
+			if until > f.Millis() {
 				t.Fatalf("step %d: %s is gone %v before its URL expires", step, object, until.Sub(f.Millis()))
 			}
 		}

@@ -189,7 +189,8 @@ func (s *Service) merge(
 		if err := held.KeepAlive(ctx, uint64(g.next)); err != nil {
 			return total, false, ignoreFenced(err)
 		}
-		if total.yielded = s.turnIsOver(limits.until); total.yielded {
+		total.yielded = s.turnIsOver(limits.until)
+		if total.yielded {
 			break
 		}
 	}
@@ -221,7 +222,8 @@ func (s *Service) nextGroup(
 			*g = pageGroup{segment: id, hasTTL: g.hasTTL} // too little data within the span: leave those pages unmerged
 		}
 		g.next = p.Next()
-		if g.add(pageItem{p, item.Version, item.Size}, s.worthMoving); g.refs == 0 {
+		g.add(pageItem{p, item.Version, item.Size}, s.worthMoving)
+		if g.refs == 0 {
 			g.pages, g.recordBytes = g.pages[:0], 0
 			continue
 		}

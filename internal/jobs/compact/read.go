@@ -229,7 +229,8 @@ type cachedBatch struct {
 
 func (s *Service) readBatch(ctx context.Context, r *record.Ref, last *cachedBatch) (data []byte, err error) {
 	base := r.First
-	if data = last.data; data == nil || last.pos != r.Pos {
+	data = last.data
+	if data == nil || last.pos != r.Pos {
 		if data, base, err = s.Log.Data(ctx, r, r.First, r.Count); err == nil && base == r.First && int64(len(data)) == r.Len {
 			*last = cachedBatch{r.Pos, data}
 		}

@@ -332,7 +332,8 @@ type expiringContext struct {
 
 // Deadline implements context.Context.
 func (b *expiringContext) Deadline() (time.Time, bool) {
-	if b.checks--; b.checks < 0 {
+	b.checks--
+	if b.checks < 0 {
 		return time.Now(), true
 	}
 	return time.Now().Add(time.Hour), true

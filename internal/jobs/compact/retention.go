@@ -358,7 +358,8 @@ func (rp *retentionPass) applyLimits(ctx context.Context, all []*segmentCut) (co
 		if err := rp.beginSegment(ctx, sc); err != nil {
 			return false, err
 		}
-		if total += sc.head.Bytes - min(sc.head.Bytes, sc.bytesBelowStart+sc.cutBytes); limit == 0 {
+		total += sc.head.Bytes - min(sc.head.Bytes, sc.bytesBelowStart+sc.cutBytes)
+		if limit == 0 {
 			if err := rp.finishSegment(ctx, sc); err != nil { // right away, so that a pass that runs out of time makes progress
 				return false, err
 			}
@@ -501,7 +502,8 @@ func (rp *retentionPass) refs(ctx context.Context, sc *segmentCut) iter.Seq2[loc
 		next := sc.head.Start
 		each := func(off queue.Offset, refs []record.Ref) bool {
 			for i := range refs {
-				if off += queue.Offset(refs[i].Count); off > next && (!yield(sc.clip(&refs[i], off), nil) || off >= sc.head.Next) {
+				off += queue.Offset(refs[i].Count)
+				if off > next && (!yield(sc.clip(&refs[i], off), nil) || off >= sc.head.Next) {
 					return false
 				}
 			}
@@ -515,7 +517,8 @@ func (rp *retentionPass) refs(ctx context.Context, sc *segmentCut) iter.Seq2[loc
 					return
 				}
 				sc.hasPages = true
-				if sc.hasLeftovers = sc.hasLeftovers || p.Next() <= sc.head.Start; p.First >= sc.head.TailFirst {
+				sc.hasLeftovers = sc.hasLeftovers || p.Next() <= sc.head.Start
+				if p.First >= sc.head.TailFirst {
 					break // rolled since the head was read
 				}
 				if p.First > next {
@@ -608,7 +611,8 @@ func (rp *retentionPass) cutAt(sc *segmentCut, reason record.DropReason, end que
 	if reason == record.DropAge || reason == record.DropBytes {
 		sc.lost = append(sc.lost, record.OffsetRange{Lo: sc.cut, Hi: end})
 	}
-	if sc.cut = end; end == sc.ref.end {
+	sc.cut = end
+	if end == sc.ref.end {
 		sc.ref = locatedRef{}
 	}
 }

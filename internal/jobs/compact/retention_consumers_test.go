@@ -48,7 +48,8 @@ func TestRetentionWaitsForBlockedKey(t *testing.T) {
 			}
 			d := c.Deliveries[0]
 			one := []queue.Receipt{{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + 1}}
-			if got++; isSlow(d.Offset) {
+			got++
+			if isSlow(d.Offset) {
 				err = slow(one)
 			} else {
 				_, err = f.Consume.Ack(t.Context(), "one", "sub", one)

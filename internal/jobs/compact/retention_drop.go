@@ -318,10 +318,12 @@ func (rp *retentionPass) markEmptyDrained(ctx context.Context, all []*segmentCut
 		next := *sub
 		for _, sc := range all { // predecessors come first
 			waits := slices.ContainsFunc(sc.Predecessors, func(id queue.SegmentID) bool { return exists[id] && !done[id] })
-			if done[sc.ID] = done[sc.ID] || sub.StartsAfter(sc.Segment); done[sc.ID] || waits || !sc.empty() {
+			done[sc.ID] = done[sc.ID] || sub.StartsAfter(sc.Segment)
+			if done[sc.ID] || waits || !sc.empty() {
 				continue
 			}
-			if done[sc.ID] = true; !sc.archived {
+			done[sc.ID] = true
+			if !sc.archived {
 				next.Drained = append(slices.Clip(next.Drained), sc.ID)
 			}
 		}

@@ -36,7 +36,8 @@ func (rp *retentionPass) freeBelowStart(ctx context.Context, commit commitFunc, 
 		if err := rp.freePages(ctx, d, g); err != nil {
 			return err
 		}
-		if g = (&pageGroup{segment: head.Segment}); rp.SaveCalls && rp.yields(ctx) {
+		g = (&pageGroup{segment: head.Segment})
+		if rp.SaveCalls && rp.yields(ctx) {
 			return d.flush(ctx)
 		}
 	}
@@ -68,7 +69,8 @@ func (rp *retentionPass) freePages(ctx context.Context, d *deleteBatch, g *pageG
 		for _, item := range g.pages {
 			runs = append(runs, runsOf(item.page.Refs)...)
 		}
-		if runs = rp.needRelease(runs); len(runs) == 0 || len(runs)+len(g.pages) >= rp.MinListed {
+		runs = rp.needRelease(runs)
+		if len(runs) == 0 || len(runs)+len(g.pages) >= rp.MinListed {
 			return rp.deleteSingly(ctx, d, g, runs)
 		}
 	}
@@ -103,7 +105,8 @@ func (rp *retentionPass) deleteSingly(ctx context.Context, d *deleteBatch, g *pa
 	} else {
 		report, done, err = rp.commitSwaps(ctx, rp.newRewrite(g.segment, g.pages, false), swaps, &segment.RunLists{Old: runs})
 	}
-	if rp.report.Pages += report.Pages; err != nil || done {
+	rp.report.Pages += report.Pages
+	if err != nil || done {
 		return err
 	}
 	return &queue.Error{

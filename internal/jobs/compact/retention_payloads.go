@@ -59,7 +59,8 @@ func (rp *retentionPass) movePayloads(ctx context.Context, all []*segmentCut) (c
 		if len(pending) == 0 || !rp.hasTime(ctx) {
 			break
 		}
-		if yielded = steps >= len(scans) && rp.yields(ctx); yielded {
+		yielded = steps >= len(scans) && rp.yields(ctx)
+		if yielded {
 			break
 		}
 		oldest := slices.MinFunc(pending, func(a, b *segmentScan) int { return cmp.Compare(a.reached, b.reached) })
@@ -196,7 +197,8 @@ func (rp *retentionPass) planPage(plan *movePlan, item pageItem) {
 	now, end := rp.Clock.Millis(), item.page.First
 	for i := 0; i < len(item.page.Refs) && !plan.finished(); i++ {
 		r, first := &item.page.Refs[i], end
-		if end += queue.Offset(r.Count); end <= plan.Next {
+		end += queue.Offset(r.Count)
+		if end <= plan.Next {
 			continue
 		}
 		status := rp.Payloads.Status(r, rp.topic.Config.Retention, now)

@@ -23,7 +23,8 @@ func (rp *retentionPass) resolveSharing(ctx context.Context, sc *segmentCut) (er
 		start = record.Cut{Behind: rp.topic.Epoch}
 	}
 	seen := rp.lineage.Bounded(sc.stored, start)
-	if sc.head, sc.shared = seen, true; rp.lineage.Inherits(sc.Epoch) {
+	sc.head, sc.shared = seen, true
+	if rp.lineage.Inherits(sc.Epoch) {
 		return nil
 	}
 	needs := rp.forks.views(sc.stored)

@@ -88,7 +88,8 @@ func TestRetentionDropsByAge(t *testing.T) {
 		t.Errorf("unread %v, want %d", kept.Unread, want)
 	}
 	f.runForHours(24)
-	if left = f.read("one"); len(left) != 0 {
+	left = f.read("one")
+	if len(left) != 0 {
 		t.Errorf("%d messages are left of an idle topic", len(left))
 	}
 	f.Records.Sweep(f.Millis())
@@ -238,7 +239,8 @@ func TestRetentionKeepsUnfinishedMessages(t *testing.T) {
 				}
 				d := got.Deliveries[0]
 				one := []queue.Receipt{{Segment: d.Segment, Claim: d.Claim, Lo: d.Offset, Hi: d.Offset + 1}}
-				switch i++; {
+				i++
+				switch {
 				case i > 50 && i%7 == 0:
 					_, err = f.Consume.Release(t.Context(), "one", "sub", one, consume.ReleaseOptions{Delay: 5 * time.Hour, HasDelay: true})
 					first = min(first, d.Offset)
@@ -441,7 +443,8 @@ func TestRetentionYearlyCost_Slow(t *testing.T) {
 			}
 			prices := meter.USEast1()
 			year := (compaction.Snapshot().Cost(prices).Total - idle.Snapshot().Cost(prices).Total) * 365 / days
-			if t.Logf("$%.4f a year", year); year > tc.limit {
+			t.Logf("$%.4f a year", year)
+			if year > tc.limit {
 				t.Errorf("the yearly cost exceeds $%.4f:\n%s", tc.limit, compaction.Snapshot())
 			}
 		})

@@ -210,7 +210,8 @@ func (s *Service) swapAll(ctx context.Context, swaps []pageSwap) (r Report, done
 		if ok, err := s.swapPages(ctx, &swaps[i]); err != nil || !ok {
 			return r, false, err
 		}
-		if r.Pages += len(swaps[i].old); swaps[i].page != nil {
+		r.Pages += len(swaps[i].old)
+		if swaps[i].page != nil {
 			r.NewPages++
 		}
 	}

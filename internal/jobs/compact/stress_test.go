@@ -76,7 +76,8 @@ func (s *stress) run() {
 			if err != nil {
 				s.failed("read", err)
 			}
-			if from = got.Next; len(got.Deliveries) == 0 || s.rng.IntN(4) == 0 {
+			from = got.Next
+			if len(got.Deliveries) == 0 || s.rng.IntN(4) == 0 {
 				from = 0
 			}
 			s.reads.Add(1)
@@ -130,7 +131,8 @@ func TestStressFailsWithoutGracePeriod_Slow(t *testing.T) {
 		f := newFixture(t)
 		f.CreateTopic("one", withRetention(topics.Retention{}))
 		s := &stress{fixture: f, topic: "one", rng: seed.Rand(t), lasts: 3 * time.Hour, grace: time.Second}
-		if s.run(); s.errors.Load() > 0 {
+		s.run()
+		if s.errors.Load() > 0 {
 			return
 		}
 	}

@@ -108,7 +108,8 @@ func (s *Service) uploadStep(ctx context.Context, p *record.Progress) (int, bool
 			continue
 		}
 		// Each upload costs a query, and a step must be short.
-		if due = append(due, object{key: info.Key}); len(due) == listLimit {
+		due = append(due, object{key: info.Key})
+		if len(due) == listLimit {
 			pos.after = info.Key
 			break
 		}

@@ -174,7 +174,8 @@ func (s *Service) newOrphanStep(ctx context.Context, after string) (*orphanStep,
 		if err != nil {
 			return nil, err
 		}
-		if pos.after = next; next == "" {
+		pos.after = next
+		if next == "" {
 			pos.phase++
 		}
 		// Uploads get a trace of their own, so that they are not skipped together with old batches.
@@ -295,7 +296,8 @@ func (t *trace) deleteOrphans(ctx context.Context) (deleted int, _ error) {
 		}
 		chunk := t.orphans[:min(len(t.orphans), listLimit)]
 		n, err := t.deleteUnreferenced(ctx, chunk)
-		if deleted += n; err != nil {
+		deleted += n
+		if err != nil {
 			return deleted, err
 		}
 		t.orphans = t.orphans[len(chunk):]
@@ -315,7 +317,8 @@ func (t *trace) widen() bool {
 	if !needsOlder && !needsNewer {
 		return false
 	}
-	if t.skipAfter = 0; needsOlder {
+	t.skipAfter = 0
+	if needsOlder {
 		t.oldest = 0
 	}
 	t.tracePass = newTracePass()

@@ -87,7 +87,8 @@ func scanRange[R meta.Record](ctx context.Context, t *trace, q meta.Range, visit
 		if err := visit(r); err != nil {
 			return err
 		}
-		if pos.last = r.Key().SK; !t.hasTime(ctx) {
+		pos.last = r.Key().SK
+		if !t.hasTime(ctx) {
 			return errOutOfTime
 		}
 	}
@@ -340,10 +341,12 @@ func (t *trace) scanBackward(ctx context.Context, pages meta.Range, pos *scanPos
 			return err
 		}
 		t.markOwned(runsOf(p.Refs)...)
-		if pos.last = p.Key().SK; !t.hasTime(ctx) {
+		pos.last = p.Key().SK
+		if !t.hasTime(ctx) {
 			return errOutOfTime
 		}
-		if read++; maySkip && read == listLimit && p.Rolled > t.skipAfter {
+		read++
+		if maySkip && read == listLimit && p.Rolled > t.skipAfter {
 			end, err := t.firstSkippedOffset(ctx, p)
 			if err != nil {
 				return err

@@ -30,7 +30,8 @@ func (b *budgetStore) Query(ctx context.Context, q meta.Range) (meta.Page, error
 	for i, item := range found.Items {
 		switch item.Record.(type) {
 		case *record.RefPage, *record.Delayed, *record.Forward, *record.Garbage:
-			if b.read++; b.read >= b.budget {
+			b.read++
+			if b.read >= b.budget {
 				found.Items, found.More = found.Items[:i+1], true
 				return found, err
 			}
@@ -73,10 +74,12 @@ func (p *sweeper) finish(budget int, between func(run int)) (deleted, runs int) 
 	for runs = 1; runs < 100; runs++ {
 		n, err := p.sweep(budget)
 		p.f.Must(err)
-		if deleted += n; !p.f.sweepIsUnfinished() {
+		deleted += n
+		if !p.f.sweepIsUnfinished() {
 			return deleted, runs
 		}
-		if p.f.Advance(5 * time.Minute); between != nil {
+		p.f.Advance(5 * time.Minute)
+		if between != nil {
 			between(runs)
 		}
 	}

@@ -193,11 +193,13 @@ func TestFrequentRetentionIsNotOverdue(t *testing.T) {
 	}
 	for i := range 30 {
 		f.Advance(5 * time.Minute)
-		if f.run(); overdue() {
+		f.run()
+		if overdue() {
 			t.Fatalf("work is overdue after run %d", i)
 		}
 	}
-	if f.Advance(2 * time.Hour); !overdue() {
+	f.Advance(2 * time.Hour)
+	if !overdue() {
 		t.Error("no work is overdue after two hours without a run")
 	}
 }

@@ -127,7 +127,8 @@ func command(t *testing.T, table *dynamotest.Server, name string, in any) {
 	req := httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(body))
 	req.Header.Set("X-Amz-Target", "DynamoDB_20120810."+name)
 	w := httptest.NewRecorder()
-	if table.ServeHTTP(w, req); w.Code != http.StatusOK {
+	table.ServeHTTP(w, req)
+	if w.Code != http.StatusOK {
 		t.Fatalf("%s: %d %s", name, w.Code, w.Body)
 	}
 }

@@ -166,7 +166,8 @@ func TestEachLostPageIsFound(t *testing.T) {
 			}
 			found, _ := f.check(fsck.Options{})
 			for _, finding := range found {
-				if got = append(got, finding.First); finding.Kind != fsck.Missing || finding.Messages != queue.RollRefs {
+				got = append(got, finding.First)
+				if finding.Kind != fsck.Missing || finding.Messages != queue.RollRefs {
 					t.Errorf("unexpected finding: %+v", finding)
 				}
 			}

@@ -170,7 +170,8 @@ func (sc *scan) addGarbage(g *record.Garbage) error {
 	}
 	for i := range runs {
 		a, _ := sc.account(object{key: runs[i].Object, inline: runs[i].Inline})
-		if a.flags |= known | inGarbage; gone {
+		a.flags |= known | inGarbage
+		if gone {
 			sc.accountOf(&runs[i]).released += runs[i].Count
 		}
 	}
@@ -202,7 +203,8 @@ func (sc *scan) scanObjects() error {
 					return err
 				}
 			}
-			if after = page.Next(); !page.More {
+			after = page.Next()
+			if !page.More {
 				break
 			}
 		}

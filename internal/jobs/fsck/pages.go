@@ -30,7 +30,8 @@ func (sc *scan) checkMissingPages(id queue.SegmentID, s *segmentInfo) {
 				gap.Hi = min(gap.Hi, p.first)
 			}
 		}
-		if gap.Lo, gap.Hi = max(gap.Lo, s.start), min(gap.Hi, s.tailFirst); gap.Lo >= gap.Hi {
+		gap.Lo, gap.Hi = max(gap.Lo, s.start), min(gap.Hi, s.tailFirst)
+		if gap.Lo >= gap.Hi {
 			continue
 		}
 		f := &Finding{Kind: Missing, Text: "the record that lists these messages is missing", Effect: effectUnreadable, Remedy: remedyRestore}

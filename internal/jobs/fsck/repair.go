@@ -121,7 +121,8 @@ func (sc *scan) fixArchiveTotals(id queue.TopicID) func(context.Context) error {
 			if err != nil {
 				return err
 			}
-			if sum.Add(t.lineage.Bounded(head, t.Start)); !t.lineage.Inherits(seg.Epoch) {
+			sum.Add(t.lineage.Bounded(head, t.Start))
+			if !t.lineage.Inherits(seg.Epoch) {
 				sum.Segments++
 			}
 		}

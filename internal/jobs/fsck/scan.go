@@ -152,7 +152,8 @@ func (sc *scan) setTopicName(f *Finding) {
 // throttle waits as long as Options.ReadUnits requires after a record of the given size.
 func (sc *scan) throttle(began time.Time, size int) error {
 	const unit = 4 << 10
-	if sc.bytesRead += size; sc.ReadUnits == 0 {
+	sc.bytesRead += size
+	if sc.ReadUnits == 0 {
 		return nil
 	}
 	ahead := time.Duration(float64(sc.bytesRead)/unit/float64(sc.ReadUnits)*float64(time.Second)) - time.Since(began)

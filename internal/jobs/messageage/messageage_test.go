@@ -236,7 +236,8 @@ func TestFailedReadKeepsLastKnownState(t *testing.T) {
 		if err == nil && again.Waiting != 1 || again.Waiting < got.Waiting {
 			t.Errorf("after %+v: %+v, %v", got, again, err)
 		}
-		if again, err = waiting.Measure(t.Context()); again.Waiting != 1 {
+		again, err = waiting.Measure(t.Context())
+		if again.Waiting != 1 {
 			t.Errorf("two runs later: %+v, %v", again, err)
 		}
 	}, fault.FailBefore, fault.Throttle)

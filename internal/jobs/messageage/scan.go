@@ -80,7 +80,8 @@ func (r *run) rereadUnsettled(ctx context.Context) {
 		var sub *record.Subscription
 		var seg *record.Segment
 		if m != nil {
-			if sub = m.Subscriptions[st.sub]; sub != nil {
+			sub = m.Subscriptions[st.sub]
+			if sub != nil {
 				view, _, err := m.ViewFor(ctx, sub)
 				if err != nil {
 					r.addError(err)
@@ -135,7 +136,8 @@ func (r *run) scanTopic(ctx context.Context, name string, budget *int) bool {
 		return false
 	}
 	m, err := r.openTopic(ctx, name)
-	if r.addError(err); m == nil {
+	r.addError(err)
+	if m == nil {
 		return true
 	}
 	if !r.counted[name] {

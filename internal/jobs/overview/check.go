@@ -69,7 +69,8 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 	}
 	slices.SortStableFunc(due, func(a, b int) int { return cmp.Compare(t.Subscriptions[a].sequence, t.Subscriptions[b].sequence) })
 	for _, i := range due {
-		if t.Subscriptions[i] = r.checkSubscription(ctx, st.Map, *t.Subscriptions[i], attempt); exhausted() {
+		t.Subscriptions[i] = r.checkSubscription(ctx, st.Map, *t.Subscriptions[i], attempt)
+		if exhausted() {
 			break
 		}
 	}
@@ -94,7 +95,8 @@ func currentSubscriptions(t *Topic, m *topics.Map, limit int) []*Subscription {
 	out := make([]*Subscription, min(len(names), max(limit, len(t.Subscriptions))))
 	for i := range out {
 		created := m.Subscriptions[names[i]].Created
-		if out[i] = t.subscription(names[i]); out[i] == nil || out[i].Created != created {
+		out[i] = t.subscription(names[i])
+		if out[i] == nil || out[i].Created != created {
 			out[i] = &Subscription{Name: names[i], Created: created}
 		}
 	}
@@ -110,7 +112,8 @@ func (r *refresh) checkSubscription(ctx context.Context, m *topics.Map, s Subscr
 		s.subscriber.FilterPolicy, s.subscriber.RedrivePolicy, s.subscriber.DeliveryPolicy = "", "", ""
 	}
 	report, err := r.Diagnose.Subscription(ctx, m, sub, m.Name)
-	if s.Check = r.conclude(ctx, attempt, s.Check, err); err != nil {
+	s.Check = r.conclude(ctx, attempt, s.Check, err)
+	if err != nil {
 		return &s
 	}
 	st := &report.Status
@@ -118,7 +121,8 @@ func (r *refresh) checkSubscription(ctx context.Context, m *topics.Map, s Subscr
 	s.drained = st.Ready+st.InFlight+st.Delayed+st.Unreadable == 0 && report.DamagedSegments == 0
 	s.OldestAge, s.HasOldest, s.Paused = st.OldestAge, st.HasOldest, sub.Paused || m.Topic.Paused
 	s.deadLetterID, s.deadLetterName = sub.DeadLetterID, sub.DeadLetterTopic
-	if s.Trigger = nil; report.Trigger != nil {
+	s.Trigger = nil
+	if report.Trigger != nil {
 		s.Trigger = new(report.Trigger.Health)
 	}
 	s.Problems, s.foreignName, s.redactedProblems = report.Problems, report.DeadLetterName, nil
@@ -138,7 +142,8 @@ func (r *refresh) conclude(ctx context.Context, attempt, previous Check, err err
 		attempt.ReadAt = attempt.AttemptedAt
 		return attempt
 	}
-	if attempt.timedOut = ctx.Err() != nil; attempt.timedOut {
+	attempt.timedOut = ctx.Err() != nil
+	if attempt.timedOut {
 		err = timeoutError(err)
 	}
 	attempt.ReadAt, attempt.Err, r.err = previous.ReadAt, err, cmp.Or(r.err, err)

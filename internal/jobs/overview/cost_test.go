@@ -123,7 +123,8 @@ func TestFiveThousandTopics_Slow(t *testing.T) {
 			for _, r := range page.Rows {
 				got = append(got, r.Topic)
 			}
-			if q.Cursor = page.NextCursor; q.Cursor == "" {
+			q.Cursor = page.NextCursor
+			if q.Cursor == "" {
 				break
 			}
 		}

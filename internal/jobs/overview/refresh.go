@@ -97,7 +97,8 @@ func (r *refresh) list(ctx context.Context) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if v.listErr = err; err != nil {
+	v.listErr = err
+	if err != nil {
 		return err
 	}
 	v.listing, v.listedAt, v.listedSequence = found, r.startedAt, r.startSequence
@@ -147,7 +148,8 @@ func (r *refresh) run(ctx context.Context, limit float64, selected selector) {
 	}
 	slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(a.sequence, b.sequence) })
 	for _, c := range candidates {
-		if r.checkTopic(ctx, *c.topic, wanted, exhausted); exhausted() {
+		r.checkTopic(ctx, *c.topic, wanted, exhausted)
+		if exhausted() {
 			return
 		}
 	}

@@ -81,7 +81,8 @@ func listTopics(ctx context.Context, service *topics.Service, scope record.Scope
 	seen, read := make(map[queue.TopicID]bool), 0
 	for _, prefix := range scope.DisjointPrefixes() {
 		for cursor, more := "", true; more; more = cursor != "" {
-			if out.more = read >= maxNames; out.more {
+			out.more = read >= maxNames
+			if out.more {
 				return out, nil
 			}
 			names, next, err := service.List(ctx, prefix, cursor, min(queue.MaxPageSize, maxNames-read))
@@ -94,7 +95,8 @@ func listTopics(ctx context.Context, service *topics.Service, scope record.Scope
 				if n.IsLink() || seen[n.Topic] { // a topic that is renamed between two pages may be in both
 					continue
 				}
-				if seen[n.Topic] = true; len(out.names) < limit {
+				seen[n.Topic] = true
+				if len(out.names) < limit {
 					out.names = append(out.names, listedName{id: n.Topic, name: n.Name})
 				} else {
 					out.omitted++

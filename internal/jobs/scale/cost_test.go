@@ -132,7 +132,8 @@ func TestStoreCallsOfProduceAfterASplit(t *testing.T) {
 		}
 		counter.since()
 		idem := produce.Idempotency{}
-		if sequence++; idempotent {
+		sequence++
+		if idempotent {
 			idem = produce.Idempotency{ProducerID: "p", Sequence: sequence}
 		}
 		f.send("t", idem, "a")

@@ -38,7 +38,8 @@ func TestOldEventsAreTrimmed(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					if all += len(page.Items); !page.More {
+					all += len(page.Items)
+					if !page.More {
 						return all
 					}
 					q.From = meta.After(page.Items[len(page.Items)-1].Record.Key().SK)

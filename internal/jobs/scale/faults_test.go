@@ -239,7 +239,8 @@ type lateFirstWrite struct {
 }
 
 func (s *lateFirstWrite) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, error) {
-	if s.writes++; s.writes == 1 {
+	s.writes++
+	if s.writes == 1 {
 		return nil, &queue.Error{Op: "transact", Kind: queue.KindOutcomeUnknown}
 	}
 	if _, err := s.Store.Transact(ctx, ops); err != nil {

@@ -72,7 +72,8 @@ func (s *Service) rangesOf(ctx context.Context, m *topics.Map, seg *record.Segme
 		points := make([]uint32, len(req.At))
 		last := seg.Range.Lo
 		for i, p := range req.At {
-			if points[i] = uint32(p); points[i] <= last || points[i] >= seg.Range.Hi {
+			points[i] = uint32(p)
+			if points[i] <= last || points[i] >= seg.Range.Hi {
 				return nil, queue.Invalid("at", nil,
 					"must be ascending slots within the segment's range %v, excluding its first slot", seg.Range)
 			}

@@ -34,7 +34,8 @@ func TestManualSplitAndMerge(t *testing.T) {
 	second := f.send("t", produce.Idempotency{}, keys("k", 100)...)
 	seen := make(map[queue.SegmentID]bool)
 	for _, id := range second {
-		if seen[id.Segment] = true; id.Segment == seg {
+		seen[id.Segment] = true
+		if id.Segment == seg {
 			t.Fatalf("%v is in the sealed segment", id)
 		}
 	}

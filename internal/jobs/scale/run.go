@@ -181,7 +181,8 @@ func (l *leader) rebalance(ctx context.Context, r request) error {
 		if ctx.Err() != nil || !l.stillLeads(ctx) {
 			break
 		}
-		if m, failed = l.apply(ctx, m, load, d); failed != nil {
+		m, failed = l.apply(ctx, m, load, d)
+		if failed != nil {
 			break // the remaining decisions may be based on a stale Map; the next run decides again
 		}
 	}

@@ -48,7 +48,8 @@ func TestRunFollowsLoad_Slow(t *testing.T) {
 	runs := 0
 	for f.runLeader().Watched > 0 {
 		f.Advance(time.Minute)
-		if runs++; runs > 240 {
+		runs++
+		if runs > 240 {
 			t.Fatalf("after %d minutes %d segments are left", runs, len(f.Topic("t").Open))
 		}
 	}
@@ -169,7 +170,8 @@ type beforeHeads struct {
 }
 
 func (s *beforeHeads) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
-	if s.n--; s.n == 0 {
+	s.n--
+	if s.n == 0 {
 		if s.do == nil {
 			return nil, &queue.Error{Op: "test", Kind: queue.KindThrottled}
 		}

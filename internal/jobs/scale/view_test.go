@@ -45,7 +45,8 @@ func TestSegmentPagesAddUpToTheWholeView(t *testing.T) {
 				for _, s := range v.Segments {
 					got = append(got, s.ID)
 				}
-				if p.Cursor = v.Next; p.Cursor == "" {
+				p.Cursor = v.Next
+				if p.Cursor == "" {
 					break
 				}
 			}

@@ -16,7 +16,8 @@ type fullDisk struct{ capacity int64 }
 
 func (d *fullDisk) Write(b []byte) (int, error) {
 	n := min(int64(len(b)), d.capacity)
-	if d.capacity -= n; n < int64(len(b)) {
+	d.capacity -= n
+	if n < int64(len(b)) {
 		return int(n), errDisk
 	}
 	return len(b), nil

@@ -71,7 +71,8 @@ func (m *Mutex[K]) join(key K) *lock {
 func (m *Mutex[K]) leave(key K, l *lock) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if l.count--; l.count == 0 {
+	l.count--
+	if l.count == 0 {
 		delete(m.keys, key)
 	}
 }

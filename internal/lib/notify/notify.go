@@ -58,7 +58,8 @@ func (h *Hub) Wait(topic queue.TopicID) (<-chan struct{}, func()) {
 func (h *Hub) leave(topic queue.TopicID, w *waiters) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if w.count--; w.count == 0 && h.topics[topic] == w {
+	w.count--
+	if w.count == 0 && h.topics[topic] == w {
 		delete(h.topics, topic)
 	}
 }

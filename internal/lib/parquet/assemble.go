@@ -84,7 +84,8 @@ func (a *assembler) repeat(n *node, brackets string, write func()) {
 	for more := a.present(n); more; {
 		write()
 		rest := a.leaves[n.firstLeaf]
-		if more = len(rest) > 0 && rest[0].RepetitionLevel() >= n.repetition; more {
+		more = len(rest) > 0 && rest[0].RepetitionLevel() >= n.repetition
+		if more {
 			a.out.WriteByte(',')
 		}
 	}

@@ -227,7 +227,8 @@ func renderFloat16(v pq.Value) Value {
 
 // calendarValue formats a time. It rejects years outside 1 to 9999, which RFC 3339 cannot express.
 func calendarValue(kind Kind, t time.Time, layout string) Value {
-	if t = t.UTC(); t.Year() < 1 || t.Year() > 9999 {
+	t = t.UTC()
+	if t.Year() < 1 || t.Year() > 9999 {
 		return Value{Kind: kind, Err: errors.New("is not within the years 1 to 9999")}
 	}
 	return Value{Kind: kind, Text: t.Format(layout)}

@@ -104,7 +104,8 @@ func (w *Writer) Write(r *queue.Row) error {
 	if _, err := w.w.WriteRows([]pq.Row{row}); err != nil {
 		return fmt.Errorf("write parquet row: %w", err)
 	}
-	if w.pending += bytes; w.pending < groupBytes {
+	w.pending += bytes
+	if w.pending < groupBytes {
 		return nil
 	}
 	w.pending = 0

@@ -55,7 +55,8 @@ func (p *schemaParser) parse(parent *node) *node {
 		if e.RepetitionType.V != format.Required {
 			n.definition++
 		}
-		if n.repeated = e.RepetitionType.V == format.Repeated; n.repeated {
+		n.repeated = e.RepetitionType.V == format.Repeated
+		if n.repeated {
 			n.repetition++
 		}
 	}

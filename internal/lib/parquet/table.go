@@ -92,7 +92,8 @@ func OpenTable(r io.ReaderAt, size int64) (_ *Table, err error) {
 	for _, field := range t.fields {
 		t.Columns = append(t.Columns, Column{Name: field.name, Type: field.typ.name, Index: field.index})
 	}
-	if t.rangeIndex, t.total = root.rangeIndex, f.NumRows(); t.rangeIndex != nil {
+	t.rangeIndex, t.total = root.rangeIndex, f.NumRows()
+	if t.rangeIndex != nil {
 		t.Columns = append(t.Columns, t.rangeIndex.column())
 	}
 	return t, nil

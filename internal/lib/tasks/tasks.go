@@ -31,7 +31,8 @@ func (g *Group) Go(f func()) {
 func (g *Group) end() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.running--; g.running == 0 && g.idle != nil {
+	g.running--
+	if g.running == 0 && g.idle != nil {
 		close(g.idle)
 		g.idle = nil
 	}

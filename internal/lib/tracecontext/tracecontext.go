@@ -55,7 +55,8 @@ func parseState(state string) string {
 	}
 	var members []string
 	for member := range strings.SplitSeq(state, ",") {
-		if member = strings.Trim(member, " \t"); member == "" {
+		member = strings.Trim(member, " \t")
+		if member == "" {
 			continue
 		}
 		if !memberFormat.MatchString(member) || len(members) == maxStateMembers {

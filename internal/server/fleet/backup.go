@@ -259,7 +259,8 @@ func (a *archiver) addObjectsOf(r meta.Record) error {
 func (a *archiver) addRefs(refs []record.Ref, offset, start queue.Offset) error {
 	for i := range refs {
 		r := &refs[i]
-		if offset += queue.Offset(r.Count); r.Inline || r.Dropped() {
+		offset += queue.Offset(r.Count)
+		if r.Inline || r.Dropped() {
 			continue
 		}
 		e := manifestEntry{key: r.Object, required: offset > start && !r.Expired(queue.MillisOf(a.began)), rank: r.Created}

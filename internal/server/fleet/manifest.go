@@ -54,7 +54,8 @@ func newManifest(path string) (*manifest, error) {
 
 // add adds an object. If it was added before, it keeps its rank and is not drained again, but it can become required.
 func (m *manifest) add(e manifestEntry) error {
-	if m.added = append(m.added, e); len(m.added) < manifestBatch {
+	m.added = append(m.added, e)
+	if len(m.added) < manifestBatch {
 		return nil
 	}
 	return m.flush()

@@ -113,7 +113,8 @@ func TestMonitorExportsTheLastReading(t *testing.T) {
 			"can_connect": 0, "clock_offset_seconds": -24,
 			"synchronous_replication": 1, "standbys": 8, "oldest_snapshot_age_seconds": 9, "database_bytes": 10,
 		}
-		if check(want); db.readings != 1 {
+		check(want)
+		if db.readings != 1 {
 			t.Errorf("got %d readings, want only the one at the start", db.readings)
 		}
 		db.change(postgres.Status{}, errors.New("outage"))

@@ -73,7 +73,8 @@ func startAtOnce(t *testing.T, n int, storage fleet.Storage) []*server.Server {
 			}
 		})
 	}
-	if starting.Wait(); t.Failed() {
+	starting.Wait()
+	if t.Failed() {
 		t.FailNow()
 	}
 	return all
@@ -192,7 +193,8 @@ func TestStartWaitsForTheDatabaseAndReadinessFollowsIt(t *testing.T) {
 	starting.Go(func() { s, err = tryStart(t, storage, &log) })
 	wait.For(t, "the log line about the wait", func() bool { return log.count("waiting for it") > 0 })
 	database.Start()
-	if starting.Wait(); err != nil {
+	starting.Wait()
+	if err != nil {
 		t.Fatal(err)
 	}
 	if waits, warnings := log.count("waiting for it"), log.count("no synchronous standby"); waits != 1 || warnings != 1 {

@@ -144,7 +144,8 @@ func (l *restoreLock) refusal(kind queue.Kind, message string) *queue.Error {
 
 func (l *restoreLock) failure(ctx context.Context, cause error) error {
 	e := l.refusal(queue.KindUnavailable, "the connection that locks it has failed")
-	if e.Err = cause; ctx.Err() != nil {
+	e.Err = cause
+	if ctx.Err() != nil {
 		e.Kind, e.Message = queue.KindCanceled, ""
 	}
 	return e

@@ -80,7 +80,8 @@ func TestMetricsOfADatabaseThatStopsResponding(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		checks := 0
 		set := &Set{checkers: []checker{{"db", func(ctx context.Context) (outbox.Status, error) {
-			if checks++; checks > 1 {
+			checks++
+			if checks > 1 {
 				<-ctx.Done()
 			}
 			return outbox.Status{Stats: outboxdb.Stats{Backlog: 2, OldestAge: 3 * time.Second, Rejected: 4}, Sent: 5, Duplicates: 1}, ctx.Err()

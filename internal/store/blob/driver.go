@@ -115,7 +115,8 @@ func (in *VerifyingReader) Read(p []byte) (int, error) {
 	if in.err != nil {
 		return 0, in.err
 	}
-	if in.err = Canceled(in.ctx, "put object", in.key); in.err != nil {
+	in.err = Canceled(in.ctx, "put object", in.key)
+	if in.err != nil {
 		return 0, in.err
 	}
 	if len(p) == 0 {

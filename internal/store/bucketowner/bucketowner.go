@@ -96,7 +96,8 @@ func (p *Stores) Claim(ctx context.Context) error {
 		if err != nil || s.owned() {
 			return err
 		}
-		if last = p.step(ctx, s, ids); last != nil && !mayHaveAdvanced(last) {
+		last = p.step(ctx, s, ids)
+		if last != nil && !mayHaveAdvanced(last) {
 			return last
 		}
 	}
@@ -205,7 +206,8 @@ func (p *Stores) validate(ctx context.Context, s *state) error {
 	if s.version != 0 {
 		before = s.ownership.ClaimStarted
 	}
-	if before = before.Add(-writesBeforeClaim); s.marker != "" {
+	before = before.Add(-writesBeforeClaim)
+	if s.marker != "" {
 		before = min(before, s.markerTime)
 	}
 	ours, empty, err := p.findEvidence(ctx, before)
@@ -236,7 +238,8 @@ func (p *Stores) findEvidence(ctx context.Context, before queue.Millis) (ours, e
 		if err != nil {
 			return false, false, err
 		}
-		if empty = empty && key == ""; key == "" || prefix != blob.PrefixUploads && prefix != blob.PrefixFiles {
+		empty = empty && key == ""
+		if key == "" || prefix != blob.PrefixUploads && prefix != blob.PrefixFiles {
 			continue
 		}
 		topic, _, _ := strings.Cut(key[len(prefix):], "/")
@@ -259,7 +262,8 @@ func (p *Stores) findEvidence(ctx context.Context, before queue.Millis) (ours, e
 		if err != nil && !queue.Is(err, queue.KindNotFound) {
 			return false, false, err
 		}
-		if lookups++; lookups == maxLookups {
+		lookups++
+		if lookups == maxLookups {
 			break
 		}
 	}
@@ -278,7 +282,8 @@ func (p *Stores) firstOlder(ctx context.Context, prefix string, before queue.Mil
 				return o.Key, nil
 			}
 		}
-		if after = page.Next(); !page.More {
+		after = page.Next()
+		if !page.More {
 			return "", nil
 		}
 	}
@@ -309,7 +314,8 @@ func (p *Stores) referencedObjects(ctx context.Context) iter.Seq2[string, error]
 						return
 					}
 				}
-				if segments++; segments == maxSegments {
+				segments++
+				if segments == maxSegments {
 					return
 				}
 			}

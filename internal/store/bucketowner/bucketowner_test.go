@@ -221,7 +221,8 @@ func TestOperatorCanWriteMarker(t *testing.T) {
 	f.Advance(time.Hour)
 	err := f.stores(m, b).Claim(t.Context())
 	_, id, found := strings.Cut(err.Error(), "the id of mine is ")
-	if id = strings.TrimRight(id, ")"); !found || id == "" {
+	id = strings.TrimRight(id, ")")
+	if !found || id == "" {
 		t.Fatal(err)
 	}
 	f.Must(b.Put(t.Context(), blob.OwnerMarkerKey, strings.NewReader(id+"\n"), blob.Expected{Size: int64(len(id)) + 1}))
@@ -287,7 +288,8 @@ type lossyTable struct {
 }
 
 func (s *lossyTable) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if s.lose--; s.lose >= 0 {
+	s.lose--
+	if s.lose >= 0 {
 		return meta.Result{}, &queue.Error{Kind: queue.KindOutcomeUnknown}
 	}
 	return s.Store.Apply(ctx, op)

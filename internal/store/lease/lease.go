@@ -256,7 +256,8 @@ func (h *Held) SetValue(value uint64) {
 
 // KeepAlive calls SetValue, and renews the lease if half of its TTL has passed.
 func (h *Held) KeepAlive(ctx context.Context, value uint64) error {
-	if h.SetValue(value); h.validUntil.Sub(h.keeper.clock()) > h.lease.TTL/2-h.lease.TTL/safetyDivisor {
+	h.SetValue(value)
+	if h.validUntil.Sub(h.keeper.clock()) > h.lease.TTL/2-h.lease.TTL/safetyDivisor {
 		return nil
 	}
 	return h.Commit(ctx, value)

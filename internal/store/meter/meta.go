@@ -79,7 +79,8 @@ func (s *metaStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) 
 	if q.Stale {
 		row := s.m.row(name)
 		row.calls.Add(1)
-		if row.count(size, err); charged(err) {
+		row.count(size, err)
+		if charged(err) {
 			row.halfReads.Add(units(size, readUnitBytes))
 		}
 		return page, err

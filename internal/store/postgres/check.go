@@ -28,7 +28,8 @@ func (m *monitor) checkServer(ctx context.Context, conn *pgx.Conn) error {
 		m.setUnwritable(err)
 		return nil
 	case err == nil && m.serving:
-		if err = m.checkTables(ctx, conn); !conn.IsClosed() {
+		err = m.checkTables(ctx, conn)
+		if !conn.IsClosed() {
 			m.setUnwritable(err)
 			return nil
 		}

@@ -39,7 +39,8 @@ func isURL(address string) bool {
 
 // splitParameters returns the part of a URL or keyword list that parameters follow, the parameters and their separator.
 func splitParameters(address string) (base, parameters, separator string) {
-	if address = strings.TrimSpace(address); !isURL(address) {
+	address = strings.TrimSpace(address)
+	if !isURL(address) {
 		return "", address, " "
 	}
 	host := strings.Index(address, "//") + len("//")

@@ -64,8 +64,11 @@ func (c *credentials) candidates(now time.Time) ([]*pgx.ConnConfig, error) {
 		if current.Password == c.accepted.Password && slices.EqualFunc(clientChain(current), clientChain(c.accepted), bytes.Equal) {
 			return []*pgx.ConnConfig{current}, nil
 		}
-	} else if c.authoritiesChanged = cmp.Or(c.authoritiesChanged, now); now.Sub(c.authoritiesChanged) > removedAuthorityGrace {
-		return []*pgx.ConnConfig{current}, nil
+	} else {
+		c.authoritiesChanged = cmp.Or(c.authoritiesChanged, now)
+		if now.Sub(c.authoritiesChanged) > removedAuthorityGrace {
+			return []*pgx.ConnConfig{current}, nil
+		}
 	}
 	return []*pgx.ConnConfig{current, c.accepted}, nil
 }

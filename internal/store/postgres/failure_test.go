@@ -151,7 +151,8 @@ func TestFrozenProcessLosesItsLocks(t *testing.T) {
 			var otherErr error
 			attempts := 0
 			err := frozen.Write(t.Context(), "freeze", func(ctx context.Context, tx *postgres.Tx) error {
-				if attempts++; attempts > 1 {
+				attempts++
+				if attempts > 1 {
 					return nil
 				}
 				var b pgx.Batch

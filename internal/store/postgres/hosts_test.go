@@ -58,7 +58,8 @@ func TestLastGoodHostIsTriedFirst(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if dial(); attempts.Load() != 1 {
+	dial()
+	if attempts.Load() != 1 {
 		t.Errorf("the dead host got %d connections, want only the first", attempts.Load())
 	}
 

@@ -42,7 +42,8 @@ func (db *DB) Deployment(ctx context.Context) ([]byte, error) {
 
 // expectDeployment remembers the first deployment that it sees, and returns an error for any other.
 func (db *DB) expectDeployment(id string) error {
-	if db.deployment.CompareAndSwap(nil, &id); *db.deployment.Load() != id {
+	db.deployment.CompareAndSwap(nil, &id)
+	if *db.deployment.Load() != id {
 		return errOtherDeployment
 	}
 	return nil

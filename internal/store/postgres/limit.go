@@ -58,7 +58,8 @@ func (l *poolLimit) reduce(size int, started, now time.Time) {
 	if started.Before(l.reducedAt) {
 		return
 	}
-	if size = min(size, l.at(now)); size > 1 {
+	size = min(size, l.at(now))
+	if size > 1 {
 		l.reduced = size - (size+1)/3
 	} else {
 		l.reduced = 2 // the pool has nothing to give, and must keep asking to get what the others give up

@@ -104,7 +104,8 @@ func applyTLSVersions(c *pgx.ConnConfig) error {
 	var versions [2]uint16
 	for i, name := range []string{"ssl_min_protocol_version", "ssl_max_protocol_version"} {
 		var known bool
-		if versions[i], known = tlsVersions[strings.ToLower(take(c, name))]; !known {
+		versions[i], known = tlsVersions[strings.ToLower(take(c, name))]
+		if !known {
 			return invalidParameter(name, "must be one of TLSv1, TLSv1.1, TLSv1.2, TLSv1.3")
 		}
 	}

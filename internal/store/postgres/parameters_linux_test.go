@@ -38,7 +38,8 @@ func TestSocketParametersReachTheSocket(t *testing.T) {
 				}
 			}
 		})
-		if _ = conn.Close(); err != nil {
+		_ = conn.Close()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -109,7 +109,8 @@ func (r *schemaRewriter) replace(qualifier []byte) []byte {
 
 // statementBounds returns the position of the SQL in a message. The range is empty if the message has none.
 func statementBounds(message []byte) (from, to int) {
-	switch from = headerBytes; message[0] {
+	from = headerBytes
+	switch message[0] {
 	case messageQuery:
 	case messageParse:
 		from += bytes.IndexByte(message[from:], 0) + 1 // the statement's name comes first

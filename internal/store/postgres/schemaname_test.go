@@ -29,7 +29,8 @@ func expectSchema(t *testing.T, address, option, want, wantLog string) {
 	}
 	name := rand.Text()
 	_, err = db.Setting(t.Context(), name, []byte("value"))
-	if db.Close(); err != nil {
+	db.Close()
+	if err != nil {
 		t.Fatal(err)
 	}
 	plain, _, _ := strings.Cut(address, "&")

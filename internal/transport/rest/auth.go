@@ -93,7 +93,8 @@ func (k keyring) authenticate(rw *responseWriter, r *http.Request) bool {
 		return true
 	}
 	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	if secret = strings.TrimSpace(secret); secret != "" && strings.EqualFold(scheme, "Bearer") {
+	secret = strings.TrimSpace(secret)
+	if secret != "" && strings.EqualFold(scheme, "Bearer") {
 		rw.token = k[sha256.Sum256([]byte(secret))]
 	}
 	return rw.token != nil
@@ -206,7 +207,8 @@ func (s *server) visibleTopics(c *requestContext) (page []*record.Name, next str
 			return page, after, nil
 		}
 		part, next, err := s.sys.Topics.List(c.Context(), p, after, c.limit-len(page))
-		if page = append(page, part...); err != nil || next != "" {
+		page = append(page, part...)
+		if err != nil || next != "" {
 			return page, next, err
 		}
 		if len(part) > 0 {

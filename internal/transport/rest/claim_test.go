@@ -221,7 +221,8 @@ type brokenWriter struct {
 }
 
 func (w *brokenWriter) Write(b []byte) (int, error) {
-	if w.left -= len(b); w.left < 0 {
+	w.left -= len(b)
+	if w.left < 0 {
 		return 0, io.ErrClosedPipe
 	}
 	return w.ResponseWriter.Write(b)

@@ -151,7 +151,8 @@ func TestDeadLettersInLeavesAreListed(t *testing.T) {
 		a.ok(t, nil, "PUT", dead+"/subscriptions/look", config)
 		var ids, want []string
 		for i := range 40 {
-			if a.fail(t, "timeout", fmt.Sprint("m", i)); i%2 == 0 {
+			a.fail(t, "timeout", fmt.Sprint("m", i))
+			if i%2 == 0 {
 				want = append(want, fmt.Sprint("m", i))
 			} else {
 				ids = append(ids, queue.MessageID{Segment: a.Topic("dead").Open[0].ID, Offset: queue.Offset(i)}.String())

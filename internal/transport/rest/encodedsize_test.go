@@ -52,7 +52,8 @@ func TestExpiredDelayedMessageIsNotListed(t *testing.T) {
 	now = now.Add(time.Second)
 	for _, target := range []string{"/v1/topics/later/delayed", "/v1/topics/later/messages?include_delayed=true"} {
 		var page wire.MessageList
-		if a.ok(t, &page, "GET", target, ""); len(page.Messages) != 1 || *page.Messages[0].Body != "alive" {
+		a.ok(t, &page, "GET", target, "")
+		if len(page.Messages) != 1 || *page.Messages[0].Body != "alive" {
 			t.Errorf("%s: got %+v, want only the unexpired message", target, page.Messages)
 		}
 	}
@@ -93,7 +94,8 @@ func TestResponseEndsAtItsEncodedLimit(t *testing.T) {
 	wantEqual(t, "claimed messages", bytes.Count(largeResponse(t, a, "POST", claims), []byte(`"body"`)), 1)
 	a.wantUndelivered(t, 1)
 	var records wire.RecordList
-	if fieldsAfter(largeResponse(t, a, "GET", a.recordsPath()), &records); records.NextOffset != 1 || records.EndOfSegment {
+	fieldsAfter(largeResponse(t, a, "GET", a.recordsPath()), &records)
+	if records.NextOffset != 1 || records.EndOfSegment {
 		t.Errorf("got %+v, want the records to continue at offset 1", records)
 	}
 	var peeked wire.MessageList

@@ -87,7 +87,8 @@ func TestChangeSucceedsThoughItsResourceIsDeletedRightAfter(t *testing.T) {
 				calls = 0
 				got := a.withHook(func(write bool) {
 					written = written || write
-					if calls++; calls == n && (written || c.method == "GET") {
+					calls++
+					if calls == n && (written || c.method == "GET") {
 						a.Advance(time.Minute) // expires the caches of both processes
 						deleted = a.do(t, "DELETE", c.resource, "").StatusCode == http.StatusNoContent
 					}

@@ -308,7 +308,8 @@ func TestSplitAndMergeKeepAllMessages(t *testing.T) {
 		if len(events.Events) != 1 || events.NextCursor != "" || events.Events[0].Reason != "by hand" {
 			t.Errorf("got %+v, want a last page with one manual event", events)
 		}
-		if a.ok(t, &events, "GET", "/v1/events?topic=other", ""); len(events.Events) != 0 {
+		a.ok(t, &events, "GET", "/v1/events?topic=other", "")
+		if len(events.Events) != 0 {
 			t.Errorf("got %+v for another topic, want no events", events)
 		}
 	})

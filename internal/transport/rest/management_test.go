@@ -119,7 +119,8 @@ func TestSeekAcceptsEveryKindOfPosition(t *testing.T) {
 	}
 	// The service calls the position "start".
 	e := a.do(t, "POST", billing+"/seek", `{"to":{"`+string(segmentA)+`":1}}`).apiError()
-	if wantError(t, "unknown segment", &e, queue.CodeInvalidArgument, "to"); !strings.HasPrefix(e.Message, "to: ") {
+	wantError(t, "unknown segment", &e, queue.CodeInvalidArgument, "to")
+	if !strings.HasPrefix(e.Message, "to: ") {
 		t.Errorf("got message %q, want it to name the field to", e.Message)
 	}
 }
@@ -149,7 +150,8 @@ func TestListingsCanBePagedByTheirCursors(t *testing.T) {
 				}
 			}
 		}
-		if slices.Sort(entries); len(entries) != want || len(slices.Compact(entries)) != want {
+		slices.Sort(entries)
+		if len(entries) != want || len(slices.Compact(entries)) != want {
 			t.Errorf("%s: got %q, want %d different entries", listing, entries, want)
 		}
 	}

@@ -145,10 +145,12 @@ func (r *reservation) reserveResponse(ctx context.Context, n int64) error {
 
 // reserve adds n bytes to u. A request for more than its direction's quota reserves the whole quota.
 func (r *reservation) reserve(ctx context.Context, direction *quota, u *usage, n, headroom int64) error {
-	if u.requested += n; u.requested <= unreservedBytes {
+	u.requested += n
+	if u.requested <= unreservedBytes {
 		return nil
 	}
-	if n = min(u.requested, direction.size) - u.held; n == 0 { // TryAcquire(0) would fail while others wait
+	n = min(u.requested, direction.size) - u.held
+	if n == 0 { // TryAcquire(0) would fail while others wait
 		return nil
 	}
 	var deadline time.Time

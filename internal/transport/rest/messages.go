@@ -462,7 +462,8 @@ func (s *server) delayedMessages(c *requestContext, page ...delay.Message) ([]wi
 			m.Body = trimPartialRune(m.Body)
 		}
 		size, inBase64 := s.delayedSize(m)
-		if out[i], total = delayedMessage(m, c.bodyBytes != nil || m.Size <= queue.MaxInlineMessageBytes), total+size; inBase64 {
+		out[i], total = delayedMessage(m, c.bodyBytes != nil || m.Size <= queue.MaxInlineMessageBytes), total+size
+		if inBase64 {
 			out[i].Body, out[i].BodyBase64 = nil, new(base64.StdEncoding.EncodeToString(m.Body))
 		}
 		out[i].Truncated = truncated

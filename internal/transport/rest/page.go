@@ -78,7 +78,8 @@ func (s *server) convertDelivery(c *requestContext, d *logview.Delivery) (out []
 // prefixMessage converts a message with the beginning of its body. size is the length of the whole body.
 func prefixMessage(m *wire.Delivered, prefix []byte, size int64) wire.Message {
 	truncated := int64(len(prefix)) < size
-	if m.Body = prefix; truncated {
+	m.Body = prefix
+	if truncated {
 		m.Body = trimPartialRune(prefix)
 	}
 	out := messageOf(&wire.Frame{}, m, nil)

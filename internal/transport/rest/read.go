@@ -32,7 +32,8 @@ func (s *server) peek(c *requestContext) error {
 	if withDelayed && req.Segment != "" {
 		return queue.Invalid("include_delayed", nil, "cannot be combined with segment: a delayed message is not in a segment yet")
 	}
-	if req.Subscription = c.query.text("subscription"); withDelayed && req.Subscription != "" {
+	req.Subscription = c.query.text("subscription")
+	if withDelayed && req.Subscription != "" {
 		return queue.Invalid("include_delayed", nil, "cannot be combined with subscription: a delayed message has not reached one yet")
 	}
 	if withDelayed && req.Search != nil {
@@ -213,7 +214,8 @@ func (s *server) readRecords(c *requestContext) error {
 	}
 	req := logread.RecordsRequest{Topic: c.topic, Segment: c.segment, Offset: queue.Offset(offset), Limit: c.limit, Wait: wait}
 	req.History = history.Token(c.query.text("history"))
-	if req.BodyBytes = c.bodyBytes; req.BodyBytes != nil && wantsFrames(c.Request) {
+	req.BodyBytes = c.bodyBytes
+	if req.BodyBytes != nil && wantsFrames(c.Request) {
 		return queue.Invalid("body_bytes", nil, "applies only to JSON responses")
 	}
 	if req.IncludeRedriven, err = c.query.flag("include_redriven"); err != nil {

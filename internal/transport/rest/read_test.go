@@ -46,7 +46,8 @@ func peekPages(t *testing.T, a *api, query string) string {
 		for _, m := range page.Messages {
 			bodies += *m.Body
 		}
-		if pages, cursor = append(pages, bodies), page.NextCursor; cursor == "" {
+		pages, cursor = append(pages, bodies), page.NextCursor
+		if cursor == "" {
 			break
 		}
 	}
@@ -102,7 +103,8 @@ func TestDelayedMessageCanBeReadEditedAndCanceled(t *testing.T) {
 	var edited wire.Message
 	a.ok(t, &edited, "PATCH", orders+"/delayed/"+id, `{"body":"new","headers":{},"delay":5}`)
 	path := orders + "/delayed/" + edited.DelayedID
-	if got = get[wire.Message](t, a, path); *got.Body != "new" || len(got.Headers) != 0 || got.VisibleAt != wire.Time(now+5000) {
+	got = get[wire.Message](t, a, path)
+	if *got.Body != "new" || len(got.Headers) != 0 || got.VisibleAt != wire.Time(now+5000) {
 		t.Errorf("got %+v, want the new body, no headers and a delay of 5 s", got)
 	}
 	wantEqual(t, "status of DELETE", a.do(t, "DELETE", path, "").StatusCode, 204)

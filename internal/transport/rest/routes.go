@@ -247,24 +247,29 @@ func (s *server) handle(route *route, c *requestContext) error {
 }
 
 func (c *requestContext) parsePath() (err error) {
-	if c.link = c.PathValue("link"); c.link != "" {
+	c.link = c.PathValue("link")
+	if c.link != "" {
 		return queue.ValidateTopicName("link", c.link)
 	}
-	if c.topic = c.PathValue("topic"); c.topic == "" {
+	c.topic = c.PathValue("topic")
+	if c.topic == "" {
 		return nil // all other path parameters are below a topic
 	}
 	if err := queue.ValidateTopicName("topic", c.topic); err != nil {
 		return err
 	}
-	if c.subscription = c.PathValue("subscription"); c.subscription != "" {
+	c.subscription = c.PathValue("subscription")
+	if c.subscription != "" {
 		if err := queue.ValidateSubscriptionName("subscription", c.subscription); err != nil {
 			return err
 		}
 	}
-	if c.group = c.PathValue("group"); c.group != "" {
+	c.group = c.PathValue("group")
+	if c.group != "" {
 		return queue.ValidateSubscriptionName("group", c.group)
 	}
-	if c.segment = queue.SegmentID(c.PathValue("segment")); c.segment != "" && !queue.ValidID(string(c.segment)) {
+	c.segment = queue.SegmentID(c.PathValue("segment"))
+	if c.segment != "" && !queue.ValidID(string(c.segment)) {
 		return queue.Invalid("segment", nil, "is not a segment id")
 	}
 	switch c.Pattern {

@@ -34,7 +34,8 @@ func (rw *responseWriter) readReserved(buf *bytes.Buffer, body io.Reader) error 
 		rw.watchUpload(ctx, u)
 	})
 	_, err := buf.ReadFrom(u)
-	if stop(); !firstCheck.Stop() {
+	stop()
+	if !firstCheck.Stop() {
 		<-watched
 	}
 	if u.rejected.Load() {

@@ -36,7 +36,8 @@ func (q sqsQueue) attribute(name string) string {
 
 // open looks up a queue. If the queue does not exist (see isNoQueue), q.m is the topic of that name, or nil.
 func (a *API) open(ctx context.Context, name string, mode lookup) (q sqsQueue, err error) {
-	if q.name = name; mode == fresh {
+	q.name = name
+	if mode == fresh {
 		q.m, err = a.Topics.Reload(ctx, name)
 	} else {
 		q.m, err = a.Topics.Open(ctx, name)
@@ -60,7 +61,8 @@ func (c *request) openAddressed() (err error) {
 		return missing("QueueUrl")
 	}
 	var name string
-	if c.account, name = splitPath(address); name == "" {
+	c.account, name = splitPath(address)
+	if name == "" {
 		if strings.Contains(address, "://") {
 			return noSuchQueue()
 		}
@@ -81,7 +83,8 @@ func splitPath(address string) (account, name string) {
 	address = strings.TrimSuffix(strings.TrimSpace(address), "/")
 	slash := strings.LastIndexByte(address, '/')
 	before := address[:max(slash, 0)]
-	if account = before[strings.LastIndexByte(before, '/')+1:]; !awsapi.IsAccount(account) {
+	account = before[strings.LastIndexByte(before, '/')+1:]
+	if !awsapi.IsAccount(account) {
 		account = ""
 	}
 	return account, address[slash+1:]

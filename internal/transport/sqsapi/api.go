@@ -198,7 +198,8 @@ func (a *API) Serve(x *rest.Exchange) rest.Outcome {
 	status := http.StatusOK
 	if err != nil {
 		e := c.errorOf(err)
-		if status, o.Code = e.Status, queue.Code(e.Code); !e.SenderFault() {
+		status, o.Code = e.Status, queue.Code(e.Code)
+		if !e.SenderFault() {
 			o.Err = err
 		}
 		c.out.failure(x, e)

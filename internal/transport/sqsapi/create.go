@@ -34,7 +34,8 @@ func newCreation(name string, given, tags map[string]string) (spec creation, err
 		if text, err = ruleOf(attrFIFO, true)(attrFIFO, strings.TrimSpace(text)); err != nil {
 			return spec, err
 		}
-		if spec.fifo = text == "true"; !spec.fifo {
+		spec.fifo = text == "true"
+		if !spec.fifo {
 			delete(given, attrFIFO)
 		}
 	}

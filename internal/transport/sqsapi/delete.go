@@ -103,7 +103,8 @@ func (c *request) recordRemoval(message string, topic queue.TopicID, token strin
 	if c.token != nil {
 		attrs = append(attrs, slog.String("token", c.token.Name))
 	}
-	if c.Logger.LogAttrs(c.ctx, slog.LevelInfo, message, attrs...); !c.NoCooldown {
+	c.Logger.LogAttrs(c.ctx, slog.LevelInfo, message, attrs...)
+	if !c.NoCooldown {
 		_ = c.putAttempt(topic, token, nil, cooldown)
 	}
 }

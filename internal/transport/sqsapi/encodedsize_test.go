@@ -17,7 +17,8 @@ func TestTextWithTooManyEscapesIsReturnedInBase64(t *testing.T) {
 		narrow.send(q, text, text)
 		f.wantEqual(bodies(narrow.receive(q, 1)), text)
 		got := narrow.serve(formRequest("/000000000000/q", "Action=ReceiveMessage&MessageAttributeName.1=All")).Body.String()
-		if f.wantContains(got, base64.StdEncoding.EncodeToString([]byte(text)), "spillway-body-encoding"); len(got) > limit {
+		f.wantContains(got, base64.StdEncoding.EncodeToString([]byte(text)), "spillway-body-encoding")
+		if len(got) > limit {
 			f.Errorf("got a response of %d bytes, want at most %d", len(got), limit)
 		}
 	})

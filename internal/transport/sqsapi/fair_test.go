@@ -28,7 +28,8 @@ func TestQuietTenantDoesNotWaitForANoisyOne(t *testing.T) {
 			for range quiet {
 				f.send(q, "quiet/")
 				for came := false; !came; came = strings.Contains(bodies(f.receive(q, 10)), "quiet/") {
-					if receives++; receives > 5*quiet {
+					receives++
+					if receives > 5*quiet {
 						f.Fatalf("behind %d messages, %d quiet ones took over %d receives", backlog, quiet, 5*quiet)
 					}
 				}

@@ -189,7 +189,8 @@ func codeOf(_ any, err error) string {
 }
 
 func (f *fixture) wantEqual(got, want any) {
-	if f.Helper(); !reflect.DeepEqual(got, want) {
+	f.Helper()
+	if !reflect.DeepEqual(got, want) {
 		f.Errorf("got  %.900s\nwant %.900s", fmt.Sprint(got), fmt.Sprint(want))
 	}
 }

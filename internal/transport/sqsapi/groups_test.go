@@ -88,7 +88,8 @@ func TestEachConsumerGetsOneGroup(t *testing.T) {
 						slices.Sort(got)
 						slices.Sort(want)
 					}
-					if f.wantEqual(got, want); f.Failed() {
+					f.wantEqual(got, want)
+					if f.Failed() {
 						return
 					}
 					for _, batch := range held {

@@ -45,7 +45,8 @@ func (c *request) parseHandle(text string) (h handle, err error) {
 	if err != nil || badTime != nil || badNumber != nil || topic != string(c.q.m.ID()) {
 		return h, errHandle.with(`The input receipt handle "%s" is not a valid receipt handle.`, text)
 	}
-	if h.received = queue.Millis(received); c.q.fifo() {
+	h.received = queue.Millis(received)
+	if c.q.fifo() {
 		h.visibility = int(number)
 	} else {
 		h.fingerprint = number

@@ -56,7 +56,8 @@ func (c *request) claim(req consume.ClaimRequest) (consume.Claimed, error) {
 		if err != nil {
 			return consume.Claimed{}, err
 		}
-		if current.messages = (c.q.sub.MaxInFlight - int(st.InFlight) + assumedProcesses - 1) / assumedProcesses; current.messages <= 0 {
+		current.messages = (c.q.sub.MaxInFlight - int(st.InFlight) + assumedProcesses - 1) / assumedProcesses
+		if current.messages <= 0 {
 			current.fullUntil = c.Clock.Millis().Add(fullRecheck)
 		}
 		c.quotas.update(id, func(q *quota) { *q = current })

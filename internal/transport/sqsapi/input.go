@@ -71,7 +71,8 @@ func (in *input) entry() []entry {
 }
 
 func (c *request) selectAction(name string) error {
-	if c.action = c.actions[name]; c.action == nil {
+	c.action = c.actions[name]
+	if c.action == nil {
 		return errAction.with("The action %s is not valid for this endpoint.", name)
 	}
 	return nil

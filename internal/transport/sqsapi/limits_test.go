@@ -97,7 +97,8 @@ func messageBoundaries() (all []boundary) {
 	}
 	fifo := func(name string, v any) fields {
 		in := fields{"QueueUrl": "q.fifo", "MessageGroupId": "g", "MessageDeduplicationId": "d"}
-		if in[name] = v; v == nil {
+		in[name] = v
+		if v == nil {
 			delete(in, name)
 		}
 		return in

@@ -101,7 +101,8 @@ func (c *request) matchingQueues(topics []*record.Name, match func(sqsQueue) (bo
 		g.Go(func() error {
 			q, err := c.open(c.ctx, t.Name, fresh)
 			if ok := false; err == nil {
-				if ok, err = match(q); ok {
+				ok, err = match(q)
+				if ok {
 					names[i] = t.Name
 				}
 			}

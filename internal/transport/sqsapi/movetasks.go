@@ -62,7 +62,8 @@ func (c *request) startMessageMoveTask() (err error) {
 	cfg := record.RedriveConfig{Subscription: Subscription, Rate: valueOr(c.in.MoveRate, 0)}
 	if c.in.DestinationARN != "" {
 		to, err := c.openARN("DestinationArn", c.in.DestinationARN)
-		switch cfg.To = to.name; {
+		cfg.To = to.name
+		switch {
 		case err != nil:
 			return err
 		case to.m.ID() == c.q.m.ID():
@@ -151,7 +152,8 @@ func (c *request) renderTask(r *record.Redrive) {
 		c.out.text("FailureReason", failureReason(r))
 	}
 	c.out.text("Status", status)
-	if c.out.text("SourceArn", source); r.To != "" {
+	c.out.text("SourceArn", source)
+	if r.To != "" {
 		c.out.text("DestinationArn", source[:len(source)-len(c.q.name)]+r.To)
 	}
 	if r.Rate > 0 {

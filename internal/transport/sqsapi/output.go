@@ -146,7 +146,8 @@ func (o *output) quote(text []byte, after byte) {
 	o.Buf = append(o.Buf, '"')
 	for {
 		n := strictjson.PlainPrefixLen(text)
-		if o.Buf = append(o.Buf, text[:n]...); n == len(text) {
+		o.Buf = append(o.Buf, text[:n]...)
+		if n == len(text) {
 			break
 		}
 		switch c := text[n]; {

@@ -134,7 +134,8 @@ func (c *request) editPolicy(edit func(statements []any, labeled int) ([]any, er
 		statements := awsapi.ListIn(policy, "Statement")
 		statements, err := edit(statements, awsapi.FindStatement(statements, c.in.Label))
 		delete(stored.Attributes, attrPolicy)
-		if stored.Modified = c.Clock.Millis(); len(statements) > 0 {
+		stored.Modified = c.Clock.Millis()
+		if len(statements) > 0 {
 			policy["Statement"] = statements
 			stored.Attributes[attrPolicy], err = checkPolicy(jsonText(policy))
 		}

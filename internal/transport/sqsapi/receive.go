@@ -128,7 +128,8 @@ func (c *request) renderMessages(r *receiveResult, deliveries []logview.Delivery
 				c.out.Buf = c.out.Buf[:before]
 				return done, err
 			}
-			if done++; c.in.AttemptID != nil {
+			done++
+			if c.in.AttemptID != nil {
 				r.Messages = append(r.Messages, receivedMessage{m.Receipt.String(), m.Attempt, first})
 			}
 		}
@@ -140,7 +141,8 @@ func (c *request) renderMessage(r *receiveResult, frame *wire.Frame, m *wire.Del
 	attributes, body := sqsmsg.Decode(m.Headers, m.Body)
 	if frame.Reference != nil || !sqsmsg.IsText(body) || c.needsBase64(body) {
 		encoding := "base64"
-		if body = base64.StdEncoding.AppendEncode(nil, body); frame.Reference != nil {
+		body = base64.StdEncoding.AppendEncode(nil, body)
+		if frame.Reference != nil {
 			encoding = "reference"
 			body, _ = json.Marshal(framing.Reference(frame, m)) // strings and numbers always encode
 		}
@@ -156,14 +158,16 @@ func (c *request) renderMessage(r *receiveResult, frame *wire.Frame, m *wire.Del
 	c.out.bytes("ReceiptHandle", h.appendTo(scratch, c.q.m.ID()))
 	c.out.bytes("MD5OfBody", sqsmsg.AppendMD5(scratch, body))
 	c.out.bytes("Body", body)
-	if attributes = selectAttributes(attributes, c.in.MessageAttributeNames); len(attributes) == 0 {
+	attributes = selectAttributes(attributes, c.in.MessageAttributeNames)
+	if len(attributes) == 0 {
 		return
 	}
 	c.out.text("MD5OfMessageAttributes", sqsmsg.MD5(attributes))
 	c.out.mapping("MessageAttributes", func() {
 		for _, a := range attributes {
 			c.out.objectPair("MessageAttribute", a.Name, func() {
-				if c.out.text("DataType", a.Type); a.Binary() {
+				c.out.text("DataType", a.Type)
+				if a.Binary() {
 					c.out.bytes("BinaryValue", base64.StdEncoding.AppendEncode(scratch, a.Value))
 				} else {
 					c.out.bytes("StringValue", a.Value)
@@ -200,7 +204,8 @@ func (c *request) renderSystemAttributes(m *wire.Delivered, first queue.Millis) 
 		put("ApproximateFirstReceiveTimestamp", strconv.AppendInt(scratch, int64(first), 10))
 		put("ApproximateReceiveCount", strconv.AppendInt(scratch, count, 10))
 		put(traceAttribute, []byte(header(sqsmsg.HeaderTrace)))
-		if put("MessageGroupId", m.Key); c.q.fifo() {
+		put("MessageGroupId", m.Key)
+		if c.q.fifo() {
 			var sequence string
 			sequence, err = c.SequenceNumber(c.ctx, c.q.m, sqsmsg.IdentityOf(m.ID, m.Created, m.Headers))
 			put("SequenceNumber", []byte(sequence))

@@ -71,7 +71,8 @@ func (c *request) send(entries []entry, results []sendResult) error {
 			return err
 		}
 		var m produce.Message
-		if m, e.err = c.message(i, e, delay, result); e.err == nil {
+		m, e.err = c.message(i, e, delay, result)
+		if e.err == nil {
 			messages, entryIndexes = append(messages, m), append(entryIndexes, i)
 		}
 		total += result.size
@@ -91,8 +92,10 @@ func (c *request) send(entries []entry, results []sendResult) error {
 			s := &results[i]
 			s.identity.ID, s.identity.Created = run.ID, run.Created
 			s.identity.ID.Offset += queue.Offset(k)
-			if entries[i].err = run.Err; run.Err == nil && c.q.fifo() {
-				if s.identity.Mark = ""; run.Delayed != nil { // a duplicate must get the original's mark
+			entries[i].err = run.Err
+			if run.Err == nil && c.q.fifo() {
+				s.identity.Mark = ""
+				if run.Delayed != nil { // a duplicate must get the original's mark
 					first := messages[run.First+k]
 					first.DedupPerKey = first.DedupPerKey != run.OtherScope
 					s.identity.Mark = c.q.rules().DelayedMark(i, &first, c.IDs)
@@ -163,7 +166,8 @@ func (c *request) message(position int, e *entry, delay time.Duration, s *sendRe
 	s.attributesMD5, s.systemMD5 = sqsmsg.MD5(attributes), sqsmsg.MD5(system)
 	awsapi.TrimNumbers(attributes)
 	m.Headers, m.Body = sqsmsg.Encode(attributes, e.Body)
-	if m.Key = e.Group; c.q.fifo() {
+	m.Key = e.Group
+	if c.q.fifo() {
 		m.DedupID, m.DedupPerKey = string(e.DedupID), c.q.rules().DedupPerKey()
 		if e.DedupID == nil {
 			sum := sha256.Sum256(e.Body)
@@ -172,7 +176,8 @@ func (c *request) message(position int, e *entry, delay time.Duration, s *sendRe
 	}
 	// Always set the delay explicitly, so that no message is delayed without a mark while the queue's delay is
 	// changing.
-	if m.Delay, m.HasDelay = delay, true; e.Delay != nil && !c.q.fifo() {
+	m.Delay, m.HasDelay = delay, true
+	if e.Delay != nil && !c.q.fifo() {
 		m.Delay = seconds(*e.Delay)
 	}
 	if m.Delay > 0 {

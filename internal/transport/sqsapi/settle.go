@@ -38,7 +38,8 @@ func (c *request) parseHandles(entries []entry) ([]parsedEntry, error) {
 		if h.err != nil {
 			continue
 		}
-		if h.handle, h.err = c.parseHandle(h.Handle); h.err == nil {
+		h.handle, h.err = c.parseHandle(h.Handle)
+		if h.err == nil {
 			list, late = append(list, h), late || h.received.Add(seconds(h.visibility)) <= now
 		}
 	}
@@ -97,7 +98,8 @@ func checkVisibility(n *int) error {
 func (c *request) changeVisibility(entries []entry) error {
 	for i := range entries {
 		// The timeout is optional in a batch, and some SDKs omit a 0.
-		if entries[i].err = checkVisibility(entries[i].Visibility); entries[i].Visibility == nil && !c.batch {
+		entries[i].err = checkVisibility(entries[i].Visibility)
+		if entries[i].Visibility == nil && !c.batch {
 			return missing("VisibilityTimeout")
 		}
 	}
@@ -113,7 +115,8 @@ func (c *request) changeVisibility(entries []entry) error {
 			h.err = invalid("VisibilityTimeout", timeout, "Total VisibilityTimeout for the message is beyond the limit [43200 seconds]")
 			continue
 		}
-		if byTimeout[timeout] = append(byTimeout[timeout], h); len(byTimeout[timeout]) == 1 {
+		byTimeout[timeout] = append(byTimeout[timeout], h)
+		if len(byTimeout[timeout]) == 1 {
 			timeouts = append(timeouts, timeout)
 		}
 	}

@@ -94,7 +94,8 @@ func TestRequestsCanBeRetriedAfterAnyStoreFailure_Slow(t *testing.T) {
 				if code := first.errorCode(action, in); code != "" {
 					f.wantContains("ServiceUnavailable RequestThrottled", code)
 					time.Sleep(15 * time.Second)
-					if code = f.errorCode(action, in); code != "" && (action != "DeleteQueue" || code != noQueue) {
+					code = f.errorCode(action, in)
+					if code != "" && (action != "DeleteQueue" || code != noQueue) {
 						f.Fatalf("retry of %s: got error %s, want success", action, code)
 					}
 				}
@@ -159,7 +160,8 @@ func BenchmarkCycle(b *testing.B) {
 				req.Header.Set("X-Amz-Target", "AmazonSQS."+action)
 				response.Reset()
 				w := &httptest.ResponseRecorder{Body: response}
-				if f.handler.ServeHTTP(w, req); w.Code != 200 {
+				f.handler.ServeHTTP(w, req)
+				if w.Code != 200 {
 					b.Fatal(response)
 				}
 			}

@@ -43,7 +43,8 @@ func Parse(source, text string) (Keys, error) {
 	var profiles []profile
 	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
 		var err error
-		switch line = strings.TrimSpace(line); {
+		line = strings.TrimSpace(line)
+		switch {
 		case strings.Contains(line, "\x00"):
 			err = errors.New("save the file as UTF-8")
 		case line == "", line[0] == '#', line[0] == ';':

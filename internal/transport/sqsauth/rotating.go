@@ -58,7 +58,8 @@ func (k *Rotating) current(ctx context.Context, age time.Duration) (_ Keys, usab
 		ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 		defer cancel()
 		text, err := k.Load(ctx)
-		switch k.attempted = now; {
+		k.attempted = now
+		switch {
 		case err == nil:
 			k.keys, err = Parse("secret", text)
 			k.loaded = now

@@ -28,7 +28,8 @@ type Message struct {
 func Convert(body string, attributes []sqsmsg.Attribute, system map[string]string) Message {
 	m := Message{Key: []byte(system["MessageGroupId"])}
 	sqsmsg.Sort(attributes)
-	if m.Headers, m.Body = sqsmsg.Encode(attributes, []byte(body)); m.Headers == nil {
+	m.Headers, m.Body = sqsmsg.Encode(attributes, []byte(body))
+	if m.Headers == nil {
 		m.Headers = map[string]string{}
 	}
 	if trace := system["AWSTraceHeader"]; trace != "" {

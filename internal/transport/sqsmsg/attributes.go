@@ -168,7 +168,8 @@ func MD5(attributes []Attribute) string {
 	for _, a := range attributes {
 		b = append(binary.BigEndian.AppendUint32(b, uint32(len(a.Name))), a.Name...)
 		b = append(binary.BigEndian.AppendUint32(b, uint32(len(a.Type))), a.Type...)
-		if b = append(b, 1); a.Binary() {
+		b = append(b, 1)
+		if a.Binary() {
 			b[len(b)-1] = 2
 		}
 		b = append(binary.BigEndian.AppendUint32(b, uint32(len(a.Value))), a.Value...)

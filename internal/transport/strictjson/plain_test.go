@@ -10,7 +10,8 @@ func TestPlainFindsEveryByteAtEveryPosition(t *testing.T) {
 		for n := range 256 * 19 {
 			text, at, c := bytes.Repeat([]byte{filler}, 19), n/256, byte(n)
 			want := len(text)
-			if text[at] = c; c < ' ' || c == '"' || c == '\\' {
+			text[at] = c
+			if c < ' ' || c == '"' || c == '\\' {
 				want = at
 			}
 			if got := PlainPrefixLen(text); got != want {

@@ -342,7 +342,8 @@ func (s *scanner) escape(b []byte) (r rune, n int) {
 		return 0, 0
 	}
 	low, ok := unicodeEscape(b[6:])
-	if r = utf16.DecodeRune(r, low); !ok || r == utf8.RuneError {
+	r = utf16.DecodeRune(r, low)
+	if !ok || r == utf8.RuneError {
 		return 0, 0
 	}
 	return r, 11

@@ -237,7 +237,8 @@ func (s *decodeState) decodeNumber(v reflect.Value) error {
 		return err
 	}
 	if !whole && v.Kind() != reflect.Float64 {
-		if text, whole = IntegerDigits(text); !whole {
+		text, whole = IntegerDigits(text)
+		if !whole {
 			return s.mismatch("an integer")
 		}
 	}

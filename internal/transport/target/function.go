@@ -43,7 +43,8 @@ func (t *Targets) function(c trigger.Config) (trigger.Target, error) {
 		return nil, queue.Invalid("function", nil, "this server has no access to AWS: %v", err)
 	}
 	f := &function{t.o, lambda, c.Function}
-	if f.o.Region = cmp.Or(f.o.Region, lambda.Region(f.name)); f.o.Region == "" {
+	f.o.Region = cmp.Or(f.o.Region, lambda.Region(f.name))
+	if f.o.Region == "" {
 		return nil, queue.Invalid("function", nil, "its region is not known: use its ARN, or start the server with AWS_REGION")
 	}
 	return f, nil

@@ -60,7 +60,8 @@ type guard struct {
 }
 
 func (g guard) check(a netip.Addr) error {
-	if a = a.WithZone("").Unmap(); within(nat64, a) {
+	a = a.WithZone("").Unmap()
+	if within(nat64, a) {
 		a = netip.AddrFrom4([4]byte(a.AsSlice()[12:]))
 	}
 	switch {

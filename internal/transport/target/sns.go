@@ -100,7 +100,8 @@ func (s *subscriber) wrap(ctx context.Context, b *trigger.Batch, all []notificat
 	}
 	errs := make([]error, len(all))
 	parallel.For(len(all), func(i int) {
-		if errs[i] = ctx.Err(); errs[i] != nil {
+		errs[i] = ctx.Err()
+		if errs[i] != nil {
 			return
 		}
 		n := &all[i]
@@ -169,7 +170,8 @@ func (s *subscriber) forwardWithDeadLetters(ctx context.Context, b *trigger.Batc
 		}
 		reason = out.DropReason
 		var rejection string
-		if *out, rejection = dead.output(&all[i]); rejection != "" {
+		*out, rejection = dead.output(&all[i])
+		if rejection != "" {
 			out.DropReason = reason + ", and the dead-letter queue " + rejection
 		} else {
 			out.DeadLetterReason = reason

@@ -168,7 +168,8 @@ func TestCheckRejectsInvalidConfigs(t *testing.T) {
 func TestCommandsReceiveABodyOrAnEvent(t *testing.T) {
 	var input []byte
 	targets := New(Options{Commands: map[string]Command{"c": func(ctx context.Context, _ *trigger.Batch, in io.Reader, response io.Writer) error {
-		if input, _ = io.ReadAll(in); response != nil {
+		input, _ = io.ReadAll(in)
+		if response != nil {
 			_, _ = io.WriteString(response, secondFails)
 		}
 		return ctx.Err()

@@ -47,7 +47,8 @@ func start(t *testing.T) fixture {
 }
 
 func (f fixture) check(err error) {
-	if f.Helper(); err != nil {
+	f.Helper()
+	if err != nil {
 		f.Fatal(err)
 	}
 }

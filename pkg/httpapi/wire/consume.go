@@ -142,7 +142,8 @@ type ReceiptsAnswer struct {
 func FormatAcked(results []ReceiptResult) string {
 	list := make([]string, len(results))
 	for i, r := range results {
-		if list[i] = ackedOK; r.Error != nil {
+		list[i] = ackedOK
+		if r.Error != nil {
 			list[i] = string(r.Error.Code)
 		}
 	}

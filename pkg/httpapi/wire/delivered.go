@@ -140,7 +140,8 @@ func (f *Frame) yieldInline(yield func(Delivered, error) bool) {
 		e := r.Entry()
 		f.setRecord(&d, i, &e, overrides, &h)
 		if err == nil {
-			if d.Body = rec.Body; volatile {
+			d.Body = rec.Body
+			if volatile {
 				d.Body = bytes.Clone(rec.Body)
 			}
 		}
@@ -175,7 +176,8 @@ func (f *Frame) setRecord(d *Delivered, i int, e *batch.Entry, overrides map[str
 		d.Headers = e.Headers.Merge(overrides)
 	}
 	d.Record, d.BodyLen, d.BodyCRC, d.HasCRC = i, e.BodyLen, e.BodyCRC, true
-	if d.BodyPos = int64(h.PrefixLen()) + e.BodyPos; h.Codec != batch.CodecNone {
+	d.BodyPos = int64(h.PrefixLen()) + e.BodyPos
+	if h.Codec != batch.CodecNone {
 		d.BodyPos = -1
 	}
 	d.Created = f.Created.Add(e.CreatedDelta)

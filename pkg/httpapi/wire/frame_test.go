@@ -225,8 +225,11 @@ func TestDamagedBodyDoesNotAffectOthers(t *testing.T) {
 			}
 			if err == nil {
 				ok++
-			} else if bad++; !queue.Is(err, queue.KindCorrupt) || d.Body != nil {
-				t.Errorf("%v: %v with body %q", codec, err, d.Body)
+			} else {
+				bad++
+				if !queue.Is(err, queue.KindCorrupt) || d.Body != nil {
+					t.Errorf("%v: %v with body %q", codec, err, d.Body)
+				}
 			}
 		}
 		if ok+bad != 3 || bad == 0 || codec == batch.CodecNone && ok != 2 {

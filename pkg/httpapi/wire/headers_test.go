@@ -23,7 +23,8 @@ func TestEveryHeaderIsListed(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, match := range regexp.MustCompile(`(?m)^(?:const |\t)(Header\w+) += "([^"]+)"`).FindAllSubmatch(source, -1) {
-			if declared++; !slices.Contains(listed, string(match[2])) {
+			declared++
+			if !slices.Contains(listed, string(match[2])) {
 				t.Errorf("%s is neither in RequestHeaders nor in ResponseHeaders", match[1])
 			}
 		}

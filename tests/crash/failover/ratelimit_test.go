@@ -56,7 +56,8 @@ func testRateLimits(t *testing.T, binary string) {
 			})
 		}
 		consumers.Wait()
-		if close(keys); len(keys) != round.want {
+		close(keys)
+		if len(keys) != round.want {
 			t.Errorf("key %s: got %d deliveries, want %d", round.key, len(keys), round.want)
 		}
 		for key := range keys {

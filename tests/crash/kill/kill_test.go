@@ -54,7 +54,8 @@ func TestKillLoop(t *testing.T) {
 	rng := rand.New(rand.NewPCG(runSeed, 0))
 	starts := 0
 	s := process.NewWith(t, process.Options{Args: func(addr, data string) []string {
-		if starts++; starts%2 == 0 {
+		starts++
+		if starts%2 == 0 {
 			return append(serveArgs(addr, data), "--commit-interval", "10ms")
 		}
 		return serveArgs(addr, data)

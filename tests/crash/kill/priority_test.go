@@ -112,7 +112,8 @@ func (l *priorityLoad) handle(_ context.Context, m *client.Received) error {
 		return client.Stop(err)
 	}
 	l.mu.Lock()
-	if l.active++; l.active > prioritySlots {
+	l.active++
+	if l.active > prioritySlots {
 		l.violation = fmt.Errorf("%d handlers run at once", l.active)
 	}
 	if previous := n - priorityKeys; previous >= 0 && !l.done[priorityMessage{m.Topic, previous}] {

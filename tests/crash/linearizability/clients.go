@@ -273,7 +273,8 @@ func (u *user) drain(ctx context.Context, topic, sub string) error {
 			continue
 		}
 		empty++
-		if leases.Sleep(ctx, u.o.Visibility); ctx.Err() != nil {
+		leases.Sleep(ctx, u.o.Visibility)
+		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}

@@ -78,7 +78,8 @@ func newDisk(t *testing.T, size int64) *disk {
 		if err == nil {
 			err = unix.Mount("soak", d.dir, "tmpfs", 0, fmt.Sprintf(mountOptions, size))
 		}
-		if d.mounted = err == nil; d.mounted {
+		d.mounted = err == nil
+		if d.mounted {
 			t.Cleanup(func() { _ = unix.Unmount(d.dir, unix.MNT_DETACH) })
 			return d
 		}

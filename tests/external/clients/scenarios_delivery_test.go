@@ -164,7 +164,8 @@ func largeBody(t *testing.T, f *fixture) {
 	worker := f.worker.start(t, "transfer", f.URL(), f.handlerURL, file.Name())
 	expectEqual(t, "digests", append(f.handle(worker, 1), f.drain(worker)...), []string{fmt.Sprintf("large %x", digest.Sum(nil))})
 	peak := stopAndMeasure(t, worker)
-	if t.Logf("peak resident memory: %d MB", peak/1e6); peak > memoryCap {
+	t.Logf("peak resident memory: %d MB", peak/1e6)
+	if peak > memoryCap {
 		t.Errorf("the worker's memory exceeded the cap of %d MB", int(memoryCap/1e6))
 	}
 }

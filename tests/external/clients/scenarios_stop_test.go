@@ -47,7 +47,8 @@ func orderlyStop(t *testing.T, f *fixture) {
 	rest, err := f.client.Claim(t.Context(), workerTopic, workerSubscription, client.ClaimOptions{MaxMessages: len(messages)})
 	must(t, err)
 	for _, m := range rest {
-		if seen = append(seen, fmt.Sprintf("%s %s", m.Key, m.Body)); m.Attempt != 1 {
+		seen = append(seen, fmt.Sprintf("%s %s", m.Key, m.Body))
+		if m.Attempt != 1 {
 			t.Errorf("the stop counted a delivery of %s: this is attempt %d", m.Body, m.Attempt)
 		}
 	}

@@ -99,7 +99,8 @@ func withGo(t *testing.T, c *sqs.Client) {
 	receive := func(queue *string, want string) (receipt *string) {
 		t.Helper()
 		out, err := c.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: queue, WaitTimeSeconds: 20})
-		if check(out, err); len(out.Messages) != 1 || *out.Messages[0].Body != want {
+		check(out, err)
+		if len(out.Messages) != 1 || *out.Messages[0].Body != want {
 			t.Fatalf("got %+v, want %s", out.Messages, want)
 		}
 		return out.Messages[0].ReceiptHandle

@@ -286,7 +286,8 @@ func (r *run) send(ctx context.Context, id int, req produce.Request) {
 			r.t.Errorf("producer %d: %v", id, err)
 			return
 		}
-		if req.Messages = failed; req.Idempotency != (produce.Idempotency{}) {
+		req.Messages = failed
+		if req.Idempotency != (produce.Idempotency{}) {
 			req.Messages = all
 		}
 		r.mu.Lock()

@@ -87,7 +87,8 @@ func (s *server) sqs(action string, in, out any) {
 func (s *server) send(method, path string, header http.Header, in, out any) {
 	s.t.Helper()
 	must := func(err error) {
-		if s.t.Helper(); err != nil {
+		s.t.Helper()
+		if err != nil {
 			s.t.Fatalf("%s %s: %v", method, path, err)
 		}
 	}
@@ -127,7 +128,8 @@ func (s *server) produce(path string, n int, message func(i int) object) (lastID
 		}
 		s.call(http.MethodPost, path+"/messages", object{"messages": messages}, &out)
 		for _, result := range out.Results {
-			if lastID = result.ID; result.Error != nil {
+			lastID = result.ID
+			if result.Error != nil {
 				s.t.Fatalf("a message was rejected: %v", result.Error)
 			}
 		}
@@ -143,7 +145,8 @@ func changeAllPending(s *server, n int) {
 	s.produce(topicPath, n, func(i int) object { return object{"body": strconv.Itoa(i)} })
 	for claimed := 0; claimed < n; {
 		var out struct{ Messages []struct{ Receipt string } }
-		if s.call(http.MethodPost, subPath+"/claims", object{"max_messages": perRequest}, &out); len(out.Messages) != perRequest {
+		s.call(http.MethodPost, subPath+"/claims", object{"max_messages": perRequest}, &out)
+		if len(out.Messages) != perRequest {
 			s.t.Fatalf("a claim returned %d messages, want %d", len(out.Messages), perRequest)
 		}
 		var receipts [2][]string
@@ -196,7 +199,8 @@ func redriveFromFIFO(s *server, n int) {
 		var out struct {
 			Messages []struct{ ReceiptHandle string }
 		}
-		if s.sqs("ReceiveMessage", object{"QueueUrl": q.QueueURL, "MaxNumberOfMessages": 10}, &out); len(out.Messages) == 0 {
+		s.sqs("ReceiveMessage", object{"QueueUrl": q.QueueURL, "MaxNumberOfMessages": 10}, &out)
+		if len(out.Messages) == 0 {
 			s.t.Fatal("a receive returned no message")
 		}
 		var entries []object

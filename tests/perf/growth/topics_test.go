@@ -131,7 +131,8 @@ func largeRequests(fx *fixture, n int) {
 				}
 				response, _ := io.ReadAll(resp.Body)
 				_ = resp.Body.Close()
-				if status = resp.StatusCode; status == http.StatusTooManyRequests {
+				status = resp.StatusCode
+				if status == http.StatusTooManyRequests {
 					time.Sleep(time.Second)
 					continue
 				}

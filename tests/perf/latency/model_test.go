@@ -176,7 +176,8 @@ func newDeployment(t *testing.T, s scenario) *deployment {
 	for i := range max(1, s.processes) {
 		d.producers = append(d.producers, newProcess(byte(4+i)))
 	}
-	if d.consumer = d.producers[0]; s.consumerAt == otherProcess {
+	d.consumer = d.producers[0]
+	if s.consumerAt == otherProcess {
 		d.consumer = newProcess(3)
 	}
 	return d

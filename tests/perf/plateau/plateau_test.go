@@ -101,7 +101,8 @@ func (s *soak) run(name string, minRounds int) *period {
 		}
 		elapsed, pages, tables := time.Since(start), s.measurePages(), s.measureTables()
 		whole.add(messages, pages, elapsed, tables)
-		if minute.add(messages, pages, elapsed, tables); minute.elapsed >= time.Minute {
+		minute.add(messages, pages, elapsed, tables)
+		if minute.elapsed >= time.Minute {
 			s.t.Logf("%s, day %d: %v", name, time.Duration(s.shift.Load())/(24*time.Hour), minute)
 			minute = newPeriod()
 		}

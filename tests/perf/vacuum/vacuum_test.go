@@ -91,7 +91,8 @@ func report(t *testing.T, statistics *pgx.Conn, messages int) (total float64) {
 	var statement string
 	var calls, buffers, millis, totalMillis float64
 	_, err := pgx.ForEachRow(rows, []any{&statement, &calls, &buffers, &millis}, func() error {
-		if total, totalMillis = total+buffers, totalMillis+millis; buffers >= 1 {
+		total, totalMillis = total+buffers, totalMillis+millis
+		if buffers >= 1 {
 			t.Logf("  %8.1f buffers %6.3f ms %5.2f calls  %.40s … %s", buffers, millis, calls, statement, statement[max(0, len(statement)-40):])
 		}
 		return nil

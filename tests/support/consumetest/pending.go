@@ -36,7 +36,8 @@ func (f *Fixture) ListPending(state backlog.PendingState, limit int) (all []back
 		if err != nil || len(page.Messages) > limit {
 			f.T.Fatalf("listed %d messages with a limit of %d: %v", len(page.Messages), limit, err)
 		}
-		if all, q.Cursor = append(all, page.Messages...), page.Next; page.Next == "" {
+		all, q.Cursor = append(all, page.Messages...), page.Next
+		if page.Next == "" {
 			return all
 		}
 	}
@@ -48,7 +49,8 @@ func (f *Fixture) TryChange(req backlog.PendingChange) (total backlog.PendingCha
 	for {
 		res, err := f.Backlog().ChangePending(f.T.Context(), req)
 		total.Changed, total.Unchanged = total.Changed+res.Changed, res.Unchanged
-		if req.Cursor = res.Next; err != nil || res.Next == "" {
+		req.Cursor = res.Next
+		if err != nil || res.Next == "" {
 			return total, err
 		}
 	}

@@ -73,7 +73,8 @@ func (f *Fixture) ClaimUntil(body string, n, most int) (found []Received, claims
 	ids, choice := f.Deps.IDs, uint64(seed.Rand(f.T).Uint32())
 	defer func() { f.Deps.IDs, f.Service.IDs, f.Service.Cursors.IDs, f.Service.Mover.IDs = ids, ids, ids, ids }()
 	for len(found) == 0 {
-		if claims++; claims > most {
+		claims++
+		if claims > most {
 			f.T.Fatalf("%s was not delivered within %d claims", body, most)
 		}
 		choice++
@@ -88,7 +89,8 @@ func (f *Fixture) ClaimUntil(body string, n, most int) (found []Received, claims
 				others = append(others, m)
 			}
 		}
-		if f.Advance(time.Millisecond); len(others) > 0 {
+		f.Advance(time.Millisecond)
+		if len(others) > 0 {
 			f.Restart()
 			f.Ack("a", others)
 		}

@@ -25,7 +25,8 @@ type processorLimit struct {
 func (l *processorLimit) acquire() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.holders++; l.holders == 1 {
+	l.holders++
+	if l.holders == 1 {
 		l.previous = runtime.GOMAXPROCS(1)
 	}
 }
@@ -33,7 +34,8 @@ func (l *processorLimit) acquire() {
 func (l *processorLimit) release() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.holders--; l.holders == 0 {
+	l.holders--
+	if l.holders == 0 {
 		runtime.GOMAXPROCS(l.previous)
 	}
 }

@@ -40,7 +40,8 @@ func outcome(err error) string {
 func (p *Plan) end(c *Call, err error, dropped string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c.Outcome = outcome(err); dropped != "" {
+	c.Outcome = outcome(err)
+	if dropped != "" {
 		c.Outcome += " (the store returned: " + dropped + ")"
 	}
 }

@@ -17,7 +17,8 @@ func claims(first *topic) func(*topic) {
 	first.create(`{"retention":{"age":86400}}`, `{"ordering":"key"}`)
 	var bodies []string
 	for i := range 36 {
-		if bodies = append(bodies, fmt.Sprint(i)); i%10 == 5 {
+		bodies = append(bodies, fmt.Sprint(i))
+		if i%10 == 5 {
 			bodies[i] = large(bodies[i])
 		}
 	}
@@ -154,7 +155,8 @@ func schedules(first *topic) func(*topic) {
 	first.do("PUT /schedules/yearly", `{"interval":31000000}`)
 	return func(second *topic) {
 		var list struct{ Schedules []struct{ Name string } }
-		if second.fetch(&list, "GET /schedules", ""); len(list.Schedules) != 1 || list.Schedules[0].Name != "yearly" {
+		second.fetch(&list, "GET /schedules", "")
+		if len(list.Schedules) != 1 || list.Schedules[0].Name != "yearly" {
 			second.t.Errorf("%s: got %+v, want the schedule yearly", second.name, list)
 		}
 	}

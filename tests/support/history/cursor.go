@@ -205,7 +205,8 @@ func (t *cursorStep) effect(s cursorState) []cursorState {
 func (t *cursorStep) rejected(s cursorState, isHolder bool) []cursorState {
 	switch {
 	case isHolder:
-		if s.now = max(s.now, s.ends-t.rules.tolerance); s.now > t.Return {
+		s.now = max(s.now, s.ends-t.rules.tolerance)
+		if s.now > t.Return {
 			return impossible()
 		}
 		s.phase = free // keep ends, because a lost claim may have followed

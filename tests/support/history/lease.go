@@ -52,7 +52,8 @@ func (t leaseStep) String() string {
 }
 
 func nextLease(s leaseState, t leaseStep) []leaseState {
-	if s.now = max(s.now, t.Call); s.now > t.Return {
+	s.now = max(s.now, t.Call)
+	if s.now > t.Return {
 		return nil
 	}
 	isHolder := t.Kind != Acquire && s.epoch == t.Epoch && !s.free

@@ -120,7 +120,8 @@ func perturb(rng *rand.Rand, steps []step) {
 	switch n := rng.IntN(8); {
 	case n < 4:
 		by := ms(rng.IntN(60) - 30)
-		if t.Call += by; t.Return != Open {
+		t.Call += by
+		if t.Return != Open {
 			t.Return += by
 		}
 	case n == 4 && t.kind != logRead:

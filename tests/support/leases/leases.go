@@ -39,7 +39,8 @@ func Use(ctx context.Context, o Options) uint64 {
 		var err error
 		o.Record(step, func(op *history.Lease) {
 			held, err = o.Keeper.Acquire(ctx, o.Name, o.TTL)
-			if op.Outcome = history.OutcomeOf(err, queue.CodeConflict); err == nil {
+			op.Outcome = history.OutcomeOf(err, queue.CodeConflict)
+			if err == nil {
 				op.Epoch, op.Value = uint64(held.Epoch()), held.Value()
 			}
 		})
@@ -56,7 +57,8 @@ func Use(ctx context.Context, o Options) uint64 {
 	for i := range o.Commits + 1 {
 		step.Kind = history.Holds
 		o.Record(step, func(op *history.Lease) {
-			if op.Outcome = history.NoEffect; held.Valid() {
+			op.Outcome = history.NoEffect
+			if held.Valid() {
 				op.Outcome = history.OK
 			}
 		})

@@ -149,7 +149,8 @@ func TestCutAtRequest(t *testing.T) {
 			}
 		}))
 		c, other := dial(t, p), dial(t, p)
-		if p.CutBefore("commit"); after {
+		p.CutBefore("commit")
+		if after {
 			p.CutAfter("commit", "commit")
 		}
 		c.send(t, "begin")

@@ -62,7 +62,8 @@ func (p *Proxy) forwards(c *link, way Direction, data []byte) bool {
 		}
 		return false
 	case way == ToServer && p.trap != nil && c.contains(way, data, p.trap.request):
-		if c.awaited, p.trap = p.trap.response, nil; c.awaited == nil {
+		c.awaited, p.trap = p.trap.response, nil
+		if c.awaited == nil {
 			c.close()
 		}
 	}

@@ -48,7 +48,8 @@ func (f *fleet) pick() (*server, int) {
 	defer f.mu.Unlock()
 	i := f.rng.IntN(len(f.servers))
 	if old := f.servers[i]; old == nil || old.plan.Crashed() {
-		if f.servers[i] = f.start(); old != nil {
+		f.servers[i] = f.start()
+		if old != nil {
 			f.counts["restarts"]++
 			f.counts["faults"] += len(old.plan.Fired())
 		}
@@ -83,7 +84,8 @@ func (f *fleet) RoundTrip(req *http.Request) (*http.Response, error) {
 	s, n := f.pick()
 	w := httptest.NewRecorder()
 	s.ServeHTTP(w, req)
-	if time.AfterFunc(100*time.Millisecond<<(n%12), s.plan.Release); s.plan.Crashed() {
+	time.AfterFunc(100*time.Millisecond<<(n%12), s.plan.Release)
+	if s.plan.Crashed() {
 		return nil, errors.New("connection reset")
 	}
 	return w.Result(), nil

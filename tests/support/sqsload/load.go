@@ -95,7 +95,8 @@ func (l *Load) Finish(patience time.Duration) map[string]int {
 			left, moved = now, time.Now()
 		}
 	}
-	if l.end(); len(left) > 0 && !l.t.Failed() {
+	l.end()
+	if len(left) > 0 && !l.t.Failed() {
 		l.fail("%d of %d messages are lost, such as %.20s", len(left), len(l.sent), left[0])
 	}
 	return l.counts
@@ -121,7 +122,8 @@ func (l *Load) send(group string, rng *rand.Rand) {
 	for n, more := 0, true; more; {
 		prefix, began := "", time.Now()
 		if l.fifo && rng.IntN(2) == 0 {
-			if prefix = fmt.Sprint(group, "-", n, "-"); ids == "" {
+			prefix = fmt.Sprint(group, "-", n, "-")
+			if ids == "" {
 				ids = prefix
 			} else if began.Sub(used) > window+margin {
 				l.note("ids used again", func() { prefix = ids })
@@ -130,7 +132,8 @@ func (l *Load) send(group string, rng *rand.Rand) {
 		entries := make([]entry, 1+rng.IntN(4))
 		for i := range entries {
 			e := entry{ID: strconv.Itoa(i), Group: group, Send: fmt.Sprint(group, "/", n)}
-			if n++; n%50 == 0 {
+			n++
+			if n%50 == 0 {
 				e.Send += strings.Repeat(".", 20_000)
 			}
 			if prefix != "" {

@@ -173,7 +173,8 @@ func (s *Stores) ObjectKeys() []string {
 		for _, o := range page.Objects {
 			keys = append(keys, o.Key)
 		}
-		if after = page.Next(); after == "" {
+		after = page.Next()
+		if after == "" {
 			return keys
 		}
 	}

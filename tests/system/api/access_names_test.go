@@ -152,7 +152,8 @@ func TestHiddenNames(t *testing.T) {
 		} {
 			for _, line := range []string{"PATCH /v1/topics/shop-a/subscriptions/sqs", "POST /v1/topics/shop-a/redrive"} {
 				got := fx.tenant.do(`%s {"filter":{"headers":{%q:%s}}}`, line, queue.HeaderDeadSourceTopic, condition)
-				if fx.runRedrives(); got.succeeded() != allowed {
+				fx.runRedrives()
+				if got.succeeded() != allowed {
 					fx.T.Errorf("%s with %s: got %v, want allowed: %t", line, condition, got, allowed)
 				}
 			}
@@ -179,7 +180,8 @@ func TestHiddenNames(t *testing.T) {
 			return c.do("GET /v1/topics/shop-b/subscriptions/sqs").header.Get(wire.HeaderETag)
 		}
 		tenants, operators := tag(fx.tenant), tag(fx.operator)
-		if fx.rename("payroll-a", "payroll-moved"); tag(fx.tenant) != tenants || tag(fx.operator) == operators {
+		fx.rename("payroll-a", "payroll-moved")
+		if tag(fx.tenant) != tenants || tag(fx.operator) == operators {
 			fx.T.Error("the rename must change the operator's ETag, and not the tenant's")
 		}
 	})

@@ -265,7 +265,8 @@ func situations(ref reference, end int) map[string]func(trial) {
 	all := map[string]func(trial){
 		"inside, by a link": func(t trial) {
 			given := "shop-alias"
-			if t.link(given, t.own()); t.ownNames {
+			t.link(given, t.own())
+			if t.ownNames {
 				given = t.own()
 			}
 			t.attempt(t.tenant, given, t.own(), true)
@@ -355,10 +356,12 @@ func TestOperatorsLinkGrantsAccessWhileItExists(t *testing.T) {
 		fx.link("shop-view", "shop-a")
 		fx.tenant.must("DELETE /v1/topics/shop-a")
 		fx.tenant.must(`PUT /v1/links/shop-a {"target":"shop-b"}`)
-		if fx.produce("shop-b"); !fx.tenant.sees("shop-view") {
+		fx.produce("shop-b")
+		if !fx.tenant.sees("shop-view") {
 			fx.T.Fatal("the link does not follow the name")
 		}
-		if fx.rename("shop-b", "payroll-moved"); fx.tenant.sees("shop-view") {
+		fx.rename("shop-b", "payroll-moved")
+		if fx.tenant.sees("shop-view") {
 			fx.T.Error("the tenant reads the renamed topic")
 		}
 	})

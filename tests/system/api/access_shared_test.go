@@ -76,7 +76,8 @@ func TestOwnerIsUnaffectedAfterALink(t *testing.T) {
 		if got := decode[wire.Topic](fx.T, fx.operator.must("GET /v1/topics/payroll-a")); got.Fence != nil || got.Paused {
 			fx.T.Errorf("got %+v, want a topic that is neither fenced nor paused", got)
 		}
-		if fx.produce("payroll-a"); !strings.Contains(fx.deliveries(), fx.marker()) {
+		fx.produce("payroll-a")
+		if !strings.Contains(fx.deliveries(), fx.marker()) {
 			fx.T.Error("the operator's trigger no longer delivers")
 		}
 	})

@@ -159,7 +159,8 @@ func checkArchivedSegments(t *testing.T, changes int) {
 			path := ordersPath + "/subscriptions/" + ordering
 			var sub wire.Subscription
 			fx.do("PUT", path, `{"start":"earliest","ordering":"`+ordering+`"}`, nil)
-			if fx.do("GET", path, "", &sub); sub.Status.Ready != uint64(len(fx.sent)) {
+			fx.do("GET", path, "", &sub)
+			if sub.Status.Ready != uint64(len(fx.sent)) {
 				t.Errorf("got %d ready messages, want %d", sub.Status.Ready, len(fx.sent))
 			}
 			fx.wantBodies("earliest", fx.consume(ordering, 50), fx.sent, ordering == "key")
@@ -185,7 +186,8 @@ func (fx *archiveFixture) readAll(segments []wire.Segment) {
 		for _, m := range log.Records {
 			logs = append(logs, *m.Body)
 			var byID wire.Message
-			if fx.do("GET", ordersPath+"/messages/"+m.ID, "", &byID); *byID.Body != *m.Body {
+			fx.do("GET", ordersPath+"/messages/"+m.ID, "", &byID)
+			if *byID.Body != *m.Body {
 				fx.T.Errorf("message %s: got body %s, want %s", m.ID, *byID.Body, *m.Body)
 			}
 		}

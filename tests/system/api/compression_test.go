@@ -180,7 +180,8 @@ func TestReferencesPointToPlainBodiesAfterMerging(t *testing.T) {
 	f.Must(err)
 	defer c.Close()
 	received, err := c.Claim(t.Context(), "t", "go", client.ClaimOptions{MaxMessages: 1000, ByReference: true})
-	if f.Must(err); len(received) != 3*requests {
+	f.Must(err)
+	if len(received) != 3*requests {
 		t.Fatalf("the Go SDK got %d messages, want %d", len(received), 3*requests)
 	}
 	for n, m := range received {

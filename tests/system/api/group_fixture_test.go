@@ -161,7 +161,8 @@ func (fx *groupFixture) wantBalanced(members int) {
 		}
 	}
 	for _, m := range st.Members {
-		if held += len(m.Leases); len(m.Leases) < ready/members || len(m.Leases) > ready/members+1 {
+		held += len(m.Leases)
+		if len(m.Leases) < ready/members || len(m.Leases) > ready/members+1 {
 			fx.T.Fatalf("%s, one of %d members, has %d of %d segments", m.ID, len(st.Members), len(m.Leases), ready)
 		}
 	}

@@ -117,7 +117,8 @@ func TestDisconnectedMemberStops(t *testing.T) {
 		a.cutOff.Store(false)
 		advance(lease)
 		fx.wantBalanced(2)
-		if fx.wantAllRead(0); len(causes) != 0 {
+		fx.wantAllRead(0)
+		if len(causes) != 0 {
 			t.Error("the member handled messages without a lease")
 		}
 	})
@@ -235,7 +236,8 @@ func TestStartPositions(t *testing.T) {
 				fx.start(ordersTopic, o, fx.record)
 				fx.addHistory()
 				advance(lease)
-				if fx.wantAllRead(0); o.Group == "" && fx.groupRecords() > 0 {
+				fx.wantAllRead(0)
+				if o.Group == "" && fx.groupRecords() > 0 {
 					t.Error("a standalone reader has stored group records")
 				}
 			})
@@ -278,7 +280,8 @@ func TestReaderContinuesAfterRetentionOvertakesIt(t *testing.T) {
 		held, resume := context.WithCancel(fx.ctx)
 		defer resume()
 		fx.start(ordersTopic, o, func(ctx context.Context, m *client.Received) error {
-			if <-held.Done(); m.ID.Segment == first {
+			<-held.Done()
+			if m.ID.Segment == first {
 				return nil
 			}
 			return fx.record(ctx, m)
@@ -311,7 +314,8 @@ func TestReaderStopsAtOrSkipsDamagedMessages(t *testing.T) {
 		skipped := 0
 		o.SkipDamaged, o.StopAtEnd, o.OnError = true, true, func(error) { skipped++ }
 		fx.Must(fx.start(ordersTopic, o, fx.record).wait())
-		if fx.wantAllRead(0); skipped != 2 {
+		fx.wantAllRead(0)
+		if skipped != 2 {
 			t.Errorf("got %d skipped messages, want 2", skipped)
 		}
 	})
@@ -401,7 +405,8 @@ func TestSealedTopicEnds(t *testing.T) {
 		advance(time.Second)
 		fx.Must(fx.Delay.Seal(fx.ctx, ordersTopic, false))
 		for i, start := range []client.Position{{Word: client.Latest}, {Time: wire.Time(queue.MillisOf(time.Now()))}} {
-			if o.Start, o.StopAtEnd = start, true; o.Group != "" {
+			o.Start, o.StopAtEnd = start, true
+			if o.Group != "" {
 				o.Group = fmt.Sprint("late", i)
 			}
 			all = append(all, fx.start(ordersTopic, o, fx.record))
@@ -411,7 +416,8 @@ func TestSealedTopicEnds(t *testing.T) {
 				t.Errorf("reader %d: got error %v, want ErrEndOfTopic", i, err)
 			}
 		}
-		if fx.wantAllRead(0); o.Group != "" {
+		fx.wantAllRead(0)
+		if o.Group != "" {
 			fx.wantState("0:")
 		}
 	})
@@ -541,7 +547,8 @@ func (w *membershipRun) step() {
 	case n == 6, n == 7:
 		w.add()
 	case n == 8:
-		if w.members = slices.Delete(w.members, who, who+1); w.faulty {
+		w.members = slices.Delete(w.members, who, who+1)
+		if w.faulty {
 			p.kill()
 		} else {
 			w.Must(p.stop())

@@ -151,7 +151,8 @@ func TestFullGroupAdmitsMembersAfterOthersExpire(t *testing.T) {
 		for range 3 {
 			a.heartbeat(a.accusing())
 		}
-		if fx.wantState("1: a@0"); fx.groupRecords() != 2 {
+		fx.wantState("1: a@0")
+		if fx.groupRecords() != 2 {
 			t.Errorf("got %d group and member records, want 2", fx.groupRecords())
 		}
 	})
@@ -248,7 +249,8 @@ func TestGroupReadsThroughLongHistory_Slow(t *testing.T) {
 		for epoch := queue.Epoch(1); epoch <= epochs; epoch++ {
 			var last []record.SegmentLease
 			for i := range wide {
-				if last = append(last, a.at(i, 0)); len(a.Segments) != wide || last[i].Segment != id(epoch, i) {
+				last = append(last, a.at(i, 0))
+				if len(a.Segments) != wide || last[i].Segment != id(epoch, i) {
 					t.Fatalf("got segments %[2]v, want all of epoch %[1]d in order", epoch, a.Segments)
 				}
 			}

@@ -113,7 +113,8 @@ func TestRaisedAgeAppliesAtOnceWithoutTTL(t *testing.T) {
 	fx.upgrade()
 	fx.send(5)
 	var status wire.Topic
-	if fx.request("PATCH", eventsPath, thirtyDays, &status); status.Lost != nil || status.MovingPayloads {
+	fx.request("PATCH", eventsPath, thirtyDays, &status)
+	if status.Lost != nil || status.MovingPayloads {
 		t.Errorf("got lost %+v and moving %t, want neither", status.Lost, status.MovingPayloads)
 	}
 	fx.Advance(8 * oneDay)
@@ -148,7 +149,8 @@ func TestRaiseNamesLostMessages(t *testing.T) {
 			fx.Advance(oneDay)
 			fx.send(2)
 			fx.Advance(6*oneDay + 3*time.Hour)
-			if fx.sweep(); !ttl {
+			fx.sweep()
+			if !ttl {
 				fx.upgrade()
 			}
 			m, err := fx.Topics.Open(t.Context(), eventsTopic)
@@ -166,7 +168,8 @@ func TestRaiseNamesLostMessages(t *testing.T) {
 			fx.operate(10 * oneDay)
 			fx.wantMessages(2)
 			var later wire.Topic
-			if fx.request("GET", eventsPath, "", &later); later.Lost != nil || len(later.Dropped) != 1 || later.Dropped[0].Messages != 4 {
+			fx.request("GET", eventsPath, "", &later)
+			if later.Lost != nil || len(later.Dropped) != 1 || later.Dropped[0].Messages != 4 {
 				t.Errorf("got lost %+v and dropped %+v, want none lost and 4 dropped", later.Lost, later.Dropped)
 			}
 		})
@@ -187,7 +190,8 @@ func TestRaisedQueueRetentionKeepsExistingMessages(t *testing.T) {
 	fx.operate(2 * oneDay)
 	sqs("SetQueueAttributes", fmt.Sprintf(`{"QueueUrl":%q,"Attributes":{"MessageRetentionPeriod":"1209600"}}`, created.QueueURL), nil)
 	fx.operate(10 * oneDay)
-	if sqs("ReceiveMessage", fmt.Sprintf(`{"QueueUrl":%q}`, created.QueueURL), &received); len(received.Messages) != 1 {
+	sqs("ReceiveMessage", fmt.Sprintf(`{"QueueUrl":%q}`, created.QueueURL), &received)
+	if len(received.Messages) != 1 {
 		t.Errorf("received %+v on day 12, want the one message", received.Messages)
 	}
 }

@@ -79,7 +79,8 @@ func (f *damageFixture) drain(topic, sub string) (n int, _ error) {
 	for empty := 0; ; {
 		claimed, err := f.Consume.Claim(f.t.Context(), consume.ClaimRequest{Topic: topic, Subscription: sub, MaxMessages: 20})
 		if len(claimed.Deliveries) == 0 {
-			if empty++; err != nil || empty == 5 { // a claim that gets only unreadable messages returns none
+			empty++
+			if err != nil || empty == 5 { // a claim that gets only unreadable messages returns none
 				return n, err
 			}
 			continue
@@ -173,7 +174,8 @@ func testDamagedDelayedEntry(t *testing.T) {
 		t.Errorf("the repair gave up %q, want %s", got, ids[4])
 	}
 	f.wantHealthy()
-	if f.Must(f.Delay.ScanAll(t.Context())); !f.Topic("orders").Topic.Closed() {
+	f.Must(f.Delay.ScanAll(t.Context()))
+	if !f.Topic("orders").Topic.Closed() {
 		t.Error("the seal is incomplete after the repair")
 	}
 }
@@ -430,7 +432,8 @@ func TestDamageToEachKindOfRecordStaysLocal_Slow(t *testing.T) {
 			if _, err := f.Records.Get(t.Context(), key); queue.Is(err, queue.KindCorrupt) == repairable {
 				t.Errorf("after the repair, reading the record returns %v", err)
 			}
-			if f.Restart(); repairable {
+			f.Restart()
+			if repairable {
 				f.Must(f.runJobs())
 			}
 			if kind == meta.KindCursor || kind == meta.KindOccurrence { // the repair makes the missed messages arrive

@@ -178,7 +178,8 @@ func (r *modelRun) rename() {
 		r.mustBeTaken(to, err)
 		return
 	}
-	if r.must(err); leaveLink {
+	r.must(err)
+	if leaveLink {
 		r.links[t.name] = t.id
 	}
 	t.name, t.formerNames = to, append(t.formerNames, t.name)
@@ -289,7 +290,8 @@ func (r *modelRun) redrive() {
 	var to *modelTopic
 	hasDeadLetters := slices.ContainsFunc(from.log, func(msg modelMessage) bool { return msg.originTopic != 0 })
 	if !hasDeadLetters || slices.ContainsFunc(from.pending(sub, time.Now()), r.isAmbiguous) || pick(r, "to a topic", false, false, true) {
-		if to = r.pickOther(from); to == nil {
+		to = r.pickOther(from)
+		if to == nil {
 			return
 		}
 		cfg.To = r.pickAlias(to)

@@ -51,7 +51,8 @@ func (f *rateFixture) send(n int, keys ...string) {
 	var batch []produce.Message
 	for i := range n {
 		key := []byte(keys[i%len(keys)])
-		if batch = append(batch, produce.Message{Key: key, Body: key}); len(batch) == 500 || i == n-1 {
+		batch = append(batch, produce.Message{Key: key, Body: key})
+		if len(batch) == 500 || i == n-1 {
 			f.Send("jobs", batch...)
 			batch = nil
 		}
@@ -110,7 +111,8 @@ func (f *rateFixture) consumeUntil(ctx context.Context, p *testsys.Process, end 
 			return
 		}
 		f.note(consumetest.Messages(f.T, claimed.Deliveries))
-		if req.Ack = testsys.Receipts(claimed); len(req.Ack) > 0 && (!piggyback || !time.Now().Before(end)) {
+		req.Ack = testsys.Receipts(claimed)
+		if len(req.Ack) > 0 && (!piggyback || !time.Now().Before(end)) {
 			p.Ack("jobs", "workers", req.Ack...)
 			req.Ack = nil
 		}

@@ -98,7 +98,8 @@ func TestConditionalAppendSurvivesEachFault(t *testing.T) {
 					req := expecting(8, fx.nextOffsets())
 					req.Idempotency = mode
 					first, err := fx.send(fx.processWith(plan), req)
-					if plan.Release(); !plan.Crashed() && !queue.Is(err, queue.KindOutcomeUnknown) {
+					plan.Release()
+					if !plan.Crashed() && !queue.Is(err, queue.KindOutcomeUnknown) {
 						fx.wantCode(err, "", queue.CodeUnavailable)
 						fx.wantEqual("stored", fx.Status("t").Messages, len(first))
 					}

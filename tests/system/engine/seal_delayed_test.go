@@ -65,7 +65,8 @@ func TestSealRacesWithProduce(t *testing.T) {
 						var atSeal uint64
 						seal := sync.OnceFunc(func() { fx.seal(); atSeal = fx.Status("t").Messages })
 						ids, err := fx.send(slow(seal), req)
-						if seal(); name != "none" && queue.Is(err, queue.KindOutcomeUnknown) {
+						seal()
+						if name != "none" && queue.Is(err, queue.KindOutcomeUnknown) {
 							ids, err = fx.send(fx.Process, req)
 						}
 						fx.wantCode(err, "", queue.CodeTopicSealed)

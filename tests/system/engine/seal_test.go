@@ -61,7 +61,8 @@ func TestSealSurvivesEachFault_Slow(t *testing.T) {
 					_, err := fx.processWith(plan).Delay.Seal(ctx, "t", dead > 0)
 					marked := fx.Status("t").Topic.State == record.TopicSealed
 					names, _, _ := fx.Topics.List(ctx, "t", "", 1)
-					if fx.wantEqual("listed as sealed", names[0].Sealed, marked); marked && !plan.Crashed() {
+					fx.wantEqual("listed as sealed", names[0].Sealed, marked)
+					if marked && !plan.Crashed() {
 						fx.wantCode(err, "", queue.CodeOutcomeUnknown)
 					}
 					switch {
@@ -71,7 +72,8 @@ func TestSealSurvivesEachFault_Slow(t *testing.T) {
 					default:
 						fx.promoteAfter(time.Minute)
 					}
-					if plan.Release(); delayed == "keep" {
+					plan.Release()
+					if delayed == "keep" {
 						fx.promoteAfter(5 * time.Minute)
 					}
 					fx.wantSealed(stay)
@@ -230,7 +232,8 @@ func TestBlueGreenSwitchRacesWithProduce(t *testing.T) {
 					old := fx.cachedProcess("live")
 					switchOver := sync.OnceFunc(func() {
 						synctest.Wait() // for the append to the other segment
-						if point("green"); end == "seal" {
+						point("green")
+						if end == "seal" {
 							fx.seal()
 						} else {
 							fx.wantCode(fx.Topics.Delete(ctx, "t"), "")

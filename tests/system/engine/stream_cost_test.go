@@ -48,7 +48,8 @@ func (fx *streamFixture) createAged(name string, segments int) {
 	for i := range segments {
 		seg := open
 		seg.ID, seg.Sealed = queue.SegmentID(fmt.Sprintf("%016d", i)), 1
-		if records = append(records, &record.ArchivedSegment{Segment: seg}); segments-i <= 1_000 {
+		records = append(records, &record.ArchivedSegment{Segment: seg})
+		if segments-i <= 1_000 {
 			records = append(records, &record.Head{Segment: seg.ID, Epoch: seg.Epoch, Range: seg.Range, Sealed: true})
 		}
 		open.Predecessors = []queue.SegmentID{seg.ID}
@@ -167,7 +168,8 @@ func TestListingTopicsCostsOneCall(t *testing.T) {
 	fx.Must(fx.Topics.Rename(ctx, "first", "t05000.sealed", false))
 	calls := fx.countCalls(func() {
 		page, _, err := fx.Topics.List(ctx, "", "t05000", 1_000)
-		if fx.Must(err); len(page) != 1_000 || page[0].Link != "t05000.sealed" || !page[1].Sealed || page[2].Sealed {
+		fx.Must(err)
+		if len(page) != 1_000 || page[0].Link != "t05000.sealed" || !page[1].Sealed || page[2].Sealed {
 			t.Errorf("got %d names starting with %+v and %+v, want 1,000 starting with the link and its sealed topic", len(page), page[0], page[1])
 		}
 	})

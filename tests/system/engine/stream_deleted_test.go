@@ -37,7 +37,8 @@ func TestDelayedProduceRacesWithDeletion(t *testing.T) {
 			old, err := fx.Topics.Open(ctx, "old")
 			fx.Must(err)
 			slow := fx.processPausedAt("put delayed", func() {
-				if fx.Must(fx.Topics.Link(ctx, "link", "new")); c.renamed {
+				fx.Must(fx.Topics.Link(ctx, "link", "new"))
+				if c.renamed {
 					fx.Must(fx.Topics.Rename(ctx, "old", "other", false))
 				} else {
 					fx.Must(fx.Topics.Delete(ctx, "old"))

@@ -199,7 +199,8 @@ func TestFreeingForksSurvivesEachFault_Slow(t *testing.T) {
 		}
 		fx.compactHours(8)
 		fx.wantContents("kept", sent[99:120])
-		if fx.audit(); fx.stored() != 96 {
+		fx.audit()
+		if fx.stored() != 96 {
 			t.Errorf("%d messages are stored, want those of one page", fx.stored())
 		}
 	}, fault.CrashBefore, fault.CrashAfter, fault.FailAfter)

@@ -133,7 +133,8 @@ func (fx *streamFixture) segments(topic string) (out []*record.Segment) {
 	m, after := fx.Status(topic).Map, ""
 	for {
 		page, err := m.List(fx.T.Context(), after, 7, false)
-		if fx.Must(err); len(page) == 0 {
+		fx.Must(err)
+		if len(page) == 0 {
 			return out
 		}
 		out, after = append(out, page...), topics.SortKey(page[len(page)-1])
@@ -156,7 +157,8 @@ func (fx *streamFixture) read(topic string) (out []message) {
 			for _, d := range got.Deliveries {
 				out = append(out, fx.decode(d)...)
 			}
-			if successors[seg.ID] = got.Successors; got.End || got.Next == req.Offset {
+			successors[seg.ID] = got.Successors
+			if got.End || got.Next == req.Offset {
 				break
 			}
 			req.Offset = got.Next
@@ -173,7 +175,8 @@ func (fx *streamFixture) drain(topic, sub string) (out []message) {
 	fx.Must(fx.Topics.CreateSubscription(ctx, topic, sub, topics.SubscriptionConfig{Ordering: record.OrderingKey}, topics.Start{}))
 	for n := 1; ; n++ {
 		got, err := fx.Consume.Claim(ctx, consume.ClaimRequest{Topic: topic, Subscription: sub, MaxMessages: 100})
-		if fx.Must(err); len(got.Deliveries) == 0 {
+		fx.Must(err)
+		if len(got.Deliveries) == 0 {
 			return out
 		}
 		if n%5 == 0 {

@@ -38,7 +38,8 @@ func TestTruncationFreesAndMovesSubscriptions(t *testing.T) {
 		fx.wantContents("a", sent[201:])
 	}
 	st, err := fx.Backlog.Status(ctx, "a", "s")
-	if fx.Must(err); st.Ready != 9 || st.InFlight != 0 || st.Segments[0].Committed != 201 {
+	fx.Must(err)
+	if st.Ready != 9 || st.InFlight != 0 || st.Segments[0].Committed != 201 {
 		t.Errorf("got status %+v, want 9 ready, none in flight and 201 committed", st)
 	}
 	errs, err := fx.Consume.Ack(ctx, "a", "s", testsys.Receipts(held)[:1])
@@ -51,7 +52,8 @@ func TestTruncationFreesAndMovesSubscriptions(t *testing.T) {
 		t.Errorf("got %d stored messages and dropped %+v, want 9 and 201 messages of 20 bytes", fx.stored(), dropped)
 	}
 	fx.audit()
-	if fx.Advance(100 * time.Hour); fx.countCalls(func() { fx.Must(fx.Compact.Run(ctx)) }) != 1 {
+	fx.Advance(100 * time.Hour)
+	if fx.countCalls(func() { fx.Must(fx.Compact.Run(ctx)) }) != 1 {
 		t.Error("the compactor still makes store calls for the topic")
 	}
 }
@@ -84,14 +86,16 @@ func TestIdleForkDoesNotBlockParentRetention_Slow(t *testing.T) {
 				}
 			}
 			left := fx.read("a")
-			if fx.wantContents("a", left); len(left) > 300 || len(without(last, left)) > 0 {
+			fx.wantContents("a", left)
+			if len(left) > 300 || len(without(last, left)) > 0 {
 				t.Errorf("the parent has %d messages, want at most 300, including all of the last day", len(left))
 			}
 			fx.wantContents("f", first)
 			fx.Must(fx.Topics.Update(ctx, "f", wire.TopicPatch{Retention: &wire.Retention{Age: new(time.Hour.Seconds())}}))
 			before := fx.stored()
 			fx.compactHours(4)
-			if fx.wantContents("f", nil); fx.stored() > before-len(first) {
+			fx.wantContents("f", nil)
+			if fx.stored() > before-len(first) {
 				t.Errorf("%d messages are stored, want at most %d", fx.stored(), before-len(first))
 			}
 			fx.wantContents("a", fx.read("a"))
@@ -152,7 +156,8 @@ func TestDeadLetterOutlivesForkAndParent(t *testing.T) {
 	fx.Must(fx.Topics.Delete(ctx, "a"))
 	fx.Must(fx.Topics.Delete(ctx, "f"))
 	fx.compactHours(12)
-	if fx.audit(); len(fx.read("dead")) != 3 {
+	fx.audit()
+	if len(fx.read("dead")) != 3 {
 		t.Errorf("got dead letters %v, want 3", fx.read("dead"))
 	}
 }

@@ -46,7 +46,8 @@ func TestDeletedForkRetainsNoMessages(t *testing.T) {
 	fx.Must(fx.Topics.Delete(ctx, "f"))
 	fx.Must(fx.Topics.Truncate(ctx, "a", latest()))
 	fx.compactHours(8)
-	if fx.wantContents("g", sent[:page]); fx.stored() != page {
+	fx.wantContents("g", sent[:page])
+	if fx.stored() != page {
 		t.Errorf("%d messages are stored, want %d", fx.stored(), page)
 	}
 	fx.audit()
@@ -103,7 +104,8 @@ func TestLongGapBetweenForkAndParentIsFreed(t *testing.T) {
 	fx.Must(fx.Topics.Truncate(ctx, "a", sent[(pages-1)*page].time()))
 	fx.compactHours(4)
 	fx.wantContents("f", sent[:page])
-	if fx.wantContents("a", sent[(pages-1)*page:]); fx.stored() != 2*page {
+	fx.wantContents("a", sent[(pages-1)*page:])
+	if fx.stored() != 2*page {
 		t.Errorf("%d messages are stored, want %d", fx.stored(), 2*page)
 	}
 	fx.audit()

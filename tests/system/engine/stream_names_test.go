@@ -116,7 +116,8 @@ func TestDeadLettersFollowARename(t *testing.T) {
 		fx.CreateTopic("dead", topics.Config{})
 		cfg := topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}
 		sub, _, err := fx.Topics.CreateSubscription(ctx, "a", "s", cfg, topics.Start{})
-		if fx.Must(err); byName {
+		fx.Must(err)
+		if byName {
 			old := *sub
 			old.DeadLetterID = ""
 			fx.putRecords(&old)

@@ -108,7 +108,8 @@ func TestPurgeOfSubscriptionKeepsTopicAndDelayedMessages(t *testing.T) {
 		if n, err := fx.Backlog.Purge(fx.T.Context(), "q", "s"); n != 3 || err != nil || len(fx.claimOne(other, 0).Deliveries) > 0 {
 			fx.T.Fatalf("Purge = %d, %v; want 3, and nothing left to claim", n, err)
 		}
-		if time.Sleep(time.Hour); len(fx.drain("q", "s")) != 2 || len(fx.drain("q", "new")) != 5 {
+		time.Sleep(time.Hour)
+		if len(fx.drain("q", "s")) != 2 || len(fx.drain("q", "new")) != 5 {
 			fx.T.Error("want the 2 delayed messages for the purged subscription, and all 5 for a new one")
 		}
 	})
@@ -164,7 +165,8 @@ func TestPurgeRemovesDelayedMessages(t *testing.T) {
 			t.Errorf(`got %v after the purge, want only the message "new" and then the end of the topic`, got)
 		}
 		fx.compactHours(4)
-		if fx.audit(); slices.ContainsFunc(fx.Records.All(), func(item meta.Item) bool { return item.Record.Kind() == meta.KindDelayed }) {
+		fx.audit()
+		if slices.ContainsFunc(fx.Records.All(), func(item meta.Item) bool { return item.Record.Kind() == meta.KindDelayed }) {
 			t.Error("a delayed entry is left in the store")
 		}
 	})
@@ -185,7 +187,8 @@ func TestPurgeRemovesMoreMessagesThanItCounts(t *testing.T) {
 func TestAbandonedPurgeKeepsMessages(t *testing.T) {
 	withTwoProcesses(t, func(fx *streamFixture, _ *testsys.Process) {
 		fx.Must(fx.Topics.BeginPurge(fx.T.Context(), "q"))
-		if time.Sleep(2 * time.Minute); len(fx.drain("q", "s")) != 5 {
+		time.Sleep(2 * time.Minute)
+		if len(fx.drain("q", "s")) != 5 {
 			fx.T.Error("the abandoned purge has lost messages")
 		}
 	})

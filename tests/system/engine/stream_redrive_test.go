@@ -45,11 +45,13 @@ func (fx *streamFixture) settle(topic, sub, reason string) (out []message) {
 	for ctx := fx.T.Context(); ; {
 		fx.Advance(3 * time.Second)
 		got, err := fx.Consume.Claim(ctx, consume.ClaimRequest{Topic: topic, Subscription: sub, MaxMessages: 1000})
-		if fx.Must(err); len(got.Deliveries) == 0 {
+		fx.Must(err)
+		if len(got.Deliveries) == 0 {
 			return out
 		}
 		for _, d := range got.Deliveries {
-			if out = append(out, fx.decode(d)...); d.Attempt != 1 {
+			out = append(out, fx.decode(d)...)
+			if d.Attempt != 1 {
 				fx.T.Fatalf("got delivery attempt %d, want 1", d.Attempt)
 			}
 		}
@@ -194,7 +196,8 @@ func TestRedriveFindsMessagesRemainingInLeaves(t *testing.T) {
 			fx.redrive(record.RedriveConfig{Filter: record.RedriveFilter{Key: []byte("k5")}}, "done 60/300/0/0")
 			fx.redrive(record.RedriveConfig{}, "done 300/0/0/0")
 			fx.wantDelivered("t", "s", sent)
-			if fx.wantDelivered("dead", "look", nil); leaves() {
+			fx.wantDelivered("dead", "look", nil)
+			if leaves() {
 				t.Error("leaves are left")
 			}
 		})
@@ -290,7 +293,8 @@ func TestRedriveAfterTopicsChange(t *testing.T) {
 				sent := fx.deadLetters(1)
 				id := fx.startRedrive(record.RedriveConfig{To: c.to})
 				c.change(fx.T.Context(), fx)
-				if fx.finishRedrive(id, c.want); c.gets != "" {
+				fx.finishRedrive(id, c.want)
+				if c.gets != "" {
 					fx.wantDelivered(c.gets, "s", sent)
 				}
 			})
@@ -389,7 +393,8 @@ func TestRedriveSurvivesEachFault_Slow(t *testing.T) {
 			fx.Must(err)
 			moved := uint64(0)
 			for _, run := range all {
-				if moved += run.Moved; run.State == record.RedriveRunning {
+				moved += run.Moved
+				if run.State == record.RedriveRunning {
 					t.Error("a redrive is still running")
 				}
 			}

@@ -22,7 +22,8 @@ func (fx *streamFixture) wantBodies(what string, got []message, want ...string) 
 	for _, m := range got {
 		bodies = append(bodies, m.body)
 	}
-	if slices.Sort(bodies); !slices.Equal(bodies, want) {
+	slices.Sort(bodies)
+	if !slices.Equal(bodies, want) {
 		fx.T.Errorf("%s has %.200q, want %q", what, bodies, want)
 	}
 }

@@ -76,7 +76,8 @@ func TestSendingNotifiesOtherServers(t *testing.T) {
 	u.send("t", "wake up")
 	for {
 		n, err := conn.WaitForNotification(ctx)
-		if check(t, err); slices.Contains(strings.Fields(n.Payload), "m"+string(topic.ID)) {
+		check(t, err)
+		if slices.Contains(strings.Fields(n.Payload), "m"+string(topic.ID)) {
 			return
 		}
 	}

@@ -164,7 +164,8 @@ func uploads(u *user) {
 	u.must(err)
 	u.must(results[0].Results[0].Err)
 	got, err := u.Claim(u.Context(), "large", subscription, client.ClaimOptions{ByReference: true})
-	if u.must(err); len(got) != 1 || !got[0].ByReference() {
+	u.must(err)
+	if len(got) != 1 || !got[0].ByReference() {
 		u.Fatalf("claimed %d messages, want one by reference", len(got))
 	}
 	if downloaded, err := got[0].Bytes(u.Context()); err != nil || string(downloaded) != body {

@@ -196,7 +196,8 @@ func (u *user) claim(topic, want string) []client.Receipt {
 		return len(got) > 0
 	})
 	body, err := got[0].Bytes(u.Context())
-	if u.must(err); string(body) != want {
+	u.must(err)
+	if string(body) != want {
 		u.Fatalf("claimed %.40q from %s, want %.40q", body, topic, want)
 	}
 	return []client.Receipt{got[0].Receipt}

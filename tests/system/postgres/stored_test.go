@@ -18,7 +18,8 @@ import (
 func TestStoredDatabases(t *testing.T) {
 	t.Parallel()
 	dumps, err := filepath.Glob("testdata/*.sql")
-	if check(t, err); len(dumps) == 0 {
+	check(t, err)
+	if len(dumps) == 0 {
 		t.Fatal("there are no dumps")
 	}
 	for _, path := range dumps {

@@ -199,7 +199,8 @@ func (src source) verify(t *testing.T, p program, storage []string) {
 			got = append(got, m.Body)
 		}
 	}
-	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+	slices.Sort(got)
+	if !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 		t.Errorf("consumed %.20q, want %.20q", got, want)
 	}
 	fsck(t, p, storage...)

@@ -178,7 +178,8 @@ func (f *floor) appendFrames(dst []byte) []byte {
 		select {
 		case frame := <-f.ready:
 			dst = append(frame.AppendHeader(dst), frame.Payload...)
-			if count += frame.Count; len(f.ready) == 0 || count+frame.Count > claim {
+			count += frame.Count
+			if len(f.ready) == 0 || count+frame.Count > claim {
 				return dst
 			}
 		case <-timeout.C:

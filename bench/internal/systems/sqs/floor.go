@@ -137,7 +137,8 @@ func (f *floor) receive(out *bytes.Buffer, request []byte) {
 	}
 	for i := 0; m != nil; i++ {
 		fmt.Fprintf(out, `%s{"ReceiptHandle":"any","MD5OfBody":"%x","Body":"%s"}`, ","[:min(i, 1)], checksum(m.body), m.escaped)
-		if m = nil; i+1 < maxEntries {
+		m = nil
+		if i+1 < maxEntries {
 			select {
 			case m = <-queue:
 			default:

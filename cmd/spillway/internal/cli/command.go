@@ -202,7 +202,8 @@ func collect[T any](all iter.Seq2[T, error], limit int) ([]T, error) {
 		if err != nil {
 			return nil, err
 		}
-		if list = append(list, entry); len(list) == limit {
+		list = append(list, entry)
+		if len(list) == limit {
 			break
 		}
 	}

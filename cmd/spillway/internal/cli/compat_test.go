@@ -58,7 +58,8 @@ func TestCompatible(t *testing.T) {
 		t.Fatal(err)
 	}
 	for line := range strings.Lines(string(baseline)) {
-		if line = strings.TrimSuffix(line, "\n"); !slices.Contains(lines, line) {
+		line = strings.TrimSuffix(line, "\n")
+		if !slices.Contains(lines, line) {
 			t.Errorf("cli.txt promises this, but it was removed or changed: %s", line)
 		}
 	}

@@ -206,7 +206,8 @@ func (a *app) consume(ctx context.Context, args []string, f consumeFlags) error 
 		stats.unreadable, err = a.countUnreadable(ctx, s, sources)
 	}
 	if errors.Is(err, client.ErrEndOfTopic) {
-		if err = nil; !f.quiet {
+		err = nil
+		if !f.quiet {
 			for _, source := range sources {
 				a.notify("topic %s is sealed, and all of it was consumed", source.Topic)
 			}

@@ -62,7 +62,8 @@ Next:
 func TestRemovedText(t *testing.T) {
 	done := &deploy.Outcome{Stack: "S", Settings: map[string]string{"table": "t", "bucket": "b"}}
 	for byMake, want := range map[bool]string{false: "\n  spillway deploy --stack S --set bucket=b --set table=t\n", true: "\n  make deploy CONTEXT='-c bucket=b -c stack=S -c table=t'\n"} {
-		if done.ByMake = byMake; !strings.HasSuffix(removedText(done), want) {
+		done.ByMake = byMake
+		if !strings.HasSuffix(removedText(done), want) {
 			t.Errorf("got %q, want %q", removedText(done), want)
 		}
 	}

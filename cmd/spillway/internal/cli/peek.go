@@ -158,7 +158,8 @@ func (s *connection) printMessages(ctx context.Context, all iter.Seq2[*client.Re
 		if err != nil {
 			return errors.Join(err, out.Flush())
 		}
-		if limit--; limit == 0 {
+		limit--
+		if limit == 0 {
 			break
 		}
 	}

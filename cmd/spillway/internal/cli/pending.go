@@ -184,7 +184,8 @@ func (a *app) confirmPending(
 		}
 		ids = append(ids, m.ID)
 	}
-	if ids = slices.Compact(slices.Sorted(slices.Values(ids))); len(ids) == 0 {
+	ids = slices.Compact(slices.Sorted(slices.Values(ids)))
+	if len(ids) == 0 {
 		return nil, nil
 	}
 	effect := fmt.Sprintf("%s %s of %s: %s", action.name, messageCount(uint64(len(ids))), subject(args[0], args[1]), action.consequence)

@@ -231,7 +231,8 @@ func (f *produceFlags) settings(fs *pflag.FlagSet, hops string) (produceSettings
 // applyLiterals applies --key-value, --body and --dedup-id to s.
 func (f *produceFlags) applyLiterals(fs *pflag.FlagSet, args []string, s *produceSettings) error {
 	s.body, s.load.Key = setting.IfSet(fs, "body", &f.body), []byte(f.keyValue)
-	if s.load.DedupID = f.dedupID; fs.Changed("dedup-id") {
+	s.load.DedupID = f.dedupID
+	if fs.Changed("dedup-id") {
 		if err := queue.ValidateToken("--dedup-id", f.dedupID, queue.MaxDedupIDBytes); err != nil {
 			return err
 		}

@@ -255,7 +255,8 @@ func (j *produceJob) sendObject(ctx context.Context) (sum digest.Sum, err error)
 		return sum, err
 	}
 	j.counts.Read.Store(1)
-	if j.counts.IDs.Set(0, &result); len(j.load.Key) == 0 {
+	j.counts.IDs.Set(0, &result)
+	if len(j.load.Key) == 0 {
 		j.counts.Keyless.Store(1)
 	}
 	j.counts.Sent.Store(1)
@@ -324,7 +325,8 @@ type collector struct {
 
 // SendFunc implements load.Sender.
 func (c *collector) SendFunc(_ context.Context, m client.Message, done func(client.Result)) error {
-	if c.bytes += len(m.Body); len(c.messages) == queue.MaxBatchRecords || c.bytes > queue.MaxRequestBytes {
+	c.bytes += len(m.Body)
+	if len(c.messages) == queue.MaxBatchRecords || c.bytes > queue.MaxRequestBytes {
 		return fmt.Errorf("with %s the input is sent in one request, which is limited to %d messages and %d bytes",
 			expectedFlag, queue.MaxBatchRecords, queue.MaxRequestBytes)
 	}
@@ -451,7 +453,8 @@ func (a *app) printProduced(s *connection, c *load.Counts, sum digest.Sum, elaps
 }
 
 func (j *produceJob) countEmptyRow(file string, line int) {
-	if j.emptyRows++; j.emptyRows == 1 {
+	j.emptyRows++
+	if j.emptyRows == 1 {
 		j.firstEmptyRow = fmt.Sprintf("line %d of %s", line, file)
 	}
 }

@@ -151,7 +151,8 @@ func (p *logPrinter) missed() error {
 // memberName returns the default member name, which identifies the host and the process.
 func memberName() string {
 	host, _ := os.Hostname()
-	if host, _, _ = strings.Cut(host, "."); queue.ValidateSubscriptionName("host", host) != nil {
+	host, _, _ = strings.Cut(host, ".")
+	if queue.ValidateSubscriptionName("host", host) != nil {
 		host = "reader"
 	}
 	return host + "-" + strconv.Itoa(os.Getpid())
@@ -190,7 +191,8 @@ func (p *logPrinter) message(ctx context.Context, m *client.Received) error {
 		return fmt.Errorf("message %s: %w", m.ID, err)
 	}
 	p.report.recovered()
-	if p.printed++; p.printed == p.flags.max {
+	p.printed++
+	if p.printed == p.flags.max {
 		p.stop()
 	}
 	return nil

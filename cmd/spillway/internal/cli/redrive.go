@@ -192,7 +192,8 @@ func (a *app) parseTimeBound(flag, text string, into *wire.Time) error {
 		return nil
 	}
 	at, err := a.parseTimePosition(flag, text)
-	if *into = at.Time; at.Word != "" && (at.Word == client.Earliest) != (flag == "--from") {
+	*into = at.Time
+	if at.Word != "" && (at.Word == client.Earliest) != (flag == "--from") {
 		return exit.Usagef("%s %s selects nothing", flag, text)
 	}
 	return err
@@ -201,7 +202,8 @@ func (a *app) parseTimeBound(flag, text string, into *wire.Time) error {
 func (a *app) awaitRedrive(ctx context.Context, s *connection, topic string, started *client.Redrive, shown bool) (r *client.Redrive, err error) {
 	var last atomic.Pointer[client.Redrive]
 	var bar *progress
-	if last.Store(started); shown && started.Left > 0 {
+	last.Store(started)
+	if shown && started.Left > 0 {
 		bar = startProgress(a.Stderr, int64(started.Left), false, func() (int64, string) {
 			now := last.Load()
 			return int64(started.Left - now.Left), messageCount(now.Moved+now.Discarded) + " " + redriveVerb(now)
@@ -211,7 +213,8 @@ func (a *app) awaitRedrive(ctx context.Context, s *connection, topic string, sta
 		r, err = s.client.WaitForRedrive(ctx, topic, started.ID, last.Store)
 		return err
 	})
-	if bar.end(); err != nil {
+	bar.end()
+	if err != nil {
 		a.notify("the redrive continues; to stop it: spillway redrive cancel %s %s", topic, started.ID)
 	}
 	return r, err

@@ -133,7 +133,8 @@ func TestStatusJSONExtendsTheTopicList(t *testing.T) {
 	var rows []int
 	for _, topic := range status {
 		list, ok := topic["subscriptions"].([]any)
-		if rows = append(rows, len(list)); !ok {
+		rows = append(rows, len(list))
+		if !ok {
 			rows[len(rows)-1] = -1
 		}
 		delete(topic, "subscriptions")

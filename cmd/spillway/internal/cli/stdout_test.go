@@ -58,7 +58,8 @@ func TestStdoutWriterDetectsUnreadOutput(t *testing.T) {
 							time.Sleep(time.Millisecond)
 						}
 						n, err := r.Read(block)
-						if text += string(block[:n]); err != nil {
+						text += string(block[:n])
+						if err != nil {
 							break
 						}
 						if row.takes == 0 {

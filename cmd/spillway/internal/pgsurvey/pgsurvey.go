@@ -37,14 +37,16 @@ func Survey(ctx context.Context, storage fleet.Storage) *doctor.PostgresFacts {
 	f := &doctor.PostgresFacts{Database: postgres.Describe(storage.Postgres)}
 	f.Deployment.Failure = &doctor.LookupError{Kind: doctor.NotLookedUp}
 	db, err := postgres.Connect(ctx, storage.Postgres, storage.PostgresOptions())
-	if f.ConnectError = err; err != nil {
+	f.ConnectError = err
+	if err != nil {
 		return f
 	}
 	defer db.Close()
 	f.Database = db.String() // with the schema
 	f.SchemaWarning, f.AllowFsyncOff = db.SchemaWarning(), storage.PostgresAllowFsyncOff
 	conn, err := db.Dial(ctx)
-	if f.ConnectError = err; err != nil {
+	f.ConnectError = err
+	if err != nil {
 		return f
 	}
 	defer func() { _ = conn.Close(ctx) }()
@@ -58,7 +60,8 @@ func Survey(ctx context.Context, storage fleet.Storage) *doctor.PostgresFacts {
 	f.ConnectionLimits = doctor.FactOf(connectionLimits(ctx, db))
 	f.Skew = doctor.FactOf(measureSkew(ctx, conn))
 	f.Notifications = doctor.FactOf(notificationArrives(ctx, db, conn))
-	if f.Schema = doctor.FactOf(db.StoredVersion(ctx)); !f.KnownSchema() {
+	f.Schema = doctor.FactOf(db.StoredVersion(ctx))
+	if !f.KnownSchema() {
 		if f.Schema.Failure == nil && f.Schema.Value == 0 {
 			f.Deployment.Failure = nil // no server can be using this database
 		}

@@ -121,7 +121,8 @@ func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (appl
 		change.action, err = "deleted", r.remove(ctx, c)
 	case r.replace != nil:
 		var changed bool
-		if changed, err = r.replace(ctx, c); changed {
+		changed, err = r.replace(ctx, c)
+		if changed {
 			change.action = "changed"
 		}
 	case len(current.changes) > 0:

@@ -127,7 +127,8 @@ func (q *awsResource) set(e setting.Entry) error {
 	text, err := e.Text()
 	switch e.Key {
 	case "delete":
-		if q.deleted = strings.EqualFold(text, "true"); !q.deleted && !strings.EqualFold(text, "false") {
+		q.deleted = strings.EqualFold(text, "true")
+		if !q.deleted && !strings.EqualFold(text, "false") {
 			return e.Errorf("must be true or false")
 		}
 	case "RedrivePolicy":
@@ -144,7 +145,8 @@ func withARN(policy, prefix string) (_, target string) {
 	const field = "deadLetterTargetArn"
 	var fields map[string]any
 	_ = json.Unmarshal([]byte(policy), &fields)
-	if target, _ = fields[field].(string); target == "" || strings.Contains(target, ":") {
+	target, _ = fields[field].(string)
+	if target == "" || strings.Contains(target, ":") {
 		return policy, target[strings.LastIndexByte(target, ':')+1:]
 	}
 	fields[field] = prefix + target

@@ -64,7 +64,8 @@ func TestAddresses(t *testing.T) {
 	if !slices.Equal(got, []Address{{"gateway", "a", "a"}, {"function URL", "f", "s"}}) {
 		t.Errorf("with keys: %v", got)
 	}
-	if got = Addresses(map[string]string{"ApiUrl": "a", "Settings": `{}`}); !slices.Equal(got, []Address{{"gateway", "a", ""}}) {
+	got = Addresses(map[string]string{"ApiUrl": "a", "Settings": `{}`})
+	if !slices.Equal(got, []Address{{"gateway", "a", ""}}) {
 		t.Errorf("without keys: %v", got)
 	}
 }

@@ -269,7 +269,8 @@ func TestTopicsOfAnUnresponsiveEndpointAreRemovedThroughItsPeer(t *testing.T) {
 			run.runAll(t.Context(), make(chan struct{}, 1))
 			restarted.Store(true)
 			r := &Report{Results: run.results}
-			if r.Count(); r.Failed != 1 || r.NotChecked != len(checks())-1 || !strings.Contains(r.Text(), "still running") {
+			r.Count()
+			if r.Failed != 1 || r.NotChecked != len(checks())-1 || !strings.Contains(r.Text(), "still running") {
 				t.Error(r.Text())
 			}
 			peer := &endpointRun{Endpoint: e, options: options, servers: []wire.Server{{ID: peerID}}}
@@ -286,7 +287,8 @@ func TestEndpointThatStopsDuringARemovalFails(t *testing.T) {
 	run := &endpointRun{Endpoint: start(t, faults{`^DELETE |Action=Delete`: disconnect}), options: Options{Timeout: time.Minute}, prefix: "t-"}
 	run.runAll(t.Context(), make(chan struct{}, 1))
 	r := &Report{Results: run.results}
-	if r.Count(); r.OK || r.Failed != 1 {
+	r.Count()
+	if r.OK || r.Failed != 1 {
 		t.Error(r.Text())
 	}
 }

@@ -41,7 +41,8 @@ func untestedServers(runs []*endpointRun) []Result {
 		}
 	}
 	total := len(addresses)
-	if maps.DeleteFunc(addresses, func(id, _ string) bool { return tested[id] }); len(addresses) == 0 {
+	maps.DeleteFunc(addresses, func(id, _ string) bool { return tested[id] })
+	if len(addresses) == 0 {
 		return nil
 	}
 	return []Result{{

@@ -91,7 +91,8 @@ func (e Entry) empty() bool { return e.value == nil || e.value.ShortTag() == "!!
 
 // with returns a copy of the entry with another value, resolving an alias.
 func (e Entry) with(value *yaml.Node) Entry {
-	if e.value = value; value.Kind == yaml.AliasNode {
+	e.value = value
+	if value.Kind == yaml.AliasNode {
 		e.value = value.Alias
 	}
 	return e

@@ -94,7 +94,8 @@ func listWhileDeleting(t *testing.T, s blob.Store) {
 			}
 			var gone []string
 			for i, info := range page.Objects {
-				if got = append(got, info.Key); folder != blob.PrefixBatches || i == len(page.Objects)-1 {
+				got = append(got, info.Key)
+				if folder != blob.PrefixBatches || i == len(page.Objects)-1 {
 					gone = append(gone, info.Key)
 					delete(objects, info.Key)
 				}

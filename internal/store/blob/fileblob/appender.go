@@ -90,7 +90,8 @@ func (l *appender) run() {
 		l.packMu.Lock()
 		err := l.write(group)
 		for _, c := range group {
-			if c.err = err; err == nil {
+			c.err = err
+			if err == nil {
 				c.key = l.pack.key(&c.entry)
 			}
 			close(c.done)

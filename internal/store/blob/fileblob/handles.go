@@ -53,7 +53,8 @@ func (hs *handles) acquire(seq uint32) (*handle, error) {
 
 // unref releases one reference. The caller must hold the lock.
 func (h *handle) unref() {
-	if h.refs--; h.refs == 0 {
+	h.refs--
+	if h.refs == 0 {
 		_ = h.f.Close() // writes were already synced, so no data can be lost
 	}
 }

@@ -23,7 +23,8 @@ func TestHoldDelaysOnlyDeletionsAndPlainFiles(t *testing.T) {
 		ended := make(chan error, 3)
 		go func() { ended <- s.Delete(t.Context(), "uploads/a") }()
 		go func() { ended <- put("files/t/a.parquet") }()
-		if synctest.Wait(); len(ended) > 0 {
+		synctest.Wait()
+		if len(ended) > 0 {
 			t.Errorf("%d calls did not wait", len(ended))
 		}
 		ended <- put("uploads/b")

@@ -138,7 +138,8 @@ func (s *Store) listPack(p *pack, prefix, after string, n int) (found []blob.Inf
 		}
 		live = true
 		if key := p.key(&e); key > after && strings.HasPrefix(key, prefix) {
-			if found = append(found, e.info(key)); len(found) == n {
+			found = append(found, e.info(key))
+			if len(found) == n {
 				return found, nil
 			}
 		}

@@ -50,7 +50,8 @@ func TestLostConnection(t *testing.T) {
 			s, p := openThroughProxy(t, address)
 			data := random(c.size)
 			copy(data[c.markerAt:], marker)
-			if p.CutBefore(marker); c.afterCommit {
+			p.CutBefore(marker)
+			if c.afterCommit {
 				p.CutAfter(marker, "COMMIT")
 			}
 			_, err := s.Create(t.Context(), blob.PrefixBatches, data)
@@ -156,7 +157,8 @@ func TestSharedTransaction(t *testing.T) {
 	}
 	wantRows(t, s, 2, 2, 0)
 	for _, in := range batch {
-		if must(t, in.err); in.stored {
+		must(t, in.err)
+		if in.stored {
 			wantContent(t, s, in.Key, in.data)
 		}
 	}

@@ -50,7 +50,8 @@ func (s *Store) Get(ctx context.Context, key string, span blob.Span, dst []byte)
 // Open implements blob.Store. If the object is deleted before all of it has been fetched, the reader returns NotFound.
 func (s *Store) Open(ctx context.Context, key string, span blob.Span) (io.ReadCloser, blob.Info, error) {
 	r := &reader{ctx: ctx, cursor: cursor{store: s, op: "open object", window: streamBytes}}
-	if r.buf, r.err = r.start(ctx, key, span, nil); r.err != nil {
+	r.buf, r.err = r.start(ctx, key, span, nil)
+	if r.err != nil {
 		return nil, blob.Info{}, r.err
 	}
 	r.unread = r.buf

@@ -74,7 +74,8 @@ func (s *Store) lifetime(ctx context.Context, op, key string, expires time.Time)
 	}
 	now := s.clock()
 	left := func(until time.Time) time.Duration { return time.Duration(until.Unix()-now.Unix()) * time.Second }
-	if life = left(expires); life <= 0 {
+	life = left(expires)
+	if life <= 0 {
 		return 0, credsExpire, queue.Invalid("expires", nil, "must be at least a second ahead")
 	}
 	if life > maxPresign {
@@ -94,7 +95,8 @@ func (s *Store) lifetime(ctx context.Context, op, key string, expires time.Time)
 func toRequest(out *v4.PresignedHTTPRequest, credsExpire time.Time) blob.Request {
 	req := blob.Request{Method: out.Method, URL: out.URL, CredentialsExpire: credsExpire}
 	for name, values := range out.SignedHeader {
-		if name = http.CanonicalHeaderKey(name); name == "Host" {
+		name = http.CanonicalHeaderKey(name)
+		if name == "Host" {
 			continue
 		}
 		if req.Headers == nil {

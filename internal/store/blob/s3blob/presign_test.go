@@ -162,7 +162,8 @@ func presigned(t *testing.T, e endpoint) {
 				continue
 			}
 			get.Headers = map[string]string{"Range": "bytes=3-5"}
-			if status, respBody, _ = call(t, get, nil); status != http.StatusPartialContent || !bytes.Equal(respBody, data[3:6]) {
+			status, respBody, _ = call(t, get, nil)
+			if status != http.StatusPartialContent || !bytes.Equal(respBody, data[3:6]) {
 				t.Fatalf("get a range of %s: %d %q", key, status, respBody)
 			}
 		}

@@ -156,7 +156,8 @@ func TestProbeReportsFailedRequests(t *testing.T) {
 			for healthy := range requests {
 				f, seen := newFixture(t), 0
 				f.faults.on(op, 0, func(r *http.Request, send func() (*http.Response, error)) (*http.Response, error) {
-					if seen++; seen <= healthy {
+					seen++
+					if seen <= healthy {
 						return send()
 					}
 					return c.fault(r, send)

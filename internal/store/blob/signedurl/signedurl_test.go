@@ -277,7 +277,8 @@ func TestPartialPutIsRejected(t *testing.T) {
 	req := presignPut(t, s.signer, false)
 	resp, body := s.do(t, req.Method, req.URL, payload, map[string]string{"Content-Range": "bytes 0-14/30"})
 	wantError(t, resp, body, http.StatusBadRequest, queue.CodeInvalidArgument)
-	if resp, body = s.do(t, req.Method, req.URL, payload, nil); resp.StatusCode != http.StatusCreated {
+	resp, body = s.do(t, req.Method, req.URL, payload, nil)
+	if resp.StatusCode != http.StatusCreated {
 		t.Errorf("%d %s", resp.StatusCode, body)
 	}
 }

@@ -37,7 +37,8 @@ func (b buckets) onDamagedKey() {
 func bucketsOf(tx *bolt.Tx, r *recent) (buckets, error) {
 	b := buckets{recent: r}
 	for i, name := range bucketNames {
-		if b.file[i] = tx.Bucket([]byte(name)); b.file[i] == nil {
+		b.file[i] = tx.Bucket([]byte(name))
+		if b.file[i] == nil {
 			return b, &queue.Error{Op: "open buckets", Kind: queue.KindCorrupt, Message: "a bucket is missing"}
 		}
 	}
@@ -173,7 +174,8 @@ func (f *fileCursor) advanceToSpan(k, v []byte) {
 				f.owner.onDamagedKey()
 			}
 		}
-		if f.valid = f.has(f.key); f.valid || intact && (f.key < f.lo) == f.reverse {
+		f.valid = f.has(f.key)
+		if f.valid || intact && (f.key < f.lo) == f.reverse {
 			return
 		}
 	}

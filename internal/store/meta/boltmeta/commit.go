@@ -69,13 +69,15 @@ func (s *Store) run() {
 			s.completeFlush(b)
 			continue
 		case <-probe:
-			if probe = nil; s.needsProbe() {
+			probe = nil
+			if s.needsProbe() {
 				_ = s.checkpointNow(b) // Ready reports the result
 			}
 			continue
 		case <-ticks:
 			s.completeFlush(b)
-			if s.sweep(b); s.recentCommits < s.opts.WALAfter {
+			s.sweep(b)
+			if s.recentCommits < s.opts.WALAfter {
 				_ = s.endWAL(b) // retried at the next tick
 			}
 			s.recentCommits = 0

@@ -144,7 +144,8 @@ func TestInvalidMetaPageIsReported(t *testing.T) {
 		}
 		epochs = append(epochs, epochOf(t, after))
 	}
-	if slices.Sort(epochs); !slices.Equal(epochs, []queue.Epoch{1, 2}) {
+	slices.Sort(epochs)
+	if !slices.Equal(epochs, []queue.Epoch{1, 2}) {
 		t.Errorf("got epochs %v: one of the pages should have had the last commit", epochs)
 	}
 }

@@ -202,7 +202,8 @@ func copyWithRecoveredKeys(to, from *bolt.DB) error {
 				last = append(last, c)
 				return nil
 			}
-			if pending, size = append(pending, c), size+len(k)+len(v); size < copyTxBytes {
+			pending, size = append(pending, c), size+len(k)+len(v)
+			if size < copyTxBytes {
 				return nil
 			}
 			return flush()

@@ -179,7 +179,8 @@ func (s *Store) beginRead(ctx context.Context, op string) (*bolt.Tx, *recent, er
 			_ = tx.Rollback()
 			return nil, nil, err
 		}
-		if txid, changes = s.durable.now(); tx.ID() == txid {
+		txid, changes = s.durable.now()
+		if tx.ID() == txid {
 			return tx, changes, nil
 		}
 		_ = tx.Rollback() // the changes already belong to a later transaction

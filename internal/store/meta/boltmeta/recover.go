@@ -65,7 +65,8 @@ func (b *batch) abandon() error {
 		return nil
 	}
 	_, err := guarded("end transaction", b.tx.Rollback)
-	if b.tx = nil; err != nil {
+	b.tx = nil
+	if err != nil {
 		return b.store.failed(nil, &failure{panicked: true}, err)
 	}
 	return nil
@@ -184,7 +185,8 @@ func (s *Store) reopen(cause error) error {
 
 // adopt makes db the store's file, unless opening it failed with err. The caller must hold dbMu, or be Open.
 func (s *Store) adopt(db *bolt.DB, err error) error {
-	if s.db, s.down = db, err; err != nil {
+	s.db, s.down = db, err
+	if err != nil {
 		return err
 	}
 	txid, err := s.txidInFile()

@@ -18,7 +18,8 @@ func (s *Store) Scan(ctx context.Context, after meta.Key, limit int) (found []me
 		size, last := 0, storageKey(after)
 		for bucket, from := last[0], last[1:]+"\x00"; bucket <= inPayloads; bucket, from = bucket+1, "" {
 			for k, v := range b.walk(span{bucket: bucket, lo: from}) {
-				if more = len(found) == limit || size > maxPageBytes; more {
+				more = len(found) == limit || size > maxPageBytes
+				if more {
 					return nil
 				}
 				key, item, err := decodeAt(bucket, k, v)

@@ -29,7 +29,8 @@ func (s *Store) sweepOnce(b *batch, now queue.Millis) (n int, err error) {
 		return 0, err
 	}
 	_, err = guarded("sweep", func() error { return b.findExpired(now) })
-	switch n = len(b.overlay.slots) + len(b.overlay.obsolete); {
+	n = len(b.overlay.slots) + len(b.overlay.obsolete)
+	switch {
 	case err != nil:
 		return 0, b.failed(err)
 	case n == 0:

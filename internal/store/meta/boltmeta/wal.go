@@ -152,10 +152,12 @@ func parseChanges(b []byte) (changes []change, ok bool) {
 		}
 		c := change{key: string(b[n:][:size])}
 		b = b[n:][size:]
-		if size, n = binary.Uvarint(b); n <= 0 || size > uint64(len(b)-n)+1 || c.key[0] > inExpiry {
+		size, n = binary.Uvarint(b)
+		if n <= 0 || size > uint64(len(b)-n)+1 || c.key[0] > inExpiry {
 			return nil, false
 		}
-		if b = b[n:]; size > 0 {
+		b = b[n:]
+		if size > 0 {
 			c.value, b = b[:size-1], b[size-1:]
 		}
 		changes = append(changes, c)

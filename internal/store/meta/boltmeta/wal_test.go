@@ -109,7 +109,8 @@ func TestWALAfterCrash(t *testing.T) {
 			path := crashed(t, s)
 			data, err := os.ReadFile(path + WALSuffix)
 			check(t, errors.Join(err, os.Remove(path+WALSuffix)))
-			if data = tc.corrupt(data); data != nil {
+			data = tc.corrupt(data)
+			if data != nil {
 				check(t, os.WriteFile(path+WALSuffix, data, 0o600))
 			}
 			for i, readOnly := range []bool{true, false, false} {
@@ -129,7 +130,8 @@ func TestWALAfterCrash(t *testing.T) {
 				if got := after.RecoveryReport().Discarded; !slices.Equal(got, want) {
 					t.Errorf("Open %d has reported %v, want %v", i+1, got, want)
 				}
-				if check(t, after.Close()); hasWAL(path) != readOnly {
+				check(t, after.Close())
+				if hasWAL(path) != readOnly {
 					t.Errorf("read only: %v, but the WAL is there: %v", readOnly, !readOnly)
 				}
 			}
@@ -211,7 +213,8 @@ func TestFailedWALAppend(t *testing.T) {
 				s := withWAL(t, 2)
 				s.commit = func(tx *bolt.Tx) error { s.commit = (*bolt.Tx).Commit; return tc.commit(tx) }
 				s.append = func(w *wal, changes []change) error {
-					if s.append = (*wal).append; written {
+					s.append = (*wal).append
+					if written {
 						_ = w.append(changes)
 					}
 					return syscall.EIO
@@ -311,7 +314,8 @@ func TestFileIsCompleteWithoutWAL(t *testing.T) {
 		wantEpoch(t, reopened(t, path, Options{}), 3)
 
 		s = withWAL(t, 3)
-		if check(t, s.Close()); hasWAL(s.path) {
+		check(t, s.Close())
+		if hasWAL(s.path) {
 			t.Error("the WAL still exists after Close")
 		}
 		s = reopened(t, s.path, Options{WALAfter: 1, SweepEvery: 20 * time.Millisecond})
@@ -354,7 +358,8 @@ func TestReadsMergeWALAndFile(t *testing.T) {
 		op := []meta.Op{meta.Put{Record: r, Version: meta.Version(step + 1)}, meta.Delete{Key: r.Key()}}[rng.IntN(2)]
 		_, err := model.Apply(t.Context(), op)
 		check(t, err)
-		if must(t, s, op); step%50 == 20 {
+		must(t, s, op)
+		if step%50 == 20 {
 			checkpointNow(t, s)
 		}
 		for kind := range 3 {
@@ -402,7 +407,8 @@ func TestReadsAreMonotonic(t *testing.T) {
 		}
 	})
 	for v := meta.Version(2); v <= last; v++ {
-		if put(v); v%3 == 0 {
+		put(v)
+		if v%3 == 0 {
 			awaitFlush(t, s)
 			// The next commit is a checkpoint, or starts a flush. This is safe to write, because the committer is idle.
 			s.wal.end = walBytes - int(v%2)*8*blockBytes

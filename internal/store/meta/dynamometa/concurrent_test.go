@@ -83,7 +83,8 @@ func TestAcksInEveryOrder(t *testing.T) {
 			}
 			held := 0
 			for off := range done {
-				if done[off] = done[off] || r.Lo <= queue.Offset(off) && queue.Offset(off) < r.Hi; !done[off] {
+				done[off] = done[off] || r.Lo <= queue.Offset(off) && queue.Offset(off) < r.Hi
+				if !done[off] {
 					held++
 				}
 			}

@@ -111,7 +111,8 @@ func planClaim(t record.ClaimUpdate, cur *stored) *expr {
 			return nil
 		}
 		ed := editOf(&d.claims, c.ID.String())
-		if ed.old = claims[ed.name]; ed.old == nil {
+		ed.old = claims[ed.name]
+		if ed.old == nil {
 			ed.old = claimAttr(c, 0)
 		}
 	}

@@ -205,7 +205,8 @@ func headPlan(op meta.Op, last *record.Head) *expr {
 		e.exists()
 		planFenceEpoch(e, op.FenceEpoch)
 	case record.MarkAwake:
-		if e.exists(); op.Until == 0 {
+		e.exists()
+		if op.Until == 0 {
 			e.drop(e.path(headAwake + op.Trigger))
 		} else {
 			e.setTo(e.path(headAwake+op.Trigger), number(op.Until))
@@ -221,7 +222,8 @@ func headPlan(op meta.Op, last *record.Head) *expr {
 		e.where(start, " <= ", from)
 		e.where(e.path(headNext), " >= ", from)
 		e.where("(attribute_not_exists(", dropped, ") OR ", dropped, " <= ", bytes, ")")
-		if e.set = append(e.set, start+" = "+from); op.Dropped != 0 {
+		e.set = append(e.set, start+" = "+from)
+		if op.Dropped != 0 {
 			e.set = append(e.set, dropped+" = "+bytes)
 		}
 	case record.Touch:

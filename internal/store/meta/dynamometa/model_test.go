@@ -65,7 +65,8 @@ func (m *model) both(op meta.Op) {
 	var gotErr error
 	_, fromSeen := op.(record.Trim)
 	transacted := m.rand.IntN(3) == 0
-	if fromSeen = fromSeen && transacted; transacted {
+	fromSeen = fromSeen && transacted
+	if transacted {
 		var all []meta.Result
 		if all, gotErr = m.dyn.Transact(m.t.Context(), []meta.Op{op}); gotErr == nil {
 			got = all[0]
@@ -128,7 +129,8 @@ func (m *model) headOp() meta.Op {
 	h := fetch[*record.Head](m, record.HeadKey(segID))
 	if m.rand.IntN(4) == 0 {
 		seen := m.seen
-		if m.seen = h; m.rand.IntN(2) == 0 {
+		m.seen = h
+		if m.rand.IntN(2) == 0 {
 			seen = h
 		}
 		trim := record.Trim{Segment: segID, First: h.TailFirst, Count: m.rand.IntN(len(h.Tail) + 2), Seen: seen}

@@ -65,7 +65,8 @@ func planWrite(op meta.Op, cur *stored) (*write, error) {
 	default:
 		return wholeWrite(op)
 	}
-	if w.returnValues = types.ReturnValueAllOld; w.expr == nil {
+	w.returnValues = types.ReturnValueAllOld
+	if w.expr == nil {
 		return nil, nil
 	}
 	return w, nil
@@ -100,7 +101,8 @@ func wholeWrite(op meta.Op) (*write, error) {
 		return w, nil
 	case meta.Check:
 		w.check = true
-		if w.require(op.If); len(w.cond) == 0 {
+		w.require(op.If)
+		if len(w.cond) == 0 {
 			// DynamoDB requires a condition in a check.
 			w.where("attribute_exists(", w.path(attrPK), ") OR attribute_not_exists(", w.path(attrPK), ")")
 		}

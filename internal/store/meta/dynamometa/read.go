@@ -96,7 +96,8 @@ func (s *Store) GetAll(ctx context.Context, keys []meta.Key) (_ []meta.Item, err
 				out[i] = *cur.item
 			}
 		}
-		if request = res.UnprocessedKeys[s.table]; len(request.Keys) == 0 {
+		request = res.UnprocessedKeys[s.table]
+		if len(request.Keys) == 0 {
 			return out, nil
 		}
 		request.ConsistentRead = aws.Bool(true)
@@ -235,7 +236,8 @@ func (s *Store) Scan(ctx context.Context, after meta.Key, limit int) (found []me
 		for _, raw := range out.Items {
 			r := meta.Scanned{Key: keyOf(raw)}
 			cur, err := decodeItem(r.Key, raw)
-			if r.Err = err; err == nil {
+			r.Err = err
+			if err == nil {
 				r.Item = *cur.item
 			}
 			found = append(found, r)

@@ -72,7 +72,8 @@ type pager struct {
 func (p *pager) Query(ctx context.Context, in *dynamodb.QueryInput, opts ...func(*dynamodb.Options)) (*dynamodb.QueryOutput, error) {
 	start := map[string]types.AttributeValue{"pk": &types.AttributeValueMemberS{Value: "start"}}
 	few := *in
-	if p.empty = !p.empty; p.empty {
+	p.empty = !p.empty
+	if p.empty {
 		if in.ExclusiveStartKey != nil {
 			start = in.ExclusiveStartKey
 		}

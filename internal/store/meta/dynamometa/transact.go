@@ -111,7 +111,8 @@ func (t *transaction) attempt(ctx context.Context) (done bool, err error) {
 		}
 		return false, c.fail(ctx, err)
 	}
-	if err = t.explainCancellation(ctx, canceled.CancellationReasons, c.fail(ctx, err)); c.ambiguous {
+	err = t.explainCancellation(ctx, canceled.CancellationReasons, c.fail(ctx, err))
+	if c.ambiguous {
 		// The attempt whose response was lost may have succeeded.
 		return false, c.unknown(err)
 	}
@@ -191,7 +192,8 @@ func (t *transaction) planOp(i int, op meta.Op) (*write, error) {
 		if err != nil {
 			return nil, err
 		}
-		if res.Item.Size = sizeOf(raw); next == cur.item {
+		res.Item.Size = sizeOf(raw)
+		if next == cur.item {
 			w = &write{key: w.key, check: true, expr: &expr{}}
 			w.exists()
 		}
@@ -269,7 +271,8 @@ func (t *transaction) explainCancellation(ctx context.Context, reasons []types.C
 		}
 	}
 	if throttled != nil {
-		if t.throttled++; t.throttled > maxThrottled {
+		t.throttled++
+		if t.throttled > maxThrottled {
 			return throttled
 		}
 		again = true

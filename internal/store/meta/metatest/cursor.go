@@ -44,7 +44,8 @@ func testClaimAndAck(t *testing.T, h Harness) {
 	}
 	over.ClaimedAt, over.Add[0].Reason = 800, "no"
 	s.must(over)
-	if c = s.cursor(); c.LastClaim != 800 || c.Claims[claimID(3)].Reason != "no" {
+	c = s.cursor()
+	if c.LastClaim != 800 || c.Claims[claimID(3)].Reason != "no" {
 		t.Errorf("the time of the claim or its reason is missing: %+v", c)
 	}
 	s.mustFail(over, meta.ReasonClaim) // a repeated update finds its claims gone
@@ -56,7 +57,8 @@ func testClaimAndAck(t *testing.T, h Harness) {
 	all := ackOf(3)
 	all.All, all.Done = true, []record.OffsetRange{span(10, 12), span(12, 13)}
 	s.must(all)
-	if c = s.cursor(); c.Committed != 13 || len(c.Claims) != 1 {
+	c = s.cursor()
+	if c.Committed != 13 || len(c.Claims) != 1 {
 		t.Errorf("unexpected cursor: %+v", c)
 	}
 }

@@ -345,7 +345,8 @@ func testFenceEpoch(t *testing.T, h Harness) {
 	}
 	child := newHead()
 	child.Segment, child.FenceEpoch = "child00000000000", 7
-	if s.must(putHead(child)); s.head(child.Segment).FenceEpoch != 7 {
+	s.must(putHead(child))
+	if s.head(child.Segment).FenceEpoch != 7 {
 		t.Error("a new head has lost its fence epoch")
 	}
 }

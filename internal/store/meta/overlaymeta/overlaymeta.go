@@ -175,7 +175,8 @@ func evaluate(op meta.Op, found meta.Item, frames map[meta.Key][]byte) (meta.Res
 func (s *Store) commit(frames map[meta.Key][]byte) (err error) {
 	items := make(map[meta.Key]meta.Item, len(frames))
 	for key, frame := range frames {
-		if items[key] = (meta.Item{}); frame == nil {
+		items[key] = (meta.Item{})
+		if frame == nil {
 			continue
 		}
 		if items[key], err = record.Decode(key, frame); err != nil {

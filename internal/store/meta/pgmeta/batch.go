@@ -83,7 +83,8 @@ func (b *batch) lock(ctx context.Context, tx *postgres.Tx, requests []*request) 
 		sl := b.slots[key]
 		sl.ctid = ctid
 		item, err := record.Decode(key, frame)
-		if sl.locked, sl.err = true, err; err == nil {
+		sl.locked, sl.err = true, err
+		if err == nil {
 			sl.item = &item
 		}
 	}, &ctid))

@@ -102,7 +102,8 @@ func (s *Store) read(ctx context.Context, op, sql string, args ...any) (found []
 	err = s.db.Query(ctx, op, func(rows pgx.Rows) error {
 		found, more = nil, false
 		return eachRow(func(key meta.Key, frame []byte) {
-			if more = frame == nil; !more {
+			more = frame == nil
+			if !more {
 				item, err := record.Decode(key, frame)
 				found = append(found, meta.Scanned{Key: key, Item: item, Err: err})
 			}

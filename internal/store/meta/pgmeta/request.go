@@ -130,7 +130,8 @@ func gather(requests []*request, waiting <-chan *request) []*request {
 	}
 	for keys < maxBatchKeys {
 		if len(waiting) == 0 {
-			if runtime.Gosched(); len(waiting) == 0 {
+			runtime.Gosched()
+			if len(waiting) == 0 {
 				break
 			}
 		}

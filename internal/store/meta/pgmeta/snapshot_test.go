@@ -32,7 +32,8 @@ func newSpool(t *testing.T, hook func() error) *hookedSpool {
 }
 
 func (s *hookedSpool) Write(b []byte) (n int, err error) {
-	if s.once.Do(func() { err = s.hook() }); err != nil {
+	s.once.Do(func() { err = s.hook() })
+	if err != nil {
 		return 0, err
 	}
 	return s.File.Write(b)
@@ -53,7 +54,8 @@ func wantVersion(t *testing.T, items iter.Seq2[meta.Item, error], want meta.Vers
 	t.Helper()
 	n := 0
 	for item, err := range items {
-		if n++; err != nil || item.Version != want {
+		n++
+		if err != nil || item.Version != want {
 			t.Fatalf("record %d: got version %d, %v; want %d", n, item.Version, err, want)
 		}
 	}

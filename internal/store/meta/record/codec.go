@@ -72,7 +72,8 @@ func encodeBody(dst []byte, r meta.Record, tails Tails) ([]byte, error) {
 	}
 	if r, ok := r.(binaryRecord); ok {
 		c := coder{b: dst, tails: tails}
-		if r.code(&c); c.err != nil {
+		r.code(&c)
+		if c.err != nil {
 			return dst, c.err
 		}
 		return c.b, nil

@@ -102,7 +102,8 @@ func (c *coder) ref(r *Ref) {
 	if flags&refCRC != 0 {
 		var sum [4]byte
 		binary.BigEndian.PutUint32(sum[:], r.CRC)
-		if c.raw(sum[:]); c.reading {
+		c.raw(sum[:])
+		if c.reading {
 			r.CRC = binary.BigEndian.Uint32(sum[:])
 		}
 	}
@@ -177,7 +178,8 @@ func (h *Head) code(c *coder) {
 	if len(h.Primaries) > 0 {
 		flags |= headPrimaries
 	}
-	if c.flags(&flags, headKnownFlags); c.reading {
+	c.flags(&flags, headKnownFlags)
+	if c.reading {
 		h.Sealed, h.ProducersEvicted = flags&headSealed != 0, flags&headProducersEvicted != 0
 	}
 	number(c, &h.Epoch)
@@ -238,7 +240,8 @@ func (h *Head) codeAwake(c *coder) {
 	list(c, &triggers, 2, func(id *string) {
 		until := h.AwakeUntil[*id]
 		text(c, id)
-		if distance(c, &until, h.LastAppend); c.reading {
+		distance(c, &until, h.LastAppend)
+		if c.reading {
 			h.AwakeUntil[*id] = until
 		}
 	})
@@ -414,7 +417,8 @@ func (d *Delayed) code(c *coder) {
 	if d.Purges != 0 {
 		flags |= purges
 	}
-	if c.flags(&flags, moved|purges); flags&purges != 0 {
+	c.flags(&flags, moved|purges)
+	if flags&purges != 0 {
 		number(c, &d.Purges)
 	}
 	if flags&moved == 0 {

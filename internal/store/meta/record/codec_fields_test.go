@@ -26,7 +26,8 @@ func TestNoFieldIsLost(t *testing.T) {
 				switch r := rec.(type) {
 				case *record.Cursor:
 					rekey(r)
-					if r.LastClaim = 0; rng.IntN(2) == 0 { // only a root record has the time, in place of a version
+					r.LastClaim = 0
+					if rng.IntN(2) == 0 { // only a root record has the time, in place of a version
 						r.Leaf, r.LastClaim, version = "", queue.Millis(rng.Int64N(1<<48)), 0
 					}
 				case *record.Head:

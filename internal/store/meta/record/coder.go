@@ -57,7 +57,8 @@ func number[T ~uint8 | ~uint16 | ~uint32 | ~uint64 | ~int64](c *coder, v *T) {
 	if !c.advance(size) {
 		return
 	}
-	if *v = T(n); uint64(*v) != n {
+	*v = T(n)
+	if uint64(*v) != n {
 		c.fail(errOverflow)
 	}
 }
@@ -72,7 +73,8 @@ func distance[T ~uint16 | ~uint32 | ~int64](c *coder, v *T, from T) {
 	if !c.advance(size) {
 		return
 	}
-	if n += int64(from); int64(T(n)) != n {
+	n += int64(from)
+	if int64(T(n)) != n {
 		c.fail(errOverflow)
 		return
 	}
@@ -81,7 +83,8 @@ func distance[T ~uint16 | ~uint32 | ~int64](c *coder, v *T, from T) {
 
 // flags codes a set of flags, and fails on an unknown one.
 func (c *coder) flags(v *uint64, known uint64) {
-	if number(c, v); *v > known {
+	number(c, v)
+	if *v > known {
 		c.fail(errOverflow)
 		*v = 0
 	}
@@ -91,7 +94,8 @@ func (c *coder) flags(v *uint64, known uint64) {
 // from allocating more memory than the body could fill.
 func (c *coder) length(n, minSize int) int {
 	size := uint64(n)
-	if number(c, &size); c.reading && size > uint64(len(c.b)/minSize) {
+	number(c, &size)
+	if c.reading && size > uint64(len(c.b)/minSize) {
 		c.fail(io.ErrUnexpectedEOF)
 		return 0
 	}

@@ -162,7 +162,8 @@ func CursorAt(key meta.Key) (*Cursor, bool) {
 func (c *Cursor) Due(sub *Subscription) (at queue.Millis) {
 	keyed, first, inFlight := c.Chain() != "" && sub.OrderedByKey(), queue.MaxOffset, queue.Millis(0)
 	add := func(lo queue.Offset, t queue.Millis) {
-		if t = max(t, 1); at == 0 || keyed && lo < first || !keyed && t < at {
+		t = max(t, 1)
+		if at == 0 || keyed && lo < first || !keyed && t < at {
 			at, first = t, lo
 		}
 	}
@@ -277,7 +278,8 @@ func (c *Cursor) splitPoints(bytes, limit int) (starts []queue.Offset, end queue
 	starts = []queue.Offset{c.Committed}
 	sum := 0
 	for _, p := range all {
-		if sum += p.bytes; sum > bytes && sum > p.bytes {
+		sum += p.bytes
+		if sum > bytes && sum > p.bytes {
 			starts, sum = append(starts, p.Lo), p.bytes
 		}
 	}
@@ -326,7 +328,8 @@ func (c *Cursor) copyFrom(from *Cursor, ranges []OffsetRange) (left []OffsetRang
 	for _, r := range from.Retries {
 		for _, in := range ranges {
 			part := r
-			if part.Lo, part.Hi = max(r.Lo, in.Lo), min(r.Hi, in.Hi); part.Lo < part.Hi {
+			part.Lo, part.Hi = max(r.Lo, in.Lo), min(r.Hi, in.Hi)
+			if part.Lo < part.Hi {
 				c.Retries = append(c.Retries, part)
 				left = append(left, part.OffsetRange)
 			}
@@ -381,7 +384,8 @@ func (c *Cursor) removalUpdate(ranges []OffsetRange, end queue.Offset) ClaimUpda
 	for _, r := range c.Retries {
 		var cut []OffsetRange
 		for _, in := range ranges {
-			if in.Lo, in.Hi = max(r.Lo, in.Lo), min(r.Hi, in.Hi); in.Lo < in.Hi {
+			in.Lo, in.Hi = max(r.Lo, in.Lo), min(r.Hi, in.Hi)
+			if in.Lo < in.Hi {
 				cut = append(cut, in)
 			}
 		}

@@ -227,7 +227,8 @@ func (s AckUpdate) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 			parts = append(parts, Part{p.OffsetRange, s.Until})
 		}
 	}
-	if parts = joinParts(parts); len(parts) == 0 {
+	parts = joinParts(parts)
+	if len(parts) == 0 {
 		delete(n.Claims, s.Claim)
 	} else {
 		claim.Parts = parts

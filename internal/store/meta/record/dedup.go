@@ -156,7 +156,8 @@ func (o *DedupOutcome) code(c *coder) {
 	if o.Stored {
 		stored = 1
 	}
-	if c.flags(&stored, 1); c.reading {
+	c.flags(&stored, 1)
+	if c.reading {
 		o.Stored = stored == 1
 	}
 	number(c, &o.Offset)

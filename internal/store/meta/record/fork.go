@@ -232,7 +232,8 @@ func (l Lineage) unarchived(ctx context.Context, s meta.Store, f *Fork, q meta.R
 		}
 		if sk := ArchiveSK(seg.Epoch, seg.ID); sk >= q.From && sk < q.To {
 			inherited := l.inherit(seg, queue.MaxOffset)
-			if out = append(out, inherited); inherited.Next == queue.MaxOffset {
+			out = append(out, inherited)
+			if inherited.Next == queue.MaxOffset {
 				whole = append(whole, inherited)
 			}
 		}

@@ -250,7 +250,8 @@ func (m MarkAwake) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 	n := *h
 	n.AwakeUntil = make(map[string]queue.Millis, len(h.AwakeUntil)+1)
 	maps.Copy(n.AwakeUntil, h.AwakeUntil)
-	if n.AwakeUntil[m.Trigger] = m.Until; m.Until == 0 {
+	n.AwakeUntil[m.Trigger] = m.Until
+	if m.Until == 0 {
 		delete(n.AwakeUntil, m.Trigger)
 	}
 	if len(n.AwakeUntil) == 0 {

@@ -298,7 +298,8 @@ func TestCheckFindsViolations(t *testing.T) {
 		},
 	} {
 		c := good()
-		if violate(c); !queue.Is(c.Check(), queue.KindCorrupt) {
+		violate(c)
+		if !queue.Is(c.Check(), queue.KindCorrupt) {
 			t.Errorf("%s: Check = %v, want KindCorrupt", name, c.Check())
 		}
 	}

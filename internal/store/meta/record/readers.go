@@ -120,7 +120,8 @@ func (g *ReaderGroup) code(c *coder) {
 	counted := func() bool { return g.DroppedUnread != 0 || g.RemovedSegments != 0 }
 	if c.reading && len(c.b) > 0 || !c.reading && counted() {
 		number(c, &g.DroppedUnread)
-		if number(c, &g.RemovedSegments); !counted() {
+		number(c, &g.RemovedSegments)
+		if !counted() {
 			c.fail(errOverflow)
 		}
 	}

@@ -69,7 +69,8 @@ func (c *confirmations) countReply(token string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if request := c.pending[token]; request != nil {
-		if request.missing--; request.missing == 0 {
+		request.missing--
+		if request.missing == 0 {
 			close(request.done)
 			delete(c.pending, token)
 		}

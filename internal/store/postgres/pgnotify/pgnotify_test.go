@@ -193,7 +193,8 @@ func TestHintsAreCoalescedWithinThePayloadLimit(t *testing.T) {
 	exec(t, raw, `NOTIFY spillway, 'end'`)
 	count := 0
 	for payload := ""; payload != "end"; {
-		if payload = nextPayload(t, raw); strings.Contains(payload, " m") {
+		payload = nextPayload(t, raw)
+		if strings.Contains(payload, " m") {
 			count++
 		}
 	}
@@ -227,7 +228,8 @@ func TestALoneProcessHoldsItsHintsUntilAnotherJoins(t *testing.T) {
 	time.Sleep(100 * time.Millisecond)
 	exec(t, raw, `NOTIFY spillway, 'end'`)
 	for payload := ""; payload != "end"; {
-		if payload = nextPayload(t, raw); strings.Contains(payload, "held") {
+		payload = nextPayload(t, raw)
+		if strings.Contains(payload, "held") {
 			t.Fatal("a hint was sent although no other process listens")
 		}
 	}
@@ -305,7 +307,8 @@ func TestNothingListensBehindATransactionPooler(t *testing.T) {
 	p := newPeer(t, pooled)
 	p.run()
 	p.expectLog("pooler in transaction mode")
-	if p.Publish(messages("t")); len(p.log)+len(p.received) > 0 {
+	p.Publish(messages("t"))
+	if len(p.log)+len(p.received) > 0 {
 		t.Errorf("%d more log lines and %d hints, want none", len(p.log), len(p.received))
 	}
 	select {

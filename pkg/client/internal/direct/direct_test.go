@@ -193,7 +193,8 @@ func TestCancellationInterruptsRequest(t *testing.T) {
 		})
 		f.mustEcho(t, "ok")
 		resp, err := f.Do(f.request(ctx, "hang"))
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			_, err = io.ReadAll(resp.Body)
 			_ = resp.Body.Close()
 		}
@@ -222,7 +223,8 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	f.mustEcho(t, "closed by the timeout")
 	wait.Receive(t, "the connection to close", f.closed)
 	f.idle.limit = 0
-	if f.mustEcho(t, "closed by the limit"); f.idle.get() != nil {
+	f.mustEcho(t, "closed by the limit")
+	if f.idle.get() != nil {
 		t.Error("the pool exceeds its limit")
 	}
 	f.expect(t, 4, 4)
@@ -257,7 +259,8 @@ func TestOtherRequestsAreLeftToNetHTTP(t *testing.T) {
 		},
 	} {
 		req := f.request(t.Context(), "x")
-		if change(req); f.Accepts(req) {
+		change(req)
+		if f.Accepts(req) {
 			t.Errorf("%s: the request is accepted", name)
 		}
 	}

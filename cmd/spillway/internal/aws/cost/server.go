@@ -95,7 +95,8 @@ func (v *simulation) serveConcurrently(ctx context.Context) error {
 		if s.err != nil || i == maxCalls || process.meter.Snapshot().Ops("append") >= appends {
 			return
 		}
-		if s.err = v.compactOnSchedule(ctx); s.err != nil {
+		s.err = v.compactOnSchedule(ctx)
+		if s.err != nil {
 			return
 		}
 		s.start(ctx, func(ctx context.Context) error { return errors.Join(ctx.Err(), v.send(ctx, i)) }, committed)

@@ -140,7 +140,8 @@ func (v *simulation) mergeLastPages(ctx context.Context, id queue.SegmentID) err
 		if err != nil {
 			return err
 		}
-		if unmerged += len(page.Refs); strings.HasPrefix(page.Refs[0].Object, blob.PrefixSegments) {
+		unmerged += len(page.Refs)
+		if strings.HasPrefix(page.Refs[0].Object, blob.PrefixSegments) {
 			unmerged = 0
 		}
 	}
@@ -173,7 +174,8 @@ func (v *simulation) compactUntil(ctx context.Context, f *function, end time.Tim
 		if due.Before(v.now) {
 			due = v.now
 		}
-		if v.now = v.scheduledAfter(due); !found || v.now.After(end) {
+		v.now = v.scheduledAfter(due)
+		if !found || v.now.After(end) {
 			v.now = end
 			return nil
 		}

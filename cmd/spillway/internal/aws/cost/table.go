@@ -63,7 +63,8 @@ func (l *staleEntries) add(key meta.Key) (clears bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	was := l.entries[key]
-	if clears = was/clearEvery != (was+2)/clearEvery; clears {
+	clears = was/clearEvery != (was+2)/clearEvery
+	if clears {
 		was = 0
 	}
 	l.entries[key] = was + 2

@@ -58,7 +58,8 @@ func (d *Deployer) plan(ctx context.Context, name string, before *stack, templat
 		case types.ChangeSetStatusFailed:
 			d.discard(ctx, set)
 			reason := aws.ToString(page.StatusReason)
-			if set.empty = strings.Contains(reason, "didn't contain changes") || strings.Contains(reason, "No updates"); set.empty {
+			set.empty = strings.Contains(reason, "didn't contain changes") || strings.Contains(reason, "No updates")
+			if set.empty {
 				return set, nil
 			}
 			return nil, fmt.Errorf("plan the deployment: %s", reason)
@@ -77,7 +78,8 @@ func (d *Deployer) plan(ctx context.Context, name string, before *stack, templat
 				})
 			}
 		}
-		if input.NextToken = page.NextToken; page.NextToken == nil {
+		input.NextToken = page.NextToken
+		if page.NextToken == nil {
 			return set, nil
 		}
 	}

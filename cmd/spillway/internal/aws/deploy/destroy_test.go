@@ -52,9 +52,11 @@ func (f *fakeStore) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	body, _ := io.ReadAll(r.Body)
-	if f.calls++; f.calls == f.broken {
+	f.calls++
+	if f.calls == f.broken {
 		rw.WriteHeader(http.StatusBadRequest)
-		if rw = httptest.NewRecorder(); !f.done {
+		rw = httptest.NewRecorder()
+		if !f.done {
 			return
 		}
 	}

@@ -80,7 +80,8 @@ func TestTemporaryInterrupted(t *testing.T) {
 		f, at, late, calls := newFakeTemporary(t), n/2+1, n%2 == 1, 0
 		ctx, cancel := context.WithCancel(t.Context())
 		f.onCall = func() {
-			if calls++; calls == at {
+			calls++
+			if calls == at {
 				cancel()
 			}
 		}

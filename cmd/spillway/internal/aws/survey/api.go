@@ -44,7 +44,8 @@ func (s *surveyor) api(ctx context.Context) {
 	}
 	f.API.Growth = growthOf(ctx, c)
 	document, err := c.Document(ctx)
-	if f.API.Same.Failure = probeResult(err).Failure; err == nil {
+	f.API.Same.Failure = probeResult(err).Failure
+	if err == nil {
 		f.API.Same.Value = bytes.Equal(document, s.o.Document)
 	} else if f.API.Same.Failure == nil {
 		f.API.Same.Failure = &doctor.LookupError{Text: doctor.OneLine(err)}

@@ -49,7 +49,8 @@ func Check(ctx context.Context, files []File, o Options) (Options, error) {
 		escaped := o
 		escaped.backslashEscapes = true
 		if again, err := examine(ctx, files, escaped); err == nil && again.malformed == 0 {
-			if o, found = escaped, again; o.Notice != nil {
+			o, found = escaped, again
+			if o.Notice != nil {
 				o.Notice(`a backslash within quotes escapes the next character, as Spark writes CSV`)
 			}
 		}

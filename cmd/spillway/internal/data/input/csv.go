@@ -238,7 +238,8 @@ func (c *csvReader) read() (start int, err error) {
 		}
 		line = bytes.TrimLeft(line, c.blank)
 		more = len(line) > 0
-		if line, quoted = bytes.CutPrefix(line, c.delimiter); more && !quoted {
+		line, quoted = bytes.CutPrefix(line, c.delimiter)
+		if more && !quoted {
 			return 0, skippedLines(start, c.src.line, fmt.Sprintf("unexpected text after the quoted value that opens in line %d", opened))
 		}
 	}
@@ -269,7 +270,8 @@ func (c *csvReader) skipEmptyRows() ([]byte, error) {
 				c.emptyRow(unreported)
 				reported++
 			}
-			if unreported++; !hasValue && (single || bytes.Contains(line, c.delimiter)) {
+			unreported++
+			if !hasValue && (single || bytes.Contains(line, c.delimiter)) {
 				c.emptyRow(c.src.line)
 				reported++
 			}
@@ -290,7 +292,8 @@ func (c *csvReader) quoted(line []byte, start int) (rest []byte, err error) {
 		part, rest, closed := bytes.Cut(line, quote)
 		c.text = append(c.text, part...)
 		if closed {
-			if line, closed = bytes.CutPrefix(rest, quote); !closed || c.backslashEscapes {
+			line, closed = bytes.CutPrefix(rest, quote)
+			if !closed || c.backslashEscapes {
 				c.ends = append(c.ends, len(c.text))
 				return rest, nil
 			}

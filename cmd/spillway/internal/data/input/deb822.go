@@ -88,7 +88,8 @@ func (s *stanzaReader) Next(rec *Record) error {
 		if lineErr = cmp.Or(lineErr, invalid); lineErr != nil && bad == nil {
 			bad = &BadRecord{Line: s.src.line, Err: lineErr}
 		}
-		if s.body = append(s.body, line...); len(s.body) > s.src.limit {
+		s.body = append(s.body, line...)
+		if len(s.body) > s.src.limit {
 			s.body = s.body[:1]
 			bad = cmp.Or(bad, &BadRecord{Line: start, Err: tooLong(s.src.limit)})
 		}
@@ -102,7 +103,8 @@ func (s *stanzaReader) Next(rec *Record) error {
 }
 
 func (s *stanzaReader) next() (line []byte, bad, err error) {
-	if line, s.held = s.held, nil; line != nil {
+	line, s.held = s.held, nil
+	if line != nil {
 		return line, s.heldErr, nil
 	}
 	return s.src.next()

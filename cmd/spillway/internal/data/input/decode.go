@@ -62,7 +62,8 @@ func (d *decoder) bind(sources []parquet.Column, hint string) ([]column, error) 
 		}
 		bound[i], d.sources[c] = c, source
 	}
-	if d.emptyBodies = slices.Contains(bound, columnBody); !d.emptyBodies && !slices.Contains(bound, columnBodyBase64) {
+	d.emptyBodies = slices.Contains(bound, columnBody)
+	if !d.emptyBodies && !slices.Contains(bound, columnBodyBase64) {
 		return nil, errors.New("there is no column body" + hint)
 	}
 	return bound, nil

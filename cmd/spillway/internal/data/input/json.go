@@ -185,10 +185,12 @@ func (r *jsonReader) value(c byte) (size int, err error) {
 			r.open = r.open[:depth-1]
 			ended = depth == 1
 		}
-		if size++; size <= r.limit {
+		size++
+		if size <= r.limit {
 			r.text = append(r.text, c)
 		}
-		if last = c; ended {
+		last = c
+		if ended {
 			return size, nil
 		}
 	}

@@ -32,8 +32,10 @@ const longLine = 4 << 10
 // next returns the next line without its line ending, truncated if it is too long. bad is non-nil if the line is
 // unusable. The slice is valid until the next call.
 func (l *lineReader) next() (line []byte, bad, err error) {
-	if l.before = "\n"; l.cr {
-		if l.before = "\r"; hasPrefix(l.src.Reader, "\n") {
+	l.before = "\n"
+	if l.cr {
+		l.before = "\r"
+		if hasPrefix(l.src.Reader, "\n") {
 			l.before = "\r\n"
 			_, _ = l.src.Discard(1)
 		}

@@ -120,7 +120,8 @@ func (r *messages) Next(rec *Record) error {
 		if len(line) > r.src.limit {
 			bad = tooLong(r.decoder.options.MaxRecordBytes)
 		}
-		if line = bytes.TrimSpace(line); len(line) == 0 && bad == nil {
+		line = bytes.TrimSpace(line)
+		if len(line) == 0 && bad == nil {
 			continue
 		}
 		if bad == nil {
@@ -167,7 +168,8 @@ func (r *messages) parse(line []byte) error {
 	if d.has(columnTruncated) && d.cells[columnTruncated].Text != "false" {
 		return errors.New("has only the beginning of its body, because it was read with body_bytes")
 	}
-	if r.parsed++; r.parsed == 1 && isPandasColumn(d.cells[columnBody]) {
+	r.parsed++
+	if r.parsed == 1 && isPandasColumn(d.cells[columnBody]) {
 		return errors.New(`has all bodies in one object by their row number: call pandas' to_json with orient="records"`)
 	}
 	return d.adjustPandasNumbers()
@@ -187,7 +189,8 @@ func (r *messages) column(name string) (column, error) {
 	if known {
 		return c, nil
 	}
-	if c, known = r.decoder.resolve(parquet.Column{Name: name}); !known {
+	c, known = r.decoder.resolve(parquet.Column{Name: name})
+	if !known {
 		return c, &invalidValueError{name: strconv.Quote(name), err: errUnknownField}
 	}
 	const maxCached = 100 // a known name has unlimited spellings

@@ -218,7 +218,8 @@ func firstLine(r *bufio.Reader) []byte {
 // extension returns the lower-case extension of a file name, ignoring a compression suffix.
 func extension(name string) (ext string, compressed bool) {
 	name = strings.ToLower(strings.ReplaceAll(name, `\`, "/"))
-	if ext = path.Ext(name); ext == ".gz" || ext == ".zst" || ext == ".bz2" {
+	ext = path.Ext(name)
+	if ext == ".gz" || ext == ".zst" || ext == ".bz2" {
 		return path.Ext(strings.TrimSuffix(name, ext)), true
 	}
 	return ext, false

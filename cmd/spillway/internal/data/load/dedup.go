@@ -42,7 +42,8 @@ func (ids dedupIDs) track(rec *input.Record) (use dedupUse) {
 		hash, use.renamed = xxhash.Sum64String(rec.DedupID), true
 		_, seen = ids[hash]
 	}
-	if use.first = !seen; use.first {
+	use.first = !seen
+	if use.first {
 		ids[hash] = source
 	}
 	return use

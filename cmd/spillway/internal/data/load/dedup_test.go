@@ -86,7 +86,8 @@ func TestResentMessagesAreNotDuplicates(t *testing.T) {
 		var counts Counts
 		counts.Resent.Store(c.resent)
 		r := recorder{result: client.Result{Duplicate: true, Created: c.stored}}
-		if r.run(t, reused, Options{Copy: true, Began: began}, &counts); counts.Duplicates.Load() != c.want {
+		r.run(t, reused, Options{Copy: true, Began: began}, &counts)
+		if counts.Duplicates.Load() != c.want {
 			t.Errorf("%s: %d duplicates, want %d", name, counts.Duplicates.Load(), c.want)
 		}
 	}

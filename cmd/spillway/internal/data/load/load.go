@@ -186,7 +186,8 @@ func (l *run) loop(ctx context.Context, src io.Reader, s Sender) error {
 		case errors.As(err, &bad):
 			l.counts.Read.Add(lost)
 			l.counts.Failed.Add(lost)
-			if l.report(bad.Line, bad.Err); l.options.FailFast {
+			l.report(bad.Line, bad.Err)
+			if l.options.FailFast {
 				return ErrFailFast
 			}
 			continue
@@ -259,7 +260,8 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record, use dedupUs
 				l.failFatally(line, result.Err)
 				return
 			}
-			if l.failed(line, inFile(file, result.Err)); l.options.FailFast {
+			l.failed(line, inFile(file, result.Err))
+			if l.options.FailFast {
 				l.stop(ErrFailFast)
 			}
 			return
@@ -308,7 +310,8 @@ var errNoDelays = errors.New("has a delay, which the topic ignores; to allow del
 
 // reject counts a message that is not sent. It returns ErrFailFast if the run must stop.
 func (l *run) reject(line int, err error) error {
-	if l.failed(line, err); l.options.FailFast {
+	l.failed(line, err)
+	if l.options.FailFast {
 		return ErrFailFast
 	}
 	return nil

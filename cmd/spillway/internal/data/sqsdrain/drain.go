@@ -159,7 +159,8 @@ func (d *drain) runReceiver(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if messages = d.hold(messages); len(messages) > 0 {
+		messages = d.hold(messages)
+		if len(messages) > 0 {
 			if err := d.move(moving, messages, &guard); err != nil {
 				return err
 			}

@@ -109,7 +109,8 @@ func (f *fixture) expect(left int64, stored ...string) {
 	var got []string
 	for {
 		messages, err := f.target.receive(f.t.Context(), 0)
-		if f.equal("receive", err, nil); len(messages) == 0 {
+		f.equal("receive", err, nil)
+		if len(messages) == 0 {
 			break
 		}
 		for _, m := range messages {
@@ -230,7 +231,8 @@ func TestOutageHoldsOneBatch(t *testing.T) {
 	var actions []string
 	f.Extend = extend
 	f.intercept = func(action, request string) (int, string) {
-		if actions = append(actions, action); action == "ChangeMessageVisibilityBatch" {
+		actions = append(actions, action)
+		if action == "ChangeMessageVisibilityBatch" {
 			extended <- request
 		}
 		return 0, ""
@@ -255,7 +257,8 @@ func TestInterruptFinishesTheBatch(t *testing.T) {
 	polls := 0
 	f.Follow = true
 	f.intercept = func(string, string) (int, string) {
-		if polls++; polls == 1 { // an empty response must not end the run
+		polls++
+		if polls == 1 { // an empty response must not end the run
 			return http.StatusOK, "{}"
 		}
 		return 0, ""
@@ -274,7 +277,8 @@ func TestFailedDeletionIsDeduplicated(t *testing.T) {
 		if action != "DeleteMessageBatch" {
 			return 0, ""
 		}
-		if deletions++; deletions == 1 {
+		deletions++
+		if deletions == 1 {
 			return http.StatusOK, `{"Failed": [{"Id": "0", "Code": "InternalError"}]}`
 		}
 		return http.StatusForbidden, `{"__type": "AccessDenied"}`
@@ -304,7 +308,8 @@ func TestExpiredHandleNeitherStopsNorDuplicates(t *testing.T) {
 			t.Error(err)
 		}
 		code := codes[0]
-		if codes = codes[1:]; len(codes) == 0 {
+		codes = codes[1:]
+		if len(codes) == 0 {
 			f.send("a2")
 		}
 		return http.StatusOK, `{"Failed": [{"Id": "0", "SenderFault": true, "Code": "` + code + `"}]}`

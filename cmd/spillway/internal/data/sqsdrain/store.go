@@ -25,7 +25,8 @@ func (d *drain) store(ctx context.Context, pending []types.Message, guard *clien
 	for err == nil {
 		var sources []types.Message
 		var request []client.Message
-		if sources, request, pending = d.nextRequest(pending); len(request) == 0 {
+		sources, request, pending = d.nextRequest(pending)
+		if len(request) == 0 {
 			break
 		}
 		guard.Sequence++

@@ -261,7 +261,8 @@ func (w *writer) remaining() []span {
 		return nil
 	}
 	left := slices.Clone(w.spans)
-	if left[0].Lo = max(left[0].Lo, w.at); left[0].Lo == left[0].Hi {
+	left[0].Lo = max(left[0].Lo, w.at)
+	if left[0].Lo == left[0].Hi {
 		left = left[1:]
 	}
 	return left
@@ -360,7 +361,8 @@ func (w *writer) wait() error {
 		return nil
 	}
 	err := <-w.written
-	if w.written = nil; err == nil {
+	w.written = nil
+	if err == nil {
 		*w.durable = w.last
 	}
 	return err

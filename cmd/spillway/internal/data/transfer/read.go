@@ -104,7 +104,8 @@ func (e *Export) readPage(ctx context.Context, s span) *page {
 			break
 		}
 		p.messages = append(p.messages, m)
-		if budget -= max(m.Size, 0); m.ByReference() && m.Err == nil && budget >= 0 {
+		budget -= max(m.Size, 0)
+		if m.ByReference() && m.Err == nil && budget >= 0 {
 			if body, err := m.Bytes(ctx); err == nil { // on failure, Export.body retries later
 				m.Body = body
 			}

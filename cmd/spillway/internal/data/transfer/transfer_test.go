@@ -146,7 +146,8 @@ var errKilled = errors.New("killed")
 func (m *crashingTarget) partBytes(int) int { return m.part }
 
 func (m *crashingTarget) call(f func() error) error {
-	if m.left--; m.left > 0 {
+	m.left--
+	if m.left > 0 {
 		return f()
 	}
 	if m.after && m.left == 0 {
@@ -370,7 +371,8 @@ func TestPlanWhileSegmentsSplit(t *testing.T) {
 	next := 300
 	c := connect(t, server.URL(), &pagingTransport{http.DefaultTransport, func() {
 		produce(t, other, next, next+100)
-		if next += 100; next > 600 {
+		next += 100
+		if next > 600 {
 			return
 		}
 		for s, err := range other.OpenSegments(t.Context(), topic) {

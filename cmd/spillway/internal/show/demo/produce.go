@@ -107,7 +107,8 @@ func (d *demo) produceFiles(ctx context.Context, src *source, done <-chan struct
 		}); err != nil {
 			return err
 		}
-		if d.files.Add(1); large {
+		d.files.Add(1)
+		if large {
 			d.objects.Add(1)
 		}
 	}

@@ -55,7 +55,8 @@ func (v *view) timeAxis(s *scene) {
 	date := ""
 	t := v.from.UTC().Add(-1).Truncate(step)
 	for range 10 * maxTicks { // bounds the loop even for an implausible history
-		if t = t.Add(step); t.After(v.to) {
+		t = t.Add(step)
+		if t.After(v.to) {
 			break
 		}
 		x := v.x(t)
