@@ -306,7 +306,7 @@ func (s *Service) tally(ctx context.Context, m *topics.Map, q meta.Range, limit 
 				purged++
 			} else if ok {
 				t.messages += len(d.Slots) - len(d.Removed)
-				t.bytes += waitingBytes(d)
+				t.bytes += int64(d.WaitingBytes())
 				t.first, t.last = cmp.Or(t.first, d.Visible), d.Visible
 			}
 			t.more = t.messages >= limit || purged > limit
@@ -318,15 +318,6 @@ func (s *Service) tally(ctx context.Context, m *topics.Map, q meta.Range, limit 
 			return t, nil
 		}
 	}
-}
-
-// waitingBytes returns the size of the bodies that still wait in an entry.
-func waitingBytes(d *record.Delayed) (bytes int64) {
-	runs := d.Waiting()
-	for i := range runs {
-		bytes += bytesOf(d, int(runs[i].First-d.Ref.First), int(runs[i].Count))
-	}
-	return bytes
 }
 
 // samples is the number of intervals into which Estimate divides the time that it does not count.

@@ -77,7 +77,7 @@ func (d *delayedScan) addPage(page meta.Page, t *record.Topic, now queue.Millis,
 		if !ok || t.Purged(entry) {
 			continue
 		}
-		sum := delayedSum{key, entry.Visible, waitingBytes(entry)}
+		sum := delayedSum{key, entry.Visible, entry.WaitingBytes()}
 		if n := len(d.current); n > 0 && d.current[n-1].bytes+sum.bytes <= tolerance {
 			sum.bytes += d.current[n-1].bytes
 			d.current = d.current[:n-1]
@@ -90,16 +90,4 @@ func (d *delayedScan) addPage(page meta.Page, t *record.Topic, now queue.Millis,
 		d.next = ""
 		d.endedAt = now
 	}
-}
-
-// waitingBytes returns the size of an entry without the messages that were canceled, moved or promoted.
-func waitingBytes(entry *record.Delayed) uint64 {
-	if len(entry.Sizes) != len(entry.Slots) || len(entry.Removed) == len(entry.Slots) {
-		return entry.Ref.BytesOfLast(queue.Offset(len(entry.Slots) - len(entry.Removed)))
-	}
-	bytes := uint64(entry.Ref.Bytes)
-	for _, i := range entry.Removed {
-		bytes -= min(bytes, uint64(entry.Sizes[i]))
-	}
-	return bytes
 }

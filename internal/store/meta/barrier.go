@@ -10,6 +10,9 @@ import (
 // have yet, and that a failover would lose. So a caller that reports a success because of a read takes a barrier from
 // Store.Barrier before that read, and waits for it afterwards.
 //
+// For example, an append commits on the primary, and its response is lost. The retry reads the head, finds the messages
+// and reports success. If the primary fails before a standby has that commit, acknowledged messages are gone.
+//
 // The barrier of a store that shows only durable writes is nil.
 type Barrier func(context.Context) error
 
@@ -24,6 +27,8 @@ func (b Barrier) Wait(ctx context.Context) error {
 
 // ImpliesApplied reports whether a client can take the result of a request to mean that its change is applied. Besides
 // nil, that holds for NotFound and Exists, which a repeated deletion or creation returns.
+//
+// Such a result may rest on a read alone, so the transports wait for a Barrier before they respond with it.
 func ImpliesApplied(result error) bool {
 	return result == nil || queue.Is(result, queue.KindNotFound) || queue.Is(result, queue.KindExists)
 }

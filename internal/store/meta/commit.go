@@ -8,6 +8,18 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// A write that ends with KindOutcomeUnknown has taken effect, has been lost, or is still on its way. A read can prove
+// only the first: a record that lacks the write now may receive it a moment later. The helpers in this file differ in
+// what they do about that:
+//
+//	Commit   reads, and resends the same ops     for a write that the caller has prepared
+//	Update   reads, and computes the ops anew    for a change that can be applied to any version of a record
+//	Resolve  only reads                          for a write that the caller has sent itself
+//	Resend   only resends                        for a write that may take effect twice
+//
+// A version that a read has found counts only after a Barrier. One that a failed condition reports counts at once,
+// because the records on which the result of a write rests are durable.
+
 // maxAttempts bounds the writes of one Commit or Update.
 const maxAttempts = 16
 
@@ -32,8 +44,10 @@ func Commit(ctx context.Context, s Store, ops ...Op) error {
 	}
 	put, ok := ops[0].(Put)
 	if !ok {
-		return err
+		return err // only a Put leaves a version by which to recognize the write
 	}
+	// From here on, every failure returns err, the unknown outcome. The error of a read or of a resend would tell the
+	// caller that nothing has changed.
 	for attempt := 1; ; attempt++ {
 		barrier := s.Barrier()
 		current, readErr := find(ctx, s, put.Target())
@@ -48,8 +62,10 @@ func Commit(ctx context.Context, s Store, ops ...Op) error {
 		resendErr := send(ctx, s, ops)
 		failed, isFailed := AsConditionFailed(resendErr)
 		switch {
-		case resendErr == nil, isFailed && failed.Index == 0 && put.wrote(failed.Current):
+		case resendErr == nil:
 			return nil
+		case isFailed && failed.Index == 0 && put.wrote(failed.Current):
+			return nil // an earlier copy arrived between the read and the resend
 		case !queue.Is(resendErr, queue.KindOutcomeUnknown):
 			return err // the resend changed nothing, but the first attempt may have, or may still arrive
 		}
@@ -126,7 +142,8 @@ func UpdateWith[T Record](
 ) (T, error) {
 	var (
 		result T
-		// unconfirmed holds the records of the attempts with an unknown outcome, by version.
+		// unconfirmed holds the records of the attempts with an unknown outcome, by version. The last one would not
+		// be enough, because an earlier attempt can arrive late and take effect instead.
 		unconfirmed = map[Version]T{}
 		// unknownErr is the error of the last attempt with an unknown outcome.
 		unknownErr error
@@ -158,6 +175,8 @@ func UpdateWith[T Record](
 			unconfirmed[put.Version] = next
 		}
 		unknownErr = err
+		// Another attempt is safe although this write may still arrive: each write is conditional on the version that it
+		// has read, so the two cannot both replace that version.
 		return ErrStale
 	})
 	var none T
@@ -165,7 +184,7 @@ func UpdateWith[T Record](
 	case err == nil:
 		return result, nil
 	case unknownErr != nil && errors.Is(err, errExhausted):
-		return none, unknownErr
+		return none, unknownErr // Unsure would keep KindConflict, which says that nothing has changed
 	}
 	return none, queue.Unsure(err, unknownErr != nil)
 }
@@ -231,11 +250,16 @@ func (p Put) wrote(item *Item) bool { return item != nil && item.Version == p.Ve
 
 // canResend reports whether a second copy of the put can still succeed on current, and would then make the first one
 // fail.
+//
+// Only Absent and At are invalidated by the put itself. Under any other condition, the late copy could overwrite a
+// newer record. Absent holds again once the record is deleted, which is why NoResend excludes records that are consumed
+// that way.
 func (p Put) canResend(current *Item) bool {
 	_, holds := p.If.Holds(current)
 	return holds && (p.If.kind == condAbsent || p.If.kind == condVersion) && !NoResend(p)
 }
 
+// isNil reports whether r is a nil pointer. A type parameter cannot be compared with nil.
 func isNil[T Record](r T) bool {
 	var none T
 	return Record(r) == Record(none)

@@ -180,3 +180,16 @@ func (d *Delayed) Waiting() []Ref {
 	}
 	return out
 }
+
+// WaitingBytes returns the size of the bodies that are still in the entry. Without Sizes it is an estimate.
+func (d *Delayed) WaitingBytes() uint64 {
+	waiting := len(d.Slots) - len(d.Removed)
+	if waiting == 0 || len(d.Sizes) != len(d.Slots) {
+		return d.Ref.BytesOfLast(queue.Offset(waiting))
+	}
+	bytes := uint64(d.Ref.Bytes)
+	for _, i := range d.Removed {
+		bytes -= min(bytes, uint64(d.Sizes[i]))
+	}
+	return bytes
+}
