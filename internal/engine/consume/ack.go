@@ -18,7 +18,7 @@ import (
 //
 //	Ack             settles the receipts with ackGroup
 //	settleReceipts  groups the receipts by claim, and collects a result for each receipt
-//	ackRouted       has the segment's owner do the rest, if that is another server (forward.go)
+//	settleAll       is reached through the service's cursorAccess, and settles the groups in parallel
 //	settleGroup     finds the cursor record that holds a group's claim
 //	ackGroup        coalesces concurrent acks of one claim
 //	writeSettle     writes the update, and resends it if the response is lost
@@ -39,7 +39,7 @@ const maxCoalescedAcks = 40
 // The second result is an error of the whole request: NotFound for the topic or the subscription, or Invalid unless
 // there are 1 to queue.MaxReceipts receipts.
 func (s *Service) Ack(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]error, error) {
-	return s.settleReceipts(ctx, topic, subscription, receipts, s.ackGroup, true)
+	return s.settleReceipts(ctx, topic, subscription, receipts, ackGroup, true)
 }
 
 // settleFunc acknowledges, releases or extends a group's messages in one cursor record. It returns the record as it was
@@ -68,56 +68,47 @@ func (s *Service) settleReceipts(
 		return nil, err
 	}
 	if isAck {
-		s.ackRouted(ctx, groups, errs)
+		s.access.ack(ctx, groups, errs)
 	} else {
-		s.settleAll(ctx, groups, errs, f)
+		settleAll(ctx, groups, errs, f)
 	}
 
 	missing := slices.DeleteFunc(groups, func(g *receiptGroup) bool { return !g.claimMissing })
 	if len(missing) > 0 && s.retarget(ctx, topic, subscription, missing, errs) {
-		s.settleAll(ctx, missing, errs, f)
+		settleAll(ctx, missing, errs, f)
 	}
 	return errs, nil
 }
 
-// ackLocally acknowledges groups in this process, and puts the results into errs.
-func (s *Service) ackLocally(ctx context.Context, groups []*receiptGroup, errs []error) {
-	ordinary := func(groups []*receiptGroup) { s.settleAll(ctx, groups, errs, s.ackGroup) }
-	if s.pacer != nil {
-		s.ackPaced(ctx, groups, ordinary)
-	} else {
-		ordinary(groups)
-	}
-}
-
 // settleAll settles groups in parallel, and puts the results into errs.
-func (s *Service) settleAll(ctx context.Context, groups []*receiptGroup, errs []error, f settleFunc) {
+func settleAll(ctx context.Context, groups []*receiptGroup, errs []error, f settleFunc) {
 	parallel.For(len(groups), func(i int) {
-		before, settled, err := s.settleGroup(ctx, groups[i], f)
+		before, settled, err := groups[i].settleGroup(ctx, f)
 		groups[i].report(errs, before, settled, queue.Unsure(err, groups[i].unconfirmed))
 	})
 }
 
 // settleGroup applies f to each cursor record that holds messages of the group. That is usually the first record alone.
 // before is a record that had the claim, if any did.
-func (s *Service) settleGroup(
-	ctx context.Context, g *receiptGroup, f settleFunc,
+func (g *receiptGroup) settleGroup(
+	ctx context.Context, f settleFunc,
 ) (before *record.Cursor, settled []record.OffsetRange, err error) {
 	id := cursorID{g.sub.ID, g.seg.ID}
-	leafEnd := s.cache.raiseLeafEnd(id, 0)
+	leafEnd := g.s.cache.raiseLeafEnd(id, 0)
 	if g.ranges[len(g.ranges)-1].Hi <= leafEnd && !g.sub.TracksKeys() { // all of the messages have moved to leaves
-		return s.settleInLeaves(ctx, g, f, leafEnd, nil, nil)
+		return g.settleInLeaves(ctx, f, leafEnd, nil, nil)
 	}
 	before, settled, err = f(ctx, g)
 	if err != nil || before == nil || before.Leaves.End <= g.ranges[0].Lo {
 		return before, settled, err
 	}
-	return s.settleInLeaves(ctx, g, f, s.cache.raiseLeafEnd(id, before.Leaves.End), before, settled)
+	return g.settleInLeaves(ctx, f, g.s.cache.raiseLeafEnd(id, before.Leaves.End), before, settled)
 }
 
 // ackGroup is the settleFunc of an ack. Many consumers may share one claim, so requests that arrive while the claim is
 // being updated share the next update.
-func (s *Service) ackGroup(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
+func ackGroup(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
+	s := g.s
 	waiter := &ackWaiter{done: g.ranges}
 	err := s.acks.Do(ctx, claimLocation{g.key(), g.claim}, waiter, func(ctx context.Context, waiters []*ackWaiter) {
 		if len(waiters) > 1 {
@@ -130,7 +121,7 @@ func (s *Service) ackGroup(ctx context.Context, g *receiptGroup) (*record.Cursor
 			u.Done = append(u.Done, w.done...)
 		}
 		u.Done = rangeset.Union(u.Done)
-		before, _, err := s.writeSettle(ctx, g.sub, u, 0)
+		before, _, err := g.writeSettle(ctx, u, 0)
 		s.reportContention(ctx, g.m, 0, err)
 		if before != nil {
 			s.Finished(g.sub, rangeset.CountOverlap(before.Claims[g.claim].Parts, u.Done), 0)
@@ -154,20 +145,20 @@ func (s *Service) ackGroup(ctx context.Context, g *receiptGroup) (*record.Cursor
 //
 // If the response is lost, the update is sent again. That is safe: acks and extensions are idempotent, and a second
 // release finds nothing to release. unknown then reports that before may already show the effect of an earlier attempt.
-func (s *Service) writeSettle(
-	ctx context.Context, sub *record.Subscription, u record.AckUpdate, dueAt queue.Millis,
+func (g *receiptGroup) writeSettle(
+	ctx context.Context, u record.AckUpdate, dueAt queue.Millis,
 ) (before *record.Cursor, unknown bool, err error) {
 	for attempt := 0; ; attempt++ {
 		var res meta.Result
 		if dueAt == 0 || u.Leaf == "" {
-			res, err = s.Meta.Apply(ctx, u)
+			res, err = g.s.Meta.Apply(ctx, u)
 		} else {
-			res, err = s.applyWithLeafDue(ctx, u, dueAt)
+			res, err = g.applyWithLeafDue(ctx, u, dueAt)
 		}
 		if err == nil {
 			before, _ = res.Before.(*record.Cursor)
 			after, _ := res.Item.Record.(*record.Cursor)
-			s.Cursors.SplitOrPrune(ctx, sub, before, after)
+			g.s.Cursors.SplitOrPrune(ctx, g.sub, before, after)
 			return before, unknown, nil
 		}
 		if failed, ok := meta.AsConditionFailed(err); ok {
@@ -207,6 +198,7 @@ type ackWaiter struct {
 
 // receiptGroup is the receipts of one request that belong to one claim.
 type receiptGroup struct {
+	s     *Service
 	m     *topics.Map
 	sub   *record.Subscription
 	seg   *record.Segment
@@ -279,7 +271,7 @@ func (s *Service) groupReceipts(
 				unknownSegment = true
 				continue
 			}
-			g = &receiptGroup{m: m, sub: sub, seg: seg, claim: r.Claim}
+			g = &receiptGroup{s: s, m: m, sub: sub, seg: seg, claim: r.Claim}
 			if n := len(receipts); i == 0 { // usually all receipts belong to one claim
 				g.receipts, g.positions = make([]queue.Receipt, 0, n), make([]int, 0, n)
 			}

@@ -42,7 +42,7 @@ func (s *Service) setExpiry(ctx context.Context, topic, subscription string, rec
 		if slices.ContainsFunc(g.inLeaf.Parts, func(p record.Part) bool { return p.Expires > until }) {
 			dueAt = until // the leaf becomes due earlier than it was
 		}
-		before, _, err := s.writeSettle(ctx, g.sub, u, dueAt)
+		before, _, err := g.writeSettle(ctx, u, dueAt)
 		// Reporting purged messages as lost tells the consumer to stop working on them.
 		return before, g.notTruncated(cursors.HeldBy(before, g.claim)), err
 	})

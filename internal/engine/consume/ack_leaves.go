@@ -15,11 +15,11 @@ import (
 //
 // The first record marks messages as done when it moves them to a leaf. So what it says about a message below leafEnd
 // counts only if it still holds the message in a claim, or if no leaf has the message.
-func (s *Service) settleInLeaves(
-	ctx context.Context, g *receiptGroup, f settleFunc, leafEnd queue.Offset, before *record.Cursor, settledInFirst []record.OffsetRange,
+func (g *receiptGroup) settleInLeaves(
+	ctx context.Context, f settleFunc, leafEnd queue.Offset, before *record.Cursor, settledInFirst []record.OffsetRange,
 ) (*record.Cursor, []record.OffsetRange, error) {
 	firstApplied := before != nil
-	barrier, needsBarrier := s.Meta.Barrier(), false
+	barrier, needsBarrier := g.s.Meta.Barrier(), false
 	belowEnd, heldInFirst := []record.OffsetRange{{Lo: 0, Hi: leafEnd}}, cursors.HeldBy(before, g.claim)
 	settledInFirst = rangeset.Union(settledInFirst)
 	settled := append(rangeset.Subtract(settledInFirst, belowEnd), rangeset.Intersect(settledInFirst, heldInFirst)...)
@@ -30,7 +30,7 @@ func (s *Service) settleInLeaves(
 				Op: "settle claim", Subject: string(g.seg.ID), Kind: queue.KindThrottled, Message: "too many consumers at once",
 			}
 		}
-		leaf, covered, err := s.Cursors.FindLeaf(ctx, g.cursor(), pending[0], leafEnd)
+		leaf, covered, err := g.s.Cursors.FindLeaf(ctx, g.cursor(), pending[0], leafEnd)
 		if err != nil {
 			return before, settled, err
 		}
@@ -85,9 +85,9 @@ func (g *receiptGroup) cursor() cursors.LeafSearch {
 }
 
 // applyWithLeafDue writes an update of a leaf and, in the same transaction, marks the leaf as due at the given time.
-func (s *Service) applyWithLeafDue(ctx context.Context, u record.AckUpdate, at queue.Millis) (meta.Result, error) {
+func (g *receiptGroup) applyWithLeafDue(ctx context.Context, u record.AckUpdate, at queue.Millis) (meta.Result, error) {
 	leaf := &record.Cursor{Subscription: u.Subscription, Segment: u.Segment, Leaf: u.Leaf}
-	results, err := s.Meta.Transact(ctx, []meta.Op{u, s.Cursors.PutLeafDue(leaf, at)})
+	results, err := g.s.Meta.Transact(ctx, []meta.Op{u, g.s.Cursors.PutLeafDue(leaf, at)})
 	if err != nil {
 		return meta.Result{}, err
 	}

@@ -32,8 +32,9 @@ func (s *Service) CurrentReceipt(
 	if seg == nil {
 		return receipt, false, barrier.Wait(ctx)
 	}
+	g := &receiptGroup{s: s, m: m, sub: sub, seg: seg}
 	for range cursors.MaxAttempts {
-		cur, err := s.readRecordOf(ctx, &receiptGroup{m: m, sub: sub, seg: seg}, id.Offset)
+		cur, err := g.readRecordOf(ctx, id.Offset)
 		if err != nil {
 			return receipt, false, err
 		}
@@ -63,12 +64,12 @@ func (s *Service) CurrentReceipt(
 }
 
 // readRecordOf reads the cursor record that is responsible for an offset. It returns nil if there is none.
-func (s *Service) readRecordOf(ctx context.Context, g *receiptGroup, off queue.Offset) (*record.Cursor, error) {
-	cur, err := s.Cursors.Read(ctx, record.CursorKey(g.sub.ID, g.seg.ID))
+func (g *receiptGroup) readRecordOf(ctx context.Context, off queue.Offset) (*record.Cursor, error) {
+	cur, err := g.s.Cursors.Read(ctx, record.CursorKey(g.sub.ID, g.seg.ID))
 	if err != nil || cur == nil || off >= cur.Leaves.End || !cur.IsDone(off) {
 		return cur, err
 	}
-	leaf, _, err := s.Cursors.FindLeaf(ctx, g.cursor(), record.OffsetRange{Lo: off, Hi: off + 1}, cur.Leaves.End)
+	leaf, _, err := g.s.Cursors.FindLeaf(ctx, g.cursor(), record.OffsetRange{Lo: off, Hi: off + 1}, cur.Leaves.End)
 	return leaf, err
 }
 

@@ -35,12 +35,12 @@ func (s *Service) Release(ctx context.Context, topic, subscription string, recei
 			return cur, nil, err
 		}
 		if opts.DeadLetter || !opts.Uncounted && g.sub.Exhausted(cur.Claims[g.claim].Attempt) {
-			before, moved, err := s.releaseToDeadLetter(ctx, g, cur, &opts)
+			before, moved, err := g.releaseToDeadLetter(ctx, cur, &opts)
 			if opts.DeadLetter || !queue.Is(err, queue.KindNotFound) && !queue.Is(err, queue.KindSealed) {
 				return before, moved, err
 			}
 		}
-		return s.releaseForRetry(ctx, g, cur, &opts)
+		return g.releaseForRetry(ctx, cur, &opts)
 	})
 }
 
@@ -70,8 +70,8 @@ func (o *ReleaseOptions) reasonFor(claim record.Claim) string {
 
 // releaseForRetry turns a group's messages into retries. cur is the record that the caller read. Its results are those
 // of a settleFunc.
-func (s *Service) releaseForRetry(
-	ctx context.Context, g *receiptGroup, cur *record.Cursor, opts *ReleaseOptions,
+func (g *receiptGroup) releaseForRetry(
+	ctx context.Context, cur *record.Cursor, opts *ReleaseOptions,
 ) (*record.Cursor, []record.OffsetRange, error) {
 	claim, held := cur.Claims[g.claim], cursors.HeldBy(cur, g.claim)
 	delay := opts.Delay
@@ -79,22 +79,22 @@ func (s *Service) releaseForRetry(
 		delay = g.sub.RetryDelay(claim.Attempt)
 	}
 	retry := record.Retry{
-		Attempts: claim.Attempt, Reason: opts.reasonFor(claim), NotBefore: s.Clock.Millis().Add(delay), FirstDelivered: claim.FirstDelivered,
+		Attempts: claim.Attempt, Reason: opts.reasonFor(claim), NotBefore: g.s.Clock.Millis().Add(delay), FirstDelivered: claim.FirstDelivered,
 	}
 	if opts.Uncounted {
 		retry.Attempts--
 	}
-	before, unknown, err := s.writeSettle(ctx, g.sub, g.releaseUpdate(retry), max(retry.NotBefore, 1))
+	before, unknown, err := g.writeSettle(ctx, g.releaseUpdate(retry), max(retry.NotBefore, 1))
 	if !unknown && queue.Is(err, queue.KindTooLarge) && retry.Reason != "" {
 		retry.Reason = "" // the reason does not fit into the record, and the release matters more
-		before, unknown, err = s.writeSettle(ctx, g.sub, g.releaseUpdate(retry), max(retry.NotBefore, 1))
+		before, unknown, err = g.writeSettle(ctx, g.releaseUpdate(retry), max(retry.NotBefore, 1))
 	}
 	if err != nil {
 		return cur, nil, err
 	}
-	if delay <= longpoll.MaxPollInterval || s.polls.waitsForCapacity(g.sub.ID) {
+	if delay <= longpoll.MaxPollInterval || g.s.polls.waitsForCapacity(g.sub.ID) {
 		// Long polls must learn when to wake. They find longer delays by their periodic polls.
-		s.Hub.Signal(g.m.ID())
+		g.s.Hub.Signal(g.m.ID())
 	}
 	if unknown {
 		// Whatever the claim held and no longer holds has been released: by an earlier attempt, or by the claim's
@@ -140,15 +140,15 @@ func newerIfSplit(found, newer *record.Cursor) *record.Cursor {
 
 // releaseToDeadLetter moves a group's messages to the dead-letter topic, in as many transactions as that takes.
 // Messages that have expired are marked as done without being moved. Its results are those of a settleFunc.
-func (s *Service) releaseToDeadLetter(
-	ctx context.Context, g *receiptGroup, cur *record.Cursor, opts *ReleaseOptions,
+func (g *receiptGroup) releaseToDeadLetter(
+	ctx context.Context, cur *record.Cursor, opts *ReleaseOptions,
 ) (*record.Cursor, []record.OffsetRange, error) {
 	reason := cmp.Or(opts.reasonFor(cur.Claims[g.claim]), move.ReasonMaxDeliveries)
 	if opts.DeadLetter {
 		reason = cmp.Or(opts.Reason, move.ReasonRejected)
 	}
-	trace := s.storableStackTrace(ctx, opts.StackTrace)
-	v := s.Views.NewView(g.m, g.seg, s.Clock.Millis())
+	trace := g.s.storableStackTrace(ctx, opts.StackTrace)
+	v := g.s.Views.NewView(g.m, g.seg, g.s.Clock.Millis())
 	from := move.Source{Map: g.m, Subscription: g.sub, Segment: g.seg, Cursor: g.key(), View: v}
 	u := g.newUpdate()
 	plan := func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
@@ -169,14 +169,14 @@ func (s *Service) releaseToDeadLetter(
 		}
 		return u, msgs, nil
 	}
-	after, err := s.deadLetter(ctx, from, cur, plan, func() { g.released = append(g.released, u.Done...) })
+	after, err := g.s.deadLetter(ctx, from, cur, plan, func() { g.released = append(g.released, u.Done...) })
 	if err != nil {
 		return cur, nil, err
 	}
 	if cursors.RoundRobin(g.sub) {
-		s.Cursors.SplitOrPrune(ctx, g.sub, cur, after) // otherwise the key would wait until the claim's expiry time
+		g.s.Cursors.SplitOrPrune(ctx, g.sub, cur, after) // otherwise the key would wait until the claim's expiry time
 	}
-	s.wakeBlockedPolls(g.m, g.sub)
+	g.s.wakeBlockedPolls(g.m, g.sub)
 	return newerIfSplit(cur, after), rangeset.Intersect(cursors.HeldBy(cur, g.claim), cursors.DoneIn(after)), nil
 }
 

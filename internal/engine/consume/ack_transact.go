@@ -24,7 +24,7 @@ type Undelivered struct{ Dropped, DeadLettered, Duplicates int }
 //   - CodeClaimLost: the claim no longer holds the messages.
 //   - TooLarge: the messages are in several cursor records. Pass fewer receipts.
 //   - Those of transact. After OutcomeUnknown it is safe to repeat the call, or to release the messages.
-func (s *Service) AckInTransaction(
+func (s *TriggerService) AckInTransaction(
 	ctx context.Context, m *topics.Map, sub *record.Subscription, receipts []queue.Receipt, undelivered Undelivered,
 	transact func(ack meta.Op) ([]meta.Result, error),
 ) error {
@@ -41,45 +41,45 @@ func (s *Service) AckInTransaction(
 		ack.Done, ack.All = g.ranges, true
 		results, err := transact(ack)
 		if err == nil {
-			s.onAcked(ctx, g, results[0], undelivered)
+			g.onAcked(ctx, results[0], undelivered)
 			return nil
 		}
 		failed, ok := meta.AsConditionFailed(err)
 		if ackFailed := ok && failed.Index == 0; !ackFailed && !queue.Is(err, queue.KindOutcomeUnknown) {
 			return err
 		}
-		if done, err := s.locateClaim(ctx, g); done || err != nil {
+		if done, err := g.locateClaim(ctx); done || err != nil {
 			return err
 		}
 	}
 	return &queue.Error{Op: "settle claim", Subject: string(g.seg.ID), Kind: queue.KindOutcomeUnknown, Message: "the store did not confirm the write"}
 }
 
-func (s *Service) onAcked(ctx context.Context, g *receiptGroup, result meta.Result, undelivered Undelivered) {
+func (g *receiptGroup) onAcked(ctx context.Context, result meta.Result, undelivered Undelivered) {
 	before, _ := result.Before.(*record.Cursor)
 	after, _ := result.Item.Record.(*record.Cursor)
-	s.Cursors.SplitOrPrune(ctx, g.sub, before, after)
+	g.s.Cursors.SplitOrPrune(ctx, g.sub, before, after)
 	acked := 0
 	for _, r := range g.ranges {
 		acked += r.Len()
 	}
-	s.Finished(g.sub, acked-undelivered.Dropped-undelivered.DeadLettered, undelivered.DeadLettered)
-	if undelivered.DeadLettered > 0 && s.DeadLettered != nil {
-		s.DeadLettered(undelivered.DeadLettered)
+	g.s.Finished(g.sub, acked-undelivered.Dropped-undelivered.DeadLettered, undelivered.DeadLettered)
+	if undelivered.DeadLettered > 0 && g.s.DeadLettered != nil {
+		g.s.DeadLettered(undelivered.DeadLettered)
 	}
-	if undelivered.Dropped > 0 && s.Dropped != nil {
-		s.Dropped(nil, uint64(undelivered.Dropped))
+	if undelivered.Dropped > 0 && g.s.Dropped != nil {
+		g.s.Dropped(nil, uint64(undelivered.Dropped))
 	}
-	if undelivered.Duplicates > 0 && s.Deduplicated != nil {
-		s.Deduplicated(g.sub, undelivered.Duplicates)
+	if undelivered.Duplicates > 0 && g.s.Deduplicated != nil {
+		g.s.Deduplicated(g.sub, undelivered.Duplicates)
 	}
-	s.wakeBlockedPolls(g.m, g.sub)
+	g.s.wakeBlockedPolls(g.m, g.sub)
 }
 
 // locateClaim points g to the cursor record that holds its messages, or reports that they are all done.
-func (s *Service) locateClaim(ctx context.Context, g *receiptGroup) (done bool, _ error) {
-	barrier, first := s.Meta.Barrier(), g.ranges[0].Lo
-	cur, err := s.readRecordOf(ctx, g, first)
+func (g *receiptGroup) locateClaim(ctx context.Context) (done bool, _ error) {
+	barrier, first := g.s.Meta.Barrier(), g.ranges[0].Lo
+	cur, err := g.readRecordOf(ctx, first)
 	switch {
 	case err != nil:
 		return false, err

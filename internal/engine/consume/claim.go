@@ -1,18 +1,12 @@
 package consume
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/longpoll"
-	"github.com/spillway-mq/spillway/internal/engine/move"
-	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -20,26 +14,21 @@ import (
 
 // This file is the path of a claim, in call order:
 //
-//	Claim          polls until there are messages or the wait is over
-//	poll           makes one pass over the topic, and delivers what it claimed
-//	scanTopic      promotes delayed messages, and chooses the segments to scan
-//	scanSegments   visits the segments in turn
-//	claimRouted    has the segment's owner run claimInTurn, if that is another server (forward.go)
-//	claimInTurn    joins the queue of requests for a segment's cursor (doc.go compares the ways to the store)
-//	claimTogether  forms a group of the requests that are waiting for one cursor, and applies rate limits
-//	claimSegment   claims for the group from the cursor's overflow records (leaves), then from its first record
-//	readCandidate  reads the cursor's first record, and the head or a page
-//	claimRecord    plans an update of one record, and plans again after a conflict
-//	plan           selects the messages for one request
-//	writePlan      writes the update
-//	deliver        reads the bodies, after the cursor is free for the next group
+//	Claim         makes attempts until there are messages or the wait is over
+//	attempt       makes a pass over the topic, and delivers what it claimed
+//	scanSegments  visits the segments in turn
+//	claimSegment  claims from one segment, while no other request of this process does
+//	read          1. reads the cursor, and the refs behind it
+//	claimRecord   repeats the next two steps after a conflict
+//	plan          2. selects messages
+//	write         3. records them as claimed, with a conditional update of the cursor
+//	deliver       4. reads the bodies, after the cursor is free for the next request
 //
-// The state is in three types: claimRequest, claimPass (both in claim_pass.go) and claimGroup (claim_group.go).
+// Nothing here depends on an optional feature. Those attach at the seams that doc.go lists.
 
 // Claim returns messages of a subscription and hides them from other consumers for the visibility timeout. It scans the
-// topic's segments, starting at a random one, until the request's limits are reached. If no message is available, or
-// only a rate limit or the in-flight limit holds messages back, it waits up to in.Wait. An empty result is not an
-// error.
+// topic's segments, starting at a random one, until the request's limits are reached. If no message can be delivered now,
+// it waits up to in.Wait. An empty result is not an error.
 //
 // A message whose payload is missing or damaged is not delivered, and affects no other message. It is retried after a
 // delay, and each attempt counts as a delivery, so it eventually reaches the dead-letter topic.
@@ -48,253 +37,71 @@ import (
 // Throttled with CodeTooManyInFlight if only the in-flight limit holds messages back; Canceled if ctx ends, in which
 // case nothing stays claimed; a store's error if nothing could be claimed from another segment.
 func (s *Service) Claim(ctx context.Context, in ClaimRequest) (Claimed, error) {
-	req, err := s.newClaimRequest(&in)
+	poll, err := s.newLongPoll(ctx, &in)
 	if err != nil {
 		return Claimed{}, err
 	}
-	acks := newPiggybackedAcks(in.Ack) // only the first poll carries them
-	var acked []error
-	wait := &longPoll{Timer: longpoll.NewTimer(ctx, s.Clock, s.Hub, in.Wait), s: s}
-	wait.EndEarly = in.EndWait
-	defer wait.leaveGroup(0)
-	origin := pollOrigin{began: s.Clock.Millis()}
+	defer poll.close()
 	for {
-		m, sub, err := s.openFor(ctx, &req)
-		if err != nil {
-			return Claimed{}, err
+		if err := poll.open(ctx); err != nil {
+			return poll.abort(err)
 		}
-		if in.EndIfReplaced && origin.replacedBy(sub) {
-			return Claimed{Acked: acked}, nil
-		}
-		s.Presence.NoteRequest(sub.ID, in.Consumer)
-		signal, unsubscribe := s.Hub.Wait(m.ID()) // before the poll, so that no signal is missed
-		pass, deliveries, err := s.poll(ctx, &req, m, sub, acks, wait)
-		empty, failed := len(deliveries) == 0, err != nil && !isTooManyInFlight(err)
-
-		if acks != nil {
-			pending := acks.pending()
-			acked = s.finishAcks(ctx, &req, acks)
-			acks = nil
-			if pending && empty && !failed {
-				unsubscribe()
-				continue // the messages that were just acknowledged may have been blocking others
-			}
-		}
-
-		if pass.superseded && empty && !failed {
-			unsubscribe()
-			continue // the next pass opens the subscription as it is now
-		}
-
-		end := err == nil && empty && !pass.paused() && pass.atEnd(ctx)
-		if !empty || failed || end || wait.Expired() {
-			unsubscribe()
-			if empty && err == nil {
-				s.Presence.NoteEmptyPoll(sub.ID, in.Consumer)
-			}
-			return Claimed{
-				Deliveries: deliveries, Subscription: pass.sub.ID, Next: pass.nextDue, Acked: acked, End: end,
-				Paused: empty && pass.paused(),
-				More:   empty && !end && (pass.SkipLimitReached() || req.selector != nil && pass.advanced),
-
-				DeliveryInterval: ratelimit.DeliveryInterval(pass.sub),
-			}, err
-		}
-		if pass.SkipLimitReached() {
-			unsubscribe()
-			continue // there are more messages behind those that the filter skipped
-		}
-		handed := wait.sleepInGroup(ctx, pass, signal, isTooManyInFlight(err))
-		unsubscribe()
-		if handed != nil {
-			s.Presence.NoteRequest(sub.ID, in.Consumer)
-			if deliveries, err := handed.deliver(ctx); len(deliveries) > 0 || err != nil {
-				return Claimed{Deliveries: deliveries, Subscription: handed.sub.ID, Next: handed.nextDue, Acked: acked}, err
-			}
-		}
-		if ctx.Err() != nil {
-			return Claimed{}, meta.Canceled(ctx, "claim")
+		pass, deliveries, err := poll.attempt(ctx)
+		if result, done, err := poll.respondOrWait(ctx, pass, deliveries, err); done {
+			return result, err
 		}
 	}
 }
 
-// poll makes a pass over the topic and reads the bodies of the messages that it claimed. If none of them is readable it
-// makes a second pass. It always returns the last pass, even with an error.
-func (s *Service) poll(
-	ctx context.Context, req *claimRequest, m *topics.Map, sub *record.Subscription, acks *piggybackedAcks, wait *longPoll,
-) (*claimPass, []logview.Delivery, error) {
+// attempt makes a pass over the topic and reads the bodies of the messages that it claimed. It always returns its last
+// pass, even with an error.
+func (p *longPoll) attempt(ctx context.Context) (*claimPass, []logview.Delivery, error) {
 	var pass *claimPass
-	for range 2 {
-		pass = s.newClaimPass(req, m, sub, acks)
-		pass.signaled = wait.Signaled
-		pass.scanTopic(ctx)
-		if pass.staleMap && !pass.superseded && len(pass.claims) == 0 { // the messages may be in segments that the map lacks
-			if refreshed, err := s.Topics.Refresh(ctx, pass.m); err == nil {
-				pass.m = refreshed
-				pass.scanTopic(ctx)
-			}
-		}
+	for range 2 { // if no body is readable, an empty response would hide the healthy messages behind them
+		pass = p.newPass()
+		pass.scanTopic(ctx) // calls scanSegments
 		if len(pass.claims) == 0 {
 			break
 		}
-		wait.leaveGroup(WakeFanOut)
+		p.leaveGroup(WakeFanOut) // other long polls can claim while this one reads
 		if deliveries, err := pass.deliver(ctx); len(deliveries) > 0 || err != nil {
 			return pass, deliveries, err
 		}
 	}
-	switch {
-	case ctx.Err() != nil:
-		return pass, nil, meta.Canceled(ctx, "claim")
-	case pass.err != nil:
-		return pass, nil, pass.err
-	case len(pass.claims) == 0 && pass.atInFlightLimit:
-		return pass, nil, tooManyInFlight(pass.sub)
-	}
-	return pass, nil, nil
+	return pass, nil, pass.emptyError(ctx)
 }
 
-// scanTopic promotes delayed messages that are due, and claims from the topic's segments.
-func (c *claimPass) scanTopic(ctx context.Context) {
-	c.noteRateLimit(c.s.Rates.EmptyUntil(c.sub, ratelimit.Total, c.now))
-	if c.atRateLimit || c.paused() {
-		return
-	}
-	if c.m.Topic.NeedsPromotion(c.now) {
-		c.promoteDelayed(ctx)
-	}
-	c.s.Cursors.LoadDrained(c.sub)
-	// The loop repeats only for a subscription that reads archived segments, which it sees a few at a time.
-	for more := true; more && !c.superseded && len(c.claims) == 0 && ctx.Err() == nil; more = c.recordDrained(ctx) {
-		m, sub, err := c.m.ViewFor(ctx, c.sub)
-		if err != nil {
-			c.fail(err)
-			return
-		}
-		c.m, c.sub = m, sub
-		if sub.TracksKeys() {
-			c.scanInKeyOrder(ctx)
-		} else {
-			c.scanSegments(ctx, m.Segments)
-		}
-	}
-}
-
-// scanSegments claims from one segment after another, and reports whether the response has capacity left. A segment
-// that fails does not stop the scan.
+// scanSegments claims from one segment after another, and reports whether the pass should continue. A segment that fails
+// does not stop the scan.
 func (c *claimPass) scanSegments(ctx context.Context, segs []*record.Segment) bool {
-	s := c.s
-	first, width := c.startSegment(segs), 1
-	for i := 0; i < len(segs); {
-		var wave []*candidate
-		for ; i < len(segs) && len(wave) < width; i++ {
-			if seg := segs[(first+i)%len(segs)]; !s.Cursors.IsDrained(c.sub, seg) && c.req.selector.admitsSegment(seg.ID) {
-				wave = append(wave, &candidate{seg: seg, owner: c.remoteOwner(seg)})
-			}
+	for cand := range c.candidates(ctx, segs) {
+		if c.finished() || ctx.Err() != nil {
+			return false
 		}
-		if len(wave) > 1 {
-			parallel.For(len(wave), func(j int) {
-				if wave[j].owner == "" {
-					wave[j].err = s.readCandidate(ctx, c.m, c.sub, c.now, wave[j])
-				}
-			})
+		err := cand.err
+		if err == nil {
+			err = c.s.access.claim(ctx, c, cand) // waits for the cursor, and calls claimSegment
 		}
-		claimsBefore := len(c.claims)
-		for _, cand := range wave {
-			if c.Satisfied() || c.atRateLimit || ctx.Err() != nil {
-				return false
-			}
-			if cand.err != nil {
-				c.fail(cand.err)
-				continue
-			}
-			err := c.claimRouted(ctx, cand)
-			if errors.Is(err, errSubscriptionMoved) {
-				c.superseded = true
-				return false
-			}
-			c.fail(err)
+		if errors.Is(err, errSubscriptionMoved) {
+			c.superseded = true
+			return false
 		}
-		// While segments are empty, read more of them at once, so that a topic with many segments is quick to poll.
-		// After a segment with messages, read the next one alone, because it may not be needed. Passes that have waited
-		// for a paced cursor continue together, and share their reads instead.
-		width = min(2*width, parallel.Limit)
-		if len(c.claims) > claimsBefore || c.waited {
-			width = 1
-		}
+		c.fail(err)
 	}
 	return true
 }
 
-// claimInTurn claims from one segment. Requests that arrive while its cursor is being updated wait here, and share the
-// next update.
-func (c *claimPass) claimInTurn(ctx context.Context, cand *candidate) (err error) {
-	waiter := &claimWaiter{pass: c, cand: cand}
-	switch s := c.s; {
-	case c.req.selector.span() != nil: // it reads other leaves than a group would, so it competes like another process
-		s.claimTogether(ctx, []*claimWaiter{waiter}, nil)
-	case s.pacer != nil:
-		err = c.claimPaced(ctx, waiter)
-	default:
-		err = s.claims.Do(ctx, cursorID{c.sub.ID, cand.seg.ID}, waiter, func(ctx context.Context, waiters []*claimWaiter) {
-			s.claimTogether(ctx, waiters, nil)
-		})
-	}
-	if err != nil {
-		return meta.Canceled(ctx, "claim")
-	}
-	return waiter.err
-}
-
-// claimTogether claims from one segment for all requests that are waiting for its cursor, and adds the acks of other
-// requests to the update. No other request of this process claims from the cursor meanwhile. It returns the cursor as
-// it left it, and whether it wrote a plan.
-func (s *Service) claimTogether(ctx context.Context, waiters []*claimWaiter, acks []*piggybackedAcks) (_ *candidate, wrote bool) {
-	first := waiters[0]
-	cand := first.cand
-	for _, w := range waiters {
-		w.pass.restoreIsolation(cand.seg.ID)
-	}
-	if len(waiters) == 1 && first.pass.acks == nil && len(acks) == 0 {
-		g := singleGroup(first.pass)
-		first.err = g.claimWithinRate(ctx, cand)
-		s.reportContention(ctx, g.m, g.conflicts, first.err)
-		first.pass.noteEnd(cand)
-		return cand, g.wrote
-	}
-
-	if len(waiters)+len(acks) > 1 {
-		cand = &candidate{seg: cand.seg} // what the request read while it waited predates the last update
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, coalescedTimeout)
-		defer cancel()
-	}
-	g := coalescedGroup(waiters, acks)
-	err := g.claimWithinRate(ctx, cand)
-	err = cmp.Or(err, g.err)
-	s.reportContention(ctx, g.m, g.conflicts, err)
-	g.reportTo(waiters, err)
-	for _, w := range waiters {
-		w.pass.noteEnd(cand)
-	}
-	return cand, g.wrote
-}
-
-// claimSegment claims from one segment: first from the cursor's leaves, if it has any, and then from its first record.
-// The common case is a cursor without leaves, one call of claimRecord, and one iteration.
+// claimSegment claims from one segment for the requests that were waiting for its cursor. A cursor is usually one record,
+// and then the loop runs once and only claimRecord has work to do. A large cursor also has leaves, which hold the older
+// messages and therefore come first.
 func (g *claimGroup) claimSegment(ctx context.Context, cand *candidate) error {
-	s := g.s
-	if cand.view == nil {
-		if err := s.readCandidate(ctx, g.m, g.sub, g.now, cand); err != nil {
+	if cand.view == nil { // unless it was read together with other segments
+		if err := cand.read(ctx, g.s, g.m, g.sub, g.now); err != nil {
 			return err
 		}
 	}
-	if err := g.repairIfAhead(ctx, cand); err != nil {
+	if ready, err := g.prepareSegment(ctx, cand); !ready {
 		return err
-	}
-	if cursors.RoundRobin(g.sub) {
-		if open, err := g.readAncestors(ctx, cand); !open {
-			return err
-		}
 	}
 	for range cursors.MaxAttempts {
 		wanted := g.MessagesLeft
@@ -306,28 +113,10 @@ func (g *claimGroup) claimSegment(ctx context.Context, cand *candidate) error {
 		if cand.cur, err = g.claimRecord(ctx, cand); err != nil {
 			return err
 		}
-
-		if cand.scanTruncated && cursors.RoundRobin(g.sub) {
-			// Split now, while this process has cached the keys of the messages that it skipped.
-			cand.cur, g.now, err = s.Cursors.SplitFirstRecord(ctx, g.sub, cand.view, cand.cur, g.now)
-			if err != nil {
-				return err
-			}
+		if done, err := g.returnToLeaves(ctx, cand, leavesHaveMore); done {
+			return err
 		}
-		if g.fifo() && leavesHaveMore && g.Satisfied() {
-			s.cache.leavesFirst.Add(cursorID{g.sub.ID, cand.seg.ID}, struct{}{})
-		}
-		// Return to the leaves if the first record did not use the capacity that was reserved for it, or if a FIFO
-		// claim has just moved groups to leaves.
-		if (leavesHaveMore || g.fifo() && cand.scanTruncated) && !g.Satisfied() {
-			if _, err := g.claimLeaves(ctx, cand, false); err != nil {
-				return err
-			}
-			if err := s.flushLeafClaims(ctx, cand); err != nil || !g.fifo() {
-				return err
-			}
-		}
-		// Repeat only if the scan stopped early without claiming anything.
+		// A scan that stopped at one of its limits without claiming anything has not shown that the segment is empty.
 		if !cand.scanTruncated || g.MessagesLeft < wanted || g.SkipLimitReached() {
 			return nil
 		}
@@ -335,13 +124,14 @@ func (g *claimGroup) claimSegment(ctx context.Context, cand *candidate) error {
 	return nil
 }
 
-// readCandidate reads the first record of a segment's cursor, and the refs at which a claim would start.
-func (s *Service) readCandidate(ctx context.Context, m *topics.Map, sub *record.Subscription, now queue.Millis, cand *candidate) (err error) {
+// read reads the first record of the segment's cursor, and the refs at which a claim would start. The cursor comes first,
+// because it says whether those refs are in the head or in a page, and because a head that is read later cannot be behind it.
+func (cand *candidate) read(ctx context.Context, s *Service, m *topics.Map, sub *record.Subscription, now queue.Millis) (err error) {
 	if cand.cur, err = s.Cursors.Read(ctx, record.CursorKey(sub.ID, cand.seg.ID)); err != nil {
 		return err
 	}
 	cand.view = s.Views.NewView(m, cand.seg, now).ForReader(sub.Name)
-	if cand.cur == nil {
+	if cand.cur == nil { // the first claim that takes messages creates it, so that an empty poll writes nothing
 		err = cand.view.LoadHead(ctx)
 		cand.ahead = cand.view.IsBeyondHead(sub.Cut[cand.seg.ID])
 		return err
@@ -354,21 +144,23 @@ func (s *Service) readCandidate(ctx context.Context, m *topics.Map, sub *record.
 	return err
 }
 
+// immediateRetries is how often a conflict is retried without a delay. The failed update has returned the current record, so
+// the next attempt is cheap and usually succeeds.
+const immediateRetries = 3
+
 // claimRecord claims from the cursor record cand.cur and returns its new state, or nil for a leaf that no longer
 // exists.
 func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.Cursor, error) {
 	cur, err := g.deadLetterExhausted(ctx, cand)
 	g.fail(err) // messages that cannot be moved now stay in the cursor, and others are still claimed
 	for attempt := range cursors.MaxAttempts {
-		if cur == nil && cand.cur != nil && cand.cur.Leaf != "" {
+		if cur == nil && cand.isLeaf() {
 			return nil, nil // the leaf was deleted, so all of its messages are done
 		}
-		cand.allowance.Reset()
-		p, err := g.plan(ctx, cand, cur)
+		p, err := g.plan(ctx, cand, cur) // the plan below, for each request of the group
 		if err != nil {
 			return cur, err
 		}
-		p.update.LeafClaims = cand.leafClaims
 		p.stampLastClaim(g.now)
 		if !p.hasChanges() {
 			g.noteFindings(p)
@@ -376,30 +168,21 @@ func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.
 		}
 
 		var written bool
-		if cur, written, err = g.s.writePlan(ctx, p); err != nil {
+		if cur, written, err = g.write(ctx, p); err != nil {
 			return cur, err
 		}
 		if !written { // another process changed the record, so plan again from its current state
-			if g.sub.RateLimit.IsSet() {
-				return cur, errTokensTaken // all processes wake for the same token, so the bucket has probably changed too
-			}
 			g.conflicts++
-			if attempt > 2 && !cursors.WaitToRetry(ctx, attempt-2) {
+			if attempt >= immediateRetries && !cursors.WaitToRetry(ctx, attempt-immediateRetries+1) {
 				return cur, meta.Canceled(ctx, "claim")
 			}
 			continue
 		}
 
-		cand.leafClaims = 0
-		cand.allowance.Commit()
 		p.cur = cur
 		g.accept(p)
 		g.noteFindings(p)
-		if g.sub.TracksKeys() { // blocked messages may have to move to leaves before the next scan
-			cand.scanTruncated = p.scanTruncated
-			return cur, nil
-		}
-		if !p.scanTruncated || g.MessagesLeft <= 0 || g.SkipLimitReached() {
+		if !g.scansAgain(p) {
 			return cur, nil
 		}
 	}
@@ -408,17 +191,11 @@ func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.
 	}
 }
 
-// plan plans what the request claims from the record cur, within a budget. cur is nil if the cursor does not exist yet.
-//
-// With ordering by key, a message is selected only if no message of its key is in flight and no earlier one was left
-// behind. A plan therefore always has the first unfinished messages of a key. Of two plans for the same key only one
-// can be written, because both consume the same part of the cursor.
-func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Cursor, b cursors.Budget) (*plan, error) {
-	p := &plan{
-		Budget: b, pass: c, sub: c.sub, seg: cand.seg, view: cand.view, cur: cur, allowance: cand.allowance,
-		inFlightElsewhere: cand.inFlightElsewhere, ancestors: cand.ancestors, aheadOfLeaf: cand.aheadOfLeaf,
-		update: record.ClaimUpdate{Subscription: c.sub.ID, Segment: cand.seg.ID},
-	}
+// plan selects the messages that one request claims from the record cur, within a budget. They come from two sources: the
+// record's entries that are due again, and the new messages from its Next on. cur is nil if the cursor does not exist yet.
+func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Cursor, b cursors.Budget) (_ *plan, err error) {
+	p := newPlan(c.s, c.sub, cand, cur, b)
+	p.pass = c
 	if cur == nil {
 		if err := p.view.LoadHead(ctx); err != nil {
 			return nil, err
@@ -428,121 +205,73 @@ func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Curso
 	}
 	p.update.Leaf, p.update.From, p.update.To = p.cur.Leaf, p.cur.Next, p.cur.Next
 
-	due, nextDue := cursors.DueEntries(c.sub, p.cur, c.now)
-	p.nextDue = nextDue
-	hasNew, err := cand.hasNewMessages(ctx, p.cur)
-	if err != nil || !hasNew && len(due) == 0 {
+	p.due, p.nextDue = cursors.DueEntries(c.sub, p.cur, c.now)
+	if p.hasNew, err = cand.hasNewMessages(ctx, p.cur); err != nil || !p.hasNew && len(p.due) == 0 {
 		return p, err
 	}
-	if c.req.isFIFO(c.sub) {
-		err := p.planFIFO(ctx, cand, due, hasNew)
-		return p, err
-	}
-	if err := p.deferFloods(ctx, cand, hasNew && c.req.selector.span() == nil); err != nil {
+	if err := p.prepareAdmission(ctx); err != nil {
 		return nil, err
 	}
-	sc, err := p.scanWithSelector(ctx, due, hasNew)
-	if err != nil {
-		return nil, err
-	}
-	p.adopt(sc)
-	if sc.RateDue != 0 && !sc.AtInFlightLimit && !c.NonEmpty {
-		cand.rateDue = p.nextDue
-	}
-	return p, nil
+	return p, p.selectMessages(ctx) // for a plain request, selectOldest
 }
 
-// writePlan writes a plan's conditional update, which commits its claims, and returns the cursor record afterwards. If
-// written is false the update did not take effect, and cur is the state to plan from again.
-func (s *Service) writePlan(ctx context.Context, p *plan) (cur *record.Cursor, written bool, err error) {
-	if aged := p.view.AgedIn(p.update.Done); len(aged) == 0 {
-		cur, err = s.applyWithTokens(ctx, &p.update, p.allowance)
-	} else {
-		from := move.Source{Subscription: p.sub, Segment: p.seg, View: p.view}
-		cur, err = s.applyCountingAged(ctx, from, &p.update, aged, p.allowance)
-	}
-	if err == nil {
+// write writes the plan's update, which commits its claims, and returns the cursor record afterwards. The update's condition
+// covers only the part of the record that the plan consumes, so that acks of other messages do not make it fail. If written
+// is false the update did not take effect, and cur is the state to plan from again.
+func (p *plan) write(ctx context.Context) (cur *record.Cursor, written bool, err error) {
+	if cur, err = p.apply(ctx); err == nil {
 		return cur, true, nil
 	}
-	if failed, ok := meta.AsConditionFailed(err); ok {
+	switch failed, conflict := meta.AsConditionFailed(err); {
+	case conflict:
 		return cursors.Current(failed), false, nil
-	}
-	switch {
-	case errors.Is(err, errTokensTaken) && p.update.Create == nil:
-		return p.cur, false, err
-	case errors.Is(err, errAgeChanged):
-		cur, err = s.Cursors.Read(ctx, p.update.Target())
+	case errors.Is(err, errStaleSettings):
+		cur, err = p.s.Cursors.Read(ctx, p.update.Target())
 		return cur, false, err
 	case queue.Is(err, queue.KindOutcomeUnknown), queue.Is(err, queue.KindCanceled):
-		return s.resolveUnknownWrite(ctx, p, err)
+		return p.resolveUnknownWrite(ctx, err)
 	}
 	return nil, false, err
 }
 
 // resolveUnknownWrite finds out whether a plan's update took effect although its response was lost: if it did, the
 // cursor holds the plan's random claim IDs. If the caller has canceled meanwhile, those claims are reverted.
-func (s *Service) resolveUnknownWrite(ctx context.Context, p *plan, cause error) (cur *record.Cursor, written bool, err error) {
+func (p *plan) resolveUnknownWrite(ctx context.Context, cause error) (cur *record.Cursor, written bool, err error) {
 	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	barrier := s.Meta.Barrier()
-	if cur, err = s.Cursors.ReadWithRetry(cleanupCtx, p.update.Target()); err != nil {
+	barrier := p.s.Meta.Barrier()
+	if cur, err = p.s.Cursors.ReadWithRetry(cleanupCtx, p.update.Target()); err != nil {
 		return nil, false, cause // no consumer has the receipts, so the messages come back when the claims expire
 	}
 	if ctx.Err() == nil && !queue.Is(cause, queue.KindCanceled) {
 		if !p.appliedIn(cur) {
+			// If the update still arrives, it competes with the next plan like any other claim, and at worst expires.
 			return cur, false, nil
 		}
-		err = barrier.Wait(ctx)
+		err = barrier.Wait(ctx) // the read may have seen a commit that is not durable yet
 		return cur, err == nil, err
 	}
 	if p.appliedIn(cur) {
-		s.revertClaims(ctx, p.claims)
+		p.s.revertClaims(ctx, p.claims)
 	}
 	return nil, false, &queue.Error{Op: "claim", Kind: queue.KindCanceled, Err: context.Cause(ctx)}
 }
 
 // deliver reads the messages that the pass has claimed, and releases those that it cannot read. Their delivery counts
 // if the payload is missing or damaged, but not if the store failed. If ctx has ended, all claims are reverted.
+//
+// The bodies are read after the write, so that a claim which loses a conflict has read none.
 func (c *claimPass) deliver(ctx context.Context) ([]logview.Delivery, error) {
-	s := c.s
-	fetches, reads := newFetches(c.claims)
-	if c.req.byReference && topics.ScopeOf(ctx) != "" {
-		c.inlineBorrowed(fetches)
-	}
-	err := s.Views.FetchAll(ctx, reads, c.req.byReference)
+	fetches, reads := c.planFetches(ctx)
+	err := c.s.Views.FetchAll(ctx, reads, c.req.byReference)
 	if ctx.Err() != nil {
 		err = meta.Canceled(ctx, "claim")
 	}
 	if err != nil {
-		s.revertClaims(ctx, c.claims)
+		c.s.revertClaims(ctx, c.claims)
 		return nil, err
 	}
-	if c.sub.OrderedByKey() {
-		withholdBehindUnread(fetches)
-	}
-
-	deliveries := make([]logview.Delivery, 0, len(fetches))
-	for n := range fetches {
-		f := &fetches[n]
-		claim := &f.claim.claim
-		for _, d := range f.Deliveries {
-			d.Segment, d.ClaimedFrom = f.claim.seg.ID, f.claim.seg
-			d.Claim, d.Attempt, d.ClaimExpires, d.FirstDelivered = claim.ID, claim.Attempt, claim.Parts[0].Expires, claim.FirstDelivered
-			deliveries = append(deliveries, d)
-		}
-		err = cmp.Or(err, f.Err)
-	}
+	deliveries, err := c.collectDeliveries(fetches)
 	c.releaseUndelivered(ctx, fetches)
-	if len(deliveries) == 0 {
-		return nil, err
-	}
-	if c.sub.OrderedByKey() {
-		slices.SortFunc(deliveries, func(a, b logview.Delivery) int {
-			return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset))
-		})
-	}
-	if c.req.isFIFO(c.sub) {
-		deliveries = sortByGroup(deliveries, c.claims)
-	}
-	return deliveries, nil
+	return deliveries, err
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -30,9 +31,9 @@ type claimFetch struct {
 	withheld []record.OffsetRange
 }
 
-// newFetches returns a claimFetch for each run of the claims, and pointers to their reads.
-func newFetches(claims []plannedClaim) ([]claimFetch, []*logview.Fetch) {
-	n := 0
+// planFetches returns a claimFetch for each run of the pass's claims, and pointers to their reads.
+func (c *claimPass) planFetches(ctx context.Context) ([]claimFetch, []*logview.Fetch) {
+	claims, n := c.claims, 0
 	for i := range claims {
 		n += len(claims[i].runs)
 	}
@@ -44,7 +45,41 @@ func newFetches(claims []plannedClaim) ([]claimFetch, []*logview.Fetch) {
 			fetches = append(fetches, &f.Fetch)
 		}
 	}
+	if c.req.byReference && topics.ScopeOf(ctx) != "" {
+		c.inlineBorrowed(all)
+	}
 	return all, fetches
+}
+
+// collectDeliveries returns the messages that were read, in the order of the response. It returns the error of a read only
+// if there are none.
+func (c *claimPass) collectDeliveries(fetches []claimFetch) (_ []logview.Delivery, err error) {
+	if c.sub.OrderedByKey() {
+		withholdBehindUnread(fetches)
+	}
+	deliveries := make([]logview.Delivery, 0, len(fetches))
+	for n := range fetches {
+		f := &fetches[n]
+		claim := &f.claim.claim
+		for _, d := range f.Deliveries {
+			d.Segment, d.ClaimedFrom = f.claim.seg.ID, f.claim.seg
+			d.Claim, d.Attempt, d.ClaimExpires, d.FirstDelivered = claim.ID, claim.Attempt, claim.Parts[0].Expires, claim.FirstDelivered
+			deliveries = append(deliveries, d)
+		}
+		err = cmp.Or(err, f.Err)
+	}
+	if len(deliveries) == 0 {
+		return nil, err
+	}
+	if c.sub.OrderedByKey() {
+		slices.SortFunc(deliveries, func(a, b logview.Delivery) int {
+			return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset))
+		})
+	}
+	if c.req.isFIFO(c.sub) {
+		deliveries = sortByGroup(deliveries, c.claims)
+	}
+	return deliveries, nil
 }
 
 // inlineBorrowed keeps a claim by reference from giving a prefix-scoped token the URL of another topic's object,
@@ -189,15 +224,15 @@ func (s *Service) revertClaims(ctx context.Context, claims []plannedClaim) {
 func (s *Service) releaseOwnClaim(ctx context.Context, pc *plannedClaim, retries []record.Retry) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	g := &receiptGroup{m: pc.m, sub: pc.sub, seg: pc.seg, claim: pc.claim.ID}
+	g := &receiptGroup{s: s, m: pc.m, sub: pc.sub, seg: pc.seg, claim: pc.claim.ID}
 	for _, r := range retries {
 		g.ranges = append(g.ranges, r.OffsetRange)
 	}
 	g.ranges = rangeset.Union(g.ranges)
-	_, _, err := s.settleGroup(ctx, g, func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
+	_, _, err := g.settleGroup(ctx, func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
 		u := g.newUpdate()
 		u.Release = retries
-		before, _, err := s.writeSettle(ctx, g.sub, u, 1) // the retries may be due at once
+		before, _, err := g.writeSettle(ctx, u, 1) // the retries may be due at once
 		return before, cursors.HeldBy(before, g.claim), err
 	})
 	if err != nil {

@@ -61,9 +61,9 @@ type lookahead struct {
 
 // deferFloods sets p.floods to the new messages of flooding keys, if the subscription is fair. It reads only as far as
 // it takes to find enough other messages to fill the response.
-func (p *plan) deferFloods(ctx context.Context, cand *candidate, hasNew bool) error {
+func (p *plan) deferFloods(ctx context.Context) error {
 	v, from := p.view, p.cur.Next
-	if !hasNew || !p.sub.Fair || from < v.Start || v.Head != nil && v.CountFrom(from) < max(cursors.MinFlood, p.MessagesLeft+1) {
+	if !p.hasNew || !p.sub.Fair || from < v.Start || v.Head != nil && v.CountFrom(from) < max(cursors.MinFlood, p.MessagesLeft+1) {
 		return nil
 	}
 	if cursors.FirstUnreached(p.cur) < from {
@@ -72,7 +72,7 @@ func (p *plan) deferFloods(ctx context.Context, cand *candidate, hasNew bool) er
 	l := lookahead{plan: p, reader: cursors.NewScanner(v, p.pass.now, p.Budget)}
 	likely, err := l.floodLikely(ctx)
 	if err == nil && likely {
-		err = l.search(ctx, &cand.horizon)
+		err = l.search(ctx, &p.cand.horizon)
 	}
 	p.floods = l.deferred
 	if logview.IsUnreadable(err) {
@@ -120,7 +120,7 @@ func (l *lookahead) search(ctx context.Context, h *horizon) error {
 		at += queue.Offset(len(keys))
 		read := refsLeft - l.reader.RefsLeft
 		h.refsRead += read
-		outOfTime := read > 0 && h.refsRead >= cursors.MaxScanRefs && l.pass.s.Clock.Millis().Sub(l.pass.now) >= lookaheadTime
+		outOfTime := read > 0 && h.refsRead >= cursors.MaxScanRefs && l.s.Clock.Millis().Sub(l.pass.now) >= lookaheadTime
 		if outOfTime || l.cursorEntries >= maxDeferredRanges {
 			h.end = at
 		}
@@ -178,7 +178,7 @@ func (l *lookahead) readBacklogKeys(ctx context.Context) error {
 		return nil
 	}
 	l.backlogRead = true
-	s, retries := l.pass.s, l.cur.Retries
+	s, retries := l.s, l.cur.Retries
 	if l.cur.Leaves.End != 0 {
 		q := record.LeavesDue(l.cur.Subscription, l.cur.Segment)
 		q.To, q.Limit, q.IncludeDamaged = afterDeferredLeaves(), 1, true

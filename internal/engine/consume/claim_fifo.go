@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/admission"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
@@ -32,22 +33,28 @@ const (
 	failingAttempts = 3
 )
 
-// planFIFO completes the plan of a FIFO claim.
-func (p *plan) planFIFO(ctx context.Context, cand *candidate, due []cursors.DueEntry, hasNew bool) (err error) {
+// groupOptions are the scanOptions of a FIFO claim.
+type groupOptions struct {
+	// quota, if set, lists the only groups to select from.
+	quota *admission.GroupQuota
+	// skipFailing leaves out messages that were delivered failingAttempts times or more.
+	skipFailing bool
+}
+
+// selectGroups completes the plan of a FIFO claim.
+func (p *plan) selectGroups(ctx context.Context) (err error) {
 	var sc *cursors.Scanner
-	switch cont := cand.continuation; {
+	switch cont := p.cand.continuation; {
 	case p.MessagesLeft <= 0, cont != nil && cont.leaves != p.cur.Leaves:
 		return nil
 	case cont != nil:
-		id := cursors.GroupID(cont.key)
-		quota := &cursors.GroupQuota{
-			Left: map[cursors.GroupID]int{id: p.MessagesLeft}, Last: id, MaxSkips: cursors.MaxWaiting + groupLookahead, MaxRefs: groupLookaheadRefs,
+		id := admission.GroupID(cont.key)
+		quota := &admission.GroupQuota{
+			Left: map[admission.GroupID]int{id: p.MessagesLeft}, Last: id, MaxSkips: cursors.MaxWaiting + groupLookahead, MaxRefs: groupLookaheadRefs,
 		}
-		sc, err = p.scan(ctx, due, hasNew, scanOptions{quota: quota})
+		sc, err = p.scan(ctx, scanOptions{groupOptions: groupOptions{quota: quota}})
 	default:
-		if err = p.deferFloods(ctx, cand, hasNew); err == nil {
-			sc, err = p.scanByGroup(ctx, due, hasNew)
-		}
+		sc, err = p.scanByGroup(ctx)
 	}
 	if err == nil {
 		p.adopt(sc)
@@ -58,9 +65,9 @@ func (p *plan) planFIFO(ctx context.Context, cand *candidate, due []cursors.DueE
 
 // scanByGroup selects as many messages as it can of the group with the oldest message, then of the next group, and so
 // on.
-func (p *plan) scanByGroup(ctx context.Context, due []cursors.DueEntry, hasNew bool) (*cursors.Scanner, error) {
+func (p *plan) scanByGroup(ctx context.Context) (*cursors.Scanner, error) {
 	var o scanOptions
-	inLogOrder, err := p.scan(ctx, due, hasNew, o)
+	inLogOrder, err := p.scan(ctx, o)
 	if err != nil || !inLogOrder.Filled || p.cur.Leaf != "" {
 		return inLogOrder, err // all available messages fit, or all have the same key
 	}
@@ -69,8 +76,8 @@ func (p *plan) scanByGroup(ctx context.Context, due []cursors.DueEntry, hasNew b
 	failing := func(sel *cursors.Selection) bool {
 		return sel.Count > 0 && sel.Due != nil && sel.Due.Attempts >= failingAttempts
 	}
-	if slices.ContainsFunc(inLogOrder.Selections, failing) && p.pass.s.random(2) == 0 {
-		others, err := p.scan(ctx, due, hasNew, scanOptions{skipFailing: true})
+	if slices.ContainsFunc(inLogOrder.Selections, failing) && p.s.random(2) == 0 {
+		others, err := p.scan(ctx, scanOptions{groupOptions: groupOptions{skipFailing: true}})
 		if err != nil || others.MessagesLeft < p.MessagesLeft && !others.Filled {
 			return others, err
 		}
@@ -78,42 +85,42 @@ func (p *plan) scanByGroup(ctx context.Context, due []cursors.DueEntry, hasNew b
 			inLogOrder, o.skipFailing = others, true
 		}
 	}
-	o.quota, err = p.chooseGroups(ctx, due, hasNew, o, inLogOrder)
+	o.quota, err = p.chooseGroups(ctx, o, inLogOrder)
 	if err != nil || o.quota == nil {
 		return inLogOrder, err
 	}
-	return p.scan(ctx, due, hasNew, o)
+	return p.scan(ctx, o)
 }
 
 // chooseGroups looks ahead for more messages of the groups in a full selection, and gives the oldest groups as much of
 // the response as they can use. It returns nil if that would not change the selection.
-func (p *plan) chooseGroups(ctx context.Context, due []cursors.DueEntry, hasNew bool, o scanOptions, inLogOrder *cursors.Scanner) (*cursors.GroupQuota, error) {
-	groups, size := inLogOrder.SelectedGroups()
+func (p *plan) chooseGroups(ctx context.Context, o scanOptions, inLogOrder *cursors.Scanner) (*admission.GroupQuota, error) {
+	groups, size := admission.SelectedGroups(inLogOrder)
 	if len(groups) < 2 {
 		return nil, nil
 	}
 	maxSkips := max(groupLookahead, cursors.MaxScanSkips-inLogOrder.SkipsLeft+groupLookahead/2)
-	o.quota = &cursors.GroupQuota{Left: make(map[cursors.GroupID]int), Last: groups[0].ID, MaxSkips: maxSkips, MaxRefs: groupLookaheadRefs}
+	o.quota = &admission.GroupQuota{Left: make(map[admission.GroupID]int), Last: groups[0].ID, MaxSkips: maxSkips, MaxRefs: groupLookaheadRefs}
 	for _, g := range groups {
 		o.quota.Left[g.ID] = size
 	}
 	wide := *p
 	wide.MessagesLeft, wide.LimitsBytes = size*len(groups), false
-	ahead, err := wide.scan(ctx, due, hasNew, o)
+	ahead, err := wide.scan(ctx, o)
 	if logview.IsUnreadable(err) {
 		return nil, nil // the claim that reaches the damaged page handles it
 	} else if err != nil {
 		return nil, err
 	}
-	groups, found := ahead.SelectedGroups()
+	groups, found := admission.SelectedGroups(ahead)
 	if found <= size {
 		return nil, nil
 	}
 	distance := (maxSkips - ahead.SkipsLeft) * len(groups) / (found - size)
-	if distance > sparseDistance && (p.cur.EstimatedSize() > p.pass.s.MaxCursorBytes || p.cur.Leaves.End != 0) {
+	if distance > sparseDistance && (p.cur.EstimatedSize() > p.s.MaxCursorBytes || p.cur.Leaves.End != 0) {
 		return nil, nil
 	}
-	chosen := &cursors.GroupQuota{Left: make(map[cursors.GroupID]int), MaxSkips: maxSkips + found, MaxRefs: cursors.MaxScanRefs}
+	chosen := &admission.GroupQuota{Left: make(map[admission.GroupID]int), MaxSkips: maxSkips + found, MaxRefs: cursors.MaxScanRefs}
 	var end queue.Offset
 	for _, g := range groups {
 		n := min(len(g.Offsets), size)

@@ -28,8 +28,7 @@ type claimWaiter struct {
 // A request that is alone and has no piggybacked acks forms a single group, whose plan is simply the pass's plan.
 // Otherwise the group is coalesced, and merges its members' acks and plans into one update.
 type claimGroup struct {
-	s *Service
-	// In a single group, progress points to the pass's progress. In a coalesced group it is separate: messagesLeft
+	// In a single group, progress points to the pass's progress. In a coalesced group it is separate: MessagesLeft
 	// starts as the sum over all members and counts down, and reportTo copies the findings to the members.
 	*progress
 	single  *claimPass   // nil in a coalesced group
@@ -48,14 +47,14 @@ type claimGroup struct {
 }
 
 func singleGroup(c *claimPass) claimGroup {
-	return claimGroup{s: c.s, progress: &c.progress, single: c, firstRequest: &c.req, newMessagesFirst: c.req.selector.excludesFailed()}
+	return claimGroup{progress: &c.progress, single: c, firstRequest: &c.req, newMessagesFirst: c.req.selector.excludesFailed()}
 }
 
 func coalescedGroup(waiters []*claimWaiter, acks []*piggybackedAcks) claimGroup {
 	first := waiters[0].pass
 	// A request that began after a truncation or purge must not get its messages through the map of one that began before.
 	newest := slices.MaxFunc(waiters, func(a, b *claimWaiter) int { return cmp.Compare(a.pass.req.opened, b.pass.req.opened) }).pass
-	g := claimGroup{s: first.s, progress: &progress{m: newest.m, sub: newest.sub}, acks: acks, firstRequest: &first.req, newMessagesFirst: true}
+	g := claimGroup{progress: &progress{s: first.s, m: newest.m, sub: newest.sub}, acks: acks, firstRequest: &first.req, newMessagesFirst: true}
 	for _, w := range waiters {
 		g.members = append(g.members, w.pass)
 		if w.pass.acks != nil {
@@ -66,7 +65,7 @@ func coalescedGroup(waiters []*claimWaiter, acks []*piggybackedAcks) claimGroup 
 		g.newMessagesFirst = g.newMessagesFirst && w.pass.req.selector.excludesFailed()
 	}
 	for _, c := range g.members {
-		c.now = g.now
+		c.now = g.now // the members plan one update, so they must agree on which claims have expired
 		if len(g.members) > 1 && c.MessagesLeft == 1 {
 			c.tag = nil // its claim may be shared (see shareClaim), and then no single sender may revert it
 		}
@@ -88,7 +87,7 @@ func (g *claimGroup) reportTo(waiters []*claimWaiter, err error) {
 		c.atRateLimit = c.atRateLimit || g.atRateLimit
 		c.staleMap = c.staleMap || g.staleMap
 		if g.drained[seg] {
-			g.s.markDrained(&c.progress, seg)
+			c.markDrained(seg)
 		}
 	}
 }
@@ -104,8 +103,7 @@ func (g *claimGroup) plan(ctx context.Context, cand *candidate, cur *record.Curs
 	if g.single != nil {
 		return g.single.plan(ctx, cand, cur, g.Budget)
 	}
-	merged := &plan{Budget: g.Budget, sub: g.sub, seg: cand.seg, view: cand.view, cur: cur, allowance: cand.allowance}
-	merged.update = record.ClaimUpdate{Subscription: g.sub.ID, Segment: cand.seg.ID}
+	merged := newPlan(g.s, g.sub, cand, cur, g.Budget)
 	var pending *meta.Item // the record as it will be after everything planned so far
 	if cur != nil {
 		merged.update.Leaf, merged.update.From, merged.update.To = cur.Leaf, cur.Next, cur.Next
@@ -253,6 +251,7 @@ func (p *plan) merge(member *plan) {
 // accept hands the claims and acks of a plan that was written to the requests that they belong to.
 func (g *claimGroup) accept(p *plan) {
 	g.wrote = true
+	p.cand.leafClaims = 0
 	if g.single != nil {
 		g.single.accept(p)
 		return
@@ -261,7 +260,17 @@ func (g *claimGroup) accept(p *plan) {
 	for _, member := range p.members {
 		member.pass.accept(member)
 	}
-	g.s.acceptAcks(g.m, p)
+	p.acceptAcks(g.m)
+}
+
+// scansAgain reports whether the group continues in the record that it has just written, because the scan stopped at one of
+// its limits. With keys it leaves that to claimSegment, because blocked messages may first have to move to leaves.
+func (g *claimGroup) scansAgain(p *plan) bool {
+	if g.sub.TracksKeys() {
+		p.cand.scanTruncated = p.scanTruncated
+		return false
+	}
+	return p.scanTruncated && g.MessagesLeft > 0 && !g.SkipLimitReached()
 }
 
 // noteFindings records a plan's findings: the next due time, the in-flight limit, a stale map or a drained segment.
@@ -269,10 +278,10 @@ func (g *claimGroup) noteFindings(p *plan) {
 	g.noteDue(p.nextDue)
 	g.atInFlightLimit = g.atInFlightLimit || p.atInFlightLimit
 	if h := p.view.Head; h != nil && h.Sealed && p.seg.Sealed == 0 && !logview.IsSealed(g.m) {
-		g.staleMap = true
+		g.staleMap = true // the segment was split or merged after the map was read
 	}
 	if cursors.IsDrained(p.view.Head, p.cur) && !g.openedEarly(p.seg) {
-		g.s.markDrained(g.progress, p.seg.ID)
+		g.markDrained(p.seg.ID)
 	}
 }
 

@@ -60,13 +60,15 @@ type handoff struct {
 	unknown bool
 }
 
-// idlePolls is the registry of idle polls, oldest first. It is safe for concurrent use.
-type idlePolls struct {
+// Handoffs is the registry of idle polls, oldest first, through which producers append. It is safe for concurrent use.
+type Handoffs struct {
+	store meta.Store
+
 	mu      sync.Mutex // guards byTopic
 	byTopic map[queue.TopicID][]*idlePoll
 }
 
-func (r *idlePolls) add(p *idlePoll) {
+func (r *Handoffs) add(p *idlePoll) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	topic := p.last.m.ID()
@@ -74,7 +76,7 @@ func (r *idlePolls) add(p *idlePoll) {
 }
 
 // oldest returns nil if the topic has no idle poll.
-func (r *idlePolls) oldest(topic queue.TopicID) *idlePoll {
+func (r *Handoffs) oldest(topic queue.TopicID) *idlePoll {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if polls := r.byTopic[topic]; len(polls) > 0 {
@@ -84,7 +86,7 @@ func (r *idlePolls) oldest(topic queue.TopicID) *idlePoll {
 }
 
 // remove reports whether p was still registered. Of the poll itself and any producers, only one gets true.
-func (r *idlePolls) remove(p *idlePoll) bool {
+func (r *Handoffs) remove(p *idlePoll) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	topic := p.last.m.ID()
@@ -120,61 +122,61 @@ func (c *claimPass) noteEnd(cand *candidate) {
 	}
 }
 
-// registerIdle offers a poll that is about to sleep to the topic's producers. It returns nil if the poll does not qualify.
-func (s *Service) registerIdle(ctx context.Context, last *claimPass, signal <-chan struct{}) *idlePoll {
+// register offers a poll that is about to sleep to the topic's producers. It returns nil if the poll does not qualify.
+func (r *Handoffs) register(ctx context.Context, last *claimPass, signal <-chan struct{}) *idlePoll {
 	if len(last.ends) == 0 || !last.acceptsHandoff() {
 		return nil
 	}
-	p := &idlePoll{ctx: ctx, last: last, signal: signal, since: s.Clock(), outcome: make(chan handoff, 1)}
-	s.idle.add(p)
+	p := &idlePoll{ctx: ctx, last: last, signal: signal, since: last.s.Clock(), outcome: make(chan handoff, 1)}
+	r.add(p)
 	return p
 }
 
 // ApplyAppend is Meta.Apply for the first attempt of an append to a topic. If a long poll is waiting for the messages, its
 // claim is written in the same transaction.
-func (s *Service) ApplyAppend(ctx context.Context, topic queue.TopicID, op record.Append) (meta.Result, error) {
-	switch results, err := s.handOff(ctx, topic, nil, op); {
+func (r *Handoffs) ApplyAppend(ctx context.Context, topic queue.TopicID, op record.Append) (meta.Result, error) {
+	switch results, err := r.handOff(ctx, topic, nil, op); {
 	case err != nil:
 		return meta.Result{}, err
 	case results != nil:
 		return results[0], nil
 	}
-	return s.Meta.Apply(ctx, op)
+	return r.store.Apply(ctx, op)
 }
 
 // TransactAppend is like ApplyAppend for a transaction whose last op is its only append.
-func (s *Service) TransactAppend(ctx context.Context, topic queue.TopicID, ops []meta.Op) ([]meta.Result, error) {
+func (r *Handoffs) TransactAppend(ctx context.Context, topic queue.TopicID, ops []meta.Op) ([]meta.Result, error) {
 	last := len(ops) - 1
 	if op, ok := ops[last].(record.Append); ok {
-		if results, err := s.handOff(ctx, topic, ops[:last], op); results != nil || err != nil {
+		if results, err := r.handOff(ctx, topic, ops[:last], op); results != nil || err != nil {
 			return results, err
 		}
 	}
-	return s.Meta.Transact(ctx, ops)
+	return r.store.Transact(ctx, ops)
 }
 
 // handOff writes others, op and the claim of a long poll in one transaction, and returns the results of others and op.
 // It returns neither results nor an error if it has written nothing.
-func (s *Service) handOff(ctx context.Context, topic queue.TopicID, others []meta.Op, op record.Append) ([]meta.Result, error) {
-	poll := s.idle.oldest(topic)
+func (r *Handoffs) handOff(ctx context.Context, topic queue.TopicID, others []meta.Op, op record.Append) ([]meta.Result, error) {
+	poll := r.oldest(topic)
 	if poll == nil {
 		return nil, nil
 	}
-	p := s.planHandoff(poll, &op)
-	if p == nil || !s.idle.remove(poll) {
+	p := poll.planHandoff(&op)
+	if p == nil || !r.remove(poll) {
 		return nil, nil
 	}
 
 	conditional := op
 	conditional.Next = &p.update.From
-	results, err := s.Meta.Transact(ctx, append(slices.Clip(others), conditional, p.update))
+	results, err := r.store.Transact(ctx, append(slices.Clip(others), conditional, p.update))
 	unknown := queue.Is(err, queue.KindOutcomeUnknown) || queue.Is(err, queue.KindCanceled)
 	if err != nil && !unknown {
 		poll.outcome <- handoff{}
 		return nil, nil
 	}
 	poll.outcome <- handoff{p, unknown}
-	s.Hub.Signal(topic) // the producer signals too, but only later, and not if its request fails
+	p.s.Hub.Signal(topic) // the producer signals too, but only later, and not if its request fails
 	if err != nil {
 		return nil, err
 	}
@@ -182,7 +184,8 @@ func (s *Service) handOff(ctx context.Context, topic queue.TopicID, others []met
 }
 
 // planHandoff plans a poll's claim of the messages that op is about to append. It returns nil unless that is simple.
-func (s *Service) planHandoff(poll *idlePoll, op *record.Append) *plan {
+func (poll *idlePoll) planHandoff(op *record.Append) *plan {
+	s := poll.last.s
 	select {
 	case <-poll.signal:
 		return nil // the poll is waking up, and what it read is out of date
@@ -223,10 +226,10 @@ func (s *Service) planHandoff(poll *idlePoll, op *record.Append) *plan {
 	return p
 }
 
-// collectHandoff ends a poll's registration. If a producer has claimed messages for it, it returns a pass that holds that
+// collect ends a poll's registration. If a producer has claimed messages for it, it returns a pass that holds that
 // claim, and otherwise nil. poll may be nil.
-func (s *Service) collectHandoff(ctx context.Context, poll *idlePoll) *claimPass {
-	if poll == nil || s.idle.remove(poll) {
+func (r *Handoffs) collect(ctx context.Context, poll *idlePoll) *claimPass {
+	if poll == nil || r.remove(poll) {
 		return nil
 	}
 	var h handoff
@@ -243,7 +246,7 @@ func (s *Service) collectHandoff(ctx context.Context, poll *idlePoll) *claimPass
 		return nil
 	}
 	if h.unknown {
-		if _, written, _ := s.resolveUnknownWrite(ctx, h.plan, nil); !written {
+		if _, written, _ := h.plan.resolveUnknownWrite(ctx, nil); !written {
 			return nil
 		}
 	}

@@ -13,6 +13,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// This file claims from a cursor that has outgrown one record. Its unfinished messages are then in leaves, and LeafDue records
+// index the leaves by the time at which they are due, so that a claim need not read them all.
+
 const (
 	// maxDuePages limits the pages of LeafDue records that one search reads.
 	maxDuePages = 64
@@ -71,6 +74,29 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 	defer g.unreserve(reserved)
 	err = g.claimDueLeaves(ctx, cand)
 	return g.Satisfied(), err
+}
+
+// returnToLeaves follows the claim from the cursor's first record. It claims from the leaves again if the first record did not
+// use the capacity that was reserved for it, or if a FIFO claim has just moved groups to leaves. done means that the
+// segment needs no further scan.
+func (g *claimGroup) returnToLeaves(ctx context.Context, cand *candidate, leavesHaveMore bool) (done bool, err error) {
+	if cand.scanTruncated && cursors.RoundRobin(g.sub) {
+		// Split now, while this process has cached the keys of the messages that it skipped.
+		if cand.cur, g.now, err = g.s.Cursors.SplitFirstRecord(ctx, g.sub, cand.view, cand.cur, g.now); err != nil {
+			return true, err
+		}
+	}
+	if g.fifo() && leavesHaveMore && g.Satisfied() { // the leaves got nothing this time, and must not starve
+		g.s.cache.leavesFirst.Add(cursorID{g.sub.ID, cand.seg.ID}, struct{}{})
+	}
+	if movedGroups := g.fifo() && cand.scanTruncated; !leavesHaveMore && !movedGroups || g.Satisfied() {
+		return false, nil
+	}
+	if _, err := g.claimLeaves(ctx, cand, false); err != nil {
+		return true, err
+	}
+	err = g.s.flushLeafClaims(ctx, cand)
+	return err != nil || !g.fifo(), err
 }
 
 // claimDueLeaves claims from one leaf after another, starting with the one that has been due the longest.
@@ -272,7 +298,7 @@ func (s *Service) inFlightInLeaves(
 		count.messages += cursors.CountLive(leaf, now)
 	}
 	if end := s.Clock(); end.Sub(began) > slowCount {
-		count.notBefore = end.Add(10 * end.Sub(began))
+		count.notBefore = end.Add(10 * end.Sub(began)) // counting then takes less than a tenth of the time
 	}
 	s.cache.leafCounts.Add(id, count)
 	return count.messages, nil
@@ -282,7 +308,7 @@ func (s *Service) inFlightInLeaves(
 // behind the other due chains.
 func (g *claimGroup) claimChain(ctx context.Context, cand *candidate, d *dueLeaf) error {
 	s, chain, wanted := g.s, d.chain(), g.MessagesLeft
-	ahead, err := s.countInAncestors(ctx, g.sub, cand.ancestors, chain)
+	ahead, err := cand.ancestors.count(ctx, g.s.Cursors, g.sub, chain)
 	if err != nil {
 		return err
 	}

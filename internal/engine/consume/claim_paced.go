@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -26,9 +27,11 @@ import (
 // whole intervals, and one larger update is cheaper than updates of several leaves.
 const pacedCursorBytes = 4000
 
-// pacer holds the queues of a Service that has a commit interval.
+// pacer is the cursorAccess of a process that has a commit interval.
 type pacer struct {
-	queues *keylock.Group[cursorID, *pacedWaiter]
+	*coalescer // for the requests that bypass the queues
+	p          *process
+	queues     *keylock.Group[cursorID, *pacedWaiter]
 	// locks keeps the claims that bypass a queue from conflicting with its batches.
 	locks *keylock.Mutex[cursorID]
 }
@@ -45,62 +48,71 @@ type pacedWaiter struct {
 	startsInterval bool
 }
 
-// newPacer returns nil if there is no interval.
-func newPacer(interval time.Duration) *pacer {
-	if interval <= 0 {
-		return nil
-	}
+func newPacer(p *process, bypass *coalescer) *pacer {
 	return &pacer{
+		coalescer: bypass, p: p,
 		queues: keylock.NewGroup[cursorID](keylock.GroupOptions[*pacedWaiter]{
-			MaxBatch: maxCoalescedClaims, Interval: interval,
+			MaxBatch: maxCoalescedClaims, Interval: p.CommitInterval,
 			StartsInterval: func(batch []*pacedWaiter) bool { return batch[0].startsInterval },
 		}),
 		locks: keylock.New[cursorID](),
 	}
 }
 
-// claimPaced claims from one segment through its cursor's queue. It fails only if ctx ends first.
-func (c *claimPass) claimPaced(ctx context.Context, w *claimWaiter) error {
-	s, id := c.s, cursorID{c.sub.ID, w.cand.seg.ID}
-	busy, paced := s.pacer.queues.State(id)
+func (a *pacer) claim(ctx context.Context, c *claimPass, cand *candidate) error {
+	if c.claimsAlone() {
+		return a.coalescer.claim(ctx, c, cand)
+	}
+	w := &claimWaiter{pass: c, cand: cand}
+	if err := a.enqueue(ctx, w); err != nil {
+		return meta.Canceled(ctx, "claim")
+	}
+	return w.err
+}
+
+// enqueue claims from one segment through its cursor's queue. It fails only if ctx ends first.
+func (a *pacer) enqueue(ctx context.Context, w *claimWaiter) error {
+	c := w.pass
+	id := cursorID{c.sub.ID, w.cand.seg.ID}
+	busy, paced := a.queues.State(id)
 	if busy {
 		w.cand = &candidate{seg: w.cand.seg} // what the pass has read will be out of date
 		switch {
 		case len(c.claims) > 0, c.senderHasClaims:
 			return nil
-		case c.waited, s.tooLateToWait(ctx):
-			return s.claims.Do(ctx, id, w, func(ctx context.Context, waiters []*claimWaiter) { s.serveLocked(ctx, id, waiters, nil) })
+		case c.waited, a.p.tooLateToWait(ctx):
+			return a.claims.Do(ctx, id, w, func(ctx context.Context, waiters []*claimWaiter) { a.serveLocked(ctx, id, waiters, nil) })
 		case paced, c.signaled:
 			// Sleeping long polls can share the update for free. Woken afterwards, they would wait another interval.
-			s.polls.wake(c.sub.ID, maxCoalescedClaims)
+			a.p.polls.wake(c.sub.ID, maxCoalescedClaims)
 		}
 		c.waited = true
 	}
-	return s.pacer.queues.Do(ctx, id, &pacedWaiter{claim: w}, func(ctx context.Context, batch []*pacedWaiter) { s.servePaced(ctx, id, batch) })
+	return a.queues.Do(ctx, id, &pacedWaiter{claim: w}, func(ctx context.Context, batch []*pacedWaiter) { a.servePaced(ctx, id, batch) })
 }
 
 // tooLateToWait reports whether a request's deadline leaves no time to wait for a paced cursor.
-func (s *Service) tooLateToWait(ctx context.Context) bool {
+func (p *process) tooLateToWait(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
-	return s.pacer != nil && ok && time.Until(deadline) < s.CommitInterval+longpoll.ResponseMargin
+	return p.CommitInterval > 0 && ok && time.Until(deadline) < p.CommitInterval+longpoll.ResponseMargin
 }
 
-// ackPaced acknowledges receipt groups through their cursors' queues. It calls ordinary for the groups that the shared
+// ack acknowledges receipt groups through their cursors' queues. It makes an ordinary ack for the groups that the shared
 // updates did not cover, for example because their messages are in a leaf or already done.
-func (s *Service) ackPaced(ctx context.Context, groups []*receiptGroup, ordinary func([]*receiptGroup)) {
+func (a *pacer) ack(ctx context.Context, groups []*receiptGroup, errs []error) {
 	byCursor := groupByCursor(groups)
 	parallel.For(len(byCursor), func(i int) {
 		groups := byCursor[i]
 		w := &pacedWaiter{acks: newPiggybackedAcks(mergedReceipts(groups)), group: groups[0]}
 		if len(groups) == 1 {
 			w.ackAlone = func() {
-				ordinary(groups)
+				a.coalescer.ack(ctx, groups, errs)
 				groups = nil
 			}
 		}
 		id := cursorID{w.group.sub.ID, w.group.seg.ID}
 		// If ctx ends first, the ordinary path reports that for each receipt.
-		_ = s.pacer.queues.Do(ctx, id, w, func(ctx context.Context, batch []*pacedWaiter) { s.servePaced(ctx, id, batch) })
+		_ = a.queues.Do(ctx, id, w, func(ctx context.Context, batch []*pacedWaiter) { a.servePaced(ctx, id, batch) })
 
 		var rest []*receiptGroup
 		done := w.acks.done
@@ -110,12 +122,12 @@ func (s *Service) ackPaced(ctx context.Context, groups []*receiptGroup, ordinary
 			}
 			done = done[len(g.ranges):]
 		}
-		ordinary(rest)
+		a.coalescer.ack(ctx, rest, errs)
 	})
 }
 
 // servePaced serves one batch of a cursor's queue.
-func (s *Service) servePaced(ctx context.Context, id cursorID, batch []*pacedWaiter) {
+func (a *pacer) servePaced(ctx context.Context, id cursorID, batch []*pacedWaiter) {
 	var claims []*claimWaiter
 	var acks []*piggybackedAcks
 	for _, w := range batch {
@@ -128,35 +140,35 @@ func (s *Service) servePaced(ctx context.Context, id cursorID, batch []*pacedWai
 	first, wrote := batch[0], true
 	switch {
 	case len(claims) > 0:
-		wrote = s.serveLocked(ctx, id, claims, acks)
+		wrote = a.serveLocked(ctx, id, claims, acks)
 	case len(batch) == 1 && first.ackAlone != nil:
 		first.ackAlone()
 	default:
-		s.writeAcks(ctx, id, first.group, acks)
+		a.writeAcks(ctx, id, first.group, acks)
 	}
-	first.startsInterval = wrote && !s.cache.behind.Contains(id)
+	first.startsInterval = wrote && !a.p.cache.behind.Contains(id)
 }
 
 // serveLocked serves claims and acks under the cursor's lock, and reports whether it updated the cursor.
-func (s *Service) serveLocked(ctx context.Context, id cursorID, claims []*claimWaiter, acks []*piggybackedAcks) (wrote bool) {
+func (a *pacer) serveLocked(ctx context.Context, id cursorID, claims []*claimWaiter, acks []*piggybackedAcks) (wrote bool) {
 	ctx, cancel := context.WithTimeout(ctx, coalescedTimeout)
 	defer cancel()
-	if unlock, err := s.pacer.locks.Lock(ctx, id); err == nil { // otherwise the store calls report the end of ctx
+	if unlock, err := a.locks.Lock(ctx, id); err == nil { // otherwise the store calls report the end of ctx
 		defer unlock()
 	}
-	now := s.Clock.Millis()
+	now := a.p.Clock.Millis()
 	for _, w := range claims {
 		w.pass.now = max(w.pass.now, now) // the wait must not shorten the visibility timeout
 	}
-	cand, wrote := s.claimTogether(ctx, claims, acks)
-	maxLag := s.maxLag(id.sub, claims) // before the sleeping polls are woken
+	cand, wrote := claimTogether(ctx, claims, acks)
+	maxLag := a.maxLag(id.sub, claims) // before the sleeping polls are woken
 	if wrote && cand.cur != nil && cand.view.CountFrom(cand.cur.Next) > 0 {
-		s.polls.wake(id.sub, maxCoalescedClaims) // woken two at a time, they would need several intervals
+		a.p.polls.wake(id.sub, maxCoalescedClaims) // woken two at a time, they would need several intervals
 	}
 	if cand.isBehind(ctx, claims[0].pass.sub, now, maxLag) {
-		s.cache.behind.Add(id, struct{}{})
+		a.p.cache.behind.Add(id, struct{}{})
 	} else {
-		s.cache.behind.Remove(id)
+		a.p.cache.behind.Remove(id)
 	}
 	return wrote
 }
@@ -164,11 +176,11 @@ func (s *Service) serveLocked(ctx context.Context, id cursorID, claims []*claimW
 // maxLag returns the age at which messages that claims have left behind end the pacing of their cursor. If consumers
 // use long polls and none is asleep, all are busy, so any such message shows that there are too few. Idle consumers
 // without long polls are invisible, and get one interval to claim the messages.
-func (s *Service) maxLag(sub queue.SubscriptionID, claims []*claimWaiter) time.Duration {
-	if slices.ContainsFunc(claims, func(w *claimWaiter) bool { return w.pass.req.longPoll }) && !s.polls.hasWaiters(sub) {
+func (a *pacer) maxLag(sub queue.SubscriptionID, claims []*claimWaiter) time.Duration {
+	if slices.ContainsFunc(claims, func(w *claimWaiter) bool { return w.pass.req.longPoll }) && !a.p.polls.hasWaiters(sub) {
 		return 0
 	}
-	return s.CommitInterval
+	return a.p.CommitInterval
 }
 
 // isBehind reports whether a claim has left messages that are due and at least maxLag old.
@@ -191,19 +203,19 @@ func (cand *candidate) isBehind(ctx context.Context, sub *record.Subscription, n
 
 // writeAcks makes one attempt to acknowledge the receipts of several claims in one update of the cursor's first record.
 // After any failure the receipts stay pending, and their requests take the ordinary path.
-func (s *Service) writeAcks(ctx context.Context, id cursorID, g *receiptGroup, acks []*piggybackedAcks) {
+func (a *pacer) writeAcks(ctx context.Context, id cursorID, g *receiptGroup, acks []*piggybackedAcks) {
 	ctx, cancel := context.WithTimeout(ctx, coalescedTimeout)
 	defer cancel()
-	cur, err := s.Cursors.Read(ctx, record.CursorKey(id.sub, id.seg))
+	cur, err := a.p.Cursors.Read(ctx, record.CursorKey(id.sub, id.seg))
 	if err != nil || cur == nil {
 		return
 	}
-	p := &plan{sub: g.sub, seg: g.seg, cur: cur, update: cursors.EmptyUpdate(cur)}
+	p := &plan{s: g.s, sub: g.sub, seg: g.seg, cur: cur, update: cursors.EmptyUpdate(cur)}
 	p.planAcks(acks)
 	if !p.hasChanges() {
 		return
 	}
-	if _, err := s.Meta.Apply(ctx, p.update); err == nil {
-		s.acceptAcks(g.m, p)
+	if _, err := a.p.Meta.Apply(ctx, p.update); err == nil {
+		p.acceptAcks(g.m)
 	}
 }

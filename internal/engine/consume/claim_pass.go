@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -93,6 +94,7 @@ func (r *claimRequest) isFIFO(sub *record.Subscription) bool { return r.fifo && 
 // progress is the running total that a claimPass keeps for one request, and a claimGroup for all of its requests: the
 // remaining budget, and the findings of the scans other than messages.
 type progress struct {
+	s   *Service
 	m   *topics.Map
 	sub *record.Subscription
 	// now is the time against which visibility and expiry are evaluated.
@@ -140,7 +142,6 @@ func (pr *progress) charge(p *plan) {
 // claimPass is one pass of one request over the topic's segments. It collects the claims of the response. A long poll
 // starts a new pass each time it polls.
 type claimPass struct {
-	s   *Service
 	req claimRequest
 	// acks are the receipts to piggyback on this pass's updates; nil if there are none.
 	acks *piggybackedAcks
@@ -169,8 +170,8 @@ type claimPass struct {
 
 func (s *Service) newClaimPass(req *claimRequest, m *topics.Map, sub *record.Subscription, acks *piggybackedAcks) *claimPass {
 	return &claimPass{
-		s: s, req: *req, acks: acks,
-		progress: progress{m: m, sub: sub, now: s.Clock.Millis(), Budget: req.limits},
+		req: *req, acks: acks,
+		progress: progress{s: s, m: m, sub: sub, now: s.Clock.Millis(), Budget: req.limits},
 	}
 }
 
@@ -201,6 +202,9 @@ func (c *claimPass) accept(p *plan) {
 // is reported to the caller. Other errors are only logged, because one entry that cannot be promoted must not fail
 // every claim on the topic.
 func (c *claimPass) promoteDelayed(ctx context.Context) {
+	if !c.m.Topic.NeedsPromotion(c.now) {
+		return
+	}
 	_, next, err := c.s.Delay.Promote(ctx, c.m, c.now, c.MessagesLeft)
 	c.noteDue(next)
 	switch {
@@ -211,6 +215,19 @@ func (c *claimPass) promoteDelayed(ctx context.Context) {
 		c.s.Logger.LogAttrs(ctx, slog.LevelWarn, "delayed messages were not promoted",
 			slog.String("topic", c.m.Name), slog.Any("error", err))
 	}
+}
+
+// emptyError returns the error of a pass that delivers nothing, which is nil if there simply were no messages.
+func (c *claimPass) emptyError(ctx context.Context) error {
+	switch {
+	case ctx.Err() != nil:
+		return meta.Canceled(ctx, "claim")
+	case c.err != nil:
+		return c.err
+	case len(c.claims) == 0 && c.atInFlightLimit:
+		return tooManyInFlight(c.sub)
+	}
+	return nil
 }
 
 func tooManyInFlight(sub *record.Subscription) error {
@@ -229,9 +246,9 @@ func isTooManyInFlight(err error) bool { return queue.CodeOf(err) == queue.CodeT
 type candidate struct {
 	seg  *record.Segment
 	cur  *record.Cursor // nil if the cursor does not exist yet
-	view *logview.View  // nil until readCandidate has run
-	err  error          // from readCandidate
-	// ahead is set if readCandidate found the cursor beyond the head.
+	view *logview.View  // nil until candidate.read has run
+	err  error          // from candidate.read
+	// ahead is set if candidate.read found the cursor beyond the head.
 	ahead bool
 	// owner is the other server that owns the segment, if any.
 	owner ownership.ServerID
@@ -262,6 +279,8 @@ type candidate struct {
 	continuation *continuation
 }
 
+func (cand *candidate) isLeaf() bool { return cand.cur != nil && cand.cur.Leaf != "" }
+
 // hasNewMessages reports whether a record has messages that were never claimed. Leaves never have any.
 func (cand *candidate) hasNewMessages(ctx context.Context, cur *record.Cursor) (bool, error) {
 	if cur.Leaf != "" {
@@ -271,5 +290,6 @@ func (cand *candidate) hasNewMessages(ctx context.Context, cur *record.Cursor) (
 	if queue.Is(err, queue.KindCorrupt) {
 		return true, nil // a page is missing, which the scan handles
 	}
+	// Truncated messages count as new, so that a scan moves the cursor past them.
 	return found || cur.Next < cand.view.Start, err
 }

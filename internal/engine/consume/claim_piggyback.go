@@ -2,7 +2,6 @@ package consume
 
 import (
 	"context"
-	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -26,9 +25,6 @@ func newPiggybackedAcks(receipts []queue.Receipt) *piggybackedAcks {
 	return &piggybackedAcks{receipts: receipts, done: make([]bool, len(receipts))}
 }
 
-// pending reports whether any receipt is still to be acknowledged.
-func (a *piggybackedAcks) pending() bool { return slices.Contains(a.done, false) }
-
 // pendingIn returns the positions of a segment's receipts that are still to be acknowledged. a may be nil.
 func (a *piggybackedAcks) pendingIn(seg queue.SegmentID) (positions []int) {
 	if a == nil {
@@ -40,22 +36,6 @@ func (a *piggybackedAcks) pendingIn(seg queue.SegmentID) (positions []int) {
 		}
 	}
 	return positions
-}
-
-// startSegment returns the index of the segment at which a scan starts. That is a random one, except that a request
-// with acks usually starts at their segment, where one update does both. It still starts at random now and then, so
-// that no segment has to wait for another to become empty.
-func (c *claimPass) startSegment(segs []*record.Segment) int {
-	randomOneIn := 8
-	if c.sub.Fair {
-		randomOneIn = 2 // a flood keeps its segment full
-	}
-	if c.acks != nil && c.s.random(randomOneIn) > 0 {
-		if i := slices.IndexFunc(segs, func(seg *record.Segment) bool { return seg.ID == c.acks.receipts[0].Segment }); i >= 0 {
-			return i
-		}
-	}
-	return c.s.random(len(segs))
 }
 
 // planAcks adds acks to the plan, for those receipts whose messages are in flight in the plan's record.
@@ -92,20 +72,25 @@ func (p *plan) planAcks(all []*piggybackedAcks) {
 }
 
 // acceptAcks marks the receipts that a written plan has acknowledged.
-func (s *Service) acceptAcks(m *topics.Map, p *plan) {
+func (p *plan) acceptAcks(m *topics.Map) {
 	for _, done := range p.acked {
 		*done = true
 	}
 	if len(p.acked) > 0 {
-		s.Finished(p.sub, p.ackedMessages, 0)
-		s.wakeBlockedPolls(m, p.sub)
+		p.s.Finished(p.sub, p.ackedMessages, 0)
+		p.s.wakeBlockedPolls(m, p.sub)
 	}
 }
 
 // finishAcks sends an ordinary ack for the receipts that the claim's updates did not cover, because the claim did not
-// update their record or the record does not hold them. It returns an error, or nil, for each receipt of the request.
-func (s *Service) finishAcks(ctx context.Context, req *claimRequest, acks *piggybackedAcks) []error {
+// update their record or the record does not hold them. It sets p.acked, and reports whether there were such receipts.
+func (p *longPoll) finishAcks(ctx context.Context) bool {
+	acks := p.acks
+	if acks == nil {
+		return false
+	}
 	errs := make([]error, len(acks.receipts))
+	p.acks, p.acked = nil, errs
 	var rest []queue.Receipt
 	var positions []int
 	for i, r := range acks.receipts {
@@ -114,9 +99,9 @@ func (s *Service) finishAcks(ctx context.Context, req *claimRequest, acks *piggy
 		}
 	}
 	if len(rest) == 0 {
-		return errs
+		return false
 	}
-	results, err := s.Ack(ctx, req.topic, req.subscription, rest)
+	results, err := p.s.Ack(ctx, p.req.topic, p.req.subscription, rest)
 	for i, pos := range positions {
 		errs[pos] = err
 		if err == nil {
@@ -124,5 +109,5 @@ func (s *Service) finishAcks(ctx context.Context, req *claimRequest, acks *piggy
 		}
 		errs[pos] = queue.Unsure(errs[pos], acks.unconfirmed)
 	}
-	return errs
+	return true
 }

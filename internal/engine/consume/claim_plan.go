@@ -8,7 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -20,20 +19,17 @@ type plan struct {
 	cursors.Budget
 	// pass is the request that the plan is for. It is nil in a coalesced group's plan, which has members instead.
 	pass *claimPass
+	s    *Service
 	sub  *record.Subscription
 	seg  *record.Segment
 	view *logview.View
 	cur  *record.Cursor
+	cand *candidate
 
-	// These are copied from the candidate.
-	inFlightElsewhere int
-	ancestors         ancestors
-	aheadOfLeaf       int
-	allowance         *ratelimit.Allowance
-	// floods are new messages of flooding keys, which the plan defers.
-	floods []record.OffsetRange
-	// probeFrom is the first offset that a probe may take.
-	probeFrom queue.Offset
+	// due are the record's entries that can be claimed again, and hasNew is set if the segment has messages from its Next on.
+	due    []cursors.DueEntry
+	hasNew bool
+	admissionState
 
 	update record.ClaimUpdate
 	claims []plannedClaim
@@ -54,6 +50,13 @@ type plan struct {
 	nextDue queue.Millis
 }
 
+func newPlan(s *Service, sub *record.Subscription, cand *candidate, cur *record.Cursor, b cursors.Budget) *plan {
+	return &plan{
+		Budget: b, s: s, sub: sub, seg: cand.seg, view: cand.view, cur: cur, cand: cand,
+		update: record.ClaimUpdate{Subscription: sub.ID, Segment: cand.seg.ID},
+	}
+}
+
 // plannedClaim is a claim, written or about to be, with the runs that it delivers.
 type plannedClaim struct {
 	m     *topics.Map
@@ -71,20 +74,29 @@ type plannedClaim struct {
 	consumer record.ConsumerHash
 }
 
+// selectOldest completes the plan of a plain request.
+func (p *plan) selectOldest(ctx context.Context) error {
+	sc, err := p.scanWithReserve(ctx)
+	if err == nil {
+		p.adopt(sc)
+	}
+	return err
+}
+
 // scanWithReserve selects messages so that redeliveries leave half of the response to new messages. Each kind can use
 // what the other leaves, so neither a flood of failures nor a flood of new messages starves the other. For an odd
 // number of messages, such as one, a random choice decides which kind gets the last one.
-func (p *plan) scanWithReserve(ctx context.Context, due []cursors.DueEntry, hasNew bool) (*cursors.Scanner, error) {
+func (p *plan) scanWithReserve(ctx context.Context) (*cursors.Scanner, error) {
 	var o scanOptions
-	if hasNew {
-		o.reservedMessages = min((p.MessagesLeft+p.pass.s.random(2))/2, p.view.CountFrom(p.cur.Next))
+	if p.hasNew {
+		o.reservedMessages = min((p.MessagesLeft+p.s.random(2))/2, p.view.CountFrom(p.cur.Next))
 		o.reservedBytes = p.BytesLeft / 2
 	}
-	sc, err := p.scan(ctx, due, hasNew, o)
+	sc, err := p.scan(ctx, o)
 	if err == nil && sc.HitReserve && !sc.Filled { // reserve only as much as the new messages used
 		o.reservedMessages -= sc.ReservedMessages
 		o.reservedBytes -= sc.ReservedBytes
-		return p.scan(ctx, due, hasNew, o)
+		return p.scan(ctx, o)
 	}
 	return sc, err
 }
@@ -94,61 +106,23 @@ type scanOptions struct {
 	// reservedMessages and reservedBytes are what redeliveries must leave to other messages.
 	reservedMessages int
 	reservedBytes    int64
-	// quota, if set, lists the only FIFO groups to select from.
-	quota *cursors.GroupQuota
-	// skipFailing leaves out messages that were delivered failingAttempts times or more.
-	skipFailing bool
+	groupOptions
 }
 
 // scan selects from the record's unfinished messages: first from those that are due, then from the new ones.
-func (p *plan) scan(ctx context.Context, due []cursors.DueEntry, hasNew bool, o scanOptions) (*cursors.Scanner, error) {
-	now, selector := p.pass.now, p.pass.req.selector
+func (p *plan) scan(ctx context.Context, o scanOptions) (*cursors.Scanner, error) {
+	now := p.pass.now
 	sc := cursors.NewScanner(p.view, now, p.Budget)
 	sc.ReservedMessages, sc.ReservedBytes = o.reservedMessages, o.reservedBytes
-	sc.Capacity = p.sub.MaxInFlight - cursors.CountAgainstLimit(p.sub, p.cur, now) - p.inFlightElsewhere
-	sc.TakeoverCapacity, sc.Filter = sc.Capacity, p.sub.Filter.Headers
-	sc.ExcludedKeys, sc.From = selector.excludedKeys(), p.probeFrom
-	if span := selector.span(); span != nil {
-		sc.From, sc.Until = span.Lo, span.Hi
-	}
-
-	var ranges []cursors.SourceRange
-	for i := range due {
-		d := &due[i]
-		if d.Claim != nil {
-			sc.TakeoverCapacity += d.Count
-		}
-		var sel *cursors.Selection
-		if !p.sub.Exhausted(d.Attempts) && (!o.skipFailing || d.Attempts < failingAttempts) && selector.admits(d) {
-			sel = &cursors.Selection{Due: d, Limit: d.MaxRunLength(p.sub)}
-		}
-		for _, r := range d.Ranges {
-			ranges = append(ranges, cursors.SourceRange{OffsetRange: r, Selection: sel})
-		}
-	}
-	if p.sub.TracksKeys() {
-		// Messages that are not due yet block their keys too, and everything is scanned in offset order.
-		if err := p.blockKeys(ctx, sc); err != nil {
-			return nil, err
-		}
-		if o.quota != nil {
-			sc.Quota, sc.SkipsLeft, sc.RefsLeft, sc.ChainSegments = o.quota, o.quota.MaxSkips, o.quota.MaxRefs, nil
-		}
-		for _, r := range p.cur.Retries {
-			if r.NotBefore > now {
-				ranges = append(ranges, cursors.SourceRange{OffsetRange: r.OffsetRange})
-			}
-		}
-		for _, r := range cursors.BackingOff(p.sub, p.cur, now) {
-			ranges = append(ranges, cursors.SourceRange{OffsetRange: r})
-		}
-	}
-	if p.sub.TracksKeys() || selector.span() != nil {
-		slices.SortFunc(ranges, func(a, b cursors.SourceRange) int { return cmp.Compare(a.Lo, b.Lo) })
+	sc.Capacity = p.sub.MaxInFlight - cursors.CountAgainstLimit(p.sub, p.cur, now) - p.cand.inFlightElsewhere
+	sc.TakeoverCapacity = sc.Capacity
+	if err := p.addRules(ctx, sc, o); err != nil {
+		return nil, err
 	}
 
 	var scannedTo queue.Offset
-	for _, r := range ranges {
+	for _, r := range p.rangesToScan(sc, o) {
+		// This depends on what the scan has selected so far, so it cannot be decided in advance.
 		if sel := r.Selection; sel != nil && sel.Count == 0 && (sc.MustIsolate(sel.Due) || p.pass.needsOtherResponse(p.seg, sel.Due)) {
 			r.Selection = nil
 		}
@@ -159,86 +133,56 @@ func (p *plan) scan(ctx context.Context, due []cursors.DueEntry, hasNew bool, o 
 		if at > r.Lo {
 			scannedTo = at
 		}
-		if sc.HitReserve && !sc.TracksKeys() {
+		if sc.HitReserve && sc.Detail != cursors.Sequential {
 			break // redeliveries have had their share, and scanning the rest would use up RefsLeft
 		}
 	}
 	var err error
-	if hasNew {
-		err = p.scanNew(ctx, sc)
+	if p.hasNew {
+		err = p.scanNew(ctx, sc, o)
 	}
-	if p.movesPastBlocked(sc) {
+	if p.movesPastBlocked(sc, o) {
 		sc.SkippedTo = scannedTo
 	}
 	return sc, err
 }
 
-// movesPastBlocked reports whether the cursor must move past the blocked messages at the end of a scan. It must if there
-// are too many to skip again, or if the segment's successors wait for the cursor to reach the end. A scan with a quota
-// never moves it, because it also skips messages that are not blocked.
-func (p *plan) movesPastBlocked(sc *cursors.Scanner) bool {
-	tooManyBlocked := sc.SkipsLeft <= 0 && sc.TracksKeys()
-	successorsWait := cursors.RoundRobin(p.sub) && p.view.Head != nil && p.view.Head.Sealed
-	return sc.Quota == nil && (tooManyBlocked || successorsWait)
+// rangesToScan returns the messages of the due entries, with one selection for each entry that may be claimed. Entries
+// differ in their number of deliveries, which a claim records only once, so each selection becomes a claim of its own.
+func (p *plan) rangesToScan(sc *cursors.Scanner, o scanOptions) (ranges []cursors.SourceRange) {
+	for i := range p.due {
+		d := &p.due[i]
+		if d.Claim != nil {
+			sc.TakeoverCapacity += d.Count
+		}
+		var sel *cursors.Selection
+		if p.admitsEntry(d, o) {
+			sel = &cursors.Selection{Due: d, Limit: d.MaxRunLength(p.sub)}
+		}
+		for _, r := range d.Ranges {
+			ranges = append(ranges, cursors.SourceRange{OffsetRange: r, Selection: sel})
+		}
+	}
+	return p.arrangeForRules(sc, ranges)
 }
 
-// blockKeys makes a scanner track keys, starting with the messages that are in flight or precede the plan's record.
-func (p *plan) blockKeys(ctx context.Context, sc *cursors.Scanner) error {
-	sc.Store = p.pass.s.Cursors
-	sub := p.sub
-	sc.Subscription, sc.PerKey, sc.PerKeyLimit = sub, make(map[logview.KeyHash]int), max(cursors.InFlightPerKey(sub), 1)-p.aheadOfLeaf
-	sc.Allowance, sc.SingleKey = p.allowance, p.cur.Chain() != ""
-	sc.Filled = p.allowance != nil && p.MessagesLeft <= 0 // without tokens, the scan would skip everything
-	for key, n := range p.ancestors.keys {
-		sc.CountUnfinished(key, n)
-	}
-	if p.cur.Leaf == "" && p.cur.Leaves.End != 0 {
-		sc.ChainSegments = []queue.SegmentID{p.seg.ID}
-	}
-	sc.ChainSegments = append(sc.ChainSegments, p.ancestors.withLeaves...)
-	if len(sc.ChainSegments) > 0 {
-		sc.ChainChecked = make(map[logview.KeyHash]bool)
-	}
-	if sc.SingleKey && (cursors.RoundRobin(sub) || sub.MaxInFlightPerKey > 0) {
-		sc.SkipsLeft = cursors.KeyWindow(sub) // all messages of a leaf have the same key, so skipping more finds nothing
-	}
-	if p.pass.req.isFIFO(sub) {
-		sc.FirstInFlight = make(map[logview.KeyHash]queue.Offset)
-	}
-	return sc.BlockInFlight(ctx, p.cur)
-}
-
-// scanNew selects from the messages that were never claimed, except for those in p.floods.
-func (p *plan) scanNew(ctx context.Context, sc *cursors.Scanner) error {
-	if sc.ExcludedKeys != nil && !sc.TracksKeys() {
-		// Excluded messages that earlier claims deferred must not use up the limits and hide new ones.
+// scanNew selects from the messages that were never claimed.
+func (p *plan) scanNew(ctx context.Context, sc *cursors.Scanner, o scanOptions) error {
+	if sc.Detail == cursors.Keys {
+		// Messages that earlier claims held back must not use up the limits and hide new ones. A sequential scan has no such
+		// choice, because its rules must see them all.
 		sc.RefsLeft, sc.SkipsLeft = cursors.MaxScanRefs, cursors.MaxScanSkips
 	}
-	sel, at := &cursors.Selection{Limit: p.MessagesLeft}, p.cur.Next
-	for i := 0; ; i++ {
-		flood := record.OffsetRange{Lo: queue.MaxOffset}
-		if i < len(p.floods) {
-			flood = p.floods[i]
-		}
-		var err error
-		if at, err = sc.ScanRange(ctx, sel, record.OffsetRange{Lo: at, Hi: flood.Lo}); err != nil {
-			return err
-		}
-		if i == len(p.floods) || at < flood.Lo {
-			break
-		}
-		if sc.TracksKeys() {
-			if err := sc.EachKey(ctx, p.floods[i:i+1], func(_ queue.Offset, keys []logview.KeyHash) { sc.Block(keys) }); err != nil {
-				return err
-			}
-		}
-		at, sel.Next = flood.Hi, flood.Hi
+	sel := &cursors.Selection{Limit: p.MessagesLeft}
+	at, err := sc.ScanRange(ctx, sel, record.OffsetRange{Lo: p.cur.Next, Hi: queue.MaxOffset})
+	if err != nil {
+		return err
 	}
-	if p.movesPastBlocked(sc) {
+	if p.movesPastBlocked(sc, o) {
 		sel.Next = at
 	}
 	if sel.Next > p.cur.Next {
-		sc.Register(sel)
+		sc.Register(sel) // the cursor moves even if nothing was selected
 	}
 	return nil
 }
@@ -266,9 +210,9 @@ func (p *plan) adopt(sc *cursors.Scanner) {
 		p.skipsUnreached = cursors.MarkReached(&p.update, p.cur, sc.ReachedTo())
 	}
 	p.update.AddRetries = cursors.MergeRetries(p.update.AddRetries)
-	p.reserveTokens(sc)
 	p.Budget, p.atInFlightLimit = sc.Budget, sc.AtInFlightLimit
-	p.scanTruncated = sc.RefsLeft <= 0 || sc.SkipsLeft <= 0 || len(p.floods) > 0 && p.update.To > p.floods[0].Lo
+	p.scanTruncated = sc.RefsLeft <= 0 || sc.SkipsLeft <= 0
+	p.chargeAdmission(sc)
 }
 
 // addClaim adds a new claim for the messages of a selection.
@@ -287,8 +231,8 @@ func (p *plan) addClaim(sel *cursors.Selection) {
 		if reason != "" && (moves || p.reasonBytes()+len(reason) <= maxClaimReasonBytes) {
 			pc.claim.Reason = reason
 		}
-	} else if cursors.FairWithoutChains(p.sub) {
-		pc.revertTo.NotBefore = c.now // without a time, reverted messages would count as a deferred flood
+	} else {
+		pc.revertTo.NotBefore = p.revertTimeOfNew()
 	}
 	if p.sub.KeepFirstDelivery {
 		pc.claim.FirstDelivered = cmp.Or(pc.revertTo.FirstDelivered, c.now)
@@ -327,6 +271,7 @@ func (p *plan) reasonBytes() (n int) {
 // stampLastClaim makes the update record the time of the claim, if it is an update of the first record that takes or
 // skips messages. Claims from leaves reach the first record through LeafClaims.
 func (p *plan) stampLastClaim(now queue.Millis) {
+	p.update.LeafClaims = p.cand.leafClaims
 	if u := &p.update; u.Leaf == "" && (len(p.claims) > 0 || u.From != u.To || u.LeafClaims > 0) {
 		u.ClaimedAt = now
 	}
@@ -347,5 +292,5 @@ func (p *plan) appliedIn(cur *record.Cursor) bool {
 			return false
 		}
 	}
-	return len(p.claims) > 0
+	return len(p.claims) > 0 // an update without claims leaves no proof, and planning it again does no harm
 }

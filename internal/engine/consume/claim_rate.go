@@ -75,22 +75,42 @@ func (pr *progress) noteRateLimit(until queue.Millis) {
 
 // reserveTokens reserves the tokens for a scan that the plan adopts, and notes when the keys that it skipped are due.
 func (p *plan) reserveTokens(sc *cursors.Scanner) {
-	if p.allowance == nil {
+	if p.cand.allowance == nil {
 		return
 	}
-	if sc.RateDue != 0 && (p.nextDue == 0 || sc.RateDue < p.nextDue) {
-		p.nextDue = sc.RateDue
+	if sc.AdmitsAt != 0 && (p.nextDue == 0 || sc.AdmitsAt < p.nextDue) {
+		p.nextDue = sc.AdmitsAt
+	}
+	if sc.AdmitsAt != 0 && !sc.AtInFlightLimit && !p.pass.NonEmpty && !p.pass.req.isFIFO(p.sub) {
+		p.cand.rateDue = p.nextDue // only the tokens hold the record's messages back
 	}
 	for _, sel := range sc.Selections {
-		p.allowance.Reserve(ratelimit.Total, sel.Count)
+		p.cand.allowance.Reserve(ratelimit.Total, sel.Count)
 		for i := range sel.Runs {
 			for _, key := range sel.Runs[i].Keys {
 				if key != logview.NoKey {
-					p.allowance.Reserve(uint64(key), 1)
+					p.cand.allowance.Reserve(uint64(key), 1)
 				}
 			}
 		}
 	}
+}
+
+// write is plan.write for a group. If the subscription has a rate limit, it also settles the plan's reserved tokens.
+func (g *claimGroup) write(ctx context.Context, p *plan) (cur *record.Cursor, written bool, err error) {
+	cur, written, err = p.write(ctx)
+	if written {
+		p.cand.allowance.Commit()
+		return cur, true, nil
+	}
+	p.cand.allowance.Reset()
+	switch {
+	case err == nil && g.sub.RateLimit.IsSet():
+		err = errTokensTaken // all processes wake for the same token, so the bucket has probably changed too
+	case errors.Is(err, errTokensTaken) && p.update.Create == nil:
+		cur = p.cur // the cursor's own condition held, so the next attempt can plan from the same record
+	}
+	return cur, false, err
 }
 
 // applyWithTokens writes a cursor update, and returns the record afterwards. The ops that take its tokens, if any, and the

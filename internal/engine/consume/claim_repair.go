@@ -9,7 +9,7 @@ import (
 // errSubscriptionMoved means that a repair has given the subscription a new ID, so the claim needs a new pass.
 var errSubscriptionMoved = errors.New("a repair has moved the subscription")
 
-// repairIfAhead repairs a cursor that readCandidate found beyond its head, and then returns errSubscriptionMoved. For
+// repairIfAhead repairs a cursor that candidate.read found beyond its head, and then returns errSubscriptionMoved. For
 // any other cursor it makes no store call.
 func (g *claimGroup) repairIfAhead(ctx context.Context, cand *candidate) error {
 	if !cand.ahead {

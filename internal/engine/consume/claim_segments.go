@@ -2,10 +2,12 @@ package consume
 
 import (
 	"context"
+	"iter"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -15,14 +17,106 @@ import (
 //
 // A sealed segment is drained once a subscription has finished all of its messages, and is then never read again. If
 // the subscription tracks keys, a segment is open once all of its predecessors are drained.
-//
-// A flood makes its segment split. If the successors opened only when that segment is drained, every key would wait for
-// the flood. With round-robin they therefore open early, as soon as claims have reached the end of their ancestors, but
-// only for the keys that have nothing left there.
 
-// maxAncestors limits the cursors that are read to claim from one segment. A segment with more undrained ancestors
-// waits.
-const maxAncestors = 2 * queue.MaxSplit
+// scanTopic passes the segments that the subscription may read to scanSegments. For a plain subscription those are all
+// segments of the topic's map.
+func (c *claimPass) scanTopic(ctx context.Context) {
+	c.scanMap(ctx)
+	if c.staleMap && !c.superseded && len(c.claims) == 0 { // the messages may be in segments that the map lacks
+		if refreshed, err := c.s.Topics.Refresh(ctx, c.m); err == nil {
+			c.m = refreshed
+			c.scanMap(ctx)
+		}
+	}
+}
+
+func (c *claimPass) scanMap(ctx context.Context) {
+	if !c.admitsAny() {
+		return
+	}
+	c.promoteDelayed(ctx)
+	c.s.Cursors.LoadDrained(c.sub)
+	for !c.superseded && len(c.claims) == 0 && ctx.Err() == nil {
+		m, sub, err := c.m.ViewFor(ctx, c.sub)
+		if err != nil {
+			c.fail(err)
+			return
+		}
+		c.m, c.sub = m, sub
+		if sub.TracksKeys() {
+			c.scanInKeyOrder(ctx)
+		} else {
+			c.scanSegments(ctx, m.Segments)
+		}
+		// There is more only for a subscription that reads archived segments, which it sees a few at a time.
+		if more := c.recordDrained(ctx); !more {
+			return
+		}
+	}
+}
+
+// candidates yields the segments that may have messages. While they turn out to be empty, it reads more and more of them at
+// once, so that a topic with many segments is quick to poll.
+func (c *claimPass) candidates(ctx context.Context, segs []*record.Segment) iter.Seq[*candidate] {
+	return func(yield func(*candidate) bool) {
+		first, width := c.startSegment(segs), 1
+		for i := 0; i < len(segs); {
+			var wave []*candidate
+			for ; i < len(segs) && len(wave) < width; i++ {
+				if seg := segs[(first+i)%len(segs)]; !c.s.Cursors.IsDrained(c.sub, seg) && c.req.selector.admitsSegment(seg.ID) {
+					wave = append(wave, &candidate{seg: seg, owner: c.s.access.owner(c, seg)})
+				}
+			}
+			if len(wave) > 1 { // a single one is read when its turn at the cursor has come, so that the read is current
+				parallel.For(len(wave), func(j int) {
+					if wave[j].owner == "" {
+						wave[j].err = wave[j].read(ctx, c.s, c.m, c.sub, c.now)
+					}
+				})
+			}
+			claimsBefore := len(c.claims)
+			for _, cand := range wave {
+				if !yield(cand) {
+					return
+				}
+			}
+			// After a segment with messages, read the next one alone, because it may not be needed. Passes that have waited
+			// for a paced cursor continue together, and share their reads instead.
+			width = min(2*width, parallel.Limit)
+			if len(c.claims) > claimsBefore || c.waited {
+				width = 1
+			}
+		}
+	}
+}
+
+// startSegment returns the index of the segment at which a scan starts. That is a random one, except that a request
+// with acks usually starts at their segment, where one update does both. It still starts at random now and then, so
+// that no segment has to wait for another to become empty.
+func (c *claimPass) startSegment(segs []*record.Segment) int {
+	randomOneIn := 8
+	if c.sub.Fair {
+		randomOneIn = 2 // a flood keeps its segment full
+	}
+	if c.acks != nil && c.s.random(randomOneIn) > 0 {
+		if i := slices.IndexFunc(segs, func(seg *record.Segment) bool { return seg.ID == c.acks.receipts[0].Segment }); i >= 0 {
+			return i
+		}
+	}
+	return c.s.random(len(segs))
+}
+
+// prepareSegment reports whether a segment whose cursor has been read can be claimed from now. Usually it can, and that takes
+// no store call.
+func (g *claimGroup) prepareSegment(ctx context.Context, cand *candidate) (ready bool, _ error) {
+	if err := g.repairIfAhead(ctx, cand); err != nil {
+		return false, err
+	}
+	if cursors.RoundRobin(g.sub) {
+		return g.readAncestors(ctx, cand)
+	}
+	return true, nil
+}
 
 // scanInKeyOrder claims from the open segments, for a subscription that tracks keys. If it finds a segment drained, it
 // continues with the successors in the same pass.
@@ -48,37 +142,14 @@ func (c *claimPass) scanInKeyOrder(ctx context.Context) {
 	}
 }
 
-// scanOpenAndEarly claims from the open segments and from those that may open early, with equal chances. It marks the
-// open ones in scanned, and reports whether the response has capacity left.
-func (c *claimPass) scanOpenAndEarly(ctx context.Context, scanned map[queue.SegmentID]bool) bool {
-	var segs []*record.Segment
-	for _, seg := range c.m.Segments {
-		if c.s.Cursors.IsDrained(c.sub, seg) {
-			continue
-		}
-		scanned[seg.ID] = c.isOpen(ctx, seg)
-		if _, ok := c.s.undrainedAncestors(&c.progress, seg); ok {
-			segs = append(segs, seg)
-		}
-	}
-	if !c.scanSegments(ctx, segs) {
-		return false
-	}
-	if len(c.claims) > 0 || !c.advanced {
-		return true
-	}
-	// A segment may have been scanned before this pass reached the end of its ancestor, and so opened it.
-	return c.scanSegments(ctx, slices.DeleteFunc(segs, func(seg *record.Segment) bool { return scanned[seg.ID] }))
-}
-
 // markDrained records that a segment was found drained. pr remembers it too, because the cache may evict it during the
 // pass.
-func (s *Service) markDrained(pr *progress, id queue.SegmentID) {
+func (pr *progress) markDrained(id queue.SegmentID) {
 	if pr.drained == nil {
 		pr.drained = make(map[queue.SegmentID]bool)
 	}
 	pr.drained[id] = true
-	if s.Cursors.AddDrained(pr.sub.ID, id) {
+	if pr.s.Cursors.AddDrained(pr.sub.ID, id) {
 		pr.unrecorded = append(pr.unrecorded, id)
 	}
 }
@@ -175,105 +246,4 @@ func (c *claimPass) atEnd(ctx context.Context) bool {
 	}
 	sub := m.Subscriptions[c.req.subscription]
 	return logview.IsSealed(m) && sub != nil && sub.ID == c.sub.ID
-}
-
-// ancestors describes what a subscription has not finished in the segments that precede a segment.
-type ancestors struct {
-	// keys counts, by key, the unfinished messages in the first records of their cursors.
-	keys map[logview.KeyHash]int
-	// withLeaves are the segments whose cursors also have leaves.
-	withLeaves []queue.SegmentID
-}
-
-// undrainedAncestors lists the ancestors of a segment that are not known to be drained. ok is false if there are too
-// many, or if the map lacks one.
-func (s *Service) undrainedAncestors(pr *progress, seg *record.Segment) (_ []*record.Segment, ok bool) {
-	all := []*record.Segment{seg}
-	for i := 0; i < len(all); i++ {
-		for _, id := range all[i].Predecessors {
-			switch pred := pr.m.Segment(id); {
-			case pr.drained[id], s.Cursors.KnownDrained(pr.sub.ID, id), pred != nil && pr.sub.StartsAfter(pred):
-			case slices.Contains(all, pred):
-			case pred == nil, len(all) > maxAncestors:
-				return nil, false
-			default:
-				all = append(all, pred)
-			}
-		}
-	}
-	return all[1:], true
-}
-
-// readAncestors fills in cand.ancestors. open is false if an ancestor has messages that no claim has reached yet. First
-// records are read here and leaves later, so a message that moves to a leaf in between is not missed.
-func (g *claimGroup) readAncestors(ctx context.Context, cand *candidate) (open bool, _ error) {
-	segs, ok := g.s.undrainedAncestors(g.progress, cand.seg)
-	if len(segs) == 0 {
-		return ok, nil
-	}
-	var unfinishedKeys, awaitingTokens []logview.KeyHash
-	collect := func(all *[]logview.KeyHash) func(queue.Offset, []logview.KeyHash) {
-		return func(_ queue.Offset, keys []logview.KeyHash) { *all = append(*all, keys...) }
-	}
-	for _, seg := range segs {
-		cur, err := g.s.Cursors.Read(ctx, record.CursorKey(g.sub.ID, seg.ID))
-		if err != nil {
-			return false, err
-		}
-		v := g.s.Views.NewView(g.m, seg, g.now)
-		if err := v.LoadHead(ctx); err != nil {
-			return false, err
-		}
-		if cur == nil {
-			cur = cursors.Initial(g.sub, seg, v.Head)
-		}
-		if !v.Head.Sealed || cursors.FirstUnreached(cur) < v.Head.Next {
-			return false, nil
-		}
-		sc := cursors.NewScanner(v, g.now, g.Budget)
-		if err := sc.EachKey(ctx, cursors.UnfinishedIn(cur), collect(&unfinishedKeys)); err != nil {
-			return false, err
-		}
-		if err := sc.EachKey(ctx, cursors.AwaitingTokens(g.sub, cur), collect(&awaitingTokens)); err != nil {
-			return false, err
-		}
-		if cur.Leaves.End != 0 {
-			cand.ancestors.withLeaves = append(cand.ancestors.withLeaves, seg.ID)
-		}
-	}
-	cand.ancestors.keys, _ = countKeys(unfinishedKeys)
-	for _, key := range awaitingTokens {
-		if key != logview.NoKey {
-			cand.ancestors.keys[key] = cursors.KeyWindow(g.sub)
-		}
-	}
-	return true, nil
-}
-
-// countInAncestors counts the unfinished messages that a chain's key has in earlier segments. It stops once they are
-// enough to block the key.
-func (s *Service) countInAncestors(ctx context.Context, sub *record.Subscription, a ancestors, chain record.Chain) (n int, _ error) {
-	for key, count := range a.keys {
-		if cursors.ChainOf(key, 0) == chain {
-			n = count
-		}
-	}
-	for i := 0; i < len(a.withLeaves) && n < cursors.KeyWindow(sub); i++ {
-		inLeaves, err := s.Cursors.CountInChain(ctx, sub, a.withLeaves[i], chain)
-		if err != nil {
-			return 0, err
-		}
-		n += inLeaves
-	}
-	return n, nil
-}
-
-// openedEarly reports whether a segment still has undrained ancestors. It must not count as drained then, because its
-// successors would stop checking those ancestors.
-func (g *claimGroup) openedEarly(seg *record.Segment) bool {
-	if !cursors.RoundRobin(g.sub) {
-		return false
-	}
-	segs, ok := g.s.undrainedAncestors(g.progress, seg)
-	return !ok || len(segs) > 0
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/admission"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
@@ -77,21 +78,44 @@ func (s *Selector) excludedKeys() map[logview.KeyHash]bool {
 	return set
 }
 
+// applySelector restricts a scan to the messages that the request's selector admits.
+func (p *plan) applySelector(sc *cursors.Scanner) {
+	from, excluded := p.probeFrom, p.pass.req.selector.excludedKeys()
+	if span := p.pass.req.selector.span(); span != nil {
+		from, sc.Until = span.Lo, span.Hi
+	}
+	if !p.sub.TracksKeys() {
+		sc.From = from // with keys, the scan has to see the earlier messages, because they block the later ones
+	}
+	if excluded != nil || sc.From != from {
+		admission.Exclude(sc, from, excluded)
+	}
+}
+
+// selectForTrigger completes the plan of a request with a selector.
+func (p *plan) selectForTrigger(ctx context.Context) error {
+	sc, err := p.scanWithSelector(ctx)
+	if err == nil {
+		p.adopt(sc)
+	}
+	return err
+}
+
 // scanWithSelector is like scanWithReserve, but starts at a recent message if the claim is a probe, and reserves
 // nothing for new messages within a span.
-func (p *plan) scanWithSelector(ctx context.Context, due []cursors.DueEntry, hasNew bool) (_ *cursors.Scanner, err error) {
+func (p *plan) scanWithSelector(ctx context.Context) (_ *cursors.Scanner, err error) {
 	if p.pass.req.selector.span() != nil {
-		return p.scan(ctx, due, hasNew, scanOptions{})
+		return p.scan(ctx, scanOptions{})
 	}
 	if p.prefersRecent() {
-		if p.probeFrom, err = p.probeStart(ctx, due, hasNew); err != nil && !logview.IsUnreadable(err) {
+		if p.probeFrom, err = p.probeStart(ctx); err != nil && !logview.IsUnreadable(err) {
 			return nil, err
 		}
 	}
-	sc, err := p.scanWithReserve(ctx, due, hasNew)
+	sc, err := p.scanWithReserve(ctx)
 	if err == nil && p.probeFrom > 0 && !sc.Filled { // the chosen message is blocked, filtered or expired
 		p.probeFrom = 0
-		return p.scanWithReserve(ctx, due, hasNew)
+		return p.scanWithReserve(ctx)
 	}
 	return sc, err
 }
@@ -110,15 +134,15 @@ func (p *plan) prefersRecent() bool {
 
 // probeStart returns the offset of the most recent message in the probe's window that the selector admits, or 0 if
 // there is none. If the subscription tracks keys, it returns the first message with that message's key instead.
-func (p *plan) probeStart(ctx context.Context, due []cursors.DueEntry, hasNew bool) (start queue.Offset, _ error) {
+func (p *plan) probeStart(ctx context.Context) (start queue.Offset, _ error) {
 	selector := p.pass.req.selector
 	var ranges []record.OffsetRange
-	for i := range due {
-		if selector.admits(&due[i]) {
-			ranges = append(ranges, due[i].Ranges...)
+	for i := range p.due {
+		if selector.admits(&p.due[i]) {
+			ranges = append(ranges, p.due[i].Ranges...)
 		}
 	}
-	if hasNew {
+	if p.hasNew {
 		if err := p.view.LoadHead(ctx); err != nil {
 			return 0, err
 		}

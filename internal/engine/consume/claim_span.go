@@ -39,7 +39,7 @@ type ProbeCandidate struct {
 
 // ProbeCandidates returns the messages that a trigger may probe, by segment and in offset order. It reads each
 // undrained segment's head and all records of its cursor, and writes nothing. The result is only a hint.
-func (s *Service) ProbeCandidates(ctx context.Context, m *topics.Map, sub *record.Subscription) (all []ProbeCandidate, _ error) {
+func (s *TriggerService) ProbeCandidates(ctx context.Context, m *topics.Map, sub *record.Subscription) (all []ProbeCandidate, _ error) {
 	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return nil, err
@@ -62,9 +62,9 @@ func (s *Service) ProbeCandidates(ctx context.Context, m *topics.Map, sub *recor
 	return all, nil
 }
 
-func (s *Service) probeCandidatesIn(ctx context.Context, m *topics.Map, sub *record.Subscription, seg *record.Segment) ([]ProbeCandidate, error) {
+func (s *TriggerService) probeCandidatesIn(ctx context.Context, m *topics.Map, sub *record.Subscription, seg *record.Segment) ([]ProbeCandidate, error) {
 	cand := &candidate{seg: seg}
-	if err := s.readCandidate(ctx, m, sub, s.Clock.Millis(), cand); err != nil {
+	if err := cand.read(ctx, &s.Service, m, sub, s.Clock.Millis()); err != nil {
 		return nil, err
 	}
 	v := cand.view
@@ -204,7 +204,7 @@ func (g *claimGroup) claimSpanFromChains(ctx context.Context, cand *candidate, s
 		if err != nil {
 			return err
 		}
-		ahead, err := g.s.countInAncestors(ctx, g.sub, cand.ancestors, chain)
+		ahead, err := cand.ancestors.count(ctx, g.s.Cursors, g.sub, chain)
 		if err == nil && ahead < cursors.KeyWindow(g.sub) {
 			_, err = g.claimFromLeaf(ctx, cand, leaf, ahead)
 		}

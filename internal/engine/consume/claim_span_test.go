@@ -20,7 +20,7 @@ func claimWithin(f *consumetest.Fixture, m *topics.Map, lo, hi queue.Offset, n i
 // wantCandidates checks the probe candidates, each written as lo-hi*weight, with ! if it has failed.
 func wantCandidates(f *consumetest.Fixture, m *topics.Map, want string) {
 	f.T.Helper()
-	candidates, err := f.Service.ProbeCandidates(f.T.Context(), m, m.Subscriptions["sub"])
+	candidates, err := consume.NewTriggerService(f.Service, f.Service.Topics, false).ProbeCandidates(f.T.Context(), m, m.Subscriptions["sub"])
 	var got []string
 	for _, c := range candidates {
 		got = append(got, fmt.Sprintf("%d-%d*%d%s", c.Lo, c.Hi, c.Weight, map[bool]string{true: "!"}[c.Failed]))

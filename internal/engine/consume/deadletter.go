@@ -165,7 +165,7 @@ func (s *Service) commitWithoutMove(ctx context.Context, from move.Source, markD
 	if u, ok := markDone.(record.ClaimUpdate); ok {
 		if aged := from.View.AgedIn(u.Done); len(aged) > 0 {
 			cur, err := s.applyCountingAged(ctx, from, &u, aged, nil)
-			if errors.Is(err, errAgeChanged) {
+			if errors.Is(err, errStaleSettings) {
 				return s.Cursors.Read(ctx, from.Cursor)
 			}
 			return cur, err

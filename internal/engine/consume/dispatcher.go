@@ -7,30 +7,32 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file has what a trigger's dispatcher needs in addition to ordinary claims and acks.
+// TriggerService is the Service of one trigger's dispatcher, with the methods that only dispatchers need.
+type TriggerService struct{ Service }
 
-// ForDispatcher returns a copy of the service for a trigger's dispatcher. It looks up topics with t, and delivers
+// NewTriggerService returns a service that shares the caches and cursor queues of s. It looks up topics with t, and delivers
 // bodies that exceed the default response size by reference. With separateClaims no two responses share a claim, so
 // that counting claims counts responses.
-func (s *Service) ForDispatcher(t Topics, separateClaims bool) *Service {
-	clone := *s
-	clone.Topics = t
-	clone.Router = nil // a dispatcher's requests come from one process, so they share their updates already
-	// A status finds the trigger in the subscription, so its name need not be stored.
-	clone.Presence = nil
-	clone.separateClaims = separateClaims
-	clone.Views = s.Views.ForDispatcher(t)
-	clone.Mover = move.New(s.Mover.Deps)
-	clone.Mover.Topics = t
-	return &clone
+func NewTriggerService(s *Service, t Topics, separateClaims bool) *TriggerService {
+	return &TriggerService{Service{
+		process: s.process, Topics: t, Views: s.Views.ForDispatcher(t), Mover: s.newMover(t), separateClaims: separateClaims,
+
+		access:    s.local, // a dispatcher's requests come from one process, so they share their updates without an owner
+		consumers: unlisted{},
+	}}
 }
+
+// unlisted is the consumerLog of a dispatcher. A status finds the trigger in the subscription, so its name need not be stored.
+type unlisted struct{}
+
+func (unlisted) NoteRequest(queue.SubscriptionID, string)   {}
+func (unlisted) NoteEmptyPoll(queue.SubscriptionID, string) {}
 
 // ClaimIfQuiet claims only if all waiting messages are new and in one segment, and if admit agrees. admit receives the
 // segment's head, the number of responses in flight, and the number of responses that the waiting messages would fill.
@@ -38,7 +40,7 @@ func (s *Service) ForDispatcher(t Topics, separateClaims bool) *Service {
 //
 // Unless the result has More set, nothing else is waiting, and nothing will become due except those claims. in.Wait and
 // in.Ack are ignored. Errors are as for Claim.
-func (s *Service) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admit func(h *record.Head, claims, waiting int) bool) (Claimed, error) {
+func (s *TriggerService) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admit func(h *record.Head, claims, waiting int) bool) (Claimed, error) {
 	declined := Claimed{More: true}
 	req, err := s.newClaimRequest(&in)
 	if err != nil {
@@ -58,7 +60,7 @@ func (s *Service) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admit func(
 		return declined, nil
 	}
 	cand := &candidate{seg: segs[0]}
-	if err = s.readCandidate(ctx, m, sub, now, cand); err == nil {
+	if err = cand.read(ctx, &s.Service, m, sub, now); err == nil {
 		err = cand.view.LoadHead(ctx)
 	}
 	if err != nil {
@@ -82,7 +84,7 @@ func (s *Service) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admit func(
 		return Claimed{More: cur.Next < head.Next || claims > 0 && now.Sub(head.LastAppend) > logview.HeadMaxAge}, err
 	}
 	p.stampLastClaim(now)
-	cur, written, err := s.writePlan(ctx, p)
+	cur, written, err := p.write(ctx)
 	if err != nil || cur == nil {
 		return declined, err
 	}
@@ -102,7 +104,7 @@ func onlyLiveClaims(cur *record.Cursor, now queue.Millis) bool {
 }
 
 // LiveClaims returns the number of messages in each live claim of a subscription. It reads all records of its cursors.
-func (s *Service) LiveClaims(ctx context.Context, m *topics.Map, sub *record.Subscription) (map[queue.ClaimID]int, error) {
+func (s *TriggerService) LiveClaims(ctx context.Context, m *topics.Map, sub *record.Subscription) (map[queue.ClaimID]int, error) {
 	m, sub, err := m.ViewFor(ctx, sub)
 	if err != nil {
 		return nil, err

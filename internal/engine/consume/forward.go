@@ -22,23 +22,26 @@ import (
 // claimTagBytes is the length of claimPass.tag. The rest of a claim's ID distinguishes the claims of one call.
 const claimTagBytes = 7
 
-// routable reports whether the pass may use the owners of segments.
-func (c *claimPass) routable() bool {
-	return c.s.Router != nil && c.req.selector == nil && !c.m.IsView()
+// forwarder is the cursorAccess of a server that shares the store with others.
+type forwarder struct {
+	local  cursorAccess
+	router ownership.Router
 }
 
-// remoteOwner returns the server that claims from a segment for this pass, or "" if this one does.
-func (c *claimPass) remoteOwner(seg *record.Segment) ownership.ServerID {
-	if !c.routable() {
+// routable reports whether a call to an owner can describe the pass.
+func routable(c *claimPass) bool { return c.req.selector == nil && !c.m.IsView() }
+
+func (a *forwarder) owner(c *claimPass, seg *record.Segment) ownership.ServerID {
+	if !routable(c) {
 		return ""
 	}
-	return c.s.Router.Route(seg).Remote
+	return a.router.Route(seg).Remote
 }
 
-// claimRouted claims from one segment, through its owner if that is another server.
-func (c *claimPass) claimRouted(ctx context.Context, cand *candidate) (err error) {
-	if !c.routable() {
-		return c.claimInTurn(ctx, cand)
+// claim claims from one segment, through its owner if that is another server.
+func (a *forwarder) claim(ctx context.Context, c *claimPass, cand *candidate) (err error) {
+	if !routable(c) {
+		return a.local.claim(ctx, c, cand)
 	}
 	inSegment := func(pc plannedClaim) bool { return pc.seg.ID == cand.seg.ID }
 	if slices.ContainsFunc(c.claims, inSegment) {
@@ -46,23 +49,23 @@ func (c *claimPass) claimRouted(ctx context.Context, cand *candidate) (err error
 	}
 	served := false
 	if cand.owner != "" {
-		served = c.claimAtOwner(ctx, cand)
+		served = a.claimAtOwner(ctx, c, cand)
 	}
 	if !served {
-		err = c.claimInTurn(ctx, cand)
+		err = a.local.claim(ctx, c, cand)
 	}
 	if slices.ContainsFunc(c.claims, inSegment) {
-		c.s.Router.Observe(cand.seg)
+		a.router.Observe(cand.seg)
 	}
 	return err
 }
 
 // claimAtOwner has the owner claim from a segment, and reports whether that succeeded.
-func (c *claimPass) claimAtOwner(ctx context.Context, cand *candidate) bool {
+func (a *forwarder) claimAtOwner(ctx context.Context, c *claimPass, cand *candidate) bool {
 	s, seg := c.s, cand.seg
 	random := c.req.consumer.Mark(s.IDs.Claim()) // the tag becomes the prefix of the claims' IDs
 	call := claimCall{
-		cursorCall: s.newCursorCall(ctx, c.m, c.sub, seg), Tag: random[:claimTagBytes], Budget: c.Budget,
+		cursorCall: newCursorCall(ctx, s.Clock, c.m, c.sub, seg), Tag: random[:claimTagBytes], Budget: c.Budget,
 		Visibility: c.req.visibility, StayVisible: c.req.stayVisible, FIFO: c.req.fifo, Consumer: c.req.consumer,
 		HasClaims: len(c.claims) > 0, Waited: c.waited || s.tooLateToWait(ctx), Drained: c.drainedAncestors(seg),
 	}
@@ -73,7 +76,7 @@ func (c *claimPass) claimAtOwner(ctx context.Context, cand *candidate) bool {
 
 	// The call outlasts a caller that cancels, because deliver needs the response to revert the claims.
 	var reply claimReply
-	batches, err := s.callOwner(context.WithoutCancel(ctx), cand.owner, ownership.MethodClaim, &call, &reply)
+	batches, err := a.callOwner(context.WithoutCancel(ctx), cand.owner, ownership.MethodClaim, &call, &reply)
 	if err != nil || !reply.Served || len(reply.Acked) != len(positions) || len(reply.Cached) != len(batches) {
 		if len(positions) > 0 {
 			c.acks.unconfirmed = true
@@ -112,7 +115,7 @@ func (c *claimPass) acceptReply(seg *record.Segment, reply *claimReply) {
 	c.staleMap = c.staleMap || reply.StaleMap || reply.Outdated
 	c.waited = c.waited || reply.Waited
 	if reply.Drained {
-		c.s.markDrained(&c.progress, seg.ID)
+		c.markDrained(seg.ID)
 	}
 	if reply.Waited && c.Satisfied() {
 		c.s.polls.wake(c.sub.ID, maxCoalescedClaims) // woken two at a time, they would need several intervals
@@ -133,7 +136,7 @@ func (c *claimPass) drainedAncestors(seg *record.Segment) (drained []queue.Segme
 	if !cursors.RoundRobin(c.sub) {
 		return nil
 	}
-	undrained, _ := c.s.undrainedAncestors(&c.progress, seg)
+	undrained, _ := c.undrainedAncestors(seg)
 	for _, successor := range append(undrained, seg) {
 		for _, id := range successor.Predecessors {
 			if c.drained[id] || c.s.Cursors.KnownDrained(c.sub.ID, id) {
@@ -165,31 +168,28 @@ func (c *claimPass) revertTagged(ctx context.Context, seg *record.Segment, tag [
 	c.s.revertClaims(ctx, lost)
 }
 
-// ackRouted acknowledges groups through the owners of their segments, and in this process if there is no owner or it
+// ack acknowledges groups through the owners of their segments, and in this process if there is no owner or it
 // does not confirm them.
-func (s *Service) ackRouted(ctx context.Context, groups []*receiptGroup, errs []error) {
-	if s.Router == nil {
-		s.ackLocally(ctx, groups, errs)
-		return
-	}
+func (a *forwarder) ack(ctx context.Context, groups []*receiptGroup, errs []error) {
 	byCursor := groupByCursor(groups)
 	parallel.For(len(byCursor), func(i int) {
 		rest, seg := byCursor[i], byCursor[i][0].seg
-		s.Router.Observe(seg)
-		if owner := s.Router.Route(seg).Remote; owner != "" {
-			rest = s.ackAtOwner(ctx, owner, rest)
+		a.router.Observe(seg)
+		if owner := a.router.Route(seg).Remote; owner != "" {
+			rest = a.ackAtOwner(ctx, owner, rest)
 		}
-		s.ackLocally(ctx, rest, errs)
+		a.local.ack(ctx, rest, errs)
 	})
 }
 
 // ackAtOwner sends groups of one cursor to its owner, and returns those that the owner did not confirm.
-func (s *Service) ackAtOwner(ctx context.Context, owner ownership.ServerID, groups []*receiptGroup) (rest []*receiptGroup) {
+func (a *forwarder) ackAtOwner(ctx context.Context, owner ownership.ServerID, groups []*receiptGroup) (rest []*receiptGroup) {
 	first := groups[0]
-	call := s.newCursorCall(ctx, first.m, first.sub, first.seg)
+	s := first.s
+	call := newCursorCall(ctx, s.Clock, first.m, first.sub, first.seg)
 	call.Acks = mergedReceipts(groups)
 	var reply ackReply
-	_, err := s.callOwner(ctx, owner, ownership.MethodAck, &call, &reply)
+	_, err := a.callOwner(ctx, owner, ownership.MethodAck, &call, &reply)
 	for _, g := range groups {
 		if err != nil || !slices.Contains(reply.Confirmed, g.claim) {
 			g.unconfirmed = true
@@ -209,20 +209,20 @@ func (s *Service) wakeLocalBlockedPolls(m *topics.Map, sub *record.Subscription)
 	}
 }
 
-func (s *Service) newCursorCall(ctx context.Context, m *topics.Map, sub *record.Subscription, seg *record.Segment) cursorCall {
+func newCursorCall(ctx context.Context, clock queue.Clock, m *topics.Map, sub *record.Subscription, seg *record.Segment) cursorCall {
 	return cursorCall{
 		Topic: m.Name, Subscription: sub.Name, State: stateOf(m, sub), Segment: seg.ID,
-		Scope: topics.ScopeOf(ctx), Sent: s.Clock.Millis(),
+		Scope: topics.ScopeOf(ctx), Sent: clock.Millis(),
 	}
 }
 
 // callOwner decodes the response into reply, and returns its attachments.
-func (s *Service) callOwner(ctx context.Context, owner ownership.ServerID, method ownership.Method, call, reply any) ([][]byte, error) {
+func (a *forwarder) callOwner(ctx context.Context, owner ownership.ServerID, method ownership.Method, call, reply any) ([][]byte, error) {
 	request, err := ownership.Encode(call)
 	if err != nil {
 		return nil, err
 	}
-	response, err := s.Router.Call(ctx, owner, method, request)
+	response, err := a.router.Call(ctx, owner, method, request)
 	if err != nil {
 		return nil, err
 	}

@@ -118,7 +118,7 @@ func (s *Service) ServeClaim(ctx context.Context, request []byte) ([]byte, error
 		for _, id := range call.Drained {
 			s.Cursors.AddDrained(c.sub.ID, id)
 		}
-		c.fail(c.claimInTurn(ctx, &candidate{seg: c.m.Segment(call.Segment)}))
+		c.fail(s.local.claim(ctx, c, &candidate{seg: c.m.Segment(call.Segment)}))
 	}
 	if abandoned() || c.err != nil && len(c.claims) == 0 {
 		s.revertClaims(ctx, c.claims)
@@ -210,7 +210,7 @@ func (s *Service) ServeAck(ctx context.Context, request []byte) ([]byte, error) 
 	if err != nil || slices.ContainsFunc(errs, func(err error) bool { return err != nil }) {
 		return ownership.Encode(reply)
 	}
-	s.ackLocally(ctx, groups, errs)
+	s.local.ack(ctx, groups, errs)
 	for _, g := range groups {
 		if !g.claimMissing && !slices.ContainsFunc(g.positions, func(pos int) bool { return errs[pos] != nil }) {
 			reply.Confirmed = append(reply.Confirmed, g.claim)

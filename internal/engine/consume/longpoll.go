@@ -1,27 +1,135 @@
 package consume
 
 import (
-	"container/list"
 	"context"
-	"sync"
+	"errors"
 
+	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// longPoll is the waiting of one claim request.
+// This file decides, between the attempts of a claim, whether it responds, tries again or sleeps.
+
+// errReplaced ends a request with ClaimRequest.EndIfReplaced.
+var errReplaced = errors.New("the subscription has been replaced")
+
+// longPoll is one claim request, from its first attempt to its response. A request that does not wait is a long poll whose
+// time is up from the start.
 type longPoll struct {
 	longpoll.Timer
-	s *Service
+	s      *Service
+	in     *ClaimRequest
+	req    claimRequest
+	origin pollOrigin
+
+	// acks are the request's receipts until the first attempt has ended, and acked their results afterwards.
+	acks  *piggybackedAcks
+	acked []error
+
+	// open sets these for each attempt.
+	m           *topics.Map
+	sub         *record.Subscription
+	signal      <-chan struct{}
+	unsubscribe func()
+
 	// group is the subscription in whose longPollGroup entry the claim last slept; empty before its first sleep.
 	group queue.SubscriptionID
 }
 
-// sleepInGroup returns when a claim whose pass found nothing should poll again. If another long poll is already polling
+func (s *Service) newLongPoll(ctx context.Context, in *ClaimRequest) (longPoll, error) {
+	req, err := s.newClaimRequest(in)
+	if err != nil {
+		return longPoll{}, err
+	}
+	p := longPoll{Timer: longpoll.NewTimer(ctx, s.Clock, s.Hub, in.Wait), s: s, in: in, req: req, acks: newPiggybackedAcks(in.Ack)}
+	p.EndEarly = in.EndWait
+	p.origin.began = s.Clock.Millis()
+	return p, nil
+}
+
+// open looks up the subscription for the next attempt. Each attempt does that anew, because the subscription may have been
+// paused, moved or deleted while the request slept.
+func (p *longPoll) open(ctx context.Context) (err error) {
+	if p.m, p.sub, err = p.s.openFor(ctx, &p.req); err != nil {
+		return err
+	}
+	if p.in.EndIfReplaced && p.origin.replacedBy(p.sub) {
+		return errReplaced
+	}
+	p.s.consumers.NoteRequest(p.sub.ID, p.in.Consumer)
+	p.signal, p.unsubscribe = p.s.Hub.Wait(p.m.ID()) // before the attempt reads, so that no signal is missed
+	return nil
+}
+
+// abort returns the result of a request whose open has failed.
+func (p *longPoll) abort(err error) (Claimed, error) {
+	if errors.Is(err, errReplaced) {
+		return Claimed{Acked: p.acked}, nil
+	}
+	return Claimed{}, err
+}
+
+func (p *longPoll) newPass() *claimPass {
+	pass := p.s.newClaimPass(&p.req, p.m, p.sub, p.acks)
+	pass.signaled = p.Signaled
+	return pass
+}
+
+// respondOrWait takes the results of an attempt. It returns the request's result, or done=false once another attempt may
+// find something.
+func (p *longPoll) respondOrWait(ctx context.Context, pass *claimPass, deliveries []logview.Delivery, err error) (_ Claimed, done bool, _ error) {
+	defer p.unsubscribe()
+	ackedAfterPass := p.finishAcks(ctx)
+	switch {
+	case len(deliveries) > 0, err != nil && !isTooManyInFlight(err): // an ack may lift that limit, so it is worth waiting for
+		return p.response(pass, deliveries, false), true, err
+	case ackedAfterPass:
+		return Claimed{}, false, nil // those messages may have been blocking others
+	case pass.superseded:
+		return Claimed{}, false, nil // the next attempt opens the subscription as it is now
+	}
+	if end := err == nil && !pass.paused() && pass.atEnd(ctx); end || p.Expired() {
+		if err == nil {
+			p.s.consumers.NoteEmptyPoll(p.sub.ID, p.in.Consumer)
+		}
+		return p.response(pass, nil, end), true, err
+	}
+	if pass.SkipLimitReached() {
+		return Claimed{}, false, nil // there are more messages behind those that the filter skipped
+	}
+
+	if handed := p.sleep(ctx, pass, isTooManyInFlight(err)); handed != nil {
+		p.s.consumers.NoteRequest(p.sub.ID, p.in.Consumer)
+		if deliveries, err := handed.deliver(ctx); len(deliveries) > 0 || err != nil {
+			return p.response(handed, deliveries, false), true, err
+		}
+	}
+	if ctx.Err() != nil {
+		return Claimed{}, true, meta.Canceled(ctx, "claim")
+	}
+	return Claimed{}, false, nil
+}
+
+func (p *longPoll) response(pass *claimPass, deliveries []logview.Delivery, end bool) Claimed {
+	empty := len(deliveries) == 0
+	return Claimed{
+		Deliveries: deliveries, Subscription: pass.sub.ID, Next: pass.nextDue, Acked: p.acked, End: end,
+		Paused: empty && pass.paused(),
+		More:   empty && !end && (pass.SkipLimitReached() || p.req.selector != nil && pass.advanced),
+
+		DeliveryInterval: ratelimit.DeliveryInterval(pass.sub),
+	}
+}
+
+// sleep returns when a claim whose pass found nothing should poll again. If another long poll is already polling
 // the subscription, this one sleeps until that one wakes it or its own time is up. If a producer has claimed messages
 // for the poll meanwhile, it returns the pass that holds them.
-func (p *longPoll) sleepInGroup(ctx context.Context, pass *claimPass, signal <-chan struct{}, atInFlightLimit bool) *claimPass {
+func (p *longPoll) sleep(ctx context.Context, pass *claimPass, atInFlightLimit bool) *claimPass {
 	p.group, p.Signaled = pass.sub.ID, false
 	woken, done := p.s.polls.join(p.group, atInFlightLimit)
 	defer done()
@@ -29,7 +137,8 @@ func (p *longPoll) sleepInGroup(ctx context.Context, pass *claimPass, signal <-c
 		p.SleepUntilWoken(ctx, woken)
 		return nil
 	}
-	idle := p.s.registerIdle(ctx, pass, signal)
+	signal := p.signal
+	idle := p.s.Handoffs.register(ctx, pass, signal)
 	if pass.atRateLimit {
 		signal = nil // new messages and acks bring no tokens
 	}
@@ -38,11 +147,14 @@ func (p *longPoll) sleepInGroup(ctx context.Context, pass *claimPass, signal <-c
 		due = max(due, p.s.Clock.Millis()+1) // a token may have arrived during the pass
 	}
 	p.Sleep(ctx, signal, due, len(pass.m.Open))
-	return p.s.collectHandoff(ctx, idle)
+	return p.s.Handoffs.collect(ctx, idle)
 }
 
 // leaveGroup is called when a claim stops waiting. It wakes n other long polls, and at least one if none is polling.
 func (p *longPoll) leaveGroup(n int) { p.s.polls.wake(p.group, n) }
+
+// close passes the polling on to another long poll, if this one was polling for others.
+func (p *longPoll) close() { p.leaveGroup(0) }
 
 // pollOrigin is when a long poll began, and the subscription that it found then.
 type pollOrigin struct {
@@ -59,95 +171,3 @@ func (o *pollOrigin) replacedBy(sub *record.Subscription) bool {
 	}
 	return (sub.Topic != o.sub.Topic || sub.Created != o.sub.Created) && sub.Created >= o.began
 }
-
-// longPollGroup lets only one of each subscription's long polls poll the store. The others sleep until it finds
-// messages, so any number of idle consumers cost as much as one. It is safe for concurrent use.
-type longPollGroup struct {
-	mu   sync.Mutex // guards subs and its entries
-	subs map[queue.SubscriptionID]*pollWaiters
-}
-
-// pollWaiters are the long polls of one subscription.
-type pollWaiters struct {
-	hasPoller       bool
-	atInFlightLimit bool      // the poller is waiting for claims to end
-	sleepers        list.List // of chan struct{}, oldest first
-}
-
-func newLongPollGroup() *longPollGroup {
-	return &longPollGroup{subs: make(map[queue.SubscriptionID]*pollWaiters)}
-}
-
-// join registers a long poll that found nothing. If woken is nil the caller is the subscription's poller; otherwise it
-// should sleep until woken is closed. Either way it must call done before it polls again. atInFlightLimit means that
-// only the in-flight limit held messages back.
-func (g *longPollGroup) join(sub queue.SubscriptionID, atInFlightLimit bool) (woken <-chan struct{}, done func()) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	w := g.subs[sub]
-	if w == nil {
-		w = &pollWaiters{}
-		g.subs[sub] = w
-	}
-	if !w.hasPoller {
-		w.hasPoller, w.atInFlightLimit = true, atInFlightLimit
-		return nil, func() {
-			g.mu.Lock()
-			defer g.mu.Unlock()
-			w.hasPoller = false
-			g.prune(sub, w)
-		}
-	}
-	ch := make(chan struct{})
-	sleeper := w.sleepers.PushBack(ch)
-	return ch, func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		w.sleepers.Remove(sleeper) // does nothing if wake has removed it
-		g.prune(sub, w)
-	}
-}
-
-// hasWaiters reports whether a long poll of the subscription is asleep.
-func (g *longPollGroup) hasWaiters(sub queue.SubscriptionID) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.subs[sub] != nil
-}
-
-// waitsForCapacity reports whether a long poll is waiting for claims of the subscription to end.
-func (g *longPollGroup) waitsForCapacity(sub queue.SubscriptionID) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	w := g.subs[sub]
-	return w != nil && w.hasPoller && w.atInFlightLimit
-}
-
-// wake wakes n sleepers, and at least one if the subscription has no poller.
-func (g *longPollGroup) wake(sub queue.SubscriptionID, n int) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	w := g.subs[sub]
-	if w == nil {
-		return
-	}
-	if !w.hasPoller {
-		n = max(n, 1)
-	}
-	for ; n > 0 && w.sleepers.Len() > 0; n-- {
-		ch, _ := w.sleepers.Remove(w.sleepers.Front()).(chan struct{})
-		close(ch)
-	}
-	g.prune(sub, w)
-}
-
-// prune removes an entry that is empty. The caller holds g.mu.
-func (g *longPollGroup) prune(sub queue.SubscriptionID, w *pollWaiters) {
-	if !w.hasPoller && w.sleepers.Len() == 0 && g.subs[sub] == w {
-		delete(g.subs, sub)
-	}
-}
-
-// WakeFanOut is how many sleeping long polls are woken by one that finds messages. If there are messages for all of
-// them, all are awake after a few steps. If not, few of them poll for nothing.
-const WakeFanOut = 2

@@ -16,9 +16,20 @@ import (
 // A topic's retention age applies by the clock, so a reader may reach messages that are too old before the compactor
 // has dropped them. This file counts such messages, here called aged (docs/internals/decisions/0029).
 
-// errAgeChanged means that an update was not written, because it was planned with a cached retention age that has
+// errStaleSettings means that an update was not written, because it was planned with a cached retention age that has
 // changed.
-var errAgeChanged = errors.New("the topic's retention age has changed")
+var errStaleSettings = errors.New("the topic's retention age has changed")
+
+// apply sends the plan's update to the store. That is a single Meta.Apply, unless the update has to count aged messages or
+// take tokens in the same transaction.
+func (p *plan) apply(ctx context.Context) (*record.Cursor, error) {
+	aged := p.view.AgedIn(p.update.Done)
+	if len(aged) == 0 {
+		return p.s.applyWithTokens(ctx, &p.update, p.cand.allowance)
+	}
+	from := move.Source{Subscription: p.sub, Segment: p.seg, View: p.view}
+	return p.s.applyCountingAged(ctx, from, &p.update, aged, p.cand.allowance)
+}
 
 // applyCountingAged writes a cursor update that marks aged messages as done, and returns the record afterwards.
 //
@@ -59,7 +70,7 @@ func (s *Service) attemptCountingAged(
 	}
 	if topic.Config.Retention.Age != v.Retention.Age {
 		v.Retention, v.Aged = topic.Config.Retention, nil
-		return nil, errAgeChanged
+		return nil, errStaleSettings
 	}
 	// The compactor has counted what lies below the start. The head is read after the counts, so a later drop makes the
 	// transaction's condition fail.

@@ -74,7 +74,7 @@ type Deps struct {
 	// CommitInterval is the shortest time between two updates of a cursor while three or more claims and acks overlap
 	// and its consumers keep up. 0 means that no request waits for others.
 	CommitInterval time.Duration
-	// Handoff says that the producers of this process append through Service.ApplyAppend.
+	// Handoff says that the producers of this process append through Service.Handoffs.
 	Handoff bool
 	// Router, unless nil, passes claims and acks to the server that owns their segment.
 	Router ownership.Router
@@ -99,29 +99,44 @@ const (
 // All durable state is in the store. A Service only caches facts that stay true, such as lower bounds of values that
 // never decrease, and coordinates the requests that are in progress.
 type Service struct {
+	*process
+
+	// Topics looks up the topics of this service's requests. Views and Mover use it too.
+	Topics Topics
+	Views  *logview.Reader
+	Mover  *move.Mover
+
+	access    cursorAccess
+	consumers consumerLog
+	// separateClaims keeps coalesced requests from sharing a claim.
+	separateClaims bool
+}
+
+// consumerLog records the requests of consumers for a subscription's status.
+type consumerLog interface {
+	NoteRequest(sub queue.SubscriptionID, consumer string)
+	NoteEmptyPoll(sub queue.SubscriptionID, consumer string)
+}
+
+// process is the state that a process's Service shares with its TriggerServices.
+type process struct {
 	Deps
 
-	// New creates these lower layers. Packages logread, backlog and transfer use the same ones, to share their caches.
-	Views   *logview.Reader
-	Cursors *cursors.Store
-	Mover   *move.Mover
-	Rates   *ratelimit.Limiter
+	// New creates these lower layers, and Service.Views and Service.Mover. Packages logread, backlog and transfer use the same
+	// ones, to share their caches.
+	Cursors  *cursors.Store
+	Rates    *ratelimit.Limiter
+	Handoffs *Handoffs
 
-	// claims coalesces concurrent claims from one cursor, and acks concurrent acks of one claim.
-	claims *keylock.Group[cursorID, *claimWaiter]
-	acks   *keylock.Group[claimLocation, *ackWaiter]
-	pacer  *pacer // nil without a CommitInterval
-	polls  *longPollGroup
-	opens  *atomic.Uint64 // see claimRequest.opened
-	idle   *idlePolls
-	cache  *cursorCache
+	// local updates cursors in this process, and acks coalesces concurrent acks of one claim.
+	local cursorAccess
+	acks  *keylock.Group[claimLocation, *ackWaiter]
+	polls *longPollGroup
+	opens atomic.Uint64 // see claimRequest.opened
+	cache *cursorCache
 	// rateLocks lets one claim of a subscription at a time use its rate limit.
-	rateLocks *keylock.Mutex[string]
-
-	// separateClaims keeps coalesced requests from sharing a claim. Only ForDispatcher sets it.
-	separateClaims bool
-
-	formatLevel *record.FormatLevelCache
+	rateLocks   *keylock.Mutex[string]
+	formatLevel record.FormatLevelCache
 }
 
 // New returns a Service.
@@ -144,26 +159,29 @@ func New(d Deps) *Service {
 	store := cursors.New(cursors.Deps{
 		Meta: d.Meta, Views: views, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, MaxCursorBytes: d.MaxCursorBytes,
 	})
-	mover := move.New(move.Deps{
-		Meta: d.Meta, Log: d.Log, Topics: d.Topics, Cursors: store, Hub: d.Hub, IDs: d.IDs, Clock: d.Clock,
-		Finished: d.Finished, DeadLettered: d.DeadLettered, Payloads: d.Payloads,
-	})
-	return &Service{
-		formatLevel: new(record.FormatLevelCache),
-		Deps:        d,
-		Views:       views,
-		Cursors:     store,
-		Mover:       mover,
-		Rates:       ratelimit.New(d.Meta, d.IDs, d.Clock),
-		rateLocks:   keylock.New[string](),
-		claims:      keylock.NewGroup[cursorID](keylock.GroupOptions[*claimWaiter]{MaxBatch: maxCoalescedClaims}),
-		acks:        keylock.NewGroup[claimLocation](keylock.GroupOptions[*ackWaiter]{MaxBatch: maxCoalescedAcks}),
-		pacer:       newPacer(d.CommitInterval),
-		opens:       new(atomic.Uint64),
-		polls:       newLongPollGroup(),
-		idle:        &idlePolls{byTopic: make(map[queue.TopicID][]*idlePoll)},
-		cache:       newCursorCache(),
+	p := &process{
+		Deps:      d,
+		Cursors:   store,
+		Rates:     ratelimit.New(d.Meta, d.IDs, d.Clock),
+		Handoffs:  &Handoffs{store: d.Meta, byTopic: make(map[queue.TopicID][]*idlePoll)},
+		acks:      keylock.NewGroup[claimLocation](keylock.GroupOptions[*ackWaiter]{MaxBatch: maxCoalescedAcks}),
+		polls:     newLongPollGroup(),
+		cache:     newCursorCache(),
+		rateLocks: keylock.New[string](),
 	}
+	p.local = newLocalAccess(p)
+	access := p.local
+	if d.Router != nil {
+		access = &forwarder{local: p.local, router: d.Router}
+	}
+	return &Service{process: p, Topics: d.Topics, Views: views, Mover: p.newMover(d.Topics), access: access, consumers: d.Presence}
+}
+
+func (p *process) newMover(t Topics) *move.Mover {
+	return move.New(move.Deps{
+		Meta: p.Meta, Log: p.Log, Topics: t, Cursors: p.Cursors, Hub: p.Hub, IDs: p.IDs, Clock: p.Clock,
+		Finished: p.Finished, DeadLettered: p.DeadLettered, Payloads: p.Payloads,
+	})
 }
 
 // reportContention asks for more segments if a cursor gets more updates than it can take, as producers do for a head.
@@ -174,7 +192,7 @@ func (s *Service) reportContention(ctx context.Context, m *topics.Map, conflicts
 	}
 }
 
-// random returns a number in [0, n).
+// random returns a number in [0, n). It draws from the source of IDs, which the simulator seeds.
 func (s *Service) random(n int) int {
 	if n <= 1 {
 		return 0

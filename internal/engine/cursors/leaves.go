@@ -146,7 +146,7 @@ func keysToMove(
 		return sc.EachKey(ctx, rangeset.Union(offsets), func(first queue.Offset, keys []logview.KeyHash) {
 			for i, key := range keys {
 				off := first + queue.Offset(i)
-				chain := chainNumber(key, off)
+				chain := ChainNumber(key, off)
 				if weight > 0 {
 					weights[chain] += weight
 				} else if ranges[chain] == nil {
@@ -177,15 +177,15 @@ func keysToMove(
 	return moved, nil
 }
 
-// chainNumber returns the number of a message's chain, which is the hash of its key. A message without a key waits for
+// ChainNumber returns the number of a message's chain, which is the hash of its key. A message without a key waits for
 // no other, so it has a chain of its own, numbered by its offset.
-func chainNumber(key logview.KeyHash, off queue.Offset) uint64 {
+func ChainNumber(key logview.KeyHash, off queue.Offset) uint64 {
 	return cmp.Or(uint64(key), uint64(off))
 }
 
 // ChainOf returns the chain of the message with the given key and offset.
 func ChainOf(key logview.KeyHash, off queue.Offset) record.Chain {
-	return record.ChainOf(chainNumber(key, off))
+	return record.ChainOf(ChainNumber(key, off))
 }
 
 // writeSplit writes the update of cur and its new leaves in one transaction. It returns the latest known state of the

@@ -6,7 +6,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
-	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -15,8 +14,8 @@ import (
 const (
 	// MaxScanRefs limits the refs that one scan reads or finds expired. The next scan continues from there.
 	MaxScanRefs = 1024
-	// MaxScanSkips limits the messages that one scan skips because of their keys. A scan finds a message of another key
-	// if it is at most this far behind the first unfinished message.
+	// MaxScanSkips limits the messages that one scan skips because a rule holds them back. A scan finds another
+	// message if that is at most this far behind the first unfinished message.
 	MaxScanSkips = 10_000
 
 	// maxSkipped limits the messages that one pass skips because the filter does not match them. Each message costs 1.
@@ -30,7 +29,7 @@ const (
 	maxFilteredAtOnce = 1024
 )
 
-// Selection is what a scan selects from one source: a due entry of the cursor or, if due is nil, the new messages.
+// Selection is what a scan selects from one source: a due entry of the cursor or, if Due is nil, the new messages.
 type Selection struct {
 	Due *DueEntry
 	// Limit is how many more messages may be selected.
@@ -63,6 +62,7 @@ func (sel *Selection) AddTo(u *record.ClaimUpdate) {
 		u.AddRetries = append(u.AddRetries, sel.Due.remainder(rangeset.Subtract(sel.Due.Ranges, consumed))...)
 		return
 	}
+	// The cursor has one Next for all new messages, so it can skip some only by recording them as retries.
 	u.To = sel.Next
 	if len(consumed) > 0 {
 		u.To = max(u.To, consumed[len(consumed)-1].Hi)
@@ -81,30 +81,11 @@ type Scanner struct {
 	// Filter is the subscription's. lastSkippedRef is the last ref that had a message which did not match.
 	Filter         queue.HeaderFilter
 	lastSkippedRef *record.Ref
-	// These implement a selector: messages with ExcludedKeys or below From are skipped, and the scan ends at Until.
-	ExcludedKeys map[logview.KeyHash]bool
-	From, Until  queue.Offset
-
-	// Subscription and PerKey are set if messages wait for others of their key. PerKey counts each key's messages that are in
-	// flight, skipped or selected, and a key is blocked once its count reaches PerKeyLimit.
-	Subscription *record.Subscription
-	PerKey       map[logview.KeyHash]int
-	PerKeyLimit  int
-	// ChainSegments are the segments whose leaves also count towards PerKey. ChainChecked holds the keys that have been
-	// looked up there, in Store.
-	Store         *Store
-	ChainSegments []queue.SegmentID
-	ChainChecked  map[logview.KeyHash]bool
-	// FirstInFlight and Quota are for FIFO claims: each key's lowest offset in flight, and the groups to select from.
-	FirstInFlight map[logview.KeyHash]queue.Offset
-	Quota         *GroupQuota
-	// Allowance has the tokens of the keys, if they have a rate limit. selectedByKey counts those that the scan needs, and
-	// RateDue is when the first key that had none gets more.
-	Allowance     *ratelimit.Allowance
-	selectedByKey map[logview.KeyHash]int
-	RateDue       queue.Millis
-	// SingleKey is set for a leaf of a chain.
-	SingleKey bool
+	// The scan passes over the offsets below From without reading them, and ends at Until.
+	From, Until queue.Offset
+	// AddRule sets rules and Detail.
+	rules  rules
+	Detail Detail
 
 	// ReservedMessages and ReservedBytes are what redeliveries must still leave to other messages.
 	ReservedMessages int
@@ -127,22 +108,21 @@ type Scanner struct {
 	Filled bool
 	// HitReserve and AtInFlightLimit are set if the reserve or the capacity held messages back.
 	HitReserve, AtInFlightLimit bool
+	// AdmitsAt, unless 0, is the earliest time at which a rule will admit a message that it has held back.
+	AdmitsAt queue.Millis
 	// SkippedTo, unless 0, is the offset up to which unreached messages count as reached even if none was selected.
 	SkippedTo queue.Offset
 	// Selections are those that are not empty, in the order of their first message.
 	Selections []*Selection
 }
 
-// NewScanner returns a scanner without a filter and without rules by key.
+// NewScanner returns a scanner without a filter and without rules.
 func NewScanner(v *logview.View, now queue.Millis, b Budget) *Scanner {
 	return &Scanner{
 		Budget: b, View: v, Now: now, Capacity: b.MessagesLeft, TakeoverCapacity: b.MessagesLeft,
 		RefsLeft: MaxScanRefs, SkipsLeft: MaxScanSkips, readAhead: 1, Until: queue.MaxOffset,
 	}
 }
-
-// TracksKeys reports whether messages wait for others of their key.
-func (sc *Scanner) TracksKeys() bool { return sc.PerKey != nil }
 
 // Finished reports whether the response is full or the scan has reached one of its limits.
 func (sc *Scanner) Finished() bool {
@@ -161,14 +141,28 @@ func (sc *Scanner) ReachedTo() queue.Offset {
 	return end
 }
 
-// ScanRange adds messages of r to sel, or selects none if sel is nil. If the scanner tracks keys, every message that it
-// does not select blocks its key. It returns where it stopped: at the end of r or of the segment, or at a limit.
+// ScanRange adds messages of r to sel. If sel is nil it selects none, and only shows them to the rules of a sequential
+// scan. It returns where it stopped: at the end of r or of the segment, or at a limit.
 func (sc *Scanner) ScanRange(ctx context.Context, sel *Selection, r record.OffsetRange) (next queue.Offset, err error) {
-	r.Hi = min(r.Hi, sc.Until)
-	if !sc.TracksKeys() {
-		r.Lo = max(r.Lo, sc.From)
+	for {
+		held := sc.rules.withheld(r)
+		if held.Len() == 0 {
+			return sc.scanRefs(ctx, sel, r)
+		}
+		if next, err = sc.scanRefs(ctx, sel, record.OffsetRange{Lo: r.Lo, Hi: held.Lo}); err != nil || next < held.Lo {
+			return next, err
+		}
+		if err := sc.passWithheld(ctx, sel, held); err != nil {
+			return next, err
+		}
+		r.Lo = held.Hi
 	}
-	for r.Lo < r.Hi && !sc.Finished() && (sc.TracksKeys() || sc.allowed(sel) > 0) {
+}
+
+// scanRefs scans the refs that hold the messages of r, and returns where it stopped.
+func (sc *Scanner) scanRefs(ctx context.Context, sel *Selection, r record.OffsetRange) (next queue.Offset, err error) {
+	r.Lo, r.Hi = max(r.Lo, sc.From), min(r.Hi, sc.Until)
+	for r.Lo < r.Hi && !sc.Finished() && (sc.Detail == Sequential || sc.allowed(sel) > 0) {
 		loc, ok, truncated, err := sc.View.Locate(ctx, r.Lo)
 		if ok && sc.View.NeedsHead {
 			r.Hi = min(r.Hi, sc.View.Head.Next) // a fork may end within a ref
@@ -203,7 +197,7 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 	}
 	// A filter does not need keys, but asking for them reads the following indexes in parallel.
 	var keys []logview.KeyHash
-	if !sc.TracksKeys() && !filtering && sc.ExcludedKeys == nil {
+	if sc.Detail == Offsets && !filtering {
 		sc.RefsLeft--
 	} else if keys, err = sc.KeysOf(ctx, loc, inRef, r.Hi); err != nil {
 		return r.Lo, err
@@ -235,34 +229,23 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 			bytes, picked.Unfiltered = loc.Ref.Bytes/int64(loc.Ref.Count), filtering
 		}
 		bytes = sc.Charge(bytes, inRef.Len(), perMessage)
-		sc.blockBehindInFlight(keys, i, off)
-		if sc.skipExcluded(keys, i, off) {
-			off++
-			continue
-		}
-		if sc.TracksKeys() {
-			admitted, err := sc.admitByKey(ctx, sel, keys[i:], off, bytes)
-			if err != nil {
-				return off, err
-			}
-			picked.Keys = keys[i : i+1]
-			if !admitted {
-				sc.Block(picked.Keys)
-				sc.SkipsLeft--
-				off++
-				continue
-			}
-		} else {
+		picked.Bytes = bytes
+
+		if sc.Detail == Offsets {
 			n := sc.Fitting(sel, bytes)
 			if n == 0 {
 				return off, nil
 			}
-			if !perMessage && sc.ExcludedKeys == nil {
+			if !perMessage {
 				picked.Hi = min(inRef.Hi, off+queue.Offset(n))
 			}
+			sc.Add(sel, picked)
+			bytes = 0
+		} else if selected, passed, err := sc.offer(ctx, sel, picked, keys[i:]); !passed {
+			return off, err
+		} else if selected {
+			bytes = 0
 		}
-		picked.Bytes, bytes = bytes, 0
-		sc.Add(sel, picked)
 		off = picked.Hi
 	}
 	return off, nil
@@ -276,10 +259,10 @@ func (sc *Scanner) MustIsolate(d *DueEntry) bool {
 	return d.Claim != nil && sc.hasIsolated
 }
 
-// isRedelivery reports whether sel is subject to the reserve. If the scanner tracks keys, a due entry may also hold
-// messages that were only blocked, and those count as new.
+// isRedelivery reports whether sel is subject to the reserve. In a sequential scan, a due entry may also hold
+// messages that a rule only held back, and those count as new.
 func (sc *Scanner) isRedelivery(sel *Selection) bool {
-	return sel != nil && sel.Due != nil && (sel.Due.Attempts > 0 || !sc.TracksKeys())
+	return sel != nil && sel.Due != nil && (sel.Due.Attempts > 0 || sc.Detail != Sequential)
 }
 
 // bytesFor returns how many more bytes sel may take.
@@ -319,6 +302,7 @@ func (sc *Scanner) Fitting(sel *Selection, bytes int64) int {
 	if n == 0 || !sc.LimitsBytes || !sc.NonEmpty || bytes <= available {
 		return n
 	}
+	// If only the reserve stands in the way, the response still has room for new messages.
 	sc.Filled = available == sc.BytesLeft
 	sc.HitReserve = sc.HitReserve || !sc.Filled
 	return 0
@@ -348,13 +332,8 @@ func (sc *Scanner) Add(sel *Selection, r logview.Run) {
 	}
 	sel.Limit -= n
 	sel.Count += n
-	if sc.Subscription != nil && InFlightPerKey(sc.Subscription) > 0 && r.Keys[0] != logview.NoKey {
-		sc.PerKey[r.Keys[0]]++
-	}
-	sc.NonEmpty, sc.Filled, sc.readAhead = true, sc.MessagesLeft <= 0, 1
-	if sc.Quota != nil && sc.Quota.use(chainNumber(r.Keys[0], r.Lo)) {
-		sc.Filled = true
-	}
+	sc.NonEmpty, sc.Filled = true, sc.MessagesLeft <= 0
+	sc.readAhead = 1 // it grows only while the scan finds nothing
 	if !sc.isRedelivery(sel) {
 		sc.ReservedMessages = max(0, sc.ReservedMessages-n)
 		sc.ReservedBytes = max(0, sc.ReservedBytes-r.Bytes)
@@ -375,7 +354,7 @@ func (sc *Scanner) Add(sel *Selection, r logview.Run) {
 }
 
 // discard marks the messages of r as done without a delivery, and returns r.Hi. If sel is nil they stay as they are,
-// but block no key.
+// and no rule sees them.
 func (sc *Scanner) discard(sel *Selection, r record.OffsetRange) queue.Offset {
 	if sel != nil {
 		sc.Register(sel)
@@ -400,5 +379,5 @@ func (sc *Scanner) discardUnmatched(sel *Selection, msg *logview.Run) queue.Offs
 // SourceRange is a range of offsets, with the selection that its messages go to.
 type SourceRange struct {
 	record.OffsetRange
-	Selection *Selection // nil for messages that cannot be selected, and only block their keys
+	Selection *Selection // nil for messages that cannot be selected, and that only the rules must see
 }

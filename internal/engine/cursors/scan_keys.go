@@ -4,15 +4,13 @@ import (
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/engine/logview"
-	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
-	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file has the parts of a scan that make messages wait for others of their key.
+// This file reads the keys of messages for a scan.
 //
 // Cursors store offsets, not keys. Keys are read from batch indexes and cached in the process, so a process that has
 // not seen the messages in flight first reads the index of each of their refs. A message whose index is lost counts as
@@ -21,127 +19,8 @@ import (
 // MaxKeyReadAhead limits the refs whose keys are read at once.
 const MaxKeyReadAhead = 32
 
-// admitByKey reports whether sel can take the message at off, which has the given size. keys begins with its key.
-func (sc *Scanner) admitByKey(ctx context.Context, sel *Selection, keys []logview.KeyHash, off queue.Offset, bytes int64) (bool, error) {
-	if err := sc.blockChains(ctx, keys); err != nil {
-		return false, err
-	}
-	if sc.isBlocked(keys[0]) || !sc.Quota.allows(chainNumber(keys[0], off)) || sc.Fitting(sel, bytes) == 0 {
-		return false, nil
-	}
-	return sc.admitByRate(ctx, keys[0], off)
-}
-
-// isBlocked reports whether a message has to wait for earlier messages of its key.
-func (sc *Scanner) isBlocked(key logview.KeyHash) bool { return sc.PerKey[key] >= sc.PerKeyLimit }
-
-// Block counts one unfinished message for each of keys.
-func (sc *Scanner) Block(keys []logview.KeyHash) {
-	for _, key := range keys {
-		if key != logview.NoKey {
-			sc.CountUnfinished(key, 1)
-		}
-	}
-}
-
-// CountUnfinished counts n unfinished messages of a key that are not part of this response. With ordering by key, a
-// single one blocks the key.
-func (sc *Scanner) CountUnfinished(key logview.KeyHash, n int) {
-	if sc.Subscription.OrderedByKey() {
-		n = sc.PerKeyLimit
-	}
-	sc.PerKey[key] += n
-}
-
-// BlockInFlight counts the keys of all messages in flight in cur. That is exempt from RefsLeft, because MaxInFlight
-// limits their number. In a FIFO claim they block only the messages after them.
-func (sc *Scanner) BlockInFlight(ctx context.Context, cur *record.Cursor) error {
-	var live []record.OffsetRange
-	for _, claim := range cur.Claims {
-		for _, part := range claim.Parts {
-			if part.Expires > sc.Now {
-				live = append(live, part.OffsetRange)
-			}
-		}
-	}
-	err := sc.EachKey(ctx, rangeset.Union(live), func(first queue.Offset, keys []logview.KeyHash) {
-		if sc.FirstInFlight == nil {
-			sc.Block(keys)
-			return
-		}
-		for i, key := range keys {
-			if _, known := sc.FirstInFlight[key]; !known && key != logview.NoKey {
-				sc.FirstInFlight[key] = first + queue.Offset(i)
-			}
-		}
-	})
-	sc.RefsLeft, sc.readAhead = MaxScanRefs, 1
-	return err
-}
-
-// blockBehindInFlight blocks keys[i], the key of the message at off, if a FIFO claim has seen an earlier message of
-// that key in flight.
-func (sc *Scanner) blockBehindInFlight(keys []logview.KeyHash, i int, off queue.Offset) {
-	if len(sc.FirstInFlight) == 0 {
-		return
-	}
-	if first, ok := sc.FirstInFlight[keys[i]]; ok && first < off {
-		sc.Block(keys[i : i+1])
-	}
-}
-
-// blockChains counts the messages that keys[0] has in leaves. It looks up some of the following keys in the same read.
-func (sc *Scanner) blockChains(ctx context.Context, keys []logview.KeyHash) error {
-	if len(sc.ChainSegments) == 0 || !sc.needsChainLookup(keys[0]) {
-		return nil
-	}
-	var lookup []logview.KeyHash
-	for _, key := range keys {
-		if sc.needsChainLookup(key) {
-			lookup = append(lookup, key)
-			sc.ChainChecked[key] = true
-		}
-		if len(lookup) >= min(sc.MessagesLeft, meta.MaxGetKeys) {
-			break
-		}
-	}
-	for _, seg := range sc.ChainSegments {
-		if err := sc.countChains(ctx, seg, lookup); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// needsChainLookup reports whether a key is not blocked yet and has not been checked for leaves.
-func (sc *Scanner) needsChainLookup(key logview.KeyHash) bool {
-	return key != logview.NoKey && !sc.isBlocked(key) && !sc.ChainChecked[key]
-}
-
-// countChains counts the messages that keys have in the leaves of one segment's cursor.
-func (sc *Scanner) countChains(ctx context.Context, seg queue.SegmentID, keys []logview.KeyHash) error {
-	marks := make([]meta.Key, len(keys))
-	for i, key := range keys {
-		marks[i] = record.ChainMarkKey(sc.Subscription.ID, seg, ChainOf(key, 0))
-	}
-	found, err := sc.Store.Meta.GetAll(ctx, marks)
-	if err != nil {
-		return err
-	}
-	for i, key := range keys {
-		if found[i].Record == nil {
-			continue
-		}
-		n := 1
-		if !sc.Subscription.OrderedByKey() {
-			if n, err = sc.Store.CountInChain(ctx, sc.Subscription, seg, ChainOf(key, 0)); err != nil {
-				return err
-			}
-		}
-		sc.CountUnfinished(key, n)
-	}
-	return nil
-}
+// ResetReads exempts the refs that have been read so far from RefsLeft.
+func (sc *Scanner) ResetReads() { sc.RefsLeft, sc.readAhead = MaxScanRefs, 1 }
 
 // EachKey calls yield with the keys of all messages in ranges, a run at a time. It leaves out truncated messages.
 func (sc *Scanner) EachKey(ctx context.Context, ranges []record.OffsetRange, yield func(first queue.Offset, keys []logview.KeyHash)) error {
@@ -201,17 +80,4 @@ func (sc *Scanner) KeysOf(ctx context.Context, loc segment.Located, r record.Off
 		return nil, errs[0] // the other refs are read again, and report their errors, when their keys are needed
 	}
 	return results[0][r.Lo-loc.Offset : r.Hi-loc.Offset], nil
-}
-
-// skipExcluded skips the message at off, whose key is keys[i], if the selector leaves it out. It reports whether it
-// did.
-func (sc *Scanner) skipExcluded(keys []logview.KeyHash, i int, off queue.Offset) bool {
-	if off >= sc.From && (sc.ExcludedKeys == nil || !sc.ExcludedKeys[keys[i]]) {
-		return false
-	}
-	if sc.TracksKeys() {
-		sc.Block(keys[i : i+1])
-	}
-	sc.SkipsLeft--
-	return true
 }

@@ -203,7 +203,8 @@ func TestLastClaimOfAQuietDispatcher(t *testing.T) {
 		f.send("a")
 		f.Advance(time.Minute)
 		always := func(*record.Head, int, int) bool { return true }
-		claimed, err := f.Consume.ClaimIfQuiet(f.T.Context(), consume.ClaimRequest{Topic: "orders", Subscription: "worker"}, always)
+		dispatcher := consume.NewTriggerService(f.Consume, f.Topics, false)
+		claimed, err := dispatcher.ClaimIfQuiet(f.T.Context(), consume.ClaimRequest{Topic: "orders", Subscription: "worker"}, always)
 		f.Must(err)
 		if got := f.want().LastClaim; got != f.Millis() || len(claimed.Deliveries) != 1 {
 			t.Errorf("got a last claim at %s after %d deliveries, want one delivery at %s", got, len(claimed.Deliveries), f.Millis())

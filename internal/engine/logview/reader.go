@@ -74,9 +74,8 @@ func New(d Deps) *Reader {
 // ForDispatcher returns a Reader for a trigger's dispatcher, with the same caches. It looks up topics with t, and
 // delivers bodies that exceed the default response size by reference.
 func (s *Reader) ForDispatcher(t Topics) *Reader {
-	clone := *s
-	clone.Topics = t
-	clone.MaxInlineBytes = min(s.MaxInlineBytes, queue.DefaultClaimBytes)
-	clone.batchReads = keylock.New[record.RefID]()
-	return &clone
+	d := s.Deps
+	d.Topics = t
+	d.MaxInlineBytes = min(d.MaxInlineBytes, queue.DefaultClaimBytes)
+	return &Reader{Deps: d, heads: s.heads, keys: s.keys, batchReads: keylock.New[record.RefID]()}
 }

@@ -166,7 +166,7 @@ func (d *dispatcher) gainsFromPrefetch(size int) bool {
 
 // claimFirst claims with each search in turn until one finds messages or fails. It returns the last search it ran.
 func claimFirst(
-	ctx context.Context, consumer *consume.Service, req consume.ClaimRequest, searches []search,
+	ctx context.Context, consumer *consume.TriggerService, req consume.ClaimRequest, searches []search,
 ) (got consume.Claimed, last search, err error) {
 	var acked []error
 	for _, last = range searches {

@@ -36,7 +36,7 @@ type dispatcher struct {
 	sub          *record.Subscription
 	config       Config
 	target       Target
-	consumer     *consume.Service
+	consumer     *consume.TriggerService
 	active, gone bool
 	changesSeen  uint64
 

@@ -21,7 +21,7 @@ type Forwarder struct {
 	Source *topics.Map
 
 	service  *Service
-	consumer *consume.Service
+	consumer *consume.TriggerService
 	sub      *record.Subscription
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -79,7 +80,7 @@ func (d *dispatcher) load(ctx context.Context) error {
 	if old == nil || old.Trigger.Modified != sub.Trigger.Modified {
 		d.releaseWaiting(ctx)
 		d.config, d.target, wasActive = sub.Trigger.TriggerConfig, nil, false
-		d.consumer = d.Consume.ForDispatcher(d.topic, d.config.BatchSize > 1)
+		d.consumer = consume.NewTriggerService(d.Consume, d.topic, d.config.BatchSize > 1)
 		d.health = reconfigured(d.health)
 	}
 	d.config.BatchSize = batchSize(sub)

@@ -1,13 +1,16 @@
-package cursors
+package admission
 
 import (
 	"cmp"
+	"context"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/cursors"
+	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// GroupID identifies a group within a segment; see chainNumber.
+// GroupID identifies a FIFO message group within a segment; see cursors.ChainNumber.
 type GroupID = uint64
 
 // GroupQuota restricts a scan to some groups. The caller has made sure that no message in a leaf blocks them.
@@ -20,13 +23,31 @@ type GroupQuota struct {
 	MaxSkips, MaxRefs int
 }
 
-// allows reports whether another message of a group may be selected. A nil quota allows all.
-func (q *GroupQuota) allows(id GroupID) bool { return q == nil || q.Left[id] > 0 }
+// groupRule applies a GroupQuota to a scan.
+type groupRule struct {
+	admitAll
+	sc    *cursors.Scanner
+	quota *GroupQuota
+}
 
-// use counts a selected message, and reports whether the scan is complete.
-func (q *GroupQuota) use(id GroupID) (complete bool) {
-	q.Left[id]--
-	return q.Left[q.Last] == 0
+// LimitGroups makes a scan select only as many messages of each group as the quota has left.
+func LimitGroups(sc *cursors.Scanner, quota *GroupQuota) {
+	sc.SkipsLeft, sc.RefsLeft = quota.MaxSkips, quota.MaxRefs
+	sc.AddRule(&groupRule{sc: sc, quota: quota}, cursors.Sequential)
+}
+
+func (r *groupRule) Admit(_ context.Context, m cursors.Message) (bool, error) {
+	return r.quota.Left[cursors.ChainNumber(m.Keys[0], m.Offset)] > 0, nil
+}
+
+func (r *groupRule) Observe(off queue.Offset, key logview.KeyHash, selected bool) {
+	if !selected {
+		return
+	}
+	r.quota.Left[cursors.ChainNumber(key, off)]--
+	if r.quota.Left[r.quota.Last] == 0 {
+		r.sc.Filled = true
+	}
 }
 
 // SelectedGroup is the offsets that a scan has selected of one group, in ascending order.
@@ -37,13 +58,13 @@ type SelectedGroup struct {
 
 // SelectedGroups lists what the scan has selected by group, starting with the group that has the oldest message. total
 // is the number of messages.
-func (sc *Scanner) SelectedGroups() (groups []SelectedGroup, total int) {
+func SelectedGroups(sc *cursors.Scanner) (groups []SelectedGroup, total int) {
 	index := make(map[GroupID]int)
 	for _, sel := range sc.Selections {
 		for _, r := range sel.Runs {
 			for i, key := range r.Keys {
 				off := r.Lo + queue.Offset(i)
-				id := chainNumber(key, off)
+				id := cursors.ChainNumber(key, off)
 				if _, known := index[id]; !known {
 					index[id], groups = len(groups), append(groups, SelectedGroup{ID: id})
 				}

@@ -1,0 +1,72 @@
+package admission
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/engine/cursors"
+	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// rateRule holds back the messages whose key has no token. It reserves no tokens, because the scan may be discarded.
+type rateRule struct {
+	admitAll
+	sc        *cursors.Scanner
+	keys      *KeyRule
+	allowance *ratelimit.Allowance
+	// selected counts the tokens that the scan needs, by key.
+	selected map[logview.KeyHash]int
+}
+
+// LimitRate makes a scan select only as many messages of each key as the key has tokens. It needs the scan's KeyRule, which
+// keeps a key's later messages from taking the tokens of those that wait.
+func LimitRate(sc *cursors.Scanner, keys *KeyRule, allowance *ratelimit.Allowance) {
+	sc.AddRule(&rateRule{sc: sc, keys: keys, allowance: allowance, selected: make(map[logview.KeyHash]int)}, cursors.Sequential)
+}
+
+func (r *rateRule) Admit(ctx context.Context, m cursors.Message) (bool, error) {
+	sc, key := r.sc, m.Keys[0]
+	switch {
+	case sc.Fitting(m.Selection, m.Bytes) == 0:
+		return false, nil // reading its bucket would be wasted
+	case key == logview.NoKey:
+		return true, nil
+	case r.selected[key] == 0 && len(r.selected) >= r.allowance.KeysLeft():
+		// The transaction has no room for another bucket. The claim continues with a second one.
+		sc.Filled, r.allowance.Truncated = true, true
+		return false, nil
+	}
+	tokens, due, err := r.allowance.Available(ctx, uint64(key), func() []uint64 { return r.upcomingKeys(m.Offset) })
+	if err == nil && tokens > r.selected[key] {
+		return true, nil
+	}
+	r.keys.block(key) // the key's later messages need no lookup
+	if due != 0 {
+		sc.AdmitsAt = min(cmp.Or(sc.AdmitsAt, due), due)
+	}
+	return false, err
+}
+
+func (r *rateRule) Observe(_ queue.Offset, key logview.KeyHash, selected bool) {
+	if selected && key != logview.NoKey {
+		r.selected[key]++
+	}
+}
+
+// upcomingKeys returns the keys that the scan will probably reach after off: enough to fill the response, and more the
+// more it has skipped.
+func (r *rateRule) upcomingKeys(off queue.Offset) (keys []uint64) {
+	if r.keys.singleKey() {
+		return nil
+	}
+	n := min(r.sc.MessagesLeft+max(0, cursors.MaxScanSkips-r.sc.SkipsLeft), ratelimit.MaxKeysPerWrite)
+	for _, key := range r.sc.View.CachedKeys(nil, record.OffsetRange{Lo: off, Hi: off + queue.Offset(n)}) {
+		if key != logview.NoKey && !r.keys.isBlocked(key) {
+			keys = append(keys, uint64(key))
+		}
+	}
+	return keys
+}

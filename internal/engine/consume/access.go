@@ -1,0 +1,86 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+)
+
+// cursorAccess is the way in which claims and acks reach a cursor. doc.go compares the ways.
+type cursorAccess interface {
+	// claim has claimSegment run for the pass, perhaps together with other requests or on another server.
+	claim(ctx context.Context, c *claimPass, cand *candidate) error
+	// ack acknowledges the groups of one request, and puts the results into errs.
+	ack(ctx context.Context, groups []*receiptGroup, errs []error)
+	// owner returns the server that claims from a segment for the pass, or "" if this one does.
+	owner(c *claimPass, seg *record.Segment) ownership.ServerID
+}
+
+// coalescer is the default cursorAccess. A request proceeds at once, and those that arrive meanwhile share the next update.
+type coalescer struct {
+	claims *keylock.Group[cursorID, *claimWaiter]
+}
+
+// newLocalAccess returns the cursorAccess for the cursors that this process updates itself.
+func newLocalAccess(p *process) cursorAccess {
+	a := &coalescer{claims: keylock.NewGroup[cursorID](keylock.GroupOptions[*claimWaiter]{MaxBatch: maxCoalescedClaims})}
+	if p.CommitInterval > 0 {
+		return newPacer(p, a)
+	}
+	return a
+}
+
+func (a *coalescer) claim(ctx context.Context, c *claimPass, cand *candidate) error {
+	w := &claimWaiter{pass: c, cand: cand}
+	serve := func(ctx context.Context, waiters []*claimWaiter) { claimTogether(ctx, waiters, nil) }
+	if c.claimsAlone() {
+		serve(ctx, []*claimWaiter{w})
+	} else if err := a.claims.Do(ctx, cursorID{c.sub.ID, cand.seg.ID}, w, serve); err != nil {
+		return meta.Canceled(ctx, "claim")
+	}
+	return w.err
+}
+
+func (*coalescer) ack(ctx context.Context, groups []*receiptGroup, errs []error) {
+	settleAll(ctx, groups, errs, ackGroup)
+}
+
+func (*coalescer) owner(*claimPass, *record.Segment) ownership.ServerID { return "" }
+
+// claimTogether claims from one segment for all requests that are waiting for its cursor, and adds the acks of other
+// requests to the update. No other request of this process claims from the cursor meanwhile. It returns the cursor as
+// it left it, and whether it wrote a plan.
+func claimTogether(ctx context.Context, waiters []*claimWaiter, acks []*piggybackedAcks) (_ *candidate, wrote bool) {
+	first := waiters[0]
+	cand := first.cand
+	for _, w := range waiters {
+		w.pass.restoreIsolation(cand.seg.ID)
+	}
+	if len(waiters) == 1 && first.pass.acks == nil && len(acks) == 0 {
+		g := singleGroup(first.pass)
+		first.err = g.claimWithinRate(ctx, cand)
+		g.s.reportContention(ctx, g.m, g.conflicts, first.err)
+		first.pass.noteEnd(cand)
+		return cand, g.wrote
+	}
+
+	if len(waiters)+len(acks) > 1 {
+		cand = &candidate{seg: cand.seg} // what the request read while it waited predates the last update
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, coalescedTimeout)
+		defer cancel()
+	}
+	g := coalescedGroup(waiters, acks)
+	err := g.claimWithinRate(ctx, cand)
+	err = cmp.Or(err, g.err)
+	g.s.reportContention(ctx, g.m, g.conflicts, err)
+	g.reportTo(waiters, err)
+	for _, w := range waiters {
+		w.pass.noteEnd(cand)
+	}
+	return cand, g.wrote
+}
