@@ -196,6 +196,10 @@ linters:
             - {pkg: github.com/aws/aws-cdk-go, desc: &cdk only infra imports the CDK}
             - {pkg: github.com/aws/jsii-runtime-go, desc: *cdk}
             - {pkg: github.com/aws/constructs-go, desc: *cdk}
+        lru:
+          list-mode: lax
+          files: [$all, "!${config-path}/internal/lib/lru/**"]
+          deny: [{pkg: github.com/hashicorp/golang-lru, desc: "use internal/lib/lru, which keeps builds fast"}]
         obsolete:
           list-mode: lax
           files: [$all]

@@ -22,7 +22,7 @@ type cursorAccess interface {
 
 // coalescer is the default cursorAccess. A request proceeds at once, and those that arrive meanwhile share the next update.
 type coalescer struct {
-	claims *keylock.Group[cursorID, *claimWaiter]
+	claims keylock.Group[cursorID, *claimWaiter]
 }
 
 // newLocalAccess returns the cursorAccess for the cursors that this process updates itself.

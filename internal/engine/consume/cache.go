@@ -1,30 +1,29 @@
 package consume
 
 import (
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // cursorCache caches facts about cursors that stay true. It is safe for concurrent use.
 type cursorCache struct {
 	// leafEnds holds the highest Leaves.End seen for each cursor. Messages that have moved to leaves stay there.
-	leafEnds *lru.Cache[cursorID, queue.Offset]
+	leafEnds lru.Cache[cursorID, queue.Offset]
 	// leafCounts holds the last count of the messages in flight in each cursor's leaves.
-	leafCounts *lru.Cache[cursorID, leafCount]
+	leafCounts lru.Cache[cursorID, leafCount]
 	// leavesFirst holds the cursors at which the next FIFO claim starts with the leaves. It is a hint for fairness, not
 	// a fact.
-	leavesFirst *lru.Cache[cursorID, struct{}]
+	leavesFirst lru.Cache[cursorID, struct{}]
 	// behind holds the cursors that a commit interval does not apply to for now. It is a hint too.
-	behind *lru.Cache[cursorID, struct{}]
+	behind lru.Cache[cursorID, struct{}]
 }
 
 func newCursorCache() *cursorCache {
-	leafEnds, _ := lru.New[cursorID, queue.Offset](logview.MaxCacheEntries)
-	leafCounts, _ := lru.New[cursorID, leafCount](logview.MaxCacheEntries)
-	leavesFirst, _ := lru.New[cursorID, struct{}](logview.MaxCacheEntries)
-	behind, _ := lru.New[cursorID, struct{}](logview.MaxCacheEntries)
+	leafEnds := lru.New[cursorID, queue.Offset](logview.MaxCacheEntries)
+	leafCounts := lru.New[cursorID, leafCount](logview.MaxCacheEntries)
+	leavesFirst := lru.New[cursorID, struct{}](logview.MaxCacheEntries)
+	behind := lru.New[cursorID, struct{}](logview.MaxCacheEntries)
 	return &cursorCache{leafEnds, leafCounts, leavesFirst, behind}
 }
 

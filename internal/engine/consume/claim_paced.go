@@ -31,7 +31,7 @@ const pacedCursorBytes = 4000
 type pacer struct {
 	*coalescer // for the requests that bypass the queues
 	p          *process
-	queues     *keylock.Group[cursorID, *pacedWaiter]
+	queues     keylock.Group[cursorID, *pacedWaiter]
 	// locks keeps the claims that bypass a queue from conflicting with its batches.
 	locks *keylock.Mutex[cursorID]
 }

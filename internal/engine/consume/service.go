@@ -130,7 +130,7 @@ type process struct {
 
 	// local updates cursors in this process, and acks coalesces concurrent acks of one claim.
 	local cursorAccess
-	acks  *keylock.Group[claimLocation, *ackWaiter]
+	acks  keylock.Group[claimLocation, *ackWaiter]
 	polls *longPollGroup
 	opens atomic.Uint64 // see claimRequest.opened
 	cache *cursorCache

@@ -10,7 +10,7 @@ import (
 
 // AddDrained records that a cursor is drained, and reports whether that was not cached yet.
 func (s *Store) AddDrained(sub queue.SubscriptionID, seg queue.SegmentID) bool {
-	known, _ := s.drained.ContainsOrAdd(drainedID{sub, seg}, struct{}{})
+	_, known, _ := s.drained.PeekOrAdd(drainedID{sub, seg}, struct{}{})
 	return !known
 }
 

@@ -13,9 +13,8 @@ package cursors
 import (
 	"log/slog"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -37,11 +36,11 @@ type Store struct {
 	Deps
 
 	// drained holds the cursors of sealed segments that have nothing left. They are never read again.
-	drained *lru.Cache[drainedID, struct{}]
+	drained lru.Cache[drainedID, struct{}]
 }
 
 // New returns a Store.
 func New(d Deps) *Store {
-	drained, _ := lru.New[drainedID, struct{}](logview.MaxCacheEntries)
+	drained := lru.New[drainedID, struct{}](logview.MaxCacheEntries)
 	return &Store{Deps: d, drained: drained}
 }

@@ -15,9 +15,8 @@ package history
 import (
 	"context"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/primary"
@@ -34,14 +33,14 @@ type Service struct {
 	clock   queue.Clock
 	level   record.FormatLevelCache
 	// durable has, for each segment, an offset below which all messages are known to be replicated.
-	durable *lru.Cache[queue.SegmentID, queue.Offset]
+	durable lru.Cache[queue.SegmentID, queue.Offset]
 	// waits lets the readers that one commit has woken share one barrier.
 	waits *keylock.Mutex[queue.SegmentID]
 }
 
 // New returns a Service for a store that is bound to the given primary. The ID is zero if the store cannot fail over.
 func New(store meta.Store, id primary.ID, clock queue.Clock) *Service {
-	durable, _ := lru.New[queue.SegmentID, queue.Offset](maxCachedSegments) // fails only for a size that is not positive
+	durable := lru.New[queue.SegmentID, queue.Offset](maxCachedSegments)
 	return &Service{meta: store, primary: id, clock: clock, durable: durable, waits: keylock.New[queue.SegmentID]()}
 }
 

@@ -4,8 +4,8 @@ import (
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/hashicorp/golang-lru/v2/simplelru"
 
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -52,7 +52,7 @@ const (
 // and a missing entry costs a read. It is safe for concurrent use.
 type keyCache struct {
 	mu      sync.Mutex // guards stripes and their contents
-	stripes *simplelru.LRU[stripeID, *stripe]
+	stripes lru.Unsynchronized[stripeID, *stripe]
 }
 
 // stripe holds the keys of stripeLen consecutive offsets.
@@ -67,7 +67,7 @@ type stripeID struct {
 }
 
 func newKeyCache() *keyCache {
-	stripes, _ := simplelru.NewLRU[stripeID, *stripe](maxStripes, nil)
+	stripes := lru.NewUnsynchronized[stripeID, *stripe](maxStripes, nil)
 	return &keyCache{stripes: stripes}
 }
 

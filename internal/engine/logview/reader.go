@@ -14,11 +14,10 @@ import (
 	"context"
 	"log/slog"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -59,7 +58,7 @@ const MaxCacheEntries = 20_000
 type Reader struct {
 	Deps
 
-	heads *lru.Cache[queue.SegmentID, cachedHead]
+	heads lru.Cache[queue.SegmentID, cachedHead]
 	keys  *keyCache
 	// batchReads serializes the reads of one batch. Only ForDispatcher sets it.
 	batchReads *keylock.Mutex[record.RefID]
@@ -67,7 +66,7 @@ type Reader struct {
 
 // New returns a Reader.
 func New(d Deps) *Reader {
-	heads, _ := lru.New[queue.SegmentID, cachedHead](MaxCacheEntries)
+	heads := lru.New[queue.SegmentID, cachedHead](MaxCacheEntries)
 	return &Reader{Deps: d, heads: heads, keys: newKeyCache()}
 }
 

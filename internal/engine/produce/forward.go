@@ -6,11 +6,10 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -58,9 +57,9 @@ type forwardKey struct {
 
 // forwarder is the state of a Service that passes groups to owners.
 type forwarder struct {
-	groups *keylock.Group[forwardKey, *member]
+	groups keylock.Group[forwardKey, *member]
 	// producers has a pool for each destination, so that each head has to remember only a few of them.
-	producers *lru.Cache[forwardKey, *producerPool]
+	producers lru.Cache[forwardKey, *producerPool]
 	// stickyPeriod is how long stickySlot returns the same slot.
 	stickyPeriod time.Duration
 
@@ -79,7 +78,7 @@ func newForwarder(commitInterval time.Duration) *forwarder {
 		opts.Weight = func(m *member) int { return m.recurring }
 	}
 	f.groups = keylock.NewGroup[forwardKey](opts)
-	f.producers, _ = lru.New[forwardKey, *producerPool](maxProducerPools) // it fails only for a size below 1
+	f.producers = lru.New[forwardKey, *producerPool](maxProducerPools)
 	return f
 }
 

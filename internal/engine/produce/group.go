@@ -94,7 +94,7 @@ func (m *member) firstError() error {
 	return nil
 }
 
-func newGroups(d *Deps) *keylock.Group[groupKey, *member] {
+func newGroups(d *Deps) keylock.Group[groupKey, *member] {
 	opts := keylock.GroupOptions[*member]{
 		MaxBatch: maxGroupRequests, Fits: fitsGroup, Interval: d.CommitInterval, MaxWait: maxGroupWait, Weight: (*member).requests,
 	}

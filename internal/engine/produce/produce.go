@@ -103,7 +103,7 @@ type Deps struct {
 // Service accepts messages. It is safe for concurrent use.
 type Service struct {
 	Deps
-	groups         *keylock.Group[groupKey, *member]
+	groups         keylock.Group[groupKey, *member]
 	forwarder      *forwarder
 	dedupProducers producerPool
 	warnedAboutTTL sync.Map // of queue.TopicID

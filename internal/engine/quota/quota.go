@@ -17,12 +17,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/lib/siunit"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -48,7 +47,7 @@ type Deps struct {
 // Service measures backlogs. It is safe for concurrent use.
 type Service struct {
 	Deps
-	states    *lru.Cache[queue.TopicID, *topicState]
+	states    lru.Cache[queue.TopicID, *topicState]
 	measuring *keylock.Mutex[queue.TopicID]
 }
 
@@ -78,7 +77,7 @@ type Usage struct {
 
 // New returns a Service.
 func New(d Deps) *Service {
-	states, _ := lru.New[queue.TopicID, *topicState](cachedTopics)
+	states := lru.New[queue.TopicID, *topicState](cachedTopics)
 	return &Service{Deps: d, states: states, measuring: keylock.New[queue.TopicID]()}
 }
 

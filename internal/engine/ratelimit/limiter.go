@@ -12,8 +12,7 @@ import (
 	"slices"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -32,12 +31,12 @@ type Limiter struct {
 	meta  meta.Store
 	ids   *queue.IDs
 	clock queue.Clock
-	cache *lru.Cache[record.RateShard, shard]
+	cache lru.Cache[record.RateShard, shard]
 }
 
 // New returns a Limiter.
 func New(store meta.Store, ids *queue.IDs, clock queue.Clock) *Limiter {
-	cache, _ := lru.New[record.RateShard, shard](maxCachedShards)
+	cache := lru.New[record.RateShard, shard](maxCachedShards)
 	return &Limiter{meta: store, ids: ids, clock: clock, cache: cache}
 }
 

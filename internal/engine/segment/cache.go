@@ -8,8 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/golang-lru/v2/simplelru"
-
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
@@ -22,7 +21,7 @@ type cache struct {
 	mu      sync.Mutex // guards all below
 	limit   int64
 	used    int64
-	entries *simplelru.LRU[string, *entry]
+	entries lru.Unsynchronized[string, *entry]
 	// pages has each segment's cached pages in ascending order, to find a page by any of its offsets.
 	pages map[queue.SegmentID][]*entry
 	tails map[queue.SegmentID]queue.Offset
@@ -57,8 +56,8 @@ const (
 
 func newCache(limit int64) *cache {
 	c := &cache{limit: limit, pages: make(map[queue.SegmentID][]*entry), tails: make(map[queue.SegmentID]queue.Offset)}
-	// NewLRU only fails for a size that is not positive. The cache bounds bytes, not entries.
-	c.entries, _ = simplelru.NewLRU(math.MaxInt, func(_ string, e *entry) { c.onEvict(e) })
+	// The cache bounds bytes, not entries.
+	c.entries = lru.NewUnsynchronized(math.MaxInt, func(_ string, e *entry) { c.onEvict(e) })
 	return c
 }
 

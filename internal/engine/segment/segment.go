@@ -23,11 +23,11 @@ import (
 	"context"
 	"sync"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/sync/singleflight"
 
 	"github.com/spillway-mq/spillway/internal/engine/inuse"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -74,11 +74,11 @@ type Log struct {
 	// payloadReads serializes the reads of a payload record that has several refs.
 	payloadReads *keylock.Mutex[string]
 	// sealed caches the heads of sealed segments. Their refs and producers stay valid even if the tail is rolled later.
-	sealed *lru.Cache[queue.SegmentID, *record.Head]
+	sealed lru.Cache[queue.SegmentID, *record.Head]
 	// evictingHeads has the last seen version of each head that has evicted producers. evicted caches the evicted
 	// producers of sealed segments.
-	evictingHeads  *lru.Cache[queue.SegmentID, seenHead]
-	evicted        *lru.Cache[evictedKey, record.Producers]
+	evictingHeads  lru.Cache[queue.SegmentID, seenHead]
+	evicted        lru.Cache[evictedKey, record.Producers]
 	producers      int
 	saveWriteUnits bool
 	background     func(func())
@@ -108,10 +108,9 @@ func New(d Deps) *Log {
 	if d.TopicOf == nil {
 		d.TopicOf = func(queue.SegmentID) queue.TopicID { return "" }
 	}
-	// lru.New only fails for a size that is not positive.
-	sealed, _ := lru.New[queue.SegmentID, *record.Head](maxCachedHeads)
-	evictingHeads, _ := lru.New[queue.SegmentID, seenHead](maxCachedHeads)
-	evicted, _ := lru.New[evictedKey, record.Producers](maxCachedEvicted)
+	sealed := lru.New[queue.SegmentID, *record.Head](maxCachedHeads)
+	evictingHeads := lru.New[queue.SegmentID, seenHead](maxCachedHeads)
+	evicted := lru.New[evictedKey, record.Producers](maxCachedEvicted)
 	return &Log{
 		meta: d.Meta, blob: d.Blob, ids: d.IDs, clock: d.Clock, cache: newCache(d.CacheBytes), background: d.Background,
 		sealed: sealed, evictingHeads: evictingHeads, evicted: evicted, producers: d.Producers, topicOf: d.TopicOf,

@@ -4,8 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -101,12 +100,11 @@ type subscriptionCount struct {
 // largeTopics holds the names that led to a topic with many subscriptions. A missing or outdated entry only makes a
 // request more expensive.
 type largeTopics struct {
-	*lru.Cache[string, subscriptionCount]
+	lru.Cache[string, subscriptionCount]
 }
 
 func newLargeTopics() largeTopics {
-	c, _ := lru.New[string, subscriptionCount](defaultCacheTopics) // fails only if the size is not positive
-	return largeTopics{c}
+	return largeTopics{lru.New[string, subscriptionCount](defaultCacheTopics)}
 }
 
 // record notes the size of a Map that has all subscriptions.

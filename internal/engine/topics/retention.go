@@ -4,8 +4,7 @@ import (
 	"context"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -145,7 +144,7 @@ func (s *Service) readableCut(ctx context.Context, m *Map, start Start) (map[que
 // segmentOwners maps segments to their topics, for topics whose config the compactor needs. The work records of those
 // segments then name the topic. Losing an entry only means that a work record lacks the topic.
 type segmentOwners struct {
-	*lru.Cache[queue.SegmentID, segmentOwner]
+	lru.Cache[queue.SegmentID, segmentOwner]
 }
 
 type segmentOwner struct {
@@ -156,8 +155,7 @@ type segmentOwner struct {
 const maxSegmentOwners = 20_000
 
 func newSegmentOwners() segmentOwners {
-	c, _ := lru.New[queue.SegmentID, segmentOwner](maxSegmentOwners) // fails only if the size is not positive
-	return segmentOwners{c}
+	return segmentOwners{lru.New[queue.SegmentID, segmentOwner](maxSegmentOwners)}
 }
 
 func (o segmentOwners) update(m *Map) {

@@ -6,9 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/golang-lru/v2/simplelru"
-
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/primary"
@@ -30,8 +29,8 @@ type Journal struct {
 	primary primary.ID
 
 	mu       sync.Mutex
-	segments *simplelru.LRU[queue.SegmentID, *segmentSends]
-	delayed  *simplelru.LRU[queue.EntryID, *delayedSend]
+	segments lru.Unsynchronized[queue.SegmentID, *segmentSends]
+	delayed  lru.Unsynchronized[queue.EntryID, *delayedSend]
 	// unchecked is set if something was acknowledged since the last snapshot.
 	unchecked bool
 }
@@ -60,9 +59,8 @@ type delayedSend struct {
 
 func newJournal(id primary.ID) *Journal {
 	j := &Journal{primary: id}
-	// The constructor fails only for a size that is not positive.
-	j.segments, _ = simplelru.NewLRU[queue.SegmentID, *segmentSends](journalSize, nil)
-	j.delayed, _ = simplelru.NewLRU[queue.EntryID, *delayedSend](journalSize, nil)
+	j.segments = lru.NewUnsynchronized[queue.SegmentID, *segmentSends](journalSize, nil)
+	j.delayed = lru.NewUnsynchronized[queue.EntryID, *delayedSend](journalSize, nil)
 	return j
 }
 

@@ -46,7 +46,24 @@ type GroupOptions[T any] struct {
 // Group coalesces concurrent calls for the same key. Calls that arrive while a batch is being served form the next
 // batch, which the first of them serves. A lone caller is served immediately. Create a Group with NewGroup. It is safe
 // for concurrent use.
-type Group[K, T comparable] struct {
+//
+// Group is an interface to keep builds fast, as package lru explains.
+type Group[K, T comparable] interface {
+	// Do returns after a batch that contains item has been served, by the serve function of this call or of another call
+	// for the same key. For a single item, serve receives the context of that item's call. For several, it receives the
+	// context of the first without its cancellation. The items of concurrent calls must differ.
+	//
+	// If ctx is done before the batch starts, Do returns the context's cause and item is not served. Once the batch has
+	// started, Do waits for it regardless of ctx.
+	Do(ctx context.Context, key K, item T, serve func(ctx context.Context, items []T)) error
+	// State reports whether a call for key would have to wait (busy), and whether it is already certain that the call would
+	// wait for the interval (paced).
+	State(key K) (busy, paced bool)
+	// Len returns the number of keys that have calls or are still paced.
+	Len() int
+}
+
+type group[K, T comparable] struct {
 	opts GroupOptions[T]
 
 	mu     sync.Mutex // guards the maps and the fields of every batch that has not started
@@ -89,17 +106,12 @@ func (b *batch[T]) markFull() {
 }
 
 // NewGroup returns a Group that serves callers in arrival order.
-func NewGroup[K, T comparable](opts GroupOptions[T]) *Group[K, T] {
-	return &Group[K, T]{opts: opts, latest: make(map[K]*batch[T]), calls: make(map[K]int)}
+func NewGroup[K, T comparable](opts GroupOptions[T]) Group[K, T] {
+	return &group[K, T]{opts: opts, latest: make(map[K]*batch[T]), calls: make(map[K]int)}
 }
 
-// Do returns after a batch that contains item has been served, by the serve function of this call or of another call
-// for the same key. For a single item, serve receives the context of that item's call. For several, it receives the
-// context of the first without its cancellation. The items of concurrent calls must differ.
-//
-// If ctx is done before the batch starts, Do returns the context's cause and item is not served. Once the batch has
-// started, Do waits for it regardless of ctx.
-func (g *Group[K, T]) Do(ctx context.Context, key K, item T, serve func(ctx context.Context, items []T)) error {
+// Do implements Group.
+func (g *group[K, T]) Do(ctx context.Context, key K, item T, serve func(ctx context.Context, items []T)) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -161,10 +173,10 @@ func (g *Group[K, T]) Do(ctx context.Context, key K, item T, serve func(ctx cont
 }
 
 // delays reports whether a batch may have to wait after its predecessor has finished.
-func (g *Group[K, T]) delays() bool { return g.opts.Interval > 0 || g.opts.Linger > 0 }
+func (g *group[K, T]) delays() bool { return g.opts.Interval > 0 || g.opts.Linger > 0 }
 
 // countCalls adds delta to the number of calls in the key's queue, and returns the result. The caller holds g.mu.
-func (g *Group[K, T]) countCalls(key K, delta int) int {
+func (g *group[K, T]) countCalls(key K, delta int) int {
 	if !g.delays() {
 		return 0
 	}
@@ -178,7 +190,7 @@ func (g *Group[K, T]) countCalls(key K, delta int) int {
 }
 
 // weight returns the number of calls that items stand for.
-func (g *Group[K, T]) weight(items ...T) (calls int) {
+func (g *group[K, T]) weight(items ...T) (calls int) {
 	if g.opts.Weight == nil {
 		return len(items)
 	}
@@ -188,12 +200,12 @@ func (g *Group[K, T]) weight(items ...T) (calls int) {
 	return calls
 }
 
-func (g *Group[K, T]) fits(b *batch[T], item T) bool {
+func (g *group[K, T]) fits(b *batch[T], item T) bool {
 	return len(b.items) == 0 || len(b.items) < g.opts.MaxBatch && (g.opts.Fits == nil || g.opts.Fits(b.items, item))
 }
 
 // nextStart returns the earliest time at which the batch after b may start. The caller holds g.mu.
-func (g *Group[K, T]) nextStart(key K, b *batch[T]) time.Time {
+func (g *group[K, T]) nextStart(key K, b *batch[T]) time.Time {
 	if g.calls[key] < b.callsAtFinish {
 		return b.pacedUntil
 	}
@@ -204,7 +216,7 @@ func (g *Group[K, T]) nextStart(key K, b *batch[T]) time.Time {
 }
 
 // follow waits for a batch that another call serves.
-func (g *Group[K, T]) follow(ctx context.Context, key K, b *batch[T], item T) error {
+func (g *group[K, T]) follow(ctx context.Context, key K, b *batch[T], item T) error {
 	defer Yield(ctx)
 	select {
 	case <-b.done:
@@ -220,7 +232,7 @@ func (g *Group[K, T]) follow(ctx context.Context, key K, b *batch[T], item T) er
 
 // awaitTurn waits until b may start: prev has finished or taken too long, and the interval has passed or b is full. It
 // returns false if ctx is done first.
-func (g *Group[K, T]) awaitTurn(ctx context.Context, key K, prev, b *batch[T]) bool {
+func (g *group[K, T]) awaitTurn(ctx context.Context, key K, prev, b *batch[T]) bool {
 	defer Yield(ctx)
 	if prev.done != nil {
 		var stalled <-chan time.Time
@@ -261,7 +273,7 @@ func (g *Group[K, T]) awaitTurn(ctx context.Context, key K, prev, b *batch[T]) b
 }
 
 // run closes b to further calls and serves it.
-func (g *Group[K, T]) run(key K, b *batch[T], serve func(context.Context, []T)) {
+func (g *group[K, T]) run(key K, b *batch[T], serve func(context.Context, []T)) {
 	g.mu.Lock()
 	b.started = time.Now()
 	items, ctxs := b.items, b.ctxs
@@ -278,7 +290,7 @@ func (g *Group[K, T]) run(key K, b *batch[T], serve func(context.Context, []T)) 
 }
 
 // finish wakes the calls that wait for b, and forgets the key once it is idle and no longer paced.
-func (g *Group[K, T]) finish(key K, b *batch[T], items []T) {
+func (g *group[K, T]) finish(key K, b *batch[T], items []T) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	b.finished = true
@@ -308,7 +320,7 @@ func (g *Group[K, T]) finish(key K, b *batch[T], items []T) {
 }
 
 // withdraw removes item from b. It returns false if b has already started.
-func (g *Group[K, T]) withdraw(key K, b *batch[T], item T) bool {
+func (g *group[K, T]) withdraw(key K, b *batch[T], item T) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !b.started.IsZero() {
@@ -320,9 +332,8 @@ func (g *Group[K, T]) withdraw(key K, b *batch[T], item T) bool {
 	return true
 }
 
-// State reports whether a call for key would have to wait (busy), and whether it is already certain that the call would
-// wait for the interval (paced).
-func (g *Group[K, T]) State(key K) (busy, paced bool) {
+// State implements Group.
+func (g *group[K, T]) State(key K) (busy, paced bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	b := g.latest[key]
@@ -333,8 +344,8 @@ func (g *Group[K, T]) State(key K) (busy, paced bool) {
 	return paced || !b.finished, paced
 }
 
-// Len returns the number of keys that have calls or are still paced.
-func (g *Group[K, T]) Len() int {
+// Len implements Group.
+func (g *group[K, T]) Len() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return len(g.latest)

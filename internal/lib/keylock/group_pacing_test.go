@@ -14,7 +14,7 @@ import (
 
 // timeline makes calls at given times, and records when each batch starts.
 type timeline struct {
-	*keylock.Group[string, int]
+	keylock.Group[string, int]
 	began time.Time
 	// takes returns how long a batch takes to serve.
 	takes func(items []int) time.Duration

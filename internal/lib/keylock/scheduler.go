@@ -41,7 +41,7 @@ func WithScheduler(ctx context.Context, s Scheduler) context.Context {
 	return context.WithValue(ctx, schedulerKey{}, s)
 }
 
-func (g *Group[K, T]) schedule(ctx context.Context, s Scheduler, key K, item T, serve func(context.Context, []T)) bool {
+func (g *group[K, T]) schedule(ctx context.Context, s Scheduler, key K, item T, serve func(context.Context, []T)) bool {
 	return s.Do(Call{
 		Key: [2]any{g, key}, Item: item, Interval: g.opts.Interval,
 		PacedFor: contentionIntervals * g.opts.Interval, PacedFrom: contentionCalls,
@@ -53,7 +53,7 @@ func (g *Group[K, T]) schedule(ctx context.Context, s Scheduler, key K, item T, 
 
 type scheduledBatch[K, T comparable] struct {
 	batch[T]
-	group *Group[K, T]
+	group *group[K, T]
 	serve func([]T)
 }
 

@@ -13,9 +13,8 @@ import (
 	"net/url"
 	"sync/atomic"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -41,13 +40,13 @@ type Deps struct {
 type Client struct {
 	Deps
 	nonce atomic.Uint64
-	pools *lru.Cache[ownership.ServerID, *pool]
+	pools lru.Cache[ownership.ServerID, *pool]
 }
 
 // NewClient returns a client without connections.
 func NewClient(d Deps) *Client {
 	c := &Client{Deps: d}
-	c.pools, _ = lru.NewWithEvict(maxPools, func(_ ownership.ServerID, p *pool) { p.closeIdle() }) // it fails only for a size below 1
+	c.pools = lru.NewWithEvict(maxPools, func(_ ownership.ServerID, p *pool) { p.closeIdle() })
 	return c
 }
 

@@ -3,7 +3,7 @@ package fileblob
 import (
 	"sync"
 
-	"github.com/hashicorp/golang-lru/v2/simplelru"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 )
 
 // handles is an LRU cache of open packs, used for reading and for marking entries deleted.
@@ -11,7 +11,7 @@ type handles struct {
 	disk disk
 
 	mu   sync.Mutex // guards open, and the refs of every handle
-	open *simplelru.LRU[uint32, *handle]
+	open lru.Unsynchronized[uint32, *handle]
 }
 
 // handle is a reference-counted open pack. It is closed once it has no users and has left the cache.
@@ -22,8 +22,7 @@ type handle struct {
 }
 
 func newHandles(d disk, limit int) *handles {
-	// NewLRU fails only if limit is not positive.
-	open, _ := simplelru.NewLRU(limit, func(_ uint32, h *handle) { h.unref() })
+	open := lru.NewUnsynchronized(limit, func(_ uint32, h *handle) { h.unref() })
 	return &handles{disk: d, open: open}
 }
 

@@ -53,7 +53,7 @@ type Store struct {
 	db   *postgres.Bound
 	opts Options
 
-	inserts *keylock.Group[uint32, *insert]
+	inserts keylock.Group[uint32, *insert]
 	// turn spreads inserts over the lanes.
 	turn atomic.Uint32
 

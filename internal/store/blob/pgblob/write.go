@@ -53,7 +53,7 @@ type insert struct {
 	err    error
 }
 
-func newInsertGroup() *keylock.Group[uint32, *insert] {
+func newInsertGroup() keylock.Group[uint32, *insert] {
 	return keylock.NewGroup[uint32](keylock.GroupOptions[*insert]{
 		MaxBatch: maxInserts,
 		Fits:     func(batch []*insert, next *insert) bool { return totalSize(batch)+next.Size <= partBytes },

@@ -5,8 +5,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/hashicorp/golang-lru/v2/simplelru"
-
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
@@ -22,7 +21,7 @@ type cache struct {
 	mu         sync.Mutex // guards all fields
 	limit      int
 	used       int
-	items      *simplelru.LRU[meta.Key, meta.Item]
+	items      lru.Unsynchronized[meta.Key, meta.Item]
 	generation uint64
 	hits       uint64
 	misses     uint64
@@ -30,8 +29,8 @@ type cache struct {
 
 func newCache(limit int) *cache {
 	c := &cache{limit: limit}
-	// NewLRU fails only for a size that is not positive. The real limit is on memory, not on entries.
-	c.items, _ = simplelru.NewLRU(math.MaxInt, func(_ meta.Key, item meta.Item) { c.used -= costOf(&item) })
+	// The real limit is on memory, not on entries.
+	c.items = lru.NewUnsynchronized(math.MaxInt, func(_ meta.Key, item meta.Item) { c.used -= costOf(&item) })
 	return c
 }
 
