@@ -74,7 +74,8 @@ func (d diagnosis) fallingBehind() *wire.Problem {
 	}
 	p := &wire.Problem{
 		Code: wire.ProblemFallingBehind, Severity: wire.SeverityWarning, Messages: d.Ready,
-		Cause:  fmt.Sprintf("The oldest of %s has waited for %s. %s", count(d.Ready, "ready message"), duration(d.Now.Sub(d.ClaimableSince)), trend),
+		Cause: fmt.Sprintf("The oldest of %s has waited for %s. %s",
+			count(d.Ready, "ready message"), FormatDuration(d.Now.Sub(d.ClaimableSince)), trend),
 		Action: "Add consumers, raise their concurrency, or make them faster.",
 	}
 	if d.Trigger != nil {
@@ -104,12 +105,12 @@ func (d diagnosis) trend() string {
 	case flow.Window == 0 && d.NoHistory:
 		return "More are arriving. Measuring the rates needs format level 4."
 	case flow.Window == 0:
-		return fmt.Sprintf("More are arriving. The rates are being measured, which takes %s.", duration(minRateWindow))
+		return fmt.Sprintf("More are arriving. The rates are being measured, which takes %s.", FormatDuration(minRateWindow))
 	case flow.Arrived == 0 && flow.Finished == 0:
 		return ""
 	}
 	text := fmt.Sprintf("In the last %s, messages arrived at %s and were finished at %s.",
-		duration(flow.Window), rate(flow.Arrived, flow.Window), rate(flow.Finished, flow.Window))
+		FormatDuration(flow.Window), rate(flow.Arrived, flow.Window), rate(flow.Finished, flow.Window))
 	if !d.Subscription.Filter.IsZero() {
 		text += " Both rates include the messages that the filter skips."
 	}
@@ -119,7 +120,7 @@ func (d diagnosis) trend() string {
 	if seconds := flow.Window.Seconds() * float64(d.Ready) / float64(flow.Finished-flow.Arrived); seconds <= catchUpWithin.Seconds() {
 		return ""
 	}
-	return text + fmt.Sprintf(" The backlog is shrinking, but will last more than %s.", duration(catchUpWithin))
+	return text + fmt.Sprintf(" The backlog is shrinking, but will last more than %s.", FormatDuration(catchUpWithin))
 }
 
 // keyHeld reports messages that wait for one of their key which has not failed, but has been in flight for long.
@@ -149,7 +150,7 @@ func (d diagnosis) keyHeld() *wire.Problem {
 	return &wire.Problem{
 		Code: wire.ProblemKeyHeld, Severity: wire.SeverityWarning, Messages: held.Blocked,
 		Cause: fmt.Sprintf("Message %s has been in flight for at least %s, and its claim expires in %s. %s",
-			held.Holder.ID, duration(max(backlog.HeldAfter, d.sinceLastClaim())), duration(held.Holder.ClaimExpires.Sub(d.Now)), effect),
+			held.Holder.ID, FormatDuration(max(backlog.HeldAfter, d.sinceLastClaim())), FormatDuration(held.Holder.ClaimExpires.Sub(d.Now)), effect),
 		Action:  "If its consumer has stopped or hangs, release the message. Other consumers cannot receive the later messages before then.",
 		Command: commandLine("pending release", []string{d.topic, d.Subscription.Name, held.Holder.ID.String()}),
 	}

@@ -14,14 +14,15 @@ func (d diagnosis) wrongClock() *wire.Problem {
 	p := &wire.Problem{Code: wire.ProblemWrongClock, Severity: wire.SeverityError, Messages: c.Claimed + c.Waiting}
 	switch {
 	case p.Messages > 0:
-		p.Cause = cause + fmt.Sprintf("That hides %s for up to %s.", count(p.Messages, "message"), duration(c.HiddenUntil.Sub(d.Now)))
+		p.Cause = cause + fmt.Sprintf("That hides %s for up to %s.", count(p.Messages, "message"), FormatDuration(c.HiddenUntil.Sub(d.Now)))
 		p.Action, p.Command = check+"retry the waiting messages.", d.command("pending retry", "--all")
 		if c.Claimed > 0 {
 			p.Action, p.Command = check+"release the messages in flight.", d.command("pending release", "--all")
 		}
 	case c.Segment != "":
 		p.Severity = wire.SeverityWarning
-		p.Cause = cause + fmt.Sprintf("The storage of segment %s will not be compacted or freed for %s.", c.Segment, duration(c.LastAppend.Sub(d.Now)))
+		p.Cause = cause + fmt.Sprintf("The storage of segment %s will not be compacted or freed for %s.",
+			c.Segment, FormatDuration(c.LastAppend.Sub(d.Now)))
 		p.Action = check + "split or merge the segment, so that new messages go to another one."
 		p.Command = commandLine("segments split", []string{d.topic, string(c.Segment)})
 	default:

@@ -118,7 +118,7 @@ func (d diagnosis) describeConsumer(c wire.ConsumerStatus) string {
 	case c.Expired > 0:
 		claims = fmt.Sprintf(" held %s, and", count(c.Expired, "message"))
 	}
-	return fmt.Sprintf("Consumer %q%s was last seen %s ago.", c.Name, claims, duration(d.Now.Sub(c.LastSeenAt.Millis())))
+	return fmt.Sprintf("Consumer %q%s was last seen %s ago.", c.Name, claims, FormatDuration(d.Now.Sub(c.LastSeenAt.Millis())))
 }
 
 // isPolling reports whether a consumer has lately polled without receiving the messages that have seemed claimable since the

@@ -80,7 +80,7 @@ func (d diagnosis) deadLettersInTopic() *wire.Problem {
 	}
 	if !dead.Unfinished {
 		p.Action = "Fix the cause of the failures. These dead letters have been handled or have expired, so the problem ends " +
-			duration(reportFinishedFor) + " after the last failure."
+			FormatDuration(reportFinishedFor) + " after the last failure."
 	}
 	if !d.scope.Covers(d.DeadLetterName) {
 		return p
@@ -92,7 +92,7 @@ func (d diagnosis) deadLettersInTopic() *wire.Problem {
 		p.Since = wire.Time(dead.First)
 	}
 	p.Messages = dead.Messages
-	p.Cause = fmt.Sprintf("%s failed and moved to the dead-letter topic, most recently %s ago.", amount, duration(d.Now.Sub(dead.Last)))
+	p.Cause = fmt.Sprintf("%s failed and moved to the dead-letter topic, most recently %s ago.", amount, FormatDuration(d.Now.Sub(dead.Last)))
 	if dead.Unfinished {
 		p.Command = commandLine("dead-letters", []string{d.DeadLetterName}, "--by-pattern")
 	}

@@ -113,7 +113,7 @@ func (d diagnosis) rateLimited() *wire.Problem {
 	if d.Failing == 0 && float64(d.Flow.Finished)+float64(limit.Burst) < minLimitUse*allowed {
 		return nil
 	}
-	drain := duration(time.Duration(min(float64(queued)*float64(limit.Period)/float64(limit.Deliveries), float64(maxDrainTime))))
+	drain := FormatDuration(time.Duration(min(float64(queued)*float64(limit.Period)/float64(limit.Deliveries), float64(maxDrainTime))))
 	current := rateFlag(limit.Deliveries, limit.Period)
 	p := &wire.Problem{
 		Code: wire.ProblemRateLimited, Severity: wire.SeverityWarning, Messages: d.Ready,

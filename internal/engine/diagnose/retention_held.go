@@ -18,7 +18,7 @@ func (d diagnosis) retentionHeld() *wire.Problem {
 	p := &wire.Problem{
 		Code: wire.ProblemRetentionHeld, Severity: wire.SeverityWarning, Messages: h.Messages, Since: wire.Time(h.Visible),
 		Cause: fmt.Sprintf("Message %s has been unfinished for %s, so retention keeps about %s of finished messages behind it.",
-			h.Holder, duration(d.Now.Sub(h.Visible)), siunit.Bytes(h.HolderBytes)),
+			h.Holder, FormatDuration(d.Now.Sub(h.Visible)), siunit.Bytes(h.HolderBytes)),
 		Action:  "Process, skip or dead-letter the message. A dead-letter topic prevents this.",
 		Command: commandLine("pending show", []string{d.topic, d.Subscription.Name, h.Holder.String()}),
 	}

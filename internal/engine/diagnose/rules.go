@@ -163,7 +163,7 @@ func (d diagnosis) triggerFailing() *wire.Problem {
 			p.Severity = wire.SeverityWarning
 		}
 		p.Cause = fmt.Sprintf("The trigger's target has failed at least %s, most recently %s ago.",
-			count(failures, "time"), duration(d.Now.Sub(h.LastFailure)))
+			count(failures, "time"), FormatDuration(d.Now.Sub(h.LastFailure)))
 		p.Action = "Read the last error and fix the target. The trigger retries by itself."
 		if d.Trigger.Config.Topic != "" {
 			p.Action = "Check that the destination exists under the name in the trigger, is neither sealed nor fenced, and accepts " +
@@ -171,12 +171,12 @@ func (d diagnosis) triggerFailing() *wire.Problem {
 		}
 	case h.RetryAt > d.Now && relevant:
 		p.Severity = wire.SeverityWarning
-		p.Cause = fmt.Sprintf("The trigger's target is overloaded. The next call is in %s.", duration(h.RetryAt.Sub(d.Now)))
+		p.Cause = fmt.Sprintf("The trigger's target is overloaded. The next call is in %s.", FormatDuration(h.RetryAt.Sub(d.Now)))
 		p.Action = "Give the target more capacity, or lower the trigger's concurrency."
 	case idle != 0 && d.InFlight == 0:
 		p.Since = wire.Time(idle)
 		p.Cause = fmt.Sprintf("The trigger has not called its target for %s, with %s ready.",
-			duration(d.Now.Sub(idle)), count(d.Ready, "message"))
+			FormatDuration(d.Now.Sub(idle)), count(d.Ready, "message"))
 		p.Action = "Check that a server or the dispatcher function is running, and read its log."
 	default:
 		return nil
@@ -213,7 +213,7 @@ func (d diagnosis) noConsumer() *wire.Problem {
 	waiting, idle := d.Ready+d.Exhausted, d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))
 	p := &wire.Problem{
 		Code: wire.ProblemNoConsumer, Severity: wire.SeverityError, Messages: waiting, Since: wire.Time(since),
-		Cause:  fmt.Sprintf("No consumer has claimed for %s, with %s to process.", duration(idle), count(waiting, "message")),
+		Cause:  fmt.Sprintf("No consumer has claimed for %s, with %s to process.", FormatDuration(idle), count(waiting, "message")),
 		Action: "Start a consumer, or check the log of the one that should be running. Delete the subscription if it is unused.",
 	}
 	switch {
@@ -242,7 +242,7 @@ func (d diagnosis) stalledConsumer() *wire.Problem {
 	return &wire.Problem{
 		Code: wire.ProblemNoConsumer, Severity: wire.SeverityWarning, Messages: d.Ready, Since: wire.Time(since),
 		Cause: fmt.Sprintf("No consumer has claimed for %s, with %s ready and %d still in flight.",
-			duration(d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))), count(d.Ready, "message"), d.InFlight) + d.mainConsumer(),
+			FormatDuration(d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))), count(d.Ready, "message"), d.InFlight) + d.mainConsumer(),
 		Action:  "If the consumers have stopped, restart them and release their messages. If they are only slow, add more of them.",
 		Command: d.command("pending list", "--state", "in-flight"),
 	}
@@ -304,10 +304,10 @@ func (d diagnosis) inFlightLimit() *wire.Problem {
 	}
 	if idle := d.Now.Sub(d.LastClaim); d.LastClaim != 0 && idle >= IdleAfter {
 		p.Since, p.Command = wire.Time(d.LastClaim), d.command("pending release", "--all")
-		p.Cause += fmt.Sprintf(" The last claim was %s ago.", duration(idle))
+		p.Cause += fmt.Sprintf(" The last claim was %s ago.", FormatDuration(idle))
 	}
-	ends := duration(d.FirstClaimEnd.Sub(d.Now))
-	if last := duration(d.LastClaimEnd.Sub(d.Now)); last != ends {
+	ends := FormatDuration(d.FirstClaimEnd.Sub(d.Now))
+	if last := FormatDuration(d.LastClaimEnd.Sub(d.Now)); last != ends {
 		ends += " to " + last
 	}
 	p.Cause += fmt.Sprintf(" The claims expire in %s.", ends) + d.mainConsumer()
@@ -325,7 +325,7 @@ func (d diagnosis) backoff() *wire.Problem {
 	p := &wire.Problem{Code: wire.ProblemBackoff, Severity: wire.SeverityWarning, Messages: d.Failing}
 	if d.BackingOff > 0 {
 		p.Cause = fmt.Sprintf("Backoff delays %s. The next attempt is in %s.",
-			count(d.BackingOff, "failed message"), duration(d.NextAttempt.Sub(d.Now)))
+			count(d.BackingOff, "failed message"), FormatDuration(d.NextAttempt.Sub(d.Now)))
 		p.Action = "Fix the cause of the failures. Then wait, or retry the messages now."
 		p.Command = d.command("pending retry", "--all")
 		return p
@@ -346,7 +346,7 @@ func (d diagnosis) retention() *wire.Problem {
 	switch age, size := config.Retention.Age, config.Retention.Bytes; {
 	case near(d.AgeDeadline, age):
 		p.Cause = fmt.Sprintf("The oldest unfinished message will be dropped in %s, when it reaches the retention age of %s.",
-			duration(d.AgeDeadline.Sub(d.Now)), duration(age))
+			FormatDuration(d.AgeDeadline.Sub(d.Now)), FormatDuration(age))
 		p.Action = "Consume the messages before then, or raise the retention age."
 		p.Command = raise("--retention-age", (2 * age).String())
 	case size != 0 && d.BacklogBytes >= uint64(size-size/retentionShare):
@@ -356,7 +356,7 @@ func (d diagnosis) retention() *wire.Problem {
 		p.Command = raise("--retention-bytes", fmt.Sprint(2*max(uint64(size), d.BacklogBytes)))
 	case near(d.TTLDeadline, config.DefaultTTL):
 		p.Severity = wire.SeverityWarning
-		p.Cause = fmt.Sprintf("The time to live of an unfinished message ends in %s.", duration(d.TTLDeadline.Sub(d.Now)))
+		p.Cause = fmt.Sprintf("The time to live of an unfinished message ends in %s.", FormatDuration(d.TTLDeadline.Sub(d.Now)))
 		p.Action = "Consume the messages before then. A longer default time to live applies only to new messages."
 	default:
 		return nil

@@ -46,7 +46,7 @@ func (d diagnosis) deadLettersOfTrigger() *wire.Problem {
 	return d.withDismissal(&wire.Problem{
 		Code: wire.ProblemDeadLetters, Severity: wire.SeverityWarning, Messages: moved,
 		Cause: fmt.Sprintf("The subscription has moved %s to the queue of its RedrivePolicy, most recently %s ago. The last reason: %s.",
-			count(moved, "undeliverable message"), duration(d.Now.Sub(dead.Last)), NoTopics.RedactText(dead.Reason)),
+			count(moved, "undeliverable message"), FormatDuration(d.Now.Sub(dead.Last)), NoTopics.RedactText(dead.Reason)),
 		Action: "Fix the endpoint, or unsubscribe it. Then receive the messages from that queue, because the subscription does not retry them.",
 	})
 }

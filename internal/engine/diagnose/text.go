@@ -24,8 +24,8 @@ func count[N int | uint32 | uint64](n N, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// duration rounds d to the largest unit of which it has at least two.
-func duration(d time.Duration) string {
+// FormatDuration rounds d to the largest unit of which it has at least two.
+func FormatDuration(d time.Duration) string {
 	unit, name := time.Second, "second"
 	switch {
 	case d >= 48*time.Hour:
@@ -46,6 +46,3 @@ func rate(messages uint64, window time.Duration) string {
 	}
 	return fmt.Sprintf("%.2g per second", perSecond)
 }
-
-// FormatDuration formats a duration as the texts of problems do.
-func FormatDuration(d time.Duration) string { return duration(d) }
