@@ -44,6 +44,9 @@ func (a appender) append(ctx context.Context, parts []part) {
 		return
 	}
 	for range maxReroutes {
+		// Both steps are repeated with each new map, which may show a new ancestor to search, a seal or a fence. The
+		// search comes first, so that a retry gets the IDs of its stored messages even from a topic that is sealed by
+		// now.
 		pending := a.idem.skipCommitted(ctx, a.plan, parts)
 		if err := a.admissionErr(); err != nil {
 			a.plan.fail(pending, err)
@@ -79,7 +82,7 @@ func (a appender) append(ctx context.Context, parts []part) {
 func (a appender) appendToSegment(ctx context.Context, w segmentWrite) (misrouted []part) {
 	commit := a.newCommit(w, a.idem.sequence(a.plan, w.number))
 	done, err := a.Log.Append(ctx, commit)
-	a.observeLoad(ctx, done)
+	a.observeLoad(ctx, done) // also after an error: a throttled append is a reason to split
 
 	if producer, ok := a.idem.(*producerSequence); ok && err == nil && done.Count == 0 {
 		// The head has the sequence without any messages: that is a sequence barrier.
@@ -94,6 +97,8 @@ func (a appender) appendToSegment(ctx context.Context, w segmentWrite) (misroute
 	case err != nil:
 		a.plan.fail(w.parts, err)
 	case done.Count != countMessages(w.parts):
+		// A head remembers how many messages a sequence had, but not their content. So only a different count reveals
+		// that the request is not a retry.
 		a.plan.fail(w.parts, errSequenceReused(a.topic.Name))
 	default:
 		a.recordAppended(w, done)
@@ -102,6 +107,7 @@ func (a appender) appendToSegment(ctx context.Context, w segmentWrite) (misroute
 }
 
 // appendInParallel calls appendToSegment for several segments at once.
+// The results need no lock, because each message belongs to one write.
 func (a appender) appendInParallel(ctx context.Context, writes []segmentWrite) (misrouted []part) {
 	var mu sync.Mutex // guards misrouted
 	var group errgroup.Group

@@ -73,9 +73,9 @@ func compress(a *attempt, p *plan, inline bool) {
 			refs = append(refs, &b.ref)
 		}
 	}
-	placement := segment.Placement{Inline: inline, Writes: 2}
+	placement := segment.Placement{Inline: inline, Writes: 2} // the put and the deletion
 	if payloadExpires(a, p) && p.times.Age <= record.ShortRetention {
-		placement.Writes = 1
+		placement.Writes = 1 // the store's TTL deletes the record for free
 	}
 	p.object = a.Log.Compress(p.object, refs, placement)
 }

@@ -121,6 +121,8 @@ func (d *deduplicator) runRounds(ctx context.Context) error {
 		if d.done() {
 			return nil
 		}
+		// The round's commits may still arrive. Each must be found or aborted before the next round stores its messages
+		// again. There is no point in waiting for their outcomes, which this request would have written.
 		if err := d.resolve(ctx, d.inDoubt, 0, false); err != nil {
 			return err
 		}

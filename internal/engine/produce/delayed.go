@@ -54,6 +54,7 @@ func (w delayedWriter) announce(ctx context.Context) error {
 			return err
 		}
 	}
+	// An idempotent request continues after a refusal, so that putTracked can report the entries of earlier attempts.
 	if err := w.recheckAdmission(ctx); err != nil && (!w.plan.idempotent || w.admissionErr() == nil) {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 
 // admissionErr returns the reason why the topic does not admit the request, or nil if it does.
 func (a *attempt) admissionErr() error {
-	return cmp.Or(a.topic.CheckWriter("produce", a.req.fencingToken), a.quotaErr)
+	return cmp.Or(a.topic.CheckWriter("produce", a.req.fencingToken), a.capacityErr)
 }
 
 // canAppend reports whether the attempt may send appends to the open segments of its map.
@@ -51,8 +51,7 @@ func rejectEarly(ctx context.Context, a *attempt, idem idempotency) error {
 	if rejection == nil {
 		return nil
 	}
-	noRoom := quota.IsBacklogFull(rejection) || queue.Is(rejection, queue.KindFull)
-	if noRoom && a.topic.Topic.Config.DedupWindow > 0 {
+	if quota.IsFull(rejection) && a.topic.Topic.Config.DedupWindow > 0 {
 		return nil // dedup IDs, which are all that SQS and SNS have, may show that it is a retry
 	}
 	if retry, err := idem.mayBeRetry(ctx); retry || err != nil {

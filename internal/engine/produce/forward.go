@@ -221,6 +221,8 @@ func (s *Service) forwardGroup(ctx context.Context, key forwardKey, members []*m
 		i := unconfirmed[n]
 		s.commitUnconfirmed(ctx, topic, call.request(i), batches[i], !replies[i].Rejected)
 	})
+	// Unlike a dedup round, a group returns its producers even after an unknown outcome. Its requests have their results,
+	// so it does no harm if the heads forget these sequences.
 	for _, producer := range borrowed {
 		pool.put(producer)
 	}

@@ -20,9 +20,11 @@ import (
 // goes back to its request, which commits it alone.
 
 const (
-	// maxGroupRequests bounds the requests of a group, and maxOwnBatches those that need a ref of their own.
+	// maxGroupRequests bounds the requests of a group.
 	maxGroupRequests = 1000
-	maxOwnBatches    = queue.MaxCommitRefs - 1
+	// maxOwnBatches bounds the requests that need a ref of their own. With the merged batch they fit into one head update,
+	// so route returns one write for each segment, and the writes can run in parallel without reordering a key.
+	maxOwnBatches = queue.MaxCommitRefs - 1
 	// maxGroupBytes bounds a group's object.
 	maxGroupBytes = 4 << 20
 	// maxMemberBytes is the size above which a request gains too little from a group to be worth copying and delaying.
@@ -153,7 +155,7 @@ func commitInGroup(ctx context.Context, a *attempt, p *plan, idem idempotency) e
 	if m.producer != nil && hasRecentAncestors(a) {
 		// The heads that the group appends to know nothing of an attempt that ran before a split or merge.
 		switch pending := idem.skipCommitted(ctx, p, p.immediate); {
-		case p.isWhole(pending):
+		case p.isWhole(pending): // nothing was found, so the request joins a group
 		case p.anyFailed(p.immediate):
 			p.fail(pending, m.firstError()) // a retry must find all of these messages stored, or none (see errOtherPartFailed)
 			return nil
@@ -169,7 +171,7 @@ func commitInGroup(ctx context.Context, a *attempt, p *plan, idem idempotency) e
 		return meta.Canceled(ctx, "produce")
 	}
 	switch {
-	case !m.served:
+	case !m.served: // serveGroup has panicked on another goroutine, perhaps after an append
 		return errGroupUnfinished(a.topic.Name)
 	case len(m.remaining) == 0:
 		return m.err
@@ -202,6 +204,7 @@ func serveGroup(ctx context.Context, members []*member) {
 		m.served = true
 		return
 	}
+	// The context of several members has no deadline, because one caller that leaves must not cancel the others.
 	ctx, cancel := context.WithTimeout(ctx, queue.CommitTimeout)
 	defer cancel()
 	members = rejectOverdue(members)

@@ -42,6 +42,8 @@ func (g *group) commit(ctx context.Context) error {
 	// The members resume at different times, so signals of their own would take several notifications.
 	g.Hub.SignalRemote(g.topic.ID())
 
+	// A member can have messages in several segments. The appends therefore only mark single messages, and the member's
+	// list is built here, where it needs no lock.
 	for _, o := range g.origins {
 		if m := o.member; o.returned {
 			m.remaining = append(m.remaining, part{m.plan.batches[0], o.index, 1})

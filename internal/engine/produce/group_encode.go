@@ -136,6 +136,7 @@ func (g *group) keylessSlot() queue.Slot {
 func (g *group) adopt(m *member, i int) plannedMessage {
 	message := m.messages()[i]
 	if message.expires != 0 {
+		// A TTL counts from the commit time, which is now that of the group.
 		message.expires = message.expires.Add(g.plan.created.Sub(m.plan.created))
 	}
 	message.pos = len(g.origins)
@@ -150,7 +151,9 @@ func (g *group) addBatch(number, start int, messages []plannedMessage) error {
 		return err
 	}
 	b := planner{plan: g.plan}.addEncoded(header, int64(start), messages)
-	binary.BigEndian.PutUint16(b.ref.ID[14:], uint16(number))
+	// refID mixes the number with the nonce, which a member's retry does not know. The plain number lets ungroupedRef
+	// recognize the merged batch.
+	binary.BigEndian.PutUint16(b.ref.ID[refNumberAt:], uint16(number))
 	g.plan.immediate = append(g.plan.immediate, part{b, 0, len(messages)})
 	return nil
 }
@@ -159,7 +162,7 @@ func (g *group) addBatch(number, start int, messages []plannedMessage) error {
 // group's ref, and state is what the head remembers of the request.
 func ungroupedRef(p *plan, loc segment.Located, state record.ProducerState) segment.Located {
 	ref := &record.Ref{ID: p.refID(0), First: loc.Ref.First, Count: state.Count, Created: loc.Ref.Created}
-	if binary.BigEndian.Uint16(loc.Ref.ID[14:]) == mergedBatch {
+	if binary.BigEndian.Uint16(loc.Ref.ID[refNumberAt:]) == mergedBatch {
 		ref.First = 0 // a producer joins the merged batch only with one slot, so this segment has its whole request
 	}
 	return segment.Located{Offset: state.First, Ref: ref}

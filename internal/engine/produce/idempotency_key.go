@@ -40,6 +40,7 @@ func (k *idempotencyKey) begin(ctx context.Context, params planParams) (planPara
 		Topic: k.a.topic.ID(), Token: k.token(), Hash: k.bodyHash, Nonce: params.nonce, Created: now, Times: params.times,
 		Deadline: now.Add(queue.CommitTimeout), Expires: now.Add(queue.IdempotencyWindow),
 	}
+	// Writing without a read saves a call for a new key. For a used one, the failed condition returns the record.
 	err := k.write(ctx, k.a, next)
 	exists, ok := meta.AsConditionFailed(err)
 	if !ok || exists.Current == nil {
@@ -134,7 +135,7 @@ func (k *idempotencyKey) finish(ctx context.Context, result Result, err error) {
 	worthRetrying := func(run Run) bool { return queue.Retryable(run.Err) || queue.Is(run.Err, queue.KindFenced) }
 	if err != nil || slices.ContainsFunc(result.Runs, worthRetrying) {
 		next.Deadline = 0
-		ctx = context.WithoutCancel(ctx)
+		ctx = context.WithoutCancel(ctx) // the attempt may have failed because ctx ended
 	} else if next.Response, err = encodeResult(result); err != nil {
 		return
 	}

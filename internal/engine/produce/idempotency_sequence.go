@@ -31,8 +31,12 @@ type producerSequence struct {
 	sawBarrier atomic.Bool
 }
 
+// mayBeRetry is always true, because only the heads can tell, and the request must be planned to know which of them to
+// read.
 func (s *producerSequence) mayBeRetry(context.Context) (bool, error) { return true, nil }
 
+// begin derives the nonce from the producer and the sequence, so that attempts on any server agree on it without a
+// store call.
 func (s *producerSequence) begin(_ context.Context, params planParams) (planParams, *Result, error) {
 	name := binary.BigEndian.AppendUint64(append(append(make([]byte, 0, 128), s.id...), 0), s.number)
 	sum := sha256.Sum256(name)
@@ -66,6 +70,8 @@ func writeName(id string, n int) string {
 }
 
 func (s *producerSequence) skipCommitted(ctx context.Context, p *plan, parts []part) []part {
+	// The time of the first attempt is not recorded, so the search covers the whole window in which a producer may
+	// retry.
 	since := s.a.Clock.Millis().Add(-queue.ProducerWindow - queue.ClockSlack)
 	return searchEarlierAttempts(ctx, s.a, p, parts, since, func(head *record.Head) (refSeq, error) {
 		names, err := s.a.Log.ProducersOf(ctx, head, s.id)

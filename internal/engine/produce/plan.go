@@ -122,16 +122,22 @@ func countMessages(parts []part) (n int) {
 	return n
 }
 
+// refNumberAt divides a ref ID. The bytes before it come from the nonce and identify the request. The last two
+// distinguish its refs.
+const refNumberAt = 14
+
 // refID returns the id of the n-th batch or delayed entry. It is the same in all attempts of an idempotent request.
 func (p *plan) refID(n int) record.RefID {
 	id := record.RefID(p.nonce)
-	id[14] ^= byte(n >> 8)
-	id[15] ^= byte(n)
+	id[refNumberAt] ^= byte(n >> 8)
+	id[refNumberAt+1] ^= byte(n)
 	return id
 }
 
 // ownsRef reports whether id is one of those that refID returns.
-func (p *plan) ownsRef(id record.RefID) bool { return [14]byte(id[:14]) == [14]byte(p.nonce[:14]) }
+func (p *plan) ownsRef(id record.RefID) bool {
+	return [refNumberAt]byte(id[:]) == [refNumberAt]byte(p.nonce[:])
+}
 
 // splitByDestination cuts the batches into parts, leaving out the messages that have an error.
 func (p *plan) splitByDestination() (immediate, delayed []part) {

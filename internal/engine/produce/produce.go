@@ -21,6 +21,8 @@
 //     afterwards that no seal came first (see delayedWriter.confirm).
 //   - Messages with dedup ids are appended under producer ids that belong to the process, not under the caller's.
 //   - Code that gives a message its ID because of a read must set attempt.foundStored (see meta.Barrier).
+//   - Two unrelated things are called a barrier. A meta.Barrier waits for standbys. A sequence barrier is an append
+//     without messages, which uses up a producer's sequence so that another attempt cannot.
 //   - A request that exceeds its commit timeout fails as Unavailable. Canceled would mean that the caller went away.
 package produce
 
@@ -167,7 +169,7 @@ func (s *Service) produce(ctx context.Context, req *request) (Result, error) {
 
 		next, reloadErr := s.Topics.Reload(ctx, req.topic)
 		switch {
-		case topicEnded(reloadErr), reloadErr == nil && (next.ID() == topic.ID() || next.Via == "" && topic.Topic.State == record.TopicOpen):
+		case topicEnded(reloadErr), reloadErr == nil && !canMoveTo(topic, next):
 			return result, err // there is no other topic to go to
 		case err == nil:
 			// Some messages were stored before the topic ended. The others fail with an error that asks for a retry.
@@ -185,20 +187,28 @@ func (s *Service) produce(ctx context.Context, req *request) (Result, error) {
 	return Result{}, errLinkMoved(req.topic)
 }
 
+// canMoveTo reports whether a request whose topic has ended may start over on next, to which its name resolves now. It
+// follows a link. It goes to a new topic of the same name only if its map of the old one was not open: that map rejected
+// the request without asking a head, and has turned out to be stale.
+func canMoveTo(ended, next *topics.Map) bool {
+	return next.ID() != ended.ID() && (next.Via != "" || ended.Topic.State != record.TopicOpen)
+}
+
 // produceTo makes one attempt on one topic: it checks the limits and the fencing token, begins the idempotency
 // protocol, writes the messages and finishes the protocol.
 func (s *Service) produceTo(ctx context.Context, topic *topics.Map, req *request) (Result, error) {
 	began := s.Clock.Millis()
 	params := planParams{nonce: s.IDs.Nonce(), created: began, times: topic.Topic.Config.Times()}
-	a, barrier := &attempt{Service: s, req: *req, topic: topic}, s.Meta.Barrier()
+	a := &attempt{Service: s, req: *req, topic: topic}
+	barrier := s.Meta.Barrier() // covers every read that can set a.foundStored
 	idem := newIdempotency(a)
 
 	if req.forwarded == nil { // otherwise the server that received the messages has admitted them
-		a.quotaErr = s.Quota.Check(ctx, topic)
+		a.capacityErr = s.Quota.Check(ctx, topic)
 	}
 	size := req.size()
 	if err := s.Disk.Acquire(size); err != nil {
-		a.quotaErr = cmp.Or(a.quotaErr, err)
+		a.capacityErr = cmp.Or(a.capacityErr, err)
 	} else {
 		defer s.Disk.Release(size)
 	}
@@ -213,7 +223,7 @@ func (s *Service) produceTo(ctx context.Context, topic *topics.Map, req *request
 		return Result{}, err
 	}
 	if replayed != nil {
-		return *replayed, nil
+		return *replayed, nil // it comes from a failed condition, so it needs no barrier
 	}
 
 	commitCtx, cancel := context.WithTimeout(ctx, queue.CommitTimeout)
@@ -226,6 +236,8 @@ func (s *Service) produceTo(ctx context.Context, topic *topics.Map, req *request
 		idem.finish(ctx, Result{}, err)
 		return Result{}, err
 	}
+	// The context ends only the wait for a store call. The deadline travels with the append, so that the head can
+	// reject a write that arrives after its request has given up.
 	a.deadline = now.Add(queue.CommitTimeout)
 
 	var result Result
@@ -295,7 +307,7 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 			return nil, err
 		}
 		if p.hitBarrier.Load() {
-			continue
+			continue // another attempt has pinned its config, which pinConfig will now read
 		}
 		a.Hub.SignalLocal(a.topic.ID()) // wakes the long polls of this process
 		return p, nil
@@ -304,6 +316,9 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 }
 
 // commit stores the bodies of one request and commits its messages. It records their IDs or errors in the plan.
+//
+// The bodies come first, so that no ref ever points to missing bytes. A process that stops in between leaves bodies
+// without a ref, which the orphan sweep deletes.
 func commit(ctx context.Context, a *attempt, p *plan, idem idempotency) error {
 	if done, err := allAppendedEarlier(ctx, a, p); err != nil || done {
 		return err
@@ -318,6 +333,8 @@ func commit(ctx context.Context, a *attempt, p *plan, idem idempotency) error {
 
 	// Delayed messages go to the delayed index, and all others to their segments. The side effects of these writes, such
 	// as waking triggers and the delay timer, are registered in internal/system/listeners.go.
+	//
+	// The delayed messages go first because their error fails the whole request, so nothing may be appended yet.
 	if len(p.delayed) > 0 {
 		if err := (delayedWriter{a, p}).put(ctx, idem); err != nil {
 			return err
@@ -340,8 +357,9 @@ type attempt struct {
 	expectedSegments []*record.Segment
 	// deadline is the time after which the heads reject the attempt's appends.
 	deadline queue.Millis
-	// quotaErr is set if the topic's backlog limit or the disk's reserve does not admit new messages.
-	quotaErr error
+	// capacityErr is set if the topic's backlog limit or the disk's reserve does not admit new messages, or if the
+	// backlog could not be measured. It is not returned at once, because a retry must still learn what it has stored.
+	capacityErr error
 	// foundStored is set once a read has shown that a message is stored. That does not prove it durable.
 	foundStored atomic.Bool
 }
@@ -391,10 +409,10 @@ func (a *attempt) wholeRequestError(p *plan) (cause error) {
 	}
 	for i := range p.results {
 		switch err := p.results[i].err; {
-		case err != nil && errors.Is(err, a.quotaErr):
-			cause = err
+		case err != nil && errors.Is(err, a.capacityErr):
+			cause = err // retryable too, but a refusal stores nothing
 		case err == nil, queue.Retryable(err):
-			return nil
+			return nil // the message is stored or may be, so the caller needs the result of each one
 		case queue.Is(err, queue.KindSealed), queue.Is(err, queue.KindFenced), topicEnded(err) && a.topic.Via != "":
 			cause = err
 		}

@@ -108,6 +108,10 @@ func IsBacklogFull(err error) bool {
 	return ok && e.Kind == queue.KindThrottled && e.Field == topics.FieldMaxBacklog
 }
 
+// IsFull reports whether err refuses a write because the topic's backlog or the disk is full. Unlike other retryable errors,
+// these last until somebody frees space.
+func IsFull(err error) bool { return IsBacklogFull(err) || queue.Is(err, queue.KindFull) }
+
 // Add records that this process has stored bodies in a topic with a limit.
 func (s *Service) Add(topic queue.TopicID, bytes uint64, delayed bool) {
 	state := s.stateOf(topic)

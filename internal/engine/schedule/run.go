@@ -42,10 +42,6 @@ const (
 // Those occurrences do not count as missed. The text is stored and compared, so it must not change.
 const waitingForRoom = "occurrences are waiting, because the topic has reached its max_backlog_bytes or the disk is full"
 
-func isFull(err error) bool {
-	return queue.Is(err, queue.KindFull) || quota.IsBacklogFull(err)
-}
-
 // Report is the result of a run.
 type Report struct {
 	// Appended counts messages. It misses those whose transaction lost its response.
@@ -153,7 +149,7 @@ func (t *topicRun) catchUp(ctx context.Context, o *record.Occurrence) error {
 		case err == nil:
 			t.Next = Earlier(t.Next, old.Next)
 			return nil
-		case isFull(err):
+		case quota.IsFull(err):
 			t.Next = Earlier(t.Next, t.now.Add(fullRetryInterval))
 			return nil
 		case retries == maxRetries:
@@ -214,7 +210,7 @@ func (t *topicRun) advance(ctx context.Context, old *record.Schedule, version me
 	}
 	_, err = prepared.Commit(ctx, t.replace(old, version, &next)...)
 	t.topic = prepared.Topic()
-	if isFull(err) && !waiting {
+	if quota.IsFull(err) && !waiting {
 		held := *old
 		held.Next = at
 		held.Error = waitingForRoom

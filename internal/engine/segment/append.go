@@ -87,7 +87,8 @@ const maxAttempts = 12
 func (l *Log) Append(ctx context.Context, commit Commit) (Committed, error) {
 	barrier := l.meta.Barrier()
 	done, err := l.newAppendCall(commit).run(ctx)
-	if err == nil && done.Head == nil && len(done.RepeatedMembers) == 0 { // the commit was found, not written
+	// Without a Head, the commit was found and not written, perhaps by a read that a failover could still undo.
+	if err == nil && done.Head == nil && len(done.RepeatedMembers) == 0 {
 		if err := barrier.Wait(ctx); err != nil {
 			return Committed{Contended: done.Contended}, err
 		}
@@ -99,11 +100,14 @@ func (l *Log) Append(ctx context.Context, commit Commit) (Committed, error) {
 func (c *appendCall) run(ctx context.Context) (Committed, error) {
 	l, commit := c.log, c.commit
 	if commit.Retry {
+		// The refs of the earlier call may have left the tail, where the head would not notice them. They may also be
+		// below any offset that this process has seen, so c.from stays 0.
 		if done, found, err := c.findCommit(ctx, nil); err != nil || found {
 			return done, err
 		}
 	} else {
 		c.from = l.TailFirst(commit.Segment.ID)
+		// The check only saves a rejected append, so a transient failure of it is ignored.
 		if done, found, err := c.checkEvicted(ctx); found || err != nil && !queue.Retryable(err) {
 			return done, err
 		}
@@ -120,7 +124,7 @@ func (c *appendCall) run(ctx context.Context) (Committed, error) {
 		c.countThrottled(err)
 		if _, rejected := meta.AsConditionFailed(err); !rejected {
 			// The store is busy or unavailable. A failed condition is retried without waiting.
-			if serr := l.backoff(ctx, n); serr != nil {
+			if waitErr := l.backoff(ctx, n); waitErr != nil {
 				break
 			}
 		}
@@ -139,8 +143,11 @@ func (c *appendCall) run(ctx context.Context) (Committed, error) {
 type appendCall struct {
 	log    *Log
 	commit Commit
-	op     record.Append
-	// unknown says that an earlier attempt may have taken effect, or still may.
+	// op is what the next attempt sends. A search adds conditions to it, and may make a retry marker its Producer, so only
+	// commit.Producer tells whether the caller has one.
+	op record.Append
+	// unknown says that an earlier attempt may have taken effect, or still may. Refs that are found after that count as
+	// this call's own, and not as Repeated.
 	unknown bool
 	// throttled counts the throttled attempts.
 	throttled int
@@ -174,9 +181,10 @@ func (c *appendCall) attempt(ctx context.Context) (done Committed, retry bool, e
 	switch queue.KindOf(err) {
 	case queue.KindOutcomeUnknown:
 		c.unknown = true
-		done, found, lerr := c.findCommit(ctx, nil)
-		if lerr != nil {
-			return Committed{}, false, c.searchFailed(lerr)
+		done, found, searchErr := c.findCommit(ctx, nil)
+		if searchErr != nil {
+			// Only a completed search gives the op the conditions that keep a retry from appending twice.
+			return Committed{}, false, c.searchFailed(searchErr)
 		}
 		if found {
 			return done, false, nil
@@ -216,7 +224,8 @@ func (c *appendCall) onSuccess(ctx context.Context, res meta.Result) Committed {
 func (c *appendCall) shouldRoll(head *record.Head, size int) bool {
 	n := len(head.Tail)
 	crowded := len(c.op.Members) > 0 && len(head.Producers) > queue.MaxHeadProducers/2
-	return n/queue.RollRefs > (n-len(c.op.Refs))/queue.RollRefs || size >= queue.RollBytes || crowded
+	crossedMultiple := n/queue.RollRefs > (n-len(c.op.Refs))/queue.RollRefs
+	return crossedMultiple || size >= queue.RollBytes || crowded
 }
 
 // rollFullTail rolls a full tail, and retries if the store is busy. Retrying the append instead would fail, cost as
@@ -225,12 +234,12 @@ func (c *appendCall) rollFullTail(ctx context.Context, head *record.Head) error 
 	var err error
 	for n := range maxAttempts {
 		if n > 0 {
-			if serr := c.log.backoff(ctx, n-1); serr != nil {
+			if waitErr := c.log.backoff(ctx, n-1); waitErr != nil {
 				return err
 			}
 			// Reading is cheaper than repeating a roll that another writer has made.
-			latest, rerr := c.log.Head(ctx, head.Segment)
-			if rerr == nil && (latest.TailFirst != head.TailFirst || latest.Sealed) {
+			latest, readErr := c.log.Head(ctx, head.Segment)
+			if readErr == nil && (latest.TailFirst != head.TailFirst || latest.Sealed) {
 				return nil
 			}
 		}
@@ -249,11 +258,13 @@ func (c *appendCall) rollLargeHead(ctx context.Context, cause error) (Committed,
 		return Committed{}, false, err
 	}
 	if len(head.Tail) == 0 {
-		return Committed{}, false, cause
+		return Committed{}, false, cause // a roll would free nothing
 	}
 	if err := c.log.Roll(ctx, head); err != nil && !queue.Retryable(err) {
 		return Committed{}, false, err
 	}
+	// Reported as a full tail, the attempt is repeated without a wait. If the attempts run out, the caller gets
+	// Throttled, and not a TooLarge that would blame its messages.
 	return Committed{}, true, &meta.ConditionFailed{Op: c.op.Name(), Key: c.op.Target(), Reason: meta.ReasonTailFull}
 }
 
@@ -314,6 +325,7 @@ func (c *appendCall) onConditionFailed(ctx context.Context, r *meta.ConditionFai
 		case found:
 			return done, false, nil
 		}
+		// The outcome is known again: a lost write that arrives now is rejected for the same reason.
 		return Committed{}, false, r
 	default:
 		return Committed{}, false, r
@@ -335,6 +347,8 @@ func (c *appendCall) repeated(last record.ProducerState, cause error) (Committed
 
 // findCommit searches the segment for the commit. If it is not there, the op is made conditional on the state that was
 // searched. head is the current head, or nil to read it.
+//
+// It also returns true if a member's sequence is not new. That ends the call as well, with Committed.RepeatedMembers.
 func (c *appendCall) findCommit(ctx context.Context, head *record.Head) (Committed, bool, error) {
 	if head == nil {
 		var err error
@@ -363,6 +377,11 @@ func (c *appendCall) findCommit(ctx context.Context, head *record.Head) (Committ
 	if done, repeated, err := c.checkMembers(ctx, head); repeated || err != nil {
 		return done, repeated, err
 	}
+	// The refs are not there, but the lost write can still arrive at any time:
+	//   - Before the retry, and its refs are still in the tail: the retry fails with ReasonDuplicate.
+	//   - Before the retry, and its refs have been rolled: SeenFrom fails the retry with ReasonUnseen, and a new search
+	//     finds them.
+	//   - After the retry: the marker fails the lost write with ReasonLate.
 	seen := head.Next
 	c.op.SeenFrom = &seen
 	c.op.Producer = &record.Sequence{ID: record.RetryMarker(want), Number: 1}
@@ -396,6 +415,7 @@ func (l *Log) appendError(c Commit, kind queue.Kind, message string, cause error
 	return &queue.Error{Op: "append", Subject: string(c.Segment.ID), Kind: kind, Message: message, Err: cause}
 }
 
+// headIn returns the head that rejected an op, or an empty one if the segment has none.
 func headIn(r *meta.ConditionFailed) *record.Head {
 	if r.Current == nil {
 		return &record.Head{}

@@ -97,6 +97,8 @@ func (c *conditionalAppend) onConditionFailed(ctx context.Context, r *meta.Condi
 	case meta.ReasonAbsent:
 		return nil, false, r
 	case meta.ReasonTailFull, meta.ReasonLate, meta.ReasonUnseen, meta.ReasonProducerEvicted, meta.ReasonMarkers:
+		// Only an append fails for these reasons, and the appends precede the checks, so the index is that of a call.
+		// If that call finds its commit, the search below looks for the others too.
 		if _, retry, err := c.calls[r.Index].onConditionFailed(ctx, r); retry || err != nil {
 			return nil, retry, err
 		}

@@ -53,7 +53,7 @@ func (l *Log) pickEvictions(head *record.Head, now queue.Millis) (removed, moved
 	idleBefore := now.Add(-queue.ProducerWindow)
 	for _, p := range head.Producers {
 		switch {
-		case p.First >= head.Next:
+		case p.First >= head.Next: // a sequence barrier behind the last message
 		case p.At < idleBefore:
 			removed = append(removed, p)
 		case !record.IsRetryMarker(p.ID):
@@ -83,7 +83,7 @@ func (c *appendCall) checkEvicted(ctx context.Context) (Committed, bool, error) 
 		}
 	}
 	if c.log.clock.Millis().Sub(last.at) > headMaxAge {
-		last.Head = nil
+		last.Head = nil // findCommit reads it again
 	}
 	return c.findCommit(ctx, last.Head)
 }
@@ -92,7 +92,7 @@ func (c *appendCall) checkEvicted(ctx context.Context) (Committed, bool, error) 
 // record. SeenFrom then ties the append to what was read: if the producer had appended after head was read and been
 // evicted again, the tail would begin after that append.
 func (c *appendCall) findSequence(ctx context.Context, head *record.Head) (Committed, bool, error) {
-	c.op.SeenFrom = nil
+	c.op.SeenFrom = nil // that of an earlier search would keep failing with ReasonUnseen
 	last, known := head.Producers.Get(c.commit.Producer.ID)
 	if !known && head.ProducersEvicted {
 		rec, _, err := meta.Fetch[*record.ProducerRecord](ctx, c.log.meta, record.ProducerKey(head.Segment, c.commit.Producer.ID))

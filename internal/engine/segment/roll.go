@@ -21,7 +21,7 @@ func (l *Log) Roll(ctx context.Context, head *record.Head) error {
 	_, err, _ := l.rolls.Do(record.PageKey(head.Segment, head.TailFirst).String(), func() (any, error) {
 		return nil, l.roll(context.WithoutCancel(ctx), head)
 	})
-	keylock.Yield(ctx)
+	keylock.Yield(ctx) // lets the simulator order the callers that were woken together
 	return err
 }
 
@@ -34,6 +34,7 @@ func (l *Log) roll(ctx context.Context, head *record.Head) error {
 	})
 	for _, p := range moved {
 		rec := &record.ProducerRecord{Segment: head.Segment, ID: p.ID, ProducerState: p.ProducerState}
+		// The put needs no condition: that of the trim keeps a late copy of the roll from restoring an old sequence.
 		ops = append(ops, meta.Put{Record: rec, Version: meta.NewVersion(l.ids)})
 	}
 	results, err := l.meta.Transact(ctx, ops)
@@ -43,7 +44,7 @@ func (l *Log) roll(ctx context.Context, head *record.Head) error {
 		}
 	}
 	if meta.IsConditionFailed(err, meta.ReasonTrim) || meta.IsConditionFailed(err, meta.ReasonExists) {
-		return nil
+		return nil // the tail has been rolled or truncated since head was read
 	}
 	return err
 }
@@ -74,7 +75,7 @@ func (l *Log) RollOps(ctx context.Context, a *record.Append) []meta.Op {
 	}
 	head, err := l.Head(ctx, a.Segment)
 	if err != nil || len(head.Tail) > 0 {
-		return nil
+		return nil // the append also works through the tail, so a failed read need not fail it
 	}
 	a.Rolled = &head.Next
 	return l.newPage(head, a.Refs, max(head.LastAppend, a.At))
