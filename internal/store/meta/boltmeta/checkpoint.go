@@ -29,25 +29,33 @@ func (s *Store) persist(b *batch, changes []change) error {
 	defer s.disk.setWritingSince(time.Time{})
 	s.recentCommits++
 	if s.wal != nil && !s.wal.intact() {
-		s.closeWAL()
+		s.closeWAL() // its changes are still in memory, so the checkpoint below saves them
 	}
-	if s.wal == nil || !s.fits(b, changes) {
-		return s.checkpoint(b, changes, s.wal != nil || s.recentCommits >= s.opts.WALAfter && !s.marked)
+	if s.wal == nil {
+		// While the file has a mark, the closed WAL may hold the only copy of acknowledged writes, and starting a new one
+		// would truncate it. A checkpoint must remove the mark first.
+		startWAL := s.recentCommits >= s.opts.WALAfter && !s.marked
+		return s.checkpoint(b, changes, startWAL)
 	}
-	if s.append(s.wal, changes) == nil {
+	admitted := s.admitToWAL(b, changes)
+	if !admitted {
+		return s.checkpoint(b, changes, true)
+	}
+	if err := s.append(s.wal, changes); err == nil {
 		s.stats.fsyncs.Add(1)
 		s.durable.add(changes, func() { s.cache.publish(&b.overlay) })
 		return nil
 	}
 	// The entry may or may not be on disk. A checkpoint makes it obsolete either way.
 	if err := s.checkpoint(b, changes, false); err != nil {
-		return s.unknownOutcome(err)
+		return s.unknownOutcome(err) // a restart would replay the entry if it is there
 	}
 	return nil
 }
 
-// fits reports whether the WAL has space for the changes, and the file has space for their checkpoint.
-func (s *Store) fits(b *batch, changes []change) bool {
+// admitToWAL adds the changes to the estimated size of the next checkpoint. It reports whether the WAL has space for them,
+// and the file for that checkpoint.
+func (s *Store) admitToWAL(b *batch, changes []change) bool {
 	if !s.wal.hasSpace(changes) {
 		return false
 	}
@@ -73,7 +81,8 @@ func (s *Store) checkpoint(b *batch, changes []change, useWAL bool) error {
 		}
 	}
 	s.durable.beginCheckpoint()
-	tx, txid, began := b.tx, b.tx.ID(), time.Now()
+	began := time.Now()
+	tx, txid := b.tx, b.tx.ID() // a transaction forgets its ID when it ends
 	b.tx = nil
 	if !useWAL || s.snapshots.Load() > 0 || !s.reserveForWAL(tx.Size()) {
 		s.closeWAL()
@@ -84,6 +93,8 @@ func (s *Store) checkpoint(b *batch, changes []change, useWAL bool) error {
 		s.recentCommits = 0 // do not retry immediately
 	}
 	panicked, err := guarded("commit", func() error {
+		// A batch that does not grow the file continues without headroom: acks and deletions are what the headroom is
+		// for.
 		if err := s.keepHeadroom(tx.Size(), changes); err != nil && b.grew {
 			return err
 		}
@@ -92,7 +103,7 @@ func (s *Store) checkpoint(b *batch, changes []change, useWAL bool) error {
 		}
 		return s.commit(tx)
 	})
-	if err := s.recordCommit(tx, &failure{txid: txid, panicked: panicked, took: time.Since(began), grew: b.grew}, err); err != nil {
+	if err := s.recordCommit(tx, &failure{txid: txid, mustReopen: panicked, took: time.Since(began), grew: b.grew}, err); err != nil {
 		return err
 	}
 	s.durable.raise(txid, func() { s.cache.publish(&b.overlay) })
@@ -113,7 +124,7 @@ func (s *Store) recordCommit(tx *bolt.Tx, f *failure, err error) error {
 		if queue.Is(err, queue.KindFull) {
 			s.stats.full.Add(1)
 		}
-		return s.failed(tx, f, err)
+		return s.handleFailure(tx, f, err)
 	}
 	stats := tx.Stats()
 	s.stats.fsyncs.Add(2)
@@ -122,6 +133,9 @@ func (s *Store) recordCommit(tx *bolt.Tx, f *failure, err error) error {
 }
 
 // mark writes the mark with a new salt, or removes it if the WAL is closed.
+//
+// The new salt empties the WAL without a write to it. It commits together with the changes, so after a crash the file
+// has either the old salt, whose entries are replayed, or all of their changes.
 func (s *Store) mark(tx *bolt.Tx) error {
 	if s.wal == nil {
 		if tx.Bucket([]byte(bucketWAL)) == nil {
@@ -171,6 +185,8 @@ func (s *Store) checkpointNow(b *batch) error {
 }
 
 // replay loads the changes in the WAL, if the file has a mark.
+// It only loads them into memory, so it also works on a full disk and for a read-only store. The next checkpoint writes
+// them to the file.
 func (s *Store) replay() error {
 	var mark []byte
 	_, err := guarded("open store", func() error {
@@ -189,14 +205,19 @@ func (s *Store) replay() error {
 		return corrupt
 	}
 	changes, tornAt, err := readWAL(s.path+WALSuffix, salt(mark))
+	if err != nil {
+		return err
+	}
 	if tornAt >= 0 {
 		reason := fmt.Sprintf("the end of the write-ahead log is unreadable from byte %d on", tornAt)
 		s.recovery.Discarded = append(s.recovery.Discarded, Discarded{s.path + WALSuffix, reason})
 	}
+	// Every commit rewrites or removes the mark. Another ID therefore means that a program without a WAL has written to
+	// the file, and the entries would overwrite its newer records.
 	if len(changes) > 0 && binary.BigEndian.Uint64(mark[saltBytes:]) != uint64(s.durable.txid) {
 		corrupt.Message = "after a crash an earlier version has used the file, without the changes in " + s.path + WALSuffix
 		return corrupt
 	}
 	s.durable.add(changes, s.cache.reset)
-	return err
+	return nil
 }

@@ -97,8 +97,9 @@ func (s *Store) run() {
 		clear(requests)
 		if ended {
 			s.completeFlush(b)
-			s.closeWAL()
-			_, _ = s.endWAL(b), b.abandon() // on failure, the next start replays the WAL
+			s.closeWAL()    // or abandon would keep the transaction, for which Close would wait forever
+			_ = s.endWAL(b) // on failure, the next start replays the WAL
+			_ = b.abandon()
 			return
 		}
 	}
@@ -141,12 +142,14 @@ func (s *Store) process(b *batch, requests []*request) int {
 		err = s.commitBatch(b)
 		if queue.Is(err, queue.KindFull) {
 			s.retryOnFullDisk(b, requests[:n], err)
-			err = nil
+			err = nil // each request has its own result now
 		}
 	}
 	s.startFlushIfDue(b)
 	for _, r := range requests[:n] {
 		if err != nil {
+			// This also replaces a failed condition, which may rest on an earlier request of the batch that is not
+			// stored.
 			r.take()
 			r.results, r.err = nil, err
 		}
@@ -172,14 +175,14 @@ func (s *Store) retryOnFullDisk(b *batch, requests []*request, full error) {
 			rest = append(rest, r)
 		}
 	}
-	if b.grew && len(rest) > 0 {
+	if b.grew && len(rest) > 0 { // without growth, the same batch would only fail again
 		full = s.retry(b, rest)
 	}
 	if len(rest) < 2 || !queue.Is(full, queue.KindFull) {
 		return
 	}
 	// Together the requests rewrite more pages than the headroom has. Alone, each reuses what the previous one has freed.
-	s.onlyGrowthPaused = true
+	s.onlyGrowthPaused = true // the failure has paused all commits, which would reject these too
 	for i := range rest {
 		_ = s.retry(b, rest[i:i+1]) // the request has the error
 	}
@@ -215,8 +218,10 @@ func (b *batch) evaluateAll(requests []*request) (n int, changed bool, err error
 		return 0, false, err
 	}
 	for n < len(requests) && b.store.arena.size() < maxBatchBytes {
-		switch r := requests[n]; {
-		case !r.take():
+		r := requests[n]
+		wanted := r.take()
+		switch {
+		case !wanted: // its caller has canceled it
 		case growthErr != nil && r.grows():
 			r.err = growthErr
 		default:
@@ -234,7 +239,8 @@ func (b *batch) begin() (growthErr, err error) {
 	}
 	_, err = guarded("begin commit", func() error {
 		var err error
-		if b.tx, err = b.store.db.Begin(b.store.flush == nil); err != nil {
+		writable := b.store.flush == nil // a flush holds bbolt's only write transaction
+		if b.tx, err = b.store.db.Begin(writable); err != nil {
 			return err
 		}
 		b.buckets, err = bucketsOf(b.tx, b.store.durable.recent)
@@ -242,7 +248,7 @@ func (b *batch) begin() (growthErr, err error) {
 		return err
 	})
 	if err != nil {
-		return nil, b.failed(err)
+		return nil, b.handleFailure(err)
 	}
 	return growthErr, nil
 }

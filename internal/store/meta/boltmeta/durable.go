@@ -41,6 +41,8 @@ func (w *watermark) raise(txid int, toCache func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	toCache()
+	// A new transaction has the recent changes, except those that came during a flush. The ID stays the same if the
+	// file was reopened after a failed commit, and then the file has none of them.
 	if txid != w.txid && w.recent.Len() > 0 {
 		w.recent, w.shared = cmp.Or(w.unflushed, new(recent)), nil
 	}

@@ -47,7 +47,8 @@ func (s *Store) startFlushIfDue(b *batch) {
 	go func() {
 		defer close(f.done)
 		began := time.Now()
-		f.failure.panicked, f.err = guarded("commit", func() error {
+		f.failure.mustReopen, f.err = guarded("commit", func() error {
+			// The salt stays, but the mark must name the file's last transaction (see replay).
 			if err := errors.Join(view.write(nil), putMark(f.tx, salt)); err != nil {
 				return err
 			}
@@ -81,7 +82,7 @@ func (s *Store) finishFlush(b *batch) error {
 	if err := s.recordCommit(f.tx, &f.failure, f.err); err != nil {
 		return err
 	}
-	s.durable.raise(f.failure.txid, func() {})
+	s.durable.raise(f.failure.txid, func() {}) // the cache got these changes when they entered the WAL
 	return nil
 }
 

@@ -151,7 +151,7 @@ func (s *Store) withPages(b *batch, fn func(*batch, *pageFile) error) error {
 	}
 	panicked, err := guarded("reclaim space", func() error { return fn(b, &pageFile{f, int64(s.db.Info().PageSize)}) })
 	if panicked {
-		return b.failed(err)
+		return b.handleFailure(err)
 	}
 	return errors.Join(err, b.abandon())
 }

@@ -16,6 +16,8 @@ const (
 	// minPause is the minimum time for which commits are rejected after one has failed. Each failure makes bbolt walk
 	// the file to find its free pages.
 	minPause = 100 * time.Millisecond
+	// pauseFactor makes the pause a multiple of the duration of the failed commit, if that is longer.
+	pauseFactor = 4
 	// initialMap is address space, not memory. It keeps bbolt from remapping, which waits for all readers, until the
 	// file reaches this size.
 	initialMap = 1 << 30
@@ -23,9 +25,11 @@ const (
 
 // failure describes a failed commit.
 type failure struct {
-	txid     int
-	panicked bool
-	took     time.Duration
+	// txid is the ID of the transaction, or 0 if no commit was attempted.
+	txid int
+	// mustReopen means that bbolt's state in memory cannot be trusted, because it panicked or could not roll back.
+	mustReopen bool
+	took       time.Duration
 	// grew means that the batch included a request that grows the file.
 	grew bool
 }
@@ -40,7 +44,7 @@ func (s *Store) writable() (growthErr, err error) {
 		growthErr = s.pauseErr
 	}
 	if s.db == nil { // only the committer writes db while it runs
-		return growthErr, s.reopen(nil)
+		return growthErr, s.reopen()
 	}
 	return growthErr, checkInPlace(s.path, s.file)
 }
@@ -67,23 +71,23 @@ func (b *batch) abandon() error {
 	_, err := guarded("end transaction", b.tx.Rollback)
 	b.tx = nil
 	if err != nil {
-		return b.store.failed(nil, &failure{panicked: true}, err)
+		return b.store.handleFailure(nil, &failure{mustReopen: true}, err)
 	}
 	return nil
 }
 
-// failed is Store.failed for a batch that failed before its commit began.
-func (b *batch) failed(err error) error {
+// handleFailure is Store.handleFailure for a batch that failed before its commit began.
+func (b *batch) handleFailure(err error) error {
 	if flushErr := b.store.finishFlush(b); flushErr != nil {
 		return flushErr
 	}
 	tx := b.tx
 	b.tx = nil
-	return b.store.failed(tx, nil, err)
+	return b.store.handleFailure(tx, nil, err)
 }
 
-// failed recovers from a failed commit and returns the error for the batch's requests. f is nil if the commit had not
-// begun.
+// handleFailure recovers from a failed commit and returns the error for the batch's requests. f is nil if the commit had
+// not begun.
 //
 // A bbolt commit can fail at three stages:
 //   - Spilling, growing the file, or writing or syncing data pages. No meta page refers to the pages, so nothing
@@ -94,27 +98,31 @@ func (b *batch) failed(err error) error {
 //     because the next commit reuses pages that the older meta page needs.
 //
 // The transaction ID that a reader now finds in the file distinguishes the last case from the others.
-func (s *Store) failed(tx *bolt.Tx, f *failure, err error) error {
+func (s *Store) handleFailure(tx *bolt.Tx, f *failure, err error) error {
 	err = translate("commit", s.path, err)
 	if f == nil {
 		f = &failure{}
 	}
 	if tx != nil && s.endTx(tx) != nil {
-		f.panicked = true
+		f.mustReopen = true
 	}
+	// A checkpoint may already have rewound the WAL and changed its salt. Another entry would overwrite acknowledged
+	// ones, under a salt that the file may not have.
 	s.closeWAL()
 	s.cache.reset()
-	s.reclaimer.tailErased.Store(false)
-	s.pauseErr, s.pausedUntil = err, time.Now().Add(max(minPause, 4*f.took))
+	s.reclaimer.tailErased.Store(false) // the commit may have written records after the last page
+	s.pauseErr, s.pausedUntil = err, time.Now().Add(max(minPause, pauseFactor*f.took))
 	s.onlyGrowthPaused = f.grew && queue.Is(err, queue.KindFull)
-	if !f.panicked {
+	if !f.mustReopen {
 		at, readErr := s.txidInFile()
 		if readErr == nil && (f.txid == 0 || at < f.txid) {
-			return err
+			return err // the meta page was not written
 		}
 	}
+	// Readers that have seen the new meta page hold dbMu while they wait for it to be published. They must be released
+	// first, or reopen would wait for them.
 	s.durable.fail()
-	reopenErr := s.reopen(err)
+	reopenErr := s.reopen()
 	if f.txid == 0 {
 		return err // no commit was attempted
 	}
@@ -159,25 +167,21 @@ func (s *Store) txidInFile() (txid int, err error) {
 
 // reopen closes the file, makes sure that its current meta page is on disk, and opens it again. After an error the
 // store is down, and the committer retries with its next batch.
-func (s *Store) reopen(cause error) error {
+func (s *Store) reopen() error {
 	s.dbMu.Lock()
 	defer s.dbMu.Unlock()
+	err := syncMetaPages(s.path)
 	if s.db != nil {
-		// If this fails, bbolt's file lock is released all the same, but no commit can run either.
-		err := syncMetaPages(s.path)
-		db := s.db
-		s.db, s.down = nil, cause
-		if closeErr := closeWithin(db, s.opts.LockTimeout); err != nil || closeErr != nil {
-			s.down = translate("reopen file", s.path, errors.Join(err, closeErr))
-			return s.down
-		}
-	} else if err := syncMetaPages(s.path); err != nil {
+		// The file is closed even if the sync has failed. That releases bbolt's file lock, but no commit can run either.
+		err = errors.Join(err, closeWithin(s.db, s.opts.LockTimeout))
+		s.db = nil
+	}
+	if err != nil {
 		s.down = translate("reopen file", s.path, err)
 		return s.down
 	}
-	err := s.adopt(openFile(s.path, s.opts.LockTimeout))
+	err = s.adopt(openFile(s.path, s.opts.LockTimeout))
 	if err != nil {
-		s.down = err
 		s.pauseErr, s.pausedUntil, s.onlyGrowthPaused = err, time.Now().Add(minPause), false
 	}
 	return err
@@ -195,7 +199,7 @@ func (s *Store) adopt(db *bolt.DB, err error) error {
 		err = translate("open store", s.path, err)
 	}
 	if err != nil {
-		s.db = nil
+		s.db, s.down = nil, err
 		_ = closeWithin(db, s.opts.LockTimeout)
 		return err
 	}

@@ -40,3 +40,16 @@ func TestWaitsForReplacedFile(t *testing.T) {
 		}
 	})
 }
+
+func TestNotReadyIfFileIsRemovedDuringReopen(t *testing.T) {
+	s := openTest(t, Options{ProbeEvery: -1})
+	check(t, os.Remove(s.path))
+	reopenErr := s.onCommitter(func(*batch) error {
+		s.dbMu.Lock()
+		defer s.dbMu.Unlock()
+		return s.adopt(s.db, nil)
+	})
+	if err := s.Ready(); reopenErr == nil || !queue.Is(err, queue.KindUnavailable) {
+		t.Errorf("Ready returned %v after %v, want KindUnavailable", err, reopenErr)
+	}
+}

@@ -69,7 +69,7 @@ func (p *pass) step(b *batch, file *pageFile) error {
 	p.next = search.next
 	p.done = p.next == nil || bytes.Compare(p.next, p.last) > 0
 	if err := p.touch(bucket, search.found); err != nil {
-		return b.failed(err)
+		return b.handleFailure(err)
 	}
 	return s.checkpoint(b, nil, s.wal != nil)
 }

@@ -32,7 +32,7 @@ func (s *Store) sweepOnce(b *batch, now queue.Millis) (n int, err error) {
 	n = len(b.overlay.slots) + len(b.overlay.obsolete)
 	switch {
 	case err != nil:
-		return 0, b.failed(err)
+		return 0, b.handleFailure(err)
 	case n == 0:
 		return 0, b.abandon()
 	}

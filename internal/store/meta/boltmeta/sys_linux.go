@@ -6,6 +6,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/spillway-mq/spillway/internal/store/diskspace"
 )
 
 func dataSync(f *os.File) error { return syscall.Fdatasync(int(f.Fd())) }
@@ -23,13 +25,13 @@ func unchangedAt(path string, file os.FileInfo) bool {
 	return unix.Mkdev(at.Dev_major, at.Dev_minor) == want.Dev && at.Ino == want.Ino && int64(at.Size) == file.Size()
 }
 
-// reserve preallocates n bytes of a file, unless the disk is nearly full.
+// reserve preallocates n bytes of a file, unless that is more than a quarter of the free space.
 func reserve(path string, from, n int64) error {
-	var disk syscall.Statfs_t
-	if err := syscall.Statfs(path, &disk); err != nil {
+	_, free, err := diskspace.Measure(path)
+	if err != nil {
 		return err
 	}
-	if disk.Bavail*uint64(disk.Bsize) < uint64(4*n) {
+	if free < 4*n {
 		return syscall.ENOSPC
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)

@@ -86,6 +86,7 @@ func (w *wal) append(changes []change) error {
 	e := append(w.buf[:0], w.salt[:]...)[:changesAt]
 	for _, c := range changes {
 		e = append(binary.AppendUvarint(e, uint64(len(c.key))), c.key...)
+		// A value's length is stored plus one, because 0 means a deletion and a value may be empty.
 		if c.value == nil {
 			e = append(e, 0)
 		} else {
@@ -121,13 +122,21 @@ func parseWAL(data []byte, s salt) (changes []change, tornAt int, err error) {
 		return nil, -1, fmt.Errorf("it has %d bytes, not %d", len(data), walBytes)
 	}
 	tornAt = -1
+	// end is where the valid entries end. The search continues beyond it, block by block, to distinguish a torn last entry
+	// from damage in the middle, after which acknowledged entries would be dropped silently.
 	for at, end := 0, 0; at < len(data); at = max(end, at+blockBytes) {
 		e := data[at:]
 		size := changesAt + int64(binary.BigEndian.Uint32(e[lengthAt:]))
-		if !bytes.HasPrefix(e, s[:]) || size > int64(len(e)) || binary.BigEndian.Uint32(e[sumAt:]) != entrySum(e[:size]) {
-			if bytes.HasPrefix(e, s[:]) || at == end && size <= int64(len(e)) && validWithSalt(e[:size], s) {
+		inBounds := size <= int64(len(e))
+		if !bytes.HasPrefix(e, s[:]) {
+			// The block is unused or from before the last checkpoint, unless it is the next entry with a damaged salt.
+			if at == end && inBounds && validWithSalt(e[:size], s) {
 				tornAt = end
 			}
+			continue
+		}
+		if !inBounds || binary.BigEndian.Uint32(e[sumAt:]) != entrySum(e[:size]) {
+			tornAt = end
 			continue
 		}
 		more, ok := parseChanges(e[changesAt:size])
@@ -144,6 +153,8 @@ func validWithSalt(e []byte, s salt) bool {
 	return binary.BigEndian.Uint32(e[sumAt:]) == entrySum(append(s[:], e[saltBytes:]...))
 }
 
+// parseChanges decodes the changes of one entry. A key has at least two bytes, of which the first is its bucket's
+// number.
 func parseChanges(b []byte) (changes []change, ok bool) {
 	for len(b) > 0 {
 		size, n := binary.Uvarint(b)
