@@ -3,6 +3,8 @@ package server_test
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -31,12 +33,25 @@ type tenantServer struct {
 	access           server.Access
 	operator, tenant *client.Client
 	aws              aws.Config
+	http             *http.Client
 	free             atomic.Int64
+	log              refusalCounter
+}
+
+// refusalCounter counts the log lines of failed requests.
+type refusalCounter struct{ atomic.Int64 }
+
+func (c *refusalCounter) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), "msg=request ") {
+		c.Add(1)
+	}
+	return len(line), nil
 }
 
 func withTenant(t *testing.T, test func(*testing.T, *tenantServer)) {
 	faketime.Test(t, func(t *testing.T) {
 		s, memory := &tenantServer{t: t}, newNetwork(t)
+		s.http = memory.client
 		s.free.Store(100e6)
 		keys, err := sqsauth.Parse("keys", "[shop]\naws_access_key_id=id\naws_secret_access_key=secret\nrights=admin\nprefixes=shop-\nmax_topics=2")
 		succeeds(t)(nil, err)
@@ -44,8 +59,9 @@ func withTenant(t *testing.T, test func(*testing.T, *tenantServer)) {
 			{Name: "shop", Secret: "shop", Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{"shop-", "shop-a"}, MaxTopics: 2},
 		}}
 		s.Server = start(t, server.Options{
-			Config: server.Config{Access: s.access, MaxBacklogBytes: 1000}, Listener: memory.listen(),
-			Disk: diskspace.New(t.TempDir(), diskspace.Options{Measure: func(string) (int64, int64, error) { return 100e6, s.free.Load(), nil }}),
+			Config:   server.Config{Access: s.access, MaxBacklogBytes: 1000, Logger: slog.New(slog.NewTextHandler(&s.log, nil))},
+			Listener: memory.listen(),
+			Disk:     diskspace.New(t.TempDir(), diskspace.Options{Measure: func(string) (int64, int64, error) { return 100e6, s.free.Load(), nil }}),
 		})
 		succeeds(t)(nil, record.RaiseFormatLevel(t.Context(), s.Records(), seed.IDs(t), record.FormatLatest))
 		s.operator, err = client.New(s.URL(), client.Options{HTTPClient: memory.client, Token: "operator"})
@@ -107,6 +123,47 @@ func TestFullTopicIsReported(t *testing.T) {
 		ok(s.operator.CreateSubscription(ctx, "t", "done", client.SubscriptionConfig{}))
 		ok(s.operator.PurgeSubscription(ctx, "t", "done"))
 		wantReported("slow")
+	})
+}
+
+func TestRefusedSendsAreLoggedOnceAMinute(t *testing.T) {
+	withTenant(t, func(t *testing.T, s *tenantServer) {
+		ctx, ok := t.Context(), succeeds(t)
+		queues, topics, body := sqs.NewFromConfig(s.aws), sns.NewFromConfig(s.aws), new(strings.Repeat("x", 1000))
+		q, err := queues.CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: new("shop-q")})
+		ok(nil, err)
+		topic, err := topics.CreateTopic(ctx, &sns.CreateTopicInput{Name: new("shop-t")})
+		ok(nil, err)
+		endpoint := strings.NewReplacer(":sns:", ":sqs:", "shop-t", "shop-q").Replace(*topic.TopicArn)
+		ok(topics.Subscribe(ctx, &sns.SubscribeInput{TopicArn: topic.TopicArn, Protocol: new("sqs"), Endpoint: &endpoint}))
+		ok(s.operator.CreateTopic(ctx, "t", client.TopicConfig{}))
+		publish := &sns.PublishInput{TopicArn: topic.TopicArn, Message: body}
+
+		once, err := client.New(s.URL(), client.Options{HTTPClient: s.http, Token: "operator", Retry: client.RetryPolicy{Attempts: 1}})
+		ok(nil, err)
+		wantLines := func(cause string, want int64) {
+			t.Helper()
+			time.Sleep(time.Minute)
+			refused := failsWith(t, cause)
+			for range 3 {
+				refused(once.Produce(ctx, "t", []client.Message{{}}, client.Guard{}))
+				refused(once.Produce(ctx, "shop-q", []client.Message{{}}, client.Guard{}))
+				refused(queues.SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: q.QueueUrl, MessageBody: body}))
+				refused(topics.Publish(ctx, publish))
+			}
+			if got := s.log.Swap(0); got != want {
+				t.Errorf("%s: got %d lines, want %d", cause, got, want)
+			}
+		}
+		s.free.Store(1e6)
+		wantLines("full", 3) // one for each route
+
+		s.free.Store(100e6)
+		ok(s.send("t", 1000))
+		ok(s.send("shop-q", 1000))
+		ok(topics.Publish(ctx, publish))
+		wantLines("max_backlog_bytes", 4) // one for each route and topic
+		wantLines("max_backlog_bytes", 4)
 	})
 }
 

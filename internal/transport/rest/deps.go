@@ -14,7 +14,8 @@ import (
 // Deps configures the handler. All fields are optional.
 type Deps struct {
 	// Logger receives one line per request: at level Debug for a success, Info for a client error and Error for a
-	// server error. Nil means the system's logger.
+	// server error. Repeated refusals for a full disk or backlog are at Debug, except for one a minute.
+	// Nil means the system's logger.
 	Logger *slog.Logger
 	// Token is a bearer token with all rights, and Tokens are tokens with rights of their own. If there is any token,
 	// every request needs one, except /healthz, /readyz and presigned object URLs.

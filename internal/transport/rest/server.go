@@ -39,6 +39,7 @@ type server struct {
 	// guardLocks holds a mutex (a chan struct{}) for each record.Scope; see runGuarded.
 	guardLocks *sync.Map
 	polls      namedPolls
+	refusals   refusalLog
 }
 
 // maxPooledBytes keeps the buffers of large requests out of the pool.
@@ -203,8 +204,10 @@ func (s *server) handlePanic(rw *responseWriter, r *http.Request, p any) (abort 
 
 // record reports a finished request to the metrics and the log.
 func (s *server) record(rw *responseWriter, r *http.Request, o Observation) {
+	repeatedRefusal := s.refusals.observe(o.Route, cmp.Or(rw.err, rw.entryErr), s.clock)
 	level := slog.LevelDebug
 	switch {
+	case repeatedRefusal: // stays at Debug
 	case o.Route == pathReady && o.Code == queue.CodeUnavailable:
 		level = slog.LevelInfo // expected while the server starts or stops
 	case o.Status >= http.StatusInternalServerError, o.EntryFailed:

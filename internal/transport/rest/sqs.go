@@ -38,7 +38,7 @@ type Outcome struct {
 	// Route and Code are metric labels, so their values must come from a bounded set.
 	Route string
 	Code  queue.Code
-	// Err is the cause of a server error of the request, and EntryErr that of a batch entry.
+	// Err is the cause of a server error or of throttling, and EntryErr that of a server error of a batch entry.
 	Err, EntryErr error
 	Token         *Token
 }

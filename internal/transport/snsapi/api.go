@@ -161,7 +161,7 @@ func (a *API) Serve(x *rest.Exchange) rest.Outcome {
 	if err != nil {
 		e := c.errorOf(err)
 		status, o.Code = e.Status, queue.Code(e.Code)
-		if !e.SenderFault() {
+		if !e.SenderFault() || queue.Is(err, queue.KindThrottled) {
 			o.Err = err
 		}
 		c.out.Failure(namespace, e, x.RequestID)
