@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/local"
@@ -64,7 +65,7 @@ func randomMessage(r *rand.Rand) client.Message {
 // program starts a server, and returns a function that runs a command against it and returns the output.
 func program(t *testing.T) (spillway func(stdin []byte, args ...string) []byte, url string) {
 	t.Helper()
-	server, err := start(t.Context(), cli.ServerOptions{Options: local.Options{Dir: t.TempDir(), Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)}})
+	server, err := start(t.Context(), servercmd.ServerOptions{Options: local.Options{Dir: t.TempDir(), Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	_ "time/tzdata" // for schedules, where the system has no time zones
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
@@ -29,7 +30,7 @@ func run() int {
 }
 
 // check checks the storage that o names.
-func check(ctx context.Context, o cli.ServerOptions, options fsck.Options, notify func(string), sink fsck.Sink) (*fsck.Summary, error) {
+func check(ctx context.Context, o servercmd.ServerOptions, options fsck.Options, notify func(string), sink fsck.Sink) (*fsck.Summary, error) {
 	if o.Shared == nil {
 		return local.Check(ctx, o.Dir, options, sink)
 	}
@@ -37,7 +38,7 @@ func check(ctx context.Context, o cli.ServerOptions, options fsck.Options, notif
 }
 
 // readRecords reads the storage that o names.
-func readRecords(ctx context.Context, o cli.ServerOptions, read func(dryrun.Records) error) error {
+func readRecords(ctx context.Context, o servercmd.ServerOptions, read func(dryrun.Records) error) error {
 	if o.Shared == nil {
 		return local.ReadRecords(ctx, o.Dir, read)
 	}
@@ -45,7 +46,7 @@ func readRecords(ctx context.Context, o cli.ServerOptions, read func(dryrun.Reco
 }
 
 // start starts a server with its outboxes.
-func start(ctx context.Context, o cli.ServerOptions) (cli.Server, error) {
+func start(ctx context.Context, o servercmd.ServerOptions) (servercmd.Server, error) {
 	tuneRuntime(o.Shared == nil)
 	set, err := outboxes.Open(ctx, o.Outboxes.URLs, o.Outboxes.Prefixes)
 	if err != nil {
@@ -61,7 +62,7 @@ func start(ctx context.Context, o cli.ServerOptions) (cli.Server, error) {
 }
 
 // startOnStorage starts a server on the storage that o names.
-func startOnStorage(ctx context.Context, o cli.ServerOptions) (*server.Server, error) {
+func startOnStorage(ctx context.Context, o servercmd.ServerOptions) (*server.Server, error) {
 	if o.Shared != nil {
 		return fleet.Start(ctx, *o.Shared, o.Config())
 	}

@@ -2,11 +2,12 @@ package cli
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/statuscmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/topiccmd"
 )
 
 // synonyms returns the names that other tools use for a command. A destructive command never gets a synonym that could
@@ -38,41 +39,9 @@ func addSynonyms(c *cobra.Command) {
 	}
 }
 
-// byArguments returns a command that runs others[n] when it is called with n arguments.
-func byArguments(use, short string, others ...*cobra.Command) *cobra.Command {
-	return &cobra.Command{Use: use, Short: short, RunE: func(c *cobra.Command, args []string) error {
-		return others[len(args)].RunE(c, args)
-	}}
-}
-
 // shortcuts returns the subcommands of topic and subscription that are also available at the top level.
-func (a *app) shortcuts() []*cobra.Command {
-	return append(a.queueCommands("TOPIC [SUBSCRIPTION]", "a topic or subscription"),
-		byArguments("list [TOPIC]", "List topics, or the subscriptions of a topic", a.topicList(), a.subscriptionList()),
-		a.statusCommand())
-}
-
-// unknownCommand returns a usage error that suggests commands of the same name in other groups, or else a similar name.
-func unknownCommand(c *cobra.Command, word string) error {
-	if mayContainPassword(word) {
-		return exit.Usagef("unknown command for %q, not shown because it may contain a password", c.CommandPath())
-	}
-	var suggestions []string
-	for _, group := range append([]*cobra.Command{c.Root()}, c.Root().Commands()...) {
-		for _, other := range group.Commands() {
-			if other.Name() == word || other.HasAlias(word) {
-				suggestions = append(suggestions, other.CommandPath())
-			}
-		}
-	}
-	rank := func(path string) int { return slices.Index([]string{"subscription", "topic"}, strings.Fields(path)[1]) }
-	slices.SortStableFunc(suggestions, func(a, b string) int { return rank(b) - rank(a) }) // topic and subscription first
-	if near := c.SuggestionsFor(word); len(suggestions) == 0 && len(near) > 0 {
-		suggestions = near[:1]
-	}
-	hint := ""
-	if len(suggestions) > 0 {
-		hint = `; did you mean "` + strings.Join(suggestions, `" or "`) + `"?`
-	}
-	return exit.Usagef("unknown command %q for %q%s", word, c.CommandPath(), hint)
+func shortcuts(env *app.Env) []*cobra.Command {
+	return append(topiccmd.QueueCommands(env, "TOPIC [SUBSCRIPTION]", "a topic or subscription"),
+		app.ByArguments("list [TOPIC]", "List topics, or the subscriptions of a topic", topiccmd.TopicListCommand(env), topiccmd.SubscriptionListCommand(env)),
+		statuscmd.StatusCommand(env))
 }

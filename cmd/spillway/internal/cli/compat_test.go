@@ -14,6 +14,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -27,7 +29,7 @@ const baselines = "../../../../tests/compat/testdata/"
 
 // TestCompatible verifies that every command, flag and exit code in the baseline still exists unchanged.
 func TestCompatible(t *testing.T) {
-	root := (&app{}).root()
+	root := newRoot(new(app.Env), Program{})
 	root.InitDefaultCompletionCmd()
 	lines := describeCommand(root)
 	for _, c := range queue.Codes() {
@@ -71,7 +73,9 @@ func TestCompatibleConfigFile(t *testing.T) {
 	code := Main(Program{
 		Name: "spillway", Args: []string{"serve", "--check", "--config", baselines + "config/spillway.yaml"},
 		Stdin: strings.NewReader(""), Stdout: &output, Stderr: &output,
-		ReadRecords: func(context.Context, ServerOptions, func(dryrun.Records) error) error { return errors.New("no data") },
+		ReadRecords: func(context.Context, servercmd.ServerOptions, func(dryrun.Records) error) error {
+			return errors.New("no data")
+		},
 		LookupEnv: func(name string) (string, bool) {
 			secret, ok := map[string]string{"SHOP_TOKEN": strings.Repeat("s", 32), "HOOK_SECRET": "whsec_" + strings.Repeat("test", 8)}[name]
 			return secret, ok

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"regexp"
 	"testing"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 )
 
 // TestDryRunAgreesWithServer compares the count of a dry run with what the server then drops, across a split and a fork.
@@ -32,8 +34,8 @@ func TestDryRunAgreesWithServer(t *testing.T) {
 				want   uint64
 			}{{"earliest", 0}, {"3d", 2}, {"3d", 0}, {last, 3}, {"latest", 1}} {
 				command := fmt.Sprintf("topic truncate %s --before %s", topic, step.before)
-				run(command+" --dry-run", 0, "drop "+messageCount(step.want))
-				run(command, 0, ": "+messageCount(step.want)+" dropped")
+				run(command+" --dry-run", 0, "drop "+render.MessageCount(step.want))
+				run(command, 0, ": "+render.MessageCount(step.want)+" dropped")
 			}
 		})
 	}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 )
 
 // commands returns c and all of its descendants.
@@ -22,7 +24,7 @@ func commands(c *cobra.Command) []*cobra.Command {
 
 // TestFlagErrors passes invalid values to every flag and checks the error message.
 func TestFlagErrors(t *testing.T) {
-	for _, c := range commands((&app{}).root()) {
+	for _, c := range commands(newRoot(new(app.Env), Program{})) {
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			for _, value := range []string{"?", "99999999999999999999999"} {
 				parse := c.ParseFlags([]string{"--" + f.Name + "=" + value})
@@ -40,7 +42,7 @@ func TestFlagErrors(t *testing.T) {
 
 // TestHelp verifies that no help text has an empty default or an unknown flag, and that all examples parse.
 func TestHelp(t *testing.T) {
-	root := (&app{}).root()
+	root := newRoot(new(app.Env), Program{})
 	flags := map[string]bool{"--help": true, "--id": true} // --id belongs to the program in an --exec example
 	for _, c := range commands(root) {
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) { flags["--"+f.Name] = true })

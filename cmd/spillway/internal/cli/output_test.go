@@ -3,6 +3,8 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 )
 
 func TestZeroSettingsAreReadable(t *testing.T) {
@@ -15,7 +17,7 @@ func TestZeroSettingsAreReadable(t *testing.T) {
 func TestMessageTablesShortenKeysAndAgreeWithStatus(t *testing.T) {
 	_, run := agingServer(t, false)
 	key := strings.Repeat("k", 1000)
-	short := " " + key[:shownKey-1] + "… "
+	short := " " + key[:render.ShownKey-1] + "… "
 	run("topic create dead", 0)
 	run("produce a --create --key-value "+key, 0)
 	run("subscription create a s --max-deliveries 5 --dead-letter-topic dead", 0)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
 )
@@ -30,11 +31,11 @@ func TestListingTimeoutAppliesPerPage(t *testing.T) {
 		}))
 		for _, command := range []string{"peek orders --max 99", "delayed list orders"} {
 			var out, errs bytes.Buffer
-			a := &app{
-				Program:    Program{Stdout: &out, Stderr: &errs, LookupEnv: func(string) (string, bool) { return "", false }},
-				httpClient: server.Client(),
+			env := &app.Env{
+				Stdout: &out, Stderr: &errs, LookupEnv: func(string) (string, bool) { return "", false },
+				HTTPClient: server.Client(),
 			}
-			root := a.root() // Main handles signals, which does not work in a bubble
+			root := newRoot(env, Program{}) // Main handles signals, which does not work in a bubble
 			root.SetArgs(append(strings.Fields(command), "-o", "json", "--endpoint", server.URL, "--timeout", timeout))
 			if err := root.ExecuteContext(t.Context()); err != nil || strings.Count(out.String(), "\n") != pages {
 				t.Errorf("%s: got error %v, want none and %d lines: %s%s", command, err, pages, errs.String(), out.String())

@@ -1,6 +1,10 @@
 // Package cli implements the spillway command line. It turns arguments and environment variables into calls of the
 // packages that do the work, and their results into output, an error message and an exit code.
 //
+// This package only assembles and runs the commands. Each group of commands has a subpackage whose name ends in "cmd".
+// The groups share package app (streams, global flags and the connection) and package render (tables and text). Tests
+// that run whole commands belong here or in package main, because every test binary takes seconds to link.
+//
 // Results go to standard output, and everything else to standard error. Scripts parse the results, so their layout must
 // not change. An error is a single line. Standard error and text results pass through package terminal, which filters
 // control characters.
@@ -12,21 +16,22 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"net/http"
-	"os"
-	"os/signal"
 	"slices"
-	"sync/atomic"
-	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/awscmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/backlogcmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/messagecmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/outboxcmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/statuscmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/topiccmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 )
 
 // Program holds the process's arguments and streams, and the functions that access storage.
@@ -40,43 +45,29 @@ type Program struct {
 	// LookupEnv is os.LookupEnv.
 	LookupEnv func(string) (string, bool)
 	// Start starts a server.
-	Start StartFunc
+	Start servercmd.StartFunc
 	// Check checks storage for fsck.
-	Check CheckFunc
+	Check servercmd.CheckFunc
 	// ReadRecords reads storage for serve --check.
-	ReadRecords ReadRecordsFunc
-}
-
-// app is the state that all commands share.
-type app struct {
-	Program
-	globals globals
-	// serveFlags are kept here, and not in the closure of their command, because a reload parses them again.
-	serveFlags serveFlags
-	version    string
-	// httpClient, if not nil, replaces the HTTP client of the SDK. Tests use it for in-memory connections.
-	httpClient *http.Client
-	// usesDatabase is set if the command works directly on PostgreSQL instead of calling a server.
-	usesDatabase bool
-	// reloads is set once serve handles SIGHUP itself, as a request to reload.
-	reloads atomic.Bool
-	// beforeExit, if set, is called before a second signal ends the process.
-	beforeExit atomic.Pointer[func()]
+	ReadRecords servercmd.ReadRecordsFunc
 }
 
 // Main runs the program and returns its exit code.
 func Main(p Program) int {
 	p.Stderr = terminal.Filter(p.Stderr)
-	a := &app{Program: p, version: buildVersion()}
-	ctx, stop := a.signals()
+	env := &app.Env{
+		Name: p.Name, Args: p.Args, Version: buildVersion(), LookupEnv: p.LookupEnv,
+		Stdin: p.Stdin, Stdout: p.Stdout, Stderr: p.Stderr,
+	}
+	ctx, stop := env.Signals()
 	defer stop()
-	root := a.root()
+	root := newRoot(env, p)
 	root.SetArgs(p.Args)
 	root.SetIn(p.Stdin)
 	root.SetOut(p.Stdout)
 	root.SetErr(p.Stderr)
 	cmd, err := root.ExecuteContextC(ctx)
-	if err == nil || errors.Is(err, errReaderGone) {
+	if err == nil || errors.Is(err, app.ErrReaderGone) {
 		return int(exit.OK)
 	}
 	if cause := context.Cause(ctx); errors.Is(cause, exit.ErrInterrupted) && exit.CodeOf(err) != exit.Partial {
@@ -91,60 +82,22 @@ func Main(p Program) int {
 	if !errors.As(err, &silent) {
 		endpoint := ""
 		// These commands do not connect to --endpoint, so their errors must not mention it.
-		direct := a.usesDatabase || cmd.Flags().Changed("deploy") || slices.Contains([]string{serveName, "deploy", "undeploy"}, cmd.Name())
-		if c, err := configure(a.globals, p.LookupEnv); err == nil && !direct {
-			endpoint = c.endpoint
+		direct := env.UsesDatabase || cmd.Flags().Changed("deploy") ||
+			slices.Contains([]string{servercmd.ServeName, "deploy", "undeploy"}, cmd.Name())
+		if c, err := app.Configure(env.Globals, p.LookupEnv); err == nil && !direct {
+			endpoint = c.Endpoint
 		}
 		if wantsJSON(p.Args) {
-			_ = writeLine(p.Stderr, exit.JSON(err, endpoint))
+			_ = app.WriteLine(p.Stderr, exit.JSON(err, endpoint))
 		} else {
-			a.notify("%s", exit.Line(err, endpoint))
+			env.Notify("%s", exit.Line(err, endpoint))
 		}
 	}
 	return int(code)
 }
 
-// duplicateSignalWindow is the interval within which signals count as one. timeout(1) signals both the process and its
-// group.
-const duplicateSignalWindow = 100 * time.Millisecond
-
-// signals returns a context that the first SIGINT, SIGTERM or SIGHUP cancels. A second signal exits the process, unless
-// it is SIGHUP, which a closing terminal sends several times.
-func (a *app) signals() (context.Context, func()) {
-	ctx, cancel := context.WithCancelCause(context.Background())
-	got := make(chan os.Signal, 2)
-	signal.Notify(got, os.Interrupt, syscall.SIGTERM)
-	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
-		signal.Notify(got, syscall.SIGHUP)
-	}
-	go func() {
-		var first time.Time
-		for s := range got {
-			if s == syscall.SIGHUP && a.reloads.Load() {
-				continue
-			}
-			if first.IsZero() {
-				first = time.Now()
-				cancel(exit.ErrInterrupted)
-			}
-			if s == syscall.SIGHUP || time.Since(first) < duplicateSignalWindow {
-				continue
-			}
-			_, _ = fmt.Fprintln(a.Stderr, "spillway: second signal received, exiting immediately")
-			if cleanup := a.beforeExit.Load(); cleanup != nil {
-				(*cleanup)()
-			}
-			os.Exit(int(exit.Interrupted))
-		}
-	}()
-	return ctx, func() {
-		signal.Stop(got)
-		close(got)
-		cancel(nil)
-	}
-}
-
-func (a *app) root() *cobra.Command {
+// newRoot assembles all commands. Of the storage functions in p, each command gets only those that it uses.
+func newRoot(env *app.Env, p Program) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "spillway",
 		Short: "A message queue and log with no brokers",
@@ -167,15 +120,7 @@ Values:
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	a.globals.timeout = units.NewDuration(defaultTimeout)
-	f := root.PersistentFlags()
-	f.StringVar(&a.globals.endpoint, "endpoint", "",
-		"the server's `URL`, or several separated by commas (default "+defaultEndpoint+")")
-	f.StringVar(&a.globals.auth, "auth", "", "authentication `method`: iam or iam-lambda (AWS credentials), token, none or auto (default auto)")
-	f.StringVar(&a.globals.tokenFile, "token-file", "", "`file` with the bearer token (or "+envTokenFile+")")
-	f.StringVar(&a.globals.caFile, "ca-file", "", "PEM `file` with a private certificate authority to trust (or "+envCAFile+")")
-	f.StringVarP(&a.globals.output, "output", "o", outputTable, "output `format`: json or table")
-	f.Var(&a.globals.timeout, "timeout", "timeout of each request, and how long to wait for an unavailable server")
+	env.AddGlobalFlags(root)
 	root.SetFlagErrorFunc(flagError)
 	showDefaults(root)
 	root.AddGroup(
@@ -186,56 +131,85 @@ Values:
 	add := func(group string, commands ...*cobra.Command) {
 		for _, c := range commands {
 			if c.Args == nil {
-				a.withArgs(c)
+				env.WithArgs(c)
 			}
 			c.GroupID = group
 			root.AddCommand(c)
 		}
 	}
-	add("run", a.serveCommand(), a.backupCommand(), a.restoreCommand(), a.formatLevelCommand(), a.deployCommand(), a.undeployCommand(),
-		a.consoleCommand(), a.demoCommand(), a.benchCommand(), a.costCommand())
-	add("messages", a.produceCommand(), a.consumeCommand(), a.readCommand(), a.tailCommand(),
-		a.peekCommand(), a.pendingCommand(), a.deadLettersCommand(), a.delayedCommand(), a.exportCommand(), a.importCommand())
-	add("manage", a.topicCommand(), a.linkCommand(), a.subscriptionCommand(), a.triggerCommand(), a.groupCommand(),
-		a.scheduleCommand(), a.segmentsCommand(), a.eventsCommand(), a.doctorCommand(), a.fsckCommand(), a.redriveCommand(), a.discardCommand(),
-		a.selftestCommand(), a.whoamiCommand(), a.serversCommand(), a.outboxCommand())
-	add("manage", a.shortcuts()...)
-	root.AddCommand(a.versionCommand(), &cobra.Command{
+	add("run",
+		servercmd.ServeCommand(env, p.Start, p.ReadRecords),
+		servercmd.BackupCommand(env),
+		servercmd.RestoreCommand(env),
+		servercmd.FormatLevelCommand(env, p.ReadRecords),
+		servercmd.ConsoleCommand(env),
+		servercmd.DemoCommand(env, p.Start),
+		servercmd.BenchCommand(env, p.Start),
+		awscmd.DeployCommand(env),
+		awscmd.UndeployCommand(env),
+		awscmd.CostCommand(env),
+	)
+	add("messages",
+		messagecmd.ProduceCommand(env),
+		messagecmd.ConsumeCommand(env),
+		messagecmd.ReadCommand(env),
+		messagecmd.TailCommand(env),
+		messagecmd.ExportCommand(env),
+		messagecmd.ImportCommand(env),
+		backlogcmd.PeekCommand(env),
+		backlogcmd.PendingCommand(env),
+		backlogcmd.DeadLettersCommand(env),
+		backlogcmd.DelayedCommand(env),
+	)
+	topic := topiccmd.TopicCommand(env)
+	topic.AddCommand(servercmd.TopicFilesCommand(env)) // it opens the storage, unlike the other subcommands
+	add("manage",
+		topic,
+		topiccmd.LinkCommand(env),
+		topiccmd.SubscriptionCommand(env),
+		topiccmd.TriggerCommand(env),
+		topiccmd.GroupCommand(env),
+		topiccmd.ScheduleCommand(env),
+		topiccmd.SegmentsCommand(env),
+		statuscmd.EventsCommand(env),
+		statuscmd.WhoamiCommand(env),
+		statuscmd.ServersCommand(env),
+		servercmd.DoctorCommand(env),
+		servercmd.FsckCommand(env, p.Check),
+		backlogcmd.RedriveCommand(env),
+		backlogcmd.DiscardCommand(env),
+		awscmd.SelftestCommand(env),
+		outboxcmd.OutboxCommand(env),
+	)
+	add("manage", shortcuts(env)...)
+	root.AddCommand(versionCommand(env), &cobra.Command{
 		Use: "exit-codes", Short: "The exit codes and what they mean", Long: exit.Help,
 	})
-	asGroup(root)
-	a.versionFlag(root)
+	app.AsGroup(root)
+	versionFlag(env, root)
 	addSynonyms(root)
 	checkHelp(root)
 	return root
 }
 
 // versionFlag adds --version as an alias of the version command.
-func (a *app) versionFlag(root *cobra.Command) {
+func versionFlag(env *app.Env, root *cobra.Command) {
 	wanted, run := root.Flags().Bool("version", false, "show the version of this program"), root.RunE
 	root.RunE = func(c *cobra.Command, args []string) error {
 		if *wanted {
-			return a.versionCommand().RunE(c, args)
+			return versionCommand(env).RunE(c, args)
 		}
 		return run(c, args)
 	}
 }
 
-// asGroup configures a command that only groups subcommands. An unknown subcommand, or a missing one below the root,
-// becomes a usage error. By default cobra would print the help and exit with 0.
-func asGroup(c *cobra.Command) *cobra.Command {
-	c.Args = cobra.ArbitraryArgs
-	c.RunE = func(c *cobra.Command, args []string) error {
-		if len(args) == 0 {
-			if c.HasParent() {
-				c.SetOut(c.ErrOrStderr())
-				_ = c.Help()
-				return &exit.SilentError{Code: exit.Usage}
-			}
-			return c.Help()
-		}
-		return unknownCommand(c, args[0])
-	}
-	c.SuggestionsMinimumDistance = 2
-	return c
+// wantsJSON reports whether args contain --output json. It parses them separately, because the command's own parsing
+// stops at the first invalid flag.
+func wantsJSON(args []string) bool {
+	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
+	fs.SetOutput(io.Discard)
+	fs.ParseErrorsAllowlist.UnknownFlags = true
+	output := fs.StringP("output", "o", "", "")
+	_ = fs.Parse(args)
+	return *output == app.OutputJSON
 }

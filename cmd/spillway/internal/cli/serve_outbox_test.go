@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 )
 
@@ -19,7 +20,7 @@ func TestOutboxSettings(t *testing.T) {
 		}
 	}
 	one, two, prefixes := commandLine("DB"), commandLine("DB DB2"), []string{"a.", "b."}
-	for line, want := range map[string]OutboxOptions{
+	for line, want := range map[string]servercmd.OutboxOptions{
 		"serve":                           {},
 		"serve --outbox DB --postgres DB": {URLs: one},
 		"serve --outbox DB --aws --table t --bucket b":                         {URLs: one},

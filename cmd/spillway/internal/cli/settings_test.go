@@ -19,6 +19,7 @@ import (
 
 	"github.com/getkin/kin-openapi/openapi3"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
 	"github.com/spillway-mq/spillway/docs"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
@@ -306,8 +307,10 @@ func (s *settingsServer) setByFile(_, name string, c settingCase) string {
 	Main(Program{
 		Args:   []string{"serve", "--config", file},
 		Stdout: &output, Stderr: &output, LookupEnv: func(string) (string, bool) { return "", false },
-		ReadRecords: func(context.Context, ServerOptions, func(dryrun.Records) error) error { return errors.New("no data") },
-		Start: func(_ context.Context, o ServerOptions) (Server, error) {
+		ReadRecords: func(context.Context, servercmd.ServerOptions, func(dryrun.Records) error) error {
+			return errors.New("no data")
+		},
+		Start: func(_ context.Context, o servercmd.ServerOptions) (servercmd.Server, error) {
 			if err := o.Prepare(s.api); err != nil {
 				return nil, err
 			}

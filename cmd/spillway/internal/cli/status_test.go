@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 )
 
 // cannedServer responds to each "PATH" or "PATH?cursor=CURSOR" with its bodies in turn, and then repeats the last one.
@@ -149,7 +151,7 @@ func TestStatusJSONExtendsTheTopicList(t *testing.T) {
 
 func TestStatusListsTheTopicsOfAnOlderServer(t *testing.T) {
 	endpoint := cannedServer(t, map[string][]string{"/v1/topics": {cannedTopics}})
-	for _, format := range []string{outputTable, outputJSON} {
+	for _, format := range []string{app.OutputTable, app.OutputJSON} {
 		want, _ := mustRun(t, endpoint, "topic list -o "+format)
 		got, stderr := mustRun(t, endpoint, "status -o "+format)
 		if got != want {

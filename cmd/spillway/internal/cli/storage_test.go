@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
@@ -25,7 +26,7 @@ const (
 // selectStorage runs a command line up to the point where it would open its storage. It returns the options of that
 // storage, or nil if the command failed earlier. Words of the form SPILLWAY_NAME=value or PGNAME=value are
 // environment variables.
-func selectStorage(t *testing.T, words ...string) (selected *ServerOptions, code int, output string) {
+func selectStorage(t *testing.T, words ...string) (selected *servercmd.ServerOptions, code int, output string) {
 	t.Helper()
 	env := map[string]string{}
 	args := slices.DeleteFunc(words, func(word string) bool {
@@ -41,8 +42,11 @@ func selectStorage(t *testing.T, words ...string) (selected *ServerOptions, code
 	code = Main(Program{
 		Args: args, Stdout: &out, Stderr: &out,
 		LookupEnv: func(name string) (string, bool) { value, ok := env[name]; return value, ok },
-		Start:     func(_ context.Context, o ServerOptions) (Server, error) { selected = &o; return nil, stop },
-		Check: func(_ context.Context, o ServerOptions, _ fsck.Options, _ func(string), _ fsck.Sink) (*fsck.Summary, error) {
+		Start: func(_ context.Context, o servercmd.ServerOptions) (servercmd.Server, error) {
+			selected = &o
+			return nil, stop
+		},
+		Check: func(_ context.Context, o servercmd.ServerOptions, _ fsck.Options, _ func(string), _ fsck.Sink) (*fsck.Summary, error) {
 			selected = &o
 			return nil, stop
 		},
@@ -166,20 +170,13 @@ func TestStorageUsageErrors(t *testing.T) {
 func TestDefaultDrainDelay(t *testing.T) {
 	for line, want := range map[string]time.Duration{
 		"--listen :8080":                                0,
-		"--aws --table t --bucket b":                    sharedDrainDelay,
+		"--aws --table t --bucket b":                    servercmd.SharedDrainDelay,
 		"--postgres DB":                                 0,
-		"--postgres DB --listen :8080":                  sharedDrainDelay,
+		"--postgres DB --listen :8080":                  servercmd.SharedDrainDelay,
 		"--postgres DB --listen :8080 --drain-delay 0s": 0,
 	} {
 		if got, _, output := selectStorage(t, commandLine("serve "+line)...); got == nil || got.DrainDelay != want {
 			t.Errorf("%s: got %+v, want a drain delay of %s: %s", line, got, want, output)
 		}
-	}
-}
-
-func TestTriggerCommandsKeepTheirOwnDatabasePasswordOnOtherStorage(t *testing.T) {
-	got := withoutDatabaseSecrets([]string{"SPILLWAY_POSTGRES=url", "PGPASSWORD=own", "HOME=home"}, false)
-	if want := []string{"PGPASSWORD=own", "HOME=home"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 )
 
 // buildVersion returns the module version of this build: a tag, a pseudo-version with the commit, or "devel".
@@ -53,20 +55,20 @@ type versionInfo struct {
 	API     string `json:"api"`
 }
 
-func (a *app) versionCommand() *cobra.Command {
-	return a.withArgs(&cobra.Command{
+func versionCommand(env *app.Env) *cobra.Command {
+	return env.WithArgs(&cobra.Command{
 		Use:   "version",
 		Short: "Show the version of this program",
 		RunE: func(*cobra.Command, []string) error {
-			c, err := configure(a.globals, a.LookupEnv)
+			c, err := app.Configure(env.Globals, env.LookupEnv)
 			if err != nil {
 				return err
 			}
-			v := versionInfo{a.version, linkedCommit, runtime.Version(), runtime.GOOS, runtime.GOARCH, "v1"}
+			v := versionInfo{env.Version, linkedCommit, runtime.Version(), runtime.GOOS, runtime.GOARCH, "v1"}
 			if info, ok := debug.ReadBuildInfo(); ok {
 				v.Commit = cmp.Or(v.Commit, commitOf(info))
 			}
-			return c.printResult(a.Stdout, v, func() string {
+			return c.PrintResult(env.Stdout, v, func() string {
 				return fmt.Sprintf("spillway %s (%s, %s/%s, API %s)\ncommit %s\n",
 					v.Version, v.Go, v.OS, v.Arch, v.API, cmp.Or(v.Commit, "not recorded in this build"))
 			})

@@ -1,0 +1,69 @@
+package app
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+)
+
+// Loss describes what a command would destroy. It is also the JSON output of --dry-run.
+type Loss struct {
+	DryRun bool `json:"dry_run"`
+	// Messages counts the messages that would be dropped or skipped. Effect says if that is a bound or an estimate.
+	Messages uint64 `json:"messages"`
+	// Effect follows the words "This will" or "would".
+	Effect string `json:"effect"`
+}
+
+// CountLoss determines the loss of a command from its arguments, without changing anything.
+type CountLoss func(ctx context.Context, s *Connection, args []string) (Loss, error)
+
+// Destructive adds --dry-run and --yes to a command, and makes it ask on a terminal before it destroys messages. The
+// question precedes the command, so it does not use up --timeout and is not repeated by a retry.
+func (env *Env) Destructive(c *cobra.Command, count CountLoss) *cobra.Command {
+	var dryRun, yes bool
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "count the messages that would be lost, and change nothing")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
+	c.Long = cmp.Or(c.Long, c.Short+".") + `
+
+If standard input is a terminal, the command counts the messages that would be lost, and asks unless there are none.
+Producers and consumers keep running, so the count can change while the question is open.`
+	run := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if !dryRun && (yes || !IsTerminal(env.Stdin)) {
+			return run(c, args)
+		}
+		ctx := c.Context()
+		s, err := env.Connect(ctx)
+		if err != nil {
+			return err
+		}
+		defer s.Client.Close()
+		var l Loss
+		err = env.Request(ctx, s, func(ctx context.Context) (err error) {
+			l, err = count(ctx, s, args)
+			return err
+		})
+		switch code := exit.CodeOf(err); {
+		case err != nil && (dryRun || code == exit.Usage || code == exit.NotFound || ctx.Err() != nil):
+			return err
+		case err != nil: // a damaged topic must still be deletable
+			env.Warn("could not count the messages: " + exit.Line(err, s.Endpoint))
+			err = env.Confirm(ctx, `run "`+c.CommandPath()+" "+strings.Join(args, " ")+`", and lose an unknown number of messages`)
+		case dryRun:
+			l.DryRun = true
+			return s.PrintLine(l, "would %s", l.Effect)
+		case l.Messages > 0:
+			err = env.Confirm(ctx, l.Effect)
+		}
+		if err != nil {
+			return err
+		}
+		return run(c, args)
+	}
+	return c
+}

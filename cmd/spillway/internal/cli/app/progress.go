@@ -1,0 +1,99 @@
+package app
+
+import (
+	"io"
+	"os"
+	"time"
+
+	"github.com/schollz/progressbar/v3"
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
+)
+
+// progressInterval is the redraw interval of a progress bar.
+const progressInterval = 150 * time.Millisecond
+
+// IsTerminal reports whether v is a terminal.
+func IsTerminal(v any) bool {
+	if w, ok := v.(io.Writer); ok {
+		v = terminal.Unfiltered(w)
+	}
+	f, ok := v.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// ProgressFlags are the flags of commands that show a progress bar.
+type ProgressFlags struct{ progress, noProgress bool }
+
+// Register adds --progress and --no-progress to c.
+func (f *ProgressFlags) Register(c *cobra.Command) {
+	c.Flags().BoolVar(&f.progress, "progress", false, "show progress even if stderr is not a terminal")
+	c.Flags().BoolVar(&f.noProgress, "no-progress", false, "do not show progress")
+	NotWith(c, "no-progress", "progress")
+}
+
+// Shown reports whether to show a progress bar. By default it is hidden if the copied data also uses the terminal.
+func (f *ProgressFlags) Shown(env *Env, copiesToTerminal bool) bool {
+	return f.progress || IsTerminal(env.Stderr) && !f.noProgress && !copiesToTerminal
+}
+
+// Progress draws a progress bar on standard error until end is called.
+type Progress struct {
+	stop chan struct{}
+	done chan struct{}
+}
+
+// StartProgress starts a bar that polls state for its position and text. total is the input size in bytes or the number
+// of messages. If total is -1, the bar is a spinner without a time estimate.
+func StartProgress(w io.Writer, total int64, bytes bool, state func() (read int64, text string)) *Progress {
+	p := &Progress{make(chan struct{}), make(chan struct{})}
+	bar := progressbar.NewOptions64(total,
+		progressbar.OptionSetWriter(terminal.Unfiltered(w)), // a bar needs carriage returns
+		progressbar.OptionShowBytes(bytes),
+		progressbar.OptionShowTotalBytes(bytes),
+		progressbar.OptionSetWidth(20),
+		progressbar.OptionSetPredictTime(true),
+		progressbar.OptionSetElapsedTime(true),
+		progressbar.OptionShowDescriptionAtLineEnd(),
+		progressbar.OptionThrottle(progressInterval/2),
+		progressbar.OptionClearOnFinish(),
+		progressbar.OptionSpinnerType(14),
+		progressbar.OptionSetSpinnerChangeInterval(0),
+	)
+	draw := func() {
+		read, text := state()
+		if total >= 0 {
+			// A full bar finishes itself and would not be redrawn.
+			read = min(read, total-1)
+		}
+		bar.Describe(terminal.Line(text))
+		// A failure to draw the bar is not worth reporting.
+		_ = bar.Set64(max(read, 0))
+	}
+	go func() {
+		defer close(p.done)
+		ticker := time.NewTicker(progressInterval)
+		defer ticker.Stop()
+		draw()
+		for {
+			select {
+			case <-p.stop:
+				_ = bar.Clear()
+				return
+			case <-ticker.C:
+				draw()
+			}
+		}
+	}()
+	return p
+}
+
+// End stops and clears the bar. It does nothing if p is nil.
+func (p *Progress) End() {
+	if p != nil {
+		close(p.stop)
+		<-p.done
+	}
+}

@@ -1,0 +1,14 @@
+//go:build !linux
+
+package app
+
+import (
+	"os"
+	"time"
+)
+
+// awaitReader gives the pipe's reader a moment to exit. On this platform the amount of unread data is not known.
+func awaitReader(f *os.File) error {
+	time.Sleep(10 * time.Millisecond)
+	return ReaderGone(f)
+}

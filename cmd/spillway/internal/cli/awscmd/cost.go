@@ -1,0 +1,185 @@
+package awscmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/cost"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/aws/preset"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+type costFlags struct {
+	size                               units.Size
+	keep, keepConsumed, commitInterval units.Duration
+	stack                              costStackFlags
+	w                                  cost.Workload
+}
+
+// CostCommand returns `spillway cost`.
+func CostCommand(env *app.Env) *cobra.Command {
+	f := costFlags{size: units.NewSize(1000), keep: units.NewDuration(7 * 24 * time.Hour)}
+	c := &cobra.Command{
+		Use:   "cost",
+		Short: "Estimate what a workload costs on AWS",
+		Long: `Estimate what a workload costs on AWS, compared with SQS, SNS, Kinesis and MSK.
+
+The command runs a sample of the workload through the same code that runs on AWS, against in-memory stores
+that count requests, and prices those requests. It needs no server, AWS account or network.
+
+By default it prices the Lambda functions of the standard stack; --preset lean prices the lean one. With
+--server it prices one "serve --aws" process, in which concurrent requests share commits, so the cost per
+message falls as --rate rises. That estimate is for plain requests: without producer IDs, delays or
+piggybacked acks. With --processes, several processes share the requests evenly, and each busy segment has
+an owner that commits for all of them.
+
+Workers are assumed to have fast handlers and the SDKs' default settings: they claim the messages that have
+arrived, up to 1,000, and send acks with the next claim. Lambda bills the time that they wait for messages, so
+set --workers. For slow handlers, set --claim to a worker's concurrency.
+
+With --forwards, each destination has the subscriptions, the workers and its own copy of the messages. The
+estimate is for raw delivery, and for a dispatcher that is woken for each request; a busy one costs less.
+
+The output ends with advice: the monthly cost on the functions, on one process with a commit interval, and
+on other services. The advice always uses the lean preset, except for the settings that you give as flags.`,
+		Example: `  spillway cost --batch 10 --size 1KB
+  spillway cost --preset lean --batch 100 --keep 4d --workers 4
+  spillway cost --preset lean --batch 10 --size 100KB --keep-consumed 1h
+  spillway cost --preset lean --batch 1 --table-capacity 500/600
+  spillway cost --batch 100 --size 4KiB --groups 3 --rate 500 --keep 1d --replays 1
+  spillway cost --batch 1 --size 10MB --recovery-days 1
+  spillway cost --batch 1 --api sqs
+  spillway cost --batch 10 --api sqs --forwards 3
+  spillway cost --batch 1 --rate 1000 --server --commit-interval 100ms
+  spillway cost --batch 1 --size 200 --producers 32 --output json`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if f.w.API == cost.SQS {
+				for _, flag := range []string{"keep", "keep-consumed"} {
+					if c.Flags().Changed(flag) {
+						return exit.Usagef("--%s: cannot be used with --api sqs, because a queue always keeps deleted messages for an hour", flag)
+					}
+				}
+				f.keep.D = cost.QueueKeep
+			}
+			if f.keepConsumed.D > 0 && !c.Flags().Changed("keep") {
+				f.keep.D = 0
+			}
+			for _, flag := range []string{"commit-interval", "processes"} {
+				if !c.Flags().Changed(flag) {
+					continue
+				}
+				if c.Flags().Changed("server") && !f.w.Server {
+					return exit.Usagef("--%s: applies only to a server, so it cannot be used with --server=false", flag)
+				}
+				f.w.Server = true
+			}
+			if f.w.Server && !c.Flags().Changed("producers") {
+				f.w.Producers = 0
+			}
+			if (f.w.Server || f.w.API == cost.SQS) && !c.Flags().Changed("piggyback-acks") {
+				f.w.PiggybackAcks = false
+			}
+			return runCost(c.Context(), env, &f)
+		},
+	}
+	fs := c.Flags()
+	fs.Var(&f.size, "size", "size of each message body")
+	fs.IntVar(&f.w.Batch, "batch", 10, "messages per produce request")
+	fs.IntVar(&f.w.Segments, "segments", 1, "number of segments of the topic")
+	fs.BoolVar(&f.w.Keyed, "keyed", false, "give each message its own key, so that a request writes to many segments")
+	fs.IntVar(&f.w.Groups, "groups", 1, "number of subscriptions; each consumes every message")
+	fs.IntVar(&f.w.Forwards, "forwards", 0, "number of topics that each message is forwarded to; with --api sqs, of queues subscribed to an SNS topic")
+	fs.IntVar(&f.w.Claim, "claim", 0,
+		"messages per claim (default: those that have arrived, up to 1,000; one batch with --server or --api sqs)")
+	fs.IntVar(&f.w.Workers, "workers", 1, "number of worker processes of each subscription; 0 leaves out the cost of waiting")
+	fs.IntVar(&f.w.Producers, "producers", 1,
+		"number of idempotent producers; 0 = requests without a producer ID. With --server it is 0, and no other value is allowed")
+	fs.Float64Var(&f.w.Delayed, "delayed", 0, "`fraction` of messages that are delayed, 0 to 1")
+	fs.Float64Var(&f.w.Rate, "rate", 100, "messages per second")
+	fs.Var(&f.keep, "keep", "retention age of the topic")
+	fs.Var(&f.keepConsumed, "keep-consumed", "keep consumed messages only this long; without --keep, the topic then has no age limit")
+	fs.IntVar(&f.w.Replays, "replays", 0, "how many times each message is read again from the log")
+	fs.BoolVar(&f.w.Compressible, "compressible", false, "bodies are JSON that compresses, not random bytes")
+	fs.StringVar(&f.w.API, "api", cost.Native, "API that clients use: native or sqs (with --keyed, a FIFO queue; with --forwards, SNS)")
+	fs.BoolVar(&f.w.ByReference, "by-reference", false, "upload each body to the bucket; bodies above 1 MiB always are")
+	fs.BoolVar(&f.w.PiggybackAcks, "piggyback-acks", true,
+		"send acknowledgements with the next claim, as the SDKs do; off with --server or --api sqs")
+	fs.BoolVar(&f.w.Server, "server", false, "price one \"serve --aws\" process instead of the Lambda functions")
+	fs.Var(&f.commitInterval, "commit-interval", "the server's --commit-interval; implies --server (default: off)")
+	fs.IntVar(&f.w.Processes, "processes", 0, "number of server processes; implies --server (default: 1)")
+	f.stack.register(fs)
+	fs.Lookup("processes").DefValue = ""
+	fs.Lookup("claim").DefValue = ""
+	return c
+}
+
+func runCost(ctx context.Context, env *app.Env, f *costFlags) error {
+	cfg, err := app.Configure(env.Globals, env.LookupEnv)
+	if err != nil {
+		return err
+	}
+	const limit = min(queue.MaxUploadBytes, math.MaxInt)
+	if f.size.Bytes < 1 || f.size.Bytes > limit {
+		return exit.Usagef("--size: must be 1 to %d bytes, not %d", limit, f.size.Bytes)
+	}
+	if err := f.stack.validate(); err != nil {
+		return err
+	}
+	w := f.stack.apply(f.w, f.stack.preset)
+	w.Size, w.Keep, w.Consumed, w.CommitInterval = int(f.size.Bytes), f.keep.D, f.keepConsumed.D, f.commitInterval.D
+	if err := w.Check(); err != nil {
+		return exit.Usagef("%w", err)
+	}
+	if w.Keep == 0 && w.Consumed == 0 {
+		env.Notify("--keep 0 excludes storage costs; for a topic that keeps messages forever, specify the period to price, as in --keep 365d")
+	}
+	if n := w.ScaledSegments(); w.Server && n > w.Segments {
+		env.Notify("at this rate, automatic scaling splits the topic into at least %d segments, each with its own commits; "+
+			"this estimate is for --segments %d", n, w.Segments)
+	}
+	result, text, err := estimateCost(ctx, w, &f.stack)
+	if errors.Is(err, cost.ErrCapacity) {
+		return exit.Usagef("--table-capacity: %w", err)
+	} else if err != nil {
+		return err
+	}
+	return cfg.PrintResult(env.Stdout, result, func() string { return text })
+}
+
+// estimateCost returns the bill for w and the advice for the same load on the lean stack, as a value for JSON output and as text.
+func estimateCost(ctx context.Context, w cost.Workload, stack *costStackFlags) (result any, text string, _ error) {
+	var estimator cost.Estimator
+	var advice *cost.Advice
+	var advising errgroup.Group
+	advised := stack.apply(w, preset.Lean)
+	if w.Server && !stack.fs.Changed("piggyback-acks") {
+		advised.PiggybackAcks = w.API != cost.SQS // only the server's estimate needs separate acks
+	}
+	advising.Go(func() (err error) {
+		advice, err = estimator.Advise(ctx, advised)
+		return err
+	})
+	if w.Server {
+		bill, err := estimator.OfServer(ctx, w)
+		if err := cmp.Or(err, advising.Wait()); err != nil {
+			return nil, "", err
+		}
+		bill.Advice = advice
+		return bill, serverBillText(bill) + adviceText(advice, stack.leanDeployCommand()), nil
+	}
+	bill, err := estimator.Of(ctx, w)
+	if err := cmp.Or(err, advising.Wait()); err != nil {
+		return nil, "", err
+	}
+	bill.Advice = advice
+	return bill, billText(bill) + adviceText(advice, stack.leanDeployCommand()), nil
+}

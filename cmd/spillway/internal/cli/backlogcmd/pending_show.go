@@ -1,0 +1,60 @@
+package backlogcmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/lib/sqsid"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func pendingShow(env *app.Env) *cobra.Command {
+	c := env.APICommand("show TOPIC SUBSCRIPTION ID", "Show where one message stands in a subscription",
+		func(ctx context.Context, s *app.Connection, args []string) error {
+			if sqsid.Resembles(args[2]) {
+				return exit.Usagef("%q looks like an SQS MessageId, but this command needs Spillway's ID; find that by the body: "+
+					"spillway peek %s --text TEXT; or, if the message failed: spillway dead-letters DEAD_LETTER_QUEUE --search %s", args[2], args[0], args[2])
+			}
+			id, err := queue.ParseMessageID(args[2])
+			if err != nil {
+				return exit.Usagef("%q is not a message ID, as printed by spillway peek", args[2])
+			}
+			status, err := s.Client.GetMessageStatus(ctx, args[0], args[1], id)
+			if err != nil {
+				return err
+			}
+			text := describeMessageState(status)
+			if status.Consumer != "" {
+				text += "; claimed by " + status.Consumer
+			}
+			if status.Reason != "" {
+				text += "; last failure: " + status.Reason
+			}
+			return s.PrintLine(status, "%s is %s", id, render.Printable(text))
+		})
+	c.Long = c.Short + ".\n\nA message is ready, in flight, waiting for a retry, finished, filtered out, or no longer stored."
+	c.Example = "  spillway pending show orders billing 0123456789abcdef-7"
+	return c
+}
+
+func describeMessageState(m *wire.MessageStatus) string {
+	switch m.State {
+	case wire.PendingInFlight:
+		return fmt.Sprintf("in flight until %s, in attempt %d", m.ClaimExpiresAt, m.Attempts)
+	case wire.PendingWaiting:
+		return fmt.Sprintf("waiting for a retry: attempt %d is due at %s", m.Attempts+1, m.NextAttemptAt)
+	case wire.MessageFinished:
+		return "finished: it was acknowledged, skipped or dead-lettered, or precedes the subscription's start"
+	case wire.MessageFiltered:
+		return "filtered out: this subscription does not receive it"
+	case wire.MessageNotStored:
+		return "no longer stored, or belongs to another topic"
+	}
+	return m.State
+}

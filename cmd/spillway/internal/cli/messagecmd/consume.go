@@ -1,0 +1,484 @@
+package messagecmd
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"os/exec"
+	"os/signal"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/digest"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	defaultBatch = 1000
+	// onceWait is the long-poll time without --follow. It is just long enough for a message that is being produced.
+	onceWait = 500 * time.Millisecond
+	// defaultRetryDelay gives a transient failure of an --exec command time to clear.
+	defaultRetryDelay = 5 * time.Second
+)
+
+type consumeFlags struct {
+	output, exec, start, name         string
+	create, follow, noAck             bool
+	checksum, quiet                   bool
+	workers, batch                    int
+	weights                           []int
+	max                               uint64
+	visibility, retryDelay, waitFirst units.Duration
+}
+
+// ConsumeCommand returns `spillway consume`.
+func ConsumeCommand(env *app.Env) *cobra.Command {
+	f := consumeFlags{retryDelay: units.NewDuration(defaultRetryDelay), waitFirst: units.NewDuration(onceWait)}
+	c := &cobra.Command{
+		Use:   "consume TOPIC SUBSCRIPTION [TOPIC SUBSCRIPTION]...",
+		Short: "Consume messages: print them or run a command for each",
+		Long: `Claim messages from a subscription, print them or run a command for each, and acknowledge them.
+
+The command stops when there are no more messages, or after exactly --max messages. With --follow it waits for
+new messages until it reaches the end of a sealed topic. Without --follow each message is attempted once, and
+failed messages are left for the next run, as are those that a rate limit delays for longer than --wait.
+
+Several subscriptions share the workers, in strict priority from first to last, or in proportion to --weights.
+JSON and table output then include each message's topic and subscription.
+
+--exec runs a shell command for each message, with the body on standard input and these environment
+variables: SPILLWAY_TOPIC, _SUBSCRIPTION, _ID, _KEY, _ATTEMPT, _CREATED_AT, _SIZE, _HEADERS (JSON) and
+SPILLWAY_HEADER_NAME for each header. TRACEPARENT and TRACESTATE hold the message's trace context, if it has one.
+Exit code 0 acknowledges the message. Any other exit code releases it, with the last line of standard error as
+the reason, ignoring stack traces. Ctrl-C, SIGTERM and SIGHUP let running commands finish.
+
+Output formats:
+  raw     each body, followed by a newline
+  json    one JSON object per line
+  table   one row per message, shortened to fit a terminal`,
+		Example: `  spillway consume orders billing --create
+  spillway consume orders billing --follow --output json | jq .body
+  spillway consume orders billing --follow --workers 4 --exec './charge --id "$SPILLWAY_ID"'
+  spillway consume urgent billing orders billing --follow --weights 3,1 --exec ./charge`,
+		RunE: func(c *cobra.Command, args []string) error { return runConsume(c.Context(), env, args, f) },
+	}
+	fs := c.Flags()
+	fs.StringVarP(&f.output, "output", "o", app.OutputRaw, "`format` of messages: raw, json or table")
+	fs.BoolVar(&f.create, "create", false, "create the subscription if it does not exist")
+	fs.StringVar(&f.start, "start", client.Earliest, "with --create, where to start: earliest, latest, a time or how long ago")
+	fs.BoolVarP(&f.follow, "follow", "f", false, "keep waiting for new messages, also through server outages, until interrupted")
+	fs.StringVar(&f.name, "name", "", "`name` of this consumer in the subscription's status (default HOST:PID)")
+	fs.IntVar(&f.workers, "workers", 1, "number of parallel workers")
+	fs.IntSliceVar(&f.weights, "weights", nil, "each subscription's share of messages, as a `list` such as 3,1 (default: strict priority)")
+	fs.IntVar(&f.batch, "batch", 0, "maximum number of messages per claim; slow --exec commands get smaller claims (default 1000)")
+	fs.Uint64Var(&f.max, "max", 0, "stop after exactly this many messages; 0 = no limit")
+	fs.StringVar(&f.exec, "exec", "", "shell `command` to run for each message")
+	fs.BoolVar(&f.noAck, "no-ack", false, "do not acknowledge; messages are delivered again when their claims expire")
+	fs.BoolVar(&f.checksum, "checksum", false, "print a checksum of all bodies, independent of their order")
+	fs.BoolVarP(&f.quiet, "quiet", "q", false, "do not print a summary")
+	fs.Var(&f.visibility, "visibility-timeout",
+		"how long claimed messages are hidden from other consumers (default: the subscription's setting)")
+	fs.Var(&f.retryDelay, "retry-delay", "delay before a message whose command failed is delivered again")
+	fs.Var(&f.waitFirst, "wait", "without --follow, how long to wait for a message")
+	app.OnlyWith(c, "create", "start")
+	app.OnlyWith(c, "exec", "retry-delay")
+	app.NotWith(c, "exec", "output")
+	app.NotWith(c, "follow", "wait")
+	return withSourceArgs(env, c)
+}
+
+func (f *consumeFlags) check() error {
+	f.batch = cmp.Or(f.batch, defaultBatch)
+	switch {
+	case f.output != app.OutputRaw && f.output != app.OutputJSON && f.output != app.OutputTable:
+		return exit.Usagef("--output: %q is not one of raw, json, table", f.output)
+	case f.name != queue.SanitizeConsumerName(f.name):
+		return exit.Usagef("--name: must be at most %d printable ASCII characters without spaces", queue.MaxConsumerNameBytes)
+	case f.noAck && f.exec != "":
+		return exit.Usagef("--no-ack cannot be used with --exec: the command's exit code decides whether a message is acknowledged")
+	case f.waitFirst.D > queue.MaxWait:
+		return exit.Usagef("--wait: must be at most %v", queue.MaxWait)
+	case f.retryDelay.D > queue.MaxVisibilityTimeout:
+		return exit.Usagef("--retry-delay: must be at most %v", queue.MaxVisibilityTimeout)
+	}
+	return cmp.Or(app.CheckRange("--workers", f.workers, 1, 1000), app.CheckRange("--batch", f.batch, 1, queue.MaxClaimMessages))
+}
+
+// prefetch returns the value of client.ConsumerOptions.Prefetch.
+func (f *consumeFlags) prefetch() int {
+	switch {
+	case f.batch == 1:
+		return -1 // no message waits, so a kill affects only those that have started
+	case f.exec != "":
+		return 0 // follows the duration of the commands
+	default:
+		// An adaptive consumer would release messages while a reader such as a pager pauses, and so reorder the output.
+		return min(f.workers*(f.batch-1), queue.MaxMaxInFlight)
+	}
+}
+
+func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags) error {
+	if err := f.check(); err != nil {
+		return err
+	}
+	sources, err := consumeSources(env, args, f.weights)
+	if err != nil {
+		return err
+	}
+	s, err := env.ConnectAs(ctx, f.name)
+	if err != nil {
+		return err
+	}
+	defer s.Client.Close()
+	ctx, end := env.CancelOnReaderExit(ctx)
+	defer end()
+	for _, source := range sources {
+		if err := ensureSubscription(ctx, env, s, source.Topic, source.Subscription, f); err != nil {
+			if len(sources) > 1 {
+				err = &client.SourceError{Topic: source.Topic, Subscription: source.Subscription, Err: err}
+			}
+			return err
+		}
+	}
+	o := client.ConsumerOptions{
+		Parallelism: f.workers, Claims: f.workers, MaxMessages: f.batch, Prefetch: f.prefetch(),
+		Wait: f.waitFirst.D, VisibilityTimeout: f.visibility.D, FetchBelow: queue.MaxInlineMessageBytes,
+		// Wait for running commands to finish, unless a second signal arrives.
+		DrainTimeout: queue.MaxVisibilityTimeout,
+		Limit:        int64(min(f.max, math.MaxInt64)),
+		NoAck:        f.noAck, StopWhenEmpty: !f.follow, TryOnce: !f.follow, OutageTimeout: s.Timeout,
+		NoDefaultBackoff: true, // --retry-delay sets the delay
+	}
+	switch {
+	case f.follow:
+		o.Wait, o.OutageTimeout = 0, 0 // the SDK chooses the wait, and follows the deployment's poll pause
+	case o.Wait == 0:
+		o.Wait = -1 // the SDK's value for "do not wait"
+	}
+	stats := &consumeStats{retryDelay: f.retryDelay.D, checksum: f.checksum, start: time.Now(), report: env.Reporter("message", s.Endpoint)}
+	stats.showSource = len(sources) > 1
+	// Catch SIGPIPE, so that a reader that exits early, such as `head`, causes a write error before the ack instead of
+	// killing the process with open claims. Ignoring the signal would not do: child commands would inherit that.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	if f.exec != "" {
+		c := &command.Command{
+			Shell: app.Shell(), Line: f.exec, Environ: os.Environ(), Stdout: env.Stdout, Stderr: terminal.Unfiltered(env.Stderr),
+		}
+		terminate := c.Terminate
+		env.BeforeExit.Store(&terminate)
+		stats.handle = func(ctx context.Context, m *client.Received, body io.Reader) error {
+			err := c.Handle(ctx, m, body)
+			if gone := app.ReaderGone(env.Stdout); err != nil && gone != nil {
+				return client.Stop(gone) // the command failed because of the closed output
+			}
+			if exited := (*exec.ExitError)(nil); errors.As(err, &exited) {
+				// A Go type does not belong in the reason of a command's failure.
+				return &queue.StackTraceError{Err: errors.New(err.Error()), StackTrace: queue.StackTraceOf(err)}
+			}
+			return err
+		}
+	} else {
+		out := app.NewStdoutWriter(env.Stdout)
+		p := &printer{out: out, w: bufio.NewWriterSize(out, 64<<10), format: f.output, showSource: stats.showSource}
+		stats.handle, o.BeforeAck = p.handle, p.flush
+	}
+	o.OnResult, o.OnError = stats.onResult, stats.onError
+	consumer, err := newConsumer(s.Client, sources, o)
+	if err != nil {
+		return err
+	}
+	if err = consumer.Run(ctx, stats.message); err == nil && ctx.Err() == nil && !f.follow && (f.max == 0 || stats.done.Load() < f.max) {
+		stats.unreadable, err = countUnreadable(ctx, env, s, sources)
+	}
+	if errors.Is(err, client.ErrEndOfTopic) {
+		err = nil
+		if !f.quiet {
+			for _, source := range sources {
+				env.Notify("topic %s is sealed, and all of it was consumed", source.Topic)
+			}
+		}
+	}
+	return finishConsume(ctx, env, stats, err, f)
+}
+
+// countUnreadable returns the number of messages that claims skip because their data cannot be read. Without it, a run
+// would appear to have consumed everything. It returns client.ErrEndOfTopic if every subscription has reached the end of
+// a sealed topic.
+func countUnreadable(ctx context.Context, env *app.Env, s *app.Connection, sources []client.Source) (n uint64, err error) {
+	ended := 0
+	for _, source := range sources {
+		err = env.RetryUnavailable(ctx, s, false, func() error {
+			return s.WithTimeout(ctx, func(ctx context.Context) error {
+				sub, err := s.Client.GetSubscription(ctx, source.Topic, source.Subscription)
+				switch {
+				case err != nil || sub.Status == nil:
+				case sub.Status.End:
+					ended++
+				default:
+					n += sub.Status.Unreadable
+				}
+				return err
+			})
+		})
+		if err != nil {
+			return n, err
+		}
+	}
+	if ended == len(sources) {
+		return 0, client.ErrEndOfTopic
+	}
+	return n, nil
+}
+
+// ensureSubscription verifies that the subscription exists, or creates it if --create is set.
+func ensureSubscription(ctx context.Context, env *app.Env, s *app.Connection, topic, subscription string, f consumeFlags) error {
+	position, err := env.ParsePosition("--start", f.start)
+	if err != nil {
+		return err
+	}
+	return env.RetryUnavailable(ctx, s, f.follow, func() error {
+		return s.WithTimeout(ctx, func(ctx context.Context) (err error) {
+			if _, err = s.Client.GetSubscription(ctx, topic, subscription); !f.create || !errors.Is(err, client.ErrSubscriptionNotFound) {
+				return err
+			}
+			_, err = s.Client.CreateSubscription(ctx, topic, subscription, client.SubscriptionConfig{Start: &position})
+			if errors.Is(err, client.ErrSubscriptionExists) { // keep the existing subscription, whatever its config
+				return nil
+			}
+			if err == nil && !f.quiet {
+				env.Notify("created %s", render.Subject(topic, subscription))
+			}
+			return err
+		})
+	})
+}
+
+// finishConsume prints the summary and returns the command's result. err is the error that ended the run early, if any.
+func finishConsume(ctx context.Context, env *app.Env, stats *consumeStats, err error, f consumeFlags) error {
+	done, failed, sum := stats.done.Load(), stats.failed(), stats.sum.Sum()
+	stats.report.End()
+	gone := errors.Is(cmp.Or(err, context.Cause(ctx)), app.ErrReaderGone)
+	if err != nil && done+failed == 0 && !gone {
+		return err
+	}
+	if !f.quiet {
+		elapsed := time.Duration(stats.elapsed.Load())
+		_, _ = fmt.Fprintf(env.Stderr, "consumed %s, %s in %s\n", render.MessagesText(done, failed, elapsed),
+			units.FormatBytes(float64(stats.bytes.Load())), elapsed.Round(time.Millisecond))
+	}
+	if n := stats.expired.Load(); n > 0 && !f.quiet {
+		env.Notify("skipped %s that expired while waiting for a worker", render.MessageCount(n))
+	}
+	if f.checksum {
+		_, _ = fmt.Fprintf(env.Stderr, "checksum %s of %s\n", sum.String(), render.MessageCount(sum.Count))
+	}
+	switch {
+	case gone:
+		return app.ErrReaderGone
+	case err != nil:
+		return err
+	case failed+stats.unreadable > 0:
+		if stats.unreadable > 0 {
+			_, _ = fmt.Fprintf(env.Stderr, "spillway: %s cannot be read%s\n", render.MessageCount(stats.unreadable), render.UnreadableHint)
+		}
+		return &exit.PartialError{Failed: failed + stats.unreadable, Total: done + failed + stats.unreadable, What: "consumed"}
+	}
+	return context.Cause(ctx)
+}
+
+// consumeStats passes message bodies to a handler and counts the results.
+type consumeStats struct {
+	handle     func(context.Context, *client.Received, io.Reader) error
+	retryDelay time.Duration // for messages whose handler fails
+	checksum   bool
+	showSource bool // there are several subscriptions
+	report     *app.Reporter
+
+	start       time.Time
+	elapsed     atomic.Int64 // nanoseconds until the last message was settled, excluding the final wait
+	done, bytes atomic.Uint64
+	expired     atomic.Uint64 // messages whose time to live ended while they waited
+	sum         digest.Shared // checksum of the messages that are done
+	handled     sync.Map      // *client.Received to digest.Sum, until the message is acknowledged
+	unreadable  uint64        // unreadable messages that remained when the run ended
+
+	mu sync.Mutex // guards the fields below
+	// failing holds the messages whose last delivery failed. evicted counts those that were evicted from it.
+	failing map[deliveryKey]struct{}
+	evicted uint64
+}
+
+// message is the client.Handler of the run.
+func (s *consumeStats) message(ctx context.Context, m *client.Received) error {
+	body, err := m.Open(ctx)
+	if err != nil {
+		return client.RetryAfter(s.retryDelay, fmt.Errorf("fetch the body: %w", err))
+	}
+	defer body.Close() //nolint:errcheck // it was only read
+	read := io.Reader(body)
+	var sum *digest.Body
+	if s.checksum {
+		sum = digest.NewBody()
+		read = io.TeeReader(body, sum)
+	}
+	err = s.handle(ctx, m, read)
+	if err == nil && s.checksum {
+		// The handler may not have read to the end, but the checksum covers the whole body.
+		if _, err = io.Copy(io.Discard, read); err == nil {
+			s.handled.Store(m, sum.Sum())
+		}
+	}
+	if err != nil {
+		return client.RetryAfter(s.retryDelay, err)
+	}
+	return nil
+}
+
+// onResult counts a message that was acknowledged or has failed.
+func (s *consumeStats) onResult(m *client.Received, err error) {
+	s.elapsed.Store(int64(time.Since(s.start)))
+	sum, summed := s.handled.LoadAndDelete(m)
+	if err != nil {
+		s.fail(m)
+		var retry *client.RetryError
+		switch {
+		case errors.Is(err, client.ErrClaimLost):
+			err = errClaimLost
+		case errors.As(err, &retry):
+			err = retry.Err
+		}
+		name := m.ID.String()
+		if s.showSource {
+			name += " of " + sourceName(m)
+		}
+		s.report.Failed(name, err)
+		return
+	}
+	s.done.Add(1)
+	s.mu.Lock()
+	delete(s.failing, deliveryKeyOf(m))
+	s.mu.Unlock()
+	s.report.Recovered()
+	s.bytes.Add(uint64(m.Size))
+	if summed {
+		s.sum.Merge(sum.(digest.Sum)) //nolint:forcetypeassert // the map holds nothing else
+	}
+}
+
+// maxFailing limits the size of consumeStats.failing, and so the memory of a command that runs for months.
+const maxFailing = 100_000
+
+func (s *consumeStats) fail(m *client.Received) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.failing) == maxFailing {
+		s.evicted += maxFailing
+		s.failing = nil
+	}
+	if s.failing == nil {
+		s.failing = make(map[deliveryKey]struct{})
+	}
+	s.failing[deliveryKeyOf(m)] = struct{}{}
+}
+
+// failed returns the number of messages that were delivered but never succeeded.
+func (s *consumeStats) failed() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.evicted + uint64(len(s.failing))
+}
+
+var errClaimLost = errors.New("its claim ended before it was acknowledged, so it will be delivered again")
+
+// onError reports failed requests that the consumer retries, and counts expired messages.
+func (s *consumeStats) onError(err error) {
+	var messageErr *client.MessageError
+	if errors.Is(err, client.ErrExpired) {
+		s.expired.Add(1)
+	} else if !errors.As(err, &messageErr) { // onResult reports those
+		s.report.Unavailable(err)
+	}
+}
+
+// printer writes messages to standard output. It is safe for concurrent use.
+type printer struct {
+	mu            sync.Mutex // guards w and headerPrinted
+	out           *app.StdoutWriter
+	w             *bufio.Writer // writes to out
+	headerPrinted bool
+	format        string
+	showSource    bool // there are several subscriptions
+}
+
+func (p *printer) handle(_ context.Context, m *client.Received, body io.Reader) error {
+	if p.format == app.OutputRaw {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		_, err := io.Copy(p.w, body)
+		_ = p.w.WriteByte('\n')
+		return p.ignoreWriteError(err)
+	}
+	text, err := io.ReadAll(body)
+	if err != nil {
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.format == app.OutputJSON {
+		line := input.NewMessage(m, text, time.Now())
+		if p.showSource {
+			line.Topic, line.Subscription = m.Topic, m.Subscription
+		}
+		return p.ignoreWriteError(app.WriteLine(p.w, line))
+	}
+	if !p.headerPrinted {
+		p.headerPrinted = true
+		p.writeSourceCell("SUBSCRIPTION")
+		_, _ = fmt.Fprintf(p.w, "%-22s %-20s %7s %-24s %9s %s\n", "ID", "KEY", "ATTEMPT", "CREATED", "SIZE", "BODY")
+	}
+	p.writeSourceCell(sourceName(m))
+	_, err = fmt.Fprintf(p.w, "%-22s %-20s %7d %-24s %9d %s\n", render.IDOf(m), render.Shorten(render.Cell(string(m.Key)), 20), m.Attempt,
+		render.TimeOf(m.Created), len(text), render.BodyCell(text))
+	return p.ignoreWriteError(err)
+}
+
+func (p *printer) writeSourceCell(text string) {
+	if p.showSource {
+		_, _ = fmt.Fprintf(p.w, "%-24s ", text)
+	}
+}
+
+// ignoreWriteError returns err unless it is a write error. The bufio.Writer remembers write errors, and flush returns
+// them for all affected messages.
+func (p *printer) ignoreWriteError(err error) error {
+	if _, broken := p.w.Write(nil); broken != nil {
+		return nil //nolint:nilerr // see above
+	}
+	return err
+}
+
+func (p *printer) flush() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := p.w.Flush(); err != nil {
+		return err
+	}
+	return p.out.Flush()
+}

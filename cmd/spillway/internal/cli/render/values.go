@@ -1,0 +1,123 @@
+package render
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// UpTo formats an upper bound, as in "up to 3 messages" or "no messages".
+func UpTo(n uint64, what string) string {
+	if n == 0 {
+		return "no " + what + "s"
+	}
+	return "up to " + Plural(n, what)
+}
+
+// ValueOf returns the value of an optional setting, or the zero value.
+func ValueOf[T any](p *T) (v T) {
+	if p != nil {
+		v = *p
+	}
+	return v
+}
+
+// Seconds formats an optional number of seconds. It returns "" for nil and 0, which a table shows as "-".
+func Seconds(s *float64) string {
+	if s == nil || *s == 0 {
+		return ""
+	}
+	if *s > units.MaxShownSeconds {
+		return strconv.FormatFloat(*s, 'f', -1, 64) + "s"
+	}
+	return time.Duration(*s * float64(time.Second)).String()
+}
+
+// Optional formats *v. It returns "" for nil, which a table shows as "-".
+func Optional[T any](v *T) string {
+	if v == nil {
+		return ""
+	}
+	return fmt.Sprint(*v)
+}
+
+// MessageCount formats a number of messages, as in "1,200 messages".
+func MessageCount(n uint64) string { return Plural(n, "message") }
+
+// Plural formats a count with its noun, as in "1 topic" or "1,200 topics".
+func Plural(n uint64, what string) string {
+	if n != 1 {
+		what += "s"
+	}
+	return units.Group(n) + " " + what
+}
+
+// Subject describes the topic or subscription that the arguments TOPIC [SUBSCRIPTION] name.
+func Subject(args ...string) string {
+	if len(args) == 1 {
+		return "topic " + args[0]
+	}
+	return "subscription " + args[1] + " of topic " + args[0]
+}
+
+// TimeAndAge formats a time together with its distance from now. It returns "" for the zero time.
+func TimeAndAge(t wire.Time) string {
+	if t == 0 {
+		return ""
+	}
+	return t.String() + " (" + RelativeTime(time.Since(t.Millis().Time())) + ")"
+}
+
+// RelativeTime formats a time relative to now, as in "3 days ago" or "in 5m0s".
+func RelativeTime(ago time.Duration) string {
+	const day = 24 * time.Hour
+	text := func(d time.Duration) string {
+		if d >= 2*day {
+			return fmt.Sprintf("%d days", d/day)
+		}
+		return d.Round(time.Second).String()
+	}
+	if ago < 0 {
+		return "in " + text(-ago)
+	}
+	return text(ago) + " ago"
+}
+
+// Rate formats n per d as a rate per second.
+func Rate(n uint64, d time.Duration) string {
+	if d <= 0 {
+		return "0"
+	}
+	return units.FormatCount(float64(n) / d.Seconds())
+}
+
+// MessagesText formats the progress of a transfer that has run for d.
+func MessagesText(sent, failed uint64, d time.Duration) string {
+	s := fmt.Sprintf("%s, %s/s", MessageCount(sent), Rate(sent, d))
+	if failed > 0 {
+		s += fmt.Sprintf(", %s failed", units.Group(failed))
+	}
+	return s
+}
+
+// JoinIDs returns ids separated by commas.
+func JoinIDs(ids []queue.SegmentID) string {
+	texts := make([]string, len(ids))
+	for i, id := range ids {
+		texts[i] = string(id)
+	}
+	return strings.Join(texts, ",")
+}
+
+// WholeSeconds formats an optional age in seconds without its fraction.
+func WholeSeconds(age *float64) string {
+	if age == nil {
+		return ""
+	}
+	return (time.Duration(min(*age, units.MaxShownSeconds)) * time.Second).String()
+}

@@ -1,0 +1,138 @@
+package servercmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/server/dryrun"
+	"github.com/spillway-mq/spillway/internal/server/fleet"
+	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/local"
+)
+
+type formatLevelFlags struct {
+	storage storageFlags
+	target  ServerOptions
+	// raise is 0 if the command only shows the level.
+	raise int
+	yes   bool
+}
+
+// formatLevelResult is the JSON output of `spillway format-level`.
+type formatLevelResult struct {
+	Storage   string             `json:"storage"`
+	Level     record.FormatLevel `json:"level"`
+	Supported record.FormatLevel `json:"supported"`
+}
+
+// FormatLevelCommand returns `spillway format-level`.
+func FormatLevelCommand(env *app.Env, readRecords ReadRecordsFunc) *cobra.Command {
+	var f formatLevelFlags
+	c := &cobra.Command{
+		Use:   "format-level",
+		Short: "Show or raise the level of the formats that servers may store",
+		Long: `Show the format level of the stored data, and the highest level that this version supports. Servers write only
+the formats that the level allows, so that the previous version can run beside them during an upgrade.
+New storage starts at the highest level. Segment ownership and the list of servers need level 3.
+Parts of the diagnosis need level 4, and the names of consumers and stack traces need level 5.
+Rate limits and outboxes need level 6. Below level 7, readers can skip messages after a failover of PostgreSQL to an
+asynchronous standby, and a topic with more than 80 subscriptions keeps its consumed messages.
+
+A server raises its data folder by itself when it starts. On PostgreSQL and AWS, use --raise when every server and
+function supports the new level and you will not roll back, because the level cannot be lowered. The command refuses
+while an older server is registered. It cannot see stopped servers or Lambda functions, or any server below level 3.
+From level 7, older versions refuse a PostgreSQL database.
+
+The command opens the storage directly. To raise the level of a data folder, stop its server first. Servers on
+PostgreSQL or AWS can keep running.`,
+		Example: `  spillway format-level --data /var/lib/spillway
+  spillway format-level --postgres postgres://spillway@db.internal/spillway --raise 7`,
+		RunE: func(c *cobra.Command, _ []string) (err error) {
+			if c.Flags().Changed("endpoint") {
+				return exit.Usagef("--endpoint: this command opens the storage directly; use --data, --postgres or --aws")
+			}
+			if c.Flags().Changed("raise") {
+				if err := app.CheckRange("--raise", f.raise, int(record.FormatBase), int(record.FormatLatest)); err != nil {
+					return err
+				}
+			}
+			if f.target.Shared, err = sharedStorage(env, c, &f.storage); err != nil {
+				return err
+			}
+			namedFolder(env, c, &f.target.Dir)
+			return formatLevel(c.Context(), env, readRecords, &f)
+		},
+	}
+	fs := c.Flags()
+	fs.StringVar(&f.target.Dir, "data", "./spillway-data", "data `folder` (or "+app.EnvData+")")
+	fs.IntVar(&f.raise, "raise", 0, "raise the format level to this `level`")
+	fs.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
+	f.storage.registerPostgres(fs)
+	f.storage.registerAWS(fs, "use a DynamoDB table and an S3 bucket instead of a folder")
+	return c
+}
+
+func formatLevel(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc, f *formatLevelFlags) error {
+	c, err := app.Configure(env.Globals, env.LookupEnv)
+	if err != nil {
+		return err
+	}
+	out := formatLevelResult{Storage: f.target.where(), Supported: record.FormatLatest}
+	err = readRecords(ctx, f.target, func(records dryrun.Records) (err error) {
+		out.Level, err = record.ReadFormatLevel(ctx, overlaymeta.New(records))
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if f.raise != 0 {
+		if err := raiseFormatLevel(ctx, env, f, out.Level); err != nil {
+			return err
+		}
+		out.Level = record.FormatLevel(f.raise)
+	}
+	return c.PrintResult(env.Stdout, out, func() string {
+		return fmt.Sprintf("%s has format level %d; this version supports up to level %d\n", out.Storage, out.Level, out.Supported)
+	})
+}
+
+func raiseFormatLevel(ctx context.Context, env *app.Env, f *formatLevelFlags, current record.FormatLevel) error {
+	level := record.FormatLevel(f.raise)
+	if level < current {
+		return exit.Usagef("--raise: the format level is already %d, and cannot be lowered", current)
+	}
+	if level > current && f.target.Shared != nil {
+		env.NotifyAll(undetectedPrograms(f.target.Shared, current, level))
+	}
+	if level > current && !f.yes {
+		effect := fmt.Sprintf("permanently raise the format level of %s from %d to %d, which breaks servers that do not support that level",
+			f.target.where(), current, level)
+		if err := env.Confirm(ctx, effect); err != nil {
+			return err
+		}
+	}
+	if f.target.Shared == nil {
+		return local.RaiseFormatLevel(ctx, f.target.Dir, f.raise)
+	}
+	return fleet.RaiseFormatLevel(ctx, *f.target.Shared, level)
+}
+
+// undetectedPrograms says which older programs the list of servers can miss, and what a raise does to them.
+func undetectedPrograms(storage *fleet.Storage, current, level record.FormatLevel) []string {
+	lines := []string{"this command cannot see servers that are stopped, starting or cut off from the storage"}
+	if current < record.FormatOwnership {
+		lines[0] = fmt.Sprintf("this command cannot see any server, because no server registers below level %d", record.FormatOwnership)
+	}
+	switch {
+	case storage.Postgres == "":
+		return append(lines, "it cannot see Lambda functions either; older servers and functions will fail on the records that they cannot read")
+	case level < record.FormatFailover:
+		return append(lines, "servers that do not support the level will fail on the records that they cannot read")
+	}
+	return append(lines, "after the raise, older servers refuse to start, and those that still run stop serving")
+}

@@ -1,0 +1,362 @@
+package servercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/console"
+	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/server/fleet"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/pkg/local"
+)
+
+// ServerOptions configure a server. It stores its data in Shared if that is set, and otherwise in Dir.
+type ServerOptions struct {
+	local.Options
+	Shared *fleet.Storage
+	// AdvertiseURL and NoOwnership apply only with Shared; see server.Config.
+	AdvertiseURL string
+	NoOwnership  bool
+	// Outboxes are drained on any kind of storage.
+	Outboxes OutboxOptions
+}
+
+// Config returns the settings that do not select the storage.
+func (o *ServerOptions) Config() server.Config {
+	config := o.Options.Config()
+	config.AdvertiseURL, config.NoOwnership = o.AdvertiseURL, o.NoOwnership
+	return config
+}
+
+func (o *ServerOptions) usesPostgres() bool { return o.Shared != nil && o.Shared.Postgres != "" }
+
+// Server is a running server.
+type Server interface {
+	URL() string
+	Close(context.Context) error
+	Meter() meter.Snapshot
+	// Done is closed when the server has stopped by itself. Err then returns the reason.
+	Done() <-chan struct{}
+	Err() error
+	// See server.Server for Reload and Records.
+	Reload(server.Access, server.Reviewer, server.Guard) error
+	Records() meta.Store
+}
+
+// StartFunc starts a server.
+type StartFunc func(context.Context, ServerOptions) (Server, error)
+
+const (
+	// ServeName is the name of the serve command.
+	ServeName = "serve"
+	// drainTimeout is how long in-flight requests may take after the server stops listening. It allows for the slowest
+	// request, a large body on a slow connection.
+	drainTimeout = 25 * time.Second
+	// SharedDrainDelay is the default of --drain-delay for a server that is probably behind a load balancer. It covers
+	// two health checks of one that checks every two seconds, plus one second.
+	SharedDrainDelay = 5 * time.Second
+)
+
+type serveFlags struct {
+	listen, data, addressFile, logFormat, logLevel string
+	storage                                        storageFlags
+	awsAccount                                     string
+	insecure, check, sqsNoCooldown, console        bool
+	origins, hosts                                 []string
+	producerLinger                                 units.Duration
+	drainDelay, commitInterval                     units.Duration
+	retention, maxBacklog                          string
+	diskReserve                                    units.Size
+	advertiseURL                                   string
+	ownership                                      bool
+	config, awsKeys                                string
+	tls                                            server.TLS
+	targets                                        targetFlags
+	outboxes                                       OutboxOptions
+	// sections are the sections of the configuration file.
+	sections map[string][]setting.Entry
+	// overriding is the variable that overrides the file's token-file, if any.
+	overriding string
+	// storageNamed reports whether a flag or a variable, and not only the file, selects the storage.
+	storageNamed bool
+}
+
+const serveHelp = `Run a server that stores its data in a local folder, in PostgreSQL (--postgres) or on AWS (--aws). With
+PostgreSQL or AWS the process is stateless, and any number of processes can serve the same data behind a load
+balancer that checks /readyz. The processes pass the work of each busy segment, including message bodies, to the
+one that owns it, which they reach at its --advertise-url.
+
+With --postgres the server creates its tables in the schema "spillway", or in the one that --postgres-schema or
+the URL's search_path selects. Message bodies are stored there too, unless --bucket names a bucket in S3 or a
+compatible store; the first start fixes this choice. If the database is not reachable, the server waits up to a
+minute for it. Other users of a machine can see a command line, so pass the password with
+--postgres-password-file or in SPILLWAY_POSTGRES.
+
+With --aws the server uses a DynamoDB table and an S3 bucket. AWS charges for each store request; with
+--commit-interval, more concurrent requests share one ("spillway cost --server" estimates the saving). The
+credentials and region of a table or bucket come from the usual AWS sources (AWS_ACCESS_KEY_ID, AWS_PROFILE,
+AWS_REGION, a role; AWS_ENDPOINT_URL for an emulator).
+
+By default the server listens on the loopback interface. An address that other machines can reach requires a
+bearer token (--token-file or SPILLWAY_TOKEN), or --insecure to confirm that a firewall or proxy restricts
+access. SQS clients authenticate with the keys in --aws-keys; if there are neither keys nor tokens, they need
+no credentials.
+
+Each setting comes from its flag, or else its environment variable (SPILLWAY_LOG_LEVEL for --log-level), or
+else the YAML file named by --config. Paths in the file are relative to the file. The file can also define
+tokens with limited rights, and declare resources that the server creates or updates when it starts. Their
+settings are the flags of "topic create", "subscription create", "trigger add" and "schedule add". Anything
+that the file does not mention is left unchanged.
+
+  log-level: warn
+  tokens:
+    shop: {token-file: shop.token, rights: [produce, consume], prefixes: [shop.]}
+  topics:
+    shop.orders:
+      retention-age: 30d
+      subscriptions:
+        billing: {visibility-timeout: 2m}
+        mail:
+          trigger: {webhook: "https://example.com/hook", secret-file: hook.secret}
+      schedules:
+        report: {cron: "0 9 * * MON-FRI", zone: Europe/Berlin, body: report}
+    shop.old: {delete: true}
+  links:
+    shop.current: {target: shop.orders}
+  queues:
+    jobs: {VisibilityTimeout: 120}
+  sns-topics:
+    events:
+      subscriptions:
+        jobs: {RawMessageDelivery: true}
+
+SIGHUP reloads tokens, keys and declarations. If the new configuration is invalid, the server logs the error
+and changes nothing. --check shows what a start or reload would change, even while the server is running.
+
+The first SIGINT or SIGTERM starts a graceful shutdown: /readyz returns 503, and after --drain-delay the server
+stops listening, ends long polls and waits for in-flight requests. A second signal exits immediately.
+Acknowledged messages are safe either way.`
+
+// ServeCommand returns `spillway serve`.
+func ServeCommand(env *app.Env, startServer StartFunc, readRecords ReadRecordsFunc) *cobra.Command {
+	var f serveFlags
+	c := &cobra.Command{
+		Use:   ServeName,
+		Short: "Run a server, with local storage, on PostgreSQL or on AWS",
+		Long:  serveHelp,
+		Example: `  spillway serve
+  spillway serve --config /etc/spillway/spillway.yaml
+  spillway serve --listen 127.0.0.1:0 --data /var/lib/spillway --address-file /run/spillway.url
+  spillway serve --listen 0.0.0.0:8080 --token-file token --tls-cert cert.pem --tls-key key.pem
+  spillway serve --postgres postgres://spillway@db.internal/spillway --postgres-password-file password
+  spillway serve --aws --table NAME --bucket NAME --listen 0.0.0.0:8080 --token-file token`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			reloads, stop := reloadSignals(env)
+			defer stop()
+			cfg, err := loadServerConfig(env, c, &f)
+			if err != nil {
+				return err
+			}
+			cfg.warnAboutOverride(cfg.options.Logger)
+			if cfg.flags.check {
+				return cfg.sources.Locate(checkServer(c.Context(), env, readRecords, cfg))
+			}
+			return cfg.sources.Locate(serve(c.Context(), env, startServer, readRecords, cfg, reloads))
+		},
+	}
+	f.register(c.Flags())
+	app.IgnoresFlag(c, "endpoint", "--listen sets the server's address")
+	return c
+}
+
+func (f *serveFlags) register(fs *pflag.FlagSet) {
+	fs.StringVar(&f.config, "config", "", "YAML `file` with settings, tokens, topics, subscriptions, schedules, links and SQS queues")
+	fs.BoolVar(&f.check, "check", false, "validate the configuration against the data, print what a start or reload would change, and exit")
+	fs.StringVar(&f.awsKeys, "aws-keys", "",
+		"`file` with the keys of SQS and SNS clients, in the format of ~/.aws/credentials, with a line such as \"rights = produce, "+
+			"consume\" in each profile")
+	fs.StringVar(&f.awsAccount, "aws-account", "", "account `ID` in the URLs and ARNs of SQS and SNS (default 000000000000)")
+	fs.StringVar(&f.tls.Cert, "tls-cert", "",
+		"serve HTTPS with the certificate and chain in this PEM `file`; a renewed certificate is used without a restart")
+	fs.StringVar(&f.tls.Key, "tls-key", "", "PEM `file` with the certificate's private key")
+	fs.StringVar(&f.listen, "listen", app.DefaultListen, "`address` to listen on; port 0 picks a free port")
+	fs.StringVar(&f.data, "data", "./spillway-data", "data `folder`")
+	fs.StringVar(&f.addressFile, "address-file", "", "`file` to write the server's URL to once it is listening")
+	f.storage.registerPostgres(fs)
+	f.storage.registerAWS(fs, "store the data in DynamoDB and S3 instead of a folder")
+	fs.StringVar(&f.advertiseURL, "advertise-url", "",
+		"`URL`, or only the host name or IP address, at which the other servers on the same PostgreSQL or AWS storage reach this one "+
+			"(default: the listen address, if it is specific)")
+	fs.BoolVar(&f.ownership, "ownership", true,
+		"pass the work of a busy segment to the server that owns it; with --ownership=false this server owns nothing and calls no other")
+	fs.BoolVar(&f.sqsNoCooldown, "sqs-no-cooldown", false,
+		"let SQS clients purge a queue again, or recreate a deleted queue, without waiting 60 seconds")
+	fs.Var(&f.diskReserve, "disk-reserve",
+		"free space below which a data folder refuses sends, so that consuming and deleting still work; 0 reserves nothing "+
+			"(default: a fifth of the disk, up to 256MiB)")
+	fs.Var(&f.drainDelay, "drain-delay",
+		"how long to keep serving after /readyz starts to return 503 (default 0s; "+SharedDrainDelay.String()+
+			" with --aws, and with --postgres unless --listen is a loopback address)")
+	fs.Var(&f.producerLinger, "producer-linger",
+		"ask Go producers to let each batch wait this long for more messages, up to 1s, which saves requests (default: off)")
+	fs.Var(&f.commitInterval, "commit-interval",
+		"shortest time between two commits of a topic or subscription while three or more requests overlap, up to "+
+			server.MaxCommitInterval.String()+"; saves store requests and adds latency (default: off)")
+	fs.StringVar(&f.retention, "default-retention", "",
+		"`retention` of topics that are created without one: an age, a size or a combination, as in 7d, "+
+			"100GB or 7d,100GB,consumed=1h (default: keep everything)")
+	fs.StringVar(&f.maxBacklog, "default-max-backlog-bytes", "",
+		"backlog `size` at which topics that are created without a limit refuse sends, as in 10GB (default: no limit)")
+	fs.BoolVar(&f.console, "console", true, "serve the web console at "+console.Path+"; --console=false turns it off")
+	fs.BoolVar(&f.insecure, "insecure", false, "listen on non-loopback addresses without a token")
+	fs.StringSliceVar(&f.origins, "cors-origin", nil,
+		"`origin` of web pages that may call the API from a browser, such as https://example.com, or * for all; may be repeated")
+	fs.StringSliceVar(&f.hosts, "allow-host", nil,
+		"public DNS `name` to accept in the Host header, such as queue.example.com, *.example.com or *; "+
+			"a server without a token rejects other public names; may be repeated")
+	f.targets.register(fs)
+	f.outboxes.register(fs)
+	fs.StringVar(&f.logFormat, "log-format", "text", "`format` of the log on standard error: text or json")
+	fs.StringVar(&f.logLevel, "log-level", "info", "minimum log `level`: debug, info, warn or error")
+}
+
+// serve runs the server until ctx is canceled, and reloads its configuration on each signal from reloads.
+func serve(
+	ctx context.Context, env *app.Env, startServer StartFunc, readRecords ReadRecordsFunc, cfg *serverConfig, reloads <-chan os.Signal,
+) (err error) {
+	f, o, logger := cfg.flags, cfg.options, cfg.options.Logger
+	if err := validateBeforeRaise(context.WithoutCancel(ctx), env, readRecords, cfg); err != nil {
+		return err
+	}
+	server := &runningServer{started: cfg}
+	o.Prepare = func(api http.Handler) error {
+		server.api = api
+		return cfg.declared.Apply(ctx, api, logger)
+	}
+	started := time.Now()
+	// A signal lets a start complete and then shuts the server down gracefully, unless the start may be waiting for a
+	// database.
+	startCtx := context.WithoutCancel(ctx)
+	if o.usesPostgres() {
+		startCtx = ctx
+	}
+	if server.Server, err = startServer(startCtx, o); err != nil {
+		return err
+	}
+	logger.Debug("started", "seconds", time.Since(started).Seconds())
+	err = announce(env, *f, o, server)
+	for running := err == nil; running; {
+		select {
+		case <-reloads:
+			reload(ctx, env, server)
+		case <-ctx.Done():
+			logger.Info("shutting down: reporting not ready, waiting for in-flight requests; a second signal exits immediately",
+				"drain_delay", o.DrainDelay.String())
+			running = false
+		case <-server.Done():
+			err, running = server.Err(), false
+		}
+	}
+	err = errors.Join(err, closeServer(ctx, server, o.DrainDelay))
+	if f.addressFile != "" {
+		if removeErr := os.Remove(f.addressFile); !errors.Is(removeErr, os.ErrNotExist) {
+			err = errors.Join(err, removeErr)
+		}
+	}
+	return err
+}
+
+func closeServer(ctx context.Context, s Server, drainDelay time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainDelay+drainTimeout)
+	defer cancel()
+	return s.Close(ctx)
+}
+
+// announce prints the server's address and some commands to try, and writes the address file.
+func announce(env *app.Env, f serveFlags, o ServerOptions, s Server) error {
+	self := selfCommand(env)
+	flags := ""
+	if s.URL() != app.DefaultEndpoint {
+		flags += " --endpoint " + render.ShellQuote(s.URL())
+	}
+	if env.Globals.TokenFile != "" {
+		flags += " --token-file " + render.ShellQuote(env.Globals.TokenFile)
+	} else if o.Token == "" && len(o.Tokens) > 0 {
+		flags += " --token-file FILE"
+	}
+	try := fmt.Sprintf(`Try, in another terminal:
+  %[1]s topic create orders%[2]s
+  echo 'hello' | %[1]s produce orders%[2]s
+  %[1]s consume orders billing --create%[2]s`, self, flags)
+	places := "Data is in " + o.where()
+	if o.Token == "" && len(o.Tokens) == 0 && len(o.Keys) > 0 && !o.Insecure {
+		try = "It has no token, so only SQS and SNS clients may call. Try, with one of its keys:\n  aws sqs list-queues --endpoint-url " + render.ShellQuote(s.URL())
+	} else if o.Console {
+		places += "\nThe console is at " + consoleURL(s.URL())
+	}
+	_, err := fmt.Fprintf(env.Stdout, "Spillway %s listens on %s\n%s\n\n%s\n\n", env.Version, s.URL(), places, try)
+	if err != nil || f.addressFile == "" {
+		return err
+	}
+	// Write the file last, so that a script that waits for it can also read the output.
+	return app.WriteFile("--address-file", f.addressFile, func(w io.Writer) error { _, err := fmt.Fprintln(w, s.URL()); return err })
+}
+
+// consoleURL returns the address at which a browser on this machine finds the console. Browsers refuse the unspecified
+// address, which a server reports if it listens on all interfaces.
+func consoleURL(serverURL string) string {
+	return strings.NewReplacer("//0.0.0.0:", "//localhost:", "//[::]:", "//localhost:").Replace(serverURL) + console.Path
+}
+
+// where describes the location of the data.
+func (o *ServerOptions) where() string {
+	if o.Shared != nil {
+		return o.Shared.String()
+	}
+	dir, err := filepath.Abs(o.Dir)
+	if err != nil {
+		return o.Dir
+	}
+	return dir
+}
+
+// selfCommand returns the command that runs this program again from the same folder.
+func selfCommand(env *app.Env) string {
+	path, err := os.Executable()
+	if err != nil {
+		return render.ShellQuote(env.Name)
+	}
+	if found, err := exec.LookPath("spillway"); err == nil {
+		if sameFile(found, path) {
+			return "spillway"
+		}
+	}
+	// `go run` builds into a temporary folder that is removed on exit.
+	if strings.Contains(filepath.ToSlash(path), "/go-build") {
+		return "go run ./cmd/spillway"
+	}
+	return render.ShellQuote(env.Name)
+}
+
+func sameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}

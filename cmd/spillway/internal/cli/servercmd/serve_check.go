@@ -1,0 +1,147 @@
+package servercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/topiccmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/reconcile"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/server/dryrun"
+	"github.com/spillway-mq/spillway/internal/server/fleet"
+	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// ReadRecordsFunc calls read with the records of the storage that o.Dir or o.Shared names, even while a server is using
+// it.
+type ReadRecordsFunc func(ctx context.Context, o ServerOptions, read func(dryrun.Records) error) error
+
+// checkServer implements serve --check: it applies the file to a throwaway copy of the data.
+//
+// A file is often checked on a machine without the data, such as in CI. Unreadable data is therefore an error only if
+// the command line or the environment names it. Otherwise the file is checked on its own, and the output says so.
+func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc, cfg *serverConfig) error {
+	o := &cfg.options
+	if err := o.validate(); err != nil {
+		return err
+	}
+	if err := cfg.declared.ValidateTargets(o.Triggers); err != nil {
+		return err
+	}
+	if dir := filepath.Dir(cfg.flags.addressFile); !isFolder(dir) {
+		o.Logger.Warn("the folder of address-file does not exist; create it before you start the server", "folder", dir)
+	}
+	if len(o.Outboxes.URLs) > 0 {
+		env.Notify("the outbox databases were not contacted; check each with spillway outbox status URL")
+	}
+	compared := false
+	compare := func(records dryrun.Records) error {
+		compared = true
+		if o.Shared == nil && belowLatestFormat(ctx, records) {
+			env.Notify("a start permanently raises the format level of the data folder to %d; make a backup first if you may roll back",
+				record.FormatLatest)
+		}
+		records, err := dryrun.AfterStart(ctx, records, o.Shared != nil)
+		if err != nil {
+			return err
+		}
+		if err := topics.CheckDefaultMaxBacklog(ctx, overlaymeta.New(records), o.MaxBacklogBytes); err != nil {
+			return err
+		}
+		err = cfg.declared.DryRun(ctx, records, o.reconcileOptions(), func(summary string, consequences []string) {
+			printPlanned(env, summary, consequences)
+		})
+		if err == nil {
+			err = reportMissingCommands(ctx, env, records, o, cfg.declared)
+		}
+		return env.NotifyOnSuccess(err, "the configuration is valid for the data in %s", o.where())
+	}
+	err := readRecords(ctx, *o, compare)
+	noData := o.Shared == nil && queue.Is(err, queue.KindNotFound) && errors.Is(err, os.ErrNotExist) || errors.Is(err, fleet.ErrNoData)
+	switch {
+	case compared, queue.Is(err, queue.KindCorrupt), queue.Is(err, queue.KindConflict):
+		return err
+	case cfg.flags.storageNamed && !noData:
+		return fmt.Errorf("the configuration cannot be compared with the data: %w", err)
+	case cfg.flags.storageNamed:
+		if err := cfg.declared.ValidateAsNew(); err != nil { // its errors are more specific
+			return err
+		}
+		env.Notify("there is no data in %s yet, so the server would start empty", o.where())
+		return compare(dryrun.NoRecords(ctx))
+	}
+	if err := cfg.declared.ValidateWithoutData(ctx, o.reconcileOptions(), o.Logger); err != nil {
+		return err
+	}
+	env.Notify("the configuration is valid; it was not compared with the data: %s", exit.Line(err, ""))
+	return nil
+}
+
+// validateBeforeRaise finds the mistakes that would otherwise fail a start only after it has permanently raised the format
+// level of the data folder.
+func validateBeforeRaise(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc, cfg *serverConfig) error {
+	o, addressDir := &cfg.options, filepath.Dir(cfg.flags.addressFile)
+	if o.Shared != nil || len(cfg.declared) == 0 && isFolder(addressDir) {
+		return nil
+	}
+	raises := false
+	err := readRecords(ctx, *o, func(records dryrun.Records) error {
+		raises = belowLatestFormat(ctx, records)
+		if !raises {
+			return nil
+		}
+		if !isFolder(addressDir) {
+			return exit.Usagef("--address-file: the folder %s does not exist", addressDir)
+		}
+		records, err := dryrun.AfterStart(ctx, records, false)
+		if err != nil {
+			return err
+		}
+		return cfg.declared.DryRun(ctx, records, o.reconcileOptions(), nil)
+	})
+	if raises && !errors.Is(err, reconcile.ErrAppliesOnce) {
+		return err
+	}
+	return nil // the start itself creates a missing folder, and reports an unreadable one
+}
+
+func belowLatestFormat(ctx context.Context, records dryrun.Records) bool {
+	level, err := record.ReadFormatLevel(ctx, overlaymeta.New(records))
+	return err == nil && level < record.FormatLatest
+}
+
+func isFolder(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}
+
+func printPlanned(env *app.Env, summary string, consequences []string) {
+	env.Notify("a start or reload %s", summary)
+	for _, line := range consequences {
+		env.Notify("  %s", line)
+	}
+}
+
+// reportMissingCommands reports the existing triggers whose commands the new configuration does not define.
+func reportMissingCommands(
+	ctx context.Context, env *app.Env, records dryrun.Records, o *ServerOptions, declared reconcile.Declarations,
+) error {
+	c, err := declared.Preview(ctx, records, o.reconcileOptions())
+	if err != nil {
+		return err
+	}
+	all, err := topiccmd.ListTriggers(ctx, c, nil)
+	for _, t := range all {
+		if _, known := o.Triggers.Commands[t.Command]; t.Command != "" && !known {
+			env.Notify("after a start the trigger of %s/%s fails, because there is no trigger-command %q", t.Topic, t.Subscription, t.Command)
+		}
+	}
+	return err
+}

@@ -1,0 +1,293 @@
+package servercmd
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/command"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/reconcile"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
+	"github.com/spillway-mq/spillway/internal/aws/cloud"
+	"github.com/spillway-mq/spillway/internal/aws/invoke"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/server"
+	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
+	"github.com/spillway-mq/spillway/internal/transport/target"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// serverConfig is the result of the flags, variables and files of serve. A start, a check and a reload all read it the
+// same way.
+type serverConfig struct {
+	flags    *serveFlags
+	options  ServerOptions
+	declared reconcile.Declarations
+	// level is the minimum level of options.Logger.
+	level   *slog.LevelVar
+	sources setting.Sources
+	// values holds the value of each flag as text, so that a reload can detect changes.
+	values map[string]string
+}
+
+// loadServerConfig reads the configuration of serve after its flags have been parsed. It opens neither the data nor a
+// port.
+func loadServerConfig(env *app.Env, c *cobra.Command, f *serveFlags) (*serverConfig, error) {
+	cfg := &serverConfig{flags: f, level: new(slog.LevelVar), sources: setting.Sources{}, values: map[string]string{}}
+	if err := loadSettings(env, c, cfg.flags, cfg.sources); err != nil {
+		return nil, err
+	}
+	c.LocalFlags().VisitAll(func(f *pflag.Flag) { cfg.values[f.Name] = f.Value.String() })
+	return cfg, cfg.sources.Locate(resolveServerConfig(env, c, cfg))
+}
+
+// loadSettings sets the flags that are not on the command line from the environment, and then from the configuration
+// file.
+func loadSettings(env *app.Env, c *cobra.Command, f *serveFlags, sources setting.Sources) error {
+	fs := pflag.NewFlagSet(ServeName, pflag.ContinueOnError)
+	c.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+		if flag.Name != "help" && flag.Name != "config" && flag.Name != "check" {
+			fs.AddFlag(flag)
+		}
+	})
+	if err := sources.FromEnvironment(fs, env.LookupEnv); err != nil {
+		return err
+	}
+	f.storageNamed = fs.Changed("data") || fs.Changed("aws") || fs.Changed("postgres")
+	token := *c.Flag("token-file") // handled separately: it has two variables, which configure reads
+	token.Changed = token.Changed || app.Getenv(env.LookupEnv, app.EnvToken)+app.Getenv(env.LookupEnv, app.EnvTokenFile) != ""
+	fs.AddFlag(&token)
+	if path := cmp.Or(f.config, app.Getenv(env.LookupEnv, setting.Variable("config"))); path != "" {
+		file, err := setting.Read(path)
+		if err != nil {
+			return err
+		}
+		if f.sections, err = sources.FromFile(fs, file, "tokens", "topics", "queues", "links", "sns-topics"); err != nil {
+			return err
+		}
+		if !c.Flag("token-file").Changed {
+			f.overriding = overridingToken(env, file)
+		}
+	}
+	if keys := fs.Lookup("aws-keys"); keys.Changed && keys.Value.String() == "" { // an unset shell variable must not disable authentication
+		return exit.Usagef("--aws-keys: is empty")
+	}
+	return nil
+}
+
+// overridingToken returns the name of the variable that overrides the file's token-file, or "" if none does.
+func overridingToken(env *app.Env, file setting.Entry) string {
+	entries, _ := file.Entries() // cannot fail: loadSettings has already read them
+	for _, name := range []string{app.EnvToken, app.EnvTokenFile} {
+		if app.Getenv(env.LookupEnv, name) != "" && slices.ContainsFunc(entries, func(e setting.Entry) bool { return e.Key == "token-file" }) {
+			return name
+		}
+	}
+	return ""
+}
+
+// resolveServerConfig validates the flags and reads the files that they name.
+func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) error {
+	f, o := cfg.flags, &cfg.options
+	global, err := app.Configure(env.Globals, env.LookupEnv)
+	if err != nil {
+		return err
+	}
+	if err := f.validateDurations(); err != nil {
+		return err
+	}
+	o.Options = local.Options{
+		Dir: f.data, Listen: f.listen, Token: global.Token, TLS: f.tls, Insecure: f.insecure, Origins: f.origins, Hosts: f.hosts,
+		DrainDelay: f.drainDelay.D, Version: env.Version, SQSNoCooldown: f.sqsNoCooldown, ShareRecords: true,
+		ProducerLinger: f.producerLinger.D, CommitInterval: f.commitInterval.D, Console: f.console, AWSAccount: f.awsAccount,
+	}
+	o.AdvertiseURL, o.NoOwnership = f.advertiseURL, !f.ownership
+	if o.Logger, err = newLogger(env, f, cfg.level); err != nil {
+		return err
+	}
+	if o.Retention, err = topics.ParseRetention(f.retention); err != nil {
+		return exit.Usagef("--default-retention: %v", err)
+	}
+	if o.MaxBacklogBytes, err = topics.ParseMaxBacklog(f.maxBacklog); err != nil {
+		return exit.Usagef("--default-max-backlog-bytes: %v", err)
+	}
+	if o.Shared, err = (storageSelection{&f.storage, c.Flags(), cfg.sources, env.LookupEnv}).resolve(); err != nil {
+		return err
+	}
+	if f.diskReserve.Given {
+		if o.Shared != nil {
+			return exit.Usagef("--disk-reserve: applies only to a data folder")
+		}
+		o.DiskReserve = cmp.Or(f.diskReserve.Bytes, -1)
+	}
+	if !c.Flags().Changed("drain-delay") {
+		o.DrainDelay = o.defaultDrainDelay()
+	}
+	if o.Outboxes, err = resolveOutboxes(env, c.Flags(), cfg); err != nil {
+		return err
+	}
+	if o.Triggers, err = f.targets.options(c.Context(), env, o); err != nil {
+		return err
+	}
+	if o.Tokens, err = reconcile.ReadTokens(env.FlagEnvironment(), f.sections["tokens"], global.Token, "--token-file or "+app.EnvToken); err != nil {
+		return err
+	}
+	if o.Keys, err = readKeys(f.awsKeys); err != nil {
+		return err
+	}
+	if cfg.declared, err = reconcile.Read(env.FlagEnvironment(), f.sections); err != nil {
+		return err
+	}
+	o.Review = cfg.declared.Reviewer(o.Retention)
+	o.Guard = cfg.declared.Guard(o.Retention)
+	return nil
+}
+
+// validateDurations repeats checks of server.Config, so that the error names the flag instead of the field.
+func (f *serveFlags) validateDurations() error {
+	for _, d := range []struct {
+		flag       string
+		got, limit time.Duration
+	}{
+		{"--drain-delay", f.drainDelay.D, server.MaxDrainDelay},
+		{"--producer-linger", f.producerLinger.D, wire.MaxLinger},
+		{"--commit-interval", f.commitInterval.D, server.MaxCommitInterval},
+	} {
+		if d.got < 0 || d.got > d.limit {
+			return exit.Usagef("%s: must be 0 to %s, not %s", d.flag, d.limit, d.got)
+		}
+	}
+	return nil
+}
+
+func readKeys(file string) (keys sqsauth.Keys, _ error) {
+	if file == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile(file)
+	if err == nil {
+		keys, err = sqsauth.Parse(file, string(text))
+	}
+	if err != nil {
+		return nil, exit.Usagef("--aws-keys: %v", err)
+	}
+	return keys, nil
+}
+
+// defaultDrainDelay gives a load balancer time to notice a shutdown. A server on PostgreSQL that listens on loopback is
+// usually a developer's, and stops at once.
+func (o *ServerOptions) defaultDrainDelay() time.Duration {
+	host, _, _ := net.SplitHostPort(o.Listen) // validate reports a malformed address
+	if o.Shared == nil || o.usesPostgres() && server.IsLoopback(host) {
+		return 0
+	}
+	return SharedDrainDelay
+}
+
+func newLogger(env *app.Env, f *serveFlags, level *slog.LevelVar) (*slog.Logger, error) {
+	if err := level.UnmarshalText([]byte(f.logLevel)); err != nil {
+		return nil, exit.Usagef("--log-level: %q is not one of debug, info, warn, error", f.logLevel)
+	}
+	o := &slog.HandlerOptions{Level: level}
+	switch f.logFormat {
+	case "json":
+		return slog.New(slog.NewJSONHandler(env.Stderr, o)), nil
+	case "text":
+		return slog.New(slog.NewTextHandler(env.Stderr, o)), nil
+	}
+	return nil, exit.Usagef("--log-format: %q is neither text nor json", f.logFormat)
+}
+
+// warnAboutOverride warns that editing the file's token has no effect, because a variable overrides it.
+func (cfg *serverConfig) warnAboutOverride(logger *slog.Logger) {
+	if name := cfg.flags.overriding; name != "" {
+		logger.Warn("a variable overrides the token-file of the configuration file", "variable", name)
+	}
+}
+
+// validate rejects the options that a start would reject before it opens the data.
+func (o *ServerOptions) validate() error {
+	config := o.Config()
+	return config.Validate()
+}
+
+func (o *ServerOptions) reconcileOptions() reconcile.Options {
+	return reconcile.Options{Retention: o.Retention, Triggers: o.Triggers}
+}
+
+// targetFlags control which targets the triggers of a server may call.
+type targetFlags struct {
+	allow, commands []string
+	referenceURL    string
+	certificateURL  string
+}
+
+func (f *targetFlags) register(fs *pflag.FlagSet) {
+	fs.StringSliceVar(&f.allow, "webhook-allow", nil,
+		"private `network` that webhooks may reach, including over plain HTTP: 10.0.0.0/8, an address, or localhost; may be repeated")
+	fs.StringArrayVar(&f.commands, "trigger-command", nil, "shell command that triggers may run by name, as `name=command`; may be repeated")
+	fs.StringVar(&f.referenceURL, "reference-url", "",
+		"`URL` at which trigger targets reach this server to fetch large bodies (default: the listen address)")
+	fs.StringVar(&f.certificateURL, "sns-certificate-url", "",
+		"base `URL` at which SNS subscribers reach this server to fetch its signing certificate (default: the address that Subscribe used)")
+}
+
+func checkBaseURL(flag, value string) error {
+	if u, err := url.Parse(value); value != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
+		return exit.Usagef("%s: %q is not a URL such as %s", flag, value, app.DefaultEndpoint)
+	}
+	return nil
+}
+
+func (f *targetFlags) options(ctx context.Context, env *app.Env, serving *ServerOptions) (o target.Options, err error) {
+	if o.Allow, err = target.ParseNetworks(f.allow); err != nil {
+		return o, exit.Usagef("--webhook-allow: %w", err)
+	}
+	if err := cmp.Or(checkBaseURL("--reference-url", f.referenceURL), checkBaseURL("--sns-certificate-url", f.certificateURL)); err != nil {
+		return o, err
+	}
+	o.SNSCertificateURL = f.certificateURL
+	lines, err := setting.Pairs("--trigger-command", f.commands)
+	if err != nil {
+		return o, err
+	}
+	o.BaseURL, o.Commands = f.referenceURL, make(map[string]target.Command)
+	environ := withoutDatabaseSecrets(os.Environ(), serving.usesPostgres() || len(serving.Outboxes.URLs) > 0)
+	var all []*command.Command
+	for name, line := range lines {
+		if queue.ValidateSubscriptionName("", name) != nil || strings.TrimSpace(line) == "" { // an empty command succeeds, and would acknowledge every message
+			return o, exit.Usagef("--trigger-command: needs a name and a command, as in resize=./resize.sh")
+		}
+		c := &command.Command{Shell: app.Shell(), Line: line, Environ: environ, Stdout: env.Stdout, Stderr: terminal.Unfiltered(env.Stderr)}
+		o.Commands[name], all = c.Deliver, append(all, c)
+	}
+	env.BeforeExit.Store(new(func() {
+		for _, c := range all {
+			c.Terminate()
+		}
+	}))
+	var region string
+	if serving.Shared != nil {
+		region = serving.Shared.Bucket.Region
+	}
+	o.Lambda = sync.OnceValues(func() (*invoke.Client, error) {
+		config, err := cloud.Load(ctx, region)
+		return invoke.New(config, invoke.Endpoint(func(name string) string { return app.Getenv(env.LookupEnv, name) })), err
+	})
+	return o, nil
+}

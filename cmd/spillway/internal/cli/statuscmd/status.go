@@ -1,0 +1,254 @@
+package statuscmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/topiccmd"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// defaultOverviewWait is how long status keeps requesting an overview that is incomplete or stale.
+	defaultOverviewWait = 5 * time.Second
+	// overviewInterval is the pause between those requests. The server checks more topics for each of them.
+	overviewInterval = 250 * time.Millisecond
+	// staleOverview is the age of a row from which a further request is worthwhile. On AWS, younger rows are not refreshed.
+	staleOverview = 90 * time.Second
+)
+
+// StatusCommand returns `spillway status`.
+func StatusCommand(env *app.Env) *cobra.Command {
+	wait := units.NewDuration(defaultOverviewWait)
+	var check HealthCheck
+	var selection client.OverviewOptions
+	all := env.APICommand("status", "", func(ctx context.Context, s *app.Connection, _ []string) error {
+		return showOverview(ctx, env, s, selection, min(wait.D, s.Timeout/2), &check)
+	})
+	topic := env.APICommand("status TOPIC", "", func(ctx context.Context, s *app.Connection, args []string) error {
+		defer checkDisk(ctx, env, s, &check)
+		return showTopicStatus(ctx, env, s, args[0], &check)
+	})
+	subscription := env.APICommand("status TOPIC SUBSCRIPTION", "", func(ctx context.Context, s *app.Connection, args []string) error {
+		defer checkDisk(ctx, env, s, &check)
+		sub, err := s.Client.GetSubscription(ctx, args[0], args[1])
+		if err != nil {
+			return err
+		}
+		check.addSubscription(sub)
+		return topiccmd.PrintSubscription(s, sub)
+	})
+	c := app.ByArguments("status [TOPIC] [SUBSCRIPTION]", "Show all subscriptions, worst first, or the details of a topic or subscription",
+		all, topic, subscription)
+	AddFailOn(env, c, &check)
+	c.Long = `Without arguments, list all subscriptions with their problems, worst first. WAITING counts the messages that wait for a
+retry. The rows come from the server's cache, and CHECKED gives their age. With --output json, the result is the list of
+topics by name, and each topic that the server has checked has its rows in "subscriptions". Problems of the server
+follow on standard error: a full disk, outboxes, messages lost in a failover, and a format level that has yet to be raised.
+
+With a topic or an SQS queue, show the problems of its subscriptions, what to do about them, and its settings and message
+counts. With a subscription too, show that subscription's problems, settings and oldest unfinished message.
+
+The exit code is 0 even if there are problems. With --fail-on, it is 7 if there is a problem of at least that severity,
+and otherwise 5 if some subscriptions could not be checked. Rows that --filter or --search omit do not count.
+Problems of the server count too; with a topic, only those of its disk.`
+	c.Example = `  spillway status
+  spillway status --filter problems --sort oldest_age
+  spillway status orders billing`
+	c.Flags().Var(&wait, "wait", "without arguments: how long to wait for the server to check all topics")
+	addSelectionFlags(c, &selection)
+	return c
+}
+
+func showOverview(
+	ctx context.Context, env *app.Env, s *app.Connection, selection client.OverviewOptions, wait time.Duration, check *HealthCheck,
+) error {
+	overview, err := readOverview(ctx, s.Client, selection, wait)
+	if err != nil && hasSelection(selection) {
+		return err // the topic list cannot replace a selection
+	}
+	if ctx.Err() != nil && err != nil || queue.Is(err, queue.KindUnavailable) {
+		return err
+	}
+	check.addOverview(overview)
+	if err == nil {
+		defer notifyOfFormatLevel(ctx, env, s)
+		defer notifyOfServerProblems(env, overview.Problems)
+	}
+	if err == nil && !s.JSON {
+		columns, cells := render.WithEndpointColumn(overview.Rows, overviewColumns, overviewCells,
+			func(row wire.OverviewRow) *wire.SNSSubscriber { return row.SNS })
+		if err := app.PrintList(s, overview.Rows, columns, cells); err != nil {
+			return err
+		}
+		env.NotifyAll(overviewSummary(overview, selection))
+		return nil
+	}
+	// The topic list needs neither a recent server nor a further right, and is what scripts read from the JSON.
+	topics, listErr := app.Collect(s.Client.ListTopics(ctx, ""), 0)
+	if listErr != nil {
+		return listErr
+	}
+	if err != nil {
+		reason := exit.Line(err, s.Endpoint)
+		if queue.CodeOf(err) == queue.CodeRouteNotFound {
+			reason = "this server is too old to list all subscriptions"
+		}
+		env.Notify("listing only the topics: %s", reason)
+		return topiccmd.PrintTopics(s, topics)
+	}
+	if hasSelection(selection) {
+		topics = topicsOfRows(topics, overview.Rows)
+	}
+	return s.PrintResult(s.Out, withSubscriptions(topics, overview.Rows), nil)
+}
+
+// notifyOfServerProblems uses standard error, because scripts expect only subscriptions in the table and the JSON.
+func notifyOfServerProblems(env *app.Env, problems []wire.Problem) {
+	for i := range problems {
+		env.Notify("%s", strings.TrimSpace(render.ProblemSection(&problems[i], "")))
+	}
+}
+
+// readOverview returns all pages of the overview. It first repeats the request for up to wait, until the server has
+// checked every topic recently.
+func readOverview(ctx context.Context, c *client.Client, o client.OverviewOptions, wait time.Duration) (*wire.Overview, error) {
+	o.Limit = queue.MaxPageSize
+	end := time.Now().Add(wait)
+	overview, err := c.Overview(ctx, o)
+	for err == nil && !isCurrent(&overview.Totals) && time.Until(end) > overviewInterval {
+		select {
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-time.After(overviewInterval):
+		}
+		overview, err = c.Overview(ctx, o)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for o.Cursor = overview.NextCursor; o.Cursor != ""; {
+		page, err := c.Overview(ctx, o)
+		if err != nil {
+			return nil, err
+		}
+		overview.Rows, o.Cursor = append(overview.Rows, page.Rows...), page.NextCursor
+	}
+	// A refresh between two pages can move a row to a later page.
+	seen := make(map[[2]string]bool, len(overview.Rows))
+	overview.Rows = slices.DeleteFunc(overview.Rows, func(row wire.OverviewRow) bool {
+		name := [2]string{row.Topic, row.Subscription}
+		repeated := seen[name]
+		seen[name] = true
+		return repeated
+	})
+	return overview, nil
+}
+
+func isCurrent(t *wire.OverviewTotals) bool {
+	return t.Unchecked == 0 && !t.MoreTopics && t.Age < staleOverview.Seconds()
+}
+
+var overviewColumns = []string{"TOPIC", "SUBSCRIPTION", "PROBLEMS", "READY", "IN FLIGHT", "WAITING", "DEAD LETTERS", "OLDEST", "CHECKED"}
+
+func overviewCells(row wire.OverviewRow) []any {
+	problems := render.ProblemLabels(row.Problems)
+	if row.Error != nil {
+		problems = append(problems, "check_failed")
+	}
+	checked := ""
+	if row.CheckedAt != 0 {
+		checked = render.WholeSeconds(&row.Age)
+	}
+	if row.Subscription == "" || row.CheckedAt == 0 {
+		return []any{row.Topic, row.Subscription, strings.Join(problems, ","), "", "", "", "", "", checked}
+	}
+	return []any{
+		row.Topic, row.Subscription, strings.Join(problems, ","), topiccmd.ReadyCell(row.Ready, row.ReadyIsUpperBound), row.InFlight, row.Delayed,
+		deadLettersCell(&row), render.WholeSeconds(row.OldestAge), checked,
+	}
+}
+
+// deadLettersCell names the dead-letter topic, because the count includes the dead letters of its other sources.
+func deadLettersCell(row *wire.OverviewRow) any {
+	if row.DeadLetters == nil || *row.DeadLetters == 0 {
+		return render.Optional(row.DeadLetters)
+	}
+	return fmt.Sprintf("%d in %s", *row.DeadLetters, row.DeadLetterTopic)
+}
+
+// overviewSummary returns the notices that follow the table. The last one is the command that explains the worst problem.
+func overviewSummary(o *wire.Overview, selection client.OverviewOptions) []string {
+	t := &o.Totals
+	if t.Topics == 0 && !t.MoreTopics {
+		if selection.Search != "" {
+			return []string{"no name matches --search"}
+		}
+		return []string{"there are no topics; create one with: spillway topic create NAME"}
+	}
+	lines := []string{fmt.Sprintf("%s in %s, %s with problems; the oldest row was checked %s ago",
+		render.Plural(uint64(t.Subscriptions), "subscription"), render.Plural(uint64(t.Topics), "topic"),
+		units.Group(uint64(t.WithProblems)), render.WholeSeconds(&t.Age))}
+	if t.Unchecked > 0 || t.MoreTopics {
+		count := render.Plural(uint64(t.Unchecked), "topic")
+		if t.MoreTopics {
+			count = "more than " + count
+		}
+		lines = append(lines, "not checked yet: "+count+"; run the command again, or raise --wait")
+	}
+	if i := slices.IndexFunc(o.Rows, func(row wire.OverviewRow) bool { return len(row.Problems) > 0 || row.Error != nil }); i >= 0 {
+		which := "worst"
+		if selection.Sort != "" {
+			which = "first"
+		}
+		lines = append(lines, "to see the cause of the "+which+" problem: "+render.CommandOn("status", o.Rows[i].Topic, o.Rows[i].Subscription))
+	}
+	return lines
+}
+
+// topicStatus is an entry of the JSON that status prints without arguments. It extends an entry of the topic list.
+type topicStatus struct {
+	*client.TopicEntry
+	// Subscriptions is absent for a link, and for a topic that the server has not checked yet.
+	Subscriptions []wire.OverviewRow `json:"subscriptions,omitzero"`
+}
+
+func withSubscriptions(topics []*client.TopicEntry, rows []wire.OverviewRow) []topicStatus {
+	byTopic := make(map[string][]wire.OverviewRow)
+	for _, row := range rows {
+		switch {
+		case row.Subscription != "":
+			byTopic[row.Topic] = append(byTopic[row.Topic], row)
+		case row.Error == nil:
+			byTopic[row.Topic] = []wire.OverviewRow{}
+		}
+	}
+	list := make([]topicStatus, len(topics))
+	for i, t := range topics {
+		list[i] = topicStatus{t, byTopic[t.Name]}
+	}
+	return list
+}
+
+// formatLevelTimeout limits how long the notice about the format level may delay status.
+const formatLevelTimeout = 2 * time.Second
+
+// notifyOfFormatLevel names the step that is left of an upgrade. A failure to find out is no reason to fail the command.
+func notifyOfFormatLevel(ctx context.Context, env *app.Env, s *app.Connection) {
+	ctx, cancel := context.WithTimeout(ctx, formatLevelTimeout)
+	defer cancel()
+	if list, err := s.Client.Servers(ctx); err == nil && list.FormatLevel.Message != "" {
+		env.Notify("%s", render.Printable(list.FormatLevel.Message))
+	}
+}

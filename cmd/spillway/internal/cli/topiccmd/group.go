@@ -1,0 +1,79 @@
+package topiccmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/pkg/client"
+)
+
+// GroupCommand returns `spillway group`.
+func GroupCommand(env *app.Env) *cobra.Command {
+	c := app.AsGroup(&cobra.Command{Use: "group", Short: "List, show and delete reader groups (read --group creates them)"})
+	list := env.APICommand("list TOPIC", "List the reader groups of a topic", func(ctx context.Context, s *app.Connection, args []string) error {
+		return app.PrintAll(s, s.Client.ListReaderGroups(ctx, args[0]), []string{"GROUP", "CREATED"}, func(g *client.ReaderGroupEntry) []any {
+			return []any{g.Name, g.CreatedAt}
+		})
+	})
+	show := env.APICommand("show TOPIC GROUP", "Show members, checkpoints and lag of a reader group",
+		func(ctx context.Context, s *app.Connection, args []string) error {
+			g, err := s.Client.GetReaderGroup(ctx, args[0], args[1])
+			if err != nil {
+				return err
+			}
+			return s.PrintResult(s.Out, g, func() string { return groupText(g) })
+		})
+	remove := env.APICommand("delete TOPIC GROUP", "Delete a reader group and its checkpoints, which stops its members",
+		func(ctx context.Context, s *app.Connection, args []string) error {
+			return env.NotifyOnSuccess(s.Client.DeleteReaderGroup(ctx, args[0], args[1]), "deleted reader group %s of topic %s", args[1], args[0])
+		})
+	c.AddCommand(list, show, remove)
+	return c
+}
+
+func groupText(g *client.ReaderGroup) string {
+	lag := render.MessageCount(g.Lag)
+	if g.Partial {
+		lag = "at least " + lag
+	}
+	if g.Sealed {
+		lag = "none: the topic is sealed, and all of it was read"
+	}
+	top := render.NewTable()
+	top.Add("group", g.Name)
+	top.Add("topic", g.Topic)
+	top.Add("created", g.CreatedAt)
+	top.Add("members", len(g.Members))
+	top.Add("lag", lag)
+	if g.DroppedUnread > 0 {
+		top.Add("dropped unread", render.MessageCount(g.DroppedUnread)+" by truncation, a purge or retention")
+	}
+	if g.RemovedSegments > 0 {
+		top.Add("removed segments", fmt.Sprint(g.RemovedSegments, " by retention, with any messages that the group had not read"))
+	}
+	text := top.String()
+	if len(g.Members) > 0 {
+		members := render.NewTable("MEMBER", "SEGMENTS", "LEASE", "SEEN")
+		for _, m := range g.Members {
+			members.Add(m.Member, m.Segments, render.Seconds(&m.Lease), m.SeenAt)
+		}
+		text += "\n" + members.String()
+	}
+	if len(g.Segments) > 0 {
+		segments := render.NewTable("SEGMENT", "OFFSET", "END", "LAG", "MEMBER")
+		for _, seg := range g.Segments {
+			unassigned := "(free)"
+			if seg.Waiting {
+				unassigned = "(after its predecessors)"
+			}
+			segments.Add(seg.Segment, seg.Offset, seg.End, seg.End-seg.Offset, cmp.Or(seg.Member, unassigned))
+		}
+		text += "\n" + segments.String()
+	}
+	return text
+}

@@ -1,0 +1,326 @@
+package topiccmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/resourceflag"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// SubscriptionCommand returns `spillway subscription`.
+func SubscriptionCommand(env *app.Env) *cobra.Command {
+	c := app.AsGroup(&cobra.Command{
+		Use: "subscription", Aliases: []string{"subscriptions", "sub"},
+		Short: "Manage subscriptions, which track what a group of consumers has processed",
+	})
+	c.AddCommand(subscriptionCreate(env), SubscriptionListCommand(env), subscriptionShow(env),
+		subscriptionUpdate(env), subscriptionDelete(env), subscriptionSeek(env), subscriptionDismiss(env))
+	c.AddCommand(QueueCommands(env, "TOPIC SUBSCRIPTION", "a subscription")...)
+	return c
+}
+
+func subscriptionCreate(env *app.Env) *cobra.Command {
+	var f resourceflag.Subscription
+	c := subscriptionChange(env, "create TOPIC NAME", "Create a subscription (idempotent)", &f,
+		func(ctx context.Context, s *app.Connection, args []string, config client.SubscriptionConfig) error {
+			sub, err := s.Client.CreateSubscription(ctx, args[0], args[1], config)
+			if err != nil {
+				return err
+			}
+			notifyOfRateLimit(env, client.SubscriptionConfig{}, config)
+			counts := ""
+			if sub.Status != nil {
+				counts = "; messages: " + StatusCounts(sub.Status)
+			}
+			return s.PrintLine(sub, "%s is set up%s", render.Subject(args...), counts)
+		})
+	c.Example = "  spillway subscription create shop.orders billing --start earliest --max-deliveries 5 --dead-letter-topic shop.failed"
+	f.RegisterFixed(c.Flags())
+	return c
+}
+
+func subscriptionUpdate(env *app.Env) *cobra.Command {
+	return app.AsUpdate(subscriptionChange(env, "update TOPIC SUBSCRIPTION",
+		"Change a subscription's settings; omitted settings are left unchanged",
+		new(resourceflag.Subscription), func(ctx context.Context, s *app.Connection, args []string, config client.SubscriptionConfig) error {
+			var old *client.SubscriptionConfig // only the notice about a first limit per key needs it
+			if config.RateLimitPerKey != nil {
+				sub, err := s.Client.GetSubscription(ctx, args[0], args[1])
+				if err != nil {
+					return err
+				}
+				old = &sub.Config
+			}
+			sub, err := s.Client.UpdateSubscription(ctx, args[0], args[1], config)
+			if err != nil {
+				return err
+			}
+			notifyOfRateLimit(env, *cmp.Or(old, &sub.Config), config)
+			return PrintSubscription(s, sub)
+		}))
+}
+
+func notifyOfRateLimit(env *app.Env, old, patch client.SubscriptionConfig) {
+	for _, line := range resourceflag.RateLimitConsequences(old, patch) {
+		env.Notify("%s", line)
+	}
+}
+
+type changeSubscription func(ctx context.Context, s *app.Connection, args []string, config client.SubscriptionConfig) error
+
+func subscriptionChange(env *app.Env, use, short string, f *resourceflag.Subscription, do changeSubscription) *cobra.Command {
+	var c *cobra.Command
+	c = env.APICommand(use, short, func(ctx context.Context, s *app.Connection, args []string) error {
+		config, err := f.Config(env.FlagEnvironment(), c.Flags())
+		if err != nil {
+			return err
+		}
+		return do(ctx, s, args, config)
+	})
+	f.Register(c.Flags())
+	return c
+}
+
+// SubscriptionListCommand returns `spillway subscription list`.
+func SubscriptionListCommand(env *app.Env) *cobra.Command {
+	return env.APICommand("list TOPIC", "List the subscriptions of a topic with their message counts",
+		func(ctx context.Context, s *app.Connection, args []string) error {
+			all, err := app.Collect(s.Client.ListSubscriptions(ctx, args[0]), 0)
+			if err != nil {
+				return err
+			}
+			AddCounts(ctx, env, s, all)
+			columns := []string{"SUBSCRIPTION", "VISIBILITY", "MAX DELIVERIES", "DEAD LETTER TOPIC", "ORDERING", "CREATED", "READY", "IN FLIGHT", "OLDEST", "PAUSED"}
+			if !s.JSON {
+				defer notifyOfProblems(env, args[0], all)
+			}
+			cells := func(sub *client.Subscription) []any {
+				config := &sub.Config
+				row := []any{
+					sub.Name, render.Seconds(config.VisibilityTimeout), limitCell(config.MaxDeliveries), deadLetterCell(sub),
+					render.Optional(config.Ordering), sub.CreatedAt,
+				}
+				if st := sub.Status; st != nil {
+					ready := ReadyCell(st.Ready, st.ReadyIsUpperBound)
+					return append(row, ready, st.InFlight, render.Seconds(st.OldestAge), pausedText(sub))
+				}
+				return append(row, "?", "?", "?", pausedText(sub))
+			}
+			columns, cells = render.WithEndpointColumn(all, columns, cells, func(sub *client.Subscription) *wire.SNSSubscriber { return sub.SNS })
+			return app.PrintList(s, all, columns, cells)
+		})
+}
+
+// limitCell formats a limit for which 0 means that there is none.
+func limitCell(limit *int) string {
+	if render.ValueOf(limit) == 0 {
+		return "unlimited"
+	}
+	return strconv.Itoa(*limit)
+}
+
+// StatusCounts summarizes the unfinished messages of a subscription.
+func StatusCounts(st *wire.SubscriptionStatus) string {
+	text := countsText(st.Ready, st.InFlight, st.Delayed)
+	if st.ReadyIsUpperBound {
+		return "at most " + text
+	}
+	return text
+}
+
+func countsText(ready, inFlight, waiting uint64) string {
+	return fmt.Sprintf("%s ready, %s in flight, %s waiting for a retry", units.Group(ready), units.Group(inFlight), units.Group(waiting))
+}
+
+// ReadyCell formats a count of ready messages for a table.
+func ReadyCell(ready uint64, isUpperBound bool) string {
+	if isUpperBound {
+		return "<=" + strconv.FormatUint(ready, 10)
+	}
+	return strconv.FormatUint(ready, 10)
+}
+
+// notifyOfProblems names the problems of subscriptions, except for a pause, which has its own column. Scripts read the
+// table, so its columns stay the same.
+func notifyOfProblems(env *app.Env, topic string, all []*client.Subscription) {
+	for _, sub := range all {
+		if sub.Status == nil {
+			continue
+		}
+		codes := slices.DeleteFunc(render.ProblemLabels(sub.Status.Problems), func(code string) bool { return code == wire.ProblemPaused })
+		if len(codes) > 0 {
+			env.Notify("%s has a problem (%s); to see the cause: %s", sub.Name, strings.Join(codes, ", "), render.CommandOn("status", topic, sub.Name))
+		}
+	}
+}
+
+// concurrentReads limits the requests in flight when a command reads every subscription or segment of a topic.
+const concurrentReads = 8
+
+// AddCounts fetches the status of each subscription. A subscription whose status cannot be read is still listed.
+func AddCounts(ctx context.Context, env *app.Env, s *app.Connection, all []*client.Subscription) {
+	var g errgroup.Group
+	g.SetLimit(concurrentReads)
+	for _, sub := range all {
+		g.Go(func() error {
+			counted, err := s.Client.GetSubscription(ctx, sub.Topic, sub.Name)
+			if err == nil {
+				*sub = *counted
+			}
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		env.Notify("some counts are missing: %s", exit.Line(err, s.Endpoint))
+	}
+}
+
+func subscriptionShow(env *app.Env) *cobra.Command {
+	return env.APICommand("show TOPIC SUBSCRIPTION", "Show the problems, settings and message counts of a subscription",
+		func(ctx context.Context, s *app.Connection, args []string) error {
+			sub, err := s.Client.GetSubscription(ctx, args[0], args[1])
+			if err != nil {
+				return err
+			}
+			return PrintSubscription(s, sub)
+		})
+}
+
+// PrintSubscription prints the result of `subscription show`.
+func PrintSubscription(s *app.Connection, sub *client.Subscription) error {
+	config := &sub.Config
+	rows := [][2]any{
+		{"subscription", sub.Name},
+		{"topic", sub.Topic},
+		{"created", sub.CreatedAt},
+		{"modified", sub.ModifiedAt},
+		{"ordering", render.Optional(config.Ordering)},
+		{"visibility timeout", render.Seconds(config.VisibilityTimeout)},
+		{"max deliveries", limitCell(config.MaxDeliveries)},
+		{"dead letter topic", render.Optional(config.DeadLetterTopic)},
+		{"max in flight", render.Optional(config.MaxInFlight)},
+	}
+	if config.Backoff != nil && len(*config.Backoff) > 0 {
+		steps := make([]string, len(*config.Backoff))
+		for i := range steps {
+			steps[i] = cmp.Or(render.Seconds(&(*config.Backoff)[i]), "0s")
+		}
+		rows = append(rows, [2]any{"backoff", strings.Join(steps, ", ")})
+	}
+	rows = append(rows, selectionRows(config)...)
+	rows = append(rows, render.SubscriberRows(sub.SNS)...)
+	if by := pausedText(sub); by != "" {
+		rows = append(rows, [2]any{"paused", by})
+	}
+	st := sub.Status
+	if st == nil {
+		return s.Print(sub, rows)
+	}
+	rows = append(rows, [2]any{"messages", StatusCounts(st)})
+	rows = append(rows, deadLetterRows(sub)...)
+	if st.End {
+		rows = append(rows, [2]any{"ended", "the topic is sealed, and all of it was consumed"})
+	}
+	if st.OldestAge != nil {
+		rows = append(rows, [2]any{"oldest", render.Seconds(st.OldestAge)})
+	}
+	if st.LastClaimAt != 0 && len(st.Problems) == 0 { // otherwise the diagnosis shows it
+		rows = append(rows, [2]any{"last claim", render.TimeAndAge(st.LastClaimAt)})
+	}
+	if st.DroppedUnread > 0 {
+		rows = append(rows, [2]any{"dropped unread", units.Group(st.DroppedUnread) + " by the topic's retention"})
+	}
+	if st.Unreadable > 0 {
+		rows = append(rows, [2]any{"unreadable", units.Group(st.Unreadable) + render.UnreadableHint})
+	}
+	rows = append(rows, healthRows(st.Trigger, pausedText(sub) != "", false)...)
+	consumed := 0
+	for _, seg := range st.Segments {
+		// Omit fully consumed segments. Sealed segments accumulate, so after many splits and merges they are the
+		// majority.
+		if seg.Floor == seg.End && seg.Ready+seg.InFlight+seg.Delayed == 0 {
+			consumed++
+			continue
+		}
+		rows = append(rows, [2]any{"segment " + string(seg.Segment), fmt.Sprintf("%s; unfinished from offset %d, never delivered from %d, ends at %d",
+			countsText(seg.Ready, seg.InFlight, seg.Delayed), seg.Floor, seg.Next, seg.End)})
+	}
+	rows = append(rows, [2]any{"segments fully consumed", fmt.Sprintf("%d of %d", consumed, len(st.Segments))})
+	return s.PrintResult(s.Out, sub, func() string {
+		return render.DiagnosisText(st, render.ValueOf(config.MaxDeliveries)) + render.RowsText(rows) + render.ConsumersText(st)
+	})
+}
+
+// selectionRows returns rows for the settings that select which messages a claim gets, if they are set.
+func selectionRows(c *client.SubscriptionConfig) (rows [][2]any) {
+	if c.MaxInFlightPerKey != nil {
+		rows = append(rows, [2]any{"max in flight per key", *c.MaxInFlightPerKey})
+	}
+	if c.RateLimit != nil {
+		rows = append(rows, [2]any{"rate limit", resourceflag.FormatRateLimit(c.RateLimit)})
+	}
+	if c.RateLimitPerKey != nil {
+		rows = append(rows, [2]any{"rate limit per key", resourceflag.FormatRateLimit(c.RateLimitPerKey)})
+	}
+	if c.Fair != nil {
+		rows = append(rows, [2]any{"fair", *c.Fair})
+	}
+	if c.Filter != nil {
+		rows = append(rows, [2]any{"filter", `{"headers":` + c.Filter.Headers.String() + "}"})
+	}
+	return rows
+}
+
+func subscriptionDelete(env *app.Env) *cobra.Command {
+	c := env.APICommand("delete TOPIC SUBSCRIPTION", "Delete a subscription and its position",
+		func(ctx context.Context, s *app.Connection, args []string) error {
+			rest := ""
+			if t, err := s.Client.GetTrigger(ctx, args[0], args[1]); err == nil {
+				rest = ", and its trigger"
+				if t.SNS != nil {
+					rest = ", which unsubscribes " + render.Printable(render.EndpointText(t.SNS)) + " from the SNS topic"
+				}
+			}
+			return env.NotifyOnSuccess(s.Client.DeleteSubscription(ctx, args[0], args[1]), "deleted subscription %s of topic %s%s",
+				args[1], args[0], rest)
+		})
+	return env.Destructive(c, func(ctx context.Context, s *app.Connection, args []string) (app.Loss, error) {
+		return subscriptionLoss(ctx, s, "delete", args[0], args[1])
+	})
+}
+
+func subscriptionSeek(env *app.Env) *cobra.Command {
+	var to string
+	var position client.Position
+	c := env.APICommand("seek TOPIC SUBSCRIPTION --to POSITION", "Move a subscription back to replay messages, or forward to skip them",
+		func(ctx context.Context, s *app.Connection, args []string) error {
+			return env.NotifyOnSuccess(s.Client.Seek(ctx, args[0], args[1], position), "moved subscription %s of topic %s", args[1], args[0])
+		})
+	c.Example = `  spillway subscription seek orders billing --to earliest
+  spillway subscription seek orders billing --to 2h
+  spillway subscription seek orders billing --to 2026-01-31T12:00:00Z`
+	c.Flags().StringVar(&to, "to", "", "`position` to move to: "+app.PositionForms)
+	c.PreRunE = func(*cobra.Command, []string) (err error) {
+		if to == "" {
+			return exit.Usagef("--to is required: specify earliest, latest, a time or how long ago")
+		}
+		position, err = env.ParsePosition("--to", to)
+		return err
+	}
+	return env.Destructive(c, func(ctx context.Context, s *app.Connection, args []string) (app.Loss, error) {
+		return seekLoss(ctx, s, args[0], args[1], position)
+	})
+}

@@ -1,0 +1,213 @@
+package topiccmd
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/lib/amount"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+func printTopic(s *app.Connection, t *client.Topic) error {
+	return s.Print(t, TopicRows(t))
+}
+
+// TopicRows returns the settings and counts of a topic as names and values.
+func TopicRows(t *client.Topic) [][2]any {
+	segments := fmt.Sprintf("%d open, %d sealed", t.Segments.Open, t.Segments.Sealed)
+	if t.Segments.Hot > 0 {
+		segments += fmt.Sprintf(", %d hot (see `spillway segments`)", t.Segments.Hot)
+	}
+	m, config := t.Messages, t.Config
+	delays := client.DelaysIgnored
+	if config.DelaysCount() {
+		delays = client.DelaysAllowed
+	}
+	rows := [][2]any{
+		{"topic", t.Name},
+		{"id", t.ID},
+		{"state", t.State},
+		{"created", t.CreatedAt},
+		{"modified", t.ModifiedAt},
+		{"segments", segments},
+		{"messages", fmt.Sprintf("%s stored, %s delayed, %s", units.Group(m.Ready), units.Group(m.Delayed), units.FormatBytes(float64(m.Bytes)))},
+		{"scaling", policyText(t.Scaling)},
+		{"delays", delays},
+		{"default delay", render.Seconds(config.DefaultDelay)},
+		{"max delay", render.Seconds(config.MaxDelay)},
+		{"default ttl", render.Seconds(config.DefaultTTL)},
+		{"dedup window", render.Seconds(config.DedupWindow)},
+		{"max message bytes", render.Optional(config.MaxMessageBytes)},
+		{"partition key", render.Optional(config.PartitionKey)},
+		{"retention", retentionText(t)},
+		{"files", filesText(t)},
+		{"compaction", compactionText(config)},
+	}
+	if config.MaxBacklogBytes != nil {
+		rows = append(rows, [2]any{"backlog", backlogText(t)})
+	}
+	if t.SNSTopic {
+		rows = append(rows, [2]any{"kind", "SNS topic"})
+	}
+	if t.Paused {
+		rows = append(rows, [2]any{"paused", "until: spillway resume " + t.Name})
+	}
+	rows = append(rows, streamRows(t)...)
+	rows = append(rows, lostRows(t)...)
+	for _, d := range t.Dropped {
+		by := strings.Replace(d.Reason, "truncated", "truncation", 1)
+		rows = append(rows,
+			[2]any{"dropped by " + by, fmt.Sprintf("%s messages, %s, last %s", units.Group(d.Messages), units.FormatBytes(float64(d.Bytes)), d.LastAt)})
+	}
+	for _, name := range slices.Sorted(maps.Keys(config.Attributes)) {
+		rows = append(rows, [2]any{"attribute " + name, config.Attributes[name]})
+	}
+	return rows
+}
+
+// backlogText compares the backlog of a topic with its limit, which must be set.
+func backlogText(t *client.Topic) string {
+	text := units.FormatBytes(float64(t.BacklogBytes)) + " of at most " + units.FormatBytes(float64(*t.Config.MaxBacklogBytes))
+	if AtBacklogLimit(t) {
+		text += "; sends are refused (backlog_full)"
+	}
+	return text
+}
+
+// AtBacklogLimit reports whether an open topic has reached its backlog limit.
+func AtBacklogLimit(t *client.Topic) bool {
+	return t.State == wire.TopicOpen && t.Config.MaxBacklogBytes != nil && t.BacklogBytes >= uint64(*t.Config.MaxBacklogBytes)
+}
+
+// filesText describes a topic's files setting, with the files' location in the object store.
+func filesText(t *client.Topic) string {
+	if text := render.Optional(t.Config.Files); text != client.FilesParquet {
+		return text
+	}
+	return fmt.Sprintf("%s, in files/%s/", client.FilesParquet, t.ID)
+}
+
+// policyText describes the effective scaling policy of a topic.
+func policyText(p client.Policy) string {
+	return fmt.Sprintf("%d to %d segments, each for %s messages/s or %s/s",
+		p.MinSegments, p.MaxSegments, units.Group(p.TargetMessagesPerSecond), units.FormatBytes(float64(p.TargetBytesPerSecond)))
+}
+
+// retentionText describes a topic's retention limits.
+func retentionText(t *client.Topic) string {
+	var limits []string
+	if r := t.Config.Retention; r != nil {
+		if r.Age != nil && *r.Age > 0 {
+			limits = append(limits, units.FormatPeriod(r.Age))
+		}
+		if r.Bytes != nil && *r.Bytes > 0 {
+			limits = append(limits, units.FormatBytes(float64(*r.Bytes)))
+		}
+		if r.Consumed != nil && *r.Consumed > 0 {
+			limits = append(limits, units.FormatPeriod(r.Consumed)+" once consumed")
+		}
+	}
+	text := cmp.Or(strings.Join(limits, ", "), amount.Forever)
+	switch {
+	case !t.Unbounded || t.Messages.Ready == 0 || t.State == client.TopicSealed:
+	case len(limits) > 0:
+		text += "; there is no subscription, so it grows without bound"
+	default:
+		text += "; it grows without bound unless you limit it, as with: spillway topic update " + t.Name + " --retention-age 30d"
+	}
+	return text
+}
+
+func compactionText(c client.TopicConfig) string {
+	text := render.Optional(c.Compaction)
+	if text == client.CompactionLatestPerKey {
+		text += ", tombstones readable for " + units.FormatPeriod(c.TombstoneGrace)
+		if c.CompactUnread != nil && *c.CompactUnread {
+			text += ", also of unread messages"
+		}
+	}
+	return text
+}
+
+// streamRows returns the status rows that only some topics have.
+func streamRows(t *client.Topic) (rows [][2]any) {
+	add := func(name, value string) {
+		if value != "" {
+			rows = append(rows, [2]any{name, value})
+		}
+	}
+	add("oldest", t.OldestAt.String())
+	add("newest", t.NewestAt.String())
+	add("start", app.CutText(t.Start))
+	if t.Link != nil {
+		add("through link", t.Link.Name)
+	}
+	add("links", strings.Join(t.Links, ", "))
+	if f := t.Fork; f != nil {
+		parent := f.Parent
+		if f.ParentDeleted {
+			parent += " (deleted)"
+		}
+		add("fork of", parent)
+		add("forked at", app.CutText(f.Cut))
+	}
+	add("forks", strings.Join(t.Forks, ", "))
+	if t.Fence != nil {
+		add("fence", fenceText(t.Fence))
+	}
+	holds := make([]string, len(t.HeldBy))
+	for i, h := range t.HeldBy {
+		holds[i] = strings.TrimSpace(strings.ReplaceAll(h.Reason, "_", " ") + " " + h.Name)
+	}
+	add("old data held by", strings.Join(holds, ", "))
+	return rows
+}
+
+func fenceText(f *client.Fence) string {
+	if f.Active {
+		return fmt.Sprintf("exclusive writer, epoch %d", f.Epoch)
+	}
+	return fmt.Sprintf("lifted, epoch %d", f.Epoch)
+}
+
+// entryNote returns the NOTE column of a topic listing. It is empty for an ordinary open topic.
+func entryNote(t *client.TopicEntry) string {
+	if t.Link != nil {
+		return "link to " + t.Link.Target
+	}
+	var marks []string
+	if t.State == client.TopicSealed {
+		marks = append(marks, "sealed")
+	}
+	if t.Forked {
+		marks = append(marks, "fork")
+	}
+	return strings.Join(marks, " ")
+}
+
+// lostRows returns the status rows for messages that a raised retention age has not saved yet, or cannot save.
+func lostRows(t *client.Topic) (rows [][2]any) {
+	if t.MovingPayloads {
+		rows = append(rows, [2]any{"moving", "the compactor is moving small messages that would expire by the former retention age"})
+	}
+	if t.Lost == nil {
+		return rows
+	}
+	count := units.Group(t.Lost.Messages)
+	if t.Lost.More {
+		count = "at least " + count
+	}
+	rows = append(rows,
+		[2]any{"lost", fmt.Sprintf("%s messages, %s, expired by a former retention age", count, units.FormatBytes(float64(t.Lost.Bytes)))})
+	for _, r := range t.Lost.Ranges {
+		rows = append(rows, [2]any{"lost range", fmt.Sprintf("%s messages from %s to %s", units.Group(r.Messages), r.First, r.Last)})
+	}
+	return rows
+}

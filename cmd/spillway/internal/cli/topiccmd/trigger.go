@@ -1,0 +1,188 @@
+package topiccmd
+
+import (
+	"context"
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/resourceflag"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// TriggerCommand returns `spillway trigger`.
+func TriggerCommand(env *app.Env) *cobra.Command {
+	c := app.AsGroup(&cobra.Command{Use: "trigger", Aliases: []string{"triggers"}, Short: "Manage triggers, which push messages to a function, webhook, command or topic"})
+	c.AddCommand(triggerAdd(env), triggerList(env), triggerShow(env), triggerRemove(env))
+	return c
+}
+
+func triggerAdd(env *app.Env) *cobra.Command {
+	var f resourceflag.Trigger
+	c := env.APICommand("add TOPIC SUBSCRIPTION", "Add a trigger to a subscription, or replace its trigger",
+		func(ctx context.Context, s *app.Connection, args []string) error {
+			config, err := f.Config(env.FlagEnvironment())
+			if err != nil {
+				return err
+			}
+			t, err := s.Client.SetTrigger(ctx, args[0], args[1], config)
+			if config.Forward != nil && errors.Is(err, client.ErrSubscriptionNotFound) {
+				t, err = subscribeAndForward(ctx, env, s.Client, args[0], args[1], config)
+			}
+			if err != nil {
+				return f.FlagError(err)
+			}
+			verb := "calls"
+			if t.Forward != nil {
+				verb = "forwards to"
+			}
+			return s.PrintLine(t, "the trigger of %s %s %s, and is %s",
+				render.Subject(args...), verb, render.Printable(triggerTarget(t)), triggerState(&t.Health, t.Paused, t.Suspended))
+		})
+	c.Aliases = []string{"create", "set"}
+	c.Long = c.Short + `.
+
+Retries, dead letters, ordering, filter and pause are settings of the subscription. If the server is not allowed to
+invoke the function, the error shows the command that grants the permission.
+
+--forward needs a subscription that is ordered by key, and creates it if it does not exist. The new subscription starts
+at the earliest message. To forward only new messages, create it first with --ordering key --start latest.`
+	c.Example = `  spillway trigger add orders billing --function my-fn --batch 100
+  spillway trigger add orders mail --webhook https://example.com/hook --secret-file hook.secret
+  spillway trigger add orders copy --forward archive`
+	f.Register(c.Flags())
+	c.PreRun = func(c *cobra.Command, _ []string) {
+		if c.Flags().Changed("timeout") && !c.Flags().Changed("call-timeout") {
+			env.Notify("--timeout applies only to this command; use --call-timeout for the trigger's calls")
+		}
+	}
+	return c
+}
+
+func triggerShow(env *app.Env) *cobra.Command {
+	return env.APICommand("show TOPIC SUBSCRIPTION", "Show the settings and health of a trigger",
+		func(ctx context.Context, s *app.Connection, args []string) error {
+			t, err := s.Client.GetTrigger(ctx, args[0], args[1])
+			if err != nil {
+				return err
+			}
+			return printTrigger(s, t)
+		})
+}
+
+func triggerRemove(env *app.Env) *cobra.Command {
+	c := env.APICommand("remove TOPIC SUBSCRIPTION", "Remove a trigger, but not its subscription",
+		func(ctx context.Context, s *app.Connection, args []string) error {
+			return env.NotifyOnSuccess(s.Client.DeleteTrigger(ctx, args[0], args[1]), "removed the trigger of subscription %s of topic %s",
+				args[1], args[0])
+		})
+	c.Aliases = []string{"delete", "rm"}
+	return c
+}
+
+func triggerList(env *app.Env) *cobra.Command {
+	return env.APICommand("list [TOPIC]", "List triggers with their health", func(ctx context.Context, s *app.Connection, args []string) error {
+		all, err := ListTriggers(ctx, s.Client, args)
+		if err != nil {
+			return err
+		}
+		if !s.JSON {
+			defer notifyOfDrops(env, all)
+		}
+		return app.PrintList(s, all, []string{"TOPIC", "SUBSCRIPTION", "TARGET", "STATE", "LAG", "LAST SUCCESS"}, func(t *client.Trigger) []any {
+			return []any{t.Topic, t.Subscription, triggerTarget(t), triggerState(&t.Health, t.Paused, t.Suspended), render.Seconds(&t.Health.Lag), t.Health.LastSuccessAt}
+		})
+	})
+}
+
+// ListTriggers lists the triggers of the topic named[0], or of all topics if named is empty.
+func ListTriggers(ctx context.Context, c *client.Client, named []string) ([]*client.Trigger, error) {
+	if len(named) > 0 {
+		return app.Collect(c.ListTriggers(ctx, named[0]), 0)
+	}
+	all := []*client.Trigger{}
+	for topic, err := range c.ListTopics(ctx, "") {
+		var ofTopic []*client.Trigger
+		if err == nil && topic.Link == nil {
+			ofTopic, err = app.Collect(c.ListTriggers(ctx, topic.Name), 0)
+		}
+		if err != nil && !errors.Is(err, client.ErrTopicNotFound) {
+			return nil, err
+		}
+		all = append(all, ofTopic...)
+	}
+	return all, nil
+}
+
+func triggerTarget(t *client.Trigger) string {
+	switch {
+	case t.SNS != nil:
+		return render.SubscriberText(t.SNS)
+	case t.Lambda != "":
+		return "function " + t.Lambda
+	case t.Forward != nil:
+		return "topic " + t.Forward.Topic
+	case t.Webhook != nil:
+		return "webhook " + t.Webhook.URL
+	}
+	return "command " + t.Command
+}
+
+func triggerState(h *client.TriggerHealth, paused, suspended bool) string {
+	switch {
+	case suspended:
+		return "suspended"
+	case paused:
+		return "paused"
+	case h.Failures > 0:
+		return "failing"
+	}
+	return "active"
+}
+
+func printTrigger(s *app.Connection, t *client.Trigger) error {
+	return s.Print(t, append([][2]any{
+		{"topic", t.Topic},
+		{"subscription", t.Subscription},
+		{"target", triggerTarget(t)},
+		{"batch", t.BatchSize},
+		{"window", render.Seconds(&t.Window)},
+		{"concurrency", t.Concurrency},
+		{"call timeout", render.Seconds(&t.Timeout)},
+		{"max hops", t.MaxHops},
+	}, healthRows(&t.Health, t.Paused, t.Suspended)...))
+}
+
+func healthRows(h *client.TriggerHealth, paused, suspended bool) [][2]any {
+	if h == nil {
+		return nil
+	}
+	rows := [][2]any{{"trigger", triggerState(h, paused, suspended)}, {"lag", render.Seconds(&h.Lag)}, {"last success", h.LastSuccessAt}}
+	if h.LastError != "" {
+		rows = append(rows, [2]any{"last error", h.LastErrorAt.String() + " " + h.LastError}, [2]any{"failures in a row", h.Failures})
+	}
+	if h.Dropped > 0 {
+		rows = append(rows, [2]any{"dropped", h.Dropped}, [2]any{"last drop", h.LastDropAt.String() + " " + h.LastDropReason})
+	}
+	if h.Duplicates > 0 {
+		rows = append(rows, [2]any{"duplicates suppressed", h.Duplicates})
+	}
+	if h.RetryAt != 0 {
+		rows = append(rows, [2]any{"next call", h.RetryAt})
+	}
+	return rows
+}
+
+// notifyOfDrops names the triggers that have dropped messages, because their state is "active" all the same.
+func notifyOfDrops(env *app.Env, all []*wire.Trigger) {
+	for _, t := range all {
+		if h := &t.Health; h.Dropped > 0 {
+			env.Notify("%s of %s has dropped %s, most recently at %s: %s",
+				render.Printable(render.WithEndpoint(t.Subscription, t.SNS)), t.Topic, render.Plural(h.Dropped, "message"), h.LastDropAt,
+				render.Printable(h.LastDropReason))
+		}
+	}
+}
