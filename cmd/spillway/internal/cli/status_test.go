@@ -111,6 +111,19 @@ func TestStatusPointsToAFailedCheck(t *testing.T) {
 	}
 }
 
+func TestStatusCountsProblemsOfTopicsWithoutSubscriptions(t *testing.T) {
+	const rows = `{"rows":[{"topic":"c","problems":[{"code":"backlog_full"}]},` + emptyRow
+	for want, overview := range map[string]string{
+		", 1 topic with problems;":                    rows + `],"totals":{"topics":2}}`,
+		", 1 subscription and 1 topic with problems;": rows + `,` + stuckRow + `],"totals":{"topics":3,"subscriptions":1,"with_problems":1}}`,
+	} {
+		_, stderr := mustRun(t, cannedServer(t, map[string][]string{"/v1/overview": {overview}}), "status")
+		if !strings.Contains(stderr, want) {
+			t.Errorf("got %q, want %q in it", stderr, want)
+		}
+	}
+}
+
 func TestStatusStopsWaiting(t *testing.T) {
 	t.Parallel()
 	endpoint := cannedServer(t, map[string][]string{"/v1/overview": {`{"rows":[` + emptyRow + `],"totals":{"topics":5000,"unchecked":4999}}`}})

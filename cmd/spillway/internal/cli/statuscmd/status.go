@@ -199,7 +199,7 @@ func overviewSummary(o *wire.Overview, selection client.OverviewOptions) []strin
 	}
 	lines := []string{fmt.Sprintf("%s in %s, %s with problems; the oldest row was checked %s ago",
 		render.Plural(uint64(t.Subscriptions), "subscription"), render.Plural(uint64(t.Topics), "topic"),
-		units.Group(uint64(t.WithProblems)), render.WholeSeconds(&t.Age))}
+		problemCount(o), render.WholeSeconds(&t.Age))}
 	if t.Unchecked > 0 || t.MoreTopics {
 		count := render.Plural(uint64(t.Unchecked), "topic")
 		if t.MoreTopics {
@@ -207,7 +207,7 @@ func overviewSummary(o *wire.Overview, selection client.OverviewOptions) []strin
 		}
 		lines = append(lines, "not checked yet: "+count+"; run the command again, or raise --wait")
 	}
-	if i := slices.IndexFunc(o.Rows, func(row wire.OverviewRow) bool { return len(row.Problems) > 0 || row.Error != nil }); i >= 0 {
+	if i := slices.IndexFunc(o.Rows, hasProblem); i >= 0 {
 		which := "worst"
 		if selection.Sort != "" {
 			which = "first"
@@ -215,6 +215,27 @@ func overviewSummary(o *wire.Overview, selection client.OverviewOptions) []strin
 		lines = append(lines, "to see the cause of the "+which+" problem: "+render.CommandOn("status", o.Rows[i].Topic, o.Rows[i].Subscription))
 	}
 	return lines
+}
+
+func hasProblem(row wire.OverviewRow) bool { return len(row.Problems) > 0 || row.Error != nil }
+
+// problemCount says how many subscriptions and topics have problems. The server's total counts only subscriptions, but a
+// topic without any has a row of its own.
+func problemCount(o *wire.Overview) string {
+	subscriptions := uint64(o.Totals.WithProblems)
+	var topics uint64
+	for _, row := range o.Rows {
+		if row.Subscription == "" && hasProblem(row) {
+			topics++
+		}
+	}
+	switch {
+	case topics == 0:
+		return units.Group(subscriptions)
+	case subscriptions == 0:
+		return render.Plural(topics, "topic")
+	}
+	return render.Plural(subscriptions, "subscription") + " and " + render.Plural(topics, "topic")
 }
 
 // topicStatus is an entry of the JSON that status prints without arguments. It extends an entry of the topic list.
