@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/topiccmd"
@@ -14,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
+	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta/overlaymeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -48,7 +50,7 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 			env.Notify("a start permanently raises the format level of the data folder to %d; make a backup first if you may roll back",
 				record.FormatLatest)
 		}
-		records, err := dryrun.AfterStart(ctx, records, o.Shared != nil)
+		records, err := afterStart(ctx, records, o)
 		if err != nil {
 			return err
 		}
@@ -100,7 +102,7 @@ func validateBeforeRaise(ctx context.Context, env *app.Env, readRecords ReadReco
 		if !isFolder(addressDir) {
 			return exit.Usagef("--address-file: the folder %s does not exist", addressDir)
 		}
-		records, err := dryrun.AfterStart(ctx, records, false)
+		records, err := afterStart(ctx, records, o)
 		if err != nil {
 			return err
 		}
@@ -110,6 +112,19 @@ func validateBeforeRaise(ctx context.Context, env *app.Env, readRecords ReadReco
 		return err
 	}
 	return nil // the start itself creates a missing folder, and reports an unreadable one
+}
+
+// afterStart returns a view of the records with the format level that a start would give them.
+func afterStart(ctx context.Context, records dryrun.Records, o *ServerOptions) (dryrun.Records, error) {
+	if o.Shared != nil && !o.usesPostgres() {
+		// A new DynamoDB table has no level until its first server claims the bucket.
+		overlay := overlaymeta.New(records)
+		if err := bucketowner.InitFormatBeforeClaim(ctx, overlay, time.Now, queue.NewIDs(nil)); err != nil {
+			return nil, err
+		}
+		records = overlay
+	}
+	return dryrun.AfterStart(ctx, records, o.Shared != nil)
 }
 
 func belowLatestFormat(ctx context.Context, records dryrun.Records) bool {
