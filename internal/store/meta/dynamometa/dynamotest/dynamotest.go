@@ -35,8 +35,9 @@ import (
 type Server struct {
 	inner *server.Server
 
-	mu     sync.Mutex // guards tokens, and makes a request and its correction atomic
+	mu     sync.Mutex // guards the maps, and makes a request and its correction atomic
 	tokens map[string]bool
+	tables map[string]table
 }
 
 var (
@@ -47,7 +48,7 @@ var (
 
 // New returns an empty server.
 func New() *Server {
-	return &Server{inner: server.NewServer(), tokens: make(map[string]bool)}
+	return &Server{inner: server.NewServer(), tokens: make(map[string]bool), tables: make(map[string]table)}
 }
 
 // ServeHTTP implements http.Handler.
@@ -99,6 +100,9 @@ func (f *Server) do(ctx context.Context, op string, body []byte) (int, []byte) {
 	if mayBeStale(op, body) && !bytes.Contains(body, []byte(`"S":"o/`)) {
 		return http.StatusBadRequest, []byte(`{"__type":"ValidationException","message":"a read without ConsistentRead"}`)
 	}
+	if op == "Query" {
+		return f.query(ctx, body)
+	}
 	var in struct {
 		ClientRequestToken string
 		TransactItems      []map[string]struct{ TableName string }
@@ -111,7 +115,10 @@ func (f *Server) do(ctx context.Context, op string, body []byte) (int, []byte) {
 			return http.StatusOK, []byte("{}")
 		}
 	}
-	status, response := f.call(ctx, op, body)
+	status, response := call(ctx, f.inner, op, body)
+	if status == http.StatusOK {
+		f.trackWrite(op, body)
+	}
 	switch {
 	case op == "TransactWriteItems" && status == http.StatusOK:
 		f.tokens[in.ClientRequestToken] = true
@@ -127,29 +134,28 @@ func (f *Server) do(ctx context.Context, op string, body []byte) (int, []byte) {
 	return status, response
 }
 
-func (f *Server) call(ctx context.Context, op string, body []byte) (int, []byte) {
+func call(ctx context.Context, db *server.Server, op string, body []byte) (int, []byte) {
 	r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/", bytes.NewReader(body))
 	r.Header.Set("X-Amz-Target", "DynamoDB_20120810."+op)
 	rec := httptest.NewRecorder()
-	f.inner.ServeHTTP(rec, r)
+	db.ServeHTTP(rec, r)
 	return rec.Code, typed(rec.Body.Bytes())
 }
 
 func typed(response []byte) []byte {
+	if !bytes.Contains(response, []byte(`{}`)) && !bytes.Contains(response, []byte(`"NULL"`)) {
+		return response // the patterns are slow, and cannot match
+	}
 	response = emptyList.ReplaceAll(response, []byte(`"t":{"L":[]}`))
 	return emptyMap.ReplaceAll(response, []byte(`"$1":{"M":{}}`))
 }
 
 // restoreEmptyTypes rewrites the items of a table whose empty lists and maps have lost their type.
 func (f *Server) restoreEmptyTypes(ctx context.Context, table string) {
-	_, response := f.call(ctx, "Scan", []byte(`{"TableName":"`+table+`"}`))
-	var out struct{ Items []json.RawMessage }
-	if err := json.Unmarshal(response, &out); err != nil {
-		panic(err)
-	}
-	for _, item := range out.Items {
+	_, response := call(ctx, f.inner, "Scan", []byte(`{"TableName":"`+table+`"}`))
+	for _, item := range mustDecode[struct{ Items []json.RawMessage }](response).Items {
 		if bytes.Contains(item, []byte(`{"L":[]}`)) || bytes.Contains(item, []byte(`{"M":{}}`)) {
-			f.call(ctx, "PutItem", []byte(`{"TableName":"`+table+`","Item":`+string(item)+`}`))
+			call(ctx, f.inner, "PutItem", []byte(`{"TableName":"`+table+`","Item":`+string(item)+`}`))
 		}
 	}
 }
@@ -170,6 +176,6 @@ func (f *Server) remove(ctx context.Context, body, response []byte) []byte {
 	}
 	delete(out.Attributes, name)
 	item, _ := json.Marshal(out.Attributes) // it was decoded from JSON
-	f.call(ctx, "PutItem", []byte(`{"TableName":"`+in.TableName+`","Item":`+string(item)+`}`))
+	call(ctx, f.inner, "PutItem", []byte(`{"TableName":"`+in.TableName+`","Item":`+string(item)+`}`))
 	return []byte(`{"Attributes":` + string(item) + `}`)
 }
