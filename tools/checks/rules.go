@@ -70,15 +70,15 @@ func PackageNames(src *Source) []Problem {
 	return problems
 }
 
-// homePath returns a pattern that matches machine-specific directories, unless they are part of a longer path such as
-// an API route. The pattern is concatenated so that this file does not match it.
-func homePath() *regexp.Regexp {
-	return regexp.MustCompile(`(^|[^\w.}>)*~-])/` + `(work|root|home/\w+|Users/\w+)/`)
-}
+// homePath matches a machine-specific directory. It is concatenated so that this file does not match it.
+const homePath = `/` + `(work|root|home/\w+|Users/\w+)/`
 
 // HomePaths reports lines of text files that contain a machine-specific directory.
 func HomePaths(fsys fs.FS, files []string) ([]Problem, error) {
-	pattern := homePath()
+	// The pattern ignores parts of longer paths, such as API routes. It is slow because it has no literal prefix, so it
+	// runs only on the files that have a candidate.
+	candidate := regexp.MustCompile(homePath)
+	pattern := regexp.MustCompile(`(^|[^\w.}>)*~-])` + homePath)
 	var problems []Problem
 	for _, name := range files {
 		info, err := fs.Lstat(fsys, name)
@@ -90,7 +90,7 @@ func HomePaths(fsys fs.FS, files []string) ([]Problem, error) {
 		if err != nil {
 			return nil, err
 		}
-		if bytes.IndexByte(text, 0) >= 0 {
+		if bytes.IndexByte(text, 0) >= 0 || !candidate.Match(text) {
 			continue
 		}
 		line := 0
