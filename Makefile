@@ -17,6 +17,8 @@ SEED ?= 1
 seeded := test test-slow test-profiles test-drivers test-postgres smoke-postgres race race-all
 $(seeded): export RAPID_SEED ?= $(SEED)
 $(seeded): export SPILLWAY_SEED ?= $(SEED)
+# Most tests have a small heap, and with Go's default they spend a fifth of their CPU time collecting it.
+test compat test-drivers sim-fixed: export GOGC ?= 400
 
 # A marker in its name says where a test runs (docs/internals/testing.md).
 SLOW := _Slow$$
@@ -76,8 +78,7 @@ export JSII_SILENCE_WARNING_END_OF_LIFE_NODE_VERSION ?= 20
 
 version = $$(git describe --always --dirty --tags 2>/dev/null || echo devel)
 settings = $(if $(ARCH),-c arch=$(ARCH)) -c version=$(version) $(CONTEXT)
-# `make check` runs vet, which would double the time of a first `make test`.
-go_test = go test -vet=off -toolexec '"$(CURDIR)/tools/toolexec"'
+go_test = tools/gotest
 # Some tests build the server. -exec turns cgo off for them, so that they reuse the build of .ci/run.
 go_test_race = CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(go_test) -race -exec 'env CGO_ENABLED=0'
 # -find keeps go from downloading the dependencies of packages that a target leaves out.
