@@ -2,13 +2,10 @@ package jobs
 
 import (
 	"context"
-	"errors"
-	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/lease"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
@@ -28,23 +25,29 @@ const (
 // releases the lease, so that another process takes over at its next poll.
 func (w *Worker) runInFleet(ctx context.Context) {
 	var warned time.Time
+	job := lease.Job{
+		Keeper: w.Leases, Name: LeaseName, TTL: w.timing.leaseTTL, RenewInterval: w.timing.renew, ReleaseTimeout: releaseTimeout,
+		Standby: func(err error, retryAfter time.Duration) (time.Duration, bool) {
+			w.follow(ctx)
+			if retryAfter > 0 {
+				return min(retryAfter, w.timing.leasePoll), true
+			}
+			if ctx.Err() == nil && time.Since(warned) >= LeaseTTL {
+				warned = time.Now()
+				w.Logger.Warn("read the leader's lease", "error", err)
+			}
+			return w.timing.leasePoll, true
+		},
+	}
 	for ctx.Err() == nil {
-		held, err := w.Leases.Acquire(ctx, LeaseName, w.timing.leaseTTL)
-		if err == nil {
-			w.lead(ctx, held)
-			continue
-		}
-		w.follow(ctx)
-		wait := w.timing.leasePoll
-		var e *queue.Error
+		led, err := job.Run(ctx, w.lead)
 		switch {
-		case errors.As(err, &e) && e.RetryAfter > 0:
-			wait = min(e.RetryAfter, wait)
-		case ctx.Err() == nil && time.Since(warned) >= LeaseTTL:
-			warned = time.Now()
-			w.Logger.Warn("read the leader's lease", "error", err)
+		case ctx.Err() == nil: // a follower never gives up, and a leader works until a renewal fails
+			w.Logger.Warn("the leader's lease could not be renewed", "error", err)
+			w.Logger.Info("this process is no longer the leader")
+		case led && err != nil:
+			w.Logger.Info("the leader's lease could not be released and will expire", "error", err)
 		}
-		sleep(ctx, wait)
 	}
 }
 
@@ -61,40 +64,11 @@ func (w *Worker) follow(ctx context.Context) {
 	}
 }
 
-// lead works until the lease is lost or ctx ends.
-func (w *Worker) lead(ctx context.Context, held *lease.Held) {
+// lead works until ctx ends. The jobs do not commit under this lease: those that need fencing have their own.
+func (w *Worker) lead(ctx context.Context, _ *lease.Held) error {
 	w.Logger.Info("leading: this process runs the background jobs of the fleet")
-	working, stop := context.WithCancel(ctx)
-	var work sync.WaitGroup
-	work.Go(func() { w.work(working) })
-	w.renew(ctx, held)
-	stop()
-	work.Wait()
-	if ctx.Err() == nil {
-		w.Logger.Info("this process is no longer the leader")
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-	defer cancel()
-	if err := held.Release(ctx); err != nil {
-		w.Logger.Info("the leader's lease could not be released and will expire", "error", err)
-	}
-}
-
-// renew renews the lease until it is lost or ctx ends.
-func (w *Worker) renew(ctx context.Context, held *lease.Held) {
-	for sleep(ctx, w.timing.renew) {
-		err := held.Commit(ctx, held.Value())
-		for err != nil && queue.Retryable(err) && held.Valid() && sleep(ctx, time.Second) {
-			err = held.Commit(ctx, held.Value())
-		}
-		if err != nil {
-			if ctx.Err() == nil {
-				w.Logger.Warn("the leader's lease could not be renewed", "error", err)
-			}
-			return
-		}
-	}
+	w.work(ctx)
+	return nil
 }
 
 // sleep waits for d, and reports false if ctx ends first.

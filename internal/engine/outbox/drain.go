@@ -9,6 +9,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -55,16 +56,14 @@ type Drain struct {
 	deps   Deps
 	source outboxdb.Source
 	scope  record.Scope
-	leases *lease.Keeper
 
 	sent       atomic.Int64
 	duplicates atomic.Int64
 	draining   atomic.Bool
 	lastError  atomic.Value // a string
 
-	// Only Run uses these. lease is nil, or that of the outbox leasedID.
-	lease       *lease.Held
-	leasedID    string
+	// Only Run uses these. The job's lease is named after the outbox's ID, which begin reads from the source.
+	job         lease.Job
 	postponed   postponements
 	loggedAt    map[string]time.Time // by message
 	heartbeatAt time.Time
@@ -76,7 +75,8 @@ func New(deps Deps, source outboxdb.Source, scope record.Scope) *Drain {
 		deps.Logger = slog.New(slog.DiscardHandler)
 	}
 	return &Drain{
-		deps: deps, source: source, scope: scope, leases: lease.New(deps.Meta, deps.IDs, deps.Clock),
+		deps: deps, source: source, scope: scope,
+		job:       lease.Job{Keeper: lease.New(deps.Meta, deps.IDs, deps.Clock), TTL: leaseTTL, ReleaseTimeout: releaseTimeout},
 		postponed: postponements{}, loggedAt: map[string]time.Time{},
 	}
 }
@@ -141,18 +141,15 @@ func (d *Drain) begin(ctx context.Context) (*position, error) {
 	if err := d.recordMatch(ctx, p); err != nil {
 		return nil, err
 	}
-	if d.lease == nil || d.leasedID != p.state.ID {
+	if name := "outbox/" + p.state.ID; name != d.job.Name {
 		d.release(ctx)
-		d.lease, err = d.leases.Acquire(ctx, "outbox/"+p.state.ID, leaseTTL)
-		if queue.Is(err, queue.KindConflict) {
-			return nil, errNoLease
-		}
-		if err != nil {
-			return nil, err
-		}
-		d.leasedID = p.state.ID
-		d.draining.Store(true)
+		d.job.Name = name
 	}
+	acquired, err := d.job.Acquire(ctx)
+	if !acquired {
+		return nil, cmp.Or(err, errNoLease)
+	}
+	d.draining.Store(true)
 	if p.state.Pending {
 		return p, barrier.Wait(ctx) // rows may be deleted because of the checkpoint that was read
 	}
@@ -162,7 +159,7 @@ func (d *Drain) begin(ctx context.Context) (*position, error) {
 func (d *Drain) keepLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	err := d.lease.KeepAlive(ctx, 0)
+	err := d.job.Held().KeepAlive(ctx, 0)
 	if queue.Is(err, queue.KindFenced) {
 		return errNoLease
 	}
@@ -170,13 +167,7 @@ func (d *Drain) keepLease(ctx context.Context) error {
 }
 
 func (d *Drain) release(ctx context.Context) {
-	if d.lease == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-	defer cancel()
-	_ = d.lease.Release(ctx) // otherwise it expires
-	d.lease = nil
+	_ = d.job.Release(ctx) // otherwise the lease expires
 	d.draining.Store(false)
 }
 

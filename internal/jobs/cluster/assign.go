@@ -34,35 +34,24 @@ const (
 // lead assigns the segments if this server holds the lease or can acquire it.
 func (m *Member) lead(ctx context.Context, state *registry) error {
 	if !m.active {
-		return m.resign(ctx)
+		return m.job.Release(ctx)
 	}
-	if m.held == nil {
-		held, err := m.leases.Acquire(ctx, LeaseName, leaseTTL)
-		if queue.Is(err, queue.KindConflict) {
-			return nil
-		}
-		if err != nil {
+	if m.job.Held() == nil {
+		acquired, err := m.job.Acquire(ctx)
+		if !acquired {
 			return err
 		}
-		m.held, m.planner = held, newPlanner()
+		m.planner = newPlanner()
 	}
-	err := m.assign(state, m.planner, func(put meta.Op) error { return m.held.Commit(ctx, 0, put) })
+	held := m.job.Held()
+	err := m.assign(state, m.planner, func(put meta.Op) error { return held.Commit(ctx, 0, put) })
 	if _, outdated := meta.AsConditionFailed(err); err == nil || outdated {
-		err = m.held.KeepAlive(ctx, 0)
+		err = held.KeepAlive(ctx, 0)
 	}
-	if !m.held.Valid() {
-		m.held = nil
+	if !held.Valid() {
+		m.job.Abandon()
 	}
 	return err
-}
-
-func (m *Member) resign(ctx context.Context) error {
-	held := m.held
-	if held == nil {
-		return nil
-	}
-	m.held = nil
-	return held.Release(ctx)
 }
 
 // assign plans one round, and commits the assignments if they have changed.

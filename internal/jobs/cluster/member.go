@@ -75,7 +75,6 @@ type Member struct {
 	deps     Deps
 	id       ownership.ServerID
 	started  queue.Millis
-	leases   *lease.Keeper
 	requests requestCounter
 	view     atomic.Pointer[view]
 	// self is the server's state as of the last tick.
@@ -94,8 +93,8 @@ type Member struct {
 
 	active  bool
 	leaving bool
-	// held and planner are set while this server assigns the segments.
-	held    *lease.Held
+	// job holds the lease while this server assigns the segments. Each acquisition starts a new planner.
+	job     lease.Job
 	planner *planner
 }
 
@@ -105,7 +104,8 @@ func New(d Deps) *Member {
 		d.Logger = slog.New(slog.DiscardHandler)
 	}
 	m := &Member{
-		deps: d, id: d.IDs.ID(), started: d.Clock.Millis(), leases: lease.New(d.Meta, d.IDs, d.Clock),
+		deps: d, id: d.IDs.ID(), started: d.Clock.Millis(),
+		job:  lease.Job{Keeper: lease.New(d.Meta, d.IDs, d.Clock), Name: LeaseName, TTL: leaseTTL},
 		turn: make(chan struct{}, 1), loads: loadAverages{updated: d.Clock()},
 	}
 	m.view.Store(new(view))
@@ -188,7 +188,7 @@ func (m *Member) Leave(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, tickTimeout)
 	defer cancel()
-	err := m.resign(ctx)
+	err := m.job.Release(ctx)
 	if m.active {
 		err = errors.Join(err, m.handOver(ctx))
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -42,36 +41,23 @@ func (s *Service) Run(ctx context.Context) (Report, error) {
 	if err != nil || len(requests) == 0 {
 		return rep, err
 	}
-	held, err := s.acquireLease(ctx)
-	if err != nil {
-		if queue.Is(err, queue.KindConflict) {
-			return rep, nil
-		}
-		return rep, err
+	giveUpAt := s.Clock().Add(s.LeaseWait)
+	job := lease.Job{
+		Keeper: s.Lease, Name: leaderLease, TTL: LeaderTTL, ReleaseTimeout: closeTimeout,
+		Standby: func(err error, retryAfter time.Duration) (time.Duration, bool) {
+			pause := min(max(retryAfter, 10*time.Millisecond), 500*time.Millisecond)
+			return pause, queue.Is(err, queue.KindConflict) && s.Clock().Before(giveUpAt)
+		},
 	}
-	rep.Led = true
-	l := &leader{Service: s, held: held, rep: &rep, events: held.Value()}
-	for _, r := range requests {
-		if ctx.Err() != nil || !l.stillLeads(ctx) {
-			break
-		}
-		rep.Topics++
-		rep.Watched++ // decremented again by unwatch
-		err = errors.Join(err, l.rebalance(ctx, r))
-	}
-	if ctx.Err() == nil { // otherwise left to the next run
-		err = errors.Join(err, l.trim(ctx))
-	}
-	ctx, cancel := cleanupContext(ctx)
-	defer cancel()
-	if released := held.Release(ctx); !queue.Is(released, queue.KindFenced) {
-		err = errors.Join(err, released)
-	}
+	rep.Led, err = job.Run(ctx, func(ctx context.Context, held *lease.Held) error {
+		l := &leader{Service: s, held: held, rep: &rep, events: held.Value()}
+		return l.rebalanceAll(ctx, requests)
+	})
 	return rep, err
 }
 
 // cleanupContext grants a run whose context has ended some extra time. Without their samples the new segments would
-// look idle, and without a release of the lease the next run would have to wait.
+// look idle.
 func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 }
@@ -101,23 +87,6 @@ func (s *Service) requests(ctx context.Context, rep *Report) (out []request, err
 	return out, nil
 }
 
-// acquireLease acquires the leader lease. If another process holds it, it waits up to LeaseWait for that process to
-// stop renewing it.
-func (s *Service) acquireLease(ctx context.Context) (*lease.Held, error) {
-	end := s.Clock().Add(s.LeaseWait)
-	for {
-		held, err := s.Lease.Acquire(ctx, leaderLease, LeaderTTL)
-		var e *queue.Error
-		if err == nil || !queue.Is(err, queue.KindConflict) || !errors.As(err, &e) || !s.Clock().Before(end) {
-			return held, err
-		}
-		wait := min(max(e.RetryAfter, 10*time.Millisecond), 500*time.Millisecond)
-		if backoff.Sleep(ctx, wait) != nil {
-			return nil, err
-		}
-	}
-}
-
 // leader is the state of one run under the lease.
 type leader struct {
 	*Service
@@ -125,6 +94,22 @@ type leader struct {
 	rep  *Report
 	// events counts the events written since the oldest were last deleted.
 	events uint64
+}
+
+// rebalanceAll rebalances topics until ctx ends or the lease is lost, and then deletes the oldest events.
+func (l *leader) rebalanceAll(ctx context.Context, requests []request) (err error) {
+	for _, r := range requests {
+		if ctx.Err() != nil || !l.stillLeads(ctx) {
+			break
+		}
+		l.rep.Topics++
+		l.rep.Watched++ // decremented again by unwatch
+		err = errors.Join(err, l.rebalance(ctx, r))
+	}
+	if ctx.Err() == nil { // otherwise left to the next run
+		err = errors.Join(err, l.trim(ctx))
+	}
+	return err
 }
 
 // stillLeads renews the lease if it is about to expire, and reports whether it is held.

@@ -9,7 +9,8 @@
 //     of different processes are never compared.
 //   - A holder counts the TTL from before the write that acquired or renewed the lease, and stops before the TTL ends.
 //
-// Acquire never waits, is not fair, and locks one name at a time.
+// [Keeper.Acquire] never waits, is not fair, and locks one name at a time. Background jobs use it through [Job], which
+// adds waiting, renewal and release.
 //
 // # The three kinds of leases
 //
