@@ -17,6 +17,7 @@ import (
 	"github.com/aws/constructs-go/constructs/v10"
 
 	"github.com/spillway-mq/spillway/infra/spillway"
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 )
 
 // config is the parsed context.
@@ -161,10 +162,10 @@ func readForwards(c *config, value string) (err error) {
 }
 
 func readSQSSources(c *config, value string) error {
-	form := regexp.MustCompile(`^(\S+?)\s*=\s*(arn:[a-z-]+:sqs:[a-z0-9-]+:\d{12}:[\w-]+(?:\.fifo)?)$`)
+	form := regexp.MustCompile(`^(\S+?)\s*=\s*([^\s=]+)$`)
 	for _, item := range list(value) {
 		parts := form.FindStringSubmatch(item)
-		if parts == nil {
+		if parts == nil || !isQueueARN(parts[2]) {
 			return fmt.Errorf("%q must be TOPIC=QUEUE_ARN, such as orders=arn:aws:sqs:us-east-1:111122223333:incoming", item)
 		}
 		if slices.ContainsFunc(c.sqsSources, func(s declaredSource) bool { return s.queueARN == parts[2] }) {
@@ -173,6 +174,12 @@ func readSQSSources(c *config, value string) error {
 		c.sqsSources = append(c.sqsSources, declaredSource{topic: parts[1], queueARN: parts[2]})
 	}
 	return nil
+}
+
+// isQueueARN reports whether text can name a queue of Amazon SQS, which allows a dot only in the suffix of a FIFO queue.
+func isQueueARN(text string) bool {
+	arn, ok := awsarn.Parse("sqs", strings.TrimSuffix(text, ".fifo"))
+	return ok && arn.WellFormed() && !strings.Contains(arn.Name, ".")
 }
 
 // parseTriggers parses a list of triggers whose targets match a pattern. targetHelp describes the pattern in errors.

@@ -1,10 +1,9 @@
 package rest
 
 import (
-	"encoding/json"
 	"net/url"
-	"strings"
 
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
@@ -29,13 +28,12 @@ func (c *requestContext) snsSubscriber(s *record.SNSSubscription, pending bool) 
 			out.FilterPolicy = redactedValue // it quotes values of messages
 		}
 	}
-	var redrive struct{ DeadLetterTargetArn string }
-	if json.Unmarshal([]byte(s.RedrivePolicy), &redrive) == nil {
-		out.DeadLetterQueue = c.queueInARN(redrive.DeadLetterTargetArn)
+	if arn := awsarn.RedriveTarget(s.RedrivePolicy); arn != "" {
+		out.DeadLetterQueue = c.queueInARN(arn)
 	}
 	return out
 }
 
 func (c *requestContext) queueInARN(arn string) string {
-	return c.scope().Redact(arn[strings.LastIndexByte(arn, ':')+1:])
+	return c.scope().Redact(awsarn.QueueName(arn))
 }

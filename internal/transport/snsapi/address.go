@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -90,13 +91,12 @@ func parseARN(parameter, arn string, elements int) (at address, _ error) {
 }
 
 // nameInARN returns the name in the ARN of a service's topic or queue, or "" if the ARN is invalid.
-func nameInARN(service, arn string) string {
-	parts := strings.SplitN(arn, ":", arnElements)
-	if len(arn) > maxARNBytes || len(parts) < arnElements || parts[0] != "arn" || parts[2] != service ||
-		!awsapi.IsWord(parts[1]+parts[3]+parts[4]) || queue.ValidateTopicName("", parts[5]) != nil {
+func nameInARN(service, text string) string {
+	arn, ok := awsarn.Parse(service, text)
+	if !ok || len(text) > maxARNBytes || !awsapi.IsWord(arn.Partition+arn.Region+arn.Account) || queue.ValidateTopicName("", arn.Name) != nil {
 		return ""
 	}
-	return parts[5]
+	return arn.Name
 }
 
 // openTopic reads the request's topic from the store.

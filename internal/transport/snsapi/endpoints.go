@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 )
@@ -42,7 +43,7 @@ func (c *request) authorizeDestinations(s *record.SNSSubscription) error {
 	if scope == "" {
 		return nil
 	}
-	for _, name := range []string{nameInARN("sqs", s.Endpoint), nameInARN("sqs", deadLetterARN(s.RedrivePolicy))} {
+	for _, name := range []string{nameInARN("sqs", s.Endpoint), nameInARN("sqs", awsarn.RedriveTarget(s.RedrivePolicy))} {
 		if name == "" {
 			continue
 		}

@@ -2,13 +2,13 @@ package snsapi
 
 import (
 	"cmp"
-	"encoding/json"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/snsfilter"
@@ -52,7 +52,7 @@ func (c *request) subscriptionAttributes(at address, m *topics.Map, sub *record.
 			all[name] = value
 		}
 	}
-	if arn := deadLetterARN(s.RedrivePolicy); arn != "" && c.visibleEndpoint(m, arn) != arn {
+	if arn := awsarn.RedriveTarget(s.RedrivePolicy); arn != "" && c.visibleEndpoint(m, arn) != arn {
 		all[attrRedrivePolicy] = `{"deadLetterTargetArn":"` + c.visibleEndpoint(m, arn) + `"}`
 	}
 	return all
@@ -133,7 +133,7 @@ func checkRedrivePolicy(endpoint, text string) (string, error) {
 	if compact == "" || compact == "{}" {
 		return "", err
 	}
-	dead := nameInARN("sqs", deadLetterARN(text))
+	dead := nameInARN("sqs", awsarn.RedriveTarget(text))
 	switch fifo := strings.HasSuffix(nameInARN("sqs", endpoint), fifoSuffix); {
 	case dead == "":
 		return "", invalid("RedrivePolicy: deadLetterTargetArn is an invalid arn")
@@ -145,12 +145,6 @@ func checkRedrivePolicy(endpoint, text string) (string, error) {
 		return compact, nil
 	}
 	return text, nil // clients compare the text with what they have set
-}
-
-func deadLetterARN(redrivePolicy string) string {
-	var policy struct{ DeadLetterTargetArn string }
-	_ = json.Unmarshal([]byte(redrivePolicy), &policy) // an empty or invalid policy names no queue
-	return policy.DeadLetterTargetArn
 }
 
 // checkFilterBudget rejects the new settings of a subscription if they make its topic's filter policies grow too large.

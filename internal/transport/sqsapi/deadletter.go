@@ -8,16 +8,10 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
-	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
-
-// redrivePolicy is the RedrivePolicy attribute. Its count may be a JSON number or a string.
-type redrivePolicy struct {
-	Target string      `json:"deadLetterTargetArn"`
-	Count  json.Number `json:"maxReceiveCount"`
-}
 
 type redriveAllowPolicy struct {
 	Permission string   `json:"redrivePermission"`
@@ -37,8 +31,7 @@ func decodePolicy[T any](text string) (policy T) {
 }
 
 func checkRedrive(text string) (string, error) {
-	var p redrivePolicy
-	err := json.Unmarshal([]byte(text), &p)
+	p, err := awsarn.ParseRedrivePolicy(text)
 	count, _ := strconv.Atoi(string(p.Count))
 	switch {
 	case err != nil:
@@ -47,7 +40,7 @@ func checkRedrive(text string) (string, error) {
 		return "", invalid(attrRedrive, text, "Redrive policy does not contain mandatory attribute: deadLetterTargetArn")
 	case p.Count == "":
 		return "", invalid(attrRedrive, text, "Redrive policy does not contain mandatory attribute: maxReceiveCount")
-	case sqsqueue.NameInARN(p.Target) == "":
+	case awsarn.QueueName(p.Target) == "":
 		return "", invalid(attrRedrive, text, "Invalid value for deadLetterTargetArn")
 	case count < 1 || count > queue.MaxDeliveries:
 		return "", invalid(attrRedrive, text, "Invalid value for maxReceiveCount: "+string(p.Count)+", valid values are from 1 to 1000 both inclusive")
@@ -57,9 +50,9 @@ func checkRedrive(text string) (string, error) {
 }
 
 func parseRedrive(text string) (target string, count int) {
-	p := decodePolicy[redrivePolicy](text)
+	p, _ := awsarn.ParseRedrivePolicy(text) // checkRedrive has validated it
 	count, _ = strconv.Atoi(string(p.Count))
-	return sqsqueue.NameInARN(p.Target), count
+	return awsarn.QueueName(p.Target), count
 }
 
 // sameRedrive reports whether two redrive policies are equal, ignoring accounts and regions.
@@ -81,7 +74,7 @@ func (c *request) shownRedrive(q sqsQueue) (string, error) {
 	} else if !isNoQueue(err) {
 		return "", err
 	}
-	text := jsonText(redrivePolicy{c.arn(c.token.Scope().Redact(name)), json.Number(strconv.Itoa(q.sub.MaxDeliveries))})
+	text := jsonText(awsarn.RedrivePolicy{Target: c.arn(c.token.Scope().Redact(name)), Count: json.Number(strconv.Itoa(q.sub.MaxDeliveries))})
 	given := q.attribute(attrRedrive)
 	if sameRedrive(given, text) {
 		return given, nil
@@ -110,7 +103,7 @@ func checkRedriveAllow(text string) (string, error) {
 		return "", invalid(attrRedriveAllow, text, cannot+". To specify one or more source queue ARNs, you must set redrivePermission to byQueue")
 	case len(p.Sources) > 10:
 		return "", invalid(attrRedriveAllow, text, cannot+". The maximum number of source queue ARNs you can specify is 10")
-	case slices.ContainsFunc(p.Sources, func(arn string) bool { return sqsqueue.NameInARN(arn) == "" }):
+	case slices.ContainsFunc(p.Sources, func(arn string) bool { return awsarn.QueueName(arn) == "" }):
 		return "", invalid(attrRedriveAllow, text, "Invalid value for sourceQueueArns")
 	}
 	return jsonText(p), nil
@@ -153,8 +146,8 @@ func (ch change) checkTarget(sameType bool, allowPolicy string) error {
 		return invalid(attrRedrive, text, "Dead-letter queue must be same type of queue as the source.")
 	}
 	if cmp.Or(allow.Permission, "allowAll") != "allowAll" &&
-		!slices.ContainsFunc(allow.Sources, func(arn string) bool { return sqsqueue.NameInARN(arn) == ch.name }) {
-		p := decodePolicy[redrivePolicy](text)
+		!slices.ContainsFunc(allow.Sources, func(arn string) bool { return awsarn.QueueName(arn) == ch.name }) {
+		p, _ := awsarn.ParseRedrivePolicy(text) // checkRedrive has validated it
 		return invalid(attrRedrive, "RedrivePolicy(maxReceiveCount="+string(p.Count)+", deadLetterTargetArn="+p.Target+")",
 			"The value for the dead-letter queue's RedriveAllowPolicy attribute prevents you from completing this request")
 	}
@@ -170,7 +163,7 @@ func (c *request) shownRedriveAllow(q sqsQueue) string {
 	}
 	policy := decodePolicy[redriveAllowPolicy](text)
 	for i, arn := range policy.Sources {
-		name := sqsqueue.NameInARN(arn)
+		name := awsarn.QueueName(arn)
 		policy.Sources[i] = strings.TrimSuffix(arn, name) + scope.Redact(name)
 	}
 	return jsonText(policy)

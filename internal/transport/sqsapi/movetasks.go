@@ -7,10 +7,10 @@ import (
 	"strconv"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
-	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -28,7 +28,7 @@ func (h taskHandle) text() string { return base64.StdEncoding.EncodeToString([]b
 
 // openARN opens the queue that a parameter names.
 func (c *request) openARN(parameter, arn string, rights ...rest.Right) (q sqsQueue, err error) {
-	name := sqsqueue.NameInARN(arn)
+	name := awsarn.QueueName(arn)
 	switch {
 	case arn == "":
 		return q, missing(parameter)
@@ -91,7 +91,7 @@ func (c *request) cancelMessageMoveTask() error {
 		return missing("TaskHandle")
 	}
 	var h taskHandle
-	if text, err := base64.StdEncoding.DecodeString(c.in.TaskHandle); err != nil || json.Unmarshal(text, &h) != nil || sqsqueue.NameInARN(h.Source) == "" {
+	if text, err := base64.StdEncoding.DecodeString(c.in.TaskHandle); err != nil || json.Unmarshal(text, &h) != nil || awsarn.QueueName(h.Source) == "" {
 		return errParameter.with("Value for parameter TaskHandle is invalid.")
 	}
 	q, err := c.openARN("SourceArn", h.Source)

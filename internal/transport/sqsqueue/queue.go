@@ -9,7 +9,6 @@ package sqsqueue
 import (
 	"context"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/delay"
@@ -46,14 +45,6 @@ const (
 type Queue struct {
 	Map          *topics.Map
 	Subscription *record.Subscription
-}
-
-// NameInARN returns the queue name in an ARN, or "" if arn is not a queue's ARN.
-func NameInARN(arn string) string {
-	if parts := strings.SplitN(arn, ":", 7); len(parts) == 6 && parts[0] == "arn" && parts[2] == "sqs" {
-		return parts[5]
-	}
-	return ""
 }
 
 // FIFO reports whether the queue keeps the order of each message group.

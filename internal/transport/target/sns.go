@@ -3,16 +3,15 @@ package target
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/snsfilter"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
-	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -42,17 +41,15 @@ func (t *Targets) subscriber(c record.SNSSubscription) (_ trigger.Target, err er
 		}
 	}
 	if c.RedrivePolicy != "" {
-		var policy struct{ DeadLetterTargetArn string }
-		err := json.Unmarshal([]byte(c.RedrivePolicy), &policy)
-		s.deadLetterQueue = sqsqueue.NameInARN(policy.DeadLetterTargetArn)
-		if err != nil || s.deadLetterQueue == "" {
+		s.deadLetterQueue = awsarn.QueueName(awsarn.RedriveTarget(c.RedrivePolicy))
+		if s.deadLetterQueue == "" {
 			return nil, queue.Invalid("RedrivePolicy", nil, "must have a queue's ARN as its deadLetterTargetArn")
 		}
 	}
 	if t.transports[c.Protocol] != nil {
 		return t.httpSubscriber(s)
 	}
-	name := sqsqueue.NameInARN(c.Endpoint)
+	name := awsarn.QueueName(c.Endpoint)
 	if name == "" {
 		return nil, queue.Invalid("Endpoint", nil, "must be a queue's ARN")
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -132,26 +133,11 @@ func (q *awsResource) set(e setting.Entry) error {
 			return e.Errorf("must be true or false")
 		}
 	case "RedrivePolicy":
-		q.attributes[e.Key], q.deadLetter = withARN(text, q.queuePrefix)
+		q.attributes[e.Key], q.deadLetter = awsarn.ExpandRedriveTarget(text, q.queuePrefix)
 	default:
 		q.attributes[e.Key] = text
 	}
 	return err
-}
-
-// withARN expands a plain queue name in a redrive policy to an ARN, and also returns the name. An invalid policy is
-// returned unchanged, for the server to reject.
-func withARN(policy, prefix string) (_, target string) {
-	const field = "deadLetterTargetArn"
-	var fields map[string]any
-	_ = json.Unmarshal([]byte(policy), &fields)
-	target, _ = fields[field].(string)
-	if target == "" || strings.Contains(target, ":") {
-		return policy, target[strings.LastIndexByte(target, ':')+1:]
-	}
-	fields[field] = prefix + target
-	text, _ := json.Marshal(fields) // cannot fail: fields was decoded from JSON
-	return string(text), target
 }
 
 func (q *sqsQueue) compare(ctx context.Context, c apiClient) (state resourceState, _ error) {

@@ -10,9 +10,9 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
-	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -100,7 +100,7 @@ func (s *snsSubscription) parse() error {
 // queues returns the names of the queues that the subscription delivers to.
 func (s *snsSubscription) queues() (names []string) {
 	if s.to.Protocol == "sqs" {
-		names = append(names, sqsqueue.NameInARN(s.to.Endpoint))
+		names = append(names, awsarn.QueueName(s.to.Endpoint))
 	}
 	if s.deadLetter != "" {
 		names = append(names, s.deadLetter)

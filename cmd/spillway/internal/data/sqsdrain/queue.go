@@ -20,6 +20,7 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/pkg/client/sigv4"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -32,7 +33,6 @@ const (
 )
 
 var (
-	arnPattern    = regexp.MustCompile(`^arn:[a-z-]+:sqs:([a-z0-9-]+):(\d{12}):([\w.-]+)$`)
 	urlPattern    = regexp.MustCompile(`^(https?://[^@?#]+)/(\d{12})/([\w.-]+)/?$`)
 	regionPattern = regexp.MustCompile(`[/.]([a-z]{2,4}(?:-[a-z]+)+-\d+)\.(?:queue\.|vpce\.)?(?:amazonaws|api)\.`)
 )
@@ -52,8 +52,8 @@ func IsAddress(text string) bool {
 
 // ParseAddress parses a queue's URL or ARN.
 func ParseAddress(text string) (Address, error) {
-	if m := arnPattern.FindStringSubmatch(text); m != nil {
-		return Address{Region: m[1], account: m[2], Name: m[3]}, nil
+	if arn, ok := awsarn.Parse("sqs", text); ok && arn.WellFormed() {
+		return Address{Region: arn.Region, account: arn.Account, Name: arn.Name}, nil
 	}
 	m := urlPattern.FindStringSubmatch(text)
 	if m == nil { // the text is not quoted, because a URL may contain a secret

@@ -1,0 +1,38 @@
+// Package awsarn parses the ARNs of SQS queues and SNS topics, and the redrive policies that contain them.
+//
+// Parsing checks only the form, because any partition, region and account lead to the same Spillway queue. Each caller
+// adds the rules and the error codes of its own API.
+package awsarn
+
+import (
+	"regexp"
+	"strings"
+)
+
+// ARN has the variable elements of arn:PARTITION:SERVICE:REGION:ACCOUNT:NAME. Only Name is never empty.
+type ARN struct {
+	Partition, Region, Account, Name string
+}
+
+// Parse parses the ARN of a resource of a service, such as "sqs".
+func Parse(service, text string) (_ ARN, ok bool) {
+	const elements = 6
+	parts := strings.SplitN(text, ":", elements+1)
+	if len(parts) != elements || parts[0] != "arn" || parts[2] != service || parts[5] == "" {
+		return ARN{}, false
+	}
+	return ARN{Partition: parts[1], Region: parts[3], Account: parts[4], Name: parts[5]}, true
+}
+
+// QueueName returns the name in a queue's ARN, or "" if text is not one.
+func QueueName(text string) string {
+	arn, _ := Parse("sqs", text)
+	return arn.Name
+}
+
+// WellFormed reports whether every element has the characters that AWS uses. It is for ARNs that are passed on to AWS.
+func (a ARN) WellFormed() bool {
+	// The pattern is compiled here so that the Lambda functions, which never need it, do not compile it at every start.
+	form := regexp.MustCompile(`^[a-z-]+:[a-z0-9-]+:\d{12}:[\w.-]+$`)
+	return form.MatchString(a.Partition + ":" + a.Region + ":" + a.Account + ":" + a.Name)
+}
