@@ -13,6 +13,7 @@ import (
 
 	"github.com/spillway-mq/spillway/functions/internal/extension"
 	"github.com/spillway-mq/spillway/functions/internal/host"
+	"github.com/spillway-mq/spillway/functions/internal/targethost"
 	"github.com/spillway-mq/spillway/internal/aws/event"
 )
 
@@ -21,7 +22,8 @@ func main() {
 	logger := config.Logger(os.Stdout)
 	ext := extension.Register(config.RuntimeAPI, logger)
 	config.Background = ext.Background()
-	api := host.Must(host.Open(config.WithTargets(logger).WithGrants(), os.Stdout)).API()
+	config.Targets = targethost.Hooks(config, logger)
+	api := host.Must(host.Open(config.WithGrants(), os.Stdout)).API()
 	lambda.Start(ext.Handler(func(ctx context.Context, e invocationEvent) (any, error) {
 		if e.Trigger != nil {
 			return nil, api.Dispatch(ctx, *e.Trigger)

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/functions/internal/extension"
 	"github.com/spillway-mq/spillway/functions/internal/host"
 	"github.com/spillway-mq/spillway/functions/internal/sqshost"
+	"github.com/spillway-mq/spillway/functions/internal/targethost"
 )
 
 func main() {
@@ -17,6 +18,7 @@ func main() {
 	logger := config.Logger(os.Stdout)
 	ext := extension.Register(config.RuntimeAPI, logger)
 	config.Background = ext.Background()
-	h := host.Must(host.Open(config.WithTargets(logger), os.Stdout)) // to validate subscribers; consume delivers to them
+	config.Targets = targethost.Hooks(config, logger) // to validate subscribers; consume delivers to them
+	h := host.Must(host.Open(config, os.Stdout))
 	lambda.Start(ext.Handler(sqshost.API(h, config).HTTP))
 }

@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -150,7 +149,7 @@ func TestArguments(t *testing.T) {
 	}
 }
 
-// OpenTelemetry is for programs that import pkg/client/oteltrace. TestLinked_Slow keeps it out of the functions.
+// OpenTelemetry is for programs that import pkg/client/oteltrace. TestLinkedPackages keeps it out of the functions.
 func TestOpenTelemetryIsOptional_Slow(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "../../cmd/spillway", "../../pkg/client", "../../pkg/local").Output()
 	if err != nil {
@@ -158,43 +157,5 @@ func TestOpenTelemetryIsOptional_Slow(t *testing.T) {
 	}
 	if strings.Contains(string(out), "go.opentelemetry.io/") {
 		t.Error("the command line, the SDK or the embedded server links OpenTelemetry")
-	}
-}
-
-// TestLinked_Slow pins the modules that the functions link, since each one increases archive size and cold start time.
-func TestLinked_Slow(t *testing.T) {
-	known := []string{
-		"github.com/aws/aws-lambda-go", "github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go", "github.com/awslabs/aws-lambda-go-api-proxy",
-		"github.com/cespare/xxhash", "github.com/hashicorp/golang-lru", "github.com/klauspost/compress", "github.com/spillway-mq/spillway", "golang.org/x/sync",
-		"github.com/netresearch/go-cron", // 47 KB of code; it comes with the route table
-	}
-	parquet := []string{ // the Parquet writer and its dependencies
-		"github.com/andybalholm/brotli", "github.com/google/uuid", "github.com/parquet-go", "github.com/pierrec/lz4", "github.com/twpayne/go-geom",
-		"golang.org/x/sys", "google.golang.org/protobuf",
-	}
-	// The package with the web console's bundle is listed as a module of its own, which is never known.
-	const format = `{{if eq .Name "console"}}console{{else}}{{with .Module}}{{.Path}}{{end}}{{end}}`
-	for _, name := range []string{"produce", "consume", "sqs", "leader", "compactor"} {
-		if name == "compactor" {
-			known = append(known, parquet...)
-		}
-		cmd := exec.CommandContext(t.Context(), "go", "list", "-deps", "-tags", tags, "-f", format, "../../functions/"+name)
-		cmd.Env = append(os.Environ(), "GOOS=linux", "CGO_ENABLED=0")
-		out, err := cmd.Output()
-		if err != nil {
-			t.Fatal(err)
-		}
-		found := slices.Compact(slices.Sorted(slices.Values(strings.Fields(string(out)))))
-		for _, module := range found {
-			if !slices.ContainsFunc(known, func(k string) bool { return module == k || strings.HasPrefix(module, k+"/") }) {
-				t.Errorf("%s is linked into %s: is it worth its size?", module, name)
-			}
-		}
-		if slices.Contains(found, "github.com/aws/aws-sdk-go-v2/config") {
-			t.Errorf("the SDK's credential chain is linked into %s", name)
-		}
-		if len(found) < 5 {
-			t.Errorf("%s: found only %q", name, found)
-		}
 	}
 }

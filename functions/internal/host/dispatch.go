@@ -2,29 +2,12 @@ package host
 
 import (
 	"context"
-	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/emf"
-	"github.com/spillway-mq/spillway/internal/aws/invoke"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
-	"github.com/spillway-mq/spillway/internal/transport/target"
 )
-
-// WithTargets returns c with support for calling trigger targets. Functions that do not use it avoid linking that code.
-func (c Config) WithTargets(logger *slog.Logger) Config {
-	allow, err := target.ParseNetworks(c.WebhookAllow)
-	if err != nil {
-		logger.Error("webhookAllow is invalid, so webhooks reach only public addresses", "error", err.Error())
-	}
-	lambda := invoke.New(c.AWS, c.LambdaURL)
-	targets := target.New(target.Options{
-		Lambda: func() (*invoke.Client, error) { return lambda, nil }, Allow: allow, Region: c.AWS.Region, Account: c.Account,
-	})
-	c.targets = trigger.Hooks{Target: targets.Target, Check: targets.Check}
-	return c
-}
 
 // Dispatch runs a dispatcher, which hands over to a new invocation before its deadline.
 func (h *Host) Dispatch(ctx context.Context, e trigger.Event) error {

@@ -55,10 +55,11 @@ type Config struct {
 	Leader, LambdaURL string
 	// Dispatcher is the name of the function that dispatches for triggers, or empty.
 	Dispatcher string
-	// WithTargets builds targets from Account and WebhookAllow.
+	// Targets is set by the functions that call or validate trigger targets. Package targethost builds it from Account
+	// and WebhookAllow.
+	Targets      trigger.Hooks
 	Account      string
 	WebhookAllow []string
-	targets      trigger.Hooks
 	// Ages lists the subscriptions, as TOPIC/SUBSCRIPTION, that get their own metric for the oldest message's age.
 	Ages    []string
 	Metrics MetricsConfig
@@ -151,7 +152,7 @@ func New(c Config, d system.Deps, out io.Writer) *Host {
 	h.waker = c.waker(h.Logger)
 	d.Wake, d.LeaseWait, d.Background = h.waker.wakeLeader, scale.LeaderTTL+time.Second, c.Background
 	h.metrics = &metrics{MetricsConfig: c.Metrics, function: c.Function, table: c.Table, out: out, clock: d.Clock}
-	d.Triggers = c.targets
+	d.Triggers = c.Targets
 	d.Triggers.MaxHeldBytes = c.maxHeldBytes()
 	d.Triggers.Wake, d.Triggers.OnCall = h.waker.wakeDispatcher, h.metrics.recordCall
 	d.DeadLettered = h.metrics.deadLettered

@@ -19,6 +19,7 @@ import (
 	"github.com/aws/aws-lambda-go/events"
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
+	"github.com/spillway-mq/spillway/functions/internal/targethost"
 	stack "github.com/spillway-mq/spillway/internal/aws/event"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
@@ -78,7 +79,7 @@ func (a *account) start(function string, out io.Writer) *host.API {
 	}
 	c.AWS.HTTPClient, c.Background = a, a.running.Go
 	if function == "consume" || function == "sqs" {
-		c = c.WithTargets(slog.Default())
+		c.Targets = targethost.Hooks(c, slog.Default())
 	}
 	return host.New(c, a.deps, out).API()
 }

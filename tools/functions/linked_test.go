@@ -1,0 +1,136 @@
+package main
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const project = "github.com/spillway-mq/spillway/"
+
+// importedBy says exactly which functions import a package, directly or not. A key that ends in a slash also covers the
+// packages below it, and the longest key applies. No function may import a package without a key, which excludes the
+// console, the servers, PostgreSQL, the embedded stores, the cluster jobs and the peer transport.
+func importedBy() map[string]string {
+	const all, none = "compactor consume leader produce sqs", ""
+	rules := map[string]string{}
+	add := func(functions, parent, names string) {
+		for name := range strings.FieldsSeq(names) {
+			rules[parent+name] = functions
+		}
+	}
+	// Package host builds a whole system and contains the native API. See TestLinkedCode_Slow for what remains of them.
+	add(all, "", "functions/internal/host internal/system internal/engine/ internal/lib/ pkg/queue pkg/batch pkg/httpapi/ docs")
+	add(all, "internal/aws/", "cloud emf event grant invoke partition secret")
+	add(all, "internal/jobs/", "compact fsck idle messageage overview scale")
+	add(all, "internal/store/", "blob blob/s3blob meta meta/driver meta/dynamometa meta/record")
+	add(all, "internal/store/", "bucketowner damage diskspace lease meter primary")
+	add(all, "internal/transport/", "rest strictjson")
+	add(none, "internal/engine/", "outbox")
+
+	add("consume produce sqs", "", "functions/internal/extension internal/transport/sqsmsg")
+	add("consume sqs", "functions/internal/", "targethost")
+	add("consume sqs", "internal/transport/", "target snsfilter snsmsg snspolicy sqsqueue")
+	add("sqs", "functions/internal/", "sqshost")
+	add("sqs", "internal/transport/", "awsapi snsapi sqsapi sqsauth")
+	add("produce", "", "functions/internal/sqssource internal/transport/sqsimport")
+	add("compactor", "internal/lib/", "parquet")
+
+	add(all, "github.com/", "aws/aws-lambda-go/ aws/aws-sdk-go-v2/ aws/smithy-go/ awslabs/aws-lambda-go-api-proxy/")
+	add(all, "github.com/", "cespare/xxhash/ hashicorp/golang-lru/ klauspost/compress/ netresearch/go-cron/")
+	add(all, "golang.org/x/", "sync/")
+	add(none, "github.com/aws/aws-sdk-go-v2/", "config/") // the credential chain
+	// The Parquet writer and its dependencies.
+	add("compactor", "github.com/", "andybalholm/brotli/ google/uuid/ parquet-go/ pierrec/lz4/ twpayne/go-geom/")
+	add("compactor", "", "golang.org/x/sys/ google.golang.org/protobuf/")
+	return rules
+}
+
+// Each package adds to the size and the cold start of a function. Its variables are initialized even if nothing calls it.
+func TestLinkedPackages(t *testing.T) {
+	const format = `{{if eq .Name "main"}}{{.ImportPath}} {{join .Deps " "}}{{end}}`
+	rules := importedBy()
+	found := map[string][]string{} // the functions, by the key of their rule
+	for line := range strings.Lines(goForLambda(t, "list", "-tags", tags, "-f", format, "../../functions/...")) {
+		packages := strings.Fields(line)
+		function := path.Base(packages[0])
+		for _, pkg := range packages[1:] {
+			if domain, _, _ := strings.Cut(pkg, "/"); !strings.Contains(domain, ".") {
+				continue // the standard library
+			}
+			key := longestKey(rules, strings.TrimPrefix(pkg, project))
+			found[key] = append(found[key], function)
+			if !slices.Contains(strings.Fields(rules[key]), function) {
+				t.Errorf("%s imports %s: remove the import, or add it to importedBy if the function uses it", function, pkg)
+			}
+		}
+	}
+	for key, functions := range rules {
+		for function := range strings.FieldsSeq(functions) {
+			if !slices.Contains(found[key], function) {
+				t.Errorf("%s no longer imports %s: remove it from importedBy", function, key)
+			}
+		}
+	}
+}
+
+func longestKey(rules map[string]string, pkg string) string {
+	if _, ok := rules[pkg]; ok {
+		return pkg
+	}
+	for dir := pkg; dir != "."; dir = path.Dir(dir) {
+		if _, ok := rules[dir+"/"]; ok {
+			return dir + "/"
+		}
+	}
+	return ""
+}
+
+// Every function imports all services through system.New, and relies on the linker to drop the methods that it never
+// calls. A method value in shared wiring, or a library that looks up methods by reflection, would keep them.
+func TestLinkedCode_Slow(t *testing.T) {
+	dir := t.TempDir()
+	goForLambda(t, "build", "-tags", tags, "-ldflags", "-s -w", "-o", dir, "../../functions/...")
+	linkedBy := map[string][]string{
+		"transport/rest.New":                 {"consume", "leader", "produce"},
+		"engine/consume.(*Service).Ack":      {"consume", "leader", "produce", "sqs"},
+		"engine/trigger.(*Service).Dispatch": {"consume"},
+		"engine/redrive.(*Service).Run":      {"leader"},
+		"engine/schedule.(*Service).Tick":    {"leader"},
+		"jobs/scale.(*Service).Run":          {"leader"},
+		"jobs/compact.(*Service).Run":        {"compactor"},
+		"jobs/fsck.Check":                    nil,
+	}
+	for _, function := range []string{"compactor", "consume", "leader", "produce", "sqs"} {
+		binary, err := os.ReadFile(filepath.Join(dir, function))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for symbol, functions := range linkedBy {
+			// Even a stripped binary has the names of its functions, for stack traces.
+			got := bytes.Contains(binary, []byte(project+"internal/"+symbol+"\x00"))
+			if want := slices.Contains(functions, function); got != want {
+				t.Errorf("%s links %s: got %t, want %t", function, symbol, got, want)
+			}
+		}
+	}
+}
+
+// goForLambda runs the go command with Lambda as its target, and returns its output.
+func goForLambda(t *testing.T, args ...string) string {
+	t.Helper()
+	var problem strings.Builder
+	cmd := exec.CommandContext(t.Context(), "go", args...)
+	cmd.Env = append(os.Environ(), "GOOS=linux", "CGO_ENABLED=0")
+	cmd.Stderr = &problem
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("go %s: %v\n%s", args[0], err, &problem)
+	}
+	return string(out)
+}
