@@ -174,6 +174,71 @@ linters:
           files: ["${config-path}/cmd/spillway/**", "${config-path}/functions/**", "${config-path}/infra/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway/tests, desc: shipped code imports no test support}]
 
+        # The core (docs/internals/architecture.md#the-core). Every allowed package is itself subject to the rule, so
+        # indirect imports are covered too. tools/checks compares both lists with that page.
+        core:
+          list-mode: lax
+          deny: [{pkg: github.com/spillway-mq/spillway, desc: "the core imports only itself: let the feature call the core, or pass it in through Deps"}]
+          files:
+            - "!$test"
+            - ${config-path}/internal/engine/consume/*.go
+            - ${config-path}/internal/engine/cursors/*.go
+            - ${config-path}/internal/engine/inuse/*.go
+            - ${config-path}/internal/engine/logview/*.go
+            - ${config-path}/internal/engine/longpoll/*.go
+            - ${config-path}/internal/engine/move/*.go
+            - ${config-path}/internal/engine/ownership/*.go
+            - ${config-path}/internal/engine/presence/*.go
+            - ${config-path}/internal/engine/produce/*.go
+            - ${config-path}/internal/engine/quota/*.go
+            - ${config-path}/internal/engine/rangeset/*.go
+            - ${config-path}/internal/engine/ratelimit/*.go
+            - ${config-path}/internal/engine/segment/*.go
+            - ${config-path}/internal/engine/topics/*.go
+            - ${config-path}/internal/lib/amount/*.go
+            - ${config-path}/internal/lib/backoff/*.go
+            - ${config-path}/internal/lib/keylock/*.go
+            - ${config-path}/internal/lib/notify/*.go
+            - ${config-path}/internal/lib/parallel/*.go
+            - ${config-path}/internal/lib/siunit/*.go
+            - ${config-path}/internal/store/blob/*.go
+            - ${config-path}/internal/store/diskspace/*.go
+            - ${config-path}/internal/store/meta/*.go
+            - ${config-path}/internal/store/meta/record/*.go
+            - ${config-path}/internal/store/primary/*.go
+            - ${config-path}/pkg/batch/*.go
+            - ${config-path}/pkg/httpapi/wire/*.go
+            - ${config-path}/pkg/queue/*.go
+          allow:
+            - github.com/spillway-mq/spillway/internal/engine/consume$
+            - github.com/spillway-mq/spillway/internal/engine/cursors$
+            - github.com/spillway-mq/spillway/internal/engine/inuse$
+            - github.com/spillway-mq/spillway/internal/engine/logview$
+            - github.com/spillway-mq/spillway/internal/engine/longpoll$
+            - github.com/spillway-mq/spillway/internal/engine/move$
+            - github.com/spillway-mq/spillway/internal/engine/ownership$
+            - github.com/spillway-mq/spillway/internal/engine/presence$
+            - github.com/spillway-mq/spillway/internal/engine/produce$
+            - github.com/spillway-mq/spillway/internal/engine/quota$
+            - github.com/spillway-mq/spillway/internal/engine/rangeset$
+            - github.com/spillway-mq/spillway/internal/engine/ratelimit$
+            - github.com/spillway-mq/spillway/internal/engine/segment$
+            - github.com/spillway-mq/spillway/internal/engine/topics$
+            - github.com/spillway-mq/spillway/internal/lib/amount$
+            - github.com/spillway-mq/spillway/internal/lib/backoff$
+            - github.com/spillway-mq/spillway/internal/lib/keylock$
+            - github.com/spillway-mq/spillway/internal/lib/notify$
+            - github.com/spillway-mq/spillway/internal/lib/parallel$
+            - github.com/spillway-mq/spillway/internal/lib/siunit$
+            - github.com/spillway-mq/spillway/internal/store/blob$
+            - github.com/spillway-mq/spillway/internal/store/diskspace$
+            - github.com/spillway-mq/spillway/internal/store/meta$
+            - github.com/spillway-mq/spillway/internal/store/meta/record$
+            - github.com/spillway-mq/spillway/internal/store/primary$
+            - github.com/spillway-mq/spillway/pkg/batch$
+            - github.com/spillway-mq/spillway/pkg/httpapi/wire$
+            - github.com/spillway-mq/spillway/pkg/queue$
+
         # Libraries.
         drivers:
           list-mode: lax

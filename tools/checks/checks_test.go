@@ -34,6 +34,7 @@ func TestModule(t *testing.T) {
 			}
 		})
 	}
+	t.Run("core", func(t *testing.T) { testCore(t, fsys, src) })
 	quick := LoadQuickTests(src, slowPackages(t, fsys))
 	for name, rule := range map[string]func(*QuickTests) []Problem{"real time": RealTime, "randomness": Randomness} {
 		t.Run(name, func(t *testing.T) {

@@ -4,6 +4,7 @@
 //   - no package has a generic name (util, common, types, helpers);
 //   - no package variable is mutated (read-only tables are allowed);
 //   - no `if` or `switch` changes something in the statement before its condition;
+//   - the architecture page and .golangci.yml list exactly the packages of the core;
 //   - no tracked text file contains a machine-specific directory;
 //   - every link between Markdown files leads to a file, and to a heading if it names one;
 //   - the tests of `make test` do not depend on real time, and take their randomness from the run's seed.
