@@ -59,6 +59,7 @@ func TestLinkedPackages(t *testing.T) {
 	for line := range strings.Lines(goForLambda(t, "list", "-tags", tags, "-f", format, "../../functions/...")) {
 		packages := strings.Fields(line)
 		function := path.Base(packages[0])
+		dependOnSource(t, packages)
 		for _, pkg := range packages[1:] {
 			if domain, _, _ := strings.Cut(pkg, "/"); !strings.Contains(domain, ".") {
 				continue // the standard library
@@ -74,6 +75,19 @@ func TestLinkedPackages(t *testing.T) {
 		for function := range strings.FieldsSeq(functions) {
 			if !slices.Contains(found[key], function) {
 				t.Errorf("%s no longer imports %s: remove it from importedBy", function, key)
+			}
+		}
+	}
+}
+
+// dependOnSource reads the directories of the project's packages, so that a change in one invalidates the cached result
+// of the test. `go test` does not see what a subprocess reads.
+func dependOnSource(t *testing.T, packages []string) {
+	t.Helper()
+	for _, pkg := range packages {
+		if dir, own := strings.CutPrefix(pkg, project); own {
+			if _, err := os.ReadDir(filepath.Join("..", "..", dir)); err != nil {
+				t.Fatal(err)
 			}
 		}
 	}
