@@ -181,6 +181,7 @@ linters:
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "the core imports only itself: let the feature call the core, or pass it in through Deps"}]
           files:
             - "!$test"
+            - ${config-path}/internal/engine/admission/*.go
             - ${config-path}/internal/engine/consume/*.go
             - ${config-path}/internal/engine/cursors/*.go
             - ${config-path}/internal/engine/inuse/*.go
@@ -198,6 +199,7 @@ linters:
             - ${config-path}/internal/lib/amount/*.go
             - ${config-path}/internal/lib/backoff/*.go
             - ${config-path}/internal/lib/keylock/*.go
+            - ${config-path}/internal/lib/lru/*.go
             - ${config-path}/internal/lib/notify/*.go
             - ${config-path}/internal/lib/parallel/*.go
             - ${config-path}/internal/lib/siunit/*.go
@@ -210,6 +212,7 @@ linters:
             - ${config-path}/pkg/httpapi/wire/*.go
             - ${config-path}/pkg/queue/*.go
           allow:
+            - github.com/spillway-mq/spillway/internal/engine/admission$
             - github.com/spillway-mq/spillway/internal/engine/consume$
             - github.com/spillway-mq/spillway/internal/engine/cursors$
             - github.com/spillway-mq/spillway/internal/engine/inuse$
@@ -227,6 +230,7 @@ linters:
             - github.com/spillway-mq/spillway/internal/lib/amount$
             - github.com/spillway-mq/spillway/internal/lib/backoff$
             - github.com/spillway-mq/spillway/internal/lib/keylock$
+            - github.com/spillway-mq/spillway/internal/lib/lru$
             - github.com/spillway-mq/spillway/internal/lib/notify$
             - github.com/spillway-mq/spillway/internal/lib/parallel$
             - github.com/spillway-mq/spillway/internal/lib/siunit$
