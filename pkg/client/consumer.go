@@ -16,9 +16,7 @@ import (
 const (
 	defaultParallelism  = 8
 	maxParallelism      = 10_000
-	defaultClaimSize    = 1000
 	fixedClaimSize      = 100 // the default of MaxMessages if Prefetch is set
-	defaultWait         = 10 * time.Second
 	defaultFetchBelow   = 1 << 20
 	defaultDrainTimeout = 30 * time.Second
 	defaultAckLinger    = 5 * time.Millisecond
@@ -128,7 +126,7 @@ func (o ConsumerOptions) withDefaults() (ConsumerOptions, error) {
 	if o.Prefetch != 0 {
 		o.MaxMessages = orDefault(o.MaxMessages, fixedClaimSize)
 	}
-	o.MaxMessages = orDefault(o.MaxMessages, defaultClaimSize)
+	o.MaxMessages = orDefault(o.MaxMessages, defaultMaxMessages)
 	maxLookahead := min(max(o.Parallelism, o.Claims*o.MaxMessages), queue.MaxMaxInFlight)
 	o.Prefetch = max(orDefault(o.Prefetch, maxLookahead), 0)
 	o.Wait = max(orDefault(o.Wait, defaultWait), 0)

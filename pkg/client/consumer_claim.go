@@ -8,14 +8,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const (
-	// If the deployment announces a poll pause, a long poll waits at most meteredWait, and the pauses between short polls
-	// start at firstPollPause.
-	meteredWait    = 2 * time.Second
-	firstPollPause = 250 * time.Millisecond
-	// minClaimTimeout is the least time that a claim request gets in addition to its wait.
-	minClaimTimeout = 10 * time.Second
-)
+// minClaimTimeout is the least time that a claim request gets in addition to its wait.
+const minClaimTimeout = 10 * time.Second
 
 // claimPlan describes a claim request that is about to be sent.
 type claimPlan struct {
@@ -51,12 +45,12 @@ type claimPacing struct {
 	inFlight int
 	outage   outage
 	// since is when the last result was processed. The failure of a request that began earlier adds no information.
-	since time.Time
-	empty int // consecutive responses that were empty and are followed by a delay
-	// connected means that the last claim succeeded, and backlog that it probably left messages behind.
-	connected, backlog bool
-	// pollPause is the longest pause between short polls, or 0 if the run uses only long polls.
-	pollPause time.Duration
+	since    time.Time
+	schedule pollSchedule
+	// shortPolls counts the calls of backOffShortPoll that have waited since the last message.
+	shortPolls int
+	// backlog means that the last claim probably left messages behind.
+	backlog bool
 	// The current pause lasts until pauseEnd, or until consumerRun.progress differs from pauseProgress.
 	pauseEnd      time.Time
 	pauseProgress int64
@@ -68,6 +62,9 @@ type claimPacing struct {
 func (r *consumerRun) claimLoop() time.Time {
 	results := make(chan claimResult, r.options.Claims)
 	var p claimPacing
+	if !r.adaptiveWait {
+		p.schedule.explicitWait = &r.options.Wait
+	}
 	for r.ctx.Err() == nil {
 		if p.inFlight == 0 && (p.done || r.limitReached()) {
 			break
@@ -109,10 +106,10 @@ func (r *consumerRun) limitReached() bool {
 // claimDelay returns how long to postpone the next claim if the deployment has announced a poll pause. Besides pausing,
 // the run then gives its handlers time to finish a batch, so that one claim carries all of the batch's acks.
 func (r *consumerRun) claimDelay(p *claimPacing) time.Duration {
-	if p.pollPause == 0 || p.backlog && (r.options.Claims > 1 || !r.adaptivePrefetch) {
+	if !r.metered.Load() || p.backlog && (r.options.Claims > 1 || !r.adaptivePrefetch) {
 		return 0
 	}
-	if p.empty > 0 && p.pauseProgress == r.progress.Load() {
+	if p.schedule.quietPause > 0 && p.pauseProgress == r.progress.Load() {
 		return time.Until(p.pauseEnd)
 	}
 	r.mu.Lock()
@@ -131,7 +128,8 @@ func (r *consumerRun) finishingBatch() bool {
 			return false
 		}
 	}
-	return r.lookahead.valid(time.Now()) && r.lookahead.duration < defaultAckLinger
+	estimate := r.sizer.estimate(time.Now())
+	return estimate > 0 && estimate < defaultAckLinger
 }
 
 // planClaim reserves capacity for the next claim. The plan has no messages if no claim should be sent now.
@@ -154,7 +152,7 @@ func (r *consumerRun) planClaim(p *claimPacing) claimPlan {
 
 // planUnpooledClaim returns the next claim of a run that does not share its slots. The caller holds r.mu.
 func (r *consumerRun) planUnpooledClaim(p *claimPacing) (plan claimPlan) {
-	if r.adaptivePrefetch || p.pollPause > 0 && p.inFlight > 0 {
+	if r.adaptivePrefetch || r.metered.Load() && p.inFlight > 0 {
 		// A long poll without a free slot would take messages from idle consumers, including those that this run gives back.
 		plan.ahead = p.inFlight > 0 || r.busy+len(r.ready) >= len(r.slots)
 	}
@@ -162,24 +160,10 @@ func (r *consumerRun) planUnpooledClaim(p *claimPacing) (plan claimPlan) {
 		return claimPlan{}
 	}
 	if !plan.ahead {
-		plan.wait = r.pollWait(p)
+		plan.wait = p.schedule.wait()
 	}
 	plan.messages = r.claimSize()
 	return plan
-}
-
-// pollWait returns how long the next claim waits for a message.
-func (r *consumerRun) pollWait(p *claimPacing) time.Duration {
-	switch {
-	case r.adaptiveWait && !p.connected:
-		return 0 // find out at once whether the server responds, and whether waiting costs money
-	case p.pollPause == 0:
-		return r.options.Wait
-	case p.empty > 0:
-		return 0
-	default:
-		return min(meteredWait, p.pollPause)
-	}
 }
 
 // claimSize returns how many messages to claim now, or 0 if a request is not worthwhile. A request is worthwhile if a
@@ -206,7 +190,7 @@ func (r *consumerRun) claimSize() int {
 // capacity returns how many messages the run should hold, including those that are being handled. The caller holds r.mu.
 func (r *consumerRun) capacity(now time.Time) int {
 	if r.adaptivePrefetch {
-		return len(r.slots) + r.lookahead.messages(now, r.handlerStarts, r.options.Prefetch)
+		return len(r.slots) + min(r.sizer.lookahead(r.handlerStarts, now), r.options.Prefetch)
 	}
 	return len(r.slots) + r.options.Prefetch
 }
@@ -288,34 +272,31 @@ func (r *consumerRun) handleClaimResult(p *claimPacing, c claimResult) {
 		return
 	}
 	defer func() { p.since = time.Now() }()
-	p.connected = c.err == nil
 	if c.err != nil {
+		p.schedule.recordFailure()
 		r.handleClaimError(p, c)
 		return
 	}
 	p.outage = outage{}
 	r.notePause(c.paused)
-	if r.adaptiveWait {
-		p.pollPause = c.pollPause
-		r.metered.Store(c.pollPause > 0)
-	}
-	if c.plan.wait > 0 && c.messages == 0 && !c.inconclusive && c.pollPause == 0 {
+	p.schedule.recordResponse(c.messages, c.inconclusive || c.plan.ahead, c.pollPause)
+	r.metered.Store(r.adaptiveWait && p.schedule.isMetered())
+	if c.plan.wait > 0 && c.messages == 0 && !c.inconclusive && !p.schedule.isMetered() {
 		// The jobs after a quiet period may be slow, so measure again unless requests must be saved.
 		r.mu.Lock()
-		r.lookahead.reset()
+		r.sizer.reset()
 		r.mu.Unlock()
 	}
 	// The server may return part of a backlog. Where requests are free, any sizable response justifies another claim.
-	p.backlog = c.full || p.pollPause == 0 && c.messages > len(r.slots)
+	p.backlog = c.full || !r.metered.Load() && c.messages > len(r.slots)
 	switch {
 	case c.messages > 0:
-		p.empty, p.done, r.endOfTopic = 0, false, false
+		p.shortPolls, p.done, r.endOfTopic = 0, false, false
 		r.foundEmpty = false
 	case c.inconclusive || c.plan.ahead:
-	case p.pollPause > 0:
-		p.pauseEnd = time.Now().Add(min(firstPollPause<<min(p.empty, 16), p.pollPause))
+	case p.schedule.pause > 0:
+		p.pauseEnd = time.Now().Add(p.schedule.pause)
 		p.pauseProgress = c.progress
-		p.empty++
 	case c.plan.wait < r.options.Wait: // a long poll follows
 	case r.options.StopWhenEmpty && r.idle(c.requeues) && !r.leases.retriesAfter(c.began):
 		r.foundEmpty = true
@@ -333,8 +314,8 @@ func (r *consumerRun) handleClaimResult(p *claimPacing, c claimResult) {
 // backOffShortPoll waits after an empty claim, so that a server that does not long-poll is not polled in a tight loop.
 func (r *consumerRun) backOffShortPoll(p *claimPacing, c claimResult) {
 	if r.options.Wait == 0 || c.took < r.options.Wait/2 {
-		p.empty++
-		r.await(r.client.retryDelay(p.empty, nil))
+		p.shortPolls++
+		r.await(r.client.retryDelay(p.shortPolls, nil))
 	}
 }
 

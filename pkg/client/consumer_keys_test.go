@@ -112,3 +112,41 @@ func TestSlowKeyDoesNotStarveOtherKeys(t *testing.T) {
 		}
 	})
 }
+
+func TestKeyThatTurnsSlowGivesBackItsFollowers(t *testing.T) {
+	for name, row := range map[string]struct {
+		options client.ConsumerOptions
+		waiting int
+	}{
+		"the only slot":     {options: client.ConsumerOptions{Parallelism: 1}},
+		"a slot is free":    {options: client.ConsumerOptions{Parallelism: 2}, waiting: 5},
+		"explicit prefetch": {options: client.ConsumerOptions{Parallelism: 1, Prefetch: 10}, waiting: 5},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, 0, client.TopicConfig{}, func(t *testing.T, c *client.Client) {
+				const total, fast = 10, 3
+				produceKeyed(t, c, total, func(int) int { return 0 })
+				var started atomic.Int64
+				consumer, stop := startConsumer(t, c, row.options, func(_ context.Context, m *client.Received) error {
+					i := started.Add(1) - 1
+					if string(m.Body) != strconv.FormatInt(i, 10) || m.Attempt != 1 {
+						t.Errorf("handler %d got attempt %d of message %s", i, m.Attempt, m.Body)
+					}
+					if i >= fast {
+						time.Sleep(4 * time.Second)
+					}
+					return nil
+				})
+				defer stop()
+				time.Sleep(7 * time.Second)
+				if h := consumer.Health(); h.Active != 1 || h.Waiting != row.waiting {
+					t.Errorf("got %+v during the second slow handler, want %d waiting", h, row.waiting)
+				}
+				time.Sleep(30 * time.Second)
+				if started.Load() != total {
+					t.Errorf("%d handlers started, want %d", started.Load(), total)
+				}
+			})
+		})
+	}
+}

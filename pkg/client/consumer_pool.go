@@ -110,17 +110,6 @@ func (m *poolMember) attach(r *consumerRun) {
 	m.run = r
 }
 
-// maxWait returns how long a message waits for a slot before it is given back.
-func (m *poolMember) maxWait() time.Duration {
-	l := &m.run.lookahead
-	if m.run.options.NoAutoExtend {
-		return 2 * l.horizon
-	}
-	// A released message has used up its delivery of a rate limit. If it were released before the limit allows another,
-	// the source would rarely have a message when a slot becomes free.
-	return max(2*l.horizon, l.deliveryInterval)
-}
-
 func (m *poolMember) hasReady() bool { return m.run != nil && len(m.run.ready) > 0 }
 
 // nextStart returns the virtual time of the source's next start. It is never in the past, so an idle source earns no credit.
@@ -210,21 +199,21 @@ func (m *poolMember) release(s *slot, handled bool, now time.Time) {
 
 // recentStarts estimates how many handlers the source has started within the horizon, as a count with exponential decay.
 func (m *poolMember) recentStarts(now time.Time) float64 {
-	return m.starts * math.Exp(-float64(now.Sub(m.lastStart))/float64(m.run.lookahead.horizon))
+	return m.starts * math.Exp(-float64(now.Sub(m.lastStart))/float64(m.run.sizer.horizon))
 }
 
 // planClaim returns the source's next claim, which has no messages if none should be sent now. The lookahead follows the
 // source's own starts, so a source that gets no slots leaves its backlog to other consumers.
 func (m *poolMember) planClaim(p *claimPacing) (plan claimPlan) {
 	r, now := m.run, time.Now()
-	ahead := r.lookahead.messages(now, r.handlerStarts, min(r.options.Prefetch, int(m.recentStarts(now))))
+	ahead := min(r.sizer.lookahead(r.handlerStarts, now), r.options.Prefetch, int(m.recentStarts(now)))
 	free := m.pool.size - m.pool.busy
 	switch {
 	case !m.backlog:
 		// Poll even while all slots are busy, to know of an urgent message when one becomes free. An outranked source does
 		// not, because it would receive the messages that it is about to give back.
 		if p.inFlight == 0 && len(r.ready) < m.pool.size && (!m.outranked || len(r.ready) == 0) {
-			plan = claimPlan{messages: m.pool.size - len(r.ready) + ahead, wait: r.pollWait(p)}
+			plan = claimPlan{messages: m.pool.size - len(r.ready) + ahead, wait: p.schedule.wait()}
 		}
 	case m.awaited() && r.requested < free:
 		plan.messages = free - r.requested + ahead
@@ -247,15 +236,15 @@ func (m *poolMember) recordClaim(c *claimResult) {
 	m.setBacklog(c.full || hidden)
 }
 
-// takeStranded removes and returns the chains that have waited for a slot for maxWait.
-func (m *poolMember) takeStranded() (chains []*delivery) {
+// removeStale removes and returns the chains that have waited too long for a slot.
+func (m *poolMember) removeStale() (chains []*delivery) {
 	r := m.run
 	r.ready = slices.DeleteFunc(r.ready, func(d *delivery) bool {
-		stranded := time.Since(d.queued) >= m.maxWait()
-		if stranded {
+		stale := r.isStale(d, time.Now())
+		if stale {
 			chains = append(chains, d)
 		}
-		return stranded
+		return stale
 	})
 	if len(chains) > 0 {
 		m.outranked, m.starts = true, 0

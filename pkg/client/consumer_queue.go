@@ -1,8 +1,6 @@
 package client
 
 import (
-	"context"
-	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -33,7 +31,7 @@ func (r *consumerRun) enqueue(ds []*delivery, c *claimResult) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if c.err == nil {
-		r.lookahead.deliveryInterval = c.deliveryInterval
+		r.sizer.deliveryInterval = c.deliveryInterval
 	}
 	r.requested -= n
 	r.remaining += int64(n - len(ds))
@@ -106,10 +104,10 @@ func (r *consumerRun) canStart() bool {
 func (r *consumerRun) vacate(s *slot, handled bool) {
 	now := time.Now()
 	r.mu.Lock()
-	defer r.mu.Unlock()
 	if handled {
-		r.lookahead.observe(now, now.Sub(s.started))
+		r.sizer.record(now.Sub(s.started), now)
 	}
+	slowKey := r.removeSlowKey(s, now)
 	r.dropHeld(s.current, handled)
 	s.current = nil
 	if r.member != nil {
@@ -118,6 +116,8 @@ func (r *consumerRun) vacate(s *slot, handled bool) {
 	if s.followers == nil {
 		r.busy--
 	}
+	r.mu.Unlock()
+	r.giveBack("", slowKey)
 }
 
 // dropHeld removes a message from the held count. A message that was not handled does not count towards Limit. The
@@ -170,49 +170,6 @@ func (r *consumerRun) stalled() bool {
 	return true
 }
 
-// giveBackLoop releases messages that this consumer cannot start soon, so that other consumers can, until ctx ends.
-func (r *consumerRun) giveBackLoop(ctx context.Context) {
-	ticker := time.NewTicker(r.lookahead.horizon / 2)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-			r.giveBack("", r.takeStranded()...)
-		}
-	}
-}
-
-// takeStranded removes and returns the chains that wait behind overdue handlers. It also takes all chains that are not
-// about to start, once the oldest of them has waited for a slot for twice the horizon.
-func (r *consumerRun) takeStranded() []*delivery {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	var chains []*delivery
-	keep := len(r.ready)
-	switch {
-	case r.member != nil:
-		chains = r.member.takeStranded()
-		keep = len(r.ready)
-	case r.stalled():
-		keep = 0
-	case r.adaptivePrefetch:
-		startingSoon := r.capacity(time.Now()) - r.busy
-		if startingSoon < len(r.ready) && time.Since(r.ready[startingSoon].queued) >= 2*r.lookahead.horizon {
-			keep = startingSoon
-		}
-	}
-	chains = append(chains, r.ready[keep:]...)
-	r.ready = slices.Delete(r.ready, keep, len(r.ready))
-	for i := range r.slots {
-		if s := &r.slots[i]; s.followers != nil && r.overdue(s) {
-			chains = append(chains, s.takeFollowers())
-		}
-	}
-	return chains
-}
-
 // closeQueue ends the idle workers, and returns the chains of all messages that have not started.
 func (r *consumerRun) closeQueue() []*delivery {
 	r.mu.Lock()
@@ -228,17 +185,4 @@ func (r *consumerRun) closeQueue() []*delivery {
 	}
 	r.readyChanged.Broadcast()
 	return chains
-}
-
-// giveBack releases chains of messages that have not started, without counting their delivery. note is as for
-// releaseWithoutFailure.
-func (r *consumerRun) giveBack(note string, chains ...*delivery) {
-	for _, head := range chains {
-		for d := head; d != nil; d = d.next {
-			r.release(d, releaseWithoutFailure(d, note))
-			r.mu.Lock()
-			r.dropHeld(d, false)
-			r.mu.Unlock()
-		}
-	}
 }

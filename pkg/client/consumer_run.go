@@ -60,7 +60,7 @@ type consumerRun struct {
 	queueClosed  bool
 	lastArrival  time.Time // when a claim last returned messages
 	busy         int       // number of slots that have a message or followers
-	lookahead    lookahead
+	sizer        claimSizer
 	// requested counts the messages that claims in flight have asked for. held counts the claimed messages whose
 	// handlers have not finished.
 	requested, held int
@@ -87,7 +87,7 @@ func newConsumerRun(ctx context.Context, c *Consumer, handler Handler, s *Subscr
 	}
 	r := &consumerRun{
 		Consumer: c, handler: c.wrapHandler(handler), health: health, mu: new(sync.Mutex), ackGate: new(ackGate),
-		slots: make([]slot, c.options.Parallelism), lookahead: newLookahead(c.options.Parallelism, visibility),
+		slots: make([]slot, c.options.Parallelism), sizer: newClaimSizer(c.options.Parallelism, visibility),
 		ordered: s.Config.Ordering != nil && *s.Config.Ordering == OrderingKey, remaining: c.options.Limit,
 		leases: &leases{c: c, health: health, visibility: visibility}, began: time.Now(), changed: make(chan struct{}, 1),
 		useDefaultBackoff: !c.options.NoDefaultBackoff && (s.Config.Backoff == nil || len(*s.Config.Backoff) == 0),

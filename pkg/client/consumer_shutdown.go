@@ -106,7 +106,7 @@ func (r *consumerRun) abandonHandlers() {
 // claimsStopped is when the run stopped sending claims.
 func (r *consumerRun) awaitSettled(settled <-chan struct{}, claimsStopped time.Time) {
 	r.mu.Lock()
-	waited := min(time.Since(claimsStopped), time.Since(r.lookahead.updated))
+	waited := min(time.Since(claimsStopped), time.Since(r.sizer.lastSampleAt))
 	r.mu.Unlock()
 	select {
 	case <-settled:

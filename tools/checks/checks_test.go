@@ -47,8 +47,9 @@ func TestModule(t *testing.T) {
 	}
 	tracked := trackedFiles(t, root)
 	for name, rule := range map[string]func(fs.FS, []string) ([]Problem, error){
-		"home paths": HomePaths,
-		"links":      Links,
+		"home paths":    HomePaths,
+		"links":         Links,
+		"import cycles": ImportCycles,
 	} {
 		t.Run(name, func(t *testing.T) {
 			problems, err := rule(fsys, tracked)

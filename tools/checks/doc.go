@@ -7,6 +7,8 @@
 //   - the architecture page and .golangci.yml list exactly the packages of the core;
 //   - no tracked text file contains a machine-specific directory;
 //   - every link between Markdown files leads to a file, and to a heading if it names one;
+//   - the TypeScript SDK has no import cycle;
+//   - the SDKs have the names and constants of docs/internals/consumers.md;
 //   - the tests of `make test` do not depend on real time, and take their randomness from the run's seed.
 //
 // Declare an exception in place, with its reason:

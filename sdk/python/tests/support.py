@@ -160,8 +160,8 @@ class Flavor(unittest.IsolatedAsyncioTestCase):
 
     def assume_fast_handlers(self) -> None:
         """Makes consumers claim `max_messages` from the start and keep them, however slow the machine is."""
-        self.enterContext(patch("spillway.pacing.ClaimSizer.lookahead", return_value=10_000))
-        self.enterContext(patch("spillway.pacing.MAX_HORIZON", 600))
+        self.enterContext(patch("spillway.claim_size.ClaimSizer.lookahead", return_value=10_000))
+        self.enterContext(patch("spillway.claim_size.MAX_HORIZON", 600))
 
     def inject_clock(self) -> Callable[[float], None]:
         """Returns a function that advances the clock of consumers, but not that of the server."""

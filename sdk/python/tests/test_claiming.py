@@ -20,7 +20,7 @@ class Claiming:
 
     async def test_claims_grow_while_handlers_are_fast(self) -> None:
         await self.fill(*"a" * 150, visibility_timeout=43200)
-        self.enterContext(patch("spillway.pacing.MAX_HORIZON", 43200))
+        self.enterContext(patch("spillway.claim_size.MAX_HORIZON", 43200))
         await self.consume(lambda _: asyncio.sleep(0))
         self.assertEqual(self.sizes()[:4], [1, 11, 121, 1000])
 
@@ -42,7 +42,7 @@ class Claiming:
         self.assertEqual(self.sizes()[:2], [4, 1])
 
     async def test_only_messages_that_wait_for_a_slot_are_given_back(self) -> None:
-        await self.fill("a1", "a2", "b1", "b2", ordering="key")
+        await self.fill("a1", "a2", "a3", "b1", "b2", "b3", ordering="key")
         self.assume_fast_handlers()
         advance, seen = self.inject_clock(), []
 
@@ -51,12 +51,13 @@ class Claiming:
             if len(seen) == 1:
                 advance(160)
                 await self.until(self.released)
+                self.enterContext(patch("spillway.claim_size.ClaimSizer.lookahead", return_value=0))
 
         await self.consume(handle)
         # The rest of the slow key goes back when its handler has returned, so that other keys get the only slot too.
-        self.assertEqual(self.released(), [{"receipts": n, "delay": 0, "count_delivery": False} for n in (2, 1)])
+        self.assertEqual(self.released(), [{"receipts": n, "delay": 0, "count_delivery": False} for n in (3, 2)])
         by_key = sorted(seen, key=lambda entry: entry[0][0])
-        self.assertEqual(by_key, [(body, 1) for body in ["a1", "a2", "b1", "b2"]])
+        self.assertEqual(by_key, [(body, 1) for body in ["a1", "a2", "a3", "b1", "b2", "b3"]])
 
     async def hang_past_timeout(self, inspect: Callable[[], Awaitable[None]], **config: object) -> None:
         await self.fill("k1", "k2", "k3", **config)
@@ -122,28 +123,31 @@ class Claiming:
         await self.admin.create_subscription(self.topic, "s", visibility_timeout=600)
         self.assume_fast_handlers()
         self.proxy.extra_headers = {"Spillway-Poll-Pause": "60"}
-        self.enterContext(patch.multiple("spillway.pacing", DEFAULT_WAIT=20, FLOWING_WAIT=19))
+        self.enterContext(patch.multiple("spillway.poll_schedule", METERED_WAIT=19))
         self.enterContext(patch("spillway.dispatch.CLAIM_LINGER_METERED", 600))
         self.enterContext(patch("spillway.claims.ACK_WAIT_METERED", 600))
+        send_batch = ("POST", f"/v1/topics/{self.topic}/messages", {"messages": [{"body": "a"}] * 100})
+        await self.admin.call(*send_batch)
         async with self.running(lambda _: asyncio.sleep(0), wait=None, concurrency=8):
-            for count in (2, 3):
-                await self.admin.call("POST", f"/v1/topics/{self.topic}/messages", {"messages": [{"body": "a"}] * 100})
-                await self.until(lambda count=count: len(self.sizes()) >= count)
+            await self.until(lambda: len(self.sizes()) >= 2)
+            await self.admin.call(*send_batch)
+            await self.until(lambda: len(self.sizes()) >= 3)
         claims = [(claim["wait"], len(claim.get("ack", []))) for claim in self.proxy.bodies("claims")]
-        self.assertEqual((claims, self.proxy.bodies("ack")), ([(20, 0), (19, 100), (19, 100)], []))
+        self.assertEqual((claims, self.proxy.bodies("ack")), ([(0, 0), (19, 100), (19, 100)], []))
 
     async def test_ack_and_stop_end_a_pause(self) -> None:
         await self.admin.create_subscription(self.topic, "s", visibility_timeout=600)
         await self.result(self.producer().send("a"))
         self.proxy.extra_headers = {"Spillway-Poll-Pause": "600"}
-        self.enterContext(patch.multiple("spillway.pacing", FIRST_PAUSE=600, MAX_PAUSE=600, FLOWING_WAIT=0.01))
+        self.enterContext(patch.multiple("spillway.poll_schedule", FIRST_POLL_PAUSE=600, METERED_WAIT=0.01))
+        self.enterContext(patch("spillway.claims.MAX_POLL_PAUSE", 600))
         async with self.running(lambda _: self.until(lambda: len(self.sizes()) == 2), wait=None, concurrency=2):
             await self.until(lambda: len(self.sizes()) >= 3)
-        self.assertEqual([claim["wait"] for claim in self.proxy.bodies("claims")][:3], [5, 0.01, 0])
+        self.assertEqual([claim["wait"] for claim in self.proxy.bodies("claims")][:3], [0, 0.01, 0])
 
     async def test_running_consumer_retries_what_is_not_from_spillway(self) -> None:
         await self.fill("a")
-        self.enterContext(patch("spillway.dispatch.FIRST_CLAIM_BACKOFF", 0))
+        self.enterContext(patch("spillway.poll_schedule.FIRST_RETRY_PAUSE", 0))
         replies = [(status, {}, PAGE) for status in (200, 302, 403, 404, 408)]
         replies += [(200, {}, b"[]"), (200, {}, b"{}"), (403, {}, b'{"error": {"code": "Denied"}}')]
         self.proxy.intercept = lambda action, _: replies.pop() if action == "claims" and replies else None

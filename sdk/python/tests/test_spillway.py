@@ -252,8 +252,8 @@ class SpillwayTest(unittest.TestCase):
 
     def test_message_that_expires_while_it_waits_is_released_unhandled(self) -> None:
         self.enterContext(patch("time.time", lambda: 0))  # the local clock is wrong
-        self.enterContext(patch("spillway.pacing.ClaimSizer.lookahead", return_value=10))
-        self.enterContext(patch("spillway.pacing.MAX_HORIZON", 600))
+        self.enterContext(patch("spillway.claim_size.ClaimSizer.lookahead", return_value=10))
+        self.enterContext(patch("spillway.claim_size.MAX_HORIZON", 600))
         clock = self.enterContext(patch("spillway.claims.time"))
         clock.monotonic.side_effect = time.monotonic
         self.client.create_subscription(self.topic, "s", visibility_timeout=600)

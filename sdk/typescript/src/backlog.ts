@@ -58,7 +58,7 @@ export class Backlog {
   }
 
   /** Removes the ready groups that were claimed by `cutoff`, except those that begin within the first `keep` messages. */
-  removeStale(cutoff: number, keep: number): Claim[] {
+  removeReady(cutoff: number, keep: number): Claim[] {
     const kept: Group[] = [];
     const stale: Group[] = [];
     let position = 0;
@@ -74,7 +74,7 @@ export class Backlog {
   }
 
   /** Removes the messages that wait for the running handler of `key` and were claimed by `cutoff`. */
-  removeBehind(key: string, cutoff: number): Claim[] {
+  removeFollowers(key: string, cutoff: number): Claim[] {
     const groups = this.#byKey.get(key) ?? [];
     this.#byKey.set(key, groups.filter((group) => group.claimedAt > cutoff));
     return removeClaims(groups.filter((group) => group.claimedAt <= cutoff));

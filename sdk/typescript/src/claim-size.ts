@@ -1,64 +1,69 @@
 // How many messages a consumer claims. Times are milliseconds of a monotonic clock, which the caller passes in.
+// "Claim size" in docs/internals/consumers.md gives the reason for each rule and constant.
 
+export const DEFAULT_MAX_MESSAGES = 1000;
 const MAX_HORIZON = 500;
-/** The lookahead that each finished handler permits, so that a single fast job does not lead to a large claim. */
+const HORIZONS_PER_VISIBILITY = 8;
 const LOOKAHEAD_PER_SAMPLE = 10;
-/** The share of the difference by which a faster handler lowers the estimate. */
-const DECAY = 0.25;
-const FORGET_AFTER = 60_000;
-/** A coarse clock, such as a browser's, measures zero for a fast handler. */
-const MIN_DURATION = 0.001;
+const PEAK_SAMPLES = 2;
+const MEAN_SAMPLES = 32;
+const MAX_SAMPLE_HORIZONS = 4;
+const MIN_ESTIMATE = 0.001;
+const ESTIMATE_LIFETIME = 60_000;
+const OVERRUN_FACTOR = 2;
 
-/** Estimates the duration of handlers, and from that the number of messages that a consumer can start soon. */
+/** Estimates the duration of handlers, and from that how many messages they can start soon. */
 export class ClaimSizer {
   /** The time within which a claimed message should start. */
   readonly horizon: number;
-  /**
-   * The time between two deliveries under a rate limit, or 0. Messages that are given back have used up the limit, so the
-   * lookahead is at most what it allows within the horizon.
-   */
+  /** The time between two deliveries under a rate limit, or 0. */
   deliveryInterval = 0;
-  #estimate = 0;
+  // The peak follows a slow handler at once and recovers quickly. The mean covers a mix of fast and slow handlers.
+  #peak = 0;
+  #mean = 0;
   #samples = 0;
-  #lastSampleAt = -Infinity;
+  #lastSampleAt = 0;
 
-  constructor(readonly concurrency: number, visibilityTimeout: number) {
-    this.horizon = Math.min(MAX_HORIZON, visibilityTimeout / 8);
+  constructor(readonly slots: number, visibilityTimeout: number) {
+    this.horizon = Math.min(MAX_HORIZON, visibilityTimeout / HORIZONS_PER_VISIBILITY);
   }
 
-  /** Records a finished handler. The estimate rises at once and falls gradually. */
+  /** Adds the duration of a handler that has just finished. */
   record(duration: number, now: number): void {
-    if (now - this.#lastSampleAt >= FORGET_AFTER) {
-      this.#samples = 0;
-      this.#estimate = 0;
-    }
-    const lowered = this.#estimate - DECAY * (this.#estimate - duration);
-    this.#estimate = Math.max(duration, lowered, MIN_DURATION);
+    if (now - this.#lastSampleAt >= ESTIMATE_LIFETIME) this.reset();
+    this.#peak = Math.max(duration, this.#peak + (duration - this.#peak) / PEAK_SAMPLES);
+    this.#mean += (Math.min(duration, MAX_SAMPLE_HORIZONS * this.horizon) - this.#mean) / MEAN_SAMPLES;
     this.#samples++;
     this.#lastSampleAt = now;
   }
 
-  /** Discards the measurements. */
+  /** Discards the samples. */
   reset(): void {
-    this.#lastSampleAt = -Infinity;
+    this.#peak = 0;
+    this.#mean = 0;
+    this.#samples = 0;
   }
 
-  /** Returns the expected duration of a handler, or Infinity without a recent measurement. */
+  /** Returns the expected duration of a handler, or 0 without a recent sample. */
   estimate(now: number): number {
-    return now - this.#lastSampleAt < FORGET_AFTER ? this.#estimate : Infinity;
+    if (this.#samples === 0 || now - this.#lastSampleAt >= ESTIMATE_LIFETIME) return 0;
+    return Math.max(this.#peak, this.#mean, MIN_ESTIMATE);
   }
 
-  /** Returns the free slots plus the messages that can start within the horizon. `ages` are those of the running handlers. */
-  capacity(ages: number[], now: number): number {
-    const freeSlots = this.concurrency - ages.length;
+  /**
+   * Returns how many messages can start within the horizon, in addition to one for each free slot. `ages` says how long each
+   * running handler has run.
+   */
+  lookahead(ages: number[], now: number): number {
     const estimate = this.estimate(now);
-    if (estimate === Infinity) return freeSlots;
-    let lookahead = (freeSlots * this.horizon) / estimate;
-    // The age of a handler counts only for its own slot, so that one slow key does not throttle the other slots.
-    for (const age of ages) {
-      if (age <= this.horizon) lookahead += this.horizon / Math.max(estimate, age);
+    if (estimate === 0) return 0;
+    // A late handler reduces only the share of its own slot, so that one slow key does not slow down the others.
+    const late = ages.filter((age) => age > estimate);
+    let starts = ((this.slots - late.length) * this.horizon) / estimate;
+    for (const age of late) {
+      if (age <= Math.max(OVERRUN_FACTOR * estimate, this.horizon)) starts += this.horizon / age;
     }
-    if (this.deliveryInterval > 0) lookahead = Math.min(lookahead, this.horizon / this.deliveryInterval);
-    return freeSlots + Math.min(Math.floor(lookahead), LOOKAHEAD_PER_SAMPLE * this.#samples);
+    if (this.deliveryInterval > 0) starts = Math.min(starts, this.horizon / this.deliveryInterval);
+    return Math.min(Math.floor(starts), this.#samples * LOOKAHEAD_PER_SAMPLE);
   }
 }

@@ -1,9 +1,10 @@
 // One run of a consumer: claiming messages, assigning them to slots, giving back what cannot start soon, and stopping.
 import { Backlog, type Group } from "./backlog.js";
-import { ClaimSizer } from "./claim-size.js";
+import { ClaimSizer, DEFAULT_MAX_MESSAGES } from "./claim-size.js";
 import { type Claim, Claims } from "./claims.js";
-import type { ConsumerOptions } from "./consumer.js";
+import type { ConsumerOptions } from "./consumer-options.js";
 import { toError } from "./errors.js";
+import { CHECKS_PER_HORIZON, staleAfter, starvesOtherKeys } from "./give-back.js";
 import { sleep } from "./platform.js";
 import { PollSchedule } from "./poll-schedule.js";
 import { Poller } from "./poller.js";
@@ -13,7 +14,6 @@ import type { PoolMember, Share, SlotPool } from "./slots.js";
 import type { Subscription } from "./subscription.js";
 import { Condition, waitAtMost } from "./waiting.js";
 
-const DEFAULT_MAX_MESSAGES = 1000;
 const SERVER_MAX_MESSAGES = 10_000;
 
 // These durations are in seconds.
@@ -69,7 +69,7 @@ export class Dispatcher<T> implements PoolMember {
     this.#poller = new Poller(subscription, this.#claims, this.#schedule);
     this.#backlog = new Backlog(settings.ordering === "key");
     this.#processor = new Processor(subscription, this.#claims, settings, options, (error) => this.#abort(error));
-    this.#tickInterval = this.#sizer.horizon / 4;
+    this.#tickInterval = this.#sizer.horizon / CHECKS_PER_HORIZON / 2; // a tick may then be late by a whole interval
     if (share) share.member = this;
   }
 
@@ -97,7 +97,7 @@ export class Dispatcher<T> implements PoolMember {
   /** If every slot is held by a cancelled handler, the reason of one of the cancellations. */
   get stallReason(): Error | undefined {
     const reasons = this.cancelReasons;
-    return reasons.length >= this.#sizer.concurrency ? reasons[0] : undefined;
+    return reasons.length >= this.#sizer.slots ? reasons[0] : undefined;
   }
 
   async run(): Promise<void> {
@@ -157,7 +157,7 @@ export class Dispatcher<T> implements PoolMember {
       const finishedBefore = this.#finishedJobs;
       const wait = this.share?.beginClaim(this.#schedule.wait, sentAt) ?? this.#schedule.wait;
       const isLongPoll = wait > 0;
-      const { claims, end, hasFailed, deliveryInterval } = await this.#poller.poll(size, wait);
+      const { claims, more, end, hasFailed, deliveryInterval } = await this.#poller.poll(size, wait);
       this.#sizer.deliveryInterval = deliveryInterval ?? this.#sizer.deliveryInterval;
       const now = performance.now();
       this.share?.recordClaim(claims, size, isLongPoll ? 0 : now - sentAt, now);
@@ -168,7 +168,7 @@ export class Dispatcher<T> implements PoolMember {
         return;
       }
       // The jobs after a quiet period may be slow, so measure again unless requests must be saved.
-      if (isLongPoll && claims.length === 0 && !hasFailed && !this.#schedule.isMetered) this.#sizer.reset();
+      if (isLongPoll && claims.length === 0 && !more && !hasFailed && !this.#schedule.isMetered) this.#sizer.reset();
       this.#backlog.add(claims, now);
       this.#fillSlots();
       if (this.#schedule.pause > 0) {
@@ -185,7 +185,7 @@ export class Dispatcher<T> implements PoolMember {
   #needsMessages(): boolean {
     if (this.hasReady) return false;
     if (!this.share) return !this.#isSaturated();
-    if (this.#slowReleases.size >= this.#sizer.concurrency) return false;
+    if (this.#slowReleases.size >= this.#sizer.slots) return false;
     // Without a backlog, a poll stays open even while all slots are busy, so that the pool learns of new messages.
     if (!this.share.hasBacklog(performance.now())) return true;
     // A claim that overtook a release would miss those messages, and report that there is no backlog.
@@ -197,7 +197,7 @@ export class Dispatcher<T> implements PoolMember {
   }
 
   #isSaturated(): boolean {
-    return this.share?.pool.isSaturated ?? this.#jobs.size >= this.#sizer.concurrency;
+    return this.share?.pool.isSaturated ?? this.#jobs.size >= this.#sizer.slots;
   }
 
   /** Delays a claim request until the handlers that are about to finish have queued their acks. */
@@ -206,7 +206,8 @@ export class Dispatcher<T> implements PoolMember {
     // After a full claim the server has more messages, so free slots matter more than one request, unless requests cost money.
     let linger = wasClaimFull ? 0 : 1000 * CLAIM_LINGER;
     if (this.#schedule.isMetered) linger = this.#sizer.horizon / 2;
-    if (this.#sizer.estimate(now) > linger) linger = 0;
+    const estimate = this.#sizer.estimate(now);
+    if (estimate === 0 || estimate > linger) linger = 0;
     const slowJobs = [...this.#jobs].filter((job) => now - job.startedAt > this.#sizer.horizon).length;
     return this.#waitFor(() => this.#jobs.size <= slowJobs, linger / 1000);
   }
@@ -238,7 +239,8 @@ export class Dispatcher<T> implements PoolMember {
     }
     const now = performance.now();
     if (outcome !== "skipped" && outcome !== "lost") this.#sizer.record(now - job.startedAt, now);
-    if (this.#starvesOtherKeys(group, now)) void this.#giveBack(group.claims.splice(0));
+    const slowKey = this.#removeSlowKey(group, now);
+    if (slowKey.length > 0) void this.#giveBack(slowKey);
     this.#jobs.delete(job);
     if (!this.#slowReleases.delete(job)) this.share?.pool.release();
     this.#finishedJobs++;
@@ -246,10 +248,10 @@ export class Dispatcher<T> implements PoolMember {
     this.#fillSlots();
   }
 
-  /** Detects a long group that has turned slow, and would keep the last slot from all other keys until its end. */
-  #starvesOtherKeys(group: Group, now: number): boolean {
-    if (!this.#isSaturated() || group.claimedAt > this.#staleCutoff(now)) return false;
-    return group.claims.length > this.#sizer.capacity([], now);
+  /** Removes the followers of a handler that has just returned, if they would keep the last slot from other keys for long. */
+  #removeSlowKey(group: Group, now: number): Claim[] {
+    if (!this.#isSaturated() || group.claimedAt > this.#staleCutoff(now)) return [];
+    return starvesOtherKeys(this.#sizer, group.claims.length, now) ? group.claims.splice(0) : [];
   }
 
   #wasBlocked(now: number): boolean {
@@ -273,15 +275,12 @@ export class Dispatcher<T> implements PoolMember {
     const now = performance.now();
     this.#wasTickLate = this.#wasBlocked(now);
     this.#lastTickAt = now;
-    const keep = Math.min(this.#capacity(now), this.share?.pool.expectedStarts(this.share, now) ?? Infinity);
-    const unstarted = this.#backlog.removeStale(this.#staleCutoff(now), keep);
     const hungCutoff = now - 1000 * Math.min(CANCEL_GRACE, this.#claims.visibilityTimeout);
     for (const job of this.#runningJobs()) {
-      if (job.claim.cancellation.cancelledAt > hungCutoff) continue;
-      this.#abandon(job);
-      if (job.group.key !== undefined) unstarted.push(...this.#backlog.removeBehind(job.group.key, hungCutoff));
+      if (job.claim.cancellation.cancelledAt <= hungCutoff) this.#abandon(job);
     }
-    if (unstarted.length > 0) void this.#giveBack(unstarted);
+    const stale = this.#removeStale(now);
+    if (stale.length > 0) void this.#giveBack(stale);
     this.#claims.maintain(now);
     if (this.share) this.#maintainPool(this.share.pool, now);
   }
@@ -294,6 +293,17 @@ export class Dispatcher<T> implements PoolMember {
       pool.release();
     }
     pool.fill();
+  }
+
+  /** Removes the messages that have waited too long for a slot, or behind a cancelled handler of their key. */
+  #removeStale(now: number): Claim[] {
+    const cutoff = this.#staleCutoff(now);
+    const startingSoon = Math.min(this.#capacity(now), this.share?.pool.expectedStarts(this.share, now) ?? Infinity);
+    const stale = this.#backlog.removeReady(cutoff, startingSoon);
+    for (const { claim, group } of this.#runningJobs()) {
+      if (claim.cancellation.reason && group.key !== undefined) stale.push(...this.#backlog.removeFollowers(group.key, cutoff));
+    }
+    return stale;
   }
 
   async #giveBack(claims: Claim[]): Promise<void> {
@@ -348,13 +358,13 @@ export class Dispatcher<T> implements PoolMember {
   }
 
   #capacity(now: number): number {
-    return this.#sizer.capacity(Array.from(this.#jobs, (job) => now - job.startedAt), now);
+    const ages = Array.from(this.#jobs, (job) => now - job.startedAt);
+    return this.#sizer.slots - ages.length + this.#sizer.lookahead(ages, now);
   }
 
   /** Messages that were claimed by the returned time have waited too long. */
   #staleCutoff(now: number): number {
-    // A pool keeps a message until a rate limit allows another, or its source would rarely have one for a free slot.
-    return now - Math.max(2 * this.#sizer.horizon, this.share ? this.#sizer.deliveryInterval : 0);
+    return now - staleAfter(this.#sizer, this.share !== undefined);
   }
 
   #runningJobs(): Job[] {

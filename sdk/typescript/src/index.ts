@@ -1,7 +1,8 @@
 /** The TypeScript client for Spillway. Durations are in seconds, and fields are named as in the HTTP API. */
 export { Client } from "./client.js";
 export type { ClientOptions } from "./connection.js";
-export { Consumer, type ConsumerHealth, type ConsumerOptions } from "./consumer.js";
+export { Consumer, type ConsumerHealth } from "./consumer.js";
+export type { ConsumerOptions } from "./consumer-options.js";
 export {
   AuthError,
   CertificateError,

@@ -1,49 +1,62 @@
-// How long a claim request waits for messages, and how long the consumer pauses before it. Durations are in seconds.
+// How long a claim waits for a message, and how long the consumer pauses before it, in seconds.
+// "Poll schedule" in docs/internals/consumers.md gives the reason for each rule and constant.
 
 const DEFAULT_WAIT = 5;
-/** The longest poll on a deployment that charges for waiting. */
 const METERED_WAIT = 2;
-const FIRST_PAUSE = 0.25;
-const MAX_ANNOUNCED_PAUSE = 60;
-const MAX_RETRY_PAUSE = 4;
+const FIRST_POLL_PAUSE = 0.25;
+const FIRST_RETRY_PAUSE = 0.25;
+const MAX_RETRY_PAUSE = 5;
+export const MAX_POLL_PAUSE = 60;
+export const MAX_DELIVERY_INTERVAL = 31 * 86_400;
 
-/** Chooses long polls by default, and short polls on a quiet subscription if the deployment announces a pause. */
+/** Chooses the `pause` before the next claim, and the `wait` of that claim. */
 export class PollSchedule {
-  /** The `wait` of the next claim request. */
-  wait: number;
-  /** The pause before the next claim request. */
   pause = 0;
-  /** Whether the latest response has announced that waiting costs money. */
-  isMetered = false;
-  #emptyResponses = 0;
-  #failures = 0;
+  /** Whether the latest claim succeeded. */
+  #connected = false;
+  #announcedPause = 0;
+  /** The latest pause since a response had messages. */
+  #quietPause = 0;
+  /** The latest pause since a claim succeeded, without its jitter. */
+  #retryPause = 0;
 
-  constructor(readonly explicitWait?: number) {
-    this.wait = explicitWait ?? DEFAULT_WAIT;
+  constructor(readonly explicitWait?: number) {}
+
+  /** Whether the deployment has announced that waiting costs money. */
+  get isMetered(): boolean {
+    return this.#announcedPause > 0;
   }
 
-  /** Records a successful response. `header` is the value of Spillway-Poll-Pause. */
-  recordResponse(messages: number, more: boolean, header: string | null): void {
-    const announced = Number(header);
-    this.isMetered = announced > 0 && announced <= MAX_ANNOUNCED_PAUSE;
-    this.#failures = 0;
+  get wait(): number {
+    if (this.explicitWait !== undefined) return this.explicitWait;
+    if (!this.#connected) return 0; // find out at once whether the server responds, and whether waiting costs money
+    if (!this.isMetered) return DEFAULT_WAIT;
+    return this.#quietPause > 0 ? 0 : Math.min(METERED_WAIT, this.#announcedPause);
+  }
+
+  /** `more` means that an empty response does not prove the subscription empty. */
+  recordResponse(messages: number, more: boolean, announcedPause: number): void {
+    this.#connected = true;
+    this.#announcedPause = announcedPause;
+    this.#retryPause = 0;
     this.pause = 0;
-    if (this.explicitWait !== undefined) return;
-    if (!this.isMetered || messages > 0) {
-      this.wait = this.isMetered ? Math.min(METERED_WAIT, announced) : DEFAULT_WAIT;
-      this.#emptyResponses = 0;
-      return;
+    if (messages > 0 || !this.isMetered || this.explicitWait !== undefined) {
+      this.#quietPause = 0;
+    } else if (!more) {
+      this.#quietPause = Math.min(Math.max(FIRST_POLL_PAUSE, 2 * this.#quietPause), announcedPause);
+      this.pause = this.#quietPause;
     }
-    this.wait = 0;
-    if (more) return;
-    this.pause = Math.min(FIRST_PAUSE * 2 ** this.#emptyResponses, announced);
-    this.#emptyResponses++;
   }
 
   recordFailure(retryAfter: number): void {
-    const backoff = Math.min(FIRST_PAUSE * 2 ** this.#failures, MAX_RETRY_PAUSE);
-    this.#failures++;
-    this.pause = retryAfter || (backoff * (1 + Math.random())) / 2;
-    this.wait = this.explicitWait ?? 0; // a short poll shows at once that the server has recovered
+    this.#connected = false;
+    this.#retryPause = Math.min(Math.max(FIRST_RETRY_PAUSE, 2 * this.#retryPause), MAX_RETRY_PAUSE);
+    this.pause = Math.max(retryAfter, (this.#retryPause * (1 + Math.random())) / 2);
   }
+}
+
+/** Returns the value of a header, or 0 if it is missing, invalid or above the limit. */
+export function parseSeconds(header: string | null, limit: number): number {
+  const seconds = Number(header);
+  return seconds > 0 && seconds <= limit ? seconds : 0;
 }

@@ -3,7 +3,7 @@ import type { Claim, Claims } from "./claims.js";
 import { POLL_ID } from "./connection.js";
 import { isRetryable } from "./errors.js";
 import { platform, sleep } from "./platform.js";
-import type { PollSchedule } from "./poll-schedule.js";
+import { MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, parseSeconds, type PollSchedule } from "./poll-schedule.js";
 import type { Subscription } from "./subscription.js";
 
 /** The bounds of the seconds by which a claim request may exceed its wait. After a stop, the lower bound applies. */
@@ -12,8 +12,8 @@ const MAX_MARGIN = 20;
 
 /** `waitEndsAt` is a `performance.now()`. `request` aborts when the request has ended or is abandoned. */
 type OpenPoll = { id?: string; waitEndsAt: number; request: AbortController };
-/** `end` means that a sealed topic is drained. `deliveryInterval` is as in ClaimSizer. */
-type PollResult = { claims: Claim[]; end?: boolean; hasFailed?: boolean; deliveryInterval?: number };
+/** `end` means that a sealed topic is drained. `more` is as in PollSchedule, and `deliveryInterval` as in ClaimSizer. */
+type PollResult = { claims: Claim[]; more?: boolean; end?: boolean; hasFailed?: boolean; deliveryInterval?: number };
 
 /** Sends one claim request at a time. */
 export class Poller {
@@ -38,9 +38,10 @@ export class Poller {
     try {
       const { json, headers } = await this.subscription.claim(body, { signal, timeout, headers: id ? { [POLL_ID]: id } : {} });
       acks?.finish(json.acked);
-      this.schedule.recordResponse(json.messages.length, json.more ?? false, headers.get("Spillway-Poll-Pause"));
-      const deliveryInterval = 1000 * Number(headers.get("Spillway-Delivery-Interval")) || 0;
-      return { claims: this.claims.add(json.messages, poll.waitEndsAt), end: json.end, deliveryInterval };
+      const announcedPause = parseSeconds(headers.get("Spillway-Poll-Pause"), MAX_POLL_PAUSE);
+      this.schedule.recordResponse(json.messages.length, json.more ?? false, announcedPause);
+      const deliveryInterval = 1000 * parseSeconds(headers.get("Spillway-Delivery-Interval"), MAX_DELIVERY_INTERVAL);
+      return { claims: this.claims.add(json.messages, poll.waitEndsAt), more: json.more, end: json.end, deliveryInterval };
     } catch (error) {
       acks?.finish(undefined, error);
       if (signal.aborted) return { claims: [] };

@@ -1,6 +1,7 @@
 // Consuming several subscriptions with one pool of handlers, in strict order or by weights.
 import { type Client, connection } from "./client.js";
-import { Consumer, type ConsumerHealth, type ConsumerOptions, poolShares } from "./consumer.js";
+import { Consumer, type ConsumerHealth, poolShares } from "./consumer.js";
+import type { ConsumerOptions } from "./consumer-options.js";
 import { describeError } from "./errors.js";
 import { SlotPool } from "./slots.js";
 import { NAME, optional, type Rule, validate } from "./validate.js";

@@ -1,6 +1,6 @@
 // One attempt to handle a message, and the release of the message if the attempt fails.
 import type { Claim, Claims } from "./claims.js";
-import type { ConsumerOptions } from "./consumer.js";
+import type { ConsumerOptions } from "./consumer-options.js";
 import { describeError, InvalidArgumentError, isRetryable, toError } from "./errors.js";
 import { type Message, toMessage } from "./messages.js";
 import { runMiddleware } from "./middleware.js";

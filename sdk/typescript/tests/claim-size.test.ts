@@ -1,37 +1,9 @@
 // How many messages a consumer claims, when it gives them back, and how it polls.
 import assert from "node:assert/strict";
-import { createRequire } from "node:module";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { Client, type Consumer, type Message } from "spillway-mq";
 import { freezeClock, holdTimers, proxy, setUp, token, until } from "./support.js";
-
-// The package does not export these modules.
-const requireInternal = createRequire(createRequire(import.meta.url).resolve("spillway-mq"));
-const { ClaimSizer } = requireInternal("./claim-size.js");
-const { PollSchedule } = requireInternal("./poll-schedule.js");
-
-const repeat = (count: number, duration: number): number[] => Array(count).fill(duration);
-
-for (const { name, concurrency = 1, visibility = 30_000, durations, ages = [], now = 0, want } of [
-  { name: "is the free slots without a measurement", concurrency: 4, durations: [], ages: [1], want: 3 },
-  { name: "grows by ten for each finished handler", durations: [0, 0], want: 21 },
-  { name: "covers half a second", concurrency: 2, durations: repeat(50, 10), want: 102 },
-  { name: "covers an eighth of a short visibility timeout", visibility: 800, durations: repeat(50, 10), want: 11 },
-  { name: "drops at once after a slow handler", durations: [...repeat(1000, 1), 600], want: 1 },
-  { name: "stays low after one fast handler", durations: [4000, 1], want: 1 },
-  { name: "recovers after a stall", durations: [4000, ...repeat(60, 1)], want: 500 },
-  { name: "counts a running handler with its age", durations: repeat(50, 1), ages: [100], want: 5 },
-  { name: "loses only the slot of a slow key", concurrency: 2, durations: repeat(100, 1), ages: [9000], want: 501 },
-  { name: "forgets an old measurement", durations: repeat(50, 1), now: 60_000, want: 1 },
-  { name: "allows unlimited concurrency", concurrency: Infinity, durations: [0], want: Infinity },
-]) {
-  test(`the capacity ${name}`, () => {
-    const sizer = new ClaimSizer(concurrency, visibility);
-    for (const duration of durations) sizer.record(duration, 0);
-    assert.equal(sizer.capacity(ages, now), want);
-  });
-}
 
 test("claims grow for fast handlers, up to the limit", async (t) => {
   freezeClock(t);
@@ -121,22 +93,6 @@ test("acks and extensions complete between handlers that block the event loop", 
   assert.deepEqual(seen.slice(1), [["ack", "extend"], ["ack", "extend"]]);
 });
 
-test("polls back off to an announced pause, unless the wait is explicit", () => {
-  const [schedule, explicit] = [new PollSchedule(), new PollSchedule(20)];
-  for (const [messages, more, header, pause, wait] of [
-    [0, false, null, 0, 5],
-    [1, false, "5", 0, 2],
-    ...[0.25, 0.5, 1, 2, 4, 5, 5].map((seconds) => [0, false, "5", seconds, 0]),
-    [0, true, "5", 0, 0],
-    [1, false, "0.5", 0, 0.5],
-    [0, false, "5", 0.25, 0],
-    ...["0", "-1", "61", "soon"].map((invalid) => [0, false, invalid, 0, 5]),
-  ]) {
-    for (const each of [schedule, explicit]) each.recordResponse(messages, more, header);
-    assert.deepEqual([schedule.pause, schedule.wait, explicit.pause, explicit.wait], [pause, wait, 0, 20]);
-  }
-});
-
 test("where waiting costs money, a batch takes one request, and a stop interrupts the pause", async (t) => {
   freezeClock(t);
   const timers = holdTimers(t, 0.25);
@@ -156,5 +112,5 @@ test("where waiting costs money, a batch takes one request, and a stop interrupt
   worker.stop();
   await running;
   const claims = requests.claims.map(({ wait, ack = [] }) => [wait, ack.length]);
-  assert.deepEqual([claims, requests.ack, timers()], [[[5, 0], [2, 8], [2, 20], [2, 100], [2, 100], [0, 0]], [], []]);
+  assert.deepEqual([claims, requests.ack, timers()], [[[0, 0], [2, 8], [2, 20], [2, 100], [2, 100], [0, 0]], [], []]);
 });

@@ -88,7 +88,7 @@ func TestTypeScriptSDK(t *testing.T) {
 	const link = `mkdir -p node_modules/@opentelemetry && ln -s "$0"/@opentelemetry/* node_modules/@opentelemetry`
 	run(t, tests, []string{"sh", "-c", link, node})
 	compile(t, tests)
-	run(t, tests, []string{"sh", "-c", "node --test *.test.js"}, env...)
+	run(t, tests, []string{"sh", "-c", "node --test *.test.js"}, append(env, consumerRules(t))...)
 
 	runCommonJS(t, built(t, source, "*.tgz"), env)
 	run(t, examples, []string{"node", "--input-type=commonjs", "--eval", `new (require("spillway-mq").Client)()`})
@@ -182,7 +182,13 @@ func TestTypeScriptSDK_Smoke(t *testing.T) {
 	run(t, dir, []string{"npm", "run", "prepare"})
 	run(t, dir, []string{node + "/.bin/tsc", "--project", "tsconfig.web.json"})
 	run(t, dir, []string{"sh", "-c", `"$0" --checkJs --rootDir . --outDir out examples/*.ts tests/*.ts *.mts worker.js ` + tscFlags, node + "/.bin/tsc"})
-	run(t, dir+"/out/tests", []string{"sh", "-c", "node --test *.test.js"}, sdkServer(t)...)
+	run(t, dir+"/out/tests", []string{"sh", "-c", "node --test *.test.js"}, append(sdkServer(t), consumerRules(t))...)
+}
+
+// consumerRules returns the variable through which a copy of the TypeScript tests finds the cases that all SDKs share.
+func consumerRules(t *testing.T) string {
+	t.Helper()
+	return "CONSUMER_RULES=" + absolute(t, "../../../sdk/testdata/consumer-rules.json")
 }
 
 const tscFlags = "--strict --skipLibCheck --module nodenext --lib es2023 --types node"

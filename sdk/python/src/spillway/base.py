@@ -56,9 +56,9 @@ class Call:
         return min(max(0, wait), MAX_WAIT) if isinstance(wait, int | float) else 0
 
 
-def backoff_delays(first: float = 0.05) -> Iterator[float]:
+def backoff_delays() -> Iterator[float]:
     """Yields delays with jitter that double up to 5 seconds."""
-    backoff = first
+    backoff = 0.05
     while True:
         yield random.uniform(backoff / 2, backoff)
         backoff = min(2 * backoff, 5)

@@ -15,7 +15,7 @@ from .deliveries import Delivery
 from .errors import SpillwayError, api_error, as_spillway_error, is_permanent
 from .health import RequestStatus
 from .outcomes import UNHANDLED, Release
-from .pacing import MAX_DELIVERY_INTERVAL, parse_pause, parse_seconds
+from .poll_schedule import MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, parse_seconds
 from .received import bytes_of, unix_time
 from .runtime import Wakeup, run_blocking, start_thread
 from .tracing import Telemetry
@@ -68,7 +68,7 @@ class Claims:
         self._on_settled = on_settled
         self._is_ordered = config["ordering"] == "key"
         self.visibility_timeout: float = config["visibility_timeout"]
-        self.announced_pause: float | None = None
+        self.announced_pause = 0.0
         self.delivery_interval = 0.0  # between two deliveries under a rate limit, as the last response announced it
         self.open_poll: Poll | None = None
         self._last_claim: Call | None = None
@@ -112,7 +112,7 @@ class Claims:
         finally:
             self.open_poll = None
         self._telemetry.claimed(len(deliveries), time.monotonic() - self._claimed_at, None)
-        self.announced_pause = parse_pause(headers.get("Spillway-Poll-Pause", ""))
+        self.announced_pause = parse_seconds(headers.get("Spillway-Poll-Pause", ""), MAX_POLL_PAUSE)
         self.delivery_interval = parse_seconds(headers.get("Spillway-Delivery-Interval", ""), MAX_DELIVERY_INTERVAL)
         self.held.update(deliveries)
         self._finish_piggybacked(acks, failed_acks)

@@ -7,6 +7,7 @@ from concurrent.futures import Future, wait
 from dataclasses import KW_ONLY, dataclass, fields
 from functools import partial
 
+from .claim_size import DEFAULT_MAX_MESSAGES
 from .client import AsyncClient, Client, require
 from .dispatch import Invoke, Settings
 from .encoding import validate_seconds, wrong_type
@@ -48,7 +49,7 @@ SYNCHRONOUS_MIDDLEWARE = (
 class BaseConsumer:
     concurrency: int = 1
     """The number of handlers that run at the same time."""
-    max_messages: int = 1000
+    max_messages: int = DEFAULT_MAX_MESSAGES
     """The upper limit of a claim, up to 10,000. The consumer claims only as many messages as it can start soon."""
     wait: float | None = None
     """The duration of a long poll, up to 20 seconds. The default is 5, or short polls if the deployment asks for it."""

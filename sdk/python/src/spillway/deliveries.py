@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import deque
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -65,9 +66,8 @@ class WaitingQueue:
             if delivery.key:
                 self._followers[delivery.key] = deque()
 
-    def first_follower(self, key: bytes) -> Delivery | None:
-        followers = self._followers.get(key)
-        return followers[0] if followers else None
+    def followers(self, key: bytes) -> Sequence[Delivery]:
+        return self._followers.get(key, ())
 
     def advance(self, key: bytes) -> Delivery | None:
         """Returns the next delivery of a key whose handler has finished, or frees the key."""

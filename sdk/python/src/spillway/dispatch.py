@@ -7,10 +7,12 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from threading import Lock
 
-from .base import BaseClient, ThreadedView, backoff_delays, log, names_in, subscription_route
+from .base import BaseClient, ThreadedView, log, names_in, subscription_route
+from .claim_size import ClaimSizer
 from .claims import MAX_RECEIPTS, Claimed, Claims, Poll
 from .deliveries import Delivery, WaitingQueue
 from .errors import SpillwayError, as_spillway_error, is_permanent
+from .give_back import CHECKS_PER_HORIZON, stale_after, starves_other_keys
 from .health import RequestStatus
 from .outcomes import (
     NOT_DOWNLOADED,
@@ -24,7 +26,7 @@ from .outcomes import (
     release_for,
     stack_trace_of,
 )
-from .pacing import ClaimSizer, PollSchedule
+from .poll_schedule import PollSchedule
 from .received import Message, receive, receive_inline
 from .runtime import Wakeup, Work
 from .tracing import Telemetry
@@ -33,7 +35,6 @@ from .workers import StoppedError, Workers
 
 YIELD_INTERVAL = 0.005
 MAX_CHECK_INTERVAL = 0.25
-FIRST_CLAIM_BACKOFF = 0.5
 # How long a claim waits for the last handlers of a batch, in order to carry their acks: normally, and where the
 # deployment announces that requests cost money.
 CLAIM_LINGER, CLAIM_LINGER_METERED = 0.005, 0.1
@@ -121,15 +122,15 @@ class Dispatcher:
                 self._changed.wait()
                 continue
             self._linger()
-            claimed = self._claim(schedule.wait)
+            claimed = self._claim(schedule)
             self._enqueue(claimed.deliveries)
             if claimed.end:
                 self.stop()
-            if claimed.was_long_poll and not claimed.deliveries and not self.claims.announced_pause:
+            schedule.record_response(len(claimed.deliveries), claimed.more, self.claims.announced_pause)
+            if claimed.was_long_poll and not claimed.deliveries and not claimed.more and not schedule.is_metered:
                 # The jobs after a quiet period may be slow, so measure again unless requests must be saved.
                 with self._lock:
                     self._sizer.reset()
-            schedule.record(self.claims.announced_pause, empty=not claimed.deliveries, more=claimed.more)
             # Settling a message may make the next one of its key available, so it ends the pause.
             self._pause(schedule.pause, until=lambda: self._settled_since_claim or bool(self.claims.acks))
 
@@ -148,18 +149,17 @@ class Dispatcher:
             with self._lock:
                 return sum(age > linger for age in self._ages(time.monotonic())) == self._worker_count
 
-        if self._sizer.estimate <= self._sizer.horizon:
+        if self._sizer.estimate(time.monotonic()) <= self._sizer.horizon:
             self._pause(linger, until=all_are_slow)
 
-    def _claim(self, wait: float) -> Claimed:
+    def _claim(self, schedule: PollSchedule) -> Claimed:
         """Retries a claim until it succeeds, the server rejects it for good, or the consumer stops."""
-        delays = backoff_delays(FIRST_CLAIM_BACKOFF)
         while True:
             with self._lock:  # a stop either prevents this claim, or finds its poll after `release_waiting`
                 if self.stopping:
                     return Claimed([], more=False, end=False)
                 size = self._claim_size(time.monotonic())
-                poll = self._begin_claim(wait)
+                poll = self._begin_claim(schedule.wait)
             self._settled_since_claim = False
             try:
                 claimed = self._send_claim(poll, size)
@@ -170,7 +170,8 @@ class Dispatcher:
                 self._status.fail("claim", error)
                 if not self.stopping:
                     log.warning("claim failed: %s (%s)", error, names_in(self._path))
-                self._pause(error.retry_after + next(delays))
+                schedule.record_failure(error.retry_after)
+                self._pause(schedule.pause)
             else:
                 self._status.clear("claim")
                 return claimed
@@ -252,9 +253,8 @@ class Dispatcher:
                 self._sizer.record(now - taken_at, now)
             if not delivery.settled:
                 self._settle(delivery, release)
-            # A long run of one key must not keep the last slot from the keys that are still on the server.
-            if delivery.key and self._is_saturated():
-                self.claims.release(self._remove_stale_followers(delivery.key, now))
+            if delivery.key:
+                self.claims.release(self._remove_slow_key(delivery.key, now))
 
     def _is_saturated(self) -> bool:
         return self._worker_count == self._settings.concurrency
@@ -375,7 +375,7 @@ class Dispatcher:
             self.fail(RuntimeError("the event loop was closed while the consumer was running"))
         now = time.monotonic()
         self.claims.expire_claims(now)
-        interval = min(self._sizer.horizon / 2, self._settings.timeout or math.inf, MAX_CHECK_INTERVAL)
+        interval = min(self._sizer.horizon / CHECKS_PER_HORIZON, self._settings.timeout or math.inf, MAX_CHECK_INTERVAL)
         for delivery in self._active.copy():
             if self._settings.timeout and delivery.message:
                 remaining = delivery.started_at + self._settings.timeout - now
@@ -403,33 +403,47 @@ class Dispatcher:
                 self._settle(delivery, release)
 
     def _give_back(self, now: float) -> None:
-        """Releases the messages that have waited too long for a slot, or behind a cancelled handler of their key."""
-        stale: list[Delivery] = []
-        ready = self._waiting.ready
-        if ready and self._is_stale(ready[0], now) and not self._will_start_soon(len(ready), now):
-            # A worker that waits for a busy event loop keeps one message, or the consumer might never make progress.
-            stale += self._waiting.remove_ready(keep=1 if self._awaits_worker() else 0)
-        for delivery in self._active:
-            if delivery.cancelled_at is not None:
-                stale += self._remove_stale_followers(delivery.key, now)
-        if stale:
-            self._sizer.suspend()
+        starting_soon = self._starting_soon(now)
+        if stale := self._remove_stale(starting_soon, now):
+            if not starting_soon:
+                self._sizer.suspend()
             self.claims.release(stale)
             self._changed.set()
+
+    def _remove_stale(self, starting_soon: int, now: float) -> list[Delivery]:
+        """Removes the messages that have waited too long for a slot, or behind a cancelled handler of their key."""
+        stale: list[Delivery] = []
+        ready = self._waiting.ready
+        # A worker that waits for a busy event loop keeps one message, or the consumer might never make progress.
+        keep = max(starting_soon, 1 if self._awaits_worker() else 0)
+        if keep < len(ready) and self._is_stale(ready[keep], now):
+            stale += self._waiting.remove_ready(keep)
+        for delivery in self._active:
+            if delivery.cancelled_at is not None and self._has_stale_followers(delivery.key, now):
+                stale += self._waiting.remove_followers(delivery.key)
+        return stale
+
+    def _remove_slow_key(self, key: bytes, now: float) -> list[Delivery]:
+        """Removes the followers of a handler that has returned, if they would keep the last slot from other keys."""
+        if not self._is_saturated() or not self._has_stale_followers(key, now):
+            return []
+        followers = len(self._waiting.followers(key))
+        return self._waiting.remove_followers(key) if starves_other_keys(self._sizer, followers, now) else []
+
+    def _starting_soon(self, now: float) -> int:
+        """Unless a handler has started recently, the event loop may be blocked, and free slots would start nothing."""
+        ages = self._ages(now)
+        return self._sizer.lookahead(ages, now) if any(age < self._sizer.horizon for age in ages) else 0
 
     def _awaits_worker(self) -> bool:
         return self._worker_count > len(self._active)
 
     def _is_stale(self, delivery: Delivery, now: float) -> bool:
-        return now - delivery.claimed_at >= 2 * self._sizer.horizon
+        return now - delivery.claimed_at >= stale_after(self._sizer, pooled=False)
 
-    def _will_start_soon(self, count: int, now: float) -> bool:
-        ages = self._ages(now)
-        return any(age < self._sizer.horizon for age in ages) and count <= self._sizer.lookahead(ages, now)
-
-    def _remove_stale_followers(self, key: bytes, now: float) -> list[Delivery]:
-        first = self._waiting.first_follower(key)
-        return self._waiting.remove_followers(key) if first and self._is_stale(first, now) else []
+    def _has_stale_followers(self, key: bytes, now: float) -> bool:
+        followers = self._waiting.followers(key)
+        return bool(followers) and self._is_stale(followers[0], now)
 
     def release_waiting(self) -> None:
         """Releases all messages that no worker has taken, after a stop."""

@@ -8,6 +8,7 @@ from threading import Lock
 from .claims import Claimed, Poll
 from .deliveries import Delivery
 from .dispatch import Dispatcher
+from .give_back import stale_after
 from .slots import Share, SlotScheduler
 from .workers import Workers
 
@@ -153,11 +154,10 @@ class PooledDispatcher(Dispatcher):
         return self._pool.scheduler.next(time.monotonic()) is self._share
 
     def _is_stale(self, delivery: Delivery, now: float) -> bool:
-        """Keeps a message until a rate limit allows another, or its source would rarely have one for a free slot."""
-        return now - delivery.claimed_at >= self._sizer.delivery_interval and super()._is_stale(delivery, now)
+        return now - delivery.claimed_at >= stale_after(self._sizer, pooled=True)
 
-    def _will_start_soon(self, count: int, now: float) -> bool:
-        return count <= self._share.recent_starts(now) and super()._will_start_soon(count, now)
+    def _starting_soon(self, now: float) -> int:
+        return min(super()._starting_soon(now), int(self._share.recent_starts(now)))
 
     def _give_back(self, now: float) -> None:
         super()._give_back(now)

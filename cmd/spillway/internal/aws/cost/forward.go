@@ -41,7 +41,7 @@ func (w *Workload) checkForwards() error {
 
 // measureForward records in u the usage of one forward whose dispatcher is woken for each produce call.
 func measureForward(ctx context.Context, w Workload, u *Usage) error {
-	w.Batch = min(w.callMessages(), defaultMaxClaim) // a larger call is forwarded in batches of this size
+	w.Batch = min(w.callMessages(), defaultMaxMessages) // a larger call is forwarded in batches of this size
 	v := newSimulation(w)
 	if err := v.prepareForward(ctx); err != nil {
 		return err

@@ -9,15 +9,16 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The defaults of the SDKs' consumers. TestWorkerPrices in tests/external/clients compares the model with real workers.
+// The defaults of the SDKs' consumers, as in docs/internals/consumers.md.
+// TestWorkerPrices in tests/external/clients compares the model with real workers.
 const (
-	defaultMaxClaim = 1000
+	defaultMaxMessages = 1000
 	// defaultWait is the long poll of the Python and TypeScript SDKs if no pause is announced. Go's is longer, and costs slightly less.
 	defaultWait = 5 * time.Second
-	// If a pause is announced, a claim with messages is followed by a long poll of activeWait. After an empty claim, the
-	// pauses between short polls double from firstPause.
-	activeWait = 2 * time.Second
-	firstPause = 250 * time.Millisecond
+	// If a pause is announced, a claim with messages is followed by a long poll of meteredWait. After an empty claim, the
+	// pauses between short polls double from firstPollPause.
+	meteredWait    = 2 * time.Second
+	firstPollPause = 250 * time.Millisecond
 )
 
 // A simulation of polling measures measuredClaims claims with messages, after warmupClaims in which spare workers back off.
@@ -70,11 +71,11 @@ func simulateIdleWorker(w Workload) polling {
 
 // worker is a consumer with default settings, together with the function instance that serves its current claim.
 type worker struct {
-	// longPoll is the wait of its long polls, and maxPause the pause that the stack announces, or 0.
-	longPoll, maxPause time.Duration
-	maxInterval        time.Duration
-	piggybackAcks      bool
-	waits              *Waits
+	// longPoll is the wait of its long polls, and announcedPause the pause that the stack announces, or 0.
+	longPoll, announcedPause time.Duration
+	maxInterval              time.Duration
+	piggybackAcks            bool
+	waits                    *Waits
 
 	// nextCheck is when the function next checks the table for messages.
 	nextCheck time.Duration
@@ -87,14 +88,14 @@ type worker struct {
 
 func newWorker(w Workload, waits *Waits) *worker {
 	k := &worker{
-		longPoll: defaultWait, piggybackAcks: w.PiggybackAcks, waits: waits, pause: firstPause,
+		longPoll: defaultWait, piggybackAcks: w.PiggybackAcks, waits: waits, pause: firstPollPause,
 		maxInterval: min(time.Duration(w.Segments)*longpoll.PollIntervalPerSegment, longpoll.MaxPollInterval),
 	}
 	if w.API == SQS {
 		k.longPoll = queue.MaxWait
 	} else if w.Stack.PollPause > 0 {
-		k.maxPause = max(w.Stack.PollPause, claimCycle()) // a worker cannot poll faster than its requests complete
-		k.longPoll = min(activeWait, w.Stack.PollPause)
+		k.announcedPause = max(w.Stack.PollPause, claimCycle()) // a worker cannot poll faster than its requests complete
+		k.longPoll = min(meteredWait, w.Stack.PollPause)
 	}
 	k.startClaim(k.longPoll)
 	return k
@@ -111,7 +112,7 @@ func (k *worker) startClaim(wait time.Duration) {
 // receive ends the current claim with messages, and starts the next one.
 func (k *worker) receive() {
 	k.nextCheck += claimCycle()
-	k.pause = firstPause
+	k.pause = firstPollPause
 	k.carriesAcks = k.piggybackAcks
 	k.startClaim(k.longPoll)
 }
@@ -144,11 +145,11 @@ func (k *worker) sleep() {
 
 func (k *worker) endEmptyClaim() {
 	k.waits.EmptyClaims++
-	if k.maxPause == 0 {
+	if k.announcedPause == 0 {
 		k.startClaim(k.longPoll)
 		return
 	}
-	pause := min(k.pause, k.maxPause)
+	pause := min(k.pause, k.announcedPause)
 	k.nextCheck += pause
 	k.pause = 2 * pause
 	k.startClaim(0)

@@ -308,7 +308,7 @@ func (w *Workload) page() int {
 
 // work estimates the simulation's effort for one commit, in units of one message.
 func (w *Workload) work() int {
-	claims := int(units(w.callMessages(), cmp.Or(w.Claim, w.Batch))) // the few claims of defaultMaxClaim add little
+	claims := int(units(w.callMessages(), cmp.Or(w.Claim, w.Batch))) // the few claims of defaultMaxMessages add little
 	perMessage := 1
 	if w.byReference() || w.API == SQS { // each message has its own store requests or receipt
 		perMessage = callWork

@@ -207,13 +207,13 @@ func (w *Workload) callMessages() int { return min(w.Batch, w.maxMessages()) }
 
 // claimMessages returns the number of messages that one claim requests.
 func (w *Workload) claimMessages() int {
-	return min(cmp.Or(w.Claim, min(w.Batch, defaultMaxClaim)), w.maxMessages())
+	return min(cmp.Or(w.Claim, min(w.Batch, defaultMaxMessages)), w.maxMessages())
 }
 
 // withAdaptiveClaims returns the workload with claims that take the given average number of produce calls, as far as
 // these fit. It changes nothing if the size of a claim is fixed.
 func (w *Workload) withAdaptiveClaims(batchesPerClaim float64) Workload {
-	adapted, limit := *w, min(defaultMaxClaim, w.maxMessages())
+	adapted, limit := *w, min(defaultMaxMessages, w.maxMessages())
 	batchesPerClaim = min(batchesPerClaim, float64(limit/w.callMessages()))
 	if w.Claim == 0 && w.API != SQS && batchesPerClaim > 1 {
 		adapted.Claim, adapted.batchesPerClaim = limit, batchesPerClaim

@@ -1,0 +1,22 @@
+"""When a consumer gives back messages that have not started. Times are in seconds.
+
+"Give back" in docs/internals/consumers.md gives the reason for each rule and constant.
+"""
+
+from .claim_size import ClaimSizer
+
+STALE_HORIZONS = 2
+CHECKS_PER_HORIZON = 2
+
+
+def stale_after(sizer: ClaimSizer, *, pooled: bool) -> float:
+    """Returns how long a claimed message may wait for a slot.
+
+    In a pool, it stays until a rate limit allows another delivery, or its source would rarely have one for a free slot.
+    """
+    return max(STALE_HORIZONS * sizer.horizon, sizer.delivery_interval if pooled else 0)
+
+
+def starves_other_keys(sizer: ClaimSizer, followers: int, now: float) -> bool:
+    """Returns whether a key has more followers than the whole consumer would claim if it were idle."""
+    return followers > sizer.slots + sizer.lookahead([], now)

@@ -1,0 +1,65 @@
+"""How long a claim waits for a message, and how long the consumer pauses before it, in seconds.
+
+"Poll schedule" in docs/internals/consumers.md gives the reason for each rule and constant.
+"""
+
+import random
+
+DEFAULT_WAIT = 5
+METERED_WAIT = 2
+FIRST_POLL_PAUSE = 0.25
+FIRST_RETRY_PAUSE = 0.25
+MAX_RETRY_PAUSE = 5
+MAX_POLL_PAUSE = 60
+MAX_DELIVERY_INTERVAL = 31 * 86400
+
+
+class PollSchedule:
+    """Chooses the `pause` before the next claim, and the `wait` of that claim."""
+
+    def __init__(self, explicit_wait: float | None) -> None:
+        self.pause = 0.0
+        self._explicit_wait = explicit_wait
+        self._connected = False  # the latest claim succeeded
+        self._announced_pause = 0.0
+        self._quiet_pause = 0.0  # the latest pause since a response had messages
+        self._retry_pause = 0.0  # the latest pause since a claim succeeded, without its jitter
+
+    @property
+    def is_metered(self) -> bool:
+        """Whether the deployment has announced that waiting costs money."""
+        return self._announced_pause > 0
+
+    @property
+    def wait(self) -> float:
+        if self._explicit_wait is not None:
+            return self._explicit_wait
+        if not self._connected:
+            return 0  # find out at once whether the server responds, and whether waiting costs money
+        if not self.is_metered:
+            return DEFAULT_WAIT
+        return 0 if self._quiet_pause else min(METERED_WAIT, self._announced_pause)
+
+    def record_response(self, messages: int, more: bool, announced_pause: float) -> None:
+        """`more` means that an empty response does not prove the subscription empty."""
+        self._connected = True
+        self._announced_pause = announced_pause
+        self.pause = self._retry_pause = 0
+        if messages or not self.is_metered or self._explicit_wait is not None:
+            self._quiet_pause = 0
+        elif not more:
+            self.pause = self._quiet_pause = min(max(FIRST_POLL_PAUSE, 2 * self._quiet_pause), announced_pause)
+
+    def record_failure(self, retry_after: float) -> None:
+        self._connected = False
+        self._retry_pause = min(max(FIRST_RETRY_PAUSE, 2 * self._retry_pause), MAX_RETRY_PAUSE)
+        self.pause = max(retry_after, random.uniform(self._retry_pause / 2, self._retry_pause))
+
+
+def parse_seconds(header: str, limit: float) -> float:
+    """Returns the value of a header, or 0 if it is missing, invalid or above the limit."""
+    try:
+        seconds = float(header)
+    except ValueError:
+        return 0
+    return seconds if 0 < seconds <= limit else 0

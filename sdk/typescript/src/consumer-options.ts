@@ -1,0 +1,46 @@
+// The options of a consumer, and the rules that validate them.
+import type { Message } from "./messages.js";
+import type { Middleware } from "./middleware.js";
+import type { FailedAttempt } from "./report.js";
+import { ANY, FUNCTION, NUMBER, optional, type Rule } from "./validate.js";
+
+export interface ConsumerOptions<T = unknown> {
+  handler: (message: Message<T>) => unknown;
+  /** The number of handlers that run at the same time; 1 by default. */
+  concurrency?: number;
+  /** The upper limit of a claim; 1,000 by default. Within it, the consumer claims about what it can start in half a second. */
+  max_messages?: number;
+  /** The seconds of each long poll. Without it, the consumer uses short polls where the deployment charges for waiting. */
+  wait?: number;
+  /** Receives the errors that do not stop the consumer; `console.warn` by default. */
+  warn?: (error: unknown) => void;
+  /** Receives the error of each failed attempt, in place of `warn`, and is told which message has failed. */
+  on_failure?: (error: unknown, attempt: FailedAttempt) => void;
+  /** Seconds after which `message.signal` aborts and the attempt fails. The handler keeps its slot and key until it returns. */
+  timeout?: number;
+  /** Seconds for which a stop waits for running handlers before it cancels them; 30 by default. It may be Infinity. */
+  drain_timeout?: number;
+  /** Functions around the handler, outermost first. */
+  middleware?: Middleware<T>[];
+  /** Unless this is false, a failed message waits 1 s, doubled for each attempt, if the subscription has no backoff. */
+  default_backoff?: boolean;
+  /** Unless this is false, a dead letter keeps the stack trace of its last failure. */
+  stack_traces?: boolean;
+  /** With false, a body that comes by reference is left for `message.stream()`. */
+  download?: boolean;
+}
+
+export const OPTIONS: Record<keyof ConsumerOptions, Rule> = {
+  handler: ["a function, as in new Consumer(client, topic, subscription, { handler })", FUNCTION[1]],
+  concurrency: optional(["at least 1", (value) => Number(value) >= 1]),
+  max_messages: optional(NUMBER),
+  wait: optional(NUMBER),
+  warn: optional(FUNCTION),
+  on_failure: optional(FUNCTION),
+  middleware: optional(["an array of functions", (value) => Array.isArray(value) && value.every(FUNCTION[1])]),
+  drain_timeout: optional(["a number of at least 0", (value) => typeof value === "number" && value >= 0]),
+  timeout: ANY, // the constructor throws a RangeError
+  default_backoff: ANY,
+  stack_traces: ANY,
+  download: ANY,
+};
