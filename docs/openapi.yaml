@@ -1309,6 +1309,93 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/TriggerList" }
         default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/dry-run:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: dryRunTopic
+      tags: [topics]
+      summary: Count the messages that a purge, truncation or update would drop.
+      description: |
+        Changes nothing. An invalid change gets the error that the real request would get.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/TopicChange" }
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/TopicEffect" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/subscriptions/{subscription}/dry-run:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - $ref: "#/components/parameters/SubscriptionPath"
+    post:
+      operationId: dryRunSubscription
+      tags: [consume]
+      summary: Count the messages that a purge or seek would skip.
+      description: |
+        Changes nothing. An invalid position gets the error that a seek would get.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/SubscriptionChange" }
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/SubscriptionEffect" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/dead-letters/dry-run:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: dryRunRedrive
+      tags: [consume]
+      summary: Count the messages that a redrive would move, discard or skip.
+      description: |
+        Changes nothing. Each request examines about 10,000 messages, or as many as it can in 5 seconds. Repeat it with
+        `next_cursor` and the same body, and add up the counts.
+      parameters:
+        - $ref: "#/components/parameters/Cursor"
+      requestBody:
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/RedriveRequest" }
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/RedriveEffect" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/dependents:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    get:
+      operationId: listDependents
+      tags: [topics]
+      summary: List what belongs to a topic or refers to it.
+      description: |
+        Searches all topics that the token may see, with one store call for each. For a name that leads to no topic, it
+        lists the subscriptions that still forward to that name.
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/DependentList" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/dead-letter-sources:
     parameters:
       - $ref: "#/components/parameters/TopicPath"
@@ -2843,6 +2930,77 @@ components:
       properties:
         triggers: { type: array, items: { $ref: "#/components/schemas/Trigger" } }
         next_cursor: { type: string }
+    TopicChange:
+      type: object
+      description: Exactly one property must be given.
+      examples:
+        - {update: {retention: {age: 86400}}}
+      additionalProperties: false
+      properties:
+        purge: { type: boolean, description: Also counts the messages that deleting the topic would drop. }
+        truncate: { $ref: "#/components/schemas/TruncateRequest" }
+        update: { $ref: "#/components/schemas/TopicPatch" }
+    TopicEffect:
+      type: object
+      examples:
+        - {stored: 12, bytes: 4800, delayed: 0, unread: {billing: 3}}
+      required: [stored, bytes, delayed]
+      properties:
+        stored: { type: integer, format: int64, description: Stored messages that would be dropped. An update counts only those that the current settings keep. }
+        bytes: { type: integer, format: int64, description: The size of their bodies. }
+        delayed: { type: integer, format: int64, description: Delayed messages that would be dropped. }
+        more: { type: boolean, description: There were too many messages to count them all. }
+        compacts: { type: boolean, description: "The update starts or extends compaction by key, so `stored` and `bytes` are upper bounds." }
+        unread: { type: object, additionalProperties: { type: integer, format: int64 }, description: "By subscription, the unfinished messages that a new retention would drop. Filters are ignored." }
+    SubscriptionChange:
+      type: object
+      description: Exactly one property must be given.
+      examples:
+        - {seek: {to: earliest}}
+      additionalProperties: false
+      properties:
+        purge: { type: boolean, description: Also counts the messages that deleting the subscription would leave unfinished. }
+        seek: { $ref: "#/components/schemas/SeekRequest" }
+    SubscriptionEffect:
+      type: object
+      examples:
+        - {skipped: 12, in_flight: 2, delayed: 1, remaining: 30}
+      required: [skipped, in_flight, delayed, remaining]
+      properties:
+        skipped: { type: integer, format: int64, description: Unfinished messages that would be skipped. }
+        in_flight: { type: integer, format: int64, description: The skipped messages that are claimed. }
+        delayed: { type: integer, format: int64, description: The skipped messages that are waiting for a retry. }
+        remaining: { type: integer, format: int64, description: "Messages that the subscription would have afterwards, including those that it replays." }
+        upper_bound: { type: boolean, description: Some messages were counted without being examined. }
+    RedriveEffect:
+      type: object
+      examples:
+        - {messages: 64, unmatched: 3, skipped: 0}
+      required: [messages, unmatched, skipped]
+      properties:
+        messages: { type: integer, format: int64, description: Messages that would be moved or discarded. }
+        unmatched: { type: integer, format: int64, description: Messages that the filter does not select. }
+        skipped: { type: integer, format: int64, description: Messages that could not be moved or discarded. }
+        reason: { type: string, description: Why the last of them would be skipped. }
+        next_cursor: { type: string }
+    Dependent:
+      type: object
+      examples:
+        - {kind: dead_letter_source, topic: orders, name: billing}
+      required: [kind, name]
+      properties:
+        kind: { type: string, description: "`link`, `schedule`, `subscription`, `trigger` or `reader_group`; for a subscription of another topic, `dead_letter_source`, `forward` or `sns_subscription`. More may be added." }
+        name: { type: string, description: A trigger has the name of its subscription. }
+        topic: { type: string, description: The topic of a subscription that sends messages to this one. }
+        suspended: { type: boolean, description: "It was set by a token whose prefixes no longer cover a topic's name. For a subscription, this refers to its dead-letter setting." }
+    DependentList:
+      type: object
+      examples:
+        - {dependents: [{kind: link, name: current}]}
+      required: [dependents]
+      properties:
+        dependents: { type: array, items: { $ref: "#/components/schemas/Dependent" } }
+        incomplete: { type: boolean, description: Damaged records kept some topics from being searched. }
     DeadLetterSource:
       type: object
       examples:

@@ -28,7 +28,7 @@ import (
 func TestGrants(t *testing.T) {
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true") // for all child processes
 	f := newGrantFixture(t, deployGrants(t))
-	const monitor = "getIdentity getTopic listSegments listReaderGroups getReaderGroup"
+	const monitor = "getIdentity getTopic listSegments listReaderGroups getReaderGroup dryRunTopic"
 	// The roles share the topic, so those that purge or fence it come last.
 	for _, c := range []struct{ role, operations string }{
 		{"none", ""},
@@ -37,11 +37,12 @@ func TestGrants(t *testing.T) {
 		{"consume", "getTopic getSubscription claim ack release extend"},
 		{"monitor", monitor},
 		{"readonly", monitor + ` listSubscriptions getSubscription listPending getMessageStatus listSchedules getSchedule listRedrives
-			getRedrive peek getMessage readRecords follow pollSegments listDelayed getDelayed listDeadLetters listDeadLetterReasons`},
+			getRedrive peek getMessage readRecords follow pollSegments listDelayed getDelayed listDeadLetters listDeadLetterReasons
+			dryRunSubscription dryRunRedrive`},
 		{"routes", "listTriggers"},
 		{"link", "setLink getLink deleteLink"},
 		{"pause", "pauseTopic resumeTopic pauseSubscription resumeSubscription"},
-		{"purge", "purgeTopic purgeSubscription"},
+		{"purge", "purgeTopic purgeSubscription dryRunTopic dryRunSubscription"},
 		{"fence", "fenceTopic"},
 	} {
 		t.Run(c.role, func(t *testing.T) { f.checkRole(t, c.role, strings.Fields(c.operations)) })
@@ -116,21 +117,23 @@ func newGrantFixture(t *testing.T, d *deployment) *grantFixture {
 		parameters: strings.NewReplacer("{subscription}", "s", "{group}", "g", "{schedule}", "daily", "{segment}", segment,
 			"messages/{id}", "messages/"+sent[0].ID, "delayed/{id}", "delayed/"+sent[3].DelayedID, "redrive/{id}", "redrive/"+redrive.ID),
 		bodies: map[string]object{
-			"produce":          {"messages": []object{ready}},
-			"createUploads":    uploads,
-			"submitReferences": {"references": []object{{"object": u.Object, "format": "payload"}}},
-			"claim":            {},
-			"ack":              {"receipts": []string{claimed[0].Receipt}},
-			"release":          {"receipts": []string{claimed[1].Receipt}},
-			"extend":           {"receipts": []string{claimed[2].Receipt}, "visibility_timeout": 900},
-			"follow":           {},
-			"pollSegments":     {"topic_id": joined["topic_id"], "segments": []object{{"segment": segment, "offset": 0}}},
-			"joinReaderGroup":  {"member": "b"},
-			"heartbeat":        member,
-			"checkpoint":       member,
-			"leaveReaderGroup": member,
-			"setLink":          {"target": "orders"},
-			"fenceTopic":       {"token": "writer"},
+			"produce":            {"messages": []object{ready}},
+			"createUploads":      uploads,
+			"submitReferences":   {"references": []object{{"object": u.Object, "format": "payload"}}},
+			"claim":              {},
+			"dryRunTopic":        {"purge": true},
+			"dryRunSubscription": {"purge": true},
+			"ack":                {"receipts": []string{claimed[0].Receipt}},
+			"release":            {"receipts": []string{claimed[1].Receipt}},
+			"extend":             {"receipts": []string{claimed[2].Receipt}, "visibility_timeout": 900},
+			"follow":             {},
+			"pollSegments":       {"topic_id": joined["topic_id"], "segments": []object{{"segment": segment, "offset": 0}}},
+			"joinReaderGroup":    {"member": "b"},
+			"heartbeat":          member,
+			"checkpoint":         member,
+			"leaveReaderGroup":   member,
+			"setLink":            {"target": "orders"},
+			"fenceTopic":         {"token": "writer"},
 		},
 	}
 }

@@ -36,19 +36,20 @@ func (s *Spillway) GrantRead(grantee awsiam.IGrantable, topics ...string) {
 
 // GrantReadOnly lets grantee make the requests that change nothing for these topics and links, as a token with the right
 // read can. It leaves out the routes of triggers, which show a webhook's whole URL. The name "*" also allows the
-// overview, and the lists of topics, events and dead-letter sources, which IAM cannot limit to some topics.
+// overview, and the lists of topics, events, dependents and dead-letter sources, which IAM cannot limit to some topics.
 //
-// Each name takes about 2.5 KB of a policy, more than the inline policies of an IAM user can hold. Grant to a role.
+// Each name takes about 2.8 KB of a policy, more than the inline policies of an IAM user can hold. Grant to a role.
 func (s *Spillway) GrantReadOnly(grantee awsiam.IGrantable, topics ...string) {
 	s.grantOperations(grantee, topics, slices.Concat(monitorOperations(), []string{
 		"listSubscriptions", "getSubscription", "listPending", "getMessageStatus", "listSchedules", "getSchedule", "listRedrives", "getRedrive",
 		"peek", "getMessage", "readRecords", "follow", "pollSegments", "listDelayed", "getDelayed", "listDeadLetters", "listDeadLetterReasons",
+		"dryRunSubscription", "dryRunRedrive",
 	}))
 }
 
 // GrantMonitor lets grantee read the counts and settings of these topics and links, but no content of messages. The name
 // "*" also allows the overview, which has the counts and problems of all subscriptions, and the lists of topics,
-// events and dead-letter sources.
+// events, dependents and dead-letter sources.
 //
 // It allows less than a token with the right monitor. IAM allows or denies a whole route, so the grant leaves out
 // subscriptions, pending messages, triggers, schedules and redrives, whose responses can contain keys or failure reasons.
@@ -66,7 +67,7 @@ func (s *Spillway) GrantMonitor(grantee awsiam.IGrantable, topics ...string) {
 
 // monitorOperations lists the operations whose responses never contain the content of a message, whoever calls them.
 func monitorOperations() []string {
-	return []string{"getTopic", "getLink", "listSegments", "listReaderGroups", "getReaderGroup"}
+	return []string{"getTopic", "getLink", "listSegments", "listReaderGroups", "getReaderGroup", "dryRunTopic"}
 }
 
 var pathParameter = regexp.MustCompile(`\{\w+\}`)
@@ -91,7 +92,8 @@ func (s *Spillway) grantOperations(grantee awsiam.IGrantable, names, operations 
 	}
 	general := []string{"GET /v1/identity"}
 	if slices.Contains(names, "*") {
-		general = append(general, "GET /v1/overview", "GET /v1/topics", "GET /v1/events", "GET /v1/servers", "GET /v1/topics/*/dead-letter-sources")
+		general = append(general, "GET /v1/overview", "GET /v1/topics", "GET /v1/events", "GET /v1/servers",
+			"GET /v1/topics/*/dead-letter-sources", "GET /v1/topics/*/dependents")
 	}
 	s.allowRoutes(grantee, grant.Record{Narrow: general})
 }
@@ -101,9 +103,9 @@ func (s *Spillway) GrantPause(grantee awsiam.IGrantable, topics ...string) {
 	s.grant(grantee, topics, "POST /pause", "POST /resume", "POST /subscriptions/*/pause", "POST /subscriptions/*/resume")
 }
 
-// GrantPurge lets grantee purge these topics and their subscriptions.
+// GrantPurge lets grantee purge these topics and their subscriptions, and count the messages first with a dry run.
 func (s *Spillway) GrantPurge(grantee awsiam.IGrantable, topics ...string) {
-	s.grant(grantee, topics, "POST /purge", "POST /subscriptions/*/purge")
+	s.grant(grantee, topics, "POST /purge", "POST /subscriptions/*/purge", "POST /dry-run", "POST /subscriptions/*/dry-run")
 }
 
 // GrantFence lets grantee become the exclusive writer of these topics, and clear their fencing tokens.

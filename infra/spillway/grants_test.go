@@ -64,10 +64,10 @@ func newRole(stack awscdk.Stack, id string) awsiam.Role {
 func TestGrantsAgainstAllRoutes(t *testing.T) {
 	app, stack, s := grantApp(t)
 	const sub, group = "/subscriptions/{subscription}", "/readers/{group}"
-	monitor := []string{"GET ", "GET link", "GET /segments", "GET /readers", "GET " + group}
+	monitor := []string{"GET ", "GET link", "GET /segments", "GET /readers", "GET " + group, "POST /dry-run"}
 	// The read-only grant follows the right read, so that a new route of that right needs a decision.
 	readOnly := slices.DeleteFunc(routesOfRight(httpapi.RightRead), func(route string) bool {
-		return strings.Contains(route, "/trigger") || strings.Contains(route, " /v1/") || route == "GET /dead-letter-sources"
+		return strings.Contains(route, "/trigger") || strings.Contains(route, " /v1/") || route == "GET /dead-letter-sources" || route == "GET /dependents"
 	})
 	grants := map[string]struct {
 		apply  func(awsiam.IGrantable, ...string)
@@ -82,7 +82,7 @@ func TestGrantsAgainstAllRoutes(t *testing.T) {
 			"POST " + group + "/join", "POST " + group + "/heartbeat", "POST " + group + "/checkpoint", "POST " + group + "/leave",
 		}},
 		"Pause": {s.GrantPause, []string{"POST /pause", "POST /resume", "POST " + sub + "/pause", "POST " + sub + "/resume"}},
-		"Purge": {s.GrantPurge, []string{"POST /purge", "POST " + sub + "/purge"}},
+		"Purge": {s.GrantPurge, []string{"POST /purge", "POST " + sub + "/purge", "POST /dry-run", "POST " + sub + "/dry-run"}},
 		"Fence": {s.GrantFence, []string{"PUT /fence"}},
 		"Link":  {s.GrantLink, []string{"GET link", "PUT link", "DELETE link"}},
 	}
@@ -101,7 +101,7 @@ func TestGrantsAgainstAllRoutes(t *testing.T) {
 			allows, isNamed := allowedTo(t, tpl, stored, role), iamMatch(pattern).MatchString
 			for _, r := range httpapi.Routes() {
 				route := shortRoute(r)
-				aboutAllTopics := slices.Contains([]string{"getOverview", "listTopics", "listEvents", "listServers", "listDeadLetterSources"}, r.Operation)
+				aboutAllTopics := slices.Contains([]string{"getOverview", "listTopics", "listEvents", "listServers", "listDeadLetterSources", "listDependents"}, r.Operation)
 				general := (name == "Monitor" || name == "Viewer") && (r.Operation == "getIdentity" || aboutAllTopics && pattern == "*")
 				for _, topic := range []string{"shop.eu", "shop.us", "bank.eu", "secret"} {
 					// Other names can be chosen to look like a part of a granted path.

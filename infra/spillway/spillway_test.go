@@ -369,7 +369,7 @@ func TestGrants(t *testing.T) {
 	for id, want := range map[string][]string{
 		"Shop": produce, "Billing": consume, "Search": read, "Writer": {"PUT" + topic + "/fence"}, "Switch": link,
 		"Brake": {"POST" + topic + "/pause", "POST" + topic + "/resume", "POST" + topic + "/subscriptions/*/pause", "POST" + topic + "/subscriptions/*/resume"},
-		"Broom": {"POST" + topic + "/purge", "POST" + topic + "/subscriptions/*/purge"},
+		"Broom": {"POST" + topic + "/dry-run", "POST" + topic + "/purge", "POST" + topic + "/subscriptions/*/dry-run", "POST" + topic + "/subscriptions/*/purge"},
 	} {
 		var got []string
 		for _, st := range statements(t, tpl, tpl.one(t, "AWS::IAM::Role", id).ID) {

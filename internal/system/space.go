@@ -112,19 +112,13 @@ func (s *System) deadLetterTargets(ctx context.Context, m *topics.Map) (names []
 // deadLetterSources returns the topics that send their dead letters to a topic, except for empty ones. It costs one
 // query for each topic of the data folder.
 func (s *System) deadLetterSources(ctx context.Context, m *topics.Map) (names []string, _ error) {
-	for cursor, more := "", true; more; more = cursor != "" {
-		candidates, next, err := s.Topics.List(ctx, "", cursor, queue.MaxPageSize)
-		if err != nil {
-			return nil, err
-		}
-		sources, err := s.Topics.DeadLetterSources(ctx, m.Name, candidates)
-		if err != nil {
-			return nil, err
-		}
-		for _, source := range sources {
-			names = append(names, source.Topic)
-		}
-		cursor = next
+	// Topics outside the caller's scope hold space too. listTopics hides their names.
+	sources, _, err := s.Topics.Senders(topics.WithScope(ctx, ""), m.ID(), nil)
+	if err != nil {
+		return nil, err
+	}
+	for _, source := range sources {
+		names = append(names, source.Topic)
 	}
 	return s.nonEmptyTopics(ctx, names)
 }

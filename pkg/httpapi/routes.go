@@ -108,6 +108,7 @@ func Routes() []Route {
 		{"GET", topic + "/dead-letter-sources", consume, paged(), monitors, "listDeadLetterSources"},
 		{"GET", topic + "/dead-letters", consume, deadLetterQuery, readers, "listDeadLetters"},
 		{"GET", topic + "/dead-letters/reasons", consume, reasonsQuery, readers, "listDeadLetterReasons"},
+		{"GET", topic + "/dependents", consume, nil, monitors, "listDependents"},
 		{"PUT", link, leader, nil, admins, "setLink"},
 		{"GET", link, leader, nil, clients, "getLink"},
 		{"DELETE", link, leader, nil, admins, "deleteLink"},
@@ -152,6 +153,11 @@ func Routes() []Route {
 		{"POST", subscription + "/resume", consume, nil, admins, "resumeSubscription"},
 		{"POST", subscription + "/purge", consume, nil, admins, "purgeSubscription"},
 		{"POST", subscription + "/dismiss", consume, nil, admins, "dismissProblem"},
+
+		// Dry runs have their own routes, so that neither an older server nor an IAM policy can mistake one for the change.
+		{"POST", topic + "/dry-run", consume, nil, observers, "dryRunTopic"},
+		{"POST", subscription + "/dry-run", consume, nil, observers, "dryRunSubscription"},
+		{"POST", topic + "/dead-letters/dry-run", consume, []string{"cursor"}, readers, "dryRunRedrive"},
 
 		{"PUT", subscription + "/trigger", consume, nil, admins, "setTrigger"},
 		{"GET", subscription + "/trigger", consume, nil, monitors, "getTrigger"},

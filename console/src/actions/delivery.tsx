@@ -55,17 +55,16 @@ export function PurgeButton(target: Target) {
 
 async function purgeEffect({ topic, subscription }: Target) {
   if (subscription) {
-    const { status } = await api.getSubscription(topic, subscription);
-    const total = plural(status.ready + status.in_flight + status.delayed, "message");
+    const { skipped, in_flight, delayed, upper_bound } = await api.dryRunSubscription(topic, subscription, { purge: true });
     return {
-      amount: `This skips ${status.ready_is_upper_bound ? "up to " : ""}${total}`,
-      details: `${count(status.ready)} ready, ${count(status.in_flight)} in flight and ${count(status.delayed)} waiting for a retry`,
+      amount: `This skips ${upper_bound ? "up to " : ""}${plural(skipped, "message")}`,
+      details: `${count(skipped - in_flight - delayed)} ready, ${count(in_flight)} in flight and ${count(delayed)} waiting for a retry`,
       rest: "The topic keeps the messages, and other subscriptions still receive them. Delayed messages are delivered when they are due.",
     };
   }
-  const { messages } = await api.getTopic(topic);
+  const messages = await api.dryRunTopic(topic, { purge: true });
   return {
-    amount: `This deletes ${messages.delayed_more ? "more than " : ""}${plural(messages.stored + messages.delayed, "message")}`,
+    amount: `This deletes ${messages.more ? "more than " : ""}${plural(messages.stored + messages.delayed, "message")}`,
     details: `${count(messages.stored)} stored (${bytes(messages.bytes)}) and ${count(messages.delayed)} delayed`,
     rest: "No subscription or reader will receive them. This cannot be undone.",
   };
@@ -85,10 +84,11 @@ function Purge(target: Target) {
       title={`Purge the ${describe(target)}?`}
       confirm="Purge"
       destructive
-      disabled={!effect.data}
+      disabled={!effect.data && !effect.error}
       command={line}
       perform={perform}
     >
+      {effect.error && !effect.data && <p>The server could not count the messages. You can still purge them.</p>}
       <Async of={effect}>
         {({ amount, details, rest }) => (
           <>

@@ -1,7 +1,7 @@
 // Starts and cancels redrives and discards, and shows their progress.
 import { useEffect, useRef } from "preact/hooks";
 import * as api from "../api/routes";
-import type { Redrive, RedriveRequest } from "../api/types";
+import type { Redrive, RedriveEffect, RedriveRequest } from "../api/types";
 import { count, plural } from "../lib/format";
 import { interval, reloadAll, usePolling } from "../lib/polling";
 import { navigate, withQuery } from "../lib/router";
@@ -18,8 +18,6 @@ import { Code, Text, Time } from "../ui/text";
 interface StartProps {
   topic: string;
   request: RedriveRequest;
-  /** Counts the selected messages now, and reports whether there may be more. */
-  count: () => Promise<{ messages: number; more: boolean }>;
 }
 
 interface ButtonsProps extends StartProps {
@@ -48,8 +46,18 @@ export function RedriveButtons({ name, inRow, primary, ...start }: ButtonsProps)
   );
 }
 
-function StartRedrive({ topic, request, count: countMessages }: StartProps) {
-  const counted = usePolling([topic, request], countMessages, interval.never);
+/** Adds up the pages of a dry run until one has a message to move, so that a long queue does not delay the dialog. */
+async function dryRun(topic: string, request: RedriveRequest) {
+  let total = await api.dryRunRedrive(topic, request);
+  while (total.messages === 0 && total.next_cursor) {
+    const page = await api.dryRunRedrive(topic, request, total.next_cursor);
+    total = { ...page, skipped: total.skipped + page.skipped, reason: page.reason ?? total.reason };
+  }
+  return total;
+}
+
+function StartRedrive({ topic, request }: StartProps) {
+  const counted = usePolling([topic, request], () => dryRun(topic, request), interval.never);
   const [fields, bind] = useFields({ rate: "" });
   const rate = optionalNumber(fields.rate);
   const { subscription, discard } = request;
@@ -62,9 +70,9 @@ function StartRedrive({ topic, request, count: countMessages }: StartProps) {
     navigate(withQuery({ id: undefined }), true);
   }
 
-  function effect({ messages, more }: { messages: number; more: boolean }) {
-    if (messages === 0) return <p>No dead letter matches any more.</p>;
-    const amount = `${more ? "at least " : ""}${plural(messages, "dead letter")}`;
+  function effect({ messages, skipped, next_cursor }: RedriveEffect) {
+    if (messages === 0) return <p>{skipped ? `There is nothing to ${kindOf(request)}.` : "No dead letter matches any more."}</p>;
+    const amount = `${next_cursor ? "at least " : ""}${plural(messages, "dead letter")}`;
     return discard ? (
       <p>
         <strong>This discards {amount}.</strong> Discarded messages are no longer listed here or redriven.
@@ -87,11 +95,17 @@ function StartRedrive({ topic, request, count: countMessages }: StartProps) {
       title={`${verb} from ${topic}?`}
       confirm={verb}
       destructive={discard}
-      disabled={!counted.data?.messages}
+      disabled={!counted.data?.messages && !counted.error}
       command={line}
       perform={perform}
     >
+      {counted.error && !counted.data && <p>The server could not count the messages. You can still {kindOf(request)} them.</p>}
       <Async of={counted}>{effect}</Async>
+      {counted.data?.reason && (
+        <p>
+          It skips {plural(counted.data.skipped, "message")}: <Text value={counted.data.reason} />
+        </p>
+      )}
       {Object.entries({ reason, pattern, text: search }).map(
         ([label, value]) =>
           value && (

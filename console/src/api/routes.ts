@@ -55,6 +55,9 @@ export const dismissProblem = (topic: string, subscription: string, code: string
   request("POST", [...target(topic, subscription), "dismiss"], { body: { code } });
 export const purge = (topic: string, subscription?: string) =>
   request<{ purged: number; purged_more?: boolean }>("POST", [...target(topic, subscription), "purge"]);
+export const dryRunTopic = (topic: string, body: T.TopicChange) => request<T.TopicEffect>("POST", at(topic, "dry-run"), { body });
+export const dryRunSubscription = (topic: string, name: string, body: T.SubscriptionChange) =>
+  request<T.SubscriptionEffect>("POST", [...target(topic, name), "dry-run"], { body });
 
 export const peek = (topic: string, query: Query) => get<T.MessageList>(at(topic, "messages"), { ...preview, ...query });
 export const getMessage = (topic: string, id: string, body_bytes: number) => get<T.Message>(at(topic, "messages", id), { body_bytes });
@@ -74,5 +77,7 @@ export const cancelDelayed = (topic: string, id: string) => request("DELETE", at
 export const listDeadLetters = (topic: string, query: Query) => get<T.MessageList>(at(topic, "dead-letters"), { ...preview, ...query });
 export const listDeadLetterReasons = (topic: string, query: Query) => get<T.DeadLetterReasons>(at(topic, "dead-letters", "reasons"), query);
 export const startRedrive = (topic: string, body: T.RedriveRequest) => request<T.Redrive>("POST", at(topic, "redrive"), { body });
+export const dryRunRedrive = (topic: string, body: T.RedriveRequest, cursor?: string) =>
+  request<T.RedriveEffect>("POST", at(topic, "dead-letters", "dry-run"), { body, query: { cursor } });
 export const listRedrives = (topic: string) => get<{ redrives: T.Redrive[] }>(at(topic, "redrive"), { limit: 3 });
 export const cancelRedrive = (topic: string, id: string) => request("DELETE", at(topic, "redrive", id));

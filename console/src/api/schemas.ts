@@ -57,6 +57,25 @@ export type TopicConfig = {
     dedup_window?: number;
 };
 
+export type TopicPatch = {
+    if_modified_at?: string;
+    delays?: "ignored" | "allowed";
+    default_delay?: number;
+    max_delay?: number;
+    default_ttl?: number;
+    max_message_bytes?: number;
+    max_backlog_bytes?: number;
+    partition_key?: string;
+    scaling?: Scaling;
+    retention?: Retention;
+    files?: "none" | "parquet";
+    compaction?: "none" | "latest_per_key";
+    tombstone_grace?: number;
+    compact_unread?: boolean;
+    dedup_window?: number;
+    attributes?: Record<string, string | null>;
+};
+
 export type ScalingSettings = {
     min_segments: number;
     max_segments: number;
@@ -151,6 +170,10 @@ export type Fence = {
 export type LinkMark = {
     name: string;
     target: string;
+};
+
+export type TruncateRequest = {
+    before: string | Record<string, number> | number;
 };
 
 export type RedriveRequest = {
@@ -434,6 +457,46 @@ export type TriggerHealth = {
     last_drop_reason?: string;
     duplicates?: number;
     lag: number;
+};
+
+export type TopicChange = {
+    purge?: boolean;
+    truncate?: TruncateRequest;
+    update?: TopicPatch;
+};
+
+export type TopicEffect = {
+    stored: number;
+    bytes: number;
+    delayed: number;
+    more?: boolean;
+    compacts?: boolean;
+    unread?: Record<string, number>;
+};
+
+export type SubscriptionChange = {
+    purge?: boolean;
+    seek?: SeekRequest;
+};
+
+export type SubscriptionEffect = {
+    skipped: number;
+    in_flight: number;
+    delayed: number;
+    remaining: number;
+    upper_bound?: boolean;
+};
+
+export type RedriveEffect = {
+    messages: number;
+    unmatched: number;
+    skipped: number;
+    reason?: string;
+    next_cursor?: string;
+};
+
+export type SeekRequest = {
+    to: string | Record<string, number> | number;
 };
 
 export type MessageList = {

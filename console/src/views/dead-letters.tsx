@@ -62,12 +62,10 @@ function Listing(props: ListingProps) {
   const matching = (pattern = conditions.pattern) => ({
     topic,
     request: { subscription: via, filter: { ...conditions, pattern, headers } },
-    count: () => loadPatterns(topic, { ...listed, pattern }, pages),
   });
   const withIDs = (ids: string[]) => ({
     topic,
     request: { subscription: via, filter: { ids } },
-    count: async () => ({ messages: ids.length, more: false }),
   });
   const groupActions = ({ reason }: DeadLetterReason) => <RedriveButtons name={reason} inRow {...matching(reason)} />;
   const choices = names.map((name) => ({ label: displayName(name), href: withQuery({ via: name, id: undefined }), current: name === via }));

@@ -37,7 +37,10 @@ func NeedsCheck(route string) bool {
 	if !ok || method != http.MethodPost {
 		return ok
 	}
-	return slices.Contains([]string{"subscriptions/{subscription}/pause", "subscriptions/{subscription}/resume", "subscriptions/{subscription}/purge"}, below)
+	return slices.Contains([]string{
+		"subscriptions/{subscription}/pause", "subscriptions/{subscription}/resume", "subscriptions/{subscription}/purge",
+		"subscriptions/{subscription}/dry-run", "dead-letters/dry-run",
+	}, below)
 }
 
 // Permits reports whether a request ("METHOD PATH") that IAM has allowed may proceed. caller is the ARN that API

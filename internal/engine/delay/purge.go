@@ -39,6 +39,15 @@ func (s *Service) Purge(ctx context.Context, name string, restarts ...topics.Res
 	return stored + uint64(delayed), more, nil
 }
 
+// DryRunPurge returns the stored and the delayed messages that Purge would drop. Errors are as for Purge.
+func (s *Service) DryRunPurge(ctx context.Context, name string) (stored record.Dropped, delayed int, more bool, err error) {
+	stored, err = s.Topics.DryRunTruncate(ctx, name, topics.Start{Kind: topics.StartLatest})
+	if err == nil {
+		delayed, more, err = s.Count(ctx, name, maxPurgeCount)
+	}
+	return stored, delayed, more, err
+}
+
 // RemovePurged removes all entries that purges have invalidated. Promotion reaches only those that precede the first
 // waiting entry, whereas this reads the topic's whole index.
 func (s *Service) RemovePurged(ctx context.Context, id queue.TopicID) error {

@@ -110,7 +110,9 @@ type job struct {
 	single bool
 	// fromFork is set if the topic with the dead letters is a fork.
 	fromFork bool
-	routes   routeCache
+	// dryRun is set if the job only counts, and commits nothing.
+	dryRun bool
+	routes routeCache
 }
 
 // permanentError is a reason why a message cannot be moved that retrying would not fix. If a step returns one, the
@@ -198,13 +200,18 @@ func (j *job) move(ctx context.Context) (more bool, _ error) {
 	if err != nil {
 		return false, err
 	}
+	return j.moveFrom(ctx, &next, req)
+}
+
+// moveFrom is move for the topic and subscription in req. It advances the record next.
+func (j *job) moveFrom(ctx context.Context, next *record.Redrive, req transfer.TransferRequest) (more bool, err error) {
 	if len(next.Filter.IDs) > 0 {
-		return j.moveByID(ctx, &next, req)
+		return j.moveByID(ctx, next, req)
 	}
-	if req, err = position(ctx, &next, req); err != nil || req.Segment == nil {
+	if req, err = position(ctx, next, req); err != nil || req.Segment == nil {
 		return false, err
 	}
-	t, err := j.planTransfer(ctx, &next, req)
+	t, err := j.planTransfer(ctx, next, req)
 	if err != nil {
 		return false, err
 	}
@@ -213,7 +220,7 @@ func (j *job) move(ctx context.Context) (more bool, _ error) {
 		next.After, next.Ends = topics.SortKey(req.Segment), maps.Clone(next.Ends)
 		delete(next.Ends, req.Segment.ID)
 	}
-	return true, j.commit(ctx, &next, t)
+	return true, j.commit(ctx, next, t)
 }
 
 // planTransfer plans a transfer from the segment and range of req, and counts its messages in next.
@@ -224,9 +231,13 @@ func (j *job) planTransfer(ctx context.Context, next *record.Redrive, req transf
 		return j.route(ctx, next, msg)
 	}
 	req.Limit = transfer.MaxTransfer
-	if j.single {
+	req.DryRun = j.dryRun
+	switch {
+	case j.dryRun:
+		req.Limit = dryRunMessages
+	case j.single:
 		req.Limit = 1
-	} else if next.Rate > 0 {
+	case next.Rate > 0:
 		req.Limit = min(req.Limit, next.Rate)
 	}
 	t, err := j.Transfer.PlanTransfer(ctx, req)
@@ -246,6 +257,9 @@ func (j *job) planTransfer(ctx context.Context, next *record.Redrive, req transf
 
 // commit writes the redrive's next state, in one transaction with t unless that is nil.
 func (j *job) commit(ctx context.Context, next *record.Redrive, t *transfer.Transfer) (err error) {
+	if j.dryRun {
+		return nil
+	}
 	put := meta.Put{Record: next, If: meta.At(j.version), Version: j.nextVersion}
 	if t == nil {
 		_, err = j.Meta.Apply(ctx, put)

@@ -118,30 +118,8 @@ func (s *Service) matchRunning(ctx context.Context, running *record.RedriveReque
 
 // plan validates the config and returns the record of a new redrive.
 func (s *Service) plan(ctx context.Context, topic string, cfg record.RedriveConfig) (*record.Redrive, error) {
-	if err := cmp.Or(queue.Whole("rate", cfg.Rate, 0, queue.MaxRedriveRate), validateFilter(&cfg.Filter)); err != nil {
-		return nil, err
-	}
-	if cfg.Discard && cfg.To != "" {
-		return nil, queue.Invalid("to", nil, "cannot be combined with discard")
-	}
-	m, err := s.Topics.Reload(ctx, topic)
+	m, r, err := s.newRecord(ctx, topic, cfg)
 	if err != nil {
-		return nil, err
-	}
-	if err := topics.CheckScope(ctx, "a redrive", m); err != nil {
-		return nil, err
-	}
-	if cfg.Filter.IDs != nil {
-		if cfg.Filter.IDs, err = sortIDs(ctx, m, cfg.Filter.IDs); err != nil {
-			return nil, err
-		}
-	}
-	now := s.Clock.Millis()
-	r := &record.Redrive{
-		Topic: m.ID(), ID: fmt.Sprintf("%011x%s", int64(now), s.IDs.ID()[:5]), Name: m.Name, RedriveConfig: cfg, Scope: topics.ScopeOf(ctx),
-		Epoch: m.Topic.Epoch, Ends: make(map[queue.SegmentID]queue.Offset), State: record.RedriveRunning, Created: now, Modified: now,
-	}
-	if err := s.bindTarget(ctx, r); err != nil {
 		return nil, err
 	}
 	sub, err := s.source(ctx, m, cfg.Subscription)
@@ -164,6 +142,37 @@ func (s *Service) plan(ctx context.Context, topic string, cfg record.RedriveConf
 		}
 	}
 	return r, nil
+}
+
+// newRecord validates the config, and returns the topic and a record that has no source subscription yet.
+func (s *Service) newRecord(ctx context.Context, topic string, cfg record.RedriveConfig) (*topics.Map, *record.Redrive, error) {
+	if err := cmp.Or(queue.Whole("rate", cfg.Rate, 0, queue.MaxRedriveRate), validateFilter(&cfg.Filter)); err != nil {
+		return nil, nil, err
+	}
+	if cfg.Discard && cfg.To != "" {
+		return nil, nil, queue.Invalid("to", nil, "cannot be combined with discard")
+	}
+	m, err := s.Topics.Reload(ctx, topic)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := topics.CheckScope(ctx, "a redrive", m); err != nil {
+		return nil, nil, err
+	}
+	if cfg.Filter.IDs != nil {
+		if cfg.Filter.IDs, err = sortIDs(ctx, m, cfg.Filter.IDs); err != nil {
+			return nil, nil, err
+		}
+	}
+	now := s.Clock.Millis()
+	r := &record.Redrive{
+		Topic: m.ID(), ID: fmt.Sprintf("%011x%s", int64(now), s.IDs.ID()[:5]), Name: m.Name, RedriveConfig: cfg, Scope: topics.ScopeOf(ctx),
+		Epoch: m.Topic.Epoch, Ends: make(map[queue.SegmentID]queue.Offset), State: record.RedriveRunning, Created: now, Modified: now,
+	}
+	if err := s.bindTarget(ctx, r); err != nil {
+		return nil, nil, err
+	}
+	return m, r, nil
 }
 
 // bindTarget stores the ID of the topic that To names, so that the redrive follows a rename.

@@ -2,9 +2,6 @@ package topics
 
 import (
 	"context"
-	"slices"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -191,54 +188,13 @@ func (s *Service) DeadLetterSources(ctx context.Context, topic string, candidate
 	found, err := s.findSources(ctx, target.ID(), candidates)
 	var sources []DeadLetterSource
 	for _, source := range found {
-		sources = append(sources, DeadLetterSource{source.topic, source.sub.Name})
+		sources = append(sources, DeadLetterSource{source.Topic, source.Subscription.Name})
 	}
 	return sources, err
 }
 
-// sourceRecord is a DeadLetterSource with the subscription's record.
-type sourceRecord struct {
-	topic string
-	sub   *record.Subscription
-}
-
-func (s *Service) findSources(ctx context.Context, target queue.TopicID, candidates []*record.Name) ([]sourceRecord, error) {
-	found := make([][]sourceRecord, len(candidates))
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrency)
-	for i, candidate := range candidates {
-		if !candidate.IsLink() && candidate.Topic != target {
-			g.Go(func() (err error) {
-				found[i], err = s.sourcesIn(ctx, candidate, target)
-				return err
-			})
-		}
-	}
-	if err := g.Wait(); err != nil {
-		return nil, err
-	}
-	return slices.Concat(found...), nil
-}
-
-func (s *Service) sourcesIn(ctx context.Context, topic *record.Name, target queue.TopicID) (sources []sourceRecord, _ error) {
-	subscriptions := meta.Range{PK: record.TopicPK(topic.Topic), From: record.SubscriptionPrefix, To: record.SubscriptionRangeEnd}
-	for sub, err := range meta.Records[*record.Subscription](ctx, s.meta, subscriptions) {
-		if err != nil {
-			return nil, err
-		}
-		if !sub.DeadLetters() {
-			continue
-		}
-		// The stored ID is not enough: a topic can inherit the role by taking the name of one that was deleted.
-		switch dead, err := s.openDeadLetterTopic(ctx, sub); {
-		case queue.Is(err, queue.KindNotFound):
-		case err != nil:
-			return nil, err
-		case dead.ID() == target: // also if the setting is suspended
-			sources = append(sources, sourceRecord{topic.Name, sub})
-		}
-	}
-	return sources, nil
+func (s *Service) findSources(ctx context.Context, target queue.TopicID, candidates []*record.Name) ([]Sender, error) {
+	return s.searchSenders(ctx, candidates, &senderSearch{target: target})
 }
 
 // storeNameInSources writes the current name of a renamed topic into the subscriptions that dead-letter to it. It must
@@ -257,9 +213,9 @@ func (s *Service) storeNameInSources(ctx context.Context, dead *record.Name) err
 		return err
 	}
 	for _, source := range sources {
-		_, err := meta.Update(ctx, s.meta, s.ids, source.sub.Key(), func(old *record.Subscription) (*record.Subscription, error) {
-			changedMeanwhile := old.DeadLetterTopic != source.sub.DeadLetterTopic ||
-				old.DeadLetterID != source.sub.DeadLetterID && old.DeadLetterID != dead.Topic
+		_, err := meta.Update(ctx, s.meta, s.ids, source.Subscription.Key(), func(old *record.Subscription) (*record.Subscription, error) {
+			changedMeanwhile := old.DeadLetterTopic != source.Subscription.DeadLetterTopic ||
+				old.DeadLetterID != source.Subscription.DeadLetterID && old.DeadLetterID != dead.Topic
 			if changedMeanwhile || old.DeadLetterTopic == dead.Name {
 				return old, nil
 			}
@@ -267,7 +223,7 @@ func (s *Service) storeNameInSources(ctx context.Context, dead *record.Name) err
 			next.DeadLetterTopic, next.DeadLetterID = dead.Name, dead.Topic
 			return &next, nil
 		})
-		s.cache.invalidate(source.topic)
+		s.cache.invalidate(source.Topic)
 		if err != nil && !queue.Is(err, queue.KindNotFound) {
 			return err
 		}

@@ -192,11 +192,8 @@ func (s *Service) Update(ctx context.Context, name string, patch wire.TopicPatch
 // UpdateIf is Update with an optional precondition on the current topic record. Its error is returned unchanged.
 func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPatch, precondition func(*record.Topic) error) (Status, error) {
 	check := func(t *record.Topic) error {
-		if at := patch.IfModifiedAt; at != 0 && t.Modified != at.Millis() {
-			return &queue.Error{
-				Kind: queue.KindConflict, Code: queue.CodeConflict, Field: wire.FieldIfModifiedAt,
-				Message: fmt.Sprintf("the topic was last modified at %s, not at %s; read it again", t.Modified, at),
-			}
+		if err := checkModifiedAt(t, patch.IfModifiedAt); err != nil {
+			return err
 		}
 		return runHook(precondition, t)
 	}
@@ -236,6 +233,16 @@ func (s *Service) UpdateIf(ctx context.Context, name string, patch wire.TopicPat
 	}
 	defer s.awaitInvalidation(ctx)
 	return s.statusAfter(ctx, name, m.ID())
+}
+
+func checkModifiedAt(t *record.Topic, at wire.Time) error {
+	if at == 0 || t.Modified == at.Millis() {
+		return nil
+	}
+	return &queue.Error{
+		Kind: queue.KindConflict, Code: queue.CodeConflict, Field: wire.FieldIfModifiedAt,
+		Message: fmt.Sprintf("the topic was last modified at %s, not at %s; read it again", t.Modified, at),
+	}
 }
 
 // patched returns a copy of the topic record with the patch applied.

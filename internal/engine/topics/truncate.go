@@ -16,9 +16,6 @@ import (
 //
 // Errors: NotFound with CodeTopicNotFound; Invalid (field "before"), also for a link; store errors.
 func (s *Service) Truncate(ctx context.Context, name string, before Start) (Status, error) {
-	if id := before.Message; before.Kind == StartMessage {
-		before = Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{id.Segment: id.Offset}}
-	}
 	var m *Map
 	err := s.commit(ctx, name, func() (_ []meta.Op, err error) {
 		if m, err = s.reloadDirect(ctx, "truncate topic", name); err != nil {
@@ -36,28 +33,31 @@ func (s *Service) Truncate(ctx context.Context, name string, before Start) (Stat
 	return s.statusAfter(ctx, name, m.ID())
 }
 
-// planTruncation returns the transaction of a truncation and the number of stored messages that it drops. If delayed is
+// planTruncation returns the transaction of a truncation and the stored messages that it drops. If delayed is
 // true, it also drops all delayed messages.
-func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, delayed bool) ([]meta.Op, uint64, error) {
+func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, delayed bool) ([]meta.Op, record.Dropped, error) {
+	if id := before.Message; before.Kind == StartMessage {
+		before = Start{Kind: StartCut, Cut: map[queue.SegmentID]queue.Offset{id.Segment: id.Offset}}
+	}
 	// Retention updates the same counters. So read them before the heads, and write them only if they are unchanged.
 	retained, retainedCond, err := s.readRetained(ctx, m)
 	if err != nil {
-		return nil, 0, err
+		return nil, record.Dropped{}, err
 	}
 	name := m.Name
 	m, sum, sumCond, err := s.reloadWithTotals(ctx, m)
 	if err != nil {
-		return nil, 0, err
+		return nil, record.Dropped{}, err
 	}
 	if m.Name != name {
-		return nil, 0, errTornRead
+		return nil, record.Dropped{}, errTornRead
 	}
 	p, err := s.locate(ctx, m, "before", before)
 	if err != nil {
-		return nil, 0, err
+		return nil, record.Dropped{}, err
 	}
 	if err := s.markStart(ctx, m, p); err != nil {
-		return nil, 0, err
+		return nil, record.Dropped{}, err
 	}
 	var dropped record.Dropped
 	if p.before > 0 {
@@ -74,7 +74,7 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, dela
 		}
 	}
 	if dropped.Messages == 0 && m.Topic.Start.Behind >= p.before && !delayed {
-		return nil, 0, nil
+		return nil, record.Dropped{}, nil
 	}
 	now := s.clock.Millis()
 	topic := m.Topic.Revised(now)
@@ -82,7 +82,7 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, dela
 		topic.Purges, topic.PurgingUntil = topic.Purges+1, 0
 	}
 	if topic.Start, err = p.cut(); err != nil {
-		return nil, 0, err
+		return nil, record.Dropped{}, err
 	}
 	sums := meta.Op(meta.Put{Record: &sum, If: sumCond, Version: meta.NewVersion(s.ids)})
 	if m.HasAllSegments() {
@@ -92,7 +92,7 @@ func (s *Service) planTruncation(ctx context.Context, m *Map, before Start, dela
 	ops := []meta.Op{
 		s.putAt(topic, m.Version), sums, meta.Put{Record: &counted, If: retainedCond, Version: meta.NewVersion(s.ids)}, s.retentionWork(m.ID(), now),
 	}
-	return append(ops, m.WakeAncestors(now, s.ids)...), dropped.Messages, nil
+	return append(ops, m.WakeAncestors(now, s.ids)...), dropped, nil
 }
 
 // markStart raises a position to at least the topic's start, and counts the bytes before it. It does not read the heads
@@ -169,7 +169,8 @@ func (s *Service) CommitPurge(ctx context.Context, begun *Map, waiting bool, res
 			}
 			seeks = append(seeks, ops...)
 		}
-		ops, stored, err = s.planTruncation(ctx, m, Start{Kind: StartLatest}, waiting)
+		ops, dropped, err := s.planTruncation(ctx, m, Start{Kind: StartLatest}, waiting)
+		stored = dropped.Messages
 		return append(ops, seeks...), err
 	})
 	if err != nil {

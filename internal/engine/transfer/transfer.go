@@ -35,6 +35,8 @@ type TransferRequest struct {
 	Limit int
 	// Indexed must be set if Route needs keys or the producers' headers, which are read from batch indexes.
 	Indexed bool
+	// DryRun plans a transfer that will not be committed. Planning then writes nothing, and Limit may exceed MaxTransfer.
+	DryRun bool
 	// Route is called for each message, in offset order. If it returns the zero Destination the message stays, and no
 	// delivery is counted.
 	Route func(context.Context, *TransferCandidate) (Destination, error)
@@ -126,7 +128,7 @@ func (s *Service) PlanTransfer(ctx context.Context, req TransferRequest) (*Trans
 	}
 	t.SegmentEnd = t.view.Head.Next
 	from, end := req.Range.Lo, min(req.Range.Hi, t.SegmentEnd)
-	if req.Subscription.TracksKeys() && from < end {
+	if req.Subscription.TracksKeys() && from < end && !req.DryRun {
 		newRanges := min(req.Limit, int(end-from)) // each message that moves may add one
 		t.gradual = len(cursors.UnreachedRetries(t.cur))+newRanges > cursors.MaxUnreachedRanges
 		if t.gradual {
@@ -155,6 +157,9 @@ func (t *Transfer) readFirstRecord(ctx context.Context) (err error) {
 	if t.cur == nil {
 		t.cur = cursors.Initial(sub, seg, t.view.Head)
 		t.update.Create = t.cur
+		return nil
+	}
+	if t.req.DryRun {
 		return nil
 	}
 	now := t.view.Now

@@ -54,6 +54,8 @@ type retentionPass struct {
 	now         queue.Millis
 	// turnEnd is when the pass leaves the rest of a backlog to the next one.
 	turnEnd queue.Millis
+	// dryRun makes the size limit stop at turnEnd too, because a client is waiting.
+	dryRun bool
 	// blocksRemoval has the segments whose successors must not be removed, because readers could then not find the later
 	// segments. retired caches the IDs of deleted or moved subscriptions that still have cursors.
 	blocksRemoval map[queue.SegmentID]bool
@@ -316,14 +318,9 @@ func (rp *retentionPass) run(ctx context.Context, all []*segmentCut) (complete b
 	} else if err != nil {
 		return false, err
 	}
-	old, err := rp.listArchived(ctx, all)
-	if err != nil {
+	if all, err = rp.loadSegments(ctx, all); err != nil {
 		return false, err
 	}
-	if all, err = rp.readHeads(ctx, append(old, all...)); err != nil {
-		return false, err
-	}
-	slices.SortFunc(all, func(a, b *segmentCut) int { return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.ID, b.ID)) })
 	defer func() {
 		for _, sc := range all {
 			sc.closeRefs()
@@ -347,7 +344,7 @@ func (rp *retentionPass) run(ctx context.Context, all []*segmentCut) (complete b
 // applyLimits first drops messages by TTL, age and consumption. If the topic still exceeds its size limit, it then
 // drops the oldest messages across all segments.
 func (rp *retentionPass) applyLimits(ctx context.Context, all []*segmentCut) (complete bool, err error) {
-	limit, total := rp.topic.Config.Retention.Bytes, uint64(0)
+	limit := rp.topic.Config.Retention.Bytes
 	for _, sc := range all {
 		if !rp.hasTime(ctx) {
 			return false, nil
@@ -358,7 +355,6 @@ func (rp *retentionPass) applyLimits(ctx context.Context, all []*segmentCut) (co
 		if err := rp.beginSegment(ctx, sc); err != nil {
 			return false, err
 		}
-		total += sc.head.Bytes - min(sc.head.Bytes, sc.bytesBelowStart+sc.cutBytes)
 		if limit == 0 {
 			if err := rp.finishSegment(ctx, sc); err != nil { // right away, so that a pass that runs out of time makes progress
 				return false, err
@@ -368,11 +364,8 @@ func (rp *retentionPass) applyLimits(ctx context.Context, all []*segmentCut) (co
 	if limit == 0 {
 		return true, nil
 	}
-	if total > uint64(limit) && !rp.report.yielded { // after a yield, total includes messages that the other limits drop
-		rp.excess = total - uint64(limit)
-		if err := rp.applySizeLimit(ctx, all); err != nil {
-			return false, err
-		}
+	if err := rp.applySizeLimit(ctx, all); err != nil {
+		return false, err
 	}
 	for _, sc := range all {
 		if !rp.hasTime(ctx) {
@@ -420,6 +413,17 @@ func (sc *segmentCut) closeRefs() {
 		sc.stopRefs()
 		sc.stopRefs = nil
 	}
+}
+
+// loadSegments adds the archived and inherited segments, reads all heads, and sorts predecessors first.
+func (rp *retentionPass) loadSegments(ctx context.Context, recent []*segmentCut) ([]*segmentCut, error) {
+	old, err := rp.listArchived(ctx, recent)
+	if err != nil {
+		return nil, err
+	}
+	all, err := rp.readHeads(ctx, append(old, recent...))
+	slices.SortFunc(all, func(a, b *segmentCut) int { return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.ID, b.ID)) })
+	return all, err
 }
 
 // listArchived returns the topic's archived segments, and those that it inherits as a fork.
@@ -470,6 +474,14 @@ func (rp *retentionPass) readHeads(ctx context.Context, all []*segmentCut) ([]*s
 
 // beginSegment advances a segment's cut by the limits that do not depend on other segments.
 func (rp *retentionPass) beginSegment(ctx context.Context, sc *segmentCut) error {
+	if err := rp.openRefs(ctx, sc); err != nil || sc.nextRef == nil {
+		return err
+	}
+	return rp.advanceCut(ctx, sc)
+}
+
+// openRefs puts a segment's cut at its start. It leaves sc.nextRef nil if the pass has nothing to read there.
+func (rp *retentionPass) openRefs(ctx context.Context, sc *segmentCut) error {
 	sc.cut, sc.bytesBelowStart, sc.dropped = sc.head.Start, sc.head.Dropped, make(map[record.DropReason]record.Dropped)
 	if sc.head.Next == 0 || sc.shared && (!rp.hasLimits() || sc.head.Start == sc.head.Next) {
 		return nil
@@ -486,7 +498,7 @@ func (rp *retentionPass) beginSegment(ctx context.Context, sc *segmentCut) error
 	}
 	sc.hasLeftovers = len(sc.head.Tail) > 0 && sc.head.TailFirst+queue.Offset(sc.head.Tail[0].Count) <= sc.head.Start
 	sc.nextRef, sc.stopRefs = iter.Pull2(rp.refs(ctx, sc))
-	return rp.advanceCut(ctx, sc)
+	return nil
 }
 
 const (
@@ -648,6 +660,14 @@ func (rp *retentionPass) dropReason(ctx context.Context, sc *segmentCut) (record
 
 // applySizeLimit drops the oldest messages across all segments until the topic meets its size limit.
 func (rp *retentionPass) applySizeLimit(ctx context.Context, all []*segmentCut) error {
+	limit, total := uint64(rp.topic.Config.Retention.Bytes), uint64(0)
+	for _, sc := range all {
+		total += sc.head.Bytes - min(sc.head.Bytes, sc.bytesBelowStart+sc.cutBytes)
+	}
+	if limit == 0 || total <= limit || rp.report.yielded { // after a yield, total includes messages that the other limits drop
+		return nil
+	}
+	rp.excess = total - limit
 	for rp.excess > 0 && !rp.report.yielded {
 		var first *segmentCut
 		until := queue.Millis(math.MaxInt64) // when the oldest message of any other segment became visible
@@ -665,6 +685,9 @@ func (rp *retentionPass) applySizeLimit(ctx context.Context, all []*segmentCut) 
 		}
 		for rp.excess > 0 && !rp.report.yielded && first.ref.Ref != nil && first.visibleAt() <= until {
 			rp.cutAt(first, record.DropBytes, first.ref.after(first.cut, rp.excess))
+			if rp.dryRun && rp.turnIsOver(rp.turnEnd) {
+				rp.report.yielded = true
+			}
 			if err := rp.advanceCut(ctx, first); err != nil {
 				return err
 			}

@@ -148,7 +148,7 @@ func (c *requestContext) authorizeBody(in any) error {
 			return err
 		}
 		if in.To != "" {
-			return t.authorizeName(in.To)
+			return t.authorizeName(in.To, RightConsume, RightRead) // enough for a dry run; the route of a redrive needs admin
 		}
 	case *wire.RenameRequest:
 		return t.authorizeName(in.To)

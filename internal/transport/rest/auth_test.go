@@ -52,11 +52,12 @@ func (a *api) statusFor(secret string, route httpapi.Route, topic, body string) 
 func TestEveryRouteRequiresItsRights(t *testing.T) {
 	const (
 		common   = "GET /v1/identity, GET /v1/openapi.yaml, GET /v1/topics, GET /v1/events, GET T, GET T/segments, GET /v1/links/{link}, "
-		progress = "GET /v1/overview, GET T/subscriptions, GET S, GET S/pending, GET S/messages/{id}, GET T/readers, GET G, "
+		progress = "GET /v1/overview, GET T/subscriptions, GET S, GET S/pending, GET S/messages/{id}, GET T/readers, GET G, " +
+			"POST T/dry-run, POST S/dry-run, "
 		messages = "GET T/messages, GET T/messages/{id}, GET T/segments/{segment}/records, GET T/delayed, GET T/delayed/{id}, " +
-			"GET T/dead-letters, GET T/dead-letters/reasons, POST T/follow, POST T/poll, "
+			"GET T/dead-letters, GET T/dead-letters/reasons, POST T/dead-letters/dry-run, POST T/follow, POST T/poll, "
 		settings = "GET T/schedules, GET T/schedules/{schedule}, GET T/triggers, GET S/trigger, GET T/redrive, GET T/redrive/{id}, " +
-			"GET T/dead-letter-sources, GET /v1/servers"
+			"GET T/dead-letter-sources, GET T/dependents, GET /v1/servers"
 	)
 	short := strings.NewReplacer("/v1/topics/{topic}/subscriptions/{subscription}", "S", "/v1/topics/{topic}/readers/{group}", "G", "/v1/topics/{topic}", "T")
 	for right, calls := range map[rest.Right]string{
@@ -114,7 +115,8 @@ func TestTopicsNamedInBodiesNeedRights(t *testing.T) {
 			forbidden := func(a *api, name string) bool {
 				return a.statusFor("s3cret", route, "shop.a", fmt.Sprintf(`{%q: %q}`, field, name)) == 403
 			}
-			if forbidden(admin, "shop.b") || !forbidden(admin, "hr.b") || !forbidden(consumer, "shop.b") {
+			changes := route.Operation != "dryRunRedrive" // a consumer may count, but not send
+			if forbidden(admin, "shop.b") || !forbidden(admin, "hr.b") || forbidden(consumer, "shop.b") != changes || !forbidden(consumer, "hr.b") {
 				t.Errorf("%s %s: authorizeBody does not authorize the field %q correctly", route.Method, route.Pattern, field)
 			}
 		}

@@ -16,28 +16,11 @@ import (
 )
 
 func (s *server) startRedrive(c *requestContext) error {
-	in, err := s.readRedriveRequest(c)
+	cfg, err := s.readRedriveConfig(c)
 	if err != nil {
 		return err
 	}
-	if err := queue.ValidateTopicName("to", in.To); err != nil && in.To != "" {
-		return err
-	}
-	if err := queue.ValidateSubscriptionName("subscription", in.Subscription); err != nil && in.Subscription != "" {
-		return err
-	}
-	f := &in.Filter
-	key, err := keyOf(f.Key, f.KeyBase64)
-	if err != nil {
-		return err
-	}
-	r, created, err := s.sys.Redrive.Start(c.Context(), c.topic, record.RedriveConfig{
-		Subscription: in.Subscription, To: in.To, Rate: in.Rate, Discard: in.Discard,
-		Filter: record.RedriveFilter{
-			From: f.From.Millis(), Until: f.Until.Millis(), Reason: f.Reason, Key: key, Headers: f.Headers, IDs: f.IDs,
-			Pattern: f.Pattern, Search: f.Search,
-		},
-	})
+	r, created, err := s.sys.Redrive.Start(c.Context(), c.topic, cfg)
 	if err != nil {
 		return err
 	}
@@ -46,6 +29,31 @@ func (s *server) startRedrive(c *requestContext) error {
 		c.outcome = slog.Group("", c.outcome, "discard", true)
 	}
 	return s.writeJSON(c.w, statusOf(created), redriveOf(c, r))
+}
+
+func (s *server) readRedriveConfig(c *requestContext) (cfg record.RedriveConfig, _ error) {
+	in, err := s.readRedriveRequest(c)
+	if err != nil {
+		return cfg, err
+	}
+	if err := queue.ValidateTopicName("to", in.To); err != nil && in.To != "" {
+		return cfg, err
+	}
+	if err := queue.ValidateSubscriptionName("subscription", in.Subscription); err != nil && in.Subscription != "" {
+		return cfg, err
+	}
+	f := &in.Filter
+	key, err := keyOf(f.Key, f.KeyBase64)
+	if err != nil {
+		return cfg, err
+	}
+	return record.RedriveConfig{
+		Subscription: in.Subscription, To: in.To, Rate: in.Rate, Discard: in.Discard,
+		Filter: record.RedriveFilter{
+			From: f.From.Millis(), Until: f.Until.Millis(), Reason: f.Reason, Key: key, Headers: f.Headers, IDs: f.IDs,
+			Pattern: f.Pattern, Search: f.Search,
+		},
+	}, nil
 }
 
 // readRedriveRequest decodes and authorizes the request. It decodes the body twice, because wire.RedriveFilter does not

@@ -124,6 +124,11 @@ func endpoints() map[string]endpoint {
 		"getRedrive":            {handle: onRedrive((*redrive.Service).Get)},
 		"cancelRedrive":         {handle: onRedrive((*redrive.Service).Cancel)},
 
+		"listDependents":     {handle: (*server).listDependents},
+		"dryRunTopic":        {handle: withBody((*server).dryRunTopic), noBarrier: true},
+		"dryRunSubscription": {handle: withBody((*server).dryRunSubscription), noBarrier: true},
+		"dryRunRedrive":      {handle: (*server).dryRunRedrive, noBarrier: true},
+
 		"follow":            {handle: withBody((*server).follow), noBarrier: true},
 		"pollSegments":      {handle: withBody((*server).pollSegments), noBarrier: true},
 		"listReaderGroups":  {handle: (*server).listGroups},

@@ -82,6 +82,13 @@ func (fx *accessFixture) requestsFor(route httpapi.Route, topic string) []string
 	switch route.Operation {
 	case "peek":
 		lines = append(lines, line+"?include_delayed=true", line+"?key="+markKey)
+	case "dryRunTopic":
+		lines = []string{line + ` {"purge":true}`, line + ` {"update":{"retention":{"age":60}}}`}
+	case "dryRunSubscription":
+		line += ` {"purge":true}`
+		lines = []string{line}
+	case "dryRunRedrive":
+		lines = []string{line + ` {"subscription":"sqs"}`}
 	case "pollSegments":
 		id := decode[wire.Topic](fx.T, fx.operator.must("GET /v1/topics/%s", topic)).ID
 		lines = []string{fmt.Sprintf(`%s {"topic_id":%q,"segments":[{"segment":%q,"offset":0}]}`, line, id, segment)}
@@ -164,7 +171,8 @@ func (fx *accessFixture) checkReader(topics ...string) {
 	}
 	fx.wantAbsent(fx.reader, responses, markWebhook)
 	for _, route := range httpapi.Routes() {
-		reads := route.Method == http.MethodGet || route.Operation == "follow" || route.Operation == "pollSegments"
+		reads := route.Method == http.MethodGet || route.Operation == "follow" || route.Operation == "pollSegments" ||
+			strings.HasSuffix(route.Pattern, "/dry-run")
 		if want := reads && route.Operation != "metrics"; succeeded[route.Operation] != want && route.Operation != "openapi" {
 			fx.T.Errorf("%s as the reader: got success %t, want %t", route.Operation, !want, want)
 		}

@@ -19,7 +19,7 @@ const selfContainedRoutes = `
 	PUT:T PATCH:T DELETE:T POST:T/truncate PUT:T/fence POST:T/pause POST:T/resume POST:T/purge DELETE:/v1/links/{link}
 	POST:T/segments/{segment}/split POST:T/segments/merge
 	POST:T/messages POST:T/uploads POST:T/references PATCH:T/delayed/{id} DELETE:T/delayed/{id}
-	DELETE:T/schedules/{schedule} DELETE:T/redrive/{id} POST:S/dismiss
+	DELETE:T/schedules/{schedule} DELETE:T/redrive/{id} POST:S/dismiss POST:T/dry-run POST:S/dry-run POST:T/dead-letters/dry-run
 	DELETE:S POST:S/claims POST:S/ack POST:S/extend POST:S/seek POST:S/pause POST:S/resume POST:S/purge DELETE:S/trigger
 	DELETE:S/polls/{poll} POST:T/follow POST:T/poll DELETE:G POST:G/join POST:G/heartbeat POST:G/checkpoint POST:G/leave`
 
@@ -31,7 +31,8 @@ const unlimitedRoutes = `POST:/fsck POST:/backup`
 const shownFields = `
 	TopicStatus.name TopicStatus.links TopicStatus.forks TopicEntry.name Fork.parent LinkMark.name LinkMark.target Link.name Link.target
 	Redrive.to SegmentChange.topic Event.topic SubscriptionSettings.dead_letter_topic SubscriptionEntry.topic SubscriptionStatus.topic
-	Forward.topic Trigger.topic ReaderGroup.topic Schedule.topic DeadLetterSource.topic OverviewRow.topic OverviewRow.dead_letter_topic`
+	Forward.topic Trigger.topic ReaderGroup.topic Schedule.topic DeadLetterSource.topic OverviewRow.topic OverviewRow.dead_letter_topic
+	Dependent.topic`
 
 // clusterFields hold a topic's name only with several servers. TestServersAndOwnersRespectPrefixes in package rest checks them.
 const clusterFields = `

@@ -94,6 +94,7 @@ func TestNoRouteShowsOtherNames(t *testing.T) {
 		`{"messages":[{"body":"x"}]}`, `{"max_deliveries":1,"dead_letter_topic":"shop-sealed"}`,
 		`{"max_deliveries":1,"dead_letter_topic":"shop-view"}`,
 		`{"interval":60}`, `{"member":"m"}`, `{"into":2}`, `{"action":"dead_letter","all":true}`,
+		`{"purge":true}`, `{"subscription":"sqs"}`,
 	}
 	for _, route := range httpapi.Routes() {
 		if route.Method == http.MethodGet {

@@ -1,0 +1,103 @@
+package rest
+
+import (
+	"context"
+	"net/http"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/backlog"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+func (s *server) dryRunTopic(c *requestContext, in *wire.TopicChange) error {
+	out, err := s.topicEffect(c.Context(), c.topic, in)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, out)
+}
+
+func (s *server) topicEffect(ctx context.Context, topic string, in *wire.TopicChange) (wire.TopicEffect, error) {
+	switch {
+	case !exactlyOne(in.Purge, in.Truncate != nil, in.Update != nil):
+		return wire.TopicEffect{}, queue.Invalid("request", nil, "must have exactly one of purge, truncate and update")
+	case in.Purge:
+		stored, delayed, more, err := s.sys.Delay.DryRunPurge(ctx, topic)
+		return wire.TopicEffect{Stored: stored.Messages, Bytes: stored.Bytes, Delayed: uint64(delayed), More: more}, err
+	case in.Update != nil:
+		return s.updateEffect(ctx, topic, in.Update)
+	case in.Truncate.Before == nil:
+		return wire.TopicEffect{}, queue.Invalid("before", nil, "is required")
+	}
+	stored, err := s.sys.Topics.DryRunTruncate(ctx, topic, startOf(*in.Truncate.Before))
+	return wire.TopicEffect{Stored: stored.Messages, Bytes: stored.Bytes}, err
+}
+
+func (s *server) updateEffect(ctx context.Context, topic string, patch *wire.TopicPatch) (wire.TopicEffect, error) {
+	m, updated, err := s.sys.Topics.DryRunUpdate(ctx, topic, patch)
+	if err != nil {
+		return wire.TopicEffect{}, err
+	}
+	loss, err := s.sys.Compact.DryRunRetention(ctx, m.Topic, updated.Config.Retention)
+	if err != nil {
+		return wire.TopicEffect{}, err
+	}
+	if !compact.CompactsMore(&m.Topic.Config, &updated.Config) {
+		return wire.TopicEffect{Stored: loss.Messages, Bytes: loss.Bytes, More: loss.More, Unread: loss.Unread}, nil
+	}
+	// An exact count would have to read every key.
+	st, err := s.sys.Topics.Status(ctx, topic)
+	return wire.TopicEffect{Stored: st.Messages, Bytes: st.Bytes, Compacts: true, Unread: loss.Unread}, err
+}
+
+func (s *server) dryRunSubscription(c *requestContext, in *wire.SubscriptionChange) error {
+	var to topics.Start
+	switch {
+	case !exactlyOne(in.Purge, in.Seek != nil):
+		return queue.Invalid("request", nil, "must have exactly one of purge and seek")
+	case in.Purge:
+		to.Kind = topics.StartLatest
+	case in.Seek.To == nil:
+		return queue.Invalid("to", nil, "is required")
+	default:
+		to = startOf(*in.Seek.To)
+	}
+	m, moved, err := s.sys.Topics.DryRunSeek(c.Context(), c.topic, c.subscription, to)
+	if err != nil {
+		return renameField(err, "start", "to")
+	}
+	skipped, err := s.sys.Backlog.SkippedBy(c.Context(), m, moved)
+	if err != nil {
+		return err
+	}
+	after, err := s.sys.Backlog.StatusOf(c.Context(), m, moved, backlog.StatusReads)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, wire.SubscriptionEffect{
+		Skipped: skipped.Ready + skipped.InFlight + skipped.Delayed, InFlight: skipped.InFlight, Delayed: skipped.Delayed,
+		Remaining: after.Ready, UpperBound: skipped.UpperBound || after.UpperBound,
+	})
+}
+
+func (s *server) dryRunRedrive(c *requestContext) error {
+	cfg, err := s.readRedriveConfig(c)
+	if err != nil {
+		return err
+	}
+	r, next, err := s.sys.Redrive.DryRun(c.Context(), c.topic, cfg, c.cursor)
+	if err != nil {
+		return err
+	}
+	return s.writeJSON(c.w, http.StatusOK, wire.RedriveEffect{
+		Messages: r.Moved, Unmatched: r.Unmatched, Skipped: r.Skipped, Reason: c.redactRedrive(r).Reason, NextCursor: encodeCursor(next),
+	})
+}
+
+func exactlyOne(conditions ...bool) bool {
+	first := slices.Index(conditions, true)
+	return first >= 0 && !slices.Contains(conditions[first+1:], true)
+}

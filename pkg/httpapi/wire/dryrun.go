@@ -1,0 +1,53 @@
+package wire
+
+// TopicChange is the request for a dry run on a topic. Exactly one field must be set.
+type TopicChange struct {
+	// Purge also counts the messages that deleting the topic would drop.
+	Purge    bool             `json:"purge,omitempty"`
+	Truncate *TruncateRequest `json:"truncate,omitempty"`
+	Update   *TopicPatch      `json:"update,omitempty"`
+}
+
+// TopicEffect is what a TopicChange would drop.
+type TopicEffect struct {
+	// Stored and Bytes count stored messages. An update counts only those that the current settings keep.
+	Stored  uint64 `json:"stored"`
+	Bytes   uint64 `json:"bytes"`
+	Delayed uint64 `json:"delayed"`
+	// More means that there were too many messages to count them all.
+	More bool `json:"more,omitempty"`
+	// Compacts means that an update starts or extends compaction by key. Stored and Bytes are then upper bounds.
+	Compacts bool `json:"compacts,omitempty"`
+	// Unread counts, by subscription, the unfinished messages that a new retention would drop. It ignores filters.
+	Unread map[string]uint64 `json:"unread,omitempty"`
+}
+
+// SubscriptionChange is the request for a dry run on a subscription. Exactly one field must be set.
+type SubscriptionChange struct {
+	// Purge also counts the messages that deleting the subscription would leave unfinished.
+	Purge bool         `json:"purge,omitempty"`
+	Seek  *SeekRequest `json:"seek,omitempty"`
+}
+
+// SubscriptionEffect is what a SubscriptionChange would do.
+type SubscriptionEffect struct {
+	// Skipped counts the unfinished messages that would be skipped. Of these, InFlight are claimed, and Delayed are
+	// waiting for a retry.
+	Skipped  uint64 `json:"skipped"`
+	InFlight uint64 `json:"in_flight"`
+	Delayed  uint64 `json:"delayed"`
+	// Remaining counts the messages that the subscription would have afterwards, including those that it replays.
+	Remaining uint64 `json:"remaining"`
+	// UpperBound means that some messages were counted without being examined.
+	UpperBound bool `json:"upper_bound,omitempty"`
+}
+
+// RedriveEffect is what a redrive would do with one page of the dead letters. The counts of all pages add up.
+type RedriveEffect struct {
+	// Messages counts the messages that would be moved or discarded. The other counts and Reason are as in Redrive.
+	Messages   uint64 `json:"messages"`
+	Unmatched  uint64 `json:"unmatched"`
+	Skipped    uint64 `json:"skipped"`
+	Reason     string `json:"reason,omitempty"`
+	NextCursor string `json:"next_cursor,omitempty"`
+}
