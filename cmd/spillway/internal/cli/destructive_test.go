@@ -26,9 +26,9 @@ func TestDryRunAgreesWithServer(t *testing.T) {
 			last := ids.FindAllString(run("peek a --key k", 0), -1)[1]
 			run("subscription create "+topic+" s", 0)
 
-			run("topic update "+topic+" --retention-age 1d --dry-run", 0, "up to 4 stored")
-			run("topic update "+topic+" --retention-consumed 3d --dry-run", 0, "up to 2 stored")
-			run("subscription seek "+topic+" s --dry-run --to "+last, 0, "up to 5 unfinished")
+			run("topic update "+topic+" --retention-age 1d --dry-run", 0, "drop 4 stored")
+			run("topic update "+topic+" --retention-consumed 3d --dry-run", 0, "drop 0 stored") // s has consumed nothing
+			run("subscription seek "+topic+" s --dry-run --to "+last, 0, "skip 5 unfinished")
 			for _, step := range []struct {
 				before string
 				want   uint64
@@ -41,12 +41,12 @@ func TestDryRunAgreesWithServer(t *testing.T) {
 	}
 }
 
-func TestDryRunEstimatesLossToSizeLimit(t *testing.T) {
+func TestDryRunCountsLossToSizeLimit(t *testing.T) {
 	_, run := agingServer(t, false)
 	run("topic create large", 0)
 	run("produce large", 0)
-	run("topic update large --retention-bytes 1MB --dry-run", 0, "up to 50 stored messages (estimated")
-	run("topic update large --retention-bytes 2MB --dry-run", 0, "no stored messages")
+	run("topic update large --retention-bytes 1MB --dry-run", 0, "drop 50 stored messages")
+	run("topic update large --retention-bytes 2MB --dry-run", 0, "drop 0 stored messages")
 }
 
 func TestDryRunRefusesWhatTheUpdateRefuses(t *testing.T) {

@@ -96,7 +96,7 @@ func TestLowerRetentionNamesLosses(t *testing.T) {
 	if got := run("topic update a --retention-age 3d --retention-bytes 1GB", 0); strings.Contains(got, "warning") {
 		t.Errorf("got a warning for limits that drop nothing:\n%s", got)
 	}
-	got := run("topic update a --retention-age 1d", 0, "subscription idle loses 2 unread messages")
+	got := run("topic update a --retention-age 1d", 0, "subscription idle loses up to 2 unread messages")
 	if strings.Contains(got, "subscription prompt") {
 		t.Errorf("a subscription that loses nothing is named:\n%s", got)
 	}
@@ -104,5 +104,5 @@ func TestLowerRetentionNamesLosses(t *testing.T) {
 	run("topic create large", 0)
 	run("subscription create large idle", 0)
 	run("produce large", 0)
-	run("topic update large --retention-bytes 1MB", 0, "subscription idle will lose about 50 unread messages")
+	run("topic update large --retention-bytes 1MB", 0, "subscription idle loses up to 50 unread messages")
 }

@@ -265,7 +265,8 @@ func TestReadOnly(t *testing.T) {
 			continue
 		}
 		got := f.call(route.Method + " " + strings.NewReplacer("{", "", "}", "").Replace(route.Pattern))
-		reads := route.Method == http.MethodGet || route.Operation == "follow" || route.Operation == "pollSegments"
+		reads := route.Method == http.MethodGet || route.Operation == "follow" || route.Operation == "pollSegments" ||
+			strings.HasSuffix(route.Pattern, "/dry-run")
 		if forwarded := len(f.forwarded()) > 0; forwarded != reads || (got.Code == http.StatusForbidden) == reads {
 			t.Errorf("%s: got status %d, forwarded: %t", route.Operation, got.Code, forwarded)
 		}

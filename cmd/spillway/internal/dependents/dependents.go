@@ -1,4 +1,4 @@
-// Package dependents finds what depends on a topic, and describes how a change of the topic affects it.
+// Package dependents asks the server what depends on a topic, and describes how a change of the topic affects it.
 //
 // The commands and the configuration reconciler print these descriptions as warnings. A failed search becomes one more
 // warning, and never prevents the change.
@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -30,28 +31,42 @@ type List struct {
 	schedules, subscriptions, triggers, groups, links, sources, forwards []string
 	// subscribed are the SNS subscriptions that have the topic as their queue or dead-letter queue.
 	subscribed []string
+	// suspended has the names of the suspended dependents, by kind.
+	suspended map[string][]string
 	// incomplete is the first error of the search. It never stops a command, because even a damaged topic must be
 	// deletable.
 	incomplete error
 }
 
-// Find reads the dependents of a topic for at most timeout. The scan of other topics is the slowest step, so
-// it comes last.
+// Find requests the dependents of a topic, and waits at most timeout.
 func Find(ctx context.Context, c *client.Client, topic string, timeout time.Duration) *List {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	d := &List{topic: topic}
-	t, err := c.GetTopic(ctx, topic)
-	d.recordError(err)
-	if err == nil {
-		d.links = t.Links
+	d := &List{topic: topic, suspended: make(map[string][]string)}
+	found, err := c.Dependents(ctx, topic)
+	if err != nil {
+		d.recordError(err)
+		return d
 	}
-	d.schedules = namesIn(d, c.ListSchedules(ctx, topic), func(s *client.Schedule) string { return s.Name })
-	d.subscriptions = namesIn(d, c.ListSubscriptions(ctx, topic), func(s *client.Subscription) string { return s.Name })
-	d.triggers = namesIn(d, c.ListTriggers(ctx, topic), func(t *client.Trigger) string { return t.Subscription })
-	d.groups = namesIn(d, c.ListReaderGroups(ctx, topic), func(g *client.ReaderGroupEntry) string { return g.Name })
-	d.sources = namesIn(d, c.ListDeadLetterSources(ctx, topic), func(s *client.DeadLetterSource) string { return s.Topic + "/" + s.Subscription })
-	d.forwards = d.forwardsTo(ctx, c, append([]string{topic}, d.links...)...)
+	if found.Incomplete {
+		d.recordError(errors.New("some topics have damaged records (spillway fsck)"))
+	}
+	names := make(map[string][]string)
+	for _, dependent := range found.Dependents {
+		name := path.Join(dependent.Topic, dependent.Name)
+		names[dependent.Kind] = append(names[dependent.Kind], name)
+		if dependent.Suspended {
+			d.suspended[dependent.Kind] = append(d.suspended[dependent.Kind], name)
+		}
+	}
+	d.schedules = names[wire.DependentSchedule]
+	d.subscriptions = names[wire.DependentSubscription]
+	d.triggers = names[wire.DependentTrigger]
+	d.groups = names[wire.DependentReaderGroup]
+	d.links = names[wire.DependentLink]
+	d.sources = names[wire.DependentDeadLetterSource]
+	d.forwards = names[wire.DependentForward]
+	d.subscribed = names[wire.DependentSNSSubscription]
 	return d
 }
 
@@ -103,6 +118,9 @@ func Abridge(list []string, limit int, separator string) string {
 const (
 	deadLettersStuck   = "these subscriptions use it as their dead-letter topic, and their failed messages are stuck until "
 	newDeadLetterTopic = "they get another one (spillway subscription update --dead-letter-topic)"
+	forwardsWait       = "these subscriptions forward to it, and their messages wait until "
+	queueLost          = "these SNS subscriptions can no longer deliver to it, and drop or dead-letter those messages"
+	newDestination     = "they get another destination (spillway trigger add --forward)"
 )
 
 // AfterSeal describes the consequences of sealing the topic.
@@ -141,6 +159,12 @@ func (d *List) AfterDelete() []string {
 	)
 }
 
+// AfterUnlink describes the forwards whose destination is a deleted link.
+func AfterUnlink(ctx context.Context, c *client.Client, link string, timeout time.Duration) []string {
+	d := Find(ctx, c, link, timeout)
+	return d.describe(consequence{d.forwards, forwardsWait + "it is set again or " + newDestination}, consequence{d.subscribed, queueLost})
+}
+
 // AfterSwitch describes what stays behind when a link is switched from the topic to another one. It also names
 // schedules that both topics have, because both produce messages until one is removed.
 func (d *List) AfterSwitch(ctx context.Context, c *client.Client, to string) []string {
@@ -168,55 +192,29 @@ func except(names, others []string) []string {
 // AfterRename describes the links, schedules, triggers and dead-letter settings that are suspended because the topic's
 // new name is outside the prefixes of the token that set them, and the forwards that still use the old name.
 func AfterRename(ctx context.Context, c *client.Client, old string, t *client.Topic, timeout time.Duration) []string {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	d := &List{topic: t.Name}
-	var links, settings []string
-	for _, name := range t.Links {
-		link, err := c.GetLink(ctx, name)
-		d.recordError(err)
-		if err == nil && link.Suspended {
-			links = append(links, name)
-		}
+	d := Find(ctx, c, t.Name, timeout)
+	settings := slices.Concat(d.suspended[wire.DependentSubscription], d.suspended[wire.DependentDeadLetterSource])
+	for i, own := range d.suspended[wire.DependentSubscription] {
+		settings[i] = path.Join(t.Name, own)
 	}
-	schedules := namesIn(d, c.ListSchedules(ctx, t.Name), func(s *client.Schedule) string { return nameIf(s.Suspended, s.Name) })
-	triggers := namesIn(d, c.ListTriggers(ctx, t.Name), func(t *client.Trigger) string { return nameIf(t.Suspended, t.Subscription) })
-	own := namesIn(d, c.ListSubscriptions(ctx, t.Name), func(s *client.Subscription) string {
-		dead := s.Config.DeadLetterTopic
-		return nameIf(dead != nil && *dead != "", t.Name+"/"+s.Name)
-	})
-	sources := namesIn(d, c.ListDeadLetterSources(ctx, t.Name), func(s *client.DeadLetterSource) string { return s.Topic + "/" + s.Subscription })
-	for _, path := range append(named(own), sources...) {
-		topic, name, _ := strings.Cut(path, "/")
-		sub, err := c.GetSubscription(ctx, topic, name)
-		d.recordError(err)
-		if err == nil && sub.Status.DeadLetterBlocked == wire.DeadLetterSuspended {
-			settings = append(settings, path)
-		}
-	}
-	var forwards, unreachable []string
+	former := new(List)
+	var unreachable []string
 	if old != t.Name && !slices.Contains(t.Links, old) {
-		forwards = d.forwardsTo(ctx, c, old)
-		unreachable = named([]string{nameIf(t.SNSTopic, old)})
+		former = Find(ctx, c, old, timeout)
+		d.recordError(former.incomplete)
+		if t.SNSTopic {
+			unreachable = []string{old}
+		}
 	}
 	const why = " are suspended until you set them again, as they were set by a token whose prefixes do not cover the name"
 	return d.describe(
-		consequence{links, "these links" + why},
-		consequence{named(schedules), "these schedules" + why},
-		consequence{named(triggers), "the triggers of these subscriptions" + why},
+		consequence{d.suspended[wire.DependentLink], "these links" + why},
+		consequence{d.suspended[wire.DependentSchedule], "these schedules" + why},
+		consequence{d.suspended[wire.DependentTrigger], "the triggers of these subscriptions" + why},
 		consequence{settings, "the dead-letter topics of these subscriptions" + why},
-		consequence{forwards, "these subscriptions still forward to the name " + old + ", and their messages wait until it exists again or " + newDestination},
-		consequence{d.subscribed, queueLost},
+		consequence{former.forwards, "these subscriptions still forward to the name " + old +
+			", and their messages wait until it exists again or " + newDestination},
+		consequence{former.subscribed, queueLost},
 		consequence{unreachable, "SNS clients no longer find the topic or its subscriptions, unless you link this name to it"},
 	)
 }
-
-func nameIf(wanted bool, name string) string {
-	if !wanted {
-		return ""
-	}
-	return name
-}
-
-// named removes the empty results of nameIf.
-func named(names []string) []string { return except(names, []string{""}) }

@@ -8,13 +8,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Loss describes what a command would destroy. It is also the JSON output of --dry-run.
 type Loss struct {
 	DryRun bool `json:"dry_run"`
-	// Messages counts the messages that would be dropped or skipped. Effect says if that is a bound or an estimate.
+	// Messages counts the messages that would be dropped or skipped. Effect says if that is a bound.
 	Messages uint64 `json:"messages"`
+	// More means that Messages is a lower bound.
+	More bool `json:"more,omitempty"`
 	// Effect follows the words "This will" or "would".
 	Effect string `json:"effect"`
 }
@@ -48,16 +51,16 @@ Producers and consumers keep running, so the count can change while the question
 			l, err = count(ctx, s, args)
 			return err
 		})
-		switch code := exit.CodeOf(err); {
-		case err != nil && (dryRun || code == exit.Usage || code == exit.NotFound || ctx.Err() != nil):
+		switch {
+		case err != nil && (dryRun || changeWouldFail(err) || ctx.Err() != nil):
 			return err
-		case err != nil: // a damaged topic must still be deletable
+		case err != nil: // a damaged topic must still be deletable, and an older server has no dry runs
 			env.Warn("could not count the messages: " + exit.Line(err, s.Endpoint))
 			err = env.Confirm(ctx, `run "`+c.CommandPath()+" "+strings.Join(args, " ")+`", and lose an unknown number of messages`)
 		case dryRun:
 			l.DryRun = true
 			return s.PrintLine(l, "would %s", l.Effect)
-		case l.Messages > 0:
+		case l.Messages > 0 || l.More:
 			err = env.Confirm(ctx, l.Effect)
 		}
 		if err != nil {
@@ -66,4 +69,10 @@ Producers and consumers keep running, so the count can change while the question
 		return run(c, args)
 	}
 	return c
+}
+
+// changeWouldFail reports whether the error of a dry run also applies to the change itself.
+func changeWouldFail(err error) bool {
+	code := exit.CodeOf(err)
+	return code == exit.Usage || code == exit.NotFound && queue.CodeOf(err) != queue.CodeRouteNotFound
 }

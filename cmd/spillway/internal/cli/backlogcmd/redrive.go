@@ -145,22 +145,33 @@ func runRedrive(ctx context.Context, env *app.Env, topic string, f *redriveFlags
 	return nil
 }
 
-// previewRedrive prints how many messages a redrive selects. The redrive skips those that their destination cannot take.
+// previewRedrive prints how many messages a redrive would move and skip.
 func previewRedrive(ctx context.Context, s *app.Connection, topic string, req *client.RedriveRequest) error {
-	if req.To == topic {
-		return exit.Usagef("--to must not be the topic that messages are taken from")
-	}
-	if req.To != "" {
-		if _, err := s.Client.GetTopic(ctx, req.To); err != nil {
-			return err
-		}
-	}
-	n, err := countSelected(ctx, s, topic, req)
+	e, err := dryRunRedrive(ctx, s, topic, req)
 	if err != nil {
 		return err
 	}
-	effect := fmt.Sprintf("redrive %s from %s to %s", render.UpTo(n, "message"), topic, cmp.Or(req.To, "where they failed"))
-	return s.PrintLine(app.Loss{DryRun: true, Messages: n, Effect: effect}, "would %s", effect)
+	effect := fmt.Sprintf("redrive %s from %s to %s%s", render.MessageCount(e.Messages), topic, cmp.Or(req.To, "where they failed"), skippedNote(e))
+	return s.PrintLine(app.Loss{DryRun: true, Messages: e.Messages, Effect: effect}, "would %s", effect)
+}
+
+// dryRunRedrive requests the effect of a redrive or discard. A filter that leaves nothing to move is an error.
+func dryRunRedrive(ctx context.Context, s *app.Connection, topic string, req *client.RedriveRequest) (*client.RedriveEffect, error) {
+	e, err := s.Client.DryRunRedrive(ctx, topic, *req)
+	switch {
+	case err != nil || e.Messages > 0 || req.Filter.SelectsAll():
+		return e, err
+	case e.Skipped > 0:
+		return nil, &queue.Error{Op: "select dead letters", Subject: topic, Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound, Message: e.Reason}
+	}
+	return nil, nothingMatches(topic, &req.Filter)
+}
+
+func skippedNote(e *client.RedriveEffect) string {
+	if e.Skipped == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", and skip %s (%s)", render.MessageCount(e.Skipped), e.Reason)
 }
 
 func nothingMatches(topic string, f *client.RedriveFilter) error {

@@ -167,7 +167,7 @@ func notifyOfProblems(env *app.Env, topic string, all []*client.Subscription) {
 	}
 }
 
-// concurrentReads limits the requests in flight when a command reads every subscription or segment of a topic.
+// concurrentReads limits the requests in flight when a command reads every subscription of a topic.
 const concurrentReads = 8
 
 // AddCounts fetches the status of each subscription. A subscription whose status cannot be read is still listed.

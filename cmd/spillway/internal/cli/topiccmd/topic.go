@@ -165,11 +165,11 @@ func topicContents(ctx context.Context, s *app.Connection, topic string) deleted
 	if err != nil {
 		return deletedTopic{Name: topic}
 	}
-	return contentsOf(ctx, s, topic, t)
+	return contentsOf(ctx, s, topic, &t.Messages)
 }
 
-func contentsOf(ctx context.Context, s *app.Connection, topic string, t *client.Topic) deletedTopic {
-	return deletedTopic{topic, &t.Messages, app.EntryNames(s.Client.ListSubscriptions(ctx, topic), func(sub *client.Subscription) string { return sub.Name })}
+func contentsOf(ctx context.Context, s *app.Connection, topic string, messages *wire.MessageCounts) deletedTopic {
+	return deletedTopic{topic, messages, app.EntryNames(s.Client.ListSubscriptions(ctx, topic), func(sub *client.Subscription) string { return sub.Name })}
 }
 
 func (t deletedTopic) text() string {

@@ -6,38 +6,19 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// retentionState is a snapshot of a topic, taken before and after a change of its retention.
-type retentionState struct {
-	// age (in seconds) and bytes are the topic's retention limits. 0 means no limit.
-	age   float64
-	bytes int64
-	// subscriptions maps each subscription's name to its status.
-	subscriptions map[string]*wire.SubscriptionStatus
+// retentionAge returns a topic's retention age in seconds, or 0 for no limit.
+func retentionAge(t *client.Topic) float64 {
+	return render.ValueOf(render.ValueOf(t.Config.Retention).Age)
 }
-
-func limitsOf(t *client.Topic) (state retentionState) {
-	if r := t.Config.Retention; r != nil {
-		if r.Age != nil {
-			state.age = *r.Age
-		}
-		if r.Bytes != nil {
-			state.bytes = *r.Bytes
-		}
-	}
-	return state
-}
-
-// stricter reports whether limit a keeps less than b, where 0 is no limit.
-func stricter[T int64 | float64](a, b T) bool { return a != 0 && (b == 0 || a < b) }
 
 func unfinishedOf(st *wire.SubscriptionStatus) uint64 { return st.Ready + st.InFlight + st.Delayed }
 
@@ -86,25 +67,23 @@ func snapshotUnread(ctx context.Context, env *app.Env, s *app.Connection, topic 
 	}
 }
 
-// retentionBefore reads the state before a patch. It leaves most of the command's timeout for the change itself.
-func retentionBefore(ctx context.Context, s *app.Connection, topic string, patch *client.Retention) (retentionState, error) {
+// retentionBefore returns the retention age before a patch, and what the patch will drop. It leaves most of the command's
+// timeout for the change itself.
+func retentionBefore(ctx context.Context, s *app.Connection, topic string, patch *client.TopicPatch) (age float64, _ *client.TopicEffect, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout/4)
 	defer cancel()
 	t, err := s.Client.GetTopic(ctx, topic)
 	if err != nil {
-		return retentionState{}, err
+		return 0, nil, err
 	}
-	state := limitsOf(t)
-	if patch.Age != nil && stricter(*patch.Age, state.age) {
-		state.subscriptions, err = readStatuses(ctx, s, topic)
-	}
-	return state, err
+	effect, err := s.Client.DryRunTopic(ctx, topic, client.TopicChange{Update: patch})
+	return retentionAge(t), effect, err
 }
 
 // updateRetention applies a patch that sets the retention age or size, and reports which subscriptions lose or have
 // lost messages. A failure to determine that is only a warning, because it must not prevent raising the retention.
 func updateRetention(ctx context.Context, env *app.Env, s *app.Connection, topic string, patch client.TopicPatch) error {
-	before, checkErr := retentionBefore(ctx, s, topic, patch.Retention)
+	oldAge, effect, checkErr := retentionBefore(ctx, s, topic, &patch)
 	t, err := s.Client.UpdateTopic(ctx, topic, patch)
 	if err != nil {
 		return err
@@ -112,24 +91,21 @@ func updateRetention(ctx context.Context, env *app.Env, s *app.Connection, topic
 	if err := printTopic(s, t); err != nil {
 		return err
 	}
-	after := limitsOf(t)
+	if checkErr == nil {
+		warnOfLowerLimits(env, effect)
+	}
 	// Raising the age makes expired messages readable again if the compactor has not dropped them yet.
-	revived := stricter(before.age, after.age) && t.OldestAt != 0 &&
-		t.ModifiedAt.Millis().Sub(t.OldestAt.Millis()) >= time.Duration(before.age*float64(time.Second))
-	if revived || stricter(after.age, before.age) || stricter(after.bytes, before.bytes) {
-		if after.subscriptions, err = readStatuses(ctx, s, topic); err != nil {
-			checkErr = err
+	raised := oldAge != 0 && (retentionAge(t) == 0 || retentionAge(t) > oldAge)
+	var skipped uint64
+	if raised && t.OldestAt != 0 && t.ModifiedAt.Millis().Sub(t.OldestAt.Millis()).Seconds() >= oldAge {
+		statuses, err := readStatuses(ctx, s, topic)
+		checkErr = cmp.Or(checkErr, err)
+		for _, name := range slices.Sorted(maps.Keys(statuses)) {
+			skipped = max(skipped, warnOfSkipped(env, topic, t, name, statuses[name]))
 		}
 	}
 	if checkErr != nil {
 		env.Warn("could not check which subscriptions lose messages: " + exit.Line(checkErr, ""))
-	}
-	var skipped uint64
-	for _, name := range slices.Sorted(maps.Keys(after.subscriptions)) {
-		warnOfLowerLimits(env, t, name, before, after)
-		if revived {
-			skipped = max(skipped, warnOfSkipped(env, topic, t, name, after.subscriptions[name]))
-		}
 	}
 	switch {
 	case patch.Retention.Age != nil && t.Lost != nil:
@@ -143,21 +119,13 @@ func updateRetention(ctx context.Context, env *app.Env, s *app.Connection, topic
 	return nil
 }
 
-// warnOfLowerLimits warns about the unread messages that a subscription loses to a lower age or size limit.
-func warnOfLowerLimits(env *app.Env, t *client.Topic, name string, before, after retentionState) {
-	previous, left := before.subscriptions[name], unfinishedOf(after.subscriptions[name])
-	// The age of the oldest message distinguishes a loss from messages that consumers finished in the meantime.
-	if previous != nil && previous.OldestAge != nil && *previous.OldestAge >= after.age && unfinishedOf(previous) > left {
-		env.Warn(fmt.Sprintf("subscription %s loses %s unread messages that are older than the new retention age",
-			name, units.Group(unfinishedOf(previous)-left)))
+// warnOfLowerLimits warns about the unread messages that subscriptions lose to a lower age or size limit.
+func warnOfLowerLimits(env *app.Env, effect *client.TopicEffect) {
+	for _, name := range slices.Sorted(maps.Keys(effect.Unread)) {
+		env.Warn(fmt.Sprintf("subscription %s loses %s to the new retention", name, render.UpTo(effect.Unread[name], "unread message")))
 	}
-	if !stricter(after.bytes, before.bytes) || t.Messages.Bytes == 0 {
-		return
-	}
-	// The compactor applies the size later, so the loss is estimated from the mean size of a message.
-	if kept := uint64(float64(t.Messages.Stored) * min(1, float64(after.bytes)/float64(t.Messages.Bytes))); left > kept && kept < t.Messages.Stored {
-		env.Warn(fmt.Sprintf("subscription %s will lose about %s unread messages when the compactor applies the new retention size",
-			name, units.Group(left-kept)))
+	if effect.More {
+		env.Warn("there were too many messages to count, so subscriptions may lose more")
 	}
 }
 
