@@ -155,7 +155,7 @@ func Routes() []Route {
 		{"POST", subscription + "/dismiss", consume, nil, admins, "dismissProblem"},
 
 		// Dry runs have their own routes, so that neither an older server nor an IAM policy can mistake one for the change.
-		{"POST", topic + "/dry-run", consume, nil, observers, "dryRunTopic"},
+		{"POST", topic + "/dry-run", consume, nil, clients, "dryRunTopic"},
 		{"POST", subscription + "/dry-run", consume, nil, observers, "dryRunSubscription"},
 		{"POST", topic + "/dead-letters/dry-run", consume, []string{"cursor"}, readers, "dryRunRedrive"},
 

@@ -51,9 +51,10 @@ func (a *api) statusFor(secret string, route httpapi.Route, topic, body string) 
 // Every route is requested with every right. A route that is not listed here, such as a new one, must be forbidden.
 func TestEveryRouteRequiresItsRights(t *testing.T) {
 	const (
-		common   = "GET /v1/identity, GET /v1/openapi.yaml, GET /v1/topics, GET /v1/events, GET T, GET T/segments, GET /v1/links/{link}, "
+		common   = "GET /v1/identity, GET /v1/openapi.yaml, GET /v1/topics, GET /v1/events, GET T, GET T/segments, GET /v1/links/{link}, " +
+			"POST T/dry-run, "
 		progress = "GET /v1/overview, GET T/subscriptions, GET S, GET S/pending, GET S/messages/{id}, GET T/readers, GET G, " +
-			"POST T/dry-run, POST S/dry-run, "
+			"POST S/dry-run, "
 		messages = "GET T/messages, GET T/messages/{id}, GET T/segments/{segment}/records, GET T/delayed, GET T/delayed/{id}, " +
 			"GET T/dead-letters, GET T/dead-letters/reasons, POST T/dead-letters/dry-run, POST T/follow, POST T/poll, "
 		settings = "GET T/schedules, GET T/schedules/{schedule}, GET T/triggers, GET S/trigger, GET T/redrive, GET T/redrive/{id}, " +

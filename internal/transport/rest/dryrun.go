@@ -17,6 +17,9 @@ func (s *server) dryRunTopic(c *requestContext, in *wire.TopicChange) error {
 	if err != nil {
 		return err
 	}
+	if !c.token().has(RightConsume, RightRead, RightMonitor) {
+		out.Unread = nil // a producer may see the size of a topic, but not the progress of its consumers
+	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
 
