@@ -16,7 +16,10 @@ const (
 )
 
 // tuneRuntime adjusts the Go runtime for a server's tail latency. GOGC and GOMAXPROCS in the environment take precedence.
-func tuneRuntime(embedded bool) {
+func tuneRuntime(embedded, profiling bool) {
+	if !profiling {
+		runtime.MemProfileRate = 0 // linking pprof turns on the sampling of allocations
+	}
 	if os.Getenv("GOGC") == "" {
 		gctune.SetMinHeap(serverMinHeap)
 	}

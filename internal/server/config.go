@@ -51,6 +51,9 @@ type Config struct {
 	ProducerLinger time.Duration
 	// Console serves the web console at /console/, and redirects browsers there from /.
 	Console bool
+	// Pprof, if not nil, serves the paths below /debug/pprof/ to tokens that have the right admin and no prefixes. A server
+	// without tokens must listen on a loopback address, and rejects such requests from proxies and web pages.
+	Pprof http.Handler
 	// SQSNoCooldown is passed on as sqsapi.Deps.NoCooldown.
 	SQSNoCooldown bool
 	// AWSAccount is the account ID in the URLs and ARNs of the SQS and SNS APIs. The default is 000000000000.
@@ -70,6 +73,9 @@ type Config struct {
 // Validate returns an Invalid error if Start would reject the configuration.
 func (c *Config) Validate() error {
 	if err := c.Access.Validate(); err != nil {
+		return err
+	}
+	if err := c.validatePprof(); err != nil {
 		return err
 	}
 	if err := c.validateAdvertiseURL(); err != nil {

@@ -22,6 +22,7 @@ func (g *generation) installAPI(o *Options, cert *certificate) {
 	d := g.apiDeps
 	d.Token, d.Tokens, d.Origins, d.CrossOrigin, d.AllowHost = o.Token, o.Tokens, o.Origins, o.crossOrigin(), o.hostCheck(cert)
 	d.SQS = snsapi.ForSystem(g.sys, sqsapi.Deps{Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown, Account: o.AWSAccount})
+	d.Pprof = o.pprofHandler(g.lifetime)
 	if review := o.Review; review != nil {
 		d.Review = func(ctx context.Context, change rest.Change) string { return review(ctx, g.records, change) }
 	}

@@ -89,6 +89,9 @@ type Options struct {
 	// still work. 0 means a fifth of the volume, up to 256 MiB. A negative value means no reserve. It must be
 	// smaller than the volume.
 	DiskReserve int64
+	// Pprof, if not nil, serves the paths below /debug/pprof/ to tokens that have the right admin and no prefixes. A server
+	// without tokens must listen on a loopback address, and rejects such requests from proxies and web pages.
+	Pprof http.Handler
 }
 
 // Config returns the options that do not concern the data folder.
@@ -100,7 +103,7 @@ func (o *Options) Config() Config {
 		},
 		BaseURL: o.BaseURL, Prepare: o.Prepare, Review: o.Review, Guard: o.Guard, DrainDelay: o.DrainDelay, CommitInterval: o.CommitInterval,
 		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
-		ProducerLinger: o.ProducerLinger, Console: o.Console, AWSAccount: o.AWSAccount, MaxBacklogBytes: o.MaxBacklogBytes,
+		ProducerLinger: o.ProducerLinger, Console: o.Console, AWSAccount: o.AWSAccount, MaxBacklogBytes: o.MaxBacklogBytes, Pprof: o.Pprof,
 	}
 }
 

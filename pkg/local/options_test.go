@@ -1,6 +1,7 @@
 package local_test
 
 import (
+	"net/http"
 	"reflect"
 	"slices"
 	"testing"
@@ -26,6 +27,8 @@ func setNonZero(t *testing.T, v reflect.Value) {
 		v.Set(reflect.New(v.Type().Elem()))
 	case reflect.Func:
 		v.Set(reflect.MakeFunc(v.Type(), nil))
+	case reflect.Interface:
+		v.Set(reflect.ValueOf(http.NotFoundHandler()))
 	case reflect.Struct:
 		setNonZero(t, v.Field(0))
 	default:

@@ -3,6 +3,7 @@ package spillwaytest_test
 import (
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -41,5 +42,12 @@ func TestSQS(t *testing.T) {
 	}
 	if want := `route="sqs:PurgeQueue",status="200"} 2`; !strings.Contains(string(last), want) {
 		t.Errorf("want %s in the metrics, got %s", want, last)
+	}
+}
+
+// An import of net/http/pprof, here or in pkg/local, would publish the profiles of every program that serves the default mux.
+func TestDefaultMuxHasNoProfiles(t *testing.T) {
+	if _, pattern := http.DefaultServeMux.Handler(httptest.NewRequest(http.MethodGet, "/debug/pprof/", http.NoBody)); pattern != "" {
+		t.Errorf("%s is registered", pattern)
 	}
 }

@@ -61,8 +61,8 @@ func TestLinkedPackages(t *testing.T) {
 		function := path.Base(packages[0])
 		dependOnSource(t, packages)
 		for _, pkg := range packages[1:] {
-			if domain, _, _ := strings.Cut(pkg, "/"); !strings.Contains(domain, ".") {
-				continue // the standard library
+			if domain, _, _ := strings.Cut(pkg, "/"); !strings.Contains(domain, ".") && pkg != "net/http/pprof" {
+				continue // the standard library, except for the profiling endpoints
 			}
 			key := longestKey(rules, strings.TrimPrefix(pkg, project))
 			found[key] = append(found[key], function)

@@ -60,6 +60,8 @@ type Deps struct {
 	Check http.Handler
 	// Backup serves POST /backup, or returns the error to respond with; nil disables it.
 	Backup func(http.ResponseWriter, *http.Request) error
+	// Pprof serves the paths below /debug/pprof/, or returns the error to respond with; nil disables them.
+	Pprof func(http.ResponseWriter, *http.Request) error
 	// Objects serves presigned object URLs below /v1/objects/; nil disables them.
 	Objects http.Handler
 	// SQS serves the requests of SQS clients; nil disables them.

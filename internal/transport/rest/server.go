@@ -59,6 +59,8 @@ func New(sys *system.System, d Deps) http.Handler {
 	for pattern, methods := range byPath {
 		s.mux.Handle(pattern, s.dispatch(methods))
 	}
+	s.mux.HandleFunc(pathPprof, s.pprof)
+	s.mux.HandleFunc(strings.TrimSuffix(pathPprof, "/"), s.noRoute)
 	s.mux.HandleFunc(pathObjects, s.object)
 	s.mux.HandleFunc(strings.TrimSuffix(pathObjects, "/"), s.noRoute)
 	return s

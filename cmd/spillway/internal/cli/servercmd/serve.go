@@ -78,7 +78,7 @@ type serveFlags struct {
 	listen, data, addressFile, logFormat, logLevel string
 	storage                                        storageFlags
 	awsAccount                                     string
-	insecure, check, sqsNoCooldown, console        bool
+	insecure, check, sqsNoCooldown, console, pprof bool
 	origins, hosts                                 []string
 	producerLinger                                 units.Duration
 	drainDelay, commitInterval                     units.Duration
@@ -225,6 +225,8 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.maxBacklog, "default-max-backlog-bytes", "",
 		"backlog `size` at which topics that are created without a limit refuse sends, as in 10GB (default: no limit)")
 	fs.BoolVar(&f.console, "console", true, "serve the web console at "+console.Path+"; --console=false turns it off")
+	fs.BoolVar(&f.pprof, "pprof", false,
+		"serve Go's profiles at "+pprofPath+" to admin tokens without prefixes; without tokens, only on a loopback address")
 	fs.BoolVar(&f.insecure, "insecure", false, "listen on non-loopback addresses without a token")
 	fs.StringSliceVar(&f.origins, "cors-origin", nil,
 		"`origin` of web pages that may call the API from a browser, such as https://example.com, or * for all; may be repeated")

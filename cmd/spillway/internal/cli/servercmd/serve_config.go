@@ -117,6 +117,9 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 		ProducerLinger: f.producerLinger.D, CommitInterval: f.commitInterval.D, Console: f.console, AWSAccount: f.awsAccount,
 	}
 	o.AdvertiseURL, o.NoOwnership = f.advertiseURL, !f.ownership
+	if f.pprof {
+		o.Pprof = newPprofHandler()
+	}
 	if o.Logger, err = newLogger(env, f, cfg.level); err != nil {
 		return err
 	}
