@@ -95,7 +95,8 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
 		Triggers: g.triggers.hooks(), DueTracker: dueTracker, Background: rollInBackground, Producers: producers,
-		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
+		OnlyProcess: !o.Profile.Shared,
+		Files:       func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Wake: func() {
 			select {
 			case scaleRequests <- struct{}{}:

@@ -3,8 +3,6 @@ package system
 import (
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/messageage"
-	"github.com/spillway-mq/spillway/internal/jobs/overview"
-	"github.com/spillway-mq/spillway/internal/store/damage"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
@@ -12,10 +10,10 @@ import (
 // the writes of every service: producing, promoting, dead-lettering, redriving and management. d.Meta must be the
 // unobserved store.
 //
-// Long polls are not woken here. A service signals System.Hub itself, because it knows the topic.
-func listeners(d *Deps, waker *trigger.Waker, cache *overview.Cache, damaged *damage.Tracker) []meta.Listener {
+// After a successful write of a head or a cursor, the service signals System.Hub itself, because it knows the topic.
+func (s *System) listeners(d *Deps, waker *trigger.Waker) []meta.Listener {
 	// Log, count and remember the damaged records that any call encounters.
-	all := []meta.Listener{damaged.Listener()}
+	all := []meta.Listener{s.Damage.Listener()}
 	if d.Profile.ActivityMarker {
 		// Before an append or a change of a topic, write the activity marker. Other processes read it to avoid scanning idle topics.
 		all = append(all, messageage.ActivityListener(d.Meta, d.IDs, d.Clock))
@@ -24,12 +22,12 @@ func listeners(d *Deps, waker *trigger.Waker, cache *overview.Cache, damaged *da
 		// After a write, note when a delayed message or a topic's pending step becomes due.
 		all = append(all, d.DueTracker.Listener())
 	}
-	if d.Relay != nil {
-		// After a change of a topic or a name, tell the other processes to drop it from their caches.
-		all = append(all, changeListener(d.Relay))
+	if d.Relay != nil || d.OnlyProcess {
+		// After a change of a topic or a name, a delayed message or an unknown outcome, tell the caches and long polls.
+		all = append(all, s.hintListener())
 	}
 	// After a change of a topic, a subscription or a name, make the next overview show it.
-	all = append(all, cache.Listener())
+	all = append(all, s.Overview.Listener())
 	// After an append, or a delayed message that is due soon, wake the dispatchers of the topic's triggers.
 	return append(all, waker.Listener())
 }

@@ -93,6 +93,8 @@ type Deps struct {
 	MaxBacklogBytes int64
 	// Relay, if not nil, carries hints to the other processes. System.StartRelay starts it.
 	Relay notify.Relay
+	// OnlyProcess means that nothing else writes to the stores, so long polls can rely on this system's signals.
+	OnlyProcess bool
 	// Router, if not nil, passes the work of a segment to the server that owns it. System.ServeCall is the other end.
 	Router ownership.Router
 	// Background and Producers are passed on to segment.Deps, and Background also to presence.Deps.
@@ -181,8 +183,9 @@ func New(d Deps) *System {
 	waker := trigger.NewWaker(d.Triggers.Wake, d.Clock)
 	histories := history.New(d.Meta, d.Primary, d.Clock)
 	d.Meta = histories.RecordPrimary()
-	d.Meta = meta.Observe(d.Meta, listeners(&d, waker, s.Overview, s.Damage)...)
+	d.Meta = meta.Observe(d.Meta, s.listeners(&d, waker)...)
 	payloads := record.PayloadExpiry{Disabled: !d.Profile.PayloadTTL, SweptUntil: d.PayloadsSweptUntil}
+	s.Hub.SetReliable(d.OnlyProcess)
 	var delivered func() <-chan struct{}
 	if d.Relay != nil {
 		s.Hub.Relay, delivered = d.Relay, d.Relay.Delivered

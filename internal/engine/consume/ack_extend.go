@@ -39,10 +39,14 @@ func (s *Service) setExpiry(ctx context.Context, topic, subscription string, rec
 		u := g.newUpdate()
 		u.Extend, u.Until = g.ranges, until
 		var dueAt queue.Millis
-		if slices.ContainsFunc(g.inLeaf.Parts, func(p record.Part) bool { return p.Expires > until }) {
+		shortened := func(p record.Part) bool { return p.Expires > until }
+		if slices.ContainsFunc(g.inLeaf.Parts, shortened) {
 			dueAt = until // the leaf becomes due earlier than it was
 		}
 		before, _, err := g.writeSettle(ctx, u, dueAt)
+		if before != nil && slices.ContainsFunc(before.Claims[g.claim].Parts, shortened) && until.Sub(s.Clock.Millis()) <= queue.MaxWait {
+			s.Hub.Signal(g.m.ID()) // long polls are sleeping until the former expiry
+		}
 		// Reporting purged messages as lost tells the consumer to stop working on them.
 		return before, g.notTruncated(cursors.HeldBy(before, g.claim)), err
 	})

@@ -6,7 +6,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
-	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/move"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -92,8 +91,8 @@ func (g *receiptGroup) releaseForRetry(
 	if err != nil {
 		return cur, nil, err
 	}
-	if delay <= longpoll.MaxPollInterval || g.s.polls.waitsForCapacity(g.sub.ID) {
-		// Long polls must learn when to wake. They find longer delays by their periodic polls.
+	if delay <= queue.MaxWait || g.s.polls.waitsForCapacity(g.sub.ID) {
+		// Long polls must learn when to wake. Those that are asleep now will have ended before a longer delay does.
 		g.s.Hub.Signal(g.m.ID())
 	}
 	if unknown {

@@ -215,7 +215,6 @@ func (s *Service) revertClaims(ctx context.Context, claims []plannedClaim) {
 			retries = append(retries, retry)
 		}
 		s.releaseOwnClaim(ctx, pc, retries)
-		s.Hub.Signal(pc.seg.Topic)
 	})
 }
 
@@ -235,6 +234,7 @@ func (s *Service) releaseOwnClaim(ctx context.Context, pc *plannedClaim, retries
 		before, _, err := g.writeSettle(ctx, u, 1) // the retries may be due at once
 		return before, cursors.HeldBy(before, g.claim), err
 	})
+	s.Hub.Signal(pc.m.ID())
 	if err != nil {
 		s.Logger.LogAttrs(ctx, slog.LevelWarn, "claimed messages could not be released",
 			slog.String("segment", string(pc.seg.ID)), slog.Any("error", err))

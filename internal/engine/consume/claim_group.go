@@ -85,6 +85,7 @@ func (g *claimGroup) reportTo(waiters []*claimWaiter, err error) {
 		c.advanced = c.advanced || g.advanced
 		c.atInFlightLimit = c.atInFlightLimit || g.atInFlightLimit
 		c.atRateLimit = c.atRateLimit || g.atRateLimit
+		c.incomplete = c.incomplete || g.incomplete
 		c.staleMap = c.staleMap || g.staleMap
 		if g.drained[seg] {
 			c.markDrained(seg)
@@ -276,6 +277,7 @@ func (g *claimGroup) scansAgain(p *plan) bool {
 // noteFindings records a plan's findings: the next due time, the in-flight limit, a stale map or a drained segment.
 func (g *claimGroup) noteFindings(p *plan) {
 	g.noteDue(p.nextDue)
+	g.incomplete = g.incomplete || p.scanTruncated || p.cur != nil && p.cur.Leaves.End != 0 // a claim reads only some of the leaves
 	g.atInFlightLimit = g.atInFlightLimit || p.atInFlightLimit
 	if h := p.view.Head; h != nil && h.Sealed && p.seg.Sealed == 0 && !logview.IsSealed(g.m) {
 		g.staleMap = true // the segment was split or merged after the map was read

@@ -107,6 +107,8 @@ type progress struct {
 	atInFlightLimit bool
 	// atRateLimit is set if the subscription's RateLimit has no tokens left.
 	atRateLimit bool
+	// incomplete is set if the pass may have stopped short of some messages, or has changed what the next pass will see.
+	incomplete bool
 	// staleMap is set if m lacks a seal or a segment that the store has.
 	staleMap bool
 	// nextDue is the earliest future time at which more messages become claimable; 0 if none is known.
@@ -136,6 +138,7 @@ func (pr *progress) noteDue(at queue.Millis) {
 // charge accounts for a plan that was written.
 func (pr *progress) charge(p *plan) {
 	pr.Budget = p.Budget
+	pr.incomplete = true
 	pr.advanced = pr.advanced || p.update.From != p.update.To || p.skipsUnreached
 }
 
@@ -207,6 +210,7 @@ func (c *claimPass) promoteDelayed(ctx context.Context) {
 	}
 	_, next, err := c.s.Delay.Promote(ctx, c.m, c.now, c.MessagesLeft)
 	c.noteDue(next)
+	c.incomplete = c.incomplete || err != nil || next != 0 && next <= c.now
 	switch {
 	case err == nil:
 	case queue.Is(err, queue.KindUnavailable), queue.Is(err, queue.KindThrottled), queue.Is(err, queue.KindCanceled):

@@ -112,10 +112,12 @@ func (g *claimGroup) prepareSegment(ctx context.Context, cand *candidate) (ready
 	if err := g.repairIfAhead(ctx, cand); err != nil {
 		return false, err
 	}
-	if cursors.RoundRobin(g.sub) {
-		return g.readAncestors(ctx, cand)
+	if !cursors.RoundRobin(g.sub) {
+		return true, nil
 	}
-	return true, nil
+	ready, err := g.readAncestors(ctx, cand)
+	g.incomplete = g.incomplete || !ready // another consumer's claim can open the segment
+	return ready, err
 }
 
 // scanInKeyOrder claims from the open segments, for a subscription that tracks keys. If it finds a segment drained, it

@@ -36,6 +36,7 @@ func (g *claimGroup) deadLetterExhausted(ctx context.Context, cand *candidate) (
 	cur, err := g.s.deadLetter(ctx, from, cand.cur, func(cur *record.Cursor, limit int) (meta.Op, []move.Message, error) {
 		moves++
 		if moves > maxMovesPerClaim {
+			g.incomplete = true
 			return nil, nil, nil
 		}
 		return planExhausted(ctx, from, cur, g.now, limit)

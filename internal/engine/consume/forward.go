@@ -113,6 +113,7 @@ func (c *claimPass) acceptReply(seg *record.Segment, reply *claimReply) {
 	c.atInFlightLimit = c.atInFlightLimit || reply.AtInFlightLimit
 	c.atRateLimit = c.atRateLimit || reply.AtRateLimit
 	c.staleMap = c.staleMap || reply.StaleMap || reply.Outdated
+	c.incomplete = c.incomplete || reply.Incomplete
 	c.waited = c.waited || reply.Waited
 	if reply.Drained {
 		c.markDrained(seg.ID)

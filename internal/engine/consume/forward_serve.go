@@ -81,6 +81,7 @@ type claimReply struct {
 	Advanced        bool           `json:"advanced,omitempty"`
 	AtInFlightLimit bool           `json:"at_in_flight_limit,omitempty"`
 	AtRateLimit     bool           `json:"at_rate_limit,omitempty"`
+	Incomplete      bool           `json:"incomplete,omitempty"`
 	StaleMap        bool           `json:"stale_map,omitempty"`
 	Drained         bool           `json:"drained,omitempty"`
 	Waited          bool           `json:"waited,omitempty"`
@@ -169,7 +170,7 @@ func (s *Service) openForwarded(ctx context.Context, req *claimRequest, sender s
 func (c *claimPass) encodeReply(call *claimCall) ([]byte, error) {
 	reply := claimReply{
 		Served: true, Outdated: stateOf(c.m, c.sub) != call.State, Budget: c.Budget, NextDue: c.nextDue, Advanced: c.advanced,
-		AtInFlightLimit: c.atInFlightLimit, AtRateLimit: c.atRateLimit,
+		AtInFlightLimit: c.atInFlightLimit, AtRateLimit: c.atRateLimit, Incomplete: c.incomplete,
 		StaleMap: c.staleMap, Drained: c.drained[call.Segment], Waited: c.waited,
 	}
 	if c.acks != nil {

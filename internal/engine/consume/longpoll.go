@@ -32,10 +32,8 @@ type longPoll struct {
 	acked []error
 
 	// open sets these for each attempt.
-	m           *topics.Map
-	sub         *record.Subscription
-	signal      <-chan struct{}
-	unsubscribe func()
+	m   *topics.Map
+	sub *record.Subscription
 
 	// group is the subscription in whose longPollGroup entry the claim last slept; empty before its first sleep.
 	group queue.SubscriptionID
@@ -62,7 +60,7 @@ func (p *longPoll) open(ctx context.Context) (err error) {
 		return errReplaced
 	}
 	p.s.consumers.NoteRequest(p.sub.ID, p.in.Consumer)
-	p.signal, p.unsubscribe = p.s.Hub.Wait(p.m.ID()) // before the attempt reads, so that no signal is missed
+	p.Subscribe(p.m) // before the attempt reads, so that no signal is missed
 	return nil
 }
 
@@ -83,7 +81,7 @@ func (p *longPoll) newPass() *claimPass {
 // respondOrWait takes the results of an attempt. It returns the request's result, or done=false once another attempt may
 // find something.
 func (p *longPoll) respondOrWait(ctx context.Context, pass *claimPass, deliveries []logview.Delivery, err error) (_ Claimed, done bool, _ error) {
-	defer p.unsubscribe()
+	defer p.Unsubscribe()
 	ackedAfterPass := p.finishAcks(ctx)
 	switch {
 	case len(deliveries) > 0, err != nil && !isTooManyInFlight(err): // an ack may lift that limit, so it is worth waiting for
@@ -94,10 +92,7 @@ func (p *longPoll) respondOrWait(ctx context.Context, pass *claimPass, deliverie
 		return Claimed{}, false, nil // the next attempt opens the subscription as it is now
 	}
 	if end := err == nil && !pass.paused() && pass.atEnd(ctx); end || p.Expired() {
-		if err == nil {
-			p.s.consumers.NoteEmptyPoll(p.sub.ID, p.in.Consumer)
-		}
-		return p.response(pass, nil, end), true, err
+		return p.emptyResponse(pass, end, err), true, err
 	}
 	if pass.SkipLimitReached() {
 		return Claimed{}, false, nil // there are more messages behind those that the filter skipped
@@ -112,7 +107,17 @@ func (p *longPoll) respondOrWait(ctx context.Context, pass *claimPass, deliverie
 	if ctx.Err() != nil {
 		return Claimed{}, true, meta.Canceled(ctx, "claim")
 	}
+	if p.Expired() && p.Unchanged(pass.nextDue) { // a last attempt would find nothing
+		return p.emptyResponse(pass, false, err), true, err
+	}
 	return Claimed{}, false, nil
+}
+
+func (p *longPoll) emptyResponse(pass *claimPass, end bool, err error) Claimed {
+	if err == nil {
+		p.s.consumers.NoteEmptyPoll(p.sub.ID, p.in.Consumer)
+	}
+	return p.response(pass, nil, end)
 }
 
 func (p *longPoll) response(pass *claimPass, deliveries []logview.Delivery, end bool) Claimed {
@@ -126,10 +131,31 @@ func (p *longPoll) response(pass *claimPass, deliveries []logview.Delivery, end 
 	}
 }
 
-// sleep returns when a claim whose pass found nothing should poll again. If another long poll is already polling
-// the subscription, this one sleeps until that one wakes it or its own time is up. If a producer has claimed messages
+// sleep returns when a claim whose pass found nothing should poll again, or its time is up. If a producer has claimed messages
 // for the poll meanwhile, it returns the pass that holds them.
 func (p *longPoll) sleep(ctx context.Context, pass *claimPass, atInFlightLimit bool) *claimPass {
+	if pass.mayChangeWithoutSignal() {
+		p.KeepPolling()
+	}
+	for { // a poll that is woken only to take over from another has no reason to read
+		handed := p.sleepInGroup(ctx, pass, atInFlightLimit)
+		if handed != nil || !p.Unchanged(pass.nextDue) || p.Expired() || ctx.Err() != nil {
+			return handed
+		}
+	}
+}
+
+// mayChangeWithoutSignal reports whether the next pass could find messages although there was no signal and nothing has
+// become due. That takes a backlog, so it never applies to a quiet subscription.
+func (c *claimPass) mayChangeWithoutSignal() bool {
+	return c.incomplete || c.staleMap ||
+		c.atInFlightLimit || // another process does not know that its acks are awaited
+		c.atRateLimit // the poll ignores signals then, but must notice a new limit
+}
+
+// sleepInGroup sleeps once. If another long poll is already watching the subscription, this one sleeps until that one wakes it
+// or its own time is up.
+func (p *longPoll) sleepInGroup(ctx context.Context, pass *claimPass, atInFlightLimit bool) *claimPass {
 	p.group, p.Signaled = pass.sub.ID, false
 	woken, done := p.s.polls.join(p.group, atInFlightLimit)
 	defer done()
@@ -137,16 +163,15 @@ func (p *longPoll) sleep(ctx context.Context, pass *claimPass, atInFlightLimit b
 		p.SleepUntilWoken(ctx, woken)
 		return nil
 	}
-	signal := p.signal
-	idle := p.s.Handoffs.register(ctx, pass, signal)
+	idle := p.s.Handoffs.register(ctx, pass, p.Signal)
 	if pass.atRateLimit {
-		signal = nil // new messages and acks bring no tokens
+		p.Signal = nil // new messages and acks bring no tokens
 	}
 	due := pass.nextDue
 	if due != 0 && pass.sub.HasRateLimit() {
 		due = max(due, p.s.Clock.Millis()+1) // a token may have arrived during the pass
 	}
-	p.Sleep(ctx, signal, due, len(pass.m.Open))
+	p.Sleep(ctx, due, len(pass.m.Open))
 	return p.s.Handoffs.collect(ctx, idle)
 }
 

@@ -207,14 +207,14 @@ func (s *Service) Records(ctx context.Context, req RecordsRequest) (Records, err
 		if err != nil {
 			return Records{}, err
 		}
-		signal, unsubscribe := s.Hub.Wait(m.ID())
+		wait.Subscribe(m)
 		page, err := s.readRecords(ctx, m, &req, limit)
 		if err != nil || len(page.Deliveries) > 0 || page.End || page.Next > req.Offset || wait.Expired() {
-			unsubscribe()
+			wait.Unsubscribe()
 			return page, err
 		}
-		wait.Sleep(ctx, signal, 0, 1)
-		unsubscribe()
+		wait.Sleep(ctx, 0, 1)
+		wait.Unsubscribe()
 		if err := meta.Canceled(ctx, "read records"); err != nil {
 			return Records{}, err
 		}

@@ -2,8 +2,8 @@
 //
 // Invariant: a wait ends before its caller's deadline, and when the server shuts down.
 //
-// Pitfall: subscribe to the topic's signal before each read of the store. Otherwise a message that arrives in between
-// waits for the next interval.
+// Pitfall: each round must look up the topic, call Subscribe, read the store, sleep, and call Unsubscribe, in that order.
+// Otherwise the request can sleep through a message.
 package longpoll
 
 import (
@@ -15,7 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Other processes send no signals, so a long poll also polls the store. The interval doubles from FirstPollInterval
+// Where signals are not reliable, a long poll also polls the store. The interval doubles from FirstPollInterval
 // up to PollIntervalPerSegment for each open segment, because each one is read, and never exceeds MaxPollInterval.
 // On Lambda this keeps the price of the reads well below the price of the waiting time
 // (docs/internals/performance.md).
@@ -49,6 +49,14 @@ type Timer struct {
 	interval time.Duration
 	// Signaled is set if a signal of the topic ended the last sleep.
 	Signaled bool
+
+	// Signal is closed by the topic's first signal since Subscribe.
+	Signal      <-chan struct{}
+	unsubscribe func()
+	// reliable is set if nothing but a signal or a due time can change the result of this round's read.
+	reliable bool
+	// changes is the hub's count from before this round looked up the topic.
+	changes uint64
 }
 
 // NewTimer returns a timer that ends after wait, or shortly before ctx's deadline, so that a caller with a
@@ -57,7 +65,31 @@ func NewTimer(ctx context.Context, clock queue.Clock, hub *notify.Hub, wait time
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = max(0, min(wait, time.Until(deadline)-ResponseMargin))
 	}
-	return Timer{clock: clock, hub: hub, end: clock().Add(wait), interval: FirstPollInterval}
+	return Timer{clock: clock, hub: hub, end: clock().Add(wait), interval: FirstPollInterval, changes: hub.Changes()}
+}
+
+// Subscribe begins to receive the topic's signal.
+func (p *Timer) Subscribe(topic notify.Topic) {
+	p.Signal, p.unsubscribe, p.reliable = p.hub.Watch(topic, p.changes)
+}
+
+// Unsubscribe ends a round.
+func (p *Timer) Unsubscribe() {
+	p.unsubscribe()
+	p.changes = p.hub.Changes()
+}
+
+// KeepPolling says that this round's result may change without a signal.
+func (p *Timer) KeepPolling() { p.reliable = false }
+
+// Unchanged reports whether another read would certainly have the same result as this round's. nextDue is as for Sleep.
+func (p *Timer) Unchanged(nextDue queue.Millis) bool {
+	select {
+	case <-p.Signal:
+		return false
+	default:
+		return p.reliable && (nextDue == 0 || p.clock.Millis() < nextDue)
+	}
 }
 
 // Expired reports whether the wait is over or the server is shutting down.
@@ -72,16 +104,19 @@ func (p *Timer) Expired() bool {
 	}
 }
 
-// Sleep returns when it is time to poll again: on a signal, at nextDue unless that is 0, or after the current interval.
-// segments is how many segments each poll reads.
-func (p *Timer) Sleep(ctx context.Context, signal <-chan struct{}, nextDue queue.Millis, segments int) {
+// Sleep returns when it is time to poll again: on a signal, at nextDue unless that is 0, or at the end of the wait. Without
+// reliable signals it returns after the current interval at the latest. segments is how many segments each poll reads.
+func (p *Timer) Sleep(ctx context.Context, nextDue queue.Millis, segments int) {
 	now := p.clock()
-	timeout := min(p.interval, p.end.Sub(now))
+	timeout := p.end.Sub(now)
+	if !p.Unchanged(nextDue) {
+		timeout = min(timeout, p.interval)
+	}
 	if until := nextDue.Time().Sub(now); nextDue != 0 && until > 0 { // messages that are already due wait for something else
 		timeout = min(timeout, until)
 	}
 	p.interval = min(2*p.interval, time.Duration(max(1, segments))*PollIntervalPerSegment, MaxPollInterval)
-	p.Signaled = p.waitFor(ctx, signal, timeout)
+	p.Signaled = p.waitFor(ctx, p.Signal, timeout)
 	if p.Signaled {
 		p.interval = FirstPollInterval
 	}
@@ -102,6 +137,11 @@ func (p *Timer) waitFor(ctx context.Context, signal <-chan struct{}, timeout tim
 	case <-ctx.Done():
 	}
 	return false
+}
+
+// Pause sleeps for d, or until the wait is over, whatever signals arrive.
+func (p *Timer) Pause(ctx context.Context, d time.Duration) {
+	p.waitFor(ctx, nil, min(d, p.end.Sub(p.clock())))
 }
 
 // SleepUntilWoken returns when woken is closed or the wait is over.

@@ -303,13 +303,13 @@ func (a *attempt) write(ctx context.Context, idem idempotency, params planParams
 		} else {
 			err = commit(ctx, a, p, idem)
 		}
+		a.Hub.SignalLocal(a.topic.ID()) // also after an error, because some of the messages may be stored
 		if err != nil {
 			return nil, err
 		}
 		if p.hitBarrier.Load() {
 			continue // another attempt has pinned its config, which pinConfig will now read
 		}
-		a.Hub.SignalLocal(a.topic.ID()) // wakes the long polls of this process
 		return p, nil
 	}
 	return nil, errConcurrentAttempt(a.topic.Name, nil)

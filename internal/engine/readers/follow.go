@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/history"
+	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -157,18 +158,9 @@ type SegmentUpdate struct {
 	PrimaryChanged bool
 }
 
-const (
-	// Commits in other processes send no signal, so a poll rereads the heads periodically. The interval grows from
-	// firstPollInterval to pollIntervalPerSegment times the number of segments, up to maxPollInterval.
-	firstPollInterval      = 100 * time.Millisecond
-	pollIntervalPerSegment = 500 * time.Millisecond
-	maxPollInterval        = 5 * time.Second
-	// minPollGapPerSegment, times the number of segments, is the minimum time between two reads even if signals arrive,
-	// since they may all concern other readers.
-	minPollGapPerSegment = 200 * time.Microsecond
-	// responseMargin is the time before a request's deadline that is reserved for responding.
-	responseMargin = 500 * time.Millisecond
-)
+// minPollGapPerSegment, times the number of segments, is the minimum time between two reads even if signals arrive,
+// since they may all concern other readers.
+const minPollGapPerSegment = 200 * time.Microsecond
 
 // Poll waits until some of the segments have grown beyond the given offsets or are closed, and returns those. It
 // replaces one long poll per segment. Each check costs one store call per hundred segments. A segment that the topic
@@ -184,17 +176,16 @@ func (s *Service) Poll(ctx context.Context, t Topic, positions map[queue.Segment
 			return nil, err
 		}
 	}
-	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(deadline)-responseMargin)
-	}
-	end, n := s.Clock().Add(wait), time.Duration(max(1, len(positions)))
-	for interval := firstPollInterval; ; interval = min(2*interval, n*pollIntervalPerSegment, maxPollInterval) {
-		signal, unsubscribe := s.Hub.Wait(t.ID)
+	timer := longpoll.NewTimer(ctx, s.Clock, s.Hub, wait)
+	for {
+		timer.Subscribe(anySegment(t.ID))
 		updates, err := s.checkSegments(ctx, t, positions)
-		left := end.Sub(s.Clock())
-		minGap := min(n*minPollGapPerSegment, left)
-		again := err == nil && len(updates) == 0 && left > 0 && s.sleep(ctx, nil, minGap) && s.sleep(ctx, signal, min(interval, left-minGap))
-		unsubscribe()
+		again := err == nil && len(updates) == 0 && !timer.Expired()
+		if again {
+			timer.Pause(ctx, time.Duration(max(1, len(positions)))*minPollGapPerSegment)
+			timer.Sleep(ctx, 0, len(positions))
+		}
+		timer.Unsubscribe()
 		if ctx.Err() != nil && err == nil {
 			return nil, canceled(ctx)
 		}
@@ -204,20 +195,12 @@ func (s *Service) Poll(ctx context.Context, t Topic, positions map[queue.Segment
 	}
 }
 
-// sleep waits for d or a signal. It returns false if ctx ends or the server shuts down first.
-func (s *Service) sleep(ctx context.Context, signal <-chan struct{}, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-signal:
-	case <-timer.C:
-	case <-s.Hub.Closed():
-		return false
-	case <-ctx.Done():
-		return false
-	}
-	return true
-}
+// anySegment is the notify.Topic of a poll that subscribes before it has the topic's map.
+type anySegment queue.TopicID
+
+func (t anySegment) ID() queue.TopicID { return queue.TopicID(t) }
+
+func (anySegment) HasSegment(queue.SegmentID) bool { return true }
 
 func (s *Service) checkSegments(ctx context.Context, t Topic, positions map[queue.SegmentID]Position) (updates []SegmentUpdate, _ error) {
 	ids := slices.Sorted(maps.Keys(positions))

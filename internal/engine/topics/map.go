@@ -147,3 +147,6 @@ func (m *Map) Triggered() (subs []*record.Subscription) {
 	slices.SortFunc(subs, func(a, b *record.Subscription) int { return strings.Compare(a.Name, b.Name) })
 	return subs
 }
+
+// HasSegment implements notify.Topic.
+func (m *Map) HasSegment(id queue.SegmentID) bool { return m.Segment(id) != nil }

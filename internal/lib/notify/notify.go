@@ -1,12 +1,15 @@
 // Package notify wakes long polls as soon as their topic has claimable messages, so that they need not poll the store.
 //
-// Signals carry no payload and are best effort. A Hub delivers them within one process, and a Relay, if the store has
-// one, carries them to other processes. Waiters also poll periodically (internal/engine/consume), so a missed signal
-// delays a message but never loses it.
+// Signals carry no payload. A Hub delivers them within one process, and a Relay, if the store has one, carries them to other
+// processes. While a Hub is reliable, long polls sleep until a signal; otherwise they also poll the store
+// (docs/internals/decisions/0079).
+//
+// Invariant: every request reads the store before it sleeps, so a missed signal delays a message but never loses it.
 package notify
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -17,8 +20,12 @@ type Hub struct {
 	// Relay, if set before the first Signal, passes signals on to other processes.
 	Relay Relay
 
-	mu     sync.Mutex // guards topics
-	topics map[queue.TopicID]*waiters
+	mu       sync.Mutex // guards topics and reliable
+	topics   map[queue.TopicID]*waiters
+	reliable bool
+	// changes counts the signals that announce new settings.
+	changes atomic.Uint64
+
 	closed chan struct{}
 	once   sync.Once
 }
@@ -26,6 +33,14 @@ type Hub struct {
 type waiters struct {
 	ch    chan struct{}
 	count int
+	// topic is that of the latest Watch, if there was one.
+	topic Topic
+}
+
+// Topic is a topic as a waiter has read it.
+type Topic interface {
+	ID() queue.TopicID
+	HasSegment(queue.SegmentID) bool
 }
 
 // NewHub returns a Hub with no waiters.
@@ -45,6 +60,26 @@ func (h *Hub) Closed() <-chan struct{} { return h.closed }
 func (h *Hub) Wait(topic queue.TopicID) (<-chan struct{}, func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	return h.wait(topic)
+}
+
+// Watch is Wait for a caller that wants to sleep without polling. It may do so if reliable is true.
+//
+// The caller can subscribe only after it has looked up the topic, so it could miss a change of the settings in between.
+// It therefore passes the result of Changes from before that lookup.
+func (h *Hub) Watch(topic Topic, changes uint64) (signal <-chan struct{}, stop func(), reliable bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	signal, stop = h.wait(topic.ID())
+	h.topics[topic.ID()].topic = topic
+	return signal, stop, h.reliable && h.changes.Load() == changes
+}
+
+// Changes returns the value for Watch.
+func (h *Hub) Changes() uint64 { return h.changes.Load() }
+
+// wait implements Wait. The caller holds mu.
+func (h *Hub) wait(topic queue.TopicID) (<-chan struct{}, func()) {
 	w := h.topics[topic]
 	if w == nil {
 		w = &waiters{ch: make(chan struct{})}
@@ -77,10 +112,38 @@ func (h *Hub) SignalRemote(topic queue.TopicID) {
 	}
 }
 
+// SetReliable says whether every write that concerns a waiter leads to a signal, whichever process makes it. It affects only
+// later calls of Watch.
+func (h *Hub) SetReliable(reliable bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.reliable = reliable
+}
+
+// SignalChange is SignalLocal for a change of a topic's settings or names. The caller must have invalidated the cached ones.
+func (h *Hub) SignalChange(topic queue.TopicID) {
+	h.changes.Add(1)
+	h.SignalLocal(topic)
+}
+
+// SignalSegment is SignalLocal for a caller that knows only one of the topic's segments. It searches all topics that have
+// waiters, so it is meant for rare events.
+func (h *Hub) SignalSegment(segment queue.SegmentID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for id, w := range h.topics {
+		if w.topic != nil && w.topic.HasSegment(segment) {
+			close(w.ch)
+			delete(h.topics, id)
+		}
+	}
+}
+
 // SignalAllLocal wakes the waiters of every topic in this process.
 func (h *Hub) SignalAllLocal() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.changes.Add(1)
 	for _, w := range h.topics {
 		close(w.ch)
 	}

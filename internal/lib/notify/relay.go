@@ -16,6 +16,12 @@ const (
 	KindName Kind = 'n'
 	// KindGap means that any hints may have been lost. It has no subject.
 	KindGap Kind = 'g'
+	// KindSegment is KindMessages with the ID of one of the topic's segments as the subject.
+	KindSegment Kind = 's'
+	// KindReliable is a gap, after which the relay will deliver every hint or report its loss within MaxLossDelay.
+	// KindUnreliable is a gap that ends this promise. A relay creates both itself, and never sends them.
+	KindReliable   Kind = 'R'
+	KindUnreliable Kind = 'U'
 )
 
 // Hint tells a process about another process's write, which it would otherwise find later, by polling or when a cache
@@ -30,7 +36,7 @@ type Hint struct {
 // on it. Implementations are safe for concurrent use.
 type Relay interface {
 	// Run sends and receives hints until ctx ends. It calls deliver, which must not block, with the hints of other
-	// processes, and with KindGap whenever it may have missed some.
+	// processes, and with a gap whenever it may have missed some. A relay is unreliable until it delivers KindReliable.
 	Run(ctx context.Context, deliver func(Hint))
 	// Publish queues a hint for the other processes. It never blocks. Call it after the write has been committed.
 	Publish(Hint)

@@ -11,10 +11,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 )
 
-// pingInterval is how long the listening connection may be idle before it is tested. A server that has vanished does not
-// close it.
-const pingInterval = time.Second
-
 // kindJoined announces a new listener, so that a process that was alone sends its hints promptly again.
 const kindJoined notify.Kind = '+'
 
@@ -51,31 +47,45 @@ func (r *Relay) listen(ctx context.Context, deliver func(notify.Hint), onListeni
 	if err := exec(ctx, conn, keepalives+r.scope.subscribeSQL()); err != nil {
 		return err
 	}
+	r.listening.Store(true)
+	defer r.listening.Store(false)
 	r.Publish(notify.Hint{Kind: kindJoined})
+	r.Publish(heartbeat)
 	onListening()
 	deliver(gap)
+	defer deliver(notify.Hint{Kind: notify.KindUnreliable})
+	var peers notify.Peers
 	for !r.db.Outdated(conn) { // an old primary may keep its connections open
-		wait, cancel := context.WithTimeout(ctx, pingInterval)
-		n, err := conn.WaitForNotification(wait)
-		idle := wait.Err() != nil && ctx.Err() == nil
-		cancel()
-		switch {
-		case err == nil:
-			r.decode(n.Payload, deliver)
-		case !idle:
+		if err := r.checkPeers(ctx, conn, &peers, deliver); err != nil {
 			return err
-		default:
-			if err := exec(ctx, conn, `-- ping`); err != nil {
-				return err
-			}
+		}
+		if err := r.receive(ctx, conn, &peers, deliver); err != nil {
+			return err
 		}
 	}
 	return errors.New("another server has become the primary")
 }
 
+// receive handles notifications until it is time for the next check.
+func (r *Relay) receive(ctx context.Context, conn *pgx.Conn, peers *notify.Peers, deliver func(notify.Hint)) error {
+	wait, cancel := context.WithTimeout(ctx, notify.CheckInterval)
+	defer cancel()
+	for {
+		n, err := conn.WaitForNotification(wait)
+		switch {
+		case err == nil:
+			r.decode(n.Payload, peers, deliver)
+		case wait.Err() != nil:
+			return ctx.Err()
+		default:
+			return err
+		}
+	}
+}
+
 // decode handles the hints in a payload of encode. Of its own notifications, a process only counts the requests, as its
 // own replies.
-func (r *Relay) decode(payload string, deliver func(notify.Hint)) {
+func (r *Relay) decode(payload string, peers *notify.Peers, deliver func(notify.Hint)) {
 	origin, hints, _ := strings.Cut(payload, " ")
 	own := origin == r.origin
 	for field := range strings.FieldsSeq(hints) {
@@ -85,7 +95,10 @@ func (r *Relay) decode(payload string, deliver func(notify.Hint)) {
 		case h.Kind == kindRequest:
 			r.Publish(notify.Hint{Kind: kindReply, Subject: h.Subject})
 		case own:
+		case h == heartbeat:
+			peers.Heard(origin, time.Now())
 		case h.Kind == kindJoined:
+			r.Publish(heartbeat)
 			r.hurry()
 		default:
 			deliver(h)

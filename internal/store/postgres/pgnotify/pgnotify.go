@@ -5,7 +5,7 @@
 //     notifying transactions one at a time, so a NOTIFY inside a write would serialize all writes.
 //   - A process sends at most one notification of hints per sendInterval, however many it has. While no other process
 //     listens, it sends one per aloneInterval.
-//   - Wherever a hint may have been lost, the receiver gets notify.KindGap instead.
+//   - Wherever a hint may have been lost, the receiver gets a gap instead. Heartbeats reveal a sender that has stopped.
 //   - LISTEN is never sent through a pooler that shares server connections between clients.
 package pgnotify
 
@@ -14,6 +14,7 @@ import (
 	"crypto/rand"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
@@ -40,6 +41,8 @@ type Relay struct {
 	// urgent has a value if another process has joined, or a caller waits for a delivery.
 	urgent        chan struct{}
 	aloneInterval time.Duration
+	// listening is set while this process listens, and hasAudience if another one did at the last check.
+	listening, hasAudience atomic.Bool
 }
 
 var _ notify.Relay = (*Relay)(nil)
@@ -65,22 +68,26 @@ func (r *Relay) Delivered() <-chan struct{} {
 	return r.outbox.delivered()
 }
 
-// Run implements notify.Relay. Behind a pooler in transaction mode it only delivers a gap after each outage.
+// Run implements notify.Relay. Behind a pooler in transaction mode it only delivers a gap after each outage. It still sends
+// hints if other processes listen, because those rely on them.
 func (r *Relay) Run(ctx context.Context, deliver func(notify.Hint)) {
-	if !r.canListen(ctx) {
-		for {
-			select {
-			case <-r.db.Reconnected():
-				deliver(gap)
-			case <-ctx.Done():
-				return
-			}
+	canListen := r.canListen(ctx)
+	var senders sync.WaitGroup
+	defer senders.Wait()
+	senders.Go(func() { r.sendLoop(ctx, canListen) })
+	senders.Go(func() { r.heartbeatLoop(ctx) })
+	if canListen {
+		r.listenLoop(ctx, deliver)
+		return
+	}
+	for {
+		select {
+		case <-r.db.Reconnected():
+			deliver(gap)
+		case <-ctx.Done():
+			return
 		}
 	}
-	var sender sync.WaitGroup
-	sender.Go(func() { r.sendLoop(ctx) })
-	r.listenLoop(ctx, deliver)
-	sender.Wait()
 }
 
 // sleep waits for d, and reports false if ctx ends first.

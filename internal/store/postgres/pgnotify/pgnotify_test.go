@@ -35,8 +35,11 @@ type peer struct {
 	t        *testing.T
 	db       *postgres.DB
 	received chan notify.Hint
-	log      logLines
-	ended    chan struct{}
+	// reliability receives KindReliable as true and KindUnreliable as false.
+	reliability chan bool
+	stop        context.CancelFunc
+	log         logLines
+	ended       chan struct{}
 }
 
 type logLines chan string
@@ -61,14 +64,23 @@ func newPeer(t *testing.T, databaseURL string) *peer {
 	}
 	t.Cleanup(db.Close)
 	p := &peer{t: t, db: db, received: make(chan notify.Hint, 100_000), log: make(logLines, 100), ended: make(chan struct{})}
+	p.reliability = make(chan bool, 1000)
 	p.Relay = pgnotify.New(db, slog.New(slog.NewTextHandler(p.log, nil)))
 	return p
 }
 
 func (p *peer) run() {
+	ctx, stop := context.WithCancel(p.t.Context())
+	p.stop = stop
 	go func() {
 		defer close(p.ended)
-		p.Run(p.t.Context(), func(h notify.Hint) { p.received <- h })
+		p.Run(ctx, func(h notify.Hint) {
+			if h.Kind == notify.KindReliable || h.Kind == notify.KindUnreliable {
+				p.reliability <- h.Kind == notify.KindReliable
+			} else {
+				p.received <- h
+			}
+		})
 	}()
 	p.t.Cleanup(func() { <-p.ended })
 }

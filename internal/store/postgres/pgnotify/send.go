@@ -76,7 +76,7 @@ func (o *outbox) take() (hints map[notify.Hint]struct{}, done chan struct{}) {
 }
 
 // sendLoop sends hints as soon as they are published, until ctx ends.
-func (r *Relay) sendLoop(ctx context.Context) {
+func (r *Relay) sendLoop(ctx context.Context, canListen bool) {
 	var sawOthers time.Time
 	for {
 		select {
@@ -85,6 +85,12 @@ func (r *Relay) sendLoop(ctx context.Context) {
 			return
 		}
 		hints, done := r.outbox.take()
+		if !canListen {
+			if !r.hasAudience.Load() {
+				continue // usually all processes are behind the pooler
+			}
+			done = nil // the replies would not arrive
+		}
 		payloads := encode(r.origin, hints)
 		for i, payload := range payloads {
 			if i > 0 && !sleep(ctx, sendInterval) || !r.send(ctx, payload) {
@@ -97,7 +103,7 @@ func (r *Relay) sendLoop(ctx context.Context) {
 		if len(payloads) == 0 || !sleep(ctx, sendInterval) || time.Since(sawOthers) < r.aloneInterval {
 			continue
 		}
-		if listeners, _ := r.countListeners(ctx); listeners > 1 {
+		if r.checkAudience(ctx) {
 			sawOthers = time.Now()
 			continue
 		}

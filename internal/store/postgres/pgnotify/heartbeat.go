@@ -1,0 +1,50 @@
+package pgnotify
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/spillway-mq/spillway/internal/lib/notify"
+)
+
+// heartbeat says that its sender is alive, and has sent its earlier hints; see notify.Peers.
+var heartbeat = notify.Hint{Kind: '.'}
+
+// heartbeatLoop sends heartbeats while other processes listen, until ctx ends. It does not depend on this process's own
+// listening connection, because the process can commit without that.
+func (r *Relay) heartbeatLoop(ctx context.Context) {
+	for ctx.Err() == nil {
+		if r.checkAudience(ctx) {
+			r.Publish(heartbeat)
+		}
+		sleep(ctx, notify.HeartbeatInterval)
+	}
+}
+
+// checkAudience reports whether another process listens, and records that in r.hasAudience.
+func (r *Relay) checkAudience(ctx context.Context) bool {
+	listeners, _ := r.countListeners(ctx)
+	if r.listening.Load() {
+		listeners--
+	}
+	r.hasAudience.Store(listeners > 0)
+	return listeners > 0
+}
+
+// checkPeers is the one check for lost hints. Its query also tests the listening connection, which a server that has
+// vanished does not close.
+func (r *Relay) checkPeers(ctx context.Context, conn *pgx.Conn, peers *notify.Peers, deliver func(notify.Hint)) error {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+	defer cancel()
+	now := time.Now() // heartbeats that arrive during the query are not handled until after it
+	var listeners int
+	if err := conn.QueryRow(ctx, r.scope.countListenersSQL()).Scan(&listeners); err != nil {
+		return err
+	}
+	if h, ok := peers.Check(listeners-1, now); ok {
+		deliver(h)
+	}
+	return nil
+}

@@ -1,0 +1,46 @@
+//go:build postgres
+
+package pgnotify_test
+
+import (
+	"testing"
+
+	"github.com/spillway-mq/spillway/tests/support/servers"
+	"github.com/spillway-mq/spillway/tests/support/wait"
+)
+
+func (p *peer) expectReliable(when string, want bool) {
+	p.t.Helper()
+	if got := wait.Receive(p.t, "a gap "+when, p.reliability); got != want {
+		p.t.Fatalf("reliable is %v %s, want %v", got, when, want)
+	}
+}
+
+// A process behind a pooler holds no listener's lock, so only its heartbeats show that it exists.
+func TestListenerNoticesASenderThatStops(t *testing.T) {
+	t.Parallel()
+	database := servers.Database(t)
+	listener := listening(t, database)
+	listener.expectReliable("at the start", true)
+	sender := newPeer(t, servers.PgBouncer(t, database))
+	sender.run()
+	listener.expectReliable("after the sender has appeared", true)
+	sender.Publish(messages("t"))
+	listener.expect(messages("t"))
+	sender.stop()
+	listener.expectReliable("after the sender has stopped", true)
+}
+
+func TestRelayIsUnreliableBesideAListenerWithoutHeartbeats(t *testing.T) {
+	t.Parallel()
+	database := servers.Database(t)
+	p, earlier := listening(t, database), connect(t, database)
+	p.expectReliable("at the start", true)
+	exec(t, earlier, `SELECT pg_advisory_lock_shared(1936746860, 1818850164)`) // as a listener of an earlier version does
+	p.expectReliable("beside an earlier version", false)
+	exec(t, earlier, `SELECT pg_advisory_unlock_all()`)
+	p.expectReliable("after the upgrade", true)
+	exec(t, earlier, `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()`)
+	p.expectReliable("without a connection", false)
+	p.expectReliable("after reconnecting", true)
+}
