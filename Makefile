@@ -405,6 +405,12 @@ bench-postgres-page: bench-build ## write the tables of the benchmark on Postgre
 	@$(BIN)/bench page --series postgres $(if $(wildcard $(BENCH_OUT)-postgres/runs.jsonl),,--kept) --out $(BENCH_OUT)-postgres \
 		--docs docs/internals --scale 0.6
 
+.PHONY: bench-fleet
+bench-fleet: bench-build ## compare 10,000 quiet queues with ElasticMQ and NATS (PEERS); takes two minutes for each peer
+	@tools/servers postgresql
+	@tools/peers nats elasticmq || echo "not all peers could be installed" >&2
+	@$(BIN)/bench fleet --spillway $(BIN)/spillway --tools .tools/peers --servers .tools/servers --out $(BENCH_OUT)-fleet --peers '$(PEERS)'
+
 .PHONY: bench-outbox
 bench-outbox: bench-build ## compare the outbox with River in the application's transactions, and write the tables (PAIRS); takes two minutes
 	@tools/servers postgresql

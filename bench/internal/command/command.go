@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spillway-mq/spillway/bench/internal/fleet"
 	"github.com/spillway-mq/spillway/bench/internal/peer"
 	"github.com/spillway-mq/spillway/bench/internal/rounds"
 	"github.com/spillway-mq/spillway/bench/internal/systems"
@@ -34,6 +35,7 @@ type options struct {
 	pairs                                                                                        int
 	scale                                                                                        float64
 	series                                                                                       series
+	fleet                                                                                        fleet.Options
 	kept                                                                                         bool
 	stdout, stderr                                                                               io.Writer
 }
@@ -59,8 +61,9 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	flags.StringVar(&o.workload, "workload", "", "the workload of one run")
 	flags.StringVar(&o.dir, "dir", "", "an empty `folder` for the data of one run")
 	flags.StringVar(&o.database, "postgres", "", "the `URL` of the database that a floor writes to")
+	addFleetFlags(flags, &o.fleet)
 	if len(args) == 0 {
-		return errors.New("run, page or list?")
+		return errors.New("run, page, fleet or list?")
 	}
 	if err := flags.Parse(args[1:]); err != nil {
 		return err
@@ -75,6 +78,8 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	switch args[0] {
 	case "run":
 		return o.run(ctx)
+	case "fleet":
+		return o.runFleet(ctx)
 	case "one":
 		return o.runOne(ctx)
 	case "floor":

@@ -112,8 +112,8 @@ func (s *server) Stop() {
 }
 
 // connect opens a new connection, since each producer and consumer of a real system has its own.
-func (s *server) connect() (*natsgo.Conn, jetstream.JetStream, error) {
-	conn, err := natsgo.Connect(s.url)
+func (s *server) connect(options ...natsgo.Option) (*natsgo.Conn, jetstream.JetStream, error) {
+	conn, err := natsgo.Connect(s.url, options...)
 	if err != nil {
 		return nil, nil, err
 	}

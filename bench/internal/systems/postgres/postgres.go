@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -83,7 +84,7 @@ type database struct {
 	process           *process.Process
 }
 
-func (db *database) start(ctx context.Context, o peer.StartOptions) error {
+func (db *database) start(ctx context.Context, o peer.StartOptions, extraSettings ...string) error {
 	// The user nobody may be able to reach only the target of a link.
 	bin, err := filepath.EvalSymlinks(filepath.Join(o.Servers, "postgresql", "bin"))
 	if err != nil {
@@ -102,7 +103,7 @@ func (db *database) start(ctx context.Context, o peer.StartOptions) error {
 	}
 	db.url = fmt.Sprintf("postgres://%s:%s@127.0.0.1:%d/postgres?sslmode=disable", user, password, ports[0])
 	args := []string{"-D", "data", "-p", strconv.Itoa(ports[0])}
-	for _, setting := range settings {
+	for _, setting := range slices.Concat(settings, extraSettings) {
 		args = append(args, "-c", setting)
 	}
 	cmd := servers.Unprivileged(db.dir, filepath.Join(bin, "postgres"), args...)

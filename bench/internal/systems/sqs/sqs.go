@@ -53,15 +53,16 @@ type api interface {
 
 type server struct {
 	*process.Process
-	version string
-	api     api
+	version, endpoint string
+	api               api
 }
 
 // serve waits until a started server responds.
 func serve(ctx context.Context, p *process.Process, port int, version string, dial func(string, *http.Client) api) (peer.Server, error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConns, transport.MaxIdleConnsPerHost, transport.Proxy = 0, 256, nil
-	s := &server{Process: p, version: version, api: dial(fmt.Sprintf("http://127.0.0.1:%d", port), &http.Client{Transport: transport})}
+	endpoint := fmt.Sprintf("http://127.0.0.1:%d", port)
+	s := &server{Process: p, version: version, endpoint: endpoint, api: dial(endpoint, &http.Client{Transport: transport})}
 	if err := p.Await(ctx, s.api.ready); err != nil {
 		p.Stop()
 		return nil, err

@@ -1,0 +1,184 @@
+// Package fleet runs the workload with thousands of mostly empty queues. docs/internals/bench/fleet.md describes the method.
+//
+// A run fails if any request fails or any message does not arrive, so that a server cannot look cheap by dropping work.
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spillway-mq/spillway/bench/internal/peer"
+)
+
+const (
+	// creators is the number of connections that create queues.
+	creators = 32
+	// singleQueueWorkers is enough for some worker of the single queue to be waiting at any time, as in the fleet.
+	singleQueueWorkers = 8
+)
+
+// Options are the sizes of a run.
+type Options struct {
+	// Workers of the Queues have one worker each.
+	Queues, Workers int
+	// Rate is the number of messages a second in both loads.
+	Rate int
+	// Wait is the length of a long poll. Idle and Load are the lengths of the phases.
+	Wait, Idle, Load time.Duration
+	// Scrape is the interval at which the server's metrics are requested, or 0 for never.
+	Scrape time.Duration
+}
+
+// Defaults returns the sizes of the documented workload.
+func Defaults() Options {
+	return Options{Queues: 10_000, Workers: 2000, Rate: 500, Wait: 20 * time.Second, Idle: 40 * time.Second, Load: 15 * time.Second}
+}
+
+// Validate reports sizes with which a run would measure nothing.
+func (o Options) Validate() error {
+	if o.Workers < 1 || o.Workers > o.Queues || o.Rate < 1 || min(o.Wait, o.Idle, o.Load) < time.Second {
+		return errors.New("--workers must be from 1 to --queues, --rate 1 or more, and --wait, --idle and --load at least 1s")
+	}
+	return nil
+}
+
+type run struct {
+	Options
+	server *peer.FleetServer
+	report func(Phase)
+	// fail ends the run with an error.
+	fail       context.CancelCauseFunc
+	background sync.WaitGroup
+	// ledger belongs to the latest load.
+	ledger atomic.Pointer[ledger]
+	polls  atomic.Int64
+	// missing is the error of a load whose messages did not all arrive. The later phases still run, because the server may
+	// only be too slow for the rate.
+	missing error
+}
+
+// Run runs all phases on an empty server, and reports each when it ends.
+func Run(ctx context.Context, server *peer.FleetServer, o Options, report func(Phase)) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	r := &run{Options: o, server: server, report: report, fail: fail}
+	defer r.background.Wait()
+	defer fail(nil)
+	if o.Scrape > 0 && server.MetricsURL != "" {
+		r.spawn(ctx, &r.background, "scrape", r.scrape)
+	}
+	r.runSingleQueue(ctx)
+	var polled []string
+	r.measure(ctx, Setup, func(*Phase) { polled = r.setUp(ctx) })
+	r.measure(ctx, Idle, func(*Phase) { sleep(ctx, o.Idle) })
+	r.measure(ctx, Spread, func(p *Phase) { p.Latency = r.load(ctx, polled, o.Load) })
+	return cmp.Or(context.Cause(ctx), r.missing)
+}
+
+// runSingleQueue measures the baseline, while the server has no other queue.
+func (r *run) runSingleQueue(ctx context.Context) {
+	ctx, stopWorkers := context.WithCancel(ctx)
+	defer stopWorkers()
+	queues := r.create(ctx, []string{"single"})
+	for range singleQueueWorkers {
+		r.startWorker(ctx, queues[0], 0)
+	}
+	r.load(ctx, queues, r.Load/5) // warm-up
+	r.measure(ctx, Single, func(p *Phase) { p.Latency = r.load(ctx, queues, r.Load) })
+}
+
+// setUp creates the queues, and returns those that have a worker. The workers start evenly over one long poll, so that
+// their polls do not end together.
+func (r *run) setUp(ctx context.Context) []string {
+	var withWorker, others []string
+	for i := range r.Queues {
+		if name := fmt.Sprintf("queue-%06d", i); i*r.Workers%r.Queues < r.Workers {
+			withWorker = append(withWorker, name)
+		} else {
+			others = append(others, name)
+		}
+	}
+	polled := r.create(ctx, withWorker)
+	allStarted := time.Now().Add(r.Wait)
+	for i, queue := range polled {
+		r.startWorker(ctx, queue, r.Wait*time.Duration(i)/time.Duration(len(polled)))
+	}
+	r.create(ctx, others)
+	sleep(ctx, time.Until(allStarted))
+	return polled
+}
+
+// create creates queues concurrently, and returns their addresses.
+func (r *run) create(ctx context.Context, names []string) []string {
+	addresses := make([]string, len(names))
+	var group sync.WaitGroup
+	for first := range min(creators, len(names)) {
+		r.spawn(ctx, &group, "create a queue", func(ctx context.Context) error {
+			conn, err := r.server.Connect(ctx)
+			for i := first; i < len(names) && err == nil; i += creators {
+				addresses[i], err = conn.Create(ctx, names[i])
+			}
+			return err
+		})
+	}
+	group.Wait()
+	return addresses
+}
+
+func (r *run) startWorker(ctx context.Context, queue string, after time.Duration) {
+	r.spawn(ctx, &r.background, "receive", func(ctx context.Context) error {
+		sleep(ctx, after)
+		conn, err := r.server.Connect(ctx)
+		for err == nil {
+			r.polls.Add(1)
+			err = conn.Poll(ctx, queue, r.Wait, func(body string) { r.ledger.Load().arrive(body) })
+		}
+		return err
+	})
+}
+
+func (r *run) scrape(ctx context.Context) error {
+	for {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, r.server.MetricsURL, http.NoBody)
+		if err != nil {
+			return err
+		}
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			return err
+		}
+		_, err = io.Copy(io.Discard, response.Body)
+		if err := errors.Join(err, response.Body.Close()); err != nil {
+			return err
+		}
+		if response.StatusCode != http.StatusOK {
+			return errors.New(response.Status)
+		}
+		sleep(ctx, r.Scrape)
+	}
+}
+
+// spawn runs work in a goroutine of the group, with a context that ends when work returns. An error fails the run, unless
+// ctx has ended.
+func (r *run) spawn(ctx context.Context, group *sync.WaitGroup, op string, work func(context.Context) error) {
+	group.Go(func() {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		if err := work(ctx); err != nil && ctx.Err() == nil {
+			r.fail(fmt.Errorf("%s: %w", op, err))
+		}
+	})
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}

@@ -1,0 +1,42 @@
+package peer
+
+import (
+	"context"
+	"time"
+)
+
+// FleetPeer is a system that runs the workload with thousands of queues (package fleet).
+type FleetPeer struct {
+	Name  string
+	Start func(context.Context, StartOptions) (*FleetServer, error)
+}
+
+// FleetServer is a running FleetPeer.
+type FleetServer struct {
+	// Pids are the server's process IDs, without those of its database.
+	Pids []int
+	// Connect opens a connection, which is closed when ctx ends.
+	Connect func(ctx context.Context) (Conn, error)
+	// Database returns the counters of the server's database. It is nil if there is none.
+	Database func(context.Context) (DatabaseUse, error)
+	// MetricsURL is where Prometheus would scrape the server, or empty.
+	MetricsURL string
+	// Stop ends all processes and waits for them.
+	Stop func()
+}
+
+// Conn is a connection that can use any queue, for use by one goroutine.
+type Conn interface {
+	// Create creates a queue with default settings, and returns the address that the other methods take.
+	Create(ctx context.Context, name string) (address string, err error)
+	// Send returns once the server has acknowledged the message.
+	Send(ctx context.Context, address, body string) error
+	// Poll makes one long poll, passes each body to take, and acknowledges the messages.
+	Poll(ctx context.Context, address string, wait time.Duration, take func(body string)) error
+}
+
+// DatabaseUse holds cumulative counters of a database. Writes counts the transactions that have written.
+type DatabaseUse struct {
+	CPU                time.Duration
+	Statements, Writes int64
+}
