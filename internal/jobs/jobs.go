@@ -132,7 +132,7 @@ func (w *Worker) promoteLoop(ctx context.Context) {
 		if now := time.Now(); !now.Before(nextScan) {
 			// A failed scan may have missed topics, so the next iteration repeats it.
 			if _, err = w.Delay.Rescan(ctx, w.DueTracker); err == nil {
-				nextScan = now.Add(w.timing.topicScanInterval(time.Since(now)))
+				nextScan = now.Add(w.timing.topicScanInterval(w.DueTracker.Topics(), time.Since(now)))
 			}
 		} else {
 			_, err = promoteDue(ctx, w.DueTracker)

@@ -122,6 +122,7 @@ func startFleet(t *testing.T, n int, freeReads bool) []*process {
 		logger := slog.New(slog.NewTextHandler(p.log, nil))
 		p.System = system.New(system.Deps{
 			Meta: store, Blob: p.meter.Blob(objects), Presigner: teststore.Presigner{}, IDs: ids, Logger: logger,
+			Profile: system.Profile{SaveMonitorCalls: !freeReads},
 		})
 		w := jobs.New(jobs.Deps{
 			Schedules: p.Schedules,
@@ -216,9 +217,9 @@ func TestIdleFleetStoreCalls(t *testing.T) {
 			// The leader: 2 renewals, 1 listing, 2 reads a topic and 2 more if it is delayed, 1 query for topics under
 			// load, 1 for schedules, half a query for work; and once an hour the sweep, whose 64 queries come every six
 			// hours.
-			// Requests are not paid here, so it also repacks three times an hour: 2 listings, 4 reads a topic and 1 more if
-			// it is delayed.
-			const repacking = 3 * (2 + 3*4 + 1) / float64(minutes)
+			// Requests are not paid here, so it also repacks three times an hour: 2 listings, 2 batches, and 5 reads for the
+			// delayed topic. The first round also lists each topic's segments.
+			const repacking = (3*(2+2+5) + 3*2) / float64(minutes)
 			if i == 0 && (perMinute < 13.5+repacking || perMinute > 14.8+repacking) || i > 0 && perMinute > 1.05 {
 				t.Errorf("process %d makes %.2f calls a minute:\n%v", i, perMinute, calls)
 			}

@@ -31,8 +31,12 @@ func timingFor(d *Deps) timing {
 	}
 }
 
+// scanIntervalPerTopic keeps the scans of quiet topics well below one percent of a core.
+const scanIntervalPerTopic = 6 * time.Millisecond
+
 // topicScanInterval returns the interval between two scans of all topics, given how long the last one took. With many
-// topics a short interval is stretched, up to FleetScanInterval, so that scans take only a twentieth of the time.
-func (t timing) topicScanInterval(took time.Duration) time.Duration {
-	return max(t.scan, min(20*took, FleetScanInterval))
+// topics a short interval is stretched, up to FleetScanInterval, and scans take at most a twentieth of the time below that.
+func (t timing) topicScanInterval(topics int, took time.Duration) time.Duration {
+	stretched := max(time.Duration(topics)*scanIntervalPerTopic, 20*took)
+	return max(t.scan, min(stretched, FleetScanInterval))
 }

@@ -209,6 +209,7 @@ func New(d Deps) *System {
 	})
 	s.Delay = delay.New(delay.Deps{
 		Meta: d.Meta, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub, OnScanned: waker.OnScanned,
+		SkipQuiet: !d.Profile.SaveMonitorCalls,
 	})
 	s.Consume = consume.New(consume.Deps{
 		Meta: d.Meta, Presigner: d.Presigner, Log: log, Topics: s.Topics, Delay: s.Delay, Hub: s.Hub, Finished: d.Finished, Payloads: payloads,

@@ -161,7 +161,7 @@ func TestPeriodicScanLimitsTimePerTopic(t *testing.T) {
 	s := f.serviceOn(slowStore{f.stores.Records, f.stores}, f.stores.Objects)
 	m := f.open(t)
 	var scan Scan
-	got, err := s.scanTopic(t.Context(), m.ID(), topicName, &scan)
+	_, got, err := s.scanTopic(t.Context(), m.ID(), topicName, &scan)
 	teststore.WantCode(t, err, queue.CodeCorrupt)
 	if got == 0 || got >= n-1 || !isDue(scan.Next, f.stores.Millis()) {
 		t.Errorf("the first scan promoted %d, next %v; want some messages, and more due", got, scan.Next)

@@ -37,7 +37,7 @@ const (
 	maxTopicTime = 5 * time.Second
 )
 
-// Deps are the dependencies of a Service. All but OnScanned are required.
+// Deps are the dependencies of a Service. All but OnScanned and SkipQuiet are required.
 type Deps struct {
 	Meta   meta.Store
 	Blob   blob.Store
@@ -49,6 +49,9 @@ type Deps struct {
 	// OnScanned is called for each topic that the periodic scan has processed, with the time at which its next message
 	// is due, or 0 if none is waiting.
 	OnScanned func(m *topics.Map, next queue.Millis)
+	// SkipQuiet makes Rescan read topics in batches, and skip those without work or triggers. That saves calls, but not
+	// DynamoDB's read units.
+	SkipQuiet bool
 }
 
 // Service manages the delayed indexes of all topics. It is safe for concurrent use. All durable state is in the store.
@@ -85,7 +88,10 @@ func (s *Service) ScanAll(ctx context.Context) (Scan, error) {
 	var scan Scan
 	for {
 		scan = Scan{Promoted: scan.Promoted}
-		n, err := s.eachTopic(ctx, func(id queue.TopicID, name string) (int, error) { return s.scanTopic(ctx, id, name, &scan) })
+		n, err := s.eachTopic(ctx, nil, func(id queue.TopicID, name string) (int, error) {
+			_, n, err := s.scanTopic(ctx, id, name, &scan)
+			return n, err
+		})
 		scan.Promoted += n
 		if !isDue(scan.Next, s.Clock.Millis()) {
 			return scan, err
@@ -93,8 +99,11 @@ func (s *Service) ScanAll(ctx context.Context) (Scan, error) {
 	}
 }
 
-// eachTopic calls promote for every topic, adds up the counts and joins the errors.
-func (s *Service) eachTopic(ctx context.Context, promote func(queue.TopicID, string) (int, error)) (promoted int, err error) {
+// eachTopic calls promote for every topic, adds up the counts and joins the errors. filter, unless nil, selects the
+// topics of each page of the listing.
+func (s *Service) eachTopic(
+	ctx context.Context, filter func([]*record.Name) []*record.Name, promote func(queue.TopicID, string) (int, error),
+) (promoted int, err error) {
 	var errs []error
 	cursor := ""
 	for {
@@ -102,10 +111,11 @@ func (s *Service) eachTopic(ctx context.Context, promote func(queue.TopicID, str
 		if err != nil {
 			return promoted, errors.Join(append(errs, err)...)
 		}
+		page = slices.DeleteFunc(page, (*record.Name).IsLink)
+		if filter != nil {
+			page = filter(page)
+		}
 		for _, listed := range page {
-			if listed.IsLink() {
-				continue
-			}
 			n, err := promote(listed.Topic, listed.Name)
 			promoted += n
 			if err != nil && !onlyTopicDeleted(err) {
@@ -190,14 +200,15 @@ func (s *Service) openTopic(ctx context.Context, id queue.TopicID, name string) 
 	return m, err
 }
 
-// scanTopic is the periodic scan of one topic, which it adds to scan. name is as for openTopic.
-func (s *Service) scanTopic(ctx context.Context, id queue.TopicID, name string, scan *Scan) (promoted int, _ error) {
+// scanTopic is the periodic scan of one topic, which it adds to scan. name is as for openTopic. The map is nil if the
+// topic could not be opened.
+func (s *Service) scanTopic(ctx context.Context, id queue.TopicID, name string, scan *Scan) (_ *topics.Map, promoted int, _ error) {
 	m, err := s.openTopic(ctx, id, name)
 	if queue.Is(err, queue.KindNotFound) {
-		return 0, nil // deleted since it was listed
+		return nil, 0, nil // deleted since it was listed
 	}
 	if err != nil {
-		return 0, err
+		return nil, 0, err
 	}
 	var next queue.Millis
 	if m.Topic.EverDelayed() && !m.Topic.Closed() {
@@ -210,7 +221,7 @@ func (s *Service) scanTopic(ctx context.Context, id queue.TopicID, name string, 
 	}
 	resumeAt, resumeErr := s.takeOver(ctx, m)
 	scan.add(m, earlier(next, resumeAt), s.Clock.Millis())
-	return promoted, errors.Join(err, resumeErr)
+	return m, promoted, errors.Join(err, resumeErr)
 }
 
 // pruneTombstones removes the tombstones whose original visible time has passed. From then on, the id itself shows that

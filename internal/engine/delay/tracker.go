@@ -3,6 +3,7 @@ package delay
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -31,11 +32,16 @@ type DueTracker struct {
 	// names has the name of each topic seen since the last rescan began. oldNames has those seen earlier, and is
 	// dropped when that rescan succeeds. So deleted topics are eventually forgotten.
 	names, oldNames map[queue.TopicID]string
+	// subscriptions has the topics that may be quiet (quiet.go).
+	subscriptions map[queue.TopicID]subscriptionList
 }
 
 // NewDueTracker returns an empty tracker. Pass it to Rescan before relying on it.
 func NewDueTracker() *DueTracker {
-	return &DueTracker{due: make(map[queue.TopicID]queue.Millis), names: make(map[queue.TopicID]string)}
+	return &DueTracker{
+		due: make(map[queue.TopicID]queue.Millis), names: make(map[queue.TopicID]string),
+		subscriptions: make(map[queue.TopicID]subscriptionList),
+	}
 }
 
 // Listener returns the listener that feeds the tracker. It must observe every write of the process.
@@ -45,12 +51,12 @@ func (t *DueTracker) Listener() meta.Listener {
 			return
 		}
 		for op := range w.Ops() {
-			t.observe(op)
+			t.observe(op, w)
 		}
 	}}
 }
 
-func (t *DueTracker) observe(op meta.Op) {
+func (t *DueTracker) observe(op meta.Op, w meta.Write) {
 	put, ok := op.(meta.Put)
 	if !ok {
 		return
@@ -59,6 +65,7 @@ func (t *DueTracker) observe(op meta.Op) {
 	case *record.Delayed:
 		t.noteDue(r.Topic, r.Visible)
 	case *record.Topic:
+		t.observeSubscriptions(r.ID, put, w)
 		if r.Pending != "" {
 			t.noteDue(r.ID, r.Modified.Add(takeOverAfter))
 		}
@@ -91,14 +98,17 @@ func (t *DueTracker) Forget() {
 	defer t.mu.Unlock()
 	clear(t.due)
 	clear(t.names)
+	clear(t.subscriptions)
 	t.oldNames = nil
 }
 
-// ForgetNames drops the names of topics, which only a rescan would otherwise remove. PromoteDueByID does not need them.
+// ForgetNames drops the names of topics and subscriptions, which only a rescan would otherwise remove. PromoteDueByID
+// does not need them.
 func (t *DueTracker) ForgetNames() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	clear(t.names)
+	clear(t.subscriptions)
 	t.oldNames = nil
 }
 
@@ -115,6 +125,14 @@ func (t *DueTracker) endRescan() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.oldNames = nil
+	maps.DeleteFunc(t.subscriptions, func(id queue.TopicID, _ subscriptionList) bool { return t.names[id] == "" })
+}
+
+// Topics returns the number of topics seen since the last rescan began.
+func (t *DueTracker) Topics() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.names)
 }
 
 type dueTopic struct {
@@ -170,8 +188,17 @@ func (s *Service) promoteTopics(ctx context.Context, t *DueTracker, topics []due
 // Rescan is like PromoteAll, and also records all topics and their next due times in the tracker.
 func (s *Service) Rescan(ctx context.Context, t *DueTracker) (promoted int, err error) {
 	t.beginRescan()
-	promoted, err = s.eachTopic(ctx, func(id queue.TopicID, name string) (int, error) {
-		t.noteName(id, name)
+	filter := func(page []*record.Name) []*record.Name {
+		for _, listed := range page {
+			t.noteName(listed.Topic, listed.Name)
+		}
+		if !s.SkipQuiet {
+			return page
+		}
+		quiet := s.quietTopics(ctx, t, page)
+		return slices.DeleteFunc(page, func(listed *record.Name) bool { return quiet[listed.Topic] })
+	}
+	promoted, err = s.eachTopic(ctx, filter, func(id queue.TopicID, name string) (int, error) {
 		n, err := s.scanAndTrack(ctx, t, id, name)
 		if err != nil {
 			t.noteDue(id, s.Clock.Millis().Add(retryAfter))
@@ -187,7 +214,12 @@ func (s *Service) Rescan(ctx context.Context, t *DueTracker) (promoted int, err 
 // scanAndTrack scans one topic and records its next due time.
 func (s *Service) scanAndTrack(ctx context.Context, t *DueTracker, id queue.TopicID, name string) (int, error) {
 	var scan Scan
-	n, err := s.scanTopic(ctx, id, name, &scan)
+	began := s.Clock.Millis()
+	t.forgetSubscriptions(id)
+	m, n, err := s.scanTopic(ctx, id, name, &scan)
+	if s.SkipQuiet && m != nil && err == nil && scan.Next == 0 {
+		s.rememberIfQuiet(t, m, began)
+	}
 	t.noteDue(id, scan.Next)
 	return n, err
 }

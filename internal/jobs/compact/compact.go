@@ -119,6 +119,8 @@ type Service struct {
 	Deps
 	// repacked is the result of the last call of Repack, or nil. It is never modified.
 	repacked atomic.Pointer[repackState]
+	// quiet has the retention passes that the next run may skip, or is nil.
+	quiet atomic.Pointer[quietPasses]
 	// orphanDelay is how much longer than orphanAge the sweep waits before it checks a batch or payload record.
 	orphanDelay time.Duration
 	// unfinishedStep is the step of the orphan sweep that the next call of Sweep continues, or nil.
@@ -188,8 +190,9 @@ func (s *Service) runOnce(ctx context.Context) (Report, error) {
 	due := s.horizon(s.Clock.Millis())
 	state := &runState{
 		merged: map[queue.SegmentID]bool{}, retained: map[queue.TopicID]bool{}, cleaned: map[queue.TopicID]bool{},
-		listNeeded: map[string]bool{},
+		listNeeded: map[string]bool{}, quiet: s.takeQuietPasses(ctx),
 	}
+	defer s.quiet.Store(&state.quiet)
 	dueWork := meta.Range{PK: record.WorkPK(0), To: record.WorkSK(due+1, ""), Limit: workLimit, IncludeDamaged: true}
 	for item, err := range meta.Items(ctx, s.Meta, dueWork) {
 		if err == nil && !s.hasTime(ctx) {
@@ -230,6 +233,8 @@ type runState struct {
 	// listNeeded.
 	intentPending bool
 	listNeeded    map[string]bool
+	quiet         quietPasses
+	pacer         pacer
 }
 
 // mustWait reports whether g must be left for the next run.
@@ -256,7 +261,7 @@ func (s *Service) process(ctx context.Context, item *meta.Item, state *runState)
 		}
 		return Report{Deleted: n}, err
 	case *record.RetentionWork:
-		return s.applyRetention(ctx, r.Topic, r)
+		return s.retainUnlessQuiet(ctx, r, state)
 	case *record.Removal:
 		n, err := s.continueRemoval(ctx, r, item.Version)
 		return Report{Removed: n}, err

@@ -17,13 +17,21 @@ import (
 // prevents that with one rule: a message is copied out of its object unless all messages of that object are readable in
 // the same segment, or wait in the same delayed entry (docs/internals/decisions/0076).
 //
-// repack_scan.go finds the refs that break the rule, and repack_copy.go and repack_delayed.go copy their messages.
+// repack_quiet.go skips unchanged topics, repack_scan.go finds the refs that break the rule, and repack_copy.go and
+// repack_delayed.go copy their messages.
 
 // RepackInterval is the interval between calls of Repack. A tail that one call rolls is old enough for the next.
 const RepackInterval = queue.CompactAge
 
 // repackState is what Repack keeps between calls. Losing it costs one scan of all pages.
-type repackState map[queue.TopicID]map[queue.SegmentID]repackProgress
+type repackState map[queue.TopicID]repackedTopic
+
+type repackedTopic struct {
+	// segments includes all segments of the topic while it has this epoch.
+	epoch    queue.Epoch
+	segments []queue.SegmentID
+	progress map[queue.SegmentID]repackProgress
+}
 
 // repackProgress says that the refs below next followed the rule while the segment had these readable ranges.
 type repackProgress struct {
@@ -46,11 +54,25 @@ func (s *Service) Repack(ctx context.Context) error {
 	topics := make(repackState, len(ids))
 	for _, id := range ids {
 		topics[id] = before[id]
-		if !s.hasTime(ctx) {
-			continue
-		}
-		if topics[id], err = s.repackTopic(ctx, id, topics[id]); err != nil {
-			errs = append(errs, fmt.Errorf("repack topic %s: %w", id, err))
+	}
+	var p pacer
+	for batch := range slices.Chunk(ids, meta.MaxGetKeys) {
+		unchanged := s.unchangedTopics(ctx, batch, topics, &p)
+		for _, id := range batch {
+			topic, state := unchanged[id], topics[id]
+			if topic != nil && !topic.EverDelayed() || !s.hasTime(ctx) {
+				continue
+			}
+			s.pace(ctx, &p)
+			if topic != nil && !topic.NeedsPromotion(s.Clock.Millis()) { // otherwise the heads must be read after the entries
+				err = s.repackDelayed(ctx, topic)
+			} else {
+				state.progress, err = s.repackTopic(ctx, id, state.progress)
+				topics[id] = state
+			}
+			if err != nil {
+				errs = append(errs, fmt.Errorf("repack topic %s: %w", id, err))
+			}
 		}
 	}
 	s.repacked.Store(&topics)
@@ -74,6 +96,7 @@ func (s *Service) topicsWithMessages(ctx context.Context) ([]queue.TopicID, erro
 			}
 		}
 	}
+	delete(ids, "") // links
 	return slices.Sorted(maps.Keys(ids)), nil
 }
 

@@ -311,11 +311,11 @@ func TestRepackStoreCalls(t *testing.T) {
 		f.Must(f.Produce.References(t.Context(), produce.ReferencesRequest{Topic: "one", References: []produce.Reference{reference}}))
 	}
 	repack := func() { f.Must(f.service.Repack(t.Context())) }
-	f.WantOps("new pages", "get all head 1, get topic 1, query 1, query name 1, query page 13, query segment 1, query work 1", repack)
-	f.WantOps("no change", "get all head 1, get topic 1, query 1, query name 1, query segment 1, query work 1", repack)
+	f.WantOps("new pages", "get all head 2, get all topic 1, get topic 1, query 1, query name 1, query page 13, query segment 1, query work 1", repack)
+	f.WantOps("no change", "get all head 1, get all topic 1, query name 1, query work 1", repack)
 	f.truncate(f.at(3))
-	f.WantOps("after a drop", "get all head 1, get lease 1, get object 3, get topic 1, put drop 4, put lease 2, put object 2, put page 2, "+
-		"query 1, query name 1, query page 9, query retention work 1, query segment 1", repack)
+	f.WantOps("after a drop", "get all head 2, get all topic 1, get lease 1, get object 3, get topic 1, put drop 4, put lease 2, put object 2, "+
+		"put page 2, query 1, query name 1, query page 9, query retention work 1, query segment 1", repack)
 	f.serve(eraseTime)
 	if n := len(f.storedLabels()); n != 197 {
 		t.Errorf("%d bodies are stored, want 197", n)

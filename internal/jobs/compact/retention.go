@@ -70,6 +70,10 @@ type retentionPass struct {
 	// conflicted with another process and must be repeated soon.
 	hasMessages, changed, busy bool
 	report                     Report
+	// hasArchive is set if the topic has archived or inherited segments.
+	hasArchive bool
+	// quiet is set if the next pass may be skipped (retention_quiet.go).
+	quiet *quietPass
 }
 
 func (s *Service) newRetentionPass() *retentionPass {
@@ -88,20 +92,20 @@ func (rp *retentionPass) yields(ctx context.Context) bool {
 	return over
 }
 
-// applyRetention runs a retention pass: it drops what the topic's limits no longer keep, and schedules the next pass.
+// execute runs the pass: it drops what the topic's limits no longer keep, and schedules the next pass.
 // work is the record that requested the pass, or nil. Any number of processes may do this for a topic at once.
-func (s *Service) applyRetention(ctx context.Context, id queue.TopicID, work *record.RetentionWork) (Report, error) {
-	rp := s.newRetentionPass()
+func (rp *retentionPass) execute(ctx context.Context, id queue.TopicID, work *record.RetentionWork) (Report, error) {
 	segments, err := rp.load(ctx, id)
 	if err != nil {
 		return Report{}, err
 	}
 	if work != nil && rp.previousDue != 0 && rp.previousDue < work.Due { // the topic's own work record is due earlier, and stays
-		return Report{}, s.deleteRecord(ctx, work)
+		return Report{}, rp.deleteRecord(ctx, work)
 	}
 	if complete, err := rp.apply(ctx, segments); err != nil || !complete {
 		return rp.report, err // the work record stays
 	}
+	rp.quiet = rp.describeIfQuiet(segments)
 	return rp.report, rp.finish(ctx, work)
 }
 
@@ -134,7 +138,7 @@ func (s *Service) retainAfterRoll(ctx context.Context, id queue.TopicID) (Report
 		now.Add(-maxInterval) < retained.Due && retained.Due <= now.Add(limits.Age+maxInterval+queue.ClockSlack) {
 		return Report{}, nil
 	}
-	return s.applyRetention(ctx, id, nil)
+	return s.newRetentionPass().execute(ctx, id, nil)
 }
 
 // hasLimits reports whether the topic has a retention to apply. After its age limit was removed, it may still have lost
@@ -421,6 +425,7 @@ func (rp *retentionPass) loadSegments(ctx context.Context, recent []*segmentCut)
 	if err != nil {
 		return nil, err
 	}
+	rp.hasArchive = len(old) > 0
 	all, err := rp.readHeads(ctx, append(old, recent...))
 	slices.SortFunc(all, func(a, b *segmentCut) int { return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.ID, b.ID)) })
 	return all, err

@@ -305,7 +305,7 @@ func (t *trace) deleteOrphans(ctx context.Context) (deleted int, _ error) {
 	return deleted, nil
 }
 
-// widen starts a new pass over more pages if the findings of this pass are not yet safe to act on, and reports whether
+// widen starts a more thorough pass if the findings of this pass are not yet safe to act on, and reports whether
 // it did.
 func (t *trace) widen() bool {
 	// An object that was copied from another store has the time of the copy, and the refs to it can have any age. A
@@ -314,10 +314,13 @@ func (t *trace) widen() bool {
 		slices.ContainsFunc(t.missing, func(r record.Run) bool { return !r.Inline }))
 	// The ref of a delayed message can arrive in a page at any later time.
 	needsNewer := t.skipped && len(t.orphans)+len(t.missing) > 0
-	if !needsOlder && !needsNewer {
+	// A stalled writer could still commit a ref that is missing now.
+	needsAbort := t.readOnly && len(t.orphans)+len(t.missing) > 0
+	if !needsOlder && !needsNewer && !needsAbort {
 		return false
 	}
 	t.skipAfter = 0
+	t.readOnly = false
 	if needsOlder {
 		t.oldest = 0
 	}

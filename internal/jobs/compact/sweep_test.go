@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -140,8 +141,8 @@ func TestSweepChecksCandidatesOnce(t *testing.T) {
 		return m.Snapshot()
 	}
 	first := cost()
-	if first.Ops("touch") != 1 {
-		t.Errorf("the first sweep must touch one head, got\n%s", first)
+	if first.Ops("get head") != 1 || first.Ops("touch") != 0 {
+		t.Errorf("the first sweep must read one head and touch none, got\n%s", first)
 	}
 	if got := cost(); got.Total().Calls != 1 {
 		t.Errorf("a sweep right after another must cost one call, got\n%s", got)
@@ -152,8 +153,14 @@ func TestSweepChecksCandidatesOnce(t *testing.T) {
 	}
 	f.fill("one", 40, 0)
 	f.Advance(7 * time.Hour)
-	if got := cost(); got.Ops("touch") != 1 || got.Ops("query") > 1+record.PayloadShards+8 {
+	if got := cost(); got.Ops("get head") != 1 || got.Ops("touch") != 0 || got.Ops("query") > 1+record.PayloadShards+8 {
 		t.Errorf("a sweep with few new candidates costs\n%s", got)
+	}
+	orphan := &record.Payload{ID: record.PayloadID(f.Millis(), f.IDs.ID()), Data: []byte("x")}
+	f.Must(f.Records.Apply(t.Context(), meta.Put{Record: orphan, If: meta.Absent(), Version: 1}))
+	f.Advance(7 * time.Hour)
+	if got := cost(); got.Ops("get head") != 2 || got.Ops("touch") != 1 {
+		t.Errorf("a sweep that finds an orphan must abort stalled commits and search again, got\n%s", got)
 	}
 }
 

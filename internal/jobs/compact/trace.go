@@ -27,6 +27,10 @@ type trace struct {
 	newest, skipAfter queue.Millis
 	// commitsEnd is a time by which every commit of a candidate is past its deadline.
 	commitsEnd queue.Millis
+	// readOnly saves the write to each head that aborts stalled commits. Such a pass can prove that a candidate has all its
+	// owners, but not that it will get no more. It is not used where the reads of a second pass cost money.
+	readOnly bool
+	pacer    pacer
 	tracePass
 }
 
@@ -56,7 +60,7 @@ type scanPosition struct {
 }
 
 func (s *Service) newTrace() *trace {
-	return &trace{Service: s, candidates: make(map[object]candidate), began: s.Clock.Millis(), tracePass: newTracePass()}
+	return &trace{Service: s, candidates: make(map[object]candidate), began: s.Clock.Millis(), readOnly: !s.SaveCalls, tracePass: newTracePass()}
 }
 
 func newTracePass() tracePass {
@@ -229,7 +233,7 @@ func (t *trace) abortStalledCommits(ctx context.Context, id queue.TopicID) error
 		if f, ok := r.(*record.Fork); ok {
 			return t.scanTopic(ctx, f.Parent)
 		}
-		if seg, ok := r.(*record.Segment); ok && seg.Sealed == 0 {
+		if seg, ok := r.(*record.Segment); ok && seg.Sealed == 0 && !t.readOnly {
 			_, err = t.Meta.Apply(ctx, record.Touch{Segment: seg.ID, At: at})
 		}
 		if meta.IsConditionFailed(err, meta.ReasonAbsent) {
@@ -247,6 +251,7 @@ func (t *trace) scanTopic(ctx context.Context, id queue.TopicID) (err error) {
 	if !t.hasTime(ctx) {
 		return errOutOfTime
 	}
+	t.pace(ctx, &t.pacer)
 	t.scanned[id] = true // already now, so that damaged fork records cannot cause an endless recursion
 	defer func() { t.scanned[id] = err == nil }()
 	if err := t.abortStalledCommits(ctx, id); err != nil {
