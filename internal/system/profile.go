@@ -60,7 +60,7 @@ type Profile struct {
 	// SaveCompactorCalls leaves short-lived topics unmerged, and payload records to expire (see compact.Deps.SaveCalls).
 	SaveCompactorCalls bool
 	// SaveMonitorCalls makes the overview, and a server's metrics and background jobs, poll the stores less often.
-	// The lists of consumers are also updated less often.
+	// The lists of consumers are also updated less often, and without rosters (see presence.Deps.SaveCalls).
 	SaveMonitorCalls bool
 	// ActivityMarker records appends in the activity marker, and uses the marker to skip idle topics (see
 	// messageage.ActivityListener). Either all processes on the stores must set it, or none.

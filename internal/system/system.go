@@ -173,6 +173,7 @@ func New(d Deps) *System {
 	if d.presence == nil {
 		d.presence = presence.New(presence.Deps{
 			Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, Background: d.Background, SaveCalls: d.Profile.SaveMonitorCalls,
+			Shared: d.Profile.Shared,
 		})
 	}
 	s := &System{Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, Overview: newOverview(&d), ids: d.IDs, clock: d.Clock, logger: d.Logger}

@@ -113,6 +113,7 @@ func (s *scenario) run() []step {
 	s.namedConsumers()
 	s.primaries()
 	s.lossReport()
+	s.rosters()
 	s.backlogLimit()
 	s.freedSpace()
 	s.doAndRecord("POST /v1/topics/orders/messages", `{"messages":[{"key":"again","body":"once"}]}`, "Idempotency-Key", "key-1")

@@ -101,3 +101,25 @@ func TestHandoffNamesItsConsumer(t *testing.T) {
 		}
 	})
 }
+
+// A long poll is noted only when it begins and ends, and here on another server.
+func TestWaitingConsumerNeverLooksAbsent(t *testing.T) {
+	setup{deps: system.Deps{Profile: system.PostgreSQL()}}.run(t, func(f *fixture) {
+		f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, record.FormatLatest))
+		f.send("a", "b")
+		f.claimAs("waits", 1, time.Hour)
+		other := f.NewProcess().Presence
+		sub := f.Topic(f.topic).Subscriptions["worker"].ID
+		for second := range 240 {
+			if second%20 == 0 {
+				other.NoteEmptyPoll(sub, "waits")
+				other.NoteRequest(sub, "waits")
+			}
+			other.Flush(f.T.Context())
+			f.Advance(time.Second)
+			f.want()
+		}
+		f.Advance(time.Minute)
+		f.want("warning no_consumer 1")
+	})
+}

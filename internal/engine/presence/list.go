@@ -46,8 +46,8 @@ func (t *Tracker) List(ctx context.Context, store meta.Store, m *topics.Map, sub
 	}
 	scope := topics.ScopeOf(ctx)
 	list := List{Unavailable: unavailable}
-	for _, entry := range entries {
-		c := Consumer{Consumer: entry, Hash: record.HashConsumer(entry.Name)}
+	for _, e := range entries {
+		c := Consumer{Consumer: e, Hash: record.HashConsumer(e.Name)}
 		if !scope.Covers(m.Name) && !scope.Covers(sub.Name) {
 			c.Name = record.HiddenName
 		}
@@ -67,10 +67,19 @@ func (t *Tracker) read(ctx context.Context, store meta.Store, sub queue.Subscrip
 	if level < record.FormatConsumers {
 		return nil, "Listing consumers needs format level 5; see: spillway help format-level"
 	}
-	unsaved := t.unsaved(sub) // before the record, to which a concurrent flush moves entries
+	// A concurrent flush moves entries from memory to the rosters, and on to the record. Reading in that order misses none.
+	recent := t.unsaved(sub)
+	if t.hasRosters(level) {
+		own := t.own.consumersOf(sub)
+		others, err := t.stored.consumersOf(ctx, store, t.deps.Clock, sub)
+		if err != nil {
+			return nil, unreadable
+		}
+		recent = slices.Concat(recent, own, others)
+	}
 	stored, _, err := meta.Fetch[*record.Consumers](ctx, store, record.ConsumersKey(sub))
 	if err != nil && !queue.Is(err, queue.KindNotFound) {
 		return nil, unreadable
 	}
-	return merge(stored, unsaved, t.deps.Clock.Millis()), ""
+	return merge(stored, recent, t.deps.Clock.Millis()), ""
 }

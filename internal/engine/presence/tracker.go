@@ -1,8 +1,13 @@
 // Package presence tracks which consumers have recently used each subscription.
 //
 // A request only updates the memory of its process. At most once per interval, and only after such a request, the process
-// merges that memory into the subscription's record.Consumers. Merging keeps the latest times, so it is idempotent and
-// processes may do it in any order. No request waits for it or sees its errors.
+// stores that memory. No request waits for it or sees its errors. There are two places for it (docs/internals/decisions/0081):
+//
+//   - A server writes the consumers of all subscriptions to rosters of its own, in one transaction.
+//   - Each subscription has a record.Consumers, for the consumers that have left the rosters. On AWS, and below
+//     record.FormatFailover, there are no rosters, and processes merge all activity into that record.
+//
+// A reader merges both with its own memory. Merging keeps the latest times, so it is idempotent and its order does not matter.
 //
 // A process that crashes, or a Lambda instance that is not invoked again, loses up to one interval of activity.
 package presence
@@ -14,8 +19,10 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -42,9 +49,13 @@ type Deps struct {
 	Clock  queue.Clock
 	Logger *slog.Logger
 	// Background, unless nil, lets a request start a Flush that is due. A Lambda function needs it, because it cannot call Run.
+	// It is used only with SaveCalls.
 	Background func(work func())
-	// SaveCalls makes updates rare, for stores that charge for each call.
+	// SaveCalls makes updates rare and turns rosters off, for stores that charge for each call. Either all processes on a store
+	// must set it, or none.
 	SaveCalls bool
+	// Shared means that other processes use the store at the same time.
+	Shared bool
 }
 
 // Tracker records the activity of consumers. It is safe for concurrent use.
@@ -52,6 +63,13 @@ type Tracker struct {
 	deps     Deps
 	interval time.Duration
 	level    record.FormatLevelCache
+
+	rostersEnabled atomic.Bool
+	stored         rosterCache
+
+	flushMu         sync.Mutex // serializes flushRosters, which alone changes the fields below
+	own             rosterWriter
+	flushed, pruned queue.Millis
 
 	mu   sync.Mutex // guards subs and its entries
 	subs map[queue.SubscriptionID]*activity
@@ -67,7 +85,14 @@ type activity struct {
 
 // New returns a Tracker.
 func New(d Deps) *Tracker {
-	t := &Tracker{deps: d, interval: defaultInterval, subs: make(map[queue.SubscriptionID]*activity)}
+	t := &Tracker{
+		deps: d, interval: defaultInterval, subs: make(map[queue.SubscriptionID]*activity),
+		own:    rosterWriter{bySub: make(map[queue.SubscriptionID][]*member)},
+		stored: rosterCache{maxAge: exclusiveCacheAge, lock: keylock.New[struct{}]()},
+	}
+	if d.Shared {
+		t.stored.maxAge = sharedCacheAge
+	}
 	if d.SaveCalls {
 		t.interval = savingInterval
 	}
@@ -102,7 +127,7 @@ func (t *Tracker) note(sub queue.SubscriptionID, name string, emptyPoll bool) {
 		}
 		a.unsaved[name] = c
 	}
-	start := t.deps.Background != nil && !a.scheduled && now.Sub(a.flushed).Abs() >= t.interval
+	start := t.deps.SaveCalls && t.deps.Background != nil && !a.scheduled && now.Sub(a.flushed).Abs() >= t.interval
 	a.scheduled = a.scheduled || start
 	t.mu.Unlock()
 	if start {
@@ -123,14 +148,94 @@ func (t *Tracker) Run(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
-	t.flush(ctx, 0)
+	t.flush(ctx, true)
 }
 
-// Flush stores the activity of the subscriptions whose interval has passed. A failed update is repeated an interval later.
-func (t *Tracker) Flush(ctx context.Context) { t.flush(ctx, t.interval) }
+// Flush stores the activity whose interval has passed. A failed update is repeated an interval later.
+func (t *Tracker) Flush(ctx context.Context) { t.flush(ctx, false) }
 
-func (t *Tracker) flush(ctx context.Context, interval time.Duration) {
-	due := t.takeDue(interval)
+// flush ignores the intervals if it is the final one.
+func (t *Tracker) flush(ctx context.Context, final bool) {
+	useRosters, err := t.writesRosters(ctx)
+	switch {
+	case err != nil:
+	case useRosters:
+		err = t.flushRosters(ctx, final)
+	case final:
+		t.flushSubscriptions(ctx, t.takeDue(0))
+	default:
+		t.flushSubscriptions(ctx, t.takeDue(t.interval))
+	}
+	if err != nil {
+		t.deps.Logger.LogAttrs(ctx, slog.LevelDebug, "the rosters of consumers were not updated", slog.Any("error", err))
+	}
+}
+
+// hasRosters reports whether the deployment uses rosters at a format level.
+func (t *Tracker) hasRosters(level record.FormatLevel) bool {
+	return !t.deps.SaveCalls && level >= record.FormatFailover
+}
+
+// writesRosters reports whether this process stores its activity in rosters. It makes no store call while there is no activity.
+func (t *Tracker) writesRosters(ctx context.Context) (bool, error) {
+	if t.rostersEnabled.Load() {
+		return true, nil
+	}
+	if t.deps.SaveCalls || !t.hasUnsaved() {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	level, err := t.level.Get(ctx, t.deps.Meta, t.deps.Clock())
+	if err != nil || !t.hasRosters(level) {
+		return false, err
+	}
+	t.rostersEnabled.Store(true)
+	return true, nil
+}
+
+func (t *Tracker) flushRosters(ctx context.Context, final bool) error {
+	t.flushMu.Lock()
+	defer t.flushMu.Unlock()
+	now := t.deps.Clock.Millis()
+	if !final && now.Sub(t.flushed).Abs() < rosterInterval || !t.hasUnsaved() && len(t.own.dirty()) == 0 {
+		return nil
+	}
+	t.flushed = now
+	overflow := t.moveToRosters()
+	err := t.own.write(ctx, t.deps.Meta, t.deps.IDs, now)
+	if _, failed := meta.AsConditionFailed(err); failed {
+		err = t.own.write(ctx, t.deps.Meta, t.deps.IDs, now)
+	}
+	t.flushSubscriptions(ctx, overflow)
+	if err != nil || final || now.Sub(t.pruned).Abs() < pruneInterval {
+		return err
+	}
+	t.pruned = now
+	return t.prune(ctx, now)
+}
+
+// moveToRosters moves the unsaved activity into the rosters, and returns the subscriptions with consumers that did not fit.
+// It locks for one subscription at a time, so as not to delay requests.
+func (t *Tracker) moveToRosters() (overflow []queue.SubscriptionID) {
+	for _, sub := range t.takeDue(0) {
+		var moved []record.Consumer
+		unsaved := t.unsaved(sub)
+		for _, c := range unsaved {
+			if ok := t.own.update(t.deps.IDs, entry{Consumer: c, sub: sub}); ok {
+				moved = append(moved, c)
+			}
+		}
+		t.forget(sub, moved)
+		if len(moved) < len(unsaved) {
+			overflow = append(overflow, sub)
+		}
+	}
+	return overflow
+}
+
+// flushSubscriptions merges the unsaved activity of subscriptions into their records.
+func (t *Tracker) flushSubscriptions(ctx context.Context, due []queue.SubscriptionID) {
 	parallel.For(len(due), func(i int) {
 		sub := due[i]
 		unsaved := t.unsaved(sub)
@@ -148,7 +253,6 @@ func (t *Tracker) flush(ctx context.Context, interval time.Duration) {
 // takeDue returns the subscriptions to update, and begins their next interval. It removes those that have been idle.
 func (t *Tracker) takeDue(interval time.Duration) (due []queue.SubscriptionID) {
 	t.mu.Lock()
-	defer t.mu.Unlock()
 	now := t.deps.Clock.Millis()
 	for sub, a := range t.subs {
 		a.scheduled = false
@@ -161,8 +265,20 @@ func (t *Tracker) takeDue(interval time.Duration) (due []queue.SubscriptionID) {
 			due = append(due, sub)
 		}
 	}
+	t.mu.Unlock()
 	slices.Sort(due) // the simulator needs the same store calls in each run
 	return due
+}
+
+func (t *Tracker) hasUnsaved() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, a := range t.subs {
+		if len(a.unsaved) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 func (t *Tracker) unsaved(sub queue.SubscriptionID) []record.Consumer {
@@ -198,6 +314,12 @@ func (t *Tracker) save(ctx context.Context, sub queue.SubscriptionID, entries []
 	return err
 }
 
+// isListed reports whether a consumer's time is neither expired nor too far in the future.
+func isListed(c record.Consumer, now queue.Millis) bool {
+	age := now.Sub(c.Seen)
+	return age < keepFor && age >= -maxClockSkew
+}
+
 // merge returns the most recently seen consumers of a record, which may be nil, and of entries.
 func merge(stored *record.Consumers, entries []record.Consumer, now queue.Millis) []record.Consumer {
 	if stored != nil {
@@ -205,7 +327,7 @@ func merge(stored *record.Consumers, entries []record.Consumer, now queue.Millis
 	}
 	byName := make(map[string]record.Consumer, len(entries))
 	for _, c := range entries {
-		if age := now.Sub(c.Seen); age < keepFor && age >= -maxClockSkew {
+		if isListed(c, now) {
 			other := byName[c.Name]
 			byName[c.Name] = record.Consumer{Name: c.Name, Seen: max(c.Seen, other.Seen), EmptyPoll: max(c.EmptyPoll, other.EmptyPoll)}
 		}

@@ -20,7 +20,11 @@ type fixture struct {
 }
 
 func run(t *testing.T, level record.FormatLevel, test func(f *fixture)) {
-	testsys.Simulate(t, system.Deps{Profile: system.Embedded()}, func(s *testsys.System) {
+	runOn(t, system.Embedded(), level, test)
+}
+
+func runOn(t *testing.T, profile system.Profile, level record.FormatLevel, test func(f *fixture)) {
+	testsys.Simulate(t, system.Deps{Profile: profile}, func(s *testsys.System) {
 		s.Must(record.RaiseFormatLevel(s.T.Context(), s.Records, s.IDs, level))
 		s.CreateTopic("orders", topics.Config{})
 		s.Subscribe("orders", "worker", topics.SubscriptionConfig{})

@@ -97,6 +97,8 @@ var simpleLosses = map[meta.Kind]string{
 	meta.KindCleaner:          "the progress of compaction by key, which starts over",
 	meta.KindRateBuckets:      "the recent use of a rate limit, which then allows one extra burst",
 	meta.KindConsumers:        "the names of a subscription's consumers, which their next requests repeat",
+	meta.KindRoster:           "the names of a server's consumers, which their next requests repeat",
+	meta.KindRosterTimes:      "when a server last saw its consumers, which their next requests update",
 	meta.KindTriggerState:     "the health and the last error of a trigger",
 	meta.KindRedriveRequest:   "a running redrive; cancel it and start it again",
 	meta.KindFormat:           "the format level, which features such as rate limits need; raise it again at once with spillway format-level",

@@ -78,6 +78,8 @@ const (
 	KindOutboxCheckpoint Kind = 69
 	KindRateBuckets      Kind = 70
 	KindLossReport       Kind = 71
+	KindRoster           Kind = 72
+	KindRosterTimes      Kind = 73
 )
 
 // kindNames appear in errors and metric labels, so they must not change.
@@ -128,6 +130,8 @@ var kindNames = [...]string{
 	KindAssignments:      "assignments",
 	KindPeerSecret:       "peer secret",
 	KindConsumers:        "consumers",
+	KindRoster:           "roster",
+	KindRosterTimes:      "roster times",
 	KindRateBuckets:      "rate_buckets",
 	KindSigningKey:       "signing key",
 	KindLossReport:       "loss report",

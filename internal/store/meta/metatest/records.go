@@ -71,6 +71,8 @@ func everyKind() []meta.Record {
 			Buckets:   []record.RateBucket{{Key: 7, Used: 1_500_000, At: 9}}, Expires: 1 << 45,
 		},
 		&record.Consumers{Subscription: subID, Recent: []record.Consumer{{Name: "web-1:42", Seen: 9, EmptyPoll: 8}}, Expires: 1 << 45},
+		&record.Roster{ID: "id", Revision: 2, Expires: 1 << 45, Members: []record.RosterMember{{Subscription: subID, Name: "web-1:42"}}},
+		&record.RosterTimes{ID: "id", Revision: 2, Written: 12, Expires: 1 << 45, Times: []record.MemberTimes{{Seen: 9, EmptyPoll: 8}}},
 		&record.TriggerState{Trigger: "a", Owner: 1 << 63, Until: 9, Expires: 1 << 45},
 		&record.ReaderGroup{Topic: topID, Name: "g", Epoch: 4, Pending: []record.PendingSegment{{ID: segID, Epoch: 2, Range: queue.Ring(), Offset: 3}}},
 		&record.ReaderMember{Topic: topID, Group: "g", ID: "a", Epoch: 3, Leases: []record.SegmentLease{{Segment: segID, Epoch: 4, Offset: 5}}},

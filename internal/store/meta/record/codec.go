@@ -257,6 +257,8 @@ var kinds = [...]kindSpec{
 	meta.KindSigningKey:       {newRecord[SigningKey], FormatBase},
 	meta.KindOutboxCheckpoint: {newRecord[OutboxCheckpoint], FormatRateLimits},
 	meta.KindLossReport:       {newRecord[LossReport], FormatFailover},
+	meta.KindRoster:           {newRecord[Roster], FormatFailover},
+	meta.KindRosterTimes:      {newRecord[RosterTimes], FormatFailover},
 }
 
 func newRecord[T any, P interface {

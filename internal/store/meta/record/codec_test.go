@@ -136,6 +136,8 @@ func golden() map[string]meta.Item {
 		"consumers": {Version: 67, Record: &record.Consumers{
 			Subscription: "sub", Recent: []record.Consumer{{Name: "web-1:42", Seen: 9, EmptyPoll: 8}}, Expires: 99,
 		}},
+		"roster":       {Version: 72, Record: &record.Roster{ID: "id", Revision: 2, Expires: 1 << 45, Members: []record.RosterMember{{Subscription: subID, Name: "web-1:42"}}}},
+		"roster_times": {Version: 73, Record: &record.RosterTimes{ID: "id", Revision: 2, Written: 12, Expires: 1 << 45, Times: []record.MemberTimes{{Seen: 9, EmptyPoll: 8}}}},
 		"trigger_state": {Version: 26, Record: &record.TriggerState{
 			Trigger: "a", Owner: 7, Until: 8, Modified: 1, Expires: 9,
 			TriggerHealth: record.TriggerHealth{LastSuccess: 2, LastFailure: 3, LastError: "status 500", Failures: 5, Cooldown: time.Second, RetryAt: 4},

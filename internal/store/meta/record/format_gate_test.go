@@ -72,6 +72,8 @@ func TestWriteNeedsItsFormatLevel(t *testing.T) {
 	}{
 		"server":             {meta.Put{Record: &record.Server{}}, 3},
 		"consumers":          {meta.Put{Record: &record.Consumers{}}, 5},
+		"roster":             {meta.Put{Record: &record.Roster{}}, 7},
+		"roster times":       {meta.Put{Record: &record.RosterTimes{}}, 7},
 		"rate_limit_per_key": {meta.Put{Record: &record.Subscription{SubscriptionConfig: limited}}, 6},
 		"Primary":            {record.Append{Primary: primary.ID{Timeline: 1}}, 7},
 		"Older":              {opWith(nestedPart{Older: 1, Newer: []int{}}), 4},

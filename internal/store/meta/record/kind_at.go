@@ -56,6 +56,7 @@ var keyPatterns = [...]keyPattern{
 	{"redrive", "", meta.KindRedrive},
 	{"trigger", "", meta.KindTriggerState},
 	{"consumers", "", meta.KindConsumers},
+	{RostersPK, "", meta.KindRoster},
 	{"rate", "", meta.KindRateBuckets},
 	{formatPK, "", meta.KindFormat},
 	{ClusterPK, serverPrefix, meta.KindServer},
@@ -73,6 +74,8 @@ func KindAt(key meta.Key) meta.Kind {
 	switch _, id, _ := strings.Cut(key.SK, "/"); {
 	case key.PK == ProgressPK:
 		return meta.KindProgress
+	case key.PK == RostersPK && strings.HasSuffix(key.SK, rosterTimesSuffix):
+		return meta.KindRosterTimes
 	case pk == "w" && strings.HasPrefix(id, "retain/"):
 		return meta.KindRetentionWork
 	case pk == "w" && strings.HasPrefix(id, "remove/"):
