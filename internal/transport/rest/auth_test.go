@@ -51,7 +51,7 @@ func (a *api) statusFor(secret string, route httpapi.Route, topic, body string) 
 // Every route is requested with every right. A route that is not listed here, such as a new one, must be forbidden.
 func TestEveryRouteRequiresItsRights(t *testing.T) {
 	const (
-		common   = "GET /v1/identity, GET /v1/openapi.yaml, GET /v1/topics, GET /v1/events, GET T, GET T/segments, GET /v1/links/{link}, " +
+		common = "GET /v1/identity, GET /v1/openapi.yaml, GET /v1/topics, GET /v1/events, GET T, GET T/segments, GET /v1/links/{link}, " +
 			"POST T/dry-run, "
 		progress = "GET /v1/overview, GET T/subscriptions, GET S, GET S/pending, GET S/messages/{id}, GET T/readers, GET G, " +
 			"POST S/dry-run, "

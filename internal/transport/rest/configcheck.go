@@ -32,12 +32,14 @@ func (s *server) isGuarded(t *Token) bool { return s.Guard != nil && t.Scope() !
 
 // handleGuarded decodes the request body into in, unless in is nil, and calls handle if Deps.Guard accepts the request.
 func (s *server) handleGuarded(c *requestContext, in any, handle func() error) error {
-	var body bytes.Buffer
+	var body []byte
 	if in != nil {
-		if err := readBody(c.w, c.Request, &body); err != nil {
+		buf, err := s.readBody(c.w, c.Request)
+		if err != nil {
 			return err
 		}
-		if err := decodeJSON(c.Request, body.Bytes(), in, s.json.Decode); err != nil {
+		body = buf.Bytes()
+		if err := decodeJSON(c.Request, body, in, s.json.Decode); err != nil {
 			return err
 		}
 		if err := c.authorizeBody(in); err != nil {
@@ -53,9 +55,9 @@ func (s *server) handleGuarded(c *requestContext, in any, handle func() error) e
 	case *wire.LinkRequest:
 		names = append(names, in.Target)
 	case *wire.SealRequest:
-		body.Reset() // a dry run has no message bodies, so it cannot move delayed messages to a dead-letter topic
+		body = nil // a dry run has no message bodies, so it cannot move delayed messages to a dead-letter topic
 	}
-	return s.runGuarded(c.w, c.token(), Proposal{names, replayOf(c.Request, body.Bytes())}, handle)
+	return s.runGuarded(c.w, c.token(), Proposal{names, replayOf(c.Request, body)}, handle)
 }
 
 // Guarded calls change, which modifies the named queue, if Deps.Guard accepts the request.

@@ -71,8 +71,9 @@ type Deps struct {
 	// StallTimeout is how long sending a request's body, or reading the response, may make no progress before the
 	// connection is closed; 0 means DefaultStallTimeout.
 	StallTimeout time.Duration
-	// BodyBytes bounds the total size of the large request and response bodies in memory. A request waits a few seconds
-	// for others to finish, and is then rejected with queue.CodeThrottled. 0 means no limit.
+	// BodyBytes bounds the total size of the large request and response bodies in memory. Small request bodies get an
+	// eighth of it in addition. A request waits a few seconds for others to finish, and is then rejected with
+	// queue.CodeThrottled. 0 means no limit.
 	BodyBytes int64
 	// MaxResponseBytes bounds the body of a response with messages, for platforms that have such a limit (Lambda: 6
 	// MB). With 0, JSON and XML end after queue.MaxClaimBytes of encoded messages.

@@ -9,7 +9,7 @@
 //   - In a request with per-entry results, one invalid entry does not fail the others.
 //   - No log line contains a payload, a query string or a credential.
 //   - The memory of one request is a small multiple of queue.MaxRequestBytes and queue.MaxClaimBytes. Deps.BodyBytes
-//     bounds that of all large requests together.
+//     bounds that of all requests together.
 //
 // Pitfalls:
 //   - The status in the response to a change is read after the change. If that read fails, the error must not claim

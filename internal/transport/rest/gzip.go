@@ -90,7 +90,7 @@ func decompress(r *http.Request) error {
 	case "gzip":
 		// The limit stops an endless stream that decompresses to nothing. It is slightly above the limit for the
 		// decompressed body, because gzip can enlarge data.
-		source := &errorRecorder{Reader: io.LimitReader(r.Body, queue.MaxRequestBytes+unreservedBytes)}
+		source := &errorRecorder{Reader: io.LimitReader(r.Body, queue.MaxRequestBytes+smallBytes)}
 		r.Body, r.ContentLength = &gzipBody{Closer: r.Body, source: source}, -1
 		return nil
 	}

@@ -2,19 +2,27 @@ package rest
 
 import (
 	"context"
+	"net/http"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 
 	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/lib/keylock"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
-	// unreservedBytes is how much memory a request's body, and its response, may use without reserving it.
-	unreservedBytes = 64 << 10
-	// memoryWait is how long a large request waits for memory before it is rejected.
+	// unreservedBytes is the largest request body that needs no reservation. Its connection's buffers are larger, so making
+	// it wait would save nothing. Polls and most acks are that short.
+	unreservedBytes = 4 << 10
+	// smallBytes is the largest body that counts as small. A small response needs no reservation, because the socket
+	// takes it at once.
+	smallBytes = 64 << 10
+	// smallShare gives small request bodies 1/smallShare of the memory that large bodies have.
+	smallShare = 8
+	// memoryWait is how long a request waits for memory before it is rejected.
 	memoryWait = 5 * time.Second
 	// claimShare limits a claim to 1/claimShare of the memory that is free for responses. With the default budget, that
 	// is queue.MaxClaimBytes on an idle server.
@@ -25,24 +33,26 @@ const (
 	memoryIdleBytes = 32 << 20
 )
 
-// memoryBudget bounds the total size of the large request and response bodies in memory. Slow clients hold their part
-// for long, so three rules keep them from locking out the others:
-//   - Neither request bodies nor responses can take the whole budget.
+// memoryBudget bounds the total size of the request and response bodies in memory. These rules keep slow clients and
+// floods from locking out the others:
+//   - Small request bodies have memory of their own, and neither large ones nor responses can take all the rest.
 //   - A response leaves as much memory to other responses as it takes, and claims get smaller as memory gets scarce.
 //   - Slow uploads can keep only half of the memory for request bodies while others wait (upload.go).
+//   - So can the sends of one topic, and waiting requests take turns by topic (memory_topics.go).
 //
-// A request waits only while it holds no memory. Otherwise requests could deadlock.
+// A request waits for a quota only while it holds no part of total. Otherwise requests could deadlock.
 type memoryBudget struct {
-	// Each reservation counts against total, and against either requests or responses, which is acquired first.
-	total, requests, responses *quota
-	slowUploads                *quota
+	// A large body counts against total, and against either requests or responses, which is acquired first.
+	total, responses *quota
+	requests         *bodyPool
+	smallRequests    *bodyPool
 	// released counts the bytes released since memory was last returned to the operating system.
 	released atomic.Int64
 	idle     *time.Timer
 }
 
-// newMemoryBudget returns a budget of size bytes, or nil (unlimited) if size is 0. It calls freeOSMemory when a burst
-// is over.
+// newMemoryBudget returns a budget with size bytes for large bodies, or nil (unlimited) if size is 0. It calls
+// freeOSMemory when a burst is over.
 func newMemoryBudget(size int64, freeOSMemory func()) *memoryBudget {
 	if size == 0 {
 		return nil
@@ -50,7 +60,7 @@ func newMemoryBudget(size int64, freeOSMemory func()) *memoryBudget {
 	// Each direction leaves the other a quarter, and room for the largest request if the budget allows.
 	perDirection := size - min(max(size/4, queue.MaxRequestBytes), size/2)
 	m := &memoryBudget{
-		total: newQuota(size), requests: newQuota(perDirection), responses: newQuota(perDirection), slowUploads: newQuota(perDirection / 2),
+		total: newQuota(size), responses: newQuota(perDirection), requests: newBodyPool(perDirection), smallRequests: newBodyPool(size / smallShare),
 	}
 	m.idle = time.AfterFunc(memoryIdle, func() {
 		if m.released.Load() >= memoryIdleBytes {
@@ -66,37 +76,64 @@ func (m *memoryBudget) claimBytes(wanted int64) int64 {
 	if m == nil {
 		return wanted
 	}
-	return min(wanted, max(min(m.responses.free(), m.total.free())/claimShare, unreservedBytes))
+	return min(wanted, max(min(m.responses.free(), m.total.free())/claimShare, smallBytes))
 }
 
-// quota is a number of bytes that is handed out in order of arrival.
+// bodyPool is the memory for the small or for the large request bodies.
+type bodyPool struct {
+	*quota
+	slowUploads *quota
+	topics      topicShares
+}
+
+func newBodyPool(size int64) *bodyPool {
+	return &bodyPool{quota: newQuota(size), slowUploads: newQuota(size / 2), topics: topicShares{free: size, byTopic: make(map[string]topicShare)}}
+}
+
+// quota is a number of bytes that is handed out round-robin to flows, and in order of arrival within a flow.
 type quota struct {
 	size      int64
 	semaphore *semaphore.Weighted
-	used      atomic.Int64
-	waiting   atomic.Int32
+	// turns lets only one request of each flow into the semaphore's queue.
+	turns   *keylock.Mutex[flow]
+	used    atomic.Int64
+	waiting atomic.Int32
 }
 
-func newQuota(size int64) *quota { return &quota{size: size, semaphore: semaphore.NewWeighted(size)} }
+func newQuota(size int64) *quota {
+	return &quota{size: size, semaphore: semaphore.NewWeighted(size), turns: keylock.New[flow]()}
+}
 
 func (q *quota) free() int64 { return q.size - q.used.Load() }
 
-// acquire takes n bytes once that leaves headroom bytes free. It waits at most until the deadline, and not at all if
-// that is zero.
-func (q *quota) acquire(ctx context.Context, n, headroom int64, deadline time.Time) bool {
-	if !q.semaphore.TryAcquire(n+headroom) && (deadline.IsZero() || !q.wait(ctx, n+headroom, deadline)) {
+// acquire takes n bytes for r once that leaves headroom bytes free. It waits at most until the deadline, and not at all
+// if that is zero.
+func (q *quota) acquire(ctx context.Context, r *http.Request, n, headroom int64, deadline time.Time) bool {
+	// The semaphore's queue can be empty between two turns, although requests are waiting.
+	acquired := q.waiting.Load() == 0 && q.semaphore.TryAcquire(n+headroom)
+	if !acquired && !deadline.IsZero() {
+		acquired = q.wait(ctx, flowOf(r), n+headroom, deadline)
+	}
+	if !acquired {
 		return false
 	}
 	q.used.Add(n)
-	q.semaphore.Release(headroom)
+	if headroom > 0 {
+		q.semaphore.Release(headroom)
+	}
 	return true
 }
 
-func (q *quota) wait(ctx context.Context, n int64, deadline time.Time) bool {
+func (q *quota) wait(ctx context.Context, f flow, n int64, deadline time.Time) bool {
 	q.waiting.Add(1)
 	defer q.waiting.Add(-1)
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
+	endTurn, err := q.turns.Lock(ctx, f)
+	if err != nil {
+		return false
+	}
+	defer endTurn()
 	return q.semaphore.Acquire(ctx, n) == nil
 }
 
@@ -108,7 +145,12 @@ func (q *quota) release(n int64) {
 // reservation is the part of the budget that one request holds. Without a budget, it allows everything.
 type reservation struct {
 	*memoryBudget
+	request        *http.Request
 	body, response usage
+	// pool holds the body, if any memory is reserved for it.
+	pool *bodyPool
+	// admittedTo is the topic against whose share the body counts, if any.
+	admittedTo string
 }
 
 // usage is how many bytes a request has asked for in one direction, and how many it has reserved for them.
@@ -122,12 +164,19 @@ func (c *requestContext) readContext() context.Context {
 	return logview.WithReserve(c.Context(), c.w.memory.reserveResponse)
 }
 
-// reserveBody reserves n more bytes for the request's body.
+// reserveBody reserves n more bytes for the request's body. The first reservation selects the pool.
 func (r *reservation) reserveBody(ctx context.Context, n int64) error {
-	if r.memoryBudget == nil {
+	if r.memoryBudget == nil || n <= unreservedBytes {
 		return nil
 	}
-	return r.reserve(ctx, r.requests, &r.body, n, 0)
+	if r.pool == nil {
+		r.pool = r.requests
+		if n <= smallBytes {
+			r.pool = r.smallRequests
+		}
+	}
+	r.body.requested += n
+	return r.reserve(ctx, r.pool.quota, &r.body, 0)
 }
 
 // reserveResponse reserves n more bytes for the response. Its first reservation must leave as much to other responses,
@@ -136,64 +185,105 @@ func (r *reservation) reserveResponse(ctx context.Context, n int64) error {
 	if r.memoryBudget == nil {
 		return nil
 	}
+	r.response.requested += n
+	if r.response.requested <= smallBytes {
+		return nil
+	}
 	headroom := n
 	if r.response.held > 0 {
 		headroom = 0
 	}
-	return r.reserve(ctx, r.responses, &r.response, n, headroom)
+	return r.reserve(ctx, r.responses, &r.response, headroom)
 }
 
-// reserve adds n bytes to u. A request for more than its direction's quota reserves the whole quota.
-func (r *reservation) reserve(ctx context.Context, direction *quota, u *usage, n, headroom int64) error {
-	u.requested += n
-	if u.requested <= unreservedBytes {
-		return nil
-	}
-	n = min(u.requested, direction.size) - u.held
-	if n == 0 { // TryAcquire(0) would fail while others wait
+// reserve acquires what u has requested and does not hold yet. A request for more than the quota reserves all of it.
+func (r *reservation) reserve(ctx context.Context, q *quota, u *usage, headroom int64) error {
+	const message = "too many requests and responses are in memory at once"
+	n := min(u.requested, q.size) - u.held
+	if n == 0 { // acquire would fail while others wait
 		return nil
 	}
 	var deadline time.Time
-	if r.held() == 0 {
+	if !r.holdsLarge() {
 		deadline = time.Now().Add(memoryWait)
 	}
-	if direction.acquire(ctx, n, min(headroom, direction.size-n), deadline) {
-		if r.total.acquire(ctx, n, 0, deadline) {
-			u.held += n
-			return nil
-		}
-		direction.release(n)
+	if ok := q.acquire(ctx, r.request, n, min(headroom, q.size-n), deadline); !ok {
+		return r.refusal(ctx, message)
 	}
+	if q != r.smallRequests.quota {
+		if ok := r.total.acquire(ctx, r.request, n, 0, deadline); !ok {
+			q.release(n)
+			return r.refusal(ctx, message)
+		}
+	}
+	u.held += n
+	return nil
+}
+
+// refusal returns the error of a request that did not get its memory.
+func (r *reservation) refusal(ctx context.Context, message string) error {
 	if ctx.Err() != nil {
 		return &queue.Error{Op: "serve", Kind: queue.KindCanceled, Err: ctx.Err()}
 	}
-	return r.throttled("too many large requests and responses at once")
+	return r.throttled(message)
 }
 
 func (r *reservation) throttled(message string) error {
 	return &queue.Error{Op: "serve", Kind: queue.KindThrottled, Limit: r.total.size, RetryAfter: time.Second, Message: message}
 }
 
-func (r *reservation) held() int64 { return r.body.held + r.response.held }
+// holdsLarge reports whether the request holds a part of memoryBudget.total.
+func (r *reservation) holdsLarge() bool {
+	return r.response.held > 0 || r.body.held > 0 && r.pool == r.requests
+}
 
 // contended reports whether the request holds memory that others are waiting for.
 func (r *reservation) contended() bool {
-	blocks := func(u usage, direction *quota) bool {
-		return u.held > 0 && direction.waiting.Load()+r.total.waiting.Load() > 0
-	}
-	return r.held() > 0 && (blocks(r.body, r.requests) || blocks(r.response, r.responses))
+	return r.body.held > 0 && r.pool.waiting.Load() > 0 ||
+		r.response.held > 0 && r.responses.waiting.Load() > 0 ||
+		r.holdsLarge() && r.total.waiting.Load() > 0
 }
 
 // release returns the reserved memory to the budget.
 func (r *reservation) release() {
-	held := r.held()
-	if held == 0 {
-		return
+	r.releaseBody()
+	if r.response.held > 0 {
+		r.giveBack(r.responses, r.response.held)
+		r.response.held = 0
 	}
-	r.total.release(held)
-	r.requests.release(r.body.held)
-	r.responses.release(r.response.held)
-	r.released.Add(held)
-	r.idle.Reset(memoryIdle)
-	r.body.held, r.response.held = 0, 0
+}
+
+func (r *reservation) releaseBody() {
+	if r.admittedTo != "" {
+		r.pool.topics.release(r.admittedTo, r.body.held)
+		r.admittedTo = ""
+	}
+	r.shrinkBody(0)
+	r.pool = nil
+}
+
+// releaseSmallBody ends the reservation of a small body that has been decoded, so that a long poll does not keep it.
+func (r *reservation) releaseSmallBody() {
+	if r.body.held > 0 && r.pool == r.smallRequests {
+		r.releaseBody()
+	}
+}
+
+// shrinkBody releases what the body has reserved beyond n bytes.
+func (r *reservation) shrinkBody(n int64) {
+	r.body.requested = n
+	if r.body.held > n {
+		r.giveBack(r.pool.quota, r.body.held-n)
+		r.body.held = n
+	}
+}
+
+// giveBack is the counterpart of reservation.reserve.
+func (m *memoryBudget) giveBack(q *quota, n int64) {
+	if q != m.smallRequests.quota {
+		m.total.release(n)
+		m.released.Add(n)
+		m.idle.Reset(memoryIdle)
+	}
+	q.release(n)
 }

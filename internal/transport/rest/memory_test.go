@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"bytes"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -59,7 +60,7 @@ func TestMemoryBudgetBoundsLargeRequests(t *testing.T) {
 		synctest.Wait()
 		start := time.Now()
 		small := &reservation{memoryBudget: m}
-		if err := small.reserveBody(t.Context(), unreservedBytes); err != nil {
+		if err := small.reserveBody(t.Context(), smallBytes); err != nil {
 			t.Error(err)
 		}
 		if took := time.Since(start); took != 0 {
@@ -97,7 +98,7 @@ func TestRequestThatHoldsMemoryDoesNotWait(t *testing.T) {
 		a.release()
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if !m.total.acquire(t.Context(), m.total.size, 0, time.Time{}) {
+		if !m.total.acquire(t.Context(), nil, m.total.size, 0, time.Time{}) {
 			t.Error("not all memory was released")
 		}
 		if err := b.reserveBody(ctx, 1<<20); !queue.Is(err, queue.KindCanceled) {
@@ -146,4 +147,47 @@ func TestLargeResponsesLeaveRoomForSmallerOnes(t *testing.T) {
 			t.Errorf("the next claim, of %d bytes: %v", size, err)
 		}
 	})
+}
+
+func TestBodyGetsABufferOfItsOwnSize(t *testing.T) {
+	var pool bodyBuffers
+	for _, n := range []int{2 << 20, 900_000, 100, 60_000, 0, 512, 513} {
+		b := pool.get(n)
+		if need := n + bytes.MinRead; b.Len() != 0 || b.Cap() < need || b.Cap() >= 2*need {
+			t.Errorf("a body of %d bytes got a buffer with length %d and capacity %d", n, b.Len(), b.Cap())
+		}
+		b.WriteByte('x')
+		pool.put(b)
+	}
+}
+
+// Busy topics leave room however many they are, and no way of ending a wait leaks a share.
+func TestTopicSharesLeaveRoom(t *testing.T) {
+	const size = 120
+	s := &newBodyPool(size).topics
+	names := []string{"a", "b", "c"}
+	waiters := make(map[*shareWaiter]string)
+	for range size {
+		for _, topic := range names {
+			if w := s.acquire(topic, 1); w != nil {
+				waiters[w] = topic
+			}
+		}
+	}
+	if s.free != size/4 {
+		t.Errorf("three busy topics leave %d of %d, want a quarter", s.free, size)
+	}
+	s.release("a", size/4) // admits waiters
+	var admitted int
+	for w, topic := range waiters {
+		if ok := s.endWait(topic, w); ok {
+			admitted++
+		}
+	}
+	for _, topic := range names {
+		s.release(topic, size/4)
+	}
+	if admitted != size/4 || s.free != size || len(s.byTopic) != 0 {
+		t.Errorf("got %d admitted waiters, %d free bytes and the shares %v", admitted, s.free, s.byTopic)
+	}
 }

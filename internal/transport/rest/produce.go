@@ -23,11 +23,11 @@ func (s *server) produce(c *requestContext) error {
 	if err != nil {
 		return err
 	}
-	buf := s.buffer()
-	defer s.recycle(buf)
-	if err := readBody(c.w, c.Request, buf); err != nil {
+	buf, err := s.readSend(c)
+	if err != nil {
 		return err
 	}
+	defer s.bodies.put(buf)
 	if media == wire.MediaTypeBatch {
 		return s.produceBatch(c, buf)
 	}
@@ -418,11 +418,11 @@ func expectedOf(size *int64, checksum string) (blob.Expected, error) {
 }
 
 func (s *server) submitReferences(c *requestContext) error {
-	buf := s.buffer()
-	defer s.recycle(buf)
-	if err := readBody(c.w, c.Request, buf); err != nil {
+	buf, err := s.readSend(c)
+	if err != nil {
 		return err
 	}
+	defer s.bodies.put(buf)
 	var in wire.ReferencesRequest
 	if err := decodeJSON(c.Request, buf.Bytes(), &in, s.json.Decode); err != nil {
 		return err
@@ -434,7 +434,6 @@ func (s *server) submitReferences(c *requestContext) error {
 		return err
 	}
 	req := produce.ReferencesRequest{Topic: c.topic, Fence: in.Fence, ExpectedOffset: in.ExpectedOffset}
-	var err error
 	if req.Idempotency, err = jsonIdempotency(c.Request, in.Producer, buf.Bytes()); err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package rest
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -59,8 +58,8 @@ func (s *server) readRedriveConfig(c *requestContext) (cfg record.RedriveConfig,
 // readRedriveRequest decodes and authorizes the request. It decodes the body twice, because wire.RedriveFilter does not
 // distinguish an empty selector from an absent one.
 func (s *server) readRedriveRequest(c *requestContext) (*wire.RedriveRequest, error) {
-	var body bytes.Buffer
-	if err := readBody(c.w, c.Request, &body); err != nil {
+	body, err := s.readBody(c.w, c.Request)
+	if err != nil {
 		return nil, err
 	}
 	in := new(wire.RedriveRequest)

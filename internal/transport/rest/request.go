@@ -2,6 +2,7 @@ package rest
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"mime"
@@ -38,61 +39,89 @@ func unsupported(header, what string) error {
 	}
 }
 
-// readBody reads a request's body, at most queue.MaxRequestBytes, into buf.
-func readBody(w http.ResponseWriter, r *http.Request, buf *bytes.Buffer) error {
+// readBody reads a request's body, at most queue.MaxRequestBytes. The caller may put the buffer into s.bodies.
+func (s *server) readBody(rw *responseWriter, r *http.Request) (*bytes.Buffer, error) {
 	if r.ContentLength > queue.MaxRequestBytes {
-		return queue.TooLarge("request", queue.MaxRequestBytes, r.ContentLength)
+		return nil, queue.TooLarge("request", queue.MaxRequestBytes, r.ContentLength)
 	}
 	if err := decompress(r); err != nil {
-		return err
+		return nil, err
 	}
-	err := reserveAndRead(w, r, buf)
+	buf, err := s.reserveAndRead(rw, r)
 	_, tooLarge := errors.AsType[*http.MaxBytesError](err)
 	_, known := errors.AsType[*queue.Error](err)
 	switch {
 	case err == nil:
-		return nil
+		return buf, nil
 	case tooLarge:
-		return queue.TooLarge("request", queue.MaxRequestBytes, queue.MaxRequestBytes+1)
+		return nil, queue.TooLarge("request", queue.MaxRequestBytes, queue.MaxRequestBytes+1)
 	case known:
-		return err
+		return nil, err
 	case r.Context().Err() != nil || errors.Is(err, io.ErrUnexpectedEOF):
-		return &queue.Error{Op: "read request", Kind: queue.KindCanceled, Err: err}
+		return nil, &queue.Error{Op: "read request", Kind: queue.KindCanceled, Err: err}
 	}
-	return queue.Invalid("request", nil, "cannot be read")
+	return nil, queue.Invalid("request", nil, "cannot be read")
 }
 
-// reserveAndRead reserves memory for the body and reads it. A body of unknown length reserves the maximum, unless it
-// ends within unreservedBytes.
-func reserveAndRead(w http.ResponseWriter, r *http.Request, buf *bytes.Buffer) error {
-	rw := w.(*responseWriter) // MaxBytesReader needs net/http's own writer, not the wrapper
-	body, length := http.MaxBytesReader(rw.ResponseWriter, r.Body, queue.MaxRequestBytes), r.ContentLength
-	if length < 0 {
-		if _, err := io.CopyN(buf, body, unreservedBytes); errors.Is(err, io.EOF) {
-			return nil
-		} else if err != nil {
-			return err
+// reserveAndRead reserves memory for the body, and only then takes a buffer and reads it.
+func (s *server) reserveAndRead(rw *responseWriter, r *http.Request) (*bytes.Buffer, error) {
+	body := http.MaxBytesReader(rw.ResponseWriter, r.Body, queue.MaxRequestBytes) // needs net/http's own writer
+	if r.ContentLength < 0 {
+		return s.readUnknownLength(r.Context(), rw, body)
+	}
+	if err := rw.reserveBody(r.Context(), r.ContentLength); err != nil {
+		return nil, err
+	}
+	buf := s.bodies.get(int(r.ContentLength))
+	return buf, rw.readReserved(buf, body)
+}
+
+// readUnknownLength reserves the maximum of each class of bodies in turn, until the body has ended.
+func (s *server) readUnknownLength(ctx context.Context, rw *responseWriter, body io.Reader) (*bytes.Buffer, error) {
+	buf := s.bodies.get(unreservedBytes)
+	for _, limit := range []int64{unreservedBytes, smallBytes, queue.MaxRequestBytes} {
+		rw.memory.releaseBody()
+		if err := rw.reserveBody(ctx, limit); err != nil {
+			return nil, err
 		}
-		length = queue.MaxRequestBytes
+		if err := rw.readReserved(buf, io.LimitReader(body, limit+1-int64(buf.Len()))); err != nil {
+			return nil, err
+		}
+		if int64(buf.Len()) <= limit {
+			break
+		}
 	}
-	if err := rw.memory.reserveBody(r.Context(), length); err != nil {
-		return err
-	}
+	rw.memory.shrinkBody(int64(buf.Len()))
+	return buf, nil
+}
+
+func (rw *responseWriter) reserveBody(ctx context.Context, n int64) error {
+	err := rw.memory.reserveBody(ctx, n)
 	rw.deadlines.start = time.Now() // the client could not send while the request waited for memory
-	if r.ContentLength > 0 {
-		// A little more than the length, so that the end of the body is found without growing the buffer again.
-		buf.Grow(int(r.ContentLength) + bytes.MinRead)
+	return err
+}
+
+// readSend reads the body of a request that adds messages to the topic, and waits for the topic's share of memory.
+func (s *server) readSend(c *requestContext) (*bytes.Buffer, error) {
+	buf, err := s.readBody(c.w, c.Request)
+	if err != nil {
+		return nil, err
 	}
-	return rw.readReserved(buf, body)
+	if err := c.w.memory.admitSend(c.Context(), c.topic, c.w.deadlines.start); err != nil {
+		s.bodies.put(buf)
+		return nil, err
+	}
+	return buf, nil
 }
 
 // readJSON reads a JSON body into dst. An empty body counts as an empty object.
-func (s *server) readJSON(w http.ResponseWriter, r *http.Request, dst any) error {
-	buf := s.buffer()
-	defer s.recycle(buf)
-	if err := readBody(w, r, buf); err != nil {
+func (s *server) readJSON(rw *responseWriter, r *http.Request, dst any) error {
+	buf, err := s.readBody(rw, r)
+	if err != nil {
 		return err
 	}
+	defer rw.memory.releaseSmallBody()
+	defer s.bodies.put(buf)
 	return decodeJSON(r, buf.Bytes(), dst, s.json.Decode)
 }
 

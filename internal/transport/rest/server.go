@@ -32,7 +32,8 @@ type server struct {
 	json   *strictjson.Decoder
 	tokens keyring
 	memory *memoryBudget
-	// buffers holds *bytes.Buffer of at most maxPooledBytes.
+	bodies bodyBuffers
+	// buffers holds the *bytes.Buffer of responses.
 	buffers sync.Pool
 	// gzipWriters holds *gzip.Writer.
 	gzipWriters sync.Pool
@@ -41,9 +42,6 @@ type server struct {
 	polls      namedPolls
 	refusals   refusalLog
 }
-
-// maxPooledBytes keeps the buffers of large requests out of the pool.
-const maxPooledBytes = 1 << 20
 
 // New returns the handler of the API for the services of sys.
 func New(sys *system.System, d Deps) http.Handler {
@@ -100,7 +98,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 	start := s.clock()
 	timeouts := newDeadlines(w, r, s.StallTimeout)
 	rw := &responseWriter{
-		ResponseWriter: w, deadlines: timeouts, memory: reservation{memoryBudget: s.memory},
+		ResponseWriter: w, deadlines: timeouts, memory: reservation{memoryBudget: s.memory, request: r},
 		requestID: s.requestID(r), gzipWriters: s.gzipWritersFor(r),
 	}
 	timeouts.contended = rw.memory.contended
@@ -286,15 +284,6 @@ func isCanonicalPath(escaped string) bool {
 
 func (s *server) noRoute(w http.ResponseWriter, r *http.Request) {
 	s.fail(w, r, &queue.Error{Kind: queue.KindNotFound, Code: queue.CodeRouteNotFound, Message: "no such path in the API"})
-}
-
-func (s *server) buffer() *bytes.Buffer { return s.buffers.Get().(*bytes.Buffer) }
-
-func (s *server) recycle(b *bytes.Buffer) {
-	if b.Cap() <= maxPooledBytes {
-		b.Reset()
-		s.buffers.Put(b)
-	}
 }
 
 // rejectHost responds to a request whose Host header Deps.AllowHost rejects, in the error format of the API that it

@@ -62,15 +62,19 @@ func TestSlowReadersDoNotLockOutOtherClients(t *testing.T) {
 
 // Four uploads fill the memory for request bodies. They are too fast for the deadlines, or have not reached them yet.
 func TestSlowUploadsDoNotLockOutOtherProducers(t *testing.T) {
-	for name, sent := range map[string]int{"silent": 0, "slow": 200_000} {
+	for name, c := range map[string]struct{ size, sent, healthySize, lastStatus int }{
+		"silent":           {250_000, 0, 400_000, http.StatusTooManyRequests},
+		"slow":             {250_000, 200_000, 400_000, http.StatusTooManyRequests},
+		"small and silent": {62_000, 0, 62_000, http.StatusOK}, // one rejection makes enough room
+	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				s := memnet.Serve(t, rest.New(newAPI(t).Process.System, rest.Deps{BodyBytes: smallBudget}))
-				body := produceRequest(250_000)
+				body := produceRequest(c.size)
 				uploads := make([]net.Conn, 4)
 				for i := range uploads {
 					uploads[i] = s.Dial()
-					_, _ = fmt.Fprintf(uploads[i], rawPost, produceTo, len(body), body[:sent])
+					_, _ = fmt.Fprintf(uploads[i], rawPost, produceTo, len(body), body[:c.sent])
 					time.Sleep(time.Millisecond)
 				}
 				statuses := make([]chan int, len(uploads))
@@ -88,10 +92,10 @@ func TestSlowUploadsDoNotLockOutOtherProducers(t *testing.T) {
 				for i := range uploads {
 					wantEqual(t, "responses to a slow upload while nobody waits", len(statuses[i]), 0)
 				}
-				healthy := post(s, produceTo, produceRequest(400_000))
+				healthy := post(s, produceTo, produceRequest(c.healthySize))
 				wantEqual(t, "the healthy producer's status", readStatus(t, bufio.NewReader(healthy)), http.StatusOK)
-				for i, want := range []int{http.StatusOK, http.StatusOK, http.StatusTooManyRequests, http.StatusTooManyRequests} {
-					_, _ = io.WriteString(uploads[i], body[sent:])
+				for i, want := range []int{http.StatusOK, http.StatusOK, http.StatusTooManyRequests, c.lastStatus} {
+					_, _ = io.WriteString(uploads[i], body[c.sent:])
 					wantEqual(t, fmt.Sprint("the status of upload ", i), <-statuses[i], want)
 				}
 			})

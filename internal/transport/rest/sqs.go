@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -29,6 +30,8 @@ type Exchange struct {
 	Rejection error
 
 	s *server
+	// arrived is when the request began to wait for memory.
+	arrived time.Time
 	// reserved is the memory that ReadContext has reserved for the encoded response and Reserve has not used yet.
 	reserved int
 }
@@ -42,6 +45,18 @@ type Outcome struct {
 	Err, EntryErr error
 	Token         *Token
 }
+
+// AdmitSend waits until the topic's share of Deps.BodyBytes has room for the request, or returns a Throttled error. An
+// action that adds messages calls it once, after authorization.
+//
+// The wait counts from the request's arrival, because a send to another queue may be behind the whole flood in the same
+// flow. By the time that it has waited for shareGrace, every request before it gives up its memory without waiting.
+func (x *Exchange) AdmitSend(topic string) error {
+	return x.Writer.(*responseWriter).memory.admitSend(x.Request.Context(), topic, x.arrived)
+}
+
+// BeginPoll stops counting a small body against Deps.BodyBytes, so that long polls cannot use it up.
+func (x *Exchange) BeginPoll() { x.Writer.(*responseWriter).memory.releaseSmallBody() }
 
 // ReadContext returns the context for a service call that reads message bodies for the response. The bodies count
 // against Deps.BodyBytes, together with the usual size of their encoded form. Both are reserved at once, because a
@@ -100,13 +115,13 @@ func (t *Token) AuthorizeWebhook(url string) error {
 }
 
 func (s *server) serveSQS(rw *responseWriter, r *http.Request) {
-	buf := s.buffer()
-	defer s.recycle(buf)
-	x := &Exchange{Writer: rw, Request: r, RequestID: rw.requestID, s: s}
+	x := &Exchange{Writer: rw, Request: r, RequestID: rw.requestID, s: s, arrived: rw.deadlines.start}
 	if s.CrossOrigin != nil && s.CrossOrigin.Check(asPost(r)) != nil {
 		x.Rejection = crossOriginError()
+	} else if buf, err := s.readBody(rw, r); err != nil {
+		x.Rejection = err
 	} else {
-		x.Rejection = readBody(rw, r, buf)
+		defer s.bodies.put(buf)
 		x.Body = buf.Bytes()
 	}
 	o := s.SQS.Serve(x)

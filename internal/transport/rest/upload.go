@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -17,7 +18,7 @@ const (
 
 // readReserved reads a body for which memory may have been reserved.
 //
-// Slow uploads share memoryBudget.slowUploads. Those that fit are left to finish, so slow clients always make progress.
+// Slow uploads share bodyPool.slowUploads. Those that fit are left to finish, so slow clients always make progress.
 // The others are rejected as soon as another request waits for their memory.
 func (rw *responseWriter) readReserved(buf *bytes.Buffer, body io.Reader) error {
 	if rw.memory.body.held == 0 {
@@ -25,49 +26,47 @@ func (rw *responseWriter) readReserved(buf *bytes.Buffer, body io.Reader) error 
 		return err
 	}
 	u := &upload{body: body, start: time.Now()}
-	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
-	watched := make(chan struct{})
-	// The checks need their own goroutine, because the read blocks while the client sends nothing.
-	firstCheck := time.AfterFunc(uploadCheckInterval, func() {
-		defer close(watched)
-		rw.watchUpload(ctx, u)
-	})
+	// The checks run on a timer, because the read blocks while the client sends nothing.
+	u.mu.Lock()
+	u.check = time.AfterFunc(uploadCheckInterval, func() { rw.checkUpload(u) })
+	u.mu.Unlock()
+
 	_, err := buf.ReadFrom(u)
-	stop()
-	if !firstCheck.Stop() {
-		<-watched
+
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.check.Stop()
+	u.check = nil
+	if u.slowBytes > 0 {
+		rw.memory.pool.slowUploads.release(u.slowBytes)
 	}
 	if u.rejected.Load() {
 		rw.Header().Set("Connection", "close") // the expired deadline has canceled the connection's context
-		return rw.memory.throttled("too many large requests are being sent slowly at once")
+		return rw.memory.throttled("too many requests are being sent slowly at once")
 	}
 	return err
 }
 
-// watchUpload checks an upload until ctx ends.
-func (rw *responseWriter) watchUpload(ctx context.Context, u *upload) {
-	memory := &rw.memory
-	share := min(memory.body.held, memory.slowUploads.size)
-	checks := time.NewTicker(uploadCheckInterval)
-	defer checks.Stop()
-	for {
-		switch {
-		case !u.isSlow():
-		case memory.slowUploads.acquire(ctx, share, 0, time.Time{}):
-			<-ctx.Done()
-			memory.slowUploads.release(share)
+// checkUpload lets a slow upload finish, rejects it, or schedules the next check.
+func (rw *responseWriter) checkUpload(u *upload) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.check == nil {
+		return
+	}
+	if u.isSlow() {
+		slowUploads := rw.memory.pool.slowUploads
+		share := min(rw.memory.body.held, slowUploads.size)
+		if ok := slowUploads.acquire(context.Background(), nil, share, 0, time.Time{}); ok {
+			u.slowBytes = share
 			return
-		case memory.contended():
+		}
+		if rw.memory.contended() {
 			u.rejected.Store(true)
 			_ = rw.deadlines.connection.SetReadDeadline(time.Now()) // ends a blocked read
 		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-checks.C:
-		}
 	}
+	u.check.Reset(uploadCheckInterval)
 }
 
 // upload is a request body whose progress another goroutine watches.
@@ -76,6 +75,12 @@ type upload struct {
 	start    time.Time
 	received atomic.Int64
 	rejected atomic.Bool
+
+	mu sync.Mutex // guards the fields below, and keeps a check from using the request after the read
+	// check runs checkUpload. It is nil once the read has ended.
+	check *time.Timer
+	// slowBytes is what the upload holds of bodyPool.slowUploads.
+	slowBytes int64
 }
 
 // Read implements io.Reader.

@@ -89,6 +89,9 @@ func (c *request) renderFailed(failed *entry) {
 // produce stores the entries with one produce request. As in SNS, one invalid entry fails them all. The request also
 // fails if no entry was stored, because SDKs retry requests but not entries.
 func (c *request) produce(entries []entry, batch bool) error {
+	if err := c.x.AdmitSend(c.at.topic); err != nil {
+		return err
+	}
 	m, err := requireSNS(c.Topics.Open(c.ctx, c.at.topic))
 	if err != nil {
 		return err

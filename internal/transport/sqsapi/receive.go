@@ -61,6 +61,7 @@ func (c *request) receiveMessage() error {
 func (c *request) receive(r *receiveResult) error {
 	wait, _ := strconv.Atoi(cmp.Or(c.q.attribute(attrWait), "0"))
 	wait = valueOr(c.in.Wait, wait)
+	c.x.BeginPoll()
 	claimed, err := c.claim(consume.ClaimRequest{
 		Topic: c.q.name, Subscription: Subscription, Consumer: c.consumer, MaxMessages: valueOr(c.in.MaxMessages, 1),
 		MaxBytes: c.x.ClaimBytes(maxEntries * maxMessageBytes), Wait: seconds(wait),

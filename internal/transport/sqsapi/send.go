@@ -60,6 +60,9 @@ func (c *request) renderSendResult(e *entry, s *sendResult) {
 
 // send produces the valid entries in one produce request.
 func (c *request) send(entries []entry, results []sendResult) error {
+	if err := c.x.AdmitSend(c.q.name); err != nil {
+		return err
+	}
 	delay, err := c.q.rules().Delay(c.ctx, c.Delay, c.Clock)
 	if err != nil {
 		return err

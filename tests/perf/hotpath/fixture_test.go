@@ -46,7 +46,7 @@ func newFixture(tb testing.TB, store string, segments int) *fixture {
 		deps.Meta, deps.Blob = teststore.OpenEmbedded(tb, time.Now)
 	}
 	s := testsys.New(stores, deps)
-	fx := &fixture{System: s, handler: rest.New(s.Process.System, rest.Deps{}), out: sink{header: http.Header{}}}
+	fx := &fixture{System: s, handler: rest.New(s.Process.System, rest.Deps{BodyBytes: 128 << 20}), out: sink{header: http.Header{}}}
 	fx.must(tb, fx.request(tb, "PUT", "/v1/topics/orders", fmt.Appendf(nil, `{"scaling":{"min_segments":%d}}`, segments)))
 	fx.must(tb, fx.request(tb, "PUT", billing, []byte(`{"start":"earliest"}`)))
 	return fx
