@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -234,5 +235,37 @@ func TestBodiesOfUnknownLengthKeepOnlyWhatTheyUse(t *testing.T) {
 			return r
 		})()
 		wantEqual(t, "bodies in memory", read.Load(), (smallBudget/8-64<<10)/10_000+1)
+	})
+}
+
+// Each poll begins when the pools have the buffers of a large request and a large response.
+func TestWaitingPollsKeepNoLargeBuffers(t *testing.T) {
+	liveHeap := func() int {
+		runtime.GC()
+		runtime.GC() // empties the pools
+		var stats runtime.MemStats
+		runtime.ReadMemStats(&stats)
+		return int(stats.HeapAlloc)
+	}
+	faketime.Test(t, func(t *testing.T) {
+		const polls, size = 20, 200_000
+		a := newFloodedAPI(t, 0)
+		wantEqual(t, "send", a.statusOf(sendRequest("SQS", "flood", size)), http.StatusOK)
+		receive := `{"QueueUrl":"/000000000000/flood","VisibilityTimeout":0}` + strings.Repeat(" ", size)
+		wantEqual(t, "the receive that fills the caches", a.statusOf(sqsRequest("ReceiveMessage", receive)), http.StatusOK)
+		before := liveHeap()
+		var waits []func() map[int]int
+		for range polls {
+			wantEqual(t, "receive", a.statusOf(sqsRequest("ReceiveMessage", receive)), http.StatusOK)
+			waits = append(waits, a.startAll(1, func() *http.Request {
+				return sqsRequest("ReceiveMessage", `{"QueueUrl":"/000000000000/quiet","WaitTimeSeconds":20}`)
+			}))
+		}
+		if each := (liveHeap() - before) / polls; each > size/4 {
+			t.Errorf("a waiting poll keeps %d bytes", each)
+		}
+		for _, wait := range waits {
+			wantEqual(t, "poll", wait(), map[int]int{http.StatusOK: 1})
+		}
 	})
 }

@@ -64,9 +64,9 @@ type API struct {
 	Deps
 	json    *strictjson.Decoder
 	actions map[string]*action
-	// requests pools *request values, to reuse their buffers.
-	requests sync.Pool
-	quotas   inFlightQuotas
+	// requests pools *request values, and bufferPool pools *requestBuffers values.
+	requests, bufferPool sync.Pool
+	quotas               inFlightQuotas
 }
 
 // New returns an API.
@@ -77,7 +77,8 @@ func New(d Deps) *API {
 	d.Account = cmp.Or(d.Account, awsapi.DefaultAccount)
 	a := &API{
 		Deps: d, actions: make(map[string]*action), requests: sync.Pool{New: func() any { return new(request) }},
-		json: strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: awsapi.MaxParameters, SkipUnknown: true}),
+		bufferPool: sync.Pool{New: func() any { return new(requestBuffers) }},
+		json:       strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: awsapi.MaxParameters, SkipUnknown: true}),
 	}
 	for _, act := range actions() {
 		a.actions[act.name] = &act
@@ -151,8 +152,8 @@ type request struct {
 	token  *rest.Token
 	action *action
 	in     input
-	// entries is the backing array of in.Entries.
-	entries [maxEntries]entry
+	// buffers is nil while a receive claims messages.
+	buffers *requestBuffers
 	out     output
 	q       sqsQueue
 	// consumer is the caller's name in the queue's status. Only the actions of consumers set it.
@@ -164,6 +165,28 @@ type request struct {
 	entryErr error
 	// claimed holds the receipts to release if the response does not reach the caller.
 	claimed []queue.Receipt
+}
+
+// requestBuffers has the backing arrays of a request's entries and of its response. A long poll does not keep them while it
+// waits, because the buffer is as large as the largest response that it has held.
+type requestBuffers struct {
+	entries  [maxEntries]entry
+	response []byte
+}
+
+func (c *request) takeBuffers() {
+	c.buffers = c.bufferPool.Get().(*requestBuffers)
+	c.in.Entries = c.buffers.entries[:0]
+	c.out.Buf = c.buffers.response
+}
+
+// releaseBuffers discards the entries and the response.
+func (c *request) releaseBuffers() {
+	if cap(c.out.Buf) <= maxPooledBytes {
+		*c.buffers = requestBuffers{response: c.out.Buf[:0]}
+		c.bufferPool.Put(c.buffers)
+	}
+	c.buffers, c.in.Entries, c.out.Buf = nil, nil, nil
 }
 
 const (
@@ -189,7 +212,8 @@ func (a *API) Matches(r *http.Request) bool {
 // Serve implements rest.SQS.
 func (a *API) Serve(x *rest.Exchange) rest.Outcome {
 	c := a.requests.Get().(*request)
-	c.API, c.x, c.ctx, c.in.Entries = a, x, x.Request.Context(), c.entries[:0]
+	c.API, c.x, c.ctx = a, x, x.Request.Context()
+	c.takeBuffers()
 	err := c.serve()
 	o := rest.Outcome{Route: "sqs:other", Token: c.token, EntryErr: c.entryErr}
 	if c.action != nil {
@@ -207,10 +231,9 @@ func (a *API) Serve(x *rest.Exchange) rest.Outcome {
 	if c.out.send(x, status, len(c.claimed) > 0) != nil || err != nil {
 		x.ReleaseUndelivered(c.q.name, Subscription, c.claimed)
 	}
-	if cap(c.out.Buf) <= maxPooledBytes {
-		*c = request{out: output{Writer: awsapi.Writer{Buf: c.out.Buf[:0]}}, claimed: c.claimed[:0]}
-		a.requests.Put(c)
-	}
+	c.releaseBuffers()
+	*c = request{claimed: c.claimed[:0]}
+	a.requests.Put(c)
 	return o
 }
 

@@ -62,11 +62,14 @@ func (c *request) receive(r *receiveResult) error {
 	wait, _ := strconv.Atoi(cmp.Or(c.q.attribute(attrWait), "0"))
 	wait = valueOr(c.in.Wait, wait)
 	c.x.BeginPoll()
+	c.releaseBuffers()
 	claimed, err := c.claim(consume.ClaimRequest{
 		Topic: c.q.name, Subscription: Subscription, Consumer: c.consumer, MaxMessages: valueOr(c.in.MaxMessages, 1),
 		MaxBytes: c.x.ClaimBytes(maxEntries * maxMessageBytes), Wait: seconds(wait),
 		Visibility: seconds(r.Visibility), StayVisible: r.Visibility == 0, FIFO: c.q.fifo(), EndIfReplaced: true,
 	})
+	c.takeBuffers()
+	c.out.begin(c.action)
 	if err != nil && queue.CodeOf(err) == queue.CodeTooManyInFlight {
 		if wait > 0 || c.q.fifo() {
 			return nil
