@@ -1,7 +1,8 @@
-// Package gctune makes garbage collections less frequent while the heap is small.
+// Package gctune makes garbage collections less frequent while the heap is small, and more frequent once it is large.
 //
 // By default, Go collects whenever the heap has doubled. A server with 10 MB of live data then collects several times a
-// second under light load, and each collection delays requests by milliseconds.
+// second under light load, and each collection delays requests by milliseconds. A server with thousands of idle
+// connections and cached topics, in contrast, would keep 100 MB of garbage although it hardly allocates.
 //
 // The setting applies to the whole process, so only a program may use this package. GOMEMLIMIT still applies.
 package gctune
@@ -15,12 +16,16 @@ import (
 
 const (
 	defaultPercent = 100
+	// Garbage is limited to maxGarbageBytes, or to minPercent of the live data if that is more. Collections therefore
+	// cost at most twice their usual CPU time.
+	maxGarbageBytes = 48 << 20
+	minPercent      = 50
 	// runtimeMinHeap is the runtime's smallest heap goal, which it also scales by the percentage.
 	runtimeMinHeap = 4 << 20
 )
 
 // SetMinHeap lets the heap grow to about minBytes before a collection starts. A heap whose live data exceeds half of
-// that is collected as usual. The returned function restores the previous setting.
+// that is collected as usual, up to maxGarbageBytes. The returned function restores the previous setting.
 func SetMinHeap(minBytes uint64) (restore func()) {
 	t := &tuner{minBytes: minBytes}
 	previous := debug.SetGCPercent(defaultPercent)
@@ -66,5 +71,6 @@ func (t *tuner) adjust() {
 // percentFor returns the value of GOGC at which the next collection is due at minBytes or later.
 func percentFor(live, minBytes uint64) int {
 	goalPercent := int(100 * minBytes / max(live, runtimeMinHeap))
-	return max(goalPercent-100, defaultPercent)
+	garbagePercent := int(100 * maxGarbageBytes / max(live, runtimeMinHeap))
+	return max(goalPercent-100, min(garbagePercent, defaultPercent), minPercent)
 }

@@ -18,7 +18,9 @@ func TestPercentFor(t *testing.T) {
 		"before the first collection": {0, 1500},
 		"small heap":                  {16 << 20, 300},
 		"half of the minimum":         {32 << 20, 100},
-		"above the minimum":           {1 << 30, 100},
+		"at the limit for garbage":    {48 << 20, 100},
+		"above that limit":            {64 << 20, 75},
+		"large heap":                  {1 << 30, 50},
 	} {
 		if got := percentFor(c.live, minHeap); got != c.want {
 			t.Errorf("%s: got %d, want %d", name, got, c.want)
@@ -41,10 +43,10 @@ func TestSettingFollowsTheLiveHeap(t *testing.T) {
 	}
 	wait.For(t, "the goal of a small heap", goalIsNearMinimum)
 
-	live := make([]byte, minHeap)
-	wait.For(t, "the default setting for a large heap", func() bool {
+	live := make([]byte, 2*minHeap)
+	wait.For(t, "the setting for a large heap", func() bool {
 		runtime.GC()
-		return metric("/gc/gogc:percent") == defaultPercent
+		return metric("/gc/gogc:percent") == minPercent
 	})
 	runtime.KeepAlive(live)
 
