@@ -165,7 +165,7 @@ func readSQSSources(c *config, value string) error {
 	form := regexp.MustCompile(`^(\S+?)\s*=\s*([^\s=]+)$`)
 	for _, item := range list(value) {
 		parts := form.FindStringSubmatch(item)
-		if parts == nil || !isQueueARN(parts[2]) {
+		if len(parts) < 3 || !isQueueARN(parts[2]) {
 			return fmt.Errorf("%q must be TOPIC=QUEUE_ARN, such as orders=arn:aws:sqs:us-east-1:111122223333:incoming", item)
 		}
 		if slices.ContainsFunc(c.sqsSources, func(s declaredSource) bool { return s.queueARN == parts[2] }) {

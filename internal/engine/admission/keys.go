@@ -62,7 +62,8 @@ func LimitKeys(ctx context.Context, sc *cursors.Scanner, state KeyState) (*KeyRu
 		sc.SkipsLeft = cursors.KeyWindow(sub) // the key is blocked by then, so skipping more finds nothing
 	}
 	sc.AddRule(r, cursors.Sequential)
-	return r, r.countInFlight(ctx)
+	err := r.countInFlight(ctx)
+	return r, err
 }
 
 // Admit implements cursors.Admission.

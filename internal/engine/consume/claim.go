@@ -68,7 +68,8 @@ func (p *longPoll) attempt(ctx context.Context) (*claimPass, []logview.Delivery,
 			return pass, deliveries, err
 		}
 	}
-	return pass, nil, pass.emptyError(ctx)
+	err := pass.emptyError(ctx)
+	return pass, nil, err
 }
 
 // scanSegments claims from one segment after another, and reports whether the pass should continue. A segment that fails
@@ -212,7 +213,8 @@ func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Curso
 	if err := p.prepareAdmission(ctx); err != nil {
 		return nil, err
 	}
-	return p, p.selectMessages(ctx) // for a plain request, selectOldest
+	err = p.selectMessages(ctx) // for a plain request, selectOldest
+	return p, err
 }
 
 // write writes the plan's update, which commits its claims, and returns the cursor record afterwards. The update's condition

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -21,6 +22,20 @@ func TestDryRunNeedsExactlyOneChange(t *testing.T) {
 		for _, body := range bodies {
 			wantEqual(t, body, a.do(t, "POST", path+"/dry-run", body).StatusCode, 400)
 		}
+	}
+}
+
+func TestDryRunShowsUnreadMessagesOnlyToObservers(t *testing.T) {
+	a := newAPI(t)
+	a.Send("orders", produce.Message{})
+	a.Advance(2 * time.Hour)
+	for right, unread := range map[rest.Right]uint64{rest.RightProduce: 0, rest.RightMonitor: 1} {
+		token := rest.Token{Name: "app", Secret: strings.Repeat("s", 32), Rights: []rest.Right{right}}
+		var got wire.TopicEffect
+		client := a.withDeps(rest.Deps{Tokens: []rest.Token{token}})
+		client.ok(t, &got, "POST", orders+"/dry-run", `{"update":{"retention":{"age":3600}}}`, "Authorization", "Bearer "+token.Secret)
+		wantEqual(t, "dropped", got.Stored, 1)
+		wantEqual(t, "unread for "+string(right), got.Unread["billing"], unread)
 	}
 }
 

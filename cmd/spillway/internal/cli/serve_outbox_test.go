@@ -24,10 +24,10 @@ func TestOutboxSettings(t *testing.T) {
 		"serve":                           {},
 		"serve --outbox DB --postgres DB": {URLs: one},
 		"serve --outbox DB --aws --table t --bucket b":                         {URLs: one},
-		"serve --outbox DB --outbox DB2 --outbox-prefix a. --outbox-prefix b.": {two, prefixes},
-		"serve SPILLWAY_OUTBOX=DB SPILLWAY_OUTBOX_PREFIX=a.,b.":                {one, prefixes},
-		"serve --config two.yaml":                                              {two, prefixes},
-		"serve --config two.yaml SPILLWAY_OUTBOX=DB":                           {one, prefixes},
+		"serve --outbox DB --outbox DB2 --outbox-prefix a. --outbox-prefix b.": {URLs: two, Prefixes: prefixes},
+		"serve SPILLWAY_OUTBOX=DB SPILLWAY_OUTBOX_PREFIX=a.,b.":                {URLs: one, Prefixes: prefixes},
+		"serve --config two.yaml":                                              {URLs: two, Prefixes: prefixes},
+		"serve --config two.yaml SPILLWAY_OUTBOX=DB":                           {URLs: one, Prefixes: prefixes},
 	} {
 		if got, _, output := selectStorage(t, commandLine(line)...); got == nil || !reflect.DeepEqual(got.Outboxes, want) {
 			t.Errorf("%s: got %+v, want %+v: %s", line, got, want, output)
