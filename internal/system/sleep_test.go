@@ -2,6 +2,7 @@ package system_test
 
 import (
 	"context"
+	"io"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -10,9 +11,11 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
+	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/readers"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -165,6 +168,30 @@ func TestEveryChangeWakesASleepingPoll(t *testing.T) {
 			p.a.Send("other", produce.Message{})
 			return func() { p.Must(p.a.Topics.Link(ctx, "link", "other")) }
 		}},
+		"switched link that is no longer cached": {prepare: func(ctx context.Context, p *pair) func() {
+			p.a.Subscribe("other", "w", topics.SubscriptionConfig{})
+			p.a.Send("other", produce.Message{})
+			return func() {
+				p.b.Topics.Invalidate("link")
+				p.Must(p.a.Topics.Link(ctx, "link", "other"))
+			}
+		}},
+		"expiry of the key's earlier message": {
+			config: topics.SubscriptionConfig{Ordering: record.OrderingKey}, within: later,
+			prepare: func(ctx context.Context, p *pair) func() {
+				p.a.Send("t", produce.Message{Key: []byte("k"), TTL: later})
+				p.Must(p.a.Consume.Release(ctx, "t", "w", hold(p, 0), consume.ReleaseOptions{Delay: time.Hour, HasDelay: true}))
+				return func() {}
+			},
+		},
+		"repair": {prepare: func(ctx context.Context, p *pair) func() {
+			p.a.Ack("t", "w", hold(p, 0)...)
+			return func() { // like a repair, this write of a cursor has no signal of its own
+				m := p.a.Topic("t")
+				p.Must(p.Records.Apply(ctx, meta.Delete{Key: record.CursorKey(m.Subscriptions["w"].ID, m.Open[0].ID), If: meta.Any()}))
+				p.Must(p.a.Check(ctx, p.Records, nil, fsck.Options{Repair: true}, &fsck.Stream{W: io.Discard, Flush: func() error { return nil }}))
+			}
+		}},
 		"dead letter": {prepare: func(ctx context.Context, p *pair) func() {
 			p.a.Subscribe("other", "w", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "t"})
 			p.a.Send("other", produce.Message{})
@@ -182,6 +209,87 @@ func TestEveryChangeWakesASleepingPoll(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A seek gives the subscription a new ID, so the first poll stops watching the old one for the second.
+func TestAllSleepingPollsFollowASeek(t *testing.T) {
+	withReliableSignals(t, func(p *pair) {
+		first, second := p.sleepAtB("s"), p.sleepAtB("s")
+		p.Must(p.a.Topics.Seek(p.T.Context(), "t", "s", topics.Start{Kind: topics.StartLatest}))
+		for range 2 {
+			time.Sleep(time.Second)
+			p.a.Send("t", produce.Message{})
+		}
+		sent := time.Now()
+		p.wantMessage(first, sent, 0)
+		p.wantMessage(second, sent, 0)
+	})
+}
+
+// slowSettles delays updates of claims.
+type slowSettles struct{ meta.Store }
+
+func (s slowSettles) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
+	if _, ok := op.(record.AckUpdate); ok {
+		time.Sleep(lateBy)
+	}
+	return s.Store.Apply(ctx, op)
+}
+
+// holdWithSlowSettles makes b the only process, and returns the receipt of a message that it has claimed.
+func (p *pair) holdWithSlowSettles() []queue.Receipt {
+	p.b = p.NewProcess(onlyProcess, testsys.WithMeta(slowSettles{p.Records}))
+	p.b.Send("t", produce.Message{})
+	return testsys.Receipts(p.b.Claim("t", "s", 1))
+}
+
+func TestPollFindsTheEndAfterAnAckThatBeganBeforeTheSeal(t *testing.T) {
+	simulatePair(t, func(p *pair) {
+		held, began := p.holdWithSlowSettles(), time.Now()
+		go p.b.Ack("t", "s", held...)
+		poll := p.sleepAtB("s")
+		p.Must(p.b.Delay.Seal(p.T.Context(), "t", false))
+		if got := <-poll; !got.End || got.at.Sub(began) > lateBy+longpoll.PollIntervalPerSegment {
+			p.T.Errorf("got %+v after %s, want the end soon after the ack", got, got.at.Sub(began))
+		}
+	})
+}
+
+func TestPollThatBeginsDuringASlowReleaseLearnsItsDelay(t *testing.T) {
+	simulatePair(t, func(p *pair) {
+		held, began := p.holdWithSlowSettles(), time.Now()
+		how := consume.ReleaseOptions{Delay: queue.MaxWait + time.Second, HasDelay: true}
+		go func() { p.Must(p.b.Consume.Release(p.T.Context(), "t", "s", held, how)) }()
+		time.Sleep(lateBy - time.Second)
+		p.wantMessage(p.sleepAtB("s"), began, how.Delay)
+	})
+}
+
+// routeTo gives all segments to one process.
+type routeTo struct{ owner *testsys.Process }
+
+func (routeTo) Route(*record.Segment) ownership.Route { return ownership.Route{Remote: "owner"} }
+
+func (routeTo) Observe(*record.Segment) {}
+
+func (r routeTo) Call(ctx context.Context, _ ownership.ServerID, method ownership.Method, body []byte) ([]byte, error) {
+	return r.owner.ServeCall(ctx, method, body)
+}
+
+// The poll wakes when a claim expires by its own clock, which is too early for the owner.
+func TestPollWaitsForAnOwnerWhoseClockIsBehind(t *testing.T) {
+	simulatePair(t, func(p *pair) {
+		const visibility = 5 * time.Second
+		p.a.Subscribe("t", "w", topics.SubscriptionConfig{VisibilityTimeout: visibility})
+		p.a.Send("t", produce.Message{})
+		p.a.Claim("t", "w", 1)
+		claimed := time.Now()
+		p.b = p.NewProcess(onlyProcess, func(d *system.Deps) {
+			d.Router = routeTo{p.a}
+			d.Clock = func() time.Time { return time.Now().Add(5 * time.Millisecond) }
+		})
+		p.wantMessage(p.sleepAtB("w"), claimed, visibility+longpoll.PollIntervalPerSegment)
+	})
 }
 
 // The hint of the pause is lost, and the poll wakes with settings that are too old to use.

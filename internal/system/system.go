@@ -285,6 +285,9 @@ func (s *System) Check(
 ) (*fsck.Summary, error) {
 	d := s.stores
 	d.Scanner, d.File = records, file
+	if o.Repair {
+		defer s.announce(notify.Hint{Kind: notify.KindGap}) // repairs of heads and cursors send no signals
+	}
 	return fsck.Check(ctx, d, o, sink)
 }
 

@@ -91,7 +91,7 @@ func (g *receiptGroup) releaseForRetry(
 	if err != nil {
 		return cur, nil, err
 	}
-	if delay <= queue.MaxWait || g.s.polls.waitsForCapacity(g.sub.ID) {
+	if retry.NotBefore.Sub(g.s.Clock.Millis()) <= queue.MaxWait || g.s.polls.waitsForCapacity(g.sub.ID) {
 		// Long polls must learn when to wake. Those that are asleep now will have ended before a longer delay does.
 		g.s.Hub.Signal(g.m.ID())
 	}

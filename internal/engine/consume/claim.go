@@ -210,6 +210,7 @@ func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Curso
 	if p.hasNew, err = cand.hasNewMessages(ctx, p.cur); err != nil || !p.hasNew && len(p.due) == 0 {
 		return p, err
 	}
+	p.hasCandidates = true
 	if err := p.prepareAdmission(ctx); err != nil {
 		return nil, err
 	}

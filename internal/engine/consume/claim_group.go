@@ -135,6 +135,7 @@ func (g *claimGroup) plan(ctx context.Context, cand *candidate, cur *record.Curs
 		}
 		merged.atInFlightLimit = merged.atInFlightLimit || p.atInFlightLimit
 		merged.scanTruncated = merged.scanTruncated || p.scanTruncated
+		merged.hasCandidates = merged.hasCandidates || p.hasCandidates
 		if !p.hasChanges() {
 			if !member.NonEmpty && member.req.selector == nil {
 				break // there is nothing for the later members either
@@ -277,7 +278,7 @@ func (g *claimGroup) scansAgain(p *plan) bool {
 // noteFindings records a plan's findings: the next due time, the in-flight limit, a stale map or a drained segment.
 func (g *claimGroup) noteFindings(p *plan) {
 	g.noteDue(p.nextDue)
-	g.incomplete = g.incomplete || p.scanTruncated || p.cur != nil && p.cur.Leaves.End != 0 // a claim reads only some of the leaves
+	g.incomplete = g.incomplete || p.hasCandidates || p.cur != nil && p.cur.Leaves.End != 0 // a claim reads only some of the leaves
 	g.atInFlightLimit = g.atInFlightLimit || p.atInFlightLimit
 	if h := p.view.Head; h != nil && h.Sealed && p.seg.Sealed == 0 && !logview.IsSealed(g.m) {
 		g.staleMap = true // the segment was split or merged after the map was read

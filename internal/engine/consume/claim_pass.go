@@ -107,7 +107,7 @@ type progress struct {
 	atInFlightLimit bool
 	// atRateLimit is set if the subscription's RateLimit has no tokens left.
 	atRateLimit bool
-	// incomplete is set if the pass may have stopped short of some messages, or has changed what the next pass will see.
+	// incomplete is set if the pass may have left messages that are due, or has changed what the next pass will see.
 	incomplete bool
 	// staleMap is set if m lacks a seal or a segment that the store has.
 	staleMap bool
@@ -128,9 +128,13 @@ func (pr *progress) fail(err error) {
 	}
 }
 
-// noteDue records that messages become claimable at the given time, if that is in the future.
+// noteDue records that messages become claimable at the given time, unless that is 0.
 func (pr *progress) noteDue(at queue.Millis) {
-	if at > pr.now && (pr.nextDue == 0 || at < pr.nextDue) {
+	switch {
+	case at == 0:
+	case at <= pr.now: // a promotion has left messages, or the clock of a segment's owner is behind
+		pr.incomplete = true
+	case pr.nextDue == 0 || at < pr.nextDue:
 		pr.nextDue = at
 	}
 }
@@ -210,7 +214,7 @@ func (c *claimPass) promoteDelayed(ctx context.Context) {
 	}
 	_, next, err := c.s.Delay.Promote(ctx, c.m, c.now, c.MessagesLeft)
 	c.noteDue(next)
-	c.incomplete = c.incomplete || err != nil || next != 0 && next <= c.now
+	c.incomplete = c.incomplete || err != nil
 	switch {
 	case err == nil:
 	case queue.Is(err, queue.KindUnavailable), queue.Is(err, queue.KindThrottled), queue.Is(err, queue.KindCanceled):

@@ -46,6 +46,9 @@ type plan struct {
 	skipsUnreached bool
 	// scanTruncated is set if the scan stopped at one of its limits, so that another scan may find more.
 	scanTruncated bool
+	// hasCandidates is set if the record has messages that are due or new. If the plan selects none, a rule holds them back,
+	// and that can end without a write: the earlier message of their key may expire.
+	hasCandidates bool
 	// nextDue is when more of the record's messages become due; 0 if none will.
 	nextDue queue.Millis
 }

@@ -149,6 +149,7 @@ func (p *longPoll) sleep(ctx context.Context, pass *claimPass, atInFlightLimit b
 // become due. That takes a backlog, so it never applies to a quiet subscription.
 func (c *claimPass) mayChangeWithoutSignal() bool {
 	return c.incomplete || c.staleMap ||
+		c.m.Topic.State == record.TopicSealed && !c.paused() || // the request that finishes the last message may not know of the seal
 		c.atInFlightLimit || // another process does not know that its acks are awaited
 		c.atRateLimit // the poll ignores signals then, but must notice a new limit
 }
@@ -156,6 +157,9 @@ func (c *claimPass) mayChangeWithoutSignal() bool {
 // sleepInGroup sleeps once. If another long poll is already watching the subscription, this one sleeps until that one wakes it
 // or its own time is up.
 func (p *longPoll) sleepInGroup(ctx context.Context, pass *claimPass, atInFlightLimit bool) *claimPass {
+	if p.group != pass.sub.ID {
+		p.leaveGroup(0) // after a seek or the switch of a link, nobody would watch for the polls that stay behind
+	}
 	p.group, p.Signaled = pass.sub.ID, false
 	woken, done := p.s.polls.join(p.group, atInFlightLimit)
 	defer done()
