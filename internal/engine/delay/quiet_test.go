@@ -59,6 +59,11 @@ func TestRescanSeesWorkInAQuietTopic(t *testing.T) {
 			_, err := s.SetTrigger(t.Context(), f.open(t), "sub", func(*record.Trigger) *record.Trigger { return trigger })
 			return err
 		},
+		"new subscription with a trigger": func(t *testing.T, _ *fixture, s *topics.Service) error {
+			t.Helper()
+			subscribe(t, s, topicName, "triggered", trigger)
+			return nil
+		},
 		"new subscription with a trigger, and a later local change": func(t *testing.T, f *fixture, s *topics.Service) error {
 			t.Helper()
 			subscribe(t, s, topicName, "triggered", trigger)
