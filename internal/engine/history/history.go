@@ -24,7 +24,7 @@ import (
 )
 
 // maxCachedSegments bounds Service.durable. A miss costs one barrier.
-const maxCachedSegments = 8192
+const maxCachedSegments = lru.FleetSize
 
 // Service works with one primary. It is safe for concurrent use.
 type Service struct {

@@ -32,7 +32,7 @@ const (
 	maxAge = time.Second
 	// resolution is the number of parts of the limit below which sizes are estimated instead of read.
 	resolution   = 256
-	cachedTopics = 10_000
+	cachedTopics = lru.FleetSize
 )
 
 // Deps are the dependencies of a Service. All are required.

@@ -24,7 +24,7 @@ type cache struct {
 	entries lru.Unsynchronized[string, *entry]
 	// pages has each segment's cached pages in ascending order, to find a page by any of its offsets.
 	pages map[queue.SegmentID][]*entry
-	tails map[queue.SegmentID]queue.Offset
+	tails lru.Unsynchronized[queue.SegmentID, queue.Offset]
 }
 
 type entry struct {
@@ -51,14 +51,26 @@ const (
 	// entryOverhead is the approximate memory of an entry besides its data.
 	entryOverhead = 200
 	// maxTails bounds the segments whose TailFirst is remembered. A miss costs one read.
-	maxTails = 10_000
+	maxTails = lru.FleetSize
 )
 
 func newCache(limit int64) *cache {
-	c := &cache{limit: limit, pages: make(map[queue.SegmentID][]*entry), tails: make(map[queue.SegmentID]queue.Offset)}
+	c := &cache{limit: limit, pages: make(map[queue.SegmentID][]*entry)}
+	c.tails = lru.NewUnsynchronized[queue.SegmentID, queue.Offset](maxTails, nil)
 	// The cache bounds bytes, not entries.
 	c.entries = lru.NewUnsynchronized(math.MaxInt, func(_ string, e *entry) { c.onEvict(e) })
 	return c
+}
+
+// headBytes estimates the memory of a cached head.
+func headBytes(h *record.Head) int {
+	const fixedBytes, refBytes, producerBytes = 512, 256, 96
+	total := fixedBytes + producerBytes*len(h.Producers)
+	for i := range h.Tail {
+		ref := &h.Tail[i]
+		total += refBytes + len(ref.Object) + len(ref.Key) + len(ref.Headers)
+	}
+	return total
 }
 
 func cacheKey(ref *record.Ref, kind byte) string {
@@ -68,19 +80,16 @@ func cacheKey(ref *record.Ref, kind byte) string {
 func (c *cache) recordTail(h *record.Head) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if old, ok := c.tails[h.Segment]; ok && old >= h.TailFirst {
-		return
+	if known, _ := c.tails.Get(h.Segment); known < h.TailFirst {
+		c.tails.Add(h.Segment, h.TailFirst)
 	}
-	if len(c.tails) >= maxTails {
-		clear(c.tails)
-	}
-	c.tails[h.Segment] = h.TailFirst
 }
 
 func (c *cache) tailFirst(id queue.SegmentID) queue.Offset {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.tails[id]
+	first, _ := c.tails.Get(id)
+	return first
 }
 
 func (c *cache) bytes(key string) ([]byte, bool) {

@@ -42,7 +42,7 @@ type evictedKey struct {
 // cacheIfEvicting remembers a head that has evicted producers, for checkEvicted.
 func (l *Log) cacheIfEvicting(head *record.Head) {
 	if head.ProducersEvicted {
-		l.evictingHeads.Add(head.Segment, seenHead{head, l.clock.Millis()})
+		l.evictingHeads.Add(head.Segment, seenHead{head, l.clock.Millis()}, headBytes(head))
 	}
 }
 

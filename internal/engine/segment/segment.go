@@ -74,10 +74,10 @@ type Log struct {
 	// payloadReads serializes the reads of a payload record that has several refs.
 	payloadReads *keylock.Mutex[string]
 	// sealed caches the heads of sealed segments. Their refs and producers stay valid even if the tail is rolled later.
-	sealed lru.Cache[queue.SegmentID, *record.Head]
+	sealed lru.Sized[queue.SegmentID, *record.Head]
 	// evictingHeads has the last seen version of each head that has evicted producers. evicted caches the evicted
 	// producers of sealed segments.
-	evictingHeads  lru.Cache[queue.SegmentID, seenHead]
+	evictingHeads  lru.Sized[queue.SegmentID, seenHead]
 	evicted        lru.Cache[evictedKey, record.Producers]
 	producers      int
 	saveWriteUnits bool
@@ -93,8 +93,8 @@ type Log struct {
 
 const (
 	defaultCacheBytes = 16 << 20
-	// maxCachedHeads bounds each cache of heads. A miss costs one read.
-	maxCachedHeads = 256
+	// headCacheBytes bounds each cache of heads. A miss costs one read.
+	headCacheBytes = 16 << 20
 )
 
 // New returns a Log.
@@ -108,8 +108,8 @@ func New(d Deps) *Log {
 	if d.TopicOf == nil {
 		d.TopicOf = func(queue.SegmentID) queue.TopicID { return "" }
 	}
-	sealed := lru.New[queue.SegmentID, *record.Head](maxCachedHeads)
-	evictingHeads := lru.New[queue.SegmentID, seenHead](maxCachedHeads)
+	sealed := lru.NewSized[queue.SegmentID, *record.Head](headCacheBytes)
+	evictingHeads := lru.NewSized[queue.SegmentID, seenHead](headCacheBytes)
 	evicted := lru.New[evictedKey, record.Producers](maxCachedEvicted)
 	return &Log{
 		meta: d.Meta, blob: d.Blob, ids: d.IDs, clock: d.Clock, cache: newCache(d.CacheBytes), background: d.Background,
@@ -140,7 +140,7 @@ func (l *Log) CachedHead(ctx context.Context, id queue.SegmentID) (*record.Head,
 	}
 	h, err := l.Head(ctx, id)
 	if err == nil && h.Sealed {
-		l.sealed.Add(id, h)
+		l.sealed.Add(id, h, headBytes(h))
 	}
 	return h, err
 }

@@ -69,7 +69,7 @@ func (m *Map) ViewFor(ctx context.Context, sub *record.Subscription) (*Map, *rec
 	}
 	var named []queue.SegmentID // in the subscription's cut, but not in the Map
 	for id := range sub.Cut {
-		if m.byID[id] == nil {
+		if m.Segment(id) == nil {
 			named = append(named, id)
 		}
 	}
@@ -121,7 +121,7 @@ func (m *Map) withArchived(more []*record.ArchivedSegment, state archiveState) (
 		DamagedSubscriptions: m.DamagedSubscriptions,
 	}
 	for _, seg := range more {
-		if m.byID[seg.ID] == nil {
+		if m.Segment(seg.ID) == nil {
 			n.Segments = append(n.Segments, &seg.Segment)
 		}
 	}
@@ -153,7 +153,7 @@ func (m *Map) MessagesBeyondView(ctx context.Context) (messages uint64, err erro
 		if err != nil {
 			return 0, err
 		}
-		if m.byID[seg.ID] == nil {
+		if m.Segment(seg.ID) == nil {
 			messages += uint64(seg.Next - min(seg.Next, m.Topic.Start.At(seg.ID, seg.Epoch).Offset))
 		}
 	}
@@ -229,7 +229,7 @@ func (m *Map) List(ctx context.Context, after string, limit int, sealed bool) ([
 			if err != nil {
 				return nil, err
 			}
-			if m.byID[seg.ID] == nil {
+			if m.Segment(seg.ID) == nil {
 				out = append(out, &seg.Segment)
 			}
 			n++
@@ -316,7 +316,7 @@ func (m *Map) passedSegments() []*record.Segment {
 	for _, seg := range m.Segments {
 		last := seg.Epoch
 		for _, id := range seg.Successors {
-			if next := m.byID[id]; next != nil {
+			if next := m.Segment(id); next != nil {
 				last = max(last, next.Epoch-1)
 			}
 		}

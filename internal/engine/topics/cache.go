@@ -3,28 +3,34 @@ package topics
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/singleflight"
 
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// cache holds Maps for a short time. A Map is not stored if any entry was invalidated since its load began. Otherwise a
-// slow load could hide a change until the entry expires.
+// cache holds Maps for a short time, within a memory limit.
+//
+// An invalidation does not search for the entries that it affects. It increments the generation and records it for its
+// name or topic ID. A Map is invalid if its key, its own name or its ID was invalidated after its load began. The same
+// rule covers cached Maps, whatever links lead to them, and slow loads, which could otherwise hide a change until their
+// entry expires.
 type cache struct {
-	clock queue.Clock
-	ttl   time.Duration
-	limit int
+	clock    queue.Clock
+	ttl      time.Duration
+	maxBytes int
 
-	mu      sync.Mutex // guards entries, names and generation
-	entries map[string]cacheEntry
-	// names has the keys of entries by their topic's own name, so that an invalidation does not scan all entries.
-	names      map[string][]string
-	generation uint64 // incremented by each invalidation
+	mu         sync.Mutex // guards entries, generation, invalidations and minGeneration
+	entries    lru.Sized[string, loadResult]
+	generation uint64
+	// invalidations has the generation of each subject's latest invalidation, oldest first. Evicting one raises
+	// minGeneration, below which all Maps are invalid.
+	invalidations lru.Unsynchronized[invalidationSubject, uint64]
+	minGeneration uint64
 
 	loads singleflight.Group
 	// reloads are separate from loads, so that a reload never shares a read that began before it.
@@ -32,89 +38,108 @@ type cache struct {
 	locks   *keylock.Mutex[string]
 }
 
-type cacheEntry struct {
-	m       *Map
-	expires time.Time
+// invalidationSubject is either a name or a topic ID.
+type invalidationSubject struct {
+	name string
+	id   queue.TopicID
 }
 
-// loadTimeout bounds a load. Callers share a load, so it does not end with the context of any one of them.
-const loadTimeout = queue.CommitTimeout
+// loadResult is a Map with the time and the cache generation at which its load began.
+type loadResult struct {
+	m          *Map
+	at         time.Time
+	generation uint64
+}
+
+const (
+	// loadTimeout bounds a load. Callers share a load, so it does not end with the context of any one of them.
+	loadTimeout = queue.CommitTimeout
+	// maxInvalidations is how many other names and IDs can be invalidated before an unchanged Map is loaded again.
+	maxInvalidations = 4096
+)
 
 type loadFunc func(ctx context.Context, name string) (*Map, error)
 
-func newCache(clock queue.Clock, ttl time.Duration, limit int) *cache {
-	return &cache{
-		clock: clock, ttl: ttl, limit: limit,
-		entries: make(map[string]cacheEntry), names: make(map[string][]string), locks: keylock.New[string](),
-	}
+func newCache(clock queue.Clock, ttl time.Duration, maxBytes int) *cache {
+	c := &cache{clock: clock, ttl: ttl, maxBytes: maxBytes, entries: lru.NewSized[string, loadResult](maxBytes), locks: keylock.New[string]()}
+	c.invalidations = lru.NewUnsynchronized(maxInvalidations, func(_ invalidationSubject, generation uint64) {
+		c.minGeneration = max(c.minGeneration, generation)
+	})
+	return c
 }
 
-// get returns a cached Map, or nil.
+// get returns a cached Map that has not expired, or nil.
 func (c *cache) get(name string) *Map {
-	now := c.clock()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if found := c.entries[name]; now.Before(found.expires) {
+	if found := c.lookup(name); c.clock().Before(found.at.Add(c.ttl)) {
 		return found.m
 	}
 	return nil
 }
 
 // LastKnown returns the cached Map of a topic even if it has expired, or nil. It reads nothing, and is only for hints.
-func (s *Service) LastKnown(name string) *Map {
-	s.cache.mu.Lock()
-	defer s.cache.mu.Unlock()
-	return s.cache.entries[name].m
+func (s *Service) LastKnown(name string) *Map { return s.cache.lookup(name).m }
+
+// lookup returns a valid entry, which may have expired, or the zero value.
+func (c *cache) lookup(name string) loadResult {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if found, ok := c.entries.Get(name); ok && c.isValid(name, found) {
+		return found
+	}
+	return loadResult{}
 }
 
-// invalidate removes a name and all other names of its topic, and prevents loads in progress from being cached.
+// isValid reports whether nothing that a result depends on was invalidated after its load began. The caller holds mu.
+func (c *cache) isValid(name string, r loadResult) bool {
+	if r.generation == c.generation {
+		return true
+	}
+	// A result without a Map does not tell which other names a link has led through.
+	if r.generation < c.minGeneration || r.m == nil {
+		return false
+	}
+	for _, subject := range [...]invalidationSubject{{name: name}, {name: r.m.Name}, {id: r.m.ID()}} {
+		if generation, _ := c.invalidations.Peek(subject); generation > r.generation {
+			return false
+		}
+	}
+	return true
+}
+
+// put caches the result of a load, unless it is already invalid.
+func (c *cache) put(name string, r loadResult) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.isValid(name, r) {
+		c.entries.Add(name, r, r.m.memoryBytes())
+	}
+}
+
+// invalidate invalidates a name and all other names of its topic, including their loads in progress.
 func (c *cache) invalidate(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.generation++
-	if e, ok := c.entries[name]; ok {
-		c.removeTopic(e.m.Name)
-	}
-	c.removeTopic(name)
-}
-
-// removeTopic removes all entries of the topic with the given own name. The caller holds mu.
-func (c *cache) removeTopic(own string) {
-	for _, name := range c.names[own] {
-		delete(c.entries, name)
-	}
-	delete(c.names, own)
-}
-
-// remove removes one entry, if it exists. The caller holds mu.
-func (c *cache) remove(name string) {
-	e, ok := c.entries[name]
-	if !ok {
-		return
-	}
-	delete(c.entries, name)
-	own := e.m.Name
-	c.names[own] = slices.DeleteFunc(c.names[own], func(other string) bool { return other == name })
-	if len(c.names[own]) == 0 {
-		delete(c.names, own)
+	c.invalidations.Add(invalidationSubject{name: name}, c.generation)
+	if found, ok := c.entries.Get(name); ok {
+		c.invalidations.Add(invalidationSubject{name: found.m.Name}, c.generation)
+		c.entries.Remove(name)
 	}
 }
 
-// removeIf removes the entries that match. The caller holds mu.
-func (c *cache) removeIf(match func(cacheEntry) bool) {
-	for name, e := range c.entries {
-		if match(e) {
-			c.remove(name)
-		}
-	}
-}
-
-// invalidateIf is like invalidate for all Maps that match.
-func (c *cache) invalidateIf(match func(*Map) bool) {
+func (c *cache) invalidateID(id queue.TopicID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.generation++
-	c.removeIf(func(e cacheEntry) bool { return match(e.m) })
+	c.invalidations.Add(invalidationSubject{id: id}, c.generation)
+}
+
+func (c *cache) invalidateAll() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.generation++
+	c.minGeneration = c.generation
+	c.entries = lru.NewSized[string, loadResult](c.maxBytes)
 }
 
 func (c *cache) currentGeneration() uint64 {
@@ -123,32 +148,11 @@ func (c *cache) currentGeneration() uint64 {
 	return c.generation
 }
 
-// put caches a Map whose load began at the given generation and time.
-func (c *cache) put(name string, m *Map, generation uint64, at time.Time) {
+// isTooOld reports whether a shared load may have missed a change that a call with this generation and time must see.
+func (c *cache) isTooOld(name string, r loadResult, generation uint64, calledAt time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.generation != generation {
-		return
-	}
-	c.remove(name)
-	if len(c.entries) >= c.limit {
-		c.removeIf(func(e cacheEntry) bool { return !at.Before(e.expires) })
-	}
-	for name := range c.entries {
-		if len(c.entries) < c.limit {
-			break
-		}
-		c.remove(name) // evict an arbitrary entry: all are recent
-	}
-	c.entries[name] = cacheEntry{m, at.Add(c.ttl)}
-	c.names[m.Name] = append(c.names[m.Name], name)
-}
-
-// loadResult is the result of a shared load, with the time and the cache generation at which the load began.
-type loadResult struct {
-	m          *Map
-	at         time.Time
-	generation uint64
+	return calledAt.Sub(r.at) >= c.ttl || r.generation < generation && !c.isValid(name, r)
 }
 
 // loadShared loads a name, sharing the load with concurrent callers. A slow load may have read the topic before a
@@ -161,7 +165,7 @@ func (c *cache) loadShared(ctx context.Context, name string, load loadFunc) (*Ma
 	generation, calledAt := c.currentGeneration(), c.clock()
 	fill := func() (any, error) { return c.fill(ctx, name, load) }
 	got, err := await(ctx, name, c.loads.DoChan(name, fill))
-	if old := got.generation < generation || calledAt.Sub(got.at) >= c.ttl; old && (err == nil || queue.Is(err, queue.KindNotFound)) {
+	if (err == nil || queue.Is(err, queue.KindNotFound)) && c.isTooOld(name, got, generation, calledAt) {
 		if ctx.Err() != nil {
 			return nil, canceledError(ctx, name)
 		}
@@ -206,8 +210,9 @@ func (c *cache) fill(ctx context.Context, name string, load loadFunc) (loadResul
 		}
 		return loadResult{nil, at, generation}, err
 	}
-	c.put(name, m, generation, at)
-	return loadResult{m, at, generation}, nil
+	result := loadResult{m, at, generation}
+	c.put(name, result)
+	return result, nil
 }
 
 func await(ctx context.Context, name string, done <-chan singleflight.Result) (loadResult, error) {

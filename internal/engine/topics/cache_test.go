@@ -2,16 +2,22 @@ package topics
 
 import (
 	"context"
+	"fmt"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 )
+
+// mapOf returns a Map with the same name and ID.
+func mapOf(name string) *Map { return &Map{Name: name, Topic: &record.Topic{ID: queue.TopicID(name)}} }
 
 // A load in progress may have read the topic long ago. A later caller may use its result only if the cache would have.
 func TestLateCallerDoesNotShareAnOldLoad(t *testing.T) {
@@ -23,6 +29,8 @@ func TestLateCallerDoesNotShareAnOldLoad(t *testing.T) {
 		"recent":            {func(*cache) { time.Sleep(defaultCacheTTL - 1) }, nil, "old"},
 		"expired":           {func(*cache) { time.Sleep(defaultCacheTTL) }, nil, "new"},
 		"changed":           {func(c *cache) { c.invalidate("a") }, nil, "new"},
+		"changed by ID":     {func(c *cache) { c.invalidateID("old") }, nil, "new"},
+		"another changed":   {func(c *cache) { c.invalidate("b") }, nil, "old"},
 		"created meanwhile": {func(c *cache) { c.invalidate("a") }, notFound("open topic", "a", nil), "new"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -31,12 +39,12 @@ func TestLateCallerDoesNotShareAnOldLoad(t *testing.T) {
 				go func() {
 					_, _ = c.loadShared(t.Context(), "a", func(context.Context, string) (*Map, error) {
 						time.Sleep(2 * defaultCacheTTL)
-						return &Map{Name: "old"}, tt.first
+						return mapOf("old"), tt.first
 					})
 				}()
 				synctest.Wait()
 				tt.meanwhile(c)
-				m, err := c.loadShared(t.Context(), "a", func(context.Context, string) (*Map, error) { return &Map{Name: "new"}, nil })
+				m, err := c.loadShared(t.Context(), "a", func(context.Context, string) (*Map, error) { return mapOf("new"), nil })
 				if err != nil || m.Name != tt.want {
 					t.Errorf("got %+v, %v; want the %s map", m, err, tt.want)
 				}
@@ -69,8 +77,8 @@ func TestOpenIsCached(t *testing.T) {
 	if open() == first {
 		t.Error("the Map lived longer than the TTL")
 	}
-	if n := f.Meter.Snapshot().Sub(before).Calls(); n != 2 {
-		t.Errorf("a miss makes %d store calls, want 2", n)
+	if n := f.Meter.Snapshot().Sub(before).Calls(); n != 1 {
+		t.Errorf("a renewal makes %d store calls, want 1", n)
 	}
 	if m, err := f.Reload(t.Context(), "a"); err != nil || m == first {
 		t.Errorf("Reload returned the cached Map or the error %v, want a new Map", err)
@@ -127,16 +135,30 @@ func TestSlowLoadDoesNotHideAChange(t *testing.T) {
 	}
 }
 
-func TestCacheIsBounded(t *testing.T) {
+func TestCacheIsBoundedByMemory(t *testing.T) {
 	f := newFixture(t)
-	f.cache.limit = 2
-	for _, name := range []string{"a", "b", "c"} {
+	f.cache = newCache(f.Now, defaultCacheTTL, 20<<10)
+	for _, name := range []string{"b", "c"} {
 		f.create(t, name, Config{})
 		f.Must(f.Open(t.Context(), name))
 	}
-	if f.cache.get("c") == nil || len(f.cache.entries) != 2 {
-		t.Errorf("%d topics are cached, want 2, including the last one", len(f.cache.entries))
+	if f.cache.get("b") == nil {
+		t.Error("a small topic evicted another")
 	}
+	f.createLarge(t, 50)
+	if f.cache.get("a") == nil || f.cache.get("b") != nil {
+		t.Error("a large topic did not replace the small ones")
+	}
+}
+
+func TestCacheHoldsAFleet(t *testing.T) {
+	f := newFixture(t)
+	f.createLarge(t, 1)
+	entry := f.cache.lookup("a")
+	for i := range 20_000 {
+		f.cache.put(strconv.Itoa(i), entry)
+	}
+	f.WantOps("opening the oldest entry", "", func() { f.Must(f.Open(t.Context(), "a")) })
 }
 
 func TestConcurrentReloadsShareReads(t *testing.T) {
@@ -171,26 +193,111 @@ func TestCanceledCallerDoesNotEndASharedLoad(t *testing.T) {
 	}
 }
 
-func TestCacheIndexFollowsRepointedAndEvictedNames(t *testing.T) {
-	now := startTime.Time()
-	c := newCache(func() time.Time { return now }, time.Second, 3)
-	put := func(name, own string) { c.put(name, &Map{Name: own}, c.currentGeneration(), now) }
-	put("a", "a")
-	put("link", "a")
-	put("link", "b")
-	put("b", "b")
-	c.invalidate("a")
-	if c.get("a") != nil || c.get("link") == nil {
-		t.Errorf("got the entries %v, want those of b", c.entries)
+func TestInvalidationAffectsOnlyItsTopic(t *testing.T) {
+	invalidateOthers := func(c *cache, n int) {
+		for i := range n {
+			c.invalidate(strconv.Itoa(i))
+		}
 	}
-	c.invalidate("link")
-	if len(c.entries)+len(c.names) > 0 {
-		t.Errorf("got the entries %v and the index %v, want none", c.entries, c.names)
+	missing := func(context.Context, string) (*Map, error) { return nil, notFound("open topic", "b", nil) }
+	for name, tt := range map[string]struct {
+		change func(*cache)
+		cached bool
+	}{
+		"the link":       {func(c *cache) { c.invalidate("link") }, false},
+		"its topic":      {func(c *cache) { c.invalidate("a") }, false},
+		"its ID":         {func(c *cache) { c.invalidateID("a") }, false},
+		"a second link":  {func(c *cache) { c.invalidate("second") }, false},
+		"all":            {(*cache).invalidateAll, false},
+		"forgotten":      {func(c *cache) { c.invalidateID("a"); invalidateOthers(c, maxInvalidations) }, false},
+		"other names":    {func(c *cache) { invalidateOthers(c, maxInvalidations) }, true},
+		"another ID":     {func(c *cache) { c.invalidateID("link") }, true},
+		"a missing name": {func(c *cache) { _, _ = c.fill(t.Context(), "b", missing) }, true},
+	} {
+		for _, duringLoad := range []bool{false, true} {
+			c := newCache(startTime.Time, time.Second, maxCacheBytes)
+			loaded := loadResult{mapOf("a"), c.clock(), c.currentGeneration()}
+			c.put("second", loaded)
+			if duringLoad {
+				tt.change(c)
+				c.put("link", loaded)
+			} else {
+				c.put("link", loaded)
+				tt.change(c)
+			}
+			if cached := c.get("link") != nil; cached != tt.cached {
+				t.Errorf("%s, during the load: %v: cached = %v, want %v", name, duringLoad, cached, tt.cached)
+			}
+			loaded.generation = c.currentGeneration()
+			c.put("link", loaded)
+			c.invalidate("b")
+			if c.get("link") == nil {
+				t.Errorf("%s: a later load was not cached", name)
+			}
+		}
 	}
-	for _, name := range []string{"a", "b", "c", "d", "e"} {
-		put(name, name)
+}
+
+func TestCommitThroughAnUncachedLinkInvalidatesItsTopic(t *testing.T) {
+	f, ctx := newFixture(t), t.Context()
+	f.create(t, "a", Config{})
+	f.Must(f.Link(ctx, "link", "a"))
+	f.Must(f.Reload(ctx, "a"))
+	f.Must(f.Unlink(ctx, "link"))
+	if m, err := f.Open(ctx, "a"); err != nil || len(m.Topic.Links) > 0 {
+		t.Errorf("got %+v and error %v, want a topic without links", m, err)
 	}
-	if len(c.names) != 3 {
-		t.Errorf("got the index %v, want the 3 cached topics", c.names)
+}
+
+func TestRenewalMatchesALoadByName(t *testing.T) {
+	ctx := t.Context()
+	type step func(f *fixture, other *Service)
+	rename := func(from, to string, link bool) step {
+		return func(f *fixture, other *Service) { f.Must(other.Rename(ctx, from, to, link)) }
+	}
+	create := func(f *fixture, other *Service) { f.Must(other.Create(ctx, "a", Config{})) }
+	remove := func(f *fixture, other *Service) { f.Must(other.Delete(ctx, "a")) }
+	repoint := func(f *fixture, other *Service) { f.Must(other.Link(ctx, "link", "a")) }
+	damage := func(f *fixture, _ *Service) { f.Records.Damage(f.LastKnown("a").Topic.Key()) }
+	update := func(f *fixture, other *Service) {
+		f.Must(other.Update(ctx, "a", wire.TopicPatch{DefaultTTL: new(60.0)}))
+	}
+	describe := func(m *Map, err error) string {
+		if err != nil {
+			return string(queue.CodeOf(err))
+		}
+		return fmt.Sprintln(m.ID(), m.Name, m.Via, m.Version)
+	}
+	for name, tt := range map[string]struct {
+		open  string
+		steps []step
+		calls int
+	}{
+		"updated":              {"a", []step{update}, 1},
+		"renamed":              {"a", []step{rename("a", "b", false)}, 2},
+		"renamed with a link":  {"a", []step{rename("a", "b", true)}, 3},
+		"renamed back":         {"a", []step{rename("a", "b", false), rename("b", "a", false)}, 1},
+		"renamed and replaced": {"a", []step{rename("a", "b", false), create}, 3},
+		"replaced and damaged": {"a", []step{rename("a", "b", false), create, damage}, 3},
+		"deleted":              {"a", []step{remove}, 2},
+		"created again":        {"a", []step{remove, create}, 3},
+		"link":                 {"link", nil, 2},
+		"repointed link":       {"link", []step{rename("a", "b", false), create, repoint}, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			create(f, f.Service)
+			repoint(f, f.Service)
+			f.Must(f.Open(ctx, tt.open))
+			for _, change := range tt.steps {
+				change(f, f.newProcess())
+			}
+			f.Advance(defaultCacheTTL)
+			var got string
+			calls := f.Count(func() { got = describe(f.Open(ctx, tt.open)) }).Calls()
+			if want := describe(f.newProcess().Open(ctx, tt.open)); got != want || int(calls) != tt.calls {
+				t.Errorf("got %q in %d store calls, want %q in %d", got, calls, want, tt.calls)
+			}
+		})
 	}
 }

@@ -19,13 +19,40 @@ import (
 // load reads a topic by name: first the name record, then the topic's whole partition.
 func (s *Service) load(ctx context.Context, name string) (*Map, error) {
 	m, err := s.resolve(ctx, name, allSubscriptions)
-	if err == nil && m.Via != "" {
+	if err != nil {
+		return nil, err
+	}
+	if m.Via != "" {
 		s.large.record(name, m)
 	}
-	if err == nil && (len(m.passedSegments()) > s.keepSealed || slices.ContainsFunc(slices.Collect(maps.Values(m.Subscriptions)), m.hasManyDrained)) {
-		s.RequestRebalance(ctx, m, false) // the leader also archives segments
+	s.requestArchiving(ctx, m)
+	return m, nil
+}
+
+// renew is like load, but skips the name record if an expired Map has the topic's ID. The topic record shows whether
+// the name still leads there: a rename stores the new name in it in the same transaction, and a deletion marks it
+// before the name is freed. A link is always read, because only its own record has its scope.
+func (s *Service) renew(ctx context.Context, name string) (*Map, error) {
+	expired := s.LastKnown(name)
+	if expired == nil || expired.Via != "" || expired.Name != name {
+		return s.load(ctx, name)
 	}
-	return m, err
+	m, err := s.loadID(ctx, name, expired.ID())
+	switch {
+	case err == nil && m.Name == name:
+		s.requestArchiving(ctx, m)
+		return m, nil
+	case err == nil, queue.Is(err, queue.KindNotFound), queue.Is(err, queue.KindCorrupt):
+		return s.load(ctx, name) // the name may lead to another topic now
+	}
+	return nil, err
+}
+
+// requestArchiving asks the leader to archive a topic's sealed segments if it has many.
+func (s *Service) requestArchiving(ctx context.Context, m *Map) {
+	if len(m.passedSegments()) > s.keepSealed || slices.ContainsFunc(slices.Collect(maps.Values(m.Subscriptions)), m.hasManyDrained) {
+		s.RequestRebalance(ctx, m, false)
+	}
 }
 
 // OpenID reads a topic by ID, bypassing the cache. name is any name that the topic has had. Errors are as for Open.
@@ -37,12 +64,10 @@ func (s *Service) OpenID(ctx context.Context, name string, id queue.TopicID) (*M
 func (s *Service) Invalidate(name string) { s.cache.invalidate(name) }
 
 // InvalidateID is Invalidate for a topic ID.
-func (s *Service) InvalidateID(id queue.TopicID) {
-	s.cache.invalidateIf(func(m *Map) bool { return m.ID() == id })
-}
+func (s *Service) InvalidateID(id queue.TopicID) { s.cache.invalidateID(id) }
 
 // InvalidateAll empties the cache.
-func (s *Service) InvalidateAll() { s.cache.invalidateIf(func(*Map) bool { return true }) }
+func (s *Service) InvalidateAll() { s.cache.invalidateAll() }
 
 // loadID reads a topic by ID, with all of its subscriptions.
 func (s *Service) loadID(ctx context.Context, name string, id queue.TopicID) (*Map, error) {
@@ -81,7 +106,7 @@ func (s *Service) loadPartition(ctx context.Context, name string, id queue.Topic
 func (s *Service) readPartition(ctx context.Context, name string, id queue.TopicID, only string) (*Map, error) {
 	m := &Map{
 		Name: name, readAt: s.clock(), oneSubscription: only != allSubscriptions, Subscriptions: make(map[string]*record.Subscription),
-		versions: make(map[queue.SegmentID]meta.Version), archiveState: archiveState{store: s.meta, keepSealed: s.keepSealed, views: new(sync.Map)},
+		archiveState: archiveState{store: s.meta, keepSealed: s.keepSealed, views: new(sync.Map)},
 	}
 	for _, q := range partitionRanges(id, only) {
 		q.IncludeDamaged = true
@@ -89,12 +114,13 @@ func (s *Service) readPartition(ctx context.Context, name string, id queue.Topic
 			if err != nil {
 				return nil, err
 			}
+			m.storedBytes += item.Size
 			switch r := item.Record.(type) {
 			case *record.Topic:
 				m.Name, m.Topic, m.Version = cmp.Or(r.Name, name), r, item.Version
 			case *record.Segment:
 				m.Segments = append(m.Segments, r)
-				m.versions[r.ID] = item.Version
+				m.versions = append(m.versions, segmentVersion{r.ID, item.Version})
 			case *record.Fork:
 				m.Lineage = m.Lineage.With(r)
 			case *record.Subscription:
@@ -127,15 +153,19 @@ func (m *Map) index() (*Map, error) {
 	slices.SortFunc(m.Segments, func(a, b *record.Segment) int {
 		return cmp.Or(cmp.Compare(a.Created, b.Created), cmp.Compare(a.ID, b.ID))
 	})
-	m.byID = make(map[queue.SegmentID]*record.Segment, len(m.Segments))
+	if len(m.Segments) > 1 {
+		m.byID = make(map[queue.SegmentID]*record.Segment, len(m.Segments))
+		for _, seg := range m.Segments {
+			m.byID[seg.ID] = seg
+		}
+	}
 	for _, seg := range m.Segments {
-		m.byID[seg.ID] = seg
 		if seg.Sealed == 0 {
 			m.Open = append(m.Open, seg)
 		}
 	}
 	for _, seg := range m.Segments {
-		if slices.ContainsFunc(seg.Predecessors, func(id queue.SegmentID) bool { return m.byID[id] == nil }) {
+		if slices.ContainsFunc(seg.Predecessors, func(id queue.SegmentID) bool { return m.Segment(id) == nil }) {
 			m.archivedEpoch = max(m.archivedEpoch, seg.Epoch-1)
 		}
 	}

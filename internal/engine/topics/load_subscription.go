@@ -104,7 +104,7 @@ type largeTopics struct {
 }
 
 func newLargeTopics() largeTopics {
-	return largeTopics{lru.New[string, subscriptionCount](defaultCacheTopics)}
+	return largeTopics{lru.New[string, subscriptionCount](lru.FleetSize)}
 }
 
 // record notes the size of a Map that has all subscriptions.

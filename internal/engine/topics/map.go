@@ -1,7 +1,6 @@
 package topics
 
 import (
-	"maps"
 	"slices"
 	"sort"
 	"strings"
@@ -41,9 +40,24 @@ type Map struct {
 	readAt time.Time
 	// oneSubscription is set if the Map was read without the other subscriptions.
 	oneSubscription bool
-	byID            map[queue.SegmentID]*record.Segment
-	versions        map[queue.SegmentID]meta.Version
+	// storedBytes is the encoded size of the records that were read.
+	storedBytes int
+	// byID is nil for a single segment, and versions is a slice, because even the smallest map takes 256 bytes for each
+	// cached topic. A segment's last entry in versions is its current one.
+	byID     map[queue.SegmentID]*record.Segment
+	versions []segmentVersion
 	archiveState
+}
+
+type segmentVersion struct {
+	id      queue.SegmentID
+	version meta.Version
+}
+
+// memoryBytes estimates the memory of a cached Map: its structs, and the strings and maps in its records.
+func (m *Map) memoryBytes() int {
+	const topicBytes, segmentBytes, subscriptionBytes = 1024, 128, 384
+	return topicBytes + segmentBytes*len(m.Segments) + subscriptionBytes*len(m.Subscriptions) + m.storedBytes
 }
 
 // ID returns the topic's ID.
@@ -72,14 +86,21 @@ func (m *Map) Segment(id queue.SegmentID) *record.Segment {
 }
 
 // SegmentVersion returns the version of a segment's descriptor.
-func (m *Map) SegmentVersion(id queue.SegmentID) meta.Version { return m.versions[id] }
+func (m *Map) SegmentVersion(id queue.SegmentID) meta.Version {
+	for _, v := range slices.Backward(m.versions) {
+		if v.id == id {
+			return v.version
+		}
+	}
+	return 0
+}
 
 // With returns a copy of the Map with puts of the topic and of its segments applied. Their order does not matter.
 func (m *Map) With(puts []meta.Put) (*Map, error) {
 	n := &Map{
 		Name: m.Name, Via: m.Via, Lineage: m.Lineage, Topic: m.Topic, Version: m.Version, Subscriptions: m.Subscriptions,
 		DamagedSubscriptions: m.DamagedSubscriptions,
-		versions:             maps.Clone(m.versions), archiveState: archiveState{store: m.store, keepSealed: m.keepSealed, views: new(sync.Map)},
+		versions:             slices.Clone(m.versions), archiveState: archiveState{store: m.store, keepSealed: m.keepSealed, views: new(sync.Map)},
 	}
 	changed := make(map[queue.SegmentID]*record.Segment)
 	for _, put := range puts {
@@ -88,7 +109,7 @@ func (m *Map) With(puts []meta.Put) (*Map, error) {
 			n.Topic, n.Version = r, put.Version
 		case *record.Segment:
 			changed[r.ID] = r
-			n.versions[r.ID] = put.Version
+			n.versions = append(n.versions, segmentVersion{r.ID, put.Version})
 		}
 	}
 	for _, seg := range m.Segments {

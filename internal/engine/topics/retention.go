@@ -152,10 +152,8 @@ type segmentOwner struct {
 	shortLived bool
 }
 
-const maxSegmentOwners = 20_000
-
 func newSegmentOwners() segmentOwners {
-	return segmentOwners{lru.New[queue.SegmentID, segmentOwner](maxSegmentOwners)}
+	return segmentOwners{lru.New[queue.SegmentID, segmentOwner](lru.FleetSize)}
 }
 
 func (o segmentOwners) update(m *Map) {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -144,14 +145,16 @@ const (
 	throttledRequestInterval = 5 * time.Second
 	// requestTimeout bounds the write of a request, because a commit waits for it.
 	requestTimeout = 2 * time.Second
-	// maxLimiterTopics bounds the topics that a requestLimiter remembers. Forgetting one costs an extra write.
-	maxLimiterTopics = 10_000
 )
 
 // requestLimiter limits how often this process requests background work for each topic. It is safe for concurrent use.
 type requestLimiter struct {
 	mu   sync.Mutex // guards last
-	last map[queue.TopicID]time.Time
+	last lru.Unsynchronized[queue.TopicID, time.Time]
+}
+
+func newRequestLimiter() *requestLimiter {
+	return &requestLimiter{last: lru.NewUnsynchronized[queue.TopicID, time.Time](lru.FleetSize, nil)}
 }
 
 // allow reports whether a request may be sent now, and if so records it.
@@ -162,12 +165,9 @@ func (a *requestLimiter) allow(id queue.TopicID, now time.Time, throttled bool) 
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if last, ok := a.last[id]; ok && now.Sub(last) < wait {
+	if last, ok := a.last.Peek(id); ok && now.Sub(last) < wait {
 		return false
 	}
-	if a.last == nil || len(a.last) >= maxLimiterTopics {
-		a.last = make(map[queue.TopicID]time.Time)
-	}
-	a.last[id] = now
+	a.last.Add(id, now)
 	return true
 }

@@ -14,8 +14,8 @@ import (
 const (
 	// defaultCacheTTL is the maximum age of a cached Map.
 	defaultCacheTTL = 2 * time.Second
-	// defaultCacheTopics bounds the topics in the cache.
-	defaultCacheTopics = 1024
+	// maxCacheBytes bounds the memory of the cached Maps. An ordinary queue takes about 2 KB.
+	maxCacheBytes = 64 << 20
 	// maxAttempts bounds the loops that start over after a concurrent change. Each failed attempt means that another
 	// writer made progress.
 	maxAttempts = 16
@@ -30,8 +30,6 @@ type Deps struct {
 	Clock queue.Clock
 	// CacheTTL is the maximum age of a cached Map; 0 means 2 s.
 	CacheTTL time.Duration
-	// CacheTopics is the capacity of the cache; 0 means 1,024.
-	CacheTopics int
 	// Targets are the scaling targets of topics that set none; the zero value means CloudTargets.
 	Targets Targets
 	// Retention is the default for new topics; the zero value keeps everything.
@@ -84,8 +82,8 @@ type Service struct {
 	signal           func(queue.TopicID)
 	loaded           func(*Map, time.Time)
 	changed          func(*Map, *record.Subscription)
-	rebalanceLimiter requestLimiter
-	retentionLimiter requestLimiter
+	rebalanceLimiter *requestLimiter
+	retentionLimiter *requestLimiter
 	owners           segmentOwners
 	large            largeTopics
 }
@@ -106,13 +104,14 @@ func New(d Deps) *Service {
 		maxBacklog: d.MaxBacklogBytes, creating: keylock.New[struct{}](),
 		meta: d.Meta, ids: d.IDs, clock: d.Clock, waitForCaches: d.WaitForCaches, signal: d.Signal, loaded: d.Loaded, changed: d.Changed,
 		commits: keylock.New[string](), owners: newSegmentOwners(), large: newLargeTopics(),
+		rebalanceLimiter: newRequestLimiter(), retentionLimiter: newRequestLimiter(),
 		payloads: d.Payloads, delivered: d.Delivered, after: d.After,
-		cache: newCache(d.Clock, cmp.Or(d.CacheTTL, defaultCacheTTL), cmp.Or(d.CacheTopics, defaultCacheTopics)),
+		cache: newCache(d.Clock, cmp.Or(d.CacheTTL, defaultCacheTTL), maxCacheBytes),
 	}
 }
 
-// Open returns the Map of the topic that a name leads to. A cached Map costs no store call; a miss costs two reads,
-// which concurrent callers share. Missing topics are not cached.
+// Open returns the Map of the topic that a name leads to. A cached Map costs no store call, an expired one costs
+// one read, and a miss or an expired link costs two. Concurrent callers share the reads. Missing topics are not cached.
 //
 // Errors: NotFound with CodeTopicNotFound, also while the topic is being deleted; Invalid (field "topic") for an
 // invalid name; store errors.
@@ -123,7 +122,7 @@ func (s *Service) Open(ctx context.Context, name string) (*Map, error) {
 	if err := queue.ValidateTopicName("topic", name); err != nil {
 		return nil, err
 	}
-	m, err := s.cache.loadShared(ctx, name, s.load)
+	m, err := s.cache.loadShared(ctx, name, s.renew)
 	return m, hideTarget(ctx, name, err)
 }
 

@@ -97,7 +97,7 @@ func (m *Map) earliest(ctx context.Context) (map[queue.SegmentID]queue.Offset, q
 	cut := make(map[queue.SegmentID]queue.Offset)
 	var others []queue.SegmentID // archived, or removed by now
 	for _, id := range slices.Sorted(maps.Keys(start.Marks)) {
-		if m.byID[id] != nil {
+		if m.Segment(id) != nil {
 			cut[id] = 0
 		} else {
 			others = append(others, id)
@@ -264,7 +264,7 @@ func (s *Service) pointsOf(ctx context.Context, m *Map, archived bool) (*positio
 			if err != nil {
 				return nil, err
 			}
-			if m.byID[seg.ID] == nil {
+			if m.Segment(seg.ID) == nil {
 				head := &record.Head{Segment: seg.ID, Next: seg.Next, Sealed: true}
 				p.points = append(p.points, &point{Point: record.Point{Segment: &seg.Segment}, head: head, archived: true, placeholder: true})
 			}

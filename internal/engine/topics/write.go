@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -28,8 +29,18 @@ func (s *Service) commit(ctx context.Context, name string, plan func() ([]meta.O
 		if err != nil || len(ops) == 0 {
 			return err
 		}
+		defer s.invalidateWritten(ops) // name may be a link whose topic the cache does not know
 		return s.transact(ctx, ops...)
 	})
+}
+
+// invalidateWritten invalidates the topics whose records are the targets of ops.
+func (s *Service) invalidateWritten(ops []meta.Op) {
+	for _, op := range ops {
+		if id, ok := record.TopicOfPK(op.Target().PK); ok {
+			s.cache.invalidateID(id)
+		}
+	}
 }
 
 // transact is meta.Commit, except that a single op is also written as a transaction.

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -29,10 +31,10 @@ type Waker struct {
 	workReady chan struct{}
 	changes   topicChanges
 
-	mu       sync.Mutex // guards the fields below and the values they point to
-	topics   map[queue.TopicID]*watchedTopic
+	mu sync.Mutex // guards the fields below and the values they point to
+	// topics is ordered by the last read. It has no capacity, because a commit to a forgotten topic wakes nothing.
+	topics   lru.Unsynchronized[queue.TopicID, *watchedTopic]
 	segments map[queue.SegmentID]*watchedTopic
-	swept    time.Time
 	// events holds the events that are queued for Run, and scanned the topics that are queued for Tick.
 	events  map[Event]struct{}
 	scanned map[queue.TopicID]scannedTopic
@@ -53,7 +55,7 @@ type watchedTopic struct {
 // NewWaker returns a Waker. wake is Hooks.Wake.
 func NewWaker(wake func(Event), clock queue.Clock) *Waker {
 	w := &Waker{
-		wake: wake, clock: clock, workReady: make(chan struct{}, 1), topics: make(map[queue.TopicID]*watchedTopic),
+		wake: wake, clock: clock, workReady: make(chan struct{}, 1), topics: lru.NewUnsynchronized[queue.TopicID, *watchedTopic](math.MaxInt, nil),
 		segments: make(map[queue.SegmentID]*watchedTopic), events: make(map[Event]struct{}), scanned: make(map[queue.TopicID]scannedTopic),
 	}
 	w.changes.counters = make(map[string]*changeCounter)
@@ -83,7 +85,7 @@ func (w *Waker) OnLoaded(m *topics.Map, at time.Time) {
 	w.seenTrigger.Store(true)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	t := w.topics[m.ID()]
+	t, _ := w.topics.Peek(m.ID())
 	switch {
 	case t == nil && len(subs) == 0:
 		return
@@ -94,22 +96,22 @@ func (w *Waker) OnLoaded(m *topics.Map, at time.Time) {
 	default:
 		w.forget(t)
 	}
-	t.m, t.readAt, t.subs, w.topics[m.ID()] = m, at, subs, t
+	t.m, t.readAt, t.subs = m, at, subs
+	w.topics.Add(m.ID(), t)
 	for _, seg := range m.Segments {
 		w.segments[seg.ID] = t
 	}
-	if at.Sub(w.swept) > forgetAfter {
-		w.swept = at
-		for _, old := range w.topics {
-			if at.Sub(old.readAt) > forgetAfter {
-				w.forget(old)
-			}
+	for {
+		_, oldest, _ := w.topics.GetOldest() // at the latest, t ends the loop
+		if at.Sub(oldest.readAt) <= forgetAfter {
+			return
 		}
+		w.forget(oldest)
 	}
 }
 
 func (w *Waker) forget(t *watchedTopic) {
-	delete(w.topics, t.m.ID())
+	w.topics.Remove(t.m.ID())
 	for _, seg := range t.m.Segments {
 		delete(w.segments, seg.ID)
 	}
@@ -169,7 +171,7 @@ func (w *Waker) topicToWake(op meta.Op, now queue.Millis) *watchedTopic {
 		return w.segments[op.Segment]
 	case meta.Put:
 		if entry, ok := op.Record.(*record.Delayed); ok && beforeNextTick(entry.Visible, now) {
-			if t := w.topics[entry.Topic]; t != nil && !unexpired(t.awakeUntil, now.Add(recheckInterval)) {
+			if t, ok := w.topics.Peek(entry.Topic); ok && !unexpired(t.awakeUntil, now.Add(recheckInterval)) {
 				t.awakeUntil = entry.Visible
 				return t
 			}
@@ -227,7 +229,7 @@ func (w *Waker) OnScanned(m *topics.Map, next queue.Millis) {
 func (w *Waker) swapSettled(id queue.TopicID, next map[queue.SubscriptionID]queue.Millis) (old map[queue.SubscriptionID]queue.Millis) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if t := w.topics[id]; t != nil {
+	if t, ok := w.topics.Peek(id); ok {
 		old, t.settled = t.settled, next
 	}
 	return old
@@ -239,8 +241,8 @@ func (w *Waker) swapSettled(id queue.TopicID, next map[queue.SubscriptionID]queu
 func (s *Service) Tick(ctx context.Context) error {
 	w := s.Waker
 	w.mu.Lock()
-	scanned := maps.Clone(w.scanned)
-	clear(w.scanned)
+	scanned := w.scanned
+	w.scanned = make(map[queue.TopicID]scannedTopic)
 	w.mu.Unlock()
 	var errs []error
 	for _, id := range slices.Sorted(maps.Keys(scanned)) {

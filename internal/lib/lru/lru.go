@@ -10,6 +10,11 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
+// FleetSize is the capacity for a cache with one small entry per topic, segment or subscription. It is several times
+// the 10,000 queues that a server is tested with, because a cache that is slightly too small for keys that are used in
+// turn misses every time. Unused capacity takes no memory.
+const FleetSize = 50_000
+
 // Cache is a cache that is safe for concurrent use. Only adding a key and Get count as a use of that key.
 type Cache[K comparable, V any] interface {
 	Add(key K, value V) (evicted bool)

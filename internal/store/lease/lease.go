@@ -29,6 +29,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -38,7 +39,7 @@ const (
 	// maxAttempts bounds the attempts of one acquisition or commit.
 	maxAttempts = 6
 	// maxSeen bounds the leases of other holders that a Keeper observes. Forgetting one delays its takeover by a TTL.
-	maxSeen = 10_000
+	maxSeen = lru.FleetSize
 	// The holder treats the last 1/safetyDivisor of the TTL as expired, as a safety margin.
 	safetyDivisor = 4
 	// minWait is the minimum RetryAfter. The TTL may have ended during a slow read.
@@ -53,7 +54,7 @@ type Keeper struct {
 	owner string
 
 	mu   sync.Mutex // guards seen
-	seen map[string]observation
+	seen lru.Unsynchronized[string, observation]
 }
 
 // observation is a version of another holder's lease, and the time at which it was first seen.
@@ -66,7 +67,7 @@ type observation struct {
 // process is frozen between invocations, so clock must be the wall clock there. Otherwise the lease of a crashed
 // process would end hours late.
 func New(store meta.Store, ids *queue.IDs, clock queue.Clock) *Keeper {
-	return &Keeper{meta: store, ids: ids, clock: clock, owner: ids.ID(), seen: make(map[string]observation)}
+	return &Keeper{meta: store, ids: ids, clock: clock, owner: ids.ID(), seen: lru.NewUnsynchronized[string, observation](maxSeen, nil)}
 }
 
 // Acquire acquires the lease of a name if it is new, was released, or has been unchanged for a whole TTL while this
@@ -192,16 +193,13 @@ func (k *Keeper) wait(l *record.Lease, version meta.Version, readStart time.Time
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if l.Free {
-		delete(k.seen, l.Name)
+		k.seen.Remove(l.Name)
 		return 0
 	}
-	s, ok := k.seen[l.Name]
+	s, ok := k.seen.Get(l.Name)
 	if !ok || s.version != version {
-		if len(k.seen) >= maxSeen {
-			clear(k.seen)
-		}
 		s = observation{version, readEnd}
-		k.seen[l.Name] = s
+		k.seen.Add(l.Name, s)
 	}
 	if end := s.at.Add(l.TTL); readStart.Before(end) {
 		return max(end.Sub(readEnd), minWait)

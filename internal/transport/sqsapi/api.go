@@ -66,7 +66,7 @@ type API struct {
 	actions map[string]*action
 	// requests pools *request values, and bufferPool pools *requestBuffers values.
 	requests, bufferPool sync.Pool
-	quotas               inFlightQuotas
+	quotas               *inFlightQuotas
 }
 
 // New returns an API.
@@ -79,6 +79,7 @@ func New(d Deps) *API {
 		Deps: d, actions: make(map[string]*action), requests: sync.Pool{New: func() any { return new(request) }},
 		bufferPool: sync.Pool{New: func() any { return new(requestBuffers) }},
 		json:       strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: awsapi.MaxParameters, SkipUnknown: true}),
+		quotas:     newInFlightQuotas(),
 	}
 	for _, act := range actions() {
 		a.actions[act.name] = &act

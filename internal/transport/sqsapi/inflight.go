@@ -6,6 +6,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -15,7 +16,7 @@ const (
 	// assumedProcesses is how many processes can use up their quotas at once without exceeding the limit.
 	assumedProcesses = 8
 	// maxQuotas bounds the queues that a process remembers. Forgetting a queue only costs a recount.
-	maxQuotas = 10_000
+	maxQuotas = lru.FleetSize
 )
 
 // inFlightQuotas enforces the limit on messages in flight for standard queues that have split, where a claim sees only
@@ -23,7 +24,11 @@ const (
 // counts again when it has used up that quota.
 type inFlightQuotas struct {
 	mu      sync.Mutex // guards byQueue
-	byQueue map[queue.SubscriptionID]quota
+	byQueue lru.Unsynchronized[queue.SubscriptionID, quota]
+}
+
+func newInFlightQuotas() *inFlightQuotas {
+	return &inFlightQuotas{byQueue: lru.NewUnsynchronized[queue.SubscriptionID, quota](maxQuotas, nil)}
 }
 
 type quota struct {
@@ -35,12 +40,9 @@ type quota struct {
 func (qs *inFlightQuotas) update(id queue.SubscriptionID, edit func(*quota)) quota {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
-	q, known := qs.byQueue[id]
-	if qs.byQueue == nil || !known && len(qs.byQueue) >= maxQuotas {
-		qs.byQueue = make(map[queue.SubscriptionID]quota)
-	}
+	q, _ := qs.byQueue.Get(id)
 	edit(&q)
-	qs.byQueue[id] = q
+	qs.byQueue.Add(id, q)
 	return q
 }
 
