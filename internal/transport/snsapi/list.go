@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -52,13 +53,59 @@ func (p *page) add(topic, subscription string, fields func()) {
 }
 
 func (c *request) listTopics() error {
-	return c.renderPage("Topics", func(p *page) error {
-		return p.eachTopic(func(at address, _ *topics.Map) { p.add(at.topic, "", func() { c.out.Text("TopicArn", at.arn) }) })
+	return c.renderPage("Topics", func(p *page) error { return p.eachChunk(meta.MaxGetKeys, p.addTopics) })
+}
+
+func (p *page) addTopics(names []*record.Name) error {
+	listed, err := p.Topics.ReadListed(p.ctx, names)
+	if err != nil {
+		return err
+	}
+	for _, l := range listed {
+		switch {
+		case p.more:
+			return nil
+		case l.Err != nil:
+			return l.Err
+		case l.Topic.Config.SNS != nil:
+			at := p.addressOf(l.Name)
+			p.add(at.topic, "", func() { p.out.Text("TopicArn", at.arn) })
+		}
+	}
+	return nil
+}
+
+// listReaders is how many topics ListSubscriptions reads concurrently.
+const listReaders = 16
+
+func (c *request) listSubscriptions() error {
+	return c.renderPage("Subscriptions", func(p *page) error {
+		if p.mayList(p.topic) { // the previous page's last topic may have more subscriptions
+			m, err := requireSNS(p.Topics.Reload(p.ctx, p.topic))
+			if err == nil && m.Via == "" {
+				p.addSubscriptions(p.addressOf(p.topic), m)
+			}
+			if err := ignoreNotFound(err); err != nil || p.more {
+				return err
+			}
+		}
+		return p.eachChunk(listReaders, p.addSubscriptionsOfTopics)
 	})
 }
 
-func (c *request) listSubscriptions() error {
-	return c.renderPage("Subscriptions", func(p *page) error { return p.eachTopic(p.addSubscriptions) })
+// addSubscriptionsOfTopics takes one query for each topic, because subscriptions are stored in their topic's partition.
+func (p *page) addSubscriptionsOfTopics(names []*record.Name) error {
+	found, errs := make([]*topics.Map, len(names)), make([]error, len(names))
+	parallel.For(len(names), func(i int) { found[i], errs[i] = requireSNS(p.Topics.OpenID(p.ctx, names[i].Name, names[i].Topic)) })
+	for i, m := range found {
+		if errs[i] == nil && m.Name == names[i].Name {
+			p.addSubscriptions(p.addressOf(m.Name), m)
+		}
+		if err := ignoreNotFound(errs[i]); err != nil || p.more {
+			return err
+		}
+	}
+	return nil
 }
 
 func (c *request) listSubscriptionsByTopic() error {
@@ -85,42 +132,26 @@ func (p *page) addSubscriptions(at address, m *topics.Map) {
 	}
 }
 
-// eachTopic visits the SNS topics that the caller may see, from the page's position until the page is full.
-func (p *page) eachTopic(visit func(address, *topics.Map)) error {
-	names := []string{p.topic} // it may have more subscriptions
-	for cursor := p.topic; ; names = nil {
-		listed, next, err := p.Topics.List(p.ctx, "", cursor, queue.MaxPageSize)
+// eachChunk visits the topic names that mayList accepts, up to size at a time. It begins after the page's position, and
+// stops when the page is full.
+func (p *page) eachChunk(size int, visit func([]*record.Name) error) error {
+	for cursor, more := p.topic, true; more; more = cursor != "" {
+		names, next, err := p.Topics.List(p.ctx, "", cursor, queue.MaxPageSize)
 		if err != nil {
 			return err
 		}
-		for _, name := range listed {
-			names = append(names, name.Name)
-		}
-		if err := p.visitNames(names, visit); err != nil || p.more || next == "" {
-			return err
-		}
-		cursor = next
-	}
-}
-
-// listReaders is how many topics a listing reads concurrently.
-const listReaders = 16
-
-func (p *page) visitNames(names []string, visit func(address, *topics.Map)) error {
-	names = slices.DeleteFunc(names, func(name string) bool {
-		return !strings.HasSuffix(name, record.SNSSuffix) || !topics.ScopeOf(p.ctx).Covers(name)
-	})
-	for chunk := range slices.Chunk(names, listReaders) {
-		found, errs := make([]*topics.Map, len(chunk)), make([]error, len(chunk))
-		parallel.For(len(chunk), func(i int) { found[i], errs[i] = requireSNS(p.Topics.Reload(p.ctx, chunk[i])) })
-		for i, m := range found {
-			if errs[i] == nil && m.Via == "" {
-				visit(p.addressOf(chunk[i]), m)
-			}
-			if err := ignoreNotFound(errs[i]); err != nil || p.more {
+		names = slices.DeleteFunc(names, func(name *record.Name) bool { return name.IsLink() || !p.mayList(name.Name) })
+		for chunk := range slices.Chunk(names, size) {
+			if err := visit(chunk); err != nil || p.more {
 				return err
 			}
 		}
+		cursor = next
 	}
 	return nil
+}
+
+// mayList reports whether a name can be that of an SNS topic, and the caller may see it.
+func (p *page) mayList(name string) bool {
+	return strings.HasSuffix(name, record.SNSSuffix) && topics.ScopeOf(p.ctx).Covers(name)
 }

@@ -70,6 +70,9 @@ func TestListingsArePaged(t *testing.T) {
 			}
 			f.wantEqual(sizes, want)
 		}
+		f.shared.WantOps("ListTopics", "get all topic 2, query name 1", func() { f.call("ListTopics") })
+		// The page ends within t5x, the 58th topic, and topics are read 16 at a time.
+		f.shared.WantOps("ListSubscriptions", "query name 1, query topic 64", func() { f.call("ListSubscriptions") })
 	})
 }
 

@@ -4,18 +4,14 @@ import (
 	"encoding/base64"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const (
-	maxPage = 1000
-	// listReaders is how many topics a listing reads concurrently.
-	listReaders = 32
-)
+const maxPage = 1000
 
 func (c *request) getQueueURL() error {
 	name := c.in.QueueName
@@ -36,7 +32,7 @@ func (c *request) getQueueURL() error {
 }
 
 func (c *request) listQueues() error {
-	urls, err := c.listPage(c.in.QueueNamePrefix, func(sqsQueue) (bool, error) { return true, nil })
+	urls, err := c.listPage(c.in.QueueNamePrefix, c.queuesAmong)
 	if len(urls) > 0 {
 		c.out.texts("QueueUrls", "QueueUrl", urls)
 	}
@@ -44,22 +40,13 @@ func (c *request) listQueues() error {
 }
 
 func (c *request) listDeadLetterSourceQueues() error {
-	urls, err := c.listPage("", c.isDeadLetterSource)
+	urls, err := c.listPage("", c.deadLetterSourcesAmong)
 	c.out.texts("queueUrls", "QueueUrl", urls)
 	return err
 }
 
-// isDeadLetterSource reports whether q sends its dead letters to the request's queue.
-func (c *request) isDeadLetterSource(q sqsQueue) (bool, error) {
-	if !q.sub.DeadLetters() {
-		return false, nil
-	}
-	dead, err := c.Topics.DeadLetterTopic(c.ctx, q.m, q.sub)
-	return err == nil && dead.ID() == c.q.m.ID(), err
-}
-
-// listPage returns the URLs of the next page of matching queues, and renders NextToken.
-func (c *request) listPage(prefix string, match func(sqsQueue) (bool, error)) (urls []string, _ error) {
+// listPage returns the URLs of the next page of the queues that filter returns, and renders NextToken.
+func (c *request) listPage(prefix string, filter func([]*record.Name) ([]topics.Listed, error)) (urls []string, _ error) {
 	if n := c.in.MaxResults; n != nil && (*n < 1 || *n > maxPage) {
 		return nil, errParameter.with("Value for parameter MaxResults is invalid. Reason: MaxResults must be an integer between 1 and %d.", maxPage)
 	}
@@ -70,15 +57,20 @@ func (c *request) listPage(prefix string, match func(sqsQueue) (bool, error)) (u
 	limit := valueOr(c.in.MaxResults, maxPage)
 	var names []string
 	for cursor, more := string(after), true; more && len(names) <= limit; more = cursor != "" {
-		var topics []*record.Name
-		if topics, cursor, err = c.Topics.List(c.ctx, prefix, cursor, min(max(limit+1-len(names), listReaders), maxPage)); err != nil {
+		var page []*record.Name
+		if page, cursor, err = c.Topics.List(c.ctx, prefix, cursor, min(max(limit+1-len(names), meta.MaxGetKeys), maxPage)); err != nil {
 			return nil, ignoreCode(err, queue.CodeInvalidArgument) // an invalid prefix matches no name
 		}
-		found, err := c.matchingQueues(topics, match)
+		found, err := filter(page)
 		if err != nil {
 			return nil, err
 		}
-		names = append(names, found...)
+		for _, q := range found[:min(len(found), limit+1-len(names))] {
+			if q.Err != nil {
+				return nil, q.Err
+			}
+			names = append(names, q.Name)
+		}
 	}
 	if len(names) > limit && c.in.MaxResults != nil {
 		c.out.text("NextToken", base64.RawURLEncoding.EncodeToString([]byte(names[limit-1])))
@@ -89,29 +81,21 @@ func (c *request) listPage(prefix string, match func(sqsQueue) (bool, error)) (u
 	return urls, nil
 }
 
-// matchingQueues returns the names of the topics that are queues, match, and are visible to the caller.
-func (c *request) matchingQueues(topics []*record.Name, match func(sqsQueue) (bool, error)) ([]string, error) {
-	names := make([]string, len(topics))
-	var g errgroup.Group
-	g.SetLimit(listReaders)
-	for i, t := range topics {
-		if t.IsLink() || c.token.Authorize(t.Name, c.action.rights...) != nil {
-			continue
-		}
-		g.Go(func() error {
-			q, err := c.open(c.ctx, t.Name, fresh)
-			if ok := false; err == nil {
-				ok, err = match(q)
-				if ok {
-					names[i] = t.Name
-				}
-			}
-			if isNoQueue(err) {
-				return nil
-			}
-			return err
-		})
+// queuesAmong returns the topics that are queues and are visible to the caller.
+func (c *request) queuesAmong(names []*record.Name) ([]topics.Listed, error) {
+	names = slices.DeleteFunc(names, func(name *record.Name) bool { return c.token.Authorize(name.Name, c.action.rights...) != nil })
+	listed, err := c.Topics.ReadListed(c.ctx, names)
+	if err != nil {
+		return nil, err
 	}
-	err := g.Wait()
-	return slices.DeleteFunc(names, func(name string) bool { return name == "" }), err
+	return c.Topics.WithSubscription(c.ctx, listed, Subscription)
+}
+
+// deadLetterSourcesAmong returns the visible queues that send their dead letters to the request's queue.
+func (c *request) deadLetterSourcesAmong(names []*record.Name) ([]topics.Listed, error) {
+	listed, err := c.queuesAmong(names)
+	if err != nil {
+		return nil, err
+	}
+	return c.Topics.WithDeadLetterTopic(c.ctx, listed, c.q.m)
 }

@@ -72,7 +72,7 @@ func (c *request) startMessageMoveTask() (err error) {
 			return errParameter.with("The source queue and destination queue must be of the same queue type.")
 		}
 	}
-	if sources, err := c.listPage("", c.isDeadLetterSource); len(sources) == 0 {
+	if sources, err := c.listPage("", c.deadLetterSourcesAmong); len(sources) == 0 {
 		return cmp.Or(err, error(errParameter.with("Source queue must be configured as a Dead Letter Queue.")))
 	}
 	r, created, err := c.Redrive.Start(c.ctx, c.q.name, cfg)

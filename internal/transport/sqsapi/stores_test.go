@@ -59,8 +59,8 @@ func TestStoreCalls(t *testing.T) {
 		wantCalls(func() { f.delete(q, got[0]) }, "1 settle")
 		wantCalls(func() { f.deleteAll(q, got[1:]) }, "1 settle")
 		wantCalls(func() { f.attributes(q) }, "1 get cursor, 1 get head, 1 get name, 1 query topic")
-		wantCalls(call("ListQueues"), "1 get name, 1 query name, 1 query topic")
-		wantCalls(call("ListDeadLetterSourceQueues"), "2 get name, 1 query name, 2 query topic")
+		wantCalls(call("ListQueues"), "1 get all subscription, 1 get all topic, 1 query name")
+		wantCalls(call("ListDeadLetterSourceQueues"), "1 get all subscription, 1 get all topic, 1 get name, 1 query name, 1 query topic")
 		wantCalls(call("ListQueueTags"), "1 get name, 1 query topic")
 		wantCalls(call("TagQueue"), "1 get name, 1 get subscription, 1 put subscription, 1 query topic")
 		wantCalls(call("UntagQueue"), "2 get name, 1 get subscription, 1 put subscription, 2 query topic")
@@ -177,4 +177,26 @@ func BenchmarkCycle(b *testing.B) {
 			}
 		})
 	}
+}
+
+func TestStoreCallsOfListings(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		var dead *string
+		for i := range 60 {
+			name := fmt.Sprint("dead", i)
+			dead = f.create(name)
+			f.create(fmt.Sprint("q", i), "RedrivePolicy", redriveTo(name, 1))
+		}
+		f = f.process(f.shared.Meta, rest.Deps{})
+		f.shared.WantOps("ListQueues", "get all subscription 2, get all topic 2, query name 1", func() {
+			f.wantEqual(len(must(f.ListQueues(f.Context(), &sqs.ListQueuesInput{})).QueueUrls), 120)
+		})
+		f.shared.WantOps("ListDeadLetterSourceQueues", "get all subscription 2, get all topic 3, get name 1, query name 1, query topic 1", func() {
+			sources := must(f.ListDeadLetterSourceQueues(f.Context(), &sqs.ListDeadLetterSourceQueuesInput{QueueUrl: dead}))
+			f.wantEqual(sources.QueueUrls, []string{queues + "q59"})
+		})
+		f.shared.WantOps("the native list", "query name 1", func() {
+			f.wantContains(f.serve(request("GET", "/v1/topics?limit=1000", "")).Body.String(), `"q9"`)
+		})
+	})
 }
