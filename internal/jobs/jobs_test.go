@@ -190,7 +190,7 @@ func leaders(fleet []*process) (indexes []int) {
 	return indexes
 }
 
-// An idle follower makes one read per LeaseTTL. The leader makes a few a minute, plus 2 to 4 for each topic.
+// An idle follower makes one read per LeaseTTL. The leader makes a few a minute, plus 1 to 3 for each topic.
 func TestIdleFleetStoreCalls(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		fleet := newFleet(t, 4)
@@ -214,13 +214,13 @@ func TestIdleFleetStoreCalls(t *testing.T) {
 			perMinute := float64(calls.Calls()) / minutes
 			t.Logf("process %d: %.2f calls a minute, %d units read, %d written in %d minutes", i, perMinute,
 				calls.Total().ReadUnits, calls.Total().WriteUnits, minutes)
-			// The leader: 2 renewals, 1 listing, 2 reads a topic and 2 more if it is delayed, 1 query for topics under
+			// The leader: 2 renewals, 1 listing, 1 read a topic and 2 more if it is delayed, 1 query for topics under
 			// load, 1 for schedules, half a query for work; and once an hour the sweep, whose 64 queries come every six
 			// hours.
 			// Requests are not paid here, so it also repacks three times an hour: 2 listings, 2 batches, and 5 reads for the
 			// delayed topic. The first round also lists each topic's segments.
 			const repacking = (3*(2+2+5) + 3*2) / float64(minutes)
-			if i == 0 && (perMinute < 13.5+repacking || perMinute > 14.8+repacking) || i > 0 && perMinute > 1.05 {
+			if i == 0 && (perMinute < 10.5+repacking || perMinute > 11.8+repacking) || i > 0 && perMinute > 1.05 {
 				t.Errorf("process %d makes %.2f calls a minute:\n%v", i, perMinute, calls)
 			}
 		}

@@ -151,6 +151,7 @@ func TestFewConsumersDoNotFallBehind(t *testing.T) {
 				time.Sleep(2 * tc.maxDelay)
 				cancel()
 				wg.Wait()
+				time.Sleep(commitInterval) // a shared update can outlive its canceled callers
 				if acked.Load() != messages {
 					s.T.Errorf("%d messages were acknowledged, want %d", acked.Load(), messages)
 				}

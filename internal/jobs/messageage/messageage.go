@@ -10,7 +10,7 @@
 //     also advances the scan by idleReads, so that messages whose writer could not write the marker are found
 //     eventually.
 //   - If messages were appended, a run advances the scan by maxReads. A settled backlog whose head has not moved costs
-//     one read. Any other backlog costs two, or three if its messages are in a page. Opening a topic costs two reads
+//     one read. Any other backlog costs two, or three if its messages are in a page. Opening a topic costs up to two reads
 //     and counts as one backlog.
 //   - Every run reads up to maxReads unsettled backlogs, the longest waiting first.
 //

@@ -105,8 +105,8 @@ func TestRateLimitStoreCalls(t *testing.T) {
 		f.WantOps("a claim", "get all rate_buckets 1, get cursor 1, get head 1, put rate_buckets 1, take 1, transact 1", func() { f.wantClaim("the rest of the burst", 1) })
 		f.WantOps("a claim without tokens", "", func() { f.wantClaim("no tokens", 0) })
 		began := time.Now()
-		// The reads of name and topic refresh the cached settings.
-		f.WantOps("a long poll", "get all rate_buckets 1, get cursor 1, get head 1, get name 4, put rate_buckets 1, query topic 4, take 1, transact 1", func() {
+		// The queries of the topic renew the cached settings.
+		f.WantOps("a long poll", "get all rate_buckets 1, get cursor 1, get head 1, put rate_buckets 1, query topic 4, take 1, transact 1", func() {
 			got, err := f.Consume.Claim(f.T.Context(), consume.ClaimRequest{Topic: "jobs", Subscription: "workers", Wait: queue.MaxWait})
 			if took := time.Since(began); err != nil || len(got.Deliveries) != 1 || took != 10*time.Second {
 				t.Errorf("got %d deliveries and error %v after %v, want one after 10 s", len(got.Deliveries), err, took)
