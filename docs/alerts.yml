@@ -63,8 +63,13 @@ groups:
         labels: {severity: warning}
         annotations: *problem
 
+      # The second condition covers a quiet queue, whose counter may get its series only after the first dead letter.
       - alert: SpillwayDeadLetters
-        expr: sum by (job, topic, subscription) (increase(spillway_subscription_dead_lettered_messages_total[15m])) > 0
+        expr: |
+          sum by (job, topic, subscription) (increase(spillway_subscription_dead_lettered_messages_total[15m])) > 0
+            or sum by (job, topic, subscription) (
+              spillway_subscription_dead_lettered_messages_total > 0 unless spillway_subscription_dead_lettered_messages_total offset 15m
+            ) and on (job, topic, subscription) spillway_subscription_problem{code="dead_letters"}
         labels: {severity: warning}
         annotations:
           summary: "Subscription {{ $labels.subscription }} of {{ $labels.topic }} has moved messages to its dead-letter topic."
@@ -85,6 +90,15 @@ groups:
         annotations:
           summary: "The status of some topics cannot be read. To list them, run: spillway status"
           runbook: docs/guides/troubleshooting.md#unreadable
+
+      # One server that watches every topic is enough.
+      - alert: SpillwayTopicsNotWatched
+        expr: min by (job) (spillway_metrics_unwatched_topics) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "At least {{ $value }} topics have not been read for two minutes, so their problems may raise no alert."
+          runbook: docs/reference/metrics.md#bounds
 
   - name: spillway-servers
     rules:

@@ -102,6 +102,23 @@ tests:
           - {labels: '{alertname="SpillwaySubscriptionFallingBehind", code="falling_behind"}', value: 1}
           - {labels: '{alertname="SpillwaySubscriptionDelayed", code="key_held"}', value: 1}
 
+  - name: topics that no server watches, and the first dead letter of a queue without series, raise alerts
+    interval: 1m
+    input_series:
+      - {series: 'up{job="spillway", instance="a"}', values: 1x20}
+      - {series: 'spillway_metrics_unwatched_topics{job="spillway", instance="a"}', values: 3x20}
+      - {series: 'spillway_metrics_unwatched_topics{job="covered", instance="a"}', values: 3x20}
+      - {series: 'spillway_metrics_unwatched_topics{job="covered", instance="b"}', values: 0x20}
+      - {series: 'spillway_subscription_dead_lettered_messages_total{topic="new", subscription="s"}', values: _x16 1x4}
+      - {series: 'spillway_subscription_problem{topic="new", subscription="s", code="dead_letters", severity="warning"}', values: _x16 1x4}
+      - {series: 'spillway_subscription_dead_lettered_messages_total{topic="resolved", subscription="s"}', values: _x16 1x4}
+    promql_expr_test:
+      - expr: count by (alertname, job, topic) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="SpillwayTopicsNotWatched", job="spillway"}', value: 1}
+          - {labels: '{alertname="SpillwayDeadLetters", topic="new"}', value: 1}
+
   - name: lost messages, failing servers and a failing database raise alerts
     interval: 1m
     input_series:

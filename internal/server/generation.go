@@ -43,8 +43,7 @@ type generation struct {
 	sys      *system.System
 	worker   *jobs.Worker
 	triggers *triggerRunner
-	peers    *peers // nil unless the storage is shared
-	growth   *growthCollector
+	peers    *peers              // nil unless the storage is shared
 	journal  *lossreport.Journal // nil unless the storage can fail over
 	// collectors are the metrics that are read from the stores.
 	collectors []prometheus.Collector
@@ -111,10 +110,9 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		OnScale: s.metrics.observeScaling, ScaleRequests: scaleRequests, DueTracker: dueTracker, Leases: leases, Logger: o.Logger,
 		FreeReads: !o.Profile.SaveMonitorCalls,
 	})
-	g.growth = &growthCollector{s: s, topics: sys.Topics, start: time.Now()}
 	g.collectors = []prometheus.Collector{
 		&topicCollector{cache: sys.Overview, traffic: s.metrics.traffic, logger: o.Logger},
-		g.growth, oldestAgeGauge(sys.MessageAge, o.Logger), damageCounter(sys.Damage), s.lossGauge(g),
+		oldestAgeGauge(sys.MessageAge, o.Logger), damageCounter(sys.Damage), s.lossGauge(g),
 	}
 	g.apiDeps = s.apiDeps(g)
 	return g
@@ -160,6 +158,7 @@ func (g *generation) newConfigAPI(account string, dispatching bool) http.Handler
 func (g *generation) startJobs() {
 	g.jobs.Go(func() { g.worker.Run(g.lifetime) })
 	g.jobs.Go(func() { g.sys.Presence.Run(g.lifetime) })
+	g.jobs.Go(func() { g.sys.Overview.Run(g.lifetime) })
 	g.jobs.Go(func() { g.triggers.run(g.lifetime, g.sys.Triggers) })
 	if g.peers != nil {
 		g.jobs.Go(func() { g.peers.member.Run(g.lifetime) })

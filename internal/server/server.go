@@ -131,7 +131,7 @@ func (s *Server) serve(first *generation, listener net.Listener) {
 	s.serving = true
 	s.activate(first)
 	s.mu.Unlock()
-	s.background.Go(func() { first.growth.logUnbounded(first.lifetime) })
+	s.background.Go(func() { logUnbounded(first.lifetime, first.sys.Topics, s.options.Logger) })
 
 	var handler http.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { (*s.current().api.Load()).ServeHTTP(w, r) })
 	if o.Intercept != nil {

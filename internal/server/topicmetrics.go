@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -34,7 +33,9 @@ func (c *topicCollector) Collect(out chan<- prometheus.Metric) {
 	if err != nil {
 		c.logger.Warn("count the messages of topics and subscriptions", "error", err)
 	}
+	w := seriesWriter{out: out, descs: make(map[string]*prometheus.Desc)}
 	if scrape == nil {
+		w.unwatched(1)
 		return // zeros would claim that nothing is omitted
 	}
 	var ids []flowID
@@ -44,29 +45,20 @@ func (c *topicCollector) Collect(out chan<- prometheus.Metric) {
 			ids = append(ids, flowID{t.ID, sub.Name, sub.Created})
 		}
 	}
-	flows, w := c.traffic.snapshot(ids), seriesWriter{out: out, descs: make(map[string]*prometheus.Desc)}
-	topics, subscriptions, failed, age := scrape.Omitted, 0, 0, time.Duration(0)
+	flows := c.traffic.snapshot(ids)
 	for _, t := range scrape.Topics {
-		if t.Err != nil || slices.ContainsFunc(t.Subscriptions, func(s *overview.Subscription) bool { return s.Err != nil }) {
-			failed++
-		}
-		if t.ReadAt.IsZero() {
-			topics++
-			continue
-		}
 		w.with(t.Name).topic(t, flows[flowID{topic: t.ID}])
-		subscriptions, age = subscriptions+t.SubscriptionCount, max(age, time.Since(t.ReadAt))
 		for _, sub := range t.Subscriptions {
-			if !sub.ReadAt.IsZero() {
-				w.with(t.Name, sub.Name).subscription(sub, flows[flowID{t.ID, sub.Name, sub.Created}])
-				subscriptions, age = subscriptions-1, max(age, time.Since(sub.ReadAt))
-			}
+			w.with(t.Name, sub.Name).subscription(sub, flows[flowID{t.ID, sub.Name, sub.Created}])
 		}
 	}
-	w.put("spillway_metrics_omitted_topics", "Topics without series: over the limit, or not read yet.", float64(topics))
-	w.put("spillway_metrics_omitted_subscriptions", "Subscriptions without series, in the topics that have series.", float64(subscriptions))
-	w.put("spillway_metrics_failed_topics", "Topics whose last check failed, for the topic or one of its subscriptions.", float64(failed))
-	w.put("spillway_metrics_age_seconds", "How long ago the stalest gauge of a topic or subscription was read.", age.Seconds())
+	w.unwatched(scrape.Unwatched)
+	w.put("spillway_metrics_omitted_topics", "Topics without series: quiet and over the limit, or not read yet.", float64(scrape.OmittedTopics))
+	w.put("spillway_metrics_omitted_subscriptions", "Subscriptions without series, in the topics that have series.", float64(scrape.OmittedSubscriptions))
+	w.put("spillway_metrics_failed_topics", "Topics whose last check failed, for the topic or one of its subscriptions.", float64(scrape.Failed))
+	w.put("spillway_metrics_age_seconds", "How long ago the stalest topic or subscription was read.", scrape.Age.Seconds())
+	w.put("spillway_unbounded_topics", "Non-empty topics with neither retention nor compaction by key.", float64(scrape.Unbounded))
+	w.put("spillway_unbounded_topics_bytes", "Body bytes stored in topics that grow without bound.", float64(scrape.UnboundedBytes))
 }
 
 // seriesWriter emits metrics with the labels of a topic, a subscription or a problem, or without labels.
@@ -89,6 +81,11 @@ func (w seriesWriter) put(name, help string, value float64) {
 		kind = prometheus.CounterValue
 	}
 	w.out <- prometheus.MustNewConstMetric(w.descs[name], kind, value, w.labels...)
+}
+
+func (w seriesWriter) unwatched(topics int) {
+	w.put("spillway_metrics_unwatched_topics",
+		"Topics that have not been read completely in the last two minutes. Those that could not be listed count as one.", float64(topics))
 }
 
 func (w seriesWriter) topic(t *overview.Topic, f flow) {
@@ -135,8 +132,9 @@ func (w seriesWriter) trigger(h *trigger.Health, f flow) {
 		"Messages that this process forwarded and the destination suppressed as duplicates.", float64(f.duplicates))
 }
 
-// maxFlows bounds how many topics and subscriptions are counted until a scrape selects the ones that it exports.
-const maxFlows = 10_000
+// maxFlows bounds how many topics and subscriptions are counted until a scrape selects the ones that it exports. It exceeds
+// the number that can be watched, so a counter also runs while it has no series.
+const maxFlows = 50_000
 
 // flowID identifies a topic or a subscription. It survives a rename and a seek, but not a deletion.
 type flowID struct {

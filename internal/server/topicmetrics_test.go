@@ -170,7 +170,7 @@ func TestStaleTopicMetricsReportTheirAge(t *testing.T) {
 	})
 }
 
-// With 10,000 topics, series and store calls stay bounded, and every exported topic is refreshed.
+// With 10,000 topics, series and store calls stay bounded, and every topic is watched.
 func TestScrapeCostIsBounded_Slow(t *testing.T) {
 	withServer(t, false, func(t *testing.T, w *fixture) {
 		for i := range 10_000 {
@@ -181,21 +181,25 @@ func TestScrapeCostIsBounded_Slow(t *testing.T) {
 			}
 		}
 		w.ok(w.topics.Link(t.Context(), "z", "t0000"))
-		time.Sleep(growthEvery)
-		limit := int64(5_500) // includes measuring the unbounded topics
-		for range 2 {
-			time.Sleep(time.Second)
-			for range 3 {
-				if _, calls := w.scrape(); calls > limit {
-					t.Errorf("%d store calls, want at most %d", calls, limit)
-				}
-				limit = 2_500
-			}
-			text, _ := w.scrape("metrics_omitted_topics 9000", "metrics_omitted_subscriptions 100", "metrics_age_seconds 0")
+		w.scrape("metrics_unwatched_topics 0")
+		var calls int64
+		for range 4 {
+			time.Sleep(15 * time.Second)
+			text, n := w.scrape("metrics_omitted_topics 9000", "metrics_omitted_subscriptions 100", "metrics_age_seconds 0")
+			calls += n
 			if n := strings.Count(text, `topic="`); n != 20_000 {
 				t.Errorf("got %d series, want 20000", n)
 			}
 		}
+		t.Logf("%d store calls in a minute", calls)
+		if calls > 50*60 {
+			t.Errorf("got %d store calls in a minute, want at most 50 a second", calls)
+		}
+		w.do("PUT", "/v1/topics/t9999/subscriptions/s", `{}`)
+		w.do("POST", "/v1/topics/t9999/messages", `{"messages":[{"body":"x"}]}`)
+		time.Sleep(time.Minute)
+		w.scrape(`subscription_problem{code="no_consumer",severity="error",subscription="s",topic="t9999"} 1`,
+			`subscription_ready_messages{subscription="s",topic="t9999"} 1`, `topic_produced_messages_total{topic="t9999"} 1`, "metrics_omitted_topics 8999")
 	})
 }
 

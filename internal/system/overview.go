@@ -18,11 +18,12 @@ func newOverview(d *Deps) *overview.Cache {
 	}
 	return overview.New(overview.Deps{Clock: d.Clock, SmallBudgets: d.Profile.SaveMonitorCalls, Open: func() overview.Services {
 		calls := meter.New()
-		reader.Meta, reader.Blob = calls.Meta(reader.Meta), calls.Blob(reader.Blob)
-		s := New(reader)
+		metered := reader
+		metered.Meta, metered.Blob = calls.Meta(reader.Meta), calls.Blob(reader.Blob)
+		s := New(metered)
 		s.Backlog.Disk = d.Disk // reader.Disk would create a second inuse.Tracker
 		return overview.Services{
-			Topics: s.Topics, Delay: s.Delay, Diagnose: s.Diagnose,
+			Meta: metered.Meta, Topics: s.Topics, Delay: s.Delay, Diagnose: s.Diagnose,
 			Calls: func() int64 { return calls.Snapshot().Calls() },
 		}
 	}})

@@ -1,7 +1,11 @@
 // Package overview caches the status of all topics and subscriptions, for GET /v1/overview and for /metrics.
 //
-// The cache does nothing in the background. A caller refreshes as much of it as its budget of store calls and time
-// allows, and gets the earlier values, with their age, for the rest.
+// The cache does nothing until it is asked. A caller refreshes as much of it as its budget allows, and gets the earlier
+// values, with their age, for the rest. Cache.Run finishes what a scrape had no time for.
+//
+// A check (check.go) diagnoses a topic with several store calls. A topic without a backlog or a problem is quiet, and is
+// afterwards only confirmed to be unchanged, a hundred records at a time (quiet.go). Notifications make a change show
+// sooner, but nothing depends on them.
 //
 // Callers with different scopes share the values, but each scope has a list of topics and a budget of its own (see
 // view). One tenant therefore cannot delay the checks of another, or learn how many topics it has.
@@ -11,6 +15,7 @@ import (
 	"context"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/delay"
@@ -24,6 +29,7 @@ import (
 // Services are what the cache reads through. Nothing else may use them, so that Calls counts only the cost of
 // refreshes, and refreshes evict nothing from the consumers' caches.
 type Services struct {
+	Meta     meta.Store
 	Topics   *topics.Service
 	Delay    *delay.Service
 	Diagnose *diagnose.Service
@@ -33,7 +39,7 @@ type Services struct {
 
 // Deps are the dependencies and settings of a Cache.
 type Deps struct {
-	// Open creates the services. It is called once, at the first refresh.
+	// Open creates the services. It is not called before the first refresh.
 	Open  func() Services
 	Clock queue.Clock
 	// SmallBudgets refreshes less often and with fewer store calls. It is for stores whose calls cost money.
@@ -42,12 +48,18 @@ type Deps struct {
 
 // Cache holds the last values read for each topic and subscription. It is safe for concurrent use.
 type Cache struct {
-	services     func() Services
+	open         func() Services
 	clock        queue.Clock
 	smallBudgets bool
 
 	// refreshing is a semaphore: one refresh runs at a time.
 	refreshing chan struct{}
+	// services is nil until a refresh needs them; the semaphore guards it. checks counts the topics that they have read.
+	services *Services
+	checks   atomic.Int64
+	// unfinished wakes Run to continue scrapeRound, the round of the last scrape. The semaphore guards scrapeRound.
+	unfinished  chan struct{}
+	scrapeRound round
 
 	mu     sync.Mutex // guards the fields below and all views; never held during a store call
 	topics map[queue.TopicID]*entry
@@ -69,9 +81,9 @@ type entry struct {
 // New returns an empty cache.
 func New(d Deps) *Cache {
 	return &Cache{
-		services: sync.OnceValue(d.Open), clock: d.Clock,
-		smallBudgets: d.SmallBudgets,
-		refreshing:   make(chan struct{}, 1), topics: make(map[queue.TopicID]*entry), views: make(map[viewKey]*view),
+		open: d.Open, clock: d.Clock,
+		smallBudgets: d.SmallBudgets, unfinished: make(chan struct{}, 1),
+		refreshing: make(chan struct{}, 1), topics: make(map[queue.TopicID]*entry), views: make(map[viewKey]*view),
 	}
 }
 

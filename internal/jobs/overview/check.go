@@ -20,10 +20,15 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 	c.mu.Lock()
 	t, attempt := *shown.entry.Topic, Check{AttemptedAt: c.clock(), sequence: c.next()}
 	c.mu.Unlock()
+	t.quiet = nil
+	now := queue.Millis(attempt.AttemptedAt.UnixMilli())
+	if t.needsAttention() {
+		t.activeAt = now
+	}
 
 	st, err := r.Topics.Status(ctx, shown.listedName)
 	var delayed delay.Usage
-	if err == nil {
+	if err == nil && st.Topic.EverDelayed() {
 		delayed, err = r.Delay.Usage(ctx, shown.listedName, maxDelayed)
 	}
 	var retained uint64
@@ -55,6 +60,12 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 	t.delayedBytes, t.moreDelayed = delayed.Bytes, delayed.Partial
 	t.keepsConsumed = st.Topic.Config.Retention.Consumed
 	t.retained = retained
+	t.unbounded = st.Unbounded()
+	for _, h := range st.Heads() {
+		if h.Next > 0 {
+			t.activeAt = max(t.activeAt, min(h.LastAppend, now))
+		}
+	}
 	t.problems = diagnose.WithoutSubscriptions(st.Topic, usage)
 	t.SNS = st.Topic.Config.SNS != nil
 	t.Produced = t.Produced.advance(c.clock(), st.Map, producedCounts(&st))
@@ -74,6 +85,7 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 			break
 		}
 	}
+	t.quiet = fingerprintOf(&t, &st)
 	r.store(shown.entry, &t)
 }
 
@@ -83,7 +95,7 @@ func withoutProblems(subs []*Subscription) []*Subscription {
 	out := make([]*Subscription, len(subs))
 	for i, old := range subs {
 		s := *old
-		s.Problems, s.redactedProblems, s.Check, out[i] = nil, nil, Check{ReadAt: s.ReadAt}, &s
+		s.Problems, s.redacted, s.Check, out[i] = nil, nil, Check{ReadAt: s.ReadAt}, &s
 	}
 	return out
 }
@@ -121,13 +133,14 @@ func (r *refresh) checkSubscription(ctx context.Context, m *topics.Map, s Subscr
 	s.drained = st.Ready+st.InFlight+st.Delayed+st.Unreadable == 0 && report.DamagedSegments == 0
 	s.OldestAge, s.HasOldest, s.Paused = st.OldestAge, st.HasOldest, sub.Paused || m.Topic.Paused
 	s.deadLetterID, s.deadLetterName = sub.DeadLetterID, sub.DeadLetterTopic
+	s.modified = sub.Modified
 	s.Trigger = nil
 	if report.Trigger != nil {
 		s.Trigger = new(report.Trigger.Health)
 	}
-	s.Problems, s.foreignName, s.redactedProblems = report.Problems, report.DeadLetterName, nil
-	if s.foreignName != "" {
-		s.redactedProblems = diagnose.Problems(&report.Facts, m.Name, diagnose.NoTopics)
+	s.Problems, s.redacted = report.Problems, nil
+	if report.DeadLetterName != "" {
+		s.redacted = &redactedProblems{report.DeadLetterName, diagnose.Problems(&report.Facts, m.Name, diagnose.NoTopics)}
 	}
 	if b := (baseline{sub.ID, m.Topic.Start, st.Dropped, st.UpperBound, report.DamagedSegments}); !b.equal(s.baseline) {
 		s.baseline, s.Finished = b, Rate{}
@@ -146,7 +159,8 @@ func (r *refresh) conclude(ctx context.Context, attempt, previous Check, err err
 	if attempt.timedOut {
 		err = timeoutError(err)
 	}
-	attempt.ReadAt, attempt.Err, r.err = previous.ReadAt, err, cmp.Or(r.err, err)
+	attempt.ReadAt, attempt.Err = previous.ReadAt, err
+	r.firstError.Do(func() { r.err = err })
 	return attempt
 }
 

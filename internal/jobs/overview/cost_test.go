@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/overview"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 func TestStoreCalls(t *testing.T) {
@@ -80,11 +81,12 @@ func TestFiveThousandTopics_Slow(t *testing.T) {
 		names := numbered("t", 5_000)
 		f.create(names...)
 		f.Must(f.other.Topics.Pause(f.t.Context(), "t0100", true))
+		f.Restart(testsys.WithMeta(slowStore{f.Meta, 2 * time.Millisecond})) // four workers make 2,000 calls in the budget of a second
 		var page *wire.Overview
 		request := func(q overview.Query) {
 			f.Advance(2 * time.Second)
-			// A request finishes the topic that it has begun, which takes up to 5 calls.
-			if calls := f.Count(func() { page = f.page(q) }).Calls(); calls > 2_005 {
+			// Each worker finishes the topic that it has begun, which takes up to 5 calls.
+			if calls := f.Count(func() { page = f.page(q) }).Calls(); calls > 2_020 {
 				f.t.Fatalf("a request made %d store calls", calls)
 			}
 		}
@@ -106,7 +108,7 @@ func TestFiveThousandTopics_Slow(t *testing.T) {
 		for ; page.Totals.Unchecked > 0 && requests < 50; requests++ {
 			request(overview.Query{Limit: 10})
 		}
-		wantEqual(f.t, "requests until all topics are checked", requests, 13)
+		wantEqual(f.t, "requests until all topics are checked", requests, 14)
 
 		// 6 seconds refill the budget three times, and it may be nearly full at the start.
 		if calls := f.poll(10, 6*time.Second); calls > 4*2_000 {

@@ -6,6 +6,8 @@ import "time"
 const (
 	// maxNames bounds the names of topics and links that a listing reads.
 	maxNames = 20_000
+	// maxSubscriptions bounds the subscriptions of a view.
+	maxSubscriptions = 20_000
 	// maxDelayed bounds the delayed messages that a check counts in a topic.
 	maxDelayed = 10_000
 	// refreshTimeout aborts a refresh, and the wait for another caller's refresh.
@@ -16,12 +18,35 @@ const (
 	// A view that has not been used for viewTTL is dropped by a refresh of another view, at most every pruneInterval.
 	viewTTL       = time.Hour
 	pruneInterval = time.Minute
+
+	// concurrency is the number of topics or batches that a refresh reads at a time, unless calls are paid.
+	concurrency = 4
+	// The services remember something about each topic that they read. Their topic cache, which saves only the repeated reads
+	// of a dead-letter topic, is emptied after cachedTopics checks. After checksPerServices they are replaced altogether.
+	cachedTopics      = 200
+	checksPerServices = 1_000
+	// auditRows is the number of quiet rows that a refresh checks although they could be confirmed.
+	auditRows = 20
+	// Topics that are not quiet are checked at a rate of about checksPerSecond, but all are due after maxCheckInterval.
+	checksPerSecond  = 100
+	maxCheckInterval = 25 * time.Second
+	// watchedWithin is the age of its values up to which a topic counts as watched.
+	watchedWithin = 2 * time.Minute
+
+	// quietTopicSeries and quietSubscriptionSeries bound the topics and subscriptions that have series without being active.
+	quietTopicSeries        = 1_000
+	quietSubscriptionSeries = 2_000
+	// activeFor is how long a topic keeps its series after its last message or problem, so that an autoscaler sees the
+	// backlog reach 0 and stay there.
+	activeFor = 15 * time.Minute
 )
 
 // limits bound the size of a view and the cost of refreshing it.
 type limits struct {
-	// topics and subscriptions bound what the view shows. It shows the first ones by name.
-	topics, subscriptions int
+	// subscriptions bounds what the view shows. It shows the first ones by name.
+	subscriptions int
+	// paid means that store calls cost money. Only then does calls apply.
+	paid bool
 	// calls and duration are the full budget of a refresh. When either is used up, it starts no further check.
 	calls    int
 	duration time.Duration
@@ -30,20 +55,30 @@ type limits struct {
 	refill time.Duration
 	// interval is the minimum time between two checks of a row that is not known to have changed.
 	interval time.Duration
+	// quietInterval, if calls are paid, is the time in which at most quietTopicSeries quiet topics are checked.
+	quietInterval time.Duration
 }
 
-func pageLimits(smallBudgets bool) limits {
-	l := limits{topics: maxNames, subscriptions: 20_000, calls: 2_000, duration: time.Second, refill: 2 * time.Second, interval: time.Second}
-	if smallBudgets {
-		l.calls, l.duration, l.refill, l.interval = 500, 3*time.Second, 20*time.Second, 15*time.Second
+func pageLimits(paid bool) limits {
+	if paid {
+		return limits{subscriptions: maxSubscriptions, paid: true, calls: 500, duration: 3 * time.Second, refill: 20 * time.Second, interval: 15 * time.Second}
 	}
-	return l
+	return limits{subscriptions: maxSubscriptions, duration: time.Second, refill: 2 * time.Second, interval: time.Second}
 }
 
-func scrapeLimits(smallBudgets bool) limits {
-	l := limits{topics: 1_000, subscriptions: 2_000, calls: 2_000, duration: 2 * time.Second}
-	if smallBudgets {
-		l.interval = time.Minute
+func scrapeLimits(paid bool) limits {
+	if paid {
+		return limits{subscriptions: maxSubscriptions, paid: true, calls: 2_000, duration: 2 * time.Second, interval: time.Minute, quietInterval: time.Minute}
 	}
-	return l
+	return limits{subscriptions: maxSubscriptions, duration: 2 * time.Second}
+}
+
+// intervals are the minimum times between two reads of a quiet topic's heads, and of its name and settings.
+type intervals struct{ heads, settings time.Duration }
+
+// intervals grow with each 1,000 names after the first. Settings take longest to decode, and their changes are usually
+// reported. Their limit makes them due at every scrape if that comes once a minute.
+func (v *view) intervals() intervals {
+	heads := time.Duration(max(0, v.pages-1)) * time.Second
+	return intervals{heads: heads, settings: min(6*heads, 50*time.Second)}
 }

@@ -85,27 +85,27 @@ func (c *Cache) refreshForPage(v *view, f *filter) {
 	now, interval := c.clock(), v.limits.interval
 	available := v.available(now)
 	skip := available < minBalance || f.after != nil && v.listedSequence != 0 && now.Sub(v.refreshedAt) < laterPageIntervals*interval
-	// A long listing is repeated less often, so that it leaves most of the budget to the checks.
-	relist := v.listedSequence <= c.namesChanged || now.Sub(v.listedAt) >= time.Duration(max(1, v.pages))*interval
 	c.mu.Unlock()
 	if skip {
 		return
 	}
 
-	ctx, cancel, r := c.startRefresh(v)
-	defer cancel()
-	if relist {
-		_ = r.list(ctx) // Page reports the error if there is no earlier listing
-	}
-	end := max(available, r.spent()+minBalance)
-	// run spends up to a share of what is left, so that a kind with few rows leaves more to the others.
-	run := func(share float64, rows selector) { r.run(ctx, end-(1-share)*(end-r.spent()), rows) }
-	run(1.0/2, changedRows)
-	run(1.0/2, func(t *shownTopic, s *Subscription) bool { return uncheckedRows(t, s) && f.matches(t, s) })
-	run(1.0/3, func(t *shownTopic, s *Subscription) bool { return rankOf(t, s) != rankHealthy })
-	run(1.0/2, r.rowsOnPage(f))
-	run(1, uncheckedRows)
-	run(3.0/4, allRows) // the rest is for a change that comes before the budget has refilled
+	ctx, end, r := c.startRefresh(context.Background(), v)
+	defer end()
+	_ = r.listIfDue(ctx, interval) // Page reports the error if there is no earlier listing
+	budget := max(available, r.spent()+minBalance)
+	// Each step spends up to a share of what is left, so that a kind with few rows leaves more to the others.
+	share := func(share float64) float64 { return budget - (1-share)*(budget-r.spent()) }
+	r.run(ctx, share(1.0/2), changedRows)
+	r.audit(ctx, share(1.0/4))
+	r.confirm(ctx, share(1.0/2), allRows, v.intervals())
+	r.run(ctx, share(1.0/2), func(t *shownTopic, s *Subscription) bool { return uncheckedRows(t, s) && f.matches(t, s) })
+	r.run(ctx, share(1.0/3), r.paced(func(t *shownTopic, s *Subscription) bool { return rankOf(t, s) != rankHealthy }))
+	onPage := r.rowsOnPage(f)
+	r.confirm(ctx, share(1.0/4), onPage, intervals{})
+	r.run(ctx, share(1.0/2), func(t *shownTopic, s *Subscription) bool { return r.needsCheck(t) && onPage(t, s) })
+	r.run(ctx, share(1), uncheckedRows)
+	r.run(ctx, share(3.0/4), r.paced(allRows)) // the rest is for a change that comes before the budget has refilled
 
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -134,9 +134,10 @@ func TestTenantsSeeOnlyTheirOwnTopics(t *testing.T) {
 		}
 
 		// The operator uses up its budget without reaching the tenant's topics.
-		f.page(all)
+		f.Restart(testsys.WithMeta(slowStore{f.Meta, 2 * time.Millisecond}))
+		wantEqual(f.t, "some are unchecked", f.page(all).Totals.Unchecked > 0, true)
 		page := f.wantRows(shop, "shop.mail/s shop.orders/s")
-		wantEqual(f.t, "totals", page.Totals, wire.OverviewTotals{Topics: 2, Subscriptions: 2})
+		wantEqual(f.t, "totals", page.Totals, wire.OverviewTotals{Topics: 2, Subscriptions: 2, Age: 0.016})
 		wantHidden(page)
 		wantEqual(f.t, "cursor", f.page(overview.Query{Scope: shop.Scope, Limit: 1}).NextCursor, "31 shop.mail s")
 		wantEqual(f.t, "totals of a foreign topic", f.wantRows(overview.Query{Scope: shop.Scope, Topic: "bank.0000"}, "").Totals, wire.OverviewTotals{})
@@ -193,7 +194,7 @@ func TestATopicThatHangsDoesNotStarveTheOthers(t *testing.T) {
 	simulate(t, system.Deps{}, func(f *fixture) {
 		f.create("a", "b")
 		f.Restart(testsys.WithMeta(hangingStore{f.Meta, record.HeadPK(f.Topic("a").Open[0].ID)}))
-		wantEqual(f.t, "unchecked", f.wantRows(all, "a!unavailable").Totals.Unchecked, 1)
+		wantEqual(f.t, "unchecked", f.wantRows(all, "a!unavailable b/s").Totals.Unchecked, 0)
 		for range 3 {
 			f.Advance(10 * time.Second)
 			wantEqual(f.t, "age", f.wantRows(all, "a!unavailable b/s").Rows[1].Age, 0)

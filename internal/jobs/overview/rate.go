@@ -2,6 +2,7 @@ package overview
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
@@ -22,7 +23,11 @@ const rateWindow = 10 * time.Second
 type Rate struct {
 	// PerSecond is nil until there are two comparable samples.
 	PerSecond *float64
+	// rateHistory is nil before the first sample. It is never modified, so rates can share it.
+	*rateHistory
+}
 
+type rateHistory struct {
 	last sample
 	// recent has the intervals that PerSecond covers, newest first.
 	recent []rateInterval
@@ -52,6 +57,9 @@ type segmentCount struct {
 
 // advance returns the rate with a new sample. counts has all segments that were read; m is their topic.
 func (r Rate) advance(now time.Time, m *topics.Map, counts []segmentCount) Rate {
+	if r.rateHistory == nil {
+		r.rateHistory = &rateHistory{}
+	}
 	elapsed := now.Sub(r.last.at)
 	if !r.last.at.IsZero() && elapsed < minRateInterval {
 		return r
@@ -60,23 +68,44 @@ func (r Rate) advance(now time.Time, m *topics.Map, counts []segmentCount) Rate 
 	for _, c := range r.last.counts {
 		previous[c.segment] = c.messages
 	}
-	out, messages := Rate{last: sample{at: now}}, int64(0)
+	next, messages := sample{at: now}, int64(0)
 	for _, c := range counts {
 		seg := m.Segment(c.segment)
 		if before, known := previous[c.segment]; known || seg != nil && seg.Epoch > r.last.epoch { // a new segment begins at 0
 			messages += c.messages - before
 		}
 		if !c.final {
-			out.last.counts = append(out.last.counts, c)
+			next.counts = append(next.counts, c)
 		}
 	}
 	for _, seg := range m.Segments {
-		out.last.epoch = max(out.last.epoch, seg.Epoch)
+		next.epoch = max(next.epoch, seg.Epoch)
 	}
 	if r.last.at.IsZero() {
-		return out
+		return Rate{rateHistory: &rateHistory{last: next}}
 	}
-	out.recent = []rateInterval{{messages, elapsed}}
+	return r.with(next, messages)
+}
+
+// idle returns the rate with a new sample whose counts have not changed.
+func (r Rate) idle(now time.Time) Rate {
+	if now.Sub(r.last.at) < minRateInterval {
+		return r
+	}
+	next := r.last
+	next.at = now
+	return r.with(next, 0)
+}
+
+// isIdleLike reports whether both rates are 0 and have the same counts, so that one can stand for the other.
+func (r Rate) isIdleLike(o Rate) bool {
+	return r.PerSecond != nil && *r.PerSecond == 0 && o.PerSecond != nil && *o.PerSecond == 0 && slices.Equal(r.last.counts, o.last.counts)
+}
+
+// with returns the rate with a new sample, which counts a number of messages more than the last.
+func (r Rate) with(next sample, messages int64) Rate {
+	elapsed := next.at.Sub(r.last.at)
+	out := Rate{rateHistory: &rateHistory{next, []rateInterval{{messages, elapsed}}}}
 	for _, earlier := range r.recent {
 		if elapsed+earlier.elapsed/2 > rateWindow {
 			break

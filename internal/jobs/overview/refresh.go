@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -15,14 +18,25 @@ type refresh struct {
 	cache *Cache
 	view  *view
 
-	// startedAt, startCalls and startSequence are the clock, Calls and the cache's sequence number at the start.
-	startedAt     time.Time
-	startCalls    int64
-	startSequence uint64
+	round round
+
+	// startedAt and startCalls are the clock and Calls at the start.
+	startedAt  time.Time
+	startCalls int64
+	// unfinished is set if the budget may have ended some work early.
+	unfinished bool
 	// err is the first error of a check.
-	err error
+	err        error
+	firstError sync.Once
 	// shown is the buffer of snapshot.
 	shown []shownTopic
+}
+
+// round is the time and the sequence number at which a request asked for a refresh. They decide what is due, so a round
+// that takes several refreshes comes to an end.
+type round struct {
+	at       time.Time
+	sequence uint64
 }
 
 // selector chooses the rows to check. s is nil for the row of a topic that shows no subscription.
@@ -57,15 +71,25 @@ func (t *shownTopic) rows() []*Subscription {
 	return t.Subscriptions
 }
 
-// startRefresh begins a refresh. The context does not derive from a caller's: the result is shared, so it must neither
-// depend on that caller's scope nor fail because that caller has disconnected.
-func (c *Cache) startRefresh(v *view) (context.Context, context.CancelFunc, *refresh) {
+// startRefresh begins a refresh, which the returned function ends. ctx must not derive from a request's: the result is shared,
+// so it must neither depend on that caller's scope nor fail because that caller has disconnected.
+func (c *Cache) startRefresh(ctx context.Context, v *view) (context.Context, func(), *refresh) {
 	c.prune()
-	r := &refresh{Services: c.services(), cache: c, view: v, startedAt: c.clock()}
-	r.Topics.InvalidateAll() // these services are not told of changes
-	r.startCalls, r.startSequence = r.Calls(), r.nextSequence()
-	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
-	return ctx, cancel, r
+	if c.services == nil {
+		c.services = new(c.open())
+		c.checks.Store(0)
+	}
+	r := &refresh{Services: *c.services, cache: c, view: v, startedAt: c.clock()}
+	r.startCalls = r.Calls()
+	r.round = round{r.startedAt, r.nextSequence()}
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	return ctx, func() {
+		cancel()
+		r.Topics.InvalidateAll()                                     // these services are not told of changes
+		if c.checks.Load() >= checksPerServices && !c.smallBudgets { // cached pages save paid calls
+			c.services = nil
+		}
+	}, r
 }
 
 func (r *refresh) nextSequence() uint64 {
@@ -85,13 +109,26 @@ func (r *refresh) snapshot() []shownTopic {
 // spent returns the fraction of a full budget that the refresh has used, in calls or in time, whichever is greater.
 func (r *refresh) spent() float64 {
 	l := &r.view.limits
-	return max(float64(r.Calls()-r.startCalls)/float64(l.calls), r.cache.clock().Sub(r.startedAt).Seconds()/l.duration.Seconds())
+	spent := r.cache.clock().Sub(r.startedAt).Seconds() / l.duration.Seconds()
+	if l.paid {
+		spent = max(spent, float64(r.Calls()-r.startCalls)/float64(l.calls))
+	}
+	return spent
 }
 
-// list updates the view's set of topics and their names. After an error the view keeps its earlier listing.
-func (r *refresh) list(ctx context.Context) error {
+// listIfDue updates the view's set of topics and their names, unless that was done less than perPage ago for each
+// page of names. After an error the view keeps its earlier listing.
+func (r *refresh) listIfDue(ctx context.Context, perPage time.Duration) error {
 	c, v := r.cache, r.view
-	found, err := listTopics(ctx, r.Topics, v.scope, v.limits.topics)
+	c.mu.Lock()
+	// A long listing is repeated less often, so that it leaves most of the budget to the checks.
+	interval := max(time.Duration(max(1, v.pages))*perPage, v.intervals().settings)
+	due := v.listedSequence <= c.namesChanged || r.startedAt.Sub(v.listedAt) >= interval
+	c.mu.Unlock()
+	if !due {
+		return nil
+	}
+	found, err := listTopics(ctx, r.Topics, v.scope)
 	if err != nil && ctx.Err() != nil {
 		err = timeoutError(err)
 	}
@@ -101,57 +138,123 @@ func (r *refresh) list(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	v.listing, v.listedAt, v.listedSequence = found, r.startedAt, r.startSequence
+	v.listing, v.listedAt, v.listedSequence = found, r.startedAt, r.round.sequence
 	for i, n := range v.names {
 		if c.topics[n.id] == nil {
 			c.topics[n.id] = &entry{Topic: &Topic{ID: n.id, Name: n.name}}
 		}
-		v.names[i].entry = c.topics[n.id]
+		e := c.topics[n.id]
+		if e.Name == n.name {
+			n.name = e.Name // share the memory
+		}
+		v.names[i] = listedName{e.ID, n.name, e}
 	}
 	return nil
 }
 
-// isDue reports whether a row may be checked: not twice in one refresh, and within the view's interval only after a
+// hasElapsed reports whether both an interval and the view's interval had passed since a time when the round began.
+func (r *refresh) hasElapsed(since time.Time, interval time.Duration) bool {
+	return r.round.at.Sub(since) >= max(interval, r.view.limits.interval)
+}
+
+// isDue reports whether a row may be checked: not twice in one round, and within the view's interval only after a
 // change.
 func (r *refresh) isDue(t *shownTopic, s *Subscription) bool {
-	last, interval := t.checkOf(s), r.view.limits.interval
+	last, backoff := t.checkOf(s), time.Duration(0)
 	if last.timedOut {
-		interval = max(interval, timeoutBackoff)
+		backoff = timeoutBackoff
 	}
-	return last.sequence < r.startSequence && (r.startedAt.Sub(last.AttemptedAt) >= interval || changedRows(t, s))
+	return last.sequence < r.round.sequence && (r.hasElapsed(last.AttemptedAt, backoff) || changedRows(t, s))
+}
+
+// needsCheck reports whether only a check can renew a topic's values.
+func (r *refresh) needsCheck(t *shownTopic) bool { return t.quiet == nil || r.view.limits.paid }
+
+// paced narrows a selection to the rows that need a check, at intervals that grow with the number of such rows.
+func (r *refresh) paced(selected selector) selector {
+	var active, subscriptions int
+	shown := r.snapshot()
+	for i := range shown {
+		subscriptions += len(shown[i].Subscriptions)
+		if shown[i].quiet == nil && shown[i].sequence != 0 {
+			active += len(shown[i].rows())
+		}
+	}
+	activeInterval := min(time.Duration(active/checksPerSecond)*time.Second, maxCheckInterval)
+	size := max(float64(len(shown))/quietTopicSeries, float64(subscriptions)/quietSubscriptionSeries)
+	quietInterval := time.Duration(size * float64(r.view.limits.quietInterval))
+	return func(t *shownTopic, s *Subscription) bool {
+		interval := activeInterval
+		if t.quiet != nil {
+			interval = quietInterval
+		}
+		return (changedRows(t, s) || r.needsCheck(t) && r.hasElapsed(t.checkOf(s).AttemptedAt, interval)) && selected(t, s)
+	}
 }
 
 // run checks the selected rows that are due, least recently checked first, until spent reaches limit.
 func (r *refresh) run(ctx context.Context, limit float64, selected selector) {
-	exhausted := func() bool { return ctx.Err() != nil || r.spent() >= limit }
-	if exhausted() {
-		return
-	}
 	wanted := func(t *shownTopic, s *Subscription) bool { return selected(t, s) && r.isDue(t, s) }
-	shown := r.snapshot()
+	candidates := r.candidates(wanted)
+	r.forEach(ctx, limit, len(candidates), func(i int) {
+		r.checkTopic(ctx, *candidates[i].topic, wanted, func() bool { return r.exhausted(ctx, limit) })
+		r.cache.checks.Add(1)
+		if (i+1)%cachedTopics == 0 {
+			r.Topics.InvalidateAll()
+		}
+	})
+}
 
-	type candidate struct {
-		topic    *shownTopic
-		sequence uint64 // of its least recently checked row
-	}
-	var candidates []candidate
+type candidate struct {
+	topic    *shownTopic
+	sequence uint64 // of its least recently checked row
+}
+
+// candidates returns the topics that have wanted rows, least recently checked first.
+func (r *refresh) candidates(wanted selector) (candidates []candidate) {
+	shown := r.snapshot()
 	for i := range shown {
-		t, oldest := &shown[i], r.startSequence
+		t, oldest := &shown[i], r.round.sequence
 		for _, s := range t.rows() {
 			if wanted(t, s) {
 				oldest = min(oldest, t.checkOf(s).sequence)
 			}
 		}
-		if oldest < r.startSequence {
+		if oldest < r.round.sequence {
 			candidates = append(candidates, candidate{t, oldest})
 		}
 	}
-	slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(a.sequence, b.sequence) })
-	for _, c := range candidates {
-		r.checkTopic(ctx, *c.topic, wanted, exhausted)
-		if exhausted() {
-			return
+	slices.SortFunc(candidates, func(a, b candidate) int {
+		if a.sequence == b.sequence { // both are unchecked
+			return cmp.Compare(a.topic.listedName, b.topic.listedName)
 		}
+		return cmp.Compare(a.sequence, b.sequence)
+	})
+	return candidates
+}
+
+func (r *refresh) exhausted(ctx context.Context, limit float64) bool {
+	return ctx.Err() != nil || r.spent() >= limit
+}
+
+// forEach calls f for 0 to n-1, several at a time, until spent reaches limit.
+func (r *refresh) forEach(ctx context.Context, limit float64, n int, f func(int)) {
+	workers := concurrency
+	if r.view.limits.paid {
+		workers = 1 // each worker can overrun the budget
+	}
+	var started atomic.Int64
+	parallel.For(workers, func(int) {
+		for !r.exhausted(ctx, limit) {
+			i := int(started.Add(1)) - 1
+			if i >= n {
+				return
+			}
+			f(i)
+		}
+	})
+	if n > 0 && r.exhausted(ctx, limit) {
+		r.unfinished = true
 	}
 }
 

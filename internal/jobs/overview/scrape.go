@@ -3,45 +3,146 @@ package overview
 import (
 	"cmp"
 	"context"
+	"slices"
+	"time"
 )
 
-// Scrape is the part of the cache that /metrics exports.
+// Scrape is what /metrics exports.
 type Scrape struct {
-	// Topics has the first 1,000 topics by name, with the first 2,000 of their subscriptions. Some may not have been read
-	// yet. Omitted counts the other topics.
-	Topics  []*Topic
-	Omitted int
+	// Topics has the topics and subscriptions that get series: those of every topic that has had a message, a backlog or a
+	// problem within activeFor, and the first 1,000 topics by name with 2,000 of their subscriptions.
+	Topics []*Topic
+	// OmittedTopics counts the other topics, and OmittedSubscriptions the other subscriptions of Topics.
+	OmittedTopics, OmittedSubscriptions int
+	// Failed counts the topics whose last check failed, at least for one subscription.
+	Failed int
+	// Unwatched counts the topics that have not been read completely within watchedWithin. Topics that may be missing from
+	// the listing count as one.
+	Unwatched int
+	// Age is that of the stalest values.
+	Age time.Duration
+	// Unbounded counts the non-empty topics that nothing limits, and UnboundedBytes what they store.
+	Unbounded      int
+	UnboundedBytes uint64
 }
 
-// Scrape lists the topics, checks as many as a full budget allows, least recently checked first, and returns the
-// values of all. The result is nil until a listing has succeeded. An error is the first failure of the refresh; the
-// result is valid nevertheless.
+// Scrape refreshes the topics that are due, as far as a full budget allows, and leaves the rest to Run. The result is nil
+// until a listing has succeeded. An error is the first failure of the refresh; the result is valid nevertheless.
 func (c *Cache) Scrape(ctx context.Context) (_ *Scrape, err error) {
-	v := c.viewOf(viewKey{metrics: true}, scrapeLimits(c.smallBudgets))
+	v := c.metricsView()
 	if c.acquire(ctx) {
 		err = c.refreshForScrape(v)
 	}
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	if v.listedSequence == 0 {
+	shown, listed, listedAt, more := v.snapshot(nil), v.listedSequence != 0, v.listedAt, v.more
+	c.mu.Unlock()
+	if !listed {
 		return nil, err
 	}
-	out := &Scrape{Omitted: v.omitted}
-	for _, shown := range v.snapshot(nil) {
-		t := *shown.Topic
-		t.Name = shown.listedName
-		out.Topics = append(out.Topics, &t)
+
+	now, out, room := c.clock(), &Scrape{}, quietSubscriptionSeries
+	if more || now.Sub(listedAt) > watchedWithin {
+		out.Unwatched++
+	}
+	for i := range shown {
+		t := &shown[i]
+		out.count(t, now)
+		active := t.needsAttention() || now.Sub(t.activeAt.Time()) < activeFor
+		switch {
+		case t.ReadAt.IsZero(), !active && i >= quietTopicSeries:
+			out.OmittedTopics++
+		case active:
+			out.export(t, len(t.Subscriptions))
+		default:
+			out.export(t, min(room, len(t.Subscriptions)))
+		}
+		room = max(0, room-t.SubscriptionCount)
 	}
 	return out, err
 }
 
+// count adds a topic to the totals, which do not depend on whether it has series.
+func (s *Scrape) count(t *shownTopic, now time.Time) {
+	failed, watched := t.Err != nil, len(t.Subscriptions) == t.SubscriptionCount && !t.hasDamagedSubscriptions
+	for _, row := range t.rows() {
+		check := t.checkOf(row)
+		failed = failed || check.Err != nil
+		watched = watched && now.Sub(check.ReadAt) <= watchedWithin
+		if !check.ReadAt.IsZero() {
+			s.Age = max(s.Age, now.Sub(check.ReadAt))
+		}
+	}
+	if failed {
+		s.Failed++
+	}
+	if !watched {
+		s.Unwatched++
+	}
+	if t.unbounded && t.Bytes > 0 {
+		s.Unbounded++
+		s.UnboundedBytes += t.Bytes
+	}
+}
+
+// export adds a topic with those of its first n subscriptions that have been read.
+func (s *Scrape) export(shown *shownTopic, n int) {
+	t := shown.withSubscriptions(n)
+	t.Name = shown.listedName
+	t.Subscriptions = slices.DeleteFunc(t.Subscriptions, func(sub *Subscription) bool { return sub.ReadAt.IsZero() })
+	s.Topics = append(s.Topics, t)
+	s.OmittedSubscriptions += t.SubscriptionCount - len(t.Subscriptions)
+}
+
+func (c *Cache) metricsView() *view {
+	return c.viewOf(viewKey{metrics: true}, scrapeLimits(c.smallBudgets))
+}
+
 func (c *Cache) refreshForScrape(v *view) error {
 	defer c.release()
-	ctx, cancel, r := c.startRefresh(v)
-	defer cancel()
-	err := r.list(ctx)
+	ctx, end, r := c.startRefresh(context.Background(), v)
+	defer end()
+	err := r.listIfDue(ctx, 0)
 	if err == nil {
-		r.run(ctx, max(1, r.spent()+minBalance), allRows) // even a slow listing leaves time for some checks
+		c.scrapeRound = r.round
+		r.audit(ctx, r.spent()+minBalance)
+		r.sweep(ctx)
 	}
 	return cmp.Or(err, r.err)
+}
+
+// sweep reads everything that is due, and wakes Run if the budget ends first.
+func (r *refresh) sweep(ctx context.Context) {
+	r.confirm(ctx, 3.0/4, allRows, r.view.intervals())
+	r.run(ctx, max(1, r.spent()+minBalance), r.paced(allRows)) // even a slow listing leaves time for some checks
+	if r.unfinished && !r.view.limits.paid {
+		select {
+		case r.cache.unfinished <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Run finishes the work that scrapes had no time for, until ctx ends, so that the time to cover all topics does not depend on
+// the scrape interval. It lets waiting requests refresh after each budget, and does nothing while nobody scrapes.
+func (c *Cache) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case <-c.unfinished:
+			c.continueScrape(ctx)
+		}
+	}
+}
+
+func (c *Cache) continueScrape(ctx context.Context) {
+	select {
+	case c.refreshing <- struct{}{}:
+		defer c.release()
+	case <-ctx.Done():
+		return
+	}
+	ctx, end, r := c.startRefresh(ctx, c.metricsView())
+	defer end()
+	r.round = c.scrapeRound
+	r.sweep(ctx) // the next scrape reports the failed checks
 }

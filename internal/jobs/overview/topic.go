@@ -13,7 +13,7 @@ import (
 
 // Check describes the last attempt to read a topic or a subscription.
 type Check struct {
-	// ReadAt is when the values were read, or zero if no attempt has succeeded.
+	// ReadAt is when the values were read or confirmed, or zero if no attempt has succeeded.
 	ReadAt time.Time
 	// AttemptedAt is when the last attempt began, or zero if there was none. Err is its error.
 	AttemptedAt time.Time
@@ -26,15 +26,12 @@ type Check struct {
 // Topic holds the last values read for a topic. A Topic in the cache is never modified: a check replaces it.
 type Topic struct {
 	Check
-	ID     queue.TopicID
-	Name   string
-	Paused bool
-	SNS    bool
+	ID   queue.TopicID
+	Name string
 	// Stored and Bytes count what the topic keeps. Delayed counts up to 10,000 messages that are not visible yet.
 	Stored, Bytes, Delayed uint64
-	// delayedBytes is the size of the delayed messages that were counted. moreDelayed means that there may be others.
+	// delayedBytes is the size of the delayed messages that were counted.
 	delayedBytes uint64
-	moreDelayed  bool
 	// keepsConsumed is the topic's retention.consumed.
 	keepsConsumed time.Duration
 	// retained is Stored without the messages past the retention age. It is set only if there is no subscription.
@@ -47,8 +44,20 @@ type Topic struct {
 	// been checked yet.
 	Subscriptions     []*Subscription
 	SubscriptionCount int
-	// hasDamagedSubscriptions means that there are others, whose records cannot be read.
+
+	// The flags are adjacent to save memory.
+	Paused, SNS bool
+	// moreDelayed means that Delayed and delayedBytes are lower bounds.
+	moreDelayed bool
+	// hasDamagedSubscriptions means that there are further subscriptions, whose records cannot be read.
 	hasDamagedSubscriptions bool
+	// unbounded is topics.Map.Unbounded.
+	unbounded bool
+
+	// quiet is nil unless the topic was quiet at its last check, and no confirmation has failed since.
+	quiet *fingerprint
+	// activeAt is the last time at which the topic is known to have received a message or needed attention.
+	activeAt queue.Millis
 }
 
 // Subscription holds the last values read for a subscription. Like a Topic, it is never modified.
@@ -56,15 +65,17 @@ type Subscription struct {
 	Check
 	Name string
 	// Created distinguishes the subscription from an earlier one with the same name.
-	Created queue.Millis
-	// Paused is true if the subscription or its topic is paused.
-	Paused bool
+	Created  queue.Millis
+	modified queue.Millis
 
 	// Ready to HasOldest are as in backlog.Status.
 	Ready, InFlight, Delayed uint64
-	UpperBound               bool
 	OldestAge                time.Duration
-	HasOldest                bool
+	UpperBound, HasOldest    bool
+	// Paused is true if the subscription or its topic is paused.
+	Paused bool
+	// unconfirmed means that the SNS subscriber has yet to confirm.
+	unconfirmed bool
 	// drained means that the subscription has certainly finished every message.
 	drained bool
 	// Finished is the rate at which messages leave the subscription.
@@ -74,24 +85,35 @@ type Subscription struct {
 	// Trigger is nil without a trigger.
 	Trigger *trigger.Health
 	// subscriber is set for an SNS subscription. It has no policies, which can be large.
-	subscriber  *record.SNSSubscription
-	unconfirmed bool
+	subscriber *record.SNSSubscription
 
-	// foreignName is another topic that Problems may name, if there is one. redactedProblems do not name it.
-	foreignName      string
-	redactedProblems []wire.Problem
+	// redacted is set if Problems may name another topic.
+	redacted *redactedProblems
 
 	deadLetterID   queue.TopicID
 	deadLetterName string
 	baseline       baseline
 }
 
+// redactedProblems are a subscription's problems without the name of another topic.
+type redactedProblems struct {
+	name     string
+	problems []wire.Problem
+}
+
 // problemsFor returns the problems as a caller with a scope may see them.
 func (s *Subscription) problemsFor(scope record.Scope) []wire.Problem {
-	if s.foreignName != "" && !scope.Covers(s.foreignName) {
-		return s.redactedProblems
+	if s.redacted != nil && !scope.Covers(s.redacted.name) {
+		return s.redacted.problems
 	}
 	return s.Problems
+}
+
+// needsAttention reports whether the topic had unfinished messages or problems when it was read.
+func (t *Topic) needsAttention() bool {
+	return t.Delayed > 0 || len(t.problems) > 0 || slices.ContainsFunc(t.Subscriptions, func(s *Subscription) bool {
+		return s.Ready+s.InFlight+s.Delayed > 0 || len(s.Problems) > 0
+	})
 }
 
 // withSubscriptions returns a copy of the topic with only its first n subscriptions.

@@ -26,13 +26,14 @@ type view struct {
 	// balance is the fraction of the budget that was left at refreshedAt. It is negative after an overrun.
 	balance     float64
 	refreshedAt time.Time
+	// auditedAt is when the last audit began. The cache's semaphore guards it.
+	auditedAt time.Time
 }
 
 // listing holds the topics of a scope.
 type listing struct {
-	// names has the first limits.topics topics, ordered by name. omitted counts the others that were found.
-	names   []listedName
-	omitted int
+	// names has the topics, ordered by name.
+	names []listedName
 	// more means that the listing stopped at maxNames.
 	more bool
 	// pages is the number of pages that the names fill.
@@ -76,7 +77,7 @@ func (v *view) snapshot(buf []shownTopic) []shownTopic {
 
 // listTopics lists the topics of a scope. It lists each prefix separately, so that neither its cost nor its result
 // depends on the topics outside the scope.
-func listTopics(ctx context.Context, service *topics.Service, scope record.Scope, limit int) (listing, error) {
+func listTopics(ctx context.Context, service *topics.Service, scope record.Scope) (listing, error) {
 	var out listing
 	seen, read := make(map[queue.TopicID]bool), 0
 	for _, prefix := range scope.DisjointPrefixes() {
@@ -96,11 +97,7 @@ func listTopics(ctx context.Context, service *topics.Service, scope record.Scope
 					continue
 				}
 				seen[n.Topic] = true
-				if len(out.names) < limit {
-					out.names = append(out.names, listedName{id: n.Topic, name: n.Name})
-				} else {
-					out.omitted++
-				}
+				out.names = append(out.names, listedName{id: n.Topic, name: n.Name})
 			}
 		}
 	}

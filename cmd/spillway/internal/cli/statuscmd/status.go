@@ -2,6 +2,7 @@ package statuscmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,22 +20,21 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const (
-	// defaultOverviewWait is how long status keeps requesting an overview that is incomplete or stale.
-	defaultOverviewWait = 5 * time.Second
-	// overviewInterval is the pause between those requests. The server checks more topics for each of them.
-	overviewInterval = 250 * time.Millisecond
-	// staleOverview is the age of a row from which a further request is worthwhile. On AWS, younger rows are not refreshed.
-	staleOverview = 90 * time.Second
-)
-
 // StatusCommand returns `spillway status`.
 func StatusCommand(env *app.Env) *cobra.Command {
 	wait := units.NewDuration(defaultOverviewWait)
 	var check HealthCheck
 	var selection client.OverviewOptions
-	all := env.APICommand("status", "", func(ctx context.Context, s *app.Connection, _ []string) error {
-		return showOverview(ctx, env, s, selection, min(wait.D, s.Timeout/2), &check)
+	var c *cobra.Command
+	all := env.ConnectedCommand("status", "", func(ctx context.Context, s *app.Connection, _ []string) error {
+		w := overviewWait{wait: wait.D}
+		switch {
+		case c.Flags().Changed("timeout"): // a health check may rely on ending in that time
+			w.wait = min(w.wait, s.Timeout/2)
+		case !c.Flags().Changed("wait"):
+			w.limit = maxOverviewWait
+		}
+		return showOverview(ctx, env, s, selection, w, &check)
 	})
 	topic := env.APICommand("status TOPIC", "", func(ctx context.Context, s *app.Connection, args []string) error {
 		defer checkDisk(ctx, env, s, &check)
@@ -49,7 +49,7 @@ func StatusCommand(env *app.Env) *cobra.Command {
 		check.addSubscription(sub)
 		return topiccmd.PrintSubscription(s, sub)
 	})
-	c := app.ByArguments("status [TOPIC] [SUBSCRIPTION]", "Show all subscriptions, worst first, or the details of a topic or subscription",
+	c = app.ByArguments("status [TOPIC] [SUBSCRIPTION]", "Show all subscriptions, worst first, or the details of a topic or subscription",
 		all, topic, subscription)
 	AddFailOn(env, c, &check)
 	c.Long = `Without arguments, list all subscriptions with their problems, worst first. WAITING counts the messages that wait for a
@@ -66,19 +66,19 @@ Problems of the server count too; with a topic, only those of its disk.`
 	c.Example = `  spillway status
   spillway status --filter problems --sort oldest_age
   spillway status orders billing`
-	c.Flags().Var(&wait, "wait", "without arguments: how long to wait for the server to check all topics")
+	c.Flags().Var(&wait, "wait", "without arguments: how long to wait for the server to check all topics; unless set, up to 2m while it makes progress")
 	addSelectionFlags(c, &selection)
 	return c
 }
 
 func showOverview(
-	ctx context.Context, env *app.Env, s *app.Connection, selection client.OverviewOptions, wait time.Duration, check *HealthCheck,
+	ctx context.Context, env *app.Env, s *app.Connection, selection client.OverviewOptions, wait overviewWait, check *HealthCheck,
 ) error {
-	overview, err := readOverview(ctx, s.Client, selection, wait)
+	overview, err := readOverview(ctx, env, s, selection, wait)
 	if err != nil && hasSelection(selection) {
 		return err // the topic list cannot replace a selection
 	}
-	if ctx.Err() != nil && err != nil || queue.Is(err, queue.KindUnavailable) {
+	if ctx.Err() != nil && err != nil || errors.Is(err, context.DeadlineExceeded) || queue.Is(err, queue.KindUnavailable) {
 		return err
 	}
 	check.addOverview(overview)
@@ -96,7 +96,11 @@ func showOverview(
 		return nil
 	}
 	// The topic list needs neither a recent server nor a further right, and is what scripts read from the JSON.
-	topics, listErr := app.Collect(s.Client.ListTopics(ctx, ""), 0)
+	var topics []*client.TopicEntry
+	listErr := env.Request(ctx, s, func(ctx context.Context) (err error) {
+		topics, err = app.Collect(s.Client.ListTopics(ctx, ""), 0)
+		return err
+	})
 	if listErr != nil {
 		return listErr
 	}
@@ -121,25 +125,22 @@ func notifyOfServerProblems(env *app.Env, problems []wire.Problem) {
 	}
 }
 
-// readOverview returns all pages of the overview. It first repeats the request for up to wait, until the server has
-// checked every topic recently.
-func readOverview(ctx context.Context, c *client.Client, o client.OverviewOptions, wait time.Duration) (*wire.Overview, error) {
+// readOverview returns all pages of the overview, after waiting for the server to check every topic.
+func readOverview(ctx context.Context, env *app.Env, s *app.Connection, o client.OverviewOptions, wait overviewWait) (*wire.Overview, error) {
 	o.Limit = queue.MaxPageSize
-	end := time.Now().Add(wait)
-	overview, err := c.Overview(ctx, o)
-	for err == nil && !isCurrent(&overview.Totals) && time.Until(end) > overviewInterval {
-		select {
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		case <-time.After(overviewInterval):
-		}
-		overview, err = c.Overview(ctx, o)
+	request := func() (page *wire.Overview, err error) {
+		err = env.Request(ctx, s, func(ctx context.Context) (err error) {
+			page, err = s.Client.Overview(ctx, o)
+			return err
+		})
+		return page, err
 	}
+	overview, err := wait.poll(ctx, env.Notify, request)
 	if err != nil {
 		return nil, err
 	}
 	for o.Cursor = overview.NextCursor; o.Cursor != ""; {
-		page, err := c.Overview(ctx, o)
+		page, err := request()
 		if err != nil {
 			return nil, err
 		}
@@ -154,10 +155,6 @@ func readOverview(ctx context.Context, c *client.Client, o client.OverviewOption
 		return repeated
 	})
 	return overview, nil
-}
-
-func isCurrent(t *wire.OverviewTotals) bool {
-	return t.Unchecked == 0 && !t.MoreTopics && t.Age < staleOverview.Seconds()
 }
 
 var overviewColumns = []string{"TOPIC", "SUBSCRIPTION", "PROBLEMS", "READY", "IN FLIGHT", "WAITING", "DEAD LETTERS", "OLDEST", "CHECKED"}

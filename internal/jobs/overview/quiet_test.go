@@ -1,0 +1,249 @@
+package overview_test
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/jobs/overview"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
+)
+
+func (f *fixture) scrape() *overview.Scrape {
+	f.t.Helper()
+	s, err := f.Overview.Scrape(f.t.Context())
+	f.Must(err)
+	return s
+}
+
+// series describes what a scrape exports of a topic: the ready messages and the problems of each subscription.
+func series(s *overview.Scrape, topic string) string {
+	var parts []string
+	for _, t := range s.Topics {
+		if t.Name != topic {
+			continue
+		}
+		if t.Delayed > 0 {
+			parts = append(parts, fmt.Sprint("delayed=", t.Delayed))
+		}
+		for _, sub := range t.Subscriptions {
+			parts = append(parts, fmt.Sprint(sub.Name, "=", sub.Ready))
+			for _, p := range sub.Problems {
+				parts = append(parts, p.Code)
+			}
+		}
+	}
+	return strings.Join(parts, " ")
+}
+
+func TestQuietTopicsStoreCalls(t *testing.T) {
+	simulate(t, system.Deps{}, func(f *fixture) {
+		f.create(numbered("t", 120)...)
+		f.scrape()
+		f.Advance(15 * time.Second)
+		// One listing, an audit of 20 topics, and three records for each of the other 100.
+		wantEqual(f.t, "calls", f.Count(func() { wantEqual(f.t, "age", f.scrape().Age, 0) }).Calls(), 1+20*5+3)
+		for _, r := range f.page(all).Rows {
+			wantEqual(f.t, "rates", show(r.ProduceRate)+" "+show(r.FinishRate), "0 0")
+		}
+	})
+}
+
+func TestUnreportedChangesOfAQuietTopicShowAtTheNextScrape(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(ctx context.Context, f *fixture)
+		want   string
+	}{
+		"message":              {func(_ context.Context, f *fixture) { f.send("z", 2) }, "s=2 no_consumer"},
+		"seek":                 {func(ctx context.Context, f *fixture) { f.Must(f.other.Topics.Seek(ctx, "z", "s", topics.Start{})) }, "s=1 no_consumer"},
+		"paused topic":         {func(ctx context.Context, f *fixture) { f.Must(f.other.Topics.Pause(ctx, "z", true)) }, "s=0 paused"},
+		"paused subscription":  {func(ctx context.Context, f *fixture) { f.Must(f.other.Topics.PauseSubscription(ctx, "z", "s", true)) }, "s=0 paused"},
+		"new subscription":     {func(_ context.Context, f *fixture) { f.other.Subscribe("z", "u", topics.SubscriptionConfig{}) }, "s=0 u=1 no_consumer"},
+		"deleted subscription": {func(ctx context.Context, f *fixture) { f.Must(f.other.Topics.DeleteSubscription(ctx, "z", "s")) }, ""},
+		"no dead-letter topic": {func(ctx context.Context, f *fixture) { f.Must(f.other.Topics.Delete(ctx, "dead")) }, "s=0 dead_letter_unusable"},
+		"delayed message":      {func(_ context.Context, f *fixture) { f.send("delaying", 1) }, "s=0delayed=1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, system.Deps{}, func(f *fixture) {
+				f.create(numbered("a", 20)...) // these take up the audit
+				f.scrape()
+				f.other.CreateTopic("dead", topics.Config{})
+				f.other.CreateTopic("delaying", topics.Config{DefaultDelay: 10 * time.Minute})
+				for _, topic := range []string{"y", "z"} {
+					f.other.CreateTopic(topic, topics.Config{})
+					f.other.Subscribe(topic, "s", topics.SubscriptionConfig{MaxDeliveries: 3, DeadLetterTopic: "dead"})
+				}
+				f.send("z", 1)
+				f.finish("z", 1)
+				wantEqual(f.t, "before", series(f.scrape(), "z"), "s=0")
+				tc.change(f.t.Context(), f)
+				f.Advance(time.Minute)
+				after := f.scrape()
+				wantEqual(f.t, "after", series(after, "z")+series(after, "delaying"), tc.want)
+			})
+		})
+	}
+}
+
+func TestATopicThatCannotBeReadIsUnwatched(t *testing.T) {
+	simulate(t, system.Deps{}, func(f *fixture) {
+		f.create(numbered("t", 30)...)
+		plan := fault.NewPlan(fault.Options{})
+		f.Restart(testsys.WithFaults(plan))
+		f.scrape()
+		f.Must(f.Records.Apply(f.t.Context(), meta.Delete{Key: record.HeadKey(f.Topic("t0029").Open[0].ID), Kind: meta.KindHead}))
+		want := func(unwatched int) {
+			f.t.Helper()
+			f.Advance(3 * time.Minute)
+			s, _ := f.Overview.Scrape(f.t.Context())
+			wantEqual(f.t, "failed and unwatched", [2]int{s.Failed, s.Unwatched}, [2]int{1, unwatched})
+		}
+		want(1)
+		plan.Crash()
+		want(30 + 1) // and those that may have been created
+		plan.Heal()
+		want(1)
+	})
+}
+
+// slowStore delays each read.
+type slowStore struct {
+	meta.Store
+	latency time.Duration
+}
+
+func (s slowStore) Get(ctx context.Context, key meta.Key) (meta.Item, error) {
+	time.Sleep(s.latency)
+	return s.Store.Get(ctx, key)
+}
+
+func (s slowStore) GetAll(ctx context.Context, keys []meta.Key) ([]meta.Item, error) {
+	time.Sleep(s.latency * time.Duration(1+len(keys)/20))
+	return s.Store.GetAll(ctx, keys)
+}
+
+func (s slowStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
+	time.Sleep(s.latency)
+	return s.Store.Query(ctx, q)
+}
+
+// restartAsServer starts a process with a slow store and the overview's background job, which the result stops.
+func (f *fixture) restartAsServer(latency time.Duration) (stop func()) {
+	f.Restart(testsys.WithMeta(slowStore{f.Meta, latency}))
+	ctx, cancel := context.WithCancel(f.t.Context())
+	var job sync.WaitGroup
+	job.Go(func() { f.Overview.Run(ctx) })
+	return func() { cancel(); job.Wait() }
+}
+
+func TestAScrapeIsFinishedInTheBackground(t *testing.T) {
+	simulate(t, system.Deps{}, func(f *fixture) {
+		f.create(numbered("t", 50)...)
+		f.send("t0000", 1)
+		defer f.restartAsServer(100 * time.Millisecond)()
+		f.WantOps("without a scrape", "", func() { time.Sleep(time.Hour) })
+		calls := f.Count(func() {
+			wantEqual(f.t, "some are left", f.scrape().Unwatched > 0, true)
+			time.Sleep(time.Hour)
+		})
+		wantEqual(f.t, "checks after one scrape", calls.Ops("query topic"), 50)
+	})
+}
+
+func liveHeap() int64 {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.GC()
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
+}
+
+// Another process makes all changes, and none is reported. A store call takes at least a millisecond.
+func TestTenThousandQueuesAreWatched_Slow(t *testing.T) {
+	simulate(t, system.Deps{}, func(f *fixture) {
+		f.create(numbered("t", 10_000)...)
+		for i, interval := range []time.Duration{15 * time.Second, time.Minute} {
+			stop := f.restartAsServer(time.Millisecond)
+			var last *overview.Scrape
+			scrapeFor := func(d time.Duration) {
+				for range d / interval {
+					next := time.After(interval)
+					last = f.scrape()
+					<-next
+				}
+			}
+			before := liveHeap()
+			scrapeFor(2 * time.Minute)
+			wantEqual(f.t, "unwatched after the start", last.Unwatched, 0)
+			calls := f.Count(func() { scrapeFor(time.Minute) }).Calls()
+			last = nil
+			bytes := liveHeap() - before
+			f.t.Logf("scrapes every %v: %d store calls a minute, %d bytes", interval, calls, bytes)
+			// Each scrape audits 20 topics and reads the other heads. Names and settings are read once. A few batches are not full.
+			if least := int64(time.Minute/interval)*(100+100) + 10 + 200; calls < least || calls > least+15 {
+				f.t.Errorf("got %d store calls in a minute, want about %d", calls, least)
+			}
+			if bytes > 10<<20 { // the garbage collector doubles this
+				f.t.Errorf("the overview holds %d bytes", bytes)
+			}
+
+			old, created := fmt.Sprint("t999", i), fmt.Sprint("z", i)
+			f.create(created)
+			f.send(old, 1)
+			f.send(created, 1)
+			scrapeFor(2 * time.Minute)
+			for _, topic := range []string{old, created} {
+				wantEqual(f.t, topic, series(last, topic), "s=1 no_consumer")
+				f.finish(topic, 1)
+			}
+			scrapeFor(time.Minute)
+			time.Sleep(13 * time.Minute)
+			wantEqual(f.t, "a drained queue", series(f.scrape(), old), "s=0")
+			time.Sleep(2 * time.Minute)
+			wantEqual(f.t, "topics with series", len(f.scrape().Topics), 1_000)
+			f.Must(f.other.Topics.Delete(f.t.Context(), created))
+			stop()
+		}
+
+		// The console polls a server that nobody has asked before.
+		defer f.restartAsServer(time.Millisecond)()
+		for _, topic := range []string{"t9999", "t9998"} {
+			f.send(topic, 1)
+			for start := time.Now(); len(f.page(overview.Query{Filter: "errors"}).Rows) == 0; time.Sleep(2 * time.Second) {
+				if time.Since(start) > 2*time.Minute {
+					f.t.Fatalf("the overview does not show that %s is stuck", topic)
+				}
+			}
+			f.wantRows(overview.Query{Filter: "errors"}, topic+"/s:no_consumer")
+			f.finish(topic, 1)
+			time.Sleep(2 * time.Second)
+		}
+	})
+}
+
+// Where calls are paid, more quiet topics are checked less often instead of costing more.
+func TestPaidScrapesCheckAThousandQuietTopicsAMinute_Slow(t *testing.T) {
+	simulate(t, system.Deps{Profile: system.AWSProcess()}, func(f *fixture) {
+		f.create(numbered("t", 2_000)...)
+		twoMinutes := func() {
+			for range 12 {
+				f.Advance(10 * time.Second)
+				f.scrape()
+			}
+		}
+		twoMinutes()
+		wantEqual(f.t, "calls", f.Count(twoMinutes).Calls(), 2_000*5+12*2)
+		f.send("t1999", 1)
+		twoMinutes()
+		wantEqual(f.t, "the last topic", series(f.scrape(), "t1999"), "s=1 no_consumer")
+	})
+}
