@@ -1,7 +1,7 @@
 // Package overview caches the status of all topics and subscriptions, for GET /v1/overview and for /metrics.
 //
 // The cache does nothing until it is asked. A caller refreshes as much of it as its budget allows, and gets the earlier
-// values, with their age, for the rest. Cache.Run finishes what a scrape had no time for.
+// values, with their age, for the rest. Cache.Run finishes what a caller had no time for.
 //
 // A check (check.go) diagnoses a topic with several store calls. A topic without a backlog or a problem is quiet, and is
 // afterwards only confirmed to be unchanged, a hundred records at a time (quiet.go). Notifications make a change show
@@ -57,9 +57,8 @@ type Cache struct {
 	// services is nil until a refresh needs them; the semaphore guards it. checks counts the topics that they have read.
 	services *Services
 	checks   atomic.Int64
-	// unfinished wakes Run to continue scrapeRound, the round of the last scrape. The semaphore guards scrapeRound.
-	unfinished  chan struct{}
-	scrapeRound round
+	// unfinished has the views whose round Run is to continue.
+	unfinished chan *view
 
 	mu     sync.Mutex // guards the fields below and all views; never held during a store call
 	topics map[queue.TopicID]*entry
@@ -82,7 +81,7 @@ type entry struct {
 func New(d Deps) *Cache {
 	return &Cache{
 		open: d.Open, clock: d.Clock,
-		smallBudgets: d.SmallBudgets, unfinished: make(chan struct{}, 1),
+		smallBudgets: d.SmallBudgets, unfinished: make(chan *view, maxUnfinished),
 		refreshing: make(chan struct{}, 1), topics: make(map[queue.TopicID]*entry), views: make(map[viewKey]*view),
 	}
 }

@@ -108,7 +108,7 @@ func TestFiveThousandTopics_Slow(t *testing.T) {
 		for ; page.Totals.Unchecked > 0 && requests < 50; requests++ {
 			request(overview.Query{Limit: 10})
 		}
-		wantEqual(f.t, "requests until all topics are checked", requests, 14)
+		wantEqual(f.t, "requests until all topics are checked", requests, 13)
 
 		// 6 seconds refill the budget three times, and it may be nearly full at the start.
 		if calls := f.poll(10, 6*time.Second); calls > 4*2_000 {

@@ -25,6 +25,8 @@ const (
 	// of a dead-letter topic, is emptied after cachedTopics checks. After checksPerServices they are replaced altogether.
 	cachedTopics      = 200
 	checksPerServices = 1_000
+	// maxUnfinished bounds the views that wait for Cache.Run.
+	maxUnfinished = 16
 	// auditRows is the number of quiet rows that a refresh checks although they could be confirmed.
 	auditRows = 20
 	// Topics that are not quiet are checked at a rate of about checksPerSecond, but all are due after maxCheckInterval.

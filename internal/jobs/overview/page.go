@@ -42,7 +42,7 @@ func (c *Cache) Page(ctx context.Context, q Query) (*wire.Overview, error) {
 		return nil, err
 	}
 	v := c.viewOf(viewKey{scope: q.Scope}, pageLimits(c.smallBudgets))
-	if c.acquire(ctx) {
+	if !c.isPaging(v, f) && c.acquire(ctx) {
 		c.refreshForPage(v, f)
 	}
 	c.mu.Lock()
@@ -77,6 +77,13 @@ const (
 	laterPageIntervals = 5
 )
 
+// isPaging reports whether a request continues a recent one. It then neither refreshes nor waits for a refresh.
+func (c *Cache) isPaging(v *view, f *filter) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return f.after != nil && v.listedSequence != 0 && c.clock().Sub(v.refreshedAt) < laterPageIntervals*v.limits.interval
+}
+
 // refreshForPage spends the view's balance. Requests that waited for this refresh find little balance left, or no row
 // that is due, so they share its result.
 func (c *Cache) refreshForPage(v *view, f *filter) {
@@ -84,9 +91,8 @@ func (c *Cache) refreshForPage(v *view, f *filter) {
 	c.mu.Lock()
 	now, interval := c.clock(), v.limits.interval
 	available := v.available(now)
-	skip := available < minBalance || f.after != nil && v.listedSequence != 0 && now.Sub(v.refreshedAt) < laterPageIntervals*interval
 	c.mu.Unlock()
-	if skip {
+	if available < minBalance {
 		return
 	}
 
@@ -95,17 +101,18 @@ func (c *Cache) refreshForPage(v *view, f *filter) {
 	_ = r.listIfDue(ctx, interval) // Page reports the error if there is no earlier listing
 	budget := max(available, r.spent()+minBalance)
 	// Each step spends up to a share of what is left, so that a kind with few rows leaves more to the others.
-	share := func(share float64) float64 { return budget - (1-share)*(budget-r.spent()) }
+	share := func(fraction float64) float64 { return r.share(budget, fraction) }
 	r.run(ctx, share(1.0/2), changedRows)
 	r.audit(ctx, share(1.0/4))
-	r.confirm(ctx, share(1.0/2), allRows, v.intervals())
 	r.run(ctx, share(1.0/2), func(t *shownTopic, s *Subscription) bool { return uncheckedRows(t, s) && f.matches(t, s) })
 	r.run(ctx, share(1.0/3), r.paced(func(t *shownTopic, s *Subscription) bool { return rankOf(t, s) != rankHealthy }))
 	onPage := r.rowsOnPage(f)
 	r.confirm(ctx, share(1.0/4), onPage, intervals{})
 	r.run(ctx, share(1.0/2), func(t *shownTopic, s *Subscription) bool { return r.needsCheck(t) && onPage(t, s) })
 	r.run(ctx, share(1), uncheckedRows)
+	r.confirm(ctx, share(1.0/2), allRows, v.intervals())
 	r.run(ctx, share(3.0/4), r.paced(allRows)) // the rest is for a change that comes before the budget has refilled
+	r.finishLater()
 
 	c.mu.Lock()
 	defer c.mu.Unlock()

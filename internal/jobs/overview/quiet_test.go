@@ -145,18 +145,25 @@ func (f *fixture) restartAsServer(latency time.Duration) (stop func()) {
 	return func() { cancel(); job.Wait() }
 }
 
-func TestAScrapeIsFinishedInTheBackground(t *testing.T) {
-	simulate(t, system.Deps{}, func(f *fixture) {
-		f.create(numbered("t", 50)...)
-		f.send("t0000", 1)
-		defer f.restartAsServer(100 * time.Millisecond)()
-		f.WantOps("without a scrape", "", func() { time.Sleep(time.Hour) })
-		calls := f.Count(func() {
-			wantEqual(f.t, "some are left", f.scrape().Unwatched > 0, true)
-			time.Sleep(time.Hour)
+func TestARefreshIsFinishedInTheBackground(t *testing.T) {
+	for name, request := range map[string]func(*fixture) (left int){
+		"scrape": func(f *fixture) int { return f.scrape().Unwatched },
+		"page":   func(f *fixture) int { return f.page(all).Totals.Unchecked },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, system.Deps{}, func(f *fixture) {
+				f.create(numbered("t", 50)...)
+				f.send("t0000", 1)
+				defer f.restartAsServer(100 * time.Millisecond)()
+				f.WantOps("without a request", "", func() { time.Sleep(time.Hour) })
+				calls := f.Count(func() {
+					wantEqual(f.t, "some are left", request(f) > 0, true)
+					time.Sleep(time.Hour)
+				})
+				wantEqual(f.t, "checks after one request", calls.Ops("query topic"), 50)
+			})
 		})
-		wantEqual(f.t, "checks after one scrape", calls.Ops("query topic"), 50)
-	})
+	}
 }
 
 func liveHeap() int64 {

@@ -116,6 +116,11 @@ func (r *refresh) spent() float64 {
 	return spent
 }
 
+// share returns the limit of a step that may spend a fraction of what is left of a budget.
+func (r *refresh) share(budget, fraction float64) float64 {
+	return budget - (1-fraction)*(budget-r.spent())
+}
+
 // listIfDue updates the view's set of topics and their names, unless that was done less than perPage ago for each
 // page of names. After an error the view keeps its earlier listing.
 func (r *refresh) listIfDue(ctx context.Context, perPage time.Duration) error {

@@ -29,7 +29,7 @@ type Scrape struct {
 // Scrape refreshes the topics that are due, as far as a full budget allows, and leaves the rest to Run. The result is nil
 // until a listing has succeeded. An error is the first failure of the refresh; the result is valid nevertheless.
 func (c *Cache) Scrape(ctx context.Context) (_ *Scrape, err error) {
-	v := c.metricsView()
+	v := c.viewOf(viewKey{metrics: true}, scrapeLimits(c.smallBudgets))
 	if c.acquire(ctx) {
 		err = c.refreshForScrape(v)
 	}
@@ -93,56 +93,14 @@ func (s *Scrape) export(shown *shownTopic, n int) {
 	s.OmittedSubscriptions += t.SubscriptionCount - len(t.Subscriptions)
 }
 
-func (c *Cache) metricsView() *view {
-	return c.viewOf(viewKey{metrics: true}, scrapeLimits(c.smallBudgets))
-}
-
 func (c *Cache) refreshForScrape(v *view) error {
 	defer c.release()
 	ctx, end, r := c.startRefresh(context.Background(), v)
 	defer end()
 	err := r.listIfDue(ctx, 0)
 	if err == nil {
-		c.scrapeRound = r.round
 		r.audit(ctx, r.spent()+minBalance)
 		r.sweep(ctx)
 	}
 	return cmp.Or(err, r.err)
-}
-
-// sweep reads everything that is due, and wakes Run if the budget ends first.
-func (r *refresh) sweep(ctx context.Context) {
-	r.confirm(ctx, 3.0/4, allRows, r.view.intervals())
-	r.run(ctx, max(1, r.spent()+minBalance), r.paced(allRows)) // even a slow listing leaves time for some checks
-	if r.unfinished && !r.view.limits.paid {
-		select {
-		case r.cache.unfinished <- struct{}{}:
-		default:
-		}
-	}
-}
-
-// Run finishes the work that scrapes had no time for, until ctx ends, so that the time to cover all topics does not depend on
-// the scrape interval. It lets waiting requests refresh after each budget, and does nothing while nobody scrapes.
-func (c *Cache) Run(ctx context.Context) {
-	for ctx.Err() == nil {
-		select {
-		case <-ctx.Done():
-		case <-c.unfinished:
-			c.continueScrape(ctx)
-		}
-	}
-}
-
-func (c *Cache) continueScrape(ctx context.Context) {
-	select {
-	case c.refreshing <- struct{}{}:
-		defer c.release()
-	case <-ctx.Done():
-		return
-	}
-	ctx, end, r := c.startRefresh(ctx, c.metricsView())
-	defer end()
-	r.round = c.scrapeRound
-	r.sweep(ctx) // the next scrape reports the failed checks
 }

@@ -26,8 +26,12 @@ type view struct {
 	// balance is the fraction of the budget that was left at refreshedAt. It is negative after an overrun.
 	balance     float64
 	refreshedAt time.Time
-	// auditedAt is when the last audit began. The cache's semaphore guards it.
+
+	// The cache's semaphore guards the fields below. auditedAt is when the last audit began.
 	auditedAt time.Time
+	// round is that of the last request. queued is set while the view waits for Cache.Run to continue it.
+	round  round
+	queued bool
 }
 
 // listing holds the topics of a scope.
