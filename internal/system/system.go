@@ -262,7 +262,9 @@ func New(d Deps) *System {
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Compactor: s.Compact, Payloads: payloads, OrphanDelay: s.Compact.OrphanDelay(),
 		Topics: s.Topics,
 	}
-	s.MessageAge = messageage.New(messageage.Deps{Topics: s.Topics, Backlogs: s.Backlog, Clock: d.Clock, Meta: activity})
+	s.MessageAge = messageage.New(messageage.Deps{
+		Topics: s.Topics, Backlogs: s.Backlog, Clock: d.Clock, Meta: activity, Backlogged: s.Overview.Backlogged,
+	})
 	s.Idle = idle.New(idle.Deps{Meta: activity, Delay: s.Delay, MessageAge: s.MessageAge, Clock: d.Clock})
 	s.Triggers = trigger.New(trigger.Deps{
 		Meta: d.Meta, Topics: s.Topics, Consume: s.Consume, Waker: waker, Quiet: s.MessageAge.Quiet, IDs: d.IDs, Clock: d.Clock,

@@ -15,7 +15,8 @@
 //   - Every run reads up to maxReads unsettled backlogs, the longest waiting first.
 //
 // So the age is exact, as of the last run, while topics and backlogs together number at most maxReads. With more, a
-// backlog that falls behind is noticed within (backlogs / maxReads) runs, and is exact from then on.
+// backlog that falls behind is noticed within (backlogs / maxReads) runs, and is exact from then on. A server
+// whose reads are free narrows such a scan to the topics in which the overview has seen a backlog (Deps.Backlogged).
 //
 // Nothing but the marker is written. The state that is kept between runs only saves reads, so any number of processes
 // may measure, and a new one starts with a full scan.
@@ -67,6 +68,10 @@ type Deps struct {
 	// Meta is the store from which the activity marker is read. Leave it nil if reads are free: every run then scans as
 	// if messages had been appended.
 	Meta meta.Store
+	// Backlogged, if not nil, returns the sorted names of the topics that may have unfinished messages, and the number of
+	// all topics, or 0 if it cannot tell. If one run cannot scan them all, the scan covers only the named ones. It is
+	// ignored with Meta, because the marker proves nothing without a complete scan.
+	Backlogged func() (names []string, total int)
 }
 
 // Report is the result of a run.
@@ -138,7 +143,7 @@ func (s *Service) Measure(ctx context.Context) (Report, error) {
 	r.advanceScan(ctx, budget, now)
 	report := Report{Reads: len(r.seen), BySubscription: make(map[string]time.Duration)}
 	now = s.Clock.Millis()
-	if r.forgot || r.err() != nil || ctx.Err() != nil {
+	if r.incomplete || r.err() != nil || ctx.Err() != nil {
 		s.lastGap = now
 	}
 	if s.scan.lastComplete > s.lastGap {

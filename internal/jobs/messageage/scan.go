@@ -33,9 +33,9 @@ type run struct {
 	counted map[string]bool
 	// seen are the backlogs that this run has read.
 	seen map[backlogKey]bool
-	// forgot is set if this run has forgotten an unsettled backlog.
-	forgot bool
-	errs   []error
+	// incomplete is set if this run has forgotten an unsettled backlog, or left out topics.
+	incomplete bool
+	errs       []error
 }
 
 // maxErrors bounds the errors that a run returns. They usually have the same cause.
@@ -107,7 +107,7 @@ func (r *run) advanceScan(ctx context.Context, budget int, now queue.Millis) {
 		pos.began = now
 	}
 	for budget > 0 {
-		listed, more, err := r.Topics.List(ctx, "", pos.after, min(budget, queue.MaxPageSize))
+		listed, more, err := r.listTopics(ctx, pos.after, min(budget, queue.MaxPageSize))
 		if err != nil {
 			r.addError(err)
 			return
@@ -127,6 +127,28 @@ func (r *run) advanceScan(ctx context.Context, budget int, now queue.Millis) {
 		}
 		inProgress, pos.began = false, now
 	}
+}
+
+// listTopics returns a page of the topics to scan, as Topics.List does.
+func (r *run) listTopics(ctx context.Context, after string, limit int) (listed []*record.Name, more string, _ error) {
+	var names []string
+	var total int
+	if r.Backlogged != nil && r.Meta == nil {
+		names, total = r.Backlogged()
+	}
+	if total <= maxReads/2 { // a topic and its backlog each count as a read
+		return r.Topics.List(ctx, "", after, limit)
+	}
+	r.incomplete = true
+	for _, name := range names {
+		if len(listed) == limit {
+			return listed, listed[limit-1].Name, nil
+		}
+		if name > after {
+			listed = append(listed, &record.Name{Name: name})
+		}
+	}
+	return listed, "", nil
 }
 
 // scanTopic reads the backlogs of a topic from the scan's position, and reports whether it reached their end. It skips
@@ -205,7 +227,7 @@ func (r *run) readBacklog(ctx context.Context, m *topics.Map, sub *record.Subscr
 	}
 	if len(r.known) >= maxKnown {
 		for _, other := range r.known {
-			r.forgot = r.forgot || other.open
+			r.incomplete = r.incomplete || other.open
 		}
 		clear(r.known)
 	}
