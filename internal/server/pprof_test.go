@@ -12,22 +12,11 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
-// recordFor returns a handler that, like a CPU profile, sends nothing until its time is over or its context ends.
-func recordFor(d time.Duration) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		select {
-		case <-time.After(d):
-			_, _ = io.WriteString(w, "complete")
-		case <-r.Context().Done():
-			_, _ = io.WriteString(w, "partial")
-		}
-	})
-}
-
 func TestProfilesAreOnlyForTheOperator(t *testing.T) {
+	profiles := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusOK) })
 	off := startWith(t, server.Config{})
-	open := startWith(t, server.Config{Pprof: recordFor(0), Access: server.Access{Origins: []string{"*"}, Insecure: true}})
-	locked := startWith(t, server.Config{Pprof: recordFor(0), Access: server.Access{Token: "operator", Tokens: []rest.Token{
+	open := startWith(t, server.Config{Pprof: profiles, Access: server.Access{Origins: []string{"*"}, Insecure: true}})
+	locked := startWith(t, server.Config{Pprof: profiles, Access: server.Access{Token: "operator", Tokens: []rest.Token{
 		{Name: "tenant", Secret: "tenant", Rights: []rest.Right{rest.RightAdmin}, Prefixes: []string{"shop."}},
 		{Name: "reader", Secret: "reader", Rights: []rest.Right{rest.RightRead, rest.RightMonitor, rest.RightMetrics}},
 	}}})
@@ -58,8 +47,17 @@ func TestProfilesAreOnlyForTheOperator(t *testing.T) {
 
 func TestProfileOutlastsTimeoutsButNotAShutdown(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
+		// Like a CPU profile, the handler sends nothing until its time is over or its context ends.
+		record := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			select {
+			case <-time.After(3 * time.Minute):
+				_, _ = io.WriteString(w, "complete")
+			case <-r.Context().Done():
+				_, _ = io.WriteString(w, "partial")
+			}
+		})
 		n := newNetwork(t)
-		s := start(t, server.Options{Listener: n.listen(), Config: server.Config{Pprof: recordFor(3 * time.Minute)}})
+		s := start(t, server.Options{Listener: n.listen(), Config: server.Config{Pprof: record}})
 		if got := call(n.client, "GET", s.URL()+"/debug/pprof/profile", nil); got.body != "complete" {
 			t.Errorf("got %+v, want the complete profile", got)
 		}
