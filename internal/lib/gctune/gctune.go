@@ -1,4 +1,4 @@
-// Package gctune makes garbage collections less frequent while the heap is small, and more frequent once it is large.
+// Package gctune makes garbage collections less frequent while the heap is small, and more frequent while it is large and quiet.
 //
 // By default, Go collects whenever the heap has doubled. A server with 10 MB of live data then collects several times a
 // second under light load, and each collection delays requests by milliseconds. A server with thousands of idle
@@ -12,20 +12,21 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
+	"time"
 )
 
 const (
 	defaultPercent = 100
-	// Garbage is limited to maxGarbageBytes, or to minPercent of the live data if that is more. Collections therefore
-	// cost at most twice their usual CPU time.
-	maxGarbageBytes = 48 << 20
-	minPercent      = 50
+	// A large heap grows by minPercent between collections, or by what the process allocates in minInterval if that is
+	// more. So only a quiet process collects more often than Go would.
+	minPercent  = 30
+	minInterval = 2 * time.Second
 	// runtimeMinHeap is the runtime's smallest heap goal, which it also scales by the percentage.
 	runtimeMinHeap = 4 << 20
 )
 
 // SetMinHeap lets the heap grow to about minBytes before a collection starts. A heap whose live data exceeds half of
-// that is collected as usual, up to maxGarbageBytes. The returned function restores the previous setting.
+// that grows by at least this half, and at most doubles. The returned function restores the previous setting.
 func SetMinHeap(minBytes uint64) (restore func()) {
 	t := &tuner{minBytes: minBytes}
 	previous := debug.SetGCPercent(defaultPercent)
@@ -44,6 +45,9 @@ type tuner struct {
 	mu      sync.Mutex // guards the fields below
 	percent int
 	stopped bool
+	// allocated is the total of all allocations at the time sampled.
+	allocated uint64
+	sampled   time.Time
 }
 
 // adjust sets the percentage for the current live heap, and schedules itself to run after the next collection.
@@ -62,15 +66,27 @@ func (t *tuner) adjust() {
 	for _, sample := range samples {
 		live += sample.Value.Uint64()
 	}
-	if percent := percentFor(live, t.minBytes); percent != t.percent {
+	allocation := t.sampleAllocation()
+	if percent := percentFor(live, allocation, t.minBytes); percent != t.percent {
 		t.percent = percent
 		debug.SetGCPercent(percent) // this stops the world, so it is called only for a change
 	}
 }
 
-// percentFor returns the value of GOGC at which the next collection is due at minBytes or later.
-func percentFor(live, minBytes uint64) int {
+// sampleAllocation returns the bytes allocated per minInterval since the previous call.
+func (t *tuner) sampleAllocation() uint64 {
+	samples := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+	metrics.Read(samples)
+	total, now := samples[0].Value.Uint64(), time.Now()
+	perSecond := float64(total-t.allocated) / max(now.Sub(t.sampled), time.Millisecond).Seconds()
+	t.allocated, t.sampled = total, now
+	return uint64(perSecond * minInterval.Seconds())
+}
+
+// percentFor returns the value of GOGC at which the next collection is due at minBytes or later. allocation is in bytes
+// per minInterval.
+func percentFor(live, allocation, minBytes uint64) int {
 	goalPercent := int(100 * minBytes / max(live, runtimeMinHeap))
-	garbagePercent := int(100 * maxGarbageBytes / max(live, runtimeMinHeap))
-	return max(goalPercent-100, min(garbagePercent, defaultPercent), minPercent)
+	growthPercent := int(100 * max(minBytes/2, allocation) / max(live, runtimeMinHeap))
+	return max(goalPercent-100, min(growthPercent, defaultPercent), minPercent)
 }

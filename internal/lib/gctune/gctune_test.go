@@ -12,17 +12,18 @@ const minHeap = 64 << 20
 
 func TestPercentFor(t *testing.T) {
 	for name, c := range map[string]struct {
-		live uint64
-		want int
+		live, allocation uint64
+		want             int
 	}{
-		"before the first collection": {0, 1500},
-		"small heap":                  {16 << 20, 300},
-		"half of the minimum":         {32 << 20, 100},
-		"at the limit for garbage":    {48 << 20, 100},
-		"above that limit":            {64 << 20, 75},
-		"large heap":                  {1 << 30, 50},
+		"before the first collection": {0, 0, 1500},
+		"small heap":                  {16 << 20, 0, 300},
+		"half of the minimum":         {32 << 20, 0, 100},
+		"quiet at the minimum":        {64 << 20, 0, 50},
+		"large and quiet":             {1 << 30, 0, 30},
+		"large, with some load":       {100 << 20, 60 << 20, 60},
+		"large and busy":              {100 << 20, 1 << 30, 100},
 	} {
-		if got := percentFor(c.live, minHeap); got != c.want {
+		if got := percentFor(c.live, c.allocation, minHeap); got != c.want {
 			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
 	}
