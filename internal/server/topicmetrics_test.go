@@ -183,9 +183,9 @@ func TestScrapeCostIsBounded_Slow(t *testing.T) {
 		w.ok(w.topics.Link(t.Context(), "z", "t0000"))
 		w.scrape("metrics_unwatched_topics 0")
 		var calls int64
-		for range 4 {
+		for _, age := range []string{"15", "0", "15", "0"} {
 			time.Sleep(15 * time.Second)
-			text, n := w.scrape("metrics_omitted_topics 9000", "metrics_omitted_subscriptions 100", "metrics_age_seconds 0")
+			text, n := w.scrape("metrics_omitted_topics 9000", "metrics_omitted_subscriptions 100", "metrics_age_seconds "+age)
 			calls += n
 			if n := strings.Count(text, `topic="`); n != 20_000 {
 				t.Errorf("got %d series, want 20000", n)

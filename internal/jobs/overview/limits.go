@@ -81,6 +81,6 @@ type intervals struct{ heads, settings time.Duration }
 // intervals grow with each 1,000 names after the first. Settings take longest to decode, and their changes are usually
 // reported. Their limit makes them due at every scrape if that comes once a minute.
 func (v *view) intervals() intervals {
-	heads := time.Duration(max(0, v.pages-1)) * time.Second
-	return intervals{heads: heads, settings: min(6*heads, 50*time.Second)}
+	heads := time.Duration(max(0, v.pages-1)) * 2 * time.Second
+	return intervals{heads: min(heads, maxCheckInterval), settings: min(3*heads, 50*time.Second)}
 }

@@ -195,8 +195,8 @@ func TestTenThousandQueuesAreWatched_Slow(t *testing.T) {
 			last = nil
 			bytes := liveHeap() - before
 			f.t.Logf("scrapes every %v: %d store calls a minute, %d bytes", interval, calls, bytes)
-			// Each scrape audits 20 topics and reads the other heads. Names and settings are read once. A few batches are not full.
-			if least := int64(time.Minute/interval)*(100+100) + 10 + 200; calls < least || calls > least+15 {
+			// Up to two scrapes audit 20 topics and read the other heads. Names and settings are read once. A few batches are not full.
+			if least := min(2, int64(time.Minute/interval))*(100+100) + 10 + 200; calls < least || calls > least+15 {
 				f.t.Errorf("got %d store calls in a minute, want about %d", calls, least)
 			}
 			if bytes > 10<<20 { // the garbage collector doubles this
