@@ -33,6 +33,9 @@ func (l *workload) claimFrom(s *subSpec) bool {
 	}
 	if rng.IntN(3) == 0 {
 		req.Wait = time.Duration(1+rng.IntN(5)) * time.Second
+		if l.w.signals != nil {
+			req.Wait *= 4 // up to queue.MaxWait
+		}
 	}
 	if rng.IntN(4) == 0 {
 		req.Visibility = time.Duration(1+rng.IntN(10)) * time.Second
@@ -70,6 +73,7 @@ func (l *workload) beginClaim(s *subSpec, req consume.ClaimRequest) bool {
 	var got consume.Claimed
 	recorded := l.w.rec.claim(s, req.Visibility)
 	what := fmt.Sprintf("claim %s/%s: %d messages, wait %s, hold %s", s.topic.name, s.name, req.MaxMessages, req.Wait, req.Visibility)
+	defer l.w.signals.watch(s)
 	return l.call(what, func(ctx context.Context, sys *system.System) (err error) {
 		got, err = sys.Consume.Claim(ctx, req)
 		return err

@@ -106,7 +106,7 @@ func (d *database) step() bool {
 	case n >= 950:
 		return d.timeOutOne()
 	case n >= 900:
-		return d.deliverHints()
+		return w.signals == nil && d.deliverHints()
 	case n >= 600:
 		return d.rebuildOne()
 	default:

@@ -155,15 +155,6 @@ type relay struct {
 	published []notify.Hint
 }
 
-// newRelay returns nil unless the run has failovers.
-func (d *database) newRelay(i *instance) notify.Relay {
-	if d == nil {
-		return nil
-	}
-	d.relays[i] = &relay{}
-	return d.relays[i]
-}
-
 // Run implements notify.Relay. It only registers deliver.
 func (r *relay) Run(_ context.Context, deliver func(notify.Hint)) { r.deliver = deliver }
 

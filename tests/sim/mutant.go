@@ -46,6 +46,8 @@ type Mutation struct {
 
 	// failoverBug removes one of the protections against failovers.
 	failoverBug failoverBug
+	// signalBug breaks the relays of a run with Signals.
+	signalBug signalBug
 }
 
 func (m Mutation) detectedBy(rule string) Mutation {

@@ -98,6 +98,9 @@ func newWorkload(w *world) *workload {
 	if w.frequent(Rates) {
 		l.addRates()
 	}
+	if w.signals != nil {
+		l.actions = slices.Concat(l.actions, signalActions())
+	}
 	l.weights = make([]int, len(l.actions))
 	for i, a := range l.actions {
 		l.weights[i] = a.weight
@@ -113,7 +116,8 @@ func newWorkload(w *world) *workload {
 		if w.profile.producers > 0 && a.name == "compact" {
 			l.weights[i] *= 10
 		}
-		if a.name == "delete-topic" && w.opts.Seed%4 != 0 && slices.ContainsFunc([]string{Operators, Compression, LargeGroups, Rates, Ownership, Cluster}, w.frequent) {
+		if a.name == "delete-topic" && w.opts.Seed%4 != 0 &&
+			slices.ContainsFunc([]string{Operators, Compression, LargeGroups, Rates, Ownership, Cluster, Signals}, w.frequent) {
 			l.weights[i] = 0 // these themes need topics that live long enough to collect messages
 		}
 		if a.name == "update-topic" && w.peers != nil && w.opts.Seed%3 != 0 {
@@ -344,12 +348,17 @@ func (l *workload) deleteSub() bool {
 	})
 }
 
-func (l *workload) seek() bool {
-	s := pick(l, pick(l, l.topics).subs)
+func (l *workload) seek() bool { return l.seekSub(pick(l, pick(l, l.topics).subs)) }
+
+func (l *workload) seekSub(s *subSpec) bool {
 	start := topics.Start{Kind: topics.StartKind(l.w.rng.IntN(3))}
 	if start.Kind == topics.StartTime {
 		start.Time = l.w.clients.now().Add(-time.Duration(l.w.rng.IntN(60)) * time.Second)
 	}
+	return l.seekTo(s, start)
+}
+
+func (l *workload) seekTo(s *subSpec, start topics.Start) bool {
 	return l.reset("seek", s, func(ctx context.Context, sys *system.System) (bool, error) {
 		_, err := sys.Topics.Seek(ctx, s.topic.name, s.name, start)
 		return true, err

@@ -39,7 +39,7 @@ type Options struct {
 	// Without disables kinds of faults and ops by name (see Kinds). Shrink uses it.
 	Without []string
 	// Often makes kinds of faults, and ops of the queue workload, more frequent, by name. It also selects the themes
-	// Floods, Groups, LargeGroups, Operators, Compression, Rates, Ownership and Cluster.
+	// Floods, Groups, LargeGroups, Operators, Compression, Rates, Ownership, Cluster and Signals.
 	Often []string
 	// Skip lists request faults to omit, numbered from 1 in the order in which they occur.
 	Skip []int
@@ -167,6 +167,7 @@ type world struct {
 	scenario scenario  // nil unless Options.Workload
 	triggers *triggers // nil unless the scenario runs dispatchers
 	peers    *peers    // nil unless segments have owners
+	signals  *signals  // nil unless polls rely on signals
 	rec      *recording
 	timing   *timing
 
@@ -209,8 +210,9 @@ func Run(opts Options) *Result {
 	w.database = newDatabase(w)
 	w.rec = newRecording(w)
 	w.peers = newPeers(w)
+	w.signals = newSignals(w)
 	w.clients = w.newInstance()
-	if w.peers != nil {
+	if w.peers != nil || w.signals != nil {
 		w.instances = append(w.instances, w.newInstance())
 	}
 	for range 1 + w.rng.IntN(3) {
@@ -256,7 +258,7 @@ func (w *world) buildInstance(skew time.Duration, connections *pool) *instance {
 	i := &instance{number: w.instanceCount, skew: skew, running: make(chan struct{}), binding: connections.bind()}
 	close(i.running)
 	w.instanceCount++
-	shared := w.opts.Streams || w.opts.Workload != "" || w.peers != nil || w.frequent(Rates)
+	shared := w.opts.Streams || w.opts.Workload != "" || w.peers != nil || w.signals != nil || w.frequent(Rates)
 	if m := w.opts.Mutation; m != nil && i.number > 0 {
 		skew, shared = skew+m.ClockAhead, shared && !m.Unshared
 	}
@@ -264,7 +266,7 @@ func (w *world) buildInstance(skew time.Duration, connections *pool) *instance {
 		Meta: &metaNet{w.net, i}, Blob: &blobNet{w.net, i}, Presigner: &blobNet{w.net, i},
 		IDs: w.ids.ids(), Clock: w.clock(skew), Producers: w.profile.producers, KeepSealed: w.keepSealed(),
 		MaxCursorBytes: w.profile.cursorBytes, Profile: w.systemProfile(i, shared), Triggers: w.triggerHooks(i),
-		Router: w.peers.newRouter(i), Primary: i.primaryID(), Relay: w.database.newRelay(i),
+		Router: w.peers.newRouter(i), Primary: i.primaryID(), Relay: w.newRelay(i),
 	})
 	stopRelay := i.system.StartRelay()
 	stopRelay() // the simulated relay needs no goroutine
@@ -358,6 +360,9 @@ func (w *world) count(what string) { w.result.Counts[what]++ }
 
 // takeStep makes one scheduling decision.
 func (w *world) takeStep() {
+	if w.signals != nil {
+		w.signals.tick()
+	}
 	switch {
 	case w.database != nil && w.database.step():
 	case w.peers != nil && w.peers.step():
