@@ -218,6 +218,7 @@ func (l *workload) ack(h *heldClaim) {
 	}
 	// Acks that come with a claim travel to the owner in that claim's call. The client lets the new claim expire.
 	piggybacked := l.w.peers != nil && !l.w.rec.enabled() && !l.w.healed.Load() && l.w.rng.IntN(3) == 0
+	subsAtStart := l.subs(h.sub.topic.name) // a seek may replace the subscription before the response arrives
 	l.settle(h, history.Settle{Kind: history.Ack}, "", func(ctx context.Context, c *consume.Service) ([]error, error) {
 		if piggybacked {
 			got, err := c.Claim(ctx, consume.ClaimRequest{Topic: h.sub.topic.name, Subscription: h.sub.name, MaxMessages: 2, Ack: h.receipts})
@@ -227,7 +228,7 @@ func (l *workload) ack(h *heldClaim) {
 	}, func(o *op, r *queue.Receipt, err error) {
 		done, holds := l.w.model.done(r.Claim, r.Lo)
 		switch {
-		case err == nil && !done && !l.doneInCurrentSub(h, r):
+		case err == nil && !done && !l.doneInAny(slices.Concat(subsAtStart, l.subs(h.sub.topic.name)), h, r):
 			l.w.violation("ack", "%s acked %s-%d, but it is not done", o.label, r.Segment, r.Lo)
 		case err != nil && queue.CodeOf(err) == queue.CodeClaimLost && holds && l.claimIsCurrent(h, r):
 			l.w.violation("ack", "%s got claim_lost for %s-%d, but its claim holds it", o.label, r.Segment, r.Lo)
@@ -272,10 +273,10 @@ func (l *workload) settle(
 	})
 }
 
-// doneInCurrentSub reports whether a message is done in the subscription that currently has the name. A seek
+// doneInAny reports whether a message is done in one of subs that has the name of the claim's subscription. A seek
 // invalidates older receipts, but acking a message that is done anyway is not an error.
-func (l *workload) doneInCurrentSub(h *heldClaim, r *queue.Receipt) bool {
-	for _, sub := range l.subs(h.sub.topic.name) {
+func (l *workload) doneInAny(subs []*record.Subscription, h *heldClaim, r *queue.Receipt) bool {
+	for _, sub := range subs {
 		next, left := l.w.model.unfinished(record.CursorKey(sub.ID, r.Segment))
 		if _, undone := left[r.Lo]; sub.Name == h.sub.name && r.Lo < next && !undone {
 			return true

@@ -213,6 +213,8 @@ func (t *txn) checkCombined() {
 			s.waiting, s.expired = false, true
 		case t.m.w.load.cancelling(l.msg.uid):
 			s.waiting, s.cancelled = false, true
+		case t.isWithdrawal(l.topic):
+			delete(t.m.sent[l.msg.uid].states, l.topic)
 		case t.m.pastDeletionGrace(l.topic):
 			s.waiting, s.removed = false, true
 		default:
@@ -325,4 +327,10 @@ func (t *txn) checkDeadLetters(letters []appendedMsg) {
 			}
 		}
 	}
+}
+
+// isWithdrawal reports whether a produce request is taking back delayed entries, because it has found their topic deleted.
+func (t *txn) isWithdrawal(topic queue.TopicID) bool {
+	return t.m.topics[topic].State == record.TopicDeleting &&
+		slices.ContainsFunc(t.m.w.ops, func(o *op) bool { return o.label == t.m.cause.label && o.kind() == "produce" })
 }

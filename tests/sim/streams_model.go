@@ -132,6 +132,10 @@ func (s *streams) noteEffect(c *streamCall, t *stream) {
 	if c.changed != nil {
 		s.w.violation("once", "%s (%s) takes effect a second time", c.op.label, c.op.description)
 	}
+	if t == nil {
+		s.w.violation("link", "%s changes a link to a topic that never existed", s.w.model.cause.label)
+		return
+	}
 	c.changed, c.changedAt, c.epoch = t, s.clock.Now(), t.FenceEpoch
 }
 
