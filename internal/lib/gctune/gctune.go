@@ -20,7 +20,7 @@ const (
 	// A large heap grows by minPercent between collections, or by what the process allocates in minInterval if that is
 	// more. So only a quiet process collects more often than Go would.
 	minPercent  = 30
-	minInterval = 2 * time.Second
+	minInterval = time.Second
 	// runtimeMinHeap is the runtime's smallest heap goal, which it also scales by the percentage.
 	runtimeMinHeap = 4 << 20
 )
