@@ -55,9 +55,10 @@ func (w *world) compactor(i *instance, clock queue.Clock) *compact.Service {
 	if w.frequent(Compression) {
 		tuning = compressionTuning()
 	}
+	paid := w.profile.paidCompactor && i.number%3 != 2 || w.opts.Mutation != nil && w.opts.Mutation.paidCompactor
 	return compact.New(compact.Deps{
 		Meta: store, Blob: objects, IDs: ids, Clock: clock, Lease: lease.New(store, ids, clock), Logger: slog.New(slog.DiscardHandler),
-		Log: i.log, Tuning: tuning, SaveCalls: w.profile.paidCompactor && i.number%3 != 2,
+		Log: i.log, Tuning: tuning, SaveCalls: paid,
 	})
 }
 

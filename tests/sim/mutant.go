@@ -46,8 +46,15 @@ type Mutation struct {
 
 	// failoverBug removes one of the protections against failovers.
 	failoverBug failoverBug
+	// paidCompactor gives every instance the compactor of a store that charges for requests.
+	paidCompactor bool
 	// signalBug breaks the relays of a run with Signals.
 	signalBug signalBug
+}
+
+func (m Mutation) withPaidCompactor() Mutation {
+	m.paidCompactor = true
+	return m
 }
 
 func (m Mutation) detectedBy(rule string) Mutation {

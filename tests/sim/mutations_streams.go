@@ -40,7 +40,7 @@ func nameMutations() []Mutation {
 				return nil
 			}
 			return op
-		}),
+		}).withPaidCompactor(), // the other compactor scans twice before it deletes, and rarely misses a topic both times
 		onPut("re-pointing keeps the old topic", func(old, name *record.Name) {
 			if old.IsLink() && name.Target != old.Target {
 				*name = *old
