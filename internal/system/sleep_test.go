@@ -93,6 +93,22 @@ func TestWaitingPollsMakeNoStoreCall(t *testing.T) {
 	})
 }
 
+func TestStoreCallsOfAnIdleWorkersPoll(t *testing.T) {
+	withReliableSignals(t, func(p *pair) {
+		want := int64(3) // the settings, the cursor and the head
+		if p.a == p.b {
+			want = 2 // the only process knows that the settings are unchanged
+		}
+		poll := func() {
+			p.Must(p.b.Consume.Claim(p.T.Context(), consume.ClaimRequest{Topic: "t", Subscription: "s", Wait: queue.MaxWait}))
+		}
+		poll()
+		if got := p.Count(poll).Calls(); got != want {
+			p.T.Errorf("got %d store calls, want %d", got, want)
+		}
+	})
+}
+
 func TestWaitingReadersMakeNoStoreCall(t *testing.T) {
 	withReliableSignals(t, func(p *pair) {
 		m, ctx := p.b.Topic("t"), p.T.Context()

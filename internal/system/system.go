@@ -93,7 +93,7 @@ type Deps struct {
 	MaxBacklogBytes int64
 	// Relay, if not nil, carries hints to the other processes. System.StartRelay starts it.
 	Relay notify.Relay
-	// OnlyProcess means that nothing else writes to the stores, so long polls can rely on this system's signals.
+	// OnlyProcess means that nothing else writes to the stores, so long polls and the topic cache can rely on this system's signals.
 	OnlyProcess bool
 	// Router, if not nil, passes the work of a segment to the server that owns it. System.ServeCall is the other end.
 	Router ownership.Router
@@ -194,7 +194,7 @@ func New(d Deps) *System {
 	s.Topics = topics.New(topics.Deps{
 		Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, Retention: d.Retention, KeepSealed: d.KeepSealed, Wake: d.Wake,
 		WaitForCaches: d.Profile.Shared, Signal: s.Hub.Signal, Loaded: waker.OnLoaded, Changed: waker.OnChanged, Payloads: payloads,
-		Delivered: delivered, After: d.After, MaxBacklogBytes: d.MaxBacklogBytes,
+		AlwaysInvalidated: d.OnlyProcess, Delivered: delivered, After: d.After, MaxBacklogBytes: d.MaxBacklogBytes,
 	})
 	if d.Disk != nil {
 		s.InUse = inuse.New(d.Meta, d.Blob, d.IDs, d.Clock)

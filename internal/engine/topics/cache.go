@@ -23,6 +23,8 @@ type cache struct {
 	clock    queue.Clock
 	ttl      time.Duration
 	maxBytes int
+	// lifetime is how long an entry is used: ttl, or maxEntryAge if every change invalidates its entries.
+	lifetime time.Duration
 
 	mu         sync.Mutex // guards entries, generation, invalidations and minGeneration
 	entries    lru.Sized[string, loadResult]
@@ -56,12 +58,17 @@ const (
 	loadTimeout = queue.CommitTimeout
 	// maxInvalidations is how many other names and IDs can be invalidated before an unchanged Map is loaded again.
 	maxInvalidations = 4096
+	// maxEntryAge is how long an entry is worth its memory. It spans several long polls.
+	maxEntryAge = 2 * time.Minute
 )
 
 type loadFunc func(ctx context.Context, name string) (*Map, error)
 
 func newCache(clock queue.Clock, ttl time.Duration, maxBytes int) *cache {
-	c := &cache{clock: clock, ttl: ttl, maxBytes: maxBytes, entries: lru.NewSized[string, loadResult](maxBytes), locks: keylock.New[string]()}
+	c := &cache{
+		clock: clock, ttl: ttl, lifetime: ttl, maxBytes: maxBytes,
+		entries: lru.NewSized[string, loadResult](maxBytes), locks: keylock.New[string](),
+	}
 	c.invalidations = lru.NewUnsynchronized(maxInvalidations, func(_ invalidationSubject, generation uint64) {
 		c.minGeneration = max(c.minGeneration, generation)
 	})
@@ -70,7 +77,7 @@ func newCache(clock queue.Clock, ttl time.Duration, maxBytes int) *cache {
 
 // get returns a cached Map that has not expired, or nil.
 func (c *cache) get(name string) *Map {
-	if found := c.lookup(name); c.clock().Before(found.at.Add(c.ttl)) {
+	if found := c.lookup(name); c.clock().Before(found.at.Add(c.lifetime)) {
 		return found.m
 	}
 	return nil
@@ -112,6 +119,11 @@ func (c *cache) put(name string, r loadResult) {
 	defer c.mu.Unlock()
 	if c.isValid(name, r) {
 		c.entries.Add(name, r, r.m.memoryBytes())
+	}
+	for range 2 { // more than was added, so that the cache shrinks to the topics in use
+		c.entries.RemoveOldestIf(func(name string, old loadResult) bool {
+			return r.at.Sub(old.at) >= maxEntryAge || !c.isValid(name, old)
+		})
 	}
 }
 

@@ -161,6 +161,23 @@ func TestCacheHoldsAFleet(t *testing.T) {
 	f.WantOps("opening the oldest entry", "", func() { f.Must(f.Open(t.Context(), "a")) })
 }
 
+func TestCacheDropsEntriesThatAreNoLongerUsed(t *testing.T) {
+	for name, outdate := range map[string]func(*fixture){
+		"old":     func(f *fixture) { f.Advance(maxEntryAge) },
+		"invalid": func(f *fixture) { f.InvalidateID(f.LastKnown("a").ID()) },
+	} {
+		f := newFixture(t)
+		f.create(t, "a", Config{})
+		f.create(t, "b", Config{})
+		f.Must(f.Open(t.Context(), "a"))
+		outdate(f)
+		f.Must(f.Reload(t.Context(), "b"))
+		if _, kept := f.cache.entries.Get("a"); kept {
+			t.Errorf("an entry that is %s was kept", name)
+		}
+	}
+}
+
 func TestConcurrentReloadsShareReads(t *testing.T) {
 	f := newFixture(t)
 	f.create(t, "a", Config{})

@@ -30,6 +30,8 @@ type Deps struct {
 	Clock queue.Clock
 	// CacheTTL is the maximum age of a cached Map; 0 means 2 s.
 	CacheTTL time.Duration
+	// AlwaysInvalidated promises a call of Invalidate or InvalidateID for every change, so that Maps can outlive CacheTTL.
+	AlwaysInvalidated bool
 	// Targets are the scaling targets of topics that set none; the zero value means CloudTargets.
 	Targets Targets
 	// Retention is the default for new topics; the zero value keeps everything.
@@ -99,6 +101,10 @@ func New(d Deps) *Service {
 	if d.Changed == nil {
 		d.Changed = func(*Map, *record.Subscription) {}
 	}
+	c := newCache(d.Clock, cmp.Or(d.CacheTTL, defaultCacheTTL), maxCacheBytes)
+	if d.AlwaysInvalidated {
+		c.lifetime = maxEntryAge
+	}
 	return &Service{
 		targets: cmp.Or(d.Targets, CloudTargets()), retention: d.Retention, keepSealed: cmp.Or(d.KeepSealed, defaultKeepSealed), wake: d.Wake,
 		maxBacklog: d.MaxBacklogBytes, creating: keylock.New[struct{}](),
@@ -106,7 +112,7 @@ func New(d Deps) *Service {
 		commits: keylock.New[string](), owners: newSegmentOwners(), large: newLargeTopics(),
 		rebalanceLimiter: newRequestLimiter(), retentionLimiter: newRequestLimiter(),
 		payloads: d.Payloads, delivered: d.Delivered, after: d.After,
-		cache: newCache(d.Clock, cmp.Or(d.CacheTTL, defaultCacheTTL), maxCacheBytes),
+		cache: c,
 	}
 }
 

@@ -12,6 +12,8 @@ type Sized[K comparable, V any] interface {
 	Add(key K, value V, bytes int)
 	Get(key K) (value V, ok bool)
 	Remove(key K)
+	// RemoveOldestIf removes the least recently used entry if it matches.
+	RemoveOldestIf(match func(K, V) bool)
 }
 
 // NewSized returns a Sized cache for maxBytes.
@@ -59,4 +61,13 @@ func (c *sized[K, V]) Remove(key K) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.entries.Remove(key)
+}
+
+// RemoveOldestIf implements Sized.
+func (c *sized[K, V]) RemoveOldestIf(match func(K, V) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if key, e, ok := c.entries.GetOldest(); ok && match(key, e.value) {
+		c.entries.RemoveOldest()
+	}
 }
