@@ -105,11 +105,11 @@ func (r *run) setUp(ctx context.Context) []string {
 		}
 	}
 	polled := r.create(ctx, withWorker)
+	r.create(ctx, others) // before the workers start, whose first requests time out on NATS while it creates streams
 	allStarted := time.Now().Add(r.Wait)
 	for i, queue := range polled {
 		r.startWorker(ctx, queue, r.Wait*time.Duration(i)/time.Duration(len(polled)))
 	}
-	r.create(ctx, others)
 	sleep(ctx, time.Until(allStarted))
 	return polled
 }

@@ -28,5 +28,5 @@ func All() []peer.Peer {
 
 // Fleet returns the peers that run the workload with thousands of queues.
 func Fleet() []peer.FleetPeer {
-	return append(append(spillway.FleetPeers(), sqs.FleetPeer()), nats.FleetPeers()...)
+	return append(append(spillway.FleetPeers(), sqs.FleetFloorPeer(), sqs.FleetPeer()), nats.FleetPeers()...)
 }

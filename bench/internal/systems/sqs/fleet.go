@@ -18,7 +18,7 @@ import (
 // callTimeout bounds a request of a conn, including a long poll.
 const callTimeout = 2 * time.Minute
 
-// FleetPeer returns ElasticMQ with its default settings.
+// FleetPeer returns ElasticMQ without persistence.
 func FleetPeer() peer.FleetPeer {
 	return peer.FleetPeer{Name: "elasticmq", Start: func(ctx context.Context, o peer.StartOptions) (*peer.FleetServer, error) {
 		s, err := elasticmq(false)(ctx, o)
@@ -29,8 +29,14 @@ func FleetPeer() peer.FleetPeer {
 	}}
 }
 
+// Running is a server that has been started.
+type Running interface {
+	Pids() []int
+	Stop()
+}
+
 // FleetServer calls a running server through its SQS API at endpoint.
-func FleetServer(s peer.Server, endpoint string) *peer.FleetServer {
+func FleetServer(s Running, endpoint string) *peer.FleetServer {
 	host := strings.TrimPrefix(endpoint, "http://")
 	return &peer.FleetServer{Pids: s.Pids(), Stop: s.Stop, Connect: func(ctx context.Context) (peer.Conn, error) {
 		socket, err := new(net.Dialer).DialContext(ctx, "tcp", host)

@@ -43,17 +43,23 @@ type floorMessage struct{ body, escaped []byte }
 
 func startFloor(dial func(string, *http.Client) api) func(context.Context, peer.StartOptions) (peer.Server, error) {
 	return func(ctx context.Context, o peer.StartOptions) (peer.Server, error) {
-		program, executableErr := os.Executable()
-		ports, err := process.Configure(ctx, filepath.Join(o.Dir, floorAddress), 1, func(ports []int) string { return fmt.Sprint("127.0.0.1:", ports[0]) })
-		if err := errors.Join(executableErr, err); err != nil {
-			return nil, err
-		}
-		p, err := process.Start(process.Options{Name: "floor", Dir: o.Dir, Path: program, Args: []string{"floor", "--dir", o.Dir}})
+		p, port, err := startSelf(ctx, o, "floor")
 		if err != nil {
 			return nil, err
 		}
-		return serve(ctx, p, ports[0], "this commit", dial)
+		return serve(ctx, p, port, "this commit", dial)
 	}
+}
+
+// startSelf starts a subcommand of this program that listens at the address in the file floorAddress.
+func startSelf(ctx context.Context, o peer.StartOptions, command string) (_ *process.Process, port int, _ error) {
+	program, executableErr := os.Executable()
+	ports, err := process.Configure(ctx, filepath.Join(o.Dir, floorAddress), 1, func(ports []int) string { return fmt.Sprint("127.0.0.1:", ports[0]) })
+	if err := errors.Join(executableErr, err); err != nil {
+		return nil, 0, err
+	}
+	p, err := process.Start(process.Options{Name: command, Dir: o.Dir, Path: program, Args: []string{command, "--dir", o.Dir}})
+	return p, ports[0], err
 }
 
 // ServeFloor runs the server of the peer "floor" until ctx ends.
