@@ -44,9 +44,9 @@ func TestRescanStoreCallsForQuietTopics(t *testing.T) {
 	successor := NewDueTracker()
 	f.rescan(t, successor)
 	for _, tracker := range []*DueTracker{creator, successor} {
-		// One listing, two batches, and four calls for the fixture's delayed topic.
-		if scanned, calls := f.rescan(t, tracker); !slices.Equal(scanned, []string{topicName}) || calls != 1+2+4 {
-			t.Errorf("scanned %v in %d calls, want only the delayed topic in 7", scanned, calls)
+		// One listing, two batches, and three calls for the fixture's delayed topic.
+		if scanned, calls := f.rescan(t, tracker); !slices.Equal(scanned, []string{topicName}) || calls != 1+2+3 {
+			t.Errorf("scanned %v in %d calls, want only the delayed topic in 6", scanned, calls)
 		}
 	}
 }
