@@ -91,7 +91,7 @@ func (p *longPoll) respondOrWait(ctx context.Context, pass *claimPass, deliverie
 	case pass.superseded:
 		return Claimed{}, false, nil // the next attempt opens the subscription as it is now
 	}
-	if end := err == nil && !pass.paused() && pass.atEnd(ctx); end || p.Expired() {
+	if end := err == nil && !p.in.WaitAtEnd && !pass.paused() && pass.atEnd(ctx); end || p.Expired() {
 		return p.emptyResponse(pass, end, err), true, err
 	}
 	if pass.SkipLimitReached() {
@@ -134,7 +134,9 @@ func (p *longPoll) response(pass *claimPass, deliveries []logview.Delivery, end 
 // sleep returns when a claim whose pass found nothing should poll again, or its time is up. If a producer has claimed messages
 // for the poll meanwhile, it returns the pass that holds them.
 func (p *longPoll) sleep(ctx context.Context, pass *claimPass, atInFlightLimit bool) *claimPass {
-	if pass.mayChangeWithoutSignal() {
+	// The request that finishes the last message may not know of the seal, and then sends no signal.
+	awaitsEnd := pass.m.Topic.State == record.TopicSealed && !pass.paused() && !p.in.WaitAtEnd
+	if awaitsEnd || pass.mayChangeWithoutSignal() {
 		p.KeepPolling()
 	}
 	for { // a poll that is woken only to take over from another has no reason to read
@@ -149,7 +151,6 @@ func (p *longPoll) sleep(ctx context.Context, pass *claimPass, atInFlightLimit b
 // become due. That takes a backlog, so it never applies to a quiet subscription.
 func (c *claimPass) mayChangeWithoutSignal() bool {
 	return c.incomplete || c.staleMap ||
-		c.m.Topic.State == record.TopicSealed && !c.paused() || // the request that finishes the last message may not know of the seal
 		c.atInFlightLimit || // another process does not know that its acks are awaited
 		c.atRateLimit // the poll ignores signals then, but must notice a new limit
 }

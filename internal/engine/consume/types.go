@@ -34,6 +34,9 @@ type ClaimRequest struct {
 	// EndIfReplaced ends the wait with an empty result if the names come to refer to a subscription that was created
 	// during the request.
 	EndIfReplaced bool
+	// WaitAtEnd makes the request wait even at the end of a sealed topic. It is for protocols that cannot report the end,
+	// whose clients would otherwise repeat the request without a pause.
+	WaitAtEnd bool
 	// ByReference asks for presigned references instead of bodies.
 	ByReference bool
 	// Selector, unless nil, restricts the claim to some messages.

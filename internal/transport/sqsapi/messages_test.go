@@ -170,6 +170,16 @@ func TestCountsAndHandlesAcrossASplit(t *testing.T) {
 	})
 }
 
+func TestLongPollWaitsAtTheEndOfASealedQueue(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		q := f.create("q", "ReceiveMessageWaitTimeSeconds", "10")
+		f.native("POST", "q/seal", "")
+		start := time.Now()
+		f.wantEqual(bodies(f.receive(q, 10)), "")
+		f.wantEqual(time.Since(start), 10*time.Second)
+	})
+}
+
 func TestLongPollWakesAtOnce(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		const after = 7123 * time.Millisecond

@@ -66,7 +66,7 @@ func (c *request) receive(r *receiveResult) error {
 	claimed, err := c.claim(consume.ClaimRequest{
 		Topic: c.q.name, Subscription: Subscription, Consumer: c.consumer, MaxMessages: valueOr(c.in.MaxMessages, 1),
 		MaxBytes: c.x.ClaimBytes(maxEntries * maxMessageBytes), Wait: seconds(wait),
-		Visibility: seconds(r.Visibility), StayVisible: r.Visibility == 0, FIFO: c.q.fifo(), EndIfReplaced: true,
+		Visibility: seconds(r.Visibility), StayVisible: r.Visibility == 0, FIFO: c.q.fifo(), EndIfReplaced: true, WaitAtEnd: true,
 	})
 	c.takeBuffers()
 	c.out.begin(c.action)
