@@ -20,6 +20,8 @@ type Loss struct {
 	More bool `json:"more,omitempty"`
 	// Effect follows the words "This will" or "would".
 	Effect string `json:"effect"`
+	// Consequences, unless nil, describes what else the command would affect. It is called only if they are shown.
+	Consequences func(context.Context) []string `json:"-"`
 }
 
 // CountLoss determines the loss of a command from its arguments, without changing anything.
@@ -51,6 +53,12 @@ Producers and consumers keep running, so the count can change while the question
 			l, err = count(ctx, s, args)
 			return err
 		})
+		asks := l.Messages > 0 || l.More
+		if err == nil && l.Consequences != nil && (dryRun || asks) {
+			for _, line := range l.Consequences(ctx) {
+				env.Notify("if you go ahead, %s", line)
+			}
+		}
 		switch {
 		case err != nil && (dryRun || changeWouldFail(err) || ctx.Err() != nil):
 			return err
@@ -60,7 +68,7 @@ Producers and consumers keep running, so the count can change while the question
 		case dryRun:
 			l.DryRun = true
 			return s.PrintLine(l, "would %s", l.Effect)
-		case l.Messages > 0 || l.More:
+		case asks:
 			err = env.Confirm(ctx, l.Effect)
 		}
 		if err != nil {

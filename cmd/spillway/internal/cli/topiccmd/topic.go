@@ -146,6 +146,7 @@ func topicDelete(env *app.Env) *cobra.Command {
 		if ifEmpty && l.Messages > 0 {
 			return app.Loss{Effect: "not delete topic " + args[0] + ", because it is not empty"}, nil
 		}
+		l.Consequences = func(ctx context.Context) []string { return dependentsOf(ctx, s, args[0]).AfterDelete() }
 		return l, err
 	})
 }
