@@ -37,6 +37,9 @@ func (p *Peers) Heard(process string, now time.Time) {
 	p.lastHeard[process] = now
 }
 
+// Reliable returns the result of the last Check.
+func (p *Peers) Reliable() bool { return p.reliable }
+
 // Check returns the hint to deliver, if there is one. listeners is the number of other processes that are connected to the
 // relay. If some of them send no heartbeats, because they hang or are of an earlier version, the relay is unreliable.
 func (p *Peers) Check(listeners int, now time.Time) (_ Hint, ok bool) {

@@ -46,5 +46,25 @@ func (r *Relay) checkPeers(ctx context.Context, conn *pgx.Conn, peers *notify.Pe
 	if h, ok := peers.Check(listeners-1, now); ok {
 		deliver(h)
 	}
+	r.logSilence(!peers.Reliable())
 	return nil
+}
+
+// silentChecksBeforeWarning keeps a server that is just starting from causing a warning.
+const silentChecksBeforeWarning = 5
+
+// logSilence tells the operator why idle workers have begun to load the database, and when that has ended.
+func (r *Relay) logSilence(silent bool) {
+	if !silent {
+		if r.silentChecks >= silentChecksBeforeWarning {
+			r.logger.Info("all servers send heartbeats again, so waiting consumers have stopped polling")
+		}
+		r.silentChecks = 0
+		return
+	}
+	r.silentChecks++
+	if r.silentChecks == silentChecksBeforeWarning {
+		r.logger.Warn("another server is connected but sends no heartbeats, because it hangs or is of an earlier version; " +
+			"waiting consumers poll the database until it is stopped or upgraded")
+	}
 }

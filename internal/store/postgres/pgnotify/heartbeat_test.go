@@ -38,8 +38,10 @@ func TestRelayIsUnreliableBesideAListenerWithoutHeartbeats(t *testing.T) {
 	p.expectReliable("at the start", true)
 	exec(t, earlier, `SELECT pg_advisory_lock_shared(1936746860, 1818850164)`) // as a listener of an earlier version does
 	p.expectReliable("beside an earlier version", false)
+	p.expectLog("sends no heartbeats")
 	exec(t, earlier, `SELECT pg_advisory_unlock_all()`)
 	p.expectReliable("after the upgrade", true)
+	p.expectLog("heartbeats again")
 	exec(t, earlier, `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()`)
 	p.expectReliable("without a connection", false)
 	p.expectReliable("after reconnecting", true)

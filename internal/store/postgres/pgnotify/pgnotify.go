@@ -43,6 +43,8 @@ type Relay struct {
 	aloneInterval time.Duration
 	// listening is set while this process listens, and hasAudience if another one did at the last check.
 	listening, hasAudience atomic.Bool
+	// silentChecks counts the consecutive checks that found a listener without heartbeats. Only listenLoop uses it.
+	silentChecks int
 }
 
 var _ notify.Relay = (*Relay)(nil)
