@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
@@ -157,6 +158,15 @@ func TestEveryChangeWakesASleepingPoll(t *testing.T) {
 			p.a.Subscribe("delays", "w", topics.SubscriptionConfig{})
 			p.Must(p.a.Topics.Link(ctx, "link", "delays"))
 			return func() { p.a.Send("delays", produce.Message{}) }
+		}},
+		"shortened delay": {within: later, prepare: func(ctx context.Context, p *pair) func() {
+			p.a.CreateTopic("delays", topics.Config{DefaultDelay: time.Minute})
+			p.a.Subscribe("delays", "w", topics.SubscriptionConfig{})
+			p.Must(p.a.Topics.Link(ctx, "link", "delays"))
+			p.a.Send("delays", produce.Message{})
+			waiting, _, err := p.a.Delay.List(ctx, "delays", delay.ListOptions{})
+			p.Must(err)
+			return func() { p.Must(p.a.Delay.Edit(ctx, "delays", waiting[0].ID, delay.Edit{Delay: new(later)})) }
 		}},
 		"release with a delay": {within: later, prepare: func(ctx context.Context, p *pair) func() {
 			held := hold(p, 0)

@@ -131,8 +131,8 @@ func (w *rosterWriter) write(ctx context.Context, store meta.Store, ids *queue.I
 	}
 	ops := make([]meta.Op, 0, 2*len(dirty))
 	for _, r := range dirty {
-		ops = append(ops, r.prepareNames(ids, now))
-		ops = append(ops, meta.Put{Record: r.times(now), Version: meta.NewVersion(ids)})
+		names := r.prepareNames(ids, now)
+		ops = append(ops, names, meta.Put{Record: r.times(now), Version: meta.NewVersion(ids)})
 	}
 	ctx, cancel := context.WithTimeout(ctx, rosterInterval)
 	defer cancel()
