@@ -164,7 +164,7 @@ func TestEveryChangeWakesASleepingPoll(t *testing.T) {
 			p.a.Subscribe("delays", "w", topics.SubscriptionConfig{})
 			p.Must(p.a.Topics.Link(ctx, "link", "delays"))
 			p.a.Send("delays", produce.Message{})
-			waiting, _, err := p.a.Delay.List(ctx, "delays", delay.ListOptions{})
+			waiting, _, err := p.a.Delay.List(ctx, "delays", delay.ListOptions{Limit: 1})
 			p.Must(err)
 			return func() { p.Must(p.a.Delay.Edit(ctx, "delays", waiting[0].ID, delay.Edit{Delay: new(later)})) }
 		}},
