@@ -6,10 +6,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/bench/internal/peer"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 // memoryConn is a connection to queues in memory. onSend returns the body that is stored.
@@ -48,7 +48,7 @@ func (c memoryConn) Poll(_ context.Context, queue string, wait time.Duration, ta
 
 func runInMemory(t *testing.T, onSend func(queue, body string) (string, error)) (phases map[string]Phase, err error) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		queues := new(sync.Map)
 		server := &peer.FleetServer{Connect: func(ctx context.Context) (peer.Conn, error) { return memoryConn{ctx.Done(), queues, onSend}, nil }}
 		o := Defaults()
