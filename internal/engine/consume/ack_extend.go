@@ -26,11 +26,6 @@ func (s *Service) Extend(
 // Expire makes claims expire now. Unlike after a release, their receipts stay valid until the messages are claimed
 // again. Results and errors are as for Extend.
 func (s *Service) Expire(ctx context.Context, topic, subscription string, receipts []queue.Receipt) ([]error, error) {
-	m, _, err := s.Views.OpenSubscription(ctx, topic, subscription)
-	if err != nil {
-		return nil, err
-	}
-	defer s.Hub.Signal(m.ID())
 	return s.setExpiry(ctx, topic, subscription, receipts, s.Clock.Millis())
 }
 
@@ -43,8 +38,10 @@ func (s *Service) setExpiry(ctx context.Context, topic, subscription string, rec
 		if slices.ContainsFunc(g.inLeaf.Parts, shortened) {
 			dueAt = until // the leaf becomes due earlier than it was
 		}
-		before, _, err := g.writeSettle(ctx, u, dueAt)
-		if before != nil && slices.ContainsFunc(before.Claims[g.claim].Parts, shortened) && until.Sub(s.Clock.Millis()) <= queue.MaxWait {
+		before, resent, err := g.writeSettle(ctx, u, dueAt)
+		// After a resend, before may already show the new expiry.
+		expiresSooner := resent || before != nil && slices.ContainsFunc(before.Claims[g.claim].Parts, shortened)
+		if expiresSooner && until.Sub(s.Clock.Millis()) <= queue.MaxWait {
 			s.Hub.Signal(g.m.ID()) // long polls are sleeping until the former expiry
 		}
 		// Reporting purged messages as lost tells the consumer to stop working on them.

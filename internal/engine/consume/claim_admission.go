@@ -7,19 +7,12 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/admission"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
-	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // This file is where a subscription's optional features and a request's options take part in a claim. The path in claim.go and
 // claim_plan.go calls these functions without conditions, and for a plain request they hold nothing back.
-
-// admitsAny reports whether the subscription may receive any message now. If not, the pass reads nothing.
-func (c *claimPass) admitsAny() bool {
-	c.noteRateLimit(c.s.Rates.EmptyUntil(c.sub, ratelimit.Total, c.now))
-	return !c.atRateLimit && !c.paused()
-}
 
 // finished reports whether further segments can add nothing to the response.
 func (c *claimPass) finished() bool { return c.Satisfied() || c.atRateLimit }

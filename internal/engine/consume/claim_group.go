@@ -254,6 +254,9 @@ func (p *plan) merge(member *plan) {
 func (g *claimGroup) accept(p *plan) {
 	g.wrote = true
 	p.cand.leafClaims = 0
+	if g.sub.TracksKeys() {
+		p.cand.scanTruncated = p.scanTruncated // claimSegment repeats the scan; see scansAgain
+	}
 	if g.single != nil {
 		g.single.accept(p)
 		return
@@ -268,11 +271,7 @@ func (g *claimGroup) accept(p *plan) {
 // scansAgain reports whether the group continues in the record that it has just written, because the scan stopped at one of
 // its limits. With keys it leaves that to claimSegment, because blocked messages may first have to move to leaves.
 func (g *claimGroup) scansAgain(p *plan) bool {
-	if g.sub.TracksKeys() {
-		p.cand.scanTruncated = p.scanTruncated
-		return false
-	}
-	return p.scanTruncated && g.MessagesLeft > 0 && !g.SkipLimitReached()
+	return !g.sub.TracksKeys() && p.scanTruncated && g.MessagesLeft > 0 && !g.SkipLimitReached()
 }
 
 // noteFindings records a plan's findings: the next due time, the in-flight limit, a stale map or a drained segment.

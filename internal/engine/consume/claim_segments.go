@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -31,8 +32,9 @@ func (c *claimPass) scanTopic(ctx context.Context) {
 }
 
 func (c *claimPass) scanMap(ctx context.Context) {
-	if !c.admitsAny() {
-		return
+	c.noteRateLimit(c.s.Rates.EmptyUntil(c.sub, ratelimit.Total, c.now))
+	if c.atRateLimit || c.paused() {
+		return // no message may be delivered, so the pass reads nothing
 	}
 	c.promoteDelayed(ctx)
 	c.s.Cursors.LoadDrained(c.sub)

@@ -16,21 +16,21 @@ var heartbeat = notify.Hint{Kind: '.'}
 // listening connection, because the process can commit without that.
 func (r *Relay) heartbeatLoop(ctx context.Context) {
 	for ctx.Err() == nil {
-		if r.checkAudience(ctx) {
+		r.refreshOthersListening(ctx)
+		if r.othersListening.Load() {
 			r.Publish(heartbeat)
 		}
 		sleep(ctx, notify.HeartbeatInterval)
 	}
 }
 
-// checkAudience reports whether another process listens, and records that in r.hasAudience.
-func (r *Relay) checkAudience(ctx context.Context) bool {
+// refreshOthersListening counts the listeners, and updates r.othersListening.
+func (r *Relay) refreshOthersListening(ctx context.Context) {
 	listeners, _ := r.countListeners(ctx)
 	if r.listening.Load() {
 		listeners--
 	}
-	r.hasAudience.Store(listeners > 0)
-	return listeners > 0
+	r.othersListening.Store(listeners > 0)
 }
 
 // checkPeers is the one check for lost hints. Its query also tests the listening connection, which a server that has

@@ -41,8 +41,8 @@ type Relay struct {
 	// urgent has a value if another process has joined, or a caller waits for a delivery.
 	urgent        chan struct{}
 	aloneInterval time.Duration
-	// listening is set while this process listens, and hasAudience if another one did at the last check.
-	listening, hasAudience atomic.Bool
+	// listening is set while this process listens, and othersListening if another one did at the last check.
+	listening, othersListening atomic.Bool
 	// silentChecks counts the consecutive checks that found a listener without heartbeats. Only listenLoop uses it.
 	silentChecks int
 }

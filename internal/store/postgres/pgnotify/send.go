@@ -86,7 +86,7 @@ func (r *Relay) sendLoop(ctx context.Context, canListen bool) {
 		}
 		hints, done := r.outbox.take()
 		if !canListen {
-			if !r.hasAudience.Load() {
+			if !r.othersListening.Load() {
 				continue // usually all processes are behind the pooler
 			}
 			done = nil // the replies would not arrive
@@ -103,7 +103,8 @@ func (r *Relay) sendLoop(ctx context.Context, canListen bool) {
 		if len(payloads) == 0 || !sleep(ctx, sendInterval) || time.Since(sawOthers) < r.aloneInterval {
 			continue
 		}
-		if r.checkAudience(ctx) {
+		r.refreshOthersListening(ctx)
+		if r.othersListening.Load() {
 			sawOthers = time.Now()
 			continue
 		}
