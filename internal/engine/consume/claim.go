@@ -24,7 +24,8 @@ import (
 //	write         3. records them as claimed, with a conditional update of the cursor
 //	deliver       4. reads the bodies, after the cursor is free for the next request
 //
-// Nothing here depends on an optional feature. Those attach at the seams that doc.go lists.
+// Optional features attach at the seams that doc.go lists. Only two appear here, and both do nothing for a plain
+// subscription: deadLetterExhausted, and the filter's SkipLimitReached.
 
 // Claim returns messages of a subscription and hides them from other consumers for the visibility timeout. It scans the
 // topic's segments, starting at a random one, until the request's limits are reached. If no message can be delivered now,
@@ -158,7 +159,7 @@ func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.
 		if cur == nil && cand.isLeaf() {
 			return nil, nil // the leaf was deleted, so all of its messages are done
 		}
-		p, err := g.plan(ctx, cand, cur) // the plan below, for each request of the group
+		p, err := g.plan(ctx, cand, cur) // calls claimPass.plan for each request of the group
 		if err != nil {
 			return cur, err
 		}

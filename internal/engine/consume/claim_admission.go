@@ -127,7 +127,7 @@ func (p *plan) movesPastBlocked(sc *cursors.Scanner, o scanOptions) bool {
 	return o.quota == nil && (tooManyBlocked || successorsWait)
 }
 
-// chargeAdmission accounts for the scan that the plan has adopted.
+// chargeAdmission reserves the rate limit tokens for the scan that the plan has adopted, and notes whether it deferred a flood.
 func (p *plan) chargeAdmission(sc *cursors.Scanner) {
 	p.reserveTokens(sc)
 	if len(p.floods) > 0 && p.update.To > p.floods[0].Lo {

@@ -24,15 +24,16 @@ func NewTriggerService(s *Service, t Topics, separateClaims bool) *TriggerServic
 		process: s.process, Topics: t, Views: s.Views.ForDispatcher(t), Mover: s.newMover(t), separateClaims: separateClaims,
 
 		access:    s.local, // a dispatcher's requests come from one process, so they share their updates without an owner
-		consumers: unlisted{},
+		consumers: noopPresence{},
 	}}
 }
 
-// unlisted is the consumerLog of a dispatcher. A status finds the trigger in the subscription, so its name need not be stored.
-type unlisted struct{}
+// noopPresence is the presenceRecorder of a dispatcher. A status finds the trigger in the subscription, so the dispatcher
+// need not be recorded as a consumer.
+type noopPresence struct{}
 
-func (unlisted) NoteRequest(queue.SubscriptionID, string)   {}
-func (unlisted) NoteEmptyPoll(queue.SubscriptionID, string) {}
+func (noopPresence) NoteRequest(queue.SubscriptionID, string)   {}
+func (noopPresence) NoteEmptyPoll(queue.SubscriptionID, string) {}
 
 // ClaimIfQuiet claims only if all waiting messages are new and in one segment, and if admit agrees. admit receives the
 // segment's head, the number of responses in flight, and the number of responses that the waiting messages would fill.

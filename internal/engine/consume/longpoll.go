@@ -148,7 +148,7 @@ func (p *longPoll) sleep(ctx context.Context, pass *claimPass, atInFlightLimit b
 }
 
 // mayChangeWithoutSignal reports whether the next pass could find messages although there was no signal and nothing has
-// become due. That takes a backlog, so it never applies to a quiet subscription.
+// become due. That is never the case for an idle, empty subscription.
 func (c *claimPass) mayChangeWithoutSignal() bool {
 	return c.incomplete || c.staleMap ||
 		c.atInFlightLimit || // another process does not know that its acks are awaited

@@ -107,13 +107,13 @@ type Service struct {
 	Mover  *move.Mover
 
 	access    cursorAccess
-	consumers consumerLog
+	consumers presenceRecorder
 	// separateClaims keeps coalesced requests from sharing a claim.
 	separateClaims bool
 }
 
-// consumerLog records the requests of consumers for a subscription's status.
-type consumerLog interface {
+// presenceRecorder records the requests of consumers for a subscription's status.
+type presenceRecorder interface {
 	NoteRequest(sub queue.SubscriptionID, consumer string)
 	NoteEmptyPoll(sub queue.SubscriptionID, consumer string)
 }

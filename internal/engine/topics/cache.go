@@ -58,7 +58,7 @@ const (
 	loadTimeout = queue.CommitTimeout
 	// maxInvalidations is how many other names and IDs can be invalidated before an unchanged Map is loaded again.
 	maxInvalidations = 4096
-	// maxEntryAge is how long an entry is worth its memory. It spans several long polls.
+	// maxEntryAge is the age from which an entry may be evicted although the cache is not full. It spans several long polls.
 	maxEntryAge = 2 * time.Minute
 )
 

@@ -33,7 +33,7 @@ type Hub struct {
 type waiters struct {
 	ch    chan struct{}
 	count int
-	// topic is that of the latest Watch, if there was one.
+	// topic is the argument of the latest Watch, or nil. SignalSegment searches its segments.
 	topic Topic
 }
 
@@ -75,7 +75,7 @@ func (h *Hub) Watch(topic Topic, changes uint64) (signal <-chan struct{}, stop f
 	return signal, stop, h.reliable && h.changes.Load() == changes
 }
 
-// Changes returns the value for Watch.
+// Changes counts the changes of settings that have been signaled so far; see Watch.
 func (h *Hub) Changes() uint64 { return h.changes.Load() }
 
 // wait implements Wait. The caller holds mu.

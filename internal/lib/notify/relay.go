@@ -18,8 +18,8 @@ const (
 	KindGap Kind = 'g'
 	// KindSegment is KindMessages with the ID of one of the topic's segments as the subject.
 	KindSegment Kind = 's'
-	// KindReliable is a gap, after which the relay will deliver every hint or report its loss within MaxLossDelay.
-	// KindUnreliable is a gap that ends this promise. A relay creates both itself, and never sends them.
+	// KindReliable means that from now on the relay delivers every hint, or reports its loss within MaxLossDelay.
+	// KindUnreliable means that it no longer does. Both also imply KindGap. A relay delivers them only to its own process.
 	KindReliable   Kind = 'R'
 	KindUnreliable Kind = 'U'
 )

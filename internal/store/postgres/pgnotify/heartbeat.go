@@ -33,7 +33,7 @@ func (r *Relay) refreshOthersListening(ctx context.Context) {
 	r.othersListening.Store(listeners > 0)
 }
 
-// checkPeers is the one check for lost hints. Its query also tests the listening connection, which a server that has
+// checkPeers delivers a gap if hints of other processes may have been lost. Its query also tests the listening connection, which a server that has
 // vanished does not close.
 func (r *Relay) checkPeers(ctx context.Context, conn *pgx.Conn, peers *notify.Peers, deliver func(notify.Hint)) error {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
