@@ -28,9 +28,17 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// embeddedProducers is how many idempotent producers stay in a head on embedded storage, where evicting them and
-// looking them up costs more than a larger head.
-const embeddedProducers = 96
+// headProducers returns how many idempotent producers stay in a head. An evicted producer costs a record and a read, but
+// each commit writes the whole head.
+func headProducers(p system.Profile) int {
+	switch {
+	case !p.Shared:
+		return 96
+	case p.SaveRoundTrips:
+		return 64 // with more, a head would outgrow one page of PostgreSQL
+	}
+	return 0 // the default, because DynamoDB charges for the size
+}
 
 // generation is all of a server that uses the stores: the services with their caches, the APIs and the background jobs.
 // A failover replaces it as a whole (see failover.go). On storage that cannot fail over, a server has only one.
@@ -80,11 +88,9 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	var rollInBackground func(func())
 	var router ownership.Router
 	var onRollCall func()
-	producers := embeddedProducers
 	if o.Profile.Shared {
 		// Shared stores are remote. On embedded stores a roll takes no longer than a commit, so it runs inline.
 		leases, rollInBackground = lease.New(g.records, ids, time.Now), s.tasks.Go
-		producers = 0 // the default, because each commit pays for the size of the head
 		g.peers = s.newPeers(g, previous, ids)
 		router, onRollCall = g.peers.member, g.peers.member.RequestHeartbeat
 	}
@@ -95,7 +101,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
-		Triggers: g.triggers.hooks(), DueTracker: dueTracker, Background: rollInBackground, Producers: producers,
+		Triggers: g.triggers.hooks(), DueTracker: dueTracker, Background: rollInBackground, Producers: headProducers(o.Profile),
 		OnlyProcess: !o.Profile.Shared, OnRollCall: onRollCall,
 		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Wake: func() {
