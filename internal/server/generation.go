@@ -35,7 +35,7 @@ func headProducers(p system.Profile) int {
 	case !p.Shared:
 		return 96
 	case p.SaveRoundTrips:
-		return 64 // with more, a head would outgrow one page of PostgreSQL
+		return 64 // with more, a head may exceed a PostgreSQL page and be stored out of line (TOAST)
 	}
 	return 0 // the default, because DynamoDB charges for the size
 }

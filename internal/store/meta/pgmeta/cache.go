@@ -17,7 +17,7 @@ const (
 	cacheBytes = 32 << 20
 	// entryBytes is the memory that a cached row needs besides its key and frame.
 	entryBytes = 200
-	// decodedBytes limits the frames whose records are also kept decoded. Those take several times as much memory.
+	// decodedBytes limits rowCache.decoded by the size of the frames. The decoded records need more memory than that.
 	decodedBytes = 512 << 10
 
 	// A row's contention rises by conflictPenalty when a commit finds that another process has changed the row, and falls
@@ -43,7 +43,7 @@ type rowCache struct {
 type cachedRow struct {
 	// frame is immutable.
 	frame []byte
-	// item is the decoded frame, if get has found one.
+	// item is the decoded frame, or nil. Only the copy that rowCache.get returns has it.
 	item       *meta.Item
 	contention int
 	// commit is the value of rowCache.commits after the last commit that included the row.
@@ -133,6 +133,7 @@ func worthCaching(frame []byte) bool {
 	return len(frame) > 0 && !hasKind(frame, meta.KindPayload, meta.KindPage)
 }
 
+// hasKind reports whether the first byte of a frame, which is its kind, is one of kinds.
 func hasKind(frame []byte, kinds ...meta.Kind) bool {
 	return len(frame) > 0 && slices.Contains(kinds, meta.Kind(frame[0]))
 }
