@@ -267,3 +267,20 @@ func TestConcurrentSameSequenceIsStoredOnce(t *testing.T) {
 		}
 	})
 }
+
+// Whether or not a roll also writes a work record, the next producer is looked up before its append instead of after a
+// rejected one.
+func TestRollRemembersThatItHasEvictedProducers(t *testing.T) {
+	for first := range 4 * queue.WorkRolls {
+		f := newFixture(t)
+		f.PutRecord(&record.Head{Segment: segID, Epoch: 1, Range: queue.Ring(), TailFirst: queue.Offset(first), Next: queue.Offset(first)})
+		m := meter.New()
+		log := segment.New(segment.Deps{Meta: m.Meta(f.Records), Blob: f.Objects, IDs: f.IDs, Clock: f.Now, Producers: 1})
+		for producer := range queue.RollRefs + 1 {
+			f.mustAppend(log, f.commitFrom(producer, 1))
+		}
+		if s := m.Snapshot(); s.Ops("append") != queue.RollRefs+1 {
+			t.Errorf("from offset %d, %d commits cost\n%s", first, queue.RollRefs+1, s)
+		}
+	}
+}

@@ -28,7 +28,9 @@ func (l *Log) Roll(ctx context.Context, head *record.Head) error {
 func (l *Log) roll(ctx context.Context, head *record.Head) error {
 	n := len(head.Tail)
 	removed, moved := l.pickEvictions(head, l.clock.Millis())
-	ops := append(l.newPage(head, head.Tail[:n:n], head.LastAppend), record.Trim{
+	ops := l.newPage(head, head.Tail[:n:n], head.LastAppend)
+	trim := len(ops)
+	ops = append(ops, record.Trim{
 		Segment: head.Segment, First: head.TailFirst, Count: n,
 		Evict: removed, ProducersEvicted: len(moved) > 0, Seen: head,
 	})
@@ -39,7 +41,7 @@ func (l *Log) roll(ctx context.Context, head *record.Head) error {
 	}
 	results, err := l.meta.Transact(ctx, ops)
 	if err == nil {
-		if trimmed, ok := results[1].Item.Record.(*record.Head); ok {
+		if trimmed, ok := results[trim].Item.Record.(*record.Head); ok {
 			l.cacheIfEvicting(trimmed)
 		}
 	}
