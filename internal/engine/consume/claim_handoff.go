@@ -53,7 +53,8 @@ type idlePoll struct {
 	// last is the pass that found nothing. It no longer changes.
 	last   *claimPass
 	signal <-chan struct{}
-	since  time.Time
+	// since is when the request first slept. A signal that brings it no message does not restart that time.
+	since time.Time
 	// outcome receives one value after the poll has been taken.
 	outcome chan handoff
 	// wake ends the poll's sleep.
@@ -146,11 +147,11 @@ func (c *claimPass) noteEnd(cand *candidate) {
 }
 
 // register offers a poll that is about to sleep to the topic's producers. It returns nil if the poll does not qualify.
-func (r *Handoffs) register(ctx context.Context, last *claimPass, signal <-chan struct{}, wake func()) *idlePoll {
+func (r *Handoffs) register(ctx context.Context, last *claimPass, signal <-chan struct{}, since time.Time, wake func()) *idlePoll {
 	if len(last.ends) == 0 || !last.acceptsHandoff() {
 		return nil
 	}
-	p := &idlePoll{ctx: ctx, last: last, signal: signal, wake: wake, since: last.s.Clock(), outcome: make(chan handoff, 1)}
+	p := &idlePoll{ctx: ctx, last: last, signal: signal, wake: wake, since: since, outcome: make(chan handoff, 1)}
 	r.add(p)
 	return p
 }

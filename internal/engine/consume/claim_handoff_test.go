@@ -245,3 +245,16 @@ func TestLateHandoffExpires(t *testing.T) {
 		}
 	})
 }
+
+// Under a steady load, each message signals the polls that did not get it. They must still count as idle.
+func TestHandoffRightAfterASignal(t *testing.T) {
+	withHandoff(t, system.Deps{}, topics.SubscriptionConfig{}, func(s *testsys.System) {
+		poll := startPoll(s.T.Context(), s, s.Process, "sub")
+		s.Hub.Signal(s.Topic("a").ID())
+		synctest.Wait()
+		s.WantOps("send", handoffOps, func() {
+			s.Send("a", produce.Message{Body: []byte("x")})
+			wantFirstDelivery(s.T, <-poll, "x")
+		})
+	})
+}

@@ -3,6 +3,7 @@ package consume
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
@@ -42,6 +43,8 @@ type longPoll struct {
 
 	// group is the subscription in whose longPollGroup entry the claim last slept; empty before its first sleep.
 	group queue.SubscriptionID
+	// firstSleep is zero until the claim has slept.
+	firstSleep time.Time
 }
 
 func (s *Service) newLongPoll(ctx context.Context, in *ClaimRequest) (longPoll, error) {
@@ -184,9 +187,12 @@ func (p *longPoll) sleepInGroup(ctx context.Context, pass *claimPass, atInFlight
 	defer done()
 	sleepCtx, wake := context.WithCancel(ctx)
 	defer wake()
+	if p.firstSleep.IsZero() {
+		p.firstSleep = p.s.Clock()
+	}
 	var idle *idlePoll
 	if woken == nil || p.s.RecordCache != nil { // without a cache, only the poller knows the current head and cursor
-		idle = p.s.Handoffs.register(ctx, pass, p.Signal, wake)
+		idle = p.s.Handoffs.register(ctx, pass, p.Signal, p.firstSleep, wake)
 	}
 	if woken != nil {
 		p.SleepUntilWoken(sleepCtx, woken)
