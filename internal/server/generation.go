@@ -28,18 +28,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// headProducers returns how many idempotent producers stay in a head. An evicted producer costs a record and a read, but
-// each commit writes the whole head.
-func headProducers(p system.Profile) int {
-	switch {
-	case !p.Shared:
-		return 96
-	case p.SaveRoundTrips:
-		return 64 // with more, a head may exceed a PostgreSQL page and be stored out of line (TOAST)
-	}
-	return 0 // the default, because DynamoDB charges for the size
-}
-
 // generation is all of a server that uses the stores: the services with their caches, the APIs and the background jobs.
 // A failover replaces it as a whole (see failover.go). On storage that cannot fail over, a server has only one.
 type generation struct {
@@ -101,7 +89,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
-		Triggers: g.triggers.hooks(), DueTracker: dueTracker, Background: rollInBackground, Producers: headProducers(o.Profile),
+		Triggers: g.triggers.hooks(), DueTracker: dueTracker, Background: rollInBackground,
 		OnlyProcess: !o.Profile.Shared, OnRollCall: onRollCall,
 		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Wake: func() {

@@ -8,12 +8,15 @@ import (
 
 // Embedded is the profile of a server that owns a data folder.
 func Embedded() Profile {
-	return Profile{CacheWrites: true, Handoff: true}
+	return Profile{CacheWrites: true, Handoff: true, HeadProducers: 96}
 }
 
 // PostgreSQL is the profile of a server that shares a PostgreSQL database, and perhaps a bucket, with other servers.
 func PostgreSQL() Profile {
-	return Profile{Shared: true, GroupPayload: produce.PayloadInOneTransaction, CacheWrites: true, Handoff: true, SaveRoundTrips: true}
+	return Profile{
+		Shared: true, GroupPayload: produce.PayloadInOneTransaction, CacheWrites: true, Handoff: true, SaveRoundTrips: true,
+		HeadProducers: 64,
+	}
 }
 
 // AWSProcess is the profile of a server on DynamoDB and S3. Unlike a function, it serves both producers and consumers.
@@ -55,6 +58,9 @@ type Profile struct {
 	CacheWrites bool
 	// Handoff lets an append share a transaction with the claim of a waiting long poll.
 	Handoff bool
+	// HeadProducers is how many idempotent producers a roll leaves in a head; 0 means 32. An evicted producer costs a record and
+	// a read, but each commit writes the whole head.
+	HeadProducers int
 	// SaveRoundTrips reads a cursor and its head in one call, even if the head turns out to be unnecessary.
 	SaveRoundTrips bool
 	// SaveWriteUnits compresses payloads and rolls heads early where that takes fewer DynamoDB write units. It also

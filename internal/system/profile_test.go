@@ -1,11 +1,13 @@
 package system_test
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/tests/support/fault"
@@ -14,12 +16,15 @@ import (
 )
 
 func TestEffectsOfEachProfile(t *testing.T) {
-	type effects struct{ cachesWrites, waitsForCaches, writesMarker bool }
+	type effects struct {
+		cachesWrites, waitsForCaches, writesMarker bool
+		headProducers                              int
+	}
 	want := map[string]effects{
-		t.Name() + "/profile=embedded":    {cachesWrites: true},
-		t.Name() + "/profile=postgresql":  {cachesWrites: true, waitsForCaches: true},
-		t.Name() + "/profile=aws-process": {cachesWrites: true, waitsForCaches: true, writesMarker: true},
-		t.Name() + "/profile=lambda":      {waitsForCaches: true, writesMarker: true},
+		t.Name() + "/profile=embedded":    {cachesWrites: true, headProducers: 96},
+		t.Name() + "/profile=postgresql":  {cachesWrites: true, waitsForCaches: true, headProducers: 64},
+		t.Name() + "/profile=aws-process": {cachesWrites: true, waitsForCaches: true, writesMarker: true, headProducers: 32},
+		t.Name() + "/profile=lambda":      {waitsForCaches: true, writesMarker: true, headProducers: 32},
 	}
 	testsys.EachProfile(t, func(t *testing.T) {
 		testsys.Simulate(t, system.Deps{Profile: testsys.Profile(t)}, func(s *testsys.System) {
@@ -43,9 +48,26 @@ func TestEffectsOfEachProfile(t *testing.T) {
 			_, err := s.Records.Get(s.T.Context(), record.ActivityMarkerKey())
 			got.writesMarker = err == nil
 
+			got.headProducers = producersAfterARoll(s)
+
 			if got != want[t.Name()] {
 				s.T.Errorf("got %+v, want %+v", got, want[t.Name()])
 			}
 		})
 	})
+}
+
+// producersAfterARoll sends from new producers until the head has evicted some, and returns how many it has kept.
+func producersAfterARoll(s *testsys.System) int {
+	s.CreateTopic("events", topics.Config{})
+	for i := 0; ; i++ {
+		s.Must(s.Produce.Produce(s.T.Context(), produce.Request{
+			Topic: "events", Messages: []produce.Message{{}}, Idempotency: produce.Idempotency{ProducerID: strconv.Itoa(i), Sequence: 1},
+		}))
+		head, _, err := meta.Fetch[*record.Head](s.T.Context(), s.Records, record.HeadKey(s.Topic("events").Open[0].ID))
+		s.Must(err)
+		if head.ProducersEvicted {
+			return len(head.Producers)
+		}
+	}
 }

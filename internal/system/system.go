@@ -104,9 +104,8 @@ type Deps struct {
 	Router ownership.Router
 	// OnRollCall, if not nil, is called when the Relay delivers notify.KindRollCall. It must not block.
 	OnRollCall func()
-	// Background and Producers are passed on to segment.Deps, and Background also to presence.Deps.
+	// Background is passed on to segment.Deps and presence.Deps.
 	Background func(work func())
-	Producers  int
 	// LeaseWait is passed on to scale.Deps.
 	LeaseWait time.Duration
 	// PayloadsSweptUntil is passed on as record.PayloadExpiry.SweptUntil. Profile.PayloadTTL overrides it.
@@ -212,7 +211,7 @@ func New(d Deps) *System {
 	}
 	log := segment.New(segment.Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: d.CacheBytes, Background: d.Background,
-		Producers: d.Producers, TopicOf: s.Topics.TopicOf, SaveWriteUnits: d.Profile.SaveWriteUnits, InUse: s.InUse,
+		Producers: d.Profile.HeadProducers, TopicOf: s.Topics.TopicOf, SaveWriteUnits: d.Profile.SaveWriteUnits, InUse: s.InUse,
 		Unmerged: func(id queue.SegmentID) bool { return d.Profile.SaveCompactorCalls && s.Topics.ShortLived(id) },
 	})
 	s.Scale = scale.New(scale.Deps{

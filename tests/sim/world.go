@@ -294,6 +294,7 @@ func (w *world) systemProfile(i *instance, shared bool) system.Profile {
 		p = system.Embedded()
 	}
 	p.PayloadTTL = true
+	p.HeadProducers = 0 // the lowest number, so that short runs evict producers
 	if !w.profile.cacheWrites {
 		p.CacheWrites = false
 		p.Handoff = false

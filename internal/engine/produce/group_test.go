@@ -362,7 +362,7 @@ func TestRetryOfAGroupedRequestIsRecognized(t *testing.T) {
 		"after an eviction and a split": {evict, (*groupFixture).split},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withGroups(t, system.Deps{Producers: 1}, topics.Config{MinSegments: 2}, func(f *groupFixture) {
+			withGroups(t, system.Deps{Profile: system.Profile{HeadProducers: 1}}, topics.Config{MinSegments: 2}, func(f *groupFixture) {
 				requests := producerRequests()
 				first := f.together(requests...)
 				f.wantStored(requests, first)
@@ -422,7 +422,7 @@ func TestTwoAttemptsAtOnceAreStoredOnce(t *testing.T) {
 }
 
 func TestGroupLooksUpEvictedProducersAtOnce(t *testing.T) {
-	withGroups(t, system.Deps{Producers: 1}, topics.Config{}, func(f *groupFixture) {
+	withGroups(t, system.Deps{Profile: system.Profile{HeadProducers: 1}}, topics.Config{}, func(f *groupFixture) {
 		requests := requestShape{producers: true}.requests("p", queue.RollRefs)
 		for _, req := range requests {
 			f.Must(f.grouping.TrySend(req))

@@ -25,7 +25,8 @@ type sealFixture struct{ *testsys.System }
 
 func withSealFixture(t *testing.T, test func(ctx context.Context, fx *sealFixture)) {
 	t.Helper()
-	deps := system.Deps{Profile: testsys.Profile(t), KeepSealed: 2, Producers: 2}
+	deps := system.Deps{Profile: testsys.Profile(t), KeepSealed: 2}
+	deps.Profile.HeadProducers = 2
 	testsys.Simulate(t, deps, func(s *testsys.System) { test(s.T.Context(), &sealFixture{s}) })
 }
 
