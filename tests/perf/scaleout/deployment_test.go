@@ -4,8 +4,14 @@ package scaleout
 
 import (
 	"fmt"
+	"io"
+	"log"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -21,6 +27,8 @@ import (
 type deployment struct {
 	postgres *servers.PostgresServer
 	servers  []*process.Server
+	// fronts are the addresses over which the clients are spread.
+	fronts []*process.Server
 }
 
 func serverBinary(t *testing.T) string {
@@ -34,6 +42,23 @@ func startDeployment(t *testing.T, binary string, n int) deployment {
 	d := deployment{postgres: servers.Postgres(t)}
 	for range n {
 		d.servers = append(d.servers, startServer(t, binary, d.postgres.URL()))
+	}
+	d.fronts = d.servers
+	return d
+}
+
+// withProxies adds n reverse proxies of the first server to the fronts. They stand for servers that forward perfectly: each
+// request takes one more hop, and one server still does all the work on the database.
+func (d deployment) withProxies(t *testing.T, n int) deployment {
+	target := &url.URL{Scheme: "http", Host: d.servers[0].Addr}
+	d.fronts = slices.Clone(d.fronts)
+	for range n {
+		proxy := httptest.NewServer(&httputil.ReverseProxy{
+			Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }, Transport: d.servers[0].Pool,
+			ErrorLog: log.New(io.Discard, "", 0), // the end of a run cancels its long polls, and the clients report other errors
+		})
+		t.Cleanup(proxy.Close)
+		d.fronts = append(d.fronts, &process.Server{Addr: proxy.Listener.Addr().String(), Pool: d.servers[0].Pool})
 	}
 	return d
 }

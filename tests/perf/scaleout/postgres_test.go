@@ -66,8 +66,8 @@ func TestServersOnPostgreSQL(t *testing.T) {
 		return
 	}
 	rows := [][]string{{
-		"clients", "segments", "database CPU, four against one", "database CPU, µs", "servers' CPU, µs", "p50 of a send, ms",
-		"p99 of a send, ms", "messages a second", "writing transactions per 1,000",
+		"clients", "segments", "database CPU, four against one", "the same for one server behind proxies", "database CPU, µs", "servers' CPU, µs",
+		"p50 of a send, ms", "p99 of a send, ms", "messages a second", "writing transactions per 1,000",
 	}}
 	for _, w := range workloads() {
 		t.Run(w.String(), func(t *testing.T) { rows = append(rows, w.compare(t, binary)) })
@@ -77,13 +77,14 @@ func TestServersOnPostgreSQL(t *testing.T) {
 
 func (w workload) String() string { return fmt.Sprintf("%s,segments=%d", w.name, w.segments) }
 
-// compare alternates between one server and four, so that both runs of a pair find the machine in a similar state. It returns a
-// row of the table.
+// compare alternates between one server, four servers and one server behind three proxies, so that the runs of a ratio find
+// the machine in a similar state. It returns a row of the table.
 func (w workload) compare(t *testing.T, binary string) []string {
 	warmUp := time.Duration(process.Number(t, "SPILLWAY_SCALEOUT_WARMUP", 1)) * time.Second
 	period := time.Duration(process.Number(t, "SPILLWAY_SCALEOUT_SECONDS", 3)) * time.Second
 	four, one := startDeployment(t, binary, 4), startDeployment(t, binary, 1)
-	var runs pairs[postgresSample]
+	proxied := one.withProxies(t, 3)
+	var runs, proxiedRuns pairs[postgresSample]
 	for i := range process.Number(t, "SPILLWAY_SCALEOUT_PAIRS", 3) {
 		clusterWarmUp := warmUp
 		if i == 0 {
@@ -91,13 +92,15 @@ func (w workload) compare(t *testing.T, binary string) []string {
 		}
 		runs.baselines = append(runs.baselines, w.run(t, one, warmUp, period))
 		runs.variants = append(runs.variants, w.run(t, four, clusterWarmUp, period))
+		proxiedRuns.variants = append(proxiedRuns.variants, w.run(t, proxied, warmUp, period))
 	}
+	proxiedRuns.baselines = runs.baselines
 	if ofOne, ofFour := runs.medians(func(s postgresSample) float64 { return s.ackedShare }); min(ofOne, ofFour) < minAckedShare {
 		t.Errorf("the consumers fell behind: they acknowledged %.0f%% of the messages on one server, and %.0f%% on four", 100*ofOne, 100*ofFour)
 	}
 	databaseCPU := func(s postgresSample) float64 { return s.databaseCPU }
 	return []string{
-		w.label, strconv.Itoa(w.segments), formatRatios(runs.ratios(databaseCPU)),
+		w.label, strconv.Itoa(w.segments), formatRatios(runs.ratios(databaseCPU)), formatRatios(proxiedRuns.ratios(databaseCPU)),
 		runs.cell("%.0f", databaseCPU),
 		runs.cell("%.0f", func(s postgresSample) float64 { return s.serverCPU }),
 		runs.cell("%.1f", func(s postgresSample) float64 { return s.sendP50.Seconds() * 1000 }),
@@ -112,7 +115,7 @@ func (w workload) run(t *testing.T, d deployment, warmUp, period time.Duration) 
 	conn, err := pgx.Connect(t.Context(), d.postgres.URL())
 	check(t, err)
 	defer func() { check(t, conn.Close(t.Context())) }()
-	l := w.start(t, d.servers)
+	l := w.start(t, d.fronts)
 	defer l.finish()
 	time.Sleep(warmUp)
 
@@ -128,8 +131,8 @@ func (w workload) run(t *testing.T, d deployment, warmUp, period time.Duration) 
 	if full() && s.databaseCPU <= 0 {
 		t.Fatal("found no CPU times in /proc")
 	}
-	t.Logf("servers=%d: database %.0f µs, servers %.0f µs, %.0f transactions per 1,000; %v",
-		len(d.servers), s.databaseCPU, s.serverCPU, s.transactions, s.sample)
+	t.Logf("servers=%d, fronts=%d: database %.0f µs, servers %.0f µs, %.0f transactions per 1,000; %v",
+		len(d.servers), len(d.fronts), s.databaseCPU, s.serverCPU, s.transactions, s.sample)
 	return s
 }
 
