@@ -57,15 +57,24 @@ func (w *Writer) Parent(name string, children func()) {
 	w.Put("</", name, ">")
 }
 
-// Failure replaces the response by an error.
+// Failure replaces the response by an error, in the form of SNS and STS.
 func (w *Writer) Failure(namespace string, e *Error, requestID string) {
+	w.failure(namespace, e, requestID, "")
+}
+
+// FailureWithDetail is like Failure, and adds the empty Detail element that only SQS sends.
+func (w *Writer) FailureWithDetail(namespace string, e *Error, requestID string) {
+	w.failure(namespace, e, requestID, "<Detail/>")
+}
+
+func (w *Writer) failure(namespace string, e *Error, requestID, detail string) {
 	w.Buf = w.Buf[:0]
 	w.Begin(namespace, "Error", false)
 	w.Parent("Error", func() {
 		w.Text("Type", e.Fault())
 		w.Text("Code", e.Code)
 		w.Text("Message", Printable(e.Message))
-		w.Put("<Detail/>")
+		w.Put(detail)
 	})
 	w.Text("RequestId", requestID)
 	w.Put("</ErrorResponse>")

@@ -4,7 +4,9 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"io"
+	"maps"
 	"net/http"
+	"slices"
 	"slices"
 	"strings"
 	"testing"
@@ -222,5 +224,32 @@ func TestMaximumMessageSize(t *testing.T) {
 		f.call("SetTopicAttributes", topic, setting("MaximumMessageSize", "1048576"))
 		f.call("Publish", topic, "Message="+strings.Repeat("x", 1<<20))
 		f.wantEqual(len(f.receive("billing").text("Body")), 1<<20)
+	})
+}
+
+func TestOnlyErrorsOfSQSHaveADetail(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		const elements = "Code Error ErrorResponse Message RequestId Type"
+		names := func(r response) string { return strings.Join(slices.Sorted(maps.Keys(r.all)), " ") }
+		f.wantEqual(names(f.try("Publish", "TopicArn="+topicARNs+"gone", "Message=m")), elements)
+		f.wantEqual(names(f.serve(formRequest("GetQueueUrl", "QueueName=gone"))), strings.Replace(elements, " ", " Detail ", 1))
+	})
+}
+
+func TestAttributesThatCannotBeRemovedNeedAValue(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		topic, fifo := f.topic("t"), f.topic("t.fifo", "FifoTopic", "true")
+		sub := f.subscribe(topic, "q", "FilterPolicyScope", "MessageBody", "FilterPolicy", `{"kind":["paid"]}`)
+		before := f.call("GetSubscriptionAttributes", sub).attributes()
+		for _, name := range []string{"FilterPolicyScope", "RawMessageDelivery"} {
+			reason := name + ": Invalid value [null]."
+			f.wantError(badParameter+reason, "SetSubscriptionAttributes", sub, "AttributeName="+name)
+			f.wantError(badParameter+reason, "SetSubscriptionAttributes", sub, setting(name, ""))
+			f.wantError(badParameter+"Attributes Reason: "+reason, "Subscribe", topic, toQueue("other"), attributes(name, ""))
+		}
+		f.wantEqual(f.call("GetSubscriptionAttributes", sub).attributes(), before)
+		for _, name := range []string{"ContentBasedDeduplication", "FifoThroughputScope", "MaximumMessageSize", "SignatureVersion"} {
+			f.wantError(badParameter+name+": Invalid value [null].", "SetTopicAttributes", fifo, "AttributeName="+name)
+		}
 	})
 }

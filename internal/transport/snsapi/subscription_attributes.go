@@ -95,7 +95,7 @@ func setSubscriptionAttributes(s *record.SNSSubscription, given map[string]strin
 		case attrFilterPolicy:
 			s.FilterPolicy = value
 		case attrFilterScope:
-			s.FilterPolicyScope = value
+			s.FilterPolicyScope = orNull(value) // an empty scope would pass the validation below as the default
 		case attrRedrivePolicy:
 			s.RedrivePolicy, err = checkRedrivePolicy(s.Endpoint, value)
 		case attrDeliveryPolicy:

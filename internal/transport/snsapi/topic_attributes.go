@@ -136,7 +136,7 @@ func setTopicAttribute(t *record.SNSTopic, name, value string) (err error) {
 	case err != nil:
 		return err
 	case !valid:
-		return invalid("%s: Invalid value [%s].", name, value)
+		return invalid("%s: Invalid value [%s].", name, orNull(value))
 	case value == "":
 		delete(t.Attributes, name)
 	default:

@@ -2,6 +2,7 @@ package snsapi
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"maps"
 	"reflect"
@@ -18,8 +19,11 @@ func parseBool(name, value string) (bool, error) {
 	if strings.EqualFold(value, "true") || strings.EqualFold(value, "false") {
 		return strings.EqualFold(value, "true"), nil
 	}
-	return false, invalid("%s: Invalid value [%s]. Must be true or false.", name, value)
+	return false, invalid("%s: Invalid value [%s]. Must be true or false.", name, orNull(value))
 }
+
+// orNull returns a value as SNS quotes it in the error for an attribute that cannot be removed.
+func orNull(value string) string { return cmp.Or(value, "null") }
 
 // compactObject validates an attribute that is a JSON object or empty, and removes its white space.
 func compactObject(name, value string, limit int) (string, error) {

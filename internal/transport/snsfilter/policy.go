@@ -7,6 +7,7 @@
 package snsfilter
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -51,7 +52,10 @@ type policyError string
 
 func (e policyError) Error() string { return string(e) }
 
-const errTooComplex = policyError("FilterPolicy: Filter policy is too complex")
+const (
+	errTooComplex = policyError("FilterPolicy: Filter policy is too complex")
+	errNested     = policyError("Filter policy scope MessageAttributes does not support nested filter policy")
+)
 
 func invalid(format string, args ...any) error {
 	return policyError("FilterPolicy: " + fmt.Sprintf(format, args...))
@@ -104,7 +108,7 @@ type expansion struct {
 func (p *parser) object(object map[string]any, path string, depth int) (expansion, error) {
 	switch {
 	case depth > 1 && !p.onBody:
-		return expansion{}, policyError("Filter policy scope MessageAttributes does not support nested filter policy")
+		return expansion{}, cmp.Or[error](checkMembers(object), errNested)
 	case depth > maxCombinations:
 		return expansion{}, errTooComplex
 	case len(object) == 0:
@@ -146,7 +150,26 @@ func (p *parser) member(key string, value any, path string, depth int) (expansio
 		}
 		return p.leaf(value, path+key+".", depth)
 	}
-	return expansion{}, invalid(`"%.256s" must be an object or an array`, key)
+	return expansion{}, errScalar(key)
+}
+
+func errScalar(key string) error { return invalid(`"%.256s" must be an object or an array`, key) }
+
+// checkMembers rejects a member at any depth that is neither an object nor an array. SNS reports that before it rejects
+// nesting, because the usual cause is an operator without its list, as in {"a":{"prefix":"x"}}.
+func checkMembers(object map[string]any) error {
+	for _, key := range slices.Sorted(maps.Keys(object)) {
+		switch value := object[key].(type) {
+		case []any:
+		case map[string]any:
+			if err := checkMembers(value); err != nil {
+				return err
+			}
+		default:
+			return errScalar(key)
+		}
+	}
+	return nil
 }
 
 // branchesOf returns the branches of a $or, or nil if SNS treats "$or" as an ordinary key.

@@ -171,3 +171,17 @@ func FuzzPolicy(f *testing.F) {
 func accepts(p *Policy, attributes []sqsmsg.Attribute, body []byte) bool {
 	return p == nil || p.Match(p.FieldsOf(attributes, body))
 }
+
+func TestOperatorWithoutItsListIsNotReportedAsNesting(t *testing.T) {
+	for policy, want := range map[string]string{
+		`{"a":{"prefix":"x"}}`:                  `FilterPolicy: "prefix" must be an object or an array`,
+		`{"a":{"exists":true}}`:                 `FilterPolicy: "exists" must be an object or an array`,
+		`{"a":{"anything-but":{"prefix":"x"}}}`: `FilterPolicy: "prefix" must be an object or an array`,
+		`{"$or":[{"a":[1]},{"b":{"cidr":""}}]}`: `FilterPolicy: "cidr" must be an object or an array`,
+		`{"a":{"b":{"c":["x"]}}}`:               string(errNested),
+	} {
+		if _, err := Parse(policy, ScopeAttributes); err == nil || err.Error() != want {
+			t.Errorf("%s: got %v, want %s", policy, err, want)
+		}
+	}
+}

@@ -174,7 +174,7 @@ func (o *output) failure(x *rest.Exchange, e *Error) {
 		o.closeJSON("}")
 		return
 	}
-	o.Failure(namespace, e, x.RequestID)
+	o.FailureWithDetail(namespace, e, x.RequestID)
 }
 
 // send writes the response. With flush, it also reports a failure to send the last bytes.

@@ -81,8 +81,11 @@ func (s *snsSubscription) parse() error {
 	if policy, ok := s.attributes["FilterPolicy"]; ok {
 		// The conversion from YAML escapes the numeric operators, which people read in the console.
 		s.attributes["FilterPolicy"] = strings.NewReplacer(`"\u003c`, `"<`, `"\u003e`, `">`).Replace(policy)
-		// A policy must not inherit the scope of the one that it replaces.
-		s.attributes["FilterPolicyScope"] = cmp.Or(s.attributes["FilterPolicyScope"], "MessageAttributes")
+	}
+	// A policy must not inherit the scope of the one that it replaces, and the SNS API rejects an empty scope.
+	_, hasPolicy := s.attributes["FilterPolicy"]
+	if scope, hasScope := s.attributes["FilterPolicyScope"]; hasPolicy || hasScope {
+		s.attributes["FilterPolicyScope"] = cmp.Or(scope, "MessageAttributes")
 	}
 	for _, e := range entries {
 		one := map[string]string{e.Key: s.attributes[e.Key]}
