@@ -103,7 +103,7 @@ func (p planner) addMessages(messages []Message) error {
 // validateMessage validates m and fills in its record.
 func (p planner) validateMessage(m *Message, rec *batch.Record) (timing, []Warning, error) {
 	limit := p.topic.Topic.Config.MaxMessageBytes
-	if n := int64(len(m.Body)); n > limit {
+	if n := int64(len(m.Body) - m.Overhead); n > limit {
 		return timing{}, nil, queue.TooLarge("body", limit, n)
 	}
 	key := m.Key

@@ -55,6 +55,9 @@ type Message struct {
 	// Published, unless 0, is when a forwarded message was first published, or an outbox row was enqueued. PrepareRequest
 	// and PrepareUpload measure the dedup window from it, so that the result does not depend on how late they are called.
 	Published queue.Millis
+	// Overhead is the number of bytes that the server has added to Body, such as an SNS envelope. They do not count
+	// against the topic's max_message_bytes.
+	Overhead int
 
 	// slot is where the message goes if it gets no key and hasSlot is set. A batch can use it to keep such messages
 	// together.

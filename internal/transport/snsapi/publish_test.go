@@ -61,3 +61,30 @@ func TestFIFOEnvelopesHaveThePublishedIDs(t *testing.T) {
 		f.wantEqual(publish("MessageGroupId=g&Message=c") == publish("MessageGroupId=h&Message=c"), false)
 	})
 }
+
+func TestEnvelopeDoesNotCountAgainstTheQueuesLimit(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		const limit = 1024
+		f.dispatch(0)
+		// A FIFO topic's envelopes are not signed, so the test needs no key.
+		topic := f.topic("t.fifo", "FifoTopic", "true", "ContentBasedDeduplication", "true")
+		for _, name := range []string{"q", "dead"} {
+			r := formRequest("CreateQueue", "QueueName="+name, fmt.Sprint("Attribute.1.Name=MaximumMessageSize&Attribute.1.Value=", limit))
+			f.wantEqual(f.serve(r).Code, 200)
+		}
+		f.call("Subscribe", topic, toQueue("q"))
+		f.call("Subscribe", topic, toQueue("missing"), attributes("RedrivePolicy", redriveTo("dead")))
+		largest := strings.Repeat(`"`, limit)
+		f.call("Publish", topic, "MessageGroupId=g&Message="+largest+"x")
+		f.call("Publish", topic, "MessageGroupId=g&Message="+largest)
+		for _, name := range []string{"q", "dead"} {
+			bodies := f.receive(name).all["Body"]
+			if len(bodies) != 1 {
+				f.Fatalf("%s has %d messages, want only the one that fits", name, len(bodies))
+			}
+			var envelope struct{ Message string }
+			f.shared.Must(json.Unmarshal([]byte(bodies[0]), &envelope))
+			f.wantEqual(envelope.Message, largest)
+		}
+	})
+}

@@ -30,6 +30,16 @@ type notification struct {
 	// source is the batch's message at index.
 	source *trigger.Message
 	index  int
+	// size is that of the body and the attributes without an envelope.
+	size int
+}
+
+func newNotification(content snsmsg.Message, source *trigger.Message, index int) notification {
+	n := notification{Message: content, source: source, index: index, size: len(content.Body)}
+	for _, a := range content.Attributes {
+		n.size += len(a.Name) + len(a.Type) + len(a.Value)
+	}
+	return n
 }
 
 func (t *Targets) subscriber(c record.SNSSubscription) (_ trigger.Target, err error) {
@@ -93,9 +103,9 @@ func (s *subscriber) notifications(ctx context.Context, b *trigger.Batch) ([]not
 		if _, isConfirmation := m.Headers.Get(snsmsg.HeaderConfirm); isConfirmation || !s.Accepts(b.Subscription, m) {
 			continue
 		}
-		n := notification{Message: snsmsg.Decode(m.Headers, m.Body), source: m, index: i}
-		n.Body = n.BodyFor(s.Protocol)
-		all = append(all, n)
+		content := snsmsg.Decode(m.Headers, m.Body)
+		content.Body = content.BodyFor(s.Protocol)
+		all = append(all, newNotification(content, m, i))
 	}
 	if s.RawMessageDelivery || len(all) == 0 {
 		return all, nil

@@ -86,10 +86,10 @@ func originOf(m *trigger.Message) (_ snsmsg.Origin, ok bool) {
 
 // restoreNotification returns the notification from which a returned dead letter was made.
 func restoreNotification(m *trigger.Message, index int) notification {
-	n := notification{Message: snsmsg.Decode(m.Headers, m.Body), source: new(*m), index: index}
+	content, source := snsmsg.Decode(m.Headers, m.Body), new(*m)
 	if origin, ok := originOf(m); ok {
-		n.Message = origin.Restore(n.Message)
-		n.source.Created, n.source.Key, n.source.DedupID = origin.Published, origin.Group, origin.DedupID
+		content = origin.Restore(content)
+		source.Created, source.Key, source.DedupID = origin.Published, origin.Group, origin.DedupID
 	}
-	return n
+	return newNotification(content, source, index)
 }

@@ -161,7 +161,7 @@ func TestSNSDeadLettersOfOneBatchKeepTheirReasons(t *testing.T) {
 		f.createQueue("dead", topics.Config{})
 		f.createQueue("q", topics.Config{MaxMessageBytes: 2000})
 		f.subscribe("q", record.SNSSubscription{RedrivePolicy: toDeadJSON})
-		f.Send(snsTopic, produce.Message{Body: make([]byte, 2000)}, produce.Message{Body: []byte("cycle"), Headers: map[string]string{queue.HeaderHops: "99"}})
+		f.Send(snsTopic, produce.Message{Body: make([]byte, 2001)}, produce.Message{Body: []byte("cycle"), Headers: map[string]string{queue.HeaderHops: "99"}})
 		f.dispatch("q")
 		reasons, _, err := f.Redrive.Reasons(f.ctx, redrive.Listing{Topic: "dead"})
 		f.Must(err)

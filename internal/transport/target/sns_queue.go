@@ -120,11 +120,8 @@ func (q *queueWriter) output(n *notification) (_ trigger.Output, rejection strin
 	if q.rejection != "" {
 		return trigger.Output{}, q.rejection
 	}
-	size := len(n.Body)
-	for _, a := range n.Attributes {
-		size += len(a.Name) + len(a.Type) + len(a.Value)
-	}
-	if size > q.MaxBytes() || n.source.Reference != nil {
+	// The envelope does not count, because a publisher cannot know its size: escaping alone can double a JSON message.
+	if n.size > q.MaxBytes() || n.source.Reference != nil {
 		return trigger.Output{}, fmt.Sprintf("accepts messages of at most %d bytes", q.MaxBytes())
 	}
 	m := q.message(n)
@@ -140,6 +137,7 @@ func (q *queueWriter) output(n *notification) (_ trigger.Output, rejection strin
 func (q *queueWriter) message(n *notification) produce.Message {
 	m := produce.Message{Delay: q.delay, HasDelay: true}
 	m.Headers, m.Body = sqsmsg.Encode(n.Attributes, n.Body)
+	m.Overhead = max(len(m.Body)-n.size, 0)
 	if q.FIFO() == q.batch.Ordered { // SNS does not pass the groups of a FIFO topic on to a standard queue
 		m.Key = n.source.Key
 	}
