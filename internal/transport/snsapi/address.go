@@ -14,8 +14,6 @@ import (
 
 const (
 	fifoSuffix = ".fifo"
-	// maxNameBytes is less than SNS's 256, because the stored name must be a valid topic name.
-	maxNameBytes = queue.MaxNameBytes - len(record.SNSSuffix)
 	// arnElements is the number of elements in the ARN of a topic or queue.
 	arnElements = 6
 	maxARNBytes = 512
@@ -29,21 +27,17 @@ type address struct {
 	topic, subscription string
 }
 
-// addressOf returns the address of a native topic, in the region for which the request was signed.
-func (c *request) addressOf(topic string) address {
+// addressOf returns the address of the SNS topic with this name, in the region for which the request was signed.
+func (c *request) addressOf(name string) address {
 	region, _ := awsapi.SigningScope(c.x.Request)
-	return address{arn: "arn:aws:sns:" + region + ":" + c.Account + ":" + strings.TrimSuffix(topic, record.SNSSuffix), account: c.Account, topic: topic}
+	return address{arn: "arn:aws:sns:" + region + ":" + c.Account + ":" + name, account: c.Account, topic: NativeName(name)}
 }
 
 func byName(c *request) (address, error) {
-	at := c.addressOf(c.in.Name + record.SNSSuffix)
-	switch {
-	case len(c.in.Name) > maxNameBytes:
-		return at, invalid("Topic Name Reason: Spillway allows at most %d characters", maxNameBytes)
-	case queue.ValidateTopicName("", at.topic) != nil:
-		return at, invalid("Topic Name")
+	if !isTopicName(c.in.Name) {
+		return address{}, invalid("Topic Name")
 	}
-	return at, nil
+	return c.addressOf(c.in.Name), nil
 }
 
 func byTopicARN(c *request) (address, error) { return parseARN("TopicArn", c.in.TopicARN, arnElements) }
@@ -77,9 +71,9 @@ func parseARN(parameter, arn string, elements int) (at address, _ error) {
 	if len(parts) < arnElements {
 		return at, invalid("%s Reason: An ARN must have at least 6 elements, not %d", parameter, len(parts))
 	}
-	at = address{arn: strings.Join(parts[:arnElements], ":"), account: parts[4], topic: parts[5] + record.SNSSuffix}
+	at = address{arn: strings.Join(parts[:arnElements], ":"), account: parts[4], topic: NativeName(parts[5])}
 	switch {
-	case nameInARN("sns", at.arn) == "", len(parts[5]) > maxNameBytes:
+	case nameInARN("sns", at.arn) == "":
 		return at, invalid("%s", parameter)
 	case elements == arnElements:
 		return at, nil
@@ -93,7 +87,10 @@ func parseARN(parameter, arn string, elements int) (at address, _ error) {
 // nameInARN returns the name in the ARN of a service's topic or queue, or "" if the ARN is invalid.
 func nameInARN(service, text string) string {
 	arn, ok := awsarn.Parse(service, text)
-	if !ok || len(text) > maxARNBytes || !awsapi.IsWord(arn.Partition+arn.Region+arn.Account) || queue.ValidateTopicName("", arn.Name) != nil {
+	switch {
+	case !ok, len(text) > maxARNBytes, !awsapi.IsWord(arn.Partition + arn.Region + arn.Account):
+		return ""
+	case service == "sns" && !isTopicName(arn.Name), service != "sns" && queue.ValidateTopicName("", arn.Name) != nil:
 		return ""
 	}
 	return arn.Name

@@ -79,7 +79,7 @@ func TestInvalidRequests(t *testing.T) {
 			{"400 InvalidAction", "CreatePlatformApplication"},
 			{badParameter + "Topic Name", "CreateTopic", "Name=a.b"},
 			{badParameter + "Topic Name", "CreateTopic", "Name=a.fifo"},
-			{badParameter + "Topic Name Reason", "CreateTopic", "Name=" + strings.Repeat("a", 197)},
+			{badParameter + "Topic Name", "CreateTopic", "Name=" + strings.Repeat("a", 257)},
 			{badParameter + "Attributes Reason: Topic already exists with different attributes", "CreateTopic", "Name=t", attributes("DisplayName", "x")},
 			{badParameter + "Tags Reason: Topic already exists with different tags", "CreateTopic", "Name=t&Tags.member.1.Key=k"},
 			{badParameter + "Duplicated keys", "CreateTopic", "Name=u&Tags.member.1.Key=k&Tags.member.2.Key=k"},

@@ -31,7 +31,7 @@ func (c *request) applyDeclaration(m *topics.Map, want *record.SNSSubscription) 
 		return m, nil
 	}
 	sub := m.Subscriptions[SubscriptionName(want.Protocol, want.Endpoint)]
-	arn := strings.Split(c.addressOf(c.at.topic).arn, ":")
+	arn := strings.Split(c.addressOf(nameInARN("sns", c.at.arn)).arn, ":")
 	if isSubscriber(sub) {
 		copy(arn[:arnElements-1], strings.Split(sub.Trigger.SNS.TopicARN, ":"))
 	}

@@ -68,7 +68,7 @@ func (p *page) addTopics(names []*record.Name) error {
 		case l.Err != nil:
 			return l.Err
 		case l.Topic.Config.SNS != nil:
-			at := p.addressOf(l.Name)
+			at := p.addressOf(snsName(l.Name, l.Topic.Config.SNS))
 			p.add(at.topic, "", func() { p.out.Text("TopicArn", at.arn) })
 		}
 	}
@@ -83,7 +83,7 @@ func (c *request) listSubscriptions() error {
 		if p.mayList(p.topic) { // the previous page's last topic may have more subscriptions
 			m, err := requireSNS(p.Topics.Reload(p.ctx, p.topic))
 			if err == nil && m.Via == "" {
-				p.addSubscriptions(p.addressOf(p.topic), m)
+				p.addSubscriptions(p.addressOf(snsName(p.topic, m.Topic.Config.SNS)), m)
 			}
 			if err := ignoreNotFound(err); err != nil || p.more {
 				return err
@@ -99,7 +99,7 @@ func (p *page) addSubscriptionsOfTopics(names []*record.Name) error {
 	parallel.For(len(names), func(i int) { found[i], errs[i] = requireSNS(p.Topics.OpenID(p.ctx, names[i].Name, names[i].Topic)) })
 	for i, m := range found {
 		if errs[i] == nil && m.Name == names[i].Name {
-			p.addSubscriptions(p.addressOf(m.Name), m)
+			p.addSubscriptions(p.addressOf(snsName(m.Name, m.Topic.Config.SNS)), m)
 		}
 		if err := ignoreNotFound(errs[i]); err != nil || p.more {
 			return err

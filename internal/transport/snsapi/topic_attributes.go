@@ -63,6 +63,7 @@ func topicAttributes(at address, m *topics.Map) map[string]string {
 		all[attrContentDedup] = "false"
 	}
 	maps.Copy(all, m.Topic.Config.SNS.Attributes)
+	delete(all, attrFullName)
 	return all
 }
 

@@ -90,6 +90,9 @@ func (c *request) create(settings *record.SNSTopic) (*topics.Map, error) {
 	if err := cmp.Or(c.token.Authorize(c.at.topic), checkNewName(c.in.Name)); err != nil {
 		return nil, err
 	}
+	if len(c.in.Name) > maxPlainNameBytes {
+		settings.Attributes[attrFullName] = c.in.Name
+	}
 	config := topics.Defaults()
 	config.SNS = settings
 	config.Attributes = map[string]string{topics.OriginAttribute: "sns"}

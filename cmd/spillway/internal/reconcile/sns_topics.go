@@ -13,7 +13,6 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -61,7 +60,7 @@ func declaredSNS(entries []setting.Entry) (all snsResources, _ error) {
 	return all, nil
 }
 
-func (t *snsTopic) storedName() string { return t.name + record.SNSSuffix }
+func (t *snsTopic) storedName() string { return snsapi.NativeName(t.name) }
 
 // arn addresses the topic. The server accepts any region and account.
 func (t *snsTopic) arn() string { return "arn:aws:sns:us-east-1:000000000000:" + t.name }
