@@ -37,7 +37,7 @@ func importedBy() map[string]string {
 	add("consume sqs", "functions/internal/", "targethost")
 	add("consume sqs", "internal/transport/", "target snsfilter snsmsg sqsqueue")
 	add("sqs", "functions/internal/", "sqshost")
-	add("sqs", "internal/transport/", "awsapi snsapi sqsapi sqsauth")
+	add("sqs", "internal/transport/", "awsapi snsapi sqsapi sqsauth stsapi")
 	add("produce", "", "functions/internal/sqssource internal/transport/sqsimport")
 	add("compactor", "internal/lib/", "parquet")
 

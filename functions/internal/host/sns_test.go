@@ -122,3 +122,12 @@ func TestFunctionSubscriberNeedsOnlyTheDispatchersPermission(t *testing.T) {
 		}
 	})
 }
+
+func TestGetCallerIdentityNamesTheKey(t *testing.T) {
+	inAccount(t, func(_ *testing.T, a *account) {
+		f := a.startSNS()
+		f.post("sts", "GetCallerIdentity&Version=2011-06-15", "<Arn>arn:aws:iam::000000000000:user/a</Arn>")
+		f.post("sts", "AssumeRole&Version=2011-06-15", "supports only GetCallerIdentity")
+		f.get("/?Action=GetCallerIdentity", "MissingAuthenticationToken")
+	})
+}

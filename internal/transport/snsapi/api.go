@@ -14,10 +14,11 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
+	"github.com/spillway-mq/spillway/internal/transport/stsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// API implements rest.SQS for both SNS and SQS. It is safe for concurrent use.
+// API implements rest.SQS for SNS, SQS and STS. It is safe for concurrent use.
 type API struct {
 	// API serves the requests for SQS. SNS uses its services, keys and account.
 	*sqsapi.API
@@ -148,8 +149,11 @@ func (a *API) Matches(r *http.Request) bool { return a.API.Matches(r) || isForCe
 
 // Serve implements rest.SQS.
 func (a *API) Serve(x *rest.Exchange) rest.Outcome {
-	if !a.isForSNS(x) && !isForCertificate(x.Request) {
+	switch a.serviceOf(x) {
+	case "sqs":
 		return a.API.Serve(x)
+	case "sts":
+		return stsapi.Serve(x, a.Authenticate, a.Account)
 	}
 	c := &request{API: a, x: x, ctx: x.Request.Context(), out: awsapi.Writer{Buf: make([]byte, 0, 512)}}
 	err := c.serve()
@@ -170,23 +174,29 @@ func (a *API) Serve(x *rest.Exchange) rest.Outcome {
 	return o
 }
 
-// isForSNS tells the two APIs apart: by the signature's service, then by the version, and then by the action, because the
-// links in notifications have neither.
-func (a *API) isForSNS(x *rest.Exchange) bool {
-	if x.Request.Header.Get("X-Amz-Target") != "" {
-		return false
+// serviceOf returns "sqs", "sns" or "sts". It goes by the signature's service, then by the version, and then by the action,
+// because the links in notifications have neither.
+func (a *API) serviceOf(x *rest.Exchange) string {
+	switch {
+	case isForCertificate(x.Request):
+		return "sns"
+	case x.Request.Header.Get("X-Amz-Target") != "":
+		return "sqs"
 	}
-	if _, service := awsapi.SigningScope(x.Request); service == "sns" || service == "sqs" {
-		return service == "sns"
+	if _, service := awsapi.SigningScope(x.Request); service == "sqs" || service == "sns" || service == "sts" {
+		return service
 	}
-	if version := rawParameter(x, "Version"); version != "" {
-		return version == apiVersion
+	switch version, action := rawParameter(x, "Version"), rawParameter(x, "Action"); {
+	case version == apiVersion:
+		return "sns"
+	case version == stsapi.Version, version == "" && action == stsapi.Action:
+		return "sts"
+	case version != "", a.actions[action] == nil:
+		return "sqs"
+	case strings.HasSuffix(action, "Permission") && rawParameter(x, "TopicArn") == "": // SQS has these actions too
+		return "sqs"
 	}
-	name := rawParameter(x, "Action")
-	if strings.HasSuffix(name, "Permission") { // both APIs have these actions
-		return rawParameter(x, "TopicArn") != ""
-	}
-	return a.actions[name] != nil
+	return "sns"
 }
 
 // rawParameter returns a parameter without unescaping it or parsing the others.

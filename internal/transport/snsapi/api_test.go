@@ -34,6 +34,8 @@ func TestRequestsReachTheRightAPI(t *testing.T) {
 			{"Unsubscribe", "", "", "sns:Unsubscribe"},
 			{"SendMessage", "MessageBody=Version=2010-03-31", "", "sqs:SendMessage"},
 			{"SendMessage", "", "sns", "sns:other"},
+			{"SendMessage", "Version=2012-11-05", "sts", "sts:other"},
+			{"GetCallerIdentity", "", "", "sts:GetCallerIdentity"},
 		} {
 			r := formRequest(c.action, c.parameters)
 			r.Header.Set("Authorization", "Credential=key/day/region/"+c.service+"/aws4_request")

@@ -1,5 +1,5 @@
 // Package snsapi implements the Amazon SNS API, which has only the Query protocol. It shares its address and keys with
-// package sqsapi, and passes that package's requests on. The manual is docs/reference/sns.md.
+// packages sqsapi and stsapi, and passes their requests on. The manual is docs/reference/sns.md.
 //
 // The SNS topic "orders" is the topic "orders.sns", with its attributes and tags in record.TopicConfig.SNS. An SNS
 // subscription is a subscription whose trigger has a record.SNSSubscription. Package target delivers its messages.

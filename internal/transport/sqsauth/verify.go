@@ -117,8 +117,9 @@ func signatureOf(r *http.Request) (*signature, error) {
 // error texts.
 func (s *signature) validate(r *http.Request, now time.Time) error {
 	stamp := func(t time.Time) string { return t.Format(timeFormat) }
+	queryOnly := s.scope[2] == "sns" || s.scope[2] == "sts" // these services have no JSON protocol
 	switch first, last := now.Add(-s.lifetime), now.Add(maxSkew); {
-	case s.scope[2] != "sqs" && (s.scope[2] != "sns" || r.Header.Get("X-Amz-Target") != ""): // SNS has no JSON protocol
+	case s.scope[2] != "sqs" && (!queryOnly || r.Header.Get("X-Amz-Target") != ""):
 		return mismatch("Credential should be scoped to correct service: 'sqs'. ")
 	case s.scope[3] != "aws4_request":
 		return mismatch("Credential should be scoped with a valid terminator: 'aws4_request'.")

@@ -20,10 +20,7 @@ variable "customized" {
 }
 
 provider "aws" {
-  # Spillway has no STS, IAM or instance metadata.
-  skip_credentials_validation = true
-  skip_requesting_account_id  = true
-  skip_metadata_api_check     = true
+  skip_metadata_api_check = true
 
   endpoints {
     sns = var.endpoint
