@@ -88,6 +88,7 @@ func TestSNSActions(t *testing.T) {
 	receive("Notification")
 
 	call("Unsubscribe", subscription)
+	receive("UnsubscribeConfirmation")
 	call("DeleteTopic", topic)
 	checkBaseline(t, "testdata/sns.txt", fields)
 }

@@ -137,6 +137,8 @@ type request struct {
 	entryErr error
 	// contentType is that of the response, unless it is XML.
 	contentType string
+	// afterSuccess, if set, runs before the response is sent, when the action's change is durable and no lock is held.
+	afterSuccess func()
 }
 
 const (
@@ -157,6 +159,9 @@ func (a *API) Serve(x *rest.Exchange) rest.Outcome {
 	}
 	c := &request{API: a, x: x, ctx: x.Request.Context(), out: awsapi.Writer{Buf: make([]byte, 0, 512)}}
 	err := c.serve()
+	if err == nil && c.afterSuccess != nil {
+		c.afterSuccess()
+	}
 	o := rest.Outcome{Route: "sns:other", Token: c.token, EntryErr: c.entryErr}
 	if c.action != nil {
 		o.Route = "sns:" + c.action.name

@@ -31,7 +31,7 @@ func (c *request) finishSubscribe(m *topics.Map, sub *record.Subscription) error
 	return nil
 }
 
-// serveConfirmation serves ConfirmSubscription, for which the token is the only credential.
+// serveConfirmation serves ConfirmSubscription, for which the token of a pending subscription is the only credential.
 func (c *request) serveConfirmation() error {
 	if err := c.decode(); err != nil {
 		return err
@@ -39,10 +39,16 @@ func (c *request) serveConfirmation() error {
 	if c.action.name != actionConfirm { // the request has a second Action parameter
 		return invalid("Action")
 	}
+	if snsmsg.IsRestoreToken(c.in.Token) {
+		return c.serveRestore()
+	}
 	return c.execute()
 }
 
 func (c *request) confirmSubscription() error {
+	if snsmsg.IsRestoreToken(c.in.Token) {
+		return c.restoreSubscription()
+	}
 	sub, err := c.findByToken()
 	if err == nil {
 		err = c.Topics.ConfirmTrigger(c.ctx, c.at.topic, sub.Name, sub.Trigger)

@@ -9,22 +9,24 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
-	"sync"
 	"testing"
 
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
-	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
-	"github.com/spillway-mq/spillway/internal/transport/target"
-	"github.com/spillway-mq/spillway/tests/support/teststore"
-	"github.com/spillway-mq/spillway/tests/support/testsys"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 // startEndpoint starts an HTTP subscriber. It returns the parameters of Subscribe, and a function that waits for an envelope.
 func (f *fixture) startEndpoint() (parameters string, next func() map[string]string) {
+	return f.startEndpointWith(func(http.ResponseWriter, *http.Request) bool { return false })
+}
+
+// startEndpointWith is like startEndpoint, except for the requests that intercept handles.
+func (f *fixture) startEndpointWith(intercept func(http.ResponseWriter, *http.Request) bool) (parameters string, next func() map[string]string) {
 	received := make(chan map[string]string, 10)
-	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if intercept(w, r) {
+			return
+		}
 		var envelope map[string]string
 		f.wantEqual(json.NewDecoder(r.Body).Decode(&envelope), nil)
 		f.wantEqual(r.Header.Get("X-Amz-Sns-Message-Type"), envelope["Type"])
@@ -60,15 +62,11 @@ func (f *fixture) wantSigned(envelope map[string]string, algorithm x509.Signatur
 }
 
 func TestHTTPSubscriberConfirmsAndVerifiesWithoutCredentials(t *testing.T) {
-	loopback, _ := target.ParseNetworks([]string{"localhost"})
-	deps := system.Deps{Triggers: trigger.Hooks{Target: target.New(target.Options{Allow: loopback}).Target}}
-	f := (&fixture{T: t, shared: testsys.New(teststore.New(t, teststore.Options{RealTime: true}), deps)}).process()
-	var running sync.WaitGroup
-	running.Go(func() { f.Triggers.Run(t.Context()) })
-	t.Cleanup(running.Wait)
+	t.Parallel()
+	f := withLoopback(t)
 	anonymous := f.process()
 	anonymous.api.Authenticate = nil
-	visit := func(link string) response { return anonymous.serve(httptest.NewRequest("GET", link, http.NoBody)) }
+	visit := anonymous.visit
 	topic := f.topic("a-t")
 	endpoint, next := f.startEndpoint()
 	other, _ := f.startEndpoint()
@@ -102,6 +100,7 @@ func TestHTTPSubscriberConfirmsAndVerifiesWithoutCredentials(t *testing.T) {
 	f.wantEqual(visit(notification["UnsubscribeURL"]).Code, 403)
 
 	f.call("Unsubscribe", "SubscriptionArn="+arn)
+	f.wantEqual(next()["Type"], "UnsubscribeConfirmation")
 	f.call("Subscribe", topic, endpoint)
 	f.wantEqual(next()["Type"], "SubscriptionConfirmation")
 	anonymous.wantError(invalidToken, "ConfirmSubscription", topic, token)

@@ -51,7 +51,7 @@ func TestTopicNamesOfUpTo256Characters(t *testing.T) {
 		}
 
 		f.call("DeleteTopic", topic)
-		f.shared.Must(f.Topics.Rename(f.Context(), snsapi.NativeName(sibling), "a-short.sns"))
+		f.shared.Must(f.Topics.Rename(f.Context(), snsapi.NativeName(sibling), "a-short.sns", false))
 		f.wantEqual(listed(), []string{topicARNs + "a-short"})
 	})
 }

@@ -147,11 +147,3 @@ func (c *request) changeSubscription(m *topics.Map, sub *record.Subscription, ed
 	}
 	return true, c.changeAfterDrain(m, []*record.Subscription{sub}, change)
 }
-
-func (c *request) unsubscribe() error {
-	m, sub, err := c.openSubscription()
-	if err == nil {
-		err = c.removeAfterDrain(m, []*record.Subscription{sub}, func() error { return c.Topics.DeleteSubscription(c.ctx, m.Name, sub.Name) })
-	}
-	return ignoreNotFound(err)
-}

@@ -14,6 +14,7 @@ import (
 const (
 	TypeNotification = "Notification"
 	TypeConfirmation = "SubscriptionConfirmation"
+	TypeUnsubscribeConfirmation = "UnsubscribeConfirmation"
 )
 
 // Envelope is the JSON document that a subscriber receives unless it has asked for raw delivery. Empty fields are

@@ -47,7 +47,7 @@ func (t *Targets) httpSubscriber(s *subscriber) (trigger.Target, error) {
 
 // Deliver implements trigger.Target.
 func (s *httpSubscriber) Deliver(ctx context.Context, b trigger.Batch) trigger.Result {
-	defaults, err := snspolicy.ParseTopic(topicAttribute(&b, "DeliveryPolicy"))
+	defaults, err := snspolicy.ParseTopic(topicAttribute(trigger.ForwarderOf(&b).Source, "DeliveryPolicy"))
 	if err != nil {
 		return trigger.CannotForward(fmt.Errorf("the topic's DeliveryPolicy is invalid: %w", err))
 	}
@@ -103,8 +103,7 @@ func (s *httpSubscriber) deliverPending(ctx context.Context, b *trigger.Batch, p
 	if err != nil {
 		return trigger.CannotForward(err)
 	}
-	e.Token = signer.ConfirmationToken(sub.Trigger)
-	e.SubscribeURL = s.BaseURL + "/?Action=ConfirmSubscription&TopicArn=" + s.TopicARN + "&Token=" + e.Token
+	s.setToken(&e, signer.ConfirmationToken(sub.Trigger))
 	if err := signer.Sign(&e); err != nil {
 		return trigger.CannotForward(err)
 	}
@@ -118,12 +117,18 @@ func (s *httpSubscriber) deliverPending(ctx context.Context, b *trigger.Batch, p
 	return trigger.Result{NoneDelivered: true, Reason: "the confirmation was not delivered; subscribe again to resend it: " + err.Error()}
 }
 
+// setToken sets the token of a confirmation, and the link that submits it.
+func (s *httpSubscriber) setToken(e *snsmsg.Envelope, token string) {
+	e.Token = token
+	e.SubscribeURL = s.BaseURL + "/?Action=ConfirmSubscription&TopicArn=" + s.TopicARN + "&Token=" + token
+}
+
 // retryResult returns the result that retries a failed request, or false if the failure is final.
 func retryResult(ctx context.Context, b *trigger.Batch, policy snspolicy.Policy, err error) (trigger.Result, bool) {
 	if ctx.Err() != nil { // not the endpoint's fault, because its own timeout is shorter
 		return trigger.Result{Err: err, Throttled: true}, true
 	}
-	if status, ok := errors.AsType[statusError](err); ok && status < http.StatusInternalServerError && status != http.StatusTooManyRequests {
+	if isFinalStatus(err) {
 		return trigger.Result{}, false
 	}
 	delay, ok := policy.Retry.Delay(int(b.Messages[0].Attempt))
@@ -138,13 +143,24 @@ func (s statusError) Error() string {
 	return fmt.Sprintf("the endpoint responded with %d %s", int(s), http.StatusText(int(s)))
 }
 
-// post adds the common headers and sends one request.
+// isFinalStatus reports whether the endpoint has responded with a status that SNS does not retry.
+func isFinalStatus(err error) bool {
+	status, ok := errors.AsType[statusError](err)
+	return ok && status < http.StatusInternalServerError && status != http.StatusTooManyRequests
+}
+
+// post sends the request for a batch's message as soon as the throttle policy allows.
 func (s *httpSubscriber) post(ctx context.Context, b *trigger.Batch, policy snspolicy.Policy, header http.Header, body []byte) error {
 	select {
 	case <-time.After(s.reserve(policy.Throttle)):
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	return s.send(ctx, messageID(&b.Messages[0]), policy, header, body)
+}
+
+// send adds the common headers and sends one request.
+func (s *httpSubscriber) send(ctx context.Context, messageID string, policy snspolicy.Policy, header http.Header, body []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, trigger.EndpointTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.Endpoint, bytes.NewReader(body))
@@ -153,7 +169,7 @@ func (s *httpSubscriber) post(ctx context.Context, b *trigger.Batch, policy snsp
 	}
 	header.Set("Content-Type", policy.Request.ContentType)
 	header.Set("User-Agent", "Amazon Simple Notification Service Agent") // receivers and firewalls recognize SNS by it
-	header.Set("X-Amz-Sns-Message-Id", messageID(&b.Messages[0]))
+	header.Set("X-Amz-Sns-Message-Id", messageID)
 	header.Set("X-Amz-Sns-Topic-Arn", s.TopicARN)
 	header["Idempotency-Key"] = nil // not sent, but makes net/http retry if an idle connection was closed
 	req.Header = header
