@@ -286,7 +286,7 @@ test-clients: need-node ## run the SDKs, SQS and SNS clients, and clients genera
 	@go test -tags clients,postgres -count=1 -parallel 8 -timeout 15m $(TESTFLAGS) ./tests/external/clients
 
 .PHONY: test-sqs-more
-test-sqs-more: need-node ## run Spring Cloud AWS, OpenTofu and kombu's own tests against a server (needs Java, Maven, and micromamba or conda)
+test-sqs-more: need-node ## run Spring Cloud AWS, OpenTofu, and the tests of kombu and the Go CDK against a server (needs Java, Maven, and micromamba or conda)
 	@tools/clients more
 	@go test -tags clients,moreclients -count=1 -timeout 15m -run '^TestMore' $(TESTFLAGS) ./tests/external/clients
 

@@ -2,6 +2,7 @@ package host_test
 
 import (
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -19,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/functions/internal/sqshost"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/tests/support/memnet"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 const ordersTopic = "&TopicArn=arn:aws:sns:us-east-1:000000000000:orders"
@@ -130,4 +132,43 @@ func TestGetCallerIdentityNamesTheKey(t *testing.T) {
 		f.post("sts", "AssumeRole&Version=2011-06-15", "supports only GetCallerIdentity")
 		f.get("/?Action=GetCallerIdentity", "MissingAuthenticationToken")
 	})
+}
+
+// The test runs in real time, because the subscriber listens on a socket.
+func TestSQSFunctionSendsUnsubscribeConfirmation_Slow(t *testing.T) {
+	t.Parallel()
+	received := make(chan snsmsg.Envelope, 1)
+	subscriber := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		var e snsmsg.Envelope
+		if err := json.NewDecoder(r.Body).Decode(&e); err != nil {
+			t.Error(err)
+		}
+		received <- e
+	}))
+	defer subscriber.Close()
+	a := newAccount(t)
+	defer a.running.Wait()
+	a.losing.Store(true) // no dispatcher runs
+	a.env = map[string]string{"SPILLWAY_WEBHOOK_ALLOW": "localhost"}
+	f := a.startSNS()
+	f.post("sns", "CreateTopic&Name=orders", "<TopicArn>")
+	f.post("sns", "Subscribe&Protocol=http&Endpoint="+subscriber.URL+ordersTopic, "pending confirmation")
+	signer, err := new(snsmsg.Keyring).LoadOrCreate(t.Context(), a.deps.Meta, a.deps.IDs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := f.System.Topics.Reload(t.Context(), "orders.sns")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const confirm = "ConfirmSubscription" + ordersTopic + "&Token="
+	sub := m.Triggered()[0]
+	arn := "&SubscriptionArn=arn:aws:sns:us-east-1:000000000000:orders:" + sub.Name
+	f.post("sns", confirm+signer.ConfirmationToken(sub.Trigger), sub.Name)
+
+	f.post("sns", "Unsubscribe"+arn, "<UnsubscribeResponse")
+	e := wait.Receive(t, "the UnsubscribeConfirmation", received)
+	f.get(strings.TrimPrefix(e.SubscribeURL, "https://queues.example"), "An admin has removed this subscription")
+	f.post("sns", confirm+e.Token, sub.Name)
+	f.post("sns", "GetSubscriptionAttributes"+arn, "<key>PendingConfirmation</key><value>false</value>")
 }

@@ -55,14 +55,19 @@ const lifetime, sending = time.Minute, 30 * time.Millisecond
 
 func inAccount(t *testing.T, test func(*testing.T, *account)) {
 	faketime.Test(t, func(t *testing.T) {
-		a := &account{t: t, counts: meter.New()}
-		a.deps = system.Deps{
-			Meta: a.counts.Meta(memmeta.New(t)), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: presigner{}, IDs: seed.IDs(t),
-		}
-		a.produce, a.consume, a.leader = a.start("produce", io.Discard), a.start("consume", io.Discard), a.start("leader", io.Discard)
+		a := newAccount(t)
 		defer a.running.Wait()
 		test(t, a)
 	})
+}
+
+func newAccount(t *testing.T) *account {
+	a := &account{t: t, counts: meter.New()}
+	a.deps = system.Deps{
+		Meta: a.counts.Meta(memmeta.New(t)), Blob: memblob.New(t, time.Now, memblob.Options{}), Presigner: presigner{}, IDs: seed.IDs(t),
+	}
+	a.produce, a.consume, a.leader = a.start("produce", io.Discard), a.start("consume", io.Discard), a.start("leader", io.Discard)
+	return a
 }
 
 func (a *account) start(function string, out io.Writer) *host.API {

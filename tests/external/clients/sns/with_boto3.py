@@ -144,6 +144,23 @@ class Boto3Test(unittest.TestCase):
             entries = [{"Id": n, "Message": n} for n in ids]
             self.assertRaises(error, client.publish_batch, TopicArn=topic.arn, PublishBatchRequestEntries=entries)
 
+    def test_error_has_only_the_keys_of_sns(self) -> None:
+        with self.assertRaises(client.exceptions.NotFoundException) as caught:
+            client.publish(TopicArn="arn:aws:sns:us-east-1:000000000000:missing", Message="m")
+        expected = {"Type": "Sender", "Code": "NotFound", "Message": "Topic does not exist"}
+        self.assertEqual(caught.exception.response["Error"], expected)
+
+    def test_arn_from_the_callers_account(self) -> None:
+        account = boto3.client("sts", endpoint_url=ENDPOINT).get_caller_identity()["Account"]
+        self.assertEqual(sns.create_topic(Name="account").arn, f"arn:aws:sns:us-east-1:{account}:account")
+
+    def test_largest_message_in_an_envelope(self) -> None:
+        limit = 1 << 20
+        topic, queue = sns.create_topic(Name="x" * 256, Attributes={"MaximumMessageSize": str(limit)}), Queue("largest")
+        queue.subscribe(topic)
+        topic.publish(Message='"' * limit)
+        self.assertTrue(json.loads(queue.take().body)["Message"] == '"' * limit)
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -64,6 +64,15 @@ for (const SignatureVersion of ["1", "2"]) {
     assert.match(await (await fetch(SubscribeURL)).text(), /<SubscriptionArn>arn:aws:sns:/);
 
     await sns.publish({ TopicArn, Message, Subject: "news" });
-    assert.equal((await next()).Message, Message);
+    const notification = await next();
+    assert.equal(notification.Message, Message);
+
+    const SubscriptionArn = new URL(notification.UnsubscribeURL).searchParams.get("SubscriptionArn")!;
+    await sns.unsubscribe({ SubscriptionArn });
+    const { Type, Token } = await next();
+    assert.equal(Type, "UnsubscribeConfirmation");
+    assert.equal((await sns.confirmSubscription({ TopicArn, Token })).SubscriptionArn, SubscriptionArn);
+    await sns.publish({ TopicArn, Message: "restored" });
+    assert.equal((await next()).Message, "restored");
   });
 }
