@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"slices"
 	"strings"
 	"testing"
 	"time"

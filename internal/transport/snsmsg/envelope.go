@@ -12,8 +12,8 @@ import (
 
 // The types of envelopes.
 const (
-	TypeNotification = "Notification"
-	TypeConfirmation = "SubscriptionConfirmation"
+	TypeNotification            = "Notification"
+	TypeConfirmation            = "SubscriptionConfirmation"
 	TypeUnsubscribeConfirmation = "UnsubscribeConfirmation"
 )
 

@@ -65,7 +65,7 @@ func TestSNSUndeliveredMessagesAreCountedAndAreNoSuccess(t *testing.T) {
 		f.publish("c", "d")
 		f.want("last success after dead letters", f.dispatch("q").LastSuccess, queue.Millis(0))
 		f.createQueue("q", topics.Config{MaxMessageBytes: 2000})
-		f.publish("e", strings.Repeat("x", 2000))
+		f.publish("e", strings.Repeat("x", 2001))
 		f.want("a mixed batch is a success", f.dispatch("q").LastSuccess > 0, true)
 		m := f.metrics
 		f.want("metrics", []int64{m.acknowledged.Load(), m.dropped.Load(), m.deadLettered.Load(), m.finishedDead.Load()}, []int64{1, 2, 3, 3})

@@ -70,7 +70,7 @@ func TestSNSQueueDeliveryIsExactlyOnceWithAFaultAtEachStep(t *testing.T) {
 			f.createQueue("dead", topics.Config{MaxMessageBytes: 20_000})
 			f.subscribe("q", record.SNSSubscription{RedrivePolicy: toDeadJSON})
 			large := strings.Repeat("x", 10_000)
-			f.publish("first", large, large+large, "last")
+			f.publish("first", large, large+large+"x", "last")
 			_ = f.dispatchIn(f.NewProcess(testsys.WithFaults(plan)))
 			time.Sleep(2 * time.Minute)
 			health := f.dispatch("q")
