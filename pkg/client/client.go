@@ -49,8 +49,8 @@ type Options struct {
 	// Signer, if set, signs requests, except those to presigned URLs. It cannot be combined with Token. Package sigv4
 	// has a Signer for AWS.
 	Signer Signer
-	// MaxRequestBytes limits the body of one request, 1 to queue.MaxRequestBytes, which is the default. Set it if a
-	// proxy or gateway accepts less. A Producer sends larger batches by reference.
+	// MaxRequestBytes limits the body of one request, 1 to queue.MaxRequestBytes, which is the default. A Producer sends
+	// larger batches by reference. A proxy's lower limit need not be set, because batches are split after status 413.
 	MaxRequestBytes int
 	// UserAgent is the User-Agent header. Default: DefaultUserAgent.
 	UserAgent string
@@ -91,6 +91,9 @@ type Client struct {
 	onWarning    func(string)
 	linger       announcedLinger
 	warnings     resultWarnings
+	batchLimit   sizeLimit // of batches in produce requests
+	uploadLimit  sizeLimit // of uploads, which may bypass the proxy
+	expect       continuePolicy
 	tracer       Tracer          // may be nil
 	batchBuffers sync.Pool       // of *batchBuffer
 	ownTransport *http.Transport // the transport that New created; nil if the caller passed an HTTPClient
@@ -198,6 +201,8 @@ func newTransport(security *tls.Config) *http.Transport {
 		IdleConnTimeout:     idleTimeout,
 		WriteBufferSize:     writeBufferBytes,
 		ReadBufferSize:      readBufferBytes,
+		// Only some retries of large requests wait for this. See continuePolicy.
+		ExpectContinueTimeout: time.Second,
 		// Batches have their own compression, and a body must arrive unchanged to match its checksum.
 		DisableCompression: true,
 		Protocols:          protocols,

@@ -32,7 +32,9 @@ func (c *Client) doPresigned(
 			req.Header.Set(name, value)
 		}
 	}
+	c.expect.apply(req)
 	resp, err := do(req)
+	c.expect.observe(req, resp, err)
 	if err != nil {
 		return nil, transportError(parent, op, err)
 	}

@@ -85,6 +85,9 @@ func (g Guard) producer() *wire.Producer {
 // Produce sends messages in one request and returns a result for each, in order. A rejected message does not affect the
 // others; the returned error applies to the whole request. Without a guard, a request whose response is lost is not
 // retried, and the error is of KindOutcomeUnknown. Use a Producer for a stream of messages.
+//
+// If a proxy refuses the request with status 413, the messages are sent in several smaller requests, unless the guard
+// has an ExpectedOffset. Once one of those has succeeded, errors are reported in the results.
 func (c *Client) Produce(ctx context.Context, topic string, messages []Message, guard Guard) ([]Result, error) {
 	if c.tracing(ctx) {
 		return c.produceTraced(ctx, topic, messages, guard)
@@ -96,6 +99,15 @@ func (c *Client) produce(ctx context.Context, topic string, messages []Message, 
 	if guard.ExpectedOffset != nil {
 		return c.produceIf(ctx, topic, messages, guard)
 	}
+	results, err := c.produceOnce(ctx, topic, messages, guard)
+	if isRefusedAsTooLarge(err) && len(messages) > 1 {
+		return c.produceInParts(ctx, topic, messages, guard, err)
+	}
+	return results, err
+}
+
+// produceOnce sends the messages as one batch.
+func (c *Client) produceOnce(ctx context.Context, topic string, messages []Message, guard Guard) ([]Result, error) {
 	b := c.batchBuffer()
 	defer c.recycle(b)
 	var results []Result // nil while no message has been rejected
@@ -142,8 +154,12 @@ func (c *Client) encodeAndSend(ctx context.Context, topic string, b *batchBuffer
 	if b.data, err = b.encoder.Finish(b.data[:0], nonce); err != nil {
 		return nil, err
 	}
+	if err := c.batchLimit.check(len(b.data)); err != nil && len(b.added) > 1 {
+		return nil, err
+	}
 	r := batchRequest(topic, b.data, guard)
 	results, err := c.sendBatch(ctx, topic, r)
+	c.batchLimit.observe(len(b.data), err)
 	// A transport may still read the body after it has returned. The exception is net/http's after a successful response,
 	// for which the server needed the whole body.
 	if err != nil || r.sends > 1 || c.ownTransport == nil {
@@ -186,7 +202,7 @@ func recordOf(m *Message, slot queue.Slot) (batch.Record, error) {
 
 // ProduceBatch sends one batch that was encoded by pkg/batch, at most Options.MaxRequestBytes long. Results are
 // in the order of the batch's records; batch.Encoder.Order maps them to the messages. Otherwise it is like
-// Produce.
+// Produce, except that it never splits the batch.
 func (c *Client) ProduceBatch(ctx context.Context, topic string, encoded []byte, guard Guard) ([]Result, error) {
 	if int64(len(encoded)) > c.maxBody {
 		return nil, queue.TooLarge("body", c.maxBody, int64(len(encoded)))

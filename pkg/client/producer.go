@@ -50,7 +50,8 @@ type ProducerOptions struct {
 	// MaxBatchMessages limits the messages of a batch, 1 to queue.MaxBatchRecords. Default: 500.
 	MaxBatchMessages int
 	// MaxBatchBytes limits the bytes of a batch before compression, up to 1 GiB. Default: 1 MiB. An encoded
-	// batch that is larger than Options.MaxRequestBytes is uploaded and submitted by reference.
+	// batch that is larger than Options.MaxRequestBytes is uploaded and submitted by reference. A batch that a proxy
+	// refuses with status 413 is split, and a single message is then uploaded.
 	MaxBatchBytes int64
 	// Linger is how long a message waits for others to join its batch. A negative value disables waiting, and a full
 	// batch does not wait.

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,7 +31,8 @@ type lane struct {
 	buffer   []byte    // buffer of the last encoded batch, if it can be reused
 	group    []*Future // the messages of the request in flight
 	cost     int64     // the capacity that the messages of group have reserved
-	added    []*Future // the messages of group that were encoded or uploaded successfully
+	results  []Result  // the results of group
+	added    []int     // the positions in group of the messages in encoder
 
 	// busy is set while a request is in flight, and queued is the size of the pending messages in bytes. Both are hints
 	// for routing messages without a key, and may be stale.
@@ -64,16 +66,16 @@ func newLane(p *Producer, slots queue.SlotRange) *lane {
 	return l
 }
 
-// guard returns the guard for the lane's next request.
+// guard returns the guard for the lane's next request, which sends the part p of l.group.
 //
 // The first request uses an Idempotency-Key. A segment's head remembers a limited number of producers for several
 // minutes, and a program that sends one batch and exits should not occupy an entry. Later requests use sequence
 // numbers, which are cheaper.
-func (l *lane) guard() Guard {
+func (l *lane) guard(p part) Guard {
 	if l.p.options.ID != "" {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return Guard{ProducerID: l.id, Sequence: l.p.options.Sent + l.done + 1}
+		return p.guard(Guard{ProducerID: l.id, Sequence: l.p.options.Sent + l.done + 1})
 	}
 	l.sequence++
 	if l.sequence == 1 {
@@ -252,8 +254,8 @@ func (l *lane) finish() {
 	l.p.capacity.Release(l.cost)
 	n := uint64(len(l.group))
 	clear(l.group)
-	clear(l.added)
-	l.group, l.added = l.group[:0], l.added[:0]
+	clear(l.results)
+	l.group = l.group[:0]
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.done += n
@@ -263,82 +265,101 @@ func (l *lane) finish() {
 	}
 }
 
-// resolve sets the result of one message, and records an error for the next Flush.
-func (l *lane) resolve(f *Future, r Result) {
-	if r.Err != nil {
-		l.p.fail(r.Err)
-	}
-	f.resolve(r)
-}
-
 // maxUploads limits the concurrent uploads of large bodies for one request.
 const maxUploads = 4
 
 // deliver sends l.group and resolves the future of each of its messages.
 func (l *lane) deliver(ctx context.Context) {
-	if ctx.Err() != nil { // Close timed out before these messages were sent
-		l.resolveAll(l.group, canceled(ctx, opProduce))
-		return
+	whole := wholeBatch(len(l.group))
+	l.results = slices.Grow(l.results[:0], whole.len())[:whole.len()]
+	switch {
+	case ctx.Err() != nil: // Close timed out before these messages were sent
+		whole.fail(l.results, canceled(ctx, opProduce))
+	case l.large(l.group[0]) && !l.p.options.Ordered:
+		l.sendLarge(ctx)
+	default:
+		_ = sendInParts(whole, l.results, func(p part) error { return l.sendPart(ctx, p) }) // the error is in the results
 	}
+	for i, f := range l.group {
+		if err := l.results[i].Err; err != nil {
+			l.p.fail(err)
+		}
+		f.resolve(l.results[i])
+	}
+}
+
+// sendPart sends a part of l.group as one batch, and sets its results. It returns an error only if the batch is
+// refused as too large.
+func (l *lane) sendPart(ctx context.Context, p part) error {
 	ctx, cancel := context.WithTimeout(ctx, l.p.options.DeliveryTimeout)
 	defer cancel()
-	large, ordered := l.large(l.group[0]), l.p.options.Ordered
-	if large && !ordered {
-		l.deliverLarge(ctx)
-		return
-	}
 	l.encoder.Reset()
 	defer l.encoder.Reset() // drops the references to the callers' bytes
 	slot := l.slot
-	if !ordered {
+	if !l.p.options.Ordered {
 		slot = l.p.client.jitter.slot(l.slots)
 	}
-	for _, f := range l.group {
-		if len(f.record.Key) == 0 {
-			f.record.Slot = slot
+	l.added = l.added[:0]
+	for i := p.from; i < p.to; i++ {
+		record := &l.group[i].record
+		if len(record.Key) == 0 {
+			record.Slot = slot
 		}
-		if err := l.encoder.Add(&f.record); err != nil {
-			l.resolve(f, Result{Err: err})
+		if err := l.encoder.Add(record); err != nil {
+			l.results[i] = Result{Err: err}
 			continue
 		}
-		l.added = append(l.added, f)
+		l.added = append(l.added, i)
 	}
 	if len(l.added) == 0 {
-		return
+		return nil
 	}
 	data, err := l.encoder.Finish(l.buffer[:0], l.p.client.ids.Nonce())
 	l.buffer = nil
-	if err != nil {
-		l.resolveAll(l.added, err)
-		return
+	var results []Result
+	if err == nil {
+		results, err = l.sendBatch(ctx, p, data)
 	}
-	results, err := l.sendBatch(ctx, data, large)
-	if err != nil {
-		l.resolveAll(l.added, err)
-		return
+	switch {
+	case err == nil:
+		for pos, n := range l.encoder.Order() {
+			l.results[l.added[n]] = results[pos]
+		}
+	case isRefusedAsTooLarge(err):
+		return err
+	default:
+		for _, i := range l.added {
+			l.results[i] = Result{Err: err}
+		}
 	}
-	for pos, n := range l.encoder.Order() {
-		l.resolve(l.added[n], results[pos])
-	}
+	return nil
 }
 
-func (l *lane) resolveAll(futures []*Future, err error) {
-	for _, f := range futures {
-		l.resolve(f, Result{Err: err})
-	}
-}
-
-// sendBatch sends an encoded batch and returns the results of its records. An ordered producer's large bodies are
+// sendBatch sends the encoded part p and returns the results of its records. An ordered producer's large bodies are
 // uploaded as a batch too, because a reference to a single body has no slot and could go to another segment.
-func (l *lane) sendBatch(ctx context.Context, data []byte, large bool) ([]Result, error) {
-	if large || l.p.options.ByReference || int64(len(data)) > l.p.client.maxBody {
-		return l.sendByReference(ctx, data)
+func (l *lane) sendBatch(ctx context.Context, p part, data []byte) ([]Result, error) {
+	if l.large(l.group[0]) || l.p.options.ByReference || int64(len(data)) > l.p.client.maxBody {
+		return l.sendByReference(ctx, p, data)
+	}
+	results, err := l.sendInline(ctx, p, data)
+	if isRefusedAsTooLarge(err) && p.len() == 1 {
+		return l.sendByReference(ctx, p, data) // uploads bypass the proxy if they go to a bucket
+	}
+	return results, err
+}
+
+// sendInline sends a batch as the body of a produce request.
+func (l *lane) sendInline(ctx context.Context, p part, data []byte) ([]Result, error) {
+	limit := &l.p.client.batchLimit
+	if err := limit.check(len(data)); err != nil {
+		return nil, err
 	}
 	attempts := 0
-	results, err := l.sendGuarded(ctx, func(guard Guard) ([]Result, error) {
+	results, err := l.sendGuarded(ctx, p, func(guard Guard) ([]Result, error) {
 		attempts++
 		return l.p.client.produceBatch(ctx, l.p.topic, data, guard, 1)
 	})
+	limit.observe(len(data), err)
 	if err == nil && attempts == 1 {
 		// Reuse the buffer only if the server has read all of it. After a failed attempt, the transport may still be
 		// reading from it.
@@ -347,13 +368,19 @@ func (l *lane) sendBatch(ctx context.Context, data []byte, large bool) ([]Result
 	return results, err
 }
 
-// sendByReference uploads a batch and submits it by reference.
-func (l *lane) sendByReference(ctx context.Context, data []byte) ([]Result, error) {
+// sendByReference uploads a batch and submits it by reference. A single message is always attempted, because the limit
+// may have been raised.
+func (l *lane) sendByReference(ctx context.Context, p part, data []byte) ([]Result, error) {
+	limit := &l.p.client.uploadLimit
+	if err := limit.check(len(data)); err != nil && p.len() > 1 {
+		return nil, err
+	}
 	object, err := l.uploadBody(ctx, data)
+	limit.observe(len(data), err)
 	if err != nil {
 		return nil, err
 	}
-	results, err := l.reference(ctx, []Reference{{Object: object, Batch: true}})
+	results, err := l.reference(ctx, p, []Reference{{Object: object, Batch: true}})
 	switch {
 	case err != nil:
 		return nil, err
@@ -365,41 +392,42 @@ func (l *lane) sendByReference(ctx context.Context, data []byte) ([]Result, erro
 	return results, nil
 }
 
-// deliverLarge uploads the bodies of l.group concurrently, and submits them all in one request.
-func (l *lane) deliverLarge(ctx context.Context) {
+// sendLarge uploads the bodies of l.group concurrently, submits them together, and sets their results.
+func (l *lane) sendLarge(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, l.p.options.DeliveryTimeout)
+	defer cancel()
 	references := make([]Reference, len(l.group))
-	failures := make([]error, len(l.group))
 	var uploads errgroup.Group
 	uploads.SetLimit(maxUploads)
 	for i, f := range l.group {
 		uploads.Go(func() error {
 			references[i].Message = messageOf(f)
-			references[i].Object, failures[i] = l.uploadBody(ctx, f.record.Body)
+			references[i].Object, l.results[i].Err = l.uploadBody(ctx, f.record.Body)
 			return nil
 		})
 	}
-	_ = uploads.Wait() // the errors are in failures
-	submitted := references[:0]
-	for i, f := range l.group {
-		if failures[i] != nil {
-			l.resolve(f, Result{Err: failures[i]})
-			continue
+	_ = uploads.Wait() // the errors are in the results
+	uploaded := references[:0]
+	l.added = l.added[:0]
+	for i := range l.group {
+		if l.results[i].Err == nil {
+			l.added, uploaded = append(l.added, i), append(uploaded, references[i])
 		}
-		l.added, submitted = append(l.added, f), append(submitted, references[i])
 	}
-	if len(submitted) == 0 {
+	if len(uploaded) == 0 {
 		return
 	}
-	results, err := l.reference(ctx, submitted)
-	if err == nil && len(results) != len(l.added) {
-		err = malformed(opProduce, errCount(len(results), len(l.added)))
-	}
-	if err != nil {
-		l.resolveAll(l.added, err)
-		return
-	}
-	for i, f := range l.added {
-		l.resolve(f, results[i])
+	results := make([]Result, len(uploaded))
+	_ = sendInParts(wholeBatch(len(uploaded)), results, func(p part) error { // the error is in the results
+		got, err := l.reference(ctx, p, uploaded[p.from:p.to])
+		if err == nil && len(got) != p.len() {
+			return malformed(opProduce, errCount(len(got), p.len()))
+		}
+		copy(results[p.from:], got)
+		return err
+	})
+	for n, i := range l.added {
+		l.results[i] = results[n]
 	}
 }
 
@@ -433,16 +461,16 @@ func (l *lane) uploadBody(ctx context.Context, body []byte) (o Object, err error
 	return o, err
 }
 
-func (l *lane) reference(ctx context.Context, references []Reference) ([]Result, error) {
-	return l.sendGuarded(ctx, func(guard Guard) ([]Result, error) {
+func (l *lane) reference(ctx context.Context, p part, references []Reference) ([]Result, error) {
+	return l.sendGuarded(ctx, p, func(guard Guard) ([]Result, error) {
 		return l.p.client.submit(ctx, l.p.topic, references, guard, 1)
 	})
 }
 
 // sendGuarded sends a produce request under the lane's next guard, and retries until every message has a final result
 // or ctx ends. Every attempt carries the same bytes. A returned error applies to all messages.
-func (l *lane) sendGuarded(ctx context.Context, attempt func(Guard) ([]Result, error)) ([]Result, error) {
-	guard := l.guard()
+func (l *lane) sendGuarded(ctx context.Context, p part, attempt func(Guard) ([]Result, error)) ([]Result, error) {
+	guard := l.guard(p)
 	guard.Fence = l.p.options.Fence
 	var results []Result // from the last response
 	responded := false   // whether the last attempt got a response
@@ -462,6 +490,9 @@ func (l *lane) sendGuarded(ctx context.Context, attempt func(Guard) ([]Result, e
 	})
 	if responded {
 		return results, nil // individual results may hold errors
+	}
+	if results == nil && isRefusedAsTooLarge(err) {
+		return nil, err // earlier attempts cannot have passed the proxy either
 	}
 	if queue.CodeOf(err) == queue.CodeSequenceOutOfOrder && l.p.options.ID == "" {
 		// The server has seen a later sequence for this producer id. Switch to a new id, so that later batches do not

@@ -183,7 +183,9 @@ func (c *Client) send(ctx, parent context.Context, to *endpoint, r *request) (si
 		return false, err
 	}
 	r.sends++
+	c.expect.apply(req)
 	resp, err := c.roundTrip(to, req)
+	c.expect.observe(req, resp, err)
 	if err != nil {
 		return false, transportError(parent, r.op, err)
 	}
@@ -306,6 +308,9 @@ func (c *Client) parseErrorResponse(op string, resp *http.Response) (e *APIError
 		Op: op, Status: resp.StatusCode, Code: codeOfStatus(resp.StatusCode), RetryAfter: after, RequestID: id, external: true,
 		Message: fmt.Sprintf("HTTP status %d without an API error body", resp.StatusCode), gateway: gatewayMessage(body),
 	}
+	if resp.StatusCode == http.StatusRequestEntityTooLarge {
+		e.Message = explainTooLarge(resp.Request)
+	}
 	if e.gateway != "" {
 		e.Message += fmt.Sprintf(": %q", e.gateway)
 	}
@@ -313,7 +318,7 @@ func (c *Client) parseErrorResponse(op string, resp *http.Response) (e *APIError
 		public := url.URL{Scheme: target.Scheme, Host: target.Host, Path: target.Path} // the other parts may hold credentials
 		e.Message += fmt.Sprintf(": the address redirects to %s, and redirects are not followed", sanitize(public.String()))
 	}
-	e.Retryable = e.Code.Retryable()
+	e.Retryable = e.Code.Retryable() || resp.StatusCode == http.StatusExpectationFailed // the retry has no Expect header
 	return e, body, false
 }
 

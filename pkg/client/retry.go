@@ -69,10 +69,14 @@ func (c *Client) withRetries(ctx context.Context, maxAttempts int, idempotent bo
 func (c *Client) retryIf(ctx context.Context, maxAttempts int, retry func(error) bool, attempt func() error) (maybeApplied bool, err error) {
 	for failed := 1; ; failed++ {
 		err = attempt()
+		// With a single address, the proxy has refused the earlier attempts too.
+		if maybeApplied && c.endpoints.several() && isRefusedAsTooLarge(err) {
+			return true, refusedAfterUnknownOutcome(err)
+		}
 		if err == nil || failed == maxAttempts || !retry(err) {
 			return maybeApplied, err
 		}
-		maybeApplied = maybeApplied || ambiguous(err)
+		maybeApplied = maybeApplied || ambiguous(err) && !wasCutOff(err)
 		if !sleep(ctx, c.retryDelay(failed, err)) {
 			return maybeApplied, err
 		}

@@ -13,6 +13,8 @@ const HEADER_VALUE = /^[\t\x20-\x7e\x80-\xff]*$/;
 /** With these codes, Node.js rejects a request before sending it, for example for the header Transfer-Encoding. */
 const MALFORMED_CODES = /^UND_ERR_(INVALID_ARG|NOT_SUPPORTED)$/;
 const CERTIFICATE_CODES = /CERT|^UNABLE_TO_VERIFY_LEAF_SIGNATURE$|^INVALID_(CA|PURPOSE)$|^HOSTNAME_MISMATCH$/;
+const TOO_LARGE_ADVICE =
+  ": a proxy or gateway refused the request as too large; raise its limit on request bodies (client_max_body_size in nginx)";
 
 export type Exchange = { response: Response; text: string };
 
@@ -134,5 +136,6 @@ function isApiFailure(error: unknown): error is Failure {
 function gatewayError(status: number, text: unknown): Failure {
   // Only the first line is safe to show: after it, AWS may quote the request with its session token.
   const quoted = typeof text === "string" ? `: ${text.slice(0, 300).split("\n")[0]}` : "";
-  return { code: "http_error", message: `status ${status}${quoted}`, retryable: status === 408 || status === 429 || status >= 500 };
+  const advice = status === 413 ? TOO_LARGE_ADVICE : "";
+  return { code: "http_error", message: `status ${status}${quoted}${advice}`, retryable: status === 408 || status === 429 || status >= 500 };
 }

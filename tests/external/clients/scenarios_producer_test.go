@@ -3,12 +3,15 @@
 package clients
 
 import (
+	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/tests/support/sizelimit"
 )
 
 func producerScenarios() []scenario {
@@ -17,6 +20,9 @@ func producerScenarios() []scenario {
 		{name: "flush after a failure", run: flushAfterFailure},
 		{name: "flush ignores later messages", run: flushIgnoresLaterMessages},
 		{name: "retry_for", run: retryForBoundsSend, cli: true},
+		{name: "proxy limit", run: sendThroughLimit(sizelimit.AfterBody), cli: true},
+		{name: "proxy limit with reset", run: sendThroughLimit(sizelimit.BeforeBody), cli: true},
+		{name: "message above proxy limit", run: messageAboveLimit, cli: true},
 	}
 }
 
@@ -111,4 +117,62 @@ func retryForBoundsSend(t *testing.T, f *fixture) {
 		t.Error("the send lasted until the general request timeout")
 	}
 	g.await(producer, 1, isProduce)
+}
+
+// proxyLimit is the default limit of nginx.
+const proxyLimit = 1 << 20
+
+// padded returns n messages of about 4 KB as "KEY BODY".
+func padded(n int) []string {
+	messages := numbered(n, "a", "b", "c")
+	for i := range messages {
+		messages[i] += strings.Repeat("-", 4000)
+	}
+	return messages
+}
+
+// expectStoredInOrder compares the topic's messages with those that a worker was given, without printing their bodies.
+func expectStoredInOrder(t *testing.T, f *fixture, want []string) {
+	t.Helper()
+	shorten := func(messages []string) (short []string) {
+		for _, m := range messages {
+			m = strings.TrimPrefix(m, " ") // the command line sends whole lines, without a key
+			short = append(short, fmt.Sprintf("%.6s (%d bytes)", m, len(m)))
+		}
+		return byKey(short)
+	}
+	expectEqual(t, "stored", shorten(f.stored(workerTopic)), shorten(want))
+}
+
+// sendThroughLimit expects batches to be split for a proxy, and the producer to remember the limit.
+func sendThroughLimit(mode sizelimit.Mode) func(*testing.T, *fixture) {
+	return func(t *testing.T, f *fixture) {
+		f.create(workerTopic, client.SubscriptionConfig{})
+		g := f.startGateway()
+		g.interceptOnce(isProduce, unavailableFor(time.Second)) // full batches are queued during the retry
+		proxy := sizelimit.Start(t, g.url, proxyLimit, mode)
+		messages := padded(10_000)
+		producer := f.worker.start(t, "produce", proxy.URL)
+		producer.writeLines(messages)
+		producer.expectExit(0)
+		expectStoredInOrder(t, f, messages)
+		// The messages fill 10 batches of 4 MiB. Without a memory, each would cause at least 3 refusals.
+		if n := proxy.Refused(); n < 1 || n > 15 {
+			t.Errorf("the proxy refused %d requests, want 1 to 15", n)
+		}
+	}
+}
+
+// messageAboveLimit expects only the message that no request can carry to fail, with an error that names the cause.
+func messageAboveLimit(t *testing.T, f *fixture) {
+	f.create(workerTopic, client.SubscriptionConfig{})
+	proxy := sizelimit.Start(t, f.URL(), 100_000, sizelimit.AfterBody)
+	messages := padded(100)
+	producer := f.worker.start(t, "produce", proxy.URL)
+	producer.writeLines(slices.Insert(slices.Clone(messages), 50, "a "+strings.Repeat("x", 200_000)))
+	if producer.wait() == 0 {
+		t.Error("the producer reported success")
+	}
+	producer.awaitOutput("a proxy or gateway refused the request")
+	expectStoredInOrder(t, f, messages)
 }

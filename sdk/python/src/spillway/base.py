@@ -249,7 +249,8 @@ class BaseClient:
                 if not (method == "DELETE" and uncertain and "/redrive/" not in path):  # an earlier attempt deleted it
                     raise
             except TooLargeError as error:
-                if uncertain - {call.address}:  # sending the content again in smaller parts could duplicate it
+                uncertain.discard(call.address)  # this address has refused the earlier attempts too
+                if uncertain:  # sending the content again in smaller parts could duplicate it
                     self._endpoints.fail_over(call.address)
                     message = "one address rejected the request as too large, after another may have accepted it"
                     raise new_error("outcome_unknown", message, retryable=True) from error

@@ -139,7 +139,7 @@ class Sender:
         self.in_flight: list[Pending] = []  # stays set if the request is interrupted
         self._client, self._topic, self._path, self._linger = client, topic, route(topic), linger
         self._id, self._sequence = uuid4().hex, 0
-        self._batch_bytes = BATCH_BYTES
+        self._batch_bytes = BATCH_BYTES  # lowered when a request turns out to be too large
         self.telemetry = tracing.Telemetry(client, topic)
 
     async def send_next(self, buffered: int) -> tuple[list[Pending], list[Outcome]]:
@@ -183,12 +183,13 @@ class Sender:
         first = batch[0]
         if first.large_body is not None:
             return await self._send_alone(first.entry[1:-1], first.large_body)
-        try:
-            return await self._produce("messages", [pending.entry for pending in batch])
-        except TooLargeError:  # a proxy has a lower limit than the server
-            if len(batch) > 1:
+        if first.size <= self._batch_bytes:
+            try:
+                return await self._produce("messages", [pending.entry for pending in batch])
+            except TooLargeError:  # a proxy has a lower limit than the server
                 self._batch_bytes = sum(pending.size for pending in batch) // 2
-                return None
+                if len(batch) > 1:
+                    return None
         fields = json.loads(first.entry)
         body = fields.pop("body").encode() if "body" in fields else a2b_base64(fields.pop("body_base64"))
         return await self._send_alone(json.dumps(fields)[1:-1].encode(), body)

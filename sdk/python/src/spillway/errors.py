@@ -110,6 +110,9 @@ def response_error(status: int, body: bytes, retry_after: str) -> SpillwayError:
     # Only the first line of a message from AWS is safe to show: the rest may quote the request's session token.
     quoted = re.search(rb'"[Mm]essage": ?"([^"\\]{1,300})', body)
     message = f"status {status}" + (f": {quoted[1].decode(errors='replace')}" if quoted else "")
+    if status == 413:
+        message += ": a proxy or gateway refused the request as too large"
+        message += "; raise its limit on request bodies (client_max_body_size in nginx)"
     if status == 400 and re.search(rb"HTTP request (was sent )?to (an )?HTTPS", body):  # as Go and nginx report it
         message += ": the server uses TLS, so the endpoint must begin with https://"
     kind = UnavailableError if status >= 500 else GATEWAY_STATUSES.get(status, SpillwayError)

@@ -178,7 +178,11 @@ func (j *sqsImport) drain(ctx context.Context, dedup bool, started time.Time) er
 				r.Visible, r.InFlight, sqsdrain.MaxIdleTime)
 		},
 		Produce: func(ctx context.Context, messages []client.Message, guard client.Guard) ([]client.Result, error) {
-			return j.s.Client.Produce(ctx, j.topic, messages, guard)
+			results, err := j.s.Client.Produce(ctx, j.topic, messages, guard)
+			if errors.Is(err, client.ErrTooLarge) && len(messages) == 1 { // a proxy refuses this message, but may pass the others
+				return []client.Result{{Err: err}}, nil
+			}
+			return results, err
 		},
 		Retry: func(ctx context.Context, call func() error) error {
 			return report.RetryUnavailable(ctx, j.s.Timeout, f.follow, call)

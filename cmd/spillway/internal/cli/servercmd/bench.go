@@ -148,6 +148,9 @@ func runBench(ctx context.Context, env *app.Env, startServer StartFunc, f benchF
 	if report.Report, err = bench.Run(ctx, c, f.o); err != nil {
 		return err
 	}
+	if report.Batch < f.o.Batch {
+		env.Notify("requests of %d messages were refused as too large, so the run used batches of %d", f.o.Batch, report.Batch)
+	}
 	report.CPUSeconds = (cputime.Used() - cpu).Seconds()
 	if inProcessServer {
 		report.Store = storeReportOf(server.Meter().Sub(before), report.Produced)

@@ -47,7 +47,7 @@ type Options struct {
 	ClaimSize int
 }
 
-// Report holds the measurements of a run.
+// Report holds the measurements of a run. Batch is lower than Options.Batch if requests were refused as too large.
 type Report struct {
 	Size        int  `json:"size_bytes"`
 	Batch       int  `json:"batch_messages"`
@@ -80,6 +80,8 @@ type bench struct {
 	options Options
 	began   time.Time
 
+	// batch is the number of messages per request: Options.Batch, or fewer after a refusal.
+	batch              atomic.Int64
 	left               atomic.Int64
 	calls              atomic.Uint64
 	produced, consumed atomic.Uint64
@@ -93,6 +95,7 @@ type bench struct {
 func Run(ctx context.Context, c *client.Client, o Options) (Report, error) {
 	b := &bench{client: c, options: o, topic: "bench." + queue.NewIDs(nil).ID(), began: time.Now()}
 	b.left.Store(o.Messages)
+	b.batch.Store(int64(o.Batch))
 	config := client.TopicConfig{
 		Scaling:         &client.Scaling{MinSegments: &o.Segments},
 		MaxMessageBytes: client.Of(int64(max(o.Size, queue.DefaultMaxMessageBytes))),
@@ -242,21 +245,49 @@ func (p *producer) run(ctx context.Context, done <-chan struct{}) error {
 			return nil
 		default:
 		}
-		n := min(int64(b.options.Batch), b.left.Add(-int64(b.options.Batch))+int64(b.options.Batch))
+		size := b.batch.Load()
+		n := min(size, b.left.Add(-size)+size)
 		if n <= 0 {
 			return nil
 		}
+		if err := p.produce(ctx, int(n)); err != nil {
+			return err
+		}
+	}
+}
+
+// produce sends count messages, in one request unless a proxy refuses that as too large.
+func (p *producer) produce(ctx context.Context, count int) error {
+	b := p.bench
+	for count > 0 {
+		n := min(count, b.batchSize())
 		started := time.Now()
-		file, err := p.encode(int(n), started.Sub(b.began))
+		file, err := p.encode(n, started.Sub(b.began))
 		if err != nil {
 			return err
 		}
-		if err := p.send(ctx, file); err != nil {
+		err = p.send(ctx, file)
+		if errors.Is(err, client.ErrTooLarge) && n > 1 {
+			b.lowerBatchSize(n / 2)
+			p.buf = nil // the transport may still be reading it
+			continue
+		}
+		if err != nil {
 			return err
 		}
 		b.produce.Add(time.Since(started))
 		b.calls.Add(1)
 		b.produced.Add(uint64(n))
+		count -= n
+	}
+	return nil
+}
+
+func (b *bench) batchSize() int { return int(b.batch.Load()) }
+
+func (b *bench) lowerBatchSize(n int) {
+	for size := b.batch.Load(); int64(n) < size; size = b.batch.Load() {
+		b.batch.CompareAndSwap(size, int64(n))
 	}
 }
 
@@ -324,7 +355,7 @@ func (b *bench) awaitConsumers(ctx context.Context) {
 func (b *bench) report(produceTime time.Duration) Report {
 	o := b.options
 	r := Report{
-		Size: o.Size, Batch: o.Batch, Producers: o.Producers, Consumers: o.Consumers, Segments: o.Segments,
+		Size: o.Size, Batch: b.batchSize(), Producers: o.Producers, Consumers: o.Consumers, Segments: o.Segments,
 		ByReference: o.ByReference, Produced: b.produced.Load(), ProduceSeconds: produceTime.Seconds(),
 		Consumed: b.consumed.Load(), ConsumeSeconds: time.Duration(b.lastConsumed.Load()).Seconds(),
 		ProduceLatency: b.produce.Summary(), EndToEndLatency: b.end.Summary(),
