@@ -364,7 +364,7 @@ flood: ## simulate a thousandfold rise in load, and write docs/internals/plots/f
 		go test -count=1 -timeout 30m -v $(TESTFLAGS) ./tests/perf/flood
 
 .PHONY: bench-servers
-bench-servers: ## compare one and four servers on PostgreSQL, and write the table of the performance page; takes five minutes
+bench-servers: ## compare one and four servers on PostgreSQL, and write the table of the performance page; takes seven minutes
 	@tools/servers postgresql
 	@SPILLWAY_SCALEOUT=full go test -tags postgres -count=1 -timeout 30m -v $(TESTFLAGS) -run OnPostgreSQL ./tests/perf/scaleout -update
 
