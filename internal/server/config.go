@@ -54,6 +54,10 @@ type Config struct {
 	// Pprof, if not nil, serves the paths below /debug/pprof/ to tokens that have the right admin and no prefixes. A server
 	// without tokens must listen on a loopback address, and rejects such requests from proxies and web pages.
 	Pprof http.Handler
+	// TestMode keeps all data in memory, and enables Server.Reset, which calls Prepare again. It implies SQSNoCooldown,
+	// lets triggers reach loopback addresses, makes Publish wait for the subscribed queues, and serves the health and
+	// reset paths of emulators. The Options must have no stores.
+	TestMode bool
 	// SQSNoCooldown is passed on as sqsapi.Deps.NoCooldown.
 	SQSNoCooldown bool
 	// AWSAccount is the account ID in the URLs and ARNs of the SQS and SNS APIs. The default is 000000000000.
@@ -97,7 +101,7 @@ func (c *Config) Validate() error {
 }
 
 // Options are a configuration and the storage to serve. Listen and Presigner are required, and so is either Bind, or
-// Meta and Blob.
+// Meta and Blob, except in test mode.
 type Options struct {
 	Config
 	Meta      meta.Store

@@ -110,7 +110,7 @@ func (s *Server) activate(g *generation) {
 		select {
 		case <-g.stores.replaced():
 			s.replace(g) // the jobs must continue even if no request arrives
-		case <-s.lifetime.Done():
+		case <-g.lifetime.Done():
 		}
 	})
 }

@@ -29,7 +29,7 @@ import (
 )
 
 // generation is all of a server that uses the stores: the services with their caches, the APIs and the background jobs.
-// A failover replaces it as a whole (see failover.go). On storage that cannot fail over, a server has only one.
+// A failover replaces it as a whole (see failover.go). So does a reset (see testmode.go). Otherwise a server has only one.
 type generation struct {
 	stores Binding
 	// records and objects are the metered stores.
@@ -126,6 +126,9 @@ func (s *Server) apiDeps(g *generation) rest.Deps {
 			member: g.peers.member, records: g.records, topics: g.sys.Topics,
 			address: advertisedURL(o.AdvertiseURL, s.url), postgres: g.stores.Primary != nil,
 		}
+	}
+	if o.TestMode {
+		deps.TestMode = &rest.TestMode{Reset: s.Reset, Version: o.Version}
 	}
 	if o.Console {
 		deps.Console = console.New()

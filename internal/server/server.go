@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,6 +78,11 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	if o.Profile == (system.Profile{}) {
 		o.Profile = system.Embedded()
 	}
+	if o.TestMode {
+		if err := o.enterTestMode(); err != nil {
+			return nil, err
+		}
+	}
 	o.lockHTTPAPI()
 	cert, err := o.TLS.open(o.Logger)
 	if err != nil {
@@ -95,6 +101,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	s.metrics = newMetrics(s.meter, o.StoreMetrics, o.Version)
 	s.metrics.registry.MustRegister(s.readyGauge(), generationCollector{s})
 	first := s.newGeneration(nil)
+	s.generation.Store(first)
 	if err := s.prepare(first); err != nil {
 		s.stop()
 		first.stop()
@@ -114,14 +121,18 @@ func (o *Options) listen(ctx context.Context) (net.Listener, error) {
 	return (&net.ListenConfig{}).Listen(ctx, "tcp", o.Listen)
 }
 
-// prepare calls Config.Prepare, with a handler that follows failovers once the server has started.
-func (s *Server) prepare(first *generation) error {
+// prepare calls Config.Prepare on a generation that is not active yet. Afterwards the handler follows failovers and resets.
+func (s *Server) prepare(g *generation) error {
 	if s.options.Prepare == nil {
 		return nil
 	}
-	first.configAPI = first.newConfigAPI(s.options.AWSAccount, false)
-	s.generation.Store(first)
-	return s.options.Prepare(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.current().configAPI.ServeHTTP(w, r) }))
+	g.configAPI = g.newConfigAPI(s.options.AWSAccount, false)
+	var preparing atomic.Pointer[generation]
+	preparing.Store(g)
+	defer preparing.Store(nil)
+	return s.options.Prepare(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		cmp.Or(preparing.Load(), s.current()).configAPI.ServeHTTP(w, r)
+	}))
 }
 
 // serve starts the background jobs and begins to serve requests.

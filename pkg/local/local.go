@@ -70,6 +70,11 @@ type Options struct {
 	// Console serves the web console at /console/, and redirects browsers there from /. The page itself needs no token,
 	// and calls the API with the one that its user enters.
 	Console bool
+	// TestMode runs a server for tests, on which nothing is durable. It keeps all data in memory, and Server.Reset discards
+	// the data and calls Prepare again. It implies SQSNoCooldown, lets triggers and SNS subscribers have loopback
+	// addresses, makes SNS's Publish return after its messages are in the subscribed queues, and serves the health and
+	// reset paths of emulators. Dir is not used, but must be missing or empty.
+	TestMode bool
 	// SQSNoCooldown lifts the 60 seconds that SQS requires between two purges, and between deleting and creating a
 	// queue.
 	SQSNoCooldown bool
@@ -104,20 +109,26 @@ func (o *Options) Config() Config {
 		BaseURL: o.BaseURL, Prepare: o.Prepare, Review: o.Review, Guard: o.Guard, DrainDelay: o.DrainDelay, CommitInterval: o.CommitInterval,
 		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
 		ProducerLinger: o.ProducerLinger, Console: o.Console, AWSAccount: o.AWSAccount, MaxBacklogBytes: o.MaxBacklogBytes, Pprof: o.Pprof,
+		TestMode: o.TestMode,
 	}
 }
 
 // Server is a running server. It is safe for concurrent use.
 //
 // URL returns its address and Close shuts it down gracefully. Done and Err report a failure of the listener, Reload
-// replaces its credentials, and Meter counts its store operations.
+// replaces its credentials, and Meter counts its store operations. Reset discards the data of a server in test mode.
 type Server struct {
 	*server.Server
-	stores *stores
+	stores *stores // nil in test mode
 }
 
-// Dir returns the data folder.
-func (s *Server) Dir() string { return s.stores.paths.dir }
+// Dir returns the data folder, or "" in test mode.
+func (s *Server) Dir() string {
+	if s.stores == nil {
+		return ""
+	}
+	return s.stores.paths.dir
+}
 
 // Start opens the data folder and serves until Close. ctx bounds only the start. It raises the folder to the latest
 // format level, after which older versions must not use it.
@@ -137,6 +148,9 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	config := o.Config()
 	if err := config.Validate(); err != nil {
 		return nil, err // before a folder is created
+	}
+	if o.TestMode {
+		return startInTestMode(ctx, o, listener)
 	}
 	if err := validateDiskReserve(o.Dir, o.DiskReserve); err != nil {
 		return nil, err

@@ -5,6 +5,8 @@
 // It is the server of "spillway serve", on a temporary folder and a free loopback port. Servers share nothing, so tests
 // can run in parallel. The server is stopped and its folder removed when the test ends.
 //
+// StartInTestMode starts the server of "spillway serve --test-mode" instead, which suits tests of SQS and SNS clients.
+//
 // The server has no tokens, no TLS and no simulated clock. For more options, use package local.
 package spillwaytest
 
@@ -33,13 +35,26 @@ const closeTimeout = 30 * time.Second
 // settings.
 func Start(t testing.TB, create ...string) *Server {
 	t.Helper()
+	return start(t, local.Options{SQSNoCooldown: true}, create)
+}
+
+// StartInTestMode is like Start, with local.Options.TestMode. The data is in memory, subscribers may have loopback addresses,
+// and SNS's Publish returns after its messages are in the subscribed queues.
+func StartInTestMode(t testing.TB, create ...string) *Server {
+	t.Helper()
+	return start(t, local.Options{TestMode: true}, create)
+}
+
+func start(t testing.TB, o local.Options, create []string) *Server {
+	t.Helper()
+	o.Dir, o.Listen = t.TempDir(), "127.0.0.1:0"
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatalf("spillwaytest: %v", err)
 		}
 	}
-	running, err := local.Start(t.Context(), local.Options{Dir: t.TempDir(), Listen: "127.0.0.1:0", SQSNoCooldown: true})
+	running, err := local.Start(t.Context(), o)
 	must(err)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)

@@ -1,6 +1,7 @@
 package spillwaytest_test
 
 import (
+	"encoding/json"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -50,4 +51,41 @@ func TestDefaultMuxHasNoProfiles(t *testing.T) {
 	if _, pattern := http.DefaultServeMux.Handler(httptest.NewRequest(http.MethodGet, "/debug/pprof/", http.NoBody)); pattern != "" {
 		t.Errorf("%s is registered", pattern)
 	}
+}
+
+func TestSlowSubscriberDoesNotDelayPublishInTestMode(t *testing.T) {
+	s := spillwaytest.StartInTestMode(t, "jobs/sqs")
+	get := func(url string) string {
+		t.Helper()
+		resp, err := http.Get(url)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, _ := io.ReadAll(resp.Body)
+		if warning := resp.Header.Get("Spillway-Warning"); resp.StatusCode != http.StatusOK || warning != "" {
+			t.Fatalf("%s: %s %s", url, body, warning)
+		}
+		return string(body)
+	}
+	type envelope struct{ Type, SubscribeURL string }
+	received := make(chan envelope, 2)
+	subscriber := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		var e envelope
+		_ = json.NewDecoder(r.Body).Decode(&e)
+		received <- e
+		if e.Type == "Notification" {
+			<-t.Context().Done()
+		}
+	}))
+	t.Cleanup(subscriber.Close)
+	api := s.URL + "/?TopicArn=arn:aws:sns:us-east-1:000000000000:events&Action="
+	get(api + "CreateTopic&Name=events")
+	get(api + "Subscribe&Protocol=sqs&Endpoint=arn:aws:sqs:us-east-1:000000000000:jobs")
+	get(api + "Subscribe&Protocol=http&Endpoint=" + subscriber.URL)
+	get((<-received).SubscribeURL)
+	get(api + "Publish&Message=hello") // a publish that has waited in vain has a warning
+	if got := get(s.URL + "/?Action=ReceiveMessage&QueueUrl=jobs"); !strings.Contains(got, "hello") {
+		t.Errorf("a short poll after Publish got %s", got)
+	}
+	<-received
 }

@@ -62,6 +62,8 @@ type Deps struct {
 	Backup func(http.ResponseWriter, *http.Request) error
 	// Pprof serves the paths below /debug/pprof/, or returns the error to respond with; nil disables them.
 	Pprof func(http.ResponseWriter, *http.Request) error
+	// TestMode is nil unless the server is in test mode.
+	TestMode *TestMode
 	// Objects serves presigned object URLs below /v1/objects/; nil disables them.
 	Objects http.Handler
 	// SQS serves the requests of SQS clients; nil disables them.

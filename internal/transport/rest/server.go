@@ -41,6 +41,8 @@ type server struct {
 	guardLocks *sync.Map
 	polls      namedPolls
 	refusals   refusalLog
+	// emulatorHealth has the responses to the health checks of emulators, by path. It is nil except in test mode.
+	emulatorHealth map[string]string
 }
 
 // New returns the handler of the API for the services of sys.
@@ -61,6 +63,9 @@ func New(sys *system.System, d Deps) http.Handler {
 	s.mux.HandleFunc(strings.TrimSuffix(pathPprof, "/"), s.noRoute)
 	s.mux.HandleFunc(pathObjects, s.object)
 	s.mux.HandleFunc(strings.TrimSuffix(pathObjects, "/"), s.noRoute)
+	if d.TestMode != nil {
+		s.addTestRoutes()
+	}
 	return s
 }
 
@@ -139,6 +144,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 			Kind: queue.KindInvalid, Code: queue.CodeWrongDeployment,
 			Message: "the request is for another deployment; this server belongs to deployment " + s.Deployment,
 		})
+	case s.isEmulatorHealthCheck(r):
+		s.serveEmulatorHealth(rw, r)
 	case s.SQS != nil && s.SQS.Matches(r):
 		s.serveSQS(rw, r)
 	case s.Console != nil && s.Console.Matches(r):

@@ -25,6 +25,9 @@ type API struct {
 	Triggers *trigger.Service
 	// NoDispatchers says that nothing delivers messages yet, so that changes do not wait for deliveries.
 	NoDispatchers bool
+	// AwaitQueues makes a publish wait until its messages are in the subscribed queues, or DispatchersStopped is closed.
+	AwaitQueues        bool
+	DispatchersStopped <-chan struct{}
 
 	actions map[string]*action
 	schema  awsapi.Schema

@@ -120,6 +120,9 @@ func (c *request) produce(entries []entry, batch bool) error {
 	if err != nil {
 		return err
 	}
+	if c.AwaitQueues {
+		c.awaitQueues(produced.Runs)
+	}
 	for _, run := range produced.Runs {
 		for k := range run.Count {
 			e := &entries[run.First+k]

@@ -1,4 +1,4 @@
-// Package memblob keeps objects in memory: the object store of tests and of the simulator.
+// Package memblob keeps objects in memory: the object store of tests, of the simulator and of a server in test mode.
 //
 // It keeps the invariants of package blob, except durability, and also checks its callers. Writing a key again with
 // different bytes, or after a delete, violates immutability, and the store reports that to the test. Writing the same
