@@ -47,7 +47,7 @@ func readRecords(ctx context.Context, o servercmd.ServerOptions, read func(dryru
 
 // start starts a server with its outboxes.
 func start(ctx context.Context, o servercmd.ServerOptions) (servercmd.Server, error) {
-	tuneRuntime(o.Shared == nil, o.Pprof != nil)
+	tuneRuntime(&o)
 	set, err := outboxes.Open(ctx, o.Outboxes.URLs, o.Outboxes.Prefixes)
 	if err != nil {
 		return nil, err

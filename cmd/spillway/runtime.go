@@ -4,6 +4,7 @@ import (
 	"os"
 	"runtime"
 
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
 	"github.com/spillway-mq/spillway/internal/lib/gctune"
 )
 
@@ -16,14 +17,17 @@ const (
 )
 
 // tuneRuntime adjusts the Go runtime for a server's tail latency. GOGC and GOMAXPROCS in the environment take precedence.
-func tuneRuntime(embedded, profiling bool) {
-	if !profiling {
+func tuneRuntime(o *servercmd.ServerOptions) {
+	if o.Pprof == nil {
 		runtime.MemProfileRate = 0 // linking pprof turns on the sampling of allocations
+	}
+	if o.TestMode {
+		return // memory matters more than tail latency, and nothing waits for a disk
 	}
 	if os.Getenv("GOGC") == "" {
 		gctune.SetMinHeap(serverMinHeap)
 	}
-	if embedded && os.Getenv("GOMAXPROCS") == "" && needsSpareProcs(runtime.NumCPU(), runtime.GOMAXPROCS(0)) {
+	if o.Shared == nil && os.Getenv("GOMAXPROCS") == "" && needsSpareProcs(runtime.NumCPU(), runtime.GOMAXPROCS(0)) {
 		runtime.GOMAXPROCS(embeddedMinProcs)
 	}
 }

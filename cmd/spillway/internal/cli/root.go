@@ -83,7 +83,7 @@ func Main(p Program) int {
 		endpoint := ""
 		// These commands do not connect to --endpoint, so their errors must not mention it.
 		direct := env.UsesDatabase || cmd.Flags().Changed("deploy") ||
-			slices.Contains([]string{servercmd.ServeName, "deploy", "undeploy"}, cmd.Name())
+			slices.Contains([]string{servercmd.ServeName, servercmd.HealthName, "deploy", "undeploy"}, cmd.Name())
 		if c, err := app.Configure(env.Globals, p.LookupEnv); err == nil && !direct {
 			endpoint = c.Endpoint
 		}
@@ -139,6 +139,8 @@ Values:
 	}
 	add("run",
 		servercmd.ServeCommand(env, p.Start, p.ReadRecords),
+		servercmd.HealthCommand(env),
+		servercmd.ResetCommand(env),
 		servercmd.BackupCommand(env),
 		servercmd.RestoreCommand(env),
 		servercmd.FormatLevelCommand(env, p.ReadRecords),

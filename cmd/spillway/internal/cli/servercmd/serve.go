@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"os"
 	"os/exec"
@@ -90,6 +91,7 @@ type serveFlags struct {
 	tls                                            server.TLS
 	targets                                        targetFlags
 	outboxes                                       OutboxOptions
+	testMode                                       bool
 	// sections are the sections of the configuration file.
 	sections map[string][]setting.Entry
 	// overriding is the variable that overrides the file's token-file, if any.
@@ -118,6 +120,11 @@ By default the server listens on the loopback interface. An address that other m
 bearer token (--token-file or SPILLWAY_TOKEN), or --insecure to confirm that a firewall or proxy restricts
 access. SQS clients authenticate with the keys in --aws-keys; if there are neither keys nor tokens, they need
 no credentials.
+
+With --test-mode the server replaces an emulator of SQS and SNS in tests. Nothing is durable: all data is in
+memory, and "spillway reset" or POST /test/reset returns it to the state of the configuration file. There are
+no cooldowns, subscribers may have loopback addresses, and Publish returns after its messages are in the
+subscribed queues. The health and reset paths of LocalStack, ElasticMQ and moto work.
 
 Each setting comes from its flag, or else its environment variable (SPILLWAY_LOG_LEVEL for --log-level), or
 else the YAML file named by --config. Paths in the file are relative to the file. The file can also define
@@ -162,6 +169,7 @@ func ServeCommand(env *app.Env, startServer StartFunc, readRecords ReadRecordsFu
 		Short: "Run a server, with local storage, on PostgreSQL or on AWS",
 		Long:  serveHelp,
 		Example: `  spillway serve
+  spillway serve --test-mode --listen 127.0.0.1:4566
   spillway serve --config /etc/spillway/spillway.yaml
   spillway serve --listen 127.0.0.1:0 --data /var/lib/spillway --address-file /run/spillway.url
   spillway serve --listen 0.0.0.0:8080 --token-file token --tls-cert cert.pem --tls-key key.pem
@@ -206,6 +214,7 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 			"(default: the listen address, if it is specific)")
 	fs.BoolVar(&f.ownership, "ownership", true,
 		"pass the work of a topic to the server that owns it; with --ownership=false this server owns nothing and calls no other")
+	fs.BoolVar(&f.testMode, "test-mode", false, "run for tests: keep all data in memory, where nothing is durable, and allow resets")
 	fs.BoolVar(&f.sqsNoCooldown, "sqs-no-cooldown", false,
 		"let SQS clients purge a queue again, or recreate a deleted queue, without waiting 60 seconds")
 	fs.Var(&f.diskReserve, "disk-reserve",
@@ -248,7 +257,11 @@ func serve(
 		return err
 	}
 	server := &runningServer{started: cfg}
+	server.declared.Store(&cfg.declared)
 	o.Prepare = func(api http.Handler) error {
+		if server.api != nil { // a reset, which would log the same lines after every test
+			return server.declared.Load().Apply(ctx, api, slog.New(slog.DiscardHandler))
+		}
 		server.api = api
 		return cfg.declared.Apply(ctx, api, logger)
 	}
@@ -329,6 +342,9 @@ func consoleURL(serverURL string) string {
 
 // where describes the location of the data.
 func (o *ServerOptions) where() string {
+	if o.TestMode {
+		return "memory (test mode: nothing is durable)"
+	}
 	if o.Shared != nil {
 		return o.Shared.String()
 	}

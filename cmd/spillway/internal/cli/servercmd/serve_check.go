@@ -1,6 +1,7 @@
 package servercmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/reconcile"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
@@ -65,6 +67,12 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 		}
 		return env.NotifyOnSuccess(err, "the configuration is valid for the data in %s", o.where())
 	}
+	if o.TestMode {
+		if err := cmp.Or(server.RejectDataFolder(o.Dir), cfg.declared.ValidateAsNew()); err != nil {
+			return err
+		}
+		return compare(dryrun.NoRecords(ctx))
+	}
 	err := readRecords(ctx, *o, compare)
 	noData := o.Shared == nil && queue.Is(err, queue.KindNotFound) && errors.Is(err, os.ErrNotExist) || errors.Is(err, fleet.ErrNoData)
 	switch {
@@ -90,7 +98,7 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 // level of the data folder.
 func validateBeforeRaise(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc, cfg *serverConfig) error {
 	o, addressDir := &cfg.options, filepath.Dir(cfg.flags.addressFile)
-	if o.Shared != nil || len(cfg.declared) == 0 && isFolder(addressDir) {
+	if o.Shared != nil || o.TestMode || len(cfg.declared) == 0 && isFolder(addressDir) {
 		return nil
 	}
 	raises := false

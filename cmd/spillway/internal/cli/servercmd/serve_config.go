@@ -116,6 +116,7 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 		DrainDelay: f.drainDelay.D, Version: env.Version, SQSNoCooldown: f.sqsNoCooldown, ShareRecords: true,
 		ProducerLinger: f.producerLinger.D, CommitInterval: f.commitInterval.D, Console: f.console, AWSAccount: f.awsAccount,
 	}
+	o.TestMode = f.testMode
 	o.AdvertiseURL, o.NoOwnership = f.advertiseURL, !f.ownership
 	if f.pprof {
 		o.Pprof = newPprofHandler()
@@ -142,6 +143,9 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 		o.DrainDelay = o.defaultDrainDelay()
 	}
 	if o.Outboxes, err = resolveOutboxes(env, c.Flags(), cfg); err != nil {
+		return err
+	}
+	if err := o.validateTestMode(); err != nil {
 		return err
 	}
 	if o.Triggers, err = f.targets.options(c.Context(), env, o); err != nil {

@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -37,6 +38,8 @@ type runningServer struct {
 	started *serverConfig
 	// api is the server's API without authentication.
 	api http.Handler
+	// declared has the declarations of the last valid file, which a reset applies.
+	declared atomic.Pointer[reconcile.Declarations]
 }
 
 // reload reads and applies the configuration, and logs the result. An invalid file changes nothing. If a valid file's
@@ -120,8 +123,14 @@ func (s *runningServer) replaceSettings(ctx context.Context, next *serverConfig)
 			return nil, err
 		}
 	}
-	return conflict, s.Reload(next.options.Config().Access, next.declared.Reviewer(running.Retention),
-		next.declared.Guard(running.Retention))
+	// Reload waits for a reset in progress. With this order, no reset that has read the previous declarations can finish
+	// after the new ones have been applied.
+	previous := s.declared.Swap(&next.declared)
+	err = s.Reload(next.options.Config().Access, next.declared.Reviewer(running.Retention), next.declared.Guard(running.Retention))
+	if err != nil {
+		s.declared.Store(previous)
+	}
+	return conflict, err
 }
 
 // needRestart returns the names of the changed settings that a reload does not apply. It omits their values, which may

@@ -1,0 +1,149 @@
+package servercmd
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
+)
+
+// HealthName is the name of the health command.
+const HealthName = "health"
+
+// mainProcessCommandLine has the arguments of a container's main process. A health check inherits the container's
+// variables, but not these.
+const mainProcessCommandLine = "/proc/1/cmdline"
+
+// HealthCommand returns `spillway health`.
+func HealthCommand(env *app.Env) *cobra.Command {
+	var configFile string
+	c := &cobra.Command{
+		Use:   HealthName,
+		Short: "Check that a server is ready, as a container's health check",
+		Long: `Request /readyz of a server, and exit with 0 if it is ready and with 1 if it is not. No token is needed.
+
+With --endpoint or SPILLWAY_ENDPOINT, that server is checked. Otherwise the command finds the address and TLS
+setting of the local server as serve does: in the variables, in the configuration file and, in a container, in
+the flags of the main process. It does not verify the local server's certificate, which is for another name.`,
+		Example: `  spillway health
+  spillway health --config /etc/spillway/spillway.yaml
+  spillway health --endpoint https://queue.example.com`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			globals := env.Globals
+			globals.Auth = app.AuthNone
+			config, err := app.Configure(globals, withoutToken(env.LookupEnv))
+			if err != nil {
+				return err
+			}
+			if err := checkHealth(c.Context(), env, &config, configFile); err != nil {
+				return errors.New("not ready: " + exit.Line(err, "")) // not wrapped: container engines expect exit code 1
+			}
+			return config.PrintResult(env.Stdout, map[string]string{"status": "ready"}, func() string { return "ready\n" })
+		},
+	}
+	c.Flags().StringVar(&configFile, "config", "", "the server's configuration `file` (or "+setting.Variable("config")+")")
+	return c
+}
+
+// withoutToken hides the token's variables, so that a token file that is being replaced does not fail the check.
+func withoutToken(lookup func(string) (string, bool)) func(string) (string, bool) {
+	return func(name string) (string, bool) {
+		if name == app.EnvToken || name == app.EnvTokenFile {
+			return "", false
+		}
+		return lookup(name)
+	}
+}
+
+func checkHealth(ctx context.Context, env *app.Env, config *app.Config, configFile string) error {
+	ctx, cancel := context.WithTimeout(ctx, config.Timeout)
+	defer cancel()
+	if env.Globals.Endpoint != "" || env.EndpointGiven() && configFile == "" {
+		return requireReady(config.Send(ctx, http.MethodGet, "/readyz"))
+	}
+	commandLine, _ := os.ReadFile(mainProcessCommandLine) // only Linux has it
+	args := serveArguments(string(commandLine))
+	if configFile != "" {
+		args = append(args, "--config", configFile)
+	}
+	address, err := localServerURL(env, args)
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address+"/readyz", http.NoBody)
+	if err != nil {
+		return err
+	}
+	direct := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} // #nosec G402 -- a local request without credentials
+	return requireReady((&http.Client{Transport: direct}).Do(req))
+}
+
+func requireReady(resp *http.Response, err error) error {
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close() //nolint:errcheck // it was not read
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s responded with %s", resp.Request.URL.Redacted(), resp.Status)
+	}
+	return nil
+}
+
+// serveArguments returns the flags of "spillway serve" in a command line whose words end in zero bytes, or nil if it runs
+// something else. An init program may come first, as with "docker run --init".
+func serveArguments(commandLine string) []string {
+	words := strings.Split(strings.TrimSuffix(commandLine, "\x00"), "\x00")
+	program := slices.IndexFunc(words, func(word string) bool { return filepath.Base(word) == "spillway" })
+	command := slices.Index(words, ServeName)
+	if program < 0 || command < program {
+		return nil
+	}
+	return slices.Concat(words[program+1:command], words[command+1:])
+}
+
+// localServerURL returns the URL at which this machine reaches a server that was started with the given flags.
+func localServerURL(env *app.Env, args []string) (string, error) {
+	fresh := env.WithoutFlags()
+	c, f := newServeParser(fresh)
+	if err := c.ParseFlags(args); err != nil {
+		return "", err
+	}
+	if err := loadSettings(fresh, c, f, setting.Sources{}); err != nil {
+		// A running server ignores a file that has become invalid, so it may be healthy.
+		env.Notify("warning: %s", exit.Line(err, ""))
+	}
+	u := &url.URL{Scheme: "http", Host: f.listen}
+	if f.tls.Cert != "" {
+		u.Scheme = "https"
+	}
+	if u.Port() == "0" {
+		if f.addressFile == "" {
+			return "", errors.New("the server listens on a free port and has no address-file; pass --endpoint")
+		}
+		text, err := os.ReadFile(f.addressFile)
+		if err != nil {
+			return "", err
+		}
+		if u, err = url.Parse(strings.TrimSpace(string(text))); err != nil {
+			return "", err
+		}
+	}
+	if ip, err := netip.ParseAddr(u.Hostname()); u.Hostname() == "" || err == nil && ip.IsUnspecified() {
+		u.Host = net.JoinHostPort("127.0.0.1", u.Port()) // a listener on [::] also accepts IPv4
+	}
+	return u.String(), nil
+}
