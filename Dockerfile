@@ -19,5 +19,6 @@ VOLUME /var/lib/spillway
 # On this address the server does not start without a token.
 ENV SPILLWAY_LISTEN=:8080
 EXPOSE 8080
+HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["/usr/local/bin/spillway", "health"]
 ENTRYPOINT ["/usr/local/bin/spillway"]
 CMD ["serve"]

@@ -20,6 +20,10 @@ x-server: &server
     PGPASSWORD: ${POSTGRES_PASSWORD:?set it to a long random text}
   volumes:
     - ./spillway.yaml:/etc/spillway/spillway.yaml:ro
+  healthcheck:
+    test: [CMD, /usr/local/bin/spillway, health]
+    interval: 5s
+    start_period: 60s
   cap_drop: [ALL]
 
 services:

@@ -14,6 +14,10 @@ services:
     volumes:
       - ./spillway.yaml:/etc/spillway/spillway.yaml:ro
       - data:/var/lib/spillway
+    healthcheck:
+      test: [CMD, /usr/local/bin/spillway, health]
+      interval: 5s
+      start_period: 60s
     cap_drop: [ALL]
 volumes:
   data:

@@ -34,6 +34,7 @@ func TestContainer(t *testing.T) {
 			Build       string
 			Environment map[string]string
 			Volumes     []string
+			Healthcheck struct{ Test []string }
 		}
 	}
 	check(t, yaml.Unmarshal([]byte(read(t, "packaging/compose.yaml")), &compose))
@@ -43,6 +44,7 @@ func TestContainer(t *testing.T) {
 	}
 	run := build(t, filepath.Join("packaging", service.Build), service.Volumes)
 	t.Run("compose", func(t *testing.T) { asComposed(t, run, env, service.Volumes) })
+	t.Run("health", func(t *testing.T) { checkHealth(t, run, service.Healthcheck.Test) })
 	t.Run("sqs", func(t *testing.T) { asInTheREADME(t, run) })
 }
 
@@ -61,6 +63,29 @@ func asComposed(t *testing.T, run image, env, volumes []string) {
 			}
 			prints(t, step[0], run(env, append(step[1:], "--endpoint", url)...))
 		})
+	}
+}
+
+// checkHealth runs the health check of the image, which the compose file repeats, against a server in test mode.
+func checkHealth(t *testing.T, run image, composed []string) {
+	var command []string
+	line := regexp.MustCompile(`(?m)^HEALTHCHECK .* CMD (\[.*)`).FindStringSubmatch(read(t, "Dockerfile"))
+	if line == nil {
+		t.Fatal("the image has no health check that runs without a shell")
+	}
+	check(t, json.Unmarshal([]byte(line[1]), &command))
+	if !slices.Equal(composed, append([]string{"CMD"}, command...)) || !strings.Contains(read(t, "Dockerfile"), `ENTRYPOINT ["`+command[0]+`"]`) {
+		t.Fatalf("the image checks with %q and the compose file with %q, want the entry point in both", command, composed)
+	}
+	var env []string
+	server := run([]string{"SPILLWAY_LISTEN=127.0.0.1:0", "SPILLWAY_TOKEN=secret"}, "serve", "--test-mode", "--data", "unused")
+	serving(t, server, func(url, _ string) {
+		env = []string{"SPILLWAY_LISTEN=" + strings.TrimPrefix(url, "http://127.0.0.1")}
+		prints(t, "^ready", run(env, command[1:]...))
+	})
+	stopped := run(env, command[1:]...)
+	if out, _ := stopped.CombinedOutput(); stopped.ProcessState.ExitCode() != 1 {
+		t.Errorf("without a server: %v, want exit code 1\n%s", stopped.ProcessState, out)
 	}
 }
 
@@ -181,7 +206,7 @@ func (c *chroot) follow(instruction string, words []string) {
 		check(t, json.Unmarshal([]byte(rest), &c.entrypoint))
 	case "CMD":
 		check(t, json.Unmarshal([]byte(rest), &c.cmd))
-	case "build COPY", "build ARG", "build ENV", "VOLUME", "EXPOSE":
+	case "build COPY", "build ARG", "build ENV", "VOLUME", "EXPOSE", "HEALTHCHECK":
 	default:
 		t.Fatalf("Dockerfile: cannot follow %s %s", instruction, rest)
 	}
