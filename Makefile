@@ -416,6 +416,12 @@ bench-fanout: bench-build ## measure an SNS topic with 1,000 subscribed queues o
 	@tools/servers postgresql
 	@$(BIN)/bench fanout --spillway $(BIN)/spillway --servers .tools/servers --out $(BENCH_OUT)-fanout --peers '$(PEERS)'
 
+.PHONY: bench-test-mode
+bench-test-mode: bench-build ## compare the start, memory and reset of test mode with moto and ElasticMQ, and write the table; takes a minute
+	@tools/peers moto elasticmq
+	@$(BIN)/bench suite --spillway $(BIN)/spillway --tools .tools/peers --out $(BENCH_OUT)-test-mode --docs docs/internals \
+		--commit "$$(git describe --always --dirty --tags)" --pairs 5 --peers '$(PEERS)'
+
 .PHONY: bench-outbox
 bench-outbox: bench-build ## compare the outbox with River in the application's transactions, and write the tables (PAIRS); takes two minutes
 	@tools/servers postgresql

@@ -65,7 +65,7 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	addFleetFlags(flags, &o.fleet)
 	addFanOutFlags(flags, &o.fanOut)
 	if len(args) == 0 {
-		return errors.New("run, page, fleet, fanout or list?")
+		return errors.New("run, page, fleet, fanout, suite or list?")
 	}
 	if err := flags.Parse(args[1:]); err != nil {
 		return err
@@ -84,6 +84,8 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return o.runFleet(ctx)
 	case "fanout":
 		return o.runFanOut(ctx)
+	case "suite":
+		return o.runEmulators(ctx)
 	case "one":
 		return o.runOne(ctx)
 	case "floor":

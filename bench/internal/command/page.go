@@ -68,20 +68,24 @@ func (o *options) page() error {
 		return err
 	}
 	for _, part := range o.series.sections(m, rows) {
-		path := filepath.Join(o.docs, part.page)
-		text, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		changed, err := doctable.Replace(string(text), part.name, part.text)
-		if err != nil {
-			return err
-		}
-		if err := os.WriteFile(path, []byte(changed), 0o600); err != nil { // #nosec G703 -- below the folder that --docs names
+		if err := replaceSection(filepath.Join(o.docs, part.page), part.name, part.text); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// replaceSection replaces the generated section of a page that has the given name.
+func replaceSection(path, name, section string) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	changed, err := doctable.Replace(string(text), name, section)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, []byte(changed), 0o600) // #nosec G703 -- below the folder that --docs names
 }
 
 // saveMedians writes the medians of the runs and the machine's description next to the documents.

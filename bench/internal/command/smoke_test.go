@@ -43,6 +43,10 @@ func TestSmoke(t *testing.T) {
 	if err := Run(t.Context(), fanOut, t.Output(), t.Output()); err != nil {
 		t.Fatal(err)
 	}
+	suite := []string{"suite", "--spillway", program, "--out", out, "--peers", "spillway", "--pairs", "1", "--scale", "0.1"}
+	if err := Run(t.Context(), suite, t.Output(), t.Output()); err != nil {
+		t.Fatal(err)
+	}
 	runs, err := result.Load(filepath.Join(out, runsFile))
 	if err != nil || len(runs) != 3*7+3+7 {
 		t.Fatalf("%d runs, %v", len(runs), err)

@@ -71,26 +71,31 @@ func goaws(program, version string, dial func(string, *http.Client) api) func(co
 
 func elasticmq(stored bool) func(context.Context, peer.StartOptions) (peer.Server, error) {
 	return func(ctx context.Context, o peer.StartOptions) (peer.Server, error) {
-		config := filepath.Join(o.Dir, "elasticmq.conf")
-		ports, err := process.Configure(ctx, config, 1, func(ports []int) string {
-			return fmt.Sprintf(`include classpath("application.conf")
+		p, port, err := launchElasticMQ(ctx, o, stored)
+		if err != nil {
+			return nil, err
+		}
+		return serve(ctx, p, port, elasticmqVersion, newSDK)
+	}
+}
+
+func launchElasticMQ(ctx context.Context, o peer.StartOptions, stored bool) (_ *process.Process, port int, _ error) {
+	config := filepath.Join(o.Dir, "elasticmq.conf")
+	ports, err := process.Configure(ctx, config, 1, func(ports []int) string {
+		return fmt.Sprintf(`include classpath("application.conf")
 node-address { protocol = http, host = "127.0.0.1", port = %[1]d, context-path = "" }
 rest-sqs { enabled = true, bind-port = %[1]d, bind-hostname = "127.0.0.1", sqs-limits = strict }
 rest-stats { enabled = false }
 pekko.http.server.max-connections = 8192 # the default of 1,024 is too few for a fleet
 messages-storage { enabled = %[2]t, uri = "jdbc:h2:%[3]s" }
 `, ports[0], stored, filepath.Join(o.Dir, "messages"))
-		})
-		if err != nil {
-			return nil, err
-		}
-		p, err := process.Start(process.Options{
-			Name: "elasticmq", Dir: o.Dir, Path: "java",
-			Args: []string{"-Dconfig.file=" + config, "-cp", filepath.Join(o.Tools, "elasticmq", "*"), "org.elasticmq.server.Main"},
-		})
-		if err != nil {
-			return nil, err
-		}
-		return serve(ctx, p, ports[0], elasticmqVersion, newSDK)
+	})
+	if err != nil {
+		return nil, 0, err
 	}
+	p, err := process.Start(process.Options{
+		Name: "elasticmq", Dir: o.Dir, Path: "java",
+		Args: []string{"-Dconfig.file=" + config, "-cp", filepath.Join(o.Tools, "elasticmq", "*"), "org.elasticmq.server.Main"},
+	})
+	return p, ports[0], err
 }
