@@ -13,6 +13,7 @@ import (
 func TestMoreGoCloud(t *testing.T) {
 	t.Parallel()
 	_, env := sqsServer(t)
+	env = append(env, "AWS_CA_BUNDLE=") // the SDK fails if it must add a bundle to the harness's HTTP client
 	binary := t.TempDir() + "/awssnssqs.test"
 	run(t, "gocloud", []string{"go", "test", "-c", "-o", binary, "gocloud.dev/pubsub/awssnssqs"})
 	for _, suite := range []string{"TestConformanceSNSTopic", "TestConformanceSNSTopicRaw", "TestConformanceSQSTopic", "TestFIFO"} {
