@@ -82,9 +82,13 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		g.peers = s.newPeers(g, previous, ids)
 		router, onRollCall = g.peers.member, g.peers.member.RequestHeartbeat
 	}
+	logger := o.Logger
+	if o.TestMode {
+		logger = slog.New(quietAfter{logger.Handler(), g.lifetime.Done()})
+	}
 	sys := system.New(system.Deps{
 		Meta: g.records, Locker: g.stores.Locker, RecordCache: g.stores.Cache,
-		Blob: g.objects, Primary: g.stores.primaryID(), Presigner: o.Presigner, IDs: ids, Logger: o.Logger,
+		Blob: g.objects, Primary: g.stores.primaryID(), Presigner: o.Presigner, IDs: ids, Logger: logger,
 		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Router: router, Disk: o.Disk,
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net/netip"
 	"os"
 	"slices"
@@ -135,4 +136,31 @@ func RejectDataFolder(dir string) error {
 	}
 	return queue.Invalid("test-mode", nil,
 		"keeps all data in memory, and refuses the existing data folder %s; run it elsewhere, or give --data a path that does not exist", dir)
+}
+
+// quietAfter is a log handler that drops all records once stopped is closed. In test mode, the warnings of a stopping
+// generation concern data that is being discarded.
+type quietAfter struct {
+	slog.Handler
+	stopped <-chan struct{}
+}
+
+// Enabled implements slog.Handler.
+func (h quietAfter) Enabled(ctx context.Context, level slog.Level) bool {
+	select {
+	case <-h.stopped:
+		return false
+	default:
+		return h.Handler.Enabled(ctx, level)
+	}
+}
+
+// WithAttrs implements slog.Handler.
+func (h quietAfter) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return quietAfter{h.Handler.WithAttrs(attrs), h.stopped}
+}
+
+// WithGroup implements slog.Handler.
+func (h quietAfter) WithGroup(name string) slog.Handler {
+	return quietAfter{h.Handler.WithGroup(name), h.stopped}
 }

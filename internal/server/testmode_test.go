@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -164,7 +165,11 @@ func TestResetEndsLongPollsAndTriggerCalls(t *testing.T) {
 			<-ctx.Done()
 			return ctx.Err()
 		}
-		_, api := startTestMode(t, server.Config{Prepare: declareQueue(t), Triggers: target.Options{Commands: map[string]target.Command{"hang": hang}}})
+		var warnings strings.Builder
+		_, api := startTestMode(t, server.Config{
+			Prepare: declareQueue(t), Triggers: target.Options{Commands: map[string]target.Command{"hang": hang}},
+			Logger: slog.New(slog.NewTextHandler(&warnings, &slog.HandlerOptions{Level: slog.LevelWarn})),
+		})
 		api.aws("CreateQueue&QueueName=jobs")
 		api.expect(http.StatusCreated, "PUT", "/v1/topics/jobs/subscriptions/sqs/trigger", `{"command":"hang"}`)
 		api.aws("SendMessage&QueueUrl=jobs&MessageBody=m")
@@ -180,6 +185,9 @@ func TestResetEndsLongPollsAndTriggerCalls(t *testing.T) {
 		}
 		if got := <-polled; strings.Contains(got, "<Message>") || time.Since(start) > 10*time.Millisecond {
 			t.Errorf("got %s after %v, want an empty response at once", got, time.Since(start))
+		}
+		if got := warnings.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "nothing is durable") {
+			t.Errorf("got the warnings %s, want only that of the start", got)
 		}
 	})
 }
@@ -319,7 +327,11 @@ func TestPublishDoesNotWaitForBrokenSubscribers(t *testing.T) {
 		breakIt func(*testAPI)
 		limit   time.Duration
 	}{
-		"paused topic":  {func(a *testAPI) { a.expect(http.StatusOK, "POST", "/v1/topics/events.sns/pause", "{}") }, 0},
+		"paused topic": {func(a *testAPI) { a.expect(http.StatusOK, "POST", "/v1/topics/events.sns/pause", "{}") }, 0},
+		"paused subscription": {func(a *testAPI) {
+			name := regexp.MustCompile(`events:([\w-]+)<`).FindStringSubmatch(a.aws("Subscribe&Protocol=sqs&TopicArn=" + topicARN + "&Endpoint=" + queueARNPrefix + "broken"))[1]
+			a.expect(http.StatusOK, "POST", "/v1/topics/events.sns/subscriptions/"+name+"/pause", "{}")
+		}, 20 * time.Millisecond},
 		"missing queue": {func(a *testAPI) { a.aws("DeleteQueue&QueueUrl=broken") }, 300 * time.Millisecond},
 		"sealed queue":  {func(a *testAPI) { a.expect(http.StatusOK, "POST", "/v1/topics/broken/seal", "{}") }, 300 * time.Millisecond},
 		"full queue": {func(a *testAPI) {
@@ -346,4 +358,28 @@ func TestPublishDoesNotWaitForBrokenSubscribers(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestPublishToAFullQueueWarnsOrEndsAtAReset(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		_, api := startTestMode(t, server.Config{})
+		api.subscribe("full", "")
+		api.expect(http.StatusOK, "PATCH", "/v1/topics/full", `{"max_backlog_bytes":1}`)
+		api.aws("SendMessage&QueueUrl=full&MessageBody=message")
+		time.Sleep(5 * time.Second) // until the backlog has been measured
+		const publish = "/?Action=Publish&Message=m&TopicArn=" + topicARN
+		if w := api.send("GET", publish, ""); w.Code != http.StatusOK || !strings.Contains(w.Header().Get("Spillway-Warning"), "returning before") {
+			t.Errorf("got %d with the headers %v, want a success with a warning", w.Code, w.Header())
+		}
+
+		published := make(chan string)
+		go func() { published <- api.expect(http.StatusOK, "GET", publish, "") }()
+		synctest.Wait()
+		start := time.Now()
+		api.expect(http.StatusOK, "POST", "/test/reset", "")
+		<-published
+		if waited := time.Since(start); waited > 10*time.Millisecond {
+			t.Errorf("the publish has waited for %v after the reset", waited)
+		}
+	})
 }
