@@ -1091,7 +1091,7 @@ paths:
       tags: [diagnosis]
       summary: Release, retry, skip or dead-letter messages that are in flight or waiting for a retry.
       description: |
-        Requires the `admin` right. A request with `all` handles a bounded number of messages; repeat it with `cursor`
+        `release` and `retry` need the `operate` right, and the other actions `admin`. A request with `all` handles a bounded number of messages; repeat it with `cursor`
         while the response has a `next_cursor`. The request is not idempotent: a repetition also applies to messages that
         were claimed again in the meantime.
       requestBody:
@@ -1799,7 +1799,7 @@ paths:
 
 components:
   securitySchemes:
-    bearer: { type: http, scheme: bearer, description: "Required if the server has a token, except for /healthz, /readyz and presigned object URLs. A token without the right for a request or its topic gets `forbidden`. A token with prefixes sees the names of other topics as `_hidden`. The `read` right permits the requests that change nothing. The `monitor` right permits those that show counts, settings and problems, and hides the content of messages." }
+    bearer: { type: http, scheme: bearer, description: "Required if the server has a token, except for /healthz, /readyz and presigned object URLs. A token without the right for a request or its topic gets `forbidden`. A token with prefixes sees the names of other topics as `_hidden`. The `read` right permits the requests that change nothing. The `monitor` right permits those that show counts, settings and problems, and hides the content of messages. The `operate` right adds pausing, resuming, redriving, and releasing or retrying pending messages. A redrive also needs `admin` for `discard`, `consume` and `send` for `to`, and `read` or `consume` to select by content. A token can have different rights on different topics." }
   headers:
     RequestId: { description: Identifies the request in the server log., schema: { type: string, minLength: 1, maxLength: 128 } }
     ConfigTag: { description: Identifies the version of the configuration. It does not cover the counts in the same response., schema: { type: string } }
@@ -3740,9 +3740,21 @@ components:
             and reports all rights. At a function URL, a caller that depends on grants gets the operations that they permit,
             and the weakest right that includes those.
         name: { type: string, description: "The name of the caller's token, or the caller's ARN at a function URL." }
-        rights: { type: array, items: { type: string }, description: "Any of `send`, `produce`, `consume`, `read`, `monitor`, `metrics` and `admin`." }
+        rights: { type: array, items: { type: string }, description: "Any of `send`, `produce`, `consume`, `read`, `monitor`, `operate`, `metrics` and `admin`. If there are `grants`, this and `prefixes` describe only a part of them." }
         prefixes: { type: array, items: { type: string }, description: The rights apply only to names that begin with one of these prefixes. }
-        operations: { type: array, items: { type: string }, description: The `operationId` of each operation that the rights permit. }
+        operations: { type: array, items: { type: string }, description: The `operationId` of each operation that the caller may use for at least some topics. }
+        grants: { type: array, items: { $ref: "#/components/schemas/Grant" }, description: "All of the caller's permissions. Absent if `rights` and `prefixes` describe them." }
+    Grant:
+      type: object
+      description: Rights on the topics that have one of the `names` or begin with one of the `prefixes`. Without either, they apply to all topics.
+      examples:
+        - {rights: [send], names: [emails], operations: [getTopic, produce]}
+      required: [rights, operations]
+      properties:
+        rights: { type: array, items: { type: string } }
+        prefixes: { type: array, items: { type: string } }
+        names: { type: array, items: { type: string } }
+        operations: { type: array, items: { type: string }, description: The `operationId` of each operation that these rights permit. }
     Health:
       type: object
       examples:

@@ -5,7 +5,7 @@ import type { Identity } from "./api/types";
 import { sentence } from "./lib/format";
 import { interval, outages, paused, reloadAll, usePolling } from "./lib/polling";
 import { navigate, useRoute } from "./lib/router";
-import { identity, token } from "./lib/session";
+import { grantsOf, identity, token } from "./lib/session";
 import { useStore } from "./lib/store";
 import { theme, toggleTheme } from "./lib/theme";
 import { dismiss, toasts } from "./lib/toasts";
@@ -96,7 +96,10 @@ function TopBar({ caller }: { caller?: Identity | null }) {
   const isPaused = useStore(paused);
   const dark = useStore(theme) === "dark";
   const offline = useStore(outages).length > 0;
-  const readOnly = caller?.rights.every((right) => ["read", "monitor", "metrics"].includes(right));
+  const grants = grantsOf(caller);
+  const readOnly = grants.every(({ rights }) => rights.every((right) => ["read", "monitor", "metrics"].includes(right)));
+  const patterns = grants.map(({ names = [], prefixes = [] }) => [...names, ...prefixes.map((prefix) => `${prefix}*`)]);
+  const limited = patterns.every((list) => list.length > 0);
   return (
     <header class="top-bar">
       <button type="button" class="button skip-link" onClick={focusMain}>
@@ -110,7 +113,7 @@ function TopBar({ caller }: { caller?: Identity | null }) {
         <>
           <span class="caller row">
             {caller.name && <Text value={caller.name} />}
-            {caller.prefixes && <Badge>{caller.prefixes.map((prefix) => `${prefix}*`).join(", ")}</Badge>}
+            {limited && <Badge>{[...new Set(patterns.flat())].join(", ")}</Badge>}
             {readOnly && <Badge>Read-only</Badge>}
           </span>
           <Button kind="quiet" title={isPaused ? "Resume live updates" : "Pause live updates"} onClick={() => paused.set(!isPaused)}>

@@ -56,6 +56,11 @@ func (a Access) Validate() error {
 	if err := validateHosts(a.Hosts); err != nil {
 		return err
 	}
+	for _, t := range a.Tokens {
+		if err := t.Validate(); err != nil && len(t.Grants) > 0 { // programs may rely on other tokens not being validated
+			return err
+		}
+	}
 	host, _, err := net.SplitHostPort(a.Listen)
 	if err != nil {
 		return queue.Invalid("listen", nil, "must be host:port, as in %s", DefaultListen)

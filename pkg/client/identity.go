@@ -10,6 +10,9 @@ import (
 // Identity describes how the server authenticates a client, and what the client may do.
 type Identity = wire.Identity
 
+// Grant is a set of rights on some topics, as listed in an Identity.
+type Grant = wire.Grant
+
 // Identity returns the client's own rights.
 func (c *Client) Identity(ctx context.Context) (*Identity, error) {
 	out := new(Identity)

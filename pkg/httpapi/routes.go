@@ -22,6 +22,9 @@ const (
 	// RightMonitor permits the requests of RightRead that show counts, settings and the diagnosis. It never shows the
 	// content of messages: bodies, keys, headers and failure reasons.
 	RightMonitor Right = "monitor"
+	// RightOperate permits what RightMonitor does, and pausing, resuming, redriving dead letters to their origin, and retrying
+	// or releasing pending messages. It permits no option of those routes that discards, skips or dead-letters messages.
+	RightOperate Right = "operate"
 	// RightMetrics permits GET /metrics.
 	RightMetrics Right = "metrics"
 	// RightAdmin permits everything.
@@ -30,7 +33,7 @@ const (
 
 // Rights returns all rights.
 func Rights() []Right {
-	return []Right{RightSend, RightProduce, RightConsume, RightRead, RightMonitor, RightMetrics, RightAdmin}
+	return []Right{RightSend, RightProduce, RightConsume, RightRead, RightMonitor, RightOperate, RightMetrics, RightAdmin}
 }
 
 // Route declares one operation of the API.
@@ -67,15 +70,16 @@ func Routes() []Route {
 	)
 	var (
 		admins    []Right
-		clients   = []Right{RightProduce, RightSend, RightConsume, RightRead, RightMonitor}
+		clients   = []Right{RightProduce, RightSend, RightConsume, RightRead, RightMonitor, RightOperate}
 		senders   = []Right{RightProduce, RightSend}
 		producers = []Right{RightProduce}
 		consumers = []Right{RightConsume}
+		operators = []Right{RightOperate}
 		// The routes that change nothing. Readers see messages, observers the progress of consumers, and monitors the
 		// resources that only an admin can create.
 		readers   = []Right{RightConsume, RightRead}
-		observers = []Right{RightConsume, RightRead, RightMonitor}
-		monitors  = []Right{RightMonitor, RightRead}
+		observers = []Right{RightConsume, RightRead, RightMonitor, RightOperate}
+		monitors  = []Right{RightMonitor, RightRead, RightOperate}
 
 		anyQuery  = []string{"*"}
 		peekQuery = paged("segment", "offset", "from", "include_delayed", "subscription",
@@ -143,31 +147,31 @@ func Routes() []Route {
 		{"DELETE", subscription + "/polls/{poll}", serverOnly, nil, consumers, "endPoll"},
 		{"POST", subscription + "/seek", consume, nil, admins, "seek"},
 		{"GET", subscription + "/pending", consume, paged("state"), observers, "listPending"},
-		{"POST", subscription + "/pending", consume, nil, admins, "changePending"},
+		{"POST", subscription + "/pending", consume, nil, operators, "changePending"},
 		{"GET", subscription + "/messages/{id}", consume, nil, observers, "getMessageStatus"},
 
-		{"POST", topic + "/pause", consume, nil, admins, "pauseTopic"},
-		{"POST", topic + "/resume", consume, nil, admins, "resumeTopic"},
+		{"POST", topic + "/pause", consume, nil, operators, "pauseTopic"},
+		{"POST", topic + "/resume", consume, nil, operators, "resumeTopic"},
 		{"POST", topic + "/purge", consume, nil, admins, "purgeTopic"},
-		{"POST", subscription + "/pause", consume, nil, admins, "pauseSubscription"},
-		{"POST", subscription + "/resume", consume, nil, admins, "resumeSubscription"},
+		{"POST", subscription + "/pause", consume, nil, operators, "pauseSubscription"},
+		{"POST", subscription + "/resume", consume, nil, operators, "resumeSubscription"},
 		{"POST", subscription + "/purge", consume, nil, admins, "purgeSubscription"},
 		{"POST", subscription + "/dismiss", consume, nil, admins, "dismissProblem"},
 
 		// Dry runs have their own routes, so that neither an older server nor an IAM policy can mistake one for the change.
 		{"POST", topic + "/dry-run", consume, nil, clients, "dryRunTopic"},
 		{"POST", subscription + "/dry-run", consume, nil, observers, "dryRunSubscription"},
-		{"POST", topic + "/dead-letters/dry-run", consume, []string{"cursor"}, readers, "dryRunRedrive"},
+		{"POST", topic + "/dead-letters/dry-run", consume, []string{"cursor"}, []Right{RightConsume, RightRead, RightOperate}, "dryRunRedrive"},
 
 		{"PUT", subscription + "/trigger", consume, nil, admins, "setTrigger"},
 		{"GET", subscription + "/trigger", consume, nil, monitors, "getTrigger"},
 		{"DELETE", subscription + "/trigger", consume, nil, admins, "deleteTrigger"},
 		{"GET", topic + "/triggers", consume, paged(), monitors, "listTriggers"},
 
-		{"POST", topic + "/redrive", consume, nil, admins, "startRedrive"},
+		{"POST", topic + "/redrive", consume, nil, operators, "startRedrive"},
 		{"GET", topic + "/redrive", consume, paged(), monitors, "listRedrives"},
 		{"GET", topic + "/redrive/{id}", consume, nil, monitors, "getRedrive"},
-		{"DELETE", topic + "/redrive/{id}", consume, nil, admins, "cancelRedrive"},
+		{"DELETE", topic + "/redrive/{id}", consume, nil, operators, "cancelRedrive"},
 
 		{"POST", topic + "/follow", consume, nil, readers, "follow"},
 		{"POST", topic + "/poll", consume, nil, readers, "pollSegments"},

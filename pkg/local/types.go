@@ -28,8 +28,11 @@ type (
 	Access = server.Access
 	// TLS names the PEM files of a certificate (Cert) and its key (Key). The zero value means plain HTTP.
 	TLS = server.TLS
-	// Token is a bearer token with a Name, a Secret and Rights, optionally limited to Prefixes of topic names.
+	// Token is a bearer token with a Name, a Secret and Rights, optionally limited to Prefixes of topic names. Its Grants
+	// add other rights on other topics.
 	Token = rest.Token
+	// Grant gives a Token Rights on the topics that have one of the Names or begin with one of the Prefixes.
+	Grant = rest.Grant
 	// TokenTargets lists the Commands, Functions and Webhooks that a Token with prefixes may attach as triggers.
 	TokenTargets = rest.Targets
 	// Right is a permission of a Token.
@@ -47,6 +50,7 @@ const (
 	RightConsume = httpapi.RightConsume
 	RightRead    = httpapi.RightRead
 	RightMonitor = httpapi.RightMonitor
+	RightOperate = httpapi.RightOperate
 	RightMetrics = httpapi.RightMetrics
 	RightAdmin   = httpapi.RightAdmin
 )

@@ -39,7 +39,12 @@ export function PauseButton({ paused, label, ...target }: Target & { paused?: bo
     </ActionDialog>
   );
   return (
-    <ActionButton needs={verb + (target.subscription ? "Subscription" : "Topic")} icon={paused ? "play" : "pause"} dialog={dialog}>
+    <ActionButton
+      needs={verb + (target.subscription ? "Subscription" : "Topic")}
+      topic={target.topic}
+      icon={paused ? "play" : "pause"}
+      dialog={dialog}
+    >
       {label ?? title}
     </ActionButton>
   );
@@ -47,7 +52,12 @@ export function PauseButton({ paused, label, ...target }: Target & { paused?: bo
 
 export function PurgeButton(target: Target) {
   return (
-    <ActionButton needs={target.subscription ? "purgeSubscription" : "purgeTopic"} icon="trash" dialog={<Purge {...target} />}>
+    <ActionButton
+      needs={target.subscription ? "purgeSubscription" : "purgeTopic"}
+      topic={target.topic}
+      icon="trash"
+      dialog={<Purge {...target} />}
+    >
       Purge
     </ActionButton>
   );

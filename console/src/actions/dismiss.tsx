@@ -20,7 +20,7 @@ export function DismissButton({ subscription: { topic, name }, code }: { subscri
     </ActionDialog>
   );
   return (
-    <ActionButton needs="dismissProblem" icon="check" dialog={dialog}>
+    <ActionButton needs="dismissProblem" topic={topic} icon="check" dialog={dialog}>
       Dismiss
     </ActionButton>
   );

@@ -29,7 +29,7 @@ const namesFitFlag = (rows: HeaderRow[]) => rows.every(([name]) => !name.include
 
 export function SendButton({ topic }: { topic: string }) {
   return (
-    <ActionButton needs="produce" kind="primary" icon="send" dialog={<SendMessage topic={topic} />}>
+    <ActionButton needs="produce" topic={topic} kind="primary" icon="send" dialog={<SendMessage topic={topic} />}>
       Send message
     </ActionButton>
   );
@@ -52,7 +52,7 @@ export function SendMessage({ topic, original }: { topic: string; original?: Mes
     if (result.error) throw new Error(result.error.message);
     const id = result.id ?? result.delayed_id;
     const link = { label: "View", href: topicHref(topic, result.id ? "messages" : "delayed", { id }) };
-    notify(`Sent message ${id}.`, "ok", can("getMessage") ? link : undefined);
+    notify(`Sent message ${id}.`, "ok", can("getMessage", topic) ? link : undefined);
     for (const warning of result.warnings ?? []) notify(warning, "warning");
   }
 

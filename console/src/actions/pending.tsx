@@ -4,6 +4,7 @@ import * as api from "../api/routes";
 import type { PendingAction, PendingMessage, PendingRequest, PendingState, Subscription } from "../api/types";
 import { plural, sentence } from "../lib/format";
 import { interval, usePolling } from "../lib/polling";
+import { canRemoveMessages } from "../lib/session";
 import { command } from "../lib/shell";
 import { notify } from "../lib/toasts";
 import { ActionButton, ActionDialog } from "../ui/dialog";
@@ -51,6 +52,7 @@ export function PendingButtons({ subscription, message, state = message?.state }
   const applicable = (Object.keys(actions) as PendingAction[]).filter((action) => {
     const { only = state } = actions[action];
     if (state && only !== state) return false;
+    if (finishes(action) && !canRemoveMessages(subscription.topic)) return false;
     if (action === "dead_letter" && !subscription.config.dead_letter_topic) return false;
     // A message whose backoff has ended counts as ready, but can still be skipped or dead-lettered.
     return message || !actions[action].only || (only === "in_flight" ? in_flight : delayed) > 0;
@@ -63,7 +65,14 @@ export function PendingButtons({ subscription, message, state = message?.state }
         const dialog = <ChangePending subscription={subscription} wanted={{ action, ...selection }} />;
         const text = `${verb}${message ? "" : " all"}${action === "retry" ? " now" : ""}`;
         return (
-          <ActionButton key={action} needs="changePending" small dialog={dialog} label={message && `${text} ${message.id}`}>
+          <ActionButton
+            key={action}
+            needs="changePending"
+            topic={subscription.topic}
+            small
+            dialog={dialog}
+            label={message && `${text} ${message.id}`}
+          >
             {text}
           </ActionButton>
         );

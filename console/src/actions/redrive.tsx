@@ -5,6 +5,7 @@ import type { Redrive, RedriveEffect, RedriveRequest } from "../api/types";
 import { count, plural } from "../lib/format";
 import { interval, reloadAll, usePolling } from "../lib/polling";
 import { navigate, withQuery } from "../lib/router";
+import { canRemoveMessages } from "../lib/session";
 import { command } from "../lib/shell";
 import { notify } from "../lib/toasts";
 import { Badge, type Tone } from "../ui/controls";
@@ -36,12 +37,15 @@ export function RedriveButtons({ name, inRow, primary, ...start }: ButtonsProps)
     <>
       <ActionButton
         needs="startRedrive"
+        topic={start.topic}
         small
         kind={primary ? "primary" : undefined}
         dialog={<StartRedrive {...start} />}
         {...labelled("Redrive", "redrive")}
       />
-      <ActionButton needs="startRedrive" small dialog={discard} {...labelled("Discard", "trash")} />
+      {canRemoveMessages(start.topic) && (
+        <ActionButton needs="startRedrive" topic={start.topic} small dialog={discard} {...labelled("Discard", "trash")} />
+      )}
     </>
   );
 }
@@ -203,7 +207,7 @@ export function Redrives({ topic }: { topic: string }) {
             kind: "actions",
             cell: (redrive) =>
               redrive.state === "running" && (
-                <ActionButton needs="cancelRedrive" small dialog={<CancelRedrive topic={topic} redrive={redrive} />}>
+                <ActionButton needs="cancelRedrive" topic={topic} small dialog={<CancelRedrive topic={topic} redrive={redrive} />}>
                   Stop
                 </ActionButton>
               ),

@@ -754,4 +754,12 @@ export type Identity = {
     rights: string[];
     prefixes?: string[];
     operations: string[];
+    grants?: Grant[];
+};
+
+export type Grant = {
+    rights: string[];
+    prefixes?: string[];
+    names?: string[];
+    operations: string[];
 };

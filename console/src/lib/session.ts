@@ -1,5 +1,5 @@
 // The caller's token and rights. The token is kept in sessionStorage, so it ends with the tab.
-import type { Identity } from "../api/types";
+import type { Grant, Identity } from "../api/types";
 import { Store } from "./store";
 
 // Servers under different path prefixes of one origin must not receive each other's tokens.
@@ -11,10 +11,28 @@ export const identity = new Store<Identity | null | undefined>(undefined);
 export const token = new Store(readSetting("sessionStorage", storageKey));
 token.subscribe(() => writeSetting("sessionStorage", storageKey, token.value));
 
-/** Reports whether the caller may use the route with this operationId. */
-export function can(operation: string): boolean {
-  return identity.value?.operations.includes(operation) ?? false;
+/** Stands for the topic in a question about at least one topic. */
+export const someTopic = Symbol();
+
+export type TopicName = string | typeof someTopic;
+
+export const grantsOf = (caller?: Identity | null): Grant[] => caller?.grants ?? (caller ? [caller] : []);
+
+function grantsFor(topic: TopicName): Grant[] {
+  return grantsOf(identity.value).filter(
+    ({ names = [], prefixes = [] }) =>
+      topic === someTopic ||
+      names.length + prefixes.length === 0 ||
+      names.includes(topic) ||
+      prefixes.some((prefix) => topic.startsWith(prefix)),
+  );
 }
+
+/** Reports whether the caller may use the route with this operationId for a topic. */
+export const can = (operation: string, topic: TopicName) => grantsFor(topic).some((grant) => grant.operations.includes(operation));
+
+/** Reports whether the caller may discard, skip or dead-letter messages. The right operate permits their routes, but not these options. */
+export const canRemoveMessages = (topic: string) => grantsFor(topic).some((grant) => grant.rights.includes("admin"));
 
 type StorageName = "sessionStorage" | "localStorage";
 

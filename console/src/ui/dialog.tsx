@@ -3,7 +3,7 @@ import type { ComponentChildren, VNode } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { reloadAll } from "../lib/polling";
 import { route } from "../lib/router";
-import { can } from "../lib/session";
+import { can, type TopicName } from "../lib/session";
 import { Store, useStore } from "../lib/store";
 import { notify } from "../lib/toasts";
 import { Button, Command } from "./controls";
@@ -17,8 +17,9 @@ route.subscribe(() => current.set(null));
 export const DialogHost = () => useStore(current);
 
 interface ActionButtonProps {
-  /** The operationId that the action needs. Without that right there is no button. */
+  /** The operationId that the action needs for the topic. Without that right there is no button. */
   needs: string;
+  topic: TopicName;
   dialog: VNode;
   icon?: IconName;
   kind?: "primary" | "quiet";
@@ -28,8 +29,8 @@ interface ActionButtonProps {
   children: ComponentChildren;
 }
 
-export function ActionButton({ needs, dialog, label, ...rest }: ActionButtonProps) {
-  return can(needs) ? <Button aria-label={label} onClick={() => current.set(dialog)} {...rest} /> : null;
+export function ActionButton({ needs, topic, dialog, label, ...rest }: ActionButtonProps) {
+  return can(needs, topic) ? <Button aria-label={label} onClick={() => current.set(dialog)} {...rest} /> : null;
 }
 
 interface DialogProps {

@@ -48,7 +48,7 @@ export function DeadLetterList({ topic, query, filtered, actions, onShown }: Pro
       />
     </label>
   );
-  const selectable = can("startRedrive") && shown.length > 0;
+  const selectable = can("startRedrive", topic) && shown.length > 0;
   const selectLabel = shown.length > maxSelected ? `Select the first ${maxSelected}` : "Select shown";
   const tools = selectable && (
     <>

@@ -19,6 +19,8 @@ import { WithDetail } from "./message-detail";
 /** More groups would push the messages off the screen. */
 const initialGroups = 8;
 
+const noPatterns = { groups: [], messages: 0, examined: 0, more: false };
+
 interface Props {
   /** The dead-letter topic. */
   topic: string;
@@ -34,6 +36,8 @@ interface ListingProps extends Props {
 }
 
 const displayName = (subscription: string) => (subscription === api.queueSubscription ? "SQS queue" : subscription);
+
+export const canUseDeadLetters = (topic: string) => can("listDeadLetters", topic) || can("startRedrive", topic);
 
 export function DeadLetters(props: Props) {
   const loaded = usePolling([props.topic], () => api.listSubscriptions(props.topic), interval.never);
@@ -51,7 +55,12 @@ function Listing(props: ListingProps) {
   const listed = { ...scope, ...conditions };
   const [pages, setPages] = useState(1);
   const [maxGroups, setMaxGroups] = useState(initialGroups);
-  const patterns = usePolling([topic, listed, pages], () => loadPatterns(topic, listed, pages), interval.never);
+  const readable = can("listDeadLetters", topic);
+  const patterns = usePolling(
+    [topic, listed, pages],
+    async () => (readable ? loadPatterns(topic, listed, pages) : noPatterns),
+    interval.never,
+  );
   const total = patterns.data?.messages ?? 0;
 
   // The heading and the recent redrives could keep the matching messages below the fold.
@@ -77,7 +86,7 @@ function Listing(props: ListingProps) {
           <Choices label="Subscription" choices={choices} segmented />
         </>
       )}
-      {total > 0 && <RedriveButtons name={filtered ? "all matching" : "all"} {...matching()} />}
+      {(total > 0 || !readable) && <RedriveButtons name={filtered ? "all matching" : "all"} {...matching()} />}
     </>
   );
   const patternLink = ({ reason }: DeadLetterReason) => (
@@ -86,9 +95,21 @@ function Listing(props: ListingProps) {
     </a>
   );
 
+  if (!readable) {
+    return (
+      <>
+        {can("listRedrives", topic) && <Redrives topic={topic} />}
+        <Card title="Dead letters" tools={tools}>
+          <Empty icon="lock" title="The messages are hidden">
+            <p>Your token may redrive dead letters. Listing and selecting them needs the read right.</p>
+          </Empty>
+        </Card>
+      </>
+    );
+  }
   return (
     <>
-      {can("listRedrives") && <Redrives topic={topic} />}
+      {can("listRedrives", topic) && <Redrives topic={topic} />}
       <Card title="Dead letters by pattern" tools={tools}>
         {(total > 0 || filtered) && (
           <div class="filters" ref={top}>
@@ -119,7 +140,7 @@ function Listing(props: ListingProps) {
                     { label: "Messages", kind: "number", cell: (group) => <Count value={group.messages} /> },
                     { label: "First", kind: "number", cell: (group) => <Time value={group.first_at} /> },
                     { label: "Last", kind: "number", cell: (group) => <Time value={group.last_at} /> },
-                    can("startRedrive") && !query.pattern && { label: "Actions", kind: "actions", cell: groupActions },
+                    can("startRedrive", topic) && !query.pattern && { label: "Actions", kind: "actions", cell: groupActions },
                   ]}
                 />
               )}

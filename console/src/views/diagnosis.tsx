@@ -124,7 +124,7 @@ function ProblemActions({ subscription, problem }: { subscription: Subscription;
     <>
       {problem.code === "paused" && paused && <PauseButton topic={topic} subscription={name} paused label="Resume deliveries" />}
       {problem.code === "paused" && status.topic_paused && <PauseButton topic={topic} paused label="Resume topic" />}
-      {problem.code === "dead_letters" && problem.command && deadLetterTopic && can("listDeadLetters") && (
+      {problem.code === "dead_letters" && problem.command && deadLetterTopic && can("listDeadLetters", deadLetterTopic) && (
         <a href={subscriptionHref(topic, name, "dead-letters")}>Inspect the failed messages</a>
       )}
       {(problem.code === "dropped" || problem.code === "dead_letters") && <DismissButton subscription={subscription} code={problem.code} />}
@@ -138,7 +138,7 @@ function ProblemActions({ subscription, problem }: { subscription: Subscription;
 function MessageFacts({ subscription, message }: { subscription: Subscription; message: PendingMessage }) {
   const facts = {
     Message: <MessageLink topic={subscription.topic} id={message.id} />,
-    Key: can("getMessage") && <Key of={message} />,
+    Key: can("getMessage", subscription.topic) && <Key of={message} />,
     State: <PendingBadge message={message} subscription={subscription} />,
     Attempts: message.attempts,
     "Next attempt": message.state !== "ready" && <NextAttempt message={message} />,
@@ -155,7 +155,7 @@ function MessageFacts({ subscription, message }: { subscription: Subscription; m
 }
 
 export function MessageLink({ topic, id }: { topic: string; id: string }) {
-  if (!can("getMessage")) return <Code value={id} />;
+  if (!can("getMessage", topic)) return <Code value={id} />;
   return (
     <a class="id" href={topicHref(topic, "messages", { id })}>
       {id}

@@ -153,11 +153,11 @@ function DelayedButtons(props: { topic: string; id: string; message: Message }) 
   return (
     <>
       {!hasSqsAttributes(props.message) && (
-        <ActionButton needs="editDelayed" small dialog={<EditDelayed {...props} />}>
+        <ActionButton needs="editDelayed" topic={props.topic} small dialog={<EditDelayed {...props} />}>
           Edit
         </ActionButton>
       )}
-      <ActionButton needs="cancelDelayed" small icon="trash" dialog={<CancelDelayed {...props} />}>
+      <ActionButton needs="cancelDelayed" topic={props.topic} small icon="trash" dialog={<CancelDelayed {...props} />}>
         Cancel message
       </ActionButton>
     </>
@@ -168,7 +168,7 @@ function CopyToForm({ topic, message }: { topic: string; message: Message }) {
   if (!isEditable(message) || hasSqsAttributes(message) || message.key_base64) return null;
   const dialog = <SendMessage topic={topic} original={message} />;
   return (
-    <ActionButton needs="produce" small icon="send" dialog={dialog}>
+    <ActionButton needs="produce" topic={topic} small icon="send" dialog={dialog}>
       Send a copy
     </ActionButton>
   );

@@ -66,7 +66,7 @@ function DeadLetterCount({ row }: { row: OverviewRow }) {
   if (!row.dead_letters || !row.subscription) return value;
   return (
     <>
-      {can("listDeadLetters") ? (
+      {can("listDeadLetters", row.dead_letter_topic ?? row.topic) ? (
         <a class="count-link" href={subscriptionHref(row.topic, row.subscription, "dead-letters")}>
           {value}
           <span class="visually-hidden"> dead letters</span>

@@ -7,7 +7,7 @@ import { count, duration, plural } from "../lib/format";
 import { track } from "../lib/history";
 import { usePolling } from "../lib/polling";
 import { navigate, useRoute, withQuery } from "../lib/router";
-import { can } from "../lib/session";
+import { can, someTopic } from "../lib/session";
 import { Command, Pager, QueryChoices } from "../ui/controls";
 import { ActionButton } from "../ui/dialog";
 import { Icon } from "../ui/icons";
@@ -57,15 +57,15 @@ export function Overview() {
   return (
     <>
       <PageHeader title="Overview">
-        {can("listServers") && (
+        {can("listServers", someTopic) && (
           <a class="button" href="#/servers">
             Servers
           </a>
         )}
-        <ActionButton needs="createTopic" icon="plus" dialog={<CreateQueue />}>
+        <ActionButton needs="createTopic" topic={someTopic} icon="plus" dialog={<CreateQueue />}>
           Create queue
         </ActionButton>
-        <ActionButton needs="createTopic" icon="plus" kind="primary" dialog={<CreateTopic />}>
+        <ActionButton needs="createTopic" topic={someTopic} icon="plus" kind="primary" dialog={<CreateTopic />}>
           Create topic
         </ActionButton>
       </PageHeader>

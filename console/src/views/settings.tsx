@@ -104,7 +104,7 @@ export function SubscriptionSettings({ subscription: { topic, name, config, crea
   };
   const rateLimits = { Overall: rateLimit(config.rate_limit), "Per key": rateLimit(config.rate_limit_per_key) };
   const changeRateLimits = (
-    <ActionButton small needs="updateSubscription" dialog={<ChangeRateLimits topic={topic} name={name} config={config} />}>
+    <ActionButton small needs="updateSubscription" topic={topic} dialog={<ChangeRateLimits topic={topic} name={name} config={config} />}>
       Change limits
     </ActionButton>
   );

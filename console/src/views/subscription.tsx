@@ -16,7 +16,7 @@ import { PerSecond, Stat } from "../ui/stats";
 import { Table } from "../ui/table";
 import { Code, Count, Key, None, Time } from "../ui/text";
 import { Consumers } from "./consumers";
-import { DeadLetters } from "./dead-letters";
+import { canUseDeadLetters, DeadLetters } from "./dead-letters";
 import { Diagnosis, MessageLink, NextAttempt, PendingBadge } from "./diagnosis";
 import { DelayedMessages, Messages } from "./messages";
 import { SubscriptionSettings } from "./settings";
@@ -37,9 +37,15 @@ export function SubscriptionView({ topic, name, tab }: { topic: string; name: st
     const deadLetters = subscription.sns && !target ? <NoDeadLetterQueue /> : ofTopic;
     return [
       { path: "", label: "Status", content: <Status subscription={subscription} row={row} /> },
-      { path: "messages", label: "Messages", needs: "peek", content: <Messages topic={topic} /> },
-      { path: "delayed", label: "Delayed", needs: "listDelayed", count: row?.topic_delayed, content: <DelayedMessages topic={topic} /> },
-      { path: "dead-letters", label: "Dead letters", needs: "listDeadLetters", content: deadLetters },
+      { path: "messages", label: "Messages", permitted: can("peek", topic), content: <Messages topic={topic} /> },
+      {
+        path: "delayed",
+        label: "Delayed",
+        permitted: can("listDelayed", topic),
+        count: row?.topic_delayed,
+        content: <DelayedMessages topic={topic} />,
+      },
+      { path: "dead-letters", label: "Dead letters", permitted: canUseDeadLetters(target || topic), content: deadLetters },
       { path: "settings", label: "Settings", content: <SubscriptionSettings subscription={subscription} /> },
     ];
   }
@@ -163,15 +169,15 @@ function Pending({ subscription }: { subscription: Subscription }) {
                 columns={[
                   { label: "ID", cell: (message) => <MessageLink topic={topic} id={message.id} /> },
                   { label: "State", cell: (message) => <PendingBadge message={message} subscription={subscription} /> },
-                  can("getMessage") && { label: "Key", cell: (message) => <Key of={message} /> },
+                  can("getMessage", topic) && { label: "Key", cell: (message) => <Key of={message} /> },
                   messages.some((message) => message.consumer) && {
                     label: "Consumer",
                     cell: (message) => <Code value={message.consumer} />,
                   },
                   { label: "Attempts", kind: "number", cell: (message) => message.attempts },
                   { label: "Next attempt", cell: (message) => <NextAttempt message={message} /> },
-                  can("getMessage") && { label: "Last failure", kind: "main", cell: (message) => <Code value={message.reason} /> },
-                  can("changePending") && {
+                  can("getMessage", topic) && { label: "Last failure", kind: "main", cell: (message) => <Code value={message.reason} /> },
+                  can("changePending", topic) && {
                     label: "Actions",
                     kind: "actions",
                     cell: (message) => <PendingButtons subscription={subscription} message={message} />,

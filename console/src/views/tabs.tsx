@@ -1,6 +1,5 @@
 import type { ComponentChildren } from "preact";
 import { compact } from "../lib/format";
-import { can } from "../lib/session";
 import { Choices } from "../ui/controls";
 import { Empty } from "../ui/layout";
 
@@ -8,15 +7,15 @@ export interface Tab {
   /** The last part of the tab's URL, which is empty for the first tab. */
   path: string;
   label: string;
-  /** The operationId that the tab needs. */
-  needs?: string;
+  /** False if the caller's rights do not permit the tab. */
+  permitted?: boolean;
   count?: number;
   content: ComponentChildren;
 }
 
 /** Shows the tabs that the caller's rights permit, and the content of the current one. */
 export function Tabs({ tabs, current = "", href }: { tabs: Tab[]; current?: string; href: (path: string) => string }) {
-  const permitted = tabs.filter((tab) => !tab.needs || can(tab.needs));
+  const permitted = tabs.filter((tab) => tab.permitted !== false);
   const selected = tabs.find((tab) => tab.path === current);
   const choices = permitted.map((tab) => ({
     label: tab.label,

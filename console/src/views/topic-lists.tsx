@@ -105,7 +105,7 @@ export function Schedules({ topic }: { topic: string }) {
                 { label: "Recurrence", cell: recurrence },
                 { label: "Next", cell: (schedule) => <Time value={schedule.next_at} /> },
                 { label: "Last", cell: (schedule) => <Time value={schedule.last_at} /> },
-                can("peek") && { label: "Body", kind: "clip", cell: ({ message = {} }) => <BodyPreview message={message} /> },
+                can("peek", topic) && { label: "Body", kind: "clip", cell: ({ message = {} }) => <BodyPreview message={message} /> },
                 schedules.some((schedule) => schedule.last_error) && {
                   label: "Last error",
                   kind: "main",

@@ -7,12 +7,13 @@ import { bytes, count, duration } from "../lib/format";
 import { track, trackRow } from "../lib/history";
 import { usePolling } from "../lib/polling";
 import { topicHref, useRoute } from "../lib/router";
+import { can } from "../lib/session";
 import { Badge, Pager } from "../ui/controls";
 import { ActionButton } from "../ui/dialog";
 import { Async, Card, Empty, PageHeader } from "../ui/layout";
 import { PerSecond, Stat } from "../ui/stats";
 import { Count } from "../ui/text";
-import { DeadLetters } from "./dead-letters";
+import { canUseDeadLetters, DeadLetters } from "./dead-letters";
 import { DelayedMessages, Messages } from "./messages";
 import { OverviewTable } from "./overview-table";
 import { Segments } from "./segments";
@@ -20,16 +21,22 @@ import { TopicSettings } from "./settings";
 import { type Tab, Tabs } from "./tabs";
 import { ReaderGroups, Schedules, Triggers } from "./topic-lists";
 
-function tabs(topic: Topic): Tab[] {
-  const { name } = topic;
+/** name is the one in the address, because rights on a link do not apply to the topic's own name. */
+function tabs(topic: Topic, name: string): Tab[] {
   return [
     { path: "", label: "Status", content: <Status topic={topic} /> },
-    { path: "messages", label: "Messages", needs: "peek", content: <Messages topic={name} /> },
-    { path: "delayed", label: "Delayed", needs: "listDelayed", count: topic.messages.delayed, content: <DelayedMessages topic={name} /> },
-    { path: "dead-letters", label: "Dead letters", needs: "listDeadLetters", content: <DeadLetters topic={name} /> },
-    { path: "triggers", label: "Triggers", needs: "listTriggers", content: <Triggers topic={name} /> },
-    { path: "schedules", label: "Schedules", needs: "listSchedules", content: <Schedules topic={name} /> },
-    { path: "readers", label: "Reader groups", needs: "listReaderGroups", content: <ReaderGroups topic={name} /> },
+    { path: "messages", label: "Messages", permitted: can("peek", name), content: <Messages topic={name} /> },
+    {
+      path: "delayed",
+      label: "Delayed",
+      permitted: can("listDelayed", name),
+      count: topic.messages.delayed,
+      content: <DelayedMessages topic={name} />,
+    },
+    { path: "dead-letters", label: "Dead letters", permitted: canUseDeadLetters(name), content: <DeadLetters topic={name} /> },
+    { path: "triggers", label: "Triggers", permitted: can("listTriggers", name), content: <Triggers topic={name} /> },
+    { path: "schedules", label: "Schedules", permitted: can("listSchedules", name), content: <Schedules topic={name} /> },
+    { path: "readers", label: "Reader groups", permitted: can("listReaderGroups", name), content: <ReaderGroups topic={name} /> },
     { path: "settings", label: "Settings", content: <TopicSettings topic={topic} /> },
   ];
 }
@@ -51,11 +58,11 @@ export function TopicView({ name, tab }: { name: string; tab?: string }) {
   return (
     <>
       <PageHeader title={name} parents={[["Overview", "#/"]]} badges={badges}>
-        {found && <PauseButton topic={name} paused={found.paused} />}
-        {found && <PurgeButton topic={name} />}
+        {found && can("pauseTopic", found.link?.target ?? name) && <PauseButton topic={name} paused={found.paused} />}
+        {found && can("purgeTopic", found.link?.target ?? name) && <PurgeButton topic={name} />}
         {found?.state === "open" && <SendButton topic={name} />}
       </PageHeader>
-      <Async of={loaded}>{(topic) => <Tabs tabs={tabs(topic)} current={tab} href={(path) => topicHref(name, path)} />}</Async>
+      <Async of={loaded}>{(topic) => <Tabs tabs={tabs(topic, name)} current={tab} href={(path) => topicHref(name, path)} />}</Async>
     </>
   );
 }
@@ -66,7 +73,7 @@ function Status({ topic }: { topic: Topic }) {
   const overview = usePolling([name, cursor], () => api.getOverview({ topic: name, cursor, limit: 25 }));
   const firstRow = overview.data?.rows[0];
   const create = (
-    <ActionButton needs="createSubscription" small icon="plus" dialog={<CreateSubscription topic={name} />}>
+    <ActionButton needs="createSubscription" topic={name} small icon="plus" dialog={<CreateSubscription topic={name} />}>
       Create subscription
     </ActionButton>
   );

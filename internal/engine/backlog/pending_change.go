@@ -38,8 +38,8 @@ const (
 	ActionDeadLetter PendingAction = "dead_letter"
 )
 
-// finishes reports whether the action makes messages leave the subscription.
-func (a PendingAction) finishes() bool { return a == ActionSkip || a == ActionDeadLetter }
+// Finishes reports whether the action makes messages leave the subscription.
+func (a PendingAction) Finishes() bool { return a == ActionSkip || a == ActionDeadLetter }
 
 const (
 	// MaxPendingIDs limits PendingChange.IDs.
@@ -146,7 +146,7 @@ func (s *Service) ChangePending(ctx context.Context, req PendingChange) (Pending
 
 func (req *PendingChange) validate() error {
 	switch {
-	case req.Action != ActionRelease && req.Action != ActionRetry && !req.Action.finishes():
+	case req.Action != ActionRelease && req.Action != ActionRetry && !req.Action.Finishes():
 		return queue.Invalid("action", nil, "must be %s, %s, %s or %s", ActionRelease, ActionRetry, ActionSkip, ActionDeadLetter)
 	case req.All && len(req.IDs) > 0:
 		return queue.Invalid("ids", nil, "cannot be combined with all")

@@ -108,7 +108,7 @@ func (c *segmentChange) nextBatch(cur *record.Cursor, wanted []record.OffsetRang
 func (c *segmentChange) withoutRedelivered(r *pendingRange) []record.OffsetRange {
 	offsets := []record.OffsetRange{r.OffsetRange}
 	for i := range c.uncertain {
-		if old := &c.uncertain[i]; !c.req.Action.finishes() && !old.sameEntry(r) {
+		if old := &c.uncertain[i]; !c.req.Action.Finishes() && !old.sameEntry(r) {
 			offsets = rangeset.Subtract(offsets, []record.OffsetRange{old.OffsetRange})
 		}
 	}
@@ -199,7 +199,7 @@ func (c *segmentChange) updateOps(cur *record.Cursor, batch []pendingRange) []me
 	} else {
 		ops = append(ops, c.unclaimedUpdate(cur, batch, now))
 	}
-	if cur != nil && cur.Leaf != "" && (c.sub.TracksKeys() || !c.req.Action.finishes()) {
+	if cur != nil && cur.Leaf != "" && (c.sub.TracksKeys() || !c.req.Action.Finishes()) {
 		ops = append(ops, c.s.Cursors.PutLeafDue(cur, now))
 	}
 	return ops
@@ -238,7 +238,7 @@ func (c *segmentChange) unclaimedUpdate(cur *record.Cursor, batch []pendingRange
 		} else if !slices.Contains(u.DropRetries, *r.retry) {
 			u.DropRetries = append(u.DropRetries, *r.retry)
 		}
-		if c.req.Action.finishes() {
+		if c.req.Action.Finishes() {
 			u.Done = append(u.Done, r.OffsetRange)
 			continue
 		}
@@ -275,7 +275,7 @@ func (c *segmentChange) exclude(ranges []record.OffsetRange, why string) {
 
 // explain records why the action does not apply to messages that a record still holds.
 func (c *segmentChange) explain(r record.OffsetRange, why string) {
-	if c.req.Action.finishes() { // an uncertain update has evidently not finished them
+	if c.req.Action.Finishes() { // an uncertain update has evidently not finished them
 		c.uncertain = cutTo(c.uncertain, []record.OffsetRange{{Hi: r.Lo}, {Lo: r.Hi, Hi: queue.MaxOffset}})
 	}
 	for off := r.Lo; off < r.Hi && !c.req.All; off++ {

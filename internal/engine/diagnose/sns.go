@@ -11,9 +11,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// NoTopics is a scope that covers no valid name.
-const NoTopics record.Scope = "~"
-
 // advanceTrigger returns the loss with the trigger's current count of drops or dead letters.
 func (l Loss) advanceTrigger(drops record.TriggerDrops, now queue.Millis) Loss {
 	switch {
@@ -31,7 +28,7 @@ func (d diagnosis) droppedByTrigger() *wire.Problem {
 		return nil
 	}
 	// The overview shares this text among callers, so it must name no topic.
-	reason := NoTopics.RedactText(d.Trigger.Health.Drops.Reason)
+	reason := record.NoTopics.RedactText(d.Trigger.Health.Drops.Reason)
 	p := d.withDismissal(&wire.Problem{
 		Code: wire.ProblemDropped, Severity: wire.SeverityError, Messages: lost,
 		Cause:  fmt.Sprintf("The subscription has dropped %s that it could not deliver. The last reason: %s.", count(lost, "message"), reason),

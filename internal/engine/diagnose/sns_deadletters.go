@@ -69,7 +69,7 @@ func (d diagnosis) deadLettersOfTrigger() *wire.Problem {
 	p := d.withDismissal(&wire.Problem{
 		Code: wire.ProblemDeadLetters, Severity: wire.SeverityWarning, Messages: moved, Action: action,
 		Cause: fmt.Sprintf("The subscription has moved %s to the queue of its RedrivePolicy, most recently %s ago. The last reason: %s.",
-			count(moved, "undeliverable message"), FormatDuration(d.Now.Sub(dead.Last)), NoTopics.RedactText(dead.Reason)),
+			count(moved, "undeliverable message"), FormatDuration(d.Now.Sub(dead.Last)), record.NoTopics.RedactText(dead.Reason)),
 	})
 	if visible && d.queued == queueMayHaveDeadLetters {
 		// An endpoint has the same subscription name in every topic. The topic is selected by its ID, because the name in a

@@ -334,7 +334,7 @@ func TestStoreCalls(t *testing.T) {
 func TestConcurrentCreationsRespectTheNumberOfTopics(t *testing.T) {
 	simulate(t, topics.Config{}, func(ctx context.Context, f fixture) {
 		for i, name := range []string{"x.first", "x.second"} { // without and with a stored marker
-			tenant := topics.WithLimits(ctx, "x.", i+1)
+			tenant := topics.WithCaller(ctx, topics.Caller{Scope: "x.", MaxTopics: i + 1})
 			overtake := fault.Options{Before: func(context.Context) { f.Must(f.Topics.Create(tenant, name, topics.Config{})) }}
 			p := f.NewProcess(testsys.WithFaults(fault.NewPlan(overtake, fault.Rule{Op: "transact", Fault: fault.Delay})))
 			teststore.WantCode(f.T, teststore.LastError(p.Topics.Create(tenant, "x.late", topics.Config{})), queue.CodeForbidden)

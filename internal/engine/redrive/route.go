@@ -132,7 +132,7 @@ func (j *job) openDestination(ctx context.Context, name string, id queue.TopicID
 	switch {
 	case m == nil:
 		return nil, topicDeleted(name)
-	case !j.record.Scope.Covers(m.Name):
+	case !j.record.Scope.Destinations().Covers(m.Name):
 		return nil, outOfScope("the destination")
 	case m.Topic.SealedOrFenced():
 		return nil, &permanentError{queue.CodeTopicSealed, sealedMessage(m)}

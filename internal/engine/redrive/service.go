@@ -166,7 +166,7 @@ func (s *Service) newRecord(ctx context.Context, topic string, cfg record.Redriv
 	}
 	now := s.Clock.Millis()
 	r := &record.Redrive{
-		Topic: m.ID(), ID: fmt.Sprintf("%011x%s", int64(now), s.IDs.ID()[:5]), Name: m.Name, RedriveConfig: cfg, Scope: topics.ScopeOf(ctx),
+		Topic: m.ID(), ID: fmt.Sprintf("%011x%s", int64(now), s.IDs.ID()[:5]), Name: m.Name, RedriveConfig: cfg, Scope: topics.SendingScopeOf(ctx),
 		Epoch: m.Topic.Epoch, Ends: make(map[queue.SegmentID]queue.Offset), State: record.RedriveRunning, Created: now, Modified: now,
 	}
 	if err := s.bindTarget(ctx, r); err != nil {
@@ -182,7 +182,7 @@ func (s *Service) bindTarget(ctx context.Context, r *record.Redrive) error {
 	}
 	to, err := s.Topics.Reload(ctx, r.To)
 	if err == nil {
-		err = topics.CheckScope(ctx, "a redrive", to)
+		err = topics.CheckDestination(ctx, "a redrive", to)
 	}
 	switch {
 	case queue.Is(err, queue.KindNotFound):

@@ -1,6 +1,7 @@
 package topics
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -15,7 +16,7 @@ import (
 // Errors are as for Open. It also returns NotFound while the setting is suspended (see IsSuspended).
 func (s *Service) DeadLetterTopic(ctx context.Context, source *Map, sub *record.Subscription) (*Map, error) {
 	dead, err := s.openDeadLetterTopic(ctx, sub)
-	if err == nil && !sub.DeadLetterScope.Covers(source.Name, dead.Name) {
+	if err == nil && !sub.DeadLetterScope.Connects(source.Name, dead.Name) {
 		return nil, suspended("dead-letter setting", sub.Name)
 	}
 	return dead, hideTarget(ctx, sub.DeadLetterTopic, err)
@@ -117,7 +118,7 @@ func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *record.Subscript
 	case dead.ID() == sub.Topic:
 		return nil, queue.Invalid("dead_letter_topic", nil, "must not be the subscription's own topic")
 	case dead.Topic.State == record.TopicSealed:
-		return nil, queue.Invalid("dead_letter_topic", nil, "the topic %q is sealed, and accepts no messages", ScopeOf(ctx).Redact(dead.Name))
+		return nil, queue.Invalid("dead_letter_topic", nil, "the topic %q is sealed, and accepts no messages", CallerOf(ctx).Visible.Redact(dead.Name))
 	}
 	sub.DeadLetterTopic, sub.DeadLetterID = dead.Name, dead.ID()
 	return dead, nil
@@ -126,7 +127,7 @@ func (s *Service) bindDeadLetterTopic(ctx context.Context, sub *record.Subscript
 // setDeadLetterTopic binds the dead-letter topic of a subscription of source that is about to be stored, and records
 // the caller's scope.
 func (s *Service) setDeadLetterTopic(ctx context.Context, source *Map, sub *record.Subscription) error {
-	scope, before := ScopeOf(ctx), sub.DeadLetterID
+	scope, before := SendingScopeOf(ctx), sub.DeadLetterID
 	dead, err := s.bindDeadLetterTopic(ctx, sub)
 	switch {
 	case err != nil:
@@ -138,7 +139,7 @@ func (s *Service) setDeadLetterTopic(ctx context.Context, source *Map, sub *reco
 		return nil
 	}
 	sub.DeadLetterScope = scope
-	return CheckScope(ctx, "a dead-letter setting", source, dead)
+	return cmp.Or(CheckScope(ctx, "a dead-letter setting", source), CheckDestination(ctx, "a dead-letter setting", dead))
 }
 
 // DeadLetterBlock is the reason why a dead-letter topic accepts no messages. It is empty if the topic accepts them.

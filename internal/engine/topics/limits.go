@@ -80,7 +80,7 @@ func (s *Service) initialMaxBacklog(requested int64) int64 {
 // authorizeMaxBacklog returns a Denied error if a caller with a limited number of topics raises a backlog limit above the
 // default. That caller may keep or lower a higher limit that the operator has set.
 func (s *Service) authorizeMaxBacklog(ctx context.Context, from, to int64) error {
-	if callerOf(ctx).maxTopics == 0 || s.maxBacklog == 0 || from == 0 || to != 0 && to <= max(from, s.maxBacklog) {
+	if CallerOf(ctx).MaxTopics == 0 || s.maxBacklog == 0 || from == 0 || to != 0 && to <= max(from, s.maxBacklog) {
 		return nil
 	}
 	return &queue.Error{
@@ -102,8 +102,8 @@ func (s *Service) forkConfig(ctx context.Context, parent Config) Config {
 // reserveTopic returns a Denied error if the caller has as many topics as it may have. Otherwise it returns the ops to add to
 // the transaction that creates one. Their condition fails if a concurrent request has created a topic since the count.
 func (s *Service) reserveTopic(ctx context.Context) ([]meta.Op, error) {
-	c := callerOf(ctx)
-	if c.maxTopics == 0 {
+	c := CallerOf(ctx)
+	if c.MaxTopics == 0 {
 		return nil, nil
 	}
 	marker := record.CreationMarker()
@@ -114,15 +114,15 @@ func (s *Service) reserveTopic(ctx context.Context) ([]meta.Op, error) {
 	case !queue.Is(err, queue.KindNotFound):
 		return nil, err
 	}
-	n, err := s.countTopics(ctx, c.scope, c.maxTopics)
+	n, err := s.countTopics(ctx, c.Scope, c.MaxTopics)
 	if err != nil {
 		return nil, err
 	}
-	if n >= c.maxTopics {
+	if n >= c.MaxTopics {
 		return nil, &queue.Error{
-			Op: "create topic", Kind: queue.KindDenied, Code: queue.CodeForbidden, Field: FieldMaxTopics, Limit: c.maxTopics,
+			Op: "create topic", Kind: queue.KindDenied, Code: queue.CodeForbidden, Field: FieldMaxTopics, Limit: c.MaxTopics,
 			Message: fmt.Sprintf("the token or key has reached its %s of %d; delete a topic or queue, or ask the operator to raise the limit",
-				FieldMaxTopics, c.maxTopics),
+				FieldMaxTopics, c.MaxTopics),
 		}
 	}
 	return []meta.Op{put}, nil
@@ -130,9 +130,9 @@ func (s *Service) reserveTopic(ctx context.Context) ([]meta.Op, error) {
 
 // countTopics counts the topics of a scope, without links. It may stop once it has found limit topics.
 func (s *Service) countTopics(ctx context.Context, scope record.Scope, limit int) (n int, _ error) {
-	for _, prefix := range scope.DisjointPrefixes() {
+	for _, pattern := range scope.Patterns() {
 		for cursor, more := "", true; more && n < limit; more = cursor != "" {
-			names, next, err := s.List(ctx, prefix, cursor, queue.MaxPageSize)
+			names, next, err := s.ListMatching(ctx, pattern, cursor, queue.MaxPageSize)
 			if err != nil {
 				return 0, err
 			}
@@ -150,7 +150,7 @@ func (s *Service) countTopics(ctx context.Context, scope record.Scope, limit int
 // lockCreation makes the creations of callers with a limited number of topics take turns in this process, because they would
 // conflict in the store.
 func (s *Service) lockCreation(ctx context.Context) (unlock func(), err error) {
-	if callerOf(ctx).maxTopics == 0 {
+	if CallerOf(ctx).MaxTopics == 0 {
 		return func() {}, nil
 	}
 	if unlock, err = s.creating.Lock(ctx, struct{}{}); err != nil {

@@ -104,7 +104,7 @@ func (s *Service) WithDeadLetterTopic(ctx context.Context, listed []Listed, targ
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(maxConcurrency)
 	for i, l := range listed {
-		if l.Err == nil && l.Subscription.DeadLetterScope.Covers(l.Name, target.Name) {
+		if l.Err == nil && l.Subscription.DeadLetterScope.Connects(l.Name, target.Name) {
 			g.Go(func() (err error) {
 				matches[i], err = s.deadLettersToTarget(ctx, l.Subscription, search)
 				return err

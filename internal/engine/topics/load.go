@@ -348,7 +348,7 @@ func (s *Service) reloadDirect(ctx context.Context, op, name string) (*Map, erro
 }
 
 func linkError(ctx context.Context, op, name, target string) error {
-	e := queue.Invalid("topic", nil, "%q is a link to %q; use the topic's own name, or repoint or delete the link", name, ScopeOf(ctx).Redact(target))
+	e := queue.Invalid("topic", nil, "%q is a link to %q; use the topic's own name, or repoint or delete the link", name, CallerOf(ctx).Visible.Redact(target))
 	e.Op, e.Subject = op, name
 	return e
 }
@@ -356,7 +356,7 @@ func linkError(ctx context.Context, op, name, target string) error {
 func nameTaken(ctx context.Context, op string, by *record.Name) error {
 	what := "a topic"
 	if by.IsLink() {
-		what = fmt.Sprintf("a link to %q", ScopeOf(ctx).Redact(by.Link))
+		what = fmt.Sprintf("a link to %q", CallerOf(ctx).Visible.Redact(by.Link))
 	}
 	return &queue.Error{
 		Op: op, Subject: by.Name, Kind: queue.KindExists, Code: queue.CodeTopicExists,

@@ -12,48 +12,66 @@ import (
 
 type callerKey struct{}
 
-// caller has the restrictions of a request's token. The zero value has none.
-type caller struct {
-	scope     record.Scope
-	maxTopics int
+// Caller has the restrictions of a request's token. The zero value has none.
+type Caller struct {
+	// Scope has the names on which the token has the right that this request needs.
+	Scope record.Scope
+	// Destinations has the names to which the request may have messages sent.
+	Destinations record.Scope
+	// Visible has the names on which the token has any right. It decides only which names are redacted.
+	Visible record.Scope
+	// MaxTopics, unless 0, is the number of topics in Scope at which the caller can create no more.
+	MaxTopics int
 }
 
-func callerOf(ctx context.Context) caller {
-	c, _ := ctx.Value(callerKey{}).(caller)
+// WithCaller returns the context for a request whose token is limited. The transport has already checked the names in the
+// request. The engine checks the topics that those names lead to, and stores the scope with anything that stays in effect
+// after the request.
+func WithCaller(ctx context.Context, c Caller) context.Context {
+	return context.WithValue(ctx, callerKey{}, c)
+}
+
+// WithScope is WithCaller for work that has only a stored or forwarded scope.
+func WithScope(ctx context.Context, scope record.Scope) context.Context {
+	return WithCaller(ctx, Caller{Scope: scope.Sources(), Destinations: scope.Destinations(), Visible: scope.Sources()})
+}
+
+// CallerOf returns the caller; it has no restrictions unless WithCaller has set some.
+func CallerOf(ctx context.Context) Caller {
+	c, _ := ctx.Value(callerKey{}).(Caller)
 	return c
 }
 
-// WithScope returns the context for a request whose token is limited to name prefixes. The transport has already
-// checked the names in the request. The engine checks the topics that those names lead to, and stores the scope with
-// anything that stays in effect after the request.
-func WithScope(ctx context.Context, scope record.Scope) context.Context {
-	return WithLimits(ctx, scope, 0)
+// ScopeOf returns the caller's Scope.
+func ScopeOf(ctx context.Context) record.Scope { return CallerOf(ctx).Scope }
+
+// SendingScopeOf returns the scope to store with a reference that sends messages to other topics.
+func SendingScopeOf(ctx context.Context) record.Scope {
+	c := CallerOf(ctx)
+	return c.Scope.WithDestinations(c.Destinations)
 }
 
-// WithLimits is WithScope for a token that may have at most maxTopics topics in its scope; 0 means any number.
-func WithLimits(ctx context.Context, scope record.Scope, maxTopics int) context.Context {
-	return context.WithValue(ctx, callerKey{}, caller{scope, maxTopics})
+// CheckScope returns a Denied error if the caller has the request's right on a topic only through a link. A caller must pass
+// it before it creates anything that would keep working after the link is deleted; what names that thing, as in "a fork".
+func CheckScope(ctx context.Context, what string, m *Map) error {
+	return checkOwnName(ctx, ScopeOf(ctx), what, m)
 }
 
-// ScopeOf returns the caller's scope; it is unlimited unless WithScope has set one.
-func ScopeOf(ctx context.Context) record.Scope {
-	return callerOf(ctx).scope
+// CheckDestination is CheckScope for a topic to which messages will be sent.
+func CheckDestination(ctx context.Context, what string, m *Map) error {
+	return checkOwnName(ctx, CallerOf(ctx).Destinations, what, m)
 }
 
-// CheckScope returns a Denied error if the caller reaches one of the topics only through a link. A caller must pass it
-// before it creates anything that would keep working after the link is deleted; what names that thing, as in "a fork".
-func CheckScope(ctx context.Context, what string, topics ...*Map) error {
-	for _, m := range topics {
-		if scope := ScopeOf(ctx); !scope.Covers(m.Name) {
-			return &queue.Error{
-				Op: "check scope", Subject: m.Name, Kind: queue.KindDenied, Code: queue.CodeForbidden,
-				Message: fmt.Sprintf("%q leads to a topic outside the token's prefixes, and %s would outlive that link; "+
-					"use a token that covers the topic's own name",
-					scope.Redact(cmp.Or(m.Via, m.Name)), what),
-			}
-		}
+func checkOwnName(ctx context.Context, scope record.Scope, what string, m *Map) error {
+	if scope.Covers(m.Name) {
+		return nil
 	}
-	return nil
+	return &queue.Error{
+		Op: "check scope", Subject: m.Name, Kind: queue.KindDenied, Code: queue.CodeForbidden,
+		Message: fmt.Sprintf("%q leads to a topic outside the token's prefixes, and %s would outlive that link; "+
+			"use a token that covers the topic's own name",
+			CallerOf(ctx).Visible.Redact(cmp.Or(m.Via, m.Name)), what),
+	}
 }
 
 // CheckScopeOf is CheckScope for a name. A name that leads to no topic passes, so that the operation itself can report
@@ -67,6 +85,19 @@ func (s *Service) CheckScopeOf(ctx context.Context, what, name string) error {
 		return err
 	}
 	return CheckScope(ctx, what, m)
+}
+
+// ListMatching is List for one of the record.Scope.Patterns.
+func (s *Service) ListMatching(ctx context.Context, pattern, cursor string, limit int) ([]*record.Name, string, error) {
+	text, exact := record.ParsePattern(pattern)
+	if !exact {
+		return s.List(ctx, text, cursor, limit)
+	}
+	first, _, err := s.List(ctx, text, cursor, 1) // a name sorts before all others that begin with it
+	if len(first) == 0 || first[0].Name != text {
+		return nil, "", err
+	}
+	return first, "", err
 }
 
 // SuspensionMessage explains why something that a scoped token has set no longer works. what is its kind, such as
@@ -107,7 +138,7 @@ func dangling(link, target string) error {
 // because callers with different scopes share it.
 func hideTarget(ctx context.Context, link string, err error) error {
 	if target, ok := errors.AsType[deletedTarget](err); ok {
-		return dangling(link, ScopeOf(ctx).Redact(string(target)))
+		return dangling(link, CallerOf(ctx).Visible.Redact(string(target)))
 	}
 	return err
 }

@@ -32,9 +32,9 @@ type Sender struct {
 func (s *Service) Senders(ctx context.Context, target queue.TopicID, sendsTo func(*record.Trigger) bool) (_ []Sender, complete bool, _ error) {
 	search := &senderSearch{target: target, sendsTo: sendsTo, existing: make(map[queue.TopicID]bool), skipDamaged: true}
 	var names []*record.Name
-	for _, prefix := range ScopeOf(ctx).DisjointPrefixes() {
+	for _, pattern := range ScopeOf(ctx).Patterns() {
 		for cursor, more := "", true; more; more = cursor != "" {
-			page, next, err := s.List(ctx, prefix, cursor, queue.MaxPageSize)
+			page, next, err := s.ListMatching(ctx, pattern, cursor, queue.MaxPageSize)
 			if err != nil {
 				return nil, false, err
 			}

@@ -212,7 +212,7 @@ func (s *Service) matchExisting(ctx context.Context, m *Map, stored, want *recor
 	want.SQS = have.SQS                                                                 // the SQS API compares attributes by its own rules
 	want.KeepFirstDelivery, want.NoIsolation = have.KeepFirstDelivery, have.NoIsolation // the HTTP API cannot set these
 	want.ChainsFrom = have.ChainsFrom
-	scope := ScopeOf(ctx)
+	scope := CallerOf(ctx).Visible
 	diffs := differences(scope.RedactConfig(have.SubscriptionConfig), scope.RedactConfig(want.SubscriptionConfig))
 	if have.DeadLetterTopic != want.DeadLetterTopic && scope.Redact(have.DeadLetterTopic) == scope.Redact(want.DeadLetterTopic) {
 		diffs = append(diffs, "dead_letter_topic: another topic") // both names are hidden

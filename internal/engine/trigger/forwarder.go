@@ -80,7 +80,7 @@ func (f *Forwarder) open(ctx context.Context, open func(context.Context, string)
 		ctx, cancel = context.WithTimeout(ctx, destinationTimeout)
 		defer cancel()
 	}
-	scope := f.sub.Trigger.Scope
+	scope := f.sub.Trigger.Scope.Destinations()
 	m, err := openDestination(topics.WithScope(ctx, scope), open, name)
 	if !scope.Covers(name) || m != nil && !scope.Covers(m.Name) {
 		return nil, ScopeError{err}
@@ -92,7 +92,7 @@ func (f *Forwarder) open(ctx context.Context, open func(context.Context, string)
 }
 
 func openDestination(ctx context.Context, open func(context.Context, string) (*topics.Map, error), name string) (*topics.Map, error) {
-	if !topics.ScopeOf(ctx).Covers(name) {
+	if !topics.CallerOf(ctx).Destinations.Covers(name) {
 		return nil, &queue.Error{
 			Op: "open destination", Subject: name, Kind: queue.KindDenied, Code: queue.CodeForbidden,
 			Message: "the destination is outside the token's prefixes",
@@ -102,7 +102,7 @@ func openDestination(ctx context.Context, open func(context.Context, string) (*t
 	if err != nil {
 		return nil, err
 	}
-	return m, topics.CheckScope(ctx, "a trigger that forwards to it", m)
+	return m, topics.CheckDestination(ctx, "a trigger that forwards to it", m)
 }
 
 // Deps returns the services of the process. Targets cannot be given them earlier, because Hooks are created first.

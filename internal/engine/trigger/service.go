@@ -116,7 +116,7 @@ func (s *Service) Put(ctx context.Context, topic, subscription string, c Config)
 	if current != nil && c.Secret == "" && c.URL == current.URL {
 		c.Secret = current.Secret
 	}
-	scope := topics.ScopeOf(ctx)
+	scope := topics.SendingScopeOf(ctx)
 	if current != nil && current.TriggerConfig == c && !scope.TakesOver(current.Scope, m.Name) {
 		s.Waker.OnChanged(m, sub) // the request that stored the config may have stopped before it sent the event
 		return toTrigger(m, sub), false, nil
@@ -153,7 +153,7 @@ func (s *Service) Prepare(ctx context.Context, c Config) (*record.Trigger, error
 		return nil, err
 	}
 	now := s.Clock.Millis()
-	return &record.Trigger{ID: s.IDs.ID(), TriggerConfig: c, Created: now, Modified: now, Scope: topics.ScopeOf(ctx)}, nil
+	return &record.Trigger{ID: s.IDs.ID(), TriggerConfig: c, Created: now, Modified: now, Scope: topics.SendingScopeOf(ctx)}, nil
 }
 
 func (s *Service) checkTarget(ctx context.Context, m *topics.Map, sub *record.Subscription, c Config) error {

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -141,7 +142,7 @@ func (r *refresh) checkSubscription(ctx context.Context, m *topics.Map, s Subscr
 	}
 	s.Problems, s.redacted = report.Problems, nil
 	if report.DeadLetterName != "" {
-		s.redacted = &redactedProblems{report.DeadLetterName, diagnose.Problems(&report.Facts, m.Name, diagnose.NoTopics)}
+		s.redacted = &redactedProblems{report.DeadLetterName, diagnose.Problems(&report.Facts, m.Name, record.NoTopics)}
 	}
 	if b := (baseline{sub.ID, m.Topic.Start, st.Dropped, st.UpperBound, report.DamagedSegments}); !b.equal(s.baseline) {
 		s.baseline, s.Finished = b, Rate{}

@@ -63,7 +63,7 @@ func (c *Cache) Page(ctx context.Context, q Query) (*wire.Overview, error) {
 	index := indexTopics(shown)
 	for i, r := range page {
 		out.Rows[i] = r.render(now, q.Scope, index)
-		out.Rows[i].SNS = q.Subscriber.of(r.subscription)
+		out.Rows[i].SNS = q.Subscriber.of(r.topic, r.subscription)
 	}
 	return out, nil
 }
@@ -139,14 +139,14 @@ func (r *refresh) rowsOnPage(f *filter) selector {
 	}
 }
 
-// SubscriberView converts an SNS subscriber for one caller.
-type SubscriberView func(s *record.SNSSubscription, pending bool) *wire.SNSSubscriber
+// SubscriberView converts an SNS subscriber of a topic for one caller.
+type SubscriberView func(topic string, s *record.SNSSubscription, pending bool) *wire.SNSSubscriber
 
-func (view SubscriberView) of(s *Subscription) *wire.SNSSubscriber {
+func (view SubscriberView) of(t *shownTopic, s *Subscription) *wire.SNSSubscriber {
 	if view == nil || s == nil || s.subscriber == nil {
 		return nil
 	}
-	return view(s.subscriber, s.unconfirmed)
+	return view(t.Name, s.subscriber, s.unconfirmed)
 }
 
 // filter is a parsed Query.
@@ -166,7 +166,7 @@ func (f *filter) matches(t *shownTopic, s *Subscription) bool {
 
 func (f *filter) finds(t *shownTopic, s *Subscription) bool {
 	in := func(text string) bool { return strings.Contains(strings.ToLower(text), f.search) }
-	subscriber := f.subscriber.of(s)
+	subscriber := f.subscriber.of(t, s)
 	return in(t.listedName) || in(nameOf(s)) || subscriber != nil && in(subscriber.Protocol+":"+subscriber.Endpoint)
 }
 

@@ -84,13 +84,13 @@ func (v *view) snapshot(buf []shownTopic) []shownTopic {
 func listTopics(ctx context.Context, service *topics.Service, scope record.Scope) (listing, error) {
 	var out listing
 	seen, read := make(map[queue.TopicID]bool), 0
-	for _, prefix := range scope.DisjointPrefixes() {
+	for _, pattern := range scope.Patterns() {
 		for cursor, more := "", true; more; more = cursor != "" {
 			out.more = read >= maxNames
 			if out.more {
 				return out, nil
 			}
-			names, next, err := service.List(ctx, prefix, cursor, min(queue.MaxPageSize, maxNames-read))
+			names, next, err := service.ListMatching(ctx, pattern, cursor, min(queue.MaxPageSize, maxNames-read))
 			if err != nil {
 				return listing{}, err
 			}

@@ -1,7 +1,6 @@
 package rest
 
 import (
-	"context"
 	"crypto/sha256"
 	"fmt"
 	"net/http"
@@ -11,64 +10,9 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
-
-// Right is a permission that a token can have.
-type Right = httpapi.Right
-
-// The rights, which package httpapi describes.
-const (
-	RightSend    = httpapi.RightSend
-	RightProduce = httpapi.RightProduce
-	RightConsume = httpapi.RightConsume
-	RightRead    = httpapi.RightRead
-	RightMonitor = httpapi.RightMonitor
-	RightMetrics = httpapi.RightMetrics
-	RightAdmin   = httpapi.RightAdmin
-)
-
-// Token is a bearer token and its permissions.
-type Token struct {
-	// Name identifies the token in the log and in errors.
-	Name, Secret string
-	Rights       []Right
-	// Prefixes, if not empty, limit the rights to names that begin with one of them. Prefixes are matched against the
-	// name in the request, so a token that covers a link's name can use the linked topic. Such a token cannot manage
-	// that topic, or derive anything from it that outlives the link (see record.Scope).
-	Prefixes []string
-	Targets
-	// MaxTopics, unless 0, is the number of topics under the prefixes at which the token can create no more. Such a token also
-	// cannot raise a topic's backlog limit above the server's default.
-	MaxTopics int
-}
-
-// Validate returns an Invalid error if the token's rights, prefixes or targets are malformed.
-func (t *Token) Validate() error {
-	unknown := func(r Right) bool { return !slices.Contains(httpapi.Rights(), r) }
-	if len(t.Rights) == 0 || slices.ContainsFunc(t.Rights, unknown) {
-		return queue.Invalid("rights", nil, "must be one or more of send, produce, consume, read, monitor, metrics and admin")
-	}
-	for _, p := range t.Prefixes {
-		if !IsTopicPrefix(p) {
-			return queue.Invalid("prefixes", nil, "%q is not a valid prefix of a topic name, such as \"shop.\"", p)
-		}
-		if slices.Contains(t.Rights, RightMetrics) {
-			return queue.Invalid("prefixes", nil, "cannot limit the right metrics, which shows all topics")
-		}
-	}
-	if t.MaxTopics < 0 {
-		return queue.Invalid(topics.FieldMaxTopics, nil, "must not be negative")
-	}
-	return t.validateTargets()
-}
-
-// IsTopicPrefix reports whether p is not empty, and a topic name can begin with it.
-func IsTopicPrefix(p string) bool {
-	return p != "" && (queue.ValidateTopicName("", p) == nil || queue.ValidateTopicName("", p+"x") == nil)
-}
 
 // keyring looks up tokens by the hash of their secret, so that timing reveals neither a secret nor its length.
 type keyring map[[sha256.Size]byte]*Token
@@ -79,10 +23,9 @@ func newKeyring(d *Deps) keyring {
 		k[sha256.Sum256([]byte(d.Token))] = &Token{Rights: []Right{RightAdmin}}
 	}
 	for _, t := range d.Tokens {
-		k[sha256.Sum256([]byte(t.Secret))] = &Token{
-			Name: t.Name, Rights: t.Rights, MaxTopics: t.MaxTopics,
-			Prefixes: slices.Sorted(slices.Values(t.Prefixes)), Targets: t.Targets,
-		}
+		hash := sha256.Sum256([]byte(t.Secret))
+		t.Secret = ""
+		k[hash] = &t
 	}
 	return k
 }
@@ -103,31 +46,48 @@ func (k keyring) authenticate(rw *responseWriter, r *http.Request) bool {
 // token returns the client's token, or nil if the request needs none.
 func (c *requestContext) token() *Token { return c.w.token }
 
-// authorize rejects a request that its token does not permit. A request that names no topic concerns all topics.
-func (c *requestContext) authorize(route *route) error {
+// authorize rejects a request that its token does not permit, and limits the request to the names on which the token has the
+// route's rights. A request that names no topic concerns all topics.
+func (s *server) authorize(route *route, c *requestContext) error {
 	t, name := c.token(), c.topic+c.link
 	if t == nil {
 		return nil
 	}
+	c.Request = t.limit(c.Request, route.Rights, senderRights())
 	switch route.Operation {
 	case "openapi", "getIdentity":
 		return t.requireRight(route.Rights)
-	case "listTopics", "getOverview", "listServers": // the handlers leave out the topics that the token does not cover
+	case "listTopics", "getOverview", "listServers": // the handlers leave out the topics that are outside the scope
 		return t.requireRight(route.Rights)
 	case "listEvents":
 		name = c.query.text("topic")
 	}
-	return t.authorizeName(name, route.Rights...)
+	if err := t.authorizeName(name, route.Rights...); err != nil {
+		return err
+	}
+	createsTopic := route.Method == http.MethodPut && route.Pattern == pathTopic // PUT never changes an existing topic
+	if c.topic == "" || route.Method == http.MethodGet || !IsManagement(route.Rights) || createsTopic {
+		return nil
+	}
+	return s.authorizeThroughLink(c)
 }
 
-// mayReadMessages reports whether the client may see the content of messages: bodies, keys, headers, and the failure
-// reasons and trigger errors that can quote them.
-func (c *requestContext) mayReadMessages() bool { return c.token().has(RightConsume, RightRead) }
-
-// has reports whether the token has RightAdmin or one of the given rights. A nil token has all rights.
-func (t *Token) has(oneOf ...Right) bool {
-	return t == nil || slices.ContainsFunc(t.Rights, func(r Right) bool { return r == RightAdmin || slices.Contains(oneOf, r) })
+// authorizeOption rejects a request with an option that needs a stronger right than its route, unless the token has that
+// right. It then limits the request to the names on which it does.
+func (s *server) authorizeOption(c *requestContext, option string, right Right) error {
+	t := c.token()
+	if t == nil {
+		return nil
+	}
+	if !t.has(c.topic, right) {
+		return t.forbidden(fmt.Sprintf("lacks the right %s for %q, which %s needs", right, c.topic, option))
+	}
+	c.Request = t.limit(c.Request, []Right{right}, senderRights())
+	return s.authorizeThroughLink(c)
 }
+
+// mayReadMessages reports whether the client may see the content of the messages of the request's topic.
+func (c *requestContext) mayReadMessages() bool { return c.token().mayReadMessages(c.topic) }
 
 // authorizeBody rejects a request whose body names a second topic or a trigger target that its token does not cover.
 func (c *requestContext) authorizeBody(in any) error {
@@ -141,14 +101,7 @@ func (c *requestContext) authorizeBody(in any) error {
 			return err
 		}
 		if name := deref(in.DeadLetterTopic); name != "" {
-			return t.authorizeName(name, RightProduce, RightSend)
-		}
-	case *wire.RedriveRequest:
-		if err := t.authorizeFilter(in.Filter.Headers); err != nil {
-			return err
-		}
-		if in.To != "" {
-			return t.authorizeName(in.To, RightConsume, RightRead) // enough for a dry run; the route of a redrive needs admin
+			return t.authorizeName(name, senderRights()...)
 		}
 	case *wire.RenameRequest:
 		return t.authorizeName(in.To)
@@ -158,7 +111,7 @@ func (c *requestContext) authorizeBody(in any) error {
 		return t.authorizeName(in.Target)
 	case *wire.TriggerConfig:
 		if in.Forward != nil {
-			if err := t.authorizeName(in.Forward.Topic, RightProduce, RightSend); err != nil {
+			if err := t.authorizeName(in.Forward.Topic, senderRights()...); err != nil {
 				return err
 			}
 		}
@@ -167,92 +120,92 @@ func (c *requestContext) authorizeBody(in any) error {
 	return nil
 }
 
-func (t *Token) requireRight(oneOf []Right) error {
-	if t.has(oneOf...) {
+// authorizeRedrive checks the options of a redrive or of its dry run. RightOperate alone can only return dead letters to their
+// origin. With a destination, a redrive could empty any subscription, so it needs the rights to consume and to send.
+func (s *server) authorizeRedrive(c *requestContext, in *wire.RedriveRequest, dryRun bool) error {
+	t, f := c.token(), &in.Filter
+	if t == nil {
 		return nil
 	}
-	need := RightAdmin
-	if len(oneOf) > 0 {
-		need = oneOf[0]
+	if err := t.authorizeFilter(f.Headers); err != nil {
+		return err
 	}
-	return t.forbidden("lacks the right " + string(need))
-}
-
-func (t *Token) authorizeName(name string, oneOf ...Right) error {
-	if len(t.Prefixes) > 0 && !slices.ContainsFunc(t.Prefixes, func(p string) bool { return strings.HasPrefix(name, p) }) {
-		return t.forbidden(`is limited to topics that begin with "` + strings.Join(t.Prefixes, `" or "`) + `"`)
+	if selectsByContent(f) && !c.mayReadMessages() { // the counts would reveal the content
+		return t.forbidden(fmt.Sprintf("lacks the right read for %q, which a selection by key, header, reason or text needs", c.topic))
 	}
-	return t.requireRight(oneOf)
+	destinations := senderRights()
+	var err error
+	switch {
+	case dryRun:
+		rights := append(readerRights(), RightOperate)
+		destinations = append(destinations, rights...)
+		c.Request = t.limit(c.Request, rights, destinations)
+	case in.Discard:
+		err = s.authorizeOption(c, "discarding", RightAdmin)
+	case in.To != "":
+		err = s.authorizeOption(c, "a redrive with a destination", RightConsume)
+	default:
+		c.Request = t.limitToOperating(c.Request)
+	}
+	if err != nil || in.To == "" {
+		return err
+	}
+	return t.authorizeName(in.To, destinations...)
 }
 
-func (t *Token) forbidden(why string) error {
-	return &queue.Error{Kind: queue.KindDenied, Code: queue.CodeForbidden, Message: fmt.Sprintf("token %q %s", t.Name, why)}
+// selectsByContent reports whether a filter depends on more than the IDs, times and origins of dead letters.
+func selectsByContent(f *wire.RedriveFilter) bool {
+	for name := range f.Headers {
+		if name != queue.HeaderDeadSourceTopic && name != queue.HeaderDeadSubscription {
+			return true
+		}
+	}
+	return f.Key != "" || f.KeyBase64 != "" || f.Reason != "" || f.Pattern != "" || f.Search != ""
 }
 
-// visibleTopics returns a page of the names that the client's token covers. It lists each prefix separately, because
-// the cursor of a page that was filtered afterwards could reveal another tenant's topic.
+// visibleTopics returns a page of the names in the request's scope. It lists each pattern separately, because the cursor of
+// a page that was filtered afterwards could reveal another tenant's topic.
 func (s *server) visibleTopics(c *requestContext) (page []*record.Name, next string, _ error) {
-	t, prefix, after := c.token(), c.query.text("prefix"), c.cursor
-	if t == nil || len(t.Prefixes) == 0 {
+	prefix, after := c.query.text("prefix"), c.cursor
+	if c.scope() == "" {
 		return s.sys.Topics.List(c.Context(), prefix, after, c.limit)
 	}
-	for _, p := range t.Prefixes {
-		if strings.HasPrefix(prefix, p) {
-			p = prefix
+	for _, pattern := range c.scope().Patterns() {
+		text, exact := record.ParsePattern(pattern)
+		if !exact && strings.HasPrefix(prefix, text) {
+			pattern, text = prefix, prefix
 		}
-		if !strings.HasPrefix(p, prefix) || after > p && !strings.HasPrefix(after, p) {
+		if !strings.HasPrefix(text, prefix) || after >= text && (exact || !strings.HasPrefix(after, text)) {
 			continue
 		}
 		if len(page) == c.limit {
-			return page, after, nil
+			return page, page[len(page)-1].Name, nil
 		}
-		part, next, err := s.sys.Topics.List(c.Context(), p, after, c.limit-len(page))
+		part, next, err := s.sys.Topics.ListMatching(c.Context(), pattern, after, c.limit-len(page))
 		page = append(page, part...)
 		if err != nil || next != "" {
 			return page, next, err
-		}
-		if len(part) > 0 {
-			after = part[len(part)-1].Name // so that overlapping prefixes list no name twice
 		}
 	}
 	return page, "", nil
 }
 
-// Scope returns the token's prefixes in their stored form. The scope of a nil token is unlimited.
-func (t *Token) Scope() record.Scope {
-	if t == nil {
-		return ""
-	}
-	return record.NewScope(t.Prefixes)
-}
-
-// withScope returns the request with the token's scope and limits in its context, where the services find them.
-func (t *Token) withScope(r *http.Request) *http.Request {
-	if t != nil && (len(t.Prefixes) > 0 || t.MaxTopics > 0) {
-		return r.WithContext(topics.WithLimits(r.Context(), t.Scope(), t.MaxTopics))
-	}
-	return r
-}
-
-// ActAs limits the exchange to the prefixes of the client's token, and returns the context for service calls.
-func (x *Exchange) ActAs(t *Token) context.Context {
-	x.Request = t.withScope(x.Request)
-	return x.Request.Context()
-}
-
+// scope returns the names on which the client has the right that the request needs.
 func (c *requestContext) scope() record.Scope { return topics.ScopeOf(c.Context()) }
 
-// authorizeThroughLink rejects a change that needs RightAdmin if the client reaches the topic only through a link,
+// visible returns the names that responses may show to the client.
+func (c *requestContext) visible() record.Scope { return topics.CallerOf(c.Context()).Visible }
+
+// authorizeThroughLink rejects a management request if the client has its right on the topic only through a link,
 // because the effect would outlive the link. Subscriptions and reader groups do not record their creator, so those
-// whose names begin with one of the client's prefixes count as the client's own.
-func (s *server) authorizeThroughLink(route *route, c *requestContext) error {
+// whose names are in the request's scope count as the client's own.
+func (s *server) authorizeThroughLink(c *requestContext) error {
 	scope := c.scope()
-	createsTopic := route.Method == http.MethodPut && route.Pattern == pathTopic // PUT never changes an existing topic
-	if scope == "" || c.topic == "" || route.Method == http.MethodGet || route.Rights != nil || createsTopic {
+	if scope == "" {
 		return nil
 	}
 	what := "this change"
-	if part := c.subscription + c.group; part != "" && route.Pattern != pathTrigger {
+	if part := c.subscription + c.group; part != "" && c.Pattern != pathTrigger {
 		if scope.Covers(part) {
 			return nil
 		}
@@ -264,15 +217,15 @@ func (s *server) authorizeThroughLink(route *route, c *requestContext) error {
 // topicName returns the name to show for the request's topic: the topic's own name if the client may see it, and
 // otherwise the name of the link.
 func (c *requestContext) topicName(own string) string {
-	if c.scope().Covers(own) {
+	if c.visible().Covers(own) {
 		return own
 	}
 	return c.topic
 }
 
-// hideNames removes the names outside the client's scope from the status of a topic.
+// hideNames removes the names that the client may not see from the status of a topic.
 func (c *requestContext) hideNames(t *wire.Topic) {
-	scope := c.scope()
+	scope := c.visible()
 	if scope == "" {
 		return
 	}
@@ -315,11 +268,12 @@ type Targets struct {
 
 // validateTargets rejects lists that would have no effect, or that no webhook could match.
 func (t *Token) validateTargets() error {
+	managed := t.scopeOf()
 	for _, list := range []struct {
 		field   string
 		entries []string
 	}{{"commands", t.Commands}, {"functions", t.Functions}, {"webhooks", t.Webhooks}} {
-		if len(list.entries) > 0 && (len(t.Prefixes) == 0 || !slices.Contains(t.Rights, RightAdmin)) {
+		if len(list.entries) > 0 && (managed == "" || managed == record.NoTopics) {
 			return queue.Invalid(list.field, nil, "applies only to a token with prefixes and the right admin")
 		}
 	}
@@ -341,7 +295,7 @@ func (t *Token) authorizeTrigger(in *wire.TriggerConfig) error {
 			kind, target, kind))
 	}
 	switch {
-	case len(t.Prefixes) == 0:
+	case t.has(allTopics):
 	case in.Command != "" && !listed(t.Commands, in.Command):
 		return reject("command", in.Command)
 	case in.Lambda != "" && !listed(t.Functions, in.Lambda):

@@ -27,8 +27,10 @@ type Proposal struct {
 // carries the client's scope.
 type Guard func(ctx context.Context, p Proposal) (conflict string, err error)
 
-// isGuarded reports whether the token's management requests must pass Deps.Guard.
-func (s *server) isGuarded(t *Token) bool { return s.Guard != nil && t.Scope() != "" }
+// isGuarded reports whether a management request must pass Deps.Guard.
+func (s *server) isGuarded(ctx context.Context, t *Token) bool {
+	return s.Guard != nil && t != nil && topics.ScopeOf(ctx) != ""
+}
 
 // handleGuarded decodes the request body into in, unless in is nil, and calls handle if Deps.Guard accepts the request.
 func (s *server) handleGuarded(c *requestContext, in any, handle func() error) error {
@@ -62,7 +64,7 @@ func (s *server) handleGuarded(c *requestContext, in any, handle func() error) e
 
 // Guarded calls change, which modifies the named queue, if Deps.Guard accepts the request.
 func (x *Exchange) Guarded(token *Token, queue string, change func() error) error {
-	if !x.s.isGuarded(token) {
+	if !x.s.isGuarded(x.Request.Context(), token) {
 		return change()
 	}
 	return x.s.runGuarded(x.Writer.(*responseWriter), token, Proposal{[]string{queue}, replayOf(x.Request, x.Body)}, change)
@@ -195,7 +197,7 @@ func (s *server) review(ctx context.Context, rw *responseWriter, token *Token, c
 		attrs = append(attrs, slog.String("token", token.Name))
 	}
 	s.Logger.LogAttrs(ctx, slog.LevelWarn, "a manual change conflicts with the configuration file", attrs...)
-	if token != nil && (len(token.Prefixes) > 0 || token.requireRight(nil) != nil) {
+	if !token.has(allTopics) {
 		warning = restrictedWarning
 	}
 	AddWarning(rw, warning)

@@ -57,7 +57,7 @@ func (d *dependentSearch) addSenders() error {
 	for _, sender := range senders {
 		sub := sender.Subscription
 		if sender.DeadLetters {
-			suspended := !sub.DeadLetterScope.Covers(sender.Topic, d.topic.Name)
+			suspended := !sub.DeadLetterScope.Connects(sender.Topic, d.topic.Name)
 			d.add(wire.Dependent{Kind: wire.DependentDeadLetterSource, Topic: sender.Topic, Name: sub.Name, Suspended: suspended})
 		}
 		if kind := d.triggerKind(sub.Trigger); kind != "" {
@@ -73,10 +73,10 @@ func (d *dependentSearch) triggerKind(t *record.Trigger) string {
 	if t == nil {
 		return ""
 	}
-	if slices.Contains(d.names, d.c.scope().Redact(t.Topic)) {
+	if slices.Contains(d.names, d.c.visible().Redact(t.Topic)) {
 		return wire.DependentForward
 	}
-	if sns := d.c.snsSubscriber(&t.SNS, false); sns != nil && (slices.Contains(d.names, sns.Endpoint) || slices.Contains(d.names, sns.DeadLetterQueue)) {
+	if sns := d.c.snsSubscriber(d.c.topic, &t.SNS, false); sns != nil && (slices.Contains(d.names, sns.Endpoint) || slices.Contains(d.names, sns.DeadLetterQueue)) {
 		return wire.DependentSNSSubscription
 	}
 	return ""
@@ -84,7 +84,7 @@ func (d *dependentSearch) triggerKind(t *record.Trigger) string {
 
 func (d *dependentSearch) addLinks() error {
 	for _, name := range d.topic.Topic.Links {
-		if !d.c.scope().Covers(name) {
+		if !d.c.visible().Covers(name) {
 			continue
 		}
 		switch link, err := d.s.sys.Topics.ReadLink(d.c.Context(), name); {

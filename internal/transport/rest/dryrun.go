@@ -17,7 +17,7 @@ func (s *server) dryRunTopic(c *requestContext, in *wire.TopicChange) error {
 	if err != nil {
 		return err
 	}
-	if !c.token().has(RightConsume, RightRead, RightMonitor) {
+	if !c.token().has(c.topic, RightConsume, RightRead, RightMonitor, RightOperate) {
 		out.Unread = nil // a producer may see the size of a topic, but not the progress of its consumers
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
@@ -87,7 +87,7 @@ func (s *server) dryRunSubscription(c *requestContext, in *wire.SubscriptionChan
 }
 
 func (s *server) dryRunRedrive(c *requestContext) error {
-	cfg, err := s.readRedriveConfig(c)
+	cfg, err := s.readRedriveConfig(c, true)
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ import (
 // frameOf converts a delivery to a frame. JSON is rendered from frames too.
 func (s *server) frameOf(r *http.Request, d *logview.Delivery) *wire.Frame {
 	f := framing.FromDelivery(d)
-	framing.HideSource(f, topics.ScopeOf(r.Context()))
+	framing.HideSource(f, topics.CallerOf(r.Context()).Visible)
 	if f.Reference != nil {
 		f.Reference.URL = s.absoluteURL(r, f.Reference.URL)
 	}
@@ -171,7 +171,7 @@ func (s *server) sendFrames(w http.ResponseWriter, frames []*wire.Frame, env env
 		}
 	}()
 	rw, _ := w.(*responseWriter)
-	exact := rw != nil && rw.token.Scope() != ""
+	exact := rw != nil && rw.token.scopeOf(readerRights()...) != ""
 	for i, f := range frames {
 		buf, err := s.shrink(f, exact)
 		if err != nil {

@@ -22,8 +22,9 @@ func (s *server) getOverview(c *requestContext) error {
 		return err
 	}
 	if s.Problems != nil && q.Cursor == "" && q.Topic == "" && q.Search == "" {
+		readsAll := c.token().scopeOf(readerRights()...) == q.Scope
 		for _, p := range s.Problems(c.Context(), q.Scope) {
-			if !c.mayReadMessages() { // the reason of a rejected row can quote its headers
+			if !readsAll { // the reason of a rejected row can quote its headers
 				p.Detail = ""
 			}
 			page.Problems = append(page.Problems, p)

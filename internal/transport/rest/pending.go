@@ -26,6 +26,11 @@ func (s *server) listPending(c *requestContext) error {
 }
 
 func (s *server) changePending(c *requestContext, in *wire.PendingRequest) error {
+	if backlog.PendingAction(in.Action).Finishes() {
+		if err := s.authorizeOption(c, "the action "+in.Action, RightAdmin); err != nil {
+			return err
+		}
+	}
 	cursor, err := decodeCursor(in.Cursor)
 	if err != nil {
 		return err

@@ -12,7 +12,7 @@ const pathPprof = "/debug/pprof/"
 // pprof serves profiles to the operator. They concern all topics, so a token needs RightAdmin and must have no prefixes.
 func (s *server) pprof(w http.ResponseWriter, r *http.Request) {
 	if token := w.(*responseWriter).token; token != nil {
-		if err := token.authorizeName(""); err != nil {
+		if err := token.authorizeName(allTopics); err != nil {
 			s.fail(w, r, err)
 			return
 		}

@@ -26,7 +26,7 @@ func (c *requestContext) redactHeaderFilter(f queue.HeaderFilter) queue.HeaderFi
 
 // redactRedrive returns a copy of a redrive without the names and the message content that the client may not see.
 func (c *requestContext) redactRedrive(stored *record.Redrive) *record.Redrive {
-	r := c.scope().RedactRedrive(stored)
+	r := c.visible().RedactRedrive(stored)
 	if c.mayReadMessages() {
 		return r
 	}
@@ -43,11 +43,11 @@ func (c *requestContext) redactRedrive(stored *record.Redrive) *record.Redrive {
 	return r
 }
 
-// redactWebhookURL returns only the origin of a URL unless the client is an admin, because many services put a secret
+// redactWebhookURL returns only the origin of a URL unless the client is an admin of the topic, because many services put a secret
 // in the path or the query.
-func (c *requestContext) redactWebhookURL(address string) string {
+func (c *requestContext) redactWebhookURL(topic, address string) string {
 	origin := originOf(address)
-	if c.token().has(RightAdmin) || strings.EqualFold(strings.TrimSuffix(address, "/"), origin) {
+	if c.token().has(topic) || strings.EqualFold(strings.TrimSuffix(address, "/"), origin) {
 		return address
 	}
 	return origin + "/" + redactedValue

@@ -15,7 +15,7 @@ import (
 )
 
 func (s *server) startRedrive(c *requestContext) error {
-	cfg, err := s.readRedriveConfig(c)
+	cfg, err := s.readRedriveConfig(c, false)
 	if err != nil {
 		return err
 	}
@@ -30,8 +30,8 @@ func (s *server) startRedrive(c *requestContext) error {
 	return s.writeJSON(c.w, statusOf(created), redriveOf(c, r))
 }
 
-func (s *server) readRedriveConfig(c *requestContext) (cfg record.RedriveConfig, _ error) {
-	in, err := s.readRedriveRequest(c)
+func (s *server) readRedriveConfig(c *requestContext, dryRun bool) (cfg record.RedriveConfig, _ error) {
+	in, err := s.readRedriveRequest(c, dryRun)
 	if err != nil {
 		return cfg, err
 	}
@@ -57,7 +57,7 @@ func (s *server) readRedriveConfig(c *requestContext) (cfg record.RedriveConfig,
 
 // readRedriveRequest decodes and authorizes the request. It decodes the body twice, because wire.RedriveFilter does not
 // distinguish an empty selector from an absent one.
-func (s *server) readRedriveRequest(c *requestContext) (*wire.RedriveRequest, error) {
+func (s *server) readRedriveRequest(c *requestContext, dryRun bool) (*wire.RedriveRequest, error) {
 	body, err := s.readBody(c.w, c.Request)
 	if err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func (s *server) readRedriveRequest(c *requestContext) (*wire.RedriveRequest, er
 	if err := decodeJSON(c.Request, body.Bytes(), &sent, json.Unmarshal); err != nil {
 		return nil, err
 	}
-	return in, cmp.Or(c.authorizeBody(in), rejectEmptySelectors(in, sent.Filter))
+	return in, cmp.Or(s.authorizeRedrive(c, in, dryRun), rejectEmptySelectors(in, sent.Filter))
 }
 
 // rejectEmptySelectors keeps a caller's unset variable from selecting every dead letter. For compatibility, a redrive

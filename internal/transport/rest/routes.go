@@ -208,8 +208,7 @@ func withBody[T any](handle func(s *server, c *requestContext, in *T) error) han
 
 // serve parses, authorizes and handles a request to a route.
 func (s *server) serve(route *route, w http.ResponseWriter, r *http.Request) error {
-	c := &requestContext{w: w.(*responseWriter)}
-	c.Request = c.token().withScope(r)
+	c := &requestContext{Request: r, w: w.(*responseWriter)}
 	if err := c.parsePath(); err != nil {
 		return err
 	}
@@ -221,10 +220,7 @@ func (s *server) serve(route *route, w http.ResponseWriter, r *http.Request) err
 	if r.Method != http.MethodGet && (r.Method != http.MethodPatch || c.Pattern == pathDelayed) && len(r.Header.Values(wire.HeaderIfMatch)) > 0 {
 		return queue.Invalid(wire.HeaderIfMatch, nil, "is supported only for PATCH of a topic or a subscription")
 	}
-	if err := c.authorize(route); err != nil {
-		return err
-	}
-	if err := s.authorizeThroughLink(route, c); err != nil {
+	if err := s.authorize(route, c); err != nil {
 		return err
 	}
 	s.announceOwner(c)
@@ -242,7 +238,7 @@ func (s *server) serve(route *route, w http.ResponseWriter, r *http.Request) err
 // handle calls the handler of a route. A guarded request with a body is checked in withBody, after the body has been
 // decoded.
 func (s *server) handle(route *route, c *requestContext) error {
-	if s.isGuarded(c.token()) {
+	if s.isGuarded(c.Context(), c.token()) {
 		c.guarded = route.review != reviewNever
 	}
 	if c.guarded && route.Method == http.MethodDelete {

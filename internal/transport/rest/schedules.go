@@ -69,7 +69,7 @@ func (s *server) deleteSchedule(c *requestContext) error {
 func scheduleOf(c *requestContext, s *record.Schedule) wire.Schedule {
 	out := wire.Schedule{
 		Name: s.Name, Topic: c.topic, CreatedAt: wire.Time(s.Created), NextAt: wire.Time(s.Next),
-		LastAt: wire.Time(s.Last), LastError: c.scope().RedactText(s.Error),
+		LastAt: wire.Time(s.Last), LastError: c.visible().RedactText(s.Error),
 	}
 	out.Suspended = schedule.IsSuspended(s)
 	out.Cron, out.Zone = s.Timing.Cron, s.Timing.Zone

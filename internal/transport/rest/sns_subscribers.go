@@ -8,8 +8,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
-// snsSubscriber returns what the client may see of an SNS subscriber, or nil if the trigger has another target.
-func (c *requestContext) snsSubscriber(s *record.SNSSubscription, pending bool) *wire.SNSSubscriber {
+// snsSubscriber returns what the client may see of a topic's SNS subscriber, or nil if the trigger has another target.
+func (c *requestContext) snsSubscriber(topic string, s *record.SNSSubscription, pending bool) *wire.SNSSubscriber {
 	if s.Protocol == "" {
 		return nil
 	}
@@ -24,12 +24,12 @@ func (c *requestContext) snsSubscriber(s *record.SNSSubscription, pending bool) 
 	default:
 		if u, err := url.Parse(s.Endpoint); err == nil {
 			u.User = nil // the user name may be a secret too
-			out.Endpoint = c.redactWebhookURL(u.String())
+			out.Endpoint = c.redactWebhookURL(topic, u.String())
 		}
 	}
 	if s.FilterPolicy != "" {
 		out.FilterPolicy, out.FilterPolicyScope = s.FilterPolicy, s.FilterPolicyScope
-		if !c.mayReadMessages() {
+		if !c.token().mayReadMessages(topic) {
 			out.FilterPolicy = redactedValue // it quotes values of messages
 		}
 	}
@@ -40,5 +40,5 @@ func (c *requestContext) snsSubscriber(s *record.SNSSubscription, pending bool) 
 }
 
 func (c *requestContext) queueInARN(arn string) string {
-	return c.scope().Redact(awsarn.QueueName(arn))
+	return c.visible().Redact(awsarn.QueueName(arn))
 }

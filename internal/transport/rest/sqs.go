@@ -95,7 +95,7 @@ func (x *Exchange) ReleaseUndelivered(topic, subscription string, receipts []que
 }
 
 // Authorize returns a Denied error unless the token has RightAdmin or one of the given rights for the topic. If topic
-// is empty, only the rights are checked. A nil token has all rights.
+// is empty, it is enough to have the right for any topic. A nil token has all rights.
 func (t *Token) Authorize(topic string, oneOf ...Right) error {
 	switch {
 	case t == nil:
@@ -104,6 +104,19 @@ func (t *Token) Authorize(topic string, oneOf ...Right) error {
 		return t.requireRight(oneOf)
 	}
 	return t.authorizeName(topic, oneOf...)
+}
+
+// ActAs limits the exchange to the names on which the token has RightAdmin or one of the given rights, and returns the context
+// for service calls. The exchange may have messages sent to the topics to which the token may send.
+func (x *Exchange) ActAs(t *Token, oneOf ...Right) context.Context {
+	x.Request = t.limit(x.Request, oneOf, senderRights())
+	return x.Request.Context()
+}
+
+// ActAsOperator is ActAs for a redrive that returns dead letters to their origin, for which RightOperate there is enough.
+func (x *Exchange) ActAsOperator(t *Token) context.Context {
+	x.Request = t.limitToOperating(x.Request)
+	return x.Request.Context()
 }
 
 // AuthorizeWebhook returns a Denied error unless the token may have messages sent to a URL.

@@ -115,7 +115,7 @@ func (s *server) seek(c *requestContext, in *wire.SeekRequest) error {
 
 func subscriptionOf(c *requestContext, stored *record.Subscription) wire.Subscription {
 	sub := *stored
-	sub.SubscriptionConfig = c.scope().RedactConfig(sub.SubscriptionConfig)
+	sub.SubscriptionConfig = c.visible().RedactConfig(sub.SubscriptionConfig)
 	sub.Filter.Headers = c.redactHeaderFilter(sub.Filter.Headers)
 	backoff := make([]float64, len(sub.Backoff))
 	for i, d := range sub.Backoff {
@@ -137,7 +137,7 @@ func subscriptionOf(c *requestContext, stored *record.Subscription) wire.Subscri
 		out.Config.Filter = &sub.Filter
 	}
 	if sub.Trigger != nil {
-		out.SNS = c.snsSubscriber(&sub.Trigger.SNS, sub.Trigger.PendingConfirmation())
+		out.SNS = c.snsSubscriber(c.topic, &sub.Trigger.SNS, sub.Trigger.PendingConfirmation())
 	}
 	if sub.Fair {
 		out.Config.Fair = &sub.Fair
@@ -217,7 +217,7 @@ func addDiagnosis(c *requestContext, out *wire.SubscriptionStatus, report *diagn
 		if (p.Code == wire.ProblemTriggerFailing || p.Code == wire.ProblemUnconfirmed) && c.mayReadMessages() {
 			p.Detail = out.Trigger.LastError
 		}
-		if p.Code == wire.ProblemDeadLetters && c.mayReadMessages() && topics.ScopeOf(c.Context()).Covers(report.DeadLetterName) {
+		if p.Code == wire.ProblemDeadLetters && c.mayReadMessages() && c.token().mayReadMessages(report.DeadLetterName) {
 			p.Detail = report.DeadLettered.Reason
 		}
 	}

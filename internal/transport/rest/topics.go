@@ -85,7 +85,7 @@ func (s *server) listTopics(c *requestContext) error {
 	}
 	out := wire.TopicList{Topics: make([]wire.TopicEntry, len(page)), NextCursor: encodeCursor(next)}
 	for i, t := range page {
-		out.Topics[i] = entryOf(t, c.scope())
+		out.Topics[i] = entryOf(t, c.visible())
 	}
 	return s.writeJSON(c.w, http.StatusOK, out)
 }
@@ -309,7 +309,7 @@ func (s *server) deleteLink(c *requestContext) error {
 
 func linkOf(c *requestContext, l topics.Link) wire.Link {
 	return wire.Link{
-		Name: l.Name, Target: c.scope().Redact(l.Target), TopicID: l.Topic,
+		Name: l.Name, Target: c.visible().Redact(l.Target), TopicID: l.Topic,
 		Dangling: l.Topic == "", Suspended: l.Suspended, CreatedAt: wire.Time(l.Created),
 	}
 }

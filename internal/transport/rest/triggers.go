@@ -77,7 +77,7 @@ func triggerOf(c *requestContext, t trigger.Trigger) wire.Trigger {
 	}
 	out := wire.Trigger{
 		Topic: c.topicName(t.Topic), Subscription: t.Subscription, CreatedAt: wire.Time(t.Created),
-		ModifiedAt: wire.Time(t.Modified), Paused: t.Paused, Suspended: t.Suspended, SNS: c.snsSubscriber(&t.SNS, t.PendingConfirmation),
+		ModifiedAt: wire.Time(t.Modified), Paused: t.Paused, Suspended: t.Suspended, SNS: c.snsSubscriber(c.topic, &t.SNS, t.PendingConfirmation),
 		TriggerConfig: wire.TriggerConfig{
 			Lambda: t.Function, Command: t.Command, BatchSize: t.BatchSize, Window: t.BatchWindow.Seconds(),
 			Concurrency: t.Concurrency, Timeout: t.Timeout.Seconds(), MaxHops: t.MaxHops,
@@ -85,15 +85,15 @@ func triggerOf(c *requestContext, t trigger.Trigger) wire.Trigger {
 		Health: wire.TriggerHealth{
 			LastSuccessAt: wire.Time(h.LastSuccess), LastErrorAt: wire.Time(h.LastFailure), LastError: h.LastError,
 			Failures: h.Failures, RetryAt: wire.Time(h.RetryAt), Lag: h.Lag.Seconds(),
-			Dropped: h.Drops.Messages, LastDropAt: wire.Time(h.Drops.Last), LastDropReason: c.scope().RedactText(h.Drops.Reason),
+			Dropped: h.Drops.Messages, LastDropAt: wire.Time(h.Drops.Last), LastDropReason: c.visible().RedactText(h.Drops.Reason),
 			Duplicates: h.Duplicates, DestinationError: h.DestinationError, DeadLetterQueueError: h.DeadLetterQueueError,
 		},
 	}
 	if t.Config.Topic != "" {
-		out.Forward = &wire.Forward{Topic: c.scope().Redact(t.Config.Topic)}
+		out.Forward = &wire.Forward{Topic: c.visible().Redact(t.Config.Topic)}
 	}
 	if t.URL != "" {
-		out.Webhook = &wire.Webhook{URL: c.redactWebhookURL(t.URL)}
+		out.Webhook = &wire.Webhook{URL: c.redactWebhookURL(c.topic, t.URL)}
 	}
 	return out
 }

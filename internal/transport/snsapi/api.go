@@ -70,7 +70,7 @@ type action struct {
 func (a *action) isManagement() bool { return a.rights == nil || a.name == "CreateTopic" }
 
 func actions() []action {
-	anyRight := []rest.Right{rest.RightProduce, rest.RightSend, rest.RightConsume, rest.RightRead, rest.RightMonitor}
+	anyRight := rest.TopicRights()
 	senders, clients := anyRight[:2], anyRight[:3]
 	return []action{
 		{"Publish", senders, byTargetARN, true, (*request).publish},
@@ -138,6 +138,8 @@ type request struct {
 	out    awsapi.Writer
 	// entryErr is the first server error among the entries of a batch.
 	entryErr error
+	// denied is set while an action runs for a caller that may only repeat it; see executeOrRepeat.
+	denied error
 	// contentType is that of the response, unless it is XML.
 	contentType string
 	// afterSuccess, if set, runs before the response is sent, when the action's change is durable and no lock is held.
@@ -235,16 +237,14 @@ func (c *request) serve() error {
 	if err := c.decode(); err != nil {
 		return err
 	}
-	if err := c.token.Authorize(c.at.topic, c.action.rights...); err != nil {
-		return err
-	}
 	if !c.action.isManagement() {
-		return c.execute()
+		c.ctx = c.x.ActAs(c.token, c.action.rights...)
+		return c.authorizeAndExecute()
 	}
 	// A retry can succeed without writing, because it finds the change of an earlier attempt, and the standby may not have
 	// that change yet.
 	barrier := c.Meta.Barrier()
-	if err := c.executeChange(); err != nil {
+	if err := c.executeOrRepeat(); err != nil {
 		return err
 	}
 	return barrier.Wait(c.ctx)
@@ -257,7 +257,7 @@ func (c *request) authenticate() (err error) {
 	if c.token, err = c.Authenticate(c.x.Request, c.x.Body); err != nil {
 		return err
 	}
-	c.ctx = c.x.ActAs(c.token)
+	c.ctx = c.x.ActAs(c.token) // as an admin, until the action is known to need less
 	return nil
 }
 
@@ -280,10 +280,17 @@ func (c *request) decode() error {
 // executeChange is like execute, and has the server compare the topic with its configuration file.
 func (c *request) executeChange() error {
 	if isAdmin := c.token.Authorize(c.at.topic) == nil; !isAdmin {
-		return c.execute() // the caller can only look up an existing topic
+		return c.authorizeAndExecute() // at most, the caller can look up an existing topic
 	}
 	c.x.ReviewOnSuccess(c.token, c.at.topic)
 	return c.x.Guarded(c.token, c.at.topic, c.execute)
+}
+
+func (c *request) authorizeAndExecute() error {
+	if err := c.token.Authorize(c.at.topic, c.action.rights...); err != nil {
+		return err
+	}
+	return c.execute()
 }
 
 // execute runs the action and renders its result.

@@ -135,6 +135,9 @@ func TestKeysWithPrefixes(t *testing.T) {
 		f.shared.Must(f.Topics.Link(f.Context(), "a-link", "b-q"))
 		f.shared.Must(f.Topics.Link(f.Context(), "a-link.sns", "b-t.sns"))
 
+		for _, name := range []string{"a-t", "b-t"} { // so that UntagResource is a change
+			f.call("TagResource", "ResourceArn="+topicARNs+name, "Tags.member.1.Key=old&Tags.member.1.Value=v")
+		}
 		sender.call("Publish", sender.topic("a-t"), "Message=m")
 		sender.call("Publish", linked, "Message=m")
 		sender.wantError(denied, "CreateTopic", "Name=a-new")
@@ -142,7 +145,7 @@ func TestKeysWithPrefixes(t *testing.T) {
 		f.withKey(rest.RightConsume).wantError(denied, "Publish", own, "Message=m")
 		for action := range strings.FieldsSeq("DeleteTopic SetTopicAttributes AddPermission RemovePermission TagResource UntagResource Subscribe Unsubscribe SetSubscriptionAttributes") {
 			parameters := strings.ReplaceAll("TopicArn=@&ResourceArn=@&SubscriptionArn=@:s", "@", topicARNs+"NAME") +
-				"&Label=l&AWSAccountId.member.1=123456789012&ActionName.member.1=Publish"
+				"&Label=l&AWSAccountId.member.1=123456789012&ActionName.member.1=Publish&Tags.member.1.Key=new&TagKeys.member.1=old"
 			for name, caller := range map[string]*fixture{"a-t": sender, "b-t": admin, "a-link": admin} {
 				caller.wantError(denied, action, strings.ReplaceAll(parameters, "NAME", name))
 			}

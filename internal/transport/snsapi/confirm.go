@@ -18,17 +18,21 @@ const actionConfirm = "ConfirmSubscription"
 // finishSubscribe renders the result of Subscribe. Each call for a pending subscription sends another confirmation, so a
 // client's retry also repairs an attempt that stopped before this point.
 func (c *request) finishSubscribe(m *topics.Map, sub *record.Subscription) error {
-	arn := c.at.arn + ":" + sub.Name
 	if sub.Trigger.PendingConfirmation() {
 		if err := snsmsg.RequestConfirmation(c.ctx, c.Produce, m.Name, sub.Name); err != nil {
 			return err
 		}
-		if !strings.EqualFold(c.in.ReturnARN, "true") {
-			arn = "pending confirmation"
-		}
+	}
+	c.renderSubscribed(sub)
+	return nil
+}
+
+func (c *request) renderSubscribed(sub *record.Subscription) {
+	arn := c.at.arn + ":" + sub.Name
+	if sub.Trigger.PendingConfirmation() && !strings.EqualFold(c.in.ReturnARN, "true") {
+		arn = "pending confirmation"
 	}
 	c.out.Text("SubscriptionArn", arn)
-	return nil
 }
 
 // serveConfirmation serves ConfirmSubscription, for which the token of a pending subscription is the only credential.

@@ -2,12 +2,14 @@ package snsapi
 
 import (
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 func checkEndpoint(fifoTopic bool, protocol, endpoint string) error {
@@ -47,18 +49,18 @@ func checkEndpoint(fifoTopic bool, protocol, endpoint string) error {
 // authorizeDestinations rejects a subscription that would deliver to a place that the caller may not use. A queue need
 // not exist yet, so every delivery checks again what its name leads to.
 func (c *request) authorizeDestinations(s *record.SNSSubscription) error {
-	scope := topics.ScopeOf(c.ctx)
-	if scope == "" {
+	if topics.ScopeOf(c.ctx) == "" {
 		return nil
 	}
-	for _, name := range []string{nameInARN("sqs", s.Endpoint), nameInARN("sqs", awsarn.RedriveTarget(s.RedrivePolicy))} {
-		if name == "" {
-			continue
+	for _, name := range queuesOf(s) {
+		if !topics.CallerOf(c.ctx).Destinations.Covers(name) { // the error omits the name, which the caller may not know
+			return errAuthorization.with("The subscription's queue or dead-letter queue is outside the prefixes to which this key may send.")
 		}
-		if !scope.Covers(name) { // the error omits the name, which the caller may not know
-			return errAuthorization.with("The subscription's queue or dead-letter queue is outside the prefixes of this key.")
+		m, err := c.Topics.Reload(c.ctx, name)
+		if err == nil {
+			err = topics.CheckDestination(c.ctx, "a subscription", m)
 		}
-		if err := c.Topics.CheckScopeOf(c.ctx, "a subscription", name); err != nil {
+		if err != nil && !queue.Is(err, queue.KindNotFound) {
 			return err
 		}
 	}
@@ -71,11 +73,17 @@ func (c *request) authorizeDestinations(s *record.SNSSubscription) error {
 	return c.token.AuthorizeWebhook(s.Endpoint)
 }
 
+// queuesOf returns the names of a subscription's queue and dead-letter queue, if it has them.
+func queuesOf(s *record.SNSSubscription) []string {
+	names := []string{nameInARN("sqs", s.Endpoint), nameInARN("sqs", awsarn.RedriveTarget(s.RedrivePolicy))}
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
+}
+
 // visibleEndpoint returns an ARN or a URL as the caller may see it. The path and query of a URL often contain a
 // secret, so only the admins of the topic see them.
 func (c *request) visibleEndpoint(m *topics.Map, endpoint string) string {
 	if name := nameInARN("sqs", endpoint); name != "" {
-		return strings.TrimSuffix(endpoint, name) + topics.ScopeOf(c.ctx).Redact(name)
+		return strings.TrimSuffix(endpoint, name) + topics.CallerOf(c.ctx).Visible.Redact(name)
 	}
 	if awsarn.IsFunction(endpoint) {
 		return endpoint

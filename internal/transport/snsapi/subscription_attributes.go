@@ -69,10 +69,27 @@ func settableAttributes(s *record.SNSSubscription) map[string]string {
 	return all
 }
 
+// differingAttribute returns the name of one of a request's attributes in which two subscriptions differ, or "".
+func differingAttribute(have, want *record.SNSSubscription, requested map[string]string) string {
+	stored, given := settableAttributes(have), settableAttributes(want)
+	for _, name := range slices.Sorted(maps.Keys(requested)) {
+		if name == attrRedrivePolicy {
+			stored[name], given[name] = awsarn.WithoutAccounts(stored[name]), awsarn.WithoutAccounts(given[name])
+		}
+		if !sameValue(stored[name], given[name]) {
+			return name
+		}
+	}
+	return ""
+}
+
 func (c *request) setSubscriptionAttributes() error {
 	m, sub, err := c.openSubscription()
 	if err != nil {
 		return err
+	}
+	if c.denied != nil {
+		return c.repeatSubscriptionAttribute(&sub.Trigger.SNS)
 	}
 	edit := func(s *record.SNSSubscription) error {
 		if err := setSubscriptionAttributes(s, map[string]string{c.in.AttributeName: c.in.AttributeValue}); err != nil {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
-	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
@@ -33,6 +32,9 @@ func (c *request) subscribe() error {
 	}
 	if err := setSubscriptionAttributes(&want, c.in.Attributes); err != nil {
 		return inAttributes(err)
+	}
+	if c.denied != nil {
+		return c.repeatSubscribe(m.Subscriptions[name], &want)
 	}
 	if err := c.authorizeDestinations(&want); err != nil {
 		return err
@@ -91,18 +93,12 @@ func (c *request) resubscribe(m *topics.Map, sub *record.Subscription, want reco
 		return nil, invalid("Endpoint Reason: The native subscription %s has lost its SNS trigger; delete it and subscribe again", sub.Name)
 	}
 	have := sub.Trigger.SNS
-	stored, given := settableAttributes(&have), settableAttributes(&want)
-	for name := range c.in.Attributes {
-		if name == attrRedrivePolicy {
-			stored[name], given[name] = awsarn.WithoutAccounts(stored[name]), awsarn.WithoutAccounts(given[name])
-		}
-		if !sameValue(stored[name], given[name]) {
-			return nil, invalid("Attributes Reason: Subscription already exists with different attributes")
-		}
+	if differingAttribute(&have, &want, c.in.Attributes) != "" {
+		return nil, invalid("Attributes Reason: Subscription already exists with different attributes")
 	}
 	renamed := m.Via == "" && nameInARN("sns", have.TopicARN) != nameInARN("sns", want.TopicARN)
 	newPassword := want.IsHTTP() && have.Endpoint != want.Endpoint
-	if !renamed && !newPassword && !topics.ScopeOf(c.ctx).TakesOver(sub.Trigger.Scope, m.Name) {
+	if !renamed && !newPassword && !topics.SendingScopeOf(c.ctx).TakesOver(sub.Trigger.Scope, m.Name) {
 		return sub, nil
 	}
 	return c.editSubscription(m, sub.Name, func(s *record.SNSSubscription) error {
@@ -120,7 +116,7 @@ func (c *request) editSubscription(m *topics.Map, name string, edit func(*record
 		}
 		t := *sub.Trigger
 		t.Modified = max(c.Clock.Millis(), t.Modified+1)
-		t.Scope = topics.ScopeOf(c.ctx)
+		t.Scope = topics.SendingScopeOf(c.ctx)
 		sub.Trigger = &t
 		return edit(&t.SNS)
 	})

@@ -67,6 +67,11 @@ func topicAttributes(at address, m *topics.Map) map[string]string {
 	return all
 }
 
+// hasAttribute reports whether a validated value is the one that a topic has stored, or the default that applies to it.
+func hasAttribute(at address, m *topics.Map, name, value string) bool {
+	return sameValue(value, attributeOf(m, name)) || sameValue(value, cmp.Or(topicAttributes(at, m)[name], hiddenDefaults[name]))
+}
+
 func (c *request) setTopicAttributes() error {
 	m, err := c.openTopic()
 	if err != nil {
@@ -77,6 +82,9 @@ func (c *request) setTopicAttributes() error {
 	next := m.Topic.Config.SNS.Clone()
 	if err := edit(next); err != nil || next.Attributes[name] == attributeOf(m, name) {
 		return err
+	}
+	if c.denied != nil {
+		return c.repeatTopicAttribute(m, name, next.Attributes[name])
 	}
 	var affected []*record.Subscription
 	if name == attrSignatureVersion || name == attrDeliveryPolicy {

@@ -39,9 +39,8 @@ func (c *request) createTopic() error {
 		return err
 	}
 	// Attributes and tags that the request omits are not compared.
-	have := topicAttributes(c.at, m)
 	for name := range c.in.Attributes {
-		if value := want.Attributes[name]; !sameValue(value, attributeOf(m, name)) && !sameValue(value, cmp.Or(have[name], hiddenDefaults[name])) {
+		if !hasAttribute(c.at, m, name, want.Attributes[name]) {
 			return invalid("Attributes Reason: Topic already exists with different attributes")
 		}
 	}
@@ -135,6 +134,9 @@ func (c *request) editTopic(edit func(*record.SNSTopic) error) error {
 	m, err := c.openTopic()
 	if err != nil {
 		return err
+	}
+	if c.denied != nil {
+		return c.repeatEdit(m, edit)
 	}
 	return c.Topics.UpdateSNS(c.ctx, m, edit)
 }

@@ -99,7 +99,15 @@ type action struct {
 }
 
 // isManagement reports whether the action creates, changes or deletes a queue or a move task.
-func (a *action) isManagement() bool { return a.rights == nil || a.name == "CreateQueue" }
+func (a *action) isManagement() bool { return rest.IsManagement(a.rights) || a.name == "CreateQueue" }
+
+// scopeRights returns the rights whose names limit what the action may change or list.
+func (a *action) scopeRights() []rest.Right {
+	if a.name == "CreateQueue" {
+		return nil
+	}
+	return a.rights
+}
 
 // isConsuming reports whether the action receives or settles messages.
 func (a *action) isConsuming() bool { return len(a.rights) == 1 && a.rights[0] == rest.RightConsume }
@@ -114,7 +122,7 @@ const (
 )
 
 func actions() []action {
-	anyRight := []rest.Right{rest.RightProduce, rest.RightSend, rest.RightConsume, rest.RightRead, rest.RightMonitor}
+	anyRight, operators := rest.TopicRights(), []rest.Right{rest.RightOperate}
 	senders, receivers, clients := anyRight[:2], anyRight[2:3], anyRight[:3]
 	return []action{
 		{"SendMessage", senders, cached, true, (*request).sendMessage},
@@ -139,8 +147,8 @@ func actions() []action {
 		{"AddPermission", nil, cached, false, (*request).addPermission},
 		{"RemovePermission", nil, cached, false, (*request).removePermission},
 
-		{"StartMessageMoveTask", nil, noQueue, true, (*request).startMessageMoveTask},
-		{"CancelMessageMoveTask", nil, noQueue, true, (*request).cancelMessageMoveTask},
+		{"StartMessageMoveTask", operators, noQueue, true, (*request).startMessageMoveTask},
+		{"CancelMessageMoveTask", operators, noQueue, true, (*request).cancelMessageMoveTask},
 		{"ListMessageMoveTasks", anyRight, noQueue, true, (*request).listMessageMoveTasks},
 	}
 }
@@ -164,6 +172,8 @@ type request struct {
 	// batch is set if errors of entries are listed in the response. entryErr is the first server error among them.
 	batch    bool
 	entryErr error
+	// denied is set while an action runs for a caller that may only repeat it; see executeOrRepeat.
+	denied error
 	// claimed holds the receipts to release if the response does not reach the caller.
 	claimed []queue.Receipt
 }
@@ -250,7 +260,6 @@ func (c *request) serve() (err error) {
 	if c.token, err = c.Authenticate(c.x.Request, c.x.Body); err != nil {
 		return err
 	}
-	c.ctx = c.x.ActAs(c.token)
 	if c.out.xml {
 		err = c.decodeQuery()
 	} else {
@@ -259,13 +268,14 @@ func (c *request) serve() (err error) {
 	if err != nil {
 		return err
 	}
+	c.ctx = c.x.ActAs(c.token, c.action.scopeRights()...)
 	if !c.action.isManagement() {
 		return c.execute()
 	}
 	// A retry can succeed without writing, because it finds the change of an earlier attempt, and the standby may not have
 	// that change yet.
 	barrier := c.Meta.Barrier()
-	if err = c.execute(); meta.ImpliesApplied(err) || c.errorOf(err).Type == errNoQueue.typ {
+	if err = c.executeOrRepeat(); meta.ImpliesApplied(err) || c.errorOf(err).Type == errNoQueue.typ {
 		return cmp.Or(barrier.Wait(c.ctx), err)
 	}
 	return err
@@ -304,7 +314,7 @@ func (c *request) execute() (err error) {
 // configuration file.
 func (c *request) run() error {
 	name := c.changedQueue()
-	if name == "" {
+	if name == "" || c.denied != nil {
 		return c.action.run(c)
 	}
 	c.x.ReviewOnSuccess(c.token, name)

@@ -62,6 +62,9 @@ func editSQSSettings(c *topics.SubscriptionConfig, edit func(*record.SQSQueue) e
 
 // updateSQSSettings applies edit to the stored SQS settings of the request's queue.
 func (c *request) updateSQSSettings(edit func(*record.SQSQueue) error) error {
+	if c.denied != nil {
+		return c.repeatEdit(edit)
+	}
 	_, err := c.Topics.UpdateSubscriptionWith(c.ctx, c.q.name, Subscription, wire.SubscriptionConfig{}, topics.SubscriptionHooks{
 		Edit: func(config *topics.SubscriptionConfig) error { return editSQSSettings(config, edit) },
 	})
@@ -137,6 +140,9 @@ func (c *request) setQueueAttributes() error {
 		return missing("Attribute.Name")
 	}
 	set, err := checkAttributes(c.in.Attributes, c.q.fifo())
+	if err == nil && c.denied != nil {
+		return c.repeatAttributes(set)
+	}
 	if err := cmp.Or(err, c.authorizeRedrive(set)); err != nil {
 		return err
 	}

@@ -103,14 +103,11 @@ func (c *request) createQueue() error {
 
 // checkMatches rejects attributes and tags that differ from the queue's. Those that the request omits are not compared.
 func (c *request) checkMatches(q sqsQueue, want attributes, tags map[string]string) error {
-	have, err := c.settings(q)
-	if err != nil {
+	switch name, err := c.firstDifference(q, want); {
+	case err != nil:
 		return err
-	}
-	for _, name := range slices.Sorted(maps.Keys(want)) {
-		if awsarn.WithoutAccounts(have[name]) != awsarn.WithoutAccounts(want[name]) && (name != attrRedrive || !sameRedrive(have[name], want[name])) {
-			return errNameExists.with("A queue already exists with the same name and a different value for attribute %s", name)
-		}
+	case name != "":
+		return errNameExists.with("A queue already exists with the same name and a different value for attribute %s", name)
 	}
 	for key, value := range tags {
 		if stored, ok := sqsSettings(&q.sub.SubscriptionConfig).Tags[key]; !ok || stored != value {
@@ -118,6 +115,20 @@ func (c *request) checkMatches(q sqsQueue, want attributes, tags map[string]stri
 		}
 	}
 	return nil
+}
+
+// firstDifference returns the name of an attribute whose value differs from the queue's, or "".
+func (c *request) firstDifference(q sqsQueue, want attributes) (string, error) {
+	have, err := c.settings(q)
+	if err != nil {
+		return "", err
+	}
+	for _, name := range slices.Sorted(maps.Keys(want)) {
+		if awsarn.WithoutAccounts(have[name]) != awsarn.WithoutAccounts(want[name]) && (name != attrRedrive || !sameRedrive(have[name], want[name])) {
+			return name, nil
+		}
+	}
+	return "", nil
 }
 
 // create creates a queue on the topic m, or on a new topic if m is nil. The subscription and the topic's settings are

@@ -112,7 +112,7 @@ func checkRedriveAllow(text string) (string, error) {
 // authorizeRedrive rejects a dead-letter queue to which the caller may not send.
 func (c *request) authorizeRedrive(set attributes) error {
 	target, _ := parseRedrive(set[attrRedrive])
-	return c.token.Authorize(target, rest.RightProduce)
+	return c.token.Authorize(target, rest.RightProduce, rest.RightSend)
 }
 
 // checkDeadLetterQueue rejects a redrive policy whose target cannot accept the queue's dead letters.

@@ -83,7 +83,8 @@ func (c *request) listPage(prefix string, filter func([]*record.Name) ([]topics.
 
 // queuesAmong returns the topics that are queues and are visible to the caller.
 func (c *request) queuesAmong(names []*record.Name) ([]topics.Listed, error) {
-	names = slices.DeleteFunc(names, func(name *record.Name) bool { return c.token.Authorize(name.Name, c.action.rights...) != nil })
+	visible := c.token.Scope()
+	names = slices.DeleteFunc(names, func(name *record.Name) bool { return !visible.Covers(name.Name) })
 	listed, err := c.Topics.ReadListed(c.ctx, names)
 	if err != nil {
 		return nil, err

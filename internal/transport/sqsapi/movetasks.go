@@ -56,12 +56,18 @@ func (c *request) startMessageMoveTask() (err error) {
 	if err := checkUpTo("MaxNumberOfMessagesPerSecond", c.in.MoveRate, maxMoveRate); err != nil {
 		return err
 	}
-	if c.q, err = c.openARN("SourceArn", c.in.SourceARN); err != nil {
+	if c.q, err = c.openARN("SourceArn", c.in.SourceARN, c.action.rights...); err != nil {
 		return err
 	}
 	cfg := record.RedriveConfig{Subscription: Subscription, Rate: valueOr(c.in.MoveRate, 0)}
+	c.ctx = c.x.ActAsOperator(c.token)
 	if c.in.DestinationARN != "" {
-		to, err := c.openARN("DestinationArn", c.in.DestinationARN)
+		// Such a task takes the messages away from their consumers, so it needs the rights to receive and send, as in IAM.
+		if err := cmp.Or(topics.CheckScope(c.ctx, "a redrive", c.q.m), c.token.Authorize(c.q.name, rest.RightConsume)); err != nil {
+			return err
+		}
+		c.ctx = c.x.ActAs(c.token, rest.RightConsume)
+		to, err := c.openARN("DestinationArn", c.in.DestinationARN, rest.RightSend, rest.RightProduce)
 		cfg.To = to.name
 		switch {
 		case err != nil:
@@ -94,7 +100,7 @@ func (c *request) cancelMessageMoveTask() error {
 	if text, err := base64.StdEncoding.DecodeString(c.in.TaskHandle); err != nil || json.Unmarshal(text, &h) != nil || awsarn.QueueName(h.Source) == "" {
 		return errParameter.with("Value for parameter TaskHandle is invalid.")
 	}
-	q, err := c.openARN("SourceArn", h.Source)
+	q, err := c.openARN("SourceArn", h.Source, c.action.rights...)
 	if err != nil {
 		return err
 	}

@@ -134,11 +134,11 @@ func TestActionsRequireTheirRights(t *testing.T) {
 			"SendMessage SendMessageBatch": "send produce",
 			"ReceiveMessage DeleteMessage DeleteMessageBatch ChangeMessageVisibility ChangeMessageVisibilityBatch": "consume",
 			"CreateQueue": "send produce consume",
-			"GetQueueUrl GetQueueAttributes ListQueueTags ListDeadLetterSourceQueues":                      "send produce consume read monitor",
+			"GetQueueUrl GetQueueAttributes ListQueueTags ListDeadLetterSourceQueues":                      "send produce consume read monitor operate",
 			"DeleteQueue PurgeQueue SetQueueAttributes TagQueue UntagQueue AddPermission RemovePermission": "",
 		}) {
 			for action := range strings.FieldsSeq(actions) {
-				for _, right := range []rest.Right{"send", "produce", "consume", "read", "monitor", "metrics"} {
+				for _, right := range []rest.Right{"send", "produce", "consume", "read", "monitor", "operate", "metrics"} {
 					as(right)
 					f.wantEqual(fmt.Sprint(action, right, f.errorCode(action, fields{"QueueUrl": mine, "QueueName": "my-q"}) != "AccessDenied"), fmt.Sprint(action, right, strings.Contains(rights, string(right))))
 				}

@@ -20,6 +20,7 @@ import (
 	"unicode"
 
 	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 )
 
 // Keys maps access key IDs to their keys.
@@ -38,8 +39,8 @@ type profile struct {
 	values map[string]string
 }
 
-// Parse parses keys in the format of AWS's credentials file, in which each profile also has rights and may have
-// prefixes and max_topics. Errors start with source and the line number.
+// Parse parses keys in the format of AWS's credentials file, in which each profile also has rights with optional
+// prefixes, or grants such as "consume = orders, shop-*", or both. Errors start with source and the line number.
 func Parse(source, text string) (Keys, error) {
 	var profiles []profile
 	for i, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
@@ -76,8 +77,10 @@ func (p profile) set(line string) error {
 	name, value, _ := strings.Cut(line, "=")
 	name, value = strings.ToLower(strings.TrimSpace(name)), strings.TrimSpace(value)
 	switch single := name == fieldID || name == fieldSecret; {
-	case !single && !slices.Contains([]string{"rights", "prefixes", "functions", "webhooks", fieldMaxTopics}, name):
-		return fmt.Errorf("must be NAME = VALUE, with the name %s, %s, rights, prefixes, functions, webhooks or %s", fieldID, fieldSecret, fieldMaxTopics)
+	case !single && !slices.Contains(httpapi.Rights(), rest.Right(name)) &&
+		!slices.Contains([]string{"rights", "prefixes", "functions", "webhooks", fieldMaxTopics}, name):
+		return fmt.Errorf("must be NAME = VALUE, with the name %s, %s, rights, prefixes, functions, webhooks, %s, or that of a right",
+			fieldID, fieldSecret, fieldMaxTopics)
 	case len(words(value)) == 0:
 		return fmt.Errorf("%s has no value", name)
 	case p.values[name] != "":
@@ -95,6 +98,15 @@ func (k Keys) add(p profile) error {
 	key.Targets = rest.Targets{Functions: words(p.values["functions"]), Webhooks: words(p.values["webhooks"])}
 	for _, right := range words(strings.ToLower(p.values["rights"])) {
 		key.Rights = append(key.Rights, rest.Right(right))
+	}
+	for _, right := range httpapi.Rights() {
+		if patterns, ok := p.values[string(right)]; ok {
+			g, err := rest.ParseGrant(right, words(patterns))
+			if err != nil {
+				return err
+			}
+			key.Grants = append(key.Grants, g)
+		}
 	}
 	if text, ok := p.values[fieldMaxTopics]; ok {
 		n, err := strconv.Atoi(text)

@@ -121,8 +121,9 @@ func TestVerifyAcceptsOnlyValidSignatures(t *testing.T) {
 
 func TestParseReadsKeysAndReportsErrorsWithoutSecrets(t *testing.T) {
 	keys, err := sqsauth.Parse("f", "\ufeff# ours\r\n"+shop+"\r\n [ b ]\r\nAWS_ACCESS_KEY_ID=B\r\naws_secret_access_key=s\r\nrights=Produce, consume, admin\r\nprefixes = a- b-\r\nmax_topics = 3"+
-		"\nfunctions = f, g\nwebhooks = https://hook.invalid")
-	if err != nil || len(keys) != 2 || fmt.Sprint(*keys["B"]) != "{b s [produce consume admin] [a- b-] {[] [f g] [https://hook.invalid]} 3}" {
+		"\nfunctions = f, g\nwebhooks = https://hook.invalid\nsend = emails, c-*\nMonitor = *")
+	const want = "{b s [produce consume admin] [a- b-] [{[send] [c-] [emails]} {[monitor] [] []}] {[] [f g] [https://hook.invalid]} 3}"
+	if err != nil || len(keys) != 2 || fmt.Sprint(*keys["B"]) != want {
 		t.Fatalf("got key %v and error %v, want two keys with B as written", keys["B"], err)
 	}
 	for _, c := range [][2]string{
@@ -132,6 +133,11 @@ func TestParseReadsKeysAndReportsErrorsWithoutSecrets(t *testing.T) {
 		{shop + "hush/+=", "f:5: must be NAME = VALUE"},
 		{shop + "prefixes = ,", "f:5: prefixes has no value"},
 		{shop + "prefixes = shop*", "f:1: shop: prefixes"},
+		{shop + "consume = hush*x", "f:1: shop: consume: must list names"},
+		{shop + "consume = a, *", "f:1: shop: consume: must list names"},
+		{shop + "metrics = a", `f:1: shop: metrics: must be "*"`},
+		{shop + "produce = a", "f:1: shop: rights: already allows produce on all topics"},
+		{strings.TrimSuffix(shop, "rights = produce\n") + "prefixes = a\nsend = b", "f:1: shop: rights"},
 		{shop + "max_topics = 0", "f:1: shop: max_topics must be"},
 		{shop + "max_topics = hush", "f:1: shop: max_topics must be"},
 		{shop + "rights = admin", "f:5: rights is set twice"},

@@ -66,6 +66,26 @@ test("a token with the right monitor sees the diagnosis, and no message", async 
   assert.deepEqual(rejected, []);
 });
 
+test("a token with grants gets the actions that it may use for each topic", async (t, open) => {
+  const server = await Server.start(t, { tokens: true });
+  for (const name of ["orders", "emails", "tmp.a"]) await server.topic(name);
+  const page = await open(view(server));
+  await signIn(page, "mixed");
+  const rejected = [];
+  page.on("response", (response) => response.status() === 403 && rejected.push(response.url()));
+  for (const [path, text, actions] of [
+    ["topics/orders", "Stored", ["Pause"]],
+    ["topics/emails", "emails", ["Send message"]],
+    ["topics/orders/dead-letters", "The messages are hidden", ["Pause", "Redrive all"]],
+    ["topics/tmp.a", "Create subscription", ["Pause", "Purge", "Send message", "Create subscription"]],
+  ]) {
+    await visit(page, path, text);
+    await button(page, actions.at(-1)).waitFor();
+    assert.deepEqual({ path, actions: await actionButtons(page) }, { path, actions });
+  }
+  assert.deepEqual(rejected, []);
+});
+
 test("behind a plain HTTP proxy with a path prefix", async (t, open) => {
   const server = await Server.start(t);
   await server.topic("orders");

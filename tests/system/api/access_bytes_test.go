@@ -52,6 +52,9 @@ func TestSharedBatchesStayHidden(t *testing.T) {
 			if got := claim(fx.tenant, "tenant"); got.Reference != nil || got.Body == nil || *got.Body != body {
 				fx.T.Errorf("the tenant must get the body inline, and no reference: %+v", got.Reference)
 			}
+			if got := claim(fx.grant("monitor=*", "consume=shop-*"), "monitor"); got.Reference != nil {
+				fx.T.Error("a token got a reference to messages that it may only count")
+			}
 			fx.tenant.must("PUT %sframes {}", path)
 			req := httptest.NewRequest(http.MethodPost, path+"frames/claims", strings.NewReader("{}"))
 			req.Header.Set("Accept", wire.MediaTypeBatch)

@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
@@ -29,6 +30,7 @@ type accessFixture struct {
 	handler          http.Handler
 	operator, tenant caller
 	reader, monitor  caller
+	tokens           []rest.Token
 	markers          int
 
 	mu        sync.Mutex // guards delivered and failure
@@ -63,19 +65,9 @@ func newAccessFixture(t *testing.T) *accessFixture {
 		Profile:  testsys.Profile(t),
 		Triggers: trigger.Hooks{Target: func(trigger.Config) (trigger.Target, error) { return fx, nil }},
 	})
-	var tokens []rest.Token
 	for c, right := range map[caller]rest.Right{fx.tenant: rest.RightAdmin, fx.reader: rest.RightRead, fx.monitor: rest.RightMonitor} {
-		tokens = append(tokens, rest.Token{Name: c.secret, Secret: c.secret, Rights: []rest.Right{right}, Prefixes: []string{"ads-", "shop-"}})
+		fx.addToken(rest.Token{Name: c.secret, Secret: c.secret, Rights: []rest.Right{right}, Prefixes: []string{"ads-", "shop-"}})
 	}
-	sqs := sqsapi.ForSystem(fx.Process.System, sqsapi.Deps{NoCooldown: true, Authenticate: func(req *http.Request, _ []byte) (*rest.Token, error) {
-		for _, token := range tokens {
-			if req.Header.Get("Authorization") == "Bearer "+token.Secret {
-				return &token, nil
-			}
-		}
-		return nil, nil
-	}})
-	fx.handler = rest.New(fx.Process.System, rest.Deps{Token: fx.operator.secret, Tokens: tokens, SQS: sqs})
 	var triggers sync.WaitGroup
 	triggers.Go(func() { fx.Triggers.Run(t.Context()) })
 	t.Cleanup(triggers.Wait)
@@ -83,6 +75,22 @@ func newAccessFixture(t *testing.T) *accessFixture {
 		fx.createQueue(name)
 	}
 	return fx
+}
+
+// addToken replaces the handler with one that also accepts the token, in all three APIs.
+func (fx *accessFixture) addToken(added rest.Token) caller {
+	fx.Must(added.Validate())
+	fx.tokens = append(fx.tokens, added)
+	aws := snsapi.ForSystem(fx.Process.System, sqsapi.Deps{NoCooldown: true, Authenticate: func(req *http.Request, _ []byte) (*rest.Token, error) {
+		for _, token := range fx.tokens {
+			if req.Header.Get("Authorization") == "Bearer "+token.Secret {
+				return &token, nil
+			}
+		}
+		return nil, nil
+	}})
+	fx.handler = rest.New(fx.Process.System, rest.Deps{Token: fx.operator.secret, Tokens: fx.tokens, SQS: aws})
+	return caller{fx, added.Secret}
 }
 
 // Deliver implements trigger.Target.
@@ -110,16 +118,20 @@ func (fx *accessFixture) deliveries() string {
 	return fx.delivered
 }
 
-// do makes a request, given as "METHOD PATH [BODY]" or "SQS ACTION BODY", and checks that a caller with prefixes
-// sees no hidden name.
+// do makes a request, given as "METHOD PATH [BODY]", "SQS ACTION BODY" or "SNS ACTION FORM", and checks that a caller
+// with prefixes sees no hidden name.
 func (c caller) do(format string, args ...any) response {
 	c.fx.T.Helper()
 	request := fmt.Sprintf(format, args...)
 	parts := append(strings.SplitN(request, " ", 3), "")
 	req := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(parts[2]))
-	if parts[0] == "SQS" {
+	switch parts[0] {
+	case "SQS":
 		req.Header.Set("X-Amz-Target", "AmazonSQS."+parts[1])
-	} else {
+	case "SNS":
+		req = httptest.NewRequest(http.MethodPost, "/", strings.NewReader("Version=2010-03-31&Action="+parts[1]+"&"+parts[2]))
+		req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	default:
 		req = httptest.NewRequest(parts[0], parts[1], strings.NewReader(parts[2]))
 	}
 	return c.send(req, request)
@@ -131,7 +143,7 @@ func (c caller) send(req *http.Request, request string) response {
 	w := httptest.NewRecorder()
 	c.fx.handler.ServeHTTP(w, req)
 	got := response{w.Code, w.Header(), w.Body.String()}
-	if c != c.fx.operator && !strings.Contains(request, hiddenWord) && strings.Contains(fmt.Sprint(got), hiddenWord) {
+	if c != c.fx.operator && !strings.Contains(c.secret, "monitor=*") && !strings.Contains(request, hiddenWord) && strings.Contains(fmt.Sprint(got), hiddenWord) {
 		c.fx.T.Errorf("%s shows a name outside the prefixes: %v", request, got)
 	}
 	if got.status == http.StatusInternalServerError {

@@ -106,14 +106,26 @@ func changesNothing(route httpapi.Route) bool {
 
 // limitToReading removes from the caller's identity what Options.ReadOnly rejects, so that the page offers no actions.
 func limitToReading(identity *wire.Identity) {
+	identity.Rights, identity.Operations = readingPart(identity.Operations)
+	if len(identity.Grants) > 0 {
+		identity.Rights, identity.Prefixes = []string{}, nil // that right may hold for only some of the topics
+	}
+	for i := range identity.Grants {
+		g := &identity.Grants[i]
+		g.Rights, g.Operations = readingPart(g.Operations)
+	}
+}
+
+// readingPart returns the operations that change nothing, and the right that describes them.
+func readingPart(operations []string) (rights, reading []string) {
 	routes := httpapi.Routes()
-	identity.Operations = slices.DeleteFunc(identity.Operations, func(operation string) bool {
+	reading = slices.DeleteFunc(operations, func(operation string) bool {
 		return !slices.ContainsFunc(routes, func(r httpapi.Route) bool { return r.Operation == operation && changesNothing(r) })
 	})
-	identity.Rights = []string{string(httpapi.RightMonitor)}
-	if slices.Contains(identity.Operations, "peek") {
-		identity.Rights = []string{string(httpapi.RightRead)}
+	if slices.Contains(reading, "peek") {
+		return []string{string(httpapi.RightRead)}, reading
 	}
+	return []string{string(httpapi.RightMonitor)}, reading
 }
 
 func forbidden(message string) error {

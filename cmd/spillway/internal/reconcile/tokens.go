@@ -5,6 +5,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/resourceflag"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 )
 
 // ReadTokens reads the file's tokens. single is the unrestricted token, if any, and singleSource names its
@@ -20,13 +21,18 @@ func ReadTokens(env resourceflag.Environment, entries []setting.Entry, single, s
 		d.flags.StringSliceVar(&t.Functions, "functions", nil, "")
 		d.flags.StringSliceVar(&t.Webhooks, "webhooks", nil, "")
 		d.flags.IntVar(&t.MaxTopics, "max-topics", 0, "")
-		if _, err := d.sources.FromFile(d.flags, e); err != nil {
+		if _, err := d.sources.FromFile(d.flags, e, "grants"); err != nil {
 			return nil, err
 		}
+		grants, err := readGrants(e)
+		if err != nil {
+			return nil, err
+		}
+		t.Grants = grants
 		for _, right := range *rights {
 			t.Rights = append(t.Rights, rest.Right(right))
 		}
-		err := t.Validate()
+		err = t.Validate()
 		switch {
 		case err != nil:
 		case d.sources["prefixes"] != "" && len(t.Prefixes) == 0:
@@ -57,4 +63,27 @@ func ReadTokens(env resourceflag.Environment, entries []setting.Entry, single, s
 		tokens = append(tokens, t)
 	}
 	return tokens, nil
+}
+
+// readGrants reads the section of a token that maps rights to names and prefixes.
+func readGrants(token setting.Entry) (grants []rest.Grant, _ error) {
+	section, _ := token.Child("grants")
+	d, patterns := declare(section), make(map[rest.Right]*[]string)
+	for _, right := range httpapi.Rights() {
+		patterns[right] = d.flags.StringSlice(string(right), nil, "")
+	}
+	if _, err := d.sources.FromFile(d.flags, section); err != nil {
+		return nil, err
+	}
+	for _, right := range httpapi.Rights() {
+		if d.sources[string(right)] == "" {
+			continue
+		}
+		g, err := rest.ParseGrant(right, *patterns[right])
+		if err != nil {
+			return nil, d.locate(err)
+		}
+		grants = append(grants, g)
+	}
+	return grants, nil
 }

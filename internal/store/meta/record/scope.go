@@ -10,37 +10,90 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Scope is the list of topic name prefixes that a token may access, separated by spaces. The empty Scope is unlimited.
+// Scope is the set of topic names on which a token has a right. It is a list of patterns, separated by spaces. A pattern is a
+// prefix, or an exact name followed by "$". The empty Scope is unlimited.
 //
 // Links, dead-letter settings, triggers, schedules and redrives store the Scope of the caller that set them. Each is
-// suspended while the own name of a topic that it connects is outside that Scope (docs/internals/decisions/0050).
+// suspended while the own name of a topic that it connects is outside that Scope (docs/internals/decisions/0050). If the
+// caller may send to other topics than it may manage, the patterns of its destinations follow after " > ".
 type Scope string
+
+// NoTopics is the Scope that covers no name.
+const NoTopics Scope = "~"
 
 // HiddenName replaces the name of a topic outside the caller's Scope. It is a valid name, so clients that validate
 // responses accept it.
 const HiddenName = "_hidden"
 
-// NewScope returns the Scope of some prefixes; it is unlimited if there are none.
-func NewScope(prefixes []string) Scope { return Scope(strings.Join(prefixes, " ")) }
+// No name contains these. The suffix sorts before every character of a name, so patterns sort like their names.
+const (
+	exactSuffix          = "$"
+	destinationSeparator = " > "
+)
 
-// Covers reports whether each of the names begins with one of the prefixes.
-func (s Scope) Covers(names ...string) bool {
-	return s == "" || !slices.ContainsFunc(names, s.excludes)
+// NewScope returns the Scope of some patterns; it is unlimited if there are none.
+func NewScope(patterns []string) Scope { return Scope(strings.Join(patterns, " ")) }
+
+// ExactPattern returns the pattern that matches only name.
+func ExactPattern(name string) string { return name + exactSuffix }
+
+// ParsePattern returns the prefix or the exact name of a pattern.
+func ParsePattern(pattern string) (text string, exact bool) {
+	return strings.CutSuffix(pattern, exactSuffix)
 }
 
-func (s Scope) excludes(name string) bool {
-	for prefix := range strings.SplitSeq(string(s), " ") {
-		if strings.HasPrefix(name, prefix) {
-			return false
+// WithDestinations returns the Scope of a reference that takes messages from the topics of s, and sends them to those of d.
+func (s Scope) WithDestinations(d Scope) Scope {
+	if s == d {
+		return s
+	}
+	return s + destinationSeparator + d
+}
+
+// Sources returns the Scope without its destinations.
+func (s Scope) Sources() Scope {
+	sources, _, _ := strings.Cut(string(s), destinationSeparator)
+	return Scope(sources)
+}
+
+// Destinations returns the names to which a reference with this Scope may send messages.
+func (s Scope) Destinations() Scope {
+	if _, destinations, ok := strings.Cut(string(s), destinationSeparator); ok {
+		return Scope(destinations)
+	}
+	return s
+}
+
+// Covers reports whether the name matches one of the patterns of Sources.
+func (s Scope) Covers(name string) bool {
+	if s == "" {
+		return true
+	}
+	for pattern := range strings.SplitSeq(string(s.Sources()), " ") {
+		if text, exact := ParsePattern(pattern); name == text || !exact && strings.HasPrefix(name, text) {
+			return true
 		}
 	}
-	return true
+	return false
 }
 
-// DisjointPrefixes returns the prefixes of a scope in order, without those that another one covers. The unlimited scope
-// has the empty prefix.
-func (s Scope) DisjointPrefixes() (out []string) {
-	for _, p := range slices.Sorted(strings.SplitSeq(string(s), " ")) {
+// Connects reports whether a reference with this Scope may move messages from one topic to another.
+func (s Scope) Connects(source, destination string) bool {
+	return s.Covers(source) && s.Destinations().Covers(destination)
+}
+
+// coversPrefix reports whether the Scope covers all names that begin with prefix.
+func (s Scope) coversPrefix(prefix string) bool {
+	return slices.ContainsFunc(s.Patterns(), func(pattern string) bool {
+		_, exact := ParsePattern(pattern)
+		return !exact && strings.HasPrefix(prefix, pattern)
+	})
+}
+
+// Patterns returns the patterns of Sources in order, without those that another one covers. The unlimited scope has the
+// empty prefix.
+func (s Scope) Patterns() (out []string) {
+	for _, p := range slices.Sorted(strings.SplitSeq(string(s.Sources()), " ")) {
 		if len(out) == 0 || !strings.HasPrefix(p, out[len(out)-1]) {
 			out = append(out, p)
 		}
@@ -48,11 +101,13 @@ func (s Scope) DisjointPrefixes() (out []string) {
 	return out
 }
 
-// TakesOver reports whether a caller with this Scope becomes the owner of a setting by repeating it unchanged. stored
-// is the setting's Scope, and names are its topics. An unlimited caller always does; a limited one only if the setting
-// is suspended, so that an idempotent request does not restrict what the operator has set.
-func (s Scope) TakesOver(stored Scope, names ...string) bool {
-	return s == "" && stored != "" || !stored.Covers(names...)
+// TakesOver reports whether a caller with this Scope becomes the owner of a setting by repeating it unchanged. stored is
+// the setting's Scope, source is its topic, and destinations are the topics to which it sends. An unlimited caller always
+// does; a limited one only if the setting is suspended, so that an idempotent request does not restrict what the operator
+// has set.
+func (s Scope) TakesOver(stored Scope, source string, destinations ...string) bool {
+	return s == "" && stored != "" || !stored.Covers(source) ||
+		slices.ContainsFunc(destinations, func(name string) bool { return !stored.Connects(source, name) })
 }
 
 // Redact returns the name of a topic, or HiddenName if it is outside the Scope. An empty name stays empty.
@@ -91,7 +146,7 @@ func (s Scope) CoversFilter(f queue.HeaderFilter) bool {
 
 func (s Scope) coversConditions(conditions queue.Conditions) bool {
 	return !slices.ContainsFunc(conditions, func(c queue.Condition) bool {
-		return c.Equals != nil && s.excludes(*c.Equals) || c.Prefix != nil && s.excludes(*c.Prefix) ||
+		return c.Equals != nil && !s.Covers(*c.Equals) || c.Prefix != nil && !s.coversPrefix(*c.Prefix) ||
 			c.Range != nil || !s.coversConditions(c.Not)
 	})
 }

@@ -16,8 +16,9 @@ const environment = { PATH: `${dirname(binary)}:${process.env.PATH}`, AWS_EC2_ME
 /** How long a test waits for something to happen, in milliseconds. Only a failing test waits that long. */
 export const patience = Number(process.env.PATIENCE ?? 60_000);
 
-/** The tokens of a server that is started with `tokens: true`, by right. */
-export const tokens = { admin: "a".repeat(32), read: "r".repeat(32), monitor: "m".repeat(32) };
+/** The tokens of a server that is started with `tokens: true`, by right. The one named mixed has grants. */
+export const tokens = { admin: "a".repeat(32), read: "r".repeat(32), monitor: "m".repeat(32), mixed: "g".repeat(32) };
+const grants = { operate: ["orders"], send: ["emails"], monitor: ["emails"], admin: ["tmp.*"] };
 
 const children = new Set();
 process.on("exit", () => {
@@ -69,7 +70,7 @@ export class Server {
       config.tokens = {};
       for (const [right, token] of Object.entries(tokens)) {
         await writeFile(join(server.folder, right), token, { mode: 0o600 });
-        config.tokens[`the-${right}`] = { "token-file": right, rights: [right] };
+        config.tokens[`the-${right}`] = { "token-file": right, ...(right === "mixed" ? { grants } : { rights: [right] }) };
       }
     }
     await writeFile(join(server.folder, "spillway.yaml"), JSON.stringify(config));

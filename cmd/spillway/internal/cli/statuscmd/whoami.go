@@ -3,6 +3,7 @@ package statuscmd
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -25,13 +26,26 @@ func WhoamiCommand(env *app.Env) *cobra.Command {
 		case wire.AuthenticationIAM:
 			authentication += " (your IAM policies may permit less than is shown here)"
 		}
-		return s.Print(id, [][2]any{
-			{"authentication", authentication},
-			{"name", id.Name},
-			{"rights", strings.Join(id.Rights, ", ")},
-			{"prefixes", cmp.Or(strings.Join(id.Prefixes, ", "), "none (all topics)")},
-		})
+		return s.Print(id, append([][2]any{{"authentication", authentication}, {"name", id.Name}}, permissions(id)...))
 	})
 	c.Long = c.Short + ".\n\nWith --output json, it also lists the API operations that the rights permit."
 	return c
+}
+
+// permissions returns a row for each grant, with its topics as the configuration file writes them.
+func permissions(id *wire.Identity) (rows [][2]any) {
+	if len(id.Grants) == 0 {
+		return [][2]any{
+			{"rights", strings.Join(id.Rights, ", ")},
+			{"prefixes", cmp.Or(strings.Join(id.Prefixes, ", "), "none (all topics)")},
+		}
+	}
+	for _, g := range id.Grants {
+		patterns := slices.Clone(g.Names)
+		for _, prefix := range g.Prefixes {
+			patterns = append(patterns, prefix+"*")
+		}
+		rows = append(rows, [2]any{strings.Join(g.Rights, ", "), cmp.Or(strings.Join(patterns, ", "), "all topics")})
+	}
+	return rows
 }

@@ -1,0 +1,102 @@
+package snsapi
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Frameworks set up their topics and subscriptions at each start. A sender or consumer may make those calls if they would
+// change nothing, so that it needs no right to delete another team's topic.
+
+// isRepeatable reports whether the action honors request.denied.
+func (a *action) isRepeatable() bool {
+	switch a.name {
+	case "Subscribe", "SetSubscriptionAttributes", "SetTopicAttributes", "TagResource", "UntagResource":
+		return true
+	}
+	return false
+}
+
+// executeOrRepeat executes a management action. If the caller may not make the change, the action runs again without
+// writing, and succeeds if everything already is as requested.
+func (c *request) executeOrRepeat() error {
+	err := c.executeChange()
+	if err == nil || !c.action.isRepeatable() || c.errorOf(err).Code != errAuthorization.code {
+		return err
+	}
+	repeat := *c.action
+	repeat.rights = []rest.Right{rest.RightProduce, rest.RightSend, rest.RightConsume}
+	c.action, c.denied = &repeat, err
+	c.out.Buf = c.out.Buf[:0]
+	if err := c.authorizeAndExecute(); err == nil || !c.errorOf(err).SenderFault() || queue.Is(err, queue.KindThrottled) {
+		return err
+	}
+	return c.denied
+}
+
+// refuseChange adds the difference that a repeated call has found to its error.
+func (c *request) refuseChange(what string) error {
+	c.denied = errAuthorization.with("%s. The key may only repeat the current settings, and this call would change %s.",
+		strings.TrimSuffix(c.errorOf(c.denied).Message, "."), what)
+	return c.denied
+}
+
+// repeatSubscribe succeeds if the subscription exists as requested. Unlike an admin's call, it sends no new confirmation,
+// and leaves a suspended subscription suspended.
+func (c *request) repeatSubscribe(sub *record.Subscription, want *record.SNSSubscription) error {
+	if c.namesHiddenQueue(want) {
+		return c.denied
+	}
+	if !isSubscriber(sub) || want.IsHTTP() && want.Endpoint != sub.Trigger.SNS.Endpoint { // the name ignores a URL's password
+		return c.refuseChange("the topic's subscribers")
+	}
+	if name := differingAttribute(&sub.Trigger.SNS, want, c.in.Attributes); name != "" {
+		return c.refuseChange(name)
+	}
+	c.renderSubscribed(sub)
+	return nil
+}
+
+func (c *request) repeatSubscriptionAttribute(have *record.SNSSubscription) error {
+	want, given := *have, map[string]string{c.in.AttributeName: c.in.AttributeValue}
+	if err := setSubscriptionAttributes(&want, given); err != nil {
+		return err
+	}
+	if c.in.AttributeName == attrRedrivePolicy && c.namesHiddenQueue(&record.SNSSubscription{RedrivePolicy: want.RedrivePolicy}) {
+		return c.denied
+	}
+	if name := differingAttribute(have, &want, given); name != "" {
+		return c.refuseChange(name)
+	}
+	return nil
+}
+
+// namesHiddenQueue reports whether a request names a queue that the caller may not see. A comparison would confirm a guess.
+func (c *request) namesHiddenQueue(s *record.SNSSubscription) bool {
+	return slices.ContainsFunc(queuesOf(s), func(name string) bool { return !topics.CallerOf(c.ctx).Visible.Covers(name) })
+}
+
+func (c *request) repeatTopicAttribute(m *topics.Map, name, value string) error {
+	if hasAttribute(c.at, m, name, value) {
+		return nil
+	}
+	return c.refuseChange(name)
+}
+
+// repeatEdit applies an edit of the tags to a copy, and compares the result.
+func (c *request) repeatEdit(m *topics.Map, edit func(*record.SNSTopic) error) error {
+	next := m.Topic.Config.SNS.Clone()
+	if err := edit(next); err != nil {
+		return err
+	}
+	if !maps.Equal(next.Tags, m.Topic.Config.SNS.Tags) {
+		return c.refuseChange("the topic's tags")
+	}
+	return nil
+}
