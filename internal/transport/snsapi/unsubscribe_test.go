@@ -8,14 +8,19 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
+	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/sqsauth"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -121,4 +126,29 @@ func TestUnsubscribeConfirmationAttempts(t *testing.T) {
 		}
 		f.wantError("404 NotFound", "GetSubscriptionAttributes", sub)
 	}
+}
+
+func TestRestoreCanBeRetriedAfterAnyStoreFailure(t *testing.T) {
+	// All runs share one signing key, because generating it is slow.
+	s := teststore.New(t, teststore.Options{})
+	signer, err := new(snsmsg.Keyring).LoadOrCreate(t.Context(), s.Meta, s.IDs)
+	s.Must(err)
+	key, _, err := meta.Fetch[*record.SigningKey](t.Context(), s.Meta, new(record.SigningKey).Key())
+	s.Must(err)
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		simulate(t, func(f *fixture) {
+			f.shared.PutRecord(key)
+			topic := f.topic("t")
+			removed := record.SNSSubscription{Protocol: "https", Endpoint: "https://localhost/", TopicARN: topicARNs + "t"}
+			token := "Token=" + signer.RestoreToken(f.Topic("t.sns").ID(), removed, f.api.Clock.Millis().Add(time.Hour))
+			if r := f.process(testsys.WithFaults(plan)).try("ConfirmSubscription", topic, token); r.Code != http.StatusOK {
+				if r.Code < 500 && r.text("Code") != "Throttling" {
+					f.Errorf("SDKs do not retry %s", r.Body)
+				}
+				f.call("ConfirmSubscription", topic, token)
+			}
+			counts := f.call("GetTopicAttributes", topic).attributes()
+			f.wantEqual([]string{counts["SubscriptionsConfirmed"], counts["SubscriptionsPending"]}, []string{"1", "0"})
+		})
+	})
 }

@@ -1,6 +1,7 @@
 // AWS's sns-validator on the messages of a Spillway server at AWS_ENDPOINT_URL, which must use HTTPS.
 // TLS_CERT and TLS_KEY name the files of a certificate that the server trusts.
 import assert from "node:assert/strict";
+import { createVerify } from "node:crypto";
 import { on, once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:https";
@@ -25,6 +26,17 @@ async function verify(body: string, version: string): Promise<Record<string, str
   const envelope = JSON.parse(body);
   assert.equal(envelope.SignatureVersion, version);
   await assert.rejects(validate({ ...envelope, Message: "changed" }), /signature is invalid/);
+  return envelope;
+}
+
+/** Verifies the fields that SNS documents. sns-validator 0.3.5 cannot, because it leaves out the Token of this type. */
+async function verifyUnsubscribeConfirmation(body: string): Promise<Record<string, string>> {
+  const envelope = JSON.parse(body);
+  const verifier = createVerify(envelope.SignatureVersion === "1" ? "RSA-SHA1" : "RSA-SHA256");
+  for (const name of ["Message", "MessageId", "SubscribeURL", "Timestamp", "Token", "TopicArn", "Type"]) {
+    verifier.update(`${name}\n${envelope[name]}\n`);
+  }
+  assert.ok(verifier.verify(await (await fetch(envelope.SigningCertURL)).text(), envelope.Signature, "base64"));
   return envelope;
 }
 
@@ -69,7 +81,7 @@ for (const SignatureVersion of ["1", "2"]) {
 
     const SubscriptionArn = new URL(notification.UnsubscribeURL).searchParams.get("SubscriptionArn")!;
     await sns.unsubscribe({ SubscriptionArn });
-    const { Type, Token } = await next();
+    const { Type, Token } = await verifyUnsubscribeConfirmation((await bodies.next()).value[0]);
     assert.equal(Type, "UnsubscribeConfirmation");
     assert.equal((await sns.confirmSubscription({ TopicArn, Token })).SubscriptionArn, SubscriptionArn);
     await sns.publish({ TopicArn, Message: "restored" });
