@@ -50,7 +50,7 @@ func (s *server) reset(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Allow", http.MethodPost)
 		err = &queue.Error{Kind: queue.KindInvalid, Code: queue.CodeMethodNotAllowed, Subject: r.Method, Message: "the path supports only POST"}
 	} else if token := w.(*responseWriter).token; token != nil {
-		err = token.authorizeName("")
+		err = token.authorizeName(allTopics)
 	}
 	if err == nil {
 		err = s.TestMode.Reset(r.Context())

@@ -86,6 +86,11 @@ func (c *request) createQueue() error {
 		if err := cmp.Or(c.token.Authorize(name), c.authorizeRedrive(spec.set)); err != nil {
 			return err
 		}
+		if q.m != nil && spec.set.topicPatch(&q.m.Topic.Config, spec.fifo) != nil {
+			if err := topics.CheckScope(c.ctx, "a change of its settings", q.m); err != nil {
+				return err
+			}
+		}
 		if err := c.checkNotJustDeleted(name); err != nil {
 			return err
 		}

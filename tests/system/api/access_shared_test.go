@@ -47,6 +47,11 @@ func TestRoutesThroughALink(t *testing.T) {
 			expect("shop-alias", "theirs", true)
 		}
 	})
+	runAccessCase(t, "CreateQueue does not change a topic's retention", func(fx *accessFixture) {
+		fx.operator.must("PUT /v1/topics/payroll-log {}")
+		fx.link("shop-log", "payroll-log")
+		fx.tenant.mustNot(`SQS CreateQueue {"QueueName":"shop-log","Attributes":{"MessageRetentionPeriod":"60"}}`)
+	})
 	runAccessCase(t, "SQS", func(fx *accessFixture) {
 		fx.link("shop-view", "payroll-a")
 		handle := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, `{"taskId":"x","sourceArn":%q}`, arn("shop-view")))
