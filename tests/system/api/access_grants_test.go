@@ -138,7 +138,8 @@ func TestListingsFollowGrants(t *testing.T) {
 		for _, row := range decode[wire.Overview](fx.T, c.must("GET /v1/overview")).Rows {
 			rows = append(rows, row.Topic)
 		}
-		if slices.Sort(rows); !slices.Equal(rows, []string{"ads", "shop-a", "shop-b"}) {
+		slices.Sort(rows)
+		if !slices.Equal(rows, []string{"ads", "shop-a", "shop-b"}) {
 			fx.T.Errorf("the overview has %v, but a sender may not see the progress of consumers", rows)
 		}
 		if got := c.must("SQS ListQueues {}"); strings.Contains(got, "secret") || !strings.Contains(got, "/mail") {
