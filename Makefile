@@ -261,7 +261,7 @@ test-infra: need-node ## test the CDK app, and check its templates with cfn-lint
 	@go test -tags cfnlint $(TESTFLAGS) ./infra/...
 
 .PHONY: test-postgres
-test-postgres: ## test on real PostgreSQL, PgBouncer and S3-compatible servers, and check Compose, Helm and the alert rules (needs micromamba or conda)
+test-postgres: ## test on real PostgreSQL, PgBouncer, nginx and S3-compatible servers, and check Compose, Helm and the alert rules (needs micromamba or conda)
 	@tools/servers
 	@go test -tags postgres -count=1 -p $(TEST_PARALLEL) -timeout 20m -run "$(postgres_tests)" $(TESTFLAGS) $(postgres_packages)
 

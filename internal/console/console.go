@@ -18,6 +18,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 )
 
 // Path is where the console is served.
@@ -81,11 +83,19 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the console supports only GET and HEAD", http.StatusMethodNotAllowed)
 	case !strings.HasPrefix(r.URL.Path, Path):
 		// http.Redirect would make the location absolute, which drops a proxy's path prefix.
-		header.Set("Location", strings.TrimPrefix(Path, "/"))
+		header.Set("Location", relativePath(r))
 		w.WriteHeader(http.StatusFound)
 	default:
 		h.serveFile(w, r)
 	}
+}
+
+// relativePath returns Path relative to the URL that the browser has requested.
+func relativePath(r *http.Request) string {
+	if received := forwarded.ReceivedPath(r); r.URL.Path == "/" && !strings.HasSuffix(received, "/") {
+		return path.Base(received) + Path // the request is for a path prefix without its final slash
+	}
+	return strings.TrimPrefix(Path, "/")
 }
 
 func (h *Handler) serveFile(w http.ResponseWriter, r *http.Request) {

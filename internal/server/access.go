@@ -146,7 +146,7 @@ func (o *Options) hostCheck(cert *certificate) func(hostport string) bool {
 	for _, host := range o.Hosts {
 		allowed = append(allowed, hostName(host))
 	}
-	for _, setting := range slices.Concat([]string{"//" + o.Listen, o.BaseURL, o.Triggers.BaseURL, o.Triggers.SNSCertificateURL}, o.Origins) {
+	for _, setting := range slices.Concat([]string{"//" + o.Listen, o.baseURL(), o.Triggers.BaseURL, o.Triggers.SNSCertificateURL}, o.Origins) {
 		if u, err := url.Parse(setting); err == nil && u.Host != "" {
 			allowed = append(allowed, hostName(u.Host))
 		}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -26,8 +27,13 @@ import (
 // and package fleet pass it on unchanged.
 type Config struct {
 	Access
-	// BaseURL completes presigned URLs that are paths. If it is empty, they are completed with the address that the
-	// client used.
+	// PublicURL is where clients reach the server through a proxy, with any path prefix. Presigned URLs, queue URLs and
+	// the links of SNS begin with it, and requests may have the prefix or not. If it is empty, those URLs have the
+	// address that the client used.
+	PublicURL string
+	// TrustedProxies are the networks whose X-Forwarded-Proto and X-Forwarded-For headers count. Empty means loopback.
+	TrustedProxies []netip.Prefix
+	// BaseURL begins new URLs if PublicURL is empty. It affects neither requests nor existing SNS subscriptions.
 	BaseURL string
 	// AdvertiseURL is where other servers on the same storage reach this one. A host name or IP address alone gets the
 	// listener's scheme and port. The default is the listener's URL, unless the server listens on all addresses.
@@ -80,6 +86,9 @@ func (c *Config) Validate() error {
 		return err
 	}
 	if err := c.validatePprof(); err != nil {
+		return err
+	}
+	if _, err := c.parsePublicURL(); err != nil {
 		return err
 	}
 	if err := c.validateAdvertiseURL(); err != nil {

@@ -122,7 +122,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 func (s *Server) apiDeps(g *generation) rest.Deps {
 	o := &s.options
 	deps := rest.Deps{
-		BodyBytes: bodyBytes(), BaseURL: o.BaseURL, Observe: s.metrics.observe, Ready: s.ready, Metrics: s.metrics.handler(),
+		BodyBytes: bodyBytes(), BaseURL: o.baseURL(), Observe: s.metrics.observe, Ready: s.ready, Metrics: s.metrics.handler(),
 		ProducerLinger: o.ProducerLinger, Deployment: o.Deployment, Problems: s.problems,
 	}
 	if g.peers != nil {

@@ -153,7 +153,7 @@ func (s *Server) serve(first *generation, listener net.Listener) {
 	if s.cert != nil {
 		listener = s.cert.secure(listener)
 	}
-	s.http = s.newHTTPServer(handler, o.Logger)
+	s.http = s.newHTTPServer(o.behindProxy(handler), o.Logger)
 	if o.Profile.Shared && !o.NoOwnership {
 		// Calls bypass limitKeepAlive, because a draining server serves them until it has handed over.
 		s.http.Handler = s.withPeerCalls(s.http.Handler)

@@ -22,7 +22,8 @@ type triggerRunner struct {
 
 func newTriggerRunner(o *Options, url string, calls *prometheus.HistogramVec) *triggerRunner {
 	options := o.Triggers
-	options.BaseURL = cmp.Or(options.BaseURL, o.BaseURL, url)
+	options.BaseURL = cmp.Or(options.BaseURL, o.baseURL(), url)
+	options.SNSLinkURL = cmp.Or(options.SNSLinkURL, o.PublicURL)
 	options.Account = cmp.Or(options.Account, o.AWSAccount)
 	return &triggerRunner{targets: target.New(options), calls: calls, grace: options.StopGrace, done: make(chan struct{})}
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"path/filepath"
 	"time"
 
@@ -55,7 +56,14 @@ type Options struct {
 	// Hosts are additional names allowed in the Host header: "queue.example.com", "*.example.com", or "*" for all. The
 	// header is checked if Hosts is not empty, or if the server has no token, no Keys and no Insecure.
 	Hosts []string
-	// BaseURL is the address in presigned URLs. Empty means the address that each client used.
+	// PublicURL is where clients reach the server through a proxy, such as "https://example.com/mq". Presigned URLs,
+	// queue URLs and the links of SNS begin with it, and the proxy may remove the path prefix or pass it on. Empty
+	// means the address that each client used.
+	PublicURL string
+	// TrustedProxies are the networks whose X-Forwarded-Proto and X-Forwarded-For headers count. Empty means loopback.
+	TrustedProxies []netip.Prefix
+	// BaseURL begins new URLs if PublicURL is empty. Prefer PublicURL, which also covers a path prefix in requests, and
+	// existing SNS subscriptions.
 	BaseURL string
 	// DrainDelay is how long Close keeps serving while /readyz returns 503, so that load balancers can notice. It is
 	// at most 10 minutes.
@@ -106,6 +114,7 @@ func (o *Options) Config() Config {
 			Listen: o.Listen, Token: o.Token, Tokens: o.Tokens, Keys: o.Keys, TLS: o.TLS,
 			Insecure: o.Insecure, Origins: o.Origins, Hosts: o.Hosts,
 		},
+		PublicURL: o.PublicURL, TrustedProxies: o.TrustedProxies,
 		BaseURL: o.BaseURL, Prepare: o.Prepare, Review: o.Review, Guard: o.Guard, DrainDelay: o.DrainDelay, CommitInterval: o.CommitInterval,
 		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
 		ProducerLinger: o.ProducerLinger, Console: o.Console, AWSAccount: o.AWSAccount, MaxBacklogBytes: o.MaxBacklogBytes, Pprof: o.Pprof,

@@ -30,7 +30,7 @@ func importedBy() map[string]string {
 	add(all, "internal/jobs/", "compact fsck idle messageage overview scale")
 	add(all, "internal/store/", "blob blob/s3blob meta meta/driver meta/dynamometa meta/record")
 	add(all, "internal/store/", "bucketowner cursorgroup damage diskspace lease meter primary")
-	add(all, "internal/transport/", "rest strictjson")
+	add(all, "internal/transport/", "forwarded rest strictjson")
 	add(none, "internal/engine/", "outbox")
 
 	add("consume produce sqs", "", "functions/internal/extension internal/transport/sqsmsg")

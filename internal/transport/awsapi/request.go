@@ -4,7 +4,6 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 )
 
@@ -30,15 +29,6 @@ func SigningScope(r *http.Request) (region, service string) {
 	default:
 		return scope[2], scope[3]
 	}
-}
-
-// URL makes a path absolute, with the address that the client used. It allows for a proxy that terminates TLS.
-func URL(x *rest.Exchange, path string) string {
-	address := x.URL(path)
-	if after, ok := strings.CutPrefix(address, "http:"); ok && x.Request.Header.Get("X-Forwarded-Proto") == "https" {
-		return "https:" + after
-	}
-	return address
 }
 
 // Trace returns the request's X-Ray header if its trace is sampled, or if it has the lineage with which Lambda detects

@@ -1,9 +1,9 @@
 package rest
 
 import (
-	"net"
 	"net/http"
 
+	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -14,10 +14,7 @@ func ConsumerName(r *http.Request, t *Token) (string, error) {
 	if name := r.Header.Get(wire.HeaderConsumer); name != "" {
 		return name, queue.ValidateConsumerName(wire.HeaderConsumer, name)
 	}
-	name := r.RemoteAddr
-	if host, _, err := net.SplitHostPort(name); err == nil {
-		name = host // the port changes with each connection
-	}
+	name := forwarded.ClientAddress(r)
 	if t != nil && t.Name != "" {
 		name = t.Name + "@" + name
 	}

@@ -2,11 +2,15 @@ package rest_test
 
 import (
 	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -33,6 +37,18 @@ func TestConsumerIsNamedAndKeptAliveByExtensions(t *testing.T) {
 	a.ok(t, nil, "POST", billing+"/extend", extend, wire.HeaderConsumer, "web:1")
 	wantEqual(t, "consumers", get[wire.Subscription](t, a, billing).Status.Consumers,
 		[]wire.ConsumerStatus{{Name: "web:1", LastSeenAt: wire.Time(a.Millis()), InFlight: 1}})
+}
+
+func TestConsumerBehindAProxyIsNamedAfterTheClient(t *testing.T) {
+	r := httptest.NewRequest("POST", "/", http.NoBody)
+	r.RemoteAddr = "127.0.0.1:5"
+	r.Header.Set("X-Forwarded-For", "192.0.2.1")
+	var name string
+	api := func(_ http.ResponseWriter, r *http.Request) {
+		name, _ = rest.ConsumerName(r, &rest.Token{Name: "shop"})
+	}
+	forwarded.Handler(http.HandlerFunc(api), forwarded.Options{Logger: slog.New(slog.DiscardHandler)}).ServeHTTP(nil, r)
+	wantEqual(t, "name", name, "shop@192.0.2.1")
 }
 
 func TestConsumerNamesAreHiddenThroughALink(t *testing.T) {

@@ -3,12 +3,13 @@ package rest
 import (
 	"context"
 	"math/bits"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 )
 
 // This file keeps one topic from taking the memory of the others (docs/internals/decisions/0083).
@@ -38,7 +39,7 @@ func flowOf(r *http.Request) flow {
 	if r.Pattern != "" {
 		return flow{operation: r.Pattern, topic: r.PathValue("topic")}
 	}
-	address, _, _ := net.SplitHostPort(r.RemoteAddr)
+	address := forwarded.ClientAddress(r)
 	accessKey, _, _ := strings.Cut(r.Header.Get("Authorization"), "/")
 	return flow{operation: r.Header.Get("X-Amz-Target"), address: address, accessKey: accessKey, sizeClass: bits.Len64(uint64(max(r.ContentLength, 0)))}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -43,10 +44,7 @@ func (s *server) absoluteURL(r *http.Request, url string) string {
 	if !plainHost {
 		return url
 	}
-	if r.TLS != nil {
-		return "https://" + r.Host + url
-	}
-	return "http://" + r.Host + url
+	return forwarded.Scheme(r) + "://" + r.Host + url
 }
 
 // messageOf renders one message of a frame. A message that cannot be read carries the error.

@@ -290,7 +290,11 @@ func isCanonicalPath(escaped string) bool {
 }
 
 func (s *server) noRoute(w http.ResponseWriter, r *http.Request) {
-	s.fail(w, r, &queue.Error{Kind: queue.KindNotFound, Code: queue.CodeRouteNotFound, Message: "no such path in the API"})
+	message := "no such path in the API"
+	if strings.Index(r.URL.Path, "/v1/") > 1 {
+		message += "; if a proxy passes on a path prefix, name it in spillway serve --public-url"
+	}
+	s.fail(w, r, &queue.Error{Kind: queue.KindNotFound, Code: queue.CodeRouteNotFound, Message: message})
 }
 
 // rejectHost responds to a request whose Host header Deps.AllowHost rejects, in the error format of the API that it

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -76,8 +77,15 @@ func (x *Exchange) ClaimBytes(limit int64) int64 { return x.s.memory.claimBytes(
 // Frame converts a delivery to a frame, from which its messages can be read.
 func (x *Exchange) Frame(d *logview.Delivery) *wire.Frame { return x.s.frameOf(x.Request, d) }
 
-// URL makes a path absolute, with the address that the client used.
-func (x *Exchange) URL(path string) string { return x.s.absoluteURL(x.Request, path) }
+// URL makes a path absolute, with Deps.BaseURL or else the address that the client used. Unlike a presigned URL, it follows
+// the X-Forwarded-Proto of any sender, because API Gateway has no fixed address, and SQS clients behind unlisted proxies rely on it.
+func (x *Exchange) URL(path string) string {
+	address := x.s.absoluteURL(x.Request, path)
+	if after, ok := strings.CutPrefix(address, "http:"); ok && x.s.BaseURL == "" && forwarded.ClaimsHTTPS(x.Request) {
+		return "https:" + after
+	}
+	return address
+}
 
 // Fits reports whether a response of that size is within the limit; see Deps.MaxResponseBytes.
 func (x *Exchange) Fits(size int) bool { return x.s.remainingBytes(size) >= 0 }

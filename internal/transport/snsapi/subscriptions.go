@@ -8,7 +8,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -22,7 +21,7 @@ func (c *request) subscribe() error {
 		return err
 	}
 	want := record.SNSSubscription{
-		Protocol: c.in.Protocol, Endpoint: c.in.Endpoint, TopicARN: c.at.arn, BaseURL: strings.TrimSuffix(awsapi.URL(c.x, "/"), "/"),
+		Protocol: c.in.Protocol, Endpoint: c.in.Endpoint, TopicARN: c.at.arn, BaseURL: strings.TrimSuffix(c.x.URL("/"), "/"),
 	}
 	if m, err = c.applyDeclaration(m, &want); err != nil {
 		return err
@@ -47,6 +46,9 @@ func (c *request) subscribe() error {
 	}
 	if !created {
 		if sub, err = c.resubscribe(m, sub, want); err != nil {
+			return err
+		}
+		if sub, err = c.updateLinks(m, sub, want.BaseURL); err != nil {
 			return err
 		}
 	}

@@ -91,7 +91,7 @@ func splitPath(address string) (account, name string) {
 }
 
 func (c *request) url(name string) string {
-	return awsapi.URL(c.x, "/"+cmp.Or(c.account, c.Account)+"/"+name)
+	return c.x.URL("/" + cmp.Or(c.account, c.Account) + "/" + name)
 }
 
 // arn returns a queue's ARN, in the region for which the request was signed.

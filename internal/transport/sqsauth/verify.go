@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 )
 
@@ -50,7 +51,11 @@ func (k Keys) Verify(r *http.Request, body []byte, now time.Time) (*rest.Token, 
 	if err := s.validate(r, now.UTC()); err != nil {
 		return nil, err
 	}
-	if !hmac.Equal([]byte(s.value), s.expected(r, body, key.Secret)) {
+	bodyHash := hashOf(body)
+	isSigned := func(t forwarded.Target) bool {
+		return hmac.Equal([]byte(s.value), s.expected(r, t, bodyHash, key.Secret))
+	}
+	if !slices.ContainsFunc(forwarded.Targets(r), isSigned) {
 		return nil, mismatch("The request signature we calculated does not match the signature you provided. " +
 			"Check your AWS Secret Access Key and signing method. Consult the service documentation for details.")
 	}
@@ -137,14 +142,14 @@ func (s *signature) validate(r *http.Request, now time.Time) error {
 	return nil
 }
 
-// expected computes the signature for the given secret. The SDK's signer cannot be used, because it chooses the signed
-// headers itself.
-func (s *signature) expected(r *http.Request, body []byte, secret string) []byte {
-	lines := []string{r.Method, strings.ReplaceAll(escape(cmp.Or(r.URL.EscapedPath(), "/")), "%2F", "/"), canonicalQuery(s.query)}
+// expected computes the signature for the given target and secret. The SDK's signer cannot be used, because it chooses
+// the signed headers itself.
+func (s *signature) expected(r *http.Request, t forwarded.Target, bodyHash, secret string) []byte {
+	lines := []string{r.Method, strings.ReplaceAll(escape(t.Path), "%2F", "/"), canonicalQuery(s.query)}
 	for _, name := range s.headers {
-		lines = append(lines, name+":"+strings.Join(strings.Fields(headerOf(r, name)), " "))
+		lines = append(lines, name+":"+strings.Join(strings.Fields(headerOf(r, t.Host, name)), " "))
 	}
-	request := strings.Join(append(lines, "", strings.Join(s.headers, ";"), hashOf(body)), "\n")
+	request := strings.Join(append(lines, "", strings.Join(s.headers, ";"), bodyHash), "\n")
 	text := strings.Join([]string{algorithm, s.at.Format(timeFormat), strings.Join(s.scope, "/"), hashOf([]byte(request))}, "\n")
 	sum := []byte("AWS4" + secret)
 	for _, part := range append(slices.Clone(s.scope), text) {
@@ -155,10 +160,10 @@ func (s *signature) expected(r *http.Request, body []byte, secret string) []byte
 	return hex.AppendEncode(nil, sum)
 }
 
-func headerOf(r *http.Request, name string) string {
+func headerOf(r *http.Request, host, name string) string {
 	switch name {
 	case "host":
-		return r.Host
+		return host
 	case "content-length":
 		return strconv.FormatInt(r.ContentLength, 10)
 	case "transfer-encoding":

@@ -45,7 +45,7 @@ func newNotification(content snsmsg.Message, source *trigger.Message, index int)
 
 func (t *Targets) subscriber(c record.SNSSubscription) (_ trigger.Target, err error) {
 	s := &subscriber{SNSSubscription: c, targets: t}
-	s.BaseURL = strings.TrimSuffix(cmp.Or(c.BaseURL, t.o.BaseURL), "/")
+	s.BaseURL = strings.TrimSuffix(cmp.Or(t.o.SNSLinkURL, c.BaseURL, t.o.BaseURL), "/")
 	if c.FilterPolicy != "" {
 		if s.filter, err = snsfilter.Parse(c.FilterPolicy, c.FilterPolicyScope); err != nil {
 			return nil, queue.Invalid("FilterPolicy", nil, "is invalid: %v", err)

@@ -33,6 +33,9 @@ type Options struct {
 	Commands map[string]Command
 	// BaseURL is prepended to body references whose URL is only a path.
 	BaseURL string
+	// SNSLinkURL, if set, replaces the address that each SNS subscription has stored for its links. A server sets it to
+	// its public URL.
+	SNSLinkURL string
 	// SNSCertificateURL, if set, replaces the server's address in the SigningCertURL of SNS notifications.
 	SNSCertificateURL string
 	// Region and Account appear in the source ARN of events.

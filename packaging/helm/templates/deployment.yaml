@@ -53,7 +53,7 @@ spec:
             - --config=/etc/spillway/spillway.yaml
             - --listen=:8080
             - --drain-delay={{ .Values.drainDelaySeconds }}s
-            {{- if not (hasKey $config "reference-url") }}
+            {{- if not (or (hasKey $config "reference-url") (hasKey $config "public-url")) }}
             - --reference-url={{ lower $scheme }}://{{ include "spillway.name" . }}.{{ .Release.Namespace }}.svc:{{ .Values.service.port }}
             {{- end }}
             {{- with .Values.postgres.schema }}

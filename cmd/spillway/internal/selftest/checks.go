@@ -31,7 +31,7 @@ func checks() []check {
 		{"delay", (*probe).checkDelay, "a delayed message arrives, and not early", "check that the leader runs and that the servers' clocks agree"},
 		{
 			"upload", (*probe).checkUpload, "a body is uploaded and downloaded by reference",
-			"check the bucket's permissions, and that this machine can reach presigned URLs (serve: --reference-url, --bucket-public-endpoint)",
+			"check the bucket's permissions, and that this machine can reach presigned URLs (serve: --public-url, --bucket-public-endpoint)",
 		},
 		{"split", (*probe).checkSplit, "each key keeps its order across a split", "check that the metadata store allows transactions"},
 		{"forward", (*probe).checkForward, "a trigger forwards messages in order", "check that the leader runs and that all servers have the same version"},

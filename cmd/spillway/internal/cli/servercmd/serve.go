@@ -85,7 +85,8 @@ type serveFlags struct {
 	drainDelay, commitInterval                     units.Duration
 	retention, maxBacklog                          string
 	diskReserve                                    units.Size
-	advertiseURL                                   string
+	advertiseURL, publicURL                        string
+	trustedProxies                                 []string
 	ownership                                      bool
 	config, awsKeys                                string
 	tls                                            server.TLS
@@ -242,6 +243,12 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&f.hosts, "allow-host", nil,
 		"public DNS `name` to accept in the Host header, such as queue.example.com, *.example.com or *; "+
 			"a server without a token rejects other public names; may be repeated")
+	fs.StringVar(&f.publicURL, "public-url", "",
+		"`URL` at which clients reach this server through a proxy, with any path prefix, for uploads, downloads, queue URLs and SNS links "+
+			"(default: the address that each client used)")
+	fs.StringSliceVar(&f.trustedProxies, "trusted-proxy", nil,
+		"`network` of proxies whose X-Forwarded-Proto and X-Forwarded-For headers count: 10.0.0.0/8, an address, or localhost; "+
+			"may be repeated (default: localhost)")
 	f.targets.register(fs)
 	f.outboxes.register(fs)
 	fs.StringVar(&f.logFormat, "log-format", "text", "`format` of the log on standard error: text or json")
@@ -321,6 +328,9 @@ func announce(env *app.Env, f serveFlags, o ServerOptions, s Server) error {
   echo 'hello' | %[1]s produce orders%[2]s
   %[1]s consume orders billing --create%[2]s`, self, flags)
 	places := "Data is in " + o.where()
+	if o.PublicURL != "" {
+		places += "\nThe public URL is " + o.PublicURL
+	}
 	if o.Token == "" && len(o.Tokens) == 0 && len(o.Keys) > 0 && !o.Insecure {
 		try = "It has no token, so only SQS and SNS clients may call. Try, with one of its keys:\n  aws sqs list-queues --endpoint-url " + render.ShellQuote(s.URL())
 	} else if o.Console {

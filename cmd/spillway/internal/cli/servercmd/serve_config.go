@@ -118,6 +118,10 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 	}
 	o.TestMode = f.testMode
 	o.AdvertiseURL, o.NoOwnership = f.advertiseURL, !f.ownership
+	o.PublicURL = f.publicURL
+	if o.TrustedProxies, err = target.ParseNetworks(f.trustedProxies); err != nil {
+		return exit.Usagef("--trusted-proxy: %w", err)
+	}
 	if f.pprof {
 		o.Pprof = newPprofHandler()
 	}
@@ -249,9 +253,10 @@ func (f *targetFlags) register(fs *pflag.FlagSet) {
 		"private `network` that webhooks may reach, including over plain HTTP: 10.0.0.0/8, an address, or localhost; may be repeated")
 	fs.StringArrayVar(&f.commands, "trigger-command", nil, "shell command that triggers may run by name, as `name=command`; may be repeated")
 	fs.StringVar(&f.referenceURL, "reference-url", "",
-		"`URL` at which trigger targets reach this server to fetch large bodies (default: the listen address)")
+		"`URL` at which trigger targets reach this server to fetch large bodies (default: --public-url, or else the listen address)")
 	fs.StringVar(&f.certificateURL, "sns-certificate-url", "",
-		"base `URL` at which SNS subscribers reach this server to fetch its signing certificate (default: the address that Subscribe used)")
+		"base `URL` at which SNS subscribers reach this server to fetch its signing certificate "+
+			"(default: --public-url, or else the address that Subscribe used)")
 }
 
 func checkBaseURL(flag, value string) error {
