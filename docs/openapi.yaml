@@ -2138,6 +2138,7 @@ components:
         id: { $ref: "#/components/schemas/Id" }
         state: { type: string, enum: [open, sealed, deleting] }
         sns_topic: { type: boolean, description: The SNS API has created the topic. }
+        notices: { type: array, items: { $ref: "#/components/schemas/Notice" }, description: "About the attributes of the SNS topic, or of the SQS queue on this topic." }
         paused: { type: boolean, description: Delivery to all subscriptions is paused. }
         created_at: { $ref: "#/components/schemas/Time" }
         modified_at: { $ref: "#/components/schemas/Time" }
@@ -2783,6 +2784,7 @@ components:
             have exhausted their deliveries then stay in `delayed`, and with `ordering: key` they block their keys.
         topic_paused: { type: boolean, description: "The topic is paused, so claims return nothing even if the subscription itself is not paused." }
         problems: { type: array, items: { $ref: "#/components/schemas/Problem" }, description: "What keeps the subscription from delivering messages, worst first." }
+        notices: { type: array, items: { $ref: "#/components/schemas/Notice" }, description: "About the attributes of the SQS queue, or of the subscription's SNS topic." }
         oldest: { $ref: "#/components/schemas/PendingMessage" }
         last_claim_at: { $ref: "#/components/schemas/Time" }
         consumers:
@@ -3445,6 +3447,17 @@ components:
       properties:
         groups: { type: array, items: { $ref: "#/components/schemas/ReaderGroupEntry" } }
         next_cursor: { type: string }
+    Notice:
+      type: object
+      description: |
+        An attribute of an SQS queue or an SNS topic that is stored, but has no effect. Unlike a problem, a notice says nothing
+        about the health of a subscription, and no metric counts it.
+      examples:
+        - {code: policy_not_enforced, message: "The access policy is stored, but neither allows nor denies anything."}
+      required: [code, message]
+      properties:
+        code: { type: string, description: "One of `policy_not_enforced`, `not_encrypted` and `monitoring_ignored`. Later versions may add others." }
+        message: { type: string }
     Problem:
       type: object
       description: |
@@ -3645,6 +3658,7 @@ components:
         sns_topic: { type: boolean, description: The SNS API has created the topic. }
         paused: { type: boolean }
         problems: { type: array, items: { $ref: "#/components/schemas/Problem" }, description: "As in the subscription's status, but without `message` and `detail`." }
+        notices: { type: array, items: { $ref: "#/components/schemas/Notice" }, description: Those of the topic. }
         ready: { type: integer, format: int64 }
         ready_is_upper_bound: { type: boolean }
         in_flight: { type: integer, format: int64 }

@@ -68,6 +68,8 @@ type Config struct {
 	SQSNoCooldown bool
 	// AWSAccount is the account ID in the URLs and ARNs of the SQS and SNS APIs. The default is 000000000000.
 	AWSAccount string
+	// AWSStrictAccount refuses SQS and SNS requests that name another account. Otherwise they only log a warning.
+	AWSStrictAccount bool
 	// Triggers configures the targets that triggers may call.
 	Triggers target.Options
 	// Retention applies to topics that are created without one.

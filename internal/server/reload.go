@@ -21,7 +21,10 @@ type Guard func(ctx context.Context, records meta.Store, p rest.Proposal) (confl
 func (g *generation) installAPI(o *Options, cert *certificate) {
 	d := g.apiDeps
 	d.Token, d.Tokens, d.Origins, d.CrossOrigin, d.AllowHost = o.Token, o.Tokens, o.Origins, o.crossOrigin(), o.hostCheck(cert)
-	sns := snsapi.ForSystem(g.sys, sqsapi.Deps{Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown, Account: o.AWSAccount})
+	sns := snsapi.ForSystem(g.sys, sqsapi.Deps{
+		Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown, Account: o.AWSAccount,
+		OtherAccounts: sqsapi.StrictAccount(o.AWSStrictAccount),
+	})
 	sns.AwaitQueues, sns.DispatchersStopped = o.TestMode, g.lifetime.Done()
 	d.SQS = sns
 	d.Pprof = o.pprofHandler(g.lifetime)

@@ -15,6 +15,8 @@ type (
 	OverviewRow = wire.OverviewRow
 	// Problem is a reason why a subscription does not deliver messages, or is about to lose some.
 	Problem = wire.Problem
+	// Notice says that an attribute of an SQS queue or an SNS topic has no effect.
+	Notice = wire.Notice
 )
 
 // OverviewOptions are the optional arguments of Overview.

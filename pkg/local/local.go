@@ -88,6 +88,9 @@ type Options struct {
 	SQSNoCooldown bool
 	// AWSAccount is the account ID in the URLs and ARNs of the SQS and SNS APIs. The default is 000000000000.
 	AWSAccount string
+	// AWSStrictAccount refuses SQS and SNS requests whose URLs or ARNs have another account. By default they use the
+	// local queue or topic of that name, and the server logs a warning.
+	AWSStrictAccount bool
 	// Triggers configures the targets that triggers may call.
 	Triggers TriggerOptions
 	// Retention applies to topics that are created without one. The zero value keeps all messages.
@@ -118,7 +121,7 @@ func (o *Options) Config() Config {
 		BaseURL: o.BaseURL, Prepare: o.Prepare, Review: o.Review, Guard: o.Guard, DrainDelay: o.DrainDelay, CommitInterval: o.CommitInterval,
 		SQSNoCooldown: o.SQSNoCooldown, Triggers: o.Triggers, Retention: o.Retention, Logger: o.Logger, Version: o.Version,
 		ProducerLinger: o.ProducerLinger, Console: o.Console, AWSAccount: o.AWSAccount, MaxBacklogBytes: o.MaxBacklogBytes, Pprof: o.Pprof,
-		TestMode: o.TestMode,
+		TestMode: o.TestMode, AWSStrictAccount: o.AWSStrictAccount,
 	}
 }
 

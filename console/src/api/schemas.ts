@@ -127,6 +127,7 @@ export type TopicStatus = {
     id: string;
     state: "open" | "sealed" | "deleting";
     sns_topic?: boolean;
+    notices?: Notice[];
     paused?: boolean;
     created_at: string;
     modified_at: string;
@@ -390,6 +391,7 @@ export type SubscriptionCounts = {
     dead_letter_blocked?: string;
     topic_paused?: boolean;
     problems?: Problem[];
+    notices?: Notice[];
     oldest?: PendingMessage;
     last_claim_at?: string;
     consumers?: ConsumerStatus[];
@@ -591,6 +593,11 @@ export type Schedule = {
     suspended?: boolean;
 };
 
+export type Notice = {
+    code: string;
+    message: string;
+};
+
 export type Problem = {
     code: string;
     severity: "error" | "warning";
@@ -685,6 +692,7 @@ export type OverviewRow = {
     sns_topic?: boolean;
     paused?: boolean;
     problems?: Problem[];
+    notices?: Notice[];
     ready: number;
     ready_is_upper_bound?: boolean;
     in_flight: number;

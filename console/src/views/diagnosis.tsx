@@ -2,7 +2,7 @@
 import { PauseButton } from "../actions/delivery";
 import { DismissButton } from "../actions/dismiss";
 import { PendingButtons } from "../actions/pending";
-import type { PendingMessage, Problem, Subscription } from "../api/types";
+import type { Notice, PendingMessage, Problem, Subscription } from "../api/types";
 import { now } from "../lib/format";
 import { subscriptionHref, topicHref } from "../lib/router";
 import { can } from "../lib/session";
@@ -66,6 +66,7 @@ export function Diagnosis({ subscription }: { subscription: Subscription }) {
         {problems.map((problem) => (
           <ProblemCallout subscription={subscription} problem={problem} />
         ))}
+        <Notices notices={subscription.status.notices} />
       </section>
       {oldest && !oldestIsShown && (
         <Card title="Oldest unfinished message">
@@ -74,6 +75,21 @@ export function Diagnosis({ subscription }: { subscription: Subscription }) {
           </div>
         </Card>
       )}
+    </>
+  );
+}
+
+/** Lists the attributes of an SQS queue or an SNS topic that have no effect. */
+export function Notices({ notices = [] }: { notices?: Notice[] }) {
+  return (
+    <>
+      {notices.map((notice) => (
+        <Callout tone="info">
+          <p>
+            <strong>Notice:</strong> <Text value={notice.message} />
+          </p>
+        </Callout>
+      ))}
     </>
   );
 }

@@ -14,6 +14,7 @@ import { Async, Card, Empty, PageHeader } from "../ui/layout";
 import { PerSecond, Stat } from "../ui/stats";
 import { Count } from "../ui/text";
 import { canUseDeadLetters, DeadLetters } from "./dead-letters";
+import { Notices } from "./diagnosis";
 import { DelayedMessages, Messages } from "./messages";
 import { OverviewTable } from "./overview-table";
 import { Segments } from "./segments";
@@ -97,6 +98,7 @@ function Status({ topic }: { topic: Topic }) {
           <Count value={segments.open} />
         </Stat>
       </dl>
+      <Notices notices={topic.notices} />
       <Card title="Subscriptions" tools={create}>
         <Async of={overview}>
           {({ rows, totals, next_cursor }) => (

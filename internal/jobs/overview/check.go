@@ -68,6 +68,7 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 		}
 	}
 	t.problems = diagnose.WithoutSubscriptions(st.Topic, usage)
+	t.notices = diagnose.Notices(st.Topic, st.Subscriptions[record.SQSSubscription])
 	t.SNS = st.Topic.Config.SNS != nil
 	t.Produced = t.Produced.advance(c.clock(), st.Map, producedCounts(&st))
 	t.Subscriptions, t.SubscriptionCount = currentSubscriptions(&t, st.Map, shown.quota), len(st.Subscriptions)

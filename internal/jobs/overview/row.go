@@ -111,7 +111,7 @@ func (r row) render(now time.Time, scope record.Scope, index topicIndex) wire.Ov
 	t, s := r.topic, r.subscription
 	out := wire.OverviewRow{
 		Topic: t.Name, Paused: t.Paused, Stored: t.Stored, TopicDelayed: t.Delayed, ProduceRate: t.Produced.PerSecond,
-		CheckedAt: wire.Time(r.checkedAt().UnixMilli()), Age: r.age(now), SNSTopic: t.SNS,
+		CheckedAt: wire.Time(r.checkedAt().UnixMilli()), Age: r.age(now), SNSTopic: t.SNS, Notices: t.notices,
 	}
 	if err := t.checkOf(s).Err; err != nil {
 		out.Error = wire.ErrorOf(err)

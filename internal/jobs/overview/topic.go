@@ -38,6 +38,7 @@ type Topic struct {
 	retained uint64
 	// problems is set only if there is no subscription to report them.
 	problems []wire.Problem
+	notices  []wire.Notice
 	// Produced is the rate at which messages enter the topic.
 	Produced Rate
 	// Subscriptions has the first of the topic's SubscriptionCount subscriptions, ordered by name. Some may not have

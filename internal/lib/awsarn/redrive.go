@@ -44,3 +44,14 @@ func ExpandRedriveTarget(text, prefix string) (expanded, name string) {
 	encoded, _ := json.Marshal(fields) // cannot fail: fields was decoded from JSON
 	return string(encoded), target
 }
+
+// RedriveSources returns the source queues in a queue's RedriveAllowPolicy, or nil if the policy is empty or invalid.
+func RedriveSources(text string) []string {
+	var policy struct {
+		Sources []string `json:"sourceQueueArns"`
+	}
+	if json.Unmarshal([]byte(text), &policy) != nil {
+		return nil
+	}
+	return policy.Sources
+}

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -124,6 +125,7 @@ func (s *server) writeTopic(c *requestContext, status int, st topics.Status) err
 		Messages:  wire.MessageCounts{Stored: st.Messages, Ready: st.Messages, Delayed: uint64(delayed), DelayedMore: more, Bytes: st.Bytes},
 		Unbounded: st.Unbounded(), Dropped: dropped(st.Retained), Paused: t.Paused,
 		Lost: lost(st.Lost), MovingPayloads: st.MovingPayloads, BacklogBytes: usage.Bytes,
+		Notices: diagnose.Notices(t, st.Subscriptions[record.SQSSubscription]),
 	}
 	if err := s.addDetails(c, st, &out); err != nil {
 		return err

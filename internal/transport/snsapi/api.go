@@ -49,7 +49,7 @@ func ForSystem(s *system.System, d sqsapi.Deps) *API {
 // ForConfiguration returns the APIs for applying a configuration file to a system that does not run yet. They accept
 // every request, and wait for no cooldown or delivery.
 func ForConfiguration(s *system.System, account string) *API {
-	a := ForSystem(s, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true, Account: account})
+	a := ForSystem(s, sqsapi.Deps{Authenticate: sqsapi.Anyone, NoCooldown: true, Account: account, OtherAccounts: sqsapi.IgnoreAccounts})
 	a.NoDispatchers = true
 	return a
 }
@@ -235,6 +235,9 @@ func (c *request) serve() error {
 		return err
 	}
 	if err := c.decode(); err != nil {
+		return err
+	}
+	if err := c.checkAccounts(); err != nil {
 		return err
 	}
 	if !c.action.isManagement() {

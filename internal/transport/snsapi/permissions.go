@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // SNS's limits on a topic's policy. Policies are stored and returned, but grant nothing.
@@ -56,12 +58,16 @@ func (c *request) addPermission() error {
 			return invalid("Policy statement action out of service scope!")
 		}
 	}
-	return c.editPolicy(func(statements []any, labeled int) ([]any, error) {
+	err := c.editPolicy(func(statements []any, labeled int) ([]any, error) {
 		if labeled >= 0 {
 			return nil, invalid("Statement already exists")
 		}
 		return append(statements, awsapi.Grant(c.in.Label, c.in.Accounts, actions, c.at.arn)), nil
 	})
+	if err == nil {
+		c.LogNotices(c.x, c.token, c.at.topic, []wire.Notice{diagnose.PolicyNotice()})
+	}
+	return err
 }
 
 func (c *request) removePermission() error {
@@ -92,6 +98,9 @@ func (c *request) editPolicy(edit func(statements []any, labeled int) ([]any, er
 		text, err := json.Marshal(policy)
 		if err != nil {
 			return err
+		}
+		if sameValue(string(text), defaultPolicy(c.at)) { // a stored policy would keep its notice in the topic's status
+			text = nil
 		}
 		return setTopicAttribute(t, attrPolicy, string(text))
 	})

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
@@ -90,7 +91,12 @@ func (c *request) setTopicAttributes() error {
 	if name == attrSignatureVersion || name == attrDeliveryPolicy {
 		affected = subscribers(m)
 	}
-	return c.changeAfterDrain(m, affected, func() error { return c.Topics.UpdateSNS(c.ctx, m, edit) })
+	notices := diagnose.NoticesOfChange(m.Topic.Config.SNS.Attributes, next.Attributes)
+	if err := c.changeAfterDrain(m, affected, func() error { return c.Topics.UpdateSNS(c.ctx, m, edit) }); err != nil {
+		return err
+	}
+	c.LogNotices(c.x, c.token, c.at.topic, notices)
+	return nil
 }
 
 // feedbackAttribute matches the settings of delivery status logging, which are stored without effect.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
@@ -105,6 +106,9 @@ func (c *request) create(settings *record.SNSTopic) (*topics.Map, error) {
 	m, err := c.openTopic()
 	if isNotFound(err) {
 		return nil, invalid("Topic Name Reason: The name %s belongs to a native topic or link", c.at.topic)
+	}
+	if err == nil {
+		c.LogNotices(c.x, c.token, c.at.topic, diagnose.NoticesOfChange(nil, settings.Attributes))
 	}
 	return m, err
 }

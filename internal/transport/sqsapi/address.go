@@ -60,8 +60,7 @@ func (c *request) openAddressed() (err error) {
 	if address == "/" {
 		return missing("QueueUrl")
 	}
-	var name string
-	c.account, name = splitPath(address)
+	account, name := splitPath(address)
 	if name == "" {
 		if strings.Contains(address, "://") {
 			return noSuchQueue()
@@ -71,11 +70,33 @@ func (c *request) openAddressed() (err error) {
 	if err := c.token.Authorize(name, c.action.rights...); err != nil {
 		return err
 	}
+	if err := c.useAccount(account, name); err != nil {
+		return err
+	}
 	c.q, err = c.open(c.ctx, name, c.action.lookup)
 	return err
 }
 
-// splitPath returns the queue name at the end of a URL or path, and the account if one precedes it.
+// useAccount handles the account in which a request looks for its queue. The response repeats that account.
+func (c *request) useAccount(account, name string) error {
+	if c.refusesAccount(account, name) {
+		return errNoQueue.with("The specified queue does not exist or you do not have access to it.")
+	}
+	if awsapi.IsAccount(account) {
+		c.account = account
+	}
+	return nil
+}
+
+// isQueuePath reports whether a path is that of a queue URL: /ACCOUNT/NAME as in SQS, /queue/NAME as in ElasticMQ and
+// early versions of LocalStack, or /queue/REGION/ACCOUNT/NAME as in LocalStack's strategies "path" and "dynamic".
+func isQueuePath(path string) bool {
+	account, _ := splitPath(path)
+	return awsapi.IsAccount(account) && strings.HasPrefix(path[1:], account) || strings.HasPrefix(path, "/queue/")
+}
+
+// splitPath returns the queue name at the end of a URL or path, and the account if a number precedes the name. The
+// number may have the wrong length, so that a mistyped account does not pass for the server's own.
 func splitPath(address string) (account, name string) {
 	if _, rest, ok := strings.Cut(address, "://"); ok {
 		_, address, _ = strings.Cut(rest, "/")
@@ -84,7 +105,7 @@ func splitPath(address string) (account, name string) {
 	slash := strings.LastIndexByte(address, '/')
 	before := address[:max(slash, 0)]
 	account = before[strings.LastIndexByte(before, '/')+1:]
-	if !awsapi.IsAccount(account) {
+	if strings.Trim(account, "0123456789") != "" {
 		account = ""
 	}
 	return account, address[slash+1:]

@@ -5,7 +5,6 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
-	"strings"
 	"sync"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
@@ -57,6 +56,8 @@ type Deps struct {
 	NoCooldown bool
 	// Account is the account ID in URLs and ARNs, unless a request names another. The default is awsapi.DefaultAccount.
 	Account string
+	// OtherAccounts says what happens to a request that names another account.
+	OtherAccounts AccountPolicy
 }
 
 // API implements rest.SQS. It is safe for concurrent use.
@@ -67,6 +68,7 @@ type API struct {
 	// requests pools *request values, and bufferPool pools *requestBuffers values.
 	requests, bufferPool sync.Pool
 	quotas               *inFlightQuotas
+	accountWarnings      accountWarnings
 }
 
 // New returns an API.
@@ -209,10 +211,8 @@ const (
 
 // Matches implements rest.SQS.
 func (a *API) Matches(r *http.Request) bool {
-	if path := r.URL.Path; path != "/" {
-		if account, _ := splitPath(path); account == "" || !strings.HasPrefix(path[1:], account) {
-			return false
-		}
+	if path := r.URL.Path; path != "/" && !isQueuePath(path) {
+		return false
 	}
 	if r.Method == http.MethodPost && (r.Header.Get(headerTarget) != "" || isForm(r)) {
 		return true
@@ -334,7 +334,7 @@ func (c *request) changedQueue() string {
 	return ""
 }
 
-// ForSystem returns an API on the services of s. It uses only Authenticate, NoCooldown and Account of d. It is not in
+// ForSystem returns an API on the services of s. It sets the dependencies in d, and keeps its settings. It is not in
 // internal/system, because all Lambda functions link that package.
 func ForSystem(s *system.System, d Deps) *API {
 	d.Topics, d.Produce, d.Consume, d.Delay, d.Redrive = s.Topics, s.Produce, s.Consume, s.Delay, s.Redrive

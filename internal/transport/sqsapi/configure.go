@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/sqsqueue"
@@ -140,14 +141,21 @@ func (c *request) setQueueAttributes() error {
 		return missing("Attribute.Name")
 	}
 	set, err := checkAttributes(c.in.Attributes, c.q.fifo())
+	if err == nil {
+		err = c.checkAccounts(set)
+	}
 	if err == nil && c.denied != nil {
 		return c.repeatAttributes(set)
 	}
 	if err := cmp.Or(err, c.authorizeRedrive(set)); err != nil {
 		return err
 	}
-	if err := c.configure(c.ctx, c.q, change{name: c.q.name, set: set}); err != nil || !c.q.fifo() || set[attrDelay] == "" {
+	if err := c.configure(c.ctx, c.q, change{name: c.q.name, set: set}); err != nil {
 		return err
+	}
+	c.LogNotices(c.x, c.token, c.q.name, diagnose.NoticesOfChange(sqsSettings(&c.q.sub.SubscriptionConfig).Attributes, set))
+	if !c.q.fifo() || set[attrDelay] == "" {
+		return nil
 	}
 	q, err := c.open(c.ctx, c.q.name, cached)
 	if err != nil {

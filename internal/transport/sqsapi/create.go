@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -81,6 +82,9 @@ func (c *request) createQueue() error {
 	if err := cmp.Or(c.token.Authorize(name, c.action.rights...), err); err != nil {
 		return err
 	}
+	if err := c.checkAccounts(spec.set); err != nil {
+		return err
+	}
 	q, err := c.open(c.ctx, name, fresh)
 	if isNoQueue(err) {
 		if err := cmp.Or(c.token.Authorize(name), c.authorizeRedrive(spec.set)); err != nil {
@@ -97,6 +101,7 @@ func (c *request) createQueue() error {
 		if err := c.create(c.ctx, q.m, &spec); err != nil {
 			return err
 		}
+		c.LogNotices(c.x, c.token, name, diagnose.NoticesOfChange(nil, spec.set))
 		q, err = c.open(c.ctx, name, fresh) // a concurrent request may have created the queue first
 	}
 	if err != nil {
@@ -169,10 +174,14 @@ func (a *API) create(ctx context.Context, m *topics.Map, spec *creation) error {
 	}
 	sub := topics.NewSubscription{Name: Subscription, Config: spec.config, Start: start}
 	_, _, err := a.Topics.CreateSubscriptionWith(ctx, spec.name, sub, func(current *topics.Map) *wire.TopicPatch {
-		if createdAsQueue(&current.Topic.Config) && len(current.Subscriptions) == 0 { // a new topic, possibly from a concurrent request
-			return set.topicPatch(&current.Topic.Config, spec.fifo)
+		config := current.Topic.Config
+		if hasDeclaredTopic(ctx) {
+			config.Attributes = nil // without originAttribute, no default replaces a declared setting
 		}
-		return spec.set.topicPatch(&current.Topic.Config, spec.fifo) // SQS's defaults could drop messages that others need
+		if createdAsQueue(&config) && len(current.Subscriptions) == 0 { // a new topic, possibly from a concurrent request
+			return set.topicPatch(&config, spec.fifo)
+		}
+		return spec.set.topicPatch(&config, spec.fifo) // SQS's defaults could drop messages that others need
 	})
 	if isNoQueue(err) {
 		return errUnavailable.with("The topic %s was just deleted, or is a link that leads nowhere.", spec.name)

@@ -7,7 +7,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -21,11 +20,11 @@ func (c *request) getQueueURL() error {
 	if err := c.token.Authorize(name, c.action.rights...); err != nil {
 		return err
 	}
-	if _, err := c.open(c.ctx, name, cached); err != nil {
+	if err := c.useAccount(c.in.QueueOwner, name); err != nil {
 		return err
 	}
-	if awsapi.IsAccount(c.in.QueueOwner) {
-		c.account = c.in.QueueOwner
+	if _, err := c.open(c.ctx, name, cached); err != nil {
+		return err
 	}
 	c.out.text("QueueUrl", c.url(name))
 	return nil

@@ -38,8 +38,12 @@ func (c *request) openARN(parameter, arn string, rights ...rest.Right) (q sqsQue
 	if err := c.token.Authorize(name, rights...); err != nil {
 		return q, err
 	}
+	notFound := errNoResource.with("The resource that you specified for the %s parameter doesn't exist.", parameter)
+	if c.refusesARN(arn) {
+		return q, notFound
+	}
 	if q, err = c.open(c.ctx, name, fresh); isNoQueue(err) {
-		err = errNoResource.with("The resource that you specified for the %s parameter doesn't exist.", parameter)
+		return q, notFound
 	}
 	return q, err
 }

@@ -70,4 +70,6 @@ type OverviewRow struct {
 	SNSTopic bool `json:"sns_topic,omitempty"`
 	// SNS is set if the subscription belongs to an SNS subscriber.
 	SNS *SNSSubscriber `json:"sns,omitempty"`
+	// Notices are those of the topic.
+	Notices []Notice `json:"notices,omitempty"`
 }

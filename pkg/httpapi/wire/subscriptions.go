@@ -188,6 +188,8 @@ type SubscriptionStatus struct {
 	Trigger *TriggerHealth `json:"trigger,omitempty"`
 	// Problems lists what keeps the subscription from delivering messages, worst first.
 	Problems []Problem `json:"problems,omitempty"`
+	// Notices are about the attributes of the SQS queue, or of the subscription's SNS topic.
+	Notices []Notice `json:"notices,omitempty"`
 	// Oldest is the oldest unfinished message. Its key takes a further read, so it is set only if there is a problem.
 	Oldest *PendingMessage `json:"oldest,omitempty"`
 	// LastClaimAt is when a consumer last claimed messages. It may be a few seconds behind.

@@ -162,6 +162,8 @@ type Topic struct {
 	Paused bool `json:"paused,omitempty"`
 	// SNSTopic is set if the SNS API has created the topic.
 	SNSTopic bool `json:"sns_topic,omitempty"`
+	// Notices are about the attributes of the SNS topic, or of the SQS queue on this topic.
+	Notices []Notice `json:"notices,omitempty"`
 }
 
 // Dropped counts messages that a topic's retention has dropped for one reason, and the bytes of their bodies.

@@ -308,6 +308,11 @@ class Schedule(TypedDict):
     suspended: NotRequired[bool]
 
 
+class Notice(TypedDict):
+    code: str
+    message: str
+
+
 class ConsumerStatus(TypedDict):
     name: str
     last_seen_at: NotRequired[str]
@@ -488,6 +493,7 @@ class OverviewRow(TypedDict):
     sns_topic: NotRequired[bool]
     paused: NotRequired[bool]
     problems: NotRequired[list[Problem]]
+    notices: NotRequired[list[Notice]]
     ready: int
     ready_is_upper_bound: NotRequired[bool]
     in_flight: int
@@ -509,6 +515,7 @@ class TopicStatus(TypedDict):
     id: str
     state: Literal["open", "sealed", "deleting"]
     sns_topic: NotRequired[bool]
+    notices: NotRequired[list[Notice]]
     paused: NotRequired[bool]
     created_at: str
     modified_at: str
@@ -545,6 +552,7 @@ class SubscriptionCounts(TypedDict):
     dead_letter_blocked: NotRequired[str]
     topic_paused: NotRequired[bool]
     problems: NotRequired[list[Problem]]
+    notices: NotRequired[list[Notice]]
     oldest: NotRequired[PendingMessage]
     last_claim_at: NotRequired[str]
     consumers: NotRequired[list[ConsumerStatus]]

@@ -58,6 +58,15 @@ func ProblemSection(p *wire.Problem, where string, more ...[2]string) string {
 	}, more...))
 }
 
+// NoticesText formats notices, each followed by an empty line.
+func NoticesText(notices []wire.Notice) string {
+	var text strings.Builder
+	for _, n := range notices {
+		text.WriteString(Printable("NOTICE: "+n.Code) + "\n  " + Printable(n.Message) + "\n\n")
+	}
+	return text.String()
+}
+
 // section formats a heading and the rows that have a value.
 func section(heading string, rows [][2]string) string {
 	text := Printable(heading) + "\n"

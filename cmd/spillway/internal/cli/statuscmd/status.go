@@ -62,7 +62,8 @@ counts. With a subscription too, show that subscription's problems, settings and
 
 The exit code is 0 even if there are problems. With --fail-on, it is 7 if there is a problem of at least that severity,
 and otherwise 5 if some subscriptions could not be checked. Rows that --filter or --search omit do not count.
-Problems of the server count too; with a topic, only those of its disk.`
+Problems of the server count too; with a topic, only those of its disk. Notices, which name the attributes of SQS queues
+and SNS topics that have no effect, never count.`
 	c.Example = `  spillway status
   spillway status --filter problems --sort oldest_age
   spillway status orders billing`
@@ -92,6 +93,7 @@ func showOverview(
 		if err := app.PrintList(s, overview.Rows, columns, cells); err != nil {
 			return err
 		}
+		env.NotifyAll(noticeSummary(overview.Rows))
 		env.NotifyAll(overviewSummary(overview, selection))
 		return nil
 	}

@@ -51,5 +51,7 @@ func showTopicStatus(ctx context.Context, env *app.Env, s *app.Connection, topic
 		}
 		rows = append(rows, [2]any{"subscription " + sub.Name, counts})
 	}
-	return s.PrintResult(s.Out, topicDetails{t, all}, func() string { return problems.String() + render.RowsText(rows) })
+	return s.PrintResult(s.Out, topicDetails{t, all}, func() string {
+		return problems.String() + render.NoticesText(t.Notices) + render.RowsText(rows)
+	})
 }

@@ -260,7 +260,8 @@ func PrintSubscription(s *app.Connection, sub *client.Subscription) error {
 	}
 	rows = append(rows, [2]any{"segments fully consumed", fmt.Sprintf("%d of %d", consumed, len(st.Segments))})
 	return s.PrintResult(s.Out, sub, func() string {
-		return render.DiagnosisText(st, render.ValueOf(config.MaxDeliveries)) + render.RowsText(rows) + render.ConsumersText(st)
+		return render.DiagnosisText(st, render.ValueOf(config.MaxDeliveries)) + render.NoticesText(st.Notices) +
+			render.RowsText(rows) + render.ConsumersText(st)
 	})
 }
 

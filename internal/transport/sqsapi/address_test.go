@@ -1,0 +1,130 @@
+package sqsapi_test
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
+)
+
+func TestQueueURLsOfEmulators(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		q := f.create("q")
+		f.api.OtherAccounts = sqsapi.RefuseOtherAccounts
+		for name, url := range (texts{
+			"ElasticMQ":                   "localhost:9324/000000000000/q",
+			"early ElasticMQ":             "localhost:9324/queue/q",
+			"LocalStack standard":         "sqs.us-east-1.localhost.localstack.cloud:4566/000000000000/q",
+			"LocalStack domain":           "eu-west-1.queue.localhost.localstack.cloud:4566/000000000000/q",
+			"LocalStack path and dynamic": "localhost:4566/queue/us-east-1/000000000000/q/",
+		}) {
+			host, path, _ := strings.Cut(url, "/")
+			for _, req := range []*http.Request{
+				formRequest("/"+path, "Action=SendMessage&MessageBody=m"),
+				request("GET", "/"+path+"?Action=SendMessage&MessageBody=m", ""),
+				request("POST", "/"+path, `{"MessageBody":"m"}`, "X-Amz-Target", "AmazonSQS.SendMessage"),
+				jsonRequest("SendMessage", fields{"QueueUrl": "http://" + url, "MessageBody": "m"}),
+			} {
+				req.Host = host
+				if w := f.serve(req); w.Code != http.StatusOK {
+					f.Errorf("%s: %s %s: %s", name, req.Method, req.URL, w.Body)
+				}
+			}
+		}
+		f.wantEqual(f.counts(q), "20 0 0")
+		f.wantContains(f.serve(formRequest("/queue/missing", "Action=PurgeQueue")).Body.String(), noQueue)
+		f.wantContains(f.serve(formRequest("/queue/us-east-1/222222222222/q", "Action=PurgeQueue")).Body.String(), noQueue)
+		f.wantEqual(f.api.Matches(request("GET", "/queue/q", "")), false)
+	})
+}
+
+// logging returns another process, and its log of warnings.
+func (f *fixture) logging() (*fixture, *bytes.Buffer) {
+	log := new(bytes.Buffer)
+	return f.process(f.records, rest.Deps{Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))}), log
+}
+
+func TestOtherAccounts(t *testing.T) {
+	const url, arn = endpoint + "/222222222222/", "arn:aws:sqs:eu-west-1:222222222222:"
+	redrive := texts{"RedrivePolicy": `{"deadLetterTargetArn":"` + arn + `dead","maxReceiveCount":2}`}
+	allow := texts{"RedriveAllowPolicy": `{"redrivePermission":"byQueue","sourceQueueArns":["` + arns + `q","` + arn + `r"]}`}
+	for name, c := range map[string]struct {
+		action  string
+		in      fields
+		refusal string
+	}{
+		"a URL":                {"DeleteQueue", fields{"QueueUrl": url + "q"}, noQueue},
+		"a mistyped account":   {"DeleteQueue", fields{"QueueUrl": endpoint + "/2222222222222/q"}, noQueue},
+		"an owner":             {"GetQueueUrl", fields{"QueueName": "q", "QueueOwnerAWSAccountId": "222222222222"}, noQueue},
+		"a new redrive policy": {"CreateQueue", fields{"QueueName": "new", "Attributes": redrive}, badParameter},
+		"a redrive policy":     {"SetQueueAttributes", fields{"QueueUrl": "q", "Attributes": redrive}, badParameter},
+		"an allowed source":    {"SetQueueAttributes", fields{"QueueUrl": "dead", "Attributes": allow}, badParameter},
+		"the source of a move": {"StartMessageMoveTask", fields{"SourceArn": arn + "dead"}, "ResourceNotFoundException"},
+		"the target of a move": {"StartMessageMoveTask", fields{"SourceArn": arns + "dead", "DestinationArn": arn + "q"}, "ResourceNotFoundException"},
+		"the source of a list": {"ListMessageMoveTasks", fields{"SourceArn": arn + "dead"}, "ResourceNotFoundException"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(f *fixture) {
+				strict, log := f.logging()
+				strict.api.OtherAccounts = sqsapi.RefuseOtherAccounts
+				strict.create("dead")
+				q := strict.create("q", "RedrivePolicy", redriveTo("dead", 1))
+				before := strict.attributes(q)
+				f.wantEqual(log.String(), "")
+				f.wantEqual(strict.errorCode(c.action, c.in), c.refusal)
+				f.wantEqual(strict.attributes(q), before)
+				f.wantContains(log.String(), "level=WARN", "was refused", "account=222222222222", "action=sqs:"+c.action)
+
+				lenient, log := f.logging()
+				f.wantEqual(lenient.errorCode(c.action, c.in), "")
+				f.wantContains(log.String(), "level=WARN", "uses the local queue", "account=222222222222", "action=sqs:"+c.action)
+			})
+		})
+	}
+}
+
+func TestStrictAccountReturnsNoARNThatItRefuses(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.create("dead")
+		earlier := strings.Replace(redriveTo("dead", 1), "000000000000", "222222222222", 1)
+		q := f.create("q", "RedrivePolicy", earlier)
+		f.wantEqual(f.attributes(q)["RedrivePolicy"], earlier)
+		f.api.OtherAccounts = sqsapi.RefuseOtherAccounts
+		f.wantEqual(f.attributes(q)["RedrivePolicy"], redriveTo("dead", 1))
+	})
+}
+
+func TestWarningsAboutOtherAccountsAreBounded(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f, log := f.logging()
+		f.create("q")
+		call := func(action string, account int) string {
+			return f.errorCode(action, fields{"QueueUrl": fmt.Sprintf("/%012d/q", account)})
+		}
+		wantLines := func(n int) {
+			f.Helper()
+			f.wantEqual(strings.Count(log.String(), "\n"), n)
+		}
+		for range 3 {
+			call("ListQueueTags", 1)
+		}
+		wantLines(1)
+		call("PurgeQueue", 1)
+		wantLines(2)
+		for account := range 30 {
+			call("ListQueueTags", account)
+		}
+		wantLines(20)
+		f.api.OtherAccounts = sqsapi.RefuseOtherAccounts
+		f.wantEqual(call("DeleteQueue", 99), noQueue) // even without a warning
+		time.Sleep(10 * time.Minute)
+		call("ListQueueTags", 1)
+		wantLines(21)
+	})
+}
