@@ -19,9 +19,17 @@ const dependentsTimeout = 10 * time.Second
 // inProcessEndpoint supplies the Host header of in-process requests. Nothing connects to it.
 const inProcessEndpoint = "http://127.0.0.1:8080"
 
-// Apply creates, updates and deletes resources through api, and logs each change. It stops at the first error.
+// Apply creates, updates and deletes resources through api, and logs each change and then the warnings. It stops at the
+// first error.
 func (d Declarations) Apply(ctx context.Context, api http.Handler, logger *slog.Logger) error {
-	return applyAll(ctx, api, d, logChanges(logger))
+	if err := applyAll(ctx, api, d, logChanges(logger)); err != nil {
+		return err
+	}
+	c, err := newAPIClient(api)
+	if err == nil {
+		d.LogWarnings(ctx, c.Client, logger)
+	}
+	return err
 }
 
 // apiClient calls the API of a server or of a dry run in-process.

@@ -21,26 +21,26 @@ import (
 // awsResource is a resource that the configuration file declares with the attributes of SQS or SNS.
 type awsResource struct {
 	resource
-	attributes, tags map[string]string
-	deadLetter       string
+	tags       map[string]string
+	deadLetter string
 	// queuePrefix makes an ARN of a queue's name.
 	queuePrefix string
 }
 
 func newAWSResource(e setting.Entry, kind, queuePrefix string) awsResource {
 	return awsResource{
-		resource:   resource{declaration: declare(e), kind: kind, name: e.Key},
-		attributes: map[string]string{}, tags: map[string]string{}, queuePrefix: queuePrefix,
+		resource: resource{declaration: declare(e), kind: kind, name: e.Key, attributes: map[string]string{}},
+		tags:     map[string]string{}, queuePrefix: queuePrefix,
 	}
 }
 
 type sqsQueue struct{ awsResource }
 
 // declaredQueues reads the file's queues, and orders them so that each follows its dead-letter queue.
-func declaredQueues(entries, topics []setting.Entry) (ordered []*resource, _ error) {
+func declaredQueues(entries, topics []setting.Entry, account Account) (ordered []*resource, _ error) {
 	pending := make(map[string]*sqsQueue)
 	for _, e := range entries {
-		q := &sqsQueue{newAWSResource(e, "queue", "arn:aws:sqs:us-east-1:000000000000:")}
+		q := &sqsQueue{newAWSResource(e, "queue", "arn:aws:sqs:us-east-1:"+account.id()+":")}
 		if err := q.parse(slices.ContainsFunc(topics, func(t setting.Entry) bool { return t.Key == e.Key })); err != nil {
 			return nil, err
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/resourceflag"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/internal/transport/target"
+	"github.com/spillway-mq/spillway/pkg/client"
 )
 
 // Declarations are the declared resources in the order in which to apply them. Each comes after the resources that it
@@ -24,7 +25,7 @@ import (
 type Declarations []*resource
 
 // Read parses the sections "topics", "queues", "links" and "sns-topics" of the configuration file.
-func Read(env resourceflag.Environment, sections map[string][]setting.Entry) (Declarations, error) {
+func Read(env resourceflag.Environment, sections map[string][]setting.Entry, account Account) (Declarations, error) {
 	var names, parts []*resource
 	for _, e := range sections["topics"] {
 		topic, children, err := declaredTopic(e)
@@ -52,10 +53,11 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry) (De
 			}
 		}
 	}
-	queues, err := declaredQueues(sections["queues"], sections["topics"])
+	queues, err := declaredQueues(sections["queues"], sections["topics"], account)
 	if err != nil {
 		return nil, err
 	}
+	pairQueuesWithTopics(queues, names, parts)
 	var links []*resource
 	for _, e := range sections["links"] {
 		link, err := declaredLink(e)
@@ -71,6 +73,9 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry) (De
 	early, late := splitAtLinks(parts, links)
 	var kept, deletions []*resource
 	for _, r := range slices.Concat(sns.topics, names, queues, early, links, late, sns.subscriptions) {
+		if err := r.checkAccounts(account); err != nil {
+			return nil, err
+		}
 		if r.deleted {
 			deletions = append(deletions, r)
 		} else {
@@ -139,6 +144,15 @@ type resource struct {
 	missingDependency error
 	// createConsequences describe the side effects of creating the resource with its settings.
 	createConsequences []string
+	// topicConfig is the config with which a topic is created.
+	topicConfig client.TopicConfig
+	// attributes are those of an SQS or SNS resource, and endpoint is that of an SNS subscription.
+	attributes map[string]string
+	endpoint   string
+	// warnings are logged whenever the file is applied or checked. So is the warning about a queue's retention, if
+	// checksRetention is set.
+	warnings        []string
+	checksRetention bool
 	// inspect compares the resource on the server with the declared settings. It returns a KindNotFound error if the
 	// resource does not exist.
 	inspect                func(context.Context, apiClient) (resourceState, error)

@@ -46,7 +46,8 @@ func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, erro
 		}
 		return state, nil
 	}
-	r.create = func(ctx context.Context, c apiClient) error { return errorOf(c.CreateTopic(ctx, e.Key, config)) }
+	r.topicConfig = config
+	r.create = func(ctx context.Context, c apiClient) error { return errorOf(c.CreateTopic(ctx, e.Key, r.topicConfig)) }
 	r.update = func(ctx context.Context, c apiClient) error { return errorOf(c.UpdateTopic(ctx, e.Key, patch)) }
 	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTopic(ctx, e.Key) }
 	return r, children, r.locate(err)

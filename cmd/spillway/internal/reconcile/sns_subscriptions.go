@@ -46,6 +46,7 @@ func declaredSNSSubscription(t *snsTopic, e setting.Entry) (*resource, error) {
 		return nil, err
 	}
 	s.name = t.name + "/" + e.Key
+	s.endpoint = to.Endpoint
 	s.subscription = snsapi.SubscriptionName(to.Protocol, to.Endpoint)
 	s.topics = append(s.queues(), t.storedName())
 	s.inspect, s.create, s.replace = s.state, s.subscribe, s.resubscribe

@@ -92,7 +92,11 @@ func (d Declarations) ValidateWithoutData(ctx context.Context, o Options, logger
 			logger.Warn("the server starts only if its data has what this entry needs: " + err.Error())
 		}
 	}
-	return nil
+	c, err := newAPIClient(api)
+	if err == nil {
+		d.LogWarnings(ctx, c.Client, logger)
+	}
+	return err
 }
 
 // ValidateEntries returns the error of the first entry that is invalid regardless of the data. An entry that is valid only

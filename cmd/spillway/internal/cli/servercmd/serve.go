@@ -79,6 +79,7 @@ type serveFlags struct {
 	listen, data, addressFile, logFormat, logLevel string
 	storage                                        storageFlags
 	awsAccount                                     string
+	awsStrictAccount                               bool
 	insecure, check, sqsNoCooldown, console, pprof bool
 	origins, hosts                                 []string
 	producerLinger                                 units.Duration
@@ -202,6 +203,8 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 		"`file` with the keys of SQS and SNS clients, in the format of ~/.aws/credentials, with a line such as \"rights = produce, "+
 			"consume\" in each profile")
 	fs.StringVar(&f.awsAccount, "aws-account", "", "account `ID` in the URLs and ARNs of SQS and SNS (default 000000000000)")
+	fs.BoolVar(&f.awsStrictAccount, "aws-strict-account", false,
+		"refuse the URLs and ARNs of other accounts, which otherwise reach the local queue or topic of that name with a warning")
 	fs.StringVar(&f.tls.Cert, "tls-cert", "",
 		"serve HTTPS with the certificate and chain in this PEM `file`; a renewed certificate is used without a restart")
 	fs.StringVar(&f.tls.Key, "tls-key", "", "PEM `file` with the certificate's private key")

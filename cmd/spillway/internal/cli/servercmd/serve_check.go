@@ -45,6 +45,7 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 	if len(o.Outboxes.URLs) > 0 {
 		env.Notify("the outbox databases were not contacted; check each with spillway outbox status URL")
 	}
+	cfg.declared.LogNotices(o.Logger)
 	compared := false
 	compare := func(records dryrun.Records) error {
 		compared = true
@@ -63,7 +64,7 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 			printPlanned(env, summary, consequences)
 		})
 		if err == nil {
-			err = reportMissingCommands(ctx, env, records, o, cfg.declared)
+			err = reportResult(ctx, env, records, o, cfg.declared)
 		}
 		return env.NotifyOnSuccess(err, "the configuration is valid for the data in %s", o.where())
 	}
@@ -152,14 +153,16 @@ func printPlanned(env *app.Env, summary string, consequences []string) {
 	}
 }
 
-// reportMissingCommands reports the existing triggers whose commands the new configuration does not define.
-func reportMissingCommands(
+// reportResult logs the warnings that a start would log, and reports the existing triggers whose commands the new
+// configuration does not define.
+func reportResult(
 	ctx context.Context, env *app.Env, records dryrun.Records, o *ServerOptions, declared reconcile.Declarations,
 ) error {
 	c, err := declared.Preview(ctx, records, o.reconcileOptions())
 	if err != nil {
 		return err
 	}
+	declared.LogWarnings(ctx, c, o.Logger)
 	all, err := topiccmd.ListTriggers(ctx, c, nil)
 	for _, t := range all {
 		if _, known := o.Triggers.Commands[t.Command]; t.Command != "" && !known {

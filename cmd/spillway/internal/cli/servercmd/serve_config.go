@@ -115,6 +115,7 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 		Dir: f.data, Listen: f.listen, Token: global.Token, TLS: f.tls, Insecure: f.insecure, Origins: f.origins, Hosts: f.hosts,
 		DrainDelay: f.drainDelay.D, Version: env.Version, SQSNoCooldown: f.sqsNoCooldown, ShareRecords: true,
 		ProducerLinger: f.producerLinger.D, CommitInterval: f.commitInterval.D, Console: f.console, AWSAccount: f.awsAccount,
+		AWSStrictAccount: f.awsStrictAccount,
 	}
 	o.TestMode = f.testMode
 	o.AdvertiseURL, o.NoOwnership = f.advertiseURL, !f.ownership
@@ -161,7 +162,8 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 	if o.Keys, err = readKeys(f.awsKeys); err != nil {
 		return err
 	}
-	if cfg.declared, err = reconcile.Read(env.FlagEnvironment(), f.sections); err != nil {
+	account := reconcile.Account{ID: f.awsAccount, Strict: f.awsStrictAccount}
+	if cfg.declared, err = reconcile.Read(env.FlagEnvironment(), f.sections, account); err != nil {
 		return err
 	}
 	o.Review = cfg.declared.Reviewer(o.Retention)
