@@ -53,7 +53,7 @@ func TestReleaseTemplateMatchesConstruct(t *testing.T) {
 		t.Error("the template contains a CDK reference or a placeholder")
 	}
 	parts := []map[string]any{
-		{"alarmTopic": "arn:aws:sns:us-east-1:000000000000:ops", "logLevel": "warn", "forwardAdmins": "*", "producerLinger": "0s", "sqsKeys": "arn:aws:secretsmanager:us-east-1:000000000000:secret:keys-Ab12Cd"},
+		{"alarmTopic": "arn:aws:sns:us-east-1:000000000000:ops", "logLevel": "warn", "forwardAdmins": "*", "producerLinger": "0s", "strictAccount": "true", "sqsKeys": "arn:aws:secretsmanager:us-east-1:000000000000:secret:keys-Ab12Cd"},
 		{"auth": "jwt", "jwtIssuer": "https://issuer.example", "jwtAudience": "a,b", "arch": "amd64"},
 		{"bucket": "old-bucket", "table": "old-table", "defaultRetention": "7d,consumed=1h", "defaultMaxBacklogBytes": "2GB", "rateLimit": "5", "burstLimit": "6", "sqsRateLimit": "7", "sqsBurstLimit": "8", "oldestMessageAge": "60"},
 	}

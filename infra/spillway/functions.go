@@ -115,6 +115,10 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 	}
 	if f == SQS {
 		env["SPILLWAY_SQS_KEYS"] = jsii.String(s.props.SQSKeys)
+		env["SPILLWAY_OTHER_ACCOUNTS"] = jsii.String("warn")
+		if s.props.StrictAccount {
+			env["SPILLWAY_OTHER_ACCOUNTS"] = jsii.String("refuse")
+		}
 	}
 	if f == Compactor && s.props.Compact != "" {
 		env["SPILLWAY_COMPACT"] = jsii.String(s.props.Compact)

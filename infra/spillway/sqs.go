@@ -33,8 +33,12 @@ func (s *Spillway) addSQS() {
 	}
 	integration := s.integration(SQS)
 	limits, ids := map[string]any{}, []string{}
-	// The last route is for SNS's certificate. API Gateway cannot match a part of a name, so the function rejects other names.
-	for _, key := range []string{"POST /", "GET /", "POST /{account}/{queue}", "GET /{account}/{queue}", "GET /{account}"} {
+	for _, key := range []string{
+		"POST /", "GET /",
+		"POST /{account}/{queue}", "GET /{account}/{queue}", // these also match ElasticMQ's /queue/NAME
+		"GET /{account}",                                                                  // for SNS's certificate. API Gateway cannot match a part of a name, so the function rejects other names
+		"POST /queue/{region}/{account}/{queue}", "GET /queue/{region}/{account}/{queue}", // LocalStack's queue URLs
+	} {
 		method, path, _ := strings.Cut(key, " ")
 		route := s.addRoutes(&awsapigatewayv2.AddRoutesOptions{
 			Path: &path, Methods: &[]awsapigatewayv2.HttpMethod{awsapigatewayv2.HttpMethod(method)},

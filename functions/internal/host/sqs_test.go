@@ -109,7 +109,7 @@ func TestSQSAtFunctionURL(t *testing.T) {
 			_, _ = io.WriteString(w, `{"SecretString":"[a]\naws_access_key_id=A\naws_secret_access_key=hush\nrights=admin"}`)
 		}))
 		start := func(settings map[string]string) *host.API {
-			return sqshost.API(newURLFunction(t, "sqs", settings).Host, host.Config{SQSKeys: "arn", SecretsURL: secrets.URL, AWS: aws.Config{
+			return sqshost.API(newURLFunction(t, "sqs", settings).Host, host.Config{StrictAccount: true, SQSKeys: "arn", SecretsURL: secrets.URL, AWS: aws.Config{
 				Region: "us-east-1", Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""), HTTPClient: secrets.Client(),
 			}})
 		}
@@ -143,6 +143,10 @@ func TestSQSAtFunctionURL(t *testing.T) {
 			{"hush", "POST", "/", "CreateQueue", `{"QueueName":"jobs"}`, 200, origin + jobs},
 			{"hush", "GET", jobs + "?MessageBody=a+b%20c%2Bd%2F%C3%BC&Action=SendMessage&Version", "", "", 200, "<MessageId>"},
 			{"hush", "POST", jobs + "/", "", "Action=ReceiveMessage", 200, "a b c+d/ü"},
+			{"hush", "POST", "/queue/jobs", "", "Action=SendMessage&MessageBody=a", 200, "<MessageId>"},
+			{"hush", "POST", "/queue/us-east-1" + jobs, "SendMessage", `{"MessageBody":"a"}`, 200, `"MessageId"`},
+			{"", "POST", "/queue/jobs", "", "Action=PurgeQueue", 403, "MissingAuthenticationToken"},
+			{"hush", "POST", "/222222222222/jobs", "", "Action=DeleteQueue", 400, "NonExistentQueue"},
 			{"wrong", "POST", "/", "ListQueues", `{}`, 403, "InvalidSignature"},
 			{"", "POST", "/", "ListQueues", `{}`, 403, "MissingAuthenticationToken"},
 			{"hush", "GET", "/v1/topics?Action=ListQueues", "", "", 404, ""},
