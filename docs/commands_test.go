@@ -62,6 +62,7 @@ var (
 		"troubleshooting.md: spillway pending list",
 		"troubleshooting.md: spillway peek",
 		"troubleshooting.md: spillway dead-letters",
+		"webhooks.md: spillway topic create deliveries",
 		"writing-a-worker.md: spillway topic create jobs",
 		"writing-a-worker.md: go run ./worker",
 		"writing-a-worker.md: spillway topic create urgent",

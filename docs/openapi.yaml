@@ -614,6 +614,52 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/Message" }
         default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/raw:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+    post:
+      operationId: produceRaw
+      tags: [produce]
+      summary: Store the request's body as one message.
+      description: |
+        For the senders of webhooks. The body may have any media type, and may be empty. `Content-Type` becomes the
+        message header `content-type`. Status 200 means that the message is stored; the result never has an `error`.
+        A delay or a dedup ID that the topic would ignore is `invalid_argument`, and so is the name of a header that
+        may hold a credential.
+      security:
+        - {}
+        - bearer: []
+        - basic: []
+      parameters:
+        - { name: key, in: query, description: The message's key., schema: { type: string, maxLength: 1024 }, example: uploads }
+        - { name: key_header, in: query, description: The request header that holds the key. The request must have it., schema: { type: string } }
+        - { name: dedup_id, in: query, description: The message's dedup ID., schema: { type: string, maxLength: 128 } }
+        - { name: dedup_id_header, in: query, description: The request header that holds the dedup ID. The request must have it., schema: { type: string } }
+        - { name: delay, in: query, description: Seconds until the message becomes visible., schema: { type: number, format: double, minimum: 0 } }
+        - { name: ttl, in: query, description: Seconds until the message expires., schema: { type: number, format: double, minimum: 0.001 } }
+        - name: headers
+          in: query
+          description: Request headers to store as message headers, separated by commas. They get names in lower case. Missing ones are left out.
+          schema: { type: string }
+          example: X-Event-Type,X-Signature
+        - $ref: "#/components/parameters/IdempotencyKey"
+        - $ref: "#/components/parameters/ProducerId"
+        - $ref: "#/components/parameters/ProducerSequence"
+        - $ref: "#/components/parameters/FenceHeader"
+      requestBody:
+        content:
+          "*/*":
+            schema: { type: string, format: binary }
+      responses:
+        "200":
+          description: The message is stored.
+          headers:
+            X-Request-Id: { $ref: "#/components/headers/RequestId" }
+            Idempotent-Replayed: { $ref: "#/components/headers/Replayed" }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/ProduceResult" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/uploads:
     parameters:
       - $ref: "#/components/parameters/TopicPath"
@@ -1800,6 +1846,7 @@ paths:
 components:
   securitySchemes:
     bearer: { type: http, scheme: bearer, description: "Required if the server has a token, except for /healthz, /readyz and presigned object URLs. A token without the right for a request or its topic gets `forbidden`. A token with prefixes sees the names of other topics as `_hidden`. The `read` right permits the requests that change nothing. The `monitor` right permits those that show counts, settings and problems, and hides the content of messages. The `operate` right adds pausing, resuming, redriving, and releasing or retrying pending messages. A redrive also needs `admin` for `discard`, `consume` and `send` for `to`, and `read` or `consume` to select by content. A token can have different rights on different topics." }
+    basic: { type: http, scheme: basic, description: "Only for `produceRaw`, and not from browsers. The password is a token, and the user name is ignored. Without a password, the user name is the token." }
   headers:
     RequestId: { description: Identifies the request in the server log., schema: { type: string, minLength: 1, maxLength: 128 } }
     ConfigTag: { description: Identifies the version of the configuration. It does not cover the counts in the same response., schema: { type: string } }
@@ -2536,6 +2583,8 @@ components:
           items: { $ref: "#/components/schemas/ProduceResult" }
     ProduceResult:
       type: object
+      examples:
+        - {id: f3mnexn90qbfrxs3-0, created_at: '2026-12-21T12:00:00.000Z', visible_at: '2026-12-21T12:00:00.000Z'}
       description: An id, a delayed_id if the message is delayed, or an error.
       properties:
         id: { $ref: "#/components/schemas/MessageId" }

@@ -33,7 +33,7 @@ func TestGrants(t *testing.T) {
 	for _, c := range []struct{ role, operations string }{
 		{"none", ""},
 		{"read", "getTopic readRecords follow pollSegments getReaderGroup joinReaderGroup heartbeat checkpoint leaveReaderGroup"},
-		{"produce", "getTopic produce createUploads submitReferences"},
+		{"produce", "getTopic produce produceRaw createUploads submitReferences"},
 		{"consume", "getTopic getSubscription claim ack release extend"},
 		{"monitor", monitor},
 		{"readonly", monitor + ` listSubscriptions getSubscription listPending getMessageStatus listSchedules getSchedule listRedrives

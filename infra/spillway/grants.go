@@ -19,7 +19,7 @@ import (
 // With Props.FunctionURLs, every grant also applies at the native API's URL, if the grantee is a role or user of a stack
 // in this region. With Props.JWT, grants apply only there.
 func (s *Spillway) GrantProduce(grantee awsiam.IGrantable, topics ...string) {
-	s.grant(grantee, topics, "GET ", "POST /messages", "POST /uploads", "POST /references")
+	s.grant(grantee, topics, "GET ", "POST /messages", "POST /raw", "POST /uploads", "POST /references")
 }
 
 // GrantConsume lets grantee consume from all subscriptions of these topics, but neither create, change nor seek them.

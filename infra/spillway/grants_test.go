@@ -75,7 +75,7 @@ func TestGrantsAgainstAllRoutes(t *testing.T) {
 	}{
 		"Monitor": {s.GrantMonitor, monitor},
 		"Viewer":  {s.GrantReadOnly, readOnly},
-		"Produce": {s.GrantProduce, []string{"GET ", "POST /messages", "POST /uploads", "POST /references"}},
+		"Produce": {s.GrantProduce, []string{"GET ", "POST /messages", "POST /raw", "POST /uploads", "POST /references"}},
 		"Consume": {s.GrantConsume, []string{"GET ", "GET " + sub, "POST " + sub + "/claims", "POST " + sub + "/ack", "POST " + sub + "/release", "POST " + sub + "/extend"}},
 		"Read": {s.GrantRead, []string{
 			"GET ", "GET /segments/{segment}/records", "POST /follow", "POST /poll", "GET " + group,

@@ -356,7 +356,7 @@ func TestGrants(t *testing.T) {
 		routes["/$default/"+r.Method+path] = true
 	}
 	const topic = "/v1/topics/orders"
-	produce, consume := []string{"GET" + topic, "POST" + topic + "/messages", "POST" + topic + "/references", "POST" + topic + "/uploads"}, []string{
+	produce, consume := []string{"GET" + topic, "POST" + topic + "/messages", "POST" + topic + "/raw", "POST" + topic + "/references", "POST" + topic + "/uploads"}, []string{
 		"GET" + topic, "GET" + topic + "/subscriptions/*", "POST" + topic + "/subscriptions/*/ack", "POST" + topic + "/subscriptions/*/claims",
 		"POST" + topic + "/subscriptions/*/extend", "POST" + topic + "/subscriptions/*/release",
 	}

@@ -89,6 +89,26 @@ func testPathPrefix(t *testing.T) {
 	}
 }
 
+// API Gateway passes a binary body in base64.
+func TestRawBodyThroughGateway(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		h, _ := newHost(t)
+		call(t, h, event("PUT", "/v1/topics/t", `{}`, nil))
+		e := routed("POST", "/v1/topics/{topic}/raw", "/stage", map[string]string{"topic": "t"}, "AP8=")
+		e.IsBase64Encoded, e.RawQueryString = true, "key_header=X-Bucket&headers=X-Event"
+		e.Headers = map[string]string{"content-type": "image/png", "x-bucket": "photos", "x-event": "put, copy"}
+		if a := call(t, h, e); a.StatusCode != http.StatusOK {
+			t.Fatalf("%d %s", a.StatusCode, a.Body)
+		}
+		stored := call(t, h, event("GET", "/v1/topics/t/messages", "", nil)).Body
+		for _, want := range []string{`"body_base64":"AP8="`, `"key":"photos"`, `"content-type":"image/png"`, `"x-event":"put, copy"`} {
+			if !strings.Contains(stored, want) {
+				t.Errorf("got %s, want %s", stored, want)
+			}
+		}
+	})
+}
+
 // An idempotency key must not be split at commas.
 func TestHeaderWithComma(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"net/http"
@@ -35,12 +36,23 @@ func (k keyring) authenticate(rw *responseWriter, r *http.Request) bool {
 	if p := r.URL.Path; len(k) == 0 || p == pathHealth || p == pathReady || strings.HasPrefix(p, pathObjects) {
 		return true
 	}
-	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	secret = strings.TrimSpace(secret)
-	if secret != "" && strings.EqualFold(scheme, "Bearer") {
+	if secret := secretOf(r); secret != "" {
 		rw.token = k[sha256.Sum256([]byte(secret))]
 	}
 	return rw.token != nil
+}
+
+// secretOf returns the token that a request presents, or "". With basic authentication the token is the password, or
+// the user name if there is no password.
+func secretOf(r *http.Request) string {
+	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if strings.EqualFold(scheme, "Bearer") {
+		return strings.TrimSpace(secret)
+	}
+	if user, password, ok := r.BasicAuth(); ok && acceptsBasicAuth(r) {
+		return cmp.Or(password, user)
+	}
+	return ""
 }
 
 // token returns the client's token, or nil if the request needs none.

@@ -62,8 +62,8 @@ func TestEveryRouteRequiresItsRights(t *testing.T) {
 	)
 	short := strings.NewReplacer("/v1/topics/{topic}/subscriptions/{subscription}", "S", "/v1/topics/{topic}/readers/{group}", "G", "/v1/topics/{topic}", "T")
 	for right, calls := range map[rest.Right]string{
-		rest.RightSend:    common + "POST T/messages, POST T/uploads, POST T/references",
-		rest.RightProduce: common + "POST T/messages, POST T/uploads, POST T/references, PATCH T/delayed/{id}, DELETE T/delayed/{id}",
+		rest.RightSend:    common + "POST T/messages, POST T/raw, POST T/uploads, POST T/references",
+		rest.RightProduce: common + "POST T/messages, POST T/raw, POST T/uploads, POST T/references, PATCH T/delayed/{id}, DELETE T/delayed/{id}",
 		rest.RightConsume: common + progress + messages + "PUT S, POST S/claims, POST S/ack, POST S/release, POST S/extend, DELETE S/polls/{poll}, " +
 			"POST G/join, POST G/heartbeat, POST G/checkpoint, POST G/leave",
 		rest.RightRead:    common + progress + messages + settings,

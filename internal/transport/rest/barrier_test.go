@@ -38,7 +38,7 @@ func TestRepeatedChangeWaitsForTheStandby(t *testing.T) {
 func TestNoRouteSucceedsWithoutTheStandby_Slow(t *testing.T) {
 	changeNothing := []string{"createUploads", "follow", "pollSegments", "endPoll", "fsck", "backup"}
 	// These respond with 200 and a result for each message. TestSuccessSurvivesAFailover covers them.
-	perMessage := []string{"produce", "submitReferences", "claim", "ack", "release", "extend"}
+	perMessage := []string{"produce", "produceRaw", "submitReferences", "claim", "ack", "release", "extend"}
 	faketime.Test(t, func(t *testing.T) {
 		for path, item := range spec(t).Paths.Map() {
 			for method, op := range item.Operations() {

@@ -158,6 +158,9 @@ func matches(t testing.TB, what string, content openapi3.Content, media string, 
 	}
 	media, _, _ = mime.ParseMediaType(media)
 	known := content[media]
+	if known == nil && content["*/*"] != nil {
+		return
+	}
 	if known == nil {
 		t.Errorf("%s: media type %q is not in the spec", what, media)
 		return

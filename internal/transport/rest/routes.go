@@ -71,6 +71,7 @@ func endpoints() map[string]endpoint {
 		"listEvents":    {handle: (*server).listEvents},
 
 		"produce":          {handle: (*server).produce, noBarrier: true},
+		"produceRaw":       {handle: (*server).produceRaw, noBarrier: true},
 		"createUploads":    {handle: withBody((*server).createUploads), noBarrier: true},
 		"submitReferences": {handle: (*server).submitReferences, noBarrier: true},
 

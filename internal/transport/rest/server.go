@@ -157,6 +157,10 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 			_, r.Pattern = s.mux.Handler(r)
 		}
 		rw.Header().Set("WWW-Authenticate", "Bearer")
+		if acceptsBasicAuth(r) { // some HTTP libraries send their credentials only after this challenge
+			rw.Header().Set("WWW-Authenticate", `Basic realm="spillway"`)
+			rw.Header().Add("WWW-Authenticate", "Bearer")
+		}
 		s.fail(rw, r, &queue.Error{
 			Kind: queue.KindDenied, Code: queue.CodeUnauthorized, Message: "a valid bearer token is required",
 		})

@@ -33,10 +33,11 @@ func (b Bucket) Env() []string {
 	}
 }
 
-// MinIO starts a MinIO server.
-func MinIO(t testing.TB) Bucket {
+// MinIO starts a MinIO server. env has further settings, as NAME=VALUE.
+func MinIO(t testing.TB, env ...string) Bucket {
 	t.Helper()
 	s := newBucketServer(t, "minio", "minio")
+	s.env = append(s.env, env...)
 	s.env = append(s.env, "MINIO_ROOT_USER="+s.AccessKey, "MINIO_ROOT_PASSWORD="+s.SecretKey,
 		"MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_CALLHOME_ENABLE=off")
 	s.start("server", "--address", s.addr, "--console-address", process.FreeAddress(t), filepath.Join(s.dir, "data"))
