@@ -23,6 +23,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/sizelimit"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
@@ -66,6 +67,7 @@ func scriptParams(folder string) testscript.Params {
 			"exits": exits, "certificate": certificate, "endpoint": endpoint, "httpget": httpGet, "samechecksum": sameChecksum,
 			"run-suggested": runSuggested, "stanzas": stanzas, "await-not-ready": awaitNotReady,
 			"await": await, "stall": stall, "targets": targets, "randomfile": randomFile, "remove-format-level": removeFormatLevel,
+			"sizelimit": sizeLimit,
 		},
 	}
 }
@@ -200,6 +202,14 @@ func randomFile(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(err)
 	t := ts.Value(testKey{}).(seed.TB)
 	ts.Check(os.WriteFile(ts.MkAbs(args[0]), seed.Bytes(t, size), 0o600))
+}
+
+// sizeLimit implements "sizelimit BYTES". It sets $LIMITED to a proxy for the server that refuses larger bodies.
+func sizeLimit(ts *testscript.TestScript, _ bool, args []string) {
+	limit, err := strconv.ParseInt(args[0], 10, 64)
+	ts.Check(err)
+	t := ts.Value(testKey{}).(testing.TB)
+	ts.Setenv("LIMITED", sizelimit.Start(t, ts.Getenv("SPILLWAY_ENDPOINT"), limit, sizelimit.BeforeBody).URL)
 }
 
 // stanzas implements "stanzas FILE COUNT". It writes a package index in the format of `apt-cache dumpavail`.

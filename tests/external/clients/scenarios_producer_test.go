@@ -122,11 +122,11 @@ func retryForBoundsSend(t *testing.T, f *fixture) {
 // proxyLimit is the default limit of nginx.
 const proxyLimit = 1 << 20
 
-// padded returns n messages of about 4 KB as "KEY BODY".
+// padded returns n messages of about 26 KB as "KEY BODY".
 func padded(n int) []string {
 	messages := numbered(n, "a", "b", "c")
 	for i := range messages {
-		messages[i] += strings.Repeat("-", 4000)
+		messages[i] += strings.Repeat("-", 26_000)
 	}
 	return messages
 }
@@ -149,16 +149,20 @@ func sendThroughLimit(mode sizelimit.Mode) func(*testing.T, *fixture) {
 	return func(t *testing.T, f *fixture) {
 		f.create(workerTopic, client.SubscriptionConfig{})
 		g := f.startGateway()
-		g.interceptOnce(isProduce, unavailableFor(time.Second)) // full batches are queued during the retry
+		respond := g.hold(isProduce) // full batches are queued meanwhile
 		proxy := sizelimit.Start(t, g.url, proxyLimit, mode)
-		messages := padded(10_000)
+		messages := padded(800)
 		producer := f.worker.start(t, "produce", proxy.URL)
 		producer.writeLines(messages)
+		respond(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			g.setRule(nil)
+			g.forward.ServeHTTP(w, r)
+		}))
 		producer.expectExit(0)
 		expectStoredInOrder(t, f, messages)
-		// The messages fill 10 batches of 4 MiB. Without a memory, each would cause at least 3 refusals.
-		if n := proxy.Refused(); n < 1 || n > 15 {
-			t.Errorf("the proxy refused %d requests, want 1 to 15", n)
+		// The messages fill 5 batches of 4 MiB. Without a memory, each would cause at least 3 refusals.
+		if n := proxy.Refused(); n < 1 || n > 12 {
+			t.Errorf("the proxy refused %d requests, want 1 to 12", n)
 		}
 	}
 }
@@ -166,10 +170,10 @@ func sendThroughLimit(mode sizelimit.Mode) func(*testing.T, *fixture) {
 // messageAboveLimit expects only the message that no request can carry to fail, with an error that names the cause.
 func messageAboveLimit(t *testing.T, f *fixture) {
 	f.create(workerTopic, client.SubscriptionConfig{})
-	proxy := sizelimit.Start(t, f.URL(), 100_000, sizelimit.AfterBody)
-	messages := padded(100)
+	proxy := sizelimit.Start(t, f.URL(), 40_000, sizelimit.AfterBody)
+	messages := padded(10)
 	producer := f.worker.start(t, "produce", proxy.URL)
-	producer.writeLines(slices.Insert(slices.Clone(messages), 50, "a "+strings.Repeat("x", 200_000)))
+	producer.writeLines(slices.Insert(slices.Clone(messages), 5, "a "+strings.Repeat("x", 50_000)))
 	if producer.wait() == 0 {
 		t.Error("the producer reported success")
 	}

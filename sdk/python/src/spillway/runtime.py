@@ -30,6 +30,7 @@ Pool = TypeVar("Pool", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
 Work = Coroutine[Any, Any, T]
 REQUEST_TIMEOUT = 40
 CHUNK_BYTES = 1 << 20
+SMALL_BODY_BYTES = 32 << 10  # such a body is written whole before a proxy can close the connection
 parse_url = lru_cache(maxsize=128)(httpx.URL)  # producers and consumers repeat a few URLs
 
 
@@ -53,6 +54,9 @@ class Request:
     timeout: float = REQUEST_TIMEOUT  # for each read and write
     sink: Callable[[bytes], object] | None = None
     """Receives the body of a successful response in chunks. Like the iterator in `body`, it may block."""
+
+    def size(self) -> int:
+        return len(self.body) if isinstance(self.body, bytes) else int(self.headers.get("content-length", 0))
 
     def build(self, content: bytes | Iterator[bytes] | AsyncIterator[bytes] | None) -> httpx.Request:
         headers = httpx.Headers({"User-Agent": "spillway-python"})
@@ -218,6 +222,8 @@ class Asyncio:
         self._tls = tls
         self._tasks: set[asyncio.Task[Any]] = set()  # the event loop keeps only weak references
         self._by_loop: dict[asyncio.AbstractEventLoop, LoopResources] = {}
+        self._interrupted_size = 0  # of the latest large body whose connection broke
+        self._threads = Threads(tls)
 
     def _resources(self) -> LoopResources:
         """Returns the resources of the running event loop, and drops those of closed loops."""
@@ -231,6 +237,21 @@ class Asyncio:
         return self._by_loop[loop]
 
     async def exchange(self, request: Request) -> Response:
+        # A proxy may respond with 413 and close the connection while the body is being written. asyncio then discards
+        # the response, so the retry uses a blocking socket, which can still read it.
+        if 0 < self._interrupted_size <= request.size():
+            response = await self.offload(lambda: run_blocking(self._threads.exchange(request)))
+            if response.status != 413:
+                self._interrupted_size = 0
+            return response
+        try:
+            return await self._exchange_in_loop(request)
+        except (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError):
+            if request.size() > SMALL_BODY_BYTES:
+                self._interrupted_size = request.size()
+            raise
+
+    async def _exchange_in_loop(self, request: Request) -> Response:
         built = request.build(self._chunks(request.body) if isinstance(request.body, Iterator) else request.body)
         pool = await self._pool(built.url)
         response = await pool.handle_async_request(built)
@@ -270,6 +291,7 @@ class Asyncio:
         return lambda: task
 
     async def close(self) -> None:
+        await self._threads.close()
         pools = self._resources().pools
         while pools.by_origin:
             await pools.by_origin.popitem()[1].aclose()
