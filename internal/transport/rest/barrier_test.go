@@ -36,7 +36,7 @@ func TestRepeatedChangeWaitsForTheStandby(t *testing.T) {
 }
 
 func TestNoRouteSucceedsWithoutTheStandby_Slow(t *testing.T) {
-	changeNothing := []string{"createUploads", "follow", "pollSegments", "endPoll", "fsck", "backup"}
+	changeNothing := []string{"createUploads", "follow", "pollSegments", "endPoll", "fsck", "backup", "dryRunTopic", "dryRunSubscription", "dryRunRedrive"}
 	// These respond with 200 and a result for each message. TestSuccessSurvivesAFailover covers them.
 	perMessage := []string{"produce", "produceRaw", "submitReferences", "claim", "ack", "release", "extend"}
 	faketime.Test(t, func(t *testing.T) {
