@@ -17,12 +17,15 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/config"
 	"golang.org/x/term"
 
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/regions"
+	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 )
 
 func main() {
@@ -56,6 +59,9 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	if cfg.Region == "" {
 		return errors.New("no AWS region: set AWS_REGION, or a region in the profile")
 	}
+	cfg = transient.Wait(transient.TrackCredentials(cfg), transient.WaitOptions{
+		Limit: 10 * time.Minute, Backoff: backoff.RateLimit, Notify: func(line string) { fmt.Fprintln(os.Stderr, line) },
+	})
 	d := &deployment{
 		account: deployed.In(cfg), given: given, replace: *replace, bootstrap: *bootstrap, cdkArgs: flags.Args(), w: w,
 		endRestoreWindow: *endRestoreWindow, emulated: cfg.BaseEndpoint != nil, region: cfg.Region,

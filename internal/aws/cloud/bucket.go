@@ -4,6 +4,7 @@ package cloud
 
 import (
 	"context"
+	"errors"
 	"net/url"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials/ec2rolecreds"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"github.com/spillway-mq/spillway/internal/aws/transient"
 	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -40,7 +42,8 @@ const (
 )
 
 // OpenBucket returns the store for a bucket, using the standard AWS credentials. It sends no request to the store: call
-// CheckBucket, and s3blob.Probe before writing. It returns Invalid for a wrong setting and Denied if there are no credentials.
+// CheckBucket, and s3blob.Probe before writing. It returns Invalid for a wrong setting, Denied if there are no credentials,
+// and Unavailable if their provider is throttled.
 func OpenBucket(ctx context.Context, c BucketConfig) (*s3blob.Store, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
@@ -122,6 +125,8 @@ func requireCredentials(ctx context.Context, provider aws.CredentialsProvider, b
 		return provider, nil
 	case ctx.Err() != nil:
 		return nil, &queue.Error{Op: op, Subject: bucket, Kind: queue.KindCanceled, Err: ctx.Err()}
+	case errors.Is(err, transient.ErrCredentials):
+		return nil, &queue.Error{Op: op, Subject: bucket, Kind: queue.KindUnavailable, Message: transient.Describe(err)}
 	case fallback:
 		err = nil // an error about EC2 would mislead users who are not on it
 	}

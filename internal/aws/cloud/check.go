@@ -7,6 +7,7 @@ import (
 
 	"github.com/aws/smithy-go"
 
+	"github.com/spillway-mq/spillway/internal/aws/transient"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -63,6 +64,8 @@ func explain(err error, op, subject, denied string) error {
 		code, e.Err = api.ErrorCode(), api // the wrapping errors add no information
 	}
 	switch {
+	case errors.Is(err, transient.ErrCredentials):
+		e.Kind, e.Message, e.Err = queue.KindUnavailable, transient.Describe(err), nil
 	case code == "ResourceNotFoundException", code == "NoSuchBucket":
 		e.Kind, e.Code = queue.KindNotFound, queue.CodeNotFound
 		e.Message = "it does not exist: check the name, region and account"
@@ -78,8 +81,7 @@ func explain(err error, op, subject, denied string) error {
 		e.Kind, e.Message, e.Err = queue.KindUnavailable, "no response in time", nil
 	case strings.Contains(err.Error(), "get identity: "):
 		e.Kind, e.Message = queue.KindDenied, "no AWS credentials were found"
-	case strings.Contains(code, "AccessDenied"), strings.Contains(code, "Token"), strings.Contains(code, "Signature"),
-		code == "UnrecognizedClientException", code == "InvalidAccessKeyId", code == "Forbidden":
+	case transient.IsDenied(err):
 		e.Kind, e.Message = queue.KindDenied, denied
 	case e.Kind == queue.KindUnavailable && e.Message == "":
 		e.Message = "it cannot be reached"

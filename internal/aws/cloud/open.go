@@ -10,6 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
 
+	"github.com/spillway-mq/spillway/internal/aws/transient"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -36,7 +37,7 @@ func Load(ctx context.Context, region string) (aws.Config, error) {
 	if err != nil {
 		return cfg, &queue.Error{Op: "load AWS configuration", Kind: queue.KindDenied, Code: queue.CodeUnauthorized, Err: err}
 	}
-	return cfg, nil
+	return transient.TrackCredentials(cfg), nil
 }
 
 // assumeRoleForAnHour sets the session duration of an assumed role to one hour, the longest that every role allows,

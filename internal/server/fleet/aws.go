@@ -11,12 +11,22 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 )
 
-// openAWS opens a DynamoDB table and an S3 bucket.
-func openAWS(ctx context.Context, storage Storage, o OpenOptions) (*Stores, error) {
+// awaitAWS opens a DynamoDB table and an S3 bucket, and tries again for up to o.Wait while either is unavailable.
+func awaitAWS(ctx context.Context, storage Storage, o OpenOptions) (*Stores, error) {
 	stores, err := cloud.Open(ctx, cloud.Config{Table: storage.Table, Bucket: storage.Bucket.Name, Region: storage.Bucket.Region})
 	if err != nil {
 		return nil, err
 	}
+	var s *Stores
+	err = await(ctx, storage, o, func() (err error) {
+		s, err = openAWS(ctx, stores, o)
+		return err
+	})
+	return s, err
+}
+
+// openAWS makes one attempt to verify the stores. Every step can be repeated.
+func openAWS(ctx context.Context, stores *cloud.Stores, o OpenOptions) (*Stores, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	if err := stores.Check(ctx); err != nil {

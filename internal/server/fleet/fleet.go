@@ -9,7 +9,10 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
+	"log/slog"
+	"net/http"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -19,11 +22,12 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 )
 
-// startWait is how long a server waits for a database or bucket that it cannot reach. Compose and Kubernetes start
-// services in any order, and a new PostgreSQL server first initializes its files.
+// startWait is how long each step of a server's start waits for storage that is unreachable or throttled. Compose and
+// Kubernetes start services in any order, and a new PostgreSQL server first initializes its files.
 const startWait = time.Minute
 
-// Start opens the storage and serves it until Close. ctx bounds only the start.
+// Start opens the storage and serves it until Close. ctx bounds only the start. config.Prepare is called again
+// if it fails because the storage is unavailable.
 //
 // GET /readyz makes no store calls. On PostgreSQL it fails while this process knows that it cannot use the database or the
 // bucket. On AWS it does not depend on the stores: if they are down, there is no better process to send a request to.
@@ -33,13 +37,18 @@ func Start(ctx context.Context, storage Storage, config server.Config) (*server.
 	if err := config.Validate(); err != nil {
 		return nil, err
 	}
-	stores, err := Open(ctx, storage, OpenOptions{Mode: ModeServe, Wait: startWait, Logger: config.Logger})
+	o := OpenOptions{Mode: ModeServe, Wait: startWait, Logger: cmp.Or(config.Logger, slog.New(slog.DiscardHandler))}
+	stores, err := Open(ctx, storage, o)
 	if err != nil {
 		return nil, err
 	}
-	if err := topics.CheckDefaultMaxBacklog(ctx, stores.Meta, config.MaxBacklogBytes); err != nil {
+	err = await(ctx, storage, o, func() error { return topics.CheckDefaultMaxBacklog(ctx, stores.Meta, config.MaxBacklogBytes) })
+	if err != nil {
 		stores.Close()
 		return nil, err
+	}
+	if prepare := config.Prepare; prepare != nil {
+		config.Prepare = func(api http.Handler) error { return await(ctx, storage, o, func() error { return prepare(api) }) }
 	}
 	options := stores.options
 	options.Config, options.CacheBytes = config, cacheBytes

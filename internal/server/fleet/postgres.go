@@ -36,9 +36,6 @@ const (
 	settingRestore = "restore"
 )
 
-// retryInterval is the time between two attempts to open storage that is unavailable.
-const retryInterval = 500 * time.Millisecond
-
 // ErrNoData is the cause of the error for a database that no server has used yet.
 var ErrNoData = errors.New("the database has no Spillway data")
 
@@ -52,27 +49,19 @@ func postgresTargets() topics.Targets {
 // awaitPostgres opens a database and its bucket, and tries again for up to o.Wait while either is unavailable. Every
 // step of the opening can be repeated.
 func awaitPostgres(ctx context.Context, storage Storage, o OpenOptions) (*Stores, error) {
-	deadline := time.Now().Add(o.Wait)
-	for first := true; ; first = false {
-		s := &Stores{options: server.Options{Profile: system.PostgreSQL(), Targets: postgresTargets()}}
+	s := new(Stores)
+	err := await(ctx, storage, o, func() error {
+		s = &Stores{bucket: s.bucket, options: server.Options{Profile: system.PostgreSQL(), Targets: postgresTargets()}}
 		err := s.openPostgres(ctx, storage, o)
-		if err == nil {
-			return s, nil
+		if err != nil {
+			s.Close()
 		}
-		s.Close()
-		transient := queue.Is(err, queue.KindUnavailable) || queue.Is(err, queue.KindOutcomeUnknown)
-		if !transient || ctx.Err() != nil || !time.Now().Before(deadline) {
-			return nil, err
-		}
-		if first {
-			o.Logger.Warn("the storage is unavailable; waiting for it", "timeout", o.Wait.String(), "error", err)
-		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
-			return nil, &queue.Error{Op: "open", Subject: storage.String(), Kind: queue.KindCanceled, Err: ctx.Err()}
-		}
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
+	return s, nil
 }
 
 // openPostgres makes one attempt to open the storage. The caller closes s if it fails.
@@ -189,10 +178,13 @@ func (s *Stores) useBucket(ctx context.Context, config cloud.BucketConfig, mode 
 	if err := s.verifyBodies(ctx, place, false); err != nil {
 		return err
 	}
-	bucket, err := cloud.OpenBucket(ctx, config)
-	if err != nil {
-		return err
+	if s.bucket == nil {
+		var err error
+		if s.bucket, err = cloud.OpenBucket(ctx, config); err != nil {
+			return err
+		}
 	}
+	bucket := s.bucket
 	s.Blob, s.options.Presigner = bucket, bucket
 	if err := cloud.CheckBucket(ctx, bucket, config.Name); err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
@@ -79,7 +80,7 @@ const (
 // OpenOptions configure Open.
 type OpenOptions struct {
 	Mode Mode
-	// Wait is how long to keep trying while a database or its bucket is unavailable.
+	// Wait is how long to keep trying while the storage is unavailable or throttled.
 	Wait time.Duration
 	// Logger may be nil.
 	Logger *slog.Logger
@@ -100,6 +101,9 @@ type Stores struct {
 	DB *postgres.DB
 	// bound is the primary that Meta and Blob use. They stop working when it is replaced.
 	bound *postgres.Bound
+	// bucket is the bucket of a database, if it has one. All attempts to open the database share it, because its client
+	// knows whether the credentials have worked.
+	bucket *s3blob.Store
 
 	// options holds the properties of the stores, and with ModeServe what a server needs besides Meta and Blob.
 	options server.Options
@@ -119,7 +123,7 @@ func Open(ctx context.Context, storage Storage, o OpenOptions) (*Stores, error) 
 	}
 	switch {
 	case storage.Postgres == "":
-		return openAWS(ctx, storage, o)
+		return awaitAWS(ctx, storage, o)
 	case storage.Table != "":
 		return nil, queue.Invalid("table", nil, "cannot be used with a PostgreSQL database")
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
+	"github.com/spillway-mq/spillway/internal/aws/transient"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -106,7 +107,7 @@ func (f *function) dryRun(ctx context.Context) error {
 		principal := "arn:" + match[1] + ":iam::" + match[2] + ":" + strings.TrimPrefix(match[3], "assumed-")
 		return queue.Invalid("function", nil, "the server may not invoke it. Grant the permission and try again: %s", f.grantCommand(principal))
 	}
-	if status/100 == 4 || errors.Is(err, invoke.ErrNoCredentials) {
+	if status/100 == 4 || errors.Is(err, invoke.ErrNoCredentials) && !errors.Is(err, transient.ErrCredentials) {
 		return queue.Invalid("function", nil, "the dry run failed: %v", err)
 	}
 	return &queue.Error{Kind: queue.KindUnavailable, Message: fmt.Sprintf("the dry run of the function failed: %v", sanitize(ctx, err))}

@@ -12,6 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/cloudformation/types"
 	"github.com/aws/smithy-go"
 
+	"github.com/spillway-mq/spillway/internal/aws/transient"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -35,7 +36,7 @@ func (d *Deployer) plan(ctx context.Context, name string, before *stack, templat
 		in.ChangeSetType = types.ChangeSetTypeCreate
 	}
 	// The request is not canceled: it could otherwise create a stack after the cleanup has looked for one.
-	created, err := d.cloudformation.CreateChangeSet(context.WithoutCancel(ctx), in)
+	created, err := d.cloudformation.CreateChangeSet(transient.WithoutCancel(ctx), in)
 	var apiErr smithy.APIError
 	switch {
 	case errors.As(err, &apiErr) && strings.Contains(apiErr.ErrorMessage(), "_IN_PROGRESS"):

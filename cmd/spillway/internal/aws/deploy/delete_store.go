@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
@@ -13,6 +14,8 @@ import (
 	s3types "github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
 	"github.com/aws/smithy-go"
+
+	"github.com/spillway-mq/spillway/internal/aws/transient"
 )
 
 // hasCode reports whether err is an AWS error with one of the codes.
@@ -99,7 +102,7 @@ func (d *Deployer) abortUploads(ctx context.Context, bucket, owner *string) erro
 
 // deleteVersions deletes all object versions and delete markers.
 func (d *Deployer) deleteVersions(ctx context.Context, bucket, owner *string) error {
-	for {
+	for lastSuccess := time.Now(); ; {
 		page, err := d.s3.ListObjectVersions(ctx, &s3.ListObjectVersionsInput{Bucket: bucket, ExpectedBucketOwner: owner})
 		if err != nil {
 			return err
@@ -120,11 +123,21 @@ func (d *Deployer) deleteVersions(ctx context.Context, bucket, owner *string) er
 		if err != nil {
 			return err
 		}
-		if len(out.Errors) > 0 {
-			return fmt.Errorf("object %s: %s", aws.ToString(out.Errors[0].Key), aws.ToString(out.Errors[0].Message))
+		if len(out.Errors) == 0 {
+			if !aws.ToBool(page.IsTruncated) {
+				return nil
+			}
+			lastSuccess = time.Now()
+			continue
 		}
-		if !aws.ToBool(page.IsTruncated) {
-			return nil
+		// S3 reports throttling for single objects in a successful response.
+		failure := fmt.Errorf("object %s: %s", aws.ToString(out.Errors[0].Key), aws.ToString(out.Errors[0].Message))
+		if !transient.IsResponse(0, aws.ToString(out.Errors[0].Code)) || time.Since(lastSuccess) > faultTimeout {
+			return failure
+		}
+		d.progress(fmt.Sprintf("waiting for S3 to delete %d objects: %v", len(out.Errors), failure))
+		if err := d.sleep(ctx); err != nil {
+			return err
 		}
 	}
 }

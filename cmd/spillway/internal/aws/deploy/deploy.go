@@ -15,6 +15,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/aws/regions"
+	"github.com/spillway-mq/spillway/internal/aws/transient"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -48,8 +49,14 @@ type Deployer struct {
 	pollInterval time.Duration
 }
 
+// faultTimeout is how long each AWS call waits for throttling or an outage to end.
+const faultTimeout = 10 * time.Minute
+
 // New returns a Deployer. Emulators may need pathStyle, which puts the bucket in the URL path.
 func New(cfg aws.Config, pathStyle bool, progress func(string), pollInterval time.Duration) *Deployer {
+	cfg = transient.Wait(cfg, transient.WaitOptions{
+		Limit: faultTimeout, Backoff: queue.Backoff{First: pollInterval / 2, Last: 5 * pollInterval}, Notify: progress,
+	})
 	return &Deployer{
 		config:         cfg,
 		account:        deployed.In(cfg),

@@ -373,13 +373,13 @@ func TestForeignCodeBucketIsRejected(t *testing.T) {
 }
 
 // A request without a response does not prove that the bucket exists.
-func TestBucketLookupWithoutResponseFails(t *testing.T) {
+func TestBucketLookupWithoutResponseIsRepeated(t *testing.T) {
 	t.Parallel()
 	w := newFakeAWS()
 	w.before["HEAD bucket"] = func(*fakeAWS) { panic(http.ErrAbortHandler) }
-	w.mustFail(t, release(t, "one"), options(), exit.Failure, "check bucket")
-	if len(w.objects) != 0 {
-		t.Errorf("uploaded %v, want nothing", w.objects)
+	w.mustDeploy(t, release(t, "one"), options())
+	if calls := strings.Join(w.calls, ", "); !strings.Contains(calls, "HEAD bucket, HEAD bucket, PUT bucket") {
+		t.Errorf("got the calls %s, want a second lookup and the bucket's creation", calls)
 	}
 }
 

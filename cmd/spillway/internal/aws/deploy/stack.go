@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/cloudformation/types"
 	"github.com/aws/smithy-go"
 
+	"github.com/spillway-mq/spillway/internal/aws/transient"
 	"github.com/spillway-mq/spillway/pkg/client/sigv4"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -43,6 +44,8 @@ func conflict(name, format string, args ...any) error {
 func awsError(what string, err error) error {
 	var e smithy.APIError
 	switch {
+	case errors.Is(err, transient.ErrCredentials):
+		return &queue.Error{Op: what, Kind: queue.KindUnavailable, Message: transient.Describe(err)}
 	case errors.As(err, &e):
 		return fmt.Errorf("%s: %s (%s)", what, e.ErrorMessage(), e.ErrorCode())
 	case strings.Contains(err.Error(), "get identity"):

@@ -14,6 +14,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/cloudformation"
 	"github.com/aws/aws-sdk-go-v2/service/cloudformation/types"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
+
+	"github.com/spillway-mq/spillway/internal/aws/transient"
 )
 
 // The secret and the role each have a stack, because the deployment needs the secret's ARN and the role needs the
@@ -110,7 +112,7 @@ func (t *Temporary) createStack(ctx context.Context, name, template string, para
 	})
 	d.progress("creating stack " + name)
 	// The request is not canceled: it could otherwise take effect after Remove has looked for the stack.
-	created, err := d.cloudformation.CreateStack(context.WithoutCancel(ctx), &cloudformation.CreateStackInput{
+	created, err := d.cloudformation.CreateStack(transient.WithoutCancel(ctx), &cloudformation.CreateStackInput{
 		StackName: &name, TemplateBody: &template, Parameters: parameters, ClientRequestToken: token(),
 		Capabilities: []types.Capability{types.CapabilityCapabilityIam},
 	})

@@ -18,6 +18,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/internal/aws/regions"
+	"github.com/spillway-mq/spillway/internal/aws/transient"
 )
 
 // upload stores the template and the archives for the chosen architecture in the code bucket. Names are
@@ -92,7 +93,7 @@ func (d *Deployer) ensureBucket(ctx context.Context, bucket, account string) err
 		in.CreateBucketConfiguration = &s3types.CreateBucketConfiguration{LocationConstraint: s3types.BucketLocationConstraint(d.region)}
 	}
 	// The request is not canceled: it could otherwise take effect after Temporary.Remove has looked for the bucket.
-	_, err = d.s3.CreateBucket(context.WithoutCancel(ctx), in)
+	_, err = d.s3.CreateBucket(transient.WithoutCancel(ctx), in)
 	var mine *s3types.BucketAlreadyOwnedByYou // created by a concurrent deployment
 	if err != nil && !errors.As(err, &mine) {
 		return awsError("create bucket "+bucket, err)

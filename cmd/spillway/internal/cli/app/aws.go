@@ -11,6 +11,7 @@ import (
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/aws/transient"
 )
 
 // AWSConfig loads the default AWS configuration: AWS_PROFILE, AWS_ACCESS_KEY_ID, SSO, container and instance roles. It
@@ -28,7 +29,7 @@ func AWSConfig(ctx context.Context, region string) (aws.Config, error) {
 	case err != nil:
 		return cfg, fmt.Errorf("AWS configuration: %w", err)
 	}
-	return cfg, nil
+	return transient.TrackCredentials(cfg), nil
 }
 
 // DefaultStack is the stack name that `make deploy` uses.

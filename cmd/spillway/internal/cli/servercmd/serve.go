@@ -276,10 +276,10 @@ func serve(
 		return cfg.declared.Apply(ctx, api, logger)
 	}
 	started := time.Now()
-	// A signal lets a start complete and then shuts the server down gracefully, unless the start may be waiting for a
-	// database.
+	// A signal lets a start complete and then shuts the server down gracefully, unless the start may be waiting for
+	// shared storage.
 	startCtx := context.WithoutCancel(ctx)
-	if o.usesPostgres() {
+	if o.Shared != nil {
 		startCtx = ctx
 	}
 	if server.Server, err = startServer(startCtx, o); err != nil {

@@ -364,3 +364,15 @@ func TestParseAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestThrottlingIsRetried(t *testing.T) {
+	f := newFixture(t, "")
+	f.send("a1")
+	statuses := map[string]int{"ReceiveMessage": http.StatusBadRequest, "DeleteMessageBatch": http.StatusOK}
+	f.intercept = func(action, _ string) (int, string) {
+		defer delete(statuses, action)
+		return statuses[action], `{"__type": "com.amazonaws.sqs#KmsThrottled", "Failed": [{"Id": "0", "SenderFault": true, "Code": "RequestThrottled"}]}`
+	}
+	f.equal("run", f.run(), nil)
+	f.expect(0, "a1")
+}

@@ -13,13 +13,12 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
-	"github.com/aws/aws-sdk-go-v2/aws/ratelimit"
-	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/aws/transient"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/pkg/client/sigv4"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -200,7 +199,7 @@ func (q *Queue) deleteError(entry types.BatchResultErrorEntry) error {
 	switch code := aws.ToString(entry.Code); {
 	case code == "ReceiptHandleIsInvalid", code == "InvalidParameterValue": // SQS uses both codes for an expired handle
 		return errInvalidHandle
-	case entry.SenderFault:
+	case entry.SenderFault && !transient.IsResponse(0, code):
 		return q.explain("DeleteMessage", errors.New(code))
 	default:
 		return &queue.Error{Op: "sqs:DeleteMessage", Subject: q.Name, Kind: queue.KindUnavailable, Message: code}
@@ -214,15 +213,13 @@ func (q *Queue) explain(action string, err error) error {
 		return nil
 	}
 	e := &queue.Error{Op: "sqs:" + action, Subject: q.Name, Kind: queue.KindInternal, Message: err.Error()}
-	if strings.Contains(e.Message, "get identity") { // the SDK has no error type for missing credentials
-		e.Message = exit.Line(&sigv4.CredentialsError{Err: err}, "")
-	}
 	switch {
 	case errors.As(err, new(*types.QueueDoesNotExist)):
 		e.Kind, e.Message = queue.KindNotFound, "the queue does not exist, or these AWS credentials cannot see it; check its name, account and region"
-	case errors.Is(err, context.DeadlineExceeded), errors.As(err, new(*types.OverLimit)),
-		errors.As(err, new(ratelimit.QuotaExceededError)), retry.IsErrorRetryables(retry.DefaultRetryables).IsErrorRetryable(err).Bool():
-		e.Kind = queue.KindUnavailable
+	case transient.Is(err):
+		e.Kind, e.Message = queue.KindUnavailable, transient.Describe(err)
+	case strings.Contains(e.Message, "get identity"): // the SDK has no error type for missing credentials
+		e.Message = exit.Line(&sigv4.CredentialsError{Err: err}, "")
 	case exit.StatusOf(err) == http.StatusForbidden, strings.Contains(e.Message, "AccessDenied"):
 		e.Message += fmt.Sprintf("; check that the AWS credentials are valid and allow sqs:%s on the queue", action)
 	}
