@@ -65,7 +65,7 @@ func TestSelftest(t *testing.T) {
 	t.Run("deploy", func(t *testing.T) {
 		// The permanent stack would not pass forward, sqs or sns, so they also show that the variable is ignored.
 		got := p.with("SPILLWAY_ENDPOINT="+s.api).selftest(t, 0, "", "--deploy", release, arch, "--yes", "--set=functionUrls=true")
-		for _, check := range []string{"produce", "claim", "retry", "dead letter", "delay", "upload", "split", "forward", "sqs", "sns", "limited role", "removal"} {
+		for _, check := range []string{"produce", "claim", "retry", "dead letter", "delay", "upload", "split", "forward", "function", "sqs", "sns", "limited role", "removal"} {
 			got.expect(t, check, "pass", "")
 		}
 		got.expect(t, "construct grants", "not checked", "")

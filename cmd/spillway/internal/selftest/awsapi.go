@@ -1,11 +1,12 @@
 package selftest
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"encoding/xml"
 	"fmt"
 	"io"
@@ -27,7 +28,7 @@ const (
 const fixKeys = "set " + EnvKeyID + " and " + EnvSecret +
 	" to a key of the deployment (serve --aws-keys, or the setting sqsKeys) that has the right admin and covers --prefix"
 
-// AWSClient calls the SQS and SNS APIs with the query protocol, which both share.
+// AWSClient calls the SQS and SNS APIs in the query protocol, which both share, and SQS also in the JSON protocol.
 type AWSClient struct {
 	URL  string
 	HTTP *http.Client
@@ -62,146 +63,112 @@ func (c *AWSClient) asReceived(req *http.Request) *http.Request {
 	return &received
 }
 
-// call sends one action. parameters alternates between names and values.
+// call sends one action in the query protocol. parameters alternates between names and values.
 func (c *AWSClient) call(ctx context.Context, service, action string, parameters ...string) (out awsResponse, _ error) {
 	form := url.Values{"Action": {action}, "Version": {map[string]string{"sqs": "2012-11-05", "sns": "2010-03-31"}[service]}}
 	for i := 0; i+1 < len(parameters); i += 2 {
 		form.Set(parameters[i], parameters[i+1])
 	}
-	body := form.Encode()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL+"/", strings.NewReader(body))
-	if err != nil {
-		return out, err
-	}
-	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	key := aws.Credentials{AccessKeyID: cmp.Or(c.KeyID, "selftest"), SecretAccessKey: cmp.Or(c.Secret, "selftest")}
-	sum := sha256.Sum256([]byte(body))
-	const anyRegion = "us-east-1"
-	if err := v4.NewSigner().SignHTTP(ctx, key, c.asReceived(req), hex.EncodeToString(sum[:]), service, anyRegion, time.Now()); err != nil {
-		return out, err
-	}
-	resp, err := c.HTTP.Do(req)
+	resp, body, err := c.post(ctx, service, http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}, []byte(form.Encode()))
 	if err != nil {
 		return out, fmt.Errorf("%s: %w", action, err)
 	}
-	defer func() { _ = resp.Body.Close() }()
-	err = xml.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&out)
-	if resp.StatusCode != http.StatusOK {
-		return out, c.errorOf(action, resp.StatusCode, out)
-	}
-	if err != nil {
-		return out, fmt.Errorf("%s: invalid response: %w", action, err)
-	}
-	return out, nil
+	err = xml.Unmarshal(body, &out)
+	return out, c.resultOf(action, resp.StatusCode, out, err)
 }
 
-func (c *AWSClient) errorOf(action string, status int, out awsResponse) error {
-	err := fmt.Errorf("%s: %s: %s", action, cmp.Or(out.Code, fmt.Sprint("HTTP ", status)), cmp.Or(out.Message, http.StatusText(status)))
+// object holds the parameters of an action in the JSON protocol.
+type object = map[string]any
+
+// callSQS sends one action in the JSON protocol, with the headers that the current AWS SDKs send.
+func (c *AWSClient) callSQS(ctx context.Context, action string, parameters object) (out awsResponse, _ error) {
+	request, _ := json.Marshal(parameters) // strings and numbers always encode
+	resp, body, err := c.post(ctx, "sqs", http.Header{
+		"Content-Type": {"application/x-amz-json-1.0"}, "X-Amz-Target": {"AmazonSQS." + action}, "X-Amzn-Query-Mode": {"true"},
+	}, request)
+	if err != nil {
+		return out, fmt.Errorf("%s: %w", action, err)
+	}
+	var decoded struct {
+		Type     string `json:"__type"`
+		Message  string
+		QueueURL string
+		Messages []struct{ Body, ReceiptHandle string }
+	}
+	err = json.Unmarshal(body, &decoded)
+	out = awsResponse{Message: decoded.Message, QueueURL: decoded.QueueURL}
+	if len(decoded.Messages) > 0 {
+		out.Body, out.Receipt = decoded.Messages[0].Body, decoded.Messages[0].ReceiptHandle
+	}
+	// Like the SDKs, prefer the query protocol's code to the error's type.
+	code, _, _ := strings.Cut(resp.Header.Get("X-Amzn-Query-Error"), ";")
+	out.Code = cmp.Or(code, decoded.Type[strings.LastIndex(decoded.Type, "#")+1:])
+	return out, c.resultOf(action, resp.StatusCode, out, err)
+}
+
+// response is an HTTP response without its body.
+type response struct {
+	StatusCode int
+	Header     http.Header
+}
+
+// post signs and sends a request, and returns the response with its body.
+func (c *AWSClient) post(ctx context.Context, service string, header http.Header, body []byte) (response, []byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL+"/", bytes.NewReader(body))
+	if err != nil {
+		return response{}, nil, err
+	}
+	req.Header = header
+	key := aws.Credentials{AccessKeyID: cmp.Or(c.KeyID, "selftest"), SecretAccessKey: cmp.Or(c.Secret, "selftest")}
+	sum := sha256.Sum256(body)
+	const anyRegion = "us-east-1"
+	if err := v4.NewSigner().SignHTTP(ctx, key, c.asReceived(req), hex.EncodeToString(sum[:]), service, anyRegion, time.Now()); err != nil {
+		return response{}, nil, err
+	}
+	resp, err := c.HTTP.Do(req)
+	if err != nil {
+		return response{}, nil, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	body, err = io.ReadAll(io.LimitReader(resp.Body, 1<<20))
+	return response{resp.StatusCode, resp.Header}, body, err
+}
+
+// responseError is an error response of the SQS or SNS API, or of a proxy in front of them.
+type responseError struct {
+	action        string
+	status        int
+	code, message string
+}
+
+// Error implements error.
+func (e *responseError) Error() string {
+	return fmt.Sprintf("%s: %s: %s", e.action, cmp.Or(e.code, fmt.Sprint("HTTP ", e.status)), cmp.Or(e.message, http.StatusText(e.status)))
+}
+
+// resultOf returns the error that a response stands for, or nil. decodeErr is the error of decoding it into out.
+func (c *AWSClient) resultOf(action string, status int, out awsResponse, decodeErr error) error {
+	err := &responseError{action, status, out.Code, out.Message}
 	switch {
+	case status == http.StatusOK && decodeErr == nil:
+		return nil
+	case status == http.StatusOK:
+		return fmt.Errorf("%s: invalid response: %w", action, decodeErr)
 	case status != http.StatusForbidden && status != http.StatusUnauthorized:
 		return err
 	case c.KeyID == "":
 		return &skipError{"this API needs a key, and none was given", fixKeys}
 	case out.Code == "SignatureDoesNotMatch":
-		return &keyError{err, "check " + EnvSecret + ", this machine's clock, and that no proxy changes the Host header or the path"}
+		return &diagnosedError{err, "check " + EnvSecret + ", this machine's clock, and that no proxy changes the Host header or the path"}
 	case out.Code == "InvalidClientTokenId":
-		return &keyError{err, fixKeys}
+		return &diagnosedError{err, fixKeys}
 	}
 	return &skipError{err.Error(), fixKeys}
 }
 
-// keyError means that the given key was not accepted. Unlike a missing right, that fails the check, because the cause may
-// be in the deployment.
-type keyError struct {
+// diagnosedError is a rejected request with its own advice, such as for a key that was not accepted. Unlike a missing right,
+// that fails the check, because the cause may be in the deployment.
+type diagnosedError struct {
 	error
 	fix string
-}
-
-// receive waits for a message with the given body, and deletes it.
-func (c *AWSClient) receive(ctx context.Context, queueURL, body string) error {
-	for {
-		got, err := c.call(ctx, "sqs", "ReceiveMessage", "QueueUrl", queueURL, "WaitTimeSeconds", "1")
-		switch {
-		case err != nil:
-			return err
-		case got.Receipt == "":
-			continue
-		case got.Body != body:
-			return errWrongBody
-		}
-		_, err = c.call(ctx, "sqs", "DeleteMessage", "QueueUrl", queueURL, "ReceiptHandle", got.Receipt)
-		return err
-	}
-}
-
-func (p *probe) createQueue(ctx context.Context) (queueURL string, _ error) {
-	if p.AWS == nil {
-		return "", &skipError{"this endpoint does not serve the SQS and SNS APIs", "deploy with the setting sqsKeys, pass --stack, and " + fixKeys}
-	}
-	if strings.Contains(p.topic, ".") {
-		return "", &skipError{"the name of a queue cannot contain a dot", "use a token and a key that allow a --prefix without a dot"}
-	}
-	err := p.create(ctx, p.topic, func(ctx context.Context) error {
-		out, err := p.AWS.call(ctx, "sqs", "CreateQueue", "QueueName", p.topic)
-		queueURL = out.QueueURL
-		return err
-	}, p.orNatively(p.topic, func(ctx context.Context) error {
-		_, err := p.AWS.call(ctx, "sqs", "DeleteQueue", "QueueUrl", queueURL)
-		return err
-	}))
-	return queueURL, err
-}
-
-// orNatively returns a removal that falls back to the native API, which works even if the SQS API is what failed.
-func (p *probe) orNatively(topic string, remove func(context.Context) error) func(context.Context) error {
-	return func(ctx context.Context) error {
-		if remove(ctx) == nil {
-			return nil
-		}
-		return p.deleteTopic(ctx, topic)
-	}
-}
-
-func (p *probe) checkSQS(ctx context.Context) error {
-	queueURL, err := p.createQueue(ctx)
-	if err != nil {
-		return err
-	}
-	body := rand.Text()
-	if _, err := p.AWS.call(ctx, "sqs", "SendMessage", "QueueUrl", queueURL, "MessageBody", body); err != nil {
-		return err
-	}
-	return p.AWS.receive(ctx, queueURL, body)
-}
-
-func (p *probe) checkSNS(ctx context.Context) error {
-	queueURL, err := p.createQueue(ctx)
-	if err != nil {
-		return err
-	}
-	queueARN, err := p.AWS.call(ctx, "sqs", "GetQueueAttributes", "QueueUrl", queueURL, "AttributeName.1", "QueueArn")
-	if err != nil {
-		return err
-	}
-	var topicARN string
-	err = p.create(ctx, p.topic+".sns", func(ctx context.Context) error {
-		out, err := p.AWS.call(ctx, "sns", "CreateTopic", "Name", p.topic)
-		topicARN = out.TopicARN
-		return err
-	}, p.orNatively(p.topic+".sns", func(ctx context.Context) error {
-		_, err := p.AWS.call(ctx, "sns", "DeleteTopic", "TopicArn", topicARN)
-		return err
-	}))
-	if err != nil {
-		return err
-	}
-	if _, err := p.AWS.call(ctx, "sns", "Subscribe", "TopicArn", topicARN, "Protocol", "sqs", "Endpoint", queueARN.Attribute,
-		"Attributes.entry.1.key", "RawMessageDelivery", "Attributes.entry.1.value", "true"); err != nil {
-		return err
-	}
-	body := rand.Text()
-	if _, err := p.AWS.call(ctx, "sns", "Publish", "TopicArn", topicARN, "Message", body); err != nil {
-		return err
-	}
-	return p.AWS.receive(ctx, queueURL, body)
 }

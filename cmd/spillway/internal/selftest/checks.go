@@ -35,7 +35,11 @@ func checks() []check {
 		},
 		{"split", (*probe).checkSplit, "each key keeps its order across a split", "check that the metadata store allows transactions"},
 		{"forward", (*probe).checkForward, "a trigger forwards messages in order", "check that the leader runs and that all servers have the same version"},
-		{"sqs", (*probe).checkSQS, "a message is sent, received and deleted", proxy},
+		{
+			"function", (*probe).checkFunction, "a trigger calls a function, which acknowledges the message",
+			"check that the deployment may invoke the function, and that the function succeeds for the body " + FunctionMessage,
+		},
+		{"sqs", (*probe).checkSQS, "a message is sent, received and deleted in the JSON protocol", proxy},
 		{"sns", (*probe).checkSNS, "a published message reaches a subscribed queue", proxy},
 	}
 }

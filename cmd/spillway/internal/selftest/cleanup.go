@@ -52,7 +52,7 @@ func (p *probe) create(ctx context.Context, topic string, create, remove func(co
 		return err
 	}
 	err := p.uninterrupted(ctx, create)
-	rejected := errors.As(err, new(*skipError)) || errors.As(err, new(*keyError)) || callerDenied(err) || errors.Is(err, client.ErrTopicExists)
+	rejected := errors.As(err, new(*skipError)) || errors.As(err, new(*diagnosedError)) || callerDenied(err) || errors.Is(err, client.ErrTopicExists)
 	if !rejected && !errors.Is(err, errUnresponsive) {
 		p.created = append(p.created, resource{topic: topic, remove: remove})
 	}
@@ -62,7 +62,7 @@ func (p *probe) create(ctx context.Context, topic string, create, remove func(co
 // removeAll removes the newest topic first, so that a source goes before its destination.
 func (p *probe) removeAll(ctx context.Context) {
 	for i, r := range slices.Backward(p.created) {
-		p.created[i].err = p.uninterrupted(ctx, r.remove)
+		p.created[i].err = p.retry(context.WithoutCancel(ctx), "the removal of "+r.topic, func(int) error { return p.uninterrupted(ctx, r.remove) })
 	}
 }
 

@@ -25,14 +25,18 @@ func LimitedRoutes() []string {
 }
 
 // CheckLimitedRole verifies that limited, a client with only LimitedRoutes, may use one topic and no other. While IAM
-// propagates the role's policy, denied requests are repeated after pause. The check is meant for a temporary
-// deployment, and does not delete its topics.
+// propagates the role's policy, denied requests are repeated after pause, as are throttled ones. The check is meant for
+// a temporary deployment, and does not delete its topics.
 func CheckLimitedRole(ctx context.Context, admin, limited *client.Client, pause time.Duration) error {
 	for _, topic := range []string{permittedTopic, forbiddenTopic} {
-		if _, err := admin.CreateTopic(ctx, topic, client.TopicConfig{}); err != nil {
+		err := retryWhile(ctx, pause, isTransient, func() error {
+			if _, err := admin.CreateTopic(ctx, topic, client.TopicConfig{}); err != nil {
+				return err
+			}
+			_, err := admin.CreateSubscription(ctx, topic, roleSubscription, client.SubscriptionConfig{})
 			return err
-		}
-		if _, err := admin.CreateSubscription(ctx, topic, roleSubscription, client.SubscriptionConfig{}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -57,10 +61,11 @@ func CheckLimitedRole(ctx context.Context, admin, limited *client.Client, pause 
 		}},
 	} {
 		// The permitted request comes first: until the policy is in effect, a denial proves nothing.
-		if err := retryForbidden(ctx, pause, func() error { return action.call(permittedTopic) }); err != nil {
+		notYet := func(err error) bool { return isForbidden(err) || isTransient(err) }
+		if err := retryWhile(ctx, pause, notYet, func() error { return action.call(permittedTopic) }); err != nil {
 			return fmt.Errorf("the role could not %s its own topic: %w", action.verb, err)
 		}
-		switch err := action.call(forbiddenTopic); {
+		switch err := retryWhile(ctx, pause, isTransient, func() error { return action.call(forbiddenTopic) }); {
 		case err == nil:
 			return fmt.Errorf("the role was allowed to %s another topic", action.verb)
 		case !isForbidden(err):
@@ -75,10 +80,10 @@ func isForbidden(err error) bool {
 	return ok && api.Status == http.StatusForbidden
 }
 
-func retryForbidden(ctx context.Context, pause time.Duration, call func() error) (err error) {
+func retryWhile(ctx context.Context, pause time.Duration, repeat func(error) bool, call func() error) (err error) {
 	const attempts = 30
 	for range attempts {
-		if err = call(); !isForbidden(err) {
+		if err = call(); !repeat(err) {
 			break
 		}
 		select {

@@ -23,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Endpoint is one address of the deployment.
@@ -45,6 +46,15 @@ type Options struct {
 	Timeout time.Duration
 	// OnAWS selects the advice for a stack, and adds the cost model's durations to the report.
 	OnAWS bool
+	// Function is the name or ARN of the Lambda function that a trigger calls. If it is empty, that is not checked, and
+	// FunctionErr may say why.
+	Function    string
+	FunctionErr error
+	// Retries is how often a check or a removal is repeated after a transient error, with the pauses of Backoff. Notify
+	// reports each repetition, and is needed only if Retries is positive.
+	Retries int
+	Backoff queue.Backoff
+	Notify  func(format string, args ...any)
 }
 
 // RandomPrefix extends prefix so that no existing topic starts with the result.
@@ -147,12 +157,22 @@ func (e *skipError) Error() string { return e.reason }
 func (p *probe) run(ctx context.Context, c check) Result {
 	limited, cancel := context.WithTimeout(ctx, p.options.Timeout)
 	defer cancel()
-	err := c.run(p, limited)
+	// A check starts over on new topics, because a failed request may have taken effect.
+	topic, retries := p.topic, 0
+	err := p.retry(limited, "the check "+c.name, func(attempt int) error {
+		if attempt > 0 {
+			p.topic, retries = fmt.Sprintf("%s-%d", topic, attempt+1), attempt
+		}
+		return c.run(p, limited)
+	})
 	r := Result{Endpoint: p.Name, Check: c.name, Status: NotChecked}
 	skip, skipped := errors.AsType[*skipError](err)
 	switch {
 	case err == nil:
 		r.Status, r.Message = Pass, c.proves
+		if retries > 0 {
+			r.Message += fmt.Sprintf(" (at attempt %d, after throttling or a brief failure)", retries+1)
+		}
 	case ctx.Err() != nil:
 		r.Message = "interrupted"
 	case skipped:
@@ -186,8 +206,12 @@ const fixUnresponsive = "check that the server is still running and reachable"
 // fixFor returns the advice for a failed check. If a simple request fails too, the feature under test is not the cause.
 func (p *probe) fixFor(ctx context.Context, c check, err error) string {
 	const storage = "the server cannot use its storage; check its disk, or its database with spillway doctor --postgres URL"
-	if rejected, ok := errors.AsType[*keyError](err); ok {
+	if rejected, ok := errors.AsType[*diagnosedError](err); ok {
 		return rejected.fix
+	}
+	fix := c.fix
+	if isTransient(err) {
+		fix = fixTransient
 	}
 	if c.name != "connect" {
 		ctx, cancel := context.WithTimeout(ctx, min(p.options.Timeout, pingTimeout))
@@ -198,7 +222,7 @@ func (p *probe) fixFor(ctx context.Context, c check, err error) string {
 	case statusOf(err) == http.StatusServiceUnavailable && !p.options.OnAWS:
 		return storage
 	case !lacksResponse(err), c.name == "connect", ctx.Err() != nil:
-		return c.fix
+		return fix
 	}
 	p.unresponsive.Store(true)
 	return errUnresponsive.Error() + "; " + fixUnresponsive

@@ -19,6 +19,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+
+	"github.com/spillway-mq/spillway/internal/aws/invoke"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/local"
@@ -27,7 +31,7 @@ import (
 // fault handles a request in place of the server.
 type fault func(w http.ResponseWriter, r *http.Request, server http.Handler)
 
-// faults is keyed by a regular expression for "METHOD PATH BODY".
+// faults is keyed by a regular expression for "METHOD PATH BODY X-AMZ-TARGET".
 type faults map[string]fault
 
 func must[T any](v T, err error) T {
@@ -41,8 +45,14 @@ func must[T any](v T, err error) T {
 func start(t *testing.T, all faults) Endpoint {
 	t.Helper()
 	proxy := httptest.NewUnstartedServer(nil)
+	lambda := httptest.NewServer(http.HandlerFunc(serveLambda))
+	t.Cleanup(lambda.Close)
+	functions := invoke.New(aws.Config{
+		Region: "us-east-1", HTTPClient: lambda.Client(), Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
+	}, lambda.URL)
 	server := must(local.Start(context.Background(), local.Options{
-		Dir: t.TempDir(), Listen: "127.0.0.1:0", BaseURL: "http://" + proxy.Listener.Addr().String(), Logger: slog.New(slog.DiscardHandler),
+		Triggers: local.TriggerOptions{Lambda: func() (*invoke.Client, error) { return functions, nil }},
+		Dir:      t.TempDir(), Listen: "127.0.0.1:0", BaseURL: "http://" + proxy.Listener.Addr().String(), Logger: slog.New(slog.DiscardHandler),
 	}))
 	t.Cleanup(func() { _ = server.Close(context.Background()) })
 	next := httputil.NewSingleHostReverseProxy(must(url.Parse(server.URL())))
@@ -51,7 +61,7 @@ func start(t *testing.T, all faults) Endpoint {
 		body, _ := io.ReadAll(r.Body)
 		r.Body = io.NopCloser(bytes.NewReader(body))
 		for pattern, f := range all {
-			if regexp.MustCompile(pattern).MatchString(r.Method + " " + r.URL.Path + " " + string(body)) {
+			if regexp.MustCompile(pattern).MatchString(r.Method + " " + r.URL.Path + " " + string(body) + " " + r.Header.Get("X-Amz-Target")) {
 				f(w, r, next)
 				return
 			}
@@ -63,6 +73,28 @@ func start(t *testing.T, all faults) Endpoint {
 	c := must(client.New(proxy.URL, client.Options{Retry: client.RetryPolicy{Attempts: 1}, Logger: slog.New(slog.DiscardHandler)}))
 	t.Cleanup(c.Close)
 	return Endpoint{Name: "server", Client: c, AWS: &AWSClient{URL: proxy.URL, HTTP: proxy.Client()}}
+}
+
+// serveLambda has the function "works", which accepts the test message, and the function "crashes".
+func serveLambda(w http.ResponseWriter, r *http.Request) {
+	switch name := strings.Split(r.URL.Path, "/")[3]; {
+	case name != "works" && name != "crashes":
+		w.WriteHeader(http.StatusNotFound)
+	case r.Header.Get("X-Amz-Invocation-Type") == "DryRun":
+	case name == "crashes" || !bytes.Contains(must(io.ReadAll(r.Body)), []byte(`\"spillway\"`)):
+		w.Header().Set("X-Amz-Function-Error", "Unhandled")
+	}
+}
+
+func dropRequestHeader(w http.ResponseWriter, r *http.Request, server http.Handler) {
+	r.Header.Del("X-Amz-Target")
+	server.ServeHTTP(w, r)
+}
+
+func dropResponseHeader(w http.ResponseWriter, r *http.Request, server http.Handler) {
+	response := httptest.NewRecorder()
+	server.ServeHTTP(response, r)
+	respond(response.Code, response.Body.String())(w, r, server)
 }
 
 func respond(status int, body string) fault {
@@ -103,12 +135,12 @@ func topicsOf(t *testing.T, e Endpoint) (names []string) {
 }
 
 func newProbe(e Endpoint, timeout time.Duration) *probe {
-	return &probe{endpointRun: &endpointRun{Endpoint: e, options: Options{Timeout: timeout}}, topic: "t"}
+	return &probe{endpointRun: &endpointRun{Endpoint: e, options: Options{Timeout: timeout, Function: "works"}}, topic: "t"}
 }
 
 func runAll(ctx context.Context, e Endpoint) *Report {
 	r := new(Report)
-	r.Run(ctx, []Endpoint{e}, Options{Prefix: "t-", Timeout: time.Minute, OnAWS: true})
+	r.Run(ctx, []Endpoint{e}, Options{Prefix: "t-", Timeout: time.Minute, OnAWS: true, Function: "works"})
 	r.Count()
 	return r
 }
@@ -118,7 +150,7 @@ func TestHealthyServerPassesAndKeepsOtherTopics(t *testing.T) {
 	e := start(t, nil)
 	must(e.Client.CreateTopic(t.Context(), "t-1-mine", client.TopicConfig{}))
 	r := runAll(t.Context(), e)
-	if !r.OK || r.Passed != 12 || strings.Count(r.Text(), "cost model") != 4 {
+	if !r.OK || r.Passed != 13 || strings.Count(r.Text(), "cost model") != 4 {
 		t.Error(r.Text())
 	}
 	if got := topicsOf(t, e); !slices.Equal(got, []string{"t-1-mine"}) {
@@ -152,12 +184,18 @@ func TestEachCheckNoticesItsFault(t *testing.T) {
 		{"split", faults{`/split `: respond(200, `{}`)}, Fail, "still accepts messages"},
 		{"forward", faults{`/trigger `: respond(200, `{}`), `/claims `: failAfter(1)}, Fail, "waiting for a message in t-target"},
 		{"forward", faults{`/trigger `: respond(403, `{"error":{"code":"forbidden","message":"see forwardAdmins"}}`)}, NotChecked, "add your role"},
-		{"sqs", faults{`=SendMessage`: rewrite("MessageBody=", "MessageBody=x")}, Fail, "body differs"},
-		{"sqs", faults{`Action=`: respond(403, "")}, NotChecked, EnvKeyID},
+		{"sqs", faults{`\.SendMessage`: rewrite(`"MessageBody":"`, `"MessageBody":"x`)}, Fail, "body differs"},
+		{"sqs", faults{`^POST / `: dropRequestHeader}, Fail, "pass the request headers X-Amz-Target"},
+		{"sqs", faults{`^POST / `: dropResponseHeader}, Fail, "pass the response header x-amzn-query-error"},
+		{"sqs", faults{`\.SendMessage`: respond(503, `{"message":"Service Unavailable"}`)}, Fail, "quota of concurrent functions"},
+		{"function", faults{`/trigger `: rewrite("works", "crashes")}, Fail, "the function failed"},
+		{"function", faults{`/trigger `: rewrite("works", "missing")}, Fail, "dry run failed"},
+		{"function", faults{`/trigger `: respond(200, `{}`)}, Fail, "no trigger"},
+		{"sqs", faults{`^POST / `: respond(403, "")}, NotChecked, EnvKeyID},
 		{"claim", faults{`/claims |^GET /v1/topics/t `: respond(503, "")}, Fail, "doctor --postgres"},
 		{"sns", faults{`=Publish`: rewrite("Message=", "Message=x")}, Fail, "body differs"},
 		{"sns", faults{`=CreateTopic`: loseResponse}, Fail, "HTTP 502"},
-		{"sqs", faults{`=CreateQueue`: loseResponse}, Fail, "HTTP 502"},
+		{"sqs", faults{`\.CreateQueue`: loseResponse}, Fail, "HTTP 502"},
 		{"produce", faults{`^PUT`: loseResponse}, Fail, "create topic"},
 	} {
 		wg.Go(func() {
@@ -260,11 +298,11 @@ func TestTopicsOfAnUnresponsiveEndpointAreRemovedThroughItsPeer(t *testing.T) {
 				case r.URL.Path == "/v1/servers":
 					servers("a")(w, r, server)
 				default:
-					stopped.Store(r.Method != http.MethodGet)
+					stopped.Store(r.Method == http.MethodPut || r.Header.Get("X-Amz-Target") == "AmazonSQS.CreateQueue")
 					server.ServeHTTP(w, r)
 				}
 			}})
-			options := Options{Timeout: time.Minute}
+			options := Options{Timeout: time.Minute, Function: "works"}
 			run := &endpointRun{Endpoint: e, options: options, prefix: "t-"}
 			run.runAll(t.Context(), make(chan struct{}, 1))
 			restarted.Store(true)
@@ -284,11 +322,35 @@ func TestTopicsOfAnUnresponsiveEndpointAreRemovedThroughItsPeer(t *testing.T) {
 
 func TestEndpointThatStopsDuringARemovalFails(t *testing.T) {
 	t.Parallel()
-	run := &endpointRun{Endpoint: start(t, faults{`^DELETE |Action=Delete`: disconnect}), options: Options{Timeout: time.Minute}, prefix: "t-"}
+	run := &endpointRun{Endpoint: start(t, faults{`^DELETE |Action=Delete|\.DeleteQueue`: disconnect}), options: Options{Timeout: time.Minute}, prefix: "t-"}
 	run.runAll(t.Context(), make(chan struct{}, 1))
 	r := &Report{Results: run.results}
 	r.Count()
 	if r.OK || r.Failed != 1 {
 		t.Error(r.Text())
+	}
+}
+
+// A gateway responds for a throttled function to the first request of each kind, including the removals.
+func TestThrottledChecksAreRepeated(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"produce", "sqs", "sns"} {
+		var seen sync.Map
+		e := start(t, faults{``: func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+			kind := r.Method + r.Header.Get("X-Amz-Target") + r.Header.Get("Content-Type")
+			if _, again := seen.LoadOrStore(kind, true); !again {
+				respond(503, `{"message":"Service Unavailable"}`)(w, r, server)
+				return
+			}
+			server.ServeHTTP(w, r)
+		}})
+		p, notices := newProbe(e, time.Minute), 0
+		p.options.Retries, p.options.Notify = 10, func(string, ...any) { notices++ }
+		r := p.run(t.Context(), checks()[slices.IndexFunc(checks(), func(c check) bool { return c.name == name })])
+		p.removeAll(t.Context())
+		seen.Store(http.MethodGet, true)
+		if left := topicsOf(t, e); r.Status != Pass || !strings.Contains(r.Message, "at attempt") || notices == 0 || len(left) > 0 {
+			t.Errorf("got %+v after %d notices; topics afterwards: %v", r, notices, left)
+		}
 	}
 }

@@ -53,7 +53,8 @@ func (p *probe) createTopic(ctx context.Context, name string, config client.Subs
 }
 
 func (p *probe) produce(ctx context.Context, messages ...client.Message) ([]client.Result, error) {
-	results, err := p.Client.Produce(ctx, p.topic, messages, client.Guard{})
+	// The guard lets the client repeat a request for which a gateway has responded.
+	results, err := p.Client.Produce(ctx, p.topic, messages, client.Guard{ProducerID: rand.Text(), Sequence: 1})
 	if err != nil {
 		return nil, err
 	}

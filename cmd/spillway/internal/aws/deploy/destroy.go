@@ -38,6 +38,8 @@ func (d *Destroyed) Data() string {
 type ownResources struct {
 	table, bucket string
 	functions     []string
+	// dispatcherRole is the role with which triggers call their functions.
+	dispatcherRole string
 }
 
 // Destroy deletes a stack with the table and bucket that it created, unless another deployment uses them. It first calls
@@ -153,6 +155,8 @@ func (d *Deployer) resourcesOf(ctx context.Context, s *stack) (own ownResources,
 				own.table = name
 			case kind == "AWS::S3::Bucket" && strings.HasPrefix(id, "SpillwayBucket"):
 				own.bucket = name
+			case kind == "AWS::IAM::Role" && strings.HasPrefix(id, "SpillwayConsumeRole"):
+				own.dispatcherRole = name
 			case kind == "AWS::Lambda::Function":
 				own.functions = append(own.functions, name)
 			}

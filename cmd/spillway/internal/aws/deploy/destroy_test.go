@@ -73,8 +73,9 @@ func (f *fakeStore) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 		respond(rw, r, action, "<Stacks>"+f.otherStacks+"</Stacks>", nil)
 	case action == "ListStackResources":
 		const member = "<member><ResourceType>%s</ResourceType><LogicalResourceId>%s</LogicalResourceId><PhysicalResourceId>%s</PhysicalResourceId></member>"
-		respond(rw, r, action, fmt.Sprintf("<StackResourceSummaries>"+member+member+"</StackResourceSummaries>",
-			"AWS::DynamoDB::Table", f.construct+"Table1", "t", "AWS::S3::Bucket", f.construct+"Bucket1", "b"), nil)
+		respond(rw, r, action, fmt.Sprintf("<StackResourceSummaries>"+member+member+member+"</StackResourceSummaries>",
+			"AWS::DynamoDB::Table", f.construct+"Table1", "t", "AWS::S3::Bucket", f.construct+"Bucket1", "b",
+			"AWS::IAM::Role", f.construct+"ConsumeRole1", "r"), nil)
 	default:
 		r.Body = io.NopCloser(strings.NewReader(string(body)))
 		f.account.ServeHTTP(rw, r)
@@ -110,6 +111,9 @@ func (f *fakeStore) bucket(rw http.ResponseWriter, r *http.Request, body string)
 		list("Version", "DeleteMarker")
 	case query.Has("uploadId"):
 		f.remove("Upload")
+	case query.Has("delete") && f.has("SlowDown"):
+		f.remove("SlowDown")
+		_, _ = io.WriteString(rw, "<Result><Error><Key>k</Key><Code>SlowDown</Code></Error></Result>")
 	case query.Has("delete"):
 		_, version, _ := strings.Cut(body, "<VersionId>")
 		version, _, _ = strings.Cut(version, "<")

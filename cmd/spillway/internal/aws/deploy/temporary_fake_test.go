@@ -20,11 +20,14 @@ import (
 // fakeTemporary is a temporary deployment with a fake for each of its stacks. It serves requests on the caller's goroutine.
 type fakeTemporary struct {
 	*deploy.Temporary
-	deployer         *deploy.Deployer
-	main, keys, role *fakeAWS
-	store            *fakeStore
+	deployer                   *deploy.Deployer
+	main, keys, role, function *fakeAWS
+	store                      *fakeStore
 	// denied lists the calls that fail with AccessDenied, such as "DeleteStack", "DeleteStack-keys" or "DELETE-code".
 	denied []string
+	// throttles makes every other request fail with status 429. requests counts them.
+	throttles bool
+	requests  int
 	// onCall runs while a request is in transit.
 	onCall func()
 	// abandoned holds the requests that were canceled in transit. They can still take effect.
@@ -33,7 +36,7 @@ type fakeTemporary struct {
 
 func newFakeTemporary(t *testing.T) *fakeTemporary {
 	t.Helper()
-	f := &fakeTemporary{main: newFakeAWS(), keys: newFakeAWS(), role: newFakeAWS(), onCall: func() {}}
+	f := &fakeTemporary{main: newFakeAWS(), keys: newFakeAWS(), role: newFakeAWS(), function: newFakeAWS(), onCall: func() {}}
 	f.store = &fakeStore{account: f.main, construct: "Spillway"}
 	f.deployer = deploy.New(aws.Config{
 		Region: "eu-west-1", BaseEndpoint: new("http://127.0.0.1"), HTTPClient: f, RetryMaxAttempts: 1,
@@ -44,6 +47,7 @@ func newFakeTemporary(t *testing.T) *fakeTemporary {
 		t.Fatal(err)
 	}
 	f.main.name, f.keys.name, f.role.name = f.Name, f.Name+"-keys", f.Name+"-role"
+	f.function.name = f.Name + "-function"
 	return f
 }
 
@@ -71,12 +75,15 @@ func (f *fakeTemporary) serve(rw http.ResponseWriter, r *http.Request, body []by
 	_, target, _ := strings.Cut(r.Header.Get("X-Amz-Target"), ".")
 	bucket, _, _ := strings.Cut(strings.Trim(r.URL.Path, "/"), "/")
 	call, handler := cmp.Or(form.Get("Action"), target, r.Method), http.Handler(f.store)
-	for suffix, h := range map[string]http.Handler{"-keys": f.keys, "-role": f.role, "-code": f.main} {
+	for suffix, h := range map[string]http.Handler{"-keys": f.keys, "-role": f.role, "-function": f.function, "-code": f.main} {
 		if strings.HasSuffix(form.Get("StackName")+bucket, suffix) {
 			call, handler = call+suffix, h
 		}
 	}
+	f.requests++
 	switch denied := slices.Contains(f.denied, call); {
+	case f.throttles && f.requests%2 == 1:
+		rw.WriteHeader(http.StatusTooManyRequests)
 	case denied && target != "":
 		http.Error(rw, `{"__type":"AccessDeniedException"}`, http.StatusBadRequest)
 	case denied && bucket != "":
@@ -107,6 +114,7 @@ func (f *fakeTemporary) existing() string {
 		}
 	}
 	add("stack "+f.role.name, f.role.stack != nil)
+	add("stack "+f.function.name, f.function.stack != nil)
 	add("table t", f.store.has("table"))
 	add("bucket b", f.store.has("bucket"))
 	add("stack "+f.Name, f.main.stack != nil)

@@ -20,6 +20,9 @@ func (f *fakeTemporary) create(ctx context.Context) error {
 	if err := f.Deploy(ctx); err != nil {
 		return err
 	}
+	if _, err := f.Function(ctx); err != nil {
+		return err
+	}
 	_, err := f.LimitedRole(ctx, []string{"GET/v1/topics/limited"})
 	return err
 }
@@ -111,12 +114,13 @@ func TestTemporaryInterrupted(t *testing.T) {
 func TestTemporaryRemovalFails(t *testing.T) {
 	t.Parallel()
 	for call, command := range map[string]string{
-		"DeleteStack-role": "aws cloudformation delete-stack --stack-name NAME-role --region eu-west-1",
-		"DeleteTable":      undeployCommand,
-		"DELETE":           undeployCommand,
-		"DeleteStack":      undeployCommand,
-		"DELETE-code":      "aws s3 rb --force s3://NAME-code --region eu-west-1",
-		"DeleteStack-keys": "aws cloudformation delete-stack --stack-name NAME-keys --region eu-west-1",
+		"DeleteStack-role":     "aws cloudformation delete-stack --stack-name NAME-role --region eu-west-1",
+		"DeleteStack-function": "aws cloudformation delete-stack --stack-name NAME-function --region eu-west-1",
+		"DeleteTable":          undeployCommand,
+		"DELETE":               undeployCommand,
+		"DeleteStack":          undeployCommand,
+		"DELETE-code":          "aws s3 rb --force s3://NAME-code --region eu-west-1",
+		"DeleteStack-keys":     "aws cloudformation delete-stack --stack-name NAME-keys --region eu-west-1",
 	} {
 		t.Run(call, func(t *testing.T) {
 			f := newFakeTemporary(t)
@@ -165,4 +169,18 @@ func TestTemporaryTerminationProtection(t *testing.T) {
 	}
 	f.main.stack.protected = false
 	f.mustUndeploy(t)
+}
+
+// A temporary deployment makes the calls of deploy and of undeploy --delete-data. Each is throttled once.
+func TestEveryCallWaitsOutThrottling(t *testing.T) {
+	t.Parallel()
+	f := newFakeTemporary(t)
+	f.throttles, f.requests = true, 0
+	if err := f.create(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	f.store.left = append(f.store.left, "SlowDown") // for one object of a deletion
+	if left := f.Remove(t.Context()); len(left) > 0 || f.existing() != "" || f.store.has("SlowDown") {
+		t.Errorf("the removal left %q and reported %v", f.existing(), left)
+	}
 }

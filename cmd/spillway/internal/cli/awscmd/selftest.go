@@ -17,17 +17,24 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/docs"
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
+	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 type selftestOptions struct {
-	stack, region, prefix string
-	checkTimeout          units.Duration
+	stack, region, prefix, function string
+	checkTimeout                    units.Duration
+	// functionErr is why --deploy could not create its function.
+	functionErr error
 }
 
 // maxSelftestPrefix leaves room for the rest of a name within the 80 characters of an SQS queue's name.
 const maxSelftestPrefix = 45
+
+// selftestRetries lets a check outlast about 20 seconds of throttling.
+const selftestRetries = 6
 
 func (o *selftestOptions) validate() error {
 	if o.checkTimeout.D <= 0 {
@@ -47,7 +54,10 @@ func SelftestCommand(env *app.Env) *cobra.Command {
 		Short: "Test a running deployment with messages on temporary topics",
 		Long: `Test a running deployment from outside: produce, claim, retry, dead letter, delay, upload by reference, a split
 with order by key, a forwarding trigger, and the SQS and SNS APIs. The checks use temporary topics with random
-names, and remove them, also after Ctrl-C.
+names, and remove them, also after Ctrl-C. A check is repeated if it is throttled or fails briefly.
+
+With --function, a trigger also calls that Lambda function with the message ` + selftest.FunctionMessage + `. The
+deployment must be allowed to invoke it, and it must succeed.
 
 Each server in --endpoint is tested separately, and the deployment's other servers are reported as "not checked".
 With --stack or --region, the command tests the gateway and the function URLs of an AWS stack, and adds the findings
@@ -76,6 +86,7 @@ no account ID, secret or host, so you can attach it to a bug report.`,
 	fs.StringVar(&o.stack, "stack", "", "`name` of the CloudFormation stack to test (default with --region: "+app.DefaultStack+")")
 	fs.StringVar(&o.region, "region", "", "AWS `region` of the stack (default: from the AWS configuration)")
 	fs.StringVar(&o.prefix, "prefix", "selftest-", "`text` that starts the names of the temporary topics")
+	fs.StringVar(&o.function, "function", "", "`name` or ARN of a Lambda function for a trigger to call with a test message")
 	fs.Var(&o.checkTimeout, "check-timeout", "time limit of each check")
 	addSelftestDeploy(env, c, &o)
 	return c
@@ -98,12 +109,15 @@ func runSelftest(ctx context.Context, env *app.Env, o selftestOptions) (*selftes
 		return nil, exit.Usagef("set both %s and %s, or neither", selftest.EnvKeyID, selftest.EnvSecret)
 	}
 	report := &selftest.Report{Version: env.Version}
-	report.Hide(c.Token, keyID, secret)
+	report.Hide(c.Token, keyID, secret, o.function)
 	targets, err := selftestTargets(ctx, env, c, o, report)
 	if err != nil || len(targets) == 0 {
 		return report, err
 	}
-	options := selftest.Options{Prefix: selftest.RandomPrefix(o.prefix), Timeout: o.checkTimeout.D, OnAWS: report.Region != "" || c.BehindGateway()}
+	options := selftest.Options{
+		Prefix: selftest.RandomPrefix(o.prefix), Timeout: o.checkTimeout.D, OnAWS: report.Region != "" || c.BehindGateway(),
+		Function: o.function, FunctionErr: o.functionErr, Retries: selftestRetries, Backoff: backoff.RateLimit, Notify: env.Notify,
+	}
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: targets[0].config.TLS.Clone()}
 	defer transport.CloseIdleConnections()
 	endpoints := make([]selftest.Endpoint, len(targets))
@@ -180,6 +194,9 @@ func surveyForSelftest(
 	}
 	place := survey.Place{Stack: cmp.Or(o.stack, app.DefaultStack)}
 	_, place.PathStyle = app.Emulator(cfg.BaseEndpoint)
+	cfg = transient.Wait(cfg, transient.WaitOptions{
+		Limit: c.Timeout, Backoff: backoff.RateLimit, Notify: func(line string) { env.Notify("%s", line) },
+	})
 	surveying, cancel := context.WithTimeout(ctx, max(c.Timeout, o.checkTimeout.D))
 	defer cancel()
 	facts := survey.Survey(surveying, cfg, place, survey.Options{

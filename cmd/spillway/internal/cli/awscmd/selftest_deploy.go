@@ -32,8 +32,9 @@ func addSelftestDeploy(env *app.Env, c *cobra.Command, o *selftestOptions) {
 	c.Long += `
 
 --deploy checks a temporary deployment on AWS instead. It lists what it will create, asks once, deploys RELEASE (see
-"spillway deploy --help") under a random name, and runs the checks. It also verifies that a role with the gateway
-routes of one topic may use that topic and no other. It then removes everything, also after a failure or Ctrl-C.`
+"spillway deploy --help") under a random name, and runs the checks, with a temporary function for the trigger. It
+also verifies that a role with the gateway routes of one topic may use that topic and no other. It then removes
+everything, also after a failure or Ctrl-C.`
 	c.Example += "\n  spillway selftest --deploy --region eu-west-1"
 	c.Flags().BoolVar(&temporary, "deploy", false, "deploy a temporary stack to AWS, check it, and remove it")
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "with --deploy, do not ask for confirmation")
@@ -46,7 +47,7 @@ routes of one topic may use that topic and no other. It then removes everything,
 			}
 			return checkExisting(c, args)
 		}
-		for _, name := range []string{"stack", "endpoint", "auth", "token-file"} {
+		for _, name := range []string{"stack", "endpoint", "auth", "token-file", "function"} {
 			if c.Flags().Changed(name) {
 				return exit.Usagef("--%s cannot be combined with --deploy, which creates its own stack", name)
 			}
@@ -118,6 +119,7 @@ func checkTemporary(ctx context.Context, env *app.Env, c app.Config, o selftestO
 	}
 	overrideEnv(env, map[string]string{selftest.EnvKeyID: stack.SQSKey.AccessKeyID, selftest.EnvSecret: stack.SQSKey.SecretAccessKey})
 	o.stack = stack.Name
+	o.function, o.functionErr = stack.Function(ctx)
 	report, err := runSelftest(ctx, env, o)
 	if err != nil {
 		return nil, err

@@ -1,0 +1,40 @@
+package selftest
+
+import (
+	"context"
+	"errors"
+	"io"
+	"syscall"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
+	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/pkg/client"
+)
+
+const fixTransient = "requests were throttled, or failed briefly, at every attempt: run the self-test again; " +
+	"if that repeats, check the rate limits and the proxy's backends, and on AWS the account's quota of concurrent functions"
+
+// isTransient reports whether a request was throttled or failed briefly. An endpoint that cannot be reached does not count.
+func isTransient(err error) bool {
+	if response, ok := errors.AsType[*responseError](err); ok {
+		return transient.IsResponse(response.status, response.code)
+	}
+	if api, ok := errors.AsType[*client.APIError](err); ok {
+		return api.Retryable
+	}
+	return errors.Is(err, transient.ErrCredentials) || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
+}
+
+// retry calls f with the number of the attempt, from 0, until its error is not transient or Options.Retries are used up.
+func (e *endpointRun) retry(ctx context.Context, what string, f func(attempt int) error) error {
+	for attempt := 0; ; attempt++ {
+		err := f(attempt)
+		if !isTransient(err) || attempt >= e.options.Retries || ctx.Err() != nil {
+			return err
+		}
+		e.options.Notify("%s: waiting to repeat %s: %s", e.Name, what, doctor.OneLine(err))
+		if e.options.Backoff.Wait(ctx, attempt, nil) != nil {
+			return err
+		}
+	}
+}
