@@ -134,7 +134,7 @@ func addStack(app awscdk.App) (awscdk.Stack, error) {
 	}
 	for _, source := range cfg.sqsSources {
 		// The ARN is the construct ID, so that reordering the list replaces no event source mapping.
-		s.AddSQSSource(source.topic, awssqs.Queue_FromQueueArn(stack, &source.queueARN, &source.queueARN))
+		s.AddSQSSourceWithProps(source.topic, awssqs.Queue_FromQueueArn(stack, &source.queueARN, &source.queueARN), &source.props)
 	}
 	if cfg.props.DestroyData {
 		suppressAutoDeleteFindings(app, stack)

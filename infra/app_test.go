@@ -83,6 +83,17 @@ func TestCommonSettingsPassCDKNag(t *testing.T) {
 	}
 }
 
+func TestOptionsOfASource(t *testing.T) {
+	tpl := fmt.Sprint(template(t, "Spillway", map[string]any{
+		"sqsSources": "orders=arn:aws:sqs:us-east-1:111122223333:q@concurrency=5@batch=100@window=2s",
+	}))
+	for _, want := range []string{"MaximumConcurrency:5", "BatchSize:100", "MaximumBatchingWindowInSeconds:2"} {
+		if !strings.Contains(tpl, want) {
+			t.Errorf("the template lacks %s", want)
+		}
+	}
+}
+
 // TestFindingIsAnError verifies that cdk-nag runs: an unconfigured bucket has findings.
 func TestFindingIsAnError(t *testing.T) {
 	app, err := newApp(map[string]any{"code": codeDir(t)}, appOptions{Outdir: t.TempDir()})
@@ -177,6 +188,7 @@ func TestBadSettings(t *testing.T) {
 		"a trigger of nothing":  {map[string]any{"triggers": "orders/billing"}, "TOPIC/SUBSCRIPTION=FUNCTION"},
 		"a forward to nothing":  {map[string]any{"forwards": "orders/copy"}, "TOPIC/SUBSCRIPTION=DESTINATION"},
 		"name of a queue":       {map[string]any{"sqsSources": "orders=incoming"}, "TOPIC=QUEUE_ARN"},
+		"a source's option":     {map[string]any{"sqsSources": "a=arn:aws:sqs:us-east-1:111122223333:q@window=2"}, `"@window=2" is not an option`},
 		"a queue twice":         {map[string]any{"sqsSources": "a=arn:aws:sqs:us-east-1:111122223333:q,b=arn:aws:sqs:us-east-1:111122223333:q"}, "listed twice"},
 		"name of an admin":      {map[string]any{"forwardAdmins": "Operator"}, "ForwardAdmins"},
 		"no network":            {map[string]any{"webhookAllow": "intranet"}, "WebhookAllow"},

@@ -33,6 +33,7 @@ type config struct {
 // declaredSource is one item of the "sqsSources" setting.
 type declaredSource struct {
 	topic, queueARN string
+	props           spillway.SQSSourceProps
 }
 
 // declaredTrigger is one item of the "triggers" or "forwards" setting. Its target names a function or a topic, and its
@@ -168,16 +169,39 @@ func readForwards(c *config, value string) (err error) {
 func readSQSSources(c *config, value string) error {
 	form := regexp.MustCompile(`^(\S+?)\s*=\s*([^\s=]+)$`)
 	for _, item := range list(value) {
-		parts := form.FindStringSubmatch(item)
+		fields := strings.Split(item, "@")
+		parts := form.FindStringSubmatch(fields[0])
 		if len(parts) < 3 || !isQueueARN(parts[2]) {
 			return fmt.Errorf("%q must be TOPIC=QUEUE_ARN, such as orders=arn:aws:sqs:us-east-1:111122223333:incoming", item)
 		}
 		if slices.ContainsFunc(c.sqsSources, func(s declaredSource) bool { return s.queueARN == parts[2] }) {
 			return fmt.Errorf("%s is listed twice; a queue can be the source of only one topic", parts[2])
 		}
-		c.sqsSources = append(c.sqsSources, declaredSource{topic: parts[1], queueARN: parts[2]})
+		source := declaredSource{topic: parts[1], queueARN: parts[2]}
+		for _, option := range fields[1:] {
+			if !source.setOption(option) {
+				return fmt.Errorf("%q is not an option of a source, such as @concurrency=5, @batch=100 or @window=2s", "@"+option)
+			}
+		}
+		c.sqsSources = append(c.sqsSources, source)
 	}
 	return nil
+}
+
+// setOption applies NAME=VALUE, and reports whether it is well formed. The construct validates the limits.
+func (s *declaredSource) setOption(option string) bool {
+	var err error
+	switch name, value, _ := strings.Cut(option, "="); name {
+	case "concurrency":
+		s.props.Concurrency, err = strconv.Atoi(value)
+	case "batch":
+		s.props.BatchSize, err = strconv.Atoi(value)
+	case "window":
+		s.props.BatchWindow, err = time.ParseDuration(value)
+	default:
+		return false
+	}
+	return err == nil
 }
 
 // isQueueARN reports whether text can name a queue of Amazon SQS, which allows a dot only in the suffix of a FIFO queue.

@@ -1,6 +1,7 @@
 package spillway
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -21,7 +22,39 @@ const (
 	sourceTimeout = 25 * time.Second
 	// Lambda's bounds for the maximum concurrency of an event source mapping.
 	minSourceConcurrency, maxSourceConcurrency = 2, 1000
+	// Lambda's bounds for batches. The default size is also the maximum for a FIFO queue, and for a mapping without a window.
+	defaultSourceBatch, maxSourceBatch = 10, 10_000
+	maxSourceWindow                    = 5 * time.Minute
 )
+
+// SQSSourceProps are the settings of one SQS source. Zero fields take their defaults.
+type SQSSourceProps struct {
+	// Concurrency is the maximum number of concurrent invocations for this queue, from 2 to 1,000. It needs no reserved
+	// concurrency. The default is Props.Produce.Concurrency, or else no limit.
+	Concurrency int
+	// BatchSize is the maximum number of messages per invocation, by default 10. A standard queue allows up to 10,000,
+	// and needs a BatchWindow for more than 10. A FIFO queue allows up to 10.
+	BatchSize int
+	// BatchWindow is how long a partial batch waits for more, in whole seconds up to 5 minutes. The queue's visibility
+	// timeout must exceed it by at least 25 seconds. A FIFO queue allows no window.
+	BatchWindow time.Duration
+}
+
+func (p SQSSourceProps) validate(fifo bool) error {
+	switch {
+	case p.Concurrency != 0 && (p.Concurrency < minSourceConcurrency || p.Concurrency > maxSourceConcurrency):
+		return fmt.Errorf("the concurrency must be %d to %d, not %d", minSourceConcurrency, maxSourceConcurrency, p.Concurrency)
+	case p.BatchSize < 0 || p.BatchSize > maxSourceBatch:
+		return fmt.Errorf("the batch size must be 1 to %d, not %d", maxSourceBatch, p.BatchSize)
+	case p.BatchWindow < 0 || p.BatchWindow > maxSourceWindow || p.BatchWindow%time.Second != 0:
+		return fmt.Errorf("the window must be whole seconds up to %v, not %v", maxSourceWindow, p.BatchWindow)
+	case fifo && (p.BatchSize > defaultSourceBatch || p.BatchWindow > 0):
+		return fmt.Errorf("a FIFO queue allows a batch size of at most %d, and no window", defaultSourceBatch)
+	case p.BatchSize > defaultSourceBatch && p.BatchWindow == 0:
+		return fmt.Errorf("a batch size above %d needs a window of at least 1s", defaultSourceBatch)
+	}
+	return nil
+}
 
 // AddSQSSource moves the messages of an SQS queue into a topic, keeping their attributes and the order of each group. A
 // message leaves the queue only after it is stored, and its SQS message ID is its dedup ID. The topic is not created:
@@ -31,7 +64,13 @@ const (
 // has a customer managed key together with the key's ARN. Props.Produce sets the memory of the function that stores the
 // messages, and limits its concurrency for each queue. Invalid arguments fail the synthesis.
 func (s *Spillway) AddSQSSource(topic string, source awssqs.IQueue) {
-	if err := s.validateSource(topic, source); err != nil {
+	s.AddSQSSourceWithProps(topic, source, nil)
+}
+
+// AddSQSSourceWithProps is AddSQSSource with the queue's own concurrency, batch size and window. props may be nil.
+func (s *Spillway) AddSQSSourceWithProps(topic string, source awssqs.IQueue, props *SQSSourceProps) {
+	p := *cmp.Or(props, new(SQSSourceProps))
+	if err := cmp.Or(p.validate(*source.Fifo()), s.validateSource(topic, source, p.BatchWindow)); err != nil {
 		awscdk.Annotations_Of(s.Construct).AddError(jsii.Sprintf("SQS source of %s: %v", topic, err))
 		return
 	}
@@ -42,9 +81,15 @@ func (s *Spillway) AddSQSSource(topic string, source awssqs.IQueue) {
 		key.GrantDecrypt(fn)
 	}
 	mapping := &awslambda.EventSourceMappingOptions{EventSourceArn: source.QueueArn(), ReportBatchItemFailures: jsii.Bool(true)}
-	if limit := s.props.Produce.Concurrency; limit > 0 {
+	if limit := cmp.Or(p.Concurrency, s.props.Produce.Concurrency); limit > 0 {
 		// Reserved concurrency would throttle invocations instead, which uses up the messages' receive counts.
 		mapping.MaxConcurrency = jsii.Number(min(max(limit, minSourceConcurrency), maxSourceConcurrency))
+	}
+	if p.BatchSize > 0 {
+		mapping.BatchSize = jsii.Number(p.BatchSize)
+	}
+	if p.BatchWindow > 0 {
+		mapping.MaxBatchingWindow = awscdk.Duration_Seconds(jsii.Number(p.BatchWindow.Seconds()))
 	}
 	fn.AddEventSourceMapping(source.Node().Addr(), mapping)
 	s.monitorSource(topic, source)
@@ -75,18 +120,35 @@ func (s *Spillway) monitorSource(topic string, source awssqs.IQueue) {
 	)
 }
 
-func (s *Spillway) validateSource(topic string, source awssqs.IQueue) error {
+func (s *Spillway) validateSource(topic string, source awssqs.IQueue, window time.Duration) error {
 	if slices.Contains(s.sourceARNs, *source.QueueArn()) {
 		return errors.New("the queue is already a source, and each topic would get only some of its messages; use a forward to copy them")
 	}
-	// The settings of an imported queue are unknown here. Lambda validates them during the deployment.
-	if resource, ok := source.Node().DefaultChild().(awssqs.CfnQueue); ok {
-		seconds := resource.VisibilityTimeout()
-		if seconds != nil && !*awscdk.Token_IsUnresolved(seconds) && *seconds < sourceTimeout.Seconds() {
-			return fmt.Errorf("the queue's visibility timeout must be at least %v, not %vs", sourceTimeout, *seconds)
-		}
+	// A message is already invisible while its batch waits to fill.
+	need := (sourceTimeout + window).Seconds()
+	switch seconds, known := visibilityTimeoutOf(source); {
+	case known && seconds < need:
+		return fmt.Errorf("the queue's visibility timeout must be at least %vs, not %vs: it must cover the window, and %v for the function",
+			need, seconds, sourceTimeout)
+	case !known && window > 0: // Lambda validates an imported queue during the deployment, but ignores the window
+		awscdk.Annotations_Of(s.Construct).AddInfo(jsii.Sprintf(
+			"SQS source of %s: check that the queue's visibility timeout is at least %vs, or SQS may deliver messages twice", topic, need))
 	}
 	return queue.ValidateTopicName("topic", topic)
+}
+
+// visibilityTimeoutOf returns a queue's visibility timeout. It is unknown if the queue is imported or the value is a token.
+func visibilityTimeoutOf(source awssqs.IQueue) (seconds float64, known bool) {
+	const sqsDefault = 30
+	resource, ok := source.Node().DefaultChild().(awssqs.CfnQueue)
+	if !ok {
+		return 0, false
+	}
+	value := resource.VisibilityTimeout()
+	if value == nil {
+		return sqsDefault, true
+	}
+	return *value, !*awscdk.Token_IsUnresolved(value)
 }
 
 // sourceFunction returns the function that stores SQS events in a topic, and creates it on first use. Each topic has

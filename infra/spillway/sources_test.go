@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-cdk-go/awscdk/v2"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awssqs"
@@ -25,7 +26,8 @@ func TestAddSQSSource(t *testing.T) {
 	}
 	incoming := awssqs.NewQueue(stack, jsii.String("Incoming"), &awssqs.QueueProps{Encryption: awssqs.QueueEncryption_KMS})
 	s.AddSQSSource("orders", incoming)
-	s.AddSQSSource("audit", imported("one"))
+	one := imported("one")
+	s.AddSQSSourceWithProps("audit", one, &spillway.SQSSourceProps{Concurrency: 7, BatchSize: 10_000, BatchWindow: 5 * time.Minute})
 	s.AddSQSSource("audit", imported("two.fifo"))
 	tpl := parse(t, app, "A")
 
@@ -39,6 +41,10 @@ func TestAddSQSSource(t *testing.T) {
 	want(t, tpl.one(t, "AWS::Lambda::EventSourceMapping", "SourceordersFunction"+*incoming.Node().Addr()), map[string]any{
 		"FunctionName.Ref": fn.ID, "EventSourceArn.Fn::GetAtt.0": queueID,
 		"FunctionResponseTypes.0": "ReportBatchItemFailures", "ScalingConfig.MaximumConcurrency": 2,
+		"BatchSize": nil, "MaximumBatchingWindowInSeconds": nil,
+	})
+	want(t, tpl.one(t, "AWS::Lambda::EventSourceMapping", "SourceauditFunction"+*one.Node().Addr()), map[string]any{
+		"ScalingConfig.MaximumConcurrency": 7, "BatchSize": 10_000, "MaximumBatchingWindowInSeconds": 300,
 	})
 	tpl.one(t, "AWS::Lambda::Function", "Sourceaudit")
 	if n := len(tpl.all("AWS::Lambda::EventSourceMapping")); n != 3 {
@@ -84,11 +90,30 @@ func TestAddSQSSource(t *testing.T) {
 	s.AddSQSSource("orders", awssqs.NewQueue(stack, jsii.String("Short"), &awssqs.QueueProps{
 		VisibilityTimeout: awscdk.Duration_Seconds(jsii.Number(24)),
 	}))
+	s.AddSQSSourceWithProps("orders", awssqs.NewQueue(stack, jsii.String("Default"), nil), &spillway.SQSSourceProps{BatchWindow: 6 * time.Second})
+	standard, fifo := imported("four"), imported("five.fifo")
+	s.AddSQSSourceWithProps("large", fifo, &spillway.SQSSourceProps{BatchSize: 11})
+	s.AddSQSSourceWithProps("waiting", fifo, &spillway.SQSSourceProps{BatchWindow: time.Second})
+	texts := []string{
+		"already a source", "SQS source of no spaces", "at least 25s, not 24s", "at least 31s, not 30s",
+		"large: a FIFO queue", "waiting: a FIFO queue", "audit: check that the queue's visibility timeout is at least 325s",
+	}
+	for text, props := range map[string]spillway.SQSSourceProps{
+		"2 to 1000, not 1\n":    {Concurrency: 1},
+		"2 to 1000, not 1001":   {Concurrency: 1001},
+		"1 to 10000, not 10001": {BatchSize: 10_001, BatchWindow: time.Second},
+		"needs a window":        {BatchSize: 11},
+		"5m0s, not 1.5s":        {BatchWindow: 1500 * time.Millisecond},
+		"5m0s, not 5m1s":        {BatchWindow: 301 * time.Second},
+	} {
+		s.AddSQSSourceWithProps("orders", standard, &props)
+		texts = append(texts, text)
+	}
 	var annotations string
 	for _, entry := range *s.Construct.Node().Metadata() {
 		annotations += fmt.Sprintln(entry.Data)
 	}
-	for _, text := range []string{"already a source", "SQS source of no spaces", "at least 25s, not 24s"} {
+	for _, text := range texts {
 		if !strings.Contains(annotations, text) {
 			t.Errorf("no error contains %q:\n%s", text, annotations)
 		}

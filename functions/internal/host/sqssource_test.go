@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -21,7 +22,8 @@ import (
 func sourceMessages(ids ...string) (messages []events.SQSMessage) {
 	for _, id := range ids {
 		messages = append(messages, events.SQSMessage{
-			MessageId: id, Body: id, Attributes: map[string]string{"MessageGroupId": strings.Trim(id[:1], "-")},
+			EventSourceARN: "arn:aws:sqs:us-east-1:111122223333:q.fifo",
+			MessageId:      id, Body: id, Attributes: map[string]string{"MessageGroupId": strings.Trim(id[:1], "-")},
 		})
 	}
 	return messages
@@ -141,6 +143,39 @@ func TestSourceWakesTriggers(t *testing.T) {
 		a.running.Wait()
 		if err != nil || a.handled.Load() != 2 {
 			t.Errorf("the trigger received %d messages, want 2; error %v", a.handled.Load(), err)
+		}
+	})
+}
+
+// Lambda's largest batch comes from a standard queue. Its messages can share a group, which has no order there.
+func TestSourceStoresTheLargestBatch_Slow(t *testing.T) {
+	messages := make([]events.SQSMessage, 10_000)
+	for i := range messages {
+		messages[i] = sourceMessages("a" + strconv.Itoa(i))[0]
+		messages[i].EventSourceARN = "arn:aws:sqs:us-east-1:111122223333:q"
+	}
+	simulated(t, func(r *fixture) {
+		failed := r.deliverToSource(messages)
+		if lines := strings.Count(r.log.String(), `"messages":1000,`); len(failed) != len(messages) || lines != 10 {
+			r.t.Errorf("without the topic, %d messages failed, with %d lines in the log", len(failed), lines)
+		}
+		r.call("PUT", "/v1/topics/in", `{"dedup_window":3600}`)
+		r.call("PUT", "/v1/topics/in/subscriptions/s", `{}`)
+		// The table stops responding halfway through the first delivery, which must keep what it has stored.
+		r.Dynamo.Set(func(n int, _ *http.Request) cloudtest.Outcome {
+			if n > len(messages)/2 {
+				return cloudtest.Hang
+			}
+			return cloudtest.Pass
+		})
+		if failed = r.deliverToSource(messages); len(failed) != 6000 {
+			r.t.Errorf("during the outage, %d messages failed", len(failed))
+		}
+		r.Dynamo.Set(nil)
+		time.Sleep(time.Minute)
+		failed = r.deliverToSource(messages)
+		if status := r.call("GET", "/v1/topics/in/subscriptions/s", "").Body; len(failed) > 0 || !strings.Contains(status, `"ready":10000,`) {
+			r.t.Errorf("%d messages failed; status: %.500s", len(failed), status)
 		}
 	})
 }

@@ -3,12 +3,15 @@
 //
 // Invariants:
 //   - Lambda deletes every message that the response does not list, so the response lists all that may not be stored.
-//   - A message is produced only after the earlier messages of its group in the event are stored.
+//   - A message is produced only after the earlier messages of its FIFO group in the event are stored.
 //   - Nothing in an event selects the topic.
 package sqssource
 
 import (
 	"context"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/aws/aws-lambda-go/events"
 
@@ -23,6 +26,10 @@ type Source struct {
 	Host  *host.Host
 	Topic string
 }
+
+// maxRequestMessages divides a large event, which can have 10,000 messages. Each needs a write of its own in a topic with
+// a dedup window, so one request for all could run out of time at every delivery, and store nothing.
+const maxRequestMessages = 1000
 
 // Handle stores the messages of an event and returns those that SQS must deliver again. It never returns an error,
 // because Lambda would then retry the stored messages too.
@@ -40,15 +47,11 @@ func (s Source) Handle(ctx context.Context, event events.SQSEvent) (events.SQSEv
 				ready = append(ready, m)
 			}
 		}
-		for i, err := range s.store(ctx, ready) {
-			if err == nil {
-				continue
+		for request := range slices.Chunk(ready, maxRequestMessages) {
+			for _, m := range s.store(ctx, request) {
+				failedGroups[groupOf(m)] = true
+				failures = append(failures, events.SQSBatchItemFailure{ItemIdentifier: m.MessageId})
 			}
-			m := ready[i]
-			failedGroups[groupOf(m)] = true
-			failures = append(failures, events.SQSBatchItemFailure{ItemIdentifier: m.MessageId})
-			s.Host.Logger.ErrorContext(ctx, "an SQS message could not be stored and stays in its queue",
-				"queue", m.EventSourceARN, "message_id", m.MessageId, "topic", s.Topic, "error", err.Error())
 		}
 	}
 	if len(failures) > 0 {
@@ -76,28 +79,39 @@ func splitIntoRounds(messages []events.SQSMessage) [][]events.SQSMessage {
 	return rounds
 }
 
-func groupOf(m events.SQSMessage) string { return m.Attributes["MessageGroupId"] }
-
-// store produces messages in one request and returns the error of each.
-func (s Source) store(ctx context.Context, messages []events.SQSMessage) []error {
-	if len(messages) == 0 {
-		return nil
+// groupOf returns the group whose order a message is part of. The groups of a standard queue have no order, and one of
+// them can fill a whole event, which would take a round for each message.
+func groupOf(m events.SQSMessage) string {
+	if !strings.HasSuffix(m.EventSourceARN, ".fifo") {
+		return ""
 	}
+	return m.Attributes["MessageGroupId"]
+}
+
+// store produces messages in one request, and returns those that failed. It logs each distinct error once.
+func (s Source) store(ctx context.Context, messages []events.SQSMessage) (failed []events.SQSMessage) {
 	request := produce.Request{Topic: s.Topic}
 	for _, m := range messages {
 		request.Messages = append(request.Messages, convert(m))
 	}
-	errs := make([]error, len(messages))
 	result, err := s.Host.System.Produce.Produce(ctx, request)
 	if err != nil {
 		result.Runs = []produce.Run{{Count: len(messages), Err: err}}
 	}
+	byError := map[string][]events.SQSMessage{}
 	for _, run := range result.Runs {
-		for i := range run.Count {
-			errs[run.First+i] = run.Err
+		if run.Err != nil {
+			text := run.Err.Error()
+			byError[text] = append(byError[text], messages[run.First:run.First+run.Count]...)
 		}
 	}
-	return errs
+	for _, text := range slices.Sorted(maps.Keys(byError)) {
+		affected := byError[text]
+		failed = append(failed, affected...)
+		s.Host.Logger.ErrorContext(ctx, "an SQS message could not be stored and stays in its queue",
+			"queue", affected[0].EventSourceARN, "message_id", affected[0].MessageId, "messages", len(affected), "topic", s.Topic, "error", text)
+	}
+	return failed
 }
 
 func convert(m events.SQSMessage) produce.Message {
