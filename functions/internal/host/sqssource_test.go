@@ -168,7 +168,8 @@ func TestSourceStoresTheLargestBatch_Slow(t *testing.T) {
 			}
 			return cloudtest.Pass
 		})
-		if failed = r.deliverToSource(messages); len(failed) != 6000 {
+		failed = r.deliverToSource(messages)
+		if len(failed) != 6000 {
 			r.t.Errorf("during the outage, %d messages failed", len(failed))
 		}
 		r.Dynamo.Set(nil)

@@ -69,8 +69,11 @@ func (w *waiter) call(
 	for n := 0; ; n++ {
 		in.Request = request.Clone()
 		out, metadata, err := next.HandleFinalize(ctx, in)
-		if !w.shouldWait(ctx, err) || !time.Now().Before(deadline) || request.RewindStream() != nil {
+		if !w.shouldWait(ctx, err) || !time.Now().Before(deadline) {
 			return out, metadata, err
+		}
+		if rewindErr := request.RewindStream(); rewindErr != nil {
+			return out, metadata, errors.Join(err, rewindErr)
 		}
 		if time.Since(notified) >= notifyInterval {
 			notified = time.Now()
