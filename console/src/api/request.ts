@@ -70,6 +70,9 @@ export async function request<T>(method: string, path: string[], { query, body, 
   if (response.status === 401 && sentToken === token.value) identity.set(null);
 
   const json = parseResponse(text);
+  if (response.status === 413 && !json?.error) {
+    throw new ApiError(413, "A proxy refused the request as too large. Raise its limit (client_max_body_size in nginx).");
+  }
   if (!response.ok) throw new ApiError(response.status, json?.error?.message ?? `The server responded with status ${response.status}.`);
   if (!json) throw new ApiError(502, "The response is not from a Spillway server. If a proxy asks you to sign in, reload the page.");
   const warning = response.headers.get("Spillway-Warning");

@@ -110,6 +110,18 @@ test("behind a plain HTTP proxy with a path prefix", async (t, open) => {
   assert.deepEqual(outside, []);
 });
 
+test("a proxy that refuses a large message is named as the cause", async (t, open) => {
+  const server = await Server.start(t);
+  await server.topic("orders");
+  const page = await open(server.url);
+  await link(page, "orders").click();
+  await button(page, "Send message").click();
+  await field(page, "Body").fill("large");
+  await page.route("**/v1/topics/orders/messages", (route) => route.fulfill({ status: 413, body: "<html></html>" }));
+  await button(page.getByRole("dialog"), "Send").click();
+  await shows(page.getByRole("dialog").getByRole("alert"), "client_max_body_size");
+});
+
 async function startConsole(t, server, ...flags) {
   const args = ["console", "--endpoint", server.url, ...flags];
   const program = await startProgram(args, /(http:\S+#secret=\S+)/, { env: { SPILLWAY_TOKEN: tokens.admin } });
