@@ -7,10 +7,9 @@ import (
 
 // updateLinks stores the address of an admin's repeated Subscribe, so that the subscription's links follow a server that
 // has moved. A declaration has no address. The links carry the confirmation token and name the signing certificate, so
-// an admin who may not change this subscription leaves them as they are.
+// only a caller who may change the subscription updates them. For other callers, executeOrRepeat succeeds without writing.
 func (c *request) updateLinks(m *topics.Map, sub *record.Subscription, baseURL string) (*record.Subscription, error) {
-	mayChange := func() bool { return c.authorizeDestinations(&sub.Trigger.SNS) == nil }
-	if baseURL == "" || baseURL == sub.Trigger.SNS.BaseURL || !mayChange() {
+	if baseURL == "" || baseURL == sub.Trigger.SNS.BaseURL {
 		return sub, nil
 	}
 	return c.editSubscription(m, sub.Name, func(s *record.SNSSubscription) error {
