@@ -79,7 +79,7 @@ func (t *Temporary) Plan() string {
 	return fmt.Sprintf(`The self-test creates the following in account %s, region %s, and removes it afterwards:
   stack %[3]s: an HTTP API, functions with their IAM roles, a table, a bucket, schedules, log groups and monitoring
   stack %[3]s-keys: a secret with a key for the SQS and SNS APIs
-  stack %[3]s-function: a function for a trigger to call, with its IAM role
+  stack %[3]s-function: a function for a trigger to call, with its IAM role and log group
   stack %[3]s-role: an IAM role that may use one topic
   bucket %[3]s-code: the release
 AWS bills their use.

@@ -8,7 +8,8 @@ import (
 )
 
 // functionTemplate has a function that succeeds only for an SQS event with a message. Its own role has no permissions. The
-// deployment may invoke it through the function's policy, as the trigger guide advises for a user's function.
+// deployment may invoke it through the function's policy, as the trigger guide advises for a user's function. The
+// log group is declared so that it is removed with the stack.
 const functionTemplate = `{
   "Parameters": {"CallerRole": {"Type": "String"}},
   "Resources": {
@@ -19,6 +20,7 @@ const functionTemplate = `{
       "Runtime": "python3.13", "Handler": "index.handler", "Timeout": 10, "Role": {"Fn::GetAtt": ["Role", "Arn"]},
       "Code": {"ZipFile": "def handler(event: dict, context: object) -> dict:\n    record = event['Records'][0]\n    assert record['eventSource'] == 'aws:sqs' and record['body']\n    return {'batchItemFailures': []}\n"}
     }},
+    "Logs": {"Type": "AWS::Logs::LogGroup", "Properties": {"LogGroupName": {"Fn::Sub": "/aws/lambda/${Function}"}}},
     "Permission": {"Type": "AWS::Lambda::Permission", "Properties": {
       "FunctionName": {"Ref": "Function"}, "Action": "lambda:InvokeFunction",
       "Principal": {"Fn::Sub": "arn:${AWS::Partition}:iam::${AWS::AccountId}:role/${CallerRole}"}
