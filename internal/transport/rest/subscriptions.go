@@ -204,7 +204,9 @@ func addDiagnosis(c *requestContext, out *wire.SubscriptionStatus, report *diagn
 		return new(pendingMessageOf(m, report.Consumers, c.mayReadMessages()))
 	}
 	out.Problems, out.Oldest = report.Problems, messageOf(report.Inspection.Oldest)
-	out.Notices = diagnose.Notices(report.Topic, report.Subscription)
+	if report.Topic != nil { // the report is empty if the subscription was deleted right after a change
+		out.Notices = diagnose.Notices(report.Topic, report.Subscription)
+	}
 	out.LastClaimAt, out.DeadLetterBlocked = wire.Time(report.LastClaim), string(report.DeadLetterBlock)
 	if c.Method == http.MethodGet {
 		out.Consumers, out.ConsumersUnavailable = report.ConsumerStatuses(), report.Consumers.Unavailable
