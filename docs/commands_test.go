@@ -94,6 +94,7 @@ var (
 		"running.md: SPILLWAY_TOKEN=":           {"make test-packaging", "needs a container engine"},
 		"triggers.md: spillway trigger add":     {"make test-aws", account},
 		"README.md: docker run":                 {"make test-packaging", "needs a container engine"},
+		"moving.md: spillway serve --test-mode": {"./cmd/spillway", "runs until it is stopped"},
 		"sqs-access.md: keys=":                  {"make test-aws", account},
 		"aws.md: unzip":                         {"make test-aws", account},
 		"aws.md: aws cloudformation":            {"make test-aws", account},
