@@ -267,7 +267,7 @@ func (w *world) buildInstance(skew time.Duration, connections *pool) *instance {
 	}
 	deps := system.Deps{
 		Meta: &metaNet{w.net, i}, Blob: &blobNet{w.net, i}, Presigner: &blobNet{w.net, i},
-		IDs: w.ids.ids(), Clock: w.clock(skew), Producers: w.profile.producers, KeepSealed: w.keepSealed(),
+		IDs: w.ids.ids(), Clock: w.clock(skew), KeepSealed: w.keepSealed(),
 		MaxCursorBytes: w.profile.cursorBytes, Profile: w.systemProfile(i, shared), Triggers: w.triggerHooks(i),
 		Router: w.peers.newRouter(i), Primary: i.primaryID(), Relay: w.newRelay(i),
 	}
@@ -294,7 +294,7 @@ func (w *world) systemProfile(i *instance, shared bool) system.Profile {
 		p = system.Embedded()
 	}
 	p.PayloadTTL = true
-	p.HeadProducers = 0 // the lowest number, so that short runs evict producers
+	p.HeadProducers = w.profile.producers
 	if !w.profile.cacheWrites {
 		p.CacheWrites = false
 		p.Handoff = false
