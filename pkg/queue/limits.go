@@ -116,6 +116,11 @@ const (
 	MaxDeliveries = 1000
 	// MaxBackoffSteps bounds a subscription's backoff list.
 	MaxBackoffSteps = 16
+	// DefaultMaxLatency is the default of a subscription's max_latency: how long a message may take from becoming due
+	// until it is finished. MinMaxLatency and MaxMaxLatency bound the setting.
+	DefaultMaxLatency = 15 * time.Minute
+	MinMaxLatency     = 5 * time.Second
+	MaxMaxLatency     = 366 * 24 * time.Hour
 
 	// DefaultMaxDelay is the default of a topic's max_delay (as in SQS).
 	DefaultMaxDelay = 900 * time.Second
