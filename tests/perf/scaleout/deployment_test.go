@@ -4,8 +4,7 @@ package scaleout
 
 import (
 	"fmt"
-	"io"
-	"log"
+	"log/slog"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
@@ -55,7 +54,7 @@ func (d deployment) withProxies(t *testing.T, n int) deployment {
 	for range n {
 		proxy := httptest.NewServer(&httputil.ReverseProxy{
 			Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }, Transport: d.servers[0].Pool,
-			ErrorLog: log.New(io.Discard, "", 0), // the end of a run cancels its long polls, and the clients report other errors
+			ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError), // the end of a run cancels its long polls, and the clients report other errors
 		})
 		t.Cleanup(proxy.Close)
 		d.fronts = append(d.fronts, &process.Server{Addr: proxy.Listener.Addr().String(), Pool: d.servers[0].Pool})
