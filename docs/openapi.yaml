@@ -2713,6 +2713,7 @@ components:
         filter: { $ref: "#/components/schemas/Filter" }
         fair: { type: [boolean, "null"], description: Let other keys overtake a key with a large backlog. }
         max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Maximum number of messages of one key that are claimed or wait for a retry, in all segments; 0 means no limit. With ordering `none` it can be changed later, but not added or removed." }
+        max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until it is finished, at least 5; 0 means the default of 900. The diagnosis judges delays by it, and delivery does not depend on it. If it is omitted, an existing subscription matches whatever its value. Needs format level 2." }
         rate_limit: { $ref: "#/components/schemas/RateLimit" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
         start: { $ref: "#/components/schemas/Position" }
@@ -2731,6 +2732,7 @@ components:
         filter: { $ref: "#/components/schemas/Filter" }
         fair: { type: [boolean, "null"] }
         max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000 }
+        max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400 }
         rate_limit: { $ref: "#/components/schemas/RateLimit" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
     RateLimit:
@@ -2784,6 +2786,7 @@ components:
         filter: { type: object, additionalProperties: {}, description: "The filter as it was given. This field, `fair` and `max_in_flight_per_key` are absent unless set." }
         fair: { type: boolean }
         max_in_flight_per_key: { type: integer, format: int64 }
+        max_latency: { type: number, format: double, description: "Absent unless set; the default is 900." }
         rate_limit: { $ref: "#/components/schemas/RateLimitSettings" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimitSettings" }
         start: { type: string, description: "`earliest`, `latest` or a time; absent if the subscription started from offsets." }

@@ -96,6 +96,7 @@ export function SubscriptionSettings({ subscription: { topic, name, config, crea
   const delivery = {
     Ordering: config.ordering === "key" ? "By key" : "None",
     "Visibility timeout": or(config.visibility_timeout, duration, "Default"),
+    "Maximum latency": or(config.max_latency, duration, "Default (15 minutes)"),
     "In flight per segment": or(config.max_in_flight, (n) => `At most ${count(n)}`, "Default"),
     "In flight per key": or(config.max_in_flight_per_key, (n) => `At most ${count(n)}`, "No limit"),
     "Fair between keys": config.fair ? "Yes" : "No",

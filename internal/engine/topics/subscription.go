@@ -27,10 +27,13 @@ func SubscriptionDefaults() SubscriptionConfig {
 }
 
 // PatchSubscriptionConfig returns c with the settings of p applied, validated and normalized. Nil fields of p change
-// nothing. Ordering and Start are ignored, as they are fixed when a subscription is created.
+// nothing. Ordering and Start are ignored, as they are fixed when a subscription is created. MaxLatency is only validated.
 //
 // Errors: Invalid, with the field named as in the API.
 func PatchSubscriptionConfig(c SubscriptionConfig, p wire.SubscriptionConfig) (SubscriptionConfig, error) {
+	if _, err := parseMaxLatency(p.MaxLatency); err != nil {
+		return c, err
+	}
 	applySubscriptionPatch(&c, &p)
 	return normalizeSubscription(c)
 }
@@ -113,6 +116,8 @@ type NewSubscription struct {
 	Name   string
 	Config SubscriptionConfig
 	Start  Start
+	// MaxLatency is as in wire.SubscriptionConfig.
+	MaxLatency *float64
 	// Trigger, unless nil, is stored with a new subscription; see AwaitTrigger. It is not compared with an existing one.
 	Trigger *record.Trigger
 }
@@ -134,6 +139,10 @@ func (s *Service) CreateSubscriptionWith(
 	if err != nil {
 		return nil, false, err
 	}
+	maxLatency, err := s.storableMaxLatency(ctx, n.MaxLatency)
+	if err != nil {
+		return nil, false, err
+	}
 	s.trackKeysForRateLimit(&cfg, nil)
 	attempts := 0
 	err = s.commit(ctx, topic, func() ([]meta.Op, error) {
@@ -150,6 +159,9 @@ func (s *Service) CreateSubscriptionWith(
 		sub = &record.Subscription{
 			Topic: m.ID(), Name: name, ID: s.ids.Subscription(), SubscriptionConfig: cfg, Start: start.text(), Created: now, Modified: now,
 			Trigger: n.Trigger,
+		}
+		if err := sub.SetMaxLatency(maxLatency); err != nil {
+			return nil, err
 		}
 		created = have == nil
 		if !created {
@@ -217,6 +229,7 @@ func (s *Service) matchExisting(ctx context.Context, m *Map, stored, want *recor
 	if have.DeadLetterTopic != want.DeadLetterTopic && scope.Redact(have.DeadLetterTopic) == scope.Redact(want.DeadLetterTopic) {
 		diffs = append(diffs, "dead_letter_topic: another topic") // both names are hidden
 	}
+	diffs = append(diffs, maxLatencyDifferences(have, want)...)
 	if have.Start != want.Start {
 		diffs = append(diffs, fmt.Sprintf("start: %q, not %q", have.Start, want.Start))
 	}
@@ -262,6 +275,10 @@ func (s *Service) UpdateSubscriptionWith(
 	if err != nil {
 		return nil, err
 	}
+	maxLatency, err := s.storableMaxLatency(ctx, patch.MaxLatency)
+	if err != nil {
+		return nil, err
+	}
 	call := subscriptionCall{op: "update subscription", topic: topic, name: name}
 	sub, err := s.changeSubscriptionOf(ctx, m, call, func(sub *record.Subscription) error {
 		if err := runHook(hooks.If, sub); err != nil {
@@ -282,6 +299,11 @@ func (s *Service) UpdateSubscriptionWith(
 				"can be changed, but without ordering by key it cannot be added or removed; create another subscription")
 		}
 		sub.SubscriptionConfig = config
+		if patch.MaxLatency != nil {
+			if err := sub.SetMaxLatency(maxLatency); err != nil {
+				return err
+			}
+		}
 		if patch.DeadLetterTopic == nil {
 			return nil
 		}

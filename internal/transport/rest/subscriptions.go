@@ -20,7 +20,8 @@ func (s *server) createSubscription(c *requestContext, in *wire.SubscriptionConf
 	if config.Ordering, err = orderingOf(in.Ordering); err != nil {
 		return err
 	}
-	sub, created, err := s.sys.Topics.CreateSubscription(c.Context(), c.topic, c.subscription, config, startOf(deref(in.Start)))
+	n := topics.NewSubscription{Name: c.subscription, Config: config, Start: startOf(deref(in.Start)), MaxLatency: in.MaxLatency}
+	sub, created, err := s.sys.Topics.CreateSubscriptionWith(c.Context(), c.topic, n, nil)
 	if err != nil {
 		return err
 	}
@@ -144,6 +145,9 @@ func subscriptionOf(c *requestContext, stored *record.Subscription) wire.Subscri
 	}
 	if sub.MaxInFlightPerKey > 0 {
 		out.Config.MaxInFlightPerKey = &sub.MaxInFlightPerKey
+	}
+	if d, declared := sub.MaxLatency(); declared {
+		out.Config.MaxLatency = new(d.Seconds())
 	}
 	out.Config.RateLimit, out.Config.RateLimitPerKey = rateLimitOf(sub.RateLimit), rateLimitOf(sub.RateLimitPerKey)
 	return out

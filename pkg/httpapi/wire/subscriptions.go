@@ -38,6 +38,10 @@ type SubscriptionConfig struct {
 	// is unset is absent from a status.
 	RateLimit       *RateLimit `json:"rate_limit,omitempty"`
 	RateLimitPerKey *RateLimit `json:"rate_limit_per_key,omitempty"`
+	// MaxLatency is how long a message may take from becoming due until it is finished, in seconds: queue.MinMaxLatency to
+	// queue.MaxMaxLatency, or 0 for queue.DefaultMaxLatency. Only the diagnosis uses it. It is absent from a status if it
+	// is unset.
+	MaxLatency *float64 `json:"max_latency,omitempty"`
 }
 
 // RateLimit allows a number of deliveries in each period. Redeliveries count too.

@@ -246,6 +246,7 @@ export type SubscriptionConfig = {
     filter?: Filter;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    max_latency?: number;
     rate_limit?: RateLimit;
     rate_limit_per_key?: RateLimit;
     start?: Position;
@@ -260,6 +261,7 @@ export type SubscriptionPatch = {
     filter?: Filter;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    max_latency?: number;
     rate_limit?: RateLimit;
     rate_limit_per_key?: RateLimit;
 };
@@ -290,6 +292,7 @@ export type SubscriptionSettings = {
     filter?: Record<string, unknown>;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    max_latency?: number;
     rate_limit?: RateLimitSettings;
     rate_limit_per_key?: RateLimitSettings;
     start?: string;

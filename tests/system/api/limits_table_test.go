@@ -121,6 +121,8 @@ func otherLimits() []limit {
 			put(ordersPath+"/subscriptions/a", `{"max_in_flight":%d}`, queue.MaxMaxInFlight+1), "Use more segments."),
 		newLimit("`max_in_flight_per_key` of a subscription", asCount, queue.MaxMaxInFlightPerKey).exceededBy(
 			put(ordersPath+"/subscriptions/a", `{"max_in_flight_per_key":%d}`, queue.MaxMaxInFlightPerKey+1), "Omit it for no limit."),
+		newLimit("`max_latency` of a subscription", asSpan, queue.MaxMaxLatency).exceededBy(
+			put(ordersPath+"/subscriptions/a", `{"max_latency":%.0f}`, queue.MaxMaxLatency.Seconds()+1), "Use the maximum."),
 		newLimit("`filter` of a subscription, as JSON", asSize, queue.MaxFilterBytes).exceededBy(
 			put(ordersPath+"/subscriptions/a", `{"filter":{"headers":{"a":[%q]}}}`, letters(queue.MaxFilterBytes)), "Use prefixes or ranges."),
 		newLimit("`max_deliveries` of a subscription", asCount, queue.MaxDeliveries).exceededBy(

@@ -14,7 +14,7 @@ import (
 
 // Subscription holds the flags of a subscription's config.
 type Subscription struct {
-	visibility                 units.Duration
+	visibility, maxLatency     units.Duration
 	maxDeliveries, maxInFlight int
 	deadLetter, start, backoff string
 	ordering                   string
@@ -36,6 +36,8 @@ func (f *Subscription) Register(fs *pflag.FlagSet) {
 			"may be repeated; \"\" matches all")
 	fs.BoolVar(&f.fair, "fair", false, "keep a key with a large backlog from delaying other keys")
 	fs.IntVar(&f.perKey, "max-in-flight-per-key", 0, "maximum number of messages of one key claimed at once; 0 = no limit")
+	fs.Var(&f.maxLatency, "max-latency",
+		"how long a message may take from becoming due until it is finished, before the status reports an error; 0 = the default (15m)")
 	f.rate.register(fs, "rate-limit", "rate-burst", "maximum `rate` of deliveries to all consumers together: 100/s, 5/10s, 1000/hour, or off")
 	f.ratePerKey.register(fs, "rate-limit-per-key", "rate-burst-per-key", "maximum `rate` of deliveries of each key, or off")
 }
@@ -49,8 +51,8 @@ func (f *Subscription) RegisterFixed(fs *pflag.FlagSet) {
 // Config returns the settings whose flags were set. The other fields are nil.
 func (f *Subscription) Config(env Environment, fs *pflag.FlagSet) (client.SubscriptionConfig, error) {
 	c := client.SubscriptionConfig{
-		VisibilityTimeout: f.visibility.Seconds(),
-		MaxDeliveries:     setting.IfSet(fs, "max-deliveries", &f.maxDeliveries), DeadLetterTopic: setting.IfSet(fs, "dead-letter-topic", &f.deadLetter),
+		VisibilityTimeout: f.visibility.Seconds(), MaxLatency: f.maxLatency.Seconds(),
+		MaxDeliveries: setting.IfSet(fs, "max-deliveries", &f.maxDeliveries), DeadLetterTopic: setting.IfSet(fs, "dead-letter-topic", &f.deadLetter),
 		MaxInFlight: setting.IfSet(fs, "max-in-flight", &f.maxInFlight),
 		Fair:        setting.IfSet(fs, "fair", &f.fair), MaxInFlightPerKey: setting.IfSet(fs, "max-in-flight-per-key", &f.perKey),
 	}

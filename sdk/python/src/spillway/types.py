@@ -219,6 +219,7 @@ class SubscriptionSettings(TypedDict):
     filter: NotRequired[dict[str, Any]]
     fair: NotRequired[bool]
     max_in_flight_per_key: NotRequired[int]
+    max_latency: NotRequired[float]
     rate_limit: NotRequired[RateLimitSettings]
     rate_limit_per_key: NotRequired[RateLimitSettings]
     start: NotRequired[str]
@@ -397,6 +398,7 @@ class SubscriptionConfig(TypedDict):
     filter: NotRequired[Filter]
     fair: NotRequired[bool]
     max_in_flight_per_key: NotRequired[int]
+    max_latency: NotRequired[float]
     rate_limit: NotRequired[RateLimit]
     rate_limit_per_key: NotRequired[RateLimit]
     start: NotRequired[Position]
@@ -411,6 +413,7 @@ class SubscriptionPatch(TypedDict):
     filter: NotRequired[Filter]
     fair: NotRequired[bool]
     max_in_flight_per_key: NotRequired[int]
+    max_latency: NotRequired[float]
     rate_limit: NotRequired[RateLimit]
     rate_limit_per_key: NotRequired[RateLimit]
 

@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // SubscriptionCommand returns `spillway subscription`.
@@ -209,6 +210,7 @@ func PrintSubscription(s *app.Connection, sub *client.Subscription) error {
 		{"modified", sub.ModifiedAt},
 		{"ordering", render.Optional(config.Ordering)},
 		{"visibility timeout", render.Seconds(config.VisibilityTimeout)},
+		{"max latency", maxLatencyText(config.MaxLatency)},
 		{"max deliveries", limitCell(config.MaxDeliveries)},
 		{"dead letter topic", render.Optional(config.DeadLetterTopic)},
 		{"max in flight", render.Optional(config.MaxInFlight)},
@@ -263,6 +265,13 @@ func PrintSubscription(s *app.Connection, sub *client.Subscription) error {
 		return render.DiagnosisText(st, render.ValueOf(config.MaxDeliveries)) + render.NoticesText(st.Notices) +
 			render.RowsText(rows) + render.ConsumersText(st)
 	})
+}
+
+func maxLatencyText(seconds *float64) string {
+	if seconds == nil {
+		return render.Seconds(client.Seconds(queue.DefaultMaxLatency)) + " (default)"
+	}
+	return render.Seconds(seconds)
 }
 
 // selectionRows returns rows for the settings that select which messages a claim gets, if they are set.

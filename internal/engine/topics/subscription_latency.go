@@ -1,0 +1,46 @@
+package topics
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/lib/amount"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// max_latency is advisory data, and therefore not part of SubscriptionConfig.
+
+// parseMaxLatency validates a max_latency in seconds. The result is 0, for the default, if seconds is nil or 0.
+func parseMaxLatency(seconds *float64) (time.Duration, error) {
+	if seconds == nil || *seconds == 0 {
+		return 0, nil
+	}
+	d := amount.FromSeconds(*seconds).Round(time.Millisecond)
+	return d, queue.Within("max_latency", d, queue.MinMaxLatency, queue.MaxMaxLatency)
+}
+
+// storableMaxLatency is like parseMaxLatency, and also checks that the format level allows the setting.
+func (s *Service) storableMaxLatency(ctx context.Context, seconds *float64) (time.Duration, error) {
+	d, err := parseMaxLatency(seconds)
+	if err != nil || d == 0 {
+		return 0, err
+	}
+	level, err := record.ReadFormatLevel(ctx, s.meta)
+	if err == nil && level < record.FormatAdvisory {
+		err = queue.Invalid("max_latency", nil, "needs format level %d, but the storage is at level %d; see: spillway help format-level",
+			record.FormatAdvisory, level)
+	}
+	return d, err
+}
+
+// maxLatencyDifferences compares an existing subscription with a requested one. A request that declares no max_latency
+// matches any, so that an operator can declare one for a subscription that an application creates at every start.
+func maxLatencyDifferences(have, want *record.Subscription) []string {
+	stored, _ := have.MaxLatency()
+	if requested, declared := want.MaxLatency(); declared && requested != stored {
+		return []string{fmt.Sprintf("max_latency: %s, not %s", queue.Plain(stored.Seconds()), queue.Plain(requested.Seconds()))}
+	}
+	return nil
+}
