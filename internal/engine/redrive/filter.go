@@ -17,7 +17,7 @@ import (
 func (s *Service) matches(ctx context.Context, f *record.RedriveFilter, msg *transfer.TransferCandidate) (bool, error) {
 	matched := msg.Visible >= f.From && (f.Until == 0 || msg.Visible < f.Until) &&
 		(f.Reason == "" || f.Reason == reasonOf(msg.Labels)) &&
-		(f.Pattern == "" || f.Pattern == patternOf(msg.Labels)) &&
+		hasPattern(msg.Labels, f.Pattern) &&
 		(len(f.Key) == 0 || bytes.Equal(f.Key, msg.Key)) &&
 		f.Headers.Match(msg.Headers.Get)
 	if !matched || f.Search == "" {
@@ -43,6 +43,15 @@ func reasonOf(labels batch.Headers) string {
 func patternOf(labels batch.Headers) string {
 	reason := reasonOf(labels)
 	return cmp.Or(pattern.Of(reason), reason)
+}
+
+// hasPattern reports whether a pattern selects a dead letter. The empty pattern selects all, and a blank one only itself.
+func hasPattern(labels batch.Headers, selected string) bool {
+	if selected == "" {
+		return true
+	}
+	reason := reasonOf(labels)
+	return pattern.Matches(selected, reason) || selected == reason && pattern.Of(reason) == ""
 }
 
 func validateFilter(f *record.RedriveFilter) error {

@@ -118,7 +118,7 @@ func (s *Service) openListing(ctx context.Context, l *Listing, page *Page) (logr
 	}
 	filter := l.Filter()
 	matches := func(labels batch.Headers) bool {
-		return filter.Match(labels.Get) && (l.Pattern == "" || l.Pattern == patternOf(labels))
+		return filter.Match(labels.Get) && hasPattern(labels, l.Pattern)
 	}
 	return logread.UnfinishedRequest{Topic: m, Subscription: sub, Labels: matches, Text: l.Search, Budget: l.Budget, Cursor: l.Cursor}, err
 }

@@ -1,8 +1,9 @@
 // Package pattern reduces the reason of a failure to the part that similar failures have in common, so that
 // "Timeout: order 1001" and "Timeout: order 1002" can be counted together.
 //
-// A pattern is one line of printable text, and the pattern of a pattern is the same pattern. An operator can therefore
-// copy a pattern from a table and pass it back. Patterns are a heuristic, and may change between versions.
+// A pattern is one line of printable text, so an operator can copy it from a table and pass it back. Patterns are a
+// heuristic, but stored redrives and users' scripts select by them, so a pattern must always select the same reasons. To
+// group differently, add a step whose results the earlier steps cannot produce, as maskValues does.
 package pattern
 
 import (
@@ -11,13 +12,28 @@ import (
 	"unicode"
 )
 
-// Wildcard replaces the variable parts of a reason.
+// Wildcard replaces the numbers and IDs in a reason.
 const Wildcard = "*"
 
-// Of returns the pattern of a reason. It replaces numbers, IDs, times and addresses with Wildcard, and each run of
-// spaces and control characters with one space. Status codes and names such as "utf-8" are kept, because they tell
-// different failures apart.
+// MaxBytes is the length of the longest pattern that the API accepts.
+const MaxBytes = 256
+
+// Of returns the pattern of a reason. It replaces numbers, IDs and email addresses with Wildcard, and quoted values,
+// paths, URLs and network addresses with <value1>, <value2> and so on.
 func Of(reason string) string {
+	return maskValues(maskNumbers(reason))
+}
+
+// Matches reports whether a pattern selects a reason. It also accepts the patterns of earlier versions, which masked only
+// numbers and IDs.
+func Matches(pattern, reason string) bool {
+	masked := maskNumbers(reason)
+	return pattern == masked || pattern == maskValues(masked)
+}
+
+// maskNumbers replaces numbers, IDs, times and email addresses with Wildcard, and each run of spaces and control
+// characters with one space. Status codes and names such as "utf-8" are kept, because they tell different failures apart.
+func maskNumbers(reason string) string {
 	rest := strings.Join(strings.FieldsFunc(StripColors(reason), isBlank), " ")
 	var out strings.Builder
 	previous := ""

@@ -57,6 +57,23 @@ func TestDiscardTakesWhatTheListingShows(t *testing.T) {
 	}
 }
 
+func TestPatternOfAnEarlierVersionSelectsOnlyItsOwnMessages(t *testing.T) {
+	a := newDeadLetterAPI(t)
+	a.fail(t, "KeyError: 'line2'", "a")
+	a.fail(t, "KeyError: 'email'", "b")
+	a.fail(t, "KeyError: 'name'", "c")
+	groups := get[wire.DeadLetterReasons](t, a, dead+"/dead-letters/reasons?by_pattern=true").Reasons
+	wantEqual(t, "groups", len(groups), 1)
+	for _, step := range []struct{ pattern, selected, left string }{
+		{"KeyError: '*'", "a", "b c"}, {"KeyError: 'email'", "b", "c"}, {groups[0].Reason, "c", ""},
+	} {
+		query := url.Values{"pattern": {step.pattern}}.Encode()
+		wantEqual(t, "shown", summary(get[wire.DeadLetterList](t, a, deadLetters+query).Messages...), step.selected)
+		a.runRedrive(t, wire.RedriveRequest{Discard: true, Filter: wire.RedriveFilter{Pattern: step.pattern}})
+		wantEqual(t, "left", summary(get[wire.DeadLetterList](t, a, deadLetters).Messages...), step.left)
+	}
+}
+
 func TestDiscardRejectsInvalidRequests(t *testing.T) {
 	a := newDeadLetterAPI(t)
 	long := strings.Repeat("x", record.MaxReasonBytes+1)

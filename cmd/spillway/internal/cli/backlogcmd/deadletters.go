@@ -53,7 +53,7 @@ TOPIC is the dead-letter topic. The list omits the messages that its subscriptio
 	fs.StringVar(&o.SourceSubscription, "source-subscription", "", "only messages that failed in a subscription with this `name`")
 	fs.StringVar(&o.Reason, "reason", "", "only messages with this `reason`")
 	fs.BoolVar(&byReason, "by-reason", false, "count the messages of each reason instead of listing them")
-	fs.BoolVar(&byPattern, "by-pattern", false, "like --by-reason, but replace the numbers and IDs in reasons with *")
+	fs.BoolVar(&byPattern, "by-pattern", false, "like --by-reason, but ignore the numbers, IDs, quoted values, paths and addresses in reasons")
 	fs.StringVar(&o.Pattern, "pattern", "", patternUsage)
 	fs.StringVar(&o.Search, "search", "", searchUsage)
 	f.register(fs, 100)
