@@ -55,7 +55,7 @@ func failureReason(err error) string {
 // failureStackTrace returns the stack of a panic, or the trace that the handler has added to err.
 func failureStackTrace(err error) string {
 	if p, ok := errors.AsType[*PanicError](err); ok {
-		return fmt.Sprintf("panic: %.500s\n\n%s", fmt.Sprint(p.Value), p.Stack)
+		return fmt.Sprintf("panic: %.500s\n\n%s", fmt.Sprint(p.Value), handlerFrames(p.Stack))
 	}
 	return queue.StackTraceOf(err)
 }

@@ -26,6 +26,10 @@ class StackTraces:
         trace = await self.trace_after(DeadLetter("hopeless"))
         self.assertRegex(trace, r"(?s)^KeyError: 'email'\n.*in charge\n.*DeadLetter: hopeless$")
 
+    async def test_begins_outside_the_sdk(self) -> None:
+        trace = await self.trace_after(ValueError("bad"))
+        self.assertRegex(trace, r'most recent call last\):\n  File "[^"]*(support|test_stack_traces)\.py"')
+
     async def test_long_message(self) -> None:
         trace = await self.trace_after(ValueError("\ud800" + "€" * 5000 + "last"))
         self.assertRegex(trace, r"(?s)in charge\n.*ValueError: \?€+\n\[truncated\]\n€+last$")

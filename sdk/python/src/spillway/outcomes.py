@@ -6,6 +6,7 @@ import traceback
 from concurrent.futures import Future
 from dataclasses import dataclass
 from datetime import timedelta
+from types import TracebackType
 from typing import NamedTuple
 
 from .base import log
@@ -14,6 +15,7 @@ from .types import Json
 FIRST_BACKOFF, MAX_BACKOFF = 1, 600
 MAX_DELAY = 12 * 3600  # the server's limit
 MAX_STACK_TRACE_BYTES = 4096
+CALLING_MODULES = (f"{__package__}.", "asyncio.", "concurrent.futures.")
 
 
 @dataclass(init=False, unsafe_hash=True)
@@ -127,12 +129,20 @@ def reason_of(error: BaseException) -> str:
 def stack_trace_of(error: BaseException) -> str | None:
     """Returns the traceback of an error and its causes, within the server's limit."""
     try:
-        parts = traceback.format_exception(error)
+        parts = traceback.format_exception(type(error), error, handler_frames(error.__traceback__))
     except Exception:  # the message must be released anyway
         return None
     # Each part is limited first, so that a long error message does not displace the frames.
     text = "".join(truncate_middle(part, MAX_STACK_TRACE_BYTES // 4) for part in parts)
     return truncate_middle(text.rstrip(), MAX_STACK_TRACE_BYTES)
+
+
+def handler_frames(frames: TracebackType | None) -> TracebackType | None:
+    """Skips the leading frames that only called the handler. If no other frame follows, it keeps them all."""
+    first = frames
+    while first and str(first.tb_frame.f_globals.get("__name__")).startswith(CALLING_MODULES):
+        first = first.tb_next
+    return first or frames
 
 
 def truncate_middle(text: str, limit: int) -> str:
