@@ -157,12 +157,25 @@ func openInput(ctx context.Context, env *app.Env, conn *app.Connection, args []s
 		return nil, err
 	case info.IsDir():
 		s.close()
-		return nil, exit.Usagef("%s is a folder", args[1])
+		return nil, folderError(args[0], args[1])
 	case info.Mode().IsRegular():
 		s.size, s.files = info.Size(), []input.File{input.FileOf(f, info.Size())}
 		s.version = fmt.Sprintf("%d bytes of %s", s.size, info.ModTime().UTC().Format(time.RFC3339Nano))
 	}
 	return s, nil
+}
+
+// folderError says how to send the files of a folder, such as a partitioned Parquet dataset.
+func folderError(topic, folder string) error {
+	files, err := input.ListFolder(folder)
+	if err != nil {
+		return exit.Usagef("%s is a folder, and produce reads one file", folder)
+	}
+	quoted := render.ShellQuote(folder)
+	return exit.Usagef("%s is a folder, and produce reads one file. If its rows have a \"body\" column, run: spillway import %s %s. "+
+		"To send whole rows, without the columns that are only in folder names, run: "+
+		`find %s -type f -name %s -exec spillway produce %s {} \;`,
+		folder, topic, quoted, quoted, render.ShellQuote("[!._]*"+filepath.Ext(files[0].Name)), topic)
 }
 
 // countingReader is an io.ReaderAt that counts the bytes read.
