@@ -27,7 +27,7 @@ func DoctorCommand(env *app.Env) *cobra.Command {
 	var storage storageFlags
 	c := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check a deployment on AWS or PostgreSQL and suggest fixes",
+		Short: "Check a server, or a deployment on AWS or PostgreSQL, and suggest fixes",
 		Long: `Check a deployment. Nothing is changed. Each check reports ok, warn, fail, or unknown if it could not run, and
 suggests a fix for any problem. The exit code is 1 if a check fails.
 
@@ -38,7 +38,10 @@ Resource names are read from the stack's outputs; --table, --bucket and --endpoi
 With --postgres it checks the connection and its TLS, the primary, the version, the settings that durability
 depends on, the synchronous standby, vacuuming, free connections, notifications, the clock, the schema, where the
 bodies are, and the leader. Give it the storage flags of "serve". With --endpoint it also checks each named server, and
-that server's clock and outboxes. The state of standbys is visible only to a user with the role pg_read_all_stats.`,
+that server's clock and outboxes. The state of standbys is visible only to a user with the role pg_read_all_stats.
+
+With only the --endpoint of a server, it checks that the server responds, and reports its problems, such as a full
+disk or an expiring certificate.`,
 		Example: `  spillway doctor
   spillway doctor --stack Spillway --output json
   spillway doctor --endpoint https://ID.lambda-url.REGION.on.aws
@@ -89,6 +92,9 @@ func runDoctor(ctx context.Context, env *app.Env, p survey.Place, region string)
 		return err
 	}
 	if env.EndpointGiven() {
+		if p.FindByURL && region == "" && namesServer(ctx, c) {
+			return doctorServers(ctx, env, c)
+		}
 		p.URL = c.FirstEndpoint()
 	}
 	if r, ok := sigv4.Region(p.URL); ok && region == "" {
