@@ -154,6 +154,23 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full, and writes are failing."
           runbook: docs/guides/troubleshooting.md#disk_full
 
+      # If Prometheus verifies the certificate, its scrapes fail too, and SpillwayDown fires instead.
+      - alert: SpillwayCertificateInvalid
+        expr: spillway_tls_certificate_invalid == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The TLS certificate of {{ $labels.instance }} has expired or is not valid yet."
+          runbook: docs/guides/troubleshooting.md#certificate_invalid
+
+      - alert: SpillwayCertificateExpiring
+        expr: (spillway_tls_certificate_expiry_timestamp_seconds - time()) and spillway_tls_certificate_expiring == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          runbook: docs/guides/troubleshooting.md#certificate_expiring
+
       - alert: SpillwayServerErrors
         expr: |
           sum by (job, instance) (rate(spillway_http_requests_total{status=~"5..", route!~"/readyz|/healthz|/metrics"}[5m]))

@@ -197,6 +197,29 @@ tests:
         eval_time: 20m
         exp_samples: []
 
+  - name: a certificate raises one alert before it expires and one after, until it is renewed
+    interval: 1m
+    input_series:
+      - {series: 'up{job="spillway", instance="a"}', values: 1x40}
+      - {series: 'spillway_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: 1200x29 90000x10}
+      - {series: 'spillway_tls_certificate_expiring{instance="a"}', values: 0x9 1x9 0x20}
+      - {series: 'spillway_tls_certificate_invalid{instance="a"}', values: 0x19 1x9 0x10}
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="SpillwayCertificateExpiring", severity="warning"}', value: 1}
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="SpillwayCertificateInvalid", severity="critical"}', value: 1}
+      - expr: ALERTS
+        eval_time: 35m
+        exp_samples: []
+
   - name: a job without targets raises an alert
     interval: 1m
     input_series:

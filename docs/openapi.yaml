@@ -1509,7 +1509,7 @@ paths:
         - $ref: "#/components/parameters/DeadLetterExactReason"
         - $ref: "#/components/parameters/DeadLetterPattern"
         - $ref: "#/components/parameters/DeadLetterSearch"
-        - { name: by_pattern, in: query, description: "Replace the numbers and IDs in reasons with `*` before grouping them.", schema: { type: boolean } }
+        - { name: by_pattern, in: query, description: "Group reasons by pattern: numbers and IDs become `*`, and quoted values, paths, URLs and addresses become `<value1>`, `<value2>` and so on.", schema: { type: boolean } }
         - $ref: "#/components/parameters/Budget"
         - $ref: "#/components/parameters/Cursor"
       responses:
@@ -3691,7 +3691,7 @@ components:
           type: array
           items: { $ref: "#/components/schemas/Problem" }
           description: |
-            The problems that belong to no subscription: `disk_full`, `disk_nearly_full`, `failover_loss` for each topic, and those of
+            The problems that belong to no subscription: `certificate_invalid`, `certificate_expiring`, `disk_full`, `disk_nearly_full`, `failover_loss` for each topic, and those of
             the outboxes: `outbox_unavailable`, `outbox_stopped`, `outbox_stalled` and `outbox_rejected`.
             Only the first page of a request without `topic` or `search` has them. A token with prefixes sees only the sizes and losses of
             its topics. It sees the problems of the outboxes only if those may send to its topics, and then without the database's name, `messages` and `detail`.

@@ -10,7 +10,7 @@ import (
 // problems returns the problems that belong to no subscription, as far as a caller with the given scope may see them.
 func (s *Server) problems(ctx context.Context, scope record.Scope) []wire.Problem {
 	g := s.current()
-	all := diskProblems(s.options.Disk, g.sys.Overview, scope)
+	all := append(s.cert.problems(), diskProblems(s.options.Disk, g.sys.Overview, scope)...)
 	if g.journal != nil {
 		all = append(all, s.losses.Problems(ctx, g.records, scope)...)
 	}

@@ -152,6 +152,8 @@ func (s *Server) serve(first *generation, listener net.Listener) {
 	listener = s.connections
 	if s.cert != nil {
 		listener = s.cert.secure(listener)
+		s.metrics.registry.MustRegister(s.cert)
+		s.background.Go(func() { s.cert.watch(s.lifetime) })
 	}
 	s.http = s.newHTTPServer(o.behindProxy(handler), o.Logger)
 	if o.Profile.Shared && !o.NoOwnership {

@@ -4,11 +4,13 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"os"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -22,11 +24,16 @@ type certificate struct {
 	files  TLS
 	logger *slog.Logger
 
-	mu      sync.Mutex // guards files and the fields below
-	current *tls.Certificate
-	sum     [sha256.Size]byte // hash of the files that current was loaded from
-	warned  string            // the last error logged
+	mu       sync.Mutex // guards files and the fields below
+	current  *tls.Certificate
+	chain    chain             // of current
+	sum      [sha256.Size]byte // hash of the files that current was loaded from
+	warned   string            // the last error logged
+	reported string            // the cause of the last problem logged
 }
+
+// errOutsideValidity means that the files hold a certificate that clients would reject, unlike the current one.
+var errOutsideValidity = errors.New("the new certificate cannot be used now")
 
 // open loads the certificate. It returns nil if no files are configured.
 func (t TLS) open(logger *slog.Logger) (*certificate, error) {
@@ -61,25 +68,36 @@ func (c *certificate) load() error {
 	if err != nil {
 		return queue.Invalid("tls-cert", nil, "%s and its key %s: %v", c.files.Cert, c.files.Key, err)
 	}
-	c.current, c.sum = &pair, sum
-	if pair.Leaf != nil {
-		c.logger.Info("loaded the TLS certificate", "file", c.files.Cert, "expires", pair.Leaf.NotAfter)
+	loaded, err := chainOf(&pair)
+	if err != nil {
+		return queue.Invalid("tls-cert", nil, "%s: %v", c.files.Cert, err)
 	}
+	if now := time.Now(); c.current != nil && c.chain.validAt(now) && !loaded.validAt(now) {
+		return fmt.Errorf("%w: %s", errOutsideValidity, loaded.problem(now).Cause)
+	}
+	c.current, c.chain, c.sum = &pair, loaded, sum
+	c.logger.Info("loaded the TLS certificate", "file", c.files.Cert, "expires", loaded.expires())
+	c.report()
 	return nil
 }
 
-// get returns the current certificate. It keeps the last valid one while the files do not match, as in the middle of a
-// renewal.
+// get returns the current certificate.
 func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.refresh()
+	return c.current, nil
+}
+
+// refresh loads the files. It keeps the previous certificate while they do not match, as in the middle of a renewal, and
+// while only the previous one is within its validity period. The caller holds mu.
+func (c *certificate) refresh() {
 	if err := c.load(); err == nil {
 		c.warned = ""
 	} else if c.warned != err.Error() {
 		c.warned = err.Error()
 		c.logger.Warn("keeping the previous TLS certificate", "error", err)
 	}
-	return c.current, nil
 }
 
 // secure wraps l in TLS. It offers only HTTP/1.1, because the limits on connections and on stalled requests assume one
@@ -94,11 +112,12 @@ func (c *certificate) switchTo(files TLS) error {
 	defer c.mu.Unlock()
 	previous := c.files
 	c.files = files
-	err := c.load()
-	if err != nil {
+	if err := c.load(); err != nil && !errors.Is(err, errOutsideValidity) {
 		c.files = previous
+		return err
 	}
-	return err
+	c.refresh() // logs why the previous certificate stays, if it does
+	return nil
 }
 
 // covers reports whether the current certificate is valid for a host name.

@@ -242,6 +242,9 @@ func TestNamedMetricsAreServed(t *testing.T) {
 				if strings.HasPrefix(name, "spillway_outbox_") {
 					continue // package outboxes checks these
 				}
+				if strings.HasPrefix(name, "spillway_tls_") {
+					continue // only a server with TLS has these, and TestCertificateMetricsAreDocumented checks them
+				}
 				if strings.HasPrefix(name, "spillway_disk_") {
 					continue // only a data folder has these, and package local checks them
 				}

@@ -2,6 +2,10 @@ package wire
 
 // The values of Problem.Code in Overview.Problems.
 const (
+	// ProblemCertificateInvalid means that the server's TLS certificate, or an issuer in its chain, has expired or is not valid yet.
+	ProblemCertificateInvalid = "certificate_invalid"
+	// ProblemCertificateExpiring means that the server's TLS certificate, or an issuer in its chain, is about to expire.
+	ProblemCertificateExpiring = "certificate_expiring"
 	// ProblemDiskFull means that the disk of a data folder has only its reserve left, so that sends are refused.
 	ProblemDiskFull = "disk_full"
 	// ProblemDiskNearlyFull means that the disk of a data folder has little space left above its reserve.

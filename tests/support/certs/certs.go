@@ -1,5 +1,5 @@
-// Package certs issues TLS certificates for tests. They are valid from an hour ago until an hour from now, and no system
-// trusts them.
+// Package certs issues TLS certificates for tests. By default they are valid from an hour ago until an hour from now. No
+// system trusts them.
 package certs
 
 import (
@@ -21,10 +21,16 @@ import (
 // self-signed, and without hosts it is an authority.
 func Issue(t testing.TB, issuer *tls.Certificate, hosts ...string) *tls.Certificate {
 	t.Helper()
+	return IssueValid(t, issuer, -time.Hour, time.Hour, hosts...)
+}
+
+// IssueValid is like Issue, with a validity period relative to now.
+func IssueValid(t testing.TB, issuer *tls.Certificate, from, until time.Duration, hosts ...string) *tls.Certificate {
+	t.Helper()
 	public, private, err := ed25519.GenerateKey(nil)
 	check(t, err)
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: rand.Text()}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		Subject: pkix.Name{CommonName: rand.Text()}, NotBefore: time.Now().Add(from), NotAfter: time.Now().Add(until),
 		BasicConstraintsValid: true, IsCA: len(hosts) == 0,
 	}
 	for _, host := range hosts {

@@ -36,6 +36,9 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 	if err := o.validate(); err != nil {
 		return err
 	}
+	if err := o.Config().TLS.Check(o.Logger); err != nil {
+		return err
+	}
 	if err := cfg.declared.ValidateTargets(o.Triggers); err != nil {
 		return err
 	}
@@ -91,7 +94,11 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 	if err := cfg.declared.ValidateWithoutData(ctx, o.reconcileOptions(), o.Logger); err != nil {
 		return err
 	}
-	env.Notify("the configuration is valid; it was not compared with the data: %s", exit.Line(err, ""))
+	reason := exit.Line(err, "")
+	if noData {
+		reason = "there is none in " + o.where() + " yet"
+	}
+	env.Notify("the configuration is valid; it was not compared with the data: %s", reason)
 	return nil
 }
 

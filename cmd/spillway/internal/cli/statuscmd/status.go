@@ -55,7 +55,8 @@ func StatusCommand(env *app.Env) *cobra.Command {
 	c.Long = `Without arguments, list all subscriptions with their problems, worst first. WAITING counts the messages that wait for a
 retry. The rows come from the server's cache, and CHECKED gives their age. With --output json, the result is the list of
 topics by name, and each topic that the server has checked has its rows in "subscriptions". Problems of the server
-follow on standard error: a full disk, outboxes, messages lost in a failover, and a format level that has yet to be raised.
+follow on standard error: its certificate, a full disk, outboxes, messages lost in a failover, and a format level that has
+yet to be raised.
 
 With a topic or an SQS queue, show the problems of its subscriptions, what to do about them, and its settings and message
 counts. With a subscription too, show that subscription's problems, settings and oldest unfinished message.
