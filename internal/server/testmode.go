@@ -94,11 +94,15 @@ func (o *Options) enterTestMode() error {
 	}
 	o.Bind = bindMemory
 	o.SQSNoCooldown = true
-	loopback := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}
-	o.Triggers.Allow = slices.Concat(o.Triggers.Allow, loopback)
+	o.Triggers.Allow = WithLoopback(o.Triggers.Allow)
 	o.Triggers.StopGrace = cmp.Or(o.Triggers.StopGrace, testStopGrace)
 	o.Logger.Warn("test mode: nothing is durable; all data is in memory, and is lost at a reset and when the server stops")
 	return nil
+}
+
+// WithLoopback returns the networks that webhooks may reach in test mode, given those of the settings.
+func WithLoopback(allowed []netip.Prefix) []netip.Prefix {
+	return slices.Concat(allowed, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")})
 }
 
 // bindMemory returns new, empty stores.

@@ -156,6 +156,9 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 	if o.Triggers, err = f.targets.options(c.Context(), env, o); err != nil {
 		return err
 	}
+	if o.TestMode { // checks and reloads validate targets without the server
+		o.Triggers.Allow = server.WithLoopback(o.Triggers.Allow)
+	}
 	if o.Tokens, err = reconcile.ReadTokens(env.FlagEnvironment(), f.sections["tokens"], global.Token, "--token-file or "+app.EnvToken); err != nil {
 		return err
 	}
