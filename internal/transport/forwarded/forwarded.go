@@ -79,12 +79,25 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		})
 	}
 	r = r.WithContext(context.WithValue(r.Context(), originalKey{}, o))
-	if h.Public != nil && strings.HasPrefix(o.path+"/", h.Public.Path+"/") {
+	if prefix := h.prefixOf(o.path); prefix != "" {
 		u := *r.URL
-		u.Path, u.RawPath = cmp.Or(strings.TrimPrefix(u.Path, h.Public.Path), "/"), strings.TrimPrefix(u.RawPath, h.Public.Path)
+		u.Path, u.RawPath = cmp.Or(strings.TrimPrefix(u.Path, prefix), "/"), strings.TrimPrefix(u.RawPath, prefix)
 		r.URL = &u
 	}
 	h.next.ServeHTTP(w, r)
+}
+
+// prefixOf returns the beginning of a path that is left of the public URL's prefix.
+func (h *handler) prefixOf(path string) string {
+	switch {
+	case h.Public == nil || h.Public.Path == "":
+		return ""
+	case strings.HasPrefix(path+"/", h.Public.Path+"/"):
+		return h.Public.Path
+	case strings.HasPrefix(path, "//"): // nginx's "location /mq { proxy_pass http://server/; }" replaces the prefix with a slash
+		return "/"
+	}
+	return ""
 }
 
 func (h *handler) trusts(address netip.Addr) bool {

@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 
@@ -106,5 +107,13 @@ func TestPrefixIsRemovedAndSignedTargetsHaveIt(t *testing.T) {
 		if got := fmt.Sprint(r.URL.RequestURI(), " ", forwarded.Targets(r)); got != want || sent.URL.String() != target {
 			t.Errorf("%s: got %q, want %q; the original became %s", target, got, want, sent.URL)
 		}
+	}
+}
+
+func TestPrefixThatAProxyHasReplacedWithASlash(t *testing.T) {
+	r := pass(forwarded.Options{Public: &url.URL{Host: "queue.test", Path: "/mq"}}, request("http://queue.test//v1/topics", "127.0.0.1:5", ""))
+	signed := forwarded.Target{Host: "queue.test", Path: "/mq/v1/topics"}
+	if r.URL.Path != "/v1/topics" || !slices.Contains(forwarded.Targets(r), signed) {
+		t.Errorf("the path is %q, and the targets are %v", r.URL.Path, forwarded.Targets(r))
 	}
 }
