@@ -254,10 +254,14 @@ func (t *Token) authorizeName(name string, oneOf ...Right) error {
 	return t.forbidden(lacks(oneOf))
 }
 
+// lacks names one right that would be enough. It prefers RightSend to RightProduce, which allows more.
 func lacks(oneOf []Right) string {
 	need := RightAdmin
 	if len(oneOf) > 0 {
 		need = oneOf[0]
+	}
+	if need == RightProduce && slices.Contains(oneOf, RightSend) {
+		need = RightSend
 	}
 	return "lacks the right " + string(need)
 }

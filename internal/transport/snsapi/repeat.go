@@ -1,8 +1,8 @@
 package snsapi
 
 import (
+	"fmt"
 	"maps"
-	"slices"
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -33,6 +33,9 @@ func (c *request) executeOrRepeat() error {
 	repeat := *c.action
 	repeat.rights = []rest.Right{rest.RightProduce, rest.RightSend, rest.RightConsume}
 	c.action, c.denied = &repeat, err
+	if c.at.topic != "" && c.token.Authorize(c.at.topic, repeat.rights...) != nil {
+		return c.explainDenial("To repeat the current settings, the right send or consume on the topic is enough")
+	}
 	c.out.Buf = c.out.Buf[:0]
 	if err := c.authorizeAndExecute(); err == nil || !c.errorOf(err).SenderFault() || queue.Is(err, queue.KindThrottled) {
 		return err
@@ -42,16 +45,20 @@ func (c *request) executeOrRepeat() error {
 
 // refuseChange adds the difference that a repeated call has found to its error.
 func (c *request) refuseChange(what string) error {
-	c.denied = errAuthorization.with("%s. The key may only repeat the current settings, and this call would change %s.",
-		strings.TrimSuffix(c.errorOf(c.denied).Message, "."), what)
+	return c.explainDenial("The key may only repeat the current settings, and this call would change " + what)
+}
+
+// explainDenial adds a sentence to the error of a repeated call.
+func (c *request) explainDenial(sentence string) error {
+	c.denied = errAuthorization.with("%s. %s.", strings.TrimSuffix(c.errorOf(c.denied).Message, "."), sentence)
 	return c.denied
 }
 
 // repeatSubscribe succeeds if the subscription exists as requested. Unlike an admin's call, it sends no new confirmation,
 // and leaves a suspended subscription suspended.
 func (c *request) repeatSubscribe(sub *record.Subscription, want *record.SNSSubscription) error {
-	if c.namesHiddenQueue(want) {
-		return c.denied
+	if err := c.refuseHiddenQueue(want); err != nil {
+		return err
 	}
 	if !isSubscriber(sub) || want.IsHTTP() && want.Endpoint != sub.Trigger.SNS.Endpoint { // the name ignores a URL's password
 		return c.refuseChange("the topic's subscribers")
@@ -68,8 +75,10 @@ func (c *request) repeatSubscriptionAttribute(have *record.SNSSubscription) erro
 	if err := setSubscriptionAttributes(&want, given); err != nil {
 		return err
 	}
-	if c.in.AttributeName == attrRedrivePolicy && c.namesHiddenQueue(&record.SNSSubscription{RedrivePolicy: want.RedrivePolicy}) {
-		return c.denied
+	if c.in.AttributeName == attrRedrivePolicy {
+		if err := c.refuseHiddenQueue(&record.SNSSubscription{RedrivePolicy: want.RedrivePolicy}); err != nil {
+			return err
+		}
 	}
 	if name := differingAttribute(have, &want, given); name != "" {
 		return c.refuseChange(name)
@@ -77,9 +86,14 @@ func (c *request) repeatSubscriptionAttribute(have *record.SNSSubscription) erro
 	return nil
 }
 
-// namesHiddenQueue reports whether a request names a queue that the caller may not see. A comparison would confirm a guess.
-func (c *request) namesHiddenQueue(s *record.SNSSubscription) bool {
-	return slices.ContainsFunc(queuesOf(s), func(name string) bool { return !topics.CallerOf(c.ctx).Visible.Covers(name) })
+// refuseHiddenQueue refuses a request that names a queue which the caller may not see. A comparison would confirm a guess.
+func (c *request) refuseHiddenQueue(s *record.SNSSubscription) error {
+	for _, name := range queuesOf(s) {
+		if !topics.CallerOf(c.ctx).Visible.Covers(name) {
+			return c.explainDenial(fmt.Sprintf("To repeat the current settings, the key needs some right on the queue %q", name))
+		}
+	}
+	return nil
 }
 
 func (c *request) repeatTopicAttribute(m *topics.Map, name, value string) error {

@@ -117,7 +117,7 @@ func (c *request) checkMatches(q sqsQueue, want attributes, tags map[string]stri
 	case err != nil:
 		return err
 	case name != "":
-		return errNameExists.with("A queue already exists with the same name and a different value for attribute %s", name)
+		return errNameExists.with("A queue already exists with the same name and a different value for attribute %s", c.describeDifference(name, want))
 	}
 	for key, value := range tags {
 		if stored, ok := sqsSettings(&q.sub.SubscriptionConfig).Tags[key]; !ok || stored != value {

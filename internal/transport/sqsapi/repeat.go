@@ -1,8 +1,10 @@
 package sqsapi
 
 import (
+	"fmt"
 	"maps"
 
+	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -50,7 +52,25 @@ func (c *request) repeatAttributes(set attributes) error {
 	if err != nil || name == "" {
 		return err
 	}
-	return c.refuseChange(name)
+	return c.refuseChange(c.describeDifference(name, set))
+}
+
+// describeDifference returns the name of an attribute that differs. A policy that names a hidden queue always does, so the
+// caller is told which right it needs.
+func (c *request) describeDifference(name string, set attributes) string {
+	var queues []string
+	switch name {
+	case attrRedrive:
+		queues = []string{awsarn.RedriveTarget(set[name])}
+	case attrRedriveAllow:
+		queues = awsarn.RedriveSources(set[name])
+	}
+	for _, arn := range queues {
+		if other := awsarn.QueueName(arn); other != "" && !c.token.Scope().Covers(other) {
+			return fmt.Sprintf("%s, or the key cannot compare it because it has no right on the queue %q", name, other)
+		}
+	}
+	return name
 }
 
 // repeatEdit applies an edit of the tags to a copy, and compares the result.

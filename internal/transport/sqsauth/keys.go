@@ -89,16 +89,39 @@ func (p profile) set(line string) error {
 		return fmt.Errorf("%s must be one word, without quotes or a comment", name)
 	}
 	p.values[name] = value
-	return nil
+	return validateRights(name, value)
+}
+
+// validateRights validates a line with rights or a grant, so that an error has that line's number.
+func validateRights(name, value string) error {
+	var key rest.Token
+	switch {
+	case name == "rights":
+		key.Rights = rightsIn(value)
+	case slices.Contains(httpapi.Rights(), rest.Right(name)):
+		g, err := rest.ParseGrant(rest.Right(name), words(value))
+		if err != nil {
+			return err
+		}
+		key.Grants = []rest.Grant{g}
+	default:
+		return nil
+	}
+	return key.Validate()
+}
+
+func rightsIn(list string) (rights []rest.Right) {
+	for _, right := range words(strings.ToLower(list)) {
+		rights = append(rights, rest.Right(right))
+	}
+	return rights
 }
 
 func (k Keys) add(p profile) error {
 	id := p.values[fieldID]
 	key := &rest.Token{Name: cmp.Or(p.name, id), Secret: p.values[fieldSecret], Prefixes: words(p.values["prefixes"])}
 	key.Targets = rest.Targets{Functions: words(p.values["functions"]), Webhooks: words(p.values["webhooks"])}
-	for _, right := range words(strings.ToLower(p.values["rights"])) {
-		key.Rights = append(key.Rights, rest.Right(right))
-	}
+	key.Rights = rightsIn(p.values["rights"])
 	for _, right := range httpapi.Rights() {
 		if patterns, ok := p.values[string(right)]; ok {
 			g, err := rest.ParseGrant(right, words(patterns))

@@ -64,5 +64,16 @@ func TestRepeatedSetupNeedsNoAdmin(t *testing.T) {
 		// A success would confirm the guess of a hidden name.
 		fx.grant("send=ads-*").wantWithoutWrite(http.StatusForbidden, subscribe)
 		fx.grant("consume=shop-a").wantWithoutWrite(http.StatusForbidden, calls[8].line)
+
+		// The errors name the missing right, so that nobody grants admin instead.
+		for _, c := range []struct{ grant, line, want string }{
+			{"send=ads-*", subscribe, "needs some right on the queue"},
+			{"consume=shop-*", subscribe, "the right send or consume on the topic is enough"},
+			{"consume=shop-a", calls[8].line, "has no right on the queue"},
+		} {
+			if got := fx.grant(c.grant).do("%s", c.line); !strings.Contains(got.body, c.want) {
+				t.Errorf("with %s, the response lacks %q: %v", c.grant, c.want, got)
+			}
+		}
 	})
 }
