@@ -2839,6 +2839,7 @@ components:
         notices: { type: array, items: { $ref: "#/components/schemas/Notice" }, description: "About the attributes of the SQS queue, or of the subscription's SNS topic." }
         oldest: { $ref: "#/components/schemas/PendingMessage" }
         last_claim_at: { $ref: "#/components/schemas/Time" }
+        longest_in_flight: { $ref: "#/components/schemas/InFlightSeconds" }
         consumers:
           type: array
           items: { $ref: "#/components/schemas/ConsumerStatus" }
@@ -3576,6 +3577,7 @@ components:
         attempts: { type: integer, format: int64, description: "The deliveries of an unfinished message, including one that is in flight." }
         reason: { type: string, description: Why the last finished attempt failed. Absent for the `monitor` right. }
         claim_expires_at: { $ref: "#/components/schemas/Time" }
+        in_flight_for: { $ref: "#/components/schemas/InFlightSeconds" }
         next_attempt_at: { $ref: "#/components/schemas/Time" }
         consumer: { type: string, description: "The consumer that holds the message or let its claim expire, if that is known." }
     PendingMessage:
@@ -3593,8 +3595,15 @@ components:
         reason: { type: string, description: Why the last finished attempt failed. }
         visible_at: { $ref: "#/components/schemas/Time" }
         claim_expires_at: { $ref: "#/components/schemas/Time" }
+        in_flight_for: { $ref: "#/components/schemas/InFlightSeconds" }
         next_attempt_at: { $ref: "#/components/schemas/Time" }
         consumer: { type: string, description: "The consumer that holds the message or let its claim expire, if that is known." }
+    InFlightSeconds:
+      type: number
+      format: double
+      description: >-
+        How long a message has been in flight at least, in seconds; absent if that is 0. The time continues when a claim is
+        extended, or released uncounted and claimed again. It restarts after a failed delivery.
     PendingList:
       type: object
       examples:

@@ -397,6 +397,7 @@ export type SubscriptionCounts = {
     notices?: Notice[];
     oldest?: PendingMessage;
     last_claim_at?: string;
+    longest_in_flight?: number;
     consumers?: ConsumerStatus[];
     consumers_unavailable?: string;
     segments: SegmentCursor[];
@@ -628,6 +629,7 @@ export type MessageStatus = {
     attempts?: number;
     reason?: string;
     claim_expires_at?: string;
+    in_flight_for?: number;
     next_attempt_at?: string;
     consumer?: string;
 };
@@ -641,6 +643,7 @@ export type PendingMessage = {
     reason?: string;
     visible_at?: string;
     claim_expires_at?: string;
+    in_flight_for?: number;
     next_attempt_at?: string;
     consumer?: string;
 };

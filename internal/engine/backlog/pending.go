@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
@@ -41,6 +42,8 @@ type PendingMessage struct {
 	Visible queue.Millis
 	// ClaimExpires is set while the message is in flight.
 	ClaimExpires queue.Millis
+	// InFlightFor is a lower bound of how long the message has been in flight since its last failed delivery, if any.
+	InFlightFor time.Duration
 	// NextAttempt is when a waiting message can be claimed again. It is in the past if the message is due.
 	NextAttempt queue.Millis
 	// Consumer identifies the consumer that holds the message, or whose claim on it has expired.
@@ -58,6 +61,8 @@ type pendingRange struct {
 	reason   string
 	// until is when the claim expires if the messages are in flight, and when they are due if they are waiting.
 	until queue.Millis
+	// inFlightFor is as in PendingMessage.
+	inFlightFor time.Duration
 	// claim or retry is the entry of the cursor record that has the messages. Both are nil if no claim has reached them.
 	claim *record.Claim
 	retry *record.Retry
@@ -72,6 +77,8 @@ func pendingRanges(sub *record.Subscription, cur *record.Cursor, now queue.Milli
 			r.claim = &claim
 			if p.Expires <= now {
 				r.state, r.reason, r.until = PendingWaiting, cursors.ReasonClaimExpired, sub.RedeliverAt(claim.Attempt, p.Expires)
+			} else {
+				r.inFlightFor = cur.InFlightFor(sub, &claim, now)
 			}
 			out = append(out, r)
 		}
@@ -126,7 +133,7 @@ func (r *pendingRange) message(seg queue.SegmentID, off queue.Offset) PendingMes
 	}
 	switch r.state {
 	case PendingInFlight:
-		msg.ClaimExpires = r.until
+		msg.ClaimExpires, msg.InFlightFor = r.until, r.inFlightFor
 	case PendingWaiting:
 		msg.NextAttempt = r.until
 	case PendingReady:

@@ -214,6 +214,7 @@ func (c *segmentChange) claimedUpdate(cur *record.Cursor, batch []pendingRange, 
 	switch c.req.Action {
 	case ActionRelease:
 		retry.Attempts--
+		retry.FirstDelivered = c.sub.FirstDeliveredOfRelease(claim, batch[0].inFlightFor)
 		u.Release = cursors.RetriesFor(ranges, retry)
 	case ActionRetry: // the claim has expired, so nobody knows which of its messages failed
 		retry.Isolate = !c.sub.NoIsolation

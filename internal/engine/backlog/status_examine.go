@@ -3,6 +3,7 @@ package backlog
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -30,6 +31,8 @@ type Examination struct {
 
 	sub      *record.Subscription
 	segments []*segmentCount
+	// longest is the message of Progress.LongestInFlight, or nil.
+	longest *position
 	// hasHolders is the result of MarkHolders.
 	hasHolders bool
 }
@@ -51,6 +54,9 @@ type Progress struct {
 	RetryDueSince queue.Millis
 	// Expired counts the messages that are due because their claim expired.
 	Expired uint64
+	// LongestInFlight is the largest PendingMessage.InFlightFor. It continues when a claim is extended, or released uncounted
+	// and claimed again. It restarts after a failed delivery.
+	LongestInFlight time.Duration
 
 	// HeldByLimit counts the ready messages of the segments that have reached MaxInFlight. FirstClaimEnd and LastClaimEnd are
 	// when the claims in those segments expire.
@@ -133,6 +139,7 @@ func (e *Examination) examineSegment(c *segmentCount) {
 		first = min(first, r.firstOffset)
 		e.examineFailures(r)
 		e.examineClaim(r)
+		e.examineInFlight(c, r)
 		switch {
 		case r.state != stateInFlight && r.firstRef != nil:
 			e.examineWaiting(r, c.view.Retention)

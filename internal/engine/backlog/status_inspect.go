@@ -28,6 +28,8 @@ type Inspection struct {
 	// Oldest is the oldest unfinished message. Failing, Exhausted and Unreadable are the oldest of the messages that
 	// Progress.Failing, Progress.Exhausted and Status.Unreadable count.
 	Oldest, Failing, Exhausted, Unreadable *PendingMessage
+	// InFlight is the message of Progress.LongestInFlight.
+	InFlight *HeldMessage
 	// Keys is nil unless the subscription has rules by key, and failing messages.
 	Keys *BlockedKeys
 	// Held is like Keys, with the messages that MarkHolders has found in place of failing ones.
@@ -59,6 +61,7 @@ func (e *Examination) Inspect(ctx context.Context) Inspection {
 		Failing:    e.oldestMessage(ctx, func(r *unfinishedRange) bool { return r.failing() && !r.unreadable() && !e.isExhausted(r) }),
 		Exhausted:  e.oldestMessage(ctx, e.isExhausted),
 		Unreadable: e.oldestMessage(ctx, (*unfinishedRange).unreadable),
+		InFlight:   e.longestInFlight(ctx),
 	}
 	if e.sub.TracksKeys() && e.Progress.Failing+e.Progress.Exhausted+e.Status.Unreadable > 0 {
 		in.Keys = e.blockedKeys(ctx, (*unfinishedRange).failing)

@@ -33,6 +33,7 @@ func (s *Service) setExpiry(ctx context.Context, topic, subscription string, rec
 	return s.settle(ctx, topic, subscription, receipts, func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
 		u := g.newUpdate()
 		u.Extend, u.Until = g.ranges, until
+		u.ExtendedAt = s.Clock.Millis()
 		var dueAt queue.Millis
 		shortened := func(p record.Part) bool { return p.Expires > until }
 		if slices.ContainsFunc(g.inLeaf.Parts, shortened) {

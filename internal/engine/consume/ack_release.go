@@ -108,11 +108,13 @@ func (g *receiptGroup) retryFor(claim record.Claim, opts *ReleaseOptions) record
 	if !opts.HasDelay {
 		delay = g.sub.RetryDelay(claim.Attempt)
 	}
-	retry := record.Retry{
-		Attempts: claim.Attempt, Reason: opts.reasonFor(claim), NotBefore: g.s.Clock.Millis().Add(delay), FirstDelivered: claim.FirstDelivered,
-	}
+	now := g.s.Clock.Millis()
+	retry := record.Retry{Attempts: claim.Attempt, Reason: opts.reasonFor(claim), NotBefore: now.Add(delay), FirstDelivered: claim.FirstDelivered}
 	if opts.Uncounted {
 		retry.Attempts--
+	}
+	if opts.Uncounted && delay == 0 && claim.FirstDelivered != 0 { // with a delay, the consumer has asked for a retry
+		retry.FirstDelivered = g.sub.FirstDeliveredOfRelease(&claim, now.Sub(claim.FirstDelivered))
 	}
 	return retry
 }

@@ -63,7 +63,10 @@ func (c *claimPass) collectDeliveries(fetches []claimFetch) (_ []logview.Deliver
 		claim := &f.claim.claim
 		for _, d := range f.Deliveries {
 			d.Segment, d.ClaimedFrom = f.claim.seg.ID, f.claim.seg
-			d.Claim, d.Attempt, d.ClaimExpires, d.FirstDelivered = claim.ID, claim.Attempt, claim.Parts[0].Expires, claim.FirstDelivered
+			d.Claim, d.Attempt, d.ClaimExpires = claim.ID, claim.Attempt, claim.Parts[0].Expires
+			if f.claim.sub.KeepFirstDelivery {
+				d.FirstDelivered = claim.FirstDelivered
+			}
 			deliveries = append(deliveries, d)
 		}
 		err = cmp.Or(err, f.Err)

@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -237,10 +236,9 @@ func (p *plan) addClaim(sel *cursors.Selection) {
 	} else {
 		pc.revertTo.NotBefore = p.revertTimeOfNew()
 	}
-	if p.sub.KeepFirstDelivery {
-		pc.claim.FirstDelivered = cmp.Or(pc.revertTo.FirstDelivered, c.now)
-	}
-	expires := c.now.Add(c.req.visibilityTimeout(p.sub))
+	visibility := c.req.visibilityTimeout(p.sub)
+	pc.claim.FirstDelivered = p.sub.FirstDeliveredOfClaim(&pc.revertTo, visibility, c.now)
+	expires := c.now.Add(visibility)
 	for i := range sel.Runs {
 		r := sel.Runs[i].OffsetRange
 		if n := len(pc.claim.Parts); n > 0 && pc.claim.Parts[n-1].Hi == r.Lo {

@@ -24,6 +24,7 @@ func (s *TriggerService) ExtendUnlessChanged(
 		before, _, err := g.swapClaim(ctx, func(u *record.AckUpdate, _ record.Claim, p record.Part) {
 			if slices.Contains(own, p.Expires) && p.Expires < until {
 				u.Extend, u.Until = append(u.Extend, p.OffsetRange), until
+				u.ExtendedAt = s.Clock.Millis()
 			}
 		})
 		return before, g.notTruncated(cursors.HeldBy(before, g.claim)), err

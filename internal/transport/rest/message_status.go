@@ -14,7 +14,8 @@ func (s *server) getMessageStatus(c *requestContext) error {
 	out := wire.MessageStatus{
 		ID: m.ID.String(), State: string(m.State), Attempts: m.Attempts,
 		ClaimExpiresAt: wire.Time(m.ClaimExpires), NextAttemptAt: wire.Time(m.NextAttempt),
-		Consumer: s.sys.Diagnose.ConsumersOf(c.Context(), c.topic, c.subscription, m).NameOf(m.Consumer),
+		InFlightFor: m.InFlightFor.Seconds(),
+		Consumer:    s.sys.Diagnose.ConsumersOf(c.Context(), c.topic, c.subscription, m).NameOf(m.Consumer),
 	}
 	if c.mayReadMessages() {
 		out.Reason = m.Reason

@@ -65,6 +65,7 @@ func pendingMessageOf(m *backlog.PendingMessage, consumers presence.List, withCo
 	out := wire.PendingMessage{
 		ID: m.ID.String(), State: string(m.State), Attempts: m.Attempts, Consumer: consumers.NameOf(m.Consumer),
 		VisibleAt: wire.Time(m.Visible), ClaimExpiresAt: wire.Time(m.ClaimExpires), NextAttemptAt: wire.Time(m.NextAttempt),
+		InFlightFor: m.InFlightFor.Seconds(),
 	}
 	if withContent {
 		out.Key, out.KeyBase64 = textOrBase64(m.Key)

@@ -211,6 +211,7 @@ func addDiagnosis(c *requestContext, out *wire.SubscriptionStatus, report *diagn
 	if report.Topic != nil { // the report is empty if the subscription was deleted right after a change
 		out.Notices = diagnose.Notices(report.Topic, report.Subscription)
 	}
+	out.LongestInFlight = report.LongestInFlight.Seconds()
 	out.LastClaimAt, out.DeadLetterBlocked = wire.Time(report.LastClaim), string(report.DeadLetterBlock)
 	if c.Method == http.MethodGet {
 		out.Consumers, out.ConsumersUnavailable = report.ConsumerStatuses(), report.Consumers.Unavailable

@@ -11,6 +11,8 @@ type MessageStatus struct {
 	Reason string `json:"reason,omitempty"`
 	// ClaimExpiresAt is set while the message is in flight.
 	ClaimExpiresAt Time `json:"claim_expires_at,omitzero"`
+	// InFlightFor is as in PendingMessage.
+	InFlightFor float64 `json:"in_flight_for,omitempty"`
 	// NextAttemptAt is when a waiting message can be claimed again. It is in the past if the message is due.
 	NextAttemptAt Time `json:"next_attempt_at,omitzero"`
 	// Consumer names the consumer that holds the message or let its claim expire, if that is known.

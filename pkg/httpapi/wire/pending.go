@@ -15,6 +15,9 @@ type PendingMessage struct {
 	VisibleAt Time   `json:"visible_at,omitzero"`
 	// ClaimExpiresAt is set while the message is in flight.
 	ClaimExpiresAt Time `json:"claim_expires_at,omitzero"`
+	// InFlightFor is how long the message has been in flight at least, in seconds. The time continues when a claim is extended,
+	// or released uncounted and claimed again. It restarts after a failed delivery.
+	InFlightFor float64 `json:"in_flight_for,omitempty"`
 	// NextAttemptAt is when a waiting message can be claimed again. It is in the past if the message is due.
 	NextAttemptAt Time `json:"next_attempt_at,omitzero"`
 	// Consumer names the consumer that holds the message or let its claim expire, if that is known.

@@ -174,6 +174,8 @@ type SubscriptionStatus struct {
 	ReadyIsUpperBound bool `json:"ready_is_upper_bound,omitempty"`
 	// OldestAge is the age of the oldest unacknowledged message, in seconds; absent if there is none.
 	OldestAge *float64 `json:"oldest_age,omitempty"`
+	// LongestInFlight is the largest PendingMessage.InFlightFor.
+	LongestInFlight float64 `json:"longest_in_flight,omitempty"`
 	// DroppedUnread is how many messages the topic's retention dropped before the subscription had finished them.
 	DroppedUnread uint64 `json:"dropped_unread,omitempty"`
 	// Unreadable counts the Ready and Delayed messages whose stored data was missing or damaged when they were last

@@ -334,6 +334,7 @@ export type SubscriptionCounts = {
     notices?: Notice[];
     oldest?: PendingMessage;
     last_claim_at?: string;
+    longest_in_flight?: number;
     consumers?: ConsumerStatus[];
     consumers_unavailable?: string;
     segments: SegmentCursor[];
@@ -495,6 +496,7 @@ export type MessageStatus = {
     attempts?: number;
     reason?: string;
     claim_expires_at?: string;
+    in_flight_for?: number;
     next_attempt_at?: string;
     consumer?: string;
 };
@@ -508,6 +510,7 @@ export type PendingMessage = {
     reason?: string;
     visible_at?: string;
     claim_expires_at?: string;
+    in_flight_for?: number;
     next_attempt_at?: string;
     consumer?: string;
 };

@@ -218,6 +218,9 @@ func planAck(s record.AckUpdate, cur *stored, next *record.Cursor) *expr {
 			e.drop(e.path(path...))
 		}
 	}
+	if updated != nil {
+		e.stampExtension(name, s.ExtendedAt)
+	}
 	e.ack(name, d.done)
 	return e
 }
@@ -244,12 +247,21 @@ func planAckBlind(s record.AckUpdate) *expr {
 		e.where(lo, " >= ", e.val(number(extend[0].Lo)))
 		e.where(hi, " <= ", e.val(number(extend[0].Hi)))
 		e.setTo(e.path(curClaims, id, claimExpires), number(s.Until))
+		e.stampExtension(id, s.ExtendedAt)
 		return e
 	}
 	e.where(lo, " <= ", e.val(number(done[0].Lo)))
 	e.where(hi, " >= ", e.val(number(done[len(done)-1].Hi)))
 	e.ack(id, doneEdits(done))
 	return e
+}
+
+// stampExtension applies AckUpdate.ExtendedAt to a claim.
+func (e *expr) stampExtension(claim string, at queue.Millis) {
+	if at != 0 {
+		first := e.path(curClaims, claim, claimFirst)
+		e.set = append(e.set, first+" = if_not_exists("+first+", "+e.val(number(at))+")")
+	}
 }
 
 // ack marks ranges of a claim as done and increments its change counter. No done entry may exist at the same offset:

@@ -25,6 +25,7 @@ func testClaimAndAck(t *testing.T, h Harness) {
 	update.Done = []record.OffsetRange{span(5, 7), span(9, 10), span(100, 200)}
 	update.Release = []record.Retry{{OffsetRange: span(10, 12), Attempts: 1, NotBefore: 700, Reason: "no"}}
 	update.Extend, update.Until = []record.OffsetRange{span(13, 99)}, 9900
+	update.ExtendedAt = 650
 	res = s.must(update)
 	if before := res.Before.(*record.Cursor); !before.Claims[claimID(1)].Same(claim(1, 5, 15, 9000)) {
 		t.Errorf("unexpected Before: %+v", before)
@@ -33,6 +34,9 @@ func testClaimAndAck(t *testing.T, h Harness) {
 	want := []record.Part{{OffsetRange: span(7, 9), Expires: 9000}, {OffsetRange: span(12, 13), Expires: 9000}, {OffsetRange: span(13, 15), Expires: 9900}}
 	if c.Committed != 7 || c.LastClaim != 600 || !slices.Equal(c.Done, []record.OffsetRange{span(9, 10)}) || !slices.Equal(c.Claims[claimID(1)].Parts, want) {
 		t.Errorf("unexpected cursor: %+v", c)
+	}
+	if got := c.Claims[claimID(1)].FirstDelivered; got != 650 {
+		t.Errorf("FirstDelivered is %d after an extension at 650", got)
 	}
 	// A takeover: the expired claim and the retry become one claim, and one range is dead-lettered.
 	over := record.ClaimUpdate{
@@ -213,5 +217,24 @@ func testKeyLeaves(t *testing.T, h Harness) {
 	page, err := s.Query(t.Context(), record.FirstLeaf(subID, segID, b, 0))
 	if err != nil || len(page.Items) != 1 || page.Items[0].Record.(*record.Cursor).Chain() != b {
 		t.Errorf("the first leaf of the other key: %v, %v", page.Items, err)
+	}
+}
+
+// testOnlyFirstExtensionIsStamped extends a whole claim and a part of one, for which a driver may use different updates.
+func testOnlyFirstExtensionIsStamped(t *testing.T, h Harness) {
+	s := open(t, h)
+	first := claimNew(1, 0, 10)
+	first.Create = &record.Cursor{Subscription: subID, Segment: segID}
+	s.must(first)
+	s.must(claimNew(2, 10, 20))
+	for id, extended := range map[byte]record.OffsetRange{1: span(0, 10), 2: span(12, 15)} {
+		for _, at := range []queue.Millis{700, 800} {
+			update := ackOf(id)
+			update.Extend, update.Until, update.ExtendedAt = []record.OffsetRange{extended}, 9000+at, at
+			s.must(update)
+			if got := s.cursor().Claims[claimID(id)].FirstDelivered; got != 700 {
+				t.Errorf("claim %d has FirstDelivered %d after an extension at %d, want 700", id, got, at)
+			}
+		}
 	}
 }

@@ -64,6 +64,7 @@ func Run(t *testing.T, h Harness) {
 		{"CheckAndTouch", testCheckAndTouch},
 		{"SequenceBarrier", testSequenceBarrier},
 		{"ClaimAndAck", testClaimAndAck},
+		{"OnlyFirstExtensionIsStamped", testOnlyFirstExtensionIsStamped},
 		{"JoinAndLeaveGroup", testJoinAndLeaveGroup},
 		{"Leaves", testLeaves},
 		{"KeyLeaves", testKeyLeaves},

@@ -81,7 +81,18 @@ func AdvisoryOf(r meta.Record) *Advisory {
 func (a Advisory) IsZero() bool { return a.encoded == "" }
 
 // Get returns the value of an entry, or "" if there is none.
-func (a Advisory) Get(tag AdvisoryTag) string { return a.entries()[tag] }
+func (a Advisory) Get(tag AdvisoryTag) string {
+	for c := (coder{b: a.Bytes(), reading: true}); len(c.b) > 0; { // claims call this, so it builds no map
+		var found AdvisoryTag
+		var value string
+		number(&c, &found)
+		text(&c, &value)
+		if found == tag {
+			return value
+		}
+	}
+	return ""
+}
 
 // With returns the section with one entry set to value, which may hold any bytes. An empty value removes the entry.
 //

@@ -54,7 +54,8 @@ type Claim struct {
 	Attempt uint32
 	// Parts has the messages that are not yet acked or released. They are ascending, disjoint and never empty.
 	Parts []Part
-	// FirstDelivered is when the messages were first claimed, or 0 without SubscriptionConfig.KeepFirstDelivery.
+	// FirstDelivered is when the messages were first claimed, with SubscriptionConfig.KeepFirstDelivery. Without it, the
+	// field is usually 0; see Cursor.InFlightFor.
 	FirstDelivered queue.Millis
 	// Reason is why the previous delivery failed. Only diagnosis reads it, and it may be dropped at any time.
 	Reason string
@@ -79,7 +80,7 @@ type Retry struct {
 	Isolate bool
 	// Reason is the text that the consumer sent with its release, at most MaxReasonBytes long.
 	Reason string
-	// FirstDelivered has the same meaning as Claim.FirstDelivered.
+	// FirstDelivered is copied from the claim, or is the result of Subscription.FirstDeliveredOfRelease.
 	FirstDelivered queue.Millis
 }
 

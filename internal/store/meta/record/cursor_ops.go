@@ -181,6 +181,8 @@ type AckUpdate struct {
 	// Extend has the messages whose expiry becomes Until.
 	Extend []OffsetRange
 	Until  queue.Millis
+	// ExtendedAt, unless 0, becomes the claim's FirstDelivered if it has none. It is ignored without Extend.
+	ExtendedAt queue.Millis
 	// All makes the condition fail with ReasonClaim unless the claim holds every offset in the update.
 	All bool
 }
@@ -226,6 +228,9 @@ func (s AckUpdate) Change(cur *meta.Item) (*meta.Item, meta.Result, error) {
 		for _, p := range cut(r) {
 			parts = append(parts, Part{p.OffsetRange, s.Until})
 		}
+	}
+	if len(s.Extend) > 0 {
+		claim.FirstDelivered = cmp.Or(claim.FirstDelivered, s.ExtendedAt)
 	}
 	parts = joinParts(parts)
 	if len(parts) == 0 {

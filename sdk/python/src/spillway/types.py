@@ -328,6 +328,7 @@ class MessageStatus(TypedDict):
     attempts: NotRequired[int]
     reason: NotRequired[str]
     claim_expires_at: NotRequired[str]
+    in_flight_for: NotRequired[float]
     next_attempt_at: NotRequired[str]
     consumer: NotRequired[str]
 
@@ -341,6 +342,7 @@ class PendingMessage(TypedDict):
     reason: NotRequired[str]
     visible_at: NotRequired[str]
     claim_expires_at: NotRequired[str]
+    in_flight_for: NotRequired[float]
     next_attempt_at: NotRequired[str]
     consumer: NotRequired[str]
 
@@ -558,6 +560,7 @@ class SubscriptionCounts(TypedDict):
     notices: NotRequired[list[Notice]]
     oldest: NotRequired[PendingMessage]
     last_claim_at: NotRequired[str]
+    longest_in_flight: NotRequired[float]
     consumers: NotRequired[list[ConsumerStatus]]
     consumers_unavailable: NotRequired[str]
     segments: list[SegmentCursor]

@@ -100,18 +100,22 @@ func pendingList(env *app.Env) *cobra.Command {
 					maxDeliveries = render.ValueOf(sub.Config.MaxDeliveries)
 				}
 			}
-			return app.PrintList(s, list, []string{"ID", "KEY", "STATE", "ATTEMPTS", "UNTIL", "CONSUMER", "REASON"},
+			return app.PrintList(s, list, []string{"ID", "KEY", "STATE", "ATTEMPTS", "UNTIL", "CONSUMER", "IN FLIGHT", "REASON"},
 				func(m *wire.PendingMessage) []any {
 					until := cmp.Or(m.ClaimExpiresAt, m.NextAttemptAt)
 					shown := strings.ReplaceAll(m.State, "_", "-")
 					if render.ReadyAgain(m, maxDeliveries) {
 						shown = wire.PendingReady
 					}
-					return []any{m.ID, render.KeyCell(render.PendingKey(m)), shown, m.Attempts, until, m.Consumer, render.Shorten(m.Reason, shownReason)}
+					return []any{
+						m.ID, render.KeyCell(render.PendingKey(m)), shown, m.Attempts, until, m.Consumer, render.InFlightFor(m.InFlightFor),
+						render.Shorten(m.Reason, shownReason),
+					}
 				})
 		})
 	c.Long = c.Short + ".\n\nUNTIL is when the claim on a message in flight expires, or when a waiting message can be claimed again.\n" +
-		"From then on a failed message is shown as ready, but --state waiting still selects it."
+		"From then on a failed message is shown as ready, but --state waiting still selects it.\n" +
+		"IN FLIGHT is how long consumers have held the message at least, not counting failed deliveries."
 	c.Example = "  spillway pending list orders billing --state waiting"
 	c.Flags().StringVar(&stateFlag, "state", "", stateUsage)
 	c.Flags().IntVar(&limit, "max", limit, "maximum number of messages to show")

@@ -46,7 +46,11 @@ func pendingShow(env *app.Env) *cobra.Command {
 func describeMessageState(m *wire.MessageStatus) string {
 	switch m.State {
 	case wire.PendingInFlight:
-		return fmt.Sprintf("in flight until %s, in attempt %d", m.ClaimExpiresAt, m.Attempts)
+		text := fmt.Sprintf("in flight until %s, in attempt %d", m.ClaimExpiresAt, m.Attempts)
+		if held := render.InFlightFor(m.InFlightFor); held != "" {
+			text += ", for at least " + held + " so far"
+		}
+		return text
 	case wire.PendingWaiting:
 		return fmt.Sprintf("waiting for a retry: attempt %d is due at %s", m.Attempts+1, m.NextAttemptAt)
 	case wire.MessageFinished:

@@ -3,6 +3,7 @@ package render
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -90,10 +91,14 @@ func pendingRows(m *wire.PendingMessage, maxDeliveries int) [][2]string {
 		{"consumer", m.Consumer},
 		{"attempts", fmt.Sprint(m.Attempts)},
 		{"reason", m.Reason},
+		{"in flight for", InFlightFor(m.InFlightFor)},
 		{"claim expires", TimeAndAge(m.ClaimExpiresAt)},
 		{"next attempt", TimeAndAge(m.NextAttemptAt)},
 	}
 }
+
+// InFlightFor formats a time in flight in whole seconds. It returns "" for less than one.
+func InFlightFor(seconds float64) string { return Seconds(new(math.Floor(seconds))) }
 
 // ReadyAgain reports whether a failed message can be claimed again. The API still calls it waiting, but a status
 // counts it as ready, so text for people says ready too.

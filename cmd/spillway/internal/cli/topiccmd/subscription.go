@@ -239,6 +239,9 @@ func PrintSubscription(s *app.Connection, sub *client.Subscription) error {
 	if st.OldestAge != nil {
 		rows = append(rows, [2]any{"oldest", render.Seconds(st.OldestAge)})
 	}
+	if held := render.InFlightFor(st.LongestInFlight); held != "" {
+		rows = append(rows, [2]any{"longest in flight", "at least " + held})
+	}
 	if st.LastClaimAt != 0 && len(st.Problems) == 0 { // otherwise the diagnosis shows it
 		rows = append(rows, [2]any{"last claim", render.TimeAndAge(st.LastClaimAt)})
 	}
