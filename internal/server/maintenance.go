@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -46,9 +47,28 @@ func (m *Maintenance) checkHandler(base context.Context, sys *system.System) htt
 			})
 			return
 		}
-		sum, err := sys.Check(ctx, m.Records, m.File, fsck.Options{Data: q.Get("bodies") == "true", Repair: q.Get("repair") == "true"}, out)
+		counter := &repairCounter{Sink: out}
+		sum, err := sys.Check(ctx, m.Records, m.File, fsck.Options{Data: q.Get("bodies") == "true", Repair: q.Get("repair") == "true"}, counter)
+		if counter.repaired > 0 {
+			rest.MarkApplied(w)
+			rest.AddAuditDetails(w, "findings", counter.repaired)
+		}
 		_ = out.End(sum, err) // fails only if the client has disconnected
 	})
+}
+
+// repairCounter counts the findings that a check has repaired.
+type repairCounter struct {
+	fsck.Sink
+	repaired int
+}
+
+// Found implements fsck.Sink.
+func (c *repairCounter) Found(f *fsck.Finding) error {
+	if f.Repaired {
+		c.repaired++
+	}
+	return c.Sink.Found(f)
 }
 
 func sameFile(a, b string) bool {
@@ -89,8 +109,11 @@ func (m *Maintenance) backupHandler(base context.Context, log *slog.Logger) func
 			sent += len(b)
 			return writeUntil(ctx, w, b)
 		}))
+		if sent > 0 {
+			rest.MarkApplied(w)
+			rest.AddAuditDetails(w, "bytes", sent, "duration", time.Since(start))
+		}
 		if err == nil {
-			log.Info("backup sent", "bytes", sent, "duration", time.Since(start))
 			return nil
 		}
 		if sent == 0 {

@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/audit"
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
@@ -125,6 +126,9 @@ type Deps struct {
 
 // System holds the services of one process.
 type System struct {
+	// Audit records what a request changes.
+	Audit *audit.Store
+
 	Topics  *topics.Service
 	Produce *produce.Service
 	Consume *consume.Service
@@ -192,7 +196,8 @@ func New(d Deps) *System {
 	waker := trigger.NewWaker(d.Triggers.Wake, d.Clock)
 	histories := history.New(d.Meta, d.Primary, d.Clock)
 	d.Meta = histories.RecordPrimary()
-	groups := cursorgroup.New(meta.Observe(d.Meta, s.listeners(&d, waker)...), d.IDs)
+	s.Audit = audit.NewStore(meta.Observe(d.Meta, s.listeners(&d, waker)...))
+	groups := cursorgroup.New(s.Audit, d.IDs)
 	d.Meta = groups
 	payloads := record.PayloadExpiry{Disabled: !d.Profile.PayloadTTL, SweptUntil: d.PayloadsSweptUntil}
 	s.Hub.SetReliable(d.OnlyProcess)

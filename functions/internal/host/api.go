@@ -40,6 +40,7 @@ func (h *Host) restDeps(sqs rest.SQS) rest.Deps {
 	return rest.Deps{
 		SQS: sqs, Observe: h.metrics.observe, MaxResponseBytes: maxResponseBytes / 4 * 3, // allows for base64 encoding
 		ProducerLinger: h.linger, PollPause: h.pollPause, IAM: true, Identify: identify, AuthorizeForward: h.authorizeForward,
+		Caller: loggedCaller,
 	}
 }
 

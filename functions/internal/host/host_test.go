@@ -92,7 +92,8 @@ func TestMessageLifecycleThroughGatewayEvents(t *testing.T) {
 		if a := call(t, h, raw); a.StatusCode != 200 {
 			t.Errorf("claim as stream: %d %s", a.StatusCode, a.Body)
 		}
-		if strings.Contains(out.String(), secret) || strings.Contains(out.String(), `"orders"`) {
+		// Only the line of an administrative change names its topic.
+		if strings.Contains(out.String(), secret) || strings.Count(out.String(), `"orders"`) != strings.Count(out.String(), `"msg":"created","topic":"orders"`) {
 			t.Errorf("logs or dimensions leak data:\n%s", out)
 		}
 		metrics := 0

@@ -56,6 +56,10 @@ func (s *server) editDelayed(c *requestContext, in *wire.DelayedPatch) (err erro
 	if edit == (delay.Edit{}) {
 		return queue.Invalid("request", nil, "nothing to change: set body, headers or delay")
 	}
+	AddAuditDetails(c.w, "body_replaced", edit.Body != nil, "headers_replaced", edit.Headers != nil)
+	if edit.Delay != nil {
+		AddAuditDetails(c.w, "delay", edit.Delay.String())
+	}
 	msg, err := s.sys.Delay.Edit(c.Context(), c.topic, c.delayed, edit)
 	if err != nil {
 		return err

@@ -14,8 +14,8 @@ import (
 // Deps configures the handler. All fields are optional.
 type Deps struct {
 	// Logger receives one line per request: at level Debug for a success, Info for a client error and Error for a
-	// server error. Repeated refusals for a full disk or backlog are at Debug, except for one a minute.
-	// Nil means the system's logger.
+	// server error. Repeated refusals for a full disk or backlog, and repeated rejections of credentials, are at Debug,
+	// except for one a minute. It also receives one line per administrative change (see Audit). Nil means the system's logger.
 	Logger *slog.Logger
 	// Token is a bearer token with all rights, and Tokens are tokens with rights of their own. If there is any token,
 	// every request needs one, except /healthz, /readyz and presigned object URLs.
@@ -25,6 +25,8 @@ type Deps struct {
 	IAM bool
 	// Identify, if not nil, completes the response to GET /v1/identity with what the host knows about the caller.
 	Identify func(ctx context.Context, identity *wire.Identity)
+	// Caller, if not nil, returns who the host has authenticated, or "". It takes the place of the token in the log.
+	Caller func(ctx context.Context) string
 	// AuthorizeForward, if not nil, returns an error unless the caller may set a trigger that forwards to this topic.
 	AuthorizeForward func(ctx context.Context, destination string) error
 	// Deployment is sent in every response as wire.HeaderDeployment, and requests that name another one are rejected. If

@@ -40,3 +40,6 @@ func TriggerOf(t trigger.Trigger) wire.Trigger    { return triggerOf(anyRequest(
 func anyRequest() *requestContext {
 	return &requestContext{Request: new(http.Request), w: new(responseWriter), topic: "orders", group: "index"}
 }
+
+// AuditOf returns the policy of a route.
+func AuditOf(operation string) Audit { return endpoints()[operation].audit }

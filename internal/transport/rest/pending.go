@@ -1,9 +1,10 @@
 package rest
 
 import (
-	"log/slog"
 	"net/http"
+	"strings"
 
+	"github.com/spillway-mq/spillway/internal/engine/audit"
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/presence"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -45,10 +46,9 @@ func (s *server) changePending(c *requestContext, in *wire.PendingRequest) error
 		}
 	}
 	res, err := s.sys.Backlog.ChangePending(c.Context(), req)
-	// A dry run changes nothing, and a request that fails halfway may have changed some messages.
-	if !in.DryRun && (err == nil || res.Changed > 0) {
-		c.outcome = slog.Group("", "action", in.Action, "messages", res.Changed)
-		s.logChange("pending messages changed", c)
+	AddAuditDetails(c.w, "action", in.Action, "messages", res.Changed) // a request that fails halfway may have changed some
+	if len(in.IDs) > 0 {
+		AddAuditDetails(c.w, "ids", audit.Text(strings.Join(in.IDs, ",")))
 	}
 	if err != nil {
 		return err

@@ -65,7 +65,7 @@ func TestChangePendingIsAudited(t *testing.T) {
 	wantEqual(t, "skip", got, wire.PendingResult{
 		Changed: 1, Unchanged: []wire.UnchangedMessage{{ID: a.messageID(1), Reason: "the message is not waiting for a retry"}},
 	})
-	const line = `msg="pending messages changed" topic=orders subscription=billing action=skip messages=1 request_id=`
+	const line = `msg="pending messages changed" topic=orders subscription=billing action=skip messages=1 ids=`
 	if text := log.String(); !strings.Contains(text, line) || strings.Contains(text, "private") {
 		t.Errorf("the log must have %q, and no reason:\n%s", line, text)
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"log/slog"
 	"net/http"
 	"unicode/utf8"
 
@@ -23,9 +22,11 @@ func (s *server) startRedrive(c *requestContext) error {
 	if err != nil {
 		return err
 	}
-	c.outcome = slog.String("id", r.ID)
+	if e := c.w.audit; e != nil {
+		e.subject.ID = r.ID
+	}
 	if r.Discard {
-		c.outcome = slog.Group("", c.outcome, "discard", true)
+		AddAuditDetails(c.w, "discard", true)
 	}
 	return s.writeJSON(c.w, statusOf(created), redriveOf(c, r))
 }

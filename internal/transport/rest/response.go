@@ -38,10 +38,14 @@ type responseWriter struct {
 	memory    reservation
 	requestID string
 	token     *Token // nil if the request has none, or needs none
-	status    int
-	sent      int64
-	code      queue.Code
-	err       error
+	// unauthenticated reports that the request's credentials were missing or wrong.
+	unauthenticated bool
+	// audit is nil unless the request's changes are logged.
+	audit  *auditEntry
+	status int
+	sent   int64
+	code   queue.Code
+	err    error
 	// entryErr is the first server error of an entry in a request that succeeded as a whole.
 	entryErr error
 	started  bool

@@ -1,7 +1,6 @@
 package rest
 
 import (
-	"log/slog"
 	"net/http"
 	"slices"
 
@@ -18,9 +17,8 @@ type handlerFunc func(s *server, c *requestContext) error
 type endpoint struct {
 	handle handlerFunc
 	review reviewMode
-	// audit is the message that is logged after a success. It is set for changes that remove, move or hold back
-	// messages, so that operators can trace them.
-	audit string
+	// audit applies to every method but GET.
+	audit Audit
 	// noBarrier exempts a route other than a GET from the barrier before its response (see requireBarrier). It is for
 	// routes that change nothing, and for frequent ones whose service waits only if its result rests on a read.
 	noBarrier bool
@@ -48,32 +46,32 @@ type route struct {
 func endpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"listTopics":    {handle: (*server).listTopics},
-		"createTopic":   {handle: withBody((*server).createTopic), review: reviewIfCreated},
+		"createTopic":   {handle: withBody((*server).createTopic), review: reviewIfCreated, audit: "created"},
 		"getTopic":      {handle: (*server).getTopic},
-		"updateTopic":   {handle: withBody((*server).updateTopic), review: reviewAlways},
+		"updateTopic":   {handle: withBody((*server).updateTopic), review: reviewAlways, audit: "updated"},
 		"deleteTopic":   {handle: (*server).deleteTopic, review: reviewAlways, audit: "deleted"},
 		"sealTopic":     {handle: withBody((*server).sealTopic), review: reviewAlways, audit: "sealed"},
 		"truncateTopic": {handle: withBody((*server).truncateTopic), audit: "truncated"},
-		"fenceTopic":    {handle: withBody((*server).fenceTopic), review: reviewAlways},
+		"fenceTopic":    {handle: withBody((*server).fenceTopic), review: reviewAlways, audit: "fence changed"},
 		"renameTopic":   {handle: withBody((*server).renameTopic), review: reviewAlways, audit: "renamed"},
-		"forkTopic":     {handle: withBody((*server).forkTopic), review: reviewAlways},
+		"forkTopic":     {handle: withBody((*server).forkTopic), review: reviewAlways, audit: "forked"},
 		"pauseTopic":    {handle: withBody(pauseTopic(true)), audit: "paused"},
 		"resumeTopic":   {handle: withBody(pauseTopic(false)), audit: "resumed"},
 		"purgeTopic":    {handle: withBody((*server).purgeTopic), audit: "purged"},
 
-		"setLink":    {handle: withBody((*server).setLink), review: reviewAlways},
+		"setLink":    {handle: withBody((*server).setLink), review: reviewAlways, audit: "link set"},
 		"getLink":    {handle: (*server).getLink},
 		"deleteLink": {handle: (*server).deleteLink, review: reviewAlways, audit: "deleted"},
 
 		"listSegments":  {handle: (*server).listSegments},
-		"splitSegment":  {handle: withBody((*server).splitSegment)},
-		"mergeSegments": {handle: withBody((*server).mergeSegments)},
+		"splitSegment":  {handle: withBody((*server).splitSegment), audit: "segment split"},
+		"mergeSegments": {handle: withBody((*server).mergeSegments), audit: "segments merged"},
 		"listEvents":    {handle: (*server).listEvents},
 
-		"produce":          {handle: (*server).produce, noBarrier: true},
-		"produceRaw":       {handle: (*server).produceRaw, noBarrier: true},
-		"createUploads":    {handle: withBody((*server).createUploads), noBarrier: true},
-		"submitReferences": {handle: (*server).submitReferences, noBarrier: true},
+		"produce":          {handle: (*server).produce, noBarrier: true, audit: MessageTraffic},
+		"produceRaw":       {handle: (*server).produceRaw, noBarrier: true, audit: MessageTraffic},
+		"createUploads":    {handle: withBody((*server).createUploads), noBarrier: true, audit: MessageTraffic},
+		"submitReferences": {handle: (*server).submitReferences, noBarrier: true, audit: MessageTraffic},
 
 		"peek":        {handle: (*server).peek},
 		"getMessage":  {handle: (*server).getMessage},
@@ -81,36 +79,36 @@ func endpoints() map[string]endpoint {
 
 		"listDelayed":   {handle: (*server).listDelayed},
 		"getDelayed":    {handle: (*server).getDelayed},
-		"editDelayed":   {handle: withBody((*server).editDelayed), noBarrier: true},
-		"cancelDelayed": {handle: (*server).cancelDelayed, noBarrier: true},
+		"editDelayed":   {handle: withBody((*server).editDelayed), noBarrier: true, audit: "delayed message edited"},
+		"cancelDelayed": {handle: (*server).cancelDelayed, noBarrier: true, audit: "delayed message canceled"},
 
 		"listSchedules":  {handle: (*server).listSchedules},
-		"setSchedule":    {handle: withBody((*server).putSchedule), review: reviewAlways},
+		"setSchedule":    {handle: withBody((*server).putSchedule), review: reviewAlways, audit: "schedule set"},
 		"getSchedule":    {handle: (*server).getSchedule},
 		"deleteSchedule": {handle: (*server).deleteSchedule, review: reviewAlways, audit: "deleted"},
 
 		"getOverview":        {handle: (*server).getOverview},
 		"listSubscriptions":  {handle: (*server).listSubscriptions},
-		"createSubscription": {handle: withBody((*server).createSubscription), review: reviewIfCreated},
+		"createSubscription": {handle: withBody((*server).createSubscription), review: reviewIfCreated, audit: "created"},
 		"getSubscription":    {handle: (*server).getSubscription},
-		"updateSubscription": {handle: withBody((*server).updateSubscription), review: reviewAlways},
+		"updateSubscription": {handle: withBody((*server).updateSubscription), review: reviewAlways, audit: "updated"},
 		"deleteSubscription": {handle: (*server).deleteSubscription, review: reviewAlways, audit: "deleted"},
-		"seek":               {handle: withBody((*server).seek)},
+		"seek":               {handle: withBody((*server).seek), audit: "position changed"},
 		"pauseSubscription":  {handle: withBody(pauseSubscription(true)), audit: "paused"},
 		"resumeSubscription": {handle: withBody(pauseSubscription(false)), audit: "resumed"},
 		"purgeSubscription":  {handle: withBody((*server).purgeSubscription), audit: "purged"},
 		"dismissProblem":     {handle: withBody((*server).dismissProblem), audit: "dismissed"},
 
-		"claim":   {handle: withBody((*server).claim), noBarrier: true},
-		"ack":     {handle: withBody((*server).ack), noBarrier: true},
-		"release": {handle: withBody((*server).release), noBarrier: true},
-		"extend":  {handle: withBody((*server).extend), noBarrier: true},
-		"endPoll": {handle: (*server).endPoll, noBarrier: true},
+		"claim":   {handle: withBody((*server).claim), noBarrier: true, audit: MessageTraffic},
+		"ack":     {handle: withBody((*server).ack), noBarrier: true, audit: MessageTraffic},
+		"release": {handle: withBody((*server).release), noBarrier: true, audit: MessageTraffic},
+		"extend":  {handle: withBody((*server).extend), noBarrier: true, audit: MessageTraffic},
+		"endPoll": {handle: (*server).endPoll, noBarrier: true, audit: MessageTraffic},
 
 		"getMessageStatus": {handle: (*server).getMessageStatus},
 
 		"listPending":   {handle: (*server).listPending},
-		"changePending": {handle: withBody((*server).changePending)}, // writes its own audit line
+		"changePending": {handle: withBody((*server).changePending), audit: "pending messages changed"},
 
 		"setTrigger":    {handle: withBody((*server).setTrigger), review: reviewAlways, audit: "trigger set"},
 		"getTrigger":    {handle: (*server).getTrigger},
@@ -123,22 +121,22 @@ func endpoints() map[string]endpoint {
 		"startRedrive":          {handle: (*server).startRedrive, audit: "redrive started"},
 		"listRedrives":          {handle: (*server).listRedrives},
 		"getRedrive":            {handle: onRedrive((*redrive.Service).Get)},
-		"cancelRedrive":         {handle: onRedrive((*redrive.Service).Cancel)},
+		"cancelRedrive":         {handle: onRedrive((*redrive.Service).Cancel), audit: "redrive canceled"},
 
 		"listDependents":     {handle: (*server).listDependents},
-		"dryRunTopic":        {handle: withBody((*server).dryRunTopic), noBarrier: true},
-		"dryRunSubscription": {handle: withBody((*server).dryRunSubscription), noBarrier: true},
-		"dryRunRedrive":      {handle: (*server).dryRunRedrive, noBarrier: true},
+		"dryRunTopic":        {handle: withBody((*server).dryRunTopic), noBarrier: true, audit: ReadOnly},
+		"dryRunSubscription": {handle: withBody((*server).dryRunSubscription), noBarrier: true, audit: ReadOnly},
+		"dryRunRedrive":      {handle: (*server).dryRunRedrive, noBarrier: true, audit: ReadOnly},
 
-		"follow":            {handle: withBody((*server).follow), noBarrier: true},
-		"pollSegments":      {handle: withBody((*server).pollSegments), noBarrier: true},
+		"follow":            {handle: withBody((*server).follow), noBarrier: true, audit: MessageTraffic},
+		"pollSegments":      {handle: withBody((*server).pollSegments), noBarrier: true, audit: MessageTraffic},
 		"listReaderGroups":  {handle: (*server).listGroups},
 		"getReaderGroup":    {handle: (*server).getGroup},
 		"deleteReaderGroup": {handle: (*server).deleteGroup, audit: "deleted"},
-		"joinReaderGroup":   {handle: withBody((*server).joinGroup)},
-		"heartbeat":         {handle: withBody((*server).heartbeat), noBarrier: true},
-		"checkpoint":        {handle: withBody((*server).checkpoint), noBarrier: true},
-		"leaveReaderGroup":  {handle: withBody((*server).leaveGroup)},
+		"joinReaderGroup":   {handle: withBody((*server).joinGroup), audit: MessageTraffic},
+		"heartbeat":         {handle: withBody((*server).heartbeat), noBarrier: true, audit: MessageTraffic},
+		"checkpoint":        {handle: withBody((*server).checkpoint), noBarrier: true, audit: MessageTraffic},
+		"leaveReaderGroup":  {handle: withBody((*server).leaveGroup), audit: MessageTraffic},
 
 		"getIdentity": {handle: (*server).getIdentity},
 		"listServers": {handle: (*server).listServers},
@@ -146,8 +144,8 @@ func endpoints() map[string]endpoint {
 		"health":  {handle: (*server).health},
 		"ready":   {handle: (*server).ready},
 		"metrics": {handle: (*server).metrics},
-		"fsck":    {handle: (*server).check, noBarrier: true},
-		"backup":  {handle: (*server).backup, noBarrier: true},
+		"fsck":    {handle: (*server).check, noBarrier: true, audit: "repaired"},
+		"backup":  {handle: (*server).backup, noBarrier: true, audit: "backup sent"},
 		"openapi": {handle: (*server).spec},
 	}
 }
@@ -182,8 +180,6 @@ type requestContext struct {
 	// bodyBytes is how many bytes to return of each body, or nil for whole bodies.
 	bodyBytes *int
 
-	// outcome is an attribute that the handler adds to the audit log line.
-	outcome slog.Attr
 	// newName is the name that a rename or fork creates.
 	newName string
 	// guarded reports that the request must pass Deps.Guard.
@@ -224,6 +220,12 @@ func (s *server) serve(route *route, w http.ResponseWriter, r *http.Request) err
 	if err := s.authorize(route, c); err != nil {
 		return err
 	}
+	if route.Method != http.MethodGet && route.audit.IsLogged() {
+		c.Request = s.beginAudit(c.w, c.Request, route.audit, route.Operation, Subject{
+			Topic: c.topic, Subscription: c.subscription, Group: c.group, Link: c.link,
+			Schedule: c.PathValue("schedule"), ID: c.PathValue("id"),
+		})
+	}
 	s.announceOwner(c)
 	s.reviewOnSuccess(route, c)
 	if route.Method != http.MethodGet && !route.noBarrier {
@@ -232,7 +234,6 @@ func (s *server) serve(route *route, w http.ResponseWriter, r *http.Request) err
 	if err := s.handle(route, c); err != nil {
 		return c.w.awaitDurability(err)
 	}
-	s.logChange(route.audit, c)
 	return nil
 }
 
@@ -313,25 +314,4 @@ func statusOf(created bool) int {
 		return http.StatusCreated
 	}
 	return http.StatusOK
-}
-
-// logChange logs who made a change, unless the audit message is empty.
-func (s *server) logChange(audit string, c *requestContext) {
-	if audit == "" {
-		return
-	}
-	var attrs []slog.Attr
-	for _, name := range [][2]string{
-		{"topic", c.topic},
-		{"subscription", c.subscription},
-		{"group", c.group},
-		{"link", c.link},
-		{"schedule", c.PathValue("schedule")},
-		{"token", deref(c.token()).Name},
-	} {
-		if name[1] != "" {
-			attrs = append(attrs, slog.String(name[0], name[1]))
-		}
-	}
-	s.Logger.LogAttrs(c.Context(), slog.LevelInfo, audit, append(attrs, c.outcome, slog.String("request_id", c.w.requestID))...)
 }

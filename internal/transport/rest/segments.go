@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/audit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -83,7 +84,7 @@ func (s *server) splitSegment(c *requestContext, in *wire.SplitRequest) error {
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, segmentChange(c, change))
+	return s.writeSegmentChange(c, change)
 }
 
 func (s *server) mergeSegments(c *requestContext, in *wire.MergeRequest) error {
@@ -99,14 +100,15 @@ func (s *server) mergeSegments(c *requestContext, in *wire.MergeRequest) error {
 	if err != nil {
 		return err
 	}
-	return s.writeJSON(c.w, http.StatusOK, segmentChange(c, change))
+	return s.writeSegmentChange(c, change)
 }
 
-func segmentChange(c *requestContext, change scale.Change) wire.SegmentChange {
-	return wire.SegmentChange{
+func (s *server) writeSegmentChange(c *requestContext, change scale.Change) error {
+	AddAuditDetails(c.w, "segments", audit.Text(change.Segments), "made", audit.Text(change.Successors))
+	return s.writeJSON(c.w, http.StatusOK, wire.SegmentChange{
 		Topic: c.topicName(change.Topic), Action: string(change.Action), DryRun: change.DryRun,
 		Segments: orEmpty(change.Segments), Made: orEmpty(change.Successors), Ranges: orEmpty(change.Ranges),
-	}
+	})
 }
 
 func (s *server) listEvents(c *requestContext) error {

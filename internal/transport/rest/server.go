@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 	"github.com/spillway-mq/spillway/internal/transport/strictjson"
 	"github.com/spillway-mq/spillway/pkg/httpapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -40,7 +41,7 @@ type server struct {
 	// guardLocks holds a mutex (a chan struct{}) for each record.Scope; see runGuarded.
 	guardLocks *sync.Map
 	polls      namedPolls
-	refusals   refusalLog
+	logLimits  logLimits
 	// emulatorHealth has the responses to the health checks of emulators, by path. It is nil except in test mode.
 	emulatorHealth map[string]string
 }
@@ -86,9 +87,10 @@ func newServer(sys *system.System, d Deps) *server {
 		buffers:     sync.Pool{New: func() any { return new(bytes.Buffer) }},
 		gzipWriters: sync.Pool{New: newGzipWriter},
 		guardLocks:  new(sync.Map),
+		logLimits:   newLogLimits(clock),
 	}
 	if previous, ok := d.Replaces.(*server); ok {
-		s.memory, s.guardLocks = previous.memory, previous.guardLocks
+		s.memory, s.guardLocks, s.logLimits = previous.memory, previous.guardLocks, previous.logLimits
 		s.Replaces = nil // cleared, or each handler would keep all earlier ones alive
 	}
 	s.mux.HandleFunc("/", s.noRoute)
@@ -124,6 +126,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 			_ = rw.finish() // fails only if the client has disconnected
 		}
 		rw.memory.release()
+		s.logChange(rw, r)
 		s.record(rw, r, Observation{
 			Route: routeName(r.Pattern), Method: r.Method, Status: rw.status, Code: rw.code,
 			Duration: s.clock().Sub(start), Received: body.n, Sent: rw.sent, EntryFailed: rw.entryErr != nil,
@@ -153,6 +156,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, original *http.Request) {
 	case s.CrossOrigin != nil && s.CrossOrigin.Check(r) != nil && !s.isFromConsole(r):
 		s.fail(rw, r, crossOriginError())
 	case !s.tokens.authenticate(rw, r):
+		rw.unauthenticated = true
 		if canonical {
 			_, r.Pattern = s.mux.Handler(r)
 		}
@@ -215,10 +219,11 @@ func (s *server) handlePanic(rw *responseWriter, r *http.Request, p any) (abort 
 
 // record reports a finished request to the metrics and the log.
 func (s *server) record(rw *responseWriter, r *http.Request, o Observation) {
-	repeatedRefusal := s.refusals.observe(o.Route, cmp.Or(rw.err, rw.entryErr), s.clock)
+	s.logOmittedRejections(r.Context())
+	repeated := s.logLimits.isRepeatedRefusal(o.Route, cmp.Or(rw.err, rw.entryErr)) || s.logLimits.isExcessRejection(rw, r)
 	level := slog.LevelDebug
 	switch {
-	case repeatedRefusal: // stays at Debug
+	case repeated: // stays at Debug
 	case o.Route == pathReady && o.Code == queue.CodeUnavailable:
 		level = slog.LevelInfo // expected while the server starts or stops
 	case o.Status >= http.StatusInternalServerError, o.EntryFailed:
@@ -253,6 +258,7 @@ func (s *server) record(rw *responseWriter, r *http.Request, o Observation) {
 	if rw.entryErr != nil {
 		attrs = append(attrs, slog.String("entry_code", string(queue.CodeOf(rw.entryErr))), slog.String("entry_error", rw.entryErr.Error()))
 	}
+	attrs = append(attrs, slog.String("address", forwarded.ClientAddress(r)))
 	s.Logger.LogAttrs(context.WithoutCancel(r.Context()), level, "request", attrs...)
 }
 

@@ -1,9 +1,9 @@
 package rest
 
 import (
-	"log/slog"
 	"net/http"
 
+	"github.com/spillway-mq/spillway/internal/engine/audit"
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -107,6 +107,7 @@ func (s *server) seek(c *requestContext, in *wire.SeekRequest) error {
 	if in.To == nil {
 		return queue.Invalid("to", nil, "is required")
 	}
+	AddAuditDetails(c.w, "to", audit.Text(in.To))
 	sub, err := s.sys.Topics.Seek(c.Context(), c.topic, c.subscription, startOf(*in.To))
 	if err != nil {
 		return renameField(err, "start", "to")
@@ -259,10 +260,10 @@ func pauseSubscription(paused bool) func(*server, *requestContext, *noFields) er
 }
 
 func (s *server) dismissProblem(c *requestContext, req *wire.DismissRequest) error {
+	AddAuditDetails(c.w, "problem", req.Code)
 	if err := s.sys.Diagnose.Dismiss(c.Context(), c.topic, c.subscription, req.Code); err != nil {
 		return err
 	}
-	c.outcome = slog.String("problem", req.Code)
 	sub, err := s.sys.Topics.Subscription(c.Context(), c.topic, c.subscription)
 	if err != nil {
 		return queue.Unsure(err, true)
@@ -276,6 +277,6 @@ func (s *server) purgeSubscription(c *requestContext, _ *noFields) error {
 		return err
 	}
 	AddWarning(c.w, s.sys.SubscriptionSpaceWarning())
-	c.outcome = slog.Any("messages", n)
+	AddAuditDetails(c.w, "messages", n)
 	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n})
 }

@@ -53,9 +53,11 @@ func (s *server) reset(w http.ResponseWriter, r *http.Request) {
 		err = token.authorizeName(allTopics)
 	}
 	if err == nil {
+		r = s.beginAudit(w.(*responseWriter), r, "reset", "reset", Subject{})
 		err = s.TestMode.Reset(r.Context())
 	}
 	if err == nil {
+		MarkApplied(w)
 		err = s.writeJSON(w, http.StatusOK, map[string]string{"status": "ok"})
 	}
 	if err != nil {

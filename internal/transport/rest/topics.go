@@ -2,11 +2,11 @@ package rest
 
 import (
 	"cmp"
-	"log/slog"
 	"maps"
 	"net/http"
 	"slices"
 
+	"github.com/spillway-mq/spillway/internal/engine/audit"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -227,6 +227,7 @@ func (s *server) sealTopic(c *requestContext, in *wire.SealRequest) error {
 	if in.Delayed != nil && !deadLetter && *in.Delayed != wire.DelayedKeep {
 		return queue.Invalid("delayed", nil, "must be %s or %s", wire.DelayedKeep, wire.DelayedDeadLetter)
 	}
+	AddAuditDetails(c.w, "delayed", cmp.Or(deref(in.Delayed), wire.DelayedKeep))
 	st, err := s.sys.Delay.Seal(c.Context(), c.topic, deadLetter)
 	if err != nil {
 		return err
@@ -239,6 +240,7 @@ func (s *server) truncateTopic(c *requestContext, in *wire.TruncateRequest) erro
 		return queue.Invalid("before", nil, "is required")
 	}
 	warning := s.sys.TopicSpaceWarning(c.Context(), c.topic)
+	AddAuditDetails(c.w, "before", audit.Text(in.Before))
 	st, err := s.sys.Topics.Truncate(c.Context(), c.topic, startOf(*in.Before))
 	if err != nil {
 		return err
@@ -251,7 +253,8 @@ func (s *server) renameTopic(c *requestContext, in *wire.RenameRequest) error {
 	if err := queue.ValidateTopicName("to", in.To); err != nil {
 		return err
 	}
-	c.outcome, c.newName = slog.String("to", in.To), in.To
+	c.newName = in.To
+	AddAuditDetails(c.w, "to", in.To)
 	st, err := s.sys.Topics.Rename(c.Context(), c.topic, in.To, in.LeaveLink)
 	if err != nil {
 		return err
@@ -268,6 +271,7 @@ func (s *server) forkTopic(c *requestContext, in *wire.ForkRequest) error {
 	if in.At != nil {
 		at = startOf(*in.At)
 	}
+	AddAuditDetails(c.w, "to", in.To, "at", audit.Text(cmp.Or(in.At, &wire.Position{Word: wire.Latest})))
 	st, created, err := s.sys.Topics.Fork(c.Context(), c.topic, in.To, at)
 	if err != nil {
 		return err
@@ -370,7 +374,7 @@ func (s *server) purgeTopic(c *requestContext, _ *noFields) error {
 		return err
 	}
 	AddWarning(c.w, warning)
-	c.outcome = slog.Any("messages", n)
+	AddAuditDetails(c.w, "messages", n)
 	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n, More: more})
 }
 

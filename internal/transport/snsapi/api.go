@@ -56,7 +56,8 @@ func ForConfiguration(s *system.System, account string) *API {
 
 // action declares one SNS action.
 type action struct {
-	name string
+	name  string
+	audit rest.Audit
 	// rights lists the rights of which the caller needs at least one. Admins need none, so nil means admins only.
 	rights []rest.Right
 	// address finds the topic and subscription in the parameters. It is nil if the action concerns no single topic.
@@ -73,27 +74,27 @@ func actions() []action {
 	anyRight := rest.TopicRights()
 	senders, clients := anyRight[:2], anyRight[:3]
 	return []action{
-		{"Publish", senders, byTargetARN, true, (*request).publish},
-		{"PublishBatch", senders, byTopicARN, true, (*request).publishBatch},
+		{"Publish", rest.MessageTraffic, senders, byTargetARN, true, (*request).publish},
+		{"PublishBatch", rest.MessageTraffic, senders, byTopicARN, true, (*request).publishBatch},
 
-		{"CreateTopic", clients, byName, true, (*request).createTopic}, // only admins can create a new topic
-		{"DeleteTopic", nil, byTopicARN, false, (*request).deleteTopic},
-		{"ListTopics", anyRight, nil, true, (*request).listTopics},
-		{"GetTopicAttributes", anyRight, byTopicARN, true, (*request).getTopicAttributes},
-		{"SetTopicAttributes", nil, byTopicARN, false, (*request).setTopicAttributes},
-		{"AddPermission", nil, byTopicARN, false, (*request).addPermission},
-		{"RemovePermission", nil, byTopicARN, false, (*request).removePermission},
-		{"TagResource", nil, byResourceARN, true, (*request).tagResource},
-		{"UntagResource", nil, byResourceARN, true, (*request).untagResource},
-		{"ListTagsForResource", anyRight, byResourceARN, true, (*request).listTagsForResource},
+		{"CreateTopic", "created", clients, byName, true, (*request).createTopic}, // only admins can create a new topic
+		{"DeleteTopic", "deleted", nil, byTopicARN, false, (*request).deleteTopic},
+		{"ListTopics", rest.ReadOnly, anyRight, nil, true, (*request).listTopics},
+		{"GetTopicAttributes", rest.ReadOnly, anyRight, byTopicARN, true, (*request).getTopicAttributes},
+		{"SetTopicAttributes", "updated", nil, byTopicARN, false, (*request).setTopicAttributes},
+		{"AddPermission", "updated", nil, byTopicARN, false, (*request).addPermission},
+		{"RemovePermission", "updated", nil, byTopicARN, false, (*request).removePermission},
+		{"TagResource", "updated", nil, byResourceARN, true, (*request).tagResource},
+		{"UntagResource", "updated", nil, byResourceARN, true, (*request).untagResource},
+		{"ListTagsForResource", rest.ReadOnly, anyRight, byResourceARN, true, (*request).listTagsForResource},
 
-		{"Subscribe", nil, byTopicARN, true, (*request).subscribe},
-		{actionConfirm, nil, byTopicARN, true, (*request).confirmSubscription}, // needs no key: see serveConfirmation
-		{"Unsubscribe", nil, bySubscriptionARN, false, (*request).unsubscribe},
-		{"ListSubscriptions", anyRight, nil, true, (*request).listSubscriptions},
-		{"ListSubscriptionsByTopic", anyRight, byTopicARN, true, (*request).listSubscriptionsByTopic},
-		{"GetSubscriptionAttributes", anyRight, bySubscriptionARN, true, (*request).getSubscriptionAttributes},
-		{"SetSubscriptionAttributes", nil, bySubscriptionARN, false, (*request).setSubscriptionAttributes},
+		{"Subscribe", "subscribed", nil, byTopicARN, true, (*request).subscribe},
+		{actionConfirm, "confirmed", nil, byTopicARN, true, (*request).confirmSubscription}, // needs no key: see serveConfirmation
+		{"Unsubscribe", "deleted", nil, bySubscriptionARN, false, (*request).unsubscribe},
+		{"ListSubscriptions", rest.ReadOnly, anyRight, nil, true, (*request).listSubscriptions},
+		{"ListSubscriptionsByTopic", rest.ReadOnly, anyRight, byTopicARN, true, (*request).listSubscriptionsByTopic},
+		{"GetSubscriptionAttributes", rest.ReadOnly, anyRight, bySubscriptionARN, true, (*request).getSubscriptionAttributes},
+		{"SetSubscriptionAttributes", "updated", nil, bySubscriptionARN, false, (*request).setSubscriptionAttributes},
 	}
 }
 
@@ -240,6 +241,7 @@ func (c *request) serve() error {
 	if err := c.checkAccounts(); err != nil {
 		return err
 	}
+	c.beginAudit(c.action.audit)
 	if !c.action.isManagement() {
 		c.ctx = c.x.ActAs(c.token, c.action.rights...)
 		return c.authorizeAndExecute()
@@ -253,11 +255,21 @@ func (c *request) serve() error {
 	return barrier.Wait(c.ctx)
 }
 
+// beginAudit has the changes of a decoded request logged, unless policy exempts them.
+func (c *request) beginAudit(policy rest.Audit) {
+	if policy.IsLogged() {
+		c.ctx = c.x.BeginAudit(policy, "sns:"+c.action.name)
+		c.x.SetSubject(rest.Subject{Topic: c.at.topic, Subscription: c.at.subscription})
+	}
+}
+
 func (c *request) authenticate() (err error) {
 	if c.Authenticate == nil {
+		c.x.NoteRejectedCredentials()
 		return errAuthorization.with("This server has no keys for SNS clients; see spillway serve --aws-keys.")
 	}
 	if c.token, err = c.Authenticate(c.x.Request, c.x.Body); err != nil {
+		c.x.NoteRejectedCredentials()
 		return err
 	}
 	c.ctx = c.x.ActAs(c.token) // as an admin, until the action is known to need less

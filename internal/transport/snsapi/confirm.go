@@ -7,6 +7,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -46,6 +47,7 @@ func (c *request) serveConfirmation() error {
 	if snsmsg.IsRestoreToken(c.in.Token) {
 		return c.serveRestore()
 	}
+	c.beginAudit(c.action.audit)
 	return c.execute()
 }
 
@@ -55,10 +57,12 @@ func (c *request) confirmSubscription() error {
 	}
 	sub, err := c.findByToken()
 	if err == nil {
+		c.x.SetSubject(rest.Subject{Topic: c.at.topic, Subscription: sub.Name})
 		err = c.Topics.ConfirmTrigger(c.ctx, c.at.topic, sub.Name, sub.Trigger)
 	}
 	switch {
 	case queue.Is(err, queue.KindNotFound): // the caller must not learn which topics exist
+		c.x.NoteRejectedCredentials()
 		return invalid("Token")
 	case err != nil:
 		return err

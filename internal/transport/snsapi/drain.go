@@ -60,11 +60,7 @@ func (c *request) removeAfterDrain(m *topics.Map, subs []*record.Subscription, r
 		}
 	}
 	c.warn("discarding undelivered messages with their subscription", m, left) // first, in case the process stops after the removal
-	if err := remove(); err != nil {
-		return err
-	}
-	c.log(slog.LevelInfo, "deleted", m, c.at.subscription)
-	return nil
+	return remove()
 }
 
 // drain waits for the messages that the subscriptions have now, and returns what remains after drainTimeout.

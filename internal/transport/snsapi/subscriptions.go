@@ -8,6 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -16,6 +17,7 @@ const protocolSQS, protocolLambda = "sqs", "lambda"
 
 func (c *request) subscribe() error {
 	name := SubscriptionName(c.in.Protocol, c.in.Endpoint)
+	c.x.SetSubject(rest.Subject{Topic: c.at.topic, Subscription: name})
 	m, err := c.openTopicFor(name)
 	if err != nil {
 		return err

@@ -54,6 +54,7 @@ func (c *request) serveRestore() error {
 	if err := c.token.Authorize(c.at.topic); err != nil {
 		return err
 	}
+	c.beginAudit("restored")
 	return c.executeChange()
 }
 
@@ -71,6 +72,7 @@ func (c *request) restoreSubscription() error {
 		return err
 	}
 	name := SubscriptionName(want.Protocol, want.Endpoint)
+	c.x.SetSubject(rest.Subject{Topic: c.at.topic, Subscription: name})
 	sub := m.Subscriptions[name]
 	if sub == nil {
 		if sub, _, err = c.createSubscription(m, name, want); err != nil {
@@ -86,7 +88,6 @@ func (c *request) restoreSubscription() error {
 	if err := c.Topics.ConfirmTrigger(c.ctx, c.at.topic, name, sub.Trigger); err != nil {
 		return err
 	}
-	c.log(slog.LevelInfo, "restored", m, name)
 	c.out.Text("SubscriptionArn", c.at.arn+":"+name)
 	return nil
 }

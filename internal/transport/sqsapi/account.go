@@ -2,7 +2,6 @@ package sqsapi
 
 import (
 	"log/slog"
-	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
@@ -47,7 +46,7 @@ func (a *API) RefusesAccount(use AccountUse) bool {
 	}
 	refused := a.OtherAccounts == RefuseOtherAccounts
 	account := truncate(use.Account)
-	if !a.accountWarnings.allow(use.Action+" "+account, a.Clock()) {
+	if !a.accountWarnings.Allow(use.Action + " " + account) {
 		return refused
 	}
 	message := "a request for another AWS account uses the local queue or topic of that name; " +
@@ -103,25 +102,3 @@ const (
 	accountWarningPeriod = 10 * time.Minute
 	maxAccountWarnings   = 20
 )
-
-// accountWarnings limits the rate of the warnings about other accounts. The zero value is ready for use.
-type accountWarnings struct {
-	mu     sync.Mutex // guards start and logged
-	start  time.Time
-	logged map[string]bool
-}
-
-// allow reports whether to log a warning, and counts it if so.
-func (w *accountWarnings) allow(key string, now time.Time) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if now.Sub(w.start).Abs() >= accountWarningPeriod {
-		w.start = now
-		w.logged = make(map[string]bool)
-	}
-	if w.logged[key] || len(w.logged) >= maxAccountWarnings {
-		return false
-	}
-	w.logged[key] = true
-	return true
-}

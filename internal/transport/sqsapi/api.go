@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/redrive"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/loglimit"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -48,7 +49,7 @@ type Deps struct {
 	// TopicSpaceWarning and SubscriptionSpaceWarning are the methods of system.System.
 	TopicSpaceWarning        func(ctx context.Context, topic string) string
 	SubscriptionSpaceWarning func() string
-	// Logger records who purged or deleted a queue. It may be nil.
+	// Logger receives warnings. It may be nil.
 	Logger *slog.Logger
 	// Authenticate is called for every request. If it is nil, all requests are rejected.
 	Authenticate Authenticator
@@ -68,7 +69,7 @@ type API struct {
 	// requests pools *request values, and bufferPool pools *requestBuffers values.
 	requests, bufferPool sync.Pool
 	quotas               *inFlightQuotas
-	accountWarnings      accountWarnings
+	accountWarnings      *loglimit.Limiter
 }
 
 // New returns an API.
@@ -79,9 +80,10 @@ func New(d Deps) *API {
 	d.Account = cmp.Or(d.Account, awsapi.DefaultAccount)
 	a := &API{
 		Deps: d, actions: make(map[string]*action), requests: sync.Pool{New: func() any { return new(request) }},
-		bufferPool: sync.Pool{New: func() any { return new(requestBuffers) }},
-		json:       strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: awsapi.MaxParameters, SkipUnknown: true}),
-		quotas:     newInFlightQuotas(),
+		bufferPool:      sync.Pool{New: func() any { return new(requestBuffers) }},
+		json:            strictjson.New(strictjson.Limits{Depth: queue.MaxJSONDepth, Items: awsapi.MaxParameters, SkipUnknown: true}),
+		quotas:          newInFlightQuotas(),
+		accountWarnings: loglimit.New(accountWarningPeriod, maxAccountWarnings, d.Clock),
 	}
 	for _, act := range actions() {
 		a.actions[act.name] = &act
@@ -91,7 +93,8 @@ func New(d Deps) *API {
 
 // action declares one SQS action.
 type action struct {
-	name string
+	name  string
+	audit rest.Audit
 	// rights lists the rights of which the caller needs at least one. Admins need none, so nil means admins only.
 	rights []rest.Right
 	lookup lookup
@@ -127,31 +130,31 @@ func actions() []action {
 	anyRight, operators := rest.TopicRights(), []rest.Right{rest.RightOperate}
 	senders, receivers, clients := anyRight[:2], anyRight[2:3], anyRight[:3]
 	return []action{
-		{"SendMessage", senders, cached, true, (*request).sendMessage},
-		{"SendMessageBatch", senders, cached, true, (*request).sendMessageBatch},
-		{"ReceiveMessage", receivers, cached, true, (*request).receiveMessage},
-		{"DeleteMessage", receivers, cached, false, single((*request).delete)},
-		{"DeleteMessageBatch", receivers, cached, true, batched((*request).delete)},
-		{"ChangeMessageVisibility", receivers, cached, false, single((*request).changeVisibility)},
-		{"ChangeMessageVisibilityBatch", receivers, cached, true, batched((*request).changeVisibility)},
+		{"SendMessage", rest.MessageTraffic, senders, cached, true, (*request).sendMessage},
+		{"SendMessageBatch", rest.MessageTraffic, senders, cached, true, (*request).sendMessageBatch},
+		{"ReceiveMessage", rest.MessageTraffic, receivers, cached, true, (*request).receiveMessage},
+		{"DeleteMessage", rest.MessageTraffic, receivers, cached, false, single((*request).delete)},
+		{"DeleteMessageBatch", rest.MessageTraffic, receivers, cached, true, batched((*request).delete)},
+		{"ChangeMessageVisibility", rest.MessageTraffic, receivers, cached, false, single((*request).changeVisibility)},
+		{"ChangeMessageVisibilityBatch", rest.MessageTraffic, receivers, cached, true, batched((*request).changeVisibility)},
 
-		{"CreateQueue", clients, noQueue, true, (*request).createQueue}, // only admins can create a new queue
-		{"DeleteQueue", nil, fresh, false, (*request).deleteQueue},
-		{"PurgeQueue", nil, fresh, false, (*request).purgeQueue},
-		{"GetQueueUrl", anyRight, noQueue, true, (*request).getQueueURL},
-		{"ListQueues", anyRight, noQueue, true, (*request).listQueues},
-		{"ListDeadLetterSourceQueues", anyRight, fresh, true, (*request).listDeadLetterSourceQueues},
-		{"GetQueueAttributes", anyRight, fresh, true, (*request).getQueueAttributes},
-		{"SetQueueAttributes", nil, fresh, false, (*request).setQueueAttributes},
-		{"TagQueue", nil, cached, false, (*request).tagQueue},
-		{"UntagQueue", nil, cached, false, (*request).untagQueue},
-		{"ListQueueTags", anyRight, fresh, true, (*request).listQueueTags},
-		{"AddPermission", nil, cached, false, (*request).addPermission},
-		{"RemovePermission", nil, cached, false, (*request).removePermission},
+		{"CreateQueue", "created", clients, noQueue, true, (*request).createQueue}, // only admins can create a new queue
+		{"DeleteQueue", "deleted", nil, fresh, false, (*request).deleteQueue},
+		{"PurgeQueue", "purged", nil, fresh, false, (*request).purgeQueue},
+		{"GetQueueUrl", rest.ReadOnly, anyRight, noQueue, true, (*request).getQueueURL},
+		{"ListQueues", rest.ReadOnly, anyRight, noQueue, true, (*request).listQueues},
+		{"ListDeadLetterSourceQueues", rest.ReadOnly, anyRight, fresh, true, (*request).listDeadLetterSourceQueues},
+		{"GetQueueAttributes", rest.ReadOnly, anyRight, fresh, true, (*request).getQueueAttributes},
+		{"SetQueueAttributes", "updated", nil, fresh, false, (*request).setQueueAttributes},
+		{"TagQueue", "updated", nil, cached, false, (*request).tagQueue},
+		{"UntagQueue", "updated", nil, cached, false, (*request).untagQueue},
+		{"ListQueueTags", rest.ReadOnly, anyRight, fresh, true, (*request).listQueueTags},
+		{"AddPermission", "updated", nil, cached, false, (*request).addPermission},
+		{"RemovePermission", "updated", nil, cached, false, (*request).removePermission},
 
-		{"StartMessageMoveTask", operators, noQueue, true, (*request).startMessageMoveTask},
-		{"CancelMessageMoveTask", operators, noQueue, true, (*request).cancelMessageMoveTask},
-		{"ListMessageMoveTasks", anyRight, noQueue, true, (*request).listMessageMoveTasks},
+		{"StartMessageMoveTask", "redrive started", operators, noQueue, true, (*request).startMessageMoveTask},
+		{"CancelMessageMoveTask", "redrive canceled", operators, noQueue, true, (*request).cancelMessageMoveTask},
+		{"ListMessageMoveTasks", rest.ReadOnly, anyRight, noQueue, true, (*request).listMessageMoveTasks},
 	}
 }
 
@@ -255,9 +258,11 @@ func (c *request) serve() (err error) {
 	case c.x.Rejection != nil:
 		return c.x.Rejection
 	case c.Authenticate == nil:
+		c.x.NoteRejectedCredentials()
 		return errAccessDenied.with("This server has no keys for SQS clients; see spillway serve --aws-keys.")
 	}
 	if c.token, err = c.Authenticate(c.x.Request, c.x.Body); err != nil {
+		c.x.NoteRejectedCredentials()
 		return err
 	}
 	if c.out.xml {
@@ -269,6 +274,12 @@ func (c *request) serve() (err error) {
 		return err
 	}
 	c.ctx = c.x.ActAs(c.token, c.action.scopeRights()...)
+	if c.action.audit.IsLogged() {
+		c.ctx = c.x.BeginAudit(c.action.audit, "sqs:"+c.action.name)
+		defer func() {
+			c.x.SetSubject(rest.Subject{Topic: cmp.Or(c.q.name, c.in.QueueName), Subscription: Subscription})
+		}()
+	}
 	if !c.action.isManagement() {
 		return c.execute()
 	}

@@ -33,7 +33,7 @@ func (c *request) deleteQueue() (err error) {
 		err = c.Topics.DeleteSubscription(c.ctx, c.q.name, Subscription)
 	}
 	if err == nil {
-		c.recordRemoval("deleted", deletedQueues, c.q.name)
+		c.startCooldown(deletedQueues, c.q.name)
 		c.warn(warning)
 	}
 	return err
@@ -63,7 +63,7 @@ func (c *request) purgeQueue() error {
 		err = c.Topics.SkipAllAndEdit(c.ctx, c.q.m, Subscription, edit)
 	}
 	if err == nil {
-		c.recordRemoval("purged", c.q.m.ID(), purgeToken)
+		c.startCooldown(c.q.m.ID(), purgeToken)
 		c.warn(warning)
 	}
 	return err
@@ -96,14 +96,9 @@ func (c *request) checkCooldown(topic queue.TopicID, token string, rejection err
 	return rejection
 }
 
-// recordRemoval logs who removed the messages, and starts the cooldown. It runs last, so that the cooldown never blocks
-// the retry of a failed request. Nothing depends on the cooldown, so a failure to store it is ignored.
-func (c *request) recordRemoval(message string, topic queue.TopicID, token string) {
-	attrs := []slog.Attr{slog.String("topic", c.q.name), slog.String("subscription", Subscription), slog.String("request_id", c.x.RequestID)}
-	if c.token != nil {
-		attrs = append(attrs, slog.String("token", c.token.Name))
-	}
-	c.Logger.LogAttrs(c.ctx, slog.LevelInfo, message, attrs...)
+// startCooldown runs last, so that the cooldown never blocks the retry of a failed request.
+// Nothing depends on the cooldown, so a failure to store it is ignored.
+func (c *request) startCooldown(topic queue.TopicID, token string) {
 	if !c.NoCooldown {
 		_ = c.putAttempt(topic, token, nil, cooldown)
 	}

@@ -108,6 +108,7 @@ func (c *request) cancelMessageMoveTask() error {
 	if err != nil {
 		return err
 	}
+	c.q = q
 	if err := topics.CheckScope(c.ctx, "this change", q.m); err != nil {
 		return err
 	}

@@ -32,7 +32,9 @@ func Serve(x *rest.Exchange, authenticate sqsapi.Authenticator, account string) 
 	err := validate(x)
 	if err == nil {
 		o.Route = "sts:" + Action
-		o.Token, err = identify(x, authenticate)
+		if o.Token, err = identify(x, authenticate); err != nil {
+			x.NoteRejectedCredentials()
+		}
 	}
 	var out awsapi.Writer
 	status := http.StatusOK

@@ -1,0 +1,255 @@
+package audit
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"net/url"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// Hidden replaces a value that may be a secret or a part of a message.
+	Hidden = "(hidden)"
+	// maxValueBytes bounds a logged value.
+	maxValueBytes = 512
+)
+
+// resource is the part of a record that users can set.
+type resource struct {
+	kind, name string
+	settings   any
+}
+
+func hasSettings(kind meta.Kind) bool {
+	switch kind {
+	case meta.KindTopic, meta.KindSubscription, meta.KindName, meta.KindSchedule, meta.KindRedrive:
+		return true
+	}
+	return false
+}
+
+// resourceOf embeds whole configurations, so that a new setting is logged without a change here.
+func resourceOf(r meta.Record) resource {
+	switch r := r.(type) {
+	case *record.Topic:
+		return resource{"topic", r.Name, struct {
+			record.TopicConfig
+			State      record.TopicState `json:"state"`
+			Paused     bool              `json:"paused"`
+			Fenced     bool              `json:"fenced"`
+			FenceEpoch uint64            `json:"fence_epoch"`
+		}{r.Config, r.State, r.Paused, r.Fenced(), r.FenceEpoch}}
+	case *record.Subscription:
+		maxLatency, _ := r.MaxLatency()
+		var trigger *record.TriggerConfig
+		if r.Trigger != nil {
+			trigger = &r.Trigger.TriggerConfig
+		}
+		return resource{"subscription", r.Name, struct {
+			record.SubscriptionConfig
+			MaxLatency time.Duration         `json:"max_latency"`
+			Start      string                `json:"start"`
+			Paused     bool                  `json:"paused"`
+			Trigger    *record.TriggerConfig `json:"trigger"`
+			Confirmed  bool                  `json:"trigger.confirmed"`
+		}{r.SubscriptionConfig, maxLatency, r.Start, r.Paused, trigger, trigger != nil && r.Trigger.Confirmed}}
+	case *record.Name:
+		if r.IsLink() {
+			return resource{"link", r.Name, struct {
+				Target string `json:"target"`
+			}{r.Link}}
+		}
+	case *record.Schedule:
+		return resource{"schedule", r.Name, struct {
+			record.Timing
+			Message record.ScheduledMessage `json:"message"`
+		}{r.Timing, r.Message}}
+	case *record.Redrive:
+		return resource{"redrive", r.ID, struct {
+			record.RedriveConfig
+			State record.RedriveState `json:"state"`
+		}{r.RedriveConfig, r.State}}
+	}
+	return resource{}
+}
+
+// isPublic reports whether the text of a field may be logged. path begins with the kind of the resource.
+func isPublic(path string) bool {
+	switch path {
+	case "topic.state", "topic.delays", "topic.partition_key", "topic.files", "topic.compaction",
+		"subscription.ordering", "subscription.dead_letter_topic", "subscription.start", "subscription.filter.headers",
+		"subscription.trigger.function", "subscription.trigger.command", "subscription.trigger.topic",
+		"subscription.trigger.sns.protocol", "subscription.trigger.sns.topic_arn",
+		"subscription.trigger.sns.filter_policy", "subscription.trigger.sns.filter_policy_scope",
+		"subscription.trigger.sns.redrive_policy", "subscription.trigger.sns.delivery_policy",
+		"link.target", "schedule.cron", "schedule.zone",
+		"redrive.subscription", "redrive.to", "redrive.state", "redrive.filter.ids":
+		return true
+	}
+	return false
+}
+
+// isLabels reports whether a field is a map of attributes or tags, whose entries are compared separately. They are public,
+// because every token of the topic can read them.
+func isLabels(path string) bool {
+	return strings.HasSuffix(path, ".attributes") || strings.HasSuffix(path, ".tags")
+}
+
+// isAddress reports whether a field is a URL or an ARN.
+func isAddress(path string) bool {
+	return path == "subscription.trigger.url" || path == "subscription.trigger.sns.endpoint" || path == "subscription.trigger.sns.base_url"
+}
+
+// field is a setting's value, which is only compared, and the form in which it is logged.
+type field struct {
+	value reflect.Value
+	shown any
+}
+
+func (f field) isEmpty() bool {
+	switch f.value.Kind() {
+	case reflect.Invalid:
+		return true
+	case reflect.Map, reflect.Slice:
+		return f.value.Len() == 0
+	}
+	return f.value.IsZero()
+}
+
+func (f field) equals(other field) bool {
+	if f.isEmpty() || other.isEmpty() {
+		return f.isEmpty() == other.isEmpty()
+	}
+	return reflect.DeepEqual(f.value.Interface(), other.value.Interface())
+}
+
+// compare returns the settings that differ between two versions of a record, either of which may be nil. differs is also
+// true if the records differ in anything else but their modification times, such as the position of a subscription.
+func compare(old, next meta.Record) (changes []Change, differs bool) {
+	before, after := resourceOf(old), resourceOf(next)
+	kind, name := cmp.Or(before.kind, after.kind), before.name
+	if old == nil {
+		name = after.name
+	}
+	oldFields, newFields := fields{}, fields{}
+	oldFields.add(kind, reflect.ValueOf(before.settings))
+	newFields.add(kind, reflect.ValueOf(after.settings))
+	all := maps.Clone(oldFields)
+	maps.Copy(all, newFields)
+	for _, path := range slices.Sorted(maps.Keys(all)) {
+		if a, b := oldFields[path], newFields[path]; !a.equals(b) {
+			changes = append(changes, Change{Kind: kind, Name: name, Field: strings.TrimPrefix(path, kind+"."), Old: a.shown, New: b.shown})
+		}
+	}
+	oldFields, newFields = fields{}, fields{}
+	oldFields.add("", reflect.ValueOf(old))
+	newFields.add("", reflect.ValueOf(next))
+	return changes, len(changes) > 0 || !maps.EqualFunc(oldFields, newFields, field.equals)
+}
+
+// unreadable stands for the old values of a record that could not be read.
+func unreadable(kind meta.Kind, next meta.Record) Change {
+	r := resourceOf(next)
+	return Change{Kind: cmp.Or(r.kind, kind.String()), Name: r.name, Field: "settings", Old: "(unreadable)"}
+}
+
+// fields holds the fields of a value by their paths, which consist of the stored names.
+type fields map[string]field
+
+func (all fields) add(path string, v reflect.Value) {
+	if v = reflect.Indirect(v); !v.IsValid() {
+		return
+	}
+	switch labels, isMap := v.Interface().(map[string]string); {
+	case isMap && isLabels(path):
+		for key, text := range labels {
+			// Through a pointer, an empty label differs from an absent one.
+			all[path+"."+key] = field{reflect.ValueOf(&text), truncate(text)}
+		}
+	case v.Kind() == reflect.Struct && v.Type() != reflect.TypeFor[record.Advisory]():
+		for i := range v.NumField() {
+			f := v.Type().Field(i)
+			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+			switch {
+			case !f.IsExported(), name == "modified":
+			case f.Anonymous:
+				all.add(path, v.Field(i))
+			default:
+				all.add(path+"."+cmp.Or(name, f.Name), v.Field(i))
+			}
+		}
+	default:
+		all[path] = field{v, show(path, v)}
+	}
+}
+
+// show returns a value in the form in which it is logged.
+func show(path string, v reflect.Value) any {
+	switch value := v.Interface().(type) {
+	case time.Duration:
+		return value.String()
+	case []time.Duration:
+		texts := make([]string, len(value))
+		for i, d := range value {
+			texts[i] = d.String()
+		}
+		return strings.Join(texts, ",")
+	case queue.Millis:
+		return value.Time().UTC().Format(time.RFC3339Nano)
+	}
+	switch {
+	case v.Kind() == reflect.Bool, v.CanInt(), v.CanUint(), v.CanFloat():
+		return v.Interface()
+	case field{value: v}.isEmpty():
+		return ""
+	case isAddress(path):
+		return truncate(redactAddress(v.String()))
+	case !isPublic(path):
+		return Hidden
+	}
+	return Text(v.Interface())
+}
+
+// Text returns a string as it is, and any other value as JSON. It truncates a long result.
+func Text(value any) string {
+	if v := reflect.ValueOf(value); v.Kind() == reflect.String {
+		return truncate(v.String())
+	}
+	encoded, _ := json.Marshal(value) // the values come from JSON
+	var text string
+	if json.Unmarshal(encoded, &text) != nil {
+		text = string(encoded)
+	}
+	return truncate(text)
+}
+
+func truncate(text string) string {
+	if len(text) <= maxValueBytes {
+		return text
+	}
+	return strings.ToValidUTF8(text[:maxValueBytes], "") + "..."
+}
+
+// redactAddress returns an ARN whole, and of a URL only the origin: its user, password, path and query can all be secrets.
+func redactAddress(address string) string {
+	if strings.HasPrefix(address, "arn:") {
+		return address
+	}
+	u, err := url.Parse(address)
+	if err != nil || u.Host == "" {
+		return Hidden
+	}
+	origin := u.Scheme + "://" + u.Host
+	if strings.TrimSuffix(address, "/") == origin {
+		return address
+	}
+	return origin + "/" + Hidden
+}
