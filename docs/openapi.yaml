@@ -2825,7 +2825,7 @@ components:
         delayed: { type: integer, format: int64, description: Messages that wait after a failed delivery. }
         trigger: { $ref: "#/components/schemas/TriggerHealth" }
         oldest_age: { type: number, format: double, description: "Age of the oldest unacknowledged message, in seconds." }
-        dropped_unread: { type: integer, format: int64, description: "Messages that the topic's retention dropped before the subscription had finished them." }
+        dropped_unread: { type: integer, format: int64, description: "Messages that the topic's retention dropped before the subscription had finished them. Those that its filter excludes do not count; if more than 256 batches are dropped at once, their share is estimated." }
         unreadable: { type: integer, format: int64, description: Ready and delayed messages whose stored data was missing or damaged when they were last claimed. They are retried. }
         end: { type: boolean, description: "The topic is sealed, and the subscription has finished all of its messages." }
         dead_letter_blocked:
@@ -3008,7 +3008,7 @@ components:
         delayed: { type: integer, format: int64, description: Delayed messages that would be dropped. }
         more: { type: boolean, description: There were too many messages to count them all. }
         compacts: { type: boolean, description: "The update starts or extends compaction by key, so `stored` and `bytes` are upper bounds." }
-        unread: { type: object, additionalProperties: { type: integer, format: int64 }, description: "By subscription, the unfinished messages that a new retention would drop. Filters are ignored." }
+        unread: { type: object, additionalProperties: { type: integer, format: int64 }, description: "By subscription, the unfinished messages that a new retention would drop. Those that its filter excludes do not count." }
     SubscriptionChange:
       type: object
       description: Exactly one property must be given.

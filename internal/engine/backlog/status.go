@@ -89,6 +89,7 @@ func (s *Service) count(ctx context.Context, m *topics.Map, sub *record.Subscrip
 		if err != nil {
 			return nil, err
 		}
+		e.retained = retained
 		total.Dropped = retained.Unread[sub.Name]
 		for _, dropped := range retained.Dropped {
 			e.Progress.LastDrop = max(e.Progress.LastDrop, dropped.Last)
@@ -131,6 +132,8 @@ type segmentCount struct {
 	lastClaim queue.Millis
 	// firstStored is the view's start before it skipped the messages that have reached the retention age.
 	firstStored queue.Offset
+	// overtaken is the result of countOvertaken.
+	overtaken uint64
 }
 
 // countSegment counts a subscription's messages in the segment of c.
@@ -148,11 +151,16 @@ func (s *Service) countSegment(ctx context.Context, sub *record.Subscription, c 
 	if err := v.SkipAged(ctx); err != nil {
 		return err
 	}
+	c.overtaken = countOvertaken(sub, c, cur)
+	behindStart := cur == nil || cur.Next < v.Start
 	if cur == nil {
 		cur = cursors.Initial(sub, seg, v.Head)
 	}
 	st := SegmentStatus{
 		Segment: seg.ID, Committed: cur.Committed, Next: cur.Next, End: v.Head.Next, truncated: v.Head.Start > 0, sealed: v.Head.Sealed,
+	}
+	if behindStart {
+		st.OvertakenTo = v.Start
 	}
 	ranges := appendUnfinished([]unfinishedRange{{OffsetRange: record.OffsetRange{Lo: cur.Next, Hi: v.Head.Next}}}, sub, cur, v.Now)
 	for leaf, err := range s.Cursors.AllLeaves(ctx, cur) {
@@ -174,7 +182,7 @@ func (s *Service) countSegment(ctx context.Context, sub *record.Subscription, c 
 	}
 	// The cursor catches up with a truncation only at the next claim.
 	st.Committed, st.Next = max(st.Committed, v.Head.Start), max(st.Next, v.Head.Start)
-	counter := backlogCounter{view: v, reads: &limits.reads, filter: sub.Filter.Headers}
+	counter := backlogCounter{view: v, reads: &limits.reads, filter: sub.Filter.Headers, expiry: newExpiryCount(sub, v.Now)}
 	err = counter.count(ctx, ranges)
 	st.Ready, st.InFlight, st.Delayed = counter.byState[stateClaimable], counter.byState[stateInFlight], counter.byState[stateHidden]
 	st.unreadable, st.upperBound = counter.unreadable, st.upperBound || counter.upperBound

@@ -107,6 +107,7 @@ type backlogCounter struct {
 
 	byState    [numStates]uint64
 	unreadable uint64
+	expiry     expiryCount
 	// oldest is when the first counted message became visible; 0 if there is none.
 	oldest queue.Millis
 	// upperBound is set if some messages were counted without being examined.
@@ -160,6 +161,9 @@ func (c *backlogCounter) countPrefix(ctx context.Context, r unfinishedRange) (n,
 	pagedEnd := min(r.Hi, v.Head.TailFirst)
 	if _, loaded := v.LoadedRefAt(r.Lo); !loaded && r.Lo < pagedEnd && (c.lastRef.Ref != nil || c.upperBound) && !c.reads.take() {
 		c.upperBound = true
+		if ref := c.lastRef.Ref; ref != nil && ref.PartlyExpired(v.Now) {
+			c.expiry.unexaminedTTL = ref.MinExpires.Sub(ref.VisibleAt())
+		}
 		return pagedEnd - r.Lo, pagedEnd, nil
 	}
 	loc, ok, err := v.ReadableRefAt(ctx, r.Lo)
@@ -175,6 +179,9 @@ func (c *backlogCounter) countPrefix(ctx context.Context, r unfinishedRange) (n,
 	switch {
 	case r.state == stateInFlight: // a consumer has the messages, whether or not they have expired
 	case v.Unavailable(loc.Ref, v.Now):
+		if v.ExpiredForReader(loc.Ref) {
+			c.expiry.addRun(loc, r.OffsetRange, len(c.filter) > 0)
+		}
 		return 0, r.Hi, nil
 	case loc.Ref.PartlyExpired(v.Now), len(c.filter) > 0:
 		n, err = c.countByIndex(ctx, r.OffsetRange)
@@ -203,8 +210,12 @@ func (c *backlogCounter) countByIndex(ctx context.Context, r record.OffsetRange)
 		return r.Hi - r.Lo, err
 	}
 	for _, entry := range c.lastIndex[r.Lo-loc.Offset : r.Hi-loc.Offset] {
-		if (entry.Expires == 0 || entry.Expires > c.view.Now) && logview.Matches(c.filter, loc.Ref, &entry) {
+		switch {
+		case !logview.Matches(c.filter, loc.Ref, &entry):
+		case entry.Expires == 0 || entry.Expires > c.view.Now:
 			n++
+		default:
+			c.expiry.add(1, entry.Expires)
 		}
 	}
 	return n, nil

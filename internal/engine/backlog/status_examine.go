@@ -31,6 +31,8 @@ type Examination struct {
 
 	sub      *record.Subscription
 	segments []*segmentCount
+	// retained is nil unless retention may have dropped messages.
+	retained *record.Retained
 	// longest is the message of Progress.LongestInFlight, or nil.
 	longest *position
 	// hasHolders is the result of MarkHolders.
@@ -88,14 +90,18 @@ type Progress struct {
 	// time at which Status.Dropped can have grown.
 	Aged     uint64
 	LastDrop queue.Millis
+	// ExpiredUnread is a lower bound of the messages that passed their time to live unfinished, within the last day and since
+	// the subscription's last change. It omits those that a claim has skipped since. LastExpiry is about when the last one did.
+	ExpiredUnread uint64
+	LastExpiry    queue.Millis
 
 	// Clock has what a wrong clock has left behind.
 	Clock ClockErrors
 }
 
 // Examine is like StatusOf, but Status.Dropped includes Progress.Aged. It makes the same store calls unless messages were
-// dropped. A segment whose cursor or head is corrupt is not an error:
-// it is left out of the Status, and counted in Progress.DamagedSegments.
+// dropped or have expired. A segment whose cursor or head is corrupt is not an error: it is left out
+// of the Status, and counted in Progress.DamagedSegments.
 func (s *Service) Examine(ctx context.Context, m *topics.Map, sub *record.Subscription, reads int64) (*Examination, error) {
 	e, err := s.count(ctx, m, sub, reads)
 	if err != nil {
@@ -111,6 +117,9 @@ func (s *Service) Examine(ctx context.Context, m *topics.Map, sub *record.Subscr
 			e.examineSegment(c)
 			e.Progress.RetentionHold.examine(c, e.Now, s.Disk)
 		}
+	}
+	if err := e.examineExpiry(ctx, m); err != nil {
+		return nil, err
 	}
 	if err := e.examineLoss(ctx, m); err != nil {
 		return nil, err

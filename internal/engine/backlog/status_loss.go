@@ -10,7 +10,7 @@ import (
 )
 
 // examineLoss adds the messages to Status.Dropped that have reached the retention age, but that neither a claim nor the
-// compactor has counted yet. It reads nothing unless the subscription has lost messages.
+// compactor has counted yet. It reads nothing unless unfinished messages have reached that age.
 func (e *Examination) examineLoss(ctx context.Context, m *topics.Map) error {
 	p := &e.Progress
 	for _, c := range e.segments {
@@ -20,7 +20,7 @@ func (e *Examination) examineLoss(ctx context.Context, m *topics.Map) error {
 				waiting = append(waiting, r.OffsetRange)
 			}
 		}
-		aged, err := c.view.CountAged(ctx, c.firstStored, rangeset.Union(waiting))
+		aged, err := c.view.CountAged(ctx, c.firstStored, rangeset.Union(waiting), e.sub.Filter.Headers)
 		if err != nil {
 			return err
 		}

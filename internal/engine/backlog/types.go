@@ -38,6 +38,8 @@ type SegmentStatus struct {
 	// after the last message.
 	Committed, Next, End     queue.Offset
 	Ready, InFlight, Delayed uint64
+	// OvertakenTo is the first offset that retention keeps, if no claim has reached it, and otherwise 0.
+	OvertakenTo queue.Offset
 
 	truncated  bool // retention has dropped messages
 	sealed     bool // the head is sealed

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"maps"
 
+	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/move"
+	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -78,9 +80,10 @@ func (s *Service) attemptCountingAged(
 		return nil, err
 	}
 	start := max(v.Map.VisibleHead(head).Start, topic.Start.At(from.Segment.ID, from.Segment.Epoch).Offset)
-	var messages uint64
-	for _, r := range aged {
-		messages += uint64(max(r.Hi, start) - max(r.Lo, start))
+	stored := rangeset.Subtract(aged, []record.OffsetRange{{Hi: start}})
+	messages, err := logview.CountMatching(ctx, s.Log, head, from.Subscription.Filter.Headers, stored)
+	if err != nil {
+		return nil, err
 	}
 	if messages == 0 {
 		return s.applyWithTokens(ctx, u, tokens)

@@ -18,6 +18,12 @@ func (v *View) agedOut(ref *record.Ref) bool {
 	return v.Retention.Expired(ref, v.Now) && !expiredFirst && !v.forOtherReader(ref)
 }
 
+// ExpiredForReader reports whether all messages of a ref have passed their time to live, and were meant for the reader.
+func (v *View) ExpiredForReader(ref *record.Ref) bool {
+	replacedByKey := ref.Dropped() && v.Map.Topic.Config.Compaction != ""
+	return ref.Expired(v.Now) && !v.forOtherReader(ref) && !replacedByKey
+}
+
 // NoteAged records that a scan discards r, if the reason is the retention age. That includes a payload which expired
 // under an earlier retention age.
 func (v *View) NoteAged(ref *record.Ref, r record.OffsetRange) {
@@ -110,9 +116,18 @@ func (v *View) CountDropped(ctx context.Context, from queue.Offset, discarded []
 // maxAgedPages limits the pages that CountAged reads.
 const maxAgedPages = 16
 
-// CountAged counts the messages in ranges that SkipAged has passed, starting at from, which is v.Start before that call.
+// CountAged counts the messages in ranges that match filter and that SkipAged has passed. from is v.Start before that call.
 // ranges must be ascending and disjoint. Beyond maxAgedPages, messages are assumed to be like the last one examined.
-func (v *View) CountAged(ctx context.Context, from queue.Offset, ranges []record.OffsetRange) (messages uint64, _ error) {
+func (v *View) CountAged(ctx context.Context, from queue.Offset, ranges []record.OffsetRange, filter queue.HeaderFilter) (uint64, error) {
+	aged, err := v.agedRanges(ctx, from, ranges)
+	if err != nil {
+		return 0, err
+	}
+	return CountMatching(ctx, v.s.Log, v.Head, filter, aged)
+}
+
+// agedRanges returns the messages that CountAged counts without a filter.
+func (v *View) agedRanges(ctx context.Context, from queue.Offset, ranges []record.OffsetRange) (messages []record.OffsetRange, _ error) {
 	whole := *v
 	whole.Start = from
 	pages, aged := 0, false
@@ -131,7 +146,7 @@ func (v *View) CountAged(ctx context.Context, from queue.Offset, ranges []record
 				aged = !loc.Ref.Dropped() && v.agedOut(loc.Ref)
 			}
 			if aged {
-				messages += uint64(end - off)
+				messages = rangeset.Append(messages, record.OffsetRange{Lo: off, Hi: end})
 			}
 			off = end
 		}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/internal/engine/rangeset"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -283,12 +285,12 @@ func (rp *retentionPass) addUnread(ctx context.Context, sc *segmentCut, out map[
 		if err != nil {
 			return err
 		}
-		for _, r := range record.JoinRanges(ranges) {
-			for _, gone := range lost {
-				if lo, hi := max(r.Lo, gone.Lo), min(r.Hi, gone.Hi); lo < hi {
-					out[sub.Name] += uint64(hi - lo)
-				}
-			}
+		n, err := logview.CountMatching(ctx, rp.Log, sc.head, sub.Filter.Headers, rangeset.Intersect(record.JoinRanges(ranges), lost))
+		if err != nil {
+			return err
+		}
+		if n > 0 {
+			out[sub.Name] += n
 		}
 	}
 	return nil

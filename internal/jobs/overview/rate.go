@@ -51,6 +51,8 @@ type sample struct {
 type segmentCount struct {
 	segment  queue.SegmentID
 	messages int64
+	// dropped is the count up to which growth is due to retention.
+	dropped int64
 	// final means that the count cannot grow any more.
 	final bool
 }
@@ -72,7 +74,7 @@ func (r Rate) advance(now time.Time, m *topics.Map, counts []segmentCount) Rate 
 	for _, c := range counts {
 		seg := m.Segment(c.segment)
 		if before, known := previous[c.segment]; known || seg != nil && seg.Epoch > r.last.epoch { // a new segment begins at 0
-			messages += c.messages - before
+			messages += c.messages - max(before, min(c.dropped, c.messages))
 		}
 		if !c.final {
 			next.counts = append(next.counts, c)
@@ -99,7 +101,8 @@ func (r Rate) idle(now time.Time) Rate {
 
 // isIdleLike reports whether both rates are 0 and have the same counts, so that one can stand for the other.
 func (r Rate) isIdleLike(o Rate) bool {
-	return r.PerSecond != nil && *r.PerSecond == 0 && o.PerSecond != nil && *o.PerSecond == 0 && slices.Equal(r.last.counts, o.last.counts)
+	same := func(a, b segmentCount) bool { return a.segment == b.segment && a.messages == b.messages }
+	return r.PerSecond != nil && *r.PerSecond == 0 && o.PerSecond != nil && *o.PerSecond == 0 && slices.EqualFunc(r.last.counts, o.last.counts, same)
 }
 
 // with returns the rate with a new sample, which counts a number of messages more than the last.
@@ -122,7 +125,7 @@ func (r Rate) with(next sample, messages int64) Rate {
 func producedCounts(st *topics.Status) []segmentCount {
 	counts := make([]segmentCount, len(st.Heads()))
 	for i, h := range st.Heads() {
-		counts[i] = segmentCount{h.Segment, int64(h.Next), h.Sealed}
+		counts[i] = segmentCount{segment: h.Segment, messages: int64(h.Next), final: h.Sealed}
 	}
 	return counts
 }
@@ -132,10 +135,13 @@ func finishedCounts(m *topics.Map, st *backlog.Status) []segmentCount {
 	counts := make([]segmentCount, len(st.Segments))
 	for i, s := range st.Segments {
 		// Ready has the messages from Next on, and those below Next that are waiting for another attempt or for their key.
-		readyBelowNext := max(0, int64(s.Ready)-max(0, int64(s.End)-int64(s.Next)))
-		finished := int64(s.Next) - int64(s.InFlight+s.Delayed) - readyBelowNext
+		next := int64(max(s.Next, s.OvertakenTo))
+		readyBelowNext := max(0, int64(s.Ready)-max(0, int64(s.End)-next))
+		finished := next - int64(s.InFlight+s.Delayed) - readyBelowNext
 		seg := m.Segment(s.Segment)
-		counts[i] = segmentCount{s.Segment, finished, (seg == nil || seg.Sealed != 0) && finished >= int64(s.End)}
+		counts[i] = segmentCount{
+			segment: s.Segment, messages: finished, dropped: int64(s.OvertakenTo), final: (seg == nil || seg.Sealed != 0) && finished >= int64(s.End),
+		}
 	}
 	return counts
 }

@@ -84,3 +84,24 @@ func TestRateOfAnIntermittentProducerIsSteady(t *testing.T) {
 		}
 	})
 }
+
+// The count of dropped messages stays the same when the compactor removes messages that had already reached the retention
+// age, and never includes those that have expired.
+func TestDroppedMessagesAreNotFinished(t *testing.T) {
+	retention := topics.Retention{Age: 10 * time.Minute}
+	for name, config := range map[string]topics.Config{"age": {Retention: retention}, "ttl": {Retention: retention, DefaultTTL: time.Minute}} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, system.Deps{}, func(f *fixture) {
+				f.other.CreateTopic("t", config)
+				f.other.Subscribe("t", "s", topics.SubscriptionConfig{})
+				f.send("t", 100)
+				f.Advance(time.Hour)
+				f.send("t", 10)
+				f.wantRates("the first check", "none none", func() {})
+				f.wantRates("the drop", "0 0", func() { f.Must(f.other.Compact.Run(f.t.Context())) })
+				wantEqual(f.t, "stored messages", f.other.Status("t").Messages, 10)
+				f.wantRates("a consumer's return", "0 1", func() { f.finish("t", 10) })
+			})
+		})
+	}
+}

@@ -18,7 +18,7 @@ type TopicEffect struct {
 	More bool `json:"more,omitempty"`
 	// Compacts means that an update starts or extends compaction by key. Stored and Bytes are then upper bounds.
 	Compacts bool `json:"compacts,omitempty"`
-	// Unread counts, by subscription, the unfinished messages that a new retention would drop. It ignores filters.
+	// Unread counts, by subscription, the unfinished messages that a new retention would drop.
 	Unread map[string]uint64 `json:"unread,omitempty"`
 }
 
