@@ -77,13 +77,11 @@ func codeBlock(t *testing.T, page, language, address string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, code, ok := strings.Cut(string(text), "\n```"+language+"\n")
-	if !ok {
-		t.Fatalf("%s has no %s block", page, language)
+	for _, rest := range strings.Split(string(text), "\n```"+language+"\n")[1:] {
+		if code, _, _ := strings.Cut(rest, "```"); strings.Contains(code, strconv.Quote(address)) {
+			return code
+		}
 	}
-	code, _, _ = strings.Cut(code, "```")
-	if !strings.Contains(code, strconv.Quote(address)) {
-		t.Fatalf("the %s block of %s does not use %s", language, page, address)
-	}
-	return code
+	t.Fatalf("no %s block of %s uses %s", language, page, address)
+	return ""
 }
