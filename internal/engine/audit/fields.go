@@ -168,7 +168,8 @@ func (all fields) add(path string, v reflect.Value) {
 	if v = reflect.Indirect(v); !v.IsValid() {
 		return
 	}
-	switch labels, isMap := v.Interface().(map[string]string); {
+	labels, isMap := v.Interface().(map[string]string)
+	switch {
 	case isMap && isLabels(path):
 		for key, text := range labels {
 			// Through a pointer, an empty label differs from an absent one.

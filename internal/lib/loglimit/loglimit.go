@@ -1,5 +1,7 @@
 // Package loglimit limits the rate of log lines that clients can cause. It starts no goroutine or timer, so it also works in a
 // Lambda function, which is frozen between requests.
+//
+// The number of omitted lines is therefore reported only when a caller asks for it. Each process has its own limits.
 package loglimit
 
 import (
