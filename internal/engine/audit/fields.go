@@ -165,7 +165,8 @@ func unreadable(kind meta.Kind, next meta.Record) Change {
 type fields map[string]field
 
 func (all fields) add(path string, v reflect.Value) {
-	if v = reflect.Indirect(v); !v.IsValid() {
+	v = reflect.Indirect(v)
+	if !v.IsValid() {
 		return
 	}
 	labels, isMap := v.Interface().(map[string]string)
