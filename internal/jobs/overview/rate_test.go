@@ -105,3 +105,16 @@ func TestDroppedMessagesAreNotFinished(t *testing.T) {
 		})
 	}
 }
+
+func TestDroppedMessagesOutsideTheFilterAreNotFinished(t *testing.T) {
+	simulate(t, system.Deps{}, func(f *fixture) {
+		filter, err := queue.ParseFilter([]string{"wanted"})
+		f.Must(err)
+		f.other.CreateTopic("t", topics.Config{Retention: topics.Retention{Age: time.Minute}})
+		f.other.Subscribe("t", "s", topics.SubscriptionConfig{Filter: filter})
+		f.send("t", 100)
+		f.Advance(45 * time.Second)
+		f.wantRates("the first check", "none none", func() {})
+		f.wantRates("the retention age", "1 0", func() { f.send("t", 10) })
+	})
+}
