@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
@@ -19,6 +20,10 @@ const (
 	minRateWindow = 30 * time.Second
 	// catchUpWithin is how soon a shrinking backlog must be gone to count as a short burst.
 	catchUpWithin = 30 * time.Minute
+	// maxTrendWindow is the longest time over which the trend of a backlog is measured. It spans several long jobs.
+	maxTrendWindow = 15 * time.Minute
+	// minDrainShare is by how much more must be finished than arrives for a backlog to drain. A smaller difference is noise.
+	minDrainShare = 0.05
 )
 
 // Flow counts the messages that entered and left a subscription during Window, which is 0 if they are not known.
@@ -27,25 +32,46 @@ type Flow struct {
 	Arrived, Finished uint64
 }
 
+// drains reports whether the backlog has shrunk.
+func (f Flow) drains() bool { return float64(f.Finished) > float64(f.Arrived)*(1+minDrainShare) }
+
+// trendWindow returns the time over which the trend of the backlog is measured.
+func (d diagnosis) trendWindow() time.Duration {
+	limit, _ := d.maxLatency()
+	return max(minRateWindow, min(limit, maxTrendWindow))
+}
+
 // usableSamples omits the samples of an earlier backlog, and those from before a seek, a pause or a truncation.
 func usableSamples(f *Facts, e *backlog.Examination, samples []backlog.Sample) []backlog.Sample {
 	d := diagnosis{Facts: f}
-	from := max(f.ClaimableSince.Add(-historyInterval), d.unlessFuture(f.Subscription.Modified), d.unlessFuture(f.Topic.Modified))
+	from := max(f.Now.Add(-max(f.OldestAge, historyInterval)-historyInterval), d.unlessFuture(f.Subscription.Modified), d.unlessFuture(f.Topic.Modified))
 	return slices.DeleteFunc(samples, func(s backlog.Sample) bool {
 		return s.At < from || s.At > f.Now.Add(historyInterval) || !e.Comparable(s)
 	})
 }
 
-// flowSince compares the current sample with the newest one that is old enough.
-func flowSince(samples []backlog.Sample, current backlog.Sample) Flow {
+// flowSince compares the current sample with the newest one that is at least span old, or else with the oldest one.
+func flowSince(samples []backlog.Sample, current backlog.Sample, span time.Duration) (flow Flow) {
 	for _, s := range samples {
-		if window := current.At.Sub(s.At); window >= minRateWindow && current.Appended >= s.Appended {
+		if window := current.At.Sub(s.At); flow.Window < span && window >= minRateWindow && current.Appended >= s.Appended {
 			arrived := current.Appended - s.Appended
 			total := s.Unfinished + arrived
-			return Flow{Window: window, Arrived: arrived, Finished: total - min(total, current.Unfinished)}
+			flow = Flow{Window: window, Arrived: arrived, Finished: total - min(total, current.Unfinished)}
 		}
 	}
-	return Flow{}
+	return flow
+}
+
+// withSample adds the current sample to the earlier ones, newest first. It keeps the last one, and a few that span the window.
+func withSample(earlier []backlog.Sample, current backlog.Sample, window time.Duration) []backlog.Sample {
+	if i := slices.IndexFunc(earlier, func(s backlog.Sample) bool { return current.At.Sub(s.At) >= window }); i >= 0 {
+		earlier = earlier[:i+1]
+	}
+	samples := append([]backlog.Sample{current}, earlier...)
+	if len(samples) > 3 && samples[2].At.Sub(samples[3].At) < window/3 {
+		return slices.Delete(samples, 2, 3)
+	}
+	return samples
 }
 
 // lag returns how long working consumers have left a message waiting. It is 0 if another problem explains the wait.
@@ -61,24 +87,36 @@ func (d diagnosis) lag() time.Duration {
 	return lag
 }
 
-// needsSamples reports whether fallingBehind or keyHeld may soon need an earlier sample.
+// needsSamples reports whether a rule or the judgement may soon need an earlier sample.
 func (d diagnosis) needsSamples() bool {
-	return (d.Ready >= minBacklog || d.Subscription.TracksKeys() && d.InFlight > 0) && d.lag() >= behindAfter-minRateWindow
+	limit, _ := d.maxLatency()
+	behind := (d.Ready >= minBacklog || d.Subscription.TracksKeys() && d.InFlight > 0) && d.lag() >= behindAfter-minRateWindow
+	failing := d.Failing >= minFailing && d.MostFailures >= backlog.RepeatedFailures ||
+		d.DeadLettered.Messages >= minBacklog && d.Now.Sub(d.DeadLettered.Last) < historyInterval
+	nearlyLate := d.longestWait() >= limit/3 && d.Now.Sub(d.LastClaim) <= limit
+	return !d.isPaused() && (behind || failing || nearlyLate)
 }
 
 func (d diagnosis) fallingBehind() *wire.Problem {
 	if d.Ready < minBacklog || d.lag() < behindAfter || d.explainsBacklog(d.Inspection.Keys) || d.explainsBacklog(d.Inspection.Held) {
 		return nil
 	}
-	trend := d.trend()
-	if trend == "" || d.rateLimited() != nil {
+	if d.trend() == "" || d.rateLimited() != nil {
 		return nil
 	}
+	return d.slowConsumers()
+}
+
+// slowConsumers describes a backlog that nothing but the speed of its consumers explains.
+func (d diagnosis) slowConsumers() *wire.Problem {
 	p := &wire.Problem{
-		Code: wire.ProblemFallingBehind, Severity: wire.SeverityWarning, Messages: d.Ready,
-		Cause: fmt.Sprintf("The oldest of %s has waited for %s. %s",
-			count(d.Ready, "ready message"), FormatDuration(d.Now.Sub(d.ClaimableSince)), trend),
+		Code: wire.ProblemFallingBehind, Severity: wire.SeverityInfo, Messages: d.Ready,
+		Cause:  fmt.Sprintf("The oldest unfinished message is %s old.", FormatDuration(d.OldestAge)),
 		Action: "Add consumers, raise their concurrency, or make them faster.",
+	}
+	if d.ClaimableSince != 0 {
+		p.Cause = strings.TrimSpace(fmt.Sprintf("The oldest of %s has waited for %s. %s",
+			count(d.Ready, "ready message"), FormatDuration(d.Now.Sub(d.ClaimableSince)), d.trend()))
 	}
 	if d.Trigger != nil {
 		p.Action = "Raise the trigger's concurrency or batch size, or make its target faster."
@@ -167,11 +205,26 @@ func (d diagnosis) keyHeld() *wire.Problem {
 		effect += fmt.Sprintf(" Its consumer is %q.", name)
 	}
 	return &wire.Problem{
-		Code: wire.ProblemKeyHeld, Severity: wire.SeverityWarning, Messages: held.Blocked,
+		Code: wire.ProblemKeyHeld, Severity: wire.SeverityInfo, Messages: held.Blocked,
 		Cause: fmt.Sprintf("Message %s has been in flight for at least %s, and its claim expires in %s. %s",
 			held.Holder.ID, FormatDuration(max(backlog.HeldAfter, d.sinceLastClaim())), FormatDuration(held.Holder.ClaimExpires.Sub(d.Now)), effect),
-		Action:  "If its consumer has stopped or hangs, release the message. Other consumers cannot receive the later messages before then.",
-		Command: commandLine("pending release", []string{d.topic, d.Subscription.Name, held.Holder.ID.String()}),
+		Action:  heldAdvice,
+		Command: commandLine("pending show", []string{d.topic, d.Subscription.Name, held.Holder.ID.String()}),
+	}
+}
+
+const heldAdvice = "If the handler hangs, restart its consumer and give the handler a timeout. Releasing the message is not enough, " +
+	"because the same consumer may claim it again. If the work takes this long, set --max-latency to allow for it."
+
+// messageHeld reports a message that has been in flight for too long, even if no other message waits for it.
+func (d diagnosis) messageHeld() *wire.Problem {
+	if d.heldTooLong() == nil || d.silentConsumer() != nil {
+		return nil
+	}
+	return &wire.Problem{
+		Code: wire.ProblemMessageHeld, Severity: wire.SeverityInfo, Since: wire.Time(d.Now.Add(-d.inFlightFor())),
+		Cause:  fmt.Sprintf("A message has been in flight for %s.", FormatDuration(d.inFlightFor())) + d.mainConsumer(),
+		Action: heldAdvice, Command: d.command("pending list", "--state", "in-flight"),
 	}
 }
 

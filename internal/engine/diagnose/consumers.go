@@ -81,7 +81,7 @@ func (d diagnosis) silentConsumer() *wire.Problem {
 	}
 	worst := slices.MaxFunc(silent, byClaims)
 	p := &wire.Problem{
-		Code: wire.ProblemConsumerSilent, Severity: wire.SeverityWarning, Since: worst.LastSeenAt, Cause: d.describeConsumer(worst),
+		Code: wire.ProblemConsumerSilent, Severity: wire.SeverityInfo, Since: worst.LastSeenAt, Cause: d.describeConsumer(worst),
 		Action: "If the consumer has crashed or hangs, restart it and release its messages. " +
 			"If its work takes this long, use a shorter visibility timeout and extend the claims.",
 		Command: d.command("pending list", "--state", "in-flight"),

@@ -20,6 +20,8 @@ type DeadLettered struct {
 	// Messages counts them. Partial is set if there may be more.
 	Messages uint64
 	Partial  bool
+	// DuringFlow counts those that were moved during the window of Facts.Flow.
+	DuringFlow uint64
 	// Unfinished is set if some of them can still be redriven.
 	Unfinished bool
 	// First and Last are when they were moved.
@@ -49,6 +51,9 @@ func (s *Service) findDeadLetters(ctx context.Context, m *topics.Map, f *Facts, 
 			continue
 		}
 		sum.Messages++
+		if f.Now.Sub(letter.MovedAt) < f.Flow.Window {
+			sum.DuringFlow++
+		}
 		sum.Unfinished = sum.Unfinished || !letter.Finished
 		sum.First, sum.Last = min(sum.First, letter.MovedAt), max(sum.Last, letter.MovedAt)
 		reason := pattern.Of(letter.Reason)

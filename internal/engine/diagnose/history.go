@@ -30,7 +30,7 @@ type history struct {
 	TriggerDeadLetters Loss `json:"trigger_dead_letters,omitzero"`
 	// DeadLettersDismissed is the time up to which dead letters are not reported.
 	DeadLettersDismissed queue.Millis `json:"dead_letters_dismissed,omitempty"`
-	// Samples has the last two samples of a subscription with a backlog, newest first.
+	// Samples has a few samples of a subscription with a backlog, newest first.
 	Samples []backlog.Sample `json:"samples,omitempty"`
 }
 
@@ -76,7 +76,7 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 	h.TriggerLoss = f.TriggerLoss
 	h.TriggerDeadLetters = f.TriggerDeadLetters
 	if sampleDue {
-		h.Samples = append([]backlog.Sample{current}, h.Samples[:min(1, len(h.Samples))]...)
+		h.Samples = withSample(h.Samples, current, diagnosis{Facts: f}.trendWindow())
 	}
 	_ = s.Topics.UpdateAdvisory(ctx, m, f.Subscription, func(stored record.Advisory) (record.Advisory, error) {
 		if stored.Get(historyTag) != f.Subscription.Advisory.Get(historyTag) {

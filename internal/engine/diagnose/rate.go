@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -19,6 +20,8 @@ const (
 	sampledKeys = 32
 	// minLimitUse is the share of a limit below which a measured rate shows that the consumers are the bottleneck.
 	minLimitUse = 0.75
+	// rateHeadroom is the factor by which a suggested limit exceeds the inflow, so that the backlog drains.
+	rateHeadroom = 1.5
 	// maxDrainTime keeps an estimate within the range of a time.Duration.
 	maxDrainTime = 10_000 * 24 * time.Hour
 )
@@ -113,21 +116,31 @@ func (d diagnosis) rateLimited() *wire.Problem {
 	if d.Failing == 0 && float64(d.Flow.Finished)+float64(limit.Burst) < minLimitUse*allowed {
 		return nil
 	}
+	growing := d.Flow.Arrived > d.Flow.Finished
+	raised := 2 * limit.Deliveries
+	if growing && !perKey { // the inflow of a single key is not known
+		inflow := float64(d.Flow.Arrived) * limit.Period.Seconds() / d.Flow.Window.Seconds()
+		raised = max(raised, int(min(math.Ceil(inflow*rateHeadroom), queue.MaxRateDeliveries)))
+	}
 	drain := FormatDuration(time.Duration(min(float64(queued)*float64(limit.Period)/float64(limit.Deliveries), float64(maxDrainTime))))
 	current := rateFlag(limit.Deliveries, limit.Period)
 	p := &wire.Problem{
-		Code: wire.ProblemRateLimited, Severity: wire.SeverityWarning, Messages: d.Ready,
+		Code: wire.ProblemRateLimited, Severity: wire.SeverityInfo, Messages: d.Ready,
 		Cause: fmt.Sprintf("The rate limit of %s holds back %s. At that rate, the backlog takes %s.",
 			current, count(d.Ready, "message"), drain),
 		Action:  "Wait, or raise the limit. More consumers do not help.",
-		Command: d.command("subscription update", flag, rateFlag(min(2*limit.Deliveries, queue.MaxRateDeliveries), limit.Period)),
+		Command: d.command("subscription update", flag, rateFlag(min(raised, queue.MaxRateDeliveries), limit.Period)),
 	}
 	if perKey {
 		p.Messages = d.Rate.Messages
 		p.Cause = fmt.Sprintf("The rate limit of %s per key holds back at least %s of %s. At that rate, the key of message %s needs at least %s.",
 			current, count(p.Messages, "message"), count(d.Rate.Keys, "key"), d.Rate.Message.ID, drain)
 	}
-	if d.Flow.Arrived > d.Flow.Finished {
+	if growing {
+		if !perKey {
+			p.Cause = fmt.Sprintf("The rate limit of %s holds back %s.", current, count(d.Ready, "message"))
+		}
+		p.Action = "Raise the limit above the rate at which messages arrive, or send fewer. More consumers do not help."
 		p.Cause += fmt.Sprintf(" The backlog is growing: messages arrive at %s.", rate(d.Flow.Arrived, d.Flow.Window))
 	}
 	return p

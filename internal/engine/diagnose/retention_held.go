@@ -16,7 +16,7 @@ func (d diagnosis) retentionHeld() *wire.Problem {
 		return nil
 	}
 	p := &wire.Problem{
-		Code: wire.ProblemRetentionHeld, Severity: wire.SeverityWarning, Messages: h.Messages, Since: wire.Time(h.Visible),
+		Code: wire.ProblemRetentionHeld, Severity: wire.SeverityInfo, Messages: h.Messages, Since: wire.Time(h.Visible),
 		Cause: fmt.Sprintf("Message %s has been unfinished for %s, so retention keeps about %s of finished messages behind it.",
 			h.Holder, FormatDuration(d.Now.Sub(h.Visible)), siunit.Bytes(h.HolderBytes)),
 		Action:  "Process, skip or dead-letter the message. A dead-letter topic prevents this.",

@@ -13,7 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// The thresholds of the rules.
+// The thresholds from which a symptom is shown. They do not decide its severity: see harm.go.
 const (
 	// IdleAfter is how long messages must have been claimable, without any claim, for the consumers to count as absent. It is
 	// longer than the longest long poll.
@@ -26,8 +26,6 @@ const (
 	// retryGrace is how long a consumer may take to notice that a retry is due. Until then, the retry explains why the
 	// messages behind it were not claimed.
 	retryGrace = 10 * time.Second
-	// persistentFailures is the number of failures from which a blocked key or a failing trigger is an error.
-	persistentFailures = 3
 	// triggerFailureTTL is how long a trigger's last failure is reported while no message is unfinished.
 	triggerFailureTTL = 5 * time.Minute
 	// Retention is reported once less than 1/retentionShare of a limit remains, but at most maxRetentionNotice ahead.
@@ -43,22 +41,24 @@ type diagnosis struct {
 	scope record.Scope
 }
 
-// Problems returns a subscription's problems: errors before warnings, and causes before their consequences. Their commands
-// use topicName, and name no other topic that is outside scope.
+// Problems returns a subscription's problems: errors, warnings and then explanations, with causes before their consequences.
+// Their commands use topicName, and name no other topic that is outside scope.
 func Problems(f *Facts, topicName string, scope record.Scope) []wire.Problem {
 	d := diagnosis{f, topicName, scope}
 	var problems []wire.Problem
 	for _, p := range []*wire.Problem{
 		d.paused(), d.unconfirmed(), d.unreadable(), d.wrongClock(), combine(d.deadLetterQueueUnusable(), d.deadLetterUnusable()),
 		cmp.Or(d.destinationUnusable(), d.triggerFailing()), d.noConsumer(), d.stalledConsumer(),
-		d.silentConsumer(), d.keyBlocked(), d.keyHeld(), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.rateLimited(),
+		d.silentConsumer(), d.keyBlocked(), cmp.Or(d.keyHeld(), d.messageHeld()), d.inFlightLimit(), d.backoff(), d.deadLetters(), d.rateLimited(),
 		d.fallingBehind(), d.backlogFull(), d.retention(), d.retentionHeld(), d.dropped(), d.cursorAhead(),
 	} {
 		if p != nil {
 			problems = append(problems, *p)
 		}
 	}
-	slices.SortStableFunc(problems, func(a, b wire.Problem) int { return cmp.Compare(a.Severity, b.Severity) }) // "error" sorts first
+	problems = d.applyHarm(problems)
+	order := []string{wire.SeverityError, wire.SeverityWarning, wire.SeverityInfo}
+	slices.SortStableFunc(problems, func(a, b wire.Problem) int { return slices.Index(order, a.Severity) - slices.Index(order, b.Severity) })
 	return problems
 }
 
@@ -88,7 +88,7 @@ func (d diagnosis) paused() *wire.Problem {
 		what, command = "topic", commandLine("topic resume", []string{d.topic})
 	}
 	p := &wire.Problem{
-		Code: wire.ProblemPaused, Severity: wire.SeverityWarning, Messages: d.Ready, Command: command,
+		Code: wire.ProblemPaused, Severity: wire.SeverityInfo, Messages: d.Ready, Command: command,
 		Cause:  fmt.Sprintf("The %s is paused, with %s ready.", what, d.readyCount()),
 		Action: fmt.Sprintf("Resume the %s.", what),
 	}
@@ -159,18 +159,16 @@ func (d diagnosis) triggerFailing() *wire.Problem {
 	}
 	h := &d.Trigger.Health
 	p := &wire.Problem{
-		Code: wire.ProblemTriggerFailing, Severity: wire.SeverityError, Messages: d.unfinished(), Command: d.command("trigger show"),
+		Code: wire.ProblemTriggerFailing, Severity: wire.SeverityInfo, Messages: d.unfinished(), Command: d.command("trigger show"),
 	}
 	relevant := d.unfinished() > 0 || d.Now.Sub(h.LastFailure) < triggerFailureTTL
 	switch idle := d.idleSince(TriggerIdleAfter + d.Trigger.BatchWindow); {
 	case d.Trigger.Suspended:
+		p.Severity = wire.SeverityError // it never resumes by itself
 		p.Cause = "The trigger is suspended, because its topic was renamed out of the prefixes of the token that set it."
 		p.Action = "Add the trigger again, with a token that covers the topic's name."
 	case h.Failures > 0 && relevant:
 		failures := max(h.Failures, int(d.MostFailures))
-		if failures < persistentFailures {
-			p.Severity = wire.SeverityWarning
-		}
 		p.Cause = fmt.Sprintf("The trigger's target has failed at least %s, most recently %s ago.",
 			count(failures, "time"), FormatDuration(d.Now.Sub(h.LastFailure)))
 		p.Action = "Read the last error and fix the target. The trigger retries by itself."
@@ -179,7 +177,6 @@ func (d diagnosis) triggerFailing() *wire.Problem {
 				"messages of this size. The last error has the reason, and forwarding resumes by itself."
 		}
 	case h.RetryAt > d.Now && relevant:
-		p.Severity = wire.SeverityWarning
 		p.Cause = fmt.Sprintf("The trigger's target is overloaded. The next call is in %s.", FormatDuration(h.RetryAt.Sub(d.Now)))
 		p.Action = "Give the target more capacity, or lower the trigger's concurrency."
 	case idle != 0 && d.InFlight == 0:
@@ -221,9 +218,10 @@ func (d diagnosis) noConsumer() *wire.Problem {
 	}
 	waiting, idle := d.Ready+d.Exhausted, d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))
 	p := &wire.Problem{
-		Code: wire.ProblemNoConsumer, Severity: wire.SeverityError, Messages: waiting, Since: wire.Time(since),
-		Cause:  fmt.Sprintf("No consumer has claimed for %s, with %s to process.", FormatDuration(idle), count(waiting, "message")),
-		Action: "Start a consumer, or check the log of the one that should be running. Delete the subscription if it is unused.",
+		Code: wire.ProblemNoConsumer, Severity: wire.SeverityInfo, Messages: waiting, Since: wire.Time(since),
+		Cause: fmt.Sprintf("No consumer has claimed for %s, with %s to process.", FormatDuration(idle), count(waiting, "message")),
+		Action: "Start a consumer, or check the log of the one that should be running. If it runs on a schedule, " +
+			"set --max-latency to more than its interval. Delete the subscription if it is unused.",
 	}
 	switch {
 	case d.Expired > 0:
@@ -231,7 +229,6 @@ func (d diagnosis) noConsumer() *wire.Problem {
 		p.Action = "The consumer has probably crashed or hangs. Check its log and restart it."
 		p.Command = d.command("pending list")
 	case d.DeadLetters:
-		p.Severity = wire.SeverityWarning
 		p.Cause = fmt.Sprintf("The subscription holds %s.", count(waiting, "dead letter"))
 		p.Action = "Find out why they failed. Then redrive or discard them."
 		p.HoldsDeadLetters = true
@@ -249,7 +246,7 @@ func (d diagnosis) stalledConsumer() *wire.Problem {
 		return nil
 	}
 	return &wire.Problem{
-		Code: wire.ProblemNoConsumer, Severity: wire.SeverityWarning, Messages: d.Ready, Since: wire.Time(since),
+		Code: wire.ProblemNoConsumer, Severity: wire.SeverityInfo, Messages: d.Ready, Since: wire.Time(since),
 		Cause: fmt.Sprintf("No consumer has claimed for %s, with %s ready and %d still in flight.",
 			FormatDuration(d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))), count(d.Ready, "message"), d.InFlight) + d.mainConsumer(),
 		Action:  "If the consumers have stopped, restart them and release their messages. If they are only slow, add more of them.",
@@ -264,7 +261,7 @@ func (d diagnosis) keyBlocked() *wire.Problem {
 	}
 	args := []string{d.topic, sub.Name, keys.Holder.ID.String()}
 	p := &wire.Problem{
-		Code: wire.ProblemKeyBlocked, Severity: wire.SeverityWarning, Messages: keys.Blocked, Cause: keyBlockedCause(keys),
+		Code: wire.ProblemKeyBlocked, Severity: wire.SeverityInfo, Messages: keys.Blocked, Cause: keyBlockedCause(keys),
 		Action:  "Fix the cause of the failure, or discard the message by skipping it. A dead-letter topic would take such messages automatically.",
 		Command: commandLine("pending skip", args),
 	}
@@ -276,9 +273,6 @@ func (d diagnosis) keyBlocked() *wire.Problem {
 	}
 	if sub.DeadLetters() {
 		p.Action = "Make the dead-letter topic usable, which keeps the message. Or discard the message by skipping it."
-	}
-	if keys.HolderFailures >= persistentFailures || sub.Exhausted(keys.HolderFailures) {
-		p.Severity = wire.SeverityError
 	}
 	return p
 }
@@ -305,7 +299,7 @@ func (d diagnosis) inFlightLimit() *wire.Problem {
 		return nil
 	}
 	p := &wire.Problem{
-		Code: wire.ProblemInFlightLimit, Severity: wire.SeverityWarning, Messages: d.HeldByLimit,
+		Code: wire.ProblemInFlightLimit, Severity: wire.SeverityInfo, Messages: d.HeldByLimit,
 		Cause: fmt.Sprintf("The limit of %s in flight per segment is reached, with %d more ready.",
 			count(d.Subscription.MaxInFlight, "message"), d.HeldByLimit),
 		Action:  "If the consumers have stopped, release their messages. If they are working, raise max_in_flight.",
@@ -331,7 +325,7 @@ func (d diagnosis) backoff() *wire.Problem {
 		holder.ID == failing.ID {
 		return nil // keyBlocked reports the only failing message
 	}
-	p := &wire.Problem{Code: wire.ProblemBackoff, Severity: wire.SeverityWarning, Messages: d.Failing}
+	p := &wire.Problem{Code: wire.ProblemBackoff, Severity: wire.SeverityInfo, Messages: d.Failing}
 	if d.BackingOff > 0 {
 		p.Cause = fmt.Sprintf("Backoff delays %s. The next attempt is in %s.",
 			count(d.BackingOff, "failed message"), FormatDuration(d.NextAttempt.Sub(d.Now)))
@@ -364,7 +358,7 @@ func (d diagnosis) retention() *wire.Problem {
 		p.Action = "Consume the messages, or raise the size limit."
 		p.Command = raise("--retention-bytes", fmt.Sprint(2*max(uint64(size), d.BacklogBytes)))
 	case near(d.TTLDeadline, config.DefaultTTL):
-		p.Severity = wire.SeverityWarning
+		p.Severity = wire.SeverityInfo
 		p.Cause = fmt.Sprintf("The time to live of an unfinished message ends in %s.", FormatDuration(d.TTLDeadline.Sub(d.Now)))
 		p.Action = "Consume the messages before then. A longer default time to live applies only to new messages."
 	default:

@@ -1,6 +1,7 @@
 // Package diagnose explains why a subscription does not deliver its messages, falls behind, or loses some.
 //
-// Service gathers Facts, and the pure function Problems applies the rules to them. The diagnosis of a healthy subscription
+// Service gathers Facts, and the pure function Problems applies the rules to them. The rules find symptoms, and
+// harm.go decides how severe a delay is. The diagnosis of a healthy subscription
 // makes no store call beyond those of its status, except for one query of the delayed index if the topic has one, and reads of
 // the dead-letter topic's newest refs and of the topics to which its trigger appends. Keys and the names of consumers are read
 // only once a problem is suspected.
@@ -76,10 +77,13 @@ type Facts struct {
 	DeadLetterBlock topics.DeadLetterBlock
 	DeadLetterName  string
 	DeadLettered    DeadLettered
-	// Loss and Flow compare the subscription with its history. NoHistory is set if the format level is too low to store one.
-	Loss      Loss
-	Flow      Flow
-	NoHistory bool
+	// DefaultMaxLatency replaces queue.DefaultMaxLatency, unless it is 0.
+	DefaultMaxLatency time.Duration
+	// Loss, Flow and Trend compare the subscription with its history: Flow covers about a minute, and Trend up to
+	// maxTrendWindow. NoHistory is set if the format level is too low to store a history.
+	Loss        Loss
+	Flow, Trend Flow
+	NoHistory   bool
 	// TriggerLoss and TriggerDeadLetters are like Loss, for the messages that an SNS subscriber has dropped or dead-lettered.
 	TriggerLoss, TriggerDeadLetters Loss
 	// queued is what the DeadLetterQueue holds.
@@ -126,7 +130,8 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	}
 	h, current := historyOf(sub.Advisory), e.Sample()
 	h.Samples = usableSamples(&f, e, h.Samples)
-	f.Flow = flowSince(h.Samples, current)
+	f.Flow = flowSince(h.Samples, current, minRateWindow)
+	f.Trend = flowSince(h.Samples, current, diagnosis{Facts: &f}.trendWindow())
 	f.Loss = h.Loss.advance(&f)
 	if f.Trigger != nil {
 		f.TriggerLoss = h.TriggerLoss.advanceTrigger(f.Trigger.Health.Drops, f.Now)

@@ -47,9 +47,7 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 	}
 	worst := rankHealthy
 	for _, p := range problems {
-		// Dead letters are only a reminder, because their source reports the failures. A rate limit is intended.
-		if p.HoldsDeadLetters || p.Code == wire.ProblemRateLimited {
-			worst = min(worst, lastWarningRank)
+		if !p.Harmful() {
 			continue
 		}
 		switch p.Code { // a rank of their own would change the cursors that other versions have issued
@@ -57,8 +55,10 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 			p.Code = wire.ProblemTriggerFailing
 		case wire.ProblemCursorAhead:
 			p.Code = wire.ProblemDropped
-		case wire.ProblemRetentionHeld:
-			p.Code = wire.ProblemBackoff
+		case wire.ProblemMessageHeld:
+			p.Code = wire.ProblemKeyHeld
+		case wire.ProblemRateLimited:
+			p.Code = wire.ProblemFallingBehind
 		}
 		first := lastErrorRank + 1
 		if p.Severity == wire.SeverityError {

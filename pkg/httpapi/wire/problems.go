@@ -4,7 +4,7 @@ package wire
 type Problem struct {
 	// Code is one of the Problem constants. Later versions may add others.
 	Code string `json:"code"`
-	// Severity is SeverityError or SeverityWarning.
+	// Severity is SeverityError, SeverityWarning or SeverityInfo.
 	Severity string `json:"severity"`
 	// Cause says what is wrong, and Action what to do about it. Both are sentences for people. They never quote a
 	// message's key, body or failure reason.
@@ -28,11 +28,16 @@ type Problem struct {
 
 // The values of Problem.Severity.
 const (
-	// SeverityError means that messages stay undelivered, or will be lost, until somebody acts.
+	// SeverityError means that messages are lost or about to be, or are late and will stay so until somebody acts.
 	SeverityError = "error"
-	// SeverityWarning means that the delay is intended, or may end by itself.
+	// SeverityWarning means that messages were dead-lettered or are at risk, or that they are late but that may end by itself.
 	SeverityWarning = "warning"
+	// SeverityInfo marks an explanation of why messages wait. It does no harm by itself.
+	SeverityInfo = "info"
 )
+
+// Harmful reports whether the problem is more than an explanation.
+func (p Problem) Harmful() bool { return p.Severity != SeverityInfo }
 
 // The values of Problem.Code.
 const (
@@ -72,6 +77,8 @@ const (
 	ProblemBacklogFull = "backlog_full"
 	// ProblemKeyHeld means that a message has been in flight for long, and holds back the later messages of its key or group.
 	ProblemKeyHeld = "key_held"
+	// ProblemMessageHeld means that a message has been in flight for longer than the subscription's max_latency.
+	ProblemMessageHeld = "message_held"
 	// ProblemRetentionHeld means that an old unfinished message keeps retention from dropping the finished ones behind it.
 	ProblemRetentionHeld = "retention_held"
 	// ProblemConsumerSilent means that a consumer holds messages, but has sent no request for minutes.

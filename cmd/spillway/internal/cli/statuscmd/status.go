@@ -164,6 +164,11 @@ var overviewColumns = []string{"TOPIC", "SUBSCRIPTION", "PROBLEMS", "READY", "IN
 
 func overviewCells(row wire.OverviewRow) []any {
 	problems := render.ProblemLabels(row.Problems)
+	for i, p := range row.Problems {
+		if !p.Harmful() {
+			problems[i] = "(" + problems[i] + ")"
+		}
+	}
 	if row.Error != nil {
 		problems = append(problems, "check_failed")
 	}
@@ -217,7 +222,9 @@ func overviewSummary(o *wire.Overview, selection client.OverviewOptions) []strin
 	return lines
 }
 
-func hasProblem(row wire.OverviewRow) bool { return len(row.Problems) > 0 || row.Error != nil }
+func hasProblem(row wire.OverviewRow) bool {
+	return slices.ContainsFunc(row.Problems, wire.Problem.Harmful) || row.Error != nil
+}
 
 // problemCount says how many subscriptions and topics have problems. The server's total counts only subscriptions, but a
 // topic without any has a row of its own.

@@ -85,7 +85,7 @@ func (h *HealthCheck) addSubscription(sub *client.Subscription) {
 // AddProblems fails the check if a problem has at least the severity of --fail-on.
 func (h *HealthCheck) AddProblems(problems []wire.Problem) {
 	for _, p := range problems {
-		if h.severity == wire.SeverityWarning || p.Severity != wire.SeverityWarning {
+		if p.Harmful() && (h.severity == wire.SeverityWarning || p.Severity != wire.SeverityWarning) {
 			h.failed = true
 		}
 	}
