@@ -2,32 +2,33 @@
 groups:
   - name: spillway-subscriptions
     rules:
-      # Every process reports the same problems, so these rules aggregate over the instances.
-      - alert: SpillwaySubscriptionStuck
-        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="error", code!~"retention|dropped|cursor_ahead"}) == 1
+      # The server judges the harm, so these two rules need no thresholds: set a subscription's max_latency instead.
+      # They leave out the instance and the code, so that an incident stays one alert when its explanation changes.
+      # The range bridges short gaps. A repaired cursor_ahead is a warning, but may have skipped messages.
+      - alert: SpillwaySubscriptionError
+        expr: |
+          max by (job, topic, subscription) (
+            max_over_time(spillway_subscription_problem{severity="error"}[2m]) or spillway_subscription_problem{code="cursor_ahead"}
+          )
+        for: 4m
+        labels: {severity: critical}
+        annotations:
+          summary: "Messages of subscription {{ $labels.subscription }} of {{ $labels.topic }} are lost, about to be lost, or late."
+          description: &status "For the cause, run: spillway status {{ $labels.topic }} {{ $labels.subscription }}"
+          runbook: &problems docs/guides/troubleshooting.md#problems
+
+      - alert: SpillwaySubscriptionWarning
+        expr: |
+          max by (job, topic, subscription) (max_over_time(spillway_subscription_problem{severity="warning", code!="cursor_ahead"}[2m]))
+            unless on (job, topic, subscription) (
+              max_over_time(spillway_subscription_problem{severity="error"}[2m]) or spillway_subscription_problem{code="cursor_ahead"}
+            )
         for: 5m
-        labels: {severity: critical}
-        annotations: &problem
-          summary: "Subscription {{ $labels.subscription }} of {{ $labels.topic }} has the problem {{ $labels.code }}."
-          description: "For the cause, run: spillway status {{ $labels.topic }} {{ $labels.subscription }}"
-          runbook: "docs/guides/troubleshooting.md#{{ $labels.code }}"
-
-      - alert: SpillwayMessagesAboutToBeDropped
-        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="error", code="retention"}) == 1
-        for: 1m
-        labels: {severity: critical}
-        annotations: *problem
-
-      - alert: SpillwaySubscriptionDelayed
-        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="warning", code!~"paused|falling_behind|dead_letters|rate_limited|cursor_ahead|retention_held"}) == 1
-        for: 30m
         labels: {severity: warning}
-        annotations: *problem
-
-      - alert: SpillwaySubscriptionLostMessages
-        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{severity="error", code="dropped"}) == 1
-        labels: {severity: critical}
-        annotations: *problem
+        annotations:
+          summary: "Messages of subscription {{ $labels.subscription }} of {{ $labels.topic }} are dead-lettered, at risk, or late."
+          description: *status
+          runbook: *problems
 
       - alert: SpillwayFailoverLostMessages
         expr: max by (job) (spillway_failover_lost_messages) > 0
@@ -36,51 +37,6 @@ groups:
           summary: "A database failover has lost at least {{ $value }} acknowledged messages."
           description: "For their topics, IDs and times, run: spillway status"
           runbook: docs/guides/troubleshooting.md#failover_loss
-
-      # This rule also fires after the repair, which usually happens between two scrapes.
-      - alert: SpillwayCursorAhead
-        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{code="cursor_ahead"}) == 1
-        labels: {severity: critical}
-        annotations: *problem
-
-      # The range bridges the moments in which a growing backlog shrinks.
-      - alert: SpillwaySubscriptionFallingBehind
-        expr: max by (job, topic, subscription, code) (max_over_time(spillway_subscription_problem{code="falling_behind"}[5m])) == 1
-        for: 15m
-        labels: {severity: warning}
-        annotations: *problem
-
-      # SpillwayDeadLetters reports new dead letters. This rule reports those that nobody has dealt with.
-      - alert: SpillwayDeadLettersUnresolved
-        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{code="dead_letters"}) == 1
-        for: 1h
-        labels: {severity: warning}
-        annotations: *problem
-
-      - alert: SpillwaySubscriptionPaused
-        expr: max by (job, topic, subscription, code) (spillway_subscription_problem{code="paused"}) == 1
-        for: 2h
-        labels: {severity: warning}
-        annotations: *problem
-
-      # The second condition covers a quiet queue, whose counter may get its series only after the first dead letter.
-      - alert: SpillwayDeadLetters
-        expr: |
-          sum by (job, topic, subscription) (increase(spillway_subscription_dead_lettered_messages_total[15m])) > 0
-            or sum by (job, topic, subscription) (
-              spillway_subscription_dead_lettered_messages_total > 0 unless spillway_subscription_dead_lettered_messages_total offset 15m
-            ) and on (job, topic, subscription) spillway_subscription_problem{code="dead_letters"}
-        labels: {severity: warning}
-        annotations:
-          summary: "Subscription {{ $labels.subscription }} of {{ $labels.topic }} has moved messages to its dead-letter topic."
-          runbook: docs/guides/redrive.md
-
-      - alert: SpillwayMessagesDropped
-        expr: sum by (job) (increase(spillway_dropped_unread_messages_total[15m])) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: Retention or an SNS subscriber has dropped messages that a subscription had not finished.
-          runbook: docs/guides/troubleshooting.md#dropped
 
       # The rules above cannot see a subscription that cannot be read.
       - alert: SpillwayChecksFailing

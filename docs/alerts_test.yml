@@ -9,11 +9,9 @@ tests:
       - {series: 'up{job="other", instance="b"}', values: 0x32}
       - {series: 'spillway_ready{job="spillway", instance="a"}', values: 1 0 1x30}
       - {series: 'spillway_metrics_failed_topics{job="spillway", instance="a"}', values: 0 1 1 0x29}
-      - {series: 'spillway_subscription_problem{topic="t", subscription="s", code="no_consumer", severity="error"}', values: 1x3 stale}
-      - {series: 'spillway_subscription_problem{topic="t", subscription="s", code="backoff", severity="warning"}', values: 1x20 stale}
-      - {series: 'spillway_subscription_problem{topic="t", subscription="s", code="paused", severity="warning"}', values: 1x32}
-      - {series: 'spillway_subscription_dead_lettered_messages_total{topic="t", subscription="s"}', values: 7x5 0x26} # a restart
-      - {series: spillway_dropped_unread_messages_total, values: 3x32}
+      - {series: 'spillway_subscription_problem{topic="t", subscription="s", code="no_consumer", severity="error"}', values: 1x1 stale}
+      - {series: 'spillway_subscription_problem{topic="t", subscription="s", code="backoff", severity="info"}', values: 1x32}
+      - {series: 'spillway_subscription_problem{topic="t", subscription="s", code="paused", severity="info"}', values: 1x32}
       - {series: 'spillway_http_requests_total{instance="a", route="/v1/topics", status="200"}', values: 0+1000x32}
       - {series: 'spillway_http_requests_total{instance="a", route="/v1/topics", status="404"}', values: 0+1000x32}
       - {series: 'spillway_http_requests_total{instance="a", route="/v1/topics", status="503"}', values: 0+5x32}
@@ -31,21 +29,22 @@ tests:
     promql_expr_test:
       - {expr: 'count_over_time(ALERTS{alertstate="firing"}[1h])', eval_time: 32m, exp_samples: []}
 
-  - name: a problem raises one alert for all processes, with a link to its section of the guide
+  - name: an incident raises one alert for all processes, also when its explanation changes
     interval: 1m
     input_series:
-      - {series: 'spillway_subscription_problem{instance="a", topic="t", subscription="s", code="key_blocked", severity="error"}', values: 1x9}
-      - {series: 'spillway_subscription_problem{instance="b", topic="t", subscription="s", code="key_blocked", severity="error"}', values: 1x9}
+      - {series: 'spillway_subscription_problem{instance="a", topic="t", subscription="s", code="key_blocked", severity="error"}', values: 1x2 stale}
+      - {series: 'spillway_subscription_problem{instance="a", topic="t", subscription="s", code="backoff", severity="error"}', values: _x3 1x6}
+      - {series: 'spillway_subscription_problem{instance="b", topic="t", subscription="s", code="backoff", severity="error"}', values: _x3 1x6}
     alert_rule_test:
-      - {alertname: SpillwaySubscriptionStuck, eval_time: 4m, exp_alerts: []}
-      - alertname: SpillwaySubscriptionStuck
-        eval_time: 5m
+      - {alertname: SpillwaySubscriptionError, eval_time: 3m, exp_alerts: []}
+      - alertname: SpillwaySubscriptionError
+        eval_time: 4m
         exp_alerts:
-          - exp_labels: {topic: t, subscription: s, code: key_blocked, severity: critical}
+          - exp_labels: {topic: t, subscription: s, severity: critical}
             exp_annotations:
-              summary: Subscription s of t has the problem key_blocked.
+              summary: Messages of subscription s of t are lost, about to be lost, or late.
               description: "For the cause, run: spillway status t s"
-              runbook: docs/guides/troubleshooting.md#key_blocked
+              runbook: docs/guides/troubleshooting.md#problems
 
   - name: the alert about vacuum names the holder
     interval: 1m
@@ -61,63 +60,39 @@ tests:
               summary: Vacuum has been held back for more than 10 minutes by the slot, which slows busy topics down.
               runbook: docs/guides/postgresql.md#vacuum
 
-  - name: every lasting problem except rate_limited raises exactly one alert
+  - name: a subscription has one alert for its worst problem, and none for explanations
     interval: 1m
     input_series:
       - {series: 'up{job="spillway"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="paused", severity="warning"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="no_consumer", severity="error"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="in_flight_limit", severity="warning"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="key_blocked", severity="error"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="backoff", severity="warning"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="dead_letter_unusable", severity="error"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="trigger_failing", severity="error"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="unreadable", severity="error"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="retention", severity="error"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="ttl", code="retention", severity="warning"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="dropped", severity="error"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="cursor_ahead", severity="error"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="lost", code="dropped", severity="error"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="lost", code="no_consumer", severity="error"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="lost", code="dead_letters", severity="warning"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="limited", code="rate_limited", severity="error"}', values: 1x120}
       - {series: 'spillway_subscription_problem{topic="repaired", code="cursor_ahead", severity="warning"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="dead_letters", severity="warning"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="falling_behind", severity="warning"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="key_held", severity="warning"}', values: 1x120}
-      - {series: 'spillway_subscription_problem{topic="t", code="rate_limited", severity="warning"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="failed", code="dead_letters", severity="warning"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="failed", code="backoff", severity="info"}', values: 1x120}
+      - {series: 'spillway_subscription_problem{topic="failed.dead", code="no_consumer", severity="info"}', values: 1x120}
     promql_expr_test:
-      - expr: count by (alertname, code) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, topic) (ALERTS{alertstate="firing"})
         eval_time: 2h
         exp_samples:
-          - {labels: '{alertname="SpillwaySubscriptionPaused", code="paused"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionStuck", code="no_consumer"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionDelayed", code="in_flight_limit"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionStuck", code="key_blocked"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionDelayed", code="backoff"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionStuck", code="dead_letter_unusable"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionStuck", code="trigger_failing"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionStuck", code="unreadable"}', value: 1}
-          - {labels: '{alertname="SpillwayMessagesAboutToBeDropped", code="retention"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionDelayed", code="retention"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionLostMessages", code="dropped"}', value: 1}
-          - {labels: '{alertname="SpillwayCursorAhead", code="cursor_ahead"}', value: 2}
-          - {labels: '{alertname="SpillwayDeadLettersUnresolved", code="dead_letters"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionFallingBehind", code="falling_behind"}', value: 1}
-          - {labels: '{alertname="SpillwaySubscriptionDelayed", code="key_held"}', value: 1}
+          - {labels: '{alertname="SpillwaySubscriptionError", topic="lost"}', value: 1}
+          - {labels: '{alertname="SpillwaySubscriptionError", topic="limited"}', value: 1}
+          - {labels: '{alertname="SpillwaySubscriptionError", topic="repaired"}', value: 1}
+          - {labels: '{alertname="SpillwaySubscriptionWarning", topic="failed"}', value: 1}
 
-  - name: topics that no server watches, and the first dead letter of a queue without series, raise alerts
+  - name: topics that no server watches raise an alert
     interval: 1m
     input_series:
       - {series: 'up{job="spillway", instance="a"}', values: 1x20}
       - {series: 'spillway_metrics_unwatched_topics{job="spillway", instance="a"}', values: 3x20}
       - {series: 'spillway_metrics_unwatched_topics{job="covered", instance="a"}', values: 3x20}
       - {series: 'spillway_metrics_unwatched_topics{job="covered", instance="b"}', values: 0x20}
-      - {series: 'spillway_subscription_dead_lettered_messages_total{topic="new", subscription="s"}', values: _x16 1x4}
-      - {series: 'spillway_subscription_problem{topic="new", subscription="s", code="dead_letters", severity="warning"}', values: _x16 1x4}
-      - {series: 'spillway_subscription_dead_lettered_messages_total{topic="resolved", subscription="s"}', values: _x16 1x4}
     promql_expr_test:
       - expr: count by (alertname, job, topic) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="SpillwayTopicsNotWatched", job="spillway"}', value: 1}
-          - {labels: '{alertname="SpillwayDeadLetters", topic="new"}', value: 1}
 
   - name: lost messages, failing servers and a failing database raise alerts
     interval: 1m
@@ -126,8 +101,6 @@ tests:
       - {series: 'up{job="spillway", instance="b"}', values: 0x20}
       - {series: 'spillway_ready{instance="a"}', values: 0x20}
       - {series: 'spillway_metrics_failed_topics{instance="a"}', values: 1x20}
-      - {series: 'spillway_subscription_dead_lettered_messages_total{instance="a", topic="t", subscription="s"}', values: 0x15 1x4}
-      - {series: 'spillway_dropped_unread_messages_total{instance="a"}', values: 0x15 1x4}
       - {series: 'spillway_damaged_record_reads_total{instance="a"}', values: 1x20}
       - {series: 'spillway_failover_lost_messages{instance="a"}', values: 0x15 50x4}
       - {series: 'spillway_http_requests_total{instance="a", route="/v1/topics", status="200"}', values: 0+98x20}
@@ -144,8 +117,6 @@ tests:
           - {labels: '{alertname="SpillwayDown", instance="b"}', value: 1}
           - {labels: '{alertname="SpillwayNotReady", instance="a"}', value: 1}
           - {labels: '{alertname="SpillwayChecksFailing"}', value: 1}
-          - {labels: '{alertname="SpillwayDeadLetters"}', value: 1}
-          - {labels: '{alertname="SpillwayMessagesDropped"}', value: 1}
           - {labels: '{alertname="SpillwayDamagedRecords", instance="a"}', value: 1}
           - {labels: '{alertname="SpillwayFailoverLostMessages"}', value: 1}
           - {labels: '{alertname="SpillwayServerErrors", instance="a"}', value: 1}

@@ -65,9 +65,8 @@ func (s *Spillway) essentialAlarms() []alarm {
 func (s *Spillway) allAlarms() []alarm {
 	alarms := []alarm{
 		{
-			id: "OldestMessageTooOld", metric: s.customMetric(Leader, emf.OldestMessageAge, "Maximum", time.Minute),
-			threshold: s.props.OldestMessageAge.Seconds(), periods: 5,
-			description: "A message has waited too long to be consumed: consumers are missing, too slow, or failing.",
+			id: "OldestMessageTooOld", metric: s.customMetric(Leader, emf.SubscriptionErrors, "Maximum", time.Minute), threshold: 0, periods: 5,
+			description: "Messages of a subscription are late, keep failing, or are being lost. For the cause, run: spillway status",
 		},
 		{
 			id: "LeaderNotRun", metric: s.runsMetric(Leader, time.Minute), below: true, threshold: 1, periods: 5, missingIsBreach: true,

@@ -175,11 +175,10 @@ func (s *Spillway) addMonitoringEnvironment(f Function, env map[string]*string) 
 	if s.props.Metrics == MetricsBulk {
 		env["SPILLWAY_METRICS"] = jsii.String(string(MetricsBulk))
 	}
-	if s.props.Alarms != AlarmsEssential {
-		return
+	if s.props.Alarms == AlarmsEssential {
+		env["SPILLWAY_PROBLEM_METRIC"] = jsii.String("true")
 	}
-	env["SPILLWAY_PROBLEM_METRIC"] = jsii.String("true")
-	if f == Leader {
+	if f == Leader || f == Consume { // the alarms and the status must agree
 		env["SPILLWAY_OLDEST_MESSAGE_AGE"] = jsii.Sprintf("%.0fs", s.props.OldestMessageAge.Seconds())
 	}
 }

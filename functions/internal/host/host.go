@@ -114,6 +114,8 @@ type Host struct {
 	redriving atomic.Bool
 	// overdueSince is the time, as queue.Millis, since which the leader has seen overdue work of the compactor, or 0.
 	overdueSince atomic.Int64
+	// judged is the state of judgeSubscriptions.
+	judged judgements
 	// claim verifies that the bucket belongs to the table. It is nil when a test supplies the stores.
 	claim func(context.Context) error
 }
@@ -207,7 +209,7 @@ func (h *Host) ages(ctx context.Context) (messageage.Report, error) {
 	defer cancel()
 	report, err := h.System.MessageAge.Measure(ctx)
 	h.recordAges(report)
-	return report, err
+	return report, errors.Join(err, h.judgeSubscriptions(ctx, report.Unsettled))
 }
 
 // Compact runs the merges and deletions that are due, unless the bucket belongs to another table. Work that is

@@ -15,9 +15,9 @@ import (
 type MetricsConfig struct {
 	// Bulk sums the metrics of successful requests, and leaves out the metrics of scheduled runs that found no work.
 	Bulk bool
-	// Problems enables the metric emf.Problems. A message that has waited longer than OldestMessageAge is a problem,
-	// unless that is 0.
-	Problems         bool
+	// Problems enables the metric emf.Problems.
+	Problems bool
+	// OldestMessageAge is the max_latency of the subscriptions that declare none, or 0 for queue.DefaultMaxLatency.
 	OldestMessageAge time.Duration
 }
 

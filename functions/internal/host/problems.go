@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// recordAges writes the ages of the subscriptions that have their own metric, and reports a message that is too old.
+// recordAges writes the ages of the subscriptions that have their own metric.
 func (h *Host) recordAges(report messageage.Report) {
 	m := h.metrics
 	for _, name := range h.watched {
@@ -18,16 +18,6 @@ func (h *Host) recordAges(report messageage.Report) {
 			m.write(emf.Age(m.clock(), m.table, name, age))
 		}
 	}
-	if m.OldestMessageAge == 0 || report.Oldest <= m.OldestMessageAge {
-		return
-	}
-	oldest := ""
-	for name, age := range report.BySubscription {
-		if age == report.Oldest {
-			oldest = max(oldest, name)
-		}
-	}
-	m.problem(fmt.Sprintf("a message of %s has waited %v to be consumed", oldest, report.Oldest.Round(time.Second)))
 }
 
 const (

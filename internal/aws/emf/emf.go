@@ -32,6 +32,9 @@ const (
 	// OldestMessageAge is how long, in seconds, the oldest unclaimed message has been visible; 0 if there is none. The
 	// leader writes it.
 	OldestMessageAge = "OldestMessageAge"
+	// SubscriptionErrors is the number of subscriptions that have a problem of the severity error. The leader writes it
+	// only if there are any.
+	SubscriptionErrors = "SubscriptionErrors"
 	// Promoted, Changed and Deleted count messages that the leader promoted, segments that it split or merged, and
 	// objects that the compactor deleted.
 	Promoted = "Promoted"

@@ -68,7 +68,7 @@ func withSample(earlier []backlog.Sample, current backlog.Sample, window time.Du
 		earlier = earlier[:i+1]
 	}
 	samples := append([]backlog.Sample{current}, earlier...)
-	if len(samples) > 3 && samples[2].At.Sub(samples[3].At) < window/3 {
+	if len(samples) > 3 && samples[2].At.Sub(samples[3].At) < window/2 {
 		return slices.Delete(samples, 2, 3)
 	}
 	return samples

@@ -47,6 +47,9 @@ type Deps struct {
 // Service diagnoses subscriptions. It is safe for concurrent use.
 type Service struct {
 	Deps
+	// DefaultMaxLatency replaces queue.DefaultMaxLatency, unless it is 0. Set it before the first diagnosis.
+	DefaultMaxLatency time.Duration
+
 	level record.FormatLevelCache
 }
 
@@ -112,6 +115,7 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 		return Report{}, err
 	}
 	f := Facts{Now: e.Now, Topic: m.Topic, Subscription: sub, Status: e.Status, Progress: e.Progress, Claimed: e.Claimed}
+	f.DefaultMaxLatency = s.DefaultMaxLatency
 	if sub.Trigger != nil {
 		t, err := s.Triggers.Describe(ctx, m, sub)
 		if _, damaged := meta.AsDamaged(err); err != nil && !damaged && (f.DamagedSegments == 0 || !queue.Is(err, queue.KindCorrupt)) { // Describe reads the cursors too

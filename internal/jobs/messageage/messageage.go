@@ -80,12 +80,17 @@ type Report struct {
 	Oldest time.Duration
 	// BySubscription is Oldest for each subscription that has claimable messages. The key is TOPIC/SUBSCRIPTION.
 	BySubscription map[string]time.Duration
+	// Unsettled has the subscriptions with unfinished messages, including those in flight or due for a retry.
+	Unsettled map[Subscription]bool
 	// Waiting is the number of backlogs with claimable messages, and Reads the number of backlogs that the run read.
 	Waiting, Reads int
 	// SettledAt is when the last complete scan began, if that scan read every backlog and all are settled. Otherwise it
 	// is 0.
 	SettledAt queue.Millis
 }
+
+// Subscription names a subscription.
+type Subscription struct{ Topic, Name string }
 
 // Service measures message age. It is safe for concurrent use, and serializes its runs.
 type Service struct {
@@ -141,7 +146,7 @@ func (s *Service) Measure(ctx context.Context) (Report, error) {
 	r.addError(err)
 	r.rereadUnsettled(ctx)
 	r.advanceScan(ctx, budget, now)
-	report := Report{Reads: len(r.seen), BySubscription: make(map[string]time.Duration)}
+	report := Report{Reads: len(r.seen), BySubscription: make(map[string]time.Duration), Unsettled: make(map[Subscription]bool)}
 	now = s.Clock.Millis()
 	if r.incomplete || r.err() != nil || ctx.Err() != nil {
 		s.lastGap = now
@@ -152,6 +157,7 @@ func (s *Service) Measure(ctx context.Context) (Report, error) {
 	for key, st := range s.known {
 		if st.open {
 			report.SettledAt = 0
+			report.Unsettled[Subscription{st.topic, st.sub}] = true
 		}
 		if seen != nil && st.open {
 			seen.open[key.sub] = true
