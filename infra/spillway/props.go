@@ -138,7 +138,7 @@ type Props struct {
 
 	// AlarmTopic, if set, is notified of alarms.
 	AlarmTopic awssns.ITopic
-	// OldestMessageAge is the age of the oldest unconsumed message that triggers an alarm, at least a minute;
+	// OldestMessageAge is the max_latency of the subscriptions that declare none, at least a minute;
 	// 15 minutes if 0.
 	OldestMessageAge time.Duration
 	// SubscriptionAges adds age alarms for single subscriptions, keyed by TOPIC/SUBSCRIPTION. Each costs a metric and

@@ -229,8 +229,8 @@ func testAlarms(t *testing.T, tpl *template) {
 		map[string]any{"Name": "Function", "Value": "leader"}, map[string]any{"Name": "Table", "Value": map[string]any{"Ref": table}},
 	}
 	want(t, tpl.one(t, "AWS::CloudWatch::Alarm", "OldestMessageTooOld"), map[string]any{
-		"Namespace": emf.Namespace, "MetricName": emf.OldestMessageAge, "Statistic": "Maximum", "Dimensions": own,
-		"Threshold": 900, "EvaluationPeriods": 5, "Period": 60, "TreatMissingData": "notBreaching",
+		"Namespace": emf.Namespace, "MetricName": emf.SubscriptionErrors, "Statistic": "Maximum", "Dimensions": own,
+		"Threshold": 0, "EvaluationPeriods": 5, "Period": 60, "TreatMissingData": "notBreaching",
 	})
 	want(t, tpl.one(t, "AWS::CloudWatch::Alarm", "LeaderNotRun"), map[string]any{
 		"Namespace": emf.Namespace, "MetricName": emf.Runs, "Dimensions": own, "ComparisonOperator": "LessThanThreshold",
@@ -321,7 +321,7 @@ func TestOptions(t *testing.T) {
 	}
 	want(t, tpl.one(t, "AWS::ApiGatewayV2::Api", ""), map[string]any{"CorsConfiguration.AllowOrigins": []any{"https://app.example"}})
 	testCORSHeaders(t, tpl.one(t, "AWS::ApiGatewayV2::Api", ""), "CorsConfiguration")
-	want(t, tpl.one(t, "AWS::CloudWatch::Alarm", "OldestMessageTooOld"), map[string]any{"Threshold": 3600})
+	want(t, function(t, tpl, spillway.Leader), map[string]any{"Environment.Variables.SPILLWAY_OLDEST_MESSAGE_AGE": "3600s"})
 	want(t, function(t, tpl, spillway.Leader), map[string]any{"Environment.Variables.SPILLWAY_AGES": "orders/audit,orders/billing"})
 	want(t, tpl.one(t, "AWS::CloudWatch::Alarm", "TooOldordersbilling"), map[string]any{
 		"Threshold": 300, "MetricName": emf.OldestMessageAge, "Dimensions.0.Name": emf.Subscription, "Dimensions.0.Value": "orders/billing",

@@ -172,6 +172,7 @@ func New(c Config, d system.Deps, out io.Writer) *Host {
 		}
 	}
 	h.System = system.New(d)
+	h.System.Diagnose.DefaultMaxLatency = c.Metrics.OldestMessageAge
 	_, ids, _, _ := h.System.Shared()
 	h.grants = &grants{read: c.readGrants, clock: d.Clock, jitter: ids.Jitter, logger: h.Logger}
 	return h

@@ -56,7 +56,7 @@ func TestClaimsAndRetriesOfClockAheadAreReported(t *testing.T) {
 		f.send("a", "b", "c")
 		longest := consume.ReleaseOptions{HasDelay: true, Delay: queue.MaxVisibilityTimeout}
 		f.Must(f.Consume.Release(f.T.Context(), f.topic, "worker", f.claim(1), longest))
-		f.want("warning backoff 1")
+		f.want("info backoff 1")
 
 		ahead := f.withClockOff(365 * day)
 		receipts := testsys.Receipts(ahead.Claim(f.topic, "worker", 3))
@@ -64,7 +64,7 @@ func TestClaimsAndRetriesOfClockAheadAreReported(t *testing.T) {
 		f.wantCommand("wrong_clock", "spillway pending release orders worker --all")
 
 		f.Must(ahead.Consume.Release(f.T.Context(), f.topic, "worker", receipts, consume.ReleaseOptions{HasDelay: true, Delay: time.Second}))
-		f.want("error wrong_clock 3", "warning backoff 3")
+		f.want("error wrong_clock 3", "info backoff 3")
 		f.wantCommand("wrong_clock", "spillway pending retry orders worker --all")
 	})
 }
@@ -83,7 +83,7 @@ func TestSegmentOfClockAheadIsReportedUntilSplit(t *testing.T) {
 }
 
 func TestFutureTimesDoNotHideAbsentConsumer(t *testing.T) {
-	const absent = "error no_consumer: No consumer has claimed for 10 minutes, with 5 messages to process."
+	const absent = "info no_consumer: No consumer has claimed for 10 minutes, with 5 messages to process."
 	future := now.Add(365 * day)
 	checkRules(t, row("wrong clock", absent, idle, func(f *facts) {
 		f.LastClaim, f.Subscription.Modified, f.Topic.Modified = future, future, future

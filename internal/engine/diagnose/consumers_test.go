@@ -35,7 +35,7 @@ func TestExpiredClaimsNameTheirConsumer(t *testing.T) {
 		f.Advance(time.Second)
 		f.claimAs("other", 1, 0)
 		f.Advance(69 * time.Second)
-		f.wantCause("error no_consumer 2", `Consumer "crashed" held 2 messages, and was last seen 70 seconds ago.`)
+		f.wantCause("info no_consumer 2", `Consumer "crashed" held 2 messages, and was last seen 70 seconds ago.`)
 	})
 }
 
@@ -49,11 +49,11 @@ func TestSilentConsumer(t *testing.T) {
 			f.claimAs("alive", 1, time.Hour)
 			f.want()
 			f.Advance(time.Second)
-			f.wantCause("warning consumer_silent 2", `Consumer "crashed" holds 2 messages`)
+			f.wantCause("info consumer_silent 2", `Consumer "crashed" holds 2 messages`)
 
 			f.send("d")
 			f.Advance(3 * time.Minute)
-			f.wantCause("warning no_consumer 1", `Consumer "crashed" holds 2 messages`)
+			f.wantCause("info no_consumer 1", `Consumer "crashed" holds 2 messages`)
 		})
 	}
 }
@@ -64,7 +64,7 @@ func TestHeldKeyNamesAConsumerThatPolls(t *testing.T) {
 		f.claimAs("polls", 1, time.Hour)
 		f.Advance(10 * time.Minute)
 		f.claimAs("polls", 1, time.Hour)
-		f.wantCause("warning key_held 2", `Its consumer is "polls".`)
+		f.wantCause("info key_held 2", `Its consumer is "polls".`)
 	})
 }
 
@@ -73,12 +73,12 @@ func TestEmptyPollIsASignOfLife(t *testing.T) {
 		f.claimAs("polls", 1, 0)
 		f.send("a")
 		f.Advance(31 * time.Second)
-		f.wantCause("error no_consumer 1", `Consumer "polls" was last seen 31 seconds ago.`)
+		f.wantCause("info no_consumer 1", `Consumer "polls" was last seen 31 seconds ago.`)
 		f.Presence.NoteEmptyPoll(f.Topic(f.topic).Subscriptions["worker"].ID, "polls")
 		f.Presence.Flush(f.T.Context())
 		f.want()
 		f.Advance(10 * time.Minute)
-		f.want("error no_consumer 1")
+		f.want("info no_consumer 1")
 	})
 }
 
@@ -120,6 +120,6 @@ func TestWaitingConsumerNeverLooksAbsent(t *testing.T) {
 			f.want()
 		}
 		f.Advance(time.Minute)
-		f.want("warning no_consumer 1")
+		f.want("info no_consumer 1")
 	})
 }

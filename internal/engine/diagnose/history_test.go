@@ -52,14 +52,14 @@ func (f *fixture) dismiss(code string) error {
 func TestFallingBehind(t *testing.T) {
 	setup{}.runWithHistory(t, func(f *fixture) {
 		f.traffic(2*time.Minute, 100, 10)
-		f.wantCause("warning falling_behind 1080", "being measured")
+		f.wantCause("info falling_behind 1080", "being measured")
 		f.traffic(30*time.Second, 100, 10)
-		f.wantCause("warning falling_behind 1350",
+		f.wantCause("info falling_behind 1350",
 			"waited for 2 minutes. In the last 30 seconds, messages arrived at 10 per second and were finished at 1 per second.")
 		f.traffic(30*time.Second, 100, 10)
-		f.want("warning falling_behind 1620")
+		f.want("info falling_behind 1620")
 		f.traffic(time.Minute, 10, 11)
-		f.wantCause("warning falling_behind 1614", "shrinking")
+		f.wantCause("info falling_behind 1614", "shrinking")
 		f.traffic(30*time.Second, 10, 100)
 		f.want()
 	})
@@ -99,14 +99,14 @@ func TestDiagnosisSurvivesAFailedWrite(t *testing.T) {
 			t.Errorf("got %+v, want one problem", got)
 		}
 		f.traffic(30*time.Second, 100, 10)
-		f.wantCause("warning falling_behind 1350", "being measured")
+		f.wantCause("info falling_behind 1350", "being measured")
 	})
 }
 
 func TestNoHistoryBelowItsFormatLevel(t *testing.T) {
 	setup{}.run(t, func(f *fixture) {
 		f.traffic(2*time.Minute, 100, 10)
-		f.wantCause("warning falling_behind 1080", "format level 4")
+		f.wantCause("info falling_behind 1080", "format level 4")
 		if err := f.dismiss(wire.ProblemDropped); !queue.Is(err, queue.KindConflict) {
 			t.Errorf("Dismiss returned %v, want a conflict", err)
 		}
@@ -215,7 +215,7 @@ func TestKeyHeld(t *testing.T) {
 			f.Advance(backlog.HeldAfter - time.Second)
 			f.want()
 			f.Advance(10 * time.Minute)
-			report := f.want("warning key_held 19")
+			report := f.want("info key_held 19")
 			f.wantMessage(report.MessageOf(wire.ProblemKeyHeld), "0 group in_flight 1")
 		})
 	})
@@ -226,7 +226,7 @@ func TestKeyHeld(t *testing.T) {
 			f.traffic(30*time.Second, 1, 1)
 			f.want()
 			f.traffic(backlog.HeldAfter, 1, 1)
-			f.want("warning key_held 2")
+			f.want("info key_held 2")
 			f.Ack("orders", "worker", first...)
 			f.claim(1)
 			f.want() // the next message is old, but its claim is new
@@ -240,6 +240,6 @@ func TestTopicChangeKeepsTheTimeWithoutAConsumer(t *testing.T) {
 		f.Advance(7 * time.Minute)
 		f.Must(f.Topics.Update(f.T.Context(), "orders", wire.TopicPatch{Retention: &wire.Retention{Age: new(7200.0)}}))
 		f.Advance(time.Minute)
-		f.wantCause("error no_consumer 1", "8 minutes")
+		f.wantCause("info no_consumer 1", "8 minutes")
 	})
 }

@@ -25,13 +25,13 @@ func TestRateLimited(t *testing.T) {
 		f.limitRate(hourly(), nil)
 		f.send("a", "b", "c", "d")
 		f.Advance(time.Minute)
-		f.want("error no_consumer 4")
+		f.want("info no_consumer 4")
 		f.Ack("orders", "worker", f.claim(10)...)
 		f.Advance(time.Hour)
-		f.wantCause("warning rate_limited 3", "The rate limit of 1/hour holds back 3 messages. At that rate, the backlog takes 3 hours.")
+		f.wantCause("info rate_limited 3", "The rate limit of 1/hour holds back 3 messages. At that rate, the backlog takes 3 hours.")
 		f.wantCommand(wire.ProblemRateLimited, "spillway subscription update orders worker --rate-limit 2/hour")
 		f.Advance(diagnose.IdleAfter + time.Second)
-		f.want("error no_consumer 3")
+		f.want("info no_consumer 3")
 	})
 }
 
@@ -41,7 +41,7 @@ func TestRateLimitKeepsTheRetentionWarning(t *testing.T) {
 		f.send("a", "b")
 		f.Ack("orders", "worker", f.claim(10)...)
 		f.Advance(50 * time.Minute)
-		f.want("error retention 0", "warning rate_limited 1")
+		f.want("error retention 0", "info rate_limited 1")
 	})
 }
 
@@ -58,23 +58,23 @@ func TestRateLimitedKey(t *testing.T) {
 				f.claim(10)
 			}
 			f.Advance(10 * time.Minute)
-			f.wantCause("warning rate_limited 12000", "1/hour per key holds back at least 12000 messages of 2 keys")
-			f.wantCause("warning rate_limited 12000", "needs at least 500 days")
-			report := f.want("warning rate_limited 12000")
+			f.wantCause("info rate_limited 12000", "1/hour per key holds back at least 12000 messages of 2 keys")
+			f.wantCause("info rate_limited 12000", "needs at least 500 days")
+			report := f.want("info rate_limited 12000")
 			f.wantMessage(report.MessageOf(wire.ProblemRateLimited), "3 hot ready 0")
 			f.wantCommand(wire.ProblemRateLimited, "spillway subscription update orders worker --rate-limit-per-key 2/hour")
 			f.send("other")
 			f.Advance(diagnose.IdleAfter)
-			f.want("error no_consumer 12001")
+			f.want("info no_consumer 12001")
 		})
 	}
 }
 
 func TestRateLimitIsNamedOnlyIfItIsTheBottleneck(t *testing.T) {
 	for limit, want := range map[wire.RateLimit]string{
-		{Deliveries: 1, Burst: 10}: "warning rate_limited 1350",
-		{Deliveries: 10}:           "warning falling_behind 1350", // each claim empties the bucket, but claims are rare
-		{Deliveries: 1000}:         "warning falling_behind 1350",
+		{Deliveries: 1, Burst: 10}: "info rate_limited 1350",
+		{Deliveries: 10}:           "info falling_behind 1350", // each claim empties the bucket, but claims are rare
+		{Deliveries: 1000}:         "info falling_behind 1350",
 	} {
 		setup{}.run(t, func(f *fixture) {
 			f.limitRate(&limit, nil)

@@ -32,7 +32,7 @@ func TestUnfinishedMessageHoldsBackRetention(t *testing.T) {
 				f.want()
 				f.Advance(time.Minute)
 				if consumed != 0 {
-					f.wantCause("warning retention_held 12",
+					f.wantCause("info retention_held 12",
 						fmt.Sprintf("Message %s-1 has been unfinished for 2 hours, so retention keeps about 1.20 MB", f.Topic("orders").Open[0].ID))
 					unfinished[0]() // little is left behind the other one
 				}

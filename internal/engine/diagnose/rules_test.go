@@ -77,8 +77,8 @@ func checkRules(t *testing.T, cases ...ruleCase) {
 }
 
 func TestRulesForConsumers(t *testing.T) {
-	const absent = "error no_consumer: No consumer has claimed for 5 minutes, with 5 messages to process."
-	const limit = "warning in_flight_limit: The limit of 50 messages in flight per segment is reached, with 5 more ready. "
+	const absent = "info no_consumer: No consumer has claimed for 5 minutes, with 5 messages to process."
+	const limit = "info in_flight_limit: The limit of 50 messages in flight per segment is reached, with 5 more ready. "
 	checkRules(t,
 		row("empty", ""),
 		row("absent", absent, idle),
@@ -87,23 +87,23 @@ func TestRulesForConsumers(t *testing.T) {
 		row("new or resumed subscription", "", idle, func(f *facts) { f.Subscription.Modified = now - second }),
 		row("resumed topic", "", idle, func(f *facts) { f.Topic.Modified = now - second }),
 		row("busy", "", idle, func(f *facts) { f.InFlight, f.LastClaim = 1, now-119*second }),
-		row("stalled", "warning no_consumer: No consumer has claimed for 5 minutes, with 5 messages ready and 1 still in flight."+
+		row("stalled", "info no_consumer: No consumer has claimed for 5 minutes, with 5 messages ready and 1 still in flight."+
 			" $ spillway pending list shop.t s --state in-flight", idle, func(f *facts) { f.InFlight = 1 }),
 		row("retry just due", "", idle, func(f *facts) { f.RetryDueSince = now - second }),
 		row("crashed", absent+" The claims on 2 messages expired without an acknowledgement. $ spillway pending list shop.t s",
 			idle, func(f *facts) { f.RetryDueSince, f.Expired = now-minute, 2 }),
 		row("dead letters",
-			"warning no_consumer: The subscription holds 5 dead letters. $ spillway dead-letters shop.t --subscription s --by-pattern",
+			"info no_consumer: The subscription holds 5 dead letters. $ spillway dead-letters shop.t --subscription s --by-pattern",
 			idle, func(f *facts) { f.DeadLetters = true }),
 		row("at the limit", limit+"The claims expire in 20 seconds to 30 seconds. $ spillway pending list shop.t s --state in-flight", atLimit),
 		row("stalled at the limit",
 			limit+"The last claim was 5 minutes ago. The claims expire in 20 seconds to 30 seconds. $ spillway pending release shop.t s --all",
 			idle, atLimit),
-		row("paused", "warning paused: The subscription is paused, with 5 messages ready. $ spillway subscription resume shop.t s",
+		row("paused", "info paused: The subscription is paused, with 5 messages ready. $ spillway subscription resume shop.t s",
 			idle, atLimit, func(f *facts) { f.Subscription.Paused = true }),
-		row("topic paused", "warning paused: The topic is paused, with 5 messages ready. $ spillway topic resume shop.t",
+		row("topic paused", "info paused: The topic is paused, with 5 messages ready. $ spillway topic resume shop.t",
 			idle, func(f *facts) { f.TopicPaused = true }),
-		row("name like a flag", "warning paused: The subscription is paused, with 0 messages ready. $ spillway subscription resume -- shop.t -s",
+		row("name like a flag", "info paused: The subscription is paused, with 0 messages ready. $ spillway subscription resume -- shop.t -s",
 			func(f *facts) { f.Subscription.Name, f.Subscription.Paused = "-s", true }),
 	)
 }
@@ -113,12 +113,12 @@ func TestRulesForFailingMessages(t *testing.T) {
 	holds := " key_blocked: Message " + id + " has failed 18 times, and holds back 49 later messages of its key. $ spillway pending "
 	const unusable = "warning dead_letter_unusable: The dead-letter topic is fenced. Messages that fail 20 times will be stuck. $ spillway "
 	checkRules(t,
-		row("blocked key", "error"+holds+"skip shop.t s "+id, idle, blocked),
-		row("blocked key with a dead-letter topic", "warning"+holds+"dead-letter shop.t s "+id, blocked, deadLetterTopic("", "shop.dead")),
+		row("blocked key", "info"+holds+"skip shop.t s "+id, idle, blocked),
+		row("blocked key with a dead-letter topic", "info"+holds+"dead-letter shop.t s "+id, blocked, deadLetterTopic("", "shop.dead")),
 		row("backoff",
-			"warning backoff: Backoff delays 2 failed messages. The next attempt is in 3 minutes. $ spillway pending retry shop.t s --all",
+			"info backoff: Backoff delays 2 failed messages. The next attempt is in 3 minutes. $ spillway pending retry shop.t s --all",
 			func(f *facts) { f.Failing, f.BackingOff, f.NextAttempt = 3, 2, now+3*minute }),
-		row("no backoff", "warning backoff: The delivery of 1 message keeps failing, up to 9 times so far. $ spillway pending list shop.t s",
+		row("no backoff", "info backoff: The delivery of 1 message keeps failing, up to 9 times so far. $ spillway pending list shop.t s",
 			func(f *facts) { f.Failing, f.MostFailures = 1, 9 }),
 		row("fenced", unusable+"topic fence shop.dead --lift", deadLetterTopic(topics.DeadLetterFenced, "shop.dead")),
 		row("fenced and hidden", unusable+"help subscription update", deadLetterTopic(topics.DeadLetterFenced, "hidden")),
@@ -128,7 +128,7 @@ func TestRulesForFailingMessages(t *testing.T) {
 			deadLetterTopic(topics.DeadLetterDeleted, "shop.dead"), func(f *facts) { f.Exhausted = 2 }),
 		row("errors first",
 			"error unreadable: The stored data of 1 message is missing or damaged. $ spillway pending list shop.t s --state waiting\n"+
-				"warning paused: The topic is paused, with 0 messages ready. $ spillway topic resume shop.t",
+				"info paused: The topic is paused, with 0 messages ready. $ spillway topic resume shop.t",
 			func(f *facts) { f.Unreadable, f.TopicPaused = 1, true }),
 		row("damaged records", "error unreadable: The stored records of 1 segment are damaged, or were written by a newer version. "+
 			"The counts are incomplete. $ spillway help fsck", idle, func(f *facts) { f.DamagedSegments = 1 }),
@@ -139,14 +139,14 @@ func TestRulesForTriggers(t *testing.T) {
 	const show = " $ spillway trigger show shop.t s"
 	healthy, oldFailure := withTrigger(record.TriggerHealth{}), withTrigger(record.TriggerHealth{Failures: 3, LastFailure: now - 6*minute})
 	checkRules(t,
-		row("one failure", "warning trigger_failing: The trigger's target has failed at least 1 time, most recently 2 seconds ago."+show,
+		row("one failure", "info trigger_failing: The trigger's target has failed at least 1 time, most recently 2 seconds ago."+show,
 			withTrigger(record.TriggerHealth{Failures: 1, LastFailure: now - 2*second})),
 		row("old failures", "", oldFailure),
 		row("old failures with a backlog",
-			"error trigger_failing: The trigger's target has failed at least 3 times, most recently 6 minutes ago."+show, idle, oldFailure),
-		row("overloaded", "warning trigger_failing: The trigger's target is overloaded. The next call is in 10 minutes."+show,
+			"info trigger_failing: The trigger's target has failed at least 3 times, most recently 6 minutes ago."+show, idle, oldFailure),
+		row("overloaded", "info trigger_failing: The trigger's target is overloaded. The next call is in 10 minutes."+show,
 			idle, withTrigger(record.TriggerHealth{RetryAt: now + 10*minute})),
-		row("not running", "error trigger_failing: The trigger has not called its target for 5 minutes, with 5 messages ready."+show, idle, healthy),
+		row("not running", "info trigger_failing: The trigger has not called its target for 5 minutes, with 5 messages ready."+show, idle, healthy),
 		row("within its batch window", "", idle, healthy, func(f *facts) { f.Trigger.BatchWindow = 5 * time.Minute }),
 		row("suspended", "error trigger_failing: The trigger is suspended, because its topic was renamed out of the prefixes of the token "+
 			"that set it."+show, healthy, func(f *facts) { f.Trigger.Suspended = true }),
@@ -162,7 +162,7 @@ func TestRulesForRetention(t *testing.T) {
 		row("size", "error retention: The backlog uses about 75% of the topic's size limit. Above the limit, the oldest messages are dropped "+
 			"unread. $ spillway topic update shop.t --retention-bytes 2000", limits, func(f *facts) { f.BacklogBytes = 750 }),
 		row("a message's own time to live", "", func(f *facts) { f.TTLDeadline = now + second }),
-		row("default time to live", "warning retention: The time to live of an unfinished message ends in 1 second.",
+		row("default time to live", "info retention: The time to live of an unfinished message ends in 1 second.",
 			func(f *facts) { f.TTLDeadline, f.Topic.Config.DefaultTTL = now+second, time.Minute }),
 	)
 }

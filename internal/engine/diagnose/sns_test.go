@@ -105,7 +105,7 @@ func TestSlowSNSSubscriberGetsAdviceThatItCanFollow(t *testing.T) {
 		config.SNS.DeliveryPolicy = `{"throttlePolicy":{"maxReceivesPerSecond":1}}`
 		f.Must(f.Triggers.Put(f.T.Context(), f.topic, "worker", config))
 		f.traffic(2*time.Minute, 100, 10)
-		if action := f.want("warning falling_behind 2160").Problems[0].Action; !strings.Contains(action, "maxReceivesPerSecond") {
+		if action := f.want("info falling_behind 2160").Problems[0].Action; !strings.Contains(action, "maxReceivesPerSecond") {
 			t.Errorf("the advice %q ignores the throttle", action)
 		}
 	})
