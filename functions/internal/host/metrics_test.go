@@ -126,16 +126,16 @@ func TestOldMessageIsAProblem(t *testing.T) {
 		a.settle(nil)
 		log.Reset()
 		a.tick(nil)
-		if !strings.Contains(log.String(), `"a message of orders/audit has waited 9m0s to be consumed"`) {
+		if !strings.Contains(log.String(), `"subscription orders/audit has the error no_consumer"`) {
 			t.Errorf("the log does not describe the problem:\n%s", log)
 		}
-		wantMetrics(t, log, "OldestMessageAge=540; Problems=1; OldestMessageAge=540")
+		wantMetrics(t, log, "OldestMessageAge=540; SubscriptionErrors=1; Problems=1; OldestMessageAge=540")
 	})
 }
 
 func TestExpiredClaimIsNoticedAtTheNextTick(t *testing.T) {
 	inLeanAccount(t, func(t *testing.T, a *account, log *bytes.Buffer) {
-		a.want(a.consume, "PUT /subscriptions/s", "{}", "201 ")
+		a.want(a.consume, "PUT /subscriptions/s", `{"max_latency":3600}`, "201 ") // more than the stack's default
 		a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
 		a.want(a.consume, "POST /subscriptions/s/claims", `{"visibility_timeout":630}`, `"receipt"`)
 		for range 10 {
@@ -143,7 +143,21 @@ func TestExpiredClaimIsNoticedAtTheNextTick(t *testing.T) {
 		}
 		wantMetrics(t, log, "")
 		a.tick(nil)
-		wantMetrics(t, log, "Problems=1; OldestMessageAge=660")
+		wantMetrics(t, log, "OldestMessageAge=660")
+	})
+}
+
+func TestHungHandlerIsAProblem(t *testing.T) {
+	inLeanAccount(t, func(t *testing.T, a *account, log *bytes.Buffer) {
+		a.want(a.consume, "PUT /subscriptions/s", "{}", "201 ")
+		a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
+		a.want(a.consume, "POST /subscriptions/s/claims", `{"visibility_timeout":630}`, `"receipt"`)
+		for range 3 {
+			a.tick(nil)
+		}
+		wantMetrics(t, log, "")
+		a.tick(nil)
+		wantMetrics(t, log, "SubscriptionErrors=1; Problems=1")
 	})
 }
 

@@ -35,6 +35,7 @@ func TestDeadLetterCountAndItsCost(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withDeadLetters(t, tc.failed, tc.trace, func(f *fixture) {
+				f.Advance(time.Minute) // while messages keep failing, a diagnosis also stores samples
 				reads := fmt.Sprintf("get 1, get cursor 1, get format 1, get head 2, get name 2, query page %d, query topic 2", tc.queries)
 				f.WantOps("diagnosis", reads, func() { f.wantCause(fmt.Sprint("warning dead_letters ", tc.counted), tc.cause) })
 			})

@@ -28,10 +28,10 @@ func TestRateLimited(t *testing.T) {
 		f.want("info no_consumer 4")
 		f.Ack("orders", "worker", f.claim(10)...)
 		f.Advance(time.Hour)
-		f.wantCause("info rate_limited 3", "The rate limit of 1/hour holds back 3 messages. At that rate, the backlog takes 3 hours.")
+		f.wantCause("error rate_limited 3", "The rate limit of 1/hour holds back 3 messages. At that rate, the backlog takes 3 hours.")
 		f.wantCommand(wire.ProblemRateLimited, "spillway subscription update orders worker --rate-limit 2/hour")
 		f.Advance(diagnose.IdleAfter + time.Second)
-		f.want("info no_consumer 3")
+		f.want("error no_consumer 3")
 	})
 }
 
@@ -41,7 +41,7 @@ func TestRateLimitKeepsTheRetentionWarning(t *testing.T) {
 		f.send("a", "b")
 		f.Ack("orders", "worker", f.claim(10)...)
 		f.Advance(50 * time.Minute)
-		f.want("error retention 0", "info rate_limited 1")
+		f.want("error rate_limited 1", "error retention 0")
 	})
 }
 

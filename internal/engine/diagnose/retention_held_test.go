@@ -17,6 +17,7 @@ func TestUnfinishedMessageHoldsBackRetention(t *testing.T) {
 				topic: topics.Config{Retention: record.Retention{Consumed: consumed}},
 				sub:   topics.SubscriptionConfig{VisibilityTimeout: 12 * time.Hour},
 			}.run(t, func(f *fixture) {
+				f.acceptLatency(24 * time.Hour)
 				var unfinished []func()
 				for i := range 15 {
 					f.Send("orders", produce.Message{Body: make([]byte, 100_000)})

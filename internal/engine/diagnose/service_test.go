@@ -81,7 +81,7 @@ func (f *fixture) want(problems ...string) diagnose.Report {
 		got = append(got, fmt.Sprint(p.Severity, " ", p.Code, " ", p.Messages))
 	}
 	if !slices.Equal(got, problems) {
-		f.T.Errorf("got the problems %q, want %q", got, problems)
+		f.T.Fatalf("got the problems %q, want %q: %+v", got, problems, report.Problems)
 	}
 	return report
 }
@@ -132,7 +132,7 @@ func TestPaused(t *testing.T) {
 		} {
 			pause(true)
 			f.Advance(time.Hour)
-			f.wantMessage(f.want("info paused 2").Inspection.Oldest, "0 a ready 0")
+			f.wantMessage(f.want("warning paused 2").Inspection.Oldest, "0 a ready 0")
 			pause(false)
 			f.want() // the consumers have not had time to claim
 		}
@@ -163,6 +163,7 @@ func TestNoConsumer(t *testing.T) {
 
 func TestDeadConsumer(t *testing.T) {
 	setup{sub: topics.SubscriptionConfig{VisibilityTimeout: time.Hour, MaxInFlight: 2}}.run(t, func(f *fixture) {
+		f.acceptLatency(24 * time.Hour)
 		f.send("a", "b", "c")
 		f.claim(2)
 		end := f.Millis().Add(time.Hour)
@@ -241,6 +242,7 @@ func TestKeyBlocked(t *testing.T) {
 }
 
 func testKeyBlocked(f *fixture, wantLeaves bool) {
+	f.acceptLatency(24 * time.Hour)
 	f.send("poison", "poison", "other", "poison")
 	f.fail("no such customer")
 	f.Ack("orders", "worker", f.claim(10)...)
@@ -349,7 +351,7 @@ func TestDeadLetters(t *testing.T) {
 		dead.want("info no_consumer 1")
 
 		f.Must(f.Topics.Delete(f.T.Context(), "dead"))
-		f.want("info no_consumer 1", "warning dead_letter_unusable 0")
+		f.want("warning dead_letter_unusable 0", "info no_consumer 1")
 		f.Advance(time.Minute)
 		f.fail("bad too")
 		report := f.want("error dead_letter_unusable 1")
@@ -371,7 +373,7 @@ func TestTriggerFailing(t *testing.T) {
 		f.Advance(time.Minute)
 		f.want()
 		f.Advance(time.Minute)
-		f.want("error trigger_failing 1") // no dispatcher runs
+		f.want("info trigger_failing 1") // no dispatcher runs
 
 		ctx, cancel := context.WithTimeout(f.T.Context(), time.Minute)
 		defer cancel()
@@ -474,15 +476,15 @@ func TestCorruptCursor(t *testing.T) {
 
 func TestRetentionByTime(t *testing.T) {
 	for want, config := range map[string]topics.Config{
-		"error retention 0":   {Retention: record.Retention{Age: 4 * time.Hour}},
-		"info retention 0": {DefaultTTL: 4 * time.Hour},
+		"error retention 0": {Retention: record.Retention{Age: 4 * time.Hour}},
+		"info retention 0":  {DefaultTTL: 4 * time.Hour},
 	} {
 		setup{topic: config}.run(t, func(f *fixture) {
 			f.send("a")
 			f.Advance(3*time.Hour - time.Second)
-			f.want("info no_consumer 1")
+			f.want("error no_consumer 1")
 			f.Advance(time.Second)
-			f.want("info no_consumer 1", want)
+			f.want("error no_consumer 1", want)
 			f.Advance(time.Hour)
 			if config.DefaultTTL == 0 {
 				f.want("error dropped 1")
@@ -521,6 +523,6 @@ func TestFork(t *testing.T) {
 		fork.send("poison")
 		report := fork.want("info key_blocked 2")
 		f.wantMessage(report.MessageOf(wire.ProblemKeyBlocked), "0 poison waiting 1 bad")
-		f.want("info no_consumer 2")
+		f.want("error no_consumer 2")
 	})
 }

@@ -81,6 +81,8 @@ func TestFiveThousandTopics_Slow(t *testing.T) {
 		names := numbered("t", 5_000)
 		f.create(names...)
 		f.Must(f.other.Topics.Pause(f.t.Context(), "t0100", true))
+		f.send("t0100", 1)
+		f.Advance(time.Hour)                                                 // the pause has made the message late
 		f.Restart(testsys.WithMeta(slowStore{f.Meta, 2 * time.Millisecond})) // four workers make 2,000 calls in the budget of a second
 		var page *wire.Overview
 		request := func(q overview.Query) {

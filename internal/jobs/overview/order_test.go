@@ -64,8 +64,11 @@ func TestFilterKeepsTheTotals(t *testing.T) {
 	simulate(t, system.Deps{}, func(f *fixture) {
 		f.create("a", "b", "c")
 		f.Must(f.Topics.Pause(f.t.Context(), "b", true))
+		f.send("b", 1)
 		f.send("c", 1)
 		f.Advance(time.Minute)
+		f.wantRows(overview.Query{Filter: "problems"}, "") // both only have explanations so far
+		f.Advance(queue.DefaultMaxLatency)
 		f.wantPages(overview.Query{Filter: "problems"}, "c/s:no_consumer b/s:paused")
 		f.wantPages(overview.Query{Filter: "problems", Sort: "name"}, "b/s:paused c/s:no_consumer")
 		wantEqual(f.t, "totals", f.wantRows(overview.Query{Filter: "errors"}, "c/s:no_consumer").Totals, f.page(all).Totals)

@@ -28,18 +28,19 @@ func TestRowsAreOrderedWorstFirst(t *testing.T) {
 		f.Must(f.Topics.Link(f.t.Context(), "link", "a"))
 		f.Must(f.Topics.Pause(f.t.Context(), "paused", true))
 		f.send("unattended", 3)
-		f.Advance(time.Minute)
+		f.send("paused", 1)
+		f.Advance(time.Hour)
 		f.send("z", 5)
 		f.other.Claim("z", "s", 2)
 
 		const rows = "unattended/s:no_consumer paused/s:paused a/s a/sqs bare z/s"
 		page := f.wantRows(all, rows)
-		wantEqual(f.t, "totals", page.Totals, wire.OverviewTotals{Topics: 5, Subscriptions: 5, WithProblems: 2, Ready: 6, InFlight: 2})
+		wantEqual(f.t, "totals", page.Totals, wire.OverviewTotals{Topics: 5, Subscriptions: 5, WithProblems: 2, Ready: 7, InFlight: 2})
 		if r := page.Rows[3]; !r.Queue || r.DeadLetterTopic != "unattended" || show(r.DeadLetters) != "3" {
 			f.t.Errorf("got %+v, want a queue with 3 dead letters", r)
 		}
-		if r := page.Rows[0]; r.Stored != 3 || show(r.OldestAge) != "60" || r.CheckedAt.Millis() != f.Millis() {
-			f.t.Errorf("got %+v, want 3 stored messages that are a minute old, checked now", r)
+		if r := page.Rows[0]; r.Stored != 3 || show(r.OldestAge) != "3600" || r.CheckedAt.Millis() != f.Millis() {
+			f.t.Errorf("got %+v, want 3 stored messages that are an hour old, checked now", r)
 		}
 		wantEqual(f.t, "topics found", f.wantRows(overview.Query{Search: "SQ"}, "a/sqs").Totals.Topics, 1)
 		f.wantRows(overview.Query{Search: "ed"}, "unattended/s:no_consumer paused/s:paused")

@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -221,9 +222,11 @@ func TestTenThousandQueuesAreWatched_Slow(t *testing.T) {
 			stop()
 		}
 
+		f.Must(record.RaiseFormatLevel(f.t.Context(), f.Records, f.IDs, record.FormatAdvisory))
 		// The console polls a server that nobody has asked before.
 		defer f.restartAsServer(time.Millisecond)()
 		for _, topic := range []string{"t9999", "t9998"} {
+			f.Must(f.other.Topics.UpdateSubscription(f.t.Context(), topic, "s", wire.SubscriptionConfig{MaxLatency: new(30.0)}))
 			f.send(topic, 1)
 			for start := time.Now(); len(f.page(overview.Query{Filter: "errors"}).Rows) == 0; time.Sleep(2 * time.Second) {
 				if time.Since(start) > 2*time.Minute {

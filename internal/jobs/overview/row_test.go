@@ -19,7 +19,8 @@ func TestRowsAreSortedByHarm(t *testing.T) {
 		f.Must(f.Topics.Pause(f.t.Context(), "paused", true))
 		f.send("idle", 1)
 		f.send("lost", 1)
-		f.Advance(time.Minute)
+		f.send("paused", 1)
+		f.Advance(time.Hour)
 		var names []string
 		for _, row := range f.page(all).Rows {
 			names = append(names, row.Topic)
@@ -50,18 +51,16 @@ func TestDeadLetterCountOmitsExpiredMessages(t *testing.T) {
 	})
 }
 
-func TestHeldDeadLettersRankBelowAStoppedConsumer(t *testing.T) {
+func TestDeadLettersAreAProblemOnlyOfTheirSource(t *testing.T) {
 	simulate(t, system.Deps{}, func(f *fixture) {
 		f.create("dead")
 		f.CreateTopic("orders", topics.Config{})
 		f.Subscribe("orders", "s", topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"})
 		f.deadLetter(1)
-		f.CreateTopic("stopped", topics.Config{})
-		f.Subscribe("stopped", "s", topics.SubscriptionConfig{VisibilityTimeout: time.Hour})
-		f.send("stopped", 2)
-		f.Claim("stopped", "s", 1)
-		f.Advance(3 * time.Minute)
-		p := f.wantRows(all, "orders/s:dead_letters stopped/s:no_consumer dead/s:no_consumer").Rows[2].Problems[0]
+		f.Advance(time.Hour)
+		page := f.wantRows(all, "orders/s:dead_letters dead/s:no_consumer")
+		wantEqual(f.t, "subscriptions with problems", page.Totals.WithProblems, 1)
+		p := page.Rows[1].Problems[0]
 		wantEqual(f.t, "holds dead letters", p.HoldsDeadLetters, true)
 		wantEqual(f.t, p.Action, strings.Contains(p.Action, "discard"), true)
 	})

@@ -1,0 +1,98 @@
+package diagnose_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+func (f *fixture) acceptLatency(d time.Duration) {
+	f.Must(record.RaiseFormatLevel(f.T.Context(), f.Records, f.IDs, record.FormatDiagnostics))
+	f.Must(f.Topics.UpdateSubscription(f.T.Context(), f.topic, "worker", wire.SubscriptionConfig{MaxLatency: new(d.Seconds())}))
+}
+
+// watch runs a step and a diagnosis every 30 seconds, and returns the harmful problems in the order of their changes.
+func (f *fixture) watch(d time.Duration, step func()) (seen []string) {
+	for range d / (30 * time.Second) {
+		f.Advance(30 * time.Second)
+		step()
+		for _, p := range f.report(f.NewProcess()).Problems {
+			if p.Harmful() {
+				seen = append(seen, p.Severity+" "+p.Code)
+			}
+		}
+	}
+	return slices.Compact(seen)
+}
+
+func (f *fixture) wantHarm(got []string, want ...string) {
+	f.T.Helper()
+	if !slices.Equal(got, want) {
+		f.T.Errorf("got the harmful problems %q, want %q", got, want)
+	}
+}
+
+func (f *fixture) sendMany(n int) { f.send(slices.Repeat([]string{""}, n)...) }
+
+func (f *fixture) finish(n int) { f.Ack(f.topic, "worker", f.claim(n)...) }
+
+func (f *fixture) failAll() {
+	f.Must(f.Consume.Release(f.T.Context(), f.topic, "worker", f.claim(100), consume.ReleaseOptions{}))
+}
+
+func TestTotalFailureIsAnErrorUntilAMessageSucceeds(t *testing.T) {
+	setup{sub: topics.SubscriptionConfig{Backoff: []time.Duration{time.Second}}}.runWithHistory(t, func(f *fixture) {
+		f.sendMany(10)
+		f.wantHarm(f.watch(time.Minute, f.failAll))
+		f.wantHarm(f.watch(2*time.Minute, f.failAll), "error backoff")
+		f.wantHarm(f.watch(2*time.Minute, func() { f.finish(1); f.failAll() }))
+	})
+}
+
+func TestDeadLetteringEveryMessageIsAnError(t *testing.T) {
+	setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}.runWithHistory(t, func(f *fixture) {
+		f.wantHarm(f.watch(3*time.Minute, func() { f.sendMany(6); f.finish(1); f.failAll() }), "warning dead_letters")
+		f.wantHarm(f.watch(3*time.Minute, func() { f.sendMany(6); f.failAll() }), "warning dead_letters", "error dead_letters")
+	})
+}
+
+func TestDrainingBacklogIsLateOnlyAgainstADeclaredTime(t *testing.T) {
+	for declared, want := range map[time.Duration][]string{0: nil, 15 * time.Minute: {"warning falling_behind"}} {
+		setup{}.runWithHistory(t, func(f *fixture) {
+			if declared != 0 {
+				f.acceptLatency(declared)
+			}
+			f.sendMany(60)
+			f.wantHarm(f.watch(25*time.Minute, func() { f.finish(1) }), want...)
+			if got := f.watch(17*time.Minute, func() {}); got[len(got)-1] != "error no_consumer" {
+				t.Errorf("got %q after the consumer stopped, want the error no_consumer last", got)
+			}
+		})
+	}
+}
+
+func TestGrowingBacklogIsAnErrorBeforeItIsLate(t *testing.T) {
+	setup{}.runWithHistory(t, func(f *fixture) {
+		f.limitRate(&wire.RateLimit{Deliveries: 2, Period: 60}, nil)
+		step := func() { f.sendMany(10); f.finish(10) }
+		f.wantHarm(f.watch(5*time.Minute, step))
+		f.wantHarm(f.watch(5*time.Minute, step), "error rate_limited")
+		f.wantCommand(wire.ProblemRateLimited, "spillway subscription update orders worker --rate-limit 30/min")
+	})
+}
+
+func TestScheduledConsumerIsLateOnlyAfterItsDeclaredTime(t *testing.T) {
+	setup{}.run(t, func(f *fixture) {
+		f.acceptLatency(25 * time.Hour)
+		f.send("a")
+		f.Advance(25 * time.Hour)
+		f.want("info no_consumer 1")
+		f.Advance(time.Second)
+		f.wantCause("error no_consumer 1", "exceeds the max_latency of 25 hours")
+	})
+}
