@@ -135,6 +135,9 @@ func TestOldMessageIsAProblem(t *testing.T) {
 
 func TestExpiredClaimIsNoticedAtTheNextTick(t *testing.T) {
 	inLeanAccount(t, func(t *testing.T, a *account, log *bytes.Buffer) {
+		if err := record.RaiseFormatLevel(t.Context(), a.deps.Meta, queue.NewIDs(), record.FormatDiagnostics); err != nil {
+			t.Fatal(err)
+		}
 		a.want(a.consume, "PUT /subscriptions/s", `{"max_latency":3600}`, "201 ") // more than the stack's default
 		a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
 		a.want(a.consume, "POST /subscriptions/s/claims", `{"visibility_timeout":630}`, `"receipt"`)

@@ -57,7 +57,7 @@ func TestTotalFailureIsAnErrorUntilAMessageSucceeds(t *testing.T) {
 func TestDeadLetteringEveryMessageIsAnError(t *testing.T) {
 	setup{sub: topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: "dead"}}.runWithHistory(t, func(f *fixture) {
 		f.wantHarm(f.watch(3*time.Minute, func() { f.sendMany(6); f.finish(1); f.failAll() }), "warning dead_letters")
-		f.wantHarm(f.watch(3*time.Minute, func() { f.sendMany(6); f.failAll() }), "warning dead_letters", "error dead_letters")
+		f.wantHarm(f.watch(3*time.Minute, func() { f.sendMany(6); f.failAll() }), "error dead_letters")
 	})
 }
 
