@@ -135,7 +135,7 @@ func TestOldMessageIsAProblem(t *testing.T) {
 
 func TestExpiredClaimIsNoticedAtTheNextTick(t *testing.T) {
 	inLeanAccount(t, func(t *testing.T, a *account, log *bytes.Buffer) {
-		if err := record.RaiseFormatLevel(t.Context(), a.deps.Meta, queue.NewIDs(), record.FormatDiagnostics); err != nil {
+		if err := record.RaiseFormatLevel(t.Context(), a.deps.Meta, a.deps.IDs, record.FormatDiagnostics); err != nil {
 			t.Fatal(err)
 		}
 		a.want(a.consume, "PUT /subscriptions/s", `{"max_latency":3600}`, "201 ") // more than the stack's default

@@ -68,6 +68,9 @@ func withSample(earlier []backlog.Sample, current backlog.Sample, window time.Du
 		earlier = earlier[:i+1]
 	}
 	samples := append([]backlog.Sample{current}, earlier...)
+	if len(samples) > 2 {
+		samples[2].Delivery = "" // only recent samples need it, and the history must fit into record.MaxAdvisoryBytes
+	}
 	if len(samples) > 3 && samples[2].At.Sub(samples[3].At) < window/2 {
 		return slices.Delete(samples, 2, 3)
 	}
@@ -91,7 +94,7 @@ func (d diagnosis) lag() time.Duration {
 func (d diagnosis) needsSamples() bool {
 	limit, _ := d.maxLatency()
 	behind := (d.Ready >= minBacklog || d.Subscription.TracksKeys() && d.InFlight > 0) && d.lag() >= behindAfter-minRateWindow
-	failing := d.Failing >= minFailing && d.MostFailures >= backlog.RepeatedFailures ||
+	failing := d.Failing >= minFailing && d.MostFailures >= persistentFailures ||
 		d.DeadLettered.Messages >= minBacklog && d.Now.Sub(d.DeadLettered.Last) < historyInterval
 	nearlyLate := d.longestWait() >= limit/3 && d.Now.Sub(d.LastClaim) <= limit
 	return !d.isPaused() && (behind || failing || nearlyLate)

@@ -14,9 +14,11 @@ import (
 
 const (
 	// All deliveries count as failing once none has succeeded for failingFor, while at least minFailing messages fail and one
-	// has failed persistentFailures times.
-	failingFor         = time.Minute
-	minFailing         = 3
+	// has failed hopelessFailures times, which is more than a handler that polls with retries usually needs.
+	failingFor       = time.Minute
+	minFailing       = 3
+	hopelessFailures = 5
+	// persistentFailures is the number of failures from which those of one message, or of a trigger, are not transient.
 	persistentFailures = 3
 	// growingFor is how long a backlog must grow before it counts as more than a burst.
 	growingFor = 5 * time.Minute
@@ -103,7 +105,7 @@ func (d diagnosis) allFailing() *harm {
 	}
 	// Moving a message to the dead-letter topic finishes it too.
 	flow, moved := d.Flow, d.DeadLettered.DuringFlow
-	keepFailing := d.Failing >= minFailing && d.MostFailures >= persistentFailures && d.OldestAge >= window
+	keepFailing := d.Failing >= minFailing && d.MostFailures >= hopelessFailures && d.OldestAge >= window
 	if flow.Window == 0 || flow.Finished > moved || !keepFailing && moved < minFailing {
 		return nil
 	}

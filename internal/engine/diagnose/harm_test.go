@@ -48,7 +48,7 @@ func (f *fixture) failAll() {
 func TestTotalFailureIsAnErrorUntilAMessageSucceeds(t *testing.T) {
 	setup{sub: topics.SubscriptionConfig{Backoff: []time.Duration{time.Second}}}.runWithHistory(t, func(f *fixture) {
 		f.sendMany(10)
-		f.wantHarm(f.watch(time.Minute, f.failAll))
+		f.wantHarm(f.watch(2*time.Minute, f.failAll))
 		f.wantHarm(f.watch(2*time.Minute, f.failAll), "error backoff")
 		f.wantHarm(f.watch(2*time.Minute, func() { f.finish(1); f.failAll() }))
 	})
