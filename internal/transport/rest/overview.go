@@ -30,6 +30,9 @@ func (s *server) getOverview(c *requestContext) error {
 			page.Problems = append(page.Problems, p)
 		}
 	}
+	for i := range page.Rows {
+		page.Rows[i].Problems = problemsForAgent(c.UserAgent(), page.Rows[i].Problems)
+	}
 	page.NextCursor = encodeCursor(page.NextCursor)
 	return s.writeJSON(c.w, http.StatusOK, page)
 }

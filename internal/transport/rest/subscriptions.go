@@ -208,7 +208,7 @@ func addDiagnosis(c *requestContext, out *wire.SubscriptionStatus, report *diagn
 		}
 		return new(pendingMessageOf(m, report.Consumers, c.mayReadMessages()))
 	}
-	out.Problems, out.Oldest = report.Problems, messageOf(report.Inspection.Oldest)
+	out.Problems, out.Oldest = problemsForAgent(c.UserAgent(), report.Problems), messageOf(report.Inspection.Oldest)
 	if report.Topic != nil { // the report is empty if the subscription was deleted right after a change
 		out.Notices = diagnose.Notices(report.Topic, report.Subscription)
 	}

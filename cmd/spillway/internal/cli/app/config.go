@@ -219,7 +219,7 @@ func (c *Config) findToken(file string, lookup func(string) (string, bool)) (err
 
 // NewClient returns an SDK client for the configured server.
 func (c *Config) NewClient(ctx context.Context, version string) (*client.Client, error) {
-	o, err := c.ClientOptions(ctx, "spillway-cli/"+version)
+	o, err := c.ClientOptions(ctx, "spillway-cli/"+version+" (severity-info)") // see rest.problemsForAgent
 	if err != nil {
 		return nil, err
 	}
