@@ -210,7 +210,7 @@ func (d diagnosis) keyHeld() *wire.Problem {
 	return &wire.Problem{
 		Code: wire.ProblemKeyHeld, Severity: wire.SeverityInfo, Messages: held.Blocked,
 		Cause: fmt.Sprintf("Message %s has been in flight for at least %s, and its claim expires in %s. %s",
-			held.Holder.ID, FormatDuration(max(backlog.HeldAfter, d.sinceLastClaim())), FormatDuration(held.Holder.ClaimExpires.Sub(d.Now)), effect),
+			held.Holder.ID, FormatDuration(max(backlog.HeldAfter, held.Holder.InFlightFor)), FormatDuration(held.Holder.ClaimExpires.Sub(d.Now)), effect),
 		Action:  heldAdvice,
 		Command: commandLine("pending show", []string{d.topic, d.Subscription.Name, held.Holder.ID.String()}),
 	}
@@ -219,22 +219,26 @@ func (d diagnosis) keyHeld() *wire.Problem {
 const heldAdvice = "If the handler hangs, restart its consumer and give the handler a timeout. Releasing the message is not enough, " +
 	"because the same consumer may claim it again. If the work takes this long, set --max-latency to allow for it."
 
-// messageHeld reports a message that has been in flight for too long, even if no other message waits for it.
+// messageHeld reports a message that has been in flight for too long, even if no ready message waits for it.
 func (d diagnosis) messageHeld() *wire.Problem {
 	if d.heldTooLong() == nil || d.silentConsumer() != nil {
 		return nil
 	}
-	return &wire.Problem{
-		Code: wire.ProblemMessageHeld, Severity: wire.SeverityInfo, Since: wire.Time(d.Now.Add(-d.inFlightFor())),
-		Cause:  fmt.Sprintf("A message has been in flight for %s.", FormatDuration(d.inFlightFor())) + d.mainConsumer(),
+	p := &wire.Problem{
+		Code: wire.ProblemMessageHeld, Severity: wire.SeverityInfo, Messages: 1, Since: wire.Time(d.Now.Add(-d.LongestInFlight)),
+		Cause:  fmt.Sprintf("A message has been in flight for at least %s.", FormatDuration(d.LongestInFlight)),
 		Action: heldAdvice, Command: d.command("pending list", "--state", "in-flight"),
 	}
-}
-
-// sinceLastClaim returns the time since the last claim, or 0 if that is unknown.
-func (d diagnosis) sinceLastClaim() time.Duration {
-	if d.LastClaim == 0 {
-		return 0
+	held := d.Inspection.InFlight
+	if held == nil {
+		return p
 	}
-	return d.Now.Sub(d.LastClaim)
+	if held.ClaimedSuccessors > 0 {
+		p.Messages += held.ClaimedSuccessors
+		p.Cause += fmt.Sprintf(" It holds back %s of its key in the same consumer.", count(held.ClaimedSuccessors, "later message"))
+	}
+	if name := d.Consumers.NameOf(held.Consumer); name != "" {
+		p.Cause += fmt.Sprintf(" Its consumer is %q.", name)
+	}
+	return p
 }

@@ -114,7 +114,7 @@ func (d diagnosis) allFailing() *harm {
 }
 
 func (d diagnosis) heldTooLong() *harm {
-	if limit, _ := d.maxLatency(); d.inFlightFor() <= limit {
+	if limit, _ := d.maxLatency(); d.LongestInFlight <= limit {
 		return nil
 	}
 	return &harm{wire.SeverityError, fmt.Sprintf("A handler has held a message for longer than %s.", d.accepted()), holdCodes}
@@ -187,12 +187,4 @@ func (d diagnosis) longestWait() time.Duration {
 func (d diagnosis) oldestKeepsFailing() bool {
 	oldest, failing := d.Inspection.Oldest, d.Inspection.Failing
 	return oldest != nil && failing != nil && oldest.ID == failing.ID && oldest.Attempts >= persistentFailures
-}
-
-// inFlightFor returns how long the message that has been in flight for longest has been so.
-func (d diagnosis) inFlightFor() time.Duration {
-	if d.InFlight == 0 {
-		return 0
-	}
-	return d.sinceLastClaim()
 }

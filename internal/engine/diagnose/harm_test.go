@@ -96,3 +96,21 @@ func TestScheduledConsumerIsLateOnlyAfterItsDeclaredTime(t *testing.T) {
 		f.wantCause("error no_consumer 1", "exceeds the max_latency of 25 hours")
 	})
 }
+
+func TestHungHandlerIsAnErrorWithOrWithoutAKey(t *testing.T) {
+	for want, sub := range map[string]topics.SubscriptionConfig{"error message_held 1": {}, "error message_held 3": ordered()} {
+		setup{sub: sub}.runWithHistory(t, func(f *fixture) {
+			f.send("a", "a", "a")
+			held := f.claim(3)
+			extend := func() {
+				f.Must(f.Consume.Extend(f.T.Context(), f.topic, "worker", held, time.Minute))
+				f.send("b")
+				f.finish(1)
+			}
+			extend()
+			f.wantHarm(f.watch(15*time.Minute, extend))
+			f.wantHarm(f.watch(time.Minute, extend), "error message_held")
+			f.wantMessage(f.want(want).MessageOf(wire.ProblemMessageHeld), "0 a in_flight 1")
+		})
+	}
+}
