@@ -134,7 +134,7 @@ func TestTopicMetricsFollowRenamesAndDeletions(t *testing.T) {
 				"subscription_acknowledged_messages_total"+sub+"4", "subscription_dead_lettered_messages_total"+sub+"1",
 				`topic_stored_messages{topic="dead"} 1`, "metrics_omitted_topics 0", "metrics_omitted_subscriptions 0", "metrics_age_seconds 0",
 				`subscription_problem{code="dead_letters",severity="warning",subscription="s",topic="`+name+`"} 1`,
-				`subscription_problem{code="backoff",severity="warning",subscription="s",topic="`+name+`"} 1`,
+				`subscription_problem{code="backoff",severity="info",subscription="s",topic="`+name+`"} 1`,
 			)
 			if n := strings.Count(text, `topic="`); n != 2*4+8+2 {
 				t.Errorf("got %d series for two topics, a subscription and two problems, want 18", n)
@@ -198,7 +198,7 @@ func TestScrapeCostIsBounded_Slow(t *testing.T) {
 		w.do("PUT", "/v1/topics/t9999/subscriptions/s", `{}`)
 		w.do("POST", "/v1/topics/t9999/messages", `{"messages":[{"body":"x"}]}`)
 		time.Sleep(time.Minute)
-		w.scrape(`subscription_problem{code="no_consumer",severity="error",subscription="s",topic="t9999"} 1`,
+		w.scrape(`subscription_problem{code="no_consumer",severity="info",subscription="s",topic="t9999"} 1`,
 			`subscription_ready_messages{subscription="s",topic="t9999"} 1`, `topic_produced_messages_total{topic="t9999"} 1`, "metrics_omitted_topics 8999")
 	})
 }

@@ -110,7 +110,8 @@ func TestHungHandlerIsAnErrorWithOrWithoutAKey(t *testing.T) {
 			extend()
 			f.wantHarm(f.watch(15*time.Minute, extend))
 			f.wantHarm(f.watch(time.Minute, extend), "error message_held")
-			f.wantMessage(f.want(want).MessageOf(wire.ProblemMessageHeld), "0 a in_flight 1")
+			report := f.want(want)
+			f.wantMessage(report.MessageOf(wire.ProblemMessageHeld), "0 a in_flight 1")
 		})
 	}
 }

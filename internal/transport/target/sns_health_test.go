@@ -80,11 +80,11 @@ func TestSNSFailingEndpointIsAProblemDespiteFilteredMessages(t *testing.T) {
 		f.publish(`{"n":1}`)
 		var dispatcher sync.WaitGroup
 		dispatcher.Go(func() { f.want("error", f.dispatchIn(f.Process), nil) })
-		for _, severity := range []string{"warning", "warning", "error"} {
+		for range 3 { // the failures last less than a minute, so they only explain the wait
 			time.Sleep(2 * time.Second)
 			f.publish("filtered")
 			time.Sleep(16 * time.Second)
-			f.wantProblems("h", severity+" trigger_failing 1", "warning backoff 1")
+			f.wantProblems("h", "info trigger_failing 1", "info backoff 1")
 		}
 		dispatcher.Wait()
 		f.want("last success", f.dispatch("h").LastSuccess, queue.Millis(0))
@@ -193,7 +193,7 @@ func TestSNSPausedSubscriberIsNotToldToPause(t *testing.T) {
 	simulateSNS(t, func(f *snsFixture) {
 		f.subscribe("q", record.SNSSubscription{})
 		f.Must(f.Topics.PauseSubscription(f.ctx, snsTopic, "q", true))
-		f.wantAdvice(f.wantProblems("q", "error trigger_failing 0", "warning paused 0")[0], "before you resume", "trigger show")
+		f.wantAdvice(f.wantProblems("q", "error trigger_failing 0", "info paused 0")[0], "before you resume", "trigger show")
 	})
 }
 

@@ -64,7 +64,8 @@ counts. With a subscription too, show that subscription's problems, settings and
 The exit code is 0 even if there are problems. With --fail-on, it is 7 if there is a problem of at least that severity,
 and otherwise 5 if some subscriptions could not be checked. Rows that --filter or --search omit do not count.
 Problems of the server count too; with a topic, only those of its disk. Notices, which name the attributes of SQS queues
-and SNS topics that have no effect, never count.`
+and SNS topics that have no effect, never count. Nor do explanations, such as a backoff or a pause: they have the
+severity info until messages take longer than the subscription's --max-latency.`
 	c.Example = `  spillway status
   spillway status --filter problems --sort oldest_age
   spillway status orders billing`
@@ -218,6 +219,9 @@ func overviewSummary(o *wire.Overview, selection client.OverviewOptions) []strin
 			which = "first"
 		}
 		lines = append(lines, "to see the cause of the "+which+" problem: "+render.CommandOn("status", o.Rows[i].Topic, o.Rows[i].Subscription))
+	} else if i := slices.IndexFunc(o.Rows, func(row wire.OverviewRow) bool { return len(row.Problems) > 0 }); i >= 0 {
+		lines = append(lines, "codes in parentheses only explain why messages wait; for details: "+
+			render.CommandOn("status", o.Rows[i].Topic, o.Rows[i].Subscription))
 	}
 	return lines
 }
