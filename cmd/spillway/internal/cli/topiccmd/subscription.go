@@ -162,8 +162,12 @@ func notifyOfProblems(env *app.Env, topic string, all []*client.Subscription) {
 			continue
 		}
 		codes := slices.DeleteFunc(render.ProblemLabels(sub.Status.Problems), func(code string) bool { return code == wire.ProblemPaused })
+		what := "waiting messages"
+		if slices.ContainsFunc(sub.Status.Problems, wire.Problem.Harmful) {
+			what = "a problem"
+		}
 		if len(codes) > 0 {
-			env.Notify("%s has a problem (%s); to see the cause: %s", sub.Name, strings.Join(codes, ", "), render.CommandOn("status", topic, sub.Name))
+			env.Notify("%s has %s (%s); to see the cause: %s", sub.Name, what, strings.Join(codes, ", "), render.CommandOn("status", topic, sub.Name))
 		}
 	}
 }
