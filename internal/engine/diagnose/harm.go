@@ -46,7 +46,7 @@ var (
 
 // judge returns the worst harm that delays do, or nil.
 func (d diagnosis) judge() *harm {
-	return cmp.Or(d.allFailing(), d.heldTooLong(), d.neverDrains(), d.late())
+	return cmp.Or(d.expiring(), d.allFailing(), d.heldTooLong(), d.neverDrains(), d.late())
 }
 
 // applyHarm gives the severity of the harm to the symptom that explains it best.
@@ -89,6 +89,16 @@ func (d diagnosis) accepted() string {
 		return "the max_latency of " + FormatDuration(limit)
 	}
 	return "the default max_latency of " + FormatDuration(limit)
+}
+
+// expiring finds messages that have waited until their time to live ended.
+func (d diagnosis) expiring() *harm {
+	if d.ExpiredUnread == 0 {
+		return nil
+	}
+	text := fmt.Sprintf("The time to live of at least %s ended unread, most recently %s ago.",
+		count(d.ExpiredUnread, "message"), FormatDuration(d.Now.Sub(d.LastExpiry)))
+	return &harm{wire.SeverityError, text, delayCodes}
 }
 
 func (d diagnosis) allFailing() *harm {

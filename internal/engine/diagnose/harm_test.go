@@ -115,3 +115,12 @@ func TestHungHandlerIsAnErrorWithOrWithoutAKey(t *testing.T) {
 		})
 	}
 }
+
+func TestMessagesThatExpireUnreadAreAnErrorUntilAConsumerReturns(t *testing.T) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.run(t, func(f *fixture) {
+		f.wantHarm(f.watch(2*time.Minute, func() { f.send("a") }), "error no_consumer")
+		f.wantCause("error no_consumer 1", "The time to live of at least 3 messages ended unread")
+		f.finish(10)
+		f.want()
+	})
+}

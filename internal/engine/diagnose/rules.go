@@ -210,10 +210,13 @@ func (d diagnosis) idleSince(threshold time.Duration) queue.Millis {
 
 func (d diagnosis) noConsumer() *wire.Problem {
 	since := d.idleSince(IdleAfter)
+	if since == 0 && d.ExpiredUnread > 0 && !d.isPaused() && d.Now.Sub(d.LastClaim) >= IdleAfter {
+		since = max(d.LastClaim, d.Subscription.Modified) // with a short time to live, no message waits for long
+	}
 	if since == 0 || d.InFlight > 0 || d.Trigger != nil || d.DamagedSegments > 0 { // claims fail on damaged records
 		return nil
 	}
-	if d.LastClaim == 0 { // a change of the topic delays the problem, but does not shorten the time without a claim
+	if d.LastClaim == 0 && d.ExpiredUnread == 0 { // a change of the topic delays the problem, but does not shorten the time without a claim
 		since = max(d.ClaimableSince, d.unlessFuture(d.Subscription.Modified))
 	}
 	waiting, idle := d.Ready+d.Exhausted, d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))

@@ -489,7 +489,7 @@ func TestRetentionByTime(t *testing.T) {
 			if config.DefaultTTL == 0 {
 				f.want("error dropped 1")
 			} else {
-				f.want()
+				f.want("error no_consumer 0")
 			}
 		})
 	}
