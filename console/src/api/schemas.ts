@@ -604,7 +604,7 @@ export type Notice = {
 
 export type Problem = {
     code: string;
-    severity: "error" | "warning";
+    severity: "error" | "warning" | "info";
     cause: string;
     action: string;
     command?: string;
