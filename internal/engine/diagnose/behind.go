@@ -44,7 +44,12 @@ func (d diagnosis) trendWindow() time.Duration {
 // usableSamples omits the samples of an earlier backlog, and those from before a seek, a pause or a truncation.
 func usableSamples(f *Facts, e *backlog.Examination, samples []backlog.Sample) []backlog.Sample {
 	d := diagnosis{Facts: f}
-	from := max(f.Now.Add(-max(f.OldestAge, historyInterval)-historyInterval), d.unlessFuture(f.Subscription.Modified), d.unlessFuture(f.Topic.Modified))
+	// Only the newest sample must be of the current backlog. The others passed this check when it was stored, and may be older
+	// than every message by now, because a slow consumer advances too.
+	if len(samples) == 0 || samples[0].At < f.Now.Add(-max(f.OldestAge, historyInterval)-historyInterval) {
+		return nil
+	}
+	from := max(d.unlessFuture(f.Subscription.Modified), d.unlessFuture(f.Topic.Modified))
 	return slices.DeleteFunc(samples, func(s backlog.Sample) bool {
 		return s.At < from || s.At > f.Now.Add(historyInterval) || !e.Comparable(s)
 	})

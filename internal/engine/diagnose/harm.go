@@ -66,7 +66,7 @@ func (d diagnosis) applyHarm(problems []wire.Problem) []wire.Problem {
 		best, problems = len(problems), append(problems, *d.slowConsumers())
 	}
 	p := &problems[best]
-	p.Cause += " " + h.text
+	p.Cause = h.text + " " + p.Cause
 	if p.Severity != wire.SeverityError {
 		p.Severity = h.severity
 	}
@@ -118,6 +118,9 @@ func (d diagnosis) allFailing() *harm {
 	keepFailing := d.Failing >= minFailing && d.MostFailures >= hopelessFailures && d.OldestAge >= window
 	if flow.Window == 0 || flow.Finished > moved || !keepFailing && moved < minFailing {
 		return nil
+	}
+	if d.Trend.Finished == 0 && d.Trend.Window > flow.Window {
+		flow = d.Trend
 	}
 	h.text = fmt.Sprintf("Every delivery fails: no message has succeeded for at least %s.", FormatDuration(flow.Window))
 	return h
