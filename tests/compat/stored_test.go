@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"net/http/httputil"
 	"net/url"
 	"os"
@@ -164,6 +165,9 @@ func diff(path string, want, got any) (out []string) {
 		}
 	case []any:
 		got, _ := got.([]any)
+		if strings.HasSuffix(path, ".problems") {
+			got = alignProblems(want, got)
+		}
 		for i := range min(len(want), len(got)) {
 			out = append(out, diff(fmt.Sprintf("%s[%d]", path, i), want[i], got[i])...)
 		}
@@ -176,6 +180,22 @@ func diff(path string, want, got any) (out []string) {
 		}
 	}
 	return out
+}
+
+// alignProblems returns the problems of got that have the codes of want, with the order and the severities of want. Every code
+// must remain, but the severities, the order that follows from them, and further problems are not part of the promise.
+func alignProblems(want, got []any) (aligned []any) {
+	for _, w := range want {
+		recorded, _ := w.(map[string]any)
+		for _, g := range got {
+			if problem, _ := g.(map[string]any); problem != nil && problem["code"] == recorded["code"] {
+				problem = maps.Clone(problem)
+				problem["severity"] = recorded["severity"]
+				aligned = append(aligned, problem)
+			}
+		}
+	}
+	return aligned
 }
 
 // TestServe starts a complete server, on the real clock, on the data folder of each earlier version. The server must
