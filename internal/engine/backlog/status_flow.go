@@ -57,13 +57,15 @@ func (e *Examination) Comparable(earlier Sample) bool {
 }
 
 // MarkHolders marks the messages that have been in flight for HeldAfter, so that Inspect finds what waits for them. It
-// reports whether there are any. A claim that does not store when it began is no younger than a sample that names it.
+// reports whether there are any. A claim that does not store when it began is no younger than its segment's last claim,
+// or than a sample that names it.
 func (e *Examination) MarkHolders(earlier []Sample) bool {
+	isOld := func(at queue.Millis) bool { return at != 0 && e.Now.Sub(at) >= HeldAfter }
 	for _, c := range e.segments {
 		for i := range c.ranges {
 			r := &c.ranges[i]
-			sampled := func(s Sample) bool { return e.Now.Sub(s.At) >= HeldAfter && s.Delivery == deliveryID(c, r) }
-			if e.mayHoldKey(r) && (r.entry.inFlightFor >= HeldAfter || slices.ContainsFunc(earlier, sampled)) {
+			sampled := func(s Sample) bool { return isOld(s.At) && s.Delivery == deliveryID(c, r) }
+			if e.mayHoldKey(r) && (r.entry.inFlightFor >= HeldAfter || isOld(c.lastClaim) || slices.ContainsFunc(earlier, sampled)) {
 				r.longInFlight = true
 				e.hasHolders = true
 			}

@@ -215,7 +215,7 @@ func (d diagnosis) keyHeld() *wire.Problem {
 	return &wire.Problem{
 		Code: wire.ProblemKeyHeld, Severity: wire.SeverityInfo, Messages: held.Blocked,
 		Cause: fmt.Sprintf("Message %s has been in flight for at least %s, and its claim expires in %s. %s",
-			held.Holder.ID, FormatDuration(max(backlog.HeldAfter, held.Holder.InFlightFor)), FormatDuration(held.Holder.ClaimExpires.Sub(d.Now)), effect),
+			held.Holder.ID, FormatDuration(max(backlog.HeldAfter, held.Holder.InFlightFor, d.sinceLastClaim())), FormatDuration(held.Holder.ClaimExpires.Sub(d.Now)), effect),
 		Action:  heldAdvice,
 		Command: commandLine("pending show", []string{d.topic, d.Subscription.Name, held.Holder.ID.String()}),
 	}
@@ -246,4 +246,12 @@ func (d diagnosis) messageHeld() *wire.Problem {
 		p.Cause += fmt.Sprintf(" Its consumer is %q.", name)
 	}
 	return p
+}
+
+// sinceLastClaim returns the time since the last claim, or 0 if that is unknown.
+func (d diagnosis) sinceLastClaim() time.Duration {
+	if d.LastClaim == 0 {
+		return 0
+	}
+	return d.Now.Sub(d.LastClaim)
 }
