@@ -54,6 +54,7 @@ func written(t *testing.T) []series {
 	add(emf.Run{Function: "compactor", What: emf.DroppedMessages, Part: true}.Line(), "compactor")
 	add(emf.Run{Function: "compactor", What: emf.DroppedUnread, Part: true}.Line(), "compactor")
 	add(emf.Run{Function: "leader", What: emf.Scheduled, Part: true}.Line(), "leader")
+	add(emf.Run{Function: "leader", What: emf.SubscriptionErrors, Part: true}.Line(), "leader")
 	add(emf.Trigger{}.Line(time.Time{}, "t", "consume"), "consume")
 	add(emf.Age(time.Time{}, "t", "orders/billing", 0), "")
 	add(emf.Problem(time.Time{}, "t", "leader", "a run failed"), "")
