@@ -88,10 +88,10 @@ export function Pairs({ pairs }: { pairs: [string, string][] }) {
 
 const toneIcons: Record<Tone, IconName> = { ok: "ok", warning: "alert", error: "error", info: "clock", neutral: "lock" };
 
-export function Callout({ tone, alert, children }: Parent & { tone: Tone; alert?: boolean }) {
+export function Callout({ tone, icon, alert, children }: Parent & { tone: Tone; icon?: IconName; alert?: boolean }) {
   return (
     <div class={`callout ${tone}`} role={alert ? "alert" : undefined}>
-      <Icon name={toneIcons[tone]} />
+      <Icon name={icon ?? toneIcons[tone]} />
       <div class="stack tight">{children}</div>
     </div>
   );

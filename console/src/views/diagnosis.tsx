@@ -3,7 +3,7 @@ import { PauseButton } from "../actions/delivery";
 import { DismissButton } from "../actions/dismiss";
 import { PendingButtons } from "../actions/pending";
 import type { Notice, PendingMessage, Problem, Subscription } from "../api/types";
-import { now } from "../lib/format";
+import { duration, now } from "../lib/format";
 import { subscriptionHref, topicHref } from "../lib/router";
 import { can } from "../lib/session";
 import { Badge, Command } from "../ui/controls";
@@ -27,6 +27,7 @@ const titles: Record<string, string> = {
   falling_behind: "Falling behind",
   retention_held: "Retention held back",
   key_held: "Key held",
+  message_held: "Message held",
   rate_limited: "Rate limited",
   backlog_full: "Backlog full",
   consumer_silent: "Silent consumer",
@@ -41,10 +42,21 @@ const titles: Record<string, string> = {
 };
 
 /** A newer server may report codes that have no title here. */
-const titleOf = (problem: Problem) =>
-  problem.holds_dead_letters ? "Holds dead letters" : (titles[problem.code] ?? problem.code.replaceAll("_", " "));
+function titleOf(problem: Problem, inFlight = 0) {
+  if (problem.holds_dead_letters) return "Holds dead letters";
+  if (problem.code === "backoff" && isHarm(problem)) return "Deliveries failing";
+  if (problem.code === "no_consumer" && inFlight > 0) return "No free consumer";
+  return titles[problem.code] ?? problem.code.replaceAll("_", " ");
+}
 
-export const ProblemBadge = ({ problem }: { problem: Problem }) => <Badge tone={problem.severity}>{titleOf(problem)}</Badge>;
+/** Whether messages are lost or late. Other problems only explain why messages wait, and the server lists them last. */
+export const isHarm = (problem: Problem) => problem.severity === "error" || problem.severity === "warning";
+
+const toneOf = (problem: Problem) => (isHarm(problem) ? problem.severity : "neutral");
+
+export function ProblemBadge({ problem, inFlight }: { problem: Problem; inFlight?: number }) {
+  return <Badge tone={toneOf(problem)}>{titleOf(problem, inFlight)}</Badge>;
+}
 
 export function Diagnosis({ subscription }: { subscription: Subscription }) {
   const { problems = [], oldest, ready, in_flight, delayed } = subscription.status;
@@ -52,7 +64,7 @@ export function Diagnosis({ subscription }: { subscription: Subscription }) {
   return (
     <>
       <section class="stack" aria-label="Diagnosis">
-        {problems.length === 0 && (
+        {!problems.some(isHarm) && (
           <Callout tone="ok">
             <p>
               <strong>No problems found.</strong>{" "}
@@ -97,9 +109,9 @@ export function Notices({ notices = [] }: { notices?: Notice[] }) {
 /** The problem of an outbox has no subscription. */
 export function ProblemCallout({ subscription, problem }: { subscription?: Subscription; problem: Problem }) {
   return (
-    <Callout tone={problem.severity}>
+    <Callout tone={toneOf(problem)} icon={isHarm(problem) ? undefined : "clock"}>
       <div class="row">
-        <h2>{titleOf(problem)}</h2>
+        <h2>{titleOf(problem, subscription?.status.in_flight)}</h2>
         {problem.since && (
           <span class="muted">
             began <Time value={problem.since} />
@@ -123,7 +135,7 @@ export function ProblemCallout({ subscription, problem }: { subscription?: Subsc
         </div>
       )}
       <p>
-        <strong>What to do:</strong> <Text value={problem.action} />
+        <strong>{isHarm(problem) ? "What to do:" : "If this is unexpected:"}</strong> <Text value={problem.action} />
       </p>
       <div class="row">
         {problem.command && <Command text={problem.command} />}
@@ -156,6 +168,7 @@ function MessageFacts({ subscription, message }: { subscription: Subscription; m
     Message: <MessageLink topic={subscription.topic} id={message.id} />,
     Key: can("getMessage", subscription.topic) && <Key of={message} />,
     State: <PendingBadge message={message} subscription={subscription} />,
+    "In flight for": timeInFlight(message),
     Attempts: message.attempts,
     "Next attempt": message.state !== "ready" && <NextAttempt message={message} />,
     "Last failure": message.reason && <Code value={message.reason} />,
@@ -189,6 +202,9 @@ export function PendingBadge({ message, subscription }: { message: PendingMessag
   if (state === "ready" || (subscription && readyAgain(message, subscription))) return <Badge>Ready</Badge>;
   return state === "in_flight" ? <Badge tone="info">In flight</Badge> : <Badge tone="warning">Waiting</Badge>;
 }
+
+/** The time continues when a claim is extended, or released and claimed again. */
+export const timeInFlight = ({ in_flight_for: seconds }: PendingMessage) => (seconds ? duration(Math.ceil(seconds)) : undefined);
 
 export function NextAttempt({ message }: { message: PendingMessage }) {
   const inFlight = message.state === "in_flight";

@@ -8,7 +8,7 @@ import { subscriptionHref } from "../lib/router";
 import { Badge, Button } from "../ui/controls";
 import { ErrorText } from "../ui/layout";
 import { Code } from "../ui/text";
-import { NextAttempt, PendingBadge } from "./diagnosis";
+import { NextAttempt, PendingBadge, timeInFlight } from "./diagnosis";
 
 /** Each subscription costs a request, so more are shown only on demand. */
 const pageSize = 5;
@@ -70,6 +70,7 @@ function State({ status }: { status: MessageStatus }) {
       <PendingBadge message={message} />
       {state !== "ready" && (
         <span class="muted">
+          {timeInFlight(message) && `for ${timeInFlight(message)}, `}
           {plural(attempts, "attempt")}, {state === "waiting" && "next "}
           <NextAttempt message={message} />
         </span>

@@ -9,14 +9,14 @@ import { Badge } from "../ui/controls";
 import { PerSecond, Sparkline } from "../ui/stats";
 import { type Sorting, Table } from "../ui/table";
 import { Count, None, Text } from "../ui/text";
-import { ProblemBadge } from "./diagnosis";
+import { isHarm, ProblemBadge } from "./diagnosis";
 
 /** A row that is older than this many seconds shows its age. */
 const staleAfter = 30;
 
 function Name({ row, withinTopic }: { row: OverviewRow; withinTopic?: boolean }) {
   const { topic, subscription, queue } = row;
-  const cause = row.error?.message ?? row.problems?.[0]?.cause;
+  const cause = row.error?.message ?? row.problems?.find(isHarm)?.cause;
   return (
     <>
       <div class="name">
@@ -50,11 +50,11 @@ function Status({ row }: { row: OverviewRow }) {
   if (row.error) return <Badge tone="error">Check failed</Badge>;
   if (!row.subscription && row.problems?.[0]) return <ProblemBadge problem={row.problems[0]} />;
   if (!row.subscription) return <Badge>{row.paused ? "Paused" : "No subscription"}</Badge>;
-  if (!row.problems?.length) return row.paused ? <Badge tone="warning">Paused</Badge> : <Badge tone="ok">Healthy</Badge>;
+  if (!row.problems?.length) return row.paused ? <Badge>Paused</Badge> : <Badge tone="ok">Healthy</Badge>;
   return (
-    <a class="badges" href={subscriptionHref(row.topic, row.subscription)}>
+    <a class="badges" href={subscriptionHref(row.topic, row.subscription)} title={row.problems.map((problem) => problem.cause).join("\n")}>
       {row.problems.map((problem) => (
-        <ProblemBadge problem={problem} />
+        <ProblemBadge problem={problem} inFlight={row.in_flight} />
       ))}
     </a>
   );

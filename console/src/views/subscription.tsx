@@ -17,7 +17,7 @@ import { Table } from "../ui/table";
 import { Code, Count, Key, None, Time } from "../ui/text";
 import { Consumers } from "./consumers";
 import { canUseDeadLetters, DeadLetters } from "./dead-letters";
-import { Diagnosis, MessageLink, NextAttempt, PendingBadge } from "./diagnosis";
+import { Diagnosis, MessageLink, NextAttempt, PendingBadge, timeInFlight } from "./diagnosis";
 import { DelayedMessages, Messages } from "./messages";
 import { SubscriptionSettings } from "./settings";
 import { type Tab, Tabs } from "./tabs";
@@ -53,7 +53,7 @@ export function SubscriptionView({ topic, name, tab }: { topic: string; name: st
   const badges = (
     <>
       <span class="tag">{queue ? "SQS queue" : found?.sns ? "SNS subscription" : "Subscription"}</span>
-      {(found?.paused || found?.status.topic_paused) && <Badge tone="warning">Paused</Badge>}
+      {(found?.paused || found?.status.topic_paused) && <Badge>Paused</Badge>}
     </>
   );
   const parents: [string, string][] = [["Overview", "#/"]];
@@ -173,6 +173,11 @@ function Pending({ subscription }: { subscription: Subscription }) {
                   messages.some((message) => message.consumer) && {
                     label: "Consumer",
                     cell: (message) => <Code value={message.consumer} />,
+                  },
+                  messages.some(timeInFlight) && {
+                    label: "In flight for",
+                    kind: "number",
+                    cell: (message) => timeInFlight(message) ?? <None />,
                   },
                   { label: "Attempts", kind: "number", cell: (message) => message.attempts },
                   { label: "Next attempt", cell: (message) => <NextAttempt message={message} /> },

@@ -16,7 +16,7 @@ import { BodyPreview } from "./message-body";
 const day = 24 * 3600 * 1000;
 
 function TriggerStatus({ trigger }: { trigger: Trigger }) {
-  if (trigger.paused) return <Badge tone="warning">Paused</Badge>;
+  if (trigger.paused) return <Badge>Paused</Badge>;
   if (trigger.sns?.pending_confirmation) return <Badge tone="warning">Unconfirmed</Badge>;
   const { dropped, last_drop_at } = trigger.health;
   if (dropped && last_drop_at && now() - Date.parse(last_drop_at) < day) return <Badge tone="warning">{count(dropped)} dropped</Badge>;

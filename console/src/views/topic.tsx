@@ -48,7 +48,7 @@ export function TopicView({ name, tab }: { name: string; tab?: string }) {
   const badges = (
     <>
       <span class="tag">{found?.sns_topic ? "SNS topic" : "Topic"}</span>
-      {found?.paused && <Badge tone="warning">Paused</Badge>}
+      {found?.paused && <Badge>Paused</Badge>}
       {found?.state === "open" && (found.backlog_bytes ?? 0) >= (found.config.max_backlog_bytes ?? Infinity) && (
         <Badge tone="error">Backlog full</Badge>
       )}

@@ -76,14 +76,10 @@ for (const [code, arrange] of Object.entries(causes)) {
     });
 
     const page = await open(server.url);
-    // The first subscription in the overview is the one with the problem. On a busy server, the first response may not have
-    // checked it yet, so the click waits for that.
-    await page
-      .getByRole("main")
-      .getByRole("link", { name: /workers/ })
-      .first()
-      .and(page.locator('[href*="/orders/"]'))
-      .click();
+    // Harm puts the subscription first in the overview. On a busy server, the first response may not have checked it yet, so the
+    // click waits for that.
+    const links = page.getByRole("main").getByRole("link", { name: /workers/ });
+    await (problem.severity === "info" ? links : links.first()).and(page.locator('[href*="/orders/"]')).click();
     await page.getByRole("heading", { level: 1, name: /workers/ }).waitFor();
     for (const text of [likeSentence(problem.cause), problem.action, problem.command, ...details].filter(Boolean)) {
       await page.getByRole("main").getByText(text).first().waitFor();

@@ -36,7 +36,7 @@ test("consumers: a silent one is marked", async (t, open) => {
   // Real silence takes minutes. Package diagnose tests the rule on a simulated clock.
   const json = await server.api("GET", workers);
   json.status.consumers[0].silent = true;
-  json.status.problems = [{ code: "consumer_silent", severity: "warning", cause: "It holds 2 messages.", action: "Restart it." }];
+  json.status.problems = [{ code: "consumer_silent", severity: "info", cause: "It holds 2 messages.", action: "Restart it." }];
   const page = await open(view(server, workers), {
     prepare: (blank) => blank.route(`**/v1/${workers}`, (route) => route.fulfill({ json })),
   });

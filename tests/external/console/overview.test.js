@@ -47,8 +47,9 @@ test("the overview is sorted by a heading or by the menu, as status is by a flag
 test("the overview and status can list only problems", async (t, open) => {
   const server = await Server.start(t);
   await server.topic("a", { workers: {} });
-  await server.topic("b", { workers: {} });
-  await server.shell("spillway pause b workers");
+  await server.shell("spillway pause a workers");
+  await server.topic("b", { workers: { max_deliveries: 1, dead_letter_topic: "a" }, messages: ["1", "2"] });
+  await server.fail("b", 1);
   const page = await open(view(server));
   await link(page, "Problems").click();
   await showsTopics(page, "b");

@@ -18,15 +18,20 @@ test("picture", async (t, open) => {
 
   await server.topic("unsent");
   await server.topic("mail", { workers: { max_deliveries: 5, dead_letter_topic: "unsent" } });
-  await server.topic("orders", { workers: { ordering: "key" }, messages: Array(12).fill({ key: "customer-7", body: "{}" }) });
+  // A short max_latency saves waiting for the default.
+  const hurried = { max_latency: 60 };
+  await server.topic("orders", { workers: { ordering: "key", ...hurried }, messages: Array(12).fill({ key: "customer-7", body: "{}" }) });
   for (const delay of [0, 0, 0, 3600]) await server.fail("orders", 1, { delay, reason: "KeyError: 'email'" });
-  for (const name of ["clicks", "payments", "thumbnails"]) await server.topic(name, { workers: {} });
+  for (const name of ["clicks", "payments", "thumbnails"]) await server.topic(name, { workers: hurried });
+  await server.topic("nightly-export", { workers: { max_latency: 86_400 }, messages: batch(406) });
   await server.topic("reports", { messages: batch(214) });
   await server.api("PUT", "topics/reports/subscriptions/sqs", {});
   await server.shell("spillway pause reports sqs");
 
-  const page = await open(view(server), { viewport: { width: 1280, height: 800 } });
-  for (let round = 0; round < 120 || !(await page.getByText("Falling behind", { exact: true }).isVisible()); round++) {
+  const page = await open(view(server), { viewport: { width: 1280, height: 860 } });
+  const fallingBehind = page.locator(".badge.error", { hasText: "Falling behind" });
+  for (let round = 0; round < 120 || !(await fallingBehind.isVisible()); round++) {
+    await work("mail", 5, 5);
     await server.produce("mail", batch(1));
     await server.fail("mail", 1, { dead_letter: true, reason: "SMTP 535: authentication failed" });
     const clicks = Math.round(75 + 20 * Math.sin(round / 9));

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { screenshot, test } from "./support/browser.js";
-import { button, confirm, link, region, shows, view, visit } from "./support/page.js";
+import { button, confirm, link, region, rows, shows, table, view, visit } from "./support/page.js";
 import { eventually, Server, tokens } from "./support/server.js";
 
 const workers = (topic) => `topics/${topic}/subscriptions/workers`;
@@ -54,6 +54,45 @@ test("problems: the monitor right does not see the reason of dead letters", asyn
   assert.doesNotMatch(JSON.stringify(problem), /declined/);
 });
 
+test("problems: an explanation is shown, but neither looks nor counts like a problem", async (t, open) => {
+  const server = await Server.start(t);
+  await server.topic("retrying", { workers: {}, messages: jobs(1) });
+  await server.fail("retrying", 1, { delay: 3600 });
+  await failJobs(server, 1);
+  await server.api("PUT", "topics/dead/subscriptions/redrive", {});
+  await server.shell("spillway pause failing workers");
+
+  const page = await open(view(server), {});
+  const listed = rows(page, "Topics and queues");
+  const badges = (row) => row.locator(".badge").evaluateAll((all) => all.map((badge) => `${badge.textContent}: ${badge.classList[1]}`));
+  await eventually(async () => {
+    assert.deepEqual(await badges(listed.first()), ["Dead letters: warning", "Paused: neutral"]);
+    assert.deepEqual(await badges(listed.filter({ hasText: "retrying" })), ["In backoff: neutral"]);
+  });
+  assert.equal(await listed.locator(".warning, .error").count(), 1, "one incident is one row");
+  assert.match(await page.locator(".stats").innerText(), /With problems\s+1\s+of 3 subscriptions/);
+
+  await visit(page, workers("retrying"), "If this is unexpected:");
+  await shows(region(page, "Diagnosis"), "No problems found.");
+  assert.equal(await region(page, "Diagnosis").locator(".callout.warning, .callout.error").count(), 0);
+  await screenshots(page, "explanation");
+});
+
+async function heldMessage(t, open) {
+  const server = await Server.start(t);
+  const [id] = await server.topic("hung", { workers: { max_latency: 5 }, messages: jobs(1) });
+  await server.claim("hung", 1);
+  const page = await open(view(server, workers("hung")), {});
+  await shows(region(page, "Diagnosis").locator(".callout.error"), "Message held");
+  await shows(region(page, "Diagnosis"), "What to do:");
+  await shows(table(page, "Pending messages"), "In flight for");
+  await shows(rows(page, "Pending messages"), /^(\d+m )?\d+s$/);
+  assert.equal(await page.getByText("No problems found.").count(), 0);
+  await screenshots(page, "message held");
+  await visit(page, `topics/hung/messages?id=${id}`, /for (\d+m )?\d+s, 1 attempt/);
+}
+test("problems: a message that is held for too long is an error, and shows its time in flight", heldMessage, { slow: true });
+
 /** These problems take a minute to appear, so they share a server. */
 async function slowProblems(t, open) {
   const server = await Server.start(t);
@@ -78,8 +117,7 @@ async function slowProblems(t, open) {
   await screenshots(page, "falling behind");
   await visit(page, workers("held"), "holds back 19 later messages of its key");
   await screenshots(page, "key held");
-  await server.shell((await server.status("held")).problems[0].command);
-  assert.equal((await server.claim("held", 1)).length, 1);
+  assert.match(await server.shell((await server.status("held")).problems[0].command), /in.flight/i);
   await visit(page, workers("lost"), "Retention has dropped 100 messages");
   await screenshots(page, "dropped");
   await dismiss(page);

@@ -82,8 +82,8 @@ test(
       for (const name of names) await server.topic(name);
     };
     await Promise.all(Array.from({ length: 32 }, create));
-    await server.api("PUT", "topics/tenant-4999/subscriptions/workers", {});
-    await server.api("POST", "topics/tenant-4999/subscriptions/workers/pause");
+    await server.topic("tenant-4999", { workers: { max_deliveries: 1, dead_letter_topic: "tenant-4998" }, messages: ["job"] });
+    await server.fail("tenant-4999", 1);
 
     const routes = new Set();
     const record = (request) => routes.add(/\/v1\/([^?]*)/.exec(request.url())?.[1]);
