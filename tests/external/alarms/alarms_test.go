@@ -124,7 +124,7 @@ func checkRows(t *testing.T, w workload, observations []observation) {
 	var (
 		history, faults []string
 		previous        string
-		harms           []wire.Problem
+		harms           []wire.Problem // the first problem of each row with harm
 		explained       = w.explanation == ""
 	)
 	fault := func(text string) {
@@ -146,11 +146,11 @@ func checkRows(t *testing.T, w workload, observations []observation) {
 			for i, p := range row.Problems {
 				shown = append(shown, p.Code+"/"+p.Severity)
 				explained = explained || p.Code == w.explanation
-				if isHarm(p) {
+				switch {
+				case isHarm(p) && i == 0:
 					harms = append(harms, p)
-				}
-				if isHarm(p) && i > 0 {
-					fault("a harm is not the first problem of its row")
+				case isHarm(p) && !isHarm(row.Problems[i-1]):
+					fault("an explanation comes before a harm")
 				}
 			}
 		}
@@ -162,7 +162,7 @@ func checkRows(t *testing.T, w workload, observations []observation) {
 		case w.severity == "" && len(harms) > 0:
 			fault("it is reported as " + harms[0].Code)
 		case len(harms) > 1:
-			fault("it is reported more than once")
+			fault("it is reported in more than one row")
 		case hadHarm && len(harms) == 0:
 			fault("it looks healthy again")
 		}
