@@ -28,7 +28,7 @@ test("picture", async (t, open) => {
   await server.api("PUT", "topics/reports/subscriptions/sqs", {});
   await server.shell("spillway pause reports sqs");
 
-  const page = await open(view(server), { viewport: { width: 1280, height: 860 } });
+  const page = await open(view(server), { viewport: { width: 1280, height: 800 } });
   const fallingBehind = page.locator(".badge.error", { hasText: "Falling behind" });
   for (let round = 0; round < 120 || !(await fallingBehind.isVisible()); round++) {
     await work("mail", 5, 5);
@@ -43,6 +43,6 @@ test("picture", async (t, open) => {
       sleep(1000),
     ]);
   }
-  await page.screenshot({ path: fileURLToPath(new URL("../../../docs/console.png", import.meta.url)) });
+  await page.screenshot({ path: fileURLToPath(new URL("../../../docs/console.png", import.meta.url)), fullPage: true });
 });
 await runAll();
