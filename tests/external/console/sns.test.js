@@ -33,7 +33,7 @@ test("sns: dropped messages are shown until they are dismissed", async (t, open)
   await screenshot(page, "sns dropped");
   await button(page, "Dismiss").click();
   await confirm(page, "Dismiss");
-  await button(page, "Dismiss").waitFor({ state: "detached" });
+  await button(region(page, "Diagnosis"), "Dismiss").waitFor({ state: "detached" });
   await shows(region(page, "Diagnosis"), "The subscribed queue does not exist");
   await sns(server, { Action: "Publish", Message: "two" });
   await shows(region(page, "Diagnosis"), "dropped 1 message");
