@@ -8,6 +8,8 @@ import { eventually, Server } from "./support/server.js";
 const workers = "topics/orders/subscriptions/workers";
 /** Text that a shell would interpret unless the command quotes it. */
 const awkward = `-n it's "$HOME" \`id\` \\ é`;
+/** The pattern of that text as a failure's reason. */
+const awkwardPattern = `-n it's "<value1>" \`<value2>\` \\ é`;
 
 /** Creates "orders" with six messages: a and b are in flight, c and d wait for a retry, e and f are ready. One more is delayed. */
 async function busy(server) {
@@ -155,7 +157,7 @@ const actions = {
   },
   "redrive by pattern": {
     ...redrive,
-    press: `Redrive ${awkward}`,
+    press: `Redrive ${awkwardPattern}`,
     says: "moves 2 dead letters",
     want: "2 ready, 0 in flight, 0 waiting, dead letters: c",
   },
@@ -189,7 +191,7 @@ const actions = {
   },
   "discard by pattern": {
     ...discard,
-    press: `Discard ${awkward}`,
+    press: `Discard ${awkwardPattern}`,
     says: "discards 2 dead letters",
     want: "0 ready, 0 in flight, 0 waiting, dead letters: c",
   },
