@@ -11,7 +11,7 @@ const hasRows = (page, name, want) => eventually(async () => assert.equal(await 
 async function start(t) {
   const server = await Server.start(t);
   const fields = ["name", "street", "city", "country", "email", "phone", "total", "currency", "items"];
-  const reasons = [...[1001, 1002, 1003, 1004].map((n) => `Timeout: order ${n}`), ...fields.map((name) => `KeyError: '${name}'`)];
+  const reasons = [...[1001, 1002, 1003, 1004].map((n) => `Timeout: order ${n}`), ...fields.map((name) => `KeyError: ${name}`)];
   const messages = reasons.map((_, i) => JSON.stringify({ item: i % 2 ? "lamp" : "chair" }));
   await server.topic("dead");
   await server.topic("orders", { workers: { max_deliveries: 5, dead_letter_topic: "dead" }, messages });
