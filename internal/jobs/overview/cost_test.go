@@ -99,6 +99,7 @@ func TestFiveThousandTopics_Slow(t *testing.T) {
 		request(overview.Query{Topic: "t4999"})
 		wantEqual(f.t, "rows of the last topic", len(page.Rows), 1)
 		f.Must(f.other.Topics.Pause(f.t.Context(), "t0100", false))
+		f.finish("t0100", 1)
 		request(overview.Query{Search: "t4"})
 		wantEqual(f.t, "problems", f.page(overview.Query{Cursor: "0 a s"}).Totals.WithProblems, 0) // a later page does not refresh
 		f.send("t0001", 1)
