@@ -35,9 +35,12 @@ func (s *Spillway) addSQS() {
 	limits, ids := map[string]any{}, []string{}
 	for _, key := range []string{
 		"POST /", "GET /",
-		"POST /{account}/{queue}", "GET /{account}/{queue}", // these also match ElasticMQ's /queue/NAME
-		"GET /{account}",                                                                  // for SNS's certificate. API Gateway cannot match a part of a name, so the function rejects other names
-		"POST /queue/{region}/{account}/{queue}", "GET /queue/{region}/{account}/{queue}", // LocalStack's queue URLs
+		// Queue URLs. These also match ElasticMQ's /queue/NAME.
+		"POST /{account}/{queue}", "GET /{account}/{queue}",
+		// SNS's certificate. API Gateway cannot match a part of a name, so the function rejects other names.
+		"GET /{account}",
+		// LocalStack's queue URLs.
+		"POST /queue/{region}/{account}/{queue}", "GET /queue/{region}/{account}/{queue}",
 	} {
 		method, path, _ := strings.Cut(key, " ")
 		route := s.addRoutes(&awsapigatewayv2.AddRoutesOptions{

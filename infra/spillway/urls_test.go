@@ -23,7 +23,7 @@ func testCredentialsAreRequired(t *testing.T, s *presetStacks) {
 		s.lean: {
 			"permission lambda:InvokeFunction auth=<nil> viaURL=true", // which does not allow a direct invocation
 			"permission lambda:InvokeFunctionUrl auth=NONE viaURL=<nil>",
-			"route", "route", "route", "route", "route", "url",
+			"route", "route", "route", "route", "route", "route", "route", "url",
 		},
 	} {
 		var open []string

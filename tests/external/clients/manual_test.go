@@ -70,7 +70,7 @@ func workerCode(t *testing.T, page, language string) string {
 	return codeBlock(t, page, language, documentedAddress)
 }
 
-// codeBlock returns a page's first code block in the given language, which must contain the address that the test replaces.
+// codeBlock returns a page's first code block in the given language that contains the address that the test replaces.
 func codeBlock(t *testing.T, page, language, address string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("..", "..", "..", page))
