@@ -17,6 +17,7 @@ import (
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/certs"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func certificateFiles(t *testing.T, c *tls.Certificate) (files TLS) {
@@ -70,7 +71,7 @@ func TestCertificateDates(t *testing.T) {
 }
 
 func TestCertificateExpiresAndIsRenewed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		first := certs.IssueValid(t, nil, 0, 100*time.Minute, "localhost")
 		files := certificateFiles(t, first)

@@ -13,7 +13,7 @@ const hole = "\x00"
 
 var (
 	// token matches a run of text that may be one path, URL or address.
-	token = regexp.MustCompile(`(?:\[[*a-f]*:[*a-f:%\w]*\]|[^\s'"\x60“”‘’«»<>()\[\]{},;])+`)
+	token = regexp.MustCompile(`(?:\[[*a-f]*:[*:%\w]*\]|[^\s'"\x60“”‘’«»<>()\[\]{},;])+`)
 	// location matches a token that is a path, a URL or an address.
 	location = regexp.MustCompile(`^(?:` + strings.Join([]string{
 		`(?:[a-z][a-z+]*|\*)://.*`, `arn:.*`, // URL
@@ -80,7 +80,7 @@ func markQuoted(text string) string {
 // closingQuote returns the character that ends the quotation that r opens, if it opens one.
 func closingQuote(before string, r rune) (closing rune, ok bool) {
 	if r == '(' {
-		return ')', strings.HasSuffix(before, ")=") // PostgreSQL: Key (name)=(value)
+		return ')', strings.HasSuffix(before, ")=") // PostgreSQL puts the value of a duplicate key in parentheses
 	}
 	closing, ok = closingQuotes[r]
 	if !ok {
