@@ -417,7 +417,8 @@ func TestRetentionYearlyCost_Slow(t *testing.T) {
 		"unread, age":      {topics.Retention{Age: 365 * 24 * time.Hour}, 10, 0.001},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFixture(t)
+			f, empty := newFixture(t), newFixture(t)
+			f.paidRequests, empty.paidRequests = true, true // as in every deployment that pays these prices
 			f.CreateTopic("one", withRetention(tc.retention))
 			f.Subscribe("one", "sub", topics.SubscriptionConfig{})
 			produced, compaction := meter.New(), meter.New()
@@ -435,7 +436,7 @@ func TestRetentionYearlyCost_Slow(t *testing.T) {
 			}
 			f.runFor(3 * 24 * time.Hour) // until the intervals are long
 			idle := meter.New()
-			s, none := f.compactor(compaction.Meta(f.Records), f.Objects), newFixture(t).compactor(idle.Meta(newFixture(t).Records), f.Objects)
+			s, none := f.compactor(compaction.Meta(f.Records), f.Objects), empty.compactor(idle.Meta(empty.Records), f.Objects)
 			for range days * 24 * time.Hour / compactorEvery {
 				f.Advance(compactorEvery)
 				f.Must(s.Run(t.Context()))
@@ -448,5 +449,18 @@ func TestRetentionYearlyCost_Slow(t *testing.T) {
 				t.Errorf("the yearly cost exceeds $%.4f:\n%s", tc.limit, compaction.Snapshot())
 			}
 		})
+	}
+}
+
+// A send requests no pass for a topic that only has an age limit. Where requests are free, such a topic therefore gets passes
+// even while it is empty, so that its next message is erased on time.
+func TestRetentionDropsAgedPromptlyWhereRequestsAreFree(t *testing.T) {
+	f := newFixture(t)
+	f.CreateTopic("one", withRetention(topics.Retention{Age: time.Hour}))
+	f.runFor(32 * time.Hour) // where requests are paid, the next pass is now almost a day away
+	f.Send("one", produce.Message{Body: []byte("x")})
+	f.runFor(time.Hour + 20*time.Minute + compactorEvery)
+	if st, err := f.Topics.Status(t.Context(), "one"); err != nil || st.Messages != 0 {
+		t.Errorf("%d messages are left, %v; want 0", st.Messages, err)
 	}
 }
