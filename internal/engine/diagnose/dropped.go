@@ -70,19 +70,19 @@ func (d diagnosis) droppedByRetention() *wire.Problem {
 	p := &wire.Problem{
 		Code: wire.ProblemDropped, Severity: wire.SeverityError, Messages: lost,
 		Cause:   fmt.Sprintf("Retention has dropped %s that the subscription had not finished.", count(lost, "message")),
-		Action:  "Raise the topic's retention or consume faster, and send the messages again if you need them.",
+		Action:  "Send the messages again if you need them. To prevent another loss, consume sooner or keep messages for longer.",
 		Command: commandLine("subscription dismiss", []string{d.topic, d.Subscription.Name, wire.ProblemDropped}),
 	}
-	if d.Aged > 0 {
-		p.Action = fmt.Sprintf("Raise the topic's retention age now to recover up to %s from storage.", count(min(lost, d.Aged), "message"))
-		p.Command = commandLine("topic update", []string{d.topic}, "--retention-age", (d.Topic.Config.Retention.Age + reportFor).String())
+	action, command := d.retentionAdvice()
+	if command != "" {
+		p.Action, p.Command = action, command
 	}
 	if !d.NoHistory {
 		p.Action += " This problem is shown for a day, or until you dismiss it."
 		return p
 	}
 	p.Action += " Below format level 4, the count includes old losses and cannot be dismissed."
-	if d.Aged == 0 {
+	if command == "" {
 		p.Severity = wire.SeverityWarning
 		p.Command = "spillway help format-level"
 	}

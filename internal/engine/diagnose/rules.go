@@ -28,9 +28,6 @@ const (
 	retryGrace = 10 * time.Second
 	// triggerFailureTTL is how long a trigger's last failure is reported while no message is unfinished.
 	triggerFailureTTL = 5 * time.Minute
-	// Retention is reported once less than 1/retentionShare of a limit remains, but at most maxRetentionNotice ahead.
-	retentionShare     = 4
-	maxRetentionNotice = 24 * time.Hour
 )
 
 // diagnosis applies the rules to a subscription. Each rule returns nil if its problem is absent.
@@ -339,33 +336,5 @@ func (d diagnosis) backoff() *wire.Problem {
 	p.Cause = fmt.Sprintf("The delivery of %s keeps failing, up to %s so far.", count(d.Failing, "message"), count(d.MostFailures, "time"))
 	p.Action = "Fix the cause of the failures, or skip the messages. A backoff and a dead-letter topic limit the retries."
 	p.Command = d.command("pending list")
-	return p
-}
-
-func (d diagnosis) retention() *wire.Problem {
-	config := &d.Topic.Config
-	near := func(deadline queue.Millis, limit time.Duration) bool {
-		return deadline != 0 && limit != 0 && deadline.Sub(d.Now) <= min(limit/retentionShare, maxRetentionNotice)
-	}
-	raise := func(flag, value string) string { return commandLine("topic update", []string{d.topic}, flag, value) }
-	p := &wire.Problem{Code: wire.ProblemRetention, Severity: wire.SeverityError}
-	switch age, size := config.Retention.Age, config.Retention.Bytes; {
-	case near(d.AgeDeadline, age):
-		p.Cause = fmt.Sprintf("The oldest unfinished message will be dropped in %s, when it reaches the retention age of %s.",
-			FormatDuration(d.AgeDeadline.Sub(d.Now)), FormatDuration(age))
-		p.Action = "Consume the messages before then, or raise the retention age."
-		p.Command = raise("--retention-age", (2 * age).String())
-	case size != 0 && d.BacklogBytes >= uint64(size-size/retentionShare):
-		p.Cause = fmt.Sprintf("The backlog uses about %.0f%% of the topic's size limit. Above the limit, the oldest messages are dropped unread.",
-			100*float64(d.BacklogBytes)/float64(size))
-		p.Action = "Consume the messages, or raise the size limit."
-		p.Command = raise("--retention-bytes", fmt.Sprint(2*max(uint64(size), d.BacklogBytes)))
-	case near(d.TTLDeadline, config.DefaultTTL):
-		p.Severity = wire.SeverityInfo
-		p.Cause = fmt.Sprintf("The time to live of an unfinished message ends in %s.", FormatDuration(d.TTLDeadline.Sub(d.Now)))
-		p.Action = "Consume the messages before then. A longer default time to live applies only to new messages."
-	default:
-		return nil
-	}
 	return p
 }

@@ -158,7 +158,7 @@ func TestRulesForRetention(t *testing.T) {
 	checkRules(t,
 		row("far from the limits", "", limits, func(f *facts) { f.AgeDeadline, f.BacklogBytes = now+25*60*minute, 749 }),
 		row("age", "error retention: The oldest unfinished message will be dropped in 3 hours, when it reaches the retention age of 14 days."+
-			" $ spillway topic update shop.t --retention-age 672h0m0s", limits, func(f *facts) { f.AgeDeadline = now + 180*minute }),
+			" $ spillway topic update shop.t --retention-age 28d", limits, func(f *facts) { f.AgeDeadline = now + 180*minute }),
 		row("size", "error retention: The backlog uses about 75% of the topic's size limit. Above the limit, the oldest messages are dropped "+
 			"unread. $ spillway topic update shop.t --retention-bytes 2000", limits, func(f *facts) { f.BacklogBytes = 750 }),
 		row("a message's own time to live", "", func(f *facts) { f.TTLDeadline = now + second }),
