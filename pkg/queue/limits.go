@@ -222,5 +222,9 @@ func Within(field string, d, lo, hi time.Duration) error {
 	if d >= lo && d <= hi {
 		return nil
 	}
-	return Invalid(field, Bound(d, lo, hi).Seconds(), "must be %s to %s seconds", Plain(lo.Seconds()), Plain(hi.Seconds()))
+	var inDays string
+	if day := 24 * time.Hour; hi > day && hi%day == 0 {
+		inDays = " (" + Plain(hi.Hours()/24) + " days)"
+	}
+	return Invalid(field, Bound(d, lo, hi).Seconds(), "must be %s to %s seconds%s", Plain(lo.Seconds()), Plain(hi.Seconds()), inDays)
 }

@@ -45,7 +45,7 @@ func TestMaxLatency(t *testing.T) {
 		s.Must(create(nil))
 		wantError(create(new(60.0)), queue.KindExists, "max_latency: 3600, not 60")
 		for _, seconds := range []float64{-1, 0.0001, 4.9, queue.MaxMaxLatency.Seconds() + 1, 1e300} {
-			wantError(update(wire.SubscriptionConfig{MaxLatency: &seconds}), queue.KindInvalid, "must be 5 to 31622400 seconds")
+			wantError(update(wire.SubscriptionConfig{MaxLatency: &seconds}), queue.KindInvalid, "must be 5 to 31622400 seconds (366 days)")
 		}
 		want("rejected requests", time.Hour, true)
 

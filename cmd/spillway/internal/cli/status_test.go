@@ -100,6 +100,16 @@ func TestStatusWaitsForTheOverviewAndReadsAllPages(t *testing.T) {
 	}
 }
 
+func TestStatusTellsErrorsFromWarnings(t *testing.T) {
+	endpoint := cannedServer(t, map[string][]string{"/v1/overview": {`{"totals":{"topics":3},"rows":[
+		{"topic":"a","problems":[{"code":"dead_letters","severity":"warning"},{"code":"no_consumer","severity":"error"}]},
+		{"topic":"b","problems":[{"code":"dead_letters","severity":"warning"}]},
+		{"topic":"c","problems":[{"code":"backoff","severity":"info"}]}]}`}})
+	stdout, _ := mustRun(t, endpoint, "status")
+	wantLines(t, stdout, overviewHeader+" SEVERITY", "a - dead_letters,no_consumer - - - - - - error",
+		"b - dead_letters - - - - - - warning", "c - (backoff) - - - - - - -")
+}
+
 func TestStatusPointsToAFailedCheck(t *testing.T) {
 	endpoint := cannedServer(t, map[string][]string{
 		"/v1/overview": {`{"rows":[{"topic":"-odd","error":{"code":"corrupt"}}],"totals":{"topics":1,"with_problems":1}}`},

@@ -90,7 +90,8 @@ func showOverview(
 		defer notifyOfServerProblems(env, overview.Problems)
 	}
 	if err == nil && !s.JSON {
-		columns, cells := render.WithEndpointColumn(overview.Rows, overviewColumns, overviewCells,
+		columns, cells := overviewTable(overview.Rows)
+		columns, cells = render.WithEndpointColumn(overview.Rows, columns, cells,
 			func(row wire.OverviewRow) *wire.SNSSubscriber { return row.SNS })
 		if err := app.PrintList(s, overview.Rows, columns, cells); err != nil {
 			return err
@@ -162,6 +163,26 @@ func readOverview(ctx context.Context, env *app.Env, s *app.Connection, o client
 }
 
 var overviewColumns = []string{"TOPIC", "SUBSCRIPTION", "PROBLEMS", "READY", "IN FLIGHT", "WAITING", "DEAD LETTERS", "OLDEST", "CHECKED"}
+
+// overviewTable adds the column SEVERITY if a row has an error or a warning. It follows the others, because scripts read those.
+func overviewTable(rows []wire.OverviewRow) ([]string, func(wire.OverviewRow) []any) {
+	if !slices.ContainsFunc(rows, func(row wire.OverviewRow) bool { return worstSeverity(row) != "" }) {
+		return overviewColumns, overviewCells
+	}
+	return append(slices.Clip(overviewColumns), "SEVERITY"), func(row wire.OverviewRow) []any {
+		return append(overviewCells(row), worstSeverity(row))
+	}
+}
+
+// worstSeverity returns "" if the row has neither an error nor a warning.
+func worstSeverity(row wire.OverviewRow) string {
+	for _, severity := range []string{wire.SeverityError, wire.SeverityWarning} {
+		if slices.ContainsFunc(row.Problems, func(p wire.Problem) bool { return p.Severity == severity }) {
+			return severity
+		}
+	}
+	return ""
+}
 
 func overviewCells(row wire.OverviewRow) []any {
 	problems := render.ProblemLabels(row.Problems)

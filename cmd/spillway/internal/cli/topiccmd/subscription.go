@@ -276,9 +276,9 @@ func PrintSubscription(s *app.Connection, sub *client.Subscription) error {
 
 func maxLatencyText(seconds *float64) string {
 	if seconds == nil {
-		return render.Seconds(client.Seconds(queue.DefaultMaxLatency)) + " (default)"
+		return units.FormatPeriod(client.Seconds(queue.DefaultMaxLatency)) + " (default)"
 	}
-	return render.Seconds(seconds)
+	return units.FormatPeriod(seconds)
 }
 
 // selectionRows returns rows for the settings that select which messages a claim gets, if they are set.
