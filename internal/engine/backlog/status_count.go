@@ -180,18 +180,18 @@ func (c *backlogCounter) countPrefix(ctx context.Context, r unfinishedRange) (n,
 	case r.state == stateInFlight: // a consumer has the messages, whether or not they have expired
 	case v.Unavailable(loc.Ref, v.Now):
 		if v.ExpiredForReader(loc.Ref) {
-			c.expiry.addRun(loc, r.OffsetRange, len(c.filter) > 0)
+			c.expiry.addRun(loc, r, len(c.filter) > 0)
 		}
 		return 0, r.Hi, nil
 	case loc.Ref.PartlyExpired(v.Now), len(c.filter) > 0:
-		n, err = c.countByIndex(ctx, r.OffsetRange)
+		n, err = c.countByIndex(ctx, r)
 		return n, r.Hi, err
 	}
 	return r.Hi - r.Lo, r.Hi, nil
 }
 
 // countByIndex counts the messages of r, within lastRef, that match the filter and have not expired.
-func (c *backlogCounter) countByIndex(ctx context.Context, r record.OffsetRange) (n queue.Offset, err error) {
+func (c *backlogCounter) countByIndex(ctx context.Context, r unfinishedRange) (n queue.Offset, err error) {
 	loc := c.lastRef
 	if c.lastIndex == nil && c.reads.take() {
 		if len(c.filter) > 0 {
@@ -199,7 +199,7 @@ func (c *backlogCounter) countByIndex(ctx context.Context, r record.OffsetRange)
 				c.indexReader = cursors.NewScanner(c.view, c.view.Now, cursors.Budget{})
 			}
 			// Asking for keys reads the following indexes in parallel.
-			if _, err := c.indexReader.KeysOf(ctx, loc, r, c.view.Head.Next); err != nil {
+			if _, err := c.indexReader.KeysOf(ctx, loc, r.OffsetRange, c.view.Head.Next); err != nil {
 				return 0, err
 			}
 		}
@@ -215,7 +215,7 @@ func (c *backlogCounter) countByIndex(ctx context.Context, r record.OffsetRange)
 		case entry.Expires == 0 || entry.Expires > c.view.Now:
 			n++
 		default:
-			c.expiry.add(1, entry.Expires)
+			c.expiry.add(1, entry.Expires, entry.Expires, r.failures() > 0)
 		}
 	}
 	return n, nil

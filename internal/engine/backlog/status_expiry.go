@@ -12,7 +12,7 @@ import (
 )
 
 // This file finds the messages that have passed their time to live before the subscription finished them. Nothing stores a
-// count of them, so they are found only until a claim skips them.
+// count of them, so they are found only until a claim skips them. Package diagnose remembers them for longer.
 
 const (
 	// recentExpiry is how long an expired message is counted.
@@ -26,11 +26,19 @@ type expiryCount struct {
 	// since is the time after which an expiry counts.
 	since    queue.Millis
 	messages uint64
-	last     queue.Millis
+	// failed counts those among them that waited for a retry.
+	failed uint64
+	// first and last are the times of the first and the last expiry.
+	first, last queue.Millis
 	// unfiltered are expired messages to which the filter has yet to be applied.
-	unfiltered []logview.Run
+	unfiltered []expiredRun
 	// unexaminedTTL is the time to live of the last examined ref, if the count ran out of reads among expired messages.
 	unexaminedTTL time.Duration
+}
+
+type expiredRun struct {
+	logview.Run
+	failed bool
 }
 
 // newExpiryCount ignores what expired before the subscription's last change, which may have been its creation or a seek.
@@ -43,20 +51,26 @@ func newExpiryCount(sub *record.Subscription, now queue.Millis) expiryCount {
 
 func (x *expiryCount) counts(expiry queue.Millis) bool { return x.since != 0 && expiry > x.since }
 
-func (x *expiryCount) add(messages uint64, expiry queue.Millis) {
-	if messages > 0 && x.counts(expiry) {
-		x.messages += messages
-		x.last = max(x.last, expiry)
+func (x *expiryCount) add(messages uint64, first, last queue.Millis, failed bool) {
+	if messages == 0 || !x.counts(last) {
+		return
+	}
+	x.messages += messages
+	x.first, x.last = earliest(x.first, first), max(x.last, last)
+	if failed {
+		x.failed += messages
 	}
 }
 
 // addRun adds messages of a ref that has expired as a whole.
-func (x *expiryCount) addRun(loc segment.Located, r record.OffsetRange, filtered bool) {
+func (x *expiryCount) addRun(loc segment.Located, r unfinishedRange, filtered bool) {
+	failed := r.failures() > 0
 	switch {
 	case !filtered:
-		x.add(uint64(r.Len()), loc.Ref.MaxExpires)
+		x.add(uint64(r.Len()), loc.Ref.MinExpires, loc.Ref.MaxExpires, failed)
 	case x.counts(loc.Ref.MaxExpires):
-		x.unfiltered = append(x.unfiltered[max(0, len(x.unfiltered)+1-filteredExpiryRefs):], logview.Run{Loc: loc, OffsetRange: r})
+		run := expiredRun{logview.Run{Loc: loc, OffsetRange: r.OffsetRange}, failed}
+		x.unfiltered = append(x.unfiltered[max(0, len(x.unfiltered)+1-filteredExpiryRefs):], run)
 	}
 }
 
@@ -76,22 +90,24 @@ func (e *Examination) examineExpiry(ctx context.Context, m *topics.Map) error {
 			}
 			for i := range entries {
 				if logview.Matches(e.sub.Filter.Headers, run.Loc.Ref, &entries[i]) {
-					x.add(1, entries[i].Expires)
+					x.add(1, entries[i].Expires, entries[i].Expires, run.failed)
 				}
 			}
 		}
 		if x.unexaminedTTL > 0 { // assume that the later messages expire alike
 			x.last = max(x.last, min(e.Now, c.view.Head.LastAppend.Add(x.unexaminedTTL)))
 		}
-		total.add(x.messages, x.last)
+		total.add(x.messages, x.first, x.last, false)
+		total.failed += x.failed
 		overtaken += c.overtaken
 	}
 	// The compactor has dropped messages that the cursor never reached. Those that it did not count as lost had expired.
 	if e.retained != nil && len(e.sub.Filter.Headers) == 0 && m.Topic.Config.Compaction == "" {
 		expired := e.retained.Dropped[record.DropExpired]
-		total.add(min(expired.Messages, overtaken-min(overtaken, e.retained.Unread[e.sub.Name])), expired.Last)
+		total.add(min(expired.Messages, overtaken-min(overtaken, e.retained.Unread[e.sub.Name])), total.since, expired.Last, false)
 	}
-	e.Progress.ExpiredUnread, e.Progress.LastExpiry = total.messages, total.last
+	p := &e.Progress
+	p.ExpiredUnread, p.ExpiredFailing, p.FirstExpiry, p.LastExpiry = total.messages, total.failed, total.first, total.last
 	return nil
 }
 

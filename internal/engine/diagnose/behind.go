@@ -179,6 +179,9 @@ func (d diagnosis) trend() string {
 	if !d.Subscription.Filter.IsZero() {
 		text += " Both rates include the messages that the filter skips."
 	}
+	if d.Now.Sub(max(d.Expiry.Last, d.Loss.At)) < flow.Window {
+		text += " Messages that were lost count as finished."
+	}
 	if flow.Finished <= flow.Arrived {
 		return text
 	}

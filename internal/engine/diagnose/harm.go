@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -31,6 +32,8 @@ type harm struct {
 	text string
 	// explainedBy has the codes of the symptoms that can explain the harm, best first.
 	explainedBy []string
+	// fallback explains the harm if no such symptom is present. If it is nil, the consumers are too slow.
+	fallback *wire.Problem
 }
 
 var (
@@ -63,10 +66,10 @@ func (d diagnosis) applyHarm(problems []wire.Problem) []wire.Problem {
 	}
 	if best < 0 {
 		problems = slices.DeleteFunc(problems, func(p wire.Problem) bool { return p.Code == wire.ProblemFallingBehind })
-		best, problems = len(problems), append(problems, *d.slowConsumers())
+		best, problems = len(problems), append(problems, *cmp.Or(h.fallback, d.slowConsumers()))
 	}
 	p := &problems[best]
-	p.Cause = h.text + " " + p.Cause
+	p.Cause = strings.TrimSpace(h.text + " " + p.Cause)
 	if p.Severity != wire.SeverityError {
 		p.Severity = h.severity
 	}
@@ -89,16 +92,6 @@ func (d diagnosis) accepted() string {
 		return "the max_latency of " + FormatDuration(limit)
 	}
 	return "the default max_latency of " + FormatDuration(limit)
-}
-
-// expiring finds messages that have waited until their time to live ended.
-func (d diagnosis) expiring() *harm {
-	if d.ExpiredUnread == 0 {
-		return nil
-	}
-	text := fmt.Sprintf("The time to live of at least %s ended unread, most recently %s ago.",
-		count(d.ExpiredUnread, "message"), FormatDuration(d.Now.Sub(d.LastExpiry)))
-	return &harm{wire.SeverityError, text, delayCodes}
 }
 
 func (d diagnosis) allFailing() *harm {
@@ -130,7 +123,8 @@ func (d diagnosis) heldTooLong() *harm {
 	if limit, _ := d.maxLatency(); d.LongestInFlight <= limit {
 		return nil
 	}
-	return &harm{wire.SeverityError, fmt.Sprintf("A handler has held a message for longer than %s.", d.accepted()), holdCodes}
+	text := fmt.Sprintf("A handler has held a message for longer than %s.", d.accepted())
+	return &harm{severity: wire.SeverityError, text: text, explainedBy: holdCodes}
 }
 
 // neverDrains finds a backlog that keeps growing although its consumers work, and whose newest messages will be late.
@@ -146,7 +140,7 @@ func (d diagnosis) neverDrains() *harm {
 	}
 	text := fmt.Sprintf("The backlog has grown for %s and cannot drain at these rates, so new messages will exceed %s.",
 		FormatDuration(trend.Window), d.accepted())
-	return &harm{wire.SeverityError, text, growthCodes}
+	return &harm{severity: wire.SeverityError, text: text, explainedBy: growthCodes}
 }
 
 // late judges messages that have already exceeded the max_latency by whether that is improving.
@@ -156,7 +150,8 @@ func (d diagnosis) late() *harm {
 	if wait <= limit {
 		return nil
 	}
-	h := &harm{wire.SeverityError, fmt.Sprintf("A message has taken %s, which exceeds %s.", FormatDuration(wait), d.accepted()), delayCodes}
+	text := fmt.Sprintf("A message has taken %s, which exceeds %s.", FormatDuration(wait), d.accepted())
+	h := &harm{severity: wire.SeverityError, text: text, explainedBy: delayCodes}
 	switch trend := d.Trend; {
 	case d.isPaused():
 		if !declared {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
+	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -116,11 +117,56 @@ func TestHungHandlerIsAnErrorWithOrWithoutAKey(t *testing.T) {
 	}
 }
 
-func TestMessagesThatExpireUnreadAreAnErrorUntilAConsumerReturns(t *testing.T) {
+func TestMessagesThatExpireUnreadAreAnErrorWithoutAHistory(t *testing.T) {
 	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.run(t, func(f *fixture) {
 		f.wantHarm(f.watch(2*time.Minute, func() { f.send("a") }), "error no_consumer")
 		f.wantCause("error no_consumer 1", "The time to live of at least 3 messages ended unread")
 		f.finish(10)
 		f.want()
+	})
+}
+
+func TestSkippedExpiredMessagesAreRemembered(t *testing.T) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+		for range 3 {
+			f.send("a", "b")
+			f.Advance(2 * time.Minute)
+			f.want("error no_consumer 0")
+			f.claim(10) // skips them
+		}
+		f.wantCause("error falling_behind 0", "at least 6 messages ended unread, most recently 100 seconds ago.")
+		f.Advance(13 * time.Minute)
+		f.want("error falling_behind 0")
+		f.Advance(20 * time.Second)
+		f.want()
+	})
+}
+
+func TestExpiredMessagesAreCountedOnceAndUntilTheSubscriptionChanges(t *testing.T) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+		f.wantHarm(f.watch(5*time.Minute, func() { f.send("a") }), "error no_consumer")
+		f.wantCause("error no_consumer 1", "at least 9 messages ended unread")
+		f.finish(10)
+		f.acceptLatency(time.Hour)
+		f.want()
+	})
+}
+
+func TestBackoffExplainsOnlyTheExpiryOfFailedMessages(t *testing.T) {
+	backoff := setup{sub: topics.SubscriptionConfig{Backoff: []time.Duration{10 * time.Minute}}}
+	shortLived := produce.Message{Body: []byte("code"), TTL: 5 * time.Second}
+	backoff.runWithHistory(t, func(f *fixture) {
+		f.send("a")
+		f.failAll()
+		f.Send(f.topic, shortLived)
+		f.Advance(10 * time.Second)
+		f.want("error falling_behind 0", "info backoff 1")
+	})
+	backoff.runWithHistory(t, func(f *fixture) {
+		f.send("a")
+		f.Send(f.topic, shortLived)
+		f.failAll()
+		f.Advance(10 * time.Second)
+		f.want("error backoff 1")
 	})
 }

@@ -89,6 +89,8 @@ type Facts struct {
 	NoHistory   bool
 	// TriggerLoss and TriggerDeadLetters are like Loss, for the messages that an SNS subscriber has dropped or dead-lettered.
 	TriggerLoss, TriggerDeadLetters Loss
+	// Expiry includes the expired messages that earlier diagnoses have seen, and that claims have skipped since.
+	Expiry Expiry
 	// queued is what the DeadLetterQueue holds.
 	queued queueContents
 	// Claimed counts the messages in claims by their consumer.
@@ -137,6 +139,7 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	f.Flow = flowSince(h.Samples, current, minRateWindow)
 	f.Trend = flowSince(h.Samples, current, diagnosis{Facts: &f}.trendWindow())
 	f.Loss = h.Loss.advance(&f)
+	f.Expiry = h.Expiry.advance(&f)
 	if f.Trigger != nil {
 		f.TriggerLoss = h.TriggerLoss.advanceTrigger(f.Trigger.Health.Drops, f.Now)
 		f.TriggerDeadLetters = h.TriggerDeadLetters.advanceTrigger(f.Trigger.Health.DeadLetters, f.Now)

@@ -236,6 +236,11 @@ var incidents = []workload{
 		a.create(`{}`, `{}`)
 		a.every(7*time.Second, func() { a.send(client.Message{Body: []byte("code"), TTL: 20 * time.Second}) })
 	}},
+	{name: "slow-consumer-ttl", severity: wire.SeverityError, start: func(a *app) { // each claim skips the expired messages
+		a.create(`{"default_ttl": 20}`, `{}`)
+		a.produceEvery(4*time.Second, 1)
+		a.consume(1, a.work(12*time.Second))
+	}},
 	{name: "hung-pool", severity: wire.SeverityError, start: func(a *app) {
 		a.create(`{}`, `{}`)
 		a.produceEvery(time.Minute, 1)
