@@ -84,6 +84,32 @@ func TestRaiseNamesSubscriptionsThatSkipped(t *testing.T) {
 	run("topic update a --retention-age 30d", 0)
 }
 
+// Messages that are too old for the new age too are not restored by a seek, so the command must not advise one for them.
+func TestRaiseCountsOnlyMessagesThatASeekRestores(t *testing.T) {
+	days, run := agingServer(t, false)
+	run("topic create a --retention-age 1d", 0)
+	for _, name := range []string{"never", "stopped", "late"} {
+		run("subscription create a "+name, 0)
+	}
+	run("produce a", 0)
+	days.Store(2)
+	run("consume a stopped", 0)
+	days.Store(4)
+	run("produce a", 0)
+	days.Store(6)
+	run("consume a late", 0)
+	got := run("topic update a --retention-age 3d", 6, "subscription late has skipped up to 2 messages")
+	if strings.Contains(got, "subscription never") || strings.Contains(got, "subscription stopped") {
+		t.Errorf("a subscription that skipped no readable message is named:\n%s", got)
+	}
+	run("subscription delete a late --yes", 0)
+	if got := run("topic update a --retention-age 4d", 0); strings.Contains(got, "warning") {
+		t.Errorf("got a warning although a seek would restore nothing:\n%s", got)
+	}
+	run("consume a never", 0, "one\ntwo\n")
+	run("consume a stopped", 0, "one\ntwo\n")
+}
+
 func TestLowerRetentionNamesLosses(t *testing.T) {
 	days, run := agingServer(t, false)
 	run("topic create a", 0)

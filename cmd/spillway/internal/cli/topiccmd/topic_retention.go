@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
@@ -101,7 +102,9 @@ func updateRetention(ctx context.Context, env *app.Env, s *app.Connection, topic
 		statuses, err := readStatuses(ctx, s, topic)
 		checkErr = cmp.Or(checkErr, err)
 		for _, name := range slices.Sorted(maps.Keys(statuses)) {
-			skipped = max(skipped, warnOfSkipped(env, topic, t, name, statuses[name]))
+			n, err := countSkipped(ctx, s, topic, t, oldAge, name, statuses[name])
+			warnOfSkipped(env, topic, name, n)
+			skipped, checkErr = max(skipped, n), cmp.Or(checkErr, err)
 		}
 	}
 	if checkErr != nil {
@@ -129,16 +132,39 @@ func warnOfLowerLimits(env *app.Env, effect *client.TopicEffect) {
 	}
 }
 
-// warnOfSkipped warns if a subscription may have skipped messages that are readable again, and returns their number.
-// That is an upper bound, because the subscription's count includes messages that are no longer stored.
-func warnOfSkipped(env *app.Env, topic string, t *client.Topic, name string, st *wire.SubscriptionStatus) uint64 {
-	skipped := min(st.DroppedUnread, t.Messages.Stored-min(t.Messages.Stored, unfinishedOf(st)))
+// lastClaimSlack is how far the reported time of a subscription's last claim may be behind.
+const lastClaimSlack = 10 * time.Second
+
+// countSkipped returns how many messages a subscription may have skipped that the raised retention age of t has made readable
+// again. That is an upper bound, because a cursor does not tell skipped messages from finished ones. With an error, the bound
+// is less exact.
+func countSkipped(
+	ctx context.Context, s *app.Connection, topic string, t *client.Topic, oldAge float64, name string, st *wire.SubscriptionStatus,
+) (uint64, error) {
+	// Only a claim skips messages, and only those that have reached the age. DroppedUnread also counts the messages that the
+	// compactor has dropped, and those that are too old even for the new age.
+	oldestReadable := t.OldestAt.Millis()
+	if age := retentionAge(t); age != 0 {
+		oldestReadable = max(oldestReadable, t.ModifiedAt.Millis().Add(-time.Duration(age*float64(time.Second))))
+	}
+	if st.DroppedUnread == 0 || st.LastClaimAt == 0 || st.LastClaimAt.Millis().Add(lastClaimSlack).Sub(oldestReadable).Seconds() < oldAge {
+		return 0, nil
+	}
+	readable := t.Messages.Stored
+	seek := &wire.SeekRequest{To: &wire.Position{Word: wire.Earliest}}
+	effect, err := s.Client.DryRunSubscription(ctx, topic, name, client.SubscriptionChange{Seek: seek})
+	if err == nil {
+		readable = effect.Remaining
+	}
+	return min(st.DroppedUnread, readable-min(readable, unfinishedOf(st))), err
+}
+
+func warnOfSkipped(env *app.Env, topic, name string, skipped uint64) {
 	if skipped > 0 {
 		env.Warn(fmt.Sprintf("subscription %s has skipped up to %s messages that had aged out and are still stored; "+
 			"to receive them (and to replay the stored messages that it has finished), run: spillway subscription seek %s %s --to earliest",
 			name, units.Group(skipped), topic, name))
 	}
-	return skipped
 }
 
 // lostError returns the partial failure of setting a retention age that cannot save the messages in t.Lost.
