@@ -159,7 +159,7 @@ func (d diagnosis) late() *harm {
 		}
 	case d.oldestKeepsFailing():
 		h.explainedBy = slices.Concat(failureCodes[:3], delayCodes)
-	case d.Now.Sub(d.unlessFuture(d.LastClaim)) > limit && d.Now.Sub(d.unlessFuture(d.Topic.Modified)) >= IdleAfter: // nothing moves
+	case d.Now.Sub(d.unlessFuture(d.LastClaim)) > limit && d.Now.Sub(d.topicResumed()) >= IdleAfter: // nothing moves
 	case trend.drains():
 		if !declared {
 			return nil

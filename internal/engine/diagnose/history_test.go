@@ -158,7 +158,7 @@ func TestLongerRetentionRecoversDroppedMessages(t *testing.T) {
 		f.want("error dropped 2")
 		f.Must(f.dismiss(wire.ProblemDropped))
 		f.Must(f.Topics.Update(f.T.Context(), "orders", wire.TopicPatch{Retention: &wire.Retention{Age: new(7200.0)}}))
-		if ready := f.want().Ready; ready != 2 {
+		if ready := f.want("error no_consumer 2").Ready; ready != 2 {
 			t.Errorf("got %d ready messages, want 2", ready)
 		}
 		f.Advance(time.Hour)

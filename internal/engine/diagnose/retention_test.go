@@ -78,3 +78,23 @@ func TestRetentionAdvice(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAResumeExcusesAMissingConsumer(t *testing.T) {
+	setup{topic: topics.Config{Retention: record.Retention{Age: time.Hour}}}.runWithHistory(t, func(f *fixture) {
+		f.acceptLatency(time.Minute)
+		f.send("a", "b")
+		f.Advance(70 * time.Minute)
+		f.setRetentionAge(48 * time.Hour)
+		f.want("error no_consumer 2")
+
+		f.Must(f.Topics.Pause(f.T.Context(), f.topic, true))
+		f.Advance(time.Hour)
+		f.Must(f.Topics.Pause(f.T.Context(), f.topic, false))
+		if slices.ContainsFunc(f.report(f.NewProcess()).Problems, func(p wire.Problem) bool { return p.Code == wire.ProblemNoConsumer }) {
+			t.Error("got no_consumer before the consumers had time to claim")
+		}
+		f.Advance(diagnose.IdleAfter)
+		f.Must(f.Topics.Update(f.T.Context(), f.topic, wire.TopicPatch{Retention: &wire.Retention{Age: new(0.0)}}))
+		f.want("error no_consumer 2")
+	})
+}

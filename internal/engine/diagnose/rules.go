@@ -198,7 +198,7 @@ func (d diagnosis) idleSince(threshold time.Duration) queue.Millis {
 		return 0
 	}
 	// Creating, resuming and seeking all set Modified.
-	since := max(claimable, d.Rate.AllowedAt, d.unlessFuture(d.LastClaim), d.unlessFuture(d.Subscription.Modified), d.unlessFuture(d.Topic.Modified))
+	since := max(claimable, d.Rate.AllowedAt, d.unlessFuture(d.LastClaim), d.unlessFuture(d.Subscription.Modified), d.topicResumed())
 	if d.Now.Sub(since) < threshold || d.isPolling(since) {
 		return 0
 	}
@@ -213,7 +213,7 @@ func (d diagnosis) noConsumer() *wire.Problem {
 	if since == 0 || d.InFlight > 0 || d.Trigger != nil || d.DamagedSegments > 0 { // claims fail on damaged records
 		return nil
 	}
-	if d.LastClaim == 0 && d.ExpiredUnread == 0 { // a change of the topic delays the problem, but does not shorten the time without a claim
+	if d.LastClaim == 0 && d.ExpiredUnread == 0 { // resuming the topic delays the problem, but does not shorten the time without a claim
 		since = max(d.ClaimableSince, d.unlessFuture(d.Subscription.Modified))
 	}
 	waiting, idle := d.Ready+d.Exhausted, d.Now.Sub(cmp.Or(d.unlessFuture(d.LastClaim), since))

@@ -91,6 +91,8 @@ type Facts struct {
 	TriggerLoss, TriggerDeadLetters Loss
 	// Expiry includes the expired messages that earlier diagnoses have seen, and that claims have skipped since.
 	Expiry Expiry
+	// resumesRecorded is set if Topic.Resumed is known to be maintained.
+	resumesRecorded bool
 	// queued is what the DeadLetterQueue holds.
 	queued queueContents
 	// Claimed counts the messages in claims by their consumer.
@@ -118,6 +120,7 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	}
 	f := Facts{Now: e.Now, Topic: m.Topic, Subscription: sub, Status: e.Status, Progress: e.Progress, Claimed: e.Claimed}
 	f.DefaultMaxLatency = s.DefaultMaxLatency
+	f.resumesRecorded = s.recordsResumes(ctx, &f)
 	if sub.Trigger != nil {
 		t, err := s.Triggers.Describe(ctx, m, sub)
 		if _, damaged := meta.AsDamaged(err); err != nil && !damaged && (f.DamagedSegments == 0 || !queue.Is(err, queue.KindCorrupt)) { // Describe reads the cursors too

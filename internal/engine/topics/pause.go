@@ -19,6 +19,13 @@ func (s *Service) Pause(ctx context.Context, name string, paused bool) (Status, 
 		}
 		topic := m.Topic.Revised(s.clock.Millis())
 		topic.Paused = paused
+		if !paused {
+			level, err := record.ReadFormatLevel(ctx, s.meta)
+			if err != nil {
+				return nil, err
+			}
+			topic.NoteResumed(level)
+		}
 		return []meta.Op{s.putAt(topic, m.Version)}, nil
 	})
 	if err == nil {

@@ -1,0 +1,25 @@
+package record
+
+import (
+	"strconv"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// resumedTag is the entry of a topic's advisory section that holds the time of its last resume.
+const resumedTag AdvisoryTag = 2
+
+// NoteResumed records that the change at t.Modified has resumed the topic. It does nothing below FormatAdvisory.
+func (t *Topic) NoteResumed(level FormatLevel) {
+	// A full section stays unchanged, which only makes a diagnosis less patient with the consumers.
+	t.Advisory, _ = t.Advisory.With(level, resumedTag, strconv.FormatInt(int64(t.Modified), 10))
+}
+
+// Resumed returns when the topic was last resumed, or 0 if no resume was recorded.
+func (t *Topic) Resumed() queue.Millis {
+	at, err := strconv.ParseInt(t.Advisory.Get(resumedTag), 10, 64)
+	if err != nil {
+		return 0
+	}
+	return queue.Millis(at)
+}
