@@ -98,6 +98,15 @@ func TestEarlierPatternsSelectTheSameReasons(t *testing.T) {
 	}
 }
 
+// This is the example by which docs/guides/redrive.md explains the two kinds of placeholder.
+func TestWildcardSelectsLessThanAValuePlaceholder(t *testing.T) {
+	for pattern, selectsWords := range map[string]bool{"KeyError: '*'": false, "KeyError: '<value1>'": true} {
+		if !Matches(pattern, "KeyError: 'line2'") || Matches(pattern, "KeyError: 'email'") != selectsWords {
+			t.Errorf("%q must select an ID, and a word only if it has a value placeholder", pattern)
+		}
+	}
+}
+
 func FuzzPatternCanBePassedBack(f *testing.F) {
 	f.Add("HTTP 12345 503\nfor a@b, \xff-7-", "")
 	f.Add("error '<value1>' in /a", "error /b in 'c")

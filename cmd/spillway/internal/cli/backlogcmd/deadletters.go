@@ -43,7 +43,10 @@ func DeadLettersCommand(env *app.Env) *cobra.Command {
 	c.Long = c.Short + `.
 
 TOPIC is the dead-letter topic. The list omits the messages that its subscription has finished, so it shows what
-"spillway redrive" would consider. With --output json, it has the complete reasons and bodies.`
+"spillway redrive" would consider. With --output json, it has the complete reasons and bodies.
+
+A pattern has two kinds of placeholder. * stands only for one number, ID or email address. <value1>, <value2> and so on
+stand for a whole quoted value, path, URL or network address, whatever it contains.`
 	c.Example = `  spillway dead-letters shop.failed --by-pattern
   spillway dead-letters shop.failed --pattern 'Timeout: order *' --search customer-7
   spillway dead-letters shop.failed --reason 'card declined' --source-subscription billing`
