@@ -2,9 +2,7 @@ package audit
 
 import (
 	"cmp"
-	"encoding/json"
 	"maps"
-	"net/url"
 	"reflect"
 	"slices"
 	"strings"
@@ -12,14 +10,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/queue"
-)
-
-const (
-	// Hidden replaces a value that may be a secret or a part of a message.
-	Hidden = "(hidden)"
-	// maxValueBytes bounds a logged value.
-	maxValueBytes = 512
 )
 
 // resource is the part of a record that users can set.
@@ -40,6 +30,9 @@ func hasSettings(kind meta.Kind) bool {
 func resourceOf(r meta.Record) resource {
 	switch r := r.(type) {
 	case *record.Topic:
+		if r.State == record.TopicDeleting { // the record is removed later, outside the request
+			return resource{kind: "topic", name: r.Name}
+		}
 		return resource{"topic", r.Name, struct {
 			record.TopicConfig
 			State      record.TopicState `json:"state"`
@@ -48,7 +41,10 @@ func resourceOf(r meta.Record) resource {
 			FenceEpoch uint64            `json:"fence_epoch"`
 		}{r.Config, r.State, r.Paused, r.Fenced(), r.FenceEpoch}}
 	case *record.Subscription:
-		maxLatency, _ := r.MaxLatency()
+		var maxLatency time.Duration
+		if d, declared := r.MaxLatency(); declared {
+			maxLatency = d
+		}
 		var trigger *record.TriggerConfig
 		if r.Trigger != nil {
 			trigger = &r.Trigger.TriggerConfig
@@ -158,7 +154,7 @@ func compare(old, next meta.Record) (changes []Change, differs bool) {
 // unreadable stands for the old values of a record that could not be read.
 func unreadable(kind meta.Kind, next meta.Record) Change {
 	r := resourceOf(next)
-	return Change{Kind: cmp.Or(r.kind, kind.String()), Name: r.name, Field: "settings", Old: "(unreadable)"}
+	return Change{Kind: cmp.Or(r.kind, kind.String()), Name: r.name, Field: "settings", Old: Unreadable}
 }
 
 // fields holds the fields of a value by their paths, which consist of the stored names.
@@ -170,7 +166,15 @@ func (all fields) add(path string, v reflect.Value) {
 		return
 	}
 	labels, isMap := v.Interface().(map[string]string)
+	limit, isLimit := v.Interface().(record.RateLimit)
 	switch {
+	case isLimit:
+		// Users set the deliveries and the period as one rate, and the burst separately.
+		rate := reflect.ValueOf(record.RateLimit{Deliveries: limit.Deliveries, Period: limit.Period})
+		all[path] = field{rate, show(path, rate)}
+		if limit.IsSet() {
+			all.add(path+".burst", reflect.ValueOf(limit.Burst))
+		}
 	case isMap && isLabels(path):
 		for key, text := range labels {
 			// Through a pointer, an empty label differs from an absent one.
@@ -191,67 +195,4 @@ func (all fields) add(path string, v reflect.Value) {
 	default:
 		all[path] = field{v, show(path, v)}
 	}
-}
-
-// show returns a value in the form in which it is logged.
-func show(path string, v reflect.Value) any {
-	switch value := v.Interface().(type) {
-	case time.Duration:
-		return value.String()
-	case []time.Duration:
-		texts := make([]string, len(value))
-		for i, d := range value {
-			texts[i] = d.String()
-		}
-		return strings.Join(texts, ",")
-	case queue.Millis:
-		return value.Time().UTC().Format(time.RFC3339Nano)
-	}
-	switch {
-	case v.Kind() == reflect.Bool, v.CanInt(), v.CanUint(), v.CanFloat():
-		return v.Interface()
-	case field{value: v}.isEmpty():
-		return ""
-	case isAddress(path):
-		return truncate(redactAddress(v.String()))
-	case !isPublic(path):
-		return Hidden
-	}
-	return Text(v.Interface())
-}
-
-// Text returns a string as it is, and any other value as JSON. It truncates a long result.
-func Text(value any) string {
-	if v := reflect.ValueOf(value); v.Kind() == reflect.String {
-		return truncate(v.String())
-	}
-	encoded, _ := json.Marshal(value) // the values come from JSON
-	var text string
-	if json.Unmarshal(encoded, &text) != nil {
-		text = string(encoded)
-	}
-	return truncate(text)
-}
-
-func truncate(text string) string {
-	if len(text) <= maxValueBytes {
-		return text
-	}
-	return strings.ToValidUTF8(text[:maxValueBytes], "") + "..."
-}
-
-// redactAddress returns an ARN whole, and of a URL only the origin: its user, password, path and query can all be secrets.
-func redactAddress(address string) string {
-	if strings.HasPrefix(address, "arn:") {
-		return address
-	}
-	u, err := url.Parse(address)
-	if err != nil || u.Host == "" {
-		return Hidden
-	}
-	origin := u.Scheme + "://" + u.Host
-	if strings.TrimSuffix(address, "/") == origin {
-		return address
-	}
-	return origin + "/" + Hidden
 }

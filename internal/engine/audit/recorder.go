@@ -19,14 +19,14 @@ type Recorder struct {
 type Report struct {
 	// Applied is set if a write has changed something, and Uncertain if a write with an unknown outcome may have.
 	Applied, Uncertain bool
-	// Changes lists the settings that those writes change. Messages and cursors have none.
+	// Changes lists the settings that those writes change. Cursors have none, and of messages only a due time is listed.
 	Changes []Change
 }
 
 // Change is the change of one setting.
 type Change struct {
-	// Kind is "topic", "subscription", "link", "schedule" or "redrive", and Name is the name or ID of that resource. It is
-	// empty for a topic whose record does not have its name.
+	// Kind is "topic", "subscription", "link", "schedule", "redrive" or "message", and Name is the name or ID of that
+	// resource. It is empty for a message, and for a topic whose record does not have its name.
 	Kind, Name string
 	// Field is a path such as "retention.age".
 	Field string

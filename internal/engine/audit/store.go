@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -104,7 +105,29 @@ func (s *Store) describe(ctx context.Context, ops ...meta.Op) (w write) {
 		w.changes = append(w.changes, changes...)
 		w.significant = w.significant || differs || !known
 	}
+	w.changes = append(w.changes, rescheduled(ops)...)
 	return w
+}
+
+// rescheduled returns the change of a delayed message's due time, if the ops have one. Such a transaction replaces the entry
+// that the message leaves, and writes a forward to its new entry.
+func rescheduled(ops []meta.Op) []Change {
+	var from, to queue.Millis
+	for _, op := range ops {
+		put, _ := op.(meta.Put)
+		switch r := put.Record.(type) {
+		case *record.Delayed:
+			if put.If != meta.Absent() {
+				from = r.Visible
+			}
+		case *record.Forward:
+			to = r.Visible
+		}
+	}
+	if from == 0 || to == 0 || from == to {
+		return nil
+	}
+	return []Change{{Kind: "message", Field: "visible_at", Old: timeText(from), New: timeText(to)}}
 }
 
 // readOld returns the record that a write replaces, or nil. A failure must not stop the write, which may be the repair of a

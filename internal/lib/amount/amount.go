@@ -128,3 +128,13 @@ func Size(s string) (int64, error) {
 	}
 	return int64(math.Round(n * float64(factor))), nil
 }
+
+// SizeText formats n without rounding, so that Size returns n again: "10GB", "64KiB", "1500".
+func SizeText(n int64) string {
+	for _, u := range []unit{{"TiB", 1 << 40}, {"TB", 1e12}, {"GiB", 1 << 30}, {"GB", 1e9}, {"MiB", 1 << 20}, {"MB", 1e6}, {"KiB", 1 << 10}} {
+		if n != 0 && n%u.bytes == 0 {
+			return strconv.FormatInt(n/u.bytes, 10) + u.name
+		}
+	}
+	return strconv.FormatInt(n, 10)
+}

@@ -32,3 +32,12 @@ func TestText(t *testing.T) {
 		}
 	}
 }
+
+func TestSizeText(t *testing.T) {
+	for want, n := range map[string]int64{"0": 0, "1500": 1500, "64KiB": 64 << 10, "16MB": 16e6, "10GB": 10e9, "3GiB": 3 << 30, "2TB": 2e12} {
+		got := amount.SizeText(n)
+		if back, err := amount.Size(got); got != want || back != n || err != nil {
+			t.Errorf("SizeText(%d) = %q, want %q; it parses as %d, %v", n, got, want, back, err)
+		}
+	}
+}

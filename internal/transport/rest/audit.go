@@ -3,11 +3,14 @@ package rest
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/spillway-mq/spillway/internal/engine/audit"
+	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/transport/forwarded"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -42,6 +45,8 @@ type auditEntry struct {
 	recorder  *audit.Recorder
 	// details are the arguments and results that no setting shows.
 	details []any
+	// changes are those that the recorder cannot see.
+	changes []audit.Change
 	// applied is set for an effect that the recorder cannot see.
 	applied bool
 }
@@ -76,6 +81,45 @@ func AddAuditDetails(w http.ResponseWriter, details ...any) {
 	if e := auditEntryOf(w); e != nil {
 		e.details = append(e.details, details...)
 	}
+}
+
+// IsAudited reports whether the request's changes are logged. If not, a handler can skip reads that only the log needs.
+func IsAudited(w http.ResponseWriter) bool { return auditEntryOf(w) != nil }
+
+// AddPurgedCount adds the number of messages that a purge drops to its log line. more means that the count stopped at a limit.
+func AddPurgedCount(w http.ResponseWriter, n uint64, more bool) {
+	AddAuditDetails(w, "messages", n)
+	if more {
+		AddAuditDetails(w, "more", true)
+	}
+}
+
+// auditPosition adds the subscription's current position to the log line, in the syntax of the command line. The position is
+// in the cursors, which a seek abandons instead of overwriting, so the recorder cannot see it.
+func (s *server) auditPosition(c *requestContext) {
+	e := auditEntryOf(c.w)
+	if e == nil {
+		return
+	}
+	position := audit.Unreadable // a failure must not stop the seek, which may be the repair of a damaged cursor
+	if st, err := s.currentStatus(c); err == nil {
+		offsets := make([]string, len(st.Segments))
+		for i, segment := range st.Segments {
+			offsets[i] = fmt.Sprintf("%s=%d", segment.Segment, segment.Committed)
+		}
+		// It is not truncated, because only a whole position can undo the seek. The topic's map bounds its length.
+		position = strings.Join(offsets, ",")
+	}
+	e.changes = append(e.changes, audit.Change{Kind: "subscription", Field: "position", Old: position})
+}
+
+// currentStatus bypasses the cache, which may still have the subscription's cursors from before another server's seek.
+func (s *server) currentStatus(c *requestContext) (backlog.Status, error) {
+	m, sub, err := s.sys.Backlog.Views.ReloadSubscription(c.Context(), c.topic, c.subscription)
+	if err != nil {
+		return backlog.Status{}, err
+	}
+	return s.sys.Backlog.StatusOf(c.Context(), m, sub, backlog.StatusReads)
 }
 
 // MarkApplied has a request logged although it may have written no record, as a backup does.
@@ -138,7 +182,7 @@ func (s *server) logChange(rw *responseWriter, r *http.Request) {
 		}
 		args = append(args, "change", e.message, "code", string(rw.code))
 	}
-	s.Logger.Log(context.WithoutCancel(r.Context()), level, message, append(args, changeAttrs(report.Changes, names)...)...)
+	s.Logger.Log(context.WithoutCancel(r.Context()), level, message, append(args, changeAttrs(append(report.Changes, e.changes...), names)...)...)
 }
 
 // changeAttrs returns the groups "old" and "new". A key includes the resource's name unless that is one of the request's names.

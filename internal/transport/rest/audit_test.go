@@ -74,9 +74,9 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 		// repeats is set if a repetition changes something again.
 		repeats bool
 	}{
-		"createTopic":   {path: "/v1/topics/new", body: `{"default_ttl":60}`, want: []string{"msg=created topic=new", "new.topic.default_ttl=1m0s"}},
-		"updateTopic":   {body: `{"retention":{"age":60}}`, want: []string{"old.topic.retention.age=0s", "new.topic.retention.age=1m0s"}},
-		"deleteTopic":   {want: []string{"msg=deleted topic=orders", "old.topic.state=open"}},
+		"createTopic":   {path: "/v1/topics/new", body: `{"default_ttl":60}`, want: []string{"msg=created topic=new", "new.topic.default_ttl=1m "}},
+		"updateTopic":   {body: `{"retention":{"age":60}}`, want: []string{"old.topic.retention.age=forever", "new.topic.retention.age=1m\n"}},
+		"deleteTopic":   {want: []string{"msg=deleted topic=orders", "old.topic.state=open", "old.topic.delays=allowed", "old.topic.max_message_bytes="}},
 		"sealTopic":     {want: []string{"msg=sealed", "delayed=keep"}},
 		"truncateTopic": {body: `{"before":"latest"}`, want: []string{"msg=truncated", "before=latest"}},
 		"fenceTopic":    {body: `{"token":"hush"}`, want: []string{"old.topic.fenced=false", "new.topic.fenced=true"}},
@@ -92,19 +92,19 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 		"mergeSegments": {body: `{"segments":["{segment}","{neighbor}"]}`, want: []string{"segments=", "made="}},
 		"editDelayed": {
 			body: `{"body":"hush","headers":{"h":"hush"},"delay":900}`, repeats: true,
-			want: []string{" id=", "body_replaced=true headers_replaced=true delay=15m0s"},
+			want: []string{" id=", "body_replaced=true headers_replaced=true delay=15m "},
 		},
 		"cancelDelayed": {want: []string{`msg="delayed message canceled" topic=orders id=`}},
 		"setSchedule": {
 			body: `{"interval":3600,"message":{"key":"hush","body":"hush","headers":{"hush":"hush"}}}`,
-			want: []string{"old.schedule.interval=24h0m0s", "new.schedule.interval=1h0m0s", "new.schedule.message.body=(hidden)"},
+			want: []string{"old.schedule.interval=1d ", "new.schedule.interval=1h ", "new.schedule.message.body=(hidden)"},
 		},
 		"deleteSchedule": {want: []string{"msg=deleted topic=orders schedule=daily"}},
 
 		"createSubscription": {path: orders + "/subscriptions/new", body: `{"ordering":"key"}`, want: []string{"new.subscription.ordering=key"}},
 		"updateSubscription": {
 			body: `{"filter":{"headers":{"kind":"none"}},"max_latency":3600}`,
-			want: []string{`old.subscription.filter.headers=""`, `new.subscription.filter.headers="{\"kind\":`, "new.subscription.max_latency=1h0m0s"},
+			want: []string{`old.subscription.filter.headers=""`, `new.subscription.filter.headers="{\"kind\":`, "new.subscription.max_latency=1h\n"},
 		},
 		"deleteSubscription": {want: []string{"msg=deleted topic=orders subscription=billing", "old.subscription.trigger.function=fn"}},
 		"seek":               {body: `{"to":"latest"}`, want: []string{"to=latest"}, repeats: true},

@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/lib/amount"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -58,7 +59,7 @@ func (s *server) editDelayed(c *requestContext, in *wire.DelayedPatch) (err erro
 	}
 	AddAuditDetails(c.w, "body_replaced", edit.Body != nil, "headers_replaced", edit.Headers != nil)
 	if edit.Delay != nil {
-		AddAuditDetails(c.w, "delay", edit.Delay.String())
+		AddAuditDetails(c.w, "delay", amount.Text(*edit.Delay))
 	}
 	msg, err := s.sys.Delay.Edit(c.Context(), c.topic, c.delayed, edit)
 	if err != nil {

@@ -108,6 +108,7 @@ func (s *server) seek(c *requestContext, in *wire.SeekRequest) error {
 		return queue.Invalid("to", nil, "is required")
 	}
 	AddAuditDetails(c.w, "to", audit.Text(in.To))
+	s.auditPosition(c)
 	sub, err := s.sys.Topics.Seek(c.Context(), c.topic, c.subscription, startOf(*in.To))
 	if err != nil {
 		return renameField(err, "start", "to")
@@ -273,10 +274,10 @@ func (s *server) dismissProblem(c *requestContext, req *wire.DismissRequest) err
 
 func (s *server) purgeSubscription(c *requestContext, _ *noFields) error {
 	n, err := s.sys.Backlog.Purge(c.Context(), c.topic, c.subscription)
+	AddPurgedCount(c.w, n, false) // a purge that fails may have taken effect
 	if err != nil {
 		return err
 	}
 	AddWarning(c.w, s.sys.SubscriptionSpaceWarning())
-	AddAuditDetails(c.w, "messages", n)
 	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n})
 }

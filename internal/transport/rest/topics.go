@@ -374,7 +374,7 @@ func (s *server) purgeTopic(c *requestContext, _ *noFields) error {
 		return err
 	}
 	AddWarning(c.w, warning)
-	AddAuditDetails(c.w, "messages", n)
+	AddPurgedCount(c.w, n, more)
 	return s.writeJSON(c.w, http.StatusOK, wire.PurgeAnswer{Purged: n, More: more})
 }
 

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -15,6 +16,8 @@ const (
 	// deletedQueues takes the place of the topic ID in the records of deletions, which are keyed by queue name.
 	deletedQueues queue.TopicID = "sqs-deleted"
 	purgeToken    string        = "sqs-purge"
+	// maxLoggedDelayed bounds how many delayed messages are counted for the log, because the purge waits for the count.
+	maxLoggedDelayed = 10_000
 )
 
 // ownsTopic reports whether the topic exists only for the queue.
@@ -51,6 +54,9 @@ func (c *request) purgeQueue() error {
 	err := c.checkCooldown(c.q.m.ID(), purgeToken,
 		errPurgeInProgress.with("Only one PurgeQueue operation on %s is allowed every 60 seconds.", c.q.name))
 	warning := c.spaceWarning()
+	if err == nil && rest.IsAudited(c.x.Writer) {
+		c.auditPurgedCount()
+	}
 	// Take the time first: a message that is sent during the purge may survive it, and must then keep its deduplication
 	// ID.
 	var edit func(*topics.SubscriptionConfig) error
@@ -67,6 +73,21 @@ func (c *request) purgeQueue() error {
 		c.warn(warning)
 	}
 	return err
+}
+
+// auditPurgedCount adds the number of the queue's messages to the log line of a purge. The count of Delay.Purge does not fit,
+// because it includes deleted messages that the topic still stores. A failure to count must not stop the purge.
+func (c *request) auditPurgedCount() {
+	st, err := c.Backlog.StatusOf(c.ctx, c.q.m, c.q.sub, backlog.StatusReads)
+	delayed, more := 0, false
+	if err == nil && c.q.ownsTopic() {
+		delayed, more, err = c.Delay.Count(c.ctx, c.q.m.Name, maxLoggedDelayed)
+	}
+	if err != nil {
+		rest.AddAuditDetails(c.x.Writer, "count_error", string(queue.CodeOf(err)))
+		return
+	}
+	rest.AddPurgedCount(c.x.Writer, st.Ready+st.InFlight+st.Delayed+uint64(delayed), more)
 }
 
 // spaceWarning returns what will keep the queue's bodies on a disk that is short of space, or "".

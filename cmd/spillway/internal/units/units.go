@@ -5,7 +5,6 @@ package units
 import (
 	"fmt"
 	"math"
-	"strconv"
 	"strings"
 	"time"
 
@@ -74,7 +73,7 @@ func (v *Size) String() string {
 	if v.Bytes == 0 {
 		return ""
 	}
-	return exactSize(v.Bytes)
+	return amount.SizeText(v.Bytes)
 }
 
 // Set implements pflag.Value.
@@ -91,19 +90,6 @@ func (v *Size) Type() string { return "size" }
 
 // ParseSize parses a size with amount.Size.
 func ParseSize(s string) (int64, error) { return amount.Size(s) }
-
-// exactSize formats n without rounding, so that ParseSize returns n again.
-func exactSize(n int64) string {
-	for _, u := range []struct {
-		name  string
-		bytes int64
-	}{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}} {
-		if n%u.bytes == 0 {
-			return strconv.FormatInt(n/u.bytes, 10) + u.name
-		}
-	}
-	return strconv.FormatInt(n, 10)
-}
 
 // FormatBytes formats n with three significant digits, as in "1.23 MB".
 func FormatBytes(n float64) string { return siunit.Format(n, "B") }
