@@ -36,6 +36,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/jobs/idle"
+	"github.com/spillway-mq/spillway/internal/jobs/judge"
 	"github.com/spillway-mq/spillway/internal/jobs/messageage"
 	"github.com/spillway-mq/spillway/internal/jobs/overview"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
@@ -151,7 +152,9 @@ type System struct {
 	Overview *overview.Cache
 	// Diagnose explains why a subscription does not deliver its messages.
 	Diagnose *diagnose.Service
-	Damage   *damage.Tracker
+	// Judge finds the subscriptions that have an error, for the leader function.
+	Judge  *judge.Service
+	Damage *damage.Tracker
 	// Presence tracks the consumers of each subscription.
 	Presence *presence.Tracker
 	// InUse tracks what still needs dropped bodies. It is nil without Deps.Disk.
@@ -289,6 +292,7 @@ func New(d Deps) *System {
 		Meta: d.Meta, Damage: s.Damage, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
 		Rates: s.Consume.Rates, Quota: s.Quota,
 	})
+	s.Judge = judge.New(judge.Deps{Topics: s.Topics, Diagnose: s.Diagnose, Clock: d.Clock})
 	return s
 }
 

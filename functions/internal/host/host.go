@@ -25,7 +25,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/jobs/idle"
-	"github.com/spillway-mq/spillway/internal/jobs/messageage"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
@@ -114,8 +113,6 @@ type Host struct {
 	redriving atomic.Bool
 	// overdueSince is the time, as queue.Millis, since which the leader has seen overdue work of the compactor, or 0.
 	overdueSince atomic.Int64
-	// judged is the state of judgeSubscriptions.
-	judged judgements
 	// claim verifies that the bucket belongs to the table. It is nil when a test supplies the stores.
 	claim func(context.Context) error
 }
@@ -196,21 +193,22 @@ func (h *Host) promote(ctx context.Context, found *idle.Findings) error {
 	ctx, cancel := Budget(ctx)
 	defer cancel()
 	// Measure first, under a separate timeout, so that a large promotion backlog cannot starve the metric.
-	ages, lerr := h.ages(ctx)
+	lerr := h.measure(ctx, found)
 	scan, err := h.System.Delay.ScanAll(ctx)
-	found.Ages, found.Delayed, found.Interrupted = ages, scan, found.Interrupted || ctx.Err() != nil
-	return h.recordRun(ctx, emf.Run{What: emf.Promoted, Done: scan.Promoted, Age: ages.Oldest, HasAge: true}, errors.Join(lerr, err))
+	found.Delayed, found.Interrupted = scan, found.Interrupted || ctx.Err() != nil
+	return h.recordRun(ctx, emf.Run{What: emf.Promoted, Done: scan.Promoted, Age: found.Ages.Oldest, HasAge: true}, errors.Join(lerr, err))
 }
 
-// measureTimeout bounds the search for the oldest message, which takes a second at most unless the table is slow.
+// measureTimeout bounds the search for the oldest message and the diagnoses, which take a few seconds at most unless the
+// table is slow.
 const measureTimeout = 15 * time.Second
 
-func (h *Host) ages(ctx context.Context) (messageage.Report, error) {
+func (h *Host) measure(ctx context.Context, found *idle.Findings) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
-	report, err := h.System.MessageAge.Measure(ctx)
-	h.recordAges(report)
-	return report, errors.Join(err, h.judgeSubscriptions(ctx, report.Unsettled))
+	found.Ages, err = h.System.MessageAge.Measure(ctx)
+	h.recordAges(found.Ages)
+	return errors.Join(err, h.judgeSubscriptions(ctx, found))
 }
 
 // Compact runs the merges and deletions that are due, unless the bucket belongs to another table. Work that is

@@ -12,7 +12,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/idle"
-	"github.com/spillway-mq/spillway/internal/jobs/messageage"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -40,8 +39,9 @@ func (h *Host) tick(ctx context.Context, triggers []event.Trigger) error {
 	})
 	if skipped { // write the metrics of a pass that finds nothing, because alarms expect them
 		h.metrics.run(emf.Run{Part: true, What: emf.Changed})
-		h.recordAges(messageage.Report{})
-		h.metrics.run(emf.Run{What: emf.Promoted, HasAge: true})
+		ages := h.System.MessageAge.Ages()
+		h.recordAges(ages)
+		h.metrics.run(emf.Run{What: emf.Promoted, Age: ages.Oldest, HasAge: true})
 	}
 	return errors.Join(err, h.checkCompactor(ctx, skipped), h.Redrive(ctx))
 }

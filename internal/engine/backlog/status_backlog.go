@@ -26,6 +26,8 @@ type Backlog struct {
 	End queue.Offset
 	// Settled is true if all messages below End are done, and Sealed if no more will be appended.
 	Settled, Sealed bool
+	// LastClaim is record.Cursor.LastClaim if the backlog is not settled, and otherwise 0.
+	LastClaim queue.Millis
 }
 
 // Backlog reads a subscription's state in one segment. The head and the cursor are read one after the other, while
@@ -61,6 +63,9 @@ func (s *Service) Backlog(
 	}
 	// A cursor beyond the head means either newer messages or that a claim has to repair it.
 	b.Settled = max(cur.Committed, v.Start) >= b.End && cur.Leaves.End == 0 && !v.IsBeyondHead(cur.Next)
+	if !b.Settled {
+		b.LastClaim = cur.LastClaim
+	}
 	leaf, err := s.oldestDueLeaf(ctx, sub, cur, now)
 	if err != nil {
 		return Backlog{}, err

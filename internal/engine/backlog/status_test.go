@@ -58,6 +58,10 @@ func TestBacklogFollowsMessagesAndItsCost(t *testing.T) {
 		t.Helper()
 		cost := f.Count(func() {
 			got, err := f.Backlog().Backlog(t.Context(), m, sub, seg, settled)
+			if claimed := what != "no cursor yet" && !want.Settled; claimed != (got.LastClaim != 0) {
+				t.Errorf("%s: LastClaim = %d", what, got.LastClaim)
+			}
+			got.LastClaim = 0
 			if err != nil || got != want {
 				t.Errorf("%s: got %+v, %v; want %+v", what, got, err, want)
 			}

@@ -8,6 +8,8 @@
 //     that the last pass has found.
 //   - Delayed messages are the exception, because producers store them without the marker. So a skipped tick also queries
 //     the delayed index of each topic that currently expects such messages.
+//   - Dead letters that wait for an operator are no work. Claims do not change the marker, so a skipped tick also reads
+//     the cursor of each backlog of them.
 //   - A pass runs at least every MaxSkip. It finds the work of writers that did not change the marker.
 package idle
 
@@ -18,6 +20,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/schedule"
+	"github.com/spillway-mq/spillway/internal/jobs/judge"
 	"github.com/spillway-mq/spillway/internal/jobs/messageage"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -26,7 +29,7 @@ import (
 
 const (
 	// MaxSkip is the longest time between two passes.
-	MaxSkip = time.Hour
+	MaxSkip = judge.Lookahead
 	// firstSkip replaces MaxSkip when a process is new. It may have been started by a stack update, during which functions
 	// of an earlier release change topics without writing the marker.
 	firstSkip = 5 * time.Minute
@@ -36,9 +39,13 @@ const (
 
 // Findings are the results of the steps of one pass.
 type Findings struct {
+	// Marker is the activity marker as it was last read before the pass. Tick sets it.
+	Marker messageage.Marker
+
 	Scale     scale.Report
 	Schedules schedule.Report
 	Ages      messageage.Report
+	Judged    judge.Report
 	Delayed   delay.Scan
 	// Interrupted is set if a step ran out of time.
 	Interrupted bool
@@ -46,7 +53,15 @@ type Findings struct {
 
 // hasWork reports whether the next tick has something to continue or to watch.
 func (f *Findings) hasWork() bool {
-	return f.Interrupted || f.Scale.Requests > 0 || f.Scale.Redrives > 0 || f.Ages.SettledAt == 0 || f.Delayed.PendingSteps
+	return f.Interrupted || f.Scale.Requests > 0 || f.Scale.Redrives > 0 || f.settledAt() == 0 || f.Judged.Pending || f.Delayed.PendingSteps
+}
+
+// settledAt is messageage.Report.SettledAt, but ignores dormant dead letters.
+func (f *Findings) settledAt() queue.Millis {
+	if f.Judged.OnlyDormant {
+		return f.Ages.ScannedAt
+	}
+	return f.Ages.SettledAt
 }
 
 // Deps are the dependencies of a Detector.
@@ -96,8 +111,9 @@ func (d *Detector) Tick(ctx context.Context, pass func(*Findings) error) (skippe
 		return true, nil
 	}
 	d.endQuiet()
+	found.Marker = d.marker
 	err := pass(&found)
-	if err == nil && unchanged && !found.hasWork() && !d.mayHaveMissedWrites(min(now, found.Ages.SettledAt), now) {
+	if err == nil && unchanged && !found.hasWork() && !d.mayHaveMissedWrites(min(now, found.settledAt()), now) {
 		d.quiet = d.quietAfter(&found, now)
 	}
 	return false, err
@@ -134,7 +150,7 @@ func (d *Detector) readMarker(ctx context.Context, now queue.Millis) bool {
 	return true
 }
 
-// stillQuiet reports whether now is in a quiet period, and no delayed message is about to become due.
+// stillQuiet reports whether now is in a quiet period, no delayed message is about to become due, and no dead letter was claimed.
 func (d *Detector) stillQuiet(ctx context.Context, now queue.Millis) bool {
 	if d.quiet == nil || now < d.quiet.from || now >= d.quiet.until {
 		return false
@@ -142,7 +158,11 @@ func (d *Detector) stillQuiet(ctx context.Context, now queue.Millis) bool {
 	ctx, cancel := context.WithTimeout(ctx, queue.CommitTimeout)
 	defer cancel()
 	due, err := d.Delay.AnyDue(ctx, d.quiet.delayed, now.Add(lookahead))
-	return err == nil && !due
+	if err != nil || due {
+		return false
+	}
+	claimed, err := d.MessageAge.AnyClaimed(ctx)
+	return err == nil && !claimed
 }
 
 // mayHaveMissedWrites reports whether writes that the marker covers may have come after a pass that began at the given

@@ -80,13 +80,24 @@ type Report struct {
 	Oldest time.Duration
 	// BySubscription is Oldest for each subscription that has claimable messages. The key is TOPIC/SUBSCRIPTION.
 	BySubscription map[string]time.Duration
-	// Unsettled has the subscriptions with unfinished messages, including those in flight or due for a retry.
-	Unsettled map[Subscription]bool
+	// States has every subscription that a run has reached. Some may have been deleted since.
+	States map[Subscription]State
 	// Waiting is the number of backlogs with claimable messages, and Reads the number of backlogs that the run read.
 	Waiting, Reads int
 	// SettledAt is when the last complete scan began, if that scan read every backlog and all are settled. Otherwise it
 	// is 0.
 	SettledAt queue.Millis
+	// ScannedAt is like SettledAt, but is also set if some backlogs are not settled.
+	ScannedAt queue.Millis
+}
+
+// State summarizes the backlogs of a subscription. Two States differ if a run between them has seen messages arrive, get
+// claimed or leave, or has seen new settings.
+type State struct {
+	// Unsettled is set if there are unfinished messages, including those in flight or due for a retry.
+	Unsettled bool
+	// changed is the number of the last run that saw a change.
+	changed uint64
 }
 
 // Subscription names a subscription.
@@ -125,6 +136,15 @@ type backlogState struct {
 	oldest queue.Millis
 	// lastRun is the number of the run that last read the backlog.
 	lastRun uint64
+	// seen is what that run read, and changed is the number of the first run that read the same.
+	seen    observation
+	changed uint64
+}
+
+// observation is a backlog, and the time at which its topic or its subscription was last modified.
+type observation struct {
+	backlog.Backlog
+	modified queue.Millis
 }
 
 // New returns a Service.
@@ -146,30 +166,69 @@ func (s *Service) Measure(ctx context.Context) (Report, error) {
 	r.addError(err)
 	r.rereadUnsettled(ctx)
 	r.advanceScan(ctx, budget, now)
-	report := Report{Reads: len(r.seen), BySubscription: make(map[string]time.Duration), Unsettled: make(map[Subscription]bool)}
 	now = s.Clock.Millis()
+	report := s.ages(now)
+	report.Reads, report.States = len(r.seen), make(map[Subscription]State)
 	if r.incomplete || r.err() != nil || ctx.Err() != nil {
 		s.lastGap = now
 	}
 	if s.scan.lastComplete > s.lastGap {
-		report.SettledAt = s.scan.lastComplete
+		report.SettledAt, report.ScannedAt = s.scan.lastComplete, s.scan.lastComplete
 	}
 	for key, st := range s.known {
+		name := Subscription{st.topic, st.sub}
+		state := report.States[name]
+		report.States[name] = State{Unsettled: state.Unsettled || st.open, changed: max(state.changed, st.changed)}
 		if st.open {
 			report.SettledAt = 0
-			report.Unsettled[Subscription{st.topic, st.sub}] = true
 		}
 		if seen != nil && st.open {
 			seen.open[key.sub] = true
 		}
+	}
+	s.last.Store(seen)
+	return report, r.err()
+}
+
+// Ages returns the ages that the messages which the last run found waiting have by now. It makes no store call, and sets
+// only Oldest, BySubscription and Waiting.
+func (s *Service) Ages() Report {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ages(s.Clock.Millis())
+}
+
+func (s *Service) ages(now queue.Millis) Report {
+	report := Report{BySubscription: make(map[string]time.Duration)}
+	for _, st := range s.known {
 		if st.oldest != 0 {
 			report.Waiting++
 			age, name := now.Sub(st.oldest), st.topic+"/"+st.sub
 			report.Oldest, report.BySubscription[name] = max(report.Oldest, age), max(report.BySubscription[name], age)
 		}
 	}
-	s.last.Store(seen)
-	return report, r.err()
+	return report
+}
+
+// AnyClaimed reports whether a claim has taken messages from an unsettled backlog since a run last read it. Claims do not
+// write the activity marker. It reads the cursor of each such backlog, and needs Deps.Meta.
+func (s *Service) AnyClaimed(ctx context.Context) (bool, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for key, st := range s.known {
+		if !st.open {
+			continue
+		}
+		cur, _, err := meta.Fetch[*record.Cursor](ctx, s.Meta, record.CursorKey(key.sub, key.seg))
+		switch {
+		case queue.Is(err, queue.KindNotFound): // nothing was ever claimed
+		case err != nil:
+			return false, err
+		case cur.LastClaim != st.seen.LastClaim:
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 // Rescan makes the next runs read every backlog, whatever the activity marker says.

@@ -231,6 +231,9 @@ func (r *run) readBacklog(ctx context.Context, m *topics.Map, sub *record.Subscr
 		}
 		clear(r.known)
 	}
+	if seen := (observation{b, max(m.Topic.Modified, sub.Modified)}); seen != st.seen {
+		st.seen, st.changed = seen, r.runs
+	}
 	st.open, st.settled, st.ended, st.oldest, st.lastRun = !b.Settled, 0, b.Settled && b.Sealed, b.Oldest, r.runs
 	if b.Settled {
 		st.settled = b.End

@@ -19,6 +19,9 @@ type Idle struct {
 	// ActiveLeader is what the leader costs beyond Total if it can skip no tick, because there is always traffic. It does
 	// not include metrics.
 	ActiveLeader float64 `json:"active_leader_usd_per_month"`
+	// DeadLetters is what the leader costs beyond Total while a subscription holds old dead letters: a read in each tick, the
+	// diagnoses of new instances and, with bulk metrics, the metric of their age.
+	DeadLetters float64 `json:"dead_letters_usd_per_month"`
 
 	waitPrices Waits
 }
@@ -94,6 +97,9 @@ func IdleOf(ctx context.Context, s Stack) (Idle, error) {
 
 	leaderCost := func(u *FunctionUsage) float64 { return u.stores(Stack{}).Total + a.seconds(u)*a.LeaderGB*lambdaGBs }
 	out.ActiveLeader = leaderRuns * (leaderCost(runs.activeLeader)/activeMeasured - leaderCost(runs.leader)/leaderLifetime)
+	out.DeadLetters = monthly(leaderCost(runs.deadLetterLeader)-leaderCost(runs.leader), 0) +
+		counted(runs.deadLetterLog.bytes-runs.leaderLog.bytes, 0)/gb*logPrice +
+		float64(len(runs.deadLetterLog.metrics)-len(runs.leaderLog.metrics))*metric
 
 	const month = hoursPerMonth * 3600.0
 	perCall := func(interval float64) float64 { return s.gatewayPrice() + lambdaCall + s.callLog(1/interval) }

@@ -23,19 +23,19 @@ const (
 	// because a new instance reads all topics.
 	leaderLifetime = 120
 	// compactorMeasured is the number of the compactor's runs from one sweep to the next. activeMeasured is the number of
-	// ticks that are measured under traffic.
+	// ticks that are measured under traffic, which is a multiple of the ticks between two diagnoses.
 	compactorMeasured = 72
-	activeMeasured    = 10
+	activeMeasured    = 9
 	// A measurement of polls covers idleMeasured of them, which follow idleWarmup unmeasured ones.
 	idleMeasured = 60
 	idleWarmup   = 30
 )
 
-// idleUsage is the usage of leader runs without and with traffic, compactor runs, empty claims and the reads of a long
-// poll.
+// idleUsage is the usage of leader runs without traffic, with traffic and with old dead letters, and that of compactor
+// runs, empty claims and the reads of a long poll.
 type idleUsage struct {
-	leader, activeLeader, compactor, poll, wait *FunctionUsage
-	leaderLog, compactorLog                     *runLog
+	leader, activeLeader, deadLetterLeader, compactor, poll, wait *FunctionUsage
+	leaderLog, deadLetterLog, compactorLog                        *runLog
 }
 
 // idleRuns measures a deployment whose topics have no traffic.
@@ -71,11 +71,62 @@ func idleRuns(ctx context.Context, s Stack) (u idleUsage, err error) {
 	if u.wait, err = v.measure(v.consume, longPoll*time.Second/longPollReads, claim); err != nil {
 		return u, err
 	}
-	u.activeLeader, err = v.measureRuns(v.function(), time.Minute, activeMeasured, func(f *function) error {
+	if err := v.addOldDeadLetter(ctx); err != nil {
+		return u, err
+	}
+	u.deadLetterLog = newRunLog("leader", s)
+	u.deadLetterLeader, err = v.measureRuns(v.function(), time.Minute, leaderLifetime, func(f *function) error {
+		return f.tick(ctx, s, u.deadLetterLog)
+	})
+	if err != nil {
+		return u, err
+	}
+	u.activeLeader, err = activeLeaderRuns(ctx, s)
+	return u, err
+}
+
+// activeLeaderRuns measures the leader of a deployment in which one topic has traffic.
+func activeLeaderRuns(ctx context.Context, s Stack) (*FunctionUsage, error) {
+	v, err := idleDeployment(ctx)
+	if err != nil {
+		return nil, err
+	}
+	leader := v.function()
+	if err := leader.tick(ctx, s, newRunLog("leader", s)); err != nil { // only a new instance diagnoses every subscription
+		return nil, err
+	}
+	return v.measureRuns(leader, time.Minute, activeMeasured, func(f *function) error {
 		_, err := v.unmetered.Produce.Produce(ctx, produce.Request{Topic: "topic-0", Messages: []produce.Message{{}}})
 		return errors.Join(err, f.tick(ctx, s, newRunLog("leader", s)))
 	})
-	return u, err
+}
+
+// addOldDeadLetter adds a topic and its dead-letter topic, whose subscription holds a message that is two days old.
+func (v *simulation) addOldDeadLetter(ctx context.Context) error {
+	const source, dead = "source", "dead"
+	subscribe := func(topic string, config topics.SubscriptionConfig) error {
+		if _, _, err := v.unmetered.Topics.Create(ctx, topic, topics.Config{}); err != nil {
+			return err
+		}
+		_, _, err := v.unmetered.Topics.CreateSubscription(ctx, topic, "s", config, topics.Start{})
+		return err
+	}
+	if err := subscribe(dead, topics.SubscriptionConfig{}); err != nil {
+		return err
+	}
+	if err := subscribe(source, topics.SubscriptionConfig{MaxDeliveries: 1, DeadLetterTopic: dead}); err != nil {
+		return err
+	}
+	if _, err := v.unmetered.Produce.Produce(ctx, produce.Request{Topic: source, Messages: []produce.Message{{}}}); err != nil {
+		return err
+	}
+	for range 2 { // the second claim finds that the first has expired, and moves the message
+		if _, err := v.unmetered.Consume.Claim(ctx, consume.ClaimRequest{Topic: source, Subscription: "s"}); err != nil {
+			return err
+		}
+		v.now = v.now.Add(48 * time.Hour)
+	}
+	return nil
 }
 
 // idleDeployment returns a deployment whose topics were created an hour ago.
@@ -102,19 +153,20 @@ func idleDeployment(ctx context.Context) (*simulation, error) {
 func (f *function) tick(ctx context.Context, s Stack, log *runLog) error {
 	var found idle.Findings
 	skipped, err := f.Idle.Tick(ctx, func(pass *idle.Findings) error {
-		var scaleErr, ageErr, delayErr error
+		var scaleErr, ageErr, judgeErr, delayErr error
 		found.Scale, scaleErr = f.Scale.Run(ctx)
 		found.Ages, ageErr = f.MessageAge.Measure(ctx)
+		found.Judged, judgeErr = f.Judge.Run(ctx, found.Ages.States, pass.Marker)
 		found.Delayed, delayErr = f.Delay.ScanAll(ctx)
 		*pass = found
-		return errors.Join(scaleErr, ageErr, delayErr, f.Triggers.Tick(ctx))
+		return errors.Join(scaleErr, ageErr, judgeErr, delayErr, f.Triggers.Tick(ctx))
 	})
 	if err == nil && !skipped && s.EssentialAlarms {
 		_, err = f.Compact.Overdue(ctx, 0)
 	}
 	return errors.Join(err,
 		log.write(emf.Run{Part: true, What: emf.Changed, Done: found.Scale.Splits + found.Scale.Merges}),
-		log.write(emf.Run{What: emf.Promoted, Done: found.Delayed.Promoted, Age: found.Ages.Oldest, HasAge: true}))
+		log.write(emf.Run{What: emf.Promoted, Done: found.Delayed.Promoted, Age: f.MessageAge.Ages().Oldest, HasAge: true}))
 }
 
 // compactorRun takes the steps of a run of the compactor function.

@@ -74,3 +74,17 @@ func TestIdleLeanStackMeetsItsTarget(t *testing.T) {
 		t.Errorf("traffic adds %.3f dollars to the leader, want a little more than %.3f", idle.ActiveLeader, least)
 	}
 }
+
+// Old dead letters cost a read in each tick and their share of the rare passes. The lean stack also writes their age.
+func TestIdleBillPricesOldDeadLetters(t *testing.T) {
+	const reads = 730 * 60 * 0.125 / 1e6
+	for name, metrics := range map[string]float64{preset.Standard: 0, preset.Lean: 0.30} {
+		idle, err := cost.IdleOf(t.Context(), cost.StackOf(preset.Defaults(name)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if least := metrics + reads; idle.DeadLetters < least || idle.DeadLetters > least+0.015 {
+			t.Errorf("%s: old dead letters cost %.4f dollars a month, want a little more than %.4f", name, idle.DeadLetters, least)
+		}
+	}
+}

@@ -60,6 +60,7 @@ func TestTablePresets(t *testing.T) {
 		rows = append(rows, []string{name, usd(of(onStandard)), usd(of(onLean)), usd(sqs)})
 	}
 	monthly("a month, idle", func(b *cost.Bill) float64 { return b.Idle.Total }, 0)
+	monthly("a month, more while idle with old dead letters", func(b *cost.Bill) float64 { return b.Idle.DeadLetters }, 0)
 	monthly("a month, fixed cost with any traffic", func(b *cost.Bill) float64 { return b.Idle.Total + b.InUse }, 0)
 	monthly("a month, for each idle worker", func(b *cost.Bill) float64 { return b.Waiting.IdleWorker }, onLean.Idle.SQSWaiter)
 	doctable.Check(t, guide, "presets", doctable.Render(rows), *update)
