@@ -151,6 +151,8 @@ func checkRows(t *testing.T, w workload, observations []observation) {
 					harms = append(harms, p)
 				case isHarm(p) && !isHarm(row.Problems[i-1]):
 					fault("an explanation comes before a harm")
+				case p.Severity == wire.SeverityError:
+					fault("it shows more than one error")
 				}
 			}
 		}
@@ -158,7 +160,11 @@ func checkRows(t *testing.T, w workload, observations []observation) {
 			history = append(history, fmt.Sprintf("%v [%s]", o.at, current))
 			previous = current
 		}
-		switch {
+		switch isError := len(harms) > 0 && harms[0].Severity == wire.SeverityError; {
+		case w.errorBy != 0 && o.at >= w.errorBy && !isError:
+			fault(fmt.Sprintf("it is not always an error after %v", w.errorBy))
+		case w.cause != "" && isError && harms[0].Code != w.cause:
+			fault("its cause is shown as " + harms[0].Code)
 		case w.severity == "" && len(harms) > 0:
 			fault("it is reported as " + harms[0].Code)
 		case len(harms) > 1:

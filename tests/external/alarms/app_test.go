@@ -191,6 +191,11 @@ func (a *app) sendToQueue() {
 	a.sqs("SendMessage", map[string]any{"QueueUrl": queueURL(a.name), "MessageBody": "job"}, nil)
 }
 
+// receiveOnce takes a message for the given number of seconds, and never deletes it.
+func (a *app) receiveOnce(visibility int) {
+	a.sqs("ReceiveMessage", map[string]any{"QueueUrl": queueURL(a.name), "VisibilityTimeout": visibility}, nil)
+}
+
 // receiveFromQueue starts an SQS worker that takes one message at a time, and deletes it if handle returns true.
 func (a *app) receiveFromQueue(handle func() bool) {
 	a.running.Go(func() {

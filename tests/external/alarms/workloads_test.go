@@ -20,7 +20,10 @@ type workload struct {
 	explanation string
 	// severity is that of an incident's row at the end, and empty for a healthy workload.
 	severity string
-	start    func(a *app)
+	// cause, unless empty, is the code of every error of the incident, and errorBy the time by which it must be one.
+	cause   string
+	errorBy time.Duration
+	start   func(a *app)
 }
 
 const (
@@ -79,6 +82,27 @@ var healthy = []workload{
 		a.consume(8, func(_ context.Context, m *client.Received) error {
 			if m.Attempt <= 3 {
 				return client.RetryAfter(2*time.Minute, errors.New("the export is not ready"))
+			}
+			return nil
+		})
+	}},
+	{name: "polling", explanation: wire.ProblemBackoff, start: func(a *app) { // minutes pass between two successes
+		a.create(`{}`, `{}`)
+		a.produceEvery(3*time.Minute, 1)
+		a.consume(8, func(_ context.Context, m *client.Received) error {
+			if m.Attempt <= 4 || m.Attempt <= 6 && number(m) > 1 {
+				return client.RetryAfter(2*time.Minute, errors.New("the export is not ready"))
+			}
+			return nil
+		})
+	}},
+	{name: "filtered-poison", explanation: wire.ProblemBackoff, start: func(a *app) {
+		a.create(`{}`, `{"filter": {"headers": {"kind": ["refund"]}}, "max_latency": 7200}`)
+		a.send(refund(poison), refund(poison), refund(poison))
+		a.every(20*time.Second, func() { a.send(client.Message{Body: []byte("order")}, refund("job")) })
+		a.consume(8, func(ctx context.Context, m *client.Received) error {
+			if string(m.Body) == poison {
+				return fail(ctx, m)
 			}
 			return nil
 		})
@@ -198,7 +222,18 @@ var incidents = []workload{
 		a.every(3*time.Minute, a.sendToQueue)
 		a.receiveFromQueue(func() bool { return false })
 	}},
-	{name: "bad-deployment", severity: wire.SeverityError, start: func(a *app) {
+	{name: "all-fail-filtered", severity: wire.SeverityError, cause: wire.ProblemBackoff, errorBy: fiveMinute, start: func(a *app) {
+		a.create(`{}`, `{"filter": {"headers": {"kind": ["refund"]}}}`)
+		a.produceEvery(20*time.Second, 2)
+		a.every(time.Minute, func() { a.send(refund("job")) })
+		a.consume(8, fail)
+	}},
+	{name: "all-fail-dead-letters", severity: wire.SeverityError, cause: wire.ProblemDeadLetters, errorBy: fiveMinute, start: func(a *app) {
+		a.createWithDeadLetters()
+		a.produceEvery(50*time.Second, 4)
+		a.consume(8, fail)
+	}},
+	{name: "bad-deployment", severity: wire.SeverityError, cause: wire.ProblemBackoff, errorBy: 15 * time.Minute, start: func(a *app) {
 		a.create(`{}`, `{}`)
 		a.produceEvery(time.Minute, 1)
 		deployed := time.Now().Add(10 * time.Minute)
@@ -236,7 +271,7 @@ var incidents = []workload{
 		a.create(`{}`, `{}`)
 		a.every(7*time.Second, func() { a.send(client.Message{Body: []byte("code"), TTL: 20 * time.Second}) })
 	}},
-	{name: "slow-consumer-ttl", severity: wire.SeverityError, start: func(a *app) { // each claim skips the expired messages
+	{name: "slow-consumer-ttl", severity: wire.SeverityError, cause: wire.ProblemFallingBehind, errorBy: time.Minute, start: func(a *app) {
 		a.create(`{"default_ttl": 20}`, `{}`)
 		a.produceEvery(4*time.Second, 1)
 		a.consume(1, a.work(12*time.Second))
@@ -276,6 +311,15 @@ var incidents = []workload{
 			})
 		}
 	}},
+	{name: "hung-redelivery-sqs", severity: wire.SeverityError, cause: wire.ProblemMessageHeld, errorBy: 19 * time.Minute, start: func(a *app) {
+		a.createQueue(a.name, map[string]string{"VisibilityTimeout": "3600"})
+		a.sendToQueue()
+		a.receiveOnce(1)
+		a.sleep(2 * time.Second)
+		a.receiveOnce(3600)
+		a.every(20*time.Second, a.sendToQueue)
+		a.receiveFromQueue(func() bool { return true })
+	}},
 	{name: "dead-letters", severity: wire.SeverityWarning, start: func(a *app) {
 		a.createWithDeadLetters()
 		a.produceEvery(30*time.Second, 2)
@@ -295,7 +339,7 @@ var incidents = []workload{
 		}
 		a.receiveFromQueue(func() bool { return false })
 	}},
-	{name: "missing-sns-queue", severity: wire.SeverityError, start: func(a *app) {
+	{name: "missing-sns-queue", severity: wire.SeverityError, explanation: wire.ProblemTriggerFailing, start: func(a *app) {
 		a.createQueue(a.name+"_queue", nil)
 		topic := "arn:aws:sns:us-east-1:000000000000:" + a.name
 		a.sns("CreateTopic", "Name", a.name)
@@ -307,6 +351,10 @@ var incidents = []workload{
 
 // poison is the body on which hangOnPoison hangs.
 const poison = "poison"
+
+func refund(body string) client.Message {
+	return client.Message{Body: []byte(body), Headers: map[string]string{"kind": "refund"}}
+}
 
 func succeed(context.Context, *client.Received) error { return nil }
 
