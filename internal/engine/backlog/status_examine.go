@@ -92,9 +92,9 @@ type Progress struct {
 	LastDrop queue.Millis
 	// ExpiredUnread is a lower bound of the messages that passed their time to live unfinished, within the last day and since
 	// the subscription's last change. It omits those that a claim has skipped since. ExpiredFailing counts those among them that
-	// waited for a retry. None expired before FirstExpiry, and LastExpiry is about when the last one did.
+	// waited for a retry. LastExpiry is about when the last one did.
 	ExpiredUnread, ExpiredFailing uint64
-	FirstExpiry, LastExpiry       queue.Millis
+	LastExpiry                    queue.Millis
 
 	// Clock has what a wrong clock has left behind.
 	Clock ClockErrors

@@ -11,8 +11,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file finds the messages that have passed their time to live before the subscription finished them. Nothing stores a
-// count of them, so they are found only until a claim skips them. Package diagnose remembers them for longer.
+// This file finds the messages that have passed their time to live before the subscription finished them. They are found
+// only until a claim skips them, which leaves a record.SkippedExpiry.
 
 const (
 	// recentExpiry is how long an expired message is counted.
@@ -28,8 +28,7 @@ type expiryCount struct {
 	messages uint64
 	// failed counts those among them that waited for a retry.
 	failed uint64
-	// first and last are the times of the first and the last expiry.
-	first, last queue.Millis
+	last   queue.Millis
 	// unfiltered are expired messages to which the filter has yet to be applied.
 	unfiltered []expiredRun
 	// unexaminedTTL is the time to live of the last examined ref, if the count ran out of reads among expired messages.
@@ -51,12 +50,12 @@ func newExpiryCount(sub *record.Subscription, now queue.Millis) expiryCount {
 
 func (x *expiryCount) counts(expiry queue.Millis) bool { return x.since != 0 && expiry > x.since }
 
-func (x *expiryCount) add(messages uint64, first, last queue.Millis, failed bool) {
-	if messages == 0 || !x.counts(last) {
+func (x *expiryCount) add(messages uint64, expiry queue.Millis, failed bool) {
+	if messages == 0 || !x.counts(expiry) {
 		return
 	}
 	x.messages += messages
-	x.first, x.last = earliest(x.first, first), max(x.last, last)
+	x.last = max(x.last, expiry)
 	if failed {
 		x.failed += messages
 	}
@@ -67,7 +66,7 @@ func (x *expiryCount) addRun(loc segment.Located, r unfinishedRange, filtered bo
 	failed := r.failures() > 0
 	switch {
 	case !filtered:
-		x.add(uint64(r.Len()), loc.Ref.MinExpires, loc.Ref.MaxExpires, failed)
+		x.add(uint64(r.Len()), loc.Ref.MaxExpires, failed)
 	case x.counts(loc.Ref.MaxExpires):
 		run := expiredRun{logview.Run{Loc: loc, OffsetRange: r.OffsetRange}, failed}
 		x.unfiltered = append(x.unfiltered[max(0, len(x.unfiltered)+1-filteredExpiryRefs):], run)
@@ -90,24 +89,24 @@ func (e *Examination) examineExpiry(ctx context.Context, m *topics.Map) error {
 			}
 			for i := range entries {
 				if logview.Matches(e.sub.Filter.Headers, run.Loc.Ref, &entries[i]) {
-					x.add(1, entries[i].Expires, entries[i].Expires, run.failed)
+					x.add(1, entries[i].Expires, run.failed)
 				}
 			}
 		}
 		if x.unexaminedTTL > 0 { // assume that the later messages expire alike
 			x.last = max(x.last, min(e.Now, c.view.Head.LastAppend.Add(x.unexaminedTTL)))
 		}
-		total.add(x.messages, x.first, x.last, false)
+		total.add(x.messages, x.last, false)
 		total.failed += x.failed
 		overtaken += c.overtaken
 	}
 	// The compactor has dropped messages that the cursor never reached. Those that it did not count as lost had expired.
 	if e.retained != nil && len(e.sub.Filter.Headers) == 0 && m.Topic.Config.Compaction == "" {
 		expired := e.retained.Dropped[record.DropExpired]
-		total.add(min(expired.Messages, overtaken-min(overtaken, e.retained.Unread[e.sub.Name])), total.since, expired.Last, false)
+		total.add(min(expired.Messages, overtaken-min(overtaken, e.retained.Unread[e.sub.Name])), expired.Last, false)
 	}
 	p := &e.Progress
-	p.ExpiredUnread, p.ExpiredFailing, p.FirstExpiry, p.LastExpiry = total.messages, total.failed, total.first, total.last
+	p.ExpiredUnread, p.ExpiredFailing, p.LastExpiry = total.messages, total.failed, total.last
 	return nil
 }
 

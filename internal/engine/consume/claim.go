@@ -110,6 +110,7 @@ func (g *claimGroup) claimSegment(ctx context.Context, cand *candidate) error {
 	if ready, err := g.prepareSegment(ctx, cand); !ready {
 		return err
 	}
+	defer g.s.storeExpired(ctx, g.sub, cand)
 	for range cursors.MaxAttempts {
 		wanted := g.MessagesLeft
 		leavesHaveMore, err := g.claimLeaves(ctx, cand, true)
@@ -234,6 +235,7 @@ func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Curso
 // is false the update did not take effect, and cur is the state to plan from again.
 func (p *plan) write(ctx context.Context) (cur *record.Cursor, written bool, err error) {
 	if cur, err = p.apply(ctx); err == nil {
+		p.noteExpired()
 		return cur, true, nil
 	}
 	switch failed, conflict := meta.AsConditionFailed(err); {

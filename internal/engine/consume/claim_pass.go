@@ -287,6 +287,8 @@ type candidate struct {
 	horizon horizon
 	// continuation is set while a FIFO claim follows one key from its leaves into the first record.
 	continuation *continuation
+	// expired are the expired messages that claims have skipped, until storeExpired takes them.
+	expired []logview.ExpiredRange
 }
 
 func (cand *candidate) isLeaf() bool { return cand.cur != nil && cand.cur.Leaf != "" }

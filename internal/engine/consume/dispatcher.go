@@ -90,6 +90,7 @@ func (s *TriggerService) ClaimIfQuiet(ctx context.Context, in ClaimRequest, admi
 	result := Claimed{More: cur.Next < head.Next || !onlyLiveClaims(cur, now)}
 	if written {
 		pass.accept(p)
+		s.storeExpired(ctx, sub, cand)
 		result.Deliveries, err = pass.deliver(ctx)
 		result.More = result.More || slices.ContainsFunc(pass.claims, func(pc plannedClaim) bool { return len(pc.undelivered) > 0 })
 	}

@@ -34,6 +34,8 @@ type Topics interface {
 	RequestRebalance(ctx context.Context, m *topics.Map, contended bool)
 	// RepairCursors moves a subscription back if it is beyond the end of the suspect segment.
 	RepairCursors(ctx context.Context, m *topics.Map, sub *record.Subscription, suspect *record.Segment) (topics.RepairResult, error)
+	// UpdateAdvisory changes the advisory section of a subscription.
+	UpdateAdvisory(ctx context.Context, m *topics.Map, sub *record.Subscription, change func(record.Advisory) (record.Advisory, error)) error
 }
 
 // Locker is a metadata store that can lock records.

@@ -179,7 +179,7 @@ func (d diagnosis) trend() string {
 	if !d.Subscription.Filter.IsZero() {
 		text += " Both rates include the messages that the filter skips."
 	}
-	if d.Now.Sub(max(d.Expiry.Last, d.Loss.At)) < flow.Window {
+	if d.Now.Sub(max(d.expired().Last, d.Loss.At)) < flow.Window {
 		text += " Messages that were lost count as finished."
 	}
 	if flow.Finished <= flow.Arrived {

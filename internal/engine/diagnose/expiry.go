@@ -3,15 +3,10 @@ package diagnose
 import (
 	"fmt"
 	"slices"
-	"time"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
-
-// rememberExpiryFor is how long expired messages are reported although a claim has skipped them. It spans many diagnoses,
-// because each sees only the messages that have expired since the last claim.
-const rememberExpiryFor = 15 * time.Minute
 
 // expiryCodes are the symptoms that keep messages from being delivered at all, best first.
 var expiryCodes = []string{
@@ -19,37 +14,25 @@ var expiryCodes = []string{
 	wire.ProblemNoConsumer, wire.ProblemRateLimited, wire.ProblemFallingBehind, wire.ProblemKeyBlocked, wire.ProblemKeyHeld,
 }
 
-// Expiry describes the messages that have recently passed their time to live unfinished.
-type Expiry struct {
-	// Messages is a lower bound of their number, and Last is about when the last one expired.
-	Messages uint64       `json:"messages"`
-	Last     queue.Millis `json:"last"`
-	// Failed is set if most of the latest ones expired while they waited for a retry.
-	Failed bool `json:"failed,omitempty"`
-}
-
-// advance adds the expired messages that no claim has skipped yet.
-func (x Expiry) advance(f *Facts) Expiry {
-	if f.Now.Sub(x.Last).Abs() >= rememberExpiryFor || x.Last <= f.Subscription.Modified {
-		x = Expiry{}
+// expired adds the expired messages that no claim has reached yet to those that claims have recently skipped.
+func (d diagnosis) expired() record.SkippedExpiry {
+	x := d.Subscription.SkippedExpiry(d.Now)
+	if d.ExpiredUnread > 0 {
+		x.Messages += d.ExpiredUnread
+		x.Last = max(x.Last, d.LastExpiry)
+		x.Failed = 2*d.ExpiredFailing > d.ExpiredUnread
 	}
-	if f.ExpiredUnread == 0 {
-		return x
-	}
-	messages := max(x.Messages, f.ExpiredUnread) // some of them may have been counted before
-	if f.FirstExpiry > x.Last {
-		messages = x.Messages + f.ExpiredUnread
-	}
-	return Expiry{Messages: messages, Last: max(x.Last, f.LastExpiry), Failed: 2*f.ExpiredFailing > f.ExpiredUnread}
+	return x
 }
 
 // expiring finds messages that have waited until their time to live ended.
 func (d diagnosis) expiring() *harm {
-	if d.Expiry.Messages == 0 {
+	expired := d.expired()
+	if expired.Messages == 0 {
 		return nil
 	}
 	text := fmt.Sprintf("The time to live of at least %s ended unread, most recently %s ago.",
-		count(d.Expiry.Messages, "message"), FormatDuration(d.Now.Sub(d.Expiry.Last)))
+		count(expired.Messages, "message"), FormatDuration(d.Now.Sub(expired.Last)))
 	if h := d.allFailing(); h != nil {
 		h.text += " " + text
 		return h
@@ -58,12 +41,12 @@ func (d diagnosis) expiring() *harm {
 	if d.unfinished() == 0 {
 		h.fallback.Cause = ""
 	}
-	if d.Expiry.Failed {
+	if expired.Failed {
 		h.explainedBy = slices.Concat(expiryCodes, []string{wire.ProblemDeadLetterUnusable, wire.ProblemBackoff})
 		h.fallback.Cause = "Their deliveries had failed."
 		h.fallback.Action = "Fix the cause of the failures."
 	}
 	h.fallback.Action += fmt.Sprintf(" A longer time to live gives new messages more time. This problem is shown for %s after the last expiry.",
-		FormatDuration(rememberExpiryFor))
+		FormatDuration(record.RememberExpiryFor))
 	return h
 }

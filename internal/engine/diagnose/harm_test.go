@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 func (f *fixture) acceptLatency(d time.Duration) {
@@ -131,7 +132,6 @@ func TestSkippedExpiredMessagesAreRemembered(t *testing.T) {
 		for range 3 {
 			f.send("a", "b")
 			f.Advance(2 * time.Minute)
-			f.want("error no_consumer 0")
 			f.claim(10) // skips them
 		}
 		f.wantCause("error falling_behind 0", "at least 6 messages ended unread, most recently 100 seconds ago.")
@@ -147,6 +147,7 @@ func TestExpiredMessagesAreCountedOnceAndUntilTheSubscriptionChanges(t *testing.
 		f.wantHarm(f.watch(5*time.Minute, func() { f.send("a") }), "error no_consumer")
 		f.wantCause("error no_consumer 1", "at least 9 messages ended unread")
 		f.finish(10)
+		f.wantCause("error falling_behind 0", "at least 9 messages ended unread")
 		f.acceptLatency(time.Hour)
 		f.want()
 	})
@@ -168,5 +169,36 @@ func TestBackoffExplainsOnlyTheExpiryOfFailedMessages(t *testing.T) {
 		f.failAll()
 		f.Advance(10 * time.Second)
 		f.want("error backoff 1")
+		f.Advance(10 * time.Minute)
+		f.failAll() // skips the expired message
+		f.want("error backoff 1")
+	})
+}
+
+func TestClaimsStoreSkippedMessagesOnceAMinute(t *testing.T) {
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}}.runWithHistory(t, func(f *fixture) {
+		for _, want := range []uint64{1, 1, 2, 2} {
+			f.send("a")
+			f.Advance(30 * time.Second)
+			f.claim(1)
+			if got := f.report(f.NewProcess()).Subscription.SkippedExpiry(f.Millis()); got.Messages != want {
+				t.Errorf("got %+v, want %d messages", got, want)
+			}
+		}
+	})
+}
+
+func TestSkippedMessagesCountOnlyIfTheyMatchTheFilter(t *testing.T) {
+	var sub topics.SubscriptionConfig
+	sub.Filter, _ = queue.ParseFilter([]string{"key=a"})
+	setup{topic: topics.Config{DefaultTTL: 20 * time.Second}, sub: sub}.runWithHistory(t, func(f *fixture) {
+		f.send("b")
+		f.Advance(time.Minute)
+		f.claim(1)
+		f.want()
+		f.send("a", "b")
+		f.Advance(time.Minute)
+		f.claim(1)
+		f.wantCause("error falling_behind 0", "at least 1 message ended unread")
 	})
 }

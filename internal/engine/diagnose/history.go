@@ -25,10 +25,9 @@ const (
 
 // history is what a diagnosis stores for later ones, which may run in other processes.
 type history struct {
-	Loss               Loss   `json:"loss,omitzero"`
-	TriggerLoss        Loss   `json:"trigger_loss,omitzero"`
-	TriggerDeadLetters Loss   `json:"trigger_dead_letters,omitzero"`
-	Expiry             Expiry `json:"expiry,omitzero"`
+	Loss               Loss `json:"loss,omitzero"`
+	TriggerLoss        Loss `json:"trigger_loss,omitzero"`
+	TriggerDeadLetters Loss `json:"trigger_dead_letters,omitzero"`
 	// DeadLettersDismissed is the time up to which dead letters are not reported.
 	DeadLettersDismissed queue.Millis `json:"dead_letters_dismissed,omitempty"`
 	// Samples has a few samples of a subscription with a backlog, newest first.
@@ -60,8 +59,7 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 		return loss != stored && (loss.Total < stored.Total || f.Now.Sub(stored.At).Abs() >= historyInterval)
 	}
 	lossDue := due(f.Loss, h.Loss) || due(f.TriggerLoss, h.TriggerLoss) || due(f.TriggerDeadLetters, h.TriggerDeadLetters)
-	expiryDue := f.Expiry.Messages > 0 && f.Expiry != h.Expiry && f.Now.Sub(h.Expiry.Last).Abs() >= historyInterval
-	if f.DamagedSegments > 0 || !sampleDue && !lossDue && !expiryDue {
+	if f.DamagedSegments > 0 || !sampleDue && !lossDue {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
@@ -75,7 +73,6 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 		return
 	}
 	h.Loss = f.Loss
-	h.Expiry = f.Expiry
 	h.TriggerLoss = f.TriggerLoss
 	h.TriggerDeadLetters = f.TriggerDeadLetters
 	if sampleDue {

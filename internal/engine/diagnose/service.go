@@ -89,8 +89,6 @@ type Facts struct {
 	NoHistory   bool
 	// TriggerLoss and TriggerDeadLetters are like Loss, for the messages that an SNS subscriber has dropped or dead-lettered.
 	TriggerLoss, TriggerDeadLetters Loss
-	// Expiry includes the expired messages that earlier diagnoses have seen, and that claims have skipped since.
-	Expiry Expiry
 	// resumesRecorded is set if Topic.Resumed is known to be maintained.
 	resumesRecorded bool
 	// queued is what the DeadLetterQueue holds.
@@ -142,7 +140,6 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	f.Flow = flowSince(h.Samples, current, minRateWindow)
 	f.Trend = flowSince(h.Samples, current, diagnosis{Facts: &f}.trendWindow())
 	f.Loss = h.Loss.advance(&f)
-	f.Expiry = h.Expiry.advance(&f)
 	if f.Trigger != nil {
 		f.TriggerLoss = h.TriggerLoss.advanceTrigger(f.Trigger.Health.Drops, f.Now)
 		f.TriggerDeadLetters = h.TriggerDeadLetters.advanceTrigger(f.Trigger.Health.DeadLetters, f.Now)

@@ -30,6 +30,8 @@ type View struct {
 	Retention record.Retention
 	// Aged are the messages that scans have discarded because of the retention age.
 	Aged []record.OffsetRange
+	// Expired are those that they have discarded because of their time to live.
+	Expired []ExpiredRange
 	// If hasReader is set, messages that were redriven to a subscription other than reader are left out.
 	reader    string
 	hasReader bool

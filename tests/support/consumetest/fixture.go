@@ -159,6 +159,10 @@ func (*registry) RepairCursors(context.Context, *topics.Map, *record.Subscriptio
 	return topics.RepairResult{}, errors.ErrUnsupported
 }
 
+func (*registry) UpdateAdvisory(context.Context, *topics.Map, *record.Subscription, func(record.Advisory) (record.Advisory, error)) error {
+	return errors.ErrUnsupported
+}
+
 func (r *registry) RequestRebalance(context.Context, *topics.Map, bool) { r.Rebalances.Add(1) }
 
 func (r *registry) Retained(context.Context, *topics.Map) (*record.Retained, error) {

@@ -1,0 +1,51 @@
+package record
+
+import (
+	"encoding/json"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+const (
+	// skippedExpiryTag is the entry of a subscription's advisory section that holds its SkippedExpiry, in JSON.
+	skippedExpiryTag AdvisoryTag = 4
+	// RememberExpiryFor is how long after the last expiry a SkippedExpiry applies.
+	RememberExpiryFor = 15 * time.Minute
+)
+
+// SkippedExpiry describes the messages that claims have recently skipped because their time to live had ended. A cursor does
+// not distinguish them from acknowledged ones. Only diagnosis reads it.
+type SkippedExpiry struct {
+	// Messages is a lower bound of their number, and Last is about when the last one expired.
+	Messages uint64       `json:"messages"`
+	Last     queue.Millis `json:"last"`
+	// Failed is set if most of the latest ones expired while they waited for a retry.
+	Failed bool `json:"failed,omitempty"`
+	// At is when a claim stored this value.
+	At queue.Millis `json:"at"`
+}
+
+// ExpiryCountsAfter returns the time after which an expiry belongs in a SkippedExpiry. The subscription's last change may
+// have been its creation or a seek, which make old messages unfinished.
+func (s *Subscription) ExpiryCountsAfter(now queue.Millis) queue.Millis {
+	return max(s.Modified, now.Add(-RememberExpiryFor))
+}
+
+// SkippedExpiry returns the stored value, or zero if it is missing, malformed or outdated, or comes from a wrong clock.
+func (s *Subscription) SkippedExpiry(now queue.Millis) (x SkippedExpiry) {
+	err := json.Unmarshal([]byte(s.Advisory.Get(skippedExpiryTag)), &x)
+	if err != nil || x.Last <= s.ExpiryCountsAfter(now) || x.At > now.Add(queue.ClockSlack) {
+		return SkippedExpiry{}
+	}
+	return x
+}
+
+// StoreIn returns a with this value. level is as for Advisory.With.
+func (x SkippedExpiry) StoreIn(a Advisory, level FormatLevel) (Advisory, error) {
+	encoded, err := json.Marshal(x)
+	if err != nil {
+		return a, err
+	}
+	return a.With(level, skippedExpiryTag, string(encoded))
+}
