@@ -24,11 +24,27 @@ type Sample struct {
 	Epoch    queue.Epoch `json:"epoch"`
 	// Delivery identifies the delivery of the oldest message in flight, if the subscription has rules by key.
 	Delivery string `json:"delivery,omitempty"`
+	// Deliverable is the sum of Status.Ready, InFlight and Delayed, and Dropped is Status.Dropped.
+	Deliverable uint64 `json:"deliverable,omitempty"`
+	Dropped     uint64 `json:"dropped,omitempty"`
+	// NextExpiry is about when the first time to live of the deliverable messages ends, or 0.
+	NextExpiry queue.Millis `json:"next_expiry,omitempty"`
+	// OldestFailing is when the oldest of them became visible, if some have failed repeatedly.
+	OldestFailing queue.Millis `json:"oldest_failing,omitempty"`
+}
+
+// PositionOnly returns the sample with only the fields that the rates need.
+func (s Sample) PositionOnly() Sample {
+	return Sample{At: s.At, Appended: s.Appended, Unfinished: s.Unfinished, Segments: s.Segments, Epoch: s.Epoch}
 }
 
 // Sample returns the subscription's current position.
 func (e *Examination) Sample() Sample {
-	s := Sample{At: e.Now, Segments: len(e.segments)}
+	st := &e.Status
+	s := Sample{At: e.Now, Segments: len(e.segments), Deliverable: st.Ready + st.InFlight + st.Delayed, Dropped: st.Dropped}
+	if e.Progress.MostFailures >= RepeatedFailures {
+		s.OldestFailing = e.Now.Add(-st.OldestAge)
+	}
 	var oldest queue.Millis
 	for _, c := range e.segments {
 		s.Appended += uint64(c.status.End)
@@ -36,6 +52,9 @@ func (e *Examination) Sample() Sample {
 		for i := range c.ranges {
 			r := &c.ranges[i]
 			s.Unfinished += uint64(r.Hi - min(r.Hi, max(r.Lo, c.view.Start)))
+			if r.existing > 0 && r.firstRef != nil {
+				s.NextExpiry = earliest(s.NextExpiry, r.firstRef.MinExpires)
+			}
 			if e.mayHoldKey(r) && r.firstRef != nil && (oldest == 0 || r.firstRef.VisibleAt() < oldest) {
 				oldest = r.firstRef.VisibleAt()
 				s.Delivery = deliveryID(c, r)

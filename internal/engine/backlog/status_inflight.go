@@ -2,8 +2,10 @@ package backlog
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/spillway-mq/spillway/internal/engine/logview"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // HeldMessage is a message in flight.
@@ -20,6 +22,40 @@ func (e *Examination) examineInFlight(c *segmentCount, r *unfinishedRange) {
 		e.longest = &position{c, r, r.firstOffset}
 		e.Progress.LongestInFlight = r.entry.inFlightFor
 	}
+}
+
+// Redelivery is a claim of messages that have failed before, and a time at which it existed. It is stored as JSON.
+type Redelivery struct {
+	Claim string       `json:"claim"`
+	Since queue.Millis `json:"since"`
+}
+
+// TrackRedelivery corrects Progress.LongestInFlight with an earlier result, because the claims of an SQS queue store the time
+// of the first delivery instead of their own. It returns that result while its claim lasts. Otherwise it returns the claim
+// that may have lasted longest, or zero if none can have lasted for HeldAfter.
+func (e *Examination) TrackRedelivery(earlier Redelivery) (tracked Redelivery) {
+	if !e.sub.KeepFirstDelivery {
+		return Redelivery{}
+	}
+	oldest := e.Now.Add(-HeldAfter)
+	for _, c := range e.segments {
+		for i := range c.ranges {
+			r := &c.ranges[i]
+			if r.state != stateInFlight || r.existing == 0 || r.entry.attempts == 1 {
+				continue
+			}
+			claim := fmt.Sprintf("%x", r.entry.claim.ID)
+			if claim == earlier.Claim {
+				r.entry.inFlightFor = max(r.entry.inFlightFor, e.Now.Sub(earlier.Since))
+				e.examineInFlight(c, r)
+				return earlier
+			}
+			if first := r.entry.claim.FirstDelivered; first <= oldest {
+				oldest, tracked = first, Redelivery{Claim: claim, Since: e.Now.Add(-r.entry.inFlightFor)}
+			}
+		}
+	}
+	return tracked
 }
 
 // longestInFlight describes the message that has been in flight longest. It returns nil if none is in flight.

@@ -56,15 +56,17 @@ func usableSamples(f *Facts, e *backlog.Examination, samples []backlog.Sample) [
 }
 
 // flowSince compares the current sample with the newest one that is at least span old, or else with the oldest one.
-func flowSince(samples []backlog.Sample, current backlog.Sample, span time.Duration) (flow Flow) {
+// It also returns that sample, or zero.
+func flowSince(samples []backlog.Sample, current backlog.Sample, span time.Duration) (flow Flow, earlier backlog.Sample) {
 	for _, s := range samples {
 		if window := current.At.Sub(s.At); flow.Window < span && window >= minRateWindow && current.Appended >= s.Appended {
 			arrived := current.Appended - s.Appended
 			total := s.Unfinished + arrived
 			flow = Flow{Window: window, Arrived: arrived, Finished: total - min(total, current.Unfinished)}
+			earlier = s
 		}
 	}
-	return flow
+	return flow, earlier
 }
 
 // withSample adds the current sample to the earlier ones, newest first. It keeps the last one, and a few that span the window.
@@ -74,7 +76,7 @@ func withSample(earlier []backlog.Sample, current backlog.Sample, window time.Du
 	}
 	samples := append([]backlog.Sample{current}, earlier...)
 	if len(samples) > 2 {
-		samples[2].Delivery = "" // only recent samples need it, and the history must fit into record.MaxAdvisoryBytes
+		samples[2] = samples[2].PositionOnly() // only recent samples need more, and the history must fit into maxHistoryBytes
 	}
 	if len(samples) > 3 && samples[2].At.Sub(samples[3].At) < window/2 {
 		return slices.Delete(samples, 2, 3)
@@ -99,10 +101,8 @@ func (d diagnosis) lag() time.Duration {
 func (d diagnosis) needsSamples() bool {
 	limit, _ := d.maxLatency()
 	behind := (d.Ready >= minBacklog || d.Subscription.TracksKeys() && d.InFlight > 0) && d.lag() >= behindAfter-minRateWindow
-	failing := d.Failing >= minFailing && d.MostFailures >= persistentFailures ||
-		d.DeadLettered.Messages >= minBacklog && d.Now.Sub(d.DeadLettered.Last) < historyInterval
 	nearlyLate := d.longestWait() >= limit/3 && d.Now.Sub(d.LastClaim) <= limit
-	return !d.isPaused() && (behind || failing || nearlyLate)
+	return !d.isPaused() && (behind || d.mayAllFail() || nearlyLate)
 }
 
 func (d diagnosis) fallingBehind() *wire.Problem {

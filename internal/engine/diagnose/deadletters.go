@@ -20,8 +20,8 @@ type DeadLettered struct {
 	// Messages counts them. Partial is set if there may be more.
 	Messages uint64
 	Partial  bool
-	// DuringFlow counts those that were moved during the window of Facts.Flow.
-	DuringFlow uint64
+	// DuringFlow counts those that were moved during the window of Facts.Flow, and SinceSuccess those since Success.NoneSince.
+	DuringFlow, SinceSuccess uint64
 	// Unfinished is set if some of them can still be redriven.
 	Unfinished bool
 	// First and Last are when they were moved.
@@ -53,6 +53,9 @@ func (s *Service) findDeadLetters(ctx context.Context, m *topics.Map, f *Facts, 
 		sum.Messages++
 		if f.Now.Sub(letter.MovedAt) < f.Flow.Window {
 			sum.DuringFlow++
+		}
+		if since := f.Success.NoneSince; since != 0 && letter.MovedAt > since {
+			sum.SinceSuccess++
 		}
 		sum.Unfinished = sum.Unfinished || !letter.Finished
 		sum.First, sum.Last = min(sum.First, letter.MovedAt), max(sum.Last, letter.MovedAt)

@@ -26,6 +26,9 @@ func (d diagnosis) destinationUnusable() *wire.Problem {
 		}
 		return p
 	}
+	if !d.Destination.Damaged && d.droppedByTrigger() != nil {
+		p.Severity = wire.SeverityInfo // it explains the loss, which is the error
+	}
 	consequence := "will be dropped"
 	switch {
 	case d.Destination.Damaged:

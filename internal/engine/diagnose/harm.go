@@ -106,16 +106,19 @@ func (d diagnosis) allFailing() *harm {
 		h.text = "Every call fails."
 		return h
 	}
-	// Moving a message to the dead-letter topic finishes it too.
-	flow, moved := d.Flow, d.DeadLettered.DuringFlow
-	keepFailing := d.Failing >= minFailing && d.MostFailures >= hopelessFailures && d.OldestAge >= window
-	if flow.Window == 0 || flow.Finished > moved || !keepFailing && moved < minFailing {
+	keepFailing := d.Failing >= minFailing && d.MostFailures >= hopelessFailures && d.OldestAge >= window && !d.retriesAsUsual()
+	if d.Success.NoneSince == 0 || !keepFailing && !d.onlyDeadLetters() {
 		return nil
 	}
-	if d.Trend.Finished == 0 && d.Trend.Window > flow.Window {
-		flow = d.Trend
+	if d.DeadLettered.SinceSuccess > 0 { // the dead letters remain, while a backoff or a blocked key comes and goes
+		h.explainedBy = []string{wire.ProblemTriggerFailing, wire.ProblemDeadLetters}
 	}
-	h.text = fmt.Sprintf("Every delivery fails: no message has succeeded for at least %s.", FormatDuration(flow.Window))
+	none := d.Now.Sub(d.Success.NoneSince)
+	h.text = fmt.Sprintf("Every delivery fails: no message has succeeded for at least %s.", FormatDuration(none))
+	if keepFailing && d.OldestAge > none { // the samples begin only after several failures, or when somebody looks
+		h.text = fmt.Sprintf("Every delivery fails. The oldest message has waited for %s, and none has succeeded in the %s measured so far.",
+			FormatDuration(d.OldestAge), FormatDuration(none))
+	}
 	return h
 }
 

@@ -19,6 +19,8 @@ const (
 	historyInterval = time.Minute
 	// historyTimeout limits how long a diagnosis waits for the history to be written.
 	historyTimeout = time.Second
+	// maxHistoryBytes leaves room for the other entries of the advisory section.
+	maxHistoryBytes = record.MaxAdvisoryBytes - 200
 	// reportFor is how long lost messages and dead letters are reported, unless they are dismissed.
 	reportFor = 24 * time.Hour
 )
@@ -29,7 +31,9 @@ type history struct {
 	TriggerLoss        Loss `json:"trigger_loss,omitzero"`
 	TriggerDeadLetters Loss `json:"trigger_dead_letters,omitzero"`
 	// DeadLettersDismissed is the time up to which dead letters are not reported.
-	DeadLettersDismissed queue.Millis `json:"dead_letters_dismissed,omitempty"`
+	DeadLettersDismissed queue.Millis       `json:"dead_letters_dismissed,omitempty"`
+	Success              Success            `json:"success,omitzero"`
+	Redelivery           backlog.Redelivery `json:"redelivery,omitzero"`
 	// Samples has a few samples of a subscription with a backlog, newest first.
 	Samples []backlog.Sample `json:"samples,omitempty"`
 }
@@ -48,6 +52,10 @@ func (h history) storeIn(a record.Advisory) (record.Advisory, error) {
 	if err != nil {
 		return a, err
 	}
+	if len(encoded) > maxHistoryBytes && len(h.Samples) > 1 {
+		h.Samples = h.Samples[:len(h.Samples)-1] // a shorter trend is better than none
+		return h.storeIn(a)
+	}
 	return a.With(record.FormatDiagnostics, historyTag, string(encoded))
 }
 
@@ -59,7 +67,9 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 		return loss != stored && (loss.Total < stored.Total || f.Now.Sub(stored.At).Abs() >= historyInterval)
 	}
 	lossDue := due(f.Loss, h.Loss) || due(f.TriggerLoss, h.TriggerLoss) || due(f.TriggerDeadLetters, h.TriggerDeadLetters)
-	if f.DamagedSegments > 0 || !sampleDue && !lossDue {
+	retriesDue := f.Success.RetriedAt > h.Success.RetriedAt
+	redeliveryDue := f.redelivery.Claim != "" && f.redelivery != h.Redelivery && f.Now.Sub(h.Redelivery.Since).Abs() >= historyInterval
+	if f.DamagedSegments > 0 || !sampleDue && !lossDue && !retriesDue && !redeliveryDue {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
@@ -75,7 +85,10 @@ func (s *Service) updateHistory(ctx context.Context, m *topics.Map, f *Facts, h 
 	h.Loss = f.Loss
 	h.TriggerLoss = f.TriggerLoss
 	h.TriggerDeadLetters = f.TriggerDeadLetters
+	h.Redelivery = f.redelivery
+	h.Success.RetriedFor, h.Success.RetriedAt = f.Success.RetriedFor, f.Success.RetriedAt
 	if sampleDue {
+		h.Success.NoneSince = f.Success.NoneSince
 		h.Samples = withSample(h.Samples, current, diagnosis{Facts: f}.trendWindow())
 	}
 	_ = s.Topics.UpdateAdvisory(ctx, m, f.Subscription, func(stored record.Advisory) (record.Advisory, error) {

@@ -141,7 +141,8 @@ func (d diagnosis) rateLimited() *wire.Problem {
 			p.Cause = fmt.Sprintf("The rate limit of %s holds back %s.", current, count(d.Ready, "message"))
 		}
 		p.Action = "Raise the limit above the rate at which messages arrive, or send fewer. More consumers do not help."
-		p.Cause += fmt.Sprintf(" The backlog is growing: messages arrive at %s.", rate(d.Flow.Arrived, d.Flow.Window))
+		p.Cause += fmt.Sprintf(" Messages arrive at %s and are finished at %s.",
+			rate(d.Flow.Arrived, d.Flow.Window), rate(d.Flow.Finished, d.Flow.Window))
 	}
 	return p
 }

@@ -82,6 +82,10 @@ type Facts struct {
 	DeadLettered    DeadLettered
 	// DefaultMaxLatency replaces queue.DefaultMaxLatency, unless it is 0.
 	DefaultMaxLatency time.Duration
+	// Success says whether deliveries succeed. It comes from the history.
+	Success Success
+	// redelivery is the claim whose duration the history measures.
+	redelivery backlog.Redelivery
 	// Loss, Flow and Trend compare the subscription with its history: Flow covers about a minute, and Trend up to
 	// maxTrendWindow. NoHistory is set if the format level is too low to store a history.
 	Loss        Loss
@@ -136,9 +140,13 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 		return Report{}, err
 	}
 	h, current := historyOf(sub.Advisory), e.Sample()
+	f.redelivery = e.TrackRedelivery(h.Redelivery)
+	f.LongestInFlight = e.Progress.LongestInFlight
 	h.Samples = usableSamples(&f, e, h.Samples)
-	f.Flow = flowSince(h.Samples, current, minRateWindow)
-	f.Trend = flowSince(h.Samples, current, diagnosis{Facts: &f}.trendWindow())
+	var earlier backlog.Sample
+	f.Flow, earlier = flowSince(h.Samples, current, minRateWindow)
+	f.Success = h.Success.assumingNone(earlier, f.Now)
+	f.Trend, _ = flowSince(h.Samples, current, diagnosis{Facts: &f}.trendWindow())
 	f.Loss = h.Loss.advance(&f)
 	if f.Trigger != nil {
 		f.TriggerLoss = h.TriggerLoss.advanceTrigger(f.Trigger.Health.Drops, f.Now)
@@ -152,6 +160,7 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	if err != nil && !queue.Is(err, queue.KindCorrupt) && !queue.Is(err, queue.KindNotFound) {
 		return Report{}, err
 	}
+	s.findSuccess(ctx, e, &f, earlier)
 	if err := s.readRateUsage(ctx, e, &f); err != nil && !queue.Is(err, queue.KindCorrupt) {
 		return Report{}, err
 	}
