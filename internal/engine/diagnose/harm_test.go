@@ -2,6 +2,7 @@ package diagnose_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -85,6 +86,9 @@ func TestGrowingBacklogIsAnErrorBeforeItIsLate(t *testing.T) {
 		f.wantHarm(f.watch(5*time.Minute, step))
 		f.wantHarm(f.watch(5*time.Minute, step), "error rate_limited")
 		f.wantCommand(wire.ProblemRateLimited, "spillway subscription update orders worker --rate-limit 30/min")
+		if cause := f.report(f.NewProcess()).Problems[0].Cause; strings.Count(cause, "grow") != 1 {
+			t.Errorf("got the cause %q, want it to mention the growth once", cause)
+		}
 	})
 }
 
