@@ -45,7 +45,8 @@ func TestEachConditionOfAHarmIsNeeded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			d := diagnosis{Facts: &Facts{Now: now, Topic: &record.Topic{}, Subscription: &record.Subscription{}}}
 			d.LastClaim = now
-			if tc.harmful(d.Facts); d.judge() == nil {
+			tc.harmful(d.Facts)
+			if d.judge() == nil {
 				t.Fatal("got no harm before the change")
 			}
 			tc.change(d.Facts)
