@@ -2,7 +2,7 @@ package pgoutbox
 
 import (
 	"context"
-	_ "embed" // for install.sql
+	_ "embed" // for the SQL files
 	"errors"
 	"fmt"
 	"strings"
@@ -16,8 +16,16 @@ import (
 // Version is the version of the tables and functions that this program installs and understands.
 const Version = 1
 
-//go:embed install.sql
-var installSQL string
+var (
+	//go:embed install.sql
+	tablesSQL string
+	//go:embed enqueue.sql
+	enqueueSQL string
+	//go:embed drain.sql
+	drainSQL string
+
+	installSQL = tablesSQL + "\n" + enqueueSQL + "\n" + drainSQL
+)
 
 // SQL returns the statements that install the outbox. They are idempotent, and have no BEGIN or COMMIT.
 func SQL() string { return installSQL }
