@@ -270,8 +270,10 @@ func prefixes(admin *user) {
 	}
 }
 
-// Every server reports the state of the whole deployment, and the traffic that went through itself.
+// Every server reports the state of the whole deployment, and the messages that it has stored itself. Which server stores a
+// message depends on whether the servers have begun to forward to the topic's owner.
 func metrics(u *user) {
+	produced := 0
 	u.createQueue("measured", client.TopicConfig{}, client.SubscriptionConfig{})
 	u.send("measured", make([]string, len(u.nodes))...)
 	for _, n := range u.nodes {
@@ -284,12 +286,19 @@ func metrics(u *user) {
 		u.must(errors.Join(err, resp.Body.Close()))
 		for _, want := range []string{
 			"spillway_postgres_up 1",
-			`spillway_topic_produced_messages_total{topic="measured"} 1`,
 			fmt.Sprintf(`spillway_subscription_ready_messages{subscription="s",topic="measured"} %d`, len(u.nodes)),
 		} {
 			if !strings.Contains(string(text), want+"\n") {
 				u.Errorf("the metrics of %s lack %s", n.URL(), want)
 			}
 		}
+		var stored int
+		_, value, _ := strings.Cut(string(text), `spillway_topic_produced_messages_total{topic="measured"} `)
+		_, err = fmt.Sscan(value, &stored)
+		u.must(err)
+		produced += stored
+	}
+	if produced != len(u.nodes) {
+		u.Errorf("the servers count %d produced messages in all, want %d", produced, len(u.nodes))
 	}
 }
