@@ -22,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/history"
 	"github.com/spillway-mq/spillway/internal/engine/inuse"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
+	"github.com/spillway-mq/spillway/internal/engine/named"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/presence"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
@@ -137,6 +138,7 @@ type System struct {
 	Backlog *backlog.Service
 	Quota   *quota.Service
 	Delay   *delay.Service
+	Named   *named.Service
 	Redrive *redrive.Service
 	Compact *compact.Service
 	Scale   *scale.Service
@@ -264,6 +266,7 @@ func New(d Deps) *System {
 	if s.Consume.Handoff {
 		s.Produce.Handoff, s.Produce.HandoffInTransaction = s.Consume.Handoffs.ApplyAppend, s.Consume.Handoffs.TransactAppends
 	}
+	s.Named = named.New(named.Deps{Meta: d.Meta, Topics: s.Topics, Produce: s.Produce, Delay: s.Delay, IDs: d.IDs, Clock: d.Clock})
 	s.Schedules = schedule.New(schedule.Deps{Meta: d.Meta, Topics: s.Topics, Produce: s.Produce, IDs: d.IDs, Clock: d.Clock})
 	s.Redrive = redrive.New(redrive.Deps{
 		Meta: d.Meta, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Transfer: transfers,

@@ -15,6 +15,7 @@
 //   - Every write to an entry is conditional on its version. Of a promotion, an edit and a cancellation, one wins and
 //     the others notice.
 //   - A forward is only written in a transaction with the entry that it leads to.
+//   - A cancellation frees the message's dedup ID, and an edit keeps it as the message's name, in the same transaction (name.go).
 //   - A topic that was never delayed costs no store call here.
 //
 // Pitfalls:

@@ -3,6 +3,7 @@ package delay
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/segment"
@@ -43,7 +44,7 @@ func (s *Service) Edit(ctx context.Context, topic string, id queue.DelayedID, e 
 		return Message{}, err
 	}
 	var edited *record.Delayed
-	_, err = s.changeMessage(ctx, m, id, func(loc location) (err error) {
+	_, err = s.changeMessage(ctx, m, id, func(loc Location) (err error) {
 		edited, err = s.applyEdit(ctx, m, id, loc, e)
 		return err
 	})
@@ -61,11 +62,11 @@ func (s *Service) Edit(ctx context.Context, topic string, id queue.DelayedID, e 
 //
 // retriedErr is the error of the last attempt with an unknown outcome, or else of the first attempt that was retried.
 func (s *Service) changeMessage(
-	ctx context.Context, m *topics.Map, id queue.DelayedID, write func(location) error,
+	ctx context.Context, m *topics.Map, id queue.DelayedID, write func(Location) error,
 ) (retriedErr, err error) {
 	unknown := false
 	err = meta.Retry(ctx, s.IDs, id.String(), maxAttempts, func() error {
-		loc, err := s.find(ctx, m, id)
+		loc, err := s.Locate(ctx, m, id)
 		if err != nil {
 			return err
 		}
@@ -118,11 +119,15 @@ func isTransient(err error) bool {
 }
 
 // applyEdit makes one attempt to edit the message at loc.
-func (s *Service) applyEdit(ctx context.Context, m *topics.Map, id queue.DelayedID, loc location, e Edit) (*record.Delayed, error) {
+func (s *Service) applyEdit(ctx context.Context, m *topics.Map, id queue.DelayedID, loc Location, e Edit) (*record.Delayed, error) {
 	next, payload, err := s.editedEntry(ctx, m, id, loc, e)
 	if err == nil {
 		err = s.Topics.ExpectDelayed(ctx, m, next.Visible)
 	}
+	if err != nil {
+		return nil, err
+	}
+	extendName, err := s.extendName(ctx, id, loc, next.Visible)
 	if err != nil {
 		return nil, err
 	}
@@ -140,7 +145,7 @@ func (s *Service) applyEdit(ctx context.Context, m *topics.Map, id queue.Delayed
 		// The forward needs no condition, because whoever changes it changes the entry in the same transaction.
 		ops = append(ops, s.markRemoved(loc), put, meta.Put{Record: forward, Version: meta.NewVersion(s.IDs)})
 	}
-	if old := refOf(loc.entry, int(loc.index), 1); next.Ref.Object != old.Object {
+	if old := loc.ref(); next.Ref.Object != old.Object {
 		ops = append(ops, record.PutGarbage(s.Clock.Millis(), s.IDs, old.Owned()))
 		if !next.Ref.Inline {
 			// If this process has stalled for hours, the orphan sweep may have deleted the new object.
@@ -150,26 +155,54 @@ func (s *Service) applyEdit(ctx context.Context, m *topics.Map, id queue.Delayed
 	if payload != nil {
 		ops = append(ops, meta.Put{Record: payload, If: meta.Absent(), Version: meta.NewVersion(s.IDs)})
 	}
-	_, err = s.Meta.Transact(ctx, ops)
+	_, err = s.Meta.Transact(ctx, append(ops, extendName...))
 	if err := meta.Resolve(ctx, s.Meta, put, err); err != nil {
 		return nil, err
 	}
 	return next, nil
 }
 
-// removeMessage returns the op that removes a message from its entry, or deletes the entry if that was its last
-// message.
-func (s *Service) removeMessage(loc location) meta.Op {
-	if len(loc.entry.Removed)+1 >= len(loc.entry.Slots) {
-		return meta.Delete{Key: loc.entry.Key(), If: meta.At(loc.version), Kind: loc.entry.Kind()}
+// RemovalOps returns the ops that remove messages from the index and leave their bytes to the compactor. The ops fail if one of
+// the messages has been promoted or changed since it was located. The caller must call OnRemoved after its transaction.
+func (s *Service) RemovalOps(messages ...Location) (ops []meta.Op) {
+	var garbage []record.Run
+	// Messages may share an entry, which a transaction can write only once.
+	var entries []Location
+	for _, loc := range messages {
+		ref := loc.ref()
+		garbage = append(garbage, ref.Owned())
+		i := slices.IndexFunc(entries, func(other Location) bool { return other.entry.Key() == loc.entry.Key() })
+		if i < 0 {
+			i, entries = len(entries), append(entries, Location{entry: new(*loc.entry), version: loc.version})
+		}
+		entries[i].entry.Removed = withRemoved(entries[i].entry.Removed, loc.index)
 	}
-	return s.markRemoved(loc)
+	for _, rest := range entries {
+		e := rest.entry
+		if len(e.Removed) < len(e.Slots) {
+			ops = append(ops, meta.Put{Record: e, If: meta.At(rest.version), Version: meta.NewVersion(s.IDs)})
+			continue
+		}
+		ops = append(ops, meta.Delete{Key: e.Key(), If: meta.At(rest.version), Kind: e.Kind()})
+		if e.Home != nil {
+			ops = append(ops, meta.Delete{Key: record.ForwardKey(e.Topic, *e.Home), Kind: meta.KindForward})
+		}
+	}
+	if len(garbage) > 0 {
+		ops = append(ops, record.PutGarbage(s.Clock.Millis(), s.IDs, garbage...))
+	}
+	return ops
+}
+
+// OnRemoved completes the seal of a topic whose last waiting message may have been removed.
+func (s *Service) OnRemoved(ctx context.Context, m *topics.Map) {
+	_ = s.closeIfDone(ctx, m) // if this fails, the next claim or periodic scan does it
 }
 
 // markRemoved returns the op that marks a message as removed from its entry. An emptied entry stays until it is due and
 // a promotion deletes it, so an edit needs no permission to delete. An emptied entry loses its Home, so that its
 // promotion leaves the forward alone.
-func (s *Service) markRemoved(loc location) meta.Op {
+func (s *Service) markRemoved(loc Location) meta.Op {
 	rest := *loc.entry
 	rest.Removed = withRemoved(rest.Removed, loc.index)
 	if len(rest.Removed) >= len(rest.Slots) {
@@ -178,8 +211,8 @@ func (s *Service) markRemoved(loc location) meta.Op {
 	return meta.Put{Record: &rest, If: meta.At(loc.version), Version: meta.NewVersion(s.IDs)}
 }
 
-// Cancel removes a message that has not been promoted, so that it never becomes claimable. The compactor deletes its
-// bytes later.
+// Cancel removes a message that has not been promoted, so that it never becomes claimable, and frees its dedup ID unless a
+// later message has taken that over. The compactor deletes its bytes later.
 //
 // Errors: as for Edit. A message that is already cancelled is not found.
 func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID) error {
@@ -188,13 +221,11 @@ func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID) 
 		return err
 	}
 	barrier := s.Meta.Barrier()
-	retriedErr, err := s.changeMessage(ctx, m, id, func(loc location) error {
-		ref := refOf(loc.entry, int(loc.index), 1)
-		ops := []meta.Op{s.removeMessage(loc), record.PutGarbage(s.Clock.Millis(), s.IDs, ref.Owned())}
-		if loc.entry.Home != nil {
-			ops = append(ops, meta.Delete{Key: record.ForwardKey(m.ID(), id), Kind: meta.KindForward})
+	retriedErr, err := s.changeMessage(ctx, m, id, func(loc Location) error {
+		free, err := s.freeName(ctx, id, loc)
+		if err == nil {
+			_, err = s.Meta.Transact(ctx, append(s.RemovalOps(loc), free...))
 		}
-		_, err := s.Meta.Transact(ctx, ops)
 		return err
 	})
 	if err != nil && queue.CodeOf(err) == queue.CodeDelayedNotFound { // to a client that retries, this means cancelled
@@ -204,7 +235,7 @@ func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID) 
 	}
 	switch {
 	case err == nil:
-		_ = s.closeIfDone(ctx, m) // if this fails, the next claim or periodic scan does it
+		s.OnRemoved(ctx, m)
 		return nil
 	case retriedErr == nil || queue.CodeOf(err) != queue.CodeDelayedNotFound:
 		return err
@@ -225,7 +256,7 @@ const clockSlack = 10 * time.Second
 // editedEntry returns the entry that an edit moves a message to. It stores large new bytes in the blob store. Small
 // ones are returned as a payload, to be written with the entry.
 func (s *Service) editedEntry(
-	ctx context.Context, m *topics.Map, id queue.DelayedID, loc location, e Edit,
+	ctx context.Context, m *topics.Map, id queue.DelayedID, loc Location, e Edit,
 ) (*record.Delayed, *record.Payload, error) {
 	i := int(loc.index)
 	next := &record.Delayed{

@@ -10,57 +10,62 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// location is the current position of a delayed message.
-type location struct {
+// Location is the current position of a delayed message.
+type Location struct {
 	entry   *record.Delayed
 	version meta.Version
 	// index is the message's index in the entry.
 	index uint32
 }
 
-// find locates a message by its home id. It reads the entry that the id names and, if the message is no longer there,
+func (l Location) ref() record.Ref { return refOf(l.entry, int(l.index), 1) }
+
+// Bytes returns the length of the message's body.
+func (l Location) Bytes() int64 { return l.ref().Bytes }
+
+// Locate finds a message by its home id. It reads the entry that the id names and, if the message is no longer there,
 // follows the forward. In this order no message is missed, because the transaction that takes a message out of its
 // first entry also writes the forward. If the forward leads nowhere, another edit, a promotion or a cancellation has
 // just intervened, and the forward is read again.
 //
 // Errors: Conflict with CodeAlreadyPromoted; NotFound with CodeDelayedNotFound; those of the store.
-func (s *Service) find(ctx context.Context, m *topics.Map, id queue.DelayedID) (location, error) {
+func (s *Service) Locate(ctx context.Context, m *topics.Map, id queue.DelayedID) (Location, error) {
 	first, version, err := s.fetch(ctx, m, id.Visible, id.Entry)
 	switch {
 	case err != nil:
-		return location{}, err
+		return Location{}, err
 	case first == nil:
 	case first.Home != nil, int(id.Index) >= len(first.Slots), m.Topic.Purged(first):
 		// The new position of an edited message is not a valid id, and neither is an index past the end.
-		return location{}, errUnknownID(id)
+		return Location{}, errUnknownID(id)
 	case !isRemoved(first, id.Index):
-		return location{first, version, id.Index}, nil
+		return Location{first, version, id.Index}, nil
 	}
 	for range maxAttempts {
 		f, _, err := meta.Fetch[*record.Forward](ctx, s.Meta, record.ForwardKey(m.ID(), id))
 		switch {
 		case queue.Is(err, queue.KindNotFound):
 			if id.Visible <= s.Clock.Millis() {
-				return location{}, errAlreadyPromoted(id)
+				return Location{}, errAlreadyPromoted(id)
 			}
-			return location{}, errUnknownID(id)
+			return Location{}, errUnknownID(id)
 		case err != nil:
-			return location{}, err
+			return Location{}, err
 		case f.Entry == "":
-			return location{}, errAlreadyPromoted(id)
+			return Location{}, errAlreadyPromoted(id)
 		}
 		moved, version, err := s.fetch(ctx, m, f.Visible, f.Entry)
 		if err != nil {
-			return location{}, err
+			return Location{}, err
 		}
 		if moved != nil && m.Topic.Purged(moved) {
-			return location{}, errUnknownID(id)
+			return Location{}, errUnknownID(id)
 		}
 		if moved != nil && !isRemoved(moved, 0) { // otherwise it has just been moved again
-			return location{moved, version, 0}, nil
+			return Location{moved, version, 0}, nil
 		}
 	}
-	return location{}, errContention("find delayed message", id.String(), nil)
+	return Location{}, errContention("find delayed message", id.String(), nil)
 }
 
 // fetch reads an entry. It returns nil if there is none.

@@ -168,7 +168,7 @@ func (s *Service) GetPrefix(ctx context.Context, topic string, id queue.DelayedI
 	if err != nil {
 		return Message{}, err
 	}
-	loc, err := s.find(ctx, m, id)
+	loc, err := s.Locate(ctx, m, id)
 	if err != nil {
 		return Message{}, err
 	}

@@ -62,7 +62,8 @@ type Service struct {
 	flights    singleflight.Group
 	topicLocks *keylock.Mutex[string]
 	// remaining passes the topics in which Promote has left due messages to PromoteRemaining, if that is running.
-	remaining chan *topics.Map
+	remaining   chan *topics.Map
+	formatLevel record.FormatLevelCache
 
 	mu sync.Mutex // guards wanted
 	// wanted holds, by topic, the total quota that the callers of the next promotion have requested.

@@ -3,8 +3,6 @@ package produce
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"slices"
 	"strconv"
 	"sync"
@@ -36,12 +34,6 @@ const (
 )
 
 var dedupBackoff = queue.Backoff{First: 4 * time.Millisecond, Last: 500 * time.Millisecond}
-
-// hashDedupID returns the name of an id's dedup record. scope is the message's key if the id only applies to that key.
-func hashDedupID(id, scope []byte) string {
-	sum := sha256.Sum256(slices.Concat(id, []byte{0}, scope))
-	return hex.EncodeToString(sum[:16])
-}
 
 // deduplicator has the state that lasts across the rounds of a request. Its slices and maps are indexed by the position
 // of a message.
@@ -94,7 +86,7 @@ func dedupHashes(p *plan) []string {
 		if hashes[pos] == "" && p.idempotent {
 			// Attempts differ in what they append, so no head can recognize a retry. The message gets a derived id
 			// instead.
-			hashes[pos] = hashDedupID(nil, strconv.AppendInt(p.nonce[:], int64(pos), 10))
+			hashes[pos] = record.DedupHash(nil, strconv.AppendInt(p.nonce[:], int64(pos), 10))
 		}
 	}
 	return hashes
@@ -180,6 +172,9 @@ func (d *deduplicator) findDuplicates(ctx context.Context, waits int) (err error
 		}
 	}
 	d.existing, err = d.findDuplicatesUnder(ctx, waits, func(pos int) []string { return d.hashes[pos : pos+1] }, heads...)
+	if err == nil {
+		err = d.findCancelled(ctx)
+	}
 	if err != nil || !d.req.dedupBothScopes {
 		return err
 	}
@@ -271,7 +266,7 @@ func (d *deduplicator) setStored(pos int, rec *record.Dedup, offset queue.Offset
 	r.created, r.visible, r.expires = rec.Commit.Created, rec.Commit.Created, rec.Expires
 	if rec.Entry != "" {
 		r.visible = rec.Visible
-		r.delayed = &queue.DelayedID{Visible: rec.Visible, Entry: rec.Entry, Index: rec.Index}
+		r.delayed = new(rec.Delayed())
 	} else {
 		r.id = queue.MessageID{Segment: rec.Commit.Segment, Offset: offset + queue.Offset(rec.Index)}
 	}

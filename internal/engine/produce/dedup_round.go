@@ -32,11 +32,17 @@ type dedupRound struct {
 	producer record.Sequence
 	// records has the dedup record of each message in the round, by position. Those without a hash are not written.
 	records map[int]*record.Dedup
+	// sharesNames says that the records also list the earlier messages with their IDs that are still waiting.
+	sharesNames bool
 }
 
 // newRound plans the n-th round.
 func (d *deduplicator) newRound(ctx context.Context, n int) (*dedupRound, error) {
-	round := &dedupRound{attempt: d.attempt, dedup: d, number: n, records: make(map[int]*record.Dedup)}
+	sharesNames, err := d.mayShareNames(ctx)
+	if err != nil {
+		return nil, err
+	}
+	round := &dedupRound{attempt: d.attempt, dedup: d, number: n, records: make(map[int]*record.Dedup), sharesNames: sharesNames}
 	whole := d.plan
 	if n == 0 && !whole.idempotent && !slices.Contains(d.pending, false) {
 		// All messages are to be stored, so they need not be encoded again.
@@ -208,9 +214,13 @@ func (r *dedupRound) buildRecords(writes []segmentWrite) (commits []record.Dedup
 		})
 		addRecords("", w.parts...)
 	}
+	var nonce record.RefID
+	if r.dedup.plan.idempotent {
+		nonce = r.dedup.plan.nonce // lets a cancellation leave a receipt for the retries (see findCancelled)
+	}
 	for n, p := range r.plan.delayed {
 		if n%maxEntriesPerWrite == 0 {
-			addCommit(n, record.DedupCommit{})
+			addCommit(n, record.DedupCommit{Ref: nonce})
 		}
 		addRecords(r.delayedWriter().entryID(n), p)
 	}

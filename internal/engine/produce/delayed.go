@@ -37,6 +37,9 @@ func (w delayedWriter) announce(ctx context.Context) error {
 		// The process has stalled since the object was stored, so the orphan sweep may have deleted it.
 		return errTookTooLong(w.topic.Name)
 	}
+	if err := w.readLevelForUploads(ctx); err != nil {
+		return err
+	}
 	var last queue.Millis
 	for _, p := range w.plan.delayed {
 		last = max(last, p.messages()[0].visible)
@@ -162,6 +165,9 @@ func (w delayedWriter) newEntries(from, to int) []meta.Op {
 		}
 		entry.Shard = record.DelayShard(entry.ID, w.topic.Topic.DelayShards)
 		entry.Ref.Visible = entry.Visible
+		if hash := w.uploadedDedupHash(p); hash != "" {
+			entry.Advisory, _ = entry.Advisory.With(w.plan.level, record.TagDedupHash, hash) // a hash always fits
+		}
 		for i, m := range messages {
 			entry.Slots[i], entry.Sizes[i] = m.slot, uint32(min(m.size, math.MaxUint32))
 			w.plan.results[m.pos].delayed = &queue.DelayedID{Visible: entry.Visible, Entry: entry.ID, Index: uint32(i)}

@@ -76,7 +76,7 @@ func (p planner) addMessages(messages []Message) error {
 		}
 		p.setDedupID(i, rec.DedupID, scope)
 		if p.req.dedupBothScopes && p.results[i].dedupHash != "" && len(rec.Key) > 0 {
-			p.results[i].otherScopeHash = hashDedupID(rec.DedupID, otherScope)
+			p.results[i].otherScopeHash = record.DedupHash(rec.DedupID, otherScope)
 		}
 		if t.visible == 0 {
 			t.expires = 0 // messages that are not delayed share a batch whatever their expiry
@@ -242,12 +242,12 @@ func (p planner) accept(pos int, t timing, warnings []Warning) {
 func (p planner) setDedupID(pos int, id, scope []byte) {
 	switch r := &p.results[pos]; {
 	case len(id) == 0:
-	case p.times.DedupWindow == 0:
+	case p.times.DedupWindow == 0 && p.req.replacement == nil && (!p.req.nameDelayed || r.visible == r.created):
 		r.warnings = append(r.warnings, WarnDedupIgnored)
 	case p.req.conditional():
 		r.err = queue.Invalid("dedup_id", nil, "cannot be combined with %s on a topic with a dedup_window", fieldExpectedOffset)
 	default:
-		r.dedupHash, p.hasDedupIDs = hashDedupID(id, scope), true
+		r.dedupHash, p.hasDedupIDs = record.DedupHash(id, scope), true
 	}
 }
 

@@ -98,7 +98,7 @@ func (b *Prepared) Commit(ctx context.Context, ops ...meta.Op) ([]meta.Result, e
 }
 
 func (b *Prepared) checkQuota(ctx context.Context) error {
-	if b.DeadLetters {
+	if r := b.attempt.req.replacement; b.DeadLetters || r != nil && r.WithinBacklog {
 		return nil
 	}
 	return b.attempt.Quota.Check(ctx, b.attempt.topic)
@@ -118,6 +118,9 @@ func (b *Prepared) route() batchRoute {
 	r := batchRoute{writes: route(b.attempt.topic, b.plan.immediate)}
 	r.dedup = b.dedupOps(r.writes)
 	r.ops = len(r.writes) + len(r.dedup)
+	if b.hasReceipt() {
+		r.ops++
+	}
 	if !b.attempt.SaveWriteUnits {
 		r.ops++ // a payload record in the transaction counts as an op
 	}

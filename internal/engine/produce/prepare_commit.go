@@ -154,6 +154,11 @@ func (t *transaction) storeAndRoute(ctx context.Context) error {
 		t.ops = append(t.ops, b.appendOps(routes[i].writes)...)
 		t.ops = append(t.ops, b.delayedOps()...)
 		t.ops = append(t.ops, routes[i].dedup...)
+		receipt, err := b.receiptOps()
+		if err != nil {
+			return blame(i, err)
+		}
+		t.ops = append(t.ops, receipt...)
 		t.bounds = append(t.bounds, len(t.ops))
 	}
 	return nil

@@ -24,7 +24,14 @@ func (s *Service) PrepareRequest(ctx context.Context, topic *topics.Map, req Req
 	if err := validateCount("messages", len(req.Messages), queue.MaxBatchRecords); err != nil {
 		return nil, err
 	}
-	r := request{messages: req.Messages, dedupSince: req.DedupSince, dedupBothScopes: req.DedupBothScopes, batchNonce: req.BatchNonce}
+	return s.prepare(ctx, topic, newPreparedRequest(topic, req))
+}
+
+func newPreparedRequest(topic *topics.Map, req Request) request {
+	r := request{
+		messages: req.Messages, dedupSince: req.DedupSince, dedupBothScopes: req.DedupBothScopes, batchNonce: req.BatchNonce,
+		nameDelayed: req.NameDelayed,
+	}
 	r.published = make([]queue.Millis, len(req.Messages))
 	for i := range req.Messages {
 		r.published[i] = req.Messages[i].Published
@@ -32,7 +39,7 @@ func (s *Service) PrepareRequest(ctx context.Context, topic *topics.Map, req Req
 	if topic.Forwards() {
 		r.messages = withPublishedHeaders(req.Messages)
 	}
-	return s.prepare(ctx, topic, r)
+	return r
 }
 
 // PrepareDeadLetters is PrepareRequest for dead letters that share the headers of one failure. Those are stored in the
@@ -105,10 +112,13 @@ func (s *Service) prepare(ctx context.Context, topic *topics.Map, req request) (
 		}
 	}
 	b := &Prepared{attempt: a, plan: p}
-	if p.hasDedupIDs {
-		if err := b.omitDuplicates(ctx); err != nil {
-			return nil, err
-		}
+	if req.replacement != nil {
+		err = b.takeOverDedupID(ctx)
+	} else if p.hasDedupIDs {
+		err = b.omitDuplicates(ctx)
+	}
+	if err != nil {
+		return nil, err
 	}
 	if len(b.plan.delayed) > 0 {
 		if err := (delayedWriter{a, b.plan}).announce(ctx); err != nil {
@@ -146,6 +156,11 @@ func (b *Prepared) omitDuplicates(ctx context.Context) error {
 			b.duplicates++
 		}
 	}
+	return b.useRound(ctx, d)
+}
+
+// useRound makes the batch store the pending messages of d.
+func (b *Prepared) useRound(ctx context.Context, d *deduplicator) error {
 	round, err := d.newRound(ctx, 0)
 	if err != nil {
 		return err

@@ -111,6 +111,7 @@ type Service struct {
 	forwarder      *forwarder
 	dedupProducers producerPool
 	dedupGroups    keylock.Group[dedupGroupKey, *dedupMember]
+	formatLevel    record.FormatLevelCache
 	warnedAboutTTL sync.Map // of queue.TopicID
 }
 

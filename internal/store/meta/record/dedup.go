@@ -8,7 +8,11 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const dedupPrefix = "dd/"
+const (
+	dedupPrefix = "dd/"
+	// dedupSlack is how long a record outlives its window and its delayed messages.
+	dedupSlack = queue.ProducerWindow + queue.ClockSlack
+)
 
 // HeaderPublished has the time at which a message with a dedup ID was first published, in Unix milliseconds, for the
 // triggers that forward a later copy of it. The prefix hides the header from SQS and SNS clients, also on older servers.
@@ -29,6 +33,9 @@ type Dedup struct {
 	// RequestID, unless 0, identifies the request that another server forwarded the message in. If that server gets no response
 	// and repeats the request, it can tell its own message from a duplicate.
 	RequestID uint64 `format:"7"`
+	// Waiting lists the delayed messages with this ID that the fields above do not describe: those of earlier windows, and the
+	// record's own if an edit has postponed it. See Named.
+	Waiting []Named `format:"7"`
 }
 
 // SetPublished makes the message's dedup window begin at the given time instead of at its commit. This gives a delayed
@@ -67,7 +74,7 @@ type DedupCommit struct {
 	// Created is the commit time, and Until is one dedup window later.
 	Created, Until queue.Millis
 	// Segment, Epoch and FenceEpoch come from the Append, and Ref and First from its first ref. All are zero for a
-	// transaction of delayed entries.
+	// transaction of delayed entries, except that Ref is then the nonce of an idempotent request.
 	Segment    queue.SegmentID
 	Epoch      queue.Epoch
 	FenceEpoch uint64
@@ -75,16 +82,19 @@ type DedupCommit struct {
 	First      uint32
 }
 
-// expires returns when the commit's records may be deleted. They outlive the dedup window, because the retries of an
-// idempotent request evaluate the window at the time of the first attempt.
-func (c DedupCommit) expires() queue.Millis {
-	return c.Until.Add(queue.ProducerWindow + queue.ClockSlack)
+// Expires returns until when deduplication needs the commit's records. They outlive the dedup window, because the retries of
+// an idempotent request evaluate the window at the time of the first attempt.
+func (c DedupCommit) Expires() queue.Millis { return c.Until.Add(dedupSlack) }
+
+// KeepsOutcomeAt reports whether the commit's outcome, if it was written, is certain to exist at the given time.
+func (c DedupCommit) KeepsOutcomeAt(now queue.Millis) bool {
+	return now.Add(queue.ClockSlack) < c.Expires()
 }
 
 // Outcome returns the outcome record for the case that the commit stored nothing.
 func (c DedupCommit) Outcome(topic queue.TopicID) *DedupOutcome {
 	name := string(c.Segment) + "/" + c.Producer.ID + "/" + strconv.FormatUint(c.Producer.Number, 10)
-	return &DedupOutcome{Topic: topic, Commit: name, Expires: c.expires()}
+	return &DedupOutcome{Topic: topic, Commit: name, Expires: c.Expires()}
 }
 
 // DedupKey returns the key of a dedup ID's record.
@@ -103,8 +113,14 @@ func (d *Dedup) Key() meta.Key { return DedupKey(d.Topic, d.Hash) }
 // Kind implements meta.Record.
 func (d *Dedup) Kind() meta.Kind { return meta.KindDedup }
 
-// ExpiresAt implements meta.Expiring.
-func (d *Dedup) ExpiresAt() queue.Millis { return d.Commit.expires() }
+// ExpiresAt implements meta.Expiring. The record stays until the messages that it names are due.
+func (d *Dedup) ExpiresAt() queue.Millis {
+	last := max(d.Commit.Until, d.Delayed().Visible)
+	for _, named := range d.Waiting {
+		last = max(last, named.Due)
+	}
+	return last.Add(dedupSlack)
+}
 
 func (d *Dedup) setKey(key meta.Key) bool {
 	d.Topic, d.Hash = splitDedupKey(key)
@@ -125,8 +141,16 @@ func (d *Dedup) code(c *coder) {
 	text(c, &d.Entry)
 	number(c, &d.Visible)
 	number(c, &d.Expires)
-	if d.RequestID != 0 || c.reading && len(c.b) > 0 {
+	if d.RequestID != 0 || len(d.Waiting) > 0 || c.reading && len(c.b) > 0 {
 		number(c, &d.RequestID)
+	}
+	if len(d.Waiting) > 0 || c.reading && len(c.b) > 0 {
+		list(c, &d.Waiting, 4, func(n *Named) {
+			number(c, &n.ID.Visible)
+			text(c, &n.ID.Entry)
+			number(c, &n.ID.Index)
+			number(c, &n.Due)
+		})
 	}
 }
 
