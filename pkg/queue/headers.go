@@ -21,6 +21,9 @@ const (
 	HeaderRedriveSubscription = "spillway-redrive-subscription"
 )
 
+// HeaderOutboxID is the number that spillway.enqueue or spillway.replace has returned for a message from an outbox.
+const HeaderOutboxID = "spillway-outbox-id"
+
 // MaxRedriveRate limits the rate of a redrive, in messages per second.
 const MaxRedriveRate = 1_000_000
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
@@ -35,12 +34,11 @@ func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batc
 			return err
 		}
 	}
-	var sent []int64
-	for _, row := range batch.Rows {
-		if p.checkpoint.IsSent(row.Position) {
-			sent = append(sent, row.ID)
-		}
-	}
+	sent, _ := splitDone(batch.Rows, &p.checkpoint)
+	s.rejected = slices.DeleteFunc(s.rejected, func(r outboxdb.Rejection) bool {
+		_, superseded := slices.BinarySearch(sent, r.ID)
+		return superseded
+	})
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if err := d.source.Finish(ctx, batch.Token, sent, s.rejected); err != nil {
@@ -53,13 +51,14 @@ func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batc
 }
 
 func (s *sender) sendRows(ctx context.Context, rows []outboxdb.Row) error {
-	rows = slices.DeleteFunc(slices.Clone(rows), func(row outboxdb.Row) bool { return s.checkpoint.IsSent(row.Position) })
+	_, rows = splitDone(rows, &s.checkpoint)
 	s.unsent = len(rows)
 	groups, err := s.groupByTopic(ctx, rows)
 	if err != nil {
 		return err
 	}
 	for _, g := range groups {
+		g.rows = coalesce(g.rows)
 		if err := s.sendGroup(ctx, g); err != nil {
 			return err
 		}
@@ -110,6 +109,9 @@ func (s *sender) sendGroup(ctx context.Context, g *group) error {
 func nextStep(rows []*outboxdb.Row) []*outboxdb.Row {
 	ops := 0
 	for i, row := range rows {
+		if row.Action != outboxdb.Enqueue {
+			return rows[:max(i, 1)]
+		}
 		if row.DedupID != "" {
 			ops++
 		}
@@ -127,20 +129,19 @@ func nextStep(rows []*outboxdb.Row) []*outboxdb.Row {
 func (s *sender) appendStep(ctx context.Context, g *group, rows []*outboxdb.Row) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	next, messages := s.checkpoint, make([]produce.Message, len(rows))
+	next := s.checkpoint
 	next.Sent, next.Closed = slices.Clone(next.Sent), len(rows) == s.unsent
-	for i, row := range rows {
+	for _, row := range rows {
 		next.MarkSent(row.Position)
-		messages[i] = messageOf(g.topic, row)
 	}
 	put := meta.Put{Record: &next, If: s.unchanged, Version: meta.NewVersion(s.deps.IDs)}
 	var duplicates int
 	err := meta.Retry(ctx, s.deps.IDs, g.names[0], maxAttempts, func() error { // another writer may take a dedup ID first
-		prepared, err := s.deps.Produce.PrepareRequest(ctx, g.topic, produce.Request{Messages: messages})
+		prepared, n, err := s.prepare(ctx, g.topic, rows)
 		if err != nil {
 			return err
 		}
-		duplicates = prepared.Duplicates()
+		duplicates = n
 		_, err = prepared.Commit(ctx, put)
 		g.topic = prepared.Topic()
 		if failed, ok := meta.AsConditionFailed(err); ok && failed.Key == next.Key() {

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/named"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
@@ -46,6 +47,7 @@ type Deps struct {
 	Meta    meta.Store
 	Topics  *topics.Service
 	Produce *produce.Service
+	Named   *named.Service
 	IDs     *queue.IDs
 	Clock   queue.Clock
 	Logger  *slog.Logger

@@ -33,6 +33,7 @@ func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (groups 
 	}
 	type topicKey struct{ topic, key string }
 	destinations, byID, held := make(map[string]destination), make(map[queue.TopicID]*group), make(map[topicKey]bool)
+	names := heldNames{}
 	for i := range rows {
 		row := &rows[i]
 		to, resolved := destinations[row.Topic]
@@ -44,14 +45,18 @@ func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (groups 
 			destinations[row.Topic] = to
 		}
 		if to.topic != nil {
-			to.reason = s.validate(to.topic, row)
+			if to.reason = s.validate(to.topic, row); to.reason == nil && names.holds(row) {
+				to.reason = errNameHeld
+			}
 		}
 		switch key := (topicKey{row.Topic, row.Key}); {
 		case row.Held || held[key]:
 			s.rejected = append(s.rejected, outboxdb.Rejection{ID: row.ID, Code: outboxdb.CodeHeld, Reason: heldReason})
+			names.add(row)
 		case to.reason != nil:
 			s.reject(row, to.reason)
 			held[key] = row.Key != ""
+			names.add(row)
 		case to.topic != nil:
 			g := byID[to.topic.ID()]
 			if g == nil {
@@ -99,6 +104,9 @@ func (s *sender) resolve(ctx context.Context, name string, rows []*outboxdb.Row)
 // validate returns the reason why a topic does not accept a row. It also rejects the options that Produce would ignore with a
 // warning, because the application could not see that warning.
 func (s *sender) validate(topic *topics.Map, row *outboxdb.Row) error {
+	if row.Action == outboxdb.Cancel {
+		return nil
+	}
 	if err := topic.CheckWriter("produce", ""); err != nil {
 		return err
 	}
@@ -109,7 +117,7 @@ func (s *sender) validate(topic *topics.Map, row *outboxdb.Row) error {
 		return queue.Invalid("delay", nil, needsDelays)
 	case m.DeliverAt > s.deps.Clock.Millis() && !times.AllowsDelay():
 		return queue.Invalid("deliver_at", nil, needsDelays)
-	case m.DedupID != "" && times.DedupWindow == 0:
+	case row.Action == outboxdb.Enqueue && m.DedupID != "" && times.DedupWindow == 0:
 		return queue.Invalid("dedup_id", nil, "needs a topic with a dedup_window")
 	}
 	return s.deps.Produce.Validate(topic, &m)

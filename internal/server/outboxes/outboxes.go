@@ -79,7 +79,8 @@ func (s *Set) Start(sys *system.System) (stop func()) {
 	s.checkedAt = time.Time{}
 	for _, db := range s.databases {
 		drain := outbox.New(outbox.Deps{
-			Meta: records, Topics: sys.Topics, Produce: sys.Produce, IDs: ids, Clock: clock, Logger: logger.With("outbox", db.Name()),
+			Meta: records, Topics: sys.Topics, Produce: sys.Produce, Named: sys.Named, IDs: ids, Clock: clock,
+			Logger: logger.With("outbox", db.Name()),
 		}, db, record.NewScope(s.prefixes))
 		s.checkers = append(s.checkers, checker{db.Name(), drain.Status})
 		running.Go(func() { drain.Run(ctx) })

@@ -80,7 +80,25 @@ type Row struct {
 	Enqueued time.Time
 	// Held means that an earlier row with the same topic and key is rejected.
 	Held bool
+	// Action is Enqueue, or applies to the message whose name is DedupID.
+	Action Action
+	// NameHeld means that an earlier row with the same topic and DedupID is a rejected Replace or Cancel, or is held by one.
+	NameHeld bool
 }
+
+// Action says which SQL function has added a row. Source.Finish deletes the earlier rejected rows with the name of a sent
+// Replace, or of a sent or rejected Cancel.
+type Action string
+
+// The actions of rows.
+const (
+	Enqueue Action = ""
+	Replace Action = "replace"
+	Cancel  Action = "cancel"
+)
+
+// CodeNameHeld marks an Enqueue row that is rejected only because an earlier Replace or Cancel of its name is.
+const CodeNameHeld = "held_name"
 
 // Rejection says why a row cannot be sent. Code is a queue.Code or CodeHeld.
 type Rejection struct {

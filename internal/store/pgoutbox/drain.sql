@@ -84,6 +84,7 @@ BEGIN
       UPDATE spillway.outbox_rejected SET retry = true WHERE topic = released.topic AND key = released.key AND code = 'held';
     END LOOP;
   END IF;
+  PERFORM spillway.outbox_order_names(sent, rejected);
   DELETE FROM spillway.outbox WHERE id = ANY (sent || rejected);
   UPDATE spillway.outbox_state SET revision = revision + 1, pending = NULL WHERE revision = state.revision;
 END $$;
@@ -143,6 +144,7 @@ BEGIN
     || quote_ident(role);
   EXECUTE 'GRANT EXECUTE ON FUNCTION spillway.outbox_version, spillway.outbox_lock, spillway.outbox_take, spillway.outbox_finish, '
     || 'spillway.outbox_resolve, spillway.outbox_set_stopped, spillway.outbox_heartbeat, spillway.outbox_resume TO ' || quote_ident(role);
+  EXECUTE 'GRANT EXECUTE ON FUNCTION spillway.outbox_order_names TO ' || quote_ident(role);
 END $$;
 
 REVOKE ALL ON FUNCTION

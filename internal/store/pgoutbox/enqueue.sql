@@ -1,6 +1,10 @@
-CREATE OR REPLACE FUNCTION spillway.enqueue(topic text, body bytea, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
-  delay interval DEFAULT NULL, deliver_at timestamptz DEFAULT NULL, dedup_id text DEFAULT NULL)
-RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- Validates and inserts a row for enqueue, replace or cancel.
+--
+-- A row of replace or cancel has its name in dedup_id, and the array [action, headers] in headers. A new column would make the
+-- upgrade lock the table, and a server of version 1 would ignore it and send the row as a message. It cannot read the array.
+CREATE OR REPLACE FUNCTION spillway.outbox_insert(action text, topic text, body bytea, key text, headers jsonb,
+  delay interval, deliver_at timestamptz, dedup_id text)
+RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
   row_id bigint;
   problem text = CASE
@@ -9,6 +13,8 @@ DECLARE
     WHEN body IS NULL THEN 'body must not be null'
     WHEN octet_length(body) > 8388608 THEN 'body must be at most 8 MiB'
     WHEN octet_length(key) > 1024 THEN 'key must be at most 1024 bytes'
+    WHEN action <> 'enqueue' AND (dedup_id IS NULL OR octet_length(dedup_id) NOT BETWEEN 1 AND 128 OR dedup_id ~ '[\x01-\x1f\x7f]')
+      THEN 'name must be 1 to 128 bytes without control characters'
   END;
 BEGIN
   IF problem IS NULL AND num_nonnulls(headers, delay, deliver_at, dedup_id) > 0 THEN
@@ -23,9 +29,12 @@ BEGIN
         THEN 'deliver_at must be finite and at most 366 days ahead'
       WHEN octet_length(dedup_id) > 128 THEN 'dedup_id must be at most 128 bytes'
     END;
+    IF action <> 'enqueue' THEN
+      headers = jsonb_build_array(action, headers);
+    END IF;
   END IF;
   IF problem IS NOT NULL THEN
-    RAISE invalid_parameter_value USING MESSAGE = 'spillway.enqueue: ' || problem;
+    RAISE invalid_parameter_value USING MESSAGE = 'spillway.' || action || ': ' || problem;
   END IF;
   -- The drain reads text as UTF-8, so one row that cannot be converted would fail every batch.
   IF getdatabaseencoding() <> 'UTF8' THEN
@@ -38,44 +47,73 @@ BEGIN
   RETURN row_id;
 END $$;
 
--- PostgreSQL prefers text for a body without a type.
-CREATE OR REPLACE FUNCTION spillway.enqueue(topic text, body text, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
-  delay interval DEFAULT NULL, deliver_at timestamptz DEFAULT NULL, dedup_id text DEFAULT NULL)
-RETURNS bigint LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION spillway.cancel(topic text, name text)
+RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  RETURN spillway.enqueue(topic, pg_catalog.convert_to(body, 'UTF8'), key, headers, delay, deliver_at, dedup_id);
+  RETURN spillway.outbox_insert('cancel', topic, '', NULL, NULL, NULL, NULL, name);
 END $$;
 
-CREATE OR REPLACE FUNCTION spillway.enqueue(topic text, body json, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
-  delay interval DEFAULT NULL, deliver_at timestamptz DEFAULT NULL, dedup_id text DEFAULT NULL)
-RETURNS bigint LANGUAGE plpgsql AS $$
-BEGIN
-  RETURN spillway.enqueue(topic, pg_catalog.convert_to(CAST(body AS text), 'UTF8'), key, headers, delay, deliver_at, dedup_id);
-END $$;
-
-CREATE OR REPLACE FUNCTION spillway.enqueue(topic text, body jsonb, key text DEFAULT NULL, headers jsonb DEFAULT NULL,
-  delay interval DEFAULT NULL, deliver_at timestamptz DEFAULT NULL, dedup_id text DEFAULT NULL)
-RETURNS bigint LANGUAGE plpgsql AS $$
-BEGIN
-  RETURN spillway.enqueue(topic, pg_catalog.convert_to(CAST(body AS text), 'UTF8'), key, headers, delay, deliver_at, dedup_id);
-END $$;
-
--- Lets a role call enqueue. The role cannot read or change any rows.
-CREATE OR REPLACE FUNCTION spillway.grant_enqueue(role name) RETURNS void LANGUAGE plpgsql AS $$
+-- Creates these functions for a body of type bytea, text, json or jsonb:
+--
+--   enqueue(topic, body, key, headers, delay, deliver_at, dedup_id)
+--   replace(topic, name, body, key, headers, delay, deliver_at)
+--
+-- Each has three overloads, which are ranked so that no call is ambiguous. For an argument without a type, PostgreSQL prefers
+-- text to all other types, but does not prefer jsonb to json. So the last overload has a domain as the type of its topic, and is
+-- chosen only if no other one fits.
+DO $overloads$
 DECLARE
-  body_type text;
+  action record;
+  body record;
+  overload record;
+  definition text;
+  as_owner text = $$SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $body$
+BEGIN
+  RETURN spillway.outbox_insert('{action}', topic, {bytes}, key, headers, delay, deliver_at, {name});
+END $body$ $$;
+  converting text = $$AS $body$
+BEGIN
+  IF key IS NOT NULL AND pg_typeof(key) <> ALL (CAST('{text,varchar,bpchar,name,int2,int4,int8,numeric,uuid}' AS regtype[])) THEN
+    RAISE invalid_parameter_value USING MESSAGE = 'spillway.{action}: key must be text, a number or a UUID';
+  END IF;
+  RETURN spillway.{action}(topic => CAST(topic AS text), body => body, key => CAST(key AS text), headers => CAST(headers AS jsonb),
+    delay => delay, deliver_at => deliver_at, {name} => {name});
+END $body$ $$;
+BEGIN
+  IF to_regtype('spillway.outbox_topic_name') IS NULL THEN
+    CREATE DOMAIN spillway.outbox_topic_name AS text;
+  END IF;
+  FOR action IN SELECT * FROM (VALUES
+    ('enqueue', 'dedup_id', '', ', dedup_id text DEFAULT NULL'),
+    ('replace', 'name', 'name text, ', '')
+  ) v (function_name, name_parameter, before_body, after_times) LOOP
+    FOR body IN SELECT * FROM (VALUES
+      ('bytea', 'body'),
+      ('text', $$convert_to(body, 'UTF8')$$),
+      ('json', $$convert_to(CAST(body AS text), 'UTF8')$$),
+      ('jsonb', $$convert_to(CAST(body AS text), 'UTF8')$$)
+    ) v (type_name, bytes) LOOP
+      FOR overload IN SELECT * FROM (VALUES
+        ('text', 'text DEFAULT NULL', 'jsonb', as_owner),
+        ('text', 'anycompatible', 'jsonb', converting),
+        ('spillway.outbox_topic_name', 'anycompatible DEFAULT CAST(NULL AS text)', 'json', converting)
+      ) v (topic, key, headers, implementation) LOOP
+        definition = 'CREATE OR REPLACE FUNCTION spillway.{action}(topic ' || overload.topic || ', ' || action.before_body
+          || 'body ' || body.type_name || ', key ' || overload.key || ', headers ' || overload.headers || ' DEFAULT NULL, '
+          || 'delay interval DEFAULT NULL, deliver_at timestamptz DEFAULT NULL' || action.after_times
+          || ') RETURNS bigint LANGUAGE plpgsql ' || overload.implementation;
+        EXECUTE replace(replace(replace(definition, '{action}', action.function_name), '{name}', action.name_parameter), '{bytes}', body.bytes);
+      END LOOP;
+    END LOOP;
+  END LOOP;
+END $overloads$;
+
+-- Lets a role call enqueue, replace and cancel. The role cannot read or change any rows.
+CREATE OR REPLACE FUNCTION spillway.grant_enqueue(role name) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   EXECUTE 'GRANT USAGE ON SCHEMA spillway TO ' || quote_ident(role);
-  FOREACH body_type IN ARRAY ARRAY['bytea', 'text', 'json', 'jsonb'] LOOP
-    EXECUTE 'GRANT EXECUTE ON FUNCTION spillway.enqueue(text, ' || body_type || ', text, jsonb, interval, timestamptz, text) TO '
-      || quote_ident(role);
-  END LOOP;
+  EXECUTE 'GRANT EXECUTE ON FUNCTION ' || (
+    SELECT string_agg(CAST(CAST(oid AS regprocedure) AS text), ', ') FROM pg_proc
+    WHERE pronamespace = CAST('spillway' AS regnamespace) AND proname IN ('enqueue', 'replace', 'cancel')
+  ) || ' TO ' || quote_ident(role);
 END $$;
-
-REVOKE ALL ON FUNCTION
-  spillway.enqueue(text, bytea, text, jsonb, interval, timestamptz, text),
-  spillway.enqueue(text, text, text, jsonb, interval, timestamptz, text),
-  spillway.enqueue(text, json, text, jsonb, interval, timestamptz, text),
-  spillway.enqueue(text, jsonb, text, jsonb, interval, timestamptz, text),
-  spillway.grant_enqueue
-FROM PUBLIC;

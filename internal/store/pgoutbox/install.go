@@ -13,8 +13,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// Version is the version of the tables and functions that this program installs and understands.
-const Version = 1
+// Version is the version of the tables and functions that this program installs. It also drains earlier versions.
+const Version = 2
 
 var (
 	//go:embed install.sql
@@ -23,12 +23,30 @@ var (
 	enqueueSQL string
 	//go:embed drain.sql
 	drainSQL string
+	//go:embed names.sql
+	namesSQL string
+	//go:embed privileges.sql
+	privilegesSQL string
+	//go:embed uninstall.sql
+	uninstallSQL string
 
-	installSQL = tablesSQL + "\n" + enqueueSQL + "\n" + drainSQL
+	installSQL = strings.Join([]string{tablesSQL, enqueueSQL, namesSQL, drainSQL, privilegesSQL}, "\n")
 )
 
 // SQL returns the statements that install the outbox. They are idempotent, and have no BEGIN or COMMIT.
 func SQL() string { return installSQL }
+
+// UninstallSQL returns one statement that removes the outbox. The statement fails if there are unsent rows.
+func UninstallSQL() string { return uninstallSQL }
+
+// SingleStatement wraps statements in one, for drivers that prepare every statement and so accept only one at a time.
+func SingleStatement(sql string) string {
+	tag := "outbox"
+	for strings.Contains(sql, "$"+tag) { // the name of a role may contain anything
+		tag += "_"
+	}
+	return fmt.Sprintf("DO $%[1]s$ BEGIN EXECUTE $%[1]s_sql$\n%[2]s$%[1]s_sql$; END $%[1]s$;\n", tag, sql)
+}
 
 // Grants names the roles that may enqueue, and those that may drain and manage the outbox. The owner may do both.
 type Grants struct{ Enqueue, Drain []string }
@@ -50,8 +68,8 @@ func GrantSQL(g Grants) string {
 	return sql.String()
 }
 
-// Install installs the outbox and applies the grants, in one transaction. changed is false if this version was installed
-// already; missing tables and functions are still restored.
+// Install installs or upgrades the outbox and applies the grants, in one transaction. changed is false if this version was
+// installed already; missing tables and functions are still restored.
 func (db *DB) Install(ctx context.Context, g Grants) (changed bool, err error) {
 	var installed int
 	err = db.transact(ctx, callTimeout, func(b *pgx.Batch) { b.Queue(versionSQL).QueryRow(into(&installed)) })
@@ -86,6 +104,6 @@ const versionSQL = `SELECT spillway.outbox_version()`
 func (db *DB) versionError(installed int) error {
 	return &queue.Error{
 		Op: "outbox", Subject: db.name, Kind: queue.KindInvalid,
-		Message: fmt.Sprintf("the outbox has version %d, and this program knows only version %d; upgrade Spillway", installed, Version),
+		Message: fmt.Sprintf("the outbox has version %d, and this program knows only versions up to %d; upgrade Spillway", installed, Version),
 	}
 }

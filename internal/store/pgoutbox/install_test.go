@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -89,10 +90,12 @@ func TestInstallIsIdempotentAndVersioned(t *testing.T) {
 	f.want("changed", must(f.Install(f.ctx, Grants{})), false)
 	f.want("state", must(f.State(f.ctx)), state)
 	f.want("bodies", f.drain(), "[kept]")
-	f.want("has a driver's placeholder", strings.ContainsAny(SQL(), "%?"), false)
+	f.want("has a driver's placeholder", strings.ContainsAny(SQL()+UninstallSQL(), "%?"), false)
+	f.want("a placeholder of SQLAlchemy", regexp.MustCompile(`:\w+`).FindString(SQL()+UninstallSQL()), "")
 
-	f.exec(`CREATE OR REPLACE FUNCTION spillway.outbox_version() RETURNS integer LANGUAGE sql AS 'SELECT 2'`)
+	f.exec(`CREATE OR REPLACE FUNCTION spillway.outbox_version() RETURNS integer LANGUAGE sql AS 'SELECT 3'`)
 	f.wantRefused(SQL(), "P0001", "newer version")
+	f.wantRefused(UninstallSQL(), "P0001", "newer version")
 	_, err = f.State(f.ctx)
 	f.want("newer version", queue.Is(err, queue.KindInvalid), true)
 }

@@ -71,9 +71,15 @@ func (db *DB) Take(ctx context.Context, token string, skip []string) (*outboxdb.
 }
 
 // rowsSQL uses LIMIT to force one index lookup for each row. A join that was planned for an empty table takes quadratic time.
-const rowsSQL = `SELECT o.id, n - 1, topic, coalesce(key, ''), body, headers,
+// enqueue.sql explains the array in headers. Version 1 has no index of names.
+const rowsSQL = `SELECT o.id, n - 1, topic, coalesce(key, ''), body,
+		CASE jsonb_typeof(headers) WHEN 'array' THEN nullif(headers -> 1, 'null') ELSE headers END,
 		make_interval(secs => extract(epoch FROM delay)), deliver_at, coalesce(dedup_id, ''), enqueued_at,
-		(SELECT r.id < o.id FROM spillway.outbox_rejected r WHERE r.topic = o.topic AND r.key = o.key ORDER BY r.id + 0 LIMIT 1) IS TRUE
+		(SELECT r.id < o.id FROM spillway.outbox_rejected r WHERE r.topic = o.topic AND r.key = o.key ORDER BY r.id + 0 LIMIT 1) IS TRUE,
+		coalesce(headers ->> 0, ''),
+		CASE WHEN dedup_id IS NOT NULL AND spillway.outbox_version() > 1 THEN (
+			SELECT r.id < o.id FROM spillway.outbox_rejected r WHERE r.topic = o.topic AND r.dedup_id = o.dedup_id
+			AND (jsonb_typeof(r.headers) = 'array' OR r.code = 'held_name') ORDER BY r.id + 0 LIMIT 1) END IS TRUE
 	FROM unnest($1::bigint[]) WITH ORDINALITY batch (id, n), LATERAL (SELECT * FROM spillway.outbox WHERE id = batch.id LIMIT 1) o ORDER BY n`
 
 // readRows has a transaction of its own, so that no lock is held while the bodies are transferred.

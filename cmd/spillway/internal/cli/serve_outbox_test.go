@@ -56,6 +56,7 @@ func TestOutboxSettings(t *testing.T) {
 		"outbox discard DB --yes --id=":             "--id",
 		"outbox sql --grant=":                       "--grant is empty",
 		"outbox sql --grant DB":                     "the name of a role",
+		"outbox sql --down --grant app":             "--down cannot be combined",
 	} {
 		if _, code, output := selectStorage(t, commandLine(line)...); code != int(exit.Usage) || !strings.Contains(output, want) {
 			t.Errorf("%s: got exit code %d and %q, want a usage error with %q", line, code, output, want)

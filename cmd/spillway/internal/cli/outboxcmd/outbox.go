@@ -79,7 +79,7 @@ func within[T any](ctx context.Context, s *app.Connection, call func(context.Con
 
 // withGrants adds the flags that grant access to an outbox.
 func withGrants(c *cobra.Command, grants *pgoutbox.Grants) *cobra.Command {
-	c.Flags().StringArrayVar(&grants.Enqueue, "grant", nil, "let this database `role` call spillway.enqueue; may be repeated")
+	c.Flags().StringArrayVar(&grants.Enqueue, "grant", nil, "let this database `role` call spillway.enqueue, replace and cancel; may be repeated")
 	c.Flags().StringArrayVar(&grants.Drain, "grant-drain", nil, "let this database `role` drain and manage the outbox; may be repeated")
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -96,7 +96,7 @@ func withGrants(c *cobra.Command, grants *pgoutbox.Grants) *cobra.Command {
 
 func outboxInstallCommand(env *app.Env) *cobra.Command {
 	var grants pgoutbox.Grants
-	c := databaseCommand(env, "install", "Create the outbox in a database", func(ctx context.Context, s *app.Connection, db *pgoutbox.DB) error {
+	c := databaseCommand(env, "install", "Create or upgrade the outbox", func(ctx context.Context, s *app.Connection, db *pgoutbox.DB) error {
 		changed, err := within(ctx, s, func(ctx context.Context) (bool, error) { return db.Install(ctx, grants) })
 		if err != nil {
 			return err
@@ -111,24 +111,38 @@ func outboxInstallCommand(env *app.Env) *cobra.Command {
 		return s.PrintLine(map[string]any{"database": db.Name(), "changed": changed}, text, db.Name())
 	})
 	c.Long = `Create the outbox's tables and functions in the schema "spillway". The installing role needs no grant.
-Running the command again keeps all rows and earlier grants.`
+Running the command again upgrades the outbox, and keeps all rows and earlier grants. Upgrade the servers first.`
 	return withGrants(c, &grants)
 }
 
 func outboxSQLCommand(env *app.Env) *cobra.Command {
 	var grants pgoutbox.Grants
-	return withGrants(env.WithArgs(&cobra.Command{
+	var single, down bool
+	c := withGrants(env.WithArgs(&cobra.Command{
 		Use:   "sql",
-		Short: "Print the SQL that creates the outbox, for a migration tool",
+		Short: "Print the SQL that creates, upgrades or removes the outbox, for a migration tool",
+		Example: `  spillway outbox sql --grant shop > up.sql
+  spillway outbox sql --down > down.sql`,
 		RunE: func(*cobra.Command, []string) error {
 			global, err := app.Configure(env.Globals, env.LookupEnv)
 			if err != nil {
 				return err
 			}
 			sql := pgoutbox.SQL() + pgoutbox.GrantSQL(grants)
+			switch {
+			case down && len(grants.Enqueue)+len(grants.Drain) > 0:
+				return exit.Usagef("--down cannot be combined with --grant or --grant-drain")
+			case down:
+				sql = pgoutbox.UninstallSQL()
+			case single:
+				sql = pgoutbox.SingleStatement(sql)
+			}
 			return global.PrintResult(env.Stdout, map[string]string{"sql": sql}, func() string { return sql })
 		},
 	}), &grants)
+	c.Flags().BoolVar(&single, "single-statement", false, "print one statement, for drivers such as asyncpg that cannot run several at once")
+	c.Flags().BoolVar(&down, "down", false, "print one statement that removes the outbox, and fails if it has unsent rows")
+	return c
 }
 
 // outboxStatus is the JSON output of `spillway outbox status`.

@@ -85,7 +85,8 @@ func outboxRejectedCommand(env *app.Env) *cobra.Command {
 	}
 	c := rejectedCommand(env, "rejected", "List the rows that could not be sent, with their reasons", list)
 	c.Long = c.Short + `. A row with the code "held" waits behind a rejected row
-with the same topic and key. The bodies are in the table spillway.outbox_rejected.`
+with the same topic and key. One with "held_name" waits behind a rejected replace or cancel.
+The bodies are in the table spillway.outbox_rejected.`
 	c.Flags().IntVar(&limit, "limit", 100, "list at most this `number` of rows")
 	return c
 }

@@ -1,0 +1,118 @@
+package outbox
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/outboxdb"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file handles the rows of spillway.replace and spillway.cancel. Each is a transaction of its own, in the order of its
+// topic's rows. Two rules keep the order of a name when a row is not sent in its turn:
+//   - A replace or cancel that was applied supersedes the earlier unsent rows of its name.
+//   - An enqueue is held behind a rejected replace or cancel of its name.
+
+var errNameHeld = &queue.Error{
+	Kind: queue.KindConflict, Code: outboxdb.CodeNameHeld,
+	Message: "an earlier replace or cancel with the same topic and name is rejected; retry or discard that row",
+}
+
+// messageName is a name within a topic, as the application has written both.
+type messageName struct{ topic, name string }
+
+func nameOf(row *outboxdb.Row) messageName { return messageName{row.Topic, row.DedupID} }
+
+// change is the prepared effect of some rows, which is committed with the checkpoint.
+type change interface {
+	Commit(ctx context.Context, ops ...meta.Op) ([]meta.Result, error)
+	Topic() *topics.Map
+}
+
+// prepare prepares a step, which is either one replace or cancel, or any number of enqueued rows.
+func (s *sender) prepare(ctx context.Context, topic *topics.Map, rows []*outboxdb.Row) (c change, duplicates int, err error) {
+	if rows[0].Action == outboxdb.Cancel {
+		c, err = s.deps.Named.PrepareCancel(ctx, topic, rows[0].DedupID)
+		return c, 0, err
+	}
+	messages := make([]produce.Message, len(rows))
+	for i, row := range rows {
+		messages[i] = messageOf(topic, row)
+		messages[i].Headers = headersWithID(row)
+	}
+	if rows[0].Action == outboxdb.Replace {
+		c, err = s.deps.Named.PrepareReplace(ctx, topic, messages[0])
+		return c, 0, err
+	}
+	prepared, err := s.deps.Produce.PrepareRequest(ctx, topic, produce.Request{Messages: messages})
+	if err != nil {
+		return nil, 0, err
+	}
+	return prepared, prepared.Duplicates(), nil
+}
+
+// heldNames has the names whose replace or cancel is rejected in this batch.
+type heldNames map[messageName]bool
+
+// add records that a row is rejected.
+func (h heldNames) add(row *outboxdb.Row) {
+	if row.Action != outboxdb.Enqueue {
+		h[nameOf(row)] = true
+	}
+}
+
+// holds reports whether a row must wait for a rejected row of its name.
+func (h heldNames) holds(row *outboxdb.Row) bool {
+	return row.Action == outboxdb.Enqueue && (row.NameHeld || h[nameOf(row)])
+}
+
+// coalesce leaves out the rows whose message would only be removed again by a later row. That saves their transactions, and
+// keeps a reminder that was cancelled in time from being delivered just because the drain is late.
+func coalesce(rows []*outboxdb.Row) []*outboxdb.Row {
+	kept := make([]*outboxdb.Row, 0, len(rows))
+	removedAt := make(map[messageName]time.Time)
+	for _, row := range slices.Backward(rows) {
+		name := nameOf(row)
+		at, removed := removedAt[name]
+		if !removed || !isWaitingAt(row, at) {
+			kept = append(kept, row)
+			delete(removedAt, name) // an earlier message may make this one a duplicate
+		}
+		if row.Action != outboxdb.Enqueue {
+			removedAt[name] = row.Enqueued
+		}
+	}
+	slices.Reverse(kept)
+	return kept
+}
+
+// isWaitingAt reports whether a row's message is not yet due at a time in the past. A delay only begins when the row is sent.
+func isWaitingAt(row *outboxdb.Row, at time.Time) bool {
+	return row.Delay != nil && *row.Delay > 0 || row.DeliverAt != nil && row.DeliverAt.After(at)
+}
+
+// splitDone divides the rows of a batch. Those that the checkpoint marks are done, and so are the earlier rows with the name of
+// a marked replace or cancel. That depends only on the checkpoint, so a process that continues the batch agrees.
+func splitDone(rows []outboxdb.Row, checkpoint *record.OutboxCheckpoint) (done []int64, remaining []outboxdb.Row) {
+	superseded := make(map[messageName]bool)
+	for i := len(rows) - 1; i >= 0; i-- {
+		row := &rows[i]
+		sent := checkpoint.IsSent(row.Position)
+		if sent && row.Action != outboxdb.Enqueue {
+			superseded[nameOf(row)] = true
+		}
+		if sent || superseded[nameOf(row)] {
+			done = append(done, row.ID)
+		} else {
+			remaining = append(remaining, *row)
+		}
+	}
+	slices.Reverse(done)
+	slices.Reverse(remaining)
+	return done, remaining
+}

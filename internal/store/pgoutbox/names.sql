@@ -1,0 +1,42 @@
+-- The rows of one name apply in their order, even if one of them is rejected:
+--  * A replace or cancel deletes the earlier rejected rows of its name, which would otherwise undo it when they are retried.
+--  * An enqueue cannot take the place of an earlier replace or cancel, so it is held behind a rejected one, with the code held_name.
+CREATE INDEX IF NOT EXISTS outbox_rejected_name ON spillway.outbox_rejected (topic, dedup_id, (id + 0)) WHERE dedup_id IS NOT NULL;
+CREATE INDEX IF NOT EXISTS outbox_rejected_name_holder ON spillway.outbox_rejected (topic, dedup_id, (id + 0))
+  WHERE jsonb_typeof(headers) = 'array' OR code = 'held_name';
+
+-- outbox_finish calls this after it has copied the rejected rows, and before it deletes the batch.
+CREATE OR REPLACE FUNCTION spillway.outbox_order_names(sent bigint[], rejected bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  superseded bigint[];
+BEGIN
+  PERFORM FROM spillway.outbox_rejected WHERE dedup_id IS NOT NULL ORDER BY topic, dedup_id LIMIT 1;
+  IF NOT FOUND THEN
+    RETURN;
+  END IF;
+  -- A rejected cancel counts too, so that retrying only the earlier row cannot bring the message back.
+  SELECT array_agg(earlier.id) INTO superseded FROM (
+    SELECT o.topic, o.dedup_id, max(o.id) AS id FROM unnest(sent || rejected) WITH ORDINALITY batch (id, n),
+      LATERAL (SELECT * FROM spillway.outbox WHERE id = batch.id LIMIT 1) o
+    WHERE o.headers ->> 0 = 'cancel' OR o.headers ->> 0 = 'replace' AND n <= cardinality(sent) GROUP BY o.topic, o.dedup_id
+  ) newest, LATERAL (
+    SELECT id FROM spillway.outbox_rejected WHERE topic = newest.topic AND dedup_id = newest.dedup_id AND id + 0 < newest.id OFFSET 0
+  ) earlier;
+  IF superseded IS NOT NULL THEN
+    PERFORM spillway.outbox_resolve(superseded, '', true);
+  END IF;
+  -- The row that held a name may have been retried or deleted since the batch was read.
+  UPDATE spillway.outbox_rejected held SET retry = true WHERE id = ANY (rejected) AND code = 'held_name' AND (
+    SELECT holder.retry OR holder.id >= held.id FROM spillway.outbox_rejected holder
+    WHERE holder.topic = held.topic AND holder.dedup_id = held.dedup_id AND jsonb_typeof(holder.headers) = 'array'
+    ORDER BY holder.id + 0 LIMIT 1) IS NOT FALSE;
+END $$;
+
+-- Retries the rows that are held behind a replace or cancel, once that is retried or deleted.
+CREATE OR REPLACE FUNCTION spillway.outbox_release_name() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  UPDATE spillway.outbox_rejected SET retry = true WHERE topic = OLD.topic AND dedup_id = OLD.dedup_id AND code = 'held_name' AND NOT retry;
+  RETURN NULL;
+END $$;
+CREATE OR REPLACE TRIGGER outbox_release_name AFTER DELETE ON spillway.outbox_rejected
+FOR EACH ROW WHEN (jsonb_typeof(OLD.headers) = 'array') EXECUTE FUNCTION spillway.outbox_release_name();

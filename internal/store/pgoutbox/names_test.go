@@ -1,0 +1,139 @@
+//go:build postgres
+
+package pgoutbox
+
+import (
+	"testing"
+
+	"github.com/spillway-mq/spillway/internal/engine/outbox"
+	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/outboxdb"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// finishWith finishes a batch with one rejection code for each row, which is empty for a sent row.
+func (f *fixture) finishWith(b *outboxdb.Batch, codes ...string) {
+	f.t.Helper()
+	f.want("rows of the batch", len(b.Rows), len(codes))
+	var sent []int64
+	var rejected []outboxdb.Rejection
+	for i, row := range b.Rows {
+		if codes[i] == "" {
+			sent = append(sent, row.ID)
+		} else {
+			rejected = append(rejected, outboxdb.Rejection{ID: row.ID, Code: codes[i]})
+		}
+	}
+	f.want("finish", f.Finish(f.ctx, b.Token, sent, rejected), nil)
+}
+
+func (f *fixture) wantRejectedIDs(want string) {
+	f.t.Helper()
+	f.want("rejected rows", f.value(`SELECT coalesce(string_agg(id::text, ' ' ORDER BY id), '') FROM spillway.outbox_rejected`), want)
+}
+
+func TestReplaceAndCancelArguments(t *testing.T) {
+	f := installed(t)
+	f.exec(`BEGIN; SELECT spillway.cancel('t', 'rolled back'); ROLLBACK`)
+	id := f.value(`SELECT spillway.replace('t', 'é', 'b', key => 'k', headers => '{"0":"cancel"}', delay => '1 day')`)
+	f.exec(`SELECT spillway.cancel(topic => 't', name => 'n'), spillway.enqueue('t', 'b', headers => '{"0":"cancel"}')`)
+	rows := f.take().Rows
+	f.want("ID", rows[0].ID, id)
+	f.want("replace", []any{rows[0].Action, rows[0].DedupID, rows[0].Key, rows[0].Headers, rows[0].Delay}, "[replace é k map[0:cancel] 24h0m0s]")
+	f.want("cancel", []any{rows[1].Action, rows[1].DedupID, rows[1].Headers == nil}, "[cancel n true]")
+	f.want("enqueue", rows[2].Action, outboxdb.Enqueue)
+
+	for call, problem := range map[string]string{
+		`cancel('t', NULL)`: "cancel: name", `cancel('t', '')`: "cancel: name", `cancel('t', repeat('n', 129))`: "cancel: name",
+		`cancel('t', E'a\nb')`: "cancel: name", `cancel('a b', 'n')`: "cancel: topic", `replace('t', NULL, 'b')`: "replace: name",
+		`replace('t', 'n', NULL)`: "replace: body", `replace('t', 'n', 'b', delay => '-1s')`: "replace: delay",
+		`enqueue('t', 'b', headers => '["cancel", null]', dedup_id => 'n')`: "enqueue: headers",
+	} {
+		f.wantRefused(`SELECT spillway.`+call, "22023", "spillway."+problem)
+	}
+}
+
+// A server of version 1 notices an upgrade only after some seconds. Until then it scans the headers like this.
+func TestVersion1CannotReadReplaceOrCancelRows(t *testing.T) {
+	f := installed(t)
+	for _, call := range []string{`cancel('t', 'n')`, `replace('t', 'n', 'b')`} {
+		var headers map[string]string
+		if f.conn.QueryRow(f.ctx, `SELECT headers FROM spillway.outbox WHERE id = $1`, f.value(`SELECT spillway.`+call)).Scan(&headers) == nil {
+			t.Errorf("the row of %s can be read as a message", call)
+		}
+	}
+}
+
+func TestReplaceAndCancelDeleteEarlierRejectedRows(t *testing.T) {
+	for _, c := range []struct{ call, code, rejected string }{
+		{`cancel('t', 'n')`, "", "3 4 6"},
+		{`cancel('t', 'n')`, "sealed", "3 4 5 6"},
+		{`replace('t', 'n', 'b')`, "", "3 4 6"},
+		{`replace('t', 'n', 'b')`, "too_large", "1 2 3 4 5 6"},
+		{`enqueue('t', 'b', dedup_id => 'n')`, "", "1 2 3 4 6"},
+	} {
+		f := installed(t)
+		f.exec(`SELECT spillway.enqueue('t', 'b', dedup_id => 'n')`)
+		f.finishWith(f.take(), "invalid")
+		f.exec(`SELECT spillway.replace('t', 'n', 'b'), spillway.replace('t', 'other', 'b'), spillway.replace('other', 'n', 'b'),
+			spillway.` + c.call + `, spillway.replace('t', 'n', 'later')`)
+		f.finishWith(f.take(), "invalid", "invalid", "invalid", c.code, "invalid")
+		f.wantRejectedIDs(c.rejected)
+	}
+}
+
+func TestCancelReleasesTheKeyOfARejectedRow(t *testing.T) {
+	f := installed(t)
+	f.exec(`SELECT spillway.replace('t', 'n', 'reminder', key => 'k'), spillway.enqueue('t', 'follower', key => 'k')`)
+	f.finishWith(f.take(), "invalid", outboxdb.CodeHeld)
+	f.exec(`SELECT spillway.cancel('t', 'n')`)
+	f.finishWith(f.take(), "")
+	f.want("bodies", f.drain(), "[follower]")
+	f.wantRejectedIDs("")
+}
+
+func TestARejectedCancelHoldsItsName(t *testing.T) {
+	cancel := Filter{IDs: []int64{1}}
+	for name, c := range map[string]struct {
+		release func(f *fixture)
+		bodies  string
+	}{
+		"retried":   {func(f *fixture) { must(f.Retry(f.ctx, cancel)) }, "[ again]"},
+		"discarded": {func(f *fixture) { must(f.Discard(f.ctx, cancel)) }, "[again]"},
+	} {
+		for _, duringBatch := range []bool{false, true} {
+			f := installed(t)
+			f.exec(`SELECT spillway.cancel('t', 'n')`)
+			f.finishWith(f.take(), "sealed")
+			f.exec(`SELECT spillway.enqueue('t', 'again', dedup_id => 'n'), spillway.enqueue('t', 'b', dedup_id => 'other')`)
+			batch := f.take()
+			f.want("held", []bool{batch.Rows[0].NameHeld, batch.Rows[1].NameHeld}, "[true false]")
+			if duringBatch {
+				c.release(f)
+			}
+			f.finishWith(batch, outboxdb.CodeNameHeld, "")
+			if !duringBatch {
+				f.want("bodies while held", f.drain(), "[]")
+				c.release(f)
+			}
+			f.want(name, append(f.drain(), f.drain()...), c.bodies)
+			f.wantRejectedIDs("")
+		}
+	}
+}
+
+func TestACancelledReminderDoesNotComeBack(t *testing.T) {
+	s, f := newSystem(t), installed(t)
+	f.exec(`SELECT spillway.replace('later', name, 'b', delay => '10 minutes') FROM unnest(ARRAY['cancelled', 'kept']) name`)
+	f.runUntil(s, empty)
+	f.exec(`SELECT spillway.cancel('later', 'cancelled')`)
+	f.runUntil(s, empty)
+	f.wantRejectedIDs("2 3")
+
+	s.CreateTopic("later", topics.Config{Delays: "allowed"})
+	must(f.Retry(f.ctx, Filter{}))
+	f.runUntil(s, func(s outbox.Status) bool { return s.Sent == 2 && s.Backlog+s.Rejected == 0 })
+	must(s.Named.Get(f.ctx, "later", "kept", nil))
+	_, err := s.Named.Get(f.ctx, "later", "cancelled", nil)
+	f.want("code", queue.CodeOf(err), queue.CodeDelayedNotFound)
+}
