@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
@@ -42,6 +44,11 @@ func (a *coalescer) claim(ctx context.Context, c *claimPass, cand *candidate) er
 }
 
 func (*coalescer) ack(ctx context.Context, groups []*receiptGroup, errs []error) {
+	if len(groups) > 0 && cursors.RoundRobin(groups[0].sub) {
+		byCursor := groupByCursor(groups)
+		parallel.For(len(byCursor), func(i int) { settleAll(ctx, ackInChains(ctx, byCursor[i]), errs, ackGroup) })
+		return
+	}
 	settleAll(ctx, groups, errs, ackGroup)
 }
 

@@ -24,7 +24,8 @@ import (
 //	writeSettle     writes the update, and resends it if the response is lost
 //
 // A release (ack_release.go) and an extension (ack_extend.go) enter this path through settle, with their own
-// settleFunc. Paced and piggybacked acks (see doc.go) reach settleGroup only if a shared update has not covered them.
+// settleFunc. Paced and piggybacked acks (see doc.go), and those in the chains of many keys (ack_chains.go), reach
+// settleGroup only if a shared update has not covered them.
 
 // maxCoalescedAcks limits the requests that share one ack update. DynamoDB can apply that many ranges without a read of
 // the cursor.
@@ -208,7 +209,7 @@ type receiptGroup struct {
 	released []record.OffsetRange
 	// claimMissing is set if the cursor turned out not to have the claim.
 	claimMissing bool
-	// unconfirmed is set if the topic's owner may have acknowledged the messages, or still may.
+	// unconfirmed is set if the topic's owner or a shared update may have acknowledged messages of the group, or still may.
 	unconfirmed bool
 }
 

@@ -245,14 +245,14 @@ func (p *plan) write(ctx context.Context) (cur *record.Cursor, written bool, err
 		cur, err = p.s.Cursors.Read(ctx, p.update.Target())
 		return cur, false, err
 	case queue.Is(err, queue.KindOutcomeUnknown), queue.Is(err, queue.KindCanceled):
-		return p.resolveUnknownWrite(ctx, err)
+		return p.resolveUnknownWrite(ctx, err, p.claims)
 	}
 	return nil, false, err
 }
 
 // resolveUnknownWrite finds out whether a plan's update took effect although its response was lost: if it did, the
-// cursor holds the plan's random claim IDs. If the caller has canceled meanwhile, those claims are reverted.
-func (p *plan) resolveUnknownWrite(ctx context.Context, cause error) (cur *record.Cursor, written bool, err error) {
+// cursor holds the plan's random claim IDs. If the caller has canceled meanwhile, all claims of the write are reverted.
+func (p *plan) resolveUnknownWrite(ctx context.Context, cause error, claims []plannedClaim) (cur *record.Cursor, written bool, err error) {
 	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	barrier := p.s.Meta.Barrier()
@@ -268,7 +268,7 @@ func (p *plan) resolveUnknownWrite(ctx context.Context, cause error) (cur *recor
 		return cur, err == nil, err
 	}
 	if p.appliedIn(cur) {
-		p.s.revertClaims(ctx, p.claims)
+		p.s.revertClaims(ctx, claims)
 	}
 	return nil, false, &queue.Error{Op: "claim", Kind: queue.KindCanceled, Err: context.Cause(ctx)}
 }

@@ -260,6 +260,12 @@ func (g *claimGroup) accept(p *plan) {
 	if g.sub.TracksKeys() {
 		p.cand.scanTruncated = p.scanTruncated // claimSegment repeats the scan; see scansAgain
 	}
+	g.acceptClaims(p)
+	p.acceptAcks(g.m)
+}
+
+// acceptClaims adds a plan's claims to the responses, and charges them to the budgets.
+func (g *claimGroup) acceptClaims(p *plan) {
 	if g.single != nil {
 		g.single.accept(p)
 		return
@@ -268,7 +274,6 @@ func (g *claimGroup) accept(p *plan) {
 	for _, member := range p.members {
 		member.pass.accept(member)
 	}
-	p.acceptAcks(g.m)
 }
 
 // scansAgain reports whether the group continues in the record that it has just written, because the scan stopped at one of

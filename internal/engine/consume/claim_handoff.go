@@ -305,7 +305,7 @@ func (r *Handoffs) collect(ctx context.Context, poll *idlePoll) *claimPass {
 		return nil
 	}
 	if h.unknown {
-		if _, written, _ := h.plan.resolveUnknownWrite(ctx, nil); !written {
+		if _, written, _ := h.plan.resolveUnknownWrite(ctx, nil, h.plan.claims); !written {
 			return nil
 		}
 	}

@@ -3,6 +3,7 @@ package consume
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -127,6 +128,18 @@ func (d *dueLeaf) chain() record.Chain { return (&record.Cursor{Leaf: d.first.Le
 
 // searchLeafIndex claims from the leaves that the LeafDue records in q point to.
 func (g *claimGroup) searchLeafIndex(ctx context.Context, cand *candidate, q meta.Range) error {
+	for failures := 0; ; failures++ {
+		b := &chainBatch{g: g, cand: cand, maxLeaves: g.batchSize(failures)}
+		err := g.visitDueLeaves(ctx, cand, q, b)
+		// The chains before one that has failed are still served.
+		if err = cmp.Or(err, b.flush(ctx)); !errors.Is(err, errBatchDiscarded) {
+			return err
+		}
+	}
+}
+
+// visitDueLeaves is one attempt of searchLeafIndex. The caller must flush b.
+func (g *claimGroup) visitDueLeaves(ctx context.Context, cand *candidate, q meta.Range, b *chainBatch) error {
 	s := g.s
 	q.IncludeDamaged = true
 	for range maxDuePages {
@@ -138,11 +151,15 @@ func (g *claimGroup) searchLeafIndex(ctx context.Context, cand *candidate, q met
 		if len(due) == 0 && q.From == record.LeavesDue(g.sub.ID, cand.seg.ID).From {
 			return s.pruneLeafIndex(ctx, cand, page.Items)
 		}
+		due = slices.DeleteFunc(due, func(d *dueLeaf) bool { return b.hasVisited(d.chain()) })
 		// Read the leaves in waves that grow while the response has capacity.
 		for width := 1; len(due) > 0; width = min(2*width, parallel.Limit) {
 			wave := due[:min(width, len(due))]
 			due = due[len(wave):]
 			parallel.For(len(wave), func(i int) { wave[i].leaf, wave[i].err = s.Cursors.QueryLeaf(ctx, wave[i].first.First()) })
+			if err := b.readBuckets(ctx, wave); err != nil {
+				return err
+			}
 			for _, d := range wave {
 				if g.Satisfied() || cand.emptyLeaves >= cursors.MaxDueLeaves {
 					return nil
@@ -154,7 +171,7 @@ func (g *claimGroup) searchLeafIndex(ctx context.Context, cand *candidate, q met
 				if d.err != nil {
 					return d.err
 				}
-				if err := g.claimDueLeaf(ctx, cand, d); err != nil {
+				if err := g.claimDueLeaf(ctx, cand, d, b); err != nil {
 					return err
 				}
 			}
@@ -191,9 +208,12 @@ func (g *claimGroup) dueLeavesIn(items []meta.Item) (due []*dueLeaf, sawFuture b
 }
 
 // claimDueLeaf claims from a leaf. If nothing in it is due afterwards, it deletes the LeafDue records that led there.
-func (g *claimGroup) claimDueLeaf(ctx context.Context, cand *candidate, d *dueLeaf) error {
-	if d.leaf != nil && d.chain() != "" && cursors.RoundRobin(g.sub) {
-		return g.claimChain(ctx, cand, d)
+func (g *claimGroup) claimDueLeaf(ctx context.Context, cand *candidate, d *dueLeaf, b *chainBatch) error {
+	if d.chain() != "" && cursors.RoundRobin(g.sub) {
+		return b.claimChain(ctx, d)
+	}
+	if err := b.writeClaims(ctx); err != nil { // otherwise this leaf's update would take the tokens of the staged claims
+		return err
 	}
 	s, wanted := g.s, g.MessagesLeft
 	leaf, err := g.claimFromLeaf(ctx, cand, d.leaf, 0)
@@ -229,13 +249,20 @@ func (g *claimGroup) claimDueLeaf(ctx context.Context, cand *candidate, d *dueLe
 // claimFromLeaf claims from a leaf and returns its new state. A nil leaf, as argument or result, is one that has been
 // deleted. ahead counts the unfinished messages of the leaf's key that precede it.
 func (g *claimGroup) claimFromLeaf(ctx context.Context, cand *candidate, leaf *record.Cursor, ahead int) (*record.Cursor, error) {
+	return g.claimFromLeafWith(ctx, cand, leaf, ahead, g.claimRecord)
+}
+
+// claimFromLeafWith is claimFromLeaf with another function in place of claimRecord.
+func (g *claimGroup) claimFromLeafWith(
+	ctx context.Context, cand *candidate, leaf *record.Cursor, ahead int, claim func(context.Context, *candidate) (*record.Cursor, error),
+) (*record.Cursor, error) {
 	if leaf == nil || leaf.Due(g.sub) == 0 {
 		return leaf, nil
 	}
 	wanted := g.MessagesLeft
 	elsewhere := cand.inFlightElsewhere + cursors.CountAgainstLimit(g.sub, cand.cur, g.now) - cursors.CountAgainstLimit(g.sub, leaf, g.now)
 	inLeaf := &candidate{seg: cand.seg, cur: leaf, view: cand.view, allowance: cand.allowance, inFlightElsewhere: elsewhere, aheadOfLeaf: ahead}
-	leaf, err := g.claimRecord(ctx, inLeaf)
+	leaf, err := claim(ctx, inLeaf)
 	cand.rateDue = inLeaf.rateDue
 	if err != nil {
 		return nil, err
@@ -257,10 +284,14 @@ func (s *Service) flushLeafClaims(ctx context.Context, cand *candidate) error {
 	if cand.leafClaims == 0 {
 		return nil
 	}
+	_, err := s.Meta.Apply(ctx, s.leafClaimsUpdate(cand))
+	return err
+}
+
+func (s *Service) leafClaimsUpdate(cand *candidate) record.ClaimUpdate {
 	u := cursors.EmptyUpdate(cand.cur)
 	u.LeafClaims, u.ClaimedAt = cand.leafClaims, s.Clock.Millis()
-	_, err := s.Meta.Apply(ctx, u)
-	return err
+	return u
 }
 
 // leafCount is a count of the messages in flight in a cursor's leaves.
@@ -297,86 +328,6 @@ func (s *Service) inFlightInLeaves(
 	}
 	s.cache.leafCounts.Add(id, count)
 	return count.messages, nil
-}
-
-// claimChain is claimDueLeaf for a round-robin subscription. It claims from one key's chain, and then moves the chain
-// behind the other due chains.
-func (g *claimGroup) claimChain(ctx context.Context, cand *candidate, d *dueLeaf) error {
-	s, chain, wanted := g.s, d.chain(), g.MessagesLeft
-	ahead, err := cand.ancestors.count(ctx, g.s.Cursors, g.sub, chain)
-	if err != nil {
-		return err
-	}
-	dueAt, err := g.claimAlongChain(ctx, cand, d.leaf, ahead)
-	if err != nil {
-		return err
-	}
-	if ahead > 0 {
-		dueAt = g.now // an ack in an earlier segment does not update this segment's index, so the chain stays due
-	}
-	if dueAt == 0 {
-		if last, err := s.Cursors.PruneLeaf(ctx, g.sub.ID, cand.seg.ID, chain, nil); err != nil || !last {
-			return err
-		}
-		return s.deleteLeafDues(ctx, d.items)
-	}
-	if until := cand.keyEmptyUntil(chain); until > dueAt {
-		dueAt = until
-		g.noteDue(until)
-	}
-	if dueAt <= g.now && g.MessagesLeft == wanted {
-		// A chain that yielded nothing keeps its place, unless so many do that they would hide the others.
-		cand.emptyLeaves++
-		if cand.emptyLeaves <= cursors.MaxDueLeaves/2 {
-			return nil
-		}
-	}
-	if _, err := s.Meta.Apply(ctx, s.Cursors.PutLeafDue(d.leaf, max(dueAt, g.now))); err != nil {
-		return err
-	}
-	return s.deleteLeafDues(ctx, d.items)
-}
-
-// claimAlongChain claims from a leaf and those after it, until the rest of the key's messages are blocked. ahead counts
-// the key's unfinished messages that precede the leaf. It returns when the chain is due again, or 0 if it has nothing
-// left.
-func (g *claimGroup) claimAlongChain(ctx context.Context, cand *candidate, leaf *record.Cursor, ahead int) (dueAt queue.Millis, err error) {
-	for window := cursors.KeyWindow(g.sub); leaf != nil && ahead < window; {
-		next := record.FirstLeaf(g.sub.ID, cand.seg.ID, leaf.Chain(), leaf.LeafRange().Hi)
-		if !g.Satisfied() {
-			if leaf, err = g.claimFromLeaf(ctx, cand, leaf, ahead); err != nil {
-				return 0, err
-			}
-		}
-		if n := cursors.WindowShare(g.sub, leaf); n > 0 {
-			leafDue := dueWithin(g.sub, leaf, window-ahead)
-			dueAt, ahead = min(cmp.Or(dueAt, leafDue), leafDue), ahead+n
-		} else if _, err := g.s.Cursors.PruneLeaf(ctx, g.sub.ID, cand.seg.ID, "", leaf); err != nil {
-			return 0, err
-		}
-		if ahead >= window {
-			return dueAt, g.continueGroup(ctx, cand, leaf)
-		}
-		if leaf, err = g.s.Cursors.QueryLeaf(ctx, next); err != nil {
-			return 0, err
-		}
-	}
-	return dueAt, nil
-}
-
-// dueWithin returns when a key's leaf is due, ignoring the retries after its first n unfinished messages, which are
-// blocked.
-func dueWithin(sub *record.Subscription, leaf *record.Cursor, n int) queue.Millis {
-	unblocked := *leaf
-	for _, r := range cursors.UnfinishedIn(leaf) {
-		if r.Len() >= n {
-			end := r.Lo + queue.Offset(n)
-			unblocked.Retries = slices.DeleteFunc(slices.Clone(leaf.Retries), func(retry record.Retry) bool { return retry.Lo >= end })
-			break
-		}
-		n -= r.Len()
-	}
-	return unblocked.Due(sub)
 }
 
 // pruneLeafIndex cleans up after a cursor's leaves once none of them is due. notDue is the first page of its LeafDue

@@ -88,6 +88,8 @@ type Deps struct {
 	Handoff bool
 	// SaveRoundTrips reads a cursor and its head in one store call.
 	SaveRoundTrips bool
+	// SaveWriteUnits keeps independent writes out of transactions, which cost twice as much on DynamoDB.
+	SaveWriteUnits bool
 	// Router, unless nil, passes claims and acks to the server that owns their topic.
 	Router ownership.Router
 	// Presence, unless nil, records the claim requests of consumers.
@@ -173,6 +175,7 @@ func New(d Deps) *Service {
 	})
 	store := cursors.New(cursors.Deps{
 		Meta: d.Meta, Locker: d.Locker, Views: views, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, MaxCursorBytes: d.MaxCursorBytes,
+		SaveWriteUnits: d.SaveWriteUnits,
 	})
 	p := &process{
 		Deps:      d,

@@ -55,9 +55,8 @@ func (s *Store) FindLeaf(
 func (s *Store) findLeafByKey(ctx context.Context, g LeafSearch, r record.OffsetRange) (*record.Cursor, []record.OffsetRange, error) {
 	off := r.Lo
 	message := []record.OffsetRange{{Lo: off, Hi: off + 1}}
-	key := logview.NoKey
-	sc := NewScanner(s.Views.NewView(g.Map, g.Segment, s.Clock.Millis()), 0, Budget{MessagesLeft: 1})
-	if err := sc.EachKey(ctx, message, func(_ queue.Offset, keys []logview.KeyHash) { key = keys[0] }); err != nil {
+	key, err := s.keyAt(ctx, g, off)
+	if err != nil {
 		return nil, message, err
 	}
 	leaf, err := s.QueryLeaf(ctx, record.LeafOf(g.Subscription.ID, g.Segment.ID, ChainOf(key, off), off))
@@ -75,6 +74,19 @@ func (s *Store) findLeafByKey(ctx context.Context, g LeafSearch, r record.Offset
 		return s.findLeafByScan(ctx, g, r)
 	}
 	return nil, message, nil
+}
+
+// ChainAt returns the chain that the message at an offset belongs to, if it is in a leaf.
+func (s *Store) ChainAt(ctx context.Context, g LeafSearch, off queue.Offset) (record.Chain, error) {
+	key, err := s.keyAt(ctx, g, off)
+	return ChainOf(key, off), err
+}
+
+func (s *Store) keyAt(ctx context.Context, g LeafSearch, off queue.Offset) (logview.KeyHash, error) {
+	key := logview.NoKey
+	sc := NewScanner(s.Views.NewView(g.Map, g.Segment, s.Clock.Millis()), 0, Budget{MessagesLeft: 1})
+	err := sc.EachKey(ctx, []record.OffsetRange{{Lo: off, Hi: off + 1}}, func(_ queue.Offset, keys []logview.KeyHash) { key = keys[0] })
+	return key, err
 }
 
 // findLeafByScan is FindLeaf for a message whose chain is unknown. It searches the leaves of all chains.

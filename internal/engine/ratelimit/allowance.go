@@ -48,7 +48,11 @@ func (a *Allowance) Available(ctx context.Context, key uint64, upcoming func() [
 		if due := a.EmptyUntil(key); due != 0 {
 			return 0, due, nil
 		}
-		if err := a.load(ctx, id, upcoming); err != nil {
+		var others []uint64
+		if upcoming != nil {
+			others = upcoming()
+		}
+		if err := a.load(ctx, []record.RateShard{id}, others); err != nil {
 			return 0, 0, err
 		}
 	}
@@ -59,15 +63,19 @@ func (a *Allowance) Available(ctx context.Context, key uint64, upcoming func() [
 // EmptyUntil is Limiter.EmptyUntil at the time of the snapshot.
 func (a *Allowance) EmptyUntil(key uint64) queue.Millis { return a.l.EmptyUntil(a.sub, key, a.now) }
 
-func (a *Allowance) load(ctx context.Context, first record.RateShard, upcoming func() []uint64) error {
-	ids := []record.RateShard{first}
-	if upcoming != nil {
-		for _, key := range upcoming() {
-			id := record.RateShardOf(a.sub, key)
-			if _, loaded := a.shards[id]; !loaded && len(ids) < MaxKeysPerWrite && !slices.Contains(ids, id) && a.EmptyUntil(key) == 0 {
-				ids = append(ids, id)
-			}
+// Preload reads the buckets of up to MaxKeysPerWrite keys in one store call, except for those that are known to be empty.
+func (a *Allowance) Preload(ctx context.Context, keys []uint64) error { return a.load(ctx, nil, keys) }
+
+// load reads the given shards, and those that Preload would read for keys.
+func (a *Allowance) load(ctx context.Context, ids []record.RateShard, keys []uint64) error {
+	for _, key := range keys {
+		id := record.RateShardOf(a.sub, key)
+		if _, loaded := a.shards[id]; !loaded && len(ids) < MaxKeysPerWrite && !slices.Contains(ids, id) && a.EmptyUntil(key) == 0 {
+			ids = append(ids, id)
 		}
+	}
+	if len(ids) == 0 {
+		return nil
 	}
 	shards, err := a.l.read(ctx, ids)
 	for i, s := range shards {
@@ -89,6 +97,9 @@ func (a *Allowance) Reserve(key uint64, n int) {
 
 // KeysLeft returns how many more keys fit into the next write.
 func (a *Allowance) KeysLeft() int { return MaxKeysPerWrite - len(a.order) }
+
+// ReservedBuckets returns how many buckets the next write changes.
+func (a *Allowance) ReservedBuckets() int { return len(a.order) }
 
 // Reset cancels all reservations. a may be nil.
 func (a *Allowance) Reset() {

@@ -16,6 +16,8 @@ const (
 	lateCredit = 50 * time.Millisecond
 	// batchWait is how long an empty bucket of a high rate collects tokens, so that claims do not take one message each.
 	batchWait = 20 * time.Millisecond
+	// maxWakeWindow limits bucket.wakeWindow.
+	maxWakeWindow = 50 * time.Millisecond
 )
 
 // bucket is a token bucket under a limit.
@@ -35,11 +37,23 @@ func (b bucket) refillIn(d time.Duration) int64 {
 
 func (b bucket) capacity() int64 { return int64(b.limit.Burst) * token }
 
-// used returns what is missing from the bucket. It is negative during the lateCredit. If another process's clock is
+// wakeWindow returns the span within which keys that get a token are due together, so that their claims share commits. It is a
+// small part of the time between two tokens.
+func (b bucket) wakeWindow() time.Duration {
+	if b.Key == Total {
+		return 0
+	}
+	return min(maxWakeWindow, b.limit.Period/time.Duration(10*max(1, b.limit.Deliveries)))
+}
+
+// credit returns the lateCredit, extended by the delay that the wakeWindow may cause.
+func (b bucket) credit() time.Duration { return lateCredit + b.wakeWindow() }
+
+// used returns what is missing from the bucket. It is negative during the credit. If another process's clock is
 // ahead, now can be before At, and then more is missing: no span of time is credited twice.
 func (b bucket) used(now queue.Millis) int64 {
 	used := math.Ceil(float64(min(b.Used, b.capacity())) - float64(now-b.At)*b.refillPerMilli())
-	if used < -float64(b.refillIn(lateCredit)) || b.At == 0 {
+	if used < -float64(b.refillIn(b.credit())) || b.At == 0 {
 		return 0
 	}
 	return int64(min(max(used, -token/2), math.MaxInt64/2))
@@ -70,7 +84,10 @@ func (b bucket) timeOf(amount int64) queue.Millis {
 }
 
 // due returns when a claim should return to an empty bucket.
-func (b bucket) due() queue.Millis { return b.timeOf(b.threshold()) }
+func (b bucket) due() queue.Millis {
+	window := queue.Millis(max(1, b.wakeWindow().Milliseconds()))
+	return (b.timeOf(b.threshold()) + window - 1) / window * window
+}
 
 // obsoleteAt returns from when the bucket equals one that was never used.
-func (b bucket) obsoleteAt() queue.Millis { return b.timeOf(b.capacity()).Add(lateCredit) + 1 }
+func (b bucket) obsoleteAt() queue.Millis { return b.timeOf(b.capacity()).Add(b.credit()) + 1 }

@@ -1,0 +1,151 @@
+package consume
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/engine/cursors"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// This file acknowledges the receipts of a round-robin subscription that has chains. Each key's messages are then in a claim and a
+// record of their own, so the updates of one request share transactions.
+
+// chainAcks are the receipts of one request whose messages have the same key, or are all in the cursor's first record.
+type chainAcks struct {
+	piggybackedAcks
+	// positions are the indexes of the receipts in the request.
+	positions []int
+	chain     record.Chain
+	// cur is the record that has the first receipt's claim, or nil if none was found. startsChain is set if it is the chain's
+	// first leaf.
+	cur         *record.Cursor
+	startsChain bool
+}
+
+// ackInChains makes one attempt to acknowledge the groups of one cursor together. It returns the groups that still need an ordinary
+// ack, which also finds out why they failed here.
+func ackInChains(ctx context.Context, groups []*receiptGroup) []*receiptGroup {
+	g := groups[0]
+	s := g.s
+	leafEnd, belowEnd := s.cache.raiseLeafEnd(cursorID{g.sub.ID, g.seg.ID}, 0), 0
+	for _, g := range groups {
+		for _, r := range g.receipts {
+			if r.Lo < leafEnd {
+				belowEnd++
+			}
+		}
+	}
+	if belowEnd < 2 {
+		return groups
+	}
+	located := locateAcks(ctx, groups)
+	var plans []*plan
+	var planned []*chainAcks
+	var ops []meta.Op
+	for _, a := range located {
+		if a.cur == nil {
+			continue
+		}
+		p := &plan{s: s, sub: g.sub, seg: g.seg, cur: a.cur, update: cursors.EmptyUpdate(a.cur)}
+		p.planAcks([]*piggybackedAcks{&a.piggybackedAcks})
+		if p.hasChanges() {
+			plans, planned, ops = append(plans, p), append(planned, a), append(ops, p.update)
+		}
+	}
+	results, errs := s.Cursors.WriteAll(ctx, ops)
+	var updates []cursors.ChainUpdate
+	for i, a := range planned {
+		if errs[i] == nil && a.chain != "" {
+			updates = g.appendChainUpdate(updates, a, results[i])
+		}
+	}
+	_, _ = s.Cursors.UpdateChains(ctx, g.sub.ID, g.seg.ID, updates) // after a failure, a later claim does the same work
+
+	acked, unconfirmed := make(map[int]bool), make(map[int]bool)
+	for i, a := range planned {
+		if errs[i] == nil {
+			plans[i].acceptAcks(g.m)
+		}
+		for j, pos := range a.positions {
+			acked[pos], unconfirmed[pos] = a.done[j], errs[i] == nil || queue.Is(errs[i], queue.KindOutcomeUnknown)
+		}
+	}
+	return slices.DeleteFunc(groups, func(g *receiptGroup) bool {
+		g.unconfirmed = g.unconfirmed || slices.ContainsFunc(g.positions, func(pos int) bool { return unconfirmed[pos] })
+		return !slices.ContainsFunc(g.positions, func(pos int) bool { return !acked[pos] })
+	})
+}
+
+// locateAcks partitions the receipts of one cursor by chain, and reads the records that hold them. It leaves out what it cannot read.
+func locateAcks(ctx context.Context, groups []*receiptGroup) []*chainAcks {
+	g := groups[0]
+	store := g.s.Cursors
+	first, err := store.Read(ctx, g.key())
+	if err != nil || first == nil {
+		return nil
+	}
+	var receipts []queue.Receipt
+	var positions []int
+	for _, g := range groups {
+		receipts, positions = append(receipts, g.receipts...), append(positions, g.positions...)
+	}
+	chains, errs := make([]record.Chain, len(receipts)), make([]error, len(receipts))
+	parallel.For(len(receipts), func(i int) {
+		if r := receipts[i]; !first.Claims[r.Claim].Holds(r.Lo) {
+			chains[i], errs[i] = store.ChainAt(ctx, g.cursor(), r.Lo)
+		}
+	})
+
+	var all []*chainAcks
+	byChain := make(map[record.Chain]*chainAcks)
+	for i, chain := range chains {
+		if errs[i] != nil {
+			continue
+		}
+		a := byChain[chain]
+		if a == nil {
+			a = &chainAcks{chain: chain}
+			byChain[chain], all = a, append(all, a)
+		}
+		a.receipts, a.done, a.positions = append(a.receipts, receipts[i]), append(a.done, false), append(a.positions, positions[i])
+	}
+	parallel.For(len(all), func(i int) {
+		a := all[i]
+		if a.chain == "" {
+			a.cur = first
+			return
+		}
+		off := a.receipts[0].Lo
+		a.cur, _ = store.QueryLeaf(ctx, record.FirstLeaf(g.sub.ID, g.seg.ID, a.chain, 0))
+		a.startsChain = a.cur == nil || off < a.cur.LeafRange().Hi
+		if !a.startsChain {
+			a.cur, _ = store.QueryLeaf(ctx, record.LeafOf(g.sub.ID, g.seg.ID, a.chain, off))
+		}
+	})
+	return all
+}
+
+// appendChainUpdate appends the maintenance that a chain needs after an ack in one of its leaves, if it needs any.
+func (g *receiptGroup) appendChainUpdate(updates []cursors.ChainUpdate, a *chainAcks, result meta.Result) []cursors.ChainUpdate {
+	before, _ := result.Before.(*record.Cursor)
+	after, _ := result.Item.Record.(*record.Cursor)
+	now := g.s.Clock.Millis()
+	u := cursors.ChainUpdate{Chain: a.chain, DueAt: now}
+	switch due := after.Due(g.sub); {
+	case due == 0:
+		u.Finished, u.MayBeEmpty = []*record.Cursor{after}, true
+	case g.sub.OrderedByKey():
+		u.DueAt = max(now, due)
+	case a.startsChain && dueWithin(g.sub, before, cursors.KeyWindow(g.sub)) <= now:
+		return updates // the chain was waiting for its turn or for tokens, not for this ack, so its LeafDue is early enough
+	}
+	if key := a.chain.Number(); key != ratelimit.Total {
+		u.DueAt = max(u.DueAt, g.s.Rates.EmptyUntil(g.sub, key, now))
+	}
+	return append(updates, u)
+}

@@ -1,0 +1,170 @@
+package cursors
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// ChainUpdate is the maintenance that a key's chain needs after a claim or an ack.
+type ChainUpdate struct {
+	Chain record.Chain
+	// Finished are the leaves whose messages are all done.
+	Finished []*record.Cursor
+	// MayBeEmpty is set if the chain is not known to have any other leaf.
+	MayBeEmpty bool
+	// DueAt is the time of the chain's new LeafDue. An empty chain gets none.
+	DueAt queue.Millis
+	// Replaces are the LeafDue records that the caller read before it read the chain.
+	Replaces []meta.Item
+}
+
+// UpdateChains maintains distinct chains of one cursor, in shared transactions. It deletes
+// finished leaves and the marks of empty chains, and moves the other chains in the index. After a failure, the old LeafDue
+// records lead a claim to the chains again.
+//
+// It returns the deletes of those old records, for the caller to write. They cannot share a transaction with the puts: a reader
+// may see only a part of a transaction, and takes an empty index as proof that all leaves are done.
+func (s *Store) UpdateChains(
+	ctx context.Context, sub queue.SubscriptionID, seg queue.SegmentID, updates []ChainUpdate,
+) (replaced []meta.Op, _ error) {
+	var ops []meta.Op
+	var mayBeEmpty []ChainUpdate
+	// replace removes a chain's old records from the index, except for one that its new record overwrites.
+	replace := func(u ChainUpdate, overwritten meta.Key) {
+		for _, item := range u.Replaces {
+			if key := item.Record.Key(); key != overwritten {
+				// A record that has been put again stays, because it stands for messages that became due after the chain was read.
+				replaced = append(replaced, meta.Delete{Key: key, If: meta.At(item.Version), Kind: meta.KindLeafDue})
+			}
+		}
+	}
+	move := func(u ChainUpdate) meta.Op {
+		due := &record.LeafDue{Subscription: sub, Segment: seg, At: u.DueAt, Leaf: string(u.Chain)}
+		replace(u, due.Key())
+		return meta.Put{Record: due, Version: meta.NewVersion(s.IDs)}
+	}
+	for _, u := range updates {
+		for _, leaf := range u.Finished {
+			ops = append(ops, meta.Delete{Key: leaf.Key(), Kind: meta.KindCursor})
+		}
+		if u.MayBeEmpty {
+			mayBeEmpty = append(mayBeEmpty, u)
+		} else {
+			ops = append(ops, move(u))
+		}
+	}
+	_, errs := s.WriteAll(ctx, ops)
+	if err := FirstFailure(errs); err != nil {
+		return nil, err
+	}
+
+	for chains := range slices.Chunk(mayBeEmpty, meta.MaxGetKeys) {
+		marks, hasLeaves, err := s.readMarks(ctx, sub, seg, chains)
+		if err != nil {
+			return nil, err
+		}
+		ops = nil
+		var written []ChainUpdate
+		for i, u := range chains {
+			switch {
+			case marks[i].Record == nil:
+				replace(u, meta.Key{})
+				continue
+			case hasLeaves[i]:
+				ops = append(ops, move(u))
+			default:
+				ops = append(ops, meta.Delete{Key: marks[i].Record.Key(), If: meta.At(marks[i].Version), Kind: meta.KindChainMark})
+			}
+			written = append(written, u)
+		}
+		_, errs := s.WriteAll(ctx, ops)
+		if err := FirstFailure(errs); err != nil {
+			return nil, err
+		}
+		for i, op := range ops {
+			if _, deletedMark := op.(meta.Delete); deletedMark && errs[i] == nil {
+				replace(written[i], meta.Key{})
+			}
+		}
+	}
+	return replaced, nil
+}
+
+// readMarks reads the marks of chains, and then whether those with a mark have leaves. A leaf that is added afterwards
+// changes the version of its mark.
+func (s *Store) readMarks(
+	ctx context.Context, sub queue.SubscriptionID, seg queue.SegmentID, chains []ChainUpdate,
+) (marks []meta.Item, hasLeaves []bool, err error) {
+	keys := make([]meta.Key, len(chains))
+	for i, u := range chains {
+		keys[i] = record.ChainMarkKey(sub, seg, u.Chain)
+	}
+	if marks, err = s.Meta.GetAll(ctx, keys); err != nil {
+		return nil, nil, err
+	}
+	hasLeaves, errs := make([]bool, len(chains)), make([]error, len(chains))
+	parallel.For(len(chains), func(i int) {
+		if marks[i].Record != nil {
+			leaf, err := s.QueryLeaf(ctx, record.FirstLeaf(sub, seg, chains[i].Chain, 0))
+			hasLeaves[i], errs[i] = leaf != nil, err
+		}
+	})
+	return marks, hasLeaves, cmp.Or(errs...)
+}
+
+// maxSharedConflicts is how many failed conditions WriteAll removes from a transaction before it writes the ops separately.
+// More suggest that another process has done the same work, and each would cost another attempt.
+const maxSharedConflicts = 3
+
+// WriteAll writes independent ops on distinct records, and returns a result or an error for each. The ops share transactions, unless
+// Deps.SaveWriteUnits is set. A failed condition affects only its own op.
+func (s *Store) WriteAll(ctx context.Context, ops []meta.Op) ([]meta.Result, []error) {
+	results, errs := make([]meta.Result, len(ops)), make([]error, len(ops))
+	for lo := 0; lo < len(ops); lo += meta.MaxTransactOps {
+		hi := min(lo+meta.MaxTransactOps, len(ops))
+		s.writeTogether(ctx, ops[lo:hi], results[lo:hi], errs[lo:hi])
+	}
+	return results, errs
+}
+
+func (s *Store) writeTogether(ctx context.Context, ops []meta.Op, results []meta.Result, errs []error) {
+	pending := make([]int, len(ops))
+	for i := range pending {
+		pending[i] = i
+	}
+	for conflicts := 0; !s.SaveWriteUnits && len(pending) > 1 && conflicts < maxSharedConflicts; conflicts++ {
+		shared := make([]meta.Op, len(pending))
+		for i, op := range pending {
+			shared[i] = ops[op]
+		}
+		written, err := s.Meta.Transact(ctx, shared)
+		failed, conflict := meta.AsConditionFailed(err)
+		if !conflict {
+			for i, op := range pending {
+				if errs[op] = err; err == nil {
+					results[op] = written[i]
+				}
+			}
+			return
+		}
+		errs[pending[failed.Index]] = err
+		pending = slices.Delete(pending, failed.Index, failed.Index+1)
+	}
+	parallel.For(len(pending), func(i int) { results[pending[i]], errs[pending[i]] = s.Meta.Apply(ctx, ops[pending[i]]) })
+}
+
+// FirstFailure returns the first error that is not a failed condition.
+func FirstFailure(errs []error) error {
+	for _, err := range errs {
+		if _, conflict := meta.AsConditionFailed(err); err != nil && !conflict {
+			return err
+		}
+	}
+	return nil
+}
