@@ -10,6 +10,8 @@ type overlay struct {
 	slots map[meta.Key]*slot
 	// obsolete has entries to remove from the expiry index without removing their records.
 	obsolete []string
+	// reindexed has entries to add to the expiry index for records that do not change.
+	reindexed []string
 }
 
 // slot is a record that a batch changes.
@@ -29,7 +31,7 @@ type staged struct {
 
 func (o *overlay) reset() {
 	clear(o.slots)
-	o.obsolete = nil
+	o.obsolete, o.reindexed = nil, nil
 }
 
 // add applies the changes of a request whose ops have all succeeded.
@@ -48,6 +50,9 @@ func (o *overlay) changes() []change {
 	changes := make([]change, 0, len(o.slots))
 	for _, entry := range o.obsolete {
 		changes = append(changes, change{entry, nil})
+	}
+	for _, entry := range o.reindexed {
+		changes = append(changes, change{entry, []byte{}})
 	}
 	for key, sl := range o.slots {
 		if old, now := driver.Expiry(sl.base), driver.Expiry(sl.item); old != now {

@@ -66,6 +66,9 @@ func (b *batch) findExpired(now queue.Millis) error {
 			b.overlay.slots[key] = &slot{base: base}
 			b.countDeletion(key, base)
 			continue
+		case driver.Expiry(base) > at:
+			// Earlier versions gave the dedup record of a delayed message an earlier expiry.
+			b.overlay.reindexed = append(b.overlay.reindexed, expiryKey(driver.Expiry(base), key))
 		case damaged && kind != meta.KindPayload && kind != meta.KindObjectRelease:
 			b.overlay.slots[key] = &slot{}
 		}

@@ -1,6 +1,7 @@
 package boltmeta
 
 import (
+	"errors"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -71,5 +72,48 @@ func TestSweepKeepsPayloadsOfEarlierVersions(t *testing.T) {
 			}
 			return nil
 		})
+	})
+}
+
+// TestSweepFollowsALaterExpiry covers the dedup record of a delayed message, which earlier versions put into the expiry index
+// at the end of its window.
+func TestSweepFollowsALaterExpiry(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		path, now := filepath.Join(t.TempDir(), "meta.db"), queue.MillisOf(time.Now())
+		rec := &record.Dedup{Topic: "t", Hash: "00", Entry: "e", Visible: now.Add(3 * time.Hour), Commit: record.DedupCommit{Until: now}}
+		open := func() *Store {
+			s, err := Open(path, Options{SweepEvery: time.Hour})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return s
+		}
+		s := open()
+		must(t, s, meta.Put{Record: rec, Version: 1})
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+		db, err := bolt.Open(path, 0o600, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = db.Update(func(tx *bolt.Tx) error {
+			index := tx.Bucket([]byte(bucketExpiry))
+			return errors.Join(
+				index.Delete([]byte(expiryKey(rec.ExpiresAt(), rec.Key())[1:])), index.Put([]byte(expiryKey(rec.Commit.Expires(), rec.Key())[1:]), []byte{}))
+		})
+		if err := errors.Join(err, db.Close()); err != nil {
+			t.Fatal(err)
+		}
+
+		s = open()
+		defer func() { _ = s.Close() }()
+		for _, wantGone := range []bool{false, true} {
+			time.Sleep(150 * time.Minute)
+			synctest.Wait()
+			if _, err := s.Get(t.Context(), rec.Key()); queue.Is(err, queue.KindNotFound) != wantGone {
+				t.Errorf("Get: %v, want gone=%v", err, wantGone)
+			}
+		}
 	})
 }

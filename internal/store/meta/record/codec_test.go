@@ -178,6 +178,11 @@ func golden() map[string]meta.Item {
 			Topic: topID, Hash: "00ff", Index: 2, Visible: 6, RequestID: 1 << 63,
 			Commit: record.DedupCommit{Producer: record.Sequence{ID: "p/1", Number: 3}, Created: 4, Until: 5, Segment: segID},
 		}},
+		"dedup_waiting": {Version: 26, Record: &record.Dedup{
+			Topic: topID, Hash: "00ff", Index: 2, Entry: "ent0000000000001", Visible: 6,
+			Commit:  record.DedupCommit{Producer: record.Sequence{ID: "p/1", Number: 3}, Created: 4, Until: 5, Ref: record.RefID{1}},
+			Waiting: []record.Named{{ID: queue.DelayedID{Visible: 7, Entry: "ent0000000000002", Index: 8}, Due: 9}},
+		}},
 		"dedup_outcome": {Version: 27, Record: &record.DedupOutcome{Topic: topID, Commit: "s/p/3", Stored: true, Offset: 11, Expires: 12}},
 		"redrive": {Version: 52, Record: &record.Redrive{
 			Topic: topID, ID: "19f9a0c1e00abcde", Name: "shop.failed", SubscriptionID: subID, ToID: topID,

@@ -75,6 +75,7 @@ func TestWriteNeedsItsFormatLevel(t *testing.T) {
 		"roster":             {meta.Put{Record: &record.Roster{}}, 7},
 		"roster times":       {meta.Put{Record: &record.RosterTimes{}}, 7},
 		"rate_limit_per_key": {meta.Put{Record: &record.Subscription{SubscriptionConfig: limited}}, 6},
+		"Waiting":            {meta.Put{Record: &record.Dedup{Waiting: []record.Named{{}}}}, 7},
 		"Primary":            {record.Append{Primary: primary.ID{Timeline: 1}}, 7},
 		"Older":              {opWith(nestedPart{Older: 1, Newer: []int{}}), 4},
 		"Newer":              {opWith(nestedPart{Older: 1, Newer: []int{0}}), 7},
