@@ -239,7 +239,7 @@ func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID) 
 		return nil
 	case retriedErr == nil || queue.CodeOf(err) != queue.CodeDelayedNotFound:
 		return err
-	case id.Visible > s.Clock.Millis().Add(clockSlack):
+	case id.Visible > s.Clock.Millis().Add(ClockSlack):
 		// The message disappeared between two attempts, before its original visible time by any process's clock. It
 		// cannot have been promoted from its first entry, and a promotion from another entry would have left a
 		// tombstone. So it was cancelled, by this request or by another.
@@ -250,8 +250,8 @@ func (s *Service) Cancel(ctx context.Context, topic string, id queue.DelayedID) 
 	return err
 }
 
-// clockSlack is an upper bound of the difference between the clocks of two processes.
-const clockSlack = 10 * time.Second
+// ClockSlack is an upper bound of the difference between the clocks of two processes.
+const ClockSlack = 10 * time.Second
 
 // editedEntry returns the entry that an edit moves a message to. It stores large new bytes in the blob store. Small
 // ones are returned as a payload, to be written with the entry.

@@ -12,6 +12,7 @@
 // Pitfalls:
 //   - A send may write the dedup record before its entry. That commit must finish or be aborted before the record is overwritten.
 //   - A record may name messages that have left the index. Promotions and purges do not update it.
+//   - Errors are logged, so they must not contain a name.
 //   - Replacing and cancelling delete records, which the produce function on AWS has no permission to.
 package named
 
@@ -59,7 +60,7 @@ func (s *Service) Get(ctx context.Context, topic, name string, bodyBytes *int) (
 	if err != nil {
 		return msg, err
 	}
-	err = meta.Retry(ctx, s.IDs, name, maxAttempts, func() error {
+	err = meta.Retry(ctx, s.IDs, m.Name, maxAttempts, func() error {
 		st, err := s.read(ctx, m, name)
 		if err != nil {
 			return err
@@ -69,7 +70,7 @@ func (s *Service) Get(ctx context.Context, topic, name string, bodyBytes *int) (
 				msg.DedupID = name // an uploaded body does not contain it
 				return err
 			}
-			st.noteGone(named.ID, err)
+			st.noteGone(named.ID, err, s.Clock.Millis())
 		}
 		if err := s.confirmUnchanged(ctx, st); err != nil {
 			return err
@@ -93,7 +94,7 @@ func (s *Service) Cancel(ctx context.Context, topic, name string) error {
 	}
 	defer unlock()
 	barrier := s.Meta.Barrier()
-	return meta.Retry(ctx, s.IDs, name, maxAttempts, func() error {
+	return meta.Retry(ctx, s.IDs, m.Name, maxAttempts, func() error {
 		p, err := s.prepareCancel(ctx, m, name)
 		if err != nil {
 			return err

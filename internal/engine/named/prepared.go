@@ -58,7 +58,7 @@ func (s *Service) PrepareCancel(ctx context.Context, m *topics.Map, name string)
 	if err := validateName(name); err != nil {
 		return nil, err
 	}
-	err := meta.Retry(ctx, s.IDs, name, maxAttempts, func() (err error) {
+	err := meta.Retry(ctx, s.IDs, m.Name, maxAttempts, func() (err error) {
 		p, err = s.prepareCancel(ctx, m, name)
 		return err
 	})

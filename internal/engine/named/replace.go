@@ -53,9 +53,9 @@ func (s *Service) Replace(ctx context.Context, topic string, msg produce.Message
 	r := &replacement{Service: s, topic: m, message: msg, key: cmp.Or(idempotencyKey, s.IDs.ID()), digest: digestOf(&msg)}
 	r.began = s.Clock.Millis()
 	var result Result
-	err = meta.Retry(ctx, s.IDs, msg.DedupID, maxAttempts, func() (err error) {
+	err = meta.Retry(ctx, s.IDs, m.Name, maxAttempts, func() (err error) {
 		if s.Clock.Millis().Sub(r.began) > maxRequestTime {
-			return &queue.Error{Op: "replace", Subject: msg.DedupID, Kind: queue.KindUnavailable, Message: "the request took too long and was abandoned"}
+			return &queue.Error{Op: "replace", Subject: m.Name, Kind: queue.KindUnavailable, Message: "the request took too long and was abandoned"}
 		}
 		result, err = r.attempt(ctx)
 		if !r.inDoubt && (queue.Is(err, queue.KindSealed) || queue.Is(err, queue.KindNotFound)) {
@@ -133,7 +133,7 @@ func (r *replacement) attempt(ctx context.Context) (Result, error) {
 func (r *replacement) replay(ctx context.Context, earlier *record.Attempt) (Result, error) {
 	if earlier.Hash != r.digest {
 		return Result{}, &queue.Error{
-			Op: "replace", Subject: r.message.DedupID, Kind: queue.KindInvalid, Code: queue.CodeIdempotencyMismatch,
+			Op: "replace", Subject: r.topic.Name, Kind: queue.KindInvalid, Code: queue.CodeIdempotencyMismatch,
 			Field: "Idempotency-Key", Message: "the key was used with another message",
 		}
 	}
@@ -144,7 +144,7 @@ func (r *replacement) replay(ctx context.Context, earlier *record.Attempt) (Resu
 	run, err := r.Produce.ResultOf(ctx, r.topic, rec)
 	if run == nil {
 		return Result{}, &queue.Error{
-			Op: "replace", Subject: r.message.DedupID, Kind: queue.KindOutcomeUnknown, Err: err,
+			Op: "replace", Subject: r.topic.Name, Kind: queue.KindOutcomeUnknown, Err: err,
 			Message: "the message was stored, but its ID could not be read",
 		}
 	}

@@ -61,7 +61,7 @@ func (s *Service) locate(ctx context.Context, st *state) error {
 		}
 		switch {
 		case isGone(err):
-			st.noteGone(named.ID, err)
+			st.noteGone(named.ID, err, s.Clock.Millis())
 		case err != nil:
 			return err
 		default:
@@ -83,10 +83,11 @@ func isGone(err error) bool {
 	return err != nil && (queue.CodeOf(err) == queue.CodeAlreadyPromoted || queue.CodeOf(err) == queue.CodeDelayedNotFound)
 }
 
-// noteGone records why a named message is not in the index.
-func (st *state) noteGone(id queue.DelayedID, err error) {
+// noteGone records why a named message is not in the index. Clients take "not found" to mean that it is never delivered, so
+// a message counts as promoted if it is due by any process's clock.
+func (st *state) noteGone(id queue.DelayedID, err error, now queue.Millis) {
 	if id == st.rec.Delayed() {
-		st.visible = queue.CodeOf(err) == queue.CodeAlreadyPromoted
+		st.visible = queue.CodeOf(err) == queue.CodeAlreadyPromoted || id.Visible <= now.Add(delay.ClockSlack)
 	}
 }
 
@@ -105,7 +106,7 @@ func (s *Service) confirmUnchanged(ctx context.Context, st *state) error {
 // errNotWaiting returns the error for a name without a waiting message.
 func (st *state) errNotWaiting() error {
 	err := &queue.Error{
-		Op: "find named message", Subject: st.name, Kind: queue.KindNotFound, Code: queue.CodeDelayedNotFound,
+		Op: "find named message", Subject: st.topic.Name, Kind: queue.KindNotFound, Code: queue.CodeDelayedNotFound,
 		Message: "no delayed message has that name; it may have been cancelled, have expired, or have become due some time ago",
 	}
 	switch {

@@ -31,7 +31,7 @@ func (d *deduplicator) inWindow(rec *record.Dedup, pos int) bool {
 	switch at := d.published(pos); {
 	case d.isOwn(rec, pos):
 		return true
-	case d.isPurged(rec), !rec.HasWindow(), d.plan.times.DedupWindow == 0:
+	case d.isPurged(rec), !rec.HasWindow():
 		return false
 	case at == 0: // Until limits the effect of a publisher whose clock is ahead
 		return d.source(pos).at < min(rec.WindowEnd(), rec.Commit.Until)
@@ -62,7 +62,7 @@ func (d *deduplicator) findArchivedDuplicates(ctx context.Context) error {
 	window := d.plan.times.DedupWindow
 	_, err := d.findDuplicatesUnder(ctx, outcomeWaits, func(pos int) []string {
 		hash, at := d.hashes[pos], d.published(pos)
-		if latest, ok := d.existing[hash].Record.(*record.Dedup); !ok || at == 0 || window == 0 || at >= latest.Published() {
+		if latest, ok := d.existing[hash].Record.(*record.Dedup); !ok || at == 0 || at >= latest.Published() {
 			return nil
 		}
 		return []string{d.archiveHash(hash, at.Add(-window)), d.archiveHash(hash, at), d.archiveHash(hash, at.Add(window))}
@@ -103,12 +103,9 @@ func (r *dedupRound) reservationsOf(hash string, positions []int) (reservation m
 		windows = append(windows, r.records[pos])
 	}
 	if d.published(positions[0]) != 0 { // a direct send always begins the latest window
-		slices.SortStableFunc(windows, func(a, b *record.Dedup) int { return cmp.Compare(a.Published(), b.Published()) })
+		slices.SortFunc(windows, func(a, b *record.Dedup) int { return cmp.Compare(a.Published(), b.Published()) })
 	}
 	reservation.Record = r.withSharedName(windows[len(windows)-1], positions)
-	if d.plan.times.DedupWindow == 0 {
-		return reservation, nil
-	}
 
 	for _, window := range slices.Backward(windows[:len(windows)-1]) {
 		archived := *window
@@ -124,7 +121,7 @@ func (r *dedupRound) reservationsOf(hash string, positions []int) (reservation m
 // keepsWindow reports whether a stored window is still needed once the messages at the given positions are stored. A topic
 // with only direct sends does not pay for an archive.
 func (d *deduplicator) keepsWindow(stored *record.Dedup, positions []int) bool {
-	if d.req.replacement != nil || !stored.HasWindow() || d.plan.times.DedupWindow == 0 {
+	if d.req.replacement != nil || !stored.HasWindow() {
 		return false
 	}
 	aborted := slices.ContainsFunc(positions, func(pos int) bool { return d.inWindow(stored, pos) })

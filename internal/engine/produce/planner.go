@@ -242,7 +242,7 @@ func (p planner) accept(pos int, t timing, warnings []Warning) {
 func (p planner) setDedupID(pos int, id, scope []byte) {
 	switch r := &p.results[pos]; {
 	case len(id) == 0:
-	case p.times.DedupWindow == 0 && p.req.replacement == nil && (!p.req.nameDelayed || r.visible == r.created):
+	case p.times.DedupWindow == 0 && p.req.replacement == nil:
 		r.warnings = append(r.warnings, WarnDedupIgnored)
 	case p.req.conditional():
 		r.err = queue.Invalid("dedup_id", nil, "cannot be combined with %s on a topic with a dedup_window", fieldExpectedOffset)

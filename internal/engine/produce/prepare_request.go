@@ -28,10 +28,7 @@ func (s *Service) PrepareRequest(ctx context.Context, topic *topics.Map, req Req
 }
 
 func newPreparedRequest(topic *topics.Map, req Request) request {
-	r := request{
-		messages: req.Messages, dedupSince: req.DedupSince, dedupBothScopes: req.DedupBothScopes, batchNonce: req.BatchNonce,
-		nameDelayed: req.NameDelayed,
-	}
+	r := request{messages: req.Messages, dedupSince: req.DedupSince, dedupBothScopes: req.DedupBothScopes, batchNonce: req.BatchNonce}
 	r.published = make([]queue.Millis, len(req.Messages))
 	for i := range req.Messages {
 		r.published[i] = req.Messages[i].Published

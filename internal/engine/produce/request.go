@@ -28,9 +28,6 @@ type Request struct {
 	// same bytes for every topic, so that CommitAll may store them once. It must be random, because it also selects the
 	// slot of the messages without a key.
 	BatchNonce [16]byte
-	// NameDelayed applies only to PrepareRequest. It makes the dedup IDs of delayed messages their names even on a topic without a
-	// dedup window, which costs a read. It is for senders that cannot be given WarnDedupIgnored.
-	NameDelayed bool
 	// Errors is nil or has one entry for each message. A non-nil entry means that the transport has already rejected
 	// the message, for example for its encoding. The entry becomes the message's result.
 	Errors []error
@@ -136,8 +133,7 @@ type request struct {
 	dedupRequestID uint64
 	batchNonce     [16]byte
 	// published has the Message.Published of each message of a Prepared batch. Otherwise it is nil.
-	published   []queue.Millis
-	nameDelayed bool
+	published []queue.Millis
 	// replacement is set by PrepareReplacement.
 	replacement *Replacement
 	// deadLetterHeaders is set by PrepareDeadLetters.

@@ -84,7 +84,7 @@ func effectOfDamage(kind meta.Kind) string {
 var simpleLosses = map[meta.Kind]string{
 	meta.KindForward:          "the ability to read, edit or cancel one edited delayed message; it is still delivered",
 	meta.KindAttempt:          "the result of a request with an idempotency key; a retry of it may be stored twice",
-	meta.KindDedup:            "a deduplication ID; a duplicate of its message may be stored",
+	meta.KindDedup:            "a deduplication ID; a duplicate of its message may be stored, and a delayed one loses its name",
 	meta.KindDedupOutcome:     "the outcome of a request with deduplication IDs; a duplicate of its messages may be stored",
 	meta.KindProducer:         "the last sequence of a producer in one segment; a retry of it may be stored twice",
 	meta.KindLease:            "a lease, which is acquired again",
