@@ -38,7 +38,7 @@ func (f *fanOuts) changed(all []change) {
 		switch rec := c.after.(type) {
 		case *record.Head:
 			if before, ok := c.before.(*record.Head); ok && f.w.model.log(rec.Segment).topic == f.topicID(f.source.name) {
-				for i, msg := range f.readFrom(rec, before.Next) {
+				for i, msg := range f.w.model.readFrom(rec, before.Next) {
 					f.log = append(f.log, sourceMessage{msg, queue.MessageID{Segment: rec.Segment, Offset: before.Next + queue.Offset(i)}})
 				}
 			}

@@ -82,11 +82,11 @@ func (f *forwards) changed(all []change) {
 		case *record.Head:
 			if before, ok := c.before.(*record.Head); ok {
 				topic := m.log(rec.Segment).topic
-				appended[topic] = append(appended[topic], f.readFrom(rec, before.Next)...)
+				appended[topic] = append(appended[topic], f.w.model.readFrom(rec, before.Next)...)
 			}
 		case *record.Delayed:
 			if c.before == nil {
-				delayed[rec.Topic] = append(delayed[rec.Topic], f.read(&rec.Ref)...)
+				delayed[rec.Topic] = append(delayed[rec.Topic], f.w.model.readStored(&rec.Ref)...)
 			}
 		case *record.TriggerState:
 			f.checkDrops(c, rec)
@@ -133,25 +133,25 @@ func (f *forwards) stateFor(d *destination, all []change) *destination {
 	return d
 }
 
-func (f *forwards) read(ref *record.Ref) []loggedMessage {
-	messages, problem := f.w.model.read(ref)
+func (m *model) readStored(ref *record.Ref) []loggedMessage {
+	messages, problem := m.read(ref)
 	if problem != "" {
-		f.w.violation("durable", "a ref to %s is stored, but %s", ref.Object, problem)
+		m.w.violation("durable", "a ref to %s is stored, but %s", ref.Object, problem)
 	}
 	return messages
 }
 
 // readFrom returns a segment's messages from an offset onward.
-func (f *forwards) readFrom(h *record.Head, from queue.Offset) (messages []loggedMessage) {
+func (m *model) readFrom(h *record.Head, from queue.Offset) (messages []loggedMessage) {
 	for next := from; next < h.Next; {
 		offset, refs := h.TailFirst, h.Tail
 		if next < h.TailFirst { // a long append puts its refs straight into pages
-			page := f.w.model.pageAt(h.Segment, next)
+			page := m.pageAt(h.Segment, next)
 			offset, refs = page.First, page.Refs
 		}
 		for i := range refs {
 			if offset >= from {
-				messages = append(messages, f.read(&refs[i])...)
+				messages = append(messages, m.readStored(&refs[i])...)
 			}
 			offset += queue.Offset(refs[i].Count)
 		}
@@ -159,7 +159,7 @@ func (f *forwards) readFrom(h *record.Head, from queue.Offset) (messages []logge
 	}
 	for _, msg := range messages {
 		if h.Sealed || !h.Range.Contains(queue.SlotOf([]byte(msg.key))) {
-			f.w.violation("routing", "%s does not belong to %s", msg.uid, h.Segment)
+			m.w.violation("routing", "%s does not belong to %s", msg.uid, h.Segment)
 		}
 	}
 	return messages

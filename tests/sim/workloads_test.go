@@ -76,6 +76,12 @@ func TestSeedsForwards(t *testing.T) {
 		"outcomes written with their append")
 }
 
+func TestSeedsNamedJobs(t *testing.T) {
+	runSeeds(t, Options{Workload: namedWorkload, Steps: scenarioSteps}, 3,
+		"jobs replaced", "jobs cancelled by name", "jobs cancelled by ID", "jobs promoted", "jobs edited", "jobs run at once", "kills", "freezes",
+		"late requests", "replacements replayed", "cancellations too late", "removals of several jobs", "sends aborted", "retries of removed jobs")
+}
+
 func TestSeedsFanOuts(t *testing.T) {
 	wanted := []string{
 		"joins", "shared commits", "late shared commits", "shared commits from a successor", "shared commits of the largest size",

@@ -669,6 +669,7 @@ func scenarios() map[string]func(*world) scenario {
 		failoverWorkload: newFailovers,
 		fanOutWorkload:   newFanOuts,
 		forwardWorkload:  newForwards,
+		namedWorkload:    newNamedJobs,
 		"redrive":        newRedrives,
 		"triggers":       newTriggers,
 	}
