@@ -26,8 +26,8 @@ const (
 )
 
 // Handler processes one message. If it returns nil the message is acknowledged, otherwise it is released (see
-// RetryAfter, DeadLetter and Stop). ctx ends when the claim is lost, with ErrClaimLost as its context.Cause, or when
-// HandlerTimeout or DrainTimeout has passed. The message must not be used after the handler has returned.
+// RetryAfter, Postpone, DeadLetter and Stop). ctx ends when the claim is lost, with ErrClaimLost as its context.Cause, or
+// when HandlerTimeout or DrainTimeout has passed. The message must not be used after the handler has returned.
 type Handler func(ctx context.Context, m *Received) error
 
 // ConsumerOptions are the optional arguments of NewConsumer. Zero fields take the defaults. A panic in OnResult, OnError or
@@ -70,9 +70,9 @@ type ConsumerOptions struct {
 	// runs. Default: 1 MiB; negative for never. Larger ones have a nil Body: use Received.Open.
 	FetchBelow int64
 	// HandlerTimeout limits one call of the handler. When it passes, the handler's context ends and the attempt fails with
-	// ErrHandlerTimeout, even if the handler returns nil later. RetryAfter, DeadLetter and Stop still apply. A handler that
-	// ignores its context keeps its message, its key and its share of Parallelism until it returns, and the messages that
-	// wait for it are released. Default: no limit.
+	// ErrHandlerTimeout, even if the handler returns nil later. RetryAfter, DeadLetter and Stop still apply, but Postpone does
+	// not. A handler that ignores its context keeps its message, its key and its share of Parallelism until it returns, and
+	// the messages that wait for it are released. Default: no limit.
 	HandlerTimeout time.Duration
 	// Middleware wraps the handler, outermost first. It sees a timeout or a panic of the handler as an error.
 	Middleware []Middleware
@@ -91,8 +91,8 @@ type ConsumerOptions struct {
 	// claimed. Default: no limit.
 	Limit int64
 	// StopWhenEmpty ends Run when a claim has found no messages within Wait and all messages claimed before are
-	// settled. Run waits for messages in the default backoff, but not for those delayed by RetryAfter or the subscription.
-	// Nor does it wait longer for a rate limit: it reports the messages that remain to Options.OnWarning.
+	// settled. Run waits for messages in the default backoff, but not for those delayed by RetryAfter, Postpone or the
+	// subscription. Nor does it wait longer for a rate limit: it reports the messages that remain to Options.OnWarning.
 	StopWhenEmpty bool
 	// TryOnce passes a message to a handler at most once per Run if the handler fails. When such a message is
 	// redelivered, the Consumer holds it until Run ends and then releases it without counting that delivery.
@@ -107,8 +107,8 @@ type ConsumerOptions struct {
 	// Run ends with that error. Calls do not overlap.
 	BeforeAck func() error
 	// OnResult, if set, is called with the outcome of each message that was passed to a handler or is damaged. err is
-	// nil if the message was acknowledged, and otherwise says why it was not. OnResult is not called for a message
-	// that is released because its handler returned Stop or because BeforeAck failed; Run returns the first such error.
+	// nil if the message was acknowledged, and otherwise says why it was not (see IsPostponed). OnResult is not called for a
+	// message that is released because its handler returned Stop or because BeforeAck failed; Run returns the first such error.
 	// Calls may overlap and must not block.
 	OnResult func(m *Received, err error)
 	// OnError, if set, is called with errors that Run does not return: failed claims that are retried, errors

@@ -31,7 +31,7 @@ func (r *consumerRun) work(s *slot) {
 		ctx, claimed := r.leases.start(parent, d, s.started) // only this goroutine writes s.started
 		if !claimed {
 			r.options.OnError(&MessageError{ID: d.message.ID, Err: ErrClaimLost})
-			r.releaseFollowers(s)
+			r.releaseFollowers(s, reasonKeyFailed)
 			r.vacate(s, false)
 			continue
 		}
@@ -42,10 +42,12 @@ func (r *consumerRun) work(s *slot) {
 			return // Run may have returned
 		case lost:
 			r.reportFailure(d, errors.Join(ErrClaimLost, err))
-			r.releaseFollowers(s)
+			r.releaseFollowers(s, reasonKeyFailed)
+		case IsPostponed(err):
+			r.postpone(s, d, err)
 		case err != nil:
 			r.releaseFailed(d, err)
-			r.releaseFollowers(s)
+			r.releaseFollowers(s, reasonKeyFailed)
 		default:
 			r.acknowledge(d)
 		}
@@ -53,12 +55,12 @@ func (r *consumerRun) work(s *slot) {
 	}
 }
 
-// releaseFollowers releases the messages that wait for a failed one, so that they are redelivered after it.
-func (r *consumerRun) releaseFollowers(s *slot) {
+// releaseFollowers releases the messages that wait for a released one, so that they are redelivered after it.
+func (r *consumerRun) releaseFollowers(s *slot, note string) {
 	r.mu.Lock()
 	chain := s.takeFollowers()
 	r.mu.Unlock()
-	r.giveBack(reasonKeyFailed, chain)
+	r.giveBack(note, chain)
 }
 
 // releaseFailed reports and releases a message whose handler returned err.
@@ -72,12 +74,7 @@ func (r *consumerRun) releaseFailed(d *delivery, err error) {
 	if !r.options.NoStackTraces {
 		o.StackTrace = failureStackTrace(err)
 	}
-	if o.Delay > queue.MaxVisibilityTimeout {
-		r.longRetryWarning.Do(func() {
-			r.client.onWarning(fmt.Sprintf("the retry delay of %v exceeds the limit, and is reduced to %v", o.Delay, queue.MaxVisibilityTimeout))
-		})
-		o.Delay = queue.MaxVisibilityTimeout
-	}
+	o.Delay = r.limitDelay(o.Delay)
 	if isTransientFetchError(err) {
 		// The object store failed, not the message, so this delivery must not count towards dead-lettering.
 		o.Uncounted = true
@@ -97,6 +94,16 @@ func (r *consumerRun) releaseFailed(d *delivery, err error) {
 	}
 	r.reportFailure(d, err)
 	r.release(d, o)
+}
+
+// limitDelay reduces a handler's delay to what the server accepts.
+func (r *consumerRun) limitDelay(delay time.Duration) time.Duration {
+	if delay > queue.MaxVisibilityTimeout {
+		r.longRetryWarning.Do(func() {
+			r.client.onWarning(fmt.Sprintf("the retry delay of %v exceeds the limit, and is reduced to %v", delay, queue.MaxVisibilityTimeout))
+		})
+	}
+	return min(delay, queue.MaxVisibilityTimeout)
 }
 
 // releaseWithoutFailure returns the options for releasing a message that is not at fault. The note becomes the reason

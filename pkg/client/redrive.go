@@ -23,10 +23,27 @@ type (
 // StartRedrive starts moving the messages of a dead-letter topic back to the subscriptions they came from, or to
 // req.To. If an identical redrive is running, it returns that one. If a different one is running, the error is
 // ErrRedriveRunning. With req.Discard, it discards the messages instead. Empty fields of req.Filter are not sent,
-// so check req.Filter.SelectsAll before discarding with a filter that comes from user input.
+// so an empty filter discards every dead letter: use DiscardDeadLetters for a filter that comes from user input.
 func (c *Client) StartRedrive(ctx context.Context, topic string, req RedriveRequest) (*Redrive, error) {
 	out := new(Redrive)
 	return out, c.onTopic(ctx, topic, &request{op: "start redrive", method: http.MethodPost, path: topicPath(topic, "redrive"), in: req, out: out})
+}
+
+// DiscardOptions are the optional arguments of DiscardDeadLetters.
+type DiscardOptions struct {
+	// Subscription and Rate are as in RedriveRequest.
+	Subscription string
+	Rate         int
+}
+
+// DiscardDeadLetters starts discarding the messages of a dead-letter topic that match the filter, and is otherwise like
+// StartRedrive. A filter without a condition, such as one with only an empty Search, is an error of KindInvalid, and no
+// request is sent. To discard all dead letters, call StartRedrive with Discard.
+func (c *Client) DiscardDeadLetters(ctx context.Context, topic string, filter RedriveFilter, o DiscardOptions) (*Redrive, error) {
+	if filter.SelectsAll() {
+		return nil, queue.Invalid("filter", nil, "has no condition, and would discard every dead letter")
+	}
+	return c.StartRedrive(ctx, topic, RedriveRequest{Subscription: o.Subscription, Filter: filter, Rate: o.Rate, Discard: true})
 }
 
 // GetRedrive returns the progress of a redrive.

@@ -29,3 +29,7 @@ func SanitizeConsumerName(text string) string {
 	}, text)
 	return name[max(0, len(name)-MaxConsumerNameBytes):]
 }
+
+// ReasonPostponed is the reason of a release with which a handler postpones a message. The diagnosis does not treat a
+// message with this reason as failing.
+const ReasonPostponed = "postponed by the handler"

@@ -102,8 +102,12 @@ func (t *tracer) TraceHandler(topic, subscription string, next client.Handler) c
 		ctx, span := t.spans.Start(ctx, "process "+topic, trace.WithSpanKind(trace.SpanKindConsumer), linkTo(ctx),
 			trace.WithAttributes(common...), trace.WithAttributes(keyMessageID.String(m.ID.String())))
 		err := next(ctx, m)
-		endSpan(span, err)
-		t.processDuration.Record(ctx, time.Since(began).Seconds(), metricAttributes(common, err))
+		failure := err
+		if client.IsPostponed(err) {
+			failure = nil
+		}
+		endSpan(span, failure)
+		t.processDuration.Record(ctx, time.Since(began).Seconds(), metricAttributes(common, failure))
 		return err
 	}
 }

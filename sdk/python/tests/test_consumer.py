@@ -15,7 +15,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from spillway import AsyncConsumer, AsyncProducer, Client, DeadLetter, Message, Producer, Retry, SpillwayError
+from spillway import AsyncConsumer, AsyncProducer, Client, DeadLetter, Message, Postpone, Producer, Retry, SpillwayError
 from spillway.errors import new_error
 from support import ENDPOINT, TOKEN, Awaited, Reply, both_flavors
 
@@ -344,6 +344,43 @@ class Consuming:
         self.assertEqual([point.attributes.get("error.type") for point in points["process.duration"]], ["Retry", None])
         kinds = {point.attributes["messaging.operation.type"] for point in points["client.operation.duration"]}
         self.assertEqual(kinds, {"send", "receive", "settle"})
+
+    async def test_postpone_is_no_failure_and_uses_no_attempt(self) -> None:
+        exporter, provider = InMemorySpanExporter(), TracerProvider(shutdown_on_exit=False)
+        provider.add_span_processor(SimpleSpanProcessor(exporter))
+        reader = InMemoryMetricReader()
+        meters = MeterProvider([reader], shutdown_on_exit=False)
+        self.enterContext(patch("opentelemetry.trace.get_tracer_provider", lambda: provider))
+        self.enterContext(patch("opentelemetry.metrics.get_meter_provider", lambda: meters))
+        await self.admin.create_topic(f"{self.topic}.dead")
+        await self.fill("a", max_deliveries=1, dead_letter_topic=f"{self.topic}.dead")
+        attempts = []
+
+        async def handle(message: Message) -> None:
+            attempts.append(message.attempt)
+            if len(attempts) < 3:
+                raise Postpone(0.01)
+
+        with self.assertNoLogs("spillway"):
+            await self.consume(handle)
+        self.assertEqual(attempts, [1, 1, 1])
+        self.assertEqual({span.status.is_ok for span in exporter.get_finished_spans()}, {True})
+        metrics = reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics
+        self.assertEqual({p.attributes.get("error.type") for m in metrics for p in m.data.data_points}, {None})
+
+    async def test_postpone_is_limited_to_twelve_hours(self) -> None:
+        await self.fill("a")
+        errors = [Postpone(timedelta(days=1))]
+
+        async def handle(_: Message) -> None:
+            if errors:
+                raise errors.pop()
+
+        self.skip_delays()
+        with self.assertLogs("spillway") as logs:
+            await self.consume(handle)
+        self.assertEqual(self.releases(), [("postponed by the handler", 43200)])
+        self.assertIn("reduced to the server's limit", logs.output[0])
 
     async def test_spans(self) -> None:
         exporter, provider = InMemorySpanExporter(), TracerProvider(shutdown_on_exit=False)

@@ -26,6 +26,8 @@ export type Claim = {
   expiresAt: number;
 };
 
+type ReleaseFields = { reason: string; stack_trace?: string; delay?: number; dead_letter?: boolean; count_delivery?: boolean };
+
 /** Acks that a claim request carries. `finish` takes the outcome of that request. */
 type PiggybackedAcks = { receipts: string[]; finish(results?: Results["results"], error?: unknown): void };
 
@@ -106,8 +108,8 @@ export class Claims {
     this.#ackTimer ??= setTimeout(() => this.#flushAcks(), ACK_LINGER);
   }
 
-  /** Releases a message that has failed, and returns the error if that has not succeeded. */
-  tryRelease(claim: Claim, fields: { reason: string; stack_trace?: string; delay?: number; dead_letter?: boolean }): Promise<unknown> {
+  /** Releases a message that has failed or is postponed, and returns the error if that has not succeeded. */
+  tryRelease(claim: Claim, fields: ReleaseFields): Promise<unknown> {
     this.#held.delete(claim);
     return this.#settle("release", [claim.entry.receipt], fields);
   }

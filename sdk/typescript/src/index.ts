@@ -19,8 +19,8 @@ export {
 } from "./errors.js";
 export type { Message } from "./messages.js";
 export { type Middleware, SKIP } from "./middleware.js";
+export { DeadLetter, Postpone, Retry } from "./outcomes.js";
 export { PriorityConsumer, type Source, SourceError } from "./priority.js";
-export { DeadLetter, Retry } from "./processor.js";
 export { type Body, Producer, type SendOptions, type Sent } from "./producer.js";
 export { DroppedError, read, type ReadOptions, RewoundError } from "./reader.js";
 export type { FailedAttempt } from "./report.js";

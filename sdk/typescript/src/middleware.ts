@@ -1,6 +1,7 @@
-// Running one middleware, so that a message is never acknowledged before its handler has finished.
-import type { Message } from "./messages.js";
+// Running a handler and its middleware, so that a message is never acknowledged before its handler has finished.
+import type { Cancellation, Message } from "./messages.js";
 import { ObservedPromise } from "./observed-promise.js";
+import { typeTag } from "./validate.js";
 
 /** A middleware returns this to have the message acknowledged without calling `next`. */
 export const SKIP: unique symbol = Symbol.for("spillway-mq.skip");
@@ -10,6 +11,44 @@ export const SKIP: unique symbol = Symbol.for("spillway-mq.skip");
  * The attempt fails if a middleware returns without having called `next`, unless it returns `SKIP`.
  */
 export type Middleware<T = unknown> = (message: Message<T>, next: (message?: Message<T>) => Promise<unknown>) => unknown;
+
+export const GENERATOR_ERROR = "the handler returned a generator instead of doing its work: do not yield";
+
+/** Detects the result of a generator function, which returns before any of its code has run. */
+const isGenerator = (result: unknown): boolean => typeTag(result).endsWith("Generator");
+
+/** The attempt in which a handler runs. `startTimeout` is called when the handler itself starts. */
+interface Attempt {
+  cancellation: Cancellation;
+  warn: (error: unknown) => void;
+  startTimeout?: () => ReturnType<typeof setTimeout> | undefined;
+}
+
+/** Calls the middleware and the handler, and returns false if one of them is a generator function. */
+export async function runHandlerChain<T>(
+  chain: { handler: (message: Message<T>) => unknown; middleware?: Middleware<T>[] },
+  message: Message<T>,
+  { cancellation, warn, startTimeout }: Attempt,
+): Promise<boolean> {
+  let hasRun = true;
+  // Each layer checks the cancellation, so that the middleware around it sees a timeout or a lost claim as a failure.
+  const call = async (i: number, current: Message<T>): Promise<unknown> => {
+    const middleware = chain.middleware?.[i];
+    const timer = middleware ? undefined : startTimeout?.();
+    try {
+      const result = await (middleware ? runMiddleware(middleware, current, (passed) => call(i + 1, passed), warn) : chain.handler(current));
+      if (cancellation.reason) throw cancellation.reason;
+      if (isGenerator(result)) hasRun = false;
+      return result;
+    } catch (error) {
+      throw cancellation.reason ?? error;
+    } finally {
+      clearTimeout(timer);
+    }
+  };
+  await call(0, message);
+  return hasRun;
+}
 
 /** Reports a call of `next` that comes too late to affect the message, and returns the result of that call. */
 function rejectLateCall(warn: (error: unknown) => void): Promise<never> {
@@ -24,7 +63,7 @@ function rejectLateCall(warn: (error: unknown) => void): Promise<never> {
  * Runs a middleware, and waits for every call of `next` that it has made. A failure of such a call is thrown unless the middleware
  * has waited for it, and could therefore catch it.
  */
-export async function runMiddleware<T>(
+async function runMiddleware<T>(
   middleware: Middleware<T>,
   message: Message<T>,
   inner: (message: Message<T>) => Promise<unknown>,

@@ -1,5 +1,6 @@
 // Trace context in message headers, and the spans for sending, processing and settling.
 import type * as otel from "@opentelemetry/api";
+import { Postpone } from "./outcomes.js";
 import { platform, type Strings } from "./platform.js";
 import { type Destination, isRegistered, openTelemetry, startOperation } from "./telemetry.js";
 
@@ -41,7 +42,7 @@ export function traceProcess(
       await (isRegistered("trace") ? work() : inheritContext(headers, work));
       end();
     } catch (error) {
-      end(error ?? null);
+      end(error instanceof Postpone ? undefined : (error ?? null));
       throw error;
     }
   });

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { type Attributes, context as contexts, type Meter, metrics, propagation, SpanKind, trace } from "@opentelemetry/api";
 import { InMemorySpanExporter, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-base";
 import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
-import { type Message, read } from "spillway-mq";
+import { type Message, Postpone, read } from "spillway-mq";
 import { collect, endpoint, setUp } from "./support.js";
 
 const context = (digit: string) => ({ traceparent: `00-${digit.repeat(32)}-${digit.repeat(16)}-01`, tracestate: `a=${digit}` });
@@ -49,6 +49,23 @@ test("a meter provider receives the messaging metrics, even without a tracer", a
     "messaging.process.duration process",
     "messaging.client.operation.duration ack",
   ]);
+});
+
+test("a postponement uses no attempt, and is not reported as a failure", async (t) => {
+  const errorTypes = new Set<unknown>();
+  const record = (_value: number, attributes: Attributes): void => void errorTypes.add(attributes["error.type"]);
+  const create = () => ({ add: record, record });
+  metrics.setGlobalMeterProvider({ getMeter: () => ({ createCounter: create, createHistogram: create }) as unknown as Meter });
+  t.after(() => metrics.disable());
+  const { producer, seal, consumer, warnings } = await setUp();
+  producer.send("a");
+  await seal();
+  const attempts: number[] = [];
+  const handler = ({ attempt }: Message): void => {
+    if (attempts.push(attempt) < 3) throw new Postpone(0.01);
+  };
+  await consumer({ handler, on_failure: (error) => warnings.push(error) }).run();
+  assert.deepEqual([attempts, warnings, [...errorTypes]], [[1, 1, 1], [], [undefined]]);
 });
 
 test("with OpenTelemetry, sending and processing are spans of one trace", async () => {

@@ -37,6 +37,7 @@ func TestPythonSDK(t *testing.T) {
 	} {
 		run(t, dir, append([]string{python + "/pip", "install", "--target", target, from}, offline...))
 		built(t, dir, target+"/spillway/py.typed")
+		built(t, dir, target+"/spillway/testing.py")
 		built(t, dir, target+"/spillway_mq-*.dist-info/licenses/LICENSE")
 	}
 
@@ -132,10 +133,14 @@ func runCommonJS(t *testing.T, tarball string, env []string) {
 	dir := t.TempDir()
 	must(t, os.CopyFS(dir, os.DirFS("typescript/jest")))
 	run(t, dir, []string{"npm", "install", "--no-save", "--ignore-scripts", "--prefer-offline", "--no-audit", tarball})
-	write(t, dir+"/required.cts", `import { Client } from "spillway-mq"; export const client = new Client();`)
+	write(t, dir+"/required.cts", `import { Client, Postpone } from "spillway-mq";
+		import { makeMessage } from "spillway-mq/testing";
+		export const client = new Client(), message = makeMessage(), postpone = () => Promise.reject(new Postpone(1));`)
 	write(t, dir+"/imported.mts", `import { Producer } from "spillway-mq";
-		import { client } from "./required.cjs";
-		new Producer(client, "t");`)
+		import { runHandler } from "spillway-mq/testing";
+		import { client, message, postpone } from "./required.cjs";
+		new Producer(client, "t");
+		if ((await runHandler(postpone, message)).action !== "postpone") throw new Error("the entry points have different classes");`)
 	compile(t, dir)
 	run(t, dir, []string{"node", "imported.mjs"})
 	run(t, dir, []string{"node_modules/.bin/jest", "--testTimeout=300000", "--cacheDirectory", t.TempDir()}, env...)

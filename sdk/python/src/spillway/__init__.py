@@ -17,7 +17,7 @@ from .errors import (
 )
 from .health import Health
 from .messages import DroppedError, RewoundError, aread, read
-from .outcomes import DeadLetter, Retry
+from .outcomes import DeadLetter, Postpone, Retry
 from .priority import AsyncPriorityConsumer, PriorityConsumer, Source, SourceError
 from .producer import AsyncProducer, Producer
 from .received import Message
@@ -44,6 +44,7 @@ __all__ = [
     "Message",
     "Middleware",
     "NotFoundError",
+    "Postpone",
     "PriorityConsumer",
     "Producer",
     "Retry",

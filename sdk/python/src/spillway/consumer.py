@@ -2,19 +2,18 @@
 
 import asyncio
 import inspect
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import Future, wait
 from dataclasses import KW_ONLY, dataclass, fields
-from functools import partial
 
 from .claim_size import DEFAULT_MAX_MESSAGES
 from .client import AsyncClient, Client, require
 from .dispatch import Invoke, Settings
 from .encoding import validate_seconds, wrong_type
 from .health import Health
-from .outcomes import DeadLetter, NotRunError, Retry, completed, reject_unfinished
-from .received import Message
-from .runtime import Work, start_thread
+from .middleware import AsyncChain, AsyncHandler, AsyncMiddleware, Chain, Handler, Middleware
+from .outcomes import DeadLetter, Postpone, Retry
+from .runtime import start_thread
 from .supervisor import Run, Supervisor
 from .workers import TaskWorkers, ThreadWorkers, Workers
 
@@ -26,23 +25,9 @@ __all__ = [
     "DeadLetter",
     "Handler",
     "Middleware",
+    "Postpone",
     "Retry",
 ]
-
-Handler = Callable[[Message], object]
-Middleware = Callable[[Message, Handler], object]
-AsyncHandler = Callable[[Message], Awaitable[object]]
-AsyncMiddleware = Callable[[Message, AsyncHandler], Awaitable[object]]
-
-# These are warnings at run time, because a plain function that returns an awaitable is a valid async handler.
-SYNCHRONOUS_HANDLER = (
-    "the handler of an AsyncConsumer is synchronous, so it blocks the event loop and cannot be cancelled: "
-    "define it with async def, or use Consumer"
-)
-SYNCHRONOUS_MIDDLEWARE = (
-    "a middleware of an AsyncConsumer is synchronous, so it returns before the handler runs: "
-    "define it with async def, and await next(message)"
-)
 
 
 @dataclass(kw_only=True)
@@ -124,7 +109,7 @@ class BaseThreadedConsumer(BaseConsumer):
         Releases the message and raises TypeError if the handler returns an awaitable or a generator.
         A KeyboardInterrupt works like `stop`. A second one cancels the handlers, and `run` does not wait for them.
         """
-        supervisor = self._new_run(self._invoke_all, ThreadWorkers(self.concurrency))
+        supervisor = self._new_run(Chain(self.handler, self.middleware).invoke, ThreadWorkers(self.concurrency))
         outcome = self._start(supervisor)
         try:
             wait([outcome])
@@ -135,28 +120,6 @@ class BaseThreadedConsumer(BaseConsumer):
         finally:
             supervisor.abandon()
         outcome.result()
-
-    async def _invoke_all(self, message: Message) -> None:
-        self._invoke(0, message, message)
-
-    def _call_next(self, layer: int, received: Message, message: Message) -> object:
-        """Reports a timeout to the middleware, which may have replaced the received message with another."""
-        received._raise_if_timed_out()
-        try:
-            return self._invoke(layer, received, message)
-        finally:
-            received._raise_if_timed_out()
-
-    def _invoke(self, layer: int, received: Message, message: Message) -> object:
-        if layer < len(self.middleware):
-            result = self.middleware[layer](message, partial(self._call_next, layer + 1, received))
-        else:
-            result = self.handler(message)
-        if result is not None:
-            while isinstance(result, Future):
-                result = result.result()
-            reject_unfinished(result)
-        return result
 
 
 @dataclass
@@ -196,8 +159,8 @@ class BaseAsyncConsumer(BaseConsumer):
         Cancelling `run` cancels the running handlers, and releases their messages without counting a delivery.
         """
         needs_no_wrapper = inspect.iscoroutinefunction(self.handler) and not self.middleware
-        invoke = self.handler if needs_no_wrapper else lambda message: self._invoke(0, message, message)
-        supervisor = self._new_run(invoke, TaskWorkers())
+        chain = AsyncChain(self.handler, self.middleware, self.client._warn_once)
+        supervisor = self._new_run(self.handler if needs_no_wrapper else chain.invoke, TaskWorkers())
         outcome = asyncio.wrap_future(self._start(supervisor))
         try:
             await asyncio.wait([outcome])
@@ -208,38 +171,6 @@ class BaseAsyncConsumer(BaseConsumer):
         finally:
             supervisor.abandon()
         outcome.result()
-
-    async def _call_next(self, layer: int, received: Message, message: Message) -> object:
-        """Reports a timeout to the middleware as TimeoutError instead of CancelledError."""
-        received._raise_if_timed_out()
-        try:
-            return await self._invoke(layer, received, message)
-        finally:
-            received._raise_if_timed_out()
-
-    async def _invoke(self, layer: int, received: Message, message: Message) -> object:
-        if layer == len(self.middleware):
-            result: object = self.handler(message)
-            if not inspect.isawaitable(result) and not isinstance(result, Future):
-                reject_unfinished(result)
-                self.client._warn_once(SYNCHRONOUS_HANDLER)
-            return await completed(result)
-        calls: list[Work[object]] = []
-
-        def call_next(inner: Message) -> Work[object]:
-            calls.append(self._call_next(layer + 1, received, inner))
-            return calls[-1]
-
-        result = self.middleware[layer](message, call_next)
-        if calls:  # an async function would not have started yet
-            self.client._warn_once(SYNCHRONOUS_MIDDLEWARE)
-        result = await completed(result)
-        if unfinished := [call for call in calls if inspect.getcoroutinestate(call) != inspect.CORO_CLOSED]:
-            for call in unfinished:
-                if inspect.getcoroutinestate(call) == inspect.CORO_CREATED:
-                    call.close()
-            raise NotRunError("a middleware returned before the handler had finished: await next(message)")
-        return result
 
 
 @dataclass

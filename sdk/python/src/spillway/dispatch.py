@@ -354,6 +354,9 @@ class Dispatcher:
             log.warning("message %s could not be downloaded, and will be redelivered: %s", message_id, error)
             return NOT_DOWNLOADED
         release = release_for(error, attempt, self._uses_default_backoff)
+        if release.postponed:
+            log.debug("message %s (%s) is postponed by %g s", message_id, names_in(self._path), release.delay)
+            return release
         if self._settings.stack_traces:
             release = release._replace(stack_trace=stack_trace_of(error))
         log.warning(

@@ -10,11 +10,13 @@ from types import TracebackType
 from typing import NamedTuple
 
 from .base import log
+from .encoding import validate_seconds
 from .types import Json
 
 FIRST_BACKOFF, MAX_BACKOFF = 1, 600
 MAX_DELAY = 12 * 3600  # the server's limit
 MAX_STACK_TRACE_BYTES = 4096
+REASON_POSTPONED = "postponed by the handler"  # tells the server's diagnosis that the message has not failed
 CALLING_MODULES = (f"{__package__}.", "asyncio.", "concurrent.futures.")
 
 
@@ -30,6 +32,20 @@ class Retry(Exception):
     def __init__(self, after: float | timedelta) -> None:
         self.after = after.total_seconds() if isinstance(after, timedelta) else after
         super().__init__(self.after)  # pickle passes only `args` to the constructor
+
+
+@dataclass(init=False, unsafe_hash=True)
+class Postpone(Exception):
+    """A handler raises this to have the message redelivered in `after` seconds, without using up an attempt.
+
+    It is not a failure. The longest delay is 12 hours. A longer one is reduced to that, with a warning.
+    """
+
+    after: float
+
+    def __init__(self, after: float | timedelta) -> None:
+        self.after = max(validate_seconds("the delay of Postpone", after), 0)  # a due time may just have passed
+        super().__init__(self.after)
 
 
 class DeadLetter(Exception):
@@ -51,8 +67,11 @@ class Release(NamedTuple):
     reason: str | None = None  # None for a message that no handler has failed, whose delivery does not count
     dead_letter: bool = False  # `delay` then applies only if the server refuses the move
     stack_trace: str | None = None
+    postponed: bool = False
 
     def fields(self) -> Json:
+        if self.postponed:
+            return {"delay": self.delay, "count_delivery": False, "reason": REASON_POSTPONED}
         if self.reason is None:
             return {"delay": self.delay, "count_delivery": False}
         delay = None if self.dead_letter else self.delay
@@ -73,6 +92,8 @@ UNHANDLED, NOT_DOWNLOADED = Release(delay=0), Release(delay=1)
 def release_for(raised: BaseException, attempt: int, default_backoff: bool) -> Release:
     """Returns the release of a message whose handler has raised an exception."""
     error = unwrap(raised)
+    if isinstance(error, Postpone):
+        return Release(limit_delay("Postpone", error.after), postponed=True)
     backoff = min(FIRST_BACKOFF << min(attempt - 1, 16), MAX_BACKOFF) if default_backoff else None
     delay = retry_delay(error.after, backoff) if isinstance(error, Retry) else backoff
     return Release(delay, reason_of(error), isinstance(error, DeadLetter))
@@ -83,8 +104,12 @@ def retry_delay(after: object, backoff: float | None) -> float | None:
     if isinstance(after, bool) or not isinstance(after, int | float) or not after >= 0:
         log.error("the backoff applies, because the delay of Retry is not a number of seconds of at least 0")
         return backoff
+    return limit_delay("Retry", after)
+
+
+def limit_delay(exception: str, after: float) -> float:
     if after > MAX_DELAY:
-        log.warning("the delay of Retry(%s) is reduced to the server's limit of %d s", after, MAX_DELAY)
+        log.warning("the delay of %s(%s) is reduced to the server's limit of %d s", exception, after, MAX_DELAY)
     return min(after, MAX_DELAY)
 
 
@@ -109,10 +134,18 @@ async def completed(result: object) -> object:
 
 
 def unwrap(error: BaseException) -> BaseException:
-    """Returns the error that decides the outcome, which a TaskGroup wraps in a group: DeadLetter first, Retry last."""
+    """Returns the error that decides the outcome, which a TaskGroup wraps in a group.
+
+    DeadLetter comes first, then any other failure, then Retry, and Postpone last.
+    """
     if not isinstance(error, BaseExceptionGroup):
         return error
-    return min(map(unwrap, error.exceptions), key=lambda e: (not isinstance(e, DeadLetter), isinstance(e, Retry)))
+    errors = map(unwrap, error.exceptions)
+    return min(errors, key=lambda e: (not isinstance(e, DeadLetter), isinstance(e, Postpone), isinstance(e, Retry)))
+
+
+def is_failure(error: BaseException) -> bool:
+    return not isinstance(unwrap(error), Postpone)
 
 
 def reason_of(error: BaseException) -> str:

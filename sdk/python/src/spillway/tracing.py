@@ -13,6 +13,7 @@ from .base import BaseClient
 from .deliveries import Delivery
 from .errors import SpillwayError
 from .metrics import instruments
+from .outcomes import is_failure
 from .received import Message
 from .runtime import parse_url
 
@@ -101,7 +102,7 @@ class Telemetry:
             with self._process_span(active, message) if active else nullcontext():
                 yield
         except BaseException as error:
-            failure = error
+            failure = error if is_failure(error) else None
             raise
         finally:
             handled.reset(token)
@@ -120,7 +121,8 @@ class Telemetry:
         try:
             yield
         except BaseException as error:
-            record_failure(span, error)
+            if is_failure(error):
+                record_failure(span, error)
             raise
         finally:
             detach(token)

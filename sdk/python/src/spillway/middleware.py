@@ -1,0 +1,100 @@
+"""Calling a handler through its middleware."""
+
+import inspect
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass
+from functools import partial
+
+from .outcomes import NotRunError, completed, reject_unfinished
+from .received import Message
+from .runtime import Work
+
+Handler = Callable[[Message], object]
+Middleware = Callable[[Message, Handler], object]
+AsyncHandler = Callable[[Message], Awaitable[object]]
+AsyncMiddleware = Callable[[Message, AsyncHandler], Awaitable[object]]
+
+# These are warnings at run time, because a plain function that returns an awaitable is a valid async handler.
+SYNCHRONOUS_HANDLER = (
+    "the handler of an AsyncConsumer is synchronous, so it blocks the event loop and cannot be cancelled: "
+    "define it with async def, or use Consumer"
+)
+SYNCHRONOUS_MIDDLEWARE = (
+    "a middleware of an AsyncConsumer is synchronous, so it returns before the handler runs: "
+    "define it with async def, and await next(message)"
+)
+
+
+@dataclass
+class Chain:
+    """A synchronous handler and its middleware."""
+
+    handler: Handler
+    middleware: Sequence[Middleware]
+
+    async def invoke(self, message: Message) -> None:
+        self._invoke(0, message, message)
+
+    def _call_next(self, layer: int, received: Message, message: Message) -> object:
+        """Reports a timeout to the middleware, which may have replaced the received message with another."""
+        received._raise_if_timed_out()
+        try:
+            return self._invoke(layer, received, message)
+        finally:
+            received._raise_if_timed_out()
+
+    def _invoke(self, layer: int, received: Message, message: Message) -> object:
+        if layer < len(self.middleware):
+            result = self.middleware[layer](message, partial(self._call_next, layer + 1, received))
+        else:
+            result = self.handler(message)
+        if result is not None:
+            while isinstance(result, Future):
+                result = result.result()
+            reject_unfinished(result)
+        return result
+
+
+@dataclass
+class AsyncChain:
+    """An async handler and its middleware."""
+
+    handler: AsyncHandler
+    middleware: Sequence[AsyncMiddleware]
+    warn: Callable[[str], object]
+
+    def invoke(self, message: Message) -> Work[object]:
+        return self._invoke(0, message, message)
+
+    async def _call_next(self, layer: int, received: Message, message: Message) -> object:
+        """Reports a timeout to the middleware as TimeoutError instead of CancelledError."""
+        received._raise_if_timed_out()
+        try:
+            return await self._invoke(layer, received, message)
+        finally:
+            received._raise_if_timed_out()
+
+    async def _invoke(self, layer: int, received: Message, message: Message) -> object:
+        if layer == len(self.middleware):
+            result: object = self.handler(message)
+            if not inspect.isawaitable(result) and not isinstance(result, Future):
+                reject_unfinished(result)
+                self.warn(SYNCHRONOUS_HANDLER)
+            return await completed(result)
+        calls: list[Work[object]] = []
+
+        def call_next(inner: Message) -> Work[object]:
+            calls.append(self._call_next(layer + 1, received, inner))
+            return calls[-1]
+
+        result = self.middleware[layer](message, call_next)
+        if calls:  # an async function would not have started yet
+            self.warn(SYNCHRONOUS_MIDDLEWARE)
+        result = await completed(result)
+        if unfinished := [call for call in calls if inspect.getcoroutinestate(call) != inspect.CORO_CLOSED]:
+            for call in unfinished:
+                if inspect.getcoroutinestate(call) == inspect.CORO_CREATED:
+                    call.close()
+            raise NotRunError("a middleware returned before the handler had finished: await next(message)")
+        return result

@@ -1,0 +1,145 @@
+"""Testing a handler without a server."""
+
+import asyncio
+import inspect
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any, Literal, TypedDict, Unpack
+
+from .base import log
+from .encoding import encode_json, validate_headers, validate_key, wrong_type
+from .middleware import AsyncChain, AsyncHandler, AsyncMiddleware, Chain, Handler, Middleware
+from .outcomes import NotRunError, release_for
+from .received import Message
+from .runtime import run_blocking
+
+__all__ = ["Outcome", "RetryOptions", "arun_handler", "make_message", "run_handler"]
+
+_NO_JSON: Any = object()  # None is a JSON value
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """What happens to a message after one attempt."""
+
+    action: Literal["ack", "retry", "postpone", "dead_letter"]
+    delay: float | None = None
+    """The seconds until the next delivery, without jitter. It is None after an ack or a dead letter."""
+    reason: str | None = None
+    """The reason that the server stores for a failure."""
+    error: BaseException | None = None
+    """What the handler or a middleware has raised."""
+
+
+class RetryOptions(TypedDict, total=False):
+    """The settings of the subscription and of the consumer that decide what happens after a failure."""
+
+    backoff: Sequence[float]
+    """The subscription's backoff. By default it has none."""
+    max_deliveries: int
+    """The attempt whose failure makes the message a dead letter. By default there is no limit."""
+    has_dead_letter_topic: bool
+    """True by default. Without a dead-letter topic, every failure is retried."""
+    default_backoff: bool
+    """The consumer's option of that name. True by default."""
+
+
+def make_message(
+    body: str | bytes | None = None,
+    *,
+    json: object = _NO_JSON,
+    key: str | bytes = b"",
+    headers: dict[str, str] | None = None,
+    attempt: int = 1,
+    id: str = "0000000000000000-0",
+    dedup_id: str | None = None,
+    created_at: datetime | None = None,
+    topic: str = "test",
+    subscription: str = "test",
+) -> Message:
+    """Returns a message as a consumer would pass it to a handler. `json` is encoded as by `Producer.send_json`."""
+    if json is not _NO_JSON:
+        if body is not None:
+            raise TypeError("make_message takes either body or json")
+        body = encode_json(json)
+    if not isinstance(body, str | bytes | None):
+        raise wrong_type("body", "a str or bytes (pass other values as json=)", body)
+    if attempt < 1:
+        raise ValueError("attempt must be at least 1")
+    validate_headers({} if headers is None else headers)
+    entry = {
+        "id": id,
+        "headers": dict(headers or {}),
+        "dedup_id": dedup_id,
+        "attempt": attempt,
+        "created_at": (created_at or datetime.now(UTC)).astimezone(UTC).isoformat(),
+    }
+    message = Message.__new__(Message)
+    message._fill(entry, body.encode() if isinstance(body, str) else body or b"")
+    message.key = validate_key(key)
+    message.topic, message.subscription = topic, subscription
+    return message
+
+
+def run_handler(
+    handler: Handler, message: Message, *, middleware: Sequence[Middleware] = (), **options: Unpack[RetryOptions]
+) -> Outcome:
+    """Passes a message to a handler once, and returns what a consumer would do with it.
+
+    A synchronous handler runs in the calling thread, and so in the test's database transaction. An async handler runs
+    in a new event loop; inside a running one, use `arun_handler`. Like `Consumer.run`, this function raises TypeError
+    if the handler returns a generator instead of doing its work.
+    """
+    if inspect.iscoroutinefunction(handler):
+        async_middleware: Sequence[Any] = middleware
+        return asyncio.run(arun_handler(handler, message, middleware=async_middleware, **options))
+    _validate(options)
+    try:
+        run_blocking(Chain(handler, middleware).invoke(message))
+    except (Exception, asyncio.CancelledError, SystemExit) as error:
+        return _outcome_of(error, message.attempt, options)
+    return Outcome("ack")
+
+
+async def arun_handler(
+    handler: AsyncHandler,
+    message: Message,
+    *,
+    middleware: Sequence[AsyncMiddleware] = (),
+    **options: Unpack[RetryOptions],
+) -> Outcome:
+    """Works like `run_handler` in the running event loop, and calls the handler as an AsyncConsumer does."""
+    _validate(options)
+    try:
+        await AsyncChain(handler, middleware, log.warning).invoke(message)
+    except (Exception, asyncio.CancelledError, SystemExit) as error:
+        task = asyncio.current_task()
+        if task and task.cancelling():  # the test itself is being cancelled
+            raise
+        return _outcome_of(error, message.attempt, options)
+    return Outcome("ack")
+
+
+def _validate(options: RetryOptions) -> None:
+    known = RetryOptions.__annotations__
+    for name in options:
+        if name not in known:
+            raise TypeError(f"there is no option {name!r}: the options are middleware, {', '.join(known)}")
+
+
+def _outcome_of(error: BaseException, attempt: int, options: RetryOptions) -> Outcome:
+    """Takes the consumer's decision, and applies the subscription's settings to it as the server does."""
+    if isinstance(error, NotRunError):
+        raise error
+    backoff = options.get("backoff") or ()
+    release = release_for(error, attempt, options.get("default_backoff", True) and not backoff)
+    if release.postponed:
+        return Outcome("postpone", release.delay, error=error)
+    is_last_attempt = 0 < options.get("max_deliveries", 0) <= attempt
+    if options.get("has_dead_letter_topic", True) and (release.dead_letter or is_last_attempt):
+        return Outcome("dead_letter", None, release.reason, error)
+    delay = release.delay
+    if delay is None:
+        delay = backoff[min(attempt, len(backoff)) - 1] if backoff else 0
+    return Outcome("retry", delay, release.reason, error)

@@ -1,0 +1,118 @@
+"""spillway.testing, which needs no server."""
+
+import asyncio
+import threading
+import unittest
+from collections.abc import Callable, Iterator
+from datetime import UTC, date, datetime, timedelta
+
+from spillway import AsyncHandler, DeadLetter, Handler, Message, Postpone, Retry
+from spillway.testing import Outcome, arun_handler, make_message, run_handler
+
+
+def raising(error: BaseException) -> list[Callable[[Message], object]]:
+    def threaded(_: Message) -> None:
+        raise error
+
+    async def native(_: Message) -> None:
+        await asyncio.sleep(0)
+        raise error
+
+    return [threaded, native]
+
+
+class MakeMessage(unittest.TestCase):
+    def test_fields(self) -> None:
+        at = datetime(2030, 1, 2, tzinfo=UTC)
+        message = make_message(json={"on": date(2030, 1, 2)}, key="k", headers={"a": "b"}, attempt=3, created_at=at)
+        self.assertEqual(message.json(), {"on": "2030-01-02"})
+        self.assertEqual((message.key, message.headers, message.attempt), (b"k", {"a": "b"}, 3))
+        self.assertEqual(message.created_at, at)
+        self.assertFalse(message.cancelled.is_set())
+
+    def test_bodies(self) -> None:
+        messages = [make_message(), make_message("é"), make_message(b"\xff"), make_message(json=None)]
+        self.assertEqual([m.open().read() for m in messages], [b"", "é".encode(), b"\xff", b"null"])
+        self.assertEqual([m.size for m in messages], [0, 2, 1, 4])
+
+    def test_wrong_arguments(self) -> None:
+        for arguments in [{"body": {"a": 1}}, {"body": "a", "json": 1}, {"key": 1}, {"headers": {"a": 1}}]:
+            with self.subTest(arguments), self.assertRaises(TypeError):
+                make_message(**arguments)
+        with self.assertRaises(ValueError):
+            make_message(attempt=0)
+
+
+class RunHandler(unittest.TestCase):
+    def test_ack_in_the_calling_thread(self) -> None:
+        threads = []
+        outcome = run_handler(lambda _: threads.append(threading.current_thread()), make_message())
+        self.assertEqual((outcome, threads), (Outcome("ack"), [threading.current_thread()]))
+
+    def test_outcomes_of_the_third_attempt(self) -> None:
+        cases = [
+            (KeyError("k"), {}, ("retry", 4, "KeyError: 'k'")),
+            (OSError(), {"backoff": [5, 60]}, ("retry", 60, "OSError")),
+            (OSError(), {"backoff": [1, 2, 3, 4]}, ("retry", 3, "OSError")),
+            (OSError(), {"default_backoff": False}, ("retry", 0, "OSError")),
+            (OSError(), {"max_deliveries": 4}, ("retry", 4, "OSError")),
+            (OSError(), {"max_deliveries": 3}, ("dead_letter", None, "OSError")),
+            (Retry(7), {"backoff": [5]}, ("retry", 7, "Retry: 7")),
+            (Retry(7), {"max_deliveries": 3}, ("dead_letter", None, "Retry: 7")),
+            (DeadLetter("bad"), {}, ("dead_letter", None, "bad")),
+            (DeadLetter("bad"), {"has_dead_letter_topic": False}, ("retry", 4, "bad")),
+            (Postpone(timedelta(minutes=1)), {"max_deliveries": 3}, ("postpone", 60, None)),
+            (Postpone(-1), {}, ("postpone", 0, None)),
+            (ExceptionGroup("", [Postpone(5)]), {}, ("postpone", 5, None)),
+            (ExceptionGroup("", [Postpone(5), Retry(7)]), {}, ("retry", 7, "Retry: 7")),
+        ]
+        for error, options, expected in cases:
+            for handler in raising(error):
+                with self.subTest(error=error, options=options, handler=handler.__name__):
+                    outcome = run_handler(handler, make_message(attempt=3), **options)
+                    self.assertEqual(outcome, Outcome(*expected, error))
+
+    def test_middleware_runs_outermost_first(self) -> None:
+        def postpone(message: Message, call_next: Handler) -> None:
+            try:
+                call_next(message)
+            except KeyError:
+                raise Postpone(3) from None
+
+        def replace(_: Message, call_next: Handler) -> None:
+            call_next(make_message(json={}))
+
+        outcome = run_handler(lambda m: m.json()["a"], make_message("not JSON"), middleware=[postpone, replace])
+        self.assertEqual((outcome.action, outcome.delay), ("postpone", 3))
+
+    def test_mistakes_are_raised(self) -> None:
+        def generator(_: Message) -> Iterator[None]:
+            yield
+
+        with self.assertRaisesRegex(TypeError, "instead of doing its work"):
+            run_handler(generator, make_message())
+        with self.assertRaisesRegex(TypeError, "no option 'max_attempts'"):
+            run_handler(print, make_message(), max_attempts=1)
+        for delay in ["soon", None, float("nan")]:
+            with self.subTest(delay), self.assertRaisesRegex((TypeError, ValueError), "the delay of Postpone"):
+                Postpone(delay)
+
+
+class RunAsyncHandler(unittest.IsolatedAsyncioTestCase):
+    async def test_middleware(self) -> None:
+        async def ignore(message: Message, call_next: AsyncHandler) -> None:
+            with self.assertRaises(KeyError):
+                await call_next(message)
+
+        async def forget_to_await(message: Message, call_next: AsyncHandler) -> None:
+            call_next(message)
+
+        _, handler = raising(KeyError())
+        self.assertEqual(await arun_handler(handler, make_message(), middleware=[ignore]), Outcome("ack"))
+        with self.assertRaisesRegex(TypeError, "await next"):
+            await arun_handler(handler, make_message(), middleware=[forget_to_await])
+
+    async def test_timeout_of_the_test_is_not_an_outcome(self) -> None:
+        with self.assertRaises(TimeoutError):
+            async with asyncio.timeout(0):
+                await arun_handler(lambda _: asyncio.sleep(60), make_message())

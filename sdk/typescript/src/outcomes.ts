@@ -1,0 +1,67 @@
+// What the error of a handler means for its message.
+import { describeError } from "./errors.js";
+import { platform } from "./platform.js";
+import type { SubscriptionSettings } from "./schemas.js";
+
+export const MAX_DELAY = 43_200;
+const MAX_BACKOFF = 600;
+const MAX_REASON_BYTES = 256;
+/** Tells the server's diagnosis that the message has not failed. */
+const REASON_POSTPONED = "postponed by the handler";
+
+/** A handler throws this to have the message redelivered in `after` seconds, overriding the backoff. The limit is 12 hours. */
+export class Retry extends Error {
+  constructor(readonly after: number) {
+    super(`retry after ${after} s`);
+  }
+}
+
+/** A handler throws this to have the message redelivered in `after` seconds, without using up an attempt. The limit is 12 hours. */
+export class Postpone extends Error {
+  constructor(readonly after: number) {
+    super(`postponed by ${after} s`);
+    if (!Number.isFinite(after)) throw new TypeError("the delay of Postpone must be a finite number of seconds");
+  }
+}
+
+/** A handler throws this to move the message to the dead-letter topic immediately. Without such a topic, it is retried. */
+export class DeadLetter extends Error {}
+
+/** How a consumer releases a message. */
+export interface Decision {
+  action: "retry" | "postpone" | "dead_letter";
+  reason: string;
+  /** The delay that the handler has asked for, and the same delay within the server's limits. */
+  requestedDelay?: number;
+  delay?: number;
+  /** The delay if the handler has chosen none, or the server refuses its choice. Without it, the subscription's backoff applies. */
+  backoff?: number;
+}
+
+export const isDecision = (error: unknown): error is Retry | DeadLetter => error instanceof Retry || error instanceof DeadLetter;
+
+/** Decides what happens to a message whose handler has thrown. */
+export function decide(
+  error: unknown,
+  attempt: number,
+  settings: Pick<SubscriptionSettings, "backoff">,
+  options: { default_backoff?: boolean },
+): Decision {
+  if (error instanceof Postpone) {
+    const delay = Math.min(Math.max(error.after, 0), MAX_DELAY); // a due time may just have passed
+    return { action: "postpone", reason: REASON_POSTPONED, requestedDelay: error.after, delay };
+  }
+  const reason = failureReason(error);
+  const useDefault = settings.backoff.length === 0 && (options.default_backoff ?? true);
+  const backoff = useDefault ? Math.min(2 ** (attempt - 1), MAX_BACKOFF) : undefined;
+  if (error instanceof Retry && !Number.isNaN(Number(error.after))) {
+    return { action: "retry", reason, requestedDelay: error.after, delay: Math.min(error.after, MAX_DELAY), backoff };
+  }
+  return { action: error instanceof DeadLetter ? "dead_letter" : "retry", reason, backoff };
+}
+
+function failureReason(error: unknown): string {
+  const reason = isDecision(error) ? error.message : describeError(error);
+  // In streaming mode, the decoder omits a character that is cut off.
+  return new TextDecoder().decode(platform.fromText(reason).subarray(0, MAX_REASON_BYTES), { stream: true });
+}

@@ -1,0 +1,130 @@
+/** Testing a handler without a server. */
+import type { Client } from "./client.js";
+import { OPTIONS } from "./consumer-options.js";
+import { Cancellation, type Message, toMessage } from "./messages.js";
+import { GENERATOR_ERROR, type Middleware, runHandlerChain } from "./middleware.js";
+import { decide } from "./outcomes.js";
+import { platform, type Strings } from "./platform.js";
+import { ANY, NUMBER, optional, type Rule, STRING, typeTag, validate } from "./validate.js";
+
+/** The fields of a message. All are optional. */
+export interface MessageFields<T = unknown> {
+  body?: string | Uint8Array;
+  /** A value that is encoded as the body. */
+  json?: T;
+  key?: string | Uint8Array;
+  headers?: Strings;
+  /** 1 by default. */
+  attempt?: number;
+  id?: string;
+  dedup_id?: string;
+  created_at?: Date;
+  topic?: string;
+  subscription?: string;
+  /** Aborting it cancels the attempt, as a timeout or a lost claim does. */
+  signal?: AbortSignal;
+}
+
+/** The settings of the consumer and of the subscription that decide the outcome. */
+export interface RunOptions<T = unknown> {
+  middleware?: Middleware<T>[];
+  /** The subscription's backoff. By default it has none. */
+  backoff?: number[];
+  /** The attempt whose failure makes the message a dead letter. By default there is no limit. */
+  max_deliveries?: number;
+  /** True by default. Without a dead-letter topic, every failure is retried. */
+  has_dead_letter_topic?: boolean;
+  /** The consumer's option of that name. True by default. */
+  default_backoff?: boolean;
+}
+
+/** What happens to a message after one attempt. */
+export interface Outcome {
+  action: "ack" | "retry" | "postpone" | "dead_letter";
+  /** The seconds until the next delivery, without jitter. It is absent after an ack or a dead letter. */
+  delay?: number;
+  /** The reason that the server stores for a failure. */
+  reason?: string;
+  /** What the handler or a middleware has thrown. */
+  error?: unknown;
+}
+
+const BYTES = optional(["a string or a Uint8Array", (value) => typeof value === "string" || typeTag(value) === "Uint8Array"]);
+const MESSAGE_FIELDS: Record<keyof MessageFields, Rule> = {
+  body: BYTES,
+  json: ANY,
+  key: BYTES,
+  headers: optional(["a plain object of strings", (value) => typeTag(value) === "Object" && Object.values(value as object).every(STRING[1])]),
+  attempt: optional(["a whole number of at least 1", (value) => Number.isInteger(value) && Number(value) >= 1]),
+  id: optional(STRING),
+  dedup_id: optional(STRING),
+  created_at: optional(["a Date", (value) => typeTag(value) === "Date"]),
+  topic: optional(STRING),
+  subscription: optional(STRING),
+  signal: ANY,
+};
+const RUN_OPTIONS: Record<keyof RunOptions, Rule> = {
+  middleware: OPTIONS.middleware,
+  backoff: optional(["an array of seconds", (value) => Array.isArray(value) && value.every(NUMBER[1])]),
+  max_deliveries: optional(NUMBER),
+  has_dead_letter_topic: ANY,
+  default_backoff: ANY,
+};
+
+const cancellations = new WeakMap<Message, Cancellation>();
+
+/** Returns a message as a consumer would pass it to a handler. */
+export function makeMessage<T = unknown>(fields: MessageFields<T> = {}): Message<T> {
+  validateStrictly("makeMessage", fields, MESSAGE_FIELDS);
+  const { json, key = "", headers, attempt = 1, id = "0000000000000000-0", dedup_id, created_at = new Date(), signal } = fields;
+  if (json !== undefined && fields.body !== undefined) throw new TypeError("makeMessage takes either body or json");
+  const body = json === undefined ? (fields.body ?? "") : JSON.stringify(json);
+  const encoded = { key_base64: toBase64(key), body_base64: toBase64(body), created_at: created_at.toISOString() };
+  const cancellation = new Cancellation();
+  if (signal?.aborted) cancellation.cancel(signal.reason);
+  signal?.addEventListener("abort", () => cancellation.cancel(signal.reason));
+  const noClient = undefined as unknown as Client; // only a body that comes by reference needs one
+  const message = toMessage<T>(noClient, { id, headers: { ...headers }, dedup_id, attempt, ...encoded }, cancellation);
+  message.topic = fields.topic ?? "test";
+  message.subscription = fields.subscription ?? "test";
+  cancellations.set(message, cancellation);
+  return message;
+}
+
+/** Passes a message to a handler once, and returns what a consumer would do with it. It rejects if the handler is a generator. */
+export async function runHandler<T>(handler: (message: Message<T>) => unknown, message: Message<T>, options: RunOptions<T> = {}): Promise<Outcome> {
+  if (typeof handler !== "function") throw new TypeError("the handler must be a function");
+  validateStrictly("runHandler", options, RUN_OPTIONS);
+  const attempt = { cancellation: cancellations.get(message) ?? new Cancellation(), warn: console.warn };
+  try {
+    const hasRun = await runHandlerChain({ handler, middleware: options.middleware }, message, attempt);
+    if (hasRun) return { action: "ack" };
+  } catch (error) {
+    return outcomeOf(error, message.attempt, options);
+  }
+  throw new TypeError(GENERATOR_ERROR);
+}
+
+/** Takes the consumer's decision, and applies the subscription's settings to it as the server does. */
+function outcomeOf<T>(error: unknown, attempt: number, options: RunOptions<T>): Outcome {
+  const steps = options.backoff ?? [];
+  const { action, reason, delay, backoff } = decide(error, attempt, { backoff: steps }, options);
+  if (action === "postpone") return { action, delay, error };
+  const isLastAttempt = attempt >= (options.max_deliveries || Infinity);
+  if ((options.has_dead_letter_topic ?? true) && (action === "dead_letter" || isLastAttempt)) return { action: "dead_letter", reason, error };
+  const accepted = delay !== undefined && delay >= 0 ? delay : undefined;
+  return { action: "retry", delay: accepted ?? backoff ?? steps[Math.min(attempt, steps.length) - 1] ?? 0, reason, error };
+}
+
+function toBase64(value: string | Uint8Array): string {
+  return platform.toBase64(typeof value === "string" ? platform.fromText(value) : value);
+}
+
+/** Also rejects unknown fields, because a misspelled one would make a test pass for the wrong reason. */
+function validateStrictly(caller: string, values: object, rules: Record<string, Rule>): void {
+  const known = Object.keys(rules).join(", ");
+  if (typeTag(values) !== "Object") throw new TypeError(`${caller} takes an object with any of ${known}`);
+  const unknown = Object.keys(values).find((name) => !Object.hasOwn(rules, name));
+  if (unknown) throw new TypeError(`${caller} has no option ${unknown}; it takes ${known}`);
+  validate(values, rules);
+}

@@ -1,0 +1,72 @@
+// spillway-mq/testing, which needs no server.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { DeadLetter, type Message, type Middleware, Postpone, Retry, SKIP } from "spillway-mq";
+import { makeMessage, type Outcome, runHandler, type RunOptions } from "spillway-mq/testing";
+
+const succeed = (): void => {};
+const readName = (message: Message<{ user: { name: string } }>): string => message.json().user.name;
+const postponeFailures: Middleware<never> = (_, next) => next().catch(() => Promise.reject(new Postpone(3)));
+const run = (middleware: Middleware<never>) => runHandler<never>(readName, makeMessage({ body: "{}" }), { middleware: [middleware] });
+function* generator(): Generator {
+  yield;
+}
+
+test("makeMessage builds what a consumer passes to a handler", async () => {
+  const message = makeMessage({ json: { to: "é" }, key: "k", headers: { a: "b" }, attempt: 3 });
+  assert.equal(message.json().to, "é");
+  assert.deepEqual([message.key.toString(), message.headers, message.attempt, message.size], ["k", { a: "b" }, 3, 11]);
+  assert.equal(message.signal.aborted, false);
+  assert.deepEqual(await makeMessage({ body: new Uint8Array([255]) }).bytes(), Buffer.from([255]));
+  assert.equal(makeMessage().size, 0);
+});
+
+test("runHandler returns the outcome of a third attempt", async () => {
+  const [failure, reason] = [new RangeError("x"), "RangeError: x"];
+  const cases: [unknown, RunOptions, Outcome][] = [
+    [failure, {}, { action: "retry", delay: 4, reason }],
+    [failure, { backoff: [5, 60] }, { action: "retry", delay: 60, reason }],
+    [failure, { backoff: [1, 2, 3, 4] }, { action: "retry", delay: 3, reason }],
+    [failure, { default_backoff: false }, { action: "retry", delay: 0, reason }],
+    [failure, { max_deliveries: 4 }, { action: "retry", delay: 4, reason }],
+    [failure, { max_deliveries: 3 }, { action: "dead_letter", reason }],
+    [new Retry(7), { backoff: [5] }, { action: "retry", delay: 7, reason: "retry after 7 s" }],
+    [new Retry(-1), {}, { action: "retry", delay: 4, reason: "retry after -1 s" }],
+    [new DeadLetter("bad"), {}, { action: "dead_letter", reason: "bad" }],
+    [new DeadLetter("bad"), { has_dead_letter_topic: false }, { action: "retry", delay: 4, reason: "bad" }],
+    [new Postpone(60), { max_deliveries: 3 }, { action: "postpone", delay: 60 }],
+    [new Postpone(-1), {}, { action: "postpone", delay: 0 }],
+    [new Postpone(86_400), {}, { action: "postpone", delay: 43_200 }],
+  ];
+  for (const [error, options, expected] of cases) {
+    const throwing = (): never => {
+      throw error;
+    };
+    for (const handler of [throwing, () => Promise.reject(error)]) {
+      assert.deepEqual(await runHandler(handler, makeMessage({ attempt: 3 }), options), { ...expected, error });
+    }
+  }
+  assert.deepEqual(await runHandler(succeed, makeMessage()), { action: "ack" });
+});
+
+test("runHandler applies the consumer's rules for middleware", async () => {
+  assert.equal((await run(postponeFailures)).action, "postpone");
+  assert.equal((await run(() => SKIP)).action, "ack");
+  assert.match(String((await run(succeed)).reason), /without calling next/);
+});
+
+test("an aborted signal fails the attempt", async () => {
+  const controller = new AbortController();
+  const message = makeMessage({ signal: controller.signal });
+  const outcome = await runHandler(() => controller.abort(new Error("too slow")), message);
+  assert.deepEqual([outcome.action, outcome.reason, message.signal.aborted], ["retry", "Error: too slow", true]);
+});
+
+test("mistakes in a test are thrown", async () => {
+  for (const fields of ["body", { body: {} }, { body: "", json: 1 }, { attempt: 0 }, { headers: { a: 1 } }, { attempts: 2 }]) {
+    assert.throws(() => makeMessage(fields as never), TypeError);
+  }
+  await assert.rejects(runHandler(succeed, makeMessage(), { max_attempts: 1 } as never), /no option max_attempts/);
+  await assert.rejects(runHandler(generator, makeMessage()), /do not yield/);
+  assert.throws(() => new Postpone(Number.NaN), TypeError);
+});
