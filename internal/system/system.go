@@ -83,7 +83,7 @@ type Deps struct {
 	// Produced and Finished, if not nil, count the messages that are produced, and acknowledged or dead-lettered.
 	Produced func(topic queue.TopicID, messages int)
 	Finished func(sub *record.Subscription, acknowledged, dead int)
-	// Acknowledged is passed on to produce.Deps.
+	// Acknowledged is passed on to produce.Deps and named.Deps.
 	Acknowledged func(topic string, runs []produce.Run)
 	// Deduplicated, unless nil, counts the forwarded messages that their destination has suppressed as duplicates.
 	Deduplicated func(sub *record.Subscription, messages int)
@@ -267,7 +267,9 @@ func New(d Deps) *System {
 	if s.Consume.Handoff {
 		s.Produce.Handoff, s.Produce.HandoffInTransaction = s.Consume.Handoffs.ApplyAppend, s.Consume.Handoffs.TransactAppends
 	}
-	s.Named = named.New(named.Deps{Meta: d.Meta, Topics: s.Topics, Produce: s.Produce, Delay: s.Delay, IDs: d.IDs, Clock: d.Clock})
+	s.Named = named.New(named.Deps{
+		Meta: d.Meta, Topics: s.Topics, Produce: s.Produce, Delay: s.Delay, IDs: d.IDs, Clock: d.Clock, Acknowledged: d.Acknowledged,
+	})
 	s.Schedules = schedule.New(schedule.Deps{Meta: d.Meta, Topics: s.Topics, Produce: s.Produce, IDs: d.IDs, Clock: d.Clock})
 	s.Redrive = redrive.New(redrive.Deps{
 		Meta: d.Meta, Topics: s.Topics, LogRead: s.LogRead, Backlog: s.Backlog, Transfer: transfers,

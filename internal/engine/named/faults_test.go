@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -49,6 +50,19 @@ func TestCancelUnderFaults(t *testing.T) {
 			f.wantDelivered("new")
 		})
 	}, allFaults()...)
+}
+
+// TestReplacementIsAcknowledged checks the call by which a failover's loss report learns of a message.
+func TestReplacementIsAcknowledged(t *testing.T) {
+	run(t, withWindow(0), func(f *fixture) {
+		var got []produce.Run
+		f.Restart(func(d *system.Deps) {
+			d.Acknowledged = func(_ string, runs []produce.Run) { got = append(got, runs...) }
+		})
+		if result := f.replace(job("body", day), false); len(got) != 1 || *got[0].Delayed != *result.Delayed {
+			f.t.Errorf("acknowledged %+v, want %+v", got, result.Run)
+		}
+	})
 }
 
 func TestRetriedReplacement(t *testing.T) {

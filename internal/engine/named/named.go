@@ -32,7 +32,7 @@ import (
 // maxAttempts bounds how often a request starts over because other requests have changed its name.
 const maxAttempts = 16
 
-// Deps are the dependencies of a Service. All are required.
+// Deps are the dependencies of a Service. All but Acknowledged are required.
 type Deps struct {
 	Meta    meta.Store
 	Topics  *topics.Service
@@ -40,6 +40,8 @@ type Deps struct {
 	Delay   *delay.Service
 	IDs     *queue.IDs
 	Clock   queue.Clock
+	// Acknowledged is as in produce.Deps. It gets the results of Replace.
+	Acknowledged func(topic string, runs []produce.Run)
 }
 
 // Service manages the named messages of all topics. It is safe for concurrent use.

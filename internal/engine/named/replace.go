@@ -66,6 +66,9 @@ func (s *Service) Replace(ctx context.Context, topic string, msg produce.Message
 		}
 		return err
 	})
+	if err == nil && s.Acknowledged != nil {
+		s.Acknowledged(r.topic.Name, []produce.Run{result.Run})
+	}
 	return result, queue.Unsure(err, r.inDoubt)
 }
 
