@@ -23,6 +23,8 @@
 // Each workload has a model. The default workload exercises queues (workload.go). Options.Streams renames, links,
 // forks, seals, fences and truncates topics (streams.go). Options.Workload selects one of the other scenarios.
 //
+// The named workload (named*.go) replaces and cancels delayed messages by their names.
+//
 // The failover workload (failover*.go) runs the queue model on a primary with a standby. It keeps a model for each copy of the
 // stores, and makes world.replica the one that a request or a response concerns. So an op must not keep a pointer into the
 // model from its start to its end.
