@@ -227,8 +227,15 @@ groups:
         expr: max by (job, outbox) (spillway_outbox_stopped) == 1
         labels: {severity: critical}
         annotations:
-          summary: "The outbox in {{ $labels.outbox }} has detected a restore, and sends nothing until it is resumed."
+          summary: "The outbox in {{ $labels.outbox }} has detected a failover or a restore, and sends nothing until it is resumed."
           runbook: docs/guides/outbox.md#restores
+
+      - alert: SpillwayOutboxPossibleRepeats
+        expr: max by (job, outbox) (spillway_outbox_possible_repeats) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The outbox in {{ $labels.outbox }} has continued after a failover or a restore, and may have repeated messages."
+          runbook: docs/guides/outbox.md#failovers
 
       - alert: SpillwayOutboxStalled
         expr: max by (job, outbox) (spillway_outbox_oldest_message_age_seconds unless spillway_outbox_stopped == 1) > 60

@@ -208,6 +208,7 @@ tests:
       - {series: 'spillway_outbox_up{outbox="down", instance="b"}', values: 1x20}
       - {series: 'spillway_outbox_stopped{outbox="restored", instance="a"}', values: 1x20}
       - {series: 'spillway_outbox_oldest_message_age_seconds{outbox="restored", instance="a"}', values: 0+60x20}
+      - {series: 'spillway_outbox_possible_repeats{outbox="continued", instance="a"}', values: 1x20}
       - {series: 'spillway_outbox_stopped{outbox="stalled", instance="a"}', values: 0x20}
       - {series: 'spillway_outbox_oldest_message_age_seconds{outbox="stalled", instance="a"}', values: 0+60x20}
       - {series: 'spillway_outbox_backlog_messages{outbox="busy", instance="a"}', values: 60000x20}
@@ -223,6 +224,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="SpillwayOutboxUnavailable", outbox="down"}', value: 1}
           - {labels: '{alertname="SpillwayOutboxStopped", outbox="restored"}', value: 1}
+          - {labels: '{alertname="SpillwayOutboxPossibleRepeats", outbox="continued"}', value: 1}
           - {labels: '{alertname="SpillwayOutboxStalled", outbox="stalled"}', value: 1}
           - {labels: '{alertname="SpillwayOutboxBacklog", outbox="busy"}', value: 1}
           - {labels: '{alertname="SpillwayOutboxRejectedRows", outbox="rejecting"}', value: 1}

@@ -48,7 +48,7 @@ func readRecords(ctx context.Context, o servercmd.ServerOptions, read func(dryru
 // start starts a server with its outboxes.
 func start(ctx context.Context, o servercmd.ServerOptions) (servercmd.Server, error) {
 	tuneRuntime(&o)
-	set, err := outboxes.Open(ctx, o.Outboxes.URLs, o.Outboxes.Prefixes)
+	set, err := outboxes.Open(ctx, o.Outboxes.URLs, o.Outboxes.Prefixes, o.Outboxes.AllowRepeats)
 	if err != nil {
 		return nil, err
 	}

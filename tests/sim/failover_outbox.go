@@ -122,9 +122,28 @@ func (n *outboxNet) State(ctx context.Context) (outboxdb.State, error) {
 	})
 }
 
-// Stats implements outboxdb.Source.
-func (n *outboxNet) Stats(ctx context.Context) (outboxdb.Stats, error) {
-	return callOutbox(ctx, n, "count rows", func() (outboxdb.Stats, error) { return outboxdb.Stats{Backlog: int64(len(n.rows))}, nil })
+// Inspect implements outboxdb.Source.
+func (n *outboxNet) Inspect(ctx context.Context) (outboxdb.State, outboxdb.Stats, error) {
+	state, err := n.State(ctx)
+	return state, outboxdb.Stats{}, err
+}
+
+// Poll implements outboxdb.Source. It leaves the decision to Take, which ends the op when the outbox is empty.
+func (n *outboxNet) Poll(context.Context, string, []string) (outboxdb.Activity, error) {
+	return outboxdb.Activity{Ready: true}, nil
+}
+
+// RejectedTopics implements outboxdb.Source. All rows are valid.
+func (n *outboxNet) RejectedTopics(context.Context) ([]string, error) { return nil, nil }
+
+// RetryTopic implements outboxdb.Source.
+func (n *outboxNet) RetryTopic(context.Context, string, int64) (lastID int64, more bool, _ error) {
+	return 0, false, nil
+}
+
+// Continue implements outboxdb.Source.
+func (n *outboxNet) Continue(ctx context.Context, token string, _ int64) error {
+	return n.update(ctx, "continue", token, func() { n.w.violation(ruleOutbox, "the outbox continues, although repeats are not allowed") })
 }
 
 // Heartbeat implements outboxdb.Source.
@@ -133,7 +152,7 @@ func (n *outboxNet) Heartbeat(ctx context.Context, token string) error {
 }
 
 // Take implements outboxdb.Source.
-func (n *outboxNet) Take(ctx context.Context, token string, skip []string) (*outboxdb.Batch, error) {
+func (n *outboxNet) Take(ctx context.Context, token string, skip []string, _ int) (*outboxdb.Batch, error) {
 	batch, err := callOutbox(ctx, n, "take batch", func() (batch *outboxdb.Batch, _ error) {
 		s := &n.state
 		if token != s.Token {

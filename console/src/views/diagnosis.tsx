@@ -39,6 +39,8 @@ const titles: Record<string, string> = {
   failover_loss: "Lost in a failover",
   outbox_stalled: "Outbox stalled",
   outbox_rejected: "Rejected outbox rows",
+  outbox_repeats: "Possible repeats",
+  outbox_outdated: "Older outbox SQL",
 };
 
 /** A newer server may report codes that have no title here. */

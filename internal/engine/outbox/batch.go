@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -21,17 +22,20 @@ type sender struct {
 	// unsent counts the rows that the checkpoint does not mark.
 	unsent   int
 	rejected []outboxdb.Rejection
+	groups   []*group
+	// deadline ends the appends of each topic, except for its first.
+	deadline time.Time
 }
 
 // sendBatch appends the rows that can be appended, closes the checkpoint, and finishes the batch.
-func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batch) error {
+func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batch) (outcome, error) {
 	if p.checkpoint.Token != batch.Token {
 		p.checkpoint = record.OutboxCheckpoint{Outbox: p.state.ID, Database: p.state.Database, Batch: batch.Number, Token: batch.Token}
 	}
-	s := &sender{Drain: d, position: p}
+	s := &sender{Drain: d, position: p, deadline: d.deps.Clock().Add(batchTime)}
 	if !p.checkpoint.Closed {
 		if err := s.sendRows(ctx, batch.Rows); err != nil {
-			return err
+			return outcome{}, err
 		}
 	}
 	sent, _ := splitDone(batch.Rows, &p.checkpoint)
@@ -42,12 +46,16 @@ func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batc
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if err := d.source.Finish(ctx, batch.Token, sent, s.rejected); err != nil {
-		return err
+		return outcome{}, err
 	}
 	if len(s.rejected) > 0 {
 		d.warn("rows of the outbox were rejected; list them with spillway outbox rejected", "rows", len(s.rejected), "first_code", s.rejected[0].Code)
 	}
-	return nil
+	o := outcome{full: batch.Full, sent: len(sent), outOfTime: slices.ContainsFunc(s.groups, func(g *group) bool { return g.outOfTime })}
+	if o.full || o.outOfTime {
+		o.bulk = bulkNames(batch.Rows, s.groups)
+	}
+	return o, nil
 }
 
 func (s *sender) sendRows(ctx context.Context, rows []outboxdb.Row) error {
@@ -57,6 +65,9 @@ func (s *sender) sendRows(ctx context.Context, rows []outboxdb.Row) error {
 	if err != nil {
 		return err
 	}
+	// A few urgent rows should not wait for the appends of a bulk send.
+	slices.SortStableFunc(groups, func(a, b *group) int { return len(a.rows) - len(b.rows) })
+	s.groups = groups
 	for _, g := range groups {
 		g.rows = coalesce(g.rows)
 		if err := s.sendGroup(ctx, g); err != nil {
@@ -70,10 +81,14 @@ func (s *sender) sendRows(ctx context.Context, rows []outboxdb.Row) error {
 	return s.writeCheckpoint(ctx)
 }
 
-// sendGroup appends the rows of one topic, in as few transactions as possible. If the topic fails, its remaining rows are left
-// for a later batch. An error means that the whole batch cannot continue.
+// sendGroup appends the rows of one topic, in as few transactions as possible. If the topic fails or the batch's time is up,
+// the remaining rows are left for a later batch. An error means that the whole batch cannot continue.
 func (s *sender) sendGroup(ctx context.Context, g *group) error {
 	for rows, limit := g.rows, len(g.rows); len(rows) > 0; {
+		if len(rows) < len(g.rows) && s.deps.Clock().After(s.deadline) {
+			g.outOfTime = true
+			break
+		}
 		if err := s.keepLease(ctx); err != nil {
 			return err
 		}
@@ -88,7 +103,7 @@ func (s *sender) sendGroup(ctx context.Context, g *group) error {
 		case invalid && len(step) > 1:
 			limit = len(step) / 2
 		case invalid:
-			s.reject(step[0], err)
+			s.reject(g.topic, step[0], err)
 			return nil
 		default:
 			// This write shows that only the topic has failed, and that the failed transaction will never take effect.

@@ -13,6 +13,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -28,7 +29,6 @@ import (
 )
 
 const (
-	pollInterval = 20 * time.Millisecond
 	// retryInterval is the pause after an error, and between attempts to acquire the lease.
 	retryInterval = 500 * time.Millisecond
 	// verifyInterval is how often the checkpoint is read again, so that an idle drain notices a restore too.
@@ -51,6 +51,8 @@ type Deps struct {
 	IDs     *queue.IDs
 	Clock   queue.Clock
 	Logger  *slog.Logger
+	// AllowRepeats lets the drain continue after the application's database has lost writes, instead of stopping.
+	AllowRepeats bool
 }
 
 // Drain drains one outbox. Status is safe for concurrent use.
@@ -69,6 +71,16 @@ type Drain struct {
 	postponed   postponements
 	loggedAt    map[string]time.Time // by message
 	heartbeatAt time.Time
+	// standbyUntil is when a process that stands by reads the outbox's state again. It is zero in other processes.
+	standbyUntil time.Time
+	// token is the newest batch that this process has seen while it drained.
+	token string
+	// idle means that the last attempt to take a batch has found no rows.
+	idle     bool
+	pacer    pacer
+	rotation rotation
+	retries  retries
+	rival    rival
 }
 
 // New returns a Drain that may send to the names in scope.
@@ -108,54 +120,104 @@ func (d *Drain) drain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	token := p.state.Token
+	if d.token != p.state.Token { // another process may have rejected rows
+		d.token, d.retries = p.state.Token, retries{names: make(map[string]*rejectedName)}
+	}
 	for end := d.deps.Clock().Add(verifyInterval); d.deps.Clock().Before(end); {
 		began := d.deps.Clock()
 		if err := d.keepLease(ctx); err != nil {
 			return err
 		}
-		takeCtx, cancel := context.WithTimeout(ctx, callTimeout)
-		batch, err := d.source.Take(takeCtx, token, d.postponed.names(began))
-		cancel()
+		batch, err := d.nextBatch(ctx)
+		var result outcome
 		if err == nil && batch != nil {
-			token, err = batch.Token, d.sendBatch(ctx, p, batch)
+			d.token, d.pacer.activeAt = batch.Token, d.deps.Clock()
+			result, err = d.sendBatch(ctx, p, batch)
 		}
 		if err != nil {
 			return err
 		}
 		d.report(d.postponed.err())
-		if err := backoff.Sleep(ctx, min(pollInterval, began.Add(pollInterval).Sub(d.deps.Clock()))); err != nil {
+		if backlog := d.rotation.advance(result); backlog {
+			d.idle = false
+			continue
+		}
+		interval := d.pacer.interval(d.deps.Clock())
+		if err := backoff.Sleep(ctx, min(interval, began.Add(interval).Sub(d.deps.Clock()))); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// nextBatch returns nil if no rows wait, other than those of postponed and yielding topics.
+func (d *Drain) nextBatch(ctx context.Context) (*outboxdb.Batch, error) {
+	if err := d.retryRejected(ctx); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	skip := slices.Concat(d.postponed.names(d.deps.Clock()), d.rotation.yielding)
+	if d.idle {
+		activity, err := d.source.Poll(ctx, d.token, skip)
+		if err != nil {
+			return nil, err
+		}
+		d.pacer.observeID(activity.LastID, d.deps.Clock())
+		if !activity.Ready {
+			return nil, nil
+		}
+	}
+	batch, err := d.source.Take(ctx, d.token, skip, d.rotation.maxRows())
+	d.idle = err == nil && batch == nil
+	return batch, err
+}
+
 // begin returns the position from which this process may drain, and acquires the lease.
 func (d *Drain) begin(ctx context.Context) (*position, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+	standingBy := !d.standbyUntil.IsZero()
+	if standingBy { // these attempts cost the application's database nothing
+		acquired, err := d.job.Acquire(ctx)
+		if !acquired && d.deps.Clock().Before(d.standbyUntil) {
+			return nil, cmp.Or(err, errNoLease)
+		}
+		standingBy, d.standbyUntil = !acquired, time.Time{}
+	}
 	barrier := d.deps.Meta.Barrier()
-	p, err := d.readPosition(ctx)
+	state, err := d.source.State(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := d.recordMatch(ctx, p); err != nil {
+	p, err := d.readPosition(ctx, state)
+	if err != nil {
 		return nil, err
 	}
-	if name := "outbox/" + p.state.ID; name != d.job.Name {
-		d.release(ctx)
-		d.job.Name = name
+	if err := d.recordMatch(ctx, p, standingBy); err != nil {
+		return nil, err
 	}
-	acquired, err := d.job.Acquire(ctx)
-	if !acquired {
-		return nil, cmp.Or(err, errNoLease)
+	if err := d.acquire(ctx, p); err != nil {
+		d.standbyUntil = d.deps.Clock().Add(verifyInterval)
+		return nil, err
 	}
 	d.draining.Store(true)
 	if p.state.Pending {
 		return p, barrier.Wait(ctx) // rows may be deleted because of the checkpoint that was read
 	}
 	return p, nil
+}
+
+// acquire acquires the lease of the outbox's current ID, or returns errNoLease.
+func (d *Drain) acquire(ctx context.Context, p *position) error {
+	if name := "outbox/" + p.state.ID; name != d.job.Name {
+		d.release(ctx)
+		d.job.Name = name
+	}
+	if acquired, err := d.job.Acquire(ctx); !acquired {
+		return cmp.Or(err, errNoLease)
+	}
+	return nil
 }
 
 func (d *Drain) keepLease(ctx context.Context) error {
@@ -171,6 +233,7 @@ func (d *Drain) keepLease(ctx context.Context) error {
 func (d *Drain) release(ctx context.Context) {
 	_ = d.job.Release(ctx) // otherwise the lease expires
 	d.draining.Store(false)
+	d.idle = false
 }
 
 // report sets Status.LastError, and logs the error. A stop has its own message, so that an earlier error cannot suppress it.
@@ -199,6 +262,9 @@ func (d *Drain) warn(message string, attributes ...any) {
 type Status struct {
 	outboxdb.Stats
 	ID string
+	// Version and Repeats are those of outboxdb.State.
+	Version int
+	Repeats outboxdb.Repeats
 	// Stopped is nil unless the outbox and its checkpoint disagree.
 	Stopped *Stopped
 	// Draining, Sent, Duplicates and LastError describe only this process. LastError is empty once it has recovered.
@@ -215,10 +281,12 @@ func (d *Drain) Status(ctx context.Context) (s Status, err error) {
 	s.Draining, s.Sent = d.draining.Load(), d.sent.Load()
 	s.Duplicates = d.duplicates.Load()
 	s.LastError, _ = d.lastError.Load().(string)
-	if s.Stats, err = d.source.Stats(ctx); err != nil {
+	state, stats, err := d.source.Inspect(ctx)
+	if err != nil {
 		return s, err
 	}
-	p, err := d.readPosition(ctx)
+	s.Stats, s.Version, s.Repeats = stats, state.Version, state.Repeats
+	p, err := d.readPosition(ctx, state)
 	if err != nil && !errors.Is(err, outboxdb.ErrStale) {
 		return s, err
 	}
@@ -227,8 +295,9 @@ func (d *Drain) Status(ctx context.Context) (s Status, err error) {
 		s.Stopped = p.mismatch()
 	}
 	if s.Stopped != nil && p.state.Active {
+		err := s.Stopped.whileActive()
 		s.Stopped = nil
-		return s, errOtherDeployment
+		return s, err
 	}
 	return s, nil
 }

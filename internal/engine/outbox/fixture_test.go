@@ -23,10 +23,11 @@ import (
 // fixture has an outbox and the topics "a" and "b".
 type fixture struct {
 	*testsys.System
-	t      *testing.T
-	db     *memorySource
-	scope  record.Scope
-	logger *slog.Logger
+	t            *testing.T
+	db           *memorySource
+	scope        record.Scope
+	allowRepeats bool
+	logger       *slog.Logger
 	// log has the output of all drains. Read it only after they have stopped.
 	log strings.Builder
 }
@@ -50,7 +51,7 @@ func (f *fixture) create(topic string, config topics.Config) {
 
 // start runs a drain in a new process.
 func (f *fixture) start(source outboxdb.Source, options ...testsys.Option) (_ *outbox.Drain, stop func()) {
-	deps := outbox.Deps{IDs: f.IDs, Clock: time.Now, Logger: f.logger}
+	deps := outbox.Deps{IDs: f.IDs, Clock: time.Now, Logger: f.logger, AllowRepeats: f.allowRepeats}
 	p := f.NewProcess(append(options, func(d *system.Deps) { deps.Meta = d.Meta })...)
 	deps.Topics, deps.Produce, deps.Named = p.Topics, p.Produce, p.Named
 	d, done := outbox.New(deps, source, f.scope), make(chan struct{})

@@ -3,6 +3,7 @@ package outbox
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -13,9 +14,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-var errOtherDeployment = fmt.Errorf("another deployment drains this outbox; remove --outbox or SPILLWAY_OUTBOX from this server, "+
-	"or give it that deployment's storage (if you have just restored a backup, wait %s)", outboxdb.HeartbeatTTL)
-
 // Cause says how an outbox and its checkpoint disagree.
 type Cause string
 
@@ -24,6 +22,8 @@ const (
 	OutboxBehind  Cause = "outbox_behind"
 	StorageBehind Cause = "storage_behind"
 	Copied        Cause = "copied"
+	// TwoDatabases means that another database with the same outbox is or was drained into the same storage.
+	TwoDatabases Cause = "two_databases"
 )
 
 // Stopped means that nothing is sent until an operator resumes the outbox, or restores the matching database.
@@ -35,17 +35,29 @@ type Stopped struct {
 // Error says what has happened, and what resuming would lose or repeat.
 func (s *Stopped) Error() string {
 	const repeats = "; the rows that wait in it may have been sent already, and would be sent again"
-	text := "the application's database is a copy of one that Spillway has drained, or was renamed" + repeats
+	text := "the application's database is a copy of one that Spillway has drained, was renamed, or lost writes in a failover" + repeats
 	switch s.Cause {
 	case OutboxBehind:
-		text = fmt.Sprintf("the application's database is at batch %d, behind Spillway's storage, so it was restored or is a copy",
-			s.OutboxBatch) + repeats
+		text = fmt.Sprintf("the application's database is at batch %d, behind Spillway's storage, so it lost writes in a failover "+
+			"to an asynchronous standby, was restored or is a copy", s.OutboxBatch) + repeats
+	case TwoDatabases:
+		text = twoDatabasesText + repeats
 	case StorageBehind:
 		text = fmt.Sprintf("Spillway's storage is at batch %d, behind the application's database at batch %d, so it was restored, lost "+
 			"writes in a failover or belongs to another deployment; the messages sent in between are lost to it, because the outbox has deleted them",
 			s.CheckpointBatch, s.OutboxBatch)
 	}
 	return "the outbox is stopped: " + text
+}
+
+// whileActive returns the error for a mismatch that cannot stop the outbox yet, because it has a recent heartbeat.
+func (s *Stopped) whileActive() error {
+	if s.Cause == OutboxBehind {
+		return fmt.Errorf("the application's database is behind Spillway's storage, as after a failover or a restore; "+
+			"unless another deployment drains this outbox, its last heartbeat expires within %s", outboxdb.HeartbeatTTL)
+	}
+	return fmt.Errorf("another deployment drains this outbox; remove --outbox or SPILLWAY_OUTBOX from this server, "+
+		"or give it that deployment's storage (just after a failover or a restore, wait %s)", outboxdb.HeartbeatTTL)
 }
 
 // position is the state of an outbox as it was read, and its checkpoint as it was last read or written.
@@ -56,13 +68,9 @@ type position struct {
 	unchanged meta.Condition
 }
 
-// readPosition reads from both databases. It returns the position with outboxdb.ErrStale if a mismatch may be due only to
+// readPosition reads the checkpoint of a state. It returns the position with outboxdb.ErrStale if a mismatch may be due only to
 // another process advancing between the reads.
-func (d *Drain) readPosition(ctx context.Context) (*position, error) {
-	state, err := d.source.State(ctx)
-	if err != nil {
-		return nil, err
-	}
+func (d *Drain) readPosition(ctx context.Context, state outboxdb.State) (*position, error) {
 	initial := record.OutboxCheckpoint{Outbox: state.ID, Database: state.Database, Token: state.ID, Closed: true}
 	p := &position{state: state, checkpoint: initial, unchanged: meta.Absent()}
 	stored, version, err := meta.Fetch[*record.OutboxCheckpoint](ctx, d.deps.Meta, initial.Key())
@@ -83,18 +91,24 @@ func (d *Drain) readPosition(ctx context.Context) (*position, error) {
 }
 
 // recordMatch sends a heartbeat if the storage matches the outbox. Otherwise it returns an error, and stops the outbox unless
-// the storage of another running server matches.
-func (d *Drain) recordMatch(ctx context.Context, p *position) error {
+// the storage of another running server matches or the drain may continue.
+func (d *Drain) recordMatch(ctx context.Context, p *position, standingBy bool) error {
 	stopped, now := p.mismatch(), d.deps.Clock()
 	switch {
-	case stopped == nil && p.state.Active && now.Sub(d.heartbeatAt) < verifyInterval:
-		return nil
+	case stopped == nil && p.state.Active && (standingBy || now.Sub(d.heartbeatAt) < verifyInterval):
+		return nil // a process that stands by leaves the heartbeats to the one that drains
 	case stopped == nil:
 		d.heartbeatAt = now
 		return d.source.Heartbeat(ctx, p.state.Token)
 	case p.state.Active:
-		return errOtherDeployment
-	case !strings.HasPrefix(p.state.Stopped, stopped.Error()): // hosts with the same reason do not overwrite each other
+		return stopped.whileActive()
+	case stopped.Cause == OutboxBehind && d.deps.AllowRepeats:
+		if err := d.continueWithRepeats(ctx, p); !errors.Is(err, errRival) {
+			return err
+		}
+		stopped.Cause = TwoDatabases
+	}
+	if !strings.HasPrefix(p.state.Stopped, stopped.Error()) { // hosts with the same reason do not overwrite each other
 		host, _ := os.Hostname()
 		reason := fmt.Sprintf("%v (reported by host %s)", stopped, cmp.Or(host, "unknown"))
 		if err := d.source.SetStopped(ctx, p.state.Token, reason); err != nil {
@@ -113,6 +127,8 @@ func (p *position) mismatch() *Stopped {
 		if c.Database == s.Database {
 			return nil
 		}
+	case p.hasRival():
+		stopped.Cause = TwoDatabases
 	case c.Batch < s.Batch, c.Token == s.Token:
 		stopped.Cause = StorageBehind
 	case c.Batch > s.Batch && c.Database == s.Database:

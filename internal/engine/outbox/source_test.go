@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
@@ -17,15 +18,20 @@ type tables struct {
 	state         outboxdb.State
 	rows, pending []outboxdb.Row
 	rejected      []outboxdb.Rejection
-	lastID        int64
-	activeUntil   time.Time
+	// aside has the rejected rows, and retry the IDs of those that are marked.
+	aside       []outboxdb.Row
+	retry       []int64
+	lastID      int64
+	activeUntil time.Time
 }
 
-// memorySource is an outbox in memory. Unlike a real one, it never sets Row.Held.
+// memorySource is an outbox in memory.
 type memorySource struct {
 	ids       *queue.IDs
 	batchRows int
 	mu        sync.Mutex
+	// reads counts the calls of State and Poll, takes those of Take, and rowsRead the rows that Take has returned.
+	reads, takes, heartbeats, rowsRead atomic.Int64
 	tables
 }
 
@@ -60,12 +66,14 @@ func (m *memorySource) enqueue(rows ...outboxdb.Row) {
 }
 
 func (m *memorySource) State(context.Context) (outboxdb.State, error) {
+	m.reads.Add(1)
 	t := m.backup()
 	t.state.Active = time.Now().Before(t.activeUntil)
 	return t.state, nil
 }
 
 func (m *memorySource) Heartbeat(_ context.Context, token string) error {
+	m.heartbeats.Add(1)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if token == m.state.Token {
@@ -74,22 +82,36 @@ func (m *memorySource) Heartbeat(_ context.Context, token string) error {
 	return nil
 }
 
-func (m *memorySource) Stats(context.Context) (outboxdb.Stats, error) {
-	return outboxdb.Stats{Backlog: int64(len(m.backup().rows))}, nil
+func (m *memorySource) Inspect(ctx context.Context) (outboxdb.State, outboxdb.Stats, error) {
+	t := m.backup()
+	state, err := m.State(ctx)
+	return state, outboxdb.Stats{Backlog: int64(len(t.rows)), Rejected: int64(len(t.aside))}, err
 }
 
-func (m *memorySource) Take(_ context.Context, token string, skip []string) (*outboxdb.Batch, error) {
+func (m *memorySource) Poll(_ context.Context, token string, skip []string) (outboxdb.Activity, error) {
+	m.reads.Add(1)
+	t := m.backup()
+	waiting := slices.ContainsFunc(t.rows, func(row outboxdb.Row) bool { return !slices.Contains(skip, row.Topic) })
+	return outboxdb.Activity{Ready: waiting || len(t.retry) > 0 || t.state.Pending || token != t.state.Token, LastID: t.lastID}, nil
+}
+
+func (m *memorySource) Take(_ context.Context, token string, skip []string, maxRows int) (*outboxdb.Batch, error) {
+	m.takes.Add(1)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := &m.state
+	s, maxRows := &m.state, min(maxRows, m.batchRows)
 	if token != s.Token {
 		return nil, outboxdb.ErrStale
 	}
 	if !s.Pending {
+		m.moveRetriedRows()
 		m.pending = nil
 		for _, row := range m.rows {
 			row.Position = len(m.pending)
-			if row.Position < m.batchRows && !slices.Contains(skip, row.Topic) {
+			if row.Position < maxRows && !slices.Contains(skip, row.Topic) {
+				row.Held = row.Held || row.Key != "" && slices.ContainsFunc(m.aside, func(r outboxdb.Row) bool {
+					return r.Topic == row.Topic && r.Key == row.Key && r.ID < row.ID
+				})
 				m.pending = append(m.pending, row)
 			}
 		}
@@ -98,17 +120,78 @@ func (m *memorySource) Take(_ context.Context, token string, skip []string) (*ou
 		}
 		s.Batch, s.PreviousToken, s.Token, s.Pending = s.Batch+1, s.Token, m.ids.ID(), true
 	}
-	return &outboxdb.Batch{Number: s.Batch, Token: s.Token, Rows: m.pending}, nil
+	m.rowsRead.Add(int64(len(m.pending)))
+	return &outboxdb.Batch{Number: s.Batch, Token: s.Token, Rows: m.pending, Full: len(m.pending) >= maxRows}, nil
+}
+
+func (m *memorySource) moveRetriedRows() {
+	if len(m.retry) == 0 {
+		return
+	}
+	rows, aside := slices.Clone(m.rows), []outboxdb.Row(nil)
+	for _, row := range m.aside {
+		if slices.Contains(m.retry, row.ID) {
+			rows = append(rows, row)
+		} else {
+			aside = append(aside, row)
+		}
+	}
+	slices.SortFunc(rows, func(a, b outboxdb.Row) int { return int(a.ID - b.ID) })
+	m.rejected = slices.DeleteFunc(slices.Clone(m.rejected), func(r outboxdb.Rejection) bool { return slices.Contains(m.retry, r.ID) })
+	m.rows, m.aside, m.retry = rows, aside, nil
 }
 
 func (m *memorySource) Finish(_ context.Context, token string, sent []int64, rejected []outboxdb.Rejection) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if token == m.state.Token && m.state.Pending {
-		m.state.Pending, m.rejected = false, slices.Concat(m.rejected, rejected)
-		m.rows = slices.DeleteFunc(slices.Clone(m.rows), func(row outboxdb.Row) bool {
-			return slices.Contains(sent, row.ID) || slices.ContainsFunc(rejected, func(r outboxdb.Rejection) bool { return r.ID == row.ID })
-		})
+	if token != m.state.Token || !m.state.Pending {
+		return nil
+	}
+	m.state.Pending, m.rejected = false, slices.Concat(m.rejected, rejected)
+	var rows []outboxdb.Row
+	for _, row := range m.rows {
+		if slices.ContainsFunc(rejected, func(r outboxdb.Rejection) bool { return r.ID == row.ID }) {
+			m.aside = append(slices.Clip(m.aside), row)
+		} else if !slices.Contains(sent, row.ID) {
+			rows = append(rows, row)
+		}
+	}
+	m.rows = rows
+	return nil
+}
+
+func (m *memorySource) RejectedTopics(context.Context) (names []string, _ error) {
+	for _, row := range m.backup().aside {
+		names = append(names, row.Topic)
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
+
+// RetryTopic marks as many rows as a batch has.
+func (m *memorySource) RetryTopic(_ context.Context, topic string, afterID int64) (lastID int64, more bool, _ error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var ids []int64
+	for _, row := range m.aside {
+		if row.Topic == topic && row.ID > afterID {
+			ids = append(ids, row.ID)
+		}
+	}
+	slices.Sort(ids)
+	m.retry = slices.Concat(m.retry, ids[:min(len(ids), m.batchRows)])
+	if len(ids) < m.batchRows {
+		return 0, false, nil
+	}
+	return ids[m.batchRows-1], true, nil
+}
+
+func (m *memorySource) Continue(_ context.Context, token string, possibleRepeats int64) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if token == m.state.Token && !time.Now().Before(m.activeUntil) {
+		id := m.ids.ID()
+		m.state = outboxdb.State{ID: id, Token: id, Repeats: outboxdb.Repeats{At: time.Now(), Rows: possibleRepeats}}
 	}
 	return nil
 }
@@ -147,8 +230,12 @@ func (s faultySource) State(ctx context.Context) (outboxdb.State, error) {
 	return withFaults(s, func() (outboxdb.State, error) { return s.Source.State(ctx) })
 }
 
-func (s faultySource) Take(ctx context.Context, token string, skip []string) (*outboxdb.Batch, error) {
-	return withFaults(s, func() (*outboxdb.Batch, error) { return s.Source.Take(ctx, token, skip) })
+func (s faultySource) Take(ctx context.Context, token string, skip []string, maxRows int) (*outboxdb.Batch, error) {
+	return withFaults(s, func() (*outboxdb.Batch, error) { return s.Source.Take(ctx, token, skip, maxRows) })
+}
+
+func (s faultySource) Poll(ctx context.Context, token string, skip []string) (outboxdb.Activity, error) {
+	return withFaults(s, func() (outboxdb.Activity, error) { return s.Source.Poll(ctx, token, skip) })
 }
 
 func (s faultySource) Finish(ctx context.Context, token string, sent []int64, rejected []outboxdb.Rejection) error {

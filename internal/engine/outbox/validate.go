@@ -17,12 +17,16 @@ type group struct {
 	topic *topics.Map
 	names []string
 	rows  []*outboxdb.Row
+	// outOfTime means that the batch has ended before all rows were appended.
+	outOfTime bool
 }
 
 // destination is what a name leads to: a topic, or the reason to reject its rows. With neither, the rows wait.
 type destination struct {
 	topic  *topics.Map
 	reason error
+	// holdsKeys means that a rejected row holds the later rows of its key. It is determined only if that concerns a row.
+	holdsKeys bool
 }
 
 // groupByTopic groups the rows that can be sent now, and rejects those that cannot be sent at all.
@@ -50,11 +54,12 @@ func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (groups 
 			}
 		}
 		switch key := (topicKey{row.Topic, row.Key}); {
-		case row.Held || held[key]:
+		case to.holdsKeys && (row.Held || held[key]):
+			s.retries.noteRejection(row.Topic, to.topic, true)
 			s.rejected = append(s.rejected, outboxdb.Rejection{ID: row.ID, Code: outboxdb.CodeHeld, Reason: heldReason})
 			names.add(row)
 		case to.reason != nil:
-			s.reject(row, to.reason)
+			s.reject(to.topic, row, to.reason)
 			held[key] = row.Key != ""
 			names.add(row)
 		case to.topic != nil:
@@ -72,7 +77,7 @@ func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (groups 
 	return groups, nil
 }
 
-// resolve opens the topic of some rows. It bypasses the cache before it lets one of them be rejected.
+// resolve opens the topic of some rows. It bypasses the cache before it lets one of them be rejected or pass a rejected row.
 func (s *sender) resolve(ctx context.Context, name string, rows []*outboxdb.Row) destination {
 	if !s.scope.Covers(name) {
 		return destination{reason: &queue.Error{
@@ -86,12 +91,17 @@ func (s *sender) resolve(ctx context.Context, name string, rows []*outboxdb.Row)
 		return destination{}
 	}
 	topic, err := s.deps.Topics.Open(ctx, name)
-	if err != nil || slices.ContainsFunc(rows, func(row *outboxdb.Row) bool { return s.validate(topic, row) != nil }) {
+	var holdsKeys bool
+	blocked := func(row *outboxdb.Row) bool { return row.Held || row.NameHeld || s.validate(topic, row) != nil }
+	if err != nil || slices.ContainsFunc(rows, blocked) {
 		topic, err = s.deps.Topics.Reload(ctx, name)
+		if err == nil {
+			holdsKeys, err = s.orderMatters(ctx, topic)
+		}
 	}
 	switch {
 	case err == nil:
-		return destination{topic: topic}
+		return destination{topic: topic, holdsKeys: holdsKeys}
 	case queue.Is(err, queue.KindNotFound):
 		return destination{reason: &queue.Error{Kind: queue.KindNotFound, Code: queue.CodeOf(err), Message: "the topic does not exist"}}
 	case queue.Is(err, queue.KindInvalid):
@@ -124,7 +134,9 @@ func (s *sender) validate(topic *topics.Map, row *outboxdb.Row) error {
 }
 
 // reject sets a row aside. The reason is stored in the application's database, so it hides the topic behind a link.
-func (s *sender) reject(row *outboxdb.Row, cause error) {
+// topic is nil if the name leads to none.
+func (s *sender) reject(topic *topics.Map, row *outboxdb.Row, cause error) {
+	s.retries.noteRejection(row.Topic, topic, false)
 	reason := cause.Error()
 	if s.scope.Covers(row.Topic) {
 		reason = s.scope.RedactText(reason)

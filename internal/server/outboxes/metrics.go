@@ -20,7 +20,9 @@ func (s *Set) Collect(out chan<- prometheus.Metric) {
 		if r.err != nil {
 			continue
 		}
-		emit(gauge, "spillway_outbox_stopped", "1 if the drain has detected a restore and waits to be resumed, else 0.", oneIf(r.Stopped != nil))
+		emit(gauge, "spillway_outbox_stopped", "1 if the drain has detected a failover or a restore and waits to be resumed, else 0.", oneIf(r.Stopped != nil))
+		emit(gauge, "spillway_outbox_possible_repeats", "1 for a day after the drain has continued despite a failover or a restore, else 0.",
+			oneIf(hasRecentRepeats(r.Repeats)))
 		emit(gauge, "spillway_outbox_backlog_messages", "Committed rows that wait to be sent.", float64(r.Backlog))
 		emit(gauge, "spillway_outbox_oldest_message_age_seconds", "Age of the oldest waiting row; 0 if there is none.", r.OldestAge.Seconds())
 		emit(gauge, "spillway_outbox_rejected_messages", "Rows that could not be sent, and the rows held behind them.", float64(r.Rejected))

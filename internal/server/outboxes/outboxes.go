@@ -25,8 +25,9 @@ const (
 
 // Set is the outboxes of a server. It implements server.Outboxes.
 type Set struct {
-	databases []*pgoutbox.DB
-	prefixes  []string
+	databases    []*pgoutbox.DB
+	prefixes     []string
+	allowRepeats bool
 
 	mu        sync.Mutex // guards the fields below
 	checkers  []checker
@@ -48,8 +49,9 @@ type report struct {
 }
 
 // Open returns the outboxes at the URLs, limited to topics with the given prefixes, if any. It does not connect.
-func Open(ctx context.Context, urls, prefixes []string) (*Set, error) {
-	s := &Set{prefixes: prefixes}
+// allowRepeats is that of outbox.Deps.
+func Open(ctx context.Context, urls, prefixes []string, allowRepeats bool) (*Set, error) {
+	s := &Set{prefixes: prefixes, allowRepeats: allowRepeats}
 	for _, url := range urls {
 		db, err := pgoutbox.Open(ctx, url)
 		if err != nil {
@@ -80,7 +82,7 @@ func (s *Set) Start(sys *system.System) (stop func()) {
 	for _, db := range s.databases {
 		drain := outbox.New(outbox.Deps{
 			Meta: records, Topics: sys.Topics, Produce: sys.Produce, Named: sys.Named, IDs: ids, Clock: clock,
-			Logger: logger.With("outbox", db.Name()),
+			Logger: logger.With("outbox", db.Name()), AllowRepeats: s.allowRepeats,
 		}, db, record.NewScope(s.prefixes))
 		s.checkers = append(s.checkers, checker{db.Name(), drain.Status})
 		running.Go(func() { drain.Run(ctx) })

@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/outbox"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
+	"github.com/spillway-mq/spillway/internal/store/pgoutbox"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
@@ -31,6 +32,7 @@ func TestProblems(t *testing.T) {
 	for want, set := range map[string]*Set{
 		"":                             reporting(outbox.Status{Stats: outboxdb.Stats{Backlog: 5, OldestAge: stalledAge}}, nil),
 		"outbox_unavailable 0 status":  reporting(outbox.Status{}, errors.New("refused")),
+		"outbox_outdated 0 install":    reporting(outbox.Status{Version: 1}, nil),
 		"outbox_unavailable 0 install": reporting(outbox.Status{}, &queue.Error{Kind: queue.KindNotFound}),
 		"outbox_stalled 5 status, outbox_rejected 2 rejected": reporting(outbox.Status{Stats: old}, nil),
 		"outbox_stopped 5 resume, outbox_rejected 2 rejected": reporting(outbox.Status{Stats: old, Stopped: &outbox.Stopped{Cause: outbox.Copied}}, nil),
@@ -43,6 +45,19 @@ func TestProblems(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
+}
+
+func TestPossibleRepeatsAreReportedForADay(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		set := reporting(outbox.Status{Version: pgoutbox.Version, Repeats: outboxdb.Repeats{At: time.Now(), Rows: 7}}, nil)
+		if p := set.Problems(""); len(p) != 1 || p[0].Code != "outbox_repeats" || p[0].Messages != 7 || scrape(t, set)["possible_repeats"] != 1 {
+			t.Errorf("got %+v and %v", p, scrape(t, set))
+		}
+		time.Sleep(repeatsLifetime)
+		if p := set.Problems(""); len(p) != 0 || scrape(t, set)["possible_repeats"] != 0 {
+			t.Errorf("got %+v and %v after a day", p, scrape(t, set))
+		}
+	})
 }
 
 func TestLimitedScopeSeesOnlyThatItsOutboxHasAProblem(t *testing.T) {
@@ -88,7 +103,7 @@ func TestMetricsOfADatabaseThatStopsResponding(t *testing.T) {
 		}}}}
 		for i, want := range []map[string]float64{
 			{
-				"up": 1, "stopped": 0, "backlog_messages": 2, "oldest_message_age_seconds": 3, "rejected_messages": 4,
+				"up": 1, "stopped": 0, "possible_repeats": 0, "backlog_messages": 2, "oldest_message_age_seconds": 3, "rejected_messages": 4,
 				"sent_messages_total": 5, "duplicate_messages_total": 1,
 			},
 			{"up": 0, "sent_messages_total": 5, "duplicate_messages_total": 1},

@@ -8,12 +8,16 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
+	"github.com/spillway-mq/spillway/internal/store/pgoutbox"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // stalledAge is far above the time that another server needs to take over a drain.
 const stalledAge = time.Minute
+
+// repeatsLifetime is how long possible repeats are reported.
+const repeatsLifetime = 24 * time.Hour
 
 // Problems returns the problems of all outboxes. A caller with a limited scope sees them only if the outboxes may send to
 // its topics, and then without the database's name, counts and errors, which concern other teams too.
@@ -46,11 +50,11 @@ func (r *report) problems(subject string) []wire.Problem {
 	if r.err != nil {
 		return []wire.Problem{unavailable(subject, r.err)}
 	}
-	stopped := ""
+	state := outboxdb.State{Version: r.Version, Repeats: r.Repeats}
 	if r.Stopped != nil {
-		stopped = r.Stopped.Error()
+		state.Stopped = r.Stopped.Error()
 	}
-	return Diagnose(subject, r.Stats, stopped, r.LastError)
+	return Diagnose(subject, state, r.Stats, r.LastError)
 }
 
 func unavailable(subject string, err error) wire.Problem {
@@ -67,14 +71,14 @@ func unavailable(subject string, err error) wire.Problem {
 	return p
 }
 
-// Diagnose returns the problems of an outbox whose database can be read. Their causes begin with subject. stopped is why
-// the drain has stopped and lastError its last failure; both may be empty.
-func Diagnose(subject string, stats outboxdb.Stats, stopped, lastError string) (problems []wire.Problem) {
+// Diagnose returns the problems of an outbox whose database can be read. Their causes begin with subject. lastError is the
+// drain's last failure, or empty.
+func Diagnose(subject string, state outboxdb.State, stats outboxdb.Stats, lastError string) (problems []wire.Problem) {
 	switch {
-	case stopped != "":
+	case state.Stopped != "":
 		problems = append(problems, wire.Problem{
-			Code: wire.ProblemOutboxStopped, Severity: wire.SeverityError, Messages: uint64(stats.Backlog), Detail: stopped,
-			Cause:   subject + " has stopped, because its database or Spillway's storage was restored or copied, or lost writes in a failover.",
+			Code: wire.ProblemOutboxStopped, Severity: wire.SeverityError, Messages: uint64(stats.Backlog), Detail: state.Stopped,
+			Cause:   subject + " has stopped, because its database or Spillway's storage lost writes in a failover, or was restored or copied.",
 			Action:  "Check which messages may be lost or repeated, and then resume the outbox.",
 			Command: "spillway outbox resume URL",
 		})
@@ -91,9 +95,30 @@ func Diagnose(subject string, stats outboxdb.Stats, stopped, lastError string) (
 			Code: wire.ProblemOutboxRejected, Severity: wire.SeverityError, Messages: uint64(stats.Rejected),
 			Detail:  fmt.Sprintf("the oldest is for topic %s: %s", stats.RejectedTopic, stats.RejectedReason),
 			Cause:   subject + " has rows that could not be sent.",
-			Action:  `List the rows and fix the cause. Then run "spillway outbox retry" or "spillway outbox discard".`,
+			Action:  `List the rows, and create or change their topic, which retries them. Or delete them with "spillway outbox discard".`,
 			Command: "spillway outbox rejected URL",
 		})
 	}
+	if hasRecentRepeats(state.Repeats) {
+		problems = append(problems, wire.Problem{
+			Code: wire.ProblemOutboxRepeats, Severity: wire.SeverityWarning, Messages: uint64(state.Repeats.Rows),
+			Detail: fmt.Sprintf("it continued at %s; only the rows that it had then can be repeats", state.Repeats.At.UTC().Format(time.RFC3339)),
+			Cause:  subject + " has continued after its database lost writes in a failover or was restored, so it may have repeated messages.",
+			Action: "Check for repeated work, and for messages whose transactions the database has lost. This warning ends after a day.",
+		})
+	}
+	if state.Version > 0 && state.Version < pgoutbox.Version {
+		problems = append(problems, wire.Problem{
+			Code: wire.ProblemOutboxOutdated, Severity: wire.SeverityInfo,
+			Detail:  fmt.Sprintf("version %d is installed, and this program has version %d", state.Version, pgoutbox.Version),
+			Cause:   subject + " has an older version of the SQL. It keeps draining, but lacks newer functions such as spillway.replace and spillway.cancel.",
+			Action:  `After all servers are upgraded, install the outbox again, or run the output of "spillway outbox sql" as a migration. All rows are kept.`,
+			Command: "spillway outbox install URL",
+		})
+	}
 	return problems
+}
+
+func hasRecentRepeats(r outboxdb.Repeats) bool {
+	return !r.At.IsZero() && time.Since(r.At) < repeatsLifetime
 }

@@ -20,14 +20,19 @@ const CodeHeld = "held"
 // HeartbeatTTL is how long a heartbeat keeps servers with other storage from stopping the outbox.
 const HeartbeatTTL = 12 * time.Second
 
-// Source is an outbox. State and Stats may be called concurrently with the other methods.
+// MaxBatchRows keeps the checkpoint's bitmap within one write unit of DynamoDB.
+const MaxBatchRows = 4000
+
+// Source is an outbox. State and Inspect may be called concurrently with the other methods.
 type Source interface {
 	// State returns the current state. It creates the state of a new outbox.
 	State(ctx context.Context) (State, error)
-	// Take returns the batch with the given token if that is pending. Otherwise it numbers a new batch of the oldest rows,
-	// except those of the topics in skip. It returns nil and writes nothing if there are none. It returns ErrStale if token
-	// is not that of the newest batch.
-	Take(ctx context.Context, token string, skip []string) (*Batch, error)
+	// Take returns the batch with the given token if that is pending. Otherwise it numbers a new batch of up to maxRows of the
+	// oldest rows, except those of the topics in skip. It returns nil and writes nothing if there are none. It returns ErrStale
+	// if token is not that of the newest batch.
+	Take(ctx context.Context, token string, skip []string, maxRows int) (*Batch, error)
+	// Poll is a cheaper way to learn whether Take would return nil. It writes nothing.
+	Poll(ctx context.Context, token string, skip []string) (Activity, error)
 	// Finish deletes the sent rows of a pending batch and sets the rejected ones aside. The others wait for a later batch.
 	// It does nothing if the batch is no longer pending.
 	Finish(ctx context.Context, token string, sent []int64, rejected []Rejection) error
@@ -35,8 +40,23 @@ type Source interface {
 	Heartbeat(ctx context.Context, token string) error
 	// SetStopped sets State.Stopped, if token is that of the newest batch and the outbox is not active.
 	SetStopped(ctx context.Context, token, reason string) error
-	// Stats counts the rows.
-	Stats(ctx context.Context) (Stats, error)
+	// Continue gives the outbox a new ID and sets State.Repeats, if token is that of the newest batch and the outbox is not active.
+	Continue(ctx context.Context, token string, possibleRepeats int64) error
+	// RejectedTopics returns the topic names that have rejected rows.
+	RejectedTopics(ctx context.Context) ([]string, error)
+	// RetryTopic marks the first rejected rows of a topic above an ID for another attempt. If more may follow, it returns the
+	// last ID that it has marked.
+	RetryTopic(ctx context.Context, topic string, afterID int64) (lastID int64, more bool, _ error)
+	// Inspect returns the state, and counts the rows.
+	Inspect(ctx context.Context) (State, Stats, error)
+}
+
+// Activity is the result of a poll.
+type Activity struct {
+	// Ready means that Take would return a batch or ErrStale.
+	Ready bool
+	// LastID is the newest ID that a transaction has drawn. It changes before that transaction commits.
+	LastID int64
 }
 
 // State identifies an outbox and its newest batch.
@@ -55,6 +75,17 @@ type State struct {
 	Stopped string
 	// Active means that a server whose storage matches the outbox has recently sent a heartbeat.
 	Active bool
+	// Version is the version of the installed tables and functions.
+	Version int
+	// Repeats is zero unless the outbox got its ID from Continue.
+	Repeats Repeats
+}
+
+// Repeats records that a drain has continued after the application's database had lost writes.
+type Repeats struct {
+	At time.Time
+	// Rows is the number of rows that the outbox had then. Each may have been sent before.
+	Rows int64
 }
 
 // Batch is a fixed list of rows, in the order of their IDs.
@@ -62,6 +93,8 @@ type Batch struct {
 	Number int64
 	Token  string
 	Rows   []Row
+	// Full means that the batch is about as large as allowed, so that more rows probably wait.
+	Full bool
 }
 
 // Row is an enqueued message.
@@ -84,6 +117,15 @@ type Row struct {
 	Action Action
 	// NameHeld means that an earlier row with the same topic and DedupID is a rejected Replace or Cancel, or is held by one.
 	NameHeld bool
+}
+
+// Size returns the bytes of the body, the key and the headers.
+func (r *Row) Size() int {
+	size := len(r.Body) + len(r.Key)
+	for name, value := range r.Headers {
+		size += len(name) + len(value)
+	}
+	return size
 }
 
 // Action says which SQL function has added a row. Source.Finish deletes the earlier rejected rows with the name of a sent

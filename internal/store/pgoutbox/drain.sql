@@ -41,7 +41,7 @@ BEGIN
     WITH moved AS (DELETE FROM spillway.outbox_rejected WHERE id = ANY (ids) RETURNING *)
     INSERT INTO spillway.outbox SELECT id, enqueued_at, topic, body, key, headers, delay, deliver_at, dedup_id FROM moved;
     retried = true;
-    min_id = 0;
+    min_id = least(min_id, (SELECT min(id) FROM unnest(ids) id));
   END IF;
 
   SELECT array_agg(id ORDER BY id) INTO ids FROM (

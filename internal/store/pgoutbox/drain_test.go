@@ -50,7 +50,6 @@ func TestOutboxDrainsThroughPgBouncer(t *testing.T) {
 	status := f.runUntil(s, empty)
 	f.want("sent and rejected", []int64{status.Sent, status.Rejected}, "[5000 5000]")
 	s.CreateTopic("later", topics.Config{})
-	must(f.Retry(f.ctx, Filter{}))
 	f.runUntil(s, func(s outbox.Status) bool { return s.Sent == 5000 && s.Backlog+s.Rejected == 0 })
 }
 

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -72,8 +71,8 @@ func (f *fixture) want(what string, got, want any) {
 
 // take also refreshes the scan's start, as if a second had passed.
 func (f *fixture) take(skip ...string) *outboxdb.Batch {
-	f.start.refreshAt = time.Time{}
-	return must(f.Take(f.ctx, must(f.State(f.ctx)).Token, skip))
+	clear(f.start.bounds)
+	return must(f.Take(f.ctx, must(f.State(f.ctx)).Token, skip, outboxdb.MaxBatchRows))
 }
 
 // finish sets the held rows aside, and returns the bodies of the others.

@@ -9,25 +9,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/outboxdb"
 )
 
-// maxCounted is the number of rows beyond which Stats uses PostgreSQL's estimate.
-const maxCounted = 100_000
-
-// Stats implements outboxdb.Source.
-func (db *DB) Stats(ctx context.Context) (s outboxdb.Stats, err error) {
-	count := func(table string) string {
-		return `SELECT CASE WHEN count(*) <= $1 THEN count(*) ELSE greatest(count(*), pg_stat_get_live_tuples('` + table + `'::regclass)) END
-			FROM (SELECT FROM ` + table + ` ORDER BY id LIMIT $1::bigint + 1) counted`
-	}
-	err = db.transact(ctx, callTimeout, func(b *pgx.Batch) {
-		b.Queue(count("spillway.outbox"), maxCounted).QueryRow(into(&s.Backlog))
-		b.Queue(count("spillway.outbox_rejected"), maxCounted).QueryRow(into(&s.Rejected))
-		b.Queue(`SELECT clock_timestamp() - enqueued_at FROM spillway.outbox ORDER BY id LIMIT 1`).QueryRow(into(&s.OldestAge))
-		b.Queue(`SELECT topic, reason FROM spillway.outbox_rejected ORDER BY id LIMIT 1`).QueryRow(into(&s.RejectedTopic, &s.RejectedReason))
-	})
-	s.Estimated = max(s.Backlog, s.Rejected) > maxCounted
-	return s, err
-}
-
 // Filter selects the rejected rows that match all of its non-empty fields.
 type Filter struct {
 	IDs   []int64
@@ -63,6 +44,24 @@ func (db *DB) ListRejected(ctx context.Context, f Filter, afterID int64, limit i
 // Retry marks rejected rows, and those that they hold, for another attempt. They stay rejected until a drain takes them. It
 // returns the number of rows that match the filter.
 func (db *DB) Retry(ctx context.Context, f Filter) (int64, error) { return db.resolve(ctx, f, false) }
+
+// RejectedTopics implements outboxdb.Source.
+func (db *DB) RejectedTopics(ctx context.Context) (names []string, err error) {
+	err = db.queryRow(ctx, into(&names), `SELECT ARRAY(SELECT DISTINCT topic FROM spillway.outbox_rejected)`)
+	return names, err
+}
+
+// RetryTopic implements outboxdb.Source.
+func (db *DB) RetryTopic(ctx context.Context, topic string, afterID int64) (lastID int64, more bool, err error) {
+	err = db.transact(ctx, callTimeout, func(b *pgx.Batch) {
+		b.Queue(`SELECT spillway.outbox_lock()`)
+		b.Queue(`WITH marked AS (
+				UPDATE spillway.outbox_rejected SET retry = true
+				WHERE id = ANY (ARRAY(SELECT id FROM spillway.outbox_rejected WHERE topic = $1 AND id > $2 ORDER BY id LIMIT $3)) RETURNING id)
+			SELECT coalesce(max(id), 0), count(*) = $3 FROM marked`, topic, afterID, outboxdb.MaxBatchRows).QueryRow(into(&lastID, &more))
+	})
+	return lastID, more, err
+}
 
 // Discard deletes rejected rows and returns their number. Rows that they hold are retried, unless they match the filter too.
 func (db *DB) Discard(ctx context.Context, f Filter) (int64, error) { return db.resolve(ctx, f, true) }

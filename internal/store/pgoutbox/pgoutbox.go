@@ -1,8 +1,8 @@
 // Package pgoutbox keeps an outbox in an application's PostgreSQL database. It installs the tables and spillway.enqueue,
 // implements outboxdb.Source, and manages rejected rows.
 //
-// The schema is always "spillway", which it may share with Spillway's own storage. Every call is one pipelined transaction
-// without session state, so it works through a pooler in transaction mode.
+// The schema is always "spillway", which it may share with Spillway's own storage. Every call is one statement or pipelined
+// transaction without session state, so it works through a pooler in transaction mode.
 package pgoutbox
 
 import (
@@ -27,6 +27,7 @@ const (
 	adminTimeout = 5 * time.Minute
 
 	insufficientPrivilege = "42501"
+	uniqueViolation       = "23505"
 )
 
 // settingsSQL makes a transaction independent of the application's defaults. Commits must be durable. Plans must use the
@@ -53,11 +54,18 @@ func Open(ctx context.Context, url string) (*DB, error) {
 		return nil, err
 	}
 	config.MaxConns = min(config.MaxConns, maxConnections)
+	config.ShouldPing = shouldPing
 	db := &DB{name: postgres.Describe(url)}
 	if db.pool, err = pgxpool.NewWithConfig(ctx, config); err != nil {
 		return nil, db.wrapError(err)
 	}
 	return db, nil
+}
+
+// shouldPing selects only connections that the server has closed, so that the pool replaces them. By default the pool pings
+// after each idle second, which PostgreSQL logs as a statement.
+func shouldPing(_ context.Context, p pgxpool.ShouldPingParams) bool {
+	return p.IdleDuration > time.Second && p.Conn.PgConn().CheckConn() != nil //nolint:staticcheck // its replacement is the ping
 }
 
 // Close closes the connections.
@@ -78,6 +86,14 @@ func (db *DB) transact(ctx context.Context, timeout time.Duration, add func(*pgx
 	return db.wrapError(db.pool.SendBatch(ctx, &b).Close())
 }
 
+// queryRow runs one statement without the three that transact adds. It is for the calls that an idle server repeats, which
+// must be correct with any isolation level.
+func (db *DB) queryRow(ctx context.Context, scan func(pgx.Row) error, sql string, args ...any) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return db.wrapError(scan(db.pool.QueryRow(ctx, sql, args...)))
+}
+
 // into scans the row of a queued statement. If there is none, the targets stay unchanged.
 func into(targets ...any) func(pgx.Row) error {
 	return func(row pgx.Row) error {
@@ -86,6 +102,11 @@ func into(targets ...any) func(pgx.Row) error {
 		}
 		return nil
 	}
+}
+
+func hasCode(err error, code string) bool {
+	server, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && server.Code == code
 }
 
 func (db *DB) wrapError(cause error) error {

@@ -2,7 +2,9 @@ package pgoutbox
 
 import (
 	"context"
+	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,6 +14,8 @@ const (
 	minRefreshInterval = time.Second
 	// refreshCostFactor limits refreshes to about a twentieth of the time.
 	refreshCostFactor = 20
+	// maxBounds limits the sets of skipped topics that a scanStart remembers.
+	maxBounds = 64
 )
 
 // scanStart finds the ID at which a poll may begin. Without it, every poll would step over all deleted rows that a long
@@ -22,14 +26,20 @@ const (
 type scanStart struct {
 	// token is the newest batch. After a batch of another process, which may have moved retried rows back, all is reset.
 	token string
-	// No row below minID exists or can appear, except for the topics in skipped.
-	minID   int64
-	skipped []string
+	// bounds has an entry for each set of skipped topics, because a drain alternates between sets during a bulk send.
+	bounds map[string]bound
 	// IDs below settled belong to transactions that have ended. That will be true of candidate once writers have ended.
 	settled, candidate int64
 	writers            []string
-	refreshAt          time.Time
 }
+
+// bound says that no row below minID exists or can appear, except for the skipped topics.
+type bound struct {
+	minID     int64
+	refreshAt time.Time
+}
+
+func boundKey(skip []string) string { return strings.Join(slices.Sorted(slices.Values(skip)), " ") }
 
 // writersSQL lists the transactions that may be inserting. A prepared transaction is listed as the empty string.
 const writersSQL = `SELECT array_agg(CASE WHEN pid IS NULL THEN '' ELSE virtualtransaction END) FROM pg_locks
@@ -40,24 +50,48 @@ func (s *scanStart) find(ctx context.Context, db *DB, token string, skip []strin
 	if s.token != token {
 		*s = scanStart{}
 	}
-	if !time.Now().Before(s.refreshAt) {
+	key := boundKey(skip)
+	if !time.Now().Before(s.bounds[key].refreshAt) {
 		if err := s.refresh(ctx, db, skip); err != nil {
 			return 0, err
 		}
 	}
-	if slices.ContainsFunc(s.skipped, func(topic string) bool { return !slices.Contains(skip, topic) }) {
-		return 0, nil
+	return s.bounds[key].minID, nil
+}
+
+// poll calls search, which returns the oldest row from minID on. When a refresh is due, that search takes its place, so that
+// an idle drain needs no further statements.
+func (s *scanStart) poll(skip []string, search func(minID int64) (oldest *int64, _ error)) error {
+	began, b := time.Now(), s.bounds[boundKey(skip)]
+	due := !began.Before(b.refreshAt)
+	if due {
+		b.minID = math.MinInt64
 	}
-	return s.minID, nil
+	oldest, err := search(b.minID)
+	switch {
+	case err != nil:
+		*s = scanStart{} // the database may have restarted
+	case due && oldest == nil: // otherwise Take follows, and refreshes
+		s.setBound(skip, s.settled, began)
+	}
+	return err
+}
+
+func (s *scanStart) setBound(skip []string, minID int64, began time.Time) {
+	if s.bounds == nil || len(s.bounds) >= maxBounds {
+		s.bounds = make(map[string]bound)
+	}
+	s.bounds[boundKey(skip)] = bound{minID, began.Add(max(minRefreshInterval, refreshCostFactor*time.Since(began)))}
 }
 
 // refresh searches from the beginning of the table, so it also finds rows after someone has reset the sequence.
 func (s *scanStart) refresh(ctx context.Context, db *DB, skip []string) error {
 	began := time.Now()
-	var drawn int64
+	var newestRejected, drawn int64
 	var writers []string
 	var oldest *int64
 	err := db.transact(ctx, callTimeout, func(b *pgx.Batch) { // the order of these statements matters
+		b.Queue(`SELECT id FROM spillway.outbox_rejected ORDER BY id DESC LIMIT 1`).QueryRow(into(&newestRejected))
 		b.Queue(`SELECT last_value FROM spillway.outbox_id`).QueryRow(into(&drawn))
 		b.Queue(writersSQL).QueryRow(into(&writers))
 		b.Queue(`SELECT id FROM spillway.outbox WHERE topic <> ALL ($1) ORDER BY id LIMIT 1`, skip).QueryRow(into(&oldest))
@@ -71,10 +105,13 @@ func (s *scanStart) refresh(ctx context.Context, db *DB, skip []string) error {
 	if !slices.ContainsFunc(writers, func(w string) bool { return w == "" || slices.Contains(s.writers, w) }) {
 		s.settled, s.candidate, s.writers = s.candidate, drawn, writers
 	}
-	s.minID, s.skipped = s.settled, skip
+	minID := s.settled
 	if oldest != nil {
-		s.minID = min(s.minID, *oldest)
+		minID = min(minID, *oldest)
 	}
-	s.refreshAt = began.Add(max(minRefreshInterval, refreshCostFactor*time.Since(began)))
+	s.setBound(skip, minID, began)
+	if newestRejected > drawn { // before a retry moves such a row behind newer ones
+		return db.renumberRejected(ctx)
+	}
 	return nil
 }

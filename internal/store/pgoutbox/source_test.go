@@ -19,7 +19,7 @@ func TestLateOutboxCallsChangeNothing(t *testing.T) {
 	f.finish(first)
 	f.take()
 	f.finish(first)
-	_, err := f.Take(f.ctx, first.Token, nil)
+	_, err := f.Take(f.ctx, first.Token, nil, 1)
 	f.want("error", err, outboxdb.ErrStale)
 	f.want("stop", f.SetStopped(f.ctx, first.Token, "late"), nil)
 	f.want("resumed", must(f.Resume(f.ctx)), false)
@@ -60,8 +60,8 @@ func TestScanStartPassesDeadRowsButNoOpenTransaction(t *testing.T) {
 	f.exec(`SELECT spillway.enqueue('skipped', 'first'); SELECT spillway.enqueue('t', '') FROM generate_series(2, 100)`)
 	f.want("rows", len(f.drain("skipped")), 99)
 	f.drain("skipped")
-	f.want("start", f.start.minID, 100)
-	withoutRefresh := func() []string { return f.finish(must(f.Take(f.ctx, f.start.token, nil))) }
+	f.want("start", f.start.bounds["skipped"].minID, 100)
+	withoutRefresh := func() []string { return f.finish(must(f.Take(f.ctx, f.start.token, nil, 100))) }
 	f.want("bodies", withoutRefresh(), "[first]")
 
 	slow := connect(t, f.url)
@@ -79,9 +79,9 @@ func TestBatchesAndCountsAreBounded(t *testing.T) {
 	f.exec(`SELECT spillway.enqueue('t', repeat('x', mib << 20)) FROM unnest(ARRAY[8, 3, 3]) mib`)
 	f.exec(`SELECT count(spillway.enqueue('t', '')) FROM generate_series(1, $1)`, maxCounted)
 	f.want("estimated", must(f.Stats(f.ctx)).Estimated, true)
-	f.want("rows", []int{len(f.drain()), len(f.drain()), len(f.drain())}, []int{1, 2, maxBatchRows})
+	f.want("rows", []int{len(f.drain()), len(f.drain()), len(f.drain())}, []int{1, 2, outboxdb.MaxBatchRows})
 	stats := must(f.Stats(f.ctx))
-	f.want("stats", []any{stats.Backlog, stats.Estimated, stats.OldestAge > 0}, []any{maxCounted - maxBatchRows, false, true})
+	f.want("stats", []any{stats.Backlog, stats.Estimated, stats.OldestAge > 0}, []any{maxCounted - outboxdb.MaxBatchRows, false, true})
 }
 
 func TestRejectedRowHoldsItsKey(t *testing.T) {

@@ -14,10 +14,14 @@ const (
 	ProblemFailoverLoss = "failover_loss"
 	// ProblemOutboxUnavailable means that the server cannot use an outbox, for example because its database is unreachable.
 	ProblemOutboxUnavailable = "outbox_unavailable"
-	// ProblemOutboxStopped means that an outbox and the storage disagree about what was sent, as after a restore of one of them.
+	// ProblemOutboxStopped means that an outbox and the storage disagree about what was sent, as after a failover or a restore.
 	ProblemOutboxStopped = "outbox_stopped"
 	// ProblemOutboxStalled means that a row of an outbox has waited for more than a minute.
 	ProblemOutboxStalled = "outbox_stalled"
 	// ProblemOutboxRejected means that an outbox has rows that could not be sent.
 	ProblemOutboxRejected = "outbox_rejected"
+	// ProblemOutboxRepeats means that an outbox has continued within the last day although its database had lost writes.
+	ProblemOutboxRepeats = "outbox_repeats"
+	// ProblemOutboxOutdated means that an outbox has an older version of the SQL than the server can install.
+	ProblemOutboxOutdated = "outbox_outdated"
 )

@@ -24,9 +24,8 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
-// These fragments identify the three statements with which a server drains a batch. It appends between the last two.
+// These fragments identify the statements with which a server reads and finishes a batch. It appends between them.
 const (
-	stepTake   = "outbox_take"
 	stepRead   = "WITH ORDINALITY"
 	stepFinish = "outbox_finish"
 )
@@ -176,8 +175,8 @@ func (k *outboxLoop) blockDrainer(step string) (drainer *process.Server, release
 		var addr, statement string
 		wait.NoError(k.t, "the drainer to wait for the lock", func() error {
 			const blocked = `SELECT application_name, query FROM pg_stat_activity WHERE $1 = ANY (pg_blocking_pids(pid))
-				AND wait_event = 'relation' AND query ~ $2`
-			return k.app.pool.QueryRow(ctx, blocked, conn.PgConn().PID(), stepTake+"|"+stepRead+"|"+stepFinish).Scan(&addr, &statement)
+				AND wait_event = 'relation' AND backend_type = 'client backend'`
+			return k.app.pool.QueryRow(ctx, blocked, conn.PgConn().PID()).Scan(&addr, &statement)
 		})
 		drainer = k.processes[slices.IndexFunc(k.processes, func(s *process.Server) bool { return s.Addr == addr })]
 		return strings.Contains(statement, step)

@@ -39,6 +39,7 @@ func TestOutboxSettings(t *testing.T) {
 		"serve --outbox DB?sslmode=never":           "--outbox: ",
 		"serve SPILLWAY_OUTBOX=DB,DB2":              "must be a single URL",
 		"serve --outbox DB --outbox DB":             "127.0.0.1:1/db is given twice",
+		"serve --outbox-allow-repeats":              "only with --outbox",
 		"serve --outbox-prefix a.":                  "only with --outbox",
 		"serve --outbox DB --outbox-prefix=":        "--outbox-prefix: is empty",
 		"serve --outbox DB SPILLWAY_OUTBOX_PREFIX=": "--outbox-prefix: is empty",

@@ -180,7 +180,7 @@ func outboxStatusCommand(env *app.Env) *cobra.Command {
 			}
 			status := outboxStatus{
 				Database: db.Name(), Backlog: stats.Backlog, OldestAge: stats.OldestAge.Seconds(), Rejected: stats.Rejected,
-				Estimated: stats.Estimated, Problems: outboxes.Diagnose("The outbox", stats, state.Stopped, ""),
+				Estimated: stats.Estimated, Problems: outboxes.Diagnose("The outbox", state, stats, ""),
 			}
 			check.AddProblems(status.Problems)
 			return s.PrintResult(s.Out, status, status.text)
@@ -191,7 +191,7 @@ func outboxStatusCommand(env *app.Env) *cobra.Command {
 
 func outboxResumeCommand(env *app.Env) *cobra.Command {
 	var yes bool
-	c := databaseCommand(env, "resume", "Resume an outbox that stopped after a restore",
+	c := databaseCommand(env, "resume", "Resume an outbox that stopped after a failover or a restore",
 		func(ctx context.Context, s *app.Connection, db *pgoutbox.DB) error {
 			state, err := within(ctx, s, db.State)
 			if err != nil {
@@ -200,7 +200,7 @@ func outboxResumeCommand(env *app.Env) *cobra.Command {
 			active := &queue.Error{
 				Op: "resume outbox", Subject: db.Name(), Kind: queue.KindConflict,
 				Message: "it is not stopped: a server with matching storage drains it; to move it to other storage, stop that server first; " +
-					"after a restore, try again in " + outboxdb.HeartbeatTTL.String(),
+					"after a failover or a restore, try again in " + outboxdb.HeartbeatTTL.String(),
 			}
 			if state.Active {
 				return active

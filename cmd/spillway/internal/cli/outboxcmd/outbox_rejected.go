@@ -47,7 +47,7 @@ func rejectedCommand(
 func eachRejected(
 	ctx context.Context, s *app.Connection, db *pgoutbox.DB, f pgoutbox.Filter, limit int, visit func(pgoutbox.Rejected),
 ) error {
-	for after := int64(0); limit > 0; {
+	for after := int64(math.MinInt64); limit > 0; {
 		page, err := within(ctx, s, func(ctx context.Context) ([]pgoutbox.Rejected, error) {
 			return db.ListRejected(ctx, f, after, min(limit, queue.MaxPageSize))
 		})
@@ -85,8 +85,8 @@ func outboxRejectedCommand(env *app.Env) *cobra.Command {
 	}
 	c := rejectedCommand(env, "rejected", "List the rows that could not be sent, with their reasons", list)
 	c.Long = c.Short + `. A row with the code "held" waits behind a rejected row
-with the same topic and key. One with "held_name" waits behind a rejected replace or cancel.
-The bodies are in the table spillway.outbox_rejected.`
+with the same topic and key, because order matters on that topic. One with "held_name" waits behind a rejected
+replace or cancel. The bodies are in the table spillway.outbox_rejected.`
 	c.Flags().IntVar(&limit, "limit", 100, "list at most this `number` of rows")
 	return c
 }
@@ -105,7 +105,7 @@ func outboxRetryCommand(env *app.Env) *cobra.Command {
 	}
 	c := rejectedCommand(env, "retry", "Try to send rejected rows again", retry)
 	c.Long = c.Short + `: all of them, unless --id or --topic selects some.
-A row that still cannot be sent is rejected again.`
+A row that still cannot be sent is rejected again. A server retries rows by itself when their topic appears or changes.`
 	return c
 }
 

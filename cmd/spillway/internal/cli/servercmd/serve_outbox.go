@@ -14,13 +14,19 @@ import (
 )
 
 // OutboxOptions name the databases whose outboxes a server drains, and the topics that they may send to.
-type OutboxOptions struct{ URLs, Prefixes []string }
+type OutboxOptions struct {
+	URLs, Prefixes []string
+	// AllowRepeats lets an outbox continue after its database has lost writes.
+	AllowRepeats bool
+}
 
 func (o *OutboxOptions) register(fs *pflag.FlagSet) {
 	fs.StringArrayVar(&o.URLs, "outbox", nil,
 		"`URL` of an application's PostgreSQL database whose outbox to drain (see \"spillway help outbox\"); may be repeated")
 	fs.StringSliceVar(&o.Prefixes, "outbox-prefix", nil,
 		"let the outboxes send only to topics that begin with this `prefix`; may be repeated (default: all topics)")
+	fs.BoolVar(&o.AllowRepeats, "outbox-allow-repeats", false,
+		"after an asynchronous failover or a restore of an outbox's database, continue and report possible repeats instead of stopping")
 }
 
 // resolveOutboxes validates the outbox flags of serve, without connecting.
@@ -38,13 +44,15 @@ func resolveOutboxes(env *app.Env, fs *pflag.FlagSet, cfg *serverConfig) (o Outb
 		return o, exit.Usagef("--outbox-prefix: is empty; to allow all topics, omit the setting and %s", setting.Variable("outbox-prefix"))
 	case len(flags.URLs) == 0 && len(flags.Prefixes) > 0:
 		return o, exit.Usagef("--outbox-prefix: only with --outbox")
+	case len(flags.URLs) == 0 && flags.AllowRepeats:
+		return o, exit.Usagef("--outbox-allow-repeats: only with --outbox")
 	}
 	for _, prefix := range flags.Prefixes {
 		if !rest.IsTopicPrefix(prefix) {
 			return o, exit.Usagef(`--outbox-prefix: must be the beginning of a topic name, such as "shop."`)
 		}
 	}
-	o.Prefixes = flags.Prefixes
+	o.Prefixes, o.AllowRepeats = flags.Prefixes, flags.AllowRepeats
 	for _, given := range flags.URLs {
 		url, err := OutboxURL(env, "--outbox", given)
 		if err != nil {
