@@ -235,7 +235,7 @@ func (c *claimPass) plan(ctx context.Context, cand *candidate, cur *record.Curso
 // is false the update did not take effect, and cur is the state to plan from again.
 func (p *plan) write(ctx context.Context) (cur *record.Cursor, written bool, err error) {
 	if cur, err = p.apply(ctx); err == nil {
-		p.noteExpired()
+		p.cand.noteExpired(p.sub, p.update.Done)
 		return cur, true, nil
 	}
 	switch failed, conflict := meta.AsConditionFailed(err); {

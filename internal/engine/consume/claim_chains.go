@@ -263,8 +263,10 @@ func (b *chainBatch) writeClaims(ctx context.Context) error {
 		}
 		allowance.Commit()
 		g.wrote = true
+		var done []record.OffsetRange
 		for i, p := range b.staged {
 			p.acceptAcks(g.m)
+			done = append(done, p.update.Done...)
 			var stored *record.Cursor
 			if results != nil {
 				stored, _ = results[i].Item.Record.(*record.Cursor)
@@ -273,6 +275,7 @@ func (b *chainBatch) writeClaims(ctx context.Context) error {
 				p.turn.DueAt = g.now // a concurrent ack may have unblocked messages that the plan saw as blocked
 			}
 		}
+		b.cand.noteExpired(g.sub, done)
 	}
 	b.staged, b.restore, b.settled = nil, nil, len(b.turns)
 	return nil

@@ -263,7 +263,7 @@ func (g *claimGroup) claimFromLeafWith(
 	elsewhere := cand.inFlightElsewhere + cursors.CountAgainstLimit(g.sub, cand.cur, g.now) - cursors.CountAgainstLimit(g.sub, leaf, g.now)
 	inLeaf := &candidate{seg: cand.seg, cur: leaf, view: cand.view, allowance: cand.allowance, inFlightElsewhere: elsewhere, aheadOfLeaf: ahead}
 	leaf, err := claim(ctx, inLeaf)
-	cand.rateDue = inLeaf.rateDue
+	cand.rateDue, cand.expired = inLeaf.rateDue, append(cand.expired, inLeaf.expired...)
 	if err != nil {
 		return nil, err
 	}

@@ -22,22 +22,22 @@ const (
 	filteredExpiryRanges = 16
 )
 
-// noteExpired keeps the recently expired messages that the plan's update has skipped. Call it once the update is written,
+// noteExpired keeps the recently expired messages among those that a write has marked as done. Call it after the write,
 // because a scan of an outdated cursor also finds messages that another claim has delivered in time.
-func (p *plan) noteExpired() {
-	if len(p.view.Expired) == 0 {
+func (c *candidate) noteExpired(sub *record.Subscription, done []record.OffsetRange) {
+	if len(c.view.Expired) == 0 {
 		return
 	}
-	done, after := rangeset.Union(slices.Clone(p.update.Done)), p.sub.ExpiryCountsAfter(p.view.Now)
-	for _, r := range p.view.Expired {
+	done, after := rangeset.Union(slices.Clone(done)), sub.ExpiryCountsAfter(c.view.Now)
+	for _, r := range c.view.Expired {
 		if r.At <= after {
 			continue
 		}
 		for _, skipped := range rangeset.Intersect([]record.OffsetRange{r.OffsetRange}, done) {
-			p.cand.expired = append(p.cand.expired, logview.ExpiredRange{OffsetRange: skipped, At: r.At, Failed: r.Failed})
+			c.expired = append(c.expired, logview.ExpiredRange{OffsetRange: skipped, At: r.At, Failed: r.Failed})
 		}
 	}
-	p.view.Expired = nil
+	c.view.Expired = nil
 }
 
 // storeExpired adds the messages that noteExpired has kept to the subscription's record.SkippedExpiry, if an update is due.
