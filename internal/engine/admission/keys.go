@@ -2,10 +2,12 @@ package admission
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -41,6 +43,8 @@ type KeyRule struct {
 	limit  int
 	// searched holds the keys whose messages in leaves have been counted.
 	searched map[logview.KeyHash]bool
+	// hasTokens, unless nil, blocks a key that has no rate limit tokens, so that its leaves need not be searched.
+	hasTokens func(ctx context.Context, key logview.KeyHash, off queue.Offset) (bool, error)
 	// firstInFlight is each key's lowest offset in flight. Only a FIFO claim has it.
 	firstInFlight map[logview.KeyHash]queue.Offset
 }
@@ -72,7 +76,7 @@ func (r *KeyRule) Admit(ctx context.Context, m cursors.Message) (bool, error) {
 	if first, ok := r.firstInFlight[key]; ok && first < m.Offset {
 		return false, nil
 	}
-	if err := r.searchLeaves(ctx, m.Keys); err != nil {
+	if err := r.searchLeaves(ctx, m); err != nil {
 		return false, err
 	}
 	return !r.isBlocked(key), nil
@@ -131,26 +135,44 @@ func (r *KeyRule) countInFlight(ctx context.Context) error {
 	})
 }
 
-// searchLeaves counts the messages that keys[0] has in leaves. It looks up some of the following keys in the same read.
-func (r *KeyRule) searchLeaves(ctx context.Context, keys []logview.KeyHash) error {
-	if len(r.state.WithLeaves) == 0 || !r.needsSearch(keys[0]) {
+// searchLeaves counts the messages that m's key has in leaves. It looks up some of the following keys in the same read: enough
+// to fill the response, and more the more the scan has skipped.
+func (r *KeyRule) searchLeaves(ctx context.Context, m cursors.Message) error {
+	if len(r.state.WithLeaves) == 0 || !r.needsSearch(m.Keys[0]) {
 		return nil
 	}
+	keys, wanted := m.Keys, min(max(r.sc.MessagesLeft, r.sc.Skips()), meta.MaxGetKeys)
+	if r.sc.Skips() > len(keys) && len(keys) < wanted { // small batches would cost a read for each key
+		following := record.OffsetRange{Lo: m.Offset + queue.Offset(len(keys)), Hi: m.Offset + queue.Offset(wanted)}
+		keys = r.sc.View.CachedKeys(slices.Clone(keys), following)
+	}
 	var lookup []logview.KeyHash
-	for _, key := range keys {
-		if r.needsSearch(key) {
-			lookup = append(lookup, key)
-			r.searched[key] = true
-		}
-		if len(lookup) >= min(r.sc.MessagesLeft, meta.MaxGetKeys) {
+	for i, key := range keys {
+		if i > 0 && (len(lookup) == 0 || len(lookup) >= wanted) {
 			break
 		}
+		if !r.needsSearch(key) {
+			continue
+		}
+		if r.hasTokens != nil {
+			if ok, err := r.hasTokens(ctx, key, m.Offset+queue.Offset(i)); err != nil {
+				return err
+			} else if !ok {
+				continue
+			}
+		}
+		lookup = append(lookup, key)
+		r.searched[key] = true
+	}
+	if len(lookup) == 0 {
+		return nil
 	}
 	for _, seg := range r.state.WithLeaves {
 		if err := r.countChains(ctx, seg, lookup); err != nil {
 			return err
 		}
 	}
+	r.sc.NoteLookup()
 	return nil
 }
 
@@ -169,17 +191,21 @@ func (r *KeyRule) countChains(ctx context.Context, seg queue.SegmentID, keys []l
 	if err != nil {
 		return err
 	}
+	var chained []logview.KeyHash
 	for i, key := range keys {
-		if found[i].Record == nil {
-			continue
+		if found[i].Record != nil {
+			chained = append(chained, key)
 		}
-		n := 1 // with ordering by key, the mark alone blocks the key
-		if !sub.OrderedByKey() {
-			if n, err = store.CountInChain(ctx, sub, seg, cursors.ChainOf(key, 0)); err != nil {
-				return err
-			}
+	}
+	counts, errs := make([]int, len(chained)), make([]error, len(chained))
+	if !sub.OrderedByKey() { // with ordering by key, the mark alone blocks the key
+		parallel.For(len(chained), func(i int) { counts[i], errs[i] = store.CountInChain(ctx, sub, seg, cursors.ChainOf(chained[i], 0)) })
+	}
+	for i, key := range chained {
+		if errs[i] != nil {
+			return errs[i]
 		}
-		r.countUnfinished(key, n)
+		r.countUnfinished(key, counts[i])
 	}
 	return nil
 }

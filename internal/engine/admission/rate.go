@@ -24,7 +24,9 @@ type rateRule struct {
 // LimitRate makes a scan select only as many messages of each key as the key has tokens. It needs the scan's KeyRule, which
 // keeps a key's later messages from taking the tokens of those that wait.
 func LimitRate(sc *cursors.Scanner, keys *KeyRule, allowance *ratelimit.Allowance) {
-	sc.AddRule(&rateRule{sc: sc, keys: keys, allowance: allowance, selected: make(map[logview.KeyHash]int)}, cursors.Sequential)
+	r := &rateRule{sc: sc, keys: keys, allowance: allowance, selected: make(map[logview.KeyHash]int)}
+	keys.hasTokens = r.hasTokens
+	sc.AddRule(r, cursors.Sequential)
 }
 
 func (r *rateRule) Admit(ctx context.Context, m cursors.Message) (bool, error) {
@@ -56,13 +58,25 @@ func (r *rateRule) Observe(_ queue.Offset, key logview.KeyHash, selected bool) {
 	}
 }
 
+// hasTokens reports whether the key of the message at off has tokens, and otherwise blocks it. The cache usually knows that a key
+// has none, whereas a search of its leaves always takes a read.
+func (r *rateRule) hasTokens(ctx context.Context, key logview.KeyHash, off queue.Offset) (bool, error) {
+	_, due, err := r.allowance.Available(ctx, uint64(key), func() []uint64 { return r.upcomingKeys(off) })
+	if due != 0 {
+		r.keys.block(key)
+		r.sc.AdmitsAt = min(cmp.Or(r.sc.AdmitsAt, due), due)
+	}
+	return due == 0, err
+}
+
 // upcomingKeys returns the keys that the scan will probably reach after off: enough to fill the response, and more the
 // more it has skipped.
 func (r *rateRule) upcomingKeys(off queue.Offset) (keys []uint64) {
 	if r.keys.singleKey() {
 		return nil
 	}
-	n := min(r.sc.MessagesLeft+max(0, cursors.MaxScanSkips-r.sc.SkipsLeft), ratelimit.MaxKeysPerWrite)
+	r.sc.NoteLookup() // the caller is about to read the buckets
+	n := min(r.sc.MessagesLeft+r.sc.Skips(), ratelimit.MaxKeysPerWrite)
 	for _, key := range r.sc.View.CachedKeys(nil, record.OffsetRange{Lo: off, Hi: off + queue.Offset(n)}) {
 		if key != logview.NoKey && !r.keys.isBlocked(key) {
 			keys = append(keys, uint64(key))

@@ -61,6 +61,8 @@ func claimTogether(ctx context.Context, waiters []*claimWaiter, acks []*piggybac
 	for _, w := range waiters {
 		w.pass.restoreIsolation(cand.seg.ID)
 	}
+	deadline := first.pass.deadline.AtLeast(minTurnTime)
+	cand.deadline = deadline
 	if len(waiters) == 1 && first.pass.acks == nil && len(acks) == 0 {
 		g := singleGroup(first.pass)
 		first.err = g.claimWithinRate(ctx, cand)
@@ -70,7 +72,7 @@ func claimTogether(ctx context.Context, waiters []*claimWaiter, acks []*piggybac
 	}
 
 	if len(waiters)+len(acks) > 1 {
-		cand = &candidate{seg: cand.seg} // what the request read while it waited predates the last update
+		cand = &candidate{seg: cand.seg, deadline: deadline} // what the request read while it waited predates the last update
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, coalescedTimeout)
 		defer cancel()

@@ -111,6 +111,7 @@ func (g *claimGroup) claimSegment(ctx context.Context, cand *candidate) error {
 		return err
 	}
 	defer g.s.storeExpired(ctx, g.sub, cand)
+	defer g.noteIncompleteScan(cand)
 	for range cursors.MaxAttempts {
 		wanted := g.MessagesLeft
 		leavesHaveMore, err := g.claimLeaves(ctx, cand, true)
@@ -125,7 +126,7 @@ func (g *claimGroup) claimSegment(ctx context.Context, cand *candidate) error {
 			return err
 		}
 		// A scan that stopped at one of its limits without claiming anything has not shown that the segment is empty.
-		if !cand.scanTruncated || g.MessagesLeft < wanted || g.SkipLimitReached() {
+		if !cand.scanTruncated || g.MessagesLeft < wanted || g.SkipLimitReached() || cand.deadline.Passed() {
 			return nil
 		}
 	}

@@ -15,7 +15,7 @@ import (
 // claim_plan.go calls these functions without conditions, and for a plain request they hold nothing back.
 
 // finished reports whether further segments can add nothing to the response.
-func (c *claimPass) finished() bool { return c.Satisfied() || c.atRateLimit }
+func (c *claimPass) finished() bool { return c.Satisfied() || c.atRateLimit || c.outOfTime() }
 
 // claimsAlone reports whether the request cannot share an update. A claim within a span reads other leaves than a group
 // would, so it competes like another process.
@@ -69,6 +69,7 @@ func (p *plan) addRules(ctx context.Context, sc *cursors.Scanner, o scanOptions)
 	if err != nil {
 		return err
 	}
+	sc.SkipsBacklog = o.quota == nil && p.pass.req.selector == nil && p.MessagesLeft > 0 && cursors.MayHoldBacklog(p.cur)
 	if o.quota != nil {
 		admission.LimitGroups(sc, o.quota)
 	}
@@ -119,10 +120,10 @@ func (p *plan) arrangeForRules(sc *cursors.Scanner, ranges []cursors.SourceRange
 }
 
 // movesPastBlocked reports whether the cursor must move past the blocked messages at the end of a scan. It must if there
-// are too many to skip again, or if the segment's successors wait for the cursor to reach the end. A scan with a quota
+// are too many to skip again in time, or if the segment's successors wait for the cursor to reach the end. A scan with a quota
 // never moves it, because it also skips messages that are not blocked.
 func (p *plan) movesPastBlocked(sc *cursors.Scanner, o scanOptions) bool {
-	tooManyBlocked := sc.SkipsLeft <= 0 && p.sub.TracksKeys()
+	tooManyBlocked := (sc.SkipsLeft <= 0 || sc.TimedOut) && p.sub.TracksKeys()
 	successorsWait := cursors.RoundRobin(p.sub) && p.view.Head != nil && p.view.Head.Sealed
 	return o.quota == nil && (tooManyBlocked || successorsWait)
 }

@@ -78,9 +78,7 @@ func (g *claimGroup) readAncestors(ctx context.Context, cand *candidate) (open b
 		return ok, nil
 	}
 	var unfinishedKeys, awaitingTokens []logview.KeyHash
-	collect := func(all *[]logview.KeyHash) func(queue.Offset, []logview.KeyHash) {
-		return func(_ queue.Offset, keys []logview.KeyHash) { *all = append(*all, keys...) }
-	}
+	collectAwaiting := func(_ queue.Offset, keys []logview.KeyHash) { awaitingTokens = append(awaitingTokens, keys...) }
 	for _, seg := range segs {
 		cur, err := g.s.Cursors.Read(ctx, record.CursorKey(g.sub.ID, seg.ID))
 		if err != nil {
@@ -97,10 +95,19 @@ func (g *claimGroup) readAncestors(ctx context.Context, cand *candidate) (open b
 			return false, nil
 		}
 		sc := cursors.NewScanner(v, g.now, g.Budget)
-		if err := sc.EachKey(ctx, cursors.UnfinishedIn(cur), collect(&unfinishedKeys)); err != nil {
+		sc.Deadline = cand.deadline
+		err = sc.EachKeyWhile(ctx, cursors.UnfinishedIn(cur), func(_ queue.Offset, keys []logview.KeyHash) bool {
+			unfinishedKeys = append(unfinishedKeys, keys...)
+			return !sc.TimedOut
+		})
+		if err != nil {
 			return false, err
 		}
-		if err := sc.EachKey(ctx, cursors.AwaitingTokens(g.sub, cur), collect(&awaitingTokens)); err != nil {
+		if sc.TimedOut {
+			g.leaveUnfinished() // the keys that have been read are cached
+			return false, nil
+		}
+		if err := sc.EachKey(ctx, cursors.AwaitingTokens(g.sub, cur), collectAwaiting); err != nil {
 			return false, err
 		}
 		if cur.Leaves.End != 0 {

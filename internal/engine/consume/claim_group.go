@@ -58,6 +58,7 @@ func coalescedGroup(waiters []*claimWaiter, acks []*piggybackedAcks) claimGroup 
 	newest := slices.MaxFunc(waiters, func(a, b *claimWaiter) int { return cmp.Compare(a.pass.req.opened, b.pass.req.opened) }).pass
 	g := claimGroup{progress: &progress{s: first.s, m: newest.m, sub: newest.sub}, acks: acks, firstRequest: &first.req, newMessagesFirst: true}
 	g.acceptsCached = !slices.ContainsFunc(waiters, func(w *claimWaiter) bool { return !w.pass.acceptsCached })
+	g.splitTime = first.splitTime
 	for _, w := range waiters {
 		g.members = append(g.members, w.pass)
 		if w.pass.acks != nil {
@@ -90,6 +91,7 @@ func (g *claimGroup) reportTo(waiters []*claimWaiter, err error) {
 		c.atRateLimit = c.atRateLimit || g.atRateLimit
 		c.incomplete = c.incomplete || g.incomplete
 		c.staleMap = c.staleMap || g.staleMap
+		c.worked, c.unfinished, c.splitTime = c.worked || g.worked, c.unfinished || g.unfinished, max(c.splitTime, g.splitTime)
 		if g.drained[seg] {
 			c.markDrained(seg)
 		}
@@ -138,6 +140,7 @@ func (g *claimGroup) plan(ctx context.Context, cand *candidate, cur *record.Curs
 		}
 		merged.atInFlightLimit = merged.atInFlightLimit || p.atInFlightLimit
 		merged.scanTruncated = merged.scanTruncated || p.scanTruncated
+		merged.cachedNewKeys = merged.cachedNewKeys || p.cachedNewKeys
 		merged.hasCandidates = merged.hasCandidates || p.hasCandidates
 		if !p.hasChanges() {
 			if !member.NonEmpty && member.req.selector == nil {
@@ -257,6 +260,7 @@ func (p *plan) merge(member *plan) {
 func (g *claimGroup) accept(p *plan) {
 	g.wrote = true
 	p.cand.leafClaims = 0
+	g.noteProgress(p.cand)
 	if g.sub.TracksKeys() {
 		p.cand.scanTruncated = p.scanTruncated // claimSegment repeats the scan; see scansAgain
 	}
@@ -279,12 +283,16 @@ func (g *claimGroup) acceptClaims(p *plan) {
 // scansAgain reports whether the group continues in the record that it has just written, because the scan stopped at one of
 // its limits. With keys it leaves that to claimSegment, because blocked messages may first have to move to leaves.
 func (g *claimGroup) scansAgain(p *plan) bool {
-	return !g.sub.TracksKeys() && p.scanTruncated && g.MessagesLeft > 0 && !g.SkipLimitReached()
+	return !g.sub.TracksKeys() && p.scanTruncated && g.MessagesLeft > 0 && !g.SkipLimitReached() && !p.cand.deadline.Passed()
 }
 
 // noteFindings records a plan's findings: the next due time, the in-flight limit, a stale map or a drained segment.
 func (g *claimGroup) noteFindings(p *plan) {
 	g.noteDue(p.nextDue)
+	p.cand.scanIncomplete = p.scanTruncated && !p.atInFlightLimit
+	if p.cachedNewKeys {
+		g.noteProgress(p.cand)
+	}
 	g.incomplete = g.incomplete || p.hasCandidates || p.cur != nil && p.cur.Leaves.End != 0 // a claim reads only some of the leaves
 	g.atInFlightLimit = g.atInFlightLimit || p.atInFlightLimit
 	if h := p.view.Head; h != nil && h.Sealed && p.seg.Sealed == 0 && !logview.IsSealed(g.m) {

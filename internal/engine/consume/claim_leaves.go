@@ -32,8 +32,7 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 		return false, nil
 	}
 	s, id := g.s, cursorID{g.sub.ID, cand.seg.ID}
-	cand.cur, g.now, err = s.Cursors.SplitFirstRecord(ctx, g.sub, cand.view, cand.cur, g.now)
-	if err != nil || cand.cur.Leaves.End == 0 {
+	if err = g.splitFirstRecord(ctx, cand); err != nil || cand.cur.Leaves.End == 0 {
 		return false, err
 	}
 	s.cache.raiseLeafEnd(id, cand.cur.Leaves.End)
@@ -81,9 +80,9 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 // use the capacity that was reserved for it, or if a FIFO claim has just moved groups to leaves. done means that the
 // segment needs no further scan.
 func (g *claimGroup) returnToLeaves(ctx context.Context, cand *candidate, leavesHaveMore bool) (done bool, err error) {
-	if cand.scanTruncated && cursors.RoundRobin(g.sub) {
+	if cand.scanTruncated && cursors.RoundRobin(g.sub) && !cand.deadline.Passed() {
 		// Split now, while this process has cached the keys of the messages that it skipped.
-		if cand.cur, g.now, err = g.s.Cursors.SplitFirstRecord(ctx, g.sub, cand.view, cand.cur, g.now); err != nil {
+		if err = g.splitFirstRecord(ctx, cand); err != nil {
 			return true, err
 		}
 	}

@@ -113,6 +113,10 @@ type progress struct {
 	atRateLimit bool
 	// incomplete is set if the pass may have left messages that are due, or has changed what the next pass will see.
 	incomplete bool
+	// worked is set once the pass has done work that the next one need not repeat, and unfinished if it has left such work at
+	// one of its limits. splitTime is how long its splits took. See claim_deadline.go.
+	worked, unfinished bool
+	splitTime          time.Duration
 	// staleMap is set if m lacks a seal or a segment that the store has.
 	staleMap bool
 	// nextDue is the earliest future time at which more messages become claimable; 0 if none is known.
@@ -157,6 +161,7 @@ type claimPass struct {
 	// acks are the receipts to piggyback on this pass's updates; nil if there are none.
 	acks *piggybackedAcks
 	progress
+	deadline cursors.Deadline
 
 	// claims are the claims that have been written.
 	claims []plannedClaim
@@ -181,6 +186,7 @@ func (s *Service) newClaimPass(req *claimRequest, m *topics.Map, sub *record.Sub
 	return &claimPass{
 		req: *req, acks: acks, tag: req.tag,
 		progress: progress{s: s, m: m, sub: sub, now: s.Clock.Millis(), Budget: req.limits},
+		deadline: cursors.DeadlineAfter(s.Clock, maxPassTime),
 	}
 }
 
@@ -263,8 +269,12 @@ type candidate struct {
 	// cached is set if the cursor and the head come from Deps.RecordCache.
 	cached bool
 
-	// scanTruncated is set if the last scan stopped at one of its limits, so that another scan may find more.
-	scanTruncated bool
+	// scanTruncated is set if the last scan was written and stopped at one of its limits, so that another scan may find more.
+	// scanIncomplete is the same for a scan that may have changed nothing.
+	scanTruncated, scanIncomplete bool
+	// deadline ends the work on the segment, and progressed is set once some of that work need not be repeated.
+	deadline   cursors.Deadline
+	progressed bool
 	// rateDue is when the last leaf that was planned is due again, if its keys had no tokens.
 	rateDue queue.Millis
 	// allowance is nil unless the subscription has a rate limit.

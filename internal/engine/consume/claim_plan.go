@@ -45,6 +45,8 @@ type plan struct {
 	skipsUnreached bool
 	// scanTruncated is set if the scan stopped at one of its limits, so that another scan may find more.
 	scanTruncated bool
+	// cachedNewKeys is set if the scan has read keys that the next one will find in the cache.
+	cachedNewKeys bool
 	// hasCandidates is set if the record has messages that are due or new. If the plan selects none, a rule holds them back,
 	// and that can end without a write: the earlier message of their key may expire.
 	hasCandidates bool
@@ -118,6 +120,9 @@ func (p *plan) scan(ctx context.Context, o scanOptions) (*cursors.Scanner, error
 	sc.ReservedMessages, sc.ReservedBytes = o.reservedMessages, o.reservedBytes
 	sc.Capacity = p.sub.MaxInFlight - cursors.CountAgainstLimit(p.sub, p.cur, now) - p.cand.inFlightElsewhere
 	sc.TakeoverCapacity = sc.Capacity
+	if o.quota == nil { // a scan with a quota has lower limits of its own
+		sc.Deadline = p.cand.deadline
+	}
 	if err := p.addRules(ctx, sc, o); err != nil {
 		return nil, err
 	}
@@ -173,7 +178,7 @@ func (p *plan) scanNew(ctx context.Context, sc *cursors.Scanner, o scanOptions) 
 	if sc.Detail == cursors.Keys {
 		// Messages that earlier claims held back must not use up the limits and hide new ones. A sequential scan has no such
 		// choice, because its rules must see them all.
-		sc.RefsLeft, sc.SkipsLeft = cursors.MaxScanRefs, cursors.MaxScanSkips
+		sc.RefsLeft, sc.SkipsLeft, sc.TimedOut = cursors.MaxScanRefs, cursors.MaxScanSkips, false
 	}
 	sel := &cursors.Selection{Limit: p.MessagesLeft}
 	at, err := sc.ScanRange(ctx, sel, record.OffsetRange{Lo: p.cur.Next, Hi: queue.MaxOffset})
@@ -213,7 +218,7 @@ func (p *plan) adopt(sc *cursors.Scanner) {
 	}
 	p.update.AddRetries = cursors.MergeRetries(p.update.AddRetries)
 	p.Budget, p.atInFlightLimit = sc.Budget, sc.AtInFlightLimit
-	p.scanTruncated = sc.RefsLeft <= 0 || sc.SkipsLeft <= 0
+	p.scanTruncated, p.cachedNewKeys = sc.Truncated(), sc.CachedNewKeys
 	p.chargeAdmission(sc)
 }
 

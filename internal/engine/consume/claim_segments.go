@@ -54,6 +54,10 @@ func (c *claimPass) scanMap(ctx context.Context) {
 		if more := c.recordDrained(ctx); !more {
 			return
 		}
+		if c.deadline.Passed() {
+			c.leaveUnfinished()
+			return
+		}
 	}
 }
 

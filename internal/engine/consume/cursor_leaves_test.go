@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -199,4 +200,22 @@ func TestRepeatedLeafConflictsAreRetryable(t *testing.T) {
 	}
 	errs, err = f.Service.Extend(t.Context(), "a", "sub", consumetest.Receipts(held[1:2]), time.Minute)
 	f.WantNoErrors("retry", errs, err)
+}
+
+// A split takes only the oldest part of a backlog. If it moved a1 without a2, the chain would not know that its key is in flight.
+func TestKeyInFlightBeyondTheSplitWindowStaysBlocked(t *testing.T) {
+	f := consumetest.New(t, consumetest.Options{})
+	m, seg := f.CreateOrdered(nil)
+	f.AddKeys(seg, true, "b0 c0 a1")
+	f.WantClaim("the keys of the backlog", 2, "b0 c0")
+	for range 12 {
+		f.AddKeys(seg, true, strings.Repeat("b1 c1 ", 500))
+	}
+	f.AddKeys(seg, true, "a2")
+	held := f.WantClaim("around the backlog", 10, "a1 a2")
+	f.Release("a", held[:1], consume.ReleaseOptions{})
+	f.WantClaim("while a2 is in flight", 10, "")
+	f.Must(f.CheckCursor(m, seg))
+	f.Release("a", held[1:], consume.ReleaseOptions{})
+	f.WantClaim("after both were released", 1, "a1")
 }

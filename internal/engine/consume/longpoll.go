@@ -115,8 +115,8 @@ func (p *longPoll) respondOrWait(ctx context.Context, pass *claimPass, deliverie
 	if end := err == nil && !p.in.WaitAtEnd && !pass.paused() && pass.atEnd(ctx); end || p.Expired() {
 		return p.emptyResponse(pass, end, err), true, err
 	}
-	if pass.SkipLimitReached() {
-		return Claimed{}, false, nil // there are more messages behind those that the filter skipped
+	if pass.hasMore() {
+		return Claimed{}, false, nil // the next pass continues where this one stopped
 	}
 
 	if handed := p.sleep(ctx, pass, isTooManyInFlight(err)); handed != nil {
@@ -146,7 +146,7 @@ func (p *longPoll) response(pass *claimPass, deliveries []logview.Delivery, end 
 	return Claimed{
 		Deliveries: deliveries, Subscription: pass.sub.ID, Next: pass.nextDue, Acked: p.acked, End: end,
 		Paused: empty && pass.paused(),
-		More:   empty && !end && (pass.SkipLimitReached() || p.req.selector != nil && pass.advanced),
+		More:   empty && !end && (pass.hasMore() || p.req.selector != nil && pass.advanced),
 
 		DeliveryInterval: ratelimit.DeliveryInterval(pass.sub),
 	}

@@ -61,8 +61,8 @@ type Claimed struct {
 	End bool
 	// Paused is true if the subscription or its topic is paused.
 	Paused bool
-	// More is true if the result is empty only because the request reached its limit on messages that are skipped by
-	// the filter or the Selector. The next claim continues from there.
+	// More is true if the result is empty only because the request reached a limit on its work: on its time, or on the
+	// messages that it skips because of the filter, the Selector or their keys. The next claim continues from there.
 	More bool
 	// Next is the earliest end of a delay, retry delay, claim or wait for a rate limit that the request saw; 0 if it saw
 	// none.

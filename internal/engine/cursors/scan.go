@@ -14,8 +14,8 @@ import (
 const (
 	// MaxScanRefs limits the refs that one scan reads or finds expired. The next scan continues from there.
 	MaxScanRefs = 1024
-	// MaxScanSkips limits the messages that one scan skips because a rule holds them back. A scan finds another
-	// message if that is at most this far behind the first unfinished message.
+	// MaxScanSkips limits the messages that one scan skips because a rule holds them back. The cursor then moves past
+	// them. See also MaxBacklogSkips.
 	MaxScanSkips = 10_000
 
 	// maxSkipped limits the messages that one pass skips because the filter does not match them. Each message costs 1.
@@ -97,6 +97,11 @@ type Scanner struct {
 	Capacity, TakeoverCapacity int
 	// RefsLeft and SkipsLeft count down from MaxScanRefs and MaxScanSkips.
 	RefsLeft, SkipsLeft int
+	// SkipsBacklog lets SkipsLeft become negative, until the scan has skipped MaxBacklogSkips messages.
+	SkipsBacklog bool
+	// Deadline ends a scan that keeps reading the stores. reads counts its rounds of reads.
+	Deadline Deadline
+	reads    int
 	// MaxCharge, unless 0, is the most that one body counts towards the byte budget, because only its beginning is read.
 	MaxCharge int64
 	// ChargesRefHeaders makes the headers of refs count towards the byte budget, which the last run may then exceed.
@@ -106,6 +111,10 @@ type Scanner struct {
 
 	// Filled is set once nothing more fits into the response.
 	Filled bool
+	// TimedOut is set if Deadline has ended the scan.
+	TimedOut bool
+	// CachedNewKeys is set if the scan has read keys that the next one will find in the cache.
+	CachedNewKeys bool
 	// HitReserve and AtInFlightLimit are set if the reserve or the capacity held messages back.
 	HitReserve, AtInFlightLimit bool
 	// AdmitsAt, unless 0, is the earliest time at which a rule will admit a message that it has held back.
@@ -122,11 +131,6 @@ func NewScanner(v *logview.View, now queue.Millis, b Budget) *Scanner {
 		Budget: b, View: v, Now: now, Capacity: b.MessagesLeft, TakeoverCapacity: b.MessagesLeft,
 		RefsLeft: MaxScanRefs, SkipsLeft: MaxScanSkips, readAhead: 1, Until: queue.MaxOffset,
 	}
-}
-
-// Finished reports whether the response is full or the scan has reached one of its limits.
-func (sc *Scanner) Finished() bool {
-	return sc.Filled || sc.RefsLeft <= 0 || sc.SkipsLeft <= 0 || sc.SkipLimitReached()
 }
 
 // ReachedTo returns the offset after the last message that the scan has selected, discarded or moved the cursor past.
@@ -251,6 +255,9 @@ func (sc *Scanner) scanRef(ctx context.Context, sel *Selection, loc segment.Loca
 			bytes = 0
 		}
 		off = picked.Hi
+	}
+	if perMessage && sel != nil && sel.Due == nil { // the cursor moves past new messages, so the next scan need not read this index
+		sc.noteRead()
 	}
 	return off, nil
 }

@@ -19,11 +19,23 @@ import (
 // MaxKeyReadAhead limits the refs whose keys are read at once.
 const MaxKeyReadAhead = 32
 
-// ResetReads exempts the refs that have been read so far from RefsLeft.
-func (sc *Scanner) ResetReads() { sc.RefsLeft, sc.readAhead = MaxScanRefs, 1 }
+// ResetReads exempts the refs that have been read so far from RefsLeft and Deadline.
+func (sc *Scanner) ResetReads() {
+	sc.RefsLeft, sc.readAhead, sc.reads, sc.TimedOut = MaxScanRefs, 1, 0, false
+}
 
 // EachKey calls yield with the keys of all messages in ranges, a run at a time. It leaves out truncated messages.
 func (sc *Scanner) EachKey(ctx context.Context, ranges []record.OffsetRange, yield func(first queue.Offset, keys []logview.KeyHash)) error {
+	return sc.EachKeyWhile(ctx, ranges, func(first queue.Offset, keys []logview.KeyHash) bool {
+		yield(first, keys)
+		return true
+	})
+}
+
+// EachKeyWhile is like EachKey, but stops when yield returns false.
+func (sc *Scanner) EachKeyWhile(
+	ctx context.Context, ranges []record.OffsetRange, yield func(first queue.Offset, keys []logview.KeyHash) bool,
+) error {
 	sc.readAhead = MaxKeyReadAhead
 	for _, r := range ranges {
 		for r.Lo < r.Hi {
@@ -41,7 +53,9 @@ func (sc *Scanner) EachKey(ctx context.Context, ranges []record.OffsetRange, yie
 					return err
 				}
 			}
-			yield(r.Lo, keys)
+			if !yield(r.Lo, keys) {
+				return nil
+			}
 			r.Lo += queue.Offset(len(keys))
 		}
 	}
@@ -78,6 +92,10 @@ func (sc *Scanner) KeysOf(ctx context.Context, loc segment.Located, r record.Off
 	sc.readAhead = min(2*sc.readAhead, MaxKeyReadAhead)
 	if errs[0] != nil {
 		return nil, errs[0] // the other refs are read again, and report their errors, when their keys are needed
+	}
+	if !loc.Lost() { // the keys of a lost page are not cached
+		sc.CachedNewKeys = true
+		sc.noteRead()
 	}
 	return results[0][r.Lo-loc.Offset : r.Hi-loc.Offset], nil
 }

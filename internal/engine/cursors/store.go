@@ -1,5 +1,5 @@
 // Package cursors reads and maintains the records of a subscription's cursors, and selects messages for their updates.
-// docs/internals/cursors.md describes the design. records.go has the operations on one record, leaves.go splits a
+// docs/internals/cursors.md describes the design. records.go has the operations on one record, split.go splits a
 // record that has grown too large, and scan.go selects messages within a budget.
 //
 // Invariants:

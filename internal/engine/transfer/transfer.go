@@ -164,7 +164,7 @@ func (t *Transfer) readFirstRecord(ctx context.Context) (err error) {
 	}
 	now := t.view.Now
 	for range 2 { // one round moves fewer keys than a transfer may leave behind
-		t.cur, now, err = t.s.Cursors.SplitFirstRecord(ctx, sub, t.view, t.cur, now)
+		t.cur, now, err = t.s.Cursors.SplitFirstRecord(ctx, sub, t.view, t.cur, now, cursors.SplitOptions{})
 		if err != nil {
 			return err
 		}
