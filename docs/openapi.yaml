@@ -3117,7 +3117,7 @@ components:
         acked: { type: array, items: { $ref: "#/components/schemas/ReceiptResult" }, description: "Results of `ack`, one for each receipt, in order." }
         end: { type: boolean, description: "The topic is sealed, and the subscription has finished all of its messages. Such a claim does not wait." }
         paused: { type: boolean, description: "The subscription or its topic is paused." }
-        more: { type: boolean, description: The response is empty because the filter skipped as many messages as one request allows. Claim again immediately. }
+        more: { type: boolean, description: "The response is empty because the request reached a limit on its work, such as skipping filtered or blocked messages. Claim again immediately." }
     DelayedList:
       type: object
       examples:

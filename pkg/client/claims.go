@@ -36,8 +36,8 @@ type ClaimOptions struct {
 	// Paused, if not nil, is set to whether the subscription or its topic is paused. Claiming from a paused
 	// subscription is not an error.
 	Paused *bool
-	// More, if not nil, is set to true if the response is empty only because the subscription's filter has more
-	// messages to skip. Claim again without a delay in that case.
+	// More, if not nil, is set to true if the response is empty only because the server has more filtered or
+	// blocked messages to skip. Claim again without a delay in that case.
 	More *bool
 	// PollPause, if not nil, is set to the pause between short polls that the deployment recommends for a quiet
 	// subscription because it pays for long polls. It is set to 0 if the deployment announces none.

@@ -32,7 +32,7 @@ type claimResult struct {
 	// hadUnsettled is set if the run held messages when the claim began. They may be settled before its result is processed.
 	hadUnsettled bool
 	// inconclusive means that an empty result does not prove that the subscription is empty: piggybacked acks were
-	// rejected, the messages were parked, or a filter has more messages to skip.
+	// rejected, the messages were parked, or the server has more messages to skip.
 	inconclusive bool
 	paused       bool
 	pollPause    time.Duration

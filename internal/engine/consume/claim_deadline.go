@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
@@ -21,6 +22,8 @@ const (
 	// backlogSplitTime is how long a pass may move a backlog to chains before it scans. Scans can skip the backlog, so moving it
 	// only makes later claims cheaper, and must not delay the messages of other keys.
 	backlogSplitTime = 40 * time.Millisecond
+	// fruitlessSearchTime is how long a search of the leaves may find nothing while other messages wait for it to end.
+	fruitlessSearchTime = 50 * time.Millisecond
 )
 
 // outOfTime reports whether the pass must leave the remaining segments to the next one. A pass that has only found empty segments
@@ -49,6 +52,52 @@ func (pr *progress) noteIncompleteScan(cand *candidate) {
 
 // hasMore reports whether another pass may find messages without waiting.
 func (c *claimPass) hasMore() bool { return c.SkipLimitReached() || c.unfinished && !c.atRateLimit }
+
+// searchTimer decides when a search of the due leaves leaves the others to the next pass.
+type searchTimer struct {
+	g    *claimGroup
+	cand *candidate
+	// fruitless is renewed with every message that the search finds.
+	fruitless cursors.Deadline
+	// messagesLeft and emptyLeaves are the values before the current visit.
+	messagesLeft, emptyLeaves int
+	// progressed is set after a visit that the next search need not repeat.
+	progressed bool
+}
+
+func (g *claimGroup) newSearchTimer(cand *candidate) searchTimer {
+	return searchTimer{
+		g: g, cand: cand, fruitless: cursors.DeadlineAfter(g.s.Clock, fruitlessSearchTime),
+		messagesLeft: g.MessagesLeft, emptyLeaves: cand.emptyLeaves,
+	}
+}
+
+// noteVisit is called after each leaf.
+func (t *searchTimer) noteVisit() {
+	if t.g.MessagesLeft < t.messagesLeft {
+		t.fruitless = cursors.DeadlineAfter(t.g.s.Clock, fruitlessSearchTime)
+	}
+	if t.cand.emptyLeaves == t.emptyLeaves { // an empty leaf stays due
+		t.progressed, t.g.worked = true, true
+	}
+	t.messagesLeft, t.emptyLeaves = t.g.MessagesLeft, t.cand.emptyLeaves
+}
+
+// stopsSearch reports whether the search must end before its next leaf, and then leaves the pass unfinished.
+func (t *searchTimer) stopsSearch() bool {
+	othersWait := t.cand.firstRecordWaits || t.g.hasMessages()
+	stops := t.progressed && (t.cand.deadline.Passed() || othersWait && t.fruitless.Passed())
+	if stops {
+		t.cand.searchStopped = true
+		t.g.leaveUnfinished()
+	}
+	return stops
+}
+
+// hasMessages reports whether one of the group's responses is not empty.
+func (g *claimGroup) hasMessages() bool {
+	return g.NonEmpty || slices.ContainsFunc(g.members, func(c *claimPass) bool { return c.NonEmpty })
+}
 
 // splitFirstRecord splits the cursor's first record if it is too large.
 func (g *claimGroup) splitFirstRecord(ctx context.Context, cand *candidate) (err error) {

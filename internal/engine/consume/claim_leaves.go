@@ -11,7 +11,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // This file claims from a cursor that has outgrown one record. Its unfinished messages are then in leaves, and LeafDue records
@@ -22,6 +21,8 @@ const (
 	maxDuePages = 64
 	// slowCount is how long counting the messages in a cursor's leaves may take before it is done less often.
 	slowCount = 50 * time.Millisecond
+	// minCountedLeaves is how many leaves a claim counts even after its deadline.
+	minCountedLeaves = 1000
 )
 
 // claimLeaves splits the cursor's first record if it is too large, and claims what is due in the leaves. If share is
@@ -36,7 +37,7 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 		return false, err
 	}
 	s.cache.raiseLeafEnd(id, cand.cur.Leaves.End)
-	if cand.inFlightElsewhere, err = s.inFlightInLeaves(ctx, g.sub, cand.cur, g.now, g.MessagesLeft); err != nil {
+	if cand.inFlightElsewhere, err = g.inFlightInLeaves(ctx, cand); err != nil {
 		return false, err
 	}
 	if span := g.firstRequest.selector.span(); span != nil {
@@ -72,8 +73,10 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 	}
 	reserved := g.reserve(min((g.MessagesLeft+s.random(2))/2, inFirstRecord), g.BytesLeft/2)
 	defer g.unreserve(reserved)
+	cand.firstRecordWaits, cand.searchStopped = true, false
 	err = g.claimDueLeaves(ctx, cand)
-	return g.Satisfied(), err
+	cand.firstRecordWaits = false
+	return g.Satisfied() || cand.searchStopped, err
 }
 
 // returnToLeaves follows the claim from the cursor's first record. It claims from the leaves again if the first record did not
@@ -141,6 +144,7 @@ func (g *claimGroup) searchLeafIndex(ctx context.Context, cand *candidate, q met
 func (g *claimGroup) visitDueLeaves(ctx context.Context, cand *candidate, q meta.Range, b *chainBatch) error {
 	s := g.s
 	q.IncludeDamaged = true
+	timer := g.newSearchTimer(cand)
 	for range maxDuePages {
 		page, err := s.Meta.Query(ctx, q)
 		if err != nil {
@@ -160,7 +164,7 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, cand *candidate, q meta
 				return err
 			}
 			for _, d := range wave {
-				if g.Satisfied() || cand.emptyLeaves >= cursors.MaxDueLeaves {
+				if g.Satisfied() || cand.emptyLeaves >= cursors.MaxDueLeaves || timer.stopsSearch() {
 					return nil
 				}
 				if _, damaged := meta.AsDamaged(d.err); damaged {
@@ -173,6 +177,7 @@ func (g *claimGroup) visitDueLeaves(ctx context.Context, cand *candidate, q meta
 				if err := g.claimDueLeaf(ctx, cand, d, b); err != nil {
 					return err
 				}
+				timer.noteVisit()
 			}
 		}
 		if sawFuture || !page.More || g.Satisfied() || cand.emptyLeaves >= cursors.MaxDueLeaves {
@@ -300,33 +305,59 @@ type leafCount struct {
 	leafClaims uint64
 	// notBefore delays the next count, if there are so many leaves that counting would take most of the time.
 	notBefore time.Time
+	// next is the count that is to replace this one, if a claim's deadline has interrupted it.
+	next partialLeafCount
+}
+
+// partialLeafCount is a count of the leaves whose sort keys are below resumeAt. The zero value stands for no count.
+type partialLeafCount struct {
+	messages   int
+	leafClaims uint64
+	resumeAt   string
+	took       time.Duration
 }
 
 // inFlightInLeaves returns an upper bound of the messages in flight in a cursor's leaves: the last count plus
-// everything claimed from leaves since. It counts again only if the bound could keep a claim of wanted messages from
-// being filled.
-func (s *Service) inFlightInLeaves(
-	ctx context.Context, sub *record.Subscription, cur *record.Cursor, now queue.Millis, wanted int,
-) (int, error) {
+// everything claimed from leaves since. It counts again only if the bound could keep the claim from being filled.
+func (g *claimGroup) inFlightInLeaves(ctx context.Context, cand *candidate) (int, error) {
+	s, cur := g.s, cand.cur
 	id := cursorID{cur.Subscription, cur.Segment}
 	last, _ := s.cache.leafCounts.Get(id)
-	bound := last.messages + int(max(cur.LeafClaims, last.leafClaims)-last.leafClaims)
 	began := s.Clock()
-	if cur.InFlight()+bound+wanted <= sub.MaxInFlight || began.Before(last.notBefore) {
-		return bound, nil
+	if cur.InFlight()+last.bound(cur)+g.MessagesLeft <= g.sub.MaxInFlight || began.Before(last.notBefore) {
+		return last.bound(cur), nil
 	}
-	count := leafCount{leafClaims: cur.LeafClaims}
-	for leaf, err := range s.Cursors.AllLeaves(ctx, cur) {
+	q, count := record.AllLeaves(cur.Subscription, cur.Segment), last.next
+	if count.resumeAt == "" {
+		count = partialLeafCount{leafClaims: cur.LeafClaims, resumeAt: q.From}
+	}
+	q.From = count.resumeAt
+	leaves := 0
+	for leaf, err := range meta.Records[*record.Cursor](ctx, s.Meta, q) {
 		if err != nil {
 			return 0, err
 		}
-		count.messages += cursors.CountLive(leaf, now)
+		if leaves >= minCountedLeaves && cand.deadline.Passed() {
+			count.resumeAt, count.took = leaf.Key().SK, count.took+s.Clock().Sub(began)
+			last.next = count
+			s.cache.leafCounts.Add(id, last)
+			g.leaveUnfinished()
+			return last.bound(cur), nil
+		}
+		count.messages += cursors.CountLive(leaf, g.now)
+		leaves++
 	}
-	if end := s.Clock(); end.Sub(began) > slowCount {
-		count.notBefore = end.Add(10 * end.Sub(began)) // counting then takes less than a tenth of the time
+	last = leafCount{messages: count.messages, leafClaims: count.leafClaims}
+	if took := count.took + s.Clock().Sub(began); took > slowCount {
+		last.notBefore = s.Clock().Add(10 * took) // counting then takes less than a tenth of the time
 	}
-	s.cache.leafCounts.Add(id, count)
-	return count.messages, nil
+	s.cache.leafCounts.Add(id, last)
+	return last.bound(cur), nil
+}
+
+// bound adds the messages that were claimed from leaves since the count began. cur is the first record.
+func (c leafCount) bound(cur *record.Cursor) int {
+	return c.messages + int(max(cur.LeafClaims, c.leafClaims)-c.leafClaims)
 }
 
 // pruneLeafIndex cleans up after a cursor's leaves once none of them is due. notDue is the first page of its LeafDue

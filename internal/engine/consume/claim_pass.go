@@ -240,7 +240,7 @@ func (c *claimPass) emptyError(ctx context.Context) error {
 		return meta.Canceled(ctx, "claim")
 	case c.err != nil:
 		return c.err
-	case len(c.claims) == 0 && c.atInFlightLimit:
+	case len(c.claims) == 0 && c.atInFlightLimit && !c.unfinished: // an unfinished pass may have an outdated count
 		return tooManyInFlight(c.sub)
 	}
 	return nil
@@ -286,6 +286,9 @@ type candidate struct {
 	leafClaims uint64
 	// emptyLeaves counts the leaves that were due but yielded nothing for this response.
 	emptyLeaves int
+	// firstRecordWaits is set while the leaves are searched before a first record that may have messages. searchStopped is set if
+	// the search has run out of time.
+	firstRecordWaits, searchStopped bool
 	// retriesOnly is set while only the leaves that have redeliveries are being searched.
 	retriesOnly bool
 

@@ -47,7 +47,7 @@ func (g *claimGroup) claimWithinRate(ctx context.Context, cand *candidate) error
 			if err != nil {
 				return err
 			}
-		case err != nil, !cand.allowance.Truncated, g.Satisfied(), g.MessagesLeft == wanted:
+		case err != nil, !cand.allowance.Truncated, g.Satisfied(), g.MessagesLeft == wanted, cand.deadline.Passed():
 			return err
 		}
 	}

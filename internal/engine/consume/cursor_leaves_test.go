@@ -219,3 +219,28 @@ func TestKeyInFlightBeyondTheSplitWindowStaysBlocked(t *testing.T) {
 	f.Release("a", held[1:], consume.ReleaseOptions{})
 	f.WantClaim("after both were released", 1, "a1")
 }
+
+// The count of the messages in flight takes two claims. The first must not report a limit that it has not confirmed.
+func TestCountOfLeavesResumesAfterADeadline(t *testing.T) {
+	const inFlight = 1100
+	f := consumetest.New(t, consumetest.Options{Change: func(d *consume.Deps) { d.MaxCursorBytes = 1 }})
+	m := f.CreateTopic("a", 1, func(_ *record.Topic, s *record.Subscription) {
+		s.MaxInFlight, s.VisibilityTimeout = inFlight, time.Hour
+	})
+	f.Add(m.Open[0], true, consumetest.Numbered(inFlight+10)...)
+	var held []consumetest.Received
+	for range inFlight {
+		held = append(held, f.Claim("a", 1)...)
+	}
+	f.Ack("a", held[:3])
+	f.Deps.Clock = func() time.Time {
+		f.Advance(time.Second)
+		return f.Now()
+	}
+	f.Restart()
+	got, err := f.Service.Claim(t.Context(), consume.ClaimRequest{Topic: "a", Subscription: "sub", MaxMessages: 10})
+	if err != nil || len(got.Deliveries) > 0 || !got.More {
+		t.Fatalf("got %d deliveries, More = %v and error %v, want an empty result with More", len(got.Deliveries), got.More, err)
+	}
+	consumetest.WantOffsets(t, "after the count", f.Claim("a", 10), consumetest.Span(inFlight, inFlight+3)...)
+}

@@ -41,8 +41,8 @@ type MessageList struct {
 	End bool `json:"end,omitempty"`
 	// Paused is set on a claim if the subscription or its topic is paused.
 	Paused bool `json:"paused,omitempty"`
-	// More is set on an empty claim if the filter has skipped as many messages as one request may. The client should
-	// claim again immediately.
+	// More is set on an empty claim if the request has reached a limit on its work, such as skipping filtered or blocked
+	// messages. The client should claim again immediately.
 	More bool `json:"more,omitempty"`
 	// Examined is set on a peek that searches by key or header. It counts the messages that were compared.
 	Examined uint64 `json:"examined,omitempty"`
