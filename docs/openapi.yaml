@@ -2713,6 +2713,7 @@ components:
         filter: { $ref: "#/components/schemas/Filter" }
         fair: { type: [boolean, "null"], description: Let other keys overtake a key with a large backlog. }
         max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Maximum number of messages of one key that are claimed or wait for a retry, in all segments; 0 means no limit. With ordering `none` it can be changed later, but not added or removed." }
+        backoff_jitter: { type: [number, "null"], format: double, minimum: 0, maximum: 1, description: "The largest fraction by which each delay of the backoff is randomly shortened; 0 by default. The SDKs and triggers apply it to their default backoff too." }
         max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until it is finished, at least 5; 0 means the default of 900. The diagnosis judges delays by it, and delivery does not depend on it. If it is omitted, an existing subscription matches whatever its value. Needs format level 2." }
         rate_limit: { $ref: "#/components/schemas/RateLimit" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
@@ -2732,6 +2733,7 @@ components:
         filter: { $ref: "#/components/schemas/Filter" }
         fair: { type: [boolean, "null"] }
         max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000 }
+        backoff_jitter: { type: [number, "null"], format: double, minimum: 0, maximum: 1 }
         max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400 }
         rate_limit: { $ref: "#/components/schemas/RateLimit" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }
@@ -2786,6 +2788,7 @@ components:
         filter: { type: object, additionalProperties: {}, description: "The filter as it was given. This field, `fair` and `max_in_flight_per_key` are absent unless set." }
         fair: { type: boolean }
         max_in_flight_per_key: { type: integer, format: int64 }
+        backoff_jitter: { type: number, format: double, description: Absent if it is 0. }
         max_latency: { type: number, format: double, description: "Absent unless set; the default is 900." }
         rate_limit: { $ref: "#/components/schemas/RateLimitSettings" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimitSettings" }
@@ -3217,7 +3220,7 @@ components:
       properties:
         receipts: { $ref: "#/components/schemas/Receipts" }
         delay: { type: [number, "null"], format: double, minimum: 0, maximum: 43200, description: "Defaults to the subscription's backoff." }
-        count_delivery: { type: [boolean, "null"], description: Whether this delivery counts towards max_deliveries. Defaults to true. }
+        count_delivery: { type: [boolean, "null"], description: "Whether this delivery counts towards max_deliveries. Defaults to true. To postpone a message, send false with a `delay` and the reason `postponed by the handler`, which the diagnosis does not count as a failure." }
         reason: { type: string, maxLength: 256 }
         dead_letter: { type: boolean, description: Move the messages to the dead-letter topic now. }
         stack_trace:
@@ -3571,7 +3574,7 @@ components:
             - `ready`: not delivered yet.
             - `in_flight`: claimed until `claim_expires_at`.
             - `waiting`: waiting for a retry at `next_attempt_at`.
-            - `finished`: acknowledged, skipped, dead-lettered, or before the subscription's start. The server does not record which.
+            - `finished`: acknowledged, skipped, dead-lettered, or before the subscription's start. `outcome` says more.
             - `filtered`: does not match the subscription's current filter, or was redriven to another subscription.
             - `not_stored`: expired or dropped, whether or not it had been finished; or the ID is from another topic.
         attempts: { type: integer, format: int64, description: "The deliveries of an unfinished message, including one that is in flight." }
@@ -3580,6 +3583,24 @@ components:
         in_flight_for: { $ref: "#/components/schemas/InFlightSeconds" }
         next_attempt_at: { $ref: "#/components/schemas/Time" }
         consumer: { type: string, description: "The consumer that holds the message or let its claim expire, if that is known." }
+        outcome:
+          type: string
+          x-extensible-enum: [acknowledged, dead_lettered, unknown]
+          description: |
+            How the message was finished. Absent in the other states.
+            - `acknowledged`: by a consumer, or by an operator who skipped it.
+            - `dead_lettered`: moved to the dead-letter topic. `reason` is that of the dead letter.
+            - `unknown`: no dead letter was found, but an ack is not certain. For example, dead letters have been removed, or the
+              subscription has changed since the message was sent.
+        dead_letter: { $ref: "#/components/schemas/DeadLetterLocation" }
+    DeadLetterLocation:
+      type: object
+      description: Where a dead letter is. It may have been redriven or discarded since. Absent if the caller may not see its topic.
+      required: [topic, id, moved_at]
+      properties:
+        topic: { type: string }
+        id: { $ref: "#/components/schemas/MessageId" }
+        moved_at: { $ref: "#/components/schemas/Time" }
     PendingMessage:
       type: object
       description: |

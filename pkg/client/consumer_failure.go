@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"reflect"
 	"time"
 
@@ -16,6 +17,9 @@ const (
 	maxRetryDelay = 10 * time.Minute
 )
 
+// jitterSteps is the number of delays among which jitter chooses. Messages with the same delay share a release request.
+const jitterSteps = 16
+
 // defaultBackoff returns the delay after a failed attempt, which counts from 1.
 func defaultBackoff(attempt uint32) time.Duration {
 	return min(minRetryDelay<<min(max(attempt, 1)-1, 16), maxRetryDelay)
@@ -27,6 +31,10 @@ func (r *consumerRun) applyDefaultBackoff(d *delivery, o *ReleaseOptions) {
 		return
 	}
 	o.Delay, o.HasDelay = defaultBackoff(d.message.Attempt), true
+	if r.backoffJitter != nil {
+		step := rand.IntN(jitterSteps) //nolint:gosec // jitter need not be unpredictable
+		o.Delay -= time.Duration(float64(o.Delay) * *r.backoffJitter * float64(step) / jitterSteps)
+	}
 	lastAttempt := r.maxDeliveries > 0 && int64(d.message.Attempt) >= r.maxDeliveries
 	if !lastAttempt && !r.options.TryOnce {
 		d.retryAfter = o.Delay

@@ -19,7 +19,8 @@ type consumerRun struct {
 	ordered bool
 	// useDefaultBackoff means that the consumer chooses the delay of failed messages, because the subscription has none.
 	useDefaultBackoff bool
-	maxDeliveries     int64 // of the subscription; 0 for no limit
+	backoffJitter     *float64 // of the subscription; nil for none
+	maxDeliveries     int64    // of the subscription; 0 for no limit
 	leases            *leases
 	health            *runHealth
 	slots             []slot
@@ -91,6 +92,7 @@ func newConsumerRun(ctx context.Context, c *Consumer, handler Handler, s *Subscr
 		ordered: s.Config.Ordering != nil && *s.Config.Ordering == OrderingKey, remaining: c.options.Limit,
 		leases: &leases{c: c, health: health, visibility: visibility}, began: time.Now(), changed: make(chan struct{}, 1),
 		useDefaultBackoff: !c.options.NoDefaultBackoff && (s.Config.Backoff == nil || len(*s.Config.Backoff) == 0),
+		backoffJitter:     s.Config.BackoffJitter,
 	}
 	if s.Config.MaxDeliveries != nil {
 		r.maxDeliveries = int64(*s.Config.MaxDeliveries)

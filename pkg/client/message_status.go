@@ -12,7 +12,8 @@ import (
 type MessageStatus = wire.MessageStatus
 
 // GetMessageStatus returns whether a message is ready, in flight, waiting for a retry, finished, filtered or no longer
-// stored. A message that was skipped or became a dead letter is finished too, so that state does not prove success.
+// stored. A message that was skipped or became a dead letter is finished too, so that state does not prove success;
+// Outcome tells an ack from a dead letter.
 func (c *Client) GetMessageStatus(ctx context.Context, topic, subscription string, id MessageID) (*MessageStatus, error) {
 	out := new(MessageStatus)
 	if err := queue.ValidateSubscriptionName("subscription", subscription); err != nil {

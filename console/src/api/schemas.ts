@@ -319,6 +319,7 @@ export type SubscriptionConfig = {
     filter?: Filter;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    backoff_jitter?: number;
     max_latency?: number;
     rate_limit?: RateLimit;
     rate_limit_per_key?: RateLimit;
@@ -334,6 +335,7 @@ export type SubscriptionPatch = {
     filter?: Filter;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    backoff_jitter?: number;
     max_latency?: number;
     rate_limit?: RateLimit;
     rate_limit_per_key?: RateLimit;
@@ -365,6 +367,7 @@ export type SubscriptionSettings = {
     filter?: Record<string, unknown>;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    backoff_jitter?: number;
     max_latency?: number;
     rate_limit?: RateLimitSettings;
     rate_limit_per_key?: RateLimitSettings;
@@ -632,6 +635,14 @@ export type MessageStatus = {
     in_flight_for?: number;
     next_attempt_at?: string;
     consumer?: string;
+    outcome?: "acknowledged" | "dead_lettered" | "unknown";
+    dead_letter?: DeadLetterLocation;
+};
+
+export type DeadLetterLocation = {
+    topic: string;
+    id: string;
+    moved_at: string;
 };
 
 export type PendingMessage = {

@@ -4,7 +4,7 @@ import * as api from "../api/routes";
 import type { MessageStatus } from "../api/types";
 import { plural } from "../lib/format";
 import { interval, usePolling } from "../lib/polling";
-import { subscriptionHref } from "../lib/router";
+import { subscriptionHref, topicHref } from "../lib/router";
 import { Badge, Button } from "../ui/controls";
 import { ErrorText } from "../ui/layout";
 import { Code } from "../ui/text";
@@ -52,18 +52,30 @@ function Status({ topic, name, id }: { topic: string; name: string; id: string }
   );
 }
 
+function Outcome({ status: { outcome, dead_letter } }: { status: MessageStatus }) {
+  return (
+    <>
+      <Badge>Finished</Badge>
+      <span class="muted">
+        {outcome === "acknowledged" && "acknowledged by a consumer, or by an operator's skip"}
+        {outcome === "dead_lettered" && "dead-lettered"}
+        {outcome !== "acknowledged" && outcome !== "dead_lettered" && "unknown whether acknowledged, skipped or dead-lettered"}
+        {dead_letter && (
+          <>
+            {" as "}
+            <Code value={dead_letter.id} /> in <a href={topicHref(dead_letter.topic)}>{dead_letter.topic}</a>
+          </>
+        )}
+      </span>
+    </>
+  );
+}
+
 function State({ status }: { status: MessageStatus }) {
   const { state, attempts = 0 } = status;
   if (state === "filtered") return <Badge>Filtered out</Badge>;
   if (state === "not_stored") return <Badge>No longer stored</Badge>;
-  if (state === "finished") {
-    return (
-      <>
-        <Badge>Finished</Badge>
-        <span class="muted">acknowledged, skipped or dead-lettered</span>
-      </>
-    );
-  }
+  if (state === "finished") return <Outcome status={status} />;
   const message = { ...status, state, attempts };
   return (
     <>

@@ -111,6 +111,7 @@ export function SubscriptionSettings({ subscription: { topic, name, config, crea
   );
   const failures = {
     Backoff: config.backoff?.map(duration).join(", ") || "None",
+    "Backoff jitter": config.backoff_jitter ? `Up to ${Number((100 * config.backoff_jitter).toFixed(1))}% shorter` : "None",
     "Maximum deliveries": or(config.max_deliveries, count, "No limit"),
     "Dead-letter topic": config.dead_letter_topic ? <a href={topicHref(config.dead_letter_topic)}>{config.dead_letter_topic}</a> : "None",
   };

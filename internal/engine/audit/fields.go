@@ -52,11 +52,12 @@ func resourceOf(r meta.Record) resource {
 		return resource{"subscription", r.Name, struct {
 			record.SubscriptionConfig
 			MaxLatency time.Duration         `json:"max_latency"`
+			Jitter     float64               `json:"backoff_jitter"`
 			Start      string                `json:"start"`
 			Paused     bool                  `json:"paused"`
 			Trigger    *record.TriggerConfig `json:"trigger"`
 			Confirmed  bool                  `json:"trigger.confirmed"`
-		}{r.SubscriptionConfig, maxLatency, r.Start, r.Paused, trigger, trigger != nil && r.Trigger.Confirmed}}
+		}{r.SubscriptionConfig, maxLatency, r.BackoffJitter(), r.Start, r.Paused, trigger, trigger != nil && r.Trigger.Confirmed}}
 	case *record.Name:
 		if r.IsLink() {
 			return resource{"link", r.Name, struct {

@@ -13,7 +13,7 @@ import (
 // The states that only MessageStatus returns.
 const (
 	// MessageFinished means that the message was acknowledged, skipped or dead-lettered, or precedes the subscription's
-	// start. Cursors do not record which.
+	// start. Cursors do not record which; see MessageOutcome.
 	MessageFinished PendingState = "finished"
 	// MessageFiltered means that the message does not match the subscription's filter, or was redriven to another one.
 	MessageFiltered PendingState = "filtered"

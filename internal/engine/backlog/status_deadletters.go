@@ -75,29 +75,36 @@ type deadLetterScan struct {
 	partial bool
 }
 
-func (sc *deadLetterScan) run(ctx context.Context, v *logview.View, maxReads int) error {
+func (sc *deadLetterScan) run(ctx context.Context, v *logview.View, maxReads int) (err error) {
+	sc.partial, err = walkRefsBackwards(ctx, sc.log, v, maxReads, sc.collect)
+	return err
+}
+
+// walkRefsBackwards passes a segment's refs to visit, the newest page first, until it returns false or the segment's start is
+// reached. partial is set if the walk ended for another reason, such as maxReads.
+func walkRefsBackwards(
+	ctx context.Context, log *segment.Log, v *logview.View, maxReads int, visit func(*logview.View, []segment.Located) bool,
+) (partial bool, _ error) {
 	if err := v.LoadHead(ctx); err != nil {
-		return err
+		return false, err
 	}
 	refs, end, pages := segment.TailOf(v.Head), min(v.Head.TailFirst, v.Head.Next), 1
-	for reads := 0; sc.collect(v, refs) && end > v.Start; reads++ {
+	for reads := 0; visit(v, refs) && end > v.Start; reads++ {
 		if reads == maxReads {
-			sc.partial = true
-			return nil
+			return true, nil
 		}
 		var err error
-		refs, err = sc.log.RefsBefore(ctx, v.ID, v.Start, end, pages)
+		refs, err = log.RefsBefore(ctx, v.ID, v.Start, end, pages)
 		if err != nil && !logview.IsUnreadable(err) {
-			return err
+			return false, err
 		}
 		if len(refs) == 0 { // the page is damaged, or retention has just deleted it
-			sc.partial = true
-			return nil
+			return true, nil
 		}
 		end = refs[0].Offset
 		pages = min(maxPagesPerRead, max(1, pages*refsPerRead/len(refs)))
 	}
-	return nil
+	return false, nil
 }
 
 // collect adds the source's dead letters among refs, newest first, and reports whether earlier refs may have more.

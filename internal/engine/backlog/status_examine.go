@@ -71,6 +71,8 @@ type Progress struct {
 	NextAttempt         queue.Millis
 	// MostFailures is the largest number of failed deliveries of such a message.
 	MostFailures uint32
+	// Postponed counts the messages whose last delivery a handler has postponed. They are not failing.
+	Postponed uint64
 	// Exhausted counts the messages that wait to be moved to the dead-letter topic.
 	Exhausted uint64
 
@@ -187,6 +189,8 @@ func (e *Examination) examineFailures(r *unfinishedRange) {
 	switch {
 	case e.isExhausted(r):
 		p.Exhausted += r.existing
+	case r.postponed():
+		p.Postponed += r.existing
 	case r.failing() && !r.unreadable():
 		p.Failing, p.MostFailures = p.Failing+r.existing, max(p.MostFailures, r.failures())
 		if r.state == stateHidden {
@@ -212,8 +216,10 @@ func (e *Examination) examineWaiting(r *unfinishedRange, retention record.Retent
 
 // failing reports whether the messages of r wait for a delay or for the dead-letter topic, or have failed repeatedly.
 func (r *unfinishedRange) failing() bool {
-	return r.state == stateHidden || r.failures() >= RepeatedFailures
+	return !r.postponed() && (r.state == stateHidden || r.failures() >= RepeatedFailures)
 }
+
+func (r *unfinishedRange) postponed() bool { return r.entry.reason == queue.ReasonPostponed }
 
 func (e *Examination) isExhausted(r *unfinishedRange) bool {
 	return r.state == stateHidden && e.sub.Exhausted(r.entry.attempts)

@@ -169,11 +169,30 @@ type keyScan struct {
 	// holders are the failing messages that others wait for.
 	holders map[*position]bool
 	first   *position
+	// otherBlockedSince is like ClaimableSince, for the messages that wait behind one that isFailing does not select.
+	otherBlockedSince queue.Millis
 }
 
 // blockedKeys finds the messages that wait behind failing ones.
 func (e *Examination) blockedKeys(ctx context.Context, isFailing func(*unfinishedRange) bool) *BlockedKeys {
-	sc := keyScan{
+	return new(e.scanKeys(ctx, isFailing).BlockedKeys)
+}
+
+// ClaimableSinceUnlessPostponed is Progress.ClaimableSince without the messages that wait behind a postponed one of their key,
+// because a handler has chosen that delay. If there may be such messages, it reads about keyScanRefs indexes.
+func (e *Examination) ClaimableSinceUnlessPostponed(ctx context.Context) queue.Millis {
+	if e.Progress.Postponed == 0 || e.Status.Ready == 0 || !e.sub.TracksKeys() {
+		return e.Progress.ClaimableSince
+	}
+	sc := e.scanKeys(ctx, (*unfinishedRange).postponed)
+	if sc.Holder == nil {
+		return e.Progress.ClaimableSince
+	}
+	return earliest(sc.ClaimableSince, sc.otherBlockedSince)
+}
+
+func (e *Examination) scanKeys(ctx context.Context, isFailing func(*unfinishedRange) bool) *keyScan {
+	sc := &keyScan{
 		now: e.Now, isFailing: isFailing, window: cursors.KeyWindow(e.sub),
 		ahead: make(map[logview.KeyHash]int), failing: make(map[logview.KeyHash]*position), holders: make(map[*position]bool),
 	}
@@ -203,7 +222,7 @@ func (e *Examination) blockedKeys(ctx context.Context, isFailing func(*unfinishe
 	if sc.first != nil {
 		sc.Holder, sc.HolderFailures = sc.first.describe(ctx), sc.first.in.failures()
 	}
-	return new(sc.BlockedKeys)
+	return sc
 }
 
 // waitsForAncestor reports whether one of a segment's ancestors is undrained, and returns a failing message in one.
@@ -226,8 +245,12 @@ func waitsForAncestor(c *segmentCount, undrained map[queue.SegmentID]*position) 
 // visit handles the next message. It returns its position if the message is failing and not blocked itself.
 func (sc *keyScan) visit(m examined) *position {
 	if m.key != logview.NoKey && sc.ahead[m.key] >= sc.window {
-		if holder := sc.failing[m.key]; holder != nil && m.in.state != stateInFlight {
+		switch holder := sc.failing[m.key]; {
+		case m.in.state == stateInFlight:
+		case holder != nil:
 			sc.block(holder, 1)
+		case m.in.entry.until <= sc.now:
+			sc.otherBlockedSince = earliest(sc.otherBlockedSince, max(m.visible, m.in.entry.until))
 		}
 		return nil
 	}

@@ -70,9 +70,9 @@ func (o *ReleaseOptions) validate(sub *record.Subscription) error {
 }
 
 // reasonFor returns the reason to store for a claim's messages. A release without a reason keeps that of the previous
-// failure, unless that was an expiry and the release is a failure of its own.
+// failure, unless that was an expiry or a postponement and the release is a failure of its own.
 func (o *ReleaseOptions) reasonFor(claim record.Claim) string {
-	if o.Reason != "" || claim.Reason == cursors.ReasonClaimExpired && !o.Uncounted {
+	if o.Reason != "" || !o.Uncounted && (claim.Reason == cursors.ReasonClaimExpired || claim.Reason == queue.ReasonPostponed) {
 		return o.Reason
 	}
 	return claim.Reason
@@ -84,22 +84,25 @@ func (g *receiptGroup) releaseForRetry(
 	ctx context.Context, cur *record.Cursor, opts *ReleaseOptions,
 ) (*record.Cursor, []record.OffsetRange, error) {
 	retry, held := g.retryFor(cur.Claims[g.claim], opts), cursors.HeldBy(cur, g.claim)
-	before, unknown, err := g.writeSettle(ctx, g.releaseUpdate(retry), max(retry.NotBefore, 1))
-	if !unknown && queue.Is(err, queue.KindTooLarge) && retry.Reason != "" {
-		retry.Reason = "" // the reason does not fit into the record, and the release matters more
-		before, unknown, err = g.writeSettle(ctx, g.releaseUpdate(retry), max(retry.NotBefore, 1))
+	update := g.newUpdate()
+	update.Release = g.withJitter(retry, opts, maxJitterGroups)
+	before, unknown, err := g.writeSettle(ctx, update, max(firstDue(update.Release), 1))
+	if !unknown && queue.Is(err, queue.KindTooLarge) && (retry.Reason != "" || len(update.Release) > len(g.ranges)) {
+		retry.Reason = "" // the reason or the separate delays do not fit into the record, and the release matters more
+		update.Release = g.withJitter(retry, opts, 1)
+		before, unknown, err = g.writeSettle(ctx, update, max(firstDue(update.Release), 1))
 	}
 	if err != nil {
 		return cur, nil, err
 	}
-	g.announceRetry(retry.NotBefore)
+	g.announceRetry(firstDue(update.Release))
 	if unknown {
 		// Whatever the claim held and no longer holds has been released: by an earlier attempt, or by the claim's
 		// expiry.
 		g.released = append(g.released, rangeset.Intersect(held, g.ranges)...)
 	}
 	// If the store applied the update twice, the first time shows only in retries that equal ours.
-	return newerIfSplit(cur, before), append(cursors.HeldBy(before, g.claim), rangeset.Intersect(held, retriesLike(before, &retry))...), nil
+	return newerIfSplit(cur, before), append(cursors.HeldBy(before, g.claim), rangeset.Intersect(held, retriesLike(before, update.Release))...), nil
 }
 
 // retryFor returns the retry that a claim's messages become when they are released. The caller sets its range.
@@ -113,7 +116,8 @@ func (g *receiptGroup) retryFor(claim record.Claim, opts *ReleaseOptions) record
 	if opts.Uncounted {
 		retry.Attempts--
 	}
-	if opts.Uncounted && delay == 0 && claim.FirstDelivered != 0 { // with a delay, the consumer has asked for a retry
+	askedForRetry := delay > 0 || opts.Reason == queue.ReasonPostponed
+	if opts.Uncounted && !askedForRetry && claim.FirstDelivered != 0 {
 		retry.FirstDelivered = g.sub.FirstDeliveredOfRelease(&claim, now.Sub(claim.FirstDelivered))
 	}
 	return retry
@@ -127,24 +131,22 @@ func (g *receiptGroup) announceRetry(due queue.Millis) {
 	}
 }
 
-// releaseUpdate returns the update that turns all of the group's messages into copies of retry.
-func (g *receiptGroup) releaseUpdate(retry record.Retry) record.AckUpdate {
-	u := g.newUpdate()
-	u.Release = cursors.RetriesFor(g.ranges, retry)
-	return u
-}
-
-// retriesLike returns the offsets of cur's retries that equal template in everything but their range. cur may be nil.
-func retriesLike(cur *record.Cursor, template *record.Retry) []record.OffsetRange {
+// retriesLike returns the offsets of cur's retries that equal one of the templates in everything but their range. cur may be nil.
+func retriesLike(cur *record.Cursor, templates []record.Retry) []record.OffsetRange {
 	if cur == nil {
 		return nil
 	}
+	wanted := make(map[record.Retry]bool)
+	for _, template := range templates {
+		template.OffsetRange = record.OffsetRange{}
+		wanted[template] = true
+	}
 	var out []record.OffsetRange
 	for _, r := range cur.Retries {
-		want := *template
-		want.OffsetRange = r.OffsetRange
-		if r == want {
-			out = append(out, r.OffsetRange)
+		offsets := r.OffsetRange
+		r.OffsetRange = record.OffsetRange{}
+		if wanted[r] {
+			out = append(out, offsets)
 		}
 	}
 	return out

@@ -77,6 +77,8 @@ type ReleaseOptions struct {
 	// backoff applies, and without a backoff the messages are claimable at once.
 	Delay    time.Duration
 	HasDelay bool
+	// Jitter applies the subscription's backoff_jitter to Delay. It always applies to the subscription's own backoff.
+	Jitter bool
 	// Uncounted keeps this delivery from counting towards max_deliveries.
 	Uncounted bool
 	// Reason stays with the messages, and follows them to the dead-letter topic. It is at most 256 bytes of UTF-8. If

@@ -155,6 +155,9 @@ func (d diagnosis) late() *harm {
 	}
 	text := fmt.Sprintf("A message has taken %s, which exceeds %s.", FormatDuration(wait), d.accepted())
 	h := &harm{severity: wire.SeverityError, text: text, explainedBy: delayCodes}
+	if d.Postponed > 0 && (d.ClaimableSince == 0 || d.Now.Sub(d.ClaimableSince) <= limit) { // the consumers keep up
+		h.fallback = d.postponed()
+	}
 	switch trend := d.Trend; {
 	case d.isPaused():
 		if !declared {
@@ -176,6 +179,16 @@ func (d diagnosis) late() *harm {
 		h.severity = wire.SeverityWarning
 	}
 	return h
+}
+
+// postponed explains a declared max_latency that is exceeded because handlers have postponed messages.
+func (d diagnosis) postponed() *wire.Problem {
+	return &wire.Problem{
+		Code: wire.ProblemBackoff, Messages: d.Postponed,
+		Cause:   fmt.Sprintf("Handlers have postponed %s.", count(d.Postponed, "message")),
+		Action:  "If that is expected, set --max-latency to allow for it.",
+		Command: d.command("pending list"),
+	}
 }
 
 // longestWait returns the time that counts against the max_latency. Dead letters wait for an operator, and their source

@@ -122,6 +122,7 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	}
 	f := Facts{Now: e.Now, Topic: m.Topic, Subscription: sub, Status: e.Status, Progress: e.Progress, Claimed: e.Claimed}
 	f.DefaultMaxLatency = s.DefaultMaxLatency
+	f.ClaimableSince = claimableSince(ctx, e)
 	f.resumesRecorded = s.recordsResumes(ctx, &f)
 	if sub.Trigger != nil {
 		t, err := s.Triggers.Describe(ctx, m, sub)
@@ -181,6 +182,16 @@ func (s *Service) Subscription(ctx context.Context, m *topics.Map, sub *record.S
 	}
 	s.updateHistory(ctx, m, &f, h, current)
 	return Report{Facts: f, Problems: Problems(&f, topicName, scope)}, nil
+}
+
+// claimableSince returns since when a message has been waiting for a consumer, rather than for a postponed message.
+func claimableSince(ctx context.Context, e *backlog.Examination) queue.Millis {
+	if e.Progress.Postponed == 0 {
+		return e.Progress.ClaimableSince
+	}
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	return e.ClaimableSinceUnlessPostponed(ctx)
 }
 
 // MessageOf returns the message that causes the problem with the given code, or the oldest of several. It returns nil if

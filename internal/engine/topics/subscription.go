@@ -27,11 +27,15 @@ func SubscriptionDefaults() SubscriptionConfig {
 }
 
 // PatchSubscriptionConfig returns c with the settings of p applied, validated and normalized. Nil fields of p change
-// nothing. Ordering and Start are ignored, as they are fixed when a subscription is created. MaxLatency is only validated.
+// nothing. Ordering and Start are ignored, as they are fixed when a subscription is created. MaxLatency and BackoffJitter
+// are only validated.
 //
 // Errors: Invalid, with the field named as in the API.
 func PatchSubscriptionConfig(c SubscriptionConfig, p wire.SubscriptionConfig) (SubscriptionConfig, error) {
 	if _, err := parseMaxLatency(p.MaxLatency); err != nil {
+		return c, err
+	}
+	if err := validateBackoffJitter(p.BackoffJitter); err != nil {
 		return c, err
 	}
 	applySubscriptionPatch(&c, &p)
@@ -116,8 +120,8 @@ type NewSubscription struct {
 	Name   string
 	Config SubscriptionConfig
 	Start  Start
-	// MaxLatency is as in wire.SubscriptionConfig.
-	MaxLatency *float64
+	// MaxLatency and BackoffJitter are as in wire.SubscriptionConfig.
+	MaxLatency, BackoffJitter *float64
 	// Trigger, unless nil, is stored with a new subscription; see AwaitTrigger. It is not compared with an existing one.
 	Trigger *record.Trigger
 }
@@ -136,6 +140,10 @@ func (s *Service) CreateSubscriptionWith(
 	cfg.VisibilityTimeout = cmp.Or(cfg.VisibilityTimeout, defaults.VisibilityTimeout)
 	cfg.MaxInFlight = cmp.Or(cfg.MaxInFlight, defaults.MaxInFlight)
 	cfg, err := normalizeSubscription(cfg)
+	if err != nil {
+		return nil, false, err
+	}
+	jitter, err := s.storableBackoffJitter(ctx, n.BackoffJitter)
 	if err != nil {
 		return nil, false, err
 	}
@@ -161,6 +169,9 @@ func (s *Service) CreateSubscriptionWith(
 			Trigger: n.Trigger,
 		}
 		if err := sub.SetMaxLatency(maxLatency); err != nil {
+			return nil, err
+		}
+		if err := sub.SetBackoffJitter(jitter); err != nil {
 			return nil, err
 		}
 		created = have == nil
@@ -229,6 +240,7 @@ func (s *Service) matchExisting(ctx context.Context, m *Map, stored, want *recor
 	if have.DeadLetterTopic != want.DeadLetterTopic && scope.Redact(have.DeadLetterTopic) == scope.Redact(want.DeadLetterTopic) {
 		diffs = append(diffs, "dead_letter_topic: another topic") // both names are hidden
 	}
+	diffs = append(diffs, backoffJitterDifferences(have, want)...)
 	diffs = append(diffs, maxLatencyDifferences(have, want)...)
 	if have.Start != want.Start {
 		diffs = append(diffs, fmt.Sprintf("start: %q, not %q", have.Start, want.Start))
@@ -275,6 +287,10 @@ func (s *Service) UpdateSubscriptionWith(
 	if err != nil {
 		return nil, err
 	}
+	jitter, err := s.storableBackoffJitter(ctx, patch.BackoffJitter)
+	if err != nil {
+		return nil, err
+	}
 	maxLatency, err := s.storableMaxLatency(ctx, patch.MaxLatency)
 	if err != nil {
 		return nil, err
@@ -299,6 +315,11 @@ func (s *Service) UpdateSubscriptionWith(
 				"can be changed, but without ordering by key it cannot be added or removed; create another subscription")
 		}
 		sub.SubscriptionConfig = config
+		if patch.BackoffJitter != nil {
+			if err := sub.SetBackoffJitter(jitter); err != nil {
+				return err
+			}
+		}
 		if patch.MaxLatency != nil {
 			if err := sub.SetMaxLatency(maxLatency); err != nil {
 				return err

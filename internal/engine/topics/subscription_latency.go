@@ -27,12 +27,17 @@ func (s *Service) storableMaxLatency(ctx context.Context, seconds *float64) (tim
 	if err != nil || d == 0 {
 		return 0, err
 	}
+	return d, s.requireAdvisoryLevel(ctx, "max_latency")
+}
+
+// requireAdvisoryLevel rejects a setting that is stored as advisory data if the format level does not allow that.
+func (s *Service) requireAdvisoryLevel(ctx context.Context, field string) error {
 	level, err := record.ReadFormatLevel(ctx, s.meta)
 	if err == nil && level < record.FormatAdvisory {
-		err = queue.Invalid("max_latency", nil, "needs format level %d, but the storage is at level %d; see: spillway help format-level",
+		err = queue.Invalid(field, nil, "needs format level %d, but the storage is at level %d; see: spillway help format-level",
 			record.FormatAdvisory, level)
 	}
-	return d, err
+	return err
 }
 
 // maxLatencyDifferences compares an existing subscription with a requested one. A request that declares no max_latency

@@ -126,6 +126,7 @@ func (s *settler) retryOptions(m *Message, o *outcome) consume.ReleaseOptions {
 	return consume.ReleaseOptions{
 		Reason: o.reason, StackTrace: o.stackTrace, Uncounted: o.uncounted,
 		HasDelay: true, Delay: min(max(wait, o.RetryAfter), queue.MaxVisibilityTimeout),
+		Jitter: o.RetryAfter == 0 && !o.Throttled, // a target that has asked for a delay must get all of it
 	}
 }
 

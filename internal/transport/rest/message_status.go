@@ -3,6 +3,7 @@ package rest
 import (
 	"net/http"
 
+	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -16,6 +17,17 @@ func (s *server) getMessageStatus(c *requestContext) error {
 		ClaimExpiresAt: wire.Time(m.ClaimExpires), NextAttemptAt: wire.Time(m.NextAttempt),
 		InFlightFor: m.InFlightFor.Seconds(),
 		Consumer:    s.sys.Diagnose.ConsumersOf(c.Context(), c.topic, c.subscription, m).NameOf(m.Consumer),
+	}
+	if m.State == backlog.MessageFinished {
+		outcome, err := s.sys.Backlog.MessageOutcome(c.Context(), c.topic, c.subscription, m)
+		if err != nil {
+			return err
+		}
+		out.Outcome = outcome.Kind
+		if dead := outcome.DeadLetter; dead != nil && c.visible().Covers(outcome.DeadLetterTopic) {
+			out.DeadLetter = &wire.DeadLetterLocation{Topic: outcome.DeadLetterTopic, ID: dead.ID.String(), MovedAt: wire.Time(dead.MovedAt)}
+			m.Reason = dead.Reason
+		}
 	}
 	if c.mayReadMessages() {
 		out.Reason = m.Reason

@@ -20,7 +20,9 @@ func (s *server) createSubscription(c *requestContext, in *wire.SubscriptionConf
 	if config.Ordering, err = orderingOf(in.Ordering); err != nil {
 		return err
 	}
-	n := topics.NewSubscription{Name: c.subscription, Config: config, Start: startOf(deref(in.Start)), MaxLatency: in.MaxLatency}
+	n := topics.NewSubscription{
+		Name: c.subscription, Config: config, Start: startOf(deref(in.Start)), MaxLatency: in.MaxLatency, BackoffJitter: in.BackoffJitter,
+	}
 	sub, created, err := s.sys.Topics.CreateSubscriptionWith(c.Context(), c.topic, n, nil)
 	if err != nil {
 		return err
@@ -147,6 +149,9 @@ func subscriptionOf(c *requestContext, stored *record.Subscription) wire.Subscri
 	}
 	if sub.MaxInFlightPerKey > 0 {
 		out.Config.MaxInFlightPerKey = &sub.MaxInFlightPerKey
+	}
+	if jitter := sub.BackoffJitter(); jitter > 0 {
+		out.Config.BackoffJitter = &jitter
 	}
 	if d, declared := sub.MaxLatency(); declared {
 		out.Config.MaxLatency = new(d.Seconds())

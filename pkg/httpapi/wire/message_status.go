@@ -17,12 +17,35 @@ type MessageStatus struct {
 	NextAttemptAt Time `json:"next_attempt_at,omitzero"`
 	// Consumer names the consumer that holds the message or let its claim expire, if that is known.
 	Consumer string `json:"consumer,omitempty"`
+	// Outcome says how the message was finished, if State is MessageFinished. An older server omits it.
+	Outcome string `json:"outcome,omitempty"`
+	// DeadLetter is set for OutcomeDeadLettered, unless the caller may not see the dead-letter topic. Reason is then that of
+	// the dead letter.
+	DeadLetter *DeadLetterLocation `json:"dead_letter,omitempty"`
 }
+
+// DeadLetterLocation says where a message went when it was dead-lettered. It may have been redriven or discarded since.
+type DeadLetterLocation struct {
+	Topic string `json:"topic"`
+	// ID is the message's ID in Topic.
+	ID      string `json:"id"`
+	MovedAt Time   `json:"moved_at"`
+}
+
+// The values of MessageStatus.Outcome.
+const (
+	// OutcomeAcknowledged means that a consumer has acknowledged the message, or an operator by skipping it.
+	OutcomeAcknowledged = "acknowledged"
+	// OutcomeDeadLettered means that the message was moved to the dead-letter topic.
+	OutcomeDeadLettered = "dead_lettered"
+	// OutcomeUnknown means that the server can neither find a dead letter nor conclude that there was an ack.
+	OutcomeUnknown = "unknown"
+)
 
 // The values of MessageStatus.State for a message that the subscription will not deliver.
 const (
 	// MessageFinished means that the message was acknowledged, skipped or dead-lettered, or that it precedes the
-	// subscription's start. The server does not record which.
+	// subscription's start. MessageStatus.Outcome says more.
 	MessageFinished = "finished"
 	// MessageFiltered means that the message does not match the subscription's filter, or was redriven to another one.
 	MessageFiltered = "filtered"

@@ -42,6 +42,9 @@ type SubscriptionConfig struct {
 	// queue.MaxMaxLatency, or 0 for queue.DefaultMaxLatency. Only the diagnosis uses it. It is absent from a status if it
 	// is unset.
 	MaxLatency *float64 `json:"max_latency,omitempty"`
+	// BackoffJitter is the largest fraction by which each delay of the backoff is randomly shortened, 0 to 1. Consumers and
+	// triggers apply it to their default backoff too. It is absent from a status if it is 0.
+	BackoffJitter *float64 `json:"backoff_jitter,omitempty"`
 }
 
 // RateLimit allows a number of deliveries in each period. Redeliveries count too.

@@ -5,6 +5,8 @@ import type { SubscriptionSettings } from "./schemas.js";
 
 export const MAX_DELAY = 43_200;
 const MAX_BACKOFF = 600;
+/** The number of delays among which jitter chooses, as in the other SDKs. */
+const JITTER_STEPS = 16;
 const MAX_REASON_BYTES = 256;
 /** Tells the server's diagnosis that the message has not failed. */
 const REASON_POSTPONED = "postponed by the handler";
@@ -44,7 +46,7 @@ export const isDecision = (error: unknown): error is Retry | DeadLetter => error
 export function decide(
   error: unknown,
   attempt: number,
-  settings: Pick<SubscriptionSettings, "backoff">,
+  settings: Pick<SubscriptionSettings, "backoff" | "backoff_jitter">,
   options: { default_backoff?: boolean },
 ): Decision {
   if (error instanceof Postpone) {
@@ -53,7 +55,8 @@ export function decide(
   }
   const reason = failureReason(error);
   const useDefault = settings.backoff.length === 0 && (options.default_backoff ?? true);
-  const backoff = useDefault ? Math.min(2 ** (attempt - 1), MAX_BACKOFF) : undefined;
+  const reduction = ((settings.backoff_jitter ?? 0) * Math.floor(Math.random() * JITTER_STEPS)) / JITTER_STEPS;
+  const backoff = useDefault ? Math.min(2 ** (attempt - 1), MAX_BACKOFF) * (1 - reduction) : undefined;
   if (error instanceof Retry && !Number.isNaN(Number(error.after))) {
     return { action: "retry", reason, requestedDelay: error.after, delay: Math.min(error.after, MAX_DELAY), backoff };
   }

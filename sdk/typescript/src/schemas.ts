@@ -246,6 +246,7 @@ export type SubscriptionConfig = {
     filter?: Filter;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    backoff_jitter?: number;
     max_latency?: number;
     rate_limit?: RateLimit;
     rate_limit_per_key?: RateLimit;
@@ -261,6 +262,7 @@ export type SubscriptionPatch = {
     filter?: Filter;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    backoff_jitter?: number;
     max_latency?: number;
     rate_limit?: RateLimit;
     rate_limit_per_key?: RateLimit;
@@ -292,6 +294,7 @@ export type SubscriptionSettings = {
     filter?: Record<string, unknown>;
     fair?: boolean;
     max_in_flight_per_key?: number;
+    backoff_jitter?: number;
     max_latency?: number;
     rate_limit?: RateLimitSettings;
     rate_limit_per_key?: RateLimitSettings;
@@ -499,6 +502,14 @@ export type MessageStatus = {
     in_flight_for?: number;
     next_attempt_at?: string;
     consumer?: string;
+    outcome?: string;
+    dead_letter?: DeadLetterLocation;
+};
+
+export type DeadLetterLocation = {
+    topic: string;
+    id: string;
+    moved_at: string;
 };
 
 export type PendingMessage = {

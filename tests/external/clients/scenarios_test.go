@@ -20,7 +20,7 @@ type scenario struct {
 }
 
 func scenarios() []scenario {
-	return slices.Concat(deliveryScenarios(), producerScenarios(), claimScenarios(), pollingScenarios(),
+	return slices.Concat(deliveryScenarios(), retryScenarios(), producerScenarios(), claimScenarios(), pollingScenarios(),
 		outageScenarios(), healthScenarios(), stopScenarios(), endpointScenarios(), ownerScenarios())
 }
 

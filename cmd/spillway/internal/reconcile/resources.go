@@ -88,6 +88,7 @@ func declaredSubscription(env resourceflag.Environment, topic string, e setting.
 		}
 		sub.Config.Fair = cmp.Or(sub.Config.Fair, new(bool))
 		sub.Config.MaxInFlightPerKey = cmp.Or(sub.Config.MaxInFlightPerKey, new(int))
+		sub.Config.BackoffJitter = cmp.Or(sub.Config.BackoffJitter, new(float64))
 		sub.Config.MaxLatency = cmp.Or(sub.Config.MaxLatency, new(float64))
 		sub.Config.Filter = cmp.Or(sub.Config.Filter, new(client.Filter))
 		state := resourceState{changes: r.subscriptionDifferences(sub.Config, patch)}

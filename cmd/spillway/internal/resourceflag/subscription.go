@@ -1,6 +1,7 @@
 package resourceflag
 
 import (
+	"math"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -17,6 +18,7 @@ type Subscription struct {
 	visibility, maxLatency     units.Duration
 	maxDeliveries, maxInFlight int
 	deadLetter, start, backoff string
+	jitter                     float64
 	ordering                   string
 	filter                     []string
 	fair                       bool
@@ -31,6 +33,7 @@ func (f *Subscription) Register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.deadLetter, "dead-letter-topic", "", "`topic` that receives messages after --max-deliveries failed deliveries")
 	fs.IntVar(&f.maxInFlight, "max-in-flight", 0, "maximum number of messages claimed at once, per segment (default 20000)")
 	fs.StringVar(&f.backoff, "backoff", "", "retry `delays` after the first, second, … failed delivery, as in 1s,10s,5m")
+	fs.Float64Var(&f.jitter, "backoff-jitter", 0, "shorten each retry delay by a random `fraction` up to this one, from 0 to 1")
 	fs.StringArrayVar(&f.filter, "filter", nil,
 		"deliver only messages whose headers match this `term`: kind=new, kind!=old, kind^=re, size=1..5, kind, !kind, or JSON; "+
 			"may be repeated; \"\" matches all")
@@ -51,7 +54,7 @@ func (f *Subscription) RegisterFixed(fs *pflag.FlagSet) {
 // Config returns the settings whose flags were set. The other fields are nil.
 func (f *Subscription) Config(env Environment, fs *pflag.FlagSet) (client.SubscriptionConfig, error) {
 	c := client.SubscriptionConfig{
-		VisibilityTimeout: f.visibility.Seconds(), MaxLatency: f.maxLatency.Seconds(),
+		VisibilityTimeout: f.visibility.Seconds(), MaxLatency: f.maxLatency.Seconds(), BackoffJitter: setting.IfSet(fs, "backoff-jitter", &f.jitter),
 		MaxDeliveries: setting.IfSet(fs, "max-deliveries", &f.maxDeliveries), DeadLetterTopic: setting.IfSet(fs, "dead-letter-topic", &f.deadLetter),
 		MaxInFlight: setting.IfSet(fs, "max-in-flight", &f.maxInFlight),
 		Fair:        setting.IfSet(fs, "fair", &f.fair), MaxInFlightPerKey: setting.IfSet(fs, "max-in-flight-per-key", &f.perKey),
@@ -62,6 +65,9 @@ func (f *Subscription) Config(env Environment, fs *pflag.FlagSet) (client.Subscr
 			return c, exit.Usagef("--filter: %s", strings.TrimLeft(strings.TrimPrefix(exit.Line(err, ""), "filter"), ".: "))
 		}
 		c.Filter = &filter
+	}
+	if math.IsNaN(f.jitter) || math.IsInf(f.jitter, 0) { // JSON cannot carry these to the server
+		return c, exit.Usagef("--backoff-jitter must be a fraction from 0 to 1")
 	}
 	if fs.Changed("backoff") {
 		steps := []float64{}

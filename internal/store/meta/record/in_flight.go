@@ -21,8 +21,8 @@ const maxCarriedInFlight queue.Millis = 1 << 36
 // InFlightFor returns a lower bound of how long the messages of one of the record's claims have been in flight at now.
 func (c *Cursor) InFlightFor(sub *Subscription, claim *Claim, now queue.Millis) time.Duration {
 	since := cmp.Or(claim.FirstDelivered, now)
-	if sub.KeepFirstDelivery && claim.Attempt > 1 {
-		since = now // the time is that of a delivery that has failed
+	if sub.KeepFirstDelivery && (claim.Attempt > 1 || claim.Reason == queue.ReasonPostponed) {
+		since = now // the time is that of a delivery that has failed or was postponed
 	}
 	return max(0, now.Sub(min(since, cmp.Or(c.LastClaim, now)))) // no claim is younger than the last one
 }

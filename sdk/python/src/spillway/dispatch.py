@@ -73,6 +73,7 @@ class Dispatcher:
         self._status, self._supervisor = status, supervisor
         self._path = subscription_route(settings.topic, settings.subscription)
         self._uses_default_backoff = settings.default_backoff and not config["backoff"]
+        self._backoff_jitter: float = config.get("backoff_jitter", 0)
         self._telemetry = Telemetry(client, settings.topic, settings.subscription)
         self.claims = Claims(view, self._path, config, status, self._telemetry, self._on_settled)
         self.stopping = False  # no further claim or handler starts
@@ -353,7 +354,7 @@ class Dispatcher:
         if isinstance(error, DownloadUnavailableError):  # an outage must not dead-letter a good message
             log.warning("message %s could not be downloaded, and will be redelivered: %s", message_id, error)
             return NOT_DOWNLOADED
-        release = release_for(error, attempt, self._uses_default_backoff)
+        release = release_for(error, attempt, self._uses_default_backoff, self._backoff_jitter)
         if release.postponed:
             log.debug("message %s (%s) is postponed by %g s", message_id, names_in(self._path), release.delay)
             return release

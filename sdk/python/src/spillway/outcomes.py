@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import random
 import traceback
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ from .encoding import validate_seconds
 from .types import Json
 
 FIRST_BACKOFF, MAX_BACKOFF = 1, 600
+JITTER_STEPS = 16  # few, because messages with the same delay share a release request
 MAX_DELAY = 12 * 3600  # the server's limit
 MAX_STACK_TRACE_BYTES = 4096
 REASON_POSTPONED = "postponed by the handler"  # tells the server's diagnosis that the message has not failed
@@ -89,14 +91,20 @@ class Release(NamedTuple):
 UNHANDLED, NOT_DOWNLOADED = Release(delay=0), Release(delay=1)
 
 
-def release_for(raised: BaseException, attempt: int, default_backoff: bool) -> Release:
+def release_for(raised: BaseException, attempt: int, default_backoff: bool, jitter: float = 0) -> Release:
     """Returns the release of a message whose handler has raised an exception."""
     error = unwrap(raised)
     if isinstance(error, Postpone):
         return Release(limit_delay("Postpone", error.after), postponed=True)
-    backoff = min(FIRST_BACKOFF << min(attempt - 1, 16), MAX_BACKOFF) if default_backoff else None
+    backoff = default_delay(attempt, jitter) if default_backoff else None
     delay = retry_delay(error.after, backoff) if isinstance(error, Retry) else backoff
     return Release(delay, reason_of(error), isinstance(error, DeadLetter))
+
+
+def default_delay(attempt: int, jitter: float) -> float:
+    """Returns the default backoff, shortened by the subscription's `backoff_jitter`."""
+    delay: float = min(FIRST_BACKOFF << min(attempt - 1, 16), MAX_BACKOFF)
+    return delay * (1 - jitter * random.randrange(JITTER_STEPS) / JITTER_STEPS) if jitter else delay
 
 
 def retry_delay(after: object, backoff: float | None) -> float | None:

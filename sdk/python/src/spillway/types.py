@@ -219,6 +219,7 @@ class SubscriptionSettings(TypedDict):
     filter: NotRequired[dict[str, Any]]
     fair: NotRequired[bool]
     max_in_flight_per_key: NotRequired[int]
+    backoff_jitter: NotRequired[float]
     max_latency: NotRequired[float]
     rate_limit: NotRequired[RateLimitSettings]
     rate_limit_per_key: NotRequired[RateLimitSettings]
@@ -322,15 +323,10 @@ class ConsumerStatus(TypedDict):
     silent: NotRequired[bool]
 
 
-class MessageStatus(TypedDict):
+class DeadLetterLocation(TypedDict):
+    topic: str
     id: str
-    state: str
-    attempts: NotRequired[int]
-    reason: NotRequired[str]
-    claim_expires_at: NotRequired[str]
-    in_flight_for: NotRequired[float]
-    next_attempt_at: NotRequired[str]
-    consumer: NotRequired[str]
+    moved_at: str
 
 
 class PendingMessage(TypedDict):
@@ -400,6 +396,7 @@ class SubscriptionConfig(TypedDict):
     filter: NotRequired[Filter]
     fair: NotRequired[bool]
     max_in_flight_per_key: NotRequired[int]
+    backoff_jitter: NotRequired[float]
     max_latency: NotRequired[float]
     rate_limit: NotRequired[RateLimit]
     rate_limit_per_key: NotRequired[RateLimit]
@@ -415,6 +412,7 @@ class SubscriptionPatch(TypedDict):
     filter: NotRequired[Filter]
     fair: NotRequired[bool]
     max_in_flight_per_key: NotRequired[int]
+    backoff_jitter: NotRequired[float]
     max_latency: NotRequired[float]
     rate_limit: NotRequired[RateLimit]
     rate_limit_per_key: NotRequired[RateLimit]
@@ -488,6 +486,19 @@ class Problem(TypedDict):
     message: NotRequired[PendingMessage]
     detail: NotRequired[str]
     holds_dead_letters: NotRequired[bool]
+
+
+class MessageStatus(TypedDict):
+    id: str
+    state: str
+    attempts: NotRequired[int]
+    reason: NotRequired[str]
+    claim_expires_at: NotRequired[str]
+    in_flight_for: NotRequired[float]
+    next_attempt_at: NotRequired[str]
+    consumer: NotRequired[str]
+    outcome: NotRequired[str]
+    dead_letter: NotRequired[DeadLetterLocation]
 
 
 class OverviewRow(TypedDict):

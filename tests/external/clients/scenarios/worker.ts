@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { openAsBlob, readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
-import { Client, Consumer, type Message, Producer, Retry, SpillwayError } from "spillway-mq";
+import { Client, Consumer, type Message, Postpone, Producer, Retry, SpillwayError } from "spillway-mq";
 
 interface Settings {
   concurrency?: number;
@@ -93,6 +93,7 @@ async function report(message: Message, body: string) {
   message.signal.addEventListener("abort", () => console.error(`cancelled ${message.id}`));
   const query = new URLSearchParams({ id: message.id, key: message.key.toString(), attempt: `${message.attempt}` });
   const response = await fetch(`${handlerUrl}?${query}`, { method: "POST", body });
+  if (response.headers.has("postpone")) throw new Postpone(Number(response.headers.get("postpone")));
   if (response.headers.has("retry-after")) throw new Retry(Number(response.headers.get("retry-after")));
   if (!response.ok) throw new RangeError(`status ${response.status}`);
 }

@@ -34,11 +34,12 @@ func pendingShow(env *app.Env) *cobra.Command {
 				text += "; claimed by " + status.Consumer
 			}
 			if status.Reason != "" {
-				text += "; last failure: " + status.Reason
+				text += "; " + reasonLabel(status.Reason) + status.Reason
 			}
 			return s.PrintLine(status, "%s is %s", id, render.Printable(text))
 		})
-	c.Long = c.Short + ".\n\nA message is ready, in flight, waiting for a retry, finished, filtered out, or no longer stored."
+	c.Long = c.Short + ".\n\nA message is ready, in flight, waiting for a retry, finished, filtered out, or no longer stored.\n" +
+		"For a finished message, the command says whether it was acknowledged or dead-lettered, if the server can tell."
 	c.Example = "  spillway pending show orders billing 0123456789abcdef-7"
 	return c
 }
@@ -54,11 +55,30 @@ func describeMessageState(m *wire.MessageStatus) string {
 	case wire.PendingWaiting:
 		return fmt.Sprintf("waiting for a retry: attempt %d is due at %s", m.Attempts+1, m.NextAttemptAt)
 	case wire.MessageFinished:
-		return "finished: it was acknowledged, skipped or dead-lettered, or precedes the subscription's start"
+		return "finished: " + describeOutcome(m)
 	case wire.MessageFiltered:
 		return "filtered out: this subscription does not receive it"
 	case wire.MessageNotStored:
 		return "no longer stored, or belongs to another topic"
 	}
 	return m.State
+}
+
+func describeOutcome(m *wire.MessageStatus) string {
+	switch {
+	case m.Outcome == wire.OutcomeAcknowledged:
+		return "it was acknowledged by a consumer, or by an operator's skip"
+	case m.DeadLetter != nil:
+		return fmt.Sprintf("it was dead-lettered at %s, as %s in topic %s", m.DeadLetter.MovedAt, m.DeadLetter.ID, m.DeadLetter.Topic)
+	case m.Outcome == wire.OutcomeDeadLettered:
+		return "it was dead-lettered"
+	}
+	return "it is unknown whether it was acknowledged, skipped or dead-lettered, or precedes the subscription's start"
+}
+
+func reasonLabel(reason string) string {
+	if reason == queue.ReasonPostponed {
+		return ""
+	}
+	return "last failure: "
 }

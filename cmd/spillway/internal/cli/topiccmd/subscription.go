@@ -226,6 +226,9 @@ func PrintSubscription(s *app.Connection, sub *client.Subscription) error {
 		}
 		rows = append(rows, [2]any{"backoff", strings.Join(steps, ", ")})
 	}
+	if config.BackoffJitter != nil {
+		rows = append(rows, [2]any{"backoff jitter", queue.Plain(*config.BackoffJitter)})
+	}
 	rows = append(rows, selectionRows(config)...)
 	rows = append(rows, render.SubscriberRows(sub.SNS)...)
 	if by := pausedText(sub); by != "" {

@@ -188,6 +188,9 @@ func post(ctx context.Context, handlerURL string, query url.Values, body io.Read
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
+	if delay, err := strconv.Atoi(resp.Header.Get("Postpone")); err == nil {
+		return client.Postpone(seconds(delay))
+	}
 	if delay, err := strconv.Atoi(resp.Header.Get("Retry-After")); err == nil {
 		return client.RetryAfter(seconds(delay), &rejectedError{resp.StatusCode})
 	}
