@@ -35,7 +35,7 @@ func TestJitterSpreadsTheMessagesOfOneRelease(t *testing.T) {
 				for offset := range queue.Offset(messages) {
 					msg, err := f.Backlog.MessageStatus(ctx, "t", "s", queue.MessageID{Segment: f.Topic("t").Segments[0].ID, Offset: offset})
 					f.Must(err)
-					delay := msg.NextAttempt.Sub(f.Clock.Millis())
+					delay := msg.NextAttempt.Sub(f.Backlog.Clock.Millis())
 					if delay < backoff*3/4 || delay > backoff {
 						t.Errorf("message %d waits for %v", offset, delay)
 					}
