@@ -309,7 +309,8 @@ func (n *namedJobs) checkNotWaiting(r *namedRequest, o *op) {
 	if o.killed || o.err == nil || !slices.Contains([]queue.Code{queue.CodeDelayedNotFound, queue.CodeAlreadyPromoted}, queue.CodeOf(o.err)) {
 		return
 	}
-	if n.noteVacancies(); r.name.vacantAt < r.step {
+	n.noteVacancies()
+	if r.name.vacantAt < r.step {
 		n.w.violation(ruleNamedFound, "%s fails with %v, although %s had a waiting job all the time", o.label, o.err, r.name.text)
 	}
 }

@@ -150,7 +150,8 @@ func TestRaces(t *testing.T) {
 					if err := c.first(f, f.NewProcess(testsys.WithFaults(plan))); err != nil {
 						f.t.Fatalf("%v\n%s", err, plan.Trace())
 					}
-					if raced = len(plan.Fired()) > 0; raced {
+					raced = len(plan.Fired()) > 0
+					if raced {
 						f.wantDelivered(c.want...)
 					}
 				})

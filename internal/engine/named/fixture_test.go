@@ -108,7 +108,8 @@ func (f *fixture) wantDelivered(want ...string) {
 			}
 		}
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		f.t.Errorf("delivered %.40q, want %.40q", got, want)
 	}
 }

@@ -387,7 +387,8 @@ func TestPrepared(t *testing.T) {
 		}
 		cancel := func(token string, wantRemoved int) error {
 			p, err := f.Named.PrepareCancel(ctx, f.Topic(topic), name)
-			if f.Must(err); p.Removed() != wantRemoved {
+			f.Must(err)
+			if p.Removed() != wantRemoved {
 				f.t.Errorf("the cancellation removes %d messages, want %d", p.Removed(), wantRemoved)
 			}
 			_, err = p.Commit(ctx, guard(token))
