@@ -117,6 +117,7 @@ func (s *scenario) run() []step {
 	s.functionSubscriber()
 	s.rosters()
 	s.backlogLimit()
+	s.namedMessages()
 	s.freedSpace()
 	s.doAndRecord("POST /v1/topics/orders/messages", `{"messages":[{"key":"again","body":"once"}]}`, "Idempotency-Key", "key-1")
 	s.record(step{Do: "POST /v1/topics/orders/messages", Body: `{"messages":[{"key":"again","body":"other"}]}`, Headers: map[string]string{"Idempotency-Key": "key-1"}})
