@@ -26,12 +26,15 @@ type Rejected struct {
 	Size                   int64
 	Code, Reason           string
 	EnqueuedAt, RejectedAt time.Time
+	// Function is enqueue, replace or cancel. Name is the name or the dedup ID, if the row has one.
+	Function, Name string
 }
 
 // ListRejected returns up to limit rejected rows after an ID, oldest first.
 func (db *DB) ListRejected(ctx context.Context, f Filter, afterID int64, limit int) (found []Rejected, err error) {
 	err = db.transact(ctx, adminTimeout, func(b *pgx.Batch) {
-		b.Queue(`SELECT id, topic, coalesce(key, ''), octet_length(body), code, reason, enqueued_at, rejected_at FROM spillway.outbox_rejected
+		b.Queue(`SELECT id, topic, coalesce(key, ''), octet_length(body), code, reason, enqueued_at, rejected_at,
+			coalesce(headers ->> 0, 'enqueue'), coalesce(dedup_id, '') FROM spillway.outbox_rejected
 			WHERE ($1::bigint[] IS NULL OR id = ANY ($1)) AND $2::text IN ('', topic) AND id > $3 ORDER BY id LIMIT $4`,
 			f.ids(), f.Topic, afterID, limit).Query(func(rows pgx.Rows) (err error) {
 			found, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Rejected])

@@ -24,6 +24,8 @@ type rejectedRow struct {
 	Reason     string    `json:"reason"`
 	EnqueuedAt wire.Time `json:"enqueued_at"`
 	RejectedAt wire.Time `json:"rejected_at"`
+	Function   string    `json:"function"`
+	Name       string    `json:"name,omitempty"`
 }
 
 // rejectedCommand returns a command that works on the rejected rows that its flags select.
@@ -70,7 +72,9 @@ func outboxRejectedCommand(env *app.Env) *cobra.Command {
 		}
 		rows := []rejectedRow{}
 		err := eachRejected(ctx, s, db, filter, limit+1, func(r pgoutbox.Rejected) {
-			rows = append(rows, rejectedRow{r.ID, r.Topic, r.Key, r.Size, r.Code, r.Reason, render.TimeOf(r.EnqueuedAt), render.TimeOf(r.RejectedAt)})
+			rows = append(rows, rejectedRow{
+				r.ID, r.Topic, r.Key, r.Size, r.Code, r.Reason, render.TimeOf(r.EnqueuedAt), render.TimeOf(r.RejectedAt), r.Function, r.Name,
+			})
 		})
 		if err != nil {
 			return err
@@ -79,8 +83,9 @@ func outboxRejectedCommand(env *app.Env) *cobra.Command {
 			rows = rows[:limit]
 			defer env.Notify("there are more rejected rows; raise --limit to list them")
 		}
-		return app.PrintList(s, rows, []string{"ID", "TOPIC", "KEY", "BYTES", "REJECTED", "CODE", "REASON"}, func(r rejectedRow) []any {
-			return []any{r.ID, r.Topic, render.KeyCell(r.Key), r.Size, render.TimeAndAge(r.RejectedAt), r.Code, r.Reason}
+		columns := []string{"ID", "TOPIC", "KEY", "BYTES", "FUNCTION", "NAME", "REJECTED", "CODE", "REASON"}
+		return app.PrintList(s, rows, columns, func(r rejectedRow) []any {
+			return []any{r.ID, r.Topic, render.KeyCell(r.Key), r.Size, r.Function, render.KeyCell(r.Name), render.TimeAndAge(r.RejectedAt), r.Code, r.Reason}
 		})
 	}
 	c := rejectedCommand(env, "rejected", "List the rows that could not be sent, with their reasons", list)
