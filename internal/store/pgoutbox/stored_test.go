@@ -12,6 +12,7 @@ import (
 
 // TestStoredOutboxes drains a dump of each version (docs/internals/formats.md, section 6), with and without installing the
 // current version over it. Each dump has a rejected row, a row that is held behind it, a pending batch and a waiting row.
+// From version 2, it also has a rejected replace, an enqueue that is held behind it, and a rejected cancel.
 func TestStoredOutboxes(t *testing.T) {
 	dumps := must(filepath.Glob("testdata/*.sql"))
 	if len(dumps) == 0 {
@@ -22,6 +23,7 @@ func TestStoredOutboxes(t *testing.T) {
 			t.Run(filepath.Base(path)+" "+name, func(t *testing.T) {
 				f := connect(t, servers.Database(t))
 				f.exec(string(must(os.ReadFile(path))))
+				hasNames := f.value(versionSQL) != int32(1)
 				if install {
 					must(f.Install(f.ctx, Grants{}))
 				}
@@ -38,6 +40,15 @@ func TestStoredOutboxes(t *testing.T) {
 				f.want("reason", must(f.Stats(f.ctx)).RejectedReason, "the topic does not exist")
 				must(f.Retry(f.ctx, Filter{IDs: []int64{1}}))
 				f.want("retried rows", f.drain(), "[rejected held]")
+				if !hasNames {
+					return
+				}
+				must(f.Retry(f.ctx, Filter{IDs: []int64{3, 5}}))
+				named := f.take()
+				replace, cancel := named.Rows[0], named.Rows[1]
+				f.want("named rows", []any{replace.Action, replace.DedupID, replace.Headers, cancel.Action, cancel.DedupID}, "[replace n map[kind:old] cancel c]")
+				f.finish(named)
+				f.want("released row", f.drain(), "[name held]")
 			})
 		}
 	}
