@@ -107,6 +107,11 @@ var (
 
 		"outbox.md: export SPILLWAY_OUTBOX": {"make test-clients", "runs with the other examples"},
 
+		"README.md: pip install ../../sdk/python": {"make test-clients", "needs Python"},
+		"README.md: spillway outbox sql >":        {"make test-clients", "needs Python and PostgreSQL"},
+		"README.md: spillway serve --config":      {"make test-clients", "needs Python and PostgreSQL"},
+		"README.md: curl http://127.0.0.1:8000/b": {"make test-clients", "needs Python and PostgreSQL"},
+
 		"lean.md: make deploy CONTEXT='-c preset=lean' ": {"make test-aws", account},
 		"lean.md: make deploy CONTEXT='-c preset=lean -": {"make test-aws", account},
 		"lean.md: export SPILLWAY_ENDPOINT":              {"make test-aws", account},
@@ -269,7 +274,7 @@ func TestCommands(t *testing.T) {
 				// TestPostgresCommands runs the block.
 			default:
 				// --help validates the command and its flags without running it.
-				for _, line := range regexp.MustCompile(`(?m)^spillway [^|&;#\n\\]+`).FindAllString(code, -1) {
+				for _, line := range regexp.MustCompile(`(?m)^spillway [^|&;#>\n\\]+`).FindAllString(code, -1) {
 					s.run(page, strings.TrimSpace(line)+" --help")
 				}
 			}

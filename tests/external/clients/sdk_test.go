@@ -154,6 +154,7 @@ func TestLint_Smoke(t *testing.T) {
 	typed := []string{"src", "examples", absolute(t, "scenarios"), absolute(t, "link_dependencies.py"), "../../examples/fastapi"}
 	typed = append(typed, "../../bench/clients")
 	untyped := []string{"tests", absolute(t, "sqs"), absolute(t, "sns"), "../../localstack-tests/handlers", "../../tools/typegen"}
+	untyped = append(untyped, "../../examples/django") // see TestDjangoExampleTypes
 	for _, action := range [][]string{{python + "/ruff", "check"}, {python + "/ruff", "format", "--diff"}} {
 		run(t, sdk, slices.Concat(action, []string{"--no-cache", "--config", "pyproject.toml"}, typed, untyped))
 	}
