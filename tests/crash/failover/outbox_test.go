@@ -26,7 +26,7 @@ import (
 
 // These fragments identify the statements with which a server reads and finishes a batch. It appends between them.
 const (
-	stepRead   = "WITH ORDINALITY"
+	stepRead   = "> (SELECT last_value" // the first statement of that transaction
 	stepFinish = "outbox_finish"
 )
 
