@@ -776,6 +776,68 @@ paths:
           description: Success.
           headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
         default: { $ref: "#/components/responses/ErrorResponse" }
+  /v1/topics/{topic}/named:
+    parameters:
+      - $ref: "#/components/parameters/TopicPath"
+      - name: name
+        in: query
+        required: true
+        description: The name of the delayed message, which is its `dedup_id`. It is 1 to 128 bytes of UTF-8, without control characters.
+        schema: { type: string, minLength: 1, maxLength: 128 }
+        example: reminder/42
+    get:
+      operationId: getNamed
+      tags: [delayed]
+      summary: Read the delayed message that has a name.
+      description: |
+        Fails with `delayed_not_found` or `already_promoted` if no message of that name is waiting.
+      parameters:
+        - $ref: "#/components/parameters/BodyBytes"
+      responses:
+        "200":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Message" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    put:
+      operationId: replaceNamed
+      tags: [delayed]
+      summary: Schedule a message under a name, in place of the one that is waiting.
+      description: |
+        Removes the waiting message of that name, if there is one, and stores the new one, in one transaction. The new message
+        is never dropped as a duplicate, and keeps nothing of the old one. Its delay counts from now. A delay that the topic
+        would ignore is `invalid_argument`. Send an `Idempotency-Key`, so that a retry does not schedule the message again.
+      parameters:
+        - $ref: "#/components/parameters/IdempotencyKey"
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/MessageIn" }
+      responses:
+        "200":
+          description: The message is stored.
+          headers:
+            X-Request-Id: { $ref: "#/components/headers/RequestId" }
+            Idempotent-Replayed: { $ref: "#/components/headers/Replayed" }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/ReplaceResult" }
+        default: { $ref: "#/components/responses/ErrorResponse" }
+    delete:
+      operationId: cancelNamed
+      tags: [delayed]
+      summary: Cancel the delayed message that has a name.
+      description: |
+        Success means that the message is never delivered, and that the name is free. Fails with `delayed_not_found` or
+        `already_promoted` if no message of that name is waiting.
+      responses:
+        "204":
+          description: Success.
+          headers: { X-Request-Id: { $ref: "#/components/headers/RequestId" } }
+        default: { $ref: "#/components/responses/ErrorResponse" }
   /v1/topics/{topic}/schedules:
     parameters:
       - $ref: "#/components/parameters/TopicPath"
@@ -2556,6 +2618,8 @@ components:
     MessageIn:
       type: object
       description: A message without body and body_base64 is empty.
+      examples:
+        - {key: c42, body: '{"remind": 42}'}
       additionalProperties: false
       properties:
         key: { $ref: "#/components/schemas/Key" }
@@ -2595,6 +2659,21 @@ components:
         warnings: { $ref: "#/components/schemas/Warnings" }
         duplicate: { type: boolean, description: A message with the same dedup_id was already stored. The id and times are those of the original. }
         error: { $ref: "#/components/schemas/Error" }
+    ReplaceResult:
+      type: object
+      examples:
+        - {delayed_id: 1797854400000-v7f3g8j0g93jjtjb-0, created_at: '2026-12-21T12:00:00.000Z', visible_at: '2026-12-21T12:10:00.000Z',
+            replaced: true}
+      description: The new message has a delayed_id, or an id if it has no delay.
+      required: [created_at, visible_at, replaced]
+      properties:
+        id: { $ref: "#/components/schemas/MessageId" }
+        delayed_id: { $ref: "#/components/schemas/DelayedId" }
+        created_at: { $ref: "#/components/schemas/Time" }
+        visible_at: { $ref: "#/components/schemas/Time" }
+        expires_at: { $ref: "#/components/schemas/Time" }
+        warnings: { type: array, items: { type: string }, description: "As in a ProduceResult, such as `expires_before_visible`." }
+        replaced: { type: boolean, description: "A message of that name was waiting, and is never delivered." }
     RunsAnswer:
       type: object
       required: [runs]

@@ -9,6 +9,7 @@ import "testing"
 func everyCall(t *testing.T, d *deployment) {
 	const topic = "/v1/topics/every"
 	d.topic(t, "every", object{"default_delay": 900}, object{})
+	const name = "cart%2F..%2F4%202%2B%25%C3%A9"
 	delayed := d.produce(t, "every", object{"body": "x"}, object{"body": "now", "delay": 0})
 	if delayed[0].DelayedID == "" || delayed[1].ID == "" {
 		t.Fatalf("produced %+v", delayed)
@@ -34,6 +35,10 @@ func everyCall(t *testing.T, d *deployment) {
 		{"PATCH", topic + "/delayed/" + delayed[0].DelayedID, object{"body": noise(20_000), "delay": 700}},
 		{"PATCH", topic + "/delayed/" + delayed[0].DelayedID, object{"headers": object{"h": "1"}}},
 		{"DELETE", topic + "/delayed/" + delayed[0].DelayedID, nil},
+		{"PUT", topic + "/named?name=" + name, object{"body": "first", "delay": 800}},
+		{"PUT", topic + "/named?name=" + name, object{"body": noise(20_000), "delay": 800}},
+		{"GET", topic + "/named?name=" + name, nil},
+		{"DELETE", topic + "/named?name=" + name, nil},
 		{"GET", topic + "/subscriptions", nil},
 		{"GET", topic + "/subscriptions/s", nil},
 		{"PATCH", topic + "/subscriptions/s", object{"visibility_timeout": 60}},

@@ -37,7 +37,7 @@ func TestGrants(t *testing.T) {
 		{"consume", "getTopic getSubscription claim ack release extend"},
 		{"monitor", monitor},
 		{"readonly", monitor + ` listSubscriptions getSubscription listPending getMessageStatus listSchedules getSchedule listRedrives
-			getRedrive peek getMessage readRecords follow pollSegments listDelayed getDelayed listDeadLetters listDeadLetterReasons
+			getRedrive peek getMessage readRecords follow pollSegments listDelayed getDelayed getNamed listDeadLetters listDeadLetterReasons
 			dryRunSubscription dryRunRedrive`},
 		{"routes", "listTriggers"},
 		{"link", "setLink getLink deleteLink"},
@@ -108,13 +108,15 @@ func newGrantFixture(t *testing.T, d *deployment) *grantFixture {
 		t.Fatalf("upload: %v", a)
 	}
 
+	d.call(t, "PUT", topic+"/named?name=reminder", object{"delay": 900}).into(t, new(object))
+
 	var joined object
 	d.call(t, "POST", topic+"/readers/g/join", object{"member": "a"}).into(t, &joined)
 	member := object{"topic_id": joined["topic_id"], "member": "a", "epoch": joined["epoch"]}
 
 	return &grantFixture{
 		deployment: d,
-		parameters: strings.NewReplacer("{subscription}", "s", "{group}", "g", "{schedule}", "daily", "{segment}", segment,
+		parameters: strings.NewReplacer("{subscription}", "s", "{group}", "g", "{schedule}", "daily", "{segment}", segment, "/named", "/named?name=reminder",
 			"messages/{id}", "messages/"+sent[0].ID, "delayed/{id}", "delayed/"+sent[3].DelayedID, "redrive/{id}", "redrive/"+redrive.ID),
 		bodies: map[string]object{
 			"produce":            {"messages": []object{ready}},

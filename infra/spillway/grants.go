@@ -42,8 +42,8 @@ func (s *Spillway) GrantRead(grantee awsiam.IGrantable, topics ...string) {
 func (s *Spillway) GrantReadOnly(grantee awsiam.IGrantable, topics ...string) {
 	s.grantOperations(grantee, topics, slices.Concat(monitorOperations(), []string{
 		"listSubscriptions", "getSubscription", "listPending", "getMessageStatus", "listSchedules", "getSchedule", "listRedrives", "getRedrive",
-		"peek", "getMessage", "readRecords", "follow", "pollSegments", "listDelayed", "getDelayed", "listDeadLetters", "listDeadLetterReasons",
-		"dryRunSubscription", "dryRunRedrive",
+		"peek", "getMessage", "readRecords", "follow", "pollSegments", "listDelayed", "getDelayed", "getNamed",
+		"listDeadLetters", "listDeadLetterReasons", "dryRunSubscription", "dryRunRedrive",
 	}))
 }
 

@@ -148,6 +148,10 @@ func testRoutes(t *testing.T, tpl *template) {
 	if f := owners["PATCH /v1/topics/{topic}/delayed/{id}"]; f != spillway.Produce {
 		t.Errorf("an edit of a delayed message leads to %s", f)
 	}
+	// Replacing a named message deletes records, which produce may not.
+	if f := owners["PUT /v1/topics/{topic}/named"]; f != spillway.Consume {
+		t.Errorf("replacing a named message leads to %s", f)
+	}
 	routes := tpl.all("AWS::ApiGatewayV2::Route")
 	if len(routes) != len(owners) {
 		t.Errorf("%d routes, want %d", len(routes), len(owners))

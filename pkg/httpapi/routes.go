@@ -12,7 +12,7 @@ type Right string
 const (
 	// RightSend permits producing messages.
 	RightSend Right = "send"
-	// RightProduce permits what RightSend does, and editing and canceling anyone's delayed messages.
+	// RightProduce permits what RightSend does, and editing, replacing and canceling anyone's delayed messages.
 	RightProduce Right = "produce"
 	// RightConsume permits reading and claiming messages, and creating subscriptions and reader groups.
 	RightConsume Right = "consume"
@@ -64,7 +64,7 @@ func Routes() []Route {
 		schedule     = topic + "/schedules/{schedule}"
 		link         = "/v1/links/{link}"
 
-		// The Lambda functions. Only produce may write objects, so it handles every route that stores message bodies.
+		// The Lambda functions. Produce handles the routes that store message bodies, but may not delete records, as replaceNamed does.
 		// Only a few instances of the leader function run at once, so it handles no long polls.
 		produce, consume, leader, serverOnly = "produce", "consume", "leader", ""
 	)
@@ -129,6 +129,10 @@ func Routes() []Route {
 		{"GET", delayed, consume, messageQuery, readers, "getDelayed"},
 		{"PATCH", delayed, produce, nil, producers, "editDelayed"},
 		{"DELETE", delayed, consume, nil, producers, "cancelDelayed"},
+		// The name is a query parameter, because gateways and proxies normalize slashes and dots in a path.
+		{"GET", topic + "/named", consume, []string{"name", "body_bytes"}, readers, "getNamed"},
+		{"PUT", topic + "/named", consume, []string{"name"}, producers, "replaceNamed"},
+		{"DELETE", topic + "/named", consume, []string{"name"}, producers, "cancelNamed"},
 
 		// These need the time zone database, which produce does not have.
 		{"GET", topic + "/schedules", leader, paged(), monitors, "listSchedules"},

@@ -22,6 +22,7 @@ SDK_SCHEMAS = [
     "Position",
     "Redrive",
     "RedriveRequest",
+    "ReplaceResult",
     "Schedule",
     "ScheduleConfig",
     "SubscriptionConfig",

@@ -100,7 +100,8 @@ func (e Edit) validate(c record.TopicConfig) error {
 		}
 	}
 	if e.Delay != nil && (*e.Delay < 0 || *e.Delay > c.MaxDelay) {
-		return queue.Invalid("delay", c.MaxDelay.Seconds(), "must be 0 to the topic's max_delay of %s seconds", queue.Plain(c.MaxDelay.Seconds()))
+		return queue.Invalid("delay", c.MaxDelay.Seconds(), "must be 0 to the topic's max_delay of %s seconds; %s",
+			queue.Plain(c.MaxDelay.Seconds()), topics.RaiseMaxDelay)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -173,7 +174,7 @@ func (p planner) resolveTiming(delay time.Duration, hasDelay bool, ttl time.Dura
 		delay = p.times.DefaultDelay
 	case delay > p.times.MaxDelay:
 		limit := p.times.MaxDelay.Seconds()
-		return t, nil, queue.Invalid("delay", limit, "must be at most the topic's max_delay of %s seconds", queue.Plain(limit))
+		return t, nil, queue.Invalid("delay", limit, "must be at most the topic's max_delay of %s seconds; %s", queue.Plain(limit), topics.RaiseMaxDelay)
 	}
 	if delay <= 0 {
 		return t, nil, nil

@@ -96,3 +96,6 @@ func (s *Service) KeepDraining(ctx context.Context, m *Map) (held bool, _ error)
 	})
 	return err == nil && !t.Closed(), err
 }
+
+// RaiseMaxDelay is the advice in the error for a delay that exceeds the topic's max_delay.
+const RaiseMaxDelay = "to allow more, raise that setting (spillway topic update TOPIC --max-delay DURATION)"

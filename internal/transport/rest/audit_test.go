@@ -84,7 +84,7 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 		"forkTopic":     {body: `{"to":"copy"}`, want: []string{"to=copy at=latest", "new.topic[copy].state=open"}},
 		"pauseTopic":    {want: []string{"msg=paused", "new.topic.paused=true"}},
 		"resumeTopic":   {before: "POST " + orders + "/pause ", want: []string{"msg=resumed", "old.topic.paused=true"}},
-		"purgeTopic":    {want: []string{"msg=purged", "messages=31"}},
+		"purgeTopic":    {want: []string{"msg=purged", "messages=32"}},
 		"setLink":       {body: `{"target":"orders.green"}`, want: []string{"link=live", "old.link.target=orders ", "new.link.target=orders.green"}},
 		"deleteLink":    {want: []string{"msg=deleted link=live", "old.link.target=orders"}},
 
@@ -128,7 +128,7 @@ func TestEveryRouteLogsItsChangeOrIsExempt(t *testing.T) {
 		"deleteReaderGroup": {want: []string{"msg=deleted topic=orders group=index"}},
 	}
 	exempt := strings.Fields(`produce produceRaw createUploads submitReferences claim ack release extend endPoll follow pollSegments
-		joinReaderGroup heartbeat checkpoint leaveReaderGroup dryRunTopic dryRunSubscription dryRunRedrive`)
+		joinReaderGroup heartbeat checkpoint leaveReaderGroup dryRunTopic dryRunSubscription dryRunRedrive replaceNamed cancelNamed`)
 	for _, route := range httpapi.Routes() {
 		if route.Method == http.MethodGet {
 			continue

@@ -55,15 +55,16 @@ func TestEveryRouteRequiresItsRights(t *testing.T) {
 			"POST T/dry-run, "
 		progress = "GET /v1/overview, GET T/subscriptions, GET S, GET S/pending, GET S/messages/{id}, GET T/readers, GET G, " +
 			"POST S/dry-run, "
-		messages = "GET T/messages, GET T/messages/{id}, GET T/segments/{segment}/records, GET T/delayed, GET T/delayed/{id}, " +
+		messages = "GET T/messages, GET T/messages/{id}, GET T/segments/{segment}/records, GET T/delayed, GET T/delayed/{id}, GET T/named, " +
 			"GET T/dead-letters, GET T/dead-letters/reasons, POST T/dead-letters/dry-run, POST T/follow, POST T/poll, "
 		settings = "GET T/schedules, GET T/schedules/{schedule}, GET T/triggers, GET S/trigger, GET T/redrive, GET T/redrive/{id}, " +
 			"GET T/dead-letter-sources, GET T/dependents, GET /v1/servers"
 	)
 	short := strings.NewReplacer("/v1/topics/{topic}/subscriptions/{subscription}", "S", "/v1/topics/{topic}/readers/{group}", "G", "/v1/topics/{topic}", "T")
 	for right, calls := range map[rest.Right]string{
-		rest.RightSend:    common + "POST T/messages, POST T/raw, POST T/uploads, POST T/references",
-		rest.RightProduce: common + "POST T/messages, POST T/raw, POST T/uploads, POST T/references, PATCH T/delayed/{id}, DELETE T/delayed/{id}",
+		rest.RightSend: common + "POST T/messages, POST T/raw, POST T/uploads, POST T/references",
+		rest.RightProduce: common + "POST T/messages, POST T/raw, POST T/uploads, POST T/references, PATCH T/delayed/{id}, DELETE T/delayed/{id}, " +
+			"PUT T/named, DELETE T/named",
 		rest.RightConsume: common + progress + messages + "PUT S, POST S/claims, POST S/ack, POST S/release, POST S/extend, DELETE S/polls/{poll}, " +
 			"POST G/join, POST G/heartbeat, POST G/checkpoint, POST G/leave",
 		rest.RightRead:    common + progress + messages + settings,

@@ -101,6 +101,7 @@ func newPopulatedAPI(t *testing.T) *api {
 	a.ok(t, &split, "POST", a.segmentPath()+"/split", "")
 	a.ok(t, nil, "PATCH", orders, `{"delays":"allowed"}`)
 	results := a.produce(t, strings.Repeat(`{"key":"k"},`, 30)+`{"delay":600}`)
+	a.ok(t, nil, "PUT", orders+"/named?name=reminder", `{"delay":600}`)
 	segment, _, _ := strings.Cut(results[0].ID, "-")
 	neighbor := string(split.Made[0])
 	if neighbor == segment {
@@ -114,6 +115,7 @@ func newPopulatedAPI(t *testing.T) *api {
 	a.ok(t, nil, "PUT", billing+"/trigger", `{"lambda":"fn"}`)
 	a.fill = strings.NewReplacer(
 		"{topic}", "orders", "{subscription}", "billing", "{group}", "index", "{schedule}", "daily", "{link}", "live", "{poll}", "p1",
+		"/named", "/named?name=reminder",
 		"{segment}", segment, "{neighbor}", neighbor, "redrive/{id}", "redrive/"+redrive.ID,
 		"messages/{id}", "messages/"+results[0].ID, "delayed/{id}", "delayed/"+results[30].DelayedID,
 		"07dfgkyt91kjqaq7", segment, "kez9k3yr6s4022cc", neighbor, "f3mnexn90qbfrxs3", segment,

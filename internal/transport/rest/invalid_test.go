@@ -23,6 +23,7 @@ func validBodies() map[string]string {
 		"POST /v1/topics/{topic}/uploads":                  `{"objects":[{"size":1}]}`,
 		"POST /v1/topics/{topic}/references":               `{"references":[{"object":"uploads/a","format":"batch"}]}`,
 		"PATCH /v1/topics/{topic}/delayed/{id}":            `{"delay":5}`,
+		"PUT /v1/topics/{topic}/named":                     `{"delay":5}`,
 		"POST /v1/topics/{topic}/segments/{segment}/split": `{"into":2}`,
 		"POST /v1/topics/{topic}/segments/merge":           `{"segments":["{segment}","{neighbor}"]}`,
 		"POST /v1/topics/{topic}/redrive":                  `{"rate":5}`,

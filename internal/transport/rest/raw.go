@@ -39,7 +39,7 @@ func (s *server) produceRaw(c *requestContext) error {
 	if req.Idempotency, req.Fence, err = rawConditions(c, m.Body); err != nil {
 		return withHeaderNames(err)
 	}
-	topic, err := s.openRawTopic(c, &m)
+	topic, err := s.openValidTopic(c, &m, validateRawOptions)
 	if err != nil {
 		return err
 	}
@@ -186,29 +186,27 @@ func rawConditions(c *requestContext, body []byte) (idempotency produce.Idempote
 	return idempotency, fence, err
 }
 
-// openRawTopic returns the topic of a request, or an error if the topic would ignore an option of the message.
-func (s *server) openRawTopic(c *requestContext, m *produce.Message) (*topics.Map, error) {
+// openValidTopic returns the topic of a request, or the error with which validate rejects the message for that topic.
+func (s *server) openValidTopic(c *requestContext, m *produce.Message, validate func(*topics.Map, *produce.Message) error) (*topics.Map, error) {
 	topic, err := s.sys.Topics.Open(c.Context(), c.topic)
-	if err == nil && validateRawOptions(topic, m) != nil { // a rejection must not rest on a cached map
+	if err == nil && validate(topic, m) != nil { // a rejection must not rest on a cached map
 		topic, err = s.sys.Topics.Reload(c.Context(), c.topic)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return topic, validateRawOptions(topic, m)
+	return topic, validate(topic, m)
 }
 
+// validateRawOptions rejects a message with an option that the topic would ignore.
 func validateRawOptions(topic *topics.Map, m *produce.Message) error {
-	config := &topic.Topic.Config
 	switch {
 	case m.Delay > 0 && isFIFOQueue(topic):
 		return queue.Invalid("delay", nil, "a FIFO queue has no delays for single messages; set the queue's DelaySeconds")
-	case m.Delay > 0 && !config.Times().AllowsDelay():
-		return queue.Invalid("delay", nil, `the topic ignores delays; set its delays to "allowed"`)
-	case m.DedupID != "" && config.DedupWindow == 0:
+	case m.DedupID != "" && topic.Topic.Config.DedupWindow == 0:
 		return queue.Invalid("dedup_id", nil, "the topic does not deduplicate; set its dedup_window")
 	}
-	return nil
+	return validateDelayAllowed(topic, m)
 }
 
 func isFIFOQueue(topic *topics.Map) bool {

@@ -82,6 +82,11 @@ func endpoints() map[string]endpoint {
 		"editDelayed":   {handle: withBody((*server).editDelayed), noBarrier: true, audit: "delayed message edited"},
 		"cancelDelayed": {handle: (*server).cancelDelayed, noBarrier: true, audit: "delayed message canceled"},
 
+		// Applications reschedule jobs as often as they send them, and a name may be personal data.
+		"getNamed":     {handle: (*server).getNamed},
+		"replaceNamed": {handle: (*server).replaceNamed, noBarrier: true, audit: MessageTraffic},
+		"cancelNamed":  {handle: (*server).cancelNamed, noBarrier: true, audit: MessageTraffic},
+
 		"listSchedules":  {handle: (*server).listSchedules},
 		"setSchedule":    {handle: withBody((*server).putSchedule), review: reviewAlways, audit: "schedule set"},
 		"getSchedule":    {handle: (*server).getSchedule},

@@ -69,6 +69,13 @@ type ProduceResult struct {
 	Duplicate bool `json:"duplicate,omitempty"`
 }
 
+// ReplaceResult is the response to PUT named. Error and Duplicate are never set.
+type ReplaceResult struct {
+	ProduceResult
+	// Replaced reports that a message of that name was waiting, and is never delivered.
+	Replaced bool `json:"replaced"`
+}
+
 // RunsAnswer is the response to an encoded batch.
 type RunsAnswer struct {
 	Runs []Run `json:"runs"`

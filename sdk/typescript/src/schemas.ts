@@ -234,6 +234,16 @@ export type TopicEntry = {
     link?: LinkMark;
 };
 
+export type ReplaceResult = {
+    id?: string;
+    delayed_id?: string;
+    created_at: string;
+    visible_at: string;
+    expires_at?: string;
+    warnings?: string[];
+    replaced: boolean;
+};
+
 export type Position = string | Record<string, number> | number | Date;
 
 export type SubscriptionConfig = {

@@ -48,6 +48,7 @@ func (fx *accessFixture) plantContent(topic, deadLetterTopic string) {
 	for _, delay := range []int{900, 100} {
 		must(`POST %s/messages {"messages":[%s]}`, path, message(fmt.Sprintf(`"key":%q`, markDelayed), fmt.Sprintf(`,"delay":%d`, delay)))
 	}
+	must(`PUT %s/named?name=%s %s`, path, markDelayed, message(key, `,"delay":900`))
 	claim := func(subscription string) []wire.Message {
 		return decode[wire.MessageList](fx.T, must(`POST %s/subscriptions/%s/claims {"max_messages":10}`, path, subscription)).Messages
 	}
@@ -82,6 +83,8 @@ func (fx *accessFixture) requestsFor(route httpapi.Route, topic string) []string
 	switch route.Operation {
 	case "peek":
 		lines = append(lines, line+"?include_delayed=true", line+"?key="+markKey)
+	case "getNamed", "replaceNamed", "cancelNamed":
+		lines = []string{line + "?name=" + markDelayed}
 	case "dryRunTopic":
 		lines = []string{line + ` {"purge":true}`, line + ` {"update":{"retention":{"age":60}}}`}
 	case "dryRunSubscription":

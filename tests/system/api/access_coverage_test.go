@@ -18,7 +18,7 @@ import (
 const selfContainedRoutes = `
 	PUT:T PATCH:T DELETE:T POST:T/truncate PUT:T/fence POST:T/pause POST:T/resume POST:T/purge DELETE:/v1/links/{link}
 	POST:T/segments/{segment}/split POST:T/segments/merge
-	POST:T/messages POST:T/raw POST:T/uploads POST:T/references PATCH:T/delayed/{id} DELETE:T/delayed/{id}
+	POST:T/messages POST:T/raw POST:T/uploads POST:T/references PATCH:T/delayed/{id} DELETE:T/delayed/{id} PUT:T/named DELETE:T/named
 	DELETE:T/schedules/{schedule} DELETE:T/redrive/{id} POST:S/dismiss POST:T/dry-run POST:S/dry-run POST:T/dead-letters/dry-run
 	DELETE:S POST:S/claims POST:S/ack POST:S/extend POST:S/seek POST:S/pause POST:S/resume POST:S/purge DELETE:S/trigger
 	DELETE:S/polls/{poll} POST:T/follow POST:T/poll DELETE:G POST:G/join POST:G/heartbeat POST:G/checkpoint POST:G/leave`

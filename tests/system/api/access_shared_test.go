@@ -17,7 +17,7 @@ import (
 // routes are forbidden.
 const (
 	sharedRoutes = `
-		PUT:T POST:T/messages POST:T/raw POST:T/uploads POST:T/references PATCH:T/delayed/{id} DELETE:T/delayed/{id}
+		PUT:T POST:T/messages POST:T/raw POST:T/uploads POST:T/references PATCH:T/delayed/{id} DELETE:T/delayed/{id} PUT:T/named DELETE:T/named
 		PUT:S POST:S/claims POST:S/ack POST:S/release POST:S/extend DELETE:S/polls/{poll}
 		POST:T/follow POST:T/poll POST:G/join POST:G/heartbeat POST:G/checkpoint POST:G/leave
 		POST:T/dry-run POST:S/dry-run POST:T/dead-letters/dry-run`

@@ -190,6 +190,16 @@ class TopicEntry(TypedDict):
     link: NotRequired[LinkMark]
 
 
+class ReplaceResult(TypedDict):
+    id: NotRequired[str]
+    delayed_id: NotRequired[str]
+    created_at: str
+    visible_at: str
+    expires_at: NotRequired[str]
+    warnings: NotRequired[list[str]]
+    replaced: bool
+
+
 Position: TypeAlias = str | dict[str, int]
 
 
