@@ -35,7 +35,8 @@ type Message struct {
 	// TTL is the message's time to live from its creation, with millisecond precision, up to queue.MaxTTL. Zero takes
 	// the topic's default.
 	TTL time.Duration
-	// DedupID, if set, suppresses later messages with the same DedupID for the topic's dedup_window.
+	// DedupID, if set, suppresses later messages with the same DedupID for the topic's dedup_window. It is also the name
+	// of a delayed message, for GetNamed, ReplaceNamed and CancelNamed.
 	DedupID string
 }
 
@@ -344,18 +345,9 @@ func (c *Client) produceIf(ctx context.Context, topic string, messages []Message
 		Messages: make([]wire.MessageIn, len(messages)), Producer: guard.producer(), Fence: guard.Fence, ExpectedOffset: guard.expected(),
 	}
 	for i := range messages {
-		m, in := &messages[i], &req.Messages[i]
-		// Validate here, because encoding/json would silently replace invalid UTF-8.
-		if err := queue.ValidateHeaders(fmt.Sprintf("messages[%d].headers", i), m.Headers); err != nil {
+		var err error
+		if req.Messages[i], err = jsonMessage(fmt.Sprintf("messages[%d].headers", i), &messages[i]); err != nil {
 			return nil, err
-		}
-		in.KeyBase64, in.BodyBase64 = base64.StdEncoding.EncodeToString(m.Key), base64.StdEncoding.AppendEncode(nil, m.Body)
-		in.Headers, in.DedupID = m.Headers, m.DedupID
-		if m.Delay != nil {
-			in.Delay = Seconds(*m.Delay)
-		}
-		if m.TTL != 0 {
-			in.TTL = Seconds(m.TTL)
 		}
 	}
 	body, err := json.Marshal(&req)
@@ -373,4 +365,20 @@ func (c *Client) produceIf(ctx context.Context, topic string, messages []Message
 		return nil, malformed(opProduce, errCount(len(results), len(messages)))
 	}
 	return results, err
+}
+
+// jsonMessage converts a message for a JSON request. headersField names its headers in errors.
+func jsonMessage(headersField string, m *Message) (wire.MessageIn, error) {
+	in := wire.MessageIn{
+		KeyBase64: base64.StdEncoding.EncodeToString(m.Key), BodyBase64: base64.StdEncoding.AppendEncode(nil, m.Body),
+		Headers: m.Headers, DedupID: m.DedupID,
+	}
+	if m.Delay != nil {
+		in.Delay = Seconds(*m.Delay)
+	}
+	if m.TTL != 0 {
+		in.TTL = Seconds(m.TTL)
+	}
+	// Validate here, because encoding/json would silently replace invalid UTF-8.
+	return in, queue.ValidateHeaders(headersField, m.Headers)
 }

@@ -112,7 +112,7 @@ func (c *Client) onTopic(ctx context.Context, topic string, r *request) error {
 	}
 	r.idempotent = true
 	maybeApplied, err := c.do(ctx, r)
-	if maybeApplied && r.method == http.MethodDelete && queue.Is(err, queue.KindNotFound) {
+	if maybeApplied && r.method == http.MethodDelete && queue.Is(err, queue.KindNotFound) && queue.CodeOf(err) != queue.CodeRouteNotFound {
 		return nil
 	}
 	if e, ok := errors.AsType[*APIError](err); ok && maybeApplied && e.Code == queue.CodeConflict && e.Field == wire.FieldIfModifiedAt {

@@ -87,6 +87,13 @@ class SigV4Test(unittest.TestCase):
         for path in ["/v1/a%20b/c:d(e)*~%C3%A9", "/v1/x?b=2&a-b=3&a=%2B+%C3%A9*/&b=1&empty=&flag"]:
             self.assertRaisesRegex(SpillwayError, "^route_not_found", client.call, "POST", path, {"text": "é"})
 
+    def test_names_of_delayed_messages(self) -> None:
+        client, topic, name = Client(FUNCTION_URL), self.id(), "cart/../4 2+%é&=*'~"
+        client.create_topic(topic, delays="allowed")
+        client.replace_named(topic, name, "a", delay=60)
+        self.assertEqual(client.get_named(topic, name).name, name)
+        client.cancel_named(topic, name)
+
     def test_presigned_requests_are_not_signed(self) -> None:
         client = Client(FUNCTION_URL, sign=lambda _, url, __: {"X-Fault": "by-reference"} if "/claims" in url else {})
         topic, large, received = self.id(), os.urandom(2 << 20), []

@@ -1,10 +1,11 @@
 // The calls of the HTTP API, with retries.
 import { type ClientOptions, Connection, withoutUserInfo } from "./connection.js";
+import { callNamed, cancel, type DelayedMessage, replaceNamed, type ReplaceOptions, toDelayedMessage } from "./delayed.js";
 import { TIMEOUT } from "./http.js";
 import type { Json, Strings } from "./platform.js";
 import { retry, retryBatch } from "./retry.js";
 import type * as api from "./schemas.js";
-import { NAME, type Rule, validate } from "./validate.js";
+import { NAME, type Rule, STRING, validate } from "./validate.js";
 
 function pathPart(field: string, value: string): string {
   validate({ [field]: value }, { [field]: NAME });
@@ -14,7 +15,13 @@ function pathPart(field: string, value: string): string {
 export const route = (topic: string): string => `/v1/topics/${pathPart("topic", topic)}`;
 export const subscriptionRoute = (topic: string, name: string): string => `${route(topic)}/subscriptions/${pathPart("subscription", name)}`;
 const scheduleRoute = (topic: string, name: string): string => `${route(topic)}/schedules/${pathPart("schedule", name)}`;
+const delayedRoute = (topic: string, id: string): string => `${route(topic)}/delayed/${pathPart("id", id)}`;
 const redriveRoute = (topic: string, id: string): string => `${route(topic)}/redrive/${pathPart("id", id)}`;
+
+function namedRoute(topic: string, name: string): string {
+  validate({ name }, { name: STRING });
+  return `${route(topic)}/named?name=${encodeURIComponent(name)}`;
+}
 
 export const CLIENT: Rule = ["a Client", (value) => value instanceof Client];
 const ENDPOINT: Rule = ["a string or an array of strings", (value) => [value].flat().every((url) => typeof url === "string")];
@@ -126,6 +133,37 @@ export class Client {
   /** Moves a subscription to a position, to replay or skip messages. */
   async seek(topic: string, subscription: string, to: api.Position): Promise<Json> {
     return this.call("POST", `${subscriptionRoute(topic, subscription)}/seek`, { to });
+  }
+
+  /**
+   * Schedules a message under a name, in place of the waiting message of that name if there is one.
+   * The name becomes the message's `dedup_id`, but the message is never dropped as a duplicate.
+   */
+  async replaceNamed(topic: string, name: string, body: string | Uint8Array, options: ReplaceOptions = {}): Promise<api.ReplaceResult> {
+    return callNamed(replaceNamed({ connection: this.#connection, topic }, namedRoute(topic, name), body, options));
+  }
+
+  /** Returns the waiting message of that name. Throws a NotFoundError, or a ConflictError if it has become due. */
+  async getNamed<T = unknown>(topic: string, name: string): Promise<DelayedMessage<T>> {
+    return toDelayedMessage(await callNamed(this.call("GET", namedRoute(topic, name))));
+  }
+
+  /**
+   * Cancels the waiting message of that name, so that it is never delivered, and frees the name.
+   * Throws a NotFoundError if there is none, or a ConflictError if it has become due.
+   */
+  async cancelNamed(topic: string, name: string): Promise<void> {
+    await callNamed(cancel(this.#connection, namedRoute(topic, name)));
+  }
+
+  /** Works like `getNamed`, with the `delayed_id` that sending the message returned. */
+  async getDelayed<T = unknown>(topic: string, id: string): Promise<DelayedMessage<T>> {
+    return toDelayedMessage(await this.call("GET", delayedRoute(topic, id)));
+  }
+
+  /** Works like `cancelNamed`, with the `delayed_id` that sending the message returned. */
+  async cancelDelayed(topic: string, id: string): Promise<void> {
+    await cancel(this.#connection, delayedRoute(topic, id));
   }
 
   /** Creates or replaces a subscription's trigger, which pushes its messages to a target. `forward` needs the ordering "key". */

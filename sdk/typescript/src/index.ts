@@ -3,6 +3,7 @@ export { Client } from "./client.js";
 export type { ClientOptions } from "./connection.js";
 export { Consumer, type ConsumerHealth } from "./consumer.js";
 export type { ConsumerOptions } from "./consumer-options.js";
+export type { DelayedMessage, ReplaceOptions } from "./delayed.js";
 export {
   AuthError,
   CertificateError,

@@ -4,21 +4,14 @@ import { describeError, type Results, toError, TooLargeError, unexpectedResponse
 import { FlushTracker } from "./flush.js";
 import { readSource, type Source, upload } from "./objects.js";
 import { ObservedPromise } from "./observed-promise.js";
+import { mergeHeaders, MESSAGE_OPTIONS, randomId, reportWarnings, validateOptions } from "./outgoing.js";
 import { type Chunks, platform, sleep, type Strings, toBlob } from "./platform.js";
 import { type SendSpan, traceSend } from "./tracing.js";
-import { NAME, NUMBER, optional, type Rule, STRING, typeTag, validate } from "./validate.js";
+import { NAME, NUMBER, optional, STRING, validate } from "./validate.js";
 
 const BATCH_MESSAGES = 10_000;
 const BATCH_BYTES = 4 << 20; // a batch must fit into one Lambda request
 const INLINE_BYTES = 1 << 20;
-const MAX_HEADERS = 64;
-const MAX_HEADER_BYTES = 16_384;
-
-const WARNINGS: Strings = {
-  delay_ignored: 'the message was delivered at once, because the topic lacks the setting delays: "allowed"',
-  dedup_ignored: "the dedup_id has no effect, because the topic has no dedup_window",
-  expires_before_visible: "the message will never be delivered, because its ttl ends before its delay",
-};
 
 export type Body = string | Uint8Array | Blob | Chunks;
 export type SendOptions = {
@@ -47,29 +40,7 @@ type Pending = {
   reject: (error: unknown) => void;
 };
 
-const OPTIONAL_STRING = optional(STRING);
-// The server validates the values for each message, but a wrong type or an unknown field would fail the whole request.
-const SEND_OPTIONS: Record<string, Rule> = {
-  key: optional(["a string or a Uint8Array", (key) => typeof key === "string" || typeTag(key) === "Uint8Array"]),
-  key_base64: OPTIONAL_STRING,
-  headers: optional([
-    "a plain object of well-formed strings",
-    (headers) => typeTag(headers) === "Object" && Object.entries(headers as object).every((pair) => pair.every(OPTIONAL_STRING[1])),
-  ]),
-  delay: optional(NUMBER),
-  ttl: optional(NUMBER),
-  dedup_id: OPTIONAL_STRING,
-  size: optional(NUMBER),
-};
-
-function validateSendOptions(options: SendOptions): void {
-  if (typeTag(options) !== "Object") throw new TypeError("the options of send must be an object");
-  validate(options, SEND_OPTIONS);
-  for (const [name, value] of Object.entries(options)) {
-    if (value === undefined || Object.hasOwn(SEND_OPTIONS, name)) continue;
-    throw new TypeError(`send has no option ${name}; it takes key, headers, delay, ttl, dedup_id and size`);
-  }
-}
+const SEND_OPTIONS = { ...MESSAGE_OPTIONS, dedup_id: optional(STRING), size: optional(NUMBER) };
 
 function toSource(body: Body, size?: number): Source {
   if (typeof body === "string") body = platform.fromText(body);
@@ -86,14 +57,6 @@ function toSource(body: Body, size?: number): Source {
   return { data: body, size };
 }
 
-/** Adds trace headers to the caller's, unless the server would then reject the message. */
-function mergeHeaders(trace: Strings, own?: Strings): Strings {
-  if (!own) return trace;
-  const merged = { ...trace, ...own };
-  const pairs = Object.entries(merged);
-  return pairs.length <= MAX_HEADERS && platform.fromText(pairs.flat().join("")).length <= MAX_HEADER_BYTES ? merged : own;
-}
-
 const base64Length = (size: number): number => 4 * Math.ceil(size / 3);
 
 /** Measures fields as API Gateway passes them to Lambda: JSON-encoded a second time. */
@@ -105,8 +68,7 @@ const encodedLength = (fields: string): number => (fields ? platform.fromText(JS
  * `T` is the type of the values that `sendJson` takes.
  */
 export class Producer<T = unknown> {
-  // Unlike crypto.randomUUID, getRandomValues also exists in pages that are served without TLS.
-  readonly #id = platform.toBase64(crypto.getRandomValues(new Uint8Array(18)));
+  readonly #id = randomId();
   readonly #queue: Pending[] = [];
   #sequence = 0;
   #batchBytes = BATCH_BYTES; // lowered when a request turns out to be too large
@@ -123,7 +85,7 @@ export class Producer<T = unknown> {
   send(body: Body, sendOptions: SendOptions = {}): Promise<Sent> {
     const { key, size, ...options } = sendOptions;
     let source: Source | undefined = toSource(body, size);
-    validateSendOptions(sendOptions);
+    validateOptions("send", sendOptions, SEND_OPTIONS);
     const entry: SendOptions & { key_base64?: string } = options;
     if (key) entry.key_base64 = platform.toBase64(typeof key === "string" ? platform.fromText(key) : Uint8Array.from(key));
     const span = traceSend({ connection: this.client[connection], topic: this.topic }, options.headers ?? {});
@@ -226,9 +188,7 @@ export class Producer<T = unknown> {
     const { results } = await this.client.call<Results<Sent>>("POST", `${route(this.topic)}/${kind}`, request);
     const isValid = Array.isArray(results) && results.length === batch.length && results.every(Boolean);
     if (!isValid) throw unexpectedResponse(`POST ${route(this.topic)}/${kind}`);
-    for (const code of new Set(results.flatMap((result) => result.warnings ?? []))) {
-      this.client[connection].warnOnce(`topic ${this.topic}: ${code}${WARNINGS[code] ? `: ${WARNINGS[code]}` : ""}`);
-    }
+    reportWarnings(this.client[connection], this.topic, results.flatMap((result) => result.warnings ?? []));
     const errors: unknown[] = [];
     for (const [i, message] of batch.entries()) {
       const result = results[i]!;

@@ -76,6 +76,14 @@ test("unusual paths, queries and headers", async () => {
   }
 });
 
+test("names of delayed messages", async () => {
+  const [client, topic, name] = [new Client(functionUrl), crypto.randomUUID(), "cart/../4 2+%é&=*'~"];
+  await client.createTopic(topic, { delays: "allowed" });
+  await client.replaceNamed(topic, name, "a", { delay: 60 });
+  assert.equal((await client.getNamed(topic, name)).name, name);
+  await client.cancelNamed(topic, name);
+});
+
 test("presigned requests are not signed", async () => {
   const client = new Client(functionUrl, { sign: (_, url) => ({ "X-Fault": url.endsWith("/claims") ? "by-reference" : "" }) });
   const [topic, large, received] = [crypto.randomUUID(), Buffer.alloc(2 << 20, "x"), [] as boolean[]];

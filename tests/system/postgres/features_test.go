@@ -26,6 +26,7 @@ var features = map[string]func(*user){
 	"SQS": sqsStandard, "SQS FIFO": sqsFIFO, "triggers": triggers, "schedules": schedules, "delays": delays,
 	"splits and merges": splitsAndMerges, "uploads": uploads, "forks": forks, "links": links, "redrive": redrive,
 	"changed settings": changedSettings, "replaced topic": replacedTopic, "prefixes": prefixes, "metrics": metrics,
+	"named messages": namedMessages,
 }
 
 // runFeatures runs all features at once, because most of their time is spent waiting.
@@ -115,6 +116,31 @@ func schedules(u *user) {
 	for i := range u.nodes {
 		u.must(u.DeleteSchedule(u.Context(), "ticks", fmt.Sprint("s", i)))
 	}
+}
+
+// namedMessages sends each request to another server than the one before.
+func namedMessages(u *user) {
+	u.createQueue("named", client.TopicConfig{Delays: new(client.DelaysAllowed)}, client.SubscriptionConfig{})
+	u.fillCaches("named")
+	replace := func(body string, delay time.Duration, wantReplaced bool) {
+		result, err := u.ReplaceNamed(u.Context(), "named", "cart/42", client.Message{Body: []byte(body), Delay: &delay})
+		u.must(err)
+		if result.Replaced != wantReplaced {
+			u.Errorf("%s: replaced is %t, want %t", body, result.Replaced, wantReplaced)
+		}
+	}
+	replace("first", 10*time.Minute, false)
+	replace("second", 10*time.Minute, true)
+	m, err := u.GetNamed(u.Context(), "named", "cart/42")
+	u.must(err)
+	if string(m.Body) != "second" {
+		u.Errorf("got the body %q, want the newest", m.Body)
+	}
+	u.must(u.CancelNamed(u.Context(), "named", "cart/42"))
+	replace("third", 10*time.Minute, false)
+	replace("due", time.Second, true)
+	u.consume("named", "due")
+	u.expectStored("named", "due")
 }
 
 func delays(u *user) {

@@ -3,6 +3,7 @@
 from .batches import Sent
 from .client import AsyncClient, Client
 from .consumer import AsyncConsumer, AsyncHandler, AsyncMiddleware, Consumer, Handler, Middleware
+from .delayed import DelayedMessage
 from .errors import (
     AuthError,
     CertificateError,
@@ -37,6 +38,7 @@ __all__ = [
     "Consumer",
     "Credentials",
     "DeadLetter",
+    "DelayedMessage",
     "DroppedError",
     "Handler",
     "Health",

@@ -233,7 +233,12 @@ class BaseClient:
         return context
 
     async def _call(
-        self, method: str, path: str, body: Json | bytes | None = None, before_retry: RetryHook | None = None
+        self,
+        method: str,
+        path: str,
+        body: Json | bytes | None = None,
+        before_retry: RetryHook | None = None,
+        headers: dict[str, str] | None = None,
     ) -> Json:
         """Sends a request, and retries it while it or any entry of its `results` fails with a retryable error."""
         response: Json = {}
@@ -241,12 +246,13 @@ class BaseClient:
         started = time.monotonic()
 
         async def attempt() -> None:
-            call = Call(method, path, body, self._attempt_timeout(started), uncertain=uncertain)
+            call = Call(method, path, body, self._attempt_timeout(started), headers or {}, uncertain)
             try:
                 decoded, _ = await self._attempt(call)
                 response.update(decoded)
-            except NotFoundError:
-                if not (method == "DELETE" and uncertain and "/redrive/" not in path):  # an earlier attempt deleted it
+            except NotFoundError as error:
+                deletes = method == "DELETE" and "/redrive/" not in path and error.code != "route_not_found"
+                if not (deletes and uncertain):  # otherwise an earlier attempt deleted it
                     raise
             except TooLargeError as error:
                 uncertain.discard(call.address)  # this address has refused the earlier attempts too

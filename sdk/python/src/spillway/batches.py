@@ -131,6 +131,11 @@ def inline_entry(fields: bytes, body: bytes) -> bytes:
     return b'{%b%b"body_base64":"%b"}' % (fields, separator, b2a_base64(body, newline=False))
 
 
+def report_warnings(client: BaseClient, topic: str, codes: list[str]) -> None:
+    for code in codes:
+        client._warn_once(f"topic {topic}: {code}: {WARNINGS.get(code, 'see the HTTP API')}")
+
+
 class Sender:
     """Sends queued messages one batch at a time, so that each key stays in order and retries add no duplicates."""
 
@@ -218,7 +223,7 @@ class Sender:
     def _outcome(self, result: Any) -> Outcome:  # noqa: ANN401
         if "error" in result:
             return api_error(result["error"])
-        for code in result.get("warnings", ()):
-            self._client._warn_once(f"topic {self._topic}: {code}: {WARNINGS.get(code, 'see the HTTP API')}")
+        if "warnings" in result:
+            report_warnings(self._client, self._topic, result["warnings"])
         sent: Sent = result
         return sent

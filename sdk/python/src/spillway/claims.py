@@ -12,11 +12,12 @@ from uuid import uuid4
 
 from .base import Call, ThreadedView, backoff_delays, log, raise_for_status
 from .deliveries import Delivery
+from .encoding import bytes_of
 from .errors import SpillwayError, api_error, as_spillway_error, is_permanent
 from .health import RequestStatus
 from .outcomes import UNHANDLED, Release
 from .poll_schedule import MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, parse_seconds
-from .received import bytes_of, unix_time
+from .received import unix_time
 from .runtime import Wakeup, run_blocking, start_thread
 from .tracing import Telemetry
 from .types import Json

@@ -1,10 +1,12 @@
-"""The clients, with typed calls for topics, subscriptions, triggers, schedules, redrives and status."""
+"""The clients, with typed calls for topics, subscriptions, delayed messages, triggers, schedules and redrives."""
 
 from collections.abc import Awaitable, Callable
+from datetime import timedelta
 from functools import wraps
 from typing import Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
 
 from .base import BaseClient, escape, route, subscription_route, with_query
+from .delayed import DelayedMessage, call_named, delayed_message, delayed_route, replace_named
 from .errors import SpillwayError
 from .runtime import Asyncio, Threads, Work, run_blocking
 from .types import (
@@ -14,6 +16,7 @@ from .types import (
     Position,
     Redrive,
     RedriveRequest,
+    ReplaceResult,
     Schedule,
     ScheduleConfig,
     SubscriptionConfig,
@@ -108,6 +111,43 @@ class AsyncClient(BaseClient):
         return cast(
             SubscriptionStatus, await self._call("POST", subscription_route(topic, subscription) + "/seek", {"to": to})
         )
+
+    async def replace_named(
+        self,
+        topic: str,
+        name: str,
+        body: str | bytes,
+        *,
+        delay: float | timedelta | None = None,
+        key: str | bytes = b"",
+        headers: dict[str, str] | None = None,
+        ttl: float | timedelta | None = None,
+    ) -> ReplaceResult:
+        """Schedules a message under a name, in place of the waiting message of that name if there is one.
+
+        The name becomes the message's `dedup_id`, but the message is never dropped as a duplicate. The delay counts
+        from now. Without one, the topic's default applies, which is normally to deliver at once.
+        """
+        return await replace_named(self, topic, name, body, key, {"delay": delay, "headers": headers, "ttl": ttl})
+
+    async def get_named(self, topic: str, name: str) -> DelayedMessage:
+        """Returns the waiting message of that name. Raises NotFoundError, or ConflictError if it has become due."""
+        return delayed_message(await call_named(self, "GET", topic, name))
+
+    async def cancel_named(self, topic: str, name: str) -> None:
+        """Cancels the waiting message of that name, so that it is never delivered, and frees the name.
+
+        Raises NotFoundError if there is none, or ConflictError if it has become due.
+        """
+        await call_named(self, "DELETE", topic, name)
+
+    async def get_delayed(self, topic: str, delayed_id: str) -> DelayedMessage:
+        """Works like `get_named`, with the `delayed_id` that sending the message returned."""
+        return delayed_message(await self._call("GET", delayed_route(topic, delayed_id)))
+
+    async def cancel_delayed(self, topic: str, delayed_id: str) -> None:
+        """Works like `cancel_named`, with the `delayed_id` that sending the message returned."""
+        await self._call("DELETE", delayed_route(topic, delayed_id))
 
     async def set_trigger(self, topic: str, subscription: str, **config: Unpack[TriggerConfig]) -> Trigger:
         """Creates or replaces a subscription's trigger, which pushes its messages to a target.
@@ -230,6 +270,11 @@ class Client(BaseClient):
     delete_subscription = blocking(AsyncClient.delete_subscription)
     list_subscriptions = blocking(AsyncClient.list_subscriptions)
     seek = blocking(AsyncClient.seek)
+    replace_named = blocking(AsyncClient.replace_named)
+    get_named = blocking(AsyncClient.get_named)
+    cancel_named = blocking(AsyncClient.cancel_named)
+    get_delayed = blocking(AsyncClient.get_delayed)
+    cancel_delayed = blocking(AsyncClient.cancel_delayed)
     set_trigger = blocking(AsyncClient.set_trigger)
     get_trigger = blocking(AsyncClient.get_trigger)
     delete_trigger = blocking(AsyncClient.delete_trigger)

@@ -1,8 +1,9 @@
-"""Validating a message's key and options, and encoding values as JSON."""
+"""Validating a message's key and options, encoding values as JSON, and decoding keys and bodies."""
 
 import dataclasses
 import json
 import math
+from base64 import b64decode
 from collections.abc import Callable
 from datetime import date, time, timedelta
 from decimal import Decimal
@@ -97,3 +98,11 @@ def json_default(value: Any) -> object:  # noqa: ANN401
 def encode_json(value: object, default: JsonDefault | None = None) -> bytes:
     """Rejects NaN and infinity, which consumers in other languages cannot parse."""
     return json.dumps(value, separators=(",", ":"), allow_nan=False, default=default or json_default).encode()
+
+
+def bytes_of(entry: Json, name: str) -> bytes:
+    text: str | None = entry.get(name)
+    if text:
+        return text.encode()
+    encoded = entry.get(f"{name}_base64")
+    return b64decode(encoded) if encoded else b""

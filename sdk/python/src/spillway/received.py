@@ -2,7 +2,6 @@
 
 import io
 import json
-from base64 import b64decode
 from datetime import datetime
 from functools import cached_property
 from threading import Event
@@ -11,6 +10,7 @@ from typing import Any, BinaryIO
 from .base import BaseClient
 from .bodies import Spool, download
 from .client import Client
+from .encoding import bytes_of
 from .errors import api_error
 from .runtime import run_blocking
 from .types import Json
@@ -93,14 +93,6 @@ async def content_of(client: BaseClient, entry: Json) -> bytes | Spool:
     if "error" in entry:
         raise api_error(entry["error"])
     return await download(client, entry["reference"]) if "reference" in entry else bytes_of(entry, "body")
-
-
-def bytes_of(entry: Json, name: str) -> bytes:
-    text: str | None = entry.get(name)
-    if text:
-        return text.encode()
-    encoded = entry.get(f"{name}_base64")
-    return b64decode(encoded) if encoded else b""
 
 
 def unix_time(text: str) -> float:

@@ -1,0 +1,88 @@
+package client
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// ReplaceResult is the result of ReplaceNamed. Err and Duplicate are never set.
+type ReplaceResult struct {
+	Result
+	// Replaced reports that a message of that name was waiting, and is never delivered.
+	Replaced bool
+}
+
+// ReplaceNamed schedules a message under a name, in place of the waiting message of that name if there is one. The name
+// becomes the message's DedupID, but the message is never dropped as a duplicate. Its Delay counts from now. The client's
+// retries do not schedule the message twice.
+func (c *Client) ReplaceNamed(ctx context.Context, topic, name string, m Message) (ReplaceResult, error) {
+	if !c.tracing(ctx) {
+		return c.replaceNamed(ctx, topic, name, &m)
+	}
+	end := c.startSend(ctx, topic, &m, false)
+	result, err := c.replaceNamed(ctx, topic, name, &m)
+	traced := result.Result
+	traced.Err = err
+	end(traced)
+	return result, err
+}
+
+func (c *Client) replaceNamed(ctx context.Context, topic, name string, m *Message) (ReplaceResult, error) {
+	in, err := jsonMessage("headers", m)
+	if err != nil {
+		return ReplaceResult{}, err
+	}
+	var response wire.ReplaceResult
+	r := namedRequest("replace named", http.MethodPut, topic, name)
+	r.in, r.out = &in, &response
+	// Without the key, a retry would schedule the message again if the first attempt's has become due.
+	nonce := c.ids.Nonce()
+	r.guard.IdempotencyKey = hex.EncodeToString(nonce[:])
+	if err := c.onTopic(ctx, topic, r); err != nil {
+		return ReplaceResult{}, explainMissingNamedRoute(err)
+	}
+	c.warnOnce(ctx, topic, response.Warnings)
+	result, err := resultOf(r.op, &response.ProduceResult)
+	return ReplaceResult{Result: result, Replaced: response.Replaced}, err
+}
+
+// GetNamed returns the waiting delayed message whose DedupID is name. The error is ErrDelayedNotFound if there is none,
+// or ErrAlreadyPromoted if it has become visible.
+func (c *Client) GetNamed(ctx context.Context, topic, name string) (*Received, error) {
+	m, err := c.oneMessage(ctx, topic, namedRequest("get named", http.MethodGet, topic, name))
+	return m, explainMissingNamedRoute(err)
+}
+
+// PreviewNamed is like GetNamed, but returns the body truncated to bodyBytes, 0 to wire.MaxBodyBytes.
+func (c *Client) PreviewNamed(ctx context.Context, topic, name string, bodyBytes int) (*Received, error) {
+	r := namedRequest("get named", http.MethodGet, topic, name)
+	r.query.Set("body_bytes", strconv.Itoa(bodyBytes))
+	m, err := c.oneMessage(ctx, topic, r)
+	return m, explainMissingNamedRoute(err)
+}
+
+// CancelNamed removes the waiting message of that name, so that it is never delivered, and frees the name. Its errors
+// are those of GetNamed. If a retry after a lost response finds no message, CancelNamed assumes that the earlier attempt
+// removed it and returns nil.
+func (c *Client) CancelNamed(ctx context.Context, topic, name string) error {
+	return explainMissingNamedRoute(c.onTopic(ctx, topic, namedRequest("cancel named", http.MethodDelete, topic, name)))
+}
+
+func namedRequest(op, method, topic, name string) *request {
+	return &request{op: op, method: method, path: topicPath(topic, "named"), query: url.Values{"name": {name}}}
+}
+
+// explainMissingNamedRoute adds the likely cause to the error of a server or gateway that lacks the routes of named messages.
+func explainMissingNamedRoute(err error) error {
+	if e, ok := errors.AsType[*APIError](err); ok && e.Code == queue.CodeRouteNotFound {
+		e.Message += "; the server is too old for named messages, or the endpoint is wrong"
+	}
+	return err
+}

@@ -1,0 +1,98 @@
+package client_test
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/tests/support/teststore"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
+)
+
+// startLosingResponses returns a client of a server whose first response to each PUT or DELETE of a named message is lost.
+func startLosingResponses(t *testing.T) *client.Client {
+	t.Helper()
+	api := rest.New(testsys.New(teststore.New(t, teststore.Options{}), system.Deps{}).Process.System, rest.Deps{})
+	var mu sync.Mutex // guards lose
+	lose := false
+	return clientOfHandler(t, func(w http.ResponseWriter, r *http.Request) {
+		mu.Lock()
+		defer mu.Unlock()
+		if r.Method != http.MethodGet && strings.HasSuffix(r.URL.Path, "/named") {
+			lose = !lose
+		}
+		if lose {
+			api.ServeHTTP(httptest.NewRecorder(), r)
+			w.WriteHeader(http.StatusBadGateway)
+			return
+		}
+		api.ServeHTTP(w, r)
+	})
+}
+
+func clientOfHandler(t *testing.T, handler http.HandlerFunc) *client.Client {
+	t.Helper()
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	c, err := client.New(server.URL, client.Options{Retry: client.RetryPolicy{MinDelay: time.Millisecond}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return c
+}
+
+func TestNamedMessagesSurviveLostResponses(t *testing.T) {
+	t.Parallel()
+	const name = "cart/../4 2+%é"
+	c, ctx := startLosingResponses(t), t.Context()
+	topic(t, c, "later", client.TopicConfig{Delays: new(client.DelaysAllowed)})
+	first, err := c.ReplaceNamed(ctx, "later", name, client.Message{Body: []byte("first"), Delay: new(time.Minute)})
+	if err != nil || first.Replaced {
+		t.Fatalf("the first message: got %+v, %v; want it to replace nothing, not even its own first attempt", first, err)
+	}
+	second, err := c.ReplaceNamed(ctx, "later", name, client.Message{
+		Key: []byte("k"), Body: []byte("\xffsecond"), Headers: map[string]string{"a": "b"}, Delay: new(2 * time.Minute), TTL: time.Hour,
+	})
+	if err != nil || !second.Replaced || second.Visible.Sub(second.Created) != 2*time.Minute || second.Expires.Sub(second.Created) != time.Hour {
+		t.Fatalf("the second message: got %+v, %v", second, err)
+	}
+	m, err := c.GetNamed(ctx, "later", name)
+	if err != nil || m.DelayedID != second.Delayed.String() || m.DedupID != name || string(m.Key)+string(m.Body)+m.Headers()["a"] != "k\xffsecondb" {
+		t.Fatalf("GetNamed: got %+v, %v", m, err)
+	}
+	if err := c.CancelNamed(ctx, "later", name); err != nil {
+		t.Errorf("CancelNamed: %v", err)
+	}
+	if _, err := c.PreviewNamed(ctx, "later", name, 0); !errors.Is(err, client.ErrDelayedNotFound) {
+		t.Errorf("after the cancellation: got %v, want ErrDelayedNotFound", err)
+	}
+	if now, err := c.ReplaceNamed(ctx, "later", name, client.Message{}); err != nil || now.ID.Segment == "" || now.ID.Offset != 0 {
+		t.Errorf("without a delay: got %+v, %v; want the topic's first message", now, err)
+	}
+}
+
+func TestNamedMessagesNeedANewServer(t *testing.T) {
+	t.Parallel()
+	var failed sync.Once
+	c := clientOfHandler(t, func(w http.ResponseWriter, _ *http.Request) {
+		status := http.StatusNotFound
+		failed.Do(func() { status = http.StatusBadGateway }) // a missing route must not look like the success of this attempt
+		w.WriteHeader(status)
+	})
+	cancelErr := c.CancelNamed(t.Context(), "t", "n")
+	_, getErr := c.GetNamed(t.Context(), "t", "n")
+	_, replaceErr := c.ReplaceNamed(t.Context(), "t", "n", client.Message{})
+	for _, err := range []error{cancelErr, getErr, replaceErr} {
+		if err == nil || !strings.Contains(err.Error(), "the server is too old") {
+			t.Errorf("got %v, want an error that says that the server is too old", err)
+		}
+	}
+}

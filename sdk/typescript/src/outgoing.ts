@@ -1,0 +1,52 @@
+// What all calls that send a message share: its options, its trace headers, and the warnings of its result.
+import type { Connection } from "./connection.js";
+import { platform, type Strings } from "./platform.js";
+import { NUMBER, optional, type Rule, STRING, typeTag, validate } from "./validate.js";
+
+const MAX_HEADERS = 64;
+const MAX_HEADER_BYTES = 16_384;
+
+const WARNINGS: Strings = {
+  delay_ignored: 'the message was delivered at once, because the topic lacks the setting delays: "allowed"',
+  dedup_ignored: "the dedup_id has no effect, because the topic has no dedup_window",
+  expires_before_visible: "the message will never be delivered, because its ttl ends before its delay",
+};
+
+const OPTIONAL_STRING = optional(STRING);
+// The server validates the values for each message, but a wrong type or an unknown field would fail the whole request.
+export const MESSAGE_OPTIONS: Record<string, Rule> = {
+  key: optional(["a string or a Uint8Array", (key) => typeof key === "string" || typeTag(key) === "Uint8Array"]),
+  key_base64: OPTIONAL_STRING,
+  headers: optional([
+    "a plain object of well-formed strings",
+    (headers) => typeTag(headers) === "Object" && Object.entries(headers as object).every((pair) => pair.every(OPTIONAL_STRING[1])),
+  ]),
+  delay: optional(NUMBER),
+  ttl: optional(NUMBER),
+};
+
+/** Throws a TypeError if an option of the method `call` is invalid or unknown. */
+export function validateOptions(call: string, options: object, rules: Record<string, Rule>): void {
+  if (typeTag(options) !== "Object") throw new TypeError(`the options of ${call} must be an object`);
+  validate(options, rules);
+  for (const [name, value] of Object.entries(options)) {
+    if (value === undefined || Object.hasOwn(rules, name)) continue;
+    const known = Object.keys(rules).filter((option) => option !== "key_base64");
+    throw new TypeError(`${call} has no option ${name}; it takes ${known.slice(0, -1).join(", ")} and ${known.at(-1)}`);
+  }
+}
+
+/** Adds trace headers to the caller's, unless the server would then reject the message. */
+export function mergeHeaders(trace: Strings, own?: Strings): Strings {
+  if (!own) return trace;
+  const merged = { ...trace, ...own };
+  const pairs = Object.entries(merged);
+  return pairs.length <= MAX_HEADERS && platform.fromText(pairs.flat().join("")).length <= MAX_HEADER_BYTES ? merged : own;
+}
+
+/** Unlike crypto.randomUUID, getRandomValues also exists in pages that are served without TLS. */
+export const randomId = (): string => platform.toBase64(crypto.getRandomValues(new Uint8Array(18)));
+
+export function reportWarnings(connection: Connection, topic: string, codes: string[]): void {
+  for (const code of new Set(codes)) connection.warnOnce(`topic ${topic}: ${code}${WARNINGS[code] ? `: ${WARNINGS[code]}` : ""}`);
+}

@@ -1,0 +1,70 @@
+// Named and delayed messages, against a server behind a proxy that injects the fault named in the X-Fault header.
+import assert from "node:assert/strict";
+import { beforeEach, test } from "node:test";
+import { Client, ConflictError, InvalidArgumentError, NotFoundError, Producer, read } from "spillway-mq";
+
+const { SPILLWAY_ENDPOINT: endpoint, SPILLWAY_TOKEN: token } = process.env;
+const name = "cart/../4 2+%é&=?'";
+let faults: string[];
+let topic: string;
+const options = { token, sign: () => ({ "X-Fault": faults.shift() ?? "" }) };
+const client = new Client(endpoint, options);
+
+beforeEach(async () => {
+  [faults, topic] = [[], crypto.randomUUID()];
+  await client.createTopic(topic, { delays: "allowed", dedup_window: 600 });
+});
+
+test("replace, get and cancel", async () => {
+  assert.equal((await client.replaceNamed(topic, name, new Uint8Array([255]), { delay: 60 })).replaced, false);
+  const result = await client.replaceNamed(topic, name, '{"n":2}', { delay: 120, key: "k", headers: { a: "b" }, ttl: 600 });
+  assert.equal(result.replaced, true);
+  const m = await client.getNamed<{ n: number }>(topic, name);
+  assert.deepEqual([m.name, m.key.toString(), m.json().n, m.headers], [name, "k", 2, { a: "b" }]);
+  assert.deepEqual([+m.visible_at - +m.created_at, +m.expires_at! - +m.created_at], [120_000, 600_000]);
+  assert.equal((await client.getDelayed(topic, result.delayed_id!)).name, name);
+  await client.cancelNamed(topic, name);
+  await assert.rejects(client.getNamed(topic, name), NotFoundError);
+  await assert.rejects(client.cancelNamed(topic, name), NotFoundError);
+});
+
+test("cancelling by ID frees the name", async () => {
+  const producer = new Producer(client, topic);
+  const sent = await producer.send("a", { delay: 60, dedup_id: name });
+  await client.cancelDelayed(topic, sent.delayed_id!);
+  await producer.send("b", { delay: 60, dedup_id: name });
+  assert.equal((await client.getNamed(topic, name)).body.toString(), "b");
+});
+
+test("lost responses", async () => {
+  faults = ["lose"];
+  await client.replaceNamed(topic, "now", "once");
+  const bodies = [];
+  for await (const m of read(client, topic)) bodies.push(m.body.toString());
+  assert.deepEqual(bodies, ["once"]);
+  await client.replaceNamed(topic, name, "a", { delay: 60 });
+  faults = ["lose"];
+  await client.cancelNamed(topic, name);
+  await assert.rejects(client.getNamed(topic, name), NotFoundError);
+});
+
+test("a retry does not hide that the message was delivered", async () => {
+  await client.replaceNamed(topic, name, "a", { delay: 0.01 });
+  const log = read(client, topic, { follow: true });
+  await log.next();
+  await log.return();
+  faults = ["gateway"];
+  await assert.rejects(client.cancelNamed(topic, name), ConflictError);
+});
+
+test("invalid arguments", async () => {
+  for (const invalid of ["", "x".repeat(129)]) await assert.rejects(client.replaceNamed(topic, invalid, "a"), InvalidArgumentError);
+  await assert.rejects(client.cancelNamed(topic, 42 as never), /name must be/);
+  await assert.rejects(client.replaceNamed(topic, name, {} as never), /JSON.stringify/);
+  await assert.rejects(client.replaceNamed(topic, name, "a", { dealy: 1 } as never), /no option dealy; .* delay and ttl/);
+});
+
+test("an older server", async () => {
+  faults = ["gateway"]; // the missing route must not look like the success of this attempt
+  await assert.rejects(new Client(`${endpoint}/without/the/route`, options).cancelNamed(topic, name), /too old/);
+});
