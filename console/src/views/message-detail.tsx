@@ -134,7 +134,7 @@ function Properties({ message }: { message: Message }) {
     Sent: <Time value={message.created_at} absolute />,
     Visible: message.visible_at !== message.created_at && <Time value={message.visible_at} absolute />,
     Expires: message.expires_at && <Time value={message.expires_at} absolute />,
-    "Deduplication ID": message.dedup_id && <Code value={message.dedup_id} />,
+    [message.delayed_id ? "Name" : "Deduplication ID"]: message.dedup_id && <Code value={message.dedup_id} />,
   };
   return (
     <>

@@ -92,6 +92,7 @@ export function MessageTable({ pages, empty, kind, searching, live, checkbox }: 
                   kind: selected && kind !== "delayed" ? "optional" : undefined,
                   cell: (message) => <Time value={message.visible_at} absolute={kind !== "delayed"} />,
                 },
+                kind === "delayed" && { label: "Name", kind: "clip", cell: (message) => <Code value={message.dedup_id} /> },
                 { label: "Key", cell: (message) => <Key of={message} /> },
                 kind === "dead-letters" && {
                   label: "Reason",

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
@@ -21,8 +22,8 @@ import (
 
 // DelayedCommand returns `spillway delayed`.
 func DelayedCommand(env *app.Env) *cobra.Command {
-	c := app.AsGroup(&cobra.Command{Use: "delayed", Short: "List, change and cancel messages that are not visible yet"})
-	c.AddCommand(delayedList(env), delayedEdit(env), env.Destructive(delayedCancel(env), cancelLoss))
+	c := app.AsGroup(&cobra.Command{Use: "delayed", Short: "List, change, replace and cancel messages that are not visible yet"})
+	c.AddCommand(delayedList(env), delayedShow(env), delayedEdit(env), delayedReplace(env), delayedCancel(env))
 	return c
 }
 
@@ -41,25 +42,39 @@ func delayedList(env *app.Env) *cobra.Command {
 	return c
 }
 
+func delayedShow(env *app.Env) *cobra.Command {
+	var name string
+	c := env.APICommand("show TOPIC [ID]", "Show one delayed message", func(ctx context.Context, s *app.Connection, args []string) (err error) {
+		var m *client.Received
+		if name != "" {
+			m, err = s.Client.GetNamed(ctx, args[0], name)
+		} else {
+			m, err = s.Client.GetDelayed(ctx, args[0], args[1])
+		}
+		if err != nil {
+			return err
+		}
+		return printMessage(ctx, s, m)
+	})
+	c.Example = "  spillway delayed show mail --name cart/42"
+	return addNameFlag(c, &name)
+}
+
+func printMessage(ctx context.Context, s *app.Connection, m *client.Received) error {
+	return printMessages(ctx, s, func(yield func(*client.Received, error) bool) { yield(m, nil) }, 1)
+}
+
 func delayedEdit(env *app.Env) *cobra.Command {
-	var body, file string
-	var headers []string
+	var content contentFlags
 	var delay units.Duration
 	var c *cobra.Command
 	var edit client.DelayedEdit
 	c = env.APICommand("edit TOPIC ID", "Change the body, headers or delay of a delayed message",
 		func(ctx context.Context, s *app.Connection, args []string) (err error) {
-			switch fs := c.Flags(); {
-			case fs.Changed("body") && fs.Changed("body-file"):
-				return exit.Usagef("--body cannot be used with --body-file")
-			case fs.Changed("body"):
-				edit.Body = append([]byte{}, body...)
-			case fs.Changed("body-file") && edit.Body == nil: // a retry cannot read standard input again
-				if edit.Body, err = readBody(env, file); err != nil {
-					return err
-				}
+			if edit.Body, err = content.readBody(env, c.Flags()); err != nil {
+				return err
 			}
-			if edit.Headers, err = setting.Pairs("--header", headers); err != nil {
+			if edit.Headers, err = setting.Pairs("--header", content.headers); err != nil {
 				return err
 			}
 			if delay.Given {
@@ -70,19 +85,43 @@ func delayedEdit(env *app.Env) *cobra.Command {
 				return err
 			}
 			m.Body = edit.Body // the response omits the body
-			return printMessages(ctx, s, func(yield func(*client.Received, error) bool) { yield(m, nil) }, 1)
+			return printMessage(ctx, s, m)
 		})
 	c.Example = "  spillway delayed edit orders 1767225600000-0123456789abcdef-0 --delay 5m --body '{\"n\":2}'"
 	fs := c.Flags()
-	fs.StringVar(&body, "body", "", "new body")
-	fs.StringVar(&file, "body-file", "", "`file` with the new body; - for standard input")
-	fs.StringArrayVar(&headers, "header", nil, "header as `name=value`; may be repeated; replaces all existing headers")
+	content.register(fs, "header as `name=value`; may be repeated; replaces all existing headers")
 	fs.Var(&delay, "delay", "new delay, counted from when the message was produced")
 	return app.AsUpdate(c)
 }
 
-// readBody reads a message body from a file, or from standard input if path is "-".
-func readBody(env *app.Env, path string) ([]byte, error) {
+// contentFlags are the flags that give a delayed message its body and headers.
+type contentFlags struct {
+	body, file string
+	headers    []string
+	fileBody   []byte // kept, because a retry cannot read standard input again
+}
+
+func (f *contentFlags) register(fs *pflag.FlagSet, headerUsage string) {
+	fs.StringVar(&f.body, "body", "", "new body")
+	fs.StringVar(&f.file, "body-file", "", "`file` with the new body; - for standard input")
+	fs.StringArrayVar(&f.headers, "header", nil, headerUsage)
+}
+
+// readBody returns the new body, or nil if the flags give none.
+func (f *contentFlags) readBody(env *app.Env, fs *pflag.FlagSet) (_ []byte, err error) {
+	switch {
+	case fs.Changed("body") && fs.Changed("body-file"):
+		return nil, exit.Usagef("--body cannot be used with --body-file")
+	case fs.Changed("body"):
+		return append([]byte{}, f.body...), nil
+	case fs.Changed("body-file") && f.fileBody == nil:
+		f.fileBody, err = readBodyFile(env, f.file)
+	}
+	return f.fileBody, err
+}
+
+// readBodyFile reads a message body from a file, or from standard input if path is "-".
+func readBodyFile(env *app.Env, path string) ([]byte, error) {
 	r := env.Stdin
 	if path != "-" {
 		f, err := os.Open(path)
@@ -103,7 +142,11 @@ func readBody(env *app.Env, path string) ([]byte, error) {
 }
 
 func delayedCancel(env *app.Env) *cobra.Command {
-	return env.APICommand("cancel TOPIC ID...", "Cancel delayed messages", func(ctx context.Context, s *app.Connection, args []string) error {
+	var name string
+	c := env.APICommand("cancel TOPIC [ID]...", "Cancel delayed messages", func(ctx context.Context, s *app.Connection, args []string) error {
+		if name != "" {
+			return env.NotifyOnSuccess(s.Client.CancelNamed(ctx, args[0], name), "cancelled delayed message %q", name)
+		}
 		ids := args[1:]
 		var failed uint64
 		var first error
@@ -117,6 +160,14 @@ func delayedCancel(env *app.Env) *cobra.Command {
 			return &exit.PartialError{Failed: failed, Total: uint64(len(ids)), What: "cancelled", First: first}
 		}
 		return first
+	})
+	c.Example = "  spillway delayed cancel mail --name cart/42"
+	return env.Destructive(addNameFlag(c, &name), func(ctx context.Context, s *app.Connection, args []string) (app.Loss, error) {
+		if name == "" {
+			return cancelLoss(ctx, s, args)
+		}
+		_, err := s.Client.PreviewNamed(ctx, args[0], name, 0)
+		return app.Loss{Messages: 1, Effect: fmt.Sprintf("permanently cancel the delayed message %q of topic %s", name, args[0])}, err
 	})
 }
 

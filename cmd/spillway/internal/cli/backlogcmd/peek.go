@@ -122,9 +122,7 @@ func printMessages(ctx context.Context, s *app.Connection, all iter.Seq2[*client
 		if err != nil {
 			return err
 		}
-		return app.PrintList(s, list, []string{"ID", "KEY", "CREATED", "VISIBLE", "SIZE", "BODY"}, func(m *client.Received) []any {
-			return []any{render.IDOf(m), render.KeyCell(string(m.Key)), render.TimeOf(m.Created), render.TimeOf(m.Visible), m.Size, listedBody(m)}
-		})
+		return printMessageTable(s, list)
 	}
 	out := bufio.NewWriter(s.Out)
 	for m, err := range all {
@@ -144,6 +142,22 @@ func printMessages(ctx context.Context, s *app.Connection, all iter.Seq2[*client
 		}
 	}
 	return out.Flush()
+}
+
+// printMessageTable prints messages as a table, which has a column of names if any delayed message has one.
+func printMessageTable(s *app.Connection, list []*client.Received) error {
+	columns := []string{"ID", "KEY", "CREATED", "VISIBLE", "SIZE"}
+	hasNames := slices.ContainsFunc(list, func(m *client.Received) bool { return m.DelayedID != "" && m.DedupID != "" })
+	if hasNames {
+		columns = append(columns, "NAME")
+	}
+	return app.PrintList(s, list, append(columns, "BODY"), func(m *client.Received) []any {
+		row := []any{render.IDOf(m), render.KeyCell(string(m.Key)), render.TimeOf(m.Created), render.TimeOf(m.Visible), m.Size}
+		if hasNames {
+			row = append(row, m.DedupID)
+		}
+		return append(row, listedBody(m))
+	})
 }
 
 // listedBody returns the table cell for a message's body, without fetching the body.

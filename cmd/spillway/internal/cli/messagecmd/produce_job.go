@@ -263,7 +263,7 @@ func (j *produceJob) sendObject(ctx context.Context) (sum digest.Sum, err error)
 	}
 	j.counts.Sent.Store(1)
 	if result.Duplicate {
-		j.counts.Duplicates.Store(1)
+		j.counts.AddDuplicate(j.load.Delay)
 	}
 	j.counts.Bytes.Store(uint64(j.src.size))
 	j.counts.Ignored.Store(uint64(min(len(result.Warnings), 1)))
@@ -475,6 +475,9 @@ func (j *produceJob) outcome(f *produceFlags) error {
 	if n := j.before.Duplicates + j.counts.Duplicates.Load(); n > 0 && f.dedupID == "" && !f.skipDuplicates {
 		j.Notify("the topic dropped %s whose dedup_id it has seen within its window; --skip-duplicates accepts that", render.MessageCount(n))
 		missing += n
+	}
+	if j.counts.DelayedDuplicate.Load() && !j.isImport {
+		j.Notify("a duplicate does not change the earlier message; to replace that, use: spillway delayed replace %s --name DEDUP_ID", j.topic)
 	}
 	total := j.counts.Read.Load()
 	if j.emptyRows > 0 {

@@ -67,6 +67,8 @@ type Counts struct {
 	Keyless, Ignored atomic.Uint64
 	// Duplicates counts the sent messages that the topic already had.
 	Duplicates atomic.Uint64
+	// DelayedDuplicate is set if one of them had a delay, and so may have been meant to replace the earlier message.
+	DelayedDuplicate atomic.Bool
 	// Renamed counts messages that were sent with a derived dedup ID.
 	Renamed atomic.Uint64
 	// Resent is set by the caller once a request may have been sent twice, by a retry or a resumed run.
@@ -74,6 +76,14 @@ type Counts struct {
 	// EndsInRecord is set if the input ends in the middle of the last record read.
 	EndsInRecord atomic.Bool
 	IDs          IDs
+}
+
+// AddDuplicate counts a message that the topic already had. delay is that of the message, or nil.
+func (c *Counts) AddDuplicate(delay *time.Duration) {
+	c.Duplicates.Add(1)
+	if delay != nil && *delay > 0 {
+		c.DelayedDuplicate.Store(true)
+	}
 }
 
 // IDs maps zero-based record numbers to message IDs.
@@ -268,7 +278,7 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record, use dedupUs
 		}
 		l.counts.Sent.Add(1)
 		if result.Duplicate && !l.storedByThisInput(&result, use) {
-			l.counts.Duplicates.Add(1)
+			l.counts.AddDuplicate(m.Delay)
 		} else if use.renamed {
 			l.counts.Renamed.Add(1)
 		}

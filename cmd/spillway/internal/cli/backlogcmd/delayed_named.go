@@ -1,0 +1,98 @@
+package backlogcmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// addNameFlag lets a command that takes TOPIC and optional IDs select a message by its name instead, and requires one of the two.
+func addNameFlag(c *cobra.Command, name *string) *cobra.Command {
+	c.Flags().StringVar(name, "name", "", "select the message by its `name`, which is its dedup ID, instead of by its ID")
+	validateArgs := c.Args
+	c.Args = func(c *cobra.Command, args []string) error {
+		if err := validateArgs(c, args); err != nil {
+			return err
+		}
+		switch byName := c.Flags().Changed("name"); {
+		case byName && len(args) > 1:
+			return exit.Usagef("specify either ID or --name, not both")
+		case byName && *name == "":
+			return exit.Usagef("--name: must not be empty")
+		case !byName && len(args) == 1:
+			return exit.Usagef("missing argument ID, or --name")
+		}
+		return nil
+	}
+	return c
+}
+
+func delayedReplace(env *app.Env) *cobra.Command {
+	var name, key string
+	var content contentFlags
+	var delay, ttl units.Duration
+	var c *cobra.Command
+	c = env.APICommand("replace TOPIC --name NAME", "Schedule a message under a name, in place of the one that is waiting",
+		func(ctx context.Context, s *app.Connection, args []string) (err error) {
+			if name == "" {
+				return exit.Usagef("--name: is required, and must not be empty")
+			}
+			m := client.Message{Key: []byte(key), TTL: ttl.D}
+			if m.Body, err = content.readBody(env, c.Flags()); err != nil {
+				return err
+			}
+			if m.Body == nil {
+				return exit.Usagef("specify --body or --body-file: the new message keeps nothing of the old one")
+			}
+			if m.Headers, err = setting.Pairs("--header", content.headers); err != nil {
+				return err
+			}
+			if delay.Given {
+				m.Delay = &delay.D
+			}
+			result, err := s.Client.ReplaceNamed(ctx, args[0], name, m)
+			if err != nil {
+				return err
+			}
+			return printReplaced(s, name, &result)
+		})
+	c.Long = c.Short + `.
+
+If no message of that name is waiting, the new one is simply scheduled. It is never dropped as a duplicate, and keeps
+nothing of the old one. Its name is its dedup ID. Without --delay, the topic's default delay applies, which is normally none.`
+	c.Example = `  spillway delayed replace mail --name cart/42 --delay 10m --body '{"cart":42}'`
+	fs := c.Flags()
+	fs.StringVar(&name, "name", "", "`name` of the message, at most 128 bytes")
+	content.register(fs, "header as `name=value`; may be repeated")
+	fs.StringVar(&key, "key-value", "", "`key` of the message")
+	fs.Var(&delay, "delay", "delay, counted from now")
+	fs.Var(&ttl, "ttl", "time to live, counted from now")
+	return c
+}
+
+func printReplaced(s *app.Connection, name string, r *client.ReplaceResult) error {
+	out := wire.ReplaceResult{Replaced: r.Replaced, ProduceResult: wire.ProduceResult{
+		CreatedAt: render.TimeOf(r.Created), VisibleAt: render.TimeOf(r.Visible), ExpiresAt: render.TimeOf(r.Expires), Warnings: r.Warnings,
+	}}
+	var outcome string
+	if r.ID.Segment == "" {
+		out.DelayedID = r.Delayed.String()
+		outcome = fmt.Sprintf("scheduled %q for %s", name, out.VisibleAt)
+	} else {
+		out.ID = r.ID.String()
+		outcome = fmt.Sprintf("sent %q without a delay", name)
+	}
+	if r.Replaced {
+		outcome += ", in place of the waiting message"
+	}
+	return s.PrintLine(out, "%s", outcome)
+}
