@@ -44,6 +44,7 @@ var (
 		"filters.md: spillway topic create calls",
 		"reader-groups.md: spillway topic create articles",
 		"redrive.md: spillway topic create mail.failed",
+		"reminders.md: spillway topic create reminders",
 		"running.md: go install ./cmd/spillway    # or",
 		"running.md: umask",
 		"running.md: echo '  shop.next",
