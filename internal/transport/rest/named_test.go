@@ -139,3 +139,11 @@ func TestNamesFollowTheirTopic(t *testing.T) {
 		a.wantWaiting(t, renamed)
 	})
 }
+
+func TestNamesAreNotLogged(t *testing.T) {
+	a := newLoggedAPI(newNamedAPI(t).NewProcess())
+	for _, method := range []string{"PUT", "GET", "DELETE", "DELETE", "GET"} {
+		_, logged := a.do(method, orders+"/named?name=hush", `{"delay":60}`)
+		wantLogged(t, logged) // fails if the log has "hush"
+	}
+}
