@@ -293,7 +293,8 @@ func (b *chainBatch) transact(ctx context.Context) (results []meta.Result, writt
 			witness = p.plan
 		}
 	}
-	if ops = append(ops, b.cand.allowance.Ops()...); len(ops) > 1 {
+	ops = append(ops, b.cand.allowance.Ops()...)
+	if len(ops) > 1 {
 		results, err = s.Meta.Transact(ctx, ops)
 	} else {
 		results = make([]meta.Result, 1)

@@ -147,7 +147,8 @@ func (s *Store) writeTogether(ctx context.Context, ops []meta.Op, results []meta
 		failed, conflict := meta.AsConditionFailed(err)
 		if !conflict {
 			for i, op := range pending {
-				if errs[op] = err; err == nil {
+				errs[op] = err
+				if err == nil {
 					results[op] = written[i]
 				}
 			}

@@ -49,7 +49,8 @@ func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (groups 
 			destinations[row.Topic] = to
 		}
 		if to.topic != nil {
-			if to.reason = s.validate(to.topic, row); to.reason == nil && names.holds(row) {
+			to.reason = s.validate(to.topic, row)
+			if to.reason == nil && names.holds(row) {
 				to.reason = errNameHeld
 			}
 		}

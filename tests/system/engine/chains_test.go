@@ -152,7 +152,8 @@ func TestRateLimitOfAThousandKeysIsReached_Slow(t *testing.T) {
 							t.Error(err)
 							return
 						}
-						if f.note(consumetest.Messages(f.T, claimed.Deliveries)); len(claimed.Deliveries) > 0 {
+						f.note(consumetest.Messages(f.T, claimed.Deliveries))
+						if len(claimed.Deliveries) > 0 {
 							f.Ack("jobs", "workers", testsys.Receipts(claimed)...)
 						}
 					}
@@ -184,7 +185,8 @@ func TestClaimOfChainsLosesARace(t *testing.T) {
 				f.sendToChains(20, 2)
 				rival, left := f.NewProcess(), races
 				f.beforeWrites(func() {
-					if left--; left >= 0 {
+					left--
+					if left >= 0 {
 						f.note(consumetest.Messages(f.T, rival.Claim("jobs", "workers", 3).Deliveries))
 					}
 				})
@@ -290,7 +292,8 @@ func TestClaimOfChainsLosesItsResponse(t *testing.T) {
 			if canceled && queue.Is(err, queue.KindCanceled) {
 				messages, err = f.claim(100), nil
 			}
-			if f.note(messages); err != nil || len(messages) != 10 {
+			f.note(messages)
+			if err != nil || len(messages) != 10 {
 				t.Errorf("canceled %v: got %d messages and error %v, want 10", canceled, len(messages), err)
 			}
 		})
