@@ -1011,6 +1011,12 @@ paths:
         acknowledged. It is safe to send the same receipts again, with the next claim or to `POST .../ack`.
       parameters:
         - $ref: "#/components/parameters/ConsumerHeader"
+        - name: Spillway-Free-Slots
+          in: header
+          description: >-
+            How many messages the consumer can start at once, if it claims ahead of its handlers. Under `rate_limit_per_key`,
+            the response has further messages only while releasing them would cost their keys few deliveries.
+          schema: { type: integer, minimum: 0 }
         - name: Spillway-Poll-Id
           in: header
           description: A random name for this request, with which `DELETE .../polls/{poll}` can end its wait.
@@ -1036,7 +1042,10 @@ paths:
               description: >-
                 Present if the subscription has a rate limit whose burst takes more than a second to refill: the average seconds
                 between two deliveries. A released message has used up its delivery, so a consumer should claim few messages
-                ahead of its handlers.
+                ahead of its handlers. If the request has `Spillway-Free-Slots`, this header describes only `rate_limit`.
+              schema: { type: number, minimum: 0 }
+            Spillway-Key-Interval:
+              description: Like `Spillway-Delivery-Interval`, for `rate_limit_per_key`. Present only if the request has `Spillway-Free-Slots`.
               schema: { type: number, minimum: 0 }
             Spillway-Acked: { description: "The value of `acked` when the response is a stream of frames: `ok` or an error code for each receipt, separated by commas.", schema: { type: string } }
           content:
@@ -2791,8 +2800,8 @@ components:
         backoff: { type: [array, "null"], maxItems: 16, items: { type: number, format: double, minimum: 0, maximum: 43200 }, description: "Delays in seconds after the first, second, … failed delivery; the last one applies to all further ones. By default there is no backoff. An expired claim counts as a failure, but after the first delivery its messages can be claimed again at once." }
         filter: { $ref: "#/components/schemas/Filter" }
         fair: { type: [boolean, "null"], description: Let other keys overtake a key with a large backlog. }
-        max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Maximum number of messages of one key that are claimed or wait for a retry, in all segments; 0 means no limit. With ordering `none` it can be changed later, but not added or removed." }
         backoff_jitter: { type: [number, "null"], format: double, minimum: 0, maximum: 1, description: "The largest fraction by which each delay of the backoff is randomly shortened; 0 by default. The SDKs and triggers apply it to their default backoff too." }
+        max_in_flight_per_key: { type: [integer, "null"], minimum: 0, maximum: 1000, description: "Maximum number of messages of one key that are claimed or wait for a retry, in all segments; 0 means no limit. With ordering `none`, adding or removing it later needs format level 6, and a limit of 1000 remains after its removal." }
         max_latency: { type: [number, "null"], format: double, minimum: 0, maximum: 31622400, description: "Seconds that a message may take from becoming due until it is finished, at least 5; 0 means the default of 900. The diagnosis judges delays by it, and delivery does not depend on it. If it is omitted, an existing subscription matches whatever its value. Needs format level 2." }
         rate_limit: { $ref: "#/components/schemas/RateLimit" }
         rate_limit_per_key: { $ref: "#/components/schemas/RateLimit" }

@@ -1,12 +1,14 @@
 package admission
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/rangeset"
+	"github.com/spillway-mq/spillway/internal/engine/ratelimit"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -41,6 +43,11 @@ type KeyRule struct {
 	// counts has each key's messages that are in flight, left behind or selected. A key is blocked at limit.
 	counts map[logview.KeyHash]int
 	limit  int
+	// countsSelected is set if the messages of this response count towards limit.
+	countsSelected bool
+	// isolatesRetries is set if a message that has failed before gets no followers, because another failure would waste their
+	// rate limit tokens. isRetry describes the message that Admit saw last.
+	isolatesRetries, isRetry bool
 	// searched holds the keys whose messages in leaves have been counted.
 	searched map[logview.KeyHash]bool
 	// hasTokens, unless nil, blocks a key that has no rate limit tokens, so that its leaves need not be searched.
@@ -49,10 +56,21 @@ type KeyRule struct {
 	firstInFlight map[logview.KeyHash]queue.Offset
 }
 
+// MessagesPerKey returns how many messages of a key may be in flight, or 0 for any number. With ordering by key, they are all in
+// one response.
+func MessagesPerKey(sub *record.Subscription) int {
+	configured, affordable := cursors.InFlightPerKey(sub), ratelimit.MessagesPerOrderedKey(sub)
+	return min(cmp.Or(configured, affordable), cmp.Or(affordable, configured))
+}
+
 // LimitKeys adds a KeyRule to a scan. It reads the keys of the messages in flight.
 func LimitKeys(ctx context.Context, sc *cursors.Scanner, state KeyState) (*KeyRule, error) {
 	sub := state.Subscription
-	r := &KeyRule{sc: sc, state: state, counts: make(map[logview.KeyHash]int), limit: max(cursors.InFlightPerKey(sub), 1) - state.Ahead}
+	perKey := MessagesPerKey(sub)
+	r := &KeyRule{
+		sc: sc, state: state, counts: make(map[logview.KeyHash]int), limit: max(perKey, 1) - state.Ahead,
+		countsSelected: perKey > 0, isolatesRetries: ratelimit.MessagesPerOrderedKey(sub) > 0,
+	}
 	for key, n := range state.InAncestors {
 		r.countUnfinished(key, n)
 	}
@@ -62,7 +80,7 @@ func LimitKeys(ctx context.Context, sc *cursors.Scanner, state KeyState) (*KeyRu
 	if state.FIFO {
 		r.firstInFlight = make(map[logview.KeyHash]queue.Offset)
 	}
-	if r.singleKey() && (cursors.RoundRobin(sub) || sub.MaxInFlightPerKey > 0) {
+	if r.singleKey() && (cursors.RoundRobin(sub) || perKey > 0) {
 		sc.SkipsLeft = cursors.KeyWindow(sub) // the key is blocked by then, so skipping more finds nothing
 	}
 	sc.AddRule(r, cursors.Sequential)
@@ -73,6 +91,7 @@ func LimitKeys(ctx context.Context, sc *cursors.Scanner, state KeyState) (*KeyRu
 // Admit implements cursors.Admission.
 func (r *KeyRule) Admit(ctx context.Context, m cursors.Message) (bool, error) {
 	key := m.Keys[0]
+	r.isRetry = m.Selection != nil && m.Selection.Due != nil && m.Selection.Due.Attempts > 0
 	if first, ok := r.firstInFlight[key]; ok && first < m.Offset {
 		return false, nil
 	}
@@ -88,7 +107,9 @@ func (r *KeyRule) Observe(_ queue.Offset, key logview.KeyHash, selected bool) {
 	case key == logview.NoKey:
 	case !selected:
 		r.countUnfinished(key, 1)
-	case cursors.InFlightPerKey(r.state.Subscription) > 0:
+	case r.isolatesRetries && r.isRetry:
+		r.block(key)
+	case r.countsSelected:
 		// Ordering alone lets one response have any number of a key's messages, because its consumer handles them in order.
 		r.counts[key]++
 	}

@@ -19,12 +19,16 @@ type rateRule struct {
 	allowance *ratelimit.Allowance
 	// selected counts the tokens that the scan needs, by key.
 	selected map[logview.KeyHash]int
+	// lookahead may be nil. total counts all messages that the scan has selected.
+	lookahead *Lookahead
+	total     int
 }
 
 // LimitRate makes a scan select only as many messages of each key as the key has tokens. It needs the scan's KeyRule, which
-// keeps a key's later messages from taking the tokens of those that wait.
-func LimitRate(sc *cursors.Scanner, keys *KeyRule, allowance *ratelimit.Allowance) {
-	r := &rateRule{sc: sc, keys: keys, allowance: allowance, selected: make(map[logview.KeyHash]int)}
+// keeps a key's later messages from taking the tokens of those that wait. Unless lookahead is nil, the scan also ends at the
+// first message that would spend too many of its key's tokens ahead of the consumer's handlers.
+func LimitRate(sc *cursors.Scanner, keys *KeyRule, allowance *ratelimit.Allowance, lookahead *Lookahead) {
+	r := &rateRule{sc: sc, keys: keys, allowance: allowance, selected: make(map[logview.KeyHash]int), lookahead: lookahead}
 	keys.hasTokens = r.hasTokens
 	sc.AddRule(r, cursors.Sequential)
 }
@@ -43,6 +47,11 @@ func (r *rateRule) Admit(ctx context.Context, m cursors.Message) (bool, error) {
 	}
 	tokens, due, err := r.allowance.Available(ctx, uint64(key), func() []uint64 { return r.upcomingKeys(m.Offset) })
 	if err == nil && tokens > r.selected[key] {
+		if r.exceedsLookahead(key, tokens) {
+			// Skipping the message instead would move it to its key's chain, which costs more than another claim.
+			sc.Filled = true
+			return false, nil
+		}
 		return true, nil
 	}
 	r.keys.block(key) // the key's later messages need no lookup
@@ -52,8 +61,22 @@ func (r *rateRule) Admit(ctx context.Context, m cursors.Message) (bool, error) {
 	return false, err
 }
 
+// exceedsLookahead reports whether another message of a key would have no free slot, and be too costly to give back.
+func (r *rateRule) exceedsLookahead(key logview.KeyHash, tokens int) bool {
+	l := r.lookahead
+	if l == nil || r.total < l.FreeSlots {
+		return false
+	}
+	earlier := l.claimed[key]
+	return earlier+r.selected[key] >= ratelimit.LookaheadPerKey(r.keys.state.Subscription.RateLimitPerKey, earlier+tokens)
+}
+
 func (r *rateRule) Observe(_ queue.Offset, key logview.KeyHash, selected bool) {
-	if selected && key != logview.NoKey {
+	if !selected {
+		return
+	}
+	r.total++
+	if key != logview.NoKey {
 		r.selected[key]++
 	}
 }

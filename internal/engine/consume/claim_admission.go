@@ -21,6 +21,26 @@ func (c *claimPass) finished() bool { return c.Satisfied() || c.atRateLimit || c
 // would, so it competes like another process.
 func (c *claimPass) claimsAlone() bool { return c.req.selector.span() != nil }
 
+// newLookahead returns nil unless the request's lookahead could waste the tokens of keys.
+func (r *claimRequest) newLookahead(sub *record.Subscription) *admission.Lookahead {
+	if r.freeSlots == nil || !sub.RateLimitPerKey.IsSet() {
+		return nil
+	}
+	return &admission.Lookahead{FreeSlots: *r.freeSlots}
+}
+
+// chargeLookahead records the claims of a plan that was written.
+func (c *claimPass) chargeLookahead(p *plan) {
+	if c.lookahead == nil {
+		return
+	}
+	for i := range p.claims {
+		for j := range p.claims[i].runs {
+			c.lookahead.Add(&p.claims[i].runs[j])
+		}
+	}
+}
+
 // admissionState is what the rules of all scans for one plan have in common.
 type admissionState struct {
 	// floods are new messages of flooding keys, which the plan defers.
@@ -74,7 +94,7 @@ func (p *plan) addRules(ctx context.Context, sc *cursors.Scanner, o scanOptions)
 		admission.LimitGroups(sc, o.quota)
 	}
 	if p.cand.allowance.LimitsKeys() {
-		admission.LimitRate(sc, keys, p.cand.allowance)
+		admission.LimitRate(sc, keys, p.cand.allowance, p.pass.lookahead)
 	}
 	sc.Filled = p.cand.allowance != nil && p.MessagesLeft <= 0 // without tokens, the scan would skip everything
 	return nil

@@ -179,7 +179,7 @@ func (g *claimGroup) continueGroup(ctx context.Context, cand *candidate, leaf *r
 	}
 	ahead := 0 // the key's messages in this response, if they count against a limit
 	for holder.req.isFIFO(holder.sub) && !holder.Satisfied() && leaf != nil && holder.holdsAll(leaf) {
-		if limit := g.sub.MaxInFlightPerKey; limit > 0 {
+		if limit := admission.MessagesPerKey(g.sub); limit > 0 {
 			ahead += rangeset.Len(cursors.UnfinishedIn(leaf))
 			if ahead >= limit {
 				return nil

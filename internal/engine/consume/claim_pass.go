@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/admission"
 	"github.com/spillway-mq/spillway/internal/engine/cursors"
 	"github.com/spillway-mq/spillway/internal/engine/logview"
 	"github.com/spillway-mq/spillway/internal/engine/longpoll"
@@ -29,6 +30,7 @@ type claimRequest struct {
 	byReference bool
 	longPoll    bool
 	selector    *Selector
+	freeSlots   *int
 	consumer    record.ConsumerHash
 	// tag is set in a request of another server. The IDs of its claims begin with tag, so that the sender can find them if the
 	// response is lost.
@@ -70,7 +72,7 @@ func (s *Service) newClaimRequest(in *ClaimRequest) (claimRequest, error) {
 		// Bodies that are not part of the response are limited only if the caller asks for that.
 		limits:     cursors.Budget{MessagesLeft: messages, BytesLeft: bytes, LimitsBytes: !in.ByReference || in.MaxBytes != 0},
 		visibility: in.Visibility, stayVisible: in.StayVisible, fifo: in.FIFO, byReference: in.ByReference, selector: in.Selector,
-		longPoll: in.Wait > 0, consumer: record.HashConsumer(in.Consumer),
+		longPoll: in.Wait > 0, consumer: record.HashConsumer(in.Consumer), freeSlots: in.FreeSlots,
 	}, nil
 }
 
@@ -165,6 +167,8 @@ type claimPass struct {
 
 	// claims are the claims that have been written.
 	claims []plannedClaim
+	// lookahead may be nil; see newLookahead.
+	lookahead *admission.Lookahead
 	// takenOver holds the expired claims that the response has a piece of. The rest of such a claim, which may be in
 	// another leaf, must go to another response.
 	takenOver map[queue.ClaimID]bool
@@ -184,7 +188,7 @@ type claimPass struct {
 
 func (s *Service) newClaimPass(req *claimRequest, m *topics.Map, sub *record.Subscription, acks *piggybackedAcks) *claimPass {
 	return &claimPass{
-		req: *req, acks: acks, tag: req.tag,
+		req: *req, acks: acks, tag: req.tag, lookahead: req.newLookahead(sub),
 		progress: progress{s: s, m: m, sub: sub, now: s.Clock.Millis(), Budget: req.limits},
 		deadline: cursors.DeadlineAfter(s.Clock, maxPassTime),
 	}
@@ -198,6 +202,7 @@ func (c *claimPass) restoreIsolation(id queue.SegmentID) { c.IsolationState = c.
 // accept adds the claims of a plan that was written to the response.
 func (c *claimPass) accept(p *plan) {
 	c.charge(p)
+	c.chargeLookahead(p)
 	c.claims = append(c.claims, p.claims...)
 	for _, expired := range p.update.Drop {
 		if c.takenOver == nil {

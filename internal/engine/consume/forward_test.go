@@ -307,13 +307,14 @@ func TestForwardedClaimObeysAChangeThatOneSideHasSeen(t *testing.T) {
 // These types travel under the names of their fields, so a server of another version would ignore a renamed one.
 func TestForwardedFieldsKeepTheirNames(t *testing.T) {
 	for typ, names := range map[reflect.Type]string{
-		reflect.TypeFor[consume.ClaimRequest](): "Topic Subscription Consumer MaxMessages MaxBytes Wait Visibility StayVisible FIFO WaitAtEnd ByReference Ack",
-		reflect.TypeFor[consume.Claimed]():      "Subscription End Paused More Next DeliveryInterval",
-		reflect.TypeFor[logview.Run]():          "Segment Loc Lo Hi Bytes Keys Unfiltered",
-		reflect.TypeFor[queue.Receipt]():        "Segment Claim Lo Hi",
-		reflect.TypeFor[record.Claim]():         "ID Attempt Parts FirstDelivered Reason",
-		reflect.TypeFor[record.Part]():          "Lo Hi Expires",
-		reflect.TypeFor[record.Retry]():         "Attempts NotBefore Isolate Reason FirstDelivered",
+		reflect.TypeFor[consume.ClaimRequest](): "Topic Subscription Consumer MaxMessages MaxBytes Wait Visibility StayVisible FIFO WaitAtEnd ByReference Ack " +
+			"FreeSlots",
+		reflect.TypeFor[consume.Claimed](): "Subscription End Paused More Next DeliveryInterval KeyInterval",
+		reflect.TypeFor[logview.Run]():     "Segment Loc Lo Hi Bytes Keys Unfiltered",
+		reflect.TypeFor[queue.Receipt]():   "Segment Claim Lo Hi",
+		reflect.TypeFor[record.Claim]():    "ID Attempt Parts FirstDelivered Reason",
+		reflect.TypeFor[record.Part]():     "Lo Hi Expires",
+		reflect.TypeFor[record.Retry]():    "Attempts NotBefore Isolate Reason FirstDelivered",
 	} {
 		for name := range strings.FieldsSeq(names) {
 			if _, ok := typ.FieldByName(name); !ok {

@@ -143,12 +143,16 @@ func (p *longPoll) emptyResponse(pass *claimPass, end bool, err error) Claimed {
 
 func (p *longPoll) response(pass *claimPass, deliveries []logview.Delivery, end bool) Claimed {
 	empty := len(deliveries) == 0
+	interval, keyInterval := ratelimit.Interval(pass.sub.RateLimit), ratelimit.Interval(pass.sub.RateLimitPerKey)
+	if p.in.FreeSlots == nil {
+		interval, keyInterval = max(interval, keyInterval), 0
+	}
 	return Claimed{
 		Deliveries: deliveries, Subscription: pass.sub.ID, Next: pass.nextDue, Acked: p.acked, End: end,
 		Paused: empty && pass.paused(),
 		More:   empty && !end && (pass.hasMore() || p.req.selector != nil && pass.advanced),
 
-		DeliveryInterval: ratelimit.DeliveryInterval(pass.sub),
+		DeliveryInterval: interval, KeyInterval: keyInterval,
 	}
 }
 

@@ -14,6 +14,9 @@ type ClaimRequest struct {
 	Consumer string
 	// MaxMessages is 1 to queue.MaxClaimMessages; 0 means queue.DefaultClaimMessages.
 	MaxMessages int
+	// FreeSlots, unless nil, is how many messages the consumer can start at once. Further messages are its lookahead, which
+	// ratelimit.LookaheadPerKey limits.
+	FreeSlots *int `json:",omitempty"`
 	// MaxBytes limits the total size of the bodies, 1 to queue.MaxClaimBytes. 0 means queue.DefaultClaimBytes, or no
 	// limit with ByReference. The first message is delivered even if it is larger, by reference if it exceeds
 	// Deps.MaxInlineBytes.
@@ -67,8 +70,10 @@ type Claimed struct {
 	// Next is the earliest end of a delay, retry delay, claim or wait for a rate limit that the request saw; 0 if it saw
 	// none.
 	Next queue.Millis
-	// DeliveryInterval is the result of ratelimit.DeliveryInterval.
+	// DeliveryInterval is the longest ratelimit.Interval of the limits that the consumer has to protect from its lookahead. If the
+	// request has FreeSlots, the claim protects the limit per key, whose interval is then in KeyInterval instead.
 	DeliveryInterval time.Duration
+	KeyInterval      time.Duration `json:",omitempty"`
 }
 
 // ReleaseOptions control how messages are released.

@@ -10,7 +10,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -70,17 +69,6 @@ func (l *Limiter) read(ctx context.Context, ids []record.RateShard) ([]shard, er
 		}
 	}
 	return shards, nil
-}
-
-// DeliveryInterval returns the value of wire.HeaderDeliveryInterval, or 0. It ignores a limit that refills within a second,
-// because messages that are claimed and released then cost little, and a small lookahead would cost throughput.
-func DeliveryInterval(sub *record.Subscription) (longest time.Duration) {
-	for _, limit := range []record.RateLimit{sub.RateLimit, sub.RateLimitPerKey} {
-		if limit.IsSet() && float64(limit.Burst)*limit.Period.Seconds() > float64(limit.Deliveries) {
-			longest = max(longest, limit.Period/time.Duration(limit.Deliveries))
-		}
-	}
-	return longest
 }
 
 func limitOf(sub *record.Subscription, key uint64) record.RateLimit {

@@ -151,7 +151,7 @@ func (s *Service) CreateSubscriptionWith(
 	if err != nil {
 		return nil, false, err
 	}
-	s.trackKeysForRateLimit(&cfg, nil)
+	s.trackKeys(&cfg, nil)
 	attempts := 0
 	err = s.commit(ctx, topic, func() ([]meta.Op, error) {
 		attempts++
@@ -309,11 +309,7 @@ func (s *Service) UpdateSubscriptionWith(
 		if err != nil {
 			return err
 		}
-		s.trackKeysForRateLimit(&config, &sub.SubscriptionConfig)
-		if config.TracksKeys() != sub.TracksKeys() && config.ChainsFrom == 0 {
-			return queue.Invalid("max_in_flight_per_key", nil,
-				"can be changed, but without ordering by key it cannot be added or removed; create another subscription")
-		}
+		s.trackKeys(&config, &sub.SubscriptionConfig)
 		sub.SubscriptionConfig = config
 		if patch.BackoffJitter != nil {
 			if err := sub.SetBackoffJitter(jitter); err != nil {

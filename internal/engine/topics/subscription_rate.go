@@ -47,11 +47,12 @@ func normalizeRateLimit(field string, l *record.RateLimit) error {
 	return queue.Whole(field+".burst", l.Burst, 1, queue.MaxRateDeliveries)
 }
 
-// trackKeysForRateLimit makes an unordered subscription track keys once it has a limit for each key. old is nil for a new
-// subscription.
-func (s *Service) trackKeysForRateLimit(c, old *SubscriptionConfig) {
+// trackKeys makes an unordered subscription track keys permanently once it has a rate limit per key, or an update has added or
+// removed its MaxInFlightPerKey. old is nil for a new subscription.
+func (s *Service) trackKeys(c, old *SubscriptionConfig) {
+	needed := c.RateLimitPerKey.IsSet() || old != nil && old.TracksKeys() != c.TracksKeys()
 	switch {
-	case !c.RateLimitPerKey.IsSet(), c.Ordering == record.OrderingKey, c.ChainsFrom != 0:
+	case !needed, c.Ordering == record.OrderingKey, c.ChainsFrom != 0:
 	case old == nil, old.TracksKeys():
 		c.ChainsFrom = record.ChainsFromCreation
 	case s.waitForCaches: // a process with the old settings would not find the messages in chains

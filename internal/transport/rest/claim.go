@@ -33,6 +33,9 @@ func (s *server) claim(c *requestContext, in *wire.ClaimRequest) error {
 	if req.Consumer, err = ConsumerName(c.Request, c.token()); err != nil {
 		return err
 	}
+	if req.FreeSlots, err = parseFreeSlots(c.Header.Get(wire.HeaderFreeSlots)); err != nil {
+		return err
+	}
 	if !req.ByReference {
 		req.MaxBytes = s.memory.claimBytes(cmp.Or(req.MaxBytes, queue.DefaultClaimBytes))
 	}
@@ -58,7 +61,22 @@ func (s *server) claim(c *requestContext, in *wire.ClaimRequest) error {
 	if claimed.DeliveryInterval > 0 {
 		c.w.Header().Set(wire.HeaderDeliveryInterval, queue.Plain(claimed.DeliveryInterval.Seconds()))
 	}
+	if claimed.KeyInterval > 0 {
+		c.w.Header().Set(wire.HeaderKeyInterval, queue.Plain(claimed.KeyInterval.Seconds()))
+	}
 	return s.sendClaimed(c, &claimed, acked)
+}
+
+// parseFreeSlots returns nil for an absent header.
+func parseFreeSlots(header string) (slots *int, _ error) {
+	if header != "" {
+		n, err := strconv.Atoi(header)
+		if err != nil || n < 0 {
+			return nil, queue.Invalid(wire.HeaderFreeSlots, nil, "must be a whole number, 0 or more")
+		}
+		slots = &n
+	}
+	return slots, nil
 }
 
 // sendClaimed responds to a claim, and releases the messages that the client does not receive.

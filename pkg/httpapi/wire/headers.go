@@ -46,6 +46,12 @@ const (
 	// more than a second to refill. A released message has used up its delivery, so consumers should claim ahead of their
 	// handlers only what that rate soon replaces.
 	HeaderDeliveryInterval = "Spillway-Delivery-Interval"
+	// HeaderFreeSlots, in a claim request, is how many messages the consumer can start at once. Under a rate limit per key, the
+	// server then adds further messages only while giving them back would cost their keys little. It announces that limit in
+	// HeaderKeyInterval instead of HeaderDeliveryInterval, so that the consumer can keep claiming ahead of its handlers.
+	HeaderFreeSlots = "Spillway-Free-Slots"
+	// HeaderKeyInterval, in the response to a claim with HeaderFreeSlots, is like HeaderDeliveryInterval for the rate limit per key.
+	HeaderKeyInterval = "Spillway-Key-Interval"
 	// HeaderPollID, in a claim request, names the long poll, so that a consumer that stops can end its wait. The value is
 	// random, and has 1 to MaxPollIDBytes letters, digits, hyphens and underscores.
 	HeaderPollID = "Spillway-Poll-Id"
@@ -89,7 +95,7 @@ const (
 func RequestHeaders() []string {
 	return []string{
 		"Authorization", "Content-Type", "Content-Encoding", "Accept", HeaderRequestID, HeaderIdempotencyKey, HeaderIfMatch,
-		HeaderProducerID, HeaderProducerSequence, HeaderFence, HeaderDeployment, HeaderPollID, HeaderConsumer,
+		HeaderProducerID, HeaderProducerSequence, HeaderFence, HeaderDeployment, HeaderPollID, HeaderConsumer, HeaderFreeSlots,
 	}
 }
 
@@ -100,6 +106,6 @@ func ResponseHeaders() []string {
 		"Retry-After", HeaderRequestID, HeaderReplayed, HeaderETag, HeaderNextOffset, HeaderEndOfSegment, HeaderSuccessors,
 		HeaderAcked, HeaderEndOfTopic, HeaderPaused, HeaderMore, HeaderDropped, HeaderWarning, HeaderLinger, HeaderDeployment,
 		HeaderHistory, HeaderPrimaryChanged,
-		HeaderPollPause, HeaderDeliveryInterval, HeaderServer, HeaderOwner,
+		HeaderPollPause, HeaderDeliveryInterval, HeaderKeyInterval, HeaderServer, HeaderOwner,
 	}
 }

@@ -28,8 +28,8 @@ type SubscriptionConfig struct {
 	Filter *queue.Filter `json:"filter,omitempty"`
 	// Fair lets the messages of other keys overtake those of a key with a large backlog.
 	Fair *bool `json:"fair,omitempty"`
-	// MaxInFlightPerKey is 1 to queue.MaxMaxInFlightPerKey, or 0 for no limit. With OrderingNone a PATCH cannot add or
-	// remove it.
+	// MaxInFlightPerKey is 1 to queue.MaxMaxInFlightPerKey, or 0 for no limit. With OrderingNone, the largest
+	// limit remains after a PATCH has removed it.
 	MaxInFlightPerKey *int `json:"max_in_flight_per_key,omitempty"`
 	// Start is where a new subscription starts; "earliest" by default. Only for PUT.
 	Start *Position `json:"start,omitempty"`

@@ -106,6 +106,10 @@ func RateLimitConsequences(old, patch client.SubscriptionConfig) (lines []string
 		lines = append(lines, fmt.Sprintf("with a rate limit per key, at most %s messages of a key are in flight or waiting for a retry, "+
 			"even if you remove the limit later", units.Group(queue.MaxMaxInFlightPerKey)))
 	}
+	if !ordered && !bounded && *cmp.Or(old.MaxInFlightPerKey, new(int)) > 0 {
+		lines = append(lines, fmt.Sprintf("a subscription that has had --max-in-flight-per-key keeps a limit of %s messages of a key",
+			units.Group(queue.MaxMaxInFlightPerKey)))
+	}
 	limited := limits(cmp.Or(patch.RateLimit, old.RateLimit)) || limits(cmp.Or(patch.RateLimitPerKey, old.RateLimitPerKey))
 	if limited && *cmp.Or(patch.MaxDeliveries, old.MaxDeliveries, new(int)) == 1 {
 		lines = append(lines, "with a rate limit and --max-deliveries 1, a trigger's calls have one message each")

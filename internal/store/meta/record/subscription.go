@@ -70,8 +70,8 @@ type SubscriptionConfig struct {
 	// RateLimit limits the deliveries of the subscription, and RateLimitPerKey those of each key.
 	RateLimit       RateLimit `json:"rate_limit,omitzero" format:"6"`
 	RateLimitPerKey RateLimit `json:"rate_limit_per_key,omitzero" format:"6"`
-	// ChainsFrom is set when an unordered subscription first gets a RateLimitPerKey, and stays set. The subscription then
-	// tracks keys, and its cursors may create chains from this time on.
+	// ChainsFrom is set when an unordered subscription first gets a RateLimitPerKey, or an update adds or removes its
+	// MaxInFlightPerKey. It stays set. The subscription then tracks keys, and its cursors may create chains from this time on.
 	ChainsFrom queue.Millis `json:"chains_from,omitempty" format:"6"`
 }
 

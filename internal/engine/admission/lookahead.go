@@ -1,0 +1,22 @@
+package admission
+
+import "github.com/spillway-mq/spillway/internal/engine/logview"
+
+// Lookahead describes a response to a consumer that claims more messages than it can start at once.
+type Lookahead struct {
+	// FreeSlots is how many more messages the consumer can start at once. It may be negative.
+	FreeSlots int
+	// claimed counts the messages of the response, by key.
+	claimed map[logview.KeyHash]int
+}
+
+// Add records messages that have been claimed for the response.
+func (l *Lookahead) Add(run *logview.Run) {
+	if l.claimed == nil {
+		l.claimed = make(map[logview.KeyHash]int)
+	}
+	l.FreeSlots -= run.Len()
+	for _, key := range run.Keys {
+		l.claimed[key]++
+	}
+}
