@@ -45,6 +45,11 @@ type ClaimOptions struct {
 	// DeliveryInterval, if not nil, is set to the average time between two deliveries under a rate limit that takes more than a
 	// second to refill, and otherwise to 0. A released message has used up its delivery.
 	DeliveryInterval *time.Duration
+	// FreeSlots, if not nil, is how many messages the caller can start at once. Under a rate limit per key, the server adds further
+	// messages only while releasing them would cost their keys little. DeliveryInterval then ignores that limit.
+	FreeSlots *int
+	// KeyInterval is like DeliveryInterval, for the rate limit per key. It is set to 0 without FreeSlots.
+	KeyInterval *time.Duration
 	// PollID, if set, names the request for EndPoll. It must be random, and consist of 1 to wire.MaxPollIDBytes letters,
 	// digits, hyphens and underscores.
 	PollID string
@@ -100,7 +105,7 @@ func (c *Client) claim(ctx context.Context, topic, subscription string, o ClaimO
 	var acked string
 	err := c.onSubscription(ctx, topic, subscription, &request{
 		op: f.op, method: http.MethodPost, in: &req, accept: wire.MediaTypeBatch, wait: o.Wait, pollID: o.PollID, consumes: true,
-		attempts: retry.Attempts, timeout: retry.AttemptTimeout,
+		attempts: retry.Attempts, timeout: retry.AttemptTimeout, freeSlots: o.FreeSlots,
 		// A read error must not cause a retry, which would claim different messages.
 		read: func(resp *http.Response) error {
 			acked = resp.Header.Get(wire.HeaderAcked)
@@ -115,6 +120,9 @@ func (c *Client) claim(ctx context.Context, topic, subscription string, o ClaimO
 			}
 			if o.DeliveryInterval != nil {
 				*o.DeliveryInterval = parseSeconds(resp.Header.Get(wire.HeaderDeliveryInterval), queue.MaxRatePeriod)
+			}
+			if o.KeyInterval != nil {
+				*o.KeyInterval = parseSeconds(resp.Header.Get(wire.HeaderKeyInterval), queue.MaxRatePeriod)
 			}
 			readErr = f.readAll(ctx, resp.Body)
 			if len(f.messages) == 0 && resp.Header.Get(wire.HeaderEndOfTopic) == "true" {

@@ -167,9 +167,9 @@ type Consumer struct {
 	// adaptiveWait is set if an announced poll pause overrides options.Wait.
 	adaptiveWait bool
 	runs         *runRegistry
-	// A priority consumer has only runs and sources. weight is the Source.Weight of one of those sources.
-	sources []*Consumer
-	weight  int
+	// A priority consumer has only runs and sources. weight and maxParallelism are from the Source of one of those sources.
+	sources                []*Consumer
+	weight, maxParallelism int
 }
 
 // NewConsumer returns a consumer of a subscription. It does not contact the server. The error is of KindInvalid and

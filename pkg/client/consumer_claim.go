@@ -14,7 +14,9 @@ const minClaimTimeout = 10 * time.Second
 // claimPlan describes a claim request that is about to be sent.
 type claimPlan struct {
 	messages int
-	wait     time.Duration
+	// freeSlots is how many of the messages could start at once.
+	freeSlots int
+	wait      time.Duration
 	// ahead means that no free slot depends on this claim, which therefore does not wait for messages.
 	ahead bool
 }
@@ -32,12 +34,12 @@ type claimResult struct {
 	// hadUnsettled is set if the run held messages when the claim began. They may be settled before its result is processed.
 	hadUnsettled bool
 	// inconclusive means that an empty result does not prove that the subscription is empty: piggybacked acks were
-	// rejected, the messages were parked, or the server has more messages to skip.
+	// rejected, the messages were parked, a pool has ended the poll, or the server has more messages to skip.
 	inconclusive bool
 	paused       bool
 	pollPause    time.Duration
-	// deliveryInterval is as in ClaimOptions.
-	deliveryInterval time.Duration
+	// deliveryInterval and keyInterval are as in ClaimOptions.
+	deliveryInterval, keyInterval time.Duration
 }
 
 // claimPacing is the history that determines when the next claim is sent.
@@ -145,9 +147,21 @@ func (r *consumerRun) planClaim(p *claimPacing) claimPlan {
 	} else {
 		plan = r.planUnpooledClaim(p)
 	}
+	plan.freeSlots = plan.messages // a fixed Prefetch is not given back
+	if r.adaptivePrefetch {
+		plan.freeSlots = max(0, r.freeSlots()-len(r.ready)-r.requested)
+	}
 	r.requested += plan.messages
 	r.remaining -= int64(plan.messages)
 	return plan
+}
+
+// freeSlots returns how many more handlers the run could start now. The caller holds r.mu.
+func (r *consumerRun) freeSlots() int {
+	if r.member != nil {
+		return r.member.freeSlots()
+	}
+	return len(r.slots) - r.busy
 }
 
 // planUnpooledClaim returns the next claim of a run that does not share its slots. The caller holds r.mu.
@@ -208,7 +222,7 @@ func (r *consumerRun) claim(plan claimPlan) claimResult {
 	o := ClaimOptions{
 		MaxMessages: plan.messages, MaxBytes: r.options.MaxBytes, VisibilityTimeout: r.leases.visibility,
 		ByReference: r.options.ByReference, Paused: &c.paused, More: &c.inconclusive, PollPause: &c.pollPause,
-		DeliveryInterval: &c.deliveryInterval,
+		DeliveryInterval: &c.deliveryInterval, KeyInterval: &c.keyInterval, FreeSlots: &plan.freeSlots,
 	}
 	acks := r.takePiggybacked()
 	if len(acks) > 0 {
@@ -226,7 +240,9 @@ func (r *consumerRun) claim(plan claimPlan) claimResult {
 	}
 	ctx, finish := r.claimContext(o)
 	defer finish()
+	wasEnded := r.member.trackPoll(ctx, o.PollID)
 	messages, err := r.sendClaim(ctx, o)
+	c.inconclusive = wasEnded() || c.inconclusive
 	switch {
 	case len(acks) == 0:
 	case o.Ack.Results != nil:
@@ -287,8 +303,9 @@ func (r *consumerRun) handleClaimResult(p *claimPacing, c claimResult) {
 		r.sizer.reset()
 		r.mu.Unlock()
 	}
-	// The server may return part of a backlog. Where requests are free, any sizable response justifies another claim.
-	p.backlog = c.full || !r.metered.Load() && c.messages > len(r.slots)
+	// The server may return part of a backlog. Where requests are free, any sizable response justifies another claim,
+	// unless the server may have ended it to bound a key's share of the lookahead.
+	p.backlog = c.full || !r.metered.Load() && c.keyInterval == 0 && c.messages > len(r.slots)
 	switch {
 	case c.messages > 0:
 		p.shortPolls, p.done, r.endOfTopic = 0, false, false

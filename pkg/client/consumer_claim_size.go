@@ -27,8 +27,9 @@ type claimSizer struct {
 	slots int
 	// horizon is the time within which a claimed message should start.
 	horizon time.Duration
-	// deliveryInterval is the time between two deliveries under a rate limit, or 0.
-	deliveryInterval time.Duration
+	// deliveryInterval is the time between two deliveries under the subscription's rate limit, and keyInterval under that of each
+	// key. Each may be 0.
+	deliveryInterval, keyInterval time.Duration
 
 	// The peak follows a slow handler at once and recovers quickly. The mean covers a mix of fast and slow handlers.
 	peak, mean   time.Duration
@@ -66,7 +67,7 @@ func (s *claimSizer) estimate(now time.Time) time.Duration {
 // the start time of each running handler.
 func (s *claimSizer) lookahead(running iter.Seq[time.Time], now time.Time) int {
 	estimate := s.estimate(now)
-	if estimate == 0 {
+	if estimate == 0 || s.keyInterval > 0 && estimate > s.horizon {
 		return 0
 	}
 	// A late handler reduces only the share of its own slot, so that one slow key does not slow down the others.

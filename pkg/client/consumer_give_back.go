@@ -11,16 +11,20 @@ import (
 const (
 	staleHorizons    = 2
 	checksPerHorizon = 2
+	maxPooledWait    = 3 * time.Second
 )
 
 // staleAfter returns how long a claimed message may wait for a slot. In a pool, it stays until a rate limit allows another
-// delivery, or its source would rarely have a message when a slot becomes free.
+// delivery, up to maxPooledWait, or its source would rarely have a message when a slot becomes free.
 func staleAfter(s *claimSizer, pooled bool) time.Duration {
 	if pooled {
-		return max(staleHorizons*s.horizon, s.deliveryInterval)
+		return max(staleHorizons*s.horizon, min(max(s.deliveryInterval, s.keyInterval), maxPooledWait))
 	}
 	return staleHorizons * s.horizon
 }
+
+// needsFreeSlot reports whether a source of a pool has so slow a rate limit that it must not claim while it has no slot.
+func needsFreeSlot(s *claimSizer) bool { return max(s.deliveryInterval, s.keyInterval) > maxPooledWait }
 
 // starvesOtherKeys reports whether a key has more followers than the whole consumer would claim if it were idle.
 func starvesOtherKeys(s *claimSizer, followers int, now time.Time) bool {
@@ -50,6 +54,7 @@ func (r *consumerRun) removeStale() []*delivery {
 	keep := len(r.ready)
 	switch {
 	case r.member != nil:
+		r.member.checkPoll()
 		chains = r.member.removeStale()
 		keep = len(r.ready)
 	case r.stalled():

@@ -34,6 +34,12 @@ type poolMember struct {
 	pool              *slotPool
 	run               *consumerRun // nil until the subscription has been read
 	step, virtualTime float64
+	// The source occupies busy slots, and may occupy maxSlots.
+	busy, maxSlots int
+	// endPoll ends the source's open long poll. It is nil if there is none, or it is already ending.
+	endPoll func()
+	// recheckAt, unless zero, is when a source that could not poll for lack of a slot assumes a backlog.
+	recheckAt time.Time
 	// backlog means that the server probably has messages. The source then keeps its turn even if it holds none, and does
 	// not long-poll.
 	backlog bool
@@ -53,6 +59,7 @@ func newSlotPool(sources []*Consumer, stop context.CancelFunc) *slotPool {
 	p := &slotPool{size: o.Parallelism, remaining: orDefault(o.Limit, math.MaxInt64), stop: stop}
 	for _, source := range sources {
 		m := &poolMember{pool: p, backlog: true} // otherwise the first response would win, whatever its priority
+		m.maxSlots = min(orDefault(source.maxParallelism, p.size), p.size)
 		if source.weight > 0 {
 			m.step = 1 / float64(source.weight)
 		}
@@ -70,7 +77,7 @@ func (p *slotPool) next() (next *poolMember) {
 		return nil
 	}
 	for _, m := range p.members {
-		if (m.backlog || m.hasReady()) && (next == nil || m.nextStart() < next.nextStart()) {
+		if (m.backlog || m.hasReady()) && m.busy < m.maxSlots && (next == nil || m.nextStart() < next.nextStart()) {
 			next = m
 		}
 	}
@@ -107,8 +114,11 @@ func (m *poolMember) attach(r *consumerRun) {
 	m.pool.mu.Lock()
 	defer m.pool.mu.Unlock()
 	r.member, r.mu, r.readyChanged.L, r.ackGate = m, &m.pool.mu, &m.pool.mu, &m.pool.ackGate
-	m.run = r
+	m.run, r.sizer.slots = r, m.maxSlots
 }
+
+// freeSlots returns how many of the pool's free slots the source may take.
+func (m *poolMember) freeSlots() int { return min(m.pool.size-m.pool.busy, m.maxSlots-m.busy) }
 
 func (m *poolMember) hasReady() bool { return m.run != nil && len(m.run.ready) > 0 }
 
@@ -145,7 +155,7 @@ func (m *poolMember) setBacklog(backlog bool) {
 	if m.run != nil && m.backlog && !backlog {
 		m.run.signalChange() // a long poll is due
 	}
-	m.backlog, m.reservation = backlog, nil
+	m.backlog, m.reservation, m.recheckAt = backlog, nil, time.Time{}
 	m.pool.dispatch()
 }
 
@@ -171,6 +181,7 @@ func (m *poolMember) markEmpty() {
 func (m *poolMember) acquire(now time.Time) {
 	p := m.pool
 	p.busy++
+	m.busy++
 	p.remaining--
 	p.clock = m.nextStart()
 	m.virtualTime = p.clock + m.step
@@ -188,6 +199,7 @@ func (m *poolMember) release(s *slot, handled bool, now time.Time) {
 	}
 	p := m.pool
 	p.busy--
+	m.busy--
 	if !handled {
 		p.remaining++
 	}
@@ -207,13 +219,20 @@ func (m *poolMember) recentStarts(now time.Time) float64 {
 func (m *poolMember) planClaim(p *claimPacing) (plan claimPlan) {
 	r, now := m.run, time.Now()
 	ahead := min(r.sizer.lookahead(r.handlerStarts, now), r.options.Prefetch, int(m.recentStarts(now)))
-	free := m.pool.size - m.pool.busy
+	free, slowLimit := m.freeSlots(), needsFreeSlot(&r.sizer)
+	if slowLimit && m.step > 0 {
+		free = min(free, 1) // the other slots may go to other sources
+	}
 	switch {
+	case !m.backlog && slowLimit:
+		if p.inFlight == 0 && len(r.ready) == 0 {
+			plan = m.planSlowPoll(p, now)
+		}
 	case !m.backlog:
 		// Poll even while all slots are busy, to know of an urgent message when one becomes free. An outranked source does
 		// not, because it would receive the messages that it is about to give back.
-		if p.inFlight == 0 && len(r.ready) < m.pool.size && (!m.outranked || len(r.ready) == 0) {
-			plan = claimPlan{messages: m.pool.size - len(r.ready) + ahead, wait: p.schedule.wait()}
+		if p.inFlight == 0 && len(r.ready) < m.maxSlots && (!m.outranked || len(r.ready) == 0) {
+			plan = claimPlan{messages: m.maxSlots - len(r.ready) + ahead, wait: p.schedule.wait()}
 		}
 	case m.awaited() && r.requested < free:
 		plan.messages = free - r.requested + ahead
@@ -225,6 +244,50 @@ func (m *poolMember) planClaim(p *claimPacing) (plan claimPlan) {
 	}
 	plan.messages = int(min(int64(min(plan.messages, r.options.MaxMessages)), r.remaining))
 	return plan
+}
+
+// planSlowPoll returns the poll of a source that needsFreeSlot. It asks for one message, because other sources may take slots
+// while it waits. Without a free slot, the source soon competes for one as if it had a backlog.
+func (m *poolMember) planSlowPoll(p *claimPacing, now time.Time) claimPlan {
+	if m.freeSlots() > 0 {
+		m.recheckAt = time.Time{}
+		return claimPlan{messages: 1, wait: p.schedule.wait()}
+	}
+	if m.recheckAt.IsZero() {
+		m.recheckAt = now.Add(m.run.sizer.horizon)
+	}
+	return claimPlan{}
+}
+
+// trackPoll lets checkPoll end the long poll with the given ID. The caller calls finish after the response, and learns whether that
+// happened. m may be nil, and id empty. Both functions take the lock.
+func (m *poolMember) trackPoll(ctx context.Context, id string) (finish func() (ended bool)) {
+	if m == nil || id == "" {
+		return func() bool { return false }
+	}
+	m.pool.mu.Lock()
+	defer m.pool.mu.Unlock()
+	var ended bool
+	m.endPoll = func() {
+		ended, m.endPoll = true, nil
+		go m.run.endPoll(ctx, id)
+	}
+	return func() bool {
+		m.pool.mu.Lock()
+		defer m.pool.mu.Unlock()
+		m.endPoll = nil
+		return ended
+	}
+}
+
+// checkPoll ends the long poll of a source that needsFreeSlot and has none, and applies recheckAt.
+func (m *poolMember) checkPoll() {
+	if m.endPoll != nil && needsFreeSlot(&m.run.sizer) && m.freeSlots() == 0 {
+		m.endPoll()
+	}
+	if !m.recheckAt.IsZero() && !time.Now().Before(m.recheckAt) {
+		m.setBacklog(true)
+	}
 }
 
 // recordClaim updates the source after the messages of a claim have been queued. Only a full response indicates a backlog:

@@ -17,6 +17,9 @@ type Source struct {
 	Topic, Subscription string
 	// Weight is the source's share of handler starts, 1 to MaxWeight. Set it for all sources, or for none.
 	Weight int
+	// MaxParallelism limits how many of the consumer's handlers this source may occupy, so that the others stay free for more urgent
+	// messages. 0 means no limit.
+	MaxParallelism int
 	// OnPause, if set, replaces ConsumerOptions.OnPause for this source.
 	OnPause func(paused bool)
 }
@@ -42,8 +45,8 @@ func (e *SourceError) Unwrap() error { return e.Err }
 //
 // If it is the turn of a source with a backlog, free handlers wait up to a second for its next claim. They do not wait for a
 // source whose last claim failed, or returned fewer messages than requested. A message that has waited for a handler for
-// about a second is released without counting the delivery. If the source has a rate limit, the message
-// waits at least for the time between two deliveries.
+// about a second is released without counting the delivery. If the source has a rate limit, the message may wait for up to three
+// seconds. A source whose limit allows less than one delivery in that time claims only while a handler is free.
 //
 // Parallelism, Limit and StopWhenEmpty apply to all sources together, and the other options to each source. Prefetch is only
 // an upper limit, and even without it a source may claim Parallelism messages while all handlers are busy.
@@ -67,7 +70,7 @@ func NewPriorityConsumer(c *Client, sources []Source, o ConsumerOptions) (*Consu
 		if err != nil {
 			return nil, err
 		}
-		child.weight, child.adaptivePrefetch = s.Weight, true
+		child.weight, child.maxParallelism, child.adaptivePrefetch = s.Weight, s.MaxParallelism, true
 		parent.sources = append(parent.sources, child)
 	}
 	return parent, nil
@@ -83,6 +86,9 @@ func validateSources(sources []Source) error {
 		}
 		if (s.Weight == 0) != (sources[0].Weight == 0) {
 			return queue.Invalid("weight", nil, "must be set for all sources or for none")
+		}
+		if s.MaxParallelism < 0 {
+			return queue.Invalid("max_parallelism", nil, "must not be negative")
 		}
 		if err := queue.Whole("weight", orDefault(s.Weight, 1), 1, MaxWeight); err != nil {
 			return err

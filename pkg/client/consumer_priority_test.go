@@ -21,6 +21,7 @@ type priorityFixture struct {
 	*runningConsumer
 	a, b    *fakeServer
 	weights [2]int
+	maxB    int // the MaxParallelism of b
 
 	startsMu sync.Mutex
 	starts   []byte // the topic of each handler call
@@ -57,7 +58,8 @@ func (f *priorityFixture) start(t *testing.T, o ConsumerOptions, work time.Durat
 		}
 	}
 	consumer, err := NewPriorityConsumer(c, []Source{
-		{Topic: "a", Subscription: "s", Weight: f.weights[0]}, {Topic: "b", Subscription: "s", Weight: f.weights[1]},
+		{Topic: "a", Subscription: "s", Weight: f.weights[0]},
+		{Topic: "b", Subscription: "s", Weight: f.weights[1], MaxParallelism: f.maxB},
 	}, o)
 	if err != nil {
 		t.Fatal(err)
@@ -216,14 +218,53 @@ func TestPriorityWaiting(t *testing.T) {
 			f.until("b is done", allDone(n))
 		})
 	}
-	priorityTest(t, "a rate-limited message waits with an extended claim", func(t *testing.T, f *priorityFixture) {
-		f.a.visibility = 5 * time.Second
-		f.b.fill(5)
-		f.start(t, ConsumerOptions{Parallelism: 1}, 20*time.Second)
+	priorityTest(t, "a slowly limited source claims only for a free slot", func(t *testing.T, f *priorityFixture) {
+		f.a.interval = "8640"
+		f.start(t, ConsumerOptions{Parallelism: 2}, 20*time.Second)
+		f.advance(time.Second) // both long polls are open
+		f.b.publish(6)
+		f.first(2)
+		f.advance(time.Second)
+		f.a.publish(3)
+		f.advance(10 * time.Second)
+		if held := f.a.unsettled(); held != 0 {
+			t.Errorf("the busy consumer holds %d messages", held)
+		}
+		if got := f.first(6); got[:4] != "bbaa" || strings.Count(got, "a") != 3 || f.a.count("release") != 0 {
+			t.Errorf("got %s with %d releases, want a next, and none", got, f.a.count("release"))
+		}
+	})
+	priorityTest(t, "a limited message without a slot goes back within seconds", func(t *testing.T, f *priorityFixture) {
+		f.a.interval = "8640"
+		f.start(t, ConsumerOptions{Parallelism: 1}, time.Minute)
+		f.advance(time.Second)
+		f.b.publish(1)
 		f.first(1)
-		f.a.mu.Lock()
-		f.a.interval = "60" // the limit is set while the consumer runs
-		f.a.mu.Unlock()
+		f.a.publish(1) // before the consumer has ended its poll
+		f.advance(4 * time.Second)
+		if held, releases := f.a.unsettled(), f.a.count("release"); held != 0 || releases != 1 {
+			t.Errorf("the busy consumer holds %d messages after %d releases", held, releases)
+		}
+	})
+	for name, weights := range map[string][2]int{"strict": {}, "weights": {1, 3}} {
+		priorityTest(t, "a limit of slots keeps the others free/"+name, func(t *testing.T, f *priorityFixture) {
+			f.weights, f.maxB = weights, 3
+			f.b.fill(20)
+			f.start(t, ConsumerOptions{Parallelism: 4}, 10*time.Second)
+			f.advance(2 * time.Second)
+			f.a.publish(1)
+			f.advance(time.Second)
+			if got := f.order(); got != "bbba" || f.b.unsettled() != 3 {
+				t.Errorf("got %s, and b holds %d messages", got, f.b.unsettled())
+			}
+			f.until("b is done", allDone(20))
+		})
+	}
+	priorityTest(t, "a rate-limited message waits for the next delivery", func(t *testing.T, f *priorityFixture) {
+		f.a.interval = "3"
+		f.b.fill(5)
+		f.start(t, ConsumerOptions{Parallelism: 1}, 2500*time.Millisecond)
+		f.first(1)
 		f.a.publish(1)
 		if got := f.first(3); got != "bab" || f.a.count("release") != 0 {
 			t.Errorf("got %s with %d releases, want bab with none", got, f.a.count("release"))
@@ -275,11 +316,12 @@ func TestPriorityEnding(t *testing.T) {
 func TestPriorityRejectsInvalidSources(t *testing.T) {
 	a := Source{Topic: "a", Subscription: "s"}
 	for want, sources := range map[string][]Source{
-		"empty":        nil,
-		"a/s twice":    {a, a},
-		"all sources":  {a, {Topic: "b", Subscription: "s", Weight: 1}},
-		"weight":       {{Topic: "b", Subscription: "s", Weight: -1}},
-		"subscription": {{Topic: "b"}},
+		"empty":           nil,
+		"a/s twice":       {a, a},
+		"all sources":     {a, {Topic: "b", Subscription: "s", Weight: 1}},
+		"weight":          {{Topic: "b", Subscription: "s", Weight: -1}},
+		"max_parallelism": {{Topic: "b", Subscription: "s", MaxParallelism: -1}},
+		"subscription":    {{Topic: "b"}},
 	} {
 		_, err := NewPriorityConsumer(newFake(t).client(Options{}), sources, ConsumerOptions{})
 		if !queue.Is(err, queue.KindInvalid) || !strings.Contains(err.Error(), want) {

@@ -31,7 +31,7 @@ func (r *consumerRun) enqueue(ds []*delivery, c *claimResult) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if c.err == nil {
-		r.sizer.deliveryInterval = c.deliveryInterval
+		r.sizer.deliveryInterval, r.sizer.keyInterval = c.deliveryInterval, c.keyInterval
 	}
 	r.requested -= n
 	r.remaining += int64(n - len(ds))

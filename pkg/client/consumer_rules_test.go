@@ -45,13 +45,14 @@ func TestClaimSizeRules(t *testing.T) {
 		Name                      string
 		Slots, Lookahead          int
 		Visibility, Interval, Now millis
+		KeyInterval               millis `json:"key_interval"`
 		Finished                  []handlers
 		Running                   []millis
 	}
 	for _, c := range sharedCases[row](t, "sizes") {
 		t.Run(c.Name, func(t *testing.T) {
 			s, now := newClaimSizer(c.Slots, c.Visibility.duration()), c.Now.time()
-			s.deliveryInterval = c.Interval.duration()
+			s.deliveryInterval, s.keyInterval = c.Interval.duration(), c.KeyInterval.duration()
 			for _, h := range c.Finished {
 				for range h.Count {
 					s.record(h.MS.duration(), h.At.time())
@@ -109,13 +110,16 @@ func TestStaleAfterRules(t *testing.T) {
 	type row struct {
 		Visibility, After millis
 		Header            string
+		KeyHeader         string `json:"key_header"`
 		Pooled            bool
+		NeedsFreeSlot     bool `json:"needs_free_slot"`
 	}
 	for _, c := range sharedCases[row](t, "stale") {
 		s := newClaimSizer(1, c.Visibility.duration())
 		s.deliveryInterval = parseSeconds(c.Header, queue.MaxRatePeriod)
-		if got := staleAfter(&s, c.Pooled); got != c.After.duration() {
-			t.Errorf("%+v: got %v", c, got)
+		s.keyInterval = parseSeconds(c.KeyHeader, queue.MaxRatePeriod)
+		if got := staleAfter(&s, c.Pooled); got != c.After.duration() || needsFreeSlot(&s) != c.NeedsFreeSlot {
+			t.Errorf("%+v: got %v and %v", c, got, needsFreeSlot(&s))
 		}
 	}
 }

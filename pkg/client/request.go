@@ -43,6 +43,7 @@ type request struct {
 	accept    string
 	guard     Guard
 	pollID    string
+	freeSlots *int
 	consumes  bool // the request carries the consumer's name
 	// endsPoll is the ID of the poll that the request ends.
 	endsPoll string
@@ -252,6 +253,9 @@ func (c *Client) setHeaders(h http.Header, r *request) {
 	}
 	if r.pollID != "" {
 		set(wire.HeaderPollID, r.pollID)
+	}
+	if r.freeSlots != nil {
+		set(wire.HeaderFreeSlots, strconv.Itoa(*r.freeSlots))
 	}
 	if r.guard.Fence != "" && r.mediaType == wire.MediaTypeBatch {
 		set(wire.HeaderFence, url.PathEscape(r.guard.Fence))

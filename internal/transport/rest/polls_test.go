@@ -90,3 +90,16 @@ func TestClaimAnnouncesTheIntervalOfARateLimitThatRefillsSlowly(t *testing.T) {
 		wantEqual(t, "the interval with "+config, a.do(t, "POST", billing+"/claims", `{}`).Header.Get(wire.HeaderDeliveryInterval), want)
 	}
 }
+
+func TestClaimWithFreeSlotsAnnouncesTheLimitPerKeySeparately(t *testing.T) {
+	a := newAPI(t)
+	a.PutRecord(&record.Format{Level: record.FormatLatest})
+	a.ok(t, nil, "PATCH", billing, `{"rate_limit":{"deliveries":1,"period":2},"rate_limit_per_key":{"deliveries":1,"period":60}}`)
+	header := a.do(t, "POST", billing+"/claims", `{}`, wire.HeaderFreeSlots, "0").Header
+	wantEqual(t, "the total interval", header.Get(wire.HeaderDeliveryInterval), "2")
+	wantEqual(t, "the interval of a key", header.Get(wire.HeaderKeyInterval), "60")
+	for _, invalid := range []string{"-1", "1.5", "many"} {
+		got := a.do(t, "POST", billing+"/claims", `{}`, wire.HeaderFreeSlots, invalid).apiError()
+		wantError(t, "claim", &got, queue.CodeInvalidArgument, wire.HeaderFreeSlots)
+	}
+}

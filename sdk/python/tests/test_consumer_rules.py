@@ -5,7 +5,7 @@ import unittest
 from pathlib import Path
 
 from spillway.claim_size import ClaimSizer
-from spillway.give_back import stale_after, starves_other_keys
+from spillway.give_back import needs_free_slot, stale_after, starves_other_keys
 from spillway.poll_schedule import DEFAULT_WAIT, MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, PollSchedule, parse_seconds
 
 CASES = json.loads((Path(__file__).resolve().parents[2] / "testdata/consumer-rules.json").read_text())
@@ -17,6 +17,7 @@ class SharedRulesTest(unittest.TestCase):
             with self.subTest(case["name"]):
                 sizer = ClaimSizer(case["slots"], case["visibility"] / 1000)
                 sizer.delivery_interval = case.get("interval", 0) / 1000
+                sizer.key_interval = case.get("key_interval", 0) / 1000
                 for handlers in case["finished"]:
                     for _ in range(handlers["count"]):
                         sizer.record(handlers["ms"] / 1000, handlers.get("at", 0) / 1000)
@@ -44,6 +45,8 @@ class SharedRulesTest(unittest.TestCase):
         for case in CASES["stale"]:
             sizer = ClaimSizer(1, case["visibility"] / 1000)
             sizer.delivery_interval = parse_seconds(case["header"], MAX_DELIVERY_INTERVAL)
+            sizer.key_interval = parse_seconds(case.get("key_header", ""), MAX_DELIVERY_INTERVAL)
+            self.assertEqual(needs_free_slot(sizer), case.get("needs_free_slot", False), case)
             self.assertEqual(1000 * stale_after(sizer, pooled=case["pooled"]), case["after"], case)
 
 

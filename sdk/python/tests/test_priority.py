@@ -4,6 +4,7 @@ import asyncio
 import json
 import unittest
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from threading import Event
 from types import SimpleNamespace
 from typing import Any
@@ -19,7 +20,7 @@ from spillway import (
     Source,
     SourceError,
 )
-from spillway.slots import SlotScheduler
+from spillway.slots import Share, SlotScheduler
 from support import ENDPOINT, Awaited, Reply, both_flavors
 
 
@@ -106,7 +107,7 @@ class Priorities:
             await self.until(lambda: len(self.started) == 3)
         self.assertEqual([(m.body, m.attempt) for m in self.started], [(b"b0", 1), (b"a0", 1), (b"b1", 1)])
 
-    async def test_rate_limited_source_keeps_its_message_and_holds_up_nothing(self) -> None:
+    async def test_rate_limited_message_waits_for_three_seconds_at_most(self) -> None:
         await self.add("a")
         await self.add("b", 3)
         blocked = self.hanging_handler()
@@ -116,12 +117,44 @@ class Priorities:
             await self.admin.call("PATCH", f"/v1/topics/{self.topic}.a/subscriptions/a", limit)
             await self.send("a", 5)
             await self.until(lambda: consumer.health().waiting)
-            for extensions in (2, 4):
-                self.now += 250
-                await self.until(lambda count=extensions: len(self.proxy.bodies("extend")) == count)
+            self.now += 2
+            await asyncio.sleep(0.03)
+            self.assertEqual(consumer.health().waiting, 1)
+            self.now += 1
+            await self.until(lambda: self.proxy.bodies("release"))
             blocked.resume.set()
-            await self.until(lambda: self.order().count("b") == 3)
-        self.assertEqual(self.order(), "babb")
+            await self.until(lambda: self.order() == "bbb")
+
+    async def test_slowly_limited_source_claims_only_for_a_free_slot(self) -> None:
+        await self.add("a", rate_limit_per_key={"deliveries": 10, "period": 86400, "burst": 10})
+        await self.add("b")
+        blocked = self.hanging_handler()
+        spy = patch.object(Share, "assume_backlog_by", autospec=True, side_effect=Share.assume_backlog_by)
+        deferred = self.enterContext(spy)
+        async with self.running(blocked) as consumer:
+            await self.until(lambda: sum(claim["wait"] > 0 for claim in self.proxy.bodies("claims")) == 2)
+            await self.send("b", 3)
+            await self.until(lambda: deferred.called)  # its poll has ended
+            await self.send("a", 10)
+            self.now += 5
+            await asyncio.sleep(0.03)
+            self.assertEqual(consumer.health().waiting, 0)
+            blocked.resume.set()
+            await self.until(lambda: len(self.started) == 13)
+        self.assertEqual((self.order()[:2], self.proxy.bodies("release")), ("ba", []))
+
+    async def test_limit_of_slots_keeps_the_others_free(self) -> None:
+        await self.add("a")
+        await self.add("b", 5)
+        self.sources[1] = replace(self.sources[1], max_concurrency=2)
+        blocked = self.hanging_handler()
+        async with self.running(blocked, concurrency=3) as consumer:
+            await self.until(lambda: len(self.started) == 2)
+            await self.send("a", 1)
+            await self.until(lambda: len(self.started) == 3)
+            self.assertEqual((self.order(), consumer.health().waiting), ("bba", 0))
+            blocked.resume.set()
+            await self.until(lambda: len(self.started) == 6)
 
     async def test_retry_keeps_the_order_of_a_key(self) -> None:
         async def handle(message: Message) -> None:
@@ -206,14 +239,14 @@ def start(scheduler: SlotScheduler, count: int) -> list[int]:
     for _ in range(count):
         share = scheduler.next(0)
         scheduler.acquire(share, 0)
-        scheduler.release()
+        scheduler.release(share)
         order.append(scheduler.shares.index(share))
     return order
 
 
 class Scheduling(unittest.TestCase):
     def test_idle_source_accumulates_no_credit(self) -> None:
-        scheduler = SlotScheduler(1, [1, 1])
+        scheduler = SlotScheduler(1, [(1, None)] * 2)
         busy, idle = scheduler.shares
         busy.ready = ["message"]
         idle.clear_backlog()
@@ -222,13 +255,13 @@ class Scheduling(unittest.TestCase):
         self.assertEqual(start(scheduler, 6), [1, 0, 1, 0, 1, 0])
 
     def test_weighted_source_reserves_only_its_turns(self) -> None:
-        scheduler = SlotScheduler(4, [1, 1])
+        scheduler = SlotScheduler(4, [(1, None)] * 2)
         scheduler.shares[1].ready = ["message"]
         self.assertEqual(start(scheduler, 3), [1, 1, 1])
         self.assertIsNone(scheduler.next(0))
 
     def test_partial_claim_reserves_slots_only_when_it_is_outdated(self) -> None:
-        scheduler = SlotScheduler(1, [None, None])
+        scheduler = SlotScheduler(1, [(None, None)] * 2)
         urgent, low = scheduler.shares
         low.ready = ["message"]
         urgent.record_claim(0, is_full=False, duration=0)
@@ -243,3 +276,6 @@ class Scheduling(unittest.TestCase):
         for weight in (0, 1.5, 1001):
             with self.subTest(weight), self.assertRaisesRegex(ValueError, "weight"):
                 Source("a", "s", weight)
+        for limit in (0, 1.5):
+            with self.subTest(limit), self.assertRaisesRegex(ValueError, "max_concurrency"):
+                Source("a", "s", max_concurrency=limit)

@@ -16,8 +16,10 @@ const OVERRUN_FACTOR = 2;
 export class ClaimSizer {
   /** The time within which a claimed message should start. */
   readonly horizon: number;
-  /** The time between two deliveries under a rate limit, or 0. */
+  /** The time between two deliveries under the subscription's rate limit, or 0. */
   deliveryInterval = 0;
+  /** The same under the limit of each key. */
+  keyInterval = 0;
   // The peak follows a slow handler at once and recovers quickly. The mean covers a mix of fast and slow handlers.
   #peak = 0;
   #mean = 0;
@@ -56,7 +58,7 @@ export class ClaimSizer {
    */
   lookahead(ages: number[], now: number): number {
     const estimate = this.estimate(now);
-    if (estimate === 0) return 0;
+    if (estimate === 0 || (this.keyInterval > 0 && estimate > this.horizon)) return 0;
     // A late handler reduces only the share of its own slot, so that one slow key does not slow down the others.
     const late = ages.filter((age) => age > estimate);
     let starts = ((this.slots - late.length) * this.horizon) / estimate;

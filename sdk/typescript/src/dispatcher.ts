@@ -4,13 +4,13 @@ import { ClaimSizer, DEFAULT_MAX_MESSAGES } from "./claim-size.js";
 import { type Claim, Claims } from "./claims.js";
 import type { ConsumerOptions } from "./consumer-options.js";
 import { toError } from "./errors.js";
-import { CHECKS_PER_HORIZON, staleAfter, starvesOtherKeys } from "./give-back.js";
+import { CHECKS_PER_HORIZON, needsFreeSlot, staleAfter, starvesOtherKeys } from "./give-back.js";
 import { sleep } from "./platform.js";
 import { PollSchedule } from "./poll-schedule.js";
 import { Poller } from "./poller.js";
 import { Processor } from "./processor.js";
 import type { SubscriptionSettings } from "./schemas.js";
-import type { PoolMember, Share, SlotPool } from "./slots.js";
+import type { PoolMember, Share } from "./slots.js";
 import type { Subscription } from "./subscription.js";
 import { Condition, waitAtMost } from "./waiting.js";
 
@@ -63,7 +63,7 @@ export class Dispatcher<T> implements PoolMember {
     readonly options: ConsumerOptions<T>,
     readonly share?: Share,
   ) {
-    this.#sizer = new ClaimSizer(Math.ceil(options.concurrency ?? 1), 1000 * settings.visibility_timeout);
+    this.#sizer = new ClaimSizer(share?.maxSlots ?? Math.ceil(options.concurrency ?? 1), 1000 * settings.visibility_timeout);
     this.#schedule = new PollSchedule(options.wait ?? undefined);
     this.#claims = new Claims(subscription, settings.visibility_timeout);
     this.#poller = new Poller(subscription, this.#claims, this.#schedule);
@@ -157,8 +157,8 @@ export class Dispatcher<T> implements PoolMember {
       const finishedBefore = this.#finishedJobs;
       const wait = this.share?.beginClaim(this.#schedule.wait, sentAt) ?? this.#schedule.wait;
       const isLongPoll = wait > 0;
-      const { claims, more, end, hasFailed, deliveryInterval } = await this.#poller.poll(size, wait);
-      this.#sizer.deliveryInterval = deliveryInterval ?? this.#sizer.deliveryInterval;
+      const { claims, more, end, hasFailed, intervals } = await this.#poller.poll(size, wait, this.#freeSlots());
+      Object.assign(this.#sizer, intervals);
       const now = performance.now();
       this.share?.recordClaim(claims, size, isLongPoll ? 0 : now - sentAt, now);
       if (end) this.stop();
@@ -186,14 +186,33 @@ export class Dispatcher<T> implements PoolMember {
     if (this.hasReady) return false;
     if (!this.share) return !this.#isSaturated();
     if (this.#slowReleases.size >= this.#sizer.slots) return false;
-    // Without a backlog, a poll stays open even while all slots are busy, so that the pool learns of new messages.
-    if (!this.share.hasBacklog(performance.now())) return true;
+    const now = performance.now();
+    if (!this.share.hasBacklog(now)) {
+      // Without a backlog, a poll normally stays open even while all slots are busy, so that the pool learns of new messages.
+      if (!this.#mustNotPoll()) return true;
+      this.share.assumeBacklogBy(now + this.#sizer.horizon); // it then competes for a slot, and claims when it has won one
+      return false;
+    }
     // A claim that overtook a release would miss those messages, and report that there is no backlog.
     return this.share.reservedUntil !== undefined && this.#pendingGiveBacks === 0;
   }
 
+  #mustNotPoll(): boolean {
+    return needsFreeSlot(this.#sizer) && this.#freeSlots() === 0;
+  }
+
+  #freeSlots(): number {
+    return this.share?.pool.freeFor(this.share) ?? this.#sizer.slots - this.#jobs.size;
+  }
+
   #claimSize(now: number): number {
-    return Math.max(Math.min(this.#capacity(now), this.share?.pool.claimLimit(this.share, now) ?? Infinity), 1);
+    let size = Math.min(this.#capacity(now), this.share?.pool.claimLimit(this.share, now) ?? Infinity);
+    if (this.share && needsFreeSlot(this.#sizer)) {
+      // Other sources may take all but one of the free slots: during a long poll, or by their weights.
+      if (!this.share.hasBacklog(now)) return 1;
+      size = Math.min(size, (this.share.weight ? 1 : this.#freeSlots()) + this.#lookahead(now));
+    }
+    return Math.max(size, 1);
   }
 
   #isSaturated(): boolean {
@@ -242,7 +261,7 @@ export class Dispatcher<T> implements PoolMember {
     const slowKey = this.#removeSlowKey(group, now);
     if (slowKey.length > 0) void this.#giveBack(slowKey);
     this.#jobs.delete(job);
-    if (!this.#slowReleases.delete(job)) this.share?.pool.release();
+    if (!this.#slowReleases.delete(job)) this.share?.pool.release(this.share);
     this.#finishedJobs++;
     this.#backlog.finish(group);
     this.#fillSlots();
@@ -282,17 +301,18 @@ export class Dispatcher<T> implements PoolMember {
     const stale = this.#removeStale(now);
     if (stale.length > 0) void this.#giveBack(stale);
     this.#claims.maintain(now);
-    if (this.share) this.#maintainPool(this.share.pool, now);
+    if (this.share) this.#maintainPool(this.share, now);
   }
 
-  /** Keeps releases and claim requests that hang from holding up the other subscriptions. */
-  #maintainPool(pool: SlotPool, now: number): void {
+  /** Keeps releases and claim requests that hang from holding up the other subscriptions, and ends a poll that has lost its slot. */
+  #maintainPool(share: Share, now: number): void {
+    if (this.#mustNotPoll()) this.#poller.endWait();
     for (const job of this.#jobs) {
       if (now - (job.failedAt ?? now) < 1000 * SLOW_RELEASE || this.#slowReleases.has(job)) continue;
       this.#slowReleases.add(job);
-      pool.release();
+      share.pool.release(share);
     }
-    pool.fill();
+    share.pool.fill();
   }
 
   /** Removes the messages that have waited too long for a slot, or behind a cancelled handler of their key. */
@@ -358,8 +378,11 @@ export class Dispatcher<T> implements PoolMember {
   }
 
   #capacity(now: number): number {
-    const ages = Array.from(this.#jobs, (job) => now - job.startedAt);
-    return this.#sizer.slots - ages.length + this.#sizer.lookahead(ages, now);
+    return this.#sizer.slots - this.#jobs.size + this.#lookahead(now);
+  }
+
+  #lookahead(now: number): number {
+    return this.#sizer.lookahead(Array.from(this.#jobs, (job) => now - job.startedAt), now);
   }
 
   /** Messages that were claimed by the returned time have waited too long. */

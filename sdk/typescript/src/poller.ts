@@ -11,9 +11,10 @@ const MIN_MARGIN = 5;
 const MAX_MARGIN = 20;
 
 /** `waitEndsAt` is a `performance.now()`. `request` aborts when the request has ended or is abandoned. */
-type OpenPoll = { id?: string; waitEndsAt: number; request: AbortController };
-/** `end` means that a sealed topic is drained. `more` is as in PollSchedule, and `deliveryInterval` as in ClaimSizer. */
-type PollResult = { claims: Claim[]; more?: boolean; end?: boolean; hasFailed?: boolean; deliveryInterval?: number };
+type OpenPoll = { id?: string; waitEndsAt: number; request: AbortController; isEnding?: boolean };
+/** `end` means that a sealed topic is drained. `more` is as in PollSchedule, and `intervals` as in ClaimSizer. */
+type PollResult = { claims: Claim[]; more?: boolean; end?: boolean; hasFailed?: boolean; intervals?: Intervals };
+type Intervals = { deliveryInterval: number; keyInterval: number };
 
 /** Sends one claim request at a time. */
 export class Poller {
@@ -26,7 +27,7 @@ export class Poller {
   }
 
   /** Claims messages, and acknowledges handled ones in the same request. It throws only Spillway's permanent errors. */
-  async poll(max_messages: number, wait: number): Promise<PollResult> {
+  async poll(max_messages: number, wait: number, freeSlots: number): Promise<PollResult> {
     const visibility_timeout = this.claims.visibilityTimeout;
     const acks = this.claims.piggybackAcks();
     const body = { max_messages, wait, visibility_timeout, ack: acks?.receipts };
@@ -35,13 +36,17 @@ export class Poller {
     const poll = { id, waitEndsAt: performance.now() + 1000 * wait, request: new AbortController() };
     const { signal } = poll.request;
     this.#open = poll;
+    const sent: Record<string, string> = id ? { [POLL_ID]: id } : {};
+    // As with the poll's ID, a deployment's CORS rules may not allow a browser to send this header.
+    if (platform.newPollId) sent["spillway-free-slots"] = String(Math.min(freeSlots, max_messages));
     try {
-      const { json, headers } = await this.subscription.claim(body, { signal, timeout, headers: id ? { [POLL_ID]: id } : {} });
+      const { json, headers } = await this.subscription.claim(body, { signal, timeout, headers: sent });
       acks?.finish(json.acked);
       const announcedPause = parseSeconds(headers.get("Spillway-Poll-Pause"), MAX_POLL_PAUSE);
       this.schedule.recordResponse(json.messages.length, json.more ?? false, announcedPause);
-      const deliveryInterval = 1000 * parseSeconds(headers.get("Spillway-Delivery-Interval"), MAX_DELIVERY_INTERVAL);
-      return { claims: this.claims.add(json.messages, poll.waitEndsAt), more: json.more, end: json.end, deliveryInterval };
+      const interval = (header: string): number => 1000 * parseSeconds(headers.get(header), MAX_DELIVERY_INTERVAL);
+      const intervals = { deliveryInterval: interval("Spillway-Delivery-Interval"), keyInterval: interval("Spillway-Key-Interval") };
+      return { claims: this.claims.add(json.messages, poll.waitEndsAt), more: json.more, end: json.end, intervals };
     } catch (error) {
       acks?.finish(undefined, error);
       if (signal.aborted) return { claims: [] };
@@ -55,14 +60,22 @@ export class Poller {
     }
   }
 
+  /** Asks the server to respond to the open long poll now. */
+  endWait(): void {
+    const poll = this.#open;
+    if (!poll?.id || poll.isEnding) return;
+    poll.isEnding = true;
+    void this.subscription.endPoll(poll.id, poll.request.signal);
+  }
+
   /**
    * Makes the open request return early. It disconnects only from a server that hangs: Lambda and many proxies continue after
    * a disconnect, so an abandoned poll would claim the next messages and use up one of their deliveries.
    */
   async stop(): Promise<void> {
     if (!this.#open) return;
-    const { id, waitEndsAt, request } = this.#open;
-    if (id) void this.subscription.endPoll(id, request.signal);
+    const { waitEndsAt, request } = this.#open;
+    this.endWait();
     await sleep(Math.max(waitEndsAt - performance.now(), 0) / 1000, request.signal);
     await sleep(MIN_MARGIN, request.signal);
     request.abort();

@@ -12,12 +12,15 @@ export interface Source {
   subscription: string;
   /** Its share of the handler starts, from 1 to 1,000. Either all sources have a weight, or none. */
   weight?: number;
+  /** How many of the consumer's slots it may occupy, so that the others stay free for more urgent messages. */
+  max_concurrency?: number;
 }
 
 const SOURCE: Record<keyof Source, Rule> = {
   topic: NAME,
   subscription: NAME,
   weight: optional(["a whole number from 1 to 1000", (value) => Number.isInteger(value) && Number(value) >= 1 && Number(value) <= 1000]),
+  max_concurrency: optional(["a whole number of at least 1", (value) => Number.isInteger(value) && Number(value) >= 1]),
 };
 
 /** One subscription has ended a PriorityConsumer. `cause` is the error that a Consumer would have thrown. */
@@ -103,7 +106,7 @@ export class PriorityConsumer<T = unknown> {
     const pool = new SlotPool(Math.ceil(this.options?.concurrency ?? 1));
     const members = this.#sources.map((source) => {
       const consumer = new Consumer(this.client, source.topic, source.subscription, this.options);
-      poolShares.set(consumer, pool.add(source.weight, (error) => this.#fail(source, error)));
+      poolShares.set(consumer, pool.add(source.weight, source.max_concurrency, (error) => this.#fail(source, error)));
       return { source, consumer };
     });
     return { pool, members };

@@ -32,6 +32,8 @@ export class Share {
   member?: PoolMember;
   /** Advances by 1/weight with each start. The lowest goes first. */
   virtualTime = 0;
+  /** The slots that it occupies. */
+  busy = 0;
   /** It is set while free slots wait for the subscription's claim. */
   reservedUntil?: number;
   /** From this time on, the server is assumed to have more messages. */
@@ -40,7 +42,12 @@ export class Share {
   #starts = 0;
   #startedAt = -Infinity;
 
-  constructor(readonly pool: SlotPool, readonly weight: number | undefined, readonly onFailure: (error: unknown) => void) {}
+  constructor(
+    readonly pool: SlotPool,
+    readonly weight: number | undefined,
+    readonly maxSlots: number,
+    readonly onFailure: (error: unknown) => void,
+  ) {}
 
   get hasReady(): boolean {
     return this.member?.hasReady ?? false;
@@ -53,6 +60,10 @@ export class Share {
   clearBacklog(): void {
     this.#backlogFrom = Infinity;
     this.reservedUntil = undefined;
+  }
+
+  assumeBacklogBy(latest: number): void {
+    this.#backlogFrom = Math.min(this.#backlogFrom, latest);
   }
 
   reserve(now: number): void {
@@ -113,8 +124,8 @@ export class SlotPool {
   }
 
   /** Adds a subscription, which in strict order ranks below the earlier ones. */
-  add(weight: number | undefined, onFailure: (error: unknown) => void): Share {
-    const share = new Share(this, weight, onFailure);
+  add(weight: number | undefined, maxSlots: number | undefined, onFailure: (error: unknown) => void): Share {
+    const share = new Share(this, weight, Math.min(maxSlots ?? Infinity, this.concurrency), onFailure);
     this.#shares.push(share);
     return share;
   }
@@ -138,18 +149,25 @@ export class SlotPool {
       const earliest = this.#candidates(now)[0]!.virtualTime;
       for (const other of this.#shares) other.virtualTime = Math.max(other.virtualTime, earliest);
     }
+    share.busy++;
     share.recordStart(now);
   }
 
-  release(): void {
+  release(share: Share): void {
+    share.busy--;
     this.#free++;
+  }
+
+  /** Returns how many of the free slots a subscription may take. */
+  freeFor(share: Share): number {
+    return Math.min(this.#free, share.maxSlots - share.busy);
   }
 
   /** Returns a subscription's part of the free slots, plus as many messages as it has started recently. */
   claimLimit(share: Share, now: number): number {
     const others = this.#candidates(now).reduce((sum, other) => (other === share ? sum : sum + (other.weight ?? 0)), 0);
     const fraction = share.weight ? share.weight / (share.weight + others) : 1;
-    return Math.ceil(this.#free * fraction) + Math.floor(share.recentStarts(now));
+    return Math.min(Math.ceil(this.#free * fraction), this.freeFor(share)) + Math.floor(share.recentStarts(now));
   }
 
   /** Returns how many of a subscription's waiting messages are likely to start soon. */
@@ -167,7 +185,7 @@ export class SlotPool {
 
   /** The sort is stable, so without weights the order is that of the list. */
   #candidates(now: number): Share[] {
-    const candidates = this.#shares.filter((share) => share.hasReady || share.hasBacklog(now));
+    const candidates = this.#shares.filter((share) => share.busy < share.maxSlots && (share.hasReady || share.hasBacklog(now)));
     candidates.sort((a, b) => a.virtualTime - b.virtualTime);
     return candidates;
   }
@@ -178,7 +196,7 @@ export class SlotPool {
     for (const other of candidates) {
       if (other === share) break;
       if (!other.weight) return false;
-      due += Math.floor((share.virtualTime - other.virtualTime) * other.weight) + 1;
+      due += Math.min(Math.floor((share.virtualTime - other.virtualTime) * other.weight) + 1, this.freeFor(other));
     }
     return due < this.#free;
   }

@@ -7,7 +7,7 @@ import { test } from "node:test";
 // The package does not export these modules.
 const requireInternal = createRequire(createRequire(import.meta.url).resolve("spillway-mq"));
 const { ClaimSizer } = requireInternal("./claim-size.js");
-const { staleAfter, starvesOtherKeys } = requireInternal("./give-back.js");
+const { needsFreeSlot, staleAfter, starvesOtherKeys } = requireInternal("./give-back.js");
 const { MAX_DELIVERY_INTERVAL, MAX_POLL_PAUSE, parseSeconds, PollSchedule } = requireInternal("./poll-schedule.js");
 
 // The tests run in a copy of their folder.
@@ -15,10 +15,11 @@ const casesPath = process.env.CONSUMER_RULES;
 assert(casesPath, "set CONSUMER_RULES to the path of sdk/testdata/consumer-rules.json");
 const cases = JSON.parse(readFileSync(casesPath, "utf8"));
 
-for (const { name, slots, visibility, interval = 0, finished, running = [], now = 0, lookahead } of cases.sizes) {
+for (const { name, slots, visibility, interval = 0, key_interval = 0, finished, running = [], now = 0, lookahead } of cases.sizes) {
   test(`claim size: ${name}`, () => {
     const sizer = new ClaimSizer(slots, visibility);
     sizer.deliveryInterval = interval;
+    sizer.keyInterval = key_interval;
     for (const { count, ms, at = 0 } of finished) {
       for (let i = 0; i < count; i++) sizer.record(ms, at);
     }
@@ -64,9 +65,11 @@ test("failed claims back off until one succeeds", () => {
 });
 
 test("when a message is stale", () => {
-  for (const { visibility, header, pooled, after } of cases.stale) {
+  for (const { visibility, header, key_header = "", pooled, after, needs_free_slot = false } of cases.stale) {
     const sizer = new ClaimSizer(1, visibility);
     sizer.deliveryInterval = 1000 * parseSeconds(header, MAX_DELIVERY_INTERVAL);
+    sizer.keyInterval = 1000 * parseSeconds(key_header, MAX_DELIVERY_INTERVAL);
+    assert.equal(needsFreeSlot(sizer), needs_free_slot);
     assert.equal(staleAfter(sizer, pooled), after);
   }
 });

@@ -1,11 +1,14 @@
 // Several subscriptions on one pool of handlers.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Client, NotFoundError, PriorityConsumer, Retry, SourceError } from "spillway-mq";
 import type { ConsumerOptions, Message, Source, SubscriptionConfig } from "spillway-mq";
 import { endpoint, freezeClock, proxy, setUp, token, until } from "./support.js";
 
 const LIMIT = { timeout: 60_000 };
+/** The milliseconds in which a consumer looks twice for messages to give back. */
+const TWO_CHECKS = 250;
 
 /** Gives each source a topic of its own. The consumer's clock moves only with `advance`, and `block` waits for `resume`. */
 async function setUpSources(t: TestContext) {
@@ -106,7 +109,7 @@ test("a waiting message is given back and keeps its rank", LIMIT, async (t) => {
   assert.deepEqual(started.map(({ body, attempt }) => `${body}:${attempt}`), ["b0:1", "a0:1", "b1:1"]);
 });
 
-test("a rate-limited source keeps its message and holds up nothing", LIMIT, async (t) => {
+test("a rate-limited message waits for three seconds at most", LIMIT, async (t) => {
   const { add, send, start, order, bodies, block, resume, advance, requests, client, sources } = await setUpSources(t);
   await add("a");
   await add("b", 3);
@@ -116,11 +119,47 @@ test("a rate-limited source keeps its message and holds up nothing", LIMIT, asyn
   await client.call("PATCH", `/v1/topics/${sources[0].topic}/subscriptions/a`, { rate_limit: { deliveries: 1, period: 3600 } });
   await send("a", 5);
   await until(() => consumer.health().waiting);
-  advance(300);
-  await until(() => requests.extend.length + requests.release.length === 2);
+  advance(2);
+  await sleep(TWO_CHECKS);
+  assert.equal(consumer.health().waiting, 1);
+  advance(1);
+  await until(() => requests.release.length);
   resume();
   await until(() => bodies().includes("b2"));
-  assert.equal(order(), "babb");
+  assert.equal(order(), "bbb");
+});
+
+test("a slowly limited source claims only for a free slot", LIMIT, async (t) => {
+  const { add, send, start, order, block, resume, advance, requests } = await setUpSources(t);
+  await add("a", 0, { rate_limit_per_key: { deliveries: 10, period: 86_400, burst: 10 } });
+  await add("b");
+  const { consumer } = start({ handler: block });
+  await until(() => requests.claims.filter(({ wait }) => wait > 0).length === 2);
+  const known = new Set(Object.keys(requests));
+  await send("b", 3);
+  await until(() => Object.keys(requests).some((action) => !known.has(action))); // a request that ends a poll is listed under the poll's ID
+  await sleep(TWO_CHECKS);
+  await send("a", 10);
+  advance(5);
+  await sleep(TWO_CHECKS);
+  assert.equal(consumer.health().waiting, 0);
+  resume();
+  await until(() => order().length === 13);
+  assert.deepEqual([order().slice(0, 2), requests.release], ["ba", []]);
+});
+
+test("a limit of slots keeps the others free", LIMIT, async (t) => {
+  const { add, send, start, order, block, resume, sources } = await setUpSources(t);
+  await add("a");
+  await add("b", 5);
+  sources[1].max_concurrency = 2;
+  const { consumer } = start({ handler: block, concurrency: 3 });
+  await until(() => order().length === 2);
+  await send("a", 1);
+  await until(() => order().length === 3);
+  assert.deepEqual([order(), consumer.health().waiting], ["bba", 0]);
+  resume();
+  await until(() => order().length === 6);
 });
 
 test("a retry keeps the order of a key", LIMIT, async (t) => {
@@ -204,6 +243,7 @@ test("invalid sources are rejected", () => {
     [[a, a], /twice/],
     [[{ ...a, topic: "" }], /topic must/],
     [[a, { ...a, topic: "b", weight: 1 }], /every source/],
+    [[{ ...a, max_concurrency: 0 }], /max_concurrency must/],
     ...[0, 1.5, 1001].map((weight): [Source[], RegExp] => [[{ ...a, weight }], /weight must/]),
   ];
   for (const [sources, text] of cases) assert.throws(() => new PriorityConsumer(new Client(endpoint), sources, { handler() {} }), text);

@@ -24,7 +24,8 @@ class ClaimSizer:
         self.slots = slots
         # The time within which a claimed message should start.
         self.horizon = min(MAX_HORIZON, visibility_timeout / HORIZONS_PER_VISIBILITY)
-        self.delivery_interval = 0.0  # the time between two deliveries under a rate limit
+        self.delivery_interval = 0.0  # the time between two deliveries under the subscription's rate limit
+        self.key_interval = 0.0  # the same under the limit of each key
         # The peak follows a slow handler at once and recovers quickly. The mean covers a mix of fast and slow handlers.
         self._peak = self._mean = 0.0
         self._samples = 0
@@ -63,7 +64,7 @@ class ClaimSizer:
         `ages` says how long each running handler has run.
         """
         estimate = self.estimate(now)
-        if not estimate or self._suspended:
+        if not estimate or self._suspended or (self.key_interval and estimate > self.horizon):
             return 0
         # A late handler reduces only the share of its own slot, so that one slow key does not slow down the others.
         late = [age for age in ages if age > estimate]

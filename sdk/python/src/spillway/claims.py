@@ -48,6 +48,7 @@ class Poll(NamedTuple):
     id: str | None  # only a long poll has one
     wait: float
     ends: float  # monotonic
+    free_slots: int  # how many messages could start at once
 
 
 class Claims:
@@ -71,6 +72,7 @@ class Claims:
         self.visibility_timeout: float = config["visibility_timeout"]
         self.announced_pause = 0.0
         self.delivery_interval = 0.0  # between two deliveries under a rate limit, as the last response announced it
+        self.key_interval = 0.0  # the same for the limit of each key
         self.open_poll: Poll | None = None
         self._last_claim: Call | None = None
         self.held: set[Delivery] = set()  # until the ack or release has ended, or the handler has lost its claim
@@ -83,9 +85,9 @@ class Claims:
         self._ack_wakeup, self._release_wakeup = Wakeup(), Wakeup()
         self._closed = Event()
 
-    def begin_claim(self, wait: float) -> Poll:
+    def begin_claim(self, wait: float, free_slots: int) -> Poll:
         """Registers the next claim, so that a stop can end it."""
-        self.open_poll = poll = Poll(uuid4().hex if wait else None, wait, time.monotonic() + wait)
+        self.open_poll = poll = Poll(uuid4().hex if wait else None, wait, time.monotonic() + wait, free_slots)
         return poll
 
     def claim(self, poll: Poll, max_messages: int) -> Claimed:
@@ -98,6 +100,7 @@ class Claims:
         if acks:
             request["ack"] = receipts_of(acks)
         call = Call("POST", f"{self._path}/claims", request, timeout=clamp(self.visibility_timeout / 2, 10, 30))
+        call.headers["Spillway-Free-Slots"] = str(poll.free_slots)
         if poll.id:
             call.headers["Spillway-Poll-Id"] = poll.id
         self._last_claim = call
@@ -115,6 +118,7 @@ class Claims:
         self._telemetry.claimed(len(deliveries), time.monotonic() - self._claimed_at, None)
         self.announced_pause = parse_seconds(headers.get("Spillway-Poll-Pause", ""), MAX_POLL_PAUSE)
         self.delivery_interval = parse_seconds(headers.get("Spillway-Delivery-Interval", ""), MAX_DELIVERY_INTERVAL)
+        self.key_interval = parse_seconds(headers.get("Spillway-Key-Interval", ""), MAX_DELIVERY_INTERVAL)
         self.held.update(deliveries)
         self._finish_piggybacked(acks, failed_acks)
         if self._closed.is_set():  # the stop has given up on this request, and the release loop has ended

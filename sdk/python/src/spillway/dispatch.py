@@ -178,7 +178,10 @@ class Dispatcher:
                 return claimed
 
     def _begin_claim(self, wait: float) -> Poll:
-        return self.claims.begin_claim(wait)
+        return self.claims.begin_claim(wait, self._free_slots())
+
+    def _free_slots(self) -> int:
+        return self._settings.concurrency - len(self._active)
 
     def _send_claim(self, poll: Poll, size: int) -> Claimed:
         return self.claims.claim(poll, size)
@@ -196,6 +199,7 @@ class Dispatcher:
                 self.claims.release(deliveries)
                 return
             self._sizer.delivery_interval = self.claims.delivery_interval
+            self._sizer.key_interval = self.claims.key_interval
             self._add_waiting(deliveries)
 
     def _add_waiting(self, deliveries: list[Delivery]) -> None:

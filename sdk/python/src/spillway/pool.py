@@ -2,13 +2,14 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from threading import Lock
 
 from .claims import Claimed, Poll
 from .deliveries import Delivery
 from .dispatch import Dispatcher
-from .give_back import stale_after
+from .give_back import needs_free_slot, stale_after
+from .runtime import start_thread
 from .slots import Share, SlotScheduler
 from .workers import Workers
 
@@ -18,10 +19,10 @@ LARGE_RESPONSE = 1 << 20  # a response with this many bytes may have been cut sh
 class Pool:
     """Workers that ask the scheduler, before every message, which dispatcher to serve."""
 
-    def __init__(self, concurrency: int, weights: Sequence[int | None], workers: Workers) -> None:
+    def __init__(self, scheduler: SlotScheduler, workers: Workers) -> None:
         self.stopping = False
         self.lock = Lock()  # guards the fields below, and is also the lock of every dispatcher
-        self.scheduler = SlotScheduler(concurrency, weights)
+        self.scheduler = scheduler
         self.dispatchers: dict[Share, PooledDispatcher] = {}
         self._workers = workers
         self._starting = 0  # the workers that have not asked for their first message yet
@@ -34,7 +35,7 @@ class Pool:
             if dispatcher := self.dispatchers.get(changed):
                 dispatcher.wake()
         if share := self.scheduler.next(now):
-            while self._starting < min(self.scheduler.free, len(share.ready)):
+            while self._starting < min(self.scheduler.free_for(share), len(share.ready)):
                 self._workers.start(self._work)
                 self._starting += 1
 
@@ -52,7 +53,6 @@ class Pool:
             await dispatcher.process(delivery, task)
             with self.lock:
                 dispatcher.advance(delivery.key)
-                self.scheduler.release()
                 job = self._take()
 
     def _take(self) -> "tuple[PooledDispatcher, Delivery] | None":
@@ -72,11 +72,14 @@ class PooledDispatcher(Dispatcher):
     _was_full = False
     _claim_duration = 0.0
 
+    _ended_poll: Poll | None = None
+
     def join(self, pool: Pool, share: Share, on_failure: Callable[[BaseException], None]) -> None:
         """Must be called before the dispatcher runs."""
         self._pool, self._share, self._on_failure, self._lock = pool, share, on_failure, pool.lock
         with self._lock:
             share.ready = self._waiting.ready
+            self._sizer.slots = share.max_slots
             pool.dispatchers[share] = self
 
     def fail(self, error: BaseException) -> None:
@@ -96,12 +99,13 @@ class PooledDispatcher(Dispatcher):
         return delivery
 
     def advance(self, finished_key: bytes) -> None:
-        """Lets the next delivery of a key compete for a slot. The worker that has finished holds the lock."""
+        """Frees a slot, for which the key's next delivery then competes. The finished worker holds the lock."""
         if self.stopping:
             self.claims.release(self._waiting.remove_followers(finished_key))
         if finished_key and (follower := self._waiting.advance(finished_key)):
             self._waiting.ready.appendleft(follower)
         self._worker_count -= 1
+        self._pool.scheduler.release(self._share)
         if not self._waiting.ready:
             self._flush_last_acks()
             self.wake()
@@ -114,7 +118,16 @@ class PooledDispatcher(Dispatcher):
             if self._share.has_backlog(time.monotonic()):
                 # A claim that overtook a release would miss those messages, and report that there is no backlog.
                 return self._share.reserved_until is not None and not self.claims.is_releasing()
+            if self._must_not_poll():  # it soon competes for a slot instead, and claims when it has won one
+                self._share.assume_backlog_by(time.monotonic() + self._sizer.horizon)
+                return False
             return len(self.claims.releases) < self._settings.concurrency
+
+    def _must_not_poll(self) -> bool:
+        return needs_free_slot(self._sizer) and not self._free_slots()
+
+    def _free_slots(self) -> int:
+        return self._pool.scheduler.free_for(self._share)
 
     def _begin_claim(self, wait: float) -> Poll:
         if self._share.has_backlog(time.monotonic()):
@@ -123,7 +136,14 @@ class PooledDispatcher(Dispatcher):
         return super()._begin_claim(wait)
 
     def _claim_size(self, now: float) -> int:
-        return min(super()._claim_size(now), self._pool.scheduler.claim_limit(self._share, now)) or 1
+        size = min(super()._claim_size(now), self._pool.scheduler.claim_limit(self._share, now))
+        if needs_free_slot(self._sizer):
+            # Other sources may take all but one of the free slots: during a long poll, or by their weights.
+            if not self._share.has_backlog(now):
+                return 1
+            slots = 1 if self._share.weight else self._free_slots()
+            size = min(size, slots + self._sizer.lookahead(self._ages(now), now))
+        return max(size, 1)
 
     def _send_claim(self, poll: Poll, size: int) -> Claimed:
         sent_at = time.monotonic()
@@ -161,6 +181,10 @@ class PooledDispatcher(Dispatcher):
 
     def _give_back(self, now: float) -> None:
         super()._give_back(now)
+        poll = self.claims.open_poll
+        if poll and poll.id and poll is not self._ended_poll and self._must_not_poll():
+            self._ended_poll = poll
+            start_thread(self.claims.end_poll)
         self._pool.schedule(now)
 
 

@@ -13,7 +13,7 @@ from .encoding import wrong_type
 from .health import Health
 from .pool import Pool, PooledDispatcher
 from .runtime import Wakeup, start_thread
-from .slots import Share
+from .slots import Share, SlotScheduler
 from .supervisor import Supervisor
 from .types import Json
 from .workers import Workers
@@ -31,11 +31,16 @@ class Source:
     subscription: str
     weight: int | None = None
     """Its share of the handler starts, from 1 to 1,000. Either all sources have a weight, or none."""
+    max_concurrency: int | None = None
+    """How many of the consumer's slots it may occupy, so that the others stay free for more urgent messages."""
 
     def __post_init__(self) -> None:
         subscription_route(self.topic, self.subscription)  # validates the names
         if self.weight is not None and not (isinstance(self.weight, int) and 1 <= self.weight <= MAX_WEIGHT):
             raise ValueError(f"weight must be an int from 1 to {MAX_WEIGHT}")
+        limit = self.max_concurrency
+        if limit is not None and not (isinstance(limit, int) and limit >= 1):
+            raise ValueError("max_concurrency must be an int of at least 1")
 
 
 class SourceError(Exception):
@@ -111,7 +116,8 @@ class PriorityRun:
 
     def __init__(self, consumer: PriorityConsumer | AsyncPriorityConsumer, invoke: Invoke, workers: Workers) -> None:
         self._concurrency = consumer.concurrency
-        self.pool = Pool(consumer.concurrency, [source.weight for source in consumer.sources], workers)
+        scheduler = SlotScheduler(consumer.concurrency, [(s.weight, s.max_concurrency) for s in consumer.sources])
+        self.pool = Pool(scheduler, workers)
         self._supervisors = [
             SourceSupervisor(consumer.client, consumer._settings(s.topic, s.subscription), invoke, workers, self, share)
             for s, share in zip(consumer.sources, self.pool.scheduler.shares, strict=True)

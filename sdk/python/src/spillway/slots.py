@@ -15,6 +15,8 @@ class Share:
     """The state of one subscription in a SlotScheduler."""
 
     weight: int | None
+    max_slots: int
+    busy: int = 0  # the slots that it occupies
     ready: Sized = ()  # its messages that wait only for a slot
     virtual_time: float = 0  # advances by 1/weight with each start; the lowest goes first
     backlog_from: float = -math.inf  # from this time on, the server is assumed to have more messages
@@ -28,6 +30,9 @@ class Share:
 
     def clear_backlog(self) -> None:
         self.backlog_from, self.reserved_until = math.inf, None
+
+    def assume_backlog_by(self, latest: float) -> None:
+        self.backlog_from = min(self.backlog_from, latest)
 
     def reserve(self, now: float) -> None:
         self.reserved_until = now + max(MIN_RESERVATION, min(2 * self._claim_duration, MAX_RESERVATION))
@@ -54,9 +59,14 @@ class SlotScheduler:
     reserved until its claim returns, because the others would otherwise take them during every round trip.
     """
 
-    def __init__(self, concurrency: int, weights: Sequence[int | None]) -> None:
+    def __init__(self, concurrency: int, sources: Sequence[tuple[int | None, int | None]]) -> None:
+        """Each source is a weight and a limit of slots, both optional."""
         self.free = concurrency
-        self.shares = [Share(weight) for weight in weights]
+        self.shares = [Share(weight, min(limit or concurrency, concurrency)) for weight, limit in sources]
+
+    def free_for(self, share: Share) -> int:
+        """Returns how many of the free slots a subscription may take."""
+        return min(self.free, share.max_slots - share.busy)
 
     def next(self, now: float) -> Share | None:
         """Returns the subscription that may start a message now."""
@@ -73,9 +83,11 @@ class SlotScheduler:
             earliest = self._candidates(now)[0].virtual_time
             for other in self.shares:  # idle subscriptions accumulate no credit
                 other.virtual_time = max(other.virtual_time, earliest)
+        share.busy += 1
         share.record_start(now)
 
-    def release(self) -> None:
+    def release(self, share: Share) -> None:
+        share.busy -= 1
         self.free += 1
 
     def update_reservations(self, now: float) -> list[Share]:
@@ -98,11 +110,12 @@ class SlotScheduler:
         """Returns a subscription's part of the free slots, plus as many messages as it has started recently."""
         others = sum(other.weight or 0 for other in self._candidates(now) if other is not share)
         fraction = share.weight / (share.weight + others) if share.weight else 1
-        return math.ceil(self.free * fraction) + int(share.recent_starts(now))
+        return min(math.ceil(self.free * fraction), self.free_for(share)) + int(share.recent_starts(now))
 
     def _candidates(self, now: float) -> list[Share]:
         """The sort is stable, so without weights the order is that of the list."""
-        return sorted((s for s in self.shares if s.ready or s.has_backlog(now)), key=lambda s: s.virtual_time)
+        competing = (s for s in self.shares if s.busy < s.max_slots and (s.ready or s.has_backlog(now)))
+        return sorted(competing, key=lambda s: s.virtual_time)
 
     def _has_turn(self, share: Share, ahead: list[Share]) -> bool:
         """Returns whether a slot remains after all starts that are due before the subscription's next one."""
@@ -110,5 +123,5 @@ class SlotScheduler:
         for other in ahead:
             if not other.weight:
                 return False
-            due += int((share.virtual_time - other.virtual_time) * other.weight) + 1
+            due += min(int((share.virtual_time - other.virtual_time) * other.weight) + 1, self.free_for(other))
         return due < self.free

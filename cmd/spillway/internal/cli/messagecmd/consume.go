@@ -43,7 +43,7 @@ type consumeFlags struct {
 	create, follow, noAck             bool
 	checksum, quiet                   bool
 	workers, batch                    int
-	weights                           []int
+	weights, maxWorkers               []int
 	max                               uint64
 	visibility, retryDelay, waitFirst units.Duration
 }
@@ -61,6 +61,7 @@ new messages until it reaches the end of a sealed topic. Without --follow each m
 failed messages are left for the next run, as are those that a rate limit delays for longer than --wait.
 
 Several subscriptions share the workers, in strict priority from first to last, or in proportion to --weights.
+--max-workers keeps a subscription from occupying all of them.
 JSON and table output then include each message's topic and subscription.
 
 --exec runs a shell command for each message, with the body on standard input and these environment
@@ -76,7 +77,8 @@ Output formats:
 		Example: `  spillway consume orders billing --create
   spillway consume orders billing --follow --output json | jq .body
   spillway consume orders billing --follow --workers 4 --exec './charge --id "$SPILLWAY_ID"'
-  spillway consume urgent billing orders billing --follow --weights 3,1 --exec ./charge`,
+  spillway consume urgent billing orders billing --follow --weights 3,1 --exec ./charge
+  spillway consume urgent billing orders billing --follow --workers 8 --max-workers 0,6 --exec ./charge`,
 		RunE: func(c *cobra.Command, args []string) error { return runConsume(c.Context(), env, args, f) },
 	}
 	fs := c.Flags()
@@ -87,6 +89,7 @@ Output formats:
 	fs.StringVar(&f.name, "name", "", "`name` of this consumer in the subscription's status (default HOST:PID)")
 	fs.IntVar(&f.workers, "workers", 1, "number of parallel workers")
 	fs.IntSliceVar(&f.weights, "weights", nil, "each subscription's share of messages, as a `list` such as 3,1 (default: strict priority)")
+	fs.IntSliceVar(&f.maxWorkers, "max-workers", nil, "most workers that each subscription may occupy, as a `list` such as 0,6; 0 = no limit")
 	fs.IntVar(&f.batch, "batch", 0, "maximum number of messages per claim; slow --exec commands get smaller claims (default 1000)")
 	fs.Uint64Var(&f.max, "max", 0, "stop after exactly this many messages; 0 = no limit")
 	fs.StringVar(&f.exec, "exec", "", "shell `command` to run for each message")
@@ -138,7 +141,7 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 	if err := f.check(); err != nil {
 		return err
 	}
-	sources, err := consumeSources(env, args, f.weights)
+	sources, err := consumeSources(env, args, f.weights, f.maxWorkers)
 	if err != nil {
 		return err
 	}

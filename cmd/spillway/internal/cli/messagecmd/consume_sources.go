@@ -30,10 +30,13 @@ func withSourceArgs(env *app.Env, c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// consumeSources validates the arguments and --weights of consume, so that --create changes nothing if one is invalid.
-func consumeSources(env *app.Env, args []string, weights []int) ([]client.Source, error) {
+// consumeSources validates the arguments, --weights and --max-workers of consume, so that --create changes nothing if one is invalid.
+func consumeSources(env *app.Env, args []string, weights, maxWorkers []int) ([]client.Source, error) {
 	if len(weights) > 0 && len(weights) != len(args)/2 {
 		return nil, exit.Usagef("--weights: needs one weight for each subscription, but has %d for %d", len(weights), len(args)/2)
+	}
+	if len(maxWorkers) > 0 && len(maxWorkers) != len(args)/2 {
+		return nil, exit.Usagef("--max-workers: needs one number for each subscription, but has %d for %d", len(maxWorkers), len(args)/2)
 	}
 	sources := make([]client.Source, len(args)/2)
 	for i := range sources {
@@ -52,12 +55,18 @@ func consumeSources(env *app.Env, args []string, weights []int) ([]client.Source
 		}
 		sources[i].Weight = weight
 	}
+	for i, n := range maxWorkers {
+		if n < 0 {
+			return nil, exit.Usagef("--max-workers: must not be negative; use 0 for no limit")
+		}
+		sources[i].MaxParallelism = n
+	}
 	return sources, nil
 }
 
-// newConsumer returns a priority consumer if there are several sources, and otherwise an ordinary one.
+// newConsumer returns a priority consumer if there are several sources or a limit of workers, and otherwise an ordinary one.
 func newConsumer(c *client.Client, sources []client.Source, o client.ConsumerOptions) (*client.Consumer, error) {
-	if len(sources) > 1 {
+	if len(sources) > 1 || sources[0].MaxParallelism > 0 {
 		return client.NewPriorityConsumer(c, sources, o)
 	}
 	o.OnPause = sources[0].OnPause
