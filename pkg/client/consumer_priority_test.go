@@ -236,7 +236,7 @@ func TestPriorityWaiting(t *testing.T) {
 	})
 	priorityTest(t, "a limited message without a slot goes back within seconds", func(t *testing.T, f *priorityFixture) {
 		f.a.interval = "8640"
-		f.start(t, ConsumerOptions{Parallelism: 1}, time.Minute)
+		f.start(t, ConsumerOptions{Parallelism: 1}, 20*time.Second)
 		f.advance(time.Second)
 		f.b.publish(1)
 		f.first(1)

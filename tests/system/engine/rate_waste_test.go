@@ -82,7 +82,7 @@ func TestLookaheadTakesFewTokensOfAKey(t *testing.T) {
 		"no lookahead":            {limit: perDay(100), keys: 1, want: 100},
 		"free slots":              {limit: perDay(100), keys: 1, freeSlots: new(8), want: 8},
 		"a share of the tokens":   {limit: perDay(100), keys: 1, freeSlots: new(0), want: 4},
-		"several transactions":    {limit: perDay(50), keys: 70, freeSlots: new(8), want: 140},
+		"two of each key":         {limit: perDay(50), keys: 150, freeSlots: new(8), want: 300},
 		"many keys":               {limit: perHour(100, 1), keys: 300, freeSlots: new(8), want: 300},
 		"the last token for long": {limit: perDay(1), keys: 300, freeSlots: new(8), want: 8},
 		"a quick refill":          {limit: perSecond(100, 100), keys: 1, freeSlots: new(0), want: 100},
