@@ -1016,7 +1016,7 @@ paths:
           description: >-
             How many messages the consumer can start at once, if it claims ahead of its handlers. Under `rate_limit_per_key`,
             the response has further messages only while releasing them would cost their keys few deliveries.
-          schema: { type: integer, minimum: 0 }
+          schema: { type: integer, format: int64, minimum: 0 }
         - name: Spillway-Poll-Id
           in: header
           description: A random name for this request, with which `DELETE .../polls/{poll}` can end its wait.
