@@ -285,8 +285,12 @@ func (m *poolMember) checkPoll() {
 	if m.endPoll != nil && needsFreeSlot(&m.run.sizer) && m.freeSlots() == 0 {
 		m.endPoll()
 	}
-	if !m.recheckAt.IsZero() && !time.Now().Before(m.recheckAt) {
+	switch {
+	case m.recheckAt.IsZero():
+	case !time.Now().Before(m.recheckAt):
 		m.setBacklog(true)
+	case m.freeSlots() > 0:
+		m.run.signalChange() // it may poll again
 	}
 }
 
@@ -296,7 +300,9 @@ func (m *poolMember) recordClaim(c *claimResult) {
 	m.empty = m.empty && c.messages == 0
 	// A claim ahead of the handlers does not see the messages of the keys that this run still holds.
 	hidden := m.backlog && m.run.ordered && c.plan.ahead && c.err == nil
-	m.setBacklog(c.full || hidden)
+	// Under a rate limit per key, the server may end a response as soon as it fills the free slots.
+	filledSlots := c.keyInterval > 0 && c.messages >= max(1, c.plan.freeSlots)
+	m.setBacklog(c.full || hidden || filledSlots)
 }
 
 // removeStale removes and returns the chains that have waited too long for a slot.

@@ -141,7 +141,7 @@ class Priorities:
             self.assertEqual(consumer.health().waiting, 0)
             blocked.resume.set()
             await self.until(lambda: len(self.started) == 13)
-        self.assertEqual((self.order()[:2], self.proxy.bodies("release")), ("ba", []))
+        self.assertEqual((self.order(), self.proxy.bodies("release")), ("baaaaaaaaaabb", []))
 
     async def test_limit_of_slots_keeps_the_others_free(self) -> None:
         await self.add("a")

@@ -157,10 +157,13 @@ export class Dispatcher<T> implements PoolMember {
       const finishedBefore = this.#finishedJobs;
       const wait = this.share?.beginClaim(this.#schedule.wait, sentAt) ?? this.#schedule.wait;
       const isLongPoll = wait > 0;
-      const { claims, more, end, hasFailed, intervals } = await this.#poller.poll(size, wait, this.#freeSlots());
+      const freeSlots = this.#freeSlots();
+      const { claims, more, end, hasFailed, intervals } = await this.#poller.poll(size, wait, freeSlots);
       Object.assign(this.#sizer, intervals);
       const now = performance.now();
-      this.share?.recordClaim(claims, size, isLongPoll ? 0 : now - sentAt, now);
+      // Under a rate limit per key, the server may end a response as soon as it fills the free slots.
+      const enough = this.#sizer.keyInterval > 0 ? Math.min(size, Math.max(freeSlots, 1)) : size;
+      this.share?.recordClaim(claims, enough, isLongPoll ? 0 : now - sentAt, now);
       if (end) this.stop();
       if (this.#isStopping) {
         void this.#claims.releaseUnhandled(claims);
@@ -307,6 +310,7 @@ export class Dispatcher<T> implements PoolMember {
   /** Keeps releases and claim requests that hang from holding up the other subscriptions, and ends a poll that has lost its slot. */
   #maintainPool(share: Share, now: number): void {
     if (this.#mustNotPoll()) this.#poller.endWait();
+    else if (needsFreeSlot(this.#sizer)) this.wake(); // it may poll again
     for (const job of this.#jobs) {
       if (now - (job.failedAt ?? now) < 1000 * SLOW_RELEASE || this.#slowReleases.has(job)) continue;
       this.#slowReleases.add(job);

@@ -77,11 +77,11 @@ export class Share {
     return wait;
   }
 
-  /** Records the result of a request for `size` messages. `duration` is 0 for a long poll. */
+  /** Records the result of a request that `size` messages fill. `duration` is 0 for a long poll. */
   recordClaim(claims: Claim[], size: number, duration: number, now: number): void {
     this.clearBacklog();
     if (claims.length === 0) return;
-    const isFull = claims.length === size || bodyBytes(claims) >= LARGE_RESPONSE;
+    const isFull = claims.length >= size || bodyBytes(claims) >= LARGE_RESPONSE;
     this.#backlogFrom = isFull ? now : now + PARTIAL_CLAIM_VALIDITY;
     this.#claimDuration = duration;
   }

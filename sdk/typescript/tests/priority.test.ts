@@ -145,7 +145,7 @@ test("a slowly limited source claims only for a free slot", LIMIT, async (t) => 
   assert.equal(consumer.health().waiting, 0);
   resume();
   await until(() => order().length === 13);
-  assert.deepEqual([order().slice(0, 2), requests.release], ["ba", []]);
+  assert.deepEqual([order(), requests.release], ["baaaaaaaaaabb", []]);
 });
 
 test("a limit of slots keeps the others free", LIMIT, async (t) => {

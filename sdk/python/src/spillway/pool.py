@@ -154,7 +154,9 @@ class PooledDispatcher(Dispatcher):
                 self._share.clear_backlog()
                 self._pool.schedule(time.monotonic())
             raise
-        self._was_full = len(claimed.deliveries) == size or body_bytes(claimed.deliveries) >= LARGE_RESPONSE
+        # Under a rate limit per key, the server may end a response as soon as it fills the free slots.
+        enough = min(size, max(poll.free_slots, 1)) if self.claims.key_interval else size
+        self._was_full = len(claimed.deliveries) >= enough or body_bytes(claimed.deliveries) >= LARGE_RESPONSE
         self._claim_duration = 0 if poll.wait else time.monotonic() - sent_at
         return claimed
 
@@ -185,6 +187,8 @@ class PooledDispatcher(Dispatcher):
         if poll and poll.id and poll is not self._ended_poll and self._must_not_poll():
             self._ended_poll = poll
             start_thread(self.claims.end_poll)
+        elif not poll and needs_free_slot(self._sizer) and self._free_slots():
+            self.wake()  # it may poll again
         self._pool.schedule(now)
 
 
