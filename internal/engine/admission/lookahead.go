@@ -1,6 +1,10 @@
 package admission
 
-import "github.com/spillway-mq/spillway/internal/engine/logview"
+import (
+	"maps"
+
+	"github.com/spillway-mq/spillway/internal/engine/logview"
+)
 
 // Lookahead describes a response to a consumer that claims more messages than it can start at once.
 type Lookahead struct {
@@ -8,6 +12,14 @@ type Lookahead struct {
 	FreeSlots int
 	// claimed counts the messages of the response, by key.
 	claimed map[logview.KeyHash]int
+}
+
+// Clone returns an independent copy. l may be nil.
+func (l *Lookahead) Clone() *Lookahead {
+	if l == nil {
+		return nil
+	}
+	return &Lookahead{FreeSlots: l.FreeSlots, claimed: maps.Clone(l.claimed)}
 }
 
 // Add records messages that have been claimed for the response.

@@ -220,12 +220,13 @@ func (g *claimGroup) snapshot(cand *candidate) (restore func()) {
 	}
 	saved := make([]claimPass, len(passes))
 	for i, c := range passes {
-		saved[i].Budget, saved[i].claims = c.Budget, c.claims
+		saved[i].Budget, saved[i].claims, saved[i].lookahead = c.Budget, c.claims, c.lookahead.Clone()
 		saved[i].takenOver, saved[i].isolationBySegment = maps.Clone(c.takenOver), maps.Clone(c.isolationBySegment)
 	}
 	budget, atInFlightLimit, before := g.Budget, g.atInFlightLimit, *cand
 	return func() {
 		for i, c := range passes {
+			c.lookahead = saved[i].lookahead
 			c.Budget, c.claims = saved[i].Budget, saved[i].claims
 			c.takenOver, c.isolationBySegment = saved[i].takenOver, saved[i].isolationBySegment
 		}
