@@ -202,22 +202,39 @@ func TestRepeatedLeafConflictsAreRetryable(t *testing.T) {
 	f.WantNoErrors("retry", errs, err)
 }
 
-// A split takes only the oldest part of a backlog. If it moved a1 without a2, the chain would not know that its key is in flight.
+// A split takes only the oldest part of a backlog. The key's chain would need a3, which is in flight, but would lack a2.
 func TestKeyInFlightBeyondTheSplitWindowStaysBlocked(t *testing.T) {
 	f := consumetest.New(t, consumetest.Options{})
 	m, seg := f.CreateOrdered(nil)
-	f.AddKeys(seg, true, "b0 c0 a1")
-	f.WantClaim("the keys of the backlog", 2, "b0 c0")
-	for range 12 {
-		f.AddKeys(seg, true, strings.Repeat("b1 c1 ", 500))
+	var round strings.Builder
+	for i := range 100 {
+		fmt.Fprintf(&round, "k%c%c0 ", 'a'+i/10, 'a'+i%10)
 	}
-	f.AddKeys(seg, true, "a2")
-	held := f.WantClaim("around the backlog", 10, "a1 a2")
-	f.Release("a", held[:1], consume.ReleaseOptions{})
-	f.WantClaim("while a2 is in flight", 10, "")
+	f.AddKeys(seg, true, round.String())
+	f.Claim("a", 100)
+	f.AddKeys(seg, true, strings.Repeat("a1 ", 200)) // the key with the most messages in the window moves first
+	for range 12 {
+		f.AddKeys(seg, true, strings.Repeat(round.String(), 10))
+	}
+	f.AddKeys(seg, true, "a2 a3")
+	held := f.WantClaim("around the backlog", 202, strings.Repeat("a1 ", 200)+"a2 a3")
+	f.Release("a", held[:201], consume.ReleaseOptions{})
+	f.WantClaim("while a3 is in flight", 10, "")
 	f.Must(f.CheckCursor(m, seg))
-	f.Release("a", held[1:], consume.ReleaseOptions{})
-	f.WantClaim("after both were released", 1, "a1")
+	f.Release("a", held[201:], consume.ReleaseOptions{})
+	var got []string
+	for range 5 {
+		claimed := f.Claim("a", 1000)
+		for _, msg := range claimed {
+			got = append(got, msg.Body)
+		}
+		if len(claimed) > 0 {
+			f.Ack("a", claimed)
+		}
+	}
+	if want := strings.Repeat("a1 ", 200) + "a2 a3"; strings.Join(got, " ") != want {
+		t.Errorf("got %d messages that end with %v, want 202 that end with a1 a2 a3", len(got), got[max(0, len(got)-3):])
+	}
 }
 
 // The count of the messages in flight takes two claims. The first must not report a limit that it has not confirmed.

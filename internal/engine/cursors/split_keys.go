@@ -25,8 +25,8 @@ type keyShare struct {
 	ranges []record.OffsetRange
 	// weight counts the messages in retries and in single-message claims, which take the most space.
 	weight int
-	// beyondWindow is set if the key has claimed messages after the window. It must not move yet, because only the first leaf of a
-	// chain decides whether the key is in flight.
+	// beyondWindow is set if the key has claimed messages after the window. It must not move yet: its chain would need those
+	// claims to know that the key is in flight, but would lack the waiting messages before them.
 	beyondWindow bool
 }
 
