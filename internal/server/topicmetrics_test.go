@@ -134,10 +134,11 @@ func TestTopicMetricsFollowRenamesAndDeletions(t *testing.T) {
 				"subscription_acknowledged_messages_total"+sub+"4", "subscription_dead_lettered_messages_total"+sub+"1",
 				`topic_stored_messages{topic="dead"} 1`, "metrics_omitted_topics 0", "metrics_omitted_subscriptions 0", "metrics_age_seconds 0",
 				`subscription_problem{code="dead_letters",severity="warning",subscription="s",topic="`+name+`"} 1`,
-				`subscription_problem{code="backoff",severity="error",subscription="s",topic="`+name+`"} 1`, // a message has expired unread
+				`subscription_problem{code="backoff",severity="info",subscription="s",topic="`+name+`"} 1`,
+				`subscription_problem{code="falling_behind",severity="error",subscription="s",topic="`+name+`"} 1`, // a message has expired unread
 			)
-			if n := strings.Count(text, `topic="`); n != 2*4+8+2 {
-				t.Errorf("got %d series for two topics, a subscription and two problems, want 18", n)
+			if n := strings.Count(text, `topic="`); n != 2*4+8+3 {
+				t.Errorf("got %d series for two topics, a subscription and three problems, want 19", n)
 			}
 		}
 		w.ok(w.topics.DeleteSubscription(t.Context(), "renamed", "s"))

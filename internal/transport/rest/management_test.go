@@ -136,7 +136,7 @@ func TestListingsCanBePagedByTheirCursors(t *testing.T) {
 	a.ok(t, nil, "POST", orders+"/readers/other/join", `{"member":"a"}`)
 	for listing, want := range map[string]int{
 		"/v1/topics?prefix=o": 3, "/v1/events?": 2, "/v1/events?topic=orders": 2,
-		orders + "/segments?": 5, orders + "/segments?state=open": 3, orders + "/delayed?": 2, orders + "/subscriptions?": 2,
+		orders + "/segments?": 5, orders + "/segments?state=open": 3, orders + "/delayed?": 3, orders + "/subscriptions?": 2,
 		orders + "/triggers?": 2, orders + "/schedules?": 2, orders + "/readers?": 2, orders + "/redrive?": 2,
 	} {
 		var entries []string

@@ -32,7 +32,7 @@ const shownFields = `
 	TopicStatus.name TopicStatus.links TopicStatus.forks TopicEntry.name Fork.parent LinkMark.name LinkMark.target Link.name Link.target
 	Redrive.to SegmentChange.topic Event.topic SubscriptionSettings.dead_letter_topic SubscriptionEntry.topic SubscriptionStatus.topic
 	Forward.topic Trigger.topic ReaderGroup.topic Schedule.topic DeadLetterSource.topic OverviewRow.topic OverviewRow.dead_letter_topic
-	Dependent.topic`
+	Dependent.topic DeadLetterLocation.topic`
 
 // clusterFields hold a topic's name only with several servers. TestServersAndOwnersRespectPrefixes in package rest checks them.
 const clusterFields = `

@@ -133,6 +133,16 @@ func TestHiddenNames(t *testing.T) {
 			fx.T.Errorf("the operator got %s, want no hidden names", all)
 		}
 	})
+	runAccessCase(t, "the location of a dead letter", func(fx *accessFixture) {
+		fx.entangle()
+		line := fmt.Sprintf("GET /v1/topics/shop-a/subscriptions/sqs/messages/%s-0", fx.firstSegment("shop-a"))
+		if got := decode[wire.MessageStatus](fx.T, fx.operator.must("%s", line)); got.DeadLetter == nil || got.DeadLetter.Topic != "payroll-dead" {
+			fx.T.Errorf("the operator got %+v, want a dead letter in payroll-dead", got)
+		}
+		if got := decode[wire.MessageStatus](fx.T, fx.tenant.must("%s", line)); got.Outcome != wire.OutcomeDeadLettered || got.DeadLetter != nil {
+			fx.T.Errorf("the tenant got %+v, want a dead letter without its location", got)
+		}
+	})
 	runAccessCase(t, "the source of dead letters", func(fx *accessFixture) {
 		fx.entangle()
 		req := httptest.NewRequest(http.MethodPost, "/v1/topics/shop-b/subscriptions/filtered/claims", strings.NewReader("{}"))

@@ -57,8 +57,8 @@ func subscriptionUpdate(env *app.Env) *cobra.Command {
 	return app.AsUpdate(subscriptionChange(env, "update TOPIC SUBSCRIPTION",
 		"Change a subscription's settings; omitted settings are left unchanged",
 		new(resourceflag.Subscription), func(ctx context.Context, s *app.Connection, args []string, config client.SubscriptionConfig) error {
-			var old *client.SubscriptionConfig // only the notice about a first limit per key needs it
-			if config.RateLimitPerKey != nil {
+			var old *client.SubscriptionConfig // only the notices about limits per key need it
+			if config.RateLimitPerKey != nil || config.MaxInFlightPerKey != nil {
 				sub, err := s.Client.GetSubscription(ctx, args[0], args[1])
 				if err != nil {
 					return err
