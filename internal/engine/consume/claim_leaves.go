@@ -85,7 +85,7 @@ func (g *claimGroup) claimLeaves(ctx context.Context, cand *candidate, share boo
 func (g *claimGroup) returnToLeaves(ctx context.Context, cand *candidate, leavesHaveMore bool) (done bool, err error) {
 	if cand.scanTruncated && cursors.RoundRobin(g.sub) && !cand.deadline.Passed() {
 		// Split now, while this process has cached the keys of the messages that it skipped.
-		if err = g.splitFirstRecord(ctx, cand); err != nil {
+		if err := g.splitFirstRecord(ctx, cand); err != nil {
 			return true, err
 		}
 	}

@@ -24,20 +24,20 @@ const (
 
 // noteExpired keeps the recently expired messages among those that a write has marked as done. Call it after the write,
 // because a scan of an outdated cursor also finds messages that another claim has delivered in time.
-func (c *candidate) noteExpired(sub *record.Subscription, done []record.OffsetRange) {
-	if len(c.view.Expired) == 0 {
+func (cand *candidate) noteExpired(sub *record.Subscription, done []record.OffsetRange) {
+	if len(cand.view.Expired) == 0 {
 		return
 	}
-	done, after := rangeset.Union(slices.Clone(done)), sub.ExpiryCountsAfter(c.view.Now)
-	for _, r := range c.view.Expired {
+	done, after := rangeset.Union(slices.Clone(done)), sub.ExpiryCountsAfter(cand.view.Now)
+	for _, r := range cand.view.Expired {
 		if r.At <= after {
 			continue
 		}
 		for _, skipped := range rangeset.Intersect([]record.OffsetRange{r.OffsetRange}, done) {
-			c.expired = append(c.expired, logview.ExpiredRange{OffsetRange: skipped, At: r.At, Failed: r.Failed})
+			cand.expired = append(cand.expired, logview.ExpiredRange{OffsetRange: skipped, At: r.At, Failed: r.Failed})
 		}
 	}
-	c.view.Expired = nil
+	cand.view.Expired = nil
 }
 
 // storeExpired adds the messages that noteExpired has kept to the subscription's record.SkippedExpiry, if an update is due.

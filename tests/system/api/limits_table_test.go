@@ -81,7 +81,8 @@ func messageLimits() []limit {
 			oneMessage(`"headers":{"h":"%s"}`, letters(queue.MaxHeadersBytes)), "Put them into the body."),
 		newLimit("name of a header", asSize, queue.MaxHeaderNameBytes).exceededBy(
 			oneMessage(`"headers":{"%s":""}`, letters(queue.MaxHeaderNameBytes+1)), shorter),
-		newLimit("`dedup_id`, which is also the name of a delayed message", asSize, queue.MaxDedupIDBytes).exceededBy(oneMessage(`"dedup_id":"%s"`, letters(queue.MaxDedupIDBytes+1)), shorter),
+		newLimit("`dedup_id`, which is also the name of a delayed message", asSize, queue.MaxDedupIDBytes).
+			exceededBy(oneMessage(`"dedup_id":"%s"`, letters(queue.MaxDedupIDBytes+1)), shorter),
 		newLimit("delay of a message, by default", asSpan, queue.DefaultMaxDelay).exceededBy(
 			oneMessage(`"delay":%v`, queue.DefaultMaxDelay.Seconds()+1), "Raise the topic's `max_delay`."),
 		newLimit("`max_delay` of a topic", asSpan, queue.MaxMaxDelay).exceededBy(
