@@ -53,6 +53,11 @@ BEGIN
   RETURN spillway.outbox_insert('cancel', topic, '', NULL, NULL, NULL, NULL, name);
 END $$;
 
+CREATE OR REPLACE FUNCTION spillway.cancel(topic text, name numeric) RETURNS bigint LANGUAGE sql
+AS 'SELECT spillway.cancel(topic, CAST(name AS text))';
+CREATE OR REPLACE FUNCTION spillway.cancel(topic text, name uuid) RETURNS bigint LANGUAGE sql
+AS 'SELECT spillway.cancel(topic, CAST(name AS text))';
+
 -- Creates these functions for a body of type bytea, text, json or jsonb:
 --
 --   enqueue(topic, body, key, headers, delay, deliver_at, dedup_id)
@@ -60,7 +65,7 @@ END $$;
 --
 -- Each has three overloads, which are ranked so that no call is ambiguous. For an argument without a type, PostgreSQL prefers
 -- text to all other types, but does not prefer jsonb to json. So the last overload has a domain as the type of its topic, and is
--- chosen only if no other one fits.
+-- chosen only if no other one fits. replace has these overloads for a name of type text, numeric and uuid.
 DO $overloads$
 DECLARE
   action record;
@@ -77,16 +82,18 @@ BEGIN
     RAISE invalid_parameter_value USING MESSAGE = 'spillway.{action}: key must be text, a number or a UUID';
   END IF;
   RETURN spillway.{action}(topic => CAST(topic AS text), body => body, key => CAST(key AS text), headers => CAST(headers AS jsonb),
-    delay => delay, deliver_at => deliver_at, {name} => {name});
+    delay => delay, deliver_at => deliver_at, {name} => CAST({name} AS text));
 END $body$ $$;
 BEGIN
   IF to_regtype('spillway.outbox_topic_name') IS NULL THEN
     CREATE DOMAIN spillway.outbox_topic_name AS text;
   END IF;
   FOR action IN SELECT * FROM (VALUES
-    ('enqueue', 'dedup_id', '', ', dedup_id text DEFAULT NULL'),
-    ('replace', 'name', 'name text, ', '')
-  ) v (function_name, name_parameter, before_body, after_times) LOOP
+    ('enqueue', 'dedup_id', '', ', dedup_id text DEFAULT NULL', as_owner),
+    ('replace', 'name', 'name text, ', '', as_owner),
+    ('replace', 'name', 'name numeric, ', '', converting),
+    ('replace', 'name', 'name uuid, ', '', converting)
+  ) v (function_name, name_parameter, before_body, after_times, first_implementation) LOOP
     FOR body IN SELECT * FROM (VALUES
       ('bytea', 'body'),
       ('text', $$convert_to(body, 'UTF8')$$),
@@ -94,7 +101,7 @@ BEGIN
       ('jsonb', $$convert_to(CAST(body AS text), 'UTF8')$$)
     ) v (type_name, bytes) LOOP
       FOR overload IN SELECT * FROM (VALUES
-        ('text', 'text DEFAULT NULL', 'jsonb', as_owner),
+        ('text', 'text DEFAULT NULL', 'jsonb', action.first_implementation),
         ('text', 'anycompatible', 'jsonb', converting),
         ('spillway.outbox_topic_name', 'anycompatible DEFAULT CAST(NULL AS text)', 'json', converting)
       ) v (topic, key, headers, implementation) LOOP

@@ -19,7 +19,9 @@ func TestNoCallIsAmbiguous(t *testing.T) {
 		", headers => jsonb_build_object('h', 'v')": "v", ", headers => json_build_object('h', 'v')": "v",
 	}
 	f := installed(t)
-	for _, call := range []string{"enqueue(%s, %s%s%s)", "replace(%s, 'n', %s%s%s)"} {
+	for _, call := range []string{
+		"enqueue(%s, %s%s%s)", "replace(%s, 'n', %s%s%s)", "replace(%s, 17, %s%s%s)", "replace(%s, gen_random_uuid(), %s%s%s)",
+	} {
 		var sql string
 		var want []string
 		for _, topic := range []string{"'t'", "'t'::text", "'t'::varchar", "'t'::name"} {
