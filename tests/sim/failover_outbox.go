@@ -141,6 +141,11 @@ func (n *outboxNet) RetryTopic(context.Context, string, int64) (lastID int64, mo
 	return 0, false, nil
 }
 
+// RetryDeliveries implements outboxdb.Source.
+func (n *outboxNet) RetryDeliveries(context.Context, string, time.Time, time.Time) (next time.Time, _ error) {
+	return time.Time{}, nil
+}
+
 // Continue implements outboxdb.Source.
 func (n *outboxNet) Continue(ctx context.Context, token string, _ int64) error {
 	return n.update(ctx, "continue", token, func() { n.w.violation(ruleOutbox, "the outbox continues, although repeats are not allowed") })

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -23,6 +24,10 @@ type sender struct {
 	unsent   int
 	rejected []outboxdb.Rejection
 	groups   []*group
+	// afterCancel has, by ID, the rejections of replace rows. Each applies only once the waiting message of its name is cancelled.
+	afterCancel map[int64]outboxdb.Rejection
+	// cancelled has the IDs of the rejected replace rows for which that has happened.
+	cancelled map[int64]bool
 	// deadline ends the appends of each topic, except for its first.
 	deadline time.Time
 }
@@ -32,13 +37,17 @@ func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batc
 	if p.checkpoint.Token != batch.Token {
 		p.checkpoint = record.OutboxCheckpoint{Outbox: p.state.ID, Database: p.state.Database, Batch: batch.Number, Token: batch.Token}
 	}
-	s := &sender{Drain: d, position: p, deadline: d.deps.Clock().Add(batchTime)}
+	s := &sender{
+		Drain: d, position: p, deadline: d.deps.Clock().Add(batchTime),
+		afterCancel: make(map[int64]outboxdb.Rejection), cancelled: make(map[int64]bool),
+	}
 	if !p.checkpoint.Closed {
 		if err := s.sendRows(ctx, batch.Rows); err != nil {
 			return outcome{}, err
 		}
 	}
-	sent, _ := splitDone(batch.Rows, &p.checkpoint)
+	sent, _ := splitDone(batch.Rows, &p.checkpoint, s.cancelled)
+	slices.SortFunc(s.rejected, func(a, b outboxdb.Rejection) int { return cmp.Compare(a.ID, b.ID) })
 	s.rejected = slices.DeleteFunc(s.rejected, func(r outboxdb.Rejection) bool {
 		_, superseded := slices.BinarySearch(sent, r.ID)
 		return superseded
@@ -59,7 +68,7 @@ func (d *Drain) sendBatch(ctx context.Context, p *position, batch *outboxdb.Batc
 }
 
 func (s *sender) sendRows(ctx context.Context, rows []outboxdb.Row) error {
-	_, rows = splitDone(rows, &s.checkpoint)
+	_, rows = splitDone(rows, &s.checkpoint, nil)
 	s.unsent = len(rows)
 	groups, err := s.groupByTopic(ctx, rows)
 	if err != nil {
@@ -93,7 +102,14 @@ func (s *sender) sendGroup(ctx context.Context, g *group) error {
 			return err
 		}
 		began, step := s.deps.Clock(), nextStep(rows[:min(limit, len(rows))])
-		err := s.appendStep(ctx, g, step)
+		first := step[0]
+		_, cancelOnly := s.afterCancel[first.ID]
+		var err error
+		if cancelOnly {
+			err = s.cancelAndReject(ctx, g, first)
+		} else {
+			err = s.appendStep(ctx, g, step)
+		}
 		invalid := queue.Is(err, queue.KindTooLarge) || queue.Is(err, queue.KindInvalid)
 		switch {
 		case err == nil:
@@ -102,8 +118,12 @@ func (s *sender) sendGroup(ctx context.Context, g *group) error {
 			return err
 		case invalid && len(step) > 1:
 			limit = len(step) / 2
+		case invalid && first.Action == outboxdb.Replace && !cancelOnly:
+			s.afterCancel[first.ID] = s.rejection(g.topic, first, err)
+			// Only its cancel remains, whatever the deadline. The next batch decides which of the later rows are held.
+			g.rows, rows = step, step
 		case invalid:
-			s.reject(g.topic, step[0], err)
+			s.reject(g.topic, first, err)
 			return nil
 		default:
 			// This write shows that only the topic has failed, and that the failed transaction will never take effect.
@@ -157,12 +177,7 @@ func (s *sender) appendStep(ctx context.Context, g *group, rows []*outboxdb.Row)
 			return err
 		}
 		duplicates = n
-		_, err = prepared.Commit(ctx, put)
-		g.topic = prepared.Topic()
-		if failed, ok := meta.AsConditionFailed(err); ok && failed.Key == next.Key() {
-			return outboxdb.ErrStale
-		}
-		return meta.Resolve(ctx, s.deps.Meta, put, err)
+		return s.commit(ctx, g, prepared, put)
 	})
 	if err != nil {
 		return err
@@ -172,6 +187,16 @@ func (s *sender) appendStep(ctx context.Context, g *group, rows []*outboxdb.Row)
 	s.sent.Add(int64(len(rows)))
 	s.duplicates.Add(int64(duplicates))
 	return nil
+}
+
+// commit applies a change and writes the checkpoint, in one transaction.
+func (s *sender) commit(ctx context.Context, g *group, prepared change, checkpoint meta.Put) error {
+	_, err := prepared.Commit(ctx, checkpoint)
+	g.topic = prepared.Topic()
+	if failed, ok := meta.AsConditionFailed(err); ok && failed.Key == s.checkpoint.Key() {
+		return outboxdb.ErrStale
+	}
+	return meta.Resolve(ctx, s.deps.Meta, checkpoint, err)
 }
 
 // writeCheckpoint stores the checkpoint under a new version, which makes all transactions that are still under way fail.

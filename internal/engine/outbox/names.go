@@ -14,8 +14,9 @@ import (
 )
 
 // This file handles the rows of spillway.replace and spillway.cancel. Each is a transaction of its own, in the order of its
-// topic's rows. Two rules keep the order of a name when a row is not sent in its turn:
+// topic's rows. Three rules keep the order of a name when a row is not sent in its turn:
 //   - A replace or cancel that was applied supersedes the earlier unsent rows of its name.
+//   - A replace that is rejected still cancels the waiting message of its name, and supersedes the earlier delayed rows.
 //   - An enqueue is held behind a rejected replace or cancel of its name.
 
 var errNameHeld = &queue.Error{
@@ -53,7 +54,32 @@ func (s *sender) prepare(ctx context.Context, topic *topics.Map, rows []*outboxd
 	if err != nil {
 		return nil, 0, err
 	}
-	return prepared, prepared.Duplicates(), nil
+	duplicates = prepared.Duplicates()
+	return prepared, duplicates, nil
+}
+
+// cancelAndReject cancels the message that a replace row has outdated, and then rejects the row. The checkpoint guards the
+// cancel but does not mark the row, so the cancel may be repeated after a crash. That cannot remove the message of a later row:
+// an enqueue is held behind this row, and a replace supersedes it.
+func (s *sender) cancelAndReject(ctx context.Context, g *group, row *outboxdb.Row) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	put := meta.Put{Record: new(s.checkpoint), If: s.unchanged, Version: meta.NewVersion(s.deps.IDs)}
+	err := meta.Retry(ctx, s.deps.IDs, g.names[0], maxAttempts, func() error {
+		prepared, err := s.deps.Named.PrepareCancel(ctx, g.topic, row.DedupID)
+		if err != nil || prepared.Removed() == 0 {
+			return err
+		}
+		if err := s.commit(ctx, g, prepared, put); err != nil {
+			return err
+		}
+		s.unchanged = meta.At(put.Version)
+		return nil
+	})
+	if err == nil {
+		s.rejected, s.cancelled[row.ID] = append(s.rejected, s.afterCancel[row.ID]), true
+	}
+	return err
 }
 
 // heldNames has the names whose replace or cancel is rejected in this batch.
@@ -98,15 +124,23 @@ func isWaitingAt(row *outboxdb.Row, at time.Time) bool {
 
 // splitDone divides the rows of a batch. Those that the checkpoint marks are done, and so are the earlier rows with the name of
 // a marked replace or cancel. That depends only on the checkpoint, so a process that continues the batch agrees.
-func splitDone(rows []outboxdb.Row, checkpoint *record.OutboxCheckpoint) (done []int64, remaining []outboxdb.Row) {
-	superseded := make(map[messageName]bool)
+//
+// The delayed rows before a rejected replace in cancelled are done too, since coalesce has left them out. They are deleted in
+// the same transaction that records the rejection.
+func splitDone(rows []outboxdb.Row, checkpoint *record.OutboxCheckpoint, cancelled map[int64]bool) (done []int64, remaining []outboxdb.Row) {
+	superseded, removedAt := make(map[messageName]bool), make(map[messageName]time.Time)
 	for i := len(rows) - 1; i >= 0; i-- {
 		row := &rows[i]
 		sent := checkpoint.IsSent(row.Position)
 		if sent && row.Action != outboxdb.Enqueue {
 			superseded[nameOf(row)] = true
 		}
-		if sent || superseded[nameOf(row)] {
+		at, removed := removedAt[nameOf(row)]
+		removed = removed && isWaitingAt(row, at)
+		if cancelled[row.ID] || removed && row.Action == outboxdb.Replace {
+			removedAt[nameOf(row)] = row.Enqueued
+		}
+		if sent || removed || superseded[nameOf(row)] {
 			done = append(done, row.ID)
 		} else {
 			remaining = append(remaining, *row)

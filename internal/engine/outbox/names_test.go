@@ -190,3 +190,55 @@ func TestTheIDIsLeftOutOfFullHeaders(t *testing.T) {
 		f.want("messages", f.receive("b"), "[copied#1 large# many#]")
 	})
 }
+
+func TestARejectedReplaceCancelsTheWaitingMessage(t *testing.T) {
+	old, tooFar := replaceRow("n", "old", time.Minute), replaceRow("n", "too far ahead", time.Hour)
+	held, tooLarge := replaceRow("n", "held", time.Minute), outboxdb.Row{Topic: "jobs", Key: "k", Body: make([]byte, 2<<20)}
+	held.Key = "k"
+	for name, c := range map[string]struct {
+		rows               []outboxdb.Row
+		messages, rejected string
+	}{
+		"invalid":           {[]outboxdb.Row{old, old, tooFar}, "[]", "[3:invalid_argument]"},
+		"held for its key":  {[]outboxdb.Row{old, tooLarge, held}, "[]", "[2:too_large 3:held]"},
+		"a due row is sent": {[]outboxdb.Row{replaceRow("n", "now", 0), old, tooFar}, "[now#1]", "[3:invalid_argument]"},
+	} {
+		for _, rowsPerBatch := range []int{2, 10} {
+			t.Run(fmt.Sprint(name, " in batches of ", rowsPerBatch), func(t *testing.T) {
+				simulateNames(t, func(f *fixture) {
+					f.db.batchRows = rowsPerBatch
+					f.start(f.db)
+					f.send(c.rows...)
+					time.Sleep(time.Minute + time.Second)
+					f.want("messages", f.receive("jobs"), c.messages)
+					f.want("rejected", f.rejectedCodes(), c.rejected)
+					f.want("backlog", len(f.db.backup().rows), 0)
+				})
+			})
+		}
+	}
+}
+
+func TestARejectedReplaceCancelsWithAFaultAtEachStoreCall_Slow(t *testing.T) {
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		simulateNames(t, func(f *fixture) {
+			_, stop := f.start(f.db)
+			f.send(replaceRow("x", "outdated", time.Minute), replaceRow("y", "outdated", time.Minute))
+			stop()
+			// Repeating the cancel for y would remove the last message.
+			f.db.enqueue(replaceRow("x", "coalesced", time.Minute), replaceRow("x", "too far ahead", time.Hour),
+				replaceRow("y", strings.Repeat("large", 1<<18), 0), replaceRow("y", "newest", time.Minute))
+			_, stop = f.start(f.db, testsys.WithFaults(plan))
+			time.Sleep(time.Second + time.Millisecond)
+			stop()
+			f.start(f.db)
+			time.Sleep(7 * time.Second)
+			plan.Release()
+			time.Sleep(70 * time.Second)
+			f.want("messages", f.receive("jobs"), "[newest#6]")
+			f.want("rejected", f.rejectedCodes(), "[4:invalid_argument]")
+			f.want("backlog", len(f.db.backup().rows), 0)
+			f.want("findings of fsck", f.Fsck(), "[]")
+		})
+	}, append(fault.DefaultFaults(), fault.Repeat, fault.Late)...)
+}

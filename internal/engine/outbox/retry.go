@@ -42,8 +42,9 @@ func settingsOf(topic *topics.Map) topicSettings {
 	return topicSettings{topic.ID(), topic.Topic.State, topic.Topic.FencingTokenHash, topic.Topic.Config}
 }
 
-// retries tracks the names that have rejected rows, to retry those when their topic appears or changes. It is not stored: a
-// process that begins to drain does not know why rows were rejected, so it retries them once if their topic exists.
+// retries tracks the names that have rejected rows, to retry those when their topic appears or changes, or when their
+// delivery time comes within max_delay. It is not stored: a process that begins to drain does not know why rows were rejected,
+// so it retries them once if their topic exists.
 type retries struct {
 	names             map[string]*rejectedName
 	checkAt, relistAt time.Time
@@ -58,6 +59,9 @@ type rejectedName struct {
 	marking  bool
 	markedID int64
 	checkAt  time.Time
+	// nextDelivery is the earliest delivery time of the rows that were further ahead than maxDelay. It is zero if there are none.
+	nextDelivery time.Time
+	maxDelay     time.Duration
 }
 
 // noteRejection records that a row is rejected. topic is nil if the name leads to none.
@@ -73,7 +77,16 @@ func (r *retries) noteRejection(name string, topic *topics.Map, held bool) {
 	n.held = n.held || held
 }
 
-// retryRejected marks rejected rows for another attempt if their topic has changed. It runs between batches.
+// noteTooEarly adds to noteRejection that the row's delivery time is further ahead than its topic allows.
+func (r *retries) noteTooEarly(name string, deliverAt time.Time, maxDelay time.Duration) {
+	n := r.names[name]
+	if n.nextDelivery.IsZero() || deliverAt.Before(n.nextDelivery) {
+		n.nextDelivery = deliverAt
+	}
+	n.maxDelay = maxDelay
+}
+
+// retryRejected marks rejected rows for another attempt if that may succeed now. It runs between batches.
 func (d *Drain) retryRejected(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -96,6 +109,9 @@ func (d *Drain) retryRejected(ctx context.Context) error {
 			break
 		}
 		d.checkTopic(ctx, name, n)
+		if err := d.retryInRange(ctx, name, n); err != nil {
+			return err
+		}
 		if !n.marking {
 			continue
 		}
@@ -109,6 +125,19 @@ func (d *Drain) retryRejected(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// retryInRange marks the rows whose delivery time has come within max_delay.
+func (d *Drain) retryInRange(ctx context.Context, name string, n *rejectedName) error {
+	limit := d.deps.Clock().Add(n.maxDelay)
+	if n.nextDelivery.IsZero() || n.nextDelivery.After(limit) {
+		return nil
+	}
+	next, err := d.source.RetryDeliveries(ctx, name, n.nextDelivery, limit)
+	if err == nil {
+		n.nextDelivery = next
+	}
+	return err
 }
 
 func (d *Drain) listRejected(ctx context.Context) error {

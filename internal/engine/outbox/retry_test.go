@@ -2,6 +2,7 @@ package outbox_test
 
 import (
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -112,5 +113,47 @@ func TestHeldRowsAreSentOnceOrderNoLongerMatters(t *testing.T) {
 		time.Sleep(topicChangeTime)
 		f.want("rejected", f.rejectedCodes(), "[1:too_large]")
 		f.want("stored", f.Status("b").Messages, 1)
+	})
+}
+
+func (f *fixture) wantReason(index int, text string) {
+	f.t.Helper()
+	if reason := f.db.backup().rejected[index].Reason; !strings.Contains(reason, text) {
+		f.t.Errorf("the reason %q lacks %q", reason, text)
+	}
+}
+
+func TestARowIsRetriedWhenItsDeliveryTimeComesIntoRange(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.create("jobs", topics.Config{Delays: "allowed", MaxDelay: 10 * time.Second})
+		f.start(f.db)
+		first, second := time.Now().Add(20*time.Second), time.Now().Add(40*time.Second)
+		f.send(
+			outboxdb.Row{Topic: "jobs", Body: []byte("second"), DeliverAt: &second},
+			outboxdb.Row{Topic: "jobs", Body: []byte("first"), DeliverAt: &first},
+			outboxdb.Row{Topic: "jobs", Delay: new(time.Hour)},
+		)
+		f.wantReason(1, "retried at "+first.Add(-10*time.Second).UTC().Format(time.RFC3339))
+		for _, due := range []struct {
+			at   time.Time
+			want string
+		}{{first, "[first#2]"}, {second, "[second#1]"}} {
+			time.Sleep(time.Until(due.at) - time.Second)
+			f.want("messages before the time", f.receive("jobs"), "[]")
+			time.Sleep(2 * time.Second)
+			f.want("messages after the time", f.receive("jobs"), due.want)
+		}
+		f.want("rejected", f.rejectedCodes(), "[3:invalid_argument]")
+		f.want("rows read, with one retry each for two", f.db.rowsRead.Load(), 5)
+	})
+}
+
+func TestReasonsNameTheCommandThatFixesThem(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.start(f.db)
+		f.send(outboxdb.Row{Topic: "b", DedupID: "d"}, outboxdb.Row{Topic: "b", Delay: new(time.Minute)})
+		f.wantReason(0, "spillway topic update TOPIC --dedup-window DURATION")
+		f.wantReason(0, "spillway.replace")
+		f.wantReason(1, "spillway topic update TOPIC --delays allowed")
 	})
 }

@@ -156,8 +156,24 @@ func (m *memorySource) Finish(_ context.Context, token string, sent []int64, rej
 			rows = append(rows, row)
 		}
 	}
+	for _, row := range m.pending {
+		if row.Action != outboxdb.Enqueue && slices.Contains(sent, row.ID) {
+			m.deleteSuperseded(row)
+		}
+	}
 	m.rows = rows
 	return nil
+}
+
+// deleteSuperseded deletes the earlier rejected rows with the name of a sent replace or cancel.
+func (m *memorySource) deleteSuperseded(sent outboxdb.Row) {
+	m.aside = slices.DeleteFunc(slices.Clone(m.aside), func(row outboxdb.Row) bool {
+		superseded := row.Topic == sent.Topic && row.DedupID == sent.DedupID && row.ID < sent.ID
+		if superseded {
+			m.rejected = slices.DeleteFunc(slices.Clone(m.rejected), func(r outboxdb.Rejection) bool { return r.ID == row.ID })
+		}
+		return superseded
+	})
 }
 
 func (m *memorySource) RejectedTopics(context.Context) (names []string, _ error) {
@@ -184,6 +200,21 @@ func (m *memorySource) RetryTopic(_ context.Context, topic string, afterID int64
 		return 0, false, nil
 	}
 	return ids[m.batchRows-1], true, nil
+}
+
+func (m *memorySource) RetryDeliveries(_ context.Context, topic string, from, until time.Time) (next time.Time, _ error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, row := range m.aside {
+		switch at := row.DeliverAt; {
+		case row.Topic != topic || at == nil || at.Before(from):
+		case !at.After(until):
+			m.retry = append(slices.Clip(m.retry), row.ID)
+		case next.IsZero() || at.Before(next):
+			next = *at
+		}
+	}
+	return next, nil
 }
 
 func (m *memorySource) Continue(_ context.Context, token string, possibleRepeats int64) error {

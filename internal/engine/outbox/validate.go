@@ -2,7 +2,10 @@ package outbox
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -12,7 +15,7 @@ import (
 
 const heldReason = "an earlier row with the same topic and key is rejected; retry or discard that row"
 
-// group holds the valid rows of a batch for one topic, which they may reach by several names.
+// group holds the rows of a batch that apply to one topic, which they may reach by several names.
 type group struct {
 	topic *topics.Map
 	names []string
@@ -29,7 +32,8 @@ type destination struct {
 	holdsKeys bool
 }
 
-// groupByTopic groups the rows that can be sent now, and rejects those that cannot be sent at all.
+// groupByTopic groups the rows that can be sent now, and rejects those that cannot be sent at all. A replace of the second kind
+// is grouped too, because it must cancel the waiting message in its turn.
 func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (groups []*group, _ error) {
 	byName := make(map[string][]*outboxdb.Row)
 	for i := range rows {
@@ -54,16 +58,24 @@ func (s *sender) groupByTopic(ctx context.Context, rows []outboxdb.Row) (groups 
 				to.reason = errNameHeld
 			}
 		}
+		var rejection *outboxdb.Rejection
 		switch key := (topicKey{row.Topic, row.Key}); {
 		case to.holdsKeys && (row.Held || held[key]):
 			s.retries.noteRejection(row.Topic, to.topic, true)
-			s.rejected = append(s.rejected, outboxdb.Rejection{ID: row.ID, Code: outboxdb.CodeHeld, Reason: heldReason})
-			names.add(row)
+			rejection = &outboxdb.Rejection{ID: row.ID, Code: outboxdb.CodeHeld, Reason: heldReason}
 		case to.reason != nil:
-			s.reject(to.topic, row, to.reason)
-			held[key] = row.Key != ""
+			rejection, held[key] = new(s.rejection(to.topic, row, to.reason)), row.Key != ""
+		}
+		if rejection != nil {
 			names.add(row)
-		case to.topic != nil:
+			if row.Action != outboxdb.Replace || to.topic == nil {
+				s.rejected = append(s.rejected, *rejection)
+				delete(s.postponed, row.Topic)
+				continue
+			}
+			s.afterCancel[row.ID] = *rejection
+		}
+		if to.topic != nil {
 			g := byID[to.topic.ID()]
 			if g == nil {
 				g = &group{topic: to.topic}
@@ -121,7 +133,7 @@ func (s *sender) validate(topic *topics.Map, row *outboxdb.Row) error {
 	if err := topic.CheckWriter("produce", ""); err != nil {
 		return err
 	}
-	const needsDelays = "needs a topic that allows delays; change the topic's setting delays"
+	const needsDelays = "needs a topic that allows delays (spillway topic update TOPIC --delays allowed)"
 	m, times := messageOf(topic, row), topic.Topic.Config.Times()
 	switch {
 	case m.Delay > 0 && !times.AllowsDelay():
@@ -129,21 +141,33 @@ func (s *sender) validate(topic *topics.Map, row *outboxdb.Row) error {
 	case m.DeliverAt > s.deps.Clock.Millis() && !times.AllowsDelay():
 		return queue.Invalid("deliver_at", nil, needsDelays)
 	case row.Action == outboxdb.Enqueue && m.DedupID != "" && times.DedupWindow == 0:
-		return queue.Invalid("dedup_id", nil, "needs a topic with a dedup_window")
+		return queue.Invalid("dedup_id", nil, "needs a topic with a dedup_window (spillway topic update TOPIC --dedup-window DURATION); "+
+			"to name a message without deduplication, call spillway.replace instead")
 	}
 	return s.deps.Produce.Validate(topic, &m)
 }
 
-// reject sets a row aside. The reason is stored in the application's database, so it hides the topic behind a link.
-// topic is nil if the name leads to none.
+// reject sets a row aside.
 func (s *sender) reject(topic *topics.Map, row *outboxdb.Row, cause error) {
+	s.rejected = append(s.rejected, s.rejection(topic, row, cause))
+	delete(s.postponed, row.Topic)
+}
+
+// rejection describes why a row is rejected, and arranges its retry. The reason is stored in the application's database, so it
+// hides the topic behind a link. topic is nil if the name leads to none.
+func (s *sender) rejection(topic *topics.Map, row *outboxdb.Row, cause error) outboxdb.Rejection {
 	s.retries.noteRejection(row.Topic, topic, false)
+	if invalid, ok := errors.AsType[*queue.Error](cause); ok && row.DeliverAt != nil && strings.HasSuffix(invalid.Field, "delay") {
+		limit := topic.Topic.Config.Times().MaxDelay
+		s.retries.noteTooEarly(row.Topic, *row.DeliverAt, limit)
+		cause = queue.Invalid("deliver_at", nil, "is further ahead than the topic's max_delay of %s seconds, so the row is retried at %s; %s",
+			queue.Plain(limit.Seconds()), row.DeliverAt.Add(-limit).UTC().Format(time.RFC3339), topics.RaiseMaxDelay)
+	}
 	reason := cause.Error()
 	if s.scope.Covers(row.Topic) {
 		reason = s.scope.RedactText(reason)
 	}
-	s.rejected = append(s.rejected, outboxdb.Rejection{ID: row.ID, Code: string(queue.CodeOf(cause)), Reason: reason})
-	delete(s.postponed, row.Topic)
+	return outboxdb.Rejection{ID: row.ID, Code: string(queue.CodeOf(cause)), Reason: reason}
 }
 
 func messageOf(topic *topics.Map, row *outboxdb.Row) produce.Message {

@@ -47,6 +47,9 @@ type Source interface {
 	// RetryTopic marks the first rejected rows of a topic above an ID for another attempt. If more may follow, it returns the
 	// last ID that it has marked.
 	RetryTopic(ctx context.Context, topic string, afterID int64) (lastID int64, more bool, _ error)
+	// RetryDeliveries marks the rejected rows of a topic whose DeliverAt is between two times, inclusive, and the rows that they
+	// hold. It returns the earliest DeliverAt after that range, or the zero time.
+	RetryDeliveries(ctx context.Context, topic string, from, until time.Time) (next time.Time, _ error)
 	// Inspect returns the state, and counts the rows.
 	Inspect(ctx context.Context) (State, Stats, error)
 }
@@ -129,7 +132,7 @@ func (r *Row) Size() int {
 }
 
 // Action says which SQL function has added a row. Source.Finish deletes the earlier rejected rows with the name of a sent
-// Replace, or of a sent or rejected Cancel.
+// Replace, or of a sent or rejected Cancel. For a rejected Replace, it deletes those that were not yet due.
 type Action string
 
 // The actions of rows.

@@ -114,6 +114,23 @@ func TestRetryTopicMarksItsRowsInPages(t *testing.T) {
 	})
 }
 
+func TestRetryDeliveriesMarksARangeAndTheRowsThatItHolds(t *testing.T) {
+	day := func(n int) time.Time { return time.Date(2020, 1, n, 0, 0, 0, 0, time.UTC) }
+	eachVersion(t, func(f *fixture) {
+		f.exec(`SELECT spillway.enqueue('other', '', deliver_at => $1)`, day(2))
+		for n := 1; n <= 5; n++ {
+			f.exec(`SELECT spillway.enqueue('t', $1::text, key => $1::text, deliver_at => $2)`, day(n).Format("2"), day(n))
+		}
+		f.rejectAll()
+		f.exec(`SELECT spillway.enqueue('t', 'held', key => '2')`)
+		f.want("bodies", f.drain(), "[]")
+		f.want("next", must(f.RetryDeliveries(f.ctx, "t", day(2), day(3))).UTC(), day(4))
+		f.want("bodies", f.drain(), "[2 3 held]")
+		f.want("next of an empty range", must(f.RetryDeliveries(f.ctx, "t", day(6), day(7))).IsZero(), true)
+		f.want("bodies", f.drain(), "[]")
+	})
+}
+
 func TestContinueNeedsTheTokenAndNoHeartbeat(t *testing.T) {
 	eachVersion(t, func(f *fixture) {
 		f.exec(`SELECT spillway.enqueue('t', 'a')`)

@@ -66,6 +66,20 @@ func (db *DB) RetryTopic(ctx context.Context, topic string, afterID int64) (last
 	return lastID, more, err
 }
 
+// RetryDeliveries implements outboxdb.Source.
+func (db *DB) RetryDeliveries(ctx context.Context, topic string, from, until time.Time) (time.Time, error) {
+	var next *time.Time
+	err := db.transact(ctx, callTimeout, func(b *pgx.Batch) {
+		b.Queue(`SELECT spillway.outbox_resolve(coalesce(array_agg(id) FILTER (WHERE deliver_at <= $3), '{}'), '', false),
+			min(deliver_at) FILTER (WHERE deliver_at > $3) FROM spillway.outbox_rejected WHERE topic = $1 AND deliver_at >= $2`,
+			topic, from, until).QueryRow(into(nil, &next))
+	})
+	if err != nil || next == nil {
+		return time.Time{}, err
+	}
+	return *next, nil
+}
+
 // Discard deletes rejected rows and returns their number. Rows that they hold are retried, unless they match the filter too.
 func (db *DB) Discard(ctx context.Context, f Filter) (int64, error) { return db.resolve(ctx, f, true) }
 

@@ -1,5 +1,6 @@
 -- The rows of one name apply in their order, even if one of them is rejected:
 --  * A replace or cancel deletes the earlier rejected rows of its name, which would otherwise undo it when they are retried.
+--    A rejected replace deletes only those that were not yet due.
 --  * An enqueue cannot take the place of an earlier replace or cancel, so it is held behind a rejected one, with the code held_name.
 CREATE INDEX IF NOT EXISTS outbox_rejected_name ON spillway.outbox_rejected (topic, dedup_id, (id + 0)) WHERE dedup_id IS NOT NULL;
 CREATE INDEX IF NOT EXISTS outbox_rejected_name_holder ON spillway.outbox_rejected (topic, dedup_id, (id + 0))
@@ -14,13 +15,15 @@ BEGIN
   IF NOT FOUND THEN
     RETURN;
   END IF;
-  -- A rejected cancel counts too, so that retrying only the earlier row cannot bring the message back.
+  -- Rejected rows count too, so that retrying only the earlier row cannot bring the message back.
   SELECT array_agg(earlier.id) INTO superseded FROM (
-    SELECT o.topic, o.dedup_id, max(o.id) AS id FROM unnest(sent || rejected) WITH ORDINALITY batch (id, n),
-      LATERAL (SELECT * FROM spillway.outbox WHERE id = batch.id LIMIT 1) o
-    WHERE o.headers ->> 0 = 'cancel' OR o.headers ->> 0 = 'replace' AND n <= cardinality(sent) GROUP BY o.topic, o.dedup_id
+    SELECT o.topic, o.dedup_id, max(o.id) AS id, max(o.enqueued_at) AS enqueued_at,
+      max(o.id) FILTER (WHERE o.headers ->> 0 = 'cancel' OR n <= cardinality(sent)) AS supersedes_all_below
+    FROM unnest(sent || rejected) WITH ORDINALITY batch (id, n), LATERAL (SELECT * FROM spillway.outbox WHERE id = batch.id LIMIT 1) o
+    WHERE jsonb_typeof(o.headers) = 'array' GROUP BY o.topic, o.dedup_id
   ) newest, LATERAL (
-    SELECT id FROM spillway.outbox_rejected WHERE topic = newest.topic AND dedup_id = newest.dedup_id AND id + 0 < newest.id OFFSET 0
+    SELECT id FROM spillway.outbox_rejected WHERE topic = newest.topic AND dedup_id = newest.dedup_id AND id + 0 < newest.id
+      AND (id + 0 < newest.supersedes_all_below OR delay > interval '0' OR deliver_at > newest.enqueued_at) OFFSET 0
   ) earlier;
   IF superseded IS NOT NULL THEN
     PERFORM spillway.outbox_resolve(superseded, '', true);

@@ -137,3 +137,26 @@ func TestACancelledReminderDoesNotComeBack(t *testing.T) {
 	_, err := s.Named.Get(f.ctx, "later", "cancelled", nil)
 	f.want("code", queue.CodeOf(err), queue.CodeDelayedNotFound)
 }
+
+func TestARejectedReplaceDeletesEarlierRejectedRowsThatWereNotDue(t *testing.T) {
+	f := installed(t)
+	f.exec(`SELECT spillway.replace('t', 'n', 'due'), spillway.enqueue('t', 'b', dedup_id => 'n', delay => '1 day'),
+		spillway.enqueue('t', 'b', dedup_id => 'n', deliver_at => now() + '1 day'), spillway.replace('t', 'other', 'b', delay => '1 day')`)
+	f.finishWith(f.take(), "invalid", "invalid", "invalid", "invalid")
+	f.exec(`SELECT spillway.replace('t', 'n', 'newest', deliver_at => now() + '2 days')`)
+	f.finishWith(f.take(), "invalid")
+	f.wantRejectedIDs("1 4 5")
+}
+
+func TestANameMayBeANumberOrAUUID(t *testing.T) {
+	const uuid = "00000000-0000-0000-0000-000000000017"
+	f := installed(t)
+	for name, want := range map[string]string{
+		"17": "17", "17::smallint": "17", "17::bigint": "17", "'017'": "017", "'17'::varchar": "17", "'" + uuid + "'::uuid": uuid,
+	} {
+		f.exec(`SELECT spillway.cancel('t', ` + name + `), spillway.replace('t', ` + name + `, 'b')`)
+		batch := f.take()
+		f.want(name, []string{batch.Rows[0].DedupID, batch.Rows[1].DedupID}, []string{want, want})
+		f.finish(batch)
+	}
+}
