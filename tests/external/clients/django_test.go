@@ -124,6 +124,21 @@ func (s *djangoShop) awaitReminders(want int) {
 	expectValue(s.t, "waiting reminders", n, want)
 }
 
+// deliverDuringOutage stops the database before the worker gets the job that enqueue adds, and waits until the worker has it.
+func (s *djangoShop) deliverDuringOutage(enqueue func()) {
+	s.t.Helper()
+	warnings := func() int { return strings.Count(s.worker.output(), "the database is unavailable") }
+	before := warnings()
+	_, err := s.client.PauseSubscription(s.t.Context(), "shop.mail", "send")
+	must(s.t, err)
+	enqueue()
+	s.awaitEmptyOutbox()
+	s.database.Crash()
+	_, err = s.client.ResumeSubscription(s.t.Context(), "shop.mail", "send")
+	must(s.t, err)
+	s.worker.await("a warning about the database", func() bool { return warnings() > before })
+}
+
 func TestDjangoExample(t *testing.T) {
 	t.Parallel()
 	s, tomorrow := startDjangoShop(t), time.Now().Add(24*time.Hour)
@@ -159,20 +174,23 @@ func TestDjangoExample(t *testing.T) {
 	// A job arrives while the database is down and the worker's connections are broken.
 	s.post("/bookings", "joe@example.com", tomorrow, http.StatusCreated)
 	s.awaitMails("joe@example.com", confirmation)
-	_, err := s.client.PauseSubscription(t.Context(), "shop.mail", "send")
-	must(t, err)
-	s.post("/bookings/12/reschedule", "", time.Now(), http.StatusNoContent)
-	s.awaitEmptyOutbox()
-	s.database.Crash()
-	_, err = s.client.ResumeSubscription(t.Context(), "shop.mail", "send")
-	must(t, err)
-	s.worker.awaitOutput("postponing a job")
+	s.deliverDuringOutage(func() { s.post("/bookings/12/reschedule", "", time.Now(), http.StatusNoContent) })
 	s.database.Start()
 	s.awaitMails("joe@example.com", confirmation, reminder)
-	s.post("/bookings", "sam@example.com", tomorrow, http.StatusCreated)
-	s.awaitMails("sam@example.com", confirmation)
 
+	// The outage has used up none of the customer's five mails.
+	for range 3 {
+		s.post("/bookings", "joe@example.com", tomorrow, http.StatusCreated)
+	}
+	s.awaitMails("joe@example.com", confirmation, reminder, confirmation, confirmation, confirmation)
+
+	// A worker that waits for the database stops long before its drain_timeout of 30 seconds.
+	s.deliverDuringOutage(func() { s.post("/bookings", "sam@example.com", tomorrow, http.StatusCreated) })
+	began := time.Now()
 	s.worker.stop()
+	expectValue(t, "the worker has stopped promptly", time.Since(began) < 10*time.Second, true)
+	s.database.Start()
+
 	expectValue(t, "mails to the busy customer", len(s.mails("busy@example.com")), 5)
 	expectValue(t, "dead letters", len(s.stored("shop.mail.dead")), 0)
 	run(t, ".", append(s.manage.args, "makemigrations", "--check"), s.manage.env...)

@@ -2,6 +2,7 @@
 
 import logging
 import signal
+import threading
 from collections.abc import Callable
 
 from django.conf import settings
@@ -12,19 +13,31 @@ from shop import jobs
 from spillway import Client, Consumer, Message, Postpone
 
 log = logging.getLogger(__name__)
+stopping = threading.Event()
 
 
 def with_database(message: Message, call_next: Callable[[Message], object]) -> object:
     """Does for each job what Django does for each request. Otherwise a thread would keep a broken connection."""
     reset_queries()
+    if error := connect():
+        # The consumer extends the claim meanwhile. Releasing the job instead would use up its customer's rate limit,
+        # because every delivery counts against that.
+        log.warning("a job waits because the database is unavailable: %s", error)
+        while error:
+            if stopping.wait(1) or message.cancelled.is_set():
+                raise Postpone(0) from error  # the job is not at fault, so it keeps its attempts
+            error = connect()
+    return call_next(message)
+
+
+def connect() -> OperationalError | None:
+    """Validates the thread's connection, or opens a new one. Returns the error if the database is unavailable."""
     close_old_connections()
     try:
-        connection.cursor().close()  # validates the connection, or opens a new one
+        connection.cursor().close()
     except OperationalError as error:
-        # The job is not at fault, so an outage of any length uses up none of its attempts.
-        log.warning("postponing a job because the database is unavailable: %s", error)
-        raise Postpone(5) from error
-    return call_next(message)
+        return error
+    return None
 
 
 class Command(BaseCommand):
@@ -33,5 +46,11 @@ class Command(BaseCommand):
     def handle(self, *args: object, **options: object) -> None:
         with Client(settings.SPILLWAY_ENDPOINT, token=settings.SPILLWAY_TOKEN) as client:
             worker = Consumer(client, jobs.TOPIC, "send", jobs.handle, concurrency=4, middleware=[with_database])
-            signal.signal(signal.SIGTERM, lambda *_: worker.stop())
+
+            def stop(*_: object) -> None:
+                worker.stop()
+                stopping.set()
+
+            signal.signal(signal.SIGTERM, stop)
+            signal.signal(signal.SIGINT, stop)
             worker.run()
