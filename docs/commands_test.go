@@ -42,6 +42,7 @@ var (
 		"files.md: spillway topic create payments",
 		"filters.md: spillway topic create tickets",
 		"filters.md: spillway topic create calls",
+		"filters.md: spillway topic create exports",
 		"reader-groups.md: spillway topic create articles",
 		"redrive.md: spillway topic create mail.failed",
 		"reminders.md: spillway topic create reminders",

@@ -93,13 +93,31 @@ func FormatRateLimit(l *client.RateLimit) string {
 	if !limits(l) {
 		return rateOff
 	}
+	return fmt.Sprintf("%s with a burst of %d", formatRate(l), l.Burst)
+}
+
+// formatRate formats a limit as the value of its flag.
+func formatRate(l *client.RateLimit) string {
 	unit := map[float64]string{1: "s", 60: "min", 3600: "hour", 86400: "day"}[l.Period]
-	return fmt.Sprintf("%d/%s with a burst of %d", l.Deliveries, cmp.Or(unit, units.FormatPeriod(&l.Period)), l.Burst)
+	return fmt.Sprintf("%d/%s", l.Deliveries, cmp.Or(unit, units.FormatPeriod(&l.Period)))
+}
+
+// defaultBurstNotice explains a limit that reads like a quota, such as 100/day, but whose default burst spaces out the
+// deliveries by more than a second. It returns nil for any other limit.
+func defaultBurstNotice(l *client.RateLimit, subject, rateFlag, burstFlag string) []string {
+	if l == nil || l.Burst != 0 || l.Deliveries <= 1 || l.Period <= float64(l.Deliveries) {
+		return nil
+	}
+	interval := time.Duration(l.Period / float64(l.Deliveries) * float64(time.Second)).Round(100 * time.Millisecond)
+	return []string{fmt.Sprintf("%s delivers %s every %s, because the burst defaults to 1; for a quota that can be used at once, use --%s %s --%s %d",
+		formatRate(l), subject, amount.Text(interval), rateFlag, formatRate(l), burstFlag, l.Deliveries)}
 }
 
 // RateLimitConsequences describes the side effects of applying patch to a subscription whose config is old, which is empty
 // for a new subscription.
 func RateLimitConsequences(old, patch client.SubscriptionConfig) (lines []string) {
+	lines = append(lines, defaultBurstNotice(patch.RateLimit, "one message", "rate-limit", "rate-burst")...)
+	lines = append(lines, defaultBurstNotice(patch.RateLimitPerKey, "one message of each key", "rate-limit-per-key", "rate-burst-per-key")...)
 	ordered := *cmp.Or(patch.Ordering, old.Ordering, new(string)) == client.OrderingKey
 	bounded := *cmp.Or(patch.MaxInFlightPerKey, old.MaxInFlightPerKey, new(int)) > 0
 	if !ordered && !bounded && !limits(old.RateLimitPerKey) && limits(patch.RateLimitPerKey) {
