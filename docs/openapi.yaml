@@ -3680,6 +3680,7 @@ components:
             - `dead_lettered`: moved to the dead-letter topic. `reason` is that of the dead letter.
             - `unknown`: no dead letter was found, but an ack is not certain. For example, dead letters have been removed, or the
               subscription has changed since the message was sent.
+        outcome_detail: { type: string, description: "Why the outcome is `unknown`. The text is for people, and its wording may change." }
         dead_letter: { $ref: "#/components/schemas/DeadLetterLocation" }
     DeadLetterLocation:
       type: object

@@ -27,6 +27,8 @@ const outcomeMargin = 10 * time.Second
 type Outcome struct {
 	// Kind is wire.OutcomeAcknowledged, wire.OutcomeDeadLettered or wire.OutcomeUnknown.
 	Kind string
+	// Detail says why the outcome is unknown, as a clause that can follow "because".
+	Detail string
 	// DeadLetter is set for a dead letter, without Finished. It is in the topic DeadLetterTopic.
 	DeadLetter      *DeadLetter
 	DeadLetterTopic string
@@ -41,38 +43,42 @@ func (s *Service) MessageOutcome(ctx context.Context, topic, subscription string
 	if err != nil {
 		return Outcome{}, err
 	}
-	unknown := Outcome{Kind: wire.OutcomeUnknown}
+	doubt := whyMaybePassedOver(m, sub, msg)
 	if sub.DeadLetters() {
 		out, ruledOut, err := s.findDeadLetter(ctx, m, sub, msg)
 		switch {
 		case queue.Is(err, queue.KindNotFound), queue.Is(err, queue.KindCorrupt):
-			return unknown, nil // the state of the message does not depend on the dead-letter topic
+			// The state of the message does not depend on the dead-letter topic.
+			doubt = cmp.Or(doubt, "the dead-letter topic is missing or damaged")
 		case err != nil, out.DeadLetter != nil:
 			return out, err
 		case !ruledOut:
-			return unknown, nil
+			doubt = cmp.Or(doubt, "its dead letter may have been removed, for example by a purge or by retention, or be too far back to find")
 		}
 	}
-	if mayHaveBeenPassedOver(m, sub, msg) {
-		return unknown, nil
+	if doubt != "" {
+		return Outcome{Kind: wire.OutcomeUnknown, Detail: doubt}, nil
 	}
 	return Outcome{Kind: wire.OutcomeAcknowledged}, nil
 }
 
-// mayHaveBeenPassedOver reports whether a message may have been finished without an ack, and without a dead letter in the
-// subscription's current dead-letter topic.
-func mayHaveBeenPassedOver(m *topics.Map, sub *record.Subscription, msg PendingMessage) bool {
+// whyMaybePassedOver says why a message may have been finished without an ack, and without a dead letter in the
+// subscription's current dead-letter topic. It returns "" if that is ruled out.
+func whyMaybePassedOver(m *topics.Map, sub *record.Subscription, msg PendingMessage) string {
 	seg := m.Segment(msg.ID.Segment)
 	switch {
-	case seg == nil, msg.Visible == 0, sub.StartsAfter(seg), msg.ID.Offset < sub.Cut[seg.ID]:
-		return true
+	case seg != nil && (sub.StartsAfter(seg) || msg.ID.Offset < sub.Cut[seg.ID]):
+		return "the message precedes the subscription's start, or the position of its latest seek or purge"
+	case seg == nil, msg.Visible == 0:
+		return "the message can no longer be read"
 	case sub.Modified != sub.Created && msg.Visible <= sub.Modified.Add(outcomeMargin):
-		return true // the filter or the dead-letter topic may have been another one
+		return "the subscription has changed since about when the message was sent, and may have had another filter or dead-letter topic"
 	case m.Topic.AgeRaised != 0 && msg.Visible <= m.Topic.AgeRaised:
-		return true // a shorter retention may have hidden it from claims
+		return "the topic had a shorter retention, which may have hidden the message from consumers"
+	case sub.Trigger != nil && (!sub.DeadLetters() || sub.Trigger.SNS.Protocol != ""):
+		return "the subscription's trigger may have dropped the message, or moved it to an SNS subscriber's dead-letter queue"
 	}
-	// Triggers can drop messages, and SNS subscribers have dead-letter queues of their own.
-	return sub.Trigger != nil && (!sub.DeadLetters() || sub.Trigger.SNS.Protocol != "")
+	return ""
 }
 
 // findDeadLetter searches the dead-letter topic for a message. If it is not found, ruledOut says that it has never been there.

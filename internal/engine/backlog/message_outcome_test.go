@@ -2,6 +2,7 @@ package backlog_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -79,7 +80,9 @@ func TestOutcomeIsUnknownAfterTheSubscriptionHasChanged(t *testing.T) {
 		f.failAll(1)
 		f.Advance(time.Minute)
 		f.Must(f.Topics.UpdateSubscription(f.T.Context(), "t", "s", wire.SubscriptionConfig{MaxDeliveries: new(0), DeadLetterTopic: new("")}))
-		f.wantOutcome("s", 0, wire.OutcomeUnknown)
+		if got := f.wantOutcome("s", 0, wire.OutcomeUnknown); !strings.Contains(got.Detail, "the subscription has changed") {
+			t.Errorf("the detail is %q, want it to name the change", got.Detail)
+		}
 		f.Advance(time.Minute)
 		f.send("b")
 		f.Ack("t", "s", f.claim(1)...)

@@ -1,6 +1,7 @@
 package rest_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -29,6 +30,9 @@ func TestMessageStatusSaysWhereTheDeadLetterIs(t *testing.T) {
 
 	a.ok(t, nil, "POST", dead+"/purge", `{}`)
 	wantEqual(t, "after a purge of the dead letters", status(1).Outcome, wire.OutcomeUnknown)
+	if detail := status(1).OutcomeDetail; !strings.Contains(detail, "by a purge") {
+		t.Errorf("the detail is %q, want it to mention a purge", detail)
+	}
 	a.ok(t, nil, "PUT", orders+"/subscriptions/late", `{"start":"latest"}`)
 	wantEqual(t, "before the start", get[wire.MessageStatus](t, a, orders+"/subscriptions/late/messages/"+a.messageID(0)).Outcome, wire.OutcomeUnknown)
 }

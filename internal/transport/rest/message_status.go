@@ -23,7 +23,7 @@ func (s *server) getMessageStatus(c *requestContext) error {
 		if err != nil {
 			return err
 		}
-		out.Outcome = outcome.Kind
+		out.Outcome, out.OutcomeDetail = outcome.Kind, outcome.Detail
 		if dead := outcome.DeadLetter; dead != nil && c.visible().Covers(outcome.DeadLetterTopic) {
 			out.DeadLetter = &wire.DeadLetterLocation{Topic: outcome.DeadLetterTopic, ID: dead.ID.String(), MovedAt: wire.Time(dead.MovedAt)}
 			m.Reason = dead.Reason

@@ -19,6 +19,8 @@ type MessageStatus struct {
 	Consumer string `json:"consumer,omitempty"`
 	// Outcome says how the message was finished, if State is MessageFinished. An older server omits it.
 	Outcome string `json:"outcome,omitempty"`
+	// OutcomeDetail says why the outcome is OutcomeUnknown. It is text for people, and its wording may change.
+	OutcomeDetail string `json:"outcome_detail,omitempty"`
 	// DeadLetter is set for OutcomeDeadLettered, unless the caller may not see the dead-letter topic. Reason is then that of
 	// the dead letter.
 	DeadLetter *DeadLetterLocation `json:"dead_letter,omitempty"`

@@ -255,8 +255,8 @@ export type SubscriptionConfig = {
     backoff?: number[];
     filter?: Filter;
     fair?: boolean;
-    max_in_flight_per_key?: number;
     backoff_jitter?: number;
+    max_in_flight_per_key?: number;
     max_latency?: number;
     rate_limit?: RateLimit;
     rate_limit_per_key?: RateLimit;
@@ -513,6 +513,7 @@ export type MessageStatus = {
     next_attempt_at?: string;
     consumer?: string;
     outcome?: string;
+    outcome_detail?: string;
     dead_letter?: DeadLetterLocation;
 };
 

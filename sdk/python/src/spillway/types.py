@@ -405,8 +405,8 @@ class SubscriptionConfig(TypedDict):
     backoff: NotRequired[list[float]]
     filter: NotRequired[Filter]
     fair: NotRequired[bool]
-    max_in_flight_per_key: NotRequired[int]
     backoff_jitter: NotRequired[float]
+    max_in_flight_per_key: NotRequired[int]
     max_latency: NotRequired[float]
     rate_limit: NotRequired[RateLimit]
     rate_limit_per_key: NotRequired[RateLimit]
@@ -508,6 +508,7 @@ class MessageStatus(TypedDict):
     next_attempt_at: NotRequired[str]
     consumer: NotRequired[str]
     outcome: NotRequired[str]
+    outcome_detail: NotRequired[str]
     dead_letter: NotRequired[DeadLetterLocation]
 
 

@@ -21,6 +21,10 @@ func pendingShow(env *app.Env) *cobra.Command {
 				return exit.Usagef("%q looks like an SQS MessageId, but this command needs Spillway's ID; find that by the body: "+
 					"spillway peek %s --text TEXT; or, if the message failed: spillway dead-letters DEAD_LETTER_QUEUE --search %s", args[2], args[0], args[2])
 			}
+			if _, err := queue.ParseDelayedID(args[2]); err == nil {
+				return exit.Usagef("%q is a delayed ID, which identifies a message only until it is due; use: spillway delayed show %s %s; "+
+					"a message that is due has a new ID, which spillway peek prints", args[2], args[0], args[2])
+			}
 			id, err := queue.ParseMessageID(args[2])
 			if err != nil {
 				return exit.Usagef("%q is not a message ID, as printed by spillway peek", args[2])
@@ -72,6 +76,8 @@ func describeOutcome(m *wire.MessageStatus) string {
 		return fmt.Sprintf("it was dead-lettered at %s, as %s in topic %s", m.DeadLetter.MovedAt, m.DeadLetter.ID, m.DeadLetter.Topic)
 	case m.Outcome == wire.OutcomeDeadLettered:
 		return "it was dead-lettered"
+	case m.OutcomeDetail != "":
+		return "it is unknown whether it was acknowledged, because " + m.OutcomeDetail
 	}
 	return "it is unknown whether it was acknowledged, skipped or dead-lettered, or precedes the subscription's start"
 }
