@@ -93,6 +93,16 @@ class RunHandler(unittest.TestCase):
             run_handler(generator, make_message())
         with self.assertRaisesRegex(TypeError, "no option 'max_attempts'"):
             run_handler(print, make_message(), max_attempts=1)
+        for name, value in [
+            ("backoff", "1s,10s"),
+            ("backoff", ["1s"]),
+            ("backoff", 10),
+            ("max_deliveries", "3"),
+            ("has_dead_letter_topic", "false"),
+            ("default_backoff", "1s"),
+        ]:
+            with self.subTest(name, value=value), self.assertRaisesRegex(TypeError, f"{name} must be"):
+                run_handler(print, make_message(), **{name: value})
         for delay in ["soon", None, float("nan")]:
             with self.subTest(delay), self.assertRaisesRegex((TypeError, ValueError), "the delay of Postpone"):
                 Postpone(delay)

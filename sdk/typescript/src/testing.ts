@@ -50,6 +50,7 @@ export interface Outcome {
 }
 
 const BYTES = optional(["a string or a Uint8Array", (value) => typeof value === "string" || typeTag(value) === "Uint8Array"]);
+const BOOLEAN = optional(["a boolean", (value) => typeof value === "boolean"]);
 const MESSAGE_FIELDS: Record<keyof MessageFields, Rule> = {
   body: BYTES,
   json: ANY,
@@ -67,8 +68,8 @@ const RUN_OPTIONS: Record<keyof RunOptions, Rule> = {
   middleware: OPTIONS.middleware,
   backoff: optional(["an array of seconds", (value) => Array.isArray(value) && value.every(NUMBER[1])]),
   max_deliveries: optional(NUMBER),
-  has_dead_letter_topic: ANY,
-  default_backoff: ANY,
+  has_dead_letter_topic: BOOLEAN,
+  default_backoff: BOOLEAN,
 };
 
 const cancellations = new WeakMap<Message, Cancellation>();

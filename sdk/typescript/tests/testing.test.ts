@@ -67,6 +67,9 @@ test("mistakes in a test are thrown", async () => {
     assert.throws(() => makeMessage(fields as never), TypeError);
   }
   await assert.rejects(runHandler(succeed, makeMessage(), { max_attempts: 1 } as never), /no option max_attempts/);
+  for (const options of [{ backoff: "1s,10s" }, { backoff: ["1s"] }, { has_dead_letter_topic: "false" }, { default_backoff: "1s" }]) {
+    await assert.rejects(runHandler(succeed, makeMessage(), options as never), /^TypeError: \w+ must be/);
+  }
   await assert.rejects(runHandler(generator, makeMessage()), /do not yield/);
   assert.throws(() => new Postpone(Number.NaN), TypeError);
 });

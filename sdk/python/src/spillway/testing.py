@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import Any, Literal, TypedDict, Unpack
 
 from .base import log
-from .encoding import encode_json, validate_headers, validate_key, wrong_type
+from .encoding import encode_json, validate_headers, validate_key, validate_seconds, wrong_type
 from .middleware import AsyncChain, AsyncHandler, AsyncMiddleware, Chain, Handler, Middleware
 from .outcomes import NotRunError, release_for
 from .received import Message
@@ -122,10 +122,19 @@ async def arun_handler(
 
 
 def _validate(options: RetryOptions) -> None:
+    """Rejects what would make a test pass for the wrong reason, and converts the backoff to seconds in place."""
     known = RetryOptions.__annotations__
     for name in options:
         if name not in known:
             raise TypeError(f"there is no option {name!r}: the options are middleware, {', '.join(known)}")
+    backoff: object = options.get("backoff")
+    if backoff is not None:
+        if isinstance(backoff, str | bytes) or not isinstance(backoff, Sequence):
+            raise wrong_type("backoff", "a list of seconds, such as [1, 10]", backoff)
+        options["backoff"] = [validate_seconds("each delay of backoff", delay) for delay in backoff]
+    for name, kind in (("max_deliveries", int), ("has_dead_letter_topic", bool), ("default_backoff", bool)):
+        if name in options and not isinstance(options.get(name), kind):
+            raise wrong_type(name, "an int" if kind is int else "a bool", options.get(name))
 
 
 def _outcome_of(error: BaseException, attempt: int, options: RetryOptions) -> Outcome:
