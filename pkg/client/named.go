@@ -68,11 +68,32 @@ func (c *Client) PreviewNamed(ctx context.Context, topic, name string, bodyBytes
 	return m, explainMissingNamedRoute(err)
 }
 
-// CancelNamed removes the waiting message of that name, so that it is never delivered, and frees the name. Its errors
-// are those of GetNamed. If a retry after a lost response finds no message, CancelNamed assumes that the earlier attempt
-// removed it and returns nil.
-func (c *Client) CancelNamed(ctx context.Context, topic, name string) error {
-	return explainMissingNamedRoute(c.onTopic(ctx, topic, namedRequest("cancel named", http.MethodDelete, topic, name)))
+// CancelResult is the result of CancelNamed.
+type CancelResult struct {
+	// Cancelled reports that a message of that name was waiting, and is never delivered.
+	Cancelled bool
+	// Reason says why nothing was cancelled. It matches ErrAlreadyPromoted if the message has recently become visible,
+	// and otherwise ErrDelayedNotFound.
+	Reason error
+}
+
+// CancelNamed removes the waiting message of that name, so that it is never delivered, and frees the name. It is not an
+// error if no such message is waiting, so every error, such as ErrTopicNotFound, means that one may still be delivered.
+// If a retry after a lost response finds no message, CancelNamed assumes that the earlier attempt cancelled it.
+func (c *Client) CancelNamed(ctx context.Context, topic, name string) (CancelResult, error) {
+	if err := queue.ValidateTopicName("topic", topic); err != nil {
+		return CancelResult{}, err
+	}
+	r := namedRequest("cancel named", http.MethodDelete, topic, name)
+	r.idempotent = true
+	maybeApplied, err := c.do(ctx, r) // onTopic would take a missing topic for the success of an earlier attempt
+	switch {
+	case err == nil, maybeApplied && errors.Is(err, ErrDelayedNotFound):
+		return CancelResult{Cancelled: true}, nil
+	case errors.Is(err, ErrDelayedNotFound), errors.Is(err, ErrAlreadyPromoted):
+		return CancelResult{Reason: err}, nil
+	}
+	return CancelResult{}, explainMissingNamedRoute(err)
 }
 
 func namedRequest(op, method, topic, name string) *request {

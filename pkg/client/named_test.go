@@ -68,14 +68,32 @@ func TestNamedMessagesSurviveLostResponses(t *testing.T) {
 	if err != nil || m.DelayedID != second.Delayed.String() || m.DedupID != name || string(m.Key)+string(m.Body)+m.Headers()["a"] != "k\xffsecondb" {
 		t.Fatalf("GetNamed: got %+v, %v", m, err)
 	}
-	if err := c.CancelNamed(ctx, "later", name); err != nil {
-		t.Errorf("CancelNamed: %v", err)
+	if _, err := c.CancelNamed(ctx, "mistyped", name); !errors.Is(err, client.ErrTopicNotFound) {
+		t.Errorf("CancelNamed on a missing topic: got %v, want ErrTopicNotFound", err)
+	}
+	if result, err := c.CancelNamed(ctx, "later", name); err != nil || !result.Cancelled {
+		t.Errorf("CancelNamed: got %+v, %v", result, err)
 	}
 	if _, err := c.PreviewNamed(ctx, "later", name, 0); !errors.Is(err, client.ErrDelayedNotFound) {
 		t.Errorf("after the cancellation: got %v, want ErrDelayedNotFound", err)
 	}
 	if now, err := c.ReplaceNamed(ctx, "later", name, client.Message{}); err != nil || now.ID.Segment == "" || now.ID.Offset != 0 {
 		t.Errorf("without a delay: got %+v, %v; want the topic's first message", now, err)
+	}
+}
+
+func TestCancelNamedWithoutAWaitingMessage(t *testing.T) {
+	t.Parallel()
+	api := rest.New(testsys.New(teststore.New(t, teststore.Options{}), system.Deps{}).Process.System, rest.Deps{})
+	c := clientOfHandler(t, api.ServeHTTP)
+	topic(t, c, "later", client.TopicConfig{Delays: new(client.DelaysAllowed), DedupWindow: client.Seconds(time.Minute)})
+	if _, err := c.ReplaceNamed(t.Context(), "later", "due", client.Message{}); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]error{"due": client.ErrAlreadyPromoted, "absent": client.ErrDelayedNotFound} {
+		if result, err := c.CancelNamed(t.Context(), "later", name); err != nil || result.Cancelled || !errors.Is(result.Reason, want) {
+			t.Errorf("%s: got %+v, %v; want the reason %v", name, result, err, want)
+		}
 	}
 }
 
@@ -87,7 +105,7 @@ func TestNamedMessagesNeedANewServer(t *testing.T) {
 		failed.Do(func() { status = http.StatusBadGateway }) // a missing route must not look like the success of this attempt
 		w.WriteHeader(status)
 	})
-	cancelErr := c.CancelNamed(t.Context(), "t", "n")
+	_, cancelErr := c.CancelNamed(t.Context(), "t", "n")
 	_, getErr := c.GetNamed(t.Context(), "t", "n")
 	_, replaceErr := c.ReplaceNamed(t.Context(), "t", "n", client.Message{})
 	for _, err := range []error{cancelErr, getErr, replaceErr} {

@@ -114,7 +114,7 @@ func (st *state) errNotWaiting() error {
 		err.Kind, err.Code = queue.KindConflict, queue.CodeAlreadyPromoted
 		err.Message = "the message with that name is no longer delayed"
 	case st.rec == nil && st.topic.Topic.Config.DedupWindow == 0:
-		err.Message += ". The topic has no dedup_window, so the dedup_id of an ordinary send is not a name: set a window, or send by replacing"
+		err.Message += ". If it was sent with a dedup_id instead of by replacing, it has no name, because the topic has no dedup_window"
 	}
 	return err
 }

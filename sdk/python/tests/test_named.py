@@ -43,9 +43,15 @@ class NamedTest(unittest.TestCase):
         self.assertEqual(m.expires_at, m.created_at + timedelta(minutes=10))
         self.assertEqual(client.get_delayed(topic, result["delayed_id"]), m)
         self.assertNotIn("cart", repr(m))
-        client.cancel_named(topic, NAME)
+        self.assertIs(client.cancel_named(topic, NAME), True)
         self.assertRaises(NotFoundError, client.get_named, topic, NAME)
-        self.assertRaises(NotFoundError, client.cancel_named, topic, NAME)
+        self.assertIs(client.cancel_named(topic, NAME), False)
+        self.assertIs(client.cancel_delayed(topic, result["delayed_id"]), False)
+
+    def test_cancelling_in_a_missing_topic_fails(self) -> None:
+        self.assertRaisesRegex(NotFoundError, "topic_not_found", self.client.cancel_named, "mistyped", NAME)
+        self.faults = ["lose"]
+        self.assertRaisesRegex(NotFoundError, "topic_not_found", self.client.cancel_named, "mistyped", NAME)
 
     def test_cancelling_by_id_frees_the_name(self) -> None:
         producer = Producer(self.client, self.topic)
@@ -59,7 +65,7 @@ class NamedTest(unittest.TestCase):
         self.assertEqual([m.body for m in read(self.client, self.topic)], [b"once"])
         self.client.replace_named(self.topic, NAME, "a", delay=60)
         self.faults = ["lose"]
-        self.client.cancel_named(self.topic, NAME)
+        self.assertIs(self.client.cancel_named(self.topic, NAME), True)
         self.assertRaises(NotFoundError, self.client.get_named, self.topic, NAME)
 
     def test_a_retry_does_not_hide_that_the_message_was_delivered(self) -> None:
@@ -68,7 +74,8 @@ class NamedTest(unittest.TestCase):
         consumer = Consumer(self.client, self.topic, "s", lambda _: consumer.stop(), wait=0.1)
         consumer.run()
         self.faults = ["gateway"]
-        self.assertRaises(ConflictError, self.client.cancel_named, self.topic, NAME)
+        self.assertIs(self.client.cancel_named(self.topic, NAME), False)
+        self.assertRaises(ConflictError, self.client.get_named, self.topic, NAME)
 
     def test_invalid_arguments(self) -> None:
         for name in ("", "x" * 129):
@@ -87,6 +94,6 @@ class NamedTest(unittest.TestCase):
             async with AsyncClient(self.client.endpoint, token=self.client.token) as client:
                 await client.replace_named(self.topic, NAME, "a", delay=60)
                 self.assertEqual((await client.get_named(self.topic, NAME)).name, NAME)
-                await client.cancel_named(self.topic, NAME)
+                self.assertIs(await client.cancel_named(self.topic, NAME), True)
 
         asyncio.run(run())

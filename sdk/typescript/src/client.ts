@@ -150,10 +150,11 @@ export class Client {
 
   /**
    * Cancels the waiting message of that name, so that it is never delivered, and frees the name.
-   * Throws a NotFoundError if there is none, or a ConflictError if it has become due.
+   * Returns false if there is none, or if it has become due. An error, such as a NotFoundError for a missing topic, means that
+   * the message may still be waiting.
    */
-  async cancelNamed(topic: string, name: string): Promise<void> {
-    await callNamed(cancel(this.#connection, namedRoute(topic, name)));
+  async cancelNamed(topic: string, name: string): Promise<boolean> {
+    return callNamed(cancel(this.#connection, namedRoute(topic, name)));
   }
 
   /** Works like `getNamed`, with the `delayed_id` that sending the message returned. */
@@ -162,8 +163,8 @@ export class Client {
   }
 
   /** Works like `cancelNamed`, with the `delayed_id` that sending the message returned. */
-  async cancelDelayed(topic: string, id: string): Promise<void> {
-    await cancel(this.#connection, delayedRoute(topic, id));
+  async cancelDelayed(topic: string, id: string): Promise<boolean> {
+    return cancel(this.#connection, delayedRoute(topic, id));
   }
 
   /** Creates or replaces a subscription's trigger, which pushes its messages to a target. `forward` needs the ordering "key". */

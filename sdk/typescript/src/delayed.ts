@@ -89,15 +89,17 @@ export async function replaceNamed(
   }
 }
 
-/** Cancels a delayed message. If a retry after a lost response finds no message, the earlier attempt has cancelled it. */
-export async function cancel(connection: Connection, path: string): Promise<void> {
+/** Cancels a delayed message, and returns whether it was waiting. */
+export async function cancel(connection: Connection, path: string): Promise<boolean> {
   let maybeApplied = false;
-  await retry(connection.retryFor, async (timeout) => {
+  return retry(connection.retryFor, async (timeout) => {
     try {
       await connection.send("DELETE", path, undefined, { timeout });
+      return true;
     } catch (error) {
       if (!(error instanceof SpillwayError)) throw error;
-      if (maybeApplied && error.code === "delayed_not_found") return;
+      if (error.code === "delayed_not_found") return maybeApplied; // an earlier attempt, whose response was lost, has cancelled it
+      if (error.code === "already_promoted") return false;
       maybeApplied ||= error instanceof UnavailableError || (error.retryable && error.code === "http_error");
       throw error;
     }

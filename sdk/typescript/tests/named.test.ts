@@ -23,9 +23,16 @@ test("replace, get and cancel", async () => {
   assert.deepEqual([m.name, m.key.toString(), m.json().n, m.headers], [name, "k", 2, { a: "b" }]);
   assert.deepEqual([+m.visible_at - +m.created_at, +m.expires_at! - +m.created_at], [120_000, 600_000]);
   assert.equal((await client.getDelayed(topic, result.delayed_id!)).name, name);
-  await client.cancelNamed(topic, name);
+  assert.equal(await client.cancelNamed(topic, name), true);
   await assert.rejects(client.getNamed(topic, name), NotFoundError);
-  await assert.rejects(client.cancelNamed(topic, name), NotFoundError);
+  assert.equal(await client.cancelNamed(topic, name), false);
+  assert.equal(await client.cancelDelayed(topic, result.delayed_id!), false);
+});
+
+test("cancelling in a missing topic fails", async () => {
+  await assert.rejects(client.cancelNamed("mistyped", name), { code: "topic_not_found" });
+  faults = ["lose"];
+  await assert.rejects(client.cancelNamed("mistyped", name), { code: "topic_not_found" });
 });
 
 test("cancelling by ID frees the name", async () => {
@@ -44,7 +51,7 @@ test("lost responses", async () => {
   assert.deepEqual(bodies, ["once"]);
   await client.replaceNamed(topic, name, "a", { delay: 60 });
   faults = ["lose"];
-  await client.cancelNamed(topic, name);
+  assert.equal(await client.cancelNamed(topic, name), true);
   await assert.rejects(client.getNamed(topic, name), NotFoundError);
 });
 
@@ -54,7 +61,8 @@ test("a retry does not hide that the message was delivered", async () => {
   await log.next();
   await log.return();
   faults = ["gateway"];
-  await assert.rejects(client.cancelNamed(topic, name), ConflictError);
+  assert.equal(await client.cancelNamed(topic, name), false);
+  await assert.rejects(client.getNamed(topic, name), ConflictError);
 });
 
 test("invalid arguments", async () => {

@@ -136,7 +136,9 @@ func namedMessages(u *user) {
 	if string(m.Body) != "second" {
 		u.Errorf("got the body %q, want the newest", m.Body)
 	}
-	u.must(u.CancelNamed(u.Context(), "named", "cart/42"))
+	cancelled, err := u.CancelNamed(u.Context(), "named", "cart/42")
+	u.must(err)
+	u.must(cancelled.Reason)
 	replace("third", 10*time.Minute, false)
 	replace("due", time.Second, true)
 	u.consume("named", "due")

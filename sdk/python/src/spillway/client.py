@@ -6,7 +6,15 @@ from functools import wraps
 from typing import Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
 
 from .base import BaseClient, escape, route, subscription_route, with_query
-from .delayed import DelayedMessage, call_named, delayed_message, delayed_route, replace_named
+from .delayed import (
+    DelayedMessage,
+    cancel,
+    delayed_message,
+    delayed_route,
+    explain_missing_route,
+    named_route,
+    replace_named,
+)
 from .errors import SpillwayError
 from .runtime import Asyncio, Threads, Work, run_blocking
 from .types import (
@@ -132,22 +140,25 @@ class AsyncClient(BaseClient):
 
     async def get_named(self, topic: str, name: str) -> DelayedMessage:
         """Returns the waiting message of that name. Raises NotFoundError, or ConflictError if it has become due."""
-        return delayed_message(await call_named(self, "GET", topic, name))
+        with explain_missing_route():
+            return delayed_message(await self._call("GET", named_route(topic, name)))
 
-    async def cancel_named(self, topic: str, name: str) -> None:
+    async def cancel_named(self, topic: str, name: str) -> bool:
         """Cancels the waiting message of that name, so that it is never delivered, and frees the name.
 
-        Raises NotFoundError if there is none, or ConflictError if it has become due.
+        Returns False if there is none, or if it has become due. An exception, such as NotFoundError for a missing
+        topic, means that the message may still be waiting.
         """
-        await call_named(self, "DELETE", topic, name)
+        with explain_missing_route():
+            return await cancel(self, named_route(topic, name))
 
     async def get_delayed(self, topic: str, delayed_id: str) -> DelayedMessage:
         """Works like `get_named`, with the `delayed_id` that sending the message returned."""
         return delayed_message(await self._call("GET", delayed_route(topic, delayed_id)))
 
-    async def cancel_delayed(self, topic: str, delayed_id: str) -> None:
+    async def cancel_delayed(self, topic: str, delayed_id: str) -> bool:
         """Works like `cancel_named`, with the `delayed_id` that sending the message returned."""
-        await self._call("DELETE", delayed_route(topic, delayed_id))
+        return await cancel(self, delayed_route(topic, delayed_id))
 
     async def set_trigger(self, topic: str, subscription: str, **config: Unpack[TriggerConfig]) -> Trigger:
         """Creates or replaces a subscription's trigger, which pushes its messages to a target.

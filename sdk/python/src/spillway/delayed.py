@@ -2,13 +2,15 @@
 
 import json
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, cast
 from urllib.parse import quote
 from uuid import uuid4
 
-from .base import BaseClient, escape, route
+from .base import BaseClient, Call, escape, route
 from .batches import encode_fields, inline_entry, report_warnings
 from .encoding import bytes_of, validate_key, validate_options, validate_text, wrong_type
 from .errors import SpillwayError, api_error
@@ -58,6 +60,11 @@ def delayed_route(topic: str, delayed_id: str) -> str:
     return f"{route(topic)}/delayed/{escape('delayed message', delayed_id)}"
 
 
+def named_route(topic: str, name: str) -> str:
+    validate_text("name", name)
+    return f"{route(topic)}/named?name={quote(name, safe='')}"
+
+
 async def replace_named(
     client: BaseClient, topic: str, name: str, body: str | bytes, key: str | bytes, options: Json
 ) -> ReplaceResult:
@@ -78,7 +85,9 @@ async def replace_named(
     try:
         message = inline_entry(encode_fields(key_bytes, options, context), content)
         # Without the key, a retry would schedule the message again if the first attempt's has become due.
-        result = await call_named(client, "PUT", topic, name, message, {"Idempotency-Key": uuid4().hex})
+        headers = {"Idempotency-Key": uuid4().hex}
+        with explain_missing_route():
+            result = await client._call("PUT", named_route(topic, name), message, headers=headers)
     except Exception as error:
         record(error)
         raise
@@ -87,18 +96,30 @@ async def replace_named(
     return cast(ReplaceResult, result)
 
 
-async def call_named(
-    client: BaseClient,
-    method: str,
-    topic: str,
-    name: str,
-    body: bytes | None = None,
-    headers: dict[str, str] | None = None,
-) -> Json:
-    """Sends a request for a named message, and explains the error of a server or gateway that lacks the route."""
-    validate_text("name", name)
+async def cancel(client: BaseClient, path: str) -> bool:
+    """Cancels a delayed message, and returns whether it was waiting."""
+    uncertain: set[str] = set()
+    started = time.monotonic()
+
+    async def attempt() -> bool:
+        try:
+            await client._attempt(Call("DELETE", path, None, client._attempt_timeout(started), {}, uncertain))
+        except SpillwayError as error:
+            if error.code == "delayed_not_found":
+                return bool(uncertain)  # an earlier attempt, whose response was lost, has cancelled it
+            if error.code == "already_promoted":
+                return False
+            raise
+        return True
+
+    return await client._retry(attempt)
+
+
+@contextmanager
+def explain_missing_route() -> Iterator[None]:
+    """Explains the error of a server or gateway that lacks the routes of named messages."""
     try:
-        return await client._call(method, f"{route(topic)}/named?name={quote(name, safe='')}", body, headers=headers)
+        yield
     except SpillwayError as error:
         if str(error).startswith(("route_not_found", "http_error: status 404")):
             error.args[0]["message"] += "; the server is too old for named messages, or the endpoint is wrong"

@@ -68,10 +68,11 @@ func RejectEmpty(fs *pflag.FlagSet, flags ...string) error {
 }
 
 // AsUpdate marks c as an update command, which requires at least one of its own flags.
-func AsUpdate(c *cobra.Command) *cobra.Command {
+// Selectors name the flags that only select what to change.
+func AsUpdate(c *cobra.Command, selectors ...string) *cobra.Command {
 	c.Annotations = map[string]string{ChangesOnly: ""}
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
-		notSettings := []string{IfModifiedAt, "dry-run", "yes"}
+		notSettings := append([]string{IfModifiedAt, "dry-run", "yes"}, selectors...)
 		changed := false
 		c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed && !slices.Contains(notSettings, f.Name) })
 		if !changed {

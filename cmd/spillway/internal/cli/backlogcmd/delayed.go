@@ -50,6 +50,7 @@ func delayedShow(env *app.Env) *cobra.Command {
 			m, err = s.Client.GetNamed(ctx, args[0], name)
 		} else {
 			m, err = s.Client.GetDelayed(ctx, args[0], args[1])
+			err = suggestNameFlag(err, args[1])
 		}
 		if err != nil {
 			return err
@@ -65,11 +66,12 @@ func printMessage(ctx context.Context, s *app.Connection, m *client.Received) er
 }
 
 func delayedEdit(env *app.Env) *cobra.Command {
+	var name string
 	var content contentFlags
 	var delay units.Duration
 	var c *cobra.Command
 	var edit client.DelayedEdit
-	c = env.APICommand("edit TOPIC ID", "Change the body, headers or delay of a delayed message",
+	c = env.APICommand("edit TOPIC [ID]", "Change the body, headers or delay of a delayed message",
 		func(ctx context.Context, s *app.Connection, args []string) (err error) {
 			if edit.Body, err = content.readBody(env, c.Flags()); err != nil {
 				return err
@@ -80,9 +82,13 @@ func delayedEdit(env *app.Env) *cobra.Command {
 			if delay.Given {
 				edit.Delay = &delay.D
 			}
-			m, err := s.Client.EditDelayed(ctx, args[0], args[1], edit)
+			id, err := selectedID(ctx, s, args, name)
 			if err != nil {
 				return err
+			}
+			m, err := s.Client.EditDelayed(ctx, args[0], id, edit)
+			if err != nil {
+				return suggestNameFlag(err, id)
 			}
 			m.Body = edit.Body // the response omits the body
 			return printMessage(ctx, s, m)
@@ -91,7 +97,7 @@ func delayedEdit(env *app.Env) *cobra.Command {
 	fs := c.Flags()
 	content.register(fs, "header as `name=value`; may be repeated; replaces all existing headers")
 	fs.Var(&delay, "delay", "new delay, counted from when the message was produced")
-	return app.AsUpdate(c)
+	return app.AsUpdate(addNameFlag(c, &name), "name")
 }
 
 // contentFlags are the flags that give a delayed message its body and headers.
@@ -145,7 +151,8 @@ func delayedCancel(env *app.Env) *cobra.Command {
 	var name string
 	c := env.APICommand("cancel TOPIC [ID]...", "Cancel delayed messages", func(ctx context.Context, s *app.Connection, args []string) error {
 		if name != "" {
-			return env.NotifyOnSuccess(s.Client.CancelNamed(ctx, args[0], name), "cancelled delayed message %q", name)
+			result, err := s.Client.CancelNamed(ctx, args[0], name)
+			return env.NotifyOnSuccess(cmp.Or(err, result.Reason), "cancelled delayed message %q", name)
 		}
 		ids := args[1:]
 		var failed uint64
@@ -153,7 +160,7 @@ func delayedCancel(env *app.Env) *cobra.Command {
 		for _, id := range ids {
 			if err := env.NotifyOnSuccess(s.Client.CancelDelayed(ctx, args[0], id), "cancelled delayed message %s", id); err != nil {
 				failed++
-				first = cmp.Or(first, err)
+				first = cmp.Or(first, suggestNameFlag(err, id))
 			}
 		}
 		if failed > 0 && len(ids) > 1 {
@@ -182,7 +189,7 @@ func cancelLoss(ctx context.Context, s *app.Connection, args []string) (app.Loss
 		case exit.NotFound, exit.Conflict:
 			missing = err
 		default:
-			return app.Loss{}, err
+			return app.Loss{}, suggestNameFlag(err, id)
 		}
 	}
 	if n == 0 {

@@ -2,6 +2,7 @@ package backlogcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -13,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // addNameFlag lets a command that takes TOPIC and optional IDs select a message by its name instead, and requires one of the two.
@@ -34,6 +36,27 @@ func addNameFlag(c *cobra.Command, name *string) *cobra.Command {
 		return nil
 	}
 	return c
+}
+
+// selectedID returns the ID in TOPIC [ID], or that of the waiting message with the given name.
+func selectedID(ctx context.Context, s *app.Connection, args []string, name string) (string, error) {
+	if name == "" {
+		return args[1], nil
+	}
+	m, err := s.Client.PreviewNamed(ctx, args[0], name, 0)
+	if err != nil {
+		return "", err
+	}
+	return m.DelayedID, nil
+}
+
+// suggestNameFlag adds a hint to the error of a request whose ID is malformed, and so is probably a name.
+func suggestNameFlag(err error, id string) error {
+	_, parseErr := queue.ParseDelayedID(id)
+	if e, ok := errors.AsType[*client.APIError](err); ok && parseErr != nil && e.Field == "id" {
+		e.Message += fmt.Sprintf("; if %q is the message's name, pass it with --name", id)
+	}
+	return err
 }
 
 func delayedReplace(env *app.Env) *cobra.Command {

@@ -477,7 +477,8 @@ func (j *produceJob) outcome(f *produceFlags) error {
 		missing += n
 	}
 	if j.counts.DelayedDuplicate.Load() && !j.isImport {
-		j.Notify("a duplicate does not change the earlier message; to replace that, use: spillway delayed replace %s --name DEDUP_ID", j.topic)
+		j.Notify("a duplicate is dropped even if the earlier message was delivered or purged; to schedule it anyway, "+
+			"in place of any waiting message, use: spillway delayed replace %s --name DEDUP_ID", j.topic)
 	}
 	total := j.counts.Read.Load()
 	if j.emptyRows > 0 {
