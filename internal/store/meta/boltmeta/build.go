@@ -8,6 +8,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/driver"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // A Builder commits after buildBytes or buildChanges, because bbolt keeps every page that a transaction changes in
@@ -45,6 +46,19 @@ func (b *Builder) Add(item *meta.Item) error {
 	if at := driver.Expiry(item); at != 0 {
 		b.pending = append(b.pending, change{expiryKey(at, key), []byte{}})
 	}
+	return b.flushIfFull()
+}
+
+// Set adds or replaces an entry as a Feed has received it, or deletes it if value is nil. It retains value.
+func (b *Builder) Set(key string, value []byte) error {
+	if len(key) < 2 || int(key[0]) >= len(bucketNames) {
+		return &queue.Error{Op: "build store", Kind: queue.KindCorrupt, Message: "an entry belongs to no bucket"}
+	}
+	b.pending, b.bytes = append(b.pending, change{key, value}), b.bytes+len(value)
+	return b.flushIfFull()
+}
+
+func (b *Builder) flushIfFull() error {
 	if b.bytes < buildBytes && len(b.pending) < buildChanges {
 		return nil
 	}

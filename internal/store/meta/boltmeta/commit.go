@@ -360,7 +360,9 @@ func (b *batch) find(key meta.Key) (cur, base *meta.Item, err error) {
 // batch took effect.
 func (s *Store) commitBatch(b *batch) error {
 	changes := b.overlay.changes()
-	if err := s.persist(b, changes); err != nil {
+	err := s.persist(b, changes)
+	s.report(changes, err)
+	if err != nil {
 		return err
 	}
 	if b.deleted > 0 {

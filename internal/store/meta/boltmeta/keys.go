@@ -106,6 +106,9 @@ func (s *Store) repairKeysIfRequested(b *batch) {
 	err := s.endWAL(b)
 	if err == nil && s.db != nil {
 		_, err = s.repairKeys()
+		if s.opts.Feed != nil {
+			s.opts.Feed.Interrupted()
+		}
 	}
 	if err != nil {
 		s.nextKeyRepair = time.Now().Add(keyRepairPause)

@@ -47,6 +47,8 @@ type Options struct {
 	// RepairKeys makes Open search the whole file for damaged keys and repair them, instead of waiting until a call finds
 	// one. ReadOnly overrides it.
 	RepairKeys bool
+	// Feed, unless nil, receives every change after Open.
+	Feed Feed
 }
 
 func (o Options) withDefaults() Options {
@@ -106,6 +108,8 @@ type Store struct {
 	snapshots atomic.Int32
 	// keysDamaged asks the committer to repair keys.
 	keysDamaged atomic.Bool
+	// feedInDoubt is set from a commit with an unknown outcome until the next successful one. Only the committer uses it.
+	feedInDoubt bool
 
 	// dbMu guards db. Readers hold it shared while they use db; only the committer and Close hold it exclusively.
 	// Readers acquire it before bbolt's own locks.

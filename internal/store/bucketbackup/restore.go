@@ -1,0 +1,164 @@
+package bucketbackup
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Selection chooses a restore point. The zero value chooses the newest.
+type Selection struct {
+	// Time, unless 0, chooses the newest restore point at or before it.
+	Time queue.Millis
+	// Generation is needed only if two servers have shipped at the same time.
+	Generation string
+}
+
+// Restored describes the result of Restore.
+type Restored struct {
+	// Time is when the server had the restored state. LastShipped is the time of the backup's newest restore point.
+	Time, LastShipped queue.Millis
+	Generation        string
+}
+
+// DamageError is the cause of a restore that has failed because a file is missing or damaged.
+type DamageError struct {
+	// Problem names the file.
+	Problem string
+	// LastRestorable is the newest restore point that does not need the file, or 0.
+	LastRestorable queue.Millis
+}
+
+func (e *DamageError) Error() string {
+	if e.LastRestorable == 0 {
+		return e.Problem + ", and no earlier time can be restored"
+	}
+	return e.Problem + "; the last time that can be restored is " + formatTime(e.LastRestorable)
+}
+
+// Restore writes the parts of a data folder into dir, which must exist and be empty. It syncs only the file StateName, with which
+// a server on the folder continues the backup. After an error, dir has partial data and must be discarded.
+//
+// Errors: NotFound if there is no such restore point; Conflict if two servers were shipping at its time; Corrupt with a
+// *DamageError; those of the bucket and the disk.
+func Restore(ctx context.Context, bucket Bucket, want Selection, dir string) (Restored, error) {
+	c, err := readCatalog(ctx, bucket)
+	if err != nil {
+		return Restored{}, err
+	}
+	point, err := c.choose(want)
+	if err != nil {
+		return Restored{}, err
+	}
+	into, err := newFolder(dir)
+	if err != nil {
+		return Restored{}, err
+	}
+	if err := errors.Join(c.replay(ctx, bucket, point, into), into.close()); err != nil {
+		return Restored{}, err
+	}
+	newest, _ := c.lastPoint(func(logFile) bool { return true })
+	owned := ownership{dir: dir}
+	return Restored{Time: point.time, LastShipped: newest.time, Generation: string(point.generation)}, owned.set(c.generations)
+}
+
+func (c *catalog) choose(want Selection) (logFile, error) {
+	inGeneration := func(f logFile) bool { return want.Generation == "" || string(f.generation) == want.Generation }
+	point, found := c.lastPoint(func(f logFile) bool { return inGeneration(f) && (want.Time == 0 || f.time <= want.Time) })
+	// The log begins before the oldest time that can be restored, with points whose snapshots have been pruned.
+	first := slices.IndexFunc(c.log, func(f logFile) bool { return f.snapshot != 0 && inGeneration(f) && c.hasSnapshot(f) })
+	switch {
+	case !found && first < 0:
+		return point, restoreError(queue.KindNotFound, "the bucket has no backup that can be restored")
+	case first >= 0 && want.Time != 0 && want.Time < c.log[first].time:
+		return point, restoreError(queue.KindNotFound, "the earliest time that can be restored is "+formatTime(c.log[first].time))
+	}
+	rival, overlaps := c.lastPoint(func(f logFile) bool {
+		return f.generation != point.generation && f.time > point.generation.began() && f.time <= point.time
+	})
+	if overlaps && want.Generation == "" {
+		return point, restoreError(queue.KindConflict, fmt.Sprintf(
+			"two servers have shipped to this place at the same time: choose the generation %s (until %s) or %s (until %s)",
+			point.generation, formatTime(point.time), rival.generation, formatTime(rival.time)))
+	}
+	return point, nil
+}
+
+func restoreError(kind queue.Kind, message string) error {
+	return &queue.Error{Op: "restore", Kind: kind, Message: message}
+}
+
+// replay applies the snapshot and the log of a restore point.
+func (c *catalog) replay(ctx context.Context, bucket Bucket, point logFile, into *folder) error {
+	// Parts are read by their numbers, so that a missing one fails. If the last ones are missing, the stream lacks its end.
+	parts := []string{snapshotFile{point.generation, point.snapshot, 1}.name()}
+	for i := 1; i < len(c.partsOf(point)); i++ {
+		parts = append(parts, snapshotFile{point.generation, point.snapshot, uint64(i + 1)}.name())
+	}
+	if err := applyStream(ctx, bucket, parts, true, into); err != nil {
+		return c.explain(err, point, point.snapshot)
+	}
+	var files []logFile
+	var names []string
+	for _, f := range c.log {
+		if f.generation == point.generation && f.number == point.snapshot+uint64(len(files)) && f.number <= point.number {
+			files, names = append(files, f), append(names, f.name())
+		}
+	}
+	// The files before a gap are read first, so that the time that the error names is known to be good.
+	err := applyStream(ctx, bucket, names, false, into)
+	failed := point.snapshot + uint64(len(files))
+	damaged, isDamage := errors.AsType[*fileError](err)
+	switch {
+	case failed <= point.number && (err == nil || isDamage && damaged.problem == errMalformed.Error()):
+		err = &fileError{fmt.Sprintf("%s%s/log/%012d-*", dataPrefix, point.generation, failed), "is missing"}
+	case isDamage:
+		failed = files[slices.Index(names, damaged.name)].number
+	}
+	return c.explain(err, point, failed)
+}
+
+// explain adds the last time that can be restored to a *fileError. failed is the first log file that cannot be applied.
+func (c *catalog) explain(err error, point logFile, failed uint64) error {
+	damaged, ok := errors.AsType[*fileError](err)
+	if !ok {
+		return err
+	}
+	last, _ := c.lastPoint(func(f logFile) bool {
+		if f.generation == point.generation {
+			return f.number < failed && c.hasSnapshot(f)
+		}
+		return f.time <= point.generation.began() && c.hasSnapshot(f)
+	})
+	return &queue.Error{Op: "restore", Kind: queue.KindCorrupt, Err: &DamageError{Problem: damaged.Error(), LastRestorable: last.time}}
+}
+
+func applyStream(ctx context.Context, bucket Bucket, names []string, isSnapshot bool, into *folder) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	entries := &entryReader{stream: bufio.NewReaderSize(newStreamReader(ctx, bucket, names), chunkBytes)}
+	ended := false
+	for {
+		kind, key, ok := entries.next()
+		if !ok {
+			break
+		}
+		ended = kind == endSnapshot
+		if !ended {
+			entries.fail(into.apply(kind, key, entries))
+		}
+	}
+	if isSnapshot && !ended {
+		entries.fail(errMalformed)
+	}
+	err := cmp.Or(ctx.Err(), entries.err) // a canceled reader ends early
+	if errors.Is(err, errMalformed) {
+		return &fileError{names[len(names)-1], errMalformed.Error()}
+	}
+	return err
+}
