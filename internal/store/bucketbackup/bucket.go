@@ -13,7 +13,7 @@ import (
 type Bucket interface {
 	// Put stores a file atomically. It may be called again with the same name and data.
 	Put(ctx context.Context, name string, data []byte) error
-	// Get returns a file, or an error of KindNotFound.
+	// Get returns a file, or an error of KindNotFound. It may detect damage, as KindCorrupt.
 	Get(ctx context.Context, name string) ([]byte, error)
 	// List returns the names that begin with prefix, in any order.
 	List(ctx context.Context, prefix string) ([]string, error)

@@ -71,6 +71,8 @@ func readFile(ctx context.Context, bucket Bucket, name string) ([]byte, error) {
 	switch {
 	case queue.Is(err, queue.KindNotFound):
 		return nil, &fileError{name, "is missing"}
+	case queue.Is(err, queue.KindCorrupt): // the bucket has its own checksum
+		return nil, &fileError{name, "is damaged"}
 	case err != nil:
 		return nil, err
 	case end < len(magic) || binary.LittleEndian.Uint32(file[end:]) != checksum(name, file[:end]):

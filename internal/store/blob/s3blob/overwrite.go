@@ -1,0 +1,32 @@
+package s3blob
+
+import (
+	"context"
+
+	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// Overwrite stores data under key with one unconditional request, so it also works on stores that fail Probe. It is not part
+// of blob.Store, whose objects never change: a caller must always write the same data under one key.
+func (s *Store) Overwrite(ctx context.Context, key string, data []byte) (err error) {
+	const op = "put object"
+	if err := validateCall(ctx, op, key); err != nil {
+		return err
+	}
+	ctx, end := queue.StoreOperation(ctx, int64(len(data)))
+	defer end(&err)
+	o := s.newObject(op, key)
+	o.sum, o.sumKnown = blob.CRC32C(data), true
+	in := s.putInput(o, data)
+	in.IfNoneMatch = nil
+	w := &attemptTracker{}
+	out, err := s.client.PutObject(ctx, in, callOptions(w))
+	if err == nil {
+		err = w.requireETag(out.ETag)
+	}
+	if err != nil {
+		return call{ctx, op, key, writing}.fail(w, err)
+	}
+	return nil
+}
