@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -32,9 +34,21 @@ type restorer struct {
 }
 
 func (rs restorer) restore(ctx context.Context, r io.Reader, dir string) (sum *BackupSummary, err error) {
+	err = rs.create(ctx, dir, func(stage string) (err error) {
+		sum, err = unpack(ctx, r, stage)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return sum, nil
+}
+
+// create makes dir a data folder with the files that fill writes into an empty staging folder. fill need not sync them.
+func (rs restorer) create(ctx context.Context, dir string, fill func(stage string) error) (err error) {
 	dir = filepath.Clean(dir)
 	if err := checkEmpty(dir, ""); err != nil {
-		return nil, err
+		return err
 	}
 	created := missingFolders(dir)
 	defer func() {
@@ -43,28 +57,31 @@ func (rs restorer) restore(ctx context.Context, r io.Reader, dir string) (sum *B
 		}
 	}()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, err
+		return err
 	}
 	stage := filepath.Join(dir, stageName)
 	if err := os.Mkdir(stage, 0o700); err != nil {
-		return nil, err
+		return err
 	}
 	var moved []string
-	if sum, err = rs.unpack(ctx, r, stage); err == nil {
+	if err = fill(stage); err == nil {
+		err = rs.finish(ctx, stage)
+	}
+	if err == nil {
 		moved, err = rs.moveUp(stage, dir)
 	}
 	if err != nil {
 		// The staging folder is removed last, because it keeps a server from starting on partial data.
-		return nil, errors.Join(err, removeAll(append(moved, stage)))
+		return errors.Join(err, removeAll(append(moved, stage)))
 	}
 	err = os.RemoveAll(stage)
 	for _, folder := range created {
-		err = errors.Join(err, rs.syncFolder(filepath.Dir(folder)))
+		err = errors.Join(err, rs.syncPath(filepath.Dir(folder)))
 	}
-	if err := errors.Join(err, rs.syncFolder(dir)); err != nil {
-		return nil, errors.Join(err, removeAll(moved))
+	if err := errors.Join(err, rs.syncPath(dir)); err != nil {
+		return errors.Join(err, removeAll(moved))
 	}
-	return sum, nil
+	return nil
 }
 
 func removeAll(paths []string) (err error) {
@@ -101,8 +118,22 @@ func missingFolders(dir string) []string {
 	return append([]string{dir}, missingFolders(filepath.Dir(dir))...)
 }
 
-// unpack extracts the backup into a new folder, and opens it once as a server would.
-func (rs restorer) unpack(ctx context.Context, r io.Reader, dir string) (*BackupSummary, error) {
+// finish opens a staged folder once as a server would, and makes it durable.
+func (rs restorer) finish(ctx context.Context, dir string) error {
+	opened := new(stores)
+	if err := errors.Join(opened.open(dir, false), opened.close()); err != nil {
+		return err
+	}
+	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		if err := cmp.Or(err, context.Cause(ctx)); err != nil {
+			return err
+		}
+		return rs.syncPath(path)
+	})
+}
+
+// unpack extracts a backup file into an empty folder.
+func unpack(ctx context.Context, r io.Reader, dir string) (*BackupSummary, error) {
 	at := layoutOf(dir)
 	if err := os.Mkdir(at.objects, 0o700); err != nil {
 		return nil, err
@@ -111,7 +142,7 @@ func (rs restorer) unpack(ctx context.Context, r io.Reader, dir string) (*Backup
 		if name != metaName && name != walName && name != keyName && !strings.HasPrefix(name, objectsName+"/") {
 			return backup.Corruptf("%q is not a file of a data folder", name)
 		}
-		return rs.createFile(filepath.Join(dir, name), modified, content)
+		return createFile(filepath.Join(dir, name), modified, content)
 	})
 	if err != nil {
 		return nil, err
@@ -119,19 +150,10 @@ func (rs restorer) unpack(ctx context.Context, r io.Reader, dir string) (*Backup
 	if info, err := os.Stat(at.meta); err != nil || info.Size() == 0 {
 		return nil, backup.Corruptf("it has no %s", metaName)
 	}
-	opened := new(stores)
-	if err := errors.Join(opened.open(dir, false), opened.close()); err != nil {
-		return nil, err
-	}
-	return sum, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || !d.IsDir() {
-			return err
-		}
-		return rs.syncFolder(path)
-	})
+	return sum, nil
 }
 
-func (rs restorer) createFile(path string, modified time.Time, content io.Reader) error {
+func createFile(path string, modified time.Time, content io.Reader) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
@@ -141,7 +163,7 @@ func (rs restorer) createFile(path string, modified time.Time, content io.Reader
 	}
 	if _, err = io.Copy(f, content); err == nil {
 		// Parquet files have no other record of their age.
-		err = errors.Join(os.Chtimes(path, modified, modified), rs.sync(f))
+		err = os.Chtimes(path, modified, modified)
 	}
 	return errors.Join(err, f.Close())
 }
@@ -153,8 +175,11 @@ func (rs restorer) moveUp(stage, dir string) (moved []string, _ error) {
 		return nil, err
 	}
 	parts := []string{objectsName, keyName, metaName}
-	if _, err := os.Stat(filepath.Join(stage, walName)); err == nil { // the disk was too full to checkpoint it
-		parts = append(parts, walName)
+	// The write-ahead log remains if the disk was too full to checkpoint it. Only a restore from a bucket has generations.
+	for _, name := range []string{walName, bucketbackup.StateName} {
+		if _, err := os.Stat(filepath.Join(stage, name)); err == nil {
+			parts = append(parts, name)
+		}
 	}
 	for _, name := range parts {
 		if err := os.Rename(filepath.Join(stage, name), filepath.Join(dir, name)); err != nil {
@@ -162,11 +187,11 @@ func (rs restorer) moveUp(stage, dir string) (moved []string, _ error) {
 		}
 		moved = append(moved, filepath.Join(dir, name))
 	}
-	return moved, rs.syncFolder(dir)
+	return moved, rs.syncPath(dir)
 }
 
-func (rs restorer) syncFolder(dir string) error {
-	f, err := os.Open(dir)
+func (rs restorer) syncPath(path string) error {
+	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}

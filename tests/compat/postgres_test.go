@@ -4,6 +4,7 @@ package compat
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"maps"
 	"os"
@@ -45,9 +46,16 @@ func restoreIntoPostgres(t *testing.T, snapshot []byte) (dir, url string) {
 	_, err = local.Backup(t.Context(), dir, &archive)
 	must(t, err)
 	url = servers.Database(t)
-	_, err = fleet.Restore(t.Context(), &archive, fleet.Storage{Postgres: url}, fleet.RestoreOptions{TempDir: t.TempDir()})
+	err = fleet.Restore(t.Context(), fromArchive(&archive), fleet.Storage{Postgres: url}, fleet.RestoreOptions{TempDir: t.TempDir()})
 	must(t, err)
 	return dir, url
+}
+
+func fromArchive(archive *bytes.Buffer) fleet.Source {
+	return func(ctx context.Context, dir string) error {
+		_, err := local.Restore(ctx, archive, dir)
+		return err
+	}
 }
 
 // TestRestoreIntoPostgres restores the data folder of each earlier version into a database, which must then have the same
@@ -171,7 +179,7 @@ func TestBackupFromPostgres(t *testing.T) {
 		must(t, err)
 		return &archive
 	}
-	_, err := fleet.Restore(t.Context(), backUp(fleet.Storage{Postgres: url}), withBucket, fleet.RestoreOptions{TempDir: t.TempDir()})
+	err := fleet.Restore(t.Context(), fromArchive(backUp(fleet.Storage{Postgres: url})), withBucket, fleet.RestoreOptions{TempDir: t.TempDir()})
 	must(t, err)
 	moved := t.TempDir()
 	_, err = local.Restore(t.Context(), backUp(withBucket), moved)

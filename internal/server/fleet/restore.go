@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -23,7 +22,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/pgmeta"
-	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -33,6 +31,9 @@ const (
 	// recordsPerPage bounds the records in one transaction.
 	recordsPerPage = 1000
 )
+
+// Source restores a backup into the empty folder dir, as local.Restore and local.RestoreFromBucket do.
+type Source func(ctx context.Context, dir string) error
 
 // RestoreOptions configure Restore. The zero value is ready to use.
 type RestoreOptions struct {
@@ -49,11 +50,11 @@ type RestoreOptions struct {
 // database has a setting that keeps servers from starting, and that lets another Restore start over.
 //
 // Errors are Exists if the database or the bucket has been used, Conflict if another restore is running, Full if the
-// temporary folder is, and those of local.Restore, of Open and of the stores.
-func Restore(ctx context.Context, r io.Reader, storage Storage, o RestoreOptions) (_ *backup.Summary, err error) {
+// temporary folder is, and those of source, of Open and of the stores.
+func Restore(ctx context.Context, source Source, storage Storage, o RestoreOptions) (err error) {
 	lock, err := lockForRestore(ctx, storage)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer lock.close(ctx)
 	// Unpacking can take hours, so the destination is checked first.
@@ -62,24 +63,24 @@ func Restore(ctx context.Context, r io.Reader, storage Storage, o RestoreOptions
 		err = checkBucketUnused(ctx, storage.Bucket, again)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	dir, sum, err := unpack(ctx, r, o.TempDir)
+	dir, err := Unpack(ctx, source, o.TempDir)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	if err := lock.begin(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	c := &copier{lock: lock, progress: o.Progress}
 	if err := c.run(ctx, dir, storage, again); err != nil {
-		return nil, fmt.Errorf("%w; the restore is unfinished: run it again to start over", err)
+		return fmt.Errorf("%w; the restore is unfinished: run it again to start over", err)
 	}
 	if err := lock.finish(ctx); err != nil {
-		return nil, fmt.Errorf("%w; the restore may be complete: start a server, and restore again only if it reports an unfinished restore", err)
+		return fmt.Errorf("%w; the restore may be complete: start a server, and restore again only if it reports an unfinished restore", err)
 	}
-	return sum, nil
+	return nil
 }
 
 // checkBucketUnused returns Exists if the bucket has objects of Spillway, unless an unfinished restore may have put them
@@ -126,13 +127,13 @@ func eachPage(ctx context.Context, objects blob.Store, visit func(keys []string)
 	return nil
 }
 
-// unpack restores the backup into a new data folder inside parent, which the caller removes.
-func unpack(ctx context.Context, r io.Reader, parent string) (dir string, sum *backup.Summary, err error) {
+// Unpack restores a backup into a new data folder inside parent, which the caller removes.
+func Unpack(ctx context.Context, source Source, parent string) (dir string, err error) {
 	if parent == "" {
 		parent = os.TempDir()
 	}
 	if dir, err = os.MkdirTemp(parent, "spillway-restore-"); err == nil {
-		if sum, err = local.Restore(ctx, r, dir); err != nil {
+		if err = source(ctx, dir); err != nil {
 			err = errors.Join(err, os.RemoveAll(dir))
 		}
 	}
@@ -145,7 +146,7 @@ func unpack(ctx context.Context, r io.Reader, parent string) (dir string, sum *b
 	case dir == "":
 		err = fmt.Errorf("cannot unpack the backup: %w; choose another folder with --temp-dir", err)
 	}
-	return dir, sum, err
+	return dir, err
 }
 
 func isFull(err error) bool {

@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"io/fs"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -28,7 +30,10 @@ func TestUnpackExplainsFullFolder(t *testing.T) {
 	}
 	full := iotest.ErrReader(&fs.PathError{Op: "write", Path: backup.MetaName, Err: syscall.ENOSPC})
 	parent := t.TempDir()
-	_, _, err = unpack(t.Context(), io.MultiReader(io.LimitReader(&archive, size/2), full), parent)
+	_, err = Unpack(t.Context(), func(ctx context.Context, dir string) error {
+		_, err := local.Restore(ctx, io.MultiReader(io.LimitReader(&archive, size/2), full), dir)
+		return err
+	}, parent)
 	if !queue.Is(err, queue.KindFull) || !strings.Contains(err.Error(), parent) || !strings.Contains(err.Error(), "--temp-dir") {
 		t.Errorf("got %v, want Full with the folder and the flag", err)
 	}

@@ -32,13 +32,24 @@ type DamageError struct {
 	Problem string
 	// LastRestorable is the newest restore point that does not need the file, or 0.
 	LastRestorable queue.Millis
+	// Generation is that of LastRestorable, if the time alone does not select it.
+	Generation string
 }
 
 func (e *DamageError) Error() string {
 	if e.LastRestorable == 0 {
 		return e.Problem + ", and no earlier time can be restored"
 	}
-	return e.Problem + "; the last time that can be restored is " + formatTime(e.LastRestorable)
+	return e.Problem + "; " + suggest("last", Selection{e.LastRestorable, e.Generation})
+}
+
+// suggest names a restore point, and the flags that select it.
+func suggest(which string, s Selection) string {
+	text := fmt.Sprintf("the %s time that can be restored is %s: use --time %[2]s", which, formatTime(s.Time))
+	if s.Generation != "" {
+		text += " --generation " + s.Generation
+	}
+	return text
 }
 
 // Restore writes the parts of a data folder into dir, which must exist and be empty. It syncs only the file StateName, with which
@@ -73,17 +84,19 @@ func (c *catalog) choose(want Selection) (logFile, error) {
 	// The log begins before the oldest time that can be restored, with points whose snapshots have been pruned.
 	first := slices.IndexFunc(c.log, func(f logFile) bool { return f.snapshot != 0 && inGeneration(f) && c.hasSnapshot(f) })
 	switch {
+	case !found && first < 0 && want.Generation != "":
+		return point, restoreError(queue.KindNotFound, fmt.Sprintf("--generation: the backup has no generation %q that can be restored", want.Generation))
 	case !found && first < 0:
 		return point, restoreError(queue.KindNotFound, "the bucket has no backup that can be restored")
 	case first >= 0 && want.Time != 0 && want.Time < c.log[first].time:
-		return point, restoreError(queue.KindNotFound, "the earliest time that can be restored is "+formatTime(c.log[first].time))
+		return point, restoreError(queue.KindNotFound, suggest("earliest", Selection{c.log[first].time, want.Generation}))
 	}
 	rival, overlaps := c.lastPoint(func(f logFile) bool {
 		return f.generation != point.generation && f.time > point.generation.began() && f.time <= point.time
 	})
 	if overlaps && want.Generation == "" {
 		return point, restoreError(queue.KindConflict, fmt.Sprintf(
-			"two servers have shipped to this place at the same time: choose the generation %s (until %s) or %s (until %s)",
+			"two servers have shipped to this place at the same time: use --generation %s (until %s) or --generation %s (until %s)",
 			point.generation, formatTime(point.time), rival.generation, formatTime(rival.time)))
 	}
 	return point, nil
@@ -135,7 +148,11 @@ func (c *catalog) explain(err error, point logFile, failed uint64) error {
 		}
 		return f.time <= point.generation.began() && c.hasSnapshot(f)
 	})
-	return &queue.Error{Op: "restore", Kind: queue.KindCorrupt, Err: &DamageError{Problem: damaged.Error(), LastRestorable: last.time}}
+	cause := &DamageError{Problem: damaged.Error(), LastRestorable: last.time}
+	if byTime, err := c.choose(Selection{Time: last.time}); err != nil || byTime != last || last.generation != point.generation {
+		cause.Generation = string(last.generation)
+	}
+	return &queue.Error{Op: "restore", Kind: queue.KindCorrupt, Message: "the backup is damaged", Err: cause}
 }
 
 func applyStream(ctx context.Context, bucket Bucket, names []string, isSnapshot bool, into *folder) error {

@@ -35,7 +35,7 @@ func TestDamageNamesTheLastTimeThatCanBeRestored(t *testing.T) {
 			"is damaged": func(name string) {
 				bucket.files[name] = slices.Concat(intact[name][:9], []byte{^intact[name][9]}, intact[name][10:])
 			},
-			"is damage": func(name string) { bucket.files[name] = intact[log[1]] }, // another file under its name
+			"is damaged by a swap": func(name string) { bucket.files[name] = intact[log[1]] }, // another file under its name
 		}
 		for name, want := range map[string]string{log[filesBefore4]: "map[a:3]", snapshots[1]: "map[a:2]"} {
 			for problem, damage := range damages {

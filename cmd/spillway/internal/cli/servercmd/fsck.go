@@ -37,6 +37,7 @@ type fsckFlags struct {
 	target    ServerOptions
 	dataGiven bool
 	options   fsck.Options
+	verify    verifyFlags
 	app.ProgressFlags
 }
 
@@ -60,12 +61,22 @@ If a server is using the data folder, that server runs the check; specify it wit
 up; a run without --repair shows that in advance. It also gives a name to topics that have lost theirs, recomputes
 counts, and removes leftovers (an hour or more later), but not while records are missing or corrupt.
 
+--backup verifies a backup: it restores it in --temp-dir, checks it with all bodies, reports its age, and removes
+the copy. A bucket is only read. Wasted space in a backup does not affect the exit code.
+
 The exit code is 0 if nothing is wrong, 6 if only space is wasted, and 1 if messages are affected.`,
 		Example: `  spillway fsck
   spillway fsck --data /var/lib/spillway --bodies
   spillway fsck --postgres postgres://spillway@db.internal/spillway --postgres-password-file password
+  spillway fsck --backup s3://backups/spillway
   spillway fsck --aws --table NAME --bucket NAME --output json`,
 		RunE: func(c *cobra.Command, _ []string) (err error) {
+			if c.Flags().Changed("backup") {
+				return verifyBackup(c.Context(), env, c, checkStorage, &f)
+			}
+			if err := rejectFlags(c.Flags(), "only with --backup", "time", "generation", "temp-dir"); err != nil {
+				return err
+			}
 			if f.target.Shared, err = sharedStorage(env, c, &f.storage); err != nil {
 				return err
 			}
@@ -80,16 +91,18 @@ The exit code is 0 if nothing is wrong, 6 if only space is wasted, and 1 if mess
 	f.storage.registerPostgres(fs)
 	f.storage.registerAWS(fs, "check a DynamoDB table and an S3 bucket instead of a folder")
 	fs.IntVar(&f.options.ReadUnits, "read-units", defaultReadUnits, "with --aws, the maximum number of read units per second")
+	f.verify.register(c)
 	f.Register(c)
 	return c
 }
 
 // fsckResult is the JSON output of `spillway fsck`.
 type fsckResult struct {
-	// Checked is a folder, a server URL, or the names of shared storage.
+	// Checked is a folder, a server URL, a backup, or the names of shared storage.
 	Checked  string          `json:"checked"`
 	Findings []*fsck.Finding `json:"findings"`
 	Summary  *fsck.Summary   `json:"summary"`
+	Backup   *verifiedBackup `json:"backup,omitempty"`
 }
 
 func runFsck(ctx context.Context, env *app.Env, checkStorage CheckFunc, f *fsckFlags) error {
@@ -100,7 +113,7 @@ func runFsck(ctx context.Context, env *app.Env, checkStorage CheckFunc, f *fsckF
 	if err := app.CheckRange("--read-units", f.options.ReadUnits, 1, 1_000_000); err != nil {
 		return err
 	}
-	out := &fsckOutput{c: &c, w: env.Stdout, all: fsckResult{Findings: []*fsck.Finding{}}}
+	out := newFsckOutput(&c, env.Stdout)
 	if f.Shown(env, false) {
 		defer app.StartProgress(env.Stderr, -1, false, out.state).End()
 	}
@@ -191,6 +204,10 @@ type fsckOutput struct {
 	latest atomic.Pointer[fsck.Summary]
 	// advice is the effect and fix that the latest findings share. It is printed once, after the last of them.
 	advice string
+}
+
+func newFsckOutput(c *app.Config, w io.Writer) *fsckOutput {
+	return &fsckOutput{c: c, w: w, all: fsckResult{Findings: []*fsck.Finding{}}}
 }
 
 // Progress implements fsck.Sink.

@@ -26,6 +26,8 @@ type storageFlags struct {
 	pathStyle              bool
 	aws                    bool
 	table                  string
+	// usesBackup is set if the command uses a backup in a bucket, to which backupOptions then apply as well.
+	usesBackup bool
 }
 
 // postgresOptions are the flags that only apply to --postgres.
@@ -33,6 +35,9 @@ var postgresOptions = []string{"postgres-password-file", "postgres-schema", "pos
 
 // bucketOptions are the flags that only apply to --postgres with --bucket.
 var bucketOptions = []string{"bucket-endpoint", "bucket-path-style", "bucket-public-endpoint"}
+
+// backupOptions are the flags that also locate the store of a backup in a bucket.
+var backupOptions = []string{"bucket-endpoint", "bucket-path-style", "region"}
 
 // registerPostgres defines the flags that name a database and its bucket.
 func (f *storageFlags) registerPostgres(fs *pflag.FlagSet) {
@@ -45,9 +50,9 @@ func (f *storageFlags) registerPostgres(fs *pflag.FlagSet) {
 		"accept a database with fsync = off; only for a service that makes commits durable in another way")
 	fs.StringVar(&f.bucket.Name, "bucket", "", "`name` of the S3 bucket for message bodies (or "+app.EnvBucket+")")
 	fs.StringVar(&f.bucket.Region, "region", "", "AWS `region` (default: from the AWS configuration)")
-	fs.StringVar(&f.bucket.Endpoint, "bucket-endpoint", "", "with --postgres, the `URL` of an S3-compatible store (default: Amazon S3)")
+	fs.StringVar(&f.bucket.Endpoint, "bucket-endpoint", "", "`URL` of an S3-compatible store, for --bucket with --postgres and for a backup (default: Amazon S3)")
 	fs.BoolVar(&f.pathStyle, "bucket-path-style", false,
-		"with --postgres, put the bucket's name in the path of URLs instead of the host name (default: depends on the endpoint)")
+		"with an S3-compatible store, put the bucket's name in the path of URLs instead of the host name (default: depends on the endpoint)")
 	fs.StringVar(&f.bucket.PublicEndpoint, "bucket-public-endpoint", "",
 		"with --postgres, the `URL` at which clients reach the bucket's store, for presigned URLs (default: --bucket-endpoint)")
 }
@@ -62,19 +67,37 @@ func (f *storageFlags) registerAWS(fs *pflag.FlagSet, usage string) {
 // commands other than serve, where a flag that selects other storage overrides SPILLWAY_POSTGRES.
 func sharedStorage(env *app.Env, c *cobra.Command, f *storageFlags) (*fleet.Storage, error) {
 	fs, sources := c.Flags(), setting.Sources{}
-	overridden := slices.ContainsFunc([]string{"data", "aws", "table", "stack"}, fs.Changed) || c.Name() == "fsck" && fs.Changed("endpoint")
+	overridden := slices.ContainsFunc([]string{"data", "aws", "table", "stack", "backup"}, fs.Changed) || c.Name() == "fsck" && fs.Changed("endpoint")
+	var names []string
 	if fs.Changed("postgres") || !overridden && app.Getenv(env.LookupEnv, app.EnvPostgres) != "" {
-		variables := pflag.NewFlagSet(c.Name(), pflag.ContinueOnError)
-		for _, name := range slices.Concat([]string{"postgres", "bucket", "region"}, postgresOptions, bucketOptions) {
-			variables.AddFlag(fs.Lookup(name))
-		}
-		if err := sources.FromEnvironment(variables, env.LookupEnv); err != nil {
-			return nil, err
-		}
+		names = slices.Concat([]string{"postgres", "bucket", "region"}, postgresOptions, bucketOptions)
+	} else if f.usesBackup {
+		names = backupOptions
+	}
+	variables := pflag.NewFlagSet(c.Name(), pflag.ContinueOnError)
+	for _, name := range names {
+		variables.AddFlag(fs.Lookup(name))
+	}
+	if err := sources.FromEnvironment(variables, env.LookupEnv); err != nil {
+		return nil, err
 	}
 	storage, err := storageSelection{f, fs, sources, env.LookupEnv}.resolve()
 	env.UsesDatabase = storage != nil && storage.Postgres != ""
 	return storage, sources.Locate(err)
+}
+
+// backupStore returns the store of a backup in a bucket. The flags must have received their variables.
+func (f *storageFlags) backupStore(fs *pflag.FlagSet) cloud.BucketConfig {
+	store := cloud.BucketConfig{Region: f.bucket.Region, Endpoint: f.bucket.Endpoint}
+	if fs.Changed("bucket-path-style") {
+		store.PathStyle = &f.pathStyle
+	}
+	return store
+}
+
+// forBackup reports whether a flag applies to the command's backup, and so needs no other storage.
+func (f *storageFlags) forBackup(flag string) bool {
+	return f.usesBackup && slices.Contains(backupOptions, flag)
 }
 
 // storageSelection is the storage flags of a command, with the origin of their values.
@@ -103,11 +126,11 @@ func (s storageSelection) resolve() (*fleet.Storage, error) {
 		return s.onPostgres()
 	}
 	// An unset shell variable in a Compose file or a unit must not start a server on a local folder.
-	if url, set := s.lookup(app.EnvPostgres); set && url == "" && !s.aws && !s.explicit("data") {
+	if url, set := s.lookup(app.EnvPostgres); set && url == "" && !s.aws && !s.explicit("data") && !s.explicit("backup") {
 		return nil, exit.Usagef("%s is empty: set it to the URL of the database, or unset it", app.EnvPostgres)
 	}
 	for _, flag := range slices.Concat(postgresOptions, bucketOptions) {
-		if s.explicit(flag) {
+		if s.explicit(flag) && !s.forBackup(flag) {
 			return nil, exit.Usagef("--%s: only with --postgres", flag)
 		}
 	}
@@ -119,7 +142,7 @@ func (s storageSelection) resolve() (*fleet.Storage, error) {
 		return nil, exit.Usagef("--table: only with --aws")
 	case s.explicit("bucket") && s.bucket.Name != "":
 		return nil, exit.Usagef("--bucket: only with --aws or --postgres")
-	case s.explicit("region") && s.bucket.Region != "":
+	case s.explicit("region") && s.bucket.Region != "" && !s.usesBackup:
 		return nil, exit.Usagef("--region: only with --aws or --postgres")
 	}
 	return nil, nil
@@ -193,7 +216,7 @@ func (s storageSelection) postgresBucket() (cloud.BucketConfig, error) {
 	bucket := s.bucket
 	switch {
 	case !s.has("bucket"):
-		if i := slices.IndexFunc(bucketOptions, s.has); i >= 0 {
+		if i := slices.IndexFunc(bucketOptions, func(flag string) bool { return s.has(flag) && !s.forBackup(flag) }); i >= 0 {
 			return bucket, exit.Usagef("--%s: only with --bucket", bucketOptions[i])
 		}
 	case bucket.Name == "":

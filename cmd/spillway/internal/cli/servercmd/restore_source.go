@@ -1,0 +1,186 @@
+package servercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/aws/backupbucket"
+	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// restoreSource is a backup in a file or in a bucket, which can be restored once.
+type restoreSource interface {
+	// restore is a fleet.Source.
+	restore(ctx context.Context, dir string) error
+	// stateTime and printRestored describe a restore that has succeeded.
+	stateTime() time.Time
+	printRestored(w io.Writer, to string) error
+	close()
+}
+
+// isBucketURL is true for any URL, so that a wrong scheme is not reported as a missing file.
+func isBucketURL(name string) bool { return strings.Contains(name, "://") }
+
+// pointFlags select a restore point of a backup in a bucket.
+type pointFlags struct{ time, generation string }
+
+func (p *pointFlags) register(fs *pflag.FlagSet) {
+	fs.StringVar(&p.time, "time", "",
+		"for a backup in a bucket, the `time` to restore, such as 2026-01-31T12:00:00Z, or 15m for that long ago (default: the newest)")
+	fs.StringVar(&p.generation, "generation", "", "for a bucket to which two servers have shipped, the `ID` of the generation to restore")
+}
+
+// selection rejects an empty --time, because an unset shell variable must not select the newest state.
+func (p *pointFlags) selection(fs *pflag.FlagSet, now time.Time) (local.RestoreSelection, error) {
+	want := local.RestoreSelection{Generation: p.generation}
+	if !fs.Changed("time") {
+		return want, nil
+	}
+	at, err := units.ParseTime(p.time, now)
+	switch {
+	case err != nil:
+		return want, exit.Usagef("--time: %v", err)
+	case at.After(now):
+		return want, exit.Usagef("--time: %s is in the future; omit --time to restore the newest state", formatRestoreTime(at))
+	}
+	want.Time = max(queue.MillisOf(at), 1) // 0 would select the newest
+	return want, nil
+}
+
+// formatRestoreTime keeps the milliseconds, so that --time selects the same state with the result.
+func formatRestoreTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z07:00") }
+
+// openRestoreSource opens the backup that r.file names. It makes no request to a bucket.
+func openRestoreSource(ctx context.Context, env *app.Env, fs *pflag.FlagSet, r *backupRun, flags *storageFlags, point pointFlags) (restoreSource, error) {
+	if isBucketURL(r.file) {
+		env.UsesDatabase = true // errors must not mention --endpoint
+		want, err := point.selection(fs, time.Now())
+		if err != nil {
+			return nil, err
+		}
+		bucket, err := backupbucket.Open(ctx, r.file, flags.backupStore(fs))
+		return &bucketSource{BackupBucket: bucket, run: r, want: want}, err
+	}
+	if err := rejectFlags(fs, "only with a backup in a bucket", "time", "generation"); err != nil {
+		return nil, err
+	}
+	source := &fileSource{run: r, in: env.Stdin}
+	if r.file != "-" {
+		var err error
+		if source.file, err = os.Open(r.file); err != nil {
+			return nil, err
+		}
+		source.in = source.file
+	}
+	if app.IsTerminal(source.in) {
+		source.close()
+		return nil, exit.Usagef("cannot read a backup from a terminal: specify a file or use a pipe")
+	}
+	return source, nil
+}
+
+// rejectFlags returns a usage error for the first of the flags that is set.
+func rejectFlags(fs *pflag.FlagSet, reason string, names ...string) error {
+	for _, name := range names {
+		if fs.Changed(name) {
+			return exit.Usagef("--%s: %s", name, reason)
+		}
+	}
+	return nil
+}
+
+// fileSource is a backup in a file or on standard input.
+type fileSource struct {
+	run *backupRun
+	in  io.Reader
+	// file is nil for standard input.
+	file *os.File
+	sum  *backup.Summary
+}
+
+func (s *fileSource) restore(ctx context.Context, dir string) (err error) {
+	// Read through a separate pipe, so that a signal stops the restore and lets it clean up even while the input
+	// blocks.
+	piped, feed := io.Pipe()
+	defer context.AfterFunc(ctx, func() { feed.CloseWithError(context.Cause(ctx)) })()
+	go func() {
+		_, err := io.Copy(io.MultiWriter(s.run, feed), s.in)
+		feed.CloseWithError(err)
+	}()
+	s.sum, err = local.Restore(ctx, piped, dir)
+	return errors.Join(err, piped.Close())
+}
+
+func (s *fileSource) stateTime() time.Time { return s.sum.Created }
+
+func (s *fileSource) printRestored(w io.Writer, to string) error {
+	return s.run.printSummary(w, "restored", backupResult{s.run.file, to, s.sum})
+}
+
+func (s *fileSource) close() {
+	if s.file != nil {
+		_ = s.file.Close() // it was only read
+	}
+}
+
+// bucketSource is a continuous backup.
+type bucketSource struct {
+	local.BackupBucket
+	run      *backupRun
+	want     local.RestoreSelection
+	restored local.Restored
+}
+
+// Get counts the downloaded bytes for the progress bar.
+func (s *bucketSource) Get(ctx context.Context, name string) ([]byte, error) {
+	data, err := s.BackupBucket.Get(ctx, name)
+	s.run.copied.Add(int64(len(data)))
+	return data, err
+}
+
+func (s *bucketSource) restore(ctx context.Context, dir string) (err error) {
+	s.restored, err = local.RestoreFromBucket(ctx, s, s.want, dir)
+	return err
+}
+
+func (s *bucketSource) stateTime() time.Time { return s.restored.Time.Time() }
+
+// bucketRestoreResult is the JSON output of a restore from a bucket.
+type bucketRestoreResult struct {
+	From        string `json:"from"`
+	To          string `json:"to"`
+	Time        string `json:"time"`
+	LastShipped string `json:"last_shipped"`
+	Generation  string `json:"generation"`
+	Warning     string `json:"warning"`
+}
+
+func (s *bucketSource) printRestored(w io.Writer, to string) error {
+	r := bucketRestoreResult{
+		From: s.run.file, To: to, Generation: s.restored.Generation,
+		Time: formatRestoreTime(s.stateTime()), LastShipped: formatRestoreTime(s.restored.LastShipped.Time()),
+	}
+	r.Warning = "messages produced after " + r.Time + " are lost, and their IDs will be reused; " +
+		"messages acknowledged after that time are delivered again"
+	return s.run.PrintResult(w, r, func() string {
+		return fmt.Sprintf("restored %s to %s as of %s\nthe last time that was shipped is %s (%s ago)\n%s\n",
+			r.From, r.To, r.Time, r.LastShipped, ageOf(s.restored.LastShipped.Time()), r.Warning)
+	})
+}
+
+func (s *bucketSource) close() {}
+
+// ageOf is never negative, although the clock of the server may be ahead.
+func ageOf(t time.Time) time.Duration { return max(time.Since(t), 0).Round(time.Second) }

@@ -1,0 +1,37 @@
+package local
+
+import (
+	"context"
+	"os"
+
+	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
+)
+
+type (
+	// BackupBucket holds the files of a continuous backup.
+	BackupBucket = bucketbackup.Bucket
+	// RestoreSelection chooses the time to which a continuous backup is restored. The zero value chooses the newest.
+	RestoreSelection = bucketbackup.Selection
+	// Restored describes the state that RestoreFromBucket has restored.
+	Restored = bucketbackup.Restored
+)
+
+// RestoreFromBucket is Restore for a continuous backup. It only reads the bucket. A server on the new folder may continue
+// the backup.
+//
+// Errors are Exists if dir is not empty; NotFound if the backup lacks the selected time; Conflict if two servers were
+// shipping at that time; Corrupt if a file is missing or damaged; and those of the bucket and of the disk.
+func RestoreFromBucket(ctx context.Context, bucket BackupBucket, want RestoreSelection, dir string) (Restored, error) {
+	return restorer{sync: (*os.File).Sync}.restoreFromBucket(ctx, bucket, want, dir)
+}
+
+func (rs restorer) restoreFromBucket(ctx context.Context, bucket BackupBucket, want RestoreSelection, dir string) (restored Restored, err error) {
+	err = rs.create(ctx, dir, func(stage string) (err error) {
+		restored, err = bucketbackup.Restore(ctx, bucket, want, stage)
+		return err
+	})
+	if err != nil {
+		return Restored{}, err
+	}
+	return restored, nil
+}
