@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
@@ -16,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/target"
@@ -139,14 +141,16 @@ type Options struct {
 	Ready func() error
 	// StoreMetrics collects the stores' own metrics. It may be nil.
 	StoreMetrics prometheus.Collector
+	// StoreProblems, if not nil, returns the stores' own problems, as far as a caller with the given scope may see them.
+	StoreProblems func(record.Scope) []wire.Problem
 	// Maintenance, if not nil, enables POST /fsck and POST /backup.
 	Maintenance *Maintenance
 	// Intercept, if not nil, wraps the API, outside its authentication.
 	Intercept func(api http.Handler) http.Handler
 	// Listener, if not nil, is used instead of a socket on Listen. Tests set it to serve on in-memory connections.
 	Listener net.Listener
-	// CloseStores, if not nil, is called after the last request has finished.
-	CloseStores func() error
+	// CloseStores, if not nil, is called with the context of Close after the last request has finished.
+	CloseStores func(context.Context) error
 }
 
 // DeploymentID derives Options.Deployment from a random value that is stored with the data. The ID is public, and reveals

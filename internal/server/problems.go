@@ -11,6 +11,9 @@ import (
 func (s *Server) problems(ctx context.Context, scope record.Scope) []wire.Problem {
 	g := s.current()
 	all := append(s.cert.problems(), diskProblems(s.options.Disk, g.sys.Overview, scope)...)
+	if s.options.StoreProblems != nil {
+		all = append(all, s.options.StoreProblems(scope)...)
+	}
 	if g.journal != nil {
 		all = append(all, s.losses.Problems(ctx, g.records, scope)...)
 	}

@@ -261,7 +261,7 @@ func (s *Server) Close(ctx context.Context) error {
 		err = errors.Join(err, s.tasks.Wait(ctx))
 		last.stores.Close()
 		if s.options.CloseStores != nil {
-			err = errors.Join(err, s.options.CloseStores())
+			err = errors.Join(err, s.options.CloseStores(ctx))
 		}
 		s.closeErr = err
 	})

@@ -115,7 +115,7 @@ func stopInOrder(t *testing.T, fleet bool) {
 	if fleet {
 		profile = system.PostgreSQL()
 	}
-	s := start(t, server.Options{Config: server.Config{DrainDelay: delay}, Listener: n.listen(), Profile: profile, CloseStores: func() error {
+	s := start(t, server.Options{Config: server.Config{DrainDelay: delay}, Listener: n.listen(), Profile: profile, CloseStores: func(context.Context) error {
 		storesClosed.Store(true)
 		return errors.New("closing the stores failed")
 	}})

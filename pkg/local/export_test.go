@@ -16,7 +16,7 @@ func StartOn(ctx context.Context, o Options, listener net.Listener) (*Server, er
 }
 
 // Stores lets a test run its own compactor, because the server's takes hours to delete anything.
-func (s *Server) Stores() (meta.Store, blob.Store) { return s.stores.meta, s.stores.files }
+func (s *Server) Stores() (meta.Store, blob.Store) { return s.stores.meta, s.stores.objects() }
 
 // Backup is POST /backup without the connection, so that a test can act between its steps.
 func (s *Server) Backup(ctx context.Context, w io.Writer) error { return s.stores.backup(ctx, w) }

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
@@ -81,6 +83,8 @@ type stores struct {
 	logger *slog.Logger
 	// repairKeys is boltmeta.Options.RepairKeys.
 	repairKeys bool
+	// shipping is nil unless a server has a continuous backup.
+	shipping *shipping
 }
 
 // open opens the stores, and creates them unless readOnly is set. After an error the caller must still call close.
@@ -94,7 +98,11 @@ func (s *stores) open(dir string, readOnly bool) (err error) {
 	if s.files, err = fileblob.Open(at.objects, time.Now, fileblob.Options{ReadOnly: readOnly, Volume: s.disk, Logger: s.logger}); err != nil {
 		return err
 	}
-	s.meta, err = boltmeta.Open(at.meta, boltmeta.Options{ReadOnly: readOnly, RepairKeys: s.repairKeys, Disk: s.disk, Log: s.logger})
+	options := boltmeta.Options{ReadOnly: readOnly, RepairKeys: s.repairKeys, Disk: s.disk, Log: s.logger}
+	if s.shipping != nil {
+		options.Feed = s.shipping.tracker
+	}
+	s.meta, err = boltmeta.Open(at.meta, options)
 	if err != nil {
 		return err
 	}
@@ -103,6 +111,19 @@ func (s *stores) open(dir string, readOnly bool) (err error) {
 	}
 	s.key, err = signedurl.LoadOrCreateKey(at.key, rand.Reader)
 	return err
+}
+
+// objects returns the object store for writing, so that a continuous backup sees every change.
+func (s *stores) objects() blob.Store {
+	if s.shipping == nil {
+		return s.files
+	}
+	return s.shipping.tracker.Objects(s.files)
+}
+
+// shutDown closes the stores of a server after its last write.
+func (s *stores) shutDown(ctx context.Context) error {
+	return errors.Join(s.shipping.close(ctx), s.close())
 }
 
 func (s *stores) close() error {

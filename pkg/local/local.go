@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -105,6 +106,9 @@ type Options struct {
 	// still work. 0 means a fifth of the volume, up to 256 MiB. A negative value means no reserve. It must be
 	// smaller than the volume.
 	DiskReserve int64
+	// Backup ships the changes of the folder to a bucket. Close then waits for the last ones, for as long as its context
+	// allows but at least three seconds, and fails if they were not shipped.
+	Backup ContinuousBackup
 	// Pprof, if not nil, serves the paths below /debug/pprof/ to tokens that have the right admin and no prefixes. A server
 	// without tokens must listen on a loopback address, and rejects such requests from proxies and web pages.
 	Pprof http.Handler
@@ -146,7 +150,7 @@ func (s *Server) Dir() string {
 // format level, after which older versions must not use it.
 //
 // Errors are *queue.Error: Invalid for invalid options; Unavailable if another process uses the folder or the address;
-// Denied, Full or Corrupt if the folder cannot be opened.
+// Denied, Full or Corrupt if the folder cannot be opened; Exists if the bucket of Options.Backup has another folder's backup.
 func Start(ctx context.Context, o Options) (*Server, error) { return start(ctx, o, nil) }
 
 // start serves on listener, or on a socket at o.Listen if listener is nil.
@@ -158,7 +162,7 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 		o.Listen = DefaultListen
 	}
 	config := o.Config()
-	if err := config.Validate(); err != nil {
+	if err := cmp.Or(config.Validate(), o.Backup.validate(o.TestMode)); err != nil {
 		return nil, err // before a folder is created
 	}
 	if o.TestMode {
@@ -167,7 +171,12 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	if err := validateDiskReserve(o.Dir, o.DiskReserve); err != nil {
 		return nil, err
 	}
-	opened := &stores{disk: diskspace.New(o.Dir, diskspace.Options{Reserve: o.DiskReserve, Marker: filepath.Join(o.Dir, shortageName)}), logger: o.Logger}
+	shipping, err := prepareShipping(ctx, &o)
+	if err != nil {
+		return nil, err
+	}
+	disk := diskspace.New(o.Dir, diskspace.Options{Reserve: o.DiskReserve, Marker: filepath.Join(o.Dir, shortageName)})
+	opened := &stores{disk: disk, logger: o.Logger, shipping: shipping}
 	if err := opened.open(o.Dir, false); err != nil {
 		return nil, errors.Join(err, opened.close())
 	}
@@ -188,21 +197,27 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	}
 	signer := signedurl.NewSigner(opened.key)
 	options := server.Options{
-		Config: config, Meta: opened.meta, Blob: opened.files, Presigner: signer, Targets: topics.LocalTargets(), PayloadsSweptUntil: swept,
-		Ready: opened.ready, StoreMetrics: storeCollector{opened}, CloseStores: opened.close, Listener: listener, Disk: opened.disk,
+		Config: config, Meta: opened.meta, Blob: opened.objects(), Presigner: signer, Targets: topics.LocalTargets(), PayloadsSweptUntil: swept,
+		Ready: opened.ready, StoreMetrics: storeCollector{opened}, CloseStores: opened.shutDown, Listener: listener, Disk: opened.disk,
 		Deployment:  server.DeploymentID(opened.key[:]),
 		Objects:     func(objects blob.Store) http.Handler { return signedurl.Handler(objects, signer, time.Now) },
 		Maintenance: &server.Maintenance{Records: opened.meta, Folder: absolute(o.Dir), File: objectPaths(o.Dir), Backup: opened.backup},
+	}
+	if shipping != nil {
+		options.StoreProblems = shipping.problems
 	}
 	var sharing *recordSharing
 	if o.ShareRecords {
 		sharing = newRecordSharing(o.Dir, opened.meta)
 		options.Intercept = sharing.intercept
-		options.CloseStores = func() error { return errors.Join(sharing.withdraw(), opened.close()) }
+		options.CloseStores = func(ctx context.Context) error { return errors.Join(sharing.withdraw(), opened.shutDown(ctx)) }
 	}
 	running, err := server.Start(ctx, options)
 	if err != nil {
 		return nil, errors.Join(err, opened.close())
+	}
+	if err := shipping.start(opened); err != nil {
+		return nil, errors.Join(err, running.Close(ctx))
 	}
 	if sharing != nil {
 		// A full disk must not keep the server from starting, because the server is needed to free space.

@@ -21,6 +21,9 @@ func (c storeCollector) Collect(out chan<- prometheus.Metric) {
 	for _, metric := range append(c.read(), c.readDisk()...) {
 		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(metric.name, metric.help, nil, nil), metric.kind, metric.value)
 	}
+	if c.s.shipping != nil {
+		c.s.shipping.collect(out)
+	}
 }
 
 func (c storeCollector) read() []sample {

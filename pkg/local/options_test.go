@@ -56,7 +56,7 @@ func TestConfigCopiesEveryOption(t *testing.T) {
 		config := reflect.ValueOf(o.Config())
 		got := slices.DeleteFunc(slices.Clone(configFields), func(name string) bool { return config.FieldByName(name).IsZero() })
 		want := []string{option.Name}
-		if option.Name == "Dir" || option.Name == "ShareRecords" || option.Name == "DiskReserve" {
+		if slices.Contains([]string{"Dir", "ShareRecords", "DiskReserve", "Backup"}, option.Name) {
 			want = nil // Start uses them itself
 		}
 		if !slices.Equal(got, want) {

@@ -45,7 +45,7 @@ const (
 // CheckBucket, and s3blob.Probe before writing. It returns Invalid for a wrong setting, Denied if there are no credentials,
 // and Unavailable if their provider is throttled.
 func OpenBucket(ctx context.Context, c BucketConfig) (*s3blob.Store, error) {
-	if err := c.validate(); err != nil {
+	if err := c.Validate(); err != nil {
 		return nil, err
 	}
 	cfg, err := Load(ctx, c.Region)
@@ -69,7 +69,8 @@ func OpenBucket(ctx context.Context, c BucketConfig) (*s3blob.Store, error) {
 	})
 }
 
-func (c BucketConfig) validate() error {
+// Validate returns Invalid if the name is missing or an endpoint is malformed.
+func (c BucketConfig) Validate() error {
 	if c.Name == "" {
 		return queue.Invalid("bucket", nil, "is empty")
 	}

@@ -55,7 +55,7 @@ func Start(ctx context.Context, storage Storage, config server.Config) (*server.
 	if options.Bind == nil {
 		options.Meta, options.Blob = stores.Meta, stores.Blob
 	}
-	options.CloseStores = func() error { stores.Close(); return nil }
+	options.CloseStores = func(context.Context) error { stores.Close(); return nil }
 	running, err := server.Start(ctx, options)
 	if err != nil {
 		stores.Close()

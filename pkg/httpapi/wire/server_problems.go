@@ -2,6 +2,16 @@ package wire
 
 // The values of Problem.Code in Overview.Problems.
 const (
+	// ProblemBackupBehind means that the continuous backup of a data folder lacks changes that it should have by now.
+	ProblemBackupBehind = "backup_behind"
+	// ProblemBackupForeign means that nothing is backed up, because the bucket has the backup of another data folder.
+	ProblemBackupForeign = "backup_foreign"
+	// ProblemBackupConflict means that another server has written its backup to the same bucket and prefix.
+	ProblemBackupConflict = "backup_conflict"
+	// ProblemBackupIncomplete means that the continuous backup lacks objects that are damaged in the data folder.
+	ProblemBackupIncomplete = "backup_incomplete"
+	// ProblemBackupCleanupFailing means that the old files of the continuous backup cannot be deleted.
+	ProblemBackupCleanupFailing = "backup_cleanup_failing"
 	// ProblemCertificateInvalid means that the server's TLS certificate, or an issuer in its chain, has expired or is not valid yet.
 	ProblemCertificateInvalid = "certificate_invalid"
 	// ProblemCertificateExpiring means that the server's TLS certificate, or an issuer in its chain, is about to expire.

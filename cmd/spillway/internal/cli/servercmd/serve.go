@@ -93,6 +93,7 @@ type serveFlags struct {
 	tls                                            server.TLS
 	targets                                        targetFlags
 	outboxes                                       OutboxOptions
+	backup                                         backupFlags
 	testMode                                       bool
 	// sections are the sections of the configuration file.
 	sections map[string][]setting.Entry
@@ -106,6 +107,9 @@ const serveHelp = `Run a server that stores its data in a local folder, in Postg
 PostgreSQL or AWS the process is stateless, and any number of processes can serve the same data behind a load
 balancer that checks /readyz. The processes pass the work of each topic, including message bodies, to the
 one that owns it, which they reach at its --advertise-url.
+
+With --backup-to the server ships the changes of its folder to a bucket in S3 or a compatible store
+(--bucket-endpoint) about once a second, and "spillway restore" recovers them after the disk is lost.
 
 With --postgres the server creates its tables in the schema "spillway", or in the one that --postgres-schema or
 the URL's search_path selects. Message bodies are stored there too, unless --bucket names a bucket in S3 or a
@@ -160,8 +164,9 @@ SIGHUP reloads tokens, keys and declarations. If the new configuration is invali
 and changes nothing. --check shows what a start or reload would change, even while the server is running.
 
 The first SIGINT or SIGTERM starts a graceful shutdown: /readyz returns 503, and after --drain-delay the server
-stops listening, ends long polls and waits for in-flight requests. A second signal exits immediately.
-Acknowledged messages are safe either way.`
+stops listening, ends long polls and waits for in-flight requests. It then ships the last changes to
+--backup-to, and exits with an error if it cannot. A second signal exits immediately. Acknowledged messages are
+safe either way.`
 
 // ServeCommand returns `spillway serve`.
 func ServeCommand(env *app.Env, startServer StartFunc, readRecords ReadRecordsFunc) *cobra.Command {
@@ -175,6 +180,7 @@ func ServeCommand(env *app.Env, startServer StartFunc, readRecords ReadRecordsFu
   spillway serve --config /etc/spillway/spillway.yaml
   spillway serve --listen 127.0.0.1:0 --data /var/lib/spillway --address-file /run/spillway.url
   spillway serve --listen 0.0.0.0:8080 --token-file token --tls-cert cert.pem --tls-key key.pem
+  spillway serve --data /var/lib/spillway --backup-to s3://BUCKET/PREFIX
   spillway serve --postgres postgres://spillway@db.internal/spillway --postgres-password-file password
   spillway serve --aws --table NAME --bucket NAME --listen 0.0.0.0:8080 --token-file token`,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -254,6 +260,7 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 			"may be repeated (default: localhost)")
 	f.targets.register(fs)
 	f.outboxes.register(fs)
+	f.backup.register(fs)
 	fs.StringVar(&f.logFormat, "log-format", "text", "`format` of the log on standard error: text or json")
 	fs.StringVar(&f.logLevel, "log-level", "info", "minimum log `level`: debug, info, warn or error")
 }
@@ -331,6 +338,9 @@ func announce(env *app.Env, f serveFlags, o ServerOptions, s Server) error {
   echo 'hello' | %[1]s produce orders%[2]s
   %[1]s consume orders billing --create%[2]s`, self, flags)
 	places := "Data is in " + o.where()
+	if f.backup.to != "" {
+		places += "\nIts backup goes to " + f.backup.to
+	}
 	if o.PublicURL != "" {
 		places += "\nThe public URL is " + o.PublicURL
 	}

@@ -52,6 +52,9 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 	compared := false
 	compare := func(records dryrun.Records) error {
 		compared = true
+		if err := checkBackup(ctx, env, cfg); err != nil {
+			return err
+		}
 		if o.Shared == nil && belowLatestFormat(ctx, records) {
 			env.Notify("a start permanently raises the format level of the data folder to %d; make a backup first if you may roll back",
 				record.FormatLatest)
@@ -93,6 +96,9 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 	}
 	if err := cfg.declared.ValidateWithoutData(ctx, o.reconcileOptions(), o.Logger); err != nil {
 		return err
+	}
+	if o.Backup.Bucket != nil {
+		env.Notify("the bucket of the backup was not contacted; to check it, name the data folder with --data")
 	}
 	reason := exit.Line(err, "")
 	if noData {

@@ -135,7 +135,15 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 	if o.MaxBacklogBytes, err = topics.ParseMaxBacklog(f.maxBacklog); err != nil {
 		return exit.Usagef("--default-max-backlog-bytes: %v", err)
 	}
-	if o.Shared, err = (storageSelection{&f.storage, c.Flags(), cfg.sources, env.LookupEnv}).resolve(); err != nil {
+	f.storage.usesBackup = f.backup.to != ""
+	storage := storageSelection{&f.storage, c.Flags(), cfg.sources, env.LookupEnv}
+	if err := f.backup.validate(storage, f.testMode); err != nil {
+		return err
+	}
+	if o.Shared, err = storage.resolve(); err != nil {
+		return err
+	}
+	if o.Backup, err = f.backup.options(storage); err != nil {
 		return err
 	}
 	if f.diskReserve.Given {

@@ -1,0 +1,89 @@
+package servercmd
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/aws/backupbucket"
+	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// backupFlags configure the continuous backup of a data folder.
+type backupFlags struct {
+	to       string
+	history  units.Duration
+	takeOver bool
+}
+
+func (f *backupFlags) register(fs *pflag.FlagSet) {
+	fs.StringVar(&f.to, "backup-to", "", "back up the data folder about once a second to this `URL`, as in s3://BUCKET/PREFIX")
+	f.history = units.NewDuration(local.DefaultBackupHistory)
+	fs.Var(&f.history, "backup-history", "how far back a time can be restored from --backup-to; at least 1h")
+	fs.BoolVar(&f.takeOver, "backup-take-over", false,
+		"start although --backup-to has the backup of another data folder, and delete that backup when it is older than --backup-history")
+}
+
+// validate rejects the flags on other storage than a data folder. It comes before the checks of that storage, whose
+// errors would mislead.
+func (f *backupFlags) validate(s storageSelection, testMode bool) error {
+	var other string
+	switch _, set := s.lookup(setting.Variable("backup-to")); {
+	case f.to == "" && (set || s.has("backup-to")): // an unset shell variable must not turn the backup off
+		return exit.Usagef("--backup-to: is empty; specify a URL, or omit the setting and %s", setting.Variable("backup-to"))
+	case f.to == "" && s.has("backup-history"):
+		return exit.Usagef("--backup-history: only with --backup-to")
+	case f.to == "" && f.takeOver:
+		return exit.Usagef("--backup-take-over: only with --backup-to")
+	case f.to == "":
+		return nil
+	case f.history.D < local.MinBackupHistory:
+		return exit.Usagef("--backup-history: must be at least 1h, not %s", f.history.D.Round(time.Millisecond))
+	case testMode:
+		other = "--test-mode, which keeps all data in memory"
+	case s.has("postgres"):
+		other = "--postgres or its variable; use the database's own backups, or spillway backup"
+	case s.aws:
+		other = "--aws; use the point-in-time recovery of the table and the versions in the bucket"
+	default:
+		return nil
+	}
+	return exit.Usagef("--backup-to: applies only to a data folder, and cannot be used with %s", other)
+}
+
+// options returns the backup that the flags describe, without looking up credentials or contacting the bucket.
+func (f *backupFlags) options(s storageSelection) (local.ContinuousBackup, error) {
+	if f.to == "" {
+		return local.ContinuousBackup{}, nil
+	}
+	bucket, err := backupbucket.OpenLazily(f.to, s.backupStore(s.fs))
+	if err != nil {
+		return local.ContinuousBackup{}, exit.Usagef("--backup-to: %v", err)
+	}
+	return local.ContinuousBackup{Bucket: bucket, History: f.history.D, TakeOver: f.takeOver}, nil
+}
+
+// checkBackup is the part of serve --check that concerns the bucket. It is for a check that has found the data folder, or
+// knows that there is none yet.
+func checkBackup(ctx context.Context, env *app.Env, cfg *serverConfig) error {
+	o := &cfg.options
+	if o.Backup.Bucket == nil {
+		return nil
+	}
+	err := o.Backup.CheckBucket(ctx, o.Dir)
+	switch {
+	case queue.Is(err, queue.KindExists):
+		return err
+	case err != nil:
+		env.Notify("%s cannot be read, so the server would start without a backup and keep trying: %v", cfg.flags.backup.to, err)
+	case o.Backup.TakeOver:
+		env.Notify("a start takes over any backup in %s, and deletes it when it is older than the history", cfg.flags.backup.to)
+	}
+	return nil
+}

@@ -1,0 +1,135 @@
+package local
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// The default and the minimum of ContinuousBackup.History.
+const (
+	DefaultBackupHistory = bucketbackup.DefaultHistory
+	MinBackupHistory     = time.Hour
+)
+
+const (
+	// bucketCheckTimeout is how long a start waits for the bucket.
+	bucketCheckTimeout = 3 * time.Second
+	// minShippingTime is left for the last changes even if slow requests have used up the time of a shutdown.
+	minShippingTime = 3 * time.Second
+)
+
+// ContinuousBackup makes a server ship the changes of its data folder to a bucket about once a second. The zero value turns
+// that off.
+type ContinuousBackup struct {
+	// History is how far back a time can be restored. It is at least MinBackupHistory, and 0 means DefaultBackupHistory.
+	History time.Duration
+	// TakeOver lets the server use a bucket that has the backup of another folder. That backup is deleted when it leaves the
+	// history.
+	TakeOver bool
+	// Bucket is required with the other fields.
+	Bucket BackupBucket
+}
+
+func (b ContinuousBackup) validate(testMode bool) error {
+	switch {
+	case b.Bucket == nil && (b.History != 0 || b.TakeOver):
+		return queue.Invalid("backup-to", nil, "is required with the other settings of a continuous backup")
+	case b.Bucket != nil && testMode:
+		return queue.Invalid("backup-to", nil, "needs a data folder, and test mode keeps all data in memory")
+	case b.History != 0 && b.History < MinBackupHistory:
+		return queue.Invalid("backup-history", nil, "must be at least %s, not %s", MinBackupHistory, b.History)
+	}
+	return nil
+}
+
+// CheckBucket makes the check of a start, and changes nothing. Its error is Exists if the bucket has the backup of another
+// folder than dir, which prevents a start. Any other error means that the bucket could not be read within a few seconds, which
+// does not.
+func (b ContinuousBackup) CheckBucket(ctx context.Context, dir string) error {
+	ctx, cancel := context.WithTimeout(ctx, bucketCheckTimeout)
+	defer cancel()
+	err := bucketbackup.CheckBucket(ctx, b.Bucket, dir)
+	switch {
+	case !errors.Is(err, bucketbackup.ErrForeignBackup):
+		return err
+	case b.TakeOver:
+		return nil
+	}
+	return &queue.Error{
+		Op: "back up", Subject: dir, Kind: queue.KindExists, Message: "the bucket has the backup of another data folder. " + foreignBackupAction,
+	}
+}
+
+const foreignBackupAction = "To continue with its data, run \"spillway restore\" with the URL of --backup-to and an empty folder as --data. " +
+	"To keep that backup and start a separate one, use another prefix in --backup-to. " +
+	"To give it up, start once with --backup-take-over, which deletes it when it is older than --backup-history."
+
+// shipping is the continuous backup of one server. It is nil if there is none.
+type shipping struct {
+	ContinuousBackup
+	logger  *slog.Logger
+	tracker *bucketbackup.Tracker
+	// checkErr is the reason why the bucket could not be read at the start.
+	checkErr error
+	// shipper is nil until the server has started, because a start that fails must leave nothing in the bucket.
+	shipper atomic.Pointer[bucketbackup.Shipper]
+}
+
+// prepareShipping must be called before the folder is created, so that a refused start leaves it empty for a restore.
+func prepareShipping(ctx context.Context, o *Options) (*shipping, error) {
+	if o.Backup.Bucket == nil {
+		return nil, nil
+	}
+	s := &shipping{ContinuousBackup: o.Backup, logger: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), tracker: bucketbackup.NewTracker(time.Now)}
+	s.checkErr = s.CheckBucket(ctx, o.Dir)
+	if queue.Is(s.checkErr, queue.KindExists) {
+		return nil, s.checkErr
+	}
+	if s.checkErr != nil {
+		s.logger.Warn("the bucket of the backup cannot be read; the server starts without a backup and keeps trying", "error", s.checkErr)
+	}
+	if s.TakeOver {
+		s.logger.Warn("remove backup-take-over after this start; with it, a start on an empty folder replaces the backup instead of failing")
+	}
+	return s, nil
+}
+
+// start begins with a snapshot, which has everything that was written before.
+func (s *shipping) start(opened *stores) error {
+	if s == nil {
+		return nil
+	}
+	shipper, err := bucketbackup.Start(bucketbackup.Options{
+		Bucket: s.Bucket, Records: opened.meta, Objects: opened.files, Tracker: s.tracker, Dir: opened.paths.dir,
+		History: s.History, TakeOver: s.TakeOver, IDs: queue.NewIDs(nil), Logger: s.logger,
+	})
+	s.shipper.Store(shipper)
+	return err
+}
+
+// close ships the last changes, until ctx has ended and minShippingTime has passed.
+func (s *shipping) close(ctx context.Context) error {
+	if s == nil || s.shipper.Load() == nil {
+		return nil
+	}
+	extended, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	earliest := time.Now().Add(minShippingTime)
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(time.Until(earliest), cancel) })()
+	err := s.shipper.Load().Close(extended)
+	if err == nil {
+		s.logger.Info("the backup has all changes")
+		return nil
+	}
+	// The cause becomes text, or callers would take the bucket's timeouts and connection errors for those of a server.
+	const advice = "; they are safe in the data folder, so keep it: the next start ships them"
+	s.logger.Error("the backup lacks the last changes"+advice, "error", err)
+	return &queue.Error{Op: "stop", Kind: queue.KindUnavailable, Message: err.Error() + advice}
+}

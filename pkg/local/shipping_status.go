@@ -1,0 +1,118 @@
+package local
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/spillway-mq/spillway/internal/engine/diagnose"
+	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+)
+
+// maxBackupLag is the lag at which a backup has the problem backup_behind.
+const maxBackupLag = 30 * time.Second
+
+func (s *shipping) status() (status bucketbackup.Status) {
+	if shipper := s.shipper.Load(); shipper != nil {
+		status = shipper.Status()
+	}
+	if status.LastShipped == 0 {
+		status.Err = cmp.Or(status.Err, s.checkErr)
+	}
+	return status
+}
+
+// problems implements server.Options.StoreProblems.
+func (s *shipping) problems(scope record.Scope) []wire.Problem {
+	return backupProblems(s.status(), scope)
+}
+
+// backupProblems shows errors only to callers without a limited scope, because errors name the bucket and its address.
+func backupProblems(status bucketbackup.Status, scope record.Scope) (problems []wire.Problem) {
+	failure := func(err error) string {
+		if err == nil || scope != "" {
+			return ""
+		}
+		return fmt.Sprintf(" The latest failure: %v.", err)
+	}
+	if errors.Is(status.Err, bucketbackup.ErrForeignBackup) {
+		problems = append(problems, wire.Problem{
+			Code: wire.ProblemBackupForeign, Severity: wire.SeverityError,
+			Cause: "Nothing is backed up, because the bucket has the backup of another data folder.", Action: "Stop the server. " + foreignBackupAction,
+		})
+	} else if status.Lag >= maxBackupLag || status.LastShipped == 0 && status.Err != nil {
+		p := lagProblem(status)
+		p.Cause += failure(status.Err)
+		problems = append(problems, p)
+	}
+	if status.Rivals > 0 {
+		problems = append(problems, wire.Problem{
+			Code: wire.ProblemBackupConflict, Severity: wire.SeverityError,
+			Cause: "Another server has written its backup to the same bucket and prefix, so a restore could return that server's data.",
+			Action: "Stop the other server, or give it another prefix in --backup-to. " +
+				"Then start this one once with --backup-take-over, which deletes the other's files when they are older than --backup-history.",
+		})
+	}
+	if status.DamagedObjects > 0 {
+		problems = append(problems, wire.Problem{
+			Code: wire.ProblemBackupIncomplete, Severity: wire.SeverityError, Command: "spillway fsck --bodies",
+			Cause:  "The backup lacks objects that are damaged in the data folder.",
+			Action: "Find the affected messages with fsck. A restore of an earlier time may still have them. Restart the server after the repair.",
+		})
+	}
+	if status.CleanupErr != nil {
+		problems = append(problems, wire.Problem{
+			Code: wire.ProblemBackupCleanupFailing, Severity: wire.SeverityWarning,
+			Cause:  "Old files of the backup cannot be deleted, so the bucket grows and keeps deleted messages." + failure(status.CleanupErr),
+			Action: "Allow the server to list and delete objects below the prefix. It tries again every hour.",
+		})
+	}
+	return problems
+}
+
+func lagProblem(status bucketbackup.Status) wire.Problem {
+	lag := diagnose.FormatDuration(status.Lag.Truncate(time.Second))
+	p := wire.Problem{
+		Code: wire.ProblemBackupBehind, Severity: wire.SeverityError,
+		Cause:  fmt.Sprintf("The backup lacks the changes of the last %s.", lag),
+		Action: "Check the bucket, its credentials and the network. The backup catches up by itself.",
+	}
+	switch {
+	case status.LastShipped != 0:
+	case status.Err != nil:
+		p.Cause = fmt.Sprintf("Nothing has been backed up since the server started %s ago.", lag)
+	default:
+		p.Severity = wire.SeverityWarning
+		p.Cause = fmt.Sprintf("The server has been uploading its first snapshot for %s. Every start uploads the whole data folder, "+
+			"and changes since the start can be restored only after that.", lag)
+		p.Action = "Wait, and avoid restarts, which begin the upload again. Its duration depends on the size of the folder and on the network."
+	}
+	return p
+}
+
+// collect exports the metrics of the backup.
+func (s *shipping) collect(out chan<- prometheus.Metric) {
+	gauge := func(name, help string, labels prometheus.Labels, value float64) {
+		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, labels), prometheus.GaugeValue, value)
+	}
+	status := s.status()
+	gauge("spillway_backup_lag_seconds", "Age of the oldest change that cannot be restored from the bucket yet, or 0.", nil, status.Lag.Seconds())
+	gauge("spillway_backup_last_shipped_timestamp_seconds", "Newest time that this process has made restorable, as a Unix time, or 0.",
+		nil, float64(status.LastShipped)/1000)
+	problems := backupProblems(status, "")
+	for _, code := range []string{
+		wire.ProblemBackupBehind, wire.ProblemBackupForeign, wire.ProblemBackupConflict, wire.ProblemBackupIncomplete, wire.ProblemBackupCleanupFailing,
+	} {
+		value := 0.0
+		if slices.ContainsFunc(problems, func(p wire.Problem) bool { return p.Code == code }) {
+			value = 1
+		}
+		gauge("spillway_backup_problem", "1 if the continuous backup has the problem, else 0.", prometheus.Labels{"code": code}, value)
+	}
+}
