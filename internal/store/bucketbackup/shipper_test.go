@@ -178,13 +178,15 @@ func TestEveryRestorePointIsAStateThatTheServerHad(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		bucket, dir := newBucket(t), t.TempDir()
 		var mu sync.Mutex
+		calls := 0
 		faults, actions := rand.New(rand.NewPCG(1, 1)), rand.New(rand.NewPCG(1, 2))
 		bucket.setFault(func(ctx context.Context, _, _ string) error {
 			mu.Lock()
-			n := faults.IntN(100)
+			calls++
+			n, hangs := faults.IntN(100), calls == 30 // only once, because a timeout takes a third of the run
 			mu.Unlock()
 			time.Sleep(time.Duration(n) * 10 * time.Millisecond)
-			if n == 0 {
+			if hangs {
 				<-ctx.Done()
 			}
 			if n < 20 {
@@ -200,7 +202,7 @@ func TestEveryRestorePointIsAStateThatTheServerHad(t *testing.T) {
 		history := []change{{0, map[string]string{}}}
 		s := startServer(t, dir, bucket)
 		for i := range 120 {
-			time.Sleep(time.Duration(1+actions.IntN(1500)) * time.Millisecond)
+			time.Sleep(time.Duration(1+actions.IntN(3000)) * time.Millisecond)
 			name, state := fmt.Sprint(actions.IntN(5)), maps.Clone(history[len(history)-1].state)
 			switch n := actions.IntN(30); {
 			case n == 0:
