@@ -73,6 +73,10 @@ func Restore(ctx context.Context, bucket Bucket, want Selection, dir string) (Re
 	if err := errors.Join(c.replay(ctx, bucket, point, into), into.close()); err != nil {
 		return Restored{}, err
 	}
+	// The files after the point are not read, but a missing one may have been the point that was asked for.
+	if gap := c.gapAfter(point, want.Time); gap != 0 {
+		return Restored{}, c.explain(missingLogFile(point.generation, gap), point, gap)
+	}
 	newest, _ := c.lastPoint(func(logFile) bool { return true })
 	owned := ownership{dir: dir}
 	return Restored{Time: point.time, LastShipped: newest.time, Generation: string(point.generation)}, owned.set(c.generations)
@@ -129,11 +133,30 @@ func (c *catalog) replay(ctx context.Context, bucket Bucket, point logFile, into
 	damaged, isDamage := errors.AsType[*fileError](err)
 	switch {
 	case failed <= point.number && (err == nil || isDamage && damaged.problem == errMalformed.Error()):
-		err = &fileError{fmt.Sprintf("%s%s/log/%012d-*", dataPrefix, point.generation, failed), "is missing"}
+		err = missingLogFile(point.generation, failed)
 	case isDamage:
 		failed = files[slices.Index(names, damaged.name)].number
 	}
 	return c.explain(err, point, failed)
+}
+
+// gapAfter returns the number of the first missing log file after a point that may be as old as until, or 0.
+func (c *catalog) gapAfter(point logFile, until queue.Millis) uint64 {
+	previous := point
+	for _, f := range c.log[slices.Index(c.log, point)+1:] {
+		if f.generation != point.generation || until != 0 && previous.time >= until {
+			break
+		}
+		if f.number != previous.number+1 {
+			return previous.number + 1
+		}
+		previous = f
+	}
+	return 0
+}
+
+func missingLogFile(generation generationID, number uint64) error {
+	return &fileError{fmt.Sprintf("%s%s/log/%012d-*", dataPrefix, generation, number), "is missing"}
 }
 
 // explain adds the last time that can be restored to a *fileError. failed is the first log file that cannot be applied.
