@@ -175,11 +175,17 @@ func backUpWhileCompacting(t *testing.T, s *server, p *laggingProcess, meanwhile
 // restoreAndVerify restores a backup of s, checks that it has the data of populateForBackup, and returns a server on it.
 func restoreAndVerify(t *testing.T, s *server, file io.Reader) *server {
 	t.Helper()
-	ctx, dir := wait.Context(t), t.TempDir()
-	_, err := local.Restore(ctx, file, dir)
+	dir := t.TempDir()
+	_, err := local.Restore(wait.Context(t), file, dir)
 	succeeds(t, err)
+	return verifyRestored(t, s, dir, start)
+}
+
+// verifyRestored checks that dir has the data that populateForBackup has stored in s, and returns a server on it.
+func verifyRestored(t *testing.T, s *server, dir string, start func(*testing.T, local.Options) *server) *server {
+	t.Helper()
 	var found findings
-	_, err = local.Check(ctx, dir, local.CheckOptions{Data: true}, &found)
+	_, err := local.Check(t.Context(), dir, local.CheckOptions{Data: true}, &found)
 	succeeds(t, err)
 	if len(found) > 0 {
 		t.Fatalf("fsck has %d findings: %+v", len(found), found[0])

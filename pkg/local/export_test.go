@@ -26,3 +26,9 @@ func RestoreWithSync(ctx context.Context, r io.Reader, dir string, sync func(*os
 	_, err := restorer{sync: sync}.restore(ctx, r, dir)
 	return err
 }
+
+// RestoreFromBucketWithSync is RestoreFromBucket with a replacement for fsync.
+func RestoreFromBucketWithSync(ctx context.Context, bucket BackupBucket, dir string, sync func(*os.File) error) error {
+	_, err := restorer{sync: sync}.restoreFromBucket(ctx, bucket, RestoreSelection{}, dir)
+	return err
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
@@ -74,7 +75,7 @@ func verifyBackup(ctx context.Context, env *app.Env, c *cobra.Command, checkStor
 		return err
 	}
 	err = r.PrintResult(env.Stdout, &out.all, func() string {
-		return out.end() + fmt.Sprintf("%s has the state of %s, which is %s old\n", r.file, at, age)
+		return out.end() + fmt.Sprintf("%s has the state of %s (%s)\n", r.file, at, render.RelativeTime(age))
 	})
 	// Wasted space is no failure: a backup has the objects that its server had not deleted yet.
 	if err == nil && out.all.Summary.Harm > 0 {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/internal/aws/backupbucket"
@@ -175,8 +176,8 @@ func (s *bucketSource) printRestored(w io.Writer, to string) error {
 	r.Warning = "messages produced after " + r.Time + " are lost, and their IDs will be reused; " +
 		"messages acknowledged after that time are delivered again"
 	return s.run.PrintResult(w, r, func() string {
-		return fmt.Sprintf("restored %s to %s as of %s\nthe last time that was shipped is %s (%s ago)\n%s\n",
-			r.From, r.To, r.Time, r.LastShipped, ageOf(s.restored.LastShipped.Time()), r.Warning)
+		return fmt.Sprintf("restored %s to %s as of %s\nthe last time that was shipped is %s (%s)\n%s\n",
+			r.From, r.To, r.Time, r.LastShipped, render.RelativeTime(ageOf(s.restored.LastShipped.Time())), r.Warning)
 	})
 }
 
