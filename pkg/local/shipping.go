@@ -88,6 +88,7 @@ func prepareShipping(ctx context.Context, o *Options) (*shipping, error) {
 		return nil, nil
 	}
 	s := &shipping{ContinuousBackup: o.Backup, logger: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), tracker: bucketbackup.NewTracker(time.Now)}
+	s.tracker.Deferrable = new(bucketbackup.Bookkeeping).Matches
 	s.checkErr = s.CheckBucket(ctx, o.Dir)
 	if queue.Is(s.checkErr, queue.KindExists) {
 		return nil, s.checkErr

@@ -4,6 +4,7 @@
 // takes them as a cut, and appends the cut to a log in the bucket. A generation is one unbroken log with its snapshots. Each
 // start of a server begins one, and so does a Tracker that has had to drop changes. A snapshot is read while the folder changes,
 // so it is whole only together with the log from its beginning to the first cut after its end.
+// Changes that even an idle server makes (Bookkeeping) wait for a cut that other changes cause.
 //
 // Invariants:
 //   - A commit never waits for the bucket, and no deletion waits for the Shipper. The Tracker's memory is bounded.

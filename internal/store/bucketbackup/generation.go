@@ -154,7 +154,9 @@ func (g *generation) shipCut(ctx context.Context) error {
 	if err := g.log.flush(); err != nil {
 		return err
 	}
-	g.snapshots.noteCut(g.log.bytes - before)
+	if c.due { // or the cut that ends one snapshot would make the next one due
+		g.snapshots.noteCut(g.log.bytes - before)
+	}
 	if vanished {
 		g.Tracker.requestCut()
 	}

@@ -16,6 +16,8 @@ const (
 	// maxTrackedBytes bounds the changes that wait for the next cut. Beyond it they are dropped, and a new generation begins
 	// once the bucket responds again. Objects count only with their keys.
 	maxTrackedBytes = 64 << 20
+	// maxDeferredBytes is the size at which deferrable changes are shipped on their own.
+	maxDeferredBytes = maxTrackedBytes / 8
 	// entryOverhead estimates the memory of a map entry.
 	entryOverhead = 64
 )
@@ -23,6 +25,10 @@ const (
 // Tracker collects the changes of a data folder. It is the boltmeta.Feed of the metadata store, and must also see every write to
 // the object store (see Objects). It is safe for concurrent use.
 type Tracker struct {
+	// Deferrable, unless nil, selects the changed entries that are shipped only along with others, and do not count as lag. Set it
+	// before the first change. Only the committer calls it.
+	Deferrable func(key string, value []byte) bool
+
 	clock queue.Clock
 	// changed has a value while a cut may be due.
 	changed chan struct{}
@@ -46,6 +52,8 @@ type cut struct {
 	bytes   int
 	// uploading has the objects that were being written. They can be visible, and so be referred to, before Put returns.
 	uploading []string
+	// due is set unless all changes are deferrable.
+	due bool
 }
 
 func newCut() cut { return cut{records: make(map[string][]byte), objects: make(map[string]bool)} }
@@ -57,7 +65,7 @@ func NewTracker(clock queue.Clock) *Tracker {
 
 // Changed implements boltmeta.Feed.
 func (t *Tracker) Changed(key string, value []byte) {
-	t.track(func(c *cut) {
+	t.track(t.Deferrable != nil && t.Deferrable(key, value), func(c *cut) {
 		old, known := c.records[key]
 		if !known {
 			c.bytes += entryOverhead + len(key)
@@ -81,22 +89,22 @@ func (t *Tracker) Interrupted() {
 }
 
 func (t *Tracker) objectChanged(key string, exists bool) {
-	t.track(func(c *cut) {
+	t.track(false, func(c *cut) {
 		c.objects[key], c.bytes = exists, c.bytes+entryOverhead+len(key)
 	})
 }
 
-func (t *Tracker) track(add func(*cut)) {
+func (t *Tracker) track(deferrable bool, add func(*cut)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.interrupt == nil {
 		return // the next generation's snapshot has the change
 	}
-	if t.pendingSince == 0 {
-		t.pendingSince = t.clock.Millis()
+	add(&t.pending)
+	if !t.pending.due && (!deferrable || t.pending.bytes > maxDeferredBytes) {
+		t.pending.due, t.pendingSince = true, t.clock.Millis()
 		t.requestCut()
 	}
-	add(&t.pending)
 	if t.pending.bytes > maxTrackedBytes {
 		t.drop()
 	}

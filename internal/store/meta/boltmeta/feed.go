@@ -25,6 +25,12 @@ type Entry struct {
 	Value []byte
 }
 
+// RecordKeyOf returns the key of the record in an entry. It reports false for an entry of the expiry index.
+func RecordKeyOf(entryKey string) (_ meta.Key, isRecord bool) {
+	key, _ := keyAt(entryKey[0], entryKey[1:])
+	return key, entryKey[0] != inExpiry
+}
+
 // BetweenCommits calls f while no commit is under way. The Feed has then received everything that a reader can have seen, and
 // only whole commits.
 func (s *Store) BetweenCommits(f func()) error {
