@@ -110,6 +110,33 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full, and writes are failing."
           runbook: docs/guides/troubleshooting.md#disk_full
 
+      # A start uploads the whole data folder, and the lag grows meanwhile. Raise `for` if that takes longer.
+      - alert: SpillwayBackupBehind
+        expr: spillway_backup_lag_seconds >= 30 unless on (job, instance) spillway_backup_problem{code="backup_foreign"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup of {{ $labels.instance }} lacks the changes of the last {{ $value | humanizeDuration }}."
+          description: "For the cause, run: spillway status"
+          runbook: docs/guides/troubleshooting.md#backup_behind
+
+      - alert: SpillwayBackupBroken
+        expr: spillway_backup_problem{code=~"backup_foreign|backup_conflict|backup_incomplete"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup of {{ $labels.instance }} has the problem {{ $labels.code }}."
+          runbook: "docs/guides/troubleshooting.md#{{ $labels.code }}"
+
+      # The server tries once an hour, so a single failure raises no alert.
+      - alert: SpillwayBackupCleanupFailing
+        expr: spillway_backup_problem{code="backup_cleanup_failing"} == 1
+        for: 90m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot delete the old files of its backup."
+          runbook: docs/guides/troubleshooting.md#backup_cleanup_failing
+
       # If Prometheus verifies the certificate, its scrapes fail too, and SpillwayDown fires instead.
       - alert: SpillwayCertificateInvalid
         expr: spillway_tls_certificate_invalid == 1

@@ -191,6 +191,36 @@ tests:
         eval_time: 35m
         exp_samples: []
 
+  - name: each lasting problem of a backup raises one alert, and short incidents raise none
+    interval: 1m
+    input_series:
+      - {series: 'up{job="spillway", instance="a"}', values: 1x100}
+      - {series: 'spillway_backup_lag_seconds{instance="busy"}', values: 1x100}
+      - {series: 'spillway_backup_lag_seconds{instance="starting"}', values: 0+60x4 0x95}
+      - {series: 'spillway_backup_lag_seconds{instance="down"}', values: 0+60x20 0x79}
+      - {series: 'spillway_backup_problem{instance="down", code="backup_behind"}', values: 0 1x19 0x79}
+      - {series: 'spillway_backup_problem{instance="down", code="backup_foreign"}', values: 0x100}
+      - {series: 'spillway_backup_lag_seconds{instance="foreign"}', values: 0+60x20 0x79}
+      - {series: 'spillway_backup_problem{instance="foreign", code="backup_foreign"}', values: 1x20 0x79}
+      - {series: 'spillway_backup_problem{instance="rival", code="backup_conflict"}', values: 1x20 0x79}
+      - {series: 'spillway_backup_problem{instance="damaged", code="backup_incomplete"}', values: 1x20 0x79}
+      - {series: 'spillway_backup_problem{instance="once", code="backup_cleanup_failing"}', values: 1x60 0x39}
+      - {series: 'spillway_backup_problem{instance="denied", code="backup_cleanup_failing"}', values: 1x100}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing", instance="starting"}
+        eval_time: 4m
+        exp_samples: []
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="SpillwayBackupBehind", instance="down"}', value: 1}
+          - {labels: '{alertname="SpillwayBackupBroken", instance="foreign"}', value: 1}
+          - {labels: '{alertname="SpillwayBackupBroken", instance="rival"}', value: 1}
+          - {labels: '{alertname="SpillwayBackupBroken", instance="damaged"}', value: 1}
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 95m
+        exp_samples: [{labels: '{alertname="SpillwayBackupCleanupFailing", instance="denied"}', value: 1}]
+
   - name: a job without targets raises an alert
     interval: 1m
     input_series:

@@ -246,7 +246,7 @@ func TestNamedMetricsAreServed(t *testing.T) {
 				if strings.HasPrefix(name, "spillway_tls_") {
 					continue // only a server with TLS has these, and TestCertificateMetricsAreDocumented checks them
 				}
-				if strings.HasPrefix(name, "spillway_disk_") {
+				if strings.HasPrefix(name, "spillway_disk_") || strings.HasPrefix(name, "spillway_backup_") {
 					continue // only a data folder has these, and package local checks them
 				}
 				if !strings.Contains(text, "\n"+name+"{") && !strings.Contains(text, "# TYPE "+name+" ") {

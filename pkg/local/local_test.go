@@ -41,11 +41,15 @@ func start(t *testing.T, o local.Options) *server {
 func startInMemory(t *testing.T, o local.Options) *server {
 	t.Helper()
 	listener := memnet.Listen()
-	client := &http.Client{Transport: &http.Transport{DialContext: listener.DialContext}}
-	t.Cleanup(client.CloseIdleConnections)
-	s := startOn(t, o, listener, client)
+	s := startOn(t, o, listener, clientOf(t, listener))
 	synctest.Wait()
 	return s
+}
+
+func clientOf(t *testing.T, listener *memnet.Listener) *http.Client {
+	client := &http.Client{Transport: &http.Transport{DialContext: listener.DialContext}}
+	t.Cleanup(client.CloseIdleConnections)
+	return client
 }
 
 func startOn(t *testing.T, o local.Options, listener net.Listener, client *http.Client) *server {

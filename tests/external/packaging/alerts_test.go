@@ -33,6 +33,7 @@ func TestAlertRunbooksExist(t *testing.T) {
 		return found
 	}
 	codes := find("pkg/httpapi/wire/problems.go", `\tProblem\w+ += "(\w+)"`)
+	codes = append(codes, find("pkg/httpapi/wire/server_problems.go", `\tProblemBackup\w+ += "(\w+)"`)...)
 	for _, runbook := range find("docs/alerts.yml", `runbook: .*(docs/[^"\n]+)`) {
 		file, anchor, _ := strings.Cut(runbook, "#")
 		anchors := []string{anchor}
