@@ -29,6 +29,8 @@ __all__ = [
     "Retry",
 ]
 
+SIGNAL_CHECK_INTERVAL = 0.5
+
 
 @dataclass(kw_only=True)
 class BaseConsumer:
@@ -90,6 +92,12 @@ class BaseConsumer:
         return start_thread(supervisor.run)
 
 
+def wait_interruptibly(outcome: Future[None]) -> None:
+    """Wakes regularly, because a signal that reaches another thread is handled only when the main thread runs."""
+    while not outcome.done():
+        wait([outcome], SIGNAL_CHECK_INTERVAL)
+
+
 class BaseThreadedConsumer(BaseConsumer):
     """Runs the middleware and the handler in threads."""
 
@@ -112,10 +120,10 @@ class BaseThreadedConsumer(BaseConsumer):
         supervisor = self._new_run(Chain(self.handler, self.middleware).invoke, ThreadWorkers(self.concurrency))
         outcome = self._start(supervisor)
         try:
-            wait([outcome])
+            wait_interruptibly(outcome)
         except BaseException:
             supervisor.stop()
-            wait([outcome])
+            wait_interruptibly(outcome)
             raise
         finally:
             supervisor.abandon()
@@ -163,10 +171,10 @@ class BaseAsyncConsumer(BaseConsumer):
         supervisor = self._new_run(self.handler if needs_no_wrapper else chain.invoke, TaskWorkers())
         outcome = asyncio.wrap_future(self._start(supervisor))
         try:
-            await asyncio.wait([outcome])
+            await asyncio.wait_interruptibly(outcome)
         except asyncio.CancelledError:
             supervisor.abort()
-            await asyncio.wait([outcome])
+            await asyncio.wait_interruptibly(outcome)
             raise
         finally:
             supervisor.abandon()
