@@ -1,60 +1,22 @@
 package local_test
 
 import (
-	"context"
-	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
-// folderBucket keeps the files of a continuous backup in a folder.
-type folderBucket string
-
-func (b folderBucket) path(name string) string { return filepath.Join(string(b), name) }
-
-func (b folderBucket) Put(_ context.Context, name string, data []byte) error {
-	return errors.Join(os.MkdirAll(filepath.Dir(b.path(name)), 0o700), os.WriteFile(b.path(name), data, 0o600))
-}
-
-func (b folderBucket) Get(_ context.Context, name string) ([]byte, error) {
-	data, err := os.ReadFile(b.path(name))
-	if errors.Is(err, fs.ErrNotExist) {
-		err = blob.NotFound("get", name)
-	}
-	return data, err
-}
-
-func (b folderBucket) List(_ context.Context, prefix string) (names []string, _ error) {
-	err := fs.WalkDir(os.DirFS(string(b)), ".", func(name string, entry fs.DirEntry, err error) error {
-		if err == nil && !entry.IsDir() && strings.HasPrefix(name, prefix) {
-			names = append(names, name)
-		}
-		return err
-	})
-	return names, err
-}
-
-func (b folderBucket) Delete(_ context.Context, names ...string) (err error) {
-	for _, name := range names {
-		err = errors.Join(err, os.RemoveAll(b.path(name)))
-	}
-	return err
-}
-
 // The objects and the Parquet file are restored from the log of the first run, and from the snapshot of the second.
 func TestRestoreFromBucketBeforeAMistake(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		bucket := folderBucket(t.TempDir())
+		bucket := newFakeBucket()
 		options := local.Options{Dir: t.TempDir(), Backup: local.ContinuousBackup{Bucket: bucket}}
 		shipped := func() queue.Millis {
 			time.Sleep(2 * time.Second)
@@ -88,7 +50,7 @@ func TestRestoreFromBucketBeforeAMistake(t *testing.T) {
 
 func TestRestoreFromBucketSyncsEveryFile(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		bucket, dir := folderBucket(t.TempDir()), t.TempDir()
+		bucket, dir := newFakeBucket(), t.TempDir()
 		s := startInMemory(t, local.Options{Backup: local.ContinuousBackup{Bucket: bucket}})
 		populateForBackup(t, s)
 		stop(t, s)

@@ -87,7 +87,7 @@ func reachable(typ reflect.Type, opaque []reflect.Type, seen map[reflect.Type]bo
 // Other modules cannot import internal packages, so they can name such a type or constant only through this package.
 func TestEveryInternalTypeInTheAPIHasAnAlias(t *testing.T) {
 	functions := map[string]any{
-		"Start": local.Start, "Check": local.Check, "Backup": local.Backup, "Restore": local.Restore,
+		"Start": local.Start, "Check": local.Check, "Backup": local.Backup, "Restore": local.Restore, "RestoreFromBucket": local.RestoreFromBucket,
 		"ReadRecords": local.ReadRecords, "NewLambdaClient": local.NewLambdaClient, "RaiseFormatLevel": local.RaiseFormatLevel,
 	}
 	// What these types contain is the stored schema, which users need not construct.
