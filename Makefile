@@ -368,6 +368,14 @@ bench-servers: ## compare one and four servers on PostgreSQL, and write the tabl
 	@tools/servers postgresql
 	@SPILLWAY_SCALEOUT=full go test -tags postgres -count=1 -timeout 30m -v $(TESTFLAGS) -run OnPostgreSQL ./tests/perf/scaleout -update
 
+.PHONY: bench-backup
+bench-backup: ## compare a server with and without a backup to a bucket, and count its requests; takes two minutes
+	@SPILLWAY_BACKUP=full go test -count=1 -v $(TESTFLAGS) -run Overhead ./tests/perf/backup
+
+.PHONY: bench-restore
+bench-restore: ## time the restore of a day of traffic from a bucket; takes two minutes and 8 GB of memory
+	@SPILLWAY_BACKUP=full go test -count=1 -v $(TESTFLAGS) -run RestoreOfADay ./tests/perf/backup
+
 .PHONY: sim-servers
 sim-servers: ## simulate 1 to 32 servers with and without ownership, and write the table of the performance page
 	@SPILLWAY_SCALEOUT=full go test -count=1 -timeout 30m -v $(TESTFLAGS) -run SimulatedServers ./tests/perf/scaleout -update

@@ -1,7 +1,9 @@
 //go:build !nocredentialchain
 
-// Package backupbucket keeps the files of a continuous backup in a bucket of Amazon S3 or of a compatible store. It uses no
-// conditional request, so it also works on stores that cannot hold a deployment's objects, such as Garage.
+// Package backupbucket keeps the files of a continuous backup in a bucket of Amazon S3 or of a compatible store.
+//
+// It uses no conditional request, so it also works on stores that cannot hold a deployment's objects, such as Garage. Retries,
+// timeouts, checksums and errors are those of package s3blob, so a prefix must be a valid object key.
 package backupbucket
 
 import (

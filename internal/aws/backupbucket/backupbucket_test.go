@@ -51,7 +51,8 @@ func must(t *testing.T, err error) {
 func wantNames(t *testing.T, b bucketbackup.Bucket, prefix string, want ...string) {
 	t.Helper()
 	got, err := b.List(t.Context(), prefix)
-	if slices.Sort(got); err != nil || !slices.Equal(got, want) {
+	slices.Sort(got)
+	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("List(%q) returned %d names, %.200s, %v; want %d", prefix, len(got), fmt.Sprint(got), err, len(want))
 	}
 }

@@ -1,5 +1,6 @@
 // Package kill tests durability. It puts a server under load, kills it with SIGKILL at random moments, restarts it on
-// the same data, and checks that everything it acknowledged is still there.
+// the same data, and checks that everything it acknowledged is still there. A second loop also deletes the data, and
+// restores it from a backup in a bucket.
 //
 // It does not test performance or power loss. The tests of the embedded drivers cover the loss of unsynced bytes.
 package kill

@@ -1,0 +1,183 @@
+//go:build unix
+
+package backup
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/tests/support/fakes3"
+	"github.com/spillway-mq/spillway/tests/support/process"
+	"github.com/spillway-mq/spillway/tests/support/seed"
+	"github.com/spillway-mq/spillway/tests/support/wait"
+)
+
+const (
+	topic     = "orders"
+	bodyBytes = 1000
+
+	minThroughputRatio   = 0.85
+	maxP99Ratio          = 1.3
+	maxRequestsPerSecond = 3
+)
+
+func isFull() bool { return os.Getenv("SPILLWAY_BACKUP") == "full" }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// workload is a number of senders, each of which waits for its response and then for pause.
+type workload struct {
+	senders, batch int
+	pause          time.Duration
+}
+
+// figures are per second, except for p99.
+type figures struct {
+	messages, requests, shippedBytes float64
+	p99                              time.Duration
+}
+
+// TestOverhead compares servers with and without a backup. The runs of a pair follow each other, in alternating order, and the
+// result is the median of the pairs' ratios, so a drift of the machine cancels out.
+func TestOverhead(t *testing.T) {
+	binary, pairs, duration := process.Build(t), 1, 200*time.Millisecond
+	if isFull() {
+		pairs, duration = 5, 3*time.Second
+	}
+	compare := func(t *testing.T, w workload) {
+		var throughput, p99 []float64
+		for pair := range pairs {
+			results := make(map[bool]figures)
+			for _, shipping := range []bool{pair%2 == 0, pair%2 != 0} {
+				results[shipping] = measure(t, binary, w, shipping, duration)
+			}
+			on, off := results[true], results[false]
+			t.Logf("off: %6.0f messages/s, p99 %v; on: %6.0f messages/s, p99 %v, %.1f requests/s and %.1f MB/s to the bucket",
+				off.messages, off.p99, on.messages, on.p99, on.requests, on.shippedBytes/1e6)
+			throughput, p99 = append(throughput, on.messages/off.messages), append(p99, float64(on.p99)/float64(off.p99))
+		}
+		t.Logf("on against off: throughput %.2f×, p99 %.2f×", median(throughput), median(p99))
+		if isFull() && (median(throughput) < minThroughputRatio || median(p99) > maxP99Ratio) {
+			t.Errorf("the targets are at least %v× and at most %v×", minThroughputRatio, maxP99Ratio)
+		}
+	}
+	t.Run("single", func(t *testing.T) { compare(t, workload{senders: 16, batch: 1}) })
+	t.Run("batch", func(t *testing.T) { compare(t, workload{senders: 4, batch: 100}) })
+	t.Run("requests", func(t *testing.T) {
+		got := measure(t, binary, workload{senders: 20, batch: 1, pause: 10 * time.Millisecond}, true, 3*time.Second)
+		t.Logf("%.1f requests/s to the bucket at %.0f messages/s", got.requests, got.messages)
+		if got.requests == 0 || got.requests > maxRequestsPerSecond {
+			t.Errorf("want more than 0 and at most %d", maxRequestsPerSecond)
+		}
+	})
+}
+
+func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
+
+// discardingBucket keeps only the names of files, which a server lists.
+type discardingBucket struct {
+	store           http.Handler
+	requests, bytes atomic.Int64
+}
+
+// ServeHTTP implements http.Handler.
+func (b *discardingBucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	b.requests.Add(1)
+	if r.Method == http.MethodPut {
+		n, _ := io.Copy(io.Discard, r.Body) // fails only if the server was killed
+		b.bytes.Add(n)
+		r.Body, r.ContentLength, r.Header = http.NoBody, 0, http.Header{"Content-Length": {"0"}}
+	}
+	b.store.ServeHTTP(w, r)
+}
+
+// measure runs a workload on a new server.
+func measure(t *testing.T, binary string, w workload, shipping bool, duration time.Duration) figures {
+	store, _ := fakes3.New(t)
+	sink := &discardingBucket{store: store}
+	bucket, data := fakes3.Serve(t, sink), t.TempDir()
+	s := process.NewWith(t, process.Options{Binary: binary, Data: data, Env: bucket.Env(), Args: func(addr, data string) []string {
+		args := []string{"serve", "--listen", addr, "--data", data}
+		if shipping {
+			args = append(args, "--backup-to", "s3://"+bucket.Name, "--bucket-endpoint", bucket.Endpoint)
+		}
+		return args
+	}})
+	s.Start()
+	defer func() { s.Kill(); must(t, os.RemoveAll(data)) }()
+	c, err := client.New(s.URL(), client.Options{HTTPClient: &http.Client{Transport: s.Pool}})
+	must(t, err)
+	_, err = c.CreateTopic(t.Context(), topic, client.TopicConfig{})
+	must(t, err)
+	wait.For(t, "the first snapshot", func() bool { return !shipping || sink.bytes.Load() > 0 })
+
+	w.run(t, c, min(duration, time.Second)) // so that uploads are under way when the measurement begins
+	requests, bytes, began := sink.requests.Load(), sink.bytes.Load(), time.Now()
+	latencies := w.run(t, c, duration)
+	seconds := time.Since(began).Seconds()
+	slices.Sort(latencies)
+	return figures{
+		messages: float64(len(latencies)*w.batch) / seconds, p99: latencies[len(latencies)*99/100].Round(time.Microsecond),
+		requests: float64(sink.requests.Load()-requests) / seconds, shippedBytes: float64(sink.bytes.Load()-bytes) / seconds,
+	}
+}
+
+// run returns the latency of each request.
+func (w workload) run(t *testing.T, c *client.Client, duration time.Duration) []time.Duration {
+	var senders errgroup.Group
+	latencies, end := make([][]time.Duration, w.senders), time.Now().Add(duration)
+	for i := range latencies {
+		messages := randomMessages(seed.Source(t), w.batch)
+		senders.Go(func() error {
+			for len(latencies[i]) == 0 || time.Now().Before(end) {
+				began := time.Now()
+				if err := send(t.Context(), c, messages); err != nil {
+					return err
+				}
+				latencies[i] = append(latencies[i], time.Since(began))
+				time.Sleep(w.pause)
+			}
+			return nil
+		})
+	}
+	must(t, senders.Wait())
+	return slices.Concat(latencies...)
+}
+
+func randomMessages(noise *rand.ChaCha8, n int) []client.Message {
+	messages := make([]client.Message, n)
+	for i := range messages {
+		messages[i].Body = randomBody(noise)
+	}
+	return messages
+}
+
+func randomBody(noise *rand.ChaCha8) []byte {
+	body := make([]byte, bodyBytes)
+	_, _ = noise.Read(body) // never fails
+	return body
+}
+
+func send(ctx context.Context, c *client.Client, messages []client.Message) error {
+	results, err := c.Produce(ctx, topic, messages, client.Guard{})
+	for _, r := range results {
+		err = errors.Join(err, r.Err)
+	}
+	return err
+}
