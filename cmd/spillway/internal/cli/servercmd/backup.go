@@ -161,6 +161,9 @@ func namedFolder(env *app.Env, c *cobra.Command, data *string) bool {
 type backupSource func(ctx context.Context, w io.Writer) (from string, sum *backup.Summary, err error)
 
 func runBackup(ctx context.Context, env *app.Env, r *backupRun, create backupSource) error {
+	if isBucketURL(r.file) {
+		return exit.Usagef("backup writes a file; to back up to a bucket, start the server with --backup-to")
+	}
 	if slices.Contains([]string{".gz", ".tgz", ".zst", ".tzst", ".xz", ".txz", ".bz2", ".lz4", ".zip"}, strings.ToLower(filepath.Ext(r.file))) {
 		return exit.Usagef("%s: backups are not compressed: name the file .tar, or use a pipe, as in: spillway backup - | gzip >spillway.tar.gz", r.file)
 	}
