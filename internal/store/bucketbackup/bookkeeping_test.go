@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 func TestBookkeepingIsShippedOnlyWithOtherChanges(t *testing.T) {
@@ -17,7 +18,7 @@ func TestBookkeepingIsShippedOnlyWithOtherChanges(t *testing.T) {
 		bucket := newBucket(t)
 		s := startServer(t, t.TempDir(), bucket, func(o *Options) { o.Tracker.Deferrable = new(Bookkeeping).Matches })
 		put := func(r meta.Record) {
-			must(s.records.Transact(t.Context(), []meta.Op{meta.Put{Record: r, Version: meta.NewVersion(queue.NewIDs(nil))}}))
+			must(s.records.Transact(t.Context(), []meta.Op{meta.Put{Record: r, Version: meta.NewVersion(seed.IDs(t))}}))
 		}
 		member := func(offset queue.Offset) *record.ReaderMember {
 			return &record.ReaderMember{Topic: "t", Group: "g", ID: "m", Seen: now(), Leases: []record.SegmentLease{{Segment: "s", Offset: offset}}}

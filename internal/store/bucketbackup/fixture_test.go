@@ -21,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // memoryBucket ignores conditions, as the Bucket interface has none, and fails the test if a file changes.
@@ -145,7 +146,7 @@ func openFolder(t *testing.T, dir string, bucket *memoryBucket) *server {
 func startServer(t *testing.T, dir string, bucket *memoryBucket, options ...func(*Options)) *server {
 	s := openFolder(t, dir, bucket)
 	o := Options{
-		Bucket: bucket, Records: s.records, Objects: s.files, Tracker: s.tracker, Dir: dir, IDs: queue.NewIDs(nil), Logger: slog.New(slog.DiscardHandler),
+		Bucket: bucket, Records: s.records, Objects: s.files, Tracker: s.tracker, Dir: dir, IDs: seed.IDs(t), Logger: slog.New(slog.DiscardHandler),
 	}
 	for _, option := range options {
 		option(&o)
@@ -185,7 +186,7 @@ func (s *server) set(name, value string) {
 	key := must(s.objects.Create(ctx, blob.PrefixBatches, []byte(value)))
 	var ops []meta.Op
 	for _, lease := range leasesOf(name, key) {
-		ops = append(ops, meta.Put{Record: lease, Version: meta.NewVersion(queue.NewIDs(nil))})
+		ops = append(ops, meta.Put{Record: lease, Version: meta.NewVersion(seed.IDs(s.t))})
 	}
 	s.commit(name, key, ops)
 }

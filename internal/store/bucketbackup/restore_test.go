@@ -67,12 +67,14 @@ func TestSnapshotWithoutItsLastPartIsDamaged(t *testing.T) {
 }
 
 func TestRestoreFromAnEmptyOrFailingBucket(t *testing.T) {
-	bucket := newBucket(t)
-	if _, _, err := restore(t, bucket, Selection{}); !queue.Is(err, queue.KindNotFound) {
-		t.Errorf("got %v from an empty bucket", err)
-	}
-	bucket.setFault(outage)
-	if _, _, err := restore(t, bucket, Selection{}); !errors.Is(err, errOutage) {
-		t.Errorf("got %v during an outage", err)
-	}
+	faketime.Test(t, func(t *testing.T) {
+		bucket := newBucket(t)
+		if _, _, err := restore(t, bucket, Selection{}); !queue.Is(err, queue.KindNotFound) {
+			t.Errorf("got %v from an empty bucket", err)
+		}
+		bucket.setFault(outage)
+		if _, _, err := restore(t, bucket, Selection{}); !errors.Is(err, errOutage) {
+			t.Errorf("got %v during an outage", err)
+		}
+	})
 }
