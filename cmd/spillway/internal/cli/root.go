@@ -70,7 +70,8 @@ func Main(p Program) int {
 	if err == nil || errors.Is(err, app.ErrReaderGone) {
 		return int(exit.OK)
 	}
-	if cause := context.Cause(ctx); errors.Is(cause, exit.ErrInterrupted) && exit.CodeOf(err) != exit.Partial {
+	finished := exit.CodeOf(err) == exit.Partial || errors.As(err, new(*exit.ShutdownError))
+	if cause := context.Cause(ctx); errors.Is(cause, exit.ErrInterrupted) && !finished {
 		err = cause
 	}
 	code := exit.CodeOf(err)

@@ -86,6 +86,15 @@ func (e *PartialError) Error() string {
 // ErrInterrupted is the cause of a context that a signal canceled.
 var ErrInterrupted = errors.New("interrupted")
 
+// ShutdownError is a failure of the shutdown that a signal has requested. It is reported instead of ErrInterrupted.
+type ShutdownError struct{ Err error }
+
+// Error returns the cause's message.
+func (e *ShutdownError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the cause.
+func (e *ShutdownError) Unwrap() error { return e.Err }
+
 // SilentError sets the exit code without printing a message, for commands that have already reported the problem.
 type SilentError struct{ Code Code }
 

@@ -18,6 +18,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/internal/console"
@@ -306,7 +307,11 @@ func serve(
 			err, running = server.Err(), false
 		}
 	}
-	err = errors.Join(err, closeServer(ctx, server, o.DrainDelay))
+	closeErr := closeServer(ctx, server, o.DrainDelay)
+	if closeErr != nil && o.Backup.Bucket != nil { // "interrupted" would hide that the backup lacks changes
+		closeErr = &exit.ShutdownError{Err: closeErr}
+	}
+	err = errors.Join(err, closeErr)
 	if f.addressFile != "" {
 		if removeErr := os.Remove(f.addressFile); !errors.Is(removeErr, os.ErrNotExist) {
 			err = errors.Join(err, removeErr)
