@@ -423,7 +423,7 @@ paths:
         With `Accept: application/vnd.spillway.batch` the response is a stream of frames.
 
         After a response with `primary_changed`, continue from its `next_offset` and `history`, and call `follow` or
-        `heartbeat` first, because a failover may also have taken back segments and leases. With a synchronous standby, a
+        `heartbeat` first, because a restore or a failover may also have taken back segments and leases. With a synchronous standby, a
         read fails with `unavailable` instead of returning messages that the standby does not have.
       parameters:
         - $ref: "#/components/parameters/OffsetQuery"
@@ -3230,8 +3230,8 @@ components:
         end_of_segment: { type: boolean, description: "The end of a sealed segment was reached; continue with its successors." }
         successors: { type: array, items: { $ref: "#/components/schemas/Id" } }
         dropped: { type: integer, format: int64, description: "The number of messages, starting at the requested offset, that truncation, a purge or retention has dropped." }
-        history: { type: string, description: "An opaque value that identifies the messages before `next_offset`. Keep it with the offset, and send both, so that a failover is detected. Only on PostgreSQL, from format level 7 on." }
-        primary_changed: { type: boolean, description: "The database has failed over or restarted since the request's `history` was issued. There are no records. If `next_offset` is below the requested offset, the messages in between were lost, and their IDs are reused." }
+        history: { type: string, description: "An opaque value that identifies the messages before `next_offset`. Keep it with the offset, and send both, so that a restore or a failover is detected. On a data folder and on PostgreSQL, from format level 7 on." }
+        primary_changed: { type: boolean, description: "The storage was restored, has failed over or has restarted since the request's `history` was issued. There are no records. If `next_offset` is below the requested offset, the messages in between were lost, and their IDs are reused." }
     Message:
       type: object
       description: |
@@ -3412,7 +3412,7 @@ components:
         segment: { $ref: "#/components/schemas/Id" }
         end: { $ref: "#/components/schemas/Offset" }
         closed: { type: boolean, description: "The segment gets no more messages; read it to its end." }
-        primary_changed: { type: boolean, description: "The `history` is from before a failover or restart of the database; read the segment to learn where to continue." }
+        primary_changed: { type: boolean, description: "The `history` is from before a restore, failover or restart of the storage; read the segment to learn where to continue." }
     PollAnswer:
       type: object
       examples:
@@ -3468,7 +3468,7 @@ components:
         positions: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" } }
         release: { type: [array, "null"], items: { $ref: "#/components/schemas/Checkpoint" }, description: The final checkpoints of segments to release. }
         expired: { type: [object, "null"], additionalProperties: { type: string }, description: "For each member believed dead, the `beat` that the caller has seen unchanged for that member's whole lease period, measured by the caller's monotonic clock. The member is removed if its beat still has this value." }
-        history: { type: [string, "null"], description: "The `history` of the last assignment. With it, a group that is missing after a failover is `fenced` instead of `group_not_found`." }
+        history: { type: [string, "null"], description: "The `history` of the last assignment. With it, a group that is missing after a restore or a failover is `fenced` instead of `group_not_found`." }
     GroupMember:
       type: object
       required: [member, beat, lease, seen_at, segments]
@@ -3491,7 +3491,7 @@ components:
         share: { type: integer, format: int64, description: How many segments the member should hold. }
         members: { type: array, items: { $ref: "#/components/schemas/GroupMember" } }
         sealed: { type: boolean, description: "The topic is sealed, and all of it was read." }
-        history: { type: string, description: "An opaque value for the next heartbeat. Only on PostgreSQL, from format level 7 on." }
+        history: { type: string, description: "An opaque value for the next heartbeat. On a data folder and on PostgreSQL, from format level 7 on." }
     GroupSegment:
       type: object
       required: [segment, offset, end]

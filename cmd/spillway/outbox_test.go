@@ -14,7 +14,9 @@ import (
 
 func TestOutbox_Smoke(t *testing.T) { runOutboxScripts(t, "send") }
 
-func TestOutbox(t *testing.T) { runOutboxScripts(t, "rejected", "restore", "servers") }
+func TestOutbox(t *testing.T) {
+	runOutboxScripts(t, "rejected", "restore", "restore_storage", "servers")
+}
 
 // runOutboxScripts runs scripts of testdata/outbox, with psql on their PATH. Each has a database with its own name. $OWNER,
 // $APP and $DRAIN are the URLs of three roles, without a database, and their passwords contain s3cr3t.

@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/target"
@@ -122,6 +123,8 @@ type Options struct {
 	Presigner blob.Presigner
 	// Deployment identifies the stores to clients; see DeploymentID. It may be empty.
 	Deployment string
+	// Incarnation lets readers notice that the stores were restored from a backup. It may be zero.
+	Incarnation primary.Incarnation
 	// Disk is the volume of a data folder, or nil on other storage.
 	Disk *diskspace.Volume
 	// Profile is the kind of deployment. It defaults to system.Embedded.

@@ -34,13 +34,6 @@ func (o *Options) bind() Binding {
 	return Binding{Meta: o.Meta, Blob: o.Blob, Maintenance: o.Maintenance, Close: func() {}}
 }
 
-func (b *Binding) primaryID() primary.ID {
-	if b.Primary == nil {
-		return primary.ID{}
-	}
-	return b.Primary.ID
-}
-
 // replaced returns a channel that is closed once the stores reject all calls.
 func (b *Binding) replaced() <-chan struct{} {
 	if b.Primary == nil {
@@ -70,7 +63,7 @@ func (s *Server) replace(old *generation) *generation {
 	}
 	next := s.newGeneration(old)
 	next.api.Store(old.api.Load()) // the new API takes over its memory budget
-	s.reportFailover(old.stores.primaryID(), next.stores.primaryID())
+	s.reportFailover(old.stores.Primary.ID, next.stores.Primary.ID)
 	s.activate(next)
 	s.background.Go(func() {
 		old.stop()

@@ -65,8 +65,9 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	g.lifetime, g.cancel = context.WithCancel(s.lifetime)
 	g.records, g.objects = s.meter.Meta(g.stores.Meta), s.meter.Blob(g.stores.Blob)
 	var acknowledged func(string, []produce.Run)
+	primaryID := o.Incarnation.Identify(g.stores.Primary)
 	if g.stores.Primary != nil {
-		g.journal = s.losses.NewJournal(g.stores.Primary.ID)
+		g.journal = s.losses.NewJournal(primaryID)
 		g.records, acknowledged = meta.Observe(g.records, g.journal.Listener()), g.journal.Acknowledged
 	}
 
@@ -88,7 +89,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	}
 	sys := system.New(system.Deps{
 		Meta: g.records, Locker: g.stores.Locker, RecordCache: g.stores.Cache,
-		Blob: g.objects, Primary: g.stores.primaryID(), Presigner: o.Presigner, IDs: ids, Logger: logger,
+		Blob: g.objects, Primary: primaryID, Presigner: o.Presigner, IDs: ids, Logger: logger,
 		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Router: router, Disk: o.Disk,
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,

@@ -59,8 +59,8 @@ type Deps struct {
 	Meta      meta.Store
 	Blob      blob.Store
 	Presigner blob.Presigner
-	// Primary is the database server that the stores are bound to, or zero if they cannot fail over. A system lasts no
-	// longer than its primary: see package primary.
+	// Primary identifies the database server that the stores are bound to and the incarnation of their data, or is zero. A
+	// system lasts no longer than its primary: see package primary.
 	Primary primary.ID
 	// Locker locks the records of Meta, or is nil if the store has no locks.
 	Locker consume.Locker

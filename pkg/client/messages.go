@@ -192,11 +192,12 @@ type Records struct {
 	Successors   []queue.SegmentID
 	// Dropped is how many messages from the requested offset on were dropped by truncation, a purge or retention.
 	Dropped uint64
-	// History is an opaque value that identifies the messages before NextOffset, so that a read can detect a failover that
-	// has lost them. Keep it with the offset, and pass both to the next read. Only servers on PostgreSQL set it.
+	// History is an opaque value that identifies the messages before NextOffset, so that a read can detect a restore or a
+	// failover that has lost them. Keep it with the offset, and pass both to the next read. Servers on DynamoDB do not set it.
 	History string
-	// PrimaryChanged is set if the database has failed over or restarted since the request's History was issued. There are no
-	// messages then. If NextOffset is below the requested offset, the messages in between were lost and their IDs are reused.
+	// PrimaryChanged is set if the storage was restored, has failed over or has restarted since the request's History was
+	// issued. There are no messages then. If NextOffset is below the requested offset, the messages in between were lost and
+	// their IDs are reused.
 	PrimaryChanged bool
 
 	clockOffset time.Duration

@@ -59,8 +59,8 @@ type ReaderOptions struct {
 	// goroutines as the handler.
 	Flush func() error
 	// OnError, if set, is called with errors that do not end Run. It must not block. A *DroppedError means that the
-	// reader has missed messages, a *RewoundError that a failover has taken back its position, and a *GroupRecreatedError
-	// that its group may have skipped messages. Without OnError, these are logged to the client's logger.
+	// reader has missed messages, a *RewoundError that a restore or a failover has taken back its position, and a
+	// *GroupRecreatedError that its group may have skipped messages. Without OnError, these are logged to the client's logger.
 	OnError func(error)
 }
 

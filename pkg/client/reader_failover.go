@@ -7,25 +7,25 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// RewoundError is passed to ReaderOptions.OnError when a failover to an asynchronous PostgreSQL standby has taken back a
-// reader's position. Messages that the reader has handled may no longer exist, and other messages may get their IDs. The
-// reader continues, and skips none of those.
+// RewoundError is passed to ReaderOptions.OnError when a restore from a backup, or a failover to an asynchronous
+// PostgreSQL standby, has taken back a reader's position. Messages that the reader has handled may no longer exist, and other
+// messages may get their IDs. The reader continues, and skips none of those.
 type RewoundError struct {
 	Segment queue.SegmentID
 	// From is the offset that the reader had reached, and To the offset at which it continues.
 	From, To queue.Offset
-	// Revoked is set, and To is 0, if the reader does not continue in the segment: the failover has lost the split or merge
-	// that created it, or the member's lease on it.
+	// Revoked is set, and To is 0, if the reader does not continue in the segment: the split or merge that created it was
+	// lost, or the member's lease on it.
 	Revoked bool
 }
 
 // Error implements error.
 func (e *RewoundError) Error() string {
 	if e.Revoked {
-		return fmt.Sprintf("a failover of the database took segment %s from the reader at offset %d; messages read from it may be lost",
+		return fmt.Sprintf("a restore or a failover took segment %s from the reader at offset %d; messages read from it may be lost",
 			e.Segment, e.From)
 	}
-	return fmt.Sprintf("a failover of the database rewound the reader from offset %d to %d of segment %s; other messages may get those IDs",
+	return fmt.Sprintf("a restore or a failover rewound the reader from offset %d to %d of segment %s; other messages may get those IDs",
 		e.From, e.To, e.Segment)
 }
 

@@ -11,9 +11,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// GroupRecreatedError is passed to ReaderOptions.OnError when a failover to an asynchronous PostgreSQL standby has lost the
-// reader's group, and another member has created it again. The group then begins at that member's Start, so with Latest it
-// skips the messages that were sent in between. The reader continues in the new group.
+// GroupRecreatedError is passed to ReaderOptions.OnError when a restore, or a failover to an asynchronous PostgreSQL standby,
+// has lost the reader's group, and another member has created it again. The group then begins at that member's Start, so with
+// Latest it skips the messages that were sent in between. The reader continues in the new group.
 type GroupRecreatedError struct {
 	Group string
 	// Unread has the first offset that this member has not read, in each segment that it held.
@@ -22,7 +22,7 @@ type GroupRecreatedError struct {
 
 // Error implements error.
 func (e *GroupRecreatedError) Error() string {
-	text := fmt.Sprintf("a failover of the database lost reader group %s, and another member created it again at its own start position, "+
+	text := fmt.Sprintf("a restore or a failover lost reader group %s, and another member created it again at its own start position, "+
 		"so the group may have skipped messages", e.Group)
 	var ids []string
 	for _, id := range slices.Sorted(maps.Keys(e.Unread)) {

@@ -474,7 +474,7 @@ func logLosses(logger *slog.Logger, topic string) func(error) {
 			logger.Warn("spillway: a reader has missed messages", "topic", topic, "error", dropped)
 		}
 		if rewound, ok := errors.AsType[*RewoundError](err); ok {
-			logger.Warn("spillway: a failover has rewound a reader", "topic", topic, "error", rewound)
+			logger.Warn("spillway: a restore or a failover has rewound a reader", "topic", topic, "error", rewound)
 		}
 		if recreated, ok := errors.AsType[*GroupRecreatedError](err); ok {
 			logger.Warn("spillway: a reader group may have missed messages", "topic", topic, "error", recreated)

@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -206,6 +207,7 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	if shipping != nil {
 		options.StoreProblems = shipping.problems
 	}
+	options.Incarnation = primary.NewIncarnation()
 	var sharing *recordSharing
 	if o.ShareRecords {
 		sharing = newRecordSharing(o.Dir, opened.meta)

@@ -1,15 +1,17 @@
-// Package history keeps the positions of readers valid across failovers of the database. A failover can take back the end
-// of a segment and give its offsets to other messages, so a reader that continued from its offset would skip those.
+// Package history keeps the positions of readers valid across failovers of the database and restores from a backup. Both
+// can take back the end of a segment and give its offsets to other messages, so a reader that continued from its offset would
+// skip those. The package sees a restore as a failover: restored storage has another primary.ID (see primary.Incarnation).
 //
 // Invariants:
 //   - A reader moves only past messages that a synchronous standby has (AwaitDurable). That protects bare offsets.
-//   - An asynchronous standby can still lose them. So from record.FormatFailover on, every append records its primary in
-//     the head (RecordPrimary), and every position comes with a Token. An offset with the token of another primary is used
-//     only as far as both primaries have the same messages.
+//   - An asynchronous standby or a restore can still lose them. So from record.FormatFailover on, every append records its
+//     primary in the head (RecordPrimary), and every position comes with a Token. An offset with the token of another primary
+//     is used only as far as both primaries have the same messages.
 //
-// Pitfall: a restart of the database is a new primary too, so a stale token does not mean that anything was lost.
+// Pitfall: a restart of the database, or of the server of a data folder, is a new primary too, so a stale token does not mean
+// that anything was lost.
 //
-// On a store that cannot fail over, the package makes no store calls, issues no tokens and ignores those that it gets.
+// On a store without a primary.ID, such as DynamoDB, the package makes no store calls, issues no tokens and ignores those that it gets.
 package history
 
 import (
@@ -38,13 +40,13 @@ type Service struct {
 	waits *keylock.Mutex[queue.SegmentID]
 }
 
-// New returns a Service for a store that is bound to the given primary. The ID is zero if the store cannot fail over.
+// New returns a Service for a store that is bound to the given primary. The ID is zero if the store has none.
 func New(store meta.Store, id primary.ID, clock queue.Clock) *Service {
 	durable := lru.New[queue.SegmentID, queue.Offset](maxCachedSegments)
 	return &Service{meta: store, primary: id, clock: clock, durable: durable, waits: keylock.New[queue.SegmentID]()}
 }
 
-// CanFailOver reports whether the store has a primary that another one can replace.
+// CanFailOver reports whether the store has a primary that another one can replace, in a failover or a restore.
 func (s *Service) CanFailOver() bool { return s.primary != primary.ID{} }
 
 // MayHaveFailedOver reports whether the primary can be a promoted standby. A database is on timeline 1 until its first

@@ -246,7 +246,7 @@ func (s *Service) asMember(ctx context.Context, r *Report, change func(g *group,
 	return s.retry(ctx, record.ReaderGroupKey(m.ID(), r.Group), func(attempt int) error {
 		g, err := s.loadExisting(ctx, r.Topic.Name, m, r.Group)
 		if queue.Is(err, queue.KindNotFound) && s.History.Stale(r.History) {
-			return fenced(r, "the group is missing after a failover of the database; join again")
+			return fenced(r, "the group is missing after a restore or a failover; join again")
 		}
 		if err != nil {
 			return err

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/pgmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
+	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -114,8 +115,12 @@ func (l *restoreLock) begin(ctx context.Context) error {
 func (l *restoreLock) verify(ctx context.Context) error { return l.exec(ctx, `SELECT`) }
 
 // finish lets servers start. It commits the transaction that holds the lock, so it cannot succeed without the lock.
+//
+// The new incarnation tells readers of the restore even if the backup was made on the same run of the same database server.
 func (l *restoreLock) finish(ctx context.Context) error {
-	return l.exec(ctx, `DELETE FROM spillway.settings WHERE name = '`+settingRestore+`'; COMMIT`)
+	incarnation := strconv.FormatInt(int64(primary.NewIncarnation()), 10)
+	return l.exec(ctx, `DELETE FROM spillway.settings WHERE name IN ('`+settingRestore+`', '`+settingIncarnation+`');
+		INSERT INTO spillway.settings (name, value) VALUES ('`+settingIncarnation+`', '`+incarnation+`'); COMMIT`)
 }
 
 func (l *restoreLock) exec(ctx context.Context, sql string) (err error) {

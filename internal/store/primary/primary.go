@@ -18,7 +18,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// ID identifies one run of a primary, and is the same in all processes. It is zero for a store that cannot fail over.
+// ID identifies one run of a primary, and is the same in all processes. It is zero for a store that has neither a
+// Primary nor an Incarnation.
 type ID struct {
 	// Timeline increases with every promotion. It is 0 if the database hides it, and starts again in a new cluster.
 	Timeline uint32

@@ -184,11 +184,12 @@ type RecordList struct {
 	Successors   []queue.SegmentID `json:"successors"`
 	// Dropped is how many messages from the requested offset on were dropped by truncation, a purge or retention.
 	Dropped uint64 `json:"dropped,omitempty"`
-	// History is an opaque value that identifies the messages before NextOffset, so that a read can detect a failover that
-	// has lost them. Keep it with the offset, and pass both to the next read. Only servers on PostgreSQL set it.
+	// History is an opaque value that identifies the messages before NextOffset, so that a read can detect a restore or a
+	// failover that has lost them. Keep it with the offset, and pass both to the next read. Servers on DynamoDB do not set it.
 	History string `json:"history,omitempty"`
-	// PrimaryChanged is set if the database has failed over or restarted since the request's History was issued. There are no
-	// messages then. If NextOffset is below the requested offset, the messages in between were lost and their IDs are reused.
+	// PrimaryChanged is set if the storage was restored, has failed over or has restarted since the request's History was
+	// issued. There are no messages then. If NextOffset is below the requested offset, the messages in between were lost and
+	// their IDs are reused.
 	PrimaryChanged bool `json:"primary_changed,omitempty"`
 }
 

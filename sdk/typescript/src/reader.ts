@@ -19,13 +19,14 @@ export class DroppedError extends Error {
   }
 }
 
-/** A failover to an asynchronous PostgreSQL standby lost messages that `read` had passed. Others may get their IDs. */
+/** A restore or a failover of PostgreSQL lost messages that `read` had passed. Others may get their IDs. */
 export class RewoundError extends Error {
   override readonly name = "RewoundError";
 
   /** `segment` and `offset` were the reader's position. The messages from `rewound_to` on were lost. */
   constructor(readonly topic: string, readonly segment: string, readonly offset: number, readonly rewound_to: number) {
-    super(`a failover rewound the reader from offset ${offset} to ${rewound_to} in segment ${segment} of topic ${topic}`);
+    const where = `segment ${segment} of topic ${topic}`;
+    super(`a restore or a failover rewound the reader from offset ${offset} to ${rewound_to} in ${where}`);
   }
 }
 
@@ -36,7 +37,7 @@ export interface ReadOptions {
   download?: boolean;
   /** Called when messages were dropped unread; `console.warn` by default. Reading continues unless it throws. */
   on_dropped?: (error: DroppedError) => unknown;
-  /** Like `on_dropped`, for messages that a failover lost after they were read. */
+  /** Like `on_dropped`, for messages that a restore or a failover lost after they were read. */
   on_rewound?: (error: RewoundError) => unknown;
 }
 

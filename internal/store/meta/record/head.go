@@ -36,7 +36,7 @@ type Head struct {
 	Load             Load
 	// AwakeUntil has the awake mark of each trigger: until that time, a commit need not wake the trigger's dispatcher.
 	AwakeUntil map[string]queue.Millis
-	// Primaries is empty unless the store can fail over.
+	// Primaries is empty on a store without a primary.ID, such as DynamoDB.
 	Primaries Primaries `format:"7"`
 
 	Advisory Advisory

@@ -12,7 +12,7 @@ const LossReportPK = "losses"
 // several servers may overlap.
 type LossReport struct {
 	ID string `json:"id"`
-	// Primary is the primary.ID.Started of the database server that had the messages. Two failovers can lose the same IDs.
+	// Primary is the primary.ID.Started that heads record for the server that had the messages. Two failovers can lose the same IDs.
 	Primary int64        `json:"primary"`
 	Found   queue.Millis `json:"found"`
 	Expires queue.Millis `json:"expires"`

@@ -36,7 +36,7 @@ class DroppedError(Exception):
 
 
 class RewoundError(Exception):
-    """A failover to an asynchronous PostgreSQL standby lost messages that `read` had passed. Others may get their IDs.
+    """A restore or a failover of PostgreSQL lost messages that `read` had passed. Others may get their IDs.
 
     `segment` and `offset` were the reader's position. The messages from `rewound_to` on were lost.
     """
@@ -47,7 +47,7 @@ class RewoundError(Exception):
 
     def __str__(self) -> str:
         where = f"segment {self.segment} of topic {self.topic}"
-        return f"a failover rewound the reader from offset {self.offset} to {self.rewound_to} in {where}"
+        return f"a restore or a failover rewound the reader from offset {self.offset} to {self.rewound_to} in {where}"
 
 
 def read(
@@ -64,7 +64,7 @@ def read(
     Reading ends at the newest message or, with `follow`, when the topic is sealed and fully read.
 
     If messages were dropped before they were read, `on_dropped` is called and reading continues, unless it raises.
-    `on_rewound` does the same if a failover has lost messages that were already read.
+    `on_rewound` does the same if a restore or a failover has lost messages that were already read.
     By default both go to the logger `spillway`.
     """
     require(client, Client, "read")

@@ -48,7 +48,7 @@ The command stops when it (or the whole group) has read all messages, or after e
 --follow it waits for new messages until the topic is sealed.
 
 If truncation, a purge or retention dropped messages before they were read, the command reports this, continues
-with the first remaining message, and exits with 6. If a failover of PostgreSQL loses messages that were already
+with the first remaining message, and exits with 6. If a restore or a failover loses messages that were already
 printed, the command reports this and goes back, so that it skips none of the messages that take their place.`,
 		Example: `  spillway read orders --start 1h
   spillway read orders --group index --follow --output json | jq .body`,

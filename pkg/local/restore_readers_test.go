@@ -1,0 +1,291 @@
+package local_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/faketime"
+)
+
+const logTopic = "log"
+
+// restoreFixture is a topic with one segment, whose server can be moved to an earlier copy of its folder.
+type restoreFixture struct {
+	t       *testing.T
+	server  *server
+	client  *client.Client
+	segment queue.SegmentID
+	sent    []string
+	// reachable is the server that the reader connects to, which lags behind server until catchUp.
+	reachable atomic.Pointer[server]
+
+	mu      sync.Mutex // guards the fields below
+	handled []string
+	reports []client.RewoundError
+}
+
+func withRestores(t *testing.T, test func(*testing.T, *restoreFixture)) {
+	t.Helper()
+	faketime.Test(t, func(t *testing.T) {
+		f := &restoreFixture{t: t}
+		f.serve(t.TempDir())
+		_, err := f.client.CreateTopic(t.Context(), logTopic, client.TopicConfig{})
+		succeeds(t, err)
+		for segment, err := range f.client.OpenSegments(t.Context(), logTopic) {
+			succeeds(t, err)
+			f.segment = segment.ID
+		}
+		test(t, f)
+	})
+}
+
+func (f *restoreFixture) serve(dir string) {
+	if f.server != nil {
+		stop(f.t, f.server)
+	}
+	f.server = startInMemory(f.t, local.Options{Dir: dir})
+	f.client = f.newClient(f.server.client)
+}
+
+func (f *restoreFixture) newClient(via *http.Client) *client.Client {
+	c, err := client.New(f.server.URL(), client.Options{HTTPClient: via})
+	succeeds(f.t, err)
+	f.t.Cleanup(c.Close)
+	return c
+}
+
+// restoredCopy returns a folder with the present state, which is restored from a backup of the running server.
+func (f *restoreFixture) restoredCopy() string {
+	var archive bytes.Buffer
+	dir := f.t.TempDir()
+	succeeds(f.t, f.server.Backup(f.t.Context(), &archive))
+	_, err := local.Restore(f.t.Context(), &archive, dir)
+	succeeds(f.t, err)
+	return dir
+}
+
+// manualCopy is like restoredCopy, but copies the files while the server is stopped.
+func (f *restoreFixture) manualCopy() string {
+	dir := f.t.TempDir()
+	stop(f.t, f.server)
+	succeeds(f.t, os.CopyFS(dir, os.DirFS(f.server.Dir())))
+	succeeds(f.t, os.Chmod(filepath.Join(dir, "url.key"), 0o600)) // CopyFS keeps no permissions
+	f.serve(f.server.Dir())
+	return dir
+}
+
+// send appends messages with distinct keys and bodies.
+func (f *restoreFixture) send(n int) {
+	messages := make([]client.Message, n)
+	for i := range messages {
+		body := fmt.Sprintf("message %03d", len(f.sent))
+		f.sent, messages[i] = append(f.sent, body), client.Message{Key: []byte(body), Body: []byte(body)}
+	}
+	results, err := f.client.Produce(f.t.Context(), logTopic, messages, client.Guard{})
+	succeeds(f.t, err)
+	for _, result := range results {
+		succeeds(f.t, result.Err)
+	}
+}
+
+// RoundTrip sends the reader's requests to the server that it can reach.
+func (f *restoreFixture) RoundTrip(r *http.Request) (*http.Response, error) {
+	if s := f.reachable.Load(); s != nil {
+		return s.client.Transport.RoundTrip(r)
+	}
+	return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+}
+
+// startReader runs a reader until the returned function is called.
+func (f *restoreFixture) startReader(group string) (stop func()) {
+	reader, err := client.NewReader(f.newClient(&http.Client{Transport: f}), logTopic, client.ReaderOptions{Group: group, OnError: func(err error) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if rewound, ok := errors.AsType[*client.RewoundError](err); ok {
+			f.reports = append(f.reports, *rewound)
+		}
+	}})
+	succeeds(f.t, err)
+	ctx, cancel := context.WithCancel(f.t.Context())
+	done := make(chan error, 1)
+	go func() {
+		done <- reader.Run(ctx, func(_ context.Context, m *client.Received) error {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.handled = append(f.handled, string(m.Body))
+			return nil
+		})
+	}()
+	return func() {
+		cancel()
+		succeeds(f.t, <-done)
+	}
+}
+
+// catchUp lets the reader reach the server, checks that it has then handled each message once, and returns its reports.
+func (f *restoreFixture) catchUp() []client.RewoundError {
+	f.t.Helper()
+	f.reachable.Store(f.server)
+	time.Sleep(2 * queue.MaxWait)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !slices.Equal(slices.Sorted(slices.Values(f.handled)), f.sent) {
+		f.t.Fatalf("the reader has handled %d messages, want each of %d once; reports: %v", len(f.handled), len(f.sent), f.reports)
+	}
+	return slices.Clone(f.reports)
+}
+
+func (f *restoreFixture) read(offset queue.Offset, history string) (*client.Records, error) {
+	return f.client.ReadRecords(f.t.Context(), logTopic, client.RecordsOptions{Segment: f.segment, Offset: offset, History: history})
+}
+
+// The reader is at offset 100 when the folder goes back to 80.
+func TestReadersSkipNothingAfterARestore(t *testing.T) {
+	for name, tc := range map[string]struct {
+		copy func(*restoreFixture) string
+		// early is how many messages are sent before the reader returns.
+		early int
+	}{
+		"the offsets are reused first": {(*restoreFixture).restoredCopy, 40},
+		"the reader returns first":     {(*restoreFixture).restoredCopy, 1},
+		"the folder is copied by hand": {(*restoreFixture).manualCopy, 40},
+	} {
+		for _, group := range []string{"", "index"} {
+			t.Run(name+"/group="+group, func(t *testing.T) {
+				t.Parallel()
+				withRestores(t, func(t *testing.T, f *restoreFixture) {
+					defer f.startReader(group)()
+					f.send(80)
+					f.catchUp()
+					earlier := tc.copy(f)
+					f.send(20)
+					if reports := f.catchUp(); len(reports) > 0 {
+						t.Errorf("got the reports %v before anything was lost", reports)
+					}
+					f.serve(earlier)
+					f.send(tc.early)
+					f.catchUp()
+					f.send(5)
+					if got, want := f.catchUp(), []client.RewoundError{{Segment: f.segment, From: 100, To: 80}}; !slices.Equal(got, want) {
+						t.Errorf("got the reports %v, want %v", got, want)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestReadersLeaveSegmentsThatARestoreHasLost(t *testing.T) {
+	for _, group := range []string{"", "index"} {
+		t.Run("group="+group, func(t *testing.T) {
+			t.Parallel()
+			withRestores(t, func(t *testing.T, f *restoreFixture) {
+				defer f.startReader(group)()
+				f.send(80)
+				f.catchUp()
+				earlier := f.restoredCopy()
+				_, err := f.client.Split(t.Context(), logTopic, f.segment, client.SplitOptions{})
+				succeeds(t, err)
+				f.send(40)
+				f.catchUp()
+				f.serve(earlier)
+				f.send(40)
+				var lost queue.Offset
+				for _, report := range f.catchUp() {
+					lost += report.From - report.To
+				}
+				if lost != 40 {
+					t.Errorf("the reports cover %d lost messages, want 40", lost)
+				}
+			})
+		})
+	}
+}
+
+func TestStoredPositionsAndReceiptsAfterARestore(t *testing.T) {
+	withRestores(t, func(t *testing.T, f *restoreFixture) {
+		_, err := f.client.CreateSubscription(t.Context(), logTopic, "work", client.SubscriptionConfig{})
+		succeeds(t, err)
+		claim := func() *client.Received {
+			claimed, err := f.client.Claim(t.Context(), logTopic, "work", client.ClaimOptions{})
+			if err != nil || len(claimed) == 0 {
+				t.Fatalf("claimed %v, error %v", claimed, err)
+			}
+			return claimed[0]
+		}
+		earlier := f.restoredCopy()
+		f.send(2)
+		lost := claim()
+		stored, err := f.read(0, "")
+		succeeds(t, err)
+
+		f.serve(earlier)
+		if _, err := f.read(stored.NextOffset, ""); !errors.Is(err, client.ErrInvalidArgument) {
+			t.Errorf("an offset past the end without a history: got %v, want an invalid argument", err)
+		}
+		f.send(3)
+		if page, err := f.read(stored.NextOffset, stored.History); err != nil || !page.PrimaryChanged || page.NextOffset != 0 {
+			t.Errorf("an offset with its history: got %+v, error %v; want a rewind to 0", page, err)
+		}
+		successor := claim()
+		results, err := f.client.Ack(t.Context(), logTopic, "work", []client.Receipt{lost.Receipt})
+		succeeds(t, err)
+		if lost.ID != successor.ID || !errors.Is(results[0], client.ErrClaimLost) {
+			t.Errorf("the ack of the lost %v returned %v while the new %v was claimed, want a lost claim", lost.ID, results, successor.ID)
+		}
+	})
+}
+
+// A start records itself in a head with the first append, and so adds no commit to a send or a read.
+func TestStoreCallsOfSendsAndReadsAfterAStart(t *testing.T) {
+	withRestores(t, func(t *testing.T, f *restoreFixture) {
+		f.send(1)
+		stored, err := f.read(0, "")
+		succeeds(t, err)
+		f.serve(f.server.Dir())
+		read := func() {
+			stored, err = f.read(stored.NextOffset, stored.History)
+			succeeds(t, err)
+		}
+		for _, step := range []struct {
+			name, want string
+			do         func()
+		}{
+			{"the first send", "append 1, get format 1", func() { f.send(1) }},
+			{"the second send", "append 1", func() { f.send(1) }},
+			{"the first read", "get head 1", read},
+			{"the second read", "get head 1", read},
+		} {
+			before := f.server.Meter()
+			step.do()
+			var calls []string
+			for _, row := range f.server.Meter().Sub(before).Rows {
+				if row.Calls > 0 {
+					calls = append(calls, fmt.Sprint(row.Op, " ", row.Calls))
+				}
+			}
+			if got := strings.Join(calls, ", "); got != step.want {
+				t.Errorf("%s made the calls %q, want %q", step.name, got, step.want)
+			}
+		}
+		if stored.NextOffset != 3 {
+			t.Errorf("the reader is at offset %d, want 3", stored.NextOffset)
+		}
+	})
+}
