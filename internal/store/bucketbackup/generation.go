@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -31,6 +32,8 @@ type generation struct {
 	checkedAt queue.Millis
 	// prune asks for old files to be deleted.
 	prune chan struct{}
+	// lastPart is the last file of the newest complete snapshot.
+	lastPart atomic.Pointer[snapshotFile]
 }
 
 // shipGeneration returns nil once the Shipper is stopping and has shipped everything.
@@ -49,7 +52,7 @@ func (s *Shipper) shipGeneration(ctx context.Context) error {
 	if err := s.Records.BetweenCommits(func() { s.Tracker.begin(func() { cancel(errInterrupted) }) }); err != nil {
 		return err
 	}
-	background.Go(func() { g.keepPruning(ctx) })
+	background.Go(func() { g.keepPruning(ctx, cancel) })
 	for {
 		if g.snapshots.due(s.clock.Millis()) && (g.snapshots.stored == 0 || !g.isStopping()) {
 			g.startSnapshot(ctx, &background)

@@ -18,7 +18,7 @@ const StateName = "backup-generations"
 // ErrForeignBackup means that the bucket has a backup, none of which belongs to this folder.
 var ErrForeignBackup = errors.New("the bucket has the backup of another data folder, so nothing is shipped: restore that backup, or use another prefix")
 
-var errMarkerGone = errors.New("files of the backup were deleted from the bucket; a new snapshot follows")
+var errFilesGone = errors.New("files of the backup were deleted from the bucket; a new snapshot follows")
 
 // ownership is the content of the file StateName.
 type ownership struct {
@@ -124,7 +124,7 @@ func (s *Shipper) checkOwnership(ctx context.Context, current generationID) erro
 		status.Rivals = rivals
 	})
 	if !slices.Contains(owned, current) {
-		return errMarkerGone
+		return errFilesGone
 	}
 	return nil
 }

@@ -97,3 +97,17 @@ func TestEmptiedBucketGetsANewSnapshot(t *testing.T) {
 		wantRestored(t, bucket, 0, "map[a:1 b:2]")
 	})
 }
+
+func TestDeletedFileGetsANewSnapshotWithinAnHour(t *testing.T) {
+	for _, folder := range []string{"/snapshot/", "/log/"} {
+		faketime.Test(t, func(t *testing.T) {
+			bucket := newBucket(t)
+			s := startServer(t, t.TempDir(), bucket)
+			settle()
+			must(0, bucket.Delete(t.Context(), bucket.names(folder)[0]))
+			s.set("a", "1")
+			time.Sleep(pruneInterval + time.Minute)
+			wantRestored(t, bucket, 0, "map[a:1]")
+		})
+	}
+}

@@ -2,6 +2,7 @@ package bucketbackup
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -19,8 +20,9 @@ func (g *generation) requestPrune() {
 	}
 }
 
-// keepPruning deletes old files after restore points, and for as long as time alone can make further files old.
-func (g *generation) keepPruning(ctx context.Context) {
+// keepPruning deletes old files after restore points, and for as long as time alone can make further files old. It
+// ends the generation if it finds that files of the newest restore point are missing.
+func (g *generation) keepPruning(ctx context.Context, end context.CancelCauseFunc) {
 	for again := false; ; {
 		if !again {
 			select {
@@ -30,6 +32,9 @@ func (g *generation) keepPruning(ctx context.Context) {
 			}
 		}
 		more, err := g.pruneOnce(ctx)
+		if errors.Is(err, errFilesGone) {
+			end(err)
+		}
 		if ctx.Err() != nil {
 			return
 		}
@@ -56,6 +61,9 @@ func (g *generation) pruneOnce(ctx context.Context) (more bool, _ error) {
 	// This point is the state at the horizon. It is the zero value while the backup is younger.
 	oldest, _ := c.lastPoint(func(f logFile) bool { return f.time <= horizon && g.owned.has(f.generation) })
 	newest, _ := c.lastPoint(func(f logFile) bool { return f.generation == g.id })
+	if newest.snapshot != 0 && !g.hasFilesOf(c, newest) {
+		return false, errFilesGone
+	}
 	obsolete := g.obsoleteGenerations(c, oldest, horizon)
 	isOld := func(id generationID, number uint64) bool {
 		return slices.Contains(obsolete, id) || id == oldest.generation && number < oldest.snapshot
@@ -85,6 +93,19 @@ func (g *generation) pruneOnce(ctx context.Context) (more bool, _ error) {
 		}
 	}
 	return more, nil
+}
+
+// hasFilesOf reports whether a listing has every file that a restore point needs.
+func (g *generation) hasFilesOf(c *catalog, point logFile) bool {
+	var logFiles uint64
+	for _, f := range c.log {
+		if f.generation == point.generation && f.number >= point.snapshot && f.number <= point.number {
+			logFiles++
+		}
+	}
+	last := g.lastPart.Load()
+	hasSnapshot := last.snapshot != point.snapshot || uint64(len(c.partsOf(point))) == last.part // a newer one replaces it
+	return hasSnapshot && logFiles == point.number-point.snapshot+1
 }
 
 // obsoleteGenerations returns the earlier generations of the folder that have nothing to restore within the history.

@@ -91,7 +91,7 @@ func (c *catalog) choose(want Selection) (logFile, error) {
 	case !found && first < 0 && want.Generation != "":
 		return point, restoreError(queue.KindNotFound, fmt.Sprintf("--generation: the backup has no generation %q that can be restored", want.Generation))
 	case !found && first < 0:
-		return point, restoreError(queue.KindNotFound, "the bucket has no backup that can be restored")
+		return point, restoreError(queue.KindNotFound, "the bucket has no backup that can be restored under this prefix; use the URL that the server had as --backup-to")
 	case first >= 0 && want.Time != 0 && want.Time < c.log[first].time:
 		return point, restoreError(queue.KindNotFound, suggest("earliest", Selection{c.log[first].time, want.Generation}))
 	}

@@ -69,6 +69,9 @@ func (g *generation) startSnapshot(ctx context.Context, background *sync.WaitGro
 	}}}
 	background.Go(func() {
 		err := g.writeSnapshot(ctx, w)
+		if err == nil {
+			g.lastPart.Store(&file)
+		}
 		result <- snapshotResult{file.snapshot, w.bytes, err}
 	})
 }
