@@ -32,7 +32,9 @@ type restoreSource interface {
 }
 
 // isBucketURL is true for any URL, so that a wrong scheme is not reported as a missing file.
-func isBucketURL(name string) bool { return strings.Contains(name, "://") }
+func isBucketURL(name string) bool {
+	return strings.Contains(name, "://") || strings.HasPrefix(name, "s3:/")
+}
 
 // pointFlags select a restore point of a backup in a bucket.
 type pointFlags struct{ time, generation string }
