@@ -92,7 +92,11 @@ func startupErrors(t *testing.T, w *launcher) {
 		{"no region", w.table, w.bucket, append(os.Environ(), "AWS_REGION=", "AWS_DEFAULT_REGION="), 2, "region"},
 		{"nobody there", w.table, w.bucket, append(os.Environ(), "AWS_ENDPOINT_URL=http://127.0.0.1:1"), 5, "cannot be reached"},
 	} {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		limit := patience
+		if c.code == 5 {
+			limit += time.Minute // a server waits that long for storage that it cannot reach
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		cmd := exec.CommandContext(ctx, w.binary, "serve", "--aws", "--table", c.table, "--bucket", c.bucket, "--listen", "127.0.0.1:0")
 		cmd.Env = c.environment
 		out, err := cmd.CombinedOutput()

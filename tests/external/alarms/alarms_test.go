@@ -73,7 +73,10 @@ func simulate(t *testing.T, workloads []workload) (observations []observation) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		transport := &http.Transport{DialContext: listener.DialContext, MaxIdleConnsPerHost: 100, DisableCompression: true}
+		// The client closes idle connections first. On the fake clock, the server could close one at the moment of a request.
+		transport := &http.Transport{
+			DialContext: listener.DialContext, MaxIdleConnsPerHost: 100, DisableCompression: true, IdleConnTimeout: 47 * time.Second,
+		}
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		defer func() {
