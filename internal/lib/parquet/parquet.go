@@ -15,6 +15,7 @@ import (
 	"slices"
 
 	pq "github.com/parquet-go/parquet-go"
+	"github.com/parquet-go/parquet-go/compress/zstd"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -65,7 +66,7 @@ type Writer struct {
 // NewWriter starts a file. An abandoned Writer does not need to be closed.
 func NewWriter(w io.Writer) *Writer {
 	return &Writer{w: pq.NewGenericWriter[message](w,
-		pq.Compression(&pq.Zstd),
+		pq.Compression(&zstd.Codec{Level: zstd.DefaultLevel}), // the shared codec would pass encoders between tests on fake clocks
 		// Athena and older versions of Spark do not fully support version 2.
 		pq.DataPageVersion(1),
 		// Minimum and maximum bodies are useless for queries and would duplicate bodies in the footer.
