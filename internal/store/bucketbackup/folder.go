@@ -67,7 +67,7 @@ func (f *folder) createObject(key string, entries *entryReader) error {
 	info, content := entries.object(key)
 	_, _, file := fileblob.AsFile(info, content)
 	path, temporary := f.pathOf(info), filepath.Join(f.objects, "incoming")
-	out, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) //nolint:gosec // the operator names the folder
+	out, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}

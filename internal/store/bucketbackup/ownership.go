@@ -30,7 +30,7 @@ type ownership struct {
 
 func (o *ownership) load(dir string) error {
 	o.dir = dir
-	text, err := os.ReadFile(filepath.Join(dir, StateName)) //nolint:gosec // the operator names the folder
+	text, err := os.ReadFile(filepath.Join(dir, StateName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (o *ownership) set(generations []generationID) error {
 }
 
 func syncPath(path string) error {
-	f, err := os.Open(path) //nolint:gosec // the operator names the folder
+	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}

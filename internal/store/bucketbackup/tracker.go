@@ -72,7 +72,8 @@ func (t *Tracker) Changed(key string, value []byte) {
 		}
 		var kept []byte
 		if value != nil { // most changes replace a head or a cursor, whose buffer can be reused
-			kept = append(old[:0], value...)
+			kept = old[:0]
+			kept = append(kept, value...)
 			if kept == nil {
 				kept = []byte{}
 			}
