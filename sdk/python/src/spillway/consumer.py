@@ -171,10 +171,10 @@ class BaseAsyncConsumer(BaseConsumer):
         supervisor = self._new_run(self.handler if needs_no_wrapper else chain.invoke, TaskWorkers())
         outcome = asyncio.wrap_future(self._start(supervisor))
         try:
-            await asyncio.wait_interruptibly(outcome)
+            await asyncio.wait([outcome])
         except asyncio.CancelledError:
             supervisor.abort()
-            await asyncio.wait_interruptibly(outcome)
+            await asyncio.wait([outcome])
             raise
         finally:
             supervisor.abandon()
