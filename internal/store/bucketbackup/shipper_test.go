@@ -132,13 +132,16 @@ func TestLargeObjectSpansFiles(t *testing.T) {
 		bucket := newBucket(t)
 		s := startServer(t, t.TempDir(), bucket)
 		settle()
+		// After this cut, the next one waits for the interval, and so has both the object and its commit.
+		s.tracker.objectChanged(blob.PrefixBatches+"absent", false)
+		time.Sleep(cutInterval / 10)
 		value := strings.Repeat("0123456789", maxFileBytes/8)
 		s.set("a", value)
 		settle()
 		if got, _, err := restore(t, bucket, Selection{}); err != nil || got["a"] != value {
 			t.Errorf("restored %d bytes, %v", len(got["a"]), err)
 		}
-		if files := bucket.names("/log/"); len(files) != 3 || !strings.HasSuffix(files[1], "-0") {
+		if files := bucket.names("/log/"); len(files) != 4 || !strings.HasSuffix(files[2], "-0") {
 			t.Errorf("got %v, want a file that is no restore point in the middle", files)
 		}
 	})
