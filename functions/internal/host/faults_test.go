@@ -320,7 +320,7 @@ func TestMisconfigurationIsReported(t *testing.T) {
 		},
 		"no such bucket": {
 			func(r *fixture) { r.API = r.another(cloudtest.Table, "none") },
-			500, queue.CodeInternal, false, "the bucket does not exist: deploy it, or correct the setting",
+			500, queue.CodeInternal, false, "the bucket does not exist: create it, or correct the setting",
 		},
 		"a table of other keys": {
 			func(r *fixture) { r.otherTable(); r.API = r.another("other", cloudtest.Bucket) },

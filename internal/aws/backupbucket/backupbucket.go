@@ -3,7 +3,8 @@
 // Package backupbucket keeps the files of a continuous backup in a bucket of Amazon S3 or of a compatible store.
 //
 // It uses no conditional request, so it also works on stores that cannot hold a deployment's objects, such as Garage. Retries,
-// timeouts, checksums and errors are those of package s3blob, so a prefix must be a valid object key.
+// timeouts and checksums are those of package s3blob, so a prefix must be a valid object key. Errors are those of
+// cloud.ExplainBucketError.
 package backupbucket
 
 import (
@@ -45,7 +46,7 @@ func Open(ctx context.Context, url string, config cloud.BucketConfig) (bucketbac
 	if err != nil {
 		return nil, err
 	}
-	return &bucket{store: store, prefix: prefix}, nil
+	return explainingBucket{&bucket{store: store, prefix: prefix}, name}, nil
 }
 
 // parseURL omits the URL from its errors, because a malformed one might contain credentials.

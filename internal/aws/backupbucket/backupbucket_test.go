@@ -97,15 +97,20 @@ func testManyFiles(t *testing.T, server servers.Bucket) {
 	wantNames(t, b, "data/")
 }
 
-// wantFailures checks that every method names the cause. None may report NotFound, which would mean a gap in the backup.
+// wantFailures checks that every method names the cause briefly. Get must not report NotFound, which would mean a gap in the backup.
 func wantFailures(t *testing.T, server servers.Bucket, kind queue.Kind, cause string) {
 	t.Helper()
 	ctx, b := t.Context(), open(t, server, "/failing")
 	_, getErr := b.Get(ctx, "file")
 	_, listErr := b.List(ctx, "")
 	for method, err := range map[string]error{"Get": getErr, "List": listErr, "Put": b.Put(ctx, "file", nil), "Delete": b.Delete(ctx, "file")} {
-		if !queue.Is(err, kind) || !strings.Contains(err.Error(), cause) || strings.Contains(err.Error(), server.SecretKey) {
-			t.Errorf("%s returned %v; want %v with %q, and no secret", method, err, kind, cause)
+		want := kind
+		if method == "Get" && kind == queue.KindNotFound {
+			want = queue.KindInternal
+		}
+		text := fmt.Sprint(err)
+		if !queue.Is(err, want) || !strings.Contains(text, cause) || strings.Contains(text, server.SecretKey) || strings.Contains(text, "operation error") {
+			t.Errorf("%s returned %v; want %v with %q, and neither a secret nor the SDK's text", method, err, want, cause)
 		}
 	}
 }
@@ -137,11 +142,15 @@ func TestErrorsNameTheCause(t *testing.T) {
 			_, _ = fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", code)
 		}))
 	}
-	wantFailures(t, responding(http.StatusNotFound, "NoSuchBucket"), queue.KindInternal, "the bucket does not exist")
+	wantFailures(t, responding(http.StatusNotFound, "NoSuchBucket"), queue.KindNotFound, "it does not exist: create it")
+	wantFailures(t, responding(http.StatusMovedPermanently, "PermanentRedirect"), queue.KindInvalid, "another region: correct --region")
+	wantFailures(t, responding(http.StatusForbidden, "RequestTimeTooSkewed"), queue.KindDenied, "correct this machine's clock")
+	wantFailures(t, responding(http.StatusBadRequest, "QuotaExceeded"), queue.KindFull, "the store is full")
+	wantFailures(t, responding(http.StatusBadRequest, "Unheard"), queue.KindInternal, "rejected the request: check --bucket-endpoint and --region (Unheard")
 	server := responding(http.StatusForbidden, "AccessDenied")
-	wantFailures(t, server, queue.KindUnavailable, "rejected the credentials: AccessDenied")
+	wantFailures(t, server, queue.KindDenied, "the credentials were rejected or lack a permission: check AWS_ACCESS_KEY_ID")
 	server.Endpoint = "http://" + process.FreeAddress(t)
-	wantFailures(t, server, queue.KindUnavailable, "connection refused")
+	wantFailures(t, server, queue.KindUnavailable, "it cannot be reached: check --bucket-endpoint, --region and the network (dial tcp")
 }
 
 func TestPutRejectsAResponseThatIsNotFromS3(t *testing.T) {

@@ -3,6 +3,7 @@ package cloud
 import (
 	"context"
 	"errors"
+	"net/url"
 	"strings"
 
 	"github.com/aws/smithy-go"
@@ -49,6 +50,61 @@ func checkBucket(ctx context.Context, bucket blob.Store, name, denied string) er
 	return nil
 }
 
+// ExplainBucketError shortens the error of a request to a bucket from OpenBucket to its cause and what to do. The kinds are
+// those of Check. It returns nil, a cancellation and a failed checksum unchanged.
+func ExplainBucketError(err error, op, name string) error {
+	if err == nil || errors.Is(err, context.Canceled) || queue.Is(err, queue.KindCorrupt) {
+		return err
+	}
+	e := explain(err, op, name, deniedBucket)
+	var cause string
+	api, responded := errors.AsType[smithy.APIError](err)
+	request, unanswered := errors.AsType[*url.Error](err)
+	stored, _ := errors.AsType[*queue.Error](err)
+	const checkEndpoint = "check --bucket-endpoint, --region and the network"
+	switch {
+	case errors.Is(err, transient.ErrCredentials):
+	case e.Err == nil: // a timeout
+		e.Message += ": " + checkEndpoint
+	case responded:
+		cause = api.ErrorCode()
+		switch {
+		case cause == "NoSuchBucket":
+			e.Message = "it does not exist: create it, or correct its name"
+		case cause == "RequestTimeTooSkewed":
+			e.Message = "the store rejected the time of the request: correct this machine's clock"
+		case e.Kind == queue.KindInvalid && e.Message != "":
+			e.Message += ": correct --region"
+		case e.Kind == queue.KindDenied:
+		case e.Kind == queue.KindFull:
+			e.Message = "the store is full: free space, or raise its quota"
+		case e.Kind == queue.KindThrottled || transient.Is(err):
+			e.Message = "the store is overloaded or failing, which is usually temporary"
+		default:
+			e.Message, cause = "the store rejected the request: check --bucket-endpoint and --region", cause+": "+api.ErrorMessage()
+		}
+	case unanswered && e.Kind != queue.KindDenied:
+		e.Message, cause = "it cannot be reached: "+checkEndpoint, request.Err.Error()
+	case e.Kind == queue.KindDenied || stored == nil:
+		cause = transient.Describe(err)
+	case stored.Err == nil:
+		e.Message = stored.Message
+	default:
+		e.Message, cause = "the response is not valid: "+checkEndpoint, innermost(err).Error()
+	}
+	if e.Err = nil; cause != "" {
+		e.Message += " (" + cause + ")"
+	}
+	return e
+}
+
+func innermost(err error) error {
+	for errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	return err
+}
+
 // emptyPrefix is the folder for the files of a topic that cannot exist, so listing it does not scan delete markers.
 const emptyPrefix = blob.PrefixFiles + "none/"
 
@@ -56,7 +112,7 @@ const emptyPrefix = blob.PrefixFiles + "none/"
 const firstName = "!"
 
 // explain adds advice for the operator to a store error. denied is the advice for rejected credentials.
-func explain(err error, op, subject, denied string) error {
+func explain(err error, op, subject, denied string) *queue.Error {
 	e := &queue.Error{Op: op, Subject: subject, Kind: queue.KindOf(err), Err: err}
 	var api smithy.APIError
 	code := ""

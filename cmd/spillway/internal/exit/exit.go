@@ -208,7 +208,7 @@ func Line(err error, endpoint string) string {
 		line += " (limit " + limit + ")"
 	}
 	switch hint := hintFor(e); {
-	case e.APICode() == queue.CodeForbidden && api == nil && endpoint == "": // a store has denied access, not a server
+	case e.Kind == queue.KindDenied && api == nil && endpoint == "": // a store has denied access, not a server
 	case e.APICode() == queue.CodeForbidden && strings.Contains(line, `token "`): // the token is valid, and the line says what it lacks
 	case e.APICode() == queue.CodeForbidden && api != nil && api.RequestID != "" && api.Advice == "": // the server rejected the request, not a gateway
 	case api != nil && api.Status == http.StatusBadRequest && api.RequestID == "" && strings.Contains(line, "HTTP status") && strings.HasPrefix(endpoint, "http://"):

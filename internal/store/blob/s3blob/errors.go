@@ -154,7 +154,7 @@ func kindOf(status int, code string) (queue.Kind, string) {
 	}
 	switch code {
 	case codeNoSuchBucket:
-		return queue.KindInternal, "the bucket does not exist: deploy it, or correct the setting"
+		return queue.KindInternal, "the bucket does not exist: create it, or correct the setting"
 	case codeNoSuchUpload:
 		return queue.KindUnavailable, "the multipart upload ended without creating an object"
 	case "BadDigest", "InvalidDigest", "XAmzContentChecksumMismatch", "XAmzContentSHA256Mismatch", "IncompleteBody":
