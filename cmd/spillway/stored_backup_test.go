@@ -22,6 +22,10 @@ func storedBackup(ts *testscript.TestScript, _ bool, _ []string) {
 		switch key := strings.Trim(strings.TrimPrefix(r.URL.Path, "/backups"), "/"); {
 		case r.Method != http.MethodGet:
 			t.Errorf("got %s %s, want only reads", r.Method, r.URL.Path)
+		case !strings.Contains(r.Header.Get("Authorization"), "Credential=dummy/"):
+			http.Error(w, "<Error><Code>InvalidAccessKeyId</Code></Error>", http.StatusForbidden)
+		case !strings.HasPrefix(r.URL.Path, "/backups"):
+			http.Error(w, "<Error><Code>NoSuchBucket</Code></Error>", http.StatusNotFound)
 		case key == "":
 			if err := listFiles(w, files, r.URL.Query().Get("prefix")); err != nil {
 				t.Error(err)

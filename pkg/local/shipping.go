@@ -50,11 +50,8 @@ func (b ContinuousBackup) validate(testMode bool) error {
 }
 
 // CheckBucket makes the check of a start, and changes nothing. Its error is Exists if the bucket has the backup of another
-// folder than dir, which prevents a start. Any other error means that the bucket could not be read within a few seconds, which
-// does not.
+// folder than dir, which prevents a start. Any other error means that the bucket could not be read, which does not.
 func (b ContinuousBackup) CheckBucket(ctx context.Context, dir string) error {
-	ctx, cancel := context.WithTimeout(ctx, bucketCheckTimeout)
-	defer cancel()
 	err := bucketbackup.CheckBucket(ctx, b.Bucket, dir)
 	switch {
 	case !errors.Is(err, bucketbackup.ErrForeignBackup):
@@ -89,6 +86,8 @@ func prepareShipping(ctx context.Context, o *Options) (*shipping, error) {
 	}
 	s := &shipping{ContinuousBackup: o.Backup, logger: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), tracker: bucketbackup.NewTracker(time.Now)}
 	s.tracker.Deferrable = new(bucketbackup.Bookkeeping).Matches
+	ctx, cancel := context.WithTimeout(ctx, bucketCheckTimeout)
+	defer cancel()
 	s.checkErr = s.CheckBucket(ctx, o.Dir)
 	if queue.Is(s.checkErr, queue.KindExists) {
 		return nil, s.checkErr

@@ -2,6 +2,7 @@ package servercmd
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -69,21 +70,27 @@ func (f *backupFlags) options(s storageSelection) (local.ContinuousBackup, error
 	return local.ContinuousBackup{Bucket: bucket, History: f.history.D, TakeOver: f.takeOver}, nil
 }
 
-// checkBackup is the part of serve --check that concerns the bucket. It is for a check that has found the data folder, or
-// knows that there is none yet.
-func checkBackup(ctx context.Context, env *app.Env, cfg *serverConfig) error {
-	o := &cfg.options
+// bucketCheckTimeout is how long serve --check waits for the credentials and the bucket.
+const bucketCheckTimeout = 30 * time.Second
+
+// checkBackup is the part of serve --check that concerns the bucket. It is stricter than a start, which must work during an
+// outage. hasData is set if the check has found the data folder, or knows that there is none yet.
+func checkBackup(ctx context.Context, env *app.Env, cfg *serverConfig, hasData bool) error {
+	o, to := &cfg.options, cfg.flags.backup.to
 	if o.Backup.Bucket == nil {
 		return nil
 	}
-	err := o.Backup.CheckBucket(ctx, o.Dir)
-	switch {
-	case queue.Is(err, queue.KindExists):
-		return err
+	ctx, cancel := context.WithTimeout(ctx, bucketCheckTimeout)
+	defer cancel()
+	switch err := o.Backup.CheckBucket(ctx, o.Dir); {
+	case !hasData && queue.Is(err, queue.KindExists):
+		env.Notify("%s has a backup, so a server starts only on the folder that it belongs to; to check that, name the folder with --data", to)
+	case !hasData && queue.CodeOf(err) == queue.CodeUnauthorized: // as in CI
+		env.Notify("%s was not checked, because this machine has neither the data nor credentials: %v", to, err)
 	case err != nil:
-		env.Notify("%s cannot be read, so the server would start without a backup and keep trying: %v", cfg.flags.backup.to, err)
+		return fmt.Errorf("the backup would not work: %w", err)
 	case o.Backup.TakeOver:
-		env.Notify("a start takes over any backup in %s, and deletes it when it is older than the history", cfg.flags.backup.to)
+		env.Notify("a start takes over any backup in %s, and deletes it when it is older than the history", to)
 	}
 	return nil
 }

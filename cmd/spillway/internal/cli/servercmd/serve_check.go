@@ -52,7 +52,7 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 	compared := false
 	compare := func(records dryrun.Records) error {
 		compared = true
-		if err := checkBackup(ctx, env, cfg); err != nil {
+		if err := checkBackup(ctx, env, cfg, true); err != nil {
 			return err
 		}
 		if o.Shared == nil && belowLatestFormat(ctx, records) {
@@ -97,8 +97,8 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 	if err := cfg.declared.ValidateWithoutData(ctx, o.reconcileOptions(), o.Logger); err != nil {
 		return err
 	}
-	if o.Backup.Bucket != nil {
-		env.Notify("the bucket of the backup was not contacted; to check it, name the data folder with --data")
+	if err := checkBackup(ctx, env, cfg, false); err != nil {
+		return err
 	}
 	reason := exit.Line(err, "")
 	if noData {
