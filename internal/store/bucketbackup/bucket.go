@@ -23,7 +23,7 @@ type Bucket interface {
 
 // A backup has these files:
 //
-//	generations/GENERATION                    empty; lets a Shipper find the generations without listing their files
+//	generations/GENERATION                    an origin; lets a Shipper find the generations without listing their files
 //	data/GENERATION/log/NUMBER-TIME-SNAPSHOT  the log; SNAPSHOT is 0 unless the file ends at a restore point
 //	data/GENERATION/snapshot/SNAPSHOT-PART    a snapshot, which is named by the first log file that is applied to it
 //
@@ -62,6 +62,9 @@ type logFile struct {
 func (f logFile) name() string {
 	return fmt.Sprintf("%s%s/log/%012d-%015d-%d", dataPrefix, f.generation, f.number, f.time, f.snapshot)
 }
+
+// firstPart returns the first file of a restore point's snapshot.
+func (f logFile) firstPart() snapshotFile { return snapshotFile{f.generation, f.snapshot, 1} }
 
 // snapshotFile is one part of a snapshot.
 type snapshotFile struct {

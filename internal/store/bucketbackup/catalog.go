@@ -77,3 +77,13 @@ func (c *catalog) partsOf(point logFile) []snapshotFile {
 	}
 	return c.snapshots[search(point.snapshot):search(point.snapshot+1)]
 }
+
+// partNames returns the names that the parts of a restore point's snapshot must have, so that reading a missing one fails. If
+// the last ones are missing, the stream lacks its end.
+func (c *catalog) partNames(point logFile) []string {
+	names := make([]string, max(len(c.partsOf(point)), 1))
+	for i := range names {
+		names[i] = snapshotFile{point.generation, point.snapshot, uint64(i + 1)}.name()
+	}
+	return names
+}

@@ -107,7 +107,7 @@ func (s *Shipper) register(ctx context.Context) (generationID, error) {
 		return "", err
 	}
 	s.TakeOver = false
-	return id, s.put(ctx, id.marker(), nil)
+	return id, s.put(ctx, id.marker(), encodeOrigin(s.Dir))
 }
 
 // checkOwnership reports the generations of other servers, and fails if the current one has been deleted.

@@ -2,6 +2,9 @@ package bucketbackup
 
 import (
 	"errors"
+	"fmt"
+	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -73,8 +76,19 @@ func TestTwoServersReportEachOtherAndKeepBothBackups(t *testing.T) {
 		if got := first.shipper.Status(); got.Rivals != 1 || got.Lag != 0 {
 			t.Errorf("got %+v", got)
 		}
-		if _, _, err := restore(t, bucket, Selection{}); !queue.Is(err, queue.KindConflict) {
-			t.Errorf("got %v, want a conflict", err)
+		if found := must(VerifyHistory(t.Context(), bucket, "", Restored{})); len(found) != 0 {
+			t.Errorf("the pruned history has the damage %+v", found)
+		}
+		markers := bucket.names(markerPrefix)
+		must(0, bucket.Delete(t.Context(), markers[0]))
+		must(0, bucket.Put(t.Context(), markers[0], nil)) // as earlier versions have written it
+		_, _, err := restore(t, bucket, Selection{})
+		for i, origin := range []string{"", fmt.Sprintf("host %q, folder %q, ", must(os.Hostname()), dir)} {
+			id, shipped := generationID(markers[i][len(markerPrefix):]), []*server{first, second}[i].shipper.Status().LastShipped
+			want := fmt.Sprintf("--generation %s (%sbegan %s, last shipped %s)", id, origin, formatTime(id.began()), formatTime(shipped))
+			if !queue.Is(err, queue.KindConflict) || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want a conflict with %s", err, want)
+			}
 		}
 		for i, marker := range bucket.names(markerPrefix) {
 			got, _, err := restore(t, bucket, Selection{Generation: marker[len(markerPrefix):]})

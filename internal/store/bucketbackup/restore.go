@@ -63,6 +63,10 @@ func Restore(ctx context.Context, bucket Bucket, want Selection, dir string) (Re
 		return Restored{}, err
 	}
 	point, err := c.choose(want)
+	if conflict, ok := errors.AsType[*conflictError](err); ok {
+		return Restored{}, restoreError(queue.KindConflict, fmt.Sprintf("%v: use %s or %s",
+			conflict, c.describeGeneration(ctx, bucket, conflict.first), c.describeGeneration(ctx, bucket, conflict.second)))
+	}
 	if err != nil {
 		return Restored{}, err
 	}
@@ -99,9 +103,7 @@ func (c *catalog) choose(want Selection) (logFile, error) {
 		return f.generation != point.generation && f.time > point.generation.began() && f.time <= point.time
 	})
 	if overlaps && want.Generation == "" {
-		return point, restoreError(queue.KindConflict, fmt.Sprintf(
-			"two servers have shipped to this place at the same time: use --generation %s (until %s) or --generation %s (until %s)",
-			point.generation, formatTime(point.time), rival.generation, formatTime(rival.time)))
+		return point, &conflictError{min(point.generation, rival.generation), max(point.generation, rival.generation)}
 	}
 	return point, nil
 }
@@ -112,12 +114,7 @@ func restoreError(kind queue.Kind, message string) error {
 
 // replay applies the snapshot and the log of a restore point.
 func (c *catalog) replay(ctx context.Context, bucket Bucket, point logFile, into *folder) error {
-	// Parts are read by their numbers, so that a missing one fails. If the last ones are missing, the stream lacks its end.
-	parts := []string{snapshotFile{point.generation, point.snapshot, 1}.name()}
-	for i := 1; i < len(c.partsOf(point)); i++ {
-		parts = append(parts, snapshotFile{point.generation, point.snapshot, uint64(i + 1)}.name())
-	}
-	if err := applyStream(ctx, bucket, parts, true, into); err != nil {
+	if err := applyStream(ctx, bucket, c.partNames(point), true, into.apply); err != nil {
 		return c.explain(err, point, point.snapshot)
 	}
 	var files []logFile
@@ -128,7 +125,7 @@ func (c *catalog) replay(ctx context.Context, bucket Bucket, point logFile, into
 		}
 	}
 	// The files before a gap are read first, so that the time that the error names is known to be good.
-	err := applyStream(ctx, bucket, names, false, into)
+	err := applyStream(ctx, bucket, names, false, into.apply)
 	failed := point.snapshot + uint64(len(files))
 	damaged, isDamage := errors.AsType[*fileError](err)
 	switch {
@@ -155,7 +152,7 @@ func (c *catalog) gapAfter(point logFile, until queue.Millis) uint64 {
 	return 0
 }
 
-func missingLogFile(generation generationID, number uint64) error {
+func missingLogFile(generation generationID, number uint64) *fileError {
 	return &fileError{fmt.Sprintf("%s%s/log/%012d-*", dataPrefix, generation, number), "is missing"}
 }
 
@@ -178,7 +175,7 @@ func (c *catalog) explain(err error, point logFile, failed uint64) error {
 	return &queue.Error{Op: "restore", Kind: queue.KindCorrupt, Message: "the backup is damaged", Err: cause}
 }
 
-func applyStream(ctx context.Context, bucket Bucket, names []string, isSnapshot bool, into *folder) error {
+func applyStream(ctx context.Context, bucket Bucket, names []string, isSnapshot bool, apply func(byte, string, *entryReader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	entries := &entryReader{stream: bufio.NewReaderSize(newStreamReader(ctx, bucket, names), chunkBytes)}
@@ -190,7 +187,7 @@ func applyStream(ctx context.Context, bucket Bucket, names []string, isSnapshot 
 		}
 		ended = kind == endSnapshot
 		if !ended {
-			entries.fail(into.apply(kind, key, entries))
+			entries.fail(apply(kind, key, entries))
 		}
 	}
 	if isSnapshot && !ended {

@@ -62,7 +62,8 @@ up; a run without --repair shows that in advance. It also gives a name to topics
 counts, and removes leftovers (an hour or more later), but not while records are missing or corrupt.
 
 --backup verifies a backup: it restores it in --temp-dir, checks it with all bodies, reports its age, and removes
-the copy. A bucket is only read. Wasted space in a backup does not affect the exit code.
+the copy. A bucket is only read. Without --time, the command also verifies every other file in the bucket's history,
+and fails if any time cannot be restored. Wasted space in a backup does not affect the exit code.
 
 The exit code is 0 if nothing is wrong, 6 if only space is wasted, and 1 if messages are affected.`,
 		Example: `  spillway fsck

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -13,7 +14,9 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
+	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
 	"github.com/spillway-mq/spillway/pkg/local"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // verifyFlags are the flags of `spillway fsck --backup`.
@@ -32,9 +35,19 @@ func (v *verifyFlags) register(c *cobra.Command) {
 type verifiedBackup struct {
 	Time       string  `json:"time"`
 	AgeSeconds float64 `json:"age_seconds"`
+	// Unrestorable has an element for each finding about the history.
+	Unrestorable []unrestorableTimes `json:"unrestorable,omitempty"`
 }
 
-// verifyBackup restores a backup into a temporary folder, and checks that folder with all bodies.
+// unrestorableTimes includes From but not Until, which is empty if no later time can be restored.
+type unrestorableTimes struct {
+	Generation string `json:"generation"`
+	From       string `json:"from"`
+	Until      string `json:"until,omitempty"`
+}
+
+// verifyBackup restores a backup into a temporary folder, and checks that folder with all bodies. Without --time, it also
+// verifies the history of a backup in a bucket.
 func verifyBackup(ctx context.Context, env *app.Env, c *cobra.Command, checkStorage CheckFunc, f *fsckFlags) (err error) {
 	if f.verify.backup == "" {
 		return exit.Usagef("--backup: is empty")
@@ -57,11 +70,20 @@ func verifyBackup(ctx context.Context, env *app.Env, c *cobra.Command, checkStor
 	defer source.close()
 	bar := r.showProgress(env)
 	dir, err := fleet.Unpack(ctx, source.restore, f.verify.tempDir)
+	if err == nil {
+		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	}
+	var damage []bucketbackup.Damage
+	if bucket, ok := source.(*bucketSource); ok && bucket.want.Time == 0 {
+		damage, err = verifyHistory(ctx, bucket, err)
+	}
 	bar.End()
+	if e, ok := errors.AsType[*queue.Error](err); ok && e.Op == "restore" {
+		e.Op = "verify" // the user has not asked for a restore
+	}
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 
 	at, age := formatRestoreTime(source.stateTime()), ageOf(source.stateTime())
 	out := newFsckOutput(&r.Config, env.Stdout)
@@ -74,12 +96,59 @@ func verifyBackup(ctx context.Context, env *app.Env, c *cobra.Command, checkStor
 	if err != nil {
 		return err
 	}
+	var remark string
+	if len(damage) > 0 && out.all.Summary.Harm == 0 {
+		remark = ", which is intact; only earlier times are affected"
+	}
+	if err := reportDamage(out, damage); err != nil {
+		return err
+	}
 	err = r.PrintResult(env.Stdout, &out.all, func() string {
-		return out.end() + fmt.Sprintf("%s has the state of %s (%s)\n", r.file, at, render.RelativeTime(age))
+		return out.end() + fmt.Sprintf("%s has the state of %s (%s)%s\n", r.file, at, render.RelativeTime(age), remark)
 	})
 	// Wasted space is no failure: a backup has the objects that its server had not deleted yet.
 	if err == nil && out.all.Summary.Harm > 0 {
 		return &exit.SilentError{Code: exit.Failure}
 	}
 	return err
+}
+
+// verifyHistory checks the files that the restore has not read. If the restore has failed because of damage, it adds all times
+// that cannot be restored to restoreErr.
+func verifyHistory(ctx context.Context, source *bucketSource, restoreErr error) ([]bucketbackup.Damage, error) {
+	if restoreErr != nil && !errors.As(restoreErr, new(*bucketbackup.DamageError)) {
+		return nil, restoreErr
+	}
+	damage, err := bucketbackup.VerifyHistory(ctx, source, source.want.Generation, source.restored)
+	if restoreErr == nil {
+		return damage, err
+	}
+	var times []string
+	for _, d := range damage {
+		times = append(times, d.Times())
+	}
+	if len(times) > 0 {
+		err = errors.New("(the times that cannot be restored are those " + strings.Join(times, ", and ") + ")")
+	}
+	return nil, errors.Join(restoreErr, err)
+}
+
+// reportDamage adds the damage in the history to the findings of the restored state.
+func reportDamage(out *fsckOutput, damage []bucketbackup.Damage) error {
+	for _, d := range damage {
+		times := unrestorableTimes{Generation: d.Generation, From: formatRestoreTime(d.From.Time())}
+		if d.Until != 0 {
+			times.Until = formatRestoreTime(d.Until.Time())
+		}
+		out.all.Backup.Unrestorable = append(out.all.Backup.Unrestorable, times)
+		out.all.Summary.Harm++
+		err := out.Found(&fsck.Finding{
+			Kind: fsck.Corrupt, Text: d.Problem, Effect: "the times " + d.Times() + " cannot be restored",
+			Remedy: "recover the file from a version or a copy of the bucket, or wait until these times leave the history",
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
