@@ -92,7 +92,8 @@ func ExplainBucketError(err error, op, name string) error {
 	default:
 		e.Message, cause = "the response is not valid: "+checkEndpoint, innermost(err).Error()
 	}
-	if e.Err = nil; cause != "" {
+	e.Err = nil
+	if cause != "" {
 		e.Message += " (" + cause + ")"
 	}
 	return e

@@ -140,3 +140,28 @@ func TestVerifyHistoryIgnoresPruning(t *testing.T) {
 		}
 	})
 }
+
+// The points that were shipped during the upload of the oldest remaining snapshot need one that has been pruned.
+func TestVerifyHistoryIgnoresPointsWhoseSnapshotWasPruned(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		bucket := newBucket(t)
+		bucket.setFault(func(_ context.Context, request, name string) error {
+			if request == "put" && strings.Contains(name, "/snapshot/") {
+				time.Sleep(time.Minute)
+			}
+			return nil
+		})
+		s := startServer(t, t.TempDir(), bucket)
+		time.Sleep(time.Hour)
+		s.set("a", "1")
+		time.Sleep(maxSnapshotAge - time.Hour + time.Second)
+		s.set("a", "2")
+		time.Sleep(DefaultHistory + 3*pruneInterval)
+		if c := must(readCatalog(t.Context(), bucket)); c.log[0].snapshot == 0 || c.hasSnapshot(c.log[0]) {
+			t.Fatalf("the log does not begin with such a point: %v", bucket.names(""))
+		}
+		if found := must(VerifyHistory(t.Context(), bucket, "", Restored{})); len(found) != 0 {
+			t.Errorf("got %+v", found)
+		}
+	})
+}
