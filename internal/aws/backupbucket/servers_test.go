@@ -3,6 +3,12 @@
 package backupbucket
 
 import (
+	"bytes"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"testing"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -29,6 +35,30 @@ func TestBackupBucketOnGarage(t *testing.T) {
 func testServer(t *testing.T, server servers.Bucket) {
 	testFiles(t, server, 9<<20) // larger than any file of a backup
 	testManyFiles(t, server)
+	testDamageInTransit(t, server)
 	server.SecretKey = "a-wrong-secret"
 	wantFailures(t, server, queue.KindUnavailable, "rejected the credentials")
+}
+
+// testDamageInTransit shows why a backup pays for Content-MD5: SeaweedFS verifies no other checksum of a request.
+func testDamageInTransit(t *testing.T, server servers.Bucket) {
+	target, err := url.Parse(server.Endpoint)
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	damaging := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		r.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(body, []byte("fragile"), []byte("damaged"))))
+		proxy.ServeHTTP(w, r)
+	}))
+	defer damaging.Close()
+	server.Endpoint = damaging.URL
+	bucket := open(t, server, "/transit")
+	if err := bucket.Put(t.Context(), "intact", []byte("robust")); err != nil {
+		t.Fatal(err)
+	}
+	if err := bucket.Put(t.Context(), "damaged", []byte("fragile")); err == nil {
+		t.Error("the store accepted a body that was damaged in transit")
+	}
 }

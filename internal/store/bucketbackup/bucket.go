@@ -11,7 +11,7 @@ import (
 
 // Bucket is the place of one backup. Its errors are *queue.Error, and its methods are safe for concurrent use.
 type Bucket interface {
-	// Put stores a file atomically. It may be called again with the same name and data.
+	// Put stores a file atomically. It may be called again with the same name and data. It must not keep data.
 	Put(ctx context.Context, name string, data []byte) error
 	// Get returns a file, or an error of KindNotFound. It may detect damage, as KindCorrupt.
 	Get(ctx context.Context, name string) ([]byte, error)

@@ -158,7 +158,7 @@ func (g *generation) shipCut(ctx context.Context) error {
 		return err
 	}
 	if c.due { // or the cut that ends one snapshot would make the next one due
-		g.snapshots.noteCut(g.log.bytes - before)
+		g.snapshots.noteCut(g.log.bytes-before, c.growth)
 	}
 	if vanished {
 		g.Tracker.requestCut()

@@ -133,7 +133,7 @@ func TestLargeObjectSpansFiles(t *testing.T) {
 		s := startServer(t, t.TempDir(), bucket)
 		settle()
 		// After this cut, the next one waits for the interval, and so has both the object and its commit.
-		s.tracker.objectChanged(blob.PrefixBatches+"absent", false)
+		s.tracker.objectChanged(blob.PrefixBatches+"absent", false, 0)
 		time.Sleep(cutInterval / 10)
 		value := strings.Repeat("0123456789", maxFileBytes/8)
 		s.set("a", value)

@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// A snapshot is due when the log since the last one is as large as that snapshot, and at least minLogBytes. So snapshots at
-	// most double the traffic, and a restore takes time in proportion to the data. A cut counts as at least cutBytes, because
-	// fetching a file takes time too.
-	minLogBytes = 64 << 20
-	cutBytes    = 16 << 10
+	// A snapshot is due when it would halve what a restore reads, and save it at least minSavedBytes. So snapshots at most double
+	// the traffic, a restore takes time in proportion to the data, and objects that only pile up are shipped once. A cut counts as
+	// at least cutBytes, because fetching a file takes time too.
+	minSavedBytes = 64 << 20
+	cutBytes      = 16 << 10
 	// maxSnapshotAge also makes one due, if anything has changed. Deleted messages leave the bucket only with an older snapshot.
 	maxSnapshotAge = 24 * time.Hour
 )
@@ -28,6 +28,8 @@ type snapshots struct {
 	// began is when the newest snapshot began, and logBytes is the weighted size of the log since.
 	began    queue.Millis
 	logBytes int64
+	// growth is by how much the objects have grown since began. It is negative if more were deleted than created.
+	growth int64
 }
 
 type snapshotResult struct {
@@ -36,14 +38,17 @@ type snapshotResult struct {
 	err      error
 }
 
-func (s *snapshots) noteCut(bytes int64) {
+func (s *snapshots) noteCut(bytes, growth int64) {
+	s.growth += growth
 	if bytes > 0 {
 		s.logBytes += max(bytes, cutBytes)
 	}
 }
 
 func (s *snapshots) due(now queue.Millis) bool {
-	return s.running == nil && (s.stored == 0 || s.logBytes >= max(s.size, minLogBytes) || s.logBytes > 0 && now.Sub(s.began) >= maxSnapshotAge)
+	nextSize, saved := s.size+s.growth, s.logBytes-s.growth
+	aged := s.logBytes > 0 && now.Sub(s.began) >= maxSnapshotAge
+	return s.running == nil && (s.stored == 0 || saved >= max(nextSize, minSavedBytes) || aged)
 }
 
 // dueByAge returns a channel that receives when a snapshot becomes due without any further change, or nil.
@@ -62,7 +67,7 @@ func (s *snapshots) finish(result snapshotResult) error {
 // startSnapshot begins a snapshot beside the log. It must be called between two cuts.
 func (g *generation) startSnapshot(ctx context.Context, background *sync.WaitGroup) {
 	result, file := make(chan snapshotResult, 1), snapshotFile{generation: g.id, snapshot: g.next.number}
-	g.snapshots.running, g.snapshots.began, g.snapshots.logBytes = result, g.clock.Millis(), 0
+	g.snapshots.running, g.snapshots.began, g.snapshots.logBytes, g.snapshots.growth = result, g.clock.Millis(), 0, 0
 	w := &entryWriter{stream: streamWriter{store: func(seal func(string) []byte, _ bool) error {
 		file.part++
 		return g.put(ctx, file.name(), seal(file.name()))

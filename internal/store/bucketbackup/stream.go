@@ -18,6 +18,7 @@ import (
 const (
 	magic        = "SPLWLOG1"
 	checksumSize = 4
+	// maxFileBytes bounds the memory of a server and of a restore, and lets a file cross a slow link within requestTimeout.
 	maxFileBytes = 8 << 20
 	// readAheadFiles is how many files a restore fetches at once.
 	readAheadFiles = 16
@@ -27,31 +28,45 @@ const (
 
 // streamWriter cuts a stream into files.
 type streamWriter struct {
-	// store stores the next file, for which seal returns the bytes. last is set if the file is stored by flush.
+	// store stores the next file, for which seal returns the bytes. They are valid until store returns. last is set if the file is
+	// stored by flush.
 	store func(seal func(name string) []byte, last bool) error
-	buf   []byte
+	// file is the file that is stored next, without its checksum. Its memory is reused.
+	file []byte
 }
 
 func (w *streamWriter) Write(p []byte) (int, error) {
+	const full = len(magic) + maxFileBytes
 	for rest := p; len(rest) > 0; {
-		if len(w.buf) == maxFileBytes {
+		if len(w.file) == full {
 			if err := w.store(w.seal, false); err != nil {
 				return 0, err
 			}
 		}
-		n := min(len(rest), maxFileBytes-len(w.buf))
-		w.buf, rest = append(w.buf, rest[:n]...), rest[n:]
+		w.open()
+		n := min(len(rest), full-len(w.file))
+		w.file, rest = append(w.file, rest[:n]...), rest[n:]
 	}
 	return len(p), nil
 }
 
 // flush stores a file even if it is empty.
-func (w *streamWriter) flush() error { return w.store(w.seal, true) }
+func (w *streamWriter) flush() error {
+	w.open()
+	return w.store(w.seal, true)
+}
+
+// open begins a file, unless one is open.
+func (w *streamWriter) open() {
+	if len(w.file) == 0 {
+		w.file = append(w.file, magic...)
+	}
+}
 
 func (w *streamWriter) seal(name string) []byte {
-	file := append(append(make([]byte, 0, len(magic)+len(w.buf)+checksumSize), magic...), w.buf...)
-	w.buf = w.buf[:0]
-	return binary.LittleEndian.AppendUint32(file, checksum(name, file))
+	file := binary.LittleEndian.AppendUint32(w.file, checksum(name, w.file))
+	w.file = file[:0]
+	return file
 }
 
 func checksum(name string, content []byte) uint32 {

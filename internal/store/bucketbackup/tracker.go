@@ -50,6 +50,8 @@ type cut struct {
 	records map[string][]byte
 	objects map[string]bool
 	bytes   int
+	// growth is the size of the created objects, less that of the deleted ones.
+	growth int64
 	// uploading has the objects that were being written. They can be visible, and so be referred to, before Put returns.
 	uploading []string
 	// due is set unless all changes are deferrable.
@@ -89,8 +91,9 @@ func (t *Tracker) Interrupted() {
 	t.drop()
 }
 
-func (t *Tracker) objectChanged(key string, exists bool) {
+func (t *Tracker) objectChanged(key string, exists bool, growth int64) {
 	t.track(false, func(c *cut) {
+		c.growth += growth
 		c.objects[key], c.bytes = exists, c.bytes+entryOverhead+len(key)
 	})
 }
@@ -174,7 +177,7 @@ type trackedObjects struct {
 func (s trackedObjects) Create(ctx context.Context, prefix string, data []byte) (string, error) {
 	key, err := s.Store.Create(ctx, prefix, data)
 	if err == nil {
-		s.tracker.objectChanged(key, true)
+		s.tracker.objectChanged(key, true, int64(len(data)))
 	}
 	return key, err
 }
@@ -185,7 +188,7 @@ func (s trackedObjects) Put(ctx context.Context, key string, r io.Reader, want b
 	info, err := s.Store.Put(ctx, key, r, want)
 	// The caller knows the key, so it can use the object after these errors too.
 	if err == nil || queue.Is(err, queue.KindOutcomeUnknown) || queue.Is(err, queue.KindExists) {
-		s.tracker.objectChanged(key, true)
+		s.tracker.objectChanged(key, true, info.Size)
 	}
 	return info, err
 }
@@ -202,7 +205,8 @@ func (t *Tracker) countUpload(key string, delta int) {
 // Delete reports the objects first. No record refers to them any more, so the backup does not need them even if this call fails.
 func (s trackedObjects) Delete(ctx context.Context, keys ...string) error {
 	for _, key := range keys {
-		s.tracker.objectChanged(key, false)
+		info, _ := s.Head(ctx, key) // without the size, a snapshot only comes later
+		s.tracker.objectChanged(key, false, -info.Size)
 	}
 	return s.Store.Delete(ctx, keys...)
 }
