@@ -3,13 +3,18 @@
 package backup
 
 import (
+	"bytes"
 	"context"
+	"crypto/md5" // #nosec G501 -- S3 uses it as a checksum
+	"encoding/base64"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net/http"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -45,6 +50,8 @@ func must(t *testing.T, err error) {
 type workload struct {
 	senders, batch int
 	pause          time.Duration
+	// sent, unless nil, counts the bytes of the acknowledged bodies.
+	sent *atomic.Int64
 }
 
 // figures are per second, except for p99.
@@ -53,34 +60,53 @@ type figures struct {
 	p99                              time.Duration
 }
 
-// TestOverhead compares servers with and without a backup. The runs of a pair follow each other, in alternating order, and the
-// result is the median of the pairs' ratios, so a drift of the machine cancels out.
+func (f figures) String() string {
+	return fmt.Sprintf("%.0f messages/s, p99 %v, %.1f requests/s and %.1f MB/s to the bucket", f.messages, f.p99, f.requests, f.shippedBytes/1e6)
+}
+
+// mode says what happens beside the workload.
+type mode int
+
+const (
+	off mode = iota
+	on
+	// floor does the least that any backup must do: the server ships nothing, and the test uploads as many bytes as it has sent, in
+	// large requests with Content-MD5, the only checksum that every store verifies. It neither reads nor signs them.
+	floor
+	modes
+)
+
+// TestOverhead compares servers with and without a backup. The runs of a round follow each other, in rotating order, and the
+// result is the median of the rounds' ratios, so a drift of the machine cancels out.
 func TestOverhead(t *testing.T) {
-	binary, pairs, duration := process.Build(t), 1, 200*time.Millisecond
+	binary, rounds, duration := process.Build(t), 1, 200*time.Millisecond
 	if isFull() {
-		pairs, duration = 5, 3*time.Second
+		rounds, duration = 7, 3*time.Second
 	}
 	compare := func(t *testing.T, w workload) {
-		var throughput, p99 []float64
-		for pair := range pairs {
-			results := make(map[bool]figures)
-			for _, shipping := range []bool{pair%2 == 0, pair%2 != 0} {
-				results[shipping] = measure(t, binary, w, shipping, duration)
+		var throughput, p99 [modes][]float64
+		for round := range mode(rounds) {
+			var results [modes]figures
+			for i := range modes {
+				m := (round + i) % modes
+				results[m] = measure(t, binary, w, m, duration)
 			}
-			on, off := results[true], results[false]
-			t.Logf("off: %6.0f messages/s, p99 %v; on: %6.0f messages/s, p99 %v, %.1f requests/s and %.1f MB/s to the bucket",
-				off.messages, off.p99, on.messages, on.p99, on.requests, on.shippedBytes/1e6)
-			throughput, p99 = append(throughput, on.messages/off.messages), append(p99, float64(on.p99)/float64(off.p99))
+			for m, r := range results {
+				throughput[m] = append(throughput[m], r.messages/results[off].messages)
+				p99[m] = append(p99[m], float64(r.p99)/float64(results[off].p99))
+			}
+			t.Logf("off: %v; on: %v; floor: %v", results[off], results[on], results[floor])
 		}
-		t.Logf("on against off: throughput %.2f×, p99 %.2f×", median(throughput), median(p99))
-		if isFull() && (median(throughput) < minThroughputRatio || median(p99) > maxP99Ratio) {
+		t.Logf("on against off: throughput %.2f×, p99 %.2f×", median(throughput[on]), median(p99[on]))
+		t.Logf("floor against off: throughput %.2f×, p99 %.2f×", median(throughput[floor]), median(p99[floor]))
+		if isFull() && (median(throughput[on]) < minThroughputRatio || median(p99[on]) > maxP99Ratio) {
 			t.Errorf("the targets are at least %v× and at most %v×", minThroughputRatio, maxP99Ratio)
 		}
 	}
 	t.Run("single", func(t *testing.T) { compare(t, workload{senders: 16, batch: 1}) })
 	t.Run("batch", func(t *testing.T) { compare(t, workload{senders: 4, batch: 100}) })
 	t.Run("requests", func(t *testing.T) {
-		got := measure(t, binary, workload{senders: 20, batch: 1, pause: 10 * time.Millisecond}, true, 3*time.Second)
+		got := measure(t, binary, workload{senders: 20, batch: 1, pause: 10 * time.Millisecond}, on, 3*time.Second)
 		t.Logf("%.1f requests/s to the bucket at %.0f messages/s", got.requests, got.messages)
 		if got.requests == 0 || got.requests > maxRequestsPerSecond {
 			t.Errorf("want more than 0 and at most %d", maxRequestsPerSecond)
@@ -108,13 +134,13 @@ func (b *discardingBucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // measure runs a workload on a new server.
-func measure(t *testing.T, binary string, w workload, shipping bool, duration time.Duration) figures {
+func measure(t *testing.T, binary string, w workload, m mode, duration time.Duration) figures {
 	store, _ := fakes3.New(t)
 	sink := &discardingBucket{store: store}
 	bucket, data := fakes3.Serve(t, sink), t.TempDir()
 	s := process.NewWith(t, process.Options{Binary: binary, Data: data, Env: bucket.Env(), Args: func(addr, data string) []string {
 		args := []string{"serve", "--listen", addr, "--data", data}
-		if shipping {
+		if m == on {
 			args = append(args, "--backup-to", "s3://"+bucket.Name, "--bucket-endpoint", bucket.Endpoint)
 		}
 		return args
@@ -125,17 +151,56 @@ func measure(t *testing.T, binary string, w workload, shipping bool, duration ti
 	must(t, err)
 	_, err = c.CreateTopic(t.Context(), topic, client.TopicConfig{})
 	must(t, err)
-	wait.For(t, "the first snapshot", func() bool { return !shipping || sink.bytes.Load() > 0 })
+	wait.For(t, "the first snapshot", func() bool { return m != on || sink.bytes.Load() > 0 })
+	if m == floor {
+		w.sent = new(atomic.Int64)
+		defer uploadEverySecond(t, bucket.Endpoint+"/"+bucket.Name+"/floor", w.sent)()
+	}
 
 	w.run(t, c, min(duration, time.Second)) // so that uploads are under way when the measurement begins
-	requests, bytes, began := sink.requests.Load(), sink.bytes.Load(), time.Now()
+	requests, shipped, began := sink.requests.Load(), sink.bytes.Load(), time.Now()
 	latencies := w.run(t, c, duration)
 	seconds := time.Since(began).Seconds()
 	slices.Sort(latencies)
 	return figures{
 		messages: float64(len(latencies)*w.batch) / seconds, p99: latencies[len(latencies)*99/100].Round(time.Microsecond),
-		requests: float64(sink.requests.Load()-requests) / seconds, shippedBytes: float64(sink.bytes.Load()-bytes) / seconds,
+		requests: float64(sink.requests.Load()-requests) / seconds, shippedBytes: float64(sink.bytes.Load()-shipped) / seconds,
 	}
+}
+
+// uploadEverySecond sends to url as many bytes as were added to pending, until stop is called.
+func uploadEverySecond(t *testing.T, url string, pending *atomic.Int64) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var uploader sync.WaitGroup
+	uploader.Go(func() {
+		file, ticks := make([]byte, 8<<20), time.Tick(time.Second)
+		for ctx.Err() == nil {
+			select {
+			case <-ticks:
+			case <-ctx.Done():
+			}
+			for rest := int(pending.Swap(0)); rest > 0; rest -= len(file) {
+				if err := upload(t.Context(), url, file[:min(rest, len(file))]); err != nil {
+					t.Error(err)
+				}
+			}
+		}
+	})
+	return func() { cancel(); uploader.Wait() }
+}
+
+func upload(ctx context.Context, url string, body []byte) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPut, url, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	sum := md5.Sum(body) // #nosec G401 -- see the import
+	request.Header.Set("Content-MD5", base64.StdEncoding.EncodeToString(sum[:]))
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return err
+	}
+	return response.Body.Close()
 }
 
 // run returns the latency of each request.
@@ -151,6 +216,9 @@ func (w workload) run(t *testing.T, c *client.Client, duration time.Duration) []
 					return err
 				}
 				latencies[i] = append(latencies[i], time.Since(began))
+				if w.sent != nil {
+					w.sent.Add(int64(w.batch * bodyBytes))
+				}
 				time.Sleep(w.pause)
 			}
 			return nil
