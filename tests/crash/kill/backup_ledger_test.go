@@ -24,8 +24,10 @@ import (
 
 const (
 	backupTopic, backupSubscription = "orders", "workers"
-	// backupRate is in messages a second. There are enough producers to keep it while commits are slow.
-	backupRate, backupProducers = 500, 32
+	// backupRate is in messages a second.
+	backupRate = 500
+	// statusRequests is how many requests a check makes at once.
+	statusRequests = 32
 	// uploadBytes is more than one file of the backup holds.
 	uploadBytes = 9 << 20
 )
@@ -74,13 +76,12 @@ func backupBody(number uint64, size int) []byte {
 	return body
 }
 
+// startLoad produces in an open loop: each message is sent when it is due, however many earlier ones await their response.
 func (l *backupLedger) startLoad() (stop func()) {
 	l.began, l.ended = time.Now(), time.Time{}
 	ctx, cancel := context.WithCancel(l.t.Context())
 	var clients sync.WaitGroup
-	due := make(chan int, backupRate)
 	clients.Go(func() {
-		defer close(due)
 		for n := 0; ctx.Err() == nil; n++ {
 			time.Sleep(time.Until(l.began.Add(time.Duration(n) * time.Second / backupRate)))
 			size := 100 + n%10*100
@@ -89,18 +90,9 @@ func (l *backupLedger) startLoad() (stop func()) {
 			} else if n%100 == 0 {
 				size = 200_000
 			}
-			due <- size
+			clients.Go(func() { l.report(l.produce(ctx, size)) })
 		}
 	})
-	for range backupProducers {
-		clients.Go(func() {
-			for size := range due {
-				if ctx.Err() == nil {
-					l.report(l.produce(ctx, size))
-				}
-			}
-		})
-	}
 	clients.Go(func() {
 		for ctx.Err() == nil {
 			l.report(l.consume(ctx))
@@ -248,9 +240,33 @@ func (c *restoredCut) add(r ledgerRequest, restored bool) {
 	}
 }
 
+// roundResult is the load of a round, in messages a second, and how long before its end the first lost request was acknowledged.
+type roundResult struct {
+	sentRate, acknowledgedRate float64
+	loss                       time.Duration
+}
+
+func (r roundResult) String() string {
+	return fmt.Sprintf("the last %v, at %.0f messages a second sent and %.0f acknowledged", r.loss.Round(time.Millisecond), r.sentRate, r.acknowledgedRate)
+}
+
+// measureRates returns the load that the current round has achieved.
+func (l *backupLedger) measureRates() (r roundResult) {
+	perMessage := 1 / l.ended.Sub(l.began).Seconds()
+	for _, m := range l.sent {
+		if m.produce.began.Before(l.ended) {
+			r.sentRate += perMessage
+		}
+		if at := m.produce.acknowledged; !at.IsZero() && at.Before(l.ended) {
+			r.acknowledgedRate += perMessage
+		}
+	}
+	return r
+}
+
 // verify compares a server on the restored folder with the ledger, and makes its state the start of the next round. A maxLoss of
 // 0 allows no loss, and a negative one any.
-func (l *backupLedger) verify(s *process.Server, maxLoss time.Duration) {
+func (l *backupLedger) verify(s *process.Server, maxLoss time.Duration) roundResult {
 	t, ctx := l.t, wait.Context(l.t)
 	c, err := client.New(s.URL(), client.Options{HTTPClient: &http.Client{Transport: s.Pool}})
 	if err != nil {
@@ -263,12 +279,8 @@ func (l *backupLedger) verify(s *process.Server, maxLoss time.Duration) {
 		}
 	}
 	var cut restoredCut
-	offered := 0
 	for number, m := range l.sent {
 		cut.add(m.produce, restored[number] != nil)
-		if m.produce.began.Before(l.ended) {
-			offered++
-		}
 	}
 	for m, finished := range l.readAcks(ctx, c, restored) {
 		if !m.ack.began.IsZero() {
@@ -278,20 +290,23 @@ func (l *backupLedger) verify(s *process.Server, maxLoss time.Duration) {
 		}
 		m.finished, m.ack = finished, ledgerRequest{}
 	}
-	var loss time.Duration
+	result := l.measureRates()
+	if maxLoss > 0 && result.sentRate < 0.9*backupRate {
+		t.Errorf("only %.0f messages a second were sent, but the limit of the loss is for %d", result.sentRate, backupRate)
+	}
 	if cut.lost > 0 {
-		loss = l.ended.Sub(cut.firstLostAcknowledged)
+		result.loss = l.ended.Sub(cut.firstLostAcknowledged)
 		if cut.lastKeptBegan.After(cut.firstLostAcknowledged) {
 			t.Errorf("the server never had this state: a restored request began %v after a lost one was acknowledged",
 				cut.lastKeptBegan.Sub(cut.firstLostAcknowledged))
 		}
-		if maxLoss == 0 || maxLoss > 0 && loss > maxLoss {
-			t.Errorf("a request that was acknowledged %v before the end is lost; the limit is %v", loss, maxLoss)
+		if maxLoss == 0 || maxLoss > 0 && result.loss > maxLoss {
+			t.Errorf("a request that was acknowledged %v before the end is lost; the limit is %v", result.loss, maxLoss)
 		}
 	}
-	t.Logf("%.0f messages a second; %d produces and acks restored, and %d lost, from the last %v",
-		float64(offered)/l.ended.Sub(l.began).Seconds(), cut.kept, cut.lost, loss.Round(time.Millisecond))
+	t.Logf("%d produces and acks restored, and %d lost from %v", cut.kept, cut.lost, result)
 	l.kept, l.sent = restored, make(map[uint64]*ledgerMessage)
+	return result
 }
 
 // readMessages returns the messages of the topic by their numbers. Each must be there once, with its body and its ID.
@@ -318,7 +333,7 @@ func (l *backupLedger) readMessages(ctx context.Context, c *client.Client) map[u
 func (l *backupLedger) readAcks(ctx context.Context, c *client.Client, messages map[uint64]*ledgerMessage) map[*ledgerMessage]bool {
 	finished := make(map[*ledgerMessage]bool)
 	var requests errgroup.Group
-	requests.SetLimit(backupProducers)
+	requests.SetLimit(statusRequests)
 	for number, m := range messages {
 		if m.finished && number%10 != 1 {
 			continue

@@ -103,6 +103,7 @@ func runBackupRounds(t *testing.T, binary string, store servers.Bucket, rng *ran
 	l.must(err)
 	l.server.Start()
 	l.ledger = newBackupLedger(t, c)
+	var worst roundResult
 	for _, round := range backupRounds {
 		t.Log(round.name)
 		stopLoad := l.ledger.startLoad()
@@ -120,10 +121,13 @@ func runBackupRounds(t *testing.T, binary string, store servers.Bucket, rng *ran
 		// The check runs without shipping, so that the next round includes the start of a generation.
 		checked := process.NewWith(t, process.Options{Binary: binary, Data: data})
 		checked.Start()
-		l.ledger.verify(checked, round.maxLoss)
+		if result := l.ledger.verify(checked, round.maxLoss); round.maxLoss > 0 && result.loss >= worst.loss {
+			worst = result
+		}
 		l.must(checked.Stop(wait.Limit))
 		l.server.Start()
 	}
+	t.Logf("worst loss with a healthy bucket: %v", worst)
 	if acked := l.ledger.countAcked(); len(l.ledger.kept) < 200 || acked < 100 {
 		t.Errorf("%d messages and %d acks are too few for a meaningful test", len(l.ledger.kept), acked)
 	}
