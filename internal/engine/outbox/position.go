@@ -52,12 +52,20 @@ func (s *Stopped) Error() string {
 
 // whileActive returns the error for a mismatch that cannot stop the outbox yet, because it has a recent heartbeat.
 func (s *Stopped) whileActive() error {
-	if s.Cause == OutboxBehind {
+	// The heartbeat may be that of a running deployment or of one that has just ended. Only its expiry shows which.
+	const unlessActive = "the last heartbeat expires within %s; if this error lasts longer, another deployment drains this outbox: " +
+		"remove --outbox or SPILLWAY_OUTBOX from this server, or give it that deployment's storage"
+	switch s.Cause {
+	case OutboxBehind:
 		return fmt.Errorf("the application's database is behind Spillway's storage, as after a failover or a restore; "+
 			"unless another deployment drains this outbox, its last heartbeat expires within %s", outboxdb.HeartbeatTTL)
+	case StorageBehind:
+		return fmt.Errorf("this server's storage is behind the application's database; if the storage was just restored or has failed over, "+
+			unlessActive, outboxdb.HeartbeatTTL)
+	default:
+		return fmt.Errorf("this server's storage does not match the application's database; if the database was just copied, restored or "+
+			"has failed over, "+unlessActive, outboxdb.HeartbeatTTL)
 	}
-	return fmt.Errorf("another deployment drains this outbox; remove --outbox or SPILLWAY_OUTBOX from this server, "+
-		"or give it that deployment's storage (just after a failover or a restore, wait %s)", outboxdb.HeartbeatTTL)
 }
 
 // position is the state of an outbox as it was read, and its checkpoint as it was last read or written.
