@@ -23,7 +23,7 @@ webhook-allow: [localhost]
 
 tokens:
   reader: {token-file: reader.txt, rights: [consume]}
-  shop: {token-env: SHOP_TOKEN, rights: [produce, consume], prefixes: [shop.]}
+  shop: {token-env: SHOP_TOKEN, rights: [produce, consume], prefixes: [shop.], grants: {send: [emails, sms.*], monitor: ["*"]}}
 
 topics:
   shop.orders:
