@@ -1624,7 +1624,8 @@ paths:
       summary: Wait until any of the given segments has more to read.
       description: |
         Returns the segments that have messages beyond the given offsets or are closed. The list is empty if `wait`
-        elapses first.
+        elapses first. An offset without a `history` that is past the end of an open segment, as after a restore, fails with
+        `invalid_argument`, except on a PostgreSQL database that may have failed over.
       requestBody:
         required: true
         content:

@@ -166,7 +166,8 @@ const minPollGapPerSegment = 200 * time.Microsecond
 // replaces one long poll per segment. Each check costs one store call per hundred segments. A segment that the topic
 // does not have counts as closed. The result only prompts a read, so Poll does not wait for a standby.
 //
-// Errors: NotFound with CodeTopicNotFound; CodeTopicReplaced; Invalid; Canceled.
+// Errors: NotFound with CodeTopicNotFound; CodeTopicReplaced; Invalid, also for an offset past the end that has no token;
+// Unavailable; Canceled.
 func (s *Service) Poll(ctx context.Context, t Topic, positions map[queue.SegmentID]Position, wait time.Duration) ([]SegmentUpdate, error) {
 	if err := queue.Within("wait", wait, 0, queue.MaxWait); err != nil {
 		return nil, err
@@ -203,6 +204,7 @@ func (t anySegment) ID() queue.TopicID { return queue.TopicID(t) }
 func (anySegment) HasSegment(queue.SegmentID) bool { return true }
 
 func (s *Service) checkSegments(ctx context.Context, t Topic, positions map[queue.SegmentID]Position) (updates []SegmentUpdate, _ error) {
+	barrier := s.History.Barrier()
 	ids := slices.Sorted(maps.Keys(positions))
 	m, err := s.open(ctx, t)
 	if err == nil && slices.ContainsFunc(ids, func(id queue.SegmentID) bool { return m.Segment(id) == nil }) {
@@ -227,10 +229,19 @@ func (s *Service) checkSegments(ctx context.Context, t Topic, positions map[queu
 		return nil, err
 	}
 	for i, h := range heads {
-		if id := open[i].ID; h.Sealed {
+		id := open[i].ID
+		switch at := positions[id]; {
+		case h.Sealed:
 			updates = append(updates, SegmentUpdate{Segment: id, Closed: true})
-		} else if h.Next > positions[id].Offset {
+		case h.Next > at.Offset:
 			updates = append(updates, SegmentUpdate{Segment: id, End: h.Next})
+		case h.Next < at.Offset && at.History == "" && !s.History.MayHaveFailedOver():
+			// After a restore, a reader that waited here would skip the messages up to its offset. After a failover, the offset
+			// may be a harmless End from an earlier poll. The barrier rules out that this is a former primary.
+			if err := barrier.Wait(ctx); err != nil {
+				return nil, err
+			}
+			return nil, queue.Invalid("offset", uint64(h.Next), "%d is past the end of segment %s, %d, perhaps after a restore", at.Offset, id, h.Next)
 		}
 	}
 	return updates, nil
