@@ -125,6 +125,8 @@ type Options struct {
 	Deployment string
 	// Incarnation lets readers notice that the stores were restored from a backup. It may be zero.
 	Incarnation primary.Incarnation
+	// IntactPrimaries is system.Deps.IntactPrimaries.
+	IntactPrimaries primary.Set
 	// Disk is the volume of a data folder, or nil on other storage.
 	Disk *diskspace.Volume
 	// Profile is the kind of deployment. It defaults to system.Embedded.

@@ -89,7 +89,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	}
 	sys := system.New(system.Deps{
 		Meta: g.records, Locker: g.stores.Locker, RecordCache: g.stores.Cache,
-		Blob: g.objects, Primary: primaryID, Presigner: o.Presigner, IDs: ids, Logger: logger,
+		Blob: g.objects, Primary: primaryID, IntactPrimaries: o.IntactPrimaries, Presigner: o.Presigner, IDs: ids, Logger: logger,
 		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Router: router, Disk: o.Disk,
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,

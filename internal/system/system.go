@@ -62,6 +62,8 @@ type Deps struct {
 	// Primary identifies the database server that the stores are bound to and the incarnation of their data, or is zero. A
 	// system lasts no longer than its primary: see package primary.
 	Primary primary.ID
+	// IntactPrimaries has the earlier primaries of which the stores are known to have every write. It may be nil.
+	IntactPrimaries primary.Set
 	// Locker locks the records of Meta, or is nil if the store has no locks.
 	Locker consume.Locker
 	// RecordCache is the cache of Meta, or nil if the store has none.
@@ -199,7 +201,7 @@ func New(d Deps) *System {
 		activity = d.Meta
 	}
 	waker := trigger.NewWaker(d.Triggers.Wake, d.Clock)
-	histories := history.New(d.Meta, d.Primary, d.Clock)
+	histories := history.New(d.Meta, d.Primary, d.IntactPrimaries, d.Clock)
 	d.Meta = histories.RecordPrimary()
 	s.Audit = audit.NewStore(meta.Observe(d.Meta, s.listeners(&d, waker)...))
 	groups := cursorgroup.New(s.Audit, d.IDs)

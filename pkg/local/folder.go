@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/signedurl"
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
+	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -85,6 +86,8 @@ type stores struct {
 	repairKeys bool
 	// shipping is nil unless a server has a continuous backup.
 	shipping *shipping
+	// incarnation is zero unless a server uses the stores.
+	incarnation primary.Incarnation
 }
 
 // open opens the stores, and creates them unless readOnly is set. After an error the caller must still call close.
@@ -123,7 +126,11 @@ func (s *stores) objects() blob.Store {
 
 // shutDown closes the stores of a server after its last write.
 func (s *stores) shutDown(ctx context.Context) error {
-	return errors.Join(s.shipping.close(ctx), s.close())
+	shipErr, closeErr := s.shipping.close(ctx), s.close()
+	if closeErr == nil {
+		s.recordStop()
+	}
+	return errors.Join(shipErr, closeErr)
 }
 
 func (s *stores) close() error {

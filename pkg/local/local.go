@@ -177,7 +177,7 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 		return nil, err
 	}
 	disk := diskspace.New(o.Dir, diskspace.Options{Reserve: o.DiskReserve, Marker: filepath.Join(o.Dir, shortageName)})
-	opened := &stores{disk: disk, logger: o.Logger, shipping: shipping}
+	opened := &stores{disk: disk, logger: o.Logger, shipping: shipping, incarnation: primary.NewIncarnation()}
 	if err := opened.open(o.Dir, false); err != nil {
 		return nil, errors.Join(err, opened.close())
 	}
@@ -207,7 +207,7 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	if shipping != nil {
 		options.StoreProblems = shipping.problems
 	}
-	options.Incarnation = primary.NewIncarnation()
+	options.Incarnation, options.IntactPrimaries = opened.incarnation, opened.readStops()
 	var sharing *recordSharing
 	if o.ShareRecords {
 		sharing = newRecordSharing(o.Dir, opened.meta)

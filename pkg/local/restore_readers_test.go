@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"net"
 	"net/http"
 	"os"
@@ -17,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -32,6 +35,8 @@ type restoreFixture struct {
 	client  *client.Client
 	segment queue.SegmentID
 	sent    []string
+	// backup is that of the next server.
+	backup local.ContinuousBackup
 	// reachable is the server that the reader connects to, which lags behind server until catchUp.
 	reachable atomic.Pointer[server]
 
@@ -59,7 +64,7 @@ func (f *restoreFixture) serve(dir string) {
 	if f.server != nil {
 		stop(f.t, f.server)
 	}
-	f.server = startInMemory(f.t, local.Options{Dir: dir})
+	f.server = startInMemory(f.t, local.Options{Dir: dir, Backup: f.backup})
 	f.client = f.newClient(f.server.client)
 }
 
@@ -189,6 +194,95 @@ func TestReadersSkipNothingAfterARestore(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The reader is at offset 100 when the folder is lost, and the restore from the bucket has 80 messages.
+func TestReadersSkipNothingAfterARestoreFromABucket(t *testing.T) {
+	for name, toTime := range map[string]bool{"the last messages were not shipped": false, "an earlier time is restored": true} {
+		for _, group := range []string{"", "index"} {
+			t.Run(name+"/group="+group, func(t *testing.T) {
+				t.Parallel()
+				withRestores(t, func(t *testing.T, f *restoreFixture) {
+					bucket := newFakeBucket()
+					f.backup.Bucket = bucket
+					f.serve(f.server.Dir())
+					defer f.startReader(group)()
+					f.send(80)
+					f.catchUp()
+					var selection local.RestoreSelection
+					if toTime {
+						selection.Time = queue.MillisOf(time.Now())
+						time.Sleep(time.Second)
+					} else {
+						bucket.setFault(failing("put"))
+					}
+					f.send(20)
+					f.catchUp()
+					// The stop of the old server ships everything, so the test continues with the files that a kill would leave.
+					left, dir := newFakeBucket(), t.TempDir()
+					bucket.mu.Lock()
+					left.files = maps.Clone(bucket.files)
+					bucket.mu.Unlock()
+					bucket.setFault(nil)
+					f.backup.Bucket = left
+					_, err := local.RestoreFromBucket(t.Context(), left, selection, dir)
+					succeeds(t, err)
+					f.serve(dir)
+					f.send(40)
+					if got, want := f.catchUp(), []client.RewoundError{{Segment: f.segment, From: 100, To: 80}}; !slices.Equal(got, want) {
+						t.Errorf("got the reports %v, want %v", got, want)
+					}
+				})
+			})
+		}
+	}
+}
+
+// A head remembers only record.MaxHeadPrimaries starts.
+func TestStoredPositionsAfterManyRestarts(t *testing.T) {
+	withRestores(t, func(t *testing.T, f *restoreFixture) {
+		f.send(2)
+		kept, err := f.read(0, "")
+		succeeds(t, err)
+		earlier := f.manualCopy()
+		f.send(2)
+		lost, err := f.read(0, "")
+		succeeds(t, err)
+		for range record.MaxHeadPrimaries + 1 {
+			f.serve(earlier)
+			f.send(1)
+		}
+		for name, stored := range map[string]*client.Records{"kept": kept, "lost": lost} {
+			if page, err := f.read(stored.NextOffset, stored.History); err != nil || page.NextOffset != 2 {
+				t.Errorf("the position after the %s messages: got %+v, error %v; want offset 2", name, page, err)
+			}
+		}
+	})
+}
+
+func TestOffsetPastTheEndWithoutAHistoryIsRejected(t *testing.T) {
+	withRestores(t, func(t *testing.T, f *restoreFixture) {
+		f.send(2)
+		topic, err := f.client.GetTopic(t.Context(), logTopic)
+		succeeds(t, err)
+		for offset, want := range map[queue.Offset]int{2: http.StatusOK, 3: http.StatusBadRequest} {
+			for path, body := range map[string]string{
+				"poll":   fmt.Sprintf(`{"topic_id": %q, "segments": [{"segment": %q, "offset": %d}]}`, topic.ID, f.segment, offset),
+				"follow": fmt.Sprintf(`{"start": {%q: %d}}`, f.segment, offset),
+			} {
+				request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, f.server.URL()+"/v1/topics/log/"+path, strings.NewReader(body))
+				succeeds(t, err)
+				request.Header.Set("Content-Type", "application/json")
+				response, err := f.server.client.Do(request)
+				succeeds(t, err)
+				text, err := io.ReadAll(response.Body)
+				succeeds(t, errors.Join(err, response.Body.Close()))
+				if response.StatusCode != want {
+					t.Errorf("%s at offset %d: got %d %s, want %d", path, offset, response.StatusCode, text, want)
+				}
+			}
+		}
+	})
 }
 
 func TestReadersLeaveSegmentsThatARestoreHasLost(t *testing.T) {

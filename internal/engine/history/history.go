@@ -32,6 +32,7 @@ const maxCachedSegments = lru.FleetSize
 type Service struct {
 	meta    meta.Store
 	primary primary.ID
+	intact  primary.Set
 	clock   queue.Clock
 	level   record.FormatLevelCache
 	// durable has, for each segment, an offset below which all messages are known to be replicated.
@@ -40,10 +41,11 @@ type Service struct {
 	waits *keylock.Mutex[queue.SegmentID]
 }
 
-// New returns a Service for a store that is bound to the given primary. The ID is zero if the store has none.
-func New(store meta.Store, id primary.ID, clock queue.Clock) *Service {
+// New returns a Service for a store that is bound to the given primary. The ID is zero if the store has none. intact has
+// the earlier primaries of which the store is known to have every write, and may be nil.
+func New(store meta.Store, id primary.ID, intact primary.Set, clock queue.Clock) *Service {
 	durable := lru.New[queue.SegmentID, queue.Offset](maxCachedSegments)
-	return &Service{meta: store, primary: id, clock: clock, durable: durable, waits: keylock.New[queue.SegmentID]()}
+	return &Service{meta: store, primary: id, intact: intact, clock: clock, durable: durable, waits: keylock.New[queue.SegmentID]()}
 }
 
 // CanFailOver reports whether the store has a primary that another one can replace, in a failover or a restore.

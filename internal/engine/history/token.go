@@ -53,8 +53,18 @@ func (s *Service) Resume(h *record.Head, t Token, offset queue.Offset) queue.Off
 	if !s.Stale(t) {
 		return offset
 	}
-	common, _ := h.CommonPrefix(t.decode(), offset)
-	return common
+	entries := t.decode()
+	if common, known := h.CommonPrefix(entries, offset); known {
+		return common
+	}
+	// The head has forgotten the token's primaries, but what was read up to the end of an intact one is still there.
+	for _, entry := range slices.Backward(entries) {
+		if s.intact[entry.Primary] {
+			return min(offset, h.Next)
+		}
+		offset = min(offset, entry.First)
+	}
+	return 0
 }
 
 // Validate returns Invalid unless the token is empty or well-formed.

@@ -28,6 +28,9 @@ type ID struct {
 	Started int64
 }
 
+// Set is a set of primaries.
+type Set map[ID]bool
+
 // Primary is a database server, for as long as it is the newest that a Tracker knows.
 type Primary struct {
 	ID       ID

@@ -521,7 +521,7 @@ func (f *Fixture) AddRef(seg *record.Segment, ref record.Ref) {
 func (f *Fixture) LogRead() *logread.Service {
 	s := f.Service
 	return logread.New(logread.Deps{
-		History: history.New(s.Meta, primary.ID{}, s.Clock),
+		History: history.New(s.Meta, primary.ID{}, nil, s.Clock),
 		Log:     s.Log, Topics: s.Topics, Views: s.Views, Cursors: s.Cursors, Hub: s.Hub, Clock: s.Clock, Logger: s.Logger,
 	})
 }
