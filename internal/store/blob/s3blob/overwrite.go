@@ -3,6 +3,9 @@ package s3blob
 import (
 	"context"
 
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -21,7 +24,7 @@ func (s *Store) Overwrite(ctx context.Context, key string, data []byte) (err err
 	in := s.putInput(o, data)
 	in.IfNoneMatch = nil
 	w := &attemptTracker{}
-	out, err := s.client.PutObject(ctx, in, callOptions(w))
+	out, err := s.client.PutObject(ctx, in, callOptions(w), withUnsignedPayload)
 	if err == nil {
 		err = w.requireETag(out.ETag)
 	}
@@ -30,3 +33,7 @@ func (s *Store) Overwrite(ctx context.Context, key string, data []byte) (err err
 	}
 	return nil
 }
+
+// withUnsignedPayload omits the body's SHA-256, as the SDK does over TLS anyway. The signature still covers the body's checksums,
+// and a second hash would slow a busy server.
+var withUnsignedPayload = s3.WithAPIOptions(v4.SwapComputePayloadSHA256ForUnsignedPayloadMiddleware)
