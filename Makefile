@@ -369,7 +369,7 @@ bench-servers: ## compare one and four servers on PostgreSQL, and write the tabl
 	@SPILLWAY_SCALEOUT=full go test -tags postgres -count=1 -timeout 30m -v $(TESTFLAGS) -run OnPostgreSQL ./tests/perf/scaleout -update
 
 .PHONY: bench-backup
-bench-backup: ## compare a server with and without a backup to a bucket, and count its requests; takes two minutes
+bench-backup: ## compare a server with and without a backup to a bucket, and count its requests; takes five minutes
 	@SPILLWAY_BACKUP=full go test -count=1 -v $(TESTFLAGS) -run Overhead ./tests/perf/backup
 
 .PHONY: bench-restore

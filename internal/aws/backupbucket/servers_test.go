@@ -19,7 +19,7 @@ func TestBackupBucketOnMinIO(t *testing.T) {
 	server := servers.MinIO(t)
 	testServer(t, server)
 	server.Name = "missing"
-	wantFailures(t, server, queue.KindInternal, "the bucket does not exist")
+	wantFailures(t, server, queue.KindNotFound, "it does not exist")
 }
 
 // SeaweedFS creates a missing bucket for an administrator, so that case does not apply.
@@ -29,7 +29,7 @@ func TestBackupBucketOnGarage(t *testing.T) {
 	server := servers.Garage(t)
 	testServer(t, server)
 	server.Name = "missing"
-	wantFailures(t, server, queue.KindInternal, "the bucket does not exist")
+	wantFailures(t, server, queue.KindNotFound, "it does not exist")
 }
 
 func testServer(t *testing.T, server servers.Bucket) {
@@ -37,10 +37,10 @@ func testServer(t *testing.T, server servers.Bucket) {
 	testManyFiles(t, server)
 	testDamageInTransit(t, server)
 	server.SecretKey = "a-wrong-secret"
-	wantFailures(t, server, queue.KindUnavailable, "rejected the credentials")
+	wantFailures(t, server, queue.KindDenied, "the credentials were rejected")
 }
 
-// testDamageInTransit shows why a backup pays for Content-MD5: SeaweedFS verifies no other checksum of a request.
+// testDamageInTransit shows why a backup pays for Content-MD5 without TLS: SeaweedFS verifies no other checksum of a request.
 func testDamageInTransit(t *testing.T, server servers.Bucket) {
 	target, err := url.Parse(server.Endpoint)
 	if err != nil {

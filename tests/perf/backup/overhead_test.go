@@ -7,12 +7,15 @@ import (
 	"context"
 	"crypto/md5" // #nosec G501 -- S3 uses it as a checksum
 	"encoding/base64"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -48,6 +51,8 @@ func must(t *testing.T, err error) {
 type workload struct {
 	senders, batch int
 	pause          time.Duration
+	// plainHTTP turns TLS off for the bucket.
+	plainHTTP bool
 	// sent, unless nil, counts the bytes of the acknowledged bodies.
 	sent *atomic.Int64
 }
@@ -69,7 +74,7 @@ const (
 	off mode = iota
 	on
 	// floor does the least that any backup must do: the server ships nothing, and the test uploads as many bytes as it has sent, in
-	// large requests with Content-MD5, the only checksum that every store verifies. It neither reads nor signs them.
+	// large requests, without reading or signing them. TLS or Content-MD5 protects them in transit.
 	floor
 	modes
 )
@@ -101,6 +106,7 @@ func TestOverhead(t *testing.T) {
 	}
 	t.Run("single", func(t *testing.T) { compare(t, workload{senders: 16, batch: 1}) })
 	t.Run("batch", func(t *testing.T) { compare(t, workload{senders: 4, batch: 100}) })
+	t.Run("batch without TLS", func(t *testing.T) { compare(t, workload{senders: 4, batch: 100, plainHTTP: true}) })
 	t.Run("requests", func(t *testing.T) {
 		got := measure(t, binary, workload{senders: 20, batch: 1, pause: 10 * time.Millisecond}, on, 3*time.Second)
 		t.Logf("%.1f requests/s to the bucket at %.0f messages/s", got.requests, got.messages)
@@ -134,7 +140,14 @@ func measure(t *testing.T, binary string, w workload, m mode, duration time.Dura
 	store, _ := fakes3.New(t)
 	sink := &discardingBucket{store: store}
 	bucket, data := fakes3.Serve(t, sink), t.TempDir()
-	s := process.NewWith(t, process.Options{Binary: binary, Data: data, Env: bucket.Env(), Args: func(addr, data string) []string {
+	uploader, env := http.DefaultClient, []string(nil)
+	if !w.plainHTTP {
+		secure, authority := httptest.NewTLSServer(sink), filepath.Join(t.TempDir(), "authority.pem")
+		defer secure.Close()
+		must(t, os.WriteFile(authority, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw}), 0o600))
+		bucket.Endpoint, uploader, env = secure.URL, secure.Client(), []string{"AWS_CA_BUNDLE=" + authority}
+	}
+	s := process.NewWith(t, process.Options{Binary: binary, Data: data, Env: append(env, bucket.Env()...), Args: func(addr, data string) []string {
 		args := []string{"serve", "--listen", addr, "--data", data}
 		if m == on {
 			args = append(args, "--backup-to", "s3://"+bucket.Name, "--bucket-endpoint", bucket.Endpoint)
@@ -150,7 +163,7 @@ func measure(t *testing.T, binary string, w workload, m mode, duration time.Dura
 	wait.For(t, "the first snapshot", func() bool { return m != on || sink.bytes.Load() > 0 })
 	if m == floor {
 		w.sent = new(atomic.Int64)
-		defer uploadEverySecond(t, bucket.Endpoint+"/"+bucket.Name+"/floor", w.sent)()
+		defer uploadEverySecond(t, uploader, bucket.Endpoint+"/"+bucket.Name+"/floor", w.sent)()
 	}
 
 	w.run(t, c, min(duration, time.Second)) // so that uploads are under way when the measurement begins
@@ -165,7 +178,7 @@ func measure(t *testing.T, binary string, w workload, m mode, duration time.Dura
 }
 
 // uploadEverySecond sends to url as many bytes as were added to pending, until stop is called.
-func uploadEverySecond(t *testing.T, url string, pending *atomic.Int64) (stop func()) {
+func uploadEverySecond(t *testing.T, c *http.Client, url string, pending *atomic.Int64) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var uploader sync.WaitGroup
 	uploader.Go(func() {
@@ -176,7 +189,7 @@ func uploadEverySecond(t *testing.T, url string, pending *atomic.Int64) (stop fu
 			case <-ctx.Done():
 			}
 			for rest := int(pending.Swap(0)); rest > 0; rest -= len(file) {
-				if err := upload(t.Context(), url, file[:min(rest, len(file))]); err != nil {
+				if err := upload(t.Context(), c, url, file[:min(rest, len(file))]); err != nil {
 					t.Error(err)
 				}
 			}
@@ -185,14 +198,16 @@ func uploadEverySecond(t *testing.T, url string, pending *atomic.Int64) (stop fu
 	return func() { cancel(); uploader.Wait() }
 }
 
-func upload(ctx context.Context, url string, body []byte) error {
+func upload(ctx context.Context, c *http.Client, url string, body []byte) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPut, url, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
-	sum := md5.Sum(body) // #nosec G401 -- see the import
-	request.Header.Set("Content-MD5", base64.StdEncoding.EncodeToString(sum[:]))
-	response, err := http.DefaultClient.Do(request)
+	if request.URL.Scheme == "http" {
+		sum := md5.Sum(body) // #nosec G401 -- see the import
+		request.Header.Set("Content-MD5", base64.StdEncoding.EncodeToString(sum[:]))
+	}
+	response, err := c.Do(request)
 	if err != nil {
 		return err
 	}

@@ -2,7 +2,9 @@ package s3blob
 
 import (
 	"context"
+	"strings"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
@@ -21,8 +23,11 @@ func (s *Store) Overwrite(ctx context.Context, key string, data []byte) (err err
 	defer end(&err)
 	o := s.newObject(op, key)
 	o.sum, o.sumKnown = blob.CRC32C(data), true
-	in := s.putInput(o, data)
-	in.IfNoneMatch = nil
+	in := s.overwriteInput(o, data)
+	// MD5 takes as much CPU time as the rest of the upload, and TLS already protects the body in transit.
+	if !strings.HasPrefix(aws.ToString(s.client.Options().BaseEndpoint), "https:") {
+		in.ContentMD5 = s.contentMD5(data)
+	}
 	w := &attemptTracker{}
 	out, err := s.client.PutObject(ctx, in, callOptions(w), withUnsignedPayload)
 	if err == nil {

@@ -158,11 +158,17 @@ func (s *Store) putWhole(ctx context.Context, o object, data []byte) (_ header, 
 	return s.resolve(ctx, o, w, err)
 }
 
-// putInput returns the request that stores data as o.
+// putInput returns the request that stores data as o, unless the key exists.
 func (s *Store) putInput(o object, data []byte) *s3.PutObjectInput {
+	in := s.overwriteInput(o, data)
+	in.ContentMD5, in.IfNoneMatch = s.contentMD5(data), aws.String(noneMatch)
+	return in
+}
+
+func (s *Store) overwriteInput(o object, data []byte) *s3.PutObjectInput {
 	return &s3.PutObjectInput{
 		Bucket: s.bucket, Key: &o.key, Body: bytes.NewReader(data), ContentLength: aws.Int64(int64(len(data))),
-		ChecksumCRC32C: formatSum(o.sum), ContentMD5: s.contentMD5(data), IfNoneMatch: aws.String(noneMatch), Metadata: s.metadata(o),
+		ChecksumCRC32C: formatSum(o.sum), Metadata: s.metadata(o),
 	}
 }
 
