@@ -116,6 +116,9 @@ type Stats struct {
 
 // Store implements blob.Store on a folder. Safe for concurrent use.
 type Store struct {
+	// entryBuffers spares the garbage collector the copies of Open, with which a continuous backup reads every packed object.
+	entryBuffers sync.Pool
+
 	dir   string
 	disk  disk
 	clock queue.Clock

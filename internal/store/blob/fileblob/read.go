@@ -8,7 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"slices"
-	"sync"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -141,7 +140,10 @@ func (s *Store) Open(ctx context.Context, key string, span blob.Span) (io.ReadCl
 	}
 	if src.packed {
 		// The caller may read slowly, and the entry may be moved or erased meanwhile. An object file outlives its name.
-		buffer := entryBuffers.Get().(*[]byte)
+		buffer, ok := s.entryBuffers.Get().(*[]byte)
+		if !ok {
+			buffer = new([]byte)
+		}
 		*buffer = slices.Grow((*buffer)[:0], int(span.Len))
 		data := (*buffer)[:span.Len]
 		_, err = src.f.ReadAt(data, src.at+span.Pos)
@@ -152,7 +154,7 @@ func (s *Store) Open(ctx context.Context, key string, span blob.Span) (io.ReadCl
 		copied := bytes.NewReader(data)
 		src = source{f: copied, at: -span.Pos, info: src.info, release: func() {
 			copied.Reset(nil) // a read after Close must not return another object's bytes
-			entryBuffers.Put(buffer)
+			s.entryBuffers.Put(buffer)
 		}}
 	}
 	r := &reader{source: src, pos: span.Pos, end: span.Pos + span.Len}
@@ -161,9 +163,6 @@ func (s *Store) Open(ctx context.Context, key string, span blob.Span) (io.ReadCl
 	}
 	return r, src.info, nil
 }
-
-// entryBuffers spares the garbage collector the copies of Open, with which a continuous backup reads every packed object.
-var entryBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // reader reads a span of an object.
 type reader struct {
