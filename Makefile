@@ -284,6 +284,7 @@ test-clients: need-node ## run the SDKs, SQS and SNS clients, and clients genera
 	@tools/clients
 	@tools/servers postgresql
 	@go test -tags clients,postgres -count=1 -parallel 8 -timeout 15m $(TESTFLAGS) ./tests/external/clients
+	@go test -tags clients -count=1 -run '^TestClientCommands$$' $(TESTFLAGS) ./docs
 
 .PHONY: test-sqs-more
 test-sqs-more: need-node ## run Spring Cloud AWS, OpenTofu, and the tests of kombu and the Go CDK against a server (needs Java, Maven, and micromamba or conda)

@@ -1,0 +1,97 @@
+package docs_test
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// elsewhere lists the shell blocks that the tests of this package do not run, as "page: how the block begins". Each has the make
+// target or test package that covers it, and the reason why it cannot run here. TestEveryBlockIsCovered checks that their commands
+// and flags exist.
+var elsewhere = map[string]struct{ by, why string }{
+	"README.md: go run ./cmd/spillway demo":     {"./cmd/spillway", minutes},
+	"CONTRIBUTING.md: make test":                {"make test", minutes},
+	"performance.md: spillway bench":            {"./cmd/spillway", minutes},
+	"README.md: tools/peers":                    {"make test-bench", "installs other systems"},
+	"postgres.md: make bench-postgres":          {"make test-bench", minutes},
+	"postgres.md: go test -tags postgres":       {"./tests/perf/vacuum", "is a test with a server of its own"},
+	"README.md: pip install ./":                 {"make test-clients", "needs Node.js and Python"},
+	"README.md: go test ./tests/compat ./":      {"./tests/compat", "writes to the checkout"},
+	"README.md: go test ./tests/compat -r":      {"./tests/compat", "writes to the checkout"},
+	"testing.md: go run ./cmd/spillway-sim":     {"./cmd/spillway-sim", minutes},
+	"testing.md: go test ./tests/sim":           {"./tests/sim", minutes},
+	"testing.md: make model":                    {"./tests/system/engine", minutes},
+	"aws.md: make deploy ":                      {"make test-aws", account},
+	"aws.md: export SPILLWAY_ENDPOINT":          {"make test-aws", account},
+	"aws.md: aws dynamodb create-table":         {"make test-aws", account},
+	"aws.md: eval":                              {"make test-aws", account},
+	"aws.md: printf ID":                         {"./internal/store/bucketowner", account},
+	"aws.md: at=2026-12-21":                     {"make test-aws", account},
+	"aws.md: go get":                            {"make test-infra", "needs Node.js"},
+	"aws.md: tools/ministack serve":             {"make test-aws", "needs Node.js and Python"},
+	"aws.md: go run ./tools/release":            {"make test-aws", "needs Node.js and Python"},
+	"aws.md: spillway deploy":                   {"make test-aws", account},
+	"running.md: make static":                   {"make test-packaging", "changes the machine"},
+	"running.md: SPILLWAY_TOKEN=":               {"make test-packaging", "needs a container engine"},
+	"backup-and-recovery.md: export AWS_REGION": {"./tests/system/restore", "needs a bucket"},
+	"triggers.md: spillway trigger add":         {"make test-aws", account},
+	"README.md: docker run":                     {"make test-packaging", "needs a container engine"},
+	"moving.md: spillway serve --test-mode":     {"./cmd/spillway", "runs until it is stopped"},
+	"sqs-access.md: keys=":                      {"make test-aws", account},
+	"aws.md: unzip":                             {"make test-aws", account},
+	"aws.md: aws cloudformation":                {"make test-aws", account},
+
+	"README.md: pip install \"git+":           {"make test-clients", "needs Node.js and Python"},
+	"README.md: pip install \"$clone":         {"make test-clients", "needs Python"},
+	"README.md: clone=$PWD":                   {"make test-clients", "needs Node.js"},
+	"README.md: go run ./examples/embedded":   {"make test-clients", "runs with the other examples"},
+	"README.md: make test-clients TESTFLAGS=": {"make test-clients", "needs Node.js and Python"},
+
+	"outbox.md: export SPILLWAY_OUTBOX": {"make test-clients", "runs with the other examples"},
+
+	"README.md: pip install ../../sdk/python": {"make test-clients", "needs Python"},
+	"README.md: spillway outbox sql >":        {"make test-clients", "needs Python and PostgreSQL"},
+	"README.md: spillway serve --config":      {"make test-clients", "needs Python and PostgreSQL"},
+	"README.md: curl http://127.0.0.1:8000/b": {"make test-clients", "needs Python and PostgreSQL"},
+
+	"lean.md: make deploy CONTEXT='-c preset=lean' ": {"make test-aws", account},
+	"lean.md: make deploy CONTEXT='-c preset=lean -": {"make test-aws", account},
+	"lean.md: export SPILLWAY_ENDPOINT":              {"make test-aws", account},
+
+	"postgresql.md: export AWS":                      {"./tests/system/restore", "needs a bucket"},
+	"backup-and-recovery.md: spillway restore s3:":   {"./tests/system/restore", "needs a bucket"},
+	"backup-and-recovery.md: spillway fsck --backup": {"./tests/system/restore", "needs a bucket"},
+	"high-availability.md: SPILLWAY_TOKEN=":          {"./tests/external/packaging", "needs a container engine"},
+	"high-availability.md: kubectl":                  {"./tests/external/packaging", "needs Kubernetes"},
+}
+
+const (
+	minutes = "takes minutes"
+	account = "needs an AWS account"
+)
+
+// TestTargets checks that the packages and make targets named in elsewhere, and the make targets named in any page, exist.
+func TestTargets(t *testing.T) {
+	makefile, err := os.ReadFile("../Makefile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := ""
+	for begin, block := range elsewhere {
+		if _, err := os.Stat(filepath.Join("..", block.by)); err != nil && !strings.HasPrefix(block.by, "make ") {
+			t.Errorf("%q: %v", begin, err)
+		}
+		all += "\n" + block.by
+	}
+	for _, text := range pages(t) {
+		all += "\n" + text
+	}
+	for _, found := range regexp.MustCompile("(?:`|\n)make ([a-z][a-z0-9-]*)").FindAllStringSubmatch(all, -1) {
+		if !strings.Contains(string(makefile), "\n"+found[1]+":") {
+			t.Errorf("the Makefile has no target %q", found[1])
+		}
+	}
+}
