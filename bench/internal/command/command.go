@@ -28,6 +28,7 @@ const (
 	runsFile    = "runs.jsonl"
 	machineFile = "machine.json"
 	resultsFile = "bench/README.md"
+	readmeFile  = "../../README.md"
 )
 
 type options struct {

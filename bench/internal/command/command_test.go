@@ -49,7 +49,7 @@ func TestPageIsCurrent(t *testing.T) {
 }
 
 func TestPageFromRuns(t *testing.T) {
-	out, docs := t.TempDir(), t.TempDir()
+	out, docs := t.TempDir(), filepath.Join(t.TempDir(), "docs", "internals")
 	args := []string{"page", "--out", out, "--docs", docs}
 	if err := Run(t.Context(), args, os.Stdout, os.Stderr); err == nil {
 		t.Error("page succeeded without any runs, want an error")
@@ -69,11 +69,11 @@ func TestPageFromRuns(t *testing.T) {
 	if err := writeMachine(filepath.Join(out, machineFile), machine.Machine{CPU: "a CPU", Cores: 2}); err != nil {
 		t.Fatal(err)
 	}
-	const empty = "<!-- other queues -->\n<!-- end of other queues -->\n<!-- results -->\n<!-- end of results -->\n"
+	const empty = "<!-- other queues -->\n<!-- end of other queues -->\n<!-- results -->\n<!-- end of results -->\n<!-- speed -->\n<!-- end of speed -->\n"
 	if err := os.MkdirAll(filepath.Join(docs, "bench"), 0o750); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"performance.md", resultsFile} {
+	for _, name := range []string{"performance.md", resultsFile, readmeFile} {
 		if err := os.WriteFile(filepath.Join(docs, name), []byte(empty), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -94,6 +94,10 @@ func TestPageFromRuns(t *testing.T) {
 	summary, err := os.ReadFile(filepath.Join(docs, "performance.md"))
 	if want := "| NATS JetStream, default | not run | 200/s |"; err != nil || !strings.Contains(string(summary), want) {
 		t.Errorf("the summary lacks %q (%v):\n%s", want, err, summary)
+	}
+	readme, err := os.ReadFile(filepath.Join(docs, readmeFile))
+	if want := "| NATS JetStream, sync always | **0.25×** | not run |"; err != nil || !strings.Contains(string(readme), want) {
+		t.Errorf("the README lacks %q (%v):\n%s", want, err, readme)
 	}
 	if err := os.WriteFile(results, []byte(empty), 0o600); err != nil {
 		t.Fatal(err)

@@ -9,7 +9,6 @@ import (
 	"github.com/spillway-mq/spillway/bench/internal/peer"
 	"github.com/spillway-mq/spillway/bench/internal/result"
 	"github.com/spillway-mq/spillway/bench/internal/systems/postgres"
-	"github.com/spillway-mq/spillway/bench/internal/systems/spillway"
 	"github.com/spillway-mq/spillway/bench/internal/workload"
 )
 
@@ -31,7 +30,7 @@ type section struct{ page, name, text string }
 
 const (
 	mainSeries    = "main"
-	postgresPeers = "spillway-postgres,spillway-postgres-2,spillway,river,skip-locked,floor-postgres"
+	postgresPeers = "spillway-postgres,spillway-postgres-2,river,skip-locked,floor-postgres"
 	outboxPeers   = "outbox,outbox-postgres,river-tx"
 )
 
@@ -67,21 +66,20 @@ func mainSections(m machine.Machine, rows []result.Row) []section {
 	})
 	workloads := slices.DeleteFunc(workload.All(), func(w workload.Workload) bool { return w.OwnTable })
 	p := page.Page{Machine: m, Rows: rows, Peers: peers, Workloads: workloads}
-	return []section{{"performance.md", "other queues", p.Summary()}, {resultsFile, "results", p.Results()}}
+	headline := p.Headline("One server is this many times faster than", "nats-sync", "nats", "kafka-flush", "kafka")
+	return []section{{"performance.md", "other queues", p.Summary()}, {resultsFile, "results", p.Results()}, {readmeFile, "speed", headline}}
 }
 
 func postgresSections(m machine.Machine, rows []result.Row) []section {
 	// Both lists are constants, which the tests check.
 	peers, _ := choosePeers(postgresPeers)
 	workloads, _ := chooseWorkloads(postgres.Workloads)
-	for i := range peers {
-		if peers[i].Name == spillway.Peer(1).Name {
-			peers[i].Title += " on embedded storage"
-		}
-	}
 	// PostgreSQL's processes share most of their memory, so the sum of their sizes would mislead.
 	p := page.Page{Machine: m, Rows: rows, Peers: peers, Workloads: workloads, OmitMemory: true}
-	return []section{{"performance.md", "on PostgreSQL", p.Summary()}, {"bench/postgres.md", "results", p.Results()}}
+	headline := p.Headline("A server on PostgreSQL is this many times faster than", "river", "skip-locked")
+	return []section{
+		{"performance.md", "on PostgreSQL", p.Summary()}, {"bench/postgres.md", "results", p.Results()}, {readmeFile, "speed on PostgreSQL", headline},
+	}
 }
 
 func outboxSections(m machine.Machine, rows []result.Row) []section {
