@@ -14,7 +14,7 @@ import (
 
 // The regular probes of a cooldown (probe.go) are too few to find good messages among many bad ones. A sweep adds probes
 // that are spread over the backlog, and that do not count towards max_deliveries. Once a probe succeeds, its neighbors
-// go first (neighbors.go). docs/internals/feature-mechanics.md states the budget that these constants give.
+// go first (neighbors.go). docs/reference/triggers.md states the budget that these constants give.
 
 const (
 	// recentSuccess is how long a success is evidence that the target works: a minute, plus the time by which the stored
