@@ -47,7 +47,7 @@ func StatusCommand(env *app.Env) *cobra.Command {
 			return err
 		}
 		check.addSubscription(sub)
-		return topiccmd.PrintSubscription(s, sub)
+		return topiccmd.PrintSubscriptionStatus(s, sub)
 	})
 	c = app.ByArguments("status [TOPIC] [SUBSCRIPTION]", "Show all subscriptions, worst first, or the details of a topic or subscription",
 		all, topic, subscription)
@@ -58,8 +58,10 @@ topics by name, and each topic that the server has checked has its rows in "subs
 follow on standard error: its certificate, a full disk, outboxes, messages lost in a failover, and a format level that has
 yet to be raised.
 
-With a topic or an SQS queue, show the problems of its subscriptions, what to do about them, and its settings and message
-counts. With a subscription too, show that subscription's problems, settings and oldest unfinished message.
+With a topic or an SQS queue, show the problems of its subscriptions and what to do about them, then each subscription's
+message counts, then a summary of the topic. With a subscription too, show that subscription's problems, oldest unfinished
+message, counts, main settings and consumers. "topic show" and "subscription show" print every setting, and so does
+--output json.
 
 The exit code is 0 even if there are problems. With --fail-on, it is 7 if there is a problem of at least that severity,
 and otherwise 5 if some subscriptions could not be checked. Rows that --filter or --search omit do not count.

@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/topiccmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // topicDetails is the JSON that status prints for a topic. It extends that of topic show.
@@ -18,8 +19,8 @@ type topicDetails struct {
 	Subscriptions []*client.Subscription `json:"subscriptions,omitzero"`
 }
 
-// showTopicStatus prints a topic with the problems and counts of its subscriptions. A token that may read only the
-// topic still gets the topic.
+// showTopicStatus prints the problems and counts of a topic's subscriptions, and then a summary of the topic. A token
+// that may read only the topic still gets the summary.
 func showTopicStatus(ctx context.Context, env *app.Env, s *app.Connection, topic string, check *HealthCheck) error {
 	t, err := s.Client.GetTopic(ctx, topic)
 	if err != nil {
@@ -31,19 +32,66 @@ func showTopicStatus(ctx context.Context, env *app.Env, s *app.Connection, topic
 		check.incomplete = true
 	}
 	topiccmd.AddCounts(ctx, env, s, all)
-	var problems strings.Builder
-	rows := topiccmd.TopicRows(t)
 	if topiccmd.AtBacklogLimit(t) { // there may be no subscription to report it
 		check.failed = true
 	}
 	for _, sub := range all {
 		check.addSubscription(sub)
+	}
+	return s.PrintResult(s.Out, topicDetails{t, all}, func() string {
+		text := problemsText(t, all) + render.NoticesText(t.Notices)
+		if err == nil {
+			text += render.RowsText(subscriptionRows(all)) + "\n"
+		}
+		return text + render.RowsText(topiccmd.TopicSummary(t))
+	})
+}
+
+// problemsText formats the problems of a topic's subscriptions, errors first, each followed by an empty line.
+func problemsText(t *client.Topic, all []*client.Subscription) string {
+	var errorsText, warnings, explanations strings.Builder
+	backlogReported := false
+	for _, sub := range all {
+		if sub.Status == nil {
+			continue
+		}
+		for i := range sub.Status.Problems {
+			p := &sub.Status.Problems[i]
+			if p.Code == wire.ProblemBacklogFull {
+				backlogReported = true
+			}
+			out := &errorsText
+			switch p.Severity {
+			case wire.SeverityWarning:
+				out = &warnings
+			case wire.SeverityInfo:
+				out = &explanations
+			}
+			out.WriteString(render.ProblemSection(p, " in subscription "+render.WithEndpoint(sub.Name, sub.SNS),
+				[2]string{"more", render.CommandOn("status", sub.Topic, sub.Name)}) + "\n")
+		}
+	}
+	if topiccmd.AtBacklogLimit(t) && !backlogReported {
+		errorsText.WriteString(render.ProblemSection(&wire.Problem{
+			Code: wire.ProblemBacklogFull, Severity: wire.SeverityError, Command: "spillway help topic update",
+			Cause:  "The backlog has reached the topic's limit, so sends are refused.",
+			Action: "Consume or purge messages, or raise --max-backlog-bytes.",
+		}, "") + "\n")
+	}
+	return errorsText.String() + warnings.String() + explanations.String()
+}
+
+// subscriptionRows returns the message counts of each subscription.
+func subscriptionRows(all []*client.Subscription) (rows [][2]any) {
+	if len(all) == 0 {
+		return [][2]any{{"subscriptions", "none"}}
+	}
+	for _, sub := range all {
 		counts := "not checked"
 		if st := sub.Status; st != nil {
 			counts = topiccmd.StatusCounts(st)
-			for i := range st.Problems {
-				problems.WriteString(render.ProblemSection(&st.Problems[i], " in subscription "+render.WithEndpoint(sub.Name, sub.SNS),
-					[2]string{"more", render.CommandOn("status", topic, sub.Name)}) + "\n")
+			if st.OldestAge != nil {
+				counts += "; oldest " + render.WholeSeconds(st.OldestAge)
 			}
 		}
 		if sub.SNS != nil {
@@ -51,7 +99,5 @@ func showTopicStatus(ctx context.Context, env *app.Env, s *app.Connection, topic
 		}
 		rows = append(rows, [2]any{"subscription " + sub.Name, counts})
 	}
-	return s.PrintResult(s.Out, topicDetails{t, all}, func() string {
-		return problems.String() + render.NoticesText(t.Notices) + render.RowsText(rows)
-	})
+	return rows
 }

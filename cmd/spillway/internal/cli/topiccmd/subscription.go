@@ -18,7 +18,6 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // SubscriptionCommand returns `spillway subscription`.
@@ -70,7 +69,7 @@ func subscriptionUpdate(env *app.Env) *cobra.Command {
 				return err
 			}
 			notifyOfRateLimit(env, *cmp.Or(old, &sub.Config), config)
-			return PrintSubscription(s, sub)
+			return printSubscription(s, sub)
 		}))
 }
 
@@ -200,108 +199,8 @@ func subscriptionShow(env *app.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return PrintSubscription(s, sub)
+			return printSubscription(s, sub)
 		})
-}
-
-// PrintSubscription prints the result of `subscription show`.
-func PrintSubscription(s *app.Connection, sub *client.Subscription) error {
-	config := &sub.Config
-	rows := [][2]any{
-		{"subscription", sub.Name},
-		{"topic", sub.Topic},
-		{"created", sub.CreatedAt},
-		{"modified", sub.ModifiedAt},
-		{"ordering", render.Optional(config.Ordering)},
-		{"visibility timeout", render.Seconds(config.VisibilityTimeout)},
-		{"max latency", maxLatencyText(config.MaxLatency)},
-		{"max deliveries", limitCell(config.MaxDeliveries)},
-		{"dead letter topic", render.Optional(config.DeadLetterTopic)},
-		{"max in flight", render.Optional(config.MaxInFlight)},
-	}
-	if config.Backoff != nil && len(*config.Backoff) > 0 {
-		steps := make([]string, len(*config.Backoff))
-		for i := range steps {
-			steps[i] = cmp.Or(render.Seconds(&(*config.Backoff)[i]), "0s")
-		}
-		rows = append(rows, [2]any{"backoff", strings.Join(steps, ", ")})
-	}
-	if config.BackoffJitter != nil {
-		rows = append(rows, [2]any{"backoff jitter", queue.Plain(*config.BackoffJitter)})
-	}
-	rows = append(rows, selectionRows(config)...)
-	rows = append(rows, render.SubscriberRows(sub.SNS)...)
-	if by := pausedText(sub); by != "" {
-		rows = append(rows, [2]any{"paused", by})
-	}
-	st := sub.Status
-	if st == nil {
-		return s.Print(sub, rows)
-	}
-	rows = append(rows, [2]any{"messages", StatusCounts(st)})
-	rows = append(rows, deadLetterRows(sub)...)
-	if st.End {
-		rows = append(rows, [2]any{"ended", "the topic is sealed, and all of it was consumed"})
-	}
-	if st.OldestAge != nil {
-		rows = append(rows, [2]any{"oldest", render.Seconds(st.OldestAge)})
-	}
-	if held := render.InFlightFor(st.LongestInFlight); held != "" {
-		rows = append(rows, [2]any{"longest in flight", "at least " + held})
-	}
-	if st.LastClaimAt != 0 && len(st.Problems) == 0 { // otherwise the diagnosis shows it
-		rows = append(rows, [2]any{"last claim", render.TimeAndAge(st.LastClaimAt)})
-	}
-	if st.DroppedUnread > 0 {
-		rows = append(rows, [2]any{"dropped unread", units.Group(st.DroppedUnread) + " by the topic's retention"})
-	}
-	if st.Unreadable > 0 {
-		rows = append(rows, [2]any{"unreadable", units.Group(st.Unreadable) + render.UnreadableHint})
-	}
-	rows = append(rows, healthRows(st.Trigger, pausedText(sub) != "", false)...)
-	consumed := 0
-	for _, seg := range st.Segments {
-		// Omit fully consumed segments. Sealed segments accumulate, so after many splits and merges they are the
-		// majority.
-		if seg.Floor == seg.End && seg.Ready+seg.InFlight+seg.Delayed == 0 {
-			consumed++
-			continue
-		}
-		rows = append(rows, [2]any{"segment " + string(seg.Segment), fmt.Sprintf("%s; unfinished from offset %d, never delivered from %d, ends at %d",
-			countsText(seg.Ready, seg.InFlight, seg.Delayed), seg.Floor, seg.Next, seg.End)})
-	}
-	rows = append(rows, [2]any{"segments fully consumed", fmt.Sprintf("%d of %d", consumed, len(st.Segments))})
-	return s.PrintResult(s.Out, sub, func() string {
-		return render.DiagnosisText(st, render.ValueOf(config.MaxDeliveries)) + render.NoticesText(st.Notices) +
-			render.RowsText(rows) + render.ConsumersText(st)
-	})
-}
-
-func maxLatencyText(seconds *float64) string {
-	if seconds == nil {
-		return units.FormatPeriod(client.Seconds(queue.DefaultMaxLatency)) + " (default)"
-	}
-	return units.FormatPeriod(seconds)
-}
-
-// selectionRows returns rows for the settings that select which messages a claim gets, if they are set.
-func selectionRows(c *client.SubscriptionConfig) (rows [][2]any) {
-	if c.MaxInFlightPerKey != nil {
-		rows = append(rows, [2]any{"max in flight per key", *c.MaxInFlightPerKey})
-	}
-	if c.RateLimit != nil {
-		rows = append(rows, [2]any{"rate limit", resourceflag.FormatRateLimit(c.RateLimit)})
-	}
-	if c.RateLimitPerKey != nil {
-		rows = append(rows, [2]any{"rate limit per key", resourceflag.FormatRateLimit(c.RateLimitPerKey)})
-	}
-	if c.Fair != nil {
-		rows = append(rows, [2]any{"fair", *c.Fair})
-	}
-	if c.Filter != nil {
-		rows = append(rows, [2]any{"filter", `{"headers":` + c.Filter.Headers.String() + "}"})
-	}
-	return rows
 }
 
 func subscriptionDelete(env *app.Env) *cobra.Command {

@@ -16,60 +16,69 @@ import (
 )
 
 func printTopic(s *app.Connection, t *client.Topic) error {
-	return s.Print(t, TopicRows(t))
+	return s.Print(t, describeTopic(t).all)
 }
 
-// TopicRows returns the settings and counts of a topic as names and values.
-func TopicRows(t *client.Topic) [][2]any {
-	segments := fmt.Sprintf("%d open, %d sealed", t.Segments.Open, t.Segments.Sealed)
-	if t.Segments.Hot > 0 {
-		segments += fmt.Sprintf(", %d hot (see `spillway segments`)", t.Segments.Hot)
-	}
+// TopicSummary returns the rows that `status` prints about a topic. The last one names the command that prints the rest.
+func TopicSummary(t *client.Topic) [][2]any {
+	return append(describeTopic(t).summary, [2]any{"all settings", render.CommandOn("topic show", t.Name, "")})
+}
+
+func describeTopic(t *client.Topic) *description {
 	m, config := t.Messages, t.Config
 	delays := client.DelaysIgnored
 	if config.DelaysCount() {
 		delays = client.DelaysAllowed
 	}
-	rows := [][2]any{
-		{"topic", t.Name},
-		{"id", t.ID},
-		{"state", t.State},
-		{"created", t.CreatedAt},
-		{"modified", t.ModifiedAt},
-		{"segments", segments},
-		{"messages", fmt.Sprintf("%s stored, %s delayed, %s", units.Group(m.Ready), units.Group(m.Delayed), units.FormatBytes(float64(m.Bytes)))},
-		{"scaling", policyText(t.Scaling)},
-		{"delays", delays},
-		{"default delay", render.Seconds(config.DefaultDelay)},
-		{"max delay", render.Seconds(config.MaxDelay)},
-		{"default ttl", render.Seconds(config.DefaultTTL)},
-		{"dedup window", render.Seconds(config.DedupWindow)},
-		{"max message bytes", render.Optional(config.MaxMessageBytes)},
-		{"partition key", render.Optional(config.PartitionKey)},
-		{"retention", retentionText(t)},
-		{"files", filesText(t)},
-		{"compaction", compactionText(config)},
+	d := &description{}
+	d.add([2]any{"topic", t.Name})
+	d.addDetail("id", t.ID)
+	d.addSetting("state", t.State, wire.TopicOpen)
+	d.addDetail("created", t.CreatedAt)
+	d.addDetail("modified", t.ModifiedAt)
+	segments := fmt.Sprintf("%d open, %d sealed", t.Segments.Open, t.Segments.Sealed)
+	if t.Segments.Hot > 0 {
+		d.add([2]any{"segments", fmt.Sprintf("%s, %d hot (see `spillway segments`)", segments, t.Segments.Hot)})
+	} else {
+		d.addDetail("segments", segments)
 	}
+	d.add([2]any{"messages", fmt.Sprintf("%s stored, %s delayed, %s", units.Group(m.Ready), units.Group(m.Delayed), units.FormatBytes(float64(m.Bytes)))})
+	d.addDetail("scaling", policyText(t.Scaling))
+	d.addDetail("delays", delays)
+	d.addSetting("default delay", render.Seconds(config.DefaultDelay), "")
+	d.addDetail("max delay", render.Seconds(config.MaxDelay))
+	d.addSetting("default ttl", render.Seconds(config.DefaultTTL), "")
+	d.addSetting("dedup window", render.Seconds(config.DedupWindow), "")
+	d.addDetail("max message bytes", render.Optional(config.MaxMessageBytes))
+	d.addSetting("partition key", render.Optional(config.PartitionKey), "")
+	d.add([2]any{"retention", retentionText(t)})
+	d.addSetting("files", filesText(t), client.FilesNone)
+	d.addSetting("compaction", compactionText(config), client.CompactionNone)
 	if config.MaxBacklogBytes != nil {
-		rows = append(rows, [2]any{"backlog", backlogText(t)})
+		d.add([2]any{"backlog", backlogText(t)})
 	}
 	if t.SNSTopic {
-		rows = append(rows, [2]any{"kind", "SNS topic"})
+		d.add([2]any{"kind", "SNS topic"})
 	}
 	if t.Paused {
-		rows = append(rows, [2]any{"paused", "until: spillway resume " + t.Name})
+		d.add([2]any{"paused", "until: spillway resume " + t.Name})
 	}
-	rows = append(rows, streamRows(t)...)
-	rows = append(rows, lostRows(t)...)
-	for _, d := range t.Dropped {
-		by := strings.Replace(d.Reason, "truncated", "truncation", 1)
-		rows = append(rows,
-			[2]any{"dropped by " + by, fmt.Sprintf("%s messages, %s, last %s", units.Group(d.Messages), units.FormatBytes(float64(d.Bytes)), d.LastAt)})
+	for _, row := range [][2]string{{"oldest", t.OldestAt.String()}, {"newest", t.NewestAt.String()}, {"start", app.CutText(t.Start)}} {
+		if row[1] != "" {
+			d.addDetail(row[0], row[1])
+		}
+	}
+	d.add(streamRows(t)...)
+	d.add(lostRows(t)...)
+	for _, dropped := range t.Dropped {
+		by := strings.Replace(dropped.Reason, "truncated", "truncation", 1)
+		d.add([2]any{"dropped by " + by, fmt.Sprintf("%s messages, %s, last %s",
+			units.Group(dropped.Messages), units.FormatBytes(float64(dropped.Bytes)), dropped.LastAt)})
 	}
 	for _, name := range slices.Sorted(maps.Keys(config.Attributes)) {
-		rows = append(rows, [2]any{"attribute " + name, config.Attributes[name]})
+		d.addDetail("attribute "+name, config.Attributes[name])
 	}
-	return rows
+	return d
 }
 
 // backlogText compares the backlog of a topic with its limit, which must be set.
@@ -143,9 +152,6 @@ func streamRows(t *client.Topic) (rows [][2]any) {
 			rows = append(rows, [2]any{name, value})
 		}
 	}
-	add("oldest", t.OldestAt.String())
-	add("newest", t.NewestAt.String())
-	add("start", app.CutText(t.Start))
 	if t.Link != nil {
 		add("through link", t.Link.Name)
 	}

@@ -1,0 +1,142 @@
+package topiccmd
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/resourceflag"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
+)
+
+// printSubscription prints the result of `subscription show`.
+func printSubscription(s *app.Connection, sub *client.Subscription) error {
+	return printWithDiagnosis(s, sub, describeSubscription(sub).all)
+}
+
+// PrintSubscriptionStatus prints the result of `status TOPIC SUBSCRIPTION`.
+func PrintSubscriptionStatus(s *app.Connection, sub *client.Subscription) error {
+	more := [2]any{"all settings", render.CommandOn("subscription show", sub.Topic, sub.Name)}
+	return printWithDiagnosis(s, sub, append(describeSubscription(sub).summary, more))
+}
+
+func printWithDiagnosis(s *app.Connection, sub *client.Subscription, rows [][2]any) error {
+	st := sub.Status
+	if st == nil {
+		return s.Print(sub, rows)
+	}
+	return s.PrintResult(s.Out, sub, func() string {
+		return render.DiagnosisText(st, render.ValueOf(sub.Config.MaxDeliveries)) + render.NoticesText(st.Notices) +
+			render.RowsText(rows) + render.ConsumersText(st)
+	})
+}
+
+// describeSubscription puts the state of the messages before the settings.
+func describeSubscription(sub *client.Subscription) *description {
+	d := &description{}
+	d.add([2]any{"subscription", sub.Name}, [2]any{"topic", sub.Topic})
+	if by := pausedText(sub); by != "" {
+		d.add([2]any{"paused", by})
+	}
+	if sub.Status != nil {
+		d.add(progressRows(sub)...)
+	}
+	config := &sub.Config
+	d.addSetting("ordering", render.Optional(config.Ordering), client.OrderingNone)
+	d.add([2]any{"visibility timeout", render.Seconds(config.VisibilityTimeout)})
+	d.addSetting("max latency", maxLatencyText(config.MaxLatency), maxLatencyText(nil))
+	d.add([2]any{"max deliveries", limitCell(config.MaxDeliveries)})
+	d.addSetting("dead letter topic", render.Optional(config.DeadLetterTopic), "")
+	d.addSetting("max in flight", render.Optional(config.MaxInFlight), fmt.Sprint(queue.DefaultMaxInFlight))
+	if config.Backoff != nil && len(*config.Backoff) > 0 {
+		steps := make([]string, len(*config.Backoff))
+		for i := range steps {
+			steps[i] = cmp.Or(render.Seconds(&(*config.Backoff)[i]), "0s")
+		}
+		d.add([2]any{"backoff", strings.Join(steps, ", ")})
+	}
+	if config.BackoffJitter != nil {
+		d.add([2]any{"backoff jitter", queue.Plain(*config.BackoffJitter)})
+	}
+	d.add(selectionRows(config)...)
+	d.add(render.SubscriberRows(sub.SNS)...)
+	d.addDetail("created", sub.CreatedAt)
+	d.addDetail("modified", sub.ModifiedAt)
+	if sub.Status != nil {
+		addSegments(d, sub.Status)
+	}
+	return d
+}
+
+// progressRows describes the messages and the trigger of a subscription, which must have a status.
+func progressRows(sub *client.Subscription) [][2]any {
+	st := sub.Status
+	rows := [][2]any{{"messages", StatusCounts(st)}}
+	rows = append(rows, deadLetterRows(sub)...)
+	if st.End {
+		rows = append(rows, [2]any{"ended", "the topic is sealed, and all of it was consumed"})
+	}
+	if st.OldestAge != nil {
+		rows = append(rows, [2]any{"oldest", render.Seconds(st.OldestAge)})
+	}
+	if held := render.InFlightFor(st.LongestInFlight); held != "" {
+		rows = append(rows, [2]any{"longest in flight", "at least " + held})
+	}
+	if st.LastClaimAt != 0 && len(st.Problems) == 0 { // otherwise the diagnosis shows it
+		rows = append(rows, [2]any{"last claim", render.TimeAndAge(st.LastClaimAt)})
+	}
+	if st.DroppedUnread > 0 {
+		rows = append(rows, [2]any{"dropped unread", units.Group(st.DroppedUnread) + " by the topic's retention"})
+	}
+	if st.Unreadable > 0 {
+		rows = append(rows, [2]any{"unreadable", units.Group(st.Unreadable) + render.UnreadableHint})
+	}
+	return append(rows, healthRows(st.Trigger, pausedText(sub) != "", false)...)
+}
+
+func addSegments(d *description, st *wire.SubscriptionStatus) {
+	consumed := 0
+	for _, seg := range st.Segments {
+		// Omit fully consumed segments. Sealed segments accumulate, so after many splits and merges they are the
+		// majority.
+		if seg.Floor == seg.End && seg.Ready+seg.InFlight+seg.Delayed == 0 {
+			consumed++
+			continue
+		}
+		d.addDetail("segment "+string(seg.Segment), fmt.Sprintf("%s; unfinished from offset %d, never delivered from %d, ends at %d",
+			countsText(seg.Ready, seg.InFlight, seg.Delayed), seg.Floor, seg.Next, seg.End))
+	}
+	d.addDetail("segments fully consumed", fmt.Sprintf("%d of %d", consumed, len(st.Segments)))
+}
+
+func maxLatencyText(seconds *float64) string {
+	if seconds == nil {
+		return units.FormatPeriod(client.Seconds(queue.DefaultMaxLatency)) + " (default)"
+	}
+	return units.FormatPeriod(seconds)
+}
+
+// selectionRows returns rows for the settings that select which messages a claim gets, if they are set.
+func selectionRows(c *client.SubscriptionConfig) (rows [][2]any) {
+	if c.MaxInFlightPerKey != nil {
+		rows = append(rows, [2]any{"max in flight per key", *c.MaxInFlightPerKey})
+	}
+	if c.RateLimit != nil {
+		rows = append(rows, [2]any{"rate limit", resourceflag.FormatRateLimit(c.RateLimit)})
+	}
+	if c.RateLimitPerKey != nil {
+		rows = append(rows, [2]any{"rate limit per key", resourceflag.FormatRateLimit(c.RateLimitPerKey)})
+	}
+	if c.Fair != nil {
+		rows = append(rows, [2]any{"fair", *c.Fair})
+	}
+	if c.Filter != nil {
+		rows = append(rows, [2]any{"filter", `{"headers":` + c.Filter.Headers.String() + "}"})
+	}
+	return rows
+}
