@@ -192,7 +192,8 @@ func (term *terminal) runBlock(page string, b block) string {
 	must(term.t, os.WriteFile(script, []byte(term.script(b)), 0o644)) // #nosec G306 G703 -- another user may run it
 	command, want := ". %s </dev/null >%s 2>&1; echo succeeded\n", "succeeded\n"
 	if b.has("fails") || b.has("retry") {
-		command = ". %s </dev/null >%s 2>&1 && echo succeeded || echo failed\n"
+		// dash applies -e inside a sourced file even if its status is tested.
+		command = "set +e; . %s </dev/null >%s 2>&1 && echo succeeded || echo failed; set -e\n"
 	}
 	if b.has("fails") {
 		want = "failed\n"
