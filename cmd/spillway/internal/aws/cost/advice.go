@@ -80,7 +80,7 @@ func (e *Estimator) functionsOption(ctx context.Context, name string, w Workload
 	} else if err != nil {
 		return Option{}, err
 	}
-	return Option{Name: name, Monthly: b.PerMillion*w.monthlyMillions() + b.Waiting.Monthly + b.Idle.Total + b.InUse}, nil
+	return Option{Name: name, Monthly: b.TotalPerMillion() * w.monthlyMillions()}, nil
 }
 
 func (e *Estimator) processOption(ctx context.Context, w Workload) (Option, error) {

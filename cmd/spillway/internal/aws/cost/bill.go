@@ -113,6 +113,15 @@ type Bill struct {
 // PerMillionWithWaiting returns the price of a million messages including the workers' waiting, but without fixed costs.
 func (b *Bill) PerMillionWithWaiting() float64 { return b.PerMillion + b.Waiting.PerMillion }
 
+// FixedMonthly returns the monthly cost of a deployment with any traffic, apart from its messages and workers.
+func (b *Bill) FixedMonthly() float64 { return b.Idle.Total + b.InUse }
+
+// TotalPerMillion returns the whole bill for each million messages, including waiting and fixed costs. Compare this price with
+// Rivals, which include their fixed costs too.
+func (b *Bill) TotalPerMillion() float64 {
+	return b.PerMillionWithWaiting() + b.FixedMonthly()/b.Workload.monthlyMillions()
+}
+
 // Of runs a workload on the functions and returns its bill. It returns ErrCapacity if a provisioned table is too small.
 func (e *Estimator) Of(ctx context.Context, w Workload) (*Bill, error) {
 	b, err := e.functionsBill(ctx, w)

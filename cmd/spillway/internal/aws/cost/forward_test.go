@@ -89,8 +89,8 @@ func TestTableFanOut(t *testing.T) {
 			w.Forwards = 10
 			ten := bill(t, w)
 			rows = append(rows, []string{
-				fmt.Sprintf("%s, %d per request", c.name, c.batch), fmt.Sprint(rate), usd(one.PerMillionWithWaiting()),
-				usd(ten.PerMillionWithWaiting()), usd(ten.Waiting.PerMillion), usd(ten.Rivals[len(ten.Rivals)-1].PerMillion),
+				fmt.Sprintf("%s, %d per request", c.name, c.batch), fmt.Sprint(rate), usd(one.TotalPerMillion()),
+				usd(ten.TotalPerMillion()), usd(ten.Waiting.PerMillion), usd(ten.Rivals[len(ten.Rivals)-1].PerMillion),
 			})
 		}
 	}

@@ -45,46 +45,91 @@ func describe(w cost.Workload) string {
 	return fmt.Sprintf("%s, %d per request", size, w.Batch)
 }
 
-// TestTablePresets checks the guide's table of the two deploy commands.
+// comparison is the price of one workload on both presets and on the AWS service that it would replace, for a million messages.
+type comparison struct {
+	name                 string
+	standard, lean, peer float64
+}
+
+// comparisons prices the workloads of the guide and the README, so that the two cannot disagree.
+func comparisons(t *testing.T) (out []comparison) {
+	t.Helper()
+	fanOut := lean(100, 1000)
+	fanOut.Groups = 10
+	for _, w := range []cost.Workload{lean(1, 1000), lean(10, 1000), lean(100, 1000), lean(1000, 1000), lean(10, 100_000), fanOut} {
+		onLean := bill(t, w)
+		name, peer := describe(w), onLean.Rivals[0]
+		if w.Groups > 1 {
+			name, peer = fmt.Sprintf("%s, to %d subscriptions (against SNS with SQS)", name, w.Groups), onLean.Rivals[len(onLean.Rivals)-1]
+		}
+		out = append(out, comparison{name, bill(t, withPreset(w, preset.Standard)).TotalPerMillion(), onLean.TotalPerMillion(), peer.PerMillion})
+	}
+	return out
+}
+
+// presetBills returns a bill of each preset, for the monthly costs that do not depend on the workload.
+func presetBills(t *testing.T) (onStandard, onLean *cost.Bill) {
+	t.Helper()
+	w := lean(100, 1000)
+	return bill(t, withPreset(w, preset.Standard)), bill(t, w)
+}
+
+// TestTablePresets checks the guide's prices of the two presets.
 func TestTablePresets(t *testing.T) {
-	rows := [][]string{{"US dollars", "`spillway deploy`", "`spillway deploy --preset lean`", "SQS"}}
-	var onStandard, onLean *cost.Bill
-	for _, target := range targets {
-		w := lean(target.batch, target.size)
-		onStandard, onLean = bill(t, withPreset(w, preset.Standard)), bill(t, w)
-		rows = append(rows, []string{
-			"a million messages of " + describe(w), usd(onStandard.PerMillion), usd(onLean.PerMillion), usd(onLean.Rivals[0].PerMillion),
-		})
+	rows := [][]string{{"US dollars for a million messages", "Standard stack", "Lean preset", "SQS"}}
+	for _, c := range comparisons(t) {
+		rows = append(rows, []string{c.name, usd(c.standard), usd(c.lean), usd(c.peer)})
 	}
-	monthly := func(name string, of func(*cost.Bill) float64, sqs float64) {
-		rows = append(rows, []string{name, usd(of(onStandard)), usd(of(onLean)), usd(sqs)})
-	}
-	monthly("a month, idle", func(b *cost.Bill) float64 { return b.Idle.Total }, 0)
-	monthly("a month, more while idle with old dead letters", func(b *cost.Bill) float64 { return b.Idle.DeadLetters }, 0)
-	monthly("a month, fixed cost with any traffic", func(b *cost.Bill) float64 { return b.Idle.Total + b.InUse }, 0)
-	monthly("a month, for each idle worker", func(b *cost.Bill) float64 { return b.Waiting.IdleWorker }, onLean.Idle.SQSWaiter)
 	doctable.Check(t, guide, "presets", doctable.Render(rows), *update)
 }
 
-// TestTableReadme checks the README's prices, which include the waiting of one worker.
-func TestTableReadme(t *testing.T) {
-	rows := [][]string{{"On Lambda, modelled, in US dollars", "Standard stack", "[Lean preset](docs/guides/lean.md)", "SQS"}}
-	var onStandard, onLean *cost.Bill
-	for _, load := range []struct {
-		batch int
-		rate  float64
-	}{{1, 100}, {100, 100}, {100, 1000}, {1000, 1000}} {
-		w := lean(load.batch, 1000)
-		w.Rate = load.rate
-		onStandard, onLean = bill(t, withPreset(w, preset.Standard)), bill(t, w)
-		rows = append(rows, []string{
-			fmt.Sprintf("A million messages: %d per request, %g per second, 4-day retention", load.batch, load.rate),
-			usd(onStandard.PerMillionWithWaiting()), usd(onLean.PerMillionWithWaiting()), usd(onLean.Rivals[0].PerMillion),
-		})
+// TestTableIdle checks the guide's table of what a deployment costs without messages.
+func TestTableIdle(t *testing.T) {
+	onStandard, onLean := presetBills(t)
+	rows := [][]string{{"US dollars a month", "Standard stack", "Lean preset", "SQS"}}
+	add := func(name string, of func(*cost.Bill) float64, sqs float64) {
+		rows = append(rows, []string{name, usd(of(onStandard)), usd(of(onLean)), usd(sqs)})
 	}
+	part := func(name string) func(*cost.Bill) float64 {
+		return func(b *cost.Bill) float64 {
+			return b.Idle.Parts[slices.IndexFunc(b.Idle.Parts, func(p cost.IdlePart) bool { return p.Name == name })].USD
+		}
+	}
+	dashboard, metrics, alarms := part("dashboard"), part("metrics of runs"), part("alarms")
+	add("CloudWatch dashboard", dashboard, 0)
+	add("CloudWatch metrics", metrics, 0)
+	add("CloudWatch alarms", alarms, 0)
+	add("Scheduled runs of the background functions, with their store requests and logs", func(b *cost.Bill) float64 {
+		return b.Idle.Total - dashboard(b) - metrics(b) - alarms(b)
+	}, 0)
+	add("**Total of an idle deployment**", func(b *cost.Bill) float64 { return b.Idle.Total }, 0)
+	add("The same total after AWS's always-free tier", func(b *cost.Bill) float64 { return b.Idle.Total - b.Idle.FreeTier }, 0)
+	add("Extra for each idle worker", func(b *cost.Bill) float64 { return b.Waiting.IdleWorker }, onLean.Idle.SQSWaiter)
+	add("Extra while old dead letters are kept", func(b *cost.Bill) float64 { return b.Idle.DeadLetters }, 0)
+	add("Extra with any traffic, mostly for more metrics", func(b *cost.Bill) float64 { return b.InUse }, 0)
+	doctable.Check(t, guide, "idle", doctable.Render(rows), *update)
+}
+
+// ratio formats price/peer with two significant digits.
+func ratio(price, peer float64) string {
+	r := price / peer
+	if r >= 100 {
+		return fmt.Sprintf("%.0f×", math.Round(r/10)*10)
+	}
+	return fmt.Sprintf("%.*f×", max(0, 1-int(math.Floor(math.Log10(r)))), r)
+}
+
+// TestTableReadme checks the README's prices, which are those of the guide as ratios to SQS.
+func TestTableReadme(t *testing.T) {
+	rows := [][]string{{"Modelled bill on Lambda at 100 messages a second, relative to SQS (below 1× is cheaper)", "Standard stack", "[Lean preset](docs/guides/lean.md)"}}
+	for _, c := range comparisons(t) {
+		rows = append(rows, []string{c.name, ratio(c.standard, c.peer), ratio(c.lean, c.peer)})
+	}
+	onStandard, onLean := presetBills(t)
+	sqsWorker := onLean.Idle.SQSWaiter
 	rows = append(rows,
-		[]string{"A month of one idle worker", usd(onStandard.Waiting.IdleWorker), usd(onLean.Waiting.IdleWorker), usd(onLean.Idle.SQSWaiter)},
-		[]string{"A month of fixed costs, with any traffic", usd(onStandard.Idle.Total + onStandard.InUse), usd(onLean.Idle.Total + onLean.InUse), "0"})
+		[]string{"No messages and no worker (free on SQS)", "$" + usd(onStandard.Idle.Total) + " a month", "$" + usd(onLean.Idle.Total) + " a month"},
+		[]string{"Each idle worker", ratio(onStandard.Waiting.IdleWorker, sqsWorker), ratio(onLean.Waiting.IdleWorker, sqsWorker)})
 	doctable.Check(t, "../../../../../README.md", "prices", doctable.Render(rows), *update)
 }
 

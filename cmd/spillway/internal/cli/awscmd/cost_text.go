@@ -18,12 +18,13 @@ func billText(b *cost.Bill) string {
 		out.Add(p.Name, usd(p.Produce), usd(p.Consume), usd(p.Compact), usd(p.Total))
 	}
 	out.Add("all", "", "", "", usd(b.PerMillion))
-	total := b.PerMillionWithWaiting()
+	total := b.TotalPerMillion()
 	out.Add("waiting workers", "", usd(b.Waiting.PerMillion), "", usd(b.Waiting.PerMillion))
-	out.Add("all, with waiting", "", "", "", usd(total))
+	out.Add("all, with waiting", "", "", "", usd(b.PerMillionWithWaiting()))
+	out.Add("fixed costs", "", "", "", usd(total-b.PerMillionWithWaiting()))
+	out.Add("total", "", "", "", usd(total))
 	rivals := render.NewTable("COMPARED WITH", "US$ PER MILLION", "US$ PER GB", "FIXED, PER MONTH")
-	rivals.Add("Spillway", usd(total), usd(b.PerGB*total/b.PerMillion),
-		fmt.Sprintf("%.2f (idle %.2f), not included", b.Idle.Total+b.InUse, b.Idle.Total))
+	rivals.Add("Spillway", usd(total), usd(b.PerGB*total/b.PerMillion), fmt.Sprintf("%.2f (idle %.2f)", b.FixedMonthly(), b.Idle.Total))
 	rivals.Add("an S3 put and a table write per request", usd(b.Floor), "", "")
 	addRivals(rivals, b.Rivals)
 	triggered := render.NewTable("CONSUMED BY A TRIGGER, WOKEN FOR EACH REQUEST", "US$ PER MILLION")
@@ -32,7 +33,7 @@ func billText(b *cost.Bill) string {
 		triggered.Add(fmt.Sprintf("dispatcher's %.0f ms, with a handler of %.0f ms", t.Millis, t.HandlerMillis), usd(t.PerMillion))
 	}
 	return fmt.Sprintf("%s\n%s\n%s\n%s\n"+
-		"Spillway's price per million leaves out its fixed cost; the other services' prices include theirs.\n"+
+		"The prices of Spillway and of the other services include their fixed costs.\n"+
 		"At this rate, waiting costs %.2f per month with --workers %d. An idle worker costs %.2f per month, on SQS %.2f.\n"+
 		"A trigger waits for free; its rows are for one subscription and one segment, without delays.\n",
 		out, triggered, rivals, billConditions(b.Workload, b.CallMessages),
