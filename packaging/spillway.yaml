@@ -1,4 +1,4 @@
-# Every flag of `spillway serve` is a key here. `spillway help serve` shows how to add tokens, topics, subscriptions, schedules and links.
+# Every flag of `spillway serve` is a key here. `spillway help config-file` shows how to add tokens, topics, subscriptions, schedules and links.
 log-format: json
 
 # listen: 0.0.0.0:8080

@@ -1,4 +1,4 @@
-// Spillway is the server and command-line client of a message queue and log without brokers.
+// Spillway is the server and command-line client of a message queue and log on object storage.
 package main
 
 import (

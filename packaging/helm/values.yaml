@@ -32,7 +32,7 @@ bucket:
   # A Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Leave it empty to use the service account's role.
   secret: ""
 
-# The contents of the configuration file: see `spillway help serve`. A change restarts the servers one at a time.
+# The contents of the configuration file: see `spillway help config-file`. A change restarts the servers one at a time.
 config:
   log-format: json
 

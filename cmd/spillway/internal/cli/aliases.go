@@ -4,10 +4,6 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
-
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/statuscmd"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/topiccmd"
 )
 
 // synonyms returns the names that other tools use for a command. A destructive command never gets a synonym that could
@@ -37,11 +33,4 @@ func addSynonyms(c *cobra.Command) {
 		child.Aliases = append(child.Aliases, slices.DeleteFunc(synonyms(child.Name()), child.HasAlias)...)
 		addSynonyms(child)
 	}
-}
-
-// shortcuts returns the subcommands of topic and subscription that are also available at the top level.
-func shortcuts(env *app.Env) []*cobra.Command {
-	return append(topiccmd.QueueCommands(env, "TOPIC [SUBSCRIPTION]", "a topic or subscription"),
-		app.ByArguments("list [TOPIC]", "List topics, or the subscriptions of a topic", topiccmd.TopicListCommand(env), topiccmd.SubscriptionListCommand(env)),
-		statuscmd.StatusCommand(env))
 }

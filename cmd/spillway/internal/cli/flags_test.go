@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -48,13 +47,8 @@ func TestHelp(t *testing.T) {
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) { flags["--"+f.Name] = true })
 	}
 	for _, c := range commands(root) {
-		var out bytes.Buffer
-		c.SetOut(&out)
-		if err := c.Help(); err != nil {
-			t.Fatal(err)
-		}
-		help, _, _ := strings.Cut(out.String(), "Global Flags:")
-		if found := regexp.MustCompile(`\(default (\[\])?\)|%!|  +use PATCH`).FindString(help); found != "" {
+		help, _, _ := strings.Cut(helpOf(t, c), "Global flags:")
+		if found := regexp.MustCompile(`\(default\s+(\[\])?\)|%!|  +use PATCH`).FindString(help); found != "" {
 			t.Errorf("%s: unexpected %q in\n%s", c.CommandPath(), found, help)
 		}
 		if c.Name() == "update" && strings.Contains(help, "(default") {

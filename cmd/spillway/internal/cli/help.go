@@ -20,31 +20,27 @@ func flagError(c *cobra.Command, err error) error {
 
 var defaultNote = regexp.MustCompile(` \(default [^()]*\)`)
 
-// showDefaults removes misleading defaults from help: empty ones, and those of commands that leave omitted settings
+// hideMisleadingDefaults removes empty defaults from the help of c, and all defaults if c leaves omitted settings
 // unchanged.
-func showDefaults(root *cobra.Command) {
-	usage := root.UsageFunc()
-	root.SetUsageFunc(func(c *cobra.Command) error {
-		c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
-			_, isUpdate := c.Annotations[app.ChangesOnly]
-			if isUpdate {
-				f.Usage = defaultNote.ReplaceAllString(f.Usage, "")
-			}
-			if !isUpdate && f.DefValue != "" && f.DefValue != "[]" {
-				return
-			}
-			// pflag omits a default that is the zero value of the flag's type.
-			switch f.Value.Type() {
-			case "int", "int64", "uint64", "float64":
-				f.DefValue = "0"
-			case "stringArray", "stringSlice", "intSlice":
-				f.DefValue = "[]"
-			case "bool":
-			default:
-				f.DefValue = ""
-			}
-		})
-		return usage(c)
+func hideMisleadingDefaults(c *cobra.Command) {
+	c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
+		_, isUpdate := c.Annotations[app.ChangesOnly]
+		if isUpdate {
+			f.Usage = defaultNote.ReplaceAllString(f.Usage, "")
+		}
+		if !isUpdate && f.DefValue != "" && f.DefValue != "[]" {
+			return
+		}
+		// pflag omits a default that is the zero value of the flag's type.
+		switch f.Value.Type() {
+		case "int", "int64", "uint64", "float64":
+			f.DefValue = "0"
+		case "stringArray", "stringSlice", "intSlice":
+			f.DefValue = "[]"
+		case "bool":
+		default:
+			f.DefValue = ""
+		}
 	})
 }
 

@@ -97,102 +97,103 @@ func Main(p Program) int {
 	return int(code)
 }
 
-// newRoot assembles all commands. Of the storage functions in p, each command gets only those that it uses.
+// newRoot assembles all commands.
 func newRoot(env *app.Env, p Program) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "spillway",
-		Short: "A message queue and log with no brokers",
-		Long: `Spillway is a message queue and log with no brokers to run.
-
-Start a server with "spillway serve", or try one with "spillway demo".
-
-Environment:
-  SPILLWAY_ENDPOINT and SPILLWAY_AUTH set --endpoint and --auth. SPILLWAY_TOKEN holds the token itself, instead
-  of --token-file. Flags of serve have variables too, such as SPILLWAY_TABLE for --table.
-  Requests to an AWS API Gateway are signed with your AWS credentials.
-
-Values:
-  durations  90 (seconds), 30s, 5m, 2h or 7d; a topic's retention requires a unit
-  sizes      4096 (bytes), 64KiB or 10MB
-  times      2026-01-31T12:00:00Z, 2026-01-31 12:00 (local), 20260131, yesterday, a Unix time of 10 or 13
-             digits, or a duration such as 2h for that long ago; commands print the time they understood
-
-` + exit.Help,
+		Short: "A message queue and log on object storage",
+		Long: `Spillway is a message queue and log on object storage. It speaks SQS and SNS, and runs on AWS Lambda, on
+PostgreSQL or as one binary. This program is both that server and its client.`,
+		Example: `  spillway serve                                  # leave it running, and continue in another terminal
+  spillway produce orders --create --body hello   # create the topic "orders" and send a message
+  spillway consume orders billing --create        # create the subscription "billing" and print the message
+  spillway status orders                          # show what is wrong or waiting`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
 	env.AddGlobalFlags(root)
 	root.SetFlagErrorFunc(flagError)
-	showDefaults(root)
-	root.AddGroup(
-		&cobra.Group{ID: "run", Title: "Run a server:"},
-		&cobra.Group{ID: "messages", Title: "Send and receive:"},
-		&cobra.Group{ID: "manage", Title: "Manage:"},
-	)
-	add := func(group string, commands ...*cobra.Command) {
-		for _, c := range commands {
+	groups := commandGroups(env, p)
+	for _, group := range groups {
+		for _, c := range group.commands {
 			if c.Args == nil {
 				env.WithArgs(c)
 			}
-			c.GroupID = group
 			root.AddCommand(c)
 		}
 	}
-	add("run",
-		servercmd.ServeCommand(env, p.Start, p.ReadRecords),
-		servercmd.HealthCommand(env),
-		servercmd.ResetCommand(env),
-		servercmd.BackupCommand(env),
-		servercmd.RestoreCommand(env),
-		servercmd.FormatLevelCommand(env, p.ReadRecords),
-		servercmd.ConsoleCommand(env),
-		servercmd.DemoCommand(env, p.Start),
-		servercmd.BenchCommand(env, p.Start),
-		awscmd.DeployCommand(env),
-		awscmd.UndeployCommand(env),
-		awscmd.CostCommand(env),
-	)
-	add("messages",
-		messagecmd.ProduceCommand(env),
-		messagecmd.ConsumeCommand(env),
-		messagecmd.ReadCommand(env),
-		messagecmd.TailCommand(env),
-		messagecmd.ExportCommand(env),
-		messagecmd.ImportCommand(env),
-		backlogcmd.PeekCommand(env),
-		backlogcmd.PendingCommand(env),
-		backlogcmd.DeadLettersCommand(env),
-		backlogcmd.DelayedCommand(env),
-	)
-	topic := topiccmd.TopicCommand(env)
-	topic.AddCommand(servercmd.TopicFilesCommand(env)) // it opens the storage, unlike the other subcommands
-	add("manage",
-		topic,
-		topiccmd.LinkCommand(env),
-		topiccmd.SubscriptionCommand(env),
-		topiccmd.TriggerCommand(env),
-		topiccmd.GroupCommand(env),
-		topiccmd.ScheduleCommand(env),
-		topiccmd.SegmentsCommand(env),
-		statuscmd.EventsCommand(env),
-		statuscmd.WhoamiCommand(env),
-		statuscmd.ServersCommand(env),
-		servercmd.DoctorCommand(env),
-		servercmd.FsckCommand(env, p.Check),
-		backlogcmd.RedriveCommand(env),
-		backlogcmd.DiscardCommand(env),
-		awscmd.SelftestCommand(env),
-		outboxcmd.OutboxCommand(env),
-	)
-	add("manage", shortcuts(env)...)
-	root.AddCommand(versionCommand(env), &cobra.Command{
-		Use: "exit-codes", Short: "The exit codes and what they mean", Long: exit.Help,
-	})
+	root.AddCommand(versionCommand(env))
+	root.AddCommand(helpTopics()...)
+	setUsage(root, groups)
 	app.AsGroup(root)
 	versionFlag(env, root)
 	addSynonyms(root)
 	checkHelp(root)
 	return root
+}
+
+// commandGroups returns the top-level commands in the order of the main help. Of the storage functions in p, each
+// command gets only those that it uses.
+func commandGroups(env *app.Env, p Program) []commandGroup {
+	topic := topiccmd.TopicCommand(env)
+	topic.AddCommand(servercmd.TopicFilesCommand(env)) // it opens the storage, unlike the other subcommands
+	return []commandGroup{
+		{"Start here", []*cobra.Command{
+			servercmd.DemoCommand(env, p.Start),
+			servercmd.ServeCommand(env, p.Start, p.ReadRecords),
+			messagecmd.ProduceCommand(env),
+			messagecmd.ConsumeCommand(env),
+			statuscmd.StatusCommand(env),
+			topic,
+			topiccmd.SubscriptionCommand(env),
+		}},
+		{"Look at topics and messages", []*cobra.Command{
+			app.ByArguments("list [TOPIC]", "List topics, or the subscriptions of a topic",
+				topiccmd.TopicListCommand(env), topiccmd.SubscriptionListCommand(env)),
+			backlogcmd.PeekCommand(env),
+			messagecmd.TailCommand(env),
+			backlogcmd.DelayedCommand(env),
+			servercmd.ConsoleCommand(env),
+		}},
+		{"Handle failed and stuck messages", append([]*cobra.Command{
+			backlogcmd.PendingCommand(env),
+			backlogcmd.DeadLettersCommand(env),
+			backlogcmd.RedriveCommand(env),
+			backlogcmd.DiscardCommand(env),
+		}, topiccmd.QueueCommands(env, "TOPIC [SUBSCRIPTION]", "a topic or subscription")...)},
+		{"Move messages in and out", []*cobra.Command{
+			topiccmd.TriggerCommand(env),
+			topiccmd.ScheduleCommand(env),
+			outboxcmd.OutboxCommand(env),
+			messagecmd.ImportCommand(env),
+			messagecmd.ExportCommand(env),
+		}},
+		{"Use a topic as a log", []*cobra.Command{
+			messagecmd.ReadCommand(env),
+			topiccmd.GroupCommand(env),
+			topiccmd.LinkCommand(env),
+			topiccmd.SegmentsCommand(env),
+			statuscmd.EventsCommand(env),
+		}},
+		{"Operate servers", []*cobra.Command{
+			servercmd.DoctorCommand(env),
+			servercmd.HealthCommand(env),
+			statuscmd.ServersCommand(env),
+			statuscmd.WhoamiCommand(env),
+			servercmd.BackupCommand(env),
+			servercmd.RestoreCommand(env),
+			servercmd.FsckCommand(env, p.Check),
+			servercmd.FormatLevelCommand(env, p.ReadRecords),
+			servercmd.BenchCommand(env, p.Start),
+			servercmd.ResetCommand(env),
+		}},
+		{"Run on AWS Lambda", []*cobra.Command{
+			awscmd.CostCommand(env),
+			awscmd.DeployCommand(env),
+			awscmd.SelftestCommand(env),
+			awscmd.UndeployCommand(env),
+		}},
+	}
 }
 
 // versionFlag adds --version as an alias of the version command.

@@ -104,70 +104,11 @@ type serveFlags struct {
 	storageNamed bool
 }
 
-const serveHelp = `Run a server that stores its data in a local folder, in PostgreSQL (--postgres) or on AWS (--aws). With
-PostgreSQL or AWS the process is stateless, and any number of processes can serve the same data behind a load
-balancer that checks /readyz. The processes pass the work of each topic, including message bodies, to the
-one that owns it, which they reach at its --advertise-url.
-
-With --backup-to the server ships the changes of its folder to a bucket in S3 or a compatible store
-(--bucket-endpoint) about once a second, and "spillway restore" recovers them after the disk is lost.
-
-With --postgres the server creates its tables in the schema "spillway", or in the one that --postgres-schema or
-the URL's search_path selects. Message bodies are stored there too, unless --bucket names a bucket in S3 or a
-compatible store; the first start fixes this choice. If the database is not reachable, the server waits up to a
-minute for it. Other users of a machine can see a command line, so pass the password with
---postgres-password-file or in SPILLWAY_POSTGRES.
-
-With --aws the server uses a DynamoDB table and an S3 bucket. AWS charges for each store request; with
---commit-interval, more concurrent requests share one ("spillway cost --server" estimates the saving). The
-credentials and region of a table or bucket come from the usual AWS sources (AWS_ACCESS_KEY_ID, AWS_PROFILE,
-AWS_REGION, a role; AWS_ENDPOINT_URL for an emulator).
-
-By default the server listens on the loopback interface. An address that other machines can reach requires a
-bearer token (--token-file or SPILLWAY_TOKEN), or --insecure to confirm that a firewall or proxy restricts
-access. SQS clients authenticate with the keys in --aws-keys; if there are neither keys nor tokens, they need
-no credentials.
-
-With --test-mode the server replaces an emulator of SQS and SNS in tests. Nothing is durable: all data is in
-memory, and "spillway reset" or POST /test/reset returns it to the state of the configuration file. There are
-no cooldowns, subscribers may have loopback addresses, and Publish returns after its messages are in the
-subscribed queues. The health and reset paths of LocalStack, ElasticMQ and moto work.
+const serveHelp = `Run a server. By default it listens on the loopback interface and stores its data in a local folder; it can
+also use PostgreSQL or AWS. Without flags it is ready for development.
 
 Each setting comes from its flag, or else its environment variable (SPILLWAY_LOG_LEVEL for --log-level), or
-else the YAML file named by --config. Paths in the file are relative to the file. The file can also define
-tokens with limited rights, and declare resources that the server creates or updates when it starts. Their
-settings are the flags of "topic create", "subscription create", "trigger add" and "schedule add". Anything
-that the file does not mention is left unchanged.
-
-  log-level: warn
-  tokens:
-    shop: {token-file: shop.token, rights: [produce, consume], prefixes: [shop.]}
-  topics:
-    shop.orders:
-      retention-age: 30d
-      subscriptions:
-        billing: {visibility-timeout: 2m}
-        mail:
-          trigger: {webhook: "https://example.com/hook", secret-file: hook.secret}
-      schedules:
-        report: {cron: "0 9 * * MON-FRI", zone: Europe/Berlin, body: report}
-    shop.old: {delete: true}
-  links:
-    shop.current: {target: shop.orders}
-  queues:
-    jobs: {VisibilityTimeout: 120}
-  sns-topics:
-    events:
-      subscriptions:
-        jobs: {RawMessageDelivery: true}
-
-SIGHUP reloads tokens, keys and declarations. If the new configuration is invalid, the server logs the error
-and changes nothing. --check shows what a start or reload would change, even while the server is running.
-
-The first SIGINT or SIGTERM starts a graceful shutdown: /readyz returns 503, and after --drain-delay the server
-stops listening, ends long polls and waits for in-flight requests. It then ships the last changes to
---backup-to, and exits with an error if it cannot. A second signal exits immediately. Acknowledged messages are
-safe either way.`
+else the YAML file named by --config, which can also declare tokens and topics: see "spillway help config-file".`
 
 // ServeCommand returns `spillway serve`.
 func ServeCommand(env *app.Env, startServer StartFunc, readRecords ReadRecordsFunc) *cobra.Command {

@@ -1,0 +1,138 @@
+package cli
+
+// flagGroup is a section of a command's help.
+type flagGroup struct {
+	title string
+	// flags are names in the order in which help lists them. A global flag may be among them.
+	flags []string
+	// note follows the flags.
+	note string
+}
+
+// flagGroups returns the groups of each command that has many flags, by the command's path. Help lists a flag that is in
+// no group under "Other flags", and TestFlagGroups fails.
+func flagGroups() map[string][]flagGroup {
+	postgres := flagGroup{title: "Storage in PostgreSQL", flags: []string{"postgres", "postgres-password-file", "postgres-schema", "postgres-allow-fsync-off"}}
+	bucket := flagGroup{title: "Bucket", flags: []string{"bucket", "region", "bucket-endpoint", "bucket-path-style", "bucket-public-endpoint"}}
+	progress := flagGroup{title: "Progress", flags: []string{"progress", "no-progress"}}
+	selection := flagGroup{title: "Select dead letters", flags: []string{
+		"reason", "pattern", "search", "id", "key", "filter", "from", "until", "source-topic", "source-subscription",
+	}}
+	retention := flagGroup{title: "Retention and limits", flags: []string{
+		"retention-age", "retention-bytes", "retention-consumed", "max-backlog-bytes", "max-message-bytes",
+	}}
+	messages := flagGroup{title: "Keys, delays and duplicates", flags: []string{
+		"partition-key", "delays", "default-delay", "max-delay", "default-ttl", "dedup-window",
+	}}
+	compaction := flagGroup{title: "Compaction and files", flags: []string{"compaction", "tombstone-grace", "compact-unread", "files"}}
+	retries := flagGroup{title: "Retries and dead letters", flags: []string{
+		"visibility-timeout", "max-deliveries", "dead-letter-topic", "backoff", "backoff-jitter",
+	}}
+	limits := flagGroup{title: "Concurrency and rate limits", flags: []string{
+		"max-in-flight", "max-in-flight-per-key", "fair", "rate-limit", "rate-burst", "rate-limit-per-key", "rate-burst-per-key",
+	}}
+	monitoring := flagGroup{title: "Monitoring", flags: []string{"max-latency"}}
+	return map[string][]flagGroup{
+		"spillway serve": serveFlagGroups(),
+		"spillway produce": {
+			{title: "Common flags", flags: []string{"body", "file", "create", "format"}},
+			{title: "Keys, headers and timing", flags: []string{"key", "key-value", "header", "delay", "ttl"}},
+			{title: "Reading files", flags: []string{
+				"body-column", "delimiter", "header-line", "encoding", "timezone", "max-record", "no-precheck", "fail-fast",
+			}},
+			{title: "Duplicates and exclusive writers", flags: []string{"dedup-id", "skip-duplicates", "expected-offset", "fence"}},
+			{title: "Throughput", flags: []string{"batch", "lanes", "by-reference"}},
+			{title: "Progress", flags: []string{"progress", "no-progress", "checksum"}},
+		},
+		"spillway consume": {
+			{title: "Common flags", flags: []string{"create", "follow", "exec", "workers", "max", "output"}},
+			{title: "Claims and retries", flags: []string{"start", "wait", "batch", "visibility-timeout", "retry-delay", "no-ack"}},
+			{title: "Several subscriptions", flags: []string{"weights", "max-workers"}},
+			{title: "Reporting", flags: []string{"name", "quiet", "checksum"}},
+		},
+		"spillway import": {
+			{title: "Common flags", flags: []string{"create", "format", "fail-fast", "skip-duplicates"}},
+			{title: "Reading files", flags: []string{"delimiter", "header-line", "encoding", "timezone", "max-record", "no-precheck"}},
+			{title: "Resuming", flags: []string{"state", "restart"}},
+			{title: "Importing from SQS", flags: []string{"follow", "receivers"}},
+			progress,
+		},
+		"spillway peek": {
+			{title: "Common flags", flags: []string{"max", "newest-first", "from", "id", "include-delayed"}},
+			{title: "Search", flags: []string{"text", "key", "header", "subscription", "budget", "cursor"}},
+			{title: "Position in a segment", flags: []string{"segment", "offset"}},
+		},
+		"spillway redrive": {
+			{title: "Common flags", flags: []string{"dry-run", "to", "subscription", "rate", "no-wait"}},
+			selection,
+			progress,
+		},
+		"spillway discard": {
+			{title: "Common flags", flags: []string{"dry-run", "yes", "subscription", "rate", "no-wait"}},
+			selection,
+			progress,
+		},
+		"spillway topic create": {
+			retention,
+			messages,
+			compaction,
+			{title: "Scaling", flags: []string{"min-segments", "segments", "max-segments", "target-messages", "target-bytes"}},
+			{title: "Labels", flags: []string{"attribute"}},
+		},
+		"spillway topic update": {
+			retention,
+			messages,
+			compaction,
+			{title: "Scaling", flags: []string{"min-segments", "max-segments", "target-messages", "target-bytes"}},
+			{title: "Labels", flags: []string{"attribute", "remove-attribute"}},
+			{title: "Safeguards", flags: []string{"dry-run", "yes", "if-modified-at"}},
+		},
+		"spillway subscription create": {
+			retries,
+			{title: "Selection and order", flags: []string{"start", "filter", "ordering"}},
+			limits,
+			monitoring,
+		},
+		"spillway subscription update": {
+			retries,
+			{title: "Selection", flags: []string{"filter"}},
+			limits,
+			monitoring,
+		},
+		"spillway backup": {
+			{title: "Common flags", flags: []string{"data", "temp-dir"}},
+			postgres,
+			bucket,
+			progress,
+		},
+		"spillway restore": {
+			{title: "Common flags", flags: []string{"data", "time", "generation", "temp-dir"}},
+			postgres,
+			bucket,
+			progress,
+		},
+		"spillway fsck": {
+			{title: "Common flags", flags: []string{"data", "bodies", "repair"}},
+			{title: "Verify a backup", flags: []string{"backup", "time", "generation", "temp-dir"}},
+			postgres,
+			{title: "Storage in DynamoDB", flags: []string{"aws", "table", "read-units"}},
+			bucket,
+			progress,
+		},
+		"spillway format-level": {
+			{title: "Common flags", flags: []string{"raise", "yes", "data"}},
+			postgres,
+			{title: "Storage in DynamoDB", flags: []string{"aws", "table"}},
+			bucket,
+		},
+		"spillway cost": {
+			{title: "Common flags", flags: []string{"rate", "size", "batch", "keep", "preset", "api"}},
+			{title: "Producers and topic", flags: []string{"producers", "keyed", "delayed", "compressible", "by-reference", "segments", "keep-consumed"}},
+			{title: "Consumers", flags: []string{"groups", "workers", "claim", "piggyback-acks", "poll-pause", "replays", "forwards", "envelopes"}},
+			{title: "Settings of the stack", flags: []string{
+				"function-urls", "function-memory", "table-capacity", "recovery-days", "metrics", "alarms", "dashboard", "access-log",
+			}},
+			{title: "Servers instead of Lambda", flags: []string{"server", "processes", "commit-interval"}},
+		},
+	}
+}
