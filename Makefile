@@ -73,6 +73,8 @@ ARCH ?=
 CONTEXT ?=
 CDK_ARGS ?=
 BOOTSTRAP ?= yes
+# The program's platform in `make release`, as in linux/amd64 (default: all). There, ARCH defaults to both architectures.
+PLATFORM ?=
 # The CDK's bridge from Go warns about a Node.js that is past its end of life.
 export JSII_SILENCE_WARNING_END_OF_LIFE_NODE_VERSION ?= 20
 
@@ -476,8 +478,8 @@ destroy: need-node ## remove the deployment; keeps the data unless CONTEXT='-c d
 	@go run ./infra/deploy destroy $(if $(filter no,$(BOOTSTRAP)),-bootstrap=false) $(settings) -- $(CDK_ARGS)
 
 .PHONY: release
-release: need-node ## build the binaries and the archive for `spillway deploy` into out/release
-	@go run ./tools/release -version "$(version)" -out $(OUT)/release
+release: need-node ## build the binaries and the archive for `spillway deploy` into out/release (PLATFORM, ARCH)
+	@go run ./tools/release -version "$(version)" -out $(OUT)/release -systems '$(PLATFORM)' -arch '$(ARCH)'
 
 # Prerequisites of the targets above.
 

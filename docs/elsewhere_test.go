@@ -32,7 +32,7 @@ var elsewhere = map[string]struct{ by, why string }{
 	"aws.md: at=2026-12-21":                     {"make test-aws", account},
 	"aws.md: go get":                            {"make test-infra", "needs Node.js"},
 	"aws.md: tools/ministack serve":             {"make test-aws", "needs Node.js and Python"},
-	"aws.md: go run ./tools/release":            {"make test-aws", "needs Node.js and Python"},
+	"aws.md: make release":                      {"make test-aws", "needs Node.js and Python"},
 	"aws.md: spillway deploy":                   {"make test-aws", account},
 	"running.md: make static":                   {"make test-packaging", "changes the machine"},
 	"running.md: SPILLWAY_TOKEN=":               {"make test-packaging", "needs a container engine"},

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/aws/aws-cdk-go/awscdk/v2"
 	"github.com/aws/jsii-runtime-go"
@@ -66,7 +67,7 @@ func writeRelease(given map[string]any, dir string, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	tpl["Mappings"] = object{"Archives": archives}
+	setArchives(tpl, archives)
 	file, err := os.Create(filepath.Join(dir, "template.json")) //nolint:gosec // the folder that the caller names
 	if err != nil {
 		return err
@@ -77,10 +78,29 @@ func writeRelease(given map[string]any, dir string, w io.Writer) error {
 	return errors.Join(encoder.Encode(tpl), file.Close())
 }
 
-// findArchives returns the template's mapping from architecture to archive names.
+// setArchives adds the mapping of archives to the template. If the release has only one architecture, the parameter arch
+// defaults to it and accepts no other.
+func setArchives(tpl, archives object) {
+	tpl["Mappings"] = object{"Archives": archives}
+	if names := slices.Collect(maps.Keys(archives)); len(names) == 1 {
+		arch := section(section(tpl, "Parameters"), "arch")
+		arch["Default"] = names[0]
+		arch["AllowedValues"] = names
+	}
+}
+
+// findArchives returns the template's mapping from architecture to archive names. It leaves out an architecture that has
+// no archives.
 func findArchives(dir string) (object, error) {
 	table := object{}
 	for _, arch := range []struct{ name, lambda string }{{"arm64", "arm64"}, {"amd64", "x86_64"}} {
+		all, err := filepath.Glob(filepath.Join(dir, "*-"+arch.name+"-*.zip"))
+		if err != nil {
+			return nil, err
+		}
+		if len(all) == 0 {
+			continue
+		}
 		row := object{"processor": arch.lambda}
 		for _, f := range spillway.Functions() {
 			found, err := filepath.Glob(filepath.Join(dir, string(f)+"-"+arch.name+"-*.zip"))
@@ -93,6 +113,9 @@ func findArchives(dir string) (object, error) {
 			row[string(f)] = filepath.Base(found[0])
 		}
 		table[arch.name] = row
+	}
+	if len(table) == 0 {
+		return nil, fmt.Errorf("no archives of functions in %s", dir)
 	}
 	return table, nil
 }

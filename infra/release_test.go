@@ -248,3 +248,42 @@ func (e evaluation) function(v object) any {
 	}
 	return object{"Fn::Join": slices.DeleteFunc(joined, func(part any) bool { return part == "" })}
 }
+
+// The parameter arch offers exactly the architectures whose functions the release has.
+func TestReleaseArchitectures(t *testing.T) {
+	for built, want := range map[string]string{
+		"arm64 amd64": "arm64 [arm64 amd64] 2",
+		"arm64":       "arm64 [arm64] 1",
+		"amd64":       "amd64 [amd64] 1",
+	} {
+		dir, last := t.TempDir(), ""
+		if _, err := findArchives(dir); err == nil {
+			t.Error("an empty folder was accepted")
+		}
+		for arch := range strings.FieldsSeq(built) {
+			for _, f := range spillway.Functions() {
+				last = filepath.Join(dir, fmt.Sprintf("%s-%s-0123456789ab.zip", f, arch))
+				if err := os.WriteFile(last, nil, 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		archives, err := findArchives(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		tpl := object{"Resources": object{}, "Outputs": object{}}
+		parametrize(tpl)
+		setArchives(tpl, archives)
+		arch := section(section(tpl, "Parameters"), "arch")
+		if got := fmt.Sprintf("%v %v %d", arch["Default"], arch["AllowedValues"], len(archives)); got != want {
+			t.Errorf("%s: default, allowed values and number of mappings = %s, want %s", built, got, want)
+		}
+		if err := os.Remove(last); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := findArchives(dir); err == nil {
+			t.Errorf("%s: a release without one of its functions was accepted", built)
+		}
+	}
+}

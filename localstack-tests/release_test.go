@@ -17,7 +17,8 @@ func TestReleased(t *testing.T) {
 	const stack = "Released"
 	w := newDeployer(t)
 	out, system := filepath.Join(w.dir, "release"), runtime.GOOS+"-"+runtime.GOARCH
-	w.command(t, 15*time.Minute, "go", "run", "./tools/release", "-version", "v1.2.3", "-systems", strings.Replace(system, "-", "/", 1), "-out", out)
+	w.command(t, 15*time.Minute, "go", "run", "./tools/release", "-version", "v1.2.3", "-systems", strings.Replace(system, "-", "/", 1),
+		"-arch", runtime.GOARCH, "-out", out)
 	p := &program{path: filepath.Join(out, "spillway-"+system), dir: t.TempDir(), env: w.environment()}
 	// deploy takes KEY=VALUE settings and flags.
 	deploy := func(set ...string) *deployment {
@@ -37,7 +38,7 @@ func TestReleased(t *testing.T) {
 		return w.locate(t, stack, outcome.Outputs)
 	}
 
-	first := deploy("arch="+runtime.GOARCH, "rateLimit=500")
+	first := deploy("rateLimit=500") // the only architecture of the release needs no setting
 	first.topic(t, "orders", object{}, object{})
 	sent := first.produce(t, "orders", object{"body": "small"}, object{"body": noise(50_000)})
 	same := func(what string, d *deployment) {

@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// deployment writes the archive that `spillway deploy` takes.
-func deployment(ctx context.Context, version, file string) error {
+// deployment writes the archive that `spillway deploy` takes, with the functions for the given architectures.
+func deployment(ctx context.Context, version string, architectures []string, file string) error {
 	work, err := os.MkdirTemp("", "spillway-release-")
 	if err != nil {
 		return err
@@ -25,7 +25,7 @@ func deployment(ctx context.Context, version, file string) error {
 	if err := os.Mkdir(parts, 0o750); err != nil {
 		return err
 	}
-	for _, arch := range []string{"arm64", "amd64"} {
+	for _, arch := range architectures {
 		built := filepath.Join(work, arch)
 		if err := command(ctx, nil, "go", "run", "./tools/functions", "-arch", arch, "-starts", "0", "-out", built); err != nil {
 			return err

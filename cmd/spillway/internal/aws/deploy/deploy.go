@@ -105,6 +105,11 @@ func (d *Deployer) Deploy(ctx context.Context, r *Release, o Options) (*Outcome,
 	if err := d.dropDefaults(ctx, before, current.Settings); err != nil {
 		return nil, err
 	}
+	if before != nil {
+		if err := r.checkArchKept(o, current.Settings); err != nil {
+			return nil, err
+		}
+	}
 	settings, err := current.Next(o.Set, o.ReplaceStore)
 	if err != nil {
 		return nil, conflict(o.Stack, "%v", err)
@@ -193,6 +198,7 @@ func (d *Deployer) dropDefaults(ctx context.Context, s *stack, settings map[stri
 	for _, p := range summary.Parameters {
 		defaults[aws.ToString(p.ParameterKey)] = aws.ToString(p.DefaultValue)
 	}
+	defaults[archSetting] = defaultArch // a stack from a release for amd64 only stays on amd64 with a complete release
 	for _, p := range s.Parameters {
 		if def, ok := defaults[aws.ToString(p.ParameterKey)]; ok && def == aws.ToString(p.ParameterValue) {
 			delete(settings, *p.ParameterKey)

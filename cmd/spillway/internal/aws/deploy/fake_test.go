@@ -212,8 +212,12 @@ func (w *fakeAWS) query(name string, form url.Values) (string, *apiError) {
 	case "DescribeStackResources":
 		return "<StackResources></StackResources>", nil
 	case "GetTemplateSummary":
+		arch := "arm64"
+		if strings.Contains(s.template, `"Default":"amd64"`) {
+			arch = "amd64"
+		}
 		return "<Parameters><member><ParameterKey>later</ParameterKey><DefaultValue>1</DefaultValue></member>" +
-			"<member><ParameterKey>arch</ParameterKey><DefaultValue>arm64</DefaultValue></member></Parameters>", nil
+			"<member><ParameterKey>arch</ParameterKey><DefaultValue>" + arch + "</DefaultValue></member></Parameters>", nil
 	case "DeleteStack":
 		if s.protected {
 			return "", &apiError{"ValidationError", "TerminationProtection is enabled"}

@@ -116,6 +116,11 @@ func (r *Release) parameterValues(settings map[string]string) (list []types.Para
 				value = strconv.FormatFloat(d.Seconds(), 'f', -1, 64)
 			}
 		}
+		if name == archSetting {
+			if err := r.checkArch(value); err != nil {
+				return nil, err
+			}
+		}
 		if !p.accepts(value) {
 			return nil, queue.Invalid(name, nil, "%s, not %q", p.ConstraintDescription, value)
 		}

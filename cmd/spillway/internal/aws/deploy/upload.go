@@ -39,7 +39,7 @@ func (d *Deployer) upload(ctx context.Context, r *Release, parameters []types.Pa
 		settings[*p.ParameterKey] = *p.ParameterValue
 	}
 	var names []string
-	for _, name := range r.Mappings.Archives[settings["arch"]] {
+	for _, name := range r.Mappings.Archives[settings[archSetting]] {
 		if strings.HasSuffix(name, ".zip") {
 			names = append(names, name)
 		}
