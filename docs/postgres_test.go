@@ -5,18 +5,18 @@ package docs_test
 import (
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/servers"
 )
 
-// TestPostgresCommands runs the examples that need PostgreSQL. The guide to backups continues the one to high availability.
+// TestPostgresCommands runs the examples that need PostgreSQL or a bucket.
 func TestPostgresCommands(t *testing.T) {
-	const first, continuation = "../docs/guides/high-availability.md", "../docs/guides/backup-and-recovery.md"
 	program, bin := process.Build(t), servers.Bin(t, "postgresql")
 	for page, text := range pages(t) {
-		if page == continuation || !slices.ContainsFunc(parseBlocks(text), func(b block) bool { return b.needs() == "postgres" }) {
+		if !slices.ContainsFunc(parseBlocks(text), func(b block) bool { return b.needs() == "postgres" }) {
 			continue
 		}
 		t.Run(filepath.Base(page), func(t *testing.T) {
@@ -28,10 +28,19 @@ func TestPostgresCommands(t *testing.T) {
 					_ = servers.Unprivileged(term.dir, filepath.Join(bin, "pg_ctl"), "stop", "-D", filepath.Dir(pid), "-m", "immediate").Run()
 				}
 			})
-			term.runPage(page, "postgres")
-			if page == first {
-				term.runPage(continuation, "postgres")
+			if strings.Contains(text, `"$STORE_URL"`) {
+				term.provideBucket(page)
 			}
+			term.runPage(page, "postgres")
 		})
 	}
+}
+
+// provideBucket starts MinIO with the bucket "spillway", and sets the variables that the page asks its reader to set. The page must
+// start its own server.
+func (term *terminal) provideBucket(page string) {
+	bucket := servers.MinIO(term.t)
+	term.startShell()
+	variables := append(bucket.Env(), "STORE_URL="+bucket.Endpoint)
+	term.runBlock(page, block{code: "export " + strings.Join(variables, " ") + "\n"})
 }
