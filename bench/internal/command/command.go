@@ -66,7 +66,7 @@ func Run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	addFleetFlags(flags, &o.fleet)
 	addFanOutFlags(flags, &o.fanOut)
 	if len(args) == 0 {
-		return errors.New("run, page, fleet, fanout, suite or list?")
+		return errors.New("specify a command: run, page, fleet, fanout, suite or list")
 	}
 	if err := flags.Parse(args[1:]); err != nil {
 		return err
