@@ -37,7 +37,6 @@ var elsewhere = map[string]struct{ by, why string }{
 	"running.md: SPILLWAY_TOKEN=":           {"make test-packaging", "needs a container engine"},
 	"triggers.md: spillway trigger add":     {"make test-aws", account},
 	"README.md: docker run":                 {"make test-packaging", "needs a container engine"},
-	"moving.md: spillway serve --test-mode": {"./cmd/spillway", "runs until it is stopped"},
 	"sqs-access.md: keys=":                  {"make test-aws", account},
 	"aws.md: unzip":                         {"make test-aws", account},
 	"aws.md: aws cloudformation":            {"make test-aws", account},

@@ -38,7 +38,7 @@ const (
 
 var (
 	// documentedPort matches the ports that pages may use. Each is replaced by a free one.
-	documentedPort = regexp.MustCompile(`\b(808[0-9]|543[34]|9324)\b`)
+	documentedPort = regexp.MustCompile(`\b(808[0-9]|543[34]|4566|9324)\b`)
 	// backgroundLine matches a command that ends with "&", and what may follow it.
 	backgroundLine = regexp.MustCompile(`(?m)^(.*[^&>\s]) +&( +\w+=\$!)?( +#.*)?$`)
 	startsServer   = regexp.MustCompile(`(?m)spillway serve .*&( +\w+=\$!)?( +#.*)?$|spillway serve &`)
