@@ -12,6 +12,7 @@ import (
 // target or test package that covers it, and the reason why it cannot run here. TestEveryBlockIsCovered checks that their commands
 // and flags exist.
 var elsewhere = map[string]struct{ by, why string }{
+	"monitoring.md: spillway deploy":        {"make test-aws", account},
 	"README.md: go run ./cmd/spillway demo": {"./cmd/spillway", minutes},
 	"CONTRIBUTING.md: make test":            {"make test", minutes},
 	"performance.md: spillway bench":        {"./cmd/spillway", minutes},
