@@ -48,8 +48,6 @@ var elsewhere = map[string]struct{ by, why string }{
 	"README.md: go run ./examples/embedded":   {"make test-clients", "runs with the other examples"},
 	"README.md: make test-clients TESTFLAGS=": {"make test-clients", "needs Node.js and Python"},
 
-	"outbox.md: export SPILLWAY_OUTBOX": {"make test-clients", "runs with the other examples"},
-
 	"README.md: pip install ../../sdk/python": {"make test-clients", "needs Python"},
 	"README.md: spillway outbox sql >":        {"make test-clients", "needs Python and PostgreSQL"},
 	"README.md: spillway serve --config":      {"make test-clients", "needs Python and PostgreSQL"},

@@ -40,28 +40,31 @@ const client = new (require("pg").Client)({ connectionString });
 client.connect().then(async () => { %s }).catch((error) => console.log(error.message)).finally(() => client.end());`
 )
 
-// outboxExample returns the guide's only code block in the given language.
-func outboxExample(t *testing.T, language string) string {
+// outboxExample returns the guide's only code block in the given language that contains the given text.
+func outboxExample(t *testing.T, language, containing string) string {
 	t.Helper()
 	text, err := os.ReadFile("../../../docs/guides/outbox.md")
 	must(t, err)
-	parts := strings.Split(string(text), "\n```"+language+"\n")
-	if len(parts) != 2 {
-		t.Fatalf("the guide has %d %s blocks, want 1", len(parts)-1, language)
+	var blocks []string
+	for _, rest := range strings.Split(string(text), "\n```"+language+"\n")[1:] {
+		if code, _, _ := strings.Cut(rest, "```"); strings.Contains(code, containing) {
+			blocks = append(blocks, code)
+		}
 	}
-	code, _, _ := strings.Cut(parts[1], "```")
-	return code
+	if len(blocks) != 1 {
+		t.Fatalf("the guide has %d %s blocks with %q, want 1", len(blocks), language, containing)
+	}
+	return blocks[0]
 }
 
 // startOutboxServer runs the guide's commands on a database.
 func startOutboxServer(t *testing.T, url string) *deployment {
 	t.Helper()
-	const documented = "postgres://owner@db.internal/shop"
-	script, binary := outboxExample(t, "sh"), process.Build(t)
-	if !strings.Contains(script, documented) {
-		t.Fatalf("the guide's commands do not use %s", documented)
-	}
-	script = strings.NewReplacer(documented, "'"+url+"'", "spillway serve", `exec "$0" serve "$@"`, "spillway ", `"$0" `).Replace(script)
+	const documented = "SPILLWAY_OUTBOX=postgres://postgres@127.0.0.1:5433/postgres"
+	script, binary := outboxExample(t, "sh", documented), process.Build(t)
+	script = strings.NewReplacer(
+		documented, "SPILLWAY_OUTBOX='"+url+"'", "spillway serve", `exec "$0" serve "$@"`, "spillway ", `"$0" `, " &\n", "\n",
+	).Replace(script)
 	server := process.NewWith(t, process.Options{Binary: "/bin/sh", Args: func(addr, data string) []string {
 		return []string{"-ec", script, binary, "--listen", addr, "--data", data}
 	}})
@@ -84,13 +87,13 @@ func TestOutboxGuide(t *testing.T) {
 
 	tools, python, _ := installed(t)
 	program := filepath.Join(t.TempDir(), "example")
-	write(t, program+".go", fmt.Sprintf(pgxProgram, outboxExample(t, "go")))
+	write(t, program+".go", fmt.Sprintf(pgxProgram, outboxExample(t, "go", "spillway.enqueue")))
 	run(t, ".", []string{"go", "build", "-o", program, program + ".go"})
 	env := []string{"PYTHONPATH=" + tools + "/psycopg", "NODE_PATH=" + tools + "/node_postgres/node_modules"}
 	for id, args := range map[string][]string{
 		"pgx":     {program},
-		"psycopg": {python + "/python", "-c", fmt.Sprintf(psycopgProgram, outboxExample(t, "python"))},
-		"node":    {"node", "-e", fmt.Sprintf(nodeProgram, outboxExample(t, "js"))},
+		"psycopg": {python + "/python", "-c", fmt.Sprintf(psycopgProgram, outboxExample(t, "python", "spillway.enqueue"))},
+		"node":    {"node", "-e", fmt.Sprintf(nodeProgram, outboxExample(t, "js", "spillway.enqueue"))},
 	} {
 		if out := run(t, ".", append(args, url, id, `committed \ é`), env...); out != "" {
 			t.Errorf("%s: %s", id, out)
@@ -103,7 +106,7 @@ func TestOutboxGuide(t *testing.T) {
 	conn, err := pgx.Connect(t.Context(), url)
 	must(t, err)
 	for _, sql := range []string{
-		outboxExample(t, "sql"), "BEGIN; INSERT INTO orders VALUES ('rolled back'); ROLLBACK", "INSERT INTO orders VALUES ('trigger')",
+		outboxExample(t, "sql", "spillway.enqueue"), "BEGIN; INSERT INTO orders VALUES ('rolled back'); ROLLBACK", "INSERT INTO orders VALUES ('trigger')",
 	} {
 		_, err := conn.Exec(t.Context(), sql)
 		must(t, err)
