@@ -7,6 +7,7 @@ import (
 
 const (
 	cannedTopic = `{"name":"t","id":"0000000000000001","state":"open","messages":{"ready":7,"bytes":70},"segments":{"open":1},
+		"held_by":[{"reason":"no_retention"}],
 		"scaling":{"target_messages_per_second":200000},"config":{"default_ttl":60,"max_delay":900,"files":"none","compaction":"none"}}`
 	retryingSubscription = `{"name":"a","topic":"t","config":{"ordering":"none","visibility_timeout":30,"max_deliveries":5},
 		"status":{"delayed":1,"oldest_age":61.5,"problems":[{"code":"backoff","severity":"info","cause":"A message waits."}]}}`
@@ -32,7 +33,7 @@ func TestTopicStatusLeadsWithProblemsAndCounts(t *testing.T) {
 		"topic t", "messages 7 stored, 0 delayed, 70 B", "default ttl 1m0s", "retention forever", "all settings spillway topic show t")
 
 	stdout, _ = mustRun(t, endpoint, "topic show t")
-	for _, detail := range []string{"0000000000000001", "200,000 messages/s", "max delay", "partition key"} {
+	for _, detail := range []string{"0000000000000001", "200,000 messages/s", "max delay", "partition key", "old data held by"} {
 		if !strings.Contains(stdout, detail) {
 			t.Errorf("topic show does not print %q:\n%s", detail, stdout)
 		}

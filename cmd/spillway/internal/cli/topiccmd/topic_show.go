@@ -69,6 +69,9 @@ func describeTopic(t *client.Topic) *description {
 		}
 	}
 	d.add(streamRows(t)...)
+	if len(t.HeldBy) > 0 {
+		d.addDetail("old data held by", holdsText(t))
+	}
 	d.add(lostRows(t)...)
 	for _, dropped := range t.Dropped {
 		by := strings.Replace(dropped.Reason, "truncated", "truncation", 1)
@@ -168,12 +171,15 @@ func streamRows(t *client.Topic) (rows [][2]any) {
 	if t.Fence != nil {
 		add("fence", fenceText(t.Fence))
 	}
+	return rows
+}
+
+func holdsText(t *client.Topic) string {
 	holds := make([]string, len(t.HeldBy))
 	for i, h := range t.HeldBy {
 		holds[i] = strings.TrimSpace(strings.ReplaceAll(h.Reason, "_", " ") + " " + h.Name)
 	}
-	add("old data held by", strings.Join(holds, ", "))
-	return rows
+	return strings.Join(holds, ", ")
 }
 
 func fenceText(f *client.Fence) string {
