@@ -22,7 +22,7 @@ import (
 
 var update = flag.Bool("update", false, "write the real output into the pages where it differs")
 
-// withoutAWS makes sure that no block can reach AWS.
+// withoutAWS gives programs dummy credentials, and an endpoint at which nothing listens.
 var withoutAWS = []string{
 	"AWS_ENDPOINT_URL=http://127.0.0.1:1", "AWS_EC2_METADATA_DISABLED=true", "AWS_ACCESS_KEY_ID=none", "AWS_SECRET_ACCESS_KEY=none",
 	"AWS_DEFAULT_REGION=us-east-1", "AWS_CONFIG_FILE=" + os.DevNull, "AWS_SHARED_CREDENTIALS_FILE=" + os.DevNull,
@@ -42,6 +42,8 @@ var (
 	// backgroundLine matches a command that ends with "&", and what may follow it.
 	backgroundLine = regexp.MustCompile(`(?m)^(.*[^&>\s]) +&( +\w+=\$!)?( +#.*)?$`)
 	startsServer   = regexp.MustCompile(`(?m)spillway serve .*&( +\w+=\$!)?( +#.*)?$|spillway serve &`)
+	awsCommand     = regexp.MustCompile(`(?m)(^|[\s(])aws [^|;&\n]*`)
+	quoted         = regexp.MustCompile(`'[^']*'|"[^"]*"`)
 	goRun          = regexp.MustCompile(`\bgo run `)
 )
 
@@ -168,6 +170,12 @@ func (term *terminal) writeFile(name, content string) {
 // script adapts a block: builds read the checkout, background commands write to a log, and a server is ready before the next line.
 func (term *terminal) script(b block) string {
 	code := strings.ReplaceAll(term.usePorts(b.code), "\\\n", "")
+	// Version 1 of the AWS command line ignores AWS_ENDPOINT_URL for SQS.
+	for _, command := range awsCommand.FindAllString(code, -1) {
+		if !strings.Contains(command, "--endpoint-url") {
+			term.t.Fatalf("this command could reach AWS, because it has no --endpoint-url: %s", command)
+		}
+	}
 	if b.has("background") { // the reader runs the last command in another terminal
 		code = regexp.MustCompile(`( +#.*)?\n$`).ReplaceAllString(code, " &\n")
 	}
@@ -176,7 +184,7 @@ func (term *terminal) script(b block) string {
 	return backgroundLine.ReplaceAllStringFunc(code, func(line string) string {
 		parts := backgroundLine.FindStringSubmatch(line)
 		command, log := parts[1], " >>"+term.bin+"/background.log 2>&1"
-		if strings.Contains(command, ">") {
+		if strings.Contains(quoted.ReplaceAllString(command, ""), ">") {
 			log = ""
 		}
 		if !strings.Contains(command, "spillway serve") {
