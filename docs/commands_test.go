@@ -60,3 +60,24 @@ func TestEveryBlockIsCovered(t *testing.T) {
 		}
 	}
 }
+
+// TestGuidesShowOutput requires an example with checked output in each guide, and no assertion in the text that readers see.
+func TestGuidesShowOutput(t *testing.T) {
+	// The example of the first is in a browser, and that of the second needs an AWS account.
+	notInATerminal := map[string]bool{"console.md": true, "lean.md": true}
+	assertion := regexp.MustCompile(`\| *grep -[qwx]|wc -l *\| *grep`)
+	for page, text := range pages(t) {
+		if filepath.Base(filepath.Dir(page)) != "guides" {
+			continue
+		}
+		blocks := parseBlocks(text)
+		if !notInATerminal[filepath.Base(page)] && !slices.ContainsFunc(blocks, func(b block) bool { return b.output != "" }) {
+			t.Errorf("%s has no command whose output is checked", page)
+		}
+		for _, b := range blocks {
+			if !b.has("hidden") && assertion.MatchString(b.code) {
+				t.Errorf("%s: show the output instead of asserting it:\n%s", page, b.code)
+			}
+		}
+	}
+}
