@@ -68,20 +68,25 @@ export function ProblemBadge({ problem, inFlight }: { problem: Problem; inFlight
 export function Diagnosis({ subscription }: { subscription: Subscription }) {
   const { problems = [], oldest, ready, in_flight, delayed } = subscription.status;
   const oldestIsShown = problems.some((problem) => problem.message?.id === oldest?.id);
+  const isEmpty = ready + in_flight + delayed === 0;
+  // An SNS subscription always starts at the latest message.
+  const startedLate = !subscription.sns && (subscription.config.start ?? "earliest") !== "earliest";
   return (
     <>
       <section class="stack" aria-label="Diagnosis">
-        {!problems.some(isHarm) && (
+        {problems.length === 0 && (
           <Callout tone="ok">
             <p>
               <strong>No problems found.</strong>{" "}
-              {ready + in_flight + delayed === 0 &&
+              {isEmpty &&
+                !startedLate &&
                 !subscription.status.dropped_unread &&
                 !subscription.status.trigger?.dropped &&
                 "All messages are finished."}
             </p>
           </Callout>
         )}
+        {isEmpty && startedLate && <LateStart subscription={subscription} />}
         {problems.map((problem) => (
           <ProblemCallout subscription={subscription} problem={problem} />
         ))}
@@ -95,6 +100,20 @@ export function Diagnosis({ subscription }: { subscription: Subscription }) {
         </Card>
       )}
     </>
+  );
+}
+
+/** Explains an empty backlog. The command is a dry run, because the seek also repeats finished messages. */
+function LateStart({ subscription: { topic, name, config, created_at } }: { subscription: Subscription }) {
+  const names = [topic, name].some((word) => word.startsWith("-")) ? `-- ${topic} ${name}` : `${topic} ${name}`;
+  return (
+    <Callout tone="info">
+      <p>
+        This subscription started at <Time value={config.start === "latest" ? created_at : String(config.start)} absolute />. Messages sent
+        before the start were not delivered, unless a seek has replayed them. To preview a replay:
+      </p>
+      <Command text={`spillway subscription seek --to earliest --dry-run ${names}`} />
+    </Callout>
   );
 }
 

@@ -18,6 +18,11 @@ const rateLimit = (limit?: RateLimitSettings) =>
 /** Unlike duration, it keeps fractions of a second. */
 const period = (seconds: number) => (Number.isInteger(seconds) ? duration(seconds) : `${seconds}s`);
 
+function startOf(start: Subscription["config"]["start"]) {
+  if (typeof start !== "string" || start === "earliest") return undefined;
+  return start === "latest" ? "Latest (messages sent after its creation)" : <Time value={start} absolute />;
+}
+
 function Group({ title, facts, tools }: { title: string; facts: Record<string, ComponentChildren>; tools?: ComponentChildren }) {
   return (
     <Card title={title} tools={tools}>
@@ -101,6 +106,7 @@ export function SubscriptionSettings({ subscription: { topic, name, config, crea
     "In flight per key": or(config.max_in_flight_per_key, (n) => `At most ${count(n)}`, "No limit"),
     "Fair between keys": config.fair ? "Yes" : "No",
     Filter: config.filter?.headers ? <Code value={JSON.stringify(config.filter.headers)} /> : "None",
+    Start: startOf(config.start),
     Created: <Time value={created_at} absolute />,
   };
   const rateLimits = { Overall: rateLimit(config.rate_limit), "Per key": rateLimit(config.rate_limit_per_key) };

@@ -82,7 +82,8 @@ func (d diagnosis) silentConsumer() *wire.Problem {
 	worst := slices.MaxFunc(silent, byClaims)
 	p := &wire.Problem{
 		Code: wire.ProblemConsumerSilent, Severity: wire.SeverityInfo, Since: worst.LastSeenAt, Cause: d.describeConsumer(worst),
-		Action: "If the consumer has crashed or hangs, restart it and release its messages. " +
+		Action: "If the consumer has crashed or hangs, restart it, and release its messages by their IDs: " +
+			`"` + d.command("pending release") + ` ID...". ` +
 			"If its work takes this long, use a shorter visibility timeout and extend the claims.",
 		Command: d.command("pending list", "--state", "in-flight"),
 	}

@@ -50,6 +50,9 @@ func TestSilentConsumer(t *testing.T) {
 			f.want()
 			f.Advance(time.Second)
 			f.wantCause("info consumer_silent 2", `Consumer "crashed" holds 2 messages`)
+			if action := f.want("info consumer_silent 2").Problems[0].Action; !strings.Contains(action, "spillway pending release orders worker ID") {
+				t.Errorf("got %q, want it to name pending release", action)
+			}
 
 			f.send("d")
 			f.Advance(3 * time.Minute)

@@ -260,19 +260,27 @@ func (d diagnosis) keyBlocked() *wire.Problem {
 		return nil
 	}
 	args := []string{d.topic, sub.Name, keys.Holder.ID.String()}
+	// Operators paste the command, so it must never be one that discards the message.
 	p := &wire.Problem{
 		Code: wire.ProblemKeyBlocked, Severity: wire.SeverityInfo, Messages: keys.Blocked, Cause: keyBlockedCause(keys),
-		Action:  "Fix the cause of the failure, or discard the message by skipping it. A dead-letter topic would take such messages automatically.",
-		Command: commandLine("pending skip", args),
+		Command: commandLine("pending show", args),
 	}
-	if sub.DeadLetters() && d.DeadLetterBlock == "" {
+	const lastResort = ` As a last resort, "pending skip" discards the message.`
+	switch {
+	case sub.DeadLetters() && d.DeadLetterBlock == "":
 		p.Action = fmt.Sprintf("Fix the cause of the failure, or move the message to the dead-letter topic now. It moves by itself after %s.",
 			count(sub.MaxDeliveries, "attempt"))
 		p.Command = commandLine("pending dead-letter", args)
-		return p
-	}
-	if sub.DeadLetters() {
-		p.Action = "Make the dead-letter topic usable, which keeps the message. Or discard the message by skipping it."
+	case sub.DeadLetters():
+		p.Action = "Fix the cause of the failure, or make the dead-letter topic usable, which keeps the message." + lastResort
+	case sub.Trigger != nil && sub.Trigger.SNS.Protocol != "":
+		p.Action = "Fix the subscriber. A RedrivePolicy keeps the messages that cannot be delivered." + lastResort
+	default:
+		dead := d.topic[:min(len(d.topic), queue.MaxNameBytes-len(".dead"))] + ".dead"
+		p.Command = commandLine("topic create", []string{dead})
+		p.Action = fmt.Sprintf("Fix the cause of the failure, or keep the message in a dead-letter topic: run %q, then %q, then %q.",
+			p.Command, d.command("subscription update", "--dead-letter-topic", dead, "--max-deliveries", "5"),
+			commandLine("pending dead-letter", args)) + lastResort
 	}
 	return p
 }

@@ -56,7 +56,7 @@ func (f *filter) cursorPrefix(r row) string {
 // arrange takes rows that are ordered by harm, and returns those of the requested severity in the requested order.
 func (f *filter) arrange(rows []row, shown []shownTopic) []row {
 	rows = slices.DeleteFunc(rows, func(r row) bool {
-		return f.severity == filterProblems && r.key.rank == rankHealthy || f.severity == filterErrors && r.key.rank > lastErrorRank
+		return f.severity == filterProblems && !r.key.rank.hasProblem() || f.severity == filterErrors && r.key.rank > lastErrorRank
 	})
 	if f.order == sortByHarm {
 		return rows

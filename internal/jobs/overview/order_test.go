@@ -74,3 +74,17 @@ func TestFilterKeepsTheTotals(t *testing.T) {
 		wantEqual(f.t, "totals", f.wantRows(overview.Query{Filter: "errors"}, "c/s:no_consumer").Totals, f.page(all).Totals)
 	})
 }
+
+func TestWaitingRowsPrecedeHealthyOnes(t *testing.T) {
+	simulate(t, system.Deps{}, func(f *fixture) {
+		f.create("a", "b", "paused")
+		f.Must(f.Topics.Pause(f.t.Context(), "b", true))
+		f.Must(f.Topics.Pause(f.t.Context(), "paused", true))
+		f.send("paused", 1)
+		f.wantPages(all, "paused/s:paused a/s b/s:paused")
+		earlierVersion := all
+		earlierVersion.Cursor = "31 a s"
+		f.wantRows(earlierVersion, "b/s:paused")
+		wantEqual(f.t, "rows with problems", f.page(all).Totals.WithProblems, 0)
+	})
+}

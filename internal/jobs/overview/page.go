@@ -105,7 +105,7 @@ func (c *Cache) refreshForPage(v *view, f *filter) {
 	r.run(ctx, share(1.0/2), changedRows)
 	r.audit(ctx, share(1.0/4))
 	r.run(ctx, share(1.0/2), func(t *shownTopic, s *Subscription) bool { return uncheckedRows(t, s) && f.matches(t, s) })
-	r.run(ctx, share(1.0/3), r.paced(func(t *shownTopic, s *Subscription) bool { return rankOf(t, s) != rankHealthy }))
+	r.run(ctx, share(1.0/3), r.paced(func(t *shownTopic, s *Subscription) bool { return rankOf(t, s).hasProblem() }))
 	onPage := r.rowsOnPage(f)
 	r.confirm(ctx, share(1.0/4), onPage, intervals{})
 	r.run(ctx, share(1.0/2), func(t *shownTopic, s *Subscription) bool { return r.needsCheck(t) && onPage(t, s) })
@@ -215,7 +215,7 @@ func (f *filter) page(rows []row) (page []row, next string) {
 		return rows, ""
 	}
 	k := rows[f.limit-1].key
-	return rows[:f.limit], f.cursorPrefix(rows[f.limit-1]) + fmt.Sprintf("%d %s %s", k.rank, k.topic, k.subscription)
+	return rows[:f.limit], f.cursorPrefix(rows[f.limit-1]) + fmt.Sprintf("%d %s %s", k.rank.swapForCursor(), k.topic, k.subscription)
 }
 
 // sortKey orders the rows. It has no counts, so a row moves only when it gets or loses a problem.
@@ -235,7 +235,7 @@ func parseCursor(cursor string) (*sortKey, error) {
 	}
 	if parts := strings.Split(cursor, " "); len(parts) == 3 {
 		if n, err := strconv.ParseUint(parts[0], 10, 8); err == nil && rank(n) <= rankHealthy {
-			return &sortKey{rank(n), parts[1], parts[2]}, nil
+			return &sortKey{rank(n).swapForCursor(), parts[1], parts[2]}, nil
 		}
 	}
 	return nil, queue.Invalid("cursor", nil, "is not a cursor returned by a list request")

@@ -53,7 +53,7 @@ func TestRowsAreOrderedWorstFirst(t *testing.T) {
 			q.Cursor = f.wantRows(q, row).NextCursor
 		}
 		wantEqual(f.t, "the cursor after the last page", q.Cursor, "")
-		for _, cursor := range []string{"a", "32 a s", "-1 a s", "1 a s x"} {
+		for _, cursor := range []string{"a", "33 a s", "-1 a s", "1 a s x"} {
 			_, err := f.Overview.Page(f.t.Context(), overview.Query{Cursor: cursor, Limit: 1})
 			teststore.WantCode(f.t, err, queue.CodeInvalidArgument)
 		}

@@ -26,8 +26,20 @@ const (
 	rankFailed      rank = 0 // the last check failed
 	lastErrorRank        = rankFailed + rank(len(byHarm))
 	lastWarningRank      = lastErrorRank + rank(len(byHarm))
-	rankHealthy          = lastWarningRank + 1
+	rankWaiting          = lastWarningRank + 1 // messages wait for a reason that does no harm yet
+	rankHealthy          = rankWaiting + 1
 )
+
+func (r rank) hasProblem() bool { return r <= lastWarningRank }
+
+// swapForCursor converts a rank to its number in a cursor, and back. Healthy rows keep the number that they have in the
+// cursors of versions without rankWaiting.
+func (r rank) swapForCursor() rank {
+	if r.hasProblem() {
+		return r
+	}
+	return rankWaiting + rankHealthy - r
+}
 
 // byHarm orders the problems of one severity: messages that are lost, then those that are stuck, then those that are late.
 var byHarm = [...]string{
@@ -48,6 +60,9 @@ func rankOf(t *shownTopic, s *Subscription) rank {
 	worst := rankHealthy
 	for _, p := range problems {
 		if !p.Harmful() {
+			if s != nil && s.Ready+s.InFlight+s.Delayed > 0 {
+				worst = min(worst, rankWaiting)
+			}
 			continue
 		}
 		switch p.Code { // a rank of their own would change the cursors that other versions have issued
@@ -97,7 +112,7 @@ func (r row) addTo(totals *wire.OverviewTotals, now time.Time) {
 		return
 	}
 	totals.Subscriptions++
-	if r.key.rank != rankHealthy {
+	if r.key.rank.hasProblem() {
 		totals.WithProblems++
 	}
 	totals.Ready, totals.InFlight, totals.Delayed = totals.Ready+s.Ready, totals.InFlight+s.InFlight, totals.Delayed+s.Delayed

@@ -46,7 +46,7 @@ func TestProblemsShowOnlyWhatTheCallerMaySee(t *testing.T) {
 		if len(problems) != 2 || problems[1].Code != wire.ProblemKeyBlocked || strings.Contains(string(got.body), "orders") {
 			t.Fatalf("%s: got %s, want two problems and no name outside the prefix", right, got.body)
 		}
-		wantEqual(t, "command", problems[1].Command, "spillway pending skip shop.live s "+a.messageID(0))
+		wantEqual(t, "command", problems[1].Command, "spillway pending show shop.live s "+a.messageID(0))
 		wantEqual(t, "oldest message", sub.Status.Oldest, problems[1].Message)
 		wantEqual(t, "key and reason", sub.Status.Oldest.Key+" "+sub.Status.Oldest.Reason, content)
 	}

@@ -73,9 +73,19 @@ test("problems: an explanation is shown, but neither looks nor counts like a pro
   assert.match(await page.locator(".stats").innerText(), /With problems\s+1\s+of 3 subscriptions/);
 
   await visit(page, workers("retrying"), "If this is unexpected:");
-  await shows(region(page, "Diagnosis"), "No problems found.");
+  assert.equal(await page.getByText("No problems found.").count(), 0);
   assert.equal(await region(page, "Diagnosis").locator(".callout.warning, .callout.error").count(), 0);
   await screenshots(page, "explanation");
+});
+
+test("problems: an empty backlog is explained by a late start", async (t, open) => {
+  const server = await Server.start(t);
+  await server.topic("late", { messages: jobs(1) });
+  await server.api("PUT", "topics/late/subscriptions/workers", { start: "latest" });
+  const page = await open(view(server, workers("late")), {});
+  await shows(region(page, "Diagnosis"), "before the start were not delivered");
+  assert.equal(await page.getByText("All messages are finished.").count(), 0);
+  await visit(page, `${workers("late")}/settings`, "Latest (messages sent after its creation)");
 });
 
 async function heldMessage(t, open) {

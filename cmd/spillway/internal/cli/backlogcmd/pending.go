@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -151,6 +152,9 @@ func pendingChange(env *app.Env, action *pendingAction) *cobra.Command {
 			}
 			return err
 		}
+		if req.All && result.Changed == 0 && action.action == wire.ActionRetry {
+			defer explainNoRetry(ctx, env, s, args[0], args[1])
+		}
 		return printPendingResult(env, s, args, action, &req, result)
 	})
 	c.Long = action.short + ".\n\n" + action.long
@@ -167,6 +171,34 @@ func pendingChange(env *app.Env, action *pendingAction) *cobra.Command {
 		fs.StringVar(&req.Reason, "reason", "", "`text` to record as the reason of the dead letters")
 	}
 	return c
+}
+
+// explainNoRetry says why retry --all found no backoff to end. The command has succeeded even if the status cannot be read.
+func explainNoRetry(ctx context.Context, env *app.Env, s *app.Connection, topic, name string) {
+	_ = s.WithTimeout(ctx, func(ctx context.Context) error {
+		sub, err := s.Client.GetSubscription(ctx, topic, name)
+		if err == nil && sub.Status != nil {
+			env.Notify("%s", noRetryReason(sub, time.Now()))
+		}
+		return err
+	})
+}
+
+func noRetryReason(sub *client.Subscription, now time.Time) string {
+	st, status := sub.Status, render.CommandOn("status", sub.Topic, sub.Name)
+	const none = "no message is in a backoff"
+	switch {
+	case st.Ready == 0 && st.Delayed > 0:
+		return "the waiting messages cannot be retried now; to see why: " + status
+	case st.Ready == 0:
+		return none
+	}
+	due := none + "; " + render.MessageCount(st.Ready) + " can already be delivered"
+	if st.Trigger != nil && st.Trigger.RetryAt.Millis().Time().After(now) {
+		return due + ", but the trigger's target has failed, and its next attempt is " +
+			render.RelativeTime(now.Sub(st.Trigger.RetryAt.Millis().Time()))
+	}
+	return due + "; for details: " + status
 }
 
 // selectedIDs validates the ID arguments before anything is changed, and removes duplicates.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -24,10 +25,16 @@ func EventsCommand(env *app.Env) *cobra.Command {
 	var follow bool
 	limit := 20
 	c := &cobra.Command{
-		Use:     "events",
+		Use:     "events [TOPIC]",
 		Short:   "Show splits, merges and hot segments, oldest first",
-		Example: "  spillway events --topic orders --follow",
-		RunE: func(c *cobra.Command, _ []string) error {
+		Example: "  spillway events orders --follow",
+		RunE: func(c *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				if topic != "" && topic != args[0] {
+					return exit.Usagef("specify either TOPIC or --topic, not both")
+				}
+				topic = args[0]
+			}
 			if err := app.CheckRange("--limit", limit, 1, queue.MaxPageSize); err != nil {
 				return err
 			}
@@ -40,7 +47,7 @@ func EventsCommand(env *app.Env) *cobra.Command {
 		},
 	}
 	fs := c.Flags()
-	fs.StringVar(&topic, "topic", "", "show only events of this `topic`")
+	fs.StringVar(&topic, "topic", "", "show only events of this `topic`, like the argument TOPIC")
 	fs.IntVar(&limit, "limit", limit, "maximum number of past events to show")
 	fs.BoolVar(&follow, "follow", false, "keep printing new events until interrupted")
 	_ = c.RegisterFlagCompletionFunc("topic", func(c *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {

@@ -226,9 +226,9 @@ func overviewSummary(o *wire.Overview, selection client.OverviewOptions) []strin
 		}
 		return []string{"there are no topics; create one with: spillway topic create NAME"}
 	}
-	lines := []string{fmt.Sprintf("%s in %s, %s with problems; the oldest row was checked %s ago",
+	lines := []string{fmt.Sprintf("%s in %s, %s with problems%s; the oldest row was checked %s ago",
 		render.Plural(uint64(t.Subscriptions), "subscription"), render.Plural(uint64(t.Topics), "topic"),
-		problemCount(o), render.WholeSeconds(&t.Age))}
+		problemCount(o), waitingCount(o.Rows), render.WholeSeconds(&t.Age))}
 	if t.Unchecked > 0 || t.MoreTopics {
 		count := render.Plural(uint64(t.Unchecked), "topic")
 		if t.MoreTopics {
@@ -270,6 +270,20 @@ func problemCount(o *wire.Overview) string {
 		return render.Plural(topics, "topic")
 	}
 	return render.Plural(subscriptions, "subscription") + " and " + render.Plural(topics, "topic")
+}
+
+// waitingCount returns a clause that counts the rows whose messages wait for a reason that does no harm yet, if there are any.
+func waitingCount(rows []wire.OverviewRow) string {
+	var n uint64
+	for _, row := range rows {
+		if len(row.Problems) > 0 && !hasProblem(row) && row.Ready+row.InFlight+row.Delayed > 0 {
+			n++
+		}
+	}
+	if n == 0 {
+		return ""
+	}
+	return ", " + units.Group(n) + " with waiting messages"
 }
 
 // topicStatus is an entry of the JSON that status prints without arguments. It extends an entry of the topic list.

@@ -2,6 +2,7 @@ package statuscmd
 
 import (
 	"context"
+	"fmt"
 	"strings"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
@@ -68,7 +69,7 @@ func problemsText(t *client.Topic, all []*client.Subscription) string {
 				out = &explanations
 			}
 			out.WriteString(render.ProblemSection(p, " in subscription "+render.WithEndpoint(sub.Name, sub.SNS),
-				[2]string{"more", render.CommandOn("status", sub.Topic, sub.Name)}) + "\n")
+				[2]string{"hint", misspellingHint(p, sub, all)}, [2]string{"more", render.CommandOn("status", sub.Topic, sub.Name)}) + "\n")
 		}
 	}
 	if topiccmd.AtBacklogLimit(t) && !backlogReported {
@@ -98,6 +99,9 @@ func subscriptionRows(all []*client.Subscription) (rows [][2]any) {
 			counts = render.SubscriberText(sub.SNS) + "; " + counts
 		}
 		rows = append(rows, [2]any{"subscription " + sub.Name, counts})
+		for _, row := range topiccmd.StartRows(sub) {
+			rows = append(rows, [2]any{fmt.Sprint("  ", row[0]), row[1]})
+		}
 	}
 	return rows
 }

@@ -3,6 +3,7 @@ package topiccmd
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
@@ -41,7 +42,34 @@ func seekLoss(ctx context.Context, s *app.Connection, topic, name string, to cli
 	if err != nil {
 		return app.Loss{}, err
 	}
-	return app.Loss{Messages: e.Skipped, Effect: fmt.Sprintf("move %s and skip %s", render.Subject(topic, name), skippedCount(e))}, nil
+	effect := fmt.Sprintf("move %s, skip %s, and deliver %s", render.Subject(topic, name), skippedCount(e), remainingCount(e))
+	return app.Loss{Messages: e.Skipped, Effect: effect}, nil
+}
+
+// seekCountTimeout limits how long counting may delay a seek.
+const seekCountTimeout = 5 * time.Second
+
+// seekOutcome returns a clause that says how many messages a seek will deliver, or "" if they cannot be counted. It must be
+// called before the seek, because running consumers take the messages at once.
+func seekOutcome(ctx context.Context, s *app.Connection, topic, name string, to client.Position) string {
+	limit := seekCountTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/4)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	e, err := s.Client.DryRunSubscription(ctx, topic, name, client.SubscriptionChange{Seek: &wire.SeekRequest{To: &to}})
+	if err != nil {
+		return ""
+	}
+	return "; " + remainingCount(e) + " will be delivered"
+}
+
+func remainingCount(e *client.SubscriptionEffect) string {
+	if e.UpperBound {
+		return render.UpTo(e.Remaining, "message")
+	}
+	return render.MessageCount(e.Remaining)
 }
 
 func skippedCount(e *client.SubscriptionEffect) string {

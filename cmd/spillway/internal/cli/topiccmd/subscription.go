@@ -226,7 +226,8 @@ func subscriptionSeek(env *app.Env) *cobra.Command {
 	var position client.Position
 	c := env.APICommand("seek TOPIC SUBSCRIPTION --to POSITION", "Move a subscription back to replay messages, or forward to skip them",
 		func(ctx context.Context, s *app.Connection, args []string) error {
-			return env.NotifyOnSuccess(s.Client.Seek(ctx, args[0], args[1], position), "moved subscription %s of topic %s", args[1], args[0])
+			outcome := seekOutcome(ctx, s, args[0], args[1], position)
+			return env.NotifyOnSuccess(s.Client.Seek(ctx, args[0], args[1], position), "moved subscription %s of topic %s%s", args[1], args[0], outcome)
 		})
 	c.Example = `  spillway subscription seek orders billing --to earliest
   spillway subscription seek orders billing --to 2h

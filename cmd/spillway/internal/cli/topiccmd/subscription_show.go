@@ -47,6 +47,10 @@ func describeSubscription(sub *client.Subscription) *description {
 		d.add(progressRows(sub)...)
 	}
 	config := &sub.Config
+	if config.Start != nil {
+		d.addSetting("start", startText(sub), wire.Earliest)
+	}
+	d.add(earlierMessagesRows(sub)...)
 	d.addSetting("ordering", render.Optional(config.Ordering), client.OrderingNone)
 	d.add([2]any{"visibility timeout", render.Seconds(config.VisibilityTimeout)})
 	d.addSetting("max latency", maxLatencyText(config.MaxLatency), maxLatencyText(nil))
@@ -71,6 +75,39 @@ func describeSubscription(sub *client.Subscription) *description {
 		addSegments(d, sub.Status)
 	}
 	return d
+}
+
+// startText formats the start position that the subscription was created with, which must be known.
+func startText(sub *client.Subscription) string {
+	switch start := sub.Config.Start; {
+	case start.Word == wire.Latest:
+		return "latest, which was " + sub.CreatedAt.String()
+	case start.Time != 0:
+		return start.Time.String()
+	default:
+		return start.Word
+	}
+}
+
+// earlierMessagesRows explains that a subscription did not begin with the topic's first message, which its counts do not
+// show. The command is a dry run, because the seek also repeats finished messages. For SNS, that start is the only one.
+func earlierMessagesRows(sub *client.Subscription) [][2]any {
+	if start := sub.Config.Start; start == nil || start.Word == wire.Earliest || sub.SNS != nil {
+		return nil
+	}
+	return [][2]any{
+		{"earlier messages", "messages sent before the start were not delivered, unless a seek has replayed them"},
+		{"preview a replay", render.CommandOn("subscription seek --to earliest --dry-run", sub.Topic, sub.Name)},
+	}
+}
+
+// StartRows returns the start position and its consequence, or nothing if the subscription has the default start.
+func StartRows(sub *client.Subscription) [][2]any {
+	rows := earlierMessagesRows(sub)
+	if rows == nil {
+		return nil
+	}
+	return append([][2]any{{"start", startText(sub)}}, rows...)
 }
 
 // progressRows describes the messages and the trigger of a subscription, which must have a status.
