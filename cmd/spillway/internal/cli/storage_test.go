@@ -158,6 +158,8 @@ func TestStorageUsageErrors(t *testing.T) {
 		"serve --data folder SPILLWAY_POSTGRES=DB":                 "--data: cannot be used with SPILLWAY_POSTGRES",
 		"serve --config data.yaml SPILLWAY_POSTGRES=DB":            "data.yaml:1: data: cannot be used with SPILLWAY_POSTGRES",
 		"serve --postgres DB SPILLWAY_AWS=true":                    "SPILLWAY_AWS: aws: cannot be used with --postgres",
+		"serve --bucket-endpoint http://in":                        "--bucket-endpoint: only with --postgres or --backup-to",
+		"restore x.tar --bucket-endpoint http://in":                "--bucket-endpoint: only with --postgres or a backup at s3://",
 		"serve --config blank.yaml":                                "blank.yaml:1: postgres: is empty",
 		"backup x.tar --postgres DB --data folder":                 "--data: cannot be used with --postgres",
 		"backup x.tar --postgres DB --endpoint http://127.0.0.1:1": "--endpoint: cannot be used with --postgres",

@@ -177,8 +177,12 @@ func runBackup(ctx context.Context, env *app.Env, r *backupRun, create backupSou
 		return err
 	}
 	if r.file != "-" && r.file != os.Stdout.Name() {
+		earlier, statErr := os.Stat(r.file)
 		if err := saveBackup(r.file, write); err != nil {
 			return err
+		}
+		if statErr == nil && earlier.Mode().IsRegular() && earlier.Size() > 0 {
+			env.Notify("replaced the earlier backup in %s, which was written at %s", r.file, earlier.ModTime().Format(time.RFC3339))
 		}
 		return r.printSummary(env.Stdout, "backed up", done)
 	}

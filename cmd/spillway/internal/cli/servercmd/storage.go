@@ -120,6 +120,18 @@ func (s storageSelection) explicit(flag string) bool {
 	return s.has(flag) && s.sources[flag] != setting.Variable(flag)
 }
 
+// orBackup completes the error about a flag that the command also accepts for a continuous backup.
+func (s storageSelection) orBackup(flag string) string {
+	switch {
+	case !slices.Contains(backupOptions, flag):
+	case s.fs.Lookup("backup-to") != nil:
+		return " or --backup-to"
+	case s.fs.Lookup("time") != nil: // the commands that read a continuous backup
+		return " or a backup at s3://BUCKET/PREFIX"
+	}
+	return ""
+}
+
 // resolve returns the storage that the flags name, or nil if they name neither a database nor a table.
 func (s storageSelection) resolve() (*fleet.Storage, error) {
 	if s.has("postgres") {
@@ -131,7 +143,7 @@ func (s storageSelection) resolve() (*fleet.Storage, error) {
 	}
 	for _, flag := range slices.Concat(postgresOptions, bucketOptions) {
 		if s.explicit(flag) && !s.forBackup(flag) {
-			return nil, exit.Usagef("--%s: only with --postgres", flag)
+			return nil, exit.Usagef("--%s: only with --postgres%s", flag, s.orBackup(flag))
 		}
 	}
 	switch {
@@ -143,7 +155,7 @@ func (s storageSelection) resolve() (*fleet.Storage, error) {
 	case s.explicit("bucket") && s.bucket.Name != "":
 		return nil, exit.Usagef("--bucket: only with --aws or --postgres")
 	case s.explicit("region") && s.bucket.Region != "" && !s.usesBackup:
-		return nil, exit.Usagef("--region: only with --aws or --postgres")
+		return nil, exit.Usagef("--region: only with --aws or --postgres%s", s.orBackup("region"))
 	}
 	return nil, nil
 }
