@@ -63,13 +63,12 @@ func (r *resource) retentionWarning(ctx context.Context, c *client.Client) (stri
 	if t.Config.Retention != nil {
 		retention = *t.Config.Retention
 	}
-	isSet := func(seconds *float64) bool { return seconds != nil && *seconds > 0 }
 	createdAsQueue := t.Config.Attributes[topics.OriginAttribute] == sqsapi.Subscription
-	if createdAsQueue || isSet(retention.Consumed) || orEmpty(t.Config.Compaction) == client.CompactionLatestPerKey {
+	if createdAsQueue || isPositive(retention.Consumed) || orEmpty(t.Config.Compaction) == client.CompactionLatestPerKey {
 		return "", nil
 	}
 	period := "without an age limit"
-	if isSet(retention.Age) {
+	if isPositive(retention.Age) {
 		period = "for " + units.FormatPeriod(retention.Age)
 	}
 	return fmt.Sprintf("%s: the queue %s keeps its messages %s, even deleted ones, because it was created as a topic. "+

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -15,8 +16,9 @@ import (
 
 // Options are the settings of the server that a dry run imitates.
 type Options struct {
-	Retention topics.Retention
-	Triggers  target.Options
+	Retention       topics.Retention
+	MaxBacklogBytes int64
+	Triggers        target.Options
 }
 
 // ErrAppliesOnce marks a file whose entries contradict each other.
@@ -76,18 +78,23 @@ func (d Declarations) ValidateAsNew() (err error) {
 }
 
 // ValidateWithoutData rejects entries that could not be created, and warns about those that depend on existing data.
-func (d Declarations) ValidateWithoutData(ctx context.Context, o Options, logger *slog.Logger) error {
+// needsData reports whether there were such warnings.
+func (d Declarations) ValidateWithoutData(ctx context.Context, o Options, logger *slog.Logger) (needsData bool, _ error) {
 	if err := d.ValidateAsNew(); err != nil {
-		return err
+		return false, err
 	}
+	applied := map[string]bool{}
 	api := dryrun.New(dryrun.NoRecords(ctx), dryrun.Options{Retention: o.Retention})
 	for _, r := range d {
-		switch err := applyAll(ctx, api, []*resource{r}, applyOptions{}); {
+		selfContained := r.dependsOnlyOn(applied)
+		err := applyAll(ctx, api, []*resource{r}, applyOptions{})
+		applied[r.name], needsData = err == nil && !r.deleted, needsData || err != nil
+		switch {
 		case err == nil:
-		case r.schedule != "": // a schedule needs only its topic, which the file declares
-			return err
 		case r.missingDependency != nil:
 			logger.Warn(r.missingDependency.Error())
+		case selfContained:
+			return false, err
 		default:
 			logger.Warn("the server starts only if its data has what this entry needs: " + err.Error())
 		}
@@ -96,7 +103,24 @@ func (d Declarations) ValidateWithoutData(ctx context.Context, o Options, logger
 	if err == nil {
 		d.LogWarnings(ctx, c.Client, logger)
 	}
-	return err
+	return needsData, err
+}
+
+// dependsOnlyOn reports whether everything that the entry refers to is among the applied entries, so that existing data
+// cannot supply anything that it lacks. It returns false for SQS and SNS resources, whose attributes can refer to more.
+func (r *resource) dependsOnlyOn(applied map[string]bool) bool {
+	switch r.kind {
+	case "schedule": // it needs only its topic, which the file declares
+		return true
+	case "trigger": // it has the name of its subscription
+		if !applied[r.name] {
+			return false
+		}
+	case "topic", "link", "subscription":
+	default:
+		return false
+	}
+	return !r.deleted && !slices.ContainsFunc(r.topics, func(name string) bool { return name != "" && name != r.name && !applied[name] })
 }
 
 // ValidateEntries returns the error of the first entry that is invalid regardless of the data. An entry that is valid only

@@ -102,6 +102,8 @@ type serveFlags struct {
 	overriding string
 	// storageNamed reports whether a flag or a variable, and not only the file, selects the storage.
 	storageNamed bool
+	// dataNamed reports whether the data folder is set in any way, including in the file.
+	dataNamed bool
 }
 
 const serveHelp = `Run a server. By default it listens on the loopback interface and stores its data in a local folder; it can
@@ -212,6 +214,10 @@ func serve(
 	ctx context.Context, env *app.Env, startServer StartFunc, readRecords ReadRecordsFunc, cfg *serverConfig, reloads <-chan os.Signal,
 ) (err error) {
 	f, o, logger := cfg.flags, cfg.options, cfg.options.Logger
+	dataWarning := cfg.dataFolderWarning() // before the start creates the folder
+	if dataWarning != "" {
+		logger.Warn(dataWarning)
+	}
 	if err := validateBeforeRaise(context.WithoutCancel(ctx), env, readRecords, cfg); err != nil {
 		return err
 	}
@@ -222,6 +228,7 @@ func serve(
 			return server.declared.Load().Apply(ctx, api, slog.New(slog.DiscardHandler))
 		}
 		server.api = api
+		cfg.declared.LogMissedDefaults(ctx, api, o.reconcileOptions(), logger)
 		return cfg.declared.Apply(ctx, api, logger)
 	}
 	started := time.Now()
@@ -235,7 +242,7 @@ func serve(
 		return err
 	}
 	logger.Debug("started", "seconds", time.Since(started).Seconds())
-	err = announce(env, *f, o, server)
+	err = announce(env, *f, o, server, dataWarning)
 	for running := err == nil; running; {
 		select {
 		case <-reloads:
@@ -268,7 +275,7 @@ func closeServer(ctx context.Context, s Server, drainDelay time.Duration) error 
 }
 
 // announce prints the server's address and some commands to try, and writes the address file.
-func announce(env *app.Env, f serveFlags, o ServerOptions, s Server) error {
+func announce(env *app.Env, f serveFlags, o ServerOptions, s Server, dataWarning string) error {
 	self := selfCommand(env)
 	flags := ""
 	if s.URL() != app.DefaultEndpoint {
@@ -284,6 +291,9 @@ func announce(env *app.Env, f serveFlags, o ServerOptions, s Server) error {
   echo 'hello' | %[1]s produce orders%[2]s
   %[1]s consume orders billing --create%[2]s`, self, flags)
 	places := "Data is in " + o.where()
+	if dataWarning != "" {
+		places += "\nWARNING: " + dataWarning
+	}
 	if f.backup.to != "" {
 		places += "\nIts backup goes to " + f.backup.to
 	}

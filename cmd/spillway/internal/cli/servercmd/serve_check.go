@@ -48,6 +48,9 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 	if len(o.Outboxes.URLs) > 0 {
 		env.Notify("the outbox databases were not contacted; check each with spillway outbox status URL")
 	}
+	if warning := cfg.dataFolderWarning(); warning != "" {
+		env.Warn(warning)
+	}
 	cfg.declared.LogNotices(o.Logger)
 	compared := false
 	compare := func(records dryrun.Records) error {
@@ -94,17 +97,34 @@ func checkServer(ctx context.Context, env *app.Env, readRecords ReadRecordsFunc,
 		env.Notify("there is no data in %s yet, so the server would start empty", o.where())
 		return compare(dryrun.NoRecords(ctx))
 	}
-	if err := cfg.declared.ValidateWithoutData(ctx, o.reconcileOptions(), o.Logger); err != nil {
+	if noData {
+		return checkWithoutData(ctx, env, cfg, "there is none in "+o.where()+" yet")
+	}
+	return checkWithoutData(ctx, env, cfg, exit.Line(err, ""))
+}
+
+// checkWithoutData checks the file on its own. reason says why the data was not read.
+func checkWithoutData(ctx context.Context, env *app.Env, cfg *serverConfig, reason string) error {
+	o := &cfg.options
+	needsData, err := cfg.declared.ValidateWithoutData(ctx, o.reconcileOptions(), o.Logger)
+	if err != nil {
 		return err
 	}
 	if err := checkBackup(ctx, env, cfg, false); err != nil {
 		return err
 	}
-	reason := exit.Line(err, "")
-	if noData {
-		reason = "there is none in " + o.where() + " yet"
+	if !needsData {
+		env.Notify("the configuration is valid; it was not compared with the data: %s", reason)
+		return nil
 	}
-	env.Notify("the configuration is valid; it was not compared with the data: %s", reason)
+	flag := "--data FOLDER"
+	if o.usesPostgres() {
+		flag = "--postgres URL"
+	} else if o.Shared != nil {
+		flag = "--aws"
+	}
+	env.Notify("the check is incomplete, because the configuration was not compared with the data: %s", reason)
+	env.Notify("a server without data would not start with this file: declare what it refers to, or check it against the data with %s", flag)
 	return nil
 }
 
@@ -175,6 +195,7 @@ func reportResult(
 	if err != nil {
 		return err
 	}
+	declared.LogMissedDefaults(ctx, dryrun.New(records, dryrun.Options{}), o.reconcileOptions(), o.Logger)
 	declared.LogWarnings(ctx, c, o.Logger)
 	all, err := topiccmd.ListTriggers(ctx, c, nil)
 	for _, t := range all {

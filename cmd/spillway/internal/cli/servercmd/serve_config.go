@@ -72,8 +72,8 @@ func loadSettings(env *app.Env, c *cobra.Command, f *serveFlags, sources setting
 	token := *c.Flag("token-file") // handled separately: it has two variables, which configure reads
 	token.Changed = token.Changed || app.Getenv(env.LookupEnv, app.EnvToken)+app.Getenv(env.LookupEnv, app.EnvTokenFile) != ""
 	fs.AddFlag(&token)
-	if path := cmp.Or(f.config, app.Getenv(env.LookupEnv, setting.Variable("config"))); path != "" {
-		file, err := setting.Read(path)
+	if f.config = cmp.Or(f.config, app.Getenv(env.LookupEnv, setting.Variable("config"))); f.config != "" {
+		file, err := setting.Read(f.config)
 		if err != nil {
 			return err
 		}
@@ -84,6 +84,7 @@ func loadSettings(env *app.Env, c *cobra.Command, f *serveFlags, sources setting
 			f.overriding = overridingToken(env, file)
 		}
 	}
+	f.dataNamed = fs.Changed("data")
 	if keys := fs.Lookup("aws-keys"); keys.Changed && keys.Value.String() == "" { // an unset shell variable must not disable authentication
 		return exit.Usagef("--aws-keys: is empty")
 	}
@@ -251,7 +252,7 @@ func (o *ServerOptions) validate() error {
 }
 
 func (o *ServerOptions) reconcileOptions() reconcile.Options {
-	return reconcile.Options{Retention: o.Retention, Triggers: o.Triggers}
+	return reconcile.Options{Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Triggers: o.Triggers}
 }
 
 // targetFlags control which targets the triggers of a server may call.
