@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 )
 
 // fixRedeploy is the fix for most drift from the deployed configuration.
@@ -99,18 +101,20 @@ func checkAPI(f *Facts) []Finding {
 	return append(out, checkGrowth(f))
 }
 
-// checkGrowth reports topics that grow without bound. That may be intended, so it is not a warning.
+// checkGrowth warns about topics that grow without bound. That may be intended, so it is not a failure.
 func checkGrowth(f *Facts) Finding {
 	c, g := check{"topics.retention", ""}, f.API.Growth.Value
-	text := "no topic grows without bound"
-	if g.Topics > 0 {
-		text = fmt.Sprintf("%d grow without bound and keep %d MB, most of it in %s; to limit one: spillway topic update TOPIC --retention-age 30d",
-			g.Topics, g.Bytes/1e6, g.Largest)
-	}
+	scope := ""
 	if g.Partial {
-		text = "among the topics that were checked, " + text
+		scope = "among the topics that were checked, "
 	}
-	return c.expect(f.API.Growth.Failure, f.API.permission(), true, Finding{}, text)
+	growing := fmt.Sprintf("%d topics grow without bound and store %s; the largest is %s", g.Topics, units.FormatBytes(float64(g.Bytes)), g.Largest)
+	if g.Topics == 1 {
+		growing = fmt.Sprintf("topic %s grows without bound and stores %s", g.Largest, units.FormatBytes(float64(g.Bytes)))
+	}
+	const fix = "unless the messages must be kept forever: spillway topic update TOPIC --retention-age 30d"
+	return c.expect(f.API.Growth.Failure, f.API.permission(), g.Topics == 0, c.bad(Warn, fix, "%s%s", scope, growing),
+		scope+"no topic grows without bound")
 }
 
 func checkInvoke(f *Facts) Finding {

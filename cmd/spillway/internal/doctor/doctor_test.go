@@ -172,7 +172,10 @@ func TestMisconfigurationsAreReported(t *testing.T) {
 		"unknown version":     {func(f *doctor.Facts) { f.Stack.Value.Version = "devel" }, "unknown version", "devel"},
 		"growing topics": {func(f *doctor.Facts) {
 			f.API.Growth = fact(doctor.Growth{Topics: 2, Bytes: 3e9, Largest: "orders", Partial: true})
-		}, "", ""},
+		}, "warn topics.retention", "that were checked, 2 topics grow without bound and store 3.00 GB; the largest is orders"},
+		"one growing topic": {func(f *doctor.Facts) {
+			f.API.Growth = fact(doctor.Growth{Topics: 1, Bytes: 21, Largest: "orders"})
+		}, "warn topics.retention", "topic orders grows without bound and stores 21 B"},
 		"topics not read":    {func(f *doctor.Facts) { f.API.Growth.Failure = &doctor.LookupError{Kind: doctor.Denied} }, "unknown topics.retention", "execute-api:Invoke"},
 		"other API":          {func(f *doctor.Facts) { f.API.Same = fact(false) }, "warn api.document", ""},
 		"function unhealthy": {func(f *doctor.Facts) { f.API.Probes[doctor.Consume] = fact("corrupt") }, "fail api.consume", "corrupt"},
