@@ -177,6 +177,7 @@ func commandGroups(env *app.Env, p Program) []commandGroup {
 		}},
 		{"Operate servers", []*cobra.Command{
 			servercmd.DoctorCommand(env),
+			awscmd.SelftestCommand(env),
 			servercmd.HealthCommand(env),
 			statuscmd.ServersCommand(env),
 			statuscmd.WhoamiCommand(env),
@@ -190,7 +191,6 @@ func commandGroups(env *app.Env, p Program) []commandGroup {
 		{"Run on AWS Lambda", []*cobra.Command{
 			awscmd.CostCommand(env),
 			awscmd.DeployCommand(env),
-			awscmd.SelftestCommand(env),
 			awscmd.UndeployCommand(env),
 		}},
 	}
