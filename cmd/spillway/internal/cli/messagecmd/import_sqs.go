@@ -106,7 +106,7 @@ func importFromSQS(ctx context.Context, env *app.Env, topic, source string, f *i
 	j.notifyRisks(ctx, dedup)
 	started := time.Now()
 	err = j.drain(ctx, dedup, started)
-	return cmp.Or(j.outcome(err), j.printSummary(ctx, time.Since(started)))
+	return cmp.Or(j.outcome(err), j.printSummary(ctx, started))
 }
 
 // notifyRisks reports the settings of the queue and the topic that can repeat, reorder or divert messages.
@@ -243,8 +243,8 @@ type sqsImportSummary struct {
 	Remaining  *sqsdrain.Remaining `json:"remaining,omitempty"`
 }
 
-func (j *sqsImport) printSummary(ctx context.Context, elapsed time.Duration) (err error) {
-	c := &j.counts
+func (j *sqsImport) printSummary(ctx context.Context, started time.Time) (err error) {
+	c, elapsed := &j.counts, time.Since(started)
 	out := sqsImportSummary{
 		Messages: c.Stored.Load(), Bytes: c.Bytes.Load(), Failed: c.Failed.Load(), Duplicates: c.Duplicates.Load(), Seconds: elapsed.Seconds(),
 	}
@@ -254,6 +254,9 @@ func (j *sqsImport) printSummary(ctx context.Context, elapsed time.Duration) (er
 		}
 	}
 	return j.s.PrintResult(j.Stdout, out, func() string {
+		if last := c.LastStoredAt.Load(); last != nil {
+			elapsed = last.Sub(started) // the final wait for an empty queue would distort the rate
+		}
 		text := fmt.Sprintf("imported %s, %s in %s\n",
 			render.MessagesText(out.Messages, out.Failed, elapsed), units.FormatBytes(float64(out.Bytes)), elapsed.Round(time.Millisecond))
 		if out.Duplicates > 0 {

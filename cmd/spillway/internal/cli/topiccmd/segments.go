@@ -91,6 +91,11 @@ func showSegments(ctx context.Context, env *app.Env, s *app.Connection, topic st
 	columns := []string{"SEGMENT", "SLOTS", "STATE", "EPOCH", "FIRST", "NEXT", "BYTES", "RATE", "LOAD", "CREATED"}
 	if f.all { // the history in creation order, with predecessors and successors
 		columns = append(columns, "SEALED", "FROM", "INTO")
+		if !s.JSON { // the server orders the segments of one split by their random IDs
+			slices.SortStableFunc(list, func(a, b *client.Segment) int {
+				return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.Range.Lo, b.Range.Lo))
+			})
+		}
 	} else { // the open segments in slot order
 		list = slices.DeleteFunc(list, func(seg *client.Segment) bool { return seg.State != "open" })
 		slices.SortFunc(list, func(a, b *client.Segment) int { return cmp.Compare(a.Range.Lo, b.Range.Lo) })

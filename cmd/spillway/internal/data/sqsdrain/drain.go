@@ -67,7 +67,11 @@ type Options struct {
 
 // Counts is the progress of a run. Stored includes Duplicates. LeftInSQS is the number of messages that SQS still counted
 // when a run without failures found no more to receive.
-type Counts struct{ Stored, Bytes, Duplicates, Failed, LeftInSQS atomic.Uint64 }
+type Counts struct {
+	Stored, Bytes, Duplicates, Failed, LeftInSQS atomic.Uint64
+	// LastStoredAt is nil until a message is stored.
+	LastStoredAt atomic.Pointer[time.Time]
+}
 
 type drain struct {
 	Options

@@ -38,6 +38,7 @@ func (d *drain) store(ctx context.Context, pending []types.Message, guard *clien
 				stored = append(stored, sources[i])
 				d.markStored(sources[i])
 				d.counts.Stored.Add(1)
+				d.counts.LastStoredAt.Store(new(time.Now()))
 				d.counts.Bytes.Add(uint64(len(request[i].Body)))
 				if result.Duplicate {
 					d.counts.Duplicates.Add(1)
