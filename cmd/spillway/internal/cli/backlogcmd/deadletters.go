@@ -38,6 +38,10 @@ func DeadLettersCommand(env *app.Env) *cobra.Command {
 			} else {
 				err = listDeadLetters(ctx, s, args[0], o, found)
 			}
+			searched := cmp.Or(o.Search, o.Pattern, o.Reason, o.SourceTopic, o.SourceSubscription, f.cursor) != ""
+			if !searched && found.cursor == "" { // a complete listing needs no summary
+				return err
+			}
 			return env.NotifyOnSuccess(err, "%s", found.summary())
 		})
 	c.Long = c.Short + `.

@@ -13,7 +13,6 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -134,13 +133,13 @@ func runRedrive(ctx context.Context, env *app.Env, topic string, f *redriveFlags
 	if err != nil {
 		return err
 	}
-	switch err := printRedrive(s, r); {
+	switch err := printRedrive(s, topic, r); {
 	case err != nil || f.noWait:
 		return err
 	case r.MatchedNothing():
 		return nothingMatches(topic, &r.Filter)
 	case r.State != wire.RedriveDone || r.Skipped > 0:
-		return fmt.Errorf("not all messages were %s: %s", redriveVerb(r), cmp.Or(r.Reason, "the redrive was canceled"))
+		return fmt.Errorf("not all messages were %s: %s", redriveVerb(r), cmp.Or(r.Reason, "the "+redriveNoun(r)+" was canceled"))
 	}
 	return nil
 }
@@ -181,6 +180,13 @@ func nothingMatches(topic string, f *client.RedriveFilter) error {
 			topic + " --by-pattern"
 	}
 	return &queue.Error{Op: "select dead letters", Subject: topic, Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound, Message: text}
+}
+
+func redriveNoun(r *client.Redrive) string {
+	if r.Discard {
+		return "discard"
+	}
+	return "redrive"
 }
 
 func redriveVerb(r *client.Redrive) string {
@@ -231,7 +237,7 @@ func awaitRedrive(
 	})
 	bar.End()
 	if err != nil {
-		env.Notify("the redrive continues; to stop it: spillway redrive cancel %s %s", topic, started.ID)
+		env.Notify("the %s continues; to stop it: spillway redrive cancel %s %s", redriveNoun(started), topic, started.ID)
 	}
 	return r, err
 }
@@ -244,24 +250,31 @@ func onRedrive(
 		if err != nil {
 			return err
 		}
-		return printRedrive(s, r)
+		return printRedrive(s, args[0], r)
 	}
 }
 
-func printRedrive(s *app.Connection, r *client.Redrive) error {
-	to := cmp.Or(r.To, "where they failed")
-	if r.Discard {
-		to = "nowhere"
+// printRedrive prints the progress of a redrive or discard. The text omits the secondary counts that are zero.
+func printRedrive(s *app.Connection, topic string, r *client.Redrive) error {
+	done := render.MessageCount(r.Moved + r.Discarded)
+	switch {
+	case r.Discard:
+	case r.To != "":
+		done += " to topic " + r.To
+	case r.Moved == 1:
+		done += " back to the subscription in which it failed"
+	default:
+		done += " back to the subscriptions in which they failed"
 	}
-	rows := [][2]any{
-		{"redrive", r.ID},
-		{"state", r.State},
-		{"from", "subscription " + r.Subscription},
-		{"to", to},
-		{redriveVerb(r), units.Group(r.Moved + r.Discarded)},
-		{"left", units.Group(r.Left)},
-		{"unmatched", units.Group(r.Unmatched)},
-		{"skipped", units.Group(r.Skipped)},
+	rows := [][2]any{{"id", r.ID}, {"state", r.State}, {"from", render.Subject(topic, r.Subscription)}, {redriveVerb(r), done}}
+	if r.Left > 0 {
+		rows = append(rows, [2]any{"left", render.MessageCount(r.Left) + ", not examined yet"})
+	}
+	if r.Unmatched > 0 {
+		rows = append(rows, [2]any{"unmatched", render.MessageCount(r.Unmatched) + ", not selected"})
+	}
+	if r.Skipped > 0 {
+		rows = append(rows, [2]any{"skipped", render.MessageCount(r.Skipped)})
 	}
 	if len(r.SkippedIDs) > 0 {
 		rows = append(rows, [2]any{"not " + redriveVerb(r), strings.Join(r.SkippedIDs, " ")})

@@ -192,6 +192,7 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 				return client.Stop(gone) // the command failed because of the closed output
 			}
 			if exited := (*exec.ExitError)(nil); errors.As(err, &exited) {
+				stats.exited.Store(m, exited)
 				// A Go type does not belong in the reason of a command's failure.
 				return &queue.StackTraceError{Err: errors.New(err.Error()), StackTrace: queue.StackTraceOf(err)}
 			}
@@ -320,6 +321,7 @@ type consumeStats struct {
 	expired     atomic.Uint64 // messages whose time to live ended while they waited
 	sum         digest.Shared // checksum of the messages that are done
 	handled     sync.Map      // *client.Received to digest.Sum, until the message is acknowledged
+	exited      sync.Map      // *client.Received to the *exec.ExitError of its command, until the failure is reported
 	unreadable  uint64        // unreadable messages that remained when the run ended
 
 	mu sync.Mutex // guards the fields below
@@ -358,12 +360,16 @@ func (s *consumeStats) message(ctx context.Context, m *client.Received) error {
 func (s *consumeStats) onResult(m *client.Received, err error) {
 	s.elapsed.Store(int64(time.Since(s.start)))
 	sum, summed := s.handled.LoadAndDelete(m)
+	stored, _ := s.exited.LoadAndDelete(m)
+	exited, _ := stored.(*exec.ExitError)
 	if err != nil {
 		s.fail(m)
 		var retry *client.RetryError
 		switch {
 		case errors.Is(err, client.ErrClaimLost):
 			err = errClaimLost
+		case exited != nil:
+			err = exited // without the reason, which the command has already printed
 		case errors.As(err, &retry):
 			err = retry.Err
 		}

@@ -111,6 +111,9 @@ func (ids *IDs) First(n uint64) []*string {
 // ErrFailFast is returned when Options.FailFast stops a run. The failure itself has already been reported.
 var ErrFailFast = errors.New("stopped at the first failure")
 
+// errStoppedHere is reported for the record whose error Run returns, so that the user does not see that error twice.
+var errStoppedHere = errors.New("sending stopped here")
+
 // slabBytes is the allocation size for copies of bodies and keys. They are copied because the reader reuses its
 // buffers.
 const slabBytes = 1 << 20
@@ -148,12 +151,15 @@ func Run(ctx context.Context, src io.Reader, s Sender, o Options, counts *Counts
 	}
 	err := l.loop(ctx, src, s)
 	_ = s.Close(sending) // only repeats the errors of the per-message results
-	if l.undelivered.Err != nil {
-		l.report(l.undelivered.Line, l.undelivered.Err)
-	}
 	if err == nil {
 		// One of the last messages may have stopped the run.
 		err = context.Cause(ctx)
+	}
+	if reason := l.undelivered.Err; reason != nil {
+		if errors.Is(err, reason) {
+			reason = errStoppedHere
+		}
+		l.report(l.undelivered.Line, reason)
 	}
 	return l.sum.Sum(), err
 }
@@ -302,7 +308,7 @@ func (l *run) send(ctx context.Context, s Sender, rec *input.Record, use dedupUs
 	case queue.Is(err, queue.KindInvalid): // only this message is invalid
 		return l.reject(line, inFile(file, err))
 	}
-	l.failed(line, err)
+	l.failed(line, errStoppedHere)
 	return err
 }
 
