@@ -33,6 +33,11 @@ func DeadLettersCommand(env *app.Env) *cobra.Command {
 			ctx := c.Context() // see peek
 			found := &search{searchFlags: f}
 			var err error
+			defer func() { // after the summary
+				if !found.hasDeadLetters {
+					notifyDeadLetterHint(ctx, env, s, args[0], err)
+				}
+			}()
 			if byReason || byPattern {
 				err = listDeadLetterReasons(ctx, s, args[0], o, found, byPattern)
 			} else {
@@ -76,6 +81,9 @@ func listDeadLetters(ctx context.Context, s *app.Connection, topic string, o cli
 		if err != nil {
 			return nil, err
 		}
+		for _, m := range page.Messages {
+			found.hasDeadLetters = found.hasDeadLetters || m.Headers()[queue.HeaderDeadSourceTopic] != ""
+		}
 		return &page.Page, nil
 	})
 	if s.JSON {
@@ -109,6 +117,7 @@ func listDeadLetterReasons(
 		var messages uint64
 		for _, r := range page.Reasons {
 			messages += r.Messages
+			found.hasDeadLetters = found.hasDeadLetters || r.Reason != ""
 			if i, ok := index[r.Reason]; ok {
 				g := &groups[i]
 				g.Messages, g.FirstAt, g.LastAt = g.Messages+r.Messages, min(g.FirstAt, r.FirstAt), max(g.LastAt, r.LastAt)

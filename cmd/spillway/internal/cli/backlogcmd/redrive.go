@@ -130,6 +130,7 @@ func runRedrive(ctx context.Context, env *app.Env, topic string, f *redriveFlags
 	if err == nil && !f.noWait {
 		r, err = awaitRedrive(ctx, env, s, topic, r, f.Shown(env, false))
 	}
+	explainEmptyRedrive(ctx, env, s, topic, r, err)
 	if err != nil {
 		return err
 	}
@@ -157,20 +158,30 @@ func previewRedrive(ctx context.Context, s *app.Connection, topic string, req *c
 // dryRunRedrive requests the effect of a redrive or discard. A filter that leaves nothing to move is an error.
 func dryRunRedrive(ctx context.Context, s *app.Connection, topic string, req *client.RedriveRequest) (*client.RedriveEffect, error) {
 	e, err := s.Client.DryRunRedrive(ctx, topic, *req)
-	switch {
-	case err != nil || e.Messages > 0 || req.Filter.SelectsAll():
+	if err != nil || e.Messages > 0 {
 		return e, err
+	}
+	hint := deadLetterHint(ctx, s, topic)
+	e.Reason = cmp.Or(replaceAdvice(e.Reason, hint), hint)
+	switch {
+	case req.Filter.SelectsAll():
+		return e, nil
 	case e.Skipped > 0:
 		return nil, &queue.Error{Op: "select dead letters", Subject: topic, Kind: queue.KindNotFound, Code: queue.CodeMessageNotFound, Message: e.Reason}
+	case hint != "":
+		return nil, fmt.Errorf("%w; %s", nothingMatches(topic, &req.Filter), hint)
 	}
 	return nil, nothingMatches(topic, &req.Filter)
 }
 
 func skippedNote(e *client.RedriveEffect) string {
-	if e.Skipped == 0 {
-		return ""
+	switch {
+	case e.Skipped > 0:
+		return fmt.Sprintf(", and skip %s (%s)", render.MessageCount(e.Skipped), e.Reason)
+	case e.Reason != "": // see deadLetterHint
+		return " (" + e.Reason + ")"
 	}
-	return fmt.Sprintf(", and skip %s (%s)", render.MessageCount(e.Skipped), e.Reason)
+	return ""
 }
 
 func nothingMatches(topic string, f *client.RedriveFilter) error {

@@ -40,6 +40,8 @@ func (f *searchFlags) validate() error {
 type search struct {
 	searchFlags
 	found, examined uint64
+	// hasDeadLetters is set if any match is a dead letter. A listing of dead letters also includes ordinary messages.
+	hasDeadLetters bool
 }
 
 // remainingBudget returns the budget of the next request. A large budget is spread over several, so that each stays short.
