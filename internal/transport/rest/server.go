@@ -304,6 +304,13 @@ func (s *server) noRoute(w http.ResponseWriter, r *http.Request) {
 	if strings.Index(r.URL.Path, "/v1/") > 1 {
 		message += "; if a proxy passes on a path prefix, name it in spillway serve --public-url"
 	}
+	if slices.Contains(resetPaths(), r.URL.Path) {
+		message += "; only a server that was started with spillway serve --test-mode can be reset"
+	}
+	if strings.Contains(r.Header.Get("Authorization"), "/s3/aws4_request") {
+		rejectS3(w)
+		return
+	}
 	s.fail(w, r, &queue.Error{Kind: queue.KindNotFound, Code: queue.CodeRouteNotFound, Message: message})
 }
 

@@ -13,6 +13,8 @@ import (
 // PathReset resets a server in test mode. It is not a route of the API, and other servers do not have it.
 const PathReset = "/test/reset"
 
+func resetPaths() []string { return []string{PathReset, "/moto-api/reset", "/_localstack/state/reset"} }
+
 // TestMode adds the paths that test suites expect of an emulator.
 type TestMode struct {
 	// Reset discards all data.
@@ -24,7 +26,7 @@ type TestMode struct {
 // addTestRoutes registers the reset at its own path, and at those of moto and LocalStack, and the health checks of
 // LocalStack, ElasticMQ and moto.
 func (s *server) addTestRoutes() {
-	for _, path := range []string{PathReset, "/moto-api/reset", "/_localstack/state/reset"} {
+	for _, path := range resetPaths() {
 		s.mux.HandleFunc(path, s.reset)
 	}
 	// Scripts search these responses as text, so they have a space after each colon, as the originals do.

@@ -54,7 +54,12 @@ type Token struct {
 	// MaxTopics, unless 0, is the number of topics that the token manages at which it can create no more. Such a token also
 	// cannot raise a topic's backlog limit above the server's default.
 	MaxTopics int
+
+	isKey bool
 }
+
+// MarkAsKey makes errors call the token a key, which is how the clients of SQS and SNS know it.
+func MarkAsKey(t *Token) { t.isKey = true }
 
 // Grant gives rights on the topics that have one of the Names or begin with one of the Prefixes. Without either, it applies to
 // all topics.
@@ -267,5 +272,9 @@ func lacks(oneOf []Right) string {
 }
 
 func (t *Token) forbidden(why string) error {
-	return &queue.Error{Kind: queue.KindDenied, Code: queue.CodeForbidden, Message: fmt.Sprintf("token %q %s", t.Name, why)}
+	kind := "token"
+	if t.isKey {
+		kind = "key"
+	}
+	return &queue.Error{Kind: queue.KindDenied, Code: queue.CodeForbidden, Message: fmt.Sprintf("%s %q %s", kind, t.Name, why)}
 }

@@ -68,6 +68,9 @@ func ruleOf(name string, fifo bool) rule {
 	return rules[name]
 }
 
+// IsSettable reports whether name is an attribute that can be set on a standard or FIFO queue.
+func IsSettable(name string) bool { return ruleOf(name, true) != nil }
+
 func number(lo, hi int) rule {
 	return func(name, value string) (string, error) {
 		n, err := strconv.Atoi(value)

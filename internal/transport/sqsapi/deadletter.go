@@ -146,7 +146,7 @@ func CheckDeadLetterQueue(name string, attributes, dead map[string]string) error
 func (ch change) checkTarget(sameType bool, allowPolicy string) error {
 	text, allow := ch.set[attrRedrive], decodePolicy[redriveAllowPolicy](allowPolicy)
 	if !sameType {
-		return invalid(attrRedrive, text, "Dead-letter queue must be same type of queue as the source.")
+		return invalid(attrRedrive, text, "Dead-letter queue must be same type of queue as the source")
 	}
 	if cmp.Or(allow.Permission, "allowAll") != "allowAll" &&
 		!slices.ContainsFunc(allow.Sources, func(arn string) bool { return awsarn.QueueName(arn) == ch.name }) {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
@@ -72,10 +73,13 @@ func (in *input) entry() []entry {
 
 func (c *request) selectAction(name string) error {
 	c.action = c.actions[name]
-	if c.action == nil {
-		return errAction.with("The action %s is not valid for this endpoint.", name)
+	if c.action != nil {
+		return nil
 	}
-	return nil
+	if _, service := awsapi.SigningScope(c.x.Request); service != "" && service != "sqs" {
+		return errAction.with("The action %s is not valid for this endpoint. %s.", name, rest.ServedAWSServices)
+	}
+	return errAction.with("The action %s is not valid for this endpoint.", name)
 }
 
 func (c *request) decodeJSON(target string) error {

@@ -120,6 +120,7 @@ func rightsIn(list string) (rights []rest.Right) {
 func (k Keys) add(p profile) error {
 	id := p.values[fieldID]
 	key := &rest.Token{Name: cmp.Or(p.name, id), Secret: p.values[fieldSecret], Prefixes: words(p.values["prefixes"])}
+	rest.MarkAsKey(key)
 	key.Targets = rest.Targets{Functions: words(p.values["functions"]), Webhooks: words(p.values["webhooks"])}
 	key.Rights = rightsIn(p.values["rights"])
 	for _, right := range httpapi.Rights() {

@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
+	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -34,13 +35,18 @@ func newAWSResource(e setting.Entry, kind, queuePrefix string) awsResource {
 	}
 }
 
-type sqsQueue struct{ awsResource }
+type sqsQueue struct {
+	awsResource
+	// hasRegion is true if aws-region is set. Otherwise an existing redrive policy keeps its region.
+	hasRegion bool
+}
 
 // declaredQueues reads the file's queues, and orders them so that each follows its dead-letter queue.
 func declaredQueues(entries, topics []setting.Entry, account Account) (ordered []*resource, _ error) {
 	pending := make(map[string]*sqsQueue)
+	prefix := "arn:aws:sqs:" + cmp.Or(account.Region, awsapi.DefaultRegion) + ":" + account.id() + ":"
 	for _, e := range entries {
-		q := &sqsQueue{newAWSResource(e, "queue", "arn:aws:sqs:us-east-1:"+account.id()+":")}
+		q := &sqsQueue{newAWSResource(e, "queue", prefix), account.Region != ""}
 		if err := q.parse(slices.ContainsFunc(topics, func(t setting.Entry) bool { return t.Key == e.Key })); err != nil {
 			return nil, err
 		}
@@ -110,9 +116,17 @@ func (q *sqsQueue) parse(isTopic bool) error {
 		return nil
 	}
 	if i := slices.IndexFunc(entries, func(e setting.Entry) bool { return strings.Contains(err.Error(), " "+e.Key+".") }); i >= 0 {
+		if key := capitalize(entries[i].Key); sqsapi.IsSettable(key) && key != entries[i].Key {
+			return entries[i].Errorf("%v Attribute names begin with a capital letter: write %s", err, key)
+		}
 		return entries[i].Errorf("%v Attributes are written as in SQS, with times in seconds: VisibilityTimeout: 120", err)
 	}
 	return q.Errorf("%v", err)
+}
+
+func capitalize(key string) string {
+	first := min(1, len(key))
+	return strings.ToUpper(key[:first]) + key[first:]
 }
 
 func (q *awsResource) set(e setting.Entry) error {
@@ -150,6 +164,9 @@ func (q *sqsQueue) compare(ctx context.Context, c apiClient) (state resourceStat
 		state.changes = q.differences("", asJSON(have.Attributes), asJSON(q.attributes))
 	} else if err != nil {
 		return state, err
+	} else if q.hasRegion && q.deadLetter != "" { // CreateQueue ignores the region of a redrive policy
+		const name = "RedrivePolicy"
+		state.changes = q.differences(name, awsarn.RedriveTarget(have.Attributes[name]), awsarn.RedriveTarget(q.attributes[name]))
 	}
 	have, err = q.call(ctx, c, "ListQueueTags", sqsFields{})
 	state.changes = append(state.changes, q.differences("tag", asJSON(have.Tags), asJSON(q.tags))...)

@@ -26,8 +26,14 @@ type Declarations []*resource
 
 // Read parses the sections "topics", "queues", "links" and "sns-topics" of the configuration file.
 func Read(env resourceflag.Environment, sections map[string][]setting.Entry, account Account) (Declarations, error) {
+	if account.Region != "" && !isRegion(account.Region) {
+		return nil, exit.Usagef("--aws-region: must be a region such as eu-west-1")
+	}
 	var names, parts []*resource
 	for _, e := range sections["topics"] {
+		if err := rejectSNSAttributes(e); err != nil {
+			return nil, err
+		}
 		topic, children, err := declaredTopic(e)
 		if err != nil {
 			return nil, err
@@ -66,7 +72,7 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry, acc
 		}
 		links = append(links, link)
 	}
-	sns, err := declaredSNS(sections["sns-topics"])
+	sns, err := declaredSNS(sections["sns-topics"], account.Region)
 	if err != nil {
 		return nil, err
 	}

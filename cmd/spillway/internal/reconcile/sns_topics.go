@@ -24,13 +24,13 @@ type snsResources struct{ topics, subscriptions []*resource }
 
 type snsTopic struct {
 	awsResource
-	// region is that of the ARNs in notifications, or "" if the file does not set it.
+	// region is that of the ARNs in notifications, or "" if neither the entry nor aws-region sets it.
 	region string
 }
 
-func declaredSNS(entries []setting.Entry) (all snsResources, _ error) {
+func declaredSNS(entries []setting.Entry, defaultRegion string) (all snsResources, _ error) {
 	for _, e := range entries {
-		t := &snsTopic{awsResource: newAWSResource(e, "sns-topic", "")}
+		t := &snsTopic{awsResource: newAWSResource(e, "sns-topic", ""), region: defaultRegion}
 		subscriptions, err := t.parse()
 		if err != nil {
 			return all, err
@@ -82,7 +82,7 @@ func (t *snsTopic) parse() (subscriptions []setting.Entry, _ error) {
 			subscriptions, err = e.Entries()
 		case "region":
 			t.region, err = e.Text()
-			if err == nil && (!awsapi.IsWord(t.region) || len(t.region) > maxRegionBytes) {
+			if err == nil && !isRegion(t.region) {
 				err = e.Errorf("must be a region such as eu-west-1")
 			}
 		default:
@@ -102,6 +102,31 @@ func (t *snsTopic) parse() (subscriptions []setting.Entry, _ error) {
 }
 
 const maxRegionBytes = 64
+
+func isRegion(text string) bool { return awsapi.IsWord(text) && len(text) <= maxRegionBytes }
+
+// rejectSNSAttributes recognizes an SNS topic that was declared under "topics" by mistake. It ignores malformed entries,
+// which declaredTopic reports.
+func rejectSNSAttributes(topic setting.Entry) error {
+	attributes := []string{
+		"DisplayName", "FifoTopic", "ContentBasedDeduplication", "FifoThroughputScope", "KmsMasterKeyId", "Policy", "SignatureVersion",
+		"TracingConfig", "DeliveryPolicy", "RawMessageDelivery", "FilterPolicy", "FilterPolicyScope", "RedrivePolicy",
+	}
+	settings, _ := topic.Entries()
+	if i := slices.IndexFunc(settings, func(e setting.Entry) bool { return e.Key == "subscriptions" }); i >= 0 {
+		subscriptions, _ := settings[i].Entries()
+		for _, sub := range subscriptions {
+			children, _ := sub.Entries()
+			settings = slices.Concat(settings, children)
+		}
+	}
+	for _, e := range settings {
+		if slices.Contains(attributes, e.Key) {
+			return e.Errorf("unknown setting of a native topic or subscription; declare an SNS topic under sns-topics, and an SQS queue under queues")
+		}
+	}
+	return nil
+}
 
 // attributeError locates an error of SNS, whose text for an unknown attribute would not help to correct it.
 func attributeError(e setting.Entry, err error, known string) error {

@@ -42,9 +42,11 @@ func (d Declarations) LogNotices(logger *slog.Logger) {
 	}
 }
 
-// Account has the server's settings --aws-account and --aws-strict-account.
+// Account has the server's settings --aws-account, --aws-region and --aws-strict-account.
 type Account struct {
-	ID     string
+	ID string
+	// Region is that of the ARNs that declarations store, or "" if it is not set.
+	Region string
 	Strict bool
 }
 

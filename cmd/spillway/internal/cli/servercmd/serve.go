@@ -26,6 +26,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meter"
+	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/local"
 )
 
@@ -79,7 +80,7 @@ const (
 type serveFlags struct {
 	listen, data, addressFile, logFormat, logLevel string
 	storage                                        storageFlags
-	awsAccount                                     string
+	awsAccount, awsRegion                          string
 	awsStrictAccount                               bool
 	insecure, check, sqsNoCooldown, console, pprof bool
 	origins, hosts                                 []string
@@ -153,6 +154,8 @@ func (f *serveFlags) register(fs *pflag.FlagSet) {
 		"`file` with the keys of SQS and SNS clients, in the format of ~/.aws/credentials, with a line such as \"rights = produce, "+
 			"consume\" in each profile")
 	fs.StringVar(&f.awsAccount, "aws-account", "", "account `ID` in the URLs and ARNs of SQS and SNS (default 000000000000)")
+	fs.StringVar(&f.awsRegion, "aws-region", "",
+		"`region` in the ARNs that declared queues and SNS topics store, such as a notification's TopicArn; use that of your clients (default us-east-1)")
 	fs.BoolVar(&f.awsStrictAccount, "aws-strict-account", false,
 		"refuse the URLs and ARNs of other accounts, which otherwise reach the local queue or topic of that name with a warning")
 	fs.StringVar(&f.tls.Cert, "tls-cert", "",
@@ -290,6 +293,12 @@ func announce(env *app.Env, f serveFlags, o ServerOptions, s Server, dataWarning
   %[1]s topic create orders%[2]s
   echo 'hello' | %[1]s produce orders%[2]s
   %[1]s consume orders billing --create%[2]s`, self, flags)
+	if o.TestMode {
+		try = fmt.Sprintf(`Point SQS and SNS clients at it:
+  export AWS_ENDPOINT_URL_SQS=%[3]s AWS_ENDPOINT_URL_SNS=%[3]s
+Reset it between tests with a POST request to %[4]s, or with:
+  %[1]s reset%[2]s`, self, flags, render.ShellQuote(s.URL()), s.URL()+rest.PathReset)
+	}
 	places := "Data is in " + o.where()
 	if dataWarning != "" {
 		places += "\nWARNING: " + dataWarning

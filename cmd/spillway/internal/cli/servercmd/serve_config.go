@@ -174,7 +174,7 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 	if o.Keys, err = readKeys(f.awsKeys); err != nil {
 		return err
 	}
-	account := reconcile.Account{ID: f.awsAccount, Strict: f.awsStrictAccount}
+	account := reconcile.Account{ID: f.awsAccount, Region: f.awsRegion, Strict: f.awsStrictAccount}
 	if cfg.declared, err = reconcile.Read(env.FlagEnvironment(), f.sections, account); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package statuscmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -9,8 +10,10 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/topiccmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // topicDetails is the JSON that status prints for a topic. It extends that of topic show.
@@ -24,6 +27,9 @@ type topicDetails struct {
 // that may read only the topic still gets the summary.
 func showTopicStatus(ctx context.Context, env *app.Env, s *app.Connection, topic string, check *HealthCheck) error {
 	t, err := s.Client.GetTopic(ctx, topic)
+	if errors.Is(err, client.ErrTopicNotFound) {
+		return suggestSNSTopic(ctx, s, topic, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -104,4 +110,13 @@ func subscriptionRows(all []*client.Subscription) (rows [][2]any) {
 		}
 	}
 	return rows
+}
+
+// suggestSNSTopic returns notFound, unless an SNS topic has that name. The usual advice to create the topic would then mislead.
+func suggestSNSTopic(ctx context.Context, s *app.Connection, name string, notFound error) error {
+	native := snsapi.NativeName(name)
+	if _, err := s.Client.GetTopic(ctx, native); err != nil {
+		return notFound
+	}
+	return &queue.Error{Kind: queue.KindNotFound, Message: "the SNS topic " + name + " is stored as " + native + "; run: " + render.CommandOn("status", native, "")}
 }
