@@ -1,7 +1,6 @@
 package server_test
 
 import (
-	"context"
 	"net/http"
 	"strings"
 	"testing"
@@ -13,12 +12,7 @@ import (
 func TestRequestsForAnEmulatorGetAHint(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		api := &testAPI{t: t}
-		s, err := server.Start(t.Context(), server.Options{
-			Config: server.Config{Listen: "127.0.0.1:0"}, Presigner: presigner{}, Listener: newNetwork(t).listen(),
-			Intercept: func(h http.Handler) http.Handler { api.Handler = h; return h },
-		})
-		succeeds(t)(s, err)
-		t.Cleanup(func() { _ = s.Close(context.Background()) })
+		start(t, server.Options{Listener: newNetwork(t).listen(), Intercept: func(h http.Handler) http.Handler { api.Handler = h; return h }})
 		contains := func(body string, parts ...string) {
 			t.Helper()
 			for _, part := range parts {

@@ -122,7 +122,7 @@ func TestVerifyAcceptsOnlyValidSignatures(t *testing.T) {
 func TestParseReadsKeysAndReportsErrorsWithoutSecrets(t *testing.T) {
 	keys, err := sqsauth.Parse("f", "\ufeff# ours\r\n"+shop+"\r\n [ b ]\r\nAWS_ACCESS_KEY_ID=B\r\naws_secret_access_key=s\r\nrights=Produce, consume, admin\r\nprefixes = a- b-\r\nmax_topics = 3"+
 		"\nfunctions = f, g\nwebhooks = https://hook.invalid\nsend = emails, c-*\nMonitor = *")
-	const want = "{b s [produce consume admin] [a- b-] [{[send] [c-] [emails]} {[monitor] [] []}] {[] [f g] [https://hook.invalid]} 3}"
+	const want = "{b s [produce consume admin] [a- b-] [{[send] [c-] [emails]} {[monitor] [] []}] {[] [f g] [https://hook.invalid]} 3 true}"
 	if err != nil || len(keys) != 2 || fmt.Sprint(*keys["B"]) != want {
 		t.Fatalf("got key %v and error %v, want two keys with B as written", keys["B"], err)
 	}
