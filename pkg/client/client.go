@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"time"
 
@@ -44,7 +45,8 @@ type Options struct {
 	HTTPClient *http.Client
 	// TLS configures the default HTTPClient, for example with your own certificate authorities.
 	TLS *tls.Config
-	// Token, if set, is sent as "Authorization: Bearer", except to presigned URLs.
+	// Token, if set, is sent as "Authorization: Bearer", except to presigned URLs. Surrounding white space, such as the
+	// final newline of a token file, is removed.
 	Token string
 	// Signer, if set, signs requests, except those to presigned URLs. It cannot be combined with Token. Package sigv4
 	// has a Signer for AWS.
@@ -100,7 +102,7 @@ type Client struct {
 }
 
 // New returns a client of the server at endpoint, such as "http://127.0.0.1:8080". A path in endpoint is used as a
-// prefix. New does not contact the server. The error is of KindInvalid, with Field "endpoint", "retry", "signer",
+// prefix. New does not contact the server. The error is of KindInvalid, with Field "endpoint", "retry", "token", "signer",
 // "consumer_name" or "max_request_bytes".
 //
 // endpoint may be a comma-separated list of servers that share their storage. The client uses one of them, and moves to
@@ -118,7 +120,10 @@ func New(endpoint string, o Options) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	o.Token = strings.TrimSpace(o.Token)
 	switch {
+	case strings.ContainsFunc(o.Token, invalidInHeader):
+		return nil, queue.Invalid("token", nil, "must be one line without control characters")
 	case o.Token != "" && o.Signer != nil:
 		return nil, queue.Invalid("signer", nil, "cannot be combined with a token")
 	case o.MaxRequestBytes < 0 || o.MaxRequestBytes > queue.MaxRequestBytes:

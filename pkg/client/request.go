@@ -194,6 +194,7 @@ func (c *Client) send(ctx, parent context.Context, to *endpoint, r *request) (si
 	c.learnDeployment(to, resp)
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
 		e, _, fromServer := c.parseErrorResponse(r.op, resp)
+		e.noCredentials = c.lacksCredentials(resp)
 		return !fromServer && c.consultSigner(req, resp, e), e
 	}
 	if strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") {

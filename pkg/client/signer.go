@@ -62,6 +62,16 @@ func (c *Client) authorize(parent context.Context, req *http.Request, r *request
 	}}
 }
 
+// invalidInHeader reports whether net/http refuses to send r in a header value.
+func invalidInHeader(r rune) bool { return r < ' ' && r != '\t' || r == '\x7f' }
+
+// lacksCredentials reports whether resp rejects a request that had no credentials. It also looks at the request as it was
+// sent, because the endpoint's URL or the caller's HTTPClient may add credentials.
+func (c *Client) lacksCredentials(resp *http.Response) bool {
+	return resp.StatusCode == http.StatusUnauthorized && c.token == "" && c.signer == nil &&
+		resp.Request != nil && resp.Request.Header.Get("Authorization") == ""
+}
+
 func (c *Client) sign(req *http.Request, body []byte) (err error) {
 	defer c.recoverHook("Signer.Sign", &err)
 	return c.signer.Sign(req, body)

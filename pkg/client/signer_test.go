@@ -267,3 +267,13 @@ func TestGatewayMessages(t *testing.T) {
 		}
 	}
 }
+
+func TestNewRejectsATokenThatCannotBeSent(t *testing.T) {
+	t.Parallel()
+	for _, token := range []string{"se\ncret", "se\rcret", "secret\x00", "secret\x7f"} {
+		_, err := New("http://127.0.0.1:1", Options{Token: token})
+		if e, ok := errors.AsType[*queue.Error](err); !ok || e.Kind != queue.KindInvalid || e.Field != "token" || strings.Contains(err.Error(), "cret") {
+			t.Errorf("token %q: got %v, want an Invalid error for the field token that does not show it", token, err)
+		}
+	}
+}

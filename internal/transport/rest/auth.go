@@ -18,13 +18,14 @@ import (
 // keyring looks up tokens by the hash of their secret, so that timing reveals neither a secret nor its length.
 type keyring map[[sha256.Size]byte]*Token
 
+// newKeyring ignores white space around a secret, such as the final newline of a file, because no header can carry it.
 func newKeyring(d *Deps) keyring {
 	k := make(keyring)
 	if d.Token != "" {
-		k[sha256.Sum256([]byte(d.Token))] = &Token{Rights: []Right{RightAdmin}}
+		k[sha256.Sum256([]byte(strings.TrimSpace(d.Token)))] = &Token{Rights: []Right{RightAdmin}}
 	}
 	for _, t := range d.Tokens {
-		hash := sha256.Sum256([]byte(t.Secret))
+		hash := sha256.Sum256([]byte(strings.TrimSpace(t.Secret)))
 		t.Secret = ""
 		k[hash] = &t
 	}
@@ -36,7 +37,7 @@ func (k keyring) authenticate(rw *responseWriter, r *http.Request) bool {
 	if p := r.URL.Path; len(k) == 0 || p == pathHealth || p == pathReady || strings.HasPrefix(p, pathObjects) {
 		return true
 	}
-	if secret := secretOf(r); secret != "" {
+	if secret := strings.TrimSpace(secretOf(r)); secret != "" {
 		rw.token = k[sha256.Sum256([]byte(secret))]
 	}
 	return rw.token != nil
@@ -47,7 +48,7 @@ func (k keyring) authenticate(rw *responseWriter, r *http.Request) bool {
 func secretOf(r *http.Request) string {
 	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if strings.EqualFold(scheme, "Bearer") {
-		return strings.TrimSpace(secret)
+		return secret
 	}
 	if user, password, ok := r.BasicAuth(); ok && acceptsBasicAuth(r) {
 		return cmp.Or(password, user)
