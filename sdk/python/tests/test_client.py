@@ -90,6 +90,11 @@ class Requests:
             with self.assertRaises(kind):
                 await self.admin.call_once("GET", "/v1/topics")
 
+    async def test_missing_token_is_told_from_a_wrong_one(self) -> None:
+        for token, ending in [(None, "no credentials: set the option `token`$"), ("wrong", "token is required$")]:
+            with self.assertRaisesRegex(spillway.AuthError, f"^unauthorized: .*{ending}"):
+                await Awaited(self.connect(self.proxy.url, token=token)).list_topics()
+
     async def test_invalid_name_addresses_no_other_resource(self) -> None:
         self.proxy.seen.clear()
         for name in [None, "", ".", "..", 7]:

@@ -124,11 +124,13 @@ def was_not_sent(error: SpillwayError) -> bool:
     return error.retryable and isinstance(error.__cause__, httpx.ConnectError | httpx.ConnectTimeout)
 
 
-def raise_for_status(response: Response, path: str = "") -> Response:
+def raise_for_status(response: Response, path: str = "", *, has_credentials: bool = True) -> Response:
     if not 200 <= response.status < 300:
         error = response_error(response.status, response.body, response.headers.get("Retry-After", ""))
         if isinstance(error, NotFoundError) and (names := names_in(path)):
             error.args[0]["message"] += f" (in a request for {names})"
+        if response.status == 401 and not has_credentials:
+            error.args[0]["message"] += "; the client has no credentials: set the option `token`"
         if response.status < 400 and "Location" in response.headers:
             target = redirect_target(response.headers["Location"])
             error.args[0]["message"] += f": the redirect to {target} is not followed: use the final address as endpoint"
@@ -347,7 +349,8 @@ class BaseClient:
             endpoints.fail_over(address)
             others = ", ".join(other for other in endpoints.addresses if other != address)
             raise new_error("wrong_deployment", f"{address} belongs to another deployment than {others}")
-        raise_for_status(response, call.path)
+        has_credentials = any([self.token, self.sign, self._signers.get(address), endpoints.basic_auth[address]])
+        raise_for_status(response, call.path, has_credentials=has_credentials)
         if endpoints.several and not endpoints.deployment:
             endpoints.deployment = response.headers.get(DEPLOYMENT_HEADER)
         if endpoints.several:
