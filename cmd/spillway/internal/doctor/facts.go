@@ -10,8 +10,11 @@ import (
 // ProbeTopic is a topic that does not exist. A server or function that reports it missing has read its records.
 const ProbeTopic = "spillway.doctor.no-such-topic"
 
-// OneLine returns the text of err on one line.
-func OneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
+// OneLine returns the text of err on one line. It omits the SDK's option for a missing token, because a finding's fix names
+// the flag instead.
+func OneLine(err error) string {
+	return strings.Join(strings.Fields(strings.ReplaceAll(err.Error(), ": set Options.Token", "")), " ")
+}
 
 // TroubleKind says why a fact has no value.
 type TroubleKind int
