@@ -178,7 +178,7 @@ export class Connection {
     if (FAILOVER_STATUSES.includes(response.status)) failOver();
     if (this.#addresses.length > 1 && response.status !== 421) this.#recordDeployment(address, response);
     const request = `${method} ${origin(address.url)}${path.split("?")[0]}`;
-    if (!response.ok) throw responseError(response, text, request);
+    if (!response.ok) throw responseError(response, text, request, this.#hasCredentials(address));
     const json: (Partial<Results> & { uploads?: Results["results"] }) | undefined = parseObject(text || "{}");
     if (!json) throw unexpectedResponse(request);
     this.#affinity.learn(address, path, response);
@@ -289,7 +289,6 @@ export class Connection {
   /** Sends a request to one address. It follows the redirects that are safe, and signs again if the clock was wrong. */
   async #exchange(address: Address, method: string, path: string, body: string | undefined, options: RequestOptions): Promise<Exchange> {
     const { signal, timeout = TIMEOUT } = options;
-    const hasCredentials = Boolean(address.signer || address.basicAuth || this.options.token || this.options.sign);
     const ownHeaders: Strings = { "content-type": "application/json", ...options.headers };
     if (this.#deployment && path !== "/healthz") ownHeaders[DEPLOYMENT] = this.#deployment.id;
     const consumer = method === "POST" && CONSUMER_ACTION.test(path) && (this.options.consumer_name ?? platform.processName?.());
@@ -303,11 +302,15 @@ export class Connection {
       const result = await exchange(url, { method, headers, body, signal, redirect: "manual", ...this.transport }, timeout);
       const { response } = result;
       if (response.ok || resends === MAX_RESENDS) return result;
-      const target = redirectTarget(response, method, url, hasCredentials);
+      const target = redirectTarget(response, method, url, this.#hasCredentials(address));
       if (target) url = target;
       else if (address.signer && isSkewRejection(response, usedOffset)) this.#signingOffset = clockOffset(response.headers.get("Date"));
       else return result;
     }
+  }
+
+  #hasCredentials({ signer, basicAuth }: Address): boolean {
+    return Boolean(signer || basicAuth || this.options.token || this.options.sign);
   }
 
   /** Returns all headers of one attempt. */

@@ -118,11 +118,12 @@ export function parseObject(text: string): Json | undefined {
 }
 
 /** Returns the error that an unsuccessful response stands for. `request` names the server and the resource. */
-export function responseError({ status, headers }: Response, text: string, request?: string): SpillwayError {
+export function responseError({ status, headers }: Response, text: string, request?: string, hasCredentials = true): SpillwayError {
   const json = parseObject(text);
   const failure = isApiFailure(json?.error) ? json.error : gatewayError(status, json?.message ?? json?.Message);
   // The server's message says neither which resource is missing nor which address is unavailable.
   if (request && (status === 404 || failure.retryable)) failure.message += ` (${request})`;
+  if (status === 401 && !hasCredentials) failure.message += "; the client has no credentials: set the option `token`";
   return toError(failure, status, Number(headers.get("Retry-After")) || 0);
 }
 

@@ -75,6 +75,8 @@ test("errors have classes", async () => {
   await assert.rejects(client.createTopic(topic, { max_delay: 1 }), ConflictError);
   await assert.rejects(producer.send("a", { ttl: -1 }), InvalidArgumentError);
   await assert.rejects(new Client(endpoint).getTopic(topic), (error) => error instanceof AuthError && error instanceof SpillwayError);
+  await assert.rejects(new Client(endpoint).getTopic(topic), { code: "unauthorized", message: /no credentials: set the option `token`$/ });
+  await assert.rejects(new Client(endpoint, { token: "wrong" }).getTopic(topic), { code: "unauthorized", message: /token is required$/ });
   assert.ok(!inspect(client, { depth: 9 }).includes(token!));
 });
 
