@@ -11,7 +11,10 @@ services:
     environment:
       SPILLWAY_CONFIG: /etc/spillway/spillway.yaml
       SPILLWAY_TOKEN: ${SPILLWAY_TOKEN:?set it to a long random text}
+    # For the AWS credentials of backup-to:
+    # env_file: /path/to/spillway.env
     volumes:
+      # For your own configuration, with its token and TLS files: /path/to/your/folder:/etc/spillway:ro
       - ./spillway.yaml:/etc/spillway/spillway.yaml:ro
       - data:/var/lib/spillway
     healthcheck:
