@@ -26,6 +26,8 @@ SMOKE := _Smoke$$
 # The packages in which every test is slow, and those that need Node.js. `make test` runs all others; tools/checks reads these lines.
 SLOW_PACKAGES := /tests/(sim|compat|crash|perf)(/|$$)|/cmd/spillway-sim$$|/aws/cost$$|/docs$$|/(dynamometa|s3blob)$$
 NODE_PACKAGES := /infra(/|$$)
+# The packages of `make test-postgres` that run alone, because they hold a rate of messages and limit the time of a recovery.
+TIMED_PACKAGES := /tests/crash/
 # The packages of `make race`: those whose goroutines share state in a server or a client.
 CONCURRENT_PACKAGES := /internal/(server|system|jobs|transport/(rest|sqsapi)|lib/(keylock|notify|tasks))$$|/pkg/client(/internal/direct)?$$
 CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/engine/(produce|consume|backlog|logread|segment|topics|trigger)$$|/(boltmeta|fileblob|lease|meter|faketime)$$
@@ -94,6 +96,7 @@ postgres_files = $$(grep -rlx --include='*_test.go' '//go:build postgres' cmd do
 postgres_packages = $$(dirname $(postgres_files) | sort -u | sed 's|^|./|')
 postgres_smoke_packages = $$(dirname $$(grep -lE '^func Test.*_Smoke\(' $(postgres_files)) | sort -u | sed 's|^|./|')
 postgres_tests = ^($$(sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t .*/\1/p' $(postgres_files) | paste -sd '|'))$$
+go_test_postgres = go test -tags postgres -count=1 -timeout 20m -run "$(postgres_tests)" $(TESTFLAGS)
 with_emulator = AWS_EC2_METADATA_DISABLED=true $(if $(AWS_ENDPOINT_URL),,tools/ministack with)
 # With fewer garbage collections the linter takes less time. The limit keeps it within the memory of a small machine.
 # Each checkout has its own cache: cached findings carry absolute paths, and those of another checkout match no exclusion.
@@ -265,7 +268,10 @@ test-infra: need-node ## test the CDK app, and check its templates with cfn-lint
 .PHONY: test-postgres
 test-postgres: ## test on real PostgreSQL, PgBouncer, nginx and S3-compatible servers, and check Compose, Helm and the alert rules (needs micromamba or conda)
 	@tools/servers
-	@go test -tags postgres -count=1 -p $(TEST_PARALLEL) -timeout 20m -run "$(postgres_tests)" $(TESTFLAGS) $(postgres_packages)
+	@status=0; \
+	$(go_test_postgres) -p $(TEST_PARALLEL) $$(grep -v '$(TIMED_PACKAGES)' <<<"$(postgres_packages)") || status=$$?; \
+	$(go_test_postgres) -p 1 $$(grep '$(TIMED_PACKAGES)' <<<"$(postgres_packages)") || status=$$?; \
+	exit $$status
 
 .PHONY: test-console
 test-console: console-check ## lint and type-check the web console, and test it in Chromium
