@@ -72,7 +72,8 @@ func loadSettings(env *app.Env, c *cobra.Command, f *serveFlags, sources setting
 	token := *c.Flag("token-file") // handled separately: it has two variables, which configure reads
 	token.Changed = token.Changed || app.Getenv(env.LookupEnv, app.EnvToken)+app.Getenv(env.LookupEnv, app.EnvTokenFile) != ""
 	fs.AddFlag(&token)
-	if f.config = cmp.Or(f.config, app.Getenv(env.LookupEnv, setting.Variable("config"))); f.config != "" {
+	f.config = cmp.Or(f.config, app.Getenv(env.LookupEnv, setting.Variable("config")))
+	if f.config != "" {
 		file, err := setting.Read(f.config)
 		if err != nil {
 			return err
