@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/process"
 )
 
-// TestClientCommands runs the examples that need the AWS command line, boto3 or Spillway's SDK for Python, which tools/clients installs.
+// TestClientCommands runs the examples that need OpenSSL, or the Python programs that tools/clients installs.
 func TestClientCommands(t *testing.T) {
 	program := process.Build(t)
 	sdk, err := filepath.Abs("../sdk/python/src")
