@@ -87,6 +87,7 @@ async function runOne(browser, t, run) {
 
 async function recycle(page) {
   page.removeAllListeners();
+  await page.unrouteAll({ behavior: "ignoreErrors" }); // or the next test would get this one's fake responses
   await page.evaluate(() => sessionStorage.clear());
   await page.goto("about:blank");
   idlePages.push(page);
