@@ -63,7 +63,7 @@ func TestEveryBlockIsCovered(t *testing.T) {
 
 // TestGuidesShowOutput requires an example with checked output in each guide, and no assertion in the text that readers see.
 func TestGuidesShowOutput(t *testing.T) {
-	// The example of the first is in a browser, and that of the second needs an AWS account.
+	// The example in console.md needs a browser, and the one in lean.md needs an AWS account.
 	notInATerminal := map[string]bool{"console.md": true, "lean.md": true}
 	assertion := regexp.MustCompile(`\| *grep -[qwx]|wc -l *\| *grep`)
 	for page, text := range pages(t) {

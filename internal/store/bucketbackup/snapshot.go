@@ -10,7 +10,7 @@ import (
 
 const (
 	// A snapshot is due when it would halve what a restore reads, and save it at least minSavedBytes. So snapshots at most double
-	// the traffic, a restore takes time in proportion to the data, and objects that only pile up are shipped once. A cut counts as
+	// the traffic, a restore takes time in proportion to the data, and objects are not uploaded again while none is deleted. A cut counts as
 	// at least cutBytes, because fetching a file takes time too.
 	minSavedBytes = 64 << 20
 	cutBytes      = 16 << 10

@@ -205,7 +205,7 @@ func (t *Tracker) countUpload(key string, delta int) {
 // Delete reports the objects first. No record refers to them any more, so the backup does not need them even if this call fails.
 func (s trackedObjects) Delete(ctx context.Context, keys ...string) error {
 	for _, key := range keys {
-		info, _ := s.Head(ctx, key) // without the size, a snapshot only comes later
+		info, _ := s.Head(ctx, key) // an error only delays the next snapshot
 		s.tracker.objectChanged(key, false, -info.Size)
 	}
 	return s.Store.Delete(ctx, keys...)

@@ -116,7 +116,7 @@ type Stats struct {
 
 // Store implements blob.Store on a folder. Safe for concurrent use.
 type Store struct {
-	// entryBuffers spares the garbage collector the copies of Open, with which a continuous backup reads every packed object.
+	// entryBuffers pools the buffers into which Open copies packed objects, because a continuous backup opens every one of them.
 	entryBuffers sync.Pool
 
 	dir   string
