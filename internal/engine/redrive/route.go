@@ -51,7 +51,7 @@ func (j *job) route(ctx context.Context, r *record.Redrive, msg *transfer.Transf
 		}
 	case r.Discard && r.Filter.IDs == nil && reasonOf(msg.Labels) == "":
 		// Otherwise, naming the source topic by mistake would drop its backlog.
-		err = &permanentError{queue.CodeInvalidArgument, "the message is not a dead letter; discard it by its ID, or purge the subscription"}
+		err = j.notDeadLetter("discard it by its ID, or purge the subscription")
 	case r.Discard:
 		to.Discard = true
 	case r.ToID == "":
@@ -110,11 +110,29 @@ func (j *job) routeToOrigin(ctx context.Context, msg *transfer.TransferCandidate
 
 // noOrigin returns the error for a message whose headers do not say where it failed.
 func (j *job) noOrigin() error {
-	text := "the message is not a dead letter; name a topic to move it to"
+	advice := "name a topic to move it to"
 	if j.fromQueue {
-		text += ". " + oldSNSDeadLetters
+		advice += ". " + oldSNSDeadLetters
 	}
-	return &permanentError{queue.CodeInvalidArgument, text}
+	return j.notDeadLetter(advice)
+}
+
+// notDeadLetter returns the error for an ordinary message. If the topic has a dead-letter topic, the caller probably
+// meant that one, and the advice to move or discard the message would take it from its consumers.
+func (j *job) notDeadLetter(advice string) error {
+	if j.hasDeadLetterTopic {
+		advice = "messages that failed in this topic are in its dead-letter topic"
+	}
+	return &permanentError{queue.CodeInvalidArgument, "the message is not a dead letter; " + advice}
+}
+
+func hasDeadLetterTopic(m *topics.Map) bool {
+	for _, sub := range m.Subscriptions {
+		if sub.DeadLetters() {
+			return true
+		}
+	}
+	return false
 }
 
 // openDestination returns a topic to append to, or an error that explains why it accepts no messages.

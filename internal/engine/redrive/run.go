@@ -110,6 +110,8 @@ type job struct {
 	single bool
 	// fromFork is set if the topic with the dead letters is a fork, and fromQueue if it is an SQS queue.
 	fromFork, fromQueue bool
+	// hasDeadLetterTopic is set if a subscription of that topic has a dead-letter topic of its own.
+	hasDeadLetterTopic bool
 	// dryRun is set if the job only counts, and commits nothing.
 	dryRun bool
 	routes routeCache
@@ -227,6 +229,7 @@ func (j *job) moveFrom(ctx context.Context, next *record.Redrive, req transfer.T
 func (j *job) planTransfer(ctx context.Context, next *record.Redrive, req transfer.TransferRequest) (*transfer.Transfer, error) {
 	j.fromFork = req.Topic.Topic.Depth > 0
 	j.fromQueue = req.Subscription.Name == record.SQSSubscription
+	j.hasDeadLetterTopic = hasDeadLetterTopic(req.Topic)
 	req.Indexed = len(next.Filter.Key)+len(next.Filter.Headers)+len(next.Filter.Search) > 0
 	req.Route = func(ctx context.Context, msg *transfer.TransferCandidate) (transfer.Destination, error) {
 		return j.route(ctx, next, msg)

@@ -130,7 +130,9 @@ func runRedrive(ctx context.Context, env *app.Env, topic string, f *redriveFlags
 	if err == nil && !f.noWait {
 		r, err = awaitRedrive(ctx, env, s, topic, r, f.Shown(env, false))
 	}
-	explainEmptyRedrive(ctx, env, s, topic, r, err)
+	if err != nil || r.State == wire.RedriveDone && r.Moved+r.Discarded == 0 {
+		notifyDeadLetterHint(ctx, env, s, topic, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -162,7 +164,10 @@ func dryRunRedrive(ctx context.Context, s *app.Connection, topic string, req *cl
 		return e, err
 	}
 	hint := deadLetterHint(ctx, s, topic)
-	e.Reason = cmp.Or(replaceAdvice(e.Reason, hint), hint)
+	if e.Reason != "" && hint != "" {
+		e.Reason += "; "
+	}
+	e.Reason += hint
 	switch {
 	case req.Filter.SelectsAll():
 		return e, nil
@@ -274,7 +279,7 @@ func printRedrive(s *app.Connection, topic string, r *client.Redrive) error {
 		done += " to topic " + r.To
 	case r.Moved == 1:
 		done += " back to the subscription in which it failed"
-	default:
+	case r.Moved > 1:
 		done += " back to the subscriptions in which they failed"
 	}
 	rows := [][2]any{{"id", r.ID}, {"state", r.State}, {"from", render.Subject(topic, r.Subscription)}, {redriveVerb(r), done}}
