@@ -106,7 +106,7 @@ func flagGroups() map[string][]flagGroup {
 			progress,
 		},
 		"spillway restore": {
-			{title: "Common flags", flags: []string{"data", "time", "generation", "temp-dir"}},
+			{title: "Common flags", flags: []string{"data", "config", "time", "generation", "temp-dir"}},
 			postgres,
 			bucket,
 			progress,

@@ -29,19 +29,29 @@ with "spillway serve --data FOLDER".
 With --postgres, the database must be one on which no server has been started, and a bucket must have no
 Spillway data. The backup is first unpacked in --temp-dir, which needs as much free space as the backup's size.
 Servers refuse to start until the restore has finished. If it is interrupted, run it again to start over.
---data overrides SPILLWAY_POSTGRES.`,
+--data overrides SPILLWAY_POSTGRES.
+
+--config takes the folder or database, and the store of a continuous backup, from the server's configuration file.
+Flags and variables override the file.`,
 		Example: `  spillway restore spillway.tar --data /var/lib/spillway
   zstd -dc spillway.tar.zst | spillway restore - --data /var/lib/spillway
-  spillway restore s3://backups/spillway --data /var/lib/spillway
+  spillway restore s3://backups/spillway --config /etc/spillway/spillway.yaml
   spillway restore s3://backups/spillway --time 15m --data /var/lib/spillway
   spillway restore spillway.tar --postgres postgres://spillway@db.example.com/spillway`,
 	}
 	var flags storageFlags
 	var point pointFlags
-	var tempDir string
+	var tempDir, configFile string
 	flags.registerPostgres(c.Flags())
 	point.register(c.Flags())
 	c.Flags().StringVar(&tempDir, "temp-dir", "", "with --postgres, the `folder` in which to unpack the backup (default: the system's temporary folder)")
+	c.Flags().StringVar(&configFile, "config", "", "restore into the storage that this configuration `file` of a server names")
+	c.PreRunE = func(c *cobra.Command, args []string) error {
+		if configFile == "" {
+			return app.RejectEmpty(c.Flags(), "config")
+		}
+		return applyServerConfig(env, c.Flags(), configFile, isBucketURL(args[0]))
+	}
 	return withBackupFlags(env, func(ctx context.Context, r *backupRun) error {
 		flags.usesBackup = isBucketURL(r.file)
 		storage, err := sharedStorage(env, c, &flags)
