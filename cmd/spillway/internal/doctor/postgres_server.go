@@ -1,6 +1,8 @@
 package doctor
 
 import (
+	"crypto/x509"
+	"errors"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -47,9 +49,9 @@ func (f *PostgresFacts) checkServer(s *Server) Finding {
 		return c.bad(Fail, "give doctor the --postgres and --postgres-schema of that server",
 			"the server belongs to another deployment, so the findings above do not describe its storage")
 	case queue.Is(s.Error, queue.KindDenied):
-		return c.bad(Unknown, "pass the server's token with --token-file", "not checked: %s", OneLine(s.Error))
+		return c.bad(Unknown, ServerFix(s.Error), "not checked: %s", OneLine(s.Error))
 	case s.Error != nil:
-		return c.bad(Fail, "check the URL, and read the server's log", "%s", OneLine(s.Error))
+		return c.bad(Fail, ServerFix(s.Error), "%s", OneLine(s.Error))
 	case s.Deployment.Failure != nil:
 		return c.bad(Unknown, "name the server's own address with --endpoint",
 			"the server responds, but may use another database: %s", s.Deployment.Failure.Text)
@@ -57,6 +59,17 @@ func (f *PostgresFacts) checkServer(s *Server) Finding {
 		return c.bad(Unknown, "fix the failures above first", "the server responds, but may use another database")
 	}
 	return c.ok("%s responds, and reads this database", s.Endpoint)
+}
+
+// ServerFix returns the fix for a request to a server that has failed with err.
+func ServerFix(err error) string {
+	switch {
+	case queue.Is(err, queue.KindDenied):
+		return "pass the server's token with --token-file, or a token that has the right monitor and no prefixes"
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return "to trust a private certificate authority, use --ca-file FILE"
+	}
+	return "check the URL, and read the server's log"
 }
 
 func checkServerClock(s *Server) Finding {

@@ -11,7 +11,6 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/doctor"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/pkg/client/sigv4"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // namesServer reports whether the endpoint is a server, as opposed to a stack on AWS, which may have a custom domain.
@@ -41,15 +40,13 @@ func doctorServers(ctx context.Context, env *app.Env, c app.Config) error {
 	for endpoint := range strings.SplitSeq(c.Endpoint, ",") {
 		probe.Endpoint = endpoint
 		f := doctor.Finding{Check: "server", Subject: endpoint, Status: doctor.OK, Message: endpoint + " responds, and reads its storage"}
-		switch err := probeDatabase(ctx, env, probe); {
-		case err == nil:
+		err := probeDatabase(ctx, env, probe)
+		if err == nil {
 			d.Findings = append(append(d.Findings, f), problemFindings(ctx, env, c, endpoint)...)
 			continue
-		case queue.Is(err, queue.KindDenied):
-			f.Status, f.Message, f.Fix = doctor.Unknown, "not checked: "+doctor.OneLine(err), "pass the server's token with --token-file"
-		default:
-			f.Status, f.Message, f.Fix = doctor.Fail, doctor.OneLine(err), "check the URL, and read the server's log"
 		}
+		// A rejected token fails the check too, because a pipeline would otherwise pass without having checked anything.
+		f.Status, f.Message, f.Fix = doctor.Fail, doctor.OneLine(err), doctor.ServerFix(err)
 		d.Findings = append(d.Findings, f)
 	}
 	env.Notify("checking only the server; for its storage, add --postgres URL or --stack NAME, or run spillway fsck; " +
