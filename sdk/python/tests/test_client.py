@@ -191,6 +191,9 @@ class Requests:
         with self.assertRaises(spillway.CertificateError) as caught:
             await Awaited(self.connect(url)).get_topic(self.topic)
         self.assertFalse(caught.exception.retryable)
+        self.assertIn("ca_file", str(caught.exception))
+        with self.assertRaisesRegex(FileNotFoundError, "absent"):
+            self.connect(url, ca_file=f"{folder}/absent")
         trusting = ssl.create_default_context(cafile=f"{folder}/cert")
         for options in [{"ca_file": f"{folder}/cert"}, {"ssl_context": trusting}]:
             self.assertEqual((await Awaited(self.connect(url, **options)).get_topic(self.topic))["name"], self.topic)

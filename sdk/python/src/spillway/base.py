@@ -115,7 +115,8 @@ def transport_error(error: Exception, url: str) -> SpillwayError:
     cause: BaseException | None = error
     while cause and isinstance(cause, Exception) and not isinstance(cause, SpillwayError):
         if isinstance(cause, ssl.SSLCertVerificationError):
-            return new_error("bad_certificate", f"{origin(url)}: {cause}")
+            hint = "the option ca_file sets a private certificate authority"
+            return new_error("bad_certificate", f"{origin(url)}: {cause}; {hint}")
         cause = cause.__cause__ or cause.__context__
     return new_error("no_answer", f"{origin(url)}: {str(error) or type(error).__name__}", retryable=True)
 
@@ -231,7 +232,8 @@ class BaseClient:
         if self.ssl_context:
             raise ValueError("ca_file cannot be combined with ssl_context")
         context = default_tls()  # the system's authorities still apply, for presigned URLs
-        context.load_verify_locations(self.ca_file)
+        with open(self.ca_file, "rb"):  # unlike the ssl module, open names the file in its errors
+            context.load_verify_locations(self.ca_file)
         return context
 
     async def _call(
