@@ -49,7 +49,7 @@ func (t *Targets) webhook(c trigger.Config) (trigger.Target, error) {
 	key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(strings.TrimSpace(c.Secret), "whsec_"), "="))
 	if err != nil || len(key) < minKeyBytes || len(key) > maxKeyBytes {
 		return nil, queue.Invalid("secret", nil,
-			"must be whsec_ and %d to %d bytes in base64, as from: echo whsec_$(openssl rand -base64 32)", minKeyBytes, maxKeyBytes)
+			"a webhook needs a secret, which is whsec_ and %d to %d bytes in base64, as from: echo whsec_$(openssl rand -base64 32)", minKeyBytes, maxKeyBytes)
 	}
 	return &webhook{&t.o, t.transports[u.Scheme], c.URL, key}, nil
 }

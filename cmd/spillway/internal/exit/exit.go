@@ -276,9 +276,9 @@ func hintFor(e *queue.Error) string {
 func hintOf(c queue.Code) string {
 	switch c {
 	case queue.CodeTopicNotFound:
-		return "create it with: spillway topic create NAME, or list topics with: spillway topic list"
+		return "check the name with: spillway topic list, or create it with: spillway topic create NAME"
 	case queue.CodeSubscriptionNotFound:
-		return "create it with: spillway subscription create TOPIC NAME"
+		return "check the name with: spillway subscription list TOPIC, or create it with: spillway subscription create TOPIC NAME"
 	case queue.CodeGroupNotFound:
 		return "list them with: spillway group list TOPIC"
 	case queue.CodeScheduleNotFound:

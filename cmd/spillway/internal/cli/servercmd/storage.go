@@ -155,7 +155,11 @@ func (s storageSelection) resolve() (*fleet.Storage, error) {
 	case s.explicit("bucket") && s.bucket.Name != "":
 		return nil, exit.Usagef("--bucket: only with --aws or --postgres")
 	case s.explicit("region") && s.bucket.Region != "" && !s.usesBackup:
-		return nil, exit.Usagef("--region: only with --aws or --postgres%s", s.orBackup("region"))
+		hint := ""
+		if s.fs.Lookup("aws-region") != nil {
+			hint = "; for the region of SQS and SNS clients, use --aws-region"
+		}
+		return nil, exit.Usagef("--region: only with --aws or --postgres%s%s", s.orBackup("region"), hint)
 	}
 	return nil, nil
 }
