@@ -53,7 +53,7 @@ const (
 // The values of UnchangedMessage.Reason.
 const (
 	unchangedNotFound    = "the topic has no such message"
-	unchangedFinished    = "the subscription has already finished the message"
+	unchangedFinished    = "the subscription has already finished the message, for example by acknowledging or dead-lettering it"
 	unchangedNotInFlight = "the message is not in flight"
 	unchangedNotWaiting  = "the message is not waiting for a retry"
 	unchangedDue         = "the message is already due, and the next claim can take it"

@@ -102,6 +102,8 @@ func (d diagnosis) deadLettersInTopic() *wire.Problem {
 	p.Messages = dead.Messages
 	p.Cause = fmt.Sprintf("%s failed and moved to the dead-letter topic, most recently %s ago.", amount, FormatDuration(d.Now.Sub(dead.Last)))
 	if dead.Unfinished {
+		p.Action = fmt.Sprintf("Fix the cause of the failures. Then redrive the dead letters with %q, discard them, or dismiss this problem.",
+			commandLine("redrive", []string{d.DeadLetterName}))
 		p.Command = commandLine("dead-letters", []string{d.DeadLetterName}, "--by-pattern")
 	}
 	return p

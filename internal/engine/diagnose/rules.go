@@ -277,10 +277,9 @@ func (d diagnosis) keyBlocked() *wire.Problem {
 		p.Action = "Fix the subscriber. A RedrivePolicy keeps the messages that cannot be delivered." + lastResort
 	default:
 		dead := d.topic[:min(len(d.topic), queue.MaxNameBytes-len(".dead"))] + ".dead"
-		p.Command = commandLine("topic create", []string{dead})
-		p.Action = fmt.Sprintf("Fix the cause of the failure, or keep the message in a dead-letter topic: run %q, then %q, then %q.",
-			p.Command, d.command("subscription update", "--dead-letter-topic", dead, "--max-deliveries", "5"),
-			commandLine("pending dead-letter", args)) + lastResort
+		p.Command = commandLine("topic create", []string{dead}) + " && " +
+			d.command("subscription update", "--dead-letter-topic", dead, "--max-deliveries", "5") + " && " + commandLine("pending dead-letter", args)
+		p.Action = "Fix the cause of the failure, or add a dead-letter topic and move the message to it." + lastResort
 	}
 	return p
 }

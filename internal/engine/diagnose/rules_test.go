@@ -113,7 +113,8 @@ func TestRulesForFailingMessages(t *testing.T) {
 	holds := " key_blocked: Message " + id + " has failed 18 times, and holds back 49 later messages of its key. $ spillway "
 	const unusable = "warning dead_letter_unusable: The dead-letter topic is fenced. Messages that fail 20 times will be stuck. $ spillway "
 	checkRules(t,
-		row("blocked key", "info"+holds+"topic create shop.t.dead", idle, blocked),
+		row("blocked key", "info"+holds+"topic create shop.t.dead && spillway subscription update shop.t s --dead-letter-topic shop.t.dead "+
+			"--max-deliveries 5 && spillway pending dead-letter shop.t s "+id, idle, blocked),
 		row("blocked key with a dead-letter topic", "info"+holds+"pending dead-letter shop.t s "+id, blocked, deadLetterTopic("", "shop.dead")),
 		row("backoff",
 			"info backoff: Backoff delays 2 failed messages. The next attempt is in 3 minutes. $ spillway pending retry shop.t s --all",

@@ -92,7 +92,13 @@ func declaredSubscription(env resourceflag.Environment, topic string, e setting.
 		sub.Config.MaxLatency = cmp.Or(sub.Config.MaxLatency, new(float64))
 		sub.Config.Filter = cmp.Or(sub.Config.Filter, new(client.Filter))
 		state := resourceState{changes: r.subscriptionDifferences(sub.Config, patch)}
-		state.affects = func() []string { return resourceflag.RateLimitConsequences(sub.Config, patch) }
+		state.affects = func() []string {
+			lines := resourceflag.RateLimitConsequences(sub.Config, patch)
+			if resourceflag.ReplacesFilter(sub.Config, patch) {
+				lines = append(lines, resourceflag.FilterConsequence)
+			}
+			return lines
+		}
 		if st := sub.Status; st != nil {
 			state.counts = []any{"messages", st.Ready + st.InFlight + st.Delayed}
 		}

@@ -100,3 +100,11 @@ func (f *Subscription) Config(env Environment, fs *pflag.FlagSet) (client.Subscr
 	c.RateLimitPerKey, err = f.ratePerKey.config(fs)
 	return c, err
 }
+
+// FilterConsequence is the notice for a change of which ReplacesFilter is true.
+const FilterConsequence = "messages that the previous filter has skipped are not delivered without a seek"
+
+// ReplacesFilter reports whether patch changes or removes an existing filter.
+func ReplacesFilter(old, patch client.SubscriptionConfig) bool {
+	return old.Filter != nil && len(old.Filter.Headers) > 0 && patch.Filter != nil && patch.Filter.Headers.String() != old.Filter.Headers.String()
+}

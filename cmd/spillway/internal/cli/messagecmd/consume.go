@@ -27,6 +27,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -68,7 +69,8 @@ JSON and table output then include each message's topic and subscription.
 variables: SPILLWAY_TOPIC, _SUBSCRIPTION, _ID, _KEY, _ATTEMPT, _CREATED_AT, _SIZE, _HEADERS (JSON) and
 SPILLWAY_HEADER_NAME for each header. TRACEPARENT and TRACESTATE hold the message's trace context, if it has one.
 Exit code 0 acknowledges the message. Any other exit code releases it, with the last line of standard error as
-the reason, ignoring stack traces. Ctrl-C, SIGTERM and SIGHUP let running commands finish.
+the reason, ignoring stack traces. Ctrl-C, SIGTERM and SIGHUP let running commands finish, and a second signal
+stops them. A command has no time limit unless you add one, as in --exec 'timeout 60 ./charge'.
 
 Output formats:
   raw     each body, followed by a newline
@@ -186,6 +188,7 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 		}
 		terminate := c.Terminate
 		env.BeforeExit.Store(&terminate)
+		defer context.AfterFunc(ctx, func() { notifyOfRunningCommands(ctx, env, c) })()
 		stats.handle = func(ctx context.Context, m *client.Received, body io.Reader) error {
 			err := c.Handle(ctx, m, body)
 			if gone := app.ReaderGone(env.Stdout); err != nil && gone != nil {
@@ -209,7 +212,7 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 		return err
 	}
 	if err = consumer.Run(ctx, stats.message); err == nil && ctx.Err() == nil && !f.follow && (f.max == 0 || stats.done.Load() < f.max) {
-		stats.unreadable, err = countUnreadable(ctx, env, s, sources)
+		stats.unreadable, err = checkRemaining(ctx, env, s, sources, f.quiet)
 	}
 	if errors.Is(err, client.ErrEndOfTopic) {
 		err = nil
@@ -222,10 +225,17 @@ func runConsume(ctx context.Context, env *app.Env, args []string, f consumeFlags
 	return finishConsume(ctx, env, stats, err, f)
 }
 
-// countUnreadable returns the number of messages that claims skip because their data cannot be read. Without it, a run
-// would appear to have consumed everything. It returns client.ErrEndOfTopic if every subscription has reached the end of
-// a sealed topic.
-func countUnreadable(ctx context.Context, env *app.Env, s *app.Connection, sources []client.Source) (n uint64, err error) {
+// notifyOfRunningCommands says why the program does not exit after a signal has canceled ctx.
+func notifyOfRunningCommands(ctx context.Context, env *app.Env, c *command.Command) {
+	if n := c.Running(); n > 0 && errors.Is(context.Cause(ctx), exit.ErrInterrupted) {
+		env.Notify("waiting for %s; to exit now, send the signal again", render.Plural(uint64(n), "running command"))
+	}
+}
+
+// checkRemaining keeps a run that got no more messages from appearing to have consumed everything. It reports messages
+// that are ready but held back, and returns the number that claims skip because their data cannot be read. It returns
+// client.ErrEndOfTopic if every subscription has reached the end of a sealed topic.
+func checkRemaining(ctx context.Context, env *app.Env, s *app.Connection, sources []client.Source, quiet bool) (n uint64, err error) {
 	ended := 0
 	for _, source := range sources {
 		err = env.RetryUnavailable(ctx, s, false, func() error {
@@ -237,6 +247,9 @@ func countUnreadable(ctx context.Context, env *app.Env, s *app.Connection, sourc
 					ended++
 				default:
 					n += sub.Status.Unreadable
+					if !quiet {
+						notifyOfHeldMessages(env, sub)
+					}
 				}
 				return err
 			})
@@ -249,6 +262,16 @@ func countUnreadable(ctx context.Context, env *app.Env, s *app.Connection, sourc
 		return 0, client.ErrEndOfTopic
 	}
 	return n, nil
+}
+
+// notifyOfHeldMessages reports the reasons for an empty claim that the claim's response does not name.
+func notifyOfHeldMessages(env *app.Env, sub *client.Subscription) {
+	for i := range sub.Status.Problems {
+		if code := sub.Status.Problems[i].Code; code == wire.ProblemKeyBlocked || code == wire.ProblemKeyHeld {
+			env.Notify("some messages wait for an earlier message of their key; see: %s", render.CommandOn("status", sub.Topic, sub.Name))
+			return
+		}
+	}
 }
 
 // ensureSubscription verifies that the subscription exists, or creates it if --create is set.

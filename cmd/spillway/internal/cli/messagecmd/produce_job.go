@@ -296,13 +296,18 @@ func (f *produceFlags) topicFor(ctx context.Context, env *app.Env, s *app.Connec
 		t, err = s.Client.CreateTopic(ctx, topic, config)
 		err = env.NotifyOnSuccess(err, "created topic %s", topic)
 	}
+	if err != nil || f.delay.D == 0 {
+		return t, err
+	}
+	var raiseLimit string
+	if t.Config.MaxDelay != nil && f.delay.D.Seconds() > *t.Config.MaxDelay {
+		raiseLimit = " --max-delay " + f.delay.String()
+	}
 	switch {
-	case err != nil || f.delay.D == 0:
 	case !t.Config.DelaysCount():
-		err = exit.Usagef("--delay: topic %s ignores delays; to allow them: spillway topic update %s --delays allowed", topic, topic)
-	case t.Config.MaxDelay != nil && f.delay.D.Seconds() > *t.Config.MaxDelay:
-		err = exit.Usagef("--delay: topic %s allows at most %g s; to allow more: spillway topic update %s --max-delay %s",
-			topic, *t.Config.MaxDelay, topic, &f.delay)
+		err = exit.Usagef("--delay: topic %s ignores delays; to allow them: spillway topic update %s --delays allowed%s", topic, topic, raiseLimit)
+	case raiseLimit != "":
+		err = exit.Usagef("--delay: topic %s allows at most %g s; to allow more: spillway topic update %s%s", topic, *t.Config.MaxDelay, topic, raiseLimit)
 	}
 	return t, err
 }

@@ -47,6 +47,7 @@ func StatusCommand(env *app.Env) *cobra.Command {
 			return err
 		}
 		check.addSubscription(sub)
+		defer notifyOfDelayedInTopic(ctx, env, s, sub)
 		return topiccmd.PrintSubscriptionStatus(s, sub)
 	})
 	c = app.ByArguments("status [TOPIC] [SUBSCRIPTION]", "Show all subscriptions, worst first, or the details of a topic or subscription",
@@ -99,6 +100,7 @@ func showOverview(
 			return err
 		}
 		env.NotifyAll(noticeSummary(overview.Rows))
+		notifyOfDelayedInOverview(env, overview.Rows)
 		env.NotifyAll(overviewSummary(overview, selection))
 		return nil
 	}

@@ -1,6 +1,7 @@
 package statuscmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,7 +49,7 @@ func showTopicStatus(ctx context.Context, env *app.Env, s *app.Connection, topic
 	return s.PrintResult(s.Out, topicDetails{t, all}, func() string {
 		text := problemsText(t, all) + render.NoticesText(t.Notices)
 		if err == nil {
-			text += render.RowsText(subscriptionRows(all)) + "\n"
+			text += render.RowsText(append(delayedRows(t), subscriptionRows(all)...)) + "\n"
 		}
 		return text + render.RowsText(topiccmd.TopicSummary(t))
 	})
@@ -75,6 +76,7 @@ func problemsText(t *client.Topic, all []*client.Subscription) string {
 				out = &explanations
 			}
 			out.WriteString(render.ProblemSection(p, " in subscription "+render.WithEndpoint(sub.Name, sub.SNS),
+				[2]string{"reason", failureReason(p, sub.Status)},
 				[2]string{"hint", misspellingHint(p, sub, all)}, [2]string{"more", render.CommandOn("status", sub.Topic, sub.Name)}) + "\n")
 		}
 	}
@@ -86,6 +88,15 @@ func problemsText(t *client.Topic, all []*client.Subscription) string {
 		}, "") + "\n")
 	}
 	return errorsText.String() + warnings.String() + explanations.String()
+}
+
+// failureReason returns the worker's error for a problem that failing messages cause, or "" if it is not known.
+func failureReason(p *wire.Problem, st *wire.SubscriptionStatus) string {
+	message := cmp.Or(p.Message, st.Oldest)
+	if message == nil || p.Code != wire.ProblemBackoff && p.Code != wire.ProblemKeyBlocked {
+		return ""
+	}
+	return message.Reason
 }
 
 // subscriptionRows returns the message counts of each subscription.
@@ -105,7 +116,7 @@ func subscriptionRows(all []*client.Subscription) (rows [][2]any) {
 			counts = render.SubscriberText(sub.SNS) + "; " + counts
 		}
 		rows = append(rows, [2]any{"subscription " + sub.Name, counts})
-		for _, row := range topiccmd.StartRows(sub) {
+		for _, row := range append(topiccmd.StartRows(sub), topiccmd.FilterRows(&sub.Config)...) {
 			rows = append(rows, [2]any{fmt.Sprint("  ", row[0]), row[1]})
 		}
 	}

@@ -56,8 +56,8 @@ func subscriptionUpdate(env *app.Env) *cobra.Command {
 	return app.AsUpdate(subscriptionChange(env, "update TOPIC SUBSCRIPTION",
 		"Change a subscription's settings; omitted settings are left unchanged",
 		new(resourceflag.Subscription), func(ctx context.Context, s *app.Connection, args []string, config client.SubscriptionConfig) error {
-			var old *client.SubscriptionConfig // only the notices about limits per key need it
-			if config.RateLimitPerKey != nil || config.MaxInFlightPerKey != nil {
+			var old *client.SubscriptionConfig // only the notices about limits per key and filters need it
+			if config.RateLimitPerKey != nil || config.MaxInFlightPerKey != nil || config.Filter != nil {
 				sub, err := s.Client.GetSubscription(ctx, args[0], args[1])
 				if err != nil {
 					return err
@@ -69,6 +69,9 @@ func subscriptionUpdate(env *app.Env) *cobra.Command {
 				return err
 			}
 			notifyOfRateLimit(env, *cmp.Or(old, &sub.Config), config)
+			if old != nil && resourceflag.ReplacesFilter(*old, config) {
+				env.Notify("%s; to preview one: %s", resourceflag.FilterConsequence, replayPreview(sub))
+			}
 			return printSubscription(s, sub)
 		}))
 }

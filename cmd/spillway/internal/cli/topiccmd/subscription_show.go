@@ -97,8 +97,12 @@ func earlierMessagesRows(sub *client.Subscription) [][2]any {
 	}
 	return [][2]any{
 		{"earlier messages", "messages sent before the start were not delivered, unless a seek has replayed them"},
-		{"preview a replay", render.CommandOn("subscription seek --to earliest --dry-run", sub.Topic, sub.Name)},
+		{"preview a replay", replayPreview(sub)},
 	}
+}
+
+func replayPreview(sub *client.Subscription) string {
+	return render.CommandOn("subscription seek --to earliest --dry-run", sub.Topic, sub.Name)
 }
 
 // StartRows returns the start position and its consequence, or nothing if the subscription has the default start.
@@ -172,8 +176,13 @@ func selectionRows(c *client.SubscriptionConfig) (rows [][2]any) {
 	if c.Fair != nil {
 		rows = append(rows, [2]any{"fair", *c.Fair})
 	}
-	if c.Filter != nil {
-		rows = append(rows, [2]any{"filter", `{"headers":` + c.Filter.Headers.String() + "}"})
+	return append(rows, FilterRows(c)...)
+}
+
+// FilterRows returns the row of a subscription's filter, if it has one.
+func FilterRows(c *client.SubscriptionConfig) [][2]any {
+	if c.Filter == nil {
+		return nil
 	}
-	return rows
+	return [][2]any{{"filter", `{"headers":` + c.Filter.Headers.String() + "}"}}
 }

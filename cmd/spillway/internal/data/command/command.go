@@ -133,6 +133,13 @@ func (c *Command) untrack(p *os.Process) {
 	delete(c.running, p)
 }
 
+// Running returns the number of commands that have started and not yet exited.
+func (c *Command) Running() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.running)
+}
+
 // Terminate signals all running commands to exit and prevents new ones from starting. It does not wait for them.
 func (c *Command) Terminate() {
 	c.mu.Lock()
