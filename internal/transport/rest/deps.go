@@ -48,7 +48,7 @@ type Deps struct {
 	Guard Guard
 	// Replaces, if not nil, is an earlier handler from New that this one replaces. The two share one memory budget, so
 	// that the earlier handler's remaining requests count against BodyBytes. They also share the locks that
-	// serialize guarded requests.
+	// serialize guarded requests, and the long polls that a stopping consumer can end.
 	Replaces http.Handler
 	// Observe, if not nil, is called after every request.
 	Observe func(Observation)

@@ -56,6 +56,18 @@ func TestEndPollEndsOnlyTheNamedClaims(t *testing.T) {
 	})
 }
 
+// Rotating a token reloads the server, and then stops the workers.
+func TestEndPollFindsAClaimFromBeforeAReload(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		before := newAPI(t)
+		poll := before.startPoll(t, "a")
+		after := before.withDeps(rest.Deps{Replaces: before.handler})
+		wantEqual(t, "ended", after.endPoll(t, billing, "a"), true)
+		after.produce(t, `{"body":"x"}`)
+		wantEqual(t, "messages claimed after the end", len((<-poll).Messages), 0)
+	})
+}
+
 func TestInvalidPollIDIsRejected(t *testing.T) {
 	a := newAPI(t)
 	for _, id := range []string{"a.b", strings.Repeat("a", wire.MaxPollIDBytes+1)} {

@@ -40,7 +40,7 @@ type server struct {
 	gzipWriters sync.Pool
 	// guardLocks holds a mutex (a chan struct{}) for each record.Scope; see runGuarded.
 	guardLocks *sync.Map
-	polls      namedPolls
+	polls      *namedPolls
 	logLimits  logLimits
 	// emulatorHealth has the responses to the health checks of emulators, by path. It is nil except in test mode.
 	emulatorHealth map[string]string
@@ -87,10 +87,11 @@ func newServer(sys *system.System, d Deps) *server {
 		buffers:     sync.Pool{New: func() any { return new(bytes.Buffer) }},
 		gzipWriters: sync.Pool{New: newGzipWriter},
 		guardLocks:  new(sync.Map),
+		polls:       new(namedPolls),
 		logLimits:   newLogLimits(clock),
 	}
 	if previous, ok := d.Replaces.(*server); ok {
-		s.memory, s.guardLocks, s.logLimits = previous.memory, previous.guardLocks, previous.logLimits
+		s.memory, s.guardLocks, s.polls, s.logLimits = previous.memory, previous.guardLocks, previous.polls, previous.logLimits
 		s.Replaces = nil // cleared, or each handler would keep all earlier ones alive
 	}
 	s.mux.HandleFunc("/", s.noRoute)
