@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -55,6 +56,8 @@ func TestRequestsUnderLoadAndWhenIdle(t *testing.T) {
 			if lag := s.shipper.Status().Lag; lag > cutInterval {
 				t.Errorf("the lag is %s", lag)
 			}
+			// A cut can be due at this instant. If the next change deleted its object first, it would be no restore point.
+			synctest.Wait()
 		}
 		settle()
 		if got := bucket.takeRequests(); got != "map[put:11]" {
@@ -105,8 +108,11 @@ func TestOutageIsReportedAndHeals(t *testing.T) {
 				s.set("b", "2")
 				for i := 0; overflow && i < 2*maxTrackedBytes>>20; i++ {
 					s.tracker.Changed(fmt.Sprint("\x00filler", i), make([]byte, 1<<20))
-					if s.tracker.pending.bytes > maxTrackedBytes {
-						t.Fatalf("%d bytes are pending", s.tracker.pending.bytes)
+					s.tracker.mu.Lock()
+					pending := s.tracker.pending.bytes
+					s.tracker.mu.Unlock()
+					if pending > maxTrackedBytes {
+						t.Fatalf("%d bytes are pending", pending)
 					}
 				}
 				time.Sleep(time.Hour)
