@@ -15,8 +15,11 @@
 //   - the latencies, limits and conflicts of tests/support/storetimes, with DynamoDB's item sizes;
 //   - a bill for requests, function time and logs, which includes canceled transactions.
 //
-// It leaves out memory limits, S3's limits, IAM, failures (see tests/sim), DynamoDB's burst capacity, and that DynamoDB
+// It leaves out memory limits, S3's limits, IAM, store failures (see tests/sim), DynamoDB's burst capacity, and that DynamoDB
 // may divide a busy partition key by sort key. It also omits the driver's retries when it replaces a whole map of a
 // cursor, or evicts a producer that has just appended. A seed fixes the load and the random streams, but not the order of
 // goroutines, so two runs with one seed can differ.
+//
+// A run can end with Go's deadlock error if a Consumer's queue of acks fills up. Its handlers then wait for a mutex, which
+// keeps simulated time from advancing.
 package lambdasim

@@ -90,6 +90,7 @@ func TestInvalidLoadsAreRefused(t *testing.T) {
 	for flags, want := range map[string]string{
 		"-api kafka":           "-api must be",
 		"-rate -1":             "negative",
+		"-workers 1 -fail 5":   "below 1",
 		"-ordered":             "need -keys",
 		"-api sqs -batch 11":   "at most 10",
 		`-topic {"delais":1}`:  "unknown field",

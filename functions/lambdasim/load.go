@@ -44,6 +44,7 @@ type Load struct {
 	Workers, Handlers, Readers int
 	Work                       time.Duration
 	Stuck                      bool
+	Fail                       float64
 	Trigger                    *client.TriggerConfig
 }
 
@@ -89,6 +90,7 @@ func (l *Load) AddFlags(f *flag.FlagSet) {
 	f.IntVar(&l.Readers, "readers", 0, "members of a reader group on each topic, in place of workers")
 	f.DurationVar(&l.Work, "work", 0, "mean time of a handler")
 	f.BoolVar(&l.Stuck, "stuck", false, "the handler of the hot key never returns; that key's deliveries are not measured")
+	f.Float64Var(&l.Fail, "fail", 0, "fraction of the handler calls that fail; a message counts as delivered when a call succeeds")
 	f.Func("trigger", "consume with a trigger that has these settings, as `JSON` of the HTTP API; {} for the defaults", jsonFlag(&l.Trigger))
 }
 
@@ -136,6 +138,8 @@ func (l Load) Validate() error {
 	require(l.Keys > 0 || !l.Ordered && l.HotKey == 0, "-ordered and -hot-key need -keys")
 	require(l.Producers > 0 || !l.ByReference, "-by-reference needs -producers")
 	require(!l.Stuck || l.HotKey > 0 && l.Workers > 0 && l.API == nativeAPI, "-stuck needs -hot-key, -workers and -api native")
+	require(l.Fail >= 0 && l.Fail < 1, "-fail must be at least 0 and below 1, as in 0.05")
+	require(l.Fail == 0 || l.Workers > 0 && l.API == nativeAPI, "-fail needs -workers and -api native")
 	require(l.Backlog > 0 || !l.Due, "-due needs -backlog")
 	require(l.Names == 0 || l.Delay > 0 && l.Batch == 1 && l.Producers == 0 && !l.Dedup, "-names needs -delay, and excludes -batch, -producers and -dedup")
 	require(l.Readers == 0 || l.Workers == 0 && l.Trigger == nil, "-readers excludes -workers and -trigger")

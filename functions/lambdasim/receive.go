@@ -3,6 +3,7 @@ package lambdasim
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"strconv"
 	"time"
 
@@ -85,6 +86,9 @@ func (r *run) handle(ctx context.Context, m *client.Received) error {
 	if r.load.Stuck && string(m.Key) == "key-0" {
 		<-r.ctx.Done()
 		return r.ctx.Err()
+	}
+	if r.load.Fail > 0 && r.jitter(time.Second).Seconds() < r.load.Fail {
+		return errors.New("the handler failed")
 	}
 	body, err := m.Bytes(ctx)
 	if err != nil {

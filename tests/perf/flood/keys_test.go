@@ -25,6 +25,19 @@ func TestOrderedDeliveryKeepsUp(t *testing.T) {
 	}
 }
 
+// The default retry delays account for several seconds of the latency.
+func TestFloodWithFailingHandlers(t *testing.T) {
+	eachVariant(t, func(t *testing.T, v variant) {
+		for _, load := range []string{"-rate 5000", "-rate 1000 -ordered -keys 100000"} {
+			r := v.simulate(t, "%s -fail 0.05 -batch 100 -producers 4 -workers 8 -calm 3s -duration 20s", load)
+			wantAllDelivered(t, r)
+			if p99 := r.From(0).Deliveries.Percentile(99); p99 < time.Second || p99 > 15*time.Second {
+				t.Errorf("%s: the p99 of delivery is %v, want 1s to 15s", load, p99)
+			}
+		}
+	})
+}
+
 // A backlog stays in its segment, so one cursor has to serve all receivers.
 const backlogInOneSegment = `-api sqs -rate 0 -backlog 20000 -batch 10 -size 20 -calm 0s -drain 0s -quota 3000 -topic {"scaling":{"max_segments":1}}`
 
