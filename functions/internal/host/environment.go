@@ -15,8 +15,8 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
 	"github.com/spillway-mq/spillway/internal/aws/invoke"
-	"github.com/spillway-mq/spillway/internal/aws/lambdacpu"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/lib/cputime"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -73,7 +73,7 @@ func FromEnvironment(function string, getenv func(string) string) (Config, error
 	c.Dispatcher = getenv("SPILLWAY_DISPATCHER")
 	if function == "consume" {
 		c.Dispatcher = getenv("AWS_LAMBDA_FUNCTION_NAME")
-		c.FanOut, c.CPUTime = getenv("SPILLWAY_FAN_OUT"), lambdacpu.Used
+		c.FanOut, c.CPUTime = getenv("SPILLWAY_FAN_OUT"), cputime.Used
 	}
 	c.Account, c.WebhookAllow = getenv("SPILLWAY_ACCOUNT"), strings.Split(getenv("SPILLWAY_WEBHOOK_ALLOW"), ",")
 	c.StrictAccount = getenv("SPILLWAY_OTHER_ACCOUNTS") == "refuse"

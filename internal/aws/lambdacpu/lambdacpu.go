@@ -1,6 +1,5 @@
-// Package lambdacpu describes the CPU of a Lambda function: how much its memory buys, how much the process has used, and how
-// much each kind of work is assumed to take. The functions' host uses the first two. The assumptions are only for the model
-// of Lambda and for "spillway cost".
+// Package lambdacpu describes the CPU of a Lambda function: how much it gets for its memory, and how much each kind of
+// work is assumed to take. The assumptions are only for the model of Lambda and for "spillway cost".
 package lambdacpu
 
 import "time"

@@ -24,7 +24,6 @@ const (
 	maxWastedUnits        = 4
 	messagesPerWastedUnit = 25
 	conflictsBeforeYield  = 4
-	writeUnitBytes        = 1024
 	// maxYields is how many cursors a pass yields before it ends.
 	maxYields = 2
 	// A contended cursor is saturated when it is behind by both saturatedClaims, about a second's worth, and saturatedLag. The
@@ -58,7 +57,7 @@ func (g *claimGroup) yieldsAfterConflict(p *plan) bool {
 	if g.wrote && len(g.acks) > 0 && p.cur.Leaf != "" {
 		return false // an ack in an earlier leaf may have unblocked this chain, whose index entry must then be renewed
 	}
-	return g.yieldsAfterWasting(1 + p.cur.EstimatedSize()/writeUnitBytes)
+	return g.yieldsAfterWasting(meta.WriteUnits(p.cur.EstimatedSize()))
 }
 
 // yieldIfOvertaken takes the results of deleting LeafDue records, and returns errYielded or nil. A failed condition means that

@@ -136,9 +136,8 @@ func (a appender) newCommit(w segmentWrite, producer *record.Sequence) segment.C
 	}
 	_, commit.FailFast = a.idem.(*producerSequence)
 	if a.SaveWriteUnits {
-		policy := a.Topics.Policy(a.topic)
-		commit.FailFast = commit.FailFast || w.segment.Range.Len() == 1 || len(a.topic.Open) >= policy.Max
-		commit.Busy = policy.Busy
+		commit.FailFast = commit.FailFast || !a.Topics.CanSplit(a.topic, w.segment)
+		commit.Busy = a.Topics.Policy(a.topic).Busy
 		commit.OnHot = a.reportThrottling
 	}
 	for _, p := range w.parts {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -129,7 +130,7 @@ func (a *Allowance) backOff(ctx context.Context, attempt int) error {
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
-	if d > 0 && (queue.Backoff{First: d, Last: d}).Wait(ctx, 0, nil) != nil {
+	if d > 0 && backoff.Sleep(ctx, d) != nil {
 		return meta.Canceled(ctx, "claim")
 	}
 	return nil

@@ -61,10 +61,15 @@ func (s *Service) ReportThrottling(ctx context.Context, m *Map, cause error) {
 		return
 	}
 	interval := reportInterval
-	if seg.Range.Len() == 1 || len(m.Open) >= s.Policy(m).Max {
-		interval = requestInterval // no split is possible, and the throttling may last for hours
+	if !s.CanSplit(m, seg) {
+		interval = requestInterval // the throttling may last for hours
 	}
 	s.renewRequest(ctx, m, true, interval)
+}
+
+// CanSplit reports whether a segment has several slots, and its topic has fewer than its maximum of segments.
+func (s *Service) CanSplit(m *Map, seg *record.Segment) bool {
+	return seg.Range.Len() > 1 && len(m.Open) < s.Policy(m).Max
 }
 
 // extendReport brings a segment's throttle report up to date, and returns for how long the segment has been throttled.

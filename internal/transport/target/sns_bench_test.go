@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/aws/lambdacpu"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/lib/cputime"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -49,9 +49,9 @@ func benchmarkFanOut(b *testing.B, raw bool, queues, size int) {
 	var used time.Duration
 	for b.Loop() {
 		f.Send(snsTopic, messages...)
-		before := lambdacpu.Used()
+		before := cputime.Used()
 		f.Must(f.dispatchIn(f.Process))
-		used += lambdacpu.Used() - before
+		used += cputime.Used() - before
 	}
 	b.ReportMetric(float64(used.Microseconds())/float64(b.N*batchSize), "cpu-µs/message")
 }
