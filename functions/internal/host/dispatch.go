@@ -34,12 +34,12 @@ func (h *Host) Dispatch(ctx context.Context, e event.Dispatch) error {
 	case e.Takeover.MemoryMiB < h.fanOut.memoryMiB: // otherwise the dispatcher is faster where it is
 		h.Logger.InfoContext(ctx, "fan-out moves to the function with more memory", "topic", e.Trigger.Topic)
 		h.waker.dispatcher.Store(&e.Takeover.From)
-		calm := make(chan struct{})
+		lowLoad := make(chan struct{})
 		monitors.Go(func() {
-			defer close(calm)
-			h.fanOut.awaitCalm(ctx, e.Takeover)
+			defer close(lowLoad)
+			h.fanOut.awaitLowLoad(ctx, e.Takeover)
 		})
-		err = h.System.Triggers.TakeOver(ctx, *e.Trigger, calm)
+		err = h.System.Triggers.TakeOver(ctx, *e.Trigger, lowLoad)
 	}
 	cancel()
 	monitors.Wait()

@@ -18,8 +18,8 @@ const (
 	// that happens, and asks again after takeoverTimeout.
 	busyInterval    = time.Second
 	takeoverTimeout = 30 * time.Second
-	// calmInterval is how long its load must be low before it returns.
-	calmInterval = 5 * time.Second
+	// lowLoadInterval is how long its load must be low before it returns.
+	lowLoadInterval = 5 * time.Second
 )
 
 // fanOutMover decides in which function a fan-out dispatcher runs. Its fields are those of Config.
@@ -42,9 +42,9 @@ func (m *fanOutMover) requestWhenBusy(ctx context.Context, e trigger.Event) {
 	}
 }
 
-// awaitCalm returns when the function that requested a takeover would suffice again, or when ctx ends.
-func (m *fanOutMover) awaitCalm(ctx context.Context, t *event.Takeover) {
-	m.awaitLoad(ctx, calmInterval, func(vCPUs float64) bool { return vCPUs < lambdacpu.Calm*lambdacpu.Share(t.MemoryMiB) })
+// awaitLowLoad returns when the function that requested a takeover would suffice again, or when ctx ends.
+func (m *fanOutMover) awaitLowLoad(ctx context.Context, t *event.Takeover) {
+	m.awaitLoad(ctx, lowLoadInterval, func(vCPUs float64) bool { return vCPUs < lambdacpu.LowLoad*lambdacpu.Share(t.MemoryMiB) })
 }
 
 // awaitLoad measures the process's use of the CPU in each interval, until it matches. It returns false if ctx ends first.

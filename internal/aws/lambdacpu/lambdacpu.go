@@ -11,10 +11,10 @@ const mibPerVCPU = 1769
 func Share(memoryMiB int) float64 { return float64(memoryMiB) / mibPerVCPU }
 
 // A fan-out dispatcher moves to the function with more memory when it uses the fraction Saturated of its Share. It returns when it
-// would use less than Calm.
+// would use less than LowLoad.
 const (
 	Saturated = 0.7
-	Calm      = 0.4
+	LowLoad   = 0.4
 )
 
 // The assumed time of one vCPU for each kind of work. At 512 MiB, an invocation and a megabyte take the 3 ms and 15 ms

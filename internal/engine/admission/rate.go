@@ -11,7 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// readAheadPerConflict is for how many further responses a claim reads buckets after each conflict. A retry that has to read
+// readAheadPerConflict is how many more buckets a claim prefetches per message after each conflict. A retry that has to read
 // takes twice as long, and loses to those that do not.
 const readAheadPerConflict = 8
 

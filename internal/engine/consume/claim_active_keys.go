@@ -13,18 +13,18 @@ import (
 // claimCycleTime is how long after a claim its consumer can be expected to claim again.
 const claimCycleTime = 300 * time.Millisecond
 
-// hasWorkingConsumers reports whether consumers are claiming from the first record right now.
-func hasWorkingConsumers(cur *record.Cursor, now queue.Millis) bool {
+// hasActiveConsumers reports whether consumers are claiming from the first record right now.
+func hasActiveConsumers(cur *record.Cursor, now queue.Millis) bool {
 	return now.Sub(cur.LastClaim).Abs() < claimCycleTime
 }
 
-// leavesSplitToWinner reports whether the group splits the first record only after it has written a claim. Otherwise all processes
+// splitsAfterClaim reports whether the group splits the first record only after it has written a claim. Otherwise all processes
 // that see a large record would attempt the same transaction, and each attempt blocks the claims and acks of the others.
-func (g *claimGroup) leavesSplitToWinner(cand *candidate) bool {
-	return g.s.Cursors.WaitsForActiveKeys(g.sub) && !cand.scanIncomplete && hasWorkingConsumers(cand.cur, g.now)
+func (g *claimGroup) splitsAfterClaim(cand *candidate) bool {
+	return g.s.Cursors.WaitsForActiveKeys(g.sub) && !cand.scanIncomplete && hasActiveConsumers(cand.cur, g.now)
 }
 
-// maxActiveRuns returns admission.KeyState.MaxActiveRuns. A consumer that brings acks gets further than one that would join it.
+// maxActiveRuns returns admission.KeyState.MaxActiveRuns. A request with acks, whose consumer is already active, may scan further.
 func (p *plan) maxActiveRuns() int {
 	switch {
 	case !p.s.Cursors.WaitsForActiveKeys(p.sub), p.pass.req.selector.span() != nil:
@@ -35,10 +35,10 @@ func (p *plan) maxActiveRuns() int {
 	return cursors.MaxActiveRuns
 }
 
-// leavesKeysToWorkingConsumers reports whether the plan discards a scan that active keys have stopped. Its few messages would block
-// their keys for the consumers that are at work, and so cut up their claims too.
-func (p *plan) leavesKeysToWorkingConsumers(sc *cursors.Scanner) bool {
-	return sc.AtActiveKeys && p.pass.acks == nil && hasWorkingConsumers(p.cur, sc.Now)
+// yieldsToActiveConsumers reports whether the plan discards a scan that active keys have stopped. Its few messages would block
+// their keys for the active consumers, and so make their claims smaller too.
+func (p *plan) yieldsToActiveConsumers(sc *cursors.Scanner) bool {
+	return sc.AtActiveKeys && p.pass.acks == nil && hasActiveConsumers(p.cur, sc.Now)
 }
 
 // noteActiveKeys makes the record due again when a scan will get further even without an ack.

@@ -156,7 +156,7 @@ func (c *claimPass) noteSegmentResult(err error) {
 	c.leaveUnfinished()
 }
 
-// backOff sleeps if the pass has yielded a cursor. A poll that has yielded before also keeps its pace while messages are held back.
+// backOff sleeps if the pass has yielded a cursor. A poll that has yielded before also keeps backing off while messages are held back.
 // Otherwise all surplus polls would soon be awake again, and compete for the next key that is unblocked.
 func (p *longPoll) backOff(ctx context.Context, pass *claimPass) (slept bool) {
 	if pass.yields > 0 {

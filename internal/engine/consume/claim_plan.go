@@ -82,7 +82,7 @@ type plannedClaim struct {
 // selectOldest completes the plan of a plain request.
 func (p *plan) selectOldest(ctx context.Context) error {
 	sc, err := p.scanWithReserve(ctx)
-	if err == nil && !p.leavesKeysToWorkingConsumers(sc) {
+	if err == nil && !p.yieldsToActiveConsumers(sc) {
 		p.adopt(sc)
 	}
 	return err

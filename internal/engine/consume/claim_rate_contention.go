@@ -13,20 +13,20 @@ import (
 // Deps.SeparateTokenWrites. A server does not need it, because only one of its long polls wakes.
 
 const (
-	// A long poll that keeps waking in vain comes later by a random time, whose limit starts at firstTokenPause and then grows by
+	// A long poll that repeatedly gets no token backs off for a random time, whose limit starts at firstTokenPause and then grows by
 	// tokenPauseFactor.
 	firstTokenPause  = 100 * time.Millisecond
 	tokenPauseFactor = 3
 	// indexGrace is how long the claim that took a key's last token has to move the key's chain in the index.
 	indexGrace = time.Second
-	// maxServedByOthers is after how many chains that other claims have served a search of the index ends.
+	// maxServedByOthers ends a search of the index once it has found this many chains that other claims have served.
 	maxServedByOthers = 4
 	// inFlightSizeFactor is the size, in multiples of MaxCursorBytes, up to which keepsClaimsInFirstRecord applies.
 	inFlightSizeFactor = 12
 )
 
-// backOffFromTokens follows a long poll's sleep. A poll is on time for its first token, so a consumer that has just become free
-// uses the tokens while the others stay away.
+// backOffFromTokens follows a long poll's sleep. The first wait for a token has no backoff, so a consumer that has just
+// become free gets the tokens while the others back off.
 func (p *longPoll) backOffFromTokens(ctx context.Context, pass *claimPass) {
 	if !p.s.SeparateTokenWrites || pass.nextDue == 0 || p.s.Clock.Millis() < pass.nextDue {
 		return
@@ -36,7 +36,7 @@ func (p *longPoll) backOffFromTokens(ctx context.Context, pass *claimPass) {
 	case pass.atRateLimit:
 		limit = longpoll.MaxPollInterval
 	case pass.sub.RateLimitPerKey.IsSet():
-		// Other keys may get messages meanwhile, and one punctual poll cannot serve all keys.
+		// Other keys may get messages meanwhile, and the one poll without a backoff cannot serve all keys.
 		limit = ratelimit.Slack(pass.sub.RateLimitPerKey, longpoll.PollIntervalPerSegment)
 	}
 	if pause := min(p.tokenPause, limit); pause > 0 {
@@ -45,14 +45,14 @@ func (p *longPoll) backOffFromTokens(ctx context.Context, pass *claimPass) {
 	p.tokenPause = min(max(firstTokenPause, tokenPauseFactor*p.tokenPause), limit)
 }
 
-// spreadsOverKeys reports whether many processes may visit the chains at once, because they wake for the same tokens.
-func (b *chainBatch) spreadsOverKeys() bool {
+// shufflesChains reports whether many processes may visit the chains at once, because they wake for the same tokens.
+func (b *chainBatch) shufflesChains() bool {
 	return b.g.s.SeparateTokenWrites && b.cand.allowance.LimitsKeys() && !b.g.fifo()
 }
 
-// spread shuffles one page of due chains, so that concurrent claims start with different keys.
-func (b *chainBatch) spread(due []*dueLeaf) {
-	for i := len(due) - 1; i > 0 && b.spreadsOverKeys(); i-- {
+// shuffle reorders one page of due chains, so that concurrent claims start with different keys.
+func (b *chainBatch) shuffle(due []*dueLeaf) {
+	for i := len(due) - 1; i > 0 && b.shufflesChains(); i-- {
 		j := b.g.s.random(i + 1)
 		due[i], due[j] = due[j], due[i]
 	}
@@ -62,7 +62,7 @@ func (b *chainBatch) spread(due []*dueLeaf) {
 // index. If it fails to, a claim after indexGrace does.
 func (b *chainBatch) servedByOther(d *dueLeaf) bool {
 	until := b.cand.keyEmptyUntil(d.chain())
-	if until == 0 || !b.spreadsOverKeys() {
+	if until == 0 || !b.shufflesChains() {
 		return false
 	}
 	used := b.g.s.Rates.LastUsed(b.g.sub, d.chain().Number())

@@ -9,7 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// This file tells the keys that are only active from those that stay blocked.
+// This file distinguishes keys that are blocked briefly (active keys) from those that stay blocked.
 //
 // A key is active while it has a message in a recent claim, whose ack will probably unblock it in a moment. In a flood, thousands of
 // keys are. A chain takes several writes, and all records of a cursor share the 1,000 a second of one DynamoDB partition
@@ -36,9 +36,9 @@ func IsRecent(claim *record.Claim, now queue.Millis, maxAge time.Duration) bool 
 	return claim.Attempt == 1 && now.Sub(claim.FirstDelivered).Abs() < maxAge
 }
 
-// worthChains returns those keys of a first record that stay blocked or have many messages. The others are active, or can be claimed now.
+// keysNeedingChains returns those keys of a first record that stay blocked or have many messages. The others are active, or can be claimed now.
 // It returns none if they take little space, because a record that is large with active keys would be split for each of their messages.
-func (s *Store) worthChains(ctx context.Context, now queue.Millis, cur *record.Cursor, keys []*keyShare) (worth []*keyShare, _ error) {
+func (s *Store) keysNeedingChains(ctx context.Context, now queue.Millis, cur *record.Cursor, keys []*keyShare) (worth []*keyShare, _ error) {
 	var blocking []record.OffsetRange
 	bytes, messages := 0, 0
 	for id, claim := range cur.Claims {

@@ -68,7 +68,7 @@ func (f *ChainFinder) Existing(ctx context.Context, chains []record.Chain) (exis
 	return existing, nil
 }
 
-// list reads the next marks. A damaged mark counts too, because its key says all that it would.
+// list reads the next marks. A damaged mark counts too, because only its key is needed.
 func (f *ChainFinder) list(ctx context.Context, limit int) error {
 	f.unlisted.Limit = limit
 	page, err := f.store.Meta.Query(ctx, f.unlisted)

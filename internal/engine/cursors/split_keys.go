@@ -78,7 +78,7 @@ func (s *Store) keysToMove(
 		return k.beyondWindow || k.weight < minWeight && (k.weight > 0 || !crowded)
 	})
 	if keepActive {
-		if keys, err = s.worthChains(ctx, sc.Now, cur, keys); err != nil {
+		if keys, err = s.keysNeedingChains(ctx, sc.Now, cur, keys); err != nil {
 			return nil, err
 		}
 	}

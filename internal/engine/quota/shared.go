@@ -44,7 +44,7 @@ func (s *Service) measureShared(ctx context.Context, m *topics.Map, state *topic
 		return Usage{}, err
 	}
 	if version != 0 {
-		// A process that has this measurement already has used up the room that it showed.
+		// If this process already has that measurement, its own sends have since reached the limit, so it needs a new one.
 		last, now := state.last.Load(), s.Clock()
 		if shared.isRecent(now) && (last == nil || !last.At.Equal(shared.At)) {
 			return shared.Usage, nil

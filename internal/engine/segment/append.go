@@ -178,7 +178,7 @@ func (c *appendCall) attempt(ctx context.Context) (done Committed, retry bool, e
 	if err == nil {
 		return c.onSuccess(ctx, res), false, nil
 	}
-	if rejected, ok := meta.AsConditionFailed(c.sealedBehindThrottling(ctx, err)); ok {
+	if rejected, ok := meta.AsConditionFailed(c.checkSealedIfThrottled(ctx, err)); ok {
 		return c.onConditionFailed(ctx, rejected)
 	}
 	switch queue.KindOf(err) {

@@ -17,7 +17,7 @@ import (
 const (
 	// pausePeriod is short enough that a partition, which saves up its throughput for a second, loses none.
 	pausePeriod = 500 * time.Millisecond
-	// splitWait is for how long after throttling began commits wait for a split. If there is none by then, they fail at
+	// splitWait is how long commits wait for a split, from the start of throttling. If there is none by then, they fail at
 	// once, because each waiting commit occupies a function.
 	splitWait = 3 * time.Second
 	// maxRetryAfter bounds the random time that clients are asked to wait.
@@ -72,10 +72,10 @@ func (c *appendCall) awaitPause(ctx context.Context) error {
 	}
 }
 
-// sealedBehindThrottling returns the rejection that the append would have got, if err is caused by the hot partition of a
+// checkSealedIfThrottled returns the rejection that the append would have got, if err is caused by the hot partition of a
 // sealed segment. Otherwise it returns err. The appends that waited for a split would keep the old head throttled, and so
 // keep each other from learning of the seal.
-func (c *appendCall) sealedBehindThrottling(ctx context.Context, err error) error {
+func (c *appendCall) checkSealedIfThrottled(ctx context.Context, err error) error {
 	if _, hot := meta.AsHotPartition(err); !hot {
 		return err
 	}

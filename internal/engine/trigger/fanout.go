@@ -129,7 +129,7 @@ func (f *fanOut) step(ctx context.Context) (finished bool, _ error) {
 	if isGroupConflict(err) { // commits come so often that their dispatchers overlap
 		f.heads.expectCommits()
 		if f.life.billed() {
-			f.lease.doubt() // or another function has taken over
+			f.lease.forceRenewal() // the conflict may also mean that another function has taken over
 		}
 		return false, nil
 	}

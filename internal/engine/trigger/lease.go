@@ -60,8 +60,8 @@ func (l *lease) valid(now queue.Millis) bool { return now < l.ends }
 
 func (l *lease) renewalDue(now queue.Millis) bool { return elapsed(l.savedAt, leaseDuration/2, now) }
 
-// doubt makes a renewal due, which shows whether another owner has taken the lease.
-func (l *lease) doubt() { l.savedAt = 0 }
+// forceRenewal makes a renewal due, which shows whether another owner has taken the lease.
+func (l *lease) forceRenewal() { l.savedAt = 0 }
 
 // heldByOtherUntil returns when another owner's lease expires, or 0 if there is none.
 func (l *lease) heldByOtherUntil(now queue.Millis) queue.Millis {

@@ -63,7 +63,7 @@ type Dispatching struct {
 func simulateDispatcher(w Workload) (mean Dispatching, steps []int) {
 	mean, steps = simulateDispatcherIn(w, w.Stack.memoryMiB())
 	// One busy second moves the dispatcher, and only a calm period brings it back.
-	if mean.busyMillis >= (lambdacpu.Saturated+lambdacpu.Calm)/2*mean.Millis {
+	if mean.busyMillis >= (lambdacpu.Saturated+lambdacpu.LowLoad)/2*mean.Millis {
 		return simulateDispatcherIn(w, w.Stack.busyDispatcherMiB())
 	}
 	return mean, steps
