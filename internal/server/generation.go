@@ -88,7 +88,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		logger = slog.New(quietAfter{logger.Handler(), g.lifetime.Done()})
 	}
 	sys := system.New(system.Deps{
-		Meta: g.records, Locker: g.stores.Locker, RecordCache: g.stores.Cache,
+		Meta: g.records, Locker: g.stores.Locker, RecordCache: g.stores.Cache, Reverts: s.reverts,
 		Blob: g.objects, Primary: primaryID, IntactPrimaries: o.IntactPrimaries, Presigner: o.Presigner, IDs: ids, Logger: logger,
 		CacheBytes: o.CacheBytes, Targets: o.Targets, Retention: o.Retention, MaxBacklogBytes: o.MaxBacklogBytes, Router: router, Disk: o.Disk,
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/jobs/lossreport"
 	"github.com/spillway-mq/spillway/internal/lib/tasks"
 	"github.com/spillway-mq/spillway/internal/store/meter"
@@ -41,6 +42,9 @@ type Server struct {
 	meter   *meter.Meter
 	metrics *metrics
 	losses  *lossreport.Reporter
+	// reverts takes back the claims that reached no client. stopReverts makes its last attempts, and waits for them.
+	reverts     *consume.RevertQueue
+	stopReverts func()
 	// connections is the listener below TLS.
 	connections *limitListener
 	outboxes    atomic.Pointer[Outboxes]
@@ -97,6 +101,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 		s.url = "https://" + listener.Addr().String()
 	}
 	s.lifetime, s.stop = context.WithCancel(context.Background())
+	s.reverts = consume.NewRevertQueue()
 	s.losses = lossreport.New(queue.NewIDs(nil), time.Now, o.Logger)
 	s.metrics = newMetrics(s.meter, o.StoreMetrics, o.Version)
 	s.metrics.registry.MustRegister(s.readyGauge(), generationCollector{s})
@@ -142,6 +147,7 @@ func (s *Server) serve(first *generation, listener net.Listener) {
 	s.serving = true
 	s.activate(first)
 	s.mu.Unlock()
+	s.startReverts()
 	s.background.Go(func() { logUnbounded(first.lifetime, first.sys.Topics, s.options.Logger) })
 
 	var handler http.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { (*s.current().api.Load()).ServeHTTP(w, r) })
@@ -166,6 +172,17 @@ func (s *Server) serve(first *generation, listener net.Listener) {
 			s.serveErr = fmt.Errorf("serve %s: %w", listener.Addr(), err)
 		}
 	}()
+}
+
+// startReverts runs the revert queue. Unlike the jobs, it continues until the last request has ended.
+func (s *Server) startReverts() {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { s.reverts.Run(ctx, func() *consume.Service { return s.current().sys.Consume }) })
+	s.stopReverts = func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 // defaultMemory is the assumed memory limit of the process if GOMEMLIMIT is not set.
@@ -256,6 +273,7 @@ func (s *Server) Close(ctx context.Context) error {
 			err = errors.Join(err, s.http.Close())
 		}
 		<-s.done
+		s.stopReverts()
 		s.background.Wait()
 		last.stop()
 		err = errors.Join(err, s.tasks.Wait(ctx))

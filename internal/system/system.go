@@ -68,6 +68,8 @@ type Deps struct {
 	Locker consume.Locker
 	// RecordCache is the cache of Meta, or nil if the store has none.
 	RecordCache consume.RecordCache
+	// Reverts is passed on to consume.Deps. A server gives the same queue to each of its systems, and runs it.
+	Reverts *consume.RevertQueue
 	// Disk is the volume of a data folder, or nil on other storage.
 	Disk *diskspace.Volume
 	// Profile adapts the services to the kind of deployment.
@@ -244,7 +246,7 @@ func New(d Deps) *System {
 		MaxInlineBytes: d.MaxInlineBytes, MaxCursorBytes: d.MaxCursorBytes, CommitInterval: d.Profile.commitInterval,
 		Dropped: d.Dropped, Locker: d.Locker, RecordCache: d.RecordCache, SaveRoundTrips: d.Profile.SaveRoundTrips,
 		SaveWriteUnits: d.Profile.SaveWriteUnits, SeparateTokenWrites: d.Profile.ProcessPerRequest,
-		Handoff: d.Profile.Handoff, Router: d.Router, Presence: s.Presence,
+		Handoff: d.Profile.Handoff, Router: d.Router, Presence: s.Presence, Reverts: d.Reverts,
 	})
 	views, cursors, mover := s.Consume.Views, s.Consume.Cursors, s.Consume.Mover
 	s.LogRead = logread.New(logread.Deps{

@@ -161,6 +161,9 @@ func (cand *candidate) read(ctx context.Context, s *Service, m *topics.Map, sub 
 // claimRecord claims from the cursor record cand.cur and returns its new state, or nil for a leaf that no longer
 // exists.
 func (g *claimGroup) claimRecord(ctx context.Context, cand *candidate) (*record.Cursor, error) {
+	if err := g.revertExpired(ctx, cand); err != nil {
+		return cand.cur, err
+	}
 	cur, err := g.deadLetterExhausted(ctx, cand)
 	g.fail(err) // messages that cannot be moved now stay in the cursor, and others are still claimed
 	contender, attemptCtx := g.s.Cursors.NewContender("claim", cand.seg.ID), ctx
@@ -259,24 +262,28 @@ func (p *plan) write(ctx context.Context) (cur *record.Cursor, written bool, err
 }
 
 // resolveUnknownWrite finds out whether a plan's update took effect although its response was lost: if it did, the
-// cursor holds the plan's random claim IDs. If the caller has canceled meanwhile, all claims of the write are reverted.
+// cursor holds the plan's random claim IDs. Unless it returns written, all claims of the write are reverted.
 func (p *plan) resolveUnknownWrite(ctx context.Context, cause error, claims []plannedClaim) (cur *record.Cursor, written bool, err error) {
 	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	barrier := p.s.Meta.Barrier()
 	if cur, err = p.s.Cursors.ReadWithRetry(cleanupCtx, p.update.Target()); err != nil {
-		return nil, false, cause // no consumer has the receipts, so the messages come back when the claims expire
+		p.revertUnconfirmed(ctx, claims)
+		return nil, false, cause
 	}
 	if ctx.Err() == nil && !queue.Is(cause, queue.KindCanceled) {
-		if !p.appliedIn(cur) {
-			// If the update still arrives, it competes with the next plan like any other claim, and at worst expires.
-			return cur, false, nil
+		if p.appliedIn(cur) {
+			if err = barrier.Wait(ctx); err == nil { // the read may have seen a commit that is not durable yet
+				return cur, true, nil
+			}
 		}
-		err = barrier.Wait(ctx) // the read may have seen a commit that is not durable yet
-		return cur, err == nil, err
+		p.revertUnconfirmed(ctx, claims) // if the update still arrives, it competes with the next plan like any other claim
+		return cur, false, err
 	}
 	if p.appliedIn(cur) {
 		p.s.revertClaims(ctx, claims)
+	} else if !queue.Is(cause, queue.KindCanceled) { // a canceled write cannot arrive later
+		p.revertUnconfirmed(ctx, claims)
 	}
 	return nil, false, &queue.Error{Op: "claim", Kind: queue.KindCanceled, Err: context.Cause(ctx)}
 }

@@ -3,7 +3,6 @@ package consume
 import (
 	"cmp"
 	"context"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -201,45 +200,7 @@ func (c *claimPass) releaseUndelivered(ctx context.Context, fetches []claimFetch
 	}
 	parallel.For(len(c.claims), func(i int) {
 		if pc := &c.claims[i]; len(pc.undelivered) > 0 {
-			c.s.releaseOwnClaim(ctx, pc, pc.undelivered)
+			c.s.revertMessages(ctx, pc, pc.undelivered)
 		}
 	})
-}
-
-// revertClaims undoes claims whose caller will get no response. Their messages return to their previous state, and the
-// delivery does not count.
-func (s *Service) revertClaims(ctx context.Context, claims []plannedClaim) {
-	parallel.For(len(claims), func(i int) {
-		pc := &claims[i]
-		var retries []record.Retry
-		for _, part := range pc.claim.Parts {
-			retry := pc.revertTo
-			retry.OffsetRange = part.OffsetRange
-			retries = append(retries, retry)
-		}
-		s.releaseOwnClaim(ctx, pc, retries)
-	})
-}
-
-// releaseOwnClaim turns messages of a claim that this request wrote into the given retries, even if ctx has ended. A
-// failure is only logged, because the claim then expires: the messages come back later, and the delivery counts.
-func (s *Service) releaseOwnClaim(ctx context.Context, pc *plannedClaim, retries []record.Retry) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-	defer cancel()
-	g := &receiptGroup{s: s, m: pc.m, sub: pc.sub, seg: pc.seg, claim: pc.claim.ID}
-	for _, r := range retries {
-		g.ranges = append(g.ranges, r.OffsetRange)
-	}
-	g.ranges = rangeset.Union(g.ranges)
-	_, _, err := g.settleGroup(ctx, func(ctx context.Context, g *receiptGroup) (*record.Cursor, []record.OffsetRange, error) {
-		u := g.newUpdate()
-		u.Release = retries
-		before, _, err := g.writeSettle(ctx, u, 1) // the retries may be due at once
-		return before, cursors.HeldBy(before, g.claim), err
-	})
-	s.Hub.Signal(pc.m.ID())
-	if err != nil {
-		s.Logger.LogAttrs(ctx, slog.LevelWarn, "claimed messages could not be released",
-			slog.String("segment", string(pc.seg.ID)), slog.Any("error", err))
-	}
 }

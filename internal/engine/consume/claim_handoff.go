@@ -26,7 +26,7 @@ import (
 //   - The head or the cursor has moved since the poll read it. The transaction is conditional on the Next of both, so it
 //     has no effect. The append is then written alone, and its signal wakes the poll as usual.
 //   - The response is lost. The producer and the poll each find out for themselves, as after a write of their own. A
-//     transaction that arrives after the poll has given up leaves a claim that expires.
+//     transaction that arrives after the poll has given up leaves a claim that is reverted (revert.go).
 
 const (
 	// minHandoffIdle is how long a poll must have slept, and maxHandoffMessages the size of the largest append. Under load
@@ -55,6 +55,8 @@ type idlePoll struct {
 	signal <-chan struct{}
 	// since is when the request first slept. A signal that brings it no message does not restart that time.
 	since time.Time
+	// takenFor is the plan of the producer that has taken the poll. Handoffs.remove sets it.
+	takenFor *plan
 	// outcome receives one value after the poll has been taken.
 	outcome chan handoff
 	// wake ends the poll's sleep.
@@ -109,8 +111,9 @@ func (r *Handoffs) candidates(topic queue.TopicID) (polls []*idlePoll) {
 	return polls
 }
 
-// remove reports whether p was still registered. Of the poll itself and any producers, only one gets true.
-func (r *Handoffs) remove(p *idlePoll) bool {
+// remove reports whether p was still registered. Of the poll itself and any producers, only one gets true. A producer
+// passes its plan, and the poll nil.
+func (r *Handoffs) remove(p *idlePoll, takenFor *plan) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	topic := p.last.m.ID()
@@ -124,6 +127,7 @@ func (r *Handoffs) remove(p *idlePoll) bool {
 	default:
 		r.byTopic[topic] = slices.Delete(polls, i, i+1)
 	}
+	p.takenFor = takenFor
 	return true
 }
 
@@ -199,7 +203,7 @@ func (r *Handoffs) take(ops []meta.Op, topics []queue.TopicID) (taken []takenPol
 			if p == nil {
 				continue
 			}
-			if removed := r.remove(poll); removed {
+			if removed := r.remove(poll, p); removed {
 				taken = append(taken, takenPoll{poll, p, op, i})
 				break
 			}
@@ -288,7 +292,7 @@ func (poll *idlePoll) planHandoff(op *record.Append) *plan {
 // collect ends a poll's registration. If a producer has claimed messages for it, it returns a pass that holds that
 // claim, and otherwise nil. poll may be nil.
 func (r *Handoffs) collect(ctx context.Context, poll *idlePoll) *claimPass {
-	if poll == nil || r.remove(poll) {
+	if poll == nil || r.remove(poll, nil) {
 		return nil
 	}
 	var h handoff
@@ -297,7 +301,9 @@ func (r *Handoffs) collect(ctx context.Context, poll *idlePoll) *claimPass {
 	case <-ctx.Done():
 		select {
 		case h = <-poll.outcome:
-		case <-time.After(cleanupTimeout): // the store does not respond, so a claim is left to expire
+		case <-time.After(cleanupTimeout): // the store does not respond
+			keylock.Yield(ctx)
+			poll.takenFor.revertUnconfirmed(ctx, poll.takenFor.claims)
 		}
 	}
 	keylock.Yield(ctx)

@@ -228,8 +228,8 @@ func TestHandoffFaults(t *testing.T) {
 }
 
 // The transaction arrives after the producer and the poll have both looked for it, just before the producer's retry.
-func TestLateHandoffExpires(t *testing.T) {
-	withHandoff(t, system.Deps{}, topics.SubscriptionConfig{}, func(s *testsys.System) {
+func TestLateHandoffIsReverted(t *testing.T) {
+	withHandoff(t, system.Deps{Reverts: consume.NewRevertQueue()}, topics.SubscriptionConfig{}, func(s *testsys.System) {
 		var plan *fault.Plan
 		plan = fault.NewPlan(fault.Options{Before: func(context.Context) { plan.Release() }},
 			fault.Rule{Op: "transact", Nth: 1, Fault: fault.Late}, fault.Rule{Op: "append", Nth: 2, Fault: fault.Delay})
@@ -239,10 +239,27 @@ func TestLateHandoffExpires(t *testing.T) {
 		if got := <-poll; got.err != nil || len(got.messages) != 0 {
 			s.T.Fatalf("got %+v, want nothing", got)
 		}
-		time.Sleep(queue.DefaultVisibilityTimeout)
-		if got := consumetest.Messages(s.T, s.Claim("a", "sub", 10).Deliveries); len(got) != 1 || got[0].Body != "x" || got[0].Attempt != 2 {
-			s.T.Errorf("got %+v, want the second delivery of one message", got)
+		p.Consume.Reverts.RetryDue(s.T.Context(), p.Consume)
+		wantFirstDelivery(s.T, <-startPoll(s.T.Context(), s, p, "sub"), "x")
+	})
+}
+
+// The poll's client leaves, and the transaction hangs for longer than the poll waits for its outcome.
+func TestHandoffThatOutlastsItsPollIsReverted(t *testing.T) {
+	withHandoff(t, system.Deps{Reverts: consume.NewRevertQueue()}, topics.SubscriptionConfig{}, func(s *testsys.System) {
+		ctx, cancel := context.WithCancel(s.T.Context())
+		defer cancel()
+		var poll <-chan pollResult
+		p := s.NewProcess(testsys.WithFaults(fault.NewPlan(fault.Options{Before: func(context.Context) {
+			cancel()
+			<-poll
+		}}, fault.Rule{Op: "transact", Nth: 1, Fault: fault.Delay})))
+		poll = startPoll(ctx, s, p, "sub")
+		p.Send("a", produce.Message{Body: []byte("x")})
+		if !p.Consume.Reverts.RetryDue(s.T.Context(), p.Consume) {
+			s.T.Error("nothing was reverted")
 		}
+		wantFirstDelivery(s.T, <-startPoll(s.T.Context(), s, p, "sub"), "x")
 	})
 }
 

@@ -130,7 +130,7 @@ func (s *Service) revertPart(ctx context.Context, pc *plannedClaim, ranges []rec
 		return cur
 	}
 	pc.runs = kept
-	s.releaseOwnClaim(ctx, pc, retries)
+	s.revertMessages(ctx, pc, retries)
 	_, result, err := record.AckUpdate{Claim: pc.claim.ID, Release: retries}.Change(&meta.Item{Record: cur})
 	after, _ := cursors.After(result, err)
 	return cmp.Or(after, cur)

@@ -23,6 +23,8 @@
 //   - No message is delivered before its visible time or after its expiry.
 //   - A message leaves a subscription only by an ack, expiry, truncation, a filter that does not match it, or a move to
 //     another topic (dead-lettering or a transfer).
+//   - While a server lives, a claim that it provably never handed to a client is reverted, uncounted, once the store works
+//     (revert.go). In doubt, a claim expires.
 //
 // Costs, which the tests assert: a claim makes at most two reads and one update of metadata per segment that yields
 // messages, an ack makes one update per claim, and an empty poll makes no update. Concurrent requests for one cursor

@@ -1,20 +1,16 @@
 package consume
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
-	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
 // This file forwards claims and acks to the owner of their topic, whose side is in forward_serve.go. After any failure, the
@@ -26,6 +22,8 @@ import (
 const (
 	// claimTagBytes is the length of claimRequest.tag. The rest of a claim's ID distinguishes the claims of one call.
 	claimTagBytes = 7
+	// maxOwnerClockLag is how much longer than its sender an owner is assumed to regard a call as current.
+	maxOwnerClockLag = 5 * time.Second
 	// A call that ends a wait is repeated, because it can overtake its claim.
 	endWaitAttempts = 5
 	endWaitInterval = 200 * time.Millisecond
@@ -129,11 +127,13 @@ func (p *longPoll) claimAtOwner(ctx context.Context, owner ownership.ServerID) (
 	relay.Wait()
 	keylock.Yield(ctx)
 
+	var watch time.Duration
 	if err != nil || len(reply.Cached) != len(batches) {
 		reply = claimReply{}
+		watch = call.Request.Wait + maxClaimCallAge + s.CommitInterval + maxOwnerClockLag // the owner reverts later claims itself
 	}
 	if reply.Result == nil { // an owner that responds may have lost the store after its write
-		p.revertTagged(ctx, call.Tag)
+		p.revertCall(ctx, call.Tag, watch)
 	}
 	for i, ref := range reply.Cached {
 		s.Log.AddToCache(ref, batches[i])
@@ -165,34 +165,6 @@ func (p *longPoll) relayInterrupt(ctx context.Context, owner ownership.ServerID,
 		case <-time.After(endWaitInterval + p.s.CommitInterval):
 		}
 	}
-}
-
-// revertTagged reverts the claims that a failed call has left in the first records of the cursors. The owner reverts those
-// that it writes later. Any others expire, as they do when the response to a client is lost.
-func (p *longPoll) revertTagged(ctx context.Context, tag []byte) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-	defer cancel()
-	m, sub, err := p.m.ViewFor(ctx, p.sub)
-	if err != nil {
-		return
-	}
-	segs, now := p.s.Cursors.UndrainedSegments(m, sub), p.s.Clock.Millis()
-	parallel.For(len(segs), func(i int) {
-		cur, err := p.s.Cursors.Read(ctx, record.CursorKey(sub.ID, segs[i].ID))
-		if err != nil || cur == nil {
-			return
-		}
-		var lost []plannedClaim
-		for id, claim := range cur.Claims {
-			if bytes.HasPrefix(id[:], tag) {
-				retry := record.Retry{Attempts: claim.Attempt - 1, NotBefore: now, Reason: claim.Reason, FirstDelivered: claim.FirstDelivered}
-				lost = append(lost, plannedClaim{m: m, sub: sub, seg: segs[i], claim: claim, revertTo: retry})
-			}
-		}
-		// The simulator needs the same store calls in each run.
-		slices.SortFunc(lost, func(a, b plannedClaim) int { return bytes.Compare(a.claim.ID[:], b.claim.ID[:]) })
-		p.s.revertClaims(ctx, lost)
-	})
 }
 
 // routeAck acknowledges the groups of a request at the topic's owner, or else in this process.

@@ -29,6 +29,8 @@ import (
 type Topics interface {
 	logview.Topics
 	move.Topics
+	// OpenID reads a topic by ID. name is any name that the topic has had.
+	OpenID(ctx context.Context, name string, id queue.TopicID) (*topics.Map, error)
 	// RequestRebalance asks for more segments if the load justifies it. contended means that updates are conflicting.
 	RequestRebalance(ctx context.Context, m *topics.Map, contended bool)
 	// ReportThrottling asks for a split if cause, which may be nil, says that a segment's own partition key is throttled.
@@ -96,6 +98,9 @@ type Deps struct {
 	SeparateTokenWrites bool
 	// Router, unless nil, passes claims and acks to the server that owns their topic.
 	Router ownership.Router
+	// Reverts, unless nil, receives the reverts that a request could not finish. Its owner must run it. Without a queue,
+	// those claims expire.
+	Reverts *RevertQueue
 	// Presence, unless nil, records the claim requests of consumers.
 	Presence *presence.Tracker
 	// Payloads says whether the store expires payload records by itself.

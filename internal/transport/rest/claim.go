@@ -2,12 +2,10 @@ package rest
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
 	"strconv"
-	"time"
 	"unicode/utf8"
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -16,8 +14,6 @@ import (
 )
 
 const (
-	// releaseTimeout bounds the release of messages that the client did not receive.
-	releaseTimeout = 5 * time.Second
 	// flushBytes is how much of a response is buffered before it is sent.
 	flushBytes = 64 << 10
 	// messageOverhead is the approximate size of a message in JSON, without its body.
@@ -93,7 +89,7 @@ func (s *server) sendClaimed(c *requestContext, claimed *consume.Claimed, acked 
 		if !delivered {
 			unsent = receiptsOf(frames)
 		}
-		s.releaseUndelivered(c.Context(), c.topic, c.subscription, unsent)
+		s.sys.Consume.Revert(c.Context(), c.topic, c.subscription, unsent, nil)
 	}()
 	if c.Context().Err() != nil {
 		return &queue.Error{Op: "claim", Kind: queue.KindCanceled, Err: c.Context().Err()}
@@ -142,17 +138,6 @@ func claimRequest(in *wire.ClaimRequest) (consume.ClaimRequest, error) {
 		return req, queue.Invalid("deliver", nil, `must be "inline" or "reference"`)
 	}
 	return req, nil
-}
-
-// releaseUndelivered releases claimed messages without counting the delivery.
-func (s *server) releaseUndelivered(ctx context.Context, topic, sub string, receipts []queue.Receipt) {
-	if len(receipts) == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-	defer cancel()
-	// If this fails, the claim expires by itself.
-	_, _ = s.sys.Consume.Release(ctx, topic, sub, receipts, consume.ReleaseOptions{HasDelay: true, Uncounted: true})
 }
 
 // deliver sends claimed messages as frames or JSON, with the results of the piggybacked acks. It returns the receipts

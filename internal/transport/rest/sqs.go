@@ -97,11 +97,6 @@ func (x *Exchange) Reserve(n int) error {
 	return reserveMemory(x.Writer, x.Request, n-covered)
 }
 
-// ReleaseUndelivered releases claimed messages that the client did not receive, without counting the delivery.
-func (x *Exchange) ReleaseUndelivered(topic, subscription string, receipts []queue.Receipt) {
-	x.s.releaseUndelivered(x.Request.Context(), topic, subscription, receipts)
-}
-
 // Authorize returns a Denied error unless the token has RightAdmin or one of the given rights for the topic. If topic
 // is empty, it is enough to have the right for any topic. A nil token has all rights.
 func (t *Token) Authorize(topic string, oneOf ...Right) error {

@@ -181,6 +181,9 @@ type request struct {
 	denied error
 	// claimed holds the receipts to release if the response does not reach the caller.
 	claimed []queue.Receipt
+	// replayExpiries has their expiries if a repeated ReceiveRequestAttemptId can still hand them out. It extends them first,
+	// and they must then stay claimed.
+	replayExpiries []queue.Millis
 }
 
 // requestBuffers has the backing arrays of a request's entries and of its response. A long poll does not keep them while it
@@ -243,7 +246,7 @@ func (a *API) Serve(x *rest.Exchange) rest.Outcome {
 		c.out.failure(x, e)
 	}
 	if c.out.send(x, status, len(c.claimed) > 0) != nil || err != nil {
-		x.ReleaseUndelivered(c.q.name, Subscription, c.claimed)
+		c.Consume.Revert(x.Request.Context(), c.q.name, Subscription, c.claimed, c.replayExpiries)
 	}
 	c.releaseBuffers()
 	*c = request{claimed: c.claimed[:0]}

@@ -99,6 +99,9 @@ func (c *request) followSubscription(id queue.SubscriptionID) {
 func (c *request) respondWithMessages(r *receiveResult, deliveries []logview.Delivery) (err error) {
 	for i := range deliveries {
 		d := &deliveries[i]
+		if c.in.AttemptID != nil {
+			c.replayExpiries = append(c.replayExpiries, d.ClaimExpires)
+		}
 		for off := d.Offset; off < d.Offset+queue.Offset(d.Count); off++ {
 			c.claimed = append(c.claimed, queue.Receipt{Segment: d.Segment, Claim: d.Claim, Lo: off, Hi: off + 1})
 		}
@@ -106,7 +109,7 @@ func (c *request) respondWithMessages(r *receiveResult, deliveries []logview.Del
 	var done int
 	c.out.list("Messages", func() { done, err = c.renderMessages(r, deliveries) })
 	if err == nil {
-		c.x.ReleaseUndelivered(c.q.name, Subscription, c.claimed[done:])
+		c.Consume.Revert(c.x.Request.Context(), c.q.name, Subscription, c.claimed[done:], nil)
 		c.claimed = c.claimed[:done]
 	}
 	return cmp.Or(err, c.ctx.Err())

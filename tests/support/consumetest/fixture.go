@@ -183,6 +183,10 @@ func (r *registry) Open(ctx context.Context, name string) (*topics.Map, error) {
 	return nil, &queue.Error{Op: "open topic", Subject: name, Kind: queue.KindNotFound, Code: queue.CodeTopicNotFound}
 }
 
+func (r *registry) OpenID(ctx context.Context, name string, _ queue.TopicID) (*topics.Map, error) {
+	return r.Reload(ctx, name)
+}
+
 func (r *registry) Refresh(ctx context.Context, m *topics.Map) (*topics.Map, error) {
 	return r.Reload(ctx, m.Name)
 }
