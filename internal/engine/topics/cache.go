@@ -110,8 +110,7 @@ func (c *cache) isValid(name string, r loadResult) bool {
 	if r.generation == c.generation {
 		return true
 	}
-	// A result without a Map does not tell which other names a link has led through.
-	if r.generation < c.minGeneration || r.m == nil {
+	if r.generation < c.minGeneration {
 		return false
 	}
 	for _, subject := range [...]invalidationSubject{{name: name}, {name: r.m.Name}, {id: r.m.ID()}} {
@@ -179,14 +178,21 @@ func (c *cache) isTooOld(name string, r loadResult, generation uint64, calledAt 
 // loadShared loads a name, sharing the load with concurrent callers. A slow load may have read the topic before a
 // change that completed before this call began. Its result is therefore used only if it would still have been valid in
 // the cache when this call began. Otherwise the call waits for the next load.
+//
+// NotFound is never valid in the cache, because a creation does not wait for the invalidations in other processes. A call
+// returns it only from a load that began after the call: its own, or the next one.
 func (c *cache) loadShared(ctx context.Context, name string, load loadFunc) (*Map, error) {
 	if ctx.Err() != nil {
 		return nil, canceledError(ctx, name)
 	}
 	generation, calledAt := c.currentGeneration(), c.clock()
-	fill := func() (any, error) { return c.fill(ctx, name, load) }
+	ownLoad := false
+	fill := func() (any, error) {
+		ownLoad = true
+		return c.fill(ctx, name, load)
+	}
 	got, err := await(ctx, name, c.loads.DoChan(name, fill))
-	if (err == nil || queue.Is(err, queue.KindNotFound)) && c.isTooOld(name, got, generation, calledAt) {
+	if err == nil && c.isTooOld(name, got, generation, calledAt) || queue.Is(err, queue.KindNotFound) && !ownLoad {
 		if ctx.Err() != nil {
 			return nil, canceledError(ctx, name)
 		}
@@ -229,7 +235,7 @@ func (c *cache) fill(ctx context.Context, name string, load loadFunc) (loadResul
 				Message: fmt.Sprintf("the metadata store did not respond within %v", loadTimeout), Err: err,
 			}
 		}
-		return loadResult{nil, at, generation}, err
+		return loadResult{}, err
 	}
 	result := loadResult{m, at, generation}
 	c.put(name, result)

@@ -32,6 +32,7 @@ func TestLateCallerDoesNotShareAnOldLoad(t *testing.T) {
 		"changed by ID":     {func(c *cache) { c.invalidateID("old") }, nil, "new"},
 		"another changed":   {func(c *cache) { c.invalidate("b") }, nil, "old"},
 		"created meanwhile": {func(c *cache) { c.invalidate("a") }, notFound("open topic", "a", nil), "new"},
+		"created elsewhere": {func(*cache) {}, notFound("open topic", "a", nil), "new"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -89,6 +90,9 @@ func TestOpenDoesNotCacheMissingTopics(t *testing.T) {
 	f := newFixture(t)
 	_, err := f.Open(t.Context(), "a")
 	teststore.WantCode(t, err, queue.CodeTopicNotFound)
+	if n := f.Meter.Snapshot().Calls(); n != 1 {
+		t.Errorf("opening a missing topic makes %d store calls, want 1", n)
+	}
 	// Another process creates it.
 	other := f.newProcess()
 	f.Must(other.Create(t.Context(), "a", Config{}))
