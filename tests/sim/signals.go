@@ -116,6 +116,7 @@ func (s *signals) connect(e *endpoint) {
 		return
 	}
 	e.peers = notify.Peers{}
+	e.peers.HeardSelf(time.Now()) // a new listener sends a heartbeat at once
 	e.heardAt = make(map[*instance]time.Time)
 	s.deliver(e, notify.Hint{Kind: notify.KindGap})
 }
@@ -159,6 +160,9 @@ func (s *signals) send(e *endpoint) {
 		for _, h := range e.outbox {
 			to.inbox = append(to.inbox, receivedHint{h, e.inst})
 		}
+	}
+	if e.listening && slices.Contains(e.outbox, notify.Hint{Kind: kindHeartbeat}) {
+		e.peers.HeardSelf(now)
 	}
 	e.outbox = nil
 }

@@ -16,11 +16,13 @@ const (
 )
 
 // Peers lets a Relay find lost hints with one check for the whole process. Heartbeats travel in the same queue as hints, so
-// a process whose hints are lost or stuck falls silent.
+// a process whose hints are lost or stuck falls silent. A listener also receives its own heartbeats, which are its only
+// evidence that anything reaches it.
 //
 // The zero value is ready for use, and belongs to one uninterrupted period of listening. It is not safe for concurrent use.
 type Peers struct {
 	lastHeard map[string]time.Time
+	heardSelf time.Time
 	// changed is set if a process has appeared or fallen silent since the last check.
 	changed  bool
 	reliable bool
@@ -37,11 +39,18 @@ func (p *Peers) Heard(process string, now time.Time) {
 	p.lastHeard[process] = now
 }
 
+// HeardSelf records a heartbeat of this process that has come back through the relay.
+func (p *Peers) HeardSelf(now time.Time) { p.heardSelf = now }
+
+// HearsSelf reports whether a heartbeat of this process has come back recently.
+func (p *Peers) HearsSelf(now time.Time) bool { return now.Sub(p.heardSelf) < maxSilence }
+
 // Reliable returns the result of the last Check.
 func (p *Peers) Reliable() bool { return p.reliable }
 
 // Check returns the hint to deliver, if there is one. listeners is the number of other processes that are connected to the
 // relay. If some of them send no heartbeats, because they hang or are of an earlier version, the relay is unreliable.
+// It is also unreliable while this process does not receive its own heartbeats.
 func (p *Peers) Check(listeners int, now time.Time) (_ Hint, ok bool) {
 	for process, at := range p.lastHeard {
 		if now.Sub(at) >= maxSilence {
@@ -49,7 +58,7 @@ func (p *Peers) Check(listeners int, now time.Time) (_ Hint, ok bool) {
 			p.changed = true
 		}
 	}
-	reliable := listeners <= len(p.lastHeard)
+	reliable := p.HearsSelf(now) && listeners <= len(p.lastHeard)
 	ok = reliable != p.reliable || reliable && p.changed
 	p.reliable, p.changed = reliable, false
 	if reliable {

@@ -32,11 +32,26 @@ func TestPeers(t *testing.T) {
 		{"alone again", 15, false, 0, none},
 	} {
 		now := time.Unix(step.second, 0)
+		peers.HeardSelf(now)
 		if step.heartbeat {
 			peers.Heard("other", now)
 		}
 		if h, ok := peers.Check(step.listeners, now); ok != (step.want != none) || ok && h.Kind != step.want {
 			t.Errorf("%s: got %q, %v, want %q", step.what, h.Kind, ok, step.want)
+		}
+	}
+}
+
+func TestPeersAreReliableOnlyWhileOwnHeartbeatsArrive(t *testing.T) {
+	var peers notify.Peers
+	for second, want := range []bool{false, true, true, true, true, false, false, true} {
+		now := time.Unix(int64(second), 0)
+		if second == 1 || second == 7 {
+			peers.HeardSelf(now)
+		}
+		before := peers.Reliable()
+		if h, ok := peers.Check(0, now); (h.Kind == notify.KindReliable) != want || ok != (want != before) {
+			t.Errorf("second %d: got %q, %v, want reliable to be %v", second, h.Kind, ok, want)
 		}
 	}
 }

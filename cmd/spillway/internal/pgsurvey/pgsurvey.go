@@ -4,7 +4,6 @@ package pgsurvey
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"time"
 
@@ -23,8 +22,6 @@ import (
 )
 
 const (
-	// notificationWait is how long a notification may take to arrive.
-	notificationWait = 2 * time.Second
 	// takeoverWait is how long a running server may take to acquire a lease that is free or has expired.
 	takeoverWait = 2 * time.Second
 	leasePoll    = 100 * time.Millisecond
@@ -59,7 +56,7 @@ func Survey(ctx context.Context, storage fleet.Storage) *doctor.PostgresFacts {
 	f.Autovacuum = doctor.FactOf(autovacuum(ctx, db))
 	f.ConnectionLimits = doctor.FactOf(connectionLimits(ctx, db))
 	f.Skew = doctor.FactOf(measureSkew(ctx, conn))
-	f.Notifications = doctor.FactOf(notificationArrives(ctx, db, conn))
+	f.Notifications = doctor.FactOf(pgnotify.Probe(ctx, db, conn))
 	f.Schema = doctor.FactOf(db.StoredVersion(ctx))
 	if !f.KnownSchema() {
 		if f.Schema.Failure == nil && f.Schema.Value == 0 {
@@ -96,35 +93,6 @@ func deploymentID(ctx context.Context, db *postgres.DB) (string, error) {
 		return "", err
 	}
 	return server.DeploymentID(value), nil
-}
-
-// notificationArrives sends a notification from another connection to listener, on a channel that no server uses.
-func notificationArrives(ctx context.Context, db *postgres.DB, listener *pgx.Conn) (bool, error) {
-	if db.Pooled() { // LISTEN would stay on a session that other clients get
-		if shared, err := pgnotify.SharesSessions(ctx, db); shared || err != nil {
-			return false, err
-		}
-	}
-	channel := "spillway_doctor_" + rand.Text()
-	if _, err := listener.Exec(ctx, "LISTEN "+pgx.Identifier{channel}.Sanitize()); err != nil {
-		return false, err
-	}
-	// A pooler in session mode need not reset the session before it reuses it.
-	defer func() { _, _ = listener.Exec(ctx, "UNLISTEN *") }()
-	err := db.Read(ctx, "send a notification", func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, `SELECT pg_notify($1, '')`, channel)
-		return err
-	})
-	if err != nil {
-		return false, err
-	}
-	waiting, cancel := context.WithTimeout(ctx, notificationWait)
-	defer cancel()
-	_, err = listener.WaitForNotification(waiting)
-	if err != nil && waiting.Err() != nil {
-		return false, ctx.Err()
-	}
-	return err == nil, err
 }
 
 // bodies opens the storage as fsck does, which verifies where the bodies are and that a bucket belongs to the database.

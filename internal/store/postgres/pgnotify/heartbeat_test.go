@@ -46,3 +46,31 @@ func TestRelayIsUnreliableBesideAListenerWithoutHeartbeats(t *testing.T) {
 	p.expectReliable("without a connection", false)
 	p.expectReliable("after reconnecting", true)
 }
+
+// The listening connection still responds to queries, so only the missing heartbeats show the fault.
+func TestRelayIsUnreliableWhileItsOwnHeartbeatsAreLost(t *testing.T) {
+	t.Parallel()
+	link := newBalancer(t, servers.Database(t))
+	p := listening(t, link.url)
+	p.expectReliable("at the start", true)
+	link.dropsNotifications.Store(true)
+	p.expectReliable("without notifications", false)
+	p.expectReliable("when it gives up the connection", false)
+	p.expect(gap)
+	link.dropsNotifications.Store(false)
+	p.expectReliable("with notifications", true)
+}
+
+func TestLoneRelayStaysReliable(t *testing.T) {
+	t.Parallel()
+	database := servers.Database(t)
+	p, raw := listening(t, database), connect(t, database)
+	p.expectReliable("at the start", true)
+	exec(t, raw, `LISTEN spillway`)
+	for range 3 { // these heartbeats take longer than the silence that a relay tolerates
+		nextPayload(t, raw)
+	}
+	if len(p.reliability)+len(p.received) > 0 {
+		t.Error("an idle relay has woken the polls")
+	}
+}

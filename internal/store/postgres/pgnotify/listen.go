@@ -19,21 +19,44 @@ const kindJoined notify.Kind = '+'
 const keepalives = `SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 5; SET tcp_keepalives_count = 3;
 	SET tcp_user_timeout = 30000; `
 
+// The pause after a lost probe doubles from minProbePause, in case the notification was only late, to maxProbePause.
+const (
+	minProbePause = time.Second
+	maxProbePause = 5 * time.Minute
+)
+
 // listenLoop delivers the hints of other processes until ctx ends, and reconnects whenever that fails.
 func (r *Relay) listenLoop(ctx context.Context, deliver func(notify.Hint)) {
-	warned := false
+	warned, probePause := false, minProbePause
 	for ctx.Err() == nil {
 		err := r.listen(ctx, deliver, func() {
 			if warned {
 				r.logger.Info("listening for notifications again")
 			}
-			warned = false
+			warned, probePause = false, minProbePause
 		})
-		if !warned && ctx.Err() == nil {
-			warned = true
+		if errors.Is(err, errProbeLost) {
+			r.pauseListening(ctx, probePause, deliver)
+			probePause = min(2*probePause, maxProbePause)
+		} else if !warned && ctx.Err() == nil {
 			r.logger.Warn("not listening for notifications; consumers poll until the connection is back", "error", err)
 		}
+		warned = true
 		sleep(ctx, retryInterval)
+	}
+}
+
+// pauseListening waits after a lost probe. An outage ends the pause, because the address may lead elsewhere afterwards.
+func (r *Relay) pauseListening(ctx context.Context, pause time.Duration, deliver func(notify.Hint)) {
+	if !r.cannotListen.Swap(true) {
+		r.logger.Warn("notifications do not arrive, as behind a pooler in transaction mode: consumers poll for the messages " +
+			"of other processes, and changes of settings take 2 seconds; connect directly or in session mode to avoid that")
+	}
+	select {
+	case <-r.db.Reconnected():
+		deliver(gap)
+	case <-time.After(pause):
+	case <-ctx.Done():
 	}
 }
 
@@ -44,9 +67,14 @@ func (r *Relay) listen(ctx context.Context, deliver func(notify.Hint), onListeni
 		return err
 	}
 	defer closeConn(ctx, conn)
+	if err := r.verifySession(ctx, conn); err != nil {
+		return err
+	}
 	if err := exec(ctx, conn, keepalives+r.scope.subscribeSQL()); err != nil {
 		return err
 	}
+	r.cannotListen.Store(false)
+	r.unheardHeartbeats.Store(0)
 	r.listening.Store(true)
 	defer r.listening.Store(false)
 	defer r.hearsAll.Store(false)
@@ -67,15 +95,20 @@ func (r *Relay) listen(ctx context.Context, deliver func(notify.Hint), onListeni
 	return errors.New("another server has become the primary")
 }
 
-// receive handles notifications until it is time for the next check.
+// receive handles notifications until it is time for the next check, which is at once when this process begins to hear
+// itself.
 func (r *Relay) receive(ctx context.Context, conn *pgx.Conn, peers *notify.Peers, deliver func(notify.Hint)) error {
 	wait, cancel := context.WithTimeout(ctx, notify.CheckInterval)
 	defer cancel()
+	heardSelf := peers.HearsSelf(time.Now())
 	for {
 		n, err := conn.WaitForNotification(wait)
 		switch {
 		case err == nil:
 			r.decode(n.Payload, peers, deliver)
+			if !heardSelf && peers.HearsSelf(time.Now()) {
+				return nil
+			}
 		case wait.Err() != nil:
 			return ctx.Err()
 		default:
@@ -84,8 +117,8 @@ func (r *Relay) receive(ctx context.Context, conn *pgx.Conn, peers *notify.Peers
 	}
 }
 
-// decode handles the hints in a payload of encode. Of its own notifications, a process only counts the requests, as its
-// own replies.
+// decode handles the hints in a payload of encode. Of its own notifications, a process handles only the heartbeats, and
+// the requests, which count as its own replies.
 func (r *Relay) decode(payload string, peers *notify.Peers, deliver func(notify.Hint)) {
 	origin, hints, _ := strings.Cut(payload, " ")
 	own := origin == r.origin
@@ -95,6 +128,9 @@ func (r *Relay) decode(payload string, peers *notify.Peers, deliver func(notify.
 			r.confirmations.countReply(h.Subject)
 		case h.Kind == kindRequest:
 			r.Publish(notify.Hint{Kind: kindReply, Subject: h.Subject})
+		case own && h == heartbeat:
+			peers.HeardSelf(time.Now())
+			r.unheardHeartbeats.Store(0)
 		case own:
 		case h == heartbeat:
 			peers.Heard(origin, time.Now())
@@ -102,6 +138,7 @@ func (r *Relay) decode(payload string, peers *notify.Peers, deliver func(notify.
 			r.awaited.Add(h.Subject, time.Now())
 			r.outbox.signal() // a hint for the topic may have been deferred
 		case h.Kind == kindJoined:
+			r.othersListening.Store(true)
 			r.Publish(heartbeat)
 			r.hurry()
 		default:

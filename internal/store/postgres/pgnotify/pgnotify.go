@@ -8,7 +8,8 @@
 //   - A hint about messages that no other process awaits may be delayed by deferInterval. It is never dropped, and no
 //     heartbeat or confirmation overtakes it.
 //   - Wherever a hint may have been lost, the receiver gets a gap instead. Heartbeats reveal a sender that has stopped.
-//   - LISTEN is never sent through a pooler that shares server connections between clients.
+//   - The relay is reliable only while its own heartbeats, which it sends through the pool, reach its listening connection.
+//   - Through a pooler, a connection subscribes to hints only after a probe has reached it.
 package pgnotify
 
 import (
@@ -46,7 +47,11 @@ type Relay struct {
 	aloneInterval time.Duration
 	// listening is set while this process listens, and othersListening if another one did at the last check.
 	listening, othersListening atomic.Bool
-	// hearsAll is set while this process listens, and has heartbeats from all other listeners.
+	// cannotListen is set from a lost probe until this process listens.
+	cannotListen atomic.Bool
+	// unheardHeartbeats counts the heartbeats that were sent since one last came back.
+	unheardHeartbeats atomic.Int64
+	// hearsAll is set while this process listens, and has heartbeats from all listeners.
 	hearsAll atomic.Bool
 	// awaited has the time of the last notify.KindAwaited for each topic.
 	awaited lru.Cache[string, time.Time]
@@ -75,26 +80,14 @@ func (r *Relay) Delivered() <-chan struct{} {
 	return r.outbox.delivered()
 }
 
-// Run implements notify.Relay. Behind a pooler in transaction mode it only delivers a gap after each outage. It still sends
+// Run implements notify.Relay. Where notifications do not arrive, it only delivers a gap after each outage. It still sends
 // hints if other processes listen, because those rely on them.
 func (r *Relay) Run(ctx context.Context, deliver func(notify.Hint)) {
-	canListen := r.canListen(ctx)
 	var senders sync.WaitGroup
 	defer senders.Wait()
-	senders.Go(func() { r.sendLoop(ctx, canListen) })
+	senders.Go(func() { r.sendLoop(ctx) })
 	senders.Go(func() { r.heartbeatLoop(ctx) })
-	if canListen {
-		r.listenLoop(ctx, deliver)
-		return
-	}
-	for {
-		select {
-		case <-r.db.Reconnected():
-			deliver(gap)
-		case <-ctx.Done():
-			return
-		}
-	}
+	r.listenLoop(ctx, deliver)
 }
 
 // sleep waits for d, and reports false if ctx ends first.

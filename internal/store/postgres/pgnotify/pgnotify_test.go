@@ -313,9 +313,10 @@ func TestHintsNeedNoStandbyAndSurviveAFailover(t *testing.T) {
 	}
 }
 
-func TestNothingListensBehindATransactionPooler(t *testing.T) {
+func TestNothingListensBehindTransactionPoolers(t *testing.T) {
 	t.Parallel()
-	pooled := servers.PgBouncer(t, servers.Database(t))
+	database := servers.Database(t)
+	pooled := newBalancer(t, servers.PgBouncer(t, database), servers.PgBouncer(t, database)).url
 	p := newPeer(t, pooled)
 	p.run()
 	p.expectLog("pooler in transaction mode")
@@ -323,16 +324,19 @@ func TestNothingListensBehindATransactionPooler(t *testing.T) {
 	if len(p.log)+len(p.received) > 0 {
 		t.Errorf("%d more log lines and %d hints, want none", len(p.log), len(p.received))
 	}
+	if len(p.reliability) > 0 {
+		t.Error("the relay has subscribed")
+	}
 	select {
 	case <-p.Delivered():
 		t.Error("delivered, although nothing is sent")
 	default:
 	}
 	// Open transactions keep their server connections, so these clients get all that the relay has used.
-	for range 4 {
+	for range 8 {
 		conn, channels := connect(t, pooled), -1
 		exec(t, conn, `BEGIN`)
-		err := conn.QueryRow(t.Context(), `SELECT count(*) FROM pg_listening_channels()`, pgx.QueryExecModeExec).Scan(&channels)
+		err := conn.QueryRow(t.Context(), `SELECT count(*) FROM pg_listening_channels() c WHERE c = 'spillway'`, pgx.QueryExecModeExec).Scan(&channels)
 		if err != nil || channels != 0 {
 			t.Errorf("a pooled connection listens on %d channels, error %v", channels, err)
 		}

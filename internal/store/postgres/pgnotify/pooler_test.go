@@ -10,7 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/tests/support/servers"
 )
 
-// The first host goes silent between the opening of the database and the test for a pooler in transaction mode.
+// The first host goes silent between the opening of the database and the probe.
 func TestListensBehindAPoolerAlthoughTheFirstHostIsSilent(t *testing.T) {
 	t.Parallel()
 	address, err := url.Parse(servers.PgBouncer(t, servers.Database(t), "pool_mode = session"))
@@ -23,4 +23,17 @@ func TestListensBehindAPoolerAlthoughTheFirstHostIsSilent(t *testing.T) {
 	first.Stall(proxy.ToServer, proxy.ToClient)
 	p.run()
 	p.expect(gap)
+}
+
+func TestLostProbeIsRepeated(t *testing.T) {
+	t.Parallel()
+	link := newBalancer(t, servers.PgBouncer(t, servers.Database(t), "pool_mode = session"))
+	link.dropsNotifications.Store(true)
+	p := newPeer(t, link.url)
+	p.run()
+	p.expectLog("notifications do not arrive")
+	link.dropsNotifications.Store(false)
+	p.expectLog("listening for notifications again")
+	p.expectReliable("after the second probe", true)
+	p.send(messages("t"))
 }

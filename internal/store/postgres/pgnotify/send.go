@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/spillway-mq/spillway/internal/lib/notify"
+	"github.com/spillway-mq/spillway/internal/store/postgres"
 )
 
 const (
@@ -99,7 +100,7 @@ func (o *outbox) take() (hints map[notify.Hint]struct{}, done chan struct{}) {
 }
 
 // sendLoop sends hints as soon as they are due, until ctx ends.
-func (r *Relay) sendLoop(ctx context.Context, canListen bool) {
+func (r *Relay) sendLoop(ctx context.Context) {
 	for {
 		select {
 		case <-r.outbox.ready:
@@ -107,7 +108,7 @@ func (r *Relay) sendLoop(ctx context.Context, canListen bool) {
 			return
 		}
 		hints, done := r.outbox.take()
-		if !canListen {
+		if r.cannotListen.Load() {
 			if !r.othersListening.Load() {
 				continue // usually all processes are behind the pooler
 			}
@@ -119,11 +120,14 @@ func (r *Relay) sendLoop(ctx context.Context, canListen bool) {
 				return
 			}
 		}
+		if _, sent := hints[heartbeat]; sent {
+			r.unheardHeartbeats.Add(1)
+		}
 		if done != nil && !r.confirm(ctx, done) {
 			return
 		}
 		if len(payloads) == 0 || !sleep(ctx, sendInterval) || r.othersListening.Load() {
-			continue // heartbeatLoop notices when the others have left
+			continue // the next count notices when the others have left
 		}
 		r.refreshOthersListening(ctx)
 		if r.othersListening.Load() {
@@ -148,23 +152,32 @@ func (r *Relay) hurry() {
 
 // send sends one notification. It reports false if ctx ends first.
 func (r *Relay) send(ctx context.Context, payload string) bool {
-	return r.retry(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, `SELECT set_config('synchronous_commit', 'off', true), pg_notify($1, $2)`, r.scope.channel, payload)
+	return r.retry(ctx, notifyStatement(r.scope.channel, payload))
+}
+
+func notifyStatement(channel, payload string) func(context.Context, *pgx.Conn) error {
+	return func(ctx context.Context, conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, `SELECT set_config('synchronous_commit', 'off', true), pg_notify($1, $2)`, channel, payload)
 		return err
-	})
+	}
 }
 
 // retry repeats a statement until it succeeds, and reports false if ctx ends first. It logs no failures, because package
 // postgres reports an outage.
 func (r *Relay) retry(ctx context.Context, statement func(context.Context, *pgx.Conn) error) bool {
 	for {
-		attempt, cancel := context.WithTimeout(ctx, responseTimeout)
-		err := r.db.Read(attempt, "notify", statement)
-		cancel()
+		err := attempt(ctx, r.db, statement)
 		if err == nil || !sleep(ctx, retryInterval) {
 			return err == nil
 		}
 	}
+}
+
+// attempt runs a statement on a connection of the pool.
+func attempt(ctx context.Context, db *postgres.DB, statement func(context.Context, *pgx.Conn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+	defer cancel()
+	return db.Read(ctx, "notify", statement)
 }
 
 // encode packs hints into as few payloads as it can. A payload is the origin followed by the hints, separated by spaces.
