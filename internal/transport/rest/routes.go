@@ -21,6 +21,7 @@ type endpoint struct {
 	audit Audit
 	// noBarrier exempts a route other than a GET from the barrier before its response (see requireBarrier). It is for
 	// routes that change nothing, and for frequent ones whose service waits only if its result rests on a read.
+	// tests/system/standby checks both.
 	noBarrier bool
 }
 

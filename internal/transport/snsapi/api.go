@@ -70,6 +70,16 @@ type action struct {
 // isManagement reports whether the action creates, changes or deletes a topic or subscription.
 func (a *action) isManagement() bool { return a.rights == nil || a.name == "CreateTopic" }
 
+// WritingActions returns the names of the actions that can change something. Each needs a case in tests/system/standby.
+func WritingActions() (names []string) {
+	for _, a := range actions() {
+		if a.audit != rest.ReadOnly {
+			names = append(names, a.name)
+		}
+	}
+	return names
+}
+
 func actions() []action {
 	anyRight := rest.TopicRights()
 	senders, clients := anyRight[:2], anyRight[:3]

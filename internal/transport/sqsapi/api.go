@@ -126,6 +126,16 @@ const (
 	fresh
 )
 
+// WritingActions returns the names of the actions that can change something. Each needs a case in tests/system/standby.
+func WritingActions() (names []string) {
+	for _, a := range actions() {
+		if a.audit != rest.ReadOnly {
+			names = append(names, a.name)
+		}
+	}
+	return names
+}
+
 func actions() []action {
 	anyRight, operators := rest.TopicRights(), []rest.Right{rest.RightOperate}
 	senders, receivers, clients := anyRight[:2], anyRight[2:3], anyRight[:3]
@@ -289,10 +299,19 @@ func (c *request) serve() (err error) {
 	// A retry can succeed without writing, because it finds the change of an earlier attempt, and the standby may not have
 	// that change yet.
 	barrier := c.Meta.Barrier()
-	if err = c.executeOrRepeat(); meta.ImpliesApplied(err) || c.errorOf(err).Type == errNoQueue.typ {
+	if err = c.executeOrRepeat(); c.impliesApplied(err) {
 		return cmp.Or(barrier.Wait(c.ctx), err)
 	}
 	return err
+}
+
+// impliesApplied extends meta.ImpliesApplied to the errors of SQS that a repeated deletion or purge returns.
+func (c *request) impliesApplied(result error) bool {
+	if meta.ImpliesApplied(result) {
+		return true
+	}
+	typ := c.errorOf(result).Type
+	return typ == errNoQueue.typ || typ == errPurgeInProgress.typ
 }
 
 // execute authorizes and runs a decoded request, and renders its result.

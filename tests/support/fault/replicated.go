@@ -18,7 +18,7 @@ type Replicated struct {
 	mu sync.Mutex // guards the fields below, and gives both stores the same order of writes
 	// writesLeft is how many more writes reach the standby. It is negative if all do.
 	writesLeft int
-	lagging    bool
+	writes     int
 	waits      int
 }
 
@@ -34,11 +34,11 @@ func (r *Replicated) DisconnectAfter(writes int) {
 	r.writesLeft = writes
 }
 
-// Lagging reports whether a write has missed the standby.
-func (r *Replicated) Lagging() bool {
+// Writes returns how many writes were attempted.
+func (r *Replicated) Writes() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.lagging
+	return r.writes
 }
 
 // Waits returns how often a barrier was awaited.
@@ -61,13 +61,13 @@ func (r *Replicated) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result
 func replicate[T any](r *Replicated, write func(meta.Store) (T, error)) (T, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.writes++
 	result, err := write(r.Store)
 	if r.writesLeft != 0 {
 		r.writesLeft--
 		_, _ = write(r.standby) // it has the same records, and so the same result
 		return result, err
 	}
-	r.lagging = true
 	var none T
 	if err != nil {
 		return none, &queue.Error{Op: "write", Kind: queue.KindUnavailable, Message: "the standby does not respond"}
