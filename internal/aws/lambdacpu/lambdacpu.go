@@ -1,5 +1,7 @@
 // Package lambdacpu describes the CPU of a Lambda function: how much it gets for its memory, and how much each kind of
-// work is assumed to take. The assumptions are only for the model of Lambda and for "spillway cost".
+// work is assumed to take.
+//
+// The assumptions are only for the model of Lambda and for "spillway cost".
 package lambdacpu
 
 import "time"
