@@ -19,7 +19,7 @@
 // FleetScanInterval late. If the leader is killed, up to twice LeaseTTL is added to that.
 //
 // Where reads are free, these intervals are seconds (timing.go), and each process promotes its own delayed messages on
-// time.
+// time. A stopping server passes those, and the events of its triggers, to the leader (handover.go).
 package jobs
 
 import (
@@ -56,7 +56,7 @@ const (
 	RewindInterval = 10 * time.Minute
 )
 
-// Deps are the dependencies of a Worker. All are required except OnScale, ScaleRequests, Leases and FreeReads.
+// Deps are the dependencies of a Worker. All are required except OnScale, ScaleRequests, Leases, Handover and FreeReads.
 type Deps struct {
 	Delay   *delay.Service
 	Compact *compact.Service
@@ -71,6 +71,8 @@ type Deps struct {
 	// DueTracker tracks when the delayed entries that this process has written are due.
 	DueTracker *delay.DueTracker
 	Leases     *lease.Keeper
+	// Handover lets the leader continue the work of stopping servers.
+	Handover *Handover
 	// FreeReads makes a fleet poll its stores often, because that costs no money.
 	FreeReads bool
 	Logger    *slog.Logger
@@ -112,7 +114,11 @@ func (w *Worker) work(ctx context.Context) {
 	defer w.leading.Store(false)
 	var loops sync.WaitGroup
 	loops.Go(func() { w.promoteLoop(ctx) })
+	loops.Go(func() { w.scanLoop(ctx) })
 	loops.Go(func() { w.compactLoop(ctx) })
+	if w.Handover != nil {
+		loops.Go(func() { w.handoverLoop(ctx) })
+	}
 	if w.Compact.Disk != nil {
 		loops.Go(func() { w.reclaimLoop(ctx) })
 	}
@@ -120,24 +126,31 @@ func (w *Worker) work(ctx context.Context) {
 	loops.Wait()
 }
 
-// promoteLoop promotes the due messages of topics that nobody claims from. It scans all topics periodically.
+// promoteLoop promotes the due messages of topics that nobody claims from.
 func (w *Worker) promoteLoop(ctx context.Context) {
 	promoteDue := w.Delay.PromoteDue
 	if w.Leases != nil && w.FreeReads { // another process may have created the topic since the last scan
 		promoteDue = w.Delay.PromoteDueByID
 	}
+	for sleep(ctx, promoteInterval) {
+		if _, err := promoteDue(ctx, w.DueTracker); err != nil && ctx.Err() == nil {
+			w.Logger.Warn("promote due messages", "error", err)
+		}
+	}
+}
+
+// scanLoop scans all topics periodically. It has its own loop so that a long scan delays no message that is known to be due.
+func (w *Worker) scanLoop(ctx context.Context) {
 	var nextScan time.Time
 	for sleep(ctx, promoteInterval) {
-		var err error
-		if now := time.Now(); !now.Before(nextScan) {
-			// A failed scan may have missed topics, so the next iteration repeats it.
-			if _, err = w.Delay.Rescan(ctx, w.DueTracker); err == nil {
-				nextScan = now.Add(w.timing.topicScanInterval(w.DueTracker.Topics(), time.Since(now)))
-			}
-		} else {
-			_, err = promoteDue(ctx, w.DueTracker)
+		now := time.Now()
+		if now.Before(nextScan) {
+			continue
 		}
-		if err != nil && ctx.Err() == nil {
+		// A failed scan may have missed topics, so the next iteration repeats it.
+		if _, err := w.Delay.Rescan(ctx, w.DueTracker); err == nil {
+			nextScan = now.Add(w.timing.topicScanInterval(w.DueTracker.Topics(), time.Since(now)))
+		} else if ctx.Err() == nil {
 			w.Logger.Warn("promote due messages", "error", err)
 		}
 	}
@@ -241,7 +254,7 @@ func (w *Worker) scheduleLoop(ctx context.Context) {
 		}
 		leading := w.leading.Load()
 		if !leading && time.Since(added) > 2*w.timing.scan {
-			next = 0
+			next, lastScan = 0, time.Time{} // a leader that returns after an outage scans at once
 		}
 		now := w.Schedules.Clock.Millis()
 		if now < lastReading.Add(-queue.ClockSlack) {

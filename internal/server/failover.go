@@ -64,12 +64,21 @@ func (s *Server) replace(old *generation) *generation {
 	next := s.newGeneration(old)
 	next.api.Store(old.api.Load()) // the new API takes over its memory budget
 	s.reportFailover(old.stores.Primary.ID, next.stores.Primary.ID)
+	old.sys.Triggers.ReplaceWith(next.sys.Triggers)
 	s.activate(next)
 	s.background.Go(func() {
 		old.stop()
+		s.inheritDueTimes(old)
 		old.stores.Close()
 	})
 	return next
+}
+
+// inheritDueTimes keeps the delayed messages that a stopped generation was waiting for from depending on a scan of all topics.
+func (s *Server) inheritDueTimes(old *generation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.generation.Load().worker.DueTracker.AddDueTimes(old.worker.DueTracker.TakeDueTimes())
 }
 
 // reportFailover logs a change of the primary, and counts it unless it is known to be only a restart.
@@ -99,11 +108,12 @@ func (s *Server) activate(g *generation) {
 		g.jobs.Go(func() { s.losses.Run(g.lifetime, g.journal, lossreport.Stores{Meta: g.records, Blob: g.objects}) })
 	}
 	g.startJobs()
+	s.dispatchers.Go(func() { g.triggers.run(g.sys.Triggers) })
 	s.background.Go(func() {
 		select {
 		case <-g.stores.replaced():
 			s.replace(g) // the jobs must continue even if no request arrives
-		case <-g.lifetime.Done():
+		case <-g.triggers.lifetime.Done():
 		}
 	})
 }

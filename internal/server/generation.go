@@ -22,6 +22,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
@@ -61,7 +62,7 @@ type generation struct {
 // newGeneration assembles the services on the newest primary, without a store call. previous is nil at the server's start.
 func (s *Server) newGeneration(previous *generation) *generation {
 	o := &s.options
-	g := &generation{stores: o.bind(), triggers: newTriggerRunner(o, s.url, s.metrics.triggerCalls)}
+	g := &generation{stores: o.bind(), triggers: s.newTriggerRunner()}
 	g.lifetime, g.cancel = context.WithCancel(s.lifetime)
 	g.records, g.objects = s.meter.Meta(g.stores.Meta), s.meter.Blob(g.stores.Blob)
 	var acknowledged func(string, []produce.Run)
@@ -73,13 +74,14 @@ func (s *Server) newGeneration(previous *generation) *generation {
 
 	ids := queue.NewIDs(nil)
 	dueTracker, scaleRequests := delay.NewDueTracker(), make(chan struct{}, 1)
+	handovers := make(chan struct{}, 1)
 	var leases *lease.Keeper
 	var rollInBackground func(func())
 	var router ownership.Router
 	var onRollCall func()
 	if o.Profile.Shared {
 		// Shared stores are remote. On embedded stores a roll takes no longer than a commit, so it runs inline.
-		leases, rollInBackground = lease.New(g.records, ids, time.Now), s.tasks.Go
+		leases, rollInBackground = lease.NewResuming(g.records, ids, time.Now, s.leaseOwner), s.tasks.Go
 		g.peers = s.newPeers(g, previous, ids)
 		router, onRollCall = g.peers.member, g.peers.member.RequestHeartbeat
 	}
@@ -95,7 +97,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
 		Triggers: g.triggers.hooks(), DueTracker: dueTracker, Background: rollInBackground,
-		OnlyProcess: !o.Profile.Shared, OnRollCall: onRollCall,
+		OnlyProcess: !o.Profile.Shared, OnRollCall: onRollCall, Handovers: handovers,
 		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Wake: func() {
 			select {
@@ -106,10 +108,16 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	})
 	g.sys = sys
 	g.stopRelay = sys.StartRelay()
+	var handover *jobs.Handover
+	if o.Profile.Shared && !o.Profile.SaveMonitorCalls {
+		handover = &jobs.Handover{
+			Meta: record.EnforceFormatLevel(g.records, nil), IDs: ids, Hub: sys.Hub, Waker: sys.Triggers.Waker, DueTracker: dueTracker, Announced: handovers,
+		}
+	}
 	g.worker = jobs.New(jobs.Deps{
 		Schedules: sys.Schedules, Redrive: sys.Redrive, Delay: sys.Delay, Compact: sys.Compact, Scale: sys.Scale,
 		OnScale: s.metrics.observeScaling, ScaleRequests: scaleRequests, DueTracker: dueTracker, Leases: leases, Logger: o.Logger,
-		FreeReads: !o.Profile.SaveMonitorCalls,
+		FreeReads: !o.Profile.SaveMonitorCalls, Handover: handover,
 	})
 	g.collectors = []prometheus.Collector{
 		&topicCollector{cache: sys.Overview, traffic: s.metrics.traffic, logger: o.Logger},
@@ -159,18 +167,17 @@ func (g *generation) newConfigAPI(account string, dispatching bool) http.Handler
 	return rest.New(g.sys, rest.Deps{SQS: sqs, Logger: slog.New(slog.DiscardHandler)})
 }
 
-// startJobs starts the background jobs and the triggers.
+// startJobs starts the background jobs.
 func (g *generation) startJobs() {
 	g.jobs.Go(func() { g.worker.Run(g.lifetime) })
 	g.jobs.Go(func() { g.sys.Presence.Run(g.lifetime) })
 	g.jobs.Go(func() { g.sys.Overview.Run(g.lifetime) })
-	g.jobs.Go(func() { g.triggers.run(g.lifetime, g.sys.Triggers) })
 	if g.peers != nil {
 		g.jobs.Go(func() { g.peers.member.Run(g.lifetime) })
 	}
 }
 
-// stop ends the long polls and the jobs, and waits for the jobs.
+// stop ends the long polls and the jobs, and waits for the jobs. It leaves the calls of triggers running.
 func (g *generation) stop() {
 	g.cancel()
 	g.sys.Hub.Close()

@@ -25,7 +25,7 @@ func (g *generation) installAPI(o *Options, cert *certificate) {
 		Authenticate: o.sqsAuthenticator(), NoCooldown: o.SQSNoCooldown, Account: o.AWSAccount,
 		OtherAccounts: sqsapi.StrictAccount(o.AWSStrictAccount),
 	})
-	sns.AwaitQueues, sns.DispatchersStopped = o.TestMode, g.lifetime.Done()
+	sns.AwaitQueues, sns.DispatchersStopped = o.TestMode, g.triggers.lifetime.Done()
 	d.SQS = sns
 	d.Pprof = o.pprofHandler(g.lifetime)
 	if review := o.Review; review != nil {

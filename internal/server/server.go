@@ -57,6 +57,13 @@ type Server struct {
 	// serving is set while a failover starts a new generation.
 	serving bool
 
+	// leaseOwner lets each generation take over the leader's lease from the one before.
+	leaseOwner string
+	// stopDispatching ends dispatching, which stops the triggers of all generations. dispatchers waits for their calls.
+	dispatching     context.Context //nolint:containedctx // the lifetime of the triggers
+	stopDispatching context.CancelFunc
+	dispatchers     sync.WaitGroup
+
 	draining atomic.Bool
 	// stop ends lifetime, which cancels the background jobs. done is closed when the listener has stopped.
 	lifetime   context.Context //nolint:containedctx // the lifetime of the jobs, not the context of a call
@@ -102,6 +109,8 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	}
 	s.lifetime, s.stop = context.WithCancel(context.Background())
 	s.reverts = consume.NewRevertQueue()
+	s.dispatching, s.stopDispatching = context.WithCancel(context.Background())
+	s.leaseOwner = queue.NewIDs(nil).ID()
 	s.losses = lossreport.New(queue.NewIDs(nil), time.Now, o.Logger)
 	s.metrics = newMetrics(s.meter, o.StoreMetrics, o.Version)
 	s.metrics.registry.MustRegister(s.readyGauge(), generationCollector{s})
@@ -109,6 +118,7 @@ func Start(ctx context.Context, o Options) (*Server, error) {
 	s.generation.Store(first)
 	if err := s.prepare(first); err != nil {
 		s.stop()
+		s.stopDispatching()
 		first.stop()
 		_ = listener.Close()
 		_ = s.tasks.Wait(ctx)
@@ -248,14 +258,15 @@ func (s *Server) Err() error {
 	}
 }
 
-// Close shuts the server down gracefully. First /readyz fails, while the server keeps serving for the drain delay, hands
-// its topics over and closes each client's connection after its response. Then the listener closes, long polls return
+// Close shuts the server down gracefully. First /readyz fails, while the server keeps serving and dispatching for the drain delay,
+// hands its topics over and closes each client's connection after its response. Then the listener closes, long polls return
 // empty, requests in progress finish, and the stores are closed. If ctx ends first, the remaining requests are aborted.
 // Further calls wait for the first and return its result.
 func (s *Server) Close(ctx context.Context) error {
 	s.closing.Do(func() {
 		s.draining.Store(true)
 		s.stop()
+		finishHandover := s.startHandover(ctx)
 		var leaving sync.WaitGroup
 		if s.options.Profile.Shared {
 			leaving.Go(func() { s.leave(ctx) })
@@ -266,7 +277,8 @@ func (s *Server) Close(ctx context.Context) error {
 		s.serving = false
 		s.mu.Unlock()
 		last := s.current()
-		<-last.triggers.done // takes seconds, during which handlers can still produce and fetch bodies
+		s.stopDispatching()
+		s.dispatchers.Wait() // takes seconds, during which handlers can still produce and fetch bodies
 		last.sys.Hub.Close()
 		err := s.http.Shutdown(ctx)
 		if err != nil {
@@ -275,6 +287,8 @@ func (s *Server) Close(ctx context.Context) error {
 		<-s.done
 		s.stopReverts()
 		s.background.Wait()
+		last.jobs.Wait()
+		finishHandover()
 		last.stop()
 		err = errors.Join(err, s.tasks.Wait(ctx))
 		last.stores.Close()

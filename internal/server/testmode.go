@@ -52,12 +52,15 @@ func (s *Server) Reset(ctx context.Context) error {
 	}
 	if err != nil {
 		next.stop()
+		next.triggers.stop()
 		next.stores.Close()
 		return err
 	}
 	next.api.Store(old.api.Load()) // the new API takes over its memory budget
 	s.activate(next)
 	old.stop()
+	old.triggers.stop()
+	<-old.triggers.done
 	old.stores.Close()
 	s.options.Logger.Info("reset: all data was discarded")
 	return nil

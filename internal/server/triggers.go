@@ -16,16 +16,22 @@ type triggerRunner struct {
 	targets *target.Targets
 	calls   *prometheus.HistogramVec
 	grace   time.Duration
+	// stop ends lifetime, after which running calls have only the grace period. A failover does not end it.
+	lifetime context.Context //nolint:containedctx // the lifetime of the calls
+	stop     context.CancelFunc
 	// done is closed when all calls of targets have finished and their messages are settled.
 	done chan struct{}
 }
 
-func newTriggerRunner(o *Options, url string, calls *prometheus.HistogramVec) *triggerRunner {
+func (s *Server) newTriggerRunner() *triggerRunner {
+	o := &s.options
 	options := o.Triggers
-	options.BaseURL = cmp.Or(options.BaseURL, o.baseURL(), url)
+	options.BaseURL = cmp.Or(options.BaseURL, o.baseURL(), s.url)
 	options.SNSLinkURL = cmp.Or(options.SNSLinkURL, o.PublicURL)
 	options.Account = cmp.Or(options.Account, o.AWSAccount)
-	return &triggerRunner{targets: target.New(options), calls: calls, grace: options.StopGrace, done: make(chan struct{})}
+	runner := &triggerRunner{targets: target.New(options), calls: s.metrics.triggerCalls, grace: options.StopGrace, done: make(chan struct{})}
+	runner.lifetime, runner.stop = context.WithCancel(s.dispatching)
+	return runner
 }
 
 func newTriggerCalls() *prometheus.HistogramVec {
@@ -51,8 +57,9 @@ func (runner *triggerRunner) observeCall(c trigger.Call) {
 	runner.calls.WithLabelValues(failed).Observe(c.Duration.Seconds())
 }
 
-func (runner *triggerRunner) run(ctx context.Context, triggers *trigger.Service) {
+func (runner *triggerRunner) run(triggers *trigger.Service) {
 	defer close(runner.done)
 	defer runner.targets.Close()
-	triggers.Run(ctx)
+	defer runner.stop()
+	triggers.Run(runner.lifetime)
 }

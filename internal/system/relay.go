@@ -37,6 +37,11 @@ func (s *System) applyHint(h notify.Hint) {
 		s.Triggers.Waker.OnRemoteChange(topic)
 	case notify.KindName:
 		s.Overview.NamesChanged()
+	case notify.KindHandover, notify.KindGap, notify.KindReliable, notify.KindUnreliable:
+		select {
+		case s.handovers <- struct{}{}:
+		default: // a signal is already pending, or nobody wants one
+		}
 	case notify.KindRollCall:
 		if s.onRollCall != nil {
 			s.onRollCall()

@@ -111,6 +111,8 @@ type Deps struct {
 	Router ownership.Router
 	// OnRollCall, if not nil, is called when the Relay delivers notify.KindRollCall. It must not block.
 	OnRollCall func()
+	// Handovers, if not nil, is signaled when the Relay delivers notify.KindHandover, or may have lost it. It needs a buffer.
+	Handovers chan<- struct{}
 	// Background is passed on to segment.Deps, presence.Deps and, with Profile.ProcessPerRequest, delay.Deps.
 	Background func(work func())
 	// WakeRedrive, if not nil, is called instead of Wake when a redrive starts.
@@ -174,6 +176,7 @@ type System struct {
 	stores fsck.Deps
 
 	onRollCall func()
+	handovers  chan<- struct{}
 }
 
 // New assembles a system.
@@ -213,7 +216,7 @@ func New(d Deps) *System {
 	var delivered func() <-chan struct{}
 	if d.Relay != nil {
 		s.Hub.Relay, delivered = d.Relay, d.Relay.Delivered
-		s.onRollCall = d.OnRollCall
+		s.onRollCall, s.handovers = d.OnRollCall, d.Handovers
 	}
 	s.Topics = topics.New(topics.Deps{
 		Meta: d.Meta, IDs: d.IDs, Clock: d.Clock, Targets: d.Targets, Retention: d.Retention, KeepSealed: d.KeepSealed, Wake: d.Wake,

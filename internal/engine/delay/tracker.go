@@ -92,6 +92,21 @@ func (t *DueTracker) noteName(topic queue.TopicID, name string) {
 	t.names[topic] = name
 }
 
+// TakeDueTimes removes and returns the due times, for the tracker that continues after this one.
+func (t *DueTracker) TakeDueTimes() map[queue.TopicID]queue.Millis {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	defer clear(t.due)
+	return maps.Clone(t.due)
+}
+
+// AddDueTimes adds the result of another tracker's TakeDueTimes. A wrong time only causes a needless scan of its topic.
+func (t *DueTracker) AddDueTimes(due map[queue.TopicID]queue.Millis) {
+	for topic, at := range due {
+		t.noteDue(topic, at)
+	}
+}
+
 // Forget empties the tracker, which would only grow while nobody uses it. Pass it to Rescan before relying on it again.
 func (t *DueTracker) Forget() {
 	t.mu.Lock()

@@ -53,6 +53,8 @@ type Deps struct {
 	Logger  *slog.Logger
 	// AllowRepeats lets the drain continue after the application's database has lost writes, instead of stopping.
 	AllowRepeats bool
+	// LeaseOwner, unless empty, lets the drain take over at once from an earlier one with the same value, which must have stopped.
+	LeaseOwner string
 }
 
 // Drain drains one outbox. Status is safe for concurrent use.
@@ -90,7 +92,7 @@ func New(deps Deps, source outboxdb.Source, scope record.Scope) *Drain {
 	}
 	return &Drain{
 		deps: deps, source: source, scope: scope,
-		job:       lease.Job{Keeper: lease.New(deps.Meta, deps.IDs, deps.Clock), TTL: leaseTTL, ReleaseTimeout: releaseTimeout},
+		job:       lease.Job{Keeper: lease.NewResuming(deps.Meta, deps.IDs, deps.Clock, deps.LeaseOwner), TTL: leaseTTL, ReleaseTimeout: releaseTimeout},
 		postponed: postponements{}, loggedAt: map[string]time.Time{},
 	}
 }

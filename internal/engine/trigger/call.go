@@ -72,7 +72,7 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 	}
 	target, targetErr := c.openTarget()
 	started := c.service.Clock()
-	callCtx, cancel := context.WithTimeout(ctx, c.view.config.Timeout)
+	callCtx, cancel := context.WithTimeout(c.life.callContext(ctx), c.view.config.Timeout)
 	j.started, j.cancel, j.configModified = queue.MillisOf(started), cancel, c.view.sub.Trigger.Modified
 	b.Started = j.started
 	c.jobs.running++
@@ -95,7 +95,7 @@ func (c *caller) startCall(ctx context.Context, j *job) {
 			c.health.lastCallQuick = took < quickCall
 			if stopped {
 				c.jobs.remove(j)
-				c.settler.settleKeepingChanges(ctx, receiptsOf(j.messages), undoClaim(), j.ownExpiries)
+				c.settler.settle(ctx, settlement{receipts: receiptsOf(j.messages), opts: undoClaim(), own: j.ownExpiries, expires: j.heldUntil})
 				return
 			}
 			c.finishCall(ctx, j, o)

@@ -27,6 +27,7 @@ const (
 // claimer decides how many messages to claim, and turns them into jobs.
 type claimer struct {
 	clock       queue.Clock
+	self        *participant
 	view        *triggerView
 	tasks       *taskRunner
 	jobs        *jobList
@@ -146,7 +147,7 @@ func claimFirst(
 // beginClaim marks a job as claiming, and returns a request on which the pending acks are piggybacked.
 func (c *claimer) beginClaim(j *job, size int) consume.ClaimRequest {
 	req := c.view.claimRequest(size)
-	req.Ack = c.settler.takeAcks()
+	req.Ack, j.acksExpire = c.settler.takeAcks()
 	req.MaxBytes = c.view.consumer.MaxInlineBytes - j.bytes
 	if c.host != nil {
 		req.MaxBytes = min(req.MaxBytes, c.heldBytesLimit())
@@ -158,10 +159,11 @@ func (c *claimer) beginClaim(j *job, size int) consume.ClaimRequest {
 }
 
 // endClaim records the result of a claim, and resends the piggybacked acks that have failed.
-func (c *claimer) endClaim(ctx context.Context, req consume.ClaimRequest, got consume.Claimed, err error) {
+func (c *claimer) endClaim(ctx context.Context, j *job, req consume.ClaimRequest, got consume.Claimed, err error) {
 	b := c.backlog
 	c.claiming--
-	c.settler.settle(ctx, unsettled(req.Ack, got.Acked), nil)
+	c.settler.settle(ctx, settlement{receipts: unsettled(req.Ack, got.Acked), expires: j.acksExpire})
+	j.acksExpire = 0
 	b.atInFlightLimit = queue.CodeOf(err) == queue.CodeTooManyInFlight
 	if b.atInFlightLimit || err == nil {
 		c.storeErrors.clear()
@@ -178,9 +180,11 @@ func (c *claimer) claimFor(ctx context.Context, j *job, size int, searches []sea
 	req := c.beginClaim(j, size)
 	b.ready, b.empty = b.ready-expected, false
 	c.tasks.spawn(func() func() {
-		got, last, err := claimFirst(ctx, consumer, req, searches)
+		claimCtx, cancel := c.self.claimContext(ctx)
+		defer cancel()
+		got, last, err := claimFirst(claimCtx, consumer, req, searches)
 		return func() {
-			c.endClaim(ctx, req, got, err)
+			c.endClaim(ctx, j, req, got, err)
 			if j.probe != noScope {
 				j.probe, j.neverFailed = last.scope, last.selector != nil && last.selector.ExceptFailed
 			}
@@ -269,9 +273,10 @@ func (c *claimer) addDeliveries(ctx context.Context, j *job, deliveries []logvie
 		})
 		c.view.noteExpiry(j, deliveries[i].ClaimExpires)
 		j.expires = earlier(j.expires, deliveries[i].ClaimExpires)
+		j.heldUntil = j.expires
 		j.extendAt = j.expires.Add(-c.view.claimDuration() * 2 / 3)
 	}
-	c.settler.release(ctx, &toRelease)
+	c.settler.release(ctx, j, &toRelease)
 	c.suspects.sortJob(j)
 	return len(toRelease.groups) > 0
 }

@@ -19,7 +19,8 @@ const (
 
 // lifetime says how long a dispatcher may run.
 type lifetime struct {
-	// stop and woken are nil in a function. deadline is 0 if there is no time limit.
+	// run, stop and woken are nil in a function. No call starts once stop is closed. deadline is 0 if there is no time limit.
+	run         *runState
 	stop, woken <-chan struct{}
 	deadline    queue.Millis
 	// host is nil unless a fan-out dispatcher runs this one.
@@ -30,6 +31,25 @@ type lifetime struct {
 
 // billed reports whether the dispatcher runs in a function, which pays for the time that it waits.
 func (l lifetime) billed() bool { return l.stop == nil }
+
+// callContext returns the context for calls and settlements, given that of the dispatcher.
+func (l lifetime) callContext(ctx context.Context) context.Context {
+	if l.run == nil {
+		return ctx
+	}
+	return l.run.calls
+}
+
+// shuttingDown reports whether calls get only Hooks.StopGrace to finish.
+func (l lifetime) shuttingDown() bool { return l.run != nil && signaled(l.run.shutdown) }
+
+// retryInterval returns the pause after a failed extension.
+func (l lifetime) retryInterval() time.Duration {
+	if l.billed() {
+		return recheckInterval
+	}
+	return outageRetryInterval
+}
 
 // linger returns how long to wait for further messages.
 func (l lifetime) linger() time.Duration {
@@ -54,6 +74,7 @@ func (l lifetime) pastDeadline(now queue.Millis, timeout time.Duration) bool {
 type dispatcher struct {
 	service *Service
 	life    lifetime
+	self    *participant
 
 	view        *triggerView
 	lease       *lease
@@ -73,10 +94,10 @@ type dispatcher struct {
 }
 
 // newDispatcher returns the dispatcher for a view that has been loaded.
-func (s *Service) newDispatcher(view *triggerView, life lifetime) *dispatcher {
+func (s *Service) newDispatcher(view *triggerView, life lifetime, self *participant) *dispatcher {
 	id := view.sub.Trigger.ID
 	d := &dispatcher{
-		service: s, life: life, view: view, lease: s.newLease(id), heads: s.newHeadWatcher(id, life.linger()),
+		service: s, life: life, self: self, view: view, lease: newLease(self, life), heads: s.newHeadWatcher(id, life.linger()),
 		tasks: newTaskRunner(s.Clock), jobs: &jobList{}, backlog: &backlogEstimate{}, storeErrors: &storeErrors{clock: s.Clock},
 	}
 	if life.host != nil {
@@ -88,11 +109,13 @@ func (s *Service) newDispatcher(view *triggerView, life lifetime) *dispatcher {
 	d.health = &targetHealth{clock: s.Clock, logger: s.Logger, view: view, lease: d.lease}
 	neighbors := &neighborhood{}
 	suspects := &suspects{clock: s.Clock, view: view, jobs: d.jobs, backlog: d.backlog, health: d.health}
-	d.settler = &settler{clock: s.Clock, logger: s.Logger, view: view, tasks: d.tasks, jobs: d.jobs, backlog: d.backlog, onUndo: neighbors.restore}
+	d.settler = &settler{
+		service: s, life: life, self: self, view: view, tasks: d.tasks, jobs: d.jobs, backlog: d.backlog, onUndo: neighbors.restore,
+	}
 	d.claimer = &claimer{
 		clock: s.Clock, view: view, tasks: d.tasks, jobs: d.jobs, backlog: d.backlog, foreign: d.foreign, rate: d.rate,
 		settler: d.settler, health: d.health, suspects: suspects, neighbors: neighbors, storeErrors: d.storeErrors,
-		host: life.host, maxHeldBytes: cmp.Or(s.MaxHeldBytes, DefaultMaxHeldBytes),
+		self: self, host: life.host, maxHeldBytes: cmp.Or(s.MaxHeldBytes, DefaultMaxHeldBytes),
 	}
 	d.prober = &prober{
 		view: view, tasks: d.tasks, jobs: d.jobs, backlog: d.backlog, foreign: d.foreign, rate: d.rate,
@@ -147,7 +170,9 @@ func (s *Service) dispatchWith(ctx context.Context, e Event, topic *topicView, l
 	if _, err := view.load(ctx); err != nil || !view.active {
 		return 0, err
 	}
-	d := s.newDispatcher(view, life)
+	self := s.join(view.sub.Trigger.ID, life)
+	defer self.leave()
+	d := s.newDispatcher(view, life, self)
 	err = d.run(ctx)
 	if d.hosted() && d.outOfTime(s.Clock.Millis()) {
 		return life.deadline, err
@@ -259,7 +284,11 @@ func (d *dispatcher) runTerm(ctx context.Context) (more bool, _ error) {
 	}
 	d.settler.releaseWaiting(ctx)
 	err = cmp.Or(err, d.leaveMarks(ctx, now), d.lease.release(ctx, d.health.mergeInto))
-	if err != nil || signaled(d.life.stop) {
+	if signaled(d.life.stop) {
+		d.service.Waker.Enqueue(eventOf(d.view.m, d.view.sub)) // another process can take the lease now, while the last calls finish
+		return false, err
+	}
+	if err != nil {
 		return false, err
 	}
 	if d.outOfTime(now) {
@@ -338,10 +367,11 @@ func (d *dispatcher) drain(ctx context.Context, untilSplit bool) bool {
 			_ = d.lease.release(ctx, d.health.mergeInto) // publish a Retry-After now, not after the remaining calls; run retries on failure
 		}
 		d.settler.extend(ctx, now)
+		d.settler.publishExpiry()
 		if d.tasks.pending == 0 {
 			return false
 		}
-		if signaled(d.life.stop) {
+		if d.life.shuttingDown() {
 			stopped = cmp.Or(stopped, now)
 		}
 		for _, j := range d.jobs.all {
@@ -351,7 +381,7 @@ func (d *dispatcher) drain(ctx context.Context, untilSplit bool) bool {
 		}
 		select {
 		case <-d.tasks.resultReady:
-		case <-time.After(recheckInterval):
+		case <-time.After(d.life.retryInterval()):
 		}
 	}
 }

@@ -9,6 +9,7 @@
 // A dispatcher (dispatch.go, and its loop in lead.go) coordinates parts that each own their state:
 //   - Lease and wake-up: topicView, lease, headWatcher and taskRunner, none of which needs a subscription.
 //   - The claim loop: claimer turns messages into jobs, caller delivers them, and settler acknowledges or releases them.
+//   - Outages of the store: participant and the rest of outage.go keep running calls from being delivered again.
 //   - Failures: targetHealth puts a target that keeps failing into a cooldown, in which prober chooses its messages
 //     (probe.go, sweep.go and neighbors.go). suspects and split.go keep bad messages from delaying good ones. All of these
 //     decide only which messages go first, and how many, so skip them on a first reading (docs/internals/decisions/0051).

@@ -42,11 +42,12 @@ type fanOut struct {
 func (s *Service) fanOut(ctx context.Context, e Event, life lifetime) (due queue.Millis, _ error) {
 	pinned, unpin := s.pinTopic(e)
 	defer unpin()
+	self := s.join(string(e.TopicID), life)
+	defer self.leave()
 	f := &fanOut{
-		service: s, event: e, life: life, topic: pinned.newView(), lease: s.newLease(string(e.TopicID)),
+		service: s, event: e, life: life, topic: pinned.newView(), lease: newLease(self, life),
 		tasks: newTaskRunner(s.Clock), storeErrors: &storeErrors{clock: s.Clock},
 	}
-	f.lease.preempts = life.giveBack != nil
 	f.hosted = s.newHostedDispatchers(e, pinned, life, f.lease, f.tasks)
 	f.heads = f.hosted.host.newHeadWatcher(s, fanOutMark, life.linger())
 	f.groups = s.newGroupServer(f.topic, f.hosted)
@@ -117,6 +118,9 @@ func (f *fanOut) step(ctx context.Context) (finished bool, _ error) {
 	if now := f.service.Clock.Millis(); f.needsLease() && (!f.lease.held() || f.lease.renewalDue(now)) {
 		if err := f.lease.acquire(ctx, nil); err != nil || !f.lease.held() {
 			return f.tasks.pending == 0, err
+		}
+		if !f.life.billed() && elapsed(now, takeoverGrace, f.service.Clock.Millis()) { // the topic may have been paused meanwhile
+			return false, nil
 		}
 	}
 	_ = f.heads.mark(ctx, f.unmarked, f.service.Clock.Millis().Add(leaseDuration)) // a missing mark only causes needless events
@@ -288,7 +292,7 @@ func (f *fanOut) abandon(ctx context.Context) error {
 	}
 	err := f.resign(ctx)
 	handOver := func() {
-		if f.life.billed() && ctx.Err() == nil {
+		if ctx.Err() == nil {
 			f.service.Waker.wake(f.event)
 		}
 	}

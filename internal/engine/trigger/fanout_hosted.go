@@ -46,7 +46,8 @@ type hostedState struct {
 	// caughtUp is set if it returned with nothing left to wait for.
 	caughtUp bool
 	// leftAt is the message that the subscriber last left a group for.
-	leftAt queue.MessageID
+	leftAt   queue.MessageID
+	restarts restartPolicy
 }
 
 func (s *Service) newHostedDispatchers(e Event, topic *pinnedTopic, life lifetime, lease *lease, tasks *taskRunner) *hostedDispatchers {
@@ -143,8 +144,8 @@ func (h *hostedDispatchers) start(ctx context.Context, subscription string, stat
 				h.err = cmp.Or(h.err, err)
 				state.runs, state.notBefore = maxIdleRuns, now.Add(restartDelay)
 			case err != nil:
-				h.service.Logger.Warn("dispatch", "topic", e.Topic, "subscription", subscription, "error", err)
-				state.due, state.notBefore = now.Add(restartDelay), now.Add(restartDelay)
+				state.due = state.restarts.afterFailure(h.service, e, err)
+				state.notBefore = state.due
 			case due != 0:
 				state.notBefore = now.Add(recheckInterval)
 			}

@@ -21,7 +21,8 @@ type host struct {
 	topic *pinnedTopic
 	// heads wakes the hosted dispatchers after commits. The fan-out dispatcher must poll through it: see newHeadWatcher.
 	heads *sharedHeads
-	// stop is nil in a function. deadline is 0 if there is no time limit.
+	// run and stop are nil in a function. deadline is 0 if there is no time limit.
+	run                 *runState
 	stop                <-chan struct{}
 	startedAt, deadline queue.Millis
 	// canShare reports whether the host can serve a subscription that has caught up. Hosted dispatchers call it concurrently.
@@ -34,7 +35,8 @@ type host struct {
 
 func (s *Service) newHost(topic *pinnedTopic, life lifetime, canShare func(*record.Subscription) bool) *host {
 	return &host{
-		topic: topic, heads: newSharedHeads(topic), stop: life.stop, startedAt: s.Clock.Millis(), deadline: life.deadline, canShare: canShare,
+		topic: topic, heads: newSharedHeads(topic), canShare: canShare,
+		run: life.run, stop: life.stop, startedAt: s.Clock.Millis(), deadline: life.deadline,
 	}
 }
 
@@ -55,7 +57,7 @@ func (s *Service) runHosted(ctx context.Context, e Event, h *host) (due queue.Mi
 	h.running.Add(1)
 	defer h.running.Add(-1)
 	topic := &topicView{pinned: h.topic, shared: true}
-	return s.dispatchWith(ctx, e, topic, lifetime{stop: h.stop, deadline: h.deadline, host: h})
+	return s.dispatchWith(ctx, e, topic, lifetime{run: h.run, stop: h.stop, deadline: h.deadline, host: h})
 }
 
 // share returns one hosted dispatcher's part of a memory limit.

@@ -17,6 +17,9 @@ type job struct {
 	windowEnd, expires queue.Millis
 	// extendAt is when to extend the job's claims. It is 0 during an extension, and after the claims are lost.
 	extendAt queue.Millis
+	// heldUntil is like expires, but ignores claims that are lost. acksExpire is the same for the acks that are piggybacked on the
+	// job's claim in flight. Both are 0 if there are none.
+	heldUntil, acksExpire queue.Millis
 	// ownExpiries has each expiry that the dispatcher has set, or attempted to set, for the messages of an SQS queue. Any
 	// other expiry is the handler's. It is nil for other subscriptions.
 	ownExpiries []queue.Millis
@@ -50,7 +53,9 @@ func (j *job) representsKey() bool { return len(j.messages) > 0 && (!j.suspect |
 
 // claimExpiring reports whether another dispatcher may soon claim the job's messages, for example because this process
 // was frozen.
-func (j *job) claimExpiring(now queue.Millis) bool { return j.expires.Sub(now) < minClaimDuration/4 }
+func (j *job) claimExpiring(now queue.Millis) bool { return expiresSoon(j.expires, now) }
+
+func expiresSoon(expires, now queue.Millis) bool { return expires.Sub(now) < minClaimDuration/4 }
 
 // jobList holds all messages that a dispatcher has claimed or is claiming.
 type jobList struct {

@@ -37,6 +37,7 @@ func (d *dispatcher) lead(ctx context.Context) error {
 			d.heads.expire()
 		}
 		d.tasks.runResults()
+		d.settler.publishExpiry()
 		err := d.refresh(ctx)
 		now := d.service.Clock.Millis()
 		switch {
@@ -46,6 +47,8 @@ func (d *dispatcher) lead(ctx context.Context) error {
 			return nil
 		case err != nil:
 			d.storeErrors.record(err)
+		case d.self.claimsAtRisk(now):
+			d.settler.releaseWaiting(ctx)
 		case d.lease.valid(now) && d.view.topic.fresh(now):
 			d.startWork(ctx, now)
 		}
@@ -53,7 +56,7 @@ func (d *dispatcher) lead(ctx context.Context) error {
 		if now >= d.settler.ackBy || d.handBack.active {
 			d.settler.flushAcks(ctx)
 		}
-		if d.storeErrors.persistent() && d.jobs.running == 0 {
+		if d.storeErrors.persistent() && d.jobs.running == 0 && d.self.heldUntil.Load() == 0 && !d.self.claimsAtRisk(now) {
 			return d.storeErrors.last
 		}
 		if d.done(now) {
@@ -121,6 +124,9 @@ func (d *dispatcher) refresh(ctx context.Context) error {
 			return err
 		}
 		_ = d.heads.mark(ctx, unmarked, now.Add(leaseDuration)) // a missing mark only causes needless events
+	}
+	if d.life.run != nil && d.self.claimsAtRisk(d.service.Clock.Millis()) { // a count would miss the calls whose claims have expired
+		return nil
 	}
 	if d.foreign.recountDue(now) || !d.foreign.counted() && d.backlog.claimed && d.claimer.claiming == 0 {
 		fewer, err := d.foreign.count(ctx, d.jobs)

@@ -12,6 +12,9 @@ import (
 const (
 	// leaseDuration is how long a lease or an awake mark lasts. Both are renewed after half of it.
 	leaseDuration = 10 * time.Second
+	// takeoverGrace is how long a dispatcher in Run waits between reading a lease that was not released and taking it. The holder
+	// may have missed its renewal only because the store was unavailable. The wait may begin this long before the lease expires.
+	takeoverGrace = 2 * time.Second
 	// StateTTL is how long a state record is kept after its last write. It removes the records of deleted topics and
 	// subscriptions.
 	StateTTL = 90 * 24 * time.Hour
@@ -32,13 +35,20 @@ type lease struct {
 	term int
 	// preempts makes the first acquisition take the lease even if another owner holds it.
 	preempts bool
+	// grace is takeoverGrace in Run, and otherwise 0. stop ends that wait.
+	grace time.Duration
+	stop  <-chan struct{}
 }
 
 // stateEdit changes the other fields of a lease's record before each attempt to write it.
 type stateEdit func(next *record.TriggerState, heldByOther bool)
 
-func (s *Service) newLease(id string) *lease {
-	return &lease{service: s, id: id, owner: meta.NewVersion(s.IDs), state: &state{}}
+func newLease(p *participant, life lifetime) *lease {
+	l := &lease{service: p.service, id: p.leaseID, owner: p.owner, state: &state{}, preempts: life.giveBack != nil, stop: life.stop}
+	if life.run != nil {
+		l.grace = takeoverGrace
+	}
+	return l
 }
 
 // fetch reads the lease's record.
@@ -63,10 +73,10 @@ func (l *lease) renewalDue(now queue.Millis) bool { return elapsed(l.savedAt, le
 // forceRenewal makes a renewal due, which shows whether another owner has taken the lease.
 func (l *lease) forceRenewal() { l.savedAt = 0 }
 
-// heldByOtherUntil returns when another owner's lease expires, or 0 if there is none.
+// heldByOtherUntil returns when the takeover of another owner's lease may begin, or 0 if nothing prevents an acquisition.
 func (l *lease) heldByOtherUntil(now queue.Millis) queue.Millis {
-	if !l.preempts && l.state.Owner != l.owner && unexpired(l.state.Until, now) {
-		return l.state.Until
+	if until := l.state.Until.Add(-l.grace); !l.preempts && l.state.Owner != l.owner && unexpired(until, now) {
+		return until
 	}
 	return 0
 }
@@ -89,6 +99,12 @@ func (l *lease) save(ctx context.Context, hold bool, edit stateEdit) (err error)
 		}
 		if hold && heldByOther {
 			return nil
+		}
+		if l.grace > 0 && l.state.Owner != 0 && l.state.Owner != l.owner {
+			if hold && !l.awaitGrace() {
+				return nil
+			}
+			now, heldByOther = l.service.Clock.Millis(), !hold
 		}
 		next := l.state.TriggerState
 		next.Trigger = l.id
@@ -118,6 +134,16 @@ func (l *lease) save(ctx context.Context, hold bool, edit stateEdit) (err error)
 		}
 	}
 	return err
+}
+
+// awaitGrace reports false if the dispatcher is stopped first. If the holder renews the lease meanwhile, the next write fails.
+func (l *lease) awaitGrace() bool {
+	select {
+	case <-time.After(l.grace):
+		return true
+	case <-l.stop:
+		return false
+	}
 }
 
 // state is a trigger's stored lease and health as last seen. version is 0 if no record is stored.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -40,7 +41,12 @@ type Deps struct {
 type Service struct {
 	Deps
 
-	subscribers *subscriberCache
+	subscribers  *subscriberCache
+	participants *participants
+	// ReplaceWith sets successor, and then calls retire, which ends inService.
+	successor atomic.Pointer[Service]
+	inService context.Context //nolint:containedctx // the lifetime of the Service
+	retire    context.CancelFunc
 }
 
 // New returns a Service.
@@ -48,7 +54,9 @@ func New(d Deps) *Service {
 	if d.Target == nil {
 		d.Target = func(Config) (Target, error) { return nil, errors.New("this process does not run triggers") }
 	}
-	return &Service{Deps: d, subscribers: newSubscriberCache()}
+	s := &Service{Deps: d, subscribers: newSubscriberCache(), participants: &participants{byLease: make(map[string][]*participant)}}
+	s.inService, s.retire = context.WithCancel(context.Background())
+	return s
 }
 
 func (s *Service) newTarget(c Config) (Target, error) {

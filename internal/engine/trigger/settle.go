@@ -2,7 +2,6 @@ package trigger
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -22,8 +21,9 @@ const (
 
 // settler acknowledges, releases and extends a dispatcher's claims in the background.
 type settler struct {
-	clock   queue.Clock
-	logger  *slog.Logger
+	service *Service
+	life    lifetime
+	self    *participant
 	view    *triggerView
 	tasks   *taskRunner
 	jobs    *jobList
@@ -31,9 +31,11 @@ type settler struct {
 	// onUndo is called for each job that releaseWaiting releases.
 	onUndo func(*job)
 
-	// acks wait until ackBy for a claim to piggyback on.
-	acks  []queue.Receipt
-	ackBy queue.Millis
+	// acks wait until ackBy for a claim to piggyback on. The first of their claims expires at acksExpire.
+	acks              []queue.Receipt
+	ackBy, acksExpire queue.Millis
+	// settling has the expiry of each settlement in flight.
+	settling []queue.Millis
 	// undoing counts the releases in flight that undo a claim. released is set when messages have been released.
 	undoing  int
 	released bool
@@ -102,9 +104,9 @@ func (r *releases) addIfBlocked(m *Message) bool {
 	return blocked
 }
 
-func (s *settler) release(ctx context.Context, r *releases) {
+func (s *settler) release(ctx context.Context, j *job, r *releases) {
 	for _, g := range r.groups {
-		s.settleKeepingChanges(ctx, g.receipts, &g.opts, r.ownExpiries)
+		s.settle(ctx, settlement{receipts: g.receipts, opts: &g.opts, own: r.ownExpiries, expires: j.heldUntil})
 	}
 }
 
@@ -133,8 +135,10 @@ func (s *settler) retryOptions(m *Message, o *outcome) consume.ReleaseOptions {
 // settleCall acks the messages that a call has handled, by ackBy at the latest, and releases the others.
 func (s *settler) settleCall(ctx context.Context, j *job, o *outcome, ackBy queue.Millis) {
 	if len(s.acks) == 0 {
-		s.ackBy = min(s.clock.Millis().Add(ackWait), ackBy)
+		s.ackBy = min(s.service.Clock.Millis().Add(ackWait), ackBy)
+		s.acksExpire = 0
 	}
+	s.acksExpire = earlier(s.acksExpire, j.heldUntil)
 	toRelease := releases{ordered: s.view.sub.OrderedByKey(), ownExpiries: j.ownExpiries}
 	for i := range o.fails {
 		switch m := &j.messages[i]; {
@@ -151,7 +155,7 @@ func (s *settler) settleCall(ctx context.Context, j *job, o *outcome, ackBy queu
 	if len(j.messages) == 0 {
 		s.jobs.remove(j)
 	}
-	s.release(ctx, &toRelease)
+	s.release(ctx, j, &toRelease)
 	s.unblock(o.failed < len(o.fails))
 }
 
@@ -168,16 +172,19 @@ func (s *settler) unblock(succeeded bool) {
 }
 
 // takeAcks removes and returns as many pending acks as one claim can carry.
-func (s *settler) takeAcks() []queue.Receipt {
+func (s *settler) takeAcks() (_ []queue.Receipt, expires queue.Millis) {
+	if len(s.acks) > 0 {
+		expires = s.acksExpire
+	}
 	n := min(len(s.acks), queue.MaxClaimReceipts)
 	taken := s.acks[:n:n]
 	s.acks = s.acks[n:]
-	return taken
+	return taken, expires
 }
 
 func (s *settler) flushAcks(ctx context.Context) {
 	for chunk := range slices.Chunk(s.acks, queue.MaxReceipts) {
-		s.settle(ctx, chunk, nil)
+		s.settle(ctx, settlement{receipts: chunk, expires: s.acksExpire})
 	}
 	s.acks = nil
 }
@@ -187,10 +194,15 @@ func (s *settler) releaseWaiting(ctx context.Context) {
 	for _, j := range s.jobs.all {
 		if j.waiting() {
 			s.onUndo(j)
-			s.settle(ctx, receiptsOf(j.messages), undoClaim())
+			s.undo(ctx, j)
 		}
 	}
 	s.jobs.all = slices.DeleteFunc(s.jobs.all, (*job).waiting)
+}
+
+// undo releases the messages of a job that no handler has seen.
+func (s *settler) undo(ctx context.Context, j *job) {
+	s.settle(ctx, settlement{receipts: receiptsOf(j.messages), opts: undoClaim(), expires: j.heldUntil})
 }
 
 // unsettled returns the receipts whose errors are retryable. If errs is empty, the whole request failed, and it returns
@@ -204,41 +216,68 @@ func unsettled(receipts []queue.Receipt, errs []error) (retry []queue.Receipt) {
 	return retry
 }
 
-// settle releases messages in the background, or acks them if opts is nil. If that keeps failing, the messages are
-// redelivered when their claims expire.
-func (s *settler) settle(ctx context.Context, receipts []queue.Receipt, opts *consume.ReleaseOptions) {
-	s.settleKeepingChanges(ctx, receipts, opts, nil)
+// settlement is an ack or a release of some messages.
+type settlement struct {
+	receipts []queue.Receipt
+	// opts is nil for an ack.
+	opts *consume.ReleaseOptions
+	// own is the job's ownExpiries, if a handler may have changed the visibility of the messages.
+	own []queue.Millis
+	// expires is when the first of the claims expires, or 0 if they are lost.
+	expires queue.Millis
 }
 
-// settleKeepingChanges is settle for messages whose visibility a handler may have changed. own is their job's ownExpiries.
-func (s *settler) settleKeepingChanges(ctx context.Context, receipts []queue.Receipt, opts *consume.ReleaseOptions, own []queue.Millis) {
-	if len(receipts) == 0 {
+// send carries out a settlement, and reports whether it has finished. It runs outside the dispatcher's loop.
+func (s *settler) send(ctx context.Context, e Event, consumer *consume.TriggerService, what settlement) bool {
+	request := func(ctx context.Context, consumer *consume.TriggerService) ([]error, error) {
+		switch {
+		case what.opts == nil:
+			return consumer.Ack(ctx, e.Topic, e.Subscription, what.receipts)
+		case what.own != nil:
+			return consumer.ReleaseKeepingChanges(ctx, e.Topic, e.Subscription, what.receipts, *what.opts, what.own)
+		}
+		return consumer.Release(ctx, e.Topic, e.Subscription, what.receipts, *what.opts)
+	}
+	for failures := 0; ; {
+		writes := &s.service.newest().Waker.writes
+		writesBefore := writes.Load()
+		errs, err := s.service.withConsumer(ctx, e, consumer, request)
+		what.receipts = unsettled(what.receipts, errs)
+		if len(what.receipts) == 0 {
+			return true
+		}
+		// An outage uses up no attempts. If other writes succeed, the fault is specific to these messages, and may be permanent.
+		if s.life.run != nil && !s.life.shuttingDown() && (isOutage(err) || slices.ContainsFunc(errs, isOutage)) {
+			if backoff.Sleep(ctx, outageRetryInterval) == nil && writes.Load() == writesBefore {
+				continue
+			}
+		}
+		failures++
+		if failures == maxAttempts || backoff.Outage.Wait(ctx, failures-1, nil) != nil {
+			return false
+		}
+	}
+}
+
+// settle carries out a settlement in the background. If that keeps failing, the messages are redelivered when their claims
+// expire.
+func (s *settler) settle(ctx context.Context, what settlement) {
+	if len(what.receipts) == 0 {
 		return
 	}
-	consumer, e := s.view.consumer, s.view.event
+	consumer, e, opts := s.view.consumer, s.view.event, what.opts
 	undoes := opts != nil && opts.Delay == 0 && opts.Reason == ""
 	if undoes {
 		s.undoing++
 	}
+	s.settling = append(s.settling, what.expires)
 	s.tasks.spawn(func() func() {
-		for attempt := 0; attempt < maxAttempts && len(receipts) > 0; attempt++ {
-			if attempt > 0 && backoff.Outage.Wait(ctx, attempt-1, nil) != nil {
-				break
-			}
-			var errs []error
-			switch {
-			case opts == nil:
-				errs, _ = consumer.Ack(ctx, e.Topic, e.Subscription, receipts)
-			case own != nil:
-				errs, _ = consumer.ReleaseKeepingChanges(ctx, e.Topic, e.Subscription, receipts, *opts, own)
-			default:
-				errs, _ = consumer.Release(ctx, e.Topic, e.Subscription, receipts, *opts)
-			}
-			receipts = unsettled(receipts, errs)
-		}
+		finished := s.send(s.life.callContext(ctx), e, consumer, what)
 		return func() {
-			if len(receipts) > 0 && !s.view.gone {
-				s.logger.Warn("messages of a trigger were not settled and will be redelivered", "topic", e.Topic, "subscription", e.Subscription)
+			i := slices.Index(s.settling, what.expires)
+			s.settling = slices.Delete(s.settling, i, i+1)
+			if !finished && !s.view.gone {
+				s.service.Logger.Warn("messages of a trigger were not settled and will be redelivered", "topic", e.Topic, "subscription", e.Subscription)
 			}
 			if undoes {
 				s.undoing--
@@ -247,7 +286,7 @@ func (s *settler) settleKeepingChanges(ctx context.Context, receipts []queue.Rec
 			if opts != nil {
 				s.released = true
 				s.backlog.empty = false
-				s.backlog.due = earlier(s.backlog.due, s.clock.Millis().Add(opts.Delay))
+				s.backlog.due = earlier(s.backlog.due, s.service.Clock.Millis().Add(opts.Delay))
 			}
 		}
 	})
@@ -255,7 +294,7 @@ func (s *settler) settleKeepingChanges(ctx context.Context, receipts []queue.Rec
 
 // extend keeps the claims of all jobs alive.
 func (s *settler) extend(ctx context.Context, now queue.Millis) {
-	hold := s.view.claimDuration()
+	hold, consumer, e := s.view.claimDuration(), s.view.consumer, s.view.event
 	for _, j := range s.jobs.all {
 		if j.extendAt == 0 || now < j.extendAt {
 			continue
@@ -263,17 +302,38 @@ func (s *settler) extend(ctx context.Context, now queue.Millis) {
 		j.extendAt = 0
 		receipts, extend := s.view.extension(j, now, hold)
 		s.tasks.spawn(func() func() {
-			errs, _ := extend(ctx)
+			errs, _ := s.service.withConsumer(s.life.callContext(ctx), e, consumer, extend)
 			return func() {
 				switch {
 				case len(unsettled(receipts, errs)) > 0:
-					j.extendAt = now.Add(recheckInterval)
+					j.extendAt = now.Add(s.life.retryInterval())
 				case !slices.ContainsFunc(errs, func(err error) bool { return err != nil }):
 					j.expires, j.extendAt = now.Add(hold), now.Add(hold/3)
+					j.heldUntil = j.expires
 				case slices.Contains(errs, nil):
-					j.extendAt = now.Add(hold / 3)
+					j.heldUntil, j.extendAt = now.Add(hold), now.Add(hold/3)
+				default:
+					j.heldUntil = 0
 				}
 			}
 		})
 	}
+}
+
+// publishExpiry updates participant.heldUntil. A function cannot wait for the end of an outage, so it publishes nothing.
+func (s *settler) publishExpiry() {
+	if s.life.run == nil {
+		return
+	}
+	var first queue.Millis
+	if len(s.acks) > 0 {
+		first = s.acksExpire
+	}
+	for _, expires := range s.settling {
+		first = earlier(first, expires)
+	}
+	for _, j := range s.jobs.all {
+		first = earlier(first, earlier(j.heldUntil, j.acksExpire))
+	}
+	s.self.heldUntil.Store(int64(first))
 }

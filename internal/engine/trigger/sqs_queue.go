@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -26,11 +27,11 @@ func (v *triggerView) noteExpiry(j *job, at queue.Millis) {
 }
 
 // extension returns a job's receipts and a function that extends them, which may run outside the dispatcher's loop.
-func (v *triggerView) extension(j *job, now queue.Millis, hold time.Duration) ([]queue.Receipt, func(context.Context) ([]error, error)) {
-	consumer, e := v.consumer, v.event
+func (v *triggerView) extension(j *job, now queue.Millis, hold time.Duration) ([]queue.Receipt, receiptRequest) {
+	e := v.event
 	if j.ownExpiries == nil {
 		receipts := receiptsOf(j.messages)
-		return receipts, func(ctx context.Context) ([]error, error) {
+		return receipts, func(ctx context.Context, consumer *consume.TriggerService) ([]error, error) {
 			return consumer.Extend(ctx, e.Topic, e.Subscription, receipts, hold)
 		}
 	}
@@ -42,7 +43,7 @@ func (v *triggerView) extension(j *job, now queue.Millis, hold time.Duration) ([
 	until := now.Add(hold)
 	j.ownExpiries = append(j.ownExpiries, until)
 	own := j.ownExpiries
-	return receipts, func(ctx context.Context) ([]error, error) {
+	return receipts, func(ctx context.Context, consumer *consume.TriggerService) ([]error, error) {
 		return consumer.ExtendUnlessChanged(ctx, e.Topic, e.Subscription, receipts, until, own)
 	}
 }

@@ -106,7 +106,7 @@ func (c *caller) isGone(m *Message, now queue.Millis) bool {
 // claim discards and counts them like any others. They stay hidden briefly, in case that claim uses an older head.
 func (c *caller) dropStale(ctx context.Context, j *job, now queue.Millis) bool {
 	if j.subscription != c.view.sub.ID { // a seek or purge has given the subscription a new ID
-		c.settler.settle(ctx, receiptsOf(j.messages), undoClaim())
+		c.settler.undo(ctx, j)
 		j.messages = nil
 	}
 	var gone []queue.Receipt
@@ -117,7 +117,8 @@ func (c *caller) dropStale(ctx context.Context, j *job, now queue.Millis) bool {
 		}
 		return isGone
 	})
-	c.settler.settle(ctx, gone, &consume.ReleaseOptions{Uncounted: true, HasDelay: true, Delay: recheckInterval})
+	hidden := &consume.ReleaseOptions{Uncounted: true, HasDelay: true, Delay: recheckInterval}
+	c.settler.settle(ctx, settlement{receipts: gone, opts: hidden, expires: j.heldUntil})
 	if len(j.messages) == 0 {
 		c.jobs.remove(j)
 	}

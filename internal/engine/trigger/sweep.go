@@ -195,6 +195,8 @@ func (c *claimer) claimSpan(ctx context.Context, selector *consume.Selector, siz
 	consumer, req := c.view.consumer, c.beginClaim(j, size)
 	req.Selector, c.jobs.all = selector, slices.Insert(c.jobs.all, 0, j)
 	c.tasks.spawn(func() func() {
+		claimCtx, cancel := c.self.claimContext(ctx)
+		defer cancel()
 		// The acks go first, because the messages of the span may be waiting for them.
 		var acked []error
 		if len(req.Ack) > 0 {
@@ -202,10 +204,10 @@ func (c *claimer) claimSpan(ctx context.Context, selector *consume.Selector, siz
 		}
 		withoutAcks := req
 		withoutAcks.Ack = nil
-		got, err := consumer.Claim(ctx, withoutAcks)
+		got, err := consumer.Claim(claimCtx, withoutAcks)
 		return func() {
 			got.Acked = acked
-			c.endClaim(ctx, req, got, err)
+			c.endClaim(ctx, j, req, got, err)
 			claimed(got.Deliveries)
 			c.addDeliveries(ctx, j, got.Deliveries)
 			j.claiming = false

@@ -27,9 +27,11 @@ type Waker struct {
 	clock queue.Clock
 	// seenTrigger is set once a trigger has been seen, so that commits take no lock in a process without triggers.
 	seenTrigger atomic.Bool
-	// workReady signals to Run that there are new events or scanned topics.
-	workReady chan struct{}
-	changes   topicChanges
+	// workReady signals to Run that there are new events, and scanReady that there are scanned topics.
+	workReady, scanReady chan struct{}
+	changes              topicChanges
+	// writes counts the successful writes since a trigger was first seen. While it grows, the store works.
+	writes atomic.Uint64
 
 	mu sync.Mutex // guards the fields below and the values they point to
 	// topics is ordered by the last read. It has no capacity, because a commit to a forgotten topic wakes nothing.
@@ -38,6 +40,8 @@ type Waker struct {
 	// events holds the events that are queued for Run, and scanned the topics that are queued for Tick.
 	events  map[Event]struct{}
 	scanned map[queue.TopicID]scannedTopic
+	// successor, unless nil, queues the events instead.
+	successor *Waker
 }
 
 // watchedTopic is a topic that has or had triggers.
@@ -58,10 +62,11 @@ func NewWaker(wake func(Event), clock queue.Clock) *Waker {
 	w := &Waker{
 		wake: wake, clock: clock, workReady: make(chan struct{}, 1), topics: lru.NewUnsynchronized[queue.TopicID, *watchedTopic](math.MaxInt, nil),
 		segments: make(map[queue.SegmentID]*watchedTopic), events: make(map[Event]struct{}), scanned: make(map[queue.TopicID]scannedTopic),
+		scanReady: make(chan struct{}, 1),
 	}
 	w.changes.counters = make(map[string]*changeCounter)
 	if wake == nil {
-		w.wake = w.enqueue
+		w.wake = w.Enqueue
 	}
 	return w
 }
@@ -154,6 +159,9 @@ func (w *Waker) Listener() meta.Listener {
 			w.changes.record(op)
 		}
 		if w.seenTrigger.Load() {
+			if write.Err == nil {
+				w.writes.Add(1)
+			}
 			w.wakeAfter(write)
 		}
 	}}
@@ -252,7 +260,7 @@ func (w *Waker) OnScanned(m *topics.Map, next queue.Millis) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.scanned[m.ID()] = scannedTopic{m, next}
-	notify(w.workReady)
+	notify(w.scanReady)
 }
 
 // swapSettled replaces the settled times of a topic's subscriptions, and returns the previous ones.

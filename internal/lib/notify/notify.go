@@ -130,6 +130,13 @@ func (h *Hub) SetReliable(reliable bool) {
 	h.reliable = reliable
 }
 
+// Reliable returns the last value of SetReliable.
+func (h *Hub) Reliable() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.reliable
+}
+
 // SignalChange is SignalLocal for a change of a topic's settings or names. The caller must have invalidated the cached ones.
 func (h *Hub) SignalChange(topic queue.TopicID) {
 	h.changes.Add(1)

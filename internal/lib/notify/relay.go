@@ -20,6 +20,8 @@ const (
 	KindSegment Kind = 's'
 	// KindRollCall asks every server to renew its registration. It has no subject.
 	KindRollCall Kind = 'c'
+	// KindHandover means that a stopping server has stored work for the leader. It has no subject.
+	KindHandover Kind = 'h'
 	// KindAwaited means that another process's KindMessages has woken a waiter, so a relay should not delay further ones.
 	// The subject is the topic's ID.
 	KindAwaited Kind = 'w'

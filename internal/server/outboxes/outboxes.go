@@ -7,6 +7,8 @@ package outboxes
 
 import (
 	"context"
+	"crypto/rand"
+	"strconv"
 	"sync"
 	"time"
 
@@ -28,6 +30,8 @@ type Set struct {
 	databases    []*pgoutbox.DB
 	prefixes     []string
 	allowRepeats bool
+	// id lets each drain take over the lease of its predecessor after a failover.
+	id string
 
 	mu        sync.Mutex // guards the fields below
 	checkers  []checker
@@ -51,7 +55,7 @@ type report struct {
 // Open returns the outboxes at the URLs, limited to topics with the given prefixes, if any. It does not connect.
 // allowRepeats is that of outbox.Deps.
 func Open(ctx context.Context, urls, prefixes []string, allowRepeats bool) (*Set, error) {
-	s := &Set{prefixes: prefixes, allowRepeats: allowRepeats}
+	s := &Set{prefixes: prefixes, allowRepeats: allowRepeats, id: rand.Text()}
 	for _, url := range urls {
 		db, err := pgoutbox.Open(ctx, url)
 		if err != nil {
@@ -79,10 +83,10 @@ func (s *Set) Start(sys *system.System) (stop func()) {
 	defer s.mu.Unlock()
 	s.checkers = nil
 	s.checkedAt = time.Time{}
-	for _, db := range s.databases {
+	for i, db := range s.databases {
 		drain := outbox.New(outbox.Deps{
 			Meta: records, Topics: sys.Topics, Produce: sys.Produce, Named: sys.Named, IDs: ids, Clock: clock,
-			Logger: logger.With("outbox", db.Name()), AllowRepeats: s.allowRepeats,
+			Logger: logger.With("outbox", db.Name()), AllowRepeats: s.allowRepeats, LeaseOwner: s.id + "-" + strconv.Itoa(i),
 		}, db, record.NewScope(s.prefixes))
 		s.checkers = append(s.checkers, checker{db.Name(), drain.Status})
 		running.Go(func() { drain.Run(ctx) })

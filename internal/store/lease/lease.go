@@ -6,7 +6,7 @@
 //   - A transaction under a lease ([Held.Commit]) takes effect only if nobody else has acquired the lease since. Safety
 //     rests on this condition, not on clocks.
 //   - A lease is taken over once an observer has seen the same version of it for a whole TTL, by its own clock. Clocks
-//     of different processes are never compared.
+//     of different processes are never compared. Only the holder's own successor need not wait ([NewResuming]).
 //   - A holder counts the TTL from before the write that acquired or renewed the lease, and stops before the TTL ends.
 //
 // [Keeper.Acquire] never waits, is not fair, and locks one name at a time. Background jobs use it through [Job], which
@@ -25,6 +25,7 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -52,6 +53,8 @@ type Keeper struct {
 	ids   *queue.IDs
 	clock queue.Clock
 	owner string
+	// resumes is set by NewResuming.
+	resumes bool
 
 	mu   sync.Mutex // guards seen
 	seen lru.Unsynchronized[string, observation]
@@ -68,6 +71,15 @@ type observation struct {
 // process would end hours late.
 func New(store meta.Store, ids *queue.IDs, clock queue.Clock) *Keeper {
 	return &Keeper{meta: store, ids: ids, clock: clock, owner: ids.ID(), seen: lru.NewUnsynchronized[string, observation](maxSeen, nil)}
+}
+
+// NewResuming returns a Keeper that does not wait for a lease that was last acquired under the same owner, so that a process
+// continues at once after an outage or a failover. The earlier holder is fenced as in any takeover. owner must be unique to one
+// job in one process. If it is empty, the Keeper resumes only its own leases.
+func NewResuming(store meta.Store, ids *queue.IDs, clock queue.Clock, owner string) *Keeper {
+	k := New(store, ids, clock)
+	k.owner, k.resumes = cmp.Or(owner, k.owner), true
+	return k
 }
 
 // Acquire acquires the lease of a name if it is new, was released, or has been unchanged for a whole TTL while this
@@ -192,7 +204,7 @@ func (k *Keeper) wait(l *record.Lease, version meta.Version, readStart time.Time
 	readEnd := k.clock()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if l.Free {
+	if l.Free || k.resumes && l.Owner == k.owner {
 		k.seen.Remove(l.Name)
 		return 0
 	}

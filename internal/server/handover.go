@@ -1,0 +1,59 @@
+package server
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+const (
+	// handoverInterval is how often a stopping server passes new work to the leader, and how long it waits for its last signal to
+	// arrive.
+	handoverInterval = 500 * time.Millisecond
+	// handoverTimeout bounds the store calls of one handover.
+	handoverTimeout = 2 * time.Second
+)
+
+// startHandover keeps passing the work that a stopping server will not do to the leader, so that none of it waits for slow calls
+// or requests to end. finish passes on the rest. Call it after the last write, and before the relay stops.
+func (s *Server) startHandover(ctx context.Context) (finish func()) {
+	if s.current().worker.Handover == nil {
+		return func() {}
+	}
+	var sentAt time.Time
+	send := func() error {
+		ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
+		defer cancel()
+		sent, err := s.current().worker.Handover.Send(ctx, s.dispatching.Err() != nil)
+		if sent {
+			sentAt = time.Now()
+		}
+		return err
+	}
+	finished := make(chan struct{})
+	var sending sync.WaitGroup
+	sending.Go(func() {
+		for {
+			select {
+			case <-finished:
+				return
+			case <-time.After(handoverInterval):
+				_ = send() // the next attempt includes what this one has left
+			}
+		}
+	})
+	return func() {
+		close(finished)
+		sending.Wait()
+		if err := send(); err != nil {
+			s.options.Logger.Warn("hand over this server's triggers and delayed messages; the leader's next scan will find them", "error", err)
+		}
+		if relay := s.current().stores.Relay; relay != nil && time.Since(sentAt) < handoverInterval {
+			select {
+			case <-relay.Delivered():
+			case <-time.After(handoverInterval):
+			case <-ctx.Done():
+			}
+		}
+	}
+}
