@@ -68,6 +68,7 @@ func run(args []string, out, errs io.Writer, simulate runner) int {
 		"floods (filters, fairness and a key that floods), groups (bursts of produce requests), large-groups (bursts of over 64 producers), "+
 		"operators (actions on pending messages, and redrives by ID), compression (compressed batches of several blocks), "+
 		"rates (rate limits that change during the run), signals (polls that sleep while signals are late or lost), "+
+		"reverts (claims that reach no client), "+
 		"ownership (random owners of segments, and faults between servers), cluster (the same with the real assignment), "+
 		"synchronous or asynchronous (the standby of the failover workload)")
 	f.StringVar(&g.times, "times", bySeed, "response times of the stores: coarse, published, or seed (the seed chooses)")

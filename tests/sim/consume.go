@@ -129,7 +129,7 @@ func (l *workload) checkDelivery(o *op, d *logview.Delivery, req *consume.ClaimR
 		id := queue.MessageID{Segment: d.Segment, Offset: d.Offset + queue.Offset(i)}
 		want := m.logs[d.Segment].msgs[id.Offset]
 		m.countCompressedRead("claims", id)
-		l.w.peers.noteFate(claimedMessage{d.Claim, id.Offset}, fateDelivered)
+		l.w.noteFate(claimedMessage{d.Claim, id.Offset}, fateDelivered)
 		m.checkDeliveredRates(claimedMessage{d.Claim, id.Offset})
 		switch {
 		case !got.sameBody(&want):
@@ -219,14 +219,19 @@ func (l *workload) ack(h *heldClaim) {
 	}
 	// Acks that come with a claim travel to the owner in that claim's call. The client lets the new claim expire.
 	piggybacked := l.w.peers != nil && !l.w.rec.enabled() && !l.w.healed.Load() && l.w.rng.IntN(3) == 0
+	var received []queue.Receipt
 	subsAtStart := l.subs(h.sub.topic.name) // a seek may replace the subscription before the response arrives
 	l.settle(h, history.Settle{Kind: history.Ack}, "", func(ctx context.Context, c *consume.Service) ([]error, error) {
 		if piggybacked {
 			got, err := c.Claim(ctx, consume.ClaimRequest{Topic: h.sub.topic.name, Subscription: h.sub.name, MaxMessages: 2, Ack: h.receipts})
+			received = receiptsOf(got.Deliveries)
 			return got.Acked, err
 		}
 		return c.Ack(ctx, h.sub.topic.name, h.sub.name, h.receipts)
 	}, func(o *op, r *queue.Receipt, err error) {
+		for _, got := range received {
+			l.w.noteFate(claimedMessage{got.Claim, got.Lo}, fateDelivered)
+		}
 		done, holds := l.w.model.done(r.Claim, r.Lo)
 		switch {
 		case err == nil && !done && !l.doneInAny(slices.Concat(subsAtStart, l.subs(h.sub.topic.name)), h, r):

@@ -44,6 +44,9 @@ func (w *world) drain() {
 	for w.result.Finding == nil && w.deliverLate() {
 		w.runUntilIdle()
 	}
+	if w.frequent(Reverts) {
+		w.finishReverts()
+	}
 	time.Sleep(2 * time.Minute)
 	w.runUntilIdle()
 	w.instances = []*instance{w.newInstance()}

@@ -106,7 +106,7 @@ func (f *failovers) changed(all []change) {
 	w := f.w
 	if cursor := f.cursorBeyondHead(all); cursor != nil {
 		rule := ruleLostOffsets
-		if w.peers != nil && w.peers.opKinds[w.model.cause.label] == "serve-claim" {
+		if w.opKinds[w.model.cause.label] == "serve-claim" {
 			rule = ruleLostOffsetsAtOwner
 		}
 		w.violation(rule, "%s moves %s to %d, beyond the end of its segment", w.model.cause.label, cursor.Key(), cursor.Next)
@@ -131,9 +131,9 @@ func (f *failovers) cursorBeyondHead(all []change) *record.Cursor {
 	return nil
 }
 
-// isForward reports whether a request finishes messages of a subscription that is forwarded.
+// isForward reports whether a request finishes messages of a subscription that is forwarded. It may also hand the copies off.
 func (t *txn) isForward() bool {
-	if len(t.finished) == 0 || len(t.appended) == 0 || t.isHandoff() {
+	if len(t.finished) == 0 || len(t.appended) == 0 {
 		return false
 	}
 	sub := t.m.subs[t.finished[0].cursor.Subscription]

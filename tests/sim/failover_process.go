@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/primary"
 )
@@ -18,6 +19,8 @@ type pool struct {
 	tracker primary.Tracker
 	// server is where the connections lead.
 	server *server
+	// reverts outlives the instances, as the connections do.
+	reverts *consume.RevertQueue
 }
 
 // binding ties the stores of an instance to one primary.
@@ -36,7 +39,7 @@ func (d *database) openPool() *pool {
 	if d == nil {
 		return nil
 	}
-	p := &pool{}
+	p := &pool{reverts: consume.NewRevertQueue()}
 	d.reconnect(p)
 	return p
 }

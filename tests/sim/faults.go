@@ -162,7 +162,8 @@ func (w *world) drawFault(r *request) faultKind {
 	if w.healed.Load() {
 		return none
 	}
-	if (w.isOperatorWrite(r) || r.forwardStep) && w.rng.IntN(3) == 0 { // these writes are too few to meet the profile's faults often
+	// These writes are too few to meet the profile's faults often.
+	if (w.isOperatorWrite(r) || r.forwardStep || r.claims && w.frequent(Reverts)) && w.rng.IntN(3) == 0 {
 		if k := []faultKind{lost, late, doubled, echoed, slow}[w.rng.IntN(5)]; !w.disabled(faultNames[k]) {
 			return k
 		}

@@ -135,6 +135,7 @@ type loggedMessage struct {
 type claimOrigin struct {
 	cursor meta.Key
 	at     queue.Millis
+	inst   *instance
 }
 
 // model is the expected state of the queue workload. Only the scheduler goroutine uses it. A new field also belongs in clone.

@@ -244,7 +244,7 @@ func (t *txn) checkClaim(c *record.Cursor, off queue.Offset, was, is offsetState
 	if before, known := t.m.claims[is.claim.ID]; known && before.cursor != record.CursorKey(c.Subscription, c.Segment) {
 		t.violation("claim", "claim %s is in two cursors", is.claim.ID)
 	}
-	t.m.claims[is.claim.ID] = claimOrigin{record.CursorKey(c.Subscription, c.Segment), t.now}
+	t.m.claims[is.claim.ID] = claimOrigin{record.CursorKey(c.Subscription, c.Segment), t.now, t.m.cause.inst}
 	sub := t.m.subs[c.Subscription]
 	if sub != nil && sub.MaxDeliveries > 0 && int(is.claim.Attempt) > sub.MaxDeliveries {
 		t.violation("claim", "%s is delivered %d times, more than %d", id, is.claim.Attempt, sub.MaxDeliveries)
@@ -262,7 +262,7 @@ func (t *txn) checkRetry(c *record.Cursor, off queue.Offset, was offsetState, is
 		// An operator finished a later message.
 	case was.claim != nil && is.Attempts == was.claim.Attempt:
 	case was.claim != nil && is.Attempts+1 == was.claim.Attempt:
-		t.m.w.peers.noteUncountedRelease(claimedMessage{was.claim.ID, off})
+		t.m.w.noteUncountedRelease(claimedMessage{was.claim.ID, off})
 	default:
 		t.violation("claim", "%s-%d is released with the wrong attempt count %d", c.Segment, off, is.Attempts)
 	}

@@ -50,6 +50,8 @@ type Mutation struct {
 	paidCompactor bool
 	// signalBug breaks the relays of a run with Signals.
 	signalBug signalBug
+	// revertBug breaks the queues of a run with Reverts.
+	revertBug revertBug
 }
 
 func (m Mutation) withPaidCompactor() Mutation {

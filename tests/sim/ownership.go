@@ -37,9 +37,7 @@ type peers struct {
 	// faultChance is the percentage of calls that get a fault.
 	faultChance int
 
-	// opKinds holds the kind of each op, by label.
-	opKinds map[string]string
-	fates   map[claimedMessage]claimFate
+	claimCalls []claimCall
 }
 
 type direction struct{ from, to *instance }
@@ -59,7 +57,7 @@ func newPeers(w *world) *peers {
 	return &peers{
 		w: w, byID: make(map[ownership.ServerID]*instance), routers: make(map[*instance]*randomRouter),
 		cut: make(map[direction]bool), serving: make(map[*op]*request), faultChance: faultChance,
-		members: make(map[*instance]*member), opKinds: make(map[string]string), fates: make(map[claimedMessage]claimFate),
+		members: make(map[*instance]*member),
 	}
 }
 

@@ -130,6 +130,7 @@ func (p *peers) deliver(r *request) error {
 	if w.database != nil && !w.database.admitCall(r.inst, owner) {
 		return requestError(r, queue.KindUnavailable)
 	}
+	p.noteCall(r)
 	call.arrivals++
 	if call.arrivals > 1 {
 		w.count("calls that arrive twice")

@@ -117,7 +117,7 @@ func newWorkload(w *world) *workload {
 			l.weights[i] *= 10
 		}
 		if a.name == "delete-topic" && w.opts.Seed%4 != 0 &&
-			slices.ContainsFunc([]string{Operators, Compression, LargeGroups, Rates, Ownership, Cluster, Signals}, w.frequent) {
+			slices.ContainsFunc([]string{Operators, Compression, LargeGroups, Rates, Ownership, Cluster, Signals, Reverts}, w.frequent) {
 			l.weights[i] = 0 // these themes need topics that live long enough to collect messages
 		}
 		if a.name == "update-topic" && w.peers != nil && w.opts.Seed%3 != 0 {

@@ -40,7 +40,7 @@ type Options struct {
 	// Without disables kinds of faults and ops by name (see Kinds). Shrink uses it.
 	Without []string
 	// Often makes kinds of faults, and ops of the queue workload, more frequent, by name. It also selects the themes
-	// Floods, Groups, LargeGroups, Operators, Compression, Rates, Ownership, Cluster and Signals.
+	// Floods, Groups, LargeGroups, Operators, Compression, Rates, Ownership, Cluster, Signals and Reverts.
 	Often []string
 	// Skip lists request faults to omit, numbered from 1 in the order in which they occur.
 	Skip []int
@@ -177,6 +177,9 @@ type world struct {
 	clients       *instance
 	ops           []*op
 	opCount       int
+	// opKinds holds the kind of each op, by label.
+	opKinds map[string]string
+	fates   map[claimedMessage]claimFate
 
 	profile profile
 	step    int
@@ -200,6 +203,7 @@ func Run(opts Options) *Result {
 	w := &world{
 		opts: opts, rng: rand.New(rand.NewPCG(opts.Seed, 1)), // #nosec G404 -- must be repeatable, not secret
 		token: &runToken{}, began: time.Now(), timing: newTiming(&opts),
+		opKinds: make(map[string]string), fates: make(map[claimedMessage]claimFate),
 		result: &Result{Counts: make(map[string]int), Latencies: make(map[string][]time.Duration)},
 	}
 	w.result.Times = w.timing.kind()
@@ -269,7 +273,7 @@ func (w *world) buildInstance(skew time.Duration, connections *pool) *instance {
 		Meta: &metaNet{w.net, i}, Blob: &blobNet{w.net, i}, Presigner: &blobNet{w.net, i},
 		IDs: w.ids.ids(), Clock: w.clock(skew), KeepSealed: w.keepSealed(),
 		MaxCursorBytes: w.profile.cursorBytes, Profile: w.systemProfile(i, shared), Triggers: w.triggerHooks(i),
-		Router: w.peers.newRouter(i), Primary: i.primaryID(), Relay: w.newRelay(i),
+		Router: w.peers.newRouter(i), Primary: i.primaryID(), Relay: w.newRelay(i), Reverts: w.revertQueue(connections),
 	}
 	if deps.Profile.SaveRoundTrips { // as on PostgreSQL
 		deps.RecordCache, deps.Meta = teststore.NewRecordCache(deps.Meta)
@@ -387,6 +391,7 @@ func (w *world) takeStep() {
 	switch {
 	case w.database != nil && w.database.step():
 	case w.peers != nil && w.peers.step():
+	case w.frequent(Reverts) && w.stepReverts():
 	case w.rng.IntN(10_000) < w.profile.processFaults:
 		w.injectProcessFault()
 	case w.rng.IntN(100) < w.profile.lateRequests && w.deliverLate():
@@ -618,9 +623,7 @@ func (w *world) begin(inst *instance, what string, do func(ctx context.Context) 
 	ctx = &tokenContext{ctx, w}
 	w.ops = append(w.ops, o)
 	w.count(o.kind())
-	if w.peers != nil {
-		w.peers.opKinds[o.label] = o.kind()
-	}
+	w.opKinds[o.label] = o.kind()
 	w.logf("%s i%d begins: %s", o.label, inst.number, what)
 	go func() {
 		defer close(o.done)
