@@ -100,7 +100,8 @@ func (r subscriptionRef) open(ctx context.Context, s *Service) (*topics.Map, *re
 	if m, err = s.Topics.OpenID(ctx, r.topicName, r.topic); err != nil {
 		return nil, nil, err
 	}
-	if sub = m.Subscriptions[r.name]; sub == nil || sub.ID != r.id {
+	sub = m.Subscriptions[r.name]
+	if sub == nil || sub.ID != r.id {
 		return nil, nil, logview.MissingSubscription(m, r.name)
 	}
 	return m, sub, nil

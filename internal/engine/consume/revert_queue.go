@@ -130,10 +130,14 @@ func (q *RevertQueue) retry(ctx context.Context, s *Service, batch []*queuedReve
 	parallel.For(len(batch), func(i int) {
 		e := batch[i]
 		pending, err := e.attempt(ctx, s)
-		again := pending && began.Before(e.watchUntil)
-		if err == nil {
+		again := false
+		switch {
+		case err == nil:
 			succeeded.Store(true)
-		} else if again = !isPermanent(err) && began.Before(e.giveUpAt); !again {
+			again = pending && began.Before(e.watchUntil)
+		case !isPermanent(err) && began.Before(e.giveUpAt):
+			again = true
+		default:
 			s.logAbandonedRevert(ctx, err)
 		}
 

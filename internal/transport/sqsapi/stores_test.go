@@ -15,7 +15,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
+	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/store/blob"
+	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -115,6 +117,28 @@ func TestRequestsCanBeRetriedAfterAnyStoreFailure_Slow(t *testing.T) {
 			f.wantEqual(f.errorCode("ListQueueTags", fields{"QueueUrl": q}), noQueue)
 		})
 	}, fault.FailAfter, fault.CrashBefore)
+}
+
+// A receive fails after it has stored its attempt, and so does the release of its message. The server repeats the release,
+// unless a retry of the receive has been given the message meanwhile.
+func TestRevertSparesAReplayedReceive(t *testing.T) {
+	for replayed, want := range map[bool]string{false: "1 0 0", true: "0 1 0"} {
+		simulate(t, func(f *fixture) {
+			q := f.create("q.fifo")
+			f.send(q, "g/1")
+			plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "put attempt", Fault: fault.FailAfter},
+				fault.Rule{Op: "take", Nth: 2, Fault: fault.FailBefore}, fault.Rule{Op: "settle", Fault: fault.FailBefore})
+			reverts := consume.NewRevertQueue()
+			first := f.process(fault.Meta(f.records, plan), rest.Deps{}, func(d *system.Deps) { d.Reverts = reverts })
+			f.wantEqual(first.errorCode("ReceiveMessage", fields{"QueueUrl": q, "ReceiveRequestAttemptId": "1"}), "ServiceUnavailable")
+			time.Sleep(time.Second)
+			if replayed {
+				f.wantEqual(len(f.receive(q, 1, func(in *sqs.ReceiveMessageInput) { in.ReceiveRequestAttemptId = new("1") })), 1)
+			}
+			f.wantEqual(reverts.RetryDue(f.Context(), f.system.Consume), true)
+			f.wantEqual(f.counts(q), want)
+		})
+	}
 }
 
 // corruptingStore damages every body that contains the word "fragile".
