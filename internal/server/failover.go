@@ -63,7 +63,7 @@ func (s *Server) replace(old *generation) *generation {
 	}
 	next := s.newGeneration(old)
 	next.api.Store(old.api.Load()) // the new API takes over its memory budget
-	s.reportFailover(old.stores.Primary.ID, next.stores.Primary.ID)
+	s.reportFailover(old.stores.Primary.ID, next.stores.Primary)
 	old.sys.Triggers.ReplaceWith(next.sys.Triggers)
 	s.activate(next)
 	s.background.Go(func() {
@@ -81,9 +81,13 @@ func (s *Server) inheritDueTimes(old *generation) {
 	s.generation.Load().worker.DueTracker.AddDueTimes(old.worker.DueTracker.TakeDueTimes())
 }
 
-// reportFailover logs a change of the primary, and counts it unless it is known to be only a restart.
-func (s *Server) reportFailover(from, to primary.ID) {
-	logger := s.options.Logger
+// reportFailover logs a change of the primary, and counts it if it may be a promotion.
+func (s *Server) reportFailover(from primary.ID, next *primary.Primary) {
+	logger, to := s.options.Logger, next.ID
+	if next.Copied {
+		logger.Warn("the database was restored, upgraded or moved; the server has discarded its caches and continues with that data")
+		return
+	}
 	switch to.Timeline {
 	case 0:
 		s.metrics.failovers.Inc()

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/cloud"
@@ -22,7 +21,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/pgmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/postgres"
-	"github.com/spillway-mq/spillway/internal/store/primary"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -36,8 +34,6 @@ const (
 	bodiesInDatabase = "postgres"
 	// settingRestore exists while a restore is unfinished.
 	settingRestore = "restore"
-	// settingIncarnation is the primary.Incarnation of a restored database, in decimal.
-	settingIncarnation = "incarnation"
 )
 
 // ErrNoData is the cause of the error for a database that no server has used yet.
@@ -107,9 +103,6 @@ func (s *Stores) openPostgres(ctx context.Context, storage Storage, o OpenOption
 		s.options.PayloadsSweptUntil, err = record.FindSweptUntil(ctx, records, queue.MillisOf(time.Now()))
 	}
 	if err == nil && o.Mode == ModeServe {
-		s.options.Incarnation, err = s.readIncarnation(ctx)
-	}
-	if err == nil && o.Mode == ModeServe {
 		err = s.prepareServer(ctx, storage.Bucket.Name, o.Logger)
 	}
 	return err
@@ -145,23 +138,6 @@ func (s *Stores) refuseUnfinishedRestore(ctx context.Context, mode Mode) error {
 		return err
 	}
 	return s.conflict(`a restore into this database is unfinished: wait for it, or run "spillway restore" again if it has failed`)
-}
-
-// readIncarnation returns zero for a database that no backup was restored into.
-func (s *Stores) readIncarnation(ctx context.Context) (primary.Incarnation, error) {
-	text, err := s.DB.Setting(ctx, settingIncarnation, nil)
-	if err != nil || text == nil {
-		return 0, err
-	}
-	value, err := strconv.ParseUint(string(text), 10, 63)
-	if err != nil {
-		return 0, &queue.Error{
-			Op: "open PostgreSQL", Subject: s.DB.String(), Kind: queue.KindCorrupt,
-			Message: "the setting " + settingIncarnation + " is damaged: delete its row from " + s.DB.Schema() +
-				".settings, and restart PostgreSQL and all servers",
-		}
-	}
-	return primary.Incarnation(value), nil
 }
 
 // useDatabaseForBodies opens the object store in the database. Servers sign its URLs with a key that they all share, so

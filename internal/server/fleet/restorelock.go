@@ -119,8 +119,8 @@ func (l *restoreLock) verify(ctx context.Context) error { return l.exec(ctx, `SE
 // The new incarnation tells readers of the restore even if the backup was made on the same run of the same database server.
 func (l *restoreLock) finish(ctx context.Context) error {
 	incarnation := strconv.FormatInt(int64(primary.NewIncarnation()), 10)
-	return l.exec(ctx, `DELETE FROM spillway.settings WHERE name IN ('`+settingRestore+`', '`+settingIncarnation+`');
-		INSERT INTO spillway.settings (name, value) VALUES ('`+settingIncarnation+`', '`+incarnation+`'); COMMIT`)
+	return l.exec(ctx, `DELETE FROM spillway.settings WHERE name IN ('`+settingRestore+`', '`+postgres.SettingIncarnation+`');
+		INSERT INTO spillway.settings (name, value) VALUES ('`+postgres.SettingIncarnation+`', '`+incarnation+`'); COMMIT`)
 }
 
 func (l *restoreLock) exec(ctx context.Context, sql string) (err error) {

@@ -3,8 +3,6 @@ package postgres
 import (
 	"context"
 	"errors"
-	"fmt"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -24,19 +22,15 @@ func (db *DB) Bind() *Bound { return &Bound{db: db, primary: db.primaries.Newest
 // Primary returns the primary that b is bound to.
 func (b *Bound) Primary() *primary.Primary { return b.primary }
 
-// Query runs one statement in one round trip, and passes its rows to read. Repetitions and errors are as for DB.Read, and
+// Query runs one SELECT in one round trip, and passes its rows to read. Repetitions and errors are as for DB.Read, and
 // the error is Unavailable once the primary has been replaced.
 func (b *Bound) Query(ctx context.Context, op string, read func(pgx.Rows) error, sql string, args ...any) error {
 	if done, err := b.queryHeld(ctx, op, read, sql, args); done {
 		return err
 	}
-	return b.call(ctx, op, func(ctx context.Context, conn *pgx.Conn) error {
-		if b.db.pooled {
-			var batch pgx.Batch // a batch is one transaction, so the pooler sends both statements to the same server
-			batch.Queue(`SELECT `+requirePrimarySQL, b.started()).QueryRow(func(row pgx.Row) error { return markOtherServer(row.Scan(nil)) })
-			batch.Queue(sql, args...).Query(read)
-			return conn.SendBatch(ctx, &batch).Close()
-		}
+	return b.call(ctx, op, func(ctx context.Context, conn *pgx.Conn, g *guard) error {
+		// PostgreSQL evaluates the condition once, before the subquery, whose plan and order it leaves alone.
+		sql, args := g.extend(`SELECT * FROM (`+sql+`) AS guarded WHERE true`, args)
 		rows, err := conn.Query(ctx, sql, args...)
 		if err != nil {
 			return err
@@ -54,9 +48,9 @@ func (b *Bound) Query(ctx context.Context, op string, read func(pgx.Rows) error,
 func (b *Bound) Write(ctx context.Context, op string, f func(context.Context, *Tx) error) error {
 	done, err := b.callHeld(ctx, op, false, f)
 	if !done {
-		err = b.call(ctx, op, func(ctx context.Context, conn *pgx.Conn) error {
+		err = b.call(ctx, op, func(ctx context.Context, conn *pgx.Conn, g *guard) error {
 			defer rollBack(ctx, conn)
-			return f(ctx, &Tx{db: b.db, op: op, conn: conn, serverStarted: new(b.started())})
+			return f(ctx, &Tx{db: b.db, op: op, conn: conn, guard: g})
 		})
 	}
 	if err == nil && b.primary.Admit(op) != nil {
@@ -66,38 +60,29 @@ func (b *Bound) Write(ctx context.Context, op string, f func(context.Context, *T
 	return err
 }
 
-// call calls f only with connections to b's primary.
-func (b *Bound) call(ctx context.Context, op string, f func(context.Context, *pgx.Conn) error) error {
+// call calls f only with connections to b's primary. f must apply the guard to its transaction.
+func (b *Bound) call(ctx context.Context, op string, f func(context.Context, *pgx.Conn, *guard) error) error {
 	return b.db.call(ctx, op, func(ctx context.Context, conn *pgx.Conn) error {
 		if err := b.primary.Admit(op); err != nil {
 			return err
 		}
-		if primaryOf(conn) != b.primary {
-			return ErrRestart // the connection is outdated, so the pool discards it
+		current := b.db.current.Load()
+		if primaryOf(conn) != b.primary || current.primary != b.primary {
+			return ErrRestart // the pool discards an outdated connection
 		}
-		err := f(ctx, conn)
-		if !errors.Is(err, errOtherServer) || queue.Is(err, queue.KindOutcomeUnknown) {
+		err := f(ctx, conn, current.guard)
+		if !isGuardFailure(err) || queue.Is(err, queue.KindOutcomeUnknown) {
 			return err
 		}
-		// A pooler has switched servers behind an open connection. Only the monitor's checks may accept that server, because
-		// it can be a standby or a foreign database.
+		// After VACUUM FULL the next attempt succeeds. After any other change, it finds the primary replaced.
+		if b.db.opened.Load() {
+			if err := b.db.verifyIdentity(ctx, conn.PgConn()); err == nil || isConflict(err) {
+				return ErrRestart
+			}
+		}
 		signal(b.db.suspect)
 		return unavailable(op, errOtherServer)
 	})
 }
 
-func (b *Bound) started() time.Time { return time.UnixMicro(b.primary.ID.Started) }
-
-// requirePrimarySQL is an expression that aborts the transaction if $1 is not null and the server started at another time.
-// Plain SQL can raise an error only through an invalid operation, here a cast.
-const requirePrimarySQL = `(CASE WHEN pg_postmaster_start_time() <> $1::timestamptz THEN 'Spillway expected another primary' END)::int`
-
-var errOtherServer = errors.New("the connection leads to another server than before")
-
-// markOtherServer adds errOtherServer to the error of requirePrimarySQL.
-func markOtherServer(err error) error {
-	if codeOf(err) == codeInvalidText {
-		return fmt.Errorf("%w: %w", errOtherServer, err)
-	}
-	return err
-}
+var errOtherServer = errors.New("the connection leads to another server or other tables than before")

@@ -27,7 +27,7 @@ func (m *monitor) checkServer(ctx context.Context, conn *pgx.Conn) error {
 	case codeOf(err) == codeLockTimeout:
 		m.setUnwritable(err)
 		return nil
-	case err == nil && m.serving:
+	case err == nil && m.db.serving:
 		err = m.checkTables(ctx, conn)
 		if !conn.IsClosed() {
 			m.setUnwritable(err)
@@ -116,7 +116,7 @@ func (m *monitor) checkTables(ctx context.Context, conn *pgx.Conn) error {
 // maintenance takes short locks.
 func (m *monitor) setUnwritable(err error) {
 	db := m.db
-	if err == nil || !m.serving {
+	if err == nil || !db.serving {
 		m.unwritableSince = time.Time{}
 		if db.unwritable.Swap(nil) != nil {
 			db.logger.Info("the tables in PostgreSQL can be written again", "database", db.name)

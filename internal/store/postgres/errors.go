@@ -22,6 +22,7 @@ const (
 	codeReadOnly           = "25006"
 	codeIdleTimeout        = "25P03"
 	codeUnknownDatabase    = "3D000"
+	codeUndefinedSchema    = "3F000"
 	codeSerialization      = "40001"
 	codeDeadlock           = "40P01"
 	codeNoPrivilege        = "42501"

@@ -7,24 +7,35 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/spillway-mq/spillway/internal/store/primary"
 )
 
 // This file verifies that a connection leads to the database that the process opened. An address can start to lead
 // elsewhere at any time, and behind a pooler in transaction mode so can an open connection.
 
-// settingDeployment is the random value that identifies a deployment.
-const settingDeployment = "deployment"
+const (
+	// settingDeployment is the random value that identifies a deployment.
+	settingDeployment = "deployment"
+	// SettingIncarnation is the primary.Incarnation of restored data, in decimal.
+	SettingIncarnation = "incarnation"
+	// settingLocation is the location at which a server last saw the data. A dump carries it to another location, which
+	// reveals the restore even if no server was running.
+	settingLocation = "location"
+)
 
-// restartAdvice ends the errors that a deliberate change of the database can cause. Only a restart is safe then, because a
-// process caches records.
-const restartAdvice = "if the database was restored, upgraded or replaced on purpose, restart all Spillway servers"
+// restartAdvice ends the errors that a deliberate change of the database can cause. A new process accepts any database.
+const restartAdvice = "restart all Spillway servers"
 
 var (
-	errNoData          = errors.New("the database no longer has Spillway's data: check where its address leads; " + restartAdvice)
-	errOtherDeployment = errors.New("the database is not the one of this process's deployment: check where its address leads; " + restartAdvice)
+	errNoData = errors.New("the database no longer has Spillway's data: unless a restore is running, check where its address leads; " +
+		"to start with an empty database, " + restartAdvice)
+	errOtherDeployment = errors.New("the database is not the one of this process's deployment: check where its address leads; " +
+		`after "spillway restore" or another deliberate change, ` + restartAdvice)
+	errLoading = errors.New("the data is incomplete, because a table lacks its primary key or is still being copied: " +
+		"wait for the restore or the logical replication, or repeat it if it has failed")
 )
 
 // Deployment returns the random value that identifies the deployment, and creates it if necessary. From then on, the DB
@@ -49,49 +60,88 @@ func (db *DB) expectDeployment(id string) error {
 	return nil
 }
 
-// identitySQL is one transaction, so that all values come from one server behind a pooler too.
-const identitySQL = `SET LOCAL lock_timeout = '1s'; SELECT
-	(SELECT encode(value, 'escape') FROM spillway.settings WHERE name = 'schema_version'),
-	(SELECT encode(value, 'hex') FROM spillway.settings WHERE name = '` + settingDeployment + `'),
-	(extract(epoch FROM clock_timestamp()) * 1000000)::bigint, ` + startedSQL + `, `
-
-// verifyIdentity returns an error unless the primary behind conn has this process's deployment, a schema that it
-// understands, and no older timeline than the newest that it has seen. It also reads the server's clock.
+// verifyIdentity returns an error unless conn leads to the current database, or to one that may succeed it and then becomes
+// the current one. It also reads the server's clock.
 func (db *DB) verifyIdentity(ctx context.Context, conn *pgconn.PgConn) error {
-	selectTimeline := timelineSQL
+	fields := timelineField
 	if db.Timeline() == 0 {
-		selectTimeline = "0"
+		fields = ""
 	}
-	hadDeployment := db.deployment.Load() != nil // the statement may miss a value that is created while it runs
-	sent := time.Now()
-	results, err := conn.Exec(ctx, identitySQL+selectTimeline).ReadAll()
-	received := time.Now()
-	if codeOf(err) == codeUndefinedTable {
-		return errNoData
-	}
-	if err != nil {
+	o, err := db.observe(ctx, conn, fields)
+	if err != nil && !isUnsupported(err) { // another cluster may hide its timeline
 		return err
 	}
-	row := results[len(results)-1].Rows[0]
-	version, deployment, clock, started, timeline := row[0], row[1], row[2], row[3], row[4]
-	if deployment != nil || hadDeployment {
-		if err := db.expectDeployment(string(deployment)); err != nil {
+	if err == nil && db.confirmCurrent(conn, o) {
+		return nil
+	}
+	return db.withSuccession(ctx, func() error {
+		if err == nil && db.confirmCurrent(conn, o) { // another connection has just accepted the same change
+			return nil
+		}
+		return db.identify(ctx, conn)
+	})
+}
+
+// confirmCurrent reports whether o shows the current database. If so, it assigns conn to that, and records the clock.
+func (db *DB) confirmCurrent(conn *pgconn.PgConn, o *observation) bool {
+	current := db.current.Load()
+	// A missing table is no other copy of the data. Statements fail meanwhile, and the monitor's check of the tables reports it.
+	sameFile := current.file != "" && (o.file == current.file || o.file == "")
+	if o.run != current.run || !sameFile || o.incarnation != current.incarnation {
+		return false
+	}
+	conn.CustomData()[primaryKey] = current.primary
+	db.clock.record(o.serverTime, o.sent, o.received)
+	return true
+}
+
+// identify examines a database that differs from the current one, and accepts it if it may succeed that. The caller is in
+// withSuccession, so a delayed response cannot replace a later one.
+func (db *DB) identify(ctx context.Context, conn *pgconn.PgConn) error {
+	for recorded := false; ; recorded = true {
+		o, err := db.observeDetails(ctx, conn)
+		if err != nil {
+			return err
+		}
+		if err := db.succession.validate(&o.identity); err != nil {
+			return refuseOutdated(err)
+		}
+		if o.loading {
+			return errLoading
+		}
+		if db.serving && o.empty && db.succession.replacedBy(o) { // data that a server has used always has records
+			return errNoData
+		}
+		renew := db.succession.needsIncarnation(o)
+		if !db.serving || !renew && (recorded || o.recorded == o.location) {
+			db.clock.record(o.serverTime, o.sent, o.received)
+			return db.accept(conn, o)
+		}
+		// The location alone is optional, so that a server can start on a full disk.
+		if err := recordLocation(ctx, conn, o, renew); err != nil && (renew || !isRejection(err)) {
 			return err
 		}
 	}
-	if err := verifyVersion(string(version)); err != nil {
-		return err
+}
+
+// recordLocation stores o's location, and with renew a new incarnation. It does nothing if the database has changed since o,
+// so all servers that notice one restore agree on one incarnation.
+//
+// It does not wait for the standby, which receives it before any write that depends on it.
+func recordLocation(ctx context.Context, conn *pgconn.PgConn, o *observation, renew bool) error {
+	rows := fmt.Sprintf(`('%s', decode('%x', 'hex'))`, settingLocation, o.table+" "+o.file)
+	if renew {
+		rows += fmt.Sprintf(`, ('%s', '%d')`, SettingIncarnation, primary.NewIncarnation())
 	}
-	// The primary comes last, so that the newer timeline of a foreign database cannot lock out the right database.
-	if err := db.acceptPrimary(conn, string(timeline), string(started)); err != nil {
-		return err
+	unchanged := fmt.Sprintf(`%s = %d AND convert_to(%s, 'UTF8') = decode('%x', 'hex') AND coalesce((%s'%s')::bigint, 0) = %d`,
+		startedSQL, o.run.Started, fileSQL, o.file, settingSQL, SettingIncarnation, o.incarnation)
+	if o.recorded != o.location {
+		unchanged += fmt.Sprintf(` AND NOT EXISTS (%s'%s' AND value = decode('%x', 'hex'))`, settingSQL, settingLocation, o.table+" "+o.file)
 	}
-	micros, err := strconv.ParseInt(string(clock), 10, 64)
-	if err != nil {
-		return fmt.Errorf("parse the server's time: %w", err)
-	}
-	db.clock.record(time.UnixMicro(micros), sent, received)
-	return nil
+	return conn.Exec(ctx, `SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '1s'; SET LOCAL synchronous_commit = local;
+		SELECT FROM spillway.settings WHERE name = 'schema_version' FOR NO KEY UPDATE;
+		INSERT INTO spillway.settings (name, value) SELECT * FROM (VALUES `+rows+`) AS given WHERE `+unchanged+`
+		ON CONFLICT (name) DO UPDATE SET value = excluded.value`).Close()
 }
 
 func verifyVersion(stored string) error {

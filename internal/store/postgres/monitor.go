@@ -29,8 +29,6 @@ var errSilent = errors.New("the server has not responded for " + checkTimeout.St
 // outage. Whenever it cannot have one, it uses the pool, so that its own trouble is not taken for an outage either.
 type monitor struct {
 	db *DB
-	// serving adds the check that the tables can be written.
-	serving bool
 
 	// conn is nil while the monitor has no connection. It opens none before nextDial.
 	conn     *pgx.Conn
@@ -74,6 +72,10 @@ func (m *monitor) run(ctx context.Context) {
 
 // check returns why calls cannot succeed, or nil.
 func (m *monitor) check(ctx context.Context) error {
+	if m.conn != nil && m.db.Outdated(m.conn) { // the previous database may keep its connections open
+		m.disconnect(ctx)
+		m.lost = true
+	}
 	if m.conn != nil {
 		// A closed connection is no outage if another one works.
 		if err := m.checkOwnConnection(ctx); m.conn != nil || err == nil || errors.Is(err, errSilent) {
@@ -94,7 +96,12 @@ func (m *monitor) check(ctx context.Context) error {
 // checkOwnConnection checks the database over m.conn, and closes that if it is of no more use.
 func (m *monitor) checkOwnConnection(ctx context.Context) error {
 	if err := m.checkServer(ctx, m.conn); err != nil {
+		outdated := m.db.Outdated(m.conn)
 		m.disconnect(ctx)
+		if outdated { // the database was replaced during the check, whose result says nothing about the successor
+			m.lost = true
+			return m.checkPooledConnection(ctx)
+		}
 		return m.failed(err)
 	}
 	err := m.checkPool(ctx)

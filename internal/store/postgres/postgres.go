@@ -3,15 +3,16 @@
 //
 // Invariants:
 //   - Only a primary with fsync, or with storage that is durable without it, is used, and every commit is synchronous.
-//   - The drivers use a Bound, whose statements reach only one primary.
+//   - The drivers use a Bound, whose statements reach only one primary and one copy of the data.
 //   - No cancel request is ever sent. Canceling a commit that waits for its standby would make it visible without being
 //     replicated.
 //   - Behind a connection pooler, a transaction depends on no session state, so transaction mode works.
 //   - A process that freezes in a transaction keeps its locks for less than 2 seconds.
 //   - SQL names its tables as spillway.records. Every connection directs that qualifier to the selected schema, whose name
 //     is DB.Schema. Advisory locks and notification channels must include DB.SchemaKey.
-//   - After Open, only a database with the same deployment, a known schema version and no older timeline is used, and only
+//   - After Open, only a completely loaded database with the same deployment and a known schema version is used, and only
 //     while the process's clock is within queue.ClockSlack of the database's.
+//   - A process never returns to a database that it has left, or to an older timeline of a cluster (succession.go).
 //   - The password appears in no error and no log line.
 package postgres
 
@@ -42,7 +43,8 @@ type Options struct {
 	AllowFsyncOff bool
 	// NoCreate makes Open fail instead of creating the schema, for commands that must not change the database.
 	NoCreate bool
-	// Serving makes Ready also fail while the tables cannot be written, for example because they are locked.
+	// Serving makes Ready also fail while the tables cannot be written, for example because they are locked. It also
+	// lets the DB give restored data a new incarnation.
 	Serving bool
 	// Clock is compared with the database's clock. nil means time.Now.
 	Clock queue.Clock
@@ -62,6 +64,7 @@ type DB struct {
 	hosts         hostOrder
 	schema        schemaSelection
 	allowFsyncOff bool
+	serving       bool
 
 	// opened is set once the schema is known to exist. From then on, each new connection is verified.
 	opened atomic.Bool
@@ -69,6 +72,10 @@ type DB struct {
 	deployment atomic.Pointer[string]
 	primaries  primary.Tracker
 	clock      clockComparison
+	// current is the last identity of succession. successionLock guards succession, and serializes the changes of both.
+	current        atomic.Pointer[accepted]
+	succession     succession
+	successionLock chan struct{}
 
 	health atomic.Pointer[health]
 	// unwritable is why the tables cannot be written, and dialError why the last connection attempt failed. Both may be nil.
@@ -106,7 +113,7 @@ func Open(ctx context.Context, url string, o Options) (*DB, error) {
 	}
 	background, stop := context.WithCancel(context.WithoutCancel(ctx))
 	db.stop = stop
-	db.background.Go(func() { (&monitor{db: db, serving: o.Serving}).run(background) })
+	db.background.Go(func() { (&monitor{db: db}).run(background) })
 	db.background.Go(func() { db.probe(background) })
 	db.background.Go(func() { db.pool.keepReady(background) })
 	return db, nil
@@ -141,7 +148,7 @@ func Connect(ctx context.Context, url string, o Options) (*DB, error) {
 	db := &DB{
 		config: config.ConnConfig, name: describe(config.ConnConfig), logger: o.Logger, allowFsyncOff: o.AllowFsyncOff,
 		credentials: credentials{url: url, password: o.Password, passwordFile: o.PasswordFile},
-		clock:       clockComparison{local: o.Clock}, created: time.Now(),
+		clock:       clockComparison{local: o.Clock}, created: time.Now(), serving: o.Serving, successionLock: make(chan struct{}, 1),
 		suspect: make(chan struct{}, 1), reconnected: make(chan struct{}, 1), stop: func() {},
 	}
 	if db.logger == nil {

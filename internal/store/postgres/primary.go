@@ -3,7 +3,6 @@ package postgres
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -11,14 +10,12 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/primary"
 )
 
-// timelineSQL is an SQL expression of type bigint for the timeline that a primary writes to. Every promotion increases
-// it. Any role may evaluate it, and it is correct immediately after a promotion, unlike pg_control_checkpoint. It fails
-// on a standby, and on services that hide their write-ahead log: see DB.Timeline.
-const timelineSQL = `('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint`
-
-// startedSQL is an SQL expression for primary.ID.Started.
-const startedSQL = `(extract(epoch FROM date_trunc('second', pg_postmaster_start_time()))::bigint * 1000000
-	+ extract(microseconds FROM pg_postmaster_start_time())::bigint % 1000000)`
+// accepted is the identity that the process works with.
+type accepted struct {
+	*identity
+	primary *primary.Primary
+	guard   *guard
+}
 
 // primaryKey is the key under which a connection remembers its *primary.Primary.
 const primaryKey = "primary"
@@ -28,7 +25,7 @@ func primaryOf(conn *pgx.Conn) *primary.Primary {
 	return p
 }
 
-// Timeline returns the newest timeline that any connection of this DB has seen. It is updated before a new connection is
+// Timeline returns the timeline of the newest primary. It is updated before a new connection is
 // used, and makes no call to the database. It is 0 if the server cannot evaluate timelineSQL.
 func (db *DB) Timeline() uint32 {
 	if newest := db.primaries.Newest(); newest != nil {
@@ -41,7 +38,7 @@ func (db *DB) Timeline() uint32 {
 // to the database.
 func (db *DB) Outdated(conn *pgx.Conn) bool { return primaryOf(conn) != db.primaries.Newest() }
 
-// verifyPrimary identifies the primary behind conn, and passes it to acceptPrimary.
+// verifyPrimary replaces verifyIdentity until the schema is known to exist. It identifies only the server behind conn.
 func (db *DB) verifyPrimary(ctx context.Context, conn *pgconn.PgConn) error {
 	results, err := conn.Exec(ctx, `SELECT `+timelineSQL+`, `+startedSQL).ReadAll()
 	if isUnsupported(err) && db.Timeline() == 0 {
@@ -51,25 +48,43 @@ func (db *DB) verifyPrimary(ctx context.Context, conn *pgconn.PgConn) error {
 		return err
 	}
 	row := results[0].Rows[0]
-	return db.acceptPrimary(conn, string(row[0]), string(row[1]))
-}
-
-// acceptPrimary records the primary behind conn. It returns an error if one with a newer timeline has been seen.
-func (db *DB) acceptPrimary(conn *pgconn.PgConn, timeline, started string) error {
-	var id primary.ID
-	if _, err := fmt.Sscan(timeline+" "+started, &id.Timeline, &id.Started); err != nil {
+	var o observation
+	if _, err := fmt.Sscan(string(row[0])+" "+string(row[1]), &o.run.Timeline, &o.run.Started); err != nil {
 		return fmt.Errorf("parse the server's timeline and start time: %w", err)
 	}
-	p, err := db.primaries.Observe(id)
-	if err != nil {
-		return fmt.Errorf("%w: if it is an old primary, stop it; %s", err, restartAdvice)
+	return db.withSuccession(ctx, func() error {
+		if db.opened.Load() { // Open has advanced during the statement
+			return db.identify(ctx, conn)
+		}
+		return db.accept(conn, &o)
+	})
+}
+
+// withSuccession calls f with the exclusive use of db.succession.
+func (db *DB) withSuccession(ctx context.Context, f func() error) error {
+	select {
+	case db.successionLock <- struct{}{}:
+		defer func() { <-db.successionLock }()
+		return f()
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	}
-	conn.CustomData()[primaryKey] = p
+}
+
+// accept makes the database behind conn the current one. The caller is in withSuccession.
+func (db *DB) accept(conn *pgconn.PgConn, o *observation) (err error) {
+	next := &accepted{identity: &o.identity, guard: guardOf(&o.identity)}
+	if db.succession.replacedBy(o) {
+		next.primary = db.primaries.ObserveCopy(o.id())
+	} else if next.primary, err = db.primaries.Observe(o.id()); err != nil {
+		return refuseOutdated(err)
+	}
+	db.succession = db.succession.with(next.identity)
+	db.current.Store(next)
+	conn.CustomData()[primaryKey] = next.primary
 	return nil
 }
 
-// isUnsupported reports whether the server does not offer a function to this role.
-func isUnsupported(err error) bool {
-	const notSupported, undefinedFunction, wrongState = "0A000", "42883", "55000"
-	return slices.Contains([]string{notSupported, undefinedFunction, wrongState, codeNoPrivilege}, codeOf(err))
+func refuseOutdated(reason error) error {
+	return fmt.Errorf("%w: if it is an old primary, stop it; if you went back to it on purpose, %s", reason, restartAdvice)
 }

@@ -3,7 +3,6 @@ package postgres
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -17,8 +16,8 @@ type Tx struct {
 	op    string
 	conn  *pgx.Conn
 	begun bool
-	// serverStarted, if not nil, aborts the transaction on a server that started at another time.
-	serverStarted *time.Time
+	// guard is nil unless the transaction belongs to a Bound.
+	guard *guard
 	// noStandby is set once the transaction has begun on a server whose commits wait for no standby.
 	noStandby bool
 }
@@ -59,6 +58,8 @@ func (tx *Tx) Commit(ctx context.Context, b *pgx.Batch) error {
 // CommitStatement executes one statement as a transaction of its own. The statement must return a
 // row if and only if it has written something. In that case, the guarantee of Commit applies. If tx has begun, as one from
 // Bound.Hold has, nothing is executed, and the caller must use Commit.
+//
+// The statement must end with a boolean expression, in RETURNING or WHERE, to which the guard of a Bound is added.
 func (tx *Tx) CommitStatement(ctx context.Context, sql string, args ...any) (written bool, _ error) {
 	if tx.begun {
 		return false, nil
@@ -77,6 +78,7 @@ func (tx *Tx) CommitStatement(ctx context.Context, sql string, args ...any) (wri
 		return false, context.Cause(ctx)
 	}
 	delete(tx.conn.PgConn().CustomData(), unreplicated)
+	sql, args = tx.guard.extend(sql, args)
 	rows, _ := tx.conn.Query(ctx, sql, args...) // rows.Err returns the error
 	written = rows.Next()
 	rows.Close() // waits for the implicit commit
@@ -105,7 +107,7 @@ func (tx *Tx) confirmReplicated(ctx context.Context) error {
 
 // another returns a new transaction on the same connection.
 func (tx *Tx) another() *Tx {
-	return &Tx{db: tx.db, op: tx.op, conn: tx.conn, serverStarted: tx.serverStarted}
+	return &Tx{db: tx.db, op: tx.op, conn: tx.conn, guard: tx.guard}
 }
 
 func (tx *Tx) outcomeUnknown(cause error) error {
@@ -131,11 +133,15 @@ func (tx *Tx) withBegin(b *pgx.Batch) *pgx.Batch {
 		if !hasSessionSettings(tx.conn) {
 			all.Queue(transactionSettingsSQL, true)
 		}
-		all.Queue(`SELECT `+hasStandbySQL+`, `+requirePrimarySQL, tx.serverStarted).QueryRow(func(row pgx.Row) error {
+		sql, args := `SELECT `+hasStandbySQL, []any(nil)
+		if tx.guard != nil { // the subquery locks the table, so that it cannot be replaced before the transaction ends
+			sql, args = tx.guard.extend(sql+` WHERE NOT EXISTS (SELECT FROM spillway.records WHERE false)`, nil)
+		}
+		all.Queue(sql, args...).QueryRow(func(row pgx.Row) error {
 			var hasStandby bool
-			err := row.Scan(&hasStandby, nil)
+			err := row.Scan(&hasStandby)
 			tx.noStandby = err == nil && !hasStandby
-			return markOtherServer(err)
+			return err
 		})
 	}
 	all.QueuedQueries = append(all.QueuedQueries, b.QueuedQueries...)

@@ -25,6 +25,7 @@ type ID struct {
 	Timeline uint32
 	// Started is when the database server started, in microseconds since 1970. It reveals the changes that Timeline does
 	// not, such as a start from a disk snapshot. It does not order primaries, because a standby may have started first.
+	// For restored data it is combined with the Incarnation.
 	Started int64
 }
 
@@ -33,7 +34,9 @@ type Set map[ID]bool
 
 // Primary is a database server, for as long as it is the newest that a Tracker knows.
 type Primary struct {
-	ID       ID
+	ID ID
+	// Copied is set if the data is a copy of the previous primary's, from a dump or an upgrade, and not a physical replica.
+	Copied   bool
 	replaced chan struct{}
 }
 
@@ -77,10 +80,24 @@ func (t *Tracker) Observe(id ID) (*Primary, error) {
 		if id.Timeline < previous.ID.Timeline {
 			return nil, fmt.Errorf("the server is on timeline %d, but this process has seen timeline %d", id.Timeline, previous.ID.Timeline)
 		}
-		// Whoever wakes up must find the successor. No connection can use that before Observe returns.
-		defer close(previous.replaced)
 	}
-	next := &Primary{ID: id, replaced: make(chan struct{})}
-	t.newest.Store(next)
-	return next, nil
+	return t.install(&Primary{ID: id}), nil
+}
+
+// ObserveCopy records that a connection leads to another copy of the data. That always replaces the newest primary, because
+// timelines do not order copies. The caller must refuse the copies that it has left.
+func (t *Tracker) ObserveCopy(id ID) *Primary {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.install(&Primary{ID: id, Copied: true})
+}
+
+// install makes next the newest primary. The caller holds mu.
+func (t *Tracker) install(next *Primary) *Primary {
+	next.replaced = make(chan struct{})
+	// Whoever wakes up must find the successor. No connection can use that before install returns.
+	if previous := t.newest.Swap(next); previous != nil {
+		close(previous.replaced)
+	}
+	return next
 }

@@ -45,9 +45,21 @@ type PostgresServer struct {
 // Postgres starts a server for this test alone. Settings have the form "fsync=off".
 func Postgres(t testing.TB, settings ...string) *PostgresServer {
 	t.Helper()
+	return startPostgres(t, initData, settings)
+}
+
+// UnrelatedPostgres is like Postgres, but slower, and the server has a system identifier of its own. All other servers are
+// copies of one data folder, so they look like members of one cluster.
+func UnrelatedPostgres(t testing.TB, settings ...string) *PostgresServer {
+	t.Helper()
+	return startPostgres(t, initdb, settings)
+}
+
+func startPostgres(t testing.TB, createData func(t testing.TB, dir string), settings []string) *PostgresServer {
+	t.Helper()
 	p := newPostgres(t, UnprivilegedDir(t), settings)
 	t.Cleanup(p.cleanup)
-	initData(t, p.dir)
+	createData(t, p.dir)
 	p.Start()
 	return p
 }

@@ -6,19 +6,24 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/servers"
 	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
-// A failover to an older disk snapshot keeps the timeline, and gives the offsets of lost messages to new ones. A server
-// that has kept running must not return the lost messages from its cache in their place.
+// A failover to a lagging standby gives the offsets of lost messages to new ones. A server that has kept running must not
+// return the lost messages from its cache in their place.
 func TestServerForgetsMessagesThatAFailoverHasLost(t *testing.T) {
 	t.Parallel()
 	const count = 2*queue.RollRefs + 2
-	database := servers.Postgres(t)
-	u := newUser(t, adminToken, startNodes(t, database.URL(), 1)...)
+	database := servers.Database(t)
+	u := newUser(t, adminToken, startNodes(t, database, 1)...)
+	admin, err := pgx.Connect(t.Context(), database)
+	check(t, err)
+	defer func() { _ = admin.Close(t.Context()) }()
 	holdsOnly := func(body string) func() bool {
 		return func() bool {
 			var got []string
@@ -33,13 +38,13 @@ func TestServerForgetsMessagesThatAFailoverHasLost(t *testing.T) {
 	}
 
 	u.createQueue("topic", client.TopicConfig{}, client.SubscriptionConfig{})
-	database.Exec(`CREATE TABLE snapshot AS TABLE spillway.records`)
+	u.must(admin.Exec(t.Context(), `CREATE TEMPORARY TABLE standby AS TABLE spillway.records`))
 	u.send("topic", slices.Repeat([]string{"lost"}, count)...)
 	wait.For(u, "the first messages", holdsOnly("lost"))
 
-	database.Exec(`TRUNCATE spillway.records; INSERT INTO spillway.records TABLE snapshot`)
-	database.Stop()
-	database.Start()
+	u.must(admin.Exec(t.Context(), `TRUNCATE spillway.records; INSERT INTO spillway.records TABLE standby`))
+	u.must(admin.Exec(t.Context(), `SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
+		WHERE datname = current_database() AND application_name = 'spillway'`))
 	wait.For(u, "the server to reconnect", func() bool {
 		_, err := u.Peek(t.Context(), "topic", client.PeekOptions{})
 		return err == nil

@@ -156,5 +156,5 @@ func buildConditionalSQL(parts statementParts) string {
 		results = append(results, result)
 		parameter += 3
 	}
-	return "WITH " + strings.Join(queries, ",\n") + "\nSELECT " + strings.Join(results, ", ") + " FROM verified"
+	return "WITH " + strings.Join(queries, ",\n") + "\nSELECT " + strings.Join(results, ", ") + " FROM verified WHERE true"
 }
