@@ -39,7 +39,8 @@ func TestServersFollowADumpThatIsRestoredUnderThem(t *testing.T) {
 			t.Parallel()
 			const count = queue.RollRefs + 2 // fills a page, which servers cache
 			database, dump := servers.Database(t), filepath.Join(t.TempDir(), "dump")
-			u := newUser(t, adminToken, startNode(t, database), startNode(t, servers.PgBouncer(t, database)))
+			pooler := servers.PgBouncer(t, database, "server_login_retry = 1") // it would wait 15 seconds after a failed login
+			u := newUser(t, adminToken, startNode(t, database), startNode(t, pooler))
 			u.createQueue("topic", client.TopicConfig{}, client.SubscriptionConfig{})
 			u.send("topic", "kept")
 			runPostgresProgram(t, "pg_dump", "--schema", "spillway", "--format", "custom", "--file", dump, database)
