@@ -159,7 +159,8 @@ func TestRestoreWhileNoServerRunsChangesTheID(t *testing.T) {
 		before := serve(t, address)
 		before.Close()
 		exec(t, admin, restoreRecords)
-		if open(t, address); holds(t, admin, hasIncarnation) {
+		open(t, address)
+		if holds(t, admin, hasIncarnation) {
 			t.Error("a process that is no server has changed the settings")
 		}
 		first, second := serve(t, address).Bind().Primary().ID, serve(t, address).Bind().Primary().ID
