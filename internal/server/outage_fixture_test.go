@@ -87,7 +87,7 @@ func (f *testFleet) addServer() *fleetServer {
 	return s
 }
 
-// runJob handles a message such as "a 10s", which takes that long. If its name is "bad", its first call fails.
+// runJob handles a message such as "a 10s", which takes that long. The name "bad" fails once, and "broken" always.
 func (f *testFleet) runJob(ctx context.Context, b *trigger.Batch, _ io.Reader, _ io.Writer) error {
 	name, length, _ := strings.Cut(string(b.Messages[0].Body), " ")
 	duration, _ := time.ParseDuration(length) // the default is 0
@@ -102,7 +102,7 @@ func (f *testFleet) runJob(ctx context.Context, b *trigger.Batch, _ io.Reader, _
 	f.running--
 	if err != nil {
 		f.aborted++
-	} else if name == "bad" && len(f.calls[name]) == 1 {
+	} else if name == "broken" || name == "bad" && len(f.calls[name]) == 1 {
 		return errors.New("failed")
 	}
 	return err
@@ -177,9 +177,12 @@ func (s *interruptibleStore) admit(ctx context.Context) error {
 	return s.primary.Admit("call")
 }
 
-// admitWrite makes writes take time, so that it matters which one is sent first.
+// admitWrite makes writes take time, so that it matters which one is sent first. Writes that hung are slow to resume.
 func (s *interruptibleStore) admitWrite(ctx context.Context) error {
 	time.Sleep(time.Millisecond)
+	if o := s.server.outage.Load(); o != nil && o.hangs {
+		defer time.Sleep(200 * time.Millisecond)
+	}
 	return s.admit(ctx)
 }
 

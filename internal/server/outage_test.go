@@ -31,7 +31,7 @@ func TestRunningCallsOutlastOutages(t *testing.T) {
 		s := f.servers[0]
 		f.addTrigger(s, "t", `{"visibility_timeout":10}`, `{"command":"job","concurrency":4,"timeout":120}`)
 		f.send(s, "t", "during 2s", "bad 2s", "between 12s", "after 80s")
-		f.send(f.servers[1], "t", "w 20s", "x 20s", "y 20s", "z 20s") // that server now waits for the lease
+		f.send(f.servers[1], "t", "w 20s", "x 20s", "y 20s", "z 20s")
 		time.Sleep(time.Second)
 		interrupt()
 		time.Sleep(2500 * time.Millisecond)
@@ -55,14 +55,15 @@ func TestRunningCallsOutlastOutages(t *testing.T) {
 func TestOutageDeadLettersNoRunningCall(t *testing.T) {
 	eachOutage(t, func(_ *testing.T, f *testFleet, interrupt func()) {
 		s := f.servers[0]
+		const config = `{"command":"job","timeout":60}`
 		f.addTrigger(s, "dead", `{}`, `{"command":"job"}`)
-		f.addTrigger(s, "t", `{"visibility_timeout":10,"max_deliveries":1,"dead_letter_topic":"dead"}`, `{"command":"job","timeout":60}`)
+		f.addTrigger(s, "t", `{"visibility_timeout":10,"max_deliveries":1,"dead_letter_topic":"dead"}`, config)
 		f.send(s, "t", "before 900ms", "during 2s", "after 40s")
-		f.send(f.servers[1], "t", "other")
+		f.request(f.servers[1], http.MethodPut, "t/subscriptions/s/trigger", config) // that server now waits for the lease
 		time.Sleep(time.Second)
 		interrupt()
 		time.Sleep(time.Minute)
-		for _, name := range []string{"before", "during", "after", "other"} {
+		for _, name := range []string{"before", "during", "after"} {
 			f.wantCalls(name, 1)
 		}
 	})
@@ -111,21 +112,38 @@ func TestCloseAbortsTheCallsOfAReplacedGeneration(t *testing.T) {
 	})
 }
 
+// After a slow failure a claim makes two searches. If the first one hangs, the second begins after the claims have expired.
 func TestClaimThatHangsDoesNotTakeARunningCall(t *testing.T) {
+	for second := 45; second <= 48; second++ { // covers the interval between two extensions
+		faketime.Test(t, func(t *testing.T) {
+			f := newFleet(t)
+			s := f.addServer()
+			f.addTrigger(s, "t", `{"visibility_timeout":10,"backoff":[1,600]}`, `{"command":"job","timeout":120}`)
+			f.request(s, http.MethodPost, "t/messages", `{"messages":[{"body":"later","delay":900}]}`) // makes claims read delayed messages
+			f.send(s, "t", "slow 100s", "broken 20s")
+			time.Sleep(time.Duration(second) * time.Second)
+			s.stallsAtPromotion.Store(true)
+			time.Sleep(9900 * time.Millisecond)
+			if s.outage.Swap(nil) == nil {
+				t.Fatal("the database has not stalled")
+			}
+			time.Sleep(time.Minute)
+			f.wantCalls("slow", 1)
+		})
+	}
+}
+
+func TestTriggerLeavesAServerThatStaysCutOff(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		f := newFleet(t)
-		s := f.addServer()
-		f.addTrigger(s, "t", `{"visibility_timeout":10}`, `{"command":"job","timeout":60}`)
-		f.send(s, "t", "slow 40s")
-		time.Sleep(2100 * time.Millisecond)
-		s.stallsAtPromotion.Store(true)
-		f.request(s, http.MethodPost, "t/messages", `{"messages":[{"body":"next"},{"body":"delayed","delay":1}]}`)
-		time.Sleep(9 * time.Second)
-		if s.outage.Swap(nil) == nil {
-			t.Fatal("the database has not stalled")
-		}
-		time.Sleep(time.Minute)
-		f.wantCalls("slow", 1)
+		other, holder := f.addServer(), f.addServer()
+		f.addTrigger(holder, "t", `{}`, `{"command":"job"}`)
+		time.Sleep(time.Second)
+		holder.outage.Store(&outage{})
+		f.send(other, "t", "next")
+		time.Sleep(8900 * time.Millisecond)
+		f.wantCalls("next", 0)
+		time.Sleep(200 * time.Millisecond) // the lease expires
 		f.wantCalls("next", 1)
 	})
 }
