@@ -56,7 +56,7 @@ func TestStoppingServerDelaysNoDelivery(t *testing.T) {
 }
 
 func stopWithWork(t *testing.T, f *testFleet, s *fleetServer) {
-	for _, topic := range []string{"drain", "late", "backlog", "delays", "destination"} {
+	for _, topic := range []string{"drain", "late", "backlog", "delays", "destination", "long"} {
 		f.addTrigger(s, topic, `{}`, `{"command":"job","concurrency":1}`)
 	}
 	f.addTrigger(s, "slow", `{}`, `{"command":"job"}`)
@@ -67,7 +67,8 @@ func stopWithWork(t *testing.T, f *testFleet, s *fleetServer) {
 	began := time.Now()
 	f.request(s, http.MethodPost, "delays/messages", `{"messages":[{"body":"delayed","delay":100}]}`)
 	f.send(s, "backlog", "first 6s", "second")
-	f.send(s, "slow", "aborted 20s") // keeps the listener open after the dispatchers have stopped
+	f.send(s, "slow", "aborted 25s") // keeps the listener open after the dispatchers have stopped
+	f.send(s, "long", "finished 19s")
 	f.send(s, "retries", "bad")
 	var closing sync.WaitGroup
 	closing.Go(func() { succeeds(t)(nil, s.Close(t.Context())) })
@@ -82,7 +83,7 @@ func stopWithWork(t *testing.T, f *testFleet, s *fleetServer) {
 
 	for name, want := range map[string]struct{ calls, dueSecond int }{
 		"draining": {1, 1}, "first": {1, 0}, "second": {1, 6}, "late": {1, 6}, "forwarded": {1, 6}, "beside": {1, 6},
-		"aborted": {2, 8}, "bad": {2, 20}, "delayed": {1, 100},
+		"finished": {1, 0}, "aborted": {2, 20}, "bad": {2, 20}, "delayed": {1, 100},
 	} {
 		last := f.wantCalls(name, want.calls)[want.calls-1]
 		if delay := last.Sub(began) - time.Duration(want.dueSecond)*time.Second; delay.Abs() > 3*time.Second {
@@ -97,7 +98,7 @@ func TestHandoverWaitsForTheNextServer(t *testing.T) {
 		f.enableSignals()
 		s := f.addServer()
 		f.addTrigger(s, "t", `{}`, `{"command":"job"}`)
-		f.send(s, "t", "aborted 20s")
+		f.send(s, "t", "aborted 25s")
 		succeeds(t)(nil, s.Close(t.Context()))
 		time.Sleep(time.Minute)
 		f.addServer()

@@ -103,7 +103,7 @@ func TestCloseAbortsTheCallsOfAReplacedGeneration(t *testing.T) {
 		f.interrupt(outage{restarts: true}, time.Second)
 		began := time.Now()
 		succeeds(t)(nil, s.Close(t.Context()))
-		if took := time.Since(began); took > fleetDrainDelay+4*time.Second || f.aborted != 1 {
+		if took := time.Since(began); took > fleetDrainDelay+16*time.Second || f.aborted != 1 {
 			t.Errorf("Close took %v and aborted %d calls, want one abort after the grace period", took, f.aborted)
 		}
 		f.send(f.addServer(), "t", "next")

@@ -11,6 +11,10 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/target"
 )
 
+// sharedStopGrace is the default of trigger.Hooks.StopGrace on shared storage. Other servers take over meanwhile, so waiting for
+// running calls delays nothing. The whole stop must still fit into the 30 seconds that supervisors commonly allow.
+const sharedStopGrace = 15 * time.Second
+
 // triggerRunner runs a server's triggers and records their metrics.
 type triggerRunner struct {
 	targets *target.Targets
@@ -29,6 +33,9 @@ func (s *Server) newTriggerRunner() *triggerRunner {
 	options.BaseURL = cmp.Or(options.BaseURL, o.baseURL(), s.url)
 	options.SNSLinkURL = cmp.Or(options.SNSLinkURL, o.PublicURL)
 	options.Account = cmp.Or(options.Account, o.AWSAccount)
+	if o.Profile.Shared {
+		options.StopGrace = cmp.Or(options.StopGrace, sharedStopGrace)
+	}
 	runner := &triggerRunner{targets: target.New(options), calls: s.metrics.triggerCalls, grace: options.StopGrace, done: make(chan struct{})}
 	runner.lifetime, runner.stop = context.WithCancel(s.dispatching)
 	return runner

@@ -14,6 +14,9 @@ import (
 // restartDelay is how long Run waits before it restarts a dispatcher that has failed, unless the store is unavailable.
 const restartDelay = 5 * time.Second
 
+// maxSettleGrace limits how long a store that does not respond delays a stop, after the last calls have been canceled.
+const maxSettleGrace = 5 * time.Second
+
 func (s *Service) stopGrace() time.Duration { return cmp.Or(s.StopGrace, 3*time.Second) }
 
 // runState is what the dispatchers of one call of Run share.
@@ -32,7 +35,7 @@ func (s *Service) Run(ctx context.Context) {
 	defer abort()
 	defer context.AfterFunc(ctx, func() {
 		select {
-		case <-time.After(2 * s.stopGrace()):
+		case <-time.After(s.stopGrace() + min(s.stopGrace(), maxSettleGrace)):
 			abort()
 		case <-calls.Done():
 		}

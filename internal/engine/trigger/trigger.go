@@ -159,7 +159,7 @@ type Hooks struct {
 	// OnCall is called after each call to a target.
 	OnCall func(Call)
 	// StopGrace is how long calls may continue after Run's context ends. The default is 3 s. Run then allows the same
-	// time again for settling them.
+	// time again for settling them, up to 5 s.
 	StopGrace time.Duration
 	// MaxHeldBytes bounds the bodies that a dispatcher holds or is claiming. Targets copy them, so the dispatcher needs
 	// several times as much memory. 0 means DefaultMaxHeldBytes.
