@@ -13,6 +13,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 )
@@ -27,17 +28,17 @@ const (
 	directions
 )
 
-// Proxy forwards connections to one server. It is safe for concurrent use.
+// Proxy forwards connections to a server. It is safe for concurrent use.
 type Proxy struct {
 	// Addr is the proxy's listen address.
 	Addr string
 
-	target string
 	accept net.Listener
 	ends   sync.WaitGroup
 
 	mu      sync.Mutex // guards what follows
 	change  *sync.Cond // signals a change of the fields below
+	targets []string   // the first one gets the next connection
 	stalled [directions]bool
 	cut     bool
 	closed  bool
@@ -53,7 +54,7 @@ func New(t testing.TB, target string) *Proxy {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Proxy{Addr: l.Addr().String(), target: target, accept: l, open: make(map[net.Conn]bool)}
+	p := &Proxy{Addr: l.Addr().String(), targets: []string{target}, accept: l, open: make(map[net.Conn]bool)}
 	p.change = sync.NewCond(&p.mu)
 	p.ends.Go(p.serve)
 	t.Cleanup(func() {
@@ -62,6 +63,17 @@ func New(t testing.TB, target string) *Proxy {
 		p.ends.Wait()
 	})
 	return p
+}
+
+// Redirect sends new connections to the given addresses in turn, as a change of a DNS name does. Open connections stay.
+func (p *Proxy) Redirect(targets ...string) { p.set(func() { p.targets = targets }) }
+
+func (p *Proxy) nextTarget() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	target := p.targets[0]
+	p.targets = slices.Concat(p.targets[1:], p.targets[:1])
+	return target
 }
 
 // Stall holds back traffic in the given directions until Heal.
@@ -103,7 +115,7 @@ func (p *Proxy) serve() {
 
 // join forwards one connection until both of its directions have ended.
 func (p *Proxy) join(client net.Conn) {
-	server, err := new(net.Dialer).DialContext(context.Background(), "tcp", p.target)
+	server, err := new(net.Dialer).DialContext(context.Background(), "tcp", p.nextTarget())
 	if err != nil {
 		_ = client.Close()
 		return
