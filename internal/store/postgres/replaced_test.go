@@ -182,7 +182,8 @@ func TestSwitchToAnotherClusterIsFinal(t *testing.T) {
 			REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC`)
 	}
 	address := servers.FailoverURL(old, next)
-	limited := "postgres://limited:limited" + address[strings.Index(address, "@"):]
+	_, hosts, _ := strings.Cut(address, "@")
+	limited := "postgres://limited:limited@" + hosts
 	processes := []*postgres.DB{serve(t, address), serve(t, limited)}
 	oldAdmin := connect(t, old.URL())
 

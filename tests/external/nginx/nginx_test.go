@@ -98,9 +98,10 @@ func (d *deployment) checkReferences() {
 	if len(claimed) != 1 || string(must(claimed[0].Bytes(d.Context())))+"\n" != body {
 		d.Errorf("claimed %d messages by reference, want the one that was uploaded", len(claimed))
 	}
-	log := string(must(os.ReadFile(d.accessLog)))
 	for _, method := range []string{"PUT ", "GET "} {
-		d.wantContains(log, method+strings.TrimPrefix(d.url, d.origin)+"/v1/objects/")
+		// nginx logs a request only after it has sent the response.
+		request := method + strings.TrimPrefix(d.url, d.origin) + "/v1/objects/"
+		wait.For(d, "nginx to log "+request, func() bool { return strings.Contains(string(must(os.ReadFile(d.accessLog))), request) })
 	}
 }
 
