@@ -148,8 +148,9 @@ func (t *TopicLoss) problem(subject string, now queue.Millis) wire.Problem {
 	}
 	return wire.Problem{
 		Code: wire.ProblemFailoverLoss, Severity: severity, Messages: t.Messages, Since: wire.Time(found),
-		Cause: fmt.Sprintf("A database failover lost at least %d of the acknowledged messages of %s, sent between %s and %s: %s.",
+		Cause: fmt.Sprintf("A database failover or restore lost at least %d of the acknowledged messages of %s, sent between %s and %s: %s.",
 			t.Messages, subject, since, until, strings.Join(ids, ", ")),
-		Action: "Send those messages again. New messages may have their IDs. A synchronous standby prevents such a loss.",
+		Action: "Send those messages again, unless consumers have received them. New messages may have their IDs. " +
+			"A synchronous standby prevents a loss in a failover.",
 	}
 }

@@ -263,7 +263,8 @@ func checkNotifications(c check, arrived bool) Finding {
 func (f *PostgresFacts) checkSchema(c check, version int) Finding {
 	switch {
 	case version == 0:
-		return c.bad(Warn, "check the names of the database and the schema; if they are new, spillway serve creates the schema",
+		return c.bad(Warn, "if a restore is running, wait for it and start no server; otherwise check the names of the database and the schema; "+
+			"if they are new, spillway serve creates the schema",
 			"the database has no Spillway data")
 	case version > postgres.SchemaVersion:
 		return c.bad(Fail, "upgrade Spillway", "version %d is newer than this program's version %d", version, postgres.SchemaVersion)

@@ -46,7 +46,7 @@ func (f *PostgresFacts) checkServer(s *Server) Finding {
 	known := s.Deployment.Failure == nil && f.Deployment.Failure == nil
 	switch {
 	case known && s.Deployment.Value != f.Deployment.Value:
-		return c.bad(Fail, "give doctor the --postgres and --postgres-schema of that server",
+		return c.bad(Fail, "give doctor the --postgres and --postgres-schema of that server, or wait if its database is being restored",
 			"the server belongs to another deployment, so the findings above do not describe its storage")
 	case queue.Is(s.Error, queue.KindDenied):
 		return c.bad(Unknown, ServerFix(s.Error), "not checked: %s", OneLine(s.Error))
