@@ -18,12 +18,6 @@ import (
 const DefaultHistory = 72 * time.Hour
 
 const (
-	// requestTimeout ends a write to the bucket that never returns, and listTimeout a listing of all files with its deletions.
-	requestTimeout = time.Minute
-	listTimeout    = 30 * time.Minute
-	// The pause after a failure doubles from firstPause to maxPause.
-	firstPause = 250 * time.Millisecond
-	maxPause   = 10 * time.Second
 	// maxRestartPause replaces maxPause between generations, because each one uploads a snapshot.
 	maxRestartPause = 10 * time.Minute
 )
@@ -157,26 +151,6 @@ func (s *Shipper) run(ctx context.Context) {
 			return
 		}
 	}
-}
-
-// retry repeats a request to the bucket until it succeeds or ctx ends.
-func (s *Shipper) retry(ctx context.Context, request func(context.Context) error) error {
-	for pause := firstPause; ; pause = min(2*pause, maxPause) {
-		attempt, cancel := context.WithTimeout(ctx, requestTimeout)
-		err := request(attempt)
-		cancel()
-		if err == nil || ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		s.fail(err)
-		if backoff.Sleep(ctx, pause) != nil {
-			return context.Cause(ctx)
-		}
-	}
-}
-
-func (s *Shipper) put(ctx context.Context, name string, data []byte) error {
-	return s.retry(ctx, func(ctx context.Context) error { return s.Bucket.Put(ctx, name, data) })
 }
 
 func formatTime(t queue.Millis) string { return t.Time().UTC().Format("2006-01-02T15:04:05.000Z07:00") }

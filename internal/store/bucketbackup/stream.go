@@ -4,9 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"io"
-	"time"
 
-	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -18,12 +16,10 @@ import (
 const (
 	magic        = "SPLWLOG1"
 	checksumSize = 4
-	// maxFileBytes bounds the memory of a server and of a restore, and lets a file cross a slow link within requestTimeout.
+	// maxFileBytes bounds the memory of a server and of a restore.
 	maxFileBytes = 8 << 20
 	// readAheadFiles is how many files a restore fetches at once.
 	readAheadFiles = 16
-	// readTimeout ends a read that never returns. It is long because the files that are fetched at once share the bandwidth.
-	readTimeout = 10 * time.Minute
 )
 
 // streamWriter cuts a stream into files.
@@ -82,19 +78,6 @@ type fileError struct {
 }
 
 func (e *fileError) Error() string { return "the file " + e.name + " " + e.problem }
-
-// getFile retries for a while, because a restore reads thousands of files, and one failure would discard its progress.
-func getFile(ctx context.Context, bucket Bucket, name string) ([]byte, error) {
-	for pause := firstPause; ; pause *= 2 {
-		attempt, cancel := context.WithTimeout(ctx, readTimeout)
-		file, err := bucket.Get(attempt, name)
-		transient := queue.Is(err, queue.KindUnavailable) || queue.Is(err, queue.KindThrottled) || err != nil && attempt.Err() != nil
-		cancel()
-		if !transient || pause > maxPause || backoff.Sleep(ctx, pause) != nil {
-			return file, err
-		}
-	}
-}
 
 // readFile returns a file's part of its stream.
 func readFile(ctx context.Context, bucket Bucket, name string) ([]byte, error) {
