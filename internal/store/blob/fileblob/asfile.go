@@ -12,7 +12,7 @@ const TempDir = tmpDir
 
 // AsFile returns the file that holds an object of another store: its name relative to the store's folder, its size and
 // its bytes. content must have info.Size bytes. The object gets a file of its own even if it came from a pack originally,
-// because the salt of that pack is lost.
+// so that it can be streamed. An Importer packs it again.
 func AsFile(info blob.Info, content io.Reader) (name string, size int64, file io.Reader) {
 	_, name = fileOf(info.Key)
 	if isPlain(info.Key) {

@@ -157,7 +157,7 @@ func step(s *Store, h *history, rng *rand.Rand, mine []string, name string) []st
 			h.mu.Unlock()
 		}
 		if loc, packed := parseLocation(key); packed && rng.IntN(2) == 0 {
-			_ = s.reclaim(ctx, loc.seq, rng.IntN(4) == 0) // the history must hold even if this fails
+			_ = s.reclaim(ctx, newPackID(loc.seq, 0), rng.IntN(4) == 0) // the history must hold even if this fails
 		}
 		return append(mine[:at], mine[at+1:]...)
 	}

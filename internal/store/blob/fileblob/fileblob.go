@@ -5,7 +5,7 @@
 // Layout of the folder (docs/internals/formats.md, "Local object files"):
 //
 //	LOCK                  locked by the process that uses the folder
-//	packs/<seq>.pack      small objects from Create
+//	packs/<seq>.pack      small objects from Create, or from an Importer
 //	objects/<hh>/<name>   large objects from Create, all from Put, and those from another store's backup
 //	files/…/<name>        objects that other programs read, plain, under their keys
 //	tmp/                  uploads under way; emptied by Open
@@ -135,9 +135,11 @@ type Store struct {
 	reclaimer *reclaimer
 	// holdSem is acquired in full by Hold, and with weight 1 by each change that must wait for holds.
 	holdSem *semaphore.Weighted
+	// lastVariant has the highest variant of each pack number, unless that is 0. Only Open and an Importer change it.
+	lastVariant map[uint32]uint32
 
 	mu        sync.Mutex // guards all below; never held during a file operation
-	packs     map[uint32]*pack
+	packs     map[packID]*pack
 	appenders map[string]*appender
 	lastSeq   uint32
 	closed    bool
@@ -155,7 +157,7 @@ func Open(dir string, clock queue.Clock, opts Options) (*Store, error) {
 	}
 	s := &Store{
 		dir: dir, disk: opts.disk, clock: clock, opts: opts, holdSem: semaphore.NewWeighted(holdWeight),
-		packs: map[uint32]*pack{}, appenders: map[string]*appender{},
+		packs: map[packID]*pack{}, appenders: map[string]*appender{}, lastVariant: map[uint32]uint32{},
 	}
 	if s.disk == nil {
 		s.disk = osDisk{dir}
@@ -173,8 +175,8 @@ func Open(dir string, clock queue.Clock, opts Options) (*Store, error) {
 	if err = s.load(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
-	for _, seq := range slices.Sorted(maps.Keys(s.packs)) {
-		s.reclaimer.schedule(seq, startDelay)
+	for _, id := range slices.Sorted(maps.Keys(s.packs)) {
+		s.reclaimer.schedule(id, startDelay)
 	}
 	return s, nil
 }
@@ -312,17 +314,22 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader, want blob.Expe
 // Delete implements blob.Store. It blocks during a Hold. If a sync fails it returns OutcomeUnknown, and any number of
 // the keys may have been deleted.
 func (s *Store) Delete(ctx context.Context, keys ...string) error {
-	packed := map[uint32][]location{}
+	packed := map[packID][]location{}
 	var files []string
 	for _, key := range keys {
 		if err := blob.ValidateKey("key", key); err != nil {
 			return err
 		}
-		loc, ok := parseLocation(key)
-		if ok {
-			packed[loc.seq] = append(packed[loc.seq], loc)
+		inPack := false
+		if loc, ok := parseLocation(key); ok {
+			// Removed packs count too, because their removal may not be durable yet.
+			for id := range s.packIDs(loc.seq) {
+				packed[id] = append(packed[id], loc)
+				p := s.pack(id)
+				inPack = inPack || p != nil && p.mayHold(loc)
+			}
 		}
-		if !ok || !s.hasPackOf(loc) {
+		if !inPack {
 			files = append(files, key)
 		}
 	}
@@ -336,8 +343,8 @@ func (s *Store) Delete(ctx context.Context, keys ...string) error {
 		return err
 	}
 	defer done()
-	for seq, locs := range packed {
-		if err := s.deletePacked(seq, locs); err != nil {
+	for id, locs := range packed {
+		if err := s.deletePacked(id, locs); err != nil {
 			return s.recordWrite(err)
 		}
 	}

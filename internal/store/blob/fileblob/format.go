@@ -19,6 +19,7 @@ import (
 const (
 	packMagic      = "SPLWPCK1"
 	compactedMagic = "SPLWPCK2"
+	importedMagic  = "SPLWPCK3"
 	entryMagic     = "SPE1"
 	packHeader     = 256
 	entryHeader    = 64
@@ -48,14 +49,24 @@ type packInfo struct {
 	salt [saltBytes]byte
 	// compacted means that entries may have moved or vanished, so that keys are resolved through an index.
 	compacted bool
+	// imported means that an Importer wrote the pack. Its keys were issued with other salts, so each entry stores its
+	// key's check. Such a pack is always compacted.
+	imported bool
+}
+
+func (p *packInfo) magic() string {
+	switch {
+	case p.imported:
+		return importedMagic
+	case p.compacted:
+		return compactedMagic
+	}
+	return packMagic
 }
 
 func (p *packInfo) encode() []byte {
 	b := make([]byte, packHeader)
-	copy(b, packMagic)
-	if p.compacted {
-		copy(b, compactedMagic)
-	}
+	copy(b, p.magic())
 	binary.LittleEndian.PutUint32(b[8:], p.seq)
 	binary.LittleEndian.PutUint32(b[12:], uint32(len(p.prefix)))
 	binary.LittleEndian.PutUint64(b[16:], uint64(p.created))
@@ -67,16 +78,17 @@ func (p *packInfo) encode() []byte {
 
 func decodePack(b []byte) (packInfo, bool) {
 	var p packInfo
-	if len(b) != packHeader || (string(b[:8]) != packMagic && string(b[:8]) != compactedMagic) ||
-		binary.LittleEndian.Uint32(b[packHeader-4:]) != blob.CRC32C(b[:packHeader-4]) {
+	if len(b) != packHeader || binary.LittleEndian.Uint32(b[packHeader-4:]) != blob.CRC32C(b[:packHeader-4]) {
 		return p, false
 	}
-	p.compacted = string(b[:8]) == compactedMagic
+	magic := string(b[:8])
+	p.imported = magic == importedMagic
+	p.compacted = p.imported || magic == compactedMagic
 	p.seq = binary.LittleEndian.Uint32(b[8:])
 	n := binary.LittleEndian.Uint32(b[12:])
 	p.created = queue.Millis(binary.LittleEndian.Uint64(b[16:]))
 	copy(p.salt[:], b[24:])
-	if n > blob.MaxKeyBytes-blob.MaxKeySuffixBytes {
+	if magic != p.magic() || n > blob.MaxKeyBytes-blob.MaxKeySuffixBytes {
 		return p, false
 	}
 	p.prefix = string(b[56 : 56+n])
@@ -91,6 +103,7 @@ type entry struct {
 	size    int64 // length of the data in bytes
 	sum     uint32
 	created queue.Millis
+	check   [checkChars]byte // the end of the key in an imported pack; otherwise zero
 	deleted bool
 }
 
@@ -117,6 +130,7 @@ func (e *entry) encode(b []byte, salt *[saltBytes]byte) {
 	binary.LittleEndian.PutUint32(b[28:], e.sum)
 	binary.LittleEndian.PutUint64(b[32:], uint64(e.pos))
 	binary.LittleEndian.PutUint64(b[40:], uint64(e.created))
+	copy(b[48:], e.check[:])
 	tag := entryTag(salt, b)
 	copy(b[entryHeader-tagBytes:], tag[:])
 	b[stateAt] = stateLive
@@ -155,6 +169,7 @@ func (p *packInfo) decodeEntry(b []byte, at int64) (entry, bool) {
 		sum:     binary.LittleEndian.Uint32(b[28:]),
 		pos:     int64(binary.LittleEndian.Uint64(b[32:])),
 		created: queue.Millis(binary.LittleEndian.Uint64(b[40:])),
+		check:   [checkChars]byte(b[48:]),
 		deleted: b[stateAt] == stateDeleted,
 	}
 	ok := bytes.Equal(tag[:], b[entryHeader-tagBytes:entryHeader]) && queue.ValidID(e.nonce)
@@ -184,7 +199,11 @@ const (
 // key renders the key of e in a pack. Fixed widths make key order the order of packs and positions.
 func (p *packInfo) key(e *entry) string {
 	loc := location{prefix: p.prefix, seq: p.seq, pos: e.pos, size: e.size, nonce: e.nonce}
-	loc.check = loc.checkFor(&p.salt)
+	if p.imported {
+		loc.check = string(e.check[:])
+	} else {
+		loc.check = loc.checkFor(&p.salt)
+	}
 	return loc.String()
 }
 

@@ -11,7 +11,7 @@ type handles struct {
 	disk disk
 
 	mu   sync.Mutex // guards open, and the refs of every handle
-	open lru.Unsynchronized[uint32, *handle]
+	open lru.Unsynchronized[packID, *handle]
 }
 
 // handle is a reference-counted open pack. It is closed once it has no users and has left the cache.
@@ -22,7 +22,7 @@ type handle struct {
 }
 
 func newHandles(d disk, limit int) *handles {
-	open := lru.NewUnsynchronized(limit, func(_ uint32, h *handle) { h.unref() })
+	open := lru.NewUnsynchronized(limit, func(_ packID, h *handle) { h.unref() })
 	return &handles{disk: d, open: open}
 }
 
@@ -33,18 +33,18 @@ func (hs *handles) count() int {
 }
 
 // acquire returns an open handle for a pack, which the caller must release. Disk errors are returned unwrapped.
-func (hs *handles) acquire(seq uint32) (*handle, error) {
+func (hs *handles) acquire(id packID) (*handle, error) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	h, ok := hs.open.Get(seq)
+	h, ok := hs.open.Get(id)
 	if !ok {
 		// Opening under the lock delays other callers by microseconds, but ensures that a pack is opened only once.
-		f, err := hs.disk.Open(packName(seq), false)
+		f, err := hs.disk.Open(packName(id), false)
 		if err != nil {
 			return nil, err
 		}
 		h = &handle{owner: hs, f: f, refs: 1}
-		hs.open.Add(seq, h)
+		hs.open.Add(id, h)
 	}
 	h.refs++
 	return h, nil
@@ -65,10 +65,10 @@ func (h *handle) release() {
 }
 
 // evict drops the handle of a removed pack from the cache.
-func (hs *handles) evict(seq uint32) {
+func (hs *handles) evict(id packID) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	hs.open.Remove(seq)
+	hs.open.Remove(id)
 }
 
 func (hs *handles) close() {

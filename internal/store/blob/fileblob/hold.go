@@ -59,8 +59,8 @@ type listed struct {
 func (s *Store) Files() (*Listing, error) {
 	l := &Listing{s: s}
 	s.mu.Lock()
-	for _, seq := range slices.Sorted(maps.Keys(s.packs)) {
-		p := s.packs[seq]
+	for _, id := range slices.Sorted(maps.Keys(s.packs)) {
+		p := s.packs[id]
 		l.files = append(l.files, listed{p.name(), p, p.limit.Load()})
 	}
 	s.mu.Unlock()

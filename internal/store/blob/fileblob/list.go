@@ -115,12 +115,16 @@ func (s *Store) listPack(p *pack, prefix, after string, n int) (found []blob.Inf
 		if loc.seq > p.seq {
 			return nil, nil
 		}
-		// An authentic key marks the start of an entry, so the scan can resume after that entry.
-		if loc.seq == p.seq && loc.isAuthentic(&p.salt) {
+		switch {
+		case loc.seq < p.seq:
+		case p.imported:
+			from = max(from, loc.pos) // entries of different origins overlap
+		case loc.isAuthentic(&p.salt):
+			// An authentic key marks the start of an entry, so the scan can resume after that entry.
 			from = loc.pos + stride(loc.size)
 		}
 	}
-	h, err := s.handles.acquire(p.seq)
+	h, err := s.handles.acquire(p.id())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

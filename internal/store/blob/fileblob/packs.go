@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
 	"path"
 	"slices"
 	"strings"
@@ -20,6 +21,9 @@ const (
 	tmpDir     = "tmp"
 	packSuffix = ".pack"
 
+	// maxVariants bounds the packs that share a number, all of which a read may have to search.
+	maxVariants = 1 << 12
+
 	// liveUnknown marks a pack from an earlier run whose live entries have not been counted yet.
 	liveUnknown = -1
 )
@@ -29,6 +33,7 @@ const (
 // Lock order: Store.holdSem, reclaimMu, appender.packMu, mu, layoutMu.
 type pack struct {
 	packInfo
+	variant uint32 // see packID
 	// damaged is set if the pack header is unreadable. Reads then return Corrupt, and the pack is never removed.
 	damaged bool
 	// limit is the readable length of the pack: its size at the last successful sync, or at Open.
@@ -48,9 +53,33 @@ type pack struct {
 	gone   bool
 }
 
-func packName(seq uint32) string { return fmt.Sprintf("%s/%08x%s", packsDir, seq, packSuffix) }
+// packID identifies a pack's file. The low half is the number in its keys. The high half is its variant, which is 0
+// except for imported packs whose keys collide: a number can be used again, by the same folder or by another.
+type packID uint64
 
-func (p *pack) name() string { return packName(p.seq) }
+func newPackID(seq, variant uint32) packID { return packID(variant)<<32 | packID(seq) }
+
+func (id packID) seq() uint32     { return uint32(id) }
+func (id packID) variant() uint32 { return uint32(id >> 32) }
+
+func packName(id packID) string {
+	if id.variant() == 0 {
+		return fmt.Sprintf("%s/%08x%s", packsDir, id.seq(), packSuffix)
+	}
+	return fmt.Sprintf("%s/%08x-%x%s", packsDir, id.seq(), id.variant(), packSuffix)
+}
+
+// parsePackName is the inverse of packName for a base name.
+func parsePackName(name string) (id packID, ok bool) {
+	seqDigits, variantDigits, _ := strings.Cut(strings.TrimSuffix(name, packSuffix), "-")
+	seq, _ := parseHex(seqDigits)
+	variant, _ := parseHex(variantDigits)
+	id = newPackID(uint32(seq), uint32(variant))
+	return id, variant < maxVariants && packName(id) == packsDir+"/"+name
+}
+
+func (p *pack) id() packID   { return newPackID(p.seq, p.variant) }
+func (p *pack) name() string { return packName(p.id()) }
 
 func (p *pack) commit(end, entries int64) {
 	p.mu.Lock()
@@ -104,12 +133,11 @@ func (s *Store) load() error {
 		return ioError("read folder", packsDir, err)
 	}
 	for _, name := range names {
-		digits, ok := strings.CutSuffix(name, packSuffix)
-		seq, hex := parseHex(digits)
-		if !ok || !hex || len(digits) != 8 {
+		id, ok := parsePackName(name)
+		if !ok {
 			continue
 		}
-		if err := s.loadPack(uint32(seq)); err != nil {
+		if err := s.loadPack(id); err != nil {
 			return err
 		}
 	}
@@ -144,9 +172,10 @@ func (s *Store) loadShards() error {
 	})
 }
 
-func (s *Store) loadPack(seq uint32) error {
+func (s *Store) loadPack(id packID) error {
+	seq := id.seq()
 	s.lastSeq = max(s.lastSeq, seq)
-	p := &pack{packInfo: packInfo{seq: seq}, live: liveUnknown, sealed: true}
+	p := &pack{packInfo: packInfo{seq: seq}, variant: id.variant(), live: liveUnknown, sealed: true}
 	f, err := s.disk.Open(p.name(), false)
 	if err != nil {
 		return ioError("open pack", p.name(), err)
@@ -182,7 +211,7 @@ func (s *Store) loadPack(seq uint32) error {
 		p.damaged = true
 	}
 	p.limit.Store(size)
-	s.packs[seq] = p
+	s.addPack(p)
 	return nil
 }
 
@@ -191,9 +220,7 @@ func (s *Store) loadPack(seq uint32) error {
 func (s *Store) newPack(prefix string) *pack {
 	p := &pack{}
 	p.prefix, p.created = prefix, s.clock.Millis()
-	a, b := s.opts.IDs.Nonce(), s.opts.IDs.Nonce()
-	copy(p.salt[:], a[:])
-	copy(p.salt[len(a):], b[:])
+	p.salt = s.newSalt()
 	p.limit.Store(packHeader)
 	s.mu.Lock()
 	s.lastSeq++
@@ -202,27 +229,48 @@ func (s *Store) newPack(prefix string) *pack {
 	return p
 }
 
+func (s *Store) newSalt() (salt [saltBytes]byte) {
+	a, b := s.opts.IDs.Nonce(), s.opts.IDs.Nonce()
+	copy(salt[:], a[:])
+	copy(salt[len(a):], b[:])
+	return salt
+}
+
 func (s *Store) addPack(p *pack) {
 	s.mu.Lock()
-	s.packs[p.seq] = p
+	s.packs[p.id()] = p
+	if p.variant > s.lastVariant[p.seq] {
+		s.lastVariant[p.seq] = p.variant
+	}
 	s.mu.Unlock()
 }
 
-func (s *Store) pack(seq uint32) *pack {
+func (s *Store) pack(id packID) *pack {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.packs[seq]
+	return s.packs[id]
 }
 
-// hasPackOf reports whether loc names an entry of one of this store's packs.
-func (s *Store) hasPackOf(loc location) bool {
-	p := s.pack(loc.seq)
-	return p != nil && p.issued(loc)
+// packIDs iterates over the packs that keys with the number seq can be in. Some may have been removed.
+func (s *Store) packIDs(seq uint32) iter.Seq[packID] {
+	return func(yield func(packID) bool) {
+		for variant := range s.lastVariant[seq] + 1 {
+			if !yield(newPackID(seq, variant)) {
+				return
+			}
+		}
+	}
 }
 
-// issued reports whether loc is a key that this pack has issued.
-func (p *pack) issued(loc location) bool {
-	return !p.damaged && p.prefix == loc.prefix && loc.isAuthentic(&p.salt)
+// mayHold reports whether loc is a key that this pack has issued, or may have imported.
+func (p *pack) mayHold(loc location) bool {
+	if p.damaged || p.prefix != loc.prefix {
+		return false
+	}
+	if p.imported {
+		return loc.isImportable()
+	}
+	return loc.isAuthentic(&p.salt)
 }
 
 // packsUnder returns the undamaged packs that may hold keys with prefix, in key order.
@@ -250,7 +298,7 @@ func (s *Store) seal(p *pack) {
 	p.sealed = true
 	p.mu.Unlock()
 	if err := s.removeIfEmpty(p); err != nil {
-		s.reclaimer.schedule(p.seq, reclaimDelay)
+		s.reclaimer.schedule(p.id(), reclaimDelay)
 	}
 }
 
@@ -262,29 +310,47 @@ func (s *Store) removeIfEmpty(p *pack) error {
 	if !p.sealed || p.live != 0 || p.gone {
 		return nil
 	}
-	s.handles.evict(p.seq) // Windows cannot remove an open file
+	s.handles.evict(p.id()) // Windows cannot remove an open file
 	if err := s.disk.Remove(p.name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	s.handles.evict(p.seq) // a handle that a read has opened meanwhile would keep the space in use
-	s.reclaimer.unschedule(p.seq)
+	s.handles.evict(p.id()) // a handle that a read has opened meanwhile would keep the space in use
+	s.reclaimer.unschedule(p.id())
 	p.gone = true
 	s.mu.Lock()
-	delete(s.packs, p.seq)
+	delete(s.packs, p.id())
 	s.mu.Unlock()
 	return nil
 }
 
 // openPacked returns the live entry at loc. Its pack is pinned until the source is released.
 func (s *Store) openPacked(op, key string, loc location) (source, error) {
-	p := s.pack(loc.seq)
+	var failure error
+	for id := range s.packIDs(loc.seq) {
+		src, err := s.openEntry(id, op, key, loc)
+		if err == nil {
+			return src, nil
+		}
+		if !queue.Is(err, queue.KindNotFound) {
+			failure = err
+		}
+	}
+	if failure != nil {
+		return source{}, failure
+	}
+	return source{}, blob.NotFound(op, key)
+}
+
+// openEntry is openPacked for one pack.
+func (s *Store) openEntry(id packID, op, key string, loc location) (source, error) {
+	p := s.pack(id)
 	switch {
 	case p != nil && p.damaged:
 		return source{}, corrupt(op, key, "the header of its pack is damaged", nil)
-	case p == nil || !p.issued(loc):
+	case p == nil || !p.mayHold(loc):
 		return source{}, blob.NotFound(op, key)
 	}
-	h, err := s.handles.acquire(p.seq)
+	h, err := s.handles.acquire(p.id())
 	if errors.Is(err, fs.ErrNotExist) {
 		return source{}, blob.NotFound(op, key) // removed since the map lookup
 	}
@@ -310,7 +376,7 @@ func (s *Store) openPacked(op, key string, loc location) (source, error) {
 	return source{f: h.f, at: e.at + entryHeader, info: e.info(key), packed: true, release: release}, nil
 }
 
-// locate returns the entry of a key that the pack has issued. The entry may be deleted. The pack must be pinned.
+// locate returns the entry of a key that the pack may hold. The entry may be deleted. The pack must be pinned.
 func (p *pack) locate(f file, op, key string, loc location) (entry, error) {
 	at := loc.pos
 	if p.compacted {
@@ -323,13 +389,16 @@ func (p *pack) locate(f file, op, key string, loc location) (entry, error) {
 		}
 		at = int64(p.index.slots[i].at)
 	}
-	if at+stride(loc.size) > p.limit.Load() {
+	if !p.imported && at+stride(loc.size) > p.limit.Load() {
 		// The key is authentic, so the entry was acknowledged and the file has since been truncated.
 		return entry{}, corrupt(op, key, "its pack is shorter than when it was written", nil)
 	}
 	e, ok, err := p.readEntry(f, at)
 	if err != nil {
 		return entry{}, readError(op, key, err)
+	}
+	if ok && p.imported && p.key(&e) != key {
+		return entry{}, blob.NotFound(op, key) // forged, or in another variant
 	}
 	if !ok || e.nonce != loc.nonce || e.size != loc.size {
 		return entry{}, corrupt(op, key, "the header of its entry is damaged", nil)
@@ -350,25 +419,25 @@ func (e *entry) info(key string) blob.Info {
 
 // deletePacked marks entries of one pack deleted, in place, and syncs once. If the pack has been removed, it syncs the
 // removal instead.
-func (s *Store) deletePacked(seq uint32, locs []location) error {
+func (s *Store) deletePacked(id packID, locs []location) error {
 	const op = "delete objects"
-	p := s.pack(seq)
+	p := s.pack(id)
 	if p == nil {
-		return s.syncRemoval(seq)
+		return s.syncRemoval(id)
 	}
-	h, err := s.handles.acquire(seq)
+	h, err := s.handles.acquire(id)
 	if errors.Is(err, fs.ErrNotExist) {
-		return s.syncRemoval(seq)
+		return s.syncRemoval(id)
 	}
 	if err != nil {
-		return ioError(op, packName(seq), err)
+		return ioError(op, packName(id), err)
 	}
 	defer h.release()
 	p.reclaimMu.RLock()
 	defer p.reclaimMu.RUnlock()
 	marked, err := s.markDeleted(p, h, locs)
 	if marked {
-		s.reclaimer.schedule(seq, reclaimDelay)
+		s.reclaimer.schedule(id, reclaimDelay)
 		if syncErr := s.sync(h.f); syncErr != nil {
 			p.syncFailed.Store(true)
 			return unknownOutcome(op, p.name(), errors.Join(err, syncErr))
@@ -377,8 +446,8 @@ func (s *Store) deletePacked(seq uint32, locs []location) error {
 	if err != nil {
 		return err
 	}
-	if !marked && s.pack(seq) == nil { // removed since the first lookup
-		return s.syncRemoval(seq)
+	if !marked && s.pack(id) == nil { // removed since the first lookup
+		return s.syncRemoval(id)
 	}
 	_ = s.removeIfEmpty(p) // the reclaimer retries
 	return nil
@@ -386,9 +455,9 @@ func (s *Store) deletePacked(seq uint32, locs []location) error {
 
 // syncRemoval makes the removal of a pack durable. The caller may be retrying a deletion whose sync failed. Without this
 // sync, a power failure could restore the pack with the entry not marked as deleted.
-func (s *Store) syncRemoval(seq uint32) error {
+func (s *Store) syncRemoval(id packID) error {
 	if err := s.syncDir(packsDir); err != nil {
-		return unknownOutcome("delete objects", packName(seq), err)
+		return unknownOutcome("delete objects", packName(id), err)
 	}
 	return nil
 }
@@ -415,7 +484,7 @@ func (s *Store) markDeleted(p *pack, h *handle, locs []location) (marked bool, e
 	}
 	defer p.unpin()
 	for _, loc := range locs {
-		if !p.issued(loc) {
+		if !p.mayHold(loc) {
 			continue
 		}
 		key := loc.String()

@@ -34,37 +34,37 @@ type reclaimer struct {
 	ctx    context.Context // ends at Close
 	cancel context.CancelFunc
 
-	mu    sync.Mutex           // guards the fields below
-	due   map[uint32]time.Time // by pack number
-	timer *time.Timer          // not nil while a run is scheduled or in progress
+	mu    sync.Mutex // guards the fields below
+	due   map[packID]time.Time
+	timer *time.Timer // not nil while a run is scheduled or in progress
 }
 
 func newReclaimer(s *Store) *reclaimer {
-	r := &reclaimer{s: s, due: map[uint32]time.Time{}}
+	r := &reclaimer{s: s, due: map[packID]time.Time{}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
 
 // schedule makes a pack due after delay, unless it is due earlier.
-func (r *reclaimer) schedule(seq uint32, delay time.Duration) {
+func (r *reclaimer) schedule(id packID, delay time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.s.opts.ReadOnly || r.ctx.Err() != nil {
 		return
 	}
 	due := time.Now().Add(delay)
-	if old, ok := r.due[seq]; !ok || due.Before(old) {
-		r.due[seq] = due
+	if old, ok := r.due[id]; !ok || due.Before(old) {
+		r.due[id] = due
 	}
 	if r.timer == nil {
 		r.timer = time.AfterFunc(firstPoll, r.run)
 	}
 }
 
-func (r *reclaimer) unschedule(seq uint32) {
+func (r *reclaimer) unschedule(id packID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.due, seq)
+	delete(r.due, id)
 }
 
 // stop cancels the timer, and ends a run in progress after its current step.
@@ -85,32 +85,32 @@ func (r *reclaimer) run() {
 	}
 	defer done()
 	short := r.s.opts.Volume.RecentlyShort()
-	for _, seq := range r.duePacks(short) {
-		r.unschedule(seq)
-		err := r.s.reclaim(r.ctx, seq, short)
+	for _, id := range r.duePacks(short) {
+		r.unschedule(id)
+		err := r.s.reclaim(r.ctx, id, short)
 		if r.ctx.Err() != nil {
 			return
 		}
 		if err == nil {
 			continue
 		}
-		r.schedule(seq, retryDelay)
+		r.schedule(id, retryDelay)
 		if !isFull(err) { // a full disk has its own alert
-			r.s.opts.Logger.Warn("the space of deleted objects was not reclaimed; will retry", "error", ioError(op, packName(seq), err))
+			r.s.opts.Logger.Warn("the space of deleted objects was not reclaimed; will retry", "error", ioError(op, packName(id), err))
 		}
 	}
 	r.rearm()
 }
 
-func (r *reclaimer) duePacks(short bool) []uint32 {
+func (r *reclaimer) duePacks(short bool) []packID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var packs []uint32
+	var packs []packID
 	now := time.Now()
-	for seq, due := range r.due {
+	for id, due := range r.due {
 		// The wall clock counts too, because the monotonic clock stops while the machine is suspended.
 		if short || !due.After(now) || !due.Round(0).After(now) {
-			packs = append(packs, seq)
+			packs = append(packs, id)
 		}
 	}
 	slices.Sort(packs)
@@ -136,13 +136,13 @@ func (r *reclaimer) rearm() {
 
 // reclaim erases the deleted entries of a pack, and frees their space where that is worth the copying. Reads and
 // appends continue meanwhile. Disk errors are returned unwrapped.
-func (s *Store) reclaim(ctx context.Context, seq uint32, short bool) error {
+func (s *Store) reclaim(ctx context.Context, id packID, short bool) error {
 	leave, err := s.acquireHoldSem(ctx, "reclaim space", 1)
 	if err != nil {
 		return err
 	}
 	defer leave()
-	p := s.pack(seq)
+	p := s.pack(id)
 	if p == nil || p.damaged {
 		return nil
 	}

@@ -152,7 +152,7 @@ func (f *packFixture) wantReclaimed() {
 	for _, key := range f.liveKeys() {
 		live += stride(int64(len(f.stored[key])))
 	}
-	if got, limit := int64(len(f.packBytes())), live*7/6+min(live, packHeader); got > limit {
+	if got, limit := int64(len(f.packBytes())), live*7/6+min(live, 1)*packHeader; got > limit {
 		f.t.Fatalf("the packs have %d bytes, want at most %d", got, limit)
 	}
 }
