@@ -41,13 +41,16 @@ func Open(ctx context.Context, url string, config cloud.BucketConfig) (bucketbac
 	if err != nil {
 		return nil, err
 	}
-	config.Name = name
+	config.Name, config.Backup = name, true
 	store, err := cloud.OpenBucket(ctx, config)
 	if err != nil {
 		return nil, err
 	}
-	return explainingBucket{&bucket{store: store, prefix: prefix}, name}, nil
+	return explainingBucket{&bucket{store: store, prefix: prefix}, name, formatURL(name, prefix)}, nil
 }
+
+// formatURL returns the normalized URL, which has no trailing slash.
+func formatURL(name, prefix string) string { return strings.TrimSuffix(Scheme+name+"/"+prefix, "/") }
 
 // parseURL omits the URL from its errors, because a malformed one might contain credentials.
 func parseURL(url string) (name, prefix string, _ error) {

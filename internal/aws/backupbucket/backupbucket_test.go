@@ -171,3 +171,14 @@ func TestMalformedURLsAreRejectedWithoutRepeatingThem(t *testing.T) {
 		}
 	}
 }
+
+func TestStringIsTheNormalizedURL(t *testing.T) {
+	server := fakes3.Serve(t, http.NotFoundHandler())
+	for path, want := range map[string]string{"": "s3://backups", "/": "s3://backups", "/a/b": "s3://backups/a/b", "/a/b/": "s3://backups/a/b"} {
+		lazy, err := OpenLazily("s3://backups"+path, cloud.BucketConfig{Endpoint: server.Endpoint})
+		must(t, err)
+		if eager := open(t, server, path); fmt.Sprint(eager) != want || fmt.Sprint(lazy) != want {
+			t.Errorf("got %v and %v, want %s", eager, lazy, want)
+		}
+	}
+}

@@ -13,9 +13,12 @@ import (
 // explainingBucket replaces the errors of the SDK with short ones that say what to do, because operators read them in
 // spillway status and in the log.
 type explainingBucket struct {
-	bucket bucketbackup.Bucket
-	name   string
+	bucket    bucketbackup.Bucket
+	name, url string
 }
+
+// String returns the normalized URL.
+func (b explainingBucket) String() string { return b.url }
 
 func (b explainingBucket) Put(ctx context.Context, name string, data []byte) error {
 	return cloud.ExplainBucketError(b.bucket.Put(ctx, name, data), "write to bucket", b.name)

@@ -12,14 +12,16 @@ import (
 
 // OpenLazily is Open for a server, which must start and reload while the provider of its credentials is down. It only validates
 // its arguments. The other errors of Open come from the requests, each of which tries to open the bucket until one succeeds.
-func OpenLazily(url string, config cloud.BucketConfig) (_ bucketbackup.Bucket, err error) {
-	if config.Name, _, err = parseURL(url); err != nil {
+func OpenLazily(url string, config cloud.BucketConfig) (bucketbackup.Bucket, error) {
+	name, prefix, err := parseURL(url)
+	if err != nil {
 		return nil, err
 	}
+	config.Name = name
 	if err := config.Validate(); err != nil {
 		return nil, err
 	}
-	return &lazyBucket{url: url, config: config}, nil
+	return &lazyBucket{url: formatURL(name, prefix), config: config}, nil
 }
 
 type lazyBucket struct {
@@ -27,6 +29,9 @@ type lazyBucket struct {
 	config cloud.BucketConfig
 	opened atomic.Pointer[bucketbackup.Bucket]
 }
+
+// String returns the normalized URL.
+func (l *lazyBucket) String() string { return l.url }
 
 // open takes no lock, so that each caller's context bounds its wait. Opening twice is harmless.
 func (l *lazyBucket) open(ctx context.Context) (bucketbackup.Bucket, error) {

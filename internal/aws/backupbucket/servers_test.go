@@ -40,7 +40,7 @@ func testServer(t *testing.T, server servers.Bucket) {
 	wantFailures(t, server, queue.KindDenied, "the credentials were rejected")
 }
 
-// testDamageInTransit shows why a backup pays for Content-MD5 without TLS: SeaweedFS verifies no other checksum of a request.
+// testDamageInTransit shows why a backup pays for Content-MD5: SeaweedFS verifies no other checksum of a request.
 func testDamageInTransit(t *testing.T, server servers.Bucket) {
 	target, err := url.Parse(server.Endpoint)
 	if err != nil {

@@ -5,14 +5,18 @@ package cloud
 import (
 	"context"
 	"errors"
+	"net/http"
 	"net/url"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/credentials/ec2rolecreds"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/lib/stall"
 	"github.com/spillway-mq/spillway/internal/store/blob/s3blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -32,6 +36,9 @@ type BucketConfig struct {
 	// PathStyle puts the bucket's name into the path of URLs (true) or into the host name (false). If it is nil, Endpoint
 	// and PublicEndpoint use path style, and AWS_ENDPOINT_URL does so only if its host is an IP address or localhost.
 	PathStyle *bool
+	// Backup is set for the bucket of a continuous backup. It may be behind a slow link, and no client waits for it, so a request
+	// times out only when it makes no progress.
+	Backup bool
 }
 
 const (
@@ -39,6 +46,8 @@ const (
 	defaultRegion = "us-east-1"
 	// instanceRoleTimeout bounds the wait for the credentials of an EC2 instance's role. Outside EC2 nothing responds.
 	instanceRoleTimeout = 2 * time.Second
+	// backupStallTimeout is how long a request for a backup may make no progress. Package stall extends it during a transfer.
+	backupStallTimeout = 20 * time.Second
 )
 
 // OpenBucket returns the store for a bucket, using the standard AWS credentials. It sends no request to the store: call
@@ -52,6 +61,10 @@ func OpenBucket(ctx context.Context, c BucketConfig) (*s3blob.Store, error) {
 	if err != nil {
 		return nil, err
 	}
+	return newBucket(ctx, cfg, c)
+}
+
+func newBucket(ctx context.Context, cfg aws.Config, c BucketConfig) (_ *s3blob.Store, err error) {
 	cfg.Retryer = func() aws.Retryer { return retryer(defaultAttempts) }
 	options := s3.NewFromConfig(cfg, pathStyle(cfg), c.addressing(c.Endpoint)).Options()
 	if options.Region == "" {
@@ -63,10 +76,25 @@ func OpenBucket(ctx context.Context, c BucketConfig) (*s3blob.Store, error) {
 	if options.Credentials, err = requireCredentials(ctx, cfg.Credentials, c.Name); err != nil {
 		return nil, err
 	}
-	return s3blob.New(s3.New(options), c.Name, s3blob.Options{
+	storeOptions := s3blob.Options{
 		PresignClient:     s3.New(options, c.addressing(c.PublicEndpoint)),
 		FallbackChecksums: options.BaseEndpoint != nil,
-	})
+	}
+	if c.Backup {
+		options.HTTPClient, storeOptions.StallTimeout = reportingProgress(options.HTTPClient), backupStallTimeout
+	}
+	return s3blob.New(s3.New(options, compatibleRequests(c.Backup)), c.Name, storeOptions)
+}
+
+// reportingProgress returns a client that leaves timeouts to package stall. The timeouts that it removes would expire while an
+// upload is still draining from the socket's buffer.
+func reportingProgress(client s3.HTTPClient) s3.HTTPClient {
+	if buildable, ok := client.(*awshttp.BuildableClient); ok {
+		client = buildable.WithReadTimeout(0).WithTransportOptions(func(t *http.Transport) {
+			t.ResponseHeaderTimeout, t.TLSHandshakeTimeout = 0, backupStallTimeout
+		})
+	}
+	return smithyhttp.ClientDoFunc(func(r *http.Request) (*http.Response, error) { return stall.Do(r, client.Do) })
 }
 
 // Validate returns Invalid if the name is missing or an endpoint is malformed.

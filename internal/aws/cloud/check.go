@@ -9,6 +9,7 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/lib/stall"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -133,7 +134,7 @@ func explain(err error, op, subject, denied string) *queue.Error {
 		e.Message = "it holds records of another program, or of a newer version of this one"
 	case code == "PermanentRedirect", code == "IllegalLocationConstraintException", code == "AuthorizationHeaderMalformed":
 		e.Kind, e.Message = queue.KindInvalid, "it is in another region"
-	case errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, stall.ErrTimeout):
 		// Drop the cause: the CLI would mistake the deadline for one of its own.
 		e.Kind, e.Message, e.Err = queue.KindUnavailable, "no response in time", nil
 	case strings.Contains(err.Error(), "get identity: "):

@@ -5,15 +5,16 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
+	"github.com/spillway-mq/spillway/internal/lib/stall"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
-	// readTimeout ends a read that never returns. It is long because the files that are fetched at once share the bandwidth.
-	readTimeout = 10 * time.Minute
-	// requestTimeout ends a write to the bucket that never returns, and listTimeout a listing of all files with its deletions.
+	// These limit the time without progress (package stall). A Bucket that reports none must finish within them: requestTimeout
+	// for a write, listTimeout for a listing of all files with its deletions, and readTimeout for a read, which shares the link with others.
 	requestTimeout = time.Minute
 	listTimeout    = 30 * time.Minute
+	readTimeout    = 10 * time.Minute
 	// The pause after a failure doubles from firstPause to maxPause.
 	firstPause = 250 * time.Millisecond
 	maxPause   = 10 * time.Second
@@ -22,10 +23,10 @@ const (
 // getFile retries for a while, because a restore reads thousands of files, and one failure would discard its progress.
 func getFile(ctx context.Context, bucket Bucket, name string) ([]byte, error) {
 	for pause := firstPause; ; pause *= 2 {
-		attempt, cancel := context.WithTimeout(ctx, readTimeout)
+		attempt, end := stall.Watch(ctx, readTimeout)
 		file, err := bucket.Get(attempt, name)
-		transient := queue.Is(err, queue.KindUnavailable) || queue.Is(err, queue.KindThrottled) || err != nil && attempt.Err() != nil
-		cancel()
+		end(&err)
+		transient := queue.Is(err, queue.KindUnavailable) || queue.Is(err, queue.KindThrottled)
 		if !transient || pause > maxPause || backoff.Sleep(ctx, pause) != nil {
 			return file, err
 		}
@@ -35,9 +36,9 @@ func getFile(ctx context.Context, bucket Bucket, name string) ([]byte, error) {
 // retry repeats a request to the bucket until it succeeds or ctx ends.
 func (s *Shipper) retry(ctx context.Context, request func(context.Context) error) error {
 	for pause := firstPause; ; pause = min(2*pause, maxPause) {
-		attempt, cancel := context.WithTimeout(ctx, requestTimeout)
+		attempt, end := stall.Watch(ctx, requestTimeout)
 		err := request(attempt)
-		cancel()
+		end(&err)
 		if err == nil || ctx.Err() != nil {
 			return context.Cause(ctx)
 		}

@@ -32,7 +32,7 @@
 //	Open, a span       2 gets (Head, then the bytes)
 //	Head               1 get
 //	List               1 put
-//	Delete             free; one request for each 1,000 keys
+//	Delete             free; one request for each 1,000 keys, or for each key if the store has no DeleteObjects
 //	PresignPut/Get     none
 //
 // A write whose condition failed or whose outcome is unknown costs one more get.

@@ -10,7 +10,6 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // tokenSeparator separates the last key from S3's continuation token in Page.Resume. Other programs may put keys with spaces
@@ -22,7 +21,7 @@ const tokenSeparator = "\x00"
 // skipped within any timeout.
 func (s *Store) List(ctx context.Context, prefix, after string, limit int) (_ blob.Page, err error) {
 	const op = "list objects"
-	ctx, end := queue.StoreOperation(ctx, 0)
+	ctx, end := s.withTimeout(ctx, 0)
 	defer end(&err)
 	if err := blob.ValidateLimit(limit); err != nil {
 		return blob.Page{}, err

@@ -2,14 +2,11 @@ package s3blob
 
 import (
 	"context"
-	"strings"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Overwrite stores data under key with one unconditional request, so it also works on stores that fail Probe. It is not part
@@ -19,14 +16,14 @@ func (s *Store) Overwrite(ctx context.Context, key string, data []byte) (err err
 	if err := validateCall(ctx, op, key); err != nil {
 		return err
 	}
-	ctx, end := queue.StoreOperation(ctx, int64(len(data)))
+	ctx, end := s.withTimeout(ctx, int64(len(data)))
 	defer end(&err)
 	o := s.newObject(op, key)
 	o.sum, o.sumKnown = blob.CRC32C(data), true
 	in := s.overwriteInput(o, data)
-	// MD5 takes as much CPU time as the rest of the upload, and TLS already protects the body in transit.
-	if !strings.HasPrefix(aws.ToString(s.client.Options().BaseEndpoint), "https:") {
-		in.ContentMD5 = s.contentMD5(data)
+	if s.fallbackChecksums {
+		// Some stores reject x-amz-checksum headers, and a bucket with object lock requires a checksum. MD5 works for both.
+		in.ChecksumCRC32C, in.ContentMD5 = nil, s.contentMD5(data)
 	}
 	w := &attemptTracker{}
 	out, err := s.client.PutObject(ctx, in, callOptions(w), withUnsignedPayload)

@@ -40,7 +40,7 @@ func (s *Store) Get(ctx context.Context, key string, span blob.Span, dst []byte)
 	if span.Whole() {
 		size = queue.MaxClaimBytes // not known yet
 	}
-	ctx, end := queue.StoreOperation(ctx, size)
+	ctx, end := s.withTimeout(ctx, size)
 	defer end(&err)
 	if !span.Whole() && span.Len == 0 {
 		// HTTP cannot express an empty range.

@@ -10,6 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
+	"github.com/spillway-mq/spillway/internal/lib/stall"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -44,6 +45,9 @@ type Options struct {
 	// FallbackChecksums supports stores that ignore CRC32C checksums, such as SeaweedFS. Every write then also has a
 	// Content-MD5 header for the store to verify, and keeps the CRC32C in the object's metadata.
 	FallbackChecksums bool
+	// StallTimeout replaces the deadline of Get, Overwrite, List and Delete, which assumes a fast link, with a limit on the time
+	// without progress. The client must send its requests through stall.Do. 0 means the deadline of queue.StoreOperation.
+	StallTimeout time.Duration
 }
 
 // Store implements blob.Store and blob.Presigner. Safe for concurrent use.
@@ -57,6 +61,7 @@ type Store struct {
 	partBytes   int64
 
 	fallbackChecksums bool
+	stallTimeout      time.Duration
 }
 
 var (
@@ -92,7 +97,16 @@ func New(client *s3.Client, bucket string, opts Options) (*Store, error) {
 	return &Store{
 		client: client, presigner: newPresignClient(opts.PresignClient, opts.Clock), credentials: client.Options().Credentials,
 		bucket: aws.String(bucket), ids: opts.IDs, clock: opts.Clock, partBytes: opts.PartBytes, fallbackChecksums: opts.FallbackChecksums,
+		stallTimeout: opts.StallTimeout,
 	}, nil
+}
+
+// withTimeout bounds a call that transfers size bytes.
+func (s *Store) withTimeout(ctx context.Context, size int64) (_ context.Context, end func(*error)) {
+	if s.stallTimeout > 0 {
+		return stall.Watch(ctx, s.stallTimeout)
+	}
+	return queue.StoreOperation(ctx, size)
 }
 
 // callOptions returns the options for one SDK call, whose attempts w tracks.
@@ -154,48 +168,4 @@ func (s *Store) head(ctx context.Context, op, key string) (_ header, err error) 
 	}}
 	h.info.CRC32C, h.hasSum = storedSum(key, out.ChecksumCRC32C, out.Metadata)
 	return h, nil
-}
-
-// Delete implements blob.Store.
-func (s *Store) Delete(ctx context.Context, keys ...string) error {
-	const op = "delete objects"
-	for _, key := range keys {
-		if err := blob.ValidateKey("key", key); err != nil {
-			return err
-		}
-	}
-	for len(keys) > 0 {
-		if err := blob.Canceled(ctx, op, ""); err != nil {
-			return err
-		}
-		n := min(len(keys), deleteBatch)
-		if err := s.deleteChunk(call{ctx, op, keys[0], writing}, keys[:n]); err != nil {
-			return err
-		}
-		keys = keys[n:]
-	}
-	return nil
-}
-
-func (s *Store) deleteChunk(c call, keys []string) (err error) {
-	ctx, end := queue.StoreOperation(c.ctx, 0)
-	defer end(&err)
-	c.ctx = ctx
-	ids := make([]types.ObjectIdentifier, len(keys))
-	for i := range keys {
-		ids[i].Key = &keys[i]
-	}
-	w := &attemptTracker{}
-	out, err := s.client.DeleteObjects(ctx, &s3.DeleteObjectsInput{
-		Bucket: s.bucket, Delete: &types.Delete{Objects: ids, Quiet: aws.Bool(true)},
-	}, callOptions(w))
-	if err != nil {
-		return c.fail(w, err)
-	}
-	for i := range out.Errors {
-		if keyErr := &out.Errors[i]; aws.ToString(keyErr.Code) != codeNoSuchKey {
-			return c.partialDeleteError(keyErr, len(out.Errors), len(keys))
-		}
-	}
-	return nil
 }

@@ -146,6 +146,9 @@ type bucketSource struct {
 	restored local.Restored
 }
 
+// String returns the normalized URL, which identifies the backup.
+func (s *bucketSource) String() string { return fmt.Sprint(s.BackupBucket) }
+
 // Get counts the downloaded bytes for the progress bar.
 func (s *bucketSource) Get(ctx context.Context, name string) ([]byte, error) {
 	data, err := s.BackupBucket.Get(ctx, name)
