@@ -28,6 +28,7 @@
 //   - A damaged file results in KindCorrupt. Every access to the mapped file runs under a guard that turns bbolt's
 //     panics and memory faults into errors (guard.go), and values have checksums. A file that was not closed cleanly is
 //     verified before bbolt opens it, because bbolt would panic in another goroutine (verify.go).
+//   - Open syncs the file, its directory and the WAL, because a killed process may have left them unsynced.
 //   - Open reports every unreadable commit that it ignores (recovery_report.go).
 //
 // # File size and memory

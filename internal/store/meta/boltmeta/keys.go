@@ -3,7 +3,6 @@ package boltmeta
 import (
 	"errors"
 	"os"
-	"path/filepath"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -84,7 +83,7 @@ func (b buckets) confirmAbsent(key meta.Key) error {
 const (
 	// keyRepairPause is the time between two attempts to repair keys while the store is open.
 	keyRepairPause = time.Minute
-	// copySuffix is appended to the file's name for the repaired copy in progress.
+	// copySuffix is appended to the file's name while a new file or a repaired copy is being written.
 	copySuffix = ".new"
 	// copyTxBytes is what one transaction copies, and holds in memory.
 	copyTxBytes = 16 << 20
@@ -239,7 +238,7 @@ func copyFile(db *bolt.DB, path string) error {
 // openReplacement closes db, over whose file a copy was renamed, and opens the copy.
 func (s *Store) openReplacement(db *bolt.DB) (*bolt.DB, error) {
 	// Closing blocks until the operating system has freed the old file.
-	if err := errors.Join(syncPath(filepath.Dir(s.path)), db.Close()); err != nil {
+	if err := db.Close(); err != nil {
 		return nil, translate("open store", s.path, err)
 	}
 	return openFile(s.path, s.opts.LockTimeout)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -217,11 +218,51 @@ func (s *Store) dropMappedPages() {
 	}
 }
 
-// openFile verifies the file, opens it with bbolt, and creates its buckets.
+// openFile opens or creates the file, and makes its content and name durable. A killed process may have left its last
+// commit unsynced. Reads would report that commit, and the next one would overwrite pages of the last durable one.
 func openFile(path string, lockTimeout time.Duration) (*bolt.DB, error) {
-	return openWithAllocator(path, lockTimeout, fastAllocator)
+	if err := createIfMissing(path, lockTimeout); err != nil {
+		return nil, translate("open store", path, err)
+	}
+	db, err := openWithAllocator(path, lockTimeout, fastAllocator)
+	if err != nil {
+		return nil, err
+	}
+	err = db.Sync()
+	if err == nil && runtime.GOOS != "windows" { // Windows cannot sync a directory
+		err = syncPath(filepath.Dir(path))
+	}
+	if err != nil {
+		_ = closeWithin(db, lockTimeout)
+		return nil, translate("open store", path, err)
+	}
+	return db, nil
 }
 
+// createIfMissing creates the file under a temporary name, because a power failure can tear bbolt's first write, and the
+// next open would report that as damage.
+func createIfMissing(path string, lockTimeout time.Duration) error {
+	missing := func() bool {
+		_, err := os.Lstat(path)
+		return errors.Is(err, os.ErrNotExist)
+	}
+	if !missing() {
+		return nil
+	}
+	next := path + copySuffix
+	_ = os.Remove(next) // an interrupted attempt may have left one
+	db, err := bolt.Open(next, 0o600, &bolt.Options{Timeout: lockTimeout})
+	if err == nil {
+		err = db.Close()
+	}
+	if err == nil && missing() { // another process may have been faster
+		return os.Rename(next, path)
+	}
+	_ = os.Remove(next)
+	return err
+}
+
+// openWithAllocator verifies the file, opens it with bbolt, and creates its buckets.
 func openWithAllocator(path string, lockTimeout time.Duration, allocator bolt.FreelistType) (db *bolt.DB, err error) {
 	op := "open store"
 	if err := verifyFile(path, lockTimeout); err != nil {
@@ -251,9 +292,6 @@ func openWithAllocator(path string, lockTimeout time.Duration, allocator bolt.Fr
 		}
 		return db.Update(createBuckets)
 	})
-	if err == nil && errors.Is(statErr, os.ErrNotExist) {
-		err = syncPath(filepath.Dir(path))
-	}
 	if err != nil {
 		_ = closeWithin(db, lockTimeout)
 		return nil, translate(op, path, err)
@@ -304,8 +342,8 @@ func openAt(path string, lockTimeout time.Duration, allocator bolt.FreelistType)
 	return db, nil
 }
 
-// removeIncomplete removes a file whose creation failed on a full disk. The next open would otherwise report its
-// incomplete first four pages as damage.
+// removeIncomplete removes an empty file whose initialization failed on a full disk. The next open would otherwise report
+// its incomplete first four pages as damage.
 func removeIncomplete(path string) error {
 	const pages = 4
 	info, err := os.Stat(path)
