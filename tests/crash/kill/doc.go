@@ -2,5 +2,6 @@
 // the same data, and checks that everything it acknowledged is still there. A second loop also deletes the data, and
 // restores it from a backup in a bucket.
 //
-// It does not test performance or power loss. The tests of the embedded drivers cover the loss of unsynced bytes.
+// It does not test performance or power loss: a killed process loses no unsynced writes. The tests that use
+// tests/support/powerloss cover those.
 package kill

@@ -1,5 +1,5 @@
 // Package soak runs a server for minutes or hours under mixed load and injected faults, and checks its behavior against
-// a ledger kept outside the server. It runs on Linux only, and does not cover power loss (see the drivers' tests), AWS
+// a ledger kept outside the server. It runs on Linux only, and does not cover power loss (see TestPowerLoss*), AWS
 // or performance.
 //
 // The faults are kills, graceful restarts, pauses (SIGSTOP), a full disk and wall clock jumps. After each fault, a
