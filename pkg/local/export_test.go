@@ -29,6 +29,6 @@ func RestoreWithSync(ctx context.Context, r io.Reader, dir string, sync func(*os
 
 // RestoreFromBucketWithSync is RestoreFromBucket with a replacement for fsync.
 func RestoreFromBucketWithSync(ctx context.Context, bucket BackupBucket, dir string, sync func(*os.File) error) error {
-	_, err := restorer{sync: sync}.restoreFromBucket(ctx, bucket, RestoreSelection{}, dir)
+	_, err := restorer{sync: sync}.restoreFromBucket(ctx, bucket, RestoreOptions{}, dir)
 	return err
 }

@@ -129,6 +129,7 @@ func (s *stores) shutDown(ctx context.Context) error {
 	shipErr, closeErr := s.shipping.close(ctx), s.close()
 	if closeErr == nil {
 		s.recordStop()
+		s.shipping.saveCheckpoint()
 	}
 	return errors.Join(shipErr, closeErr)
 }

@@ -151,7 +151,8 @@ func (s *Server) Dir() string {
 // format level, after which older versions must not use it.
 //
 // Errors are *queue.Error: Invalid for invalid options; Unavailable if another process uses the folder or the address;
-// Denied, Full or Corrupt if the folder cannot be opened; Exists if the bucket of Options.Backup has another folder's backup.
+// Denied, Full or Corrupt if the folder cannot be opened; Exists if the bucket of Options.Backup has another folder's backup,
+// or newer changes. With an empty folder, Start waits until that bucket can be read.
 func Start(ctx context.Context, o Options) (*Server, error) { return start(ctx, o, nil) }
 
 // start serves on listener, or on a socket at o.Listen if listener is nil.

@@ -124,6 +124,9 @@ func (rs restorer) finish(ctx context.Context, dir string) error {
 	if err := errors.Join(opened.open(dir, false), opened.close()); err != nil {
 		return err
 	}
+	if err := bucketbackup.FinishRestore(dir); err != nil {
+		return err
+	}
 	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		if err := cmp.Or(err, context.Cause(ctx)); err != nil {
 			return err
@@ -175,8 +178,8 @@ func (rs restorer) moveUp(stage, dir string) (moved []string, _ error) {
 		return nil, err
 	}
 	parts := []string{objectsName, keyName, metaName}
-	// The write-ahead log remains if the disk was too full to checkpoint it. Only a restore from a bucket has generations.
-	for _, name := range []string{walName, bucketbackup.StateName} {
+	// The write-ahead log remains if the disk was too full to checkpoint it. Only a restore from a bucket has the other two.
+	for _, name := range []string{walName, bucketbackup.StateName, bucketbackup.JournalName} {
 		if _, err := os.Stat(filepath.Join(stage, name)); err == nil {
 			parts = append(parts, name)
 		}

@@ -12,22 +12,32 @@ type (
 	BackupBucket = bucketbackup.Bucket
 	// RestoreSelection chooses the time to which a continuous backup is restored. The zero value chooses the newest.
 	RestoreSelection = bucketbackup.Selection
+	// RestoreOptions configure RestoreFromBucketWithOptions.
+	RestoreOptions = bucketbackup.RestoreOptions
 	// Restored describes the state that RestoreFromBucket has restored.
 	Restored = bucketbackup.Restored
 )
 
+// ErrNoBackup is the cause of a restore's error if the bucket could be listed, and has nothing to restore.
+var ErrNoBackup = bucketbackup.ErrNoBackup
+
 // RestoreFromBucket is Restore for a continuous backup. It only reads the bucket. A server on the new folder may continue
 // the backup.
 //
-// Errors are Exists if dir is not empty; NotFound if the backup lacks the selected time; Conflict if two servers were
-// shipping at that time; Corrupt if a file is missing or damaged; and those of the bucket and of the disk.
+// Errors are Exists if dir is not empty; NotFound if the backup lacks the selected time; Conflict if the backup had
+// forked at that time; Corrupt if a file or a body is missing or damaged; and those of the bucket and of the disk.
 func RestoreFromBucket(ctx context.Context, bucket BackupBucket, want RestoreSelection, dir string) (Restored, error) {
-	return restorer{sync: (*os.File).Sync}.restoreFromBucket(ctx, bucket, want, dir)
+	return RestoreFromBucketWithOptions(ctx, bucket, RestoreOptions{Selection: want}, dir)
 }
 
-func (rs restorer) restoreFromBucket(ctx context.Context, bucket BackupBucket, want RestoreSelection, dir string) (restored Restored, err error) {
+// RestoreFromBucketWithOptions is RestoreFromBucket with further options.
+func RestoreFromBucketWithOptions(ctx context.Context, bucket BackupBucket, o RestoreOptions, dir string) (Restored, error) {
+	return restorer{sync: (*os.File).Sync}.restoreFromBucket(ctx, bucket, o, dir)
+}
+
+func (rs restorer) restoreFromBucket(ctx context.Context, bucket BackupBucket, o RestoreOptions, dir string) (restored Restored, err error) {
 	err = rs.create(ctx, dir, func(stage string) (err error) {
-		restored, err = bucketbackup.Restore(ctx, bucket, want, stage)
+		restored, err = bucketbackup.Restore(ctx, bucket, o, stage)
 		return err
 	})
 	if err != nil {

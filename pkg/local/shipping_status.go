@@ -18,6 +18,11 @@ import (
 // maxBackupLag is the lag at which a backup has the problem backup_behind.
 const maxBackupLag = 30 * time.Second
 
+const (
+	checkBucketAction   = "Check the bucket, its credentials and the network. The backup catches up by itself."
+	damagedFolderAction = "Check the disk, and find the damage with fsck. Repair it, or stop the server and restore the backup to another disk."
+)
+
 func (s *shipping) status() (status bucketbackup.Status) {
 	if shipper := s.shipper.Load(); shipper != nil {
 		status = shipper.Status()
@@ -41,22 +46,38 @@ func backupProblems(status bucketbackup.Status, scope record.Scope) (problems []
 		}
 		return fmt.Sprintf(" The latest failure: %v.", err)
 	}
-	if errors.Is(status.Err, bucketbackup.ErrForeignBackup) {
+	switch {
+	case errors.Is(status.Err, bucketbackup.ErrDrill):
+		problems = append(problems, wire.Problem{
+			Code: wire.ProblemBackupForeign, Severity: wire.SeverityWarning,
+			Cause:  "Nothing is backed up, because this data folder was restored for a drill.",
+			Action: "To keep using the folder, give it an empty prefix in --backup-to. To replace the original server, restore again without --drill.",
+		})
+	case errors.Is(status.Err, bucketbackup.ErrForeignBackup):
 		problems = append(problems, wire.Problem{
 			Code: wire.ProblemBackupForeign, Severity: wire.SeverityError,
 			Cause: "Nothing is backed up, because the bucket has the backup of another data folder.", Action: "Stop the server. " + foreignBackupAction,
 		})
-	} else if status.Lag >= maxBackupLag || status.LastShipped == 0 && status.Err != nil {
+	case status.Lag >= maxBackupLag || status.LastShipped == 0 && status.Err != nil:
 		p := lagProblem(status)
 		p.Cause += failure(status.Err)
+		if errors.Is(status.Err, bucketbackup.ErrFolderUnreadable) {
+			p.Action, p.Command = damagedFolderAction, "spillway fsck"
+		}
 		problems = append(problems, p)
+	case status.CheckErr != nil:
+		problems = append(problems, wire.Problem{
+			Code: wire.ProblemBackupBehind, Severity: wire.SeverityError,
+			Cause: "The bucket cannot be listed, so the backup may be gone." + failure(status.CheckErr), Action: checkBucketAction,
+		})
 	}
 	if status.Rivals > 0 {
 		problems = append(problems, wire.Problem{
 			Code: wire.ProblemBackupConflict, Severity: wire.SeverityError,
-			Cause: "Another server has written its backup to the same bucket and prefix, so a restore could return that server's data.",
-			Action: "Stop the other server, or give it another prefix in --backup-to. " +
-				"Then start this one once with --backup-take-over, which deletes the other's files when they are older than --backup-history.",
+			Cause: "Another server has written its backup to the same bucket and prefix, and each lacks changes of the other. " +
+				"A restore has to choose between them, and no old files are deleted.",
+			Action: "Decide which server's data continues. Stop the other server, or give it another prefix in --backup-to. " +
+				"Then start the remaining one once with --backup-take-over, which deletes the other's files when they are older than --backup-history.",
 		})
 	}
 	if status.DamagedObjects > 0 {
@@ -66,7 +87,13 @@ func backupProblems(status bucketbackup.Status, scope record.Scope) (problems []
 			Action: "Find the affected messages with fsck. A restore of an earlier time may still have them. Restart the server after the repair.",
 		})
 	}
-	if status.CleanupErr != nil {
+	if status.SnapshotErr != nil && !errors.Is(status.Err, bucketbackup.ErrFolderUnreadable) {
+		problems = append(problems, wire.Problem{
+			Code: wire.ProblemBackupCleanupFailing, Severity: wire.SeverityError, Action: damagedFolderAction, Command: "spillway fsck",
+			Cause: "No new snapshot can be taken, so the bucket grows and keeps deleted messages. Changes are still backed up, " +
+				"but would not be after a crash." + failure(status.SnapshotErr),
+		})
+	} else if status.CleanupErr != nil {
 		problems = append(problems, wire.Problem{
 			Code: wire.ProblemBackupCleanupFailing, Severity: wire.SeverityWarning,
 			Cause:  "Old files of the backup cannot be deleted, so the bucket grows and keeps deleted messages." + failure(status.CleanupErr),
@@ -81,7 +108,7 @@ func lagProblem(status bucketbackup.Status) wire.Problem {
 	p := wire.Problem{
 		Code: wire.ProblemBackupBehind, Severity: wire.SeverityError,
 		Cause:  fmt.Sprintf("The backup lacks the changes of the last %s.", lag),
-		Action: "Check the bucket, its credentials and the network. The backup catches up by itself.",
+		Action: checkBucketAction,
 	}
 	switch {
 	case status.LastShipped != 0:
@@ -89,9 +116,9 @@ func lagProblem(status bucketbackup.Status) wire.Problem {
 		p.Cause = fmt.Sprintf("Nothing has been backed up since the server started %s ago.", lag)
 	default:
 		p.Severity = wire.SeverityWarning
-		p.Cause = fmt.Sprintf("The server has been uploading its first snapshot for %s. Every start uploads the whole data folder, "+
-			"and changes since the start can be restored only after that.", lag)
-		p.Action = "Wait, and avoid restarts, which begin the upload again. Its duration depends on the size of the folder and on the network."
+		p.Cause = fmt.Sprintf("The server has been uploading its first snapshot for %s. That follows a first start or a crash, "+
+			"and changes since the start can be restored only afterwards.", lag)
+		p.Action = "Wait. The duration depends on the size of the folder and on the network."
 	}
 	return p
 }

@@ -105,6 +105,11 @@ func (b *fakeBucket) takeRequests() (requests []string) {
 	return requests
 }
 
+// takeWrites is takeRequests without reads and listings.
+func (b *fakeBucket) takeWrites() []string {
+	return slices.DeleteFunc(b.takeRequests(), func(r string) bool { return strings.HasPrefix(r, "list ") || strings.HasPrefix(r, "get ") })
+}
+
 func (b *fakeBucket) options(dir string) local.Options {
 	return local.Options{Dir: dir, Backup: local.ContinuousBackup{Bucket: b}}
 }
@@ -245,8 +250,8 @@ func TestForeignBackupPreventsTheStart(t *testing.T) {
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("the folder was created: %v", err)
 		}
-		if got := b.takeRequests(); !slices.Equal(got, []string{"list generations/"}) {
-			t.Errorf("got the requests %v, want one listing", got)
+		if got := b.takeRequests(); !slices.Equal(got, []string{"list generations/", "list data/", "list generations/"}) {
+			t.Errorf("got the requests %v, want only listings", got)
 		}
 		wantRestorable(t, b, dir, 1)
 		stop(t, startInMemory(t, b.options(dir)))
@@ -268,17 +273,71 @@ func TestFailedStartLeavesTheBucketEmpty(t *testing.T) {
 	o := b.options(t.TempDir())
 	o.Prepare = func(http.Handler) error { return errors.New("refused by the test") }
 	_, err := local.StartOn(t.Context(), o, memnet.Listen())
-	if got := b.takeRequests(); err == nil || len(got) != 1 {
-		t.Errorf("got %v and the requests %v, want an error and one listing", err, got)
+	if got := b.takeWrites(); err == nil || len(got) > 0 {
+		t.Errorf("got %v and the requests %v, want an error and no write", err, got)
 	}
+}
+
+func usedFolder(t *testing.T) string {
+	dir := t.TempDir()
+	stop(t, startInMemory(t, local.Options{Dir: dir}))
+	return dir
+}
+
+func TestEmptyFolderWaitsForItsBucket(t *testing.T) {
+	t.Parallel()
+	faketime.Test(t, func(t *testing.T) {
+		b, dir := newFakeBucket(), t.TempDir()
+		b.setFault(hanging)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		_, err := local.Start(ctx, b.options(dir))
+		if files, _ := os.ReadDir(dir); !queue.Is(err, queue.KindCanceled) || len(files) > 0 {
+			t.Errorf("got %v and the files %v, want a canceled start that leaves the folder empty", err, files)
+		}
+		time.AfterFunc(time.Minute, func() { b.setFault(nil) })
+		wantProblem(t, startInMemory(t, b.options(dir)), "")
+	})
+}
+
+// A restart and a move continue the log, and the folder that was left behind no longer starts.
+func TestMoveAndDrill(t *testing.T) {
+	t.Parallel()
+	faketime.Test(t, func(t *testing.T) {
+		b, old, moved, drill := newFakeBucket(), t.TempDir(), t.TempDir(), t.TempDir()
+		run := func(dir, body string) {
+			s := startInMemory(t, b.options(dir))
+			produceText(t, s, "t", body)
+			stop(t, s)
+		}
+		run(old, strings.Repeat("in an object", 50_000))
+		b.takeRequests()
+		run(old, "after a restart")
+		_, err := local.RestoreFromBucket(t.Context(), b, local.RestoreSelection{}, moved)
+		succeeds(t, err)
+		run(moved, "after a move")
+		for _, request := range b.takeWrites() {
+			if strings.Contains(request, "/snapshot/") || strings.Contains(request, "/objects/") {
+				t.Errorf("got the request %s", request)
+			}
+		}
+		_, err = local.Start(t.Context(), b.options(old))
+		wantParts(t, fmt.Sprint(err), "newer changes than this data folder", "spillway restore", "--backup-take-over")
+
+		_, err = local.RestoreFromBucketWithOptions(t.Context(), b, local.RestoreOptions{Drill: true}, drill)
+		succeeds(t, err)
+		run(drill, "in a drill")
+		wantProblem(t, startInMemory(t, b.options(drill)), wire.ProblemBackupForeign, "for a drill", "Severity:warning")
+		wantRestorable(t, b, t.TempDir(), 3)
+	})
 }
 
 func TestServerStartsWithoutItsBucket(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
-		b, began := newFakeBucket(), time.Now()
+		b, dir, began := newFakeBucket(), usedFolder(t), time.Now()
 		b.setFault(hanging)
-		s := startInMemory(t, b.options(""))
+		s := startInMemory(t, b.options(dir))
 		if took := time.Since(began); took != 3*time.Second {
 			t.Errorf("the start took %v, want 3s", took)
 		}
@@ -290,7 +349,7 @@ func TestServerStartsWithoutItsBucket(t *testing.T) {
 
 		// Another folder learns only after its start that the bucket is taken.
 		b.setFault(failing(""))
-		other := startUnclean(t, b.options(t.TempDir()))
+		other := startUnclean(t, b.options(usedFolder(t)))
 		b.setFault(nil)
 		time.Sleep(time.Minute)
 		wantProblem(t, other, wire.ProblemBackupForeign, "spillway restore")
@@ -325,6 +384,10 @@ func TestBackupProblems(t *testing.T) {
 
 		b.setFault(failing("list data/"))
 		time.Sleep(time.Hour)
+		wantProblem(t, s, wire.ProblemBackupBehind, "cannot be listed", "store.internal is down")
+		b.setFault(failing("delete"))
+		succeeds(t, b.Put(t.Context(), "generations/000000000000001-abandoned", nil))
+		time.Sleep(time.Hour)
 		wantProblem(t, s, wire.ProblemBackupCleanupFailing, "store.internal is down")
 		b.setFault(nil)
 		time.Sleep(time.Hour)
@@ -335,7 +398,7 @@ func TestBackupProblems(t *testing.T) {
 		o.Backup.TakeOver = true
 		startInMemory(t, o)
 		produceText(t, s, "t", "y")
-		time.Sleep(2 * time.Second)
+		time.Sleep(time.Minute + time.Second)
 		wantProblem(t, s, wire.ProblemBackupConflict, "another prefix")
 	})
 }
@@ -384,6 +447,12 @@ func TestIdleServerShipsNothing_Slow(t *testing.T) {
 			call(t, s, "PUT", "/v1/topics/"+path, struct{}{}, new(any))
 		}
 		call(t, s, "PUT", "/v1/topics/t/subscriptions/triggered/trigger", map[string]string{"command": "c"}, new(any))
+		call(t, s, "PUT", "/v1/topics/retained", map[string]any{"retention": map[string]any{"age": 4 * 86400, "consumed": 3600}}, new(any))
+		for topic, config := range map[string]map[string]string{"compacted": {"compaction": "latest_per_key"}, "exported": {"files": "parquet"}} {
+			call(t, s, "PUT", "/v1/topics/"+topic, config, new(any))
+			call(t, s, "POST", "/v1/topics/"+topic+"/messages", wire.ProduceRequest{Messages: []wire.MessageIn{{Key: "k", Body: wire.Text("x")}}}, new(any))
+		}
+		call(t, s, "PUT", "/v1/topics/retained/subscriptions/s", struct{}{}, new(any))
 		produceText(t, s, "t", "in a record")
 		produceText(t, s, "t", strings.Repeat("in an object", 50_000))
 		var member wire.Assignment
@@ -395,10 +464,10 @@ func TestIdleServerShipsNothing_Slow(t *testing.T) {
 				raw(t, s, "GET", "/metrics", nil)
 			}
 		}
-		idle(3 * time.Hour) // until compaction has finished
+		idle(50 * time.Hour) // until the snapshot after the Parquet file of the first day
 		b.takeRequests()
-		idle(10 * time.Hour)
-		if got := b.takeRequests(); len(got) > 0 {
+		idle(30 * time.Hour)
+		if got := b.takeWrites(); len(got) > 0 {
 			t.Errorf("an idle server made the requests %v", got)
 		}
 		wantLag(t, s, 0)

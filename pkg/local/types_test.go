@@ -88,7 +88,8 @@ func reachable(typ reflect.Type, opaque []reflect.Type, seen map[reflect.Type]bo
 func TestEveryInternalTypeInTheAPIHasAnAlias(t *testing.T) {
 	functions := map[string]any{
 		"Start": local.Start, "Check": local.Check, "Backup": local.Backup, "Restore": local.Restore, "RestoreFromBucket": local.RestoreFromBucket,
-		"ReadRecords": local.ReadRecords, "NewLambdaClient": local.NewLambdaClient, "RaiseFormatLevel": local.RaiseFormatLevel,
+		"RestoreFromBucketWithOptions": local.RestoreFromBucketWithOptions,
+		"ReadRecords":                  local.ReadRecords, "NewLambdaClient": local.NewLambdaClient, "RaiseFormatLevel": local.RaiseFormatLevel,
 	}
 	// What these types contain is the stored schema, which users need not construct.
 	opaque := []reflect.Type{reflect.TypeFor[local.RecordStore](), reflect.TypeFor[local.RecordItem](), reflect.TypeFor[local.Segment]()}

@@ -74,8 +74,7 @@ type archiver struct {
 
 	began    time.Time
 	manifest *manifest
-	// head is the latest head in the snapshot. A segment's pages follow its head.
-	head record.Head
+	refs     record.ObjectRefs
 
 	mu  sync.Mutex // guards out while objects are copied
 	out *backup.Writer
@@ -230,41 +229,17 @@ func (a *archiver) convertRecords(ctx context.Context, spoolPath, metaPath strin
 	return nil
 }
 
-// addObjectsOf adds the objects that a record refers to to the manifest.
-func (a *archiver) addObjectsOf(r meta.Record) error {
-	switch r := r.(type) {
-	case *record.Head:
-		a.head = *r
-		return a.addRefs(r.Tail, r.TailFirst, r.Start)
-	case *record.RefPage:
-		if r.Segment != a.head.Segment {
-			return a.addRefs(r.Refs, r.First, 0)
-		}
-		return a.addRefs(r.Refs, r.First, a.head.Start)
-	case *record.Delayed:
-		return a.addRefs(r.Waiting(), 0, 0)
-	case *record.Garbage:
-		if move := r.PageMove(); move != nil { // the object lists the runs that the compactor has yet to release
-			return a.manifest.add(manifestEntry{key: move.Object})
-		}
-	}
-	return nil
-}
-
-// addRefs adds the objects of consecutive refs that begin at offset. Messages below start and expired ones cannot be read,
-// so their objects are not required.
+// addObjectsOf adds the objects that a record refers to to the manifest. Only those of readable messages are required.
 //
 // Objects are ranked by how soon they may be deleted: first the batches that await merging, then the oldest ones, which
 // retention drops first.
-func (a *archiver) addRefs(refs []record.Ref, offset, start queue.Offset) error {
-	for i := range refs {
-		r := &refs[i]
-		offset += queue.Offset(r.Count)
-		if r.Inline || r.Dropped() {
-			continue
-		}
-		e := manifestEntry{key: r.Object, required: offset > start && !r.Expired(queue.MillisOf(a.began)), rank: r.Created}
-		if strings.HasPrefix(r.Object, blob.PrefixBatches) && r.Len < prefetchBytes {
+func (a *archiver) addObjectsOf(r meta.Record) error {
+	if garbage, ok := r.(*record.Garbage); ok && garbage.PageMove() != nil {
+		return a.manifest.add(manifestEntry{key: garbage.PageMove().Object}) // it lists the runs that the compactor has yet to release
+	}
+	for ref, readable := range a.refs.In(r, queue.MillisOf(a.began)) {
+		e := manifestEntry{key: ref.Object, required: readable, rank: ref.Created}
+		if strings.HasPrefix(ref.Object, blob.PrefixBatches) && ref.Len < prefetchBytes {
 			e.rank = 0
 		}
 		if err := a.manifest.add(e); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// Bookkeeping recognizes the changes that a server commits even while it is idle: leases, the progress of sweeps, the times at
+// Bookkeeping recognizes the changes that a server commits even while it is idle: leases, the compactor's schedule and progress, the times at
 // which consumers have polled, and the heartbeats of readers. A restore loses nothing with them. The zero value is ready to use,
 // and it is not safe for concurrent use.
 type Bookkeeping struct {
@@ -23,9 +23,11 @@ func (b *Bookkeeping) Matches(entryKey string, value []byte) bool {
 	switch {
 	case !isRecord: // an index changes only together with a record, which decides
 		return true
-	case key.PK == record.ProgressPK, key.PK == record.RostersPK:
+	case key.PK == record.ProgressPK, key.PK == record.RostersPK, key.PK == record.WorkPK(0):
 		return true
 	case hasFormOf(key, record.LeaseKey("")), hasFormOf(key, record.ConsumersKey("")):
+		return true
+	case hasFormOf(key, record.CleanerKey("")), hasFormOf(key, record.FilesKey("")):
 		return true
 	case strings.HasPrefix(key.PK, record.ReadersPK("")):
 		return b.isHeartbeat(key, value)

@@ -37,14 +37,14 @@ func TestBookkeepingIsShippedOnlyWithOtherChanges(t *testing.T) {
 		idle(5) // until the member's first record is in a snapshot, and the older one is deleted
 		bucket.takeRequests()
 		idle(3)
-		if got, lag := bucket.takeRequests(), s.shipper.Status().Lag; got != "map[]" || lag != 0 {
+		if got, lag := bucket.takeRequests(), s.shipper.Status().Lag; got != "map[list:4468]" || lag != 0 {
 			t.Errorf("idle days took %s, and the lag is %s", got, lag)
 		}
 		put(&record.Lease{Name: "z-x"})
 		put(member(2))
 		settle()
 		dir := t.TempDir()
-		must(Restore(t.Context(), bucket, Selection{}, dir))
+		must(Restore(t.Context(), bucket, RestoreOptions{}, dir))
 		restored := openFolder(t, dir, nil)
 		lease, _, err := meta.Fetch[*record.Lease](t.Context(), restored.records, record.LeaseKey("z-x"))
 		if lease == nil || err != nil {

@@ -1,8 +1,6 @@
 package bucketbackup
 
 import (
-	"bufio"
-	"context"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -20,12 +18,40 @@ const (
 	deleteRecord = 'r'
 	// The chunks end with an empty one. The last number is 1, or 0 if the object could not be read to its end and does not count.
 	createObject = 'O' // size, time of creation, chunks, a number
-	deleteObject = 'o'
+	deleteObject = 'o' // only in the first version, whose logs and snapshots have the objects themselves
+	// These entries change the index (index.go). The key of a bundle's entry is its generation.
+	setBundle    = 'B' // number, parts, objects, droppedAt, and the IDs of objects that move to it
+	forgetBundle = 'b' // number
+	removeObject = 'x' // the key is an objectID
+	setSchedule  = 'T' // the fields of schedule; the key is empty
+	// pendingObject occurs only in the folder's journal.
+	pendingObject = 'U'
 	// endSnapshot has an empty key. Without it, the last parts of a snapshot could be missing unnoticed.
 	endSnapshot = 'E'
 )
 
 const chunkBytes = 256 << 10
+
+// appendEntry encodes an entry in memory.
+func appendEntry(to []byte, kind byte, key string, numbers ...uint64) []byte {
+	to = appendField(append(to, kind), []byte(key))
+	for _, n := range numbers {
+		to = binary.AppendUvarint(to, n)
+	}
+	return to
+}
+
+func appendField(to, field []byte) []byte {
+	return append(binary.AppendUvarint(to, uint64(len(field))), field...)
+}
+
+// appendRecord encodes a deletion if value is nil.
+func appendRecord(to []byte, key string, value []byte) []byte {
+	if value == nil {
+		return appendEntry(to, deleteRecord, key)
+	}
+	return appendField(appendEntry(to, setRecord, key), value)
+}
 
 // entryWriter writes entries to a stream. It keeps the first error of the stream, and writes nothing after that.
 type entryWriter struct {
@@ -53,27 +79,18 @@ func (w *entryWriter) field(p []byte) {
 }
 
 func (w *entryWriter) begin(kind byte, key string) {
-	w.write([]byte{kind})
-	w.field([]byte(key))
+	w.buf = appendEntry(w.buf[:0], kind, key)
+	w.write(w.buf)
 }
 
 // record writes a deletion if value is nil.
 func (w *entryWriter) record(key string, value []byte) {
-	if value == nil {
-		w.begin(deleteRecord, key)
-		return
-	}
-	w.begin(setRecord, key)
-	w.field(value)
+	w.buf = appendRecord(w.buf[:0], key, value)
+	w.write(w.buf)
 }
 
 // object copies an object into the stream, and returns the error of reading it. The stream stays valid after such an error.
-func (w *entryWriter) object(ctx context.Context, objects blob.Store, key string) error {
-	content, info, err := objects.Open(ctx, key, blob.Span{})
-	if err != nil {
-		return err
-	}
-	defer content.Close() //nolint:errcheck // it was only read
+func (w *entryWriter) object(key string, info blob.Info, content io.Reader) (err error) {
 	w.begin(createObject, key)
 	w.number(uint64(info.Size))
 	w.number(uint64(queue.MillisOf(info.Modified)))
@@ -109,8 +126,10 @@ var errMalformed = errors.New("is not followed by the rest of its content")
 
 // entryReader reads entries from a stream. It keeps the first error, and returns zero values after that.
 type entryReader struct {
-	stream *bufio.Reader
+	stream *streamReader
 	err    error
+	// counted is the last result of objectCounts.
+	counted bool
 }
 
 // next begins the next entry. It returns false at the end of the stream, and after an error.
@@ -166,7 +185,34 @@ func (r *entryReader) object(key string) (blob.Info, io.Reader) {
 	return blob.Info{Key: key, Size: int64(size), Modified: time.UnixMilli(int64(created))}, &chunkReader{entries: r}
 }
 
-func (r *entryReader) objectCounts() bool { return r.number() == 1 }
+func (r *entryReader) objectCounts() bool {
+	r.counted = r.number() == 1
+	return r.counted
+}
+
+// skipObject reads the fields of createObject.
+func (r *entryReader) skipObject() {
+	_, content := r.object("")
+	_, _ = io.Copy(io.Discard, content) // r keeps the error
+	r.objectCounts()
+}
+
+// applyFunc reads the rest of an entry, and applies it.
+type applyFunc func(kind byte, key string, entries *entryReader) error
+
+// applyAll applies the entries up to the end of the stream, and reports whether the last one was endSnapshot.
+func (r *entryReader) applyAll(apply applyFunc) (ended bool) {
+	for {
+		kind, key, ok := r.next()
+		if !ok {
+			return ended
+		}
+		ended = kind == endSnapshot
+		if !ended {
+			r.fail(apply(kind, key, r))
+		}
+	}
+}
 
 // chunkReader reads the chunks of one object.
 type chunkReader struct {

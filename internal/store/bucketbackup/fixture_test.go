@@ -26,7 +26,8 @@ import (
 
 // memoryBucket ignores conditions, as the Bucket interface has none, and fails the test if a file changes.
 type memoryBucket struct {
-	t *testing.T
+	t    *testing.T
+	name string
 
 	mu       sync.Mutex
 	files    map[string][]byte
@@ -42,6 +43,25 @@ func newBucket(t *testing.T) *memoryBucket {
 var errOutage = &queue.Error{Op: "call the bucket", Kind: queue.KindUnavailable}
 
 func outage(context.Context, string, string) error { return errOutage }
+
+// failPuts fails the writes of the files whose names contain a text.
+func failPuts(containing string) func(context.Context, string, string) error {
+	return func(_ context.Context, request, name string) error {
+		if request == "put" && strings.Contains(name, containing) {
+			return errOutage
+		}
+		return nil
+	}
+}
+
+func (b *memoryBucket) String() string { return b.name }
+
+// holds reports whether any file contains a text.
+func (b *memoryBucket) holds(text string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(slices.Collect(maps.Values(b.files)), func(data []byte) bool { return bytes.Contains(data, []byte(text)) })
+}
 
 func (b *memoryBucket) setFault(fault func(ctx context.Context, request, name string) error) {
 	b.mu.Lock()
@@ -113,16 +133,17 @@ func (b *memoryBucket) names(containing string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(b.files)), func(name string) bool { return !strings.Contains(name, containing) })
 }
 
-// server is a data folder whose state is a set of values. Each value is an object, to which two records refer.
+// server is a data folder whose state is a set of values. Each value is an object, to which three records refer.
 type server struct {
-	t       *testing.T
-	dir     string
-	bucket  *memoryBucket
-	files   *fileblob.Store
-	records *boltmeta.Store
-	objects blob.Store
-	tracker *Tracker
-	shipper *Shipper
+	t           *testing.T
+	dir         string
+	bucket      *memoryBucket
+	files       *fileblob.Store
+	records     *boltmeta.Store
+	objects     blob.Store
+	tracker     *Tracker
+	shipper     *Shipper
+	fingerprint string
 	// keys has the object of each value.
 	keys map[string]string
 }
@@ -136,6 +157,7 @@ func must[T any](value T, err error) T {
 
 func openFolder(t *testing.T, dir string, bucket *memoryBucket) *server {
 	s := &server{t: t, dir: dir, bucket: bucket, tracker: NewTracker(time.Now), keys: make(map[string]string)}
+	s.fingerprint = Fingerprint(dir)
 	s.files = must(fileblob.Open(filepath.Join(dir, backup.ObjectsName), time.Now, fileblob.Options{}))
 	s.records = must(boltmeta.Open(filepath.Join(dir, backup.MetaName), boltmeta.Options{Feed: s.tracker, SweepEvery: -1}))
 	s.objects = s.tracker.Objects(s.files)
@@ -147,6 +169,7 @@ func startServer(t *testing.T, dir string, bucket *memoryBucket, options ...func
 	s := openFolder(t, dir, bucket)
 	o := Options{
 		Bucket: bucket, Records: s.records, Objects: s.files, Tracker: s.tracker, Dir: dir, IDs: seed.IDs(t), Logger: slog.New(slog.DiscardHandler),
+		Fingerprint: s.fingerprint,
 	}
 	for _, option := range options {
 		option(&o)
@@ -163,6 +186,9 @@ func (s *server) stop(patience time.Duration) (err error) {
 	}
 	if s.records != nil {
 		err = errors.Join(err, s.records.Close(), s.files.Close())
+	}
+	if s.shipper != nil && err == nil {
+		err = s.shipper.SaveCheckpoint()
 	}
 	s.shipper, s.records = nil, nil
 	return err
@@ -182,17 +208,34 @@ func leasesOf(name, objectKey string) []*record.Lease {
 
 // set gives a name a new object, in the order of the engine: the object, the records, and then the deletion of the old object.
 func (s *server) set(name, value string) {
-	ctx := context.Background()
-	key := must(s.objects.Create(ctx, blob.PrefixBatches, []byte(value)))
-	var ops []meta.Op
+	s.refer(name, must(s.objects.Create(context.Background(), blob.PrefixBatches, []byte(value))))
+}
+
+// pageOf returns a record that refers to an object as a message does.
+func pageOf(name, objectKey string) *record.RefPage {
+	segment := queue.SegmentID(fmt.Sprintf("%x", idOf(name))[:16])
+	return &record.RefPage{Segment: segment, Refs: []record.Ref{{Object: objectKey, Count: 1, Len: 1}}}
+}
+
+func (s *server) refer(name, key string) {
+	ops := []meta.Op{meta.Put{Record: pageOf(name, key), Version: meta.NewVersion(seed.IDs(s.t))}}
 	for _, lease := range leasesOf(name, key) {
 		ops = append(ops, meta.Put{Record: lease, Version: meta.NewVersion(seed.IDs(s.t))})
 	}
 	s.commit(name, key, ops)
 }
 
+// fillRecords writes records of the given total size, under the same keys each time.
+func (s *server) fillRecords(size int) {
+	const each = 256 << 10
+	for i := range size / each {
+		filler := &record.Lease{Name: fmt.Sprint("filler", i), Owner: strings.Repeat("x", each)}
+		must(s.records.Apply(context.Background(), meta.Put{Record: filler, Version: meta.NewVersion(seed.IDs(s.t))}))
+	}
+}
+
 func (s *server) remove(name string) {
-	var ops []meta.Op
+	ops := []meta.Op{meta.Delete{Key: pageOf(name, "").Key(), Kind: meta.KindPage}}
 	for _, lease := range leasesOf(name, "") {
 		ops = append(ops, meta.Delete{Key: lease.Key(), Kind: lease.Kind()})
 	}
@@ -233,13 +276,21 @@ func (s *server) state() map[string]string {
 func restore(t *testing.T, bucket *memoryBucket, want Selection) (map[string]string, Restored, error) {
 	t.Helper()
 	dir := t.TempDir()
-	restored, err := Restore(t.Context(), bucket, want, dir)
+	restored, err := Restore(t.Context(), bucket, RestoreOptions{Selection: want}, dir)
 	if err != nil {
 		return nil, restored, err
 	}
 	s := openFolder(t, dir, nil)
 	defer s.kill()
 	return s.state(), restored, nil
+}
+
+// restoreFolder returns a folder that a server can start on.
+func restoreFolder(t *testing.T, bucket Bucket, o RestoreOptions) (dir string) {
+	dir = t.TempDir()
+	must(Restore(t.Context(), bucket, o, dir))
+	must(0, FinishRestore(dir))
+	return dir
 }
 
 func wantRestored(t *testing.T, bucket *memoryBucket, at queue.Millis, want string) {

@@ -3,23 +3,23 @@ package bucketbackup
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
 	// cutInterval is the shortest time between two cuts.
 	cutInterval = time.Second
-	// checkInterval is how often a Shipper that writes looks for other servers' generations, and for its own marker.
-	checkInterval = time.Minute
+	// stopPatience is how long a stop waits for each step that no message needs.
+	stopPatience = 2 * time.Second
 )
 
 var errInterrupted = errors.New("changes were dropped because the bucket fell too far behind, or the disk failed; a new snapshot follows")
 
-// generation writes one log, and its snapshots.
+// generation writes one log. Snapshots, postponed uploads and the checks of the bucket run beside it.
 type generation struct {
 	*Shipper
 	id  generationID
@@ -28,103 +28,153 @@ type generation struct {
 	next      logFile
 	snapshots snapshots
 	// whole is set if the last cut ended at a restore point.
-	whole     bool
-	checkedAt queue.Millis
-	// prune asks for old files to be deleted.
-	prune chan struct{}
-	// lastPart is the last file of the newest complete snapshot.
-	lastPart atomic.Pointer[snapshotFile]
+	whole bool
+	cutAt time.Time
+
+	// cutWanted asks for a cut even if nothing has changed.
+	cutWanted    atomic.Bool
+	newest       atomic.Pointer[shippedPoint]
+	bundleCount  atomic.Uint64
+	hasPostponed chan struct{}
+	// buffers has the *entryWriter values of finished uploads.
+	buffers sync.Pool
+}
+
+// shippedPoint is a restore point, with the number of its snapshot's parts.
+type shippedPoint struct {
+	logFile
+	parts uint64
 }
 
 // shipGeneration returns nil once the Shipper is stopping and has shipped everything.
 func (s *Shipper) shipGeneration(ctx context.Context) error {
-	id, err := s.register(ctx)
+	snapshot, err := s.register(ctx)
 	if err != nil {
 		return err
 	}
-	var background sync.WaitGroup
-	defer background.Wait()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	g := &generation{Shipper: s, id: id, next: logFile{generation: id, number: 1, time: id.began()}, prune: make(chan struct{}, 1)}
-	g.log.stream.store = func(seal func(string) []byte, last bool) error { return g.storeLogFile(ctx, seal, last) }
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
 	// Between commits, so that the first cut has no part of a commit that the snapshot lacks.
-	if err := s.Records.BetweenCommits(func() { s.Tracker.begin(func() { cancel(errInterrupted) }) }); err != nil {
+	err = s.Records.BetweenCommits(func() {
+		if !s.Tracker.begin(func() { end(errInterrupted) }) {
+			snapshot = 0
+		}
+	})
+	if err != nil {
 		return err
 	}
-	background.Go(func() { g.keepPruning(ctx, cancel) })
+	at := s.state.Position
+	g := &generation{
+		Shipper: s, id: at.Generation, next: logFile{generation: at.Generation, number: at.Number + 1, snapshot: snapshot},
+		hasPostponed: make(chan struct{}, 1), buffers: sync.Pool{New: func() any { return new(entryWriter) }},
+	}
+	g.log.stream.store = func(seal func(string) []byte, last bool) error { return g.storeLogFile(ctx, seal, last) }
+	if err := g.shipUntilStop(ctx, end); err != nil {
+		return err
+	}
+	if err := g.shipRemaining(ctx); err != nil {
+		return err
+	}
+	if err := g.checkAtStop(ctx); err != nil {
+		return err
+	}
+	s.finalSnapshot = g.next.snapshot
+	return nil
+}
+
+// shipUntilStop returns nil when the Shipper is stopping, all messages are shipped, and nothing runs in the background any more.
+func (g *generation) shipUntilStop(ctx context.Context, end context.CancelCauseFunc) error {
+	if err := g.shipCut(ctx); err != nil {
+		return err
+	}
+	var background, uploading sync.WaitGroup
+	defer background.Wait()
+	defer uploading.Wait()
+	beside, cancel := context.WithCancel(ctx)
+	defer cancel()
+	finish := make(chan struct{})
+	uploading.Go(func() { g.keepUploading(beside, finish) })
+	background.Go(func() { g.keepChecking(beside, end) })
 	for {
-		if g.snapshots.due(s.clock.Millis()) && (g.snapshots.stored == 0 || !g.isStopping()) {
-			g.startSnapshot(ctx, &background)
-		}
+		g.advanceSnapshot(beside, &background)
 		stopping, err := g.awaitWork(ctx)
+		if err == nil && g.cutDue() {
+			err = g.shipCut(ctx)
+		}
 		if err != nil {
 			return err
 		}
-		if s.Tracker.unshippedSince() != 0 || g.snapshots.stored != g.next.snapshot {
-			if err := g.shipCut(ctx); err != nil {
-				return err
-			}
-		}
-		if stopping && s.Tracker.unshippedSince() == 0 {
+		if stopping {
+			close(finish)
+			timer := time.AfterFunc(stopPatience, cancel)
+			uploading.Wait()
+			timer.Stop()
 			return nil
 		}
 	}
 }
 
-func (s *Shipper) isStopping() bool {
-	select {
-	case <-s.stopping:
-		return true
-	default:
-		return false
+func (g *generation) shipRemaining(ctx context.Context) error {
+	for g.cutDue() {
+		if err := g.shipCut(ctx); err != nil {
+			return err
+		}
 	}
+	return nil
 }
 
-// awaitWork returns when a cut or a snapshot may be due.
+func (g *generation) requestCut() {
+	g.cutWanted.Store(true)
+	g.Tracker.requestCut()
+}
+
+func (g *generation) cutDue() (due bool) {
+	g.inventory.locked(func() { due = g.inventory.urgent })
+	return due || g.cutWanted.Load() || !g.whole || g.Tracker.unshippedSince() != 0
+}
+
+// awaitWork returns when a cut or the next step of a snapshot may be due.
 func (g *generation) awaitWork(ctx context.Context) (stopping bool, _ error) {
-	stop := g.stopping
-	if g.snapshots.stored == 0 {
-		stop = nil // nothing can be restored before the first snapshot is stored
+	restorable, stop := g.next.snapshot != 0, g.stopping
+	if !restorable && g.snapshots.step != idle {
+		stop = nil // nothing can be restored before the snapshot is stored
+	}
+	stopped := func() (bool, error) {
+		if !restorable {
+			return false, g.snapshots.err
+		}
+		return true, nil
 	}
 	select {
 	case <-g.Tracker.changed:
-	case result := <-g.snapshots.running:
-		if err := g.snapshots.finish(result); err != nil {
-			return false, err
-		}
-	case <-g.snapshots.dueByAge(g.clock.Millis()):
+	case err := <-g.snapshots.result:
+		g.finishSnapshotStep(err)
+		return false, context.Cause(ctx)
+	case <-g.snapshotTimer():
 	case <-stop:
-		return true, nil
+		return stopped()
 	case <-ctx.Done():
 		return false, context.Cause(ctx)
-	}
-	if g.snapshots.stored != g.next.snapshot && g.next.snapshot == 0 {
-		return false, nil // the first restore point is urgent
 	}
 	select {
-	case <-time.After(min(cutInterval, g.next.time.Add(cutInterval).Sub(g.clock.Millis()))):
+	case <-time.After(cutInterval - time.Since(g.cutAt)):
+	case err := <-g.snapshots.result:
+		g.finishSnapshotStep(err)
 	case <-stop:
-		return true, nil
+		return stopped()
 	case <-ctx.Done():
-		return false, context.Cause(ctx)
 	}
-	return false, nil
+	return false, context.Cause(ctx)
 }
 
-// shipCut appends the pending changes to the log.
+// shipCut uploads the new objects, and then appends the pending changes to the log.
 func (g *generation) shipCut(ctx context.Context) error {
-	if now := g.clock.Millis(); now.Sub(g.checkedAt).Abs() >= checkInterval {
-		if err := g.checkOwnership(ctx, g.id); err != nil {
-			return err
-		}
-		g.checkedAt = now
-	}
+	g.cutWanted.Store(false)
 	var c cut
 	var complete bool
 	err := g.Records.BetweenCommits(func() {
 		c, complete = g.Tracker.take()
-		g.next.time = max(g.next.time, g.clock.Millis())
+		g.next.time, g.cutAt = g.clock.Millis(), time.Now()
 	})
 	if err != nil {
 		return err
@@ -132,43 +182,60 @@ func (g *generation) shipCut(ctx context.Context) error {
 	if !complete {
 		return errInterrupted
 	}
-	before, vanished := g.log.bytes, false
-	for _, key := range c.uploading {
-		if _, err := g.shipObject(ctx, &g.log, key); err != nil {
-			return err
-		}
+	keys := slices.Sorted(maps.Keys(c.records))
+	vanished, err := g.shipObjects(ctx, c, keys)
+	if err != nil {
+		return err
 	}
-	for key, exists := range c.objects {
-		if !exists {
-			g.log.begin(deleteObject, key)
-			continue
-		}
-		found, err := g.shipObject(ctx, &g.log, key)
-		if err != nil {
-			return err
-		}
-		vanished = vanished || !found
+	indexChanges := g.takeIndexChanges(c)
+	if g.next.snapshot == 0 && g.snapshots.step != writing {
+		return nil // there is no snapshot to apply the changes to, and the next one has them
 	}
-	for key, value := range c.records {
-		g.log.record(key, value)
+	g.log.write(indexChanges)
+	for _, key := range keys {
+		g.log.record(key, c.records[key])
 	}
-	g.whole = !vanished && g.snapshots.stored != 0
-	g.next.snapshot = g.snapshots.stored
+	g.whole = !vanished && g.next.snapshot != 0
 	if err := g.log.flush(); err != nil {
 		return err
 	}
-	if c.due { // or the cut that ends one snapshot would make the next one due
-		g.snapshots.noteCut(g.log.bytes-before, c.growth)
-	}
 	if vanished {
-		g.Tracker.requestCut()
+		g.requestCut()
 	}
 	if g.whole {
 		g.Tracker.shipped()
 		g.update(func(status *Status) { status.LastShipped, status.Err = g.next.time, nil })
-		g.requestPrune()
 	}
 	return nil
+}
+
+// shipObjects brings the index up to date with a cut, whose records have the given sorted keys. vanished is set if one of its
+// objects has been deleted since.
+func (g *generation) shipObjects(ctx context.Context, c cut, keys []string) (vanished bool, _ error) {
+	g.inventory.removeDeleted(c.deleted)
+	var needed []string
+	refs := refScanner{now: g.next.time}
+	for _, key := range keys {
+		needed = refs.appendObjects(needed, key, c.records[key])
+	}
+	created := g.postponeUploads(slices.Sorted(maps.Keys(c.created)))
+	notFound, err := g.upload(ctx, append(created, needed...), ifNew)
+	g.noteLost(notFound, needed)
+	return slices.ContainsFunc(notFound, g.Tracker.mayHaveDeleted), err
+}
+
+// takeIndexChanges returns the entries of the index for a cut.
+func (g *generation) takeIndexChanges(c cut) (entries []byte) {
+	v := g.inventory
+	// The cut after a snapshot has shown the refs that moved while the snapshot was read.
+	removed := g.next.snapshot != 0 && v.endAudit()
+	v.locked(func() {
+		dropped := v.dropEmptyBundles(g.next.number)
+		g.noteCut(uint64(c.bytes+len(v.unlogged)), c.due || removed, dropped)
+		v.change(g.schedule.appendTo(nil))
+		entries, v.unlogged, v.urgent = v.unlogged, nil, false
+	})
+	return entries
 }
 
 func (g *generation) storeLogFile(ctx context.Context, seal func(string) []byte, last bool) error {
@@ -177,28 +244,14 @@ func (g *generation) storeLogFile(ctx context.Context, seal func(string) []byte,
 		file.snapshot = 0
 	}
 	g.next.number++
-	return g.put(ctx, file.name(), seal(file.name()))
-}
-
-// shipObject adds an object to a stream, and reports false if it has been deleted. A damaged object is left out, because it must
-// not keep everything else from being shipped.
-func (s *Shipper) shipObject(ctx context.Context, w *entryWriter, key string) (found bool, _ error) {
-	err := w.object(ctx, s.Objects, key)
-	if err != nil && !queue.Is(err, queue.KindNotFound) {
-		// The bytes of a deleted object can be erased while they are read.
-		if _, headErr := s.Objects.Head(ctx, key); queue.Is(headErr, queue.KindNotFound) {
-			err = headErr
-		}
+	// The folder comes first, or after a crash it would take its own file for a change that it lacks.
+	g.state.Position = file.position()
+	g.saveState()
+	if err := g.put(ctx, file.name(), seal(file.name())); err != nil {
+		return err
 	}
-	switch {
-	case w.err != nil:
-		return false, w.err
-	case queue.Is(err, queue.KindNotFound):
-		return false, nil
-	case queue.Is(err, queue.KindCorrupt):
-		s.Logger.Warn("a damaged object is left out of the backup; run spillway fsck", "error", err)
-		s.update(func(status *Status) { status.DamagedObjects++ })
-		return true, nil
+	if file.isPoint() {
+		g.newest.Store(&shippedPoint{file, g.schedule.parts})
 	}
-	return true, err
+	return nil
 }

@@ -24,18 +24,11 @@ func encodeOrigin(dir string) []byte {
 	return data
 }
 
-// conflictError means that two generations overlap at the selected time.
-type conflictError struct{ first, second generationID }
-
-func (e *conflictError) Error() string {
-	return "two servers have shipped to this place at the same time"
-}
-
 // describeGeneration returns the flag that selects a generation, and what the bucket knows about its server.
 func (c *catalog) describeGeneration(ctx context.Context, bucket Bucket, id generationID) string {
 	var server string
 	var o origin
-	if data, err := bucket.Get(ctx, id.marker()); err == nil && json.Unmarshal(data, &o) == nil {
+	if data, err := bucket.Get(ctx, c.originMarker(id)); err == nil && json.Unmarshal(data, &o) == nil {
 		server = fmt.Sprintf("host %.255q, folder %.1024q, ", o.Host, o.Folder)
 	}
 	last, _ := c.lastPoint(func(f logFile) bool { return f.generation == id })

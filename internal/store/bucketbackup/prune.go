@@ -2,118 +2,96 @@ package bucketbackup
 
 import (
 	"context"
-	"errors"
 	"slices"
-	"time"
 
-	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// pruneInterval is the shortest time between two searches for old files, each of which lists the whole backup.
-const pruneInterval = time.Hour
-
-func (g *generation) requestPrune() {
-	select {
-	case g.prune <- struct{}{}:
-	default:
-	}
-}
-
-// keepPruning deletes old files after restore points, and for as long as time alone can make further files old. It
-// ends the generation if it finds that files of the newest restore point are missing.
-func (g *generation) keepPruning(ctx context.Context, end context.CancelCauseFunc) {
-	for again := false; ; {
-		if !again {
-			select {
-			case <-g.prune:
-			case <-ctx.Done():
-				return
-			}
-		}
-		more, err := g.pruneOnce(ctx)
-		if errors.Is(err, errFilesGone) {
-			end(err)
-		}
-		if ctx.Err() != nil {
-			return
-		}
-		g.update(func(status *Status) { status.CleanupErr = err })
-		if err != nil {
-			g.Logger.Warn("old files of the backup could not be deleted", "error", err)
-		}
-		again = more || err != nil
-		if backoff.Sleep(ctx, pruneInterval) != nil {
-			return
-		}
-	}
-}
-
-// pruneOnce deletes what no restore point within the history needs. more is set if an older snapshot than the newest remains.
-func (g *generation) pruneOnce(ctx context.Context) (more bool, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
-	defer cancel()
-	c, err := readCatalog(ctx, g.Bucket)
-	if err != nil {
-		return false, err
-	}
+// prune deletes what no restore point within the history needs. The backup must have no other branch.
+func (g *generation) prune(ctx context.Context, c *catalog) error {
+	g.inventory.adopt(c)
+	g.Tracker.requestCut()
 	horizon := g.clock.Millis().Add(-g.History)
-	// This point is the state at the horizon. It is the zero value while the backup is younger.
-	oldest, _ := c.lastPoint(func(f logFile) bool { return f.time <= horizon && g.owned.has(f.generation) })
-	newest, _ := c.lastPoint(func(f logFile) bool { return f.generation == g.id })
-	if newest.snapshot != 0 && !g.hasFilesOf(c, newest) {
-		return false, errFilesGone
-	}
-	obsolete := g.obsoleteGenerations(c, oldest, horizon)
-	isOld := func(id generationID, number uint64) bool {
-		return slices.Contains(obsolete, id) || id == oldest.generation && number < oldest.snapshot
-	}
-	var names, markers []string
+	points := c.retainedPoints(horizon)
+	kept := c.keptSpans(points, g.id, horizon)
+
+	var records, objects, markers []string
 	for _, f := range c.log {
-		if isOld(f.generation, f.number) {
-			names = append(names, f.name())
+		if s := kept[f.generation]; f.number < s.first || f.number > s.last {
+			records = append(records, f.name())
 		}
 	}
 	for _, f := range c.snapshots {
-		if isOld(f.generation, f.snapshot) {
-			names = append(names, f.name())
-		} else if g.owned.has(f.generation) && (f.generation != g.id || f.snapshot < newest.snapshot) {
-			more = true
+		if s := kept[f.generation]; f.snapshot < s.first || f.snapshot > s.last {
+			records = append(records, f.name())
 		}
 	}
-	for _, id := range obsolete {
-		markers = append(markers, id.marker())
+	limit := c.lastSharedNumber(points, g.id)
+	bundles := g.inventory.findBundles(func(b *bundle) bool { return b.droppedAt != 0 && b.droppedAt <= limit })
+	for _, b := range bundles {
+		objects = append(objects, b.names()...)
 	}
-	// The markers go last, because the folder forgets a generation that has none.
-	for _, batch := range [][]string{names, markers} {
-		if len(batch) > 0 {
-			if err := g.Bucket.Delete(ctx, batch...); err != nil {
-				return false, err
+	// Without the links between two generations, both would look like the newest.
+	linked := make(map[generationID]bool)
+	for _, id := range c.generations() {
+		linked[id] = kept[id] != span{} || slices.ContainsFunc(c.links[id], func(p position) bool { return linked[p.Generation] })
+		if !linked[id] {
+			markers = append(markers, c.markers[id]...)
+		}
+	}
+	// In this order, no restore point that remains after a failure lacks its objects or its links.
+	for _, names := range [][]string{records, objects, markers} {
+		if len(names) > 0 {
+			if err := deleteFiles(ctx, g.Bucket, names); err != nil {
+				return err
 			}
 		}
 	}
-	return more, nil
+	g.inventory.forget(bundles)
+	return nil
 }
 
-// hasFilesOf reports whether a listing has every file that a restore point needs.
-func (g *generation) hasFilesOf(c *catalog, point logFile) bool {
-	var logFiles uint64
-	for _, f := range c.log {
-		if f.generation == point.generation && f.number >= point.snapshot && f.number <= point.number {
-			logFiles++
+// retainedPoints returns, as lastPerSnapshot does, the state at the horizon, all later ones, and always the newest.
+func (c *catalog) retainedPoints(horizon queue.Millis) []logFile {
+	oldest, _ := c.lastPoint(func(f logFile) bool { return f.time <= horizon })
+	tips := c.tips(anyFile)
+	return c.lastPerSnapshot(func(f logFile) bool { return f.time > horizon || f == oldest || slices.Contains(tips, f) })
+}
+
+// keptSpans returns the numbers of the log files and snapshots to keep in each generation.
+func (c *catalog) keptSpans(points []logFile, own generationID, horizon queue.Millis) map[generationID]span {
+	kept := make(map[generationID]span)
+	for _, point := range points {
+		for _, s := range c.spansOf(point) {
+			if other, ok := kept[s.generation]; ok {
+				s.first, s.last = min(s.first, other.first), max(s.last, other.last)
+			}
+			kept[s.generation] = s
 		}
 	}
-	last := g.lastPart.Load()
-	hasSnapshot := last.snapshot != point.snapshot || uint64(len(c.partsOf(point))) == last.part // a newer one replaces it
-	return hasSnapshot && logFiles == point.number-point.snapshot+1
+	// A generation that may still be running needs the files that are no part of a restore point yet.
+	for _, id := range c.generations() {
+		log := c.logOf(id)
+		if id == own || id > own && id.began() > horizon || len(log) > 0 && log[len(log)-1].time > horizon {
+			kept[id] = span{id, kept[id].first, endOfLog}
+		}
+	}
+	return kept
 }
 
-// obsoleteGenerations returns the earlier generations of the folder that have nothing to restore within the history.
-func (g *generation) obsoleteGenerations(c *catalog, oldest logFile, horizon queue.Millis) []generationID {
-	needed := map[generationID]bool{g.id: true, oldest.generation: true}
-	for _, f := range c.log {
-		// This also protects a server that still runs on the folder from which this one was copied or restored.
-		needed[f.generation] = needed[f.generation] || f.snapshot != 0 && f.time > horizon
+// lastSharedNumber returns the highest number of a log file that leads to the generation own and to all kept restore points.
+// None of them needs a bundle that was dropped by then.
+func (c *catalog) lastSharedNumber(points []logFile, own generationID) uint64 {
+	if len(points) == 0 {
+		return 0
 	}
-	return slices.DeleteFunc(slices.Clone(c.generations), func(id generationID) bool { return needed[id] || !g.owned.has(id) })
+	line, last := c.lineTo(position{own, endOfLog}), uint64(endOfLog)
+	for _, point := range points {
+		var shared uint64
+		for _, p := range c.ancestry(point.position()) {
+			shared = max(shared, min(p.Number, line[p.Generation]))
+		}
+		last = min(last, shared, point.snapshot)
+	}
+	return last
 }

@@ -11,7 +11,7 @@ import (
 
 const (
 	// These limit the time without progress (package stall). A Bucket that reports none must finish within them: requestTimeout
-	// for a write, listTimeout for a listing of all files with its deletions, and readTimeout for a read, which shares the link with others.
+	// for a write, listTimeout for a listing or a deletion, and readTimeout for a read, which shares the link with others.
 	requestTimeout = time.Minute
 	listTimeout    = 30 * time.Minute
 	readTimeout    = 10 * time.Minute
@@ -51,4 +51,16 @@ func (s *Shipper) retry(ctx context.Context, request func(context.Context) error
 
 func (s *Shipper) put(ctx context.Context, name string, data []byte) error {
 	return s.retry(ctx, func(ctx context.Context) error { return s.Bucket.Put(ctx, name, data) })
+}
+
+func listFiles(ctx context.Context, bucket Bucket, prefix string) (_ []string, err error) {
+	ctx, end := stall.Watch(ctx, listTimeout)
+	defer end(&err)
+	return bucket.List(ctx, prefix)
+}
+
+func deleteFiles(ctx context.Context, bucket Bucket, names []string) (err error) {
+	ctx, end := stall.Watch(ctx, listTimeout)
+	defer end(&err)
+	return bucket.Delete(ctx, names...)
 }

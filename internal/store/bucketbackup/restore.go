@@ -1,12 +1,12 @@
 package bucketbackup
 
 import (
-	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"sync"
 
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -15,8 +15,19 @@ import (
 type Selection struct {
 	// Time, unless 0, chooses the newest restore point at or before it.
 	Time queue.Millis
-	// Generation is needed only if two servers have shipped at the same time.
+	// Generation is needed only if the backup has forked.
 	Generation string
+}
+
+// RestoreOptions configure a restore. The zero value restores the newest state, and fails unless that is whole.
+type RestoreOptions struct {
+	Selection
+	// Drill creates a folder that never ships to the place of this backup.
+	Drill bool
+	// OnMissing, unless nil, lets the restore succeed although bodies are missing. It gets the name of each missing file and object.
+	OnMissing func(name string)
+	// Progress, unless nil, is called after each downloaded file. total grows once, when the records have shown which objects exist.
+	Progress func(done, total int)
 }
 
 // Restored describes the result of Restore.
@@ -26,176 +37,166 @@ type Restored struct {
 	Generation        string
 }
 
-// DamageError is the cause of a restore that has failed because a file is missing or damaged.
-type DamageError struct {
-	// Problem names the file.
-	Problem string
-	// LastRestorable is the newest restore point that does not need the file, or 0.
-	LastRestorable queue.Millis
-	// Generation is that of LastRestorable, if the time alone does not select it.
-	Generation string
-}
+// ErrNoBackup is the cause of a restore's error if the bucket could be listed, and has no restore point.
+var ErrNoBackup = errors.New("use the URL that the server had as --backup-to")
 
-func (e *DamageError) Error() string {
-	if e.LastRestorable == 0 {
-		return e.Problem + ", and no earlier time can be restored"
-	}
-	return e.Problem + "; " + suggest("last", Selection{e.LastRestorable, e.Generation})
-}
-
-// suggest names a restore point, and the flags that select it.
-func suggest(which string, s Selection) string {
-	text := fmt.Sprintf("the %s time that can be restored is %s: use --time %[2]s", which, formatTime(s.Time))
-	if s.Generation != "" {
-		text += " --generation " + s.Generation
-	}
-	return text
-}
-
-// Restore writes the parts of a data folder into dir, which must exist and be empty. It syncs only the file StateName, with which
-// a server on the folder continues the backup. After an error, dir has partial data and must be discarded.
+// Restore writes the parts of a data folder into dir, which must exist and be empty. It does not sync them. Call FinishRestore
+// afterwards. After an error, dir has partial data and must be discarded.
 //
-// Errors: NotFound if there is no such restore point; Conflict if two servers were shipping at its time; Corrupt with a
+// Errors: NotFound if there is no such restore point; Conflict if the backup had forked at its time; Corrupt with a
 // *DamageError; those of the bucket and the disk.
-func Restore(ctx context.Context, bucket Bucket, want Selection, dir string) (Restored, error) {
+func Restore(ctx context.Context, bucket Bucket, o RestoreOptions, dir string) (Restored, error) {
 	c, err := readCatalog(ctx, bucket)
 	if err != nil {
 		return Restored{}, err
 	}
-	point, err := c.choose(want)
-	if conflict, ok := errors.AsType[*conflictError](err); ok {
-		return Restored{}, restoreError(queue.KindConflict, fmt.Sprintf("%v: use %s or %s",
-			conflict, c.describeGeneration(ctx, bucket, conflict.first), c.describeGeneration(ctx, bucket, conflict.second)))
+	branches, err := c.choose(o.Selection)
+	if err != nil {
+		return Restored{}, err
+	}
+	if len(branches) > 1 {
+		return Restored{}, c.forkError(ctx, bucket, branches)
+	}
+	point := branches[0]
+	x, missing, err := c.download(ctx, &progressBucket{Bucket: bucket, report: o.Progress}, point, o.Time, dir)
+	if err == nil {
+		err = missing.findMissing(ctx, dir, x, point.time)
 	}
 	if err != nil {
 		return Restored{}, err
 	}
-	into, err := newFolder(dir)
-	if err != nil {
-		return Restored{}, err
+	names := missing.names()
+	if len(names) > 0 && o.OnMissing == nil {
+		last, err := missing.lastWholePoint(ctx, bucket, c, point)
+		if err != nil {
+			return Restored{}, fmt.Errorf("the backup is damaged: %s; search for an earlier time: %w", missing.problem(), err)
+		}
+		return Restored{}, c.damageError(&DamageError{Problem: missing.problem(), OnlyBodies: true}, last)
 	}
-	if err := errors.Join(c.replay(ctx, bucket, point, into), into.close()); err != nil {
-		return Restored{}, err
+	for _, name := range names {
+		o.OnMissing(name)
 	}
-	// The files after the point are not read, but a missing one may have been the point that was asked for.
-	if gap := c.gapAfter(point, want.Time); gap != 0 {
-		return Restored{}, c.explain(missingLogFile(point.generation, gap), point, gap)
+	restored := Restored{Time: point.time, Generation: string(point.generation)}
+	for _, tip := range c.tips(anyFile) {
+		restored.LastShipped = max(restored.LastShipped, tip.time)
 	}
-	newest, _ := c.lastPoint(func(logFile) bool { return true })
-	owned := ownership{dir: dir}
-	return Restored{Time: point.time, LastShipped: newest.time, Generation: string(point.generation)}, owned.set(c.generations)
+	if o.Drill {
+		return restored, (&state{Drill: new(placeOf(bucket))}).save(dir)
+	}
+	return restored, c.saveRestoredState(dir, point, x, len(names) == 0)
 }
 
-func (c *catalog) choose(want Selection) (logFile, error) {
-	inGeneration := func(f logFile) bool { return want.Generation == "" || string(f.generation) == want.Generation }
-	point, found := c.lastPoint(func(f logFile) bool { return inGeneration(f) && (want.Time == 0 || f.time <= want.Time) })
+// choose returns the selected restore point of each branch, and at least one.
+func (c *catalog) choose(want Selection) ([]logFile, error) {
+	var line reach
+	if id := generationID(want.Generation); slices.ContainsFunc(c.logOf(id), logFile.isPoint) {
+		line = c.lineTo(position{id, endOfLog})
+	}
+	onBranch := func(f logFile) bool { return want.Generation == "" || line.has(f) }
+	points := c.tips(func(f logFile) bool { return onBranch(f) && (want.Time == 0 || f.time <= want.Time) })
 	// The log begins before the oldest time that can be restored, with points whose snapshots have been pruned.
-	first := slices.IndexFunc(c.log, func(f logFile) bool { return f.snapshot != 0 && inGeneration(f) && c.hasSnapshot(f) })
+	first := slices.IndexFunc(c.log, func(f logFile) bool { return f.isPoint() && onBranch(f) && c.hasSnapshot(f) })
 	switch {
-	case !found && first < 0 && want.Generation != "":
-		return point, restoreError(queue.KindNotFound, fmt.Sprintf("--generation: the backup has no generation %q that can be restored", want.Generation))
-	case !found && first < 0:
-		return point, restoreError(queue.KindNotFound, "the bucket has no backup that can be restored under this prefix; use the URL that the server had as --backup-to")
-	case first >= 0 && want.Time != 0 && want.Time < c.log[first].time:
-		return point, restoreError(queue.KindNotFound, suggest("earliest", Selection{c.log[first].time, want.Generation}))
+	case first >= 0 && want.Time != 0 && want.Time < c.log[first].time && !slices.ContainsFunc(points, c.hasSnapshot):
+		return nil, restoreError(queue.KindNotFound, suggest("earliest", Selection{c.log[first].time, want.Generation}))
+	case len(points) > 0:
+		return points, nil
+	case want.Generation != "":
+		return nil, restoreError(queue.KindNotFound, fmt.Sprintf("--generation: the backup has no generation %q that can be restored", want.Generation))
+	case slices.ContainsFunc(c.log, logFile.isPoint):
+		return nil, restoreError(queue.KindNotFound, "the backup has no state at or before that time")
 	}
-	rival, overlaps := c.lastPoint(func(f logFile) bool {
-		return f.generation != point.generation && f.time > point.generation.began() && f.time <= point.time
-	})
-	if overlaps && want.Generation == "" {
-		return point, &conflictError{min(point.generation, rival.generation), max(point.generation, rival.generation)}
-	}
-	return point, nil
+	return nil, &queue.Error{Op: "restore", Kind: queue.KindNotFound, Message: "the bucket has no backup that can be restored under this prefix", Err: ErrNoBackup}
 }
 
 func restoreError(kind queue.Kind, message string) error {
 	return &queue.Error{Op: "restore", Kind: kind, Message: message}
 }
 
-// replay applies the snapshot and the log of a restore point.
-func (c *catalog) replay(ctx context.Context, bucket Bucket, point logFile, into *folder) error {
-	if err := applyStream(ctx, bucket, c.partNames(point), true, into.apply); err != nil {
-		return c.explain(err, point, point.snapshot)
+func (c *catalog) forkError(ctx context.Context, bucket Bucket, branches []logFile) error {
+	choices := make([]string, len(branches))
+	for i, tip := range branches {
+		choices[i] = c.describeGeneration(ctx, bucket, tip.generation)
 	}
-	var files []logFile
-	var names []string
-	for _, f := range c.log {
-		if f.generation == point.generation && f.number == point.snapshot+uint64(len(files)) && f.number <= point.number {
-			files, names = append(files, f), append(names, f.name())
-		}
-	}
-	// The files before a gap are read first, so that the time that the error names is known to be good.
-	err := applyStream(ctx, bucket, names, false, into.apply)
-	failed := point.snapshot + uint64(len(files))
-	damaged, isDamage := errors.AsType[*fileError](err)
-	switch {
-	case failed <= point.number && (err == nil || isDamage && damaged.problem == errMalformed.Error()):
-		err = missingLogFile(point.generation, failed)
-	case isDamage:
-		failed = files[slices.Index(names, damaged.name)].number
-	}
-	return c.explain(err, point, failed)
+	return restoreError(queue.KindConflict, "two servers have shipped to this place, and each lacks changes of the other: use "+strings.Join(choices, " or "))
 }
 
-// gapAfter returns the number of the first missing log file after a point that may be as old as until, or 0.
-func (c *catalog) gapAfter(point logFile, until queue.Millis) uint64 {
-	previous := point
-	for _, f := range c.log[slices.Index(c.log, point)+1:] {
-		if f.generation != point.generation || until != 0 && previous.time >= until {
-			break
-		}
-		if f.number != previous.number+1 {
-			return previous.number + 1
-		}
-		previous = f
+// download writes the records first, and then only the objects that remain. It returns the index of the objects that it has written.
+func (c *catalog) download(
+	ctx context.Context, bucket *progressBucket, point logFile, wanted queue.Millis, dir string,
+) (_ *index, missing missingBodies, err error) {
+	into, err := newFolder(dir)
+	if err != nil {
+		return nil, missing, err
 	}
-	return 0
+	defer func() { err = errors.Join(err, into.close()) }()
+	bucket.expect(uint64(len(c.partNames(point))) + point.number - point.snapshot + 1)
+	r := &replay{into: into}
+	if failed, err := r.run(ctx, bucket, c, point); err != nil {
+		return nil, missing, c.explain(err, point, failed)
+	}
+	// The files after the point are not read, but a missing one may have been the point that was asked for.
+	if gap := c.gapAfter(point, wanted); gap != 0 {
+		return nil, missing, c.explain(missingLogFile(position{point.generation, gap}), point, gap)
+	}
+	bundles := r.liveBundles()
+	for _, b := range bundles {
+		bucket.expect(b.parts)
+	}
+	missing.bundles, err = readBundles(ctx, bucket, bundles, func(b *bundle, key string, entries *entryReader) error {
+		if r.objects[idOf(key)] != b {
+			entries.skipObject()
+			return nil
+		}
+		return into.apply(createObject, key, entries)
+	})
+	for id, b := range r.objects {
+		if missing.bundles[b.id] != nil {
+			r.remove(id)
+		}
+	}
+	return r.index, missing, err
 }
 
-func missingLogFile(generation generationID, number uint64) *fileError {
-	return &fileError{fmt.Sprintf("%s%s/log/%012d-*", dataPrefix, generation, number), "is missing"}
-}
-
-// explain adds the last time that can be restored to a *fileError. failed is the first log file that cannot be applied.
-func (c *catalog) explain(err error, point logFile, failed uint64) error {
-	damaged, ok := errors.AsType[*fileError](err)
-	if !ok {
+// saveRestoredState lets a server on the folder continue the backup from point.
+func (c *catalog) saveRestoredState(dir string, point logFile, x *index, whole bool) error {
+	s, j := state{Position: point.position()}, journal{dir: dir}
+	for _, tip := range c.tips(anyFile) {
+		if tip != point {
+			s.Replaces = append(s.Replaces, tip.position())
+		}
+	}
+	if err := j.rewrite(x.encode()); err != nil {
 		return err
 	}
-	last, _ := c.lastPoint(func(f logFile) bool {
-		if f.generation == point.generation {
-			return f.number < failed && c.hasSnapshot(f)
-		}
-		return f.time <= point.generation.began() && c.hasSnapshot(f)
-	})
-	cause := &DamageError{Problem: damaged.Error(), LastRestorable: last.time}
-	if byTime, err := c.choose(Selection{Time: last.time}); err != nil || byTime != last || last.generation != point.generation {
-		cause.Generation = string(last.generation)
+	if _, hasIndex := c.parents[point.generation]; hasIndex && whole {
+		s.Checkpoint = checkpoint{Snapshot: point.snapshot, JournalBytes: j.size}
 	}
-	return &queue.Error{Op: "restore", Kind: queue.KindCorrupt, Message: "the backup is damaged", Err: cause}
+	return s.save(dir)
 }
 
-func applyStream(ctx context.Context, bucket Bucket, names []string, isSnapshot bool, apply func(byte, string, *entryReader) error) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	entries := &entryReader{stream: bufio.NewReaderSize(newStreamReader(ctx, bucket, names), chunkBytes)}
-	ended := false
-	for {
-		kind, key, ok := entries.next()
-		if !ok {
-			break
-		}
-		ended = kind == endSnapshot
-		if !ended {
-			entries.fail(apply(kind, key, entries))
-		}
+// progressBucket counts the downloaded files.
+type progressBucket struct {
+	Bucket
+	report func(done, total int)
+
+	mu          sync.Mutex // guards the following, and serializes the calls of report
+	done, total int
+}
+
+func (b *progressBucket) expect(files uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.total += int(files)
+}
+
+func (b *progressBucket) Get(ctx context.Context, name string) ([]byte, error) {
+	data, err := b.Bucket.Get(ctx, name)
+	if err == nil && b.report != nil {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.done++
+		b.report(b.done, b.total)
 	}
-	if isSnapshot && !ended {
-		entries.fail(errMalformed)
-	}
-	err := cmp.Or(ctx.Err(), entries.err) // a canceled reader ends early
-	if errors.Is(err, errMalformed) {
-		return &fileError{names[len(names)-1], errMalformed.Error()}
-	}
-	return err
+	return data, err
 }

@@ -56,7 +56,7 @@ func TestSnapshotWithoutItsLastPartIsDamaged(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		bucket, dir := newBucket(t), t.TempDir()
 		before := openFolder(t, dir, nil)
-		before.set("a", strings.Repeat("x", maxFileBytes))
+		before.fillRecords(maxFileBytes)
 		before.kill()
 		must(0, startServer(t, dir, bucket).stop(time.Minute))
 		delete(bucket.files, bucket.names("/snapshot/")[1])

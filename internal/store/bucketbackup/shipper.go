@@ -5,12 +5,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/internal/store/blob"
-	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -26,15 +27,17 @@ const (
 type Options struct {
 	Bucket Bucket
 	// Records must have Tracker as its Feed, and all writes to Objects must go through Tracker.Objects.
-	Records *boltmeta.Store
+	Records Records
 	Objects blob.Store
 	Tracker *Tracker
-	// Dir is the data folder, in which the Shipper keeps the file StateName.
+	// Dir is the data folder, in which the Shipper keeps the files StateName and JournalName.
 	Dir string
+	// Fingerprint is the result of Fingerprint before the folder was opened. Without it, the Shipper begins with a snapshot.
+	Fingerprint string
 	// History is how far back a time can be restored. The default is DefaultHistory.
 	History time.Duration
-	// TakeOver adopts the generations that are in the bucket at the start, although another folder has written them. They are
-	// then deleted when they leave the history.
+	// TakeOver makes the folder the newest state of the backup, whatever other folders have shipped before the start. That is
+	// then deleted when it leaves the history.
 	TakeOver bool
 	IDs      *queue.IDs
 	Logger   *slog.Logger
@@ -42,28 +45,35 @@ type Options struct {
 
 // Status describes a Shipper at one moment.
 type Status struct {
-	// Lag is the age of the oldest change that could not be restored, or 0. A new Shipper lags until its first snapshot is stored.
+	// Lag is the age of the oldest change that could not be restored, or 0. A new Shipper lags until its first restore point is stored.
 	Lag time.Duration
 	// LastShipped is the time of the Shipper's newest restore point, or 0.
 	LastShipped queue.Millis
-	// Err is the latest failure since that restore point. It wraps ErrForeignBackup if the Shipper refuses to use the bucket.
+	// Err is the latest failure since that restore point. It is ErrForeignBackup or ErrDrill if the Shipper refuses to use the bucket.
 	Err error
-	// CleanupErr is the failure of the latest attempt to delete old files.
-	CleanupErr error
-	// Rivals counts the generations in the bucket that another server has written.
+	// These are the failures of the latest attempts to take a snapshot, to list the backup and to delete old files.
+	SnapshotErr, CheckErr, CleanupErr error
+	// Rivals counts the branches of the backup that other folders have written.
 	Rivals int
-	// DamagedObjects counts the objects that the backup lacks because they are damaged in the folder.
+	// DamagedObjects counts the objects that the backup lacks because they cannot be read in the folder.
 	DamagedObjects int
 }
 
 // Shipper keeps a backup up to date. It is safe for concurrent use.
 type Shipper struct {
 	Options
-	clock    queue.Clock
-	owned    ownership
-	stopping chan struct{} // closed by Close
-	cancel   context.CancelFunc
-	done     chan struct{}
+	clock     queue.Clock
+	inventory *inventory
+	stopping  chan struct{} // closed by Close
+	cancel    context.CancelFunc
+	done      chan struct{}
+
+	// These belong to the goroutine that writes the log, until done is closed.
+	state        state
+	stateUnsaved bool
+	schedule     schedule
+	// finalSnapshot is that of the last restore point, if the Shipper has stopped with everything shipped.
+	finalSnapshot uint64
 
 	mu     sync.Mutex // guards status
 	status Status
@@ -73,8 +83,18 @@ type Shipper struct {
 func Start(o Options) (*Shipper, error) {
 	o.History = cmp.Or(o.History, DefaultHistory)
 	s := &Shipper{Options: o, clock: o.Tracker.clock, stopping: make(chan struct{}), done: make(chan struct{})}
-	if err := s.owned.load(o.Dir); err != nil {
+	var err error
+	if s.state, err = loadState(o.Dir); err != nil {
 		return nil, err
+	}
+	var pending cut
+	s.inventory, pending = loadInventory(o.Dir)
+	s.schedule = s.inventory.index.schedule
+	if c := s.state.Checkpoint; c.Fingerprint != "" && c.Fingerprint == o.Fingerprint && c.JournalBytes == s.inventory.journal.size &&
+		c.Snapshot <= s.state.Position.Number {
+		s.Tracker.addEarlier(pending)
+	} else {
+		s.state.Checkpoint = checkpoint{}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
@@ -101,11 +121,37 @@ func (s *Shipper) Close(ctx context.Context) error {
 	}
 }
 
+// SaveCheckpoint lets the next Shipper of the folder continue the log without a snapshot. Call it after Close, and after the stores
+// have been closed without an error. It does nothing unless Close has shipped everything.
+func (s *Shipper) SaveCheckpoint() error {
+	pending, complete := s.Tracker.take()
+	if s.finalSnapshot == 0 || !complete || len(pending.deleted) > 0 {
+		return nil
+	}
+	v := s.inventory
+	if len(v.unreadable) > 0 {
+		v.index.schedule.changedAt = 1 // an early snapshot shows whether they have been repaired
+	}
+	// Shipping the deferred changes instead would make a folder outdated that was restored from the idle server.
+	entries := v.index.encode()
+	for key, value := range pending.records {
+		entries = appendRecord(entries, key, value)
+	}
+	maps.Copy(pending.created, v.postponed)
+	for _, key := range slices.AppendSeq(v.retryable(), maps.Keys(pending.created)) {
+		entries = appendEntry(entries, pendingObject, key)
+	}
+	if err := v.journal.rewrite(entries); err != nil {
+		return err
+	}
+	s.state.Checkpoint = checkpoint{Snapshot: s.finalSnapshot, JournalBytes: v.journal.size, Fingerprint: Fingerprint(s.Dir)}
+	return s.state.save(s.Dir)
+}
+
 // Status returns the current state.
-func (s *Shipper) Status() Status {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	status := s.status
+func (s *Shipper) Status() (status Status) {
+	s.update(func(current *Status) { status = *current })
+	s.inventory.locked(func() { status.DamagedObjects = len(s.inventory.unreadable) })
 	if since := s.Tracker.unshippedSince(); since != 0 {
 		status.Lag = max(s.clock.Millis().Sub(since), time.Millisecond)
 	}
@@ -144,7 +190,8 @@ func (s *Shipper) run(ctx context.Context) {
 		select {
 		case <-time.After(pause):
 		case <-s.stopping: // Close waits, so attempts follow each other quickly
-			if errors.Is(err, ErrForeignBackup) || backoff.Sleep(ctx, firstPause) != nil {
+			if errors.Is(err, ErrForeignBackup) || errors.Is(err, ErrDrill) || errors.Is(err, ErrFolderUnreadable) ||
+				backoff.Sleep(ctx, firstPause) != nil {
 				return
 			}
 		case <-ctx.Done():

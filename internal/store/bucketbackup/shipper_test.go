@@ -60,14 +60,14 @@ func TestRequestsUnderLoadAndWhenIdle(t *testing.T) {
 			synctest.Wait()
 		}
 		settle()
-		if got := bucket.takeRequests(); got != "map[put:11]" {
-			t.Errorf("ten seconds of load took %s", got)
+		if got := bucket.takeRequests(); got != "map[put:22]" {
+			t.Errorf("ten seconds of load took %s, want a bundle and a log file for each cut", got)
 		}
-		time.Sleep(maxSnapshotAge + DefaultHistory + 2*pruneInterval) // until the overwritten values have left the bucket
+		time.Sleep(maxSnapshotAge + DefaultHistory + 2*inspectInterval) // until the overwritten values have left the bucket
 		bucket.takeRequests()
 		time.Sleep(30 * 24 * time.Hour)
-		if got, files := bucket.takeRequests(), bucket.names(""); got != "map[]" || len(files) != 3 {
-			t.Errorf("an idle month took %s, and left %v; want a marker, a snapshot and a log file", got, files)
+		if got, files := bucket.takeRequests(), bucket.names(""); got != "map[list:44664]" || len(files) != 4 {
+			t.Errorf("an idle month took %s, and left %v; want only the checks, and a marker, a snapshot, a bundle and a log file", got, files)
 		}
 		wantRestored(t, bucket, 0, "map[a:99]")
 	})
@@ -138,17 +138,14 @@ func TestLargeObjectSpansFiles(t *testing.T) {
 		bucket := newBucket(t)
 		s := startServer(t, t.TempDir(), bucket)
 		settle()
-		// After this cut, the next one waits for the interval, and so has both the object and its commit.
-		s.tracker.objectChanged(blob.PrefixBatches+"absent", false, 0)
-		time.Sleep(cutInterval / 10)
 		value := strings.Repeat("0123456789", maxFileBytes/8)
 		s.set("a", value)
 		settle()
 		if got, _, err := restore(t, bucket, Selection{}); err != nil || got["a"] != value {
 			t.Errorf("restored %d bytes, %v", len(got["a"]), err)
 		}
-		if files := bucket.names("/log/"); len(files) != 4 || !strings.HasSuffix(files[2], "-0") {
-			t.Errorf("got %v, want a file that is no restore point in the middle", files)
+		if files := bucket.names("/objects/"); len(files) != 2 {
+			t.Errorf("got %v, want a bundle of two parts", files)
 		}
 	})
 }

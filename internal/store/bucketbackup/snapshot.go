@@ -1,114 +1,256 @@
 package bucketbackup
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"sync"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
-	// A snapshot is due when it would halve what a restore reads, and save it at least minSavedBytes. So snapshots at most double
-	// the traffic, a restore takes time in proportion to the data, and objects are not uploaded again while none is deleted. A cut counts as
-	// at least cutBytes, because fetching a file takes time too.
-	minSavedBytes = 64 << 20
-	cutBytes      = 16 << 10
-	// maxSnapshotAge also makes one due, if anything has changed. Deleted messages leave the bucket only with an older snapshot.
+	// A snapshot is due when the log is twice as large as the metadata store, and has at least minLogBytes. So snapshots add at most
+	// half to the traffic, and a restore takes time in proportion to the data. A cut counts as at least cutBytes, because fetching
+	// a file takes time too.
+	minLogBytes = 64 << 20
+	cutBytes    = 16 << 10
+	// maxSnapshotAge after a change, one is due too. Deleted messages leave the bucket only with an older snapshot.
 	maxSnapshotAge = 24 * time.Hour
 )
 
-// snapshots decides when a generation takes a snapshot.
+// ErrFolderUnreadable marks the failure of a snapshot.
+var ErrFolderUnreadable = errors.New("the data folder cannot be read")
+
+// schedule decides when a snapshot is due. Every cut stores it, so that restarts and restores do not postpone one.
+type schedule struct {
+	// logBytes is the weighted size of the log since the newest snapshot began.
+	logBytes uint64
+	// changedAt is the time of the oldest change whose deleted data the newest restore point may still keep in the bucket, or 0.
+	changedAt queue.Millis
+	// parts counts the files of the newest snapshot.
+	parts uint64
+}
+
+func (s schedule) appendTo(to []byte) []byte {
+	return appendEntry(to, setSchedule, "", s.logBytes, uint64(s.changedAt), s.parts)
+}
+
+// The steps of a snapshot. A cut follows each.
+const (
+	idle = iota
+	// preparing uploads objects: those that the index lacks after a crash, or once a day the survivors of bundles with deleted ones.
+	preparing
+	prepared
+	// writing stores the index and the records.
+	writing
+)
+
+// snapshots is the state of a generation's current or last snapshot.
 type snapshots struct {
-	// stored is the newest complete snapshot, or 0, and size is its size.
-	stored uint64
-	size   int64
-	// running receives the result of the snapshot that is being written. It is nil if there is none.
-	running chan snapshotResult
-	// began is when the newest snapshot began, and logBytes is the weighted size of the log since.
-	began    queue.Millis
-	logBytes int64
-	// growth is by how much the objects have grown since began. It is negative if more were deleted than created.
-	growth int64
+	step int
+	// result receives the result of a step that runs in the background. It is nil if there is none.
+	result  chan error
+	repacks bool
+	// file belongs to the background while the step is writing.
+	file snapshotFile
+	// next becomes the schedule if the snapshot succeeds.
+	next schedule
+	// err is the failure of the last snapshot. The next attempt follows after pause, at retryAt.
+	err     error
+	pause   time.Duration
+	retryAt time.Time
 }
 
-type snapshotResult struct {
-	snapshot uint64
-	size     int64
-	err      error
-}
-
-func (s *snapshots) noteCut(bytes, growth int64) {
-	s.growth += growth
-	if bytes > 0 {
+// noteCut accounts for a cut. changed is set if it may have deleted data, and dropped if it has dropped bundles.
+func (g *generation) noteCut(bytes uint64, changed, dropped bool) {
+	note := func(s *schedule, changed bool) {
 		s.logBytes += max(bytes, cutBytes)
+		if changed || s.changedAt != 0 {
+			s.changedAt = min(cmp.Or(s.changedAt, g.next.time), g.next.time)
+		}
+	}
+	note(&g.schedule, changed || dropped)
+	// The bundles that repacking drops must not make the next snapshot due.
+	note(&g.snapshots.next, changed || dropped && g.snapshots.step == writing)
+}
+
+func (g *generation) dueByAge() time.Duration {
+	return g.schedule.changedAt.Add(maxSnapshotAge).Sub(g.clock.Millis())
+}
+
+func (g *generation) dueBySize(ctx context.Context) bool {
+	if g.schedule.logBytes < minLogBytes {
+		return false
+	}
+	used, err := g.Records.UsedBytes(ctx)
+	return err != nil || g.schedule.logBytes >= 2*uint64(used)
+}
+
+// snapshotTimer returns a channel that receives when a snapshot becomes due without any further change, or nil.
+func (g *generation) snapshotTimer() <-chan time.Time {
+	switch s := &g.snapshots; {
+	case s.step != idle:
+	case s.err != nil:
+		return time.After(time.Until(s.retryAt))
+	case g.schedule.changedAt != 0:
+		return time.After(g.dueByAge())
+	}
+	return nil
+}
+
+// advanceSnapshot starts the next step of a snapshot, if one is due. It must be called between two cuts.
+func (g *generation) advanceSnapshot(ctx context.Context, background *sync.WaitGroup) {
+	s := &g.snapshots
+	start := func(step int, work func() error) {
+		result := make(chan error, 1)
+		s.step, s.result = step, result
+		background.Go(func() { result <- work() })
+	}
+	first, aged, retry := g.next.snapshot == 0, g.schedule.changedAt != 0 && g.dueByAge() <= 0, s.err != nil
+	switch {
+	case s.step == prepared:
+		if s.file.snapshot == g.next.number { // a failed attempt has used these names, and no restore point has followed
+			g.next.number++
+		}
+		s.file, s.next.logBytes = snapshotFile{generation: g.id, snapshot: g.next.number}, 0
+		var index []byte
+		g.inventory.locked(func() { index = g.inventory.index.encode() })
+		if !s.repacks && !g.needsRepacking() {
+			s.repacks, s.next.changedAt = true, 0
+		}
+		start(writing, func() error { return g.writeSnapshot(ctx, index) })
+	case s.step == idle && !time.Now().Before(s.retryAt) && (first || aged || retry || g.dueBySize(ctx)):
+		repacks := aged && !first
+		s.repacks, s.next = repacks, schedule{}
+		start(preparing, func() error { return g.prepareSnapshot(ctx, first, repacks, retry) })
 	}
 }
 
-func (s *snapshots) due(now queue.Millis) bool {
-	nextSize, saved := s.size+s.growth, s.logBytes-s.growth
-	aged := s.logBytes > 0 && now.Sub(s.began) >= maxSnapshotAge
-	return s.running == nil && (s.stored == 0 || saved >= max(nextSize, minSavedBytes) || aged)
+// finishSnapshotStep takes the result of the background. After a failure, the log continues on the previous snapshot.
+func (g *generation) finishSnapshotStep(err error) {
+	s := &g.snapshots
+	s.result = nil
+	switch {
+	case errors.Is(err, context.Canceled) || errors.Is(err, errInterrupted) || errors.Is(err, errFilesGone) || queue.Is(err, queue.KindCanceled):
+		return // the generation has ended
+	case err != nil:
+		if s.err == nil {
+			g.Logger.Error("a snapshot for the backup has failed; run spillway fsck", "error", err)
+		}
+		s.step, s.err, s.pause = idle, fmt.Errorf("%w: %w", ErrFolderUnreadable, err), min(max(2*s.pause, cutInterval), inspectInterval)
+		s.retryAt = time.Now().Add(s.pause)
+	case s.step == preparing:
+		s.step = prepared
+		if s.file.snapshot == g.next.number {
+			g.cutWanted.Store(true)
+		}
+	default:
+		if !s.repacks {
+			s.next.changedAt = cmp.Or(g.schedule.changedAt, g.next.time)
+		}
+		s.next.parts = s.file.part
+		g.schedule, g.next.snapshot = s.next, s.file.snapshot
+		s.step, s.err, s.pause = idle, nil, 0
+		g.cutWanted.Store(true)
+	}
+	g.update(func(status *Status) {
+		status.SnapshotErr = s.err
+		if g.next.snapshot == 0 && s.err != nil {
+			status.Err = s.err
+		}
+	})
 }
 
-// dueByAge returns a channel that receives when a snapshot becomes due without any further change, or nil.
-func (s *snapshots) dueByAge(now queue.Millis) <-chan time.Time {
-	if s.running != nil || s.logBytes == 0 {
+func (g *generation) needsRepacking() bool {
+	return len(g.inventory.findBundles((*bundle).needsRepacking)) > 0
+}
+
+func (g *generation) prepareSnapshot(ctx context.Context, first, repacks, retry bool) error {
+	if retry { // a damaged page must not cause the same upload again and again
+		err := new(refScanner).scan(ctx, g.Records, func(page []boltmeta.Entry, _ []string) error { return g.validate(page) })
+		if err != nil {
+			return err
+		}
+	}
+	if !first {
+		if repacks && g.needsRepacking() {
+			return g.uploadListed(ctx, func(keys []string) []string { return keys }, ifSurvivor)
+		}
 		return nil
 	}
-	return time.After(s.began.Add(maxSnapshotAge).Sub(now))
+	g.inventory.beginAudit()
+	if err := g.uploadListed(ctx, g.postponeUploads, ifNew); err != nil && ctx.Err() == nil {
+		// The records still lead to all bodies.
+		g.Logger.Warn("the objects of the data folder cannot be listed, so the backup may lack exported files; run spillway fsck", "error", err)
+		g.inventory.locked(func() { g.inventory.unaccounted = nil })
+	}
+	return context.Cause(ctx)
 }
 
-func (s *snapshots) finish(result snapshotResult) error {
-	s.running, s.stored, s.size = nil, result.snapshot, result.size
-	return result.err
+// uploadListed passes the keys of all objects in the folder through filter to upload.
+func (g *generation) uploadListed(ctx context.Context, filter func([]string) []string, needs selector) error {
+	for after, more := "", true; more; {
+		page, err := g.Objects.List(ctx, "", after, queue.MaxPageSize)
+		if err != nil {
+			return err
+		}
+		keys := make([]string, len(page.Objects))
+		for i, info := range page.Objects {
+			keys[i] = info.Key
+		}
+		if _, err := g.upload(ctx, filter(keys), needs); err != nil {
+			return err
+		}
+		after, more = page.Next(), page.More
+	}
+	return nil
 }
 
-// startSnapshot begins a snapshot beside the log. It must be called between two cuts.
-func (g *generation) startSnapshot(ctx context.Context, background *sync.WaitGroup) {
-	result, file := make(chan snapshotResult, 1), snapshotFile{generation: g.id, snapshot: g.next.number}
-	g.snapshots.running, g.snapshots.began, g.snapshots.logBytes, g.snapshots.growth = result, g.clock.Millis(), 0, 0
+// writeSnapshot reads the records page by page, so it needs no disk space and holds up nothing. The log has whatever changes
+// meanwhile, including the removal of the refs to an object that has vanished.
+func (g *generation) writeSnapshot(ctx context.Context, index []byte) error {
+	file := &g.snapshots.file
 	w := &entryWriter{stream: streamWriter{store: func(seal func(string) []byte, _ bool) error {
 		file.part++
 		return g.put(ctx, file.name(), seal(file.name()))
 	}}}
-	background.Go(func() {
-		err := g.writeSnapshot(ctx, w)
-		if err == nil {
-			g.lastPart.Store(&file)
-		}
-		result <- snapshotResult{file.snapshot, w.bytes, err}
-	})
-}
-
-// writeSnapshot reads the folder page by page, so it needs no disk space and holds up nothing. The log has whatever changes
-// meanwhile, including the removal of the refs to an object that has vanished.
-func (s *Shipper) writeSnapshot(ctx context.Context, w *entryWriter) error {
-	for after, more := "", true; more; {
-		page, err := s.Objects.List(ctx, "", after, queue.MaxPageSize)
-		if err != nil {
-			return err
-		}
-		for _, info := range page.Objects {
-			if _, err := s.shipObject(ctx, w, info.Key); err != nil {
-				return err
-			}
-		}
-		after, more = page.Next(), page.More
-	}
-	for after := ""; w.err == nil; {
-		page, err := s.Records.Entries(ctx, after)
-		if err != nil {
-			return err
-		}
-		if len(page) == 0 {
-			break
-		}
+	w.write(index)
+	refs := refScanner{now: g.clock.Millis()}
+	err := refs.scan(ctx, g.Records, func(page []boltmeta.Entry, needed []string) error {
+		notFound, err := g.upload(ctx, needed, ifNew)
+		g.noteLost(notFound, needed)
 		for _, entry := range page {
 			w.record(entry.Key, entry.Value)
 		}
-		after = page[len(page)-1].Key
+		return cmp.Or(err, w.err, g.validate(page))
+	})
+	if err != nil {
+		return err
+	}
+	if refs.damaged {
+		g.inventory.locked(func() { g.inventory.unaccounted = nil })
 	}
 	w.begin(endSnapshot, "")
 	return w.flush()
+}
+
+// validate fails a snapshot that would replace the bucket's intact copy of a damaged record. A generation that has no restore point
+// yet ships the record as it is, because new messages would otherwise have no protection.
+func (g *generation) validate(page []boltmeta.Entry) error {
+	for _, entry := range page {
+		if entry.Intact() {
+			continue
+		}
+		err := &queue.Error{Op: "read entries", Kind: queue.KindCorrupt, Message: "a record is damaged"}
+		if g.newest.Load() != nil {
+			return err
+		}
+		g.noteUnreadable(backup.MetaName, err)
+	}
+	return nil
 }

@@ -2,7 +2,6 @@ package bucketbackup
 
 import (
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -12,8 +11,7 @@ import (
 
 func TestSnapshotIsDueOnlyIfItShortensARestore(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		const objects = 5
-		bucket, body := newBucket(t), strings.Repeat("x", minSavedBytes/(objects-1))
+		bucket := newBucket(t)
 		s := startServer(t, t.TempDir(), bucket)
 		settle()
 		wantSnapshots := func(want int, after string) {
@@ -23,16 +21,16 @@ func TestSnapshotIsDueOnlyIfItShortensARestore(t *testing.T) {
 				t.Errorf("%d snapshots after %s, want %d", got, after, want)
 			}
 		}
-		for i := range objects {
-			s.set(strconv.Itoa(i), body)
-		}
+		s.set("a", strings.Repeat("x", minLogBytes))
 		wantSnapshots(1, "objects have piled up")
-		s.remove("0")
-		s.remove("1")
-		wantSnapshots(1, "less than half was deleted")
-		s.remove("2")
-		s.remove("3")
-		wantSnapshots(2, "most was deleted")
+		for range 62 {
+			s.fillRecords(minLogBytes / 64)
+			wantSnapshots(1, "some records were overwritten")
+		}
+		must(0, s.stop(time.Minute))
+		s = startServer(t, s.dir, bucket)
+		s.fillRecords(minLogBytes / 32)
+		wantSnapshots(2, "the log has grown, across a restart")
 		wantSnapshots(2, "nothing has changed")
 		must(0, s.stop(time.Minute))
 	})

@@ -3,18 +3,20 @@ package bucketbackup
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"io"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// A log or a snapshot is a stream of entries (entry.go), which is cut into files wherever one is full. So an object of any size
+// A log, a snapshot or a bundle is a stream of entries (entry.go), which is cut into files wherever one is full. So an object of any size
 // needs no multipart upload, and many small ones share a request.
 //
 // A file consists of the magic, its part of the stream, and the CRC32C of its name and the preceding bytes, little endian.
 const (
-	magic        = "SPLWLOG1"
+	magic        = "SPLWLOG2"
+	firstMagic   = "SPLWLOG1"
 	checksumSize = 4
 	// maxFileBytes bounds the memory of a server and of a restore.
 	maxFileBytes = 8 << 20
@@ -92,16 +94,21 @@ func readFile(ctx context.Context, bucket Bucket, name string) ([]byte, error) {
 		return nil, err
 	case end < len(magic) || binary.LittleEndian.Uint32(file[end:]) != checksum(name, file[:end]):
 		return nil, &fileError{name, "is damaged"}
-	case string(file[:len(magic)]) != magic:
+	case string(file[:len(magic)]) != magic && string(file[:len(magic)]) != firstMagic:
 		return nil, &queue.Error{Op: "restore", Subject: name, Kind: queue.KindCorrupt, Message: "a newer version of Spillway has written this file"}
 	}
 	return file[len(magic):end], nil
 }
 
-// streamReader joins files to their stream, and fetches them ahead of their use.
+// streamReader joins files to their streams, and fetches them ahead of their use.
 type streamReader struct {
+	names []string
 	files <-chan chan fetched
-	rest  []byte
+	// begun counts the files that were taken from files. The current stream ends when it reaches end.
+	begun, end int
+	// onFileEnd, unless nil, gets the index of a file when a read goes beyond it.
+	onFileEnd func(int)
+	rest      []byte
 	// err is returned once rest is used up.
 	err error
 }
@@ -129,22 +136,62 @@ func newStreamReader(ctx context.Context, bucket Bucket, names []string) *stream
 			}()
 		}
 	}()
-	return &streamReader{files: files}
+	return &streamReader{names: names, files: files}
 }
 
-func (r *streamReader) Read(p []byte) (int, error) {
-	for len(r.rest) == 0 {
-		if r.err != nil {
-			return 0, r.err
-		}
-		result, ok := <-r.files
-		if !ok {
-			return 0, io.EOF
-		}
+// nextFile moves on to the next file of the current stream.
+func (r *streamReader) nextFile() {
+	if r.begun > 0 && r.onFileEnd != nil {
+		r.onFileEnd(r.begun - 1)
+	}
+	if r.begun == r.end {
+		r.err = io.EOF
+		return
+	}
+	r.begun++
+	r.err = context.Canceled // the only reason for files to be closed early
+	if result, ok := <-r.files; ok {
 		file := <-result
 		r.rest, r.err = file.data, file.err
 	}
+}
+
+// fill returns nil if rest is not empty afterwards.
+func (r *streamReader) fill() error {
+	for len(r.rest) == 0 {
+		if r.err != nil {
+			return r.err
+		}
+		r.nextFile()
+	}
+	return nil
+}
+
+func (r *streamReader) Read(p []byte) (int, error) {
+	err := r.fill()
 	n := copy(p, r.rest)
 	r.rest = r.rest[n:]
-	return n, nil
+	return n, err
+}
+
+func (r *streamReader) ReadByte() (byte, error) {
+	var b [1]byte
+	_, err := r.Read(b[:])
+	return b[0], err
+}
+
+// applyStream applies the stream that the next count files form. After a *fileError, the following stream can still be read.
+func (r *streamReader) applyStream(count int, isSnapshot bool, apply applyFunc) error {
+	for r.begun < r.end {
+		r.nextFile()
+	}
+	r.end, r.rest, r.err = r.end+count, nil, nil
+	entries := &entryReader{stream: r}
+	if ended := entries.applyAll(apply); isSnapshot && !ended {
+		entries.fail(errMalformed)
+	}
+	if errors.Is(entries.err, errMalformed) {
+		return &fileError{r.names[r.begun-1], errMalformed.Error()}
+	}
+	return entries.err
 }

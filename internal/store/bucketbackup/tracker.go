@@ -5,7 +5,6 @@ import (
 	"context"
 	"io"
 	"maps"
-	"slices"
 	"sync"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -34,11 +33,11 @@ type Tracker struct {
 	changed chan struct{}
 
 	mu sync.Mutex // guards the following
-	// interrupt ends the current generation. Without one it is nil, and no changes are kept.
+	// interrupt ends the current generation. Without one it is nil.
 	interrupt func()
-	pending   cut
-	// uploading counts the calls of Put that are under way, by key.
-	uploading map[string]int
+	// dropped is set from a loss of changes until the next generation begins. No changes are kept meanwhile.
+	dropped bool
+	pending cut
 	// pendingSince is the time of the oldest change that no cut has taken, and takenSince that of the oldest one that was taken
 	// or dropped and is not in a restore point. Each is 0 if there is none.
 	pendingSince, takenSince queue.Millis
@@ -46,23 +45,22 @@ type Tracker struct {
 
 // cut holds the changes between two moments at which no commit was under way.
 type cut struct {
-	// records has nil for a deleted entry, and objects has false for a deleted object.
+	// records has nil for a deleted entry.
 	records map[string][]byte
-	objects map[string]bool
-	bytes   int
-	// growth is the size of the created objects, less that of the deleted ones.
-	growth int64
-	// uploading has the objects that were being written. They can be visible, and so be referred to, before Put returns.
-	uploading []string
+	// An object can be both deleted and created, in either order. The folder then shows whether it exists.
+	created, deleted map[string]bool
+	bytes            int
 	// due is set unless all changes are deferrable.
 	due bool
 }
 
-func newCut() cut { return cut{records: make(map[string][]byte), objects: make(map[string]bool)} }
+func newCut() cut {
+	return cut{records: make(map[string][]byte), created: make(map[string]bool), deleted: make(map[string]bool)}
+}
 
-// NewTracker returns a Tracker for a folder of which nothing is known to be shipped.
+// NewTracker returns a Tracker for a folder that is about to be opened.
 func NewTracker(clock queue.Clock) *Tracker {
-	return &Tracker{clock: clock, changed: make(chan struct{}, 1), uploading: make(map[string]int), takenSince: clock.Millis()}
+	return &Tracker{clock: clock, changed: make(chan struct{}, 1), pending: newCut(), takenSince: clock.Millis()}
 }
 
 // Changed implements boltmeta.Feed.
@@ -91,17 +89,42 @@ func (t *Tracker) Interrupted() {
 	t.drop()
 }
 
-func (t *Tracker) objectChanged(key string, exists bool, growth int64) {
-	t.track(false, func(c *cut) {
-		c.growth += growth
-		c.objects[key], c.bytes = exists, c.bytes+entryOverhead+len(key)
+func (t *Tracker) objectCreated(key string) {
+	t.track(false, func(c *cut) { c.addKey(c.created, key) })
+}
+
+func (t *Tracker) objectsDeleted(keys []string) {
+	for _, key := range keys {
+		t.track(false, func(c *cut) { c.addKey(c.deleted, key) })
+	}
+}
+
+func (c *cut) addKey(set map[string]bool, key string) {
+	if !set[key] {
+		set[key], c.bytes = true, c.bytes+entryOverhead+len(key)
+	}
+}
+
+// mayHaveDeleted reports whether an object's deletion may have begun since the last cut.
+func (t *Tracker) mayHaveDeleted(key string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.dropped || t.pending.deleted[key]
+}
+
+// addEarlier adds the changes that the previous run of the server has left.
+func (t *Tracker) addEarlier(earlier cut) {
+	t.track(true, func(c *cut) {
+		maps.Copy(earlier.records, c.records)
+		c.records = earlier.records
+		maps.Copy(c.created, earlier.created)
 	})
 }
 
 func (t *Tracker) track(deferrable bool, add func(*cut)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.interrupt == nil {
+	if t.dropped {
 		return // the next generation's snapshot has the change
 	}
 	add(&t.pending)
@@ -114,12 +137,7 @@ func (t *Tracker) track(deferrable bool, add func(*cut)) {
 	}
 }
 
-func (t *Tracker) requestCut() {
-	select {
-	case t.changed <- struct{}{}:
-	default:
-	}
-}
+func (t *Tracker) requestCut() { signal(t.changed) }
 
 // drop discards the pending changes and ends the generation. The caller must hold mu.
 func (t *Tracker) drop() {
@@ -127,25 +145,25 @@ func (t *Tracker) drop() {
 		t.interrupt()
 	}
 	t.takenSince = cmp.Or(t.takenSince, t.pendingSince, t.clock.Millis())
-	t.interrupt, t.pending, t.pendingSince = nil, cut{}, 0
+	t.interrupt, t.dropped, t.pending, t.pendingSince = nil, true, newCut(), 0
 }
 
-// begin starts to keep changes for a new generation, and calls interrupt if it has to drop them.
-func (t *Tracker) begin(interrupt func()) {
+// begin keeps changes for a new generation, and calls interrupt if it has to drop them. It reports whether it has all earlier ones.
+func (t *Tracker) begin(interrupt func()) (complete bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.interrupt, t.pending = interrupt, newCut()
+	complete, t.dropped, t.interrupt = !t.dropped, false, interrupt
+	return complete
 }
 
 // take returns the pending changes, or false if some were dropped. It must be called between two commits.
 func (t *Tracker) take() (cut, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.interrupt == nil {
+	if t.dropped {
 		return cut{}, false
 	}
 	taken := t.pending
-	taken.uploading = slices.Collect(maps.Keys(t.uploading))
 	t.pending, t.pendingSince, t.takenSince = newCut(), 0, cmp.Or(t.takenSince, t.pendingSince)
 	return taken, true
 }
@@ -154,7 +172,7 @@ func (t *Tracker) take() (cut, bool) {
 func (t *Tracker) shipped() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.interrupt != nil { // otherwise later changes were dropped
+	if !t.dropped {
 		t.takenSince = 0
 	}
 }
@@ -177,36 +195,24 @@ type trackedObjects struct {
 func (s trackedObjects) Create(ctx context.Context, prefix string, data []byte) (string, error) {
 	key, err := s.Store.Create(ctx, prefix, data)
 	if err == nil {
-		s.tracker.objectChanged(key, true, int64(len(data)))
+		s.tracker.objectCreated(key)
 	}
 	return key, err
 }
 
 func (s trackedObjects) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
-	s.tracker.countUpload(key, 1)
-	defer s.tracker.countUpload(key, -1)
 	info, err := s.Store.Put(ctx, key, r, want)
 	// The caller knows the key, so it can use the object after these errors too.
 	if err == nil || queue.Is(err, queue.KindOutcomeUnknown) || queue.Is(err, queue.KindExists) {
-		s.tracker.objectChanged(key, true, info.Size)
+		s.tracker.objectCreated(key)
 	}
 	return info, err
 }
 
-func (t *Tracker) countUpload(key string, delta int) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.uploading[key] += delta
-	if t.uploading[key] == 0 {
-		delete(t.uploading, key)
-	}
-}
-
-// Delete reports the objects first. No record refers to them any more, so the backup does not need them even if this call fails.
+// Delete reports the objects first, so that the Shipper does not take them for lost. No record refers to them any more, so the
+// backup does not need them even if this call fails. The second report covers a listing that has found them in between.
 func (s trackedObjects) Delete(ctx context.Context, keys ...string) error {
-	for _, key := range keys {
-		info, _ := s.Head(ctx, key) // an error only delays the next snapshot
-		s.tracker.objectChanged(key, false, -info.Size)
-	}
+	s.tracker.objectsDeleted(keys)
+	defer s.tracker.objectsDeleted(keys)
 	return s.Store.Delete(ctx, keys...)
 }

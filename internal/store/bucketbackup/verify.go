@@ -1,15 +1,12 @@
 package bucketbackup
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io"
+	"maps"
 	"slices"
-	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -27,6 +24,8 @@ type Damage struct {
 	From, Until queue.Millis
 	// missing is set if pruning could be the cause.
 	missing bool
+	// point is the last restore point of the last snapshot that is affected.
+	point logFile
 }
 
 // Times describes the times that cannot be restored.
@@ -38,21 +37,27 @@ func (d Damage) Times() string {
 }
 
 // VerifyHistory checks that every restore point has all its files, and that their checksums are right. It checks all
-// generations if generation is empty. It skips the files of restored, which may be the zero value, because Restore has verified
+// generations if generation is empty. It skips the objects of restored, which may be the zero value, because Restore has verified
 // them. A server may ship and prune meanwhile. Errors are those of the bucket.
 func VerifyHistory(ctx context.Context, bucket Bucket, generation string, restored Restored) ([]Damage, error) {
 	c, err := readCatalog(ctx, bucket)
 	if err != nil {
 		return nil, err
 	}
-	verified, _ := c.lastPoint(func(f logFile) bool { return string(f.generation) == restored.Generation && f.time == restored.Time })
-	v := &verifier{bucket: bucket, generation: generationID(generation), failures: make(map[string]*fileError)}
-	if err := v.readFiles(ctx, c, verified); err != nil {
+	v := &verifier{bucket: bucket, catalog: c, uses: make(map[bundleID]*bundleUse)}
+	v.restored, _ = c.lastPoint(func(f logFile) bool { return string(f.generation) == restored.Generation && f.time == restored.Time })
+	for _, point := range c.lastPerSnapshot(func(f logFile) bool { return generation == "" || string(f.generation) == generation }) {
+		if !c.isPruned(point) {
+			if err := v.verifyRecords(ctx, point); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if err := v.verifyBundles(ctx); err != nil {
 		return nil, err
 	}
 	// Pruning takes many requests, and a listing between them looks like a damaged backup.
-	found := v.findDamage(c)
-	for slices.ContainsFunc(found, func(d Damage) bool { return d.missing }) {
+	for stable := false; !stable && slices.ContainsFunc(v.found, func(d Damage) bool { return d.missing }); {
 		if err := backoff.Sleep(ctx, relistPause); err != nil {
 			return nil, err
 		}
@@ -60,13 +65,17 @@ func VerifyHistory(ctx context.Context, bucket Bucket, generation string, restor
 		if err != nil {
 			return nil, err
 		}
-		again := v.findDamage(next)
-		if next.includes(c) && slices.EqualFunc(found, again, func(a, b Damage) bool { return a.Problem == b.Problem }) {
-			return again, nil
-		}
-		c, found = next, again
+		c, stable = next, next.includes(c)
+		v.found = slices.DeleteFunc(v.found, func(d Damage) bool { return c.isPruned(d.point) })
 	}
-	return found, nil
+	return v.found, nil
+}
+
+// isPruned reports whether a restore point has been deleted. A pruned log also begins with points whose snapshots are gone,
+// together with the log files that followed those snapshots.
+func (c *catalog) isPruned(point logFile) bool {
+	log, _ := c.logTo(point)
+	return len(log) == 0 && !c.hasSnapshot(point) || len(c.filesIn(span{point.generation, point.number, point.number})) == 0
 }
 
 // includes reports whether c has every file of an earlier listing.
@@ -84,154 +93,100 @@ func isSubsequence[T comparable](part, all []T) bool {
 }
 
 type verifier struct {
-	bucket Bucket
-	// generation is empty if all generations are checked.
-	generation generationID
-
-	mu sync.Mutex // guards failures while files are read
-	// failures has the log files that could not be read, and such snapshots under the name of their first part.
-	failures map[string]*fileError
+	*catalog
+	bucket   Bucket
+	restored logFile
+	uses     map[bundleID]*bundleUse
+	found    []Damage
 }
 
-// record notes a *fileError, and returns any other error.
-func (v *verifier) record(name string, err error) error {
-	failure, ok := errors.AsType[*fileError](err)
-	if !ok {
-		return err
-	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.failures[name] = failure
-	return nil
+// bundleUse says which restore points need a bundle.
+type bundleUse struct {
+	*bundle
+	first, last logFile
+	until       queue.Millis
+	verified    bool
 }
 
-// readFiles reads the log, and the snapshots of its restore points. Any other snapshot may be incomplete, and is never restored.
-func (v *verifier) readFiles(ctx context.Context, c *catalog, verified logFile) error {
-	var points []logFile // one for each snapshot
-	reads, readCtx := errgroup.WithContext(ctx)
-	reads.SetLimit(readAheadFiles)
-	for _, f := range c.log {
-		if readCtx.Err() != nil || v.generation != "" && f.generation != v.generation {
-			continue
-		}
-		if f.snapshot != 0 && f.firstPart() != verified.firstPart() && (len(points) == 0 || f.firstPart() != points[len(points)-1].firstPart()) {
-			points = append(points, f)
-		}
-		if f.generation != verified.generation || f.number < verified.snapshot || f.number > verified.number {
-			reads.Go(func() error {
-				_, err := readFile(readCtx, v.bucket, f.name())
-				return v.record(f.name(), err)
-			})
+// add reports that a file is needed from a time on, up to a restore point.
+func (v *verifier) add(failure *fileError, from queue.Millis, point logFile, until queue.Millis) {
+	// The log files that were written during a snapshot also belong to the previous one.
+	if n := len(v.found) - 1; n >= 0 && v.found[n].Problem == failure.Error() {
+		from, v.found = v.found[n].From, v.found[:n]
+	}
+	v.found = append(v.found, Damage{
+		Problem: failure.Error(), Generation: string(point.generation), From: from, Until: until, missing: failure.problem != "is damaged", point: point,
+	})
+}
+
+// timeAfter returns the time of the restore point that follows one, or 0.
+func (c *catalog) timeAfter(point logFile) queue.Millis {
+	for _, f := range c.log[slices.Index(c.log, point)+1:] {
+		if f.isPoint() && (f.generation == point.generation || f.time >= point.time) {
+			return f.time
 		}
 	}
-	if err := reads.Wait(); err != nil {
-		return err
-	}
-	for _, point := range points {
-		// Only the entries show whether the last parts of a snapshot are missing.
-		if c.hasSnapshot(point) {
-			if err := v.record(point.firstPart().name(), applyStream(ctx, v.bucket, c.partNames(point), true, skipEntry)); err != nil {
-				return err
+	return 0
+}
+
+// verifyRecords replays the last restore point of a snapshot, and notes which bundles its points need.
+func (v *verifier) verifyRecords(ctx context.Context, point logFile) error {
+	var r replay
+	until, needed := v.timeAfter(point), make(map[*bundle]bool)
+	r.onPoint = func(f logFile) {
+		for b := range r.changed {
+			if b.live > 0 && b != &r.inline {
+				use := cmp.Or(v.uses[b.id], &bundleUse{bundle: b, first: f})
+				v.uses[b.id], use.last, use.until, needed[b] = use, point, until, true
+			} else if needed[b] {
+				v.uses[b.id].until, needed[b] = f.time, false
+			}
+		}
+		clear(r.changed)
+		if f == v.restored {
+			for _, b := range r.liveBundles() {
+				v.uses[b.id].verified = true
 			}
 		}
 	}
-	return ctx.Err()
-}
-
-// skipEntry reads the rest of an entry without applying it.
-func skipEntry(kind byte, key string, entries *entryReader) error {
-	switch kind {
-	case setRecord:
-		entries.field()
-	case createObject:
-		_, content := entries.object(key)
-		_, _ = io.Copy(io.Discard, content) // entries keeps the error
-		entries.objectCounts()
-	case deleteRecord, deleteObject:
-	default:
-		return errMalformed
-	}
-	return entries.err
-}
-
-func (v *verifier) findDamage(c *catalog) (found []Damage) {
-	for rest := c.log; len(rest) > 0; {
-		id := rest[0].generation
-		end := slices.IndexFunc(rest, func(f logFile) bool { return f.generation != id })
-		if end < 0 {
-			end = len(rest)
-		}
-		if v.generation == "" || id == v.generation {
-			found = append(found, v.findDamageInGeneration(c, rest[:end])...)
-		}
-		rest = rest[end:]
-	}
-	return found
-}
-
-func (v *verifier) findDamageInGeneration(c *catalog, log []logFile) (found []Damage) {
-	// A pruned log begins with points whose snapshots are gone, together with the log files that followed those snapshots.
-	points := slices.DeleteFunc(slices.Clone(log), func(f logFile) bool {
-		return f.snapshot == 0 || f.snapshot < log[0].number && !c.hasSnapshot(f)
-	})
-	if len(points) == 0 {
+	failed, err := r.run(ctx, v.bucket, v.catalog, point)
+	if failure, ok := errors.AsType[*fileError](err); ok {
+		v.add(failure, v.firstTimeThatNeeds(failure, point, failed), point, until)
 		return nil
 	}
-	id, earliest := log[0].generation, points[0].time
-	if points[0].snapshot == 1 { // nothing has been pruned, so earlier points may be among the missing files
-		earliest = id.began()
+	if gap := v.gapAfter(point, until); gap != 0 {
+		v.add(missingLogFile(position{point.generation, gap}), point.time+1, point, until)
 	}
-	// add reports damage that lasts until the first point whose snapshot is later than the log file number last.
-	add := func(failure *fileError, suffix string, from queue.Millis, last uint64) {
-		d := Damage{Problem: failure.Error() + suffix, Generation: string(id), From: max(from, earliest), missing: failure.problem != "is damaged"}
-		if i := slices.IndexFunc(c.log, func(f logFile) bool {
-			return f.snapshot != 0 && (f.generation == id && f.snapshot > last || f.generation > id && f.time > log[len(log)-1].time)
-		}); i >= 0 {
-			d.Until = c.log[i].time
+	return err
+}
+
+// firstTimeThatNeeds takes the results of a replay of point that has failed.
+func (c *catalog) firstTimeThatNeeds(failure *fileError, point logFile, failed uint64) queue.Millis {
+	line := c.lineTo(point.position())
+	if _, missing := c.logTo(point); *failure == *missingLogFile(missing) { // its time is unknown
+		if previous, ok := c.lastPoint(func(f logFile) bool { return f.number < failed && line.has(f) }); ok {
+			return previous.time + 1
 		}
-		found = append(found, d)
+		return missing.Generation.began()
 	}
-	for i, point := range points {
-		if i > 0 && point.snapshot == points[i-1].snapshot {
-			continue
-		}
-		if name := point.firstPart().name(); !c.hasSnapshot(point) {
-			add(&fileError{name, "is missing"}, "", point.time, point.snapshot)
-		} else if failure := v.failures[name]; failure != nil {
-			add(failure, "", point.time, point.snapshot)
+	return c.log[slices.IndexFunc(c.log, func(f logFile) bool { return f.snapshot == point.snapshot && f.number >= failed && line.has(f) })].time
+}
+
+func (v *verifier) verifyBundles(ctx context.Context) error {
+	var bundles []*bundle
+	for _, id := range slices.SortedFunc(maps.Keys(v.uses), bundleID.compare) {
+		if !v.uses[id].verified {
+			bundles = append(bundles, v.uses[id].bundle)
 		}
 	}
-	// previous is the last intact file. Consecutive files that are missing or damaged are reported together.
-	previous := logFile{number: points[0].snapshot - 1}
-	var first *fileError
-	for i, f := range log {
-		if f.number <= previous.number {
-			continue
+	failures, err := readBundles(ctx, v.bucket, bundles, func(_ *bundle, _ string, entries *entryReader) error {
+		entries.skipObject()
+		return nil
+	})
+	for _, b := range bundles {
+		if use := v.uses[b.id]; failures[b.id] != nil {
+			v.add(failures[b.id], use.first.time, use.last, use.until)
 		}
-		failure, last := v.failures[f.name()], f.number-1
-		if first == nil && f.number > previous.number+1 {
-			first = missingLogFile(id, previous.number+1)
-		} else if first == nil {
-			first = failure
-		}
-		if failure != nil && i < len(log)-1 {
-			continue
-		}
-		if failure != nil {
-			last = f.number
-		}
-		if first != nil {
-			var suffix string
-			if more := last - previous.number - 1; more > 0 {
-				suffix = fmt.Sprintf(" (missing or damaged files that follow it: %d)", more)
-			}
-			from := previous.time + 1 // the time of a missing file is unknown
-			if j := slices.IndexFunc(log, func(f logFile) bool { return f.name() == first.name }); j >= 0 {
-				from = log[j].time
-			}
-			add(first, suffix, from, last)
-		}
-		previous, first = f, nil
 	}
-	return found
+	return err
 }

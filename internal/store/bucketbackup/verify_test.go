@@ -39,14 +39,27 @@ func TestVerifyHistoryReportsTheTimesThatCannotBeRestored(t *testing.T) {
 		if found := must(VerifyHistory(t.Context(), bucket, "", Restored{})); len(found) != 0 {
 			t.Fatalf("an intact backup has %+v", found)
 		}
+		var mu sync.Mutex
+		reads := make(map[logFile]map[string]bool)
+		for _, point := range slices.DeleteFunc(slices.Clone(c.log), func(f logFile) bool { return !f.isPoint() }) {
+			reads[point] = make(map[string]bool)
+			bucket.setFault(func(_ context.Context, _, name string) error {
+				mu.Lock()
+				defer mu.Unlock()
+				reads[point][name] = true
+				return nil
+			})
+			restoreFolder(t, bucket, RestoreOptions{Selection: Selection{Time: point.time}})
+		}
+		bucket.setFault(nil)
 		for _, name := range bucket.names(dataPrefix) {
 			for _, problem := range []string{"is missing", "is damaged"} {
 				bucket.files = maps.Clone(intact)
 				bucket.files[name] = []byte("other content")
 				if problem == "is missing" {
 					delete(bucket.files, name)
-					if name == c.log[len(c.log)-1].name() || name == c.log[len(c.log)-2].name() {
-						continue // without its last file, a generation looks as if its server had stopped earlier
+					if name == c.log[len(c.log)-1].name() {
+						continue // without its last file, a log looks as if its server had stopped earlier
 					}
 				}
 				found := must(VerifyHistory(t.Context(), bucket, "", Restored{}))
@@ -54,14 +67,11 @@ func TestVerifyHistoryReportsTheTimesThatCannotBeRestored(t *testing.T) {
 					t.Fatalf("%s %s: got %+v", name, problem, found)
 				}
 				for i, point := range c.log {
-					if i+1 < len(c.log) && c.log[i+1].time == point.time {
-						continue // no time selects this point
+					if i+1 < len(c.log) && c.log[i+1].time == point.time || i > 0 && c.log[i-1].time == point.time {
+						continue // times do not distinguish these points
 					}
 					lost := point.time >= found[0].From && (found[0].Until == 0 || point.time < found[0].Until)
-					ownsFile := func(f logFile) bool {
-						return f.name() == name && f.generation == point.generation && f.number >= point.snapshot && f.number <= point.number
-					}
-					if needed := point.firstPart().name() == name || slices.ContainsFunc(c.log, ownsFile); point.snapshot != 0 && lost != needed {
+					if needed := reads[point][name]; point.isPoint() && lost != needed {
 						t.Errorf("%s %s: got %+v, but whether %s needs the file is %t", name, problem, found, point.name(), needed)
 					}
 				}
@@ -70,13 +80,13 @@ func TestVerifyHistoryReportsTheTimesThatCannotBeRestored(t *testing.T) {
 	})
 }
 
-func TestVerifyHistoryReadsOnlyWhatTheRestoreHasNotRead(t *testing.T) {
+func TestVerifyHistorySkipsTheObjectsThatTheRestoreHasRead(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		bucket := shipHistory(t)
+		restored := must(Restore(t.Context(), bucket, RestoreOptions{}, t.TempDir()))
 		bucket.takeRequests()
-		restored := must(Restore(t.Context(), bucket, Selection{}, t.TempDir()))
 		must(VerifyHistory(t.Context(), bucket, "", restored))
-		if got, want := bucket.takeRequests(), fmt.Sprintf("map[get:%d list:4]", len(bucket.names(dataPrefix))); got != want {
+		if got, want := bucket.takeRequests(), fmt.Sprintf("map[get:%d list:2]", len(bucket.names(dataPrefix))-1); got != want {
 			t.Errorf("got the requests %s, want %s", got, want)
 		}
 		denied := &queue.Error{Kind: queue.KindDenied}
@@ -93,7 +103,7 @@ func TestVerifyHistoryFindsASnapshotWithoutItsLastPart(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		bucket, dir := newBucket(t), t.TempDir()
 		before := openFolder(t, dir, nil)
-		before.set("a", strings.Repeat("x", maxFileBytes))
+		before.fillRecords(maxFileBytes)
 		before.kill()
 		must(0, startServer(t, dir, bucket).stop(time.Minute))
 		parts := bucket.names("/snapshot/")
@@ -154,9 +164,9 @@ func TestVerifyHistoryIgnoresPointsWhoseSnapshotWasPruned(t *testing.T) {
 		s := startServer(t, t.TempDir(), bucket)
 		time.Sleep(time.Hour)
 		s.set("a", "1")
-		time.Sleep(maxSnapshotAge - time.Hour + time.Second)
+		time.Sleep(maxSnapshotAge + time.Second)
 		s.set("a", "2")
-		time.Sleep(DefaultHistory + 3*pruneInterval)
+		time.Sleep(DefaultHistory + 3*inspectInterval)
 		if c := must(readCatalog(t.Context(), bucket)); c.log[0].snapshot == 0 || c.hasSnapshot(c.log[0]) {
 			t.Fatalf("the log does not begin with such a point: %v", bucket.names(""))
 		}

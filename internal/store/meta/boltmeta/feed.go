@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -23,6 +24,12 @@ type Feed interface {
 type Entry struct {
 	Key   string
 	Value []byte
+}
+
+// Intact reports whether an entry matches its checksum. Those of the expiry index have none.
+func (e Entry) Intact() bool {
+	key, isRecord := RecordKeyOf(e.Key)
+	return !isRecord || record.Intact(key, e.Value)
 }
 
 // RecordKeyOf returns the key of the record in an entry. It reports false for an entry of the expiry index.
@@ -68,6 +75,16 @@ func (s *Store) Entries(ctx context.Context, after string) (page []Entry, err er
 		return nil
 	})
 	return page, err
+}
+
+// UsedBytes returns the size of the file's pages that are in use, which bounds the size of its entries.
+func (s *Store) UsedBytes(ctx context.Context) (used int64, _ error) {
+	err := s.view(ctx, "measure the file", func(b buckets) error {
+		tx := b.file[inRecords].Tx()
+		used = max(tx.Size()-freeBytes(tx.DB()), 0)
+		return nil
+	})
+	return used, err
 }
 
 // report passes the result of a commit to the Feed.
