@@ -67,7 +67,7 @@ func scriptParams(folder string) testscript.Params {
 			"exits": exits, "certificate": certificate, "endpoint": endpoint, "httpget": httpGet, "samechecksum": sameChecksum,
 			"run-suggested": runSuggested, "stanzas": stanzas, "await-not-ready": awaitNotReady,
 			"await": await, "stall": stall, "targets": targets, "randomfile": randomFile, "remove-format-level": removeFormatLevel,
-			"sizelimit": sizeLimit, "stored-backup": storedBackup,
+			"sizelimit": sizeLimit, "stored-backup": storedBackup, "memory-bucket": memoryBucket,
 		},
 	}
 }

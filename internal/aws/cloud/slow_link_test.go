@@ -68,7 +68,11 @@ func TestBackupRequestsTimeOutOnlyWithoutProgress(t *testing.T) {
 	}
 	swallow := func(_ io.Writer, body io.Reader) { _, _ = io.Copy(io.Discard, body) }
 	get := func(ctx context.Context, s *s3blob.Store) error {
-		_, err := s.Get(ctx, "file", blob.Span{}, nil)
+		var downloaded atomic.Int64
+		_, err := s.Get(stall.CountDownloads(ctx, &downloaded), "file", blob.Span{}, nil)
+		if err == nil && downloaded.Load() != size {
+			return fmt.Errorf("counted %d bytes, want %d", downloaded.Load(), size)
+		}
 		return err
 	}
 	put := func(n int) func(context.Context, *s3blob.Store) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"sync/atomic"
 	"time"
 )
 
@@ -18,6 +19,13 @@ const (
 	downloadGrace = time.Minute
 )
 
+type downloadedKey struct{}
+
+// CountDownloads returns a context under which Do adds the bytes of response bodies to counter as they arrive.
+func CountDownloads(ctx context.Context, counter *atomic.Int64) context.Context {
+	return context.WithValue(ctx, downloadedKey{}, counter)
+}
+
 // Do sends a request with send, and reports the progress of both bodies to the request's context.
 func Do(req *http.Request, send func(*http.Request) (*http.Response, error)) (*http.Response, error) {
 	ctx := req.Context()
@@ -30,7 +38,8 @@ func Do(req *http.Request, send func(*http.Request) (*http.Response, error)) (*h
 		return resp, err
 	}
 	reportProgress(ctx, 0)
-	resp.Body = &reportingBody{ReadCloser: resp.Body, ctx: ctx, grace: func(int64) time.Duration { return downloadGrace }}
+	counter, _ := ctx.Value(downloadedKey{}).(*atomic.Int64)
+	resp.Body = &reportingBody{ReadCloser: resp.Body, ctx: ctx, counter: counter, grace: func(int64) time.Duration { return downloadGrace }}
 	return resp, nil
 }
 
@@ -43,12 +52,17 @@ type reportingBody struct {
 	ctx   context.Context
 	grace func(total int64) time.Duration
 	total int64
+	// counter may be nil.
+	counter *atomic.Int64
 }
 
 func (b *reportingBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if n > 0 {
 		b.total += int64(n)
+		if b.counter != nil {
+			b.counter.Add(int64(n))
+		}
 		reportProgress(b.ctx, b.grace(b.total))
 	}
 	return n, err

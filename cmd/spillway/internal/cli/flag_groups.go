@@ -106,7 +106,8 @@ func flagGroups() map[string][]flagGroup {
 			progress,
 		},
 		"spillway restore": {
-			{title: "Common flags", flags: []string{"data", "config", "time", "generation", "temp-dir"}},
+			{title: "Common flags", flags: []string{"data", "config", "temp-dir"}},
+			{title: "Continuous backup", flags: []string{"time", "generation", "drill", "allow-missing", "if-needed"}},
 			postgres,
 			bucket,
 			progress,

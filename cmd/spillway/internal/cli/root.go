@@ -182,7 +182,7 @@ func commandGroups(env *app.Env, p Program) []commandGroup {
 			statuscmd.ServersCommand(env),
 			statuscmd.WhoamiCommand(env),
 			servercmd.BackupCommand(env),
-			servercmd.RestoreCommand(env),
+			servercmd.RestoreCommand(env, p.Check),
 			servercmd.FsckCommand(env, p.Check),
 			servercmd.FormatLevelCommand(env, p.ReadRecords),
 			servercmd.BenchCommand(env, p.Start),

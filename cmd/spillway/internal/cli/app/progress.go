@@ -90,6 +90,29 @@ func StartProgress(w io.Writer, total int64, bytes bool, state func() (read int6
 	return p
 }
 
+// progressLogInterval is the time between two lines of LogProgress.
+const progressLogInterval = 5 * time.Second
+
+// LogProgress prints state as a line at intervals, because a log shows nothing of a bar. With --no-progress it returns nil.
+func (f *ProgressFlags) LogProgress(env *Env, state func() string) *Progress {
+	if f.noProgress {
+		return nil
+	}
+	p := &Progress{make(chan struct{}), make(chan struct{})}
+	go func() {
+		defer close(p.done)
+		for {
+			select {
+			case <-p.stop:
+				return
+			case <-time.After(progressLogInterval):
+				env.Notify("%s", state())
+			}
+		}
+	}()
+	return p
+}
+
 // End stops and clears the bar. It does nothing if p is nil.
 func (p *Progress) End() {
 	if p != nil {

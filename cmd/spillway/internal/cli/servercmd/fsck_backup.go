@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/lib/stall"
 	"github.com/spillway-mq/spillway/internal/server/fleet"
 	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
 	"github.com/spillway-mq/spillway/pkg/local"
@@ -63,7 +64,7 @@ func verifyBackup(ctx context.Context, env *app.Env, c *cobra.Command, checkStor
 	if _, err := sharedStorage(env, c, &f.storage); err != nil { // reads the variables of the bucket's store
 		return err
 	}
-	source, err := openRestoreSource(ctx, env, c.Flags(), r, &f.storage, f.verify.point)
+	source, err := openRestoreSource(ctx, env, c.Flags(), r, &f.storage, f.verify.point, restoreMode{allowMissing: true})
 	if err != nil {
 		return err
 	}
@@ -96,6 +97,11 @@ func verifyBackup(ctx context.Context, env *app.Env, c *cobra.Command, checkStor
 	if err != nil {
 		return err
 	}
+	if bucket, ok := source.(*bucketSource); ok {
+		if err := reportMissing(out, bucket.missing); err != nil {
+			return err
+		}
+	}
 	var remark string
 	if len(damage) > 0 && out.all.Summary.Harm == 0 {
 		remark = ", which is intact; only earlier times are affected"
@@ -119,7 +125,7 @@ func verifyHistory(ctx context.Context, source *bucketSource, restoreErr error) 
 	if restoreErr != nil && !errors.As(restoreErr, new(*bucketbackup.DamageError)) {
 		return nil, restoreErr
 	}
-	damage, err := bucketbackup.VerifyHistory(ctx, source, source.want.Generation, source.restored)
+	damage, err := bucketbackup.VerifyHistory(stall.CountDownloads(ctx, &source.run.copied), source.bucket, source.want.Generation, source.restored)
 	if restoreErr == nil {
 		return damage, err
 	}
@@ -131,6 +137,21 @@ func verifyHistory(ctx context.Context, source *bucketSource, restoreErr error) 
 		err = errors.New("(the times that cannot be restored are those " + strings.Join(times, ", and ") + ")")
 	}
 	return nil, errors.Join(restoreErr, err)
+}
+
+// reportMissing adds what the restore has skipped. It counts as harm even if no message needs it, because a plain restore fails.
+func reportMissing(out *fsckOutput, names []string) error {
+	for _, name := range names {
+		out.all.Summary.Harm++
+		err := out.Found(&fsck.Finding{
+			Kind: fsck.Missing, Text: name + " is missing or damaged in the backup", Effect: "this time cannot be restored completely",
+			Remedy: "restore an earlier time with --time, or everything else with --allow-missing",
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // reportDamage adds the damage in the history to the findings of the restored state.

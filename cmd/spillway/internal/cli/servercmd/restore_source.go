@@ -3,7 +3,6 @@ package servercmd
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"strings"
@@ -12,7 +11,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/internal/aws/backupbucket"
@@ -66,7 +64,9 @@ func (p *pointFlags) selection(fs *pflag.FlagSet, now time.Time) (local.RestoreS
 func formatRestoreTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z07:00") }
 
 // openRestoreSource opens the backup that r.file names. It makes no request to a bucket.
-func openRestoreSource(ctx context.Context, env *app.Env, fs *pflag.FlagSet, r *backupRun, flags *storageFlags, point pointFlags) (restoreSource, error) {
+func openRestoreSource(
+	ctx context.Context, env *app.Env, fs *pflag.FlagSet, r *backupRun, flags *storageFlags, point pointFlags, mode restoreMode,
+) (restoreSource, error) {
 	if isBucketURL(r.file) {
 		env.UsesDatabase = true // errors must not mention --endpoint
 		want, err := point.selection(fs, time.Now())
@@ -74,7 +74,7 @@ func openRestoreSource(ctx context.Context, env *app.Env, fs *pflag.FlagSet, r *
 			return nil, err
 		}
 		bucket, err := backupbucket.Open(ctx, r.file, flags.backupStore(fs))
-		return &bucketSource{BackupBucket: bucket, run: r, want: want}, err
+		return &bucketSource{bucket: bucket, run: r, want: want, mode: mode}, err
 	}
 	if err := rejectFlags(fs, "only with a backup in a bucket", "time", "generation"); err != nil {
 		return nil, err
@@ -137,56 +137,3 @@ func (s *fileSource) close() {
 		_ = s.file.Close() // it was only read
 	}
 }
-
-// bucketSource is a continuous backup.
-type bucketSource struct {
-	local.BackupBucket
-	run      *backupRun
-	want     local.RestoreSelection
-	restored local.Restored
-}
-
-// String returns the normalized URL, which identifies the backup.
-func (s *bucketSource) String() string { return fmt.Sprint(s.BackupBucket) }
-
-// Get counts the downloaded bytes for the progress bar.
-func (s *bucketSource) Get(ctx context.Context, name string) ([]byte, error) {
-	data, err := s.BackupBucket.Get(ctx, name)
-	s.run.copied.Add(int64(len(data)))
-	return data, err
-}
-
-func (s *bucketSource) restore(ctx context.Context, dir string) (err error) {
-	s.restored, err = local.RestoreFromBucket(ctx, s, s.want, dir)
-	return err
-}
-
-func (s *bucketSource) stateTime() time.Time { return s.restored.Time.Time() }
-
-// bucketRestoreResult is the JSON output of a restore from a bucket.
-type bucketRestoreResult struct {
-	From        string `json:"from"`
-	To          string `json:"to"`
-	Time        string `json:"time"`
-	LastShipped string `json:"last_shipped"`
-	Generation  string `json:"generation"`
-	Warning     string `json:"warning"`
-}
-
-func (s *bucketSource) printRestored(w io.Writer, to string) error {
-	r := bucketRestoreResult{
-		From: s.run.file, To: to, Generation: s.restored.Generation,
-		Time: formatRestoreTime(s.stateTime()), LastShipped: formatRestoreTime(s.restored.LastShipped.Time()),
-	}
-	r.Warning = "messages produced after " + r.Time + " are lost, and their IDs will be reused; " +
-		"messages acknowledged after that time are delivered again"
-	return s.run.PrintResult(w, r, func() string {
-		return fmt.Sprintf("restored %s to %s as of %s\nthe last time that was shipped is %s (%s)\n%s\n",
-			r.From, r.To, r.Time, r.LastShipped, render.RelativeTime(ageOf(s.restored.LastShipped.Time())), r.Warning)
-	})
-}
-
-func (s *bucketSource) close() {}
-
-// ageOf is never negative, although the clock of the server may be ahead.
-func ageOf(t time.Time) time.Duration { return max(time.Since(t), 0).Round(time.Second) }

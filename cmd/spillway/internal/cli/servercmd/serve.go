@@ -236,9 +236,9 @@ func serve(
 	}
 	started := time.Now()
 	// A signal lets a start complete and then shuts the server down gracefully, unless the start may be waiting for
-	// shared storage.
+	// shared storage, or for the bucket of an empty folder's backup.
 	startCtx := context.WithoutCancel(ctx)
-	if o.Shared != nil {
+	if o.Shared != nil || o.Backup.Bucket != nil && !hasRecords(o.Dir) {
 		startCtx = ctx
 	}
 	if server.Server, err = startServer(startCtx, o); err != nil {

@@ -73,8 +73,8 @@ func (f *backupFlags) options(s storageSelection) (local.ContinuousBackup, error
 // bucketCheckTimeout is how long serve --check waits for the credentials and the bucket.
 const bucketCheckTimeout = 30 * time.Second
 
-// checkBackup is the part of serve --check that concerns the bucket. It is stricter than a start, which must work during an
-// outage. hasData is set if the check has found the data folder, or knows that there is none yet.
+// checkBackup is the part of serve --check that concerns the bucket. It is stricter than a start with data, which must work
+// during an outage. hasData is set if the check has found the data folder, or knows that there is none yet.
 func checkBackup(ctx context.Context, env *app.Env, cfg *serverConfig, hasData bool) error {
 	o, to := &cfg.options, cfg.flags.backup.to
 	if o.Backup.Bucket == nil {
@@ -87,6 +87,8 @@ func checkBackup(ctx context.Context, env *app.Env, cfg *serverConfig, hasData b
 		env.Notify("%s has a backup, so a server starts only on the folder that it belongs to; to check that, name the folder with --data", to)
 	case !hasData && queue.CodeOf(err) == queue.CodeUnauthorized: // as in CI
 		env.Notify("%s was not checked, because this machine has neither the data nor credentials: %v", to, err)
+	case err != nil && hasData && !hasRecords(o.Dir) && !queue.Is(err, queue.KindExists):
+		return fmt.Errorf("the backup would not work, and a server on an empty folder does not start until it can read the bucket: %w", err)
 	case err != nil:
 		return fmt.Errorf("the backup would not work: %w", err)
 	case o.Backup.TakeOver:
