@@ -153,6 +153,12 @@ func TestHistoryStaysWholeAndDeletedValuesLeave(t *testing.T) {
 			case 4:
 				s.kill()
 				dir = restoreFolder(t, bucket, RestoreOptions{Selection: Selection{Time: previous}})
+				// The new restore points need the files of that time, even if a snapshot had replaced them since.
+				for value, at := range deleted {
+					if due := at.Add(maxSnapshotAge); due.After(previous.Time()) && due.Before(time.Now()) {
+						deleted[value] = time.Now().Add(-maxSnapshotAge)
+					}
+				}
 			}
 			if s.shipper == nil {
 				wantCheck(t, bucket, dir, nil)
