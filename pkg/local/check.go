@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -26,6 +27,11 @@ func Check(ctx context.Context, dir string, o CheckOptions, sink CheckSink) (sum
 	unrepaired, err := reportRecovery(opened.meta.RecoveryReport(), o.Repair, sink)
 	if err != nil {
 		return nil, err
+	}
+	if len(opened.meta.RecoveryReport().RepairedKeys) > 0 {
+		if err := bucketbackup.ForgetCommit(dir); err != nil {
+			return nil, err
+		}
 	}
 	swept, err := record.FindSweptUntil(ctx, opened.meta, queue.MillisOf(time.Now()))
 	if err != nil {

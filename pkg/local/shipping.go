@@ -172,6 +172,12 @@ func (s *shipping) close(ctx context.Context) error {
 	earliest := time.Now().Add(minShippingTime)
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(time.Until(earliest), cancel) })()
 	err := s.shipper.Load().Close(extended)
+	if err == nil && s.status().DamagedObjects > 0 {
+		return &queue.Error{
+			Op: "stop", Kind: queue.KindCorrupt,
+			Message: "the backup has all changes, but lacks objects that cannot be read in the data folder; keep the folder, and run spillway fsck --bodies",
+		}
+	}
 	if err == nil {
 		s.logger.Info("the backup has all changes")
 		return nil

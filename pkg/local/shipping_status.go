@@ -94,10 +94,14 @@ func backupProblems(status bucketbackup.Status, scope record.Scope) (problems []
 				"but would not be after a crash." + failure(status.SnapshotErr),
 		})
 	} else if status.CleanupErr != nil {
+		action := "Allow the server to list and delete objects below the prefix. It tries again every hour."
+		if errors.Is(status.CleanupErr, bucketbackup.ErrFolderUnreadable) {
+			action = damagedFolderAction
+		}
 		problems = append(problems, wire.Problem{
 			Code: wire.ProblemBackupCleanupFailing, Severity: wire.SeverityWarning,
 			Cause:  "Old files of the backup cannot be deleted, so the bucket grows and keeps deleted messages." + failure(status.CleanupErr),
-			Action: "Allow the server to list and delete objects below the prefix. It tries again every hour.",
+			Action: action,
 		})
 	}
 	return problems

@@ -332,6 +332,23 @@ func TestMoveAndDrill(t *testing.T) {
 	})
 }
 
+func TestBodyThatWasNeverShippedIsReported(t *testing.T) {
+	t.Parallel()
+	faketime.Test(t, func(t *testing.T) {
+		b, dir := newFakeBucket(), t.TempDir()
+		before := startInMemory(t, local.Options{Dir: dir})
+		produceText(t, before, "t", strings.Repeat("in a pack", 10_000))
+		stop(t, before)
+		succeeds(t, os.RemoveAll(filepath.Join(dir, "objects", "packs")))
+		for range 2 {
+			s := startUnclean(t, b.options(dir))
+			time.Sleep(5 * time.Second)
+			wantProblem(t, s, wire.ProblemBackupIncomplete)
+			wantParts(t, fmt.Sprint(closeWithin(s.Server, time.Minute)), "lacks objects", "keep the folder")
+		}
+	})
+}
+
 func TestServerStartsWithoutItsBucket(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {

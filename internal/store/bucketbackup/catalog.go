@@ -140,6 +140,21 @@ func (c *catalog) tips(accept func(logFile) bool) []logFile {
 	return slices.DeleteFunc(tips, c.covered(links...).has)
 }
 
+// pointsAt returns the state of each branch at a time, among the restore points that accept selects.
+func (c *catalog) pointsAt(at queue.Millis, accept func(logFile) bool) []logFile {
+	points := c.tips(func(f logFile) bool { return f.time <= at && accept(f) })
+	for i := range points {
+		// A run whose clock was behind must not hide the earlier states that are closer to the time.
+		line := c.lineTo(points[i].position())
+		for _, f := range slices.Backward(c.log) {
+			if f.isPoint() && f.time > points[i].time && f.time <= at && line.has(f) && c.hasSnapshot(f) {
+				points[i] = f
+			}
+		}
+	}
+	return points
+}
+
 // lastPerSnapshot returns the fewest restore points whose replay passes all those that accept selects: the last one of each snapshot
 // on each branch.
 func (c *catalog) lastPerSnapshot(accept func(logFile) bool) (points []logFile) {

@@ -1,6 +1,7 @@
 package bucketbackup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -74,7 +75,7 @@ func (g *generation) inspect(ctx context.Context) error {
 		}
 		return nil
 	}
-	err = g.prune(ctx, c)
+	err = cmp.Or(g.prune(ctx, c), g.repackingError())
 	if err != nil && ctx.Err() == nil {
 		g.Logger.Warn("old files of the backup could not be deleted", "error", err)
 	}

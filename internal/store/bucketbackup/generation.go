@@ -36,6 +36,8 @@ type generation struct {
 	newest       atomic.Pointer[shippedPoint]
 	bundleCount  atomic.Uint64
 	hasPostponed chan struct{}
+	// repacked has the bundles whose survivors the last daily snapshot has tried to move.
+	repacked atomic.Pointer[map[bundleID]bool]
 	// buffers has the *entryWriter values of finished uploads.
 	buffers sync.Pool
 }
@@ -105,8 +107,9 @@ func (g *generation) shipUntilStop(ctx context.Context, end context.CancelCauseF
 			return err
 		}
 		if stopping {
-			close(finish)
 			timer := time.AfterFunc(stopPatience, cancel)
+			g.retryUnreadable(beside)
+			close(finish)
 			uploading.Wait()
 			timer.Stop()
 			return nil
@@ -174,7 +177,7 @@ func (g *generation) shipCut(ctx context.Context) error {
 	var complete bool
 	err := g.Records.BetweenCommits(func() {
 		c, complete = g.Tracker.take()
-		g.next.time, g.cutAt = g.clock.Millis(), time.Now()
+		g.next.time, g.cutAt, g.state.Commit = g.clock.Millis(), time.Now(), g.Records.LastCommit()
 	})
 	if err != nil {
 		return err
@@ -228,7 +231,8 @@ func (g *generation) shipObjects(ctx context.Context, c cut, keys []string) (van
 func (g *generation) takeIndexChanges(c cut) (entries []byte) {
 	v := g.inventory
 	// The cut after a snapshot has shown the refs that moved while the snapshot was read.
-	removed := g.next.snapshot != 0 && v.endAudit()
+	removed := g.snapshots.justStored && v.endAudit()
+	g.snapshots.justStored = false
 	v.locked(func() {
 		dropped := v.dropEmptyBundles(g.next.number)
 		g.noteCut(uint64(c.bytes+len(v.unlogged)), c.due || removed, dropped)

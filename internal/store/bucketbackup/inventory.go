@@ -25,6 +25,8 @@ type inventory struct {
 	postponed map[string]bool
 	// unreadable has the objects that the backup lacks because they could not be read.
 	unreadable map[string]error
+	// justDeleted, unless nil, collects the deletions since a snapshot began to read its current page.
+	justDeleted map[string]bool
 	// unaccounted has the objects whose deletion may have been missed: see beginAudit.
 	unaccounted map[objectID]*bundle
 }
@@ -36,6 +38,16 @@ func loadInventory(dir string) (v *inventory, pending cut) {
 	}
 	v.index, pending = v.journal.load()
 	return v, pending
+}
+
+// restartAt prepares for a generation whose log begins with the given number. That is lower than before if the folder's state was lost.
+func (v *inventory) restartAt(number uint64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, b := range v.index.bundles {
+		b.droppedAt = min(b.droppedAt, number)
+	}
+	_ = v.journal.rewrite(v.index.encode()) // see journal
 }
 
 func (v *inventory) locked(f func()) {
@@ -110,6 +122,9 @@ func (v *inventory) removeDeleted(keys map[string]bool) {
 		id := idOf(key)
 		delete(v.uploading, id)
 		delete(v.unreadable, key)
+		if v.justDeleted != nil {
+			v.justDeleted[key] = true
+		}
 		if v.index.objects[id] != nil {
 			entries = appendRemoval(entries, id)
 		}
@@ -121,7 +136,7 @@ func (v *inventory) removeDeleted(keys map[string]bool) {
 func (v *inventory) noteUnreadable(key string, err error) (isNew bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.index.objects[idOf(key)] != nil {
+	if v.index.objects[idOf(key)] != nil || v.justDeleted[key] {
 		return false
 	}
 	isNew, v.unreadable[key] = v.unreadable[key] == nil, err

@@ -212,7 +212,7 @@ func TestOrderDoesNotDependOnClocks(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		bucket, dir := newBucket(t), t.TempDir()
 		for i, offset := range []time.Duration{0, 10 * time.Minute, 0, -time.Hour, 1000 * time.Hour, 0} {
-			s := startServer(t, dir, bucket, func(o *Options) { o.Tracker.clock = func() time.Time { return time.Now().Add(offset) } })
+			s := startServer(t, dir, bucket, clockOffset(offset))
 			s.set("a", fmt.Sprint(i))
 			time.Sleep(2 * checkInterval)
 			if i%2 == 0 {

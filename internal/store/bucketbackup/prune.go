@@ -9,11 +9,19 @@ import (
 
 // prune deletes what no restore point within the history needs. The backup must have no other branch.
 func (g *generation) prune(ctx context.Context, c *catalog) error {
-	g.inventory.adopt(c)
-	g.Tracker.requestCut()
-	horizon := g.clock.Millis().Add(-g.History)
-	points := c.retainedPoints(horizon)
-	kept := c.keptSpans(points, g.id, horizon)
+	now := g.clock.Millis()
+	horizon := now.Add(-g.History)
+	inHistory := c.history(horizon, now)
+	ends := slices.Concat(c.pointsAt(horizon, anyFile), c.tips(anyFile))
+	points := c.lastPerSnapshot(func(f logFile) bool { return inHistory(f) || slices.Contains(ends, f) })
+	limit := c.lastSharedNumber(points, g.id)
+	if pinned := g.pinned.Load(); pinned == nil {
+		g.inventory.adopt(c)
+		g.Tracker.requestCut()
+	} else if point, ok := c.lastPoint(c.covered(*pinned).has); ok {
+		points = append(points, point) // its bundles stay because they are not adopted
+	}
+	kept := c.keptSpans(points, g.id, horizon, inHistory)
 
 	var records, objects, markers []string
 	for _, f := range c.log {
@@ -26,7 +34,6 @@ func (g *generation) prune(ctx context.Context, c *catalog) error {
 			records = append(records, f.name())
 		}
 	}
-	limit := c.lastSharedNumber(points, g.id)
 	bundles := g.inventory.findBundles(func(b *bundle) bool { return b.droppedAt != 0 && b.droppedAt <= limit })
 	for _, b := range bundles {
 		objects = append(objects, b.names()...)
@@ -51,15 +58,15 @@ func (g *generation) prune(ctx context.Context, c *catalog) error {
 	return nil
 }
 
-// retainedPoints returns, as lastPerSnapshot does, the state at the horizon, all later ones, and always the newest.
-func (c *catalog) retainedPoints(horizon queue.Millis) []logFile {
-	oldest, _ := c.lastPoint(func(f logFile) bool { return f.time <= horizon })
-	tips := c.tips(anyFile)
-	return c.lastPerSnapshot(func(f logFile) bool { return f.time > horizon || f == oldest || slices.Contains(tips, f) })
+// history selects the log files after the horizon. A time in the future does not count if a descendant has passed the horizon.
+func (c *catalog) history(horizon, now queue.Millis) func(logFile) bool {
+	passed, _ := c.lastPoint(func(f logFile) bool { return f.time <= horizon })
+	older := c.covered(passed.position())
+	return func(f logFile) bool { return f.time > horizon && (f.time <= now || !older.has(f)) }
 }
 
 // keptSpans returns the numbers of the log files and snapshots to keep in each generation.
-func (c *catalog) keptSpans(points []logFile, own generationID, horizon queue.Millis) map[generationID]span {
+func (c *catalog) keptSpans(points []logFile, own generationID, horizon queue.Millis, inHistory func(logFile) bool) map[generationID]span {
 	kept := make(map[generationID]span)
 	for _, point := range points {
 		for _, s := range c.spansOf(point) {
@@ -72,7 +79,7 @@ func (c *catalog) keptSpans(points []logFile, own generationID, horizon queue.Mi
 	// A generation that may still be running needs the files that are no part of a restore point yet.
 	for _, id := range c.generations() {
 		log := c.logOf(id)
-		if id == own || id > own && id.began() > horizon || len(log) > 0 && log[len(log)-1].time > horizon {
+		if id == own || id > own && id.began() > horizon || len(log) > 0 && inHistory(log[len(log)-1]) {
 			kept[id] = span{id, kept[id].first, endOfLog}
 		}
 	}

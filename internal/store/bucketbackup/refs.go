@@ -37,6 +37,7 @@ func (s *refScanner) appendObjects(keys []string, entryKey string, value []byte)
 type Records interface {
 	BetweenCommits(f func()) error
 	Entries(ctx context.Context, after string) ([]boltmeta.Entry, error)
+	LastCommit() uint64
 	UsedBytes(ctx context.Context) (int64, error)
 }
 

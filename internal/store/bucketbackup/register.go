@@ -9,6 +9,10 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/spillway-mq/spillway/internal/lib/backup"
+	"github.com/spillway-mq/spillway/internal/lib/stall"
+	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
 )
 
 // This file decides whether a folder may continue a backup, and begins its generation.
@@ -24,13 +28,23 @@ var (
 )
 
 // CheckBucket returns one of the errors above if a server should not ship the folder dir to the bucket, or the error of a request.
-// The bucket must respond to the first request within patience, unless that is 0. It changes nothing, and dir need not exist.
-func CheckBucket(ctx context.Context, bucket Bucket, dir string, patience time.Duration) error {
+// The bucket must respond to the first request within patience, and make progress within ten times that, unless it is 0.
+// It changes nothing, and dir need not exist.
+func CheckBucket(ctx context.Context, bucket Bucket, dir string, patience time.Duration) (err error) {
 	s, err := loadState(dir)
 	if err != nil {
 		return err
 	}
+	if patience > 0 {
+		var end func(*error)
+		ctx, end = stall.Watch(ctx, 10*patience)
+		defer end(&err)
+	}
 	found, err := s.compare(ctx, bucket, patience, false)
+	commit, ok := boltmeta.LastCommitOf(filepath.Join(dir, backup.MetaName))
+	if ok && commit < s.Commit && found.refusal == nil && (err != nil || found.latest != "") {
+		return fmt.Errorf("%w, whose %s is an older copy or has lost commits", ErrOutdated, backup.MetaName)
+	}
 	return cmp.Or(err, found.refusal)
 }
 
@@ -73,10 +87,11 @@ func (s *state) compare(ctx context.Context, bucket Bucket, patience time.Durati
 }
 
 func (s *state) compareWith(c *catalog) comparison {
-	found, seen := comparison{latest: c.latest(), catalog: c}, c.covered(append(slices.Clone(s.Replaces), s.Position)...)
+	own := []position{s.Position, s.Parent, s.Elsewhere}
 	for _, id := range s.firstVersion {
-		seen[id] = endOfLog
+		own = append(own, position{id, endOfLog})
 	}
+	found, seen := comparison{latest: c.latest(), catalog: c}, c.covered(slices.Concat(own, s.Replaces)...)
 	for _, tip := range c.tips(anyFile) {
 		found.latest = max(found.latest, tip.generation)
 		if seen.has(tip) {
@@ -86,7 +101,7 @@ func (s *state) compareWith(c *catalog) comparison {
 		}
 	}
 	switch {
-	case len(found.unknown) == 0, len(found.known) > 0: // a branch of an existing fork may continue
+	case len(found.unknown) == 0, slices.ContainsFunc(found.known, c.covered(own...).has): // a branch of an existing fork may continue
 	case slices.ContainsFunc(c.generations(), func(id generationID) bool { return seen[id] > 0 }):
 		found.refusal = fmt.Errorf("%w, up to %s", ErrOutdated, formatTime(found.unknown[len(found.unknown)-1].time))
 	case s.Drill != nil:
@@ -123,10 +138,17 @@ func (s *Shipper) register(ctx context.Context) (snapshot uint64, _ error) {
 	}
 	parent := position{cmp.Or(s.state.Position.Generation, noParent), s.state.Position.Number}
 	id := newGenerationID(max(s.clock.Millis(), found.latest.began()+1, parent.Generation.began()+1), s.IDs)
+	next := state{Position: position{id, parent.Number}, Parent: parent, Elsewhere: s.state.Elsewhere, Pinned: s.state.Pinned, Drill: s.state.Drill}
+	if next.Pinned == nil && s.inventory.journal.size == 0 {
+		next.Pinned = new(next.Position)
+	}
 	var markers []string
 	snapshot = s.state.Checkpoint.Snapshot
 	if c := found.catalog; c != nil {
-		replaced := found.known
+		if c.markers[parent.Generation] == nil {
+			next.Elsewhere = s.state.Position
+		}
+		replaced := slices.Clone(found.known)
 		if s.TakeOver {
 			replaced = append(replaced, found.unknown...)
 		}
@@ -144,11 +166,12 @@ func (s *Shipper) register(ctx context.Context) (snapshot uint64, _ error) {
 			return 0, err
 		}
 	}
-	s.state, s.TakeOver = state{Position: position{id, parent.Number}, Drill: s.state.Drill}, false
+	s.state, s.TakeOver = next, false
+	s.pinned.Store(next.Pinned)
 	if s.saveState() {
 		_ = os.Remove(filepath.Join(s.Dir, firstStateName)) // it is ignored from now on
 	}
-	s.inventory.locked(func() { _ = s.inventory.journal.rewrite(s.inventory.index.encode()) }) // see journal
+	s.inventory.restartAt(parent.Number + 1)
 	return snapshot, nil
 }
 

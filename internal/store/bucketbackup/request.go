@@ -11,7 +11,8 @@ import (
 
 const (
 	// These limit the time without progress (package stall). A Bucket that reports none must finish within them: requestTimeout
-	// for a write, listTimeout for a listing or a deletion, and readTimeout for a read, which shares the link with others.
+	// for a write or a short listing, listTimeout for a listing of all files or a deletion, and readTimeout for a read,
+	// which shares the link with others.
 	requestTimeout = time.Minute
 	listTimeout    = 30 * time.Minute
 	readTimeout    = 10 * time.Minute
@@ -36,9 +37,7 @@ func getFile(ctx context.Context, bucket Bucket, name string) ([]byte, error) {
 // retry repeats a request to the bucket until it succeeds or ctx ends.
 func (s *Shipper) retry(ctx context.Context, request func(context.Context) error) error {
 	for pause := firstPause; ; pause = min(2*pause, maxPause) {
-		attempt, end := stall.Watch(ctx, requestTimeout)
-		err := request(attempt)
-		end(&err)
+		err := request(ctx)
 		if err == nil || ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -50,11 +49,19 @@ func (s *Shipper) retry(ctx context.Context, request func(context.Context) error
 }
 
 func (s *Shipper) put(ctx context.Context, name string, data []byte) error {
-	return s.retry(ctx, func(ctx context.Context) error { return s.Bucket.Put(ctx, name, data) })
+	return s.retry(ctx, func(ctx context.Context) (err error) {
+		ctx, end := stall.Watch(ctx, requestTimeout)
+		defer end(&err)
+		return s.Bucket.Put(ctx, name, data)
+	})
 }
 
 func listFiles(ctx context.Context, bucket Bucket, prefix string) (_ []string, err error) {
-	ctx, end := stall.Watch(ctx, listTimeout)
+	limit := requestTimeout
+	if prefix == dataPrefix {
+		limit = listTimeout
+	}
+	ctx, end := stall.Watch(ctx, limit)
 	defer end(&err)
 	return bucket.List(ctx, prefix)
 }

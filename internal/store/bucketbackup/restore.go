@@ -26,7 +26,7 @@ type RestoreOptions struct {
 	Drill bool
 	// OnMissing, unless nil, lets the restore succeed although bodies are missing. It gets the name of each missing file and object.
 	OnMissing func(name string)
-	// Progress, unless nil, is called after each downloaded file. total grows once, when the records have shown which objects exist.
+	// Progress, unless nil, gets the numbers of downloaded and of needed files. total grows once, when the records have shown which objects exist.
 	Progress func(done, total int)
 }
 
@@ -93,7 +93,10 @@ func (c *catalog) choose(want Selection) ([]logFile, error) {
 		line = c.lineTo(position{id, endOfLog})
 	}
 	onBranch := func(f logFile) bool { return want.Generation == "" || line.has(f) }
-	points := c.tips(func(f logFile) bool { return onBranch(f) && (want.Time == 0 || f.time <= want.Time) })
+	points := c.tips(onBranch)
+	if want.Time != 0 {
+		points = c.pointsAt(want.Time, onBranch)
+	}
 	// The log begins before the oldest time that can be restored, with points whose snapshots have been pruned.
 	first := slices.IndexFunc(c.log, func(f logFile) bool { return f.isPoint() && onBranch(f) && c.hasSnapshot(f) })
 	switch {
@@ -140,9 +143,11 @@ func (c *catalog) download(
 		return nil, missing, c.explain(missingLogFile(position{point.generation, gap}), point, gap)
 	}
 	bundles := r.liveBundles()
+	var files uint64
 	for _, b := range bundles {
-		bucket.expect(b.parts)
+		files += b.parts
 	}
+	bucket.expect(files)
 	missing.bundles, err = readBundles(ctx, bucket, bundles, func(b *bundle, key string, entries *entryReader) error {
 		if r.objects[idOf(key)] != b {
 			entries.skipObject()
@@ -188,6 +193,9 @@ func (b *progressBucket) expect(files uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.total += int(files)
+	if b.report != nil {
+		b.report(b.done, b.total)
+	}
 }
 
 func (b *progressBucket) Get(ctx context.Context, name string) ([]byte, error) {

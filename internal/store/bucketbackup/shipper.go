@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/backoff"
@@ -64,9 +65,13 @@ type Shipper struct {
 	Options
 	clock     queue.Clock
 	inventory *inventory
-	stopping  chan struct{} // closed by Close
-	cancel    context.CancelFunc
-	done      chan struct{}
+	// pinned is state.Pinned.
+	pinned atomic.Pointer[position]
+	// auditPending is set from a time in which deletions were not tracked until an audit has succeeded.
+	auditPending atomic.Bool
+	stopping     chan struct{} // closed by Close
+	cancel       context.CancelFunc
+	done         chan struct{}
 
 	// These belong to the goroutine that writes the log, until done is closed.
 	state        state
@@ -93,6 +98,7 @@ func Start(o Options) (*Shipper, error) {
 	if c := s.state.Checkpoint; c.Fingerprint != "" && c.Fingerprint == o.Fingerprint && c.JournalBytes == s.inventory.journal.size &&
 		c.Snapshot <= s.state.Position.Number {
 		s.Tracker.addEarlier(pending)
+		s.auditPending.Store(c.Audit)
 	} else {
 		s.state.Checkpoint = checkpoint{}
 	}
@@ -106,7 +112,7 @@ func Start(o Options) (*Shipper, error) {
 }
 
 // Close ships the remaining changes, for as long as ctx allows. Call it once, after the last write and before the stores are
-// closed. It fails unless everything can be restored.
+// closed. It fails unless all changes can be restored, apart from Status.DamagedObjects.
 func (s *Shipper) Close(ctx context.Context) error {
 	close(s.stopping)
 	defer s.cancel()
@@ -144,7 +150,8 @@ func (s *Shipper) SaveCheckpoint() error {
 	if err := v.journal.rewrite(entries); err != nil {
 		return err
 	}
-	s.state.Checkpoint = checkpoint{Snapshot: s.finalSnapshot, JournalBytes: v.journal.size, Fingerprint: Fingerprint(s.Dir)}
+	s.state.Checkpoint = checkpoint{Snapshot: s.finalSnapshot, JournalBytes: v.journal.size, Audit: s.auditPending.Load(), Fingerprint: Fingerprint(s.Dir)}
+	s.state.Commit = min(s.state.Commit, s.Records.LastCommit()) // keys may have been repaired since the last cut
 	return s.state.save(s.Dir)
 }
 

@@ -23,7 +23,7 @@ const (
 	maxSnapshotAge = 24 * time.Hour
 )
 
-// ErrFolderUnreadable marks the failure of a snapshot.
+// ErrFolderUnreadable marks the failures whose cause is the disk, and not the bucket.
 var ErrFolderUnreadable = errors.New("the data folder cannot be read")
 
 // schedule decides when a snapshot is due. Every cut stores it, so that restarts and restores do not postpone one.
@@ -56,6 +56,8 @@ type snapshots struct {
 	// result receives the result of a step that runs in the background. It is nil if there is none.
 	result  chan error
 	repacks bool
+	// justStored is set from the success of a snapshot until the next cut.
+	justStored bool
 	// file belongs to the background while the step is writing.
 	file snapshotFile
 	// next becomes the schedule if the snapshot succeeds.
@@ -153,7 +155,19 @@ func (g *generation) finishSnapshotStep(err error) {
 		if !s.repacks {
 			s.next.changedAt = cmp.Or(g.schedule.changedAt, g.next.time)
 		}
-		s.next.parts = s.file.part
+		g.inventory.locked(func() {
+			if g.inventory.unaccounted != nil {
+				g.auditPending.Store(false)
+			}
+			if len(g.inventory.unreadable) == 0 {
+				g.state.Pinned = nil
+				g.pinned.Store(nil)
+			}
+		})
+		if g.auditPending.Load() || g.state.Pinned != nil { // the next day's snapshot tries again
+			s.next.changedAt = cmp.Or(s.next.changedAt, g.clock.Millis())
+		}
+		s.next.parts, s.justStored = s.file.part, true
 		g.schedule, g.next.snapshot = s.next, s.file.snapshot
 		s.step, s.err, s.pause = idle, nil, 0
 		g.cutWanted.Store(true)
@@ -177,19 +191,33 @@ func (g *generation) prepareSnapshot(ctx context.Context, first, repacks, retry 
 			return err
 		}
 	}
-	if !first {
-		if repacks && g.needsRepacking() {
-			return g.uploadListed(ctx, func(keys []string) []string { return keys }, ifSurvivor)
+	if first || g.auditPending.Load() {
+		g.auditPending.Store(true)
+		g.inventory.beginAudit()
+		if err := g.uploadListed(ctx, g.postponeUploads, ifNew); err != nil && ctx.Err() == nil {
+			// The records still lead to all bodies.
+			g.Logger.Warn("the objects of the data folder cannot be listed, so the backup may lack exported files; run spillway fsck", "error", err)
+			g.inventory.locked(func() { g.inventory.unaccounted = nil })
 		}
+	}
+	if !repacks || !g.needsRepacking() {
+		return context.Cause(ctx)
+	}
+	bundles := make(map[bundleID]bool)
+	for _, b := range g.inventory.findBundles((*bundle).needsRepacking) {
+		bundles[b.id] = true
+	}
+	defer g.repacked.Store(&bundles)
+	return g.uploadListed(ctx, func(keys []string) []string { return keys }, ifSurvivor)
+}
+
+// repackingError reports survivors that could not be read, and whose bundles therefore stay.
+func (g *generation) repackingError() error {
+	repacked := g.repacked.Load()
+	if repacked == nil || len(g.inventory.findBundles(func(b *bundle) bool { return b.live > 0 && (*repacked)[b.id] })) == 0 {
 		return nil
 	}
-	g.inventory.beginAudit()
-	if err := g.uploadListed(ctx, g.postponeUploads, ifNew); err != nil && ctx.Err() == nil {
-		// The records still lead to all bodies.
-		g.Logger.Warn("the objects of the data folder cannot be listed, so the backup may lack exported files; run spillway fsck", "error", err)
-		g.inventory.locked(func() { g.inventory.unaccounted = nil })
-	}
-	return context.Cause(ctx)
+	return fmt.Errorf("%w: only the backup still has some objects, and they share files with deleted ones", ErrFolderUnreadable)
 }
 
 // uploadListed passes the keys of all objects in the folder through filter to upload.
@@ -220,6 +248,9 @@ func (g *generation) writeSnapshot(ctx context.Context, index []byte) error {
 		return g.put(ctx, file.name(), seal(file.name()))
 	}}}
 	w.write(index)
+	watchDeletions := func(set map[string]bool) { g.inventory.locked(func() { g.inventory.justDeleted = set }) }
+	watchDeletions(make(map[string]bool))
+	defer watchDeletions(nil)
 	refs := refScanner{now: g.clock.Millis()}
 	err := refs.scan(ctx, g.Records, func(page []boltmeta.Entry, needed []string) error {
 		notFound, err := g.upload(ctx, needed, ifNew)
@@ -227,6 +258,7 @@ func (g *generation) writeSnapshot(ctx context.Context, index []byte) error {
 		for _, entry := range page {
 			w.record(entry.Key, entry.Value)
 		}
+		watchDeletions(make(map[string]bool))
 		return cmp.Or(err, w.err, g.validate(page))
 	})
 	if err != nil {

@@ -23,13 +23,16 @@ func TestSnapshotIsDueOnlyIfItShortensARestore(t *testing.T) {
 		}
 		s.set("a", strings.Repeat("x", minLogBytes))
 		wantSnapshots(1, "objects have piled up")
-		for range 62 {
+		for range 56 { // a cut counts with its memory, which is a few percent more
 			s.fillRecords(minLogBytes / 64)
 			wantSnapshots(1, "some records were overwritten")
 		}
 		must(0, s.stop(time.Minute))
 		s = startServer(t, s.dir, bucket)
-		s.fillRecords(minLogBytes / 32)
+		for range 8 {
+			settle()
+			s.fillRecords(minLogBytes / 64)
+		}
 		wantSnapshots(2, "the log has grown, across a restart")
 		wantSnapshots(2, "nothing has changed")
 		must(0, s.stop(time.Minute))

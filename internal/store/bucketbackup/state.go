@@ -33,6 +33,14 @@ const sectorBytes = 512
 type state struct {
 	// Position is the last log file that the folder may have shipped, or the point that it was restored from.
 	Position position `json:"position"`
+	// Commit is the number of a commit of the metadata store that is not after Position. It reveals an older file.
+	Commit uint64 `json:"commit,omitempty"`
+	// Parent is that of Position's generation, in case its marker is deleted. Elsewhere is the last position in another place.
+	Parent    position `json:"parent,omitzero"`
+	Elsewhere position `json:"elsewhere,omitzero"`
+	// Pinned is where the folder stood when it had no index. That restore point may have the only copy of an object that the disk
+	// has lost, so it is kept until a snapshot has found all objects.
+	Pinned *position `json:"pinned,omitempty"`
 	// Replaces has the newest restore points that the folder's restore has knowingly left behind.
 	Replaces []position `json:"replaces,omitempty"`
 	// Checkpoint is set while the folder is exactly at Position.
@@ -48,6 +56,8 @@ type state struct {
 type checkpoint struct {
 	Snapshot     uint64 `json:"snapshot"`
 	JournalBytes int64  `json:"index_bytes"`
+	// Audit is Shipper.auditPending.
+	Audit bool `json:"audit,omitempty"`
 	// Fingerprint reveals that another program, or a run without a backup, has changed the folder since.
 	Fingerprint string `json:"fingerprint"`
 }
@@ -119,6 +129,16 @@ func Fingerprint(dir string) string {
 		return ""
 	}
 	return hex.EncodeToString(sum.Sum(nil)[:16])
+}
+
+// ForgetCommit must follow a repair that has rebuilt the metadata store of a folder, which restarts the numbers of its commits.
+func ForgetCommit(dir string) error {
+	s, err := loadState(dir)
+	if err != nil || s.Commit == 0 {
+		return err
+	}
+	s.Commit = 0
+	return s.save(dir)
 }
 
 // FinishRestore lets a restored folder continue the log without a snapshot. Call it after the last change of the folder's files,

@@ -96,6 +96,8 @@ type bundleWriter struct {
 	entries *entryWriter
 	open    *bundle
 	written []*reservation
+	// alone is set if the open bundle takes no further object.
+	alone bool
 }
 
 // add takes over a reservation, and returns the error of reading its object.
@@ -112,13 +114,16 @@ func (w *bundleWriter) add(ctx context.Context, r *reservation) (err error) {
 		return err
 	}
 	defer content.Close() //nolint:errcheck // it was only read
-	if w.open != nil && (w.entries.bytes+info.Size+objectOverhead > maxFileBytes || w.open.objects == maxBundleObjects) {
+	// An exported file has no checksum, so repacking could replace it with a damaged copy. In a bundle of its own it never moves.
+	alone := strings.HasPrefix(r.key, blob.PrefixFiles)
+	if w.open != nil && (alone || w.alone || w.entries.bytes+info.Size+objectOverhead > maxFileBytes || w.open.objects == maxBundleObjects) {
 		w.flush()
 	}
 	if w.open == nil {
 		w.begin(ctx)
 	}
 	w.open.objects++
+	w.alone = alone
 	return w.entries.object(r.key, info, content)
 }
 

@@ -3,6 +3,7 @@ package boltmeta
 import (
 	"bytes"
 	"context"
+	"os"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -85,6 +86,25 @@ func (s *Store) UsedBytes(ctx context.Context) (used int64, _ error) {
 		return nil
 	})
 	return used, err
+}
+
+// LastCommit returns the number of the file's last durable transaction. Commits to the WAL do not count, and a repair of keys
+// restarts the numbers.
+func (s *Store) LastCommit() uint64 {
+	s.durable.mu.Lock()
+	defer s.durable.mu.Unlock()
+	return uint64(s.durable.txid)
+}
+
+// LastCommitOf is LastCommit for a file that need not be open. ok is false if the file cannot be read.
+func LastCommitOf(path string) (_ uint64, ok bool) {
+	f, err := os.Open(path)
+	if err != nil {
+		return 0, false
+	}
+	defer f.Close() //nolint:errcheck // it was only read
+	newest, err := (&verifier{file: f, pageSize: pageSizeOf(f)}).newestMeta()
+	return newest.txid, err == nil
 }
 
 // report passes the result of a commit to the Feed.

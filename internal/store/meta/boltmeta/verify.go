@@ -312,18 +312,18 @@ func syncMetaPages(path string) error {
 	return errors.Join(rewriteMeta(f), f.Close())
 }
 
-func rewriteMeta(f *os.File) error {
-	// The first meta page has the page size, which locates the second one. If the first is invalid, assume the default
-	// size.
+// pageSizeOf reads the page size from the first meta page. If that is invalid, it assumes the default size.
+func pageSizeOf(f *os.File) int64 {
 	first := make([]byte, pageHeader+metaSize)
-	if _, err := f.ReadAt(first, 0); err != nil {
-		return err
-	}
-	offsets := []int64{0, int64(os.Getpagesize())}
+	_, _ = f.ReadAt(first, 0) // the caller's read fails too
 	if _, ok := parseMeta(first); ok {
-		offsets[1] = int64(binary.NativeEndian.Uint32(first[pageHeader+8:]))
+		return int64(binary.NativeEndian.Uint32(first[pageHeader+8:]))
 	}
-	for _, at := range offsets {
+	return int64(os.Getpagesize())
+}
+
+func rewriteMeta(f *os.File) error {
+	for _, at := range []int64{0, pageSizeOf(f)} {
 		page := make([]byte, pageHeader+metaSize)
 		if _, err := f.ReadAt(page, at); err != nil {
 			return err

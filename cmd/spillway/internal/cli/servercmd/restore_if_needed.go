@@ -87,9 +87,12 @@ func recoverKilledRestore(env *app.Env, dir string, names []string) error {
 	return errors.Join(os.Remove(stage), syncRestoreFolder(dir))
 }
 
-// discardKilledFirstStart empties a folder whose first server was killed before it had written a byte. It leaves any other alone.
+// discardKilledFirstStart empties a folder whose first server was killed before it had stored anything. It leaves any other alone.
 func discardKilledFirstStart(dir string, names []string) (err error) {
 	for _, name := range names {
+		if name == backup.MetaName+".new" && !hasRecords(dir) { // the empty store before its rename
+			continue
+		}
 		if name != backup.ObjectsName && name != backup.MetaName || !hasOnlyEmptyFiles(filepath.Join(dir, name)) {
 			return nil
 		}
