@@ -66,7 +66,11 @@ func (g *generation) upload(ctx context.Context, keys []string, needs selector) 
 }
 
 // isGone reports whether a read has failed because the object does not exist. Its bytes can be erased while they are read.
+// A corrupt batch counts as gone, so it is reported only if a record needs it: a power failure tears unacknowledged ones.
 func (s *Shipper) isGone(ctx context.Context, key string, err error) bool {
+	if queue.Is(err, queue.KindCorrupt) && strings.HasPrefix(key, blob.PrefixBatches) {
+		return true
+	}
 	if !queue.Is(err, queue.KindNotFound) {
 		_, err = s.Objects.Head(ctx, key)
 	}
@@ -84,7 +88,7 @@ func (s *Shipper) noteLost(notFound, needed []string) {
 	slices.Sort(notFound)
 	for _, key := range needed {
 		if _, lost := slices.BinarySearch(notFound, key); lost && !s.Tracker.mayHaveDeleted(key) {
-			s.noteUnreadable(key, blob.NotFound("back up", key))
+			s.noteUnreadable(key, &queue.Error{Op: "back up", Subject: key, Kind: queue.KindNotFound, Message: "the object is missing or damaged"})
 		}
 	}
 }
