@@ -18,11 +18,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// storedBackup returns the bucket and the data folder of a server of a39f6180 that ran twice, and so wrote two generations.
+// backupCommits have written the stored backups. That of f073bb20 has linked generations that share one snapshot, and a bundle with
+// both a live and a deleted object. It was written in virtual time in the year 2000, so it is always older than the history.
+var backupCommits = []string{"a39f6180", "f073bb20"}
+
+// storedBackup returns the bucket and the data folder of a server that ran twice, and so wrote two generations.
 // Its topic "orders" has storedOrders. The topic "doomed" got a packed object in each run, and the second log deletes both.
-func storedBackup(t *testing.T) (bucket *memoryBucket, dir string) {
+func storedBackup(t *testing.T, commit string) (bucket *memoryBucket, dir string) {
 	t.Helper()
-	archive, err := zip.OpenReader("testdata/backup-a39f6180.zip")
+	archive, err := zip.OpenReader("testdata/backup-" + commit + ".zip")
 	must(t, err)
 	root := t.TempDir()
 	must(t, os.CopyFS(root, archive))
@@ -43,32 +47,41 @@ func TestStoredBucketBackups(t *testing.T) {
 		dir := restoreBucket(t, bucket, "000946684800000-r5n42t32pbwz3ajg")
 		wantOrders(t, dir, []string{"snapshot", "ten", "twenty", "first server"})
 	})
-	t.Run("a39f6180", func(t *testing.T) {
-		bucket, _ := storedBackup(t)
-		dir := restoreBucket(t, bucket, "")
-		if err := local.RaiseFormatLevel(t.Context(), dir, 7); !queue.Is(err, queue.KindInvalid) {
-			t.Errorf("got %v, want a level above 7, because a39f6180 cannot read imported packs", err)
-		}
-		packs, err := filepath.Glob(filepath.Join(dir, "objects", "packs", "*"))
-		must(t, err)
-		if len(packs) != 2 || slices.ContainsFunc(packs, func(pack string) bool { return strings.Contains(string(read(t, pack)), "doomed") }) {
-			t.Errorf("got the packs %v, want two without the deleted bodies", packs)
-		}
-		wantOrders(t, dir, storedOrders())
-	})
-	t.Run("first generation of a39f6180", func(t *testing.T) {
-		bucket, _ := storedBackup(t)
-		markers, err := bucket.List(t.Context(), "generations/")
-		must(t, err)
-		wantOrders(t, restoreBucket(t, bucket, strings.TrimPrefix(markers[0], "generations/")), storedOrders()[:3])
-	})
+	for _, commit := range backupCommits {
+		t.Run(commit, func(t *testing.T) {
+			bucket, _ := storedBackup(t, commit)
+			dir := restoreBucket(t, bucket, "")
+			if err := local.RaiseFormatLevel(t.Context(), dir, 7); !queue.Is(err, queue.KindInvalid) {
+				t.Errorf("got %v, want a level above 7, because a39f6180 cannot read imported packs", err)
+			}
+			packs, err := filepath.Glob(filepath.Join(dir, "objects", "packs", "*"))
+			must(t, err)
+			if len(packs) != 2 || slices.ContainsFunc(packs, func(pack string) bool { return strings.Contains(string(read(t, pack)), "doomed") }) {
+				t.Errorf("got the packs %v, want two without the deleted bodies", packs)
+			}
+			wantOrders(t, dir, storedOrders())
+		})
+		t.Run("first generation of "+commit, func(t *testing.T) {
+			bucket, _ := storedBackup(t, commit)
+			markers, err := bucket.List(t.Context(), "generations/")
+			must(t, err)
+			first, _, _ := strings.Cut(strings.TrimPrefix(markers[0], "generations/"), ".")
+			wantOrders(t, restoreBucket(t, bucket, first), storedOrders()[:3])
+		})
+	}
 }
 
 func TestBucketBackupSurvivesUpgrade(t *testing.T) {
+	for _, commit := range backupCommits {
+		t.Run(commit, func(t *testing.T) { continueStoredBackup(t, commit) })
+	}
+}
+
+func continueStoredBackup(t *testing.T, commit string) {
 	for name, restoreFirst := range map[string]bool{"original folder": false, "restored folder": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			bucket, dir := storedBackup(t)
+			bucket, dir := storedBackup(t, commit)
 			if restoreFirst {
 				dir = restoreBucket(t, bucket, "")
 			}
