@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -29,12 +30,16 @@ type faultyBucket struct {
 	store http.Handler
 	// failFirstAttempts fails each request once, which a command must survive.
 	failFirstAttempts atomic.Bool
+	// unreachable fails all requests before they take effect.
+	unreachable atomic.Bool
 	// restorePoints counts those that the server knows to be stored. faults counts from the last setFaultRate.
 	restorePoints, faults, active atomic.Int64
 
-	mu        sync.Mutex // guards rng and faultRate
+	mu        sync.Mutex // guards the following
 	rng       *rand.Rand
 	faultRate float64
+	// stored has the URL paths of the successful uploads.
+	stored []string
 }
 
 type bucketFault int
@@ -77,6 +82,9 @@ func (b *faultyBucket) awaitIdle(t *testing.T) {
 func (b *faultyBucket) chooseFault(r *http.Request) bucketFault {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.unreachable.Load() {
+		return disconnectedBefore
+	}
 	if b.rng.Float64() < b.faultRate || b.failFirstAttempts.Load() && strings.Contains(r.Header.Get("Amz-Sdk-Request"), "attempt=1;") {
 		b.faults.Add(1)
 		return bucketFault(b.rng.IntN(int(noFault)))
@@ -114,8 +122,24 @@ func (b *faultyBucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	case noFault:
 		b.store.ServeHTTP(w, r)
-		if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/log/") && !strings.HasSuffix(r.URL.Path, "-0") {
-			b.restorePoints.Add(1)
+		if r.Method == http.MethodPut {
+			b.recordUpload(r.URL.Path)
 		}
 	}
+}
+
+func (b *faultyBucket) recordUpload(path string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.stored = append(b.stored, path)
+	if strings.Contains(path, "/log/") && !strings.HasSuffix(path, "-0") {
+		b.restorePoints.Add(1)
+	}
+}
+
+// uploads returns the paths of the uploaded files of a kind, such as "log", oldest first.
+func (b *faultyBucket) uploads(kind string) []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(b.stored), func(path string) bool { return !strings.Contains(path, "/"+kind+"/") })
 }

@@ -41,7 +41,7 @@ type backupLedger struct {
 	// kept has the messages of the last restore, and sent those since, by their numbers.
 	kept, sent map[uint64]*ledgerMessage
 	next       uint64
-	// began and ended bound the current round. ended is zero while requests must succeed.
+	// began and ended bound the latest run of the load. ended is zero while requests must succeed.
 	began, ended time.Time
 }
 
@@ -250,10 +250,13 @@ func (r roundResult) String() string {
 	return fmt.Sprintf("the last %v, at %.0f messages a second sent and %.0f acknowledged", r.loss.Round(time.Millisecond), r.sentRate, r.acknowledgedRate)
 }
 
-// measureRates returns the load that the current round has achieved.
+// measureRates returns what the latest run of the load has achieved.
 func (l *backupLedger) measureRates() (r roundResult) {
 	perMessage := 1 / l.ended.Sub(l.began).Seconds()
 	for _, m := range l.sent {
+		if m.produce.began.Before(l.began) {
+			continue
+		}
 		if m.produce.began.Before(l.ended) {
 			r.sentRate += perMessage
 		}

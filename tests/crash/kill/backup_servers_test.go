@@ -14,7 +14,7 @@ import (
 // TestRestoreFromRealBuckets runs the rounds of TestKillAndRestoreFromBucket on each S3-compatible server.
 func TestRestoreFromRealBuckets(t *testing.T) {
 	binary, rng := process.Build(t), rand.New(rand.NewPCG(seed.Fresh(t), 0))
-	t.Run("MinIO", func(t *testing.T) { runBackupRounds(t, binary, servers.MinIO(t), rng) })
-	t.Run("SeaweedFS", func(t *testing.T) { runBackupRounds(t, binary, servers.SeaweedFS(t), rng) })
-	t.Run("Garage", func(t *testing.T) { runBackupRounds(t, binary, servers.Garage(t), rng) })
+	t.Run("MinIO", func(t *testing.T) { runBackupRounds(t, binary, servers.MinIO(t), rng, backupRounds) })
+	t.Run("SeaweedFS", func(t *testing.T) { runBackupRounds(t, binary, servers.SeaweedFS(t), rng, backupRounds) })
+	t.Run("Garage", func(t *testing.T) { runBackupRounds(t, binary, servers.Garage(t), rng, backupRounds) })
 }

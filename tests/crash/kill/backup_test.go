@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -31,24 +30,26 @@ func TestKillAndRestoreFromBucket(t *testing.T) {
 	for kills := 0; kills < process.Number(t, "SPILLWAY_KILLS", len(backupRounds)); kills += len(backupRounds) {
 		t.Run(fmt.Sprint("from kill ", kills+1), func(t *testing.T) {
 			handler, _ := fakes3.New(t)
-			runBackupRounds(t, binary, fakes3.Serve(t, handler), rng)
+			runBackupRounds(t, binary, fakes3.Serve(t, handler), rng, backupRounds)
 		})
 	}
 }
 
-// backupRounds are the ways in which a server ends. run lets the load run for a while, and ends the server.
-var backupRounds = []struct {
+// backupRound is what happens before a folder is lost. run lets the load run for a while, and ends the server.
+type backupRound struct {
 	name string
 	run  func(*backupLoop)
 	// maxLoss is negative if the backup may be behind by any time.
 	maxLoss time.Duration
-}{
+}
+
+// backupRounds are the ways in which a server ends.
+var backupRounds = []backupRound{
 	{"graceful stop after faults", func(l *backupLoop) {
 		l.bucket.setFaultRate(0.3)
 		l.runFor(500 * time.Millisecond)
 		l.bucket.setFaultRate(0)
-		l.ledger.expectFailures()
-		l.must(l.server.Stop(wait.Limit))
+		l.stop()
 	}, 0},
 	{"kill with a healthy bucket", func(l *backupLoop) {
 		l.awaitRestorePoint()
@@ -61,7 +62,7 @@ var backupRounds = []struct {
 		l.runFor(1500 * time.Millisecond)
 		l.kill()
 	}, -1},
-	{"kill around the first snapshot", func(l *backupLoop) {
+	{"kill just after the start", func(l *backupLoop) {
 		time.Sleep(time.Duration(l.rng.IntN(300)) * time.Millisecond)
 		l.kill()
 	}, -1},
@@ -78,48 +79,44 @@ var backupRounds = []struct {
 
 // backupLoop is one server with its backup.
 type backupLoop struct {
-	t      *testing.T
-	rng    *rand.Rand
-	server *process.Server
-	bucket *faultyBucket
-	ledger *backupLedger
+	t            *testing.T
+	rng          *rand.Rand
+	binary, data string
+	server       *process.Server
+	// store is what is behind bucket.
+	store    servers.Bucket
+	bucket   *faultyBucket
+	ledger   *backupLedger
+	stopLoad func()
+	// restoreFlags are for the restore that ends the current round.
+	restoreFlags []string
 }
 
-func runBackupRounds(t *testing.T, binary string, store servers.Bucket, rng *rand.Rand) {
-	l := &backupLoop{t: t, rng: rng, bucket: newFaultyBucket(t, store, rng.Uint64())}
-	data, url := filepath.Join(t.TempDir(), "data"), "s3://"+store.Name+"/kill/loop"
-	env := append(l.bucket.Env(), "AWS_REGION="+store.Region)
-	l.server = process.NewWith(t, process.Options{Binary: binary, Data: data, Env: env, Args: func(addr, data string) []string {
-		return append(serveArgs(addr, data), "--backup-to", url, "--bucket-endpoint", l.bucket.Endpoint)
-	}})
-	command := func(args ...string) {
-		cmd := exec.CommandContext(wait.Context(t), binary, args...) // #nosec G204 -- the test's own
-		cmd.Env = append(os.Environ(), env...)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("spillway %s: %v\n%s", args[0], err, out)
-		}
-	}
-	c, err := client.New(l.server.URL(), client.Options{HTTPClient: &http.Client{Transport: l.server.Pool}, Retry: client.RetryPolicy{Attempts: 1}})
-	l.must(err)
+func runBackupRounds(t *testing.T, binary string, store servers.Bucket, rng *rand.Rand, rounds []backupRound) {
+	l := &backupLoop{t: t, rng: rng, binary: binary, data: t.TempDir(), store: store, bucket: newFaultyBucket(t, store, rng.Uint64())}
+	l.server = l.newServer(l.data, l.bucket.Endpoint)
 	l.server.Start()
-	l.ledger = newBackupLedger(t, c)
+	l.ledger = newBackupLedger(t, l.clientOf(l.server))
 	var worst roundResult
-	for _, round := range backupRounds {
+	for _, round := range rounds {
 		t.Log(round.name)
-		stopLoad := l.ledger.startLoad()
+		l.stopLoad, l.restoreFlags = l.ledger.startLoad(), nil
 		round.run(l)
-		stopLoad()
 		l.bucket.setFaultRate(0)
-		l.must(os.RemoveAll(data))
+		l.must(os.RemoveAll(l.data))
 		l.bucket.awaitIdle(t)
 
 		l.bucket.failFirstAttempts.Store(true)
-		command("restore", url, "--data", data, "--bucket-endpoint", l.bucket.Endpoint)
+		l.command(0, append([]string{"restore", l.url(), "--data", l.data, "--bucket-endpoint", l.bucket.Endpoint}, l.restoreFlags...)...)
 		l.bucket.failFirstAttempts.Store(false)
-		command("fsck", "--data", data, "--bodies")
+		l.command(0, "fsck", "--data", l.data, "--bodies")
 
-		// The check runs without shipping, so that the next round includes the start of a generation.
-		checked := process.NewWith(t, process.Options{Binary: binary, Data: data})
+		// The check runs without shipping, so the next round begins with a snapshot, unless the check has its own copy.
+		checkedData := l.data
+		if rng.IntN(2) == 0 {
+			checkedData, _ = l.restoreCopy(0, l.restoreFlags...)
+		}
+		checked := process.NewWith(t, process.Options{Binary: binary, Data: checkedData})
 		checked.Start()
 		if result := l.ledger.verify(checked, round.maxLoss); round.maxLoss > 0 && result.loss >= worst.loss {
 			worst = result
@@ -127,7 +124,9 @@ func runBackupRounds(t *testing.T, binary string, store servers.Bucket, rng *ran
 		l.must(checked.Stop(wait.Limit))
 		l.server.Start()
 	}
-	t.Logf("worst loss with a healthy bucket: %v", worst)
+	if worst != (roundResult{}) {
+		t.Logf("worst loss with a healthy bucket: %v", worst)
+	}
 	if acked := l.ledger.countAcked(); len(l.ledger.kept) < 200 || acked < 100 {
 		t.Errorf("%d messages and %d acks are too few for a meaningful test", len(l.ledger.kept), acked)
 	}
@@ -153,4 +152,61 @@ func (l *backupLoop) awaitRestorePoint() {
 func (l *backupLoop) kill() {
 	l.ledger.expectFailures()
 	l.server.Kill()
+	l.stopLoad()
+}
+
+func (l *backupLoop) stop() {
+	l.ledger.expectFailures()
+	l.must(l.server.Stop(wait.Limit))
+	l.stopLoad()
+}
+
+// resume starts the server on the same folder, and the load.
+func (l *backupLoop) resume() {
+	l.server.Start()
+	l.stopLoad = l.ledger.startLoad()
+}
+
+func (l *backupLoop) url() string { return "s3://" + l.store.Name + "/kill/loop" }
+
+func (l *backupLoop) env() []string {
+	return append(l.bucket.Env(), "AWS_REGION="+l.store.Region, "AWS_ENDPOINT_URL="+l.bucket.Endpoint)
+}
+
+func (l *backupLoop) newServer(data, endpoint string) *process.Server {
+	return process.NewWith(l.t, process.Options{Binary: l.binary, Data: data, Env: l.env(), Args: func(addr, data string) []string {
+		return append(serveArgs(addr, data), "--backup-to", l.url(), "--bucket-endpoint", endpoint)
+	}})
+}
+
+func (l *backupLoop) clientOf(s *process.Server) *client.Client {
+	c, err := client.New(s.URL(), client.Options{HTTPClient: &http.Client{Transport: s.Pool}, Retry: client.RetryPolicy{Attempts: 1}})
+	l.must(err)
+	return c
+}
+
+func (l *backupLoop) tryCommand(args ...string) (output string, exitCode int) {
+	cmd := exec.CommandContext(wait.Context(l.t), l.binary, args...) // #nosec G204 -- the test's own
+	cmd.Env = append(os.Environ(), l.env()...)
+	out, err := cmd.CombinedOutput()
+	if cmd.ProcessState == nil {
+		l.t.Fatal(err)
+	}
+	return string(out), cmd.ProcessState.ExitCode()
+}
+
+func (l *backupLoop) command(wantExitCode int, args ...string) string {
+	l.t.Helper()
+	output, exitCode := l.tryCommand(args...)
+	if exitCode != wantExitCode {
+		l.t.Fatalf("spillway %v: got the exit code %d, want %d\n%s", args, exitCode, wantExitCode, output)
+	}
+	return output
+}
+
+// restoreCopy restores into a new folder, without the faults of the bucket.
+func (l *backupLoop) restoreCopy(wantExitCode int, flags ...string) (data, output string) {
+	l.t.Helper()
+	data = l.t.TempDir()
+	return data, l.command(wantExitCode, append([]string{"restore", l.url(), "--data", data, "--bucket-endpoint", l.store.Endpoint}, flags...)...)
 }
