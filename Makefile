@@ -119,6 +119,7 @@ build: ## compile everything; the programs go to bin/
 test: ## run the unit and system tests
 	@echo "testing with SEED=$(SPILLWAY_SEED)"
 	@$(go_test) -p $(TEST_PARALLEL) -parallel $(TEST_PARALLEL) -skip '$(SLOW)' $(TESTFLAGS) $(quick_packages)
+	@$(go_test) -run '^TestProtection$$' $(TESTFLAGS) ./tests/perf/backup
 
 .PHONY: test-all
 test-all: test test-slow test-profiles ## also run the simulator, the crash, compatibility and performance suites, the slow tests and all profiles
@@ -384,6 +385,10 @@ bench-servers: ## compare one and four servers on PostgreSQL, and write the tabl
 .PHONY: bench-backup
 bench-backup: ## compare a server with and without a backup to a bucket, and count its requests; takes five minutes
 	@SPILLWAY_BACKUP=full go test -count=1 -v $(TESTFLAGS) -run Overhead ./tests/perf/backup
+
+.PHONY: bench-protection
+bench-protection: ## measure a backup's loss, uploads and size over restarts and idle days; takes two minutes and 8 GB of memory
+	@SPILLWAY_BACKUP=full GOGC=30 go test -count=1 -v $(TESTFLAGS) -run 'Protection|IndexMemory' ./tests/perf/backup
 
 .PHONY: bench-restore
 bench-restore: ## time the restore of a day of traffic from a bucket; takes two minutes and 8 GB of memory

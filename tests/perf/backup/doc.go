@@ -1,5 +1,6 @@
-// Package backup measures what the continuous backup to a bucket costs a server, and how long a restore takes.
+// Package backup measures what the continuous backup to a bucket costs a server, what a lost disk loses, and how long a restore takes.
 //
 // By default the tests run briefly, and check only what does not depend on the machine's speed. With SPILLWAY_BACKUP=full, which
-// `make bench-backup` and `make bench-restore` set, they take the figures and fail if one misses its target.
+// `make bench-backup`, `make bench-protection` and `make bench-restore` set, they take the figures and fail if one misses
+// its target.
 package backup

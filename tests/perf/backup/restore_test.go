@@ -4,15 +4,12 @@ package backup
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"log/slog"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -21,7 +18,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/lib/backup"
-	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/fileblob"
 	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
 	"github.com/spillway-mq/spillway/internal/store/meta/boltmeta"
@@ -30,6 +26,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/tests/support/fakes3"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
+	"github.com/spillway-mq/spillway/tests/support/membucket"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
@@ -51,16 +48,19 @@ func TestRestoreOfADay(t *testing.T) {
 	if isFull() {
 		duration = 24 * time.Hour
 	}
-	shipped, dir := &memoryBucket{files: make(map[string][]byte)}, memoryDir(t)
+	shipped, dir := membucket.New(), memoryDir(t)
 	faketime.Test(t, func(t *testing.T) { shipTraffic(t, dir, shipped, duration) })
 	must(t, os.RemoveAll(dir))
 	handler, backend := fakes3.New(t)
-	files, size := len(shipped.files), 0
-	for name, data := range shipped.files {
-		_, err := backend.PutObject(fakes3.BucketName, name, map[string]string{}, bytes.NewReader(data), int64(len(data)), nil)
+	names, err := shipped.List(t.Context(), "")
+	must(t, err)
+	files, size := len(names), shipped.Size()
+	for _, name := range names {
+		data, err := shipped.Get(t.Context(), name)
 		must(t, err)
-		size += len(data)
-		delete(shipped.files, name)
+		_, err = backend.PutObject(fakes3.BucketName, name, map[string]string{}, bytes.NewReader(data), int64(len(data)), nil)
+		must(t, err)
+		must(t, shipped.Delete(t.Context(), name))
 	}
 
 	bucket, data := fakes3.Serve(t, handler), filepath.Join(t.TempDir(), "data")
@@ -139,46 +139,4 @@ func countMessages(t *testing.T, binary, data string) (n int) {
 		n += int(segment.NextOffset)
 	}
 	return n
-}
-
-// memoryBucket needs no network, which a fake clock cannot wait for.
-type memoryBucket struct {
-	mu    sync.Mutex // guards files
-	files map[string][]byte
-}
-
-func (b *memoryBucket) Put(_ context.Context, name string, data []byte) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.files[name] = bytes.Clone(data)
-	return nil
-}
-
-func (b *memoryBucket) Get(_ context.Context, name string) ([]byte, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if data, found := b.files[name]; found {
-		return data, nil
-	}
-	return nil, blob.NotFound("get", name)
-}
-
-func (b *memoryBucket) List(_ context.Context, prefix string) (names []string, _ error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for name := range b.files {
-		if strings.HasPrefix(name, prefix) {
-			names = append(names, name)
-		}
-	}
-	return names, nil
-}
-
-func (b *memoryBucket) Delete(_ context.Context, names ...string) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, name := range names {
-		delete(b.files, name)
-	}
-	return nil
 }
