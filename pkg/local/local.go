@@ -180,6 +180,9 @@ func start(ctx context.Context, o Options, listener net.Listener) (*Server, erro
 	disk := diskspace.New(o.Dir, diskspace.Options{Reserve: o.DiskReserve, Marker: filepath.Join(o.Dir, shortageName)})
 	opened := &stores{disk: disk, logger: o.Logger, shipping: shipping, incarnation: primary.NewIncarnation()}
 	if err := opened.open(o.Dir, false); err != nil {
+		if shipping != nil && queue.Is(err, queue.KindCorrupt) {
+			shipping.logger.Error("the data folder is damaged; to continue from its backup, run spillway restore with the URL of --backup-to and an empty folder")
+		}
 		return nil, errors.Join(err, opened.close())
 	}
 	for _, d := range opened.meta.RecoveryReport().Discarded {

@@ -172,6 +172,13 @@ func (s *shipping) close(ctx context.Context) error {
 	earliest := time.Now().Add(minShippingTime)
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(time.Until(earliest), cancel) })()
 	err := s.shipper.Load().Close(extended)
+	if err == nil && s.status().Rivals > 0 {
+		return &queue.Error{
+			Op: "stop", Kind: queue.KindConflict,
+			Message: "the backup has all changes, but another data folder has continued it without some of them; " +
+				"keep this folder, and start the one whose data continues once with --backup-take-over",
+		}
+	}
 	if err == nil && s.status().DamagedObjects > 0 {
 		return &queue.Error{
 			Op: "stop", Kind: queue.KindCorrupt,

@@ -83,8 +83,9 @@ func backupProblems(status bucketbackup.Status, scope record.Scope) (problems []
 	if status.DamagedObjects > 0 {
 		problems = append(problems, wire.Problem{
 			Code: wire.ProblemBackupIncomplete, Severity: wire.SeverityError, Command: "spillway fsck --bodies",
-			Cause:  "The backup lacks objects that are damaged in the data folder.",
-			Action: "Find the affected messages with fsck. A restore of an earlier time may still have them. Restart the server after the repair.",
+			Cause: "The backup lacks objects that are damaged in the data folder.",
+			Action: "Find the affected messages with fsck. A restore of an earlier time may still have them. " +
+				"To accept their loss, stop the server, and continue on a folder from spillway restore --allow-missing.",
 		})
 	}
 	if status.SnapshotErr != nil && !errors.Is(status.Err, bucketbackup.ErrFolderUnreadable) {

@@ -332,6 +332,27 @@ func TestMoveAndDrill(t *testing.T) {
 	})
 }
 
+func TestStopFailsIfAMoveHasLeftMessagesBehind(t *testing.T) {
+	t.Parallel()
+	for _, late := range []bool{false, true} {
+		faketime.Test(t, func(t *testing.T) {
+			b, moved := newFakeBucket(), t.TempDir()
+			old := startUnclean(t, b.options(t.TempDir()))
+			time.Sleep(2 * time.Second)
+			_, err := local.RestoreFromBucket(t.Context(), b, local.RestoreSelection{}, moved)
+			succeeds(t, err)
+			startUnclean(t, b.options(moved))
+			time.Sleep(2 * time.Second)
+			if late {
+				produceText(t, old, "t", "x")
+			}
+			if err := closeWithin(old.Server, time.Minute); queue.Is(err, queue.KindConflict) != late || !late && err != nil {
+				t.Errorf("got %v; whether the old server has accepted another message is %t", err, late)
+			}
+		})
+	}
+}
+
 func TestBodyThatWasNeverShippedIsReported(t *testing.T) {
 	t.Parallel()
 	faketime.Test(t, func(t *testing.T) {
@@ -384,7 +405,7 @@ func TestBackupProblems(t *testing.T) {
 			}
 			return nil
 		})
-		s := startInMemory(t, b.options(""))
+		s := startUnclean(t, b.options(t.TempDir()))
 		time.Sleep(40 * time.Second)
 		wantProblem(t, s, wire.ProblemBackupBehind, "first snapshot for 40", "Severity:warning")
 		time.Sleep(20 * time.Second)
@@ -411,9 +432,9 @@ func TestBackupProblems(t *testing.T) {
 		wantProblem(t, s, "")
 		wantLag(t, s, 0)
 
-		o := b.options("")
+		o := b.options(t.TempDir())
 		o.Backup.TakeOver = true
-		startInMemory(t, o)
+		startUnclean(t, o)
 		produceText(t, s, "t", "y")
 		time.Sleep(time.Minute + time.Second)
 		wantProblem(t, s, wire.ProblemBackupConflict, "another prefix")

@@ -83,7 +83,8 @@ func (g *generation) inspect(ctx context.Context) error {
 	return nil
 }
 
-// checkAtStop keeps a stop from reporting success for a bucket that has been emptied since the last check.
+// checkAtStop keeps a stop from reporting success for a bucket that has been emptied or continued by another folder since the
+// last check.
 func (g *generation) checkAtStop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stopPatience)
 	defer cancel()
@@ -92,8 +93,8 @@ func (g *generation) checkAtStop(ctx context.Context) error {
 		g.Logger.Warn("the bucket of the backup could not be checked at the stop", "error", err)
 	case l.markers[g.id] == nil:
 		return errFilesGone
-	case l.latest() != g.id:
-		g.Logger.Warn("another data folder has begun to ship to the place of this backup; it lacks whatever this server has accepted since it was restored")
+	case l.latest() != g.id && !l.covered(position{l.latest(), endOfLog}).has(g.newest.Load().logFile):
+		g.update(func(status *Status) { status.Rivals = max(status.Rivals, 1) })
 	}
 	return nil
 }

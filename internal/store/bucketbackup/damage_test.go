@@ -78,8 +78,14 @@ func TestRestoreWithADamagedBundle(t *testing.T) {
 		bucket.files[damaged][20]++
 		next := startServer(t, wantMissing(t, bucket, "map[a:1 b:1 c:1]", damaged, s.keys["d"]), bucket)
 		settle()
-		if got := next.shipper.Status(); got.DamagedObjects != 1 {
-			t.Errorf("the restored server reports %+v", got)
+		if got := next.shipper.Status(); got.DamagedObjects != 0 || got.Lag != 0 {
+			t.Errorf("the restored server reports %+v for a loss that was accepted", got)
+		}
+		time.Sleep(beyondHistory)
+		next.kill()
+		next = startServer(t, restoreFolder(t, bucket, RestoreOptions{}), bucket)
+		if found := must(VerifyHistory(t.Context(), bucket, "", Restored{})); len(found) > 0 {
+			t.Errorf("got %+v", found)
 		}
 		next.remove("d")
 		settle()

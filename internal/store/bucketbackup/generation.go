@@ -207,7 +207,12 @@ func (g *generation) shipCut(ctx context.Context) error {
 	}
 	if g.whole {
 		g.Tracker.shipped()
-		g.update(func(status *Status) { status.LastShipped, status.Err = g.next.time, nil })
+		g.update(func(status *Status) {
+			if status.Err != nil {
+				g.Logger.Info("the backup to the bucket works again")
+			}
+			status.LastShipped, status.Err = g.next.time, nil
+		})
 	}
 	return nil
 }

@@ -27,7 +27,8 @@ func idOf(key string) objectID {
 
 // bundle describes objects that were uploaded together: several that fit into one file, or a single larger one.
 type bundle struct {
-	id    bundleID
+	id bundleID
+	// parts is 0 for a list of objects whose loss was accepted: see acceptLoss.
 	parts uint64
 	// objects counts all objects in the files, and live those that the index places here.
 	objects, live uint64
@@ -110,6 +111,20 @@ func (x *index) remove(id objectID) {
 	b.live--
 	if b.live == 0 {
 		x.changed[b] = true
+	}
+}
+
+// acceptLoss places objects in bundles without files. Otherwise every later restore would fail for a loss that nobody can repair.
+func (x *index) acceptLoss(keys []string) {
+	id := bundleID{generation: noParent}
+	for chunk := range slices.Chunk(keys, maxBundleObjects) {
+		for x.bundles[id] != nil {
+			id.number++
+		}
+		x.bundles[id] = &bundle{id: id}
+		for _, key := range chunk {
+			x.place(idOf(key), x.bundles[id])
+		}
 	}
 }
 

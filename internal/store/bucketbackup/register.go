@@ -48,6 +48,16 @@ func CheckBucket(ctx context.Context, bucket Bucket, dir string, patience time.D
 	return cmp.Or(err, found.refusal)
 }
 
+// IsDrillOf reports whether the folder dir was restored for a drill from a place of the bucket's name. It makes no request.
+func IsDrillOf(bucket Bucket, dir string) bool {
+	s, _ := loadState(dir) // CheckBucket reports the error
+	return s.isDrillOf(bucket)
+}
+
+func (s *state) isDrillOf(bucket Bucket) bool {
+	return s.Drill != nil && *s.Drill != "" && *s.Drill == placeOf(bucket)
+}
+
 // comparison is how a folder relates to a backup.
 type comparison struct {
 	latest generationID
@@ -59,7 +69,7 @@ type comparison struct {
 }
 
 func (s *state) compare(ctx context.Context, bucket Bucket, patience time.Duration, listAll bool) (found comparison, _ error) {
-	if s.Drill != nil && *s.Drill != "" && *s.Drill == placeOf(bucket) {
+	if s.isDrillOf(bucket) {
 		return comparison{refusal: ErrDrill}, nil
 	}
 	first := ctx
@@ -153,6 +163,8 @@ func (s *Shipper) register(ctx context.Context) (snapshot uint64, _ error) {
 			replaced = append(replaced, found.unknown...)
 		}
 		for _, tip := range slices.DeleteFunc(replaced, c.covered(parent).has) {
+			s.Logger.Info("this folder replaces a state of the backup, which is deleted when it leaves the history",
+				"generation", tip.generation, "time", formatTime(tip.time))
 			markers = append(markers, markerName(id, linkReplaces, tip.position()))
 		}
 		point := logFile{generation: parent.Generation, number: parent.Number, snapshot: snapshot}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -25,6 +26,7 @@ type RestoreOptions struct {
 	// Drill creates a folder that never ships to the place of this backup.
 	Drill bool
 	// OnMissing, unless nil, lets the restore succeed although bodies are missing. It gets the name of each missing file and object.
+	// If the folder continues the backup, later restores do not fail for those objects.
 	OnMissing func(name string)
 	// Progress, unless nil, gets the numbers of downloaded and of needed files. total grows once, when the records have shown which objects exist.
 	Progress func(done, total int)
@@ -76,6 +78,7 @@ func Restore(ctx context.Context, bucket Bucket, o RestoreOptions, dir string) (
 	for _, name := range names {
 		o.OnMissing(name)
 	}
+	x.acceptLoss(slices.Collect(maps.Keys(missing.objects)))
 	restored := Restored{Time: point.time, Generation: string(point.generation)}
 	for _, tip := range c.tips(anyFile) {
 		restored.LastShipped = max(restored.LastShipped, tip.time)

@@ -20,7 +20,7 @@ const objectOverhead = 2 << 10
 // selector decides whether an object is uploaded, given its bundle, which may be nil, and whether it is known to be unreadable.
 type selector func(b *bundle, unreadable bool) bool
 
-func ifNew(b *bundle, unreadable bool) bool { return b == nil && !unreadable }
+func ifNew(b *bundle, unreadable bool) bool { return (b == nil || b.parts == 0) && !unreadable }
 func ifAbsent(b *bundle, _ bool) bool       { return b == nil }
 func ifSurvivor(b *bundle, _ bool) bool     { return b != nil && b.needsRepacking() }
 

@@ -145,7 +145,7 @@ func reportMissing(out *fsckOutput, names []string) error {
 		out.all.Summary.Harm++
 		err := out.Found(&fsck.Finding{
 			Kind: fsck.Missing, Text: name + " is missing or damaged in the backup", Effect: "this time cannot be restored completely",
-			Remedy: "restore an earlier time with --time, or everything else with --allow-missing",
+			Remedy: "spillway restore names the last whole time, and restores everything else with --allow-missing",
 		})
 		if err != nil {
 			return err

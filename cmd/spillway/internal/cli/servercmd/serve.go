@@ -303,7 +303,9 @@ Reset it between tests with a POST request to %[4]s, or with:
 	if dataWarning != "" {
 		places += "\nWARNING: " + dataWarning
 	}
-	if f.backup.to != "" {
+	if isDrill(o.Backup, o.Dir) {
+		places += "\nIt is a drill, so nothing is shipped to " + f.backup.to
+	} else if f.backup.to != "" {
 		places += "\nIts backup goes to " + f.backup.to
 	}
 	if o.PublicURL != "" {

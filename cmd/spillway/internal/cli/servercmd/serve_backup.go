@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
 	"github.com/spillway-mq/spillway/internal/aws/backupbucket"
+	"github.com/spillway-mq/spillway/internal/store/bucketbackup"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -91,8 +92,14 @@ func checkBackup(ctx context.Context, env *app.Env, cfg *serverConfig, hasData b
 		return fmt.Errorf("the backup would not work, and a server on an empty folder does not start until it can read the bucket: %w", err)
 	case err != nil:
 		return fmt.Errorf("the backup would not work: %w", err)
+	case isDrill(o.Backup, o.Dir):
+		env.Notify("the data folder was restored for a drill, so nothing would be shipped to %s", to)
 	case o.Backup.TakeOver:
 		env.Notify("a start takes over any backup in %s, and deletes it when it is older than the history", to)
 	}
 	return nil
+}
+
+func isDrill(backup local.ContinuousBackup, dir string) bool {
+	return bucketbackup.IsDrillOf(backup.Bucket, dir)
 }
