@@ -12,7 +12,8 @@
 // Read generation.go for the log, upload.go and inventory.go for objects, lineage.go and register.go for descent, and restore.go.
 //
 // Invariants:
-//   - A commit never waits for the bucket, and no deletion waits for the Shipper. The Tracker's memory is bounded.
+//   - A commit never waits for the bucket, and no deletion waits for the Shipper. Only compaction does, briefly (pace.go).
+//   - The Tracker's memory is bounded.
 //   - A restore point is a state that the metadata store had between two commits, with every object that it refers to and that
 //     could be read. A restore reports any others.
 //   - An object that a record needs leaves the index only when the server deletes it.

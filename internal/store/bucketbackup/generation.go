@@ -96,6 +96,7 @@ func (g *generation) shipUntilStop(ctx context.Context, end context.CancelCauseF
 	defer cancel()
 	finish := make(chan struct{})
 	uploading.Go(func() { g.keepUploading(beside, finish) })
+	background.Go(func() { g.keepUploadingMerged(beside) })
 	background.Go(func() { g.keepChecking(beside, end) })
 	for {
 		g.advanceSnapshot(beside, &background)

@@ -194,3 +194,23 @@ func TestHistoryStaysWholeAndDeletedValuesLeave(t *testing.T) {
 		}
 	})
 }
+
+func TestCompactionWaitsForItsUploadsButNotForAnOutage(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		bucket := newBucket(t)
+		s := startServer(t, t.TempDir(), bucket)
+		for i, want := range []time.Duration{0, maxMergeWait, 0} {
+			settle()
+			began, content := time.Now(), fmt.Sprint("merged", i)
+			info := must(s.objects.Put(t.Context(), blob.PrefixSegments+content, strings.NewReader(content), blob.Expected{Size: 7}))
+			if took := time.Since(began); took != want || bucket.holds(content) != (i == 0) {
+				t.Errorf("merge %d took %v, want %v; the bucket has %v", i, took, want, bucket.names("/objects/"))
+			}
+			s.refer(fmt.Sprint(i), info.Key)
+			bucket.setFault(outage)
+		}
+		bucket.setFault(nil)
+		must(0, s.stop(time.Minute))
+		wantRestored(t, bucket, 0, "map[0:merged0 1:merged1 2:merged2]")
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"maps"
+	"strings"
 	"sync"
 
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -31,6 +32,7 @@ type Tracker struct {
 	clock queue.Clock
 	// changed has a value while a cut may be due.
 	changed chan struct{}
+	merged  chan mergedObject
 
 	mu sync.Mutex // guards the following
 	// interrupt ends the current generation. Without one it is nil.
@@ -60,7 +62,7 @@ func newCut() cut {
 
 // NewTracker returns a Tracker for a folder that is about to be opened.
 func NewTracker(clock queue.Clock) *Tracker {
-	return &Tracker{clock: clock, changed: make(chan struct{}, 1), pending: newCut(), takenSince: clock.Millis()}
+	return &Tracker{clock: clock, changed: make(chan struct{}, 1), merged: make(chan mergedObject), pending: newCut(), takenSince: clock.Millis()}
 }
 
 // Changed implements boltmeta.Feed.
@@ -202,6 +204,9 @@ func (s trackedObjects) Create(ctx context.Context, prefix string, data []byte) 
 
 func (s trackedObjects) Put(ctx context.Context, key string, r io.Reader, want blob.Expected) (blob.Info, error) {
 	info, err := s.Store.Put(ctx, key, r, want)
+	if err == nil && strings.HasPrefix(key, blob.PrefixSegments) {
+		s.tracker.awaitUpload(ctx, key)
+	}
 	// The caller knows the key, so it can use the object after these errors too.
 	if err == nil || queue.Is(err, queue.KindOutcomeUnknown) || queue.Is(err, queue.KindExists) {
 		s.tracker.objectCreated(key)

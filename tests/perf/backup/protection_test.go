@@ -110,6 +110,9 @@ func (e *experiment) measureIdleDays() {
 		e.report(what, uploaded)
 		e.report("the bucket after that day", e.bucket.Size())
 		e.t.Logf("worst lag on that day: %v", lag)
+		if lag > 2*time.Second {
+			e.t.Errorf("compaction held up the log for %v", lag)
+		}
 	}
 }
 
