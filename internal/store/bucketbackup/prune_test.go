@@ -113,3 +113,53 @@ func TestLostStateStillDeletesDroppedBundles(t *testing.T) {
 		}
 	})
 }
+
+// The branches count their log files independently, so the number at which one has dropped a bundle says nothing about the other.
+func TestReplacedBranchKeepsTheBundlesThatItShares(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		bucket := newBucket(t)
+		a := startServer(t, t.TempDir(), bucket)
+		a.set("shared", "1")
+		settle()
+		b := startServer(t, restoreFolder(t, bucket, RestoreOptions{}), bucket)
+		settle()
+		a.remove("shared")
+		for range 10 {
+			b.set("b", "2")
+			settle()
+		}
+		time.Sleep(2 * maxSnapshotAge)
+		a.kill()
+		b.kill()
+		replaced := must(readLineage(t.Context(), bucket)).latest()
+		startServer(t, a.dir, bucket, takeOver, shortHistory)
+		time.Sleep(30 * time.Minute)
+		if got, _, err := restore(t, bucket, Selection{Generation: string(replaced)}); err != nil || got["shared"] != "1" {
+			t.Errorf("restored %v, %v", got, err)
+		}
+	})
+}
+
+func TestUploadThatOutlastsTheHistory(t *testing.T) {
+	for _, deleted := range []bool{false, true} {
+		faketime.Test(t, func(t *testing.T) {
+			bucket := newBucket(t)
+			bucket.setFault(failPuts("-000002"))
+			s := startServer(t, t.TempDir(), bucket, shortHistory)
+			key := s.upload("large", "secret"+string(make([]byte, maxFileBytes)))
+			time.Sleep(maxSnapshotAge + 4*time.Hour)
+			if !bucket.holds("secret") {
+				t.Error("the first part was pruned during the upload")
+			}
+			if deleted {
+				must(0, s.objects.Delete(t.Context(), key))
+				settle()
+			}
+			bucket.setFault(nil)
+			time.Sleep(maxSnapshotAge + 4*time.Hour)
+			if bucket.holds("secret") == deleted {
+				t.Errorf("the bucket has %v; whether the upload was deleted is %t", bucket.names("/objects/"), deleted)
+			}
+		})
+	}
+}

@@ -139,8 +139,15 @@ func logEndsAt(ctx context.Context, bucket Bucket, p position) (ends bool, _ err
 // An outdated folder forks the backup here. Its server has started while the bucket was unreachable, and may have new messages.
 func (s *Shipper) register(ctx context.Context) (snapshot uint64, _ error) {
 	var found comparison
+	// Nothing is shipped meanwhile, so a listing that hangs must end soon. One that is only slow gets more time with each timeout.
+	limit := requestTimeout
 	err := s.retry(ctx, func(ctx context.Context) (err error) {
+		ctx, end := stall.Watch(ctx, limit)
 		found, err = s.state.compare(ctx, s.Bucket, 0, s.TakeOver || len(s.state.Replaces) > 0)
+		end(&err)
+		if errors.Is(err, stall.ErrTimeout) {
+			limit = min(2*limit, listTimeout)
+		}
 		return err
 	})
 	if err != nil || errors.Is(found.refusal, ErrDrill) || errors.Is(found.refusal, ErrForeignBackup) && !s.TakeOver {

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -116,8 +117,18 @@ func (l *backupLoop) fork() {
 	l.bucket.unreachable.Store(false)
 	sent := l.sendProbe(second)
 	l.runFor(briefly)
-	l.must(second.Stop(wait.Limit))
-	l.stop()
+	// The second server may stop before it has noticed the fork, but the first must report it.
+	isFork := func(err error) bool {
+		return strings.HasSuffix(fmt.Sprint(err), fmt.Sprint("exit status ", exitForked))
+	}
+	if err := second.Stop(wait.Limit); !isFork(err) {
+		l.must(err)
+	}
+	l.ledger.expectFailures()
+	if err := l.server.Stop(wait.Limit); !isFork(err) {
+		l.t.Errorf("the stop of the first server returned %v, want the fork", err)
+	}
+	l.stopLoad()
 
 	_, output := l.restoreCopy(exitForked)
 	l.wantProbe(sent, "--generation", l.find(output, `or --generation ([\w-]+)`))
