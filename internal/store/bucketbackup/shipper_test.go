@@ -189,7 +189,7 @@ func TestEveryRestorePointIsAStateThatTheServerHad(t *testing.T) {
 		bucket.setFault(func(ctx context.Context, _, _ string) error {
 			mu.Lock()
 			calls++
-			n, hangs := faults.IntN(100), calls == 30 // only once, because a timeout takes a third of the run
+			n, hangs := faults.IntN(100), calls == 30 // only once, because a timeout takes a minute
 			mu.Unlock()
 			time.Sleep(time.Duration(n) * 10 * time.Millisecond)
 			if hangs {
@@ -207,7 +207,7 @@ func TestEveryRestorePointIsAStateThatTheServerHad(t *testing.T) {
 		}
 		history := []change{{0, map[string]string{}}}
 		s := startServer(t, dir, bucket)
-		for i := range 120 {
+		for i := range 300 {
 			time.Sleep(time.Duration(1+actions.IntN(3000)) * time.Millisecond)
 			name, state := fmt.Sprint(actions.IntN(5)), maps.Clone(history[len(history)-1].state)
 			switch n := actions.IntN(30); {
@@ -246,7 +246,7 @@ func TestEveryRestorePointIsAStateThatTheServerHad(t *testing.T) {
 				t.Errorf("%s: restored %v, %v", f.name(), got, err)
 			}
 		}
-		if points < 10 {
+		if points < 20 {
 			t.Errorf("got only %d restore points", points)
 		}
 		wantRestored(t, bucket, 0, fmt.Sprint(history[len(history)-1].state))
