@@ -65,9 +65,9 @@ func (b ContinuousBackup) CheckBucket(ctx context.Context, dir string) error {
 	return nil
 }
 
-func (b ContinuousBackup) checkBucket(ctx context.Context, dir string, patience time.Duration) error {
+func (b ContinuousBackup) checkBucket(ctx context.Context, dir string, timeout time.Duration) error {
 	var message string
-	switch err := bucketbackup.CheckBucket(ctx, b.Bucket, dir, patience); {
+	switch err := bucketbackup.CheckBucket(ctx, b.Bucket, dir, timeout); {
 	case errors.Is(err, bucketbackup.ErrForeignBackup):
 		message = "the bucket has the backup of another data folder"
 	case errors.Is(err, bucketbackup.ErrOutdated):

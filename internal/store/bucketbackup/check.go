@@ -22,8 +22,8 @@ const (
 
 var errFilesGone = errors.New("files of the backup were deleted from the bucket; they are uploaded again")
 
-// keepChecking ends the generation if it finds that files of the newest restore point are missing.
-func (g *generation) keepChecking(ctx context.Context, end context.CancelCauseFunc) {
+// checkLoop ends the generation if it finds that files of the newest restore point are missing.
+func (g *generation) checkLoop(ctx context.Context, end context.CancelCauseFunc) {
 	var inspectAt time.Time
 	for latest, pause := g.id, checkInterval; ; {
 		if began := time.Now(); !began.Before(inspectAt) {
@@ -71,7 +71,7 @@ func (g *generation) inspect(ctx context.Context) error {
 	if rivals > 0 {
 		if rivals == len(tips) {
 			// This generation looks as if it had ended. A further restore point shows the fork to the other server and to a restore.
-			g.requestCut()
+			g.forceCut()
 		}
 		return nil
 	}
@@ -86,7 +86,7 @@ func (g *generation) inspect(ctx context.Context) error {
 // checkAtStop keeps a stop from reporting success for a bucket that has been emptied or continued by another folder since the
 // last check.
 func (g *generation) checkAtStop(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, stopPatience)
+	ctx, cancel := context.WithTimeout(ctx, stopStepTimeout)
 	defer cancel()
 	switch l, err := readLineage(ctx, g.Bucket); {
 	case err != nil:

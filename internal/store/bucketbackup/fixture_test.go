@@ -178,9 +178,9 @@ func startServer(t *testing.T, dir string, bucket *memoryBucket, options ...func
 	return s
 }
 
-func (s *server) stop(patience time.Duration) (err error) {
+func (s *server) stop(timeout time.Duration) (err error) {
 	if s.shipper != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		err = s.shipper.Close(ctx)
 	}

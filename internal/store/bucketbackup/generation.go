@@ -13,8 +13,8 @@ import (
 const (
 	// cutInterval is the shortest time between two cuts.
 	cutInterval = time.Second
-	// stopPatience is how long a stop waits for each step that no message needs.
-	stopPatience = 2 * time.Second
+	// stopStepTimeout limits the optional steps of a stop: postponed uploads, and the last check of the bucket.
+	stopStepTimeout = 2 * time.Second
 )
 
 var errInterrupted = errors.New("changes were dropped because the bucket fell too far behind, or the disk failed; a new snapshot follows")
@@ -31,8 +31,8 @@ type generation struct {
 	whole bool
 	cutAt time.Time
 
-	// cutWanted asks for a cut even if nothing has changed.
-	cutWanted    atomic.Bool
+	// cutForced asks for a cut even if nothing has changed.
+	cutForced    atomic.Bool
 	newest       atomic.Pointer[shippedPoint]
 	bundleCount  atomic.Uint64
 	hasPostponed chan struct{}
@@ -92,14 +92,14 @@ func (g *generation) shipUntilStop(ctx context.Context, end context.CancelCauseF
 	var background, uploading sync.WaitGroup
 	defer background.Wait()
 	defer uploading.Wait()
-	beside, cancel := context.WithCancel(ctx)
+	backgroundCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	finish := make(chan struct{})
-	uploading.Go(func() { g.keepUploading(beside, finish) })
-	background.Go(func() { g.keepUploadingMerged(beside) })
-	background.Go(func() { g.keepChecking(beside, end) })
+	uploading.Go(func() { g.uploadPostponedLoop(backgroundCtx, finish) })
+	background.Go(func() { g.uploadMergedLoop(backgroundCtx) })
+	background.Go(func() { g.checkLoop(backgroundCtx, end) })
 	for {
-		g.advanceSnapshot(beside, &background)
+		g.advanceSnapshot(backgroundCtx, &background)
 		stopping, err := g.awaitWork(ctx)
 		if err == nil && g.cutDue() {
 			err = g.shipCut(ctx)
@@ -108,8 +108,8 @@ func (g *generation) shipUntilStop(ctx context.Context, end context.CancelCauseF
 			return err
 		}
 		if stopping {
-			timer := time.AfterFunc(stopPatience, cancel)
-			g.retryUnreadable(beside)
+			timer := time.AfterFunc(stopStepTimeout, cancel)
+			g.retryUnreadable(backgroundCtx)
 			close(finish)
 			uploading.Wait()
 			timer.Stop()
@@ -127,14 +127,14 @@ func (g *generation) shipRemaining(ctx context.Context) error {
 	return nil
 }
 
-func (g *generation) requestCut() {
-	g.cutWanted.Store(true)
-	g.Tracker.requestCut()
+func (g *generation) forceCut() {
+	g.cutForced.Store(true)
+	g.Tracker.wakeShipper()
 }
 
 func (g *generation) cutDue() (due bool) {
-	g.inventory.locked(func() { due = g.inventory.urgent })
-	return due || g.cutWanted.Load() || !g.whole || g.Tracker.unshippedSince() != 0
+	g.inventory.locked(func() { due = g.inventory.needsCut })
+	return due || g.cutForced.Load() || !g.whole || g.Tracker.unshippedSince() != 0
 }
 
 // awaitWork returns when a cut or the next step of a snapshot may be due.
@@ -173,7 +173,7 @@ func (g *generation) awaitWork(ctx context.Context) (stopping bool, _ error) {
 
 // shipCut uploads the new objects, and then appends the pending changes to the log.
 func (g *generation) shipCut(ctx context.Context) error {
-	g.cutWanted.Store(false)
+	g.cutForced.Store(false)
 	var c cut
 	var complete bool
 	err := g.Records.BetweenCommits(func() {
@@ -204,7 +204,7 @@ func (g *generation) shipCut(ctx context.Context) error {
 		return err
 	}
 	if vanished {
-		g.requestCut()
+		g.forceCut()
 	}
 	if g.whole {
 		g.Tracker.shipped()
@@ -243,7 +243,7 @@ func (g *generation) takeIndexChanges(c cut) (entries []byte) {
 		dropped := v.dropEmptyBundles(g.next.number)
 		g.noteCut(uint64(c.bytes+len(v.unlogged)), c.due || removed, dropped)
 		v.change(g.schedule.appendTo(nil))
-		entries, v.unlogged, v.urgent = v.unlogged, nil, false
+		entries, v.unlogged, v.needsCut = v.unlogged, nil, false
 	})
 	return entries
 }

@@ -14,9 +14,9 @@ type inventory struct {
 	mu      sync.Mutex // guards the following
 	index   *index
 	journal journal
-	// unlogged has the entries for the next cut. urgent is set if they are worth a cut of their own.
+	// unlogged has the entries for the next cut. needsCut is set if they must not wait for other changes.
 	unlogged []byte
-	urgent   bool
+	needsCut bool
 	// uploading has a channel for each object that is being uploaded, which is closed when that has ended.
 	uploading map[objectID]chan struct{}
 	// writing has the bundles that are not complete yet.
@@ -109,7 +109,7 @@ func (v *inventory) release(reservations []*reservation, stored *bundle) {
 	}
 	if stored != nil {
 		v.change(stored.appendTo(nil, ids))
-		v.urgent = true
+		v.needsCut = true
 	}
 }
 
@@ -235,7 +235,7 @@ func (v *inventory) adopt(c *catalog) {
 	for id, parts := range c.bundles {
 		if v.index.bundles[id] == nil && !v.writing[id] {
 			entries = (&bundle{id: id, parts: min(slices.Max(parts), maxBundleParts)}).appendTo(entries, nil)
-			v.urgent = true
+			v.needsCut = true
 		}
 	}
 	v.change(entries)

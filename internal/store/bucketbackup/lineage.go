@@ -31,10 +31,10 @@ func markerName(id generationID, link string, to position) string {
 	return fmt.Sprintf("%s%s.%s.%s.%d", markerPrefix, id, link, to.Generation, to.Number)
 }
 
-// reach is a set of log files. It has the highest number of each generation.
-type reach map[generationID]uint64
+// logSet is a set of log files. It has the highest number of each generation.
+type logSet map[generationID]uint64
 
-func (r reach) has(f logFile) bool { return f.number <= r[f.generation] }
+func (r logSet) has(f logFile) bool { return f.number <= r[f.generation] }
 
 // lineage is what the markers of a backup say.
 type lineage struct {
@@ -90,8 +90,8 @@ func (l lineage) originMarker(id generationID) string {
 }
 
 // covered returns the log files up to the given positions, and all that those descend from or replace.
-func (l lineage) covered(positions ...position) reach {
-	found := make(reach)
+func (l lineage) covered(positions ...position) logSet {
+	found := make(logSet)
 	for todo := slices.Clone(positions); len(todo) > 0; todo = todo[1:] {
 		number, visited := found[todo[0].Generation]
 		found[todo[0].Generation] = max(number, todo[0].Number)
@@ -111,8 +111,8 @@ func (l lineage) ancestry(p position) (line []position) {
 }
 
 // lineTo returns the log files that lead to a position.
-func (l lineage) lineTo(p position) reach {
-	line := make(reach)
+func (l lineage) lineTo(p position) logSet {
+	line := make(logSet)
 	for _, ancestor := range l.ancestry(p) {
 		line[ancestor.Generation] = ancestor.Number
 	}

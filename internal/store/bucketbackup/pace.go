@@ -32,7 +32,7 @@ func (t *Tracker) awaitUpload(ctx context.Context, key string) {
 	}
 }
 
-func (g *generation) keepUploadingMerged(ctx context.Context) {
+func (g *generation) uploadMergedLoop(ctx context.Context) {
 	for {
 		select {
 		case object := <-g.Tracker.merged:

@@ -17,7 +17,7 @@ func (g *generation) prune(ctx context.Context, c *catalog) error {
 	limit := c.lastSharedNumber(points, g.id)
 	if pinned := g.pinned.Load(); pinned == nil {
 		g.inventory.adopt(c)
-		g.Tracker.requestCut()
+		g.Tracker.wakeShipper()
 	} else if point, ok := c.lastPoint(c.covered(*pinned).has); ok {
 		points = append(points, point) // its bundles stay because they are not adopted
 	}

@@ -28,19 +28,19 @@ var (
 )
 
 // CheckBucket returns one of the errors above if a server should not ship the folder dir to the bucket, or the error of a request.
-// The bucket must respond to the first request within patience, and make progress within ten times that, unless it is 0.
+// The bucket must respond to the first request within timeout, and make progress within ten times that, unless it is 0.
 // It changes nothing, and dir need not exist.
-func CheckBucket(ctx context.Context, bucket Bucket, dir string, patience time.Duration) (err error) {
+func CheckBucket(ctx context.Context, bucket Bucket, dir string, timeout time.Duration) (err error) {
 	s, err := loadState(dir)
 	if err != nil {
 		return err
 	}
-	if patience > 0 {
+	if timeout > 0 {
 		var end func(*error)
-		ctx, end = stall.Watch(ctx, 10*patience)
+		ctx, end = stall.Watch(ctx, 10*timeout)
 		defer end(&err)
 	}
-	found, err := s.compare(ctx, bucket, patience, false)
+	found, err := s.compare(ctx, bucket, timeout, false)
 	commit, ok := boltmeta.LastCommitOf(filepath.Join(dir, backup.MetaName))
 	if ok && commit < s.Commit && found.refusal == nil && (err != nil || found.latest != "") {
 		return fmt.Errorf("%w, whose %s is an older copy or has lost commits", ErrOutdated, backup.MetaName)
@@ -68,14 +68,14 @@ type comparison struct {
 	refusal        error
 }
 
-func (s *state) compare(ctx context.Context, bucket Bucket, patience time.Duration, listAll bool) (found comparison, _ error) {
+func (s *state) compare(ctx context.Context, bucket Bucket, timeout time.Duration, listAll bool) (found comparison, _ error) {
 	if s.isDrillOf(bucket) {
 		return comparison{refusal: ErrDrill}, nil
 	}
 	first := ctx
-	if patience > 0 {
+	if timeout > 0 {
 		var cancel context.CancelFunc
-		first, cancel = context.WithTimeout(ctx, patience)
+		first, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
 	l, err := readLineage(first, bucket)
@@ -97,7 +97,7 @@ func (s *state) compare(ctx context.Context, bucket Bucket, patience time.Durati
 }
 
 func (s *state) compareWith(c *catalog) comparison {
-	own := []position{s.Position, s.Parent, s.Elsewhere}
+	own := []position{s.Position, s.Parent, s.OtherPrefix}
 	for _, id := range s.firstVersion {
 		own = append(own, position{id, endOfLog})
 	}
@@ -123,9 +123,10 @@ func (s *state) compareWith(c *catalog) comparison {
 }
 
 // logEndsAt reports whether a generation has a restore point at or shortly before a position, and no file after it.
+// It lists only the blocks of 100 file numbers around that position.
 func logEndsAt(ctx context.Context, bucket Bucket, p position) (ends bool, _ error) {
-	for _, hundred := range slices.Compact([]uint64{(max(p.Number, 1) - 1) / 100, (p.Number + 1) / 100}) {
-		c, err := listData(ctx, bucket, fmt.Sprintf("%s%010d", p.Generation.logPrefix(), hundred))
+	for _, block := range slices.Compact([]uint64{(max(p.Number, 1) - 1) / 100, (p.Number + 1) / 100}) {
+		c, err := listData(ctx, bucket, fmt.Sprintf("%s%010d", p.Generation.logPrefix(), block))
 		if err != nil || len(c.filesIn(span{p.Generation, p.Number + 1, endOfLog})) > 0 {
 			return false, err
 		}
@@ -155,7 +156,7 @@ func (s *Shipper) register(ctx context.Context) (snapshot uint64, _ error) {
 	}
 	parent := position{cmp.Or(s.state.Position.Generation, noParent), s.state.Position.Number}
 	id := newGenerationID(max(s.clock.Millis(), found.latest.began()+1, parent.Generation.began()+1), s.IDs)
-	next := state{Position: position{id, parent.Number}, Parent: parent, Elsewhere: s.state.Elsewhere, Pinned: s.state.Pinned, Drill: s.state.Drill}
+	next := state{Position: position{id, parent.Number}, Parent: parent, OtherPrefix: s.state.OtherPrefix, Pinned: s.state.Pinned, Drill: s.state.Drill}
 	if next.Pinned == nil && s.inventory.journal.size == 0 {
 		next.Pinned = new(next.Position)
 	}
@@ -163,7 +164,7 @@ func (s *Shipper) register(ctx context.Context) (snapshot uint64, _ error) {
 	snapshot = s.state.Checkpoint.Snapshot
 	if c := found.catalog; c != nil {
 		if c.markers[parent.Generation] == nil {
-			next.Elsewhere = s.state.Position
+			next.OtherPrefix = s.state.Position
 		}
 		replaced := slices.Clone(found.known)
 		if s.TakeOver {

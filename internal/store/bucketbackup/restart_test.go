@@ -102,7 +102,7 @@ func TestUploadDelaysNothingUntilAMessageRefersToIt(t *testing.T) {
 		bucket.setFault(failPuts("-000002"))
 		s := startServer(t, t.TempDir(), bucket)
 		key := s.upload("large", large)
-		for i, restart := range []func(){func() { must(0, s.stop(2*stopPatience)) }, func() { s.kill() }, func() { s.kill() }} {
+		for i, restart := range []func(){func() { must(0, s.stop(2*stopStepTimeout)) }, func() { s.kill() }, func() { s.kill() }} {
 			s.refer("small", s.upload(fmt.Sprint(i), fmt.Sprint(i)))
 			settle()
 			wantRestored(t, bucket, 0, fmt.Sprintf("map[small:%d]", i))

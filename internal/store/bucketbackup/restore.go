@@ -91,7 +91,7 @@ func Restore(ctx context.Context, bucket Bucket, o RestoreOptions, dir string) (
 
 // choose returns the selected restore point of each branch, and at least one.
 func (c *catalog) choose(want Selection) ([]logFile, error) {
-	var line reach
+	var line logSet
 	if id := generationID(want.Generation); slices.ContainsFunc(c.logOf(id), logFile.isPoint) {
 		line = c.lineTo(position{id, endOfLog})
 	}

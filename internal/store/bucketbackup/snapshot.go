@@ -19,7 +19,7 @@ const (
 	// a file takes time too.
 	minLogBytes = 64 << 20
 	cutBytes    = 16 << 10
-	// maxSnapshotAge after a change, one is due too. Deleted messages leave the bucket only with an older snapshot.
+	// A snapshot is also due maxSnapshotAge after a change, because deleted messages leave the bucket only with an older snapshot.
 	maxSnapshotAge = 24 * time.Hour
 )
 
@@ -30,7 +30,7 @@ var ErrFolderUnreadable = errors.New("the data folder cannot be read")
 type schedule struct {
 	// logBytes is the weighted size of the log since the newest snapshot began.
 	logBytes uint64
-	// changedAt is the time of the oldest change whose deleted data the newest restore point may still keep in the bucket, or 0.
+	// changedAt is the time of the first change since the last daily snapshot, or 0.
 	changedAt queue.Millis
 	// parts counts the files of the newest snapshot.
 	parts uint64
@@ -149,7 +149,7 @@ func (g *generation) finishSnapshotStep(err error) {
 	case s.step == preparing:
 		s.step = prepared
 		if s.file.snapshot == g.next.number {
-			g.cutWanted.Store(true)
+			g.cutForced.Store(true)
 		}
 	default:
 		if !s.repacks {
@@ -170,7 +170,7 @@ func (g *generation) finishSnapshotStep(err error) {
 		s.next.parts, s.justStored = s.file.part, true
 		g.schedule, g.next.snapshot = s.next, s.file.snapshot
 		s.step, s.err, s.pause = idle, nil, 0
-		g.cutWanted.Store(true)
+		g.cutForced.Store(true)
 	}
 	g.update(func(status *Status) {
 		status.SnapshotErr = s.err

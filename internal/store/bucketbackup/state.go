@@ -35,9 +35,9 @@ type state struct {
 	Position position `json:"position"`
 	// Commit is the number of a commit of the metadata store that is not after Position. It reveals an older file.
 	Commit uint64 `json:"commit,omitempty"`
-	// Parent is that of Position's generation, in case its marker is deleted. Elsewhere is the last position in another place.
-	Parent    position `json:"parent,omitzero"`
-	Elsewhere position `json:"elsewhere,omitzero"`
+	// Parent is that of Position's generation, in case its marker is deleted. OtherPrefix is the last position under another prefix.
+	Parent      position `json:"parent,omitzero"`
+	OtherPrefix position `json:"elsewhere,omitzero"`
 	// Pinned is where the folder stood when it had no index. That restore point may have the only copy of an object that the disk
 	// has lost, so it is kept until a snapshot has found all objects.
 	Pinned *position `json:"pinned,omitempty"`

@@ -132,14 +132,14 @@ func (t *Tracker) track(deferrable bool, add func(*cut)) {
 	add(&t.pending)
 	if !t.pending.due && (!deferrable || t.pending.bytes > maxDeferredBytes) {
 		t.pending.due, t.pendingSince = true, t.clock.Millis()
-		t.requestCut()
+		t.wakeShipper()
 	}
 	if t.pending.bytes > maxTrackedBytes {
 		t.drop()
 	}
 }
 
-func (t *Tracker) requestCut() { signal(t.changed) }
+func (t *Tracker) wakeShipper() { signal(t.changed) }
 
 // drop discards the pending changes and ends the generation. The caller must hold mu.
 func (t *Tracker) drop() {

@@ -148,7 +148,7 @@ func (w *bundleWriter) begin(ctx context.Context) {
 func (w *bundleWriter) flush() {
 	if w.open != nil && len(w.written) > 0 && w.entries.flush() == nil {
 		w.end(w.open)
-		w.Tracker.requestCut()
+		w.Tracker.wakeShipper()
 	}
 	w.end(nil)
 }
@@ -184,8 +184,8 @@ func (g *generation) postponeUploads(keys []string) []string {
 	})
 }
 
-// keepUploading runs uploadPostponed until ctx ends, or once more after finish is closed.
-func (g *generation) keepUploading(ctx context.Context, finish <-chan struct{}) {
+// uploadPostponedLoop runs uploadPostponed until ctx ends, or once more after finish is closed.
+func (g *generation) uploadPostponedLoop(ctx context.Context, finish <-chan struct{}) {
 	for last := false; !last; {
 		select {
 		case <-g.hasPostponed:
