@@ -5,13 +5,16 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"net/http/httptrace"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/process"
 	"github.com/spillway-mq/spillway/tests/support/restclient"
 	"github.com/spillway-mq/spillway/tests/support/seed"
@@ -93,7 +96,11 @@ type mix struct {
 	acked         map[string]bool
 	// The topic edited must contain each body of must exactly once, and no body of mustNot.
 	must, mustNot []string
-	rounds        map[string]int
+	// If a kill hid the outcome of a cancellation, the topic may contain the body once. If it hid that of an edit, the
+	// topic must contain exactly one of the two bodies.
+	atMostOnce []string
+	oneOf      [][2]string
+	rounds     map[string]int
 }
 
 func (m *mix) note(what string, change func()) {
@@ -104,14 +111,16 @@ func (m *mix) note(what string, change func()) {
 }
 
 // callWithRetry retries a request until it gets a definite response. If the server rejects it, the error contains the
-// status.
-func (m *mix) callWithRetry(ctx context.Context, method, path string, in, out any) (repeated bool, err error) {
+// status. maybeApplied reports whether an earlier attempt may have taken effect, which one without a connection cannot.
+func (m *mix) callWithRetry(ctx context.Context, method, path string, in, out any) (maybeApplied bool, err error) {
+	var connected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	for {
 		err := m.api.Call(ctx, method, path, in, out)
 		if err == nil || !restclient.Retryable(err) || ctx.Err() != nil {
-			return repeated, err
+			return maybeApplied, err
 		}
-		repeated = true
+		maybeApplied = connected.Load()
 		time.Sleep(10 * time.Millisecond)
 	}
 }
@@ -226,6 +235,10 @@ func (m *mix) edits(ctx context.Context, rng *rand.Rand) error {
 		if !ok || made.DelayedID == "" {
 			continue
 		}
+		id, err := queue.ParseDelayedID(made.DelayedID)
+		if err != nil {
+			return err
+		}
 		if rng.IntN(4) == 0 {
 			time.Sleep(time.Duration(rng.IntN(700)) * time.Millisecond)
 		}
@@ -235,26 +248,32 @@ func (m *mix) edits(ctx context.Context, rng *rand.Rand) error {
 		case 0:
 			m.note("left alone", func() { m.must = append(m.must, body) })
 		case 1:
-			repeated, err := m.callWithRetry(ctx, http.MethodDelete, at, nil, nil)
+			maybeApplied, err := m.callWithRetry(ctx, http.MethodDelete, at, nil, nil)
 			switch {
 			case err == nil:
 				m.note("cancelled", func() { m.mustNot = append(m.mustNot, body) })
-			case is(err, http.StatusConflict):
+			case is(err, http.StatusConflict) && time.Now().UnixMilli() < int64(id.Visible):
+				return fmt.Errorf("the message is not due yet: %w", err)
+			case is(err, http.StatusConflict) && !maybeApplied:
 				m.note("promoted before", func() { m.must = append(m.must, body) })
-			case repeated && is(err, http.StatusNotFound): // the first attempt cancelled it
+			case is(err, http.StatusConflict):
+				// A cancellation leaves no record, so once the message is due, the server responds as if it was promoted.
+				m.note("cancelled or promoted", func() { m.atMostOnce = append(m.atMostOnce, body) })
+			case maybeApplied && is(err, http.StatusNotFound): // an earlier attempt cancelled it
 				m.note("cancelled", func() { m.mustNot = append(m.mustNot, body) })
 			default:
 				return err
 			}
 		default:
 			patch := wire.DelayedPatch{Body: wire.Text(changed), Delay: wire.Of(0.3 + float64(rng.IntN(8))/10)}
-			repeated, err := m.callWithRetry(ctx, http.MethodPatch, at, patch, nil)
+			maybeApplied, err := m.callWithRetry(ctx, http.MethodPatch, at, patch, nil)
 			switch {
 			case err == nil:
 				m.note("edited", func() { m.must, m.mustNot = append(m.must, changed), append(m.mustNot, body) })
-			case is(err, http.StatusConflict) && !repeated:
+			case is(err, http.StatusConflict) && !maybeApplied:
 				m.note("promoted before", func() { m.must, m.mustNot = append(m.must, body), append(m.mustNot, changed) })
-			case is(err, http.StatusConflict): // the first attempt may have preceded the promotion
+			case is(err, http.StatusConflict): // an earlier attempt may have preceded the promotion
+				m.note("edited or promoted", func() { m.oneOf = append(m.oneOf, [2]string{body, changed}) })
 			default:
 				return err
 			}
@@ -300,7 +319,7 @@ func (m *mix) subscriptions(ctx context.Context, rng *rand.Rand) error {
 		if rng.IntN(2) == 0 {
 			continue
 		}
-		if repeated, err := m.callWithRetry(ctx, http.MethodDelete, path, nil, nil); err != nil && (!repeated || !is(err, http.StatusNotFound)) {
+		if maybeApplied, err := m.callWithRetry(ctx, http.MethodDelete, path, nil, nil); err != nil && (!maybeApplied || !is(err, http.StatusNotFound)) {
 			return err
 		}
 		if _, err := m.callWithRetry(ctx, http.MethodGet, path, nil, nil); !is(err, http.StatusNotFound) {
@@ -332,7 +351,7 @@ func (m *mix) topics(ctx context.Context, rng *rand.Rand) error {
 		if ready := int(st.Messages.Ready); ready < ok || ready > 3 {
 			return fmt.Errorf("a new topic with %d to 3 messages has %d", ok, ready)
 		}
-		if repeated, err := m.callWithRetry(ctx, http.MethodDelete, path, nil, nil); err != nil && (!repeated || !is(err, http.StatusNotFound)) {
+		if maybeApplied, err := m.callWithRetry(ctx, http.MethodDelete, path, nil, nil); err != nil && (!maybeApplied || !is(err, http.StatusNotFound)) {
 			return err
 		}
 		if _, err := m.callWithRetry(ctx, http.MethodGet, path, nil, nil); !is(err, http.StatusNotFound) {
@@ -410,6 +429,16 @@ func (m *mix) verify(ctx context.Context, t *testing.T) {
 	for _, body := range m.mustNot {
 		if there[body] != 0 {
 			t.Errorf("invariant 8: %q was cancelled or edited, but occurs %d times", body, there[body])
+		}
+	}
+	for _, body := range m.atMostOnce {
+		if there[body] > 1 {
+			t.Errorf("invariant 8: %q was cancelled or promoted, but occurs %d times", body, there[body])
+		}
+	}
+	for _, pair := range m.oneOf {
+		if n := there[pair[0]] + there[pair[1]]; n != 1 {
+			t.Errorf("invariant 8: %q and its edit %q occur %d times in total", pair[0], pair[1], n)
 		}
 	}
 	for _, what := range kinds() {
