@@ -771,6 +771,10 @@ paths:
       operationId: cancelDelayed
       tags: [delayed]
       summary: Cancel a delayed message.
+      description: |
+        Fails with `already_promoted` once the message is visible. A cancelled message leaves no record, so cancelling it
+        again fails with `delayed_not_found` until its original visible time, and with `already_promoted` afterwards. After
+        a lost response, `already_promoted` therefore does not prove that the message will be delivered.
       responses:
         "204":
           description: Success.

@@ -329,7 +329,8 @@ func (c *Client) EditDelayed(ctx context.Context, topic, id string, edit Delayed
 
 // CancelDelayed removes a message that is not visible yet. The error is ErrAlreadyPromoted if the message is already
 // visible. If a retry after a lost response finds no message, CancelDelayed assumes that the earlier attempt removed it
-// and returns nil.
+// and returns nil. After the message's original visible time, the server cannot tell a cancelled message from a visible
+// one, so such a retry returns ErrAlreadyPromoted even if the earlier attempt removed it.
 func (c *Client) CancelDelayed(ctx context.Context, topic, id string) error {
 	return c.onTopic(ctx, topic, &request{
 		op: "cancel delayed", method: http.MethodDelete, path: topicPath(topic, "delayed", id),
