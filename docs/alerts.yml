@@ -93,6 +93,15 @@ groups:
           summary: "{{ $labels.instance }} has read a damaged record. Its log names the record."
           runbook: docs/guides/backup-and-recovery.md#damaged-records
 
+      # After a long downtime, work is overdue until the leader has caught up.
+      - alert: SpillwayWorkOverdue
+        expr: max by (job, work) (spillway_work_overdue) == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "Background work is overdue: {{ $labels.work }}."
+          runbook: docs/guides/troubleshooting.md#work_overdue
+
       - alert: SpillwayDiskNearlyFull
         expr: spillway_disk_free_bytes and spillway_disk_nearly_full == 1
         for: 2m

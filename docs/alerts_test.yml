@@ -151,6 +151,19 @@ tests:
           - {labels: '{alertname="SpillwayBucketDown", instance="b"}', value: 1}
           - {labels: '{alertname="SpillwayPostgresDown", instance="c"}', value: 1}
 
+  - name: overdue work raises one alert for all servers, unless it soon catches up
+    interval: 1m
+    input_series:
+      - {series: 'up{job="spillway", instance="a"}', values: 1x30}
+      - {series: 'spillway_work_overdue{job="spillway", instance="a", work="topics"}', values: 1x30}
+      - {series: 'spillway_work_overdue{job="spillway", instance="b", work="topics"}', values: 1x30}
+      - {series: 'spillway_work_overdue{job="spillway", instance="a", work="compactor"}', values: 1x5 0x24}
+    promql_expr_test:
+      - expr: count by (alertname, work) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="SpillwayWorkOverdue", work="topics"}', value: 1}
+
   - name: a full disk raises an alert until writes succeed again
     interval: 1m
     input_series:

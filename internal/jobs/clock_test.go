@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -32,7 +32,7 @@ func TestSchedulesResumeAfterClockWasAhead(t *testing.T) {
 				start := func() {
 					w := jobs.New(jobs.Deps{
 						Schedules: s.Schedules, Delay: s.Delay, Compact: s.Compact, Scale: s.Scale, Redrive: s.Redrive,
-						DueTracker: delay.NewDueTracker(), Logger: slog.New(slog.NewTextHandler(log, nil)),
+						Maintenance: s.Maintenance, Timers: new(activity.Timers), Logger: slog.New(slog.NewTextHandler(log, nil)),
 					})
 					running.Go(func() { w.Run(ctx) })
 					time.Sleep(2500 * time.Millisecond)

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -21,7 +21,7 @@ const (
 	handoverSlots = 32
 	// maxHandoverBytes keeps a slot within meta.MaxRecordBytes after it has been encoded.
 	maxHandoverBytes = 256 << 10
-	// handoverLifetime is how long a handover waits for a leader. Scans have found its work long before.
+	// handoverLifetime is how long a handover waits for a leader. Visits have found its work long before.
 	handoverLifetime = 10 * time.Minute
 	// handoverPollInterval is how often the leader reads the slots while it cannot rely on signals.
 	handoverPollInterval = 2 * time.Second
@@ -29,15 +29,15 @@ const (
 
 var errHandoverFull = errors.New("no leader has taken the earlier handovers")
 
-// Handover passes the work that only a stopping server knows of to the leader, which would otherwise find it with its next scan
-// of all topics. The work is stored, because a signal cannot reach a leader that is behind a pooler, or has not been elected yet.
+// Handover passes the work that only a stopping server knows of to the leader, which would otherwise find it with its next visit of
+// each topic, up to a minute later. The work is stored, because a signal cannot reach a leader that is behind a pooler, or has not been elected yet.
 // It only says where to look, so it may be duplicated or outdated. All fields are required.
 type Handover struct {
-	Meta       meta.Store
-	IDs        *queue.IDs
-	Hub        *notify.Hub
-	Waker      *trigger.Waker
-	DueTracker *delay.DueTracker
+	Meta   meta.Store
+	IDs    *queue.IDs
+	Hub    *notify.Hub
+	Waker  *trigger.Waker
+	Timers *activity.Timers
 	// Announced receives a value when another server may have stored a handover.
 	Announced <-chan struct{}
 }
@@ -57,7 +57,7 @@ func (h *Handover) Send(ctx context.Context, triggersStopped bool) (sent bool, _
 			entries = append(entries, handoverEntry{Event: e})
 		}
 	}
-	for topic, at := range h.DueTracker.TakeDueTimes() {
+	for topic, at := range h.Timers.TakeAll() {
 		entries = append(entries, handoverEntry{trigger.Event{TopicID: topic}, at})
 	}
 	if len(entries) == 0 {
@@ -121,7 +121,7 @@ func (h *Handover) Receive(ctx context.Context) error {
 			continue
 		}
 		var entries []handoverEntry
-		if json.Unmarshal(rec.Response, &entries) == nil { // otherwise a scan finds the work
+		if json.Unmarshal(rec.Response, &entries) == nil { // otherwise a visit finds the work
 			h.adopt(entries)
 		}
 		_, err := h.Meta.Apply(ctx, meta.Delete{Key: rec.Key(), If: meta.At(slot.Version), Kind: rec.Kind()})
@@ -137,7 +137,7 @@ func (h *Handover) adopt(entries []handoverEntry) {
 		if e.Due == 0 {
 			h.Waker.Enqueue(e.Event)
 		} else {
-			h.DueTracker.AddDueTimes(map[queue.TopicID]queue.Millis{e.TopicID: e.Due})
+			h.Timers.Set(e.TopicID, e.Due)
 		}
 	}
 }

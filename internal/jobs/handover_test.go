@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -20,7 +20,7 @@ import (
 )
 
 func newHandover(t *testing.T, records meta.Store) *Handover {
-	return &Handover{Meta: records, IDs: seed.IDs(t), Hub: notify.NewHub(), Waker: trigger.NewWaker(nil, time.Now), DueTracker: delay.NewDueTracker()}
+	return &Handover{Meta: records, IDs: seed.IDs(t), Hub: notify.NewHub(), Waker: trigger.NewWaker(nil, time.Now), Timers: new(activity.Timers)}
 }
 
 func TestHandoverOfManyTopicsSurvivesFaults(t *testing.T) {
@@ -33,13 +33,13 @@ func TestHandoverOfManyTopicsSurvivesFaults(t *testing.T) {
 			id := queue.TopicID(from.IDs.ID())
 			from.Waker.Enqueue(trigger.Event{TopicID: id, Topic: fmt.Sprint("queue-", i), Subscription: "s"})
 			due[id] = queue.Millis(1 + i)
+			from.Timers.Set(id, due[id])
 		}
-		from.DueTracker.AddDueTimes(due)
 		for range 2 { // at most one attempt fails
 			_, _ = from.Send(t.Context(), true)
 			_ = to.Receive(t.Context())
 		}
-		if events, times := to.Waker.Dequeue(), to.DueTracker.TakeDueTimes(); len(events) != topics || !maps.Equal(times, due) {
+		if events, times := to.Waker.Dequeue(), to.Timers.TakeAll(); len(events) != topics || !maps.Equal(times, due) {
 			t.Errorf("the leader has %d events and %d due times, want %d of each", len(events), len(times), topics)
 		}
 		plan.Heal()

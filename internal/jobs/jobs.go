@@ -1,5 +1,5 @@
-// Package jobs runs a server's background work, which no request waits for. It promotes delayed messages, runs
-// schedules, splits and merges segments, continues redrives, and runs the compactor.
+// Package jobs runs a server's background work, which no request waits for. It promotes delayed messages, runs schedules, splits
+// and merges segments, continues redrives, and runs the compactor. Package maintenance decides what is due.
 //
 // In a fleet, which is any number of processes on the same stores, the process that holds the leader's lease does this
 // work for all.
@@ -13,10 +13,9 @@
 //   - Where store calls cost money, a process that does not lead makes one read per LeaseTTL, and keeps nothing in
 //     memory.
 //
-// No process of a fleet sees the writes of the others, so its delay.DueTracker alone would miss entries. The leader
-// therefore scans all topics every FleetScanInterval, like the scheduled function on AWS, and between scans promotes
-// what it has found when that is due. On a topic that nobody claims from, a message is promoted at most
-// FleetScanInterval late. If the leader is killed, up to twice LeaseTTL is added to that.
+// No process of a fleet sees the writes of the others. The leader therefore reads the activity index every FleetInterval, like
+// the scheduled function on AWS, and in between promotes what it has found when that is due. On a topic that nobody claims from, a
+// message is promoted at most FleetInterval late. If the leader is killed, up to twice LeaseTTL is added to that.
 //
 // Where reads are free, these intervals are seconds (timing.go), and each process promotes its own delayed messages on
 // time. A stopping server passes those, and the events of its triggers, to the leader (handover.go).
@@ -29,24 +28,25 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/redrive"
 	"github.com/spillway-mq/spillway/internal/engine/schedule"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
-	// promoteInterval is the interval at which due messages that no claim has promoted are promoted. Thanks to the
-	// DueTracker this makes no store call while nothing is due.
+	// promoteInterval is the interval at which due messages that no claim has promoted are promoted. Thanks to the timers this
+	// makes no store call while nothing is due.
 	promoteInterval = time.Second
-	// SingleScanInterval is the interval at which a single process scans all topics for entries that its DueTracker
-	// does not know of, such as an entry whose write took effect after its outcome was reported as unknown.
-	SingleScanInterval = 10 * time.Minute
-	// FleetScanInterval is that interval for the leader of a fleet, which must also find what other processes wrote.
-	FleetScanInterval = time.Minute
+	// FleetInterval is the interval between two runs of the maintenance, unless reads are free and other processes write too.
+	FleetInterval = time.Minute
+	// maintenanceBudget lets the jobs of the next run begin on time, however many topics are due.
+	maintenanceBudget = 10 * time.Second
 	// CompactInterval is the interval between compactor runs.
 	CompactInterval = 2 * time.Minute
 	// SweepInterval is the interval between sweeps for orphans and abandoned uploads.
@@ -58,19 +58,20 @@ const (
 
 // Deps are the dependencies of a Worker. All are required except OnScale, ScaleRequests, Leases, Handover and FreeReads.
 type Deps struct {
-	Delay   *delay.Service
-	Compact *compact.Service
-	Redrive *redrive.Service
-	Scale   *scale.Service
+	Maintenance *maintenance.Service
+	Delay       *delay.Service
+	Compact     *compact.Service
+	Redrive     *redrive.Service
+	Scale       *scale.Service
 	// Schedules runs the topics' recurring messages.
 	Schedules *schedule.Service
 	// OnScale, if not nil, is called with the report of each run of Scale.
 	OnScale func(scale.Report)
 	// ScaleRequests receives a value when a producer in this process has put a rebalance request.
 	ScaleRequests <-chan struct{}
-	// DueTracker tracks when the delayed entries that this process has written are due.
-	DueTracker *delay.DueTracker
-	Leases     *lease.Keeper
+	// Timers are those of the system.
+	Timers *activity.Timers
+	Leases *lease.Keeper
 	// Handover lets the leader continue the work of stopping servers.
 	Handover *Handover
 	// FreeReads makes a fleet poll its stores often, because that costs no money.
@@ -84,6 +85,10 @@ type Worker struct {
 	timing timing
 	// leading is set while this process does the background work for all.
 	leading atomic.Bool
+	// scaling is set if the last run of Scale has left topics to watch.
+	scaling atomic.Bool
+	// foundOccurrence passes the next due time of the schedules, as queue.Millis, from the maintenance to scheduleLoop.
+	foundOccurrence atomic.Int64
 }
 
 // New returns a Worker.
@@ -114,7 +119,7 @@ func (w *Worker) work(ctx context.Context) {
 	defer w.leading.Store(false)
 	var loops sync.WaitGroup
 	loops.Go(func() { w.promoteLoop(ctx) })
-	loops.Go(func() { w.scanLoop(ctx) })
+	loops.Go(func() { w.maintenanceLoop(ctx) })
 	loops.Go(func() { w.compactLoop(ctx) })
 	if w.Handover != nil {
 		loops.Go(func() { w.handoverLoop(ctx) })
@@ -122,37 +127,53 @@ func (w *Worker) work(ctx context.Context) {
 	if w.Compact.Disk != nil {
 		loops.Go(func() { w.reclaimLoop(ctx) })
 	}
-	loops.Go(func() { w.scaleLoop(ctx) })
 	loops.Wait()
 }
 
-// promoteLoop promotes the due messages of topics that nobody claims from.
-func (w *Worker) promoteLoop(ctx context.Context) {
-	promoteDue := w.Delay.PromoteDue
-	if w.Leases != nil && w.FreeReads { // another process may have created the topic since the last scan
-		promoteDue = w.Delay.PromoteDueByID
+// maintenanceLoop visits what the activity index says is due.
+func (w *Worker) maintenanceLoop(ctx context.Context) {
+	defer w.Maintenance.Forget()
+	options := maintenance.Options{
+		Jobs:   map[queue.TopicID]maintenance.Job{activity.Schedules: w.visitSchedules, activity.Requests: w.runScale},
+		Budget: maintenanceBudget, Interval: w.timing.maintenance, CheckInterval: FleetInterval, ScanInterval: w.timing.scan,
 	}
-	for sleep(ctx, promoteInterval) {
-		if _, err := promoteDue(ctx, w.DueTracker); err != nil && ctx.Err() == nil {
-			w.Logger.Warn("promote due messages", "error", err)
+	var warned time.Time
+	for wait := promoteInterval; sleep(ctx, wait); {
+		report, err := w.Maintenance.Run(ctx, options)
+		if err != nil && time.Since(warned) >= FleetInterval {
+			warned = time.Now()
+			w.Logger.Warn("maintain topics", "error", err)
+		}
+		wait = w.timing.maintenance
+		switch {
+		case report.Unfinished, err != nil && report.Visits == 0:
+			wait = promoteInterval
+		case w.scaling.Load():
+			wait = min(wait, ScaleBusyInterval)
 		}
 	}
 }
 
-// scanLoop scans all topics periodically. It has its own loop so that a long scan delays no message that is known to be due.
-func (w *Worker) scanLoop(ctx context.Context) {
-	var nextScan time.Time
+// promoteLoop promotes the due messages of topics that nobody claims from. It has its own loop so that a long run of the
+// maintenance delays no message that is known to be due.
+func (w *Worker) promoteLoop(ctx context.Context) {
 	for sleep(ctx, promoteInterval) {
-		now := time.Now()
-		if now.Before(nextScan) {
-			continue
+		w.promoteDue(ctx)
+	}
+}
+
+func (w *Worker) promoteDue(ctx context.Context) {
+	var errs []error
+	now := w.Delay.Clock.Millis()
+	for topic := range w.Timers.TakeDue(now) {
+		_, next, err := w.Maintenance.Promote(ctx, "", topic)
+		if err != nil {
+			errs, next = append(errs, err), now.Add(promoteInterval)
 		}
-		// A failed scan may have missed topics, so the next iteration repeats it.
-		if _, err := w.Delay.Rescan(ctx, w.DueTracker); err == nil {
-			nextScan = now.Add(w.timing.topicScanInterval(w.DueTracker.Topics(), time.Since(now)))
-		} else if ctx.Err() == nil {
-			w.Logger.Warn("promote due messages", "error", err)
-		}
+		w.Timers.Set(topic, next)
+	}
+	if len(errs) > 0 && ctx.Err() == nil {
+		w.Logger.Warn("promote due messages", "topics", len(errs), "error", errs[0])
 	}
 }
 
@@ -192,24 +213,11 @@ func (w *Worker) reclaimLoop(ctx context.Context) {
 }
 
 const (
-	// ScaleIdleInterval is the interval between two runs of Scale while no topic is watched for load.
-	ScaleIdleInterval = time.Minute
-	// ScaleBusyInterval is that interval while topics are watched.
+	// ScaleBusyInterval is the longest time between two runs of Scale while topics are watched for load.
 	ScaleBusyInterval = 10 * time.Second
 	// minRequestedScaleInterval is the minimum interval between two runs that producers request.
 	minRequestedScaleInterval = 2 * time.Second
 )
-
-// scaleLoop periodically splits and merges segments according to their load.
-func (w *Worker) scaleLoop(ctx context.Context) {
-	wait := w.timing.firstScale
-	for sleep(ctx, wait) {
-		wait = w.timing.idleScale
-		if w.runScale(ctx) > 0 {
-			wait = ScaleBusyInterval
-		}
-	}
-}
 
 // scaleOnRequest runs Scale as soon as a producer in this process requests it. It need not be the leader, because Scale
 // has its own lease.
@@ -220,87 +228,27 @@ func (w *Worker) scaleOnRequest(ctx context.Context) {
 			return
 		case <-w.ScaleRequests:
 		}
-		w.runScale(ctx)
+		if _, err := w.runScale(ctx); err != nil && ctx.Err() == nil {
+			w.Logger.Warn("scale topics", "error", err)
+		}
 		if !sleep(ctx, minRequestedScaleInterval) {
 			return
 		}
 	}
 }
 
-// runScale runs Scale once, and returns the number of watched topics.
-func (w *Worker) runScale(ctx context.Context) int {
+// runScale splits and merges segments according to their load, and continues redrives. It is a maintenance.Job.
+func (w *Worker) runScale(ctx context.Context) (next queue.Millis, _ error) {
 	report, err := w.Scale.Run(ctx)
+	w.scaling.Store(report.Watched > 0)
 	if report.Redrives > 0 {
 		w.Redrive.Notify() // the process that started them may be gone
 	}
 	if w.OnScale != nil {
 		w.OnScale(report)
 	}
-	if err != nil && ctx.Err() == nil {
-		w.Logger.Warn("scale topics", "error", err)
+	if report.Pending() {
+		next = w.Delay.Clock.Millis()
 	}
-	return report.Watched
-}
-
-// scheduleLoop runs schedules when they are due. In between, only the leader makes store calls, for its periodic scan.
-// A follower runs schedules only after it has put one, and only until the leader must have seen it.
-func (w *Worker) scheduleLoop(ctx context.Context) {
-	var next, lastReading queue.Millis
-	var lastScan, lastRewind, added time.Time
-	// Read the clock every second, because it may be adjusted and timers stop while a machine sleeps.
-	for wait := time.Second; sleep(ctx, wait); {
-		if at := w.Schedules.TakeAdded(); at != 0 {
-			next, added = schedule.Earlier(next, at), time.Now()
-		}
-		leading := w.leading.Load()
-		if !leading && time.Since(added) > 2*w.timing.scan {
-			next, lastScan = 0, time.Time{} // a leader that returns after an outage scans at once
-		}
-		now := w.Schedules.Clock.Millis()
-		if now < lastReading.Add(-queue.ClockSlack) {
-			w.Logger.Warn("the clock was set back", "by", lastReading.Sub(now))
-			lastScan, lastRewind = time.Time{}, time.Time{}
-		}
-		lastReading = now
-		if next != 0 && next <= now || leading && time.Since(lastScan) >= w.timing.scan {
-			next, lastScan = w.runSchedules(ctx), time.Now()
-		}
-		if leading && next != 0 && time.Since(lastRewind) >= RewindInterval {
-			lastRewind = time.Now()
-			if w.rewindSchedules(ctx) {
-				next = now
-			}
-		}
-		wait = time.Second
-		if next != 0 {
-			wait = min(wait, next.Sub(w.Schedules.Clock.Millis()))
-		}
-	}
-}
-
-// runSchedules runs the due schedules once, and returns when the next one is due.
-func (w *Worker) runSchedules(ctx context.Context) queue.Millis {
-	run, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	report, err := w.Schedules.Run(run)
-	if err != nil && ctx.Err() == nil {
-		w.Logger.Warn("run schedules", "error", err)
-		return w.Schedules.Clock.Millis().Add(time.Second)
-	}
-	return report.Next
-}
-
-// rewindSchedules moves back the schedules that a wrong clock has put too far ahead, and reports whether it may have
-// changed any.
-func (w *Worker) rewindSchedules(ctx context.Context) bool {
-	run, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	n, err := w.Schedules.Rewind(run)
-	if n > 0 {
-		w.Logger.Warn("moved back schedules whose next occurrence a wrong clock had put too far ahead", "schedules", n)
-	}
-	if err != nil && ctx.Err() == nil {
-		w.Logger.Warn("check schedules for a wrong clock", "error", err)
-	}
-	return n > 0 || err != nil
+	return next, err
 }

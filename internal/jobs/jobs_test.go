@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs"
@@ -114,19 +114,21 @@ func newFleet(t *testing.T, n int) []*process {
 func startFleet(t *testing.T, n int, freeReads bool) []*process {
 	t.Helper()
 	records, objects := memmeta.New(t), memblob.New(t, time.Now, memblob.Options{IDs: seed.IDs(t)})
+	if err := record.InitFormatLevel(t.Context(), records, seed.IDs(t)); err != nil {
+		t.Fatal(err)
+	}
 	var fleet []*process
 	for range n {
 		p := &process{meter: meter.New(), connection: &connection{Store: records}, log: new(lockedBuffer)}
-		tracker, ids := delay.NewDueTracker(), seed.IDs(t)
-		store := meta.Observe(p.meter.Meta(p.connection), tracker.Listener())
+		timers, ids, store := new(activity.Timers), seed.IDs(t), p.meter.Meta(p.connection)
 		logger := slog.New(slog.NewTextHandler(p.log, nil))
 		p.System = system.New(system.Deps{
 			Meta: store, Blob: p.meter.Blob(objects), Presigner: teststore.Presigner{}, IDs: ids, Logger: logger,
-			Profile: system.Profile{SaveMonitorCalls: !freeReads},
+			Profile: system.Profile{SaveMonitorCalls: !freeReads, ActivityIndex: true}, Timers: timers,
 		})
 		w := jobs.New(jobs.Deps{
-			Schedules: p.Schedules,
-			Delay:     p.Delay, Compact: p.Compact, Scale: p.Scale, DueTracker: tracker,
+			Maintenance: p.Maintenance, Schedules: p.Schedules,
+			Delay: p.Delay, Compact: p.Compact, Scale: p.Scale, Timers: timers,
 			Leases: lease.New(store, ids, time.Now), Logger: logger,
 			Redrive: p.Redrive, FreeReads: freeReads,
 		})
@@ -190,7 +192,7 @@ func leaders(fleet []*process) (indexes []int) {
 	return indexes
 }
 
-// An idle follower makes one read per LeaseTTL. The leader makes a few a minute, plus 1 to 3 for each topic.
+// An idle follower makes one read per LeaseTTL. The leader makes a few a minute, whatever the number of topics.
 func TestIdleFleetStoreCalls(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		fleet := newFleet(t, 4)
@@ -214,13 +216,9 @@ func TestIdleFleetStoreCalls(t *testing.T) {
 			perMinute := float64(calls.Calls()) / minutes
 			t.Logf("process %d: %.2f calls a minute, %d units read, %d written in %d minutes", i, perMinute,
 				calls.Total().ReadUnits, calls.Total().WriteUnits, minutes)
-			// The leader: 2 renewals, 1 listing, 1 read a topic and 2 more if it is delayed, 1 query for topics under
-			// load, 1 for schedules, half a query for work; and once an hour the sweep, whose 64 queries come every six
-			// hours.
-			// Requests are not paid here, so it also repacks three times an hour: 2 listings, 2 batches, and 5 reads for the
-			// delayed topic. The first round also lists each topic's segments.
-			const repacking = (3*(2+2+5) + 3*2) / float64(minutes)
-			if i == 0 && (perMinute < 10.5+repacking || perMinute > 11.8+repacking) || i > 0 && perMinute > 1.05 {
+			// The leader: 2 renewals, 1 query of the index and half a query for work. Once an hour it scans the topics and sweeps,
+			// and the sweep's 64 queries come every six hours.
+			if i == 0 && (perMinute < 3.5 || perMinute > 5.5) || i > 0 && perMinute > 1.05 {
 				t.Errorf("process %d makes %.2f calls a minute:\n%v", i, perMinute, calls)
 			}
 		}
@@ -230,8 +228,8 @@ func TestIdleFleetStoreCalls(t *testing.T) {
 	})
 }
 
-// The leader's next scan promotes an unclaimed delayed message that another process stored. A message that is due after
-// that scan is promoted on time.
+// The leader's next run promotes an unclaimed delayed message that another process stored. A message that is due after
+// that run is promoted on time.
 func TestLeaderPromotesEntriesOfOtherProcesses(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		fleet := newFleet(t, 3)
@@ -240,7 +238,7 @@ func TestLeaderPromotesEntriesOfOtherProcesses(t *testing.T) {
 		fleet[2].createTopic(t, "much.later", topics.Config{DefaultDelay: 5 * time.Minute})
 		fleet[1].sendDelayed(t, "much.later")
 		fleet[2].sendDelayed(t, "later")
-		if took := fleet[2].promotedWithin(t, "later", time.Hour); took > jobs.FleetScanInterval+2*time.Second {
+		if took := fleet[2].promotedWithin(t, "later", time.Hour); took > jobs.FleetInterval+2*time.Second {
 			t.Errorf("promoted after %v, want within one scan interval", took)
 		}
 		if took := fleet[1].promotedWithin(t, "much.later", time.Hour); took > 5*time.Minute+2*time.Second {

@@ -52,15 +52,12 @@ func (w *Worker) runInFleet(ctx context.Context) {
 }
 
 // follow is what a follower does after each poll of the lease. Where reads are free, it promotes the delayed messages
-// that it has stored itself, because they may be due before the leader's next scan.
+// that it has stored itself, because they may be due before the leader has read the index again.
 func (w *Worker) follow(ctx context.Context) {
-	if !w.FreeReads {
-		w.DueTracker.Forget() // a new leader starts with a full scan
-		return
-	}
-	w.DueTracker.ForgetNames()
-	if _, err := w.Delay.PromoteDueByID(ctx, w.DueTracker); err != nil && ctx.Err() == nil {
-		w.Logger.Warn("promote due messages", "error", err)
+	if w.FreeReads {
+		w.promoteDue(ctx)
+	} else {
+		w.Timers.TakeAll() // they would only grow
 	}
 }
 

@@ -74,11 +74,13 @@ func (s *Server) replace(old *generation) *generation {
 	return next
 }
 
-// inheritDueTimes keeps the delayed messages that a stopped generation was waiting for from depending on a scan of all topics.
+// inheritDueTimes keeps the delayed messages that a stopped generation was waiting for from depending on the next visit of their topics.
 func (s *Server) inheritDueTimes(old *generation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.generation.Load().worker.DueTracker.AddDueTimes(old.worker.DueTracker.TakeDueTimes())
+	for topic, at := range old.worker.Timers.TakeAll() {
+		s.generation.Load().worker.Timers.Set(topic, at)
+	}
 }
 
 // reportFailover logs a change of the primary, and counts it if it may be a promotion.

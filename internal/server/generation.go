@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/spillway-mq/spillway/internal/console"
-	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/ownership"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/jobs"
@@ -73,7 +73,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	}
 
 	ids := queue.NewIDs(nil)
-	dueTracker, scaleRequests := delay.NewDueTracker(), make(chan struct{}, 1)
+	timers, scaleRequests := new(activity.Timers), make(chan struct{}, 1)
 	handovers := make(chan struct{}, 1)
 	var leases *lease.Keeper
 	var rollInBackground func(func())
@@ -96,7 +96,7 @@ func (s *Server) newGeneration(previous *generation) *generation {
 		Profile: o.Profile.WithCommitInterval(o.CommitInterval), PayloadsSweptUntil: o.PayloadsSweptUntil, Relay: g.stores.Relay,
 		Produced: s.metrics.traffic.produced, Finished: s.metrics.traffic.finished, Acknowledged: acknowledged,
 		Deduplicated: s.metrics.traffic.deduplicated, Dropped: s.metrics.drops.dropped,
-		Triggers: g.triggers.hooks(), DueTracker: dueTracker, Background: rollInBackground,
+		Triggers: g.triggers.hooks(), Timers: timers, Background: rollInBackground,
 		OnlyProcess: !o.Profile.Shared, OnRollCall: onRollCall, Handovers: handovers,
 		Files: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
 		Wake: func() {
@@ -111,17 +111,16 @@ func (s *Server) newGeneration(previous *generation) *generation {
 	var handover *jobs.Handover
 	if o.Profile.Shared && !o.Profile.SaveMonitorCalls {
 		handover = &jobs.Handover{
-			Meta: record.EnforceFormatLevel(g.records, nil), IDs: ids, Hub: sys.Hub, Waker: sys.Triggers.Waker, DueTracker: dueTracker, Announced: handovers,
+			Meta: record.EnforceFormatLevel(g.records, nil), IDs: ids, Hub: sys.Hub, Waker: sys.Triggers.Waker, Timers: timers, Announced: handovers,
 		}
 	}
 	g.worker = jobs.New(jobs.Deps{
-		Schedules: sys.Schedules, Redrive: sys.Redrive, Delay: sys.Delay, Compact: sys.Compact, Scale: sys.Scale,
-		OnScale: s.metrics.observeScaling, ScaleRequests: scaleRequests, DueTracker: dueTracker, Leases: leases, Logger: o.Logger,
+		Maintenance: sys.Maintenance, Schedules: sys.Schedules, Redrive: sys.Redrive, Delay: sys.Delay, Compact: sys.Compact, Scale: sys.Scale,
+		OnScale: s.metrics.observeScaling, ScaleRequests: scaleRequests, Timers: timers, Leases: leases, Logger: o.Logger,
 		FreeReads: !o.Profile.SaveMonitorCalls, Handover: handover,
 	})
 	g.collectors = []prometheus.Collector{
-		&topicCollector{cache: sys.Overview, traffic: s.metrics.traffic, logger: o.Logger},
-		oldestAgeGauge(sys.MessageAge, o.Logger), damageCounter(sys.Damage), s.lossGauge(g), slowPeersGauge(g.peers),
+		overdueCollector{sys.Maintenance}, damageCounter(sys.Damage), s.lossGauge(g), slowPeersGauge(g.peers),
 	}
 	g.apiDeps = s.apiDeps(g)
 	return g
@@ -131,7 +130,8 @@ func (s *Server) newGeneration(previous *generation) *generation {
 func (s *Server) apiDeps(g *generation) rest.Deps {
 	o := &s.options
 	deps := rest.Deps{
-		BodyBytes: bodyBytes(), BaseURL: o.baseURL(), Observe: s.metrics.observe, Ready: s.ready, Metrics: s.metrics.handler(),
+		BodyBytes: bodyBytes(), BaseURL: o.baseURL(), Observe: s.metrics.observe, Ready: s.ready,
+		Metrics:        s.metrics.handler(&topicGatherer{cache: g.sys.Overview, traffic: s.metrics.traffic, logger: o.Logger}),
 		ProducerLinger: o.ProducerLinger, Deployment: o.Deployment, Problems: s.problems,
 	}
 	if g.peers != nil {

@@ -46,7 +46,7 @@ func (s *Server) startHandover(ctx context.Context) (finish func()) {
 		close(finished)
 		sending.Wait()
 		if err := send(); err != nil {
-			s.options.Logger.Warn("hand over this server's triggers and delayed messages; the leader's next scan will find them", "error", err)
+			s.options.Logger.Warn("hand over this server's triggers and delayed messages; the leader's next visits will find them", "error", err)
 		}
 		if relay := s.current().stores.Relay; relay != nil && time.Since(sentAt) < handoverInterval {
 			select {

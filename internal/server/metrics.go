@@ -2,17 +2,18 @@ package server
 
 import (
 	"context"
-	"log/slog"
 	"net/http"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
 
-	"github.com/spillway-mq/spillway/internal/jobs/messageage"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/damage"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -22,7 +23,7 @@ import (
 )
 
 // metrics holds the server's Prometheus metrics whose labels are routes and operations. Metrics by topic need a bound
-// on their series; see topicCollector.
+// on their series; see topicGatherer.
 type metrics struct {
 	registry *prometheus.Registry
 	requests *prometheus.CounterVec
@@ -127,8 +128,18 @@ func (m *metrics) observeScaling(r scale.Report) {
 	}
 }
 
-func (m *metrics) handler() http.Handler {
-	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{})
+// handler serves the metrics of the registry together with those of the topics.
+func (m *metrics) handler(topics *topicGatherer) http.Handler {
+	return promhttp.HandlerFor(prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+		var ofTopics []*dto.MetricFamily
+		var gathering sync.WaitGroup
+		gathering.Go(func() { ofTopics = topics.gather() }) // concurrently, so that the timeouts do not add up
+		all, err := m.registry.Gather()
+		gathering.Wait()
+		all = append(all, ofTopics...)
+		slices.SortFunc(all, func(a, b *dto.MetricFamily) int { return strings.Compare(a.GetName(), b.GetName()) })
+		return all, err
+	}), promhttp.HandlerOpts{})
 }
 
 // storeCollector exports the counts of store operations.
@@ -185,22 +196,24 @@ func (s *Server) readyGauge() prometheus.Collector {
 	})
 }
 
-// ageTimeout bounds how long a scrape waits for the age of the oldest message.
-const ageTimeout = 2 * time.Second
+// overdueCollector reports the kinds of background work that are overdue.
+type overdueCollector struct{ maintenance *maintenance.Service }
 
-// oldestAgeGauge measures how long the oldest message has been waiting. Package messageage bounds
-// the cost of a measurement.
-func oldestAgeGauge(age *messageage.Service, logger *slog.Logger) prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "spillway_oldest_message_age_seconds",
-		Help: "How long the oldest unclaimed, claimable message has been visible, over all subscriptions; 0 if there is none.",
-	}, func() float64 {
-		ctx, cancel := context.WithTimeout(context.Background(), ageTimeout)
-		defer cancel()
-		report, err := age.Measure(ctx)
-		if err != nil {
-			logger.Warn("measure the age of the oldest message", "error", err)
+// Describe implements prometheus.Collector. It describes nothing, which makes the collector unchecked.
+func (overdueCollector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (c overdueCollector) Collect(out chan<- prometheus.Metric) {
+	overdue, err := c.maintenance.Overdue(context.Background())
+	if err != nil {
+		return // zeros would claim that nothing is overdue
+	}
+	desc := prometheus.NewDesc("spillway_work_overdue", "1 if this kind of background work is overdue, else 0.", []string{"work"}, nil)
+	for _, kind := range maintenance.OverdueKinds() {
+		value := 0.0
+		if slices.Contains(overdue, kind) {
+			value = 1
 		}
-		return report.Oldest.Seconds()
-	})
+		out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, kind)
+	}
 }

@@ -17,5 +17,6 @@ func (s *Server) problems(ctx context.Context, scope record.Scope) []wire.Proble
 	if g.journal != nil {
 		all = append(all, s.losses.Problems(ctx, g.records, scope)...)
 	}
+	all = append(all, g.sys.Maintenance.Problems(ctx)...)
 	return append(all, s.outboxProblems(scope)...)
 }

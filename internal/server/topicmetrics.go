@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/overview"
@@ -16,24 +16,25 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// topicCollector collects the metrics by topic and subscription. The cache bounds the number of series and the cost of a
-// scrape.
-type topicCollector struct {
+// topicGatherer gathers the metrics by topic and subscription. The cache bounds the number of series and the cost of a scrape.
+// It is no prometheus.Collector, because a registry needs several times the memory for each of its many series.
+type topicGatherer struct {
 	cache   *overview.Cache
 	traffic *traffic
 	logger  *slog.Logger
 }
 
-// Describe implements prometheus.Collector. It describes nothing, which makes the collector unchecked.
-func (c *topicCollector) Describe(chan<- *prometheus.Desc) {}
+func (c *topicGatherer) gather() []*dto.MetricFamily {
+	w := seriesWriter{families: make(map[string]*dto.MetricFamily)}
+	c.write(w)
+	return slices.Collect(maps.Values(w.families))
+}
 
-// Collect implements prometheus.Collector.
-func (c *topicCollector) Collect(out chan<- prometheus.Metric) {
+func (c *topicGatherer) write(w seriesWriter) {
 	scrape, err := c.cache.Scrape(context.Background())
 	if err != nil {
 		c.logger.Warn("count the messages of topics and subscriptions", "error", err)
 	}
-	w := seriesWriter{out: out, descs: make(map[string]*prometheus.Desc)}
 	if scrape == nil {
 		w.unwatched(1)
 		return // zeros would claim that nothing is omitted
@@ -47,9 +48,10 @@ func (c *topicCollector) Collect(out chan<- prometheus.Metric) {
 	}
 	flows := c.traffic.snapshot(ids)
 	for _, t := range scrape.Topics {
-		w.with(t.Name).topic(t, flows[flowID{topic: t.ID}])
+		topic := w.with("topic", t.Name)
+		topic.topic(t, flows[flowID{topic: t.ID}])
 		for _, sub := range t.Subscriptions {
-			w.with(t.Name, sub.Name).subscription(sub, flows[flowID{t.ID, sub.Name, sub.Created}])
+			topic.with("subscription", sub.Name).subscription(sub, flows[flowID{t.ID, sub.Name, sub.Created}])
 		}
 	}
 	w.unwatched(scrape.Unwatched)
@@ -57,30 +59,35 @@ func (c *topicCollector) Collect(out chan<- prometheus.Metric) {
 	w.put("spillway_metrics_omitted_subscriptions", "Subscriptions without series, in the topics that have series.", float64(scrape.OmittedSubscriptions))
 	w.put("spillway_metrics_failed_topics", "Topics whose last check failed, for the topic or one of its subscriptions.", float64(scrape.Failed))
 	w.put("spillway_metrics_age_seconds", "How long ago the stalest topic or subscription was read.", scrape.Age.Seconds())
+	w.put("spillway_oldest_message_age_seconds",
+		"How long the oldest unclaimed, claimable message has been visible, over all subscriptions; 0 if there is none.", scrape.OldestClaimable.Seconds())
 	w.put("spillway_unbounded_topics", "Non-empty topics with neither retention nor compaction by key.", float64(scrape.Unbounded))
 	w.put("spillway_unbounded_topics_bytes", "Body bytes stored in topics that grow without bound.", float64(scrape.UnboundedBytes))
 }
 
 // seriesWriter emits metrics with the labels of a topic, a subscription or a problem, or without labels.
 type seriesWriter struct {
-	out    chan<- prometheus.Metric
-	descs  map[string]*prometheus.Desc
-	labels []string
+	families map[string]*dto.MetricFamily
+	// labels are shared by all series of the writer.
+	labels []*dto.LabelPair
 }
 
-func (w seriesWriter) with(labels ...string) seriesWriter {
-	return seriesWriter{w.out, w.descs, labels}
+// with returns a writer with a further label, whose name must sort before those of the others.
+func (w seriesWriter) with(name, value string) seriesWriter {
+	return seriesWriter{w.families, append([]*dto.LabelPair{{Name: &name, Value: &value}}, w.labels...)}
 }
 
 func (w seriesWriter) put(name, help string, value float64) {
-	if w.descs[name] == nil {
-		w.descs[name] = prometheus.NewDesc(name, help, []string{"topic", "subscription", "code", "severity"}[:len(w.labels)], nil)
-	}
-	kind := prometheus.GaugeValue
+	kind, series := dto.MetricType_GAUGE, &dto.Metric{Label: w.labels}
 	if strings.HasSuffix(name, "_total") {
-		kind = prometheus.CounterValue
+		kind, series.Counter = dto.MetricType_COUNTER, &dto.Counter{Value: &value}
+	} else {
+		series.Gauge = &dto.Gauge{Value: &value}
 	}
-	w.out <- prometheus.MustNewConstMetric(w.descs[name], kind, value, w.labels...)
+	if w.families[name] == nil {
+		w.families[name] = &dto.MetricFamily{Name: new(name), Help: new(help), Type: new(kind)}
+	}
+	w.families[name].Metric = append(w.families[name].Metric, series)
 }
 
 func (w seriesWriter) unwatched(topics int) {
@@ -113,7 +120,7 @@ func (w seriesWriter) subscription(st *overview.Subscription, f flow) {
 	w.put("spillway_subscription_acknowledged_messages_total", "Messages acknowledged through this process.", float64(f.acknowledged))
 	w.put("spillway_subscription_dead_lettered_messages_total", "Messages that this process moved to the dead-letter topic.", float64(f.dead))
 	for _, p := range st.Problems {
-		w.with(slices.Concat(w.labels, []string{p.Code, p.Severity})...).put("spillway_subscription_problem",
+		w.with("severity", p.Severity).with("code", p.Code).put("spillway_subscription_problem",
 			"1 for each problem that the subscription has. The series is absent otherwise.", 1)
 	}
 	w.trigger(st.Trigger, f)

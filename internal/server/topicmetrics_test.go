@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
@@ -24,6 +25,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
 // fixture is a whole server in a synctest bubble. topics belongs to another process on the same stores.
@@ -158,22 +160,44 @@ func TestTopicMetricsFollowRenamesAndDeletions(t *testing.T) {
 func TestStaleTopicMetricsReportTheirAge(t *testing.T) {
 	withServer(t, true, func(_ *testing.T, w *fixture) {
 		const stored = `topic_stored_messages{topic="t"} `
+		time.Sleep(2 * time.Second) // the leader's checks, which come once a minute, renew the values too
 		w.do("PUT", "/v1/topics/t", `{}`)
 		w.scrape(stored + "0")
 		w.do("POST", "/v1/topics/t/messages", `{"messages":[{"body":"x"}]}`)
 		time.Sleep(30 * time.Second)
 		w.scrape(stored+"0", "metrics_age_seconds 30", `topic_produced_messages_total{topic="t"} 1`)
-		time.Sleep(30 * time.Second)
 		w.plan.Crash()
+		time.Sleep(30 * time.Second)
 		w.scrape(stored+"0", "metrics_age_seconds 60")
 		w.plan.Heal()
 		w.scrape(stored+"1", "metrics_age_seconds 0")
 	})
 }
 
+// A damaged topic makes the compactor's work fail. The server has been stopped since long before that was due.
+func TestOverdueWorkIsAProblemAndAMetric(t *testing.T) {
+	withServer(t, false, func(t *testing.T, w *fixture) {
+		st, _, err := w.topics.Create(t.Context(), "t", topics.Config{Retention: topics.Retention{Age: time.Hour}})
+		w.ok(err)
+		work := &record.RetentionWork{Due: queue.MillisOf(time.Now().Add(-3 * time.Hour)), Topic: st.ID()}
+		w.ok(w.current().records.Transact(t.Context(), []meta.Op{
+			meta.Put{Record: work, Version: 1}, meta.Delete{Key: record.HeadKey(st.Open[0].ID), Kind: meta.KindHead},
+		}))
+		for _, want := range []string{"0", "1"} {
+			w.scrape(`work_overdue{work="compactor"} `+want, `work_overdue{work="schedules"} 0`)
+			if got := w.do("GET", "/v1/overview", ""); strings.Contains(got, `"work_overdue"`) != (want == "1") {
+				t.Errorf("want %s problems, got %s", want, got)
+			}
+			time.Sleep(5 * time.Minute)
+		}
+	})
+}
+
 // With 10,000 topics, series and store calls stay bounded, and every topic is watched.
 func TestScrapeCostIsBounded_Slow(t *testing.T) {
 	withServer(t, false, func(t *testing.T, w *fixture) {
+		w.ok(record.InitFormatLevel(t.Context(), w.current().records, seed.IDs(t)))
+		time.Sleep(2 * time.Second) // the leader finds the new deployment empty
 		for i := range 10_000 {
 			name := fmt.Sprintf("t%04d", i)
 			w.ok(w.topics.Create(t.Context(), name, topics.Config{}))
@@ -182,6 +206,7 @@ func TestScrapeCostIsBounded_Slow(t *testing.T) {
 			}
 		}
 		w.ok(w.topics.Link(t.Context(), "z", "t0000"))
+		time.Sleep(activity.NewTopicTime + time.Second)
 		w.scrape("metrics_unwatched_topics 0")
 		var calls int64
 		for _, age := range []string{"15", "0", "15", "0"} {
@@ -193,8 +218,8 @@ func TestScrapeCostIsBounded_Slow(t *testing.T) {
 			}
 		}
 		t.Logf("%d store calls in a minute", calls)
-		if calls > 50*60 {
-			t.Errorf("got %d store calls in a minute, want at most 50 a second", calls)
+		if calls > 5*60 {
+			t.Errorf("got %d store calls in a minute, want at most 5 a second", calls)
 		}
 		w.do("PUT", "/v1/topics/t9999/subscriptions/s", `{}`)
 		w.do("POST", "/v1/topics/t9999/messages", `{"messages":[{"body":"x"}]}`)

@@ -2,25 +2,23 @@ package system
 
 import (
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
-	"github.com/spillway-mq/spillway/internal/jobs/messageage"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 )
 
 // listeners returns the side effects of a write to the metadata store, in the order in which they run. They apply to
-// the writes of every service: producing, promoting, dead-lettering, redriving and management. d.Meta must be the
-// unobserved store.
+// the writes of every service: producing, promoting, dead-lettering, redriving and management.
 //
 // After a successful write of a head or a cursor, the service signals System.Hub itself, because it knows the topic.
 func (s *System) listeners(d *Deps, waker *trigger.Waker) []meta.Listener {
 	// Log, count and remember the damaged records that any call encounters.
 	all := []meta.Listener{s.Damage.Listener()}
-	if d.Profile.ActivityMarker {
-		// Before an append or a change of a topic, write the activity marker. Other processes read it to avoid scanning idle topics.
-		all = append(all, messageage.ActivityListener(d.Meta, d.IDs, d.Clock))
+	if d.Profile.ActivityIndex {
+		// Before an append or a change of a topic, record it in the activity index, so that the background jobs find its work.
+		all = append(all, s.Activity.Listener())
 	}
-	if d.DueTracker != nil {
+	if d.Timers != nil {
 		// After a write, note when a delayed message or a topic's pending step becomes due.
-		all = append(all, d.DueTracker.Listener())
+		all = append(all, d.Timers.Listener())
 	}
 	if d.Relay != nil || d.OnlyProcess {
 		// After a change of a topic or a name, a delayed message or an unknown outcome, tell the caches and long polls.

@@ -1,6 +1,7 @@
 package system
 
 import (
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/jobs/overview"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 )
@@ -10,11 +11,11 @@ const overviewCacheBytes = 8 << 20
 
 // newOverview returns the cache of the overview. It reads through a second system on the same stores, which is assembled
 // only if the cache is used. d.Meta must be the unobserved store.
-func newOverview(d *Deps) *overview.Cache {
+func newOverview(d *Deps, index *activity.Index) *overview.Cache {
 	reader := Deps{
 		Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Logger: d.Logger, CacheBytes: overviewCacheBytes, Targets: d.Targets,
 		Profile: Profile{Shared: d.Profile.Shared, PayloadTTL: d.Profile.PayloadTTL}, PayloadsSweptUntil: d.PayloadsSweptUntil,
-		damage: d.damage, presence: d.presence,
+		DefaultMaxLatency: d.DefaultMaxLatency, damage: d.damage, presence: d.presence,
 	}
 	return overview.New(overview.Deps{Clock: d.Clock, SmallBudgets: d.Profile.SaveMonitorCalls, Open: func() overview.Services {
 		calls := meter.New()
@@ -23,7 +24,7 @@ func newOverview(d *Deps) *overview.Cache {
 		s := New(metered)
 		s.Backlog.Disk = d.Disk // reader.Disk would create a second inuse.Tracker
 		return overview.Services{
-			Meta: metered.Meta, Topics: s.Topics, Delay: s.Delay, Diagnose: s.Diagnose,
+			Activity: index, Topics: s.Topics, Delay: s.Delay, Diagnose: s.Diagnose,
 			Calls: func() int64 { return calls.Snapshot().Calls() },
 		}
 	}})

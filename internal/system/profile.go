@@ -8,14 +8,14 @@ import (
 
 // Embedded is the profile of a server that owns a data folder.
 func Embedded() Profile {
-	return Profile{CacheWrites: true, Handoff: true, HeadProducers: 96}
+	return Profile{CacheWrites: true, Handoff: true, HeadProducers: 96, ActivityIndex: true}
 }
 
 // PostgreSQL is the profile of a server that shares a PostgreSQL database, and perhaps a bucket, with other servers.
 func PostgreSQL() Profile {
 	return Profile{
 		Shared: true, GroupPayload: produce.PayloadInOneTransaction, CacheWrites: true, Handoff: true, SaveRoundTrips: true,
-		HeadProducers: 64,
+		HeadProducers: 64, ActivityIndex: true,
 	}
 }
 
@@ -36,7 +36,7 @@ func Lambda() Profile {
 		SaveWriteUnits:     true,
 		SaveCompactorCalls: true,
 		SaveMonitorCalls:   true,
-		ActivityMarker:     true,
+		ActivityIndex:      true,
 		ServesBeforeSetup:  true,
 		ProcessPerRequest:  true,
 	}
@@ -72,9 +72,9 @@ type Profile struct {
 	// SaveMonitorCalls makes the overview, and a server's metrics and background jobs, poll the stores less often.
 	// The lists of consumers are also updated less often, and without rosters (see presence.Deps.SaveCalls).
 	SaveMonitorCalls bool
-	// ActivityMarker records appends in the activity marker, and uses the marker to skip idle topics (see
-	// messageage.ActivityListener). Either all processes on the stores must set it, or none.
-	ActivityMarker bool
+	// ActivityIndex maintains and uses the activity index, if the format level allows it. All processes that send messages or
+	// change topics must set it, or none.
+	ActivityIndex bool
 	// ServesBeforeSetup means that a new table may have no format level yet, because the compactor's first run sets it.
 	ServesBeforeSetup bool
 	// ProcessPerRequest means that requests cannot coordinate in memory. They use the store to take turns at promoting due

@@ -17,17 +17,18 @@ import (
 
 func TestEffectsOfEachProfile(t *testing.T) {
 	type effects struct {
-		cachesWrites, waitsForCaches, writesMarker bool
-		headProducers                              int
+		cachesWrites, waitsForCaches bool
+		headProducers                int
 	}
 	want := map[string]effects{
 		t.Name() + "/profile=embedded":    {cachesWrites: true, headProducers: 96},
 		t.Name() + "/profile=postgresql":  {cachesWrites: true, waitsForCaches: true, headProducers: 64},
-		t.Name() + "/profile=aws-process": {cachesWrites: true, waitsForCaches: true, writesMarker: true, headProducers: 32},
-		t.Name() + "/profile=lambda":      {waitsForCaches: true, writesMarker: true, headProducers: 32},
+		t.Name() + "/profile=aws-process": {cachesWrites: true, waitsForCaches: true, headProducers: 32},
+		t.Name() + "/profile=lambda":      {waitsForCaches: true, headProducers: 32},
 	}
 	testsys.EachProfile(t, func(t *testing.T) {
 		testsys.Simulate(t, system.Deps{Profile: testsys.Profile(t)}, func(s *testsys.System) {
+			s.Must(record.InitFormatLevel(s.T.Context(), s.Records, s.IDs))
 			objects := fault.NewPlan(fault.Options{})
 			s.Restart(func(d *system.Deps) { d.Blob = fault.Blob(d.Blob, objects) })
 			s.CreateTopic("orders", topics.Config{})
@@ -45,8 +46,7 @@ func TestEffectsOfEachProfile(t *testing.T) {
 			s.Must(s.Topics.Truncate(s.T.Context(), "orders", topics.Start{Kind: topics.StartLatest}))
 			got.waitsForCaches = time.Since(start) > 0
 
-			_, err := s.Records.Get(s.T.Context(), record.ActivityMarkerKey())
-			got.writesMarker = err == nil
+			s.Must(s.Records.Get(s.T.Context(), record.ActivityKey(s.Topic("orders").ID())))
 
 			got.headProducers = producersAfterARoll(s)
 

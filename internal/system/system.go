@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/audit"
 	"github.com/spillway-mq/spillway/internal/engine/backlog"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
@@ -36,9 +37,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
-	"github.com/spillway-mq/spillway/internal/jobs/idle"
-	"github.com/spillway-mq/spillway/internal/jobs/judge"
-	"github.com/spillway-mq/spillway/internal/jobs/messageage"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/jobs/overview"
 	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/lib/notify"
@@ -119,8 +118,10 @@ type Deps struct {
 	WakeRedrive func()
 	// PayloadsSweptUntil is passed on as record.PayloadExpiry.SweptUntil. Profile.PayloadTTL overrides it.
 	PayloadsSweptUntil queue.Millis
-	// DueTracker, if not nil, records when delayed messages become due. A process with background jobs needs one.
-	DueTracker *delay.DueTracker
+	// Timers, if not nil, records when delayed messages become due. A server needs them.
+	Timers *activity.Timers
+	// DefaultMaxLatency is passed on to diagnose.Service.
+	DefaultMaxLatency time.Duration
 	// Triggers are the hooks through which triggers reach their targets.
 	Triggers trigger.Hooks
 	// Compact tunes the compactor, and Files creates its writers of Parquet files.
@@ -137,32 +138,29 @@ type System struct {
 	// Audit records what a request changes.
 	Audit *audit.Store
 
-	Topics  *topics.Service
-	Produce *produce.Service
-	Consume *consume.Service
-	LogRead *logread.Service
-	Backlog *backlog.Service
-	Quota   *quota.Service
-	Delay   *delay.Service
-	Named   *named.Service
-	Redrive *redrive.Service
-	Compact *compact.Service
-	Scale   *scale.Service
-	Readers *readers.Service
-	// MessageAge measures how long the oldest message has been waiting.
-	MessageAge *messageage.Service
-	Schedules  *schedule.Service
-	// Idle lets the leader function skip its ticks while there is no work.
-	Idle *idle.Detector
+	Topics    *topics.Service
+	Produce   *produce.Service
+	Consume   *consume.Service
+	LogRead   *logread.Service
+	Backlog   *backlog.Service
+	Quota     *quota.Service
+	Delay     *delay.Service
+	Named     *named.Service
+	Redrive   *redrive.Service
+	Compact   *compact.Service
+	Scale     *scale.Service
+	Readers   *readers.Service
+	Schedules *schedule.Service
+	// Activity is the index of the topics that need attention, and Maintenance visits them for the leader.
+	Activity    *activity.Index
+	Maintenance *maintenance.Service
 	// Triggers delivers messages to functions, webhooks and commands.
 	Triggers *trigger.Service
 	// Overview caches the status of all subscriptions.
 	Overview *overview.Cache
 	// Diagnose explains why a subscription does not deliver its messages.
 	Diagnose *diagnose.Service
-	// Judge finds the subscriptions that have an error, for the leader function.
-	Judge  *judge.Service
-	Damage *damage.Tracker
+	Damage   *damage.Tracker
 	// Presence tracks the consumers of each subscription.
 	Presence *presence.Tracker
 	// InUse tracks what still needs dropped bodies. It is nil without Deps.Disk.
@@ -200,11 +198,13 @@ func New(d Deps) *System {
 			Shared: d.Profile.Shared,
 		})
 	}
-	s := &System{Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, Overview: newOverview(&d), ids: d.IDs, clock: d.Clock, logger: d.Logger}
-	var activity meta.Store
-	if d.Profile.ActivityMarker {
-		activity = d.Meta
+	s := &System{Hub: notify.NewHub(), Damage: d.damage, Presence: d.presence, ids: d.IDs, clock: d.Clock, logger: d.Logger}
+	index := activity.Deps{IDs: d.IDs, Clock: d.Clock, NameOf: func(id queue.TopicID) string { return s.Topics.NameOf(id) }}
+	if d.Profile.ActivityIndex {
+		index.Meta = d.Meta
 	}
+	s.Activity = activity.New(index)
+	s.Overview = newOverview(&d, s.Activity)
 	waker := trigger.NewWaker(d.Triggers.Wake, d.Clock)
 	histories := history.New(d.Meta, d.Primary, d.IntactPrimaries, d.Clock)
 	d.Meta = histories.RecordPrimary()
@@ -236,8 +236,7 @@ func New(d Deps) *System {
 		Log: log,
 	})
 	delayDeps := delay.Deps{
-		Meta: d.Meta, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub, OnScanned: waker.OnScanned,
-		SkipQuiet: !d.Profile.SaveMonitorCalls,
+		Meta: d.Meta, Blob: d.Blob, Log: log, Topics: s.Topics, IDs: d.IDs, Clock: d.Clock, Hub: s.Hub,
 	}
 	if d.Profile.ProcessPerRequest {
 		delayDeps.LeaseBacklog, delayDeps.Background = true, d.Background
@@ -305,21 +304,27 @@ func New(d Deps) *System {
 		Meta: groups.Store, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Compactor: s.Compact, Payloads: payloads, OrphanDelay: s.Compact.OrphanDelay(),
 		Topics: s.Topics,
 	}
-	s.MessageAge = messageage.New(messageage.Deps{
-		Topics: s.Topics, Backlogs: s.Backlog, Clock: d.Clock, Meta: activity, Backlogged: s.Overview.Backlogged,
-	})
-	s.Idle = idle.New(idle.Deps{Meta: activity, Delay: s.Delay, MessageAge: s.MessageAge, Clock: d.Clock})
 	s.Triggers = trigger.New(trigger.Deps{
-		Meta: d.Meta, Topics: s.Topics, Consume: s.Consume, Waker: waker, Quiet: s.MessageAge.Quiet, IDs: d.IDs, Clock: d.Clock,
+		Meta: d.Meta, Topics: s.Topics, Consume: s.Consume, Waker: waker, IDs: d.IDs, Clock: d.Clock,
 		Produce: s.Produce, Delay: s.Delay, Backlog: s.Backlog, Groups: groups, Logger: d.Logger, Hooks: d.Triggers,
 	})
 	s.Diagnose = diagnose.New(diagnose.Deps{
 		Meta: d.Meta, Damage: s.Damage, Topics: s.Topics, Backlog: s.Backlog, Triggers: s.Triggers, Presence: s.Presence,
 		Rates: s.Consume.Rates, Quota: s.Quota,
 	})
-	s.Judge = judge.New(judge.Deps{Topics: s.Topics, Diagnose: s.Diagnose, Clock: d.Clock})
+	s.Diagnose.DefaultMaxLatency = d.DefaultMaxLatency
+	s.Maintenance = maintenance.New(maintenance.Deps{
+		Meta: d.Meta, Activity: s.Activity, Topics: s.Topics, Delay: s.Delay, Triggers: s.Triggers, Monitor: s.Overview, Compact: s.Compact,
+		IDs: d.IDs, Clock: d.Clock, Timers: d.Timers,
+	})
+	if !d.Profile.ProcessPerRequest {
+		s.Maintenance.CatchUpTime = serverCatchUpTime
+	}
 	return s
 }
+
+// serverCatchUpTime lets a new server run its maintenance and its compactor before it reports overdue work.
+const serverCatchUpTime = 5 * time.Minute
 
 // compactCacheBytes effectively disables the compactor's cache, because it reads each batch only once.
 const compactCacheBytes = 1

@@ -34,6 +34,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 )
 
 // node is an in-process server on a data folder, with a manual clock and no background jobs. It keeps its records in
@@ -235,7 +236,7 @@ func (n *node) mustDo(t *testing.T, out any, request, body string, headers ...st
 func (n *node) runJobs(t *testing.T) {
 	t.Helper()
 	ctx := t.Context()
-	_, _, err := n.system.Delay.PromoteAll(ctx)
+	_, _, err := delaytest.PromoteAll(ctx, n.system.Delay)
 	must(t, err)
 	_, err = n.system.Compact.Run(ctx)
 	must(t, err)

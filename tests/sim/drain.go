@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 )
 
 // topicID returns the ID of the topic that currently has the name, or "".
@@ -108,7 +109,7 @@ func (w *world) promoteAll() {
 	for range 50 {
 		var next queue.Millis
 		err := w.runOp("promote", func(ctx context.Context, s *system.System) (err error) {
-			_, next, err = s.Delay.PromoteAll(ctx)
+			_, next, err = delaytest.PromoteAll(ctx, s.Delay)
 			return err
 		}, nil)
 		if err != nil {

@@ -3,13 +3,13 @@ package sim
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/storetimes"
@@ -123,8 +123,8 @@ func (t *triggers) add(s *subSpec) {
 
 func (t *triggers) tick() {
 	t.call("tick", func(ctx context.Context, s *system.System) error {
-		_, _, err := s.Delay.PromoteAll(ctx)
-		return errors.Join(err, s.Triggers.Tick(ctx))
+		_, err := s.Maintenance.Run(ctx, maintenance.Options{})
+		return err
 	}, nil)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 )
 
 // workload generates client ops. Only the scheduler goroutine uses it.
@@ -379,7 +380,7 @@ func (l *workload) status() bool {
 func (l *workload) promote() bool {
 	n := 0
 	return l.call("promote", func(ctx context.Context, s *system.System) (err error) {
-		n, _, err = s.Delay.PromoteAll(ctx)
+		n, _, err = delaytest.PromoteAll(ctx, s.Delay)
 		return err
 	}, func(o *op) {
 		if o.err == nil {

@@ -27,7 +27,7 @@ func importedBy() map[string]string {
 	// Package host builds a whole system and contains the native API. See TestLinkedCode_Slow for what remains of them.
 	add(all, "", "functions/internal/host internal/system internal/engine/ internal/lib/ pkg/queue pkg/batch pkg/httpapi/ docs")
 	add(all, "internal/aws/", "cloud emf event grant invoke lambdacpu partition secret transient")
-	add(all, "internal/jobs/", "compact fsck idle judge messageage overview scale")
+	add(all, "internal/jobs/", "compact fsck maintenance overview scale")
 	add(all, "internal/store/", "blob blob/s3blob meta meta/driver meta/dynamometa meta/record")
 	add(all, "internal/store/", "bucketowner cursorgroup damage diskspace lease meter primary")
 	add(all, "internal/transport/", "forwarded rest sqsmsg sqsqueue strictjson")

@@ -42,6 +42,7 @@ const titles: Record<string, string> = {
   disk_full: "Disk full",
   disk_nearly_full: "Disk nearly full",
   failover_loss: "Lost in a failover",
+  work_overdue: "Overdue background work",
   outbox_stalled: "Outbox stalled",
   outbox_rejected: "Rejected outbox rows",
   outbox_repeats: "Possible repeats",

@@ -13,7 +13,9 @@ import (
 	"github.com/aws/aws-lambda-go/events"
 	"github.com/awslabs/aws-lambda-go-api-proxy/core"
 
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
@@ -40,7 +42,8 @@ func (h *Host) restDeps(sqs rest.SQS) rest.Deps {
 	return rest.Deps{
 		SQS: sqs, Observe: h.metrics.observe, MaxResponseBytes: maxResponseBytes / 4 * 3, // allows for base64 encoding
 		ProducerLinger: h.linger, PollPause: h.pollPause, IAM: true, Identify: identify, AuthorizeForward: h.authorizeForward,
-		Caller: loggedCaller,
+		Caller:   loggedCaller,
+		Problems: func(ctx context.Context, _ record.Scope) []wire.Problem { return h.System.Maintenance.Problems(ctx) },
 	}
 }
 

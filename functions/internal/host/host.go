@@ -24,7 +24,6 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
-	"github.com/spillway-mq/spillway/internal/jobs/idle"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -106,17 +105,12 @@ type Host struct {
 	// forwardAdmins is Config.ForwardAdmins.
 	forwardAdmins string
 	// url is nil unless the function has a URL.
-	url      *functionURL
-	declared atomic.Pointer[declared]
-	// scheduled is set once lead finds that schedules may exist.
-	scheduled atomic.Bool
+	url       *functionURL
+	declared  atomic.Pointer[declared]
 	watched   []string      // Config.Ages
 	linger    time.Duration // Config.ProducerLinger
 	pollPause time.Duration // Config.PollPause
-	// redriving is set when the last call of lead found a redrive.
-	redriving atomic.Bool
-	// overdueSince is the time, as queue.Millis, since which the leader has seen overdue work of the compactor, or 0.
-	overdueSince atomic.Int64
+	compactor compactorWatch
 	// claim verifies that the bucket belongs to the table. It is nil when a test supplies the stores.
 	claim func(context.Context) error
 }
@@ -147,7 +141,7 @@ func New(c Config, d system.Deps, out io.Writer) *Host {
 		h.Logger.Error("defaultRetention is invalid, so new topics keep everything", "error", c.retentionErr)
 	}
 	d.MaxInlineBytes, d.Compact, d.Files, d.Retention = maxInlineBytes, c.Compact, c.Files, c.Retention
-	d.MaxBacklogBytes = c.MaxBacklogBytes
+	d.MaxBacklogBytes, d.DefaultMaxLatency = c.MaxBacklogBytes, c.Metrics.OldestMessageAge
 	d.Profile = system.Lambda()
 	if d.Clock == nil {
 		d.Clock = wallClock
@@ -174,7 +168,6 @@ func New(c Config, d system.Deps, out io.Writer) *Host {
 		}
 	}
 	h.System = system.New(d)
-	h.System.Diagnose.DefaultMaxLatency = c.Metrics.OldestMessageAge
 	_, ids, _, _ := h.System.Shared()
 	h.grants = &grants{read: c.readGrants, clock: d.Clock, jitter: ids.Jitter, logger: h.Logger}
 	return h
@@ -191,30 +184,6 @@ const (
 	// reserve is the time kept for sending the response before Lambda's deadline.
 	reserve = 1500 * time.Millisecond
 )
-
-// promote measures the age of the oldest message and promotes the due delayed messages of all topics. Work that is
-// unfinished at the deadline is left for the next run.
-func (h *Host) promote(ctx context.Context, found *idle.Findings) error {
-	ctx, cancel := Budget(ctx)
-	defer cancel()
-	// Measure first, under a separate timeout, so that a large promotion backlog cannot starve the metric.
-	lerr := h.measure(ctx, found)
-	scan, err := h.System.Delay.ScanAll(ctx)
-	found.Delayed, found.Interrupted = scan, found.Interrupted || ctx.Err() != nil
-	return h.recordRun(ctx, emf.Run{What: emf.Promoted, Done: scan.Promoted, Age: found.Ages.Oldest, HasAge: true}, errors.Join(lerr, err))
-}
-
-// measureTimeout bounds the search for the oldest message and the diagnoses, which take a few seconds at most unless the
-// table is slow.
-const measureTimeout = 15 * time.Second
-
-func (h *Host) measure(ctx context.Context, found *idle.Findings) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
-	defer cancel()
-	found.Ages, err = h.System.MessageAge.Measure(ctx)
-	h.recordAges(found.Ages)
-	return errors.Join(err, h.judgeSubscriptions(ctx, found))
-}
 
 // Compact runs the merges and deletions that are due, unless the bucket belongs to another table. Work that is
 // unfinished at the deadline is left for the next run.

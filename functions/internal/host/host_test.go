@@ -209,7 +209,7 @@ func TestScheduledRuns(t *testing.T) {
 		out.Reset()
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
-		if err := h.Promote(ctx); err != nil {
+		if err := h.Maintain(ctx); err != nil {
 			t.Fatal(err)
 		}
 		if err := h.Compact(ctx); err != nil {
@@ -233,15 +233,15 @@ func TestOldestMessageAge(t *testing.T) {
 		age := func() float64 {
 			t.Helper()
 			out.Reset()
-			if err := h.Promote(t.Context()); err != nil {
+			if err := h.Maintain(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			var one, all struct {
 				Subscription string
 				Age          *float64 `json:"OldestMessageAge"`
 			}
-			lines := json.NewDecoder(out)
-			if err := errors.Join(lines.Decode(&one), lines.Decode(&all)); err != nil || all.Age == nil || one.Age == nil || one.Subscription != "t/s" {
+			lines := json.NewDecoder(out) // the first line is that of the scaling
+			if err := errors.Join(lines.Decode(new(any)), lines.Decode(&one), lines.Decode(&all)); err != nil || all.Age == nil || one.Age == nil || one.Subscription != "t/s" {
 				t.Fatalf("%v: %+v, %+v", err, one, all)
 			}
 			if *one.Age != *all.Age {

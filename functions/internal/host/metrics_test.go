@@ -135,9 +135,6 @@ func TestOldMessageIsAProblem(t *testing.T) {
 
 func TestExpiredClaimIsNoticedAtTheNextTick(t *testing.T) {
 	inLeanAccount(t, func(t *testing.T, a *account, log *bytes.Buffer) {
-		if err := record.RaiseFormatLevel(t.Context(), a.deps.Meta, a.deps.IDs, record.FormatDiagnostics); err != nil {
-			t.Fatal(err)
-		}
 		a.want(a.consume, "PUT /subscriptions/s", `{"max_latency":3600}`, "201 ") // more than the stack's default
 		a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
 		a.want(a.consume, "POST /subscriptions/s/claims", `{"visibility_timeout":630}`, `"receipt"`)
@@ -155,7 +152,7 @@ func TestHungHandlerIsAProblem(t *testing.T) {
 		a.want(a.consume, "PUT /subscriptions/s", "{}", "201 ")
 		a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
 		a.want(a.consume, "POST /subscriptions/s/claims", `{"visibility_timeout":630}`, `"receipt"`)
-		for range 3 {
+		for range 2 {
 			a.tick(nil)
 		}
 		wantMetrics(t, log, "")
@@ -172,7 +169,7 @@ func TestFaultsAreProblems(t *testing.T) {
 		if broken.Run(t.Context(), stack.Leader{Source: stack.Tick}) == nil {
 			t.Error("the tick did not fail")
 		}
-		wantMetrics(t, log, "Faults=1; Faults=1; Problems=1")
+		wantMetrics(t, log, "Faults=1; Problems=1")
 		if broken.Compact(t.Context()) == nil {
 			t.Error("the compactor did not fail")
 		}
@@ -206,14 +203,17 @@ func TestOverdueCompactionIsAProblem(t *testing.T) {
 			a.tick(nil)
 		}
 		wantMetrics(t, log, "")
-		a.tick(nil)
-		wantMetrics(t, log, "Problems=1")
+		time.Sleep(time.Minute)
+		if err := a.leader.Run(t.Context(), stack.Leader{Source: stack.Tick}); err == nil || !strings.Contains(err.Error(), "overdue: compaction") {
+			t.Errorf("the tick ended with %v", err)
+		}
+		wantMetrics(t, log, "Faults=1; Problems=1")
 		if err := a.start("compactor", io.Discard).Compact(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		a.tick(nil)
 		wantMetrics(t, log, "")
-		a.wantTicks(1, nil, map[string]int64{"get progress": 1})
+		a.wantTicks(1, nil, map[string]int64{"query": 1})
 	})
 }
 

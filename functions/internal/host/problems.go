@@ -2,54 +2,85 @@ package host
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/emf"
-	"github.com/spillway-mq/spillway/internal/jobs/messageage"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// recordAges writes the ages of the subscriptions that have their own metric.
-func (h *Host) recordAges(report messageage.Report) {
-	m := h.metrics
+// recordSubscriptions reports the subscriptions that have an error, as their status would show it, and the ages of those that
+// have their own metric. It returns the age of the oldest message.
+func (h *Host) recordSubscriptions(ctx context.Context) (oldest time.Duration) {
+	m, summary := h.metrics, h.System.Overview.Summary()
 	for _, name := range h.watched {
-		if age := report.BySubscription[name]; age > 0 || !m.Bulk {
+		if age := summary.Ages[name]; age > 0 || !m.Bulk {
 			m.write(emf.Age(m.clock(), m.table, name, age))
 		}
 	}
+	var example string
+	for name, code := range summary.Errors {
+		example = max(example, fmt.Sprintf("subscription %s has the error %s", name, code))
+	}
+	if count := len(summary.Errors); count > 0 {
+		h.Logger.WarnContext(ctx, "subscriptions have errors; run spillway status", "count", count, "example", example)
+		m.run(emf.Run{Part: true, What: emf.SubscriptionErrors, Done: count})
+		m.problem(example)
+	}
+	return summary.Oldest
 }
 
 const (
-	// compactorLag is how long the compactor's work may be due before it counts as overdue.
-	compactorLag = 30 * time.Minute
-	// compactorGrace is how long the leader must see overdue work before it reports a problem. Work can be overdue
-	// already when it is stored, so the compactor gets three runs for it.
+	// compactorInterval is how often the leader checks a compactor that had no overdue work.
+	compactorInterval = 15 * time.Minute
+	// compactorGrace is how long the leader must see overdue work before it reports that. Work can be overdue already when it is
+	// stored, so the compactor gets three runs for it.
 	compactorGrace = 15 * time.Minute
 )
 
-// checkCompactor reports a compactor that does not run or does not keep up, because neither can report itself. In a
-// skipped tick it makes no store call, unless it has found overdue work before.
-func (h *Host) checkCompactor(ctx context.Context, skipped bool) error {
-	since := queue.Millis(h.overdueSince.Load())
-	if !h.metrics.Problems || skipped && since == 0 {
-		return nil
+// compactorWatch is what the leader knows of the compactor, which cannot report that it does not run or does not keep up.
+type compactorWatch struct {
+	mu        sync.Mutex // guards the fields below
+	checkedAt queue.Millis
+	// overdueSince is when the leader first saw overdue work, or 0.
+	overdueSince queue.Millis
+}
+
+// checkOverdue returns an error if work is overdue, so that the tick fails and raises an alarm. kinds is from maintenance.Report.
+func (h *Host) checkOverdue(ctx context.Context, kinds []string) error {
+	overdue, err := h.isCompactorOverdue(ctx)
+	if overdue {
+		kinds = append(kinds, maintenance.OverdueCompactor)
 	}
-	ctx, cancel := Budget(ctx)
-	defer cancel()
-	overdue, err := h.System.Compact.Overdue(ctx, compactorLag)
-	switch now := h.clock.Millis(); {
+	if len(kinds) > 0 {
+		err = errors.Join(err, errors.New("background work is overdue: "+maintenance.DescribeOverdue(kinds)))
+	}
+	return err
+}
+
+func (h *Host) isCompactorOverdue(ctx context.Context) (bool, error) {
+	w, now := &h.compactor, h.clock.Millis()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.overdueSince == 0 && now.Sub(w.checkedAt).Abs() < compactorInterval {
+		return false, nil
+	}
+	overdue, err := h.System.Compact.Overdue(ctx, maintenance.CompactorOverdueAfter)
+	switch {
 	case ctx.Err() != nil:
+		return false, nil //nolint:nilerr // the next tick checks again
 	case err != nil:
-		return fmt.Errorf("check the compactor: %w", err)
+		return false, fmt.Errorf("check the compactor: %w", err)
 	case !overdue:
-		h.overdueSince.Store(0)
-	case since == 0:
-		h.overdueSince.Store(int64(now))
-	case now.Sub(since) >= compactorGrace:
-		h.metrics.problem("the compactor has overdue work, so it does not run or does not keep up")
+		w.overdueSince = 0
+	case w.overdueSince == 0:
+		w.overdueSince = now
 	}
-	return nil
+	w.checkedAt = now
+	return overdue && now.Sub(w.overdueSince) >= compactorGrace, nil
 }
 
 // ReportProblem adds to the metric Problems, if that is enabled.

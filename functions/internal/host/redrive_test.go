@@ -1,7 +1,6 @@
 package host_test
 
 import (
-	"errors"
 	"strings"
 	"testing"
 
@@ -16,13 +15,11 @@ func TestLeaderRunsPendingRedrives(t *testing.T) {
 		call(t, h, event("PUT", "/v1/topics/b", "", nil))
 		call(t, h, event("POST", "/v1/topics/a/messages", `{"messages":[{"body":"x"}]}`, nil))
 		call(t, h, event("POST", "/v1/topics/a/redrive", `{"to":"b"}`, nil))
-		for _, want := range []string{`"moved":0`, `"moved":1`} { // the first run does not check for redrives
-			if err := errors.Join(h.Redrive(t.Context()), h.Lead(t.Context())); err != nil {
-				t.Fatal(err)
-			}
-			if a := call(t, h, event("GET", "/v1/topics/a/redrive", "", nil)); !strings.Contains(a.Body, want) {
-				t.Errorf("no %s in %s", want, a.Body)
-			}
+		if err := h.Maintain(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if a := call(t, h, event("GET", "/v1/topics/a/redrive", "", nil)); !strings.Contains(a.Body, `"moved":1`) {
+			t.Errorf("the message was not moved: %s", a.Body)
 		}
 	})
 }

@@ -3,132 +3,70 @@ package host
 import (
 	"context"
 	"errors"
-	"fmt"
-	"reflect"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/spillway-mq/spillway/internal/aws/emf"
 	"github.com/spillway-mq/spillway/internal/aws/event"
-	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/engine/trigger"
-	"github.com/spillway-mq/spillway/internal/jobs/idle"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/engine/activity"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
+	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Run handles a scheduled or wake event for the leader. A failing step does not prevent the others from running.
-func (h *Host) Run(ctx context.Context, e event.Leader) error {
+func (h *Host) Run(ctx context.Context, e event.Leader) (err error) {
 	if e.Dispatcher != "" {
 		h.waker.dispatcher.Store(&e.Dispatcher)
 	}
 	h.metrics.flushSum()
 	if e.Source == event.Wake {
-		h.System.Idle.Wake()
-		err := h.lead(ctx, new(idle.Findings), 0)
-		if !e.ScaleOnly {
-			err = errors.Join(err, h.Redrive(ctx))
+		var report scale.Report
+		report, err = h.lead(ctx, 0)
+		if report.Redrives > 0 && !e.ScaleOnly {
+			err = errors.Join(err, h.redrive(ctx))
 		}
-		return h.metrics.failed("a run of the leader", err)
+	} else {
+		err = errors.Join(h.declare(ctx, e.Triggers), h.maintain(ctx))
 	}
-	return h.metrics.failed("a run of the leader", h.tick(ctx, e.Triggers))
+	return h.metrics.failed("a run of the leader", err)
 }
 
-// tick runs every step of the leader, unless the deployment is idle.
-func (h *Host) tick(ctx context.Context, triggers []event.Trigger) error {
-	if h.mustDeclare(triggers) {
-		h.System.Idle.Wake()
+// visitReserve is the time that a tick keeps for the visits in progress when it starts no more.
+const visitReserve = 8 * time.Second
+
+// maintain does the work that is due according to the activity index, and writes the metrics of the alarms. Work that is
+// unfinished at the deadline is left for the next tick.
+func (h *Host) maintain(invocation context.Context) error {
+	ctx, cancel := Budget(invocation)
+	defer cancel()
+	var redrives errgroup.Group
+	led := false
+	options := maintenance.Options{Jobs: map[queue.TopicID]maintenance.Job{
+		activity.Schedules: func(context.Context) (queue.Millis, error) { return h.runSchedules(invocation) },
+		activity.Requests: func(context.Context) (next queue.Millis, _ error) {
+			report, err := h.lead(invocation, tickLeaseWait)
+			led = true
+			if report.Redrives > 0 { // they run beside the visits, so that neither can starve the other
+				redrives.Go(func() error { return h.redrive(invocation) })
+			}
+			if report.Pending() {
+				next = h.clock.Millis()
+			}
+			return next, err
+		},
+	}}
+	if deadline, ok := ctx.Deadline(); ok {
+		options.Budget = max(time.Until(deadline)-visitReserve, time.Until(deadline)/2)
 	}
-	skipped, err := h.System.Idle.Tick(ctx, func(found *idle.Findings) error {
-		return errors.Join(h.lead(ctx, found, tickLeaseWait), h.runSchedules(ctx, found), h.declare(ctx, triggers),
-			h.promote(ctx, found), h.wakeTriggers(ctx))
-	})
-	if skipped { // write the metrics of a pass that finds nothing, because alarms expect them
+	report, err := h.System.Maintenance.Run(ctx, options)
+	if !led { // alarms expect the metric from every tick
 		h.metrics.run(emf.Run{Part: true, What: emf.Changed})
-		ages := h.System.MessageAge.Ages()
-		h.recordAges(ages)
-		h.metrics.run(emf.Run{What: emf.Promoted, Age: ages.Oldest, HasAge: true})
 	}
-	return errors.Join(err, h.checkCompactor(ctx, skipped), h.Redrive(ctx))
-}
-
-// wakeTriggers wakes the dispatchers whose wake events were lost, using the state that promote read.
-func (h *Host) wakeTriggers(ctx context.Context) error {
-	ctx, cancel := Budget(ctx)
-	defer cancel()
-	if err := h.System.Triggers.Tick(ctx); err != nil && ctx.Err() == nil {
-		return fmt.Errorf("wake triggers: %w", err)
-	}
-	return nil
-}
-
-// declared records the triggers that this process last applied.
-type declared struct {
-	triggers []event.Trigger
-	at       time.Time
-}
-
-// redeclareAfter is the interval for reapplying the triggers, in case someone changed them.
-const redeclareAfter = time.Hour
-
-// mustDeclare reports whether the stack's triggers have changed, or are due to be applied again.
-func (h *Host) mustDeclare(triggers []event.Trigger) bool {
-	last := h.declared.Load()
-	same := last != nil && reflect.DeepEqual(last.triggers, triggers)
-	return triggers != nil && (!same || len(triggers) > 0 && h.clock().Sub(last.at) >= redeclareAfter)
-}
-
-// declare applies the triggers that the stack declares. While they are unchanged, most ticks make no store call here.
-func (h *Host) declare(ctx context.Context, triggers []event.Trigger) error {
-	if !h.mustDeclare(triggers) {
-		return nil
-	}
-	h.declared.Store(nil)
-	ctx, cancel := halfBudget(ctx)
-	defer cancel()
-	var err error
-	all := make([]trigger.Declaration, len(triggers))
-	for i, t := range triggers {
-		t.Config.Topic = t.Forward
-		all[i] = trigger.Declaration{Topic: t.Topic, Subscription: t.Subscription, Config: t.Config}
-		err = errors.Join(err, h.subscribe(ctx, t), h.createDestination(ctx, t.Forward))
-	}
-	if err := errors.Join(err, h.System.Triggers.Declare(ctx, all)); err != nil {
-		return fmt.Errorf("apply the stack's triggers: %w", err)
-	}
-	h.declared.Store(&declared{triggers, h.clock()})
-	return nil
-}
-
-// subscribe creates a trigger's topic and subscription if they are missing.
-func (h *Host) subscribe(ctx context.Context, t event.Trigger) error {
-	sub, err := h.System.Topics.Subscription(ctx, t.Topic, t.Subscription)
-	if err == nil && t.Ordered && sub.Ordering != record.OrderingKey {
-		return fmt.Errorf("%s/%s is declared as ordered, and exists without ordering", t.Topic, t.Subscription)
-	}
-	if !queue.Is(err, queue.KindNotFound) {
-		return err
-	}
-	if queue.CodeOf(err) == queue.CodeTopicNotFound {
-		if _, _, err := h.System.Topics.Create(ctx, t.Topic, topics.Config{}); err != nil {
-			return err
-		}
-	}
-	var config topics.SubscriptionConfig
-	if t.Ordered {
-		config.Ordering = record.OrderingKey
-	}
-	_, _, err = h.System.Topics.CreateSubscription(ctx, t.Topic, t.Subscription, config, topics.Start{})
-	return err
-}
-
-// createDestination creates the destination of a forward if it is missing. The name is empty for other triggers.
-func (h *Host) createDestination(ctx context.Context, name string) error {
-	if name == "" {
-		return nil
-	}
-	_, err := h.System.Topics.Reload(ctx, name)
-	if queue.CodeOf(err) == queue.CodeTopicNotFound {
-		_, _, err = h.System.Topics.Create(ctx, name, topics.Config{})
-	}
-	return err
+	oldest := h.recordSubscriptions(ctx)
+	overdueErr := h.checkOverdue(ctx, report.Overdue)
+	run := emf.Run{What: emf.Promoted, Done: report.Promoted, Age: oldest, HasAge: true}
+	// These errors count even at the deadline: the maintenance leaves out those that come from it.
+	return errors.Join(h.recordRun(context.WithoutCancel(ctx), run, errors.Join(err, overdueErr)), redrives.Wait())
 }

@@ -54,6 +54,8 @@ type Progress struct {
 	// that message is a dead letter.
 	ClaimableSince queue.Millis
 	DeadLetters    bool
+	// OldestClaimable is when the oldest message that a claim could take became visible, even if it has been delivered since.
+	OldestClaimable queue.Millis
 	// RetryDueSince is since when a failed message has been due.
 	RetryDueSince queue.Millis
 	// Expired counts the messages that are due because their claim expired.
@@ -207,6 +209,9 @@ func (e *Examination) examineWaiting(r *unfinishedRange, retention record.Retent
 	if since := max(ref.VisibleAt(), r.entry.until); r.entry.until <= e.Now && since == earliest(p.ClaimableSince, since) {
 		p.ClaimableSince = since
 		_, p.DeadLetters = batch.Headers(ref.Headers).Get(queue.HeaderDeadSourceTopic)
+	}
+	if r.entry.until <= e.Now {
+		p.OldestClaimable = earliest(p.OldestClaimable, ref.VisibleAt())
 	}
 	p.AgeDeadline = earliest(p.AgeDeadline, retention.ExpiresAt(ref))
 	if ref.MinExpires > e.Now {

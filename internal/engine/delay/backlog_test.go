@@ -140,7 +140,7 @@ func TestPromoteRemainingFinishesBacklog(t *testing.T) {
 	})
 }
 
-// slowStore advances the clock by a second for each transaction, so that the periodic scan exceeds its time for a
+// slowStore advances the clock by a second for each transaction, so that Maintain exceeds its time for a
 // topic.
 type slowStore struct {
 	meta.Store
@@ -152,19 +152,18 @@ func (s slowStore) Transact(ctx context.Context, ops []meta.Op) ([]meta.Result, 
 	return s.Store.Transact(ctx, ops)
 }
 
-// The periodic scan limits its time for each topic, skips damaged entries, and ends when nothing is due anywhere.
-func TestPeriodicScanLimitsTimePerTopic(t *testing.T) {
+// Maintain limits its time for each topic, and skips damaged entries.
+func TestMaintainLimitsTimePerTopic(t *testing.T) {
 	f := newFixture(t, delayedTopic(1))
 	const n = 12 * scanSize
 	ids := f.backlog(t, n)
 	f.modifyEntry(t, ids[0], func(d *record.Delayed) { d.Slots = append(d.Slots, 9) })
 	s := f.serviceOn(slowStore{f.stores.Records, f.stores}, f.stores.Objects)
 	m := f.open(t)
-	var scan Scan
-	_, got, err := s.scanTopic(t.Context(), m.ID(), topicName, &scan)
+	got, next, err := s.Maintain(t.Context(), m)
 	teststore.WantCode(t, err, queue.CodeCorrupt)
-	if got == 0 || got >= n-1 || !isDue(scan.Next, f.stores.Millis()) {
-		t.Errorf("the first scan promoted %d, next %v; want some messages, and more due", got, scan.Next)
+	if got == 0 || got >= n-1 || !isDue(next, f.stores.Millis()) {
+		t.Errorf("the first call promoted %d, next %v; want some messages, and more due", got, next)
 	}
 	f.modifyEntry(t, ids[0], func(d *record.Delayed) { d.Slots = d.Slots[:1] })
 	more, next, err := s.PromoteAll(t.Context())

@@ -6,8 +6,8 @@
 // own, and a forward record leads there from the home id. If the message is promoted before its original visible time,
 // the forward stays as a tombstone until then.
 //
-// Claims promote on demand (Promote). A periodic scan (PromoteAll, or PromoteDue and Rescan) promotes where nobody
-// claims. Promotions are coalesced within a process (coalesce.go). On Lambda, where each claim has its own process, a
+// Claims promote on demand (Promote). The leader promotes where nobody claims (Maintain).
+// Promotions are coalesced within a process (coalesce.go). On Lambda, where each claim has its own process, a
 // backlog is promoted under a lease (lease.go).
 //
 // Invariants:
@@ -26,7 +26,6 @@
 //     an entry may be left without messages. It is skipped, and deleted when it is due.
 //   - The heads of a sealed topic stay open, for promotion only, until no message is waiting (seal.go).
 //   - An entry that cannot be decoded is skipped and stays in the index. It keeps a seal from completing.
-//   - A DueTracker only sees the writes of its own process. Rescan finds those of other processes.
 //
 // The compactor, not this package, deletes the bytes of cancelled, expired and edited messages.
 package delay

@@ -197,7 +197,7 @@ func (s *Service) RemovalOps(messages ...Location) (ops []meta.Op) {
 
 // OnRemoved completes the seal of a topic whose last waiting message may have been removed.
 func (s *Service) OnRemoved(ctx context.Context, m *topics.Map) {
-	_ = s.closeIfDone(ctx, m) // if this fails, the next claim or periodic scan does it
+	_ = s.closeIfDone(ctx, m) // if this fails, the next claim or the leader does it
 }
 
 // markRemoved returns the op that marks a message as removed from its entry. An emptied entry stays until it is due and

@@ -2,6 +2,8 @@ package delay
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -314,3 +316,22 @@ func (f *fixture) entries(t teststore.TB) (n int) {
 
 // all is more messages than any test has.
 const all = 1 << 20
+
+// PromoteAll maintains all topics until nothing is due, as a leader does.
+func (s *Service) PromoteAll(ctx context.Context) (promoted int, next queue.Millis, err error) {
+	names, _, err := s.Topics.List(ctx, "", "", queue.MaxPageSize)
+	for more := err == nil; more; more = isDue(next, s.Clock.Millis()) {
+		next, err = 0, nil
+		for _, name := range names {
+			m, openErr := s.Topics.Open(ctx, name.Name)
+			if openErr != nil {
+				err = errors.Join(err, openErr)
+				continue
+			}
+			n, due, topicErr := s.Maintain(ctx, m)
+			promoted += n
+			next, err = earlier(next, due), errors.Join(err, topicErr)
+		}
+	}
+	return promoted, next, err
+}

@@ -3,19 +3,15 @@ package delay
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// takeOverAfter is how long a pending step of a seal or fence is left to the request that began it.
-const takeOverAfter = 10 * time.Second
-
 // Seal seals a topic completely. After topics.Service.MarkSealed it promotes what is due and wakes the long polls. With
 // deadLetter, it moves the messages that are not due to the dead-letter topic of each subscription. If it is
-// interrupted, the next call or the periodic scan continues.
+// interrupted, the next call or the leader continues.
 //
 // Errors: as for topics.Service.MarkSealed. If a dead-letter topic becomes unusable meanwhile (Invalid), the topic is
 // still sealed, and its messages wait until they can be moved or are due.
@@ -65,19 +61,19 @@ func (s *Service) runPendingSteps(ctx context.Context, m *topics.Map) (*record.T
 
 // closeIfDone seals the heads of a sealed topic in which no message seems to be waiting any more.
 func (s *Service) closeIfDone(ctx context.Context, m *topics.Map) (err error) {
-	if t := m.Topic; t.Pending == record.StepDrain || t.Pending == record.StepSealHeads && s.Clock.Millis() >= t.Modified.Add(takeOverAfter) {
+	if t := m.Topic; t.Pending == record.StepDrain || t.Pending == record.StepSealHeads && s.Clock.Millis() >= t.TakeOverAt() {
 		_, err = s.runPendingSteps(ctx, m)
 	}
 	return err
 }
 
-// takeOver continues a seal or fence for the periodic scan. next is when to continue again, or 0 if there is no need.
+// takeOver continues a seal or fence for the leader. next is when to continue again, or 0 if there is no need.
 func (s *Service) takeOver(ctx context.Context, m *topics.Map) (next queue.Millis, _ error) {
 	more, err := s.continueSeal(ctx, m)
 	e, ok := errors.AsType[*queue.Error](err)
 	switch {
 	case ok && (e.Field == "delayed" || e.Code == queue.CodeTopicNotFound):
-		return 0, nil // a retry cannot help; a rescan continues once the owner has fixed the cause
+		return 0, nil // a retry cannot help; the repair scan continues once the owner has fixed the cause
 	case more && err == nil:
 		return s.Clock.Millis(), nil
 	}

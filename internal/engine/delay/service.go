@@ -35,11 +35,11 @@ const (
 	maxAttempts = 16
 	// promoteTimeout bounds a promotion. Several callers share it, so no caller's context can end it.
 	promoteTimeout = queue.CommitTimeout
-	// maxTopicTime is how long the periodic scan works on one topic while others may be waiting.
+	// maxTopicTime is how long the leader works on one topic while others may be waiting.
 	maxTopicTime = 5 * time.Second
 )
 
-// Deps are the dependencies of a Service. Those before OnScanned are required.
+// Deps are the dependencies of a Service. Those before LeaseBacklog are required.
 type Deps struct {
 	Meta   meta.Store
 	Blob   blob.Store
@@ -48,12 +48,6 @@ type Deps struct {
 	IDs    *queue.IDs
 	Clock  queue.Clock
 	Hub    *notify.Hub
-	// OnScanned is called for each topic that the periodic scan has processed, with the time at which its next message
-	// is due, or 0 if none is waiting.
-	OnScanned func(m *topics.Map, next queue.Millis)
-	// SkipQuiet makes Rescan read topics in batches, and skip those without work or triggers. That saves calls, but not
-	// DynamoDB's read units.
-	SkipQuiet bool
 	// LeaseBacklog lets only one process at a time promote a topic's backlog (lease.go).
 	LeaseBacklog bool
 	// Background runs work after the response, in a process that cannot run PromoteRemaining.
@@ -88,65 +82,23 @@ func New(d Deps) *Service {
 	}
 }
 
-// PromoteAll is the periodic scan. It promotes what is due in every topic that was ever delayed, removes tombstones
-// that are no longer needed, and continues unfinished seals and fences. It continues after a topic that fails and joins
-// the errors, and it starts over while more is due. next is the earliest visible time of any waiting message, or 0 if
-// none is waiting.
-func (s *Service) PromoteAll(ctx context.Context) (promoted int, next queue.Millis, err error) {
-	scan, err := s.ScanAll(ctx)
-	return scan.Promoted, scan.Next, err
-}
-
-// ScanAll is PromoteAll with a result from which the caller can tell when the next scan is needed.
-func (s *Service) ScanAll(ctx context.Context) (Scan, error) {
-	var scan Scan
-	for {
-		scan = Scan{Promoted: scan.Promoted}
-		n, err := s.eachTopic(ctx, nil, func(id queue.TopicID, name string) (int, error) {
-			_, n, err := s.scanTopic(ctx, id, name, &scan)
-			return n, err
-		})
-		scan.Promoted += n
-		if !isDue(scan.Next, s.Clock.Millis()) {
-			return scan, err
-		}
+// Maintain does the leader's work on a topic. It promotes what is due, removes tombstones that are no longer needed, and
+// continues an unfinished seal or fence. next is when to call it again, or 0 if no message is waiting. It is not in the
+// future if more is due. A topic that was never delayed and has no pending step costs no store call.
+func (s *Service) Maintain(ctx context.Context, m *topics.Map) (promoted int, next queue.Millis, err error) {
+	if m.Topic.EverDelayed() && !m.Topic.Closed() {
+		now := s.Clock.Millis()
+		promoted, next, err = s.drain(ctx, m, quota{})
+		err = errors.Join(err, s.pruneTombstones(ctx, m.ID(), now))
 	}
-}
-
-// eachTopic calls promote for every topic, adds up the counts and joins the errors. filter, unless nil, selects the
-// topics of each page of the listing.
-func (s *Service) eachTopic(
-	ctx context.Context, filter func([]*record.Name) []*record.Name, promote func(queue.TopicID, string) (int, error),
-) (promoted int, err error) {
-	var errs []error
-	cursor := ""
-	for {
-		page, more, err := s.Topics.List(ctx, "", cursor, queue.MaxPageSize)
-		if err != nil {
-			return promoted, errors.Join(append(errs, err)...)
-		}
-		page = slices.DeleteFunc(page, (*record.Name).IsLink)
-		if filter != nil {
-			page = filter(page)
-		}
-		for _, listed := range page {
-			n, err := promote(listed.Topic, listed.Name)
-			promoted += n
-			if err != nil && !onlyTopicDeleted(err) {
-				errs = append(errs, err)
-			}
-			if ctx.Err() != nil {
-				return promoted, errors.Join(errs...)
-			}
-		}
-		if more == "" {
-			return promoted, errors.Join(errs...)
-		}
-		cursor = more
+	resumeAt, resumeErr := s.takeOver(ctx, m)
+	if err = errors.Join(err, resumeErr); err != nil && onlyTopicDeleted(err) {
+		return promoted, 0, nil
 	}
+	return promoted, earlier(next, resumeAt), err
 }
 
-// onlyTopicDeleted reports whether err says nothing but that the topic was deleted after it was listed.
+// onlyTopicDeleted reports whether err says nothing but that the topic was deleted after it was read.
 func onlyTopicDeleted(err error) bool {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		return !slices.ContainsFunc(joined.Unwrap(), func(part error) bool { return !onlyTopicDeleted(part) })
@@ -224,42 +176,6 @@ func (s *Service) latestMap(ctx context.Context, m *topics.Map) *topics.Map {
 	return m
 }
 
-// openTopic returns the map of a topic. name is a name that the topic has or once had, or empty if none is known.
-func (s *Service) openTopic(ctx context.Context, id queue.TopicID, name string) (*topics.Map, error) {
-	if name == "" {
-		return s.Topics.OpenID(ctx, string(id), id)
-	}
-	m, err := s.Topics.Open(ctx, name)
-	if err == nil && m.ID() != id || queue.Is(err, queue.KindNotFound) {
-		return s.Topics.OpenID(ctx, name, id)
-	}
-	return m, err
-}
-
-// scanTopic is the periodic scan of one topic, which it adds to scan. name is as for openTopic. The map is nil if the
-// topic could not be opened.
-func (s *Service) scanTopic(ctx context.Context, id queue.TopicID, name string, scan *Scan) (_ *topics.Map, promoted int, _ error) {
-	m, err := s.openTopic(ctx, id, name)
-	if queue.Is(err, queue.KindNotFound) {
-		return nil, 0, nil // deleted since it was listed
-	}
-	if err != nil {
-		return nil, 0, err
-	}
-	var next queue.Millis
-	if m.Topic.EverDelayed() && !m.Topic.Closed() {
-		now := s.Clock.Millis()
-		promoted, next, err = s.drain(ctx, m, quota{})
-		err = errors.Join(err, s.pruneTombstones(ctx, m.ID(), now))
-	}
-	if s.OnScanned != nil {
-		s.OnScanned(m, next)
-	}
-	resumeAt, resumeErr := s.takeOver(ctx, m)
-	scan.add(m, earlier(next, resumeAt), s.Clock.Millis())
-	return m, promoted, errors.Join(err, resumeErr)
-}
-
 // pruneTombstones removes the tombstones whose original visible time has passed. From then on, the id itself shows that
 // its message is gone.
 func (s *Service) pruneTombstones(ctx context.Context, topic queue.TopicID, now queue.Millis) error {
@@ -277,7 +193,7 @@ func (s *Service) pruneTombstones(ctx context.Context, topic queue.TopicID, now 
 			}
 			_, err := s.Meta.Apply(ctx, meta.Delete{Key: f.Key(), If: meta.At(item.Version), Kind: f.Kind()})
 			if _, changed := meta.AsConditionFailed(err); err != nil && !changed {
-				// An unknown outcome needs no recovery: the next scan finds what is left.
+				// An unknown outcome needs no recovery: the next call finds what is left.
 				return err
 			}
 		}

@@ -85,7 +85,7 @@ func (s *Mover) Ops(
 		if !ok {
 			j = len(appends)
 			index[seg.ID] = j
-			appends = append(appends, record.Append{Segment: seg.ID, Epoch: seg.Epoch, FenceEpoch: to.Topic.FenceEpoch, At: at})
+			appends = append(appends, record.Append{Topic: to.ID(), Segment: seg.ID, Epoch: seg.Epoch, FenceEpoch: to.Topic.FenceEpoch, At: at})
 		}
 		op, _ := appends[j].(record.Append)
 		op.Refs = append(op.Refs, refs[i])

@@ -13,6 +13,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -96,7 +97,7 @@ func (f *fixture) wait(d time.Duration) {
 func (f *fixture) wantDelivered(want ...string) {
 	f.t.Helper()
 	f.wait(queue.MaxMaxDelay + day)
-	f.Must(f.Delay.PromoteAll(f.t.Context()))
+	f.Must(delaytest.PromoteAll(f.t.Context(), f.Delay))
 	var got []string
 	for claimed := f.Claim(topic, "worker", 100); len(claimed.Deliveries) > 0; claimed = f.Claim(topic, "worker", 100) {
 		for _, d := range claimed.Deliveries {

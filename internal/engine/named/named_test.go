@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -37,7 +38,7 @@ func TestReplace(t *testing.T) {
 				f.wantWaiting("second")
 
 				f.wait(time.Hour)
-				f.Must(f.Delay.PromoteAll(f.t.Context()))
+				f.Must(delaytest.PromoteAll(f.t.Context(), f.Delay))
 				f.wait(queue.IdempotencyWindow) // as long as a client retries a cancellation
 				f.wantCode(queue.CodeAlreadyPromoted)
 
@@ -94,7 +95,7 @@ func TestCancellationOnAClockThatIsAhead(t *testing.T) {
 		ahead := f.NewProcess(withClock(func() time.Time { return f.Now().Add(5 * time.Second) }))
 		f.Must(ahead.Named.Cancel(f.t.Context(), topic, name))
 		f.send(job("new", 2*time.Second))
-		f.Must(ahead.Delay.PromoteAll(f.t.Context()))
+		f.Must(delaytest.PromoteAll(f.t.Context(), ahead.Delay))
 		f.wantCode(queue.CodeAlreadyPromoted)
 		f.wantDelivered("new")
 	})
@@ -204,7 +205,7 @@ func TestReplacementsLeaveNothingBehind(t *testing.T) {
 	run(t, withWindow(time.Minute), func(f *fixture) {
 		f.Must(f.Delay.Edit(f.t.Context(), topic, *f.send(job("first", day)).Delayed, delay.Edit{Delay: new(2 * day)}))
 		f.wait(day)
-		f.Must(f.Delay.PromoteAll(f.t.Context())) // deletes the entry that the edit has emptied
+		f.Must(delaytest.PromoteAll(f.t.Context(), f.Delay)) // deletes the entry that the edit has emptied
 		for i := range 1000 {
 			body := "small"
 			if i%100 == 0 {

@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 )
 
 // messagesOfTwoBlocks returns ten different messages that fill two compressed blocks. A batch.Reader decompresses the
@@ -72,7 +73,7 @@ func TestDelayedPayloadOfSeveralBlocksKeepsItsBodies(t *testing.T) {
 		f.Must(f.Delay.Edit(t.Context(), "t", id, delay.Edit{Headers: &headers, Delay: new(time.Duration(n+2) * time.Minute)}))
 	}
 	f.Advance(time.Hour)
-	f.Must(f.Delay.PromoteAll(t.Context()))
+	f.Must(delaytest.PromoteAll(t.Context(), f.Delay))
 	var want []produce.Message
 	for _, i := range []int{0, 2, 3, 4, 5, 6, 7, 9, 1, 8} {
 		want = append(want, sent[i])

@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -156,7 +157,7 @@ func TestDelayedMessagesAreCompressed(t *testing.T) {
 	}
 
 	f.Advance(time.Hour)
-	f.Must(f.Delay.PromoteAll(t.Context()))
+	f.Must(delaytest.PromoteAll(t.Context(), f.Delay))
 	stored := f.bodies("t")
 	for i, m := range sent {
 		if id := fmt.Sprintf("%s-%d", f.Topic("t").Open[0].ID, i); stored[id] != string(m.Body) {

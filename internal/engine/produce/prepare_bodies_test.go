@@ -10,6 +10,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -48,7 +49,7 @@ func TestIdenticalBatchesShareAPayloadThatExpires(t *testing.T) {
 				t.Errorf("got %+v, want %+v", got, c.want)
 			}
 			f.Advance(time.Minute)
-			f.Must(f.Delay.PromoteAll(t.Context()))
+			f.Must(delaytest.PromoteAll(t.Context(), f.Delay))
 			f.wantCopies(1, c.sent[len(c.sent)-1].Body, names...)
 		})
 	}
@@ -120,7 +121,7 @@ func TestCostOfCommitsToTenQueues(t *testing.T) {
 			f.Must(f.Produce.CommitAll(t.Context(), batches))
 		}
 	})
-	teststore.WantOps(t, "52 messages", used, "append 520, put page 40, put payload 52, transact 92, trim 40")
+	teststore.WantOps(t, "52 messages", used, "append 520, get 1, put page 40, put payload 52, transact 92, trim 40") // with the format level
 	if got, want := used.Total().WriteUnits, int64(1252); got != want {
 		t.Errorf("got %d write units, want %d", got, want)
 	}

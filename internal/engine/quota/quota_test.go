@@ -17,6 +17,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -229,7 +230,7 @@ func TestDelayedMessagesCountOnceAndArePromoted(t *testing.T) {
 		f.Must(f.Delay.Cancel(ctx, "t", *sent.Runs[0].Delayed))
 		f.wantBacklog(1030)
 		time.Sleep(time.Minute)
-		if n, _, err := f.Delay.PromoteAll(ctx); n != 1 || err != nil {
+		if n, _, err := delaytest.PromoteAll(ctx, f.Delay); n != 1 || err != nil {
 			f.T.Errorf("promoted %d, %v", n, err)
 		}
 		f.wantBacklog(1030)

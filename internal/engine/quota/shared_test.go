@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -59,7 +60,7 @@ func TestCheapMeasurementIsNotShared(t *testing.T) {
 	withWaiting(t, 100, func(ctx context.Context, f fixture) {
 		f.backlog(f.Process)
 		time.Sleep(11 * time.Minute)
-		f.Must(f.Delay.PromoteAll(ctx))
+		f.Must(delaytest.PromoteAll(ctx, f.Delay))
 		f.wantInNewInstance("the withdrawal", 100, "get all head 1, get attempt 2, put attempt 2, query 1, query page 1")
 		f.wantInNewInstance("afterwards", 100, "get all head 1, get attempt 1, query 1, query page 1")
 	})

@@ -44,8 +44,8 @@ type Commit struct {
 // Op returns the head update that makes the commit.
 func (c Commit) Op() record.Append {
 	return record.Append{
-		Segment: c.Segment.ID, Epoch: c.Segment.Epoch, FenceEpoch: c.FenceEpoch, Refs: c.Refs, At: c.At, Deadline: c.Deadline,
-		Producer: c.Producer, Members: c.Members, Payload: c.Payload, Buckets: c.Buckets,
+		Topic: c.Segment.Topic, Segment: c.Segment.ID, Epoch: c.Segment.Epoch, FenceEpoch: c.FenceEpoch,
+		Refs: c.Refs, At: c.At, Deadline: c.Deadline, Producer: c.Producer, Members: c.Members, Payload: c.Payload, Buckets: c.Buckets,
 	}
 }
 

@@ -108,6 +108,7 @@ func (s *Service) loadPartition(ctx context.Context, name string, id queue.Topic
 		}
 		if m.consistent() || m.Topic.State == record.TopicSealed {
 			s.owners.update(m)
+			s.rememberName(id, m.Name)
 			if only == allSubscriptions {
 				s.large.record(m.Name, m)
 				s.loaded(m, m.readAt)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/lib/keylock"
+	"github.com/spillway-mq/spillway/internal/lib/lru"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -90,6 +91,7 @@ type Service struct {
 	retentionLimiter *requestLimiter
 	owners           segmentOwners
 	large            largeTopics
+	names            lru.Cache[queue.TopicID, string]
 	// advisoryAllowed caches the result of allowsAdvisory.
 	advisoryAllowed atomic.Bool
 }
@@ -114,7 +116,7 @@ func New(d Deps) *Service {
 		targets: cmp.Or(d.Targets, CloudTargets()), retention: d.Retention, keepSealed: cmp.Or(d.KeepSealed, defaultKeepSealed), wake: d.Wake,
 		maxBacklog: d.MaxBacklogBytes, creating: keylock.New[struct{}](),
 		meta: d.Meta, ids: d.IDs, clock: d.Clock, waitForCaches: d.WaitForCaches, signal: d.Signal, loaded: d.Loaded, changed: d.Changed,
-		commits: keylock.New[string](), owners: newSegmentOwners(), large: newLargeTopics(),
+		commits: keylock.New[string](), owners: newSegmentOwners(), large: newLargeTopics(), names: lru.New[queue.TopicID, string](lru.FleetSize),
 		rebalanceLimiter: newRequestLimiter(), reportLimiter: newRequestLimiter(), retentionLimiter: newRequestLimiter(),
 		payloads: d.Payloads, delivered: d.Delivered, after: d.After,
 		cache: c,

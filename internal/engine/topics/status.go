@@ -50,7 +50,7 @@ func (s *Service) Status(ctx context.Context, name string) (Status, error) {
 	if err != nil {
 		return Status{}, err
 	}
-	return s.status(ctx, m)
+	return s.StatusOf(ctx, m)
 }
 
 // statusAfter returns the status of a topic that the caller has just changed. Its errors are marked as outcome unknown,
@@ -58,12 +58,13 @@ func (s *Service) Status(ctx context.Context, name string) (Status, error) {
 func (s *Service) statusAfter(ctx context.Context, name string, id queue.TopicID) (st Status, _ error) {
 	m, err := s.Refresh(ctx, &Map{Name: name, Topic: &record.Topic{ID: id}})
 	if err == nil {
-		st, err = s.status(ctx, m)
+		st, err = s.StatusOf(ctx, m)
 	}
 	return st, queue.Unsure(err, true)
 }
 
-func (s *Service) status(ctx context.Context, m *Map) (_ Status, err error) {
+// StatusOf is Status for a topic that has already been read.
+func (s *Service) StatusOf(ctx context.Context, m *Map) (_ Status, err error) {
 	var sum record.Archive
 	if m.archivedEpoch > 0 {
 		if m, sum, _, err = s.reloadWithTotals(ctx, m); err != nil {
@@ -219,7 +220,7 @@ func (s *Service) Growth(ctx context.Context) (Growth, error) {
 			m, err := s.Open(gctx, name.Name)
 			var st Status
 			if err == nil && m.Unbounded() {
-				st, err = s.status(gctx, m)
+				st, err = s.StatusOf(gctx, m)
 			}
 			if _, damaged := meta.AsDamaged(err); damaged || queue.Is(err, queue.KindNotFound) {
 				return nil // reported elsewhere, or deleted since it was listed

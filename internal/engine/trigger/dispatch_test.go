@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 )
 
 func TestConcurrencyLimitHoldsAcrossDispatchers(t *testing.T) {
@@ -323,7 +324,7 @@ func TestRunDispatchesAtOnceAndHandsOver(t *testing.T) {
 		stopSecond()
 		f.send(1)
 		f.serve()
-		f.Must(f.Delay.PromoteAll(f.ctx))
+		f.Must(delaytest.PromoteAll(f.ctx, f.Delay))
 		time.Sleep(sec)
 		f.Must(f.Triggers.Delete(f.ctx, "t", "s"))
 		f.send(1)

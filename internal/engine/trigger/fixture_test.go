@@ -242,11 +242,17 @@ func numberOf(m trigger.Message) int {
 	return n
 }
 
-// tick performs the leader's scheduled run, and returns the store ops that triggers add to it.
-func (f *fixture) tick() string {
-	f.Must(f.MessageAge.Measure(f.ctx))
-	f.Must(f.Delay.PromoteAll(f.ctx))
-	return opsDuring(f.Meter, func() { f.Must(f.Triggers.Tick(f.ctx)) })
+// tick does the leader's work on every topic, and returns the store ops that triggers add to it.
+func (f *fixture) tick() (ops string) {
+	names, _, err := f.Topics.List(f.ctx, "", "", queue.MaxPageSize)
+	f.Must(err)
+	for _, name := range names {
+		m := f.Topic(name.Name)
+		_, next, err := f.Delay.Maintain(f.ctx, m)
+		f.Must(err)
+		ops += opsDuring(f.Meter, func() { f.Must(f.Triggers.WakeWaiting(f.ctx, m, next)) })
+	}
+	return ops
 }
 
 // runMinutes lets n minutes pass, with a tick at the start of each.

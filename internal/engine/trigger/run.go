@@ -27,8 +27,8 @@ type runState struct {
 	shutdown <-chan struct{}
 }
 
-// Run dispatches the events of a process that has no Hooks.Wake, and calls Tick whenever the delay service has scanned
-// a topic. When ctx ends, Run releases the messages that the targets do not finish within StopGrace, and returns. The events of
+// Run dispatches the events of a process that has no Hooks.Wake.
+// When ctx ends, Run releases the messages that the targets do not finish within StopGrace, and returns. The events of
 // unfinished work remain for Waker.Dequeue. ReplaceWith also ends Run.
 func (s *Service) Run(ctx context.Context) {
 	calls, abort := context.WithCancel(context.WithoutCancel(ctx))
@@ -48,7 +48,6 @@ func (s *Service) Run(ctx context.Context) {
 
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { s.tickAfterScans(accepting) })
 	wakeups, ended := make(map[Event]chan struct{}), make(chan Event)
 	for {
 		select {
@@ -79,20 +78,6 @@ func (s *Service) Run(ctx context.Context) {
 					s.Waker.Enqueue(e) // the last calls may have released messages
 				}
 			})
-		}
-	}
-}
-
-// tickAfterScans has its own goroutine, so that no event waits for a tick over many topics.
-func (s *Service) tickAfterScans(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.Waker.scanReady:
-		}
-		if err := s.Tick(ctx); err != nil && ctx.Err() == nil {
-			s.Logger.Warn("scan for triggers with messages", "error", err)
 		}
 	}
 }

@@ -29,11 +29,9 @@ type Deps struct {
 	Delay   *delay.Service
 	Backlog *backlog.Service
 	Waker   *Waker
-	// Quiet is messageage.Service.Quiet.
-	Quiet  func(sub queue.SubscriptionID, since queue.Millis) bool
-	IDs    *queue.IDs
-	Clock  queue.Clock
-	Logger *slog.Logger
+	IDs     *queue.IDs
+	Clock   queue.Clock
+	Logger  *slog.Logger
 	Hooks
 }
 

@@ -1,9 +1,8 @@
 package trigger
 
 import (
+	"cmp"
 	"context"
-	"errors"
-	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -27,9 +26,9 @@ type Waker struct {
 	clock queue.Clock
 	// seenTrigger is set once a trigger has been seen, so that commits take no lock in a process without triggers.
 	seenTrigger atomic.Bool
-	// workReady signals to Run that there are new events, and scanReady that there are scanned topics.
-	workReady, scanReady chan struct{}
-	changes              topicChanges
+	// workReady signals to Run that there are new events.
+	workReady chan struct{}
+	changes   topicChanges
 	// writes counts the successful writes since a trigger was first seen. While it grows, the store works.
 	writes atomic.Uint64
 
@@ -37,9 +36,8 @@ type Waker struct {
 	// topics is ordered by the last read. It has no capacity, because a commit to a forgotten topic wakes nothing.
 	topics   lru.Unsynchronized[queue.TopicID, *watchedTopic]
 	segments map[queue.SegmentID]*watchedTopic
-	// events holds the events that are queued for Run, and scanned the topics that are queued for Tick.
-	events  map[Event]struct{}
-	scanned map[queue.TopicID]scannedTopic
+	// events holds the events that are queued for Run.
+	events map[Event]struct{}
 	// successor, unless nil, queues the events instead.
 	successor *Waker
 }
@@ -53,16 +51,13 @@ type watchedTopic struct {
 	// awakeUntil is the due time of a delayed message for which the dispatchers were woken. Until then they find other
 	// delayed messages by themselves.
 	awakeUntil queue.Millis
-	// settled holds, by subscription, when Tick found that no messages were left.
-	settled map[queue.SubscriptionID]queue.Millis
 }
 
 // NewWaker returns a Waker. wake is Hooks.Wake.
 func NewWaker(wake func(Event), clock queue.Clock) *Waker {
 	w := &Waker{
 		wake: wake, clock: clock, workReady: make(chan struct{}, 1), topics: lru.NewUnsynchronized[queue.TopicID, *watchedTopic](math.MaxInt, nil),
-		segments: make(map[queue.SegmentID]*watchedTopic), events: make(map[Event]struct{}), scanned: make(map[queue.TopicID]scannedTopic),
-		scanReady: make(chan struct{}, 1),
+		segments: make(map[queue.SegmentID]*watchedTopic), events: make(map[Event]struct{}),
 	}
 	w.changes.counters = make(map[string]*changeCounter)
 	if wake == nil {
@@ -239,6 +234,9 @@ func signaled(ch <-chan struct{}) bool {
 // horizon is how far ticks and dispatchers look ahead: to the next tick, which may be a little late.
 const horizon = 65 * time.Second
 
+// Lookahead is how long before a delayed message is due WakeWaiting must be called for its topic.
+const Lookahead = horizon
+
 // beforeNextTick reports whether at is set and comes before the next tick.
 func beforeNextTick(at, now queue.Millis) bool { return at != 0 && at <= now.Add(horizon) }
 
@@ -246,68 +244,26 @@ func beforeNextTick(at, now queue.Millis) bool { return at != 0 && at <= now.Add
 // process with a wrong clock, and is ignored.
 func unexpired(until, now queue.Millis) bool { return now < until && beforeNextTick(until, now) }
 
-// scannedTopic is a topic with triggers, and the time at which its next delayed message is due.
-type scannedTopic struct {
-	m    *topics.Map
-	next queue.Millis
-}
-
-// OnScanned queues a topic for the next Tick. Package delay calls it after each scan of a topic.
-func (w *Waker) OnScanned(m *topics.Map, next queue.Millis) {
-	if len(m.Triggered()) == 0 {
-		return
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.scanned[m.ID()] = scannedTopic{m, next}
-	notify(w.scanReady)
-}
-
-// swapSettled replaces the settled times of a topic's subscriptions, and returns the previous ones.
-func (w *Waker) swapSettled(id queue.TopicID, next map[queue.SubscriptionID]queue.Millis) (old map[queue.SubscriptionID]queue.Millis) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if t, ok := w.topics.Peek(id); ok {
-		old, t.settled = t.settled, next
-	}
-	return old
-}
-
-// Tick wakes the triggers that have unfinished messages, or delayed messages that are due before the next tick. It
-// covers the topics that package delay has scanned since the last tick. It makes no store call if package messageage
-// found all subscriptions quiet. A trigger whose backlog cannot be read is woken.
-func (s *Service) Tick(ctx context.Context) error {
-	w := s.Waker
-	w.mu.Lock()
-	scanned := w.scanned
-	w.scanned = make(map[queue.TopicID]scannedTopic)
-	w.mu.Unlock()
-	var errs []error
-	for _, id := range slices.Sorted(maps.Keys(scanned)) {
-		topic, now := scanned[id], s.Clock.Millis()
-		known, settled := w.swapSettled(id, nil), make(map[queue.SubscriptionID]queue.Millis)
-		woken := make(map[Event]bool)
-		for _, sub := range topic.m.Triggered() {
-			event := eventOf(topic.m, sub)
-			switch since, wasSettled := known[sub.ID]; {
-			case paused(topic.m, sub), woken[event]:
-			case beforeNextTick(topic.next, now):
-				woken[event] = true
-				w.wake(event)
-			case wasSettled && s.Quiet(sub.ID, since):
-				settled[sub.ID] = since
-			default:
-				b, err := s.Backlog.TotalBacklog(ctx, topic.m, sub)
-				errs = append(errs, err)
-				if b.Settled {
-					settled[sub.ID] = now
-				} else {
-					woken[event] = true
-					w.wake(event)
-				}
+// WakeWaiting wakes those of a topic's triggers that have unfinished messages, or a delayed message that is due before the next
+// tick. The leader calls it to make up for lost events. nextDelayed is when the topic's first delayed message is due, or 0.
+//
+// It reports whether it has woken any. A trigger whose backlog cannot be read is woken.
+func (s *Service) WakeWaiting(ctx context.Context, m *topics.Map, nextDelayed queue.Millis) (anyWoken bool, err error) {
+	now, woken := s.Clock.Millis(), make(map[Event]bool)
+	for _, sub := range m.Triggered() {
+		event := eventOf(m, sub)
+		if paused(m, sub) || woken[event] {
+			continue
+		}
+		if !beforeNextTick(nextDelayed, now) {
+			b, readErr := s.Backlog.TotalBacklog(ctx, m, sub)
+			err = cmp.Or(err, readErr)
+			if b.Settled {
+				continue
 			}
 		}
-		w.swapSettled(id, settled)
+		woken[event] = true
+		s.Waker.wake(event)
 	}
-	return errors.Join(errs...)
+	return len(woken) > 0, err
 }

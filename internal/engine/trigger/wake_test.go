@@ -28,7 +28,7 @@ func TestStoreCallsOfCommitDispatchAndTick(t *testing.T) {
 		}), "get cursor 1, get head 1, get payload 1, get trigger state 1, query topic 1, settle 1, take 1")
 		f.runMinutes(5)
 		for range 10 {
-			f.want("an idle tick", f.tick(), "")
+			f.want("a tick without messages", f.tick(), "get cursor 1, get head 1")
 			f.want("events", f.after(time.Minute).events, 2)
 		}
 		f.Must(f.Triggers.Delete(f.ctx, "t", "s"))

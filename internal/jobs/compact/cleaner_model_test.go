@@ -14,6 +14,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
@@ -272,7 +273,7 @@ func TestCleanerMatchesModel_Slow(t *testing.T) {
 					}
 				default:
 					m.Advance(time.Duration(rng.IntN(500)) * time.Minute)
-					if _, _, err := m.Delay.PromoteAll(t.Context()); err != nil {
+					if _, _, err := delaytest.PromoteAll(t.Context(), m.Delay); err != nil {
 						t.Fatal(err)
 					}
 					m.check()
@@ -281,7 +282,7 @@ func TestCleanerMatchesModel_Slow(t *testing.T) {
 			}
 			dropped += m.dropped
 			m.Advance(time.Hour)
-			if _, _, err := m.Delay.PromoteAll(t.Context()); err != nil {
+			if _, _, err := delaytest.PromoteAll(t.Context(), m.Delay); err != nil {
 				t.Fatal(err)
 			}
 			for _, name := range names {

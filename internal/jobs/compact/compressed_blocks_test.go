@@ -12,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 )
 
 // A batch.Reader decompresses each block into the buffer of the previous one. Code that keeps a body without copying it
@@ -79,7 +80,7 @@ func TestMergingKeepsTheBodiesOfSeveralBlocks(t *testing.T) {
 			f.newTopic("t", config)
 			f.sendTwoBlocks("t", 3)
 			f.Advance(2 * time.Minute)
-			f.Must(f.Delay.PromoteAll(t.Context()))
+			f.Must(delaytest.PromoteAll(t.Context(), f.Delay))
 			f.mergeIntoObjects("t")
 			f.wantBlockBodies(f.read("t"), 3*twoBlockKeys)
 		})

@@ -23,6 +23,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -356,7 +357,7 @@ func (a *expiryModel) consume() {
 func (a *expiryModel) check() {
 	a.T.Helper()
 	p := a.randomProcess()
-	_, _, err := p.Delay.PromoteAll(a.T.Context())
+	_, _, err := delaytest.PromoteAll(a.T.Context(), p.Delay)
 	a.Must(err)
 	have := make(map[string]int)
 	for topic := range a.ages {

@@ -21,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
@@ -221,7 +222,7 @@ func TestFilesHoldEveryKindOfMessage(t *testing.T) {
 	f.Must(f.submit("t", small, large))
 	for range 3 {
 		f.advancePastMidnight()
-		f.Must(f.Delay.PromoteAll(t.Context()))
+		f.Must(delaytest.PromoteAll(t.Context(), f.Delay))
 		f.run()
 	}
 	want := f.readWithoutSlots("t")

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -173,7 +174,7 @@ var pinningCases = map[string]func(*repackFixture) []string{
 		messages[9].HasDelay = true
 		id := *f.Send("one", messages...).Runs[0].Delayed
 		f.Must(f.Delay.Edit(f.T.Context(), "one", id, delay.Edit{Delay: new(time.Duration(0))}))
-		f.Must(f.Delay.PromoteAll(f.T.Context()))
+		f.Must(delaytest.PromoteAll(f.T.Context(), f.Delay))
 		f.truncate(topics.Start{Kind: topics.StartLatest})
 		return []string{"one"}
 	},

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/seed"
 )
 
@@ -285,7 +286,7 @@ func runRandomWorkload(t *testing.T) {
 	for _, topic := range []string{"one", "late", "dead"} {
 		f.scheduleMerge(topic)
 	}
-	f.Must(f.Delay.PromoteAll(t.Context()))
+	f.Must(delaytest.PromoteAll(t.Context(), f.Delay))
 	f.collectAll()
 	check()
 	f.Audit()

@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
@@ -131,7 +132,7 @@ func TestSweepFindsLateRefsInSkippedPages(t *testing.T) {
 			f := newBusyFixture(t)
 			f.Send("busy", produce.Message{Body: sized(1, size)[0].Body, Delay: 10 * day, HasDelay: true})
 			f.Advance(16 * day)
-			_, _, err := f.Delay.PromoteAll(t.Context())
+			_, _, err := delaytest.PromoteAll(t.Context(), f.Delay)
 			f.Must(err)
 			f.addRecentPages()
 			want := f.read("busy")
@@ -253,7 +254,7 @@ func TestContinuedTraceFindsMovedRefs(t *testing.T) {
 	for name, move := range map[string]func(*fixture){
 		"promotion": func(f *fixture) {
 			f.Advance(20 * day)
-			_, _, err := f.Delay.PromoteAll(f.T.Context())
+			_, _, err := delaytest.PromoteAll(f.T.Context(), f.Delay)
 			f.Must(err)
 			f.rollAll("one")
 		},

@@ -107,6 +107,7 @@ var simpleLosses = map[meta.Kind]string{
 	meta.KindAssignments:      "the owners of busy segments, which are assigned again",
 	meta.KindPeerSecret:       "the secret for calls between servers, which create a new one",
 	meta.KindSigningKey:       "the key that signs SNS notifications; restart all servers, which then create a new one",
+	meta.KindActivity:         "a reminder for the background jobs, which their scan of all topics writes again",
 	meta.KindLossReport:       "a list of messages that a failover has lost, which is also in a server's log",
 	meta.KindOutboxCheckpoint: "the checkpoint of an outbox, whose last batch may be sent again; run spillway outbox resume",
 }

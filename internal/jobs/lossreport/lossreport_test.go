@@ -20,6 +20,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/seed"
@@ -164,7 +165,7 @@ func TestLostDelayedMessagesAreToldFromFinishedOnes(t *testing.T) {
 		d.send(0, "large", delayed(20_000, time.Second))
 		d.must(d.servers[0].Delay.Cancel(t.Context(), "jobs", *d.send(0, "jobs", delayed(1, 10*time.Minute)).Delayed))
 		time.Sleep(time.Minute)
-		if promoted, _, err := d.servers[0].Delay.PromoteAll(t.Context()); promoted != 2 {
+		if promoted, _, err := delaytest.PromoteAll(t.Context(), d.servers[0].Delay); promoted != 2 {
 			t.Fatalf("promoted %d messages, want 2: %v", promoted, err)
 		}
 		standby := d.records.Clone()

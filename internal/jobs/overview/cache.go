@@ -1,11 +1,13 @@
-// Package overview caches the status of all topics and subscriptions, for GET /v1/overview and for /metrics.
+// Package overview is the monitor. It caches the status of topics and subscriptions for GET /v1/overview, for /metrics and for
+// the alarms on AWS.
 //
-// The cache does nothing until it is asked. A caller refreshes as much of it as its budget allows, and gets the earlier
-// values, with their age, for the rest. Cache.Run finishes what a caller had no time for.
+// The cache does nothing until it is asked. A caller refreshes as much of it as its budget allows (limits.go), and gets the
+// earlier values, with their age, for the rest. Cache.Run finishes what a caller had no time for. The leader asks for single
+// topics (watch.go).
 //
-// A check (check.go) diagnoses a topic with several store calls. A topic without a backlog or a problem is quiet, and is
-// afterwards only confirmed to be unchanged, a hundred records at a time (quiet.go). Notifications make a change show
-// sooner, but nothing depends on them.
+// A check (check.go) diagnoses a topic with several store calls. A topic without a backlog or a problem is quiet, and needs no
+// further check while the activity index has no entry for it (confirm.go). Notifications make a change show sooner, but nothing
+// depends on them.
 //
 // Callers with different scopes share the values, but each scope has a list of topics and a budget of its own (see
 // view). One tenant therefore cannot delay the checks of another, or learn how many topics it has.
@@ -18,6 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -29,7 +32,7 @@ import (
 // Services are what the cache reads through. Nothing else may use them, so that Calls counts only the cost of
 // refreshes, and refreshes evict nothing from the consumers' caches.
 type Services struct {
-	Meta     meta.Store
+	Activity *activity.Index
 	Topics   *topics.Service
 	Delay    *delay.Service
 	Diagnose *diagnose.Service
@@ -54,8 +57,8 @@ type Cache struct {
 
 	// refreshing is a semaphore: one refresh runs at a time.
 	refreshing chan struct{}
-	// services is nil until a refresh needs them; the semaphore guards it. checks counts the topics that they have read.
-	services *Services
+	// services is nil until a check needs them. checks counts the topics that they have read.
+	services atomic.Pointer[Services]
 	checks   atomic.Int64
 	// unfinished has the views whose round Run is to continue.
 	unfinished chan *view
@@ -70,11 +73,13 @@ type Cache struct {
 	prunedAt     time.Time
 }
 
-// entry is the cache's slot for a topic that some view lists.
+// entry is the cache's slot for a topic that some view lists, or that the leader watches.
 type entry struct {
 	*Topic
 	// changed is the sequence number of the last change of the topic's settings or subscriptions.
 	changed uint64
+	// watched is set while the topic counts for Summary.
+	watched bool
 }
 
 // New returns an empty cache.
@@ -160,8 +165,7 @@ func (c *Cache) viewOf(key viewKey, l limits) *view {
 	return c.views[key]
 }
 
-// prune drops the views that nobody uses, and the topics and subscriptions that no view shows. The caller holds the
-// semaphore.
+// prune drops the views that nobody uses, and the topics and subscriptions that are neither shown nor watched.
 func (c *Cache) prune() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -179,6 +183,7 @@ func (c *Cache) prune() {
 	}
 	for id, e := range c.topics {
 		switch n, ok := shown[id]; {
+		case e.watched && now.Sub(e.AttemptedAt) < viewTTL:
 		case !ok:
 			delete(c.topics, id)
 		case n < len(e.Subscriptions):

@@ -5,32 +5,65 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/delay"
 	"github.com/spillway-mq/spillway/internal/engine/diagnose"
 	"github.com/spillway-mq/spillway/internal/engine/quota"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
+// checker makes the checks of one caller.
+type checker struct {
+	Services
+	cache  *Cache
+	limits limits
+	// err is the first error of a check.
+	err        error
+	firstError sync.Once
+}
+
+func (c *Cache) newChecker(l limits) *checker {
+	services := c.services.Load()
+	if services == nil || c.checks.Load() >= checksPerServices && !c.smallBudgets { // cached pages save paid calls
+		services = new(c.open())
+		c.services.Store(services)
+		c.checks.Store(0)
+	}
+	return &checker{Services: *services, cache: c, limits: l}
+}
+
 // checkTopic reads a topic and its wanted subscriptions, at least one of them. A failed attempt counts as a check, or
-// the topic would starve those after it.
-func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selector, exhausted func() bool) {
+// the topic would starve those after it. m is nil unless the caller has just read the topic. The status is nil after an error,
+// and gone is set if the topic no longer has its listed name.
+func (r *checker) checkTopic(
+	ctx context.Context, shown shownTopic, m *topics.Map, wanted selector, exhausted func() bool,
+) (_ *topics.Status, gone bool) {
 	c := r.cache
+	c.checks.Add(1)
 	c.mu.Lock()
 	t, attempt := *shown.entry.Topic, Check{AttemptedAt: c.clock(), sequence: c.next()}
 	c.mu.Unlock()
-	t.quiet = nil
+	t.quiet = false
 	now := queue.Millis(attempt.AttemptedAt.UnixMilli())
 	if t.needsAttention() {
 		t.activeAt = now
 	}
 
-	st, err := r.Topics.Status(ctx, shown.listedName)
+	var st topics.Status
+	var err error
+	if m == nil {
+		st, err = r.Topics.Status(ctx, shown.listedName)
+	} else {
+		st, err = r.Topics.StatusOf(ctx, m)
+	}
 	var delayed delay.Usage
-	if err == nil && st.Topic.EverDelayed() {
-		delayed, err = r.Delay.Usage(ctx, shown.listedName, maxDelayed)
+	if err == nil && st.Topic.EverDelayed() && r.limits.delayed > 0 {
+		delayed, err = r.Delay.Usage(ctx, shown.listedName, r.limits.delayed)
 	}
 	var retained uint64
 	if err == nil && len(st.Subscriptions) == 0 {
@@ -41,8 +74,7 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 		usage, err = r.Diagnose.Quota.Usage(ctx, st.Map)
 	}
 	if queue.CodeOf(err) == queue.CodeTopicNotFound || err == nil && (st.ID() != t.ID || st.Via != "") {
-		r.unlist(t.ID) // deleted or renamed since the listing
-		return
+		return nil, true
 	}
 	if t.Name != shown.listedName {
 		t.Subscriptions = withoutProblems(t.Subscriptions)
@@ -54,11 +86,14 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 			s := *old
 			s.Check, t.Subscriptions[i] = r.conclude(ctx, attempt, s.Check, err), &s
 		}
-		r.store(shown.entry, &t)
-		return
+		c.store(shown.entry, &t)
+		return nil, false
 	}
-	t.Paused, t.Stored, t.Bytes, t.Delayed = st.Topic.Paused, st.Messages, st.Bytes, delayed.Messages
-	t.delayedBytes, t.moreDelayed = delayed.Bytes, delayed.Partial
+	t.Paused, t.Stored, t.Bytes = st.Topic.Paused, st.Messages, st.Bytes
+	t.delayedUncounted = st.Topic.EverDelayed() && r.limits.delayed == 0
+	if !t.delayedUncounted {
+		t.Delayed, t.delayedBytes, t.moreDelayed = delayed.Messages, delayed.Bytes, delayed.Partial
+	}
 	t.keepsConsumed = st.Topic.Config.Retention.Consumed
 	t.retained = retained
 	t.unbounded = st.Unbounded()
@@ -82,13 +117,34 @@ func (r *refresh) checkTopic(ctx context.Context, shown shownTopic, wanted selec
 	}
 	slices.SortStableFunc(due, func(a, b int) int { return cmp.Compare(t.Subscriptions[a].sequence, t.Subscriptions[b].sequence) })
 	for _, i := range due {
-		t.Subscriptions[i] = r.checkSubscription(ctx, st.Map, *t.Subscriptions[i], attempt)
+		before := t.Subscriptions[i]
+		t.Subscriptions[i] = r.checkSubscription(ctx, st.Map, *before, attempt)
+		if !t.Subscriptions[i].looksLike(before) {
+			t.changedAt = now
+		}
 		if exhausted() {
 			break
 		}
 	}
-	t.quiet = fingerprintOf(&t, &st)
-	r.store(shown.entry, &t)
+	t.quiet = !t.needsAttention() && (t.SubscriptionCount == 0 && !t.hasDamagedSubscriptions || t.allFinished())
+	t.confirmable = t.quiet && r.isConfirmable(ctx, &t, &st)
+	c.store(shown.entry, &t)
+	return &st, false
+}
+
+// store replaces an entry's values, unless they come from a later check.
+func (c *Cache) store(e *entry, t *Topic) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if t.sequence >= e.sequence {
+		e.Topic = t
+	}
+}
+
+func (s *Subscription) looksLike(o *Subscription) bool {
+	sameProblem := func(a, b wire.Problem) bool { return a.Code == b.Code && a.Severity == b.Severity }
+	return s.Ready == o.Ready && s.InFlight == o.InFlight && s.Delayed == o.Delayed && s.oldestClaimable == o.oldestClaimable &&
+		slices.EqualFunc(s.Problems, o.Problems, sameProblem)
 }
 
 // withoutProblems returns copies of a renamed topic's subscriptions that count as unchecked. Their problems quote the
@@ -118,7 +174,7 @@ func currentSubscriptions(t *Topic, m *topics.Map, limit int) []*Subscription {
 }
 
 // checkSubscription returns s with new values. attempt is that of its topic, from which its settings come.
-func (r *refresh) checkSubscription(ctx context.Context, m *topics.Map, s Subscription, attempt Check) *Subscription {
+func (r *checker) checkSubscription(ctx context.Context, m *topics.Map, s Subscription, attempt Check) *Subscription {
 	sub := m.Subscriptions[s.Name]
 	if sub.Trigger != nil && sub.Trigger.SNS.Protocol != "" {
 		s.unconfirmed = sub.Trigger.PendingConfirmation()
@@ -135,8 +191,9 @@ func (r *refresh) checkSubscription(ctx context.Context, m *topics.Map, s Subscr
 	s.drained = st.Ready+st.InFlight+st.Delayed+st.Unreadable == 0 && report.DamagedSegments == 0
 	s.OldestAge, s.HasOldest, s.Paused = st.OldestAge, st.HasOldest, sub.Paused || m.Topic.Paused
 	s.deadLetterID, s.deadLetterName = sub.DeadLetterID, sub.DeadLetterTopic
-	s.destinations = destinationsOf(&report.Facts)
-	s.modified = sub.Modified
+	s.dependsOn = dependenciesOf(&report.Facts)
+	s.oldestClaimable = report.OldestClaimable
+	s.dormant = (!s.drained || len(report.Problems) > 0) && isDormant(&report)
 	s.Trigger = nil
 	if report.Trigger != nil {
 		s.Trigger = new(report.Trigger.Health)
@@ -152,8 +209,24 @@ func (r *refresh) checkSubscription(ctx context.Context, m *topics.Map, s Subscr
 	return &s
 }
 
+// dependenciesOf returns the topics to which a subscription appends, and activity.Links if it reaches one through a link.
+func dependenciesOf(f *diagnose.Facts) (subjects []queue.TopicID) {
+	if id := f.Subscription.DeadLetterID; id != "" {
+		subjects = append(subjects, id)
+	}
+	for _, m := range [...]*topics.Map{f.Destination.Topic, f.DeadLetterQueue.Topic} {
+		if m != nil {
+			subjects = append(subjects, m.ID())
+		}
+		if m != nil && m.Via != "" {
+			subjects = append(subjects, activity.Links)
+		}
+	}
+	return subjects
+}
+
 // conclude returns the Check that results from an attempt.
-func (r *refresh) conclude(ctx context.Context, attempt, previous Check, err error) Check {
+func (r *checker) conclude(ctx context.Context, attempt, previous Check, err error) Check {
 	if err == nil {
 		attempt.ReadAt = attempt.AttemptedAt
 		return attempt

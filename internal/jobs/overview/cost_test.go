@@ -19,6 +19,7 @@ func TestStoreCalls(t *testing.T) {
 		var profile system.Profile
 		if paid {
 			profile = system.Lambda()
+			profile.ActivityIndex = false // confirm_test.go has the calls with the index
 		}
 		simulate(t, system.Deps{Profile: profile}, func(f *fixture) {
 			f.create("a", "b")
@@ -58,7 +59,7 @@ func (f *fixture) poll(clients int, d time.Duration) int64 {
 func TestPaidRequestsHaveASmallBudget(t *testing.T) {
 	simulate(t, system.Deps{Profile: system.Lambda()}, func(f *fixture) {
 		f.create(numbered("t", 300)...)
-		wantEqual(f.t, "calls of the first request", f.Count(func() { f.page(all) }).Calls(), 501)
+		wantEqual(f.t, "calls of the first request", f.Count(func() { f.page(all) }).Calls(), 502)
 		wantEqual(f.t, "calls of ten clients in 20 seconds", f.poll(10, 20*time.Second), 496)
 	})
 }
@@ -77,7 +78,7 @@ func TestATopicWithManySubscriptions(t *testing.T) {
 }
 
 func TestFiveThousandTopics_Slow(t *testing.T) {
-	simulate(t, system.Deps{}, func(f *fixture) {
+	simulateIndexed(t, system.Profile{}, func(f *fixture) {
 		names := numbered("t", 5_000)
 		f.create(names...)
 		f.Must(f.other.Topics.Pause(f.t.Context(), "t0100", true))

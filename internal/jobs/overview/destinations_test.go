@@ -41,17 +41,16 @@ func TestAnUnusableDestinationOfAQuietTopicShowsAtTheNextScrape(t *testing.T) {
 		"removed link":         {func(ctx context.Context, f *fixture) { f.Must(f.other.Topics.Unlink(ctx, "link")) }, noDestination},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, system.Deps{}, func(f *fixture) {
+			withAndWithoutIndex(t, func(f *fixture) {
 				ctx := f.t.Context()
 				f.create(numbered("a", 20)...) // these take up the audit
-				f.scrape()
 				f.createQueues("q", "dead", "copy")
 				f.Must(f.other.Topics.Link(ctx, "link", "copy"))
 				f.other.CreateTopic("z", topics.Config{})
 				f.subscribeQueue("q")
 				f.other.Subscribe("z", "forward", topics.SubscriptionConfig{Ordering: record.OrderingKey})
 				f.Must(f.other.Triggers.Put(ctx, "z", "forward", trigger.Config{Topic: "link"}))
-				wantEqual(f.t, "before", series(f.scrape(), "z"), "forward=0 q=0")
+				wantEqual(f.t, "before", series(f.settle(), "z"), "forward=0 q=0")
 				tc.change(ctx, f)
 				f.Advance(time.Minute)
 				wantEqual(f.t, "after", series(f.scrape(), "z"), tc.want)
@@ -61,18 +60,18 @@ func TestAnUnusableDestinationOfAQuietTopicShowsAtTheNextScrape(t *testing.T) {
 }
 
 func TestQuietSubscribersStoreCalls(t *testing.T) {
-	simulate(t, system.Deps{}, func(f *fixture) {
+	simulateIndexed(t, system.Profile{}, func(f *fixture) {
 		f.create(numbered("a", 20)...)
-		f.scrape()
 		f.createQueues("dead")
 		f.other.CreateTopic("z", topics.Config{})
 		for _, name := range numbered("q", 70) {
 			f.createQueues(name)
 			f.subscribeQueue(name)
 		}
-		f.scrape()
+		f.settle()
+		f.send("q0000", 1) // traffic in a queue does not concern the topic that feeds it
 		f.Advance(15 * time.Second)
-		// One listing, an audit of 20 topics, and four records for each subscriber with its queue, in batches of 100.
-		wantEqual(f.t, "calls", f.Count(func() { f.scrape() }).Calls(), 1+20*5+3)
+		// One listing, an audit of 20 topics, the index, and a check of that queue.
+		wantEqual(f.t, "calls", f.Count(func() { f.scrape() }).Calls(), 1+20*5+1+5)
 	})
 }

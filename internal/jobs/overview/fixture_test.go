@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/overview"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -24,6 +26,29 @@ type fixture struct {
 func simulate(t *testing.T, deps system.Deps, test func(f *fixture)) {
 	t.Helper()
 	testsys.Simulate(t, deps, func(s *testsys.System) { test(&fixture{s, s.T.(*testing.T), s.NewProcess()}) })
+}
+
+// simulateIndexed is simulate with the activity index.
+func simulateIndexed(t *testing.T, profile system.Profile, test func(f *fixture)) {
+	t.Helper()
+	profile.ActivityIndex = true
+	simulate(t, system.Deps{Profile: profile}, func(f *fixture) {
+		f.Must(record.InitFormatLevel(t.Context(), f.Records, f.IDs))
+		test(f)
+	})
+}
+
+// withAndWithoutIndex runs a test with the activity index, and at a format level that does not allow it.
+func withAndWithoutIndex(t *testing.T, test func(f *fixture)) {
+	t.Helper()
+	t.Run("indexed", func(t *testing.T) { simulateIndexed(t, system.Profile{}, test) })
+	t.Run("not indexed", func(t *testing.T) { simulate(t, system.Deps{Profile: system.Profile{ActivityIndex: true}}, test) })
+}
+
+// settle lets the setup of the topics pass, and has them checked.
+func (f *fixture) settle() *overview.Scrape {
+	f.Advance(2 * time.Minute)
+	return f.scrape()
 }
 
 // create makes topics with the subscription s, through the other process.

@@ -19,7 +19,7 @@ const (
 	viewTTL       = time.Hour
 	pruneInterval = time.Minute
 
-	// concurrency is the number of topics or batches that a refresh reads at a time, unless calls are paid.
+	// concurrency is the number of topics that a refresh reads at a time, unless calls are paid.
 	concurrency = 4
 	// The services remember something about each topic that they read. Their topic cache, which saves only the repeated reads
 	// of a dead-letter topic, is emptied after cachedTopics checks. After checksPerServices they are replaced altogether.
@@ -32,6 +32,8 @@ const (
 	// Topics that are not quiet are checked at a rate of about checksPerSecond, but all are due after maxCheckInterval.
 	checksPerSecond  = 100
 	maxCheckInterval = 25 * time.Second
+	// Unless calls are paid, quiet topics that cannot be confirmed are all due after maxQuietInterval.
+	maxQuietInterval = 90 * time.Second
 	// watchedWithin is the age of its values up to which a topic counts as watched.
 	watchedWithin = 2 * time.Minute
 
@@ -57,30 +59,39 @@ type limits struct {
 	refill time.Duration
 	// interval is the minimum time between two checks of a row that is not known to have changed.
 	interval time.Duration
-	// quietInterval, if calls are paid, is the time in which at most quietTopicSeries quiet topics are checked.
-	quietInterval time.Duration
+	// quietChecksPerMinute is the rate at which quiet rows are checked if the activity index cannot confirm them.
+	quietChecksPerMinute int
+	// delayed bounds the delayed messages that a check counts in a topic.
+	delayed int
 }
 
 func pageLimits(paid bool) limits {
+	l := limits{subscriptions: maxSubscriptions, delayed: maxDelayed, quietChecksPerMinute: 60 * checksPerSecond, paid: paid}
 	if paid {
-		return limits{subscriptions: maxSubscriptions, paid: true, calls: 500, duration: 3 * time.Second, refill: 20 * time.Second, interval: 15 * time.Second}
+		l.calls, l.duration, l.refill, l.interval = 500, 3*time.Second, 20*time.Second, 15*time.Second
+	} else {
+		l.duration, l.refill, l.interval = time.Second, 2*time.Second, time.Second
 	}
-	return limits{subscriptions: maxSubscriptions, duration: time.Second, refill: 2 * time.Second, interval: time.Second}
+	return l
 }
 
 func scrapeLimits(paid bool) limits {
+	l := limits{subscriptions: maxSubscriptions, delayed: maxDelayed, quietChecksPerMinute: 60 * checksPerSecond, paid: paid, duration: 2 * time.Second}
 	if paid {
-		return limits{subscriptions: maxSubscriptions, paid: true, calls: 2_000, duration: 2 * time.Second, interval: time.Minute, quietInterval: time.Minute}
+		l.calls, l.interval, l.quietChecksPerMinute = 2_000, time.Minute, 1_000
 	}
-	return limits{subscriptions: maxSubscriptions, duration: 2 * time.Second}
+	return l
 }
 
-// intervals are the minimum times between two reads of a quiet topic's heads, and of its name and settings.
-type intervals struct{ heads, settings time.Duration }
-
-// intervals grow with each 1,000 names after the first. Settings take longest to decode, and their changes are usually
-// reported. Their limit makes them due at every scrape if that comes once a minute.
-func (v *view) intervals() intervals {
-	heads := time.Duration(max(0, v.pages-1)) * 2 * time.Second
-	return intervals{heads: min(heads, maxCheckInterval), settings: min(3*heads, 50*time.Second)}
+// watchLimits is the budget of the leader for one topic. No alarm needs the number of delayed messages.
+func watchLimits(paid bool) limits {
+	return limits{subscriptions: maxSubscriptions, paid: paid, duration: 2 * time.Second}
 }
+
+// confirmInterval is the minimum time between two confirmations of a quiet topic. It grows with each 1,000 names after the first.
+func (v *view) confirmInterval() time.Duration {
+	return min(time.Duration(max(0, v.pages-1))*2*time.Second, maxCheckInterval)
+}
+
+// listInterval is the minimum time between two listings. Its limit makes one due at every scrape if that comes once a minute.
+func (v *view) listInterval() time.Duration { return min(3*v.confirmInterval(), 50*time.Second) }

@@ -107,10 +107,10 @@ func (c *Cache) refreshForPage(v *view, f *filter) {
 	r.run(ctx, share(1.0/2), func(t *shownTopic, s *Subscription) bool { return uncheckedRows(t, s) && f.matches(t, s) })
 	r.run(ctx, share(1.0/3), r.paced(func(t *shownTopic, s *Subscription) bool { return rankOf(t, s).hasProblem() }))
 	onPage := r.rowsOnPage(f)
-	r.confirm(ctx, share(1.0/4), onPage, intervals{})
+	r.confirm(ctx, onPage, 0)
 	r.run(ctx, share(1.0/2), func(t *shownTopic, s *Subscription) bool { return r.needsCheck(t) && onPage(t, s) })
 	r.run(ctx, share(1), uncheckedRows)
-	r.confirm(ctx, share(1.0/2), allRows, v.intervals())
+	r.confirm(ctx, allRows, v.confirmInterval())
 	r.run(ctx, share(3.0/4), r.paced(allRows)) // the rest is for a change that comes before the budget has refilled
 	r.finishLater()
 

@@ -4,19 +4,18 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // refresh is one run of store calls for a view. Its creator holds the cache's semaphore.
 type refresh struct {
-	Services
-	cache *Cache
-	view  *view
+	*checker
+	view *view
 
 	round round
 
@@ -25,9 +24,8 @@ type refresh struct {
 	startCalls int64
 	// unfinished is set if the budget may have ended some work early.
 	unfinished bool
-	// err is the first error of a check.
-	err        error
-	firstError sync.Once
+	// index is nil until confirm has read it.
+	index activity.Snapshot
 	// shown is the buffer of snapshot.
 	shown []shownTopic
 }
@@ -47,7 +45,7 @@ func allRows(*shownTopic, *Subscription) bool { return true }
 func uncheckedRows(t *shownTopic, s *Subscription) bool { return t.checkOf(s).sequence == 0 }
 
 func changedRows(t *shownTopic, s *Subscription) bool {
-	return t.checkOf(s).sequence < t.changed || t.Name != t.listedName || t.lacksSubscriptions()
+	return t.checkOf(s).sequence < t.changed || t.Name != t.listedName || t.lacksSubscriptions() || t.delayedUncounted
 }
 
 // checkOf returns the last check of a row.
@@ -75,20 +73,13 @@ func (t *shownTopic) rows() []*Subscription {
 // so it must neither depend on that caller's scope nor fail because that caller has disconnected.
 func (c *Cache) startRefresh(ctx context.Context, v *view) (context.Context, func(), *refresh) {
 	c.prune()
-	if c.services == nil {
-		c.services = new(c.open())
-		c.checks.Store(0)
-	}
-	r := &refresh{Services: *c.services, cache: c, view: v, startedAt: c.clock()}
+	r := &refresh{checker: c.newChecker(v.limits), view: v, startedAt: c.clock()}
 	r.startCalls = r.Calls()
 	r.round = round{r.startedAt, r.nextSequence()}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	return ctx, func() {
 		cancel()
-		r.Topics.InvalidateAll()                                     // these services are not told of changes
-		if c.checks.Load() >= checksPerServices && !c.smallBudgets { // cached pages save paid calls
-			c.services = nil
-		}
+		r.Topics.InvalidateAll() // these services are not told of changes
 	}, r
 }
 
@@ -108,7 +99,7 @@ func (r *refresh) snapshot() []shownTopic {
 
 // spent returns the fraction of a full budget that the refresh has used, in calls or in time, whichever is greater.
 func (r *refresh) spent() float64 {
-	l := &r.view.limits
+	l := &r.limits
 	spent := r.cache.clock().Sub(r.startedAt).Seconds() / l.duration.Seconds()
 	if l.paid {
 		spent = max(spent, float64(r.Calls()-r.startCalls)/float64(l.calls))
@@ -127,7 +118,7 @@ func (r *refresh) listIfDue(ctx context.Context, perPage time.Duration) error {
 	c, v := r.cache, r.view
 	c.mu.Lock()
 	// A long listing is repeated less often, so that it leaves most of the budget to the checks.
-	interval := max(time.Duration(max(1, v.pages))*perPage, v.intervals().settings)
+	interval := max(time.Duration(max(1, v.pages))*perPage, v.listInterval())
 	due := v.listedSequence <= c.namesChanged || r.startedAt.Sub(v.listedAt) >= interval
 	c.mu.Unlock()
 	if !due {
@@ -159,7 +150,7 @@ func (r *refresh) listIfDue(ctx context.Context, perPage time.Duration) error {
 
 // hasElapsed reports whether both an interval and the view's interval had passed since a time when the round began.
 func (r *refresh) hasElapsed(since time.Time, interval time.Duration) bool {
-	return r.round.at.Sub(since) >= max(interval, r.view.limits.interval)
+	return r.round.at.Sub(since) >= max(interval, r.limits.interval)
 }
 
 // isDue reports whether a row may be checked: not twice in one round, and within the view's interval only after a
@@ -172,25 +163,27 @@ func (r *refresh) isDue(t *shownTopic, s *Subscription) bool {
 	return last.sequence < r.round.sequence && (r.hasElapsed(last.AttemptedAt, backoff) || changedRows(t, s))
 }
 
-// needsCheck reports whether only a check can renew a topic's values.
-func (r *refresh) needsCheck(t *shownTopic) bool { return t.quiet == nil || r.view.limits.paid }
-
 // paced narrows a selection to the rows that need a check, at intervals that grow with the number of such rows.
 func (r *refresh) paced(selected selector) selector {
-	var active, subscriptions int
+	var active, quiet int
 	shown := r.snapshot()
 	for i := range shown {
-		subscriptions += len(shown[i].Subscriptions)
-		if shown[i].quiet == nil && shown[i].sequence != 0 {
-			active += len(shown[i].rows())
+		switch t := &shown[i]; {
+		case t.sequence == 0 || !r.needsCheck(t):
+		case t.quiet:
+			quiet += len(t.rows())
+		default:
+			active += len(t.rows())
 		}
 	}
 	activeInterval := min(time.Duration(active/checksPerSecond)*time.Second, maxCheckInterval)
-	size := max(float64(len(shown))/quietTopicSeries, float64(subscriptions)/quietSubscriptionSeries)
-	quietInterval := time.Duration(size * float64(r.view.limits.quietInterval))
+	quietInterval := (time.Duration(quiet) * time.Minute / time.Duration(r.limits.quietChecksPerMinute)).Truncate(time.Second)
+	if !r.limits.paid {
+		quietInterval = min(quietInterval, maxQuietInterval)
+	}
 	return func(t *shownTopic, s *Subscription) bool {
 		interval := activeInterval
-		if t.quiet != nil {
+		if t.quiet {
 			interval = quietInterval
 		}
 		return (changedRows(t, s) || r.needsCheck(t) && r.hasElapsed(t.checkOf(s).AttemptedAt, interval)) && selected(t, s)
@@ -202,8 +195,10 @@ func (r *refresh) run(ctx context.Context, limit float64, selected selector) {
 	wanted := func(t *shownTopic, s *Subscription) bool { return selected(t, s) && r.isDue(t, s) }
 	candidates := r.candidates(wanted)
 	r.forEach(ctx, limit, len(candidates), func(i int) {
-		r.checkTopic(ctx, *candidates[i].topic, wanted, func() bool { return r.exhausted(ctx, limit) })
-		r.cache.checks.Add(1)
+		t := candidates[i].topic
+		if _, gone := r.checkTopic(ctx, *t, nil, wanted, func() bool { return r.exhausted(ctx, limit) }); gone {
+			r.unlist(t.ID) // deleted or renamed since the listing
+		}
 		if (i+1)%cachedTopics == 0 {
 			r.Topics.InvalidateAll()
 		}
@@ -245,7 +240,7 @@ func (r *refresh) exhausted(ctx context.Context, limit float64) bool {
 // forEach calls f for 0 to n-1, several at a time, until spent reaches limit.
 func (r *refresh) forEach(ctx context.Context, limit float64, n int, f func(int)) {
 	workers := concurrency
-	if r.view.limits.paid {
+	if r.limits.paid {
 		workers = 1 // each worker can overrun the budget
 	}
 	var started atomic.Int64
@@ -261,12 +256,6 @@ func (r *refresh) forEach(ctx context.Context, limit float64, n int, f func(int)
 	if n > 0 && r.exhausted(ctx, limit) {
 		r.unfinished = true
 	}
-}
-
-func (r *refresh) store(e *entry, t *Topic) {
-	r.cache.mu.Lock()
-	defer r.cache.mu.Unlock()
-	e.Topic = t
 }
 
 // unlist removes a topic from the view until a listing finds it again.

@@ -21,6 +21,8 @@ type Scrape struct {
 	Unwatched int
 	// Age is that of the stalest values.
 	Age time.Duration
+	// OldestClaimable is how long the oldest message that a claim could take had been visible at the check of its subscription.
+	OldestClaimable time.Duration
 	// Unbounded counts the non-empty topics that nothing limits, and UnboundedBytes what they store.
 	Unbounded      int
 	UnboundedBytes uint64
@@ -68,6 +70,9 @@ func (s *Scrape) count(t *shownTopic, now time.Time) {
 		check := t.checkOf(row)
 		failed = failed || check.Err != nil
 		watched = watched && now.Sub(check.ReadAt) <= watchedWithin
+		if row != nil && row.oldestClaimable != 0 {
+			s.OldestClaimable = max(s.OldestClaimable, row.ReadAt.Sub(row.oldestClaimable.Time()))
+		}
 		if !check.ReadAt.IsZero() {
 			s.Age = max(s.Age, now.Sub(check.ReadAt))
 		}

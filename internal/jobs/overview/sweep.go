@@ -6,7 +6,7 @@ import "context"
 func (r *refresh) sweep(ctx context.Context) {
 	budget := max(1, r.spent()+minBalance) // even a slow listing leaves time for some checks
 	r.run(ctx, r.share(budget, 3.0/4), uncheckedRows)
-	r.confirm(ctx, r.share(budget, 3.0/4), allRows, r.view.intervals())
+	r.confirm(ctx, allRows, r.view.confirmInterval())
 	r.run(ctx, budget, r.paced(allRows))
 	r.finishLater()
 }

@@ -54,9 +54,15 @@ type Topic struct {
 	hasDamagedSubscriptions bool
 	// unbounded is topics.Map.Unbounded.
 	unbounded bool
+	// quiet means that the last check found no backlog and no problem, and that no write is known to have followed.
+	quiet bool
+	// confirmable means that a quiet topic's values change only through writes that the activity index records.
+	confirmable bool
+	// delayedUncounted means that the last check has kept the earlier count of delayed messages.
+	delayedUncounted bool
 
-	// quiet is nil unless the topic was quiet at its last check, and no confirmation has failed since.
-	quiet *fingerprint
+	// changedAt is when a check last found other counts or problems than the one before.
+	changedAt queue.Millis
 	// activeAt is the last time at which the topic is known to have received a message or needed attention.
 	activeAt queue.Millis
 }
@@ -66,8 +72,9 @@ type Subscription struct {
 	Check
 	Name string
 	// Created distinguishes the subscription from an earlier one with the same name.
-	Created  queue.Millis
-	modified queue.Millis
+	Created queue.Millis
+	// oldestClaimable is as in backlog.Progress.
+	oldestClaimable queue.Millis
 
 	// Ready to HasOldest are as in backlog.Status.
 	Ready, InFlight, Delayed uint64
@@ -79,6 +86,8 @@ type Subscription struct {
 	unconfirmed bool
 	// drained means that the subscription has certainly finished every message.
 	drained bool
+	// dormant is the result of isDormant.
+	dormant bool
 	// Finished is the rate at which messages leave the subscription.
 	Finished Rate
 	// Problems have no Message and no Detail.
@@ -93,8 +102,9 @@ type Subscription struct {
 
 	deadLetterID   queue.TopicID
 	deadLetterName string
-	destinations   []destination
-	baseline       baseline
+	// dependsOn has the subjects of the activity index that can give the subscription a problem without changing it.
+	dependsOn []queue.TopicID
+	baseline  baseline
 }
 
 // redactedProblems are a subscription's problems without the name of another topic.
@@ -116,6 +126,14 @@ func (t *Topic) needsAttention() bool {
 	return t.Delayed > 0 || len(t.problems) > 0 || slices.ContainsFunc(t.Subscriptions, func(s *Subscription) bool {
 		return s.Ready+s.InFlight+s.Delayed > 0 || len(s.Problems) > 0
 	})
+}
+
+// dependsOn returns the dependencies of all subscriptions. It may repeat some.
+func (t *Topic) dependsOn() (all []queue.TopicID) {
+	for _, s := range t.Subscriptions {
+		all = append(all, s.dependsOn...)
+	}
+	return all
 }
 
 // withSubscriptions returns a copy of the topic with only its first n subscriptions.

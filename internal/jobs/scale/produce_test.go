@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -263,7 +264,7 @@ func TestPromotionSurvivesAChangeAtEachCall(t *testing.T) {
 		s.Advance(6 * time.Second)
 		s.store.calls, s.store.at, s.store.fault = 0, at, m
 		for attempt := range 4 {
-			_, next, err := s.Delay.PromoteAll(t.Context())
+			_, next, err := delaytest.PromoteAll(t.Context(), s.Delay)
 			if err == nil && next == 0 {
 				break
 			}

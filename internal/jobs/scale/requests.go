@@ -42,12 +42,8 @@ func (s *Service) requests(ctx context.Context, rep *Report) (watched []request,
 			case r.LastContention.Sub(r.Written) >= topics.SustainedThrottling:
 				throttled[topic] = append(throttled[topic], segment)
 			}
-		case *record.Occurrence:
-			rep.Scheduled = true
 		case *record.RedriveRequest:
 			redrives++
-		case *meta.Damaged:
-			rep.Scheduled = rep.Scheduled || record.KindAt(r.At) == meta.KindOccurrence
 		}
 	}
 	rep.Requests, rep.Redrives = max(rep.Requests, len(all)), redrives

@@ -19,9 +19,6 @@ import (
 type Report struct {
 	// Led is true if there were topics to rebalance and this process held the leader lease.
 	Led bool
-	// Scheduled is true if some topic has, or had, a schedule. Run learns this from its query for rebalance requests;
-	// running the schedules is up to the caller.
-	Scheduled bool
 	// Requests counts the topics that had a rebalance request during the run, whichever process leads.
 	Requests int
 	// Topics counts the topics examined, Splits and Merges the changes made, and Hot the hot slots reported.
@@ -31,6 +28,9 @@ type Report struct {
 	// Redrives counts the running redrives. Run learns this from the same query; running them is up to the caller.
 	Redrives int
 }
+
+// Pending reports whether the run has left topics or redrives for the next one.
+func (r Report) Pending() bool { return r.Requests > 0 || r.Redrives > 0 }
 
 // Run measures every watched topic once and makes the changes that its load calls for. If no topic is watched, it costs
 // one query. Any number of processes may call it concurrently: one leads, and the others report Led as false. When ctx

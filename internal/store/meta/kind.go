@@ -82,6 +82,7 @@ const (
 	KindRosterTimes      Kind = 73
 	KindGroupPosition    Kind = 74
 	KindGroupMembers     Kind = 75
+	KindActivity         Kind = 76
 )
 
 // kindNames appear in errors and metric labels, so they must not change.
@@ -140,6 +141,7 @@ var kindNames = [...]string{
 	KindOutboxCheckpoint: "outbox checkpoint",
 	KindGroupPosition:    "group position",
 	KindGroupMembers:     "group members",
+	KindActivity:         "activity",
 }
 
 // String returns the name of the kind.

@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/snsmsg"
 	"github.com/spillway-mq/spillway/internal/transport/sqsmsg"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 )
 
 // redrive runs a redrive of a queue to its end.
@@ -96,7 +97,7 @@ func TestSNSRedriveDeliversWhatAWorkingSubscriberGot(t *testing.T) {
 				for range 2 { // the messages fail again after the first redrive
 					f.dispatch("q")
 					time.Sleep(time.Minute)
-					f.Must(f.Delay.PromoteAll(f.ctx))
+					f.Must(delaytest.PromoteAll(f.ctx, f.Delay))
 					reasons, _, err := f.Redrive.Reasons(f.ctx, redrive.Listing{Topic: "dead", SourceTopic: snsTopic, SourceSubscription: "q"})
 					f.Must(err)
 					f.want("dead letters", fmt.Sprint(reasons[0].Messages, " ", reasons[0].Reason), "3 the queue does not exist")

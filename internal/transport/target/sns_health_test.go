@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
@@ -173,7 +174,7 @@ func TestSNSRedriveIsAdvisedWhileDeadLettersRemain(t *testing.T) {
 			problem := func() wire.Problem { return f.wantProblems("q", "warning dead_letters 2")[0] }
 			awaitDelay := func() {
 				time.Sleep(5 * time.Minute)
-				f.Must(f.Delay.PromoteAll(f.ctx))
+				f.Must(delaytest.PromoteAll(f.ctx, f.Delay))
 			}
 			f.wantAdvice(problem(), "Then redrive", "redrive")
 			awaitDelay()

@@ -21,6 +21,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -103,7 +104,7 @@ func (m *mix) runHour() {
 	hasLoad := weekly || today%7 == 3
 	switch {
 	case hour == 0 && hasLoad:
-		m.must(m.Delay.PromoteAll(ctx))
+		m.must(delaytest.PromoteAll(ctx, m.Delay))
 		m.sendMixedLifetimes()
 		if weekly {
 			m.sendWeekly()

@@ -12,7 +12,6 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/store/meta"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -256,9 +255,6 @@ func TestArchivedSegmentsAreRemoved(t *testing.T) {
 		fx.Must(fx.Compact.Run(t.Context()))
 	}
 	for _, item := range fx.Records.All() {
-		if item.Record.Key() == record.ActivityMarkerKey() { // it belongs to no topic
-			continue
-		}
 		switch item.Record.Kind() {
 		case meta.KindEvent, meta.KindLease, meta.KindTombstone, meta.KindRebalanceRequest:
 		default:

@@ -16,11 +16,13 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/teststore"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
@@ -174,7 +176,7 @@ func testDamagedDelayedEntry(t *testing.T) {
 		t.Errorf("the repair gave up %q, want %s", got, ids[4])
 	}
 	f.wantHealthy()
-	f.Must(f.Delay.ScanAll(t.Context()))
+	f.Must(f.Maintenance.Run(t.Context(), maintenance.Options{}))
 	if !f.Topic("orders").Topic.Closed() {
 		t.Error("the seal is incomplete after the repair")
 	}
@@ -365,7 +367,7 @@ func (f *damageFixture) fillWithEveryKind() (ofOrders []meta.Key) {
 // runJobs runs each background job once.
 func (f *damageFixture) runJobs() error {
 	ctx := f.t.Context()
-	_, delayErr := f.Delay.ScanAll(ctx)
+	_, _, delayErr := delaytest.PromoteAll(ctx, f.Delay)
 	_, scheduleErr := f.Schedules.Run(ctx)
 	_, scaleErr := f.Scale.Run(ctx)
 	_, compactErr := f.Compact.Run(ctx)

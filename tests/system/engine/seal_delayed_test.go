@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/pkg/batch"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 )
 
@@ -129,7 +130,7 @@ func TestSealRacesWithPromotion(t *testing.T) {
 				if first == "seal" {
 					must(slow(func() { fx.promoteAfter(0) }).Delay.Seal(ctx, "t", false))
 				} else {
-					_, _, err := slow(func() { must(fx.Topics.MarkSealed(ctx, "t", false)) }).Delay.PromoteAll(ctx)
+					_, _, err := delaytest.PromoteAll(ctx, slow(func() { must(fx.Topics.MarkSealed(ctx, "t", false)) }).Delay)
 					fx.wantCode(err, "")
 					fx.wantEqual("promoted", fx.Status("t").Messages, 8)
 					fx.seal()

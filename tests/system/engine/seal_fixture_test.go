@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -67,24 +68,19 @@ func (fx *sealFixture) processWith(plan *fault.Plan) *testsys.Process {
 }
 
 // countedProcess starts a process and caches a topic's map in it. The returned function checks the store calls that the
-// process has made since the previous check; anyCalls matches everything. On a profile with an activity marker, the
-// process's first write of the marker is not counted.
+// process has made since the previous check; anyCalls matches everything. The process does not maintain the
+// activity index, whose calls do not depend on the request.
 func (fx *sealFixture) countedProcess(name string) (*testsys.Process, func(want string)) {
 	plan := fault.NewPlan(fault.Options{})
-	p := fx.processWith(plan)
+	p := fx.NewProcess(testsys.WithMeta(fault.Meta(fx.Records, plan)), func(d *system.Deps) { d.Profile.ActivityIndex = false })
 	must(p.Topics.Open(fx.T.Context(), name))
 	seen := len(plan.Calls())
-	markerDue := testsys.Profile(fx.T).ActivityMarker
 	return p, func(want string) {
 		fx.T.Helper()
 		counts := make(map[string]int)
 		for _, c := range plan.Calls()[seen:] {
 			op, _, _ := strings.Cut(c.Op, " (")
 			seen++
-			if markerDue && op == "put progress" {
-				markerDue = false
-				continue
-			}
 			counts[op]++
 		}
 		var got []string
@@ -191,7 +187,7 @@ func (fx *sealFixture) split(p *testsys.Process, seg *record.Segment) error {
 // promoteAfter waits, and then runs the scheduled promotion of all topics.
 func (fx *sealFixture) promoteAfter(after time.Duration) {
 	time.Sleep(after)
-	_, _, err := fx.Delay.PromoteAll(fx.T.Context())
+	_, _, err := delaytest.PromoteAll(fx.T.Context(), fx.Delay)
 	fx.wantCode(err, "")
 }
 

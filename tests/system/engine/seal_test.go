@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/spillway-mq/spillway/internal/engine/delay"
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/logread"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -84,18 +84,20 @@ func TestSealSurvivesEachFault_Slow(t *testing.T) {
 	}
 }
 
-// A single process finishes a failed seal without waiting for its next rescan, even if the topic was renamed.
-func TestDueTrackerFinishesAFailedSeal(t *testing.T) {
+// A single process finishes a failed seal without waiting for its next visit, even if the topic was renamed.
+func TestTimerFinishesAFailedSeal(t *testing.T) {
 	withSealFixture(t, func(ctx context.Context, fx *sealFixture) {
 		fx.create("before", 1)
-		tracker := delay.NewDueTracker()
+		timers := new(activity.Timers)
 		plan := fault.NewPlan(fault.Options{}, fault.Rule{Op: "seal", Nth: 1, Fault: fault.FailBefore})
-		p := fx.NewProcess(testsys.WithMeta(fault.Meta(fx.Records, plan)), func(d *system.Deps) { d.DueTracker = tracker })
+		p := fx.NewProcess(testsys.WithMeta(fault.Meta(fx.Records, plan)), func(d *system.Deps) { d.Timers = timers })
 		_, err := p.Delay.Seal(ctx, "before", false)
 		fx.wantCode(err, queue.CodeOutcomeUnknown)
 		must(fx.Topics.Rename(ctx, "before", "t", false))
 		time.Sleep(11 * time.Second)
-		must(p.Delay.PromoteDue(ctx, tracker))
+		for topic := range timers.TakeDue(fx.Millis()) {
+			fx.Must(p.Maintenance.Promote(ctx, "", topic))
+		}
 		fx.wantSealed(0)
 	})
 }

@@ -18,10 +18,10 @@ import (
 )
 
 // countCalls runs do in a new process, which has empty caches, and returns the number of its metadata store calls.
-// The process writes no activity marker, which costs one call a minute however many requests there are.
+// The process does not maintain the activity index, whose calls do not depend on the request.
 func (fx *streamFixture) countCalls(do func()) int64 {
 	counts, first := meter.New(), fx.Process
-	fx.Restart(testsys.WithMeta(counts.Meta(fx.Records)), func(d *system.Deps) { d.Profile.ActivityMarker = false })
+	fx.Restart(testsys.WithMeta(counts.Meta(fx.Records)), func(d *system.Deps) { d.Profile.ActivityIndex = false })
 	do()
 	fx.Process = first
 	fx.Advance(time.Minute)

@@ -16,6 +16,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
@@ -127,7 +128,7 @@ func TestPurgeRacesWithPromotion(t *testing.T) {
 		}
 		go func() {
 			for ; ctx.Err() == nil; time.Sleep(step) {
-				_, _, _ = other.Delay.PromoteAll(ctx)
+				_, _, _ = delaytest.PromoteAll(ctx, other.Delay)
 			}
 		}()
 		synctest.Wait()
@@ -151,7 +152,7 @@ func TestPurgeRemovesDelayedMessages(t *testing.T) {
 		old := fx.listDelayed("q")
 		fx.Must(fx.Delay.Edit(ctx, "q", old[0].ID, edit))
 		fx.Advance(time.Minute)
-		fx.Must(fx.Delay.PromoteAll(ctx)) // removes the entry from before the edit
+		fx.Must(delaytest.PromoteAll(ctx, fx.Delay)) // removes the entry from before the edit
 		fx.Must(fx.Delay.Purge(ctx, "q"))
 		for _, m := range old {
 			fx.wantError(errOf(fx.Delay.Edit(ctx, "q", m.ID, edit)), queue.CodeDelayedNotFound, "")
@@ -218,7 +219,7 @@ func TestDeleteEmptyRejectsNonEmptyTopics(t *testing.T) {
 	late := fx.processOn(beforeIndexRead{fx.Records, record.DelayedPK(fx.Status("q").ID(), 0), func() {
 		fx.reshape("q", 0)
 		fx.Advance(time.Hour)
-		fx.Must(fx.Delay.PromoteAll(ctx))
+		fx.Must(delaytest.PromoteAll(ctx, fx.Delay))
 	}})
 	fx.wantError(late.Topics.DeleteEmpty(ctx, "q"), queue.CodeTopicNotEmpty, "stored")
 }

@@ -28,6 +28,8 @@ import (
 //
 // The result has the head after the append, and the offset of Refs[0].
 type Append struct {
+	// Topic is the segment's topic. It is not stored, but listeners need it unless Refs is empty.
+	Topic   queue.TopicID
 	Segment queue.SegmentID
 	Epoch   queue.Epoch
 	// FenceEpoch is the writer's fence epoch. It becomes the head's, so a former writer cannot append after a newer

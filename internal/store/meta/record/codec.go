@@ -272,6 +272,7 @@ var kinds = [...]kindSpec{
 	meta.KindRosterTimes:      {newRecord[RosterTimes], FormatFailover},
 	meta.KindGroupPosition:    {newRecord[GroupPosition], FormatFailover},
 	meta.KindGroupMembers:     {newRecord[GroupMembers], FormatFailover},
+	meta.KindActivity:         {newRecord[Activity], FormatActivityIndex},
 }
 
 func newRecord[T any, P interface {

@@ -32,6 +32,8 @@ const (
 	FormatFailover FormatLevel = 7
 	// FormatPendingAppends also allows the pending appends of cursor groups.
 	FormatPendingAppends FormatLevel = 8
+	// FormatActivityIndex is the same level. It also allows the activity index, which every writer then maintains.
+	FormatActivityIndex = FormatPendingAppends
 
 	// FormatLatest is the highest level that this program can read.
 	FormatLatest = FormatPendingAppends

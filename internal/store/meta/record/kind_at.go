@@ -66,6 +66,7 @@ var keyPatterns = [...]keyPattern{
 	{ClusterPK, peerSecretSK, meta.KindPeerSecret},
 	{signingKeyPK, "", meta.KindSigningKey},
 	{LossReportPK, "", meta.KindLossReport},
+	{ActivityPK, "", meta.KindActivity},
 	{outboxPK, "", meta.KindOutboxCheckpoint},
 }
 

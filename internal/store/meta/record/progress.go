@@ -7,8 +7,9 @@ import (
 
 // Progress is the position of a sweep that takes several runs.
 //
-// Four unrelated singleton records are stored in the same form, under reserved names: the rename marker, the activity
-// marker, the creation marker and the bucket ownership. Use their accessors below instead of the fields.
+// Three unrelated singleton records are stored in the same form, under reserved names: the rename marker, the creation
+// marker and the bucket ownership. Use their accessors below instead of the fields. The name "appended" must not be reused,
+// because earlier versions store a marker under it.
 type Progress struct {
 	Name string `json:"name"`
 	// After is where the sweep continues, and Again is when it starts over.
@@ -22,7 +23,6 @@ const ProgressPK = "w/progress"
 // The reserved names of Progress records.
 const (
 	renameMarkerName    = "renames"
-	activityMarkerName  = "appended"
 	creationMarkerName  = "topic-created"
 	bucketOwnershipName = "bucket"
 )
@@ -46,16 +46,6 @@ func RenameMarkerKey() meta.Key { return ProgressKey(renameMarkerName) }
 // CreationMarker returns the record that a token with a limited number of topics replaces when it creates one. The token's
 // count of its topics is valid while the marker's version has not changed.
 func CreationMarker() *Progress { return &Progress{Name: creationMarkerName} }
-
-// ActivityMarker returns the record that says that messages were appended, or a topic was managed, at about the given
-// time.
-func ActivityMarker(at queue.Millis) *Progress { return &Progress{Name: activityMarkerName, Again: at} }
-
-// ActivityMarkerKey returns the key of the activity marker.
-func ActivityMarkerKey() meta.Key { return ProgressKey(activityMarkerName) }
-
-// LastActivity returns the time in an activity marker.
-func (p *Progress) LastActivity() queue.Millis { return p.Again }
 
 // BucketOwnership identifies the bucket that belongs to the table.
 type BucketOwnership struct {

@@ -68,8 +68,8 @@ func (s *Schedule) Due() *Occurrence {
 
 // Occurrence is a schedule's entry in the index of due times. It is written in the same transaction as the schedule.
 //
-// The zero value is a marker that is stored with the rebalance requests, which the leader reads anyway. If the marker
-// is missing, no schedule was ever created.
+// The zero value is a marker that is stored with the rebalance requests. Without it, the leader function of an earlier version
+// runs no schedules.
 type Occurrence struct {
 	At        queue.Millis  `json:"at"`
 	Topic     queue.TopicID `json:"topic"`

@@ -3,6 +3,9 @@ package record
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"time"
+
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // Step is one step of sealing a topic or of changing its fencing token (docs/internals/decisions/0038). Any process may
@@ -21,6 +24,17 @@ const (
 	// StepSealHeads seals all heads.
 	StepSealHeads Step = "close"
 )
+
+// takeOverAfter is how long a pending step is left to the request that began it.
+const takeOverAfter = 10 * time.Second
+
+// TakeOverAt returns when another process should continue the pending step, or 0 if there is none.
+func (t *Topic) TakeOverAt() queue.Millis {
+	if t.Pending == "" {
+		return 0
+	}
+	return t.Modified.Add(takeOverAfter)
+}
 
 // HeadFenceEpoch returns the fence epoch that the topic's heads have once no step is pending. It is one above
 // FenceEpoch in a sealed topic. Producers append with FenceEpoch, so only promotion can still append there.

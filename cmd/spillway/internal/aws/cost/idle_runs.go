@@ -8,12 +8,15 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/emf"
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
-	"github.com/spillway-mq/spillway/internal/jobs/idle"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
+	"github.com/spillway-mq/spillway/internal/jobs/scale"
 	"github.com/spillway-mq/spillway/internal/store/bucketowner"
+	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 const (
@@ -151,22 +154,20 @@ func idleDeployment(ctx context.Context) (*simulation, error) {
 
 // tick takes the steps of a scheduled run of the leader function.
 func (f *function) tick(ctx context.Context, s Stack, log *runLog) error {
-	var found idle.Findings
-	skipped, err := f.Idle.Tick(ctx, func(pass *idle.Findings) error {
-		var scaleErr, ageErr, judgeErr, delayErr error
-		found.Scale, scaleErr = f.Scale.Run(ctx)
-		found.Ages, ageErr = f.MessageAge.Measure(ctx)
-		found.Judged, judgeErr = f.Judge.Run(ctx, found.Ages.States, pass.Marker)
-		found.Delayed, delayErr = f.Delay.ScanAll(ctx)
-		*pass = found
-		return errors.Join(scaleErr, ageErr, judgeErr, delayErr, f.Triggers.Tick(ctx))
-	})
-	if err == nil && !skipped && s.EssentialAlarms {
-		_, err = f.Compact.Overdue(ctx, 0)
-	}
+	var scaled scale.Report
+	report, err := f.Maintenance.Run(ctx, maintenance.Options{CheckInterval: 30 * time.Second, Jobs: map[queue.TopicID]maintenance.Job{
+		activity.Schedules: func(ctx context.Context) (queue.Millis, error) {
+			report, err := f.Schedules.Tick(ctx)
+			return report.Next, err
+		},
+		activity.Requests: func(ctx context.Context) (_ queue.Millis, err error) {
+			scaled, err = f.Scale.Run(ctx)
+			return 0, err
+		},
+	}})
 	return errors.Join(err,
-		log.write(emf.Run{Part: true, What: emf.Changed, Done: found.Scale.Splits + found.Scale.Merges}),
-		log.write(emf.Run{What: emf.Promoted, Done: found.Delayed.Promoted, Age: f.MessageAge.Ages().Oldest, HasAge: true}))
+		log.write(emf.Run{Part: true, What: emf.Changed, Done: scaled.Splits + scaled.Merges}),
+		log.write(emf.Run{What: emf.Promoted, Done: report.Promoted, Age: f.Overview.Summary().Oldest, HasAge: true}))
 }
 
 // compactorRun takes the steps of a run of the compactor function.

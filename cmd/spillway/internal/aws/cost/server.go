@@ -9,6 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/engine/consume"
 	"github.com/spillway-mq/spillway/internal/jobs"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/store/lease"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -124,9 +125,10 @@ func backgroundPerSecond(ctx context.Context, w Workload) (backgroundJobs, longP
 		run   func(*function) error
 	}{
 		{jobs.RenewInterval, &backgroundJobs, func(*function) error { return leader.Commit(ctx, leader.Value()) }},
-		{jobs.ScaleIdleInterval, &backgroundJobs, func(f *function) error { _, err := f.Scale.Run(ctx); return err }},
-		{jobs.FleetScanInterval, &backgroundJobs, func(f *function) error { _, _, err := f.Delay.PromoteAll(ctx); return err }},
-		{jobs.FleetScanInterval, &backgroundJobs, func(f *function) error { _, err := f.Schedules.Run(ctx); return err }},
+		{jobs.FleetInterval, &backgroundJobs, func(f *function) error {
+			_, err := f.Maintenance.Run(ctx, maintenance.Options{CheckInterval: jobs.FleetInterval})
+			return err
+		}},
 		{jobs.CompactInterval, &backgroundJobs, func(f *function) error { _, err := f.Compact.Run(ctx); return err }},
 		{jobs.SweepInterval, &backgroundJobs, func(f *function) error { _, err := f.Compact.Sweep(ctx); return err }},
 		{longPoll * time.Second / longPollReads * time.Duration(w.Segments), &longPolls, func(*function) error {

@@ -9,7 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/jobs/overview"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -47,12 +49,12 @@ func series(s *overview.Scrape, topic string) string {
 }
 
 func TestQuietTopicsStoreCalls(t *testing.T) {
-	simulate(t, system.Deps{}, func(f *fixture) {
+	simulateIndexed(t, system.Profile{}, func(f *fixture) {
 		f.create(numbered("t", 120)...)
-		f.scrape()
+		f.settle()
 		f.Advance(15 * time.Second)
-		// One listing, an audit of 20 topics, and three records for each of the other 100.
-		wantEqual(f.t, "calls", f.Count(func() { wantEqual(f.t, "age", f.scrape().Age, 0) }).Calls(), 1+20*5+3)
+		// One listing, an audit of 20 topics, and the index.
+		wantEqual(f.t, "calls", f.Count(func() { wantEqual(f.t, "age", f.scrape().Age, 0) }).Calls(), 1+20*5+1)
 		for _, r := range f.page(all).Rows {
 			wantEqual(f.t, "rates", show(r.ProduceRate)+" "+show(r.FinishRate), "0 0")
 		}
@@ -74,9 +76,8 @@ func TestUnreportedChangesOfAQuietTopicShowAtTheNextScrape(t *testing.T) {
 		"delayed message":      {func(_ context.Context, f *fixture) { f.send("delaying", 1) }, "s=0delayed=1"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, system.Deps{}, func(f *fixture) {
+			withAndWithoutIndex(t, func(f *fixture) {
 				f.create(numbered("a", 20)...) // these take up the audit
-				f.scrape()
 				f.other.CreateTopic("dead", topics.Config{})
 				f.other.CreateTopic("delaying", topics.Config{DefaultDelay: 10 * time.Minute})
 				for _, topic := range []string{"y", "z"} {
@@ -85,7 +86,7 @@ func TestUnreportedChangesOfAQuietTopicShowAtTheNextScrape(t *testing.T) {
 				}
 				f.send("z", 1)
 				f.finish("z", 1)
-				wantEqual(f.t, "before", series(f.scrape(), "z"), "s=0")
+				wantEqual(f.t, "before", series(f.settle(), "z"), "s=0")
 				tc.change(f.t.Context(), f)
 				f.Advance(time.Minute)
 				after := f.scrape()
@@ -93,6 +94,50 @@ func TestUnreportedChangesOfAQuietTopicShowAtTheNextScrape(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A server that is asked rarely cannot rely on the index, because the leader may have deleted an entry in between.
+func TestQuietTopicIsCheckedAfterALongPause(t *testing.T) {
+	simulateIndexed(t, system.Profile{}, func(f *fixture) {
+		f.create(append(numbered("a", 20), "z")...) // the first take up the audit
+		f.settle()
+		f.send("z", 1)
+		f.finish("z", 1)
+		f.Advance(3 * time.Minute)
+		f.Must(f.other.Maintenance.Run(f.t.Context(), maintenance.Options{}))
+		index, err := f.Activity.Read(f.t.Context())
+		f.Must(err)
+		wantEqual(f.t, "entries", len(index), 0)
+		wantEqual(f.t, "stored messages", f.scrape().Topics[20].Stored, 1)
+	})
+}
+
+// The index has no entry for the setup of a topic.
+func TestSubscriptionOfANewTopicShowsAtTheNextScrape(t *testing.T) {
+	simulateIndexed(t, system.Profile{}, func(f *fixture) {
+		f.create(numbered("a", 20)...) // these take up the audit
+		f.settle()
+		f.other.CreateTopic("z", topics.Config{})
+		f.scrape()
+		f.other.Subscribe("z", "s", topics.SubscriptionConfig{})
+		f.Advance(15 * time.Second)
+		wantEqual(f.t, "series", series(f.scrape(), "z"), "s=0")
+	})
+}
+
+func TestScrapeHasTheAgeOfTheOldestClaimableMessage(t *testing.T) {
+	withAndWithoutIndex(t, func(f *fixture) {
+		f.create("a", "b")
+		f.send("a", 1)
+		f.Advance(time.Minute)
+		f.send("b", 1)
+		wantEqual(f.t, "age", f.settle().OldestClaimable, 3*time.Minute)
+		f.other.Claim("a", "s", 1) // for 30 seconds
+		f.Advance(10 * time.Second)
+		wantEqual(f.t, "age while the oldest is in flight", f.scrape().OldestClaimable, 130*time.Second)
+		f.Advance(50 * time.Second)
+		wantEqual(f.t, "age after its claim has expired", f.scrape().OldestClaimable, 4*time.Minute)
+	})
 }
 
 func TestATopicThatCannotBeReadIsUnwatched(t *testing.T) {
@@ -177,8 +222,9 @@ func liveHeap() int64 {
 
 // Another process makes all changes, and none is reported. A store call takes at least a millisecond.
 func TestTenThousandQueuesAreWatched_Slow(t *testing.T) {
-	simulate(t, system.Deps{}, func(f *fixture) {
+	simulateIndexed(t, system.Profile{}, func(f *fixture) {
 		f.create(numbered("t", 10_000)...)
+		f.Advance(activity.NewTopicTime)
 		for i, interval := range []time.Duration{15 * time.Second, time.Minute} {
 			stop := f.restartAsServer(time.Millisecond)
 			var last *overview.Scrape
@@ -196,8 +242,8 @@ func TestTenThousandQueuesAreWatched_Slow(t *testing.T) {
 			last = nil
 			bytes := liveHeap() - before
 			f.t.Logf("scrapes every %v: %d store calls a minute, %d bytes", interval, calls, bytes)
-			// Up to two scrapes audit 20 topics and read the other heads. Names and settings are read once. A few batches are not full.
-			if least := min(2, int64(time.Minute/interval))*(100+100) + 10 + 200; calls < least || calls > least+15 {
+			// Up to two scrapes audit 20 topics and read the index. The names are read once.
+			if least := min(2, int64(time.Minute/interval))*(100+1) + 10; calls < least || calls > least+15 {
 				f.t.Errorf("got %d store calls in a minute, want about %d", calls, least)
 			}
 			if bytes > 10<<20 { // the garbage collector doubles this
@@ -222,7 +268,6 @@ func TestTenThousandQueuesAreWatched_Slow(t *testing.T) {
 			stop()
 		}
 
-		f.Must(record.RaiseFormatLevel(f.t.Context(), f.Records, f.IDs, record.FormatAdvisory))
 		// The console polls a server that nobody has asked before.
 		defer f.restartAsServer(time.Millisecond)()
 		for _, topic := range []string{"t9999", "t9998"} {
@@ -240,7 +285,19 @@ func TestTenThousandQueuesAreWatched_Slow(t *testing.T) {
 	})
 }
 
-// Where calls are paid, more quiet topics are checked less often instead of costing more.
+func TestPaidScrapesConfirmQuietTopics(t *testing.T) {
+	simulateIndexed(t, system.AWSProcess(), func(f *fixture) {
+		f.create(numbered("t", 300)...)
+		f.settle()
+		f.Advance(time.Minute)
+		f.WantOps("a scrape", "query 1, query name 1", func() { wantEqual(f.t, "age", f.scrape().Age, 0) })
+		f.send("t0299", 1)
+		f.Advance(time.Minute)
+		wantEqual(f.t, "the last topic", series(f.scrape(), "t0299"), "s=1 no_consumer")
+	})
+}
+
+// Where calls are paid and there is no index, more quiet topics are checked less often instead of costing more.
 func TestPaidScrapesCheckAThousandQuietTopicsAMinute_Slow(t *testing.T) {
 	simulate(t, system.Deps{Profile: system.AWSProcess()}, func(f *fixture) {
 		f.create(numbered("t", 2_000)...)
@@ -251,7 +308,7 @@ func TestPaidScrapesCheckAThousandQuietTopicsAMinute_Slow(t *testing.T) {
 			}
 		}
 		twoMinutes()
-		wantEqual(f.t, "calls", f.Count(twoMinutes).Calls(), 2_000*5+12*2)
+		wantEqual(f.t, "calls", f.Count(twoMinutes).Calls(), 2_000*5+12*2+3) // with the names, and the format level
 		f.send("t1999", 1)
 		twoMinutes()
 		wantEqual(f.t, "the last topic", series(f.scrape(), "t1999"), "s=1 no_consumer")

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	stack "github.com/spillway-mq/spillway/internal/aws/event"
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
 // alarmed is an account whose leader writes its metrics to log.
@@ -20,9 +19,6 @@ type alarmed struct {
 
 func inAlarmedAccount(t *testing.T, test func(t *testing.T, a *alarmed)) {
 	inAccount(t, func(t *testing.T, account *account) {
-		if err := record.RaiseFormatLevel(t.Context(), account.deps.Meta, account.deps.IDs, record.FormatDiagnostics); err != nil {
-			t.Fatal(err)
-		}
 		a := &alarmed{account: account}
 		a.recycleLeader()
 		test(t, a)
@@ -108,12 +104,12 @@ func TestDismissingALossEndsTheAlarm(t *testing.T) {
 		a.want(a.consume, "PUT /subscriptions/s", "{}", "201 ")
 		a.wantBreaches(".")
 		a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
-		a.wantBreaches("..xxxxxxxxxx")
+		a.wantBreaches("xxxxxxxxxxxx")
 		if err := a.consume.System.Diagnose.Dismiss(a.t.Context(), "orders", "s", "dropped"); err != nil {
 			a.t.Fatal(err)
 		}
 		a.wantBreaches("..........")
-		a.wantTicks(3, nil, map[string]int64{"get progress": 3})
+		a.wantTicks(3, nil, map[string]int64{"query": 3})
 	})
 }
 
@@ -162,20 +158,19 @@ func TestDeletedQueueOfAnSNSSubscriptionIsAnError(t *testing.T) {
 	})
 }
 
-func TestOldDeadLettersCostOneReadPerTick(t *testing.T) {
+// The dead-letter topic and its source, which has a warning, are checked every ten minutes.
+func TestOldDeadLettersStoreCalls(t *testing.T) {
 	inAlarmedAccount(t, func(t *testing.T, a *alarmed) {
 		a.holdDeadLetters("{}")
-		a.wantBreaches("..........")
-		a.wantTicks(50, nil, map[string]int64{"get progress": 50, "get": 50}) // the cursor does not exist
+		a.wantBreaches(strings.Repeat(".", 124)) // until after a scan
+		a.wantTicks(30, nil, map[string]int64{
+			"query activity": 30, "query": 2, "query topic": 9, "get all head": 6, "get head": 12, "get cursor": 3, "get": 12, "put activity": 6,
+		})
 		a.log.Reset()
 		a.tick(nil)
-		if got := metricsIn(t, &a.log); !strings.Contains(got, fmt.Sprint("OldestMessageAge=", 61*60)) {
-			t.Errorf("a skipped tick wrote %s, want the age of the dead letters", got)
+		if got := metricsIn(t, &a.log); !strings.Contains(got, fmt.Sprint("OldestMessageAge=", 155*60)) {
+			t.Errorf("a tick wrote %s, want the age of the dead letters", got)
 		}
-		// The hourly pass reads both topics, and diagnoses nothing.
-		a.wantTicks(10, nil, map[string]int64{
-			"get progress": 10, "get": 10, "get head": 2, "get name": 1, "query": 1, "query name": 2, "query topic": 2,
-		})
 	})
 }
 
@@ -186,7 +181,7 @@ func TestIdleLeaderNoticesAHungHandlerOfDeadLetters(t *testing.T) {
 		a.holdDeadLetters("{}")
 		a.wantBreaches("..........")
 		call(t, a.consume, event("POST", "/v1/topics/dead/subscriptions/s/claims", `{"max_messages":2,"visibility_timeout":3600}`, nil))
-		a.wantBreaches("...xxx")
+		a.wantBreaches("..xxxx")
 	})
 }
 

@@ -32,7 +32,7 @@ func (a *account) storeCalls(f func()) map[string]int64 {
 	return calls
 }
 
-// settle runs ticks until a leader without work skips them, and has made the extra pass of a new instance.
+// settle runs ticks until the entries of recent writes have left the activity index.
 func (a *account) settle(triggers []stack.Trigger) {
 	for range 7 {
 		a.tick(triggers)
@@ -96,37 +96,50 @@ func (a *account) startBroken(function string, out io.Writer, fails func(meta.Ke
 	return a.start(function, out)
 }
 
-func isMarker(key meta.Key) bool { return key == record.ActivityMarkerKey() }
+func inIndex(key meta.Key) bool { return key.PK == record.ActivityPK }
 
-func TestIdleTickReadsOneRecord(t *testing.T) {
+// The index is read once in each tick, and the compactor's work once in 15.
+func TestIdleTickStoreCalls(t *testing.T) {
 	for _, n := range []int{1, 12} {
 		inAccount(t, func(t *testing.T, a *account) {
+			a.tick(nil)
 			var triggers []stack.Trigger
 			for i := range n {
 				triggers = append(triggers, billing(10)[0])
 				triggers[i].Topic += strings.Repeat("x", i)
 			}
-			a.env = map[string]string{"SPILLWAY_PROBLEM_METRIC": "true"}
-			a.leader = a.start("leader", io.Discard)
 			a.tick(triggers)
 			a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
 			a.want(a.leader, "PUT /schedules/daily", `{"interval":86400}`, "201 ")
 			a.settle(triggers)
 			a.hasHandled(1)
-			a.wantTicks(50, triggers, map[string]int64{"get progress": 50})
+			idle := map[string]int64{"query activity": 45, "query": 3} // the schedule has an entry
+			a.wantTicks(45, triggers, idle)
 
-			// The hourly pass, which also applies the triggers again, writes nothing either.
+			// The hourly scan writes only its position.
 			before := a.counts.Snapshot()
-			a.settle(triggers)
-			if hourly := a.counts.Snapshot().Sub(before); hourly.Total().WriteUnits != 0 || hourly.Row("query topic").Calls == 0 {
-				t.Errorf("the hourly pass made these calls:\n%v", hourly)
+			for range 15 {
+				a.tick(triggers)
 			}
-			a.wantTicks(50, triggers, map[string]int64{"get progress": 50})
+			if hourly := a.counts.Snapshot().Sub(before); hourly.Total().WriteUnits != 1 || hourly.Row("query topic").Calls < int64(n) {
+				t.Errorf("the hourly scan made these calls:\n%v", hourly)
+			}
 
 			a.leader = a.start("leader", io.Discard)
 			a.tick(triggers)
-			a.wantTicks(4, triggers, map[string]int64{"get progress": 4})
+			a.wantTicks(45, triggers, idle)
 		})
+	}
+}
+
+func (a *account) clearIndex() {
+	for entry, err := range meta.Records[*record.Activity](a.t.Context(), a.deps.Meta, meta.Range{PK: record.ActivityPK}) {
+		if err == nil {
+			_, err = a.deps.Meta.Apply(a.t.Context(), meta.Delete{Key: entry.Key(), Kind: entry.Kind()})
+		}
+		if err != nil {
+			a.t.Fatal(err)
+		}
 	}
 }
 
@@ -166,14 +179,16 @@ func TestIdleLeaderNoticesWorkOnTime(t *testing.T) {
 				call(a.t, a.consume, event("POST", "/v1/topics/dead/redrive", `{"to":"orders"}`, nil))
 			}, ticks: 1,
 		},
-		"a message without the marker, in the hourly pass": {
+		"a message that the index lacks, in the hourly scan": {
 			change: func(a *account) {
-				a.want(a.startBroken("produce", io.Discard, isMarker), "POST /messages", message, `id":`)
-			}, ticks: 57,
+				a.want(a.produce, "POST /messages", message, `id":`)
+				a.clearIndex()
+			}, ticks: 51,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inAccount(t, func(t *testing.T, a *account) {
+				a.tick(nil)
 				a.want(a.leader, "PUT ", `{"delays":"allowed","max_delay":86400}`, "201 ")
 				a.tick(billing(10))
 				if c.before != nil {
@@ -197,8 +212,8 @@ func TestIdleLeaderNoticesWorkOnTime(t *testing.T) {
 	}
 }
 
-// A process that has written the marker does not write it again for a minute, even if a pass comes in between.
-func TestIdleLeaderWaitsForWritesThatShareAMarker(t *testing.T) {
+// A process that has written an entry does not write it again for a while, even if a tick comes in between.
+func TestLeaderWaitsForWritesThatShareAnEntry(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		inAccount(t, func(t *testing.T, a *account) {
 			a.settle(billing(10))
@@ -208,7 +223,7 @@ func TestIdleLeaderWaitsForWritesThatShareAMarker(t *testing.T) {
 				a.leader = a.start("leader", io.Discard)
 			}
 			for range 2 {
-				time.Sleep(10 * time.Second)
+				time.Sleep(5 * time.Second)
 				if err := a.leader.Run(t.Context(), stack.Leader{Source: stack.Tick}); err != nil {
 					t.Fatal(err)
 				}
@@ -220,11 +235,11 @@ func TestIdleLeaderWaitsForWritesThatShareAMarker(t *testing.T) {
 	}
 }
 
-func TestTopicThatExpectsDelayedMessagesCostsOneQuery(t *testing.T) {
+func TestTopicThatExpectsDelayedMessagesCostsNothing(t *testing.T) {
 	inAccount(t, func(_ *testing.T, a *account) {
 		a.want(a.leader, "PUT ", `{"default_delay":60}`, "201 ")
 		a.settle(nil)
-		a.wantTicks(10, nil, map[string]int64{"get progress": 10, "query": 10})
+		a.wantTicks(5, nil, map[string]int64{"query": 5})
 	})
 }
 
@@ -246,20 +261,20 @@ func TestQuietSegmentsAreMergedBeforeTheLeaderIsIdle(t *testing.T) {
 		if n := len(open().Open); n != 1 {
 			t.Errorf("%d segments are open, want 1", n)
 		}
-		a.wantTicks(3, nil, map[string]int64{"get progress": 3})
+		a.wantTicks(3, nil, map[string]int64{"query": 3})
 	})
 }
 
-func TestChangeFailsWithoutTheMarker(t *testing.T) {
+func TestChangeFailsWithoutItsEntry(t *testing.T) {
 	inAccount(t, func(_ *testing.T, a *account) {
 		a.want(a.leader, "PUT ", "{}", "201 ")
-		a.want(a.startBroken("leader", io.Discard, isMarker), "PUT /schedules/s", `{"interval":60}`, "503 ")
+		a.want(a.startBroken("leader", io.Discard, inIndex), "PUT /schedules/s", `{"interval":60}`, "503 ")
 		a.want(a.leader, "GET /schedules/s", "", "404 ")
 	})
 }
 
-// A pass that could not read something must be repeated, whichever read failed.
-func TestFailedPassDoesNotMakeTheLeaderIdle(t *testing.T) {
+// A tick that could not read something must be repeated, whichever call failed.
+func TestFailedTickDoesNotMakeTheLeaderIdle(t *testing.T) {
 	for failing, failed := int64(1), true; failed; failing++ {
 		inAccount(t, func(t *testing.T, a *account) {
 			a.tick(billing(10))
@@ -278,33 +293,8 @@ func TestFailedPassDoesNotMakeTheLeaderIdle(t *testing.T) {
 	}
 }
 
-// During a stack update, a function of an earlier release can change a topic without writing the marker.
-func TestNewLeaderRepeatsItsPassAfterFiveMinutes(t *testing.T) {
-	inAccount(t, func(t *testing.T, a *account) {
-		a.settle(billing(10))
-		a.leader = a.start("leader", io.Discard)
-		a.tick(nil)
-		a.deps.Meta = markerIgnored{a.deps.Meta}
-		earlier := a.start("consume", io.Discard)
-		a.want(earlier, "PUT /schedules/s", `{"interval":270}`, "201 ")
-		a.wantTicks(4, nil, map[string]int64{"get progress": 4})
-		a.tick(nil)
-		a.hasHandled(1)
-	})
-}
-
-// markerIgnored drops the writes of the activity marker.
-type markerIgnored struct{ meta.Store }
-
-func (s markerIgnored) Apply(ctx context.Context, op meta.Op) (meta.Result, error) {
-	if isMarker(op.Target()) {
-		return meta.Result{}, nil
-	}
-	return s.Store.Apply(ctx, op)
-}
-
 // The alarms of the standard stack expect the same metrics from every tick.
-func TestSkippedTickWritesTheMetricsOfAPass(t *testing.T) {
+func TestIdleTickWritesTheMetricsOfABusyOne(t *testing.T) {
 	inAccount(t, func(t *testing.T, a *account) {
 		var log bytes.Buffer
 		a.env = map[string]string{"SPILLWAY_AGES": "orders/billing"}
@@ -312,10 +302,36 @@ func TestSkippedTickWritesTheMetricsOfAPass(t *testing.T) {
 		a.want(a.consume, "PUT ", "{}", "201 ")
 		time.Sleep(time.Hour)
 		a.tick(nil)
-		pass := metricsIn(t, &log)
-		a.wantTicks(1, nil, map[string]int64{"get progress": 1})
-		if skipped := metricsIn(t, &log); skipped != pass || !strings.Contains(pass, "Runs=1") {
-			t.Errorf("a skipped tick wrote %s, and a pass %s", skipped, pass)
+		busy := metricsIn(t, &log)
+		a.settle(nil)
+		log.Reset()
+		a.wantTicks(1, nil, map[string]int64{"query": 1})
+		if idle := metricsIn(t, &log); idle != busy || !strings.Contains(busy, "Runs=1") {
+			t.Errorf("an idle tick wrote %s, and a busy one %s", idle, busy)
+		}
+	})
+}
+
+// The standard stack has no metric Problems, so its alarm is that for the leader's failures.
+func TestOverdueWorkFailsTheTick(t *testing.T) {
+	inAccount(t, func(t *testing.T, a *account) {
+		a.want(a.consume, "PUT ", "{}", "201 ")
+		a.settle(nil)
+		a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
+		leader := a.startBroken("leader", io.Discard, func(key meta.Key) bool { return strings.HasPrefix(key.PK, "t/") })
+		for minute := 1; minute <= 15; minute++ {
+			time.Sleep(time.Minute)
+			err := leader.Run(t.Context(), stack.Leader{Source: stack.Tick})
+			if overdue := err != nil && strings.Contains(err.Error(), "background work is overdue"); overdue != (minute == 15) {
+				t.Fatalf("minute %d: %v", minute, err)
+			}
+		}
+		if got := call(t, a.consume, event("GET", "/v1/overview", "", nil)); !strings.Contains(got.Body, `"work_overdue"`) {
+			t.Errorf("the overview lacks the problem: %s", got.Body)
+		}
+		a.tick(nil)
+		if got := call(t, a.consume, event("GET", "/v1/overview", "", nil)); strings.Contains(got.Body, `"work_overdue"`) {
+			t.Errorf("the problem remains after a working leader has caught up: %s", got.Body)
 		}
 	})
 }

@@ -1,0 +1,86 @@
+package maintenance_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/engine/produce"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/tests/support/fault"
+	"github.com/spillway-mq/spillway/tests/support/testsys"
+)
+
+// missWork gives the last topic a message for its trigger, of which the index knows nothing.
+func (f *fixture) missWork() {
+	f.create("z")
+	f.addTrigger("z")
+	f.Send("z", produce.Message{})
+	f.clearIndex()
+}
+
+// Every tick has a new leader. The next pass begins an hour after the fixture's first, and takes 25 topics in five minutes.
+func TestScanRepairsTheIndex(t *testing.T) {
+	simulate(t, record.FormatActivityIndex, func(f *fixture) {
+		f.create(numbered(100)...)
+		f.missWork()
+		wantEqual(f.t, "ticks", f.ticksUntil(200, func() bool { f.newLeader(); return f.woken["z"] }), 60+4*5)
+		wantEqual(f.t, "entries", len(f.index()), 1)
+	})
+}
+
+func TestScanOfManyTopicsEndsInTime_Slow(t *testing.T) {
+	simulate(t, record.FormatActivityIndex, func(f *fixture) {
+		f.create(numbered(20_000)...)
+		f.missWork()
+		f.Advance(time.Hour)
+		f.ticksUntil(int(maintenance.PassTime/time.Minute), func() bool { return f.woken["z"] })
+	})
+}
+
+// The leader fails at any step of the passes after the raise. Once they are complete, only the index can find the message.
+func TestRaisePutsExistingWorkIntoTheIndex(t *testing.T) {
+	fault.EachStep(t, func(t *testing.T, plan *fault.Plan) {
+		simulate(t, record.FormatFailover, func(f *fixture) {
+			f.create("a", "b")
+			f.sendIn("b", 30*time.Minute)
+			f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatActivityIndex))
+			f.newLeader(testsys.WithFaults(plan))
+			for range 2 {
+				_, _ = f.tryTick()
+			}
+			f.newLeader()
+			f.ticks(3)
+			f.newLeader()
+			f.tick()
+			f.WantOps("a tick", "query activity 1", func() { f.tick() })
+			wantEqual(f.t, "ticks", f.ticksUntil(30, func() bool { return f.Status("b").Messages == 1 }), 23)
+		})
+	})
+}
+
+// A process notices the raise only after some seconds.
+func TestWriteJustAfterTheRaiseIsFound(t *testing.T) {
+	simulate(t, record.FormatFailover, func(f *fixture) {
+		f.create("a")
+		f.Advance(55 * time.Second)
+		f.Send("a", produce.Message{})
+		f.drain("a")
+		f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatActivityIndex))
+		f.tick()
+		f.sendIn("a", 10*time.Minute)
+		wantEqual(f.t, "entries", len(f.index()), 0)
+		wantEqual(f.t, "ticks", f.ticksUntil(30, func() bool { return f.Status("a").Messages == 2 }), 10)
+	})
+}
+
+func TestScanThatStandsInForTheIndexReportsThatItIsTooSlow(t *testing.T) {
+	simulate(t, record.FormatFailover, func(f *fixture) {
+		f.create(numbered(200)...)
+		f.options.Budget = 1500 * time.Millisecond
+		f.newLeader(testsys.WithMeta(slowStore{f.Meta, time.Second}))
+		f.ticks(15)
+		wantEqual(f.t, "overdue", fmt.Sprint(f.tick().Overdue), "[repair_scan]")
+	})
+}
