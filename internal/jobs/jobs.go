@@ -181,9 +181,12 @@ func (w *Worker) promoteDue(ctx context.Context) {
 func (w *Worker) compactLoop(ctx context.Context) {
 	var lastRepack, lastSweep time.Time
 	for sleep(ctx, CompactInterval) {
-		if _, err := w.Compact.Run(ctx); err != nil && ctx.Err() == nil {
+		// A backlog that never ends must not starve repacking and the sweeps. The next run continues it.
+		run, cancel := context.WithTimeout(ctx, compact.RepackInterval)
+		if _, err := w.Compact.Run(run); err != nil && run.Err() == nil {
 			w.Logger.Warn("compact", "error", err)
 		}
+		cancel()
 		if time.Since(lastRepack) >= compact.RepackInterval {
 			if err := w.Compact.Repack(ctx); err != nil && ctx.Err() == nil {
 				w.Logger.Warn("repack", "error", err)

@@ -9,6 +9,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
@@ -78,8 +79,14 @@ func TestStoreCallsOfTenThousandQuietQueues_Slow(t *testing.T) {
 		calls := p.callsOf(func() { time.Sleep(time.Hour) })
 		all, writes := float64(calls.Calls())/3600, float64(writesIn(calls))/3600
 		t.Logf("%.1f calls and %.2f writes a second:\n%v", all, writes, calls)
-		if all > 15 || writes > 0.65 {
-			t.Error("want at most 15 calls and 0.65 writes a second")
+		// The leader checks each of the 500 queues with a message about 40 times, with 8 calls, and renews its entry 6 times.
+		if all > 50 || writes > 1.7 {
+			t.Error("want at most 50 calls and 1.7 writes a second")
+		}
+		for op, want := range map[string]int64{"put retention work": 1000, "query segment": 1000, "query retention work": 0} {
+			if got := calls.Ops(op); got != want {
+				t.Errorf("%s: %d ops, want %d: one pass scheduled, one round of repacking and no pass for each message", op, got, want)
+			}
 		}
 	})
 }
@@ -103,14 +110,15 @@ func TestCompactorStoreCallsForQuietQueues(t *testing.T) {
 		var run, repack meter.Snapshot
 		for range 3 {
 			time.Sleep(5 * time.Minute)
+			must(p.Maintenance.Run(ctx, maintenance.Options{}))
 			run = p.callsOf(func() { must(p.Compact.Run(ctx)) })
 			repack = p.callsOf(func() { must(nil, p.Compact.Repack(ctx)) })
 		}
-		if run.Calls() != 7+4 {
-			t.Errorf("want 7 pages of work and 4 batches for a run:\n%v", run)
+		if run.Calls() != 1 {
+			t.Errorf("want one query for a run:\n%v", run)
 		}
-		if repack.Calls() != 3+2 {
-			t.Errorf("want 3 pages of names and work and 2 batches for repacking:\n%v", repack)
+		if repack.Calls() != 0 {
+			t.Errorf("want no call for repacking:\n%v", repack)
 		}
 		time.Sleep(3 * time.Hour)
 		if sweep := p.callsOf(func() { must(p.Compact.Sweep(ctx)) }); writesIn(sweep) != 2+2 {
@@ -119,9 +127,11 @@ func TestCompactorStoreCallsForQuietQueues(t *testing.T) {
 	})
 }
 
-// The compactor skips the passes of a quiet queue, but not the one that can drop its message.
+// A queue has no pass until it can drop its message. The leader notices a late ack at its next check, within three minutes.
 func TestQuietQueueDropsItsMessageInTheNextRun(t *testing.T) {
-	for name, ackAfter := range map[string]time.Duration{"it becomes old enough": 0, "it is acknowledged": 90 * time.Minute} {
+	for name, tc := range map[string]struct{ ackAfter, noticed time.Duration }{
+		"it becomes old enough": {}, "it is acknowledged": {90 * time.Minute, 3 * time.Minute},
+	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				fleet := newFleet(t, 2)
@@ -129,14 +139,14 @@ func TestQuietQueueDropsItsMessageInTheNextRun(t *testing.T) {
 				p, topic := fleet[1], queueName(0)
 				p.createQueues(t, 1)
 				p.send(t, topic)
-				time.Sleep(ackAfter)
+				time.Sleep(tc.ackAfter)
 				p.consumeOne(t, topic)
-				time.Sleep(time.Hour - ackAfter)
+				time.Sleep(time.Hour - tc.ackAfter)
 				for _, want := range []uint64{1, 0} {
 					if st, err := p.Topics.Status(t.Context(), topic); err != nil || st.Bytes != want {
 						t.Fatalf("%d bytes are stored, want %d: %v", st.Bytes, want, err)
 					}
-					time.Sleep(jobs.CompactInterval)
+					time.Sleep(tc.noticed + jobs.CompactInterval)
 				}
 			})
 		})

@@ -298,7 +298,7 @@ func New(d Deps) *System {
 		Meta: d.Meta, Blob: d.Blob, Lease: lease.New(d.Meta, d.IDs, d.Clock), IDs: d.IDs, Clock: d.Clock, Logger: d.Logger,
 		Log:    segment.New(segment.Deps{Meta: d.Meta, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, CacheBytes: compactCacheBytes}),
 		OnDrop: d.Dropped, NewFileWriter: d.Files, Tuning: d.Compact, SaveCalls: d.Profile.SaveCompactorCalls, Payloads: payloads,
-		Disk: d.Disk, InUse: s.InUse, RemovePurged: s.Delay.RemovePurged,
+		Disk: d.Disk, InUse: s.InUse, RemovePurged: s.Delay.RemovePurged, Activity: s.Activity,
 	})
 	s.stores = fsck.Deps{
 		Meta: groups.Store, Blob: d.Blob, IDs: d.IDs, Clock: d.Clock, Compactor: s.Compact, Payloads: payloads, OrphanDelay: s.Compact.OrphanDelay(),

@@ -249,7 +249,7 @@ func (p *promotion) onCommitted(ctx context.Context, c *chunk, results []meta.Re
 	p.countAndSignal(c)
 	for i := range results {
 		if head, ok := results[i].Item.Record.(*record.Head); ok {
-			p.service.Topics.ObserveCommit(ctx, p.topic, head, results[i].Offset)
+			p.service.Topics.ObserveCommit(ctx, p.topic, head)
 		}
 	}
 	due = due[c.entries:]

@@ -153,7 +153,7 @@ func (a appender) newCommit(w segmentWrite, producer *record.Sequence) segment.C
 
 // observeLoad passes what an append has shown of a segment's load to the topics service, which may request a split.
 func (a appender) observeLoad(ctx context.Context, done segment.Committed) {
-	a.Topics.ObserveCommit(ctx, a.topic, done.Head, done.Offset)
+	a.Topics.ObserveCommit(ctx, a.topic, done.Head)
 }
 
 func (a *attempt) reportThrottling(ctx context.Context, cause error) {

@@ -100,7 +100,7 @@ func (a appender) appendAtomically(ctx context.Context, writes []segmentWrite) e
 		if done.Count != countMessages(writes[i].parts) {
 			return errSequenceReused(a.topic.Name)
 		}
-		a.Topics.ObserveCommit(ctx, a.topic, done.Head, done.Offset)
+		a.Topics.ObserveCommit(ctx, a.topic, done.Head)
 		a.recordAppended(writes[i], done)
 	}
 	return err

@@ -212,7 +212,7 @@ func (b *Prepared) onCommitted(ctx context.Context, results []meta.Result) (err 
 	}
 	for _, result := range results {
 		if head, ok := result.Item.Record.(*record.Head); ok {
-			a.Topics.ObserveCommit(ctx, a.topic, head, result.Offset)
+			a.Topics.ObserveCommit(ctx, a.topic, head)
 		}
 	}
 	return err

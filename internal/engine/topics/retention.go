@@ -26,8 +26,8 @@ func (s *Service) readRetained(ctx context.Context, m *Map) (*record.Retained, m
 	return r, meta.At(version), err
 }
 
-// firstRetentionDelay is when a new topic without a retention age gets its first retention pass, unless a commit
-// requests one earlier.
+// firstRetentionDelay is when a new topic without a retention age gets its first retention pass, unless the leader
+// schedules one earlier.
 const firstRetentionDelay = time.Hour
 
 // retentionWork returns an op that schedules a retention pass for a topic.
@@ -39,13 +39,6 @@ func (s *Service) retentionWork(id queue.TopicID, due queue.Millis) meta.Op {
 func overSizeLimit(m *Map, head *record.Head) bool {
 	limit := m.Topic.Config.Retention.Bytes
 	return limit > 0 && m.VisibleHead(head).RetainedBytes() > uint64(limit+limit/10)
-}
-
-// refilled reports whether a commit, whose first message is at offset first, went to an empty segment. The compactor
-// rarely checks an empty topic, so the commit has to request a pass.
-func refilled(m *Map, head *record.Head, first queue.Offset) bool {
-	r := m.Topic.Config.Retention
-	return (r.Bytes > 0 || r.Consumed > 0) && m.VisibleHead(head).Start == first
 }
 
 // requestRetention schedules a retention pass for the compactor's next run. Its writes are rate-limited per topic.

@@ -63,14 +63,13 @@ func (p Policy) Score(r record.Rate) float64 {
 	return score
 }
 
-// ObserveCommit inspects the head that a commit returned; first is the offset of the commit's first message. It
-// requests a rebalance if the load exceeds the target, and a retention pass if the
-// topic's retention has new work. Otherwise it makes no store call.
-func (s *Service) ObserveCommit(ctx context.Context, m *Map, head *record.Head, first queue.Offset) {
+// ObserveCommit inspects the head that a commit returned. It requests a rebalance if the load exceeds the target, and a
+// retention pass if the segment exceeds the topic's size limit. Otherwise it makes no store call.
+func (s *Service) ObserveCommit(ctx context.Context, m *Map, head *record.Head) {
 	if head != nil && s.Policy(m).overTarget(head) {
 		s.RequestRebalance(ctx, m, false)
 	}
-	if head != nil && (overSizeLimit(m, head) || refilled(m, head, first)) {
+	if head != nil && overSizeLimit(m, head) {
 		s.requestRetention(ctx, m)
 	}
 }

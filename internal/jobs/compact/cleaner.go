@@ -312,6 +312,7 @@ func (c *cleaner) cleanSegment(ctx context.Context, seg *record.Segment) (wait t
 				pass.Unread = cleaned.lastDropped + 1
 				return c.idleInterval(), false, nil
 			}
+			c.touch(ctx, c.topic.ID)
 			if done, err := c.apply(ctx, &held, cleaned); err != nil || !done {
 				return time.Minute, false, err
 			}

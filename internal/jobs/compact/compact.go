@@ -9,6 +9,7 @@
 //   - record.Garbage: gc.go
 //   - record.Removal: removal.go
 //
+// [Service.Visit] tells the compactor which topics have changed, so that it needs no periodic work for the others.
 // rewrite.go has the protocol by which pages get new refs, and sweep*.go and trace.go find what crashed requests left behind.
 // reclaim.go processes the same records early, with a short grace period, while a data folder is short of space.
 //
@@ -38,6 +39,7 @@
 package compact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -47,6 +49,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/inuse"
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/store/blob"
@@ -89,6 +92,8 @@ const (
 type Deps struct {
 	Meta meta.Store
 	Blob blob.Store
+	// Activity defaults to an index that is never enabled.
+	Activity *activity.Index
 	// Log reads the batches to merge. Each is read only once, so Log should have its own cache that keeps nothing.
 	Log    *segment.Log
 	Lease  *lease.Keeper
@@ -117,10 +122,7 @@ type Deps struct {
 // Service is a compactor. It is safe for concurrent use, and any number of them may work on the same stores.
 type Service struct {
 	Deps
-	// repacked is the result of the last call of Repack, or nil. It is never modified.
-	repacked atomic.Pointer[repackState]
-	// quiet has the retention passes that the next run may skip, or is nil.
-	quiet atomic.Pointer[quietPasses]
+	repacks repackQueue
 	// orphanDelay is how much longer than orphanAge the sweep waits before it checks a batch or payload record.
 	orphanDelay time.Duration
 	// unfinishedStep is the step of the orphan sweep that the next call of Sweep continues, or nil.
@@ -133,6 +135,7 @@ type Service struct {
 // New returns a Service.
 func New(d Deps) *Service {
 	d.Tuning = d.withDefaults()
+	d.Activity = cmp.Or(d.Activity, activity.New(activity.Deps{}))
 	s := &Service{Deps: d}
 	if d.SaveCalls {
 		s.orphanDelay = overdueAge
@@ -190,9 +193,8 @@ func (s *Service) runOnce(ctx context.Context) (Report, error) {
 	due := s.horizon(s.Clock.Millis())
 	state := &runState{
 		merged: map[queue.SegmentID]bool{}, retained: map[queue.TopicID]bool{}, cleaned: map[queue.TopicID]bool{},
-		listNeeded: map[string]bool{}, quiet: s.takeQuietPasses(ctx),
+		listNeeded: map[string]bool{},
 	}
-	defer s.quiet.Store(&state.quiet)
 	dueWork := meta.Range{PK: record.WorkPK(0), To: record.WorkSK(due+1, ""), Limit: workLimit, IncludeDamaged: true}
 	for item, err := range meta.Items(ctx, s.Meta, dueWork) {
 		if err == nil && !s.hasTime(ctx) {
@@ -233,7 +235,6 @@ type runState struct {
 	// listNeeded.
 	intentPending bool
 	listNeeded    map[string]bool
-	quiet         quietPasses
 	pacer         pacer
 }
 
@@ -261,7 +262,8 @@ func (s *Service) process(ctx context.Context, item *meta.Item, state *runState)
 		}
 		return Report{Deleted: n}, err
 	case *record.RetentionWork:
-		return s.retainUnlessQuiet(ctx, r, state)
+		s.pace(ctx, &state.pacer)
+		return s.newRetentionPass().execute(ctx, r.Topic, r)
 	case *record.Removal:
 		n, err := s.continueRemoval(ctx, r, item.Version)
 		return Report{Removed: n}, err

@@ -19,6 +19,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/segment"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/lib/parquet"
 	"github.com/spillway-mq/spillway/internal/store/blob"
 	"github.com/spillway-mq/spillway/internal/store/blob/blobtest"
@@ -47,6 +48,24 @@ func newFixture(t *testing.T) *fixture {
 	stores := teststore.New(t, teststore.Options{Tick: true})
 	deps := system.Deps{Meta: stores.Records, Blob: blobtest.Checked(t, stores.Objects), Profile: system.Profile{PayloadTTL: true}}
 	return &fixture{System: testsys.New(stores, deps), targetBytes: 60_000}
+}
+
+// newIndexedFixture returns a fixture at the latest format level, where the leader visits only what the activity index names.
+func newIndexedFixture(t *testing.T, profile system.Profile) *fixture {
+	stores := teststore.New(t, teststore.Options{Tick: true})
+	stores.Must(record.InitFormatLevel(t.Context(), stores.Records, stores.IDs))
+	return &fixture{System: testsys.New(stores, system.Deps{Profile: profile}), targetBytes: 60_000, paidRequests: profile.SaveCompactorCalls}
+}
+
+// leaderOf returns a function that runs a new leader's maintenance, which tells the given compactor of the topics that it visits.
+func (f *fixture) leaderOf(s *compact.Service) func() {
+	deps := f.Maintenance.Deps
+	deps.Compact = s
+	leader := maintenance.New(deps)
+	return func() {
+		f.T.Helper()
+		f.Must(leader.Run(f.T.Context(), maintenance.Options{CheckInterval: 30 * time.Second}))
+	}
 }
 
 // withMeter counts the store calls of a process.
@@ -80,7 +99,7 @@ func (f *fixture) tunedCompactor(m meta.Store, b blob.Store, tuning compact.Tuni
 		Logger:        slog.New(slog.DiscardHandler),
 		Log:           segment.New(segment.Deps{Meta: m, Blob: b, IDs: f.IDs, Clock: f.Now, CacheBytes: 1 << 20}),
 		NewFileWriter: func(w io.Writer) compact.FileWriter { return parquet.NewWriter(w) },
-		Tuning:        tuning, SaveCalls: f.paidRequests,
+		Tuning:        tuning, SaveCalls: f.paidRequests, Activity: f.Activity,
 	})
 }
 

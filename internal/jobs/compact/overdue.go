@@ -16,9 +16,12 @@ func (s *Service) Overdue(ctx context.Context, longerThan time.Duration) (bool, 
 		if err != nil {
 			return false, err
 		}
-		// The record of a topic that gets a retention pass in every run is moved only once in activeInterval.
-		if work, ok := item.Record.(*record.RetentionWork); !ok || work.Due < due.Add(-activeInterval) {
+		// An earlier version moves the record of a topic that gets a retention pass in every run only once an hour.
+		if work, ok := item.Record.(*record.RetentionWork); !ok || work.Due < due.Add(-time.Hour) {
 			return true, nil
+		}
+		if indexed, err := s.Activity.Enabled(ctx); indexed || err != nil {
+			return indexed, err
 		}
 	}
 	return false, nil

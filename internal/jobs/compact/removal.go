@@ -37,6 +37,7 @@ func (s *Service) continueRemoval(ctx context.Context, removal *record.Removal, 
 		return 0, r.completeDeletion(ctx)
 	}
 	if r.removal.HeldByForks {
+		s.requestRepack(removal.Topic) // a deleted topic gets no visits, so this replaces a request that a restart has lost
 		topic, _, err := meta.Fetch[*record.Topic](ctx, r.Meta, record.TopicKey(removal.Topic))
 		if ignoreNotFound(err) != nil {
 			return 0, err
@@ -122,6 +123,7 @@ func (r *removalPass) completeDeletion(ctx context.Context) error {
 	now := r.Clock.Millis()
 	wakeups := r.lineage.WakeAncestors(now, r.IDs)
 	if r.forked {
+		r.requestRepack(r.removal.Topic)
 		work := &record.RetentionWork{Due: now.Add(queue.GracePeriod), Topic: r.removal.Topic}
 		wakeups = append(wakeups, meta.Put{Record: work, Version: meta.NewVersion(r.IDs)})
 	}
@@ -341,6 +343,7 @@ func (r *removalPass) shorten(d *record.Delayed, version meta.Version, refs []re
 func (r *removalPass) finish(ctx context.Context) error {
 	if topic := r.removal.Topic; r.removal.Subscription == "" {
 		r.removedPurges.Delete(topic)
+		r.repacks.forget(topic)
 		for _, pk := range []string{record.TopicPK(topic), record.ArchivePK(topic)} {
 			if err := r.deleteSegments(ctx, pk); err != nil {
 				return err

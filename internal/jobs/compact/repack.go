@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
+	"sync"
 
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -17,20 +17,82 @@ import (
 // prevents that with one rule: a message is copied out of its object unless all messages of that object are readable in
 // the same segment, or wait in the same delayed entry (docs/internals/decisions/0076).
 //
-// repack_quiet.go skips unchanged topics, repack_scan.go finds the refs that break the rule, and repack_copy.go and
+// Only topics that have changed are checked. repack_scan.go finds the refs that break the rule, and repack_copy.go and
 // repack_delayed.go copy their messages.
 
 // RepackInterval is the interval between calls of Repack. A tail that one call rolls is old enough for the next.
 const RepackInterval = queue.CompactAge
 
-// repackState is what Repack keeps between calls. Losing it costs one scan of all pages.
-type repackState map[queue.TopicID]repackedTopic
+// repackQueue has the topics that Repack has checked or must check. A topic that it has yet to finish stays in the activity
+// index, so losing the queue costs only one scan of the pages of each topic that is visited again.
+type repackQueue struct {
+	mu     sync.Mutex // guards topics and its values
+	topics map[queue.TopicID]*repackedTopic
+}
 
 type repackedTopic struct {
-	// segments includes all segments of the topic while it has this epoch.
-	epoch    queue.Epoch
-	segments []queue.SegmentID
-	progress map[queue.SegmentID]repackProgress
+	// pending is set if the topic needs a check. attempted is when the last one began, and finished when the last one that
+	// left nothing to do began.
+	pending             bool
+	attempted, finished queue.Millis
+	progress            map[queue.SegmentID]repackProgress
+}
+
+// update calls f with a topic's state, which it creates if necessary.
+func (q *repackQueue) update(id queue.TopicID, f func(*repackedTopic)) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.topics == nil {
+		q.topics = make(map[queue.TopicID]*repackedTopic)
+	}
+	if q.topics[id] == nil {
+		q.topics[id] = &repackedTopic{}
+	}
+	f(q.topics[id])
+}
+
+func (q *repackQueue) forget(id queue.TopicID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.topics, id)
+}
+
+// pending returns the topics that need a check, those that have waited longest first.
+func (q *repackQueue) pending() (ids []queue.TopicID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for id, t := range q.topics {
+		if t.pending {
+			ids = append(ids, id)
+		}
+	}
+	slices.SortFunc(ids, func(a, b queue.TopicID) int {
+		return cmp.Or(cmp.Compare(q.topics[a].attempted, q.topics[b].attempted), cmp.Compare(a, b))
+	})
+	return ids
+}
+
+func (s *Service) requestRepack(id queue.TopicID) {
+	if !s.SaveCalls {
+		s.repacks.update(id, func(t *repackedTopic) { t.pending = true })
+	}
+}
+
+// visitRepack requests a check of a topic that may have changed since its last one. It returns when to look for the result.
+func (s *Service) visitRepack(st TopicState) (next queue.Millis) {
+	written := st.Archived > 0 || st.Topic.EverDelayed() || slices.ContainsFunc(st.Heads(), func(h *record.Head) bool { return h.Next > 0 })
+	if s.SaveCalls || !written {
+		return 0
+	}
+	now := s.Clock.Millis()
+	s.repacks.update(st.ID(), func(t *repackedTopic) {
+		clockSetBack := t.finished > now.Add(queue.ClockSlack)
+		t.pending = t.pending || t.finished <= st.ChangedUntil || clockSetBack
+		if t.pending {
+			next = now.Add(RepackInterval)
+		}
+	})
+	return next
 }
 
 // repackProgress says that the refs below next followed the rule while the segment had these readable ranges.
@@ -40,96 +102,69 @@ type repackProgress struct {
 }
 
 // Repack copies messages out of the objects that they share with messages of a different lifetime, so that those objects
-// can be deleted. It does nothing where requests are paid. It does not stop at a failure, and returns all errors joined.
+// can be deleted. It checks the topics that Visit has reported, and does nothing where requests are paid. It does not stop at
+// a failure, and returns all errors joined.
 func (s *Service) Repack(ctx context.Context) error {
-	if s.SaveCalls {
-		return nil
-	}
-	ids, err := s.topicsWithMessages(ctx)
-	if err != nil {
-		return err
-	}
 	var errs []error
-	before := *cmp.Or(s.repacked.Load(), &repackState{})
-	topics := make(repackState, len(ids))
-	for _, id := range ids {
-		topics[id] = before[id]
-	}
 	var p pacer
-	for batch := range slices.Chunk(ids, meta.MaxGetKeys) {
-		unchanged := s.unchangedTopics(ctx, batch, topics, &p)
-		for _, id := range batch {
-			topic, state := unchanged[id], topics[id]
-			if topic != nil && !topic.EverDelayed() || !s.hasTime(ctx) {
-				continue
-			}
-			s.pace(ctx, &p)
-			if topic != nil && !topic.NeedsPromotion(s.Clock.Millis()) { // otherwise the heads must be read after the entries
-				err = s.repackDelayed(ctx, topic)
+	for _, id := range s.repacks.pending() {
+		if !s.hasTime(ctx) {
+			break
+		}
+		s.pace(ctx, &p)
+		began := s.Clock.Millis()
+		var progress map[queue.SegmentID]repackProgress
+		// A request that arrives during the check sets pending again.
+		s.repacks.update(id, func(t *repackedTopic) { t.pending, t.attempted, progress = false, began, t.progress })
+		progress, done, err := s.repackTopic(ctx, id, progress)
+		s.repacks.update(id, func(t *repackedTopic) {
+			t.progress = progress
+			if done && err == nil {
+				t.finished = began
 			} else {
-				state.progress, err = s.repackTopic(ctx, id, state.progress)
-				topics[id] = state
+				t.pending = true
 			}
-			if err != nil {
-				errs = append(errs, fmt.Errorf("repack topic %s: %w", id, err))
-			}
+		})
+		if err != nil {
+			errs = append(errs, fmt.Errorf("repack topic %s: %w", id, err))
 		}
 	}
-	s.repacked.Store(&topics)
 	return errors.Join(errs...)
 }
 
-// topicsWithMessages lists the named topics, and the deleted ones, which forks may read. Unlike a search for orphans, it
-// may miss a topic that is damaged or being renamed.
-func (s *Service) topicsWithMessages(ctx context.Context) ([]queue.TopicID, error) {
-	ids := make(map[queue.TopicID]bool)
-	for _, pk := range []string{record.NamespacePK, record.WorkPK(0)} {
-		for item, err := range meta.Items(ctx, s.Meta, meta.Range{PK: pk, Limit: listLimit, IncludeDamaged: true}) {
-			if err != nil {
-				return nil, err
-			}
-			switch r := item.Record.(type) {
-			case *record.Name:
-				ids[r.Topic] = true
-			case *record.Removal:
-				ids[r.Topic] = true
-			}
-		}
-	}
-	delete(ids, "") // links
-	return slices.Sorted(maps.Keys(ids)), nil
-}
-
-// repackTopic repacks the delayed entries and segments of a topic. It returns the new progress even after an error.
+// repackTopic repacks the delayed entries and segments of a topic. It returns the new progress even after an error. done is
+// false if some messages have to wait for the next call.
 func (s *Service) repackTopic(
 	ctx context.Context, id queue.TopicID, before map[queue.SegmentID]repackProgress,
-) (map[queue.SegmentID]repackProgress, error) {
+) (after map[queue.SegmentID]repackProgress, done bool, _ error) {
 	topic, err := s.readTopic(ctx, id)
 	if err != nil || topic.ID == "" || topic.State == record.TopicDeleting && len(topic.Forks) == 0 {
-		return before, err
+		return before, true, err
 	}
 	// The entries come first, so that a message that is promoted in the meantime is found in its segment.
-	errs := []error{s.repackDelayed(ctx, topic)}
+	done, err = s.repackDelayed(ctx, topic)
+	errs := []error{err}
 	forks, err := s.descendantsOf(ctx, topic)
 	if errors.Is(err, errForksChanged) {
-		return before, errors.Join(errs...)
+		return before, false, errors.Join(errs...)
 	}
 	var heads []meta.Item
 	if err == nil {
 		heads, err = s.headsOf(ctx, id)
 	}
 	if err != nil {
-		return before, errors.Join(append(errs, err)...)
+		return before, false, errors.Join(append(errs, err)...)
 	}
-	after := make(map[queue.SegmentID]repackProgress, len(heads))
+	after = make(map[queue.SegmentID]repackProgress, len(heads))
 	for _, item := range heads {
 		if head, ok := item.Record.(*record.Head); ok && head.Next > 0 {
 			sr := &segmentRepack{Service: s, head: head, readable: readableRangesOf(topic, forks, head)}
 			after[head.Segment], err = sr.run(ctx, before[head.Segment])
+			done = done && after[head.Segment].next == head.Next && slices.Equal(after[head.Segment].readable, sr.readable)
 			errs = append(errs, err)
 		}
 	}
-	return after, errors.Join(errs...)
+	return after, done, errors.Join(errs...)
 }
 
 func (s *Service) headsOf(ctx context.Context, id queue.TopicID) ([]meta.Item, error) {

@@ -13,34 +13,41 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// repackDelayed copies the messages of each delayed entry that does not have its object to itself.
-func (s *Service) repackDelayed(ctx context.Context, topic *record.Topic) error {
+// repackDelayed copies the messages of each delayed entry that does not have its object to itself. done is false if there
+// was such an entry, because it may have been too recent, or have changed during the copy.
+func (s *Service) repackDelayed(ctx context.Context, topic *record.Topic) (done bool, _ error) {
 	if !topic.EverDelayed() || topic.State == record.TopicDeleting {
-		return nil
+		return true, nil
 	}
+	done = true
 	old := s.Clock.Millis().Add(-s.Age)
 	for shard := range max(topic.DelayShards, 1) {
 		entries := meta.Range{PK: record.DelayedPK(topic.ID, shard), To: record.DelayedEnd, Limit: listLimit, IncludeDamaged: true}
 		for more := true; more; {
 			page, err := s.Meta.Query(ctx, entries)
 			if err != nil {
-				return err
+				return false, err
 			}
 			var copies errgroup.Group // concurrent writes share a commit of the store
 			copies.SetLimit(concurrency(len(page.Items)))
 			for _, item := range page.Items {
 				entries.From = meta.After(item.Record.Key().SK)
-				if d, ok := item.Record.(*record.Delayed); ok && d.Ref.Created <= old && !topic.Purged(d) && sharesObject(d) && s.canCopy(&d.Ref) {
+				d, ok := item.Record.(*record.Delayed)
+				if !ok || topic.Purged(d) || !sharesObject(d) || !s.canCopy(&d.Ref) {
+					continue
+				}
+				done = false
+				if d.Ref.Created <= old {
 					copies.Go(func() error { return s.repackEntry(ctx, d, item.Version) })
 				}
 			}
 			if err := copies.Wait(); err != nil {
-				return err
+				return false, err
 			}
 			more = page.More
 		}
 	}
-	return nil
+	return done, nil
 }
 
 func sharesObject(d *record.Delayed) bool {

@@ -21,8 +21,6 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 	"github.com/spillway-mq/spillway/tests/support/delaytest"
 	"github.com/spillway-mq/spillway/tests/support/fault"
-	"github.com/spillway-mq/spillway/tests/support/teststore"
-	"github.com/spillway-mq/spillway/tests/support/testsys"
 )
 
 // eraseTime is how long after a drop the compactor must have deleted the bodies. The stores need the rest of three hours.
@@ -32,16 +30,22 @@ const eraseTime = 2*time.Hour + 15*time.Minute
 type repackFixture struct {
 	*fixture
 	service    *compact.Service
+	lead       func()
 	nextRepack time.Time
 	bodyBytes  int
 	sent       int
 }
 
 func newRepackFixture(t *testing.T, bodyBytes int) *repackFixture {
-	stores := teststore.New(t, teststore.Options{Tick: true})
-	f := &fixture{System: testsys.New(stores, system.Deps{Profile: system.Embedded()}), targetBytes: 60 * int64(bodyBytes)}
-	return &repackFixture{fixture: f, service: f.compactor(f.Meta, f.Blob), bodyBytes: bodyBytes}
+	f := &repackFixture{fixture: newIndexedFixture(t, system.Embedded()), bodyBytes: bodyBytes}
+	f.targetBytes = 60 * int64(bodyBytes)
+	f.use(f.compactor(f.Meta, f.Blob))
+	f.lead() // completes the first scan, so that only the index leads to visits for an hour
+	return f
 }
+
+// use replaces the compactor and the leader, as a restart does.
+func (f *repackFixture) use(s *compact.Service) { f.service, f.lead = s, f.leaderOf(s) }
 
 var bodyLabel = regexp.MustCompile(`<body \d+>`)
 
@@ -54,11 +58,12 @@ func (f *repackFixture) messages(n int) (out []produce.Message) {
 	return out
 }
 
-// serve runs the compactor on the schedule of a server.
+// serve runs the leader and the compactor on the schedule of a server.
 func (f *repackFixture) serve(d time.Duration) {
 	f.T.Helper()
 	for range d / jobs.CompactInterval {
 		f.Advance(jobs.CompactInterval)
+		f.lead()
 		f.Must(f.service.Run(f.T.Context()))
 		if !f.Now().Before(f.nextRepack) {
 			f.Must(f.service.Repack(f.T.Context()))
@@ -237,7 +242,9 @@ func TestDroppedBodiesAreDeletedInTime(t *testing.T) {
 
 		// A new process copies nothing again, and its sweep finds the owners of the copies.
 		f.Advance(2 * time.Hour)
-		f.Must(f.compactor(f.Meta, f.Blob).Repack(t.Context()))
+		f.use(f.compactor(f.Meta, f.Blob))
+		f.lead()
+		f.Must(f.service.Repack(t.Context()))
 		f.sweep()
 		f.wantOnly(names, want)
 		if findings := f.Fsck(); len(findings) > 0 {
@@ -253,9 +260,28 @@ func TestDroppedBodiesAreDeletedInTime(t *testing.T) {
 	})
 }
 
+// The index keeps the topics that have yet to be repacked. The scan, which would find them too, is postponed.
+func TestRepackingContinuesAfterRestart(t *testing.T) {
+	eachPinningCase(t, func(t *testing.T, prepare func(*testing.T) (*repackFixture, []string)) {
+		f, names := prepare(t)
+		want := f.readAll(names)
+		f.nextRepack = f.Now().Add(compact.RepackInterval)
+		f.serve(compact.RepackInterval - jobs.CompactInterval)
+		f.use(f.compactor(f.Meta, f.Blob))
+		for range (3*time.Hour - compact.RepackInterval) / (10 * time.Minute) {
+			f.PutRecord(&record.Progress{Name: "topics", After: `{"complete":true}`, Again: f.Millis().Add(time.Hour)})
+			f.serve(10 * time.Minute)
+		}
+		f.wantOnly(names, want)
+		if index, err := f.Activity.Read(t.Context()); err != nil || len(index) > 0 && !f.Topic(names[0]).Topic.EverDelayed() {
+			t.Errorf("the index still has %v: %v", index, err)
+		}
+	})
+}
+
 func TestPurgedDelayedBodiesAreDeletedInTime(t *testing.T) {
 	f := newRepackFixture(t, 20)
-	f.service = f.Compact
+	f.use(f.Compact)
 	f.CreateTopic("one", topics.Config{DefaultDelay: 300 * time.Hour, MaxDelay: 300 * time.Hour})
 	f.Send("one", f.messages(3)...)
 	f.Must(f.Topics.CommitPurge(t.Context(), f.Topic("one"), true))
@@ -270,7 +296,10 @@ func TestRepackSurvivesFaults_Slow(t *testing.T) {
 			want := f.readAll(names)
 			f.Advance(compact.RepackInterval)
 			f.run()
-			f.service = f.compactor(f.Faulty(plan))
+			f.use(f.compactor(f.Faulty(plan)))
+			for _, name := range names {
+				_, _ = f.service.Visit(t.Context(), compact.TopicState{Status: new(f.Status(name))})
+			}
 			_ = f.service.Repack(t.Context())
 			plan.Heal()
 			f.serve(4 * time.Hour)
@@ -312,16 +341,22 @@ func TestRepackStoreCalls(t *testing.T) {
 		f.Must(f.Produce.References(t.Context(), produce.ReferencesRequest{Topic: "one", References: []produce.Reference{reference}}))
 	}
 	repack := func() { f.Must(f.service.Repack(t.Context())) }
-	f.WantOps("new pages", "get all head 2, get all topic 1, get topic 1, query 1, query name 1, query page 13, query segment 1, query work 1", repack)
-	f.WantOps("no change", "get all head 1, get all topic 1, query name 1, query work 1", repack)
+	f.Advance(time.Minute)
+	f.lead()
+	f.WantOps("new pages", "get all head 1, get topic 1, query 1, query page 13, query segment 1", repack)
+	f.WantOps("no change", "", repack)
 	f.truncate(f.at(3))
-	f.WantOps("after a drop", "get all head 2, get all topic 1, get lease 1, get object 3, get topic 1, put drop 4, put lease 2, put object 2, "+
-		"put page 2, query 1, query name 1, query page 9, query retention work 1, query segment 1", repack)
+	f.Advance(time.Minute)
+	f.lead()
+	f.WantOps("after a drop", "get all head 1, get lease 1, get object 3, get topic 1, put drop 4, put lease 2, put object 2, "+
+		"put page 2, query 1, query page 9, query segment 1", repack)
 	f.serve(eraseTime)
 	if n := len(f.storedLabels()); n != 197 {
 		t.Errorf("%d bodies are stored, want 197", n)
 	}
 	f.paidRequests = true
-	f.service = f.compactor(f.Meta, f.Blob)
+	f.use(f.compactor(f.Meta, f.Blob))
+	f.truncate(f.at(5))
+	f.lead()
 	f.WantOps("where requests are paid", "", repack)
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"iter"
 	"log/slog"
-	"maps"
 	"math"
 	"slices"
 	"time"
@@ -16,22 +15,8 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-const (
-	// The interval between two retention passes over a topic is 1/intervalShare of the time for which it keeps
-	// messages, so that not every message costs a pass, but at least minInterval. It is at most activeInterval while
-	// the topic has messages under a "consumed" or size limit. An empty topic gets a pass after activeInterval and then
-	// less and less often, up to maxInterval, because its next message requests one.
-	intervalShare  = 50
-	minInterval    = 5 * time.Minute
-	activeInterval = time.Hour
-	maxInterval    = 24 * time.Hour
-	// maxDropDelay is how long aged-out messages wait for a pass at most, unless requests are paid.
-	maxDropDelay = 20 * time.Minute
-	// An object spans at most 1/spanShare of the retention time, because it is kept until its last message is dropped.
-	spanShare = 25
-	// busyInterval is the delay before a retry if another process is compacting a segment.
-	busyInterval = leaseTTL
-)
+// An object spans at most 1/spanShare of the retention time, because it is kept until its last message is dropped.
+const spanShare = 25
 
 // retentionPass is one application of a topic's retention limits to all its segments (docs/internals/decisions/0029).
 // It also frees the messages that truncation or the deletion of a forked topic has made unreadable.
@@ -62,24 +47,20 @@ type retentionPass struct {
 	retired       []queue.SubscriptionID
 	// excess is the number of bytes that must still be dropped to meet the size limit.
 	excess uint64
-	// firstExpiry is the earliest time at which a remaining message expires or ages out, or 0 for never.
-	firstExpiry queue.Millis
+	left   remainder
 	// nextPass is the earliest time for which another pass was requested, or 0.
 	nextPass queue.Millis
-	// hasMessages is set if the topic has messages, and changed if the pass has dropped any. busy is set if the pass
-	// conflicted with another process and must be repeated soon.
-	hasMessages, changed, busy bool
-	report                     Report
-	// hasArchive is set if the topic has archived or inherited segments.
-	hasArchive bool
-	// quiet is set if the next pass may be skipped (retention_quiet.go).
-	quiet *quietPass
+	// dropped has the reasons for which the pass has dropped messages.
+	dropped map[record.DropReason]bool
+	// busy is set if the pass conflicted with another process and must be repeated soon.
+	busy   bool
+	report Report
 }
 
 func (s *Service) newRetentionPass() *retentionPass {
 	now := s.Clock.Millis()
 	return &retentionPass{
-		Service: s, now: now, turnEnd: now.Add(turnTime),
+		Service: s, now: now, turnEnd: now.Add(turnTime), dropped: make(map[record.DropReason]bool),
 		subVersions: make(map[string]meta.Version), blocksRemoval: make(map[queue.SegmentID]bool),
 	}
 }
@@ -105,12 +86,14 @@ func (rp *retentionPass) execute(ctx context.Context, id queue.TopicID, work *re
 	if complete, err := rp.apply(ctx, segments); err != nil || !complete {
 		return rp.report, err // the work record stays
 	}
-	rp.quiet = rp.describeIfQuiet(segments)
 	return rp.report, rp.finish(ctx, work)
 }
 
 // apply frees what the topic no longer keeps. complete is false if time ran out.
 func (rp *retentionPass) apply(ctx context.Context, segments []*segmentCut) (complete bool, err error) {
+	if rp.topic != nil && len(rp.topic.Forks) > 0 { // a fork may have released messages, which is no write to this topic
+		rp.touch(ctx, rp.topic.ID)
+	}
 	if rp.hasLimits() || rp.isTruncated() {
 		if complete, err := rp.run(ctx, segments); err != nil || !complete {
 			return false, err
@@ -186,99 +169,29 @@ func (rp *retentionPass) load(ctx context.Context, id queue.TopicID) (segments [
 				slog.String("remedy", record.FormatFailover.RaiseAdvice()))
 		}
 	}
+	return segments, rp.loadRetained(ctx, id)
+}
+
+func (rp *retentionPass) loadRetained(ctx context.Context, id queue.TopicID) error {
 	rp.retained, rp.retainedUnchanged = record.Retained{Topic: id}, meta.Absent()
 	retained, version, err := meta.Fetch[*record.Retained](ctx, rp.Meta, record.RetainedKey(id))
 	if err == nil {
 		rp.retained, rp.retainedUnchanged = *retained, meta.At(version)
-	} else if !queue.Is(err, queue.KindNotFound) {
-		return nil, err
 	}
 	rp.previousDue = rp.retained.Due
-	return segments, nil
+	return ignoreNotFound(err)
 }
-
-// finish schedules the next pass. The same transaction deletes the work record that requested this one.
-func (rp *retentionPass) finish(ctx context.Context, work *record.RetentionWork) error {
-	next, old := rp.nextDue(), map[queue.Millis]bool{rp.previousDue: true}
-	if work != nil && work.Due == rp.previousDue && next == rp.now.Add(minInterval) && rp.now < rp.previousDue.Add(activeInterval) {
-		return nil // leave it due for the next run: moving the record costs ten times as much as another pass
-	}
-	if work != nil {
-		old[work.Due] = true
-	}
-	var ops []meta.Op
-	for _, due := range slices.Sorted(maps.Keys(old)) {
-		if stale := (&record.RetentionWork{Due: due, Topic: rp.retained.Topic}); due != 0 && due != next {
-			ops = append(ops, meta.Delete{Key: stale.Key(), Kind: stale.Kind()})
-		}
-	}
-	if next != 0 {
-		ops = append(ops, meta.Put{Record: &record.RetentionWork{Due: next, Topic: rp.retained.Topic}, Version: meta.NewVersion(rp.IDs)})
-	}
-	if rp.topic != nil && rp.topic.State != record.TopicDeleting && next != rp.previousDue {
-		rp.retained.Due = next
-		ops = append(ops, rp.putRetained(), meta.Check{Key: rp.topic.Key(), If: meta.At(rp.version), Kind: meta.KindTopic})
-	}
-	if len(ops) == 0 {
-		return nil
-	}
-	_, err := rp.Meta.Transact(ctx, ops)
-	return ignoreConditionFailed(err) // the topic changed or another process ran a pass: the work record stays
-}
-
-func (rp *retentionPass) putRetained() meta.Op {
-	retained := rp.retained
-	return meta.Put{Record: &retained, If: rp.retainedUnchanged, Version: meta.NewVersion(rp.IDs)}
-}
-
-// nextDue returns when the next pass is due, or 0 for never.
-func (rp *retentionPass) nextDue() queue.Millis {
-	if rp.report.yielded { // even after a conflict, because the rest of the backlog may be about to expire
-		return rp.Clock.Millis() // behind all other work that is due
-	}
-	if rp.busy {
-		return rp.now.Add(busyInterval)
-	}
-	if rp.hasLimits() {
-		rp.requestPass(rp.limitsDue())
-		if age := rp.topic.Config.Retention.Age; age > 0 && !rp.SaveCalls {
-			expiry := cmp.Or(rp.firstExpiry, rp.now.Add(age)) // an empty topic may get a message at once
-			rp.requestPass(max(expiry.Add(queue.ClockSlack), rp.now.Add(maxDropDelay)))
-		}
-	}
-	return rp.nextPass
-}
-
-// requestPass requests another pass no later than at.
-func (rp *retentionPass) requestPass(at queue.Millis) { rp.nextPass = min(cmp.Or(rp.nextPass, at), at) }
 
 // tooRecent reports whether refs were appended too recently to be deleted, because their writer may still search for
-// them. If so, it requests another pass, which nothing else may schedule soon. Where requests are paid, it does that only
-// for a truncated topic.
+// them. If so, it requests another pass. Where requests are paid, only a truncated topic gets that pass soon.
 func (rp *retentionPass) tooRecent(appended queue.Millis) bool {
 	young := appended >= rp.now.Add(-rp.Age)
 	if young && (rp.isTruncated() || !rp.SaveCalls) {
 		rp.requestPass(rp.now.Add(rp.Age + time.Second))
+	} else if young && rp.hasLimits() {
+		rp.requestPass(rp.now.Add(max(backoffInterval, rp.passInterval(rp.topic.Config.Retention))))
 	}
 	return young
-}
-
-// limitsDue returns when the topic's limits must be applied again.
-func (rp *retentionPass) limitsDue() queue.Millis {
-	limits := rp.topic.Config.Retention
-	byTime := limits.Bytes == 0 && limits.Consumed == 0 // the oldest message determines the next drop
-	switch {
-	case byTime && rp.firstExpiry != 0:
-		return max(rp.firstExpiry.Add(queue.ClockSlack), rp.now.Add(AgePassInterval(limits.Age)))
-	case !byTime && (rp.hasMessages || rp.changed): // new messages may have followed the dropped ones
-		rp.retained.Wait = 0
-		return rp.now.Add(ConsumedPassInterval(limits.Consumed))
-	}
-	rp.retained.Wait = min(max(2*rp.retained.Wait, activeInterval), maxInterval)
-	if byTime {
-		return rp.now.Add(max(rp.retained.Wait, limits.Age))
-	}
-	return rp.now.Add(rp.retained.Wait)
 }
 
 // segmentCut is a segment during a retention pass. The pass advances cut over the refs that nothing keeps, and then
@@ -385,14 +298,7 @@ func (rp *retentionPass) applyLimits(ctx context.Context, all []*segmentCut) (co
 // finishSegment drops everything below a segment's cut, or removes the segment if it has been empty for long enough.
 func (rp *retentionPass) finishSegment(ctx context.Context, sc *segmentCut) error {
 	sc.closeRefs()
-	rp.hasMessages = rp.hasMessages || sc.head.Start < sc.head.Next
-	if sc.ref.Ref != nil {
-		for _, at := range []queue.Millis{sc.ref.MaxExpires, rp.topic.Config.Retention.ExpiresAt(sc.ref.Ref)} {
-			if at != 0 && (rp.firstExpiry == 0 || at < rp.firstExpiry) {
-				rp.firstExpiry = at
-			}
-		}
-	}
+	rp.left.add(sc, rp.topic.Config.Retention)
 	follows := slices.ContainsFunc(sc.Predecessors, func(id queue.SegmentID) bool { return rp.blocksRemoval[id] })
 	rp.blocksRemoval[sc.ID] = follows || !sc.empty() || !rp.lineage.Inherits(sc.Epoch)
 	switch {
@@ -425,7 +331,6 @@ func (rp *retentionPass) loadSegments(ctx context.Context, recent []*segmentCut)
 	if err != nil {
 		return nil, err
 	}
-	rp.hasArchive = len(old) > 0
 	all, err := rp.readHeads(ctx, append(old, recent...))
 	slices.SortFunc(all, func(a, b *segmentCut) int { return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), cmp.Compare(a.ID, b.ID)) })
 	return all, err
@@ -667,7 +572,7 @@ func (rp *retentionPass) dropReason(ctx context.Context, sc *segmentCut) (record
 func (rp *retentionPass) applySizeLimit(ctx context.Context, all []*segmentCut) error {
 	limit, total := uint64(rp.topic.Config.Retention.Bytes), uint64(0)
 	for _, sc := range all {
-		total += sc.head.Bytes - min(sc.head.Bytes, sc.bytesBelowStart+sc.cutBytes)
+		total += sc.remainingBytes()
 	}
 	if limit == 0 || total <= limit || rp.report.yielded { // after a yield, total includes messages that the other limits drop
 		return nil
@@ -709,14 +614,7 @@ func (sc *segmentCut) visibleAt() queue.Millis {
 	return sc.ref.VisibleAt()
 }
 
-// AgePassInterval returns the shortest time between two retention passes over a topic that has only an age limit, where
-// requests are paid.
-func AgePassInterval(age time.Duration) time.Duration {
-	return min(max(age/intervalShare, minInterval), maxInterval)
-}
-
-// ConsumedPassInterval returns the time between two retention passes over a topic that has messages under a "consumed"
-// or size limit.
-func ConsumedPassInterval(consumed time.Duration) time.Duration {
-	return min(max(consumed/intervalShare, minInterval), activeInterval)
+// remainingBytes returns the size of the bodies from the cut on.
+func (sc *segmentCut) remainingBytes() uint64 {
+	return sc.head.Bytes - min(sc.head.Bytes, sc.bytesBelowStart+sc.cutBytes)
 }

@@ -62,6 +62,7 @@ func (rp *retentionPass) truncate(ctx context.Context, commit commitFunc, sc *se
 	if err != nil {
 		return err
 	}
+	rp.touch(ctx, sc.Topic)
 	write := func(ctx context.Context, ops []meta.Op) error {
 		return commit(ctx, slices.Concat([]meta.Op{cut}, ops, guards))
 	}
@@ -148,7 +149,10 @@ func (rp *retentionPass) commitCounts(ctx context.Context, segments []*segmentCu
 	if err := commit(ctx, ops); err != nil {
 		return err
 	}
-	rp.retained, rp.retainedUnchanged, rp.changed = retained, meta.At(put.Version), true
+	rp.retained, rp.retainedUnchanged = retained, meta.At(put.Version)
+	for reason := range added.Dropped {
+		rp.dropped[reason] = true
+	}
 	if rp.OnDrop != nil {
 		rp.OnDrop(added.Dropped, lost)
 	}

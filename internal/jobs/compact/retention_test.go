@@ -344,11 +344,13 @@ func TestRetentionStoreCalls(t *testing.T) {
 // compactorEvery is how often the compactor runs in AWS.
 const compactorEvery = 5 * time.Minute
 
-// runFor runs the compactor on its schedule for a duration.
+// runFor runs a new leader and the compactor for a duration, both on the compactor's schedule.
 func (f *fixture) runFor(during time.Duration) {
 	f.T.Helper()
+	lead := f.leaderOf(f.compactor(f.Records, f.Objects))
 	for range during / compactorEvery {
 		f.Advance(compactorEvery)
+		lead()
 		f.run()
 	}
 }
@@ -399,8 +401,8 @@ func TestRetentionAppliesSizeLimitWithinMinutes(t *testing.T) {
 	}
 }
 
-// This bounds what a year of retention passes costs for an idle topic. Only the first message of an empty topic costs
-// its producer an extra store call.
+// This bounds what a year of retention passes costs for an idle topic. No message costs its producer an extra
+// store call.
 func TestRetentionYearlyCost_Slow(t *testing.T) {
 	const days = 20
 	for name, tc := range map[string]struct {
@@ -411,9 +413,9 @@ func TestRetentionYearlyCost_Slow(t *testing.T) {
 		"empty, consumed":  {topics.Retention{Consumed: time.Minute}, 0, 0.003},
 		"empty, bytes":     {topics.Retention{Bytes: 1_000_000}, 0, 0.003},
 		"empty, age":       {topics.Retention{Age: time.Hour}, 0, 0.003},
-		"unread, a minute": {topics.Retention{Consumed: time.Minute}, 10, 0.15},
-		"unread, a day":    {topics.Retention{Consumed: 24 * time.Hour}, 10, 0.15},
-		"not full":         {topics.Retention{Bytes: 1_000_000}, 10, 0.15},
+		"unread, a minute": {topics.Retention{Consumed: time.Minute}, 10, 0.003},
+		"unread, a day":    {topics.Retention{Consumed: 24 * time.Hour}, 10, 0.003},
+		"not full":         {topics.Retention{Bytes: 1_000_000}, 10, 0.003},
 		"unread, age":      {topics.Retention{Age: 365 * 24 * time.Hour}, 10, 0.001},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -427,12 +429,8 @@ func TestRetentionYearlyCost_Slow(t *testing.T) {
 				f.Send("one", produce.Message{Body: []byte("x")})
 				f.Advance(time.Minute)
 			}
-			asked := int64(0)
-			if tc.messages > 0 && tc.retention.Age == 0 {
-				asked = 1
-			}
-			if got := produced.Snapshot(); got.Ops("put retention work") != asked {
-				t.Errorf("the producer requested %d passes, want %d", got.Ops("put retention work"), asked)
+			if n := produced.Snapshot().Ops("put retention work"); n != 0 {
+				t.Errorf("the producer requested %d passes", n)
 			}
 			f.runFor(3 * 24 * time.Hour) // until the intervals are long
 			idle := meter.New()
@@ -452,8 +450,7 @@ func TestRetentionYearlyCost_Slow(t *testing.T) {
 	}
 }
 
-// A send requests no pass for a topic that only has an age limit. Where requests are free, such a topic therefore gets passes
-// even while it is empty, so that its next message is erased on time.
+// Where requests are free, the first message of a topic that has long been empty is erased on time.
 func TestRetentionDropsAgedPromptlyWhereRequestsAreFree(t *testing.T) {
 	f := newFixture(t)
 	f.CreateTopic("one", withRetention(topics.Retention{Age: time.Hour}))

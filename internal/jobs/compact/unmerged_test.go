@@ -435,8 +435,8 @@ func TestPaidSweepWaitsForShortRetention(t *testing.T) {
 	}
 	orphans()
 	for _, want := range []string{
-		"list objects 3, put progress 2, query 64, query progress 1", // a full sweep, without candidates
-		"list objects 2, put progress 2, query progress 1",           // only uploads
+		"list objects 3, put progress 2, query 65",         // a full sweep, without candidates
+		"list objects 2, put progress 2, query progress 1", // only uploads
 	} {
 		f.Advance(day)
 		m := meter.New()

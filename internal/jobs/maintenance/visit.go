@@ -21,9 +21,8 @@ type checkState struct {
 	checkedAt, checkAt queue.Millis
 	// changedUntil is the time before which a check may miss a write.
 	changedUntil queue.Millis
-	// dependsOn and oldestUnfinished are as in overview.Watched.
-	dependsOn        []queue.TopicID
-	oldestUnfinished queue.Millis
+	// dependsOn is as in overview.Watched.
+	dependsOn []queue.TopicID
 }
 
 // visitTopic does all work of a topic, and returns when it has more, or 0.
@@ -77,14 +76,12 @@ func (r *run) check(ctx context.Context, sub *subject, m *topics.Map) (next queu
 	var compactAt queue.Millis
 	if st := watched.Status; st != nil {
 		var compactErr error
-		compactAt, compactErr = r.Compact.Visit(ctx, compact.TopicState{
-			Topic: st.Topic, Retained: st.Retained, Messages: st.Messages,
-			OldestUnfinished: watched.OldestUnfinished, PreviousOldestUnfinished: sub.oldestUnfinished,
-		})
+		state := compact.TopicState{Status: st, OldestUnfinished: watched.OldestUnfinished, ChangedUntil: sub.changedUntil}
+		compactAt, compactErr = r.Compact.Visit(ctx, state)
 		err = errors.Join(err, compactErr)
 	}
 	sub.checkedAt, sub.checkAt = now, activity.Earlier(watched.Next, compactAt)
-	sub.dependsOn, sub.oldestUnfinished = watched.DependsOn, watched.OldestUnfinished
+	sub.dependsOn = watched.DependsOn
 	if err != nil {
 		sub.checkAt = now
 	}

@@ -104,7 +104,8 @@ func TestQuietTopicIsCheckedAfterALongPause(t *testing.T) {
 		f.send("z", 1)
 		f.finish("z", 1)
 		f.Advance(3 * time.Minute)
-		f.Must(f.other.Maintenance.Run(f.t.Context(), maintenance.Options{}))
+		leader := f.NewProcess(func(d *system.Deps) { d.Profile.SaveCompactorCalls = true }) // repacking would keep the entry
+		f.Must(leader.Maintenance.Run(f.t.Context(), maintenance.Options{}))
 		index, err := f.Activity.Read(f.t.Context())
 		f.Must(err)
 		wantEqual(f.t, "entries", len(index), 0)

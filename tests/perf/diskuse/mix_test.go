@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/jobs"
 	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/jobs/fsck"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -127,6 +128,9 @@ func (m *mix) runHour() {
 	for range time.Hour / interval {
 		m.sleep(interval)
 		m.elapsed += interval
+		if interval == jobs.CompactInterval {
+			m.must(m.Maintenance.Run(ctx, maintenance.Options{CheckInterval: jobs.FleetInterval}))
+		}
 		m.must(m.Compact.Run(ctx))
 		if m.elapsed%compact.RepackInterval == 0 {
 			m.must(m.Compact.Repack(ctx))

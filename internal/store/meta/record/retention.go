@@ -34,7 +34,7 @@ func (t *Topic) ShortLived() bool {
 	return (short(c.Retention.Age) || short(c.Retention.Consumed)) && c.Compaction == "" && c.Files == "" && len(t.Forks) == 0
 }
 
-// RetentionWork schedules a retention pass of the compactor over a topic. A topic with retention has one at
+// RetentionWork schedules a retention pass of the compactor over a topic. A topic with messages to drop has one at
 // Retained.Due. A caller that needs an immediate pass writes an additional, short-lived one.
 type RetentionWork struct {
 	Due   queue.Millis  `json:"due"`
@@ -64,8 +64,8 @@ const (
 // Retained is the state of a topic's retention, with counts of what it has dropped.
 type Retained struct {
 	Topic queue.TopicID `json:"topic"`
-	// Due is the time of the topic's RetentionWork, or 0 if it has none. Wait is the minimum interval until the next
-	// one if nothing happens in the meantime.
+	// Due is the time of the topic's RetentionWork, or 0 if it has none. No stored message became visible more than Wait
+	// before Due. Earlier versions use Wait only to back off.
 	Due  queue.Millis  `json:"due,omitempty"`
 	Wait time.Duration `json:"wait,omitempty"`
 	// Dropped has the counts by reason. Unread has, by subscription name, how many of the dropped messages were
