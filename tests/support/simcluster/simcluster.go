@@ -62,7 +62,12 @@ func Start(t testing.TB, o Options) *Cluster {
 	if c.onTransfer == nil {
 		c.onTransfer = func(int, int) {}
 	}
-	if err := record.RaiseFormatLevel(t.Context(), o.Deps(0).Meta, queue.NewIDs(nil), record.FormatOwnership); err != nil {
+	store := o.Deps(0).Meta
+	level, err := record.ReadFormatLevel(t.Context(), store)
+	if err == nil && level < record.FormatOwnership {
+		err = record.RaiseFormatLevel(t.Context(), store, queue.NewIDs(nil), record.FormatOwnership)
+	}
+	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -128,7 +128,9 @@ func flagGroups() map[string][]flagGroup {
 		},
 		"spillway cost": {
 			{title: "Common flags", flags: []string{"rate", "size", "batch", "keep", "preset", "api"}},
-			{title: "Producers and topic", flags: []string{"producers", "keyed", "delayed", "compressible", "by-reference", "segments", "keep-consumed"}},
+			{title: "Producers and topic", flags: []string{
+				"topics", "producers", "keyed", "delayed", "compressible", "by-reference", "segments", "keep-consumed",
+			}},
 			{title: "Consumers", flags: []string{"groups", "workers", "claim", "piggyback-acks", "poll-pause", "replays", "forwards", "envelopes"}},
 			{title: "Settings of the stack", flags: []string{
 				"function-urls", "function-memory", "fan-out-memory", "table-capacity", "recovery-days", "metrics", "alarms", "dashboard", "access-log",

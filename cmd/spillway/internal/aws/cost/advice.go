@@ -83,7 +83,7 @@ func (e *Estimator) functionsOption(ctx context.Context, name string, w Workload
 	} else if err != nil {
 		return Option{}, err
 	}
-	return Option{Name: name, Monthly: b.TotalPerMillion() * w.monthlyMillions()}, nil
+	return Option{Name: name, Monthly: b.TotalPerMillion() * w.totalMillions()}, nil
 }
 
 func (e *Estimator) processOption(ctx context.Context, w Workload) (Option, error) {
@@ -93,6 +93,9 @@ func (e *Estimator) processOption(ctx context.Context, w Workload) (Option, erro
 	}
 	if w.Forwards > 0 {
 		return Option{Name: OneProcess, Unavailable: "not priced with forwards"}, nil
+	}
+	if w.Topics > 1 {
+		return Option{Name: OneProcess, Unavailable: "not priced with several topics"}, nil
 	}
 	if w.Delayed > 0 {
 		return Option{Name: OneProcess, Unavailable: "not priced with delayed messages"}, nil
@@ -112,7 +115,7 @@ func (e *Estimator) processOption(ctx context.Context, w Workload) (Option, erro
 func otherOptions(w Workload) []Option {
 	rivals := make(map[string]Option)
 	for _, r := range Rivals(w) {
-		option := Option{Name: r.Name, Monthly: r.PerMillion * w.monthlyMillions()}
+		option := Option{Name: r.Name, Monthly: r.PerMillion * w.totalMillions()}
 		if r.Beyond {
 			option.Unavailable = "the load exceeds its limits"
 		}

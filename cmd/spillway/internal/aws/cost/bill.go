@@ -100,6 +100,10 @@ type Bill struct {
 	Idle   Idle    `json:"idle"`
 	// InUse is the monthly cost added to Idle at any rate above 0.
 	InUse float64 `json:"in_use_usd_per_month"`
+	// ActiveLeader is the share of InUse with which the leader follows the activity of the topics.
+	ActiveLeader float64 `json:"active_leader_usd_per_month"`
+	// Compactor is the monthly cost of the compactor for all topics. It is included in Parts.
+	Compactor float64 `json:"compactor_usd_per_month"`
 	// Triggered is the cost of consuming with a trigger instead of a consumer. It is not included in PerMillion.
 	Triggered Triggered `json:"triggered"`
 	// WriteUnitsPerCommit counts only the update of the head.
@@ -121,7 +125,7 @@ func (b *Bill) FixedMonthly() float64 { return b.Idle.Total + b.InUse }
 // TotalPerMillion returns the whole bill for each million messages, including waiting and fixed costs. Compare this price with
 // Rivals, which include their fixed costs too.
 func (b *Bill) TotalPerMillion() float64 {
-	return b.PerMillionWithWaiting() + b.FixedMonthly()/b.Workload.monthlyMillions()
+	return b.PerMillionWithWaiting() + b.FixedMonthly()/b.Workload.totalMillions()
 }
 
 // Of runs a workload on the functions and returns its bill. It returns ErrCapacity if a provisioned table is too small.
@@ -148,10 +152,14 @@ func (e *Estimator) functionsBill(ctx context.Context, w Workload) (*Bill, error
 	if err != nil {
 		return nil, err
 	}
+	leader, err := e.leaderMonthly(ctx, w)
+	if err != nil {
+		return nil, err
+	}
 	b := &Bill{
 		Workload: w, KeepDays: w.lifetime().Hours() / 24, CallMessages: w.callMessages(), Region: Region, PricesOf: Date,
-		Parts: functionParts(w, u), Rivals: Rivals(w), Idle: idle, InUse: inUse(w, &idle), Assumptions: w.Stack.assumptions(), Usage: u,
-		Waiting: waiting, Overload: overload(w),
+		Parts: functionParts(w, u), Rivals: Rivals(w), Idle: idle, InUse: inUse(w) + leader, Assumptions: w.Stack.assumptions(), Usage: u,
+		Waiting: waiting, Overload: overload(w), ActiveLeader: leader,
 	}
 	if w.Stack.provisioned() {
 		capacity, err := capacityPerMillion(w, u)
@@ -162,6 +170,7 @@ func (e *Estimator) functionsBill(ctx context.Context, w Workload) (*Bill, error
 	}
 	for _, p := range b.Parts {
 		b.PerMillion += p.Total
+		b.Compactor += p.Compact * w.totalMillions()
 	}
 	b.PerGB = b.PerMillion / (million * float64(w.Size)) * decimalGB
 	b.Floor = (requests().Puts + requests().WriteUnits) / float64(w.callMessages())
@@ -191,10 +200,10 @@ func (r *topicRun) parts() (parts []Part) {
 	a, stack := w.Stack.assumptions(), w.Stack
 	var replays float64
 	part := func(name string, of func(f *FunctionUsage, memory float64) float64) {
-		compaction, retention := u.compactorCost(w, func(f *FunctionUsage) float64 { return of(f, a.CompactorGB) })
+		compaction := u.compactorCost(w, func(f *FunctionUsage) float64 { return of(f, a.CompactorGB) })
 		p := Part{
 			Name: name, Produce: r.produced * u.perMillion(of(&u.Produce, a.APIGB)), Consume: r.consumed * u.perMillion(of(&u.Consume, a.APIGB)),
-			Compact: r.stored * u.perMillion(compaction+retention),
+			Compact: r.stored * u.perMillion(compaction),
 		}
 		p.Total = p.Produce + p.Consume + p.Compact
 		parts = append(parts, p)

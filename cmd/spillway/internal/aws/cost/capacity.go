@@ -48,9 +48,8 @@ func capacityPerMillion(w Workload, u *Usage) (float64, error) {
 // perMessage returns the capacity units that the topics need for one message.
 func (r *topicRun) perMessage(units func(*FunctionUsage) float64) float64 {
 	w, u := r.workload, r.usage
-	compaction, retention := u.compactorCost(w, units)
 	serving := r.produced * (units(&u.Produce) + units(&u.Server))
 	reading := r.consumed * (units(&u.Consume) + units(&u.Replay)*u.replayShare(w))
-	storing := r.stored * (compaction + retention + units(&u.Sweep)*sweepCount(w))
+	storing := r.stored * (u.compactorCost(w, units) + units(&u.Sweep)*sweepCount(w))
 	return (serving + reading + storing) / float64(u.Messages)
 }

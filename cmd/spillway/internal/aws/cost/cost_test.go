@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/local"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/wait"
 )
 
 const week = 7 * 24 * time.Hour
@@ -168,6 +169,8 @@ func TestRunMatchesRealServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+	// The leader's checks of the topic would count as well. After its first run, the next is a minute away.
+	wait.For(t, "the leader's first scan", func() bool { return s.Meter().Ops("put progress") > 0 })
 	if _, err := c.CreateTopic(t.Context(), "t", client.TopicConfig{}); err != nil {
 		t.Fatal(err)
 	}
@@ -308,8 +311,9 @@ func TestCheck(t *testing.T) {
 		"--producers: must be 0 to 256, not 1000000":                        func(w *cost.Workload) { w.Producers = 1_000_000 },
 		"--delayed: must be 0 to 1, not NaN":                                func(w *cost.Workload) { w.Delayed = math.NaN() },
 		"--delayed: must be 0 to 1, not 1.5":                                func(w *cost.Workload) { w.Delayed = 1.5 },
-		"--rate: must be 0.001 to 10000000 messages a second, not +Inf":     func(w *cost.Workload) { w.Rate = math.Inf(1) },
-		"--rate: must be 0.001 to 10000000 messages a second, not 0":        func(w *cost.Workload) { w.Rate = 0 },
+		"--rate: must be 0.00001 to 10000000 messages a second, not +Inf":   func(w *cost.Workload) { w.Rate = math.Inf(1) },
+		"--topics: must be 1 to 1000000, not -1":                            func(w *cost.Workload) { w.Topics = -1 },
+		"--rate: must be 0.00001 to 10000000 messages a second, not 0":      func(w *cost.Workload) { w.Rate = 0 },
 		"--recovery-days: must be 0 to 35, not 36":                          func(w *cost.Workload) { w.RecoveryDays = 36 },
 		`--api: must be native or sqs, not "kafka"`:                         func(w *cost.Workload) { w.API = "kafka" },
 		"--size: must be at most 1048576 bytes with --api sqs, not 2000000": func(w *cost.Workload) { w.API, w.Size = cost.SQS, 2_000_000 },

@@ -11,6 +11,7 @@ type Estimator struct {
 	runs     memo[Workload, *Usage]
 	triggers memo[Workload, Triggered]
 	forwards memo[Workload, *forwardUsage]
+	leaders  memo[activeTopic, topicCost]
 	idle     memo[Stack, Idle]
 }
 
@@ -34,7 +35,7 @@ func (e *Estimator) consumedUsage(ctx context.Context, w Workload, prices Waits)
 // withoutPrices returns the workload without the settings that change only the prices of a run.
 func (w *Workload) withoutPrices() Workload {
 	run := *w
-	run.Stack, run.RecoveryDays, run.Workers, run.Processes = Stack{}, 0, 0, 0
+	run.Stack, run.RecoveryDays, run.Workers, run.Processes, run.Topics = Stack{}, 0, 0, 0, 0
 	run.Replays = min(w.Replays, 1)
 	return run
 }

@@ -144,8 +144,7 @@ func CompactorCost(t testing.TB, w Workload, calls int) (metered, billed float64
 		t.Fatal(err)
 	}
 	stores := func(f *FunctionUsage) float64 { return f.stores(w.Stack).Total }
-	compaction, retention := u.compactorCost(w, stores)
-	return u.perMillion(stores(&u.Compact) + stores(&u.Retention)), u.perMillion(compaction + retention)
+	return u.perMillion(stores(&u.Compact) + stores(&u.Retention)), u.perMillion(u.compactorCost(w, stores))
 }
 
 // Waiting returns Bill.Waiting without running the workload.

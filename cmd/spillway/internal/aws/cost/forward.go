@@ -146,9 +146,6 @@ func destinationName(i int) string { return fmt.Sprintf("destination-%d", i) }
 
 // prepareForwards creates the run's topic, and destinations with the same settings to which it forwards.
 func (v *simulation) prepareForwards(ctx context.Context) error {
-	if err := record.InitFormatLevel(ctx, v.records, v.ids); err != nil {
-		return err
-	}
 	if err := v.prepare(ctx); err != nil {
 		return err
 	}

@@ -16,11 +16,8 @@ type Idle struct {
 	Waiter    float64 `json:"long_poll_usd_per_month"`
 	Poller    float64 `json:"poll_each_10s_usd_per_month"`
 	SQSWaiter float64 `json:"sqs_long_poll_usd_per_month"`
-	// ActiveLeader is what the leader costs beyond Total if it can skip no tick, because there is always traffic. It does
-	// not include metrics.
-	ActiveLeader float64 `json:"active_leader_usd_per_month"`
-	// DeadLetters is what the leader costs beyond Total while a subscription holds old dead letters: a read in each tick, the
-	// diagnoses of new instances and, with bulk metrics, the metric of their age.
+	// DeadLetters is what the leader costs beyond Total while a subscription holds old dead letters: a check of their topic
+	// every three minutes and, with bulk metrics, the metric of their age.
 	DeadLetters float64 `json:"dead_letters_usd_per_month"`
 
 	waitPrices Waits
@@ -95,9 +92,7 @@ func IdleOf(ctx context.Context, s Stack) (Idle, error) {
 	add("alarms", "alarms", alarms, 10, alarm)
 	add("dashboard", "dashboard", dashboards, 3, dashboard)
 
-	leaderCost := func(u *FunctionUsage) float64 { return u.stores(Stack{}).Total + a.seconds(u)*a.LeaderGB*lambdaGBs }
-	out.ActiveLeader = leaderRuns * (leaderCost(runs.activeLeader)/activeMeasured - leaderCost(runs.leader)/leaderLifetime)
-	out.DeadLetters = monthly(leaderCost(runs.deadLetterLeader)-leaderCost(runs.leader), 0) +
+	out.DeadLetters = monthly(s.leaderCost(runs.deadLetterLeader)-s.leaderCost(runs.leader), 0) +
 		counted(runs.deadLetterLog.bytes-runs.leaderLog.bytes, 0)/gb*logPrice +
 		float64(len(runs.deadLetterLog.metrics)-len(runs.leaderLog.metrics))*metric
 

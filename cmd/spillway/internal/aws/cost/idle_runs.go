@@ -23,22 +23,22 @@ const (
 	// idleTopics is the number of topics in the measured deployment. Each has a subscription and a trigger.
 	idleTopics = 10
 	// leaderLifetime is the number of ticks after which Lambda is assumed to replace the leader's instance. It matters
-	// because a new instance reads all topics.
+	// because a new instance visits every topic that has unfinished messages.
 	leaderLifetime = 120
-	// compactorMeasured is the number of the compactor's runs from one sweep to the next. activeMeasured is the number of
-	// ticks that are measured under traffic, which is a multiple of the ticks between two diagnoses.
+	// compactorMeasured is the number of the compactor's runs from one sweep to the next.
 	compactorMeasured = 72
-	activeMeasured    = 9
+	// compactorCheckInterval is how often the leader checks that the compactor keeps up, as in functions/internal/host.
+	compactorCheckInterval = 15 * time.Minute
 	// A measurement of polls covers idleMeasured of them, which follow idleWarmup unmeasured ones.
 	idleMeasured = 60
 	idleWarmup   = 30
 )
 
-// idleUsage is the usage of leader runs without traffic, with traffic and with old dead letters, and that of compactor
+// idleUsage is the usage of leader runs without traffic and with old dead letters, and that of compactor
 // runs, empty claims and the reads of a long poll.
 type idleUsage struct {
-	leader, activeLeader, deadLetterLeader, compactor, poll, wait *FunctionUsage
-	leaderLog, deadLetterLog, compactorLog                        *runLog
+	leader, deadLetterLeader, compactor, poll, wait *FunctionUsage
+	leaderLog, deadLetterLog, compactorLog          *runLog
 }
 
 // idleRuns measures a deployment whose topics have no traffic.
@@ -81,27 +81,7 @@ func idleRuns(ctx context.Context, s Stack) (u idleUsage, err error) {
 	u.deadLetterLeader, err = v.measureRuns(v.function(), time.Minute, leaderLifetime, func(f *function) error {
 		return f.tick(ctx, s, u.deadLetterLog)
 	})
-	if err != nil {
-		return u, err
-	}
-	u.activeLeader, err = activeLeaderRuns(ctx, s)
 	return u, err
-}
-
-// activeLeaderRuns measures the leader of a deployment in which one topic has traffic.
-func activeLeaderRuns(ctx context.Context, s Stack) (*FunctionUsage, error) {
-	v, err := idleDeployment(ctx)
-	if err != nil {
-		return nil, err
-	}
-	leader := v.function()
-	if err := leader.tick(ctx, s, newRunLog("leader", s)); err != nil { // only a new instance diagnoses every subscription
-		return nil, err
-	}
-	return v.measureRuns(leader, time.Minute, activeMeasured, func(f *function) error {
-		_, err := v.unmetered.Produce.Produce(ctx, produce.Request{Topic: "topic-0", Messages: []produce.Message{{}}})
-		return errors.Join(err, f.tick(ctx, s, newRunLog("leader", s)))
-	})
 }
 
 // addOldDeadLetter adds a topic and its dead-letter topic, whose subscription holds a message that is two days old.
@@ -129,7 +109,7 @@ func (v *simulation) addOldDeadLetter(ctx context.Context) error {
 		}
 		v.now = v.now.Add(48 * time.Hour)
 	}
-	return nil
+	return v.settleLeader(ctx)
 }
 
 // idleDeployment returns a deployment whose topics were created an hour ago.
@@ -149,7 +129,13 @@ func idleDeployment(ctx context.Context) (*simulation, error) {
 		}
 	}
 	v.now = v.now.Add(time.Hour)
-	return v, nil
+	return v, v.settleLeader(ctx)
+}
+
+// settleLeader runs an unbilled leader until it has completed its first scan, and the new topics have become quiet.
+func (v *simulation) settleLeader(ctx context.Context) error {
+	_, err := v.measureRuns(v.function(), time.Minute, 10, func(f *function) error { return f.tick(ctx, Stack{}, newRunLog("leader", Stack{})) })
+	return err
 }
 
 // tick takes the steps of a scheduled run of the leader function.
@@ -165,6 +151,10 @@ func (f *function) tick(ctx context.Context, s Stack, log *runLog) error {
 			return 0, err
 		},
 	}})
+	if now := f.Maintenance.Clock(); err == nil && now.Sub(f.compactorCheckedAt) >= compactorCheckInterval {
+		f.compactorCheckedAt = now
+		_, err = f.Compact.Overdue(ctx, maintenance.CompactorOverdueAfter)
+	}
 	return errors.Join(err,
 		log.write(emf.Run{Part: true, What: emf.Changed, Done: scaled.Splits + scaled.Merges}),
 		log.write(emf.Run{What: emf.Promoted, Done: report.Promoted, Age: f.Overview.Summary().Oldest, HasAge: true}))

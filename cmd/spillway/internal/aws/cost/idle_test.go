@@ -69,10 +69,6 @@ func TestIdleLeanStackMeetsItsTarget(t *testing.T) {
 	if idle.Total > 0.40 || parts["logs"] != 0 || parts["metrics of runs"] != 0 {
 		t.Errorf("an idle lean stack costs %.4f dollars a month, want at most 0.40 with no logs or metrics: %v", idle.Total, parts)
 	}
-	// Under traffic each tick reads every topic's record and head. The rest of the tick costs more than a third read of each.
-	if least := 730 * 60 * 10 * 3 * 0.125 / 1e6; idle.ActiveLeader < least || idle.ActiveLeader > 2*least {
-		t.Errorf("traffic adds %.3f dollars to the leader, want a little more than %.3f", idle.ActiveLeader, least)
-	}
 }
 
 // Old dead letters cost a read in each tick and their share of the rare passes. The lean stack also writes their age.

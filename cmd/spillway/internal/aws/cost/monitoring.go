@@ -49,8 +49,8 @@ func dispatcherLine() []byte {
 }
 
 // inUse returns the monthly cost that any traffic adds to an idle deployment: the metrics of each function that serves
-// requests, the metrics and runs that an idle deployment skips and, for the SQS API, the secret that holds its keys.
-func inUse(w Workload, idle *Idle) float64 {
+// requests, the metrics that an idle deployment skips and, for the SQS API, the secret that holds its keys.
+func inUse(w Workload) float64 {
 	functions := 1 // one function serves the SQS API, and one the function URL of the native API
 	if w.API != SQS && !w.Stack.FunctionURLs && w.readers() > 0 {
 		functions = 2
@@ -62,7 +62,7 @@ func inUse(w Workload, idle *Idle) float64 {
 	if w.Forwards > 0 {
 		metrics += bytes.Count(dispatcherLine(), []byte(`"Unit"`))
 	}
-	monthly := float64(metrics)*metric + idle.ActiveLeader
+	monthly := float64(metrics) * metric
 	if w.API == SQS {
 		monthly += secretMonth
 	}

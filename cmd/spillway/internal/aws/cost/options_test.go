@@ -26,7 +26,7 @@ func TestDeletedVersionsAreBilled(t *testing.T) {
 	b := bill(t, merged(1, 100_000))
 	about(t, "versions", part(t, b, "deleted versions").Total, 2*inBucket(100_000, 35))
 	about(t, "kept bytes", part(t, b, "kept bytes").Total, inBucket(100_000, 70+2.5/24))
-	near(t, "metrics of produce and consume", b.InUse, 12*0.30+b.Idle.ActiveLeader)
+	near(t, "metrics of produce and consume", b.InUse, 12*0.30+b.ActiveLeader)
 }
 
 // With a short retention nothing is merged and no payload record is deleted, but each is billed until its TTL.
@@ -55,7 +55,7 @@ func TestLeanStackPrices(t *testing.T) {
 	near(t, "gateway", part(t, b, "API Gateway requests").Total, 0)
 	near(t, "versions", part(t, b, "deleted versions").Total, 0)
 	near(t, "half the memory", part(t, b, "Lambda time (assumed)").Produce, part(t, full, "Lambda time (assumed)").Produce/2)
-	near(t, "four metrics of one function, and three of scheduled runs", b.InUse, 7*0.30+b.Idle.ActiveLeader)
+	near(t, "four metrics of one function, and three of scheduled runs", b.InUse, 7*0.30+b.ActiveLeader)
 	// A bulk line has about 400 bytes, and 5 more for each of its 100 calls.
 	if perCall := part(t, b, "logs").Produce * 10 / 1e6 / 0.53 * (1 << 30); perCall < 8 || perCall > 10 {
 		t.Errorf("a call logs %.1f bytes, want about 9", perCall)
@@ -148,7 +148,7 @@ func TestSQSAPI(t *testing.T) {
 	w.API, w.Keep = cost.SQS, cost.QueueKeep
 	standard := bill(t, w)
 	near(t, "three requests for ten messages", part(t, standard, "API Gateway requests").Total, 3*1.00/10)
-	near(t, "one function's metrics and the secret", standard.InUse, 6*0.30+0.40+standard.Idle.ActiveLeader)
+	near(t, "one function's metrics and the secret", standard.InUse, 6*0.30+0.40+standard.ActiveLeader)
 	w.Keyed = true
 	extra := part(t, bill(t, w), "DynamoDB writes").Produce - part(t, standard, "DynamoDB writes").Produce
 	if extra < 0.625 {

@@ -3,17 +3,12 @@ package cost
 import (
 	"context"
 	"fmt"
-
-	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
 // presenceMonthly measures what one process or function instance pays in a month to keep one subscription's list of
 // consumers up to date. Like waiting, it is priced on demand even for a provisioned table.
 func presenceMonthly(ctx context.Context, w Workload) (float64, error) {
 	v := newSimulation(Workload{Batch: 1, Size: 1, Segments: 1, Groups: 1, Rate: 1, Server: w.Server})
-	if err := record.InitFormatLevel(ctx, v.records, v.ids); err != nil {
-		return 0, err
-	}
 	if err := v.prepare(ctx); err != nil {
 		return 0, err
 	}

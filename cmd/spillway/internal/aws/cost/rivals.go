@@ -59,19 +59,20 @@ const (
 func Rivals(w Workload) []Rival {
 	w.Groups *= w.consumedTopics()
 	w.Replays *= w.consumedTopics()
-	bytes := w.Rate * float64(w.Size) // per second
+	topics := float64(w.topics())
+	bytes := topics * w.Rate * float64(w.Size) // per second, in one cluster
 	out := []Rival{
 		{Name: sqsStandard, PerMillion: sqs(w, sqsRequest*million)},
 		{Name: sqsFIFO, PerMillion: sqs(w, fifo*million)},
 		kinesisOnDemand(w), kinesisProvisioned(w),
 		{
-			Name: "MSK serverless", Monthly: hoursPerMonth * (mskHour + float64(mskPartitions*w.Segments)*partitionHour),
+			Name: "MSK serverless", Monthly: hoursPerMonth * (mskHour/topics + float64(mskPartitions*w.Segments)*partitionHour),
 			PerMillion: million * float64(w.Size) / gb * (mskIn + w.readers()*mskOut + months(w)*mskGB),
 			Beyond:     bytes > mskServerlessIn || w.Size > mskLimit,
 		},
 		{
 			Name:    "MSK, 2 x kafka.t3.small",
-			Monthly: mskBrokers * (hoursPerMonth*brokerHour + math.Max(mskMinGB, bytes*w.lifetime().Seconds()*mskReplicas/mskBrokers/gb)*mskGB),
+			Monthly: mskBrokers * (hoursPerMonth*brokerHour + math.Max(mskMinGB, bytes*w.lifetime().Seconds()*mskReplicas/mskBrokers/gb)*mskGB) / topics,
 			Beyond:  bytes > mskSmallIn || w.Size > mskLimit,
 		},
 		{Name: snsWithSQS, PerMillion: sns(w)},
@@ -82,7 +83,8 @@ func Rivals(w Workload) []Rival {
 			r.PerMillion, r.Monthly = 0, 0
 			continue
 		}
-		r.PerMillion += r.Monthly / w.monthlyMillions()
+		r.Monthly *= topics
+		r.PerMillion += r.Monthly / w.totalMillions()
 		r.PerGB = r.PerMillion / (million * float64(w.Size)) * decimalGB
 	}
 	return out

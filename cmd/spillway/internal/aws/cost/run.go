@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/blob/memblob"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/memmeta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/store/meter"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
@@ -136,6 +137,8 @@ type function struct {
 	usage  FunctionUsage
 	// sqs serves the SQS API, if the workload uses it.
 	sqs http.Handler
+	// compactorCheckedAt is when a leader has last checked the compactor.
+	compactorCheckedAt time.Time
 }
 
 func (f *function) countCall(in, out int) {
@@ -216,6 +219,7 @@ func newSimulation(w Workload) *simulation {
 		ready: make([]int, w.Groups), unacked: make([][]queue.Receipt, w.Groups), onClaim: func(int) {},
 	}
 	v.started, v.records, v.storedRecords = v.now, v.memory, newLedger[meta.Key](v.clock)
+	_ = record.InitFormatLevel(context.Background(), v.records, v.ids) // as in a new stack; a memory store does not fail
 	v.objects = &objects{
 		Store: memblob.New(nil, v.clock, memblob.Options{IDs: v.ids}), uploadBytes: int64(w.Size),
 		stored: newLedger[string](v.clock), listed: newLedger[string](v.clock),
@@ -418,9 +422,11 @@ func (w *Workload) pollsAfter(i int) bool {
 	return w.batchesPerClaim > 0 && int(float64(i+1)/w.batchesPerClaim) > int(float64(i)/w.batchesPerClaim)
 }
 
-// gap is the time between two produce calls.
-func (w *Workload) gap() time.Duration {
-	return time.Duration(min(float64(w.callMessages())/w.Rate, maxGap.Seconds()) * float64(time.Second))
+// gap is the time between two produce calls of a run, and realGap that of the workload.
+func (w *Workload) gap() time.Duration { return min(w.realGap(), maxGap) }
+
+func (w *Workload) realGap() time.Duration {
+	return time.Duration(min(float64(w.callMessages())/w.Rate, maxKeep.Seconds()) * float64(time.Second))
 }
 
 // delayedAmong returns how many of the run's first n messages are delayed. They are spread evenly.

@@ -94,9 +94,8 @@ func (e *Estimator) OfServer(ctx context.Context, w Workload) (*ServerBill, erro
 	b.Requests.add("produce and consume: DynamoDB reads", u.perMillion(serving.ReadUnits))
 	b.Requests.add("produce and consume: S3 puts", u.perMillion(serving.Puts))
 	b.Requests.add("produce and consume: S3 gets", u.perMillion(serving.Gets))
-	compaction, retention := u.compactorCost(w, func(f *FunctionUsage) float64 { return f.stores(w.Stack).Total })
-	b.Requests.add("compaction", u.perMillion(compaction))
-	b.Requests.add("retention", u.perMillion(retention))
+	compactor := u.compactorCost(w, func(f *FunctionUsage) float64 { return f.stores(w.Stack).Total })
+	b.Requests.add("compaction and retention", u.perMillion(compactor))
 	b.Requests.add("sweeps for orphans", u.perMillion(Assumptions{}.sweeps(w, u))) // without Lambda's time
 	b.Requests.add("background jobs", backgroundJobs/w.Rate*million)
 	b.Requests.add("heartbeats", heartbeats/w.Rate*million)

@@ -28,9 +28,6 @@ func (n pingNetwork) Send(ctx context.Context, to *record.Server, method ownersh
 // second. The clients' requests are spread evenly over the processes. It also reports whether the topic has an owner.
 func heartbeatsPerSecond(ctx context.Context, w Workload, requestsPerSecond float64) (dollars float64, owned bool, _ error) {
 	v := newSimulation(w)
-	if err := record.RaiseFormatLevel(ctx, v.records, v.ids, record.FormatOwnership); err != nil {
-		return 0, false, err
-	}
 	if err := v.prepare(ctx); err != nil {
 		return 0, false, err
 	}

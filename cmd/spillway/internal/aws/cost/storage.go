@@ -52,9 +52,21 @@ func (v *simulation) compactOnSchedule(ctx context.Context) error {
 		return nil
 	}
 	v.nextCompaction = v.scheduledAfter(v.now)
+	if err := v.visit(ctx); err != nil {
+		return err
+	}
 	due, found, err := v.nextWork(ctx, v.started)
 	if err == nil && found && !due.After(v.now) {
 		_, err = v.compact.Compact.Run(ctx)
+	}
+	return err
+}
+
+// visit schedules the topic's retention pass, as the leader does. The leader's cost is measured separately.
+func (v *simulation) visit(ctx context.Context) error {
+	st, err := v.unmetered.Topics.Status(ctx, v.topic.Name)
+	if err == nil {
+		_, err = v.unmetered.Compact.Visit(ctx, compact.TopicState{Status: &st})
 	}
 	return err
 }
@@ -107,6 +119,9 @@ func (v *simulation) ageMessages(ctx context.Context, u *Usage) error {
 // compactAll runs the compactor until it has merged what it will, or until retention begins to drop the newest messages.
 func (v *simulation) compactAll(ctx context.Context) error {
 	end, due := v.now.Add(min(compactionTime, v.lifetime())), v.now.Add(queue.CompactAge+queue.ClockSlack)
+	if err := v.visit(ctx); err != nil {
+		return err
+	}
 	// Only some rolls write a work record, so add one per segment to cover the remaining pages.
 	for _, seg := range v.topic.Segments {
 		if err := v.addWork(ctx, seg.ID, due); err != nil {

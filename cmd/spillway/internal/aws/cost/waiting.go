@@ -54,7 +54,8 @@ func waitingOf(ctx context.Context, w Workload, prices Waits) (_ Waiting, batche
 	simulated := min(gap, maxGap.Seconds())
 	active, activeShare := simulatePolling(w, time.Duration(simulated*float64(time.Second))), simulated/gap
 	out.Monthly = float64(w.Groups*w.consumedTopics()) * (activeShare*active.monthly(prices) + float64(w.Workers)*((1-activeShare)*idle+list))
-	out.PerMillion = out.Monthly / w.monthlyMillions()
+	out.Monthly *= float64(w.topics())
+	out.PerMillion = out.Monthly / w.totalMillions()
 	return out, together * active.batchesPerClaim, nil
 }
 

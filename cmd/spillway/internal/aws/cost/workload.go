@@ -16,6 +16,8 @@ import (
 
 // Workload describes a steady load of producers and consumers.
 type Workload struct {
+	// Topics is the number of topics or queues. Each has the whole load that the other fields describe. 0 means one.
+	Topics int `json:"topics,omitempty"`
 	// Batch is the number of messages per produce call, and Size the bytes per body.
 	Batch int `json:"batch_messages"`
 	Size  int `json:"size_bytes"`
@@ -82,11 +84,13 @@ const maxCallBytes = 3 << 20
 
 // The bounds of a workload, so that a run takes seconds.
 const (
+	maxTopics      = 1_000_000
 	maxSegments    = 64
 	maxGroups      = 32
 	maxForwards    = 1000
 	maxWorkers     = 1000
 	maxProducers   = 256
+	minRate        = 0.00001
 	maxRate        = 1e7
 	maxServerCalls = 10_000
 	maxProcesses   = 32
@@ -104,6 +108,7 @@ func (w *Workload) Check() error {
 	}{
 		{"--batch", w.Batch, 1, queue.MaxBatchRecords},
 		{"--size", w.Size, 1, min(queue.MaxUploadBytes, math.MaxInt)},
+		{"--topics", w.topics(), 1, maxTopics},
 		{"--segments", w.Segments, 1, maxSegments},
 		{"--groups", w.Groups, 0, maxGroups},
 		{"--forwards", w.Forwards, 0, maxForwards},
@@ -121,8 +126,8 @@ func (w *Workload) Check() error {
 	switch {
 	case !(w.Delayed >= 0 && w.Delayed <= 1): // also rejects NaN
 		return fmt.Errorf("--delayed: must be 0 to 1, not %g", w.Delayed)
-	case !(w.Rate >= 0.001 && w.Rate <= maxRate):
-		return fmt.Errorf("--rate: must be 0.001 to %d messages a second, not %g", int(maxRate), w.Rate)
+	case !(w.Rate >= minRate && w.Rate <= maxRate):
+		return fmt.Errorf("--rate: must be 0.00001 to %d messages a second, not %g", int(maxRate), w.Rate)
 	case w.API != "" && w.API != Native && w.API != SQS:
 		return fmt.Errorf("--api: must be %s or %s, not %q", Native, SQS, w.API)
 	case w.API == SQS && w.Size > queue.DefaultMaxMessageBytes:
@@ -133,6 +138,8 @@ func (w *Workload) Check() error {
 		return errors.New("--api sqs: single messages of a FIFO queue (--keyed) cannot be delayed")
 	case w.CommitInterval < 0 || w.CommitInterval > server.MaxCommitInterval:
 		return fmt.Errorf("--commit-interval: must be 0 to %s, not %s", server.MaxCommitInterval, w.CommitInterval)
+	case w.Topics > 1 && (w.Server || w.Stack.provisioned()):
+		return errors.New("--topics: several topics are priced only on the functions, with a table on demand; leave out --server and --table-capacity")
 	case w.Server && w.Producers > 0:
 		return fmt.Errorf("--producers: must be 0 with --server, which prices requests without a producer ID, not %d", w.Producers)
 	case w.Server && (w.Delayed > 0 || w.PiggybackAcks):
@@ -173,7 +180,12 @@ func (w *Workload) checkRetention() error {
 // lifetime returns how long the topic keeps a message that is consumed at once.
 func (w *Workload) lifetime() time.Duration { return cmp.Or(w.Consumed, w.Keep) }
 
-// monthlyMillions returns the millions of messages in a month.
+func (w *Workload) topics() int { return cmp.Or(w.Topics, 1) }
+
+// totalMillions returns the millions of messages that all topics get in a month.
+func (w *Workload) totalMillions() float64 { return float64(w.topics()) * w.monthlyMillions() }
+
+// monthlyMillions returns the millions of messages that one topic gets in a month.
 func (w *Workload) monthlyMillions() float64 { return w.Rate * hoursPerMonth * 3600 / million }
 
 // ScaledSegments returns the fewest segments that automatic scaling would leave the topic with, at its default targets.

@@ -60,6 +60,7 @@ on other services. The advice always uses the lean preset, except for the settin
   spillway cost --batch 100 --size 4KiB --groups 3 --rate 500 --keep 1d --replays 1
   spillway cost --batch 1 --size 10MB --recovery-days 1
   spillway cost --batch 1 --api sqs
+  spillway cost --batch 1 --api sqs --topics 1000 --rate 0.00056 --workers 0
   spillway cost --batch 10 --api sqs --forwards 3
   spillway cost --batch 1 --rate 1000 --server --commit-interval 100ms
   spillway cost --batch 1 --size 200 --producers 32 --output json`,
@@ -96,6 +97,7 @@ on other services. The advice always uses the lean preset, except for the settin
 	fs := c.Flags()
 	fs.Var(&f.size, "size", "size of each message body")
 	fs.IntVar(&f.w.Batch, "batch", 10, "messages per produce request")
+	fs.IntVar(&f.w.Topics, "topics", 1, "number of topics or queues; each has the whole --rate, and its own subscriptions and workers")
 	fs.IntVar(&f.w.Segments, "segments", 1, "number of segments of the topic")
 	fs.BoolVar(&f.w.Keyed, "keyed", false, "give each message its own key, so that a request writes to many segments")
 	fs.IntVar(&f.w.Groups, "groups", 1, "number of subscriptions; each consumes every message")
@@ -136,6 +138,9 @@ func runCost(ctx context.Context, env *app.Env, f *costFlags) error {
 	}
 	if err := f.stack.validate(); err != nil {
 		return err
+	}
+	if f.w.Topics < 1 {
+		return exit.Usagef("--topics: must be at least 1, not %d", f.w.Topics)
 	}
 	w := f.stack.apply(f.w, f.stack.preset)
 	w.Size, w.Keep, w.Consumed, w.CommitInterval = int(f.size.Bytes), f.keep.D, f.keepConsumed.D, f.commitInterval.D

@@ -35,9 +35,10 @@ func billText(b *cost.Bill) string {
 	return fmt.Sprintf("%s\n%s\n%s\n%s\n"+
 		"The prices of Spillway and of the other services include their fixed costs.\n"+
 		"At this rate, waiting costs %.2f per month with --workers %d. An idle worker costs %.2f per month, on SQS %.2f.\n"+
+		"Background work for this load costs %.2f per month in the compactor, and %.2f in the leader.\n"+
 		"A trigger waits for free; its rows are for one subscription and one segment, without delays.\n",
 		out, triggered, rivals, billConditions(b.Workload, b.CallMessages),
-		b.Waiting.Monthly, b.Workload.Workers, b.Waiting.IdleWorker, b.Idle.SQSWaiter)
+		b.Waiting.Monthly, b.Workload.Workers, b.Waiting.IdleWorker, b.Idle.SQSWaiter, b.Compactor, b.ActiveLeader)
 }
 
 func serverBillText(b *cost.ServerBill) string {
@@ -99,6 +100,9 @@ func billConditions(w cost.Workload, callMessages int) string {
 	limit := ""
 	if callMessages < w.Batch {
 		limit = fmt.Sprintf("; at most %d messages per request", callMessages)
+	}
+	if w.Topics > 1 {
+		limit += fmt.Sprintf(".\nThat is the load of each of %d topics", w.Topics)
 	}
 	if w.Forwards > 0 {
 		limit += fmt.Sprintf(".\nPrices are per message sent, with --forwards %d and requests that arrive at random times", w.Forwards)
