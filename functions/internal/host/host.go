@@ -183,6 +183,8 @@ const (
 	maxInlineBytes = 3 << 20
 	// reserve is the time kept for sending the response before Lambda's deadline.
 	reserve = 1500 * time.Millisecond
+	// One part in sweepShare of the compactor's time is kept for the sweep.
+	sweepShare = 10
 )
 
 // Compact runs the merges and deletions that are due, unless the bucket belongs to another table. Work that is
@@ -200,9 +202,23 @@ func (h *Host) compact(ctx context.Context) error {
 			return h.recordRun(ctx, emf.Run{What: emf.Deleted}, err)
 		}
 	}
-	report, err := h.System.Compact.Run(ctx)
+	report, err := h.runCompactor(ctx)
 	swept, serr := h.System.Compact.Sweep(ctx)
 	return h.recordRun(ctx, emf.Run{What: emf.Deleted, Done: report.Deleted + swept}, errors.Join(err, serr))
+}
+
+// runCompactor leaves time for the sweep, which a backlog that never ends would otherwise starve. The next run continues.
+func (h *Host) runCompactor(ctx context.Context) (compact.Report, error) {
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/sweepShare))
+		defer cancel()
+	}
+	report, err := h.System.Compact.Run(ctx)
+	if ctx.Err() != nil {
+		err = nil
+	}
+	return report, err
 }
 
 // recordRun writes the metrics of a scheduled run. Reaching the deadline is not a failure.

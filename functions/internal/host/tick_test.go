@@ -335,3 +335,29 @@ func TestOverdueWorkFailsTheTick(t *testing.T) {
 		}
 	})
 }
+
+// endlessWork is a store in which reading the compactor's work takes all the time that the caller has.
+type endlessWork struct{ meta.Store }
+
+func (s endlessWork) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
+	if q.PK == record.WorkPK(0) {
+		<-ctx.Done()
+	}
+	return s.Store.Query(ctx, q)
+}
+
+func TestCompactorThatRunsOutOfTimeStillSweeps(t *testing.T) {
+	inAccount(t, func(t *testing.T, a *account) {
+		a.deps.Meta = endlessWork{a.deps.Meta}
+		ctx, cancel := context.WithTimeout(t.Context(), 270*time.Second)
+		defer cancel()
+		calls := a.storeCalls(func() {
+			if err := a.start("compactor", io.Discard).Compact(ctx); err != nil {
+				t.Error(err)
+			}
+		})
+		if calls["put progress"] != 2 {
+			t.Errorf("want both sweeps to store their position, got the calls %v", calls)
+		}
+	})
+}
