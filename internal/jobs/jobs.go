@@ -136,6 +136,7 @@ func (w *Worker) maintenanceLoop(ctx context.Context) {
 	options := maintenance.Options{
 		Jobs:   map[queue.TopicID]maintenance.Job{activity.Schedules: w.visitSchedules, activity.Requests: w.runScale},
 		Budget: maintenanceBudget, Interval: w.timing.maintenance, CheckInterval: FleetInterval, ScanInterval: w.timing.scan,
+		NoAlarms: true,
 	}
 	var warned time.Time
 	for wait := promoteInterval; sleep(ctx, wait); {

@@ -79,14 +79,20 @@ func TestStoreCallsOfTenThousandQuietQueues_Slow(t *testing.T) {
 		calls := p.callsOf(func() { time.Sleep(time.Hour) })
 		all, writes := float64(calls.Calls())/3600, float64(writesIn(calls))/3600
 		t.Logf("%.1f calls and %.2f writes a second:\n%v", all, writes, calls)
-		// The leader checks each of the 500 queues with a message about 40 times, with 8 calls, and renews its entry 6 times.
-		if all > 50 || writes > 1.7 {
-			t.Error("want at most 50 calls and 1.7 writes a second")
+		// The leader checks each of the 500 queues with a message about 13 times, and renews its entry 6 times.
+		if all > 23 || writes > 1.7 {
+			t.Error("want at most 23 calls and 1.7 writes a second")
 		}
 		for op, want := range map[string]int64{"put retention work": 1000, "query segment": 1000, "query retention work": 0} {
 			if got := calls.Ops(op); got != want {
 				t.Errorf("%s: %d ops, want %d: one pass scheduled, one round of repacking and no pass for each message", op, got, want)
 			}
+		}
+
+		time.Sleep(time.Hour) // the consumed messages are dropped
+		calls = p.callsOf(func() { time.Sleep(time.Hour) })
+		if all, renewals := calls.Calls()/3600, calls.Ops("put activity")/500; all > 10 || renewals != 6 {
+			t.Errorf("want at most 10 calls a second in the third hour, and 6 renewals of each entry:\n%v", calls)
 		}
 	})
 }
@@ -127,10 +133,10 @@ func TestCompactorStoreCallsForQuietQueues(t *testing.T) {
 	})
 }
 
-// A queue has no pass until it can drop its message. The leader notices a late ack at its next check, within three minutes.
+// A queue has no pass until it can drop its message. The leader notices a late ack at its next check, within ten minutes.
 func TestQuietQueueDropsItsMessageInTheNextRun(t *testing.T) {
 	for name, tc := range map[string]struct{ ackAfter, noticed time.Duration }{
-		"it becomes old enough": {}, "it is acknowledged": {90 * time.Minute, 3 * time.Minute},
+		"it becomes old enough": {}, "it is acknowledged": {90 * time.Minute, 10 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {

@@ -79,6 +79,8 @@ type Options struct {
 	Interval, CheckInterval time.Duration
 	// ScanInterval is the minimum time between two scans while they stand in for the index.
 	ScanInterval time.Duration
+	// NoAlarms says that only the compactor uses the checks, so that a backlog which does not change needs fewer of them.
+	NoAlarms bool
 }
 
 // Report is the result of a run.

@@ -72,7 +72,7 @@ func (r *run) check(ctx context.Context, sub *subject, m *topics.Map) (next queu
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	watched, err := r.Monitor.Watch(ctx, m, sub.changedUntil)
+	watched, err := r.Monitor.Watch(ctx, m, sub.changedUntil, !r.NoAlarms)
 	var compactAt queue.Millis
 	if st := watched.Status; st != nil {
 		var compactErr error

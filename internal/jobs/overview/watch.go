@@ -12,7 +12,8 @@ import (
 )
 
 // A topic with unfinished messages or a problem is checked again after a tenth of the time for which it has looked the same, but
-// at the latest after maxWatchInterval, or maxDormantInterval if it is dormant. Both are a little below a number of ticks.
+// at the latest after maxWatchInterval, or maxDormantInterval if it is dormant. Both are a little below a number of ticks. If no
+// alarm depends on the check, it waits all of that time, up to maxDormantInterval.
 const (
 	maxWatchInterval   = 3*time.Minute - 10*time.Second
 	maxDormantInterval = 10*time.Minute - 10*time.Second
@@ -32,7 +33,8 @@ type Watched struct {
 
 // Watch checks a topic that the leader has just read, and includes it in Summary. It skips the subscriptions that were found
 // idle since the given time, so that a topic with more of them than the budget allows is continued by the next call.
-func (c *Cache) Watch(ctx context.Context, m *topics.Map, since queue.Millis) (Watched, error) {
+// forAlarms says that the caller reports Summary to alarms.
+func (c *Cache) Watch(ctx context.Context, m *topics.Map, since queue.Millis, forAlarms bool) (Watched, error) {
 	c.prune()
 	r, began := c.newChecker(watchLimits(c.smallBudgets)), c.clock()
 	c.mu.Lock()
@@ -65,6 +67,8 @@ func (c *Cache) Watch(ctx context.Context, m *topics.Map, since queue.Millis) (W
 	switch {
 	case slices.ContainsFunc(t.Subscriptions, isOutdated):
 		w.Next = now
+	case slices.ContainsFunc(t.Subscriptions, isBusy) && !forAlarms:
+		w.Next = now.Add(min(now.Sub(t.changedAt).Abs(), maxDormantInterval))
 	case slices.ContainsFunc(t.Subscriptions, isBusy):
 		limit := maxDormantInterval
 		if slices.ContainsFunc(t.Subscriptions, func(s *Subscription) bool { return isBusy(s) && !s.dormant }) {

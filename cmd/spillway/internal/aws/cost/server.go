@@ -126,7 +126,7 @@ func backgroundPerSecond(ctx context.Context, w Workload) (backgroundJobs, longP
 	}{
 		{jobs.RenewInterval, &backgroundJobs, func(*function) error { return leader.Commit(ctx, leader.Value()) }},
 		{jobs.FleetInterval, &backgroundJobs, func(f *function) error {
-			_, err := f.Maintenance.Run(ctx, maintenance.Options{CheckInterval: jobs.FleetInterval})
+			_, err := f.Maintenance.Run(ctx, maintenance.Options{CheckInterval: jobs.FleetInterval, NoAlarms: true})
 			return err
 		}},
 		{jobs.CompactInterval, &backgroundJobs, func(f *function) error { _, err := f.Compact.Run(ctx); return err }},
