@@ -1,6 +1,7 @@
 package scale
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -52,6 +53,34 @@ func (s *Service) requests(ctx context.Context, rep *Report) (watched []request,
 	}
 	slices.SortStableFunc(watched, func(a, b request) int { return len(b.throttled) - len(a.throttled) })
 	return watched, expired, nil
+}
+
+// positionName names the progress record with the first topic that the last unfinished run did not reach.
+const positionName = "rebalance"
+
+// sortRequests orders topics that are equally throttled so that they begin where the last unfinished run stopped.
+func (s *Service) sortRequests(ctx context.Context, requests []request) {
+	if len(requests) < 2 {
+		return
+	}
+	position, _, err := meta.Fetch[*record.Progress](ctx, s.Meta, record.ProgressKey(positionName))
+	if err != nil {
+		return // usually no run has been unfinished, and any order is correct
+	}
+	rank := func(r request) int {
+		if string(r.Topic) < position.After {
+			return 1
+		}
+		return 0
+	}
+	slices.SortStableFunc(requests, func(a, b request) int { return cmp.Or(len(b.throttled)-len(a.throttled), rank(a)-rank(b)) })
+}
+
+func (s *Service) savePosition(ctx context.Context, next queue.TopicID) error {
+	ctx, cancel := cleanupContext(ctx)
+	defer cancel()
+	_, err := s.Meta.Apply(ctx, meta.Put{Record: &record.Progress{Name: positionName, After: string(next)}, Version: meta.NewVersion(s.IDs)})
+	return err
 }
 
 // deleteRequest deletes a request or a report, unless it was rewritten since it was read.

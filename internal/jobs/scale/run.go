@@ -132,6 +132,7 @@ func (l *leader) isHandled(r request) bool {
 // rebalanceAll rebalances topics until ctx ends or the lease is lost. A topic that becomes throttled meanwhile does not
 // wait for all the others.
 func (l *leader) rebalanceAll(ctx context.Context, requests []request) (err error) {
+	l.sortRequests(ctx, requests)
 	var spent time.Duration // on topics without throttling, since the last query
 	for len(requests) > 0 && ctx.Err() == nil && l.stillLeads(ctx) {
 		if spent >= requeryInterval {
@@ -147,6 +148,9 @@ func (l *leader) rebalanceAll(ctx context.Context, requests []request) (err erro
 		if len(r.throttled) == 0 {
 			spent += l.Clock().Sub(began)
 		}
+	}
+	if len(requests) > 0 {
+		err = errors.Join(err, l.savePosition(ctx, requests[0].Topic))
 	}
 	return err
 }

@@ -163,3 +163,44 @@ func TestHotSlotIsReportedOnce_Slow(t *testing.T) {
 		t.Errorf("after an hour without load %d segments are hot, want 0", rep.HotSegments)
 	}
 }
+
+// endingStore ends a run when it reads the load samples of one topic too many.
+type endingStore struct {
+	meta.Store
+	// isSamples holds the partitions of the samples, and read those that some run has read.
+	isSamples, read map[string]bool
+	left            int
+	end             context.CancelFunc
+}
+
+func (s *endingStore) Query(ctx context.Context, q meta.Range) (meta.Page, error) {
+	if s.isSamples[q.PK] {
+		s.read[q.PK] = true
+		s.left--
+		if s.left == 0 {
+			s.end()
+		}
+	}
+	return s.Store.Query(ctx, q)
+}
+
+func TestUnfinishedRunsReachEveryTopic(t *testing.T) {
+	const watched, perRun = 9, 2
+	f := newFixture(t)
+	store := &endingStore{Store: f.Records, isSamples: make(map[string]bool), read: make(map[string]bool)}
+	for _, name := range keys("t", watched) {
+		f.CreateTopic(name, topics.Config{})
+		f.Topics.RequestRebalance(t.Context(), f.Topic(name), true)
+		store.isSamples[record.LoadSamplePK(f.Topic(name).ID())] = true
+	}
+	for range (watched + perRun - 1) / perRun {
+		ctx, cancel := context.WithCancel(t.Context())
+		store.left, store.end = perRun, cancel
+		_, _ = f.NewProcess(testsys.WithMeta(store)).Scale.Run(ctx) // it fails because ctx ends
+		cancel()
+		f.Advance(time.Minute)
+	}
+	if len(store.read) != watched {
+		t.Errorf("the runs have examined %d of %d topics", len(store.read), watched)
+	}
+}
