@@ -1,6 +1,7 @@
 package redrive_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/consume/framing"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
@@ -207,5 +209,38 @@ func TestRedriveFromAForkExplainsWhyItSkips(t *testing.T) {
 		f.redrive(record.RedriveConfig{},
 			`done, moved 0, skipped 1: the subscription "worker" of the topic "orders" does not send its dead letters to this fork`)
 		f.redrive(record.RedriveConfig{To: "orders"}, "done, moved 1")
+	})
+}
+
+// On Lambda, each run is a new process with a deadline.
+func TestShortRunsAdvanceEveryRedrive(t *testing.T) {
+	testsys.Simulate(t, system.Deps{}, func(s *testsys.System) {
+		ids := make(map[string]string)
+		s.CreateTopic("to", topics.Config{})
+		for _, name := range []string{"a", "b", "c"} {
+			s.CreateTopic(name, topics.Config{})
+			s.Send(name, slices.Repeat([]produce.Message{message("m")}, 10)...)
+			started, _, err := s.Redrive.Start(s.T.Context(), name, record.RedriveConfig{To: "to", Rate: 1})
+			s.Must(err)
+			ids[name] = started.ID
+		}
+		for range ids {
+			time.Sleep(time.Minute)
+			ctx, cancel := context.WithCancel(s.T.Context())
+			oneStep := meta.Observe(s.Records, meta.Listener{AfterWrite: func(w meta.Write) {
+				for op := range w.Ops() {
+					if put, ok := op.(meta.Put); ok && put.Record.Kind() == meta.KindRedrive {
+						cancel()
+					}
+				}
+			}})
+			_ = s.NewProcess(testsys.WithMeta(oneStep)).Redrive.Run(ctx) // it may fail because ctx ends
+			cancel()
+		}
+		for name, id := range ids {
+			if r, err := s.Redrive.Get(s.T.Context(), name, id); err != nil || r.Moved != 1 {
+				s.T.Errorf("redrive of %s: got %+v and the error %v, want one message moved", name, r, err)
+			}
+		}
 	})
 }

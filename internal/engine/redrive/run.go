@@ -166,7 +166,9 @@ func (j *job) setRecord(r *record.Redrive, version meta.Version) {
 	if version != j.version {
 		j.nextVersion = meta.NewVersion(j.IDs)
 	}
-	j.record, j.version, j.due = r, version, max(r.Due, j.Clock.Millis()).Time()
+	j.record, j.version = r, version
+	// The redrive whose last step is oldest goes first, so that runs that end early do not all serve the same ones.
+	j.due = max(r.Due, min(r.Modified, j.Clock.Millis())).Time()
 }
 
 // step moves one batch of messages, or ends the redrive.
