@@ -17,38 +17,58 @@ import (
 // occurrences that were appended before, and repeats them, except for the schedule's last one.
 
 // Rewind moves back the schedules whose next occurrence is later than their timing allows, and returns their number.
-// It reads every schedule that is not about to be due, so call it rarely. The errors are joined.
+// It reads every schedule that is not about to be due, so call it rarely. If ctx ends, the next call continues from there. The
+// errors are joined.
 func (s *Service) Rewind(ctx context.Context) (n int, err error) {
-	now := s.Clock.Millis()
-	from := (&record.Occurrence{At: now.Add(queue.ClockSlack)}).Key()
+	first := (&record.Occurrence{At: s.Clock.Millis().Add(queue.ClockSlack)}).Key()
+	q := meta.Range{PK: first.PK, From: first.SK, Limit: meta.MaxGetKeys}
+	if from := s.rewindFrom.Swap(nil); from != nil {
+		q.From = max(q.From, *from)
+	}
+	for {
+		page, queryErr := s.Meta.Query(ctx, q)
+		count, pageErr := s.rewindPage(ctx, page.Items)
+		n += count
+		err = errors.Join(err, queryErr, pageErr)
+		if ctx.Err() != nil {
+			s.rewindFrom.Store(&q.From)
+			return n, err
+		}
+		if queryErr != nil || !page.More || len(page.Items) == 0 {
+			return n, err
+		}
+		q.From = meta.After(page.Items[len(page.Items)-1].Record.Key().SK)
+	}
+}
+
+// rewindPage is Rewind for the schedules of some occurrences.
+func (s *Service) rewindPage(ctx context.Context, occurrences []meta.Item) (n int, _ error) {
 	var keys []meta.Key
-	listed := make(map[meta.Key]bool) // a schedule that advances during the query appears twice
-	for o, queryErr := range meta.Records[*record.Occurrence](ctx, s.Meta, meta.Range{PK: from.PK, From: from.SK}) {
-		if queryErr != nil {
-			err = errors.Join(err, queryErr)
-		} else if key := record.ScheduleKey(o.Topic, o.Name); !listed[key] {
-			keys, listed[key] = append(keys, key), true
+	for _, item := range occurrences {
+		// A schedule that advances during the query can appear twice.
+		if o, ok := item.Record.(*record.Occurrence); ok && !slices.Contains(keys, record.ScheduleKey(o.Topic, o.Name)) {
+			keys = append(keys, record.ScheduleKey(o.Topic, o.Name))
 		}
 	}
-	for chunk := range slices.Chunk(keys, meta.MaxGetKeys) {
-		items, readErr := s.Meta.GetAll(ctx, chunk)
-		err = errors.Join(err, readErr)
-		for _, item := range items {
-			found, ok := item.Record.(*record.Schedule)
-			if !ok || rewound(found, now) == found {
-				continue
-			}
-			// Read the clock again, because the schedule may have advanced since.
-			changed := false
-			_, changeErr := s.change(ctx, found.Key(), func(old *record.Schedule) *record.Schedule {
-				next := rewound(old, s.Clock.Millis())
-				changed = changed || next != old
-				return next
-			})
-			err = errors.Join(err, changeErr)
-			if changed && changeErr == nil {
-				n++
-			}
+	if len(keys) == 0 {
+		return 0, nil
+	}
+	items, err := s.Meta.GetAll(ctx, keys)
+	for _, item := range items {
+		found, ok := item.Record.(*record.Schedule)
+		if !ok || rewound(found, s.Clock.Millis()) == found {
+			continue
+		}
+		// Read the clock again, because the schedule may have advanced since.
+		changed := false
+		_, changeErr := s.change(ctx, found.Key(), func(old *record.Schedule) *record.Schedule {
+			next := rewound(old, s.Clock.Millis())
+			changed = changed || next != old
+			return next
+		})
+		err = errors.Join(err, changeErr)
+		if changed && changeErr == nil {
+			n++
 		}
 	}
 	return n, err

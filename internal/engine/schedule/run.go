@@ -46,7 +46,8 @@ const waitingForRoom = "occurrences are waiting, because the topic has reached i
 type Report struct {
 	// Appended counts messages. It misses those whose transaction lost its response.
 	Appended int
-	// Next is when to run again, or 0 if there is no schedule. It is meaningless after an error.
+	// Next is when to run again, or 0 if there is no schedule. After an error it is the time of the oldest occurrence that was left,
+	// or meaningless if the query has failed.
 	Next queue.Millis
 }
 
@@ -110,11 +111,16 @@ type topicRun struct {
 func (t *topicRun) run(ctx context.Context) error {
 	err := t.load(ctx)
 	if err != nil {
+		t.Next = t.due[0].At
 		return err
 	}
 	for _, o := range t.due {
-		if err = errors.Join(err, t.catchUp(ctx, o)); err != nil && ctx.Err() != nil {
-			break
+		if failed := t.catchUp(ctx, o); failed != nil {
+			t.Next = Earlier(t.Next, o.At)
+			err = errors.Join(err, failed)
+			if ctx.Err() != nil {
+				break
+			}
 		}
 	}
 	return err

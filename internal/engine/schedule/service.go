@@ -15,6 +15,7 @@ import (
 	"errors"
 	"maps"
 	"sync"
+	"sync/atomic"
 
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
@@ -38,6 +39,8 @@ type Service struct {
 
 	mu    sync.Mutex // guards added
 	added queue.Millis
+	// rewindFrom is the sort key at which the last Rewind ran out of time, or nil.
+	rewindFrom atomic.Pointer[string]
 }
 
 // New returns a Service.
