@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/aws/event"
@@ -14,42 +15,64 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// declared records the triggers that this process last applied.
+// declared is this process's progress in applying a list of triggers.
 type declared struct {
 	triggers []event.Trigger
-	at       time.Time
+	began    time.Time
+	// pending has the triggers that remain to be applied, and deleted is set once all other declared triggers are gone.
+	pending []event.Trigger
+	deleted bool
 }
 
 // redeclareAfter is the interval for reapplying the triggers, in case someone changed them.
 const redeclareAfter = time.Hour
 
-// mustDeclare reports whether the stack's triggers have changed, or are due to be applied again.
-func (h *Host) mustDeclare(triggers []event.Trigger) bool {
-	last := h.declared.Load()
-	same := last != nil && reflect.DeepEqual(last.triggers, triggers)
-	return triggers != nil && (!same || len(triggers) > 0 && h.clock().Sub(last.at) >= redeclareAfter)
-}
-
-// declare applies the triggers that the stack declares. While they are unchanged, most ticks make no store call here.
-func (h *Host) declare(ctx context.Context, triggers []event.Trigger) error {
-	if !h.mustDeclare(triggers) {
+// declare applies the triggers that the stack declares, and continues where the last tick ran out of time. While they are
+// unchanged, most ticks make no store call here.
+func (h *Host) declare(ctx context.Context, triggers []event.Trigger) (err error) {
+	if triggers == nil {
 		return nil
 	}
-	h.declared.Store(nil)
+	d := declared{triggers: triggers, began: h.clock(), pending: triggers}
+	if last := h.declared.Load(); last != nil && reflect.DeepEqual(last.triggers, triggers) &&
+		(len(triggers) == 0 || d.began.Sub(last.began) < redeclareAfter) {
+		d = *last
+	}
+	defer h.declared.Store(&d)
 	ctx, cancel := halfBudget(ctx)
 	defer cancel()
-	var err error
-	all := make([]trigger.Declaration, len(triggers))
-	for i, t := range triggers {
-		t.Config.Topic = t.Forward
-		all[i] = trigger.Declaration{Topic: t.Topic, Subscription: t.Subscription, Config: t.Config}
-		err = errors.Join(err, h.subscribe(ctx, t), h.createDestination(ctx, t.Forward))
+	if !d.deleted {
+		d.deleted, err = h.deleteUndeclared(ctx, triggers)
 	}
-	if err := errors.Join(err, h.System.Triggers.Declare(ctx, all)); err != nil {
+	for attempted := range len(d.pending) {
+		t := d.pending[0]
+		applyErr := errors.Join(h.subscribe(ctx, t), h.createDestination(ctx, t.Forward), h.System.Triggers.Declare(ctx, declarationOf(t)))
+		if ctx.Err() != nil && attempted > 0 {
+			break // running out of time is a failure only if it prevents all progress
+		}
+		d.pending = d.pending[1:]
+		if applyErr != nil {
+			d.pending = slices.Concat(d.pending, []event.Trigger{t})
+			err = errors.Join(err, applyErr)
+		}
+	}
+	if err != nil {
 		return fmt.Errorf("apply the stack's triggers: %w", err)
 	}
-	h.declared.Store(&declared{triggers, h.clock()})
 	return nil
+}
+
+func (h *Host) deleteUndeclared(ctx context.Context, triggers []event.Trigger) (done bool, _ error) {
+	keep := make([]trigger.Declaration, len(triggers))
+	for i, t := range triggers {
+		keep[i] = declarationOf(t)
+	}
+	return h.System.Triggers.DeleteUndeclared(ctx, keep)
+}
+
+func declarationOf(t event.Trigger) trigger.Declaration {
+	t.Config.Topic = t.Forward
+	return trigger.Declaration{Topic: t.Topic, Subscription: t.Subscription, Config: t.Config}
 }
 
 // subscribe creates a trigger's topic and subscription if they are missing.

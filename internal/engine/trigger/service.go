@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync/atomic"
 
@@ -300,40 +299,4 @@ func (s *Service) triggeredTopics(ctx context.Context, topic string) (found []*t
 		}
 	}
 	return found, nil
-}
-
-// Declaration is a trigger as a stack or configuration file declares it.
-type Declaration struct {
-	Topic, Subscription string
-	Config
-}
-
-// Declare puts the given triggers with Declared set, and deletes all other declared triggers. It continues after a Put
-// fails, but then deletes nothing, unless the cause was a missing topic or subscription. It reads all topics.
-func (s *Service) Declare(ctx context.Context, all []Declaration) error {
-	var errs []error
-	kept, canDelete := make(map[[2]string]bool), true
-	for _, d := range all {
-		d.Declared = true
-		t, _, err := s.Put(ctx, d.Topic, d.Subscription, d.Config)
-		kept[[2]string{t.Topic, t.Subscription}] = true
-		if err != nil {
-			errs = append(errs, fmt.Errorf("trigger of %s/%s: %w", d.Topic, d.Subscription, err))
-			code := queue.CodeOf(err)
-			canDelete = canDelete && (code == queue.CodeTopicNotFound || code == queue.CodeSubscriptionNotFound)
-		}
-	}
-	found, err := s.triggeredTopics(ctx, "")
-	for _, m := range found {
-		for _, sub := range m.Triggered() {
-			if !canDelete || !sub.Trigger.Declared || kept[[2]string{m.Name, sub.Name}] {
-				continue
-			}
-			// Another process may apply the same declarations at the same time, and delete the trigger first.
-			if err := s.Delete(ctx, m.Name, sub.Name); !queue.Is(err, queue.KindNotFound) {
-				errs = append(errs, err)
-			}
-		}
-	}
-	return errors.Join(append(errs, err)...)
 }

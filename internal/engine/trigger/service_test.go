@@ -54,6 +54,15 @@ func TestPutGetDelete(t *testing.T) {
 	})
 }
 
+// declare applies declarations as the leader does.
+func (f *fixture) declare(all []trigger.Declaration) error {
+	_, err := f.Triggers.DeleteUndeclared(f.ctx, all)
+	for _, d := range all {
+		err = errors.Join(err, f.Triggers.Declare(f.ctx, d))
+	}
+	return err
+}
+
 func TestDeclareDeletesUndeclaredTriggers(t *testing.T) {
 	simulate(t, setup{}, func(f *fixture) {
 		f.Must(f.Topics.Link(f.ctx, "link", "dead"))
@@ -66,7 +75,7 @@ func TestDeclareDeletesUndeclaredTriggers(t *testing.T) {
 			{"link", trigger.Config{}, "[false dead t]"},
 			{"missing", f.trigger, "[false t]"},
 		} {
-			got := []any{f.Triggers.Declare(f.ctx, []trigger.Declaration{{Topic: step.topic, Subscription: "s", Config: step.config}}) == nil}
+			got := []any{f.declare([]trigger.Declaration{{Topic: step.topic, Subscription: "s", Config: step.config}}) == nil}
 			all, err := f.Triggers.List(f.ctx, "")
 			f.Must(err)
 			for _, listed := range all {
@@ -85,9 +94,9 @@ func TestConcurrentDeclarationsSucceed(t *testing.T) {
 		for lag := time.Duration(0); lag < 200*time.Millisecond; lag += 4 * time.Millisecond {
 			for _, declarations := range [][]trigger.Declaration{wanted, nil} {
 				first := make(chan error, 1)
-				go func() { first <- f.Triggers.Declare(f.ctx, declarations) }()
+				go func() { first <- f.declare(declarations) }()
 				time.Sleep(lag)
-				f.Must(errors.Join(f.Triggers.Declare(f.ctx, declarations), <-first))
+				f.Must(errors.Join(f.declare(declarations), <-first))
 				all, err := f.Triggers.List(f.ctx, "dead")
 				f.want("triggers", []any{len(all), err}, []any{len(declarations), nil})
 			}
