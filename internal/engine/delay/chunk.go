@@ -164,7 +164,7 @@ func (c *chunk) countFitting(e *record.Delayed, runs []run, indexOps int) int {
 func (c *chunk) add(e *record.Delayed, r run, now queue.Millis) *record.Ref {
 	d := c.appends[r.segment.ID]
 	if d == nil {
-		d = &pendingAppend{op: record.Append{Topic: e.Topic, Segment: r.segment.ID, Epoch: r.segment.Epoch, FenceEpoch: c.fenceEpoch, At: now}}
+		d = &pendingAppend{op: record.Append{Topic: r.segment.Topic, Segment: r.segment.ID, Epoch: r.segment.Epoch, FenceEpoch: c.fenceEpoch, At: now}}
 		c.appends[r.segment.ID] = d
 		c.order = append(c.order, d)
 	}
