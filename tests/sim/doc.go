@@ -25,6 +25,8 @@
 //
 // The named workload (named*.go) replaces and cancels delayed messages by their names.
 //
+// The activity workload (activity*.go) checks that the activity index covers all background work.
+//
 // The failover workload (failover*.go) runs the queue model on a primary with a standby. It keeps a model for each copy of the
 // stores, and makes world.replica the one that a request or a response concerns. So an op must not keep a pointer into the
 // model from its start to its end.

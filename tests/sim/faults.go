@@ -163,7 +163,7 @@ func (w *world) drawFault(r *request) faultKind {
 		return none
 	}
 	// These writes are too few to meet the profile's faults often.
-	if (w.isOperatorWrite(r) || r.forwardStep || r.claims && w.frequent(Reverts)) && w.rng.IntN(3) == 0 {
+	if (w.isOperatorWrite(r) || r.forwardStep || w.activities != nil && isEntryWrite(r) || r.claims && w.frequent(Reverts)) && w.rng.IntN(3) == 0 {
 		if k := []faultKind{lost, late, doubled, echoed, slow}[w.rng.IntN(5)]; !w.disabled(faultNames[k]) {
 			return k
 		}
@@ -239,6 +239,7 @@ func (w *world) handle(r *request) {
 		w.countGroup(r, "with fault "+faultNames[k])
 		w.countOperatorWrite(r, "with fault "+faultNames[k])
 	}
+	w.activities.noteRequest(r, k)
 	if r.inst.frozen {
 		// The request was already in flight when the process froze.
 		w.net.serve(r)

@@ -72,6 +72,9 @@ func (w *world) triggerHooks(i *instance) trigger.Hooks {
 			if c.Function == dropper {
 				return dropTarget{}, nil
 			}
+			if c.Function == handler {
+				return w.activities, nil
+			}
 			return &target{w.triggers, i, c}, nil
 		},
 	}

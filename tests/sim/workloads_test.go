@@ -82,6 +82,14 @@ func TestSeedsNamedJobs(t *testing.T) {
 		"late requests", "replacements replayed", "cancellations too late", "removals of several jobs", "sends aborted", "retries of removed jobs")
 }
 
+func TestSeedsActivity(t *testing.T) {
+	runSeeds(t, Options{Workload: activityWorkload}, 6,
+		"writers killed before writing an entry", "writers killed after writing an entry", "leaders killed before writing an entry",
+		"leaders killed after writing an entry", "leaders overtaken", "overlapping ticks", "unfinished ticks", "lost events", "freezes",
+		"entries deleted", "entries postponed", "stalled writes", "appends while the index is throttled", "scans completed with work waiting",
+		"delayed messages finished", "occurrences finished", "redrives finished", "seals completed", "seek")
+}
+
 func TestSeedsFanOuts(t *testing.T) {
 	wanted := []string{
 		"joins", "shared commits", "late shared commits", "shared commits from a successor", "shared commits of the largest size",

@@ -171,6 +171,8 @@ type world struct {
 	signals  *signals  // nil unless polls rely on signals
 	rec      *recording
 	timing   *timing
+	// activities is nil unless it is the scenario.
+	activities *activities
 
 	instances     []*instance
 	instanceCount int
@@ -256,6 +258,9 @@ func (w *world) newInstance() *instance {
 	var skew time.Duration
 	if w.profile.skew && w.instanceCount > 0 {
 		skew = (time.Duration(w.rng.Int64N(int64(tolerance))) - maxSkew).Round(time.Millisecond)
+	}
+	if w.opts.Workload == activityWorkload {
+		skew = min(max(skew*(queue.ClockSlack/maxSkew), -activitySkew), activitySkew) // half of the clocks are at a limit
 	}
 	return w.buildInstance(skew, w.database.openPool())
 }
@@ -678,6 +683,7 @@ type scenario interface {
 // scenarios returns the constructors of the scenarios by name. Each constructor also sets world.load.
 func scenarios() map[string]func(*world) scenario {
 	return map[string]func(*world) scenario{
+		activityWorkload: newActivities,
 		failoverWorkload: newFailovers,
 		fanOutWorkload:   newFanOuts,
 		forwardWorkload:  newForwards,
