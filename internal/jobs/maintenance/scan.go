@@ -24,8 +24,9 @@ const (
 	// A fast pass has the monitor check a quiet topic once in checkIntervalPerTopic for all of them, or in maxFastCheckInterval.
 	checkIntervalPerTopic = 200 * time.Millisecond
 	maxFastCheckInterval  = 5 * time.Minute
-	// raiseTime is how long after the format level was raised some process may still write without the index.
-	raiseTime = time.Minute
+	// raiseTime is how long after the format level was raised a write without an entry may still take effect. It covers the age of a
+	// cached level, the duration of the write, and the difference between the clocks of two leaders.
+	raiseTime = 90*time.Second + queue.ClockSlack
 	// progressName names the scan's progress record.
 	progressName = "topics"
 )
