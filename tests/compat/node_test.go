@@ -94,7 +94,7 @@ func (n *node) serve(records meta.Store, objects blob.Store, key [signedurl.KeyB
 	n.records, n.objects = records, objects
 	records = meta.Observe(records, meta.Listener{BeforeWrite: n.checkAdvisory})
 	signer := signedurl.NewSigner(key)
-	var profile system.Profile
+	profile := system.Profile{ActivityIndex: true}
 	if n.table != nil {
 		profile = system.Lambda()
 	}
@@ -153,7 +153,7 @@ type step struct {
 	// After is the number of seconds by which the clock advances before the step.
 	After float64 `json:"after,omitempty"`
 	// Do is an HTTP method and a path, "drain" and the path of a subscription, "dispatch" and "topic[/subscription]",
-	// "checkpoint" and the ID of an outbox, "losses", or the job "work", "redrive" or "sweep".
+	// "checkpoint" and the ID of an outbox, "losses", "activity", "scan-overdue", or the job "work", "redrive" or "sweep".
 	Do       string            `json:"do"`
 	Headers  map[string]string `json:"headers,omitempty"`
 	Body     string            `json:"body,omitempty"`
@@ -187,6 +187,12 @@ func (n *node) do(t *testing.T, c step) step {
 		return c
 	case "losses":
 		c.Response = n.readLosses(t)
+		return c
+	case "activity":
+		c.Response = n.readActivity(t)
+		return c
+	case "scan-overdue":
+		c.Response = n.isScanOverdue(t)
 		return c
 	case "drain":
 		c.Response = n.drain(t, path)

@@ -120,9 +120,10 @@ func (s *scenario) run() []step {
 	s.backlogLimit()
 	s.namedMessages()
 	s.freedSpace()
+	s.activityIndex()
 	s.doAndRecord("POST /v1/topics/orders/messages", `{"messages":[{"key":"again","body":"once"}]}`, "Idempotency-Key", "key-1")
 	s.record(step{Do: "POST /v1/topics/orders/messages", Body: `{"messages":[{"key":"again","body":"other"}]}`, Headers: map[string]string{"Idempotency-Key": "key-1"}})
-	return slices.Concat(s.readSteps(), s.recorded, s.finalSteps(), afterRefill)
+	return slices.Concat([]step{{Do: "activity"}}, s.readSteps(), s.recorded, s.finalSteps(), afterRefill, []step{{Do: "scan-overdue"}})
 }
 
 // orders creates a topic with many settings, several generations of segments, and messages of every kind and size.
