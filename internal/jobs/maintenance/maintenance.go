@@ -208,6 +208,9 @@ func (r *run) load(ctx context.Context) (err error) {
 		entry, stored := index[id]
 		if stored && (entry.Version != sub.entry.Version || entry.Invalid) { // another process has written it
 			sub.due = activity.Earlier(sub.due, entry.Due)
+			if entry.Until == 0 { // its scan has found work that no writer has recorded, perhaps after this process's last check
+				sub.changedUntil = max(sub.changedUntil, r.began)
+			}
 		}
 		sub.entry, sub.name = entry, cmp.Or(sub.name, entry.Name)
 		sub.changedUntil = max(sub.changedUntil, index.ChangedUntil(id, sub.dependsOn))

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/engine/activity"
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -82,5 +83,36 @@ func TestScanThatStandsInForTheIndexReportsThatItIsTooSlow(t *testing.T) {
 		f.newLeader(testsys.WithMeta(slowStore{f.Meta, time.Second}))
 		f.ticks(15)
 		wantEqual(f.t, "overdue", fmt.Sprint(f.tick().Overdue), "[repair_scan]")
+	})
+}
+
+// With many topics, the fast passes have the monitor check each one only every few minutes.
+func TestBacklogJustAfterTheRaiseGetsAnEntry(t *testing.T) {
+	simulate(t, record.FormatFailover, func(f *fixture) {
+		f.create(append(numbered(1000), "a")...)
+		f.Advance(time.Until(time.Now().Truncate(time.Minute).Add(115 * time.Second)))
+		f.Send("a", produce.Message{})
+		f.drain("a")
+		f.Must(record.RaiseFormatLevel(f.ctx, f.Records, f.IDs, record.FormatActivityIndex))
+		f.tick()
+		f.Send("a", produce.Message{})
+		wantEqual(f.t, "entries from the writer", len(f.index()), 0)
+		f.ticks(4)
+		wantEqual(f.t, "entries from the scan", len(f.index()), 1)
+	})
+}
+
+// On Lambda, several processes take turns at leading, and each remembers which topics it has found idle.
+func TestEntryFromTheScanOfAnotherLeaderIsKept(t *testing.T) {
+	simulate(t, record.FormatActivityIndex, func(f *fixture) {
+		f.create("a")
+		f.Send("a", produce.Message{})
+		f.drain("a")
+		f.ticksUntil(10, func() bool { return len(f.index()) == 0 })
+		f.Send("a", produce.Message{})
+		f.clearIndex()
+		f.Must(f.Activity.Reschedule(f.ctx, f.Topic("a").ID(), "a", activity.Entry{}, f.Millis()))
+		f.tick()
+		wantEqual(f.t, "entries", len(f.index()), 1)
 	})
 }

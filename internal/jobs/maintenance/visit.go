@@ -66,6 +66,9 @@ func (r *run) promoteSubject(ctx context.Context, sub *subject, m *topics.Map) e
 // check has the monitor check a topic if that is due, passes the result to the compactor, and returns when the next check is due.
 func (r *run) check(ctx context.Context, sub *subject, m *topics.Map) (next queue.Millis, _ error) {
 	now := r.Clock.Millis()
+	if settled := r.scan.IndexedSince.Add(raiseTime); r.indexed && !r.scan.Complete && settled <= r.began {
+		sub.changedUntil = max(sub.changedUntil, settled) // the pass that completes the index must see every write without an entry
+	}
 	next = sub.nextCheck(r.CheckInterval)
 	if next == 0 || next > now {
 		return next, nil
