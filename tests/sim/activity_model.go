@@ -27,6 +27,8 @@ const (
 	stallLimit = time.Minute
 	// unrecordedTime is how long a process whose write of an entry was throttled may append without one.
 	unrecordedTime = 5 * time.Second
+	// checkLimit is how long a backlog without a trigger may wait for its next check by the monitor.
+	checkLimit = 170*time.Second + activitySkew
 	// lateLimit is how late work may be while ticks come every minute.
 	lateLimit = 2*time.Minute + queue.ClockSlack
 )
@@ -224,7 +226,11 @@ func (a *activities) checkIndex() {
 		}
 	}
 	for _, topic := range sortedKeys(a.heads) {
-		if !covers(topic, now) && a.unfinished(topic) {
+		due := now
+		if sub := a.subscriptions[topic]; sub != nil && sub.Trigger == nil {
+			due = now.Add(checkLimit)
+		}
+		if !covers(topic, due) && a.unfinished(topic) {
 			a.w.violation(ruleIndexCovers, "%s has unfinished messages, and the entry %+v", topic, a.entries[topic])
 		}
 		if a.pending[topic] && a.entries[topic] == nil {
