@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/engine/produce"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
+	"github.com/spillway-mq/spillway/internal/jobs/compact"
 	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
@@ -169,7 +170,7 @@ func (a *activities) send(topic string) bool {
 	})
 }
 
-// tick runs the maintenance with the jobs of the leader function.
+// tick runs the maintenance with the leader's jobs.
 func (a *activities) tick(budget time.Duration) bool {
 	w := a.w
 	if slices.ContainsFunc(w.ops, func(o *op) bool { return o.kind() == "tick" }) {
@@ -196,7 +197,7 @@ func (a *activities) tick(budget time.Duration) bool {
 				return next, err
 			},
 		}})
-		return err
+		return errors.Join(err, s.Maintenance.Compact.Repack(ctx)) // on servers, an entry stays until its topic is repacked
 	}, func(o *op) {
 		if o.ok() && report.Unfinished {
 			w.count("unfinished ticks")
@@ -413,8 +414,8 @@ func (a *activities) drain() {
 			w.violation("account", "%s was acknowledged, but never delivered", uid)
 		}
 	}
-	// The entry of a deleted schedule stays until it is due.
-	a.tickUntil(maxActivityDelay+5*time.Minute, ruleIndexEmpties, func() string {
+	// The entry of a deleted schedule stays until it is due. A server looks at a topic once more after its repacking.
+	a.tickUntil(maxActivityDelay+compact.RepackInterval, ruleIndexEmpties, func() string {
 		if len(a.entries) == 0 {
 			return ""
 		}
