@@ -28,7 +28,7 @@ const (
 	// unrecordedTime is how long a process whose write of an entry was throttled may append without one.
 	unrecordedTime = 5 * time.Second
 	// checkLimit is how long a backlog without a trigger may wait for its next check by the monitor.
-	checkLimit = 170*time.Second + activitySkew
+	checkLimit = 10*time.Minute + activitySkew
 	// lateLimit is how late work may be while ticks come every minute.
 	lateLimit = 2*time.Minute + queue.ClockSlack
 )
