@@ -35,6 +35,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/tests/support/delaytest"
+	"github.com/spillway-mq/spillway/tests/support/repacktest"
 )
 
 // node is an in-process server on a data folder, with a manual clock and no background jobs. It keeps its records in
@@ -175,7 +176,7 @@ func (n *node) do(t *testing.T, c step) step {
 		must(t, n.system.Redrive.Run(t.Context()))
 		return c
 	case "sweep":
-		must(t, n.system.Compact.Repack(t.Context()))
+		must(t, repacktest.RepackAll(t.Context(), n.system.Topics, n.system.Compact))
 		_, err := n.system.Compact.Sweep(t.Context())
 		must(t, err)
 		return c

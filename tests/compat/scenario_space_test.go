@@ -3,6 +3,7 @@ package compat
 import (
 	"github.com/spillway-mq/spillway/internal/store/diskspace"
 	"github.com/spillway-mq/spillway/internal/system"
+	"github.com/spillway-mq/spillway/tests/support/repacktest"
 )
 
 // backlogLimit stores a topic with a backlog limit.
@@ -14,7 +15,7 @@ func (s *scenario) backlogLimit() {
 // freedSpace stores repacked messages, and a ref that has lost its bytes on a full disk but still identifies its request.
 func (s *scenario) freedSpace() {
 	ctx := s.t.Context()
-	must(s.t, s.system.Compact.Repack(ctx))
+	must(s.t, repacktest.RepackAll(ctx, s.system.Topics, s.system.Compact))
 	s.do("PUT /v1/topics/emptied", "")
 	s.doAndRecord("POST /v1/topics/emptied/messages", `{"producer":{"id":"p","sequence":1},"messages":[{"body":"purged"}]}`)
 	s.do("POST /v1/topics/emptied/purge", "")

@@ -18,6 +18,7 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 	"github.com/spillway-mq/spillway/internal/system"
 	"github.com/spillway-mq/spillway/pkg/queue"
+	"github.com/spillway-mq/spillway/tests/support/repacktest"
 )
 
 // reclaim is the part of the model that tracks garbage collection.
@@ -82,7 +83,7 @@ func (l *workload) compact() bool {
 			swept, err = inst.system.Compact.Sweep(ctx)
 		}
 		if err == nil && sweeps {
-			err = inst.system.Compact.Repack(ctx)
+			err = repacktest.RepackAll(ctx, inst.system.Topics, inst.system.Compact)
 		}
 		return err
 	}, func(o *op) {
