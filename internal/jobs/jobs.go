@@ -139,7 +139,8 @@ func (w *Worker) maintenanceLoop(ctx context.Context) {
 		NoAlarms: true,
 	}
 	var warned time.Time
-	for wait := promoteInterval; sleep(ctx, wait); {
+	// The first run comes at once. New storage then has no topics yet, and so needs no scan at full speed.
+	for wait := time.Duration(0); sleep(ctx, wait); {
 		report, err := w.Maintenance.Run(ctx, options)
 		if err != nil && time.Since(warned) >= FleetInterval {
 			warned = time.Now()

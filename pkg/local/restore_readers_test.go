@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
@@ -353,6 +354,7 @@ func TestStoreCallsOfSendsAndReadsAfterAStart(t *testing.T) {
 		stored, err := f.read(0, "")
 		succeeds(t, err)
 		f.serve(f.server.Dir())
+		synctest.Wait() // for the leader's first run
 		read := func() {
 			stored, err = f.read(stored.NextOffset, stored.History)
 			succeeds(t, err)
@@ -361,7 +363,7 @@ func TestStoreCallsOfSendsAndReadsAfterAStart(t *testing.T) {
 			name, want string
 			do         func()
 		}{
-			{"the first send", "append 1, get activity 1, get format 2", func() { f.send(1) }},
+			{"the first send", "append 1, get activity 1, get format 1", func() { f.send(1) }},
 			{"the second send", "append 1", func() { f.send(1) }},
 			{"the first read", "get head 1", read},
 			{"the second read", "get head 1", read},
