@@ -74,6 +74,7 @@ func (t *shownTopic) rows() []*Subscription {
 func (c *Cache) startRefresh(ctx context.Context, v *view) (context.Context, func(), *refresh) {
 	c.prune()
 	r := &refresh{checker: c.newChecker(v.limits), view: v, startedAt: c.clock()}
+	r.Topics.InvalidateAll() // Watch may have cached topics that have changed since
 	r.startCalls = r.Calls()
 	r.round = round{r.startedAt, r.nextSequence()}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
