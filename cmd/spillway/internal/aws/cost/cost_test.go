@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -251,6 +252,13 @@ func TestRivalsMatchHandCalculation(t *testing.T) {
 	for _, r := range cost.Rivals(workload(1, 100_000)) {
 		if got := r.Name == "MSK, 2 x kafka.t3.small"; got != r.Beyond {
 			t.Errorf("10 MB a second: %+v", r)
+		}
+	}
+	for topics, want := range map[int]int{300: 0, 301: 1, 2400: 1, 2401: 2} {
+		w := workload(1, 100)
+		w.Topics, w.Rate = topics, 0.001
+		if beyond := slices.DeleteFunc(cost.Rivals(w), func(r cost.Rival) bool { return !r.Beyond }); len(beyond) != want {
+			t.Errorf("%d topics exceed the limits of %+v, want %d kinds of MSK", topics, beyond, want)
 		}
 	}
 }

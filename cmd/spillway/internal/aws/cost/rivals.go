@@ -52,6 +52,10 @@ const (
 	mskMinGB = 10
 	// mskServerlessIn is the maximum ingress of a serverless cluster.
 	mskServerlessIn = 200e6
+	// A serverless cluster has at most mskServerlessPartitions. AWS recommends at most mskSmallPartitions for a small broker,
+	// which here holds a replica of each.
+	mskServerlessPartitions = 2400
+	mskSmallPartitions      = 300
 )
 
 // Rivals prices a workload on other services, each in its cheapest usage: SQS with batches of up to ten, and Kinesis
@@ -61,6 +65,7 @@ func Rivals(w Workload) []Rival {
 	w.Replays *= w.consumedTopics()
 	topics := float64(w.topics())
 	bytes := topics * w.Rate * float64(w.Size) // per second, in one cluster
+	partitions := w.topics() * mskPartitions * w.Segments
 	out := []Rival{
 		{Name: sqsStandard, PerMillion: sqs(w, sqsRequest*million)},
 		{Name: sqsFIFO, PerMillion: sqs(w, fifo*million)},
@@ -68,12 +73,12 @@ func Rivals(w Workload) []Rival {
 		{
 			Name: "MSK serverless", Monthly: hoursPerMonth * (mskHour/topics + float64(mskPartitions*w.Segments)*partitionHour),
 			PerMillion: million * float64(w.Size) / gb * (mskIn + w.readers()*mskOut + months(w)*mskGB),
-			Beyond:     bytes > mskServerlessIn || w.Size > mskLimit,
+			Beyond:     bytes > mskServerlessIn || partitions > mskServerlessPartitions || w.Size > mskLimit,
 		},
 		{
 			Name:    "MSK, 2 x kafka.t3.small",
 			Monthly: mskBrokers * (hoursPerMonth*brokerHour + math.Max(mskMinGB, bytes*w.lifetime().Seconds()*mskReplicas/mskBrokers/gb)*mskGB) / topics,
-			Beyond:  bytes > mskSmallIn || w.Size > mskLimit,
+			Beyond:  bytes > mskSmallIn || partitions > mskSmallPartitions || w.Size > mskLimit,
 		},
 		{Name: snsWithSQS, PerMillion: sns(w)},
 	}

@@ -139,7 +139,8 @@ func (w *Workload) Check() error {
 	case w.CommitInterval < 0 || w.CommitInterval > server.MaxCommitInterval:
 		return fmt.Errorf("--commit-interval: must be 0 to %s, not %s", server.MaxCommitInterval, w.CommitInterval)
 	case w.Topics > 1 && (w.Server || w.Stack.provisioned()):
-		return errors.New("--topics: several topics are priced only on the functions, with a table on demand; leave out --server and --table-capacity")
+		return errors.New("--topics: several topics are priced only on the functions, with a table on demand; " +
+			"leave out --server, --processes, --commit-interval and --table-capacity")
 	case w.Server && w.Producers > 0:
 		return fmt.Errorf("--producers: must be 0 with --server, which prices requests without a producer ID, not %d", w.Producers)
 	case w.Server && (w.Delayed > 0 || w.PiggybackAcks):
