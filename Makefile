@@ -33,7 +33,7 @@ CONCURRENT_PACKAGES := /internal/(server|system|jobs|transport/(rest|sqsapi)|lib
 CONCURRENT_PACKAGES := $(CONCURRENT_PACKAGES)|/engine/(produce|consume|backlog|logread|segment|topics|trigger)$$|/(boltmeta|bucketbackup|fileblob|lease|meter|faketime)$$
 # The packages that `make race-all` leaves out, because the race detector would find nothing: they use one goroutine,
 # measure simulated time, or run programs that are built without it.
-NEVER_RACE := /tests/(compat|perf/flood|perf/latency|crash/soak)$$|/(cost|lineage)$$|/tools/|/docs$$
+NEVER_RACE := /tests/(compat|perf/(flood|latency|leader|compactor)|crash/soak)$$|/(cost|lineage)$$|/tools/|/docs$$
 # How many packages, and parallel tests of a package, run at once: twice the cores, because many tests wait for disks and processes.
 TEST_PARALLEL ?= $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 

@@ -119,7 +119,8 @@ func (s *Service) Problems(ctx context.Context) []wire.Problem {
 	}
 	return []wire.Problem{{
 		Code: wire.ProblemWorkOverdue, Severity: wire.SeverityError, Cause: "Background work is overdue: " + DescribeOverdue(kinds) + ".",
-		Action: "Look for errors in the log of the leader and the compactor. If there are none, they do not run, or the store is too slow for them.",
+		Action: "Look for errors in the log of the server that leads, or on AWS of the functions leader and compactor. If there are none, " +
+			"the work was stopped, or the store is too slow for it. This problem ends up to two minutes after the work is done.",
 	}}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/jobs/maintenance"
 	"github.com/spillway-mq/spillway/internal/transport/snsapi"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
@@ -109,6 +110,7 @@ func TestRetentionKeepsOnlyUndeliveredMessages(t *testing.T) {
 		f.shared.Must(f.Topics.Rename(f.Context(), "renamed.sns", "archive", false))
 		for range 4 {
 			time.Sleep(snsapi.KeepDelivered)
+			f.shared.Must(f.Maintenance.Run(f.Context(), maintenance.Options{}))
 			f.shared.Must(f.Compact.Run(f.Context()))
 		}
 		for name, start := range map[string]queue.Offset{"behind.sns": 0, "unused.sns": 1, "archive": 0} {
