@@ -22,8 +22,7 @@ const (
 	// every message costs a pass, and at least minInterval.
 	intervalShare = 50
 	minInterval   = 5 * time.Minute
-	// A topic that waits for a subscription gets a pass after backoffInterval, and then less and less
-	// often, up to maxInterval.
+	// A topic that waits for a subscription gets a pass after backoffInterval, and then less and less often, up to maxInterval.
 	backoffInterval = time.Hour
 	maxInterval     = 24 * time.Hour
 	// maxDropDelay is how long aged-out messages wait for a pass at most, unless requests are paid.
