@@ -71,7 +71,7 @@ func (h *Host) isCompactorOverdue(ctx context.Context) (bool, error) {
 	overdue, err := h.System.Compact.Overdue(ctx, maintenance.CompactorOverdueAfter)
 	switch {
 	case ctx.Err() != nil:
-		return false, nil //nolint:nilerr // the next tick checks again
+		return false, nil // the next tick checks again
 	case err != nil:
 		return false, fmt.Errorf("check the compactor: %w", err)
 	case !overdue:

@@ -129,7 +129,10 @@ func idleDeployment(ctx context.Context) (*simulation, error) {
 		}
 	}
 	v.now = v.now.Add(time.Hour)
-	return v, v.settleLeader(ctx)
+	if err := v.settleLeader(ctx); err != nil {
+		return nil, err
+	}
+	return v, nil
 }
 
 // settleLeader runs an unbilled leader until it has completed its first scan, and the new topics have become quiet.
