@@ -9,9 +9,9 @@ import (
 	"github.com/spillway-mq/spillway/internal/store/meta/record"
 )
 
-// Bookkeeping recognizes the changes that a server commits even while it is idle: leases, the compactor's schedule and progress, the times at
-// which consumers have polled, and the heartbeats of readers. A restore loses nothing with them. The zero value is ready to use,
-// and it is not safe for concurrent use.
+// Bookkeeping recognizes the changes that a server commits even while it is idle: leases, the activity index, the compactor's schedule
+// and progress, the times at which consumers have polled, and the heartbeats of readers. A restore loses nothing with them. The zero value
+// is ready to use, and it is not safe for concurrent use.
 type Bookkeeping struct {
 	// checkpoints has the segments and offsets of each member of a reader group, as of its last heartbeat.
 	checkpoints map[meta.Key][]record.SegmentLease
@@ -24,6 +24,8 @@ func (b *Bookkeeping) Matches(entryKey string, value []byte) bool {
 	case !isRecord: // an index changes only together with a record, which decides
 		return true
 	case key.PK == record.ProgressPK, key.PK == record.RostersPK, key.PK == record.WorkPK(0):
+		return true
+	case key.PK == record.ActivityPK: // an entry is shipped with the write that it covers
 		return true
 	case hasFormOf(key, record.LeaseKey("")), hasFormOf(key, record.ConsumersKey("")):
 		return true
