@@ -339,7 +339,7 @@ func (f *damageFixture) fillWithEveryKind() (ofOrders []meta.Key) {
 		&record.ReaderGroup{Topic: topic, Name: "group"}, &record.ReaderMember{Topic: topic, Group: "group", ID: "member"},
 		&record.RateBuckets{RateShard: record.RateShard{Topic: topic, Subscription: "workers"}, Expires: far},
 		&record.Consumers{Subscription: sub, Expires: far},
-		&record.Roster{ID: "id", Expires: far}, &record.RosterTimes{ID: "id", Expires: far},
+		&record.Roster{ID: "id", Expires: far}, &record.RosterTimes{ID: "id", Expires: far}, &record.Activity{Subject: topic, Due: now},
 		&record.TriggerState{Trigger: "trigger", Expires: far}, &record.Redrive{Topic: topic, ID: "redrive", State: record.RedriveDone},
 		&record.RedriveRequest{Topic: topic, Subscription: "billing", ID: "redrive"}, &record.Format{Level: record.FormatLatest},
 		&record.Server{ID: "server"}, &record.Assignments{}, &record.PeerSecret{}, &record.SigningKey{},
