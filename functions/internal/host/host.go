@@ -183,7 +183,7 @@ const (
 	maxInlineBytes = 3 << 20
 	// reserve is the time kept for sending the response before Lambda's deadline.
 	reserve = 1500 * time.Millisecond
-	// One part in sweepShare of the compactor's time is kept for the sweep.
+	// The last 1/sweepShare of the compactor's time is reserved for the sweep.
 	sweepShare = 10
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-// A topic with unfinished messages or a problem is checked again after a tenth of the time for which it has looked the same, but
-// at the latest after maxWatchInterval, or maxDormantInterval if it is dormant. Both are a little below a number of ticks. If no
-// alarm depends on the check, it waits all of that time, up to maxDormantInterval.
+// Checks of a topic with unfinished messages or a problem back off while it does not change. For alarms, the delay is a tenth of
+// the time since the last change, up to maxWatchInterval, or maxDormantInterval for a dormant topic. Otherwise it is the time since
+// the last change, up to maxDormantInterval. Both limits are just below whole minutes, so that a check does not slip by a tick.
 const (
 	maxWatchInterval   = 3*time.Minute - 10*time.Second
 	maxDormantInterval = 10*time.Minute - 10*time.Second
