@@ -169,6 +169,12 @@ linters:
           files: ["${config-path}/internal/server/**", "${config-path}/pkg/local/**", "${config-path}/pkg/spillwaytest/**", "!$test"]
           deny: [{pkg: github.com/spillway-mq/spillway, desc: "a server imports no program"}]
           allow: [github.com/spillway-mq/spillway/pkg, github.com/spillway-mq/spillway/internal]
+        config:
+          list-mode: lax
+          files: ["${config-path}/internal/config/**", "!$test"]
+          deny:
+            - {pkg: github.com/spillway-mq/spillway/internal/server, desc: "a Lambda function imports config, so config imports no server"}
+          allow: [github.com/spillway-mq/spillway/internal/server/dryrun]
         programs:
           list-mode: lax
           files: ["${config-path}/cmd/spillway/**", "${config-path}/functions/**", "${config-path}/infra/**", "!$test", "!**/lambdasim/**"]

@@ -30,8 +30,8 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/servercmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/statuscmd"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/topiccmd"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/terminal"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 )
 
 // Program holds the process's arguments and streams, and the functions that access storage.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 )
 
 // A failed deployment has no report, so standard error must give its cause, the leftovers and their commands.

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 )
 
 // release builds a release whose functions have the given content. more lists extra parameters with their defaults.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/internal/aws/regions"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 )
 
 func releaseWithFunctionURL(t *testing.T) *deploy.Release {

@@ -10,8 +10,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/internal/aws/transient"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 )
 
 // AWSConfig loads the default AWS configuration: AWS_PROFILE, AWS_ACCESS_KEY_ID, SSO, container and instance roles. It

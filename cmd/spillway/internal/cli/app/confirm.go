@@ -3,7 +3,7 @@ package app
 import (
 	"context"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/lib/prompt"
 )
 

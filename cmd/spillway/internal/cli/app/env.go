@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 )
 
 // Env is the state that all commands share.

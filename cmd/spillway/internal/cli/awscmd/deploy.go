@@ -18,9 +18,9 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
 	"github.com/spillway-mq/spillway/internal/aws/deployed"
+	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/config/setting"
 )
 
 // releaseFile is the archive that `make release` writes, and the default release to deploy.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/selftest"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/config/units"
 )
 
 // When the other checks pass, a leftover or a faulty role fails the self-test, but a right that the caller lacks does not.

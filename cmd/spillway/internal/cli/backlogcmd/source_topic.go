@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 )
 
 // This file helps a user who has named the topic in which messages fail, instead of its dead-letter topic.

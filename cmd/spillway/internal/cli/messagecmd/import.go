@@ -17,8 +17,8 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/load"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/sqsdrain"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/transfer"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )

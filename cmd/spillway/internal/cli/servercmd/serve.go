@@ -18,9 +18,9 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/config/setting"
+	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/internal/console"
 	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/fleet"

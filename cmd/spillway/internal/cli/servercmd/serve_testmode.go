@@ -1,7 +1,7 @@
 package servercmd
 
 import (
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 )
 
 // validateTestMode rejects the settings that only make sense with durable storage.

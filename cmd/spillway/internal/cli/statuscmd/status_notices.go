@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/dependents"
+	"github.com/spillway-mq/spillway/internal/config/dependents"
 	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 

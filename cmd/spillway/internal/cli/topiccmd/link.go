@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/dependents"
+	"github.com/spillway-mq/spillway/internal/config/dependents"
 	"github.com/spillway-mq/spillway/pkg/client"
 )
 

@@ -18,7 +18,7 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/digest"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/data/input"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )

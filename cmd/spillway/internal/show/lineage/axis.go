@@ -3,7 +3,7 @@ package lineage
 import (
 	"time"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 

@@ -1,5 +1,7 @@
 // Package units parses and formats the durations, sizes and times of the command line: "30s", "5m" or plain seconds;
 // "10MB", "64KiB" or plain bytes. Duration and Size implement pflag.Value.
+//
+// Flags and the keys of the configuration file use the same syntax.
 package units
 
 import (

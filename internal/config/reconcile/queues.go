@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
+	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/internal/lib/awsarn"
 	"github.com/spillway-mq/spillway/internal/transport/awsapi"
 	"github.com/spillway-mq/spillway/internal/transport/sqsapi"

@@ -1,5 +1,7 @@
 // Package exit converts the error of a command to an exit code and a one-line message that says what went wrong, which
 // field and limit are involved, and what to do.
+//
+// Scripts depend on the codes, so a kind of error never changes its code.
 package exit
 
 import (

@@ -3,7 +3,7 @@ package reconcile
 import (
 	"cmp"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/resourceflag"
+	"github.com/spillway-mq/spillway/internal/config/resourceflag"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
 	"github.com/spillway-mq/spillway/pkg/client"
 )

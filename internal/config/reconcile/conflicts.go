@@ -8,10 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/dependents"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/exit"
+	"github.com/spillway-mq/spillway/internal/config/dependents"
+	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
-	"github.com/spillway-mq/spillway/internal/server"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/store/meta"
 	"github.com/spillway-mq/spillway/internal/transport/rest"
@@ -27,7 +26,7 @@ const (
 // Reviewer returns a function that warns about manual changes that the configuration file will undo, or nil if the file
 // declares nothing. The function applies the affected entries to a throwaway copy of the data, so it reports exactly
 // what the next start would do.
-func (d Declarations) Reviewer(retention topics.Retention) server.Reviewer {
+func (d Declarations) Reviewer(retention topics.Retention) func(context.Context, meta.Store, rest.Change) string {
 	if len(d) == 0 {
 		return nil
 	}
@@ -91,7 +90,7 @@ const guardTimeout = 15 * time.Second
 // Guard returns a function that detects requests after which the configuration file could no longer be applied, or nil
 // if the file declares nothing. The function replays the request on a throwaway copy of the data, and then applies the
 // file to that copy.
-func (d Declarations) Guard(retention topics.Retention) server.Guard {
+func (d Declarations) Guard(retention topics.Retention) func(context.Context, meta.Store, rest.Proposal) (string, error) {
 	if len(d) == 0 {
 		return nil
 	}

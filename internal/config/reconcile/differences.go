@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/setting"
-	"github.com/spillway-mq/spillway/cmd/spillway/internal/units"
+	"github.com/spillway-mq/spillway/internal/config/setting"
+	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
