@@ -21,6 +21,7 @@ import (
 
 // Spillway is one deployment.
 type Spillway struct {
+	Deployment
 	// Construct is the scope that everything below belongs to.
 	Construct constructs.Construct
 
@@ -54,8 +55,6 @@ type Spillway struct {
 	routes []awsapigatewayv2.HttpRoute
 	// functionURL and sqsFunctionURL are nil if the deployment does not have them.
 	functionURL, sqsFunctionURL *string
-	// grants is keyed by the address of the principal's construct.
-	grants map[string][]*grantParameter
 }
 
 // New adds a deployment to a stack. It returns an error, and adds nothing, if the props are invalid or a function is not
@@ -91,6 +90,7 @@ func New(scope constructs.Construct, id string, props *Props) (*Spillway, error)
 	s.addFanOut()
 	s.allowDispatch()
 	s.addAPI()
+	s.Deployment = Deployment{scope: s.Construct, url: s.Stage.Url(), apiID: s.API.ApiId(), own: s}
 	if *p.FunctionURLs {
 		s.addFunctionURL()
 	}
@@ -103,9 +103,6 @@ func New(scope constructs.Construct, id string, props *Props) (*Spillway, error)
 	s.addTradeOffNotice()
 	return s, nil
 }
-
-// URL is the URL of the API at API Gateway; it ends in a slash.
-func (s *Spillway) URL() *string { return s.Stage.Url() }
 
 func stringsOf(list []string) *[]*string {
 	out := make([]*string, len(list))

@@ -1,0 +1,64 @@
+package spillway
+
+import (
+	"github.com/aws/aws-cdk-go/awscdk/v2"
+	"github.com/aws/constructs-go/constructs/v10"
+	"github.com/aws/jsii-runtime-go"
+)
+
+// Deployment is what a service needs of Spillway: its URL, grants and declarations. A Spillway is a Deployment, and Import
+// returns one that another app has deployed.
+type Deployment struct {
+	// scope receives the errors and warnings, and its stack is in the deployment's account and region.
+	scope constructs.Construct
+	// url and apiID identify the API at API Gateway.
+	url, apiID *string
+	// providerARN is the function that applies declarations, and dispatcherRoleARN the role that invokes triggered functions.
+	providerARN, dispatcherRoleARN *string
+	// own is nil if the deployment is imported.
+	own *Spillway
+	// grants is keyed by the address of the principal's construct.
+	grants map[string][]*grantParameter
+}
+
+// URL is the URL of the API at API Gateway; it ends in a slash.
+func (d *Deployment) URL() *string { return d.url }
+
+// export is a value that stacks of other apps can import.
+type export struct {
+	name, description string
+	value             **string
+}
+
+func (d *Deployment) exports() []export {
+	return []export{
+		{"ApiUrl", "The URL of the API", &d.url},
+		{"ApiId", "The ID of the API, for the policies of its callers", &d.apiID},
+	}
+}
+
+// Export lets the stacks of other apps use the deployment, in any language. It adds the CloudFormation exports
+// PREFIX-ApiUrl, PREFIX-ApiId, PREFIX-ProviderArn and PREFIX-DispatcherRoleArn, and returns the outputs by these suffixes.
+// CloudFormation does not delete a stack while another imports from it.
+func (s *Spillway) Export(prefix string) map[string]awscdk.CfnOutput {
+	outputs := make(map[string]awscdk.CfnOutput)
+	for _, e := range s.exports() {
+		outputs[e.name] = awscdk.NewCfnOutput(s.Construct, jsii.String(e.name), &awscdk.CfnOutputProps{
+			Description: jsii.String(e.description), Value: *e.value, ExportName: jsii.String(prefix + "-" + e.name),
+		})
+	}
+	return outputs
+}
+
+// Import refers to a deployment in the account and region of scope's stack. prefix is the argument of its Export. For a
+// deployment by `spillway deploy`, `make deploy` or a release's template, that is the name of its stack.
+//
+// Everything that the result adds belongs to the importing app, so Spillway's stack is not deployed again. Its grants
+// apply at API Gateway, and not at a function URL.
+func Import(scope constructs.Construct, id, prefix string) *Deployment {
+	d := &Deployment{scope: constructs.NewConstruct(scope, jsii.String(id))}
+	for _, e := range d.exports() {
+		*e.value = awscdk.Fn_ImportValue(jsii.String(prefix + "-" + e.name))
+	}
+	return d
+}
