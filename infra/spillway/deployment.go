@@ -19,6 +19,8 @@ type Deployment struct {
 	own *Spillway
 	// grants is keyed by the address of the principal's construct.
 	grants map[string][]*grantParameter
+	// readsGrants is set once the functions of own may read the grant records.
+	readsGrants bool
 }
 
 // URL is the URL of the API at API Gateway; it ends in a slash.
@@ -41,6 +43,9 @@ func (d *Deployment) exports() []export {
 // PREFIX-ApiUrl, PREFIX-ApiId, PREFIX-ProviderArn and PREFIX-DispatcherRoleArn, and returns the outputs by these suffixes.
 // CloudFormation does not delete a stack while another imports from it.
 func (s *Spillway) Export(prefix string) map[string]awscdk.CfnOutput {
+	if s.props.JWT == nil {
+		s.allowReadingGrants() // an importing stack stores grant records, but cannot change this stack
+	}
 	outputs := make(map[string]awscdk.CfnOutput)
 	for _, e := range s.exports() {
 		outputs[e.name] = awscdk.NewCfnOutput(s.Construct, jsii.String(e.name), &awscdk.CfnOutputProps{

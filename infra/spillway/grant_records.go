@@ -26,42 +26,44 @@ type grantParameter struct {
 }
 
 // recordGrant adds the patterns of r to the parameters of a principal.
-func (s *Spillway) recordGrant(principal awsiam.IPrincipal, r grant.Record) {
-	scope, arn := s.grantScope(principal)
+func (d *Deployment) recordGrant(principal awsiam.IPrincipal, r grant.Record) {
+	scope, arn := d.grantScope(principal)
 	if scope == nil {
 		if slices.ContainsFunc(r.Narrow, func(pattern string) bool { return strings.ContainsAny(pattern, "*?") }) {
-			awscdk.Annotations_Of(s.Construct).AddWarningV2(jsii.String("spillway:wideGrant"), jsii.String(
+			awscdk.Annotations_Of(d.scope).AddWarningV2(jsii.String("spillway:wideGrant"), jsii.String(
 				"a grant's wildcards also allow the routes below what they name, because the grantee is not a role or user "+
 					"of a stack in this region. Grant to the role or user itself"), nil)
 		}
 		return
 	}
-	if s.grants == nil {
-		s.grants = make(map[string][]*grantParameter)
-		s.allowReadingGrants()
+	if d.grants == nil {
+		d.grants = make(map[string][]*grantParameter)
+	}
+	if d.own != nil {
+		d.own.allowReadingGrants()
 	}
 	for _, pattern := range r.Narrow {
-		p := s.parameterWithCapacity(scope, arn, pattern)
+		p := d.parameterWithCapacity(scope, arn, pattern)
 		p.record.Narrow = append(p.record.Narrow, pattern)
 	}
 	for _, pattern := range r.Wide {
-		p := s.parameterWithCapacity(scope, arn, pattern)
+		p := d.parameterWithCapacity(scope, arn, pattern)
 		p.record.Wide = append(p.record.Wide, pattern)
 	}
-	for _, p := range s.grants[*scope.Node().Addr()] {
+	for _, p := range d.grants[*scope.Node().Addr()] {
 		p.resource.SetValue(jsii.String(p.value()))
 	}
 }
 
 // grantScope returns the construct and the ARN of a principal. It returns nil if the functions could not identify the
 // principal in a request or could not read its parameters.
-func (s *Spillway) grantScope(principal awsiam.IPrincipal) (scope constructs.IConstruct, arn string) {
+func (d *Deployment) grantScope(principal awsiam.IPrincipal) (scope constructs.IConstruct, arn string) {
 	if _, isGroup := principal.(awsiam.IGroup); isGroup || !*constructs.Construct_IsConstruct(principal) {
 		return nil, ""
 	}
 	jsii.UnsafeCast(principal, &scope) // imported roles have no public class
 	arns := (*principal.PolicyFragment().PrincipalJson())["AWS"]
-	theirs, ours := awscdk.Stack_Of(scope).Region(), s.stack.Region()
+	theirs, ours := awscdk.Stack_Of(scope).Region(), awscdk.Stack_Of(d.scope).Region()
 	otherRegion := *theirs != *ours && !*awscdk.Token_IsUnresolved(theirs) && !*awscdk.Token_IsUnresolved(ours)
 	if arns == nil || len(*arns) != 1 || strings.Contains(*(*arns)[0], ":group/") || otherRegion {
 		return nil, ""
@@ -70,20 +72,20 @@ func (s *Spillway) grantScope(principal awsiam.IPrincipal) (scope constructs.ICo
 }
 
 // parameterWithCapacity returns the principal's last parameter, or a new one if the pattern does not fit.
-func (s *Spillway) parameterWithCapacity(scope constructs.IConstruct, arn, pattern string) *grantParameter {
+func (d *Deployment) parameterWithCapacity(scope constructs.IConstruct, arn, pattern string) *grantParameter {
 	addr := *scope.Node().Addr()
-	have := s.grants[addr]
+	have := d.grants[addr]
 	if n := len(have); n > 0 && len(have[n-1].value())+len(pattern) < maxRecordBytes {
 		return have[n-1]
 	}
 	stack := awscdk.Stack_Of(scope)
-	id := jsii.Sprintf("SpillwayGrants%s%s%d", (*s.Construct.Node().Addr())[:10], addr[:18], len(have))
+	id := jsii.Sprintf("SpillwayGrants%s%s%d", (*d.scope.Node().Addr())[:10], addr[:18], len(have))
 	p := &grantParameter{record: grant.Record{Principal: arn}}
 	p.resource = awsssm.NewCfnParameter(stack, id, &awsssm.CfnParameterProps{
-		Name: jsii.String(s.grantsPath() + "/" + *id), Type: jsii.String("String"), Value: jsii.String(p.value()),
+		Name: jsii.String(d.grantsPath() + "/" + *id), Type: jsii.String("String"), Value: jsii.String(p.value()),
 		Description: jsii.String("Routes of Spillway that a role or user was granted"),
 	})
-	s.grants[addr] = append(have, p)
+	d.grants[addr] = append(have, p)
 	return p
 }
 
@@ -95,11 +97,15 @@ func (p *grantParameter) value() string {
 	return string(text)
 }
 
-func (s *Spillway) grantsPath() string { return "/spillway/" + *s.API.ApiId() + "/grants" }
+func (d *Deployment) grantsPath() string { return "/spillway/" + *d.apiID + "/grants" }
 
 // allowReadingGrants enables the grant check in the functions that need it. The CDK updates their policies before the
 // functions.
 func (s *Spillway) allowReadingGrants() {
+	if s.readsGrants {
+		return
+	}
+	s.readsGrants = true
 	arn := s.stack.FormatArn(&awscdk.ArnComponents{
 		Service: jsii.String("ssm"), Resource: jsii.String("parameter"), ResourceName: jsii.String(s.grantsPath()[1:]),
 	})

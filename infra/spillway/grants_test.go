@@ -249,3 +249,21 @@ func TestGrantsInOtherStacks(t *testing.T) {
 		}
 	}
 }
+
+// TestGrantsOfAnImportedDeployment: the importing app holds the policy and the record, and the exporting one reads records.
+func TestGrantsOfAnImportedDeployment(t *testing.T) {
+	app, _, s := grantApp(t)
+	s.Export("Queue")
+	if function(t, parse(t, app, "A"), spillway.Consume).at("Environment.Variables.SPILLWAY_GRANTS") == nil {
+		t.Error("an exported deployment does not read grant records")
+	}
+	other := awscdk.NewApp(&awscdk.AppProps{Outdir: jsii.String(t.TempDir()), BuiltinCloudFormationValidation: jsii.Bool(false)})
+	stack := awscdk.NewStack(other, jsii.String("B"), nil)
+	spillway.Import(stack, "Spillway", "Queue").Grant(newRole(stack, "Shop"), httpapi.RightProduce, "shop.*")
+	tpl := parse(t, other, "B")
+	for _, kind := range []string{"AWS::IAM::Policy", "AWS::SSM::Parameter"} {
+		if text := fmt.Sprint(tpl.one(t, kind, "").Properties); !strings.Contains(text, "Queue-ApiId") || !strings.Contains(text, "shop.*") {
+			t.Errorf("%s: %s", kind, text)
+		}
+	}
+}
