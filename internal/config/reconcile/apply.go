@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spillway-mq/spillway/internal/lib/parallel"
 	"github.com/spillway-mq/spillway/pkg/client"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -25,6 +27,50 @@ func (d Declarations) Apply(ctx context.Context, api http.Handler, logger *slog.
 	if err := applyAll(ctx, api, d, logChanges(logger)); err != nil {
 		return err
 	}
+	return d.logWarningsOf(ctx, api, logger)
+}
+
+// Concurrency limits the entries that ApplyTracked applies at once.
+const Concurrency = 16
+
+// ApplyTracked is like Apply, and reports each item to the tracker. It applies independent entries concurrently, because on
+// Lambda a change of a trigger or subscription takes as long as the functions cache a topic.
+func (d Declarations) ApplyTracked(ctx context.Context, api http.Handler, logger *slog.Logger, tracker Tracker) error {
+	options := logChanges(logger)
+	options.tracker = tracker
+	for rest := d; len(rest) > 0; {
+		var chains [][]*resource
+		chains, rest = rest.nextIndependent()
+		errs := make([]error, len(chains))
+		parallel.ForAtMost(Concurrency, len(chains), func(i int) { errs[i] = applyAll(ctx, api, chains[i], options) })
+		if err := cmp.Or(errs...); err != nil {
+			return err
+		}
+	}
+	return d.logWarningsOf(ctx, api, logger)
+}
+
+// nextIndependent splits off the first entries, as chains that do not depend on each other.
+func (d Declarations) nextIndependent() (chains [][]*resource, rest Declarations) {
+	index := make(map[string]int)
+	for n, r := range d {
+		// Only a trigger refers to a part of a topic: to the subscription of its name. The order of forwards matters.
+		isLeaf := r.subscription+r.schedule != "" && r.kind != string(Queue) && !r.isForward()
+		switch {
+		case !isLeaf && n == 0:
+			return [][]*resource{{r}}, d[1:]
+		case !isLeaf, r.deleted != d[0].deleted, (r.kind == string(SNSSubscription)) != (d[0].kind == string(SNSSubscription)):
+			return chains, d[n:]
+		}
+		if _, known := index[r.name]; !known {
+			index[r.name], chains = len(chains), append(chains, nil)
+		}
+		chains[index[r.name]] = append(chains[index[r.name]], r)
+	}
+	return chains, nil
+}
+
+func (d Declarations) logWarningsOf(ctx context.Context, api http.Handler, logger *slog.Logger) error {
 	c, err := newAPIClient(api)
 	if err == nil {
 		d.LogWarnings(ctx, c.Client, logger)
@@ -37,6 +83,12 @@ type apiClient struct {
 	*client.Client
 	// handler serves SQS requests, which the client does not support.
 	handler http.Handler
+}
+
+// NewClient returns a client that calls api in-process.
+func NewClient(api http.Handler) (*client.Client, error) {
+	c, err := newAPIClient(api)
+	return c.Client, err
 }
 
 func newAPIClient(api http.Handler) (apiClient, error) {
@@ -68,6 +120,8 @@ type applyOptions struct {
 	report func(appliedChange)
 	// consequences enables appliedChange.consequences, which requires a scan of all topics.
 	consequences bool
+	// tracker may be nil.
+	tracker Tracker
 }
 
 // logChanges returns the options for a start or reload.
@@ -119,6 +173,12 @@ func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (appl
 	} else if notFound {
 		change.consequences = r.createConsequences
 	}
+	tracked := o.tracker != nil && r.isItem() && (err == nil || notFound)
+	if tracked {
+		if err := o.tracker.Before(ctx, r.item(), r.declaredSettings(), notFound); err != nil {
+			return change, err
+		}
+	}
 	switch {
 	case notFound && r.deleted:
 		return change, nil
@@ -135,6 +195,9 @@ func (r *resource) apply(ctx context.Context, c apiClient, o applyOptions) (appl
 		}
 	case len(current.changes) > 0:
 		change.action, err = "changed", r.update(ctx, c)
+	}
+	if tracked && err == nil {
+		err = o.tracker.After(ctx, r.item(), r.declaredSettings())
 	}
 	return change, err
 }

@@ -42,7 +42,7 @@ type sqsQueue struct {
 }
 
 // declaredQueues reads the file's queues, and orders them so that each follows its dead-letter queue.
-func declaredQueues(entries, topics []setting.Entry, account Account) (ordered []*resource, _ error) {
+func declaredQueues(entries, topics []setting.Entry, account Account, earlier Settings) (ordered []*resource, _ error) {
 	pending := make(map[string]*sqsQueue)
 	prefix := "arn:aws:sqs:" + cmp.Or(account.Region, awsapi.DefaultRegion) + ":" + account.id() + ":"
 	for _, e := range entries {
@@ -51,6 +51,7 @@ func declaredQueues(entries, topics []setting.Entry, account Account) (ordered [
 			return nil, err
 		}
 		q.topics, q.subscription = []string{q.name, q.deadLetter}, sqsapi.Subscription
+		q.resetAttributes(earlier)
 		q.inspect, q.create, q.update = q.compare, q.createQueue, q.configure
 		q.remove = func(ctx context.Context, c apiClient) error {
 			return errorOf(q.call(ctx, c, "DeleteQueue", sqsFields{}))
@@ -142,16 +143,21 @@ func (q *awsResource) set(e setting.Entry) error {
 	text, err := e.Text()
 	switch e.Key {
 	case "delete":
-		q.deleted = strings.EqualFold(text, "true")
-		if !q.deleted && !strings.EqualFold(text, "false") {
-			return e.Errorf("must be true or false")
-		}
+		q.deleted, err = parseBool(e)
 	case "RedrivePolicy":
 		q.attributes[e.Key], q.deadLetter = awsarn.ExpandRedriveTarget(text, q.queuePrefix)
 	default:
 		q.attributes[e.Key] = text
 	}
 	return err
+}
+
+func parseBool(e setting.Entry) (bool, error) {
+	text, _ := e.Text()
+	if !strings.EqualFold(text, "true") && !strings.EqualFold(text, "false") {
+		return false, e.Errorf("must be true or false")
+	}
+	return strings.EqualFold(text, "true"), nil
 }
 
 func (q *sqsQueue) compare(ctx context.Context, c apiClient) (state resourceState, _ error) {

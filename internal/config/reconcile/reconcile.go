@@ -4,11 +4,15 @@
 // Read parses the file's entries, and Declarations.Apply applies them through the server's API. The dry runs of
 // serve --check and of a reload (validate.go), and the detection of requests that conflict with the file (conflicts.go),
 // apply the same entries to a throwaway copy of the data.
+//
+// The CloudFormation provider applies the same entries on Lambda. Unlike a server, it remembers what it has applied, so it
+// can undo the settings (reset.go) and remove the items (items.go) that are no longer declared.
 package reconcile
 
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -24,8 +28,11 @@ import (
 // that triggers are deleted before forwards are set.
 type Declarations []*resource
 
-// Read parses the sections "topics", "queues", "links" and "sns-topics" of the configuration file.
-func Read(env resourceflag.Environment, sections map[string][]setting.Entry, account Account) (Declarations, error) {
+// Sections returns the sections of the configuration file that Read parses.
+func Sections() []string { return []string{"topics", "queues", "links", "sns-topics"} }
+
+// Read parses the Sections of the configuration file. earlier may be nil.
+func Read(env resourceflag.Environment, sections map[string][]setting.Entry, account Account, earlier Settings) (Declarations, error) {
 	if account.Region != "" && !isRegion(account.Region) {
 		return nil, exit.Usagef("--aws-region: must be a region such as eu-west-1")
 	}
@@ -34,7 +41,7 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry, acc
 		if err := rejectSNSAttributes(e); err != nil {
 			return nil, err
 		}
-		topic, children, err := declaredTopic(e)
+		topic, children, err := declaredTopic(e, earlier)
 		if err != nil {
 			return nil, err
 		}
@@ -47,7 +54,7 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry, acc
 			parts = append(parts, schedule)
 		}
 		for _, e := range children["subscriptions"] {
-			sub, err := declaredSubscription(env, topic.name, e)
+			sub, err := declaredSubscription(env, topic.name, e, earlier)
 			if err != nil {
 				return nil, err
 			}
@@ -59,7 +66,7 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry, acc
 			}
 		}
 	}
-	queues, err := declaredQueues(sections["queues"], sections["topics"], account)
+	queues, err := declaredQueues(sections["queues"], sections["topics"], account, earlier)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +79,7 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry, acc
 		}
 		links = append(links, link)
 	}
-	sns, err := declaredSNS(sections["sns-topics"], account.Region)
+	sns, err := declaredSNS(sections["sns-topics"], account.Region, earlier)
 	if err != nil {
 		return nil, err
 	}
@@ -90,6 +97,25 @@ func Read(env resourceflag.Environment, sections map[string][]setting.Entry, acc
 	}
 	slices.Reverse(deletions)
 	return orderForwards(kept, deletions), nil
+}
+
+// ReadInline parses declarations that are not in a file (see setting.ParseInline). name stands for them in errors.
+func ReadInline(name, text string, account Account, earlier Settings) (Declarations, error) {
+	root, err := setting.ParseInline(name, []byte(text))
+	if err != nil {
+		return nil, err
+	}
+	sections, err := setting.Sources{}.FromFile(pflag.NewFlagSet(name, pflag.ContinueOnError), root, Sections()...)
+	if err != nil {
+		return nil, err
+	}
+	return Read(resourceflag.Environment{
+		LookupEnv: func(string) (string, bool) { return "", false }, // a function's environment holds its credentials
+		ParsePosition: func(flag, text string) (client.Position, error) {
+			position, _, err := resourceflag.ParseTimePosition(flag, text, time.Now())
+			return position, err
+		},
+	}, sections, account, earlier)
 }
 
 // splitAtLinks separates the subscriptions, triggers and schedules that refer to a declared link (late) from the others
@@ -139,6 +165,8 @@ type resource struct {
 	declaration
 	kind, name string
 	deleted    bool
+	// existing is set if the entry only refers to a topic that someone else creates, in order to declare parts of it.
+	existing bool
 	// topics are the names of the topics and links that the entry refers to. subscription or schedule is set if the
 	// entry declares only that part of a topic.
 	topics                 []string
@@ -189,4 +217,19 @@ func (r *resource) read(validate func(field, name string) error, sections ...str
 		return nil, r.locate(exit.Usagef("--delete: must be the only setting of the %s %s", r.kind, r.name))
 	}
 	return children, r.locate(validate(r.kind, r.Key))
+}
+
+// requireExisting handles the setting "existing". hasSettings says whether the entry has any other setting of its own.
+func (r *resource) requireExisting(hasSettings bool) error {
+	if !r.existing {
+		return nil
+	}
+	if hasSettings {
+		return r.Errorf("with existing: true, the %s belongs to someone else and can have no settings here", r.kind)
+	}
+	r.missingDependency = r.Errorf("is declared as existing; the server starts only if its data has that %s", r.kind)
+	r.create = func(context.Context, apiClient) error {
+		return exit.Usagef("is declared as existing, but there is no such %s; create it first, or correct the name", r.kind)
+	}
+	return nil
 }

@@ -17,11 +17,15 @@ import (
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
-func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, error) {
+func declaredTopic(e setting.Entry, earlier Settings) (*resource, map[string][]setting.Entry, error) {
 	r := &resource{declaration: declare(e), kind: "topic", name: e.Key, topics: []string{e.Key}}
 	var f resourceflag.Topic
 	f.Register(r.flags, true)
+	r.flags.BoolVar(&r.existing, "existing", false, "")
 	children, err := r.read(queue.ValidateTopicName, "subscriptions", "schedules")
+	if err == nil {
+		err = r.resetFlags(earlier)
+	}
 	if err != nil {
 		return nil, nil, err
 	}
@@ -50,21 +54,24 @@ func declaredTopic(e setting.Entry) (*resource, map[string][]setting.Entry, erro
 	r.create = func(ctx context.Context, c apiClient) error { return errorOf(c.CreateTopic(ctx, e.Key, r.topicConfig)) }
 	r.update = func(ctx context.Context, c apiClient) error { return errorOf(c.UpdateTopic(ctx, e.Key, patch)) }
 	r.remove = func(ctx context.Context, c apiClient) error { return c.DeleteTopic(ctx, e.Key) }
-	return r, children, r.locate(err)
+	return r, children, cmp.Or(r.locate(err), r.requireExisting(len(r.sources) > 1))
 }
 
-func declaredSubscription(env resourceflag.Environment, topic string, e setting.Entry) (*resource, error) {
-	r := &resource{declaration: declare(e), kind: "subscription", name: topic + "/" + e.Key, subscription: e.Key}
+func declaredSubscription(env resourceflag.Environment, topic string, e setting.Entry, earlier Settings) (*resource, error) {
+	r := &resource{declaration: declare(e), kind: "subscription", name: topic + "/" + e.Key, topics: []string{topic}, subscription: e.Key}
 	var f resourceflag.Subscription
 	f.Register(r.flags)
 	f.RegisterFixed(r.flags)
 	if _, err := r.read(queue.ValidateSubscriptionName, "trigger"); err != nil {
 		return nil, err
 	}
+	if err := r.resetFlags(earlier); err != nil {
+		return nil, err
+	}
 	config, err := f.Config(env, r.flags)
 	r.invalid = rest.ValidateSubscription(&config)
 	deadLetter := orEmpty(config.DeadLetterTopic)
-	r.topics = []string{topic, deadLetter}
+	r.topics = append(r.topics, deadLetter)
 	// patchFor omits start, which does not move an existing subscription. It keeps a changed ordering, so that the
 	// server rejects it.
 	patchFor := func(sub *client.Subscription) client.SubscriptionConfig {
@@ -136,6 +143,9 @@ func declaredTrigger(env resourceflag.Environment, topic string, sub setting.Ent
 	f.Register(r.flags)
 	if _, err := r.read(queue.ValidateSubscriptionName); err != nil || r.deleted {
 		return r, err
+	}
+	if e.Inline() && r.flags.Changed("command") {
+		return nil, r.locate(exit.Usagef("--command: names a command, which only a server can run"))
 	}
 	config, err := f.Config(env)
 	if err != nil {

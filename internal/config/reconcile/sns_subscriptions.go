@@ -50,13 +50,15 @@ func declaredSNSSubscription(t *snsTopic, e setting.Entry) (*resource, error) {
 	s.subscription = snsapi.SubscriptionName(to.Protocol, to.Endpoint)
 	s.topics = append(s.queues(), t.storedName())
 	s.inspect, s.create, s.replace = s.state, s.subscribe, s.resubscribe
-	s.remove = func(ctx context.Context, c apiClient) error {
-		return errorOf(t.call(ctx, c, "Unsubscribe", url.Values{"SubscriptionArn": {t.arn() + ":" + s.subscription}}))
-	}
+	s.remove = func(ctx context.Context, c apiClient) error { return t.unsubscribe(ctx, c, s.subscription) }
 	if !s.deleted {
 		s.allowed = func(o target.Options) error { return errorOf(target.New(o).Target(trigger.Config{SNS: to})) }
 	}
 	return &s.resource, nil
+}
+
+func (t *snsTopic) unsubscribe(ctx context.Context, c apiClient, subscription string) error {
+	return errorOf(t.call(ctx, c, "Unsubscribe", url.Values{"SubscriptionArn": {t.arn() + ":" + subscription}}))
 }
 
 func (s *snsSubscription) parse() error {

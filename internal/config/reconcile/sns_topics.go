@@ -28,7 +28,7 @@ type snsTopic struct {
 	region string
 }
 
-func declaredSNS(entries []setting.Entry, defaultRegion string) (all snsResources, _ error) {
+func declaredSNS(entries []setting.Entry, defaultRegion string, earlier Settings) (all snsResources, _ error) {
 	for _, e := range entries {
 		t := &snsTopic{awsResource: newAWSResource(e, "sns-topic", ""), region: defaultRegion}
 		subscriptions, err := t.parse()
@@ -43,6 +43,10 @@ func declaredSNS(entries []setting.Entry, defaultRegion string) (all snsResource
 		t.remove = func(ctx context.Context, c apiClient) error {
 			return errorOf(t.call(ctx, c, "DeleteTopic", url.Values{}))
 		}
+		if err := t.requireExisting(len(t.declaredSettings()) > 0); err != nil {
+			return all, err
+		}
+		t.resetAttributes(earlier)
 		all.topics = append(all.topics, &t.resource)
 		seen := make(map[string]*resource)
 		for _, e := range subscriptions {
@@ -54,6 +58,7 @@ func declaredSNS(entries []setting.Entry, defaultRegion string) (all snsResource
 				return all, r.Errorf("is the same endpoint as at %s", first.Where())
 			}
 			seen[r.subscription] = r
+			r.resetAttributes(earlier)
 			all.subscriptions = append(all.subscriptions, r)
 		}
 	}
@@ -80,6 +85,8 @@ func (t *snsTopic) parse() (subscriptions []setting.Entry, _ error) {
 		switch strings.ToLower(e.Key) {
 		case "subscriptions":
 			subscriptions, err = e.Entries()
+		case "existing":
+			t.existing, err = parseBool(e)
 		case "region":
 			t.region, err = e.Text()
 			if err == nil && !isRegion(t.region) {
@@ -92,7 +99,7 @@ func (t *snsTopic) parse() (subscriptions []setting.Entry, _ error) {
 			return nil, err
 		}
 		if err := snsapi.CheckTopic(t.name, t.attributes, t.tags); err != nil {
-			return nil, attributeError(e, err, "subscriptions, region, tags, delete and the attributes of an SNS topic, such as DisplayName")
+			return nil, attributeError(e, err, "subscriptions, region, tags, existing, delete and the attributes of an SNS topic, such as DisplayName")
 		}
 	}
 	if t.deleted && len(entries) > 1 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/engine/topics"
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/internal/server/dryrun"
 	"github.com/spillway-mq/spillway/internal/transport/target"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -19,6 +20,8 @@ type Options struct {
 	Retention       topics.Retention
 	MaxBacklogBytes int64
 	Triggers        target.Options
+	// CheckTrigger, if set, replaces the validation of targets that Triggers implies.
+	CheckTrigger func(context.Context, trigger.Config) error
 }
 
 // ErrAppliesOnce marks a file whose entries contradict each other.
@@ -29,7 +32,10 @@ var ErrAppliesOnce = errors.New("the file can be applied once, but this error wo
 func (d Declarations) DryRun(ctx context.Context, records dryrun.Records, o Options, report func(summary string, consequences []string)) error {
 	targets := target.New(o.Triggers)
 	defer targets.Close()
-	api := dryrun.New(records, dryrun.Options{Retention: o.Retention, CheckTrigger: targets.Check})
+	if o.CheckTrigger == nil {
+		o.CheckTrigger = targets.Check
+	}
+	api := dryrun.New(records, dryrun.Options{Retention: o.Retention, CheckTrigger: o.CheckTrigger})
 	changed := false
 	err := applyAll(ctx, api, d, applyOptions{consequences: report != nil, report: func(change appliedChange) {
 		changed = true

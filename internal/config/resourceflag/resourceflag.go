@@ -5,7 +5,12 @@
 package resourceflag
 
 import (
+	"time"
+
+	"github.com/spillway-mq/spillway/internal/config/exit"
+	"github.com/spillway-mq/spillway/internal/config/units"
 	"github.com/spillway-mq/spillway/pkg/client"
+	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 )
 
 // Environment resolves the flag values that depend on the running program.
@@ -20,4 +25,17 @@ type Environment struct {
 func (e Environment) variable(name string) string {
 	value, _ := e.LookupEnv(name)
 	return value
+}
+
+// ParseTimePosition parses earliest, latest or a time, which may be relative to now. It also returns that time.
+func ParseTimePosition(flag, text string, now time.Time) (client.Position, time.Time, error) {
+	if text == client.Earliest || text == client.Latest {
+		return client.Position{Word: text}, time.Time{}, nil
+	}
+	t, err := units.ParseTime(text, now)
+	if err != nil {
+		return client.Position{}, t, exit.Usagef("%s: %w; or earliest or latest", flag, err)
+	}
+	at, err := wire.ParseTime(flag, t.Format(time.RFC3339Nano))
+	return client.Position{Time: wire.Time(at)}, t, err
 }

@@ -31,6 +31,8 @@ type Entry struct {
 	file  string
 	line  int
 	value *yaml.Node
+	// parents are the keys that lead to the entry, separated by dots. They are set only in a document of ParseInline.
+	parents string
 }
 
 // Read parses a YAML file and returns its root entry.
@@ -41,6 +43,17 @@ func Read(file string) (Entry, error) {
 	}
 	return parse(file, text)
 }
+
+// ParseInline parses YAML or JSON that is not a file of this machine, such as a property of a template. Such text is
+// often generated, so errors locate an entry by its keys. It cannot refer to files or environment variables.
+func ParseInline(name string, text []byte) (Entry, error) {
+	e, err := parse(name, text)
+	e.Key, e.parents = "", name
+	return e, err
+}
+
+// Inline reports whether the entry comes from ParseInline.
+func (e Entry) Inline() bool { return e.parents != "" }
 
 func parse(file string, text []byte) (Entry, error) {
 	e := Entry{Key: "the file", file: file, line: 1}
@@ -79,11 +92,19 @@ func indentedByTab(text []byte, line int) bool {
 	return line >= 1 && line <= len(lines) && strings.HasPrefix(strings.TrimLeft(lines[line-1], " \x00"), "\t")
 }
 
-// Where returns the entry's location as FILE:LINE.
-func (e Entry) Where() string { return fmt.Sprintf("%s:%d", e.file, e.line) }
+// Where returns the entry's location: FILE:LINE, or the keys of its parents.
+func (e Entry) Where() string {
+	if e.Inline() {
+		return e.parents
+	}
+	return fmt.Sprintf("%s:%d", e.file, e.line)
+}
 
 // Errorf returns a usage error that starts with the entry's file, line and key.
 func (e Entry) Errorf(format string, args ...any) error {
+	if e.Key == "" && e.Inline() {
+		return exit.Usagef("%s: %s", e.Where(), fmt.Sprintf(format, args...))
+	}
 	return exit.Usagef("%s: %s: %s", e.Where(), e.Key, fmt.Sprintf(format, args...))
 }
 
@@ -120,6 +141,9 @@ func (e Entry) Entries() ([]Entry, error) {
 	var own, merged []Entry
 	for pair := range slices.Chunk(e.value.Content, 2) {
 		child := Entry{Key: e.with(pair[0]).value.Value, file: e.file, line: pair[0].Line}.with(pair[1])
+		if e.Inline() {
+			child.parents = strings.TrimSuffix(e.parents+"."+e.Key, ".")
+		}
 		if pair[0].ShortTag() != "!!merge" {
 			own = append(own, child)
 			continue
@@ -193,6 +217,9 @@ func (e Entry) tree() (value any) {
 func (e Entry) args(f *pflag.Flag) (args []string, err error) {
 	_, repeats := f.Value.(pflag.SliceValue)
 	kind, _ := pflag.UnquoteUsage(f)
+	if e.Inline() && (kind == "file" || kind == "folder" || kind == "variable") {
+		return nil, e.Errorf("names a %s, which only a server's configuration file or a command can do", kind)
+	}
 	items, named := e.items(), repeats && e.value.Kind == yaml.MappingNode
 	if named {
 		if items, err = e.Entries(); err != nil {

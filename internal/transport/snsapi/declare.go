@@ -23,6 +23,14 @@ func Declaring(ctx context.Context, region string) context.Context {
 	return context.WithValue(ctx, declaringKey{}, region)
 }
 
+type discardKey struct{}
+
+// Removing returns a context for in-process removals. If a subscription still has undelivered messages after the usual wait,
+// the removal discards them if discard is set, and otherwise fails, whatever the state of the subscriber.
+func Removing(ctx context.Context, discard bool) context.Context {
+	return context.WithValue(ctx, discardKey{}, discard)
+}
+
 // applyDeclaration completes the ARNs of a declared subscription, and updates the subscription if it exists. It does
 // nothing for other requests.
 func (c *request) applyDeclaration(m *topics.Map, want *record.SNSSubscription) (*topics.Map, error) {

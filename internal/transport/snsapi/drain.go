@@ -50,13 +50,17 @@ func (c *request) removeAfterDrain(m *topics.Map, subs []*record.Subscription, r
 	if err != nil {
 		return err
 	}
+	discard, decided := c.ctx.Value(discardKey{}).(bool)
 	for _, r := range left {
 		t, err := c.Triggers.Describe(c.ctx, m, r.sub)
 		if err != nil {
 			return err
 		}
-		if !t.SNS.IsHTTP() && !t.Paused && makesProgress(&t.Health) && !c.NoDispatchers {
+		if !t.SNS.IsHTTP() && !t.Paused && makesProgress(&t.Health) && !c.NoDispatchers && !discard {
 			return errUnavailable.with("The subscription %s is still delivering %d messages. Try again, or pause it to discard them.", r.sub.Name, r.messages)
+		}
+		if decided && !discard {
+			return invalid("it has %d undelivered messages", r.messages)
 		}
 	}
 	c.warn("discarding undelivered messages with their subscription", m, left) // first, in case the process stops after the removal

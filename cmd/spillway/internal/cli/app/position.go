@@ -8,30 +8,21 @@ import (
 
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/render"
 	"github.com/spillway-mq/spillway/internal/config/exit"
-	"github.com/spillway-mq/spillway/internal/config/units"
+	"github.com/spillway-mq/spillway/internal/config/resourceflag"
 	"github.com/spillway-mq/spillway/pkg/client"
-	"github.com/spillway-mq/spillway/pkg/httpapi/wire"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
 
 // ParseTimePosition parses a flag that takes earliest, latest or a time, and prints how it interpreted a time. A number
 // can be a Unix time, a date or seconds ago, and a position that is off by years replays the whole topic.
 func (env *Env) ParseTimePosition(flag, text string) (client.Position, error) {
-	if text == client.Earliest || text == client.Latest {
-		return client.Position{Word: text}, nil
-	}
 	now := time.Now()
-	t, err := units.ParseTime(text, now)
-	if err != nil {
-		return client.Position{}, exit.Usagef("%s: %w; or earliest or latest", flag, err)
+	position, t, err := resourceflag.ParseTimePosition(flag, text, now)
+	if err == nil && position.Word == "" {
+		_, _ = fmt.Fprintf(env.Stderr, "spillway: %s %s is %s, %s\n", flag, render.ShellQuote(text), t.Truncate(time.Millisecond).Format(time.RFC3339Nano),
+			render.RelativeTime(now.Sub(t)))
 	}
-	at, err := wire.ParseTime(flag, t.Format(time.RFC3339Nano))
-	if err != nil {
-		return client.Position{}, err
-	}
-	_, _ = fmt.Fprintf(env.Stderr, "spillway: %s %s is %s, %s\n", flag, render.ShellQuote(text), t.Truncate(time.Millisecond).Format(time.RFC3339Nano),
-		render.RelativeTime(now.Sub(t)))
-	return client.Position{Time: wire.Time(at)}, nil
+	return position, err
 }
 
 const (

@@ -78,7 +78,7 @@ func loadSettings(env *app.Env, c *cobra.Command, f *serveFlags, sources setting
 		if err != nil {
 			return err
 		}
-		if f.sections, err = sources.FromFile(fs, file, "tokens", "topics", "queues", "links", "sns-topics"); err != nil {
+		if f.sections, err = sources.FromFile(fs, file, append([]string{"tokens"}, reconcile.Sections()...)...); err != nil {
 			return err
 		}
 		if !c.Flag("token-file").Changed {
@@ -176,7 +176,7 @@ func resolveServerConfig(env *app.Env, c *cobra.Command, cfg *serverConfig) erro
 		return err
 	}
 	account := reconcile.Account{ID: f.awsAccount, Region: f.awsRegion, Strict: f.awsStrictAccount}
-	if cfg.declared, err = reconcile.Read(env.FlagEnvironment(), f.sections, account); err != nil {
+	if cfg.declared, err = reconcile.Read(env.FlagEnvironment(), f.sections, account, nil); err != nil {
 		return err
 	}
 	o.Review = cfg.declared.Reviewer(o.Retention)

@@ -1,0 +1,134 @@
+package reconcile
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/spillway-mq/spillway/internal/config/setting"
+	"github.com/spillway-mq/spillway/internal/transport/snsapi"
+)
+
+// Kind is the kind of an Item. The provider stores these values.
+type Kind string
+
+// The kinds of items.
+const (
+	Topic           Kind = "topic"
+	Queue           Kind = "queue"
+	SNSTopic        Kind = "sns-topic"
+	Link            Kind = "link"
+	Subscription    Kind = "subscription"
+	SNSSubscription Kind = "sns-subscription"
+	Trigger         Kind = "trigger"
+	Schedule        Kind = "schedule"
+)
+
+// Item identifies something that an entry declares.
+type Item struct {
+	Kind Kind `json:"kind"`
+	// Name is that of the topic, queue, SNS topic or link, as it is declared.
+	Name string `json:"name"`
+	// Part is the name of a subscription or schedule. A trigger has the name of its subscription.
+	Part string `json:"part,omitempty"`
+}
+
+// String returns a description such as "trigger orders/billing".
+func (i Item) String() string {
+	return strings.TrimSuffix(fmt.Sprintf("%s %s/%s", i.Kind, i.Name, i.Part), "/")
+}
+
+// Topic returns the name of the item's topic or link in the native API.
+func (i Item) Topic() string {
+	if i.Kind == SNSTopic || i.Kind == SNSSubscription {
+		return snsapi.NativeName(i.Name)
+	}
+	return i.Name
+}
+
+// Tracker records what declarations have done, and must be safe for concurrent use. settings are the keys of the item's entry.
+type Tracker interface {
+	// Before is called before the item is created or changed, so that the record survives a crash in between.
+	Before(ctx context.Context, item Item, settings []string, creates bool) error
+	// After is called once the item is as declared.
+	After(ctx context.Context, item Item, settings []string) error
+}
+
+// Items returns what the declarations create or keep.
+func (d Declarations) Items() (items []Item) {
+	for _, r := range d {
+		if r.isItem() {
+			items = append(items, r.item())
+		}
+	}
+	return items
+}
+
+func (r *resource) isItem() bool { return !r.deleted && !r.existing }
+
+func (r *resource) item() Item {
+	item := Item{Kind: Kind(r.kind), Name: r.name}
+	switch item.Kind {
+	case Subscription, Trigger, Schedule:
+		item.Name, item.Part = r.topics[0], r.subscription+r.schedule
+	case SNSSubscription: // the rest of its name is an endpoint
+		item.Name, _, _ = strings.Cut(r.name, "/")
+		item.Part = r.subscription
+	}
+	return item
+}
+
+// declaredSettings returns the keys of the entry that are settings of the item itself.
+func (r *resource) declaredSettings() (keys []string) {
+	entries, _ := r.Entries() // Read has validated them
+	for _, e := range entries {
+		if !slices.Contains([]string{"subscriptions", "schedules", "trigger", "existing", "delete", "region"}, strings.ToLower(e.Key)) {
+			keys = append(keys, e.Key)
+		}
+	}
+	return keys
+}
+
+// WithoutTriggers returns declarations that first delete these triggers. An old forward must be gone before one in the
+// opposite direction is set.
+func (d Declarations) WithoutTriggers(triggers []Item) Declarations {
+	var deletions Declarations
+	for _, item := range triggers {
+		origin, _ := setting.ParseInline("the earlier "+item.String(), nil) // an empty document is valid
+		r := triggerResource(declare(origin), item.Name, item.Part)
+		r.deleted = true
+		deletions = append(deletions, r)
+	}
+	return append(deletions, d...)
+}
+
+// Remove deletes an item through api. The error is of KindNotFound if there is no such item.
+func Remove(ctx context.Context, api http.Handler, item Item) error {
+	c, err := newAPIClient(api)
+	if err != nil {
+		return err
+	}
+	named := awsResource{resource: resource{name: item.Name}}
+	switch item.Kind {
+	case Topic:
+		return c.DeleteTopic(ctx, item.Name)
+	case Queue:
+		return errorOf((&sqsQueue{awsResource: named}).call(ctx, c, "DeleteQueue", sqsFields{}))
+	case SNSTopic:
+		return errorOf((&snsTopic{awsResource: named}).call(ctx, c, "DeleteTopic", url.Values{}))
+	case Link:
+		return c.DeleteLink(ctx, item.Name)
+	case Subscription:
+		return c.DeleteSubscription(ctx, item.Name, item.Part)
+	case SNSSubscription:
+		return (&snsTopic{awsResource: named}).unsubscribe(ctx, c, item.Part)
+	case Trigger:
+		return c.DeleteTrigger(ctx, item.Name, item.Part)
+	case Schedule:
+		return c.DeleteSchedule(ctx, item.Name, item.Part)
+	}
+	return fmt.Errorf("this version cannot remove the %s", item)
+}
