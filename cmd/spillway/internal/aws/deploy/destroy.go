@@ -52,7 +52,7 @@ func (d *Deployer) Destroy(ctx context.Context, name string, confirm func(ctx co
 	if s == nil || s.StackStatus == types.StackStatusDeleteComplete {
 		return nil, &queue.Error{Op: "undeploy", Subject: name, Kind: queue.KindNotFound, Message: "there is no such stack in " + d.region}
 	}
-	if err := d.checkUnprotected(s); err != nil {
+	if err := d.checkRemovable(ctx, s); err != nil {
 		return nil, err
 	}
 	own, err := d.resourcesOf(ctx, s)
@@ -112,7 +112,7 @@ func (d *Deployer) destroy(ctx context.Context, s *stack, own ownResources) erro
 	if err != nil {
 		return err
 	}
-	if err := d.checkUnprotected(latest); err != nil {
+	if err := d.checkRemovable(ctx, latest); err != nil {
 		return err
 	}
 	var left []string

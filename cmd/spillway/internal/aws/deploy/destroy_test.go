@@ -25,8 +25,8 @@ type fakeStore struct {
 	mu      sync.Mutex
 	account *fakeAWS
 	// left lists what has not been deleted or turned off.
-	left                              []string
-	construct, otherStacks, functions string
+	left                                        []string
+	construct, otherStacks, functions, importer string
 	// broken is the number of the call, from 1, that returns an error; done means that the call still takes effect.
 	calls, broken int
 	done          bool
@@ -35,7 +35,7 @@ type fakeStore struct {
 
 func newFakeStore() *fakeStore {
 	w := newFakeAWS()
-	w.stack = &fakeStack{id: "arn:stack", status: "CREATE_COMPLETE", outputs: map[string]string{"TableName": "t", "BucketName": "b", "Settings": "{}"}}
+	w.stack = &fakeStack{id: "arn:stack", status: "CREATE_COMPLETE", outputs: map[string]string{"TableName": "t", "BucketName": "b", "Settings": "{}", "ProviderArn": "p"}}
 	return &fakeStore{
 		account: w, construct: "Spillway", confirm: func() error { return nil },
 		left: []string{"protection", "recovery", "table", "Upload", "Version", "DeleteMarker", "bucket"},
@@ -71,6 +71,10 @@ func (f *fakeStore) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 		f.bucket(rw, r, string(body))
 	case action == "DescribeStacks" && !form.Has("StackName"):
 		respond(rw, r, action, "<Stacks>"+f.otherStacks+"</Stacks>", nil)
+	case action == "ListImports" && f.importer == "":
+		respond(rw, r, action, "", &apiError{"ValidationError", "Export 'Spillway-ProviderArn' is not imported by any stack."})
+	case action == "ListImports":
+		respond(rw, r, action, "<Imports><member>"+f.importer+"</member></Imports>", nil)
 	case action == "ListStackResources":
 		const member = "<member><ResourceType>%s</ResourceType><LogicalResourceId>%s</LogicalResourceId><PhysicalResourceId>%s</PhysicalResourceId></member>"
 		respond(rw, r, action, fmt.Sprintf("<StackResourceSummaries>"+member+member+member+"</StackResourceSummaries>",
@@ -173,12 +177,13 @@ func TestDestroyRefusals(t *testing.T) {
 		want    string
 		prepare func(*fakeStore)
 	}{
-		"not confirmed":   {"declined", func(f *fakeStore) { f.confirm = func() error { return errors.New("declined") } }},
-		"adopted":         {"did not create", func(f *fakeStore) { f.account.stack.outputs["Settings"] = `{"table":"t","bucket":"b"}` }},
-		"another program": {"did not create", func(f *fakeStore) { f.construct = "Shop" }},
-		"in an output":    {"stack Other", other("<Outputs><member><OutputValue>t</OutputValue></member></Outputs>")},
-		"in a parameter":  {"stack Other", other("<Parameters><member><ParameterValue>b</ParameterValue></member></Parameters>")},
-		"rolled back":     {"without --delete-data", func(f *fakeStore) { f.account.stack.status, f.account.stack.outputs = "ROLLBACK_COMPLETE", nil }},
+		"a service's stack": {"these stacks import from it: Billing", func(f *fakeStore) { f.importer = "Billing" }},
+		"not confirmed":     {"declined", func(f *fakeStore) { f.confirm = func() error { return errors.New("declined") } }},
+		"adopted":           {"did not create", func(f *fakeStore) { f.account.stack.outputs["Settings"] = `{"table":"t","bucket":"b"}` }},
+		"another program":   {"did not create", func(f *fakeStore) { f.construct = "Shop" }},
+		"in an output":      {"stack Other", other("<Outputs><member><OutputValue>t</OutputValue></member></Outputs>")},
+		"in a parameter":    {"stack Other", other("<Parameters><member><ParameterValue>b</ParameterValue></member></Parameters>")},
+		"rolled back":       {"without --delete-data", func(f *fakeStore) { f.account.stack.status, f.account.stack.outputs = "ROLLBACK_COMPLETE", nil }},
 		"protected": {"--no-enable-termination-protection --stack-name Spillway", func(f *fakeStore) {
 			f.account.stack.protected, f.confirm = true, func() error { return errors.New("asked for confirmation") }
 		}},

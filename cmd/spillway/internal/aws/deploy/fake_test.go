@@ -248,7 +248,8 @@ func (w *fakeAWS) find(name string) *fakeStack {
 func (s *fakeStack) describe(name string) string {
 	outputs, parameters := "", ""
 	for k, v := range s.outputs {
-		outputs += "<member><OutputKey>" + k + "</OutputKey><OutputValue>" + v + "</OutputValue></member>"
+		export := map[string]string{"ProviderArn": "<ExportName>" + name + "-ProviderArn</ExportName>"}[k]
+		outputs += "<member><OutputKey>" + k + "</OutputKey><OutputValue>" + v + "</OutputValue>" + export + "</member>"
 	}
 	for k, v := range s.parameters {
 		parameters += "<member><ParameterKey>" + k + "</ParameterKey><ParameterValue>" + v + "</ParameterValue></member>"

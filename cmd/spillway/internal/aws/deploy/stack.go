@@ -141,18 +141,34 @@ func (d *Deployer) prepareStack(ctx context.Context, o Options) (*stack, error) 
 	}
 }
 
-// checkUnprotected fails if termination protection would make CloudFormation refuse to delete the stack.
-func (d *Deployer) checkUnprotected(s *stack) error {
-	if s == nil || !aws.ToBool(s.EnableTerminationProtection) {
+// checkRemovable fails if CloudFormation would refuse to delete the stack.
+func (d *Deployer) checkRemovable(ctx context.Context, s *stack) error {
+	if s == nil {
 		return nil
 	}
-	return conflict(*s.StackName, "nothing was changed, because it has termination protection; first run: "+
-		"aws cloudformation update-termination-protection --no-enable-termination-protection --stack-name %s --region %s", *s.StackName, d.region)
+	if aws.ToBool(s.EnableTerminationProtection) {
+		return conflict(*s.StackName, "nothing was changed, because it has termination protection; first run: "+
+			"aws cloudformation update-termination-protection --no-enable-termination-protection --stack-name %s --region %s", *s.StackName, d.region)
+	}
+	for _, output := range s.Outputs {
+		if aws.ToString(output.ExportName) == "" {
+			continue
+		}
+		out, err := d.cloudformation.ListImports(ctx, &cloudformation.ListImportsInput{ExportName: output.ExportName})
+		switch {
+		case hasCode(err, "ValidationError"): // no stack imports it
+		case err != nil:
+			return awsError("check whether other stacks use "+*s.StackName, err)
+		case len(out.Imports) > 0:
+			return conflict(*s.StackName, "nothing was changed, because these stacks import from it: %s; remove them first", strings.Join(out.Imports, ", "))
+		}
+	}
+	return nil
 }
 
 // delete deletes a stack. If the stack's creation failed, delete also removes the protected table that was left behind.
 func (d *Deployer) delete(ctx context.Context, s *stack) error {
-	if err := d.checkUnprotected(s); err != nil {
+	if err := d.checkRemovable(ctx, s); err != nil {
 		return err
 	}
 	if _, err := d.account.DeleteLeftoverTable(ctx, *s.StackName); err != nil {
