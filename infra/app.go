@@ -148,6 +148,9 @@ func addOutputs(stack awscdk.Stack, s *spillway.Spillway, cfg *config) error {
 	if err != nil {
 		return err
 	}
+	for name, output := range s.Export(*awscdk.Aws_STACK_NAME()) {
+		output.OverrideLogicalId(&name)
+	}
 	var restore *string
 	if deployed.NoRecovery(cfg.kept) {
 		restore = jsii.String("off")
@@ -156,7 +159,6 @@ func addOutputs(stack awscdk.Stack, s *spillway.Spillway, cfg *config) error {
 		id, what string
 		value    *string
 	}{
-		{"ApiUrl", "The URL of the API", s.URL()},
 		{"FunctionUrl", "The function URL of the API, which has no gateway charge", s.FunctionURL()},
 		{"SqsFunctionUrl", "The function URL of the SQS API, which has no gateway charge", s.SQSFunctionURL()},
 		{deployed.RestoreOutput, "A bucket and table that the stack creates cannot be restored to an earlier time", restore},

@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 func codeDir(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	for _, f := range []string{"produce", "consume", "sqs", "leader", "compactor"} {
+	for _, f := range []string{"produce", "consume", "sqs", "leader", "compactor", "provider"} {
 		if err := os.Mkdir(filepath.Join(dir, f), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -264,7 +264,7 @@ func TestArguments(t *testing.T) {
 func TestTriggerTimeouts(t *testing.T) {
 	text := fmt.Sprint(template(t, "Spillway", map[string]any{"triggers": "orders/billing=bill:live@90s, orders/audit=audit"}))
 	for _, timeout := range []time.Duration{90 * time.Second, 14 * time.Minute} {
-		if want := fmt.Sprintf(`"timeout":%d`, timeout); strings.Count(text, want) != 1 {
+		if want := fmt.Sprintf(`"call-timeout":"%v"`, timeout); strings.Count(text, want) != 1 {
 			t.Errorf("no trigger has the timeout %v", timeout)
 		}
 	}

@@ -46,7 +46,7 @@ func releaseWithoutCode(t *testing.T, w *deployer) string {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	for _, function := range []string{"produce", "consume", "sqs", "leader", "compactor"} {
+	for _, function := range []string{"produce", "consume", "sqs", "leader", "compactor", "provider"} {
 		for _, arch := range []string{"arm64", "amd64"} {
 			if err := os.WriteFile(filepath.Join(dir, function+"-"+arch+"-empty.zip"), data.Bytes(), 0o600); err != nil {
 				t.Fatal(err)

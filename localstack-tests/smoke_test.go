@@ -23,7 +23,7 @@ func TestDeployed_Smoke(t *testing.T) {
 // compiler flags of tools/functions, which make the archives smaller, would compile net/http and the AWS SDK again.
 func (w *deployer) buildWithDefaultFlags(t *testing.T) {
 	t.Helper()
-	for _, name := range []string{"produce", "consume", "sqs", "leader", "compactor"} {
+	for _, name := range []string{"produce", "consume", "sqs", "leader", "compactor", "provider"} {
 		w.command(t, buildTimeout, "env", "GOOS=linux", "CGO_ENABLED=0", "go", "build", "-ldflags=-s -w",
 			"-o", filepath.Join(w.code(), name, "bootstrap"), "./functions/"+name)
 	}

@@ -1,6 +1,6 @@
 // Command leader is the Lambda function of the control plane. It serves the API requests for topics. On a schedule, or
 // when a producer wakes it, it splits and merges segments according to their load. A scheduled run also runs the
-// topics' schedules, applies and wakes triggers, promotes delayed messages and measures the age of the oldest message.
+// topics' schedules, wakes triggers, promotes delayed messages and measures the age of the oldest message.
 // Redrives use the remaining time.
 package main
 

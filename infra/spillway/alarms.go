@@ -94,7 +94,7 @@ func (s *Spillway) allAlarms() []alarm {
 	if *s.props.FunctionURLs {
 		alarms = append(alarms, s.functionURLErrors("FunctionUrlErrors", Consume), s.functionURLErrors("SqsFunctionUrlErrors", SQS))
 	}
-	for _, f := range Functions() {
+	for _, f := range monitoredFunctions() {
 		period := 5 * time.Minute
 		if f == Compactor {
 			// The period covers three runs.

@@ -17,7 +17,7 @@ func (s *Spillway) addDashboard() {
 	const minute, hour = time.Minute, time.Hour
 	each := func(name, statistic string) []awscloudwatch.IMetric {
 		var out []awscloudwatch.IMetric
-		for _, f := range Functions() {
+		for _, f := range monitoredFunctions() {
 			out = append(out, label(s.functionMetric(f, name, statistic, minute), string(f)))
 		}
 		return out

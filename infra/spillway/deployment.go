@@ -21,6 +21,9 @@ type Deployment struct {
 	grants map[string][]*grantParameter
 	// readsGrants is set once the functions of own may read the grant records.
 	readsGrants bool
+	// stacks is keyed by the address of the stack, and triggered lists the subscriptions with a trigger as TOPIC/SUBSCRIPTION.
+	stacks    map[string]*stackState
+	triggered []string
 }
 
 // URL is the URL of the API at API Gateway; it ends in a slash.
@@ -36,6 +39,8 @@ func (d *Deployment) exports() []export {
 	return []export{
 		{"ApiUrl", "The URL of the API", &d.url},
 		{"ApiId", "The ID of the API, for the policies of its callers", &d.apiID},
+		{"ProviderArn", "The ServiceToken of Custom::SpillwayDeclarations. Whoever may invoke it is an administrator", &d.providerARN},
+		{"DispatcherRoleArn", "The role that invokes the functions of triggers", &d.dispatcherRoleARN},
 	}
 }
 
@@ -61,9 +66,22 @@ func (s *Spillway) Export(prefix string) map[string]awscdk.CfnOutput {
 // Everything that the result adds belongs to the importing app, so Spillway's stack is not deployed again. Its grants
 // apply at API Gateway, and not at a function URL.
 func Import(scope constructs.Construct, id, prefix string) *Deployment {
-	d := &Deployment{scope: constructs.NewConstruct(scope, jsii.String(id))}
+	d := &Deployment{scope: constructs.NewConstruct(scope, jsii.String(id)), stacks: make(map[string]*stackState)}
 	for _, e := range d.exports() {
 		*e.value = awscdk.Fn_ImportValue(jsii.String(prefix + "-" + e.name))
 	}
 	return d
+}
+
+// ownIn returns the deployment if it is created by the stack of scope, and otherwise nil.
+func (d *Deployment) ownIn(scope constructs.IConstruct) *Spillway {
+	if d.own == nil || *awscdk.Stack_Of(scope).Node().Addr() != *d.own.stack.Node().Addr() {
+		return nil
+	}
+	return d.own
+}
+
+// uniqueID returns a construct ID that no other deployment uses in the same stack.
+func (d *Deployment) uniqueID(name string) string {
+	return "Spillway" + name + (*d.scope.Node().Addr())[:10]
 }

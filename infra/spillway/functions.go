@@ -22,6 +22,7 @@ var descriptions = map[Function]string{
 	SQS:       "Spillway: the SQS and SNS APIs, for callers with a key",
 	Leader:    "Spillway: topics, and once a minute scaling and promotion",
 	Compactor: "Spillway: merges batches and deletes what nothing refers to",
+	Provider:  "Spillway: applies the declarations of CloudFormation stacks. Whoever may invoke it is an administrator",
 }
 
 // id returns f's construct ID.
@@ -92,6 +93,10 @@ func (s *Spillway) newFunctionWith(f Function, spec functionSpec, role awsiam.IR
 		props.RetryAttempts = jsii.Number(0)
 		props.MaxEventAge = awscdk.Duration_Minutes(jsii.Number(1))
 	}
+	if f == Provider {
+		// Lambda would otherwise deliver a throttled event hours after CloudFormation has given up and rolled back.
+		props.MaxEventAge = awscdk.Duration_Minutes(jsii.Number(10))
+	}
 	fn := awslambda.NewFunction(s.Construct, jsii.String(spec.id), props)
 	if s.props.Tracing {
 		// This must follow NewFunction, which adds the X-Ray policy to the role.
@@ -111,7 +116,7 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 		"SPILLWAY_LOG_LEVEL": jsii.String(s.props.LogLevel),
 	}
 	servesAllRoutes := f == Consume && *s.props.FunctionURLs
-	if f == Produce || f == Consume || f == SQS {
+	if f == Produce || f == Consume || f == SQS || f == Provider {
 		env["SPILLWAY_LEADER"] = s.Functions[Leader].FunctionName()
 	}
 	if f == Produce || servesAllRoutes {
@@ -119,6 +124,8 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 	}
 	if f == SQS {
 		env["SPILLWAY_SQS_KEYS"] = jsii.String(s.props.SQSKeys)
+	}
+	if f == SQS || f == Provider {
 		env["SPILLWAY_OTHER_ACCOUNTS"] = jsii.String("warn")
 		if s.props.StrictAccount {
 			env["SPILLWAY_OTHER_ACCOUNTS"] = jsii.String("refuse")
@@ -127,26 +134,26 @@ func (s *Spillway) environment(f Function) *map[string]*string {
 	if f == Compactor && s.props.Compact != "" {
 		env["SPILLWAY_COMPACT"] = jsii.String(s.props.Compact)
 	}
-	if f == Leader || servesAllRoutes { // these create the topics
+	if f == Leader || f == Provider || servesAllRoutes { // these create the topics
 		env["SPILLWAY_DEFAULT_RETENTION"] = jsii.String(s.props.DefaultRetention)
 	}
-	if f == Leader || f == SQS || servesAllRoutes {
+	if f == Leader || f == SQS || f == Provider || servesAllRoutes {
 		env["SPILLWAY_DEFAULT_MAX_BACKLOG_BYTES"] = jsii.String(s.props.DefaultMaxBacklogBytes)
 	}
 	if f == Leader && len(s.props.SubscriptionAges) > 0 {
 		env["SPILLWAY_AGES"] = jsii.String(strings.Join(slices.Sorted(maps.Keys(s.props.SubscriptionAges)), ","))
 	}
-	if f == Produce || f == SQS {
+	if f == Produce || f == SQS || f == Provider {
 		env["SPILLWAY_DISPATCHER"] = s.Functions[Consume].FunctionName()
 	}
-	if f == Consume || f == SQS { // a trigger's event must have the ARN that the SQS API reports
+	if f == Consume || f == SQS || f == Provider { // a trigger's event must have the ARN that the SQS API reports
 		env["SPILLWAY_ACCOUNT"] = s.stack.Account()
 	}
 	if f == Consume {
 		env["SPILLWAY_FORWARD_ADMINS"] = joinAdmins(s.props.ForwardAdmins)
 		env["SPILLWAY_POLL_PAUSE"] = jsii.String(s.props.PollPause.String())
 	}
-	if (f == Consume || f == SQS) && len(s.props.WebhookAllow) > 0 { // sqs validates the HTTP subscribers of SNS topics
+	if (f == Consume || f == SQS || f == Provider) && len(s.props.WebhookAllow) > 0 { // the last two validate the HTTP subscribers of SNS topics
 		env["SPILLWAY_WEBHOOK_ALLOW"] = jsii.String(strings.Join(s.props.WebhookAllow, ","))
 	}
 	s.addFunctionURLEnvironment(f, env)

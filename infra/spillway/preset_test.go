@@ -130,12 +130,12 @@ func testLean(t *testing.T, s *presetStacks) {
 		"LifecycleConfiguration.Rules.1.ExpirationInDays":                           nil,
 	})
 	want(t, tpl.one(t, "AWS::ApiGatewayV2::Stage", ""), map[string]any{"AccessLogSettings": nil})
-	if dashboards, logs := len(tpl.all("AWS::CloudWatch::Dashboard")), len(tpl.all("AWS::Logs::LogGroup")); dashboards != 0 || logs != 5 {
+	if dashboards, logs := len(tpl.all("AWS::CloudWatch::Dashboard")), len(tpl.all("AWS::Logs::LogGroup")); dashboards != 0 || logs != 6 {
 		t.Errorf("%d dashboards and %d log groups, want only the functions' log groups", dashboards, logs)
 	}
 	for _, f := range spillway.Functions() {
 		memory := 256
-		if f == spillway.Compactor {
+		if f == spillway.Compactor || f == spillway.Provider {
 			memory = 1024
 		}
 		want(t, function(t, tpl, f), map[string]any{

@@ -30,10 +30,15 @@ const (
 	Leader    Function = "leader"
 	Compactor Function = "compactor"
 	SQS       Function = "sqs"
+	// Provider applies Declarations. Whoever may invoke it is an administrator, and the construct grants that to nobody.
+	Provider Function = "provider"
 )
 
 // Functions returns all functions, ordered so that each precedes those whose environment refers to it.
-func Functions() []Function { return []Function{Leader, Consume, Produce, SQS, Compactor} }
+func Functions() []Function { return []Function{Leader, Consume, Produce, SQS, Compactor, Provider} }
+
+// monitoredFunctions leaves out Provider, whose failures fail a deployment instead.
+func monitoredFunctions() []Function { return []Function{Leader, Consume, Produce, SQS, Compactor} }
 
 // Architecture is the architecture that the functions are built for.
 type Architecture string
@@ -205,6 +210,8 @@ func (f Function) defaults() FunctionProps {
 		return FunctionProps{Timeout: maxTimeout}
 	case Compactor:
 		return FunctionProps{MemoryMiB: 1024, Timeout: 270 * time.Second}
+	case Provider:
+		return FunctionProps{MemoryMiB: 1024, Timeout: maxTimeout}
 	default:
 		return FunctionProps{Timeout: 29 * time.Second}
 	}

@@ -65,6 +65,8 @@ func Rights(f Function) []Right {
 		return []Right{{"table", append(all, check, batchGet)}, list, {"batches/*", []string{"s3:GetObject", "s3:PutObject"}}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
 	case Leader:
 		return []Right{{"table", append(all, check, batchGet)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, dispatch}
+	case Provider:
+		return []Right{{"table", append(all, check, batchGet)}, list, {"batches/*", read}, {"uploads/*", read}, {"segments/*", read}, wake, dispatch}
 	case Compactor:
 		collect := []string{"s3:GetObject", "s3:DeleteObject"}
 		write := slices.Concat(collect, []string{"s3:PutObject", "s3:AbortMultipartUpload"})

@@ -1,13 +1,17 @@
 package spillway
 
 import (
+	"encoding/json"
+
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsiam"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsscheduler"
 	"github.com/aws/jsii-runtime-go"
+
+	"github.com/spillway-mq/spillway/internal/aws/event"
 )
 
-// ScheduleInput is the event of a scheduled invocation. The leader's event has the same source and adds the stack's
-// triggers.
+// ScheduleInput is the event of a scheduled invocation. The leader's event has the same source and names the
+// dispatcher.
 const ScheduleInput = `{"source":"aws.scheduler","detail-type":"Scheduled Event","time":"<aws.scheduler.scheduled-time>"}`
 
 func (s *Spillway) addSchedules() {
@@ -42,4 +46,13 @@ func (s *Spillway) addSchedule(f Function, rate, input string, role awsiam.Role)
 			},
 		},
 	})
+}
+
+// tickInput returns the leader's scheduled event. Nothing depends on a schedule, so it can name consume without a cycle.
+func (s *Spillway) tickInput() string {
+	input, err := json.Marshal(event.Leader{Source: event.Tick, Dispatcher: *s.Functions[Consume].FunctionName(), Triggers: []json.RawMessage{}})
+	if err != nil {
+		panic(err) // strings always encode
+	}
+	return string(input)
 }

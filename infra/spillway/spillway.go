@@ -9,14 +9,11 @@ import (
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsapigatewayv2"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awscloudwatch"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsdynamodb"
-	"github.com/aws/aws-cdk-go/awscdk/v2/awsiam"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awslambda"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awss3"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awsscheduler"
 	"github.com/aws/constructs-go/constructs/v10"
 	"github.com/aws/jsii-runtime-go"
-
-	"github.com/spillway-mq/spillway/internal/aws/event"
 )
 
 // Spillway is one deployment.
@@ -40,14 +37,10 @@ type Spillway struct {
 
 	props *Props
 	stack awscdk.Stack
-	// tick is the leader's schedule, whose event carries the triggers. targets is the newest of the policies that allow
-	// invoking the triggers' functions.
-	tick     awsscheduler.CfnSchedule
-	triggers []event.Trigger
-	targets  interface {
-		AddStatements(...awsiam.PolicyStatement)
-	}
-	targetARNs []string
+	// tick is the leader's schedule.
+	tick awsscheduler.CfnSchedule
+	// targets is the newest of the policies that allow invoking the triggers' functions.
+	targets targetPolicy
 	// sourceFunctions is keyed by topic, and sourceARNs lists the queues that those functions read.
 	sourceFunctions map[string]awslambda.Function
 	sourceARNs      []string
@@ -90,7 +83,10 @@ func New(scope constructs.Construct, id string, props *Props) (*Spillway, error)
 	s.addFanOut()
 	s.allowDispatch()
 	s.addAPI()
-	s.Deployment = Deployment{scope: s.Construct, url: s.Stage.Url(), apiID: s.API.ApiId(), own: s}
+	s.Deployment = Deployment{
+		scope: s.Construct, url: s.Stage.Url(), apiID: s.API.ApiId(), own: s, stacks: make(map[string]*stackState),
+		providerARN: s.Functions[Provider].FunctionArn(), dispatcherRoleARN: s.Functions[Consume].Role().RoleArn(),
+	}
 	if *p.FunctionURLs {
 		s.addFunctionURL()
 	}

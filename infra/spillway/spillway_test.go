@@ -106,7 +106,9 @@ func testTable(t *testing.T, tpl *template) {
 }
 
 func testFunctions(t *testing.T, tpl *template) {
-	timeouts := map[spillway.Function]int{spillway.Produce: 29, spillway.SQS: 29, spillway.Consume: 900, spillway.Leader: 55, spillway.Compactor: 270}
+	timeouts := map[spillway.Function]int{
+		spillway.Produce: 29, spillway.SQS: 29, spillway.Consume: 900, spillway.Leader: 55, spillway.Compactor: 270, spillway.Provider: 900,
+	}
 	for _, f := range spillway.Functions() {
 		fn := function(t, tpl, f)
 		values := map[string]any{
@@ -133,8 +135,8 @@ func testFunctions(t *testing.T, tpl *template) {
 	for _, fn := range tpl.all("AWS::Lambda::Function") {
 		hashes[fmt.Sprint(fn.at("Code.S3Key"))] = true
 	}
-	if len(hashes) != 5 {
-		t.Errorf("%d different archives of code, want 5", len(hashes))
+	if len(hashes) != 6 {
+		t.Errorf("%d different archives of code, want 6", len(hashes))
 	}
 }
 
@@ -260,6 +262,9 @@ func testAlarms(t *testing.T, tpl *template) {
 	}
 	want(t, tpl.one(t, "AWS::CloudWatch::Alarm", "ApiErrors"), map[string]any{"MetricName": "5xx"})
 	for _, f := range spillway.Functions() {
+		if f == spillway.Provider { // its failures fail a deployment
+			continue
+		}
 		name := string(f)
 		for suffix, metric := range map[string]string{"Errors": "Errors", "Throttled": "Throttles"} {
 			alarm := tpl.one(t, "AWS::CloudWatch::Alarm", strings.ToUpper(name[:1])+name[1:]+suffix)
@@ -430,7 +435,7 @@ func TestExistingDataAndAlarmTopic(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if *s.Table.TableName() != "old-table" || *s.Bucket.BucketName() != "old-bucket" || len(s.Functions) != 5 {
+	if *s.Table.TableName() != "old-table" || *s.Bucket.BucketName() != "old-bucket" || len(s.Functions) != 6 {
 		t.Errorf("table %s, bucket %s, %d functions", *s.Table.TableName(), *s.Bucket.BucketName(), len(s.Functions))
 	}
 	tpl := parse(t, app, "A")

@@ -2,18 +2,16 @@ package spillway
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/aws/aws-cdk-go/awscdk/v2"
-	"github.com/aws/aws-cdk-go/awscdk/v2/awsiam"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awslambda"
+	"github.com/aws/constructs-go/constructs/v10"
 	"github.com/aws/jsii-runtime-go"
 
-	"github.com/spillway-mq/spillway/internal/aws/event"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
 	"github.com/spillway-mq/spillway/pkg/queue"
 )
@@ -40,127 +38,186 @@ const (
 	coldStart = 10 * time.Second
 	// dispatcherReserve is the time that a dispatcher needs in addition to the target's timeout.
 	dispatcherReserve = maxTimeout - trigger.MaxTimeout
-	// targetsPerPolicy is the number of statements per policy. At up to 240 characters each, they fit both the
-	// 6,144-character limit of a managed policy and the 10,240-character limit that a role's inline policies share.
-	targetsPerPolicy = 25
 )
 
-// OnMessages invokes fn with the messages of a subscription, in the SQS event format. props may be nil. The leader
-// applies the trigger on its first run after the deployment, creating the topic and subscription if they are missing. A
-// later deployment without this call removes the trigger but keeps both. Invalid arguments fail the synthesis.
-func (s *Spillway) OnMessages(topic, subscription string, fn awslambda.IFunction, props *TriggerProps) {
-	p := *cmp.Or(props, new(TriggerProps))
-	p.Timeout = cmp.Or(p.Timeout, s.defaultTimeout(fn))
-	if s.declare(event.Trigger{Topic: topic, Subscription: subscription, Config: trigger.Config{Function: *fn.FunctionArn()}}, p) {
-		s.allowTarget(*fn.FunctionArn())
-	}
+// OnMessages invokes fn with the messages of a subscription, in the SQS event format. props may be nil. The deployment
+// creates the topic and subscription with default settings if they are missing; use Declare for other settings. A later
+// deployment without this call removes the trigger but keeps both. Invalid arguments fail the synthesis.
+//
+// If fn is defined in a stack that was created after Spillway's, the trigger and its permission belong to that stack, so
+// fn can also use the deployment. Otherwise they belong to Spillway's stack, and fn need not exist yet.
+func (d *Deployment) OnMessages(topic, subscription string, fn awslambda.IFunction, props *TriggerProps) {
+	triggers := d.triggersOf(d.homeOf(fn))
+	(&Subscription{triggers, []string{"topics", topic, "subscriptions", subscription}}).Trigger(fn, props)
 }
 
 // Forward appends each message of a subscription to the destination topic exactly once, in order for its key. It is
 // applied and removed like a trigger of OnMessages, and a missing destination is created too. props may be nil, and its
 // field Ordered is implied.
-func (s *Spillway) Forward(topic, subscription, destination string, props *TriggerProps) {
-	p := *cmp.Or(props, new(TriggerProps))
-	p.Ordered = true
-	s.declare(event.Trigger{Topic: topic, Subscription: subscription, Forward: destination}, p)
+func (d *Deployment) Forward(topic, subscription, destination string, props *TriggerProps) {
+	triggers := d.triggersOf(awscdk.Stack_Of(d.scope))
+	if (&Subscription{triggers, []string{"topics", topic, "subscriptions", subscription}}).setTrigger(forwardTrigger(destination, props)) {
+		triggers.Topic(destination, nil)
+	}
 }
 
-// AllowSubscriber lets the deployment invoke fn, so that Subscribe of the SNS API accepts it with the protocol "lambda".
-func (s *Spillway) AllowSubscriber(fn awslambda.IFunction) { s.allowTarget(*fn.FunctionArn()) }
+// AllowSubscriber lets the deployment invoke fn, so that Subscribe of the SNS API accepts it with the protocol "lambda". The
+// permission belongs to the same stack as with OnMessages.
+func (d *Deployment) AllowSubscriber(fn awslambda.IFunction) { d.allowTarget(d.homeOf(fn), fn) }
 
-// declare adds a trigger with the settings p to the leader's event. If it is invalid, declare fails the synthesis and
-// returns false.
-func (s *Spillway) declare(t event.Trigger, p TriggerProps) bool {
-	t.Ordered = p.Ordered
-	var err error
-	t.Config, err = trigger.Normalize(trigger.Config{
-		Function: t.Function, Topic: t.Forward,
-		BatchSize: p.BatchSize, BatchWindow: p.BatchWindow, Concurrency: p.Concurrency, Timeout: p.Timeout, MaxHops: p.MaxHops,
-	})
-	err = cmp.Or(queue.ValidateTopicName("topic", t.Topic), queue.ValidateSubscriptionName("subscription", t.Subscription), err, s.validateTrigger(t))
-	if err != nil {
-		awscdk.Annotations_Of(s.Construct).AddError(jsii.Sprintf("trigger of %s/%s: %v", t.Topic, t.Subscription, err))
+// stackState is what a Deployment has added to one stack.
+type stackState struct {
+	declarations []*Declarations
+	// triggers holds those of OnMessages and Forward.
+	triggers *Declarations
+	// permissions has what lets the deployment invoke a function, by the function's ARN.
+	permissions map[string]constructs.IConstruct
+}
+
+func (d *Deployment) stateOf(stack awscdk.Stack) *stackState {
+	addr := *stack.Node().Addr()
+	if d.stacks[addr] == nil {
+		d.stacks[addr] = &stackState{permissions: make(map[string]constructs.IConstruct)}
+	}
+	return d.stacks[addr]
+}
+
+// triggersOf returns a stack's resource for OnMessages and Forward. It follows the stack's other declarations, so that it
+// does not create their topics with default settings.
+func (d *Deployment) triggersOf(stack awscdk.Stack) *Declarations {
+	state := d.stateOf(stack)
+	if state.triggers != nil {
+		return state.triggers
+	}
+	state.triggers = d.newDeclarations(stack, d.uniqueID("Triggers"), &DeclarationsProps{SkipFunctionCheck: true})
+	for _, other := range state.declarations {
+		state.triggers.Resource.AddResourceDependency(other.Resource, nil)
+	}
+	if s := d.ownIn(stack); s != nil {
+		// In an upgrade, the provider must take the triggers over before the leader's new event lets it delete the rest.
+		s.tick.AddResourceDependency(state.triggers.Resource, nil)
+	}
+	return state.triggers
+}
+
+// homeOf returns the stack that gets the trigger and the permission for fn. A stack that was created before Spillway's may
+// be one that Spillway's depends on, so it gets nothing that refers to the deployment.
+func (d *Deployment) homeOf(fn awslambda.IFunction) awscdk.Stack {
+	ours, theirs := awscdk.Stack_Of(d.scope), awscdk.Stack_Of(fn)
+	switch {
+	case *ours.Node().Addr() == *theirs.Node().Addr(), *ours.Environment() != *theirs.Environment():
+		return ours
+	case d.own == nil:
+		return theirs
+	case !*awscdk.Resource_IsOwnedResource(fn):
+		return ours
+	}
+	for _, c := range *ours.Node().Root().Node().FindAll(constructs.ConstructOrder_PREORDER) {
+		switch *c.Node().Addr() {
+		case *ours.Node().Addr():
+			return theirs
+		case *theirs.Node().Addr():
+			return ours
+		}
+	}
+	return ours
+}
+
+// triggerSettings is the entry of a trigger in the declarations.
+type triggerSettings struct {
+	Function    string        `key:"function"`
+	Forward     string        `key:"forward"`
+	BatchSize   int           `key:"batch"`
+	BatchWindow time.Duration `key:"window"`
+	Concurrency int           `key:"concurrency"`
+	Timeout     time.Duration `key:"call-timeout"`
+	MaxHops     int           `key:"max-hops"`
+	Ordered     bool
+}
+
+func settingsOf(props *TriggerProps) triggerSettings {
+	p := cmp.Or(props, new(TriggerProps))
+	return triggerSettings{
+		BatchSize: p.BatchSize, BatchWindow: p.BatchWindow, Concurrency: p.Concurrency, Timeout: p.Timeout, MaxHops: p.MaxHops, Ordered: p.Ordered,
+	}
+}
+
+func (d *Deployment) functionTrigger(fn awslambda.IFunction, props *TriggerProps) triggerSettings {
+	t := settingsOf(props)
+	t.Function, t.Timeout = *fn.FunctionArn(), cmp.Or(t.Timeout, d.defaultTimeout(fn))
+	return t
+}
+
+func forwardTrigger(destination string, props *TriggerProps) triggerSettings {
+	t := settingsOf(props)
+	t.Forward, t.Ordered = destination, true
+	return t
+}
+
+// setTrigger declares the subscription's trigger. If it is invalid, setTrigger fails the synthesis and returns false.
+func (s *Subscription) setTrigger(t triggerSettings) bool {
+	d, topic, name := s.in.deployment, s.path[1], s.path[3]
+	if err := d.validateTrigger(topic, name, t); err != nil {
+		awscdk.Annotations_Of(d.scope).AddError(jsii.Sprintf("trigger of %s/%s: %v", topic, name, err))
 		return false
 	}
-	s.triggers = append(s.triggers, t)
-	s.tick.AddPropertyOverride(jsii.String("Target.Input"), s.tickInput())
+	d.triggered = append(d.triggered, topic+"/"+name)
+	if t.Ordered {
+		s.in.set(&SubscriptionProps{Ordering: "key"}, s.path...)
+	}
+	s.in.set(&t, below(s.path, "trigger")...)
 	return true
 }
 
-func (s *Spillway) validateTrigger(t event.Trigger) error {
-	switch need := t.Timeout + dispatcherReserve; {
-	case s.props.function(Consume).Timeout < need:
+func (d *Deployment) validateTrigger(topic, subscription string, t triggerSettings) error {
+	config, err := trigger.Normalize(trigger.Config{
+		Function: t.Function, Topic: t.Forward,
+		BatchSize: t.BatchSize, BatchWindow: t.BatchWindow, Concurrency: t.Concurrency, Timeout: t.Timeout, MaxHops: t.MaxHops,
+	})
+	if err := cmp.Or(validateName(queue.ValidateTopicName, "topic", topic), validateName(queue.ValidateSubscriptionName, "subscription", subscription), err); err != nil {
+		return err
+	}
+	switch need := config.Timeout + dispatcherReserve; {
+	case d.dispatcherTimeout() < need:
 		return fmt.Errorf("its calls need a Consume.Timeout of at least %v", need)
-	case slices.ContainsFunc(s.triggers, func(o event.Trigger) bool { return o.Topic == t.Topic && o.Subscription == t.Subscription }):
+	case slices.Contains(d.triggered, topic+"/"+subscription):
 		return errors.New("a subscription has at most one trigger")
-	case t.Forward == t.Topic:
+	case t.Forward == topic:
 		return errors.New("a topic cannot forward to itself")
 	case t.Forward != "":
-		return queue.ValidateTopicName("destination", t.Forward)
+		return validateName(queue.ValidateTopicName, "destination", t.Forward)
 	}
 	return nil
 }
 
-// allowTarget lets the dispatcher invoke a function. The first targets are in an inline policy, the others in managed ones.
-func (s *Spillway) allowTarget(arn string) {
-	if slices.Contains(s.targetARNs, arn) {
-		return
+// validateName leaves a name that is known only during the deployment to the provider.
+func validateName(validate func(field, name string) error, field, name string) error {
+	if *awscdk.Token_IsUnresolved(name) {
+		return nil
 	}
-	role := s.Functions[Consume].Role()
-	if n := len(s.targetARNs); n == 0 {
-		s.targets = s.independentPolicy("Targets", role)
-	} else if n%targetsPerPolicy == 0 {
-		s.targets = awsiam.NewManagedPolicy(s.Construct, jsii.Sprintf("Targets%d", n/targetsPerPolicy), &awsiam.ManagedPolicyProps{
-			Roles: &[]awsiam.IRole{role},
-		})
+	return validate(field, name)
+}
+
+// dispatcherTimeout assumes the default for an imported deployment.
+func (d *Deployment) dispatcherTimeout() time.Duration {
+	if d.own == nil {
+		return Consume.defaults().Timeout
 	}
-	s.targets.AddStatements(allow([]string{"lambda:InvokeFunction"}, &arn))
-	s.targetARNs = append(s.targetARNs, arn)
+	return d.own.props.function(Consume).Timeout
 }
 
 // defaultTimeout returns a trigger timeout that is long enough for fn. Lambda does not stop a function when its caller
 // times out, so a shorter timeout would redeliver messages that were handled successfully. 0 selects the trigger
 // default.
-func (s *Spillway) defaultTimeout(fn awslambda.IFunction) time.Duration {
+func (d *Deployment) defaultTimeout(fn awslambda.IFunction) time.Duration {
 	if own, ok := fn.(awslambda.Function); ok {
-		d := own.Timeout()
-		if d == nil {
+		timeout := own.Timeout()
+		if timeout == nil {
 			return 0 // Lambda's default is three seconds
 		}
-		if !*d.IsUnresolved() {
-			return min(time.Duration(*d.ToSeconds(nil))*time.Second+coldStart, trigger.MaxTimeout)
+		if !*timeout.IsUnresolved() {
+			return min(time.Duration(*timeout.ToSeconds(nil))*time.Second+coldStart, trigger.MaxTimeout)
 		}
 	}
-	return max(s.props.function(Consume).Timeout-dispatcherReserve, 0)
-}
-
-// tickInput returns the leader's scheduled event. Nothing depends on a schedule, so it can name any function without a
-// cycle.
-func (s *Spillway) tickInput() string {
-	input, err := json.Marshal(event.Leader{
-		Source: event.Tick, Dispatcher: *s.Functions[Consume].FunctionName(), Triggers: append([]event.Trigger{}, s.triggers...),
-	})
-	if err != nil {
-		panic(err) // strings and numbers always encode
-	}
-	return string(input)
-}
-
-// allowDispatch grants the rights to invoke the consume function, which does not exist yet when the roles are created.
-func (s *Spillway) allowDispatch() {
-	for _, f := range Functions() {
-		for _, r := range Rights(f) {
-			if r.On == string(Consume) {
-				s.independentPolicy(f.id()+"Dispatch", s.Functions[f].Role()).AddStatements(allow(r.Actions, s.Functions[Consume].FunctionArn()))
-			}
-		}
-	}
-}
-
-// independentPolicy returns a policy that the role's function does not depend on, unlike the default policy that CDK
-// grants extend.
-func (s *Spillway) independentPolicy(id string, role awsiam.IRole) awsiam.Policy {
-	p := awsiam.NewPolicy(s.Construct, &id, nil)
-	p.AttachToRole(role)
-	return p
+	return max(d.dispatcherTimeout()-dispatcherReserve, 0)
 }

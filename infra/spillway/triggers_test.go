@@ -19,16 +19,23 @@ import (
 // input is the event of a schedule, with the ids of resources for the references to them.
 func input(t *testing.T, schedule *resource) (e event.Leader) {
 	t.Helper()
-	text, _ := schedule.at("Target.Input").(string)
-	parts, _ := schedule.at("Target.Input.Fn::Join.1").([]any)
-	for _, part := range parts {
-		id, rest := target(t, part)
-		text += id + rest
-	}
+	text := joined(t, schedule.at("Target.Input"))
 	if err := json.Unmarshal([]byte(text), &e); err != nil {
 		t.Fatalf("%s: %v", text, err)
 	}
 	return e
+}
+
+// joined returns a string, or the parts of an Fn::Join with the ids of resources for the references to them.
+func joined(t *testing.T, value any) string {
+	t.Helper()
+	text, _ := value.(string)
+	parts, _ := at(value, "Fn::Join.1").([]any)
+	for _, part := range parts {
+		id, rest := target(t, part)
+		text += id + rest
+	}
+	return text
 }
 
 // noCycle fails if resources depend on each other, which CloudFormation would reject.
@@ -84,12 +91,18 @@ func TestOnMessages(t *testing.T) {
 	want(t, tpl.one(t, "AWS::IAM::Policy", "Targets"), map[string]any{
 		"Roles.0.Ref": role, "PolicyDocument.Statement.0.Resource.Fn::GetAtt.0": handler, "PolicyDocument.Statement.1.Resource": other,
 	})
-	var got []string
-	for _, d := range input(t, tpl.one(t, "AWS::Scheduler::Schedule", "Leader")).Triggers {
-		got = append(got, fmt.Sprintln(d.Topic, d.Subscription, d.Function, d.BatchSize, d.BatchWindow, d.Concurrency, d.Timeout, d.MaxHops, d.Ordered))
-	}
-	if !slices.Equal(got, []string{"orders billing " + handler + " 100 1s 3 2m10s 4 true\n", "orders audit " + other + " 10 0s 10 9m0s 16 false\n"}) {
-		t.Errorf("declared: %q", got)
+	triggers := tpl.one(t, declarationsType, "Triggers")
+	wantDeclared(t, triggers, `{"topics":{"orders":{"subscriptions":{
+		"audit":{"trigger":{"call-timeout":"9m0s","function":"`+other+`"}},
+		"billing":{"ordering":"key","trigger":{"batch":100,"call-timeout":"2m10s","concurrency":3,"function":"`+handler+`","max-hops":4,"window":"1s"}}}}}}`)
+	want(t, triggers, map[string]any{
+		"ServiceToken.Fn::GetAtt.0": function(t, tpl, spillway.Provider).ID, "SkipFunctionCheck": true, "DeleteData": nil,
+		"Revision.Ref": tpl.one(t, "AWS::DynamoDB::Table", "Table").ID,
+	})
+	// The leader's event allows it to delete the triggers of an earlier version, so it must change after they are taken over.
+	tick := tpl.one(t, "AWS::Scheduler::Schedule", "Leader")
+	if e := input(t, tick); e.Triggers == nil || len(e.Triggers) > 0 || !slices.Contains(texts(tick.DependsOn), triggers.ID) {
+		t.Errorf("the leader's event is %+v, and it follows %v", e, tick.DependsOn)
 	}
 
 	for subscription, c := range map[string]struct {
@@ -110,10 +123,8 @@ func TestOnMessages(t *testing.T) {
 func TestForward(t *testing.T) {
 	app, _, s := grantApp(t)
 	s.Forward("orders", "copy", "audit", &spillway.TriggerProps{MaxHops: 2})
-	got := input(t, parse(t, app, "A").one(t, "AWS::Scheduler::Schedule", "Leader")).Triggers
-	if len(got) != 1 || got[0].Topic != "orders" || got[0].Forward != "audit" || !got[0].Ordered || got[0].MaxHops != 2 {
-		t.Errorf("declared: %+v", got)
-	}
+	wantDeclared(t, parse(t, app, "A").one(t, declarationsType, "Triggers"),
+		`{"topics":{"audit":{},"orders":{"subscriptions":{"copy":{"ordering":"key","trigger":{"forward":"audit","max-hops":2}}}}}}`)
 	for destination, want := range map[string]string{"orders": "to itself", "a b": "destination", "": "target"} {
 		s.Forward("orders", "other", destination, nil)
 		notes := *s.Construct.Node().Metadata()

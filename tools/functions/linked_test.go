@@ -17,7 +17,7 @@ const project = "github.com/spillway-mq/spillway/"
 // packages below it, and the longest key applies. No function may import a package without a key, which excludes the
 // console, the servers, PostgreSQL, the embedded stores, the cluster jobs and the peer transport.
 func importedBy() map[string]string {
-	const all, none = "compactor consume leader produce sqs", ""
+	const all, none = "compactor consume leader produce provider sqs", ""
 	rules := map[string]string{}
 	add := func(functions, parent, names string) {
 		for name := range strings.FieldsSeq(names) {
@@ -34,10 +34,15 @@ func importedBy() map[string]string {
 	add(none, "internal/engine/", "outbox")
 
 	add("consume produce sqs", "", "functions/internal/extension")
-	add("consume sqs", "functions/internal/", "targethost")
-	add("consume sqs", "internal/transport/", "target snsfilter snsmsg")
+	add("consume provider sqs", "functions/internal/", "targethost")
+	add("consume provider sqs", "internal/transport/", "target snsfilter snsmsg")
 	add("sqs", "functions/internal/", "sqshost")
-	add("sqs", "internal/transport/", "awsapi snsapi sqsapi sqsauth stsapi")
+	add("sqs", "internal/transport/", "sqsauth")
+	add("provider sqs", "internal/transport/", "awsapi snsapi sqsapi stsapi")
+	// The code of the configuration file, which calls the API in-process, first on a copy of the records in memory.
+	add("provider", "", "functions/internal/provider internal/config/ internal/server/dryrun pkg/client/")
+	add("provider", "internal/store/", "blob/memblob meta/memmeta meta/overlaymeta")
+	add("provider", "", "github.com/spf13/pflag go.yaml.in/yaml/ golang.org/x/text/")
 	add("produce", "", "functions/internal/sqssource internal/transport/sqsimport")
 	add("compactor", "internal/lib/", "parquet")
 
@@ -111,8 +116,8 @@ func TestLinkedCode_Slow(t *testing.T) {
 	dir := t.TempDir()
 	goForLambda(t, "build", "-tags", tags, "-ldflags", "-s -w", "-o", dir, "../../functions/...")
 	linkedBy := map[string][]string{
-		"transport/rest.New":                 {"consume", "leader", "produce"},
-		"engine/consume.(*Service).Ack":      {"consume", "leader", "produce", "sqs"},
+		"transport/rest.New":                 {"consume", "leader", "produce", "provider"},
+		"engine/consume.(*Service).Ack":      {"consume", "leader", "produce", "provider", "sqs"},
 		"engine/trigger.(*Service).Dispatch": {"consume"},
 		"engine/redrive.(*Service).Run":      {"leader"},
 		"engine/schedule.(*Service).Tick":    {"leader"},
@@ -120,7 +125,7 @@ func TestLinkedCode_Slow(t *testing.T) {
 		"jobs/compact.(*Service).Run":        {"compactor"},
 		"jobs/fsck.Check":                    nil,
 	}
-	for _, function := range []string{"compactor", "consume", "leader", "produce", "sqs"} {
+	for _, function := range []string{"compactor", "consume", "leader", "produce", "provider", "sqs"} {
 		binary, err := os.ReadFile(filepath.Join(dir, function))
 		if err != nil {
 			t.Fatal(err)

@@ -30,7 +30,7 @@ func main() {
 }
 
 func run(ctx context.Context, args []string, w io.Writer) error {
-	o := options{Names: []string{"produce", "consume", "sqs", "leader", "compactor"}, SlowStart: 40 * time.Millisecond}
+	o := options{Names: []string{"produce", "consume", "sqs", "leader", "compactor", "provider"}, SlowStart: 40 * time.Millisecond}
 	flags := flag.NewFlagSet("functions", flag.ContinueOnError)
 	flags.StringVar(&o.Arch, "arch", "arm64", "build for `arm64 or amd64`")
 	flags.StringVar(&o.Out, "out", "build", "write to this `folder`")

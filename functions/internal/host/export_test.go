@@ -2,8 +2,6 @@ package host
 
 import (
 	"context"
-
-	"github.com/spillway-mq/spillway/internal/aws/event"
 )
 
 // Lead and Maintain run single steps of a tick.
@@ -12,8 +10,3 @@ func (h *Host) Lead(ctx context.Context) error {
 	return err
 }
 func (h *Host) Maintain(ctx context.Context) error { return h.maintain(ctx) }
-
-// Declare runs the first step of a tick.
-func (h *Host) Declare(ctx context.Context, triggers []event.Trigger) error {
-	return h.declare(ctx, triggers)
-}

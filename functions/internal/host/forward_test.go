@@ -1,34 +1,28 @@
 package host_test
 
 import (
-	"encoding/json"
 	"net/http"
 	"strings"
 	"testing"
 	"time"
 
-	stack "github.com/spillway-mq/spillway/internal/aws/event"
 	"github.com/spillway-mq/spillway/internal/aws/grant"
 	"github.com/spillway-mq/spillway/tests/support/faketime"
 )
 
 func TestDeclaredForwardWakesTriggerOfDestination(t *testing.T) {
 	inAccount(t, func(t *testing.T, a *account) {
-		var declared []stack.Trigger
-		if err := json.Unmarshal([]byte(`[
-			{"topic":"orders","subscription":"archive","ordered":true,"forward":"missing"},
-			{"topic":"orders","subscription":"billing","ordered":true,"forward":"invoices"},
-			{"topic":"invoices","subscription":"s","function":"bill"}]`), &declared); err != nil {
-			t.Fatal(err)
-		}
-		a.tick(declared)
+		a.tick(declarations(`topics:
+  orders: {subscriptions: {archive: {trigger: {forward: missing}}, billing: {trigger: {forward: invoices}}}}
+  invoices: {subscriptions: {s: {trigger: {function: bill}}}}
+  missing: {}`))
 		a.want(a.produce, "POST /messages", oneBody, `"id"`)
 		a.running.Wait()
 		if n := a.handled.Load(); n != 1 {
 			t.Errorf("the destination's trigger handled %d messages before the next tick, want 1", n)
 		}
 		if got := call(t, a.consume, event("GET", "/v1/topics/missing/messages", "", nil)); strings.Count(got.Body, `"body":"x"`) != 1 {
-			t.Errorf("the destination that the leader creates: %s", got.Body)
+			t.Errorf("the destination without a trigger: %s", got.Body)
 		}
 	})
 }

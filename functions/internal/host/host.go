@@ -106,11 +106,12 @@ type Host struct {
 	forwardAdmins string
 	// url is nil unless the function has a URL.
 	url       *functionURL
-	declared  atomic.Pointer[declared]
 	watched   []string      // Config.Ages
 	linger    time.Duration // Config.ProducerLinger
 	pollPause time.Duration // Config.PollPause
 	compactor compactorWatch
+	// undeclaredDeleted is set once trigger.Service.DeleteUndeclared is done.
+	undeclaredDeleted atomic.Bool
 	// claim verifies that the bucket belongs to the table. It is nil when a test supplies the stores.
 	claim func(context.Context) error
 }

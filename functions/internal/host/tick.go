@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -28,9 +29,24 @@ func (h *Host) Run(ctx context.Context, e event.Leader) (err error) {
 			err = errors.Join(err, h.redrive(ctx))
 		}
 	} else {
-		err = errors.Join(h.declare(ctx, e.Triggers), h.maintain(ctx))
+		err = errors.Join(h.deleteUndeclared(ctx, e), h.maintain(ctx))
 	}
 	return h.metrics.failed("a run of the leader", err)
+}
+
+// deleteUndeclared continues trigger.Service.DeleteUndeclared, once the stack has handed its triggers to the provider.
+func (h *Host) deleteUndeclared(ctx context.Context, e event.Leader) error {
+	if e.Triggers == nil || len(e.Triggers) > 0 || h.undeclaredDeleted.Load() {
+		return nil
+	}
+	ctx, cancel := halfBudget(ctx)
+	defer cancel()
+	done, err := h.System.Triggers.DeleteUndeclared(ctx)
+	if err != nil {
+		return fmt.Errorf("delete the triggers that the stack no longer declares: %w", err)
+	}
+	h.undeclaredDeleted.Store(done)
+	return nil
 }
 
 // visitReserve is the time that a tick keeps for the visits in progress when it starts no more.

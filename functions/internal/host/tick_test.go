@@ -33,14 +33,14 @@ func (a *account) storeCalls(f func()) map[string]int64 {
 }
 
 // settle runs ticks until the entries of recent writes have left the activity index.
-func (a *account) settle(triggers []stack.Trigger) {
+func (a *account) settle(triggers declarations) {
 	for range 7 {
 		a.tick(triggers)
 	}
 }
 
 // wantTicks checks the store calls of the next n ticks together.
-func (a *account) wantTicks(n int, triggers []stack.Trigger, want map[string]int64) {
+func (a *account) wantTicks(n int, triggers declarations, want map[string]int64) {
 	a.t.Helper()
 	got := a.storeCalls(func() {
 		for range n {
@@ -103,11 +103,11 @@ func TestIdleTickStoreCalls(t *testing.T) {
 	for _, n := range []int{1, 12} {
 		inAccount(t, func(t *testing.T, a *account) {
 			a.tick(nil)
-			var triggers []stack.Trigger
+			var topics []string
 			for i := range n {
-				triggers = append(triggers, billing(10)[0])
-				triggers[i].Topic += strings.Repeat("x", i)
+				topics = append(topics, "orders"+strings.Repeat("x", i))
 			}
+			triggers := billingOf(10, topics...)
 			a.tick(triggers)
 			a.want(a.produce, "POST /messages", `{"messages":[{}]}`, `"id"`)
 			a.want(a.leader, "PUT /schedules/daily", `{"interval":86400}`, "201 ")

@@ -19,6 +19,7 @@ import (
 	"github.com/aws/aws-lambda-go/events"
 
 	"github.com/spillway-mq/spillway/functions/internal/host"
+	"github.com/spillway-mq/spillway/functions/internal/provider"
 	"github.com/spillway-mq/spillway/functions/internal/targethost"
 	stack "github.com/spillway-mq/spillway/internal/aws/event"
 	"github.com/spillway-mq/spillway/internal/engine/trigger"
@@ -45,6 +46,7 @@ type account struct {
 	// handling is how long a handler takes; losing drops asynchronous events.
 	handling time.Duration
 	losing   atomic.Bool
+	declared declarations
 	// memory is the functions' memory size, in MiB.
 	memory string
 	// reported are the messages that metrics count as handled.
@@ -75,10 +77,14 @@ func newAccount(t *testing.T) *account {
 }
 
 func (a *account) start(function string, out io.Writer) *host.API {
+	return host.New(a.config(function), a.deps, out).API()
+}
+
+func (a *account) config(function string) host.Config {
 	env := map[string]string{
 		"SPILLWAY_TABLE": "table", "SPILLWAY_BUCKET": "bucket", "AWS_REGION": "eu-west-1", "AWS_ACCESS_KEY_ID": function, "AWS_SECRET_ACCESS_KEY": "test",
 		"AWS_ENDPOINT_URL": "http://127.0.0.1", "AWS_LAMBDA_FUNCTION_NAME": function, "SPILLWAY_WEBHOOK_ALLOW": "127.0.0.2",
-		"SPILLWAY_DISPATCHER":   map[string]string{"produce": "consume", "sqs": "consume"}[function],
+		"SPILLWAY_DISPATCHER":   map[string]string{"produce": "consume", "sqs": "consume", "provider": "consume"}[function],
 		"SPILLWAY_FUNCTION_URL": "true", "SPILLWAY_URL_ADMINS": "*", "AWS_LAMBDA_FUNCTION_MEMORY_SIZE": a.memory,
 	}
 	maps.Copy(env, a.env)
@@ -90,7 +96,7 @@ func (a *account) start(function string, out io.Writer) *host.API {
 	if function == "consume" || function == "sqs" {
 		c.Targets = targethost.Hooks(c, slog.Default())
 	}
-	return host.New(c, a.deps, out).API()
+	return c
 }
 
 // Do is Lambda's Invoke.
@@ -140,12 +146,37 @@ func (a *account) dispatch(e trigger.Event) {
 	}
 }
 
-// tick advances time by a minute, runs the leader and everything that it wakes, and returns the number of store calls.
-func (a *account) tick(triggers []stack.Trigger) int {
+// declarations is the property of a stack's resource.
+type declarations []byte
+
+// declare has the provider apply declarations, unless they are nil or already applied.
+func (a *account) declare(d declarations) {
 	a.t.Helper()
+	if d == nil || bytes.Equal(d, a.declared) {
+		return
+	}
+	a.declared = d
+	p, err := provider.New(a.config("provider"), func(c host.Config) (*host.Host, error) { return host.New(c, a.deps, io.Discard), nil })
+	if err == nil {
+		_, err = p.Handle(a.t.Context(), provider.Event{
+			RequestType: "Update", StackID: "arn:aws:cloudformation:eu-west-1:000000000000:stack/Shop/1", LogicalResourceID: "Triggers",
+			ResourceProperties: map[string]any{"Declarations": string(d), "SkipFunctionCheck": "true"},
+		})
+	}
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	a.running.Wait()
+}
+
+// tick applies the declarations, advances time by a minute, runs the leader and everything that it wakes, and returns the
+// number of their store calls.
+func (a *account) tick(d declarations) int {
+	a.t.Helper()
+	a.declare(d)
 	time.Sleep(time.Minute)
 	before := a.counts.Snapshot()
-	if err := a.leader.Run(a.t.Context(), stack.Leader{Source: stack.Tick, Dispatcher: "consume", Triggers: triggers}); err != nil {
+	if err := a.leader.Run(a.t.Context(), stack.Leader{Source: stack.Tick, Dispatcher: "consume"}); err != nil {
 		a.t.Fatal(err)
 	}
 	a.running.Wait()
@@ -169,8 +200,14 @@ func (a *account) hasHandled(n int64) {
 	}
 }
 
-func billing(batch int) []stack.Trigger {
-	return []stack.Trigger{{Topic: "orders", Subscription: "billing", Ordered: true, Config: trigger.Config{Function: "bill", BatchSize: batch, Concurrency: 1}}}
+func billing(batch int) declarations { return billingOf(batch, "orders") }
+
+func billingOf(batch int, topics ...string) declarations {
+	d := declarations("topics:\n")
+	for _, topic := range topics {
+		d = fmt.Appendf(d, "  %s: {subscriptions: {billing: {ordering: key, trigger: {function: bill, batch: %d, concurrency: 1}}}}\n", topic, batch)
+	}
+	return d
 }
 
 func TestDispatcherWakeUps(t *testing.T) {
@@ -211,7 +248,7 @@ func TestDispatcherFitsMemorySize(t *testing.T) {
 	for memory, want := range map[string]int64{"128": 7, "512": 9} {
 		inAccount(t, func(t *testing.T, a *account) {
 			a.memory, a.handling = memory, 10*time.Second
-			a.tick([]stack.Trigger{{Topic: "orders", Subscription: "billing", Config: trigger.Config{Function: "bill", BatchSize: 1, Concurrency: 9}}})
+			a.tick(declarations("topics: {orders: {subscriptions: {billing: {trigger: {function: bill, batch: 1, concurrency: 9}}}}}"))
 			a.losing.Store(true)
 			for range 9 {
 				a.want(a.produce, "POST /messages", `{"messages":[{"body":"`+strings.Repeat("x", 1_000_000)+`"}]}`, `"id"`)
@@ -242,35 +279,13 @@ func TestDispatchersHandOver(t *testing.T) {
 	})
 }
 
-func TestDeclaredTriggers(t *testing.T) {
+func TestWebhookAllow(t *testing.T) {
 	inAccount(t, func(t *testing.T, a *account) {
-		const declared, added = " /subscriptions/billing/trigger", " /subscriptions/audit/trigger"
-		a.tick(billing(10))
-		a.want(a.consume, "GET /subscriptions/billing", "", `"ordering":"key"`)
-		a.want(a.consume, "PUT /subscriptions/audit", "{}", "201 ")
+		a.declare(declarations("topics: {orders: {subscriptions: {audit: {}}}}"))
 		// No message is sent, so neither address is called.
 		hook := `{"webhook":{"secret":"whsec_` + strings.Repeat("a", 32) + `","url":"http://127.0.0.`
-		a.want(a.consume, "PUT"+added, hook+`3"}}`, "400 ")
-		a.want(a.consume, "PUT"+added, hook+`2"}}`, "201 ")
-
-		a.tick(billing(100))
-		a.tick(nil)
-		a.want(a.consume, "GET"+declared, "", `"batch_size":100`)
-		a.want(a.consume, "DELETE"+declared, "", "204 ")
-		time.Sleep(time.Hour)
-		a.tick(billing(100))
-		a.want(a.consume, "GET"+declared, "", `"batch_size":100`)
-
-		a.leader = a.start("leader", io.Discard)
-		a.tick([]stack.Trigger{})
-		a.want(a.consume, "GET"+declared, "", "trigger_not_found")
-		a.want(a.consume, "GET"+added, "", "200 ")
-
-		wrong := billing(1)
-		wrong[0].Subscription = "audit"
-		if err := a.leader.Run(t.Context(), stack.Leader{Source: stack.Tick, Triggers: wrong}); !strings.Contains(fmt.Sprint(err), "without ordering") {
-			t.Errorf("a subscription that is not as declared: %v", err)
-		}
+		a.want(a.consume, "PUT /subscriptions/audit/trigger", hook+`3"}}`, "400 ")
+		a.want(a.consume, "PUT /subscriptions/audit/trigger", hook+`2"}}`, "201 ")
 	})
 }
 

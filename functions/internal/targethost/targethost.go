@@ -27,16 +27,19 @@ func Hooks(c host.Config, logger *slog.Logger) trigger.Hooks {
 		Lambda: func() (*invoke.Client, error) { return lambda, nil }, Allow: allow, Region: c.AWS.Region, Account: c.Account,
 	})
 	check := func(ctx context.Context, config trigger.Config) error {
-		if config.SNS.Lambda {
+		switch {
+		case config.SNS.Lambda:
 			return requestDryRun(ctx, lambda, c.Dispatcher, config.SNS.Endpoint)
+		case config.Function != "" && c.Function != "consume":
+			return requestDryRun(ctx, lambda, c.Dispatcher, config.Function)
 		}
 		return targets.Check(ctx, config)
 	}
 	return trigger.Hooks{Target: targets.Target, Check: check}
 }
 
-// requestDryRun has the dispatching function validate the function of an SNS subscription. The function that serves
-// Subscribe has another role, which needs no right to invoke subscribers.
+// requestDryRun has the dispatching function validate a target function. The functions that serve Subscribe and
+// declarations have other roles, which need no right to invoke targets.
 func requestDryRun(ctx context.Context, lambda *invoke.Client, dispatcher, function string) error {
 	request, _ := json.Marshal(event.DryRun{Function: function}) // a string always encodes
 	var result event.DryRunResult

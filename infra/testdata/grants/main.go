@@ -44,13 +44,6 @@ func synth(code string) error {
 	s.GrantRoutes(role("routes"), "GET /v1/topics/orders/triggers")
 	role("none")
 
-	// MiniStack authorizes GetParametersByPath against the resource "*" instead of the path, so it ignores the construct's
-	// own statement. This deployment therefore cannot show that the statement is sufficient.
-	for _, f := range []spillway.Function{spillway.Consume, spillway.Leader} {
-		s.Functions[f].AddToRolePolicy(awsiam.NewPolicyStatement(&awsiam.PolicyStatementProps{
-			Actions: jsii.Strings("ssm:GetParametersByPath"), Resources: jsii.Strings("*"),
-		}))
-	}
 	for _, f := range s.Functions { // the emulator starts them, so they do not inherit the test's environment
 		f.AddEnvironment(jsii.String("AWS_EC2_METADATA_DISABLED"), jsii.String("true"), nil)
 	}

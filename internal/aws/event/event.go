@@ -4,7 +4,11 @@
 // During a stack update, a function can receive events from the previous or the next version.
 package event
 
-import "github.com/spillway-mq/spillway/internal/engine/trigger"
+import (
+	"encoding/json"
+
+	"github.com/spillway-mq/spillway/internal/engine/trigger"
+)
 
 // The sources of a Leader event.
 const (
@@ -23,19 +27,9 @@ type Leader struct {
 	// ScaleOnly keeps a woken leader from continuing redrives. Those take a whole invocation, so the leaders that a flood
 	// wakes would pile up.
 	ScaleOnly bool `json:"scale_only,omitempty"`
-	// Triggers lists all triggers that the stack declares. Nil, as in a manually sent tick, leaves them unchanged.
-	Triggers []Trigger `json:"triggers,omitzero"`
-}
-
-// Trigger is a trigger that the stack declares.
-type Trigger struct {
-	Topic        string `json:"topic"`
-	Subscription string `json:"subscription"`
-	// Ordered applies if the subscription has to be created.
-	Ordered bool `json:"ordered,omitempty"`
-	// Forward is the destination of a forward. It replaces Config.Topic, which the field Topic hides in JSON.
-	Forward string `json:"forward,omitempty"`
-	trigger.Config
+	// Triggers is empty in the stack's ticks, and nil in one that is sent by hand. During the upgrade from a version
+	// without the provider, it lists the triggers that the provider has yet to take over.
+	Triggers []json.RawMessage `json:"triggers,omitzero"`
 }
 
 // Dispatch is the event that starts a trigger's dispatcher.

@@ -2,7 +2,6 @@ package trigger_test
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -51,55 +50,5 @@ func TestPutGetDelete(t *testing.T) {
 		f.Must(f.Triggers.Delete(f.ctx, "dead", "s"))
 		f.want("second delete", queue.CodeOf(f.Triggers.Delete(f.ctx, "dead", "s")), queue.CodeTriggerNotFound)
 		f.want("no subscription", queue.CodeOf(f.Triggers.Delete(f.ctx, "dead", "x")), queue.CodeSubscriptionNotFound)
-	})
-}
-
-// declare applies declarations as the leader does.
-func (f *fixture) declare(all []trigger.Declaration) error {
-	_, err := f.Triggers.DeleteUndeclared(f.ctx, all)
-	for _, d := range all {
-		err = errors.Join(err, f.Triggers.Declare(f.ctx, d))
-	}
-	return err
-}
-
-func TestDeclareDeletesUndeclaredTriggers(t *testing.T) {
-	simulate(t, setup{}, func(f *fixture) {
-		f.Must(f.Topics.Link(f.ctx, "link", "dead"))
-		for _, step := range []struct {
-			topic  string
-			config trigger.Config
-			want   string
-		}{
-			{"link", f.trigger, "[true dead t]"},
-			{"link", trigger.Config{}, "[false dead t]"},
-			{"missing", f.trigger, "[false t]"},
-		} {
-			got := []any{f.declare([]trigger.Declaration{{Topic: step.topic, Subscription: "s", Config: step.config}}) == nil}
-			all, err := f.Triggers.List(f.ctx, "")
-			f.Must(err)
-			for _, listed := range all {
-				got = append(got, listed.Topic)
-			}
-			f.want("success and triggers", got, step.want)
-		}
-	})
-}
-
-// Two runs of the leader can overlap, for example right after a deployment.
-func TestConcurrentDeclarationsSucceed(t *testing.T) {
-	simulate(t, setup{awsLatency: true}, func(f *fixture) {
-		wanted := []trigger.Declaration{{Topic: "dead", Subscription: "s", Config: f.trigger}}
-		// The second run starts a little later in each round, so that it meets every step of the first.
-		for lag := time.Duration(0); lag < 200*time.Millisecond; lag += 4 * time.Millisecond {
-			for _, declarations := range [][]trigger.Declaration{wanted, nil} {
-				first := make(chan error, 1)
-				go func() { first <- f.declare(declarations) }()
-				time.Sleep(lag)
-				f.Must(errors.Join(f.declare(declarations), <-first))
-				all, err := f.Triggers.List(f.ctx, "dead")
-				f.want("triggers", []any{len(all), err}, []any{len(declarations), nil})
-			}
-		}
 	})
 }

@@ -40,6 +40,9 @@ func TestDocumentedRights(t *testing.T) {
 	var documented, known []string
 	row := regexp.MustCompile("(?m)^\\| `(\\w+)` \\| ([^|]+) \\| (.+) \\|$")
 	for _, m := range row.FindAllStringSubmatch(section(t, awsDoc(t), "What each function may do"), -1) {
+		if m[1] == "provider" { // doctor leaves it out, because its faults fail the deployment that needs it
+			continue
+		}
 		on := strings.Trim(m[2], "`")
 		for _, action := range quoted.FindAllStringSubmatch(m[3], -1) {
 			documented = append(documented, m[1]+" "+on+" "+action[1])

@@ -8,7 +8,7 @@ import (
 // Progress is the position of a sweep that takes several runs.
 //
 // Three unrelated singleton records are stored in the same form, under reserved names: the rename marker, the creation
-// marker and the bucket ownership. Use their accessors below instead of the fields. The name "appended" must not be reused,
+// marker and the bucket ownership. So are the CloudFormation provider's records. Use their accessors below instead of the fields. The name "appended" must not be reused,
 // because earlier versions store a marker under it.
 type Progress struct {
 	Name string `json:"name"`
@@ -66,4 +66,17 @@ func (o BucketOwnership) Record() *Progress {
 // BucketOwnership interprets the record under BucketOwnershipKey.
 func (p *Progress) BucketOwnership() BucketOwnership {
 	return BucketOwnership{ID: p.After, ClaimStarted: p.Again}
+}
+
+// declarationPrefix begins the names of the records in which the CloudFormation provider notes who declares what.
+const declarationPrefix = "declared/"
+
+// DeclarationKey returns the key of the provider's record for one item, such as the trigger of a subscription.
+func DeclarationKey(kind, name, part string) meta.Key {
+	return ProgressKey(declarationPrefix + kind + "/" + name + "/" + part)
+}
+
+// DeclarationsRange selects all records of the provider.
+func DeclarationsRange() meta.Range {
+	return meta.Range{PK: ProgressPK, From: declarationPrefix, To: declarationPrefix + "~"}
 }

@@ -49,7 +49,7 @@ type TriggerConfig struct {
 	Timeout     time.Duration `json:"timeout"`
 	// MaxHops limits the length of a chain of triggers that starts from one message.
 	MaxHops int `json:"max_hops"`
-	// Declared means that a stack or configuration file created the trigger, and will also remove it.
+	// Declared means that the leader of an earlier version applied the trigger for its stack.
 	Declared bool `json:"declared,omitempty"`
 }
 

@@ -1,0 +1,149 @@
+package provider_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/pflag"
+
+	"github.com/spillway-mq/spillway/internal/config/resourceflag"
+	"github.com/spillway-mq/spillway/internal/store/meta"
+	"github.com/spillway-mq/spillway/internal/store/meta/record"
+	"github.com/spillway-mq/spillway/internal/transport/snsapi"
+	"github.com/spillway-mq/spillway/pkg/client"
+)
+
+const (
+	topicSettings = `delays: allowed, default-delay: 1s, max-delay: 1d, dedup-window: 1m, default-ttl: 2d, max-message-bytes: 2MiB,
+    max-backlog-bytes: 1GB, partition-key: "header:k", min-segments: 2, max-segments: 8, target-messages: 500, target-bytes: 1MB,
+    retention-age: 3d, retention-bytes: 1GB, retention-consumed: 1h, files: parquet`
+	compactionSettings   = "compaction: latest_per_key, tombstone-grace: 2h, compact-unread: true, segments: 2"
+	subscriptionSettings = `visibility-timeout: 1m, max-deliveries: 2, dead-letter-topic: dead, max-in-flight: 5, backoff: "1s,2s", backoff-jitter: 0.5,
+    filter: kind=new, fair: true, max-in-flight-per-key: 2, max-latency: 1h, rate-limit: 5/s, rate-burst: 9, rate-limit-per-key: 2/s, rate-burst-per-key: 3`
+	queueSettings = `DelaySeconds: 5, MaximumMessageSize: 2048, ReceiveMessageWaitTimeSeconds: 5, VisibilityTimeout: 5, ContentBasedDeduplication: true,
+    DeduplicationScope: messageGroup, FifoThroughputLimit: perMessageGroupId, RedriveAllowPolicy: {redrivePermission: denyAll}, KmsMasterKeyId: k,
+    Policy: {Version: "2012-10-17", Statement: []}, RedrivePolicy: {deadLetterTargetArn: dead.fifo, maxReceiveCount: 2}`
+	snsTopicSettings = `DisplayName: E, KmsMasterKeyId: k, SignatureVersion: 2, ContentBasedDeduplication: true,
+    DeliveryPolicy: {http: {defaultHealthyRetryPolicy: {numRetries: 1, minDelayTarget: 1, maxDelayTarget: 1}}}`
+	snsSubscriptionSettings = `RawMessageDelivery: true, FilterPolicy: {a: {b: [1]}}, FilterPolicyScope: MessageBody, MaxConcurrency: 2,
+    RedrivePolicy: {deadLetterTargetArn: dead.fifo}`
+)
+
+func withSettings(s ...any) string {
+	return fmt.Sprintf(`{topics: {dead: {}, orders: {%s}, state: {%s}, in: {subscriptions: {s: {%s}}}},
+  queues: {dead.fifo: {}, jobs.fifo: {%s}}, sns-topics: {events.fifo: {%s}, news.fifo: {subscriptions: {jobs.fifo: {%s}}}}}`, s...)
+}
+
+// settings returns what the APIs show of everything that withSettings declares, one setting in a line.
+func (d *deployment) settings() (lines []string) {
+	d.t.Helper()
+	add := func(name string, config any) {
+		text, _ := json.MarshalIndent(config, name+" ", "")
+		lines = append(lines, strings.Split(strings.ReplaceAll(string(text), ",\n", "\n"), "\n")...)
+	}
+	for _, name := range []string{"orders", "state"} {
+		topic, err := d.GetTopic(d.t.Context(), name)
+		d.must(err)
+		add(name, topic.Config)
+	}
+	for _, name := range []string{"in", snsapi.NativeName("news.fifo")} {
+		for sub, err := range d.ListSubscriptions(d.t.Context(), name) {
+			d.must(err)
+			add(name, []any{sub.Config, sub.SNS})
+		}
+	}
+	for _, query := range []string{
+		"Action=GetQueueAttributes&AttributeName.1=All&QueueUrl=jobs.fifo", "Action=GetTopicAttributes&TopicArn=arn:aws:sns:eu-west-1:111122223333:events.fifo",
+	} {
+		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(d.t.Context(), http.MethodPost, "/", strings.NewReader(query))
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+		if d.api.ServeHTTP(w, r); w.Code != http.StatusOK {
+			d.t.Fatal(w.Body)
+		}
+		lines = append(lines, regexp.MustCompile(`<(Attribute|entry)>.*?</(Attribute|entry)>`).FindAllString(w.Body.String(), -1)...)
+	}
+	// As in SNS, the signature version is 1 if it is not shown.
+	return slices.DeleteFunc(lines, func(line string) bool {
+		return strings.Contains(line, "Timestamp") || strings.Contains(line, "SignatureVersion</key><value>1<")
+	})
+}
+
+func TestDroppedSettingsReturnToTheirDefaults(t *testing.T) {
+	inDeployment(t, func(t *testing.T, d *deployment) {
+		r, plain := d.resource("Shop", "Topics"), withSettings("", "", "", "", "", "")
+		r.apply(plain)
+		defaults := d.settings()
+		r.apply(withSettings(topicSettings, compactionSettings, subscriptionSettings, queueSettings, snsTopicSettings, snsSubscriptionSettings))
+		r.apply(plain)
+		after := d.settings()
+		for _, line := range slices.Concat(defaults, after) {
+			if !slices.Contains(defaults, line) || !slices.Contains(after, line) {
+				t.Errorf("only before (%t) or after the settings were declared: %s", slices.Contains(defaults, line), line)
+			}
+		}
+	})
+}
+
+// A new flag must be added to the test above, which then demands its value in resetValue.
+func TestEveryFlagIsTested(t *testing.T) {
+	topic, subscription := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(resourceflag.Topic).Register(topic, true)
+	new(resourceflag.Subscription).Register(subscription)
+	for flags, tested := range map[*pflag.FlagSet]string{topic: topicSettings + " " + compactionSettings, subscription: subscriptionSettings} {
+		flags.VisitAll(func(f *pflag.Flag) {
+			if f.Name != "attribute" && !strings.Contains(" "+tested, " "+f.Name+":") {
+				t.Errorf("%s is not tested", f.Name)
+			}
+		})
+	}
+}
+
+func TestResetsTouchOnlyWhatWasApplied(t *testing.T) {
+	inDeployment(t, func(t *testing.T, d *deployment) {
+		r := d.resource("Shop", "Topics")
+		const valid = "topics: {orders: {}}\nqueues: {jobs: {}}"
+		r.apply("topics: {orders: {}}\nqueues: {jobs: {MessageRetentionPeriod: 864000}}")
+		d.must(errorOf(d.UpdateTopic(t.Context(), "orders", client.TopicPatch{Retention: &client.Retention{Age: new(3600.0)}})))
+		_, err := r.try(t.Context(), "topics: {orders: {retention-age: 2h, max-delay: soon}}")
+		contains(t, err, "max-delay")
+		r.apply(valid)
+		// The manual setting stays, and the queue does not return to SQS's four days, which would drop messages.
+		for name, want := range map[string]float64{"orders": 3600, "jobs": 14 * 86400} {
+			topic, err := d.GetTopic(t.Context(), name)
+			if d.must(err); *topic.Config.Retention.Age != want {
+				t.Errorf("%s keeps messages for %v seconds, want %v", name, *topic.Config.Retention.Age, want)
+			}
+		}
+	})
+}
+
+// These records are in deployed tables, so every later version must read them.
+func TestStoredClaims(t *testing.T) {
+	inDeployment(t, func(t *testing.T, d *deployment) {
+		topic, err := d.CreateTopic(t.Context(), "orders", client.TopicConfig{DedupWindow: new(60.0)})
+		d.must(err)
+		d.must(errorOf(d.CreateSubscription(t.Context(), "orders", "s", client.SubscriptionConfig{})))
+		owned := `"creator":"111122223333/Shop/Topics","topic_id":"` + string(topic.ID) + `"}`
+		stored := []string{
+			`declared/subscription/orders/s {"kind":"subscription","name":"orders","part":"s","declarers":{"111122223333/Shop/Topics":null},` + owned,
+			`declared/topic/orders/ {"kind":"topic","name":"orders","declarers":{"111122223333/Shop/Topics":["dedup-window"]},` + owned,
+		}
+		for _, line := range stored {
+			name, after, _ := strings.Cut(line, " ")
+			d.must(errorOf(d.deps.Meta.Apply(t.Context(), meta.Put{Record: &record.Progress{Name: name, After: after}, Version: meta.NewVersion(d.deps.IDs)})))
+		}
+		r := d.resource("Shop", "Topics", "DeleteData")
+		r.apply("topics: {orders: {dedup-window: 1m, subscriptions: {s: {}}}}")
+		if got := d.claims(); !slices.Equal(got, stored) {
+			t.Errorf("the claims are now %q", got)
+		}
+		r.remove()
+		d.has("")
+	})
+}
