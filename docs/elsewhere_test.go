@@ -52,6 +52,10 @@ var elsewhere = map[string]struct{ by, why string }{
 	"README.md: go run ./examples/embedded":   {"make test-clients", "runs with the other examples"},
 	"README.md: make test-clients TESTFLAGS=": {"make test-clients", "needs Node.js and Python"},
 
+	"README.md: tools/cdk deploy":   {"make test-aws", account},
+	"README.md: for order in":       {"make test-aws", account},
+	"README.md: aws cloudformation": {"make test-aws", account},
+
 	"README.md: pip install ../../sdk/python": {"make test-clients", "needs Python"},
 	"README.md: spillway outbox sql >":        {"make test-clients", "needs Python and PostgreSQL"},
 	"README.md: spillway serve --config":      {"make test-clients", "needs Python and PostgreSQL"},
