@@ -9,6 +9,7 @@ import (
 	"maps"
 
 	"github.com/aws/aws-cdk-go/awscdk/v2"
+	"github.com/aws/aws-cdk-go/awscdk/v2/awsiam"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awslambda"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awssns"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awssqs"
@@ -120,6 +121,9 @@ func addStack(app awscdk.App) (awscdk.Stack, error) {
 	})
 	if cfg.alarmTopic != "" {
 		cfg.props.AlarmTopic = awssns.Topic_FromTopicArn(stack, jsii.String("AlarmTopic"), jsii.String(cfg.alarmTopic))
+	}
+	if cfg.permissionsBoundary != "" {
+		cfg.props.PermissionsBoundary = awsiam.ManagedPolicy_FromManagedPolicyArn(stack, jsii.String("Boundary"), &cfg.permissionsBoundary)
 	}
 	s, err := spillway.New(stack, "Spillway", &cfg.props)
 	if err != nil {

@@ -279,3 +279,25 @@ func TestForwardSettings(t *testing.T) {
 		}
 	}
 }
+
+func TestEveryRoleHasThePermissionsBoundary(t *testing.T) {
+	const boundary = "arn:aws:iam::111122223333:policy/team/Boundary"
+	tpl := template(t, "Spillway", map[string]any{
+		"permissionsBoundary": boundary, "data": "destroy", "triggers": "orders/billing=bill", "functionUrls": "true",
+		"sqsSources": "orders=arn:aws:sqs:us-east-1:111122223333:incoming",
+	})
+	var roles []string
+	for id := range section(tpl, "Resources") {
+		if r := section(tpl, "Resources", id); r["Type"] == "AWS::IAM::Role" {
+			roles = append(roles, id)
+			if got := section(r, "Properties")["PermissionsBoundary"]; got != boundary {
+				t.Errorf("%s has the boundary %v", id, got)
+			}
+		}
+	}
+	for _, part := range []string{"Consume", "Schedule", "Source", "AutoDelete"} {
+		if !strings.Contains(strings.Join(roles, " "), part) {
+			t.Errorf("the roles are %v, without one for %s", roles, part)
+		}
+	}
+}

@@ -39,6 +39,8 @@ const (
 
 const adminPlaceholder = "arn:aws:iam::000007130012:role/placeholder"
 
+const boundaryPlaceholder = "arn:aws:iam::000007130013:policy/placeholder"
+
 func parameters() []parameter {
 	return append([]parameter{
 		{name: "arch", about: "Processor of the functions", def: "arm64", allowed: []string{"arm64", "amd64"}},
@@ -78,6 +80,11 @@ func parameters() []parameter {
 		{
 			name: "forwardAdmins", about: "ARNs of the roles and users that may forward to any topic, separated by commas without spaces, or *",
 			given: adminPlaceholder, leaf: adminPlaceholder, pattern: `(\*|arn:[^"\\\s]+)?`,
+		},
+		{
+			name: "permissionsBoundary", about: "ARN of a managed policy that is the permissions boundary of every role",
+			pattern: "(" + boundaryPattern + ")?", constraint: boundaryRule,
+			given: boundaryPlaceholder, leaf: boundaryPlaceholder, value: when("HasBoundary", ref("permissionsBoundary"), noValue()),
 		},
 		{name: "bucket", about: "Bucket of an earlier deployment to use, together with its table"},
 		{name: "table", about: "Table of an earlier deployment to use, together with its bucket"},
@@ -154,6 +161,7 @@ func conditions() object {
 		"ReservesConcurrency": and(isSet("apiConcurrency"), not(equals("apiConcurrency", "0"))),
 		"ProvisionsTable":     and(isSet("tableCapacity"), not(equals("tableCapacity", "on-demand"))),
 		"HasAlarmTopic":       isSet("alarmTopic"),
+		"HasBoundary":         isSet("permissionsBoundary"),
 		"UsesTokens":          equals("auth", "jwt"),
 		"ServesSqs":           isSet("sqsKeys"),
 		"StrictAccount":       equals("strictAccount", "true"),

@@ -54,7 +54,7 @@ func TestReleaseTemplateMatchesConstruct(t *testing.T) {
 	}
 	parts := []map[string]any{
 		{"alarmTopic": "arn:aws:sns:us-east-1:000000000000:ops", "logLevel": "warn", "forwardAdmins": "*", "producerLinger": "0s", "strictAccount": "true", "sqsKeys": "arn:aws:secretsmanager:us-east-1:000000000000:secret:keys-Ab12Cd"},
-		{"auth": "jwt", "jwtIssuer": "https://issuer.example", "jwtAudience": "a,b", "arch": "amd64"},
+		{"auth": "jwt", "jwtIssuer": "https://issuer.example", "jwtAudience": "a,b", "arch": "amd64", "permissionsBoundary": "arn:aws:iam::000000000000:policy/Boundary"},
 		{"bucket": "old-bucket", "table": "old-table", "defaultRetention": "7d,consumed=1h", "defaultMaxBacklogBytes": "2GB", "rateLimit": "5", "burstLimit": "6", "sqsRateLimit": "7", "sqsBurstLimit": "8", "oldestMessageAge": "60"},
 	}
 	// Each case costs a synthesis, so the cost settings share the combinations of the parts.

@@ -24,6 +24,8 @@ import (
 type config struct {
 	stack, version, alarmTopic string
 	props                      spillway.Props
+	// permissionsBoundary is the ARN of a managed policy, or empty.
+	permissionsBoundary string
 	// kept holds the settings that the stack outputs for the next deployment (see package deployed).
 	kept               map[string]string
 	triggers, forwards []declaredTrigger
@@ -103,6 +105,7 @@ func settings() []setting {
 		{"triggers", readTriggers},
 		{"forwards", readForwards},
 		{"forwardAdmins", func(c *config, v string) error { c.props.ForwardAdmins = list(v); return nil }},
+		{"permissionsBoundary", readPermissionsBoundary},
 		{"sqsSources", readSQSSources},
 		{"webhookAllow", func(c *config, v string) error { c.props.WebhookAllow = list(v); return nil }},
 		{"logLevel", text(func(c *config) *string { return &c.props.LogLevel })},
@@ -160,6 +163,20 @@ const (
 	tableCapacityRule  = "must be on-demand, or READ/WRITE in capacity units, such as 25/25"
 	functionMemoryRule = "must be 128 to 10240 (MiB)"
 )
+
+// The release template validates a permissions boundary in the same way.
+const (
+	boundaryPattern = `arn:[a-z-]+:iam::([0-9]{12}|aws):policy/[\w+=,.@/-]+`
+	boundaryRule    = "must be the ARN of a managed policy, such as arn:aws:iam::111122223333:policy/NAME"
+)
+
+func readPermissionsBoundary(c *config, value string) error {
+	if !regexp.MustCompile("^" + boundaryPattern + "$").MatchString(value) {
+		return errors.New(boundaryRule)
+	}
+	c.permissionsBoundary = value
+	return nil
+}
 
 func readTriggers(c *config, value string) (err error) {
 	c.triggers, err = parseTriggers(value, `[\w-]+(?::[\w$-]+)?`, "FUNCTION, with the function's name")

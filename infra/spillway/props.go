@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/aws/aws-cdk-go/awscdk/v2"
+	"github.com/aws/aws-cdk-go/awscdk/v2/awsiam"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awslogs"
 	"github.com/aws/aws-cdk-go/awscdk/v2/awssns"
 
@@ -112,6 +113,10 @@ type Props struct {
 	// destination, because it is in the request's body. Other IAM callers need GrantProduce for the destination, unless
 	// they are FunctionURLAdmins at the function URL.
 	ForwardAdmins []string
+	// PermissionsBoundary, if set, is the permissions boundary of every role of the deployment. It must allow what the
+	// functions do (docs/reference/aws.md). With DestroyData it also applies to the role that empties buckets, which the
+	// CDK shares among the buckets of a stack.
+	PermissionsBoundary awsiam.IManagedPolicy
 
 	// These fields tune one function each. The zero value selects the defaults.
 	Produce, Consume, SQS, Leader, Compactor FunctionProps

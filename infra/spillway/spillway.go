@@ -77,6 +77,7 @@ func New(scope constructs.Construct, id string, props *Props) (*Spillway, error)
 		sourceFunctions: make(map[string]awslambda.Function),
 	}
 	s.addStorage()
+	s.applyPermissionsBoundary()
 	for _, f := range Functions() {
 		s.Functions[f] = s.addFunction(f)
 	}

@@ -27,7 +27,7 @@ const (
   "Outputs": {"Arn": {"Value": {"Fn::GetAtt": ["Secret", "Id"]}}}
 }`
 	roleTemplate = `{
-  "Resources": {"Role": {"Type": "AWS::IAM::Role", "Properties": {
+  "Resources": {"Role": {"Type": "AWS::IAM::Role", "Properties": {%s
     "AssumeRolePolicyDocument": {"Version": "2012-10-17", "Statement": [{
       "Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": {"Fn::Sub": "arn:${AWS::Partition}:iam::${AWS::AccountId}:root"}}
     }]},
@@ -74,7 +74,7 @@ func (t *Temporary) LimitedRole(ctx context.Context, routes []string) (aws.Crede
 		})
 	}
 	list, _ := json.Marshal(resources) // strings always encode
-	role, err := t.createStack(ctx, t.Name+"-role", fmt.Sprintf(roleTemplate, list))
+	role, err := t.createStack(ctx, t.Name+"-role", fmt.Sprintf(roleTemplate, t.boundaryProperty(), list))
 	// CloudFormation reports a denial only in the text of an event.
 	if err != nil && strings.Contains(err.Error(), "not authorized to perform") {
 		return nil, fmt.Errorf("%w: %w", ErrCannotCreateRole, err)
@@ -97,6 +97,17 @@ func (t *Temporary) LimitedRole(ctx context.Context, routes []string) (aws.Crede
 		}
 	}
 	return nil, ErrCannotAssume
+}
+
+// boundaryProperty returns the first property of a temporary role, which has the same permissions boundary as the
+// deployment's roles. It is empty if they have none.
+func (t *Temporary) boundaryProperty() string {
+	boundary := t.settings["permissionsBoundary"]
+	if boundary == "" {
+		return ""
+	}
+	arn, _ := json.Marshal(boundary) // strings always encode
+	return fmt.Sprintf(`"PermissionsBoundary": %s, `, arn)
 }
 
 // createStack creates a stack that holds no data, and returns its output Arn.

@@ -32,9 +32,16 @@ type fakeTemporary struct {
 	onCall func()
 	// abandoned holds the requests that were canceled in transit. They can still take effect.
 	abandoned []func()
+	// templates holds the templates that were sent in requests.
+	templates []string
 }
 
 func newFakeTemporary(t *testing.T) *fakeTemporary {
+	t.Helper()
+	return newFakeTemporaryWith(t, nil)
+}
+
+func newFakeTemporaryWith(t *testing.T, settings map[string]string) *fakeTemporary {
 	t.Helper()
 	f := &fakeTemporary{main: newFakeAWS(), keys: newFakeAWS(), role: newFakeAWS(), function: newFakeAWS(), onCall: func() {}}
 	f.store = &fakeStore{account: f.main, construct: "Spillway"}
@@ -43,7 +50,7 @@ func newFakeTemporary(t *testing.T) *fakeTemporary {
 		Credentials: credentials.NewStaticCredentialsProvider("A", "s", ""),
 	}, true, func(string) {}, 0)
 	var err error
-	if f.Temporary, err = f.deployer.NewTemporary(t.Context(), release(t, "one", "sqsKeys", "forwardAdmins"), nil); err != nil {
+	if f.Temporary, err = f.deployer.NewTemporary(t.Context(), release(t, "one", "sqsKeys", "forwardAdmins", "permissionsBoundary"), settings); err != nil {
 		t.Fatal(err)
 	}
 	f.main.name, f.keys.name, f.role.name = f.Name, f.Name+"-keys", f.Name+"-role"
@@ -79,6 +86,9 @@ func (f *fakeTemporary) serve(rw http.ResponseWriter, r *http.Request, body []by
 		if strings.HasSuffix(form.Get("StackName")+bucket, suffix) {
 			call, handler = call+suffix, h
 		}
+	}
+	if form.Get("Action") == "CreateStack" {
+		f.templates = append(f.templates, form.Get("TemplateBody"))
 	}
 	f.requests++
 	switch denied := slices.Contains(f.denied, call); {

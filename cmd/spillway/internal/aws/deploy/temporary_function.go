@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/cloudformation/types"
@@ -13,7 +14,7 @@ import (
 const functionTemplate = `{
   "Parameters": {"CallerRole": {"Type": "String"}},
   "Resources": {
-    "Role": {"Type": "AWS::IAM::Role", "Properties": {"AssumeRolePolicyDocument": {"Version": "2012-10-17", "Statement": [{
+    "Role": {"Type": "AWS::IAM::Role", "Properties": {%s"AssumeRolePolicyDocument": {"Version": "2012-10-17", "Statement": [{
       "Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}
     }]}}},
     "Function": {"Type": "AWS::Lambda::Function", "Properties": {
@@ -38,6 +39,6 @@ func (t *Temporary) Function(ctx context.Context) (string, error) {
 	if own.dispatcherRole == "" {
 		return "", conflict(t.Name, "it has no role for the consume function")
 	}
-	return t.createStack(ctx, t.Name+"-function", functionTemplate,
+	return t.createStack(ctx, t.Name+"-function", fmt.Sprintf(functionTemplate, t.boundaryProperty()),
 		types.Parameter{ParameterKey: aws.String("CallerRole"), ParameterValue: &own.dispatcherRole})
 }

@@ -2,6 +2,7 @@ package deploy_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -182,5 +183,36 @@ func TestEveryCallWaitsOutThrottling(t *testing.T) {
 	f.store.left = append(f.store.left, "SlowDown") // for one object of a deletion
 	if left := f.Remove(t.Context()); len(left) > 0 || f.existing() != "" || f.store.has("SlowDown") {
 		t.Errorf("the removal left %q and reported %v", f.existing(), left)
+	}
+}
+
+func TestTemporaryRolesHaveThePermissionsBoundary(t *testing.T) {
+	t.Parallel()
+	const boundary = "arn:aws:iam::123456789012:policy/Boundary"
+	for _, want := range []string{boundary, ""} {
+		f := newFakeTemporaryWith(t, map[string]string{"permissionsBoundary": want})
+		if err := f.create(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		roles := 0
+		for _, text := range f.templates {
+			var template struct {
+				Resources map[string]struct {
+					Type       string
+					Properties struct{ PermissionsBoundary string }
+				}
+			}
+			if err := json.Unmarshal([]byte(text), &template); err != nil {
+				t.Fatalf("%s: %v", text, err)
+			}
+			for _, r := range template.Resources {
+				if r.Type == "AWS::IAM::Role" && r.Properties.PermissionsBoundary == want {
+					roles++
+				}
+			}
+		}
+		if all := strings.Count(strings.Join(f.templates, ""), "AWS::IAM::Role"); roles != all || all == 0 {
+			t.Errorf("%d of %d roles have the boundary %q", roles, all, want)
+		}
 	}
 }

@@ -55,7 +55,7 @@ Omitted settings keep their values, and an empty value restores the default. doc
 arch, logLevel, defaultRetention, rateLimit, burstLimit, sqsRateLimit, sqsBurstLimit, oldestMessageAge, alarmTopic,
 auth, jwtIssuer, jwtAudience, sqsKeys, forwardAdmins, producerLinger, bucket, table, preset, recoveryDays,
 dashboard, accessLog, alarms, metrics, functionUrls, functionMemory, pollPause, apiConcurrency, tableCapacity,
-defaultMaxBacklogBytes, strictAccount, fanOutMemory.
+defaultMaxBacklogBytes, strictAccount, fanOutMemory, permissionsBoundary.
 
 --preset lean deploys at the lowest cost, and gives up point-in-time restore and most monitoring
 (docs/guides/lean.md). Its clients should use the output FunctionUrl, because API Gateway bills every request to

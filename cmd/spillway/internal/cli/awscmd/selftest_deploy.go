@@ -145,10 +145,10 @@ func limitedRoleResult(ctx context.Context, err error) selftest.Result {
 		role.Fix = "use an IAM user or role that has sts:AssumeRole; the account's root user cannot assume roles"
 	case errors.Is(err, deploy.ErrCannotCreateRole):
 		role.Status, role.Message = selftest.NotChecked, err.Error()
-		role.Fix = "use an IAM user or role that has iam:CreateRole and iam:PutRolePolicy"
+		role.Fix = "use an IAM user or role that has iam:CreateRole and iam:PutRolePolicy; if roles must have a boundary, add --set permissionsBoundary=ARN"
 	default:
 		role.Status, role.Message = selftest.Fail, err.Error()
-		role.Fix = "check that your organization's policies let you create a role with execute-api:Invoke; if they do, report this as a bug"
+		role.Fix = "check that your organization's policies and the permissions boundary let a role have execute-api:Invoke; if they do, report this as a bug"
 	}
 	return role
 }
