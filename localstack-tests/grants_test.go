@@ -29,6 +29,9 @@ func TestGrants(t *testing.T) {
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true") // for all child processes
 	f := newGrantFixture(t, deployGrants(t))
 	const monitor = "getIdentity getTopic listSegments listReaderGroups getReaderGroup dryRunTopic"
+	const readOnly = monitor + ` listSubscriptions getSubscription listPending getMessageStatus listSchedules getSchedule listRedrives
+		getRedrive peek getMessage readRecords follow pollSegments listDelayed getDelayed getNamed listDeadLetters listDeadLetterReasons
+		dryRunSubscription dryRunRedrive`
 	// The roles share the topic, so those that purge or fence it come last.
 	for _, c := range []struct{ role, operations string }{
 		{"none", ""},
@@ -36,9 +39,10 @@ func TestGrants(t *testing.T) {
 		{"produce", "getTopic produce produceRaw createUploads submitReferences"},
 		{"consume", "getTopic getSubscription claim ack release extend"},
 		{"monitor", monitor},
-		{"readonly", monitor + ` listSubscriptions getSubscription listPending getMessageStatus listSchedules getSchedule listRedrives
-			getRedrive peek getMessage readRecords follow pollSegments listDelayed getDelayed getNamed listDeadLetters listDeadLetterReasons
-			dryRunSubscription dryRunRedrive`},
+		{"readonly", readOnly},
+		{"right-read", readOnly + " openapi"},
+		{"right-produce", `getIdentity openapi getTopic listSegments produce produceRaw createUploads submitReferences editDelayed
+			cancelDelayed replaceNamed cancelNamed`},
 		{"routes", "listTriggers"},
 		{"link", "setLink getLink deleteLink"},
 		{"pause", "pauseTopic resumeTopic pauseSubscription resumeSubscription"},
@@ -122,6 +126,8 @@ func newGrantFixture(t *testing.T, d *deployment) *grantFixture {
 			"produce":            {"messages": []object{ready}},
 			"createUploads":      uploads,
 			"submitReferences":   {"references": []object{{"object": u.Object, "format": "payload"}}},
+			"editDelayed":        {"delay": 800},
+			"replaceNamed":       {"delay": 900},
 			"claim":              {},
 			"dryRunTopic":        {"purge": true},
 			"dryRunSubscription": {"purge": true},

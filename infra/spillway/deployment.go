@@ -17,8 +17,8 @@ type Deployment struct {
 	providerARN, dispatcherRoleARN *string
 	// own is nil if the deployment is imported.
 	own *Spillway
-	// grants is keyed by the address of the principal's construct.
-	grants map[string][]*grantParameter
+	// grantees is keyed by the address of the principal's construct.
+	grantees map[string]*grantee
 	// readsGrants is set once the functions of own may read the grant records.
 	readsGrants bool
 	// stacks is keyed by the address of the stack, and triggered lists the subscriptions with a trigger as TOPIC/SUBSCRIPTION.

@@ -132,52 +132,27 @@ func routesOfRight(right httpapi.Right) (routes []string) {
 	return routes
 }
 
-// TestReadOnlyGrantFitsIntoPolicies: IAM limits a role's inline policies to 10,240 characters, and a managed policy to 6,144.
-func TestReadOnlyGrantFitsIntoPolicies(t *testing.T) {
-	app, stack, s := grantApp(t)
-	var topics []string
-	for i := range 10 {
-		topics = append(topics, fmt.Sprint("shop.orders", i))
-	}
-	s.GrantReadOnly(newRole(stack, "Viewer"), topics...)
-	tpl := parse(t, app, "A")
-	const prefix = `"arn:aws:execute-api:ap-southeast-2:123456789012:0123456789",`
-	granted := 0
-	for kind, limit := range map[string]int{"AWS::IAM::Policy": 10_240, "AWS::IAM::ManagedPolicy": 6_144} {
-		for _, policy := range tpl.all(kind) {
-			text := fmt.Sprint(policy.at("PolicyDocument"))
-			routes := regexp.MustCompile(`/\$default/[^\s\]]+`).FindAllString(text, -1)
-			if size := len(strings.Join(routes, "")) + len(routes)*len(prefix); size > limit {
-				t.Errorf("%s has resources of %d characters, want at most %d", policy.ID, size, limit)
-			}
-			granted += strings.Count(text, "/dead-letters/reasons")
-		}
-	}
-	if granted != len(topics) {
-		t.Errorf("the policies cover %d topics, want %d", granted, len(topics))
-	}
-}
-
 // allowedTo returns what API Gateway and the functions decide about the requests of a role.
 func allowedTo(t *testing.T, tpl *template, stored []grant.Record, role string) func(r httpapi.Route, path string) bool {
 	t.Helper()
 	var policy []*regexp.Regexp
-	for _, st := range statements(t, tpl, role) {
-		for _, res := range st.resources {
-			_, arn := target(t, res)
-			_, pattern, _ := strings.Cut(arn, "/$default/")
-			policy = append(policy, iamMatch(pattern))
-		}
+	for _, arn := range resourcesOf(slices.Concat(policiesOf(tpl, "AWS::IAM::Policy", role), policiesOf(tpl, "AWS::IAM::ManagedPolicy", role))...) {
+		_, pattern, _ := strings.Cut(arn, "/")
+		policy = append(policy, iamMatch(pattern))
+	}
+	checks := make(map[string]grant.Check)
+	for _, r := range httpapi.Routes() {
+		checks[r.Operation] = grant.CheckOf(r.Method + " " + r.Pattern)
 	}
 	checking := make(map[string]bool)
 	for _, f := range spillway.Functions() {
 		checking[string(f)] = function(t, tpl, f).at("Environment.Variables.SPILLWAY_GRANTS") != nil
 	}
 	return func(r httpapi.Route, path string) bool {
-		if !slices.ContainsFunc(policy, func(p *regexp.Regexp) bool { return p.MatchString(r.Method + path) }) {
+		if !slices.ContainsFunc(policy, func(p *regexp.Regexp) bool { return p.MatchString("$default/" + r.Method + path) }) {
 			return false
 		}
-		return !checking[r.Function] || !grant.NeedsCheck(r.Method+" "+r.Pattern) ||
+		return !checking[r.Function] || checks[r.Operation] == grant.NoCheck ||
 			grant.Permits(stored, "arn:aws:sts::123456789012:assumed-role/"+role+"/session", r.Method+" "+path)
 	}
 }
@@ -187,7 +162,7 @@ func TestGrantsAreAdditive(t *testing.T) {
 	app, stack, s := grantApp(t)
 	role := newRole(stack, "Worker")
 	s.GrantProduce(role, "shop.*")
-	for i := range 20 {
+	for i := range 80 {
 		s.GrantRead(role, fmt.Sprint("shop.orders", i))
 	}
 	s.GrantRoutes(role, "* /v1/topics/shop.own*")
@@ -197,8 +172,8 @@ func TestGrantsAreAdditive(t *testing.T) {
 		t.Errorf("%d parameters, want the patterns to need several", len(stored))
 	}
 	allows := allowedTo(t, tpl, stored, tpl.one(t, "AWS::IAM::Role", "Worker").ID)
-	read := httpapi.Route{Method: "GET", Pattern: "/v1/topics/{topic}/segments/{segment}/records", Function: "consume"}
-	for topic, want := range map[string]bool{"shop.orders0": true, "shop.orders19": true, "shop.own": true, "shop.returns": false} {
+	read := httpapi.Route{Method: "GET", Pattern: "/v1/topics/{topic}/segments/{segment}/records", Function: "consume", Operation: "readRecords"}
+	for topic, want := range map[string]bool{"shop.orders0": true, "shop.orders79": true, "shop.own": true, "shop.returns": false} {
 		if got := allows(read, "/v1/topics/"+topic+"/segments/s/records"); got != want {
 			t.Errorf("reading %s is allowed: %t", topic, got)
 		}

@@ -68,15 +68,14 @@ func (s *Spillway) functionURLCORS() *awslambda.FunctionUrlCorsOptions {
 }
 
 // allowFunctionURL lets a grantee call the native API's URL, where the function limits it to its grant records.
-func (s *Spillway) allowFunctionURL(grantee awsiam.IGrantable) {
+func (s *Spillway) allowFunctionURL(g *grantee) {
 	annotations := awscdk.Annotations_Of(s.Construct)
 	if slices.Contains(s.props.FunctionURLAdmins, grant.Everyone) {
 		annotations.AddError(jsii.String(
 			`with FunctionURLAdmins "*", a grantee could call every route at the function URL; list the admins' ARNs instead`))
 		return
 	}
-	scope, _ := s.grantScope(grantee.GrantPrincipal())
-	if scope == nil {
+	if g.plan.Principal == "" {
 		const reason = "the function URL accepts only grantees that are a role or user of a stack in this region"
 		if s.props.JWT != nil {
 			annotations.AddError(jsii.String("a grant would have no effect: API Gateway requires tokens (Props.JWT), and " + reason))
@@ -85,12 +84,12 @@ func (s *Spillway) allowFunctionURL(grantee awsiam.IGrantable) {
 		}
 		return
 	}
-	if len(s.grants[*scope.Node().Addr()]) > 0 {
+	if len(g.parameters) > 0 {
 		return // an earlier grant has added the statements
 	}
 	allowIf := func(action, operator, key string, value any) {
 		awsiam.Grant_AddToPrincipal(&awsiam.GrantOnPrincipalOptions{
-			Grantee: grantee, Actions: jsii.Strings(action), ResourceArns: &[]*string{s.Functions[Consume].FunctionArn()},
+			Grantee: g.principal, Actions: jsii.Strings(action), ResourceArns: &[]*string{s.Functions[Consume].FunctionArn()},
 			Conditions: &map[string]*map[string]any{operator: {key: value}},
 		})
 	}

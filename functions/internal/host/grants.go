@@ -24,6 +24,9 @@ const (
 	grantsMaxAge = time.Minute
 	// grantsMinAge keeps denied requests from causing one reload each.
 	grantsMinAge = 5 * time.Second
+	// grantsCurrentAge is the age up to which records count as current. A policy is deployed after its records, which
+	// takes longer than this.
+	grantsCurrentAge = time.Second
 	// grantsMaxStale is how long the records still allow requests at the function URL while they cannot be reloaded.
 	grantsMaxStale = 15 * time.Minute
 	// grantsTimeout bounds a reload, and grantsRetryTimeout the attempts of a function that has no usable records.
@@ -39,13 +42,14 @@ type grants struct {
 	logger *slog.Logger
 
 	mu      sync.Mutex // guards what follows
+	checks  map[string]grant.Check
 	records []grant.Record
 	// attemptedAt is the time of the last attempt to load the records, and loadedAt that of the last success.
 	attemptedAt, loadedAt time.Time
 }
 
-// WithGrants returns c with grant checks enabled. Functions need it if grant.NeedsCheck is true for any of their
-// routes, or if they serve the native API at a URL.
+// WithGrants returns c with grant checks enabled. Functions need it if grant.CheckOf requires a check for any of
+// their routes, or if they serve the native API at a URL.
 func (c Config) WithGrants() Config {
 	if c.GrantsPath != "" {
 		c.readGrants = func(ctx context.Context) ([]string, error) {
@@ -58,19 +62,42 @@ func (c Config) WithGrants() Config {
 // check returns an error response if a request from API Gateway must be rejected, and nil otherwise.
 func (g *grants) check(ctx context.Context, event *events.APIGatewayV2HTTPRequest) *events.APIGatewayV2HTTPResponse {
 	caller := callerOf(event)
-	if g.read == nil || caller == "" || !grant.NeedsCheck(event.RouteKey) {
+	if g.read == nil || caller == "" {
 		return nil
 	}
+	check := g.checkOf(event.RouteKey)
+	if check == grant.NoCheck {
+		return nil
+	}
+	request := event.RequestContext.HTTP.Method + " " + event.RawPath
 	// Here the records only narrow what IAM has allowed, so old ones are better than none.
 	current := g.current(ctx, grantsMaxAge, math.MaxInt64)
+	if check == grant.CheckCurrent && current.usable && !grant.Allows(current.records, caller, request) {
+		current = g.current(ctx, grantsCurrentAge, grantsCurrentAge)
+	}
 	if !current.usable {
 		return grantsUnavailable()
 	}
-	if grant.Permits(current.records, caller, event.RequestContext.HTTP.Method+" "+event.RawPath) {
+	if grant.Permits(current.records, caller, request) {
 		return nil
 	}
 	return new(errorResponse(http.StatusForbidden, queue.CodeForbidden,
-		"the caller's grants do not include this route, though a wildcard in them matches it; the construct's GrantRoutes allows it"))
+		"the caller's grants do not include this route, though a wildcard in them matches it; the construct's GrantRoutes or a grant with more rights allows it"))
+}
+
+// checkOf caches grant.CheckOf, which compares the route with every grant.
+func (g *grants) checkOf(route string) grant.Check {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	check, ok := g.checks[route]
+	if !ok {
+		if g.checks == nil {
+			g.checks = make(map[string]grant.Check)
+		}
+		check = grant.CheckOf(route)
+		g.checks[route] = check
+	}
+	return check
 }
 
 // authorizeAtURL returns the records if they allow a request at the function URL, and otherwise an error response.

@@ -85,3 +85,44 @@ func TestGrantsAreChecked(t *testing.T) {
 		}
 	})
 }
+
+// TestAbbreviatedGrantsAreCheckedAtOnce: IAM allows a large grant every GET below its topics, even before the function's
+// cache has the record.
+func TestAbbreviatedGrantsAreCheckedAtOnce(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		f := newURLFunction(t, "consume", nil)
+		expect := func(status int, role, method, below, body string) {
+			t.Helper()
+			e := routed(method, "/v1/topics/{topic}"+below, "", map[string]string{"topic": "orders"}, body)
+			e.RequestContext.Authorizer = &events.APIGatewayV2HTTPRequestContextAuthorizerDescription{
+				IAM: &events.APIGatewayV2HTTPRequestContextAuthorizerIAMDescription{UserARN: roles + role},
+			}
+			if a := call(t, f.API, e); a.StatusCode != status {
+				t.Errorf("%s: %s %s: %d %s, want %d", role, method, below, a.StatusCode, a.Body, status)
+			}
+		}
+		// Without records, IAM alone decides.
+		expect(http.StatusCreated, "Admin", "PUT", "", `{}`)
+		expect(http.StatusBadRequest, "Admin", "PUT", "/named", `{}`) // from the handler, because it has no name
+		f.expectReads(0)
+		expect(http.StatusOK, "Admin", "GET", "/triggers", "")
+		expect(http.StatusOK, "Admin", "GET", "/messages", "")
+		f.expectReads(1)
+
+		plan := &grant.Plan{Principal: roles + "Viewer"}
+		plan.Add(grant.ReadOnly(), "orders")
+		f.records = plan.Records
+		time.Sleep(time.Second)
+		expect(http.StatusOK, "Viewer", "GET", "/messages", "")
+		f.expectReads(1)
+		expect(http.StatusForbidden, "Viewer", "GET", "/triggers", "")
+		f.expectReads(2)
+
+		// Old records cannot show that a caller has no such grant, but they still allow what they list.
+		f.failure = func() string { return "AccessDeniedException" }
+		time.Sleep(time.Second)
+		expect(http.StatusServiceUnavailable, "Admin", "GET", "/triggers", "")
+		expect(http.StatusOK, "Admin", "GET", "/messages", "")
+		expect(http.StatusOK, "Viewer", "GET", "/redrive", "")
+	})
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/aws/jsii-runtime-go"
 
 	"github.com/spillway-mq/spillway/infra/spillway"
+	"github.com/spillway-mq/spillway/pkg/httpapi"
 )
 
 func main() {
@@ -43,6 +44,13 @@ func synth(code string) error {
 	s.GrantLink(role("link"), "current")
 	s.GrantRoutes(role("routes"), "GET /v1/topics/orders/triggers")
 	role("none")
+	s.Grant(role("right-produce"), httpapi.RightProduce, "orders")
+	// The other topics fill the inline policy, so "orders" is abbreviated in a managed one.
+	var topics []string
+	for i := range 49 {
+		topics = append(topics, fmt.Sprint("shop.topic", i))
+	}
+	s.Grant(role("right-read"), httpapi.RightRead, append(topics, "orders")...)
 
 	for _, f := range s.Functions { // the emulator starts them, so they do not inherit the test's environment
 		f.AddEnvironment(jsii.String("AWS_EC2_METADATA_DISABLED"), jsii.String("true"), nil)

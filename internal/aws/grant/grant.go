@@ -1,5 +1,6 @@
-// Package grant checks requests against the permissions that infra/spillway grants. The construct stores the patterns
-// of each grant, and the functions use them in two ways.
+// Package grant derives the IAM policies of callers from the route table, and checks requests against them. The construct
+// and `spillway policy` put the grants of a principal into a Plan, which has its policies and its records. The functions
+// read the records from Parameter Store, and use them in two ways.
 //
 // Behind API Gateway, Permits only narrows what IAM has allowed. An IAM wildcard also matches slashes, so permission to
 // GET /v1/topics/shop.* also covers /v1/topics/shop.orders/messages, and Permits rejects such requests. A request that
@@ -12,7 +13,7 @@
 package grant
 
 import (
-	"net/http"
+	"encoding/json"
 	"path"
 	"slices"
 	"strings"
@@ -27,27 +28,51 @@ type Record struct {
 	Narrow []string `json:"narrow,omitempty"`
 	// Wide lists the patterns whose wildcards match as in IAM.
 	Wide []string `json:"wide,omitempty"`
+	// Sets holds the grants beyond the principal's inline policy.
+	Sets []Set `json:"sets,omitempty"`
 }
 
-// NeedsCheck reports whether a narrow pattern meant for another route can match route, an API Gateway route key.
-// Producing, claiming and acknowledging need no check, so they do not depend on the stored records.
-func NeedsCheck(route string) bool {
-	method, pattern, _ := strings.Cut(route, " ")
-	below, ok := strings.CutPrefix(pattern, "/v1/topics/{topic}/")
-	if !ok || method != http.MethodPost {
-		return ok
+// Set allows the same routes for several names. It is shorter than a pattern for each route and name.
+type Set struct {
+	// Routes are narrow patterns with {name} in place of a name, and ~ in place of /v1/topics/{name}. They are listed, so
+	// that an old record does not allow a route that is added to its right later.
+	Routes []string `json:"routes"`
+	// Abbreviations are the patterns that stand for some of Routes in IAM. They allow nothing here.
+	Abbreviations []string `json:"abbreviations,omitempty"`
+	Names         []string `json:"names"`
+}
+
+// topicPath is the path that a Set writes as ~.
+const topicPath = "/v1/topics/" + nameParameter
+
+func shorten(templates []string) (short []string) {
+	for _, t := range templates {
+		short = append(short, strings.Replace(t, topicPath, "~", 1))
 	}
-	return slices.Contains([]string{
-		"subscriptions/{subscription}/pause", "subscriptions/{subscription}/resume", "subscriptions/{subscription}/purge",
-		"subscriptions/{subscription}/dry-run", "dead-letters/dry-run",
-	}, below)
+	return short
+}
+
+func expandShort(short []string, name string) []string {
+	templates := make([]string, len(short))
+	for i, t := range short {
+		templates[i] = strings.Replace(t, "~", topicPath, 1)
+	}
+	return expand(templates, name)
+}
+
+// JSON returns the value of the record's parameter.
+func (r Record) JSON() string {
+	text, _ := json.Marshal(r) // strings always encode
+	return string(text)
 }
 
 // Permits reports whether a request ("METHOD PATH") that IAM has allowed may proceed. caller is the ARN that API
 // Gateway reports.
 func Permits(records []Record, caller, request string) bool {
 	own := recordsOf(records, caller)
-	return own.allows(request) || !slices.ContainsFunc(own.Narrow, func(p string) bool { return matchWide(p, request) })
+	return own.allows(request) || !slices.ContainsFunc(slices.Concat(own.narrow, own.abbreviations), func(p string) bool {
+		return matchWide(p, request)
+	})
 }
 
 // Allows reports whether one of the caller's patterns matches a request ("METHOD PATH", with a decoded path).
@@ -58,12 +83,13 @@ func Allows(records []Record, caller, request string) bool {
 // AllowsRoute reports whether the caller may call a route ("METHOD PATTERN") for at least some names.
 func AllowsRoute(records []Record, caller, route string) bool {
 	own := recordsOf(records, caller)
-	return slices.ContainsFunc(slices.Concat(own.Narrow, own.Wide), func(p string) bool { return own.allows(exampleRequest(route, p)) })
+	return slices.ContainsFunc(own.narrow, func(p string) bool { return matchNarrow(p, exampleRequest(route, p)) }) ||
+		slices.ContainsFunc(own.wide, func(p string) bool { return matchWide(p, exampleRequest(route, p)) })
 }
 
 // exampleRequest fills in the parameters of a route with names that fit the pattern's segments at the same positions.
 func exampleRequest(route, pattern string) string {
-	segments, names := strings.Split(route, "/"), strings.Split(strings.NewReplacer("*", "x", "?", "x").Replace(pattern), "/")
+	segments, names := strings.Split(route, "/"), strings.Split(strings.ReplaceAll(strings.ReplaceAll(pattern, "*", "x"), "?", "x"), "/")
 	for i, segment := range segments {
 		if strings.HasPrefix(segment, "{") && i < len(names) {
 			segments[i] = names[i]
@@ -72,23 +98,32 @@ func exampleRequest(route, pattern string) string {
 	return strings.Join(segments, "/")
 }
 
-// recordsOf combines the records of one caller.
-func recordsOf(records []Record, caller string) (own Record) {
+// patterns are the expanded records of one caller.
+type patterns struct{ narrow, wide, abbreviations []string }
+
+func recordsOf(records []Record, caller string) (own patterns) {
 	id := identity(caller)
 	for _, r := range records {
-		if identity(r.Principal) == id {
-			own.Narrow, own.Wide = append(own.Narrow, r.Narrow...), append(own.Wide, r.Wide...)
+		if identity(r.Principal) != id {
+			continue
+		}
+		own.narrow, own.wide = append(own.narrow, r.Narrow...), append(own.wide, r.Wide...)
+		for _, set := range r.Sets {
+			for _, name := range set.Names {
+				own.narrow = append(own.narrow, expandShort(set.Routes, name)...)
+				own.abbreviations = append(own.abbreviations, expandShort(set.Abbreviations, name)...)
+			}
 		}
 	}
 	return own
 }
 
-func (r Record) allows(request string) bool {
+func (own patterns) allows(request string) bool {
 	if strings.Contains(request, slashStandIn) {
 		return false
 	}
-	return slices.ContainsFunc(r.Wide, func(p string) bool { return matchWide(p, request) }) ||
-		slices.ContainsFunc(r.Narrow, func(p string) bool { return matchNarrow(p, request) })
+	return slices.ContainsFunc(own.wide, func(p string) bool { return matchWide(p, request) }) ||
+		slices.ContainsFunc(own.narrow, func(p string) bool { return matchNarrow(p, request) })
 }
 
 // matchNarrow uses path.Match, whose wildcards stop at slashes. Names have none of its other special characters.

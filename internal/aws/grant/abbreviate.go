@@ -1,0 +1,57 @@
+package grant
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/spillway-mq/spillway/pkg/httpapi"
+)
+
+// abbreviations returns the IAM patterns that can stand for several routes of a topic, or for a long one, broadest
+// first. Deployed policies outlive upgrades of the functions, so a new route must not match any of them by accident: a
+// test lists what each matches.
+func abbreviations() []string {
+	const topic = " " + topicPath
+	return []string{
+		"*" + topic, "*" + topic + "/*",
+		"GET" + topic + "/*", "GET" + topic + "/readers*",
+		"POST" + topic + "/readers/*", "POST" + topic + "/*dry-run", "POST" + topic + "/*pause", "POST" + topic + "/*resume",
+		"POST" + topic + "/*/claims", "POST" + topic + "/*/ack", "POST" + topic + "/*/release", "POST" + topic + "/*/extend",
+		"POST" + topic + "/?ol*", // follow and poll
+	}
+}
+
+// abbreviate splits the templates of a name into abbreviations and the templates that IAM still needs. If recorded is
+// true, the functions have the principal's records.
+func abbreviate(templates []string, name string, recorded bool) (used, rest []string) {
+	if HasWildcard(name) || strings.Contains(name, "/") {
+		return nil, withoutRedundant(templates, name)
+	}
+	rest = slices.Clone(templates)
+	routes := forRight(httpapi.RightAdmin).routes
+	for _, a := range abbreviations() {
+		// A caller can choose names that end like the abbreviation.
+		ending := a[strings.LastIndexAny(a, "*/")+1:]
+		if slices.ContainsFunc(routes, func(r httpapi.Route) bool {
+			t := template(r)
+			return matchWide(a, strings.ReplaceAll(t, "*", ending)) && !slices.Contains(templates, t) &&
+				(!recorded || !checkedAgainstCurrentRecords(r))
+		}) {
+			continue
+		}
+		before := len(rest)
+		rest = slices.DeleteFunc(rest, func(t string) bool { return matchWide(a, t) })
+		if len(rest) < before {
+			used = append(used, a)
+		}
+	}
+	return used, rest
+}
+
+// withoutRedundant omits the templates that IAM allows anyway, because a prefix at the end of another also matches slashes.
+func withoutRedundant(templates []string, name string) []string {
+	return slices.DeleteFunc(slices.Clone(templates), func(t string) bool {
+		head, below, named := strings.Cut(t, nameParameter)
+		return named && below != "" && strings.HasSuffix(name, "*") && slices.Contains(templates, head+nameParameter)
+	})
+}
