@@ -192,6 +192,7 @@ func commandGroups(env *app.Env, p Program) []commandGroup {
 			awscmd.CostCommand(env),
 			awscmd.DeployCommand(env),
 			awscmd.UndeployCommand(env),
+			awscmd.PolicyCommand(env),
 		}},
 	}
 }
