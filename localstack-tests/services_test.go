@@ -37,20 +37,20 @@ func TestServices(t *testing.T) {
 
 	began := time.Now()
 	s.checkout(t, object{"id": "large", "total": 12, "attachment": strings.Repeat("x", 4<<20)})
-	s.checkout(t, object{"id": "without total"})
+	s.checkout(t, object{"id": "incomplete"})
 	if early := d.readAll(t, "orders"); len(early) > 0 && time.Since(began) < 5*time.Second {
 		t.Errorf("%d orders were not delayed", len(early))
 	}
-	s.awaitBodies(t, editor, "invoices", `{"order": "large", "amount": 12}`)
-	s.awaitBodies(t, editor, "billing.failed", `{"id":"without total"}`)
+	s.awaitBodies(t, editor, "invoices", `{"order":"large","amount":12}`)
+	s.awaitBodies(t, editor, "billing.failed", `{"id":"incomplete"}`)
 
 	s.deployOrders(t, "48h")
 	s.wantBilling(t, "Update", "3", types.StackStatusUpdateComplete, "")
-	s.wantBilling(t, "Update", "-1", types.StackStatusUpdateRollbackComplete, "Declarations.topics.orders.subscriptions.billing: max-deliveries")
+	s.wantBilling(t, "Update", "-1", types.StackStatusUpdateRollbackComplete, "Declarations.topics.orders.subscriptions.billing: update subscription: max-deliveries: must be")
 	s.wantField(t, "/v1/topics/orders", `"age":172800`)
 	s.wantField(t, "/v1/topics/orders/subscriptions/billing", `"max_deliveries":3`)
 	s.checkout(t, object{"id": "next", "total": 1})
-	s.awaitBodies(t, editor, "invoices", `{"order": "large", "amount": 12}`, `{"order": "next", "amount": 1}`)
+	s.awaitBodies(t, editor, "invoices", `{"order":"large","amount":12}`, `{"order":"next","amount":1}`)
 
 	p := newProgram(t, w, d)
 	undeploy := []string{"undeploy", "--stack", d.stack, "--delete-data", "--yes"}
@@ -159,7 +159,7 @@ func (s *services) awaitBodies(t *testing.T, editor *resourceEditor, topic strin
 		editor.tick(t)
 		got = slices.Sorted(maps.Values(s.readAll(t, topic)))
 		for i := range got {
-			got[i] = strings.TrimSpace(got[i]) // the key, which is empty, comes first
+			got[i] = strings.ReplaceAll(got[i], " ", "") // also after the key, which is empty
 		}
 		return len(got) >= len(want)
 	})

@@ -137,7 +137,8 @@ func TestPropsHaveEveryFlag(t *testing.T) {
 				flags = append(flags, f.Name)
 			}
 		})
-		if slices.Sort(keys); !slices.Equal(keys, flags) {
+		slices.Sort(keys)
+		if !slices.Equal(keys, flags) {
 			t.Errorf("%v has %v, want %v", props, keys, flags)
 		}
 	}

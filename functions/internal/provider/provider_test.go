@@ -407,7 +407,8 @@ func TestOutageIsWaitedOut(t *testing.T) {
 	inDeployment(t, func(t *testing.T, d *deployment) {
 		var ends atomic.Pointer[time.Time]
 		store := &stoppingStore{Store: d.deps.Meta, fail: func() error {
-			if ends.CompareAndSwap(nil, new(time.Now().Add(5*time.Second))); time.Now().Before(*ends.Load()) {
+			ends.CompareAndSwap(nil, new(time.Now().Add(5*time.Second)))
+			if time.Now().Before(*ends.Load()) {
 				return &queue.Error{Kind: queue.KindUnavailable, Code: queue.CodeUnavailable}
 			}
 			return nil

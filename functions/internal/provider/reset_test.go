@@ -63,7 +63,8 @@ func (d *deployment) settings() (lines []string) {
 	} {
 		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(d.t.Context(), http.MethodPost, "/", strings.NewReader(query))
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-		if d.api.ServeHTTP(w, r); w.Code != http.StatusOK {
+		d.api.ServeHTTP(w, r)
+		if w.Code != http.StatusOK {
 			d.t.Fatal(w.Body)
 		}
 		lines = append(lines, regexp.MustCompile(`<(Attribute|entry)>.*?</(Attribute|entry)>`).FindAllString(w.Body.String(), -1)...)
@@ -116,7 +117,8 @@ func TestResetsTouchOnlyWhatWasApplied(t *testing.T) {
 		// The manual setting stays, and the queue does not return to SQS's four days, which would drop messages.
 		for name, want := range map[string]float64{"orders": 3600, "jobs": 14 * 86400} {
 			topic, err := d.GetTopic(t.Context(), name)
-			if d.must(err); *topic.Config.Retention.Age != want {
+			d.must(err)
+			if *topic.Config.Retention.Age != want {
 				t.Errorf("%s keeps messages for %v seconds, want %v", name, *topic.Config.Retention.Age, want)
 			}
 		}

@@ -93,10 +93,12 @@ func TestEveryPathResponds(t *testing.T) {
 
 // The rollback of a failed creation sends a Delete with this ID, so it must not be empty.
 func TestFailedCreationHasPhysicalID(t *testing.T) {
-	bucket := new(responseBucket)
-	err := serve(t, bucket, func(e *provider.Event) { e.RequestType, e.PhysicalResourceID = "Create", "" },
-		func(context.Context) ([]string, error) { return nil, io.EOF })
-	contains(t, fmt.Sprint(err, bucket.bodies), `"PhysicalResourceId":"111122223333/Shop/Topics"`)
+	faketime.Test(t, func(t *testing.T) {
+		bucket := new(responseBucket)
+		err := serve(t, bucket, func(e *provider.Event) { e.RequestType, e.PhysicalResourceID = "Create", "" },
+			func(context.Context) ([]string, error) { return nil, io.EOF })
+		contains(t, fmt.Sprint(err, bucket.bodies), `"PhysicalResourceId":"111122223333/Shop/Topics"`)
+	})
 }
 
 func TestUnsentResponseIsAnErrorWithoutTheURL(t *testing.T) {
