@@ -26,8 +26,8 @@ type deployment struct {
 	// terminal, which is nil if standard input is not a terminal.
 	endRestoreWindow bool
 	terminal         io.Reader
-	// emulated is set if AWS_ENDPOINT_URL replaces AWS.
-	emulated bool
+	// awsEndpoint is the emulator that replaces AWS, or nil.
+	awsEndpoint *string
 	// bootstrap runs `cdk bootstrap` first. cdkArgs holds extra arguments for the CDK.
 	bootstrap bool
 	cdkArgs   []string
@@ -79,11 +79,8 @@ func (d *deployment) deploy(ctx context.Context) error {
 	if d.stack, err = d.account.Read(ctx, d.stack.Name); err != nil {
 		return err
 	}
-	if advice := deployed.URLAdvice(d.stack.Outputs); advice != nil {
-		d.printLines(append(advice, "  export SPILLWAY_ENDPOINT="+deployed.Endpoint(d.stack.Outputs)))
-		if d.emulated {
-			d.printf("AWS_ENDPOINT_URL is set. An emulator serves this endpoint at another address: see docs/guides/aws.md#trying-it-without-an-account")
-		}
+	if advice := deployed.URLAdvice(d.stack.Outputs); advice != nil || d.awsEndpoint != nil {
+		d.printLines(append(advice, "  "+deployed.ExportCommand(d.stack.Outputs, d.awsEndpoint)))
 	}
 	return d.account.SecureBucket(ctx, d.stack)
 }

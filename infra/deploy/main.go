@@ -64,7 +64,7 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	})
 	d := &deployment{
 		account: deployed.In(cfg), given: given, replace: *replace, bootstrap: *bootstrap, cdkArgs: flags.Args(), w: w,
-		endRestoreWindow: *endRestoreWindow, emulated: cfg.BaseEndpoint != nil, region: cfg.Region,
+		endRestoreWindow: *endRestoreWindow, awsEndpoint: cfg.BaseEndpoint, region: cfg.Region,
 		command: func(ctx context.Context, name string, args ...string) error {
 			cmd := exec.CommandContext(ctx, name, args...)           // #nosec G204 -- go, or tools/cdk
 			cmd.Env = append(os.Environ(), "AWS_REGION="+cfg.Region) // the CDK might otherwise resolve a different region

@@ -34,8 +34,8 @@ type AWSClient struct {
 	HTTP *http.Client
 	// KeyID and Secret may be empty, because a server without tokens and keys accepts any signature.
 	KeyID, Secret string
-	// Output is the stack output that Reachable turned into URL, if any.
-	Output string
+	// Host replaces the host of URL in the Host header, if it is set.
+	Host string
 }
 
 // awsResponse holds the fields of all responses that the checks read.
@@ -47,20 +47,6 @@ type awsResponse struct {
 	Attribute string `xml:"GetQueueAttributesResult>Attribute>Value"`
 	Body      string `xml:"ReceiveMessageResult>Message>Body"`
 	Receipt   string `xml:"ReceiveMessageResult>Message>ReceiptHandle"`
-}
-
-// asReceived returns req as the server will see it, sharing its headers. An emulator removes its own path, and passes a
-// function URL's host to the function.
-func (c *AWSClient) asReceived(req *http.Request) *http.Request {
-	if !strings.HasPrefix(req.URL.Path, "/_aws/") {
-		return req
-	}
-	received := *req
-	received.URL = &url.URL{Scheme: req.URL.Scheme, Host: req.URL.Host, Path: "/"}
-	if output, err := url.Parse(c.Output); err == nil && IsFunctionURL(c.Output) {
-		received.Host = output.Hostname()
-	}
-	return &received
 }
 
 // call sends one action in the query protocol. parameters alternates between names and values.
@@ -118,11 +104,11 @@ func (c *AWSClient) post(ctx context.Context, service string, header http.Header
 	if err != nil {
 		return response{}, nil, err
 	}
-	req.Header = header
+	req.Header, req.Host = header, cmp.Or(c.Host, req.Host)
 	key := aws.Credentials{AccessKeyID: cmp.Or(c.KeyID, "selftest"), SecretAccessKey: cmp.Or(c.Secret, "selftest")}
 	sum := sha256.Sum256(body)
 	const anyRegion = "us-east-1"
-	if err := v4.NewSigner().SignHTTP(ctx, key, c.asReceived(req), hex.EncodeToString(sum[:]), service, anyRegion, time.Now()); err != nil {
+	if err := v4.NewSigner().SignHTTP(ctx, key, req, hex.EncodeToString(sum[:]), service, anyRegion, time.Now()); err != nil {
 		return response{}, nil, err
 	}
 	resp, err := c.HTTP.Do(req)

@@ -12,6 +12,21 @@ import (
 // Address locates an endpoint. SQS is the URL of its SQS and SNS APIs, or empty if it does not serve them.
 type Address struct{ Name, URL, SQS string }
 
+// SQSTarget returns the URL and the Host of an AWSClient for the endpoint. If awsEndpoint names an emulator, the Host header
+// selects the endpoint. The emulator's path prefix cannot, because the function must receive the path that was signed.
+func (a Address) SQSTarget(awsEndpoint *string) (address, host string) {
+	u, err := url.Parse(a.SQS)
+	if awsEndpoint == nil || err != nil || u.Host == "" {
+		return strings.TrimSuffix(a.SQS, "/"), ""
+	}
+	host = u.Host
+	if !deployed.IsFunctionURL(a.SQS) {
+		id, _, _ := strings.Cut(host, ".")
+		host = id + ".execute-api.localhost" // emulators route this name by default, but not that of AWS
+	}
+	return strings.TrimSuffix(*awsEndpoint, "/"), host
+}
+
 // Addresses returns the endpoints among a stack's outputs.
 func Addresses(outputs map[string]string) []Address {
 	var list []Address
@@ -27,24 +42,6 @@ func Addresses(outputs map[string]string) []Address {
 		list = append(list, Address{"function URL", u, outputs["SqsFunctionUrl"]})
 	}
 	return list
-}
-
-// IsFunctionURL reports whether a stack's output is a function URL, on AWS or on an emulator.
-func IsFunctionURL(address string) bool { return strings.Contains(address, ".lambda-url.") }
-
-// Reachable returns the URL at which a stack's output can be called. If awsEndpoint names an emulator, that is a path
-// under the emulator's own address.
-func Reachable(address string, awsEndpoint *string) string {
-	u, err := url.Parse(address)
-	if awsEndpoint == nil || err != nil || u.Host == "" {
-		return strings.TrimSuffix(address, "/")
-	}
-	base := strings.TrimSuffix(*awsEndpoint, "/")
-	id, _, _ := strings.Cut(u.Hostname(), ".")
-	if IsFunctionURL(address) {
-		return base + "/_aws/lambda-url/" + id
-	}
-	return base + "/_aws/execute-api/" + id + "/$default"
 }
 
 // AddStack adds the doctor's findings, and hides the names of the stack's resources.

@@ -67,6 +67,9 @@ func New(cfg aws.Config, pathStyle bool, progress func(string), pollInterval tim
 	}
 }
 
+// AWSEndpoint returns the emulator that replaces AWS, or nil.
+func (d *Deployer) AWSEndpoint() *string { return d.config.BaseEndpoint }
+
 // Outcome is the result of a deployment or removal.
 type Outcome struct {
 	Stack   string            `json:"stack"`

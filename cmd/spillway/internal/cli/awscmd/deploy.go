@@ -163,7 +163,7 @@ func runDeploy(ctx context.Context, env *app.Env, at stackFlags, path string, o 
 	if err != nil {
 		return err
 	}
-	return c.PrintResult(env.Stdout, done, func() string { return deployedText(done, o.DryRun) })
+	return c.PrintResult(env.Stdout, done, func() string { return deployedText(done, o.DryRun, d.AWSEndpoint()) })
 }
 
 // openRelease opens the release at path. If path is empty, it looks in the current folder and next to the program.
@@ -185,7 +185,7 @@ func openRelease(path string) (*deploy.Release, error) {
 }
 
 // deployedText describes the result of a deployment and the next steps, or the plan of a dry run.
-func deployedText(done *deploy.Outcome, dryRun bool) string {
+func deployedText(done *deploy.Outcome, dryRun bool, awsEndpoint *string) string {
 	if dryRun {
 		return plannedText(done.Changes)
 	}
@@ -202,7 +202,7 @@ func deployedText(done *deploy.Outcome, dryRun bool) string {
 	if deployed.UsesTokens(done.Outputs) {
 		access = " --token-file FILE"
 	}
-	return text + fmt.Sprintf("\nNext:\n  export SPILLWAY_ENDPOINT=%s\n  spillway topic create orders%s\n", deployed.Endpoint(done.Outputs), access)
+	return text + fmt.Sprintf("\nNext:\n  %s\n  spillway topic create orders%s\n", deployed.ExportCommand(done.Outputs, awsEndpoint), access)
 }
 
 // plannedText counts changes by resource type, because an update touches most of about eighty resources. The JSON

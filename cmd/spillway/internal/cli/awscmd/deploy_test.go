@@ -18,7 +18,7 @@ func TestDeployedText(t *testing.T) {
 			{Action: "Modify", Type: "AWS::ApiGatewayV2::Route", Resource: "C", Replaced: "Conditional"},
 		},
 	}
-	if got := deployedText(done, false); !strings.HasSuffix(got, "  export SPILLWAY_ENDPOINT=https://x.example\n  spillway topic create orders --token-file FILE\n") {
+	if got := deployedText(done, false, nil); !strings.HasSuffix(got, "  export SPILLWAY_ENDPOINT=https://x.example\n  spillway topic create orders --token-file FILE\n") {
 		t.Errorf("deployed:\n%s", got)
 	}
 	const plan = `ACTION  COUNT  TYPE                      REPLACED
@@ -26,7 +26,7 @@ Modify  1      AWS::ApiGatewayV2::Route  Conditional
 Modify  2      AWS::Lambda::Function     -
 3 changes planned; nothing was changed
 `
-	if got := deployedText(done, true); got != plan {
+	if got := deployedText(done, true, nil); got != plan {
 		t.Errorf("planned:\n%s", got)
 	}
 }
@@ -49,11 +49,11 @@ Next:
   export SPILLWAY_ENDPOINT=https://f.example
   spillway topic create orders
 `
-	if got := deployedText(done, false); got != want {
+	if got := deployedText(done, false, nil); got != want {
 		t.Errorf("with IAM:\n%s", got)
 	}
 	done.Outputs["Settings"] = `{"auth":"jwt"}`
-	if got := deployedText(done, false); !strings.Contains(got, "accepts no tokens") || !strings.Contains(got, "ENDPOINT=https://x.example\n") {
+	if got := deployedText(done, false, nil); !strings.Contains(got, "accepts no tokens") || !strings.Contains(got, "ENDPOINT=https://x.example\n") {
 		t.Errorf("with tokens:\n%s", got)
 	}
 }

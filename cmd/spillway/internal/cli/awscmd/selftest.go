@@ -94,8 +94,8 @@ no account ID, secret or host, so you can attach it to a bug report.`,
 
 // selftestTarget is an endpoint with the settings to call it.
 type selftestTarget struct {
-	name, sqsURL, sqsOutput string
-	config                  app.Config
+	name, sqsURL, sqsHost string
+	config                app.Config
 }
 
 // runSelftest runs the checks. After an interrupt it returns the partial report.
@@ -129,7 +129,7 @@ func runSelftest(ctx context.Context, env *app.Env, o selftestOptions) (*selftes
 		defer api.Close() //nolint:gocritic // all clients are used after the loop
 		endpoints[i] = selftest.Endpoint{Name: t.name, Client: api, Anonymous: t.config.Token == "" && !t.config.Signs()}
 		if t.sqsURL != "" {
-			endpoints[i].AWS = &selftest.AWSClient{URL: t.sqsURL, Output: t.sqsOutput, HTTP: &http.Client{Transport: transport}, KeyID: keyID, Secret: secret}
+			endpoints[i].AWS = &selftest.AWSClient{URL: t.sqsURL, Host: t.sqsHost, HTTP: &http.Client{Transport: transport}, KeyID: keyID, Secret: secret}
 		}
 		report.Hide(t.config.Endpoint, t.sqsURL)
 		env.Notify("testing %s at %s", t.name, t.config.Endpoint)
@@ -162,7 +162,7 @@ func selftestTargets(
 		if err := t.config.ChooseAuth(env.Globals.Auth, env.LookupEnv); err != nil {
 			return nil, err
 		}
-		if selftest.IsFunctionURL(address) || t.config.Auth == app.AuthIAMLambda {
+		if deployed.IsFunctionURL(address) || t.config.Auth == app.AuthIAMLambda {
 			t.sqsURL = "" // SQS has a function URL of its own
 		}
 		targets = append(targets, t)
@@ -184,8 +184,8 @@ func surveyForSelftest(
 	c.Region, c.TLS = cfg.Region, cmp.Or(c.TLS, app.TLSOf(cfg))
 	configFor := func(address string, usesTokens bool) app.Config {
 		own := c
-		own.Endpoint, own.Auth = selftest.Reachable(address, cfg.BaseEndpoint), app.AuthIAM
-		if selftest.IsFunctionURL(address) {
+		own.Endpoint, own.Auth = deployed.Reachable(address, cfg.BaseEndpoint), app.AuthIAM
+		if deployed.IsFunctionURL(address) {
 			own.Auth = app.AuthIAMLambda
 		} else if usesTokens && c.Auth == app.AuthToken {
 			own.Auth = app.AuthToken
@@ -214,7 +214,8 @@ func surveyForSelftest(
 	usesTokens := deployed.UsesTokens(facts.Outputs) || facts.Outputs[deployed.Output] == ""
 	var targets []selftestTarget
 	for _, address := range selftest.Addresses(facts.Outputs) {
-		targets = append(targets, selftestTarget{address.Name, selftest.Reachable(address.SQS, cfg.BaseEndpoint), address.SQS, configFor(address.URL, usesTokens)})
+		sqsURL, sqsHost := address.SQSTarget(cfg.BaseEndpoint)
+		targets = append(targets, selftestTarget{address.Name, sqsURL, sqsHost, configFor(address.URL, usesTokens)})
 	}
 	return targets, nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/aws/deploy"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/cli/app"
 	"github.com/spillway-mq/spillway/cmd/spillway/internal/selftest"
+	"github.com/spillway-mq/spillway/internal/aws/deployed"
 	"github.com/spillway-mq/spillway/internal/config/exit"
 	"github.com/spillway-mq/spillway/internal/config/setting"
 	"github.com/spillway-mq/spillway/pkg/client"
@@ -166,7 +167,7 @@ func checkLimitedRole(ctx context.Context, c app.Config, region string, stack *d
 		if err != nil {
 			return nil, err
 		}
-		return client.New(selftest.Reachable(stack.Outputs["ApiUrl"], cfg.BaseEndpoint), client.Options{
+		return client.New(deployed.Reachable(stack.Outputs["ApiUrl"], cfg.BaseEndpoint), client.Options{
 			Signer: signer, TLS: cmp.Or(c.TLS, app.TLSOf(cfg)), Logger: slog.New(slog.DiscardHandler),
 			Retry: client.RetryPolicy{Attempts: 3, AttemptTimeout: c.Timeout},
 		})
