@@ -75,6 +75,8 @@ ARCH ?=
 CONTEXT ?=
 CDK_ARGS ?=
 BOOTSTRAP ?= yes
+# The emulator's port in `make local-aws` (default: 4566). Spillway's API uses the next one.
+PORT ?=
 # The program's platform in `make release`, as in linux/amd64 (default: all). There, ARCH defaults to both architectures.
 PLATFORM ?=
 # The CDK's bridge from Go warns about a Node.js that is past its end of life.
@@ -483,6 +485,11 @@ synth: need-node functions ## write the CloudFormation template to out/cdk (CONT
 	@echo "writing the template, which takes a minute: Node.js runs the CDK"
 	@CDK_OUTDIR=$(CURDIR)/$(OUT)/cdk go run ./infra $(settings)
 	@echo "template: $(OUT)/cdk"
+
+.PHONY: local-aws
+local-aws: ## run the serverless stack on a local emulator until Ctrl-C (CONTEXT, PORT); needs no AWS account
+	@go build -o $(OUT)/local-aws/ ./tools/localaws
+	@exec $(OUT)/local-aws/localaws $(if $(PORT),-port $(PORT)) -c version=$(version) $(CONTEXT)
 
 .PHONY: deploy
 deploy: need-node ## deploy to AWS; settings that are not given stay as deployed (ARCH, CONTEXT, CDK_ARGS, BOOTSTRAP=no)
