@@ -61,13 +61,13 @@ func TestServices(t *testing.T) {
 	s.wantBilling(t, "Delete", "", types.StackStatusDeleteComplete, "")
 	s.cdk(t, "destroy", "--force")
 	s.wantField(t, "/v1/topics/orders", `"stored":3`)
+	if failures := d.loggedErrors(t, d.stack, "Consume"); len(failures) > 0 {
+		t.Errorf("consume has logged errors: %q", failures)
+	}
 	for _, path := range []string{"orders/subscriptions/billing", "invoices", "billing.failed"} {
 		if a := d.call(t, "GET", "/v1/topics/"+path, nil); a.status != http.StatusNotFound {
 			t.Errorf("%s is left: %v", path, a)
 		}
-	}
-	if failures := d.loggedErrors(t, d.stack, "Consume"); len(failures) > 0 {
-		t.Errorf("consume has logged errors: %q", failures)
 	}
 	p.run(t, 0, "", undeploy...) // the stack's own declarations are removed after their table
 }

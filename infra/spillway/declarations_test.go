@@ -39,13 +39,6 @@ func newHandler(stack awscdk.Stack, id string, endpoint *string) awslambda.Funct
 	})
 }
 
-// serviceApp is an app that does not contain the deployment.
-func serviceApp(t *testing.T) (awscdk.App, awscdk.Stack, *spillway.Deployment) {
-	app := awscdk.NewApp(&awscdk.AppProps{Outdir: jsii.String(t.TempDir()), BuiltinCloudFormationValidation: jsii.Bool(false)})
-	stack := awscdk.NewStack(app, jsii.String("Service"), nil)
-	return app, stack, spillway.Import(stack, "Queue", "Spillway")
-}
-
 func TestTypedDeclarations(t *testing.T) {
 	app, stack, queue := serviceApp(t)
 	fn := newHandler(stack, "Bill", queue.URL())
@@ -64,7 +57,7 @@ func TestTypedDeclarations(t *testing.T) {
 	events.Subscribe("jobs", &spillway.SNSSubscriptionProps{RawMessageDelivery: true, FilterPolicy: map[string]any{"size": []int{100}}})
 	d.ExistingSNSTopic("news").SubscribeFunction(fn, nil)
 
-	tpl := parse(t, app, "Service")
+	tpl := parse(t, app, "B")
 	noCycle(t, tpl)
 	r, bill, permission := tpl.one(t, declarationsType, "Topics"), tpl.one(t, "AWS::Lambda::Function", "Bill").ID, tpl.one(t, "AWS::Lambda::Permission", "")
 	wantDeclared(t, r, strings.ReplaceAll(`{
@@ -81,8 +74,8 @@ func TestTypedDeclarations(t *testing.T) {
 		"sns-topics": {
 			"events": {"DisplayName": "Events", "subscriptions": {"jobs": {"RawMessageDelivery": true, "FilterPolicy": {"size": [100]}}}},
 			"news": {"existing": true, "subscriptions": {"BILL": {}}}}}`, "BILL", bill))
-	want(t, r, map[string]any{"ServiceToken.Fn::ImportValue": "Spillway-ProviderArn", "DeleteData": true, "SkipFunctionCheck": nil, "ServiceTimeout": "960"})
-	want(t, permission, map[string]any{"Principal.Fn::ImportValue": "Spillway-DispatcherRoleArn", "FunctionName.Fn::GetAtt.0": bill})
+	want(t, r, map[string]any{"ServiceToken.Fn::ImportValue": "Queue-ProviderArn", "DeleteData": true, "SkipFunctionCheck": nil, "ServiceTimeout": "960"})
+	want(t, permission, map[string]any{"Principal.Fn::ImportValue": "Queue-DispatcherRoleArn", "FunctionName.Fn::GetAtt.0": bill})
 	if !slices.Contains(texts(r.DependsOn), permission.ID) {
 		t.Errorf("the declarations follow %v, not the permission", r.DependsOn)
 	}
